@@ -44,7 +44,7 @@ func (s *session) noRoom(q *queue, r *request) {
 }
 
 func (s *session) wantAcks() {
-	for client, q := range s.queues {
+	for client, q := range s.members() {
 		win := s.act.windows[client]
 		if !q.ackWanted && win != nil && (len(win.replies) > 0 || win.pushAck+1 < s.act.next) {
 			q.ackWanted = true
@@ -148,7 +148,7 @@ func (s *session) acknowledgedByAll() {
 				return nil
 			}
 			upTo := s.receivedByAll()
-			for name, q := range s.queues {
+			for name, q := range s.members() {
 				if win := s.act.windows[name]; win != nil && s.act.numbers[name] != 0 && win.pushAck < upTo {
 					cmds = append(cmds, &wire.Command{Kind: &wire.Command_Ack{Ack: &wire.Ack{
 						Session: s.id, Epoch: s.act.epoch, Owner: s.act.owner, Client: q.att.client, PushAck: q.received,

@@ -25,6 +25,7 @@ type activation struct {
 	windows map[string]*window
 	outbox  []*wire.Push
 	next    uint64            // seq of the next push
+	offered uint64            // what next was when all listeners were last sent their pushes
 	sent    *wire.ServerFrame // with the push that was sent last: thousands may listen to it
 	alarms  []*wire.Alarm     // in no order
 	ttlUS   uint64            // 0: the session is shared

@@ -163,14 +163,11 @@ func (s *session) unattended() {
 		return
 	}
 	const why = "no client is attached"
-	listeners := false
-	for name, q := range s.queues {
-		if listeners = listeners || q.att.listens; !q.att.listens { // it would never be served
-			q.att.link.Bye(wire.Code_NOT_ATTACHED, why)
-			delete(s.queues, name)
-		}
+	for name, q := range s.members() { // they would never be served
+		q.att.link.Bye(wire.Code_NOT_ATTACHED, why)
+		s.remove(name)
 	}
-	if !listeners && len(s.calls) == 0 && !s.alarmSoon() {
+	if listeners := len(s.queues); listeners == 0 && len(s.calls) == 0 && !s.alarmSoon() {
 		s.drop(wire.Code_NOT_ATTACHED, why)
 		return
 	}

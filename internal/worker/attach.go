@@ -318,7 +318,7 @@ func (s *session) attached(att *attachment, res *wire.Result, gap bool) {
 		old.att.link.Bye(wire.Code_RETRY, "the client attached again")
 		s.w.streams.cut(s.id, string(att.client), wire.Code_RETRY, "the client attached again")
 	}
-	s.queues[att.name] = newQueue(att)
+	s.add(att)
 	s.remake(res)
 	s.announce(att, false, gap)
 	s.releaseHeld()
@@ -400,7 +400,7 @@ func detachOp(att *attachment, say bool) op {
 		retry: true,
 		build: func(s *session) []*wire.Command {
 			if q := s.queues[att.name]; q != nil && q.att == att {
-				delete(s.queues, att.name)
+				s.remove(att.name)
 				if say {
 					s.w.streams.endClient(s.id, att.name, wire.Errorf(wire.Code_NOT_ATTACHED, "the client has left the session"))
 				} else {

@@ -36,6 +36,8 @@ type fakeLink struct {
 	unseen sync.RWMutex
 	// shaking: the stream began in 0-RTT, and its handshake is not complete.
 	shaking *handshake
+	// pushed, if set, is called for each push.
+	pushed func()
 }
 
 // handshake is one that the test completes.
@@ -75,6 +77,9 @@ func (l *fakeLink) recv() (*wire.ClientFrame, error) {
 }
 
 func (l *fakeLink) Send(f *wire.ServerFrame) error {
+	if l.pushed != nil && f.GetPush() != nil {
+		l.pushed()
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.over {

@@ -1,8 +1,6 @@
 package worker
 
 import (
-	"iter"
-
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
@@ -23,7 +21,7 @@ func listenOp(att *attachment, f *wire.AttachReq, loc *wire.Location, joined cha
 		if old := s.queues[att.name]; old != nil {
 			old.att.link.Bye(wire.Code_RETRY, "the client has attached again")
 		}
-		s.queues[att.name] = newQueue(att)
+		s.add(att)
 		lost := f.GetEpoch() != 0 && f.GetEpoch() < s.act.epoch && s.w.live.lostAt(s.id, s.act.epoch)
 		s.announce(att, false, lost)
 		s.sendPushes(att)
@@ -47,16 +45,5 @@ func listenOp(att *attachment, f *wire.AttachReq, loc *wire.Location, joined cha
 			}
 			join(s)
 		},
-	}
-}
-
-// members returns the clients that are attached, without the listeners. s.mu is held.
-func (s *session) members() iter.Seq2[string, *queue] {
-	return func(yield func(string, *queue) bool) {
-		for name, q := range s.queues {
-			if !q.att.listens && !yield(name, q) {
-				return
-			}
-		}
 	}
 }

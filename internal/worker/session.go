@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"container/list"
 	"sync"
 	"time"
 
@@ -26,7 +27,9 @@ type session struct {
 	held  []held // replies that wait for that Claim
 	ops   []op
 	// queues holds the requests of attached client instances.
+	// Invariant: order has the same queues; see clients.
 	queues map[string]*queue
+	order  list.List
 	freeze *freeze
 	// running is the group whose handlers run, nil if none do.
 	running    *group
@@ -85,6 +88,7 @@ type attachment struct {
 // queue is what one client instance has asked for and has no answer to.
 type queue struct {
 	att     *attachment
+	place   *list.Element       // in the order of its session
 	waiting map[uint64]*request // writes, by the seq that must come before
 	bySeq   map[uint64]*request // the same and those in flight, by seq
 	reads   []*request          // queries behind a write of their own client
@@ -131,10 +135,6 @@ func (a *attachment) opened(epoch, number uint64) *attachment {
 
 func newSession(w *Worker, id string) *session {
 	return &session{w: w, id: id, queues: make(map[string]*queue)}
-}
-
-func newQueue(att *attachment) *queue {
-	return &queue{att: att, waiting: make(map[uint64]*request), bySeq: make(map[uint64]*request)}
 }
 
 // kick starts the actor if it has something to do. s.mu is held.
@@ -340,7 +340,7 @@ func (s *session) remake(res *wire.Result) {
 func (s *session) displace(client string, q *queue) {
 	q.att.link.Bye(wire.Code_DISPLACED, "another client attached to the session")
 	s.w.cfg.Logger.Info("a client lost its session to another one", "session", s.id)
-	delete(s.queues, client)
+	s.remove(client)
 	s.w.streams.endClient(s.id, client, wire.Errorf(wire.Code_DISPLACED, "another client attached to the session"))
 }
 
@@ -401,6 +401,7 @@ func (s *session) dropLinks(code wire.Code, message string) {
 		q.att.link.Bye(code, message)
 	}
 	clear(s.queues)
+	s.order.Init()
 	s.w.streams.cut(s.id, "", code, message)
 	s.held = nil
 }
@@ -408,9 +409,13 @@ func (s *session) dropLinks(code wire.Code, message string) {
 // sendAllPushes sends each client what it has not been sent: pushes are the session's, not
 // those of the client whose call made them. s.mu is held.
 func (s *session) sendAllPushes() {
-	for _, q := range s.queues {
+	for q := range s.clients() {
+		if q.att.listens && s.act.offered == s.act.next {
+			return // a write without a push does not visit thousands
+		}
 		s.sendPushes(q.att)
 	}
+	s.act.offered = s.act.next
 }
 
 // sendPushes sends what the attachment has not been sent. A client that does not keep up gets

@@ -330,7 +330,7 @@ func (s *session) install(warm map[string]*warmClient, gap bool) {
 			continue
 		}
 		c.att.opened(s.act.epoch, number)
-		s.queues[client] = newQueue(c.att)
+		s.add(c.att)
 		s.announce(c.att, true, gap)
 		s.sendPushes(c.att)
 	}

@@ -328,7 +328,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "serves-the-detached", Fault: "a client is served while its Detach is with the log", Package: "internal/worker",
-		Edits: []Edit{{"internal/worker/attach.go", "				delete(s.queues, att.name)\n", ""}},
+		Edits: []Edit{{"internal/worker/attach.go", "				s.remove(att.name)\n", ""}},
 	},
 	{
 		Name: "activates-under-freeze", Fault: "a result activates a session that is frozen", Package: "internal/worker",

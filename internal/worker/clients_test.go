@@ -1,0 +1,40 @@
+package worker
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// TestOrderOfClients: members have a push before any listener, and listeners in the order in
+// which they came. One that has left has none, and one that came again has it once.
+func TestOrderOfClients(t *testing.T) {
+	w := newWorld(t, "w1")
+	sender := w.open("w1", "room", true)
+	var got []*client // guarded by the session's mutex
+	join := func(c *client, listens bool) *client {
+		link := newLink()
+		link.pushed = func() { got = append(got, c) }
+		c.serveOn(link, "w1", &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
+			Session: "room", Instance: c.instance, Secret: c.secret, Fresh: true, Listen: listens,
+		}}})
+		c.attached()
+		return c
+	}
+	var listeners []*client
+	for range 20 {
+		listeners = append(listeners, join(w.newClient("room", sender.secret), true))
+	}
+	member := join(w.newClient("room", sender.secret), false)
+	listeners[0].hangUp()
+	<-listeners[0].served
+	again := join(listeners[1], true)
+
+	sender.ok(sender.write("put", "k=v"), "k") // without a push
+	sender.pushes(1)
+	w.idle("w1", "room")
+	if want := slices.Concat([]*client{member}, listeners[2:], []*client{again}); !slices.Equal(got, want) {
+		t.Fatalf("the push went to %v, want %v", got, want)
+	}
+}
