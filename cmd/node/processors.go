@@ -15,7 +15,8 @@ import (
 //
 // What one processor is bad at, and so calls for all: calls to a slow disk, which keep
 // it for as long as they last, up to 20 ms (see calmEnv); a large heap, as its
-// collection shares the processor, and a change waits for its end; and neighbours, as
+// collection shares the processor, and a change waits for its end; thousands of clients,
+// as one message to all of them is much work at once, however rare; and neighbours, as
 // one thread gets less of the machine than several do. The first counts as work, and
 // the last shows in how late this looks.
 const (
@@ -32,6 +33,8 @@ const (
 	lateMax = 20 * time.Millisecond
 	diskMax = 4 * time.Millisecond
 	heapMax = 256 << 20
+	// goroutinesMax is how many there may be. Each client has at least one.
+	goroutinesMax = 4000
 	// processorsVar is how an operator decides.
 	processorsVar = "GOMAXPROCS"
 )
@@ -45,10 +48,11 @@ type processors struct {
 
 // observed is what there was between two looks.
 type observed struct {
-	time      time.Duration
-	cpu, disk time.Duration
-	writes    uint64 // to the disk
-	heap      uint64 // bytes, now
+	time       time.Duration
+	cpu, disk  time.Duration
+	writes     uint64 // to the disk
+	heap       uint64 // bytes, now
+	goroutines int    // now
 }
 
 // look reports whether what is observed changes one.
@@ -57,7 +61,7 @@ func (p *processors) look(o observed) (changed bool) {
 	if p.late++; o.time <= looksEvery+lateMax {
 		p.late = 0
 	}
-	if p.late >= 2 || o.heap > heapMax || o.disk > diskMax*time.Duration(max(o.writes, 1)) {
+	if p.late >= 2 || o.heap > heapMax || o.goroutines > goroutinesMax || o.disk > diskMax*time.Duration(max(o.writes, 1)) {
 		work = 1
 	}
 	if p.one {
@@ -94,7 +98,7 @@ func fitProcessors(ctx context.Context, disk func() (writes uint64, took time.Du
 		metrics.Read(heap)
 		now, cpuNow := time.Now(), selfCPU()
 		writesNow, tookNow := disk()
-		if p.look(observed{now.Sub(at), cpuNow - cpu, tookNow - took, writesNow - writes, heap[0].Value.Uint64()}) {
+		if p.look(observed{now.Sub(at), cpuNow - cpu, tookNow - took, writesNow - writes, heap[0].Value.Uint64(), runtime.NumGoroutine()}) {
 			useProcessors(p.one)
 		}
 		at, cpu, writes, took = now, cpuNow, writesNow, tookNow

@@ -38,6 +38,7 @@ func TestProcessors(t *testing.T) {
 		"a slow disk":           {after(slow), false},
 		"a quick disk":          {after(quick), true},
 		"a large heap":          {after(large), false},
+		"many clients":          {after(observed{time: looksEvery, goroutines: goroutinesMax + 1}), false},
 		"busy by the disk":      {after(observed{time: looksEvery, disk: looksEvery, writes: 1000}), false},
 	} {
 		t.Run(name, func(t *testing.T) {
