@@ -23,7 +23,7 @@ const overhead = wire.EntryOverheadBytes
 // queries may run beside each other, but not beside Apply or Copy.
 type Table struct {
 	rows    *btree.BTreeG[row]
-	expiry  *btree.BTreeG[deadline]
+	expiry  deadlines
 	writers map[uint64]*writer
 	// userBytes is what the answers take that are kept for writers of users.
 	userBytes int
@@ -47,18 +47,11 @@ type row struct {
 	rec  string
 }
 
-// deadline is a key's place in time.
-type deadline struct {
-	us  uint64
-	rec string
-}
-
 // New returns an empty table.
 func New() *Table {
-	opts := btree.Options{NoLocks: true}
 	return &Table{
-		rows:    btree.NewBTreeGOptions(lessRow, opts),
-		expiry:  btree.NewBTreeGOptions(lessDeadline, opts),
+		rows:    btree.NewBTreeGOptions(lessRow, btree.Options{NoLocks: true}),
+		expiry:  newDeadlines(),
 		writers: map[uint64]*writer{},
 		Level:   wire.FeatureLevel,
 	}
@@ -67,13 +60,6 @@ func New() *Table {
 func lessRow(a, b row) bool {
 	if a.hash != b.hash {
 		return a.hash < b.hash
-	}
-	return keyOf(a.rec) < keyOf(b.rec)
-}
-
-func lessDeadline(a, b deadline) bool {
-	if a.us != b.us {
-		return a.us < b.us
 	}
 	return keyOf(a.rec) < keyOf(b.rec)
 }
@@ -145,43 +131,28 @@ func (t *Table) put(i item, old row, replaces bool) {
 		t.remove(old)
 	}
 	t.scratch = i.pack(t.scratch[:0])
-	rec := string(t.scratch)
-	r := row{hash: xxhash.Sum64String(i.key), rec: rec}
+	t.insert(row{hash: xxhash.Sum64String(i.key), rec: string(t.scratch)})
+}
+
+func (t *Table) insert(r row) {
 	t.rows.Set(r)
-	if i.expires != 0 {
-		t.expiry.Set(deadline{i.expires, rec})
+	if us := uint64At(r.rec, atExpires); us != 0 {
+		t.expiry.add(deadline{us, r.hash})
 	}
-	t.sum ^= xxhash.Sum64String(rec)
-	t.count(r, charge(rec))
+	t.sum ^= xxhash.Sum64String(r.rec)
+	t.count(r, charge(r.rec))
 }
 
 func (t *Table) remove(r row) {
 	t.rows.Delete(r)
 	if us := uint64At(r.rec, atExpires); us != 0 {
-		t.expiry.Delete(deadline{us, r.rec})
+		t.expiry.remove(deadline{us, r.hash})
 	}
 	t.sum ^= xxhash.Sum64String(r.rec)
 	t.count(r, -charge(r.rec))
 }
 
 func charge(rec string) uint64 { return uint64(len(rec) + overhead) }
-
-// sweepMax bounds how many expired keys one entry removes, so that applying it is
-// bounded.
-const sweepMax = 2048
-
-// Sweep removes keys whose TTL has ended at log time now. Each entry of the log begins with it.
-func (t *Table) Sweep(now uint64) {
-	t.countMore()
-	for range sweepMax {
-		d, ok := t.expiry.Min()
-		if !ok || d.us > now {
-			return
-		}
-		t.remove(row{hash: xxhash.Sum64String(keyOf(d.rec)), rec: d.rec})
-		t.emit(Event{Kind: Expired, Key: keyOf(d.rec)})
-	}
-}
 
 // flush removes all keys.
 func (t *Table) flush() {
@@ -203,12 +174,6 @@ func (t *Table) Sum() uint64 { return t.sum }
 
 // Used returns what the keys are charged against the byte budget.
 func (t *Table) Used() uint64 { return t.used }
-
-// NextDeadline returns the earliest log time at which a TTL ends.
-func (t *Table) NextDeadline() (us uint64, ok bool) {
-	d, ok := t.expiry.Min()
-	return d.us, ok
-}
 
 // Copy returns the table as it is now. It costs what writers have under way, not
 // what the table holds. The copy is to be read only.

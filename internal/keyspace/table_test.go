@@ -495,9 +495,9 @@ func (w *world) reload() {
 		}
 		return true
 	})
-	if fresh.Sum() != w.t.Sum() || fresh.Used() != w.t.Used() || fresh.expiry.Len() != w.t.expiry.Len() {
+	if fresh.Sum() != w.t.Sum() || fresh.Used() != w.t.Used() || fresh.expiry.tree.Len() != w.t.expiry.tree.Len() {
 		w.Fatalf("sum %x, %d bytes, %d deadlines; loaded %x, %d and %d",
-			w.t.Sum(), w.t.Used(), w.t.expiry.Len(), fresh.Sum(), fresh.Used(), fresh.expiry.Len())
+			w.t.Sum(), w.t.Used(), w.t.expiry.tree.Len(), fresh.Sum(), fresh.Used(), fresh.expiry.tree.Len())
 	}
 	if _, counted := fresh.Quotas(); !slices.Equal(counted, used) {
 		w.Fatalf("the quotas count %v bytes; loaded %v", used, counted)

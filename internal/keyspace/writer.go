@@ -177,7 +177,7 @@ func (t *Table) run(ops []*wire.KeyOp, now uint64, room int64) *wire.KeyAnswer {
 	if t.Level < wire.LevelWhole || len(ops) < 2 || min(room, t.quotaLeft()) >= int64(len(ops))*growthMax {
 		return e.answer(ops)
 	}
-	rows, expiry, sum, used, quotas, told := t.rows.Copy(), t.expiry.Copy(), t.sum, t.used, slices.Clone(t.quotas), len(t.events)
+	rows, expiry, sum, used, quotas, told := t.rows.Copy(), t.expiry.copy(), t.sum, t.used, slices.Clone(t.quotas), len(t.events)
 	a := e.answer(ops)
 	if slices.ContainsFunc(a.GetReplies(), func(r *wire.KeyReply) bool { return r.GetCode() == wire.Code_BUDGET_EXCEEDED }) {
 		t.rows, t.expiry, t.sum, t.used, t.quotas, t.events = rows, expiry, sum, used, quotas, t.events[:told]
