@@ -15,7 +15,7 @@ import (
 // their size is added to the growth.
 const (
 	heapGrowthPercent = 15
-	heapGrowthBytes   = 40 << 20 // beside heapGrowthPercent and the stacks
+	heapGrowthBytes   = 40 << 20 // at least
 )
 
 // limitHeap does so from now on, unless the operator has a setting of their own.
@@ -32,7 +32,8 @@ func afterCollection(int) {
 	metrics.Read(scanned)
 	stacks := scanned[0].Value.Uint64()
 	size := max(stacks+scanned[1].Value.Uint64()+scanned[2].Value.Uint64(), 4<<20) // Go takes no heap to be smaller
-	debug.SetGCPercent(heapGrowthPercent + int((heapGrowthBytes+2*stacks)*100/size))
+	growth := max(size*heapGrowthPercent/100, heapGrowthBytes) + 2*stacks
+	debug.SetGCPercent(int(growth * 100 / size))
 	mark := new([64]byte) // small objects without pointers would share their memory
 	runtime.AddCleanup(mark, afterCollection, 0)
 }

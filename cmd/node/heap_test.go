@@ -8,15 +8,15 @@ import (
 )
 
 // TestHeapGrowth: between two collections a small heap grows by heapGrowthBytes, and a large
-// one by little more than heapGrowthPercent.
+// one by heapGrowthPercent.
 func TestHeapGrowth(t *testing.T) {
 	t.Setenv("GOGC", "")
 	t.Setenv("GOMEMLIMIT", "")
 	defer debug.SetGCPercent(debug.SetGCPercent(100))
 	limitHeap()
-	for _, live := range []int{0, 256 << 20} {
+	for _, live := range []int{0, 512 << 20} {
 		held := make([]byte, live)
-		want := heapGrowthBytes + live*heapGrowthPercent/100
+		want := max(heapGrowthBytes, live*heapGrowthPercent/100)
 		got := 0
 		for range 1000 { // collections: the share is set soon after one, not in it
 			if got = growth(); got > want*3/4 && got < want*5/4 {
