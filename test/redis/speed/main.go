@@ -1,10 +1,11 @@
 // Speed loads servers of the Redis protocol from 64 connections for some seconds, with
 // values of 300 bytes, and prints how many operations they did in a second:
 //
-//	speed set|durable|get|fill SECONDS ADDR…
+//	speed set|durable|get SECONDS ADDR…
+//	speed fill KEYS ADDR…
 //
-// durable is a SET that waits until it is on the disks of a Redis and of a replica. fill sets each
-// key once and ends then, so that get finds them.
+// durable is a SET that waits until it is on the disks of a Redis and of a replica. fill sets so many
+// keys once each. The others use the first 100,000.
 package main
 
 import (
@@ -36,17 +37,20 @@ func command(args ...string) string {
 	return b.String()
 }
 
+func key(n int) string { return "sess:" + strconv.Itoa(n) }
+
 // request returns a request for key n, and how many replies it brings.
 func request(op string, n int) (text string, replies int) {
-	key := fmt.Sprint("sess:", n%keys)
-	set := command("SET", key, strconv.Itoa(n)+value, "EX", "3600")
 	switch op {
-	case "set", "fill":
-		return set, 1
+	case "fill":
+		return command("SET", key(n), value, "EX", "3600"), 1
+	case "set":
+		return command("SET", key(n%keys), strconv.Itoa(n)+value, "EX", "3600"), 1
 	case "durable":
+		set, _ := request("set", n)
 		return set + command("WAITAOF", "1", "1", "0"), 2
 	case "get":
-		return command("GET", key), 1
+		return command("GET", key(n%keys)), 1
 	}
 	log.Fatalf("unknown operation %q: want set, durable, get or fill", op)
 	return "", 0
@@ -76,36 +80,40 @@ func skip(r *bufio.Reader) error {
 
 func main() {
 	if len(os.Args) < 4 {
-		log.Fatal("usage: speed set|durable|get|fill SECONDS ADDR…")
+		log.Fatal("usage: speed set|durable|get SECONDS ADDR… or speed fill KEYS ADDR…")
 	}
 	op, addrs := os.Args[1], os.Args[3:]
-	seconds, err := strconv.Atoi(os.Args[2])
+	amount, err := strconv.Atoi(os.Args[2])
 	if err != nil {
 		log.Fatal(err)
 	}
 	var done atomic.Int64
 	var load sync.WaitGroup
-	end := time.Now().Add(time.Duration(seconds) * time.Second)
+	begun := time.Now()
+	more := func(int) bool { return time.Since(begun) < time.Duration(amount)*time.Second }
+	if op == "fill" {
+		more = func(n int) bool { return n < amount }
+	}
 	for i := range conns {
 		load.Go(func() {
-			if err := use(addrs[i%len(addrs)], op, i, end, &done); err != nil {
+			if err := use(addrs[i%len(addrs)], op, i, more, &done); err != nil {
 				log.Fatal(err)
 			}
 		})
 	}
 	load.Wait()
-	fmt.Println(int(done.Load()) / seconds)
+	fmt.Println(int(float64(done.Load()) / time.Since(begun).Seconds()))
 }
 
-// use sends one request after the other until end.
-func use(addr, op string, first int, end time.Time, done *atomic.Int64) error {
+// use sends one request after the other while more reports true for its number.
+func use(addr, op string, first int, more func(n int) bool, done *atomic.Int64) error {
 	c, err := net.Dial("tcp", addr)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
 	r := bufio.NewReader(c)
-	for n := first; time.Now().Before(end) && (op != "fill" || n < keys); n += conns {
+	for n := first; more(n); n += conns {
 		text, replies := request(op, n)
 		if _, err := c.Write([]byte(text)); err != nil {
 			return err
