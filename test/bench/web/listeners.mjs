@@ -3,14 +3,15 @@
 // server for each. Another number may be given.
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
-import { Baton, CentrifugeServer, helper } from './peers.mjs'
+import { BareQUIC, Baton, CentrifugeServer, helper } from './peers.mjs'
 
 const listeners = process.argv[2] ?? 10000
 console.log('| | kB a listener | ms until the last has a message | µs of processor time a listener |\n|-|-|-|-|')
 for (const [peer, protocol, name] of [
   [new CentrifugeServer(), 'centrifuge', 'centrifuge'],
   [new Baton(), 'baton', 'Baton, WebSocket'],
-  [new Baton(), 'baton-quic', 'Baton, QUIC']
+  [new Baton(), 'baton-quic', 'Baton, QUIC'],
+  [new BareQUIC(), 'baton-quic', 'quic-go alone']
 ]) {
   await peer.start(1)
   try {

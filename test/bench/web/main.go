@@ -1,6 +1,7 @@
 // Web has the parts of the comparison with Socket.IO and centrifuge that are written in Go:
 //
 //	web serve ADDR             a centrifuge server
+//	web bare ADDR              a server that has nothing but quic-go
 //	web load PEER ADDR PID     10,000 WebSockets to a server of a peer: its memory for
 //	                           each of them, how many calls it echoes a second, and the
 //	                           processor time for a call
@@ -22,10 +23,12 @@ import (
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	err := fmt.Errorf("usage: %s serve ADDR | load baton|socketio|centrifuge ADDR PID | listen baton|baton-quic|centrifuge ADDR PID N", os.Args[0])
+	err := fmt.Errorf("usage: %s serve|bare ADDR | load baton|socketio|centrifuge ADDR PID | listen baton|baton-quic|centrifuge ADDR PID N", os.Args[0])
 	switch args := os.Args[1:]; {
 	case len(args) == 2 && args[0] == "serve":
 		err = serve(args[1])
+	case len(args) == 2 && args[0] == "bare":
+		err = serveBare(ctx, args[1])
 	case len(args) == 4 && args[0] == "load" && peers[args[1]].ask != nil:
 		err = measure(ctx, load, args[1:])
 	case len(args) == 5 && args[0] == "listen" && peers[args[1]].join != nil:

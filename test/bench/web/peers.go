@@ -51,7 +51,7 @@ func say(ctx context.Context, c link, kind websocket.MessageType, b []byte) ([]b
 	return b, err
 }
 
-func frame(f *wire.ClientFrame) []byte {
+func frame(f proto.Message) []byte {
 	b, err := rpcnet.AppendFrame(nil, f, wire.FrameBytesMax)
 	if err != nil {
 		panic(err) // it is small

@@ -68,6 +68,10 @@ export class CentrifugeServer extends Single {
   }
 }
 
+export class BareQUIC extends Single {
+  command(port) { return [helper, 'bare', '127.0.0.1:' + port] }
+}
+
 export class Baton {
   name = 'Baton'
   protocol = 'baton'
