@@ -5,6 +5,7 @@
 //	make build && go run ./test/strangers
 //
 // The strangers are a process of low priority: elsewhere they would have machines of their own.
+// Nodes slow them down, so the report has how many attempts were in fact made and refused.
 package main
 
 import (
@@ -45,7 +46,8 @@ var (
 	rounds  = flag.Int("rounds", 4, "how often it is quiet, and then not")
 	attack  = flag.String("attack", "", "only be the strangers, of the nodes at these addresses, until standard input ends")
 	certs   = flag.String("pki", "", "with --attack: directory with the cluster's ca.crt")
-	waiting = flag.Int("waiting", 16, "attempts without an answer at each node, at most")
+	sources = flag.Int("addresses", 50, "loopback addresses of the strangers, up to 250; each has a connection to each node")
+	waiting = flag.Int("waiting", 4, "attempts without an answer on each connection, at most")
 	resume  = flag.Bool("resume", false, "the strangers guess sessions and secrets, instead of opening sessions")
 )
 
@@ -198,7 +200,8 @@ func (m *measurement) disturb(ctx context.Context, c *cluster) error {
 	if err != nil {
 		return err
 	}
-	cmd := exec.CommandContext(ctx, "nice", "-n", "19", self, "--attack", strings.Join(c.users, ","), "--pki", c.pki, "--rate", fmt.Sprint(*rate), "--waiting", fmt.Sprint(*waiting), fmt.Sprintf("--resume=%v", *resume))
+	cmd := exec.CommandContext(ctx, "nice", "-n", "19", self, "--attack", strings.Join(c.users, ","), "--pki", c.pki, "--rate", fmt.Sprint(*rate),
+		"--addresses", fmt.Sprint(*sources), "--waiting", fmt.Sprint(*waiting), fmt.Sprintf("--resume=%v", *resume))
 	cmd.Stderr = os.Stderr
 	in, err := cmd.StdinPipe()
 	if err != nil {
@@ -227,19 +230,11 @@ func (m *measurement) disturb(ctx context.Context, c *cluster) error {
 }
 
 // beStrangers tries to open sessions without credentials, at the rate, until standard input
-// ends, and prints how often.
+// ends, and prints how often they were refused.
 func beStrangers(ctx context.Context) error {
-	conf, err := pki.LoadClient(*certs)
+	conns, err := connect(ctx)
 	if err != nil {
 		return err
-	}
-	var conns []*quic.Conn
-	for addr := range strings.SplitSeq(*attack, ",") {
-		conn, err := quic.DialAddr(ctx, addr, conf, nil)
-		if err != nil {
-			return err
-		}
-		conns = append(conns, conn)
 	}
 	fmt.Println(0)
 	ctx, stop := context.WithCancel(ctx)
@@ -247,7 +242,7 @@ func beStrangers(ctx context.Context) error {
 		_, _ = io.Copy(io.Discard, os.Stdin)
 		stop()
 	}()
-	var attempts atomic.Int64
+	var attempts, refused atomic.Int64
 	begun, g := time.Now(), errgroup.Group{}
 	for i := range len(conns) * *waiting {
 		g.Go(func() error {
@@ -257,13 +252,43 @@ func beStrangers(ctx context.Context) error {
 				if err := attempt(ctx, conns[i%len(conns)]); err != nil && ctx.Err() == nil {
 					return err
 				}
+				if ctx.Err() == nil {
+					refused.Add(1)
+				}
 			}
 			return nil
 		})
 	}
 	err = g.Wait()
-	fmt.Println(attempts.Load())
+	fmt.Println(refused.Load())
 	return err
+}
+
+// connect makes a connection from each address to each node.
+func connect(ctx context.Context) (conns []*quic.Conn, err error) {
+	conf, err := pki.LoadClient(*certs)
+	if err != nil {
+		return nil, err
+	}
+	for i := range *sources {
+		socket, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 1, byte(1+i))})
+		if err != nil {
+			return nil, err
+		}
+		from := &quic.Transport{Conn: socket}
+		for addr := range strings.SplitSeq(*attack, ",") {
+			to, err := net.ResolveUDPAddr("udp", addr)
+			if err != nil {
+				return nil, err
+			}
+			conn, err := from.Dial(ctx, to, conf, nil)
+			if err != nil {
+				return nil, err
+			}
+			conns = append(conns, conn)
+		}
+	}
+	return conns, nil
 }
 
 func attempt(ctx context.Context, conn *quic.Conn) error {
