@@ -108,7 +108,7 @@ func (s *Server) admit(ctx context.Context, info *quic.ClientInfo) (context.Cont
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := s.cfg.Clock.Now()
-	if s.closing || s.connCount >= s.cfg.ConnsMax || s.connsOf(ip) >= s.cfg.ConnsPerIPMax || !s.shakes.take(now) {
+	if s.closing || s.connCount >= s.cfg.ConnsMax || s.addresses[ip] >= s.cfg.ConnsPerIPMax || !s.shakes.take(now) {
 		s.counts.refused.Add(1)
 		return nil, errors.New("too many connections")
 	}

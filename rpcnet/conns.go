@@ -28,6 +28,7 @@ type serverConn struct {
 	// heartbeat is how long nothing is sent before its client is asked for a sign of life, 0: never.
 	heartbeat time.Duration
 	slowed    atomic.Int64 // refusals past the limit, see refusals.go
+	admitted  atomic.Bool  // a client was attached through it
 
 	secured atomic.Pointer[security] // set once the handshake is complete
 

@@ -68,7 +68,7 @@ func (s *Server) Admit(remote net.Addr) (release func(), ok bool) {
 	ip := hostOf(remote)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closing || s.connCount >= s.cfg.ConnsMax || s.connsOf(ip) >= s.cfg.ConnsPerIPMax || !s.shakes.take(s.cfg.Clock.Now()) {
+	if s.closing || s.connCount >= s.cfg.ConnsMax || s.addresses[ip] >= s.cfg.ConnsPerIPMax || !s.shakes.take(s.cfg.Clock.Now()) {
 		s.counts.refused.Add(1)
 		return nil, false
 	}
@@ -83,22 +83,9 @@ func (s *Server) Admit(remote net.Addr) (release func(), ok bool) {
 // countConn needs s.mu.
 func (s *Server) countConn(ip string, n int) {
 	s.connCount += n
-	a := s.addresses[ip]
-	if a == nil {
-		a = &address{refusals: bucket{perSecond: refusalsPerSecondMax}}
-		s.addresses[ip] = a
-	}
-	if a.conns += n; a.conns == 0 {
+	if s.addresses[ip] += n; s.addresses[ip] == 0 {
 		delete(s.addresses, ip)
 	}
-}
-
-// connsOf needs s.mu.
-func (s *Server) connsOf(ip string) int {
-	if a := s.addresses[ip]; a != nil {
-		return a.conns
-	}
-	return 0
 }
 
 func hostOf(a net.Addr) string {

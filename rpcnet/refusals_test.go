@@ -26,17 +26,21 @@ func (c *pauseClock) AfterFunc(d time.Duration, f func()) env.Timer {
 	return c.OSClock.AfterFunc(d, f)
 }
 
+func openBytes(t *testing.T, session string) []byte {
+	return clientBytes(t, &wire.ClientFrame{Kind: &wire.ClientFrame_Open{Open: &wire.OpenReq{
+		Version: wire.Version, Session: session, Secret: make([]byte, wire.SecretBytes), Nonce: make([]byte, wire.IDBytes), Instance: make([]byte, wire.IDBytes),
+	}}})
+}
+
 // TestRefusedAgainAndAgain: a client that is refused too often is served slowly, also if it
-// tries many times at once, and others from its address are not.
+// tries many times at once, and others are not.
 func TestRefusedAgainAndAgain(t *testing.T) {
 	clock := &pauseClock{}
 	cl := newFakeCluster(t, 1, func(c *ServerConfig) {
 		c.Clock = clock
 		c.Serve = func(st *Stream, _ *wire.ClientFrame) { st.Bye(wire.Code_NOT_AUTHORISED, "no") }
 	})
-	open := clientBytes(t, &wire.ClientFrame{Kind: &wire.ClientFrame_Open{Open: &wire.OpenReq{
-		Version: wire.Version, Session: "s", Secret: make([]byte, wire.SecretBytes), Nonce: make([]byte, wire.IDBytes), Instance: make([]byte, wire.IDBytes),
-	}}})
+	open := openBytes(t, "s")
 	stranger, other := rawConn(t, cl.nodes[0]), rawConn(t, cl.nodes[0])
 	try := func() {
 		if f := rawStream(t, stranger, open); len(f) != 1 || f[0].GetBye().GetCode() != wire.Code_NOT_AUTHORISED {
@@ -75,4 +79,62 @@ func TestRefusedAgainAndAgain(t *testing.T) {
 		refusals++
 		return clock.pauses.Load() >= refusals-2 // those of the last ones may be to come
 	})
+}
+
+// waitClock stands still. It reports the pauses of connections, and never ends them.
+type waitClock struct {
+	pauseClock
+	held chan time.Duration
+}
+
+func (c *waitClock) AfterFunc(d time.Duration, f func()) env.Timer {
+	if d < time.Second {
+		c.held <- d
+		d = time.Hour
+	}
+	return c.OSClock.AfterFunc(d, f)
+}
+
+// TestStrangersShareTheLimit: each further connection of strangers waits longer. One that was
+// admitted to a session does not.
+func TestStrangersShareTheLimit(t *testing.T) {
+	clock := &waitClock{held: make(chan time.Duration, 16)}
+	cl := newFakeCluster(t, 1, func(c *ServerConfig) {
+		c.Clock = clock
+		c.Serve = func(st *Stream, f *wire.ClientFrame) {
+			if f.GetOpen().GetSession() == "known" {
+				_ = st.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Attached{Attached: &wire.Attached{}}})
+				return
+			}
+			st.Bye(wire.Code_NOT_AUTHORISED, "no")
+		}
+	})
+	first := rawConn(t, cl.nodes[0])
+	for range refusalsPerSecondMax {
+		rawStream(t, first, openBytes(t, "s"))
+	}
+	pause := func(sessions ...string) time.Duration {
+		c := rawConn(t, cl.nodes[0])
+		for _, s := range sessions {
+			rawStream(t, c, openBytes(t, s))
+		}
+		// The node looks at the refusals of a connection whenever it has taken a stream.
+		next, err := c.OpenStream()
+		if err == nil {
+			_, err = next.Write([]byte{0})
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer next.Close()
+		return <-clock.held
+	}
+	for n := range time.Duration(3) {
+		if got, want := pause("s"), (n+1)*refusalPause; got != want {
+			t.Errorf("stranger %d waits for %v, want %v", n+1, got, want)
+		}
+	}
+	if got := pause("known", "s"); got != refusalPause {
+		t.Errorf("a connection that was admitted waits for %v, want %v", got, refusalPause)
+	}
 }

@@ -35,14 +35,16 @@ type Server struct {
 	singles sharedWriter   // for connections of one stream
 
 	handshakes atomic.Int64
+	strangers  atomic.Int64 // connections that wait, see refusals.go
 	counts     serverCounts
 
 	mu         sync.Mutex
 	closing    bool
 	nextConnID uint64
-	addresses  map[string]*address // by IP
+	addresses  map[string]int // connections by IP
 	connCount  int
 	shakes     bucket
+	refusals   bucket
 	places     places
 	streams    map[*Stream]struct{}
 	conns      map[uint64]*serverConn
@@ -59,9 +61,10 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 	}
 	s := &Server{
 		cfg: cfg, log: cfg.Log,
-		addresses: map[string]*address{}, streams: map[*Stream]struct{}{}, conns: map[uint64]*serverConn{},
+		addresses: map[string]int{}, streams: map[*Stream]struct{}{}, conns: map[uint64]*serverConn{},
 		idle: make(chan struct{}), shakes: bucket{perSecond: float64(cfg.HandshakesPerSecondMax)}, places: places{max: cfg.HandshakesWaitingMax},
 	}
+	s.refusals.perSecond = refusalsPerSecondMax
 	s.singles.workers = &s.workers
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.tr = CarrierOf(cfg.Network).Muxer(cfg.Packet, MuxerOptions{

@@ -105,6 +105,9 @@ func (st *Stream) recvRaw() ([]byte, error) {
 // client is not reading: the stream is reset with OVERLOADED, and that is the
 // error.
 func (st *Stream) Send(f *wire.ServerFrame) error {
+	if f.GetAttached() != nil {
+		st.conn.admitted.Store(true)
+	}
 	last := isLast(f)
 	if last {
 		st.mu.Lock()
