@@ -10,6 +10,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"log"
 	"math/rand/v2"
 	"net"
@@ -164,6 +165,9 @@ func startNodes(dir string) (users []string, processes map[string]*exec.Cmd, err
 		join := append([]string{mgmt[i]}, mgmt...)
 		p := exec.Command(os.Args[0], "node", name, users[i], strings.Join(join, ","), dir)
 		p.Stderr = os.Stderr
+		if _, err := p.StdinPipe(); err != nil { // see runNode
+			return nil, processes, err
+		}
 		if err := p.Start(); err != nil {
 			return nil, processes, err
 		}
@@ -172,7 +176,12 @@ func startNodes(dir string) (users []string, processes map[string]*exec.Cmd, err
 	return users, processes, nil
 }
 
+// runNode runs a node until its standard input ends, as it does when the example is killed.
 func runNode(ctx context.Context, name, user string, mgmt []string, dir string) error {
+	go func() {
+		_, _ = io.Copy(io.Discard, os.Stdin)
+		os.Exit(1)
+	}()
 	return server.Run(ctx, server.Config{
 		Name: name, Data: filepath.Join(dir, name), PKI: filepath.Join(dir, "pki"), UserAddr: user, MgmtAddr: mgmt[0],
 		Join: mgmt[1:], Expect: nodes, Profile: "local", Mux: application(), Authorize: server.Anyone,
