@@ -138,7 +138,7 @@ func client(c *conn, args [][]byte) (*task, error) {
 			return nil, errNoPerm
 		}
 		list := c.s.list()
-		return say(func(w *writer) { w.text(list) })
+		return &task{size: len(list), reply: func(w *writer, _ []*wire.KeyReply) { w.text(list) }}, nil
 	case "maint_notifications":
 		return maintenance(c, args)
 	case "no-evict", "no-touch":
@@ -148,11 +148,12 @@ func client(c *conn, args [][]byte) (*task, error) {
 	return sayOK()
 }
 
-// describe sets what the client says of itself, which CLIENT LIST shows to others.
+// describe sets what the client says of itself, which CLIENT LIST shows to others. It keeps
+// the first 256 bytes.
 func (c *conn) describe(what *string, b []byte) {
 	c.self.Lock()
 	defer c.self.Unlock()
-	*what = strings.ReplaceAll(clean(b), " ", "_")
+	*what = strings.ReplaceAll(clean(b[:min(len(b), 256)]), " ", "_")
 }
 
 // list has a line for each connection, as CLIENT LIST returns it.

@@ -203,13 +203,14 @@ func (s *Server) task(c *conn, args [][]byte) *task {
 	default:
 		var t *task
 		if t, err = cmd.parse(c, args); err == nil {
+			t.size += commandBytes(args)
 			err = t.checkSize()
 		}
 		switch {
 		case err != nil:
 		case c.multi == nil || cmd.immediate:
 			return t
-		case len(c.multi) < queuedMax && c.queuedBytes+t.bytes <= opsBytesMax:
+		case len(c.multi) < queuedMax && c.queuedBytes+max(t.bytes, t.size) <= opsBytesMax:
 			return c.enqueue(t)
 		default:
 			err = refusal("ERR too many commands after MULTI")

@@ -27,14 +27,19 @@ type conn struct {
 	open  atomic.Int32 // tasks of the wave without an answer
 	late  *time.Timer  // since when answers are overdue
 	lost  bool         // the cluster did not answer in time
-	held  int          // bytes of large commands, as the server counts them
 	since time.Time    // when it connected
+
+	// held is the memory of the connection in bytes; see memory.go. input and output are parts of
+	// it, and c.mu guards output. answers is what the last call of execute has brought.
+	held, answers atomic.Int64
+	input, output int
 
 	authenticated bool
 	prefix        string // that the user's keys must have
 	resp3         bool
 	multi         []*task       // nil: no MULTI is open
 	watched       []*wire.KeyOp // what the next transaction expects of keys; see watch
+	watchedBytes  int           // of watched
 	queuedBytes   int           // of multi
 	spoilt        bool          // a command after MULTI was refused
 
@@ -98,6 +103,8 @@ const (
 	strangerTime = 30 * time.Second
 )
 
+const errHeld = "OOM too many large commands at once: try again"
+
 // take handles input. It reports false if the connection is over.
 func (c *conn) take(b []byte) bool {
 	c.mu.Lock()
@@ -109,8 +116,8 @@ func (c *conn) take(b []byte) bool {
 	c.mu.Unlock()
 	c.in.trusted = c.authenticated
 	c.in.feed(b)
-	if !c.hold() {
-		c.refuse("OOM too many large commands at once: try again")
+	if !c.holdInput() {
+		c.refuse(errHeld)
 		return false
 	}
 	for {
@@ -134,7 +141,7 @@ func (c *conn) take(b []byte) bool {
 		if c.wave.join(t) {
 			continue
 		}
-		if !c.wave.admits(t) && !c.flush() {
+		if !c.keep(t, t.size) || !c.wave.admits(t) && !c.flush() {
 			return false
 		}
 		c.wave.tasks = append(c.wave.tasks, t)
@@ -143,7 +150,7 @@ func (c *conn) take(b []byte) bool {
 			return false
 		}
 	}
-	return c.flush() && c.rest()
+	return c.flush() && c.holdInput() && c.rest()
 }
 
 // get answers a GET from memory. Most commands of session stores are GETs, and a task costs more
@@ -165,21 +172,6 @@ func (c *conn) get(args [][]byte) bool {
 	return ok
 }
 
-// hold counts the connection's buffer against what all may take for large commands.
-func (c *conn) hold() bool {
-	now := 0
-	if n := cap(c.in.buf); n > bufferKeepBytes {
-		now = n
-	}
-	if now == c.held {
-		return true
-	}
-	total := c.s.held.Add(int64(now - c.held))
-	grown := now > c.held
-	c.held = now
-	return !grown || total <= c.s.cfg.LargeBytesMax
-}
-
 // refuse sends a last error.
 func (c *conn) refuse(text string) {
 	c.mu.Lock()
@@ -195,23 +187,28 @@ func (c *conn) flush() bool {
 	if len(tasks) == 0 {
 		return true
 	}
-	if tasks[0].run == nil {
-		c.execute(tasks)
+	for _, t := range tasks {
+		t.place()
 	}
+	c.execute(tasks)
 	c.in.trim() // before the replies: idle clients leave the room to others
-	c.hold()
+	good := c.holdInput()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	good, sent := true, 0
-	for _, t := range tasks {
-		c.out.resp3 = t.resp3
-		good = c.answer(t)
-		if n := len(c.out.b); good && n > sendBytes {
-			t.answer, sent = nil, sent+n
-			good = c.send()
+	sent := 0
+	for i := 0; good && i < len(tasks); i++ {
+		t := tasks[i]
+		if !c.lost && t.waits() { // a read that there was no room for
+			c.execute(tasks[i:min(i+readsAgainMax, len(tasks))])
 		}
-		if !good {
-			break
+		c.out.resp3 = t.resp3
+		if good = c.answer(t); !c.lost {
+			t.answer = nil
+		}
+		c.release(t)
+		if n := len(c.out.b); good && n > sendBytes {
+			sent += n
+			good = c.send()
 		}
 	}
 	next := c.wave.next(sent + len(c.out.b))
@@ -223,13 +220,20 @@ func (c *conn) flush() bool {
 	}
 	clear(tasks)
 	c.wave = next
-	return good && !c.closing && !c.lost
+	return good && !c.closing && !c.lost && !c.evicted()
 }
+
+// readsAgainMax is how many reads of a wave are asked for at one time after their answers were too
+// large.
+const readsAgainMax = 8
 
 // answer writes a task's reply. c.mu is held.
 func (c *conn) answer(t *task) bool {
 	if t.run != nil {
-		t.err = t.run(c, &c.out)
+		before := len(c.out.b)
+		if t.err = t.run(c, &c.out); t.err != nil {
+			c.out.b = c.out.b[:before]
+		}
 	}
 	if c.lost = c.lost || t.err == errLate; c.lost { // answers may come at this moment
 		c.out.err(string(errNoMajority))
@@ -241,14 +245,21 @@ func (c *conn) answer(t *task) bool {
 	if t.err == nil {
 		return true
 	}
+	if why, ok := t.err.(refusal); ok {
+		c.out.err(string(why))
+		return true
+	}
 	code := wire.CodeOf(t.err)
-	if t.agent && code != wire.Code_SHUTTING_DOWN {
+	if t.agent && code != wire.Code_SHUTTING_DOWN && t.err != error(errEvicted) {
 		c.out.err(agentError + code.Label())
 		return true
 	}
 	why := errNoPerm
 	switch code {
 	case wire.Code_NOT_AUTHORISED:
+		if t.start != nil || t.publishes() && (t.joins || len(t.ops) == 1) {
+			why = errNoChannel
+		}
 	case wire.Code_FRAME_TOO_LARGE, wire.Code_BAD_REQUEST:
 		why = errCommandSize
 	default:
@@ -262,45 +273,64 @@ func (c *conn) answer(t *task) bool {
 	return true
 }
 
-// execute starts the tasks and waits for their answers.
+// execute starts the tasks that need an answer, and waits for them. Once the answers are larger than
+// waveBytes, reads but the first are left without one.
 func (c *conn) execute(tasks []*task) {
-	count := int32(0)
-	for _, t := range tasks {
-		if t.prefix != "" && !t.permitted() {
-			t.err = wire.Errorf(wire.Code_NOT_AUTHORISED, "the user may not use these keys")
-		} else if t.ops = t.db.place(t.ops); t.raw == nil && len(t.ops) > 0 && !t.writes() {
-			t.answer = c.s.cfg.Backend.Read(t.ops)
+	c.answers.Store(0)
+	c.open.Store(1)
+	for i, t := range tasks {
+		optional := i > 0 && t.reads()
+		if !t.waits() || optional && c.answers.Load() > waveBytes {
+			continue
 		}
-		if t.waits() {
-			count++
+		if t.reads() {
+			if a := c.s.cfg.Backend.Read(t.ops); a != nil {
+				c.receive(t, a, nil, false)
+				continue
+			}
 		}
-	}
-	if count == 0 {
-		return
-	}
-	c.open.Store(count)
-	for _, t := range tasks {
-		done := func(a *wire.KeyAnswer, err error) {
-			t.answer, t.err = a, err
+		c.open.Add(1)
+		c.start(t, func(a *wire.KeyAnswer, err error) {
+			c.receive(t, a, err, optional)
 			if c.open.Add(-1) == 0 {
 				c.wake <- struct{}{}
 			}
-		}
-		switch {
-		case !t.waits():
-		case t.start != nil:
-			t.start(done)
-		case t.script != nil:
-			t.script.start(done)
-		case t.raw != nil:
-			c.s.cfg.Backend.Write(t.raw, done)
-		case t.writes():
-			c.s.writer.write(t.ops, done)
-		default:
-			c.s.cfg.Backend.Query(&wire.KeyQuery{Ops: t.ops}, done)
-		}
+		})
 	}
-	c.await(tasks[0].agent)
+	if c.open.Add(-1) > 0 {
+		c.await(tasks[0].agent)
+	}
+}
+
+func (c *conn) start(t *task, done func(*wire.KeyAnswer, error)) {
+	switch {
+	case t.start != nil:
+		t.start(done)
+	case t.script != nil:
+		t.script.keep = func(n int) bool { return c.keep(t, n) }
+		t.script.start(done)
+	case t.raw != nil:
+		c.s.cfg.Backend.Write(t.raw, done)
+	case t.writes():
+		c.s.writer.write(t.ops, done)
+	default:
+		c.s.cfg.Backend.Query(&wire.KeyQuery{Ops: t.ops}, done)
+	}
+}
+
+// receive gives a task its answer, on any goroutine. It drops an optional one if there is no room.
+func (c *conn) receive(t *task, a *wire.KeyAnswer, err error, optional bool) {
+	if a == nil && err == nil {
+		a = &wire.KeyAnswer{} // a task without either would be started again
+	}
+	n := repliesBytes(a.GetReplies())
+	switch before := c.answers.Add(int64(n)) - int64(n); {
+	case err == nil && optional && before > waveBytes:
+	case c.keep(t, n):
+		t.answer, t.err = a, err
+	default:
+		t.err = errEvicted
+	}
 }
 
 // await returns when all answers are there, or when the cluster is lost: then it has not
@@ -324,9 +354,21 @@ func (c *conn) await(agent bool) {
 	}
 }
 
-// do runs one step of a command that takes several.
+// stepsBytesMax bounds the reply to a command that takes several steps.
+const stepsBytesMax = 128 << 20
+
+// do runs one step of a command that takes several. The command keeps what it needs of earlier
+// steps in its reply. c.mu is held.
 func (c *conn) do(ops []*wire.KeyOp) ([]*wire.KeyReply, error) {
+	switch {
+	case len(c.out.b) > stepsBytesMax:
+		return nil, refusal("ERR the reply is too large: use SCAN, and ask for fewer keys at a time")
+	case !c.holdOutput():
+		return nil, errEvicted
+	}
 	t := &task{ops: ops, prefix: c.wave.tasks[0].prefix, db: c.wave.tasks[0].db}
+	defer c.release(t)
+	t.place()
 	if c.execute([]*task{t}); c.lost {
 		return nil, errNoMajority
 	}
@@ -348,6 +390,9 @@ func (c *conn) send() bool {
 	if len(c.out.b) == 0 {
 		return true
 	}
+	if !c.holdOutput() && c.output > 0 { // a last error may still go
+		return false
+	}
 	if now := time.Now(); c.writeBy.Sub(now) < writeTime/2 {
 		c.writeBy = now.Add(writeTime)
 		_ = c.SetWriteDeadline(c.writeBy)
@@ -355,6 +400,7 @@ func (c *conn) send() bool {
 	_, err := c.Write(c.out.b)
 	if c.out.b = c.out.b[:0]; cap(c.out.b) > bufferKeepBytes {
 		c.out.b = nil
+		c.holdOutput()
 	}
 	return err == nil
 }

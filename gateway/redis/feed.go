@@ -105,7 +105,11 @@ func (f *feed) next(n int) (list []message, grown <-chan struct{}, ok bool) {
 		return nil, nil, false
 	}
 	if list = f.messages[n-f.first:]; len(list) > 0 {
-		return slices.Clone(list[:min(len(list), feedAtOnce)]), nil, true
+		count, bytes := 0, 0
+		for ; count < min(len(list), feedAtOnce) && bytes < sendBytes; count++ {
+			bytes += list[count].size() // a client that does not read keeps them in memory
+		}
+		return slices.Clone(list[:count]), nil, true
 	}
 	if f.grown == nil {
 		f.grown = make(chan struct{})

@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"iter"
 	"math"
 	"slices"
 	"strconv"
@@ -121,20 +122,20 @@ func getrange(_ *conn, a [][]byte) (*task, error) {
 }
 
 func mget(_ *conn, a [][]byte) (*task, error) {
-	return perKey(opGet, a[1:], func(w *writer, r []*wire.KeyReply) {
-		for _, one := range r {
-			if code := one.GetCode(); code != wire.Code_OK && code != wire.Code_BAD_REQUEST {
-				w.result(one, value) // it is not known whether the key is there
+	return perKey(opGet, a[1:], func(w *writer, answers iter.Seq[*wire.KeyReply]) {
+		before := len(w.b)
+		w.array(len(a) - 1)
+		for one := range answers {
+			switch one.GetCode() {
+			case wire.Code_OK:
+				value(w, one)
+			case wire.Code_BAD_REQUEST: // another type is as good as absent
+				w.null()
+			default: // it is not known whether the key is there
+				w.b = w.b[:before]
+				w.result(one, value)
 				return
 			}
-		}
-		w.array(len(r))
-		for _, one := range r {
-			if one.GetCode() != wire.Code_OK { // another type is as good as absent
-				w.null()
-				continue
-			}
-			value(w, one)
 		}
 	}), nil
 }
@@ -142,9 +143,9 @@ func mget(_ *conn, a [][]byte) (*task, error) {
 // each runs one operation on each key and adds up the answers.
 func each(kind wire.KeyOpKind) func(*conn, [][]byte) (*task, error) {
 	return func(_ *conn, a [][]byte) (*task, error) {
-		return perKey(kind, a[1:], func(w *writer, r []*wire.KeyReply) {
+		return perKey(kind, a[1:], func(w *writer, answers iter.Seq[*wire.KeyReply]) {
 			sum := int64(0)
-			for _, one := range r {
+			for one := range answers {
 				sum += one.GetNumber()
 			}
 			w.number(sum)
@@ -156,28 +157,32 @@ func each(kind wire.KeyOpKind) func(*conn, [][]byte) (*task, error) {
 // a session store lists or clears all sessions, go in several steps.
 const keysAtOnceMax = 512
 
-func perKey(kind wire.KeyOpKind, keys [][]byte, reply func(*writer, []*wire.KeyReply)) *task {
-	ops := make([]*wire.KeyOp, len(keys))
-	for i, k := range keys {
-		if len(k) > wire.KeyBytesMax {
-			return failed(errKeySize)
+// perKey returns a task with one operation for each key. The answers of one step at a time are in
+// memory.
+func perKey(kind wire.KeyOpKind, keys [][]byte, reply func(*writer, iter.Seq[*wire.KeyReply])) *task {
+	if slices.ContainsFunc(keys, func(k []byte) bool { return len(k) > wire.KeyBytesMax }) {
+		return failed(errKeySize)
+	}
+	opsFor := func(keys [][]byte) []*wire.KeyOp {
+		ops := make([]*wire.KeyOp, len(keys))
+		for i, k := range keys {
+			ops[i] = &wire.KeyOp{Kind: kind, Key: k}
 		}
-		ops[i] = &wire.KeyOp{Kind: kind, Key: k}
+		return ops
 	}
-	if len(ops) <= keysAtOnceMax {
-		return &task{ops: ops, reply: reply}
+	if len(keys) <= keysAtOnceMax {
+		return &task{ops: opsFor(keys), reply: func(w *writer, r []*wire.KeyReply) { reply(w, slices.Values(r)) }}
 	}
-	return &task{run: func(c *conn, w *writer) error {
-		all := make([]*wire.KeyReply, 0, len(ops))
-		for some := range slices.Chunk(ops, keysAtOnceMax) {
-			r, err := c.do(some)
-			if err != nil {
-				return err
+	return &task{run: func(c *conn, w *writer) (err error) {
+		reply(w, func(yield func(*wire.KeyReply) bool) {
+			for some := range slices.Chunk(keys, keysAtOnceMax) {
+				var r []*wire.KeyReply
+				if r, err = c.do(opsFor(some)); err != nil || slices.ContainsFunc(r, func(one *wire.KeyReply) bool { return !yield(one) }) {
+					return
+				}
 			}
-			all = append(all, r...)
-		}
-		reply(w, all)
-		return nil
+		})
+		return err
 	}}
 }
 

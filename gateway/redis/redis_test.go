@@ -192,6 +192,10 @@ func dial(t *testing.T, addr string) *peer {
 	if err != nil {
 		t.Fatal(err)
 	}
+	return newPeer(t, c)
+}
+
+func newPeer(t *testing.T, c net.Conn) *peer {
 	t.Cleanup(func() { _ = c.Close() })
 	_ = c.SetDeadline(time.Now().Add(time.Minute)) // a hang's limit
 	return &peer{t, c, bufio.NewReader(c)}
@@ -1038,7 +1042,7 @@ func TestLargeCommands(t *testing.T) {
 
 // Connections of a pool are idle most of the time. Their last commands take no room from others.
 func TestIdleClientsHoldNoMemory(t *testing.T) {
-	s, addr := start(t, Config{Backend: newMemory(), LargeBytesMax: 1 << 20})
+	s, addr := start(t, Config{Backend: newMemory(), HeldBytesMax: 1 << 20})
 	set := "SET k " + strings.Repeat("v", 300<<10) + " => +OK"
 	for range 10 {
 		dial(t, addr).talk(set)

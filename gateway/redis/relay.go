@@ -229,8 +229,7 @@ func (r *relay) reach(place []byte) {
 func (r *relay) pass(parts []reply) bool {
 	r.s.c.mu.Lock()
 	defer r.s.c.mu.Unlock()
-	r.s.write(&message{channel: string(parts[1].text), text: string(parts[2].text)})
-	return r.s.c.send()
+	return r.s.write(&message{channel: string(parts[1].text), text: string(parts[2].text)}) && r.s.c.send()
 }
 
 // confirmed answers the client once the node has confirmed all. It returns behind the reply, so that the

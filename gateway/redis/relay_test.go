@@ -42,7 +42,7 @@ func TestARefusedChannelLeavesTheOthers(t *testing.T) {
 	r.wanted[subscription{"subscribe", "other"}] = false // as if the client had asked meanwhile
 	_ = r.link.Close()
 	r.mu.Unlock()
-	c.talk("SUBSCRIBE else => -NOPERM No permissions to access a key")
+	c.talk("SUBSCRIBE else => -NOPERM No permissions to access a channel")
 	d.talk("PUBLISH shop:a text => :1")
 	if got := c.read(); got != "*[message shop:a text]" {
 		t.Error(got)

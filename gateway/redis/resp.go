@@ -11,7 +11,7 @@ const (
 	argumentsMax    = 1 << 20
 	commandBytesMax = 16 << 20 // a list of all keys, for example
 	inlineBytesMax  = 64 << 10
-	// Before a client has authenticated, as Redis has it.
+	// Before a client has authenticated. Redis allows as many bytes for each argument.
 	strangerArgumentsMax = 10
 	strangerBytesMax     = 16 << 10
 )
@@ -105,7 +105,7 @@ func (p *parser) argument() (ok bool, err error) {
 	switch {
 	case n < 0 || n > commandBytesMax-(p.at-p.from):
 		return false, protocolError("invalid bulk length")
-	case n > strangerBytesMax && !p.trusted:
+	case n > strangerBytesMax-(p.at-p.from) && !p.trusted:
 		return false, protocolError("unauthenticated bulk length")
 	case len(p.buf) < p.at+n+2:
 		p.at = start // its length is a few bytes to read again

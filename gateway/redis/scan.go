@@ -87,15 +87,11 @@ func (c *conn) ofType(keys []*wire.KeyReply, kind string) ([]*wire.KeyReply, err
 	return found, nil
 }
 
-// keysBytesMax bounds the answer to KEYS.
-const keysBytesMax = 256 << 20
-
 // keys scans in pieces, so that it holds up nothing else.
 func keys(_ *conn, a [][]byte) (*task, error) {
 	return &task{run: func(c *conn, w *writer) error {
 		op := &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_SCAN, Args: a[1:2], Flags: math.MaxInt32}
-		var found []*wire.KeyReply
-		bytes := 0
+		before, count := len(w.b), 0
 		for {
 			list, err := c.do([]*wire.KeyOp{op})
 			if err != nil {
@@ -103,19 +99,17 @@ func keys(_ *conn, a [][]byte) (*task, error) {
 			}
 			r := list[0]
 			for _, k := range r.GetItems() {
-				bytes += len(k.GetValue())
+				w.bulk(k.GetValue())
+				count++
 			}
-			if bytes > keysBytesMax {
-				w.err("ERR too many keys for one answer: use SCAN")
-				return nil
-			}
-			found = append(found, r.GetItems()...)
 			if r.GetNumber() == 0 {
 				break
 			}
 			op = &wire.KeyOp{Kind: op.GetKind(), Args: op.GetArgs(), Flags: op.GetFlags(), Number: r.GetNumber()}
 		}
-		values(w, &wire.KeyReply{Items: found})
+		var head writer
+		head.array(count)
+		w.b = slices.Insert(w.b, before, head.b...)
 		return nil
 	}}, nil
 }

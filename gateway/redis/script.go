@@ -129,7 +129,7 @@ func eval(c *conn, a [][]byte) (*task, error) {
 		return ask(&wire.KeyOp{Kind: opDeleteIf, Key: keys[0], Args: args[:1]}, number)
 	}
 	placed := c.db.names(keys)
-	call := &scriptCall{s: c.s, script: s, lane: c.s.scripts.lane(placed), db: c.db, prefix: c.prefix, keys: keys, placed: placed, args: args}
+	call := &scriptCall{s: c.s, script: s, lane: c.s.scripts.lane(placed), db: c.db, resp3: c.resp3, prefix: c.prefix, keys: keys, placed: placed, args: args}
 	return &task{ops: keyspace.Records(keys), script: call, reply: func(w *writer, _ []*wire.KeyReply) { call.reply(w) }}, nil
 }
 
@@ -140,6 +140,7 @@ type scriptCall struct {
 	transaction func(*keyspace.Draft) // in place of script
 	lane        *scriptLane
 	db          database
+	resp3       bool
 	prefix      string // of the user
 	keys, args  [][]byte
 	placed      [][]byte // keys, as the cluster has them
@@ -147,11 +148,25 @@ type scriptCall struct {
 	from, to    int // of the draft's writes
 	taken       int // see take
 	reply       func(*writer)
+	keep        func(bytes int) bool // if set, counts the reply and reports whether there is room
+	kept        int                  // what keep has counted
 	done        func(*wire.KeyAnswer, error)
 	until       time.Time // its client waits no longer
 }
 
 func (s *scriptCall) fail(text string) { s.reply = func(w *writer) { w.err(clean([]byte(text))) } }
+
+// answer sets the reply to b, if there is room for it.
+func (s *scriptCall) answer(b []byte) {
+	more := len(b) - s.kept // than at the attempt before
+	if s.kept = len(b); s.keep != nil && !s.keep(more) {
+		s.fail(errResultSize)
+		return
+	}
+	s.reply = func(w *writer) { w.b = append(w.b, b...) }
+}
+
+const errResultSize = "ERR the script's result is too large"
 
 // refused makes the cluster's refusal of an operation the reply. It reports whether there is
 // one.
@@ -169,6 +184,7 @@ func (s *scriptCall) refused(replies []*wire.KeyReply) bool {
 // what it did until then.
 func (s *scriptCall) try(d *keyspace.Draft) {
 	defer func() {
+		s.draft = nil // the reply may have to wait for its client
 		if p := recover(); p != nil {
 			s.s.cfg.Log.Error("a script panicked", "panic", p, "stack", string(debug.Stack()))
 			s.fail("ERR the script failed in an unexpected way")
@@ -182,17 +198,18 @@ func (s *scriptCall) try(d *keyspace.Draft) {
 	}
 	v, err := s.script.Run(s.globals())
 	s.to = d.Len()
-	switch {
+	switch w := (&writer{resp3: s.resp3}); {
 	case err != nil:
 		text := err.Error()
 		if _, raised := err.(*lua.Error).Value.(*lua.Table); !raised { // else it has a code already
 			text = "ERR " + text
 		}
-		s.fail(text)
-	case !(&writer{}).lua(v, 0):
-		s.fail("ERR the script's result is too large")
+		w.err(clean([]byte(text)))
+		s.answer(w.b)
+	case !w.lua(v, 0):
+		s.fail(errResultSize)
 	default:
-		s.reply = func(w *writer) { w.lua(v, 0) }
+		s.answer(w.b)
 	}
 }
 

@@ -25,9 +25,9 @@ type Config struct {
 	// ClientsMax bounds the connections; default 10,000. One user with a prefix has three
 	// quarters of them at most.
 	ClientsMax int
-	// LargeBytesMax bounds what all connections hold for commands above 64 KiB;
-	// default 256 MiB.
-	LargeBytesMax int64
+	// HeldBytesMax bounds the memory that all connections hold for commands, replies and
+	// subscriptions, beyond 64 KiB each; default 256 MiB. Past it the one with the most is closed.
+	HeldBytesMax int64
 	// Patience is how long a command waits for the cluster before its client gets an error;
 	// default one minute. An error makes Django log its user out, and other applications fail
 	// the request. So it comes when web servers and proxies have given the request up.
@@ -51,7 +51,7 @@ func (c *Config) open() bool { return c.Password == "" && c.Login == nil }
 type Server struct {
 	cfg    Config
 	writer numbered
-	held   atomic.Int64
+	held   atomic.Int64 // see memory.go
 	ids    atomic.Int64
 	// refused counts the clients that were too many.
 	refused atomic.Uint64
@@ -87,8 +87,8 @@ func New(cfg Config) *Server {
 	if cfg.ClientsMax == 0 {
 		cfg.ClientsMax = 10_000
 	}
-	if cfg.LargeBytesMax == 0 {
-		cfg.LargeBytesMax = 256 << 20
+	if cfg.HeldBytesMax == 0 {
+		cfg.HeldBytesMax = 256 << 20
 	}
 	if cfg.Patience == 0 {
 		cfg.Patience = time.Minute
@@ -163,8 +163,8 @@ func (s *Server) join(nc net.Conn) {
 func (s *Server) leave(c *conn) {
 	_ = c.Close()
 	c.sub.end()
-	s.held.Add(-int64(c.held))
 	s.mu.Lock()
+	c.count(evictedMark) // answers may still come
 	delete(s.conns, c)
 	s.move(c.prefix, "")
 	s.mu.Unlock()

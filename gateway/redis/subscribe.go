@@ -146,6 +146,7 @@ func subscribe(c *conn, a [][]byte) (*task, error) {
 			if set := s.sets[kind]; !set[string(name)] {
 				set[string(name)] = true
 				c.s.audience.add(kind, string(name), 1)
+				c.charge(subscriptionBytes + 2*len(name))
 			}
 			w.changed(kind, name, s.countOf(kind))
 		}
@@ -188,6 +189,7 @@ func unsubscribe(c *conn, a [][]byte) (*task, error) {
 			if set[string(name)] {
 				delete(set, string(name))
 				c.s.audience.add(undone, string(name), -1)
+				c.charge(-subscriptionBytes - 2*len(name))
 			}
 			w.changed(kind, name, c.sub.countOf(undone))
 		}
@@ -264,6 +266,7 @@ func pubsub(c *conn, a [][]byte) (*task, error) {
 	}
 	return &task{
 		start: func(done func(*wire.KeyAnswer, error)) { go func() { done(&wire.KeyAnswer{}, ask()) }() },
+		after: func(*conn) {}, // one at a time: the answer may be large
 		reply: func(w *writer, _ []*wire.KeyReply) {
 			w.array(len(answer.items))
 			for _, item := range answer.items {

@@ -47,9 +47,8 @@ func TestShardedChannels(t *testing.T) {
 	_, node := startNode(t, m, Config{Login: func(user, _ string) (string, error) { return user + ":", nil }})
 	_, agent := startAgent(t, Remote{Addr: node, User: "a", Password: "x"})
 	for _, addr := range []string{node, agent} {
-		c, d, refused := dial(t, addr), dial(t, addr), errNoPerm
+		c, d := dial(t, addr), dial(t, addr)
 		if addr == node {
-			refused = errNoChannel
 			c.talk("AUTH a x => +OK")
 			d.talk("AUTH a x => +OK")
 		}
@@ -58,7 +57,7 @@ SUBSCRIBE a:1 => *[subscribe a:1 :1]
 PSUBSCRIBE a:* => *[psubscribe a:* :2]
 SSUBSCRIBE a:1 => *[ssubscribe a:1 :1]
 SSUBSCRIBE a:2 => *[ssubscribe a:2 :2]`)
-		d.talk(fmt.Sprintf("SSUBSCRIBE b:1 => -%s\nPUBSUB CHANNELS => -%[1]s\nSPUBLISH b:1 x => -%s", refused, errNoPerm))
+		d.talk(fmt.Sprintf("SSUBSCRIBE b:1 => -%s\nPUBSUB CHANNELS => -%[1]s\nSPUBLISH b:1 x => -%[1]s", errNoChannel))
 		d.talk(`
 SPUBLISH a:1 sharded => :1
 PUBLISH a:1 plain => :2
@@ -100,7 +99,7 @@ PSUBSCRIBE __keyevent@*__:del => *[psubscribe __keyevent@*__:del :2]`)
 	d.talk(`
 AUTH shop pw => +OK
 SUBSCRIBE news => -NOPERM No permissions to access a channel
-PUBLISH news x => -NOPERM No permissions to access a key
+PUBLISH news x => -NOPERM No permissions to access a channel
 SUBSCRIBE shop:news => *[subscribe shop:news :1]
 PSUBSCRIBE __keyevent@* => *[psubscribe __keyevent@* :2]`)
 	w := dial(t, addr)
@@ -384,7 +383,7 @@ EXEC`) {
 func TestEachRefusedMessageHasAReply(t *testing.T) {
 	_, node := startNode(t, newMemory(), Config{Login: func(string, string) (string, error) { return "shop:", nil }})
 	_, agent := startAgent(t, Remote{Addr: node, User: "shop", Password: "x"})
-	refused := "-" + string(errNoPerm)
+	refused := "-" + string(errNoChannel)
 	for addr, permitted := range map[string]string{node: ":0", agent: refused} {
 		c := dial(t, addr)
 		if addr == node {

@@ -88,8 +88,7 @@ func (s *subscriber) deliver(list []message) bool {
 		if m.at <= s.after || !s.hears(&m) {
 			continue
 		}
-		s.write(&m)
-		if len(s.c.out.b) > sendBytes && !s.c.send() {
+		if !s.write(&m) {
 			return false
 		}
 	}
@@ -113,8 +112,9 @@ func (s *subscriber) hears(m *message) bool {
 }
 
 // write writes a message, once for each subscription that it meets. An agent gets it once, with its
-// place, and does the same for its client: if the agent had a part of it, it could not go on.
-func (s *subscriber) write(m *message) {
+// place, and does the same for its client: if the agent had a part of it, it could not go on. It reports
+// false if the connection is over.
+func (s *subscriber) write(m *message) bool {
 	var copies [][]string
 	if s.sets["subscribe"][m.channel] {
 		copies = append(copies, []string{"message", m.channel, m.text})
@@ -137,7 +137,11 @@ func (s *subscriber) write(m *message) {
 		for _, p := range parts {
 			w.text(p)
 		}
+		if len(w.b) > sendBytes && !s.c.send() {
+			return false
+		}
 	}
+	return true
 }
 
 // end is called when the connection is over.

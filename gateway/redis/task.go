@@ -3,6 +3,7 @@ package redis
 import (
 	"bytes"
 	"slices"
+	"sync/atomic"
 
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -25,7 +26,9 @@ type task struct {
 	// after runs once the reply is written.
 	after func(*conn)
 
-	bytes  int // of ops; see checkSize
+	bytes  int          // of ops; see checkSize
+	size   int          // of the command, and of what else its reply is made of
+	held   atomic.Int64 // see conn.keep
 	resp3  bool
 	prefix string // that the user's keys have
 	db     database
@@ -43,6 +46,9 @@ func (t *task) writes() bool {
 	}
 	return t.raw != nil || t.script != nil
 }
+
+// reads reports whether the task only reads keys, so that it may do so later, or again.
+func (t *task) reads() bool { return len(t.ops) > 0 && !t.writes() }
 
 // publishes reports whether the task is known to publish messages.
 func (t *task) publishes() bool {
@@ -69,6 +75,15 @@ func (t *task) permitted() bool {
 		}
 		return slices.ContainsFunc(names, func(name []byte) bool { return !bytes.HasPrefix(name, []byte(t.prefix)) })
 	})
+}
+
+// place gives the task's keys the names that they have in the cluster, or refuses the task.
+func (t *task) place() {
+	if t.prefix != "" && !t.permitted() {
+		t.err = wire.Errorf(wire.Code_NOT_AUTHORISED, "the user may not use these keys")
+		return
+	}
+	t.ops = t.db.place(t.ops)
 }
 
 // replies returns the cluster's answers, with the names of keys that the client knows.

@@ -27,7 +27,7 @@ func watch(c *conn, a [][]byte) (*task, error) {
 				w.err(err.Error())
 				return
 			}
-			c.watched = watched.ops
+			c.watched, c.watchedBytes = watched.ops, watched.bytes
 			w.ok()
 		},
 		after: func(*conn) {}, // so that the records are there before EXEC is parsed
@@ -37,7 +37,7 @@ func watch(c *conn, a [][]byte) (*task, error) {
 // unwatch changes nothing after MULTI, as in Redis.
 func unwatch(c *conn, _ [][]byte) (*task, error) {
 	if c.multi == nil {
-		c.watched = nil
+		c.watched, c.watchedBytes = nil, 0
 	}
 	return sayOK()
 }
@@ -64,7 +64,7 @@ func (c *conn) enqueue(t *task) *task {
 	}
 	t.db = c.db
 	c.multi = append(c.multi, t)
-	c.queuedBytes += t.bytes
+	c.queuedBytes += max(t.bytes, t.size)
 	queued, _ := say(func(w *writer) { w.simple("QUEUED") })
 	return queued
 }
@@ -73,16 +73,16 @@ func discard(c *conn, _ [][]byte) (*task, error) {
 	if c.multi == nil {
 		return nil, refusal("ERR DISCARD without MULTI")
 	}
-	c.multi, c.watched = nil, nil
+	c.multi, c.watched, c.watchedBytes = nil, nil, 0
 	return sayOK()
 }
 
 // exec makes one task of all that were queued: their operations run at one place of
 // the log.
 func exec(c *conn, _ [][]byte) (*task, error) {
-	queued, watched := c.multi, c.watched
+	queued, watched, size := c.multi, c.watched, c.queuedBytes+c.watchedBytes
 	if queued != nil {
-		c.multi, c.watched = nil, nil
+		c.multi, c.watched, c.watchedBytes = nil, nil, 0
 	}
 	switch {
 	case queued == nil:
@@ -90,7 +90,7 @@ func exec(c *conn, _ [][]byte) (*task, error) {
 	case c.spoilt:
 		return nil, refusal("EXECABORT Transaction discarded because of previous errors.")
 	}
-	t := &task{ops: watched}
+	t := &task{ops: watched, size: size}
 	for _, q := range queued {
 		t.ops = append(t.ops, q.ops...)
 	}
@@ -128,7 +128,8 @@ func withScripts(c *conn, t *task, watched []*wire.KeyOp, queued []*task) (*task
 			keys = append(keys, keysOf(op)...)
 		}
 	}
-	call := &scriptCall{s: c.s, placed: c.db.names(keys)}
+	db, resp3 := c.db, c.resp3
+	call := &scriptCall{s: c.s, placed: db.names(keys)}
 	call.lane = c.s.scripts.lane(call.placed)
 	call.transaction = func(d *keyspace.Draft) {
 		read := 0
@@ -139,13 +140,15 @@ func withScripts(c *conn, t *task, watched []*wire.KeyOp, queued []*task) (*task
 			call.fail("EXECABORT Transaction discarded because of: its values are too large")
 			return
 		}
-		replies := inOrder(d, c.db.place(watched), queued)
-		call.reply = func(w *writer) { t.reply(w, replies) }
+		w := &writer{resp3: resp3}
+		t.reply(w, inOrder(d, db.place(watched), queued))
+		call.answer(w.b)
 	}
-	return &task{ops: t.ops, script: call, reply: func(w *writer, _ []*wire.KeyReply) { call.reply(w) }}, nil
+	return &task{ops: t.ops, size: t.size, script: call, reply: func(w *writer, _ []*wire.KeyReply) { call.reply(w) }}, nil
 }
 
-// inOrder runs a transaction on a draft. It ends at a watched key that has changed.
+// inOrder runs a transaction on a draft. It ends at a watched key that has changed. Commands take
+// effect but have an error for a reply once the replies are too large, as in the cluster.
 func inOrder(d *keyspace.Draft, watched []*wire.KeyOp, queued []*task) (replies []*wire.KeyReply) {
 	for _, op := range watched {
 		replies = append(replies, d.Do(op))
@@ -153,14 +156,22 @@ func inOrder(d *keyspace.Draft, watched []*wire.KeyOp, queued []*task) (replies 
 			return replies
 		}
 	}
+	bytes := 0
 	for _, q := range queued {
 		if q.script != nil {
+			q.script.kept = 0
+			q.script.keep = func(n int) bool { bytes += n; return bytes <= scriptBytesMax }
 			q.script.try(d)
 			replies = append(replies, make([]*wire.KeyReply, len(q.ops))...) // it has a reply of its own
 			continue
 		}
 		for _, op := range q.db.place(q.ops) {
-			replies = append(replies, d.Do(op))
+			r := []*wire.KeyReply{d.Do(op)}
+			n := repliesBytes(r)
+			if bytes += n; bytes > scriptBytesMax && n > keyReplyBytes {
+				r[0] = &wire.KeyReply{Code: wire.Code_REPLY_TOO_LARGE}
+			}
+			replies = append(replies, r...)
 		}
 	}
 	return replies

@@ -1,0 +1,117 @@
+package redis
+
+import (
+	"cmp"
+	"maps"
+	"math"
+	"slices"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// Each connection counts the memory that it holds: input, commands, answers, replies that its client
+// has not read, and subscriptions. If all of them hold more than Config.HeldBytesMax, the one with the
+// most is evicted. That is the client at fault, which is rarely the one that needs memory next.
+
+const (
+	// freeBytes is what a connection may hold without counting towards the limit.
+	freeBytes = 64 << 10
+	// evictedMark is added to the count of a connection that is over. It stays negative from then on.
+	evictedMark = math.MinInt64 / 4
+	// Bytes that each of these takes, about, besides its text.
+	spanBytes, keyReplyBytes, subscriptionBytes = 16, 128, 128
+)
+
+var errEvicted = wire.Errorf(wire.Code_OVERLOADED, "the connection held too much memory")
+
+// count adds n bytes to what c holds, and returns what counts of all connections. Any goroutine may
+// call it.
+func (c *conn) count(n int64) (total int64) {
+	now := c.held.Add(n)
+	if more := max(now, freeBytes) - max(now-n, freeBytes); more != 0 {
+		return c.s.held.Add(more)
+	}
+	return 0 // the caller has added nothing to it
+}
+
+// charge counts n bytes more, or fewer if n is negative. It reports false if c is evicted: then the
+// caller ends the connection.
+func (c *conn) charge(n int) bool {
+	if n != 0 && c.count(int64(n)) > c.s.cfg.HeldBytesMax && n > 0 {
+		c.s.evict(c)
+	}
+	return !c.evicted()
+}
+
+// recharge changes a part of what c holds to now bytes.
+func (c *conn) recharge(part *int, now int) bool {
+	n := now - *part
+	*part = now
+	return c.charge(n)
+}
+
+func (c *conn) evicted() bool { return c.held.Load() < 0 }
+
+// evict ends the connections that hold the most, until the rest is within the limit. It leaves it to the
+// caller to close its own.
+func (s *Server) evict(caller *conn) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for len(s.conns) > 0 && s.held.Load() > s.cfg.HeldBytesMax {
+		c := slices.MaxFunc(slices.Collect(maps.Keys(s.conns)), func(a, b *conn) int { return cmp.Compare(a.held.Load(), b.held.Load()) })
+		held := c.held.Load()
+		if held <= freeBytes { // others have given theirs back at this moment
+			return
+		}
+		c.count(evictedMark)
+		s.wg.Go(func() { // the log, and Close with TLS, may block
+			s.cfg.Log.Warn("clients of the Redis port hold too much memory: the one with the most was disconnected", "client", c.RemoteAddr(), "bytes", held)
+			if c != caller {
+				_ = c.Close()
+			}
+		})
+	}
+}
+
+// holdInput counts what c has received and keeps for later.
+func (c *conn) holdInput() bool {
+	n := large(cap(c.in.buf)) + large(spanBytes*cap(c.in.spans)) + c.watchedBytes
+	if c.multi != nil {
+		n += c.queuedBytes
+	}
+	return c.recharge(&c.input, n)
+}
+
+// holdOutput counts the replies that are not sent yet. c.mu is held.
+func (c *conn) holdOutput() bool { return c.recharge(&c.output, large(cap(c.out.b))) }
+
+// large returns n for a buffer that is larger than those that all connections keep, and 0 otherwise.
+func large(n int) int {
+	if n <= bufferKeepBytes {
+		return 0
+	}
+	return n
+}
+
+// keep counts n bytes until the task's reply is written.
+func (c *conn) keep(t *task, n int) bool {
+	t.held.Add(int64(n))
+	return c.charge(n)
+}
+
+// release is called when the task's reply is written.
+func (c *conn) release(t *task) { c.charge(-int(t.held.Swap(0))) }
+
+func commandBytes(args [][]byte) (n int) {
+	for _, a := range args {
+		n += argBytes + len(a)
+	}
+	return n
+}
+
+func repliesBytes(replies []*wire.KeyReply) (n int) {
+	for _, r := range replies {
+		n += keyReplyBytes + len(r.GetValue()) + repliesBytes(r.GetItems())
+	}
+	return n
+}

@@ -1,0 +1,158 @@
+package redis
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"testing"
+	"time"
+)
+
+// pipe connects a client whose connection has no buffers, so that all that it does not read stays
+// in the server.
+func pipe(t *testing.T, s *Server) *peer {
+	ours, theirs := net.Pipe()
+	s.join(theirs)
+	return newPeer(t, ours)
+}
+
+// awaitTrue blocks until cond holds.
+func awaitTrue(t *testing.T, what string, cond func() bool) {
+	t.Helper()
+	for begun := time.Now(); !cond(); time.Sleep(time.Millisecond) {
+		if time.Since(begun) > time.Minute { // a hang's limit
+			t.Fatal("not so:", what)
+		}
+	}
+}
+
+// TestHeldMemory: whatever clients make the server hold, some of them are disconnected before it
+// is more than the limit. Another client goes on, and nothing is counted once all have left.
+func TestHeldMemory(t *testing.T) {
+	const limit, clients = 2 << 20, 12
+	large := strings.Repeat("v", 400<<10)
+	var names []string
+	for i := range 300 {
+		names = append(names, fmt.Sprint(i, large[:1000]))
+	}
+	for name, c := range map[string]struct {
+		input string
+		reads bool
+	}{
+		"half a command":        {input: "*2\r\n$4\r\nECHO\r\n$999999\r\n" + large},
+		"many empty arguments":  {input: "*99999\r\n" + strings.Repeat("$0\r\n\r\n", 30_000)},
+		"an echo":               {input: packet("ECHO " + large)},
+		"a value":               {input: packet("GET large")},
+		"the reply of a write":  {input: packet("SET large x NX GET")},
+		"the reply of a script": {input: packet("EVAL return(redis.call('get',KEYS[1])) 1 large")},
+		"a reply in steps":      {input: packet("MGET large" + strings.Repeat(" none", keysAtOnceMax))},
+		"a transaction":         {input: packet("MULTI") + strings.Repeat(packet("ECHO "+large[:20<<10]), 20), reads: true},
+		"watched keys":          {input: packet("WATCH large"), reads: true},
+		"subscriptions":         {input: subscriptions(names), reads: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, addr := start(t, Config{Backend: newMemory(), HeldBytesMax: limit})
+			other := dial(t, addr)
+			other.talk("SET large " + large + " => +OK")
+			var all []*peer
+			for range clients {
+				p := pipe(t, s)
+				if all = append(all, p); c.reads {
+					go io.Copy(io.Discard, p)
+				}
+				_, _ = io.WriteString(p, c.input) // it may be disconnected
+			}
+			awaitTrue(t, "half of the clients are disconnected", func() bool { return s.Clients() <= 1+clients/2 })
+			other.talk("SET k " + large[:100<<10] + " => +OK")
+			for _, p := range append(all, other) {
+				_ = p.Close()
+			}
+			awaitTrue(t, "nothing is counted", func() bool { return s.Clients() == 0 && s.held.Load() == 0 })
+		})
+	}
+}
+
+func subscriptions(names []string) (input string) {
+	for _, name := range names {
+		input += packet("SUBSCRIBE " + name)
+	}
+	return input
+}
+
+// TestMemoryIsGivenBack: a connection holds nothing once it has its replies and has unsubscribed.
+func TestMemoryIsGivenBack(t *testing.T) {
+	s, addr := start(t, Config{Backend: newMemory()})
+	c := dial(t, addr)
+	large := strings.Repeat("v", 400<<10)
+	c.talk("SET k " + large + " => +OK\nGET k => " + large + "\nWATCH k => +OK\nMULTI => +OK\nECHO " + large + " => +QUEUED\n" +
+		"EVAL return(1) 0 => +QUEUED\nEXEC => *[" + large + " :1]\nKEYS * => *[k]\n" +
+		"SUBSCRIBE a => *[subscribe a :1]\nUNSUBSCRIBE => *[unsubscribe a :0]")
+	awaitTrue(t, "the connection holds nothing", func() bool { return s.all()[0].held.Load() == 0 })
+}
+
+// TestPipelineOfLargeValues: a client that reads gets all replies, in order, though they are many
+// times the limit. It may be one that has asked for small values until then.
+func TestPipelineOfLargeValues(t *testing.T) {
+	const count, size = 200, 500 << 10
+	_, addr := start(t, Config{Backend: newMemory(), HeldBytesMax: 4 * waveBytes})
+	c := dial(t, addr)
+	values := [2]string{strings.Repeat("a", size), strings.Repeat("b", size)}
+	c.talk("SELECT 3 => +OK\nHSET k0 f " + values[0] + " => :1\nHSET k1 f " + values[1] + " => :1" + strings.Repeat("\nEXISTS k0 => :1", 5))
+	var lines []string
+	for i := range count {
+		lines = append(lines, fmt.Sprint("HGET k", i%2, " f"), fmt.Sprint("INCR n", i))
+	}
+	c.send(lines...)
+	for i := range count {
+		if got := c.read() + c.read(); got != values[i%2]+":1" {
+			t.Fatalf("reply %d is %.20s…, of %d bytes", i, got, len(got))
+		}
+	}
+}
+
+// TestMessageToManyPatterns: its copies are not all in memory at one time.
+func TestMessageToManyPatterns(t *testing.T) {
+	const patterns = 100
+	_, addr := startNode(t, newMemory(), Config{HeldBytesMax: 2 << 20})
+	c := dial(t, addr)
+	for i := range patterns {
+		c.send(fmt.Sprintf("PSUBSCRIBE [c%d]", i))
+		c.read()
+	}
+	text := strings.Repeat("v", 200<<10)
+	dial(t, addr).talk(fmt.Sprintf("PUBLISH c %s => :%d", text, patterns))
+	for range patterns {
+		if got := c.read(); !strings.HasSuffix(got, text+"]") {
+			t.Fatalf("the subscriber got %.40s", got)
+		}
+	}
+}
+
+// TestLargeRepliesOfATransactionWithAScript: past their bound they are errors, and all commands
+// take effect.
+func TestLargeRepliesOfATransactionWithAScript(t *testing.T) {
+	_, addr := start(t, Config{Backend: newMemory()})
+	c := dial(t, addr)
+	const size, reads = 1000 << 10, 40
+	c.talk("MULTI => +OK\nSET k " + strings.Repeat("v", size) + " => +QUEUED" + strings.Repeat("\nGET k => +QUEUED", reads) +
+		"\nEVAL return(redis.call('set',KEYS[1],'done')) 1 last => +QUEUED")
+	c.send("EXEC")
+	if got := c.read(); len(got) > scriptBytesMax+size || !strings.HasSuffix(got, "-ERR reply_too_large -"+errResultSize+"]") {
+		t.Errorf("the reply has %d bytes, and ends with %s", len(got), got[len(got)-100:])
+	}
+	c.talk("GET last => done")
+}
+
+// TestStrangersHoldLittle: the whole command of a client without the password is bounded.
+func TestStrangersHoldLittle(t *testing.T) {
+	_, addr := start(t, Config{Backend: newMemory(), Password: "pw"})
+	half := strings.Repeat("v", strangerBytesMax/2)
+	dial(t, addr).talk("AUTH " + half + " " + half + " => -ERR Protocol error: unauthenticated bulk length")
+}
+
+func TestNamesOfClientsAreCut(t *testing.T) {
+	_, addr := start(t, Config{Backend: newMemory()})
+	name := strings.Repeat("n", 256)
+	dial(t, addr).talk("CLIENT SETNAME " + name + "more => +OK\nCLIENT GETNAME => " + name)
+}
