@@ -44,6 +44,8 @@ const (
 	// callTime is how long a request waits for any node. No client waits as long, and what
 	// they asked for must not pile up while no node answers.
 	callTime = 70 * time.Second
+	// dialLead is how long a node has to let the agent in before the next one is dialled, too.
+	dialLead = 100 * time.Millisecond
 	// redialPause follows a round in which no node could be reached.
 	redialPause = 50 * time.Millisecond
 )
@@ -129,36 +131,28 @@ var errAgentClosed = wire.Errorf(wire.Code_SHUTTING_DOWN, "the agent is closing"
 // run keeps the lane connected until the agent is closed.
 func (l *lane) run() {
 	patience := answerTime
-	for failed := 0; l.a.ctx.Err() == nil; l.giveUp() {
-		ctx, cancel := context.WithTimeout(l.a.ctx, patience)
-		c, err := l.a.nodes[l.at].dial(ctx)
-		cancel()
-		if err == nil {
-			failed = 0
-			var answered bool
-			answered, err = l.use(c, patience)
-			if answered {
-				patience = answerTime
-				l.a.cutOff.Store(false)
-			} else if patience = min(2*patience, answerTimeMax); patience == answerTimeMax {
-				l.a.warn(err)
-			}
-		} else {
-			failed++
+	for ; l.a.ctx.Err() == nil; l.giveUp() {
+		c, err := l.connect(patience)
+		if err != nil {
 			if slow := net.Error(nil); errors.As(err, &slow) && slow.Timeout() {
 				patience = min(2*patience, answerTimeMax)
 			}
-		}
-		l.a.log.Debug("the agent goes to another node", "from", l.a.nodes[l.at].Addr, "err", err)
-		l.at = (l.at + 1) % len(l.a.nodes)
-		if failed >= len(l.a.nodes) {
-			failed = 0
 			l.a.warn(err)
 			select {
 			case <-time.After(redialPause):
 			case <-l.a.ctx.Done():
 			}
+			continue
 		}
+		answered, err := l.use(c, patience)
+		if answered {
+			patience = answerTime
+			l.a.cutOff.Store(false)
+		} else if patience = min(2*patience, answerTimeMax); patience == answerTimeMax {
+			l.a.warn(err)
+		}
+		l.a.log.Debug("the agent goes to another node", "from", l.a.nodes[l.at].Addr, "err", err)
+		l.at = (l.at + 1) % len(l.a.nodes)
 	}
 	l.mu.Lock()
 	left := l.calls
@@ -167,6 +161,50 @@ func (l *lane) run() {
 	for _, c := range left {
 		c.done(nil, errAgentClosed)
 	}
+}
+
+// connect returns a connection to the first node that lets the agent in, and sets l.at to that node.
+// It begins at l.at, and dials the next node as well after dialLead, or once one has failed (as in
+// RFC 8305): a lost machine would otherwise keep the calls waiting for the whole of patience.
+func (l *lane) connect(patience time.Duration) (first *link, err error) {
+	type result struct {
+		c   *link
+		at  int
+		err error
+	}
+	ctx, cancel := context.WithCancel(l.a.ctx)
+	defer cancel()
+	nodes, results, from := l.a.nodes, make(chan result), l.at
+	for begun, ended := 0, 0; ended < begun || first == nil && begun < len(nodes); {
+		var lead <-chan time.Time
+		if first == nil && begun < len(nodes) {
+			at := (from + begun) % len(nodes)
+			go func() {
+				ctx, cancel := context.WithTimeout(ctx, patience)
+				defer cancel()
+				c, err := nodes[at].dial(ctx)
+				results <- result{c, at, err}
+			}()
+			begun, lead = begun+1, time.After(dialLead)
+		}
+		select {
+		case <-lead:
+		case r := <-results:
+			switch ended++; {
+			case r.err != nil:
+				err = r.err
+			case first != nil:
+				_ = r.c.Close()
+			default:
+				first, l.at = r.c, r.at
+				cancel()
+			}
+		}
+	}
+	if first != nil {
+		return first, nil
+	}
+	return nil, err
 }
 
 // giveUp ends the calls that have waited for callTime. It is called between connections.

@@ -86,16 +86,18 @@ func (m Remote) dial(ctx context.Context) (*link, error) {
 		c = tls.Client(c, m.TLS)
 	}
 	l := &link{Conn: c, r: bufio.NewReaderSize(c, 64<<10), w: bufio.NewWriterSize(c, 64<<10)}
-	by, _ := ctx.Deadline()
-	_ = c.SetDeadline(by) // also of TLS's handshake, which begins with the first command
-	if err := l.enter(m); err != nil {
+	// The deadline is also that of TLS's handshake, which begins with the first command.
+	stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
+	if err = l.enter(m); !stop() && err == nil {
+		err = ctx.Err()
+	}
+	if err != nil {
 		_ = c.Close()
 		if m.TLS == nil && errors.Is(err, io.EOF) {
 			err = errors.New("it closed the connection at the first command, as a port with TLS does")
 		}
 		return nil, fmt.Errorf("%s: %w", m.Addr, err)
 	}
-	_ = c.SetDeadline(noDeadline)
 	return l, nil
 }
 

@@ -163,3 +163,23 @@ func TestCheck(t *testing.T) {
 		}
 	}
 }
+
+// A node that accepts connections and says nothing, as one whose process is stopped, does not
+// keep an agent from the others, however patient that has become.
+func TestAgentPassesAMuteNode(t *testing.T) {
+	mute, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer mute.Close()
+	_, addr := start(t, Config{Backend: newMemory()})
+	l := &lane{a: &Agent{ctx: t.Context(), nodes: []Remote{{Addr: mute.Addr().String()}, {Addr: "127.0.0.1:1"}, {Addr: addr}}}}
+	c, err := l.connect(time.Hour)
+	if err != nil || l.at != 2 {
+		t.Fatalf("the agent is at node %d: %v", l.at, err)
+	}
+	defer c.Close()
+	if r, err := c.do([]byte("PING")); err != nil || string(r.text) != "PONG" {
+		t.Errorf("the connection answers %q, %v", r.text, err)
+	}
+}
