@@ -71,6 +71,12 @@ func (s *Store) GetKey(key []byte, clockUS uint64) (value string, ok bool) {
 	return s.space.Get(key, s.timeUS, clockUS)
 }
 
+// KeysOverdue reports whether keys are left whose TTL has ended: an entry removes only so many.
+func (s *Store) KeysOverdue() bool {
+	at, ok := s.space.NextDeadline()
+	return ok && at <= s.timeUS
+}
+
 // HasKeyWriters reports whether any gateway has registered to write keys. Once one has,
 // the answer remains yes.
 func (s *Store) HasKeyWriters() bool { return s.space.HasWriters() }

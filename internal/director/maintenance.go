@@ -32,7 +32,7 @@ type maintenance struct {
 	expiring                     bool
 	ticking                      bool
 	tickedAt                     time.Duration
-	ticked                       bool
+	ticked, tickFailed           bool
 }
 
 // planAssign gives the next batch of ownerless sessions their owners. Those that
@@ -130,7 +130,8 @@ func (r *run) planExpire(now time.Duration, s *store.Store) {
 }
 
 // planTick commits log time if a deadline is pending and nothing else has moved
-// it for TickEvery, or if the deadline has passed by now.
+// it for TickEvery, or if the deadline has passed by now. While expired keys are left, one
+// entry follows the other.
 func (r *run) planTick(now time.Duration, nowUS uint64, s *store.Store) {
 	k := &r.keep
 	at, pending := s.NextDeadline()
@@ -140,13 +141,14 @@ func (r *run) planTick(now time.Duration, nowUS uint64, s *store.Store) {
 	}
 	stale := pending && nowUS-s.TimeUS() >= uint64(r.cfg.TickEvery/time.Microsecond)
 	passed := pending && at > s.TimeUS() && at <= nowUS || keys && drop <= nowUS
-	if k.ticked && now-k.tickedAt < min(expiryTickMin, r.cfg.TickEvery) || !stale && !passed {
+	early := k.ticked && now-k.tickedAt < min(expiryTickMin, r.cfg.TickEvery)
+	if (early || !stale && !passed) && (k.tickFailed || !s.KeysOverdue()) {
 		return
 	}
 	k.tickedAt, k.ticked = now, true
 	cmd := &wire.Command{Kind: &wire.Command_Tick{Tick: &wire.Tick{}}}
-	k.ticking = r.enqueue([]proposal{{cmd, ignoreResult}}, func(error) {
-		k.ticking = false
+	k.ticking = r.enqueue([]proposal{{cmd, ignoreResult}}, func(err error) {
+		k.ticking, k.tickFailed = false, err != nil
 		r.scanSoon = true
 	})
 }

@@ -619,6 +619,36 @@ func TestExpiry(t *testing.T) {
 	})
 }
 
+// One entry removes only some thousand keys. In a quiet cluster the others do not wait for the next
+// regular one.
+func TestManyKeysExpireAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, "n1", "n2")
+		_, end := w.director()
+		defer end()
+		write := func(c *wire.KeyWrite) { w.must(&wire.Command{Kind: &wire.Command_KeyWrite{KeyWrite: c}}) }
+		write(&wire.KeyWrite{Writer: 1})
+		for seq := uint64(1); seq <= 20; seq++ {
+			c := &wire.KeyWrite{Writer: 1, Seq: seq, Ack: seq}
+			for i := range 1000 {
+				c.Ops = append(c.Ops, &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_SET, Key: fmt.Append(nil, seq, i), Args: [][]byte{{'v'}}, TtlUs: 5e6})
+			}
+			write(c)
+		}
+		for _, step := range []struct {
+			after time.Duration
+			keys  int
+		}{{4 * time.Second, 20_000}, {3 * time.Second, 0}} {
+			time.Sleep(step.after)
+			w.view(func(s *store.Store) {
+				if keys, _ := s.KeyCount(); keys != step.keys {
+					t.Errorf("%d keys at %v, want %d", keys, w.Now(), step.keys)
+				}
+			})
+		}
+	})
+}
+
 // A client that came in time and found no leader can still attach when there is one.
 func TestNothingExpiresRightAfterAnElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
