@@ -202,6 +202,9 @@ func (p *program) redisCopyCmd(name, short string, in bool) *cobra.Command {
 		if err != nil {
 			return localError{fmt.Errorf("%d keys were copied, then: %w; run it again, what is there stays", n.Copied, err)}
 		}
+		if n == (redis.Copied{}) {
+			p.note("no key in database %d matches %q: check --match, and the database at the end of the address", from.DB, match)
+		}
 		p.print(n, func(w io.Writer) {
 			fmt.Fprintf(w, "copied %d keys; %d were there already, %d had expired, %d are of other types, %d were refused %s\n",
 				n.Copied, n.Present, n.Expired, n.Other, n.Refused, n.Reason)
