@@ -25,7 +25,7 @@ type serverConn struct {
 	resumed bool
 	since   time.Duration // the clock's elapsed time when it was accepted
 	writer  connWriter
-	// heartbeat is how long nothing is sent before its client is asked for a sign of life, 0: never.
+	// heartbeat is how often its client is asked for a sign of life, 0: never.
 	heartbeat time.Duration
 	slowed    atomic.Int64 // refusals past the limit, see refusals.go
 	admitted  atomic.Bool  // a client was attached through it

@@ -32,7 +32,6 @@ type sendQueue struct {
 	backlog  []byte
 	inWrite  int // bytes that the writing goroutine has taken
 	writing  bool
-	sent     bool  // a frame was taken since hasSent was called
 	finished bool  // the last frame was taken; FIN follows the backlog
 	err      error // the stream is broken
 	room     chan struct{}
@@ -69,7 +68,7 @@ func (q *sendQueue) gather(b []byte, last bool) error {
 	case q.finished:
 		return errFinished
 	}
-	q.gathered, q.sent = b, true
+	q.gathered = b
 	if last || len(b) > gatherMax {
 		return q.flushLocked(last)
 	}
@@ -174,15 +173,6 @@ func (q *sendQueue) wakeRoom() {
 		close(q.room)
 		q.room = nil
 	}
-}
-
-// hasSent reports whether there was a frame since the last call.
-func (q *sendQueue) hasSent() bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	sent := q.sent
-	q.sent = false
-	return sent
 }
 
 // emptied returns a channel that is closed once no backlog is left, or nil if

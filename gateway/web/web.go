@@ -23,8 +23,8 @@ import (
 const (
 	// Path is where WebSockets and WebTransport sessions begin.
 	Path = "/baton"
-	// heartbeat is how long a client may get nothing before it is asked for a sign of life. A
-	// lost client is noticed within 16 s. A page counts a node as lost after two heartbeats.
+	// heartbeat is how often a client is asked for a sign of life. With three missed
+	// ones a lost client is noticed within 16 s. A page counts a node as lost after two.
 	heartbeat = 4 * time.Second
 	// Limits of requests: they are few, small, and answered at once.
 	headerBytesMax = 16 << 10

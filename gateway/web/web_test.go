@@ -41,7 +41,7 @@ func must(t testing.TB, err error) {
 // node is a user port whose sessions answer each request with its payload.
 type node struct {
 	addr  string
-	clock *lookClock
+	clock *beatClock
 	acks  chan *wire.PushAck  // received
 	sent  chan error          // of the method flood, what ended it
 	left  chan *rpcnet.Stream // those that the method leave was called on
@@ -55,7 +55,7 @@ func startNodeWith(t *testing.T, conf Config, edit func(*rpcnet.ServerConfig)) *
 	t.Helper()
 	packet, err := net.ListenPacket("udp", "127.0.0.1:0")
 	must(t, err)
-	n := &node{addr: packet.LocalAddr().String(), clock: &lookClock{}, acks: make(chan *wire.PushAck, 16), sent: make(chan error, 1), left: make(chan *rpcnet.Stream, 1)}
+	n := &node{addr: packet.LocalAddr().String(), clock: &beatClock{}, acks: make(chan *wire.PushAck, 16), sent: make(chan error, 1), left: make(chan *rpcnet.Stream, 1)}
 	tcp, err := net.Listen("tcp", n.addr)
 	if err != nil {
 		_ = packet.Close()
@@ -116,16 +116,15 @@ func (n *node) serve(st *rpcnet.Stream, _ *wire.ClientFrame) {
 	}
 }
 
-// lookClock is the real clock, except that the server sees whether heartbeats are due when look
-// is called, which is twice in the time of one.
-type lookClock struct {
+// beatClock is the real clock, except that heartbeats are due when beat is called.
+type beatClock struct {
 	env.OSClock
 	mu  sync.Mutex
 	due []func()
 }
 
-func (c *lookClock) AfterFunc(d time.Duration, f func()) env.Timer {
-	if d != heartbeat/2 {
+func (c *beatClock) AfterFunc(d time.Duration, f func()) env.Timer {
+	if d != heartbeat {
 		return c.OSClock.AfterFunc(d, f)
 	}
 	c.mu.Lock()
@@ -134,7 +133,7 @@ func (c *lookClock) AfterFunc(d time.Duration, f func()) env.Timer {
 	return c.OSClock.AfterFunc(time.Hour, func() {})
 }
 
-func (c *lookClock) look() {
+func (c *beatClock) beat() {
 	c.mu.Lock()
 	due := c.due
 	c.due = nil
@@ -414,18 +413,8 @@ func TestTextIsRefused(t *testing.T) {
 	}
 }
 
-// answerHeartbeat wants one, and answers it.
-func (s *stream) answerHeartbeat(t *testing.T, n *node) {
-	t.Helper()
-	if f, err := s.recv(); f.GetAckWanted() == nil {
-		t.Fatalf("the heartbeat is %v, %v", f, err)
-	}
-	s.send(&wire.ClientFrame{Kind: &wire.ClientFrame_PushAck{PushAck: &wire.PushAck{}}})
-	<-n.acks
-}
-
-// TestHeartbeat: a client that gets nothing is asked for a sign of life, keeps its stream while
-// it gives one, and loses it when it does not.
+// TestHeartbeat: a client is asked for a sign of life, keeps its stream while it gives
+// one, and loses it when it does not.
 func TestHeartbeat(t *testing.T) {
 	for name, dial := range transports {
 		t.Run(name, func(t *testing.T) {
@@ -433,50 +422,26 @@ func TestHeartbeat(t *testing.T) {
 			s, err := dial(t, n.addr)
 			must(t, err)
 			s.send(openFrame())
-			echo := func() {
-				t.Helper()
-				s.send(requestFrame("echo", nil))
-				if f, err := s.recv(); f.GetResponse() == nil {
-					t.Fatalf("the echo is %v, %v", f, err)
+			s.send(requestFrame("echo", nil)) // its answer says that the stream is served
+			_, err = s.recv()
+			must(t, err)
+			for range 2 * 3 {
+				n.clock.beat()
+				f, err := s.recv()
+				must(t, err)
+				if f.GetAckWanted() == nil {
+					t.Fatalf("the heartbeat is %v", f)
 				}
+				s.send(&wire.ClientFrame{Kind: &wire.ClientFrame_PushAck{PushAck: &wire.PushAck{}}})
+				<-n.acks
 			}
-			echo() // its answer says that the stream is served
-			for range 10 {
-				n.clock.look()
-				echo() // nothing came before it
-				n.clock.look()
-				n.clock.look()
-				s.answerHeartbeat(t, n)
-			}
-			for range 8 {
-				n.clock.look()
+			for range 4 {
+				n.clock.beat()
 			}
 			for err == nil {
 				_, err = s.recv()
 			}
 		})
-	}
-}
-
-// TestHeartbeatBesideMessages: a client that only listens is asked, too, but more seldom.
-func TestHeartbeatBesideMessages(t *testing.T) {
-	n := startNode(t, nil)
-	s, err := dialWebSocket(t, n.addr, withToken)
-	must(t, err)
-	s.send(openFrame())
-	s.send(requestFrame("leave", nil))
-	st := <-n.left
-	for range 3 {
-		for range 4 {
-			must(t, st.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Push{Push: &wire.PushFrame{}}}))
-			n.clock.look()
-		}
-		for range 4 {
-			if f, err := s.recv(); f.GetPush() == nil {
-				t.Fatalf("among the messages there is %v, %v", f, err)
-			}
-		}
-		s.answerHeartbeat(t, n)
 	}
 }
 
