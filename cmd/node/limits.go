@@ -114,7 +114,7 @@ func (q quota) parse(text string) (v uint64, err error) {
 		return parseSize(text)
 	}
 	if v, err = strconv.ParseUint(text, 10, 64); err != nil || v == 0 {
-		return 0, fmt.Errorf("%q is no number: for example 100, or none", text)
+		return 0, fmt.Errorf("%q is no quota: want a number from 1 on, or none", text)
 	}
 	return v, nil
 }
