@@ -28,11 +28,46 @@ type serverConn struct {
 	// heartbeat is how often its client is asked for a sign of life, 0: never.
 	heartbeat time.Duration
 	slowed    atomic.Int64 // refusals past the limit, see refusals.go
-	admitted  atomic.Bool  // a client was attached through it
+	trusted   atomic.Bool  // see Stream.Trust
+	serves    serves
 
 	secured atomic.Pointer[security] // set once the handshake is complete
 
 	sessions map[*Stream]Carried
+}
+
+// serves is what has attached through a connection. It only rises.
+type serves int
+
+const (
+	servesNone serves = iota
+	servesListeners
+	servesMembers
+)
+
+// attached notes that the stream serves its session.
+func (st *Stream) attached() {
+	st.Trust()
+	now := servesMembers
+	if st.listens {
+		now = servesListeners
+	}
+	s, c := st.srv, st.conn
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.conns[c.id] == c && now > c.serves {
+		s.serving[c.serves]--
+		s.serving[now]++
+		c.serves = now
+	}
+}
+
+// Attached returns how many connections there are through which a member of a session has attached,
+// and how many that have only listeners. Strangers can raise neither.
+func (s *Server) Attached() (members, listeners int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.serving[servesMembers], s.serving[servesListeners]
 }
 
 // Carried is a session that a connection carries for a client instance.
@@ -148,12 +183,14 @@ func (s *Server) enter(c *serverConn) {
 	s.nextConnID++
 	c.id = s.nextConnID
 	s.conns[c.id] = c
+	s.serving[servesNone]++
 }
 
 func (s *Server) gone(c *serverConn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.conns, c.id)
+	s.serving[c.serves]--
 }
 
 // carry notes that a stream is a session's, unless its connection carries as many

@@ -9,7 +9,7 @@ import (
 
 // A client without credentials is refused at once, which costs a node little. Programs that
 // try again and again are slowed down: past refusalsPerSecondMax, the node takes the next stream
-// of a refused connection only after a pause for each refusal since the last such wait.
+// of a refused connection only after a pause.
 // Connections without a refusal are served as ever.
 const (
 	refusalsPerSecondMax = 100
@@ -18,11 +18,16 @@ const (
 
 // refuses reports whether a stream that ends with code was a client's without the right to it.
 func refuses(code wire.Code) bool {
-	switch code {
-	case wire.Code_NOT_AUTHORISED, wire.Code_BAD_SECRET, wire.Code_UNKNOWN_SESSION, wire.Code_TOKEN_UNKNOWN, wire.Code_QUOTA_EXCEEDED:
-		return true
+	return refusesCredentials(code) || code == wire.Code_BAD_SECRET || code == wire.Code_UNKNOWN_SESSION
+}
+
+// Trust notes that the client has proved who it is. Its connection is no stranger's then, and
+// refusals slow it down little.
+func (st *Stream) Trust() {
+	if c := st.conn; !c.trusted.Load() {
+		c.slowed.Store(0)
+		c.trusted.Store(true)
 	}
-	return false
 }
 
 // refused counts a refusal on c.
@@ -37,18 +42,19 @@ func (s *Server) refused(c *serverConn) {
 	}
 }
 
-// slowDown blocks for as long as the refusals on c past the limit are to take. Strangers share
-// the limit, so the pause grows with their number, up to a second. It does not for a connection
-// that was admitted to a session: its other sessions need new streams, too.
+// slowDown blocks before c gets its next stream, if it was refused past the limit. A trusted
+// connection waits once for each refusal. Strangers wait before each further stream, and they share
+// the limit: the pause grows with their number, up to a second.
 func (s *Server) slowDown(c *serverConn) {
-	n := c.slowed.Swap(0)
-	if n == 0 {
+	var pause time.Duration
+	switch {
+	case c.slowed.Load() == 0:
 		return
-	}
-	pause := refusalPause
-	if !c.admitted.Load() {
+	case c.trusted.Load():
+		pause = time.Duration(c.slowed.Swap(0)) * refusalPause
+	default:
 		pause = min(time.Duration(s.strangers.Add(1))*refusalPause, time.Second)
 		defer s.strangers.Add(-1)
 	}
-	_ = env.Sleep(c.qc.Context(), s.cfg.Clock, time.Duration(n)*pause) // AcceptStream reports the end
+	_ = env.Sleep(c.qc.Context(), s.cfg.Clock, pause) // AcceptStream reports the end
 }

@@ -95,8 +95,8 @@ func (c *waitClock) AfterFunc(d time.Duration, f func()) env.Timer {
 	return c.OSClock.AfterFunc(d, f)
 }
 
-// TestStrangersShareTheLimit: each further connection of strangers waits longer. One that was
-// admitted to a session does not.
+// TestStrangersShareTheLimit: each further connection of strangers waits longer. One that has
+// been attached to a session does not.
 func TestStrangersShareTheLimit(t *testing.T) {
 	clock := &waitClock{held: make(chan time.Duration, 16)}
 	cl := newFakeCluster(t, 1, func(c *ServerConfig) {
@@ -135,6 +135,40 @@ func TestStrangersShareTheLimit(t *testing.T) {
 		}
 	}
 	if got := pause("known", "s"); got != refusalPause {
-		t.Errorf("a connection that was admitted waits for %v, want %v", got, refusalPause)
+		t.Errorf("a connection that was attached waits for %v, want %v", got, refusalPause)
 	}
+}
+
+// TestOnlyAttachedConnectionsCount: strangers have no part in how long clients wait after a crash.
+func TestOnlyAttachedConnectionsCount(t *testing.T) {
+	cl := newFakeCluster(t, 1, func(c *ServerConfig) {
+		c.Serve = func(st *Stream, f *wire.ClientFrame) {
+			if f.GetOpen().GetSession() != "stranger" {
+				_ = st.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Attached{Attached: &wire.Attached{}}})
+			}
+		}
+	})
+	listen := clientBytes(t, &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
+		Version: wire.Version, Session: "s", Secret: make([]byte, wire.SecretBytes), Instance: make([]byte, wire.IDBytes), Listen: true,
+	}}})
+	open, stranger := openBytes(t, "s"), openBytes(t, "stranger")
+	node := cl.nodes[0]
+	var closers []func()
+	for _, firsts := range [][][]byte{{stranger}, {listen, listen}, {open, open}, {listen, open}, {open, listen}} {
+		c := rawConn(t, node)
+		closers = append(closers, func() { _ = c.CloseWithError(0, "") })
+		for _, first := range firsts {
+			rawStream(t, c, first)
+		}
+	}
+	if members, listeners := node.srv.Attached(); members != 3 || listeners != 1 {
+		t.Errorf("%d connections of members and %d of listeners, want 3 and 1", members, listeners)
+	}
+	for _, close := range closers {
+		close()
+	}
+	eventually(t, "none is left", func() bool {
+		members, listeners := node.srv.Attached()
+		return members == 0 && listeners == 0
+	})
 }

@@ -147,6 +147,9 @@ func relayDown(ctx context.Context, qs MuxStream, st *Stream, retry bool) error 
 		buf = b
 		frame = binary.BigEndian.AppendUint32(frame[:0], uint32(len(b)))
 		frame = append(frame, b...)
+		if frameField(b) == serverFieldAttached {
+			st.attached()
+		}
 		// A client that does not read is dropped for it. If it were waited for, what lies
 		// unread would take the room of all that share the connection to the owner.
 		last := endsStream(b)

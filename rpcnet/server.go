@@ -48,7 +48,8 @@ type Server struct {
 	places     places
 	streams    map[*Stream]struct{}
 	conns      map[uint64]*serverConn
-	idle       chan struct{} // closed when closing and no stream is left
+	serving    [servesMembers + 1]int // how many of conns serve what
+	idle       chan struct{}          // closed when closing and no stream is left
 	closeOnce  sync.Once
 	closeErr   error
 }
@@ -240,6 +241,7 @@ func (s *Server) serveStream(st *Stream) {
 			s.cfg.Serve(st, f)
 		}
 	case *wire.ClientFrame_Attach:
+		st.listens = k.Attach.GetListen()
 		foreign := wire.Code_WRONG_CLUSTER
 		if len(k.Attach.GetToken()) > 0 {
 			foreign = wire.Code_TOKEN_WRONG_CLUSTER

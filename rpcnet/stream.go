@@ -34,6 +34,8 @@ type Stream struct {
 	buf  []byte
 	// begun: the first frame was received. Recv's own.
 	begun bool
+	// listens: by that frame the client is a listener.
+	listens bool
 
 	heard atomic.Bool // something has come since the last heartbeat
 
@@ -106,7 +108,7 @@ func (st *Stream) recvRaw() ([]byte, error) {
 // error.
 func (st *Stream) Send(f *wire.ServerFrame) error {
 	if f.GetAttached() != nil {
-		st.conn.admitted.Store(true)
+		st.attached()
 	}
 	last := isLast(f)
 	if last {

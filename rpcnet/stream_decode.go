@@ -29,6 +29,7 @@ const (
 // decoding.
 const (
 	serverFieldHello    = 1
+	serverFieldAttached = 2
 	serverFieldRedirect = 3
 	serverFieldBounced  = 10
 	serverFieldBye      = 11

@@ -93,6 +93,9 @@ func (n *Node) authorize(st *rpcnet.Stream, first *wire.ClientFrame) (who worker
 	if refusal := (*wire.Error)(nil); errors.As(err, &refusal) {
 		st.Bye(refusal.Code, refusal.Message)
 	}
+	if err == nil && (!r.Resume || who.Identity != "") { // by default all may try a secret
+		st.Trust()
+	}
 	return who, err == nil
 }
 

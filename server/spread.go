@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/store"
 )
@@ -19,6 +20,10 @@ const (
 	// upper bound is arrivalsMax, half of what a node can take.
 	arrivalsPerProcessor = 60
 	arrivalsMax          = rpcnet.HandshakesPerSecondMaxDefault / 2
+	// listenersPerProcessor is the same for listeners, whose return takes no log entry.
+	listenersPerProcessor = 500
+	// spreadMax bounds how long clients stay away.
+	spreadMax = time.Minute
 )
 
 // processors is how many the program had when it started: it may use fewer while there is
@@ -26,17 +31,25 @@ const (
 var processors = runtime.GOMAXPROCS(0)
 
 // spread returns over how much time this node's clients should spread their reconnects to
-// the others when it dies.
-func (n *Node) spread() time.Duration {
+// the others when it dies. Members do not wait for listeners, who may all go to one node.
+func (n *Node) spread() (s worker.Spread) {
 	if !n.serves.Load() {
-		return 0
+		return s
 	}
-	conns := n.server.Conns()
-	if conns <= stormMin {
-		return 0
+	members, listeners := n.server.Attached()
+	if members > stormMin {
+		arrivals := min(arrivalsMax, arrivalsPerProcessor*processors) // the others are taken to be alike
+		s.Members = min(time.Duration(members)*time.Second/time.Duration(arrivals*max(1, n.otherWorkers())), spreadMax)
 	}
-	arrivals := min(arrivalsMax, arrivalsPerProcessor*processors) // the others are taken to be alike
-	others := 0
+	if s.Listeners = s.Members; listeners > stormMin {
+		arrivals := min(arrivalsMax, listenersPerProcessor*processors)
+		s.Listeners = min(s.Members+time.Duration(listeners)*time.Second/time.Duration(arrivals), spreadMax)
+	}
+	return s
+}
+
+// otherWorkers returns how many other nodes take sessions.
+func (n *Node) otherWorkers() (others int) {
 	n.cluster.FSM().View(func(st *store.Store) {
 		for _, r := range st.Workers() {
 			if r.GetId() != n.id && r.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE {
@@ -44,5 +57,5 @@ func (n *Node) spread() time.Duration {
 			}
 		}
 	})
-	return time.Duration(conns) * time.Second / time.Duration(arrivals*max(1, others))
+	return others
 }

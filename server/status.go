@@ -53,7 +53,7 @@ func (n *Node) local() localStatus {
 		l.Conns = admin.ConnCounts{
 			Open: n.server.Conns(), Full: c.Full, Resumed: c.Resumed, ZeroRTT: c.ZeroRTT,
 			Refused: c.Refused, Overflown: c.Overflown,
-			WaitingMost: c.WaitingMost, WaitingMax: c.WaitingMax, SpreadUS: n.spread().Microseconds(), Standbys: n.worker.Standbys(),
+			WaitingMost: c.WaitingMost, WaitingMax: c.WaitingMax, SpreadUS: n.spread().Listeners.Microseconds(), Standbys: n.worker.Standbys(),
 		}
 	}
 	for _, b := range st.BatchSizes {

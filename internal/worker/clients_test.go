@@ -3,6 +3,7 @@ package worker
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -36,5 +37,29 @@ func TestOrderOfClients(t *testing.T) {
 	w.idle("w1", "room")
 	if want := slices.Concat([]*client{member}, listeners[2:], []*client{again}); !slices.Equal(got, want) {
 		t.Fatalf("the push went to %v, want %v", got, want)
+	}
+}
+
+// TestListenersFollowAtAPace: when their session has another owner, the first listeners go there at
+// once, and the others one after the other.
+func TestListenersFollowAtAPace(t *testing.T) {
+	w := newWorld(t, "a", "b")
+	sender := w.open("a", "room", true)
+	var listeners []*client
+	for range listenersAtOnce + 10 {
+		c := w.newClient("room", sender.secret)
+		c.serve("a", &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
+			Session: "room", Instance: c.instance, Secret: c.secret, Listen: true,
+		}}})
+		c.attached()
+		listeners = append(listeners, c)
+	}
+	s := w.workers["a"].lookup("room")
+	s.moved()
+	for i, c := range listeners {
+		want := max(time.Duration(i+1-listenersAtOnce)*listenerEvery, time.Microsecond)
+		if bye := c.next().GetBye(); bye.GetCode() != wire.Code_MOVED || bye.GetRetryAfterUs() != uint64(want.Microseconds()) {
+			t.Fatalf("listener %d got %v, want to wait for %v", i, bye, want)
+		}
 	}
 }

@@ -86,17 +86,15 @@ func (l *fakeLink) Send(f *wire.ServerFrame) error {
 		return io.ErrClosedPipe
 	}
 	l.out <- f
+	if f.GetBye() != nil {
+		l.over = true
+		close(l.ended)
+	}
 	return nil
 }
 
 func (l *fakeLink) Bye(code wire.Code, message string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if !l.over {
-		l.over = true
-		l.out <- &wire.ServerFrame{Kind: &wire.ServerFrame_Bye{Bye: &wire.Bye{Code: code, Message: message}}}
-		close(l.ended)
-	}
+	_ = l.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Bye{Bye: &wire.Bye{Code: code, Message: message}}})
 }
 
 func (l *fakeLink) Connection() *wire.Connection {

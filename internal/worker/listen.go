@@ -1,6 +1,9 @@
 package worker
 
 import (
+	"sync"
+	"time"
+
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
@@ -46,4 +49,34 @@ func listenOp(att *attachment, f *wire.AttachReq, loc *wire.Location, joined cha
 			join(s)
 		},
 	}
+}
+
+const (
+	// listenersAtOnce is how many listeners follow their sessions to other nodes without delay. Further
+	// ones follow listenerEvery after each other: half of what a node can take.
+	listenersAtOnce = 256
+	listenerEvery   = time.Millisecond
+)
+
+// departures paces the listeners that a node sends to others, of all its sessions.
+type departures struct {
+	mu   sync.Mutex
+	last time.Duration // when the last one would go if none went at once
+}
+
+// next returns how long one more listener is to wait. It is more than 0: pages would take that for
+// the loss of the node.
+func (d *departures) next(now time.Duration) time.Duration {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.last = max(d.last, now) + listenerEvery
+	return max(d.last-now-listenersAtOnce*listenerEvery, time.Microsecond)
+}
+
+// sendAfter sends a listener after its session, which has moved.
+func (w *Worker) sendAfter(att *attachment, message string) {
+	wait := w.departures.next(w.cfg.Clock.Now())
+	_ = att.link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Bye{Bye: &wire.Bye{
+		Code: wire.Code_MOVED, Message: message, RetryAfterUs: uint64(wait / time.Microsecond),
+	}}})
 }

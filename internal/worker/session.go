@@ -397,7 +397,11 @@ func (s *session) retireActivation() {
 // dropLinks ends all streams. Their detachment is the log's business: the
 // attachments stay on record until a Detach, an Attach or a change of owner.
 func (s *session) dropLinks(code wire.Code, message string) {
-	for _, q := range s.queues {
+	for q := range s.clients() {
+		if q.att.listens && code == wire.Code_MOVED {
+			s.w.sendAfter(q.att, message)
+			continue
+		}
 		q.att.link.Bye(code, message)
 	}
 	clear(s.queues)

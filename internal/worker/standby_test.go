@@ -241,12 +241,14 @@ func TestCloseEndsStandbys(t *testing.T) {
 }
 
 // TestClientsAreToldOfTheirSuccessor: clients are notified of another successor when
-// the workers change, and of another spread when the node has many more clients than
-// before.
+// the workers change, and of another spread when the node has many more or fewer clients
+// than before.
 func TestClientsAreToldOfTheirSuccessor(t *testing.T) {
 	w := newWorld(t, "a", "b", "c")
 	var spread atomic.Int64
-	w.workers["a"].cfg.Spread = func() time.Duration { return time.Duration(spread.Load()) }
+	w.workers["a"].cfg.Spread = func() Spread {
+		return Spread{Members: time.Duration(spread.Load()), Listeners: 9 * time.Duration(spread.Load())}
+	}
 	c := w.newClient("s", fresh(32))
 	c.serve("a", &wire.ClientFrame{Kind: &wire.ClientFrame_Open{Open: &wire.OpenReq{Session: "s", Secret: c.secret, Nonce: fresh(16), Instance: c.instance}}})
 	first := c.attached().GetSuccessor().GetId()
@@ -277,7 +279,12 @@ func TestClientsAreToldOfTheirSuccessor(t *testing.T) {
 	told(first, time.Second)
 	spread.Store(int64(time.Second) * 3 / 2)
 	w.open("a", "a third", false)
-	c.ok(c.write("put", "k=1"), "k") // no more of it in between
+	c.ok(c.write("put", "k=1"), "k")                        // no more of it in between
+	for _, d := range []time.Duration{time.Second / 2, 0} { // no client comes or goes that would show it
+		spread.Store(int64(d))
+		w.clock.advance(reviewEvery)
+		told(first, d)
+	}
 }
 
 // A mass of clients that stand by is attached when the worker gets their

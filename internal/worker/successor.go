@@ -18,9 +18,25 @@ type successors struct {
 	known   bool // workers and infos are as the local state machine has them
 	workers []migrate.Candidate
 	infos   []*wire.NodeInfo
-	told    time.Duration // the largest spread that a client knows
-	telling bool          // a goroutine notifies all clients
-	again   bool          // and must start again
+	told    Spread // when all clients were notified last
+	reviews bool   // a timer looks whether it has shrunk
+	telling bool   // a goroutine notifies all clients
+	again   bool   // and must start again
+}
+
+// Spread is over how long the clients of a node are to come elsewhere if it dies.
+type Spread struct{ Members, Listeners time.Duration }
+
+func (s Spread) of(att *attachment) time.Duration {
+	if att.listens {
+		return s.Listeners
+	}
+	return s.Members
+}
+
+// differs reports whether a spread has become twice or half what a client knows.
+func differs(now, known time.Duration) bool {
+	return now != known && (now >= 2*known || 2*now <= known)
 }
 
 // forget makes the next look read the workers again.
@@ -53,28 +69,47 @@ func (w *Worker) successor(session string) *wire.NodeInfo {
 	return nil
 }
 
-// spread is over how long this node's clients are to come elsewhere if it dies.
-func (w *Worker) spread() time.Duration {
+func (w *Worker) spread() Spread {
 	if w.cfg.Spread == nil {
-		return 0
+		return Spread{}
 	}
 	return w.cfg.Spread()
+}
+
+// reviewEvery is how often a node with a spread looks whether it has lost many clients.
+const reviewEvery = 2 * time.Second
+
+// review notifies the clients if the spread differs from what they know, and goes on doing so for as
+// long as there is one. Otherwise a few clients would wait as if the crowd were still there.
+func (w *Worker) review(spread Spread) {
+	u := &w.successors
+	u.mu.Lock()
+	changed := differs(spread.Members, u.told.Members) || differs(spread.Listeners, u.told.Listeners)
+	if changed {
+		u.told = spread
+	}
+	if u.told != (Spread{}) && !u.reviews && !w.closed.Load() {
+		u.reviews = true
+		w.cfg.Clock.AfterFunc(reviewEvery, func() {
+			u.mu.Lock()
+			u.reviews = false
+			u.mu.Unlock()
+			w.review(w.spread())
+		})
+	}
+	u.mu.Unlock()
+	if changed && !w.closed.Load() {
+		w.tellSuccessors()
+	}
 }
 
 // foretell returns the successor and the spread for an attachment, and remembers them
 // as known to the client. s.mu is held.
 func (s *session) foretell(att *attachment) (*wire.NodeInfo, uint64) {
 	to, spread := s.w.successor(s.id), s.w.spread()
-	att.successor, att.spread = endpointOf(to), spread
-	u := &s.w.successors
-	u.mu.Lock()
-	outgrown := spread > 2*u.told
-	u.told = max(u.told, spread)
-	u.mu.Unlock()
-	if outgrown {
-		s.w.tellSuccessors() // those who came when there were few
-	}
-	return to, uint64(spread / time.Microsecond)
+	att.successor, att.spread = endpointOf(to), spread.of(att)
+	s.w.review(spread)
+	return to, uint64(att.spread / time.Microsecond)
 }
 
 // tellSuccessors sends all attached clients what has changed for them, on a goroutine
@@ -131,13 +166,12 @@ func (s *session) tellSuccessor() {
 		if s.act == nil || s.act.numbers[att.name] != att.number {
 			continue // its Attached will say
 		}
-		grown := spread > 2*att.spread || 2*spread < att.spread
-		if att.successor == endpointOf(to) && !grown {
+		if att.successor == endpointOf(to) && !differs(spread.of(att), att.spread) {
 			continue
 		}
-		att.successor, att.spread = endpointOf(to), spread
+		att.successor, att.spread = endpointOf(to), spread.of(att)
 		_ = att.link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Successor{Successor: &wire.Successor{
-			Node: to, SpreadUs: uint64(spread / time.Microsecond),
+			Node: to, SpreadUs: uint64(att.spread / time.Microsecond),
 		}}})
 	}
 }

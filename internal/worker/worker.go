@@ -99,7 +99,7 @@ type Config struct {
 	OnFenced func()
 	// Spread, if set, is over how long the clients of this node are to spread their
 	// connections when it dies. It must be quick.
-	Spread func() time.Duration
+	Spread func() Spread
 	// CatchUp, if set, returns when View shows all that was committed when it was called.
 	CatchUp func(context.Context) error
 	// LogTime, if set, returns the cluster's log time in microseconds, as well as this
@@ -144,6 +144,7 @@ type Worker struct {
 	relays     relays
 	lookups    lookups
 	successors successors
+	departures departures
 
 	markers  markers
 	answers  executor // to groups of requests
