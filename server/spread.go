@@ -20,7 +20,7 @@ const (
 	// upper bound is arrivalsMax, half of what a node can take.
 	arrivalsPerProcessor = 60
 	arrivalsMax          = rpcnet.HandshakesPerSecondMaxDefault / 2
-	// listenersPerProcessor is the same for listeners, whose return takes no log entry.
+	// listenersPerProcessor is the same for listeners. Their return takes no log entry.
 	listenersPerProcessor = 500
 	// spreadMax bounds how long clients stay away.
 	spreadMax = time.Minute
@@ -31,7 +31,7 @@ const (
 var processors = runtime.GOMAXPROCS(0)
 
 // spread returns over how much time this node's clients should spread their reconnects to
-// the others when it dies. Members do not wait for listeners, who may all go to one node.
+// the others when it dies. Members do not wait for listeners, which may all go to one node.
 func (n *Node) spread() (s worker.Spread) {
 	if !n.serves.Load() {
 		return s
