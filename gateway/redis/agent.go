@@ -52,9 +52,11 @@ const (
 
 // lane is one connection at a time, and what is to be answered on it, in order.
 type lane struct {
-	a     *Agent
-	at    int // of nodes
-	wake  chan struct{}
+	a    *Agent
+	at   int          // of nodes
+	left map[int]bool // the nodes that it has left since its last answer
+	wake chan struct{}
+
 	mu    sync.Mutex
 	calls []*call
 	sent  int       // how many of them were sent on this connection
@@ -75,7 +77,7 @@ func NewAgent(nodes []Remote, log *slog.Logger) *Agent {
 	a := &Agent{nodes: nodes, log: log}
 	a.ctx, a.stop = context.WithCancel(context.Background())
 	for i := range a.lanes {
-		l := &lane{a: a, at: i % len(nodes), wake: make(chan struct{}, 1)}
+		l := &lane{a: a, at: i % len(nodes), left: map[int]bool{}, wake: make(chan struct{}, 1)}
 		a.lanes[i] = l
 		a.wg.Go(l.run)
 	}
@@ -148,10 +150,12 @@ func (l *lane) run() {
 		if answered {
 			patience = answerTime
 			l.a.cutOff.Store(false)
+			clear(l.left)
 		} else if patience = min(2*patience, answerTimeMax); patience == answerTimeMax {
 			l.a.warn(err)
 		}
 		l.a.log.Debug("the agent goes to another node", "from", l.a.nodes[l.at].Addr, "err", err)
+		l.left[l.at] = true
 		l.at = (l.at + 1) % len(l.a.nodes)
 	}
 	l.mu.Lock()
@@ -164,8 +168,8 @@ func (l *lane) run() {
 }
 
 // connect returns a connection to the first node that lets the agent in, and sets l.at to that node.
-// It begins at l.at, and dials the next node as well after dialLead, or once one has failed (as in
-// RFC 8305): a lost machine would otherwise keep the calls waiting for the whole of patience.
+// It begins at l.at, and dials the next node as well after a lead, or once all before it have failed
+// (as in RFC 8305): a lost machine would otherwise keep the calls waiting for the whole of patience.
 func (l *lane) connect(patience time.Duration) (first *link, err error) {
 	type result struct {
 		c   *link
@@ -175,9 +179,9 @@ func (l *lane) connect(patience time.Duration) (first *link, err error) {
 	ctx, cancel := context.WithCancel(l.a.ctx)
 	defer cancel()
 	nodes, results, from := l.a.nodes, make(chan result), l.at
+	var lead <-chan time.Time // nil: it is over
 	for begun, ended := 0, 0; ended < begun || first == nil && begun < len(nodes); {
-		var lead <-chan time.Time
-		if first == nil && begun < len(nodes) {
+		if first == nil && begun < len(nodes) && (lead == nil || ended == begun) {
 			at := (from + begun) % len(nodes)
 			go func() {
 				ctx, cancel := context.WithTimeout(ctx, patience)
@@ -185,10 +189,11 @@ func (l *lane) connect(patience time.Duration) (first *link, err error) {
 				c, err := nodes[at].dial(ctx)
 				results <- result{c, at, err}
 			}()
-			begun, lead = begun+1, time.After(dialLead)
+			begun, lead = begun+1, time.After(l.leadOver((at+1)%len(nodes), patience))
 		}
 		select {
 		case <-lead:
+			lead = nil
 		case r := <-results:
 			switch ended++; {
 			case r.err != nil:
@@ -205,6 +210,15 @@ func (l *lane) connect(patience time.Duration) (first *link, err error) {
 		return first, nil
 	}
 	return nil, err
+}
+
+// leadOver returns how long before a node the one in front of it is dialled. A node that is cut off
+// from the majority still lets agents in. If it is the nearest, it must not win each time.
+func (l *lane) leadOver(node int, patience time.Duration) time.Duration {
+	if l.left[node] {
+		return patience / 2
+	}
+	return dialLead
 }
 
 // giveUp ends the calls that have waited for callTime. It is called between connections.

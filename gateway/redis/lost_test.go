@@ -183,3 +183,37 @@ func TestAgentPassesAMuteNode(t *testing.T) {
 		t.Errorf("the connection answers %q, %v", r.text, err)
 	}
 }
+
+// farListener is a listener whose clients wait for each reply, as over a long way.
+type farListener struct{ net.Listener }
+
+func (l farListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	return farConn{c}, err
+}
+
+type farConn struct{ net.Conn }
+
+func (c farConn) Write(b []byte) (int, error) {
+	time.Sleep(4 * dialLead)
+	return c.Conn.Write(b)
+}
+
+// An agent that is beside a node without a majority goes on to a distant one.
+func TestAgentLeavesANearNodeThatIsCutOff(t *testing.T) {
+	cut := newMemory()
+	cut.hold(true)
+	defer cut.hold(false)
+	_, near := start(t, Config{Backend: cut})
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	well := New(Config{Backend: newMemory()})
+	defer well.Close()
+	go well.Serve(farListener{l})
+	agent := NewAgent([]Remote{{Addr: near}, {Addr: l.Addr().String()}, {Addr: "127.0.0.1:1"}}, slog.New(slog.DiscardHandler))
+	defer agent.Close()
+	_, addr := start(t, Config{Backend: agent})
+	dial(t, addr).talk("GET k => nil")
+}
