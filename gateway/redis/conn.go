@@ -33,6 +33,7 @@ type conn struct {
 	// it, and c.mu guards output. answers is what the last call of execute has brought.
 	held, answers atomic.Int64
 	input, output int
+	awaits        atomic.Bool // it waits for the cluster
 
 	authenticated bool
 	prefix        string // that the user's keys must have
@@ -103,7 +104,7 @@ const (
 	strangerTime = 30 * time.Second
 )
 
-const errHeld = "OOM too many large commands at once: try again"
+const errHeld = "OOM clients hold too much memory: try again"
 
 // take handles input. It reports false if the connection is over.
 func (c *conn) take(b []byte) bool {
@@ -273,14 +274,14 @@ func (c *conn) answer(t *task) bool {
 	return true
 }
 
-// execute starts the tasks that need an answer, and waits for them. Once the answers are larger than
-// waveBytes, reads but the first are left without one.
+// execute starts the tasks that need an answer, and waits for them. Once there are enough answers,
+// reads but the first are left without one.
 func (c *conn) execute(tasks []*task) {
 	c.answers.Store(0)
 	c.open.Store(1)
 	for i, t := range tasks {
 		optional := i > 0 && t.reads()
-		if !t.waits() || optional && c.answers.Load() > waveBytes {
+		if !t.waits() || optional && c.enough(c.answers.Load()) {
 			continue
 		}
 		if t.reads() {
@@ -325,7 +326,7 @@ func (c *conn) receive(t *task, a *wire.KeyAnswer, err error, optional bool) {
 	}
 	n := repliesBytes(a.GetReplies())
 	switch before := c.answers.Add(int64(n)) - int64(n); {
-	case err == nil && optional && before > waveBytes:
+	case err == nil && optional && c.enough(before):
 	case c.keep(t, n):
 		t.answer, t.err = a, err
 	default:
@@ -337,6 +338,8 @@ func (c *conn) receive(t *task, a *wire.KeyAnswer, err error, optional bool) {
 // answered for so long that the application's own client has given up. Agents wait by
 // themselves.
 func (c *conn) await(agent bool) {
+	c.awaits.Store(true)
+	defer c.awaits.Store(false)
 	if agent {
 		<-c.wake
 		return
@@ -390,7 +393,7 @@ func (c *conn) send() bool {
 	if len(c.out.b) == 0 {
 		return true
 	}
-	if !c.holdOutput() && c.output > 0 { // a last error may still go
+	if !c.holdOutput() && c.output > 0 { // an evicted client gets only short replies, such as its last error
 		return false
 	}
 	if now := time.Now(); c.writeBy.Sub(now) < writeTime/2 {
@@ -403,6 +406,22 @@ func (c *conn) send() bool {
 		c.holdOutput()
 	}
 	return err == nil
+}
+
+// sendText writes a text that many connections share, and sends all but its end. It goes in pieces, so
+// that there is no copy of it for each connection. c.mu is held.
+func (c *conn) sendText(text string) bool {
+	const pieceBytes = bufferKeepBytes / 2
+	c.out.head('$', int64(len(text)))
+	for len(c.out.b)+len(text) > pieceBytes {
+		n := max(pieceBytes-len(c.out.b), 0)
+		c.out.b, text = append(c.out.b, text[:n]...), text[n:]
+		if !c.send() {
+			return false
+		}
+	}
+	c.out.b = append(append(c.out.b, text...), '\r', '\n')
+	return true
 }
 
 // rest sends what get has written and notes that nothing is owed. It notifies the client of a

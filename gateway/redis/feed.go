@@ -28,6 +28,13 @@ type message struct {
 
 func (m *message) size() int { return messageBytes + len(m.channel) + len(m.text) }
 
+func sizeOf(list []message) (n int) {
+	for i := range list {
+		n += list[i].size()
+	}
+	return n
+}
+
 const (
 	feedMessagesMax = 1 << 16
 	feedBytesMax    = 16 << 20
@@ -115,6 +122,13 @@ func (f *feed) next(n int) (list []message, grown <-chan struct{}, ok bool) {
 		f.grown = make(chan struct{})
 	}
 	return nil, f.grown, true
+}
+
+// dropped reports whether message number n was dropped.
+func (f *feed) dropped(n int) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return n < f.first
 }
 
 // end returns the number of the next message.

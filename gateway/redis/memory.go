@@ -1,17 +1,15 @@
 package redis
 
 import (
-	"cmp"
-	"maps"
 	"math"
-	"slices"
 
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
 // Each connection counts the memory that it holds: input, commands, answers, replies that its client
 // has not read, and subscriptions. If all of them hold more than Config.HeldBytesMax, the one with the
-// most is evicted. That is the client at fault, which is rarely the one that needs memory next.
+// most is evicted, rather than the one that needs memory next. Before that, pipelines get their answers
+// in smaller parts.
 
 const (
 	// freeBytes is what a connection may hold without counting towards the limit.
@@ -24,14 +22,14 @@ const (
 
 var errEvicted = wire.Errorf(wire.Code_OVERLOADED, "the connection held too much memory")
 
-// count adds n bytes to what c holds, and returns what counts of all connections. Any goroutine may
-// call it.
+// count adds n bytes to what c holds. It returns what counts of all connections if that has changed,
+// and 0 otherwise. Any goroutine may call it.
 func (c *conn) count(n int64) (total int64) {
 	now := c.held.Add(n)
 	if more := max(now, freeBytes) - max(now-n, freeBytes); more != 0 {
 		return c.s.held.Add(more)
 	}
-	return 0 // the caller has added nothing to it
+	return 0
 }
 
 // charge counts n bytes more, or fewer if n is negative. It reports false if c is evicted: then the
@@ -57,10 +55,15 @@ func (c *conn) evicted() bool { return c.held.Load() < 0 }
 func (s *Server) evict(caller *conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for len(s.conns) > 0 && s.held.Load() > s.cfg.HeldBytesMax {
-		c := slices.MaxFunc(slices.Collect(maps.Keys(s.conns)), func(a, b *conn) int { return cmp.Compare(a.held.Load(), b.held.Load()) })
-		held := c.held.Load()
-		if held <= freeBytes { // others have given theirs back at this moment
+	for s.held.Load() > s.cfg.HeldBytesMax {
+		c, held := caller, caller.held.Load()
+		for other := range s.conns {
+			// Commands that wait for the cluster stay in memory without their connection, too.
+			if n := other.held.Load(); n > held && !other.awaits.Load() {
+				c, held = other, n
+			}
+		}
+		if held <= freeBytes {
 			return
 		}
 		c.count(evictedMark)
@@ -71,6 +74,11 @@ func (s *Server) evict(caller *conn) {
 			}
 		})
 	}
+}
+
+// enough reports whether c is to send so many bytes of answers before it takes more.
+func (c *conn) enough(answers int64) bool {
+	return answers > waveBytes || answers > freeBytes && c.s.held.Load() > c.s.cfg.HeldBytesMax/2
 }
 
 // holdInput counts what c has received and keeps for later.

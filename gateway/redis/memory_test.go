@@ -1,9 +1,11 @@
 package redis
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -155,4 +157,81 @@ func TestNamesOfClientsAreCut(t *testing.T) {
 	_, addr := start(t, Config{Backend: newMemory()})
 	name := strings.Repeat("n", 256)
 	dial(t, addr).talk("CLIENT SETNAME " + name + "more => +OK\nCLIENT GETNAME => " + name)
+}
+
+// TestMemoryWithoutALeader: commands that wait for the cluster keep their room, and get their
+// answers. Those that find none are refused.
+func TestMemoryWithoutALeader(t *testing.T) {
+	const limit, size, clients = 2 << 20, 400 << 10, 20
+	m := newMemory()
+	s, _ := start(t, Config{Backend: m, HeldBytesMax: limit})
+	m.hold(true)
+	var waiting []*peer
+	for range clients {
+		p := pipe(t, s)
+		last := slices.MaxFunc(s.all(), func(a, b *conn) int { return cmp.Compare(a.id, b.id) })
+		go io.WriteString(p, packet("SET k "+strings.Repeat("v", size))) // it may be disconnected
+		awaitTrue(t, "the command waits, or is refused", func() bool { return last.awaits.Load() || last.evicted() })
+		if !last.evicted() {
+			waiting = append(waiting, p)
+		}
+	}
+	m.hold(false)
+	if most := limit / (size - freeBytes); len(waiting) == 0 || len(waiting) > most {
+		t.Fatalf("%d commands waited, want 1 to %d", len(waiting), most)
+	}
+	for _, p := range waiting {
+		if got := p.read(); got != "+OK" {
+			t.Errorf("a command that waited got %q", got)
+		}
+	}
+}
+
+// TestManyPipelines: all clients get their replies, though a wave for each is more than the limit.
+func TestManyPipelines(t *testing.T) {
+	const clients, count = 8, 100
+	s, addr := start(t, Config{Backend: newMemory(), HeldBytesMax: 4 * waveBytes})
+	value := strings.Repeat("v", 100<<10)
+	dial(t, addr).talk("SET k " + value + " => +OK")
+	var all []*peer
+	for range clients {
+		p := pipe(t, s)
+		p.send(slices.Repeat([]string{"GET k"}, count)...)
+		p.read()
+		all = append(all, p)
+	}
+	for i, p := range all {
+		for range count - 1 {
+			if got := p.read(); got != value {
+				t.Fatalf("client %d got %.40s", i, got)
+			}
+		}
+	}
+}
+
+// TestLargeMessageToManySubscribers: they share it for as long as the feed has it. After that one that
+// does not read is disconnected.
+func TestLargeMessageToManySubscribers(t *testing.T) {
+	s, addr := startNode(t, newMemory(), Config{HeldBytesMax: 2 << 20})
+	var all []*peer
+	for range 12 {
+		p := pipe(t, s)
+		p.talk("SUBSCRIBE c => *[subscribe c :1]")
+		all = append(all, p)
+	}
+	publisher, text := dial(t, addr), strings.Repeat("v", 400<<10)
+	publisher.talk(fmt.Sprintf("PUBLISH c %s => :%d", text, len(all)))
+	for _, p := range all {
+		_, _ = p.r.Peek(1) // the server is sending to all of them
+	}
+	for i, p := range all[1:] {
+		if got := p.read(); got != "*[message c "+text+"]" {
+			t.Fatalf("subscriber %d got %.40s", i, got)
+		}
+		_ = p.Close()
+	}
+	for range feedBytesMax/len(text) + 2 {
+		publisher.talk("PUBLISH other " + text + " => :0")
+	}
+	awaitTrue(t, "only the publisher is left", func() bool { return s.Clients() == 1 })
 }

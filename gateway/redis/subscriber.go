@@ -3,6 +3,7 @@ package redis
 import (
 	"strconv"
 	"strings"
+	"time"
 )
 
 // subscriber is a connection that has subscribed to channels. Its connection's mu guards what
@@ -82,6 +83,11 @@ func (s *subscriber) send() {
 }
 
 func (s *subscriber) deliver(list []message) bool {
+	if sizeOf(list) > freeBytes {
+		sent := make(chan struct{})
+		defer close(sent)
+		go s.closeIfBehind(s.next+len(list), sent)
+	}
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
 	for _, m := range list {
@@ -94,6 +100,21 @@ func (s *subscriber) deliver(list []message) bool {
 	}
 	s.next += len(list)
 	return s.c.send()
+}
+
+// closeIfBehind disconnects the client if the feed drops message number next before sent is closed.
+// Clients that do not read would otherwise keep large messages in memory, each its own.
+func (s *subscriber) closeIfBehind(next int, sent <-chan struct{}) {
+	look := time.NewTicker(time.Second)
+	defer look.Stop()
+	for !s.c.s.feed.dropped(next) {
+		select {
+		case <-look.C:
+		case <-sent:
+			return
+		}
+	}
+	_ = s.c.Close()
 }
 
 // place returns the place in the log up to which the client has had all messages, 0 if it has fallen
@@ -135,10 +156,9 @@ func (s *subscriber) write(m *message) bool {
 	for _, parts := range copies {
 		w.push(len(parts))
 		for _, p := range parts {
-			w.text(p)
-		}
-		if len(w.b) > sendBytes && !s.c.send() {
-			return false
+			if !s.c.sendText(p) {
+				return false
+			}
 		}
 	}
 	return true
