@@ -61,11 +61,11 @@ const (
 // departures paces the listeners that a node sends to others, of all its sessions.
 type departures struct {
 	mu   sync.Mutex
-	last time.Duration // when the last one would go if none went at once
+	last time.Duration // the latest turn; a listener goes listenersAtOnce turns before its own
 }
 
-// next returns how long one more listener is to wait. It is more than 0: pages would take that for
-// the loss of the node.
+// next returns how long one more listener is to wait. It is never 0, which pages take for the loss of
+// the node.
 func (d *departures) next(now time.Duration) time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -277,9 +277,11 @@ func TestClientsAreToldOfTheirSuccessor(t *testing.T) {
 	spread.Store(int64(time.Second))
 	w.open("a", "another", false)
 	told(first, time.Second)
-	spread.Store(int64(time.Second) * 3 / 2)
-	w.open("a", "a third", false)
-	c.ok(c.write("put", "k=1"), "k")                        // no more of it in between
+	for i, d := range []time.Duration{0, time.Second, time.Second * 3 / 2} { // no news, or none yet
+		spread.Store(int64(d))
+		w.open("a", fmt.Sprint("one more ", i), false)
+		c.ok(c.write("put", "k=1"), "k")
+	}
 	for _, d := range []time.Duration{time.Second / 2, 0} { // no client comes or goes that would show it
 		spread.Store(int64(d))
 		w.clock.advance(reviewEvery)

@@ -18,7 +18,7 @@ type successors struct {
 	known   bool // workers and infos are as the local state machine has them
 	workers []migrate.Candidate
 	infos   []*wire.NodeInfo
-	told    Spread // when all clients were notified last
+	told    Spread // the one that all clients know
 	reviews bool   // a timer looks whether it has shrunk
 	telling bool   // a goroutine notifies all clients
 	again   bool   // and must start again
@@ -34,10 +34,11 @@ func (s Spread) of(att *attachment) time.Duration {
 	return s.Members
 }
 
-// differs reports whether a spread has become twice or half what a client knows.
-func differs(now, known time.Duration) bool {
-	return now != known && (now >= 2*known || 2*now <= known)
-}
+// outgrows reports whether a spread has become twice what a client knows, or more.
+func outgrows(now, known time.Duration) bool { return now > known && now >= 2*known }
+
+// differs reports whether it has become twice or half that.
+func differs(now, known time.Duration) bool { return outgrows(now, known) || outgrows(known, now) }
 
 // forget makes the next look read the workers again.
 func (u *successors) forget() {
@@ -79,12 +80,12 @@ func (w *Worker) spread() Spread {
 // reviewEvery is how often a node with a spread looks whether it has lost many clients.
 const reviewEvery = 2 * time.Second
 
-// review notifies the clients if the spread differs from what they know, and goes on doing so for as
-// long as there is one. Otherwise a few clients would wait as if the crowd were still there.
-func (w *Worker) review(spread Spread) {
+// review notifies the clients if the spread is news to them. For as long as there is one, it looks
+// again every reviewEvery: a few clients are not to wait as if the crowd were still there.
+func (w *Worker) review(spread Spread, news func(now, known time.Duration) bool) {
 	u := &w.successors
 	u.mu.Lock()
-	changed := differs(spread.Members, u.told.Members) || differs(spread.Listeners, u.told.Listeners)
+	changed := news(spread.Members, u.told.Members) || news(spread.Listeners, u.told.Listeners)
 	if changed {
 		u.told = spread
 	}
@@ -94,7 +95,9 @@ func (w *Worker) review(spread Spread) {
 			u.mu.Lock()
 			u.reviews = false
 			u.mu.Unlock()
-			w.review(w.spread())
+			if !w.closed.Load() {
+				w.review(w.spread(), differs)
+			}
 		})
 	}
 	u.mu.Unlock()
@@ -108,7 +111,7 @@ func (w *Worker) review(spread Spread) {
 func (s *session) foretell(att *attachment) (*wire.NodeInfo, uint64) {
 	to, spread := s.w.successor(s.id), s.w.spread()
 	att.successor, att.spread = endpointOf(to), spread.of(att)
-	s.w.review(spread)
+	s.w.review(spread, outgrows) // it may rise and fall with each client
 	return to, uint64(att.spread / time.Microsecond)
 }
 

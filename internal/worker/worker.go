@@ -32,6 +32,7 @@ import (
 // Link is one client's stream. Send and Bye never block.
 type Link interface {
 	Recv() (*wire.ClientFrame, error)
+	// Send sends a frame. A Bye is the last one.
 	Send(*wire.ServerFrame) error
 	// Bye sends the last frame; the stream ends once it is delivered.
 	Bye(code wire.Code, message string)

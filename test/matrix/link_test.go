@@ -83,23 +83,19 @@ func (l *link) Send(f *wire.ServerFrame) error {
 		return io.ErrClosedPipe
 	}
 	l.down.put(clone(f))
+	if f.GetBye() != nil {
+		l.over = true
+		l.up.finish()
+	}
 	return nil
 }
 
 // Bye implements worker.Link.
 func (l *link) Bye(code wire.Code, message string) {
-	dead := l.proc.isDead()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.over || dead {
-		return
-	}
-	l.over = true
-	l.down.put(&wire.ServerFrame{Kind: &wire.ServerFrame_Bye{Bye: &wire.Bye{Code: code, Message: message}}})
-	l.up.finish()
+	_ = l.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Bye{Bye: &wire.Bye{Code: code, Message: message}}})
 }
 
-// Stats implements worker.Link.
+// Connection implements worker.Link.
 func (l *link) Connection() *wire.Connection { return &wire.Connection{Alpn: "matrix"} }
 
 // Confirmed implements worker.Link: a handshake is behind every stream here.
