@@ -26,8 +26,8 @@ func (s *Server) serveOther(qc MuxConn, alpn string) bool {
 
 // ServeConn serves the streams of a connection that a gateway has accepted, and
 // returns when the connection has ended. Each stream carries the frames of a baton/1
-// stream. A client that sends nothing is asked for a sign of life every heartbeat, and
-// loses its stream after heartbeatsMissed of them; 0: it is never asked.
+// stream. The client is asked for a sign of life every heartbeat, and loses its
+// stream if it sends nothing for heartbeatsMissed of them; 0: it is never asked.
 func (s *Server) ServeConn(mc MuxConn, heartbeat time.Duration) {
 	s.serveGateway(mc, heartbeat, s.serveStreams)
 }

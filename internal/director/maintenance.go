@@ -9,7 +9,7 @@ import (
 )
 
 // expiryTickMin is how often at most log time is committed for no other reason
-// than that a deadline has passed.
+// than that a deadline has passed. It does not hold while expired keys are left.
 const expiryTickMin = time.Second
 
 // maintenance is what the director does besides moving. Of each kind, one batch is
@@ -130,8 +130,8 @@ func (r *run) planExpire(now time.Duration, s *store.Store) {
 }
 
 // planTick commits log time if a deadline is pending and nothing else has moved
-// it for TickEvery, or if the deadline has passed by now. While expired keys are left, one
-// entry follows the other.
+// it for TickEvery, or if the deadline has passed by now. While expired keys are left, it
+// does so at each scan.
 func (r *run) planTick(now time.Duration, nowUS uint64, s *store.Store) {
 	k := &r.keep
 	at, pending := s.NextDeadline()
@@ -142,7 +142,8 @@ func (r *run) planTick(now time.Duration, nowUS uint64, s *store.Store) {
 	stale := pending && nowUS-s.TimeUS() >= uint64(r.cfg.TickEvery/time.Microsecond)
 	passed := pending && at > s.TimeUS() && at <= nowUS || keys && drop <= nowUS
 	early := k.ticked && now-k.tickedAt < min(expiryTickMin, r.cfg.TickEvery)
-	if (early || !stale && !passed) && (k.tickFailed || !s.KeysOverdue()) {
+	due, sweeps := !early && (stale || passed), !k.tickFailed && s.KeysOverdue()
+	if !due && !sweeps {
 		return
 	}
 	k.tickedAt, k.ticked = now, true
