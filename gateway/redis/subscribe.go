@@ -2,6 +2,8 @@ package redis
 
 import (
 	"bytes"
+	"maps"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -13,7 +15,8 @@ import (
 // subscriptionsMax bounds those of a connection.
 const subscriptionsMax = 1 << 14
 
-// audience counts the subscriptions of all connections.
+// audience counts the subscriptions of all connections. All of them need its lock, so patterns, which
+// may take long, are matched without it.
 type audience struct {
 	mu                 sync.Mutex
 	channels, patterns map[string]int
@@ -41,9 +44,9 @@ func (a *audience) add(kind, name string, n int) {
 // of returns how many subscriptions a message on the channel meets.
 func (a *audience) of(channel string) int {
 	a.mu.Lock()
-	defer a.mu.Unlock()
-	n := a.channels[channel]
-	for pattern, count := range a.patterns {
+	n, patterns := a.channels[channel], maps.Clone(a.patterns)
+	a.mu.Unlock()
+	for pattern, count := range patterns {
 		if meets(pattern, channel) {
 			n += count
 		}
@@ -74,14 +77,11 @@ func (s *Server) Subscribers(channels []string) []int {
 // Channels returns those that match the pattern and have subscribers at this server.
 func (s *Server) Channels(pattern string) []string {
 	s.audience.mu.Lock()
-	defer s.audience.mu.Unlock()
-	var names []string
-	for name := range s.audience.channels {
-		if strings.HasPrefix(name, shardMark) == strings.HasPrefix(pattern, shardMark) && keyspace.Match(pattern, name) {
-			names = append(names, name)
-		}
-	}
-	return names
+	names := slices.Collect(maps.Keys(s.audience.channels))
+	s.audience.mu.Unlock()
+	return slices.DeleteFunc(names, func(name string) bool {
+		return strings.HasPrefix(name, shardMark) != strings.HasPrefix(pattern, shardMark) || !keyspace.Match(pattern, name)
+	})
 }
 
 // Notify takes the events of the log's entry at index, in the order of the log. It does not block.
@@ -244,6 +244,9 @@ func pubsub(c *conn, a [][]byte) (*task, error) {
 	}
 	names := make([]string, len(args))
 	for i, name := range args {
+		if len(name) > wire.KeyBytesMax {
+			return nil, errKeySize
+		}
 		if names[i] = mark + string(name); !c.mayHear(names[i]) {
 			return nil, errNoChannel
 		}

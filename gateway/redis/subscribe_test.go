@@ -2,11 +2,13 @@ package redis
 
 import (
 	"fmt"
+	"io"
 	"log/slog"
 	"strings"
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/keyspace"
+	"github.com/baton-cluster/baton/internal/wire"
 )
 
 func TestSubscriptions(t *testing.T) {
@@ -68,7 +70,9 @@ PUBSUB CHANNELS a:* => *[a:1]`)
 			t.Errorf("got %s\nwant %s", got, want)
 		}
 		c.talk("SUNSUBSCRIBE a:1 => *[sunsubscribe a:1 :1]\nSUNSUBSCRIBE => *[sunsubscribe a:2 :0]\nPUNSUBSCRIBE => *[punsubscribe a:* :1]")
+		c.talk("SUBSCRIBE a:last => *[subscribe a:last :2]") // for this an agent waits for its node, unlike for those above
 		d.talk("PUBSUB SHARDCHANNELS a:* => *[]\nSPUBLISH a:1 x => :0")
+		c.talk("UNSUBSCRIBE a:last => *[unsubscribe a:last :1]")
 	}
 }
 
@@ -78,6 +82,7 @@ func TestPatternsMeetNoShardedChannel(t *testing.T) {
 	c, d := dial(t, addr), dial(t, addr)
 	c.talk("SSUBSCRIBE a => *[ssubscribe a :1]\nPSUBSCRIBE * => *[psubscribe * :1]\nSUNSUBSCRIBE b => *[sunsubscribe b :1]")
 	d.talk("PUBSUB CHANNELS * => *[]\nSPUBLISH b x => :0\nPUBLISH a x => :1")
+	d.talk("PUBSUB CHANNELS " + strings.Repeat("?", wire.KeyBytesMax+1) + " => -" + string(errKeySize))
 	if got, want := c.read(), "*[pmessage * a x]"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
@@ -197,11 +202,9 @@ func TestASubscriberThatFallsBehind(t *testing.T) {
 	if held := s.feed.bytes; held > feedBytesMax {
 		t.Errorf("the node holds messages of %d bytes", held)
 	}
-	got := 0
-	for ; strings.HasPrefix(slow.read(), "*[message"); got++ {
-	}
-	if got >= n {
-		t.Errorf("the slow subscriber has got all %d messages", got)
+	awaitTrue(t, "the slow subscriber is disconnected", func() bool { return s.Clients() == 1 })
+	if got, err := io.Copy(io.Discard, slow.r); err != nil || got >= n<<16 { // it may end within a message
+		t.Errorf("the slow subscriber has got %d bytes of %d: %v", got, n<<16, err)
 	}
 }
 
