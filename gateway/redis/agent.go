@@ -53,8 +53,8 @@ const (
 // lane is one connection at a time, and what is to be answered on it, in order.
 type lane struct {
 	a    *Agent
-	at   int          // of nodes
-	left map[int]bool // the nodes that it has left since its last answer
+	at   int         // of nodes
+	left map[int]int // how often it has left each of them since its last answer
 	wake chan struct{}
 
 	mu    sync.Mutex
@@ -77,7 +77,7 @@ func NewAgent(nodes []Remote, log *slog.Logger) *Agent {
 	a := &Agent{nodes: nodes, log: log}
 	a.ctx, a.stop = context.WithCancel(context.Background())
 	for i := range a.lanes {
-		l := &lane{a: a, at: i % len(nodes), left: map[int]bool{}, wake: make(chan struct{}, 1)}
+		l := &lane{a: a, at: i % len(nodes), left: map[int]int{}, wake: make(chan struct{}, 1)}
 		a.lanes[i] = l
 		a.wg.Go(l.run)
 	}
@@ -155,7 +155,7 @@ func (l *lane) run() {
 			l.a.warn(err)
 		}
 		l.a.log.Debug("the agent goes to another node", "from", l.a.nodes[l.at].Addr, "err", err)
-		l.left[l.at] = true
+		l.left[l.at]++
 		l.at = (l.at + 1) % len(l.a.nodes)
 	}
 	l.mu.Lock()
@@ -189,7 +189,7 @@ func (l *lane) connect(patience time.Duration) (first *link, err error) {
 				c, err := nodes[at].dial(ctx)
 				results <- result{c, at, err}
 			}()
-			begun, lead = begun+1, time.After(l.leadOver((at+1)%len(nodes), patience))
+			begun, lead = begun+1, time.After(l.leadOver((at+1)%len(nodes)))
 		}
 		select {
 		case <-lead:
@@ -214,11 +214,9 @@ func (l *lane) connect(patience time.Duration) (first *link, err error) {
 
 // leadOver returns how long before a node the one in front of it is dialled. A node that is cut off
 // from the majority still lets agents in. If it is the nearest, it must not win each time.
-func (l *lane) leadOver(node int, patience time.Duration) time.Duration {
-	if l.left[node] {
-		return patience / 2
-	}
-	return dialLead
+// The lead grows slowly, as nodes that hold an election are left, too.
+func (l *lane) leadOver(node int) time.Duration {
+	return dialLead * time.Duration(1+3*l.left[node])
 }
 
 // giveUp ends the calls that have waited for callTime. It is called between connections.
