@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"slices"
 	"strings"
@@ -234,4 +235,18 @@ func TestLargeMessageToManySubscribers(t *testing.T) {
 		publisher.talk("PUBLISH other " + text + " => :0")
 	}
 	awaitTrue(t, "only the publisher is left", func() bool { return s.Clients() == 1 })
+}
+
+// TestSubscribersOfAnAgent: there each has its own copy of a message, which counts.
+func TestSubscribersOfAnAgent(t *testing.T) {
+	const clients = 12
+	_, node := startNode(t, newMemory(), Config{})
+	agent := NewAgent([]Remote{{Addr: node}}, slog.New(slog.DiscardHandler))
+	t.Cleanup(agent.Close)
+	s, _ := start(t, Config{Backend: agent, HeldBytesMax: 2 << 20})
+	for range clients {
+		pipe(t, s).talk("SUBSCRIBE c => *[subscribe c :1]")
+	}
+	dial(t, node).talk(fmt.Sprintf("PUBLISH c %s => :%d", strings.Repeat("v", 500<<10), clients))
+	awaitTrue(t, "half of the clients are disconnected", func() bool { return s.Clients() <= clients/2 })
 }

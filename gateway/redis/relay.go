@@ -227,6 +227,11 @@ func (r *relay) reach(place []byte) {
 
 // pass sends a message to the client. It reports false if that failed.
 func (r *relay) pass(parts []reply) bool {
+	n := len(parts[2].text) // no other client shares this copy
+	defer r.s.c.charge(-n)
+	if !r.s.c.charge(n) {
+		return false
+	}
 	r.s.c.mu.Lock()
 	defer r.s.c.mu.Unlock()
 	return r.s.write(&message{channel: string(parts[1].text), text: string(parts[2].text)}) && r.s.c.send()
