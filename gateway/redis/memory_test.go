@@ -20,11 +20,12 @@ func pipe(t *testing.T, s *Server) *peer {
 	return newPeer(t, ours)
 }
 
-// awaitTrue blocks until cond holds.
+// awaitTrue blocks until cond holds. It gives up before the deadline of writes disconnects clients,
+// which would make many conditions true.
 func awaitTrue(t *testing.T, what string, cond func() bool) {
 	t.Helper()
 	for begun := time.Now(); !cond(); time.Sleep(time.Millisecond) {
-		if time.Since(begun) > time.Minute { // a hang's limit
+		if time.Since(begun) > writeTime*2/5 { // a hang's limit
 			t.Fatal("not so:", what)
 		}
 	}

@@ -277,10 +277,15 @@ func TestClientsAreToldOfTheirSuccessor(t *testing.T) {
 	spread.Store(int64(time.Second))
 	w.open("a", "another", false)
 	told(first, time.Second)
-	for i, d := range []time.Duration{0, time.Second, time.Second * 3 / 2} { // no news, or none yet
+	for _, d := range []time.Duration{0, time.Second * 3 / 2} {
 		spread.Store(int64(d))
-		w.open("a", fmt.Sprint("one more ", i), false)
-		c.ok(c.write("put", "k=1"), "k")
+		w.open("a", fmt.Sprint("with ", d), false)
+		u := &w.workers["a"].successors
+		u.mu.Lock()
+		if u.told.Members != time.Second {
+			t.Errorf("all are notified of %v because one client has come", u.told.Members)
+		}
+		u.mu.Unlock()
 	}
 	for _, d := range []time.Duration{time.Second / 2, 0} { // no client comes or goes that would show it
 		spread.Store(int64(d))
