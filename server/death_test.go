@@ -1,9 +1,11 @@
 package server_test
 
 import (
+	"net"
 	"slices"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/baton-cluster/baton/server"
 )
@@ -26,6 +28,22 @@ func (n *notices) edit(i int, cfg *server.Config) {
 		defer n.mu.Unlock()
 		n.last[i] = d
 	}
+}
+
+// taken reports whether the node at addr confirms a notice.
+func taken(t *testing.T, datagram []byte, addr string) bool {
+	t.Helper()
+	conn, err := net.Dial("udp", addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	if _, err := conn.Write(datagram); err != nil {
+		t.Fatal(err)
+	}
+	_ = conn.SetReadDeadline(time.Now().Add(time.Second / 2))
+	_, err = conn.Read(make([]byte, 1))
+	return err == nil
 }
 
 // TestNoticeEndsOneIncarnation: the proof ends an incarnation whatever promises it has,
@@ -53,9 +71,13 @@ func TestNoticeEndsOneIncarnation(t *testing.T) {
 			return first != 0 && len(held.of(i).To) == 2
 		})
 		former := held.of(i)
-		forged := server.DeathNotice{Datagram: slices.Clone(former.Datagram), To: former.To}
-		forged.Datagram[20] ^= 1
-		forged.Deliver()
+		forged := slices.Clone(former.Datagram)
+		forged[20] ^= 1
+		for _, to := range former.To {
+			if taken(t, forged, to) {
+				t.Fatalf("%s takes a forged notice", to)
+			}
+		}
 		if now := incarnation(i); now != first {
 			t.Fatalf("%s: incarnation %d follows %d after a forged notice", c.name(i), now, first)
 		}
