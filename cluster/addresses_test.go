@@ -18,12 +18,12 @@ func TestAllAddressesChange(t *testing.T) {
 	}{
 		"to new ones": {func(t *testing.T, nodes []*testNode) {
 			for _, n := range nodes {
-				n.listen("127.0.0.1:0")
+				n.listenAnew()
 			}
 		}, 3},
 		"to new ones, and one of them is known": {func(t *testing.T, nodes []*testNode) {
 			for _, n := range nodes {
-				n.listen("127.0.0.1:0")
+				n.listenAnew()
 			}
 		}, 1},
 		"to each other's": {func(t *testing.T, nodes []*testNode) {
@@ -78,7 +78,7 @@ func TestMovesWithoutNameServers(t *testing.T) {
 	_, others := leaderOf(t, nodes)
 	n := others[0]
 	n.close()
-	n.listen("127.0.0.1:0")
+	n.listenAnew()
 	n.edit = func(c *Config) {
 		c.Network = silentNames{}
 		c.Timings.Call = time.Second

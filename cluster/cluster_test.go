@@ -389,7 +389,7 @@ func TestAddressChange(t *testing.T) {
 	_, others := leaderOf(t, nodes)
 	n := others[0]
 	n.close()
-	n.listen("127.0.0.1:0")
+	n.listenAnew()
 	n.mustOpen(3, others[1].addr)
 	waitReady(t, n)
 	sameState(t, nodes)
@@ -567,7 +567,7 @@ func TestAddressChangeOfTheLast(t *testing.T) {
 	t.Parallel()
 	n := newCluster(t, 1, nil)[0]
 	n.close()
-	n.listen("127.0.0.1:0")
+	n.listenAnew()
 	n.mustOpen(1)
 	waitReady(t, n)
 	if s := n.c.Servers(); len(s) != 1 || s[0].Addr != n.addr || !s[0].Voter {

@@ -81,7 +81,7 @@ type testNode struct {
 
 func newTestNode(t testing.TB, name string) *testNode {
 	n := &testNode{t: t, name: name, dir: filepath.Join(t.TempDir(), name), fatal: make(chan error, 1)}
-	n.listen("127.0.0.1:0")
+	n.listenAnew()
 	return n
 }
 
@@ -92,16 +92,33 @@ func testLog() *slog.Logger {
 	return slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug}))
 }
 
-func (n *testNode) listen(addr string) {
+// portsTaken counts the ports that listenAnew has tried.
+var portsTaken atomic.Int32
+
+// listenAnew gives the node a port that no other node has had. It is below the ephemeral range,
+// where any socket of the machine could get it while the node is closed.
+func (n *testNode) listenAnew() {
 	n.t.Helper()
+	const first, count = 2000, 4000 // below the default ports, and those of other tests
+	var err error
+	for range count {
+		port := first + (os.Getpid()*1000+int(portsTaken.Add(1)))%count
+		if err = n.listen(fmt.Sprint("127.0.0.1:", port)); err == nil {
+			return
+		}
+	}
+	n.t.Fatal(err)
+}
+
+func (n *testNode) listen(addr string) error {
 	id := testIdentity(n.t)
 	mgmt, err := peer.ListenMgmt(peer.MgmtConfig{
 		Network: env.OSNetwork{}, Clock: env.OSClock{}, Addr: addr, TLS: id.PeerServer(rpcnet.ALPNRaft, rpcnet.ALPNPeer),
 	})
-	if err != nil {
-		n.t.Fatal(err)
+	if err == nil {
+		n.mgmt, n.addr = mgmt, mgmt.Addr().String()
 	}
-	n.mgmt, n.addr = mgmt, mgmt.Addr().String()
+	return err
 }
 
 func dialRaft(id *pki.Identity) func(ctx context.Context, addr string) (net.Conn, error) {
@@ -123,7 +140,9 @@ func dialRaft(id *pki.Identity) func(ctx context.Context, addr string) (net.Conn
 func (n *testNode) open(expect int, join ...string) error {
 	n.t.Helper()
 	if n.mgmt == nil {
-		n.listen(n.addr)
+		if err := n.listen(n.addr); err != nil {
+			n.t.Fatal(err)
+		}
 	}
 	lock, err := LockDir(n.dir)
 	if err != nil {
