@@ -6,12 +6,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -168,6 +170,18 @@ func (f *Cluster) Profile(name string) {
 
 type portPair struct{ User, Mgmt int }
 
+var (
+	spareFrom  = rand.Uint32()
+	spareCount atomic.Uint32
+)
+
+// sparePort returns another port each time. It is above the ephemeral range of Linux, where any
+// socket could get it before a node starts, or while it restarts.
+func sparePort() int {
+	const first, count = 61_000, 4096
+	return first + int((spareFrom+spareCount.Add(1))%count)
+}
+
 // TakePorts finds ports for all nodes. Free ones are held until all are found,
 // so that no two nodes get the same.
 func TakePorts(base int) ([]portPair, error) {
@@ -194,9 +208,13 @@ func TakePorts(base int) ([]portPair, error) {
 		return packet(l.Addr().(*net.TCPAddr).Port)
 	}
 	freeBoth := func(want int) (port int, err error) {
-		port, err = both(want)
-		for try := 0; err != nil && base == 0 && try < 10; try++ {
-			port, err = both(0) // the TCP port's number was taken for UDP
+		if base != 0 {
+			return both(want)
+		}
+		for range 100 {
+			if port, err = both(sparePort()); err == nil {
+				break
+			}
 		}
 		return port, err
 	}
