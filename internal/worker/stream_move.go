@@ -150,7 +150,6 @@ func IdentityOf(row *wire.SessionRow, client string) string {
 // served. If the next move is under way already, they wait for it.
 func (t *streams) install(res *wire.Result, states []*wire.StreamState) {
 	row := res.GetRow()
-	defer t.observe(row.GetId(), t.w.cfg.View) // it may be over already
 	inc := row.GetOwner().GetIncarnation()
 	if inc != t.w.Incarnation() {
 		return

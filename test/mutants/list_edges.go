@@ -94,7 +94,7 @@ var edges = []Mutant{
 	},
 	{
 		Name: "ended-behind-the-move", Fault: "streams of a session that expired in the middle of a move stay for ever", Package: "internal/worker", Tests: "TestStreamsEndWithTheirSession",
-		Edits: []Edit{{"internal/worker/stream_move.go", "defer t.observe(row.GetId(), t.w.cfg.View)", "_ = row"}},
+		Edits: []Edit{{"internal/worker/session.go", "if before != nil {\n\t\t\t\ts.w.observeSession(s.id)", "if false {\n\t\t\t\ts.w.observeSession(s.id)"}},
 	},
 	{
 		Name: "word-is-forgotten", Fault: "an operator's fence order is forgotten at the next look", Package: "internal/director", Tests: "TestFenceByOperator",
