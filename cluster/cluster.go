@@ -7,7 +7,6 @@ import (
 	"math"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -37,6 +36,7 @@ type Cluster struct {
 	opened atomic.Pointer[raft.Raft]
 	// hadState: the log was not empty when this process started.
 	hadState bool
+	boundary raftlog.Boundary
 
 	prop      *proposer
 	lead      leadership
@@ -102,6 +102,7 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 		return nil, wire.Errorf(wire.Code_INTERNAL,
 			"a new cluster was being made in %s when that was interrupted: run `baton recover` again (or, after `snapshot restore`, remove the directory and restore again)", cfg.Dir)
 	}
+	c.logTime.clock, c.boundary.Applied = cfg.Clock, c.appliedIndex
 	c.fsm.Subscribe(c.onApplied)
 	snaps, stable, err := c.openDisk()
 	if err != nil {
@@ -151,7 +152,7 @@ func (c *Cluster) openDisk() (raft.SnapshotStore, raft.StableStore, error) {
 	}
 	c.closer = closer
 	c.guard = &raftlog.Guard{Clock: c.cfg.Clock, Limit: c.cfg.Timings.Stall, Fail: c.fail, Isolate: c.isolate, IsolateAfter: c.cfg.Timings.IsolateAfter, Dir: c.cfg.Dir}
-	if c.log, err = raftlog.NewLog(logs, c.guard, &c.logged, c.parallel); err == nil {
+	if c.log, err = raftlog.NewLog(logs, c.guard, &c.boundary, c.parallel, &c.logged, &c.logTime); err == nil {
 		stable = c.log.Stable(stable, c.ctx.Done())
 		err = c.openPromises(stable)
 	}
@@ -159,7 +160,7 @@ func (c *Cluster) openDisk() (raft.SnapshotStore, raft.StableStore, error) {
 		_ = closer.Close()
 		return nil, nil, raftlog.Damaged(c.cfg.Dir, err)
 	}
-	return &guardedSnapshots{snaps, &c.health, c.guard}, stable, nil
+	return &guardedSnapshots{snaps, &c.health, c.guard, &c.boundary}, stable, nil
 }
 
 // restore loads the newest snapshot into the state machine and returns its
@@ -175,6 +176,7 @@ func (c *Cluster) restore(snaps raft.SnapshotStore) (uint64, error) {
 	}
 	meta, r, err := snaps.Open(listed[0].ID)
 	if err == nil {
+		c.boundary.SetWritten(raftlog.Position{Index: meta.Index, Term: meta.Term})
 		err = c.fsm.Restore(r)
 	}
 	if err != nil {
@@ -213,6 +215,7 @@ func (c *Cluster) startRaft(stable raft.StableStore, snaps raft.SnapshotStore) e
 		Self: c.cfg.Advertise, Addresses: c, Dial: c.cfg.RaftDial, Members: c.members,
 		Refused: func(err error) { c.cfg.Log.Debug("raft connection refused", "err", err) },
 		Synced:  c.log.Synced, Leads: c.replicates,
+		Applied: c.appliedIndex, Compacted: func() uint64 { return c.boundary.Position().Index },
 		Clock: c.cfg.Clock, RPC: t.RPC, Heartbeat: t.Heartbeat, Log: logger,
 	})
 	// Raft's main loop waits for this channel's reader; the buffer only saves a
@@ -269,6 +272,14 @@ func (c *Cluster) startRaft(stable raft.StableStore, snaps raft.SnapshotStore) e
 		}
 	}()
 	return nil
+}
+
+// appliedIndex returns raft's applied index, and 0 until raft runs.
+func (c *Cluster) appliedIndex() uint64 {
+	if r := c.opened.Load(); r != nil {
+		return r.AppliedIndex()
+	}
+	return 0
 }
 
 // newRaft turns raft's panics over a damaged log into an error.
@@ -378,11 +389,9 @@ func (c *Cluster) FSM() *fsm.FSM { return c.fsm }
 
 // onApplied runs on raft's FSM goroutine after each entry.
 func (c *Cluster) onApplied(index uint64, events []store.Event) {
-	var us uint64
-	c.fsm.View(func(s *store.Store) { us = s.TimeUS() })
-	r := c.opened.Load()
-	left := r != nil && r.State() == raft.Leader && c.current() == nil
-	c.logTime.applied(time.Duration(us)*time.Microsecond, c.cfg.Clock.Now(), left)
+	if len(events) > 0 && events[0].Kind == store.EventRestored {
+		c.fsm.View(func(s *store.Store) { c.logTime.observe(c.boundary.Written().Term, s.TimeUS()) })
+	}
 	c.wait.reached(index)
 	c.noteVoters(events)
 	for _, e := range events {

@@ -154,8 +154,9 @@ func (c *Cluster) rest(ctx context.Context, d time.Duration) error {
 // nothing: the log has what it would hold, and grows.
 type guardedSnapshots struct {
 	raft.SnapshotStore
-	health *health
-	guard  *raftlog.Guard
+	health   *health
+	guard    *raftlog.Guard
+	boundary *raftlog.Boundary
 }
 
 func (s *guardedSnapshots) Create(version raft.SnapshotVersion, index, term uint64, configuration raft.Configuration,
@@ -165,13 +166,15 @@ func (s *guardedSnapshots) Create(version raft.SnapshotVersion, index, term uint
 		s.health.snapshotEnded(err)
 		return nil, err
 	}
-	return &guardedSink{sink, s.health, s.guard}, nil
+	return &guardedSink{sink, s.health, s.guard, s.boundary, raftlog.Position{Index: index, Term: term}}, nil
 }
 
 type guardedSink struct {
 	raft.SnapshotSink
-	health *health
-	guard  *raftlog.Guard
+	health   *health
+	guard    *raftlog.Guard
+	boundary *raftlog.Boundary
+	end      raftlog.Position
 }
 
 func (s *guardedSink) Write(p []byte) (int, error) {
@@ -189,5 +192,8 @@ func (s *guardedSink) Write(p []byte) (int, error) {
 func (s *guardedSink) Close() error {
 	err := s.guard.Timed(s.SnapshotSink.Close)
 	s.health.snapshotEnded(err)
+	if err == nil {
+		s.boundary.SetWritten(s.end)
+	}
 	return err
 }

@@ -108,8 +108,8 @@ func (c *Cluster) becomeLeader(r *leaderTerm) {
 		if c.raft.CurrentTerm() != r.term {
 			return errNotLeader("") // the barrier may be of another leadership
 		}
+		_, r.baseUS = c.logTime.estimate()
 		r.start = c.cfg.Clock.Now()
-		r.baseUS = uint64(c.logTime.at(r.start).Microseconds())
 		return c.nameCluster(r)
 	})
 	if err != nil || c.awaitKeyLease(r) != nil {

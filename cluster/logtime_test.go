@@ -1,39 +1,104 @@
 package cluster
 
 import (
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// TestLogClock: the estimate follows the entry that came fastest, is never ahead, and
-// stands still when no entries come.
+// setClock is a clock that a test sets.
+type setClock struct {
+	env.Clock
+	now time.Duration
+}
+
+func (c *setClock) Now() time.Duration { return c.now }
+
+// TestLogClock: the estimate follows the fastest sample of the newest term, never falls within
+// a term, and stands still without samples.
 func TestLogClock(t *testing.T) {
 	t.Parallel()
-	var l logClock
+	clock := &setClock{}
+	l := logClock{clock: clock}
 	const s, ms = time.Second, time.Millisecond
-	steps := []struct {
-		entry   time.Duration // log time of an entry that comes now; 0: none does
-		now, at time.Duration
+	for _, st := range []struct {
+		name      string
+		term      uint64 // of a sample that arrives now; 0: none does
+		sample    time.Duration
+		now, want time.Duration
 	}{
-		{0, 100 * s, 0},
-		{10 * s, 100*s + 80*ms, 10 * s},       // it took 80 ms
-		{0, 101*s + 80*ms, 11 * s},            //
-		{12 * s, 102*s + 5*ms, 12 * s},        // 5 ms
-		{13 * s, 103*s + 90*ms, 13*s + 85*ms}, // 90 ms: the former counts
-		{0, 200 * s, 13*s + logTimeAhead},     // the leader is lost
-		{14 * s, 201*s + 40*ms, 14 * s},       // the next one went on from where it stood
-		{0, 203*s + 40*ms, 16 * s},            //
-		{20 * s, 100 * s, 20 * s},             // a clock that went back
+		{"no sample", 0, 0, 100 * s, 0},
+		{"a sample that took 80 ms", 1, 10 * s, 100*s + 80*ms, 10 * s},
+		{"between samples", 0, 0, 101*s + 80*ms, 11 * s},
+		{"a faster sample", 1, 12 * s, 102*s + 5*ms, 12 * s},
+		{"a slower sample", 1, 13 * s, 103*s + 90*ms, 13*s + 85*ms},
+		{"an old entry is read again", 1, 12 * s, 110*s + 5*ms, 20 * s},
+		{"a slow sample replaces an old one", 1, 19 * s, 110*s + 5*ms, 20 * s},
+		{"the next leader is 200 ms behind", 2, 20*s + 800*ms, 111*s + 5*ms, 20*s + 800*ms},
+		{"a sample of the former term", 1, 21 * s, 111*s + 5*ms, 20*s + 800*ms},
+		{"no leader", 0, 0, 200 * s, 20*s + 800*ms + logTimeAhead},
+		{"a leader that was restarted", 3, 21 * s, 201 * s, 21 * s},
+	} {
+		if clock.now = st.now; st.term != 0 {
+			l.observe(st.term, uint64(st.sample.Microseconds()))
+		}
+		if _, got := l.estimate(); got != uint64(st.want.Microseconds()) {
+			t.Errorf("%s: log time %d µs, want %v", st.name, got, st.want)
+		}
 	}
-	for i, st := range steps {
-		if st.entry != 0 {
-			l.applied(st.entry, st.now, false)
+}
+
+// TestLogTimeAcrossTransfers: a new leader does not lose the time that it took the followers to
+// learn of the last commit.
+func TestLogTimeAcrossTransfers(t *testing.T) {
+	clock := &jumpClock{}
+	nodes := newCluster(t, 3, func(c *Config) {
+		steady(c)
+		c.Clock, c.Timings.Commit = clock, time.Hour
+	})
+	leader, others := leaderOf(t, nodes)
+	ctx := testCtx(t)
+	for range 2 {
+		clock.ahead.Add(int64(offsetKept + time.Second))
+		_, err := leader.c.ProposeWait(ctx, tick())
+		must(t, err)
+		for _, n := range others {
+			eventually(t, "the entry arrives", func() bool { return n.c.raft.LastIndex() == leader.c.raft.LastIndex() })
 		}
-		if got := l.at(st.now); got != st.at {
-			t.Errorf("step %d: log time %v, want %v", i, got, st.at)
+		clock.ahead.Add(int64(offsetKept + time.Second)) // before the followers apply it
+		before := leader.c.LogTimeUS()
+		must(t, leader.c.TransferLeadership(ctx))
+		leader, others = leaderOf(t, nodes)
+		if after := leader.c.LogTimeUS(); after+uint64(offsetKept.Microseconds()) < before {
+			t.Errorf("log time fell by %d µs", before-after)
 		}
+	}
+}
+
+// jumpClock is the system's clock, which a test can put ahead. Timers do not notice.
+type jumpClock struct {
+	env.OSClock
+	ahead atomic.Int64
+}
+
+func (c *jumpClock) Now() time.Duration { return c.OSClock.Now() + time.Duration(c.ahead.Load()) }
+
+// TestResultsBringLogTime: a follower that lacks the entry of its proposal has the entry's log time.
+func TestResultsBringLogTime(t *testing.T) {
+	leader, others := leaderOf(t, newCluster(t, 3, steady))
+	follower := others[0].c
+	follower.trans.Isolate(true)
+	defer follower.trans.Isolate(false)
+	follower.logTime.mu.Lock()
+	follower.logTime.term, follower.logTime.offset = 0, follower.logTime.offset+time.Hour // of an earlier leader
+	follower.logTime.mu.Unlock()
+	_, err := follower.forwardBatch(testCtx(t), leader.addr, &batch{units: []*unit{{g: &group{cmds: []*wire.Command{tick()}}, to: 1}}})
+	must(t, err)
+	if estimate, exact := follower.LogTimeUS(), leader.c.LogTimeUS(); estimate > exact {
+		t.Errorf("the follower is %d µs ahead of the leader", estimate-exact)
 	}
 }
 

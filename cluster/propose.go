@@ -61,6 +61,7 @@ func (c *Cluster) forwardBatch(ctx context.Context, addr string, b *batch) ([]*w
 	if err := peer.Invoke(ctx, c.cfg.Peers, addr, methodPropose, &wire.ProposeReq{Commands: b.list()}, resp); err != nil {
 		return nil, err
 	}
+	c.logTime.observe(resp.GetTerm(), resp.GetTimeUs())
 	return resp.GetResults(), nil
 }
 
@@ -73,7 +74,8 @@ func (c *Cluster) servePropose(ctx context.Context, _ peer.Caller, req *wire.Pro
 	if err != nil {
 		return nil, err
 	}
-	return &wire.ProposeResp{Results: results}, nil
+	term, now := c.logTime.estimate()
+	return &wire.ProposeResp{Results: results, Term: term, TimeUs: now}, nil
 }
 
 // reroute looks where batches have to go now.
@@ -113,7 +115,8 @@ func (c *Cluster) LogTimeUS() uint64 {
 	if r := c.current(); r != nil {
 		return r.stampUS(c.cfg.Clock)
 	}
-	return uint64(c.logTime.at(c.cfg.Clock.Now()).Microseconds())
+	_, us := c.logTime.estimate()
+	return us
 }
 
 // Barrier returns once this node's FSM holds everything that was committed when

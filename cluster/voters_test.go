@@ -29,7 +29,7 @@ func TestVotersFollowTheLog(t *testing.T) {
 	open := func() followed {
 		voters := &loggedVoters{}
 		guard := &raftlog.Guard{Clock: &offsetClock{}, Limit: 1 << 40, Fail: func(err error) { t.Error(err) }}
-		l, err := raftlog.NewLog(store, guard, voters, func() bool { return false })
+		l, err := raftlog.NewLog(store, guard, new(raftlog.Boundary), func() bool { return false }, voters)
 		must(t, err)
 		return followed{l, voters}
 	}

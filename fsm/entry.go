@@ -3,6 +3,7 @@ package fsm
 import (
 	"fmt"
 
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -68,6 +69,21 @@ func DecodeEntry(b []byte) (*wire.Entry, error) {
 		return nil, err
 	}
 	return e, nil
+}
+
+// EntryTime returns the log time of an encoded entry without decoding its commands. It reports
+// false if the entry has none.
+func EntryTime(b []byte) (us uint64, ok bool) {
+	const timeField = 1 // of wire.Entry; it is encoded first
+	if len(b) == 0 || b[0] != entryVersion {
+		return 0, false
+	}
+	field, kind, n := protowire.ConsumeTag(b[1:])
+	if n < 0 || field != timeField || kind != protowire.VarintType {
+		return 0, false
+	}
+	us, n = protowire.ConsumeVarint(b[1+n:])
+	return us, n > 0
 }
 
 // checkEntry checks what a readable entry must be for the store to apply it.

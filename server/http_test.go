@@ -149,6 +149,55 @@ func TestReadyzTurnsRedWhenItsDiskHangs(t *testing.T) {
 	status("green", func(st admin.Status) bool { return st.Healthy && st.FailureTolerance == 1 })
 }
 
+// gatedLog is a disk whose appends wait while its lock is held.
+type gatedLog struct {
+	raftlog.FileDisk
+	raft.LogStore
+	gate sync.Mutex
+}
+
+func (d *gatedLog) Open(dir string) (raft.LogStore, raft.StableStore, raft.SnapshotStore, io.Closer, error) {
+	logs, stable, snaps, closer, err := d.FileDisk.Open(dir)
+	d.LogStore = logs
+	return d, stable, snaps, closer, err
+}
+
+func (d *gatedLog) StoreLogs(logs []*raft.Log) error {
+	d.gate.Lock()
+	defer d.gate.Unlock()
+	return d.LogStore.StoreLogs(logs)
+}
+
+// TestStatusReportsVoterThatIsBehind: it answers heartbeats, but appends no entries.
+func TestStatusReportsVoterThatIsBehind(t *testing.T) {
+	t.Parallel()
+	disks := make([]*gatedLog, 3)
+	c := startClusterWith(t, func(i int, cfg *server.Config) {
+		disks[i] = &gatedLog{}
+		cfg.Disk, cfg.Profile = disks[i], "wan" // a node stops only after twenty seconds
+	})
+	ctx := testContext(t)
+	st, err := c.admin().Status(ctx)
+	must(t, err)
+	leader := slices.IndexFunc(c.nodes, func(n *server.Node) bool { return n.Name() == st.Leader })
+	slow := (leader + 1) % 3
+	disks[slow].gate.Lock()
+	defer disks[slow].gate.Unlock()
+	for range server.LagMax + 1 {
+		must(t, c.nodes[leader].Barrier(ctx))
+	}
+	st = c.nodes[leader].LocalStatus(ctx)
+	for _, n := range st.Nodes {
+		behind := slices.ContainsFunc(n.Faults, func(f admin.Fault) bool { return f.Code == "behind" })
+		if behind != (n.Name == c.name(slow)) {
+			t.Errorf("%s has applied %d entries, and has the faults %v", n.Name, n.AppliedIndex, n.Faults)
+		}
+	}
+	if st.Healthy || st.FailureTolerance != 0 {
+		t.Errorf("healthy: %v, failure tolerance %d", st.Healthy, st.FailureTolerance)
+	}
+}
+
 // TestReadyzTurnsRedWithoutQuorum: two of three nodes are down. The third runs, cannot
 // commit, cannot renew, and reports both. It does not take a session for closed.
 func TestReadyzTurnsRedWithoutQuorum(t *testing.T) {

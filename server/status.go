@@ -92,8 +92,9 @@ func (n *Node) status(ctx context.Context) admin.Status {
 		}
 	})
 	out.Nodes = append(out.Nodes, n.unregistered(servers)...)
-	suspects := map[string]string{}
+	suspects, newest := map[string]string{}, uint64(0)
 	for _, l := range locals {
+		newest = max(newest, l.Applied)
 		maps.Copy(suspects, l.Suspects)
 		out.Detection.FalseAlarms += l.Detection.FalseAlarms
 		out.Detection.Fences += l.Detection.Fences
@@ -113,6 +114,9 @@ func (n *Node) status(ctx context.Context) admin.Status {
 			ns.State, ns.Suspicion = "suspect", why
 		}
 		ns.Faults = nonNil(locals[ns.ID].Faults)
+		if ns.Reachable {
+			ns.Faults = append(ns.Faults, lagFaults(ns.AppliedIndex, newest)...)
+		}
 		if ns.Voter && ns.Reachable && len(ns.Faults) == 0 {
 			reachable++
 		}
@@ -122,6 +126,20 @@ func (n *Node) status(ctx context.Context) admin.Status {
 	out.Quorum = len(voterIDs(voters))/2 + 1
 	out.FailureTolerance = tolerance(reachable, out.Quorum, out.Leader != "")
 	return out
+}
+
+// lagMax is how many entries a node may have applied fewer than the most advanced node. A busy
+// cluster commits as many in about half a second, so it covers the time between the nodes' answers.
+const lagMax = 1024
+
+// lagFaults returns the fault of a node that is far behind. The node cannot report that fault
+// itself: it may receive heartbeats only.
+func lagFaults(applied, newest uint64) []admin.Fault {
+	if applied+lagMax >= newest {
+		return nil
+	}
+	return []admin.Fault{{Code: "behind", Message: fmt.Sprintf(
+		"it has applied %d of %d log entries: wait until it has caught up before you stop another node", applied, newest)}}
 }
 
 // tolerance returns how many voters more may be lost, negative if nothing can be written.

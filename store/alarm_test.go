@@ -32,9 +32,11 @@ func TestAlarmTakesEffectOnce(t *testing.T) {
 	h := newHarness(t).attached()
 	h.ok(h.setAlarm(1, "a", 5*second))
 	ran := h.ranCmd("s", "a", put("n", "1"))
+	h.tick(6 * second)
 	h.ok(ran)
 	h.duplicate(ran)
 	h.ok(h.setAlarm(2, "a", 5*second))
+	h.tick(6 * second)
 	h.duplicate(ran) // it was set again: the delayed outcome is not that alarm's
 	again := h.ranCmd("s", "a", put("n", "2"))
 	h.ok(fenceCmd(h.owner("w1")))
@@ -44,6 +46,17 @@ func TestAlarmTakesEffectOnce(t *testing.T) {
 	if got := string(h.row("s").State[0].Value); got != "3" {
 		t.Errorf("n is %s", got)
 	}
+}
+
+// TestAlarmIsNotAppliedEarly: the log refuses the outcome of an alarm that is not due.
+func TestAlarmIsNotAppliedEarly(t *testing.T) {
+	h := newHarness(t).attached()
+	h.ok(h.setAlarm(1, "a", 5*second))
+	ran := h.ranCmd("s", "a", put("n", "1"))
+	h.tick(4 * second)
+	h.refuse(wire.Code_RETRY, ran)
+	h.tick(2 * second)
+	h.ok(ran)
 }
 
 // TestAlarmKeepsSession: a session lives until its last alarm has run, and then for its TTL.
@@ -107,6 +120,7 @@ func TestFullOutboxDropsOldest(t *testing.T) {
 	h.ok(h.setAlarm(wire.OutboxMax+6, "a", 1))
 	h.ok(h.detachCmd("s", 1))
 	h.ok(h.detachCmd("s", 2))
+	h.tick(second)
 	h.ok(with(h.ranCmd("s", "a"), func(c *wire.Command) { c.GetWrite().Pushes = [][]byte{{1}, {2}} }))
 	if out := h.row("s").Outbox; len(out) != wire.OutboxMax || out[0].Seq != 8 {
 		t.Fatalf("%d pushes are kept, from %d on", len(out), out[0].Seq)

@@ -348,7 +348,13 @@ func (s *Store) applyEndJob(c *wire.EndJob, res *wire.Result) {
 	}
 	drain := old.kind == wire.JobKind_JOB_KIND_DRAIN
 	switch c.GetState() {
-	case wire.JobState_JOB_STATE_CANCELLED, wire.JobState_JOB_STATE_FAILED:
+	case wire.JobState_JOB_STATE_CANCELLED:
+	case wire.JobState_JOB_STATE_FAILED:
+		// An operator may have extended the deadline since the director read it.
+		if c.GetCode() == wire.Code_DEADLINE_PASSED && old.deadlineUS > s.timeUS {
+			res.Code = wire.Code_RETRY
+			return
+		}
 	case wire.JobState_JOB_STATE_DONE:
 		// A director that lags behind must not call a node empty that is not.
 		if drain && s.ownedBy(old.worker) > 0 {

@@ -164,6 +164,9 @@ func TestUpdateAndEndJob(t *testing.T) {
 	}
 	// A director that lags behind thinks that the node is empty.
 	h.refuse(wire.Code_JOB_NOT_DONE, endJobCmd(j.Id, doneState))
+	// Or that the deadline has passed.
+	h.refuse(wire.Code_RETRY, endJobCmd(j.Id, failedState))
+	h.tick(9)
 	if got := h.ok(endJobCmd(j.Id, failedState)).Job; got.Failed != 2 || got.Code != wire.Code_DEADLINE_PASSED || got.Reason != "why" {
 		t.Fatalf("job %v", got)
 	}

@@ -234,7 +234,7 @@ func (s *Store) Expired(limit int) []Summary {
 
 // NextDeadline returns the earliest log time at which something falls due: a session's or
 // key's TTL, an alarm, a migration's or job's deadline, the memory of a closed session, a
-// join token that can be used. Not ok: nothing is pending and log time need not advance.
+// join token that can be used. Not ok: nothing is pending.
 func (s *Store) NextDeadline() (us uint64, ok bool) {
 	if d, found := s.expiry.Min(); found {
 		us, ok = d.us, true

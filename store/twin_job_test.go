@@ -179,6 +179,8 @@ func (w *twin) endJob(c *wire.EndJob) *wire.Result {
 		return withJob(wire.Code_BAD_REQUEST, j)
 	case c.State == wire.JobState_JOB_STATE_DONE && drain && w.owns(j.Worker) > 0:
 		return withJob(wire.Code_JOB_NOT_DONE, j)
+	case c.State == wire.JobState_JOB_STATE_FAILED && c.Code == wire.Code_DEADLINE_PASSED && j.DeadlineUs > w.cluster.TimeUs:
+		return withJob(wire.Code_RETRY, j)
 	}
 	if r := w.workers[j.Worker]; c.Undrain && drain && r.State == wire.WorkerState_WORKER_STATE_DRAINING {
 		r.State, r.UntilRegister, r.Job, r.Reason = wire.WorkerState_WORKER_STATE_ACTIVE, false, 0, c.Reason

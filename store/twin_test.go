@@ -573,8 +573,12 @@ func seqResolved(win *wire.ClientWindow, seq, prev uint64) *wire.Result {
 
 func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 	if c.Ran != nil {
-		if !slices.ContainsFunc(r.Alarms, func(a *wire.Alarm) bool { return a.Name == c.Ran.Name && a.Set == c.Ran.Set }) {
+		i := slices.IndexFunc(r.Alarms, func(a *wire.Alarm) bool { return a.Name == c.Ran.Name && a.Set == c.Ran.Set })
+		if i < 0 {
 			return &wire.Result{Duplicate: true}
+		}
+		if r.Alarms[i].DueUs > w.cluster.TimeUs {
+			return &wire.Result{Code: wire.Code_RETRY, TimeUs: w.cluster.TimeUs}
 		}
 	} else if c.Caller != nil {
 		if !w.valid(c.Caller) {

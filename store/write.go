@@ -120,8 +120,13 @@ func (s *Store) applyRan(c *wire.Write, res *wire.Result) {
 	if r == nil {
 		return
 	}
-	if i, ok := r.findAlarm(c.GetRan().GetName()); !ok || r.alarms[i].set != c.GetRan().GetSet() {
+	i, ok := r.findAlarm(c.GetRan().GetName())
+	if !ok || r.alarms[i].set != c.GetRan().GetSet() {
 		res.Duplicate = true
+		return
+	}
+	if r.alarms[i].dueUS > s.timeUS { // the owner only estimates log time
+		res.Code, res.TimeUs = wire.Code_RETRY, s.timeUS
 		return
 	}
 	if res.Code = checkEffects(c); res.Code != wire.Code_OK {

@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"errors"
 	"sync"
 	"sync/atomic"
 
@@ -14,10 +15,13 @@ const trimChunk = 256
 // Log is raft's log store: it guards writes, keeps the newest entries in
 // memory, and trims in chunks.
 type Log struct {
-	store    raft.LogStore
-	guard    *Guard
-	cache    logCache
-	observer Observer
+	store     raft.LogStore
+	guard     *Guard
+	cache     logCache
+	observers observers
+	boundary  *Boundary
+	// discarded is the last index of a log that was emptied and has not been appended to since.
+	discarded atomic.Uint64
 	// former is the last index of what the log held when this process started, as
 	// far as it is still there.
 	former atomic.Uint64
@@ -38,12 +42,26 @@ type Observer interface {
 	Dropped(lo, hi uint64)
 }
 
+type observers []Observer
+
+func (list observers) Noted(e *raft.Log) {
+	for _, o := range list {
+		o.Noted(e)
+	}
+}
+
+func (list observers) Dropped(lo, hi uint64) {
+	for _, o := range list {
+		o.Dropped(lo, hi)
+	}
+}
+
 var _ raft.MonotonicLogStore = (*Log)(nil)
 
 // NewLog wraps store. The function parallel reports whether an entry may be sent to other
 // servers before it is on this one's disk.
-func NewLog(store raft.LogStore, guard *Guard, observer Observer, parallel func() bool) (*Log, error) {
-	l := &Log{store: store, guard: guard, observer: observer, parallel: parallel}
+func NewLog(store raft.LogStore, guard *Guard, boundary *Boundary, parallel func() bool, observers ...Observer) (*Log, error) {
+	l := &Log{store: store, guard: guard, boundary: boundary, observers: observers, parallel: parallel}
 	last, err := store.LastIndex()
 	l.former.Store(last)
 	return l, err
@@ -59,14 +77,18 @@ func (l *Log) BytesWritten() uint64 { return l.bytes.Load() }
 func (l *Log) FirstIndex() (uint64, error) { return l.store.FirstIndex() }
 func (l *Log) LastIndex() (uint64, error)  { return l.store.LastIndex() }
 
+// GetLog reads an entry. For the last entry of the newest snapshot it returns at least the term.
 func (l *Log) GetLog(index uint64, out *raft.Log) error {
 	if l.cache.get(index, out) {
 		return nil
 	}
 	if err := l.guard.read(func() error { return l.store.GetLog(index, out) }); err != nil {
+		if errors.Is(err, raft.ErrLogNotFound) && l.placeholder(index, out) {
+			return nil
+		}
 		return err
 	}
-	l.observer.Noted(out)
+	l.observers.Noted(out)
 	return nil
 }
 
@@ -81,11 +103,12 @@ func (l *Log) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Log{log
 
 func (l *Log) StoreLogs(logs []*raft.Log) error {
 	for _, e := range logs {
-		l.observer.Noted(e)
+		l.observers.Noted(e)
 	}
 	if err := l.append(logs); err != nil {
 		return err
 	}
+	l.discarded.Store(0)
 	l.cache.put(logs)
 	for _, e := range logs {
 		l.bytes.Add(uint64(len(e.Data)))
@@ -110,9 +133,12 @@ func (l *Log) DeleteRange(lo, hi uint64) error {
 	if lo > first || l.IsMonotonic() {
 		err := l.guard.write("truncate", func() error { return l.store.DeleteRange(lo, hi) })
 		if err == nil {
-			l.observer.Dropped(lo, hi)
+			l.observers.Dropped(lo, hi)
 			if hi >= last { // else what follows is there still
 				l.former.Store(min(l.former.Load(), lo-1))
+			}
+			if lo <= first && hi >= last {
+				l.discarded.Store(last)
 			}
 		}
 		return err
@@ -122,7 +148,7 @@ func (l *Log) DeleteRange(lo, hi uint64) error {
 		if err := l.guard.write("trim", func() error { return l.store.DeleteRange(lo, end) }); err != nil {
 			return err
 		}
-		l.observer.Dropped(lo, end)
+		l.observers.Dropped(lo, end)
 		lo = end + 1
 	}
 	return nil

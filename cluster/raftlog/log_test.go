@@ -11,12 +11,6 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 )
 
-// ignorant is an Observer that ignores what it hears.
-type ignorant struct{}
-
-func (ignorant) Noted(*raft.Log)        {}
-func (ignorant) Dropped(uint64, uint64) {}
-
 // newGuard returns a guard that must not report anything.
 func newGuard(t *testing.T) *Guard {
 	return &Guard{Clock: env.OSClock{}, Limit: time.Hour, Fail: func(err error) { t.Error(err) }}
@@ -24,7 +18,7 @@ func newGuard(t *testing.T) *Guard {
 
 func TestLogCacheAndTrim(t *testing.T) {
 	mem := raft.NewInmemStore()
-	l, err := NewLog(mem, newGuard(t), ignorant{}, func() bool { return false })
+	l, err := NewLog(mem, newGuard(t), new(Boundary), func() bool { return false })
 	must(t, err)
 	const n = 3 * logCacheEntries
 	for i := uint64(1); i <= n; i++ {
@@ -71,7 +65,7 @@ func TestTrimIsNoRollback(t *testing.T) {
 	for i := uint64(1); i <= 5; i++ {
 		must(t, mem.StoreLog(&raft.Log{Index: i}))
 	}
-	l, err := NewLog(monotonicStore{mem}, newGuard(t), ignorant{}, func() bool { return false })
+	l, err := NewLog(monotonicStore{mem}, newGuard(t), new(Boundary), func() bool { return false })
 	must(t, err)
 	must(t, l.DeleteRange(1, 2))
 	if got := l.Former(); got != 5 {

@@ -56,6 +56,9 @@ type Config struct {
 	Synced func(index uint64, ended <-chan struct{}) error
 	// Leads reports whether this server leads in term, and to is one of its servers.
 	Leads func(to raft.ServerID, term uint64) bool
+	// Applied returns raft's applied index, and Compacted the last index of the newest snapshot
+	// that the state machine includes.
+	Applied, Compacted func() uint64
 
 	Clock     env.Clock
 	RPC       time.Duration // for a request to be sent and answered
@@ -76,6 +79,7 @@ func New(ctx context.Context, c Config) *Transport {
 	var t raftNetwork = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: streams, ServerAddressProvider: c.Addresses, MaxPool: connsKept, Timeout: c.RPC, Logger: c.Log, MaxRPCsInFlight: inFlight,
 	})
+	t = newInboundGuard(t, c)
 	t = portions{t}
 	t = repeatedVotes{t, c.Clock, c.Heartbeat}
 	t = syncedTransport{t, ctx, c.Synced}

@@ -21,6 +21,7 @@ func openTransport(t *testing.T, self string, know func() Members, dial func(con
 	tr := New(t.Context(), Config{
 		Self: self + ":1", Addresses: idAddresses{}, Dial: dial, Members: know, Refused: func(error) {},
 		Synced: func(uint64, <-chan struct{}) error { return nil }, Leads: func(raft.ServerID, uint64) bool { return true },
+		Applied: func() uint64 { return 0 }, Compacted: func() uint64 { return 0 },
 		Clock: env.OSClock{}, RPC: testTime, Heartbeat: testTime, Log: hclog.NewNullLogger(),
 	})
 	answered := make(chan struct{})

@@ -61,8 +61,7 @@ type Tunables struct {
 	// expiries. Default 256: an entry of them applies in well under a millisecond,
 	// between those of the clients.
 	AssignBatch, ExpireBatch int
-	// TickEvery is how often log time is committed at least while a deadline is
-	// pending. Default 10 s.
+	// TickEvery is how often log time is committed at least. Default 10 s.
 	TickEvery time.Duration
 	// MigrationTimeout is the deadline of a migration that names none. Default
 	// 15 s.

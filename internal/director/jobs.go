@@ -309,7 +309,7 @@ func (r *run) endJob(j *jobRun, state wire.JobState, code wire.Code, reason stri
 
 func (r *run) proposeEnd(j *jobRun, end *wire.EndJob) {
 	cmd := &wire.Command{Kind: &wire.Command_EndJob{EndJob: end}}
-	// JOB_NOT_DONE: sessions came in the meantime; the next scan goes on.
+	// JOB_NOT_DONE: sessions came in the meantime; RETRY: the deadline was extended. The next scan goes on.
 	j.ending = r.enqueue([]proposal{{cmd, ignoreResult}}, func(error) {
 		j.ending = false
 		r.scanSoon = true

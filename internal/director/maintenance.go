@@ -129,17 +129,19 @@ func (r *run) planExpire(now time.Duration, s *store.Store) {
 	})
 }
 
-// planTick commits log time if a deadline is pending and nothing else has moved
-// it for TickEvery, or if the deadline has passed by now. While expired keys are left, it
-// does so at each scan.
+// planTick commits log time if nothing else has moved it for TickEvery, or if a deadline has
+// passed by now. While expired keys are left, it does so at each scan.
+//
+// An idle cluster commits log time too: the next leader continues from the log, and some
+// deadlines, such as those of open tokens, are in no table.
 func (r *run) planTick(now time.Duration, nowUS uint64, s *store.Store) {
 	k := &r.keep
 	at, pending := s.NextDeadline()
 	drop, keys := s.KeysUntil() // a week away: it needs no timer, and is not missed
-	if k.ticking || !pending && !keys || nowUS <= s.TimeUS() {
+	if k.ticking || nowUS <= s.TimeUS() {
 		return
 	}
-	stale := pending && nowUS-s.TimeUS() >= uint64(r.cfg.TickEvery/time.Microsecond)
+	stale := nowUS-s.TimeUS() >= uint64(r.cfg.TickEvery/time.Microsecond)
 	passed := pending && at > s.TimeUS() && at <= nowUS || keys && drop <= nowUS
 	early := k.ticked && now-k.tickedAt < min(expiryTickMin, r.cfg.TickEvery)
 	due, sweeps := !early && (stale || passed), !k.tickFailed && s.KeysOverdue()

@@ -580,7 +580,7 @@ func TestAssignNow(t *testing.T) {
 }
 
 // Sessions expire at their TTL in log time, in batches, and not before; time is
-// committed while anything is pending, and only then.
+// committed every ten seconds, also while nothing is pending.
 func TestExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const sessions, batch = 350, 100
@@ -588,8 +588,9 @@ func TestExpiry(t *testing.T) {
 		_, end := w.director(func(c *DirectorConfig) { c.ExpireBatch = batch })
 		defer end()
 		time.Sleep(5 * time.Minute)
-		if n, _ := w.proposed(isTick); n != 0 {
-			t.Errorf("%d ticks with nothing pending", n)
+		idle, _ := w.proposed(isTick)
+		if idle < 25 || idle > 30 {
+			t.Errorf("%d ticks in five idle minutes, want one in 10 s", idle)
 		}
 		opened := w.Now()
 		for i := range sessions {
@@ -605,7 +606,7 @@ func TestExpiry(t *testing.T) {
 			t.Errorf("%d sessions a second before their TTL ends", n)
 		}
 		ticks, _ := w.proposed(isTick)
-		if ticks < 350 || ticks > 400 {
+		if ticks -= idle; ticks < 350 || ticks > 400 {
 			t.Errorf("%d ticks in an hour, want one in 10 s", ticks)
 		}
 		time.Sleep(4 * time.Second)

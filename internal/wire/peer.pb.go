@@ -429,8 +429,12 @@ func (x *ProposeReq) GetCommands() []*Command {
 }
 
 type ProposeResp struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Results       []*Result              `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"` // one for each command, in order
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Results []*Result              `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"` // one for each command, in order
+	// The leader's term and log time. The follower may not have the entry yet, and must not measure
+	// deadlines in the results by the log time of an earlier term.
+	Term          uint64 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
+	TimeUs        uint64 `protobuf:"varint,3,opt,name=time_us,json=timeUs,proto3" json:"time_us,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -465,6 +469,20 @@ func (x *ProposeResp) GetResults() []*Result {
 		return x.Results
 	}
 	return nil
+}
+
+func (x *ProposeResp) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
+}
+
+func (x *ProposeResp) GetTimeUs() uint64 {
+	if x != nil {
+		return x.TimeUs
+	}
+	return 0
 }
 
 // FindReq is what a starting node asks the peers it was told of.
@@ -3568,9 +3586,11 @@ const file_wire_peer_proto_rawDesc = "" +
 	"PeerCancel\"@\n" +
 	"\n" +
 	"ProposeReq\x122\n" +
-	"\bcommands\x18\x01 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\">\n" +
+	"\bcommands\x18\x01 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"k\n" +
 	"\vProposeResp\x12/\n" +
-	"\aresults\x18\x01 \x03(\v2\x15.baton.wire.v1.ResultR\aresults\"s\n" +
+	"\aresults\x18\x01 \x03(\v2\x15.baton.wire.v1.ResultR\aresults\x12\x12\n" +
+	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x17\n" +
+	"\atime_us\x18\x03 \x01(\x04R\x06timeUs\"s\n" +
 	"\aFindReq\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +

@@ -368,6 +368,10 @@ func (g *group) resolveAlarm(res []*wire.Result, err error) {
 	case wire.Code_STALE_EPOCH, wire.Code_STALE_INCARNATION, wire.Code_UNKNOWN_SESSION,
 		wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED:
 		s.lost(code)
+	case wire.Code_RETRY: // not due yet by the log's time
+		t := s.ringer.of(g.alarm)
+		t.again = s.w.cfg.Clock.Now() + time.Duration(g.alarm.GetDueUs()-res[0].GetTimeUs())*time.Microsecond
+		s.ringer.note(g.alarm, t)
 	default:
 		g.alarmRefused(code, refusal(code))
 	}

@@ -96,6 +96,29 @@ func (a *alarmWorld) want(ran ...string) {
 	}
 }
 
+// TestAlarmWithFastEstimate: if a worker's estimate of log time is ahead, the log refuses the
+// outcome, and the alarm takes effect when it is due.
+func TestAlarmWithFastEstimate(t *testing.T) {
+	inBubble(func(t *testing.T) {
+		w := newAlarmWorld(t, "w1")
+		synctest.Wait()
+		logTime := w.workers["w1"].cfg.LogTime
+		w.workers["w1"].cfg.LogTime = func() uint64 { return logTime() + 5e6 }
+		c := w.open("w1", "s", false)
+		c.ok(c.write("alarm", "a 10s"), "")
+		w.run(9 * time.Second)
+		w.want("a")
+		if got := w.state("s", "ran a"); got != "none" {
+			t.Errorf("the alarm took effect early: %s", got)
+		}
+		w.run(2 * time.Second)
+		w.want("a", "a")
+		if got := w.state("s", "ran a"); got != "1" {
+			t.Errorf("the alarm took effect %s times", got)
+		}
+	})(t)
+}
+
 func TestAlarms(t *testing.T) {
 	t.Run("with a client", inBubble(func(t *testing.T) {
 		w := newAlarmWorld(t, "w1")

@@ -14,11 +14,11 @@ var alarms = []Mutant{
 	if r == nil {
 		return
 	}
-	if i, ok := r.findAlarm`, `	r := s.row(c.GetSession())
+	i, ok := r.findAlarm`, `	r := s.row(c.GetSession())
 	if r == nil {
 		return
 	}
-	if i, ok := r.findAlarm`}},
+	i, ok := r.findAlarm`}},
 	},
 	{
 		Name: "alarm-lost-at-move", Fault: "the next owner does not know the alarms", Package: "internal/worker", Tests: "TestAlarms",
@@ -31,6 +31,22 @@ var alarms = []Mutant{
 	{
 		Name: "alarm-early", Fault: "an alarm runs as soon as its session is active", Package: "internal/worker", Tests: "TestAlarms",
 		Edits: []Edit{{"internal/worker/alarm.go", "(a.GetDueUs()-at)) * time.Microsecond", "(a.GetDueUs()-at))*time.Microsecond - alarmAhead"}},
+	},
+	{
+		Name: "alarm-not-due", Fault: "the log takes the outcome of an alarm that is not due", Package: "store", Tests: "TestAlarmIsNotAppliedEarly",
+		Edits: []Edit{{"store/write.go", "if r.alarms[i].dueUS > s.timeUS {", "if false {"}},
+	},
+	{
+		Name: "log-time-of-former-term", Fault: "a node keeps the higher log time of a former leader", Package: "cluster", Tests: "TestLogClock",
+		Edits: []Edit{{"cluster/logtime.go", "case !l.known || term > l.term:", "case !l.known:"}},
+	},
+	{
+		Name: "log-time-not-in-results", Fault: "a follower measures a new leader's deadlines by a former leader's log time", Package: "cluster", Tests: "TestResultsBringLogTime",
+		Edits: []Edit{{"cluster/propose.go", "	c.logTime.observe(resp.GetTerm(), resp.GetTimeUs())\n", ""}},
+	},
+	{
+		Name: "log-time-steps-back", Fault: "a new leader continues from the time of the last entry", Package: "cluster", Tests: "TestLogTimeAcrossTransfers",
+		Edits: []Edit{{"cluster/lead.go", "_, r.baseUS = c.logTime.estimate()", "c.fsm.View(func(s *store.Store) { r.baseUS = s.TimeUS() })"}},
 	},
 	{
 		Name: "alarm-expires", Fault: "a session expires before its alarm", Package: "store",

@@ -84,6 +84,22 @@ func (unsyncedFile) Sync() error { return nil }
 		Edits: []Edit{{"cluster/raftlog/walcheck.go", "return 0, files.Delete(path, name)", "_ = files.Delete"}},
 	},
 	{
+		Name: "snapshot-end-unknown", Fault: "the log store does not answer for the last index of the newest snapshot", Package: "cluster", Tests: "TestFollowerKeepsUpAfterSnapshot",
+		Edits: []Edit{{"cluster/raftlog/boundary.go", "case index == end.Index && index > 1:", "case false:"}},
+	},
+	{
+		Name: "old-snapshot-installed", Fault: "a follower installs a snapshot that is older than its state", Package: "cluster", Tests: "TestFollowerKeepsUpAfterSnapshot",
+		Edits: []Edit{{"cluster/transport/transport.go", "	t = newInboundGuard(t, c)\n", ""}},
+	},
+	{
+		Name: "commit-beyond-request", Fault: "a follower commits entries that it has not compared with the leader's", Package: "cluster/transport", Tests: "TestTrimAppend",
+		Edits: []Edit{{"cluster/transport/inbound.go", "min(req.LeaderCommitIndex, req.PrevLogEntry+uint64(len(req.Entries)))", "max(req.LeaderCommitIndex, 0)"}},
+	},
+	{
+		Name: "behind-is-healthy", Fault: "a voter that is far behind counts towards failure tolerance", Package: "server", Tests: "TestStatusReportsVoterThatIsBehind",
+		Edits: []Edit{{"server/status.go", "if applied+lagMax >= newest {", "if true {"}},
+	},
+	{
 		Name: "unfinished-stays", Fault: "a snapshot for which there was no room keeps the room that it took", Package: "cluster/raftlog", Tests: "TestUnfinishedSnapshotsAreRemoved",
 		Edits: []Edit{{"cluster/raftlog/snapshots.go", "	return s.removeLocked()\n}\n\ntype tidySink", "	return nil\n}\n\ntype tidySink"}},
 	},

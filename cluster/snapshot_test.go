@@ -1,0 +1,55 @@
+package cluster
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/baton-cluster/baton/cluster/transport"
+)
+
+// TestFollowerKeepsUpAfterSnapshot: a follower that has installed a snapshot knows the snapshot's
+// last entry, skips a snapshot that is older than its state, and goes on applying entries.
+func TestFollowerKeepsUpAfterSnapshot(t *testing.T) {
+	nodes := newCluster(t, 3, func(c *Config) {
+		steady(c)
+		c.log = logLimits{entries: 8192, bytes: 1 << 20, trailing: 4, trailingBytes: 1 << 20}
+	})
+	leader, others := leaderOf(t, nodes)
+	follower, ctx := others[0], testCtx(t)
+	write := func() {
+		for range 20 {
+			must(t, leader.c.Barrier(ctx))
+		}
+	}
+	follower.close()
+	write()
+	must(t, leader.c.Snapshot())
+	end := leader.c.boundary.Position()
+	follower.mustOpen(3, leader.addr)
+	write()
+	sameState(t, nodes)
+
+	var last raft.Log
+	if err := follower.c.log.GetLog(end.Index, &last); err != nil || last.Term != end.Term {
+		t.Errorf("the snapshot ends at %+v; the follower's log has term %d there, error %v", end, last.Term, err)
+	}
+
+	// The data is no snapshot, so raft would report an error if it tried to restore it.
+	const data = "unused"
+	id := raft.ServerID(follower.id.ID)
+	self := leader.c.trans.EncodePeer(raft.ServerID(leader.id.ID), raft.ServerAddress(leader.addr))
+	req := &raft.InstallSnapshotRequest{
+		RPCHeader:       raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(leader.id.ID), Addr: self},
+		SnapshotVersion: raft.SnapshotVersionMax, Term: leader.c.raft.CurrentTerm(), Size: int64(len(data)),
+		Configuration: raft.EncodeConfiguration(leader.c.raft.GetConfiguration().Configuration()),
+		LastLogIndex:  end.Index - 5, LastLogTerm: end.Term,
+	}
+	var resp raft.InstallSnapshotResponse
+	if err := leader.c.trans.InstallSnapshot(id, transport.Address(id), req, &resp, strings.NewReader(data)); err != nil || !resp.Success {
+		t.Errorf("an old snapshot: response %+v, error %v", resp, err)
+	}
+	write()
+	sameState(t, nodes)
+}

@@ -1,0 +1,120 @@
+package transport
+
+import (
+	"io"
+	"sync"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
+)
+
+// inboundGuard checks the leader's requests before raft sees them. Raft installs every snapshot
+// that it is sent, and discards its log for it. A snapshot that is delayed or repeated would take
+// the state machine back, and lose entries that this server has acknowledged.
+type inboundGuard struct {
+	raftNetwork
+	// applied returns raft's applied index, and compacted the last index of the newest snapshot.
+	applied, compacted func() uint64
+	log                hclog.Logger
+
+	checked chan raft.RPC
+	closed  chan struct{}
+	closing sync.Once
+	running sync.WaitGroup
+}
+
+func newInboundGuard(t raftNetwork, c Config) *inboundGuard {
+	g := &inboundGuard{
+		raftNetwork: t, applied: c.Applied, compacted: c.Compacted, log: c.Log,
+		checked: make(chan raft.RPC), closed: make(chan struct{}),
+	}
+	g.running.Go(g.run)
+	return g
+}
+
+func (g *inboundGuard) Consumer() <-chan raft.RPC { return g.checked }
+
+func (g *inboundGuard) Close() error {
+	g.closing.Do(func() { close(g.closed) })
+	err := g.raftNetwork.Close()
+	g.running.Wait()
+	return err
+}
+
+func (g *inboundGuard) run() {
+	for {
+		select {
+		case rpc := <-g.raftNetwork.Consumer():
+			switch req := rpc.Command.(type) {
+			case *raft.InstallSnapshotRequest:
+				g.handleSnapshot(rpc, req)
+			case *raft.AppendEntriesRequest:
+				trimAppend(req, g.compacted())
+				g.deliver(rpc)
+			default:
+				g.deliver(rpc)
+			}
+		case <-g.closed:
+			return
+		}
+	}
+}
+
+func (g *inboundGuard) deliver(rpc raft.RPC) {
+	select {
+	case g.checked <- rpc:
+	case <-g.closed:
+	}
+}
+
+// handleSnapshot delivers a snapshot only if this server lacks its last entry. Otherwise it
+// reports success without installing it, so that the leader continues with the entries after it.
+func (g *inboundGuard) handleSnapshot(rpc raft.RPC, req *raft.InstallSnapshotRequest) {
+	probed, ok := g.probe(req)
+	if !ok {
+		return
+	}
+	applied := g.applied()
+	if !probed.Success && req.LastLogIndex > applied {
+		g.deliver(rpc)
+		return
+	}
+	g.log.Info("skipping a snapshot whose entries this server has already", "index", req.LastLogIndex, "applied", applied)
+	g.running.Go(func() {
+		_, err := io.Copy(io.Discard, rpc.Reader)
+		rpc.Respond(&raft.InstallSnapshotResponse{RPCHeader: probed.RPCHeader, Term: probed.Term, Success: probed.Term == req.Term}, err)
+	})
+}
+
+// probe sends raft an empty request that follows the snapshot's last entry. It succeeds if the log
+// holds that entry. Raft also checks the leader's term, and finishes all earlier requests first.
+// probe reports false if the transport was closed.
+func (g *inboundGuard) probe(req *raft.InstallSnapshotRequest) (*raft.AppendEntriesResponse, bool) {
+	responses := make(chan raft.RPCResponse, 1)
+	g.deliver(raft.RPC{RespChan: responses, Command: &raft.AppendEntriesRequest{
+		RPCHeader: req.RPCHeader, Term: req.Term, PrevLogEntry: req.LastLogIndex, PrevLogTerm: req.LastLogTerm,
+	}})
+	select {
+	case r := <-responses:
+		if resp, ok := r.Response.(*raft.AppendEntriesResponse); ok {
+			return resp, true
+		}
+		return &raft.AppendEntriesResponse{}, true // raft rejects the snapshot for the same reason
+	case <-g.closed:
+		return nil, false
+	}
+}
+
+// trimAppend removes the entries up to compacted from a request. They are committed, and so equal
+// to the leader's, but raft would reject the request because it cannot read them.
+//
+// It also lowers the commit index to the end of the request, as the Raft paper does: entries of
+// this log beyond that have not been compared with the leader's.
+func trimAppend(req *raft.AppendEntriesRequest, compacted uint64) {
+	req.LeaderCommitIndex = min(req.LeaderCommitIndex, req.PrevLogEntry+uint64(len(req.Entries)))
+	if req.PrevLogEntry > compacted {
+		return
+	}
+	req.Entries = req.Entries[min(compacted-req.PrevLogEntry, uint64(len(req.Entries))):]
+	req.PrevLogEntry, req.PrevLogTerm = 0, 0
+}
