@@ -243,7 +243,8 @@ func (s *Session) Done() <-chan struct{} { return s.s.Done() }
 // Err returns why the session has ended for this client, nil while it has not.
 func (s *Session) Err() error { return s.s.Err() }
 
-// Detach leaves the session, which continues to exist for its TTL.
+// Detach leaves the session, which continues to exist for its TTL. Calls that other
+// goroutines are still waiting for fail with NOT_ATTACHED, and streams end: finish them first.
 func (s *Session) Detach(ctx context.Context) error { return s.s.Detach(ctx) }
 
 // Close ends the session permanently, for all clients.

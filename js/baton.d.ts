@@ -1,5 +1,12 @@
-/** Payloads are bytes. A string is sent as UTF-8. */
-export type Payload = Uint8Array | string
+/** Payloads are bytes. A string is sent as UTF-8, a typed array or DataView as the bytes that it covers. Any other value is a TypeError: use JSON.stringify(value), or await blob.arrayBuffer(). */
+export type Payload = string | ArrayBufferLike | ArrayBufferView
+
+export interface CallOptions {
+  /** Gives up waiting. It replaces the session's timeout. */
+  signal?: AbortSignal
+  /** Gives up after so many ms, with deadline_exceeded. Default: the session's timeout. */
+  timeout?: number
+}
 
 /** What a reply or a push carries: bytes that read as text where text is expected. */
 export class Data extends Uint8Array {
@@ -13,6 +20,8 @@ export interface Options {
   signal?: AbortSignal
   /** What the cluster's authorization asks for, for example a JSON Web Token. It is needed only until the client is attached. */
   credentials?: Payload
+  /** How long call, query, detach and close wait, in ms. Default: 15000. With Infinity they wait until a node answers. */
+  timeout?: number
   /** Only this transport. Default: WebTransport in Chromium if UDP is not blocked, otherwise WebSocket. */
   transport?: 'webtransport' | 'websocket'
   /** SHA-256, in base64, of the certificates that nodes without a public one use: `baton web hashes`. Nodes at http:// addresses are asked for them. */
@@ -31,7 +40,7 @@ export interface OpenOptions extends Options {
 export type State =
   /** A node serves the session. pause is how long none did, in ms; planned: by a move, not after a crash; gap: what the application keeps in memory only was lost; missed: so many pushes were lost to this client while it was away. The next push says so, too. */
   | { is: 'live', node: string, planned: boolean, pause: number, gap: boolean, missed: number }
-  /** No node serves the session now. Calls wait; nothing is lost. error says what the last node answered. */
+  /** No node serves the session now. Calls wait until their timeout. error says what the last node answered. */
   | { is: 'away', error?: Error }
   /** The session has ended for this client. */
   | { is: 'ended', error: BatonError }
@@ -44,14 +53,14 @@ export interface Session extends AsyncIterable<Data> {
   readonly state: State
   /** Is called after each change of state. */
   onstate: ((state: State) => void) | null
-  /** Takes effect once, whatever crashes or moves. Rejects with BatonError. signal gives up waiting: the call may still take effect. */
-  call(method: string, payload?: Payload, options?: { signal?: AbortSignal }): Promise<Data>
+  /** Takes effect once, whatever crashes or moves. Rejects with BatonError. A call that was given up, after its timeout or by its signal, takes effect once or never. */
+  call(method: string, payload?: Payload, options?: CallOptions): Promise<Data>
   /** Reads. Sees every call that was answered before. */
-  query(method: string, payload?: Payload, options?: { signal?: AbortSignal }): Promise<Data>
-  /** Leaves the session, which lives on for its ttl. */
-  detach(): Promise<void>
-  /** Ends the session, and deletes its state. */
-  close(): Promise<void>
+  query(method: string, payload?: Payload, options?: CallOptions): Promise<Data>
+  /** Waits for the outcome of earlier calls, then leaves the session, which lives on for its ttl. Later calls reject with not_attached. After the timeout the client has left all the same, and calls without an outcome reject with deadline_exceeded. */
+  detach(options?: CallOptions): Promise<void>
+  /** Waits like detach, then ends the session and deletes its state. If it rejects, for example with deadline_exceeded, the client has left and the session may live on for its ttl. */
+  close(options?: CallOptions): Promise<void>
 }
 
 /** A session that this client only reads. */

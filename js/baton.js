@@ -55,6 +55,19 @@ export class BatonError extends Error {
   }
 }
 
+// Returns a copy of a payload's bytes. Tags also recognize the buffers of other frames and workers.
+function bytesOf(p = '') {
+  if (typeof p === 'string') return utf8.encode(p)
+  if (ArrayBuffer.isView(p)) return new Uint8Array(p.buffer, p.byteOffset, p.byteLength).slice()
+  if (p === null || /ArrayBuffer$/.test(p[Symbol.toStringTag])) return new Uint8Array(p).slice()
+  throw new TypeError('send a string, an ArrayBuffer or a typed array; use JSON.stringify(value), or await blob.arrayBuffer()')
+}
+
+// Throws unless an argument has the type, or is left out.
+function expect(name, value, type) {
+  if (value != null && (typeof value !== type || type === 'number' && !(value >= 0))) throw new TypeError(`${name} must be a ${type}, not ${String(value)}`)
+}
+
 function varint(out, n) {
   for (; n > 127; n = Math.floor(n / 128)) out.push(n % 128 | 128)
   out.push(n)
@@ -230,6 +243,8 @@ class Route {
 // So many calls are on their way at most: half of the replies that a node keeps.
 const inFlight = 32
 const frameMax = (1 << 20) - 512
+// Calls, detach and close give up after so many ms: longer than it takes to notice a lost network.
+const defaultTimeout = 15000
 // A node has so many ms to answer the first frame, and up to four times as many when it is
 // asked again: the network may be slow.
 const answerTime = 2500
@@ -269,13 +284,18 @@ class Session {
   #epoch = 0; #attached = false; #frozenAt = 0; #goneAt = 0; #hunting = false; #again; #leaving = 0; #error
   #pace = quietTime; #looked = now(); #woke = -quietTime; #checking = false; #quiet = 0
   #seq = 0; #lastWrite = 0; #calls = new Map(); #queue = []; #retry
+  // The promises of calls without an outcome, and the error of calls that come after detach or close
+  #pending = new Set(); #left
   #pushes = []; #pushNext = 0; #received = 0; #delivered = 0; #reading = 0; #acking; #news; #wake
   #ready; #failed; #over; #ended
   #on = { opened: (r, took) => this.#opened(r, took), frame: (r, kind, f) => this.#frame(r, kind, f), lost: r => this.#lost(r) }
   #stop = new AbortController()
 
   constructor(nodes, opt, known) {
-    this.#opt = { ...opt }
+    expect('id', opt.id, 'string')
+    expect('ttl', opt.ttl, 'number')
+    expect('timeout', opt.timeout, 'number')
+    this.#opt = { ...opt, shared: !!opt.shared, credentials: opt.credentials ? bytesOf(opt.credentials) : null }
     const given = [nodes ?? [], known?.nodes ?? []].flat()
     this.#given = (given[0] ? given : [import.meta.url]).map(n => {
       if (!/^https?:/.test(n)) throw new BatonError(60, `${n} is no address like https://node-1:7400`)
@@ -317,10 +337,10 @@ class Session {
   get id() { return this.#id }
   get state() { return this.#state }
   get ticket() { return toBase64(utf8.encode(JSON.stringify({ id: this.#id, secret: toBase64(this.#secret), nodes: this.#near ? [...this.#nodes] : this.#given }))) }
-  call(method, payload, o) { return this.#ask(method, payload, true, o?.signal) }
-  query(method, payload, o) { return this.#ask(method, payload, false, o?.signal) }
-  detach() { return this.#leave(DETACH) }
-  close() { return this.#leave(this.#opt.listens ? DETACH : CLOSE) }
+  call(method, payload, o) { return this.#ask(method, payload, true, o) }
+  query(method, payload, o) { return this.#ask(method, payload, false, o) }
+  detach(o) { return this.#leave(DETACH, o) }
+  close(o) { return this.#leave(this.#opt.listens ? DETACH : CLOSE, o) }
 
   async *[Symbol.asyncIterator]() {
     this.#reading++
@@ -331,28 +351,49 @@ class Session {
           this.#took(p.seq)
           yield p
         }
-        if (this.#error && this.#leaving) return
+        if (this.#error && this.#left) return
         if (this.#error) throw this.#error
         await this.#news
       }
     } finally { this.#reading-- }
   }
 
-  #ask(method, payload, write, signal) {
-    let stop
-    return new Promise((resolve, reject) => {
-      const c = { method, payload: new Uint8Array(payload instanceof Uint8Array ? payload : utf8.encode(payload ?? '')), write, attempt: 0, refusals: 0, resolve, reject }
-      if (this.#error) throw this.#error
+  // Calls giveUp when the signal or the timeout ends. Returns a function that cancels both.
+  #limit(o, giveUp) {
+    expect('timeout', o?.timeout, 'number')
+    const signal = o?.signal, ms = o?.timeout ?? (signal ? Infinity : this.#opt.timeout ?? defaultTimeout)
+    const abort = () => giveUp(signal.reason)
+    // Longer timers overflow.
+    const t = ms < 2 ** 31 ? setTimeout(() => giveUp(new BatonError(165, `no answer within ${ms} ms; the outcome is unknown`)), ms) : undefined
+    if (signal?.aborted) abort()
+    signal?.addEventListener('abort', abort)
+    return () => {
+      clearTimeout(t)
+      // The signal may live as long as the page.
+      signal?.removeEventListener('abort', abort)
+    }
+  }
+
+  #ask(method, payload, write, o) {
+    let cancel
+    const outcome = new Promise((resolve, reject) => {
+      expect('method', method, 'string')
+      const c = { method, payload: bytesOf(payload), write, attempt: 0, refusals: 0, resolve, reject }
+      if (this.#error ?? this.#left) throw this.#error ?? this.#left
       if (write && this.#opt.listens) throw new BatonError(81, 'listeners only query')
-      signal?.throwIfAborted()
-      const n = utf8.encode(method).length
+      o?.signal?.throwIfAborted()
+      const n = utf8.encode(method ?? '').length
       if (!n || n > 256) throw new BatonError(60, 'a method has 1 to 256 bytes')
       if (c.payload.length + n > frameMax) throw new BatonError(64, 'a call has up to 1 MiB')
-      signal?.addEventListener('abort', stop = () => this.#giveUp(c, signal.reason))
+      cancel = this.#limit(o, why => this.#giveUp(c, why))
       this.#queue.push(c)
       this.#seat()
-    // The signal may live as long as the page.
-    }).finally(() => signal?.removeEventListener('abort', stop))
+    })
+    this.#pending.add(outcome)
+    return outcome.finally(() => {
+      this.#pending.delete(outcome)
+      cancel?.()
+    })
   }
 
   #seat() {
@@ -515,7 +556,7 @@ class Session {
         return this.#gone(r, { to: this.#learn(f[1]) })
       case BYE: {
         const code = f[1] ?? 0
-        if (endsSession(code) || this.#leaving && !code) return this.#end(new BatonError(code || 8, text(f[2])))
+        if (endsSession(code) || this.#leaving && !code) return this.#end(new BatonError(code || (this.#leaving === CLOSE ? 3 : 8), text(f[2])))
         if (code === 163) this.#suspect(r.url)
         this.#gone(r, { wait: (f[3] ?? 0) / 1000 })
       }
@@ -700,7 +741,7 @@ class Session {
     return new Promise(done => {
       const opening = this.#nonce && !this.#attached && !relayTo, relay = this.#far || !!relayTo
       const r = new Route(url, this.#opt, opening
-        ? { [OPEN]: { 1: 1, 3: this.#id, 4: this.#secret, 5: this.#nonce, 6: this.#instance, 7: Math.min((this.#opt.ttl ?? 0) * 1e6, 1e15), 8: this.#opt.shared, 60: this.#opt.credentials } }
+        ? { [OPEN]: { 1: 1, 3: this.#id, 4: this.#secret, 5: this.#nonce, 6: this.#instance, 7: Math.min(Math.ceil((this.#opt.ttl ?? 0) * 1e6), 1e15), 8: this.#opt.shared, 60: this.#opt.credentials } }
         : this.#attach({ 11: relay, 12: relayTo, 15: stand && !relay }), this.#on)
       r.relay = relay
       r.done = got => {
@@ -771,12 +812,19 @@ class Session {
     if (!slow) this.#gone(r, lives ? { to: r } : { lost: true })
   }
 
-  #leave(how) {
-    this.#leaving = how
+  async #leave(how, o) {
+    const cancel = this.#limit(o, why => this.#end(why instanceof BatonError ? why : new BatonError(165, 'the caller gave up')))
+    this.#left ??= new BatonError(8, 'this client has left the session')
+    if (this.#pending.size) await Promise.allSettled(this.#pending)
+    // CLOSE wins over DETACH.
+    this.#leaving = this.#leaving === CLOSE ? CLOSE : how
     const r = this.#outlet()
-    if (r) r.send({ [how]: {} })
-    else if (how === DETACH) this.#end(new BatonError(8))
-    return this.#ended
+    if (r) r.send({ [this.#leaving]: {} })
+    else if (this.#leaving === DETACH) this.#end(this.#left)
+    await this.#ended
+    cancel()
+    // The session may live on unless it is unknown, closed or expired.
+    if (how === CLOSE && ![1, 3, 4].includes(this.#error.number)) throw this.#error
   }
 
   #end(error) {

@@ -6,10 +6,17 @@
 
 const utf8 = new TextEncoder()
 
+function bytesOf(f) {
+  if (typeof f === 'string') return utf8.encode(f)
+  if (ArrayBuffer.isView(f)) return new Uint8Array(f.buffer, f.byteOffset, f.byteLength)
+  if (/ArrayBuffer$/.test(f?.[Symbol.toStringTag])) return new Uint8Array(f)
+  throw new TypeError('a key or value is a string, an ArrayBuffer or a typed array; use JSON.stringify(value), or await blob.arrayBuffer()')
+}
+
 /** Packs fields, each with its length before it. */
 export function pack(...fields) {
   return Uint8Array.from(fields.flatMap(f => {
-    const b = f instanceof Uint8Array ? f : utf8.encode(f), out = []
+    const b = bytesOf(f), out = []
     let n = b.length
     for (; n > 127; n >>= 7) out.push(n & 127 | 128)
     return [...out, n, ...b]
@@ -38,10 +45,10 @@ export async function get(session, key) {
 }
 
 /** Sets a key. */
-export const put = (session, key, value) => session.call('kv.put', pack(key, value)).then(() => {})
+export const put = async (session, key, value) => session.call('kv.put', pack(key, value)).then(() => {})
 
 /** Adds n to the number at a key, and returns the sum. */
-export const incr = (session, key, n = 1) => session.call('kv.incr', pack(key, String(n))).then(Number)
+export const incr = async (session, key, n = 1) => session.call('kv.incr', pack(key, String(n))).then(Number)
 
 /** Sends a payload to all clients of the session, in order and once. */
 export const push = (session, payload) => session.call('kv.push', payload).then(() => {})

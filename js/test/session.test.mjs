@@ -4,12 +4,14 @@
 import { readFileSync } from 'node:fs'
 import { getEventListeners } from 'node:events'
 import { afterEach, beforeEach, mock, test } from 'node:test'
+import { runInNewContext } from 'node:vm'
 import assert from 'node:assert/strict'
 import { BatonError, decode, encode, listen, open, resume } from '../baton.js'
+import * as kv from '../kv.js'
 
 const vectors = JSON.parse(readFileSync(new URL('../../docs/protocol.json', import.meta.url)))
 const text = b => new TextDecoder().decode(b)
-const HELLO = 1, OPEN = 2, ATTACH = 3, REQUEST = 4, CANCEL = 5, PUSH_ACK = 6, DETACH = 8, CONFIRM = 9
+const HELLO = 1, OPEN = 2, ATTACH = 3, REQUEST = 4, CANCEL = 5, PUSH_ACK = 6, CLOSE = 7, DETACH = 8, CONFIRM = 9
 let all = [], sessions = [], streams, refuse, silent
 
 let clock = 0
@@ -74,7 +76,7 @@ beforeEach(() => {
 
 // Sessions that a test leaves open would connect again during the next one.
 afterEach(() => {
-  for (const s of sessions.splice(0)) s.detach()
+  for (const s of sessions.splice(0)) s.detach({ signal: AbortSignal.abort() })
   for (const s of all.splice(0)) s.onclose()
 })
 
@@ -201,7 +203,7 @@ test('frames travel in any number of messages', async () => {
 })
 
 test('a large reply may take its time', async () => {
-  const { s, a } = await opened(), query = s.query('everything')
+  const { s, a } = await opened({ timeout: Infinity }), query = s.query('everything')
   await a.recv(REQUEST)
   const body = encode(answer(1, 5, 'x'.repeat(1000))), frame = Buffer.concat([Buffer.alloc(4), body])
   frame.writeUInt32BE(body.length)
@@ -216,7 +218,7 @@ test('a large reply may take its time', async () => {
 
 // Over a slow network the question whether the node lives would have no answer in time.
 test('large calls may take their time', async () => {
-  const { s, a } = await opened(), calls = [1, 2, 3].map(() => s.call('upload', 'x'.repeat(300000)))
+  const { s, a } = await opened({ timeout: Infinity }), calls = [1, 2, 3].map(() => s.call('upload', 'x'.repeat(300000)))
   for (const [i, call] of calls.entries()) {
     for (let beats = 0; beats < 2; beats++) {
       const next = clock + 4000
@@ -230,7 +232,7 @@ test('large calls may take their time', async () => {
 })
 
 test('a node that falls silent after large calls is left as soon', async () => {
-  const { s, a } = await opened()
+  const { s, a } = await opened({ timeout: Infinity })
   for (let i = 1; i <= 10; i++) {
     const call = s.call('upload', 'x'.repeat(300000))
     await a.recv(REQUEST)
@@ -788,4 +790,90 @@ test('a listener gets pushes, follows the session, and only queries', async () =
   const total = l.query('total'), asked = await b.recv(REQUEST)
   b.reply(answer(asked[1], 6, '7'))
   assert.equal(`${await total}`, '7')
+})
+
+test('buffers and their views are sent as bytes', async () => {
+  const { s, a } = await opened(), { buffer } = Uint8Array.of(1, 2, 3, 4)
+  for (const [payload, want] of [
+    [buffer, [1, 2, 3, 4]], [new DataView(buffer, 1, 2), [2, 3]], [new Uint16Array(buffer, 2), [3, 4]],
+    [runInNewContext('Uint8Array.of(5).buffer'), [5]], [new SharedArrayBuffer(1), [0]], ['é', [0xc3, 0xa9]]
+  ]) {
+    s.call('m', payload).catch(() => {})
+    assert.deepEqual([...(await a.recv(REQUEST))[8]], want)
+    assert.deepEqual([...kv.pack(payload)], [want.length, ...want])
+  }
+})
+
+test('values that are not bytes are refused', async () => {
+  const { s, a } = await opened()
+  for (const value of [{ a: 1 }, [1, 2], 7, true, new Blob(['abc']), Promise.resolve('x')]) {
+    await assert.rejects(s.call('m', value), TypeError)
+    await assert.rejects(s.query('m', value), TypeError)
+    await assert.rejects(s.call(value), TypeError)
+    await assert.rejects(kv.put(s, 'k', value), TypeError)
+    await assert.rejects(kv.get(s, value), TypeError)
+    await assert.rejects(open(nodes, { credentials: value }), TypeError)
+    await assert.rejects(open(nodes, { id: value }), TypeError)
+  }
+  await assert.rejects(kv.put(s, 'k', undefined), TypeError)
+  for (const value of ['60', -1, NaN]) {
+    await assert.rejects(open(nodes, { ttl: value }), TypeError)
+    await assert.rejects(s.call('m', '', { timeout: value }), TypeError)
+  }
+  assert.deepEqual(a.frames, [])
+})
+
+for (const [name, kind] of [['detach', DETACH], ['close', CLOSE]]) {
+  test(`${name} waits for earlier calls, also through a crash`, async () => {
+    const { s, a } = await opened(), calls = Array.from({ length: 40 }, () => s.call('m')), left = s[name]()
+    await assert.rejects(s.call('late'), { code: 'not_attached' })
+    a.onclose()
+    const b = await accept()
+    await b.recv(ATTACH)
+    b.reply(attached('b', 6))
+    for (let seq = 1; seq <= calls.length; seq++) {
+      assert.equal((await b.recv(REQUEST))[1], seq)
+      b.reply(answer(seq, 6, 'done'))
+    }
+    await b.recv(kind)
+    b.reply({ 11: { 2: 'bye' } })
+    await Promise.all([...calls, left])
+  })
+}
+
+/** Lets time pass until a promise is settled, and returns the code of its error, or 'ok'. */
+async function outcome(promise) {
+  let result
+  promise.then(() => { result = 'ok' }, e => { result = e.code })
+  const limit = clock + 60000
+  await until(() => result || clock > limit)
+  return result
+}
+
+test('calls, detach and close give up while no node can be reached', async () => {
+  const closing = await opened(), detaching = await opened({ timeout: 500 })
+  refuse = new Set(['a.test:7400', 'b.test:7400'])
+  closing.a.onclose()
+  detaching.a.onclose()
+  assert.equal(await outcome(closing.s.call('m')), 'deadline_exceeded')
+  assert.equal(await outcome(closing.s.query('m', '', { timeout: 50 })), 'deadline_exceeded')
+  assert.equal(await outcome(closing.s.close()), 'deadline_exceeded')
+  assert.equal(closing.s.state.is, 'ended')
+  const call = detaching.s.call('m', '', { timeout: Infinity }).catch(e => e.code)
+  assert.equal(await outcome(detaching.s.detach()), 'ok')
+  assert.equal(await call, 'deadline_exceeded')
+})
+
+test('a write that has timed out is cancelled', async () => {
+  const { s, a } = await opened(), call = s.call('m', '', { timeout: 50 })
+  await a.recv(REQUEST)
+  assert.equal(await outcome(call), 'deadline_exceeded')
+  assert.equal((await a.recv(CANCEL))[1], 1)
+})
+
+test('close reports that the session was not closed', async () => {
+  const { s, a } = await opened(), closed = s.close()
+  await a.recv(CLOSE)
+  a.reply({ 11: { 1: 7 } })
+  await assert.rejects(closed, { code: 'displaced' })
 })

@@ -1,6 +1,7 @@
 // The load of the tests: it runs in a page and in Node.js alike. It calls without pause,
 // and checks each reply and each push. A listener receives the pushes too.
 export async function start(baton, kv, nodes, options, ticket) {
+  options = { timeout: Infinity, ...options } // some outages outlast the default
   const s = ticket ? await baton.resume(nodes, ticket, options) : await baton.open(nodes, options)
   const listener = await baton.listen(nodes, s.ticket, options)
   const load = { session: s, listener, calls: 0, last: 0, pushes: 0, heard: 0, wrong: [], gap: 0, halt: false }
