@@ -125,6 +125,7 @@ func (m *Members) listConfig() *memberlist.Config {
 	c.GossipVerifyIncoming, c.GossipVerifyOutgoing = true, true
 	// Our messages are small, and what is not accepted cannot be a bomb.
 	c.EnableCompression = false
+	c.UDPBufferSize = 1200 // fits a link with an MTU of 1280
 	c.ProbeInterval, c.ProbeTimeout = p.ProbeEvery, p.ProbeTimeout
 	c.SuspicionMult, c.SuspicionMaxTimeoutMult = p.SuspectRounds, 2
 	// A node that notices its own slowness slows its probes at most this much,

@@ -167,6 +167,8 @@ func defaultTo[T int | time.Duration](name string, v *T, def T) error {
 // ticket's refuses 0-RTT (RFC 9000, 7.4.1), so they must be the same everywhere.
 func quicServerConfig(c ServerConfig) *quic.Config {
 	return &quic.Config{
+		InitialPacketSize:              packetBytes,
+		DisablePathMTUDiscovery:        true,
 		MaxIdleTimeout:                 stormIdles * c.IdleTimeout,
 		HandshakeIdleTimeout:           stormHandshakeIdles * c.IdleTimeout,
 		InitialStreamReceiveWindow:     streamWindowBytesInitial,
@@ -182,6 +184,11 @@ func quicServerConfig(c ServerConfig) *quic.Config {
 		EnableStreamResetPartialDelivery: true,
 	}
 }
+
+// packetBytes is the size of all packets: the least that QUIC allows, which fits a link with an MTU
+// of 1280. The size is never raised, because quic-go does not lower it again when the path changes:
+// small packets would keep the connection alive while large ones are lost.
+const packetBytes = 1200
 
 // uniStreamsMax is what HTTP/3 needs: a control stream and two for header compression.
 const uniStreamsMax = 3
@@ -220,6 +227,8 @@ const (
 // most of what idle clients cost.
 func quicClientConfig(idle time.Duration) *quic.Config {
 	return &quic.Config{
+		InitialPacketSize:              packetBytes,
+		DisablePathMTUDiscovery:        true,
 		MaxIdleTimeout:                 idle,
 		HandshakeIdleTimeout:           idle,
 		KeepAlivePeriod:                idle / 2,

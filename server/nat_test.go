@@ -5,6 +5,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
@@ -21,7 +22,9 @@ type nat struct {
 	outer  net.PacketConn
 	only   string // the one address that can be reached, "": all
 	rebind func(to string) (host string, now bool)
-	moves  int // how often the outer socket was replaced
+	// payloadMax, if set, is the largest UDP payload that passes in either direction.
+	payloadMax atomic.Int64
+	moves      int // how often the outer socket was replaced
 }
 
 type natConn struct {
@@ -74,6 +77,11 @@ func (n *nat) onSend(f func(to string) (host string, now bool)) {
 	n.rebind = f
 }
 
+func (n *nat) tooLarge(bytes int) bool {
+	limit := n.payloadMax.Load()
+	return limit != 0 && int64(bytes) > limit
+}
+
 // pump takes answers in until the outer socket is closed.
 func (c *natConn) pump(pc net.PacketConn) {
 	for {
@@ -81,6 +89,9 @@ func (c *natConn) pump(pc net.PacketConn) {
 		n, from, err := pc.ReadFrom(buf)
 		if err != nil {
 			return
+		}
+		if c.nat.tooLarge(n) {
+			continue
 		}
 		select {
 		case c.in <- natPacket{buf[:n], from}:
@@ -94,7 +105,7 @@ func (c *natConn) WriteTo(p []byte, to net.Addr) (int, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	addr := to.String()
-	if n.only != "" && n.only != addr {
+	if n.only != "" && n.only != addr || n.tooLarge(len(p)) {
 		return len(p), nil
 	}
 	m, err := n.outer.WriteTo(p, to)

@@ -229,3 +229,37 @@ func TestRelayedRouteGoesBackToDirect(t *testing.T) {
 		t.Fatalf("the client did not go to the next owner directly: %+v", st)
 	}
 }
+
+// TestSmallMTU: a client works over an IPv6 link with an MTU of 1280, whether its path has that
+// link from the start or changes to it.
+func TestSmallMTU(t *testing.T) {
+	t.Parallel()
+	const payloadMax = 1280 - 40 - 8
+	c := startCluster(t, nil)
+	ctx := testContext(t)
+	for _, smallFrom := range []int{0, 100} {
+		box := &nat{}
+		if smallFrom == 0 {
+			box.payloadMax.Store(payloadMax)
+		}
+		client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.user[:1], PKI: c.pki, Network: box})
+		must(t, err)
+		defer client.Close()
+		s, err := client.Open(ctx, baton.OpenOptions{})
+		must(t, err)
+		pushed := make(chan struct{}, 1)
+		s.OnPush(func(baton.Push) { pushed <- struct{}{} })
+		for i := range smallFrom + 3 {
+			if i == smallFrom {
+				box.payloadMax.Store(payloadMax)
+			}
+			_, err := s.Push(ctx, make([]byte, 10_000))
+			must(t, err)
+			select {
+			case <-pushed:
+			case <-ctx.Done():
+				t.Fatalf("push %d did not arrive", i)
+			}
+		}
+	}
+}
