@@ -22,6 +22,7 @@ import (
 	"github.com/baton-cluster/baton/cluster/raftlog"
 	"github.com/baton-cluster/baton/internal/director"
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/httphost"
 	"github.com/baton-cluster/baton/internal/lease"
 	"github.com/baton-cluster/baton/internal/steady"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -155,7 +156,7 @@ func (c Config) check() (Config, error) {
 	need(env.IsHostPort(c.MgmtAddr), "MgmtAddr must be host:port")
 	need(c.HTTPAddr == "" || env.IsHostPort(c.HTTPAddr), "HTTPAddr must be host:port")
 	need(c.RedisAddr == "" || env.IsHostPort(c.RedisAddr), "RedisAddr must be host:port")
-	need(c.RedisAddr == "" || c.RedisPassword != "" || c.RedisLogin != nil || isLoopback(c.RedisAddr),
+	need(c.RedisAddr == "" || c.RedisPassword != "" || c.RedisLogin != nil || httphost.IsLoopback(c.RedisAddr),
 		"RedisPassword or RedisLogin is needed, as RedisAddr is no loopback address: everyone who reaches it could read all keys")
 	need(c.AdvertiseRedis == "" || env.IsHostPort(c.AdvertiseRedis), "AdvertiseRedis must be host:port")
 	need(c.AdvertiseUser == "" || env.IsHostPort(c.AdvertiseUser), "AdvertiseUser must be host:port")

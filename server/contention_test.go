@@ -19,7 +19,7 @@ func TestContentionIsRecordedWhileAsked(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		rec := httptest.NewRecorder()
 		var done sync.WaitGroup
-		req := httptest.NewRequestWithContext(ctx, http.MethodGet, "/debug/pprof/mutex"+query, nil)
+		req := httptest.NewRequestWithContext(ctx, http.MethodGet, "http://localhost/debug/pprof/mutex"+query, nil)
 		done.Go(func() { serveContention("mutex")(rec, req) })
 		return func() int {
 			cancel()

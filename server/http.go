@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/httphost"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -65,8 +66,12 @@ func (n *Node) openHTTP(context.Context) error {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "the HTTP port %s cannot be had: %v; stop what holds it or choose another --http", n.cfg.HTTPAddr, err)
 	}
 	n.httpAddr = l.Addr().String()
+	handler := n.HTTPHandler()
+	if httphost.IsLoopback(n.httpAddr) {
+		handler = httphost.Guard(handler, n.cfg.HTTPAddr)
+	}
 	n.http = &http.Server{
-		Handler: n.HTTPHandler(), ReadHeaderTimeout: httpHeaderTime, IdleTimeout: httpIdleTime, MaxHeaderBytes: httpHeaderBytes,
+		Handler: handler, ReadHeaderTimeout: httpHeaderTime, IdleTimeout: httpIdleTime, MaxHeaderBytes: httpHeaderBytes,
 	}
 	n.spawn(func() {
 		if err := n.http.Serve(l); !errors.Is(err, http.ErrServerClosed) && n.ctx.Err() == nil {
@@ -105,7 +110,7 @@ func (n *Node) HTTPHandler() http.Handler {
 		"/debug/pprof/trace": pprof.Trace, "/debug/pprof/cmdline": pprof.Cmdline,
 		"/debug/pprof/block": serveContention("block"), "/debug/pprof/mutex": serveContention("mutex"),
 	} {
-		mux.HandleFunc(path, nearby(fn))
+		mux.Handle(path, httphost.Guard(nearby(fn), n.cfg.HTTPAddr))
 	}
 	return mux
 }
@@ -115,18 +120,12 @@ func (n *Node) HTTPHandler() http.Handler {
 func nearby(fn http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		local, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
-		if local == nil || !isLoopback(local.String()) || !isLoopback(r.RemoteAddr) {
+		if local == nil || !httphost.IsLoopback(local.String()) || !httphost.IsLoopback(r.RemoteAddr) {
 			http.Error(w, "profiles are served on the loopback address only", http.StatusForbidden)
 			return
 		}
 		fn(w, r)
 	}
-}
-
-func isLoopback(addr string) bool {
-	host, _, err := net.SplitHostPort(addr)
-	ip := net.ParseIP(host)
-	return err == nil && ip != nil && ip.IsLoopback()
 }
 
 func answerHealth(w http.ResponseWriter, faults []admin.Fault) {

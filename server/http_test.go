@@ -264,6 +264,16 @@ func TestMetricsAndProfiles(t *testing.T) {
 	if code, _ := get("/debug/pprof/goroutine?debug=1"); code != http.StatusOK {
 		t.Errorf("profiles: %d", code)
 	}
+	for _, path := range []string{"/metrics", "/readyz", "/debug/pprof/heap"} {
+		req, err := http.NewRequest(http.MethodGet, "http://"+c.nodes[0].HTTPAddr()+path, nil)
+		must(t, err)
+		req.Host, req.Close = "rebound.example", true
+		resp, err := http.DefaultClient.Do(req)
+		must(t, err)
+		if resp.Body.Close(); resp.StatusCode != http.StatusForbidden {
+			t.Errorf("%s under a foreign name: %s", path, resp.Status)
+		}
+	}
 	if code, _ := get("/debug/pprof/block"); code != http.StatusBadRequest {
 		t.Errorf("waits without a time: %d", code)
 	}

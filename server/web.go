@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"crypto/tls"
 	"net"
 
@@ -63,7 +64,7 @@ func (n *Node) openWeb() (err error) {
 		return nil
 	}
 	n.web.gateway, err = web.New(web.Config{
-		CertFile: w.CertFile, KeyFile: w.KeyFile, Origins: w.Origins,
+		CertFile: w.CertFile, KeyFile: w.KeyFile, Origins: w.Origins, Host: cmp.Or(n.cfg.AdvertiseUser, n.cfg.AdvertiseHost),
 		Secret: n.webSecret, Now: n.wall, Log: n.cfg.Log,
 	})
 	if err != nil {

@@ -19,6 +19,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-cluster/baton/gateway/redis"
+	"github.com/baton-cluster/baton/internal/httphost"
 )
 
 type agentFlags struct {
@@ -87,7 +88,7 @@ func (p *program) agent(ctx context.Context, a agentFlags) error {
 
 // guarded refuses an address that others reach, unless there is a password.
 func guarded(addr, password string) error {
-	if password == "" && !isLoopback(addr) {
+	if password == "" && !httphost.IsLoopback(addr) {
 		return usageError{errors.New("--redis is no loopback address: set a password, or everyone who reaches it could read all keys"), "baton agent"}
 	}
 	return nil

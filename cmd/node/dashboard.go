@@ -8,13 +8,13 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/cmd/node/internal/pages"
+	"github.com/baton-cluster/baton/internal/httphost"
 )
 
 // shownLast is how many jobs the dashboard shows.
@@ -37,7 +37,7 @@ func (p *program) dashboardCmd() *cobra.Command {
 		if err := checkAddrs("--http", []string{addr}); err != nil {
 			return err
 		}
-		if !isLoopback(addr) {
+		if !httphost.IsLoopback(addr) {
 			return usageError{errors.New("--http is no loopback address: all who reach the page would see all sessions; use ssh -L to reach it from elsewhere"), "baton dashboard"}
 		}
 		a, err := r.admin(ctx)
@@ -77,23 +77,7 @@ func (d dashboard) handler() http.Handler {
 	mux.HandleFunc("GET /session", d.answer(func(ctx context.Context, r *http.Request) (any, error) {
 		return d.session(ctx, r.FormValue("id"))
 	}))
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		// A name that a stranger's page chose may lead here, too.
-		if !isLoopback(r.Host) {
-			http.Error(w, "open this page at its loopback address", http.StatusForbidden)
-			return
-		}
-		mux.ServeHTTP(w, r)
-	})
-}
-
-// isLoopback reports whether the host of HOST[:PORT] is this machine for sure.
-func isLoopback(addr string) bool {
-	host, _, err := net.SplitHostPort(addr)
-	if err != nil {
-		host = addr
-	}
-	return host == "localhost" || net.ParseIP(strings.Trim(host, "[]")).IsLoopback()
+	return httphost.Guard(mux)
 }
 
 // answer sends what ask returns as JSON, or its error as text.

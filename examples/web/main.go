@@ -92,7 +92,11 @@ func (c *cluster) run(ctx context.Context) error {
 	})
 	addr := net.JoinHostPort(c.host, "7540")
 	fmt.Printf("Open http://%s\n", addr)
-	srv := http.Server{Addr: addr, Handler: http.NewCrossOriginProtection().Handler(http.DefaultServeMux), ReadHeaderTimeout: 5 * time.Second}
+	site := http.NewServeMux() // for our own names only: a stranger's name may resolve to this address
+	for host := range map[string]bool{c.host: true, "localhost": true} {
+		site.Handle(host+"/", http.DefaultServeMux)
+	}
+	srv := http.Server{Addr: addr, Handler: http.NewCrossOriginProtection().Handler(site), ReadHeaderTimeout: 5 * time.Second}
 	return srv.ListenAndServe()
 }
 

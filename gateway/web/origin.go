@@ -1,12 +1,14 @@
 package web
 
 import (
+	"crypto/tls"
 	"fmt"
-	"net"
 	"net/http"
 	"net/url"
 	"path"
 	"strings"
+
+	"github.com/baton-cluster/baton/internal/httphost"
 )
 
 // origins are the patterns of the pages that may connect, beside those from the node's
@@ -24,7 +26,10 @@ func (o origins) check() error {
 
 // allow reports whether the page that sends a request may connect. A program that is no
 // browser sends no origin, and may: what protects a session is its secret.
-func (o origins) allow(r *http.Request) bool {
+//
+// A page may connect to its own host if isOwn accepts that host. Without that check any page could
+// connect, by making its name resolve to the node.
+func (o origins) allow(r *http.Request, isOwn func(host string) bool) bool {
 	origin := strings.ToLower(r.Header.Get("Origin"))
 	if origin == "" {
 		return true
@@ -35,22 +40,26 @@ func (o origins) allow(r *http.Request) bool {
 		}
 	}
 	u, err := url.Parse(origin)
-	return err == nil && u.Hostname() != "" && sameHost(u.Hostname(), hostname(r.Host))
+	host := httphost.Name(r.Host)
+	return err == nil && u.Hostname() != "" && sameHost(u.Hostname(), host) && isOwn(host)
 }
 
 // sameHost ignores ports, because the nodes of one machine differ in them.
 func sameHost(a, b string) bool {
-	return strings.EqualFold(a, b) || isLoopback(a) && isLoopback(b)
+	return strings.EqualFold(a, b) || httphost.IsLoopback(a) && httphost.IsLoopback(b)
 }
 
-func isLoopback(host string) bool {
-	ip := net.ParseIP(host)
-	return host == "localhost" || ip != nil && ip.IsLoopback()
-}
+func (g *Gateway) allowOrigin(r *http.Request) bool { return g.origins.allow(r, g.isOwnHost) }
 
-func hostname(hostport string) string {
-	if host, _, err := net.SplitHostPort(hostport); err == nil {
-		return host
+// isOwnHost reports whether host is an address, the advertised name, or a name in the public
+// certificate.
+func (g *Gateway) isOwnHost(host string) bool {
+	if httphost.IsTrusted(host, g.cfg.Host) {
+		return true
 	}
-	return strings.Trim(hostport, "[]")
+	if !g.public() {
+		return false
+	}
+	cert, err := g.cert(&tls.ClientHelloInfo{})
+	return err == nil && cert.Leaf != nil && cert.Leaf.VerifyHostname(host) == nil
 }

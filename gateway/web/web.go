@@ -16,6 +16,7 @@ import (
 	"github.com/quic-go/quic-go"
 	"github.com/quic-go/webtransport-go"
 
+	"github.com/baton-cluster/baton/internal/httphost"
 	"github.com/baton-cluster/baton/internal/livefile"
 	"github.com/baton-cluster/baton/rpcnet"
 )
@@ -46,6 +47,8 @@ type Config struct {
 	CertFile, KeyFile string
 	// Secret returns what all nodes of the cluster share.
 	Secret func() []byte
+	// Host is the name that the node advertises.
+	Host string
 	// Origins are the pages that may connect, beside those from the node's own host. For
 	// example https://app.example.com, https://*.example.com, or * for all.
 	Origins []string
@@ -129,7 +132,7 @@ func (g *Gateway) Other() map[string]func(*quic.Conn) {
 func (g *Gateway) Serve(server *rpcnet.Server, l net.Listener) {
 	g.server = server
 	l = &listener{Listener: l, server: server, workers: &g.workers}
-	if host := hostname(l.Addr().String()); !g.public() && !isLoopback(host) {
+	if !g.public() && !httphost.IsLoopback(l.Addr().String()) {
 		g.cfg.Log.Warn("browsers connect without encryption: set --web-cert, or end TLS in front of the node", "addr", l.Addr())
 	}
 	if g.public() {
@@ -177,7 +180,7 @@ func (g *Gateway) warn(r *http.Request, why string) {
 
 // connect begins a WebSocket or a WebTransport session.
 func (g *Gateway) connect(w http.ResponseWriter, r *http.Request) {
-	if !g.origins.allow(r) {
+	if !g.allowOrigin(r) {
 		g.warn(r, "a page may not connect: allow its origin with --web-origin or Web.Origins")
 		http.Error(w, "pages of this origin may not connect; start the node with --web-origin "+r.Header.Get("Origin"), http.StatusForbidden)
 		return

@@ -402,6 +402,60 @@ func TestByeComesWithinHeader(t *testing.T) {
 }
 
 // TestTextIsRefused: frames are bytes, and a client in doubt learns that from the close code.
+// TestNoDataAfterClose: whatever makes the library send its Close frame, no message follows it.
+func TestNoDataAfterClose(t *testing.T) {
+	for name, last := range map[string][]byte{
+		"text":           {0x81, 0x80, 0, 0, 0, 0},
+		"close":          {0x88, 0x80, 0, 0, 0, 0},
+		"unknown opcode": {0x83, 0x80, 0, 0, 0, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			sent := &recorder{closed: make(chan struct{})}
+			out := &frameWriter{conn: sent}
+			client, server := net.Pipe()
+			defer client.Close()
+			r := httptest.NewRequest("GET", Path, nil)
+			r.Header = http.Header{"Connection": {"Upgrade"}, "Upgrade": {"websocket"}, "Sec-Websocket-Version": {"13"}, "Sec-Websocket-Key": {"AAAAAAAAAAAAAAAAAAAAAA=="}}
+			ws, err := websocket.Accept(pipeHijacker{httptest.NewRecorder(), server, out}, r, nil)
+			must(t, err)
+			st := &wsStream{ws: ws, tcp: server, in: bufio.NewReader(strings.NewReader("")), out: out, conn: &wsConn{ctx: t.Context()}}
+			st.changed.L = &st.mu
+			// Payload bytes that look like a Close frame are none.
+			for _, size := range []int{3 * messageBufferBytes, 2} {
+				_, err = st.Write(bytes.Repeat([]byte{finalClose}, size))
+				must(t, err)
+			}
+			go st.ReadByte()
+			_, err = client.Write(last)
+			must(t, err)
+			<-sent.closed
+			if _, err := st.Write([]byte("late")); err == nil {
+				t.Error("a message was sent after the Close frame")
+			}
+		})
+	}
+}
+
+// recorder reports a short Close frame.
+type recorder struct{ closed chan struct{} }
+
+func (r *recorder) Write(b []byte) (int, error) {
+	if b[0] == finalClose && b[1] < twoBytesFollow {
+		close(r.closed)
+	}
+	return len(b), nil
+}
+
+type pipeHijacker struct {
+	http.ResponseWriter
+	conn net.Conn
+	out  io.Writer
+}
+
+func (p pipeHijacker) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	return p.conn, bufio.NewReadWriter(bufio.NewReader(p.conn), bufio.NewWriterSize(p.out, bufferBytes)), nil
+}
+
 func TestTextIsRefused(t *testing.T) {
 	n := startNode(t, nil)
 	c, _, err := websocket.Dial(testContext(t), "ws://"+n.addr+Path, withToken)
@@ -564,6 +618,7 @@ func TestClientIsSmall(t *testing.T) {
 }
 
 func TestOrigins(t *testing.T) {
+	g := &Gateway{cfg: Config{Host: "node-1"}}
 	for _, tc := range []struct {
 		origin, host string
 		allowed      []string
@@ -576,6 +631,9 @@ func TestOrigins(t *testing.T) {
 		{"http://[::1]:3000", "127.0.0.1:7400", nil, true},
 		{"https://app.example.com", "node-1:7400", nil, false},
 		{"https://node-1.example.com", "node-1:7400", nil, false},
+		{"http://10.0.0.1:3000", "10.0.0.1:7400", nil, true},
+		{"http://rebound.example:7400", "rebound.example:7400", nil, false},
+		{"https://app.example.com", "app.example.com", []string{"https://app.example.com"}, true},
 		{"null", "node-1:7400", nil, false},
 		{"null", "node-1:7400", []string{"null"}, true},
 		{"https://app.example.com", "node-1:7400", []string{"https://app.example.com"}, true},
@@ -588,7 +646,7 @@ func TestOrigins(t *testing.T) {
 		if tc.origin != "" {
 			r.Header.Set("Origin", tc.origin)
 		}
-		if got := origins(tc.allowed).allow(r); got != tc.want {
+		if got := origins(tc.allowed).allow(r, g.isOwnHost); got != tc.want {
 			t.Errorf("%q at %s with %v: %v", tc.origin, tc.host, tc.allowed, got)
 		}
 	}
@@ -607,7 +665,7 @@ func TestRefusedPagesAreLogged(t *testing.T) {
 	var log bytes.Buffer
 	now := time.Now()
 	g, err := New(Config{
-		Secret: func() []byte { return []byte("secret") }, Now: func() time.Time { return now },
+		Secret: func() []byte { return []byte("secret") }, Now: func() time.Time { return now }, Host: "node.example.com",
 		Log: slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn})),
 	})
 	must(t, err)

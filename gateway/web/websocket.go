@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
-	"encoding/binary"
 	"io"
 	"net"
 	"net/http"
@@ -55,7 +54,7 @@ func (g *Gateway) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 		c.tls = *r.TLS
 	}
 	c.tls.NegotiatedProtocol = "websocket"
-	st := &wsStream{ws: ws, tcp: h.conn, socket: socketOf(h.conn), in: h.in, conn: c, workers: &g.workers}
+	st := &wsStream{ws: ws, tcp: h.conn, socket: socketOf(h.conn), in: h.in, out: h.out, conn: c, workers: &g.workers}
 	st.socket.upgrade()
 	st.changed.L = &st.mu
 	// The WebSocket itself gets no context, because it would register a function for each message.
@@ -76,6 +75,7 @@ type hijacker struct {
 	http.ResponseWriter
 	conn net.Conn
 	in   *bufio.Reader // from conn
+	out  *frameWriter  // to conn
 }
 
 func (w *hijacker) Hijack() (net.Conn, *bufio.ReadWriter, error) {
@@ -83,7 +83,7 @@ func (w *hijacker) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	w.conn = c
+	w.conn, w.out = c, &frameWriter{conn: c}
 	early, err := large.Peek(large.Reader.Buffered()) // what the client sent with its request
 	if err != nil {
 		return nil, nil, err
@@ -94,7 +94,7 @@ func (w *hijacker) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	}
 	w.in = bufio.NewReaderSize(from, max(bufferBytes, len(early)))
 	_, err = w.in.Peek(len(early)) // the caller keeps what the buffer has
-	return c, bufio.NewReadWriter(w.in, bufio.NewWriterSize(c, bufferBytes)), err
+	return c, bufio.NewReadWriter(w.in, bufio.NewWriterSize(w.out, bufferBytes)), err
 }
 
 // socketOf returns what a connection of the gateway's listener writes to.
@@ -152,6 +152,7 @@ type wsStream struct {
 	tcp     net.Conn      // or TLS
 	socket  *socket       // below tcp, or tcp itself
 	in      *bufio.Reader // what ws reads from
+	out     *frameWriter
 	conn    *wsConn
 	workers *sync.WaitGroup
 
@@ -308,7 +309,7 @@ func (s *wsStream) SetReadDeadline(t time.Time) error {
 // message to the client when it is complete, and on a slow network that takes seconds.
 func (s *wsStream) Write(b []byte) (sent int, err error) {
 	if len(b) <= messageBufferBytes-frameHeaderBytes {
-		return s.writeSmall(b)
+		return s.out.writeSmall(b)
 	}
 	for sent < len(b) {
 		part := b[sent:min(len(b), sent+partBytesMax)]
@@ -320,32 +321,13 @@ func (s *wsStream) Write(b []byte) (sent int, err error) {
 	return sent, nil
 }
 
-// writeSmall sends a message past the library, which would take a fifth of the time of a system call more.
-// What the library sends by itself, as the answer to a ping, cannot come in between: each frame is
-// written at once.
-func (s *wsStream) writeSmall(b []byte) (int, error) {
-	const finalBinary, twoBytesFollow = 0x82, 126 // RFC 6455, section 5.2
-	buf := messageBuffers.Get().(*[messageBufferBytes]byte)
-	defer messageBuffers.Put(buf)
-	frame := append(buf[:0], finalBinary)
-	if len(b) < twoBytesFollow {
-		frame = append(frame, byte(len(b)))
-	} else {
-		frame = binary.BigEndian.AppendUint16(append(frame, twoBytesFollow), uint16(len(b)))
-	}
-	if _, err := s.tcp.Write(append(frame, b...)); err != nil {
-		return 0, err
-	}
-	return len(b), nil
-}
-
 // TryWriteAll is for small messages, as most are.
 func (s *wsStream) TryWriteAll(b []byte) error {
 	if len(b) > messageBufferBytes-frameHeaderBytes || !s.socket.begin() {
 		return quic.ErrWouldBlock
 	}
 	defer s.socket.end()
-	_, err := s.writeSmall(b)
+	_, err := s.out.writeSmall(b)
 	return err
 }
 

@@ -30,7 +30,7 @@ func (g *Gateway) newWebTransport(h http.Handler) *webtransport.Server {
 				return context.WithValue(ctx, quicConnKey{}, c)
 			},
 		},
-		CheckOrigin: g.origins.allow,
+		CheckOrigin: g.allowOrigin,
 		Config:      &webtransport.Config{MaxIncomingStreams: streamsMax, MaxIncomingUniStreams: uniStreamsMax, MaxIncomingData: windowBytes},
 	}
 }

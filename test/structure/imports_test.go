@@ -35,6 +35,7 @@ var importTable = map[string]string{
 	"internal/keyspace":   "internal/wire",
 	"internal/lua":        "",
 	"internal/livefile":   "",
+	"internal/httphost":   "",
 	"pki":                 "internal/wire",
 	"store":               "internal/keyspace internal/wire",
 	"fsm":                 "internal/wire store",
@@ -48,18 +49,18 @@ var importTable = map[string]string{
 	"cluster/transport":   "internal/env internal/wire",
 	"cluster":             "cluster/raftlog cluster/transport fsm internal/env internal/lease internal/gopool internal/wire rpcnet rpcnet/peer store",
 	"":                    "internal/env internal/kv internal/wire pki rpcnet",
-	"gateway/web":         "internal/livefile js rpcnet",
+	"gateway/web":         "internal/httphost internal/livefile js rpcnet",
 	"js":                  "",
 	"admin":               "internal/env internal/wire pki rpcnet rpcnet/peer",
-	"server": "admin cluster cluster/raftlog fsm gateway/redis gateway/web internal/director internal/env internal/gopool internal/kv internal/lease internal/steady internal/supervise internal/wire internal/worker " +
+	"server": "admin cluster cluster/raftlog fsm gateway/redis gateway/web internal/director internal/env internal/gopool internal/httphost internal/kv internal/lease internal/steady internal/supervise internal/wire internal/worker " +
 		"membership migrate pki rpcnet rpcnet/peer store",
 	"gateway/redis":                  "internal/keyspace internal/lua internal/wire",
 	"server/auth":                    "internal/livefile internal/wire server",
 	"cmd/node/internal/checker":      "admin",
-	"cmd/node/internal/localcluster": "admin cmd/node/internal/pages js pki",
+	"cmd/node/internal/localcluster": "admin cmd/node/internal/pages internal/httphost js pki",
 	"cmd/node/internal/pages":        "",
 	"cmd/node/internal/workload":     "cmd/node/internal/checker cmd/node/internal/localcluster",
-	"cmd/node":                       "admin server/auth cmd/node/internal/checker cmd/node/internal/localcluster cmd/node/internal/pages cmd/node/internal/workload gateway/redis internal/livefile internal/rehearsal internal/steady internal/supervise pki server",
+	"cmd/node":                       "admin server/auth cmd/node/internal/checker cmd/node/internal/localcluster cmd/node/internal/pages cmd/node/internal/workload gateway/redis internal/httphost internal/livefile internal/rehearsal internal/steady internal/supervise pki server",
 	"examples":                       "js pki server",
 }
 

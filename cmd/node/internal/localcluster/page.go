@@ -17,6 +17,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/cmd/node/internal/pages"
+	"github.com/baton-cluster/baton/internal/httphost"
 	"github.com/baton-cluster/baton/js"
 )
 
@@ -54,7 +55,7 @@ func (f *Cluster) Page(addr string, controls bool) (*Page, error) {
 	f.http(p.metrics)
 	f.Web()
 	p.addr = l.Addr()
-	p.http = http.Server{Handler: p.handler(), ReadHeaderTimeout: 5 * time.Second, ErrorLog: log.New(io.Discard, "", 0)}
+	p.http = http.Server{Handler: p.handler(addr), ReadHeaderTimeout: 5 * time.Second, ErrorLog: log.New(io.Discard, "", 0)}
 	p.jobs.Go(func() { _ = p.http.Serve(l) })
 	return p, nil
 }
@@ -79,7 +80,8 @@ func (p *Page) Close() {
 	p.jobs.Wait()
 }
 
-func (p *Page) handler() http.Handler {
+// handler serves the page at IP addresses, localhost and addr.
+func (p *Page) handler(addr string) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("GET /", pages.Handler("demo.html"))
 	mux.HandleFunc("GET /cluster", p.showCluster)
@@ -97,7 +99,7 @@ func (p *Page) handler() http.Handler {
 			return new(net.Dialer).DialContext(ctx, "tcp", p.metrics)
 		}))
 	}
-	return http.NewCrossOriginProtection().Handler(mux)
+	return httphost.Guard(http.NewCrossOriginProtection().Handler(mux), addr)
 }
 
 // forward passes requests on, WebSockets too, over the connections that dial makes.
@@ -105,7 +107,11 @@ func (p *Page) forward(dial func(ctx context.Context, network, addr string) (net
 	return &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
 			r.SetURL(&url.URL{Scheme: "http", Host: "baton"})
-			r.Out.Host = r.In.Host // which a node compares with the page's origin
+			// Nodes do not know the name of this page. Its own origin is checked here, others there.
+			r.Out.Host = Host
+			if r.In.Header.Get("Origin") == "http://"+r.In.Host {
+				r.Out.Header.Del("Origin")
+			}
 		},
 		Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true},
 		ErrorLog:  log.New(io.Discard, "", 0),

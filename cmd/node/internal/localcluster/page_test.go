@@ -14,7 +14,7 @@ import (
 func TestPage(t *testing.T) {
 	f := &Cluster{PKI: t.TempDir(), away: map[string]bool{}, Nodes: []*Node{{Name: "n1", User: "127.0.0.1:1", Mgmt: "127.0.0.1:2"}}}
 	for _, controls := range []bool{true, false} {
-		srv := httptest.NewServer((&Page{cluster: f, controls: controls}).handler())
+		srv := httptest.NewServer((&Page{cluster: f, controls: controls}).handler(""))
 		defer srv.Close()
 		get := func(path string) string {
 			r, err := http.Get(srv.URL + path)
@@ -60,5 +60,13 @@ func TestPage(t *testing.T) {
 				t.Errorf("controls %v, %s: %s", controls, site, got.Status)
 			}
 		}
+	}
+}
+
+func TestPageRefusesForeignHosts(t *testing.T) {
+	w := httptest.NewRecorder()
+	(&Page{}).handler("127.0.0.1:7402").ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://rebound.example:7402/", nil))
+	if w.Code != http.StatusForbidden {
+		t.Errorf("status %d", w.Code)
 	}
 }
