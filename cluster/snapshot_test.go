@@ -6,31 +6,41 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/baton-cluster/baton/cluster/raftlog"
 	"github.com/baton-cluster/baton/cluster/transport"
 )
 
 // TestFollowerKeepsUpAfterSnapshot: a follower that has installed a snapshot knows the snapshot's
 // last entry, skips a snapshot that is older than its state, and goes on applying entries.
 func TestFollowerKeepsUpAfterSnapshot(t *testing.T) {
-	nodes := newCluster(t, 3, func(c *Config) {
-		steady(c)
+	limit := func(c *Config) {
 		c.log = logLimits{entries: 8192, bytes: 1 << 20, trailing: 4, trailingBytes: 1 << 20}
-	})
-	leader, others := leaderOf(t, nodes)
-	follower, ctx := others[0], testCtx(t)
+	}
+	// A log of bbolt forgets the entries that it has trimmed at once.
+	leader := newCluster(t, 1, func(c *Config) {
+		limit(c)
+		c.Disk = raftlog.BoltDisk{}
+	})[0]
+	follower, ctx := newTestNode(t, "follower"), testCtx(t)
+	follower.edit = limit
+	nodes := []*testNode{leader, follower}
 	write := func() {
 		for range 20 {
 			must(t, leader.c.Barrier(ctx))
 		}
 	}
-	follower.close()
 	write()
 	must(t, leader.c.Snapshot())
 	end := leader.c.boundary.Position()
-	follower.mustOpen(3, leader.addr)
+	follower.mustOpen(0, leader.addr)
+	defer follower.close()
+	waitReady(t, follower)
 	write()
 	sameState(t, nodes)
 
+	if first, err := follower.c.log.FirstIndex(); err != nil || first != end.Index+1 {
+		t.Fatalf("the follower has installed no snapshot: its log begins at %d, error %v", first, err)
+	}
 	var last raft.Log
 	if err := follower.c.log.GetLog(end.Index, &last); err != nil || last.Term != end.Term {
 		t.Errorf("the snapshot ends at %+v; the follower's log has term %d there, error %v", end, last.Term, err)
