@@ -182,9 +182,9 @@ func (a *Client) Members(ctx context.Context) ([]Member, error) {
 	return ask[[]Member](ctx, a, "members", struct{}{})
 }
 
-// Sessions returns one page of sessions, by id. See EachSession for all.
+// Sessions returns all sessions that f selects, by id. EachSession needs less memory.
 func (a *Client) Sessions(ctx context.Context, f SessionFilter) ([]SessionInfo, error) {
-	return ask[[]SessionInfo](ctx, a, "sessions", f)
+	return collect(a.EachSession(ctx, f))
 }
 
 // Session returns one session's record.
@@ -226,7 +226,7 @@ func (a *Client) Migrate(ctx context.Context, req MigrateRequest) (MigrationInfo
 	return askOnce[MigrationInfo](ctx, a, "migrate", req)
 }
 
-// Migrations lists migrations, newest first.
+// Migrations lists up to limit migrations, newest first; 0: all that the cluster remembers.
 func (a *Client) Migrations(ctx context.Context, limit int) ([]MigrationInfo, error) {
 	return ask[[]MigrationInfo](ctx, a, "migrations", MigrationsReq{limit})
 }

@@ -35,11 +35,14 @@ type ConnectionInfo struct {
 type ConnectionFilter struct {
 	Node    string `json:"node,omitempty"`    // name or id; empty: all
 	Session string `json:"session,omitempty"` // that carry this session; empty: all
-	Limit   int    `json:"limit,omitempty"`   // 0: 1000
+	Limit   int    `json:"limit,omitempty"`   // 0: all
 }
 
+// ConnectionsListMax bounds a list of connections, which must fit a frame.
+const ConnectionsListMax = 20_000
+
 // Connections lists the connections of the nodes that can be reached, by node and
-// age.
+// age. It fails with TOO_MANY if the list would be longer than ConnectionsListMax.
 func (a *Client) Connections(ctx context.Context, f ConnectionFilter) ([]ConnectionInfo, error) {
 	return ask[[]ConnectionInfo](ctx, a, "conns", f)
 }

@@ -129,7 +129,7 @@ func reportOf(j JobInfo) DrainReport {
 // judgeDrain adds what a finished drain may have broken.
 func (a *Client) judgeDrain(ctx context.Context, r DrainReport) (DrainReport, error) {
 	for try := 1; ; try++ {
-		unowned, err := ask[[]SessionInfo](ctx, a, "unowned", SessionFilter{Limit: SessionsListMax})
+		unowned, err := collect(a.pages(ctx, "unowned", SessionFilter{}))
 		if err != nil {
 			return r, err
 		}
@@ -178,7 +178,7 @@ func (a *Client) Rebalance(ctx context.Context, opt RebalanceOptions) (Rebalance
 	})
 }
 
-// Jobs lists drains and rebalances, newest first.
+// Jobs lists up to limit drains and rebalances, newest first; 0: all that the cluster remembers.
 func (a *Client) Jobs(ctx context.Context, limit int) ([]JobInfo, error) {
 	return ask[[]JobInfo](ctx, a, "jobs", JobRef{Limit: limit})
 }

@@ -114,17 +114,8 @@ type SessionFilter struct {
 	Owner  string `json:"owner,omitempty"`  // node name or id; empty: all
 	Prefix string `json:"prefix,omitempty"` // of the ids
 	After  string `json:"after,omitempty"`  // only ids above
-	Limit  int    `json:"limit,omitempty"`  // 0: 1000; at most SessionsListMax
+	Limit  int    `json:"limit,omitempty"`  // 0: all
 }
 
-// SessionsListMax bounds one answer, which must fit a frame between nodes.
-const SessionsListMax = 50_000
-
-const listDefault = 1000
-
-func (f SessionFilter) Max() int {
-	if f.Limit <= 0 {
-		return listDefault
-	}
-	return min(f.Limit, SessionsListMax)
-}
+// SessionsPageMax bounds one response, which must fit a frame. Client requests longer lists page by page.
+const SessionsPageMax = 5000

@@ -85,20 +85,34 @@ func (a *Client) Disconnect(ctx context.Context, req SessionAct) (Disconnected, 
 	return askOnce[Disconnected](ctx, a, "session-disconnect", req)
 }
 
-// sessionsPage is how many sessions EachSession asks for at once.
-const sessionsPage = 5000
-
 // EachSession returns all sessions that f selects, by id, and asks for them page by page.
 // Limit is that of the whole listing; 0: none. An error is the last that it yields.
 func (a *Client) EachSession(ctx context.Context, f SessionFilter) iter.Seq2[SessionInfo, error] {
+	return a.pages(ctx, "sessions", f)
+}
+
+// collect returns all sessions of a listing.
+func collect(listing iter.Seq2[SessionInfo, error]) ([]SessionInfo, error) {
+	all := []SessionInfo{}
+	for s, err := range listing {
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, s)
+	}
+	return all, nil
+}
+
+// pages calls a method that lists sessions until its list ends.
+func (a *Client) pages(ctx context.Context, method string, f SessionFilter) iter.Seq2[SessionInfo, error] {
 	return func(yield func(SessionInfo, error) bool) {
 		for left := f.Limit; ; {
 			page := f
-			page.Limit = sessionsPage
+			page.Limit = SessionsPageMax
 			if f.Limit > 0 {
-				page.Limit = min(left, sessionsPage)
+				page.Limit = min(left, SessionsPageMax)
 			}
-			list, err := a.Sessions(ctx, page)
+			list, err := ask[[]SessionInfo](ctx, a, method, page)
 			if err != nil {
 				yield(SessionInfo{}, err)
 				return

@@ -194,8 +194,11 @@ func add(dir string, f newFile) error {
 	return nil
 }
 
-// replace makes a file whole or not at all, whenever the process dies.
+// replace makes a file whole or not at all, whenever the process dies. Of a link it replaces the target.
 func replace(dir string, f newFile) error {
+	if target, err := filepath.EvalSymlinks(filepath.Join(dir, f.name)); err == nil {
+		dir, f.name = filepath.Dir(target), filepath.Base(target)
+	}
 	temp := filepath.Join(dir, f.name+".new")
 	if err := os.Remove(temp); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fault(Unreadable, temp, "cannot remove %s: %v", temp, err)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -140,5 +141,16 @@ func TestRefreshKeepsWhatWorks(t *testing.T) {
 		if n1.cert.Load() != in {
 			t.Fatalf("%s: the certificate that worked was replaced", name)
 		}
+	}
+}
+
+func TestReplaceFollowsLinks(t *testing.T) {
+	dir, target := t.TempDir(), filepath.Join(t.TempDir(), "kept-elsewhere")
+	link := filepath.Join(dir, "n1.crt")
+	if err := errors.Join(os.WriteFile(target, []byte("old"), 0o600), os.Symlink(target, link), replace(dir, newFile{"n1.crt", []byte("new"), 0o600})); err != nil {
+		t.Fatal(err)
+	}
+	if data, err := os.ReadFile(target); err != nil || string(data) != "new" {
+		t.Errorf("the link's target holds %q, error %v", data, err)
 	}
 }

@@ -58,7 +58,11 @@ func (n *Node) listConnections(ctx context.Context, f admin.ConnectionFilter) ([
 		}
 		only = w.GetId()
 	}
-	all, silent := gather(ctx, n, callConns, n.Connections)
+	body, err := marshal(f)
+	if err != nil {
+		return nil, err
+	}
+	all, silent := gatherFrom(ctx, n, n.workers(), callConns, body, func() []admin.ConnectionInfo { return selectConnections(n.Connections(), f) })
 	if _, answered := all[only]; only != "" && !answered {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "node %s does not answer: its connections are not known", f.Node)
 	}
@@ -67,19 +71,26 @@ func (n *Node) listConnections(ctx context.Context, f admin.ConnectionFilter) ([
 	}
 	out := []admin.ConnectionInfo{}
 	for id, list := range all {
-		if only != "" && id != only {
-			continue
-		}
-		for _, c := range list {
-			if at := sort.SearchStrings(c.Sessions, f.Session); f.Session == "" || at < len(c.Sessions) && c.Sessions[at] == f.Session {
-				out = append(out, c)
-			}
+		if only == "" || id == only {
+			out = append(out, list...)
 		}
 	}
 	sort.Slice(out, func(i, j int) bool {
 		return out[i].Node < out[j].Node || out[i].Node == out[j].Node && out[i].ID < out[j].ID
 	})
-	return out[:min(len(out), admin.SessionFilter{Limit: f.Limit}.Max())], nil
+	if out = out[:min(len(out), orAll(f.Limit))]; len(out) > admin.ConnectionsListMax {
+		return nil, wire.Errorf(wire.Code_TOO_MANY, "more than %d connections match: name a node or a session, or set a limit", admin.ConnectionsListMax)
+	}
+	return out, nil
+}
+
+// selectConnections applies a filter to one node's connections. It returns at most one more than
+// a list may have, so that the response fits a frame.
+func selectConnections(list []admin.ConnectionInfo, f admin.ConnectionFilter) []admin.ConnectionInfo {
+	list = slices.DeleteFunc(list, func(c admin.ConnectionInfo) bool {
+		return f.Session != "" && !slices.Contains(c.Sessions, f.Session)
+	})
+	return list[:min(len(list), orAll(f.Limit), admin.ConnectionsListMax+1)]
 }
 
 // migrateConnection brings the question to the node that has the connection.

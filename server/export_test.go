@@ -2,8 +2,10 @@ package server
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/wire"
 )
 
 // Standbys counts the clients that stand by at this node.
@@ -15,8 +17,21 @@ func (n *Node) Seal() (generation uint64, key []byte) { return n.keys.ring.Load(
 // LagMax is how many entries a healthy node may be behind.
 const LagMax = lagMax
 
-// Barrier commits an entry.
+// Barrier commits an entry, and waits until this node has applied it.
 func (n *Node) Barrier(ctx context.Context) error { return n.cluster.Barrier(ctx) }
 
 // LocalStatus returns the cluster's status as this node computes it.
 func (n *Node) LocalStatus(ctx context.Context) admin.Status { return n.status(ctx) }
+
+// OpenIdle opens sessions that no client is attached to.
+func (n *Node) OpenIdle(ctx context.Context, sessions int) error {
+	var cmds []*wire.Command
+	for i := range sessions {
+		cmds = append(cmds, &wire.Command{Kind: &wire.Command_Open{Open: &wire.OpenSession{
+			Session: fmt.Sprint("idle-", i), Nonce: make([]byte, wire.IDBytes), SecretHash: make([]byte, 32), TtlUs: 3600e6,
+			Owner: &wire.Owner{Worker: n.id, Incarnation: n.worker.Incarnation()}, DeadlineUs: n.cluster.LogTimeUS() + 30e6,
+		}}})
+	}
+	_, err := n.cluster.ProposeWait(ctx, cmds...)
+	return err
+}

@@ -194,7 +194,7 @@ func (n *Node) jobRows(req admin.JobRef) (rows []*wire.Job) {
 	n.cluster.FSM().View(func(st *store.Store) {
 		switch {
 		case req.Job == 0:
-			rows = st.Jobs(max(req.Limit, 1))
+			rows = st.Jobs(orAll(req.Limit))
 		case st.Job(req.Job) != nil:
 			rows = []*wire.Job{st.Job(req.Job)}
 		}

@@ -292,9 +292,7 @@ func (n *Node) reportInfo(r migrate.Report) admin.MigrationInfo {
 // listMigrations returns those under way as the director sees them, and all others as
 // they are in the log, newest first.
 func (n *Node) listMigrations(_ context.Context, req admin.MigrationsReq) ([]admin.MigrationInfo, error) {
-	if req.Limit <= 0 {
-		req.Limit = 100
-	}
+	req.Limit = orAll(req.Limit)
 	active := map[uint64]migrate.Report{}
 	running := n.director.Active()
 	for _, r := range running {

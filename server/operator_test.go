@@ -113,3 +113,20 @@ func TestFullClusterMakesRoom(t *testing.T) {
 		}
 	}
 }
+
+// TestListsAreComplete: a list without a limit has all sessions, also beyond one page.
+func TestListsAreComplete(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, nil)
+	ctx := testContext(t)
+	const sessions = admin.SessionsPageMax + 1
+	must(t, c.nodes[0].OpenIdle(ctx, sessions))
+	for _, n := range c.nodes {
+		must(t, n.Barrier(ctx))
+	}
+	for limit, want := range map[int]int{0: sessions, 1_000_000: sessions, sessions - 1: sessions - 1, 7: 7} {
+		if list, err := c.admin().Sessions(ctx, admin.SessionFilter{Limit: limit}); err != nil || len(list) != want {
+			t.Errorf("limit %d: %d sessions, want %d; error %v", limit, len(list), want, err)
+		}
+	}
+}

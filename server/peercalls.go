@@ -82,7 +82,9 @@ func (n *Node) servePeers(s *peer.Services) {
 	// The user port is bound after the first call may come.
 	registerAdmin(s, callAudience, n.whenReady(method(func(_ context.Context, channels []string) ([]int, error) { return n.audience(channels), nil })))
 	registerAdmin(s, callChannels, n.whenReady(method(func(_ context.Context, pattern string) ([]string, error) { return n.channels(pattern), nil })))
-	registerAdmin(s, callConns, n.whenReady(func(context.Context, []byte) ([]byte, error) { return marshal(n.Connections()) }))
+	registerAdmin(s, callConns, n.whenReady(method(func(_ context.Context, f admin.ConnectionFilter) ([]admin.ConnectionInfo, error) {
+		return selectConnections(n.Connections(), f), nil
+	})))
 	registerAdmin(s, callMoveConn, n.whenReady(method(n.moveConnection)))
 	registerAdmin(s, callCut, n.whenReady(method(func(_ context.Context, req admin.SessionAct) (admin.Disconnected, error) { return n.cut(req) })))
 	leave := method(n.leaveByName)

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"maps"
+	"math"
 	"sort"
 	"time"
 
@@ -230,6 +231,10 @@ func (n *Node) memberList() []admin.Member {
 }
 
 func (n *Node) listSessions(f admin.SessionFilter) ([]admin.SessionInfo, error) {
+	page, err := pageOf(f)
+	if err != nil {
+		return nil, err
+	}
 	id := ""
 	if f.Owner != "" {
 		w, err := n.workerByName(f.Owner)
@@ -243,20 +248,35 @@ func (n *Node) listSessions(f admin.SessionFilter) ([]admin.SessionInfo, error) 
 	n.cluster.FSM().View(func(st *store.Store) {
 		now = st.TimeUS()
 		if id != "" {
-			rows = st.SessionsOf(id, pageOf(f))
+			rows = st.SessionsOf(id, page)
 		} else {
-			rows = st.Sessions(pageOf(f))
+			rows = st.Sessions(page)
 		}
 	})
 	return n.infos(rows, now), nil
 }
 
-func pageOf(f admin.SessionFilter) store.Page {
-	return store.Page{Prefix: f.Prefix, After: f.After, Limit: f.Max()}
+func pageOf(f admin.SessionFilter) (store.Page, error) {
+	if f.Limit < 1 || f.Limit > admin.SessionsPageMax {
+		return store.Page{}, wire.Errorf(wire.Code_BAD_REQUEST, "a page has 1 to %d sessions: request longer lists page by page", admin.SessionsPageMax)
+	}
+	return store.Page{Prefix: f.Prefix, After: f.After, Limit: f.Limit}, nil
+}
+
+// orAll returns the limit of a list, where 0 stands for all.
+func orAll(limit int) int {
+	if limit <= 0 {
+		return math.MaxInt
+	}
+	return limit
 }
 
 // listUnowned lists sessions without a valid owner.
 func (n *Node) listUnowned(ctx context.Context, f admin.SessionFilter) ([]admin.SessionInfo, error) {
+	page, err := pageOf(f)
+	if err != nil {
+		return nil, err
+	}
 	if err := n.current(ctx); err != nil {
 		return nil, err
 	}
@@ -264,7 +284,7 @@ func (n *Node) listUnowned(ctx context.Context, f admin.SessionFilter) ([]admin.
 	var now uint64
 	n.cluster.FSM().View(func(st *store.Store) {
 		now = st.TimeUS()
-		rows = st.Ownerless(pageOf(f))
+		rows = st.Ownerless(page)
 	})
 	return n.infos(rows, now), nil
 }

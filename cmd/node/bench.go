@@ -136,6 +136,7 @@ func (b *benchFlags) check() error {
 		}
 	}
 	need(slices.Contains(benchOps, b.op), "--op %q: want one of %s", b.op, strings.Join(benchOps, ", "))
+	need(b.ledger != standardStream, "--ledger cannot be standard output: name a file")
 	need(b.ledger == "" || slices.Contains(loadOps, b.op), "--ledger goes with %s", strings.Join(loadOps, ", "))
 	need(!b.confirmed || slices.Contains(loadOps, b.op) && b.op != "put", "--confirmed goes with get, mixed, echo")
 	need(b.clients >= 1 && b.clients <= 100_000, "--clients must be 1 to 100000")

@@ -37,9 +37,11 @@ func (p *program) connectionsCmd() *cobra.Command {
 			return usageError{errors.New("--limit must be at least 1"), "baton connections"}
 		}
 		return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
+			limit := f.Limit
+			f.Limit++
 			list, err := a.Connections(ctx, f)
 			if err == nil {
-				p.printConnections(list)
+				p.printConnections(firstOf(p, list, limit))
 			}
 			return err
 		})

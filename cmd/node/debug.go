@@ -57,6 +57,9 @@ func (p *program) debugBundleCmd() *cobra.Command {
 		if len(args) > 0 {
 			path = args[0]
 		}
+		if err := refuseStandardOutput(path, cmd.CommandPath()); err != nil {
+			return err
+		}
 		return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
 			out, err := r.bundle(ctx, a, path)
 			if err != nil {

@@ -22,8 +22,6 @@ const (
 	finalWithin = 10 * time.Second
 	// readersMax final reads run at once.
 	readersMax = 12
-	// migrationsMax is more than the cluster remembers.
-	migrationsMax = 10_000
 )
 
 // judge collects the nodes' records and compares.
@@ -89,7 +87,7 @@ func (d *demo) records(ctx context.Context, h *checker.History) {
 	}
 	_ = g.Wait()
 	if err := d.retry(ctx, func(ctx context.Context, a *admin.Client) (err error) {
-		h.Migrations, err = a.Migrations(ctx, migrationsMax)
+		h.Migrations, err = a.Migrations(ctx, 0)
 		return err
 	}); err != nil {
 		d.fault("the list of migrations: %v", err)

@@ -141,9 +141,9 @@ func (p *program) jobsCmd() *cobra.Command {
 		}
 		show := func() error {
 			return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
-				list, err := a.Jobs(ctx, limit)
+				list, err := a.Jobs(ctx, limit+1)
 				if err == nil {
-					p.printJobs(list)
+					p.printJobs(firstOf(p, list, limit))
 				}
 				return err
 			})

@@ -115,11 +115,14 @@ func (p *program) migrationsCmd() *cobra.Command {
 		seen := map[uint64]string{}
 		show := func() error {
 			return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
-				list, err := a.Migrations(ctx, limit)
+				list, err := a.Migrations(ctx, limit+1)
 				if err != nil {
 					return err
 				}
-				p.printMigrations(list, watch, seen)
+				if watch {
+					list = list[:min(len(list), limit)]
+				}
+				p.printMigrations(firstOf(p, list, limit), watch, seen)
 				return nil
 			})
 		}

@@ -59,6 +59,15 @@ func (p *program) note(format string, args ...any) {
 	}
 }
 
+// firstOf returns up to limit items of a list, and notes if the list has more.
+func firstOf[T any](p *program, list []T, limit int) []T {
+	if len(list) <= limit {
+		return list
+	}
+	p.note("there are more than %d: raise --limit to see them", limit)
+	return list[:limit]
+}
+
 // newLog returns a log on stderr, in JSON where that was asked for.
 func (p *program) newLog(level slog.Level) *slog.Logger {
 	o := &slog.HandlerOptions{Level: level}

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -39,6 +40,34 @@ func (d *disaster) number(fields map[string]any, path ...string) uint64 {
 	return uint64(fields[path[len(path)-1]].(float64))
 }
 
+// checkSaveTargets saves backups through a link to the file backup, into a pipe and to standard output.
+func (d *disaster) checkSaveTargets(backup string) {
+	t, dir := d.t, d.t.TempDir()
+	link, dangling, pipe := filepath.Join(dir, "link"), filepath.Join(dir, "dangling"), filepath.Join(dir, "pipe")
+	if err := errors.Join(os.Symlink(backup, link), os.Symlink("nowhere", dangling), syscall.Mkfifo(pipe, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	piped := make(chan []byte, 1)
+	go func() {
+		data, _ := os.ReadFile(pipe)
+		piped <- data
+	}()
+	d.run(exitOK, "snapshot", "save", link)
+	d.run(exitOK, "snapshot", "save", pipe)
+	d.run(exitFailed, "snapshot", "save", dangling)
+	for _, path := range []string{link, dangling, pipe} {
+		if info, err := os.Lstat(path); err != nil || info.Mode().IsRegular() {
+			t.Fatalf("%s was replaced (%v)", path, err)
+		}
+	}
+	for _, data := range []string{string(<-piped), d.run(exitOK, "snapshot", "save", "-", "--json").stdout} {
+		if r := runBaton(nil, data, "snapshot", "inspect", "-"); r.code != exitOK {
+			t.Errorf("a streamed backup: %s", r.stderr)
+		}
+	}
+	d.run(exitUsage, "debug", "bundle", "-")
+}
+
 // alone starts a node, after all others were lost, and waits until it serves.
 func (d *disaster) alone(n *localcluster.Node) admin.NodeStatus {
 	d.t.Helper()
@@ -70,6 +99,7 @@ func TestLostQuorum(t *testing.T) {
 	if again := d.run(exitOK, "snapshot", "inspect", backup, "--json").fields(t); again["state_hash"] != saved["state_hash"] || d.number(again, "sessions") != 1 {
 		t.Errorf("the backup holds %v, it was saved as %v", again, saved)
 	}
+	d.checkSaveTargets(backup)
 	d.run(exitOK, "session", "put", "cart", "colour", "blue")
 	before := d.run(exitOK, "status", "--json").fields(t)
 	client, err := baton.Dial(t.Context(), baton.ClientConfig{Addrs: d.UserAddrs(0), PKI: d.PKI})

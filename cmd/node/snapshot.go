@@ -2,11 +2,9 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -50,8 +48,9 @@ func (p *program) snapshotSaveCmd() *cobra.Command {
 		Use:   "save FILE",
 		Short: "Write a backup of the whole cluster's state",
 		Long: "Everything that was acknowledged before is in it. It is written beside FILE, verified, and then\n" +
-			"takes its name.",
-		Example: "  baton snapshot save sessions.snap",
+			"takes its name; a link is followed. If FILE is a pipe, a device, or - for standard output, the backup\n" +
+			"is verified in TMPDIR first.",
+		Example: "  baton snapshot save sessions.snap\n  baton snapshot save - | gzip > sessions.snap.gz",
 		Args:    cobra.ExactArgs(1),
 	}
 	r.flags(cmd)
@@ -60,62 +59,17 @@ func (p *program) snapshotSaveCmd() *cobra.Command {
 	}
 	cmd.RunE = p.run(func(ctx context.Context, args []string) error {
 		return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
-			info, err := saveSnapshot(ctx, a, args[0])
-			if err == nil {
-				p.printSnapshot(info)
-			}
-			return err
+			return p.saveSnapshot(ctx, a, args[0])
 		})
 	})
 	return cmd
 }
 
-// saveSnapshot leaves either a whole, synced and verified file, or none.
-func saveSnapshot(ctx context.Context, a *admin.Client, path string) (info server.SnapshotInfo, err error) {
-	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".part-*")
-	if err != nil {
-		return info, localError{err}
+// openSnapshot opens a backup for fn. The size of a stream is 0.
+func (p *program) openSnapshot(path string, fn func(r io.Reader, bytes int64) error) error {
+	if path == standardStream {
+		return fn(p.Stdin, 0)
 	}
-	defer func() {
-		_ = f.Close()
-		if err != nil {
-			_ = os.Remove(f.Name())
-		}
-	}()
-	n, err := a.SaveSnapshot(ctx, f)
-	if err != nil {
-		return info, err
-	}
-	if _, err = f.Seek(0, io.SeekStart); err != nil {
-		return info, localError{err}
-	}
-	if info, err = server.InspectSnapshot(f); err != nil {
-		return info, err
-	}
-	info.Bytes = n
-	if err = f.Sync(); err == nil {
-		err = os.Rename(f.Name(), path)
-	}
-	if err == nil {
-		err = syncNames(filepath.Dir(path))
-	}
-	if err != nil {
-		return info, localError{err}
-	}
-	return info, nil
-}
-
-// syncNames makes the names in a directory durable.
-func syncNames(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
-}
-
-// openSnapshot opens a backup for fn.
-func openSnapshot(path string, fn func(r io.Reader, bytes int64) error) error {
 	f, err := os.Open(path)
 	if err != nil {
 		return localError{err}
@@ -135,7 +89,7 @@ func (p *program) snapshotInspectCmd() *cobra.Command {
 		Example: "  baton snapshot inspect sessions.snap --json",
 		Args:    cobra.ExactArgs(1),
 		RunE: p.run(func(_ context.Context, args []string) error {
-			return openSnapshot(args[0], func(r io.Reader, bytes int64) error {
+			return p.openSnapshot(args[0], func(r io.Reader, bytes int64) error {
 				info, err := server.InspectSnapshot(r)
 				if err != nil {
 					return err
@@ -179,7 +133,7 @@ func (p *program) snapshotRestoreCmd() *cobra.Command {
 		_ = cmd.MarkFlagRequired(name)
 	}
 	cmd.RunE = p.run(func(_ context.Context, args []string) error {
-		return openSnapshot(args[0], func(r io.Reader, _ int64) error {
+		return p.openSnapshot(args[0], func(r io.Reader, _ int64) error {
 			info, err := server.Restore(c, r)
 			if err == nil {
 				p.printSnapshot(info)
