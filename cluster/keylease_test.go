@@ -130,3 +130,38 @@ func TestKeyReadsHaveAcknowledgedWrites(t *testing.T) {
 	wg.Wait()
 	t.Logf("%d reads were answered from memory", fromMemory.Load())
 }
+
+// bootClock is the system's clock with a boot-time clock that a test sets.
+type bootClock struct {
+	env.OSClock
+	boot atomic.Int64
+}
+
+func (c *bootClock) Boot() time.Duration { return time.Duration(c.boot.Load()) }
+
+// TestKeyLeaseEnds: a leader that is cut off answers from memory until its lease ends, and cannot
+// renew the lease.
+func TestKeyLeaseEnds(t *testing.T) {
+	t.Parallel()
+	clock := &bootClock{}
+	leader, _ := leaderOf(t, newCluster(t, 3, func(c *Config) {
+		steady(c)
+		c.Clock = clock
+	}))
+	mustPropose(t, leader, &wire.Command{Kind: &wire.Command_KeyWrite{KeyWrite: &wire.KeyWrite{Writer: 1}}})
+	c, term := leader.c, leader.c.current()
+	if !c.confirmedKeys(testCtx(t), term, "", 0) {
+		t.Fatal("the leader is not confirmed")
+	}
+	c.trans.Isolate(true)
+	leader.peers.Close()
+	clock.boot.Add(int64(keyLeaseTime * 3 / 4))
+	if !c.leased(term) {
+		t.Error("the lease has ended early")
+	}
+	eventually(t, "the end of the renewal", func() bool { return !term.keys.renewed.Load() })
+	clock.boot.Add(int64(keyLeaseTime / 4))
+	if c.leased(term) {
+		t.Error("the lease holds after its time")
+	}
+}

@@ -19,6 +19,8 @@ type Remote struct {
 	PasswordIn     string // where the password is set, for errors
 	DB             int
 	TLS            *tls.Config // nil: none
+	// Dial makes the connection; nil: over TCP.
+	Dial func(ctx context.Context, addr string) (net.Conn, error)
 }
 
 // dialTime bounds connecting and authenticating.
@@ -77,8 +79,12 @@ type link struct {
 func (m Remote) dial(ctx context.Context) (*link, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTime)
 	defer cancel()
-	var d net.Dialer
-	c, err := d.DialContext(ctx, "tcp", m.Addr)
+	if m.Dial == nil {
+		m.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "tcp", addr)
+		}
+	}
+	c, err := m.Dial(ctx, m.Addr)
 	if err != nil {
 		return nil, err
 	}

@@ -185,7 +185,7 @@ func (c *cluster) args(i int) []string {
 	}
 	return []string{
 		"--name", mesh.Node(i), "--data", c.data(i), "--pki", c.pki, "--control", c.socket(i),
-		"--user-addr", c.mesh.RealUser(i), "--mgmt-addr", c.mesh.RealMgmt(i),
+		"--user-addr", c.mesh.RealUser(i), "--mgmt-addr", c.mesh.RealMgmt(i), "--redis-addr", c.mesh.RealRedis(i),
 		"--advertise-user-addr", c.mesh.PublicUser(i), "--advertise-mgmt-addr", c.mesh.PublicMgmt(i),
 		"--join", strings.Join(join, ","), "--bootstrap-expect", fmt.Sprint(c.voters),
 	}
@@ -240,6 +240,21 @@ func (n network) ListenPacket(string) (conn net.PacketConn, err error) {
 		return conn, listen()
 	}
 	err = n.spaces.Do(n.host, listen)
+	return conn, err
+}
+
+// dialTCP connects from the host's own address.
+func (n network) dialTCP(ctx context.Context, addr string) (conn net.Conn, err error) {
+	dial := func() error {
+		d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(n.ip)}}
+		conn, err = d.DialContext(ctx, "tcp4", addr)
+		return err
+	}
+	if n.spaces == nil {
+		err = dial()
+	} else {
+		err = n.spaces.Do(n.host, dial)
+	}
 	return conn, err
 }
 

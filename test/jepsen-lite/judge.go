@@ -27,7 +27,9 @@ func (t *torture) judge(ctx context.Context) report {
 		t.complain(check.Violation{Check: "recovery", Detail: fmt.Sprintf("not whole within %v after all was healed: %v", recoverLimit, err)})
 	}
 	t.say("reading %d sessions", len(t.load.finished))
-	t.finalReads(ctx, history.BySession(t.rec.Ops()))
+	by := history.BySession(t.rec.Ops())
+	t.finalReads(ctx, by)
+	t.finalKeys(ctx, by)
 	t.goneForGood(ctx)
 	_ = t.cluster.collectOnce(ctx)
 	r.Verify = t.verify(ctx)
@@ -49,6 +51,7 @@ func (t *torture) judge(ctx context.Context) report {
 	defer t.mu.Unlock()
 	r.DurationUS = t.rec.Now() / 1000
 	r.Sessions, r.Ops, r.Counts = len(t.load.finished), len(ops), t.counts
+	r.Keys, r.KeyCounts = len(t.keys.keys), t.keyCounts
 	r.Leased, r.Tally, r.Size, r.Skipped = leased(ops), t.load.tally, t.size, t.skipped
 	r.Epochs, r.OwnershipIntervals, r.LatencyUS = epochs(ops), len(served), latency(ops)
 	r.Faults, r.Violations = t.faults, t.violations

@@ -190,6 +190,8 @@ func print(w io.Writer, r report) {
 	fmt.Fprintf(w, "seed %d, %.1f s, %d faults\n", r.Seed, float64(r.DurationUS)/1e6, len(r.Faults))
 	fmt.Fprintf(w, "%d sessions over %d epochs, %d operations: %d writes acknowledged, %d unknown, %d failed; %d reads, %d under leases\n",
 		r.Sessions, r.Epochs, r.Ops, c.Acked, c.Unknown, c.Failed, c.Reads, r.Leased)
+	fmt.Fprintf(w, "%d Redis keys: %d writes acknowledged, %d unknown; %d reads; lost %d, duplicated %d\n",
+		r.Keys, r.KeyCounts.Acked, r.KeyCounts.Unknown, r.KeyCounts.Reads, r.KeyCounts.Lost, r.KeyCounts.Duplicated)
 	fmt.Fprintf(w, "%d short lives, %d streams with %.0f MB, %d cut; %d thefts tried\n",
 		r.Tally.Lives, r.Tally.Streams, float64(r.Tally.StreamBytes)/1e6, r.Tally.StreamsCut, sum(r.Tally.Thefts))
 	fmt.Fprintf(w, "latency p50 %.1f ms, p99 %.1f ms, longest %.1f ms\n",

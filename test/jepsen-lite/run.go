@@ -49,6 +49,8 @@ type report struct {
 	Sessions           int               `json:"sessions"`
 	Ops                int               `json:"ops"`
 	Counts             check.Counts      `json:"counts"`
+	Keys               int               `json:"keys"` // of Redis clients
+	KeyCounts          check.Counts      `json:"key_counts"`
 	Epochs             int               `json:"epochs"`   // distinct (session, epoch) that served
 	OwnershipIntervals int               `json:"servings"` // records of nodes that were compared
 	Leased             int               `json:"leased"`   // reads that were answered under a lease
@@ -82,12 +84,14 @@ type torture struct {
 	cluster *cluster
 	rec     *history.Recorder
 	load    *load
+	keys    *keyLoad
 
 	mu         sync.Mutex
 	violations []check.Violation
 	faults     []nemesis.Event
 	spans      []nemesis.Span
 	counts     check.Counts
+	keyCounts  check.Counts
 	size       growth
 	late       []time.Duration // how late alarms have run
 }
@@ -143,6 +147,10 @@ func run(ctx context.Context, o options) (report, error) {
 			c.Close()
 		}
 	}()
+	if t.keys, err = newKeyLoad(t.load); err != nil {
+		return report{}, err
+	}
+	defer t.keys.close()
 	plan := nemesis.Plan(o.seed, o.duration, warm, o.nodes, o.kinds)
 	t.say("seed %d: %d nodes, %d clients, %d slots, %d faults in %v", o.seed, o.nodes, o.clients, o.slots, len(plan), o.duration)
 	t.torment(ctx, plan)
@@ -255,6 +263,7 @@ func (t *torture) torment(ctx context.Context, plan []nemesis.Fault) {
 		defer collector.Done()
 		t.cluster.collect(collecting, collectEvery)
 	}()
+	wg.Go(func() { t.keys.run(span) })
 	wg.Add(2)
 	go func() {
 		defer wg.Done()

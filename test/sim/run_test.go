@@ -36,6 +36,7 @@ const (
 type result struct {
 	Hours  float64
 	Ops    int
+	KeyOps int // Redis commands that were answered
 	Moves  int
 	Faults map[string]int // moves and how streams ended are not among them
 	Ended  map[string]int // streams, by how
@@ -68,6 +69,7 @@ func (w *world) result(ledgers map[string]*ledger) result {
 
 func (r *result) add(o result) {
 	r.Hours, r.Ops, r.Moves = r.Hours+o.Hours, r.Ops+o.Ops, r.Moves+o.Moves
+	r.KeyOps += o.KeyOps
 	for _, sum := range []struct {
 		to *map[string]int
 		of map[string]int
@@ -86,8 +88,8 @@ func (r result) String() string {
 	for k := range maps.Keys(r.Faults) {
 		n += r.Faults[k]
 	}
-	return fmt.Sprintf("%.2f virtual hours, %d operations, %d moves, %d faults %v, failed %v, streams ended %v",
-		r.Hours, r.Ops, r.Moves, n, r.Faults, r.Failed, r.Ended)
+	return fmt.Sprintf("%.2f virtual hours, %d operations, %d Redis commands, %d moves, %d faults %v, failed %v, streams ended %v",
+		r.Hours, r.Ops, r.KeyOps, r.Moves, n, r.Faults, r.Failed, r.Ended)
 }
 
 func setting(name, otherwise string) string {

@@ -39,6 +39,7 @@ func simulate(t *testing.T, g grade, seed uint64, d time.Duration) result {
 		t.Fatal(err)
 	}
 	ledgers, secrets := w.load()
+	keys := w.loadKeys()
 	ids := slices.Sorted(maps.Keys(ledgers))
 
 	ctx, stop := context.WithCancel(context.Background())
@@ -52,6 +53,9 @@ func simulate(t *testing.T, g grade, seed uint64, d time.Duration) result {
 	stop()
 	movers.Wait()
 	w.settle(n, a, ledgers, secrets)
+	if !w.violated() {
+		keys.settle()
+	}
 
 	for _, v := range w.violate {
 		t.Error(v)
@@ -59,7 +63,9 @@ func simulate(t *testing.T, g grade, seed uint64, d time.Duration) result {
 	if t.Failed() {
 		t.Log("what happened:\n" + w.story())
 	}
-	return w.result(ledgers)
+	r := w.result(ledgers)
+	r.KeyOps = keys.ops
+	return r
 }
 
 // load opens the sessions and sets their clients going: of each session one

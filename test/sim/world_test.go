@@ -80,7 +80,7 @@ func (w *world) config(m *machine) server.Config {
 		join = append(join, o.mgmt())
 	}
 	cfg := server.Config{
-		Name: m.name, Data: filepath.Join(w.dir, m.name), PKI: w.pki(), UserAddr: m.user(), MgmtAddr: m.mgmt(),
+		Name: m.name, Data: filepath.Join(w.dir, m.name), PKI: w.pki(), UserAddr: m.user(), MgmtAddr: m.mgmt(), RedisAddr: m.redis(),
 		Join: join, Expect: votersCount, TargetVoters: votersCount, ReplaceDeadAfter: replaceAfter, Mux: w.application(), Authorize: server.Anyone, Network: w.host(m.ip), Clock: m.clock, Disk: m.disk, HoldNotice: m.hold,
 	}
 	if os.Getenv("BATON_SIM_LOG") != "" {

@@ -131,3 +131,6 @@ func (c *Client) do(ctx context.Context, method, path string, body []byte) ([]by
 	}
 	return out, err
 }
+
+// RedisPassword is the password of every node's Redis port.
+const RedisPassword = "jepsen-lite"

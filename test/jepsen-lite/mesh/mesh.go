@@ -165,12 +165,18 @@ func (m *Mesh) probe(i int) error {
 		}
 		c.Close()
 	}
-	l, err := net.Listen("tcp4", m.RealMgmt(i))
-	if err != nil {
-		return err
+	for _, port := range m.streamPorts() {
+		l, err := net.Listen("tcp4", m.realAddr(i, port).String())
+		if err != nil {
+			return err
+		}
+		l.Close()
 	}
-	return l.Close()
+	return nil
 }
+
+// streamPorts are the TCP ports of a node. The Redis port has the number of the user port.
+func (m *Mesh) streamPorts() []int { return []int{m.mgmt, m.user} }
 
 // Close ends all proxies and waits for them. It may be called repeatedly.
 func (m *Mesh) Close() {
@@ -210,6 +216,10 @@ func (m *Mesh) RealMgmt(i int) string { return m.realAddr(i, m.mgmt).String() }
 // PublicUser and PublicMgmt are what node i advertises.
 func (m *Mesh) PublicUser(i int) string { return m.publicAddr(i, m.user).String() }
 func (m *Mesh) PublicMgmt(i int) string { return m.publicAddr(i, m.mgmt).String() }
+
+// RealRedis and PublicRedis are the same for clients of the Redis protocol.
+func (m *Mesh) RealRedis(i int) string   { return m.RealUser(i) }
+func (m *Mesh) PublicRedis(i int) string { return m.PublicUser(i) }
 
 // ClientIP is the address that client host i must send from.
 func (m *Mesh) ClientIP(i int) string { return m.ip(realClient + i).String() }

@@ -9,12 +9,13 @@ import (
 
 // nodeProxy is all that listens on one node's public address.
 type nodeProxy struct {
-	m      *Mesh
-	i      int
-	name   string
-	user   *packetProxy
-	mgmt   *packetProxy
-	stream net.Listener
+	m    *Mesh
+	i    int
+	name string
+	user *packetProxy
+	mgmt *packetProxy
+	// streams are the listeners for the management port and the Redis port.
+	streams []net.Listener
 }
 
 func newNodeProxy(m *Mesh, i int) (*nodeProxy, error) {
@@ -27,19 +28,24 @@ func newNodeProxy(m *Mesh, i int) (*nodeProxy, error) {
 		n.close()
 		return nil, err
 	}
-	n.stream, err = net.Listen("tcp4", m.publicAddr(i, m.mgmt).String())
-	if err != nil {
-		n.close()
-		return nil, err
+	for _, port := range m.streamPorts() {
+		l, err := net.Listen("tcp4", m.publicAddr(i, port).String())
+		if err != nil {
+			n.close()
+			return nil, err
+		}
+		n.streams = append(n.streams, l)
 	}
 	return n, nil
 }
 
 func (n *nodeProxy) run() {
-	n.m.wg.Add(3)
+	n.m.wg.Add(2 + len(n.streams))
 	go n.user.run()
 	go n.mgmt.run()
-	go n.accept()
+	for _, l := range n.streams {
+		go n.accept(l)
+	}
 }
 
 func (n *nodeProxy) close() {
@@ -48,8 +54,8 @@ func (n *nodeProxy) close() {
 			p.close()
 		}
 	}
-	if n.stream != nil {
-		n.stream.Close()
+	for _, l := range n.streams {
+		l.Close()
 	}
 }
 

@@ -17,10 +17,10 @@ const (
 )
 
 // accept takes streams that came for the node.
-func (n *nodeProxy) accept() {
+func (n *nodeProxy) accept(l net.Listener) {
 	defer n.m.wg.Done()
 	for {
-		c, err := n.stream.Accept()
+		c, err := l.Accept()
 		if err != nil {
 			if isClosed(err) || n.m.ctx.Err() != nil {
 				return
@@ -55,7 +55,7 @@ func (n *nodeProxy) serve(c *net.TCPConn) {
 	if !there.open(p.ctx) || !back.open(p.ctx) {
 		return
 	}
-	out, err := n.dial(p.ctx)
+	out, err := n.dial(p.ctx, c.LocalAddr().(*net.TCPAddr).Port)
 	if err != nil || !p.join(out) {
 		return
 	}
@@ -67,10 +67,10 @@ func (n *nodeProxy) serve(c *net.TCPConn) {
 	p.finish()
 }
 
-func (n *nodeProxy) dial(ctx context.Context) (*net.TCPConn, error) {
+func (n *nodeProxy) dial(ctx context.Context, port int) (*net.TCPConn, error) {
 	from := net.TCPAddrFromAddrPort(netip.AddrPortFrom(n.m.ip(flowsFrom), 0))
 	d := net.Dialer{LocalAddr: from, Timeout: dialTimeout}
-	c, err := d.DialContext(ctx, "tcp4", n.m.RealMgmt(n.i))
+	c, err := d.DialContext(ctx, "tcp4", n.m.realAddr(n.i, port).String())
 	if err != nil {
 		return nil, err
 	}

@@ -83,6 +83,7 @@ func parse(args []string, s *switches, out io.Writer) (cfg server.Config, socket
 	f.StringVar(&cfg.PKI, "pki", "", "directory with the cluster's certificates")
 	f.StringVar(&cfg.UserAddr, "user-addr", "", "where it listens for clients")
 	f.StringVar(&cfg.MgmtAddr, "mgmt-addr", "", "where it listens for nodes")
+	f.StringVar(&cfg.RedisAddr, "redis-addr", "", "where it listens for clients of the Redis protocol")
 	f.StringVar(&cfg.AdvertiseUser, "advertise-user-addr", "", "the address for clients")
 	f.StringVar(&cfg.AdvertiseMgmt, "advertise-mgmt-addr", "", "the address for nodes")
 	f.StringVar(&join, "join", "", "management addresses, with commas between")
@@ -98,6 +99,9 @@ func parse(args []string, s *switches, out io.Writer) (cfg server.Config, socket
 	cfg.Profile, cfg.Version = "local", "jepsen"
 	cfg.Mux, cfg.Clock, cfg.Disk = app(), newClock(s), disk{s}
 	cfg.Authorize = server.Anyone
+	if cfg.RedisAddr != "" {
+		cfg.RedisPassword = control.RedisPassword
+	}
 	cfg.HoldNotice = func(n server.DeathNotice) { hold(n, control.Notices(socket)) }
 	cfg.ReplaceDeadAfter = replaceDeadAfter
 	cfg.Log = slog.New(slog.NewTextHandler(out, &slog.HandlerOptions{Level: slog.LevelWarn}))
