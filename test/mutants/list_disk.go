@@ -92,6 +92,10 @@ func (unsyncedFile) Sync() error { return nil }
 		Edits: []Edit{{"cluster/transport/transport.go", "	t = newInboundGuard(t, c)\n", ""}},
 	},
 	{
+		Name: "discarded-stays", Fault: "a follower waits for entries that it discarded for a snapshot", Package: "cluster/raftlog", Tests: "TestDiscardedEntriesMatchNoTerm",
+		Edits: []Edit{{"cluster/raftlog/log.go", "l.discarded.Store(last)", "l.discarded.Store(0)"}},
+	},
+	{
 		Name: "commit-beyond-request", Fault: "a follower commits entries that it has not compared with the leader's", Package: "cluster/transport", Tests: "TestTrimAppend",
 		Edits: []Edit{{"cluster/transport/inbound.go", "min(req.LeaderCommitIndex, req.PrevLogEntry+uint64(len(req.Entries)))", "max(req.LeaderCommitIndex, 0)"}},
 	},
