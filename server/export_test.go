@@ -14,6 +14,9 @@ func (n *Node) Standbys() int { return n.worker.Standbys() }
 // Seal returns the newest key that connection states are sealed with, and its generation.
 func (n *Node) Seal() (generation uint64, key []byte) { return n.keys.ring.Load().Seal() }
 
+// HTTPConnsMax bounds the connections of the HTTP port.
+const HTTPConnsMax = httpConnsMax
+
 // LagMax is how many entries a healthy node may be behind.
 const LagMax = lagMax
 

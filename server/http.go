@@ -15,7 +15,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/connlimit"
 	"github.com/baton-cluster/baton/internal/httphost"
+	"github.com/baton-cluster/baton/internal/httppace"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -53,6 +55,10 @@ const (
 	httpHeaderTime  = 5 * time.Second
 	httpIdleTime    = time.Minute
 	httpHeaderBytes = 16 << 10
+	httpConnsMax    = 128
+	// A scrape takes about a millisecond, other requests a twentieth of that.
+	httpRequestsPerSecond = 500
+	httpScrapesPerSecond  = 20
 )
 
 // openHTTP serves health and figures from the first moment on: a node that does
@@ -70,8 +76,17 @@ func (n *Node) openHTTP(context.Context) error {
 	if httphost.IsLoopback(n.httpAddr) {
 		handler = httphost.Guard(handler, n.cfg.HTTPAddr)
 	}
+	conns := &connlimit.Set{Max: httpConnsMax}
 	n.http = &http.Server{
-		Handler: handler, ReadHeaderTimeout: httpHeaderTime, IdleTimeout: httpIdleTime, MaxHeaderBytes: httpHeaderBytes,
+		ConnState: func(c net.Conn, state http.ConnState) {
+			switch state {
+			case http.StateNew:
+				conns.Add(c)
+			case http.StateClosed:
+				conns.Remove(c)
+			}
+		},
+		Handler: httppace.Handler(handler, httpRequestsPerSecond), ReadHeaderTimeout: httpHeaderTime, IdleTimeout: httpIdleTime, MaxHeaderBytes: httpHeaderBytes,
 	}
 	n.spawn(func() {
 		if err := n.http.Serve(l); !errors.Is(err, http.ErrServerClosed) && n.ctx.Err() == nil {
@@ -104,7 +119,7 @@ func (n *Node) HTTPHandler() http.Handler {
 	})
 	registry := prometheus.NewPedanticRegistry()
 	registry.MustRegister(&metrics{node: n}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
+	mux.Handle("GET /metrics", httppace.Handler(promhttp.HandlerFor(registry, promhttp.HandlerOpts{}), httpScrapesPerSecond))
 	for path, fn := range map[string]http.HandlerFunc{
 		"/debug/pprof/": pprof.Index, "/debug/pprof/profile": pprof.Profile, "/debug/pprof/symbol": pprof.Symbol,
 		"/debug/pprof/trace": pprof.Trace, "/debug/pprof/cmdline": pprof.Cmdline,

@@ -3,7 +3,9 @@ package server_test
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"io"
+	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -273,6 +275,19 @@ func TestMetricsAndProfiles(t *testing.T) {
 		if resp.Body.Close(); resp.StatusCode != http.StatusForbidden {
 			t.Errorf("%s under a foreign name: %s", path, resp.Status)
 		}
+	}
+	var idle []net.Conn
+	for range server.HTTPConnsMax + 1 {
+		conn, err := net.Dial("tcp", c.nodes[0].HTTPAddr())
+		must(t, err)
+		defer conn.Close()
+		_, err = io.WriteString(conn, "GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")
+		must(t, err)
+		idle = append(idle, conn)
+	}
+	must(t, idle[0].SetReadDeadline(time.Now().Add(30*time.Second))) // less than a connection may idle
+	if _, err := io.Copy(io.Discard, idle[0]); errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Error("the oldest of too many connections stays open")
 	}
 	if code, _ := get("/debug/pprof/block"); code != http.StatusBadRequest {
 		t.Errorf("waits without a time: %d", code)

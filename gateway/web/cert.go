@@ -84,21 +84,40 @@ type derived struct {
 	now    func() time.Time
 
 	mu   sync.Mutex
-	from string // the secret and the week that cert is of
+	from string // the secret and the week that cert and sums are of
 	cert *tls.Certificate
+	sums []string
 }
 
 func (d *derived) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-	secret, now := d.secret(), d.now()
-	from := string(secret) + now.UTC().Truncate(week).String()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.from != from {
-		cert, err := derivedCert(secret, now)
-		if err != nil {
-			return nil, err
-		}
-		d.cert, d.from = cert, from
+	err := d.refresh()
+	return d.cert, err
+}
+
+// hashes returns Hashes without signing certificates for each request.
+func (d *derived) hashes() ([]string, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	err := d.refresh()
+	return d.sums, err
+}
+
+// refresh derives the certificate again if the secret or the week has changed. d.mu is held.
+func (d *derived) refresh() error {
+	secret, now := d.secret(), d.now()
+	from := string(secret) + now.UTC().Truncate(week).String()
+	if d.from == from {
+		return nil
 	}
-	return d.cert, nil
+	cert, err := derivedCert(secret, now)
+	if err != nil {
+		return err
+	}
+	sums, err := Hashes(secret, now)
+	if err == nil {
+		d.cert, d.sums, d.from = cert, sums, from
+	}
+	return err
 }

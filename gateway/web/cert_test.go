@@ -46,3 +46,17 @@ func TestDerivedCertificate(t *testing.T) {
 		t.Error("two clusters have one certificate")
 	}
 }
+
+func TestHashesAreKept(t *testing.T) {
+	now := time.Now()
+	d := &derived{secret: func() []byte { return []byte("secret") }, now: func() time.Time { return now }}
+	first, err := d.hashes()
+	must(t, err)
+	if again, _ := d.hashes(); &again[0] != &first[0] {
+		t.Error("the hashes were derived again")
+	}
+	now = now.Add(week)
+	if next, _ := d.hashes(); next[0] != first[1] {
+		t.Errorf("a week after %v the hashes are %v", first, next)
+	}
+}

@@ -17,6 +17,7 @@ import (
 	"github.com/quic-go/webtransport-go"
 
 	"github.com/baton-cluster/baton/internal/httphost"
+	"github.com/baton-cluster/baton/internal/httppace"
 	"github.com/baton-cluster/baton/internal/livefile"
 	"github.com/baton-cluster/baton/rpcnet"
 )
@@ -32,6 +33,8 @@ const (
 	headerTime     = 5 * time.Second
 	answerTime     = 10 * time.Second
 	idleTime       = 30 * time.Second
+	// requestsPerSecond bounds the requests that begin no connection: files, and refusals.
+	requestsPerSecond = 1000
 	// warnEvery is how often the log warns of pages that may not connect: they try again
 	// and again, and a stranger's may do so on purpose.
 	warnEvery = time.Minute
@@ -63,6 +66,7 @@ type Gateway struct {
 	cfg     Config
 	origins origins
 	cert    func(*tls.ClientHelloInfo) (*tls.Certificate, error)
+	derived *derived // nil with a public certificate
 	wt      *webtransport.Server
 	http    *http.Server
 	server  *rpcnet.Server
@@ -79,8 +83,8 @@ func New(cfg Config) (*Gateway, error) {
 		return nil, err
 	}
 	if cfg.CertFile == "" && cfg.KeyFile == "" {
-		d := &derived{secret: cfg.Secret, now: cfg.Now}
-		g.cert = d.get
+		g.derived = &derived{secret: cfg.Secret, now: cfg.Now}
+		g.cert = g.derived.get
 	} else {
 		var err error
 		if g.cert, err = livefile.OpenCertificate(cfg.CertFile, cfg.KeyFile, cfg.Log); err != nil {
@@ -158,7 +162,7 @@ func (g *Gateway) Close() {
 // handler serves both ports.
 func (g *Gateway) handler() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc(Path, g.connect)
+	mux.HandleFunc(Path, g.refuse)
 	for _, name := range []string{"baton.js", "baton.d.ts", "kv.js", "kv.d.ts"} {
 		f, err := loadClient(name)
 		if err != nil {
@@ -167,7 +171,19 @@ func (g *Gateway) handler() http.Handler {
 		mux.Handle("GET /"+name, f)
 	}
 	mux.HandleFunc("GET /baton/hashes", g.serveHashes)
-	return mux
+	paced := httppace.Handler(mux, requestsPerSecond)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.URL.Path != Path || !g.allowOrigin(r):
+			paced.ServeHTTP(w, r)
+		case r.Method == http.MethodConnect && r.ProtoMajor == 3:
+			g.serveWebTransport(w, r)
+		case offers(r, Subprotocol) && r.ProtoMajor == 1:
+			g.serveWebSocket(w, r)
+		default:
+			paced.ServeHTTP(w, r)
+		}
+	})
 }
 
 // warn logs why a page cannot connect. The page itself does not learn that.
@@ -178,24 +194,14 @@ func (g *Gateway) warn(r *http.Request, why string) {
 	}
 }
 
-// connect begins a WebSocket or a WebTransport session.
-func (g *Gateway) connect(w http.ResponseWriter, r *http.Request) {
+// refuse explains why a request begins neither a WebSocket nor a WebTransport session.
+func (g *Gateway) refuse(w http.ResponseWriter, r *http.Request) {
 	if !g.allowOrigin(r) {
 		g.warn(r, "a page may not connect: allow its origin with --web-origin or Web.Origins")
 		http.Error(w, "pages of this origin may not connect; start the node with --web-origin "+r.Header.Get("Origin"), http.StatusForbidden)
 		return
 	}
-	switch {
-	case r.Method == http.MethodConnect:
-		g.serveWebTransport(w, r)
-	case !offers(r, Subprotocol):
-		http.Error(w, "this is for WebSockets with the subprotocol "+Subprotocol+", and for WebTransport", http.StatusBadRequest)
-	default:
-		if !r.ProtoAtLeast(1, 1) || r.Header.Get("Upgrade") == "" {
-			g.warn(r, "a page cannot connect: the proxy before this node must speak HTTP/1.1 to it and pass on the headers Upgrade and Connection")
-		}
-		g.serveWebSocket(w, r)
-	}
+	http.Error(w, "this is for WebSockets with the subprotocol "+Subprotocol+", and for WebTransport over HTTP/3", http.StatusBadRequest)
 }
 
 func offers(r *http.Request, subprotocol string) bool {
@@ -215,7 +221,7 @@ func (g *Gateway) serveHashes(w http.ResponseWriter, r *http.Request) {
 	hashes := []string{}
 	if !g.public() {
 		var err error
-		if hashes, err = Hashes(g.cfg.Secret(), g.cfg.Now()); err != nil {
+		if hashes, err = g.derived.hashes(); err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
 		}

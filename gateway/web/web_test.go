@@ -22,6 +22,7 @@ import (
 
 	"github.com/coder/websocket"
 	"github.com/quic-go/quic-go"
+	"github.com/quic-go/quic-go/http3"
 	"github.com/quic-go/webtransport-go"
 	"google.golang.org/protobuf/proto"
 
@@ -691,5 +692,27 @@ func TestRefusedPagesAreLogged(t *testing.T) {
 			t.Errorf("%d: %d warnings, want one:\n%s", i, n, &log)
 		}
 		now = now.Add(warnEvery)
+	}
+}
+
+// TestOneSessionForEachConnection: a second WebTransport request ends the connection.
+func TestOneSessionForEachConnection(t *testing.T) {
+	n, ctx := startNode(t, nil), testContext(t)
+	conf := &tls.Config{InsecureSkipVerify: true, NextProtos: []string{alpnH3}}
+	qc, err := quic.DialAddr(ctx, n.addr, conf, &quic.Config{EnableDatagrams: true, EnableStreamResetPartialDelivery: true})
+	must(t, err)
+	defer qc.CloseWithError(0, "")
+	client := new(http3.Transport).NewClientConn(qc)
+	for i := range 2 {
+		req, err := http.NewRequestWithContext(ctx, http.MethodConnect, "https://"+n.addr+Path, nil)
+		must(t, err)
+		req.Proto = "other" // the first request is refused, and counts nevertheless
+		resp, err := client.RoundTrip(req)
+		if err == nil {
+			_ = resp.Body.Close()
+		}
+		if (err != nil) != (i == 1) {
+			t.Errorf("request %d: error %v", i+1, err)
+		}
 	}
 }

@@ -40,6 +40,10 @@ var messageBuffers = sync.Pool{New: func() any { return new([messageBufferBytes]
 // messages of the client, joined, are the stream's bytes. It returns at once, so that
 // nothing of the HTTP request stays in memory.
 func (g *Gateway) serveWebSocket(w http.ResponseWriter, r *http.Request) {
+	if !r.ProtoAtLeast(1, 1) || r.Header.Get("Upgrade") == "" {
+		g.warn(r, "a page cannot connect: the proxy before this node must speak HTTP/1.1 to it and pass on the headers Upgrade and Connection")
+	}
+	w.Header().Set("Connection", "close") // after a refusal: new connections are paced
 	h := &hijacker{ResponseWriter: w}
 	ws, err := websocket.Accept(h, r, &websocket.AcceptOptions{
 		Subprotocols: []string{Subprotocol}, InsecureSkipVerify: true, // the origin was checked

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"net/http"
+	"sync/atomic"
 
 	"github.com/quic-go/quic-go"
 	"github.com/quic-go/quic-go/http3"
@@ -22,12 +23,19 @@ const (
 
 type quicConnKey struct{}
 
+// h3Conn is a QUIC connection of HTTP/3. It carries one WebTransport session in its life, because
+// the server's limits and the pace of refusals count connections.
+type h3Conn struct {
+	*quic.Conn
+	used atomic.Bool
+}
+
 func (g *Gateway) newWebTransport(h http.Handler) *webtransport.Server {
 	return &webtransport.Server{
 		H3: &http3.Server{
 			Handler: h, Logger: g.cfg.Log, MaxHeaderBytes: headerBytesMax,
 			ConnContext: func(ctx context.Context, c *quic.Conn) context.Context {
-				return context.WithValue(ctx, quicConnKey{}, c)
+				return context.WithValue(ctx, quicConnKey{}, &h3Conn{Conn: c})
 			},
 		},
 		CheckOrigin: g.allowOrigin,
@@ -37,9 +45,9 @@ func (g *Gateway) newWebTransport(h http.Handler) *webtransport.Server {
 
 // serveWebTransport serves one WebTransport session until it ends.
 func (g *Gateway) serveWebTransport(w http.ResponseWriter, r *http.Request) {
-	qc, ok := r.Context().Value(quicConnKey{}).(*quic.Conn)
-	if !ok {
-		http.Error(w, "WebTransport needs HTTP/3", http.StatusBadRequest)
+	c := r.Context().Value(quicConnKey{}).(*h3Conn)
+	if c.used.Swap(true) {
+		_ = c.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeExcessiveLoad), "a connection carries one WebTransport session")
 		return
 	}
 	session, err := g.wt.Upgrade(w, r)
@@ -48,7 +56,7 @@ func (g *Gateway) serveWebTransport(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusBadRequest)
 		return
 	}
-	g.server.ServeConn(&wtConn{session: session, qc: qc}, heartbeat)
+	g.server.ServeConn(&wtConn{session: session, qc: c.Conn}, heartbeat)
 }
 
 // wtConn is a WebTransport session as rpcnet.Server wants a connection.

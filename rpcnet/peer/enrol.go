@@ -7,6 +7,7 @@ import (
 	"net"
 	"time"
 
+	"golang.org/x/time/rate"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/env"
@@ -24,21 +25,28 @@ const (
 	// enrolConnsMax bounds clients without a certificate that have finished the
 	// handshake. Nodes join one by one, and retry when all slots are taken.
 	enrolConnsMax = 16
+	// enrolsPerSecond bounds the requests that reach Handle, after a burst of enrolConnsMax.
+	// Each may cost a log entry, also with a wrong token.
+	enrolsPerSecond = 10
 )
 
 // Enrolment serves connections of ALPNEnrol, from peers that have proved
 // nothing: one bounded request, one response, and the end. Handle runs for one
-// request at a time, so that strangers cannot fill the log.
+// request at a time, and at a bounded rate, so that strangers cannot fill the log.
 type Enrolment struct {
 	Handle func(ctx context.Context, req *wire.EnrolReq) (*wire.EnrolResp, error)
 
 	places chan struct{}
 	turn   chan struct{}
+	pace   *rate.Limiter
 }
 
 // NewEnrolment makes one.
 func NewEnrolment(handle func(context.Context, *wire.EnrolReq) (*wire.EnrolResp, error)) *Enrolment {
-	return &Enrolment{Handle: handle, places: make(chan struct{}, enrolConnsMax), turn: make(chan struct{}, 1)}
+	return &Enrolment{
+		Handle: handle, places: make(chan struct{}, enrolConnsMax), turn: make(chan struct{}, 1),
+		pace: rate.NewLimiter(enrolsPerSecond, enrolConnsMax),
+	}
 }
 
 // Serve is the handler for Mgmt.Handle. It closes c.
@@ -73,10 +81,12 @@ func (e *Enrolment) answer(ctx context.Context, req *wire.EnrolReq) (*wire.Enrol
 	select {
 	case e.turn <- struct{}{}:
 		defer func() { <-e.turn }()
-		return e.Handle(ctx, req)
+		if e.pace.Wait(ctx) == nil {
+			return e.Handle(ctx, req)
+		}
 	case <-ctx.Done():
-		return nil, wire.Errorf(wire.Code_OVERLOADED, "too many nodes are joining: try again in a few seconds")
 	}
+	return nil, wire.Errorf(wire.Code_OVERLOADED, "too many nodes are joining: try again in a few seconds")
 }
 
 // Enrol sends one request to the node at addr. It also returns the state of the

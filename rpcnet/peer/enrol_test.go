@@ -7,6 +7,8 @@ import (
 	"net"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -90,4 +92,22 @@ func TestEnrolmentIsBounded(t *testing.T) {
 	if most.Load() != 1 {
 		t.Errorf("%d were handled at a time", most.Load())
 	}
+}
+
+func TestEnrolmentIsPaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		handled := 0
+		e := NewEnrolment(func(context.Context, *wire.EnrolReq) (*wire.EnrolResp, error) {
+			handled++
+			return nil, nil
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		for range 1000 {
+			_, _ = e.answer(ctx, &wire.EnrolReq{})
+		}
+		if handled > enrolConnsMax+enrolsPerSecond {
+			t.Errorf("%d requests were handled in a second", handled)
+		}
+	})
 }

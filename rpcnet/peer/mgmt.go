@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/connlimit"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
@@ -23,7 +24,7 @@ const (
 	// hundreds keeps a few to each server.
 	mgmtConnsMax = 4096
 	// mgmtHandshakesMax bounds connections that have proved nothing yet.
-	// Strangers who fill it delay newcomers by a handshake's time, and never
+	// Strangers who fill it lose their own oldest connections, and never
 	// take a place from an established peer.
 	mgmtHandshakesMax = 256
 	// mgmtAcceptPause is the wait after a failed accept (out of descriptors).
@@ -49,7 +50,8 @@ type MgmtConfig struct {
 	// connection (5 s).
 	HandshakeTimeout time.Duration
 	// ConnsMax bounds established connections (4096), HandshakesMax those
-	// before (256). Past either, a new connection is closed at once.
+	// before (256). Past the first a new connection is closed, past the second
+	// the oldest handshake of the host that has the most.
 	ConnsMax      int
 	HandshakesMax int
 }
@@ -63,6 +65,8 @@ type Mgmt struct {
 	ctx    context.Context // ends at Close
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // of Serve and all connections' goroutines
+
+	strangers connlimit.Set // connections without a finished handshake
 
 	mu          sync.Mutex
 	handlers    map[string]func(net.Conn)
@@ -103,6 +107,7 @@ func ListenMgmt(cfg MgmtConfig) (*Mgmt, error) {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "cannot listen on the management port %s: %v", cfg.Addr, err)
 	}
 	m := &Mgmt{cfg: cfg, ln: ln, handlers: map[string]func(net.Conn){}, conns: map[*mgmtConn]struct{}{}}
+	m.strangers.Max = cfg.HandshakesMax
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	return m, nil
 }
@@ -167,26 +172,25 @@ func (m *Mgmt) Close() error {
 	return nil
 }
 
-// admit starts a connection's goroutine, unless there are too many.
+// admit starts a connection's goroutine.
 func (m *Mgmt) admit(raw net.Conn) {
 	if tcp, ok := raw.(*net.TCPConn); ok {
 		_ = tcp.SetKeepAliveConfig(mgmtKeepAlive)
 	}
 	c := &mgmtConn{Conn: raw, mgmt: m}
 	m.mu.Lock()
-	full := m.handshaking >= m.cfg.HandshakesMax
-	if m.closed || full {
+	if m.closed {
 		m.mu.Unlock()
 		_ = raw.Close()
-		if full {
-			m.cfg.Log.Debug("too many unfinished handshakes on the management port", "remote", raw.RemoteAddr())
-		}
 		return
 	}
 	m.conns[c] = struct{}{}
 	m.handshaking++
 	m.wg.Add(1)
 	m.mu.Unlock()
+	if evicted := m.strangers.Add(raw); evicted != nil {
+		m.cfg.Log.Debug("too many unfinished handshakes on the management port", "closed", evicted.RemoteAddr())
+	}
 	go func() {
 		defer m.wg.Done()
 		m.handshake(c)
@@ -199,6 +203,7 @@ func (m *Mgmt) handshake(c *mgmtConn) {
 	// One deadline for all of it: a peer that trickles bytes gains nothing.
 	_ = c.SetDeadline(env.Deadline(m.cfg.HandshakeTimeout))
 	err := t.HandshakeContext(m.ctx)
+	m.strangers.Remove(c.Conn)
 	fn, ok := m.established(c, t.ConnectionState().NegotiatedProtocol)
 	if err != nil || !ok {
 		// The socket is closed, not the TLS connection: that would wait for a

@@ -195,14 +195,10 @@ func TestMgmtCapsHandshakes(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer silent.Close()
-	second, err := net.Dial("tcp", m.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer second.Close()
-	// Accepts are in order: the second meets a full house, and is closed.
-	if _, err := second.Read(make([]byte, 1)); err == nil {
-		t.Fatal("no room, but a byte came")
+	// Accepts are in order: a node takes the place of the silent stranger.
+	wantHello(t, m.Addr().String(), pkitest.Node(t, "n2").PeerClient(rpcnet.ALPNPeer), "peer")
+	if _, err := silent.Read(make([]byte, 1)); err == nil {
+		t.Fatal("the stranger is still connected")
 	}
 }
 
