@@ -53,7 +53,7 @@ func keyOp(kind wire.KeyOpKind) []*wire.KeyOp {
 }
 
 func (n *testNode) readKeys(ops []*wire.KeyOp) (a *wire.KeyAnswer) {
-	n.c.ReadKeys(func(s *store.Store, clock uint64) { a = s.QueryKeys(ops, clock) })
+	n.c.ReadKeys(func(s *store.Store, clock uint64) { a = s.QueryKeys(&wire.KeyQuery{Ops: ops}, clock) })
 	return a
 }
 

@@ -209,7 +209,7 @@ func (c *Cluster) answerKeys(ctx context.Context, queries []*wire.KeyQuery, aske
 	for _, q := range queries {
 		var a *wire.KeyAnswer
 		// One at a time: a scan must not hold up the log for all of them.
-		ask := func(s *store.Store) { a = s.QueryKeys(q.GetOps(), clock) }
+		ask := func(s *store.Store) { a = s.QueryKeys(q, clock) }
 		if c.fsm.View(ask); a == nil && c.Barrier(ctx) == nil { // a TTL has ended
 			c.fsm.View(ask)
 		}

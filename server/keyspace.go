@@ -13,13 +13,13 @@ import (
 type keySpace struct{ n *Node }
 
 // Read answers from memory, if this node leads and no write of the keys is under way.
-func (k keySpace) Read(ops []*wire.KeyOp) (a *wire.KeyAnswer) {
-	for _, op := range ops {
+func (k keySpace) Read(q *wire.KeyQuery) (a *wire.KeyAnswer) {
+	for _, op := range q.GetOps() {
 		if k.n.cluster.WritesKey(op.GetKey()) {
 			return nil
 		}
 	}
-	k.n.cluster.ReadKeys(func(s *store.Store, clock uint64) { a = s.QueryKeys(ops, clock) })
+	k.n.cluster.ReadKeys(func(s *store.Store, clock uint64) { a = s.QueryKeys(q, clock) })
 	return a
 }
 
@@ -46,11 +46,12 @@ func (k keySpace) Write(w *wire.KeyWrite, done func(*wire.KeyAnswer, error)) {
 	if len(w.GetUser()) > 0 && k.n.featureLevel() < wire.LevelKeyUsers {
 		w.User = nil // older nodes cannot read it
 	}
-	if w.GetAgain() || len(w.GetOps()) == 0 || !k.changesNothing(w.GetOps()) {
+	q := &wire.KeyQuery{Ops: w.GetOps(), WorkMax: w.GetWorkMax()}
+	if w.GetAgain() || len(w.GetOps()) == 0 || !k.changesNothing(q) {
 		k.propose(w, until, done)
 		return
 	}
-	k.n.cluster.QueryKeys(&wire.KeyQuery{Ops: w.GetOps()}, func(a *wire.KeyAnswer, err error) {
+	k.n.cluster.QueryKeys(q, func(a *wire.KeyAnswer, err error) {
 		if err == nil && mustWrite(a) {
 			k.propose(w, until, done)
 			return
@@ -59,10 +60,10 @@ func (k keySpace) Write(w *wire.KeyWrite, done func(*wire.KeyAnswer, error)) {
 	})
 }
 
-func (k keySpace) changesNothing(ops []*wire.KeyOp) bool {
+func (k keySpace) changesNothing(q *wire.KeyQuery) bool {
 	var a *wire.KeyAnswer
 	clock := k.n.cluster.LogTimeUS()
-	k.n.cluster.FSM().View(func(s *store.Store) { a = s.QueryKeys(ops, clock) })
+	k.n.cluster.FSM().View(func(s *store.Store) { a = s.QueryKeys(q, clock) })
 	return a != nil && !mustWrite(a) // nil: a TTL has ended, which the write itself completes
 }
 
@@ -98,4 +99,15 @@ func (k keySpace) propose(w *wire.KeyWrite, until time.Duration, done func(*wire
 			done(nil, wire.Errorf(code, "a write of the key space was refused"))
 		}
 	})
+}
+
+// contendedUS is how long after a write of another user, or of a session, a user counts as sharing
+// the cluster.
+const contendedUS = 5_000_000
+
+// contended implements redis.Config.Contended.
+func (k keySpace) contended(prefix string) (yes bool) {
+	now := k.n.cluster.LogTimeUS()
+	k.n.cluster.FSM().View(func(s *store.Store) { yes = s.OthersWrote(prefix, now-min(now, contendedUS)) })
+	return yes
 }

@@ -46,6 +46,8 @@ var (
 	metricResponses  = desc("responses_total", "Answers of this node to calls and queries, by error code.", "code")
 	metricRedisConns = desc("redis_connections", "Connections of clients of the Redis protocol now.")
 	metricRedisMany  = desc("redis_refused_total", "Connections of these clients that were turned away because there were too many.")
+	metricRedisWork  = desc("redis_overworked_total", "Commands of these clients that were refused because they needed too much work at one time.")
+	metricRedisPaced = desc("redis_paced_seconds_total", "How long requests of these clients were delayed, because their user was ahead of its share while others wrote.")
 	metricKeyQuota   = desc("key_quota_bytes", "What the keys of the Redis protocol with a prefix may hold together, and what they do. Only prefixes with a limit have it.", "prefix", "what")
 	metricLease      = desc("lease_left_seconds", "How long the worker's lease still lasts, 0 without one.")
 	metricHandshake  = desc("user_handshakes_total", "Connections of clients, by kind of handshake.", "kind")
@@ -63,7 +65,7 @@ func (m *metrics) Describe(ch chan<- *prometheus.Desc) {
 		metricReady, metricFault, metricLeader, metricVoters, metricTerm, metricCommit, metricApplied, metricLast, metricContact, metricWrites,
 		metricBytes, metricFsync, metricCommitTime, metricEntries, metricCommands, metricPending, metricSessions, metricOwned, metricKeys, metricBudget, metricKeyQuota,
 		metricLease, metricHandshake, metricConns, metricRefused, metricAlarms, metricFences, metricClock, metricCert,
-		metricDisk, metricMemory, metricResponses, metricRedisConns, metricRedisMany,
+		metricDisk, metricMemory, metricResponses, metricRedisConns, metricRedisMany, metricRedisWork, metricRedisPaced,
 	} {
 		ch <- d
 	}
@@ -177,6 +179,8 @@ func (n *Node) collectClients(to sink) {
 	if n.redis != nil {
 		to.gauge(metricRedisConns, float64(n.redis.Clients()))
 		to.counter(metricRedisMany, n.redis.Refused())
+		to.counter(metricRedisWork, n.redis.Overworked())
+		to.counter(metricRedisPaced, uint64(n.redis.Paced().Seconds()))
 	}
 }
 

@@ -40,7 +40,7 @@ func (n *Node) openRedis(context.Context) error {
 	}
 	config := redis.Config{
 		Backend: keySpace{n}, Password: n.cfg.RedisPassword, Now: n.wall, Log: n.cfg.Log,
-		Applied: n.appliedIndex, Subscribers: n.subscribers, Channels: n.allChannels,
+		Contended: keySpace{n}.contended, Applied: n.appliedIndex, Subscribers: n.subscribers, Channels: n.allChannels,
 	}
 	if n.cfg.RedisLogin != nil {
 		config.Login = n.redisLogin
@@ -68,12 +68,12 @@ func (n *Node) audience(channels []string) []int {
 	return n.redis.Subscribers(channels)
 }
 
-// channels returns those that match the pattern and have subscribers at this node.
-func (n *Node) channels(pattern string) []string {
+// channels returns those that begin with prefix and have subscribers at this node.
+func (n *Node) channels(prefix string) []string {
 	if n.redis == nil {
 		return nil
 	}
-	return n.redis.Channels(pattern)
+	return n.redis.Channels(prefix)
 }
 
 // subscribers returns how many clients of all nodes have subscribed to each channel.
@@ -87,9 +87,9 @@ func (n *Node) subscribers(channels []string) []int {
 	return counts
 }
 
-// allChannels returns the channels that match the pattern and have subscribers at any node.
-func (n *Node) allChannels(pattern string) []string {
-	names := slices.Concat(slices.Collect(maps.Values(askSubscribers(n, callChannels, pattern, n.channels)))...)
+// allChannels returns the channels that begin with prefix and have subscribers at any node.
+func (n *Node) allChannels(prefix string) []string {
+	names := slices.Concat(slices.Collect(maps.Values(askSubscribers(n, callChannels, prefix, n.channels)))...)
 	slices.Sort(names)
 	return slices.Compact(names)
 }

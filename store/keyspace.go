@@ -10,9 +10,11 @@ import (
 // applyKeyWrite runs a gateway's write on the key space.
 func (s *Store) applyKeyWrite(c *wire.KeyWrite, res *wire.Result) {
 	if s.featureLevel < wire.LevelMessages {
-		c = &wire.KeyWrite{Writer: c.GetWriter(), Seq: c.GetSeq(), Ack: c.GetAck(), Ops: s.known(c.GetOps()), User: c.GetUser()}
+		c = &wire.KeyWrite{Writer: c.GetWriter(), Seq: c.GetSeq(), Ack: c.GetAck(), Ops: s.known(c.GetOps()), User: c.GetUser(), WorkMax: c.GetWorkMax()}
 	}
-	s.space.Level = s.featureLevel
+	if len(c.GetOps()) > 0 {
+		s.activity.note(actor{prefix: string(c.GetUser())}, s.timeUS)
+	}
 	res.Keys, res.Code = s.space.Apply(c, s.position, s.timeUS, s.budgetLeft())
 }
 
@@ -62,8 +64,8 @@ func (s *Store) TakeKeyEvents() []KeyEvent { return s.space.TakeEvents() }
 // QueryKeys answers operations on the key space that change nothing. clockUS is log time
 // as the leader would stamp an entry now. The answer shares nothing with the store. It is nil
 // if a TTL has ended since the last entry: then commit another one first.
-func (s *Store) QueryKeys(ops []*wire.KeyOp, clockUS uint64) *wire.KeyAnswer {
-	return s.space.Query(s.known(ops), s.timeUS, clockUS)
+func (s *Store) QueryKeys(q *wire.KeyQuery, clockUS uint64) *wire.KeyAnswer {
+	return s.space.Query(&wire.KeyQuery{Ops: s.known(q.GetOps()), WorkMax: q.GetWorkMax()}, s.timeUS, clockUS)
 }
 
 // GetKey returns the string that a key holds. It reports false if only QueryKeys has the answer.

@@ -9,45 +9,6 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Builds of a lower level take no further write of a gateway that has once had too many answers.
-// All replicas do the same until the level is raised.
-func TestAcknowledgedAnswersMakeRoom(t *testing.T) {
-	h := newHarness(t)
-	h.ok(&wire.Command{Kind: &wire.Command_KeyWrite{KeyWrite: &wire.KeyWrite{Writer: 7}}})
-	set := &wire.KeyOp{
-		Kind: wire.KeyOpKind_KEY_OP_KIND_SET, Key: []byte("k"), Args: [][]byte{make([]byte, wire.ValueBytesMax)}, Flags: keyspace.SetReturn,
-	}
-	seq := uint64(1)
-	for h.do(keyWriteCmd(seq, set)).GetCode() == wire.Code_OK {
-		seq++
-	}
-	done := &wire.Command{Kind: &wire.Command_KeyWrite{KeyWrite: &wire.KeyWrite{Writer: 7, Seq: seq, Ack: seq, Ops: []*wire.KeyOp{set}}}}
-	h.refuse(wire.Code_TOO_MANY, done)
-	h.ok(&wire.Command{Kind: &wire.Command_RaiseLevel{RaiseLevel: &wire.RaiseLevel{Level: wire.LevelAnswers}}})
-	h.ok(done)
-}
-
-// Until the level is raised, all replicas keep the parts of a write that there was room for.
-func TestWritesWithoutRoomAreWhole(t *testing.T) {
-	h := newHarness(t)
-	h.ok(&wire.Command{Kind: &wire.Command_KeyWrite{KeyWrite: &wire.KeyWrite{Writer: 7}}})
-	h.ok(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{ByteBudget: 1000}}})
-	write := func(seq uint64, key string) int {
-		h.ok(keyWriteCmd(seq,
-			&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_SET, Key: []byte(key)},
-			&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_SET, Key: []byte("large"), Args: [][]byte{make([]byte, 1000)}}))
-		keys, _ := h.s.KeyCount()
-		return keys
-	}
-	if n := write(1, "a"); n != 1 {
-		t.Errorf("%d keys, want what older builds have", n)
-	}
-	h.ok(&wire.Command{Kind: &wire.Command_RaiseLevel{RaiseLevel: &wire.RaiseLevel{Level: wire.LevelWhole}}})
-	if n := write(2, "b"); n != 1 {
-		t.Errorf("%d keys, though the write was refused", n)
-	}
-}
-
 // Until the level is raised, all replicas answer new operations as the builds that do not
 // know them.
 func TestKeyOperationsOfALaterLevel(t *testing.T) {

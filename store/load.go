@@ -56,6 +56,7 @@ const (
 	sectionClosed
 	sectionJobs
 	sectionKeyWriters
+	sectionKeyHistory
 	sectionKeys
 )
 
@@ -130,6 +131,14 @@ func (l *loader) record(rec *wire.SnapshotRecord) error {
 		}
 		if !l.s.space.LoadWriter(k.KeyWriter) {
 			return badf("writer %x: its answers are inconsistent", k.KeyWriter.GetId())
+		}
+		return nil
+	case *wire.SnapshotRecord_KeyHistory:
+		if err := l.step(sectionKeyHistory, "", 1); err != nil {
+			return err
+		}
+		if !l.s.space.LoadHistory(k.KeyHistory) {
+			return badf("the history of the key space is inconsistent")
 		}
 		return nil
 	case *wire.SnapshotRecord_Key:

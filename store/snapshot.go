@@ -46,7 +46,7 @@ func (p *Snapshot) Index() uint64 { return p.index }
 
 // Records streams the snapshot as encoded wire.SnapshotRecords: the cluster, then
 // workers, sessions, migrations, closed records and jobs, each by rising key, then the
-// key space's writers and keys, then SnapshotEnd. It stops at write's first error and returns it. A record is valid until
+// key space's writers, history and keys, then SnapshotEnd. It stops at write's first error and returns it. A record is valid until
 // write returns.
 func (p *Snapshot) Records(write func(record []byte) error) error {
 	w := recordWriter{write: write}
@@ -69,6 +69,9 @@ func (p *Snapshot) Records(write func(record []byte) error) error {
 	})
 	for k := range p.space.Writers() {
 		w.put(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_KeyWriter{KeyWriter: k}})
+	}
+	if h := p.space.History(); h != nil {
+		w.put(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_KeyHistory{KeyHistory: h}})
 	}
 	key := &wire.SnapshotRecord_Key{}
 	record := &wire.SnapshotRecord{Kind: key}

@@ -68,7 +68,8 @@ type Store struct {
 	jobs       *btree.BTreeG[*job]
 	// space has the keys that gateways serve. Its hash and its bytes are its own: they
 	// are in neither sum nor used.
-	space *keyspace.Table
+	space    *keyspace.Table
+	activity activity
 
 	indexes
 
@@ -241,6 +242,9 @@ func (s *Store) applyCommand(c *wire.Command, res *wire.Result) {
 	if len(s.clusterID) == 0 && needsCluster(c) {
 		res.Code = wire.Code_NOT_INITIALISED
 		return
+	}
+	if c.GetWrite() != nil {
+		s.activity.note(actor{sessions: true}, s.timeUS)
 	}
 	apply(s, c, res)
 }

@@ -9,46 +9,17 @@ import (
 	"strings"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/keyspace"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// info is INFO section…. The number of keys is a question to the cluster, so only those
-// get it who ask for it: some clients send INFO whenever they connect.
-func info(c *conn, args [][]byte) (*task, error) {
-	wants := func(section string, byDefault bool) bool {
-		return len(args) == 1 && byDefault || slices.ContainsFunc(args[1:], func(a []byte) bool {
-			name := strings.ToLower(string(a))
-			return name == section || name == "all" || name == "everything" || name == "default" && byDefault
-		})
-	}
-	var b strings.Builder
-	for _, section := range [][2]string{
-		{"Server", "redis_version:" + redisVersion + "\r\nredis_mode:standalone\r\nrun_id:" + c.s.runID + "\r\n"},
-		{"Clients", "connected_clients:" + strconv.Itoa(c.s.Clients()) + "\r\n"},
-		{"Memory", "maxmemory_policy:noeviction\r\n"},
-		{"Persistence", "loading:0\r\n"},
-		{"Replication", "role:master\r\nconnected_slaves:0\r\n"},
-	} {
-		if wants(strings.ToLower(section[0]), true) {
-			fmt.Fprintf(&b, "# %s\r\n%s\r\n", section[0], section[1])
-		}
-	}
-	text := b.String()
-	if !wants("keyspace", false) {
-		return say(func(w *writer) { w.text(text) })
-	}
-	return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_COUNT}, func(w *writer, r *wire.KeyReply) {
-		text += "# Keyspace\r\n"
-		if r.GetNumber() > 0 {
-			text += fmt.Sprintf("db0:keys=%d\r\n", r.GetNumber())
-		}
-		w.text(text)
-	})
-}
-
 // config is CONFIG GET pattern…, for the few settings that the cluster has in common with a
 // Redis.
-func config(_ *conn, args [][]byte) (*task, error) {
+func config(c *conn, args [][]byte) (*task, error) {
+	c.work += commandBytes(args) * 100 // each pattern is matched several times
+	if commandBytes(args) > inlineBytesMax {
+		return nil, errCommandSize
+	}
 	if len(args) == 4 && bytes.EqualFold(args[1], []byte("set")) && bytes.EqualFold(args[2], []byte(settingEvents)) {
 		if len(bytes.Trim(args[3], keyEventFlags)) > 0 {
 			return nil, refusal("ERR the only events of keys are E, g and x: that a key has expired or was deleted")
@@ -59,7 +30,7 @@ func config(_ *conn, args [][]byte) (*task, error) {
 		return nil, refusef("ERR unknown subcommand or wrong number of arguments for '%s'. Try CONFIG HELP.", clean(args[1]))
 	}
 	var found []string
-	for _, setting := range [][2]string{{"appendfsync", "always"}, {"appendonly", "yes"}, {"databases", strconv.Itoa(databases)}, {"maxmemory-policy", "noeviction"}, {settingEvents, keyEventFlags}} {
+	for _, setting := range [][2]string{{"appendfsync", "always"}, {"appendonly", "yes"}, {"databases", strconv.Itoa(keyspace.Databases)}, {"maxmemory-policy", "noeviction"}, {settingEvents, keyEventFlags}} {
 		if slices.ContainsFunc(args[2:], func(pattern []byte) bool {
 			ok, err := path.Match(strings.ToLower(string(pattern)), setting[0])
 			return ok && err == nil
@@ -91,8 +62,9 @@ func clock(c *conn, _ [][]byte) (*task, error) {
 	})
 }
 
-func listCommands(_ *conn, args [][]byte) (*task, error) {
+func listCommands(c *conn, args [][]byte) (*task, error) {
 	if len(args) == 1 {
+		c.work += len(commands) * workCommand / 4
 		return say(func(w *writer) {
 			w.array(len(commands))
 			for name, cmd := range commands {
@@ -115,45 +87,58 @@ func listCommands(_ *conn, args [][]byte) (*task, error) {
 	return nil, refusef("ERR unknown subcommand '%s'. Try COMMAND HELP.", clean(args[1]))
 }
 
-// client answers OK to what only informs the server.
+// client is CLIENT subcommand [argument …].
 func client(c *conn, args [][]byte) (*task, error) {
-	switch strings.ToLower(string(args[1])) {
-	case "id":
+	var err error
+	switch sub, rest := strings.ToLower(string(args[1])), args[2:]; {
+	case sub == "id" && len(rest) == 0:
 		return say(func(w *writer) { w.number(c.id) })
-	case "getname":
-		name := c.name
-		return say(func(w *writer) { w.text(name) })
-	case "setname":
-		if len(args) == 3 {
-			c.describe(&c.name, args[2])
-		}
-	case "setinfo":
-		if len(args) == 4 && bytes.EqualFold(args[2], []byte("lib-name")) {
-			c.describe(&c.library, args[3])
-		} else if len(args) == 4 && bytes.EqualFold(args[2], []byte("lib-ver")) {
-			c.describe(&c.libVer, args[3])
-		}
-	case "list":
-		if c.prefix != "" {
-			return nil, errNoPerm
-		}
+	case sub == "getname" && len(rest) == 0:
+		name := &wire.KeyReply{Value: []byte(c.name), None: c.name == ""}
+		return say(func(w *writer) { value(w, name) })
+	case sub == "setname" && len(rest) == 1:
+		err = c.describe(&c.name, rest[0], "Client names")
+	case sub == "setinfo" && len(rest) == 2 && bytes.EqualFold(rest[0], []byte("lib-name")):
+		err = c.describe(&c.library, rest[1], "lib-name")
+	case sub == "setinfo" && len(rest) == 2 && bytes.EqualFold(rest[0], []byte("lib-ver")):
+		err = c.describe(&c.libVer, rest[1], "lib-ver")
+	case sub == "list" && c.user.prefix != "":
+		err = errNoPerm
+	case sub == "list" && len(rest) == 0:
 		list := c.s.list()
+		c.work += len(list) * 10
 		return &task{size: len(list), reply: func(w *writer, _ []*wire.KeyReply) { w.text(list) }}, nil
-	case "maint_notifications":
+	case sub == "maint_notifications":
 		return maintenance(c, args)
-	case "no-evict", "no-touch":
+	case sub == "tracking":
+		return clientTracking(c, rest)
+	case sub == "caching":
+		return clientCaching(c, rest)
+	case (sub == "no-evict" || sub == "no-touch") && len(rest) == 1: // no key is ever evicted
 	default: // an OK would promise what does not happen
-		return nil, refusef("ERR unknown subcommand '%s'. Try CLIENT HELP.", clean(args[1]))
+		err = refusef("ERR unknown subcommand '%s'. Try CLIENT HELP.", clean(args[1]))
+	}
+	if err != nil {
+		return nil, err
 	}
 	return sayOK()
 }
 
-// describe sets what the client says of itself, which CLIENT LIST shows to others. It keeps
-// the first 256 bytes.
-func (c *conn) describe(what *string, b []byte) {
+// nameBytesMax bounds the name of a client, and that of its library.
+const nameBytesMax = 256
+
+// describe sets a name that CLIENT LIST shows to others. what names it in an error.
+func (c *conn) describe(name *string, b []byte, what string) error {
+	switch {
+	case len(b) > nameBytesMax:
+		return refusef("ERR %s cannot have more than %d bytes.", what, nameBytesMax)
+	case slices.ContainsFunc(b, func(c byte) bool { return c < '!' || c > '~' }):
+		return refusef("ERR %s cannot contain spaces, newlines or special characters.", what)
+	}
 	c.self.Lock()
 	defer c.self.Unlock()
-	*what = strings.ReplaceAll(clean(b[:min(len(b), 256)]), " ", "_")
+	*name = string(b)
+	return nil
 }
 
 // list has a line for each connection, as CLIENT LIST returns it.

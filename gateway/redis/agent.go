@@ -91,7 +91,7 @@ func (a *Agent) Close() {
 }
 
 // Read implements Backend: an agent always has to ask.
-func (a *Agent) Read([]*wire.KeyOp) *wire.KeyAnswer { return nil }
+func (a *Agent) Read(*wire.KeyQuery) *wire.KeyAnswer { return nil }
 
 // Get implements Backend, as Read does.
 func (a *Agent) Get([]byte) (string, bool) { return "", false }

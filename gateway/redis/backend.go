@@ -14,7 +14,7 @@ import (
 // cluster elects a leader Query and Write wait: an error never means "ask again".
 type Backend interface {
 	// Read answers as Query does, if it can do so at once. Otherwise it returns nil.
-	Read(ops []*wire.KeyOp) *wire.KeyAnswer
+	Read(q *wire.KeyQuery) *wire.KeyAnswer
 	// Get returns the string that a key holds. It reports false if only Read or Query has the
 	// answer.
 	Get(key []byte) (value string, ok bool)
@@ -41,8 +41,8 @@ type numbered struct {
 	waiting []func(error)
 }
 
-// write runs operations, all or none of them visible at once.
-func (n *numbered) write(ops []*wire.KeyOp, done func(*wire.KeyAnswer, error)) {
+// write numbers a write and sends it.
+func (n *numbered) write(w *wire.KeyWrite, done func(*wire.KeyAnswer, error)) {
 	n.mu.Lock()
 	if n.id == 0 {
 		first := n.waiting == nil
@@ -51,7 +51,7 @@ func (n *numbered) write(ops []*wire.KeyOp, done func(*wire.KeyAnswer, error)) {
 				done(nil, err)
 				return
 			}
-			n.write(ops, done)
+			n.write(w, done)
 		})
 		n.mu.Unlock()
 		if first {
@@ -59,9 +59,8 @@ func (n *numbered) write(ops []*wire.KeyOp, done func(*wire.KeyAnswer, error)) {
 		}
 		return
 	}
-	id, seq := n.id, n.next
+	w.Writer, w.Seq, w.Ack = n.id, n.next, n.ack
 	n.next++
-	w := &wire.KeyWrite{Writer: id, Seq: seq, Ack: n.ack, Ops: ops}
 	n.mu.Unlock()
 	n.send(w, time.Now(), done)
 }
@@ -93,7 +92,7 @@ func (n *numbered) renewed(w *wire.KeyWrite) *wire.KeyWrite {
 	if n.id == w.GetWriter() {
 		ack = n.ack
 	}
-	return &wire.KeyWrite{Writer: w.GetWriter(), Seq: w.GetSeq(), Ack: ack, Ops: w.GetOps(), Again: true}
+	return &wire.KeyWrite{Writer: w.GetWriter(), Seq: w.GetSeq(), Ack: ack, Ops: w.GetOps(), Again: true, User: w.GetUser(), WorkMax: w.GetWorkMax()}
 }
 
 // register makes the writer known. Writes wait for it.

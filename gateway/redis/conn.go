@@ -11,8 +11,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/baton-cluster/baton/internal/wire"
 )
 
 // conn is one client.
@@ -21,33 +19,34 @@ type conn struct {
 	id int64
 	net.Conn
 
-	in    parser
-	wave  wave
-	wake  chan struct{}
-	open  atomic.Int32 // tasks of the wave without an answer
-	late  *time.Timer  // since when answers are overdue
-	lost  bool         // the cluster did not answer in time
-	since time.Time    // when it connected
+	in       parser
+	pending  []*task   // parsed and not answered
+	batchMax int       // how many of them the next batch may have
+	work     int       // that the user has not paid for yet
+	lost     bool      // the cluster did not answer in time
+	since    time.Time // when it connected
 
 	// held is the memory of the connection in bytes; see memory.go. input and output are parts of
-	// it, and c.mu guards output. answers is what the last call of execute has brought.
-	held, answers atomic.Int64
+	// it, and c.mu guards output.
+	held          atomic.Int64
 	input, output int
 	awaits        atomic.Bool // it waits for the cluster
 
-	authenticated bool
-	prefix        string // that the user's keys must have
-	resp3         bool
-	multi         []*task       // nil: no MULTI is open
-	watched       []*wire.KeyOp // what the next transaction expects of keys; see watch
-	watchedBytes  int           // of watched
-	queuedBytes   int           // of multi
-	spoilt        bool          // a command after MULTI was refused
+	// user is nil until the client has authenticated; others read it under s.mu. credential is that
+	// of its login, and subscribedAs that of its last subscription; nil: Config.Login was not asked.
+	user                     *user
+	credential, subscribedAs atomic.Pointer[credential]
 
-	// What CLIENT LIST shows of the client. self guards it where others read it.
-	self                  sync.Mutex
-	db                    database
-	name, library, libVer string
+	resp3    bool
+	tx       transaction
+	tracking tracking
+	// atomic is set while the commands of a transaction or script are parsed: they cannot take
+	// several steps.
+	atomic bool
+
+	// self guards settings where others read them.
+	self sync.Mutex
+	settings
 
 	// mu keeps replies and pushes apart.
 	mu      sync.Mutex
@@ -61,6 +60,12 @@ type conn struct {
 	writeBy time.Time // the deadline of writes
 }
 
+// settings are what CLIENT LIST shows of a client.
+type settings struct {
+	db                    database
+	name, library, libVer string
+}
+
 // serve runs until the client leaves or errs.
 func (c *conn) serve() {
 	defer c.s.leave(c)
@@ -71,7 +76,7 @@ func (c *conn) serve() {
 	}()
 	read := make([]byte, readBytes)
 	for {
-		if !c.authenticated {
+		if c.user == nil {
 			_ = c.SetReadDeadline(c.since.Add(strangerTime))
 		}
 		n, err := c.wait(read)
@@ -92,7 +97,7 @@ func (c *conn) wait(read []byte) (n int, err error) {
 			_ = c.SetReadDeadline(time.Now().Add(idle))
 		}
 		n, err = c.Read(read)
-		if n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) || c.s.quiet() == 0 || quiet && !c.transacts() {
+		if n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) || c.s.quiet() == 0 || quiet && !c.tx.underWay() {
 			return n, err
 		}
 	}
@@ -115,50 +120,83 @@ func (c *conn) take(b []byte) bool {
 	}
 	c.busy = true
 	c.mu.Unlock()
-	c.in.trusted = c.authenticated
+	c.in.trusted = c.user != nil
 	c.in.feed(b)
 	if !c.holdInput() {
 		c.refuse(errHeld)
 		return false
 	}
+	if c.work += workSyscalls + len(b)*workInputByte; c.user == nil && c.work > strangerWorkMax {
+		c.refuse(string(errNoAuth))
+		return false
+	}
+	c.pay()
 	for {
 		args, ok, err := c.in.next()
-		if err != nil {
+		switch {
+		case errors.Is(err, errHTTP):
+			c.s.warnHTTP(c)
+			return false
+		case err != nil:
 			c.flush()
 			c.refuse(err.Error())
 			return false
-		}
-		if !ok {
-			break
-		}
-		if len(args) == 0 {
-			continue
-		}
-		if c.get(args) {
-			continue
-		}
-		t := c.s.task(c, args)
-		t.resp3, t.prefix, t.db = c.resp3, c.prefix, c.db
-		if c.wave.join(t) {
-			continue
-		}
-		if !c.keep(t, t.size) || !c.wave.admits(t) && !c.flush() {
-			return false
-		}
-		c.wave.tasks = append(c.wave.tasks, t)
-		c.in.trusted = c.authenticated
-		if t.after != nil && !c.flush() {
+		case !ok:
+			return c.flush() && c.holdInput() && c.rest()
+		case len(args) > 0 && !c.handle(args):
 			return false
 		}
 	}
-	return c.flush() && c.holdInput() && c.rest()
 }
+
+// handle answers a command, or adds it to the pending ones. It reports false if the connection is
+// over.
+func (c *conn) handle(args [][]byte) bool {
+	if c.work += workCommand + len(args)*workArgument; c.work > unpaidMax {
+		c.pay()
+	}
+	if c.user != nil {
+		c.user.taken.Add(1)
+		c.s.taken.Add(1)
+	}
+	if c.get(args) {
+		return true
+	}
+	t := c.task(args)
+	t.resp3, t.user = c.resp3, c.user
+	c.in.trusted = c.user != nil
+	if c.pending = append(c.pending, t); !c.keep(t, t.size) {
+		return false
+	}
+	return t.after == nil && t.run == nil && len(c.pending) < pendingMax || c.flush()
+}
+
+const (
+	workSyscalls  = 10_000 // reading input and sending its replies
+	workInputByte = 2
+	workArgument  = 50
+	// unpaidMax is how much work a connection does before its user pays for it.
+	unpaidMax = 100_000
+	// strangerWorkMax bounds the work for a client that has not authenticated: some hundred commands.
+	strangerWorkMax = 2_000_000
+)
+
+// pay charges the connection's work to its user, and waits if the user is ahead of its share.
+func (c *conn) pay() {
+	if c.user != nil {
+		c.user.pay(&c.user.commands, c.work)
+		c.work = 0
+	}
+}
+
+// getBytesMax bounds the values that get answers. Larger ones pass the user's gates.
+const getBytesMax = 32 << 10
 
 // get answers a GET from memory. Most commands of session stores are GETs, and a task costs more
 // than the answer. It reports false if the command needs one.
 func (c *conn) get(args [][]byte) bool {
-	if len(args) != 2 || !bytes.EqualFold(args[0], []byte("get")) || !c.authenticated || c.multi != nil ||
-		len(c.wave.tasks) > 0 || c.sub.only(c.resp3) || !bytes.HasPrefix(args[1], []byte(c.prefix)) {
+	if len(args) != 2 || !bytes.EqualFold(args[0], []byte("get")) || c.user == nil || c.tx.open || c.tracking.caching ||
+		len(c.pending) > 0 || c.sub.only(c.resp3) || !bytes.HasPrefix(args[1], []byte(c.user.prefix)) || c.db.reserves(args[1]) {
 		return false
 	}
 	c.mu.Lock()
@@ -167,10 +205,12 @@ func (c *conn) get(args [][]byte) bool {
 		return false // flush sends it
 	}
 	value, ok := c.s.cfg.Backend.Get(c.db.name(args[1]))
-	if ok {
-		c.out.text(value)
+	if !ok || len(value) > getBytesMax {
+		return false
 	}
-	return ok
+	c.out.text(value)
+	c.work += len(value)
+	return true
 }
 
 // refuse sends a last error.
@@ -180,206 +220,6 @@ func (c *conn) refuse(text string) {
 	c.out.err(text)
 	c.send()
 }
-
-// flush runs the wave and sends its replies. It reports false if the connection is
-// over: an answer that is not certain is none.
-func (c *conn) flush() bool {
-	tasks := c.wave.tasks
-	if len(tasks) == 0 {
-		return true
-	}
-	for _, t := range tasks {
-		t.place()
-	}
-	c.execute(tasks)
-	c.in.trim() // before the replies: idle clients leave the room to others
-	good := c.holdInput()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	sent := 0
-	for i := 0; good && i < len(tasks); i++ {
-		t := tasks[i]
-		if !c.lost && t.waits() { // a read that there was no room for
-			c.execute(tasks[i:min(i+readsAgainMax, len(tasks))])
-		}
-		c.out.resp3 = t.resp3
-		if good = c.answer(t); !c.lost {
-			t.answer = nil
-		}
-		c.release(t)
-		if n := len(c.out.b); good && n > sendBytes {
-			sent += n
-			good = c.send()
-		}
-	}
-	next := c.wave.next(sent + len(c.out.b))
-	good = c.send() && good
-	for _, t := range tasks {
-		if good && t.after != nil {
-			t.after(c)
-		}
-	}
-	clear(tasks)
-	c.wave = next
-	return good && !c.closing && !c.lost && !c.evicted()
-}
-
-// readsAgainMax is how many reads of a wave are asked for at one time after their answers were too
-// large.
-const readsAgainMax = 8
-
-// answer writes a task's reply. c.mu is held.
-func (c *conn) answer(t *task) bool {
-	if t.run != nil {
-		before := len(c.out.b)
-		if t.err = t.run(c, &c.out); t.err != nil {
-			c.out.b = c.out.b[:before]
-		}
-	}
-	if c.lost = c.lost || t.err == errLate; c.lost { // answers may come at this moment
-		c.out.err(string(errNoMajority))
-		return true
-	}
-	if t.run == nil && t.err == nil {
-		t.reply(&c.out, t.replies())
-	}
-	if t.err == nil {
-		return true
-	}
-	if why, ok := t.err.(refusal); ok {
-		c.out.err(string(why))
-		return true
-	}
-	code := wire.CodeOf(t.err)
-	if t.agent && code != wire.Code_SHUTTING_DOWN && t.err != error(errEvicted) {
-		c.out.err(agentError + code.Label())
-		return true
-	}
-	why := errNoPerm
-	switch code {
-	case wire.Code_NOT_AUTHORISED:
-		if t.start != nil || t.publishes() && (t.joins || len(t.ops) == 1) {
-			why = errNoChannel
-		}
-	case wire.Code_FRAME_TOO_LARGE, wire.Code_BAD_REQUEST:
-		why = errCommandSize
-	default:
-		c.s.cfg.Log.Debug("a command's outcome is unknown", "client", c.RemoteAddr(), "err", t.err)
-		return false
-	}
-	c.out.err(string(why))
-	for i := 1; t.joins && i < len(t.ops); i++ { // each was a command
-		c.out.err(string(why))
-	}
-	return true
-}
-
-// execute starts the tasks that need an answer, and waits for them. Once there are enough answers,
-// reads but the first are left without one.
-func (c *conn) execute(tasks []*task) {
-	c.answers.Store(0)
-	c.open.Store(1)
-	for i, t := range tasks {
-		optional := i > 0 && t.reads()
-		if !t.waits() || optional && c.enough(c.answers.Load()) {
-			continue
-		}
-		if t.reads() {
-			if a := c.s.cfg.Backend.Read(t.ops); a != nil {
-				c.receive(t, a, nil, false)
-				continue
-			}
-		}
-		c.open.Add(1)
-		c.start(t, func(a *wire.KeyAnswer, err error) {
-			c.receive(t, a, err, optional)
-			if c.open.Add(-1) == 0 {
-				c.wake <- struct{}{}
-			}
-		})
-	}
-	if c.open.Add(-1) > 0 {
-		c.await(tasks[0].agent)
-	}
-}
-
-func (c *conn) start(t *task, done func(*wire.KeyAnswer, error)) {
-	switch {
-	case t.start != nil:
-		t.start(done)
-	case t.script != nil:
-		t.script.keep = func(n int) bool { return c.keep(t, n) }
-		t.script.start(done)
-	case t.raw != nil:
-		c.s.cfg.Backend.Write(t.raw, done)
-	case t.writes():
-		c.s.writer.write(t.ops, done)
-	default:
-		c.s.cfg.Backend.Query(&wire.KeyQuery{Ops: t.ops}, done)
-	}
-}
-
-// receive gives a task its answer, on any goroutine. It drops an optional one if there is no room.
-func (c *conn) receive(t *task, a *wire.KeyAnswer, err error, optional bool) {
-	if a == nil && err == nil {
-		a = &wire.KeyAnswer{} // a task without either would be started again
-	}
-	n := repliesBytes(a.GetReplies())
-	switch before := c.answers.Add(int64(n)) - int64(n); {
-	case err == nil && optional && c.enough(before):
-	case c.keep(t, n):
-		t.answer, t.err = a, err
-	default:
-		t.err = errEvicted
-	}
-}
-
-// await returns when all answers are there, or when the cluster is lost: then it has not
-// answered for so long that the application's own client has given up. Agents wait by
-// themselves.
-func (c *conn) await(agent bool) {
-	c.awaits.Store(true)
-	defer c.awaits.Store(false)
-	if agent {
-		<-c.wake
-		return
-	}
-	if c.late == nil {
-		c.late = time.NewTimer(c.s.cfg.Patience)
-	} else {
-		c.late.Reset(c.s.cfg.Patience)
-	}
-	defer c.late.Stop()
-	select {
-	case <-c.wake:
-	case <-c.late.C:
-		c.lost = true
-	}
-}
-
-// stepsBytesMax bounds the reply to a command that takes several steps.
-const stepsBytesMax = 128 << 20
-
-// do runs one step of a command that takes several. The command keeps what it needs of earlier
-// steps in its reply. c.mu is held.
-func (c *conn) do(ops []*wire.KeyOp) ([]*wire.KeyReply, error) {
-	switch {
-	case len(c.out.b) > stepsBytesMax:
-		return nil, refusal("ERR the reply is too large: use SCAN, and ask for fewer keys at a time")
-	case !c.holdOutput():
-		return nil, errEvicted
-	}
-	t := &task{ops: ops, prefix: c.wave.tasks[0].prefix, db: c.wave.tasks[0].db}
-	defer c.release(t)
-	t.place()
-	if c.execute([]*task{t}); c.lost {
-		return nil, errNoMajority
-	}
-	return t.replies(), t.err
-}
-
-// agentError begins an error that an agent reads; the code's label follows.
-const agentError = "BATON "
 
 // sendBytes is how much is written before it is sent, though more follows.
 const sendBytes = 256 << 10
@@ -432,7 +272,7 @@ func (c *conn) rest() bool {
 	if !c.send() {
 		return false
 	}
-	c.busy = c.transacts()
+	c.busy = c.tx.underWay()
 	if !c.busy {
 		c.announce()
 	}

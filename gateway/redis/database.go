@@ -1,57 +1,54 @@
 package redis
 
 import (
+	"bytes"
 	"math"
-	"regexp"
 	"slices"
-	"strconv"
 
+	"github.com/baton-cluster/baton/internal/keyspace"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// databases is how many databases there are, as in Redis. The cluster has one key space: keys
-// of all databases but 0 begin with the database's mark there.
-const databases = 16
-
+// database is the number that SELECT chooses. The cluster has one key space; see keyspace.Place.
 type database int
 
-func (d database) mark() []byte {
-	return append(strconv.AppendInt([]byte("\x00db"), int64(d), 10), 0)
-}
-
-var marked = regexp.MustCompile(`^\x00db\d+\x00`)
+var errReserved = unsupported("ERR the key is reserved for another database")
 
 // place returns the operations on the cluster's keys that stand for ops on those of d.
-func (d database) place(ops []*wire.KeyOp) []*wire.KeyOp {
+func (d database) place(ops []*wire.KeyOp) ([]*wire.KeyOp, error) {
 	if d == 0 {
-		return ops
+		if slices.ContainsFunc(ops, func(op *wire.KeyOp) bool { return !publishes(op) && slices.ContainsFunc(keysOf(op), d.reserves) }) {
+			return nil, errReserved
+		}
+		return ops, nil
 	}
 	placed := make([]*wire.KeyOp, len(ops))
 	for i, op := range ops {
-		c := &wire.KeyOp{Kind: op.GetKind(), Key: op.GetKey(), Args: op.GetArgs(), TtlUs: op.GetTtlUs(), Flags: op.GetFlags(), Number: op.GetNumber()}
-		switch op.GetKind() {
-		case wire.KeyOpKind_KEY_OP_KIND_COUNT, wire.KeyOpKind_KEY_OP_KIND_FLUSH, opPublish:
-		case wire.KeyOpKind_KEY_OP_KIND_SCAN:
-			if len(c.GetArgs()) == 0 {
-				c.Args = [][]byte{[]byte("*")}
-			}
-			c.Args = d.names(c.GetArgs())
-		case wire.KeyOpKind_KEY_OP_KIND_RENAME:
+		c := copyOp(op)
+		switch {
+		case publishes(op):
+		case namesAll(op):
+			c.Database = uint32(d)
+		case op.GetKind() == wire.KeyOpKind_KEY_OP_KIND_RENAME:
 			c.Key, c.Args = d.name(c.GetKey()), d.names(c.GetArgs())
 		default:
 			c.Key = d.name(c.GetKey())
 		}
 		placed[i] = c
 	}
-	return placed
+	return placed, nil
 }
 
-func (d database) name(key []byte) []byte {
-	if d == 0 {
-		return key
+// reserves reports whether the key's name in the cluster would be that of another database's key.
+func (d database) reserves(key []byte) bool {
+	if d != 0 || len(key) == 0 || key[0] != 0 {
+		return false
 	}
-	return append(d.mark(), key...)
+	db, _ := keyspace.Split(string(key))
+	return db != 0
 }
+
+func (d database) name(key []byte) []byte { return keyspace.Place(int(d), key) }
 
 func (d database) names(keys [][]byte) [][]byte {
 	placed := make([][]byte, len(keys))
@@ -61,62 +58,62 @@ func (d database) names(keys [][]byte) [][]byte {
 	return placed
 }
 
-// own returns the answers with the keys of d alone in those that list keys, by the names that
-// clients know. It leaves replies as it is: the node may keep the answers to writes.
-func (d database) own(ops []*wire.KeyOp, replies []*wire.KeyReply) []*wire.KeyReply {
-	for i, op := range ops {
-		if op.GetKind() != wire.KeyOpKind_KEY_OP_KIND_SCAN || i >= len(replies) {
-			continue
-		}
-		list := &wire.KeyReply{Code: replies[i].GetCode(), Number: replies[i].GetNumber()}
-		for _, k := range replies[i].GetItems() {
-			if d != 0 {
-				k = &wire.KeyReply{Value: k.GetValue()[len(d.mark()):]}
-			} else if marked.Match(k.GetValue()) {
-				continue
-			}
-			list.Items = append(list.Items, k)
-		}
-		replies = slices.Clone(replies)
-		replies[i] = list
-	}
-	return replies
-}
-
 func selectDB(c *conn, args [][]byte) (*task, error) {
 	n, err := integer(args[1])
 	switch {
 	case err != nil:
 		return nil, err
-	case n < 0 || n >= databases:
+	case n < 0 || n >= keyspace.Databases:
 		return nil, refusal("ERR DB index is out of range")
-	case n != 0 && c.prefix != "":
+	case n != 0 && c.user.prefix != "":
 		return nil, refusal("ERR a user with a prefix has only database 0")
-	case c.multi != nil && database(n) != c.db:
-		return nil, refusal("ERR SELECT is not allowed after MULTI")
-	case c.watched != nil && database(n) != c.db:
-		return nil, refusal("ERR SELECT is not allowed after WATCH")
 	}
 	c.use(database(n))
 	return sayOK()
 }
 
 func (c *conn) use(d database) {
+	changed := c.settings
+	changed.db = d
+	c.restore(changed)
+}
+
+// restore sets all settings of the connection.
+func (c *conn) restore(s settings) {
 	c.self.Lock()
 	defer c.self.Unlock()
-	c.db = d
+	c.settings = s
+}
+
+func dbsize(*conn, [][]byte) (*task, error) {
+	return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_COUNT}, number)
+}
+
+func checkFlushMode(a [][]byte) error {
+	if len(a) > 2 || len(a) == 2 && !bytes.EqualFold(a[1], []byte("sync")) && !bytes.EqualFold(a[1], []byte("async")) {
+		return errSyntax
+	}
+	return nil
+}
+
+func flushAll(_ *conn, a [][]byte) (*task, error) {
+	if err := checkFlushMode(a); err != nil {
+		return nil, err
+	}
+	return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_FLUSH}, okOrNull)
 }
 
 // flushDB deletes the keys of one database, in several steps.
-func flushDB(*conn, [][]byte) (*task, error) {
+func flushDB(c *conn, a [][]byte) (*task, error) {
+	if err := checkFlushMode(a); err != nil {
+		return nil, err
+	}
+	if c.atomic {
+		return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_FLUSH, Flags: keyspace.FlushDatabase}, okOrNull)
+	}
 	return &task{run: func(c *conn, w *writer) error {
-		scan := &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_SCAN, Flags: math.MaxInt32}
-		for {
-			list, err := c.do([]*wire.KeyOp{scan})
-			if err != nil {
-				return err
-			}
-			for some := range slices.Chunk(list[0].GetItems(), keysAtOnceMax) {
+		err := c.scanAll(&wire.KeyOp{Kind: opScan, Flags: math.MaxInt32}, func(keys []*wire.KeyReply) error {
+			for some := range slices.Chunk(keys, keysAtOnceMax) {
 				ops := make([]*wire.KeyOp, len(some))
 				for i, k := range some {
 					ops[i] = &wire.KeyOp{Kind: opDelete, Key: k.GetValue()}
@@ -125,10 +122,9 @@ func flushDB(*conn, [][]byte) (*task, error) {
 					return err
 				}
 			}
-			if scan = (&wire.KeyOp{Kind: scan.GetKind(), Flags: scan.GetFlags(), Number: list[0].GetNumber()}); scan.GetNumber() == 0 {
-				w.ok()
-				return nil
-			}
-		}
+			return nil
+		})
+		w.ok()
+		return err
 	}}, nil
 }

@@ -22,26 +22,27 @@ SET k cache => +OK
 MSET a 1 b 2 => +OK
 RENAME a c => +OK
 DEL b => :1
-KEYS * => *[k c]
+KEYS * => *[c k]
 SCAN 0 MATCH k* COUNT 99 => *[0 *[k]]
-SCAN 0 TYPE string COUNT 99 => *[0 *[k c]]
+SCAN 0 TYPE string COUNT 99 => *[0 *[c k]]
 EVAL return{redis.call('get',KEYS[1]),redis.call('incr',KEYS[2])} 2 k n => *[cache :1]
 EVAL return{KEYS[1],redis.call('rename',KEYS[1],KEYS[2]),redis.call('rename',KEYS[2],KEYS[1])} 2 k other => *[k +OK +OK]
 MULTI => +OK
-SELECT 0 => -ERR SELECT is not allowed after MULTI
+SELECT 0 => +QUEUED
 DISCARD => +OK
+DBSIZE => :3
 MULTI => +OK
 GET k => +QUEUED
 EXEC => *[cache]`)
 	sessions.talk(`
-KEYS * => *[only k]
-SCAN 0 COUNT 99 => *[0 *[only k]]
+KEYS * => *[k only]
+SCAN 0 COUNT 99 => *[0 *[k only]]
 GET k => session`)
 	cache.talk(`
 FLUSHDB => +OK
 KEYS * => *[]
 SELECT 0 => +OK
-KEYS * => *[only k]`)
+KEYS * => *[k only]`)
 	sessions.talk(`
 FLUSHDB => +OK
 EXISTS k only => :0`)
@@ -70,6 +71,7 @@ EXEC => *[*[0 *[a]] +OK]`)
 	for w := range m.table.Writers() {
 		loaded.LoadWriter(w)
 	}
+	loaded.LoadHistory(m.table.History())
 	m.table.Rows(func(r *wire.KeyRow) bool { return loaded.Load(r) })
 	if loaded.Sum() != m.table.Sum() {
 		t.Error("a snapshot of the keys cannot be loaded: it has another sum")

@@ -2,7 +2,7 @@ package redis
 
 import (
 	"slices"
-	"strings"
+	"strconv"
 	"sync"
 
 	"github.com/baton-cluster/baton/internal/keyspace"
@@ -88,16 +88,12 @@ func (f *feed) drop(n int) {
 
 // ofKey returns the message that Redis sends of a key, on the channel of its database.
 func ofKey(at uint64, e keyspace.Event) message {
-	db, key := "0", e.Key
-	if marked.MatchString(key) {
-		db, key, _ = strings.Cut(strings.TrimPrefix(key, "\x00db"), "\x00")
-	}
+	db, key := keyspace.Split(e.Key)
 	kind := "del"
 	if e.Kind == keyspace.Expired {
 		kind = "expired"
 	}
-	// The key is cut out of its record, which may be large.
-	return message{at: at, channel: keyEvents + db + "__:" + kind, text: strings.Clone(key), ofKey: true}
+	return message{at: at, channel: keyEvents + strconv.Itoa(db) + "__:" + kind, text: key, ofKey: true}
 }
 
 // keyEvents begins the channels for events of keys; a database follows.

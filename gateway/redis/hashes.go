@@ -1,6 +1,9 @@
 package redis
 
-import "github.com/baton-cluster/baton/internal/wire"
+import (
+	"github.com/baton-cluster/baton/internal/keyspace"
+	"github.com/baton-cluster/baton/internal/wire"
+)
 
 func hget(_ *conn, a [][]byte) (*task, error) {
 	return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_HGET, Key: a[1], Args: a[2:3]}, func(w *writer, r *wire.KeyReply) { value(w, r.GetItems()[0]) })
@@ -38,10 +41,6 @@ func hlist(from int) func(*conn, [][]byte) (*task, error) {
 	}
 }
 
-func hlen(_ *conn, a [][]byte) (*task, error) {
-	return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_HGETALL, Key: a[1]}, func(w *writer, r *wire.KeyReply) { w.number(int64(len(r.GetItems()) / 2)) })
-}
-
 func hexists(_ *conn, a [][]byte) (*task, error) {
 	return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_HGET, Key: a[1], Args: a[2:3]}, isMember)
 }
@@ -51,7 +50,14 @@ func hincrby(_ *conn, a [][]byte) (*task, error) {
 	if err != nil {
 		return nil, err
 	}
-	return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_HINCR, Key: a[1], Args: a[2:3], Number: by}, number)
+	op := &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_HINCR, Key: a[1], Args: a[2:3], Number: by}
+	return &task{ops: []*wire.KeyOp{op}, reply: func(w *writer, r []*wire.KeyReply) {
+		if errorOf(r[0]) == errNotInteger {
+			w.err("ERR hash value is not an integer")
+			return
+		}
+		w.result(r[0], number)
+	}}, nil
 }
 
 func hset(hmset bool) func(*conn, [][]byte) (*task, error) {
@@ -65,6 +71,10 @@ func hset(hmset bool) func(*conn, [][]byte) (*task, error) {
 		}
 		return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_HSET, Key: a[1], Args: a[2:]}, reply)
 	}
+}
+
+func hsetnx(_ *conn, a [][]byte) (*task, error) {
+	return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_HSET, Key: a[1], Args: a[2:], Flags: keyspace.SetAbsent}, number)
 }
 
 func hdel(_ *conn, a [][]byte) (*task, error) {

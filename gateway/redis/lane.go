@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"slices"
 	"sync"
 	"time"
 
@@ -10,7 +11,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// scriptLane runs the scripts whose first keys are in one part of the key space. Those that
+// scriptLane runs the scripts of one user whose first keys are in one part of the key space. Those that
 // wait run together, one after the other on the same copies of their keys, and have one write
 // in common. So an attack on a login, which a throttle counts under one key, does not hold up
 // the other commands of the connection. Few lanes also bound what scripts take at one time.
@@ -19,7 +20,7 @@ import (
 // they were. Otherwise the scripts run again.
 type scriptLane struct {
 	mu      sync.Mutex
-	waiting []*scriptCall
+	waiting []*scriptJob
 	running bool
 
 	// Of the goroutine that runs: how many writes in a row took effect at the first attempt,
@@ -47,7 +48,7 @@ func (l *scriptLane) yield() {
 	}
 }
 
-// scriptsAtOnceMax bounds the scripts that have a write in common.
+// scriptsAtOnceMax bounds the jobs that have a write in common.
 const scriptsAtOnceMax = 128
 
 func (s *scripts) lane(keys [][]byte) *scriptLane {
@@ -57,60 +58,116 @@ func (s *scripts) lane(keys [][]byte) *scriptLane {
 	return &s.lanes[xxhash.Sum64(keys[0])%uint64(len(s.lanes))]
 }
 
-// start runs the script. Scripts of one lane run in the order in which they were started.
-func (s *scriptCall) start(done func(*wire.KeyAnswer, error)) {
-	s.done, s.until = done, time.Now().Add(s.s.cfg.Patience)
-	l := s.lane
+// scriptJob is a batch of one connection that has scripts. They run in order, and the operations of
+// the batch's other commands follow them in the same write.
+type scriptJob struct {
+	calls  []*scriptCall
+	others request
+	result chan outcome // its answer has the replies to the other commands
+}
+
+// startScripts runs scripts and then other operations, all at one time.
+func (u *user) startScripts(calls []*scriptCall, others request) <-chan outcome {
+	job := &scriptJob{calls, others, make(chan outcome, 1)}
+	l := u.scripts.lane(calls[0].placed)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.waiting = append(l.waiting, s)
+	l.waiting = append(l.waiting, job)
 	if !l.running {
 		l.running = true
 		go l.run()
 	}
+	return job.result
 }
 
 func (l *scriptLane) run() {
 	for {
 		l.yield()
-		calls, late := l.next()
-		if len(calls) == 0 {
+		jobs := l.next()
+		if len(jobs) == 0 {
 			return
 		}
-		err := errLate
-		if !late {
-			err = runScripts(calls)
-		}
-		for _, c := range calls {
-			c.done(&wire.KeyAnswer{}, err)
-		}
+		l.finish(jobs)
 	}
 }
 
-var errLate error = wire.Errorf(wire.Code_UNAVAILABLE, "the scripts before this one have taken too long")
-
-// next returns the scripts that run next, or those at the front whose clients have given up:
-// without a leader clients call again and again, and what they called before must not pile up.
-func (l *scriptLane) next() (calls []*scriptCall, late bool) {
+// next returns the jobs that run next. It drops those whose clients have given up: without a leader
+// clients call again and again, and what they called before must not pile up. A job with other
+// commands runs alone, as these may name the keys of another job's scripts.
+func (l *scriptLane) next() []*scriptJob {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	n, now := 0, time.Now()
-	for n < len(l.waiting) && now.After(l.waiting[n].until) {
-		n++
+	for now := time.Now(); len(l.waiting) > 0 && now.After(l.waiting[0].others.deadline); {
+		l.waiting = l.waiting[1:]
 	}
-	if late = n > 0; !late {
-		n = min(len(l.waiting), scriptsAtOnceMax)
+	n := min(len(l.waiting), scriptsAtOnceMax)
+	if mixed := slices.IndexFunc(l.waiting[:n], func(j *scriptJob) bool { return len(j.others.ops) > 0 }); mixed >= 0 {
+		n = max(mixed, 1)
 	}
-	calls = l.waiting[:n:n]
+	jobs := l.waiting[:n:n]
 	if l.waiting = l.waiting[n:]; len(l.waiting) == 0 {
 		l.waiting = nil
 	}
 	l.running = n > 0
-	return calls, late
+	return jobs
 }
 
-// runScripts sets the replies of all calls.
-func runScripts(calls []*scriptCall) error {
+// finish gives jobs their results. If they are refused together, each runs by itself.
+func (l *scriptLane) finish(jobs []*scriptJob) {
+	var calls []*scriptCall
+	for _, j := range jobs {
+		calls = append(calls, j.calls...)
+	}
+	replies, err := l.commit(calls, jobs[len(jobs)-1].others)
+	for i, j := range jobs {
+		if err != nil && len(jobs) > 1 && refusedWhole(err) {
+			l.finish(jobs[i : i+1])
+		} else {
+			j.result <- outcome{&wire.KeyAnswer{Replies: replies}, err}
+		}
+	}
+}
+
+// commit runs scripts until their write takes effect. It sets their replies, and returns those to the
+// other operations.
+func (l *scriptLane) commit(calls []*scriptCall, others request) ([]*wire.KeyReply, error) {
+	u := calls[0].user
+	for r := (request{deadline: others.deadline, patient: true}); ; l.wins = 0 {
+		d, err := runOnDraft(calls, r)
+		if err != nil {
+			return nil, err
+		}
+		write := r
+		if write.ops = d.Write(others.ops); len(write.ops) == 0 {
+			return nil, nil
+		}
+		if checkSize(write.ops) != nil {
+			return nil, errCommandSize
+		}
+		if len(others.ops) > 0 {
+			write.workMax = others.workMax
+		}
+		began := time.Now()
+		replies, err := u.do(write)
+		if err != nil {
+			return nil, err
+		}
+		l.wins, l.ended, l.took = l.wins+1, time.Now(), time.Since(began)
+		if replies, ok := d.Held(replies); ok {
+			own := len(replies) - len(others.ops)
+			if slices.ContainsFunc(replies[:own], func(r *wire.KeyReply) bool { return r.GetCode() == wire.Code_UNKNOWN_METHOD }) {
+				return nil, wire.Errorf(wire.Code_INTERNAL, "a script ran an operation that the cluster does not have")
+			}
+			return replies[own:], nil
+		}
+		if time.Now().After(r.deadline) {
+			return nil, errLate
+		}
+	}
+}
+
+// runOnDraft reads the keys of scripts with r, and runs the scripts on copies of them.
+func runOnDraft(calls []*scriptCall, r request) (*keyspace.Draft, error) {
 	var keys [][]byte
 	named := map[string]bool{}
 	for _, c := range calls {
@@ -121,84 +178,48 @@ func runScripts(calls []*scriptCall) error {
 			}
 		}
 	}
-	s := calls[0].s
-	for {
-		records, err := s.query(keyspace.Records(keys))
-		if err != nil {
-			return err
-		}
-		if calls[0].refused(records) { // they may be too large for one answer
-			return runApart(calls)
-		}
-		d, ok := keyspace.NewDraft(keys, records)
-		if !ok {
-			return wire.Errorf(wire.Code_INTERNAL, "the answer of the cluster holds no records")
-		}
-		for _, c := range calls {
-			c.try(d)
-		}
-		ops := d.Write()
-		if len(ops) == 0 {
-			return nil
-		}
-		if len(ops) > wire.EntryCommandsMax || (&task{ops: ops}).checkSize() != nil {
-			calls[0].fail(string(errCommandSize))
-			return runApart(calls)
-		}
-		lane, began := calls[0].lane, time.Now()
-		replies, err := s.write(ops)
-		if err != nil {
-			return err
-		}
-		lane.wins, lane.ended, lane.took = lane.wins+1, time.Now(), time.Since(began)
-		if outOfMemory(replies) { // so nothing has changed, and there may be room for some of them
-			calls[0].refused(replies)
-			return runApart(calls)
-		}
-		if replies, ok := d.Held(replies); ok {
-			for _, c := range calls {
-				c.refused(replies[c.from:c.to])
-			}
-			return nil
-		}
-		lane.wins = 0
+	u := calls[0].user
+	records, err := u.records(keys, r)
+	if err != nil {
+		return nil, err
 	}
-}
-
-// runApart runs calls one by one, as they are too large together. A lone call has its error.
-func runApart(calls []*scriptCall) error {
-	if len(calls) == 1 {
-		return nil
+	d, ok := keyspace.NewDraft(keys, records)
+	if !ok {
+		return nil, wire.Errorf(wire.Code_INTERNAL, "the answer of the cluster holds no records")
 	}
+	bytes := 0
 	for _, c := range calls {
-		if err := runScripts([]*scriptCall{c}); err != nil {
-			return err
+		u.compute(func() (work int) {
+			before := d.Work()
+			if c.transaction != nil {
+				work, err = c.transaction(d)
+			} else {
+				work = c.try(d)
+			}
+			return work + int(d.Work()-before)
+		})
+		if bytes += len(c.reply); err == nil && (d.Overworked() || len(calls) > 1 && bytes > scriptReplyMax) {
+			err = errOverworked
+		}
+		if err != nil {
+			return nil, err
 		}
 	}
-	return nil
+	return d, nil
 }
 
-// query and write block until there are answers.
-func (s *Server) query(ops []*wire.KeyOp) ([]*wire.KeyReply, error) {
-	if len(ops) == 0 {
+// records reads the records of keys with r.
+func (u *user) records(keys [][]byte, r request) ([]*wire.KeyReply, error) {
+	if len(keys) == 0 {
 		return nil, nil
 	}
-	if a := s.cfg.Backend.Read(ops); a != nil {
-		return a.GetReplies(), nil
+	r.ops = keyspace.Records(keys)
+	if err := checkSize(r.ops); err != nil {
+		return nil, err
 	}
-	return await(func(done func(*wire.KeyAnswer, error)) { s.cfg.Backend.Query(&wire.KeyQuery{Ops: ops}, done) })
-}
-
-func (s *Server) write(ops []*wire.KeyOp) ([]*wire.KeyReply, error) {
-	return await(func(done func(*wire.KeyAnswer, error)) { s.writer.write(ops, done) })
-}
-
-func await(start func(done func(*wire.KeyAnswer, error))) (replies []*wire.KeyReply, err error) {
-	answered := make(chan struct{})
-	start(func(a *wire.KeyAnswer, e error) {
-		replies, err = a.GetReplies(), e
-		close(answered)
-	})
-	<-answered
-	return replies, err
+	records, err := u.do(r)
+	if err != nil {
+		return nil, err
+	}
+	return records, errorOf(records[0])
 }

@@ -65,10 +65,6 @@ func pop(fromEnd bool) func(*conn, [][]byte) (*task, error) {
 	}
 }
 
-func llen(_ *conn, a [][]byte) (*task, error) {
-	return ask(every.Op(opLRange, a[1], keyspace.RangeCount), number)
-}
-
 func lrange(_ *conn, a [][]byte) (*task, error) {
 	r, err := places(a[2], a[3])
 	if err != nil {

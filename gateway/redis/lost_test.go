@@ -61,7 +61,7 @@ func TestScriptsDoNotPileUp(t *testing.T) {
 		}
 	}
 	m.hold(false)
-	lane := s.scripts.lane([][]byte{[]byte("n")})
+	lane := s.user("").scripts.lane([][]byte{[]byte("n")})
 	for running := true; running; time.Sleep(time.Millisecond) {
 		lane.mu.Lock()
 		running = lane.running

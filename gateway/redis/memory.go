@@ -1,14 +1,15 @@
 package redis
 
 import (
+	"cmp"
 	"math"
 
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
 // Each connection counts the memory that it holds: input, commands, answers, replies that its client
-// has not read, and subscriptions. If all of them hold more than Config.HeldBytesMax, the one with the
-// most is evicted, rather than the one that needs memory next. Before that, pipelines get their answers
+// has not read, and subscriptions. If all of them hold more than Config.HeldBytesMax, the user with the
+// most loses its largest connection, rather than the client that needs memory next. Before that, pipelines get their answers
 // in smaller parts.
 
 const (
@@ -56,14 +57,8 @@ func (s *Server) evict(caller *conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for s.held.Load() > s.cfg.HeldBytesMax {
-		c, held := caller, caller.held.Load()
-		for other := range s.conns {
-			// Commands that wait for the cluster stay in memory without their connection, too.
-			if n := other.held.Load(); n > held && !other.awaits.Load() {
-				c, held = other, n
-			}
-		}
-		if held <= freeBytes {
+		c, held := s.largest(caller)
+		if c == nil {
 			return
 		}
 		c.count(evictedMark)
@@ -76,17 +71,28 @@ func (s *Server) evict(caller *conn) {
 	}
 }
 
-// enough reports whether c is to send so many bytes of answers before it takes more.
-func (c *conn) enough(answers int64) bool {
-	return answers > waveBytes || answers > freeBytes && c.s.held.Load() > c.s.cfg.HeldBytesMax/2
+// largest returns the connection to evict and its bytes, nil if there is none. s.mu is held.
+func (s *Server) largest(caller *conn) (largest *conn, bytes int64) {
+	byUser := map[*user]int64{}
+	for c := range s.conns {
+		byUser[c.user] += max(c.held.Load()-freeBytes, 0)
+	}
+	for c := range s.conns {
+		// Commands that wait for the cluster stay in memory without their connection, too.
+		n := c.held.Load()
+		if n <= freeBytes || c != caller && c.awaits.Load() && c.user == caller.user {
+			continue
+		}
+		if largest == nil || cmp.Or(cmp.Compare(byUser[c.user], byUser[largest.user]), cmp.Compare(n, bytes)) > 0 {
+			largest, bytes = c, n
+		}
+	}
+	return largest, bytes
 }
 
 // holdInput counts what c has received and keeps for later.
 func (c *conn) holdInput() bool {
-	n := large(cap(c.in.buf)) + large(spanBytes*cap(c.in.spans)) + c.watchedBytes
-	if c.multi != nil {
-		n += c.queuedBytes
-	}
+	n := large(cap(c.in.buf)) + large(spanBytes*cap(c.in.spans)) + c.tx.watchedBytes + c.tx.queuedBytes
 	return c.recharge(&c.input, n)
 }
 
@@ -103,12 +109,15 @@ func large(n int) int {
 
 // keep counts n bytes until the task's reply is written.
 func (c *conn) keep(t *task, n int) bool {
-	t.held.Add(int64(n))
+	t.held += n
 	return c.charge(n)
 }
 
 // release is called when the task's reply is written.
-func (c *conn) release(t *task) { c.charge(-int(t.held.Swap(0))) }
+func (c *conn) release(t *task) {
+	c.charge(-t.held)
+	t.held, t.replies = 0, nil
+}
 
 func commandBytes(args [][]byte) (n int) {
 	for _, a := range args {

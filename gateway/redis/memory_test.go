@@ -52,7 +52,7 @@ func TestHeldMemory(t *testing.T) {
 		"the reply of a script": {input: packet("EVAL return(redis.call('get',KEYS[1])) 1 large")},
 		"a reply in steps":      {input: packet("MGET large" + strings.Repeat(" none", keysAtOnceMax))},
 		"a transaction":         {input: packet("MULTI") + strings.Repeat(packet("ECHO "+large[:20<<10]), 20), reads: true},
-		"watched keys":          {input: packet("WATCH large"), reads: true},
+		"watched keys":          {input: packet("WATCH " + strings.Join(names, " ")), reads: true},
 		"subscriptions":         {input: subscriptions(names), reads: true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -99,7 +99,7 @@ func TestMemoryIsGivenBack(t *testing.T) {
 // times the limit. It may be one that has asked for small values until then.
 func TestPipelineOfLargeValues(t *testing.T) {
 	const count, size = 200, 500 << 10
-	_, addr := start(t, Config{Backend: newMemory(), HeldBytesMax: 4 * waveBytes})
+	_, addr := start(t, Config{Backend: newMemory(), HeldBytesMax: 16 << 20})
 	c := dial(t, addr)
 	values := [2]string{strings.Repeat("a", size), strings.Repeat("b", size)}
 	c.talk("SELECT 3 => +OK\nHSET k0 f " + values[0] + " => :1\nHSET k1 f " + values[1] + " => :1" + strings.Repeat("\nEXISTS k0 => :1", 5))
@@ -133,19 +133,15 @@ func TestMessageToManyPatterns(t *testing.T) {
 	}
 }
 
-// TestLargeRepliesOfATransactionWithAScript: past their bound they are errors, and all commands
-// take effect.
-func TestLargeRepliesOfATransactionWithAScript(t *testing.T) {
+// TestLargeRepliesOfATransaction: past their bound it is refused and changes nothing, with a script
+// or without.
+func TestLargeRepliesOfATransaction(t *testing.T) {
 	_, addr := start(t, Config{Backend: newMemory()})
 	c := dial(t, addr)
-	const size, reads = 1000 << 10, 40
-	c.talk("MULTI => +OK\nSET k " + strings.Repeat("v", size) + " => +QUEUED" + strings.Repeat("\nGET k => +QUEUED", reads) +
-		"\nEVAL return(redis.call('set',KEYS[1],'done')) 1 last => +QUEUED")
-	c.send("EXEC")
-	if got := c.read(); len(got) > scriptBytesMax+size || !strings.HasSuffix(got, "-ERR reply_too_large -"+errResultSize+"]") {
-		t.Errorf("the reply has %d bytes, and ends with %s", len(got), got[len(got)-100:])
+	for _, last := range []string{"SET last done", "EVAL return(redis.call('set',KEYS[1],'done')) 1 last"} {
+		c.talk("MULTI => +OK\nSET k " + strings.Repeat("v", 1000<<10) + " => +QUEUED" + strings.Repeat("\nGET k => +QUEUED", 40) +
+			"\n" + last + " => +QUEUED\nEXEC => -EXECABORT Transaction discarded because of: " + string(errOverworked) + "\nEXISTS k last => :0")
 	}
-	c.talk("GET last => done")
 }
 
 // TestStrangersHoldLittle: the whole command of a client without the password is bounded.
@@ -155,10 +151,11 @@ func TestStrangersHoldLittle(t *testing.T) {
 	dial(t, addr).talk("AUTH " + half + " " + half + " => -ERR Protocol error: unauthenticated bulk length")
 }
 
-func TestNamesOfClientsAreCut(t *testing.T) {
+func TestNamesOfClientsAreBounded(t *testing.T) {
 	_, addr := start(t, Config{Backend: newMemory()})
-	name := strings.Repeat("n", 256)
-	dial(t, addr).talk("CLIENT SETNAME " + name + "more => +OK\nCLIENT GETNAME => " + name)
+	name := strings.Repeat("n", nameBytesMax)
+	dial(t, addr).talk("CLIENT GETNAME => nil\nCLIENT SETNAME " + name + " => +OK\nCLIENT SETNAME " + name +
+		"more => -ERR Client names cannot have more than 256 bytes.\nCLIENT GETNAME => " + name)
 }
 
 // TestMemoryWithoutALeader: commands that wait for the cluster keep their room, and get their
@@ -189,10 +186,10 @@ func TestMemoryWithoutALeader(t *testing.T) {
 	}
 }
 
-// TestManyPipelines: all clients get their replies, though a wave for each is more than the limit.
+// TestManyPipelines: all clients get their replies, though a batch for each is more than the limit.
 func TestManyPipelines(t *testing.T) {
 	const clients, count = 8, 100
-	s, addr := start(t, Config{Backend: newMemory(), HeldBytesMax: 4 * waveBytes})
+	s, addr := start(t, Config{Backend: newMemory(), HeldBytesMax: 16 << 20})
 	value := strings.Repeat("v", 100<<10)
 	dial(t, addr).talk("SET k " + value + " => +OK")
 	var all []*peer

@@ -68,13 +68,13 @@ func (m *memory) soon(f func()) {
 }
 
 // Read and Get answer every second time, so that tests take all ways.
-func (m *memory) Read(ops []*wire.KeyOp) *wire.KeyAnswer {
+func (m *memory) Read(q *wire.KeyQuery) *wire.KeyAnswer {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.reads++; m.holding || m.reads%2 == 0 {
 		return nil
 	}
-	return m.table.Query(m.known(ops), m.at, m.at)
+	return m.table.Query(m.known(q), m.at, m.at)
 }
 
 func (m *memory) Get(key []byte) (string, bool) {
@@ -86,20 +86,21 @@ func (m *memory) Get(key []byte) (string, bool) {
 	return m.table.Get(key, m.at, m.at)
 }
 
-func (m *memory) known(ops []*wire.KeyOp) []*wire.KeyOp {
+func (m *memory) known(q *wire.KeyQuery) *wire.KeyQuery {
+	ops := q.GetOps()
 	list := make([]*wire.KeyOp, len(ops))
 	for i, op := range ops {
 		if list[i] = op; m.unknown != 0 && op.GetKind() == m.unknown {
 			list[i] = &wire.KeyOp{}
 		}
 	}
-	return list
+	return &wire.KeyQuery{Ops: list, WorkMax: q.GetWorkMax()}
 }
 
 func (m *memory) Query(q *wire.KeyQuery, done func(*wire.KeyAnswer, error)) {
 	m.soon(func() {
 		m.mu.Lock()
-		a := m.table.Query(m.known(q.GetOps()), m.at, m.at)
+		a := m.table.Query(m.known(q), m.at, m.at)
 		m.mu.Unlock()
 		done(a, nil)
 	})
@@ -363,12 +364,18 @@ MSETNX s 1 => :0
 DEL s => :1
 MSETNX s 1 => :1
 MSETNX s 1 t => -ERR wrong number of arguments for 'msetnx' command
-MSETNX t 1 u 2 => -ERR MSETNX of several keys runs in scripts only
+MSETNX t 1 s 2 => :0
+MSETNX t 1 u 2 => :1
+DEL t u => :2
 DEL s => :1
 TOUCH i b a => :2
 HLEN i => :2
 HKEYS i => *[b c]
 HVALS i => *[2 3]
+HSETNX i b 9 => :0
+HSETNX i x 9 => :1
+HDEL i x => :1
+HSETNX b x 9 => -WRONGTYPE Operation against a key holding the wrong kind of value
 HEXISTS i b => :1
 HEXISTS i a => :0
 HINCRBY i b 5 => :7
@@ -400,7 +407,7 @@ SSCAN s 0 TYPE set => -ERR syntax error
 SSCAN s x => -ERR invalid cursor
 SRANDMEMBER none => nil
 SRANDMEMBER none 1 => *[]
-SRANDMEMBER s -1 => -ERR value is out of range, must be positive
+SRANDMEMBER s -1 => -ERR a negative count is not supported
 EXPIRE s 100 => :1
 RENAME s t => +OK
 SREM t a x => :1
@@ -627,7 +634,6 @@ MULTI => +OK
 PING => +QUEUED
 EXEC => none
 WATCH a => +OK
-SELECT 2 => -ERR SELECT is not allowed after WATCH
 MULTI => +OK
 WATCH a => -ERR WATCH inside MULTI is not allowed
 DISCARD => +OK`)
@@ -640,10 +646,6 @@ DISCARD => +OK`)
 	if got := c.do("EVAL", "return redis.call('WATCH', KEYS[1])", "1", "a"); !strings.HasPrefix(got, "-ERR This Redis command is not allowed") {
 		t.Error(got)
 	}
-	m.mu.Lock()
-	m.unknown = wire.KeyOpKind_KEY_OP_KIND_RECORD
-	m.mu.Unlock()
-	c.talk("WATCH a => -ERR this command runs when all nodes of the cluster have been upgraded")
 }
 
 // The locks of phpredis are released by a script.
@@ -750,16 +752,6 @@ func TestAUserLeavesConnectionsToOthers(t *testing.T) {
 	}
 	leaked[0].talk("AUTH blog x => +OK")
 	c.talk("AUTH shop x => +OK")
-}
-
-// A transaction runs at one moment for the whole cluster, so it looks through few keys of others.
-func TestScansInTransactions(t *testing.T) {
-	_, addr := start(t, Config{Backend: newMemory()})
-	c := dial(t, addr)
-	scans := strings.Repeat("SCAN 0 COUNT 100000 => +QUEUED\n", 30)
-	c.talk("MULTI => +OK\n" + scans + "DISCARD => +OK\nMULTI => +OK\n" + scans + `SCAN 0 => +QUEUED
-SCAN 0 => -ERR too many commands after MULTI
-EXEC => -EXECABORT Transaction discarded because of previous errors.`)
 }
 
 // An application that registers more writers than the cluster remembers makes it forget its own
@@ -882,7 +874,7 @@ func TestPipelineOfGets(t *testing.T) {
 	s, addr := start(t, Config{Backend: newMemory()})
 	value := strings.Repeat("v", 1000)
 	dial(t, addr).talk("SET k " + value + " => +OK")
-	c := &conn{s: s, authenticated: true}
+	c := &conn{s: s, user: newUser(s, "")}
 	for range 4 * sendBytes / len(value) {
 		c.get([][]byte{[]byte("GET"), []byte("k")})
 	}
@@ -1230,7 +1222,7 @@ func TestInfo(t *testing.T) {
 	c := dial(t, addr)
 	c.talk("SET k v => +OK")
 	for _, step := range [][3]string{
-		{"INFO", "role:master", "db0"},
+		{"INFO", "db0:keys=1,expires=0,avg_ttl=0", "db1"},
 		{"INFO replication", "role:master", "redis_version"},
 		{"INFO keyspace", "db0:keys=1", "role"},
 		{"INFO everything", "db0:keys=1", "\r\nnothing"},
@@ -1256,27 +1248,5 @@ func TestRunIDChangesWithEachStart(t *testing.T) {
 	}
 	if len(seen) != 2 || seen[""] > 0 {
 		t.Errorf("two servers have the ids %v", seen)
-	}
-}
-
-// A client may ask for a thousand large values at once. The node has only some of them in
-// memory.
-func TestWavesAreBounded(t *testing.T) {
-	wave := wave{longMax: waveLongMin}
-	fill := func() int {
-		for i := range waveMax + 1 {
-			task := &task{ops: []*wire.KeyOp{{Kind: opGet, Key: fmt.Append(nil, i)}}}
-			if !wave.admits(task) {
-				break
-			}
-			wave.tasks = append(wave.tasks, task)
-		}
-		return len(wave.tasks)
-	}
-	for _, step := range []struct{ tasks, reply int }{{waveLongMin, 100}, {2 * waveLongMin, 1 << 20}, {waveBytes >> 20, 1 << 20}, {waveBytes >> 20, 0}, {2 * waveBytes >> 20, 0}} {
-		if n := fill(); n != step.tasks {
-			t.Errorf("%d tasks are in the wave, want %d", n, step.tasks)
-		}
-		wave = wave.next(len(wave.tasks) * step.reply)
 	}
 }

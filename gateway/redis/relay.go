@@ -290,7 +290,7 @@ func (a *Agent) pubsub(args [][]byte) (reply, error) {
 			if r.kind == '-' && strings.HasPrefix(string(r.text), "NOPERM") {
 				return reply{}, wire.Errorf(wire.Code_NOT_AUTHORISED, "the user may not use these channels")
 			}
-			if err == nil && r.kind == '*' {
+			if err == nil && r.kind != '-' {
 				return r, nil
 			}
 			a.asks.CompareAndSwap(at, (at+1)%int32(len(a.nodes)))

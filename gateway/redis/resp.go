@@ -3,6 +3,7 @@ package redis
 import (
 	"bytes"
 	"errors"
+	"slices"
 	"strconv"
 )
 
@@ -86,7 +87,8 @@ func (p *parser) next() (args [][]byte, ok bool, err error) {
 			return nil, false, err
 		}
 	}
-	return p.take(), true, nil
+	args = p.take()
+	return args, true, refuseHTTP(args[:1])
 }
 
 // argument parses one. Not ok: it is not complete.
@@ -159,7 +161,30 @@ func (p *parser) inline() ([][]byte, bool, error) {
 	words := bytes.Fields(bytes.Clone(p.buf[p.at : p.at+end]))
 	p.at += end + 1
 	p.from = p.at
+	if err := refuseHTTP(words); err != nil {
+		return nil, false, err
+	}
+	if slices.ContainsFunc(words, func(word []byte) bool { return bytes.ContainsAny(word, `"'`) }) {
+		return nil, false, protocolError("quotes are not supported in inline requests")
+	}
 	return words, true, nil
+}
+
+var errHTTP = errors.New("the client speaks HTTP")
+
+// refuseHTTP returns errHTTP for a request line or Host header of HTTP. Any web page can make a browser
+// post to a port on loopback, and the lines of the body would run as commands.
+func refuseHTTP(words [][]byte) error {
+	const host = "host:"
+	if len(words) == 0 {
+		return nil
+	}
+	first := words[0]
+	if bytes.EqualFold(first, []byte("post")) || bytes.EqualFold(first[:min(len(first), len(host))], []byte(host)) ||
+		len(words) == 3 && bytes.HasPrefix(words[2], []byte("HTTP/")) {
+		return errHTTP
+	}
+	return nil
 }
 
 // take copies the arguments out of the buffer: they go into the log as they are.

@@ -1,115 +1,124 @@
 package redis
 
 import (
+	"bytes"
 	"math"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/baton-cluster/baton/internal/keyspace"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
 // scan is SCAN cursor [MATCH pattern] [COUNT n] [TYPE string].
 func scan(_ *conn, a [][]byte) (*task, error) {
-	op, kind, err := scanned(a[1:])
+	op, err := parseScan(a[1:])
 	if err != nil {
 		return nil, err
 	}
-	page := func(w *writer, r *wire.KeyReply) {
+	return ask(op, func(w *writer, r *wire.KeyReply) {
 		w.array(2)
 		w.text(strconv.FormatInt(r.GetNumber(), 10))
 		values(w, r)
-	}
-	if kind == "" {
-		return ask(op, page)
-	}
-	return &task{run: func(c *conn, w *writer) error {
-		r, err := c.do([]*wire.KeyOp{op})
-		if err != nil {
-			return err
-		}
-		r[0].Items, err = c.ofType(r[0].GetItems(), kind)
-		w.result(r[0], page)
-		return err
-	}}, nil
+	})
 }
 
-// scanned parses cursor [MATCH pattern] [COUNT n] [TYPE kind].
-func scanned(a [][]byte) (op *wire.KeyOp, kind string, err error) {
-	cursor, err := strconv.ParseUint(string(a[0]), 10, 53)
+var errPatternSize = unsupported("ERR a pattern has at most " + strconv.Itoa(keyspace.PatternBytesMax) + " bytes")
+
+// parseScan parses cursor [MATCH pattern] [COUNT n] [TYPE kind]. The arguments of the operation are
+// the pattern and, if there is one, the type.
+func parseScan(a [][]byte) (*wire.KeyOp, error) {
+	cursor, err := strconv.ParseUint(string(a[0]), 10, 52)
 	if err != nil {
-		return nil, "", refusal("ERR invalid cursor")
+		return nil, refusal("ERR invalid cursor")
 	}
-	op = &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_SCAN, Number: int64(cursor), Flags: 10}
+	op := &wire.KeyOp{Kind: opScan, Number: int64(cursor), Flags: 10, Args: [][]byte{[]byte("*")}}
 	if len(a)%2 == 0 {
-		return nil, "", errSyntax
+		return nil, errSyntax
 	}
 	for i := 1; i < len(a); i += 2 {
 		switch strings.ToLower(string(a[i])) {
 		case "match":
-			op.Args = a[i+1 : i+2]
+			if op.Args[0] = a[i+1]; len(a[i+1]) > keyspace.PatternBytesMax {
+				return nil, errPatternSize
+			}
 		case "count":
 			n, err := integer(a[i+1])
 			if err != nil {
-				return nil, "", err
+				return nil, err
 			}
 			if n < 1 {
-				return nil, "", errSyntax
+				return nil, errSyntax
 			}
 			op.Flags = uint32(min(n, math.MaxInt32))
 		case "type":
-			kind = strings.ToLower(string(a[i+1]))
+			op.Args = append(op.Args[:1], bytes.ToLower(a[i+1]))
 		default:
-			return nil, "", errSyntax
+			return nil, errSyntax
 		}
 	}
-	return op, kind, nil
+	return op, nil
 }
 
-// ofType returns those keys that hold a type.
-func (c *conn) ofType(keys []*wire.KeyReply, kind string) ([]*wire.KeyReply, error) {
-	var found []*wire.KeyReply
-	for some := range slices.Chunk(keys, keysAtOnceMax) {
-		ops := make([]*wire.KeyOp, len(some))
-		for i, k := range some {
-			ops[i] = &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_TYPE, Key: k.GetValue()}
-		}
-		types, err := c.do(ops)
+// ownPageMax bounds the keys that one SCAN returns to a user with a prefix.
+const ownPageMax = 1024
+
+// scanOwn answers a SCAN of a user with a prefix. It goes on in steps until the page is full or all
+// keys are examined, so page and cursor depend on that user's keys alone.
+func (u *user) scanOwn(r request) ([]*wire.KeyReply, error) {
+	scan, page := r.ops[0], &wire.KeyReply{Number: r.ops[0].GetNumber()}
+	for more := true; more; {
+		step := copyOp(scan)
+		step.Key, step.Number = []byte(u.prefix), page.GetNumber()
+		step.Flags = min(scan.GetFlags(), ownPageMax) - uint32(len(page.GetItems()))
+		r.ops = []*wire.KeyOp{step}
+		replies, err := u.do(r)
 		if err != nil {
 			return nil, err
 		}
-		for i, t := range types {
-			if string(t.GetValue()) == kind {
-				found = append(found, some[i])
-			}
-		}
+		got := replies[0]
+		page.Code, page.Number, page.Items = got.GetCode(), got.GetNumber(), append(page.Items, got.GetItems()...)
+		more = got.GetNone()
 	}
-	return found, nil
+	return []*wire.KeyReply{page}, nil
 }
 
-// keys scans in pieces, so that it holds up nothing else.
-func keys(_ *conn, a [][]byte) (*task, error) {
-	return &task{run: func(c *conn, w *writer) error {
-		op := &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_SCAN, Args: a[1:2], Flags: math.MaxInt32}
-		before, count := len(w.b), 0
-		for {
-			list, err := c.do([]*wire.KeyOp{op})
-			if err != nil {
-				return err
-			}
-			r := list[0]
-			for _, k := range r.GetItems() {
-				w.bulk(k.GetValue())
-				count++
-			}
-			if r.GetNumber() == 0 {
-				break
-			}
-			op = &wire.KeyOp{Kind: op.GetKind(), Args: op.GetArgs(), Flags: op.GetFlags(), Number: r.GetNumber()}
+// scanAll calls fn with each page of a SCAN. c.mu is held.
+func (c *conn) scanAll(op *wire.KeyOp, fn func(keys []*wire.KeyReply) error) error {
+	for {
+		replies, err := c.do([]*wire.KeyOp{op})
+		if err == nil {
+			err = fn(replies[0].GetItems())
 		}
+		if err != nil || replies[0].GetNumber() == 0 {
+			return err
+		}
+		op = copyOp(op)
+		op.Number = replies[0].GetNumber()
+	}
+}
+
+// keys scans in steps, so that it holds up nothing else.
+func keys(c *conn, a [][]byte) (*task, error) {
+	switch {
+	case len(a[1]) > keyspace.PatternBytesMax:
+		return nil, errPatternSize
+	case c.atomic:
+		return ask(&wire.KeyOp{Kind: opScan, Args: a[1:2]}, values)
+	}
+	return &task{run: func(c *conn, w *writer) error {
+		before, count := len(w.b), 0
+		err := c.scanAll(&wire.KeyOp{Kind: opScan, Args: a[1:2], Flags: math.MaxInt32}, func(keys []*wire.KeyReply) error {
+			for _, k := range keys {
+				w.bulk(k.GetValue())
+			}
+			count += len(keys)
+			return nil
+		})
 		var head writer
 		head.array(count)
 		w.b = slices.Insert(w.b, before, head.b...)
-		return nil
+		return err
 	}}, nil
 }

@@ -3,215 +3,77 @@ package redis
 import (
 	"bufio"
 	"bytes"
-	"crypto/sha1" //nolint:gosec // it names scripts, as Redis has it
-	"encoding/hex"
-	"fmt"
+	"errors"
 	"math"
 	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
-	"time"
 
 	"github.com/baton-cluster/baton/internal/keyspace"
 	"github.com/baton-cluster/baton/internal/lua"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// scripts are those that clients sent. They are named by the hashes of their texts.
-type scripts struct {
-	mu     sync.Mutex
-	byHash map[string]*script
-	bytes  int
-	lanes  [16]scriptLane
-}
-
-// scriptsBytesMax bounds the remembered texts. When they are more, all are forgotten: clients
-// then get NOSCRIPT, as after a restart of Redis, and send the text again.
-const scriptsBytesMax = 2 << 20
-
-type script struct {
-	*lua.Script
-	deleteIf bool // it is deleteIfScript
-}
-
-func scriptHash(text []byte) string {
-	h := sha1.Sum(text) //nolint:gosec // see the import
-	return hex.EncodeToString(h[:])
-}
-
-func (s *scripts) find(hash string) *script {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.byHash[hash]
-}
-
-// add returns the script with a text, and its hash.
-func (s *scripts) add(text []byte) (*script, string, error) {
-	hash := scriptHash(text)
-	if known := s.find(hash); known != nil {
-		return known, hash, nil
-	}
-	parsed, err := lua.Parse(string(text))
-	if err != nil {
-		return nil, "", refusal("ERR Error compiling script (new function): " + clean([]byte(err.Error())))
-	}
-	added := &script{Script: parsed, deleteIf: normal(string(text)) == normal(deleteIfScript)}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.bytes += len(text); s.bytes > scriptsBytesMax || s.byHash == nil {
-		s.byHash, s.bytes = map[string]*script{}, len(text)
-	}
-	s.byHash[hash] = added
-	return added, hash, nil
-}
-
-// deleteIfScript is how most clients release a lock. It is known by its text, but for blanks
-// and quotes, as the cluster has an operation that does the same in one step.
-const deleteIfScript = `if redis.call("get",KEYS[1]) == ARGV[1] then return redis.call("del",KEYS[1]) else return 0 end`
-
-func normal(script string) string {
-	return strings.ToLower(strings.NewReplacer(" ", "", "\n", "", "\t", "", "\r", "", ";", "", `"`, "", "'", "").Replace(script))
-}
-
-// scriptCommand is SCRIPT LOAD text, SCRIPT EXISTS hash… or SCRIPT FLUSH.
-func scriptCommand(c *conn, a [][]byte) (*task, error) {
-	s := &c.s.scripts
-	switch sub := strings.ToLower(string(a[1])); {
-	case sub == "load" && len(a) == 3:
-		_, hash, err := s.add(a[2])
-		if err != nil {
-			return nil, err
-		}
-		return say(func(w *writer) { w.text(hash) })
-	case sub == "exists" && len(a) > 2:
-		return say(func(w *writer) {
-			w.array(len(a) - 2)
-			for _, hash := range a[2:] {
-				known := int64(0)
-				if s.find(strings.ToLower(string(hash))) != nil {
-					known = 1
-				}
-				w.number(known)
-			}
-		})
-	case sub == "flush":
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.byHash, s.bytes = nil, 0
-		return sayOK()
-	}
-	return nil, refusef("ERR unknown subcommand or wrong number of arguments for '%s'. Try SCRIPT HELP.", clean(a[1]))
-}
-
-// eval is EVAL text keys key… argument…, or EVALSHA with the text's hash.
-func eval(c *conn, a [][]byte) (*task, error) {
-	count, err := integer(a[2])
-	switch {
-	case err != nil:
-		return nil, err
-	case count < 0:
-		return nil, refusal("ERR Number of keys can't be negative")
-	case count > int64(len(a)-3):
-		return nil, refusal("ERR Number of keys can't be greater than number of args")
-	}
-	var s *script
-	if strings.HasPrefix(strings.ToLower(string(a[0])), "evalsha") {
-		if s = c.s.scripts.find(strings.ToLower(string(a[1]))); s == nil {
-			return failed(refusal("NOSCRIPT No matching script. Please use EVAL.")), nil // the rest of a transaction runs
-		}
-	} else if s, _, err = c.s.scripts.add(a[1]); err != nil {
-		return nil, err
-	}
-	keys, args := a[3:3+count], a[3+count:]
-	if s.deleteIf && len(keys) == 1 && len(args) > 0 {
-		return ask(&wire.KeyOp{Kind: opDeleteIf, Key: keys[0], Args: args[:1]}, number)
-	}
-	placed := c.db.names(keys)
-	call := &scriptCall{s: c.s, script: s, lane: c.s.scripts.lane(placed), db: c.db, resp3: c.resp3, prefix: c.prefix, keys: keys, placed: placed, args: args}
-	return &task{ops: keyspace.Records(keys), script: call, reply: func(w *writer, _ []*wire.KeyReply) { call.reply(w) }}, nil
-}
-
 // scriptCall is one run of a script, or of a transaction with scripts.
 type scriptCall struct {
-	s           *Server
+	user        *user
 	script      *script
-	transaction func(*keyspace.Draft) // in place of script
-	lane        *scriptLane
+	transaction func(*keyspace.Draft) (work int, err error) // in place of script
 	db          database
 	resp3       bool
-	prefix      string // of the user
 	keys, args  [][]byte
 	placed      [][]byte // keys, as the cluster has them
-	draft       *keyspace.Draft
-	from, to    int // of the draft's writes
-	taken       int // see take
-	reply       func(*writer)
-	keep        func(bytes int) bool // if set, counts the reply and reports whether there is room
-	kept        int                  // what keep has counted
-	done        func(*wire.KeyAnswer, error)
-	until       time.Time // its client waits no longer
+	reply       []byte   // of the last attempt
+
+	// Of the attempt that is running:
+	draft *keyspace.Draft
+	work  int // of the commands that the script has called, without their operations
 }
 
-func (s *scriptCall) fail(text string) { s.reply = func(w *writer) { w.err(clean([]byte(text))) } }
+// write is the reply of the call's task.
+func (s *scriptCall) write(w *writer, _ []*wire.KeyReply) { w.b = append(w.b, s.reply...) }
 
-// answer sets the reply to b, if there is room for it.
-func (s *scriptCall) answer(b []byte) {
-	more := len(b) - s.kept // than at the attempt before
-	if s.kept = len(b); s.keep != nil && !s.keep(more) {
-		s.fail(errResultSize)
-		return
+// replyBytes returns the size of the reply; s may be nil.
+func (s *scriptCall) replyBytes() int {
+	if s == nil {
+		return 0
 	}
-	s.reply = func(w *writer) { w.b = append(w.b, b...) }
+	return len(s.reply)
 }
 
-const errResultSize = "ERR the script's result is too large"
+// workScript is the work of preparing a run, and workStep that of a step of the interpreter.
+const workScript, workStep = 20_000, 50
 
-// refused makes the cluster's refusal of an operation the reply. It reports whether there is
-// one.
-func (s *scriptCall) refused(replies []*wire.KeyReply) bool {
-	for _, r := range replies {
-		if r.GetCode() != wire.Code_OK {
-			s.reply = func(w *writer) { w.result(r, value) }
-			return true
-		}
-	}
-	return false
-}
-
-// try runs the script on a draft and sets the reply. As in Redis, a script that fails keeps
-// what it did until then.
-func (s *scriptCall) try(d *keyspace.Draft) {
+// try runs the script on a draft, sets the reply and returns the work. As in Redis, a script that
+// fails keeps what it did until then.
+func (s *scriptCall) try(d *keyspace.Draft) (work int) {
+	w := &writer{resp3: s.resp3}
 	defer func() {
-		s.draft = nil // the reply may have to wait for its client
 		if p := recover(); p != nil {
-			s.s.cfg.Log.Error("a script panicked", "panic", p, "stack", string(debug.Stack()))
-			s.fail("ERR the script failed in an unexpected way")
+			s.user.s.cfg.Log.Error("a script panicked", "panic", p, "stack", string(debug.Stack()))
+			w.b = []byte("-ERR the script failed in an unexpected way\r\n")
 		}
+		s.draft, s.reply = nil, w.b // the reply may have to wait for its client
 	}()
-	s.draft, s.from, s.taken = d, d.Len(), 0
-	if s.transaction != nil {
-		s.transaction(d)
-		s.to = d.Len()
-		return
+	s.draft, s.work = d, 0
+	v, used, err := s.script.Run(s.globals())
+	if err == nil {
+		err = w.lua(v, 0)
 	}
-	v, err := s.script.Run(s.globals())
-	s.to = d.Len()
-	switch w := (&writer{resp3: s.resp3}); {
-	case err != nil:
+	if err != nil {
 		text := err.Error()
-		if _, raised := err.(*lua.Error).Value.(*lua.Table); !raised { // else it has a code already
-			text = "ERR " + text
+		if raised := (*lua.Error)(nil); !errors.As(err, &raised) || !raised.IsReply() {
+			text = "ERR " + strings.TrimPrefix(text, "ERR ")
 		}
+		w.b = nil
 		w.err(clean([]byte(text)))
-		s.answer(w.b)
-	case !w.lua(v, 0):
-		s.fail(errResultSize)
-	default:
-		s.answer(w.b)
 	}
+	return workScript + used.Steps*workStep + used.Bytes + s.work + len(s.args)*workArgument + len(w.b)*workResultByte
 }
+
+// workResultByte is the work of a byte of a script's result, which may be a quarter of a value.
+const workResultByte = 8
 
 func (s *scriptCall) globals() map[string]lua.Value {
 	list := func(args [][]byte) *lua.Table {
@@ -221,40 +83,54 @@ func (s *scriptCall) globals() map[string]lua.Value {
 		}
 		return lua.List(values...)
 	}
-	one := func(f func(string) lua.Value) *lua.Func {
+	one := func(name string, f func(string) lua.Value) *lua.Func {
 		return &lua.Func{Call: func(args []lua.Value) []lua.Value {
-			text := ""
-			if len(args) > 0 {
-				switch v := args[0].(type) { // Redis takes others for empty
-				case string:
-					text = v
-				case float64:
-					text = lua.FormatNumber(v)
-				}
+			text, ok := lua.At(args, 0).(string)
+			if !ok || len(args) != 1 {
+				lua.Abort("redis.%s takes one string", name)
 			}
+			s.spend(2 * len(text))
 			return []lua.Value{f(text)}
 		}}
 	}
-	redis := &lua.Table{}
-	for name, v := range map[string]lua.Value{
+	redis := lua.Library("redis", map[string]lua.Value{
 		"call": &lua.Func{Call: func(args []lua.Value) []lua.Value {
 			v := s.call(args)
 			if t, ok := v.(*lua.Table); ok && t.Get("err") != nil {
-				panic(&lua.Error{Value: t})
+				lua.Raise(t)
 			}
 			return []lua.Value{v}
 		}},
 		"pcall":              &lua.Func{Call: func(args []lua.Value) []lua.Value { return []lua.Value{s.call(args)} }},
-		"status_reply":       one(func(text string) lua.Value { return named("ok", text) }),
-		"error_reply":        one(func(text string) lua.Value { return named("err", text) }),
-		"sha1hex":            one(func(text string) lua.Value { return scriptHash([]byte(text)) }),
-		"log":                one(func(string) lua.Value { return nil }),
-		"replicate_commands": one(func(string) lua.Value { return true }),
+		"status_reply":       one("status_reply", func(text string) lua.Value { return named("ok", text) }),
+		"error_reply":        one("error_reply", errorReply),
+		"sha1hex":            &lua.Func{Call: s.sha1hex},
+		"log":                &lua.Func{Call: func([]lua.Value) []lua.Value { return nil }},
+		"replicate_commands": &lua.Func{Call: func([]lua.Value) []lua.Value { return []lua.Value{true} }},
 		"LOG_DEBUG":          0.0, "LOG_VERBOSE": 1.0, "LOG_NOTICE": 2.0, "LOG_WARNING": 3.0,
-	} {
-		redis.Set(name, v)
-	}
+	})
 	return map[string]lua.Value{"redis": redis, "KEYS": list(s.keys), "ARGV": list(s.args)}
+}
+
+func (s *scriptCall) sha1hex(args []lua.Value) []lua.Value {
+	if len(args) != 1 {
+		lua.Abort("redis.sha1hex takes one argument")
+	}
+	text, _ := lua.ToString(args[0]) // Redis takes other values for empty
+	s.spend(2 * len(text))
+	return []lua.Value{scriptHash([]byte(text))}
+}
+
+// errorReply is redis.error_reply. A text of one word has no code, and gets ERR.
+func errorReply(text string) lua.Value {
+	if strings.Contains(text, "\x00") {
+		lua.Abort("redis.error_reply takes no zero bytes")
+	}
+	code, rest, ok := strings.Cut(strings.TrimPrefix(text, "-"), " ")
+	if !ok {
+		code, rest = "ERR", code
+	}
+	return named("err", code+" "+strings.Trim(rest, "\r\n"))
 }
 
 func named(field, text string) *lua.Table {
@@ -263,80 +139,100 @@ func named(field, text string) *lua.Table {
 	return t
 }
 
-// scriptBytesMax bounds what the commands that a script calls read, return and are given.
-const scriptBytesMax = 32 << 20
-
-func (s *scriptCall) take(n int) {
-	if s.taken += n; s.taken > scriptBytesMax {
-		lua.Raise("the commands of the script read or write too much")
+// spend counts work of the commands that the script calls.
+func (s *scriptCall) spend(work int) {
+	if s.work += work; s.work > keyspace.WorkMax {
+		lua.Abort("the commands of the script read or write too much")
 	}
 }
 
 // keylessInScripts are the commands without a key that a script may call.
 var keylessInScripts = []string{"ping", "echo", "time", "publish", "spublish"}
 
-// call runs a command that a script calls. An error is a table with the field err.
+// call runs a command that a script calls. An error is a table with the field err. An error that
+// Redis would not have ends the script.
 func (s *scriptCall) call(values []lua.Value) lua.Value {
-	args := make([][]byte, len(values))
-	for i, v := range values {
-		switch v := v.(type) {
-		case string:
-			s.take(len(v))
-			args[i] = []byte(v)
-		case float64:
-			if n := int64(v); float64(n) == v && n != math.MaxInt64 {
-				args[i] = strconv.AppendInt(nil, n, 10)
-				break
-			}
-			args[i] = strconv.AppendFloat(nil, v, 'g', -1, 64)
-		default:
-			return named("err", "ERR Lua redis lib command arguments must be strings or integers")
-		}
-	}
-	if len(args) == 0 {
-		return named("err", "ERR Please specify at least one argument for this redis.call() call")
-	}
-	var t *task
-	if name := strings.ToLower(string(args[0])); commands[name] == nil || commands[name].keys != none || slices.Contains(keylessInScripts, name) {
-		t = s.s.task(&conn{s: s.s, authenticated: true}, args)
-	}
-	if t == nil || t.run != nil { // it concerns the connection, all keys or too many
-		return named("err", "ERR This Redis command is not allowed from script")
+	s.spend(4*workCommand + len(s.placed)*10)
+	t, err := s.parse(values)
+	if errors.As(err, new(refusal)) {
+		return named("err", err.Error())
 	}
 	var replies []*wire.KeyReply
-	for _, op := range s.db.place(t.ops) {
-		if err := s.permit(op); err != nil {
-			return named("err", err.Error())
+	if err == nil {
+		replies = s.draft.Do(s.user.s.timed(t.ops))
+	}
+	for _, r := range replies {
+		if r.GetCode() != wire.Code_OK && r.GetCode() != wire.Code_BAD_REQUEST {
+			err = errorOf(r)
 		}
-		for _, key := range keysOf(op) {
-			s.take(s.draft.Size(key))
-		}
-		r := s.draft.Do(op)
-		replies = append(replies, r)
-		if op.GetKind() == wire.KeyOpKind_KEY_OP_KIND_EXPECT && r.GetNone() {
-			break
-		}
+	}
+	if err != nil {
+		lua.Abort("%s", err)
 	}
 	w := &writer{}
 	t.reply(w, replies)
 	r, err := (&link{r: bufio.NewReaderSize(bytes.NewReader(w.b), 1<<10)}).read(0)
 	if err != nil {
-		return named("err", "ERR "+err.Error())
+		lua.Abort("%s", err)
 	}
 	return s.value(&r)
 }
 
-// permit returns why the script may not run an operation.
-func (s *scriptCall) permit(op *wire.KeyOp) error {
-	if op.GetKind() == opPublish {
-		if !bytes.HasPrefix(keysOf(op)[0], []byte(s.prefix)) {
-			return errNoChannel
+// parse makes the task of a command that a script calls.
+func (s *scriptCall) parse(values []lua.Value) (*task, error) {
+	args := make([][]byte, len(values))
+	for i, v := range values {
+		switch v := v.(type) {
+		case string:
+			args[i] = []byte(v)
+		case float64:
+			args[i] = []byte(formatArgument(v))
+		default:
+			return nil, refusal("ERR Lua redis lib command arguments must be strings or integers")
 		}
-		return nil
+		s.spend(workArgument + 2*len(args[i]))
 	}
-	for _, key := range keysOf(op) {
-		if !slices.ContainsFunc(s.placed, func(k []byte) bool { return bytes.Equal(k, key) }) {
-			return refusal("ERR Script attempted to access a key that is not in KEYS")
+	if len(args) == 0 {
+		return nil, refusal("ERR Please specify at least one argument for this redis lib call")
+	}
+	switch cmd := lookup(args[0]); {
+	case cmd == nil:
+		return nil, unsupported(unknown(args).Error())
+	case !cmd.accepts(len(args)):
+		return nil, refusal("ERR Wrong number of args calling Redis command from script")
+	case cmd.name == "watch" || cmd.keys == none && !slices.Contains(keylessInScripts, cmd.name):
+		return nil, unsupported("ERR This Redis command is not allowed from script")
+	default:
+		t, err := (&conn{s: s.user.s, user: s.user, atomic: true, settings: settings{db: s.db}}).parse(cmd, args)
+		if err != nil {
+			return nil, err
+		}
+		return t, s.permit(t)
+	}
+}
+
+// formatArgument returns a number as Redis passes it to a command.
+func formatArgument(n float64) string {
+	if n != n {
+		lua.Abort("the argument of a command is not a number (NaN)")
+	}
+	return formatScore(n)
+}
+
+// permit returns why the script may not run a task.
+func (s *scriptCall) permit(t *task) error {
+	for _, op := range t.ops {
+		if publishes(op) {
+			if t.err != nil {
+				return errNoChannel
+			}
+			continue
+		}
+		s.spend(len(s.placed) * 10)
+		for _, key := range keysOf(op) {
+			if t.err != nil || !slices.ContainsFunc(s.placed, func(k []byte) bool { return bytes.Equal(k, key) }) {
+				return unsupported("ERR Script attempted to access a key that is not in KEYS")
+			}
 		}
 	}
 	return nil
@@ -344,7 +240,7 @@ func (s *scriptCall) permit(op *wire.KeyOp) error {
 
 // value returns a reply as scripts see it.
 func (s *scriptCall) value(r *reply) lua.Value {
-	s.take(len(r.text))
+	s.spend(200 + len(r.text))
 	switch {
 	case r.null:
 		return false
@@ -356,7 +252,6 @@ func (s *scriptCall) value(r *reply) lua.Value {
 		n, _ := strconv.ParseFloat(string(r.text), 64)
 		return n
 	case r.kind == '*':
-		s.take(64 * len(r.items))
 		values := make([]lua.Value, len(r.items))
 		for i := range r.items {
 			values[i] = s.value(&r.items[i])
@@ -368,12 +263,14 @@ func (s *scriptCall) value(r *reply) lua.Value {
 
 const (
 	// scriptReplyMax bounds what a script returns, scriptDepthMax how deeply it is nested.
-	scriptReplyMax = 8 << 20
+	scriptReplyMax = 4 << 20
 	scriptDepthMax = 8
 )
 
-// lua writes the result of a script. It reports false if that is too large.
-func (w *writer) lua(v lua.Value, depth int) bool {
+var errResultSize = unsupported("ERR the script's result is too large")
+
+// lua writes the result of a script.
+func (w *writer) lua(v lua.Value, depth int) error {
 	switch v := v.(type) {
 	case string:
 		w.text(v)
@@ -384,23 +281,8 @@ func (w *writer) lua(v lua.Value, depth int) bool {
 		}
 		w.number(n)
 	case *lua.Table:
-		if text := v.Get("err"); text != nil {
-			w.err(clean([]byte(fmt.Sprint(text))))
-			break
-		}
-		if text := v.Get("ok"); text != nil {
-			w.simple(clean([]byte(fmt.Sprint(text))))
-			break
-		}
-		count := 0
-		for v.Get(float64(count+1)) != nil {
-			count++
-		}
-		w.array(count)
-		for i := range count {
-			if depth == scriptDepthMax || !w.lua(v.Get(float64(i+1)), depth+1) {
-				return false
-			}
+		if err := w.luaTable(v, depth); err != nil {
+			return err
 		}
 	default:
 		if v == true {
@@ -409,5 +291,40 @@ func (w *writer) lua(v lua.Value, depth int) bool {
 		}
 		w.null()
 	}
-	return len(w.b) <= scriptReplyMax
+	if len(w.b) > scriptReplyMax {
+		return errResultSize
+	}
+	return nil
+}
+
+func (w *writer) luaTable(t *lua.Table, depth int) error {
+	for _, line := range []struct {
+		field string
+		kind  byte
+	}{{"err", '-'}, {"ok", '+'}} {
+		if text, ok := t.Get(line.field).(string); ok {
+			text, _, _ = strings.Cut(text, "\x00")
+			w.line(line.kind, clean([]byte(text)))
+			return nil
+		}
+	}
+	for _, field := range []string{"double", "big_number", "verbatim_string", "map", "set"} {
+		if t.Get(field) != nil {
+			return unsupported("ERR a result with the field " + field + " is not supported")
+		}
+	}
+	count := 0
+	for t.Get(float64(count+1)) != nil {
+		count++
+	}
+	w.array(count)
+	for i := range count {
+		if depth == scriptDepthMax {
+			return errResultSize
+		}
+		if err := w.lua(t.Get(float64(i+1)), depth+1); err != nil {
+			return err
+		}
+	}
+	return nil
 }

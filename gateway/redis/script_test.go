@@ -3,6 +3,7 @@ package redis
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -25,6 +26,40 @@ func (c *peer) do(args ...string) string {
 		c.Error(err)
 	}
 	return c.read()
+}
+
+// user returns the user with a prefix, who has a connection from then on.
+func (s *Server) user(prefix string) *user {
+	c := &conn{}
+	s.admit(c, prefix)
+	return c.user
+}
+
+// newJob returns the job of a connection that has sent EVAL with these arguments.
+func newJob(t *testing.T, s *Server, args ...string) *scriptJob {
+	t.Helper()
+	command := [][]byte{[]byte("EVAL")}
+	for _, a := range args {
+		command = append(command, []byte(a))
+	}
+	task, err := eval(&conn{s: s, user: s.user("")}, command)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &scriptJob{[]*scriptCall{task.script}, request{deadline: time.Now().Add(time.Minute)}, make(chan outcome, 1)}
+}
+
+// runTogether runs jobs as a lane does, and returns their replies.
+func runTogether(jobs []*scriptJob) (replies []string) {
+	new(scriptLane).finish(jobs)
+	for _, j := range jobs {
+		if err := (<-j.result).err; err != nil {
+			replies = append(replies, "-"+err.Error())
+		} else {
+			replies = append(replies, strings.TrimSpace(string(j.calls[0].reply)))
+		}
+	}
+	return replies
 }
 
 // limitScript counts requests in a window, as rate limiters do.
@@ -108,8 +143,19 @@ func TestScripts(t *testing.T) {
 		// As a bucket of tokens: the first value becomes shorter, then another one longer.
 		{[]string{"HSET", "bucket", "tokens", "10", "at", "9"}, ":2"},
 		{[]string{"EVAL", `redis.call('HSET', KEYS[1], 'tokens', 9) return redis.call('HSET', KEYS[1], 'at', 10)`, "1", "bucket"}, ":0"},
+		// Redis has these results, or the script fails.
+		{[]string{"EVAL", `local ok, e = pcall(redis.call, 'incr', KEYS[1]) return e`, "1", "a"}, "ERR value is not an integer or out of range"},
+		{[]string{"EVAL", `return redis.call('ECHO', 1766712345.678901)`, "0"}, "1766712345.678901"},
+		{[]string{"EVAL", `return redis.error_reply('no')`, "0"}, "-ERR no"},
+		{[]string{"EVAL", `return {ok = 1, err = 2, 3}`, "0"}, "*[:3]"},
+		{[]string{"EVAL", `return {map = {a = 1}}`, "0"}, "-ERR a result with the field map is not supported"},
+		{[]string{"EVAL", `return redis.setresp == nil`, "0"}, "-ERR line 1: redis.setresp is not supported"},
+		{[]string{"EVAL", `redis.pcall('GET', 'a') return 1`, "0"}, "-ERR Script attempted to access a key that is not in KEYS"},
+		{[]string{"EVAL", `redis.pcall('INCRBYFLOAT', KEYS[1], 1) return 1`, "1", "f"}, "-ERR unknown command 'INCRBYFLOAT', with args beginning with: 'f' '1'"},
+		{[]string{"EVAL", `if redis.call('get','KEYS[1]') == 'ARGV[1]' then return redis.call('del',KEYS[1]) else return 0 end`, "1", "a", "v"},
+			"-ERR Script attempted to access a key that is not in KEYS"},
 		// A script that fails keeps what it did until then.
-		{[]string{"EVAL", `redis.call('SET', KEYS[1], 'changed') error('no')`, "1", "a"}, "-ERR no"},
+		{[]string{"EVAL", `redis.call('SET', KEYS[1], 'changed') error('no')`, "1", "a"}, "-ERR user_script:1: no"},
 		{[]string{"GET", "a"}, "changed"},
 		{[]string{"EVAL", `return redis.call('GET', 'a')`, "0"}, "-ERR Script attempted to access a key that is not in KEYS"},
 		{[]string{"EVAL", `return redis.call('KEYS', '*')`, "0"}, "-ERR This Redis command is not allowed from script"},
@@ -141,9 +187,9 @@ func TestScriptsReadAndWriteSoMuch(t *testing.T) {
 	large := strings.Repeat("v", 1<<19)
 	c.do("SET", "s", large)
 	c.do("HSET", "h", "large", large, "7", "v")
-	for _, command := range []string{`'GET', KEYS[1]`, `'SET', KEYS[1], ARGV[1]`, `'HGET', KEYS[2], '7'`} {
+	for _, command := range []string{`'GET', KEYS[1]`, `'SET', KEYS[1], ARGV[1]`, `'HSET', KEYS[2], '7', 1`} {
 		script := `for i = 1, 200 do pcall(redis.call, ` + command + `) end return redis.call(` + command + `)`
-		if got := c.do("EVAL", script, "2", "s", "h", large); got != "-ERR the commands of the script read or write too much" {
+		if got := c.do("EVAL", script, "2", "s", "h", large); got != "-"+string(errOverworked) && got != "-"+string(errCommandSize) {
 			t.Errorf("%s: %.100s", command, got)
 		}
 	}
@@ -226,7 +272,7 @@ func TestScriptsForOneKeyShareWrites(t *testing.T) {
 	const attempts = 30
 	clients := make([]*peer, attempts)
 	m.hold(true)
-	lane := s.scripts.lane([][]byte{[]byte("ip")})
+	lane := s.user("").scripts.lane([][]byte{[]byte("ip")})
 	for i := range clients {
 		clients[i] = dial(t, addr)
 		clients[i].send("EVAL return{redis.call('INCR',KEYS[1])} 1 ip")
@@ -264,23 +310,15 @@ func TestLargeScripts(t *testing.T) {
 	c := dial(t, addr)
 	large := strings.Repeat("v", wire.ValueBytesMax)
 	for _, source := range []string{`return #redis.call('GET', KEYS[1])`, `redis.call('SET', KEYS[1], ARGV[1]) return #ARGV[1]`} {
-		var calls []*scriptCall
+		var jobs []*scriptJob
 		for i := range 12 {
 			key := fmt.Sprint("k", i)
 			c.do("SET", key, large)
-			task, err := eval(&conn{s: s}, [][]byte{[]byte("EVAL"), []byte(source), []byte("1"), []byte(key), []byte(large + "w")[1:]})
-			if err != nil {
-				t.Fatal(err)
-			}
-			calls = append(calls, task.script)
+			jobs = append(jobs, newJob(t, s, source, "1", key, (large + "w")[1:]))
 		}
-		if err := runScripts(calls); err != nil {
-			t.Fatal(err)
-		}
-		for _, call := range calls {
-			w := &writer{}
-			if call.reply(w); string(w.b) != fmt.Sprintf(":%d\r\n", len(large)) {
-				t.Errorf("%s answers %.100q", source, w.b)
+		for _, got := range runTogether(jobs) {
+			if got != fmt.Sprint(":", len(large)) {
+				t.Errorf("%s answers %.100q", source, got)
 			}
 		}
 	}
@@ -298,34 +336,24 @@ func TestScriptsWithoutRoom(t *testing.T) {
 	c.talk("SET old v => +OK\nSET n 1 => +OK")
 	m.budget = int64(m.table.Used()) + 500
 	large := strings.Repeat("v", 1000)
-	var calls []*scriptCall
+	var jobs []*scriptJob
 	for _, source := range []string{
 		`return redis.call('INCR', KEYS[3])`,
 		`redis.call('SET', KEYS[2], ARGV[1]) redis.call('SET', KEYS[3], 7) redis.call('DEL', KEYS[1]) return 'replaced'`,
 		`return redis.call('GET', KEYS[2])`,
 		`return redis.call('INCR', KEYS[3])`,
 	} {
-		task, err := eval(&conn{s: s}, [][]byte{[]byte("EVAL"), []byte(source), []byte("3"), []byte("old"), []byte("new"), []byte("n"), []byte(large)})
-		if err != nil {
-			t.Fatal(err)
-		}
-		calls = append(calls, task.script)
+		jobs = append(jobs, newJob(t, s, source, "3", "old", "new", "n", large))
 	}
-	if err := runScripts(calls); err != nil {
-		t.Fatal(err)
-	}
-	for i, want := range []string{":2\r\n", "-" + errMemory + "\r\n", "$-1\r\n", ":3\r\n"} {
-		w := &writer{}
-		if calls[i].reply(w); string(w.b) != want {
-			t.Errorf("script %d answers %.100q, want %q", i, w.b, want)
-		}
+	if got, want := runTogether(jobs), []string{":2", "-" + string(errMemory), "$-1", ":3"}; !slices.Equal(got, want) {
+		t.Errorf("the scripts answer %.100q, want %q", got, want)
 	}
 	c.talk("GET old => v\nGET n => 3")
 
 	c.do("MULTI")
 	c.do("SET", "new", large)
 	c.do("DEL", "old")
-	if got, want := c.do("EXEC"), "-EXECABORT Transaction discarded because of: "+errMemory; got != want {
+	if got, want := c.do("EXEC"), "-EXECABORT Transaction discarded because of: "+string(errMemory); got != want {
 		t.Errorf("EXEC answers %s, want %s", got, want)
 	}
 	c.talk("GET old => v")
@@ -337,8 +365,8 @@ type distant struct {
 	way time.Duration
 }
 
-func (d distant) Read([]*wire.KeyOp) *wire.KeyAnswer { return nil }
-func (d distant) Get([]byte) (string, bool)          { return "", false }
+func (d distant) Read(*wire.KeyQuery) *wire.KeyAnswer { return nil }
+func (d distant) Get([]byte) (string, bool)           { return "", false }
 
 func (d distant) Query(q *wire.KeyQuery, done func(*wire.KeyAnswer, error)) {
 	time.AfterFunc(d.way, func() {
@@ -365,14 +393,8 @@ func TestScriptsOfAllNodesHaveATurn(t *testing.T) {
 			for range 4 {
 				all.Go(func() {
 					for time.Now().Before(end) {
-						task, err := eval(&conn{s: s}, [][]byte{[]byte("EVAL"), []byte("return redis.call('INCR', KEYS[1])"), []byte("1"), []byte("hot")})
-						if err != nil {
-							t.Error(err)
-							return
-						}
-						done := make(chan error)
-						task.script.start(func(_ *wire.KeyAnswer, err error) { done <- err })
-						if err := <-done; err != nil {
+						job := newJob(t, s, "return redis.call('INCR', KEYS[1])", "1", "hot")
+						if err := (<-s.user("").startScripts(job.calls, job.others)).err; err != nil {
 							t.Error(err)
 							return
 						}

@@ -4,6 +4,7 @@
 package redis
 
 import (
+	"context"
 	"crypto/rand"
 	"errors"
 	"log/slog"
@@ -12,6 +13,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"golang.org/x/time/rate"
 )
 
 // Config of a Server. Backend is required.
@@ -19,25 +22,30 @@ type Config struct {
 	Backend Backend
 	// Password is that of the user "default", which is also the user of clients that give no
 	// name. Login decides about other users: it returns the prefix that their keys must have.
-	// Without either, clients need no password.
+	// Without either, clients need no password. Login is asked again each second about the
+	// credentials of open connections, and its refusal closes them, unless it is a timeout.
 	Password string
 	Login    func(user, password string) (prefix string, err error)
 	// ClientsMax bounds the connections; default 10,000. One user with a prefix has three
 	// quarters of them at most.
 	ClientsMax int
 	// HeldBytesMax bounds the memory that all connections hold for commands, replies and
-	// subscriptions, beyond 64 KiB each; default 256 MiB. Past it the one with the most is closed.
+	// subscriptions, beyond 64 KiB each; default 256 MiB. Past it the user with the most loses
+	// its largest connection.
 	HeldBytesMax int64
 	// Patience is how long a command waits for the cluster before its client gets an error;
 	// default one minute. An error makes Django log its user out, and other applications fail
 	// the request. So it comes when web servers and proxies have given the request up.
 	Patience time.Duration
+	// Contended reports whether others than the user with a prefix write to the cluster. Then that
+	// user is held to a share of the node's time; nil: never.
+	Contended func(prefix string) bool
 	// Applied returns the index of the last entry of the log that the state has. Subscribers returns
-	// how many clients of all nodes have subscribed to each channel, and Channels which channels that
-	// match a pattern have some. An Agent needs none of these.
+	// how many clients of all nodes have subscribed to each channel, and Channels which channels
+	// with a prefix have some. An Agent needs none of these.
 	Applied     func() uint64
 	Subscribers func(channels []string) []int
-	Channels    func(pattern string) []string
+	Channels    func(prefix string) []string
 	// Now returns the time that points in time are compared with, as in EXPIREAT; default
 	// time.Now.
 	Now func() time.Time
@@ -55,22 +63,29 @@ type Server struct {
 	ids    atomic.Int64
 	// refused counts the clients that were too many.
 	refused atomic.Uint64
+	// taken counts commands, overworked those that needed too much work, and paced the nanoseconds
+	// that requests were delayed.
+	taken, overworked, paced atomic.Int64
+	warnedHTTP               rate.Sometimes
+	started                  time.Time
+	ctx                      context.Context // ends at Close
+	stop                     context.CancelFunc
 	// draining is set while clients are to go elsewhere.
 	draining atomic.Pointer[drain]
 	// closeBy is set while connections are closed at quiet moments: to when that ends.
 	closeBy atomic.Pointer[time.Time]
-	scripts scripts
 	// runID is a new one at each start. StackExchange.Redis sends its scripts again when it changes.
 	runID string
-	// feed and audience serve subscribers. agent is the backend, if that is one.
-	feed     feed
-	audience audience
-	agent    *Agent
+	// feed and audiences serve subscribers. agent is the backend, if that is one.
+	feed      feed
+	audiences audiences
+	agent     *Agent
 
 	mu        sync.Mutex
 	listeners map[net.Listener]bool
 	conns     map[*conn]bool
-	users     map[string]int // how many of them each user with a prefix has
+	users     map[string]*user // by prefix
+	idle      []*user          // those without a connection, the longest idle first
 	closed    bool
 	wg        sync.WaitGroup
 }
@@ -102,12 +117,16 @@ func New(cfg Config) *Server {
 	if cfg.Applied == nil {
 		cfg.Applied = func() uint64 { return 0 }
 	}
-	s := &Server{cfg: cfg, runID: rand.Text(), listeners: map[net.Listener]bool{}, conns: map[*conn]bool{}, users: map[string]int{}}
+	s := &Server{cfg: cfg, runID: rand.Text(), listeners: map[net.Listener]bool{}, conns: map[*conn]bool{}, users: map[string]*user{}}
+	s.started, s.warnedHTTP.Interval = time.Now(), time.Minute
+	s.ctx, s.stop = context.WithCancel(context.Background())
 	s.writer.backend = cfg.Backend
 	if s.agent, _ = cfg.Backend.(*Agent); cfg.Subscribers == nil {
 		s.cfg.Subscribers, s.cfg.Channels = s.Subscribers, s.Channels
 	}
-	_, _, _ = s.scripts.add([]byte(deleteIfScript)) // phpredis asks for it by its hash first
+	if cfg.Login != nil {
+		s.wg.Go(s.watchLogins)
+	}
 	return s
 }
 
@@ -138,10 +157,7 @@ func (s *Server) Serve(l net.Listener) error {
 
 // join serves a connection on a goroutine of its own.
 func (s *Server) join(nc net.Conn) {
-	c := &conn{
-		s: s, id: s.ids.Add(1), Conn: nc, wake: make(chan struct{}, 1), since: time.Now(),
-		authenticated: s.cfg.open(), wave: wave{longMax: waveLongMin},
-	}
+	c := &conn{s: s, id: s.ids.Add(1), Conn: nc, since: time.Now(), batchMax: pendingMax}
 	s.mu.Lock()
 	full := len(s.conns) >= s.cfg.ClientsMax
 	if s.closed || full {
@@ -157,6 +173,9 @@ func (s *Server) join(nc net.Conn) {
 	s.conns[c] = true
 	s.wg.Add(1)
 	s.mu.Unlock()
+	if s.cfg.open() {
+		s.admit(c, "")
+	}
 	go c.serve()
 }
 
@@ -166,32 +185,15 @@ func (s *Server) leave(c *conn) {
 	s.mu.Lock()
 	c.count(evictedMark) // answers may still come
 	delete(s.conns, c)
-	s.move(c.prefix, "")
+	s.release(c.user)
 	s.mu.Unlock()
 	s.wg.Done()
 }
 
-// admit counts a connection as one of the user with a prefix. It reports false if that user has
-// too many: an application that leaks connections must leave some to the others.
-func (s *Server) admit(c *conn, prefix string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if prefix != c.prefix && prefix != "" && s.users[prefix] >= s.cfg.ClientsMax*3/4 {
-		s.refused.Add(1)
-		return false
-	}
-	s.move(c.prefix, prefix)
-	return true
-}
-
-// move counts a connection for another user than before. s.mu is held.
-func (s *Server) move(from, to string) {
-	if s.users[from]--; s.users[from] <= 0 {
-		delete(s.users, from)
-	}
-	if to != "" {
-		s.users[to]++
-	}
+func (s *Server) warnHTTP(c *conn) {
+	s.warnedHTTP.Do(func() {
+		s.cfg.Log.Warn("a client sent HTTP to the Redis port and was disconnected: a web page may be attacking the port", "client", c.RemoteAddr())
+	})
 }
 
 // Clients returns how many connections there are.
@@ -203,6 +205,13 @@ func (s *Server) Clients() int {
 
 // Refused returns how many clients were turned away because there were too many.
 func (s *Server) Refused() uint64 { return s.refused.Load() }
+
+// Overworked returns how many commands were refused because they needed too much work.
+func (s *Server) Overworked() uint64 { return uint64(s.overworked.Load()) }
+
+// Paced returns for how long requests were delayed in all, because their users were ahead of their
+// shares.
+func (s *Server) Paced() time.Duration { return time.Duration(s.paced.Load()) }
 
 func (s *Server) all() []*conn {
 	s.mu.Lock()
@@ -297,6 +306,7 @@ func (s *Server) Close() {
 	s.mu.Lock()
 	s.closed = true
 	s.mu.Unlock()
+	s.stop()
 	s.stopAccepting()
 	for _, c := range s.all() {
 		_ = c.Close()

@@ -23,8 +23,6 @@ func allMembers(w *writer, r *wire.KeyReply) {
 	}
 }
 
-func countMembers(w *writer, r *wire.KeyReply) { w.number(int64(len(r.GetItems()))) }
-
 func isMember(w *writer, r *wire.KeyReply) { present(w, r.GetItems()[0]) }
 
 func areMembers(w *writer, r *wire.KeyReply) {
@@ -78,6 +76,9 @@ func spop(_ *conn, a [][]byte) (*task, error) {
 }
 
 func srandmember(_ *conn, a [][]byte) (*task, error) {
+	if n, _ := integer(a[len(a)-1]); len(a) == 3 && n < 0 {
+		return nil, unsupported("ERR a negative count is not supported")
+	}
 	count, one, err := someMembers(a)
 	if err != nil {
 		return nil, err
@@ -100,41 +101,41 @@ func srandmember(_ *conn, a [][]byte) (*task, error) {
 // answer: a field of a hash takes two.
 func scanMembers(list wire.KeyOpKind, items int, reply func(*writer, *wire.KeyReply)) func(*conn, [][]byte) (*task, error) {
 	return func(_ *conn, a [][]byte) (*task, error) {
-		op, kind, err := scanned(a[2:])
+		op, err := parseScan(a[2:])
 		switch {
 		case err != nil:
 			return nil, err
-		case kind != "":
+		case len(op.GetArgs()) > 1:
 			return nil, errSyntax
 		}
 		return ask(every.Op(list, a[1], 0), func(w *writer, r *wire.KeyReply) {
-			if len(op.GetArgs()) > 0 {
-				if r = matching(string(op.GetArgs()[0]), r, items); r == nil {
-					w.err("ERR the pattern is too long for a set of this size")
-					return
-				}
+			found, ok := matching(string(op.GetArgs()[0]), r.GetItems(), items)
+			if !ok {
+				w.err("ERR the pattern is too long for a value of this size")
+				return
 			}
 			w.array(2)
 			w.text("0")
-			reply(w, r)
+			reply(w, &wire.KeyReply{Items: found})
 		})
 	}
 }
 
-// matchStepsMax bounds a pattern times the bytes of the set.
-const matchStepsMax = 1 << 28
+// matchWorkMin and matchWorkPerByte bound the work of matching members by their size, which their
+// user has paid for.
+const matchWorkMin, matchWorkPerByte = 100_000, 32
 
-// matching returns the members that match a pattern, or nil if it would take too long.
-func matching(pattern string, r *wire.KeyReply, items int) *wire.KeyReply {
-	found, steps := &wire.KeyReply{}, 0
-	for m := range slices.Chunk(r.GetItems(), items) {
+// matching returns the members that match a pattern. Not ok: that would take too long.
+func matching(pattern string, members []*wire.KeyReply, items int) (found []*wire.KeyReply, ok bool) {
+	left := matchWorkMin + 2*repliesBytes(members)
+	for m := range slices.Chunk(members, items) {
 		name := string(m[0].GetValue())
-		if steps += len(pattern) * len(name); steps > matchStepsMax {
-			return nil
+		if left += matchWorkPerByte*len(name) - keyspace.MatchWork(pattern, name); left < 0 {
+			return nil, false
 		}
 		if keyspace.Match(pattern, name) {
-			found.Items = append(found.Items, m...)
+			found = append(found, m...)
 		}
 	}
-	return found
+	return found, true
 }

@@ -14,6 +14,7 @@ import (
 const (
 	opZRange = wire.KeyOpKind_KEY_OP_KIND_ZRANGE
 	opZCut   = wire.KeyOpKind_KEY_OP_KIND_ZCUT
+	opZScore = wire.KeyOpKind_KEY_OP_KIND_ZSCORE
 	opZAdd   = wire.KeyOpKind_KEY_OP_KIND_ZADD
 )
 
@@ -173,6 +174,8 @@ func zrange(byScore, reverse bool) func(*conn, [][]byte) (*task, error) {
 				}
 				limited, limit = r.Last != -1, window(r.First, r.Last)
 				i += 2
+			case option == "bylex" && !named:
+				return nil, unsupported("ERR BYLEX is not supported")
 			case option == "byscore" && !named:
 				byScore = true
 			case option == "rev" && !named:
@@ -204,10 +207,6 @@ func zrange(byScore, reverse bool) func(*conn, [][]byte) (*task, error) {
 	}
 }
 
-func zcard(_ *conn, a [][]byte) (*task, error) {
-	return ask(every.Op(opZRange, a[1], keyspace.RangeCount), number)
-}
-
 // ranged makes a command of an operation that counts the members in a range.
 func ranged(kind wire.KeyOpKind, parse func(from, to []byte) (keyspace.Range, error)) func(*conn, [][]byte) (*task, error) {
 	return func(_ *conn, a [][]byte) (*task, error) {
@@ -219,8 +218,28 @@ func ranged(kind wire.KeyOpKind, parse func(from, to []byte) (keyspace.Range, er
 	}
 }
 
+// zrank is ZRANK key member [WITHSCORE], or ZREVRANK.
 func zrank(flags uint32) func(*conn, [][]byte) (*task, error) {
 	return func(_ *conn, a [][]byte) (*task, error) {
-		return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_ZRANK, Key: a[1], Args: a[2:], Flags: flags}, rank)
+		op := &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_ZRANK, Key: a[1], Args: a[2:3], Flags: flags}
+		switch {
+		case len(a) == 3:
+			return ask(op, rank)
+		case len(a) > 4:
+			return nil, wrongCount(a)
+		case !strings.EqualFold(string(a[3]), "withscore"):
+			return nil, errSyntax
+		}
+		return &task{ops: []*wire.KeyOp{op, {Kind: opZScore, Key: a[1], Args: a[2:3]}}, reply: func(w *writer, r []*wire.KeyReply) {
+			w.result(r[0], func(w *writer, place *wire.KeyReply) {
+				if place.GetNone() {
+					w.nullArray()
+					return
+				}
+				w.array(2)
+				number(w, place)
+				score(w, r[1])
+			})
+		}}, nil
 	}
 }

@@ -23,7 +23,7 @@ GET k => -ERR Can't execute 'get': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING
 PING => *[pong ]
 PING hi => *[pong hi]`)
 	d.talk("HELLO 3 => %[server redis version 7.2.0 proto :3 id :1 mode standalone role master modules *[]]\nSUBSCRIBE news => >[subscribe news :1]\nGET k => null")
-	dial(t, one).talk("PUBLISH news first => :2\nPUBLISH other second => :0\nMULTI => +OK\nPUBLISH news third => +QUEUED\nSUBSCRIBE news => -ERR SUBSCRIBE is not allowed after MULTI\nPUBSUB NUMSUB news => -ERR this command is not allowed after MULTI\nDISCARD => +OK")
+	dial(t, one).talk("PUBLISH news first => :2\nPUBLISH other second => :0\nMULTI => +OK\nPUBLISH news third => +QUEUED\nSUBSCRIBE news => -ERR SUBSCRIBE is not allowed after MULTI\nPUBSUB NUMSUB news => -ERR PUBSUB is not allowed after MULTI\nDISCARD => +OK")
 	dial(t, other).talk("PUBLISH news fourth => :1\nPUBSUB NUMSUB news x => *[news :1 x :0]")
 	for _, text := range []string{"first", "fourth"} {
 		for _, want := range []string{"*[message news " + text + "]", "*[pmessage n?ws news " + text + "]"} {
@@ -59,12 +59,14 @@ SUBSCRIBE a:1 => *[subscribe a:1 :1]
 PSUBSCRIBE a:* => *[psubscribe a:* :2]
 SSUBSCRIBE a:1 => *[ssubscribe a:1 :1]
 SSUBSCRIBE a:2 => *[ssubscribe a:2 :2]`)
-		d.talk(fmt.Sprintf("SSUBSCRIBE b:1 => -%s\nPUBSUB CHANNELS => -%[1]s\nSPUBLISH b:1 x => -%[1]s", errNoChannel))
+		d.talk(fmt.Sprintf("SSUBSCRIBE b:1 => -%s\nPUBSUB CHANNELS * => -%[1]s\nSPUBLISH b:1 x => -%[1]s", errNoChannel))
 		d.talk(`
 SPUBLISH a:1 sharded => :1
 PUBLISH a:1 plain => :2
 PUBSUB SHARDNUMSUB a:1 a:2 a:3 => *[a:1 :1 a:2 :1 a:3 :0]
 PUBSUB SHARDCHANNELS a:[2-9] => *[a:2]
+PUBSUB NUMPAT => :1
+PUBSUB CHANNELS => *[a:1]
 PUBSUB CHANNELS a:* => *[a:1]`)
 		if got, want := c.read()+c.read()+c.read(), "*[smessage a:1 sharded]*[message a:1 plain]*[pmessage a:* a:1 plain]"; got != want {
 			t.Errorf("got %s\nwant %s", got, want)
@@ -381,19 +383,19 @@ EXEC`) {
 	}
 }
 
-// Messages that a client sends at one time are one write, but each has its reply. A node refuses that
-// of an agent as a whole.
+// Messages that a client sends at one time are one write, but each has its own reply, also
+// where a node refuses the write of an agent as a whole.
 func TestEachRefusedMessageHasAReply(t *testing.T) {
 	_, node := startNode(t, newMemory(), Config{Login: func(string, string) (string, error) { return "shop:", nil }})
 	_, agent := startAgent(t, Remote{Addr: node, User: "shop", Password: "x"})
 	refused := "-" + string(errNoChannel)
-	for addr, permitted := range map[string]string{node: ":0", agent: refused} {
+	for _, addr := range []string{node, agent} {
 		c := dial(t, addr)
 		if addr == node {
 			c.talk("AUTH shop x => +OK")
 		}
 		c.send("PUBLISH shop:a x", "PUBLISH other x", "PUBLISH shop:b x", "PING")
-		for _, want := range []string{permitted, refused, permitted, "+PONG"} {
+		for _, want := range []string{":0", refused, ":0", "+PONG"} {
 			if got := c.read(); got != want {
 				t.Errorf("got %s, want %s", got, want)
 			}

@@ -9,11 +9,11 @@ import (
 // subscriber is a connection that has subscribed to channels. Its connection's mu guards what
 // changes; only the connection's own goroutine changes it.
 type subscriber struct {
-	c      *conn
-	sets   map[string]map[string]bool // the names by the kind of command that adds to them
-	resp3  bool
-	prefix string        // of the user who has subscribed
-	over   chan struct{} // closed with the connection
+	c     *conn
+	sets  map[string]map[string]*user // the names and who subscribed, by the kind of command
+	resp3 bool
+	user  *user         // who has subscribed last
+	over  chan struct{} // closed with the connection
 
 	// On a node:
 	begun bool
@@ -27,9 +27,9 @@ type subscriber struct {
 // subscriber returns c.sub, which it makes at first. c.mu is held.
 func (c *conn) subscriber() *subscriber {
 	if c.sub == nil {
-		c.sub = &subscriber{c: c, sets: map[string]map[string]bool{}, over: make(chan struct{}), next: c.s.feed.end()}
+		c.sub = &subscriber{c: c, user: c.user, sets: map[string]map[string]*user{}, over: make(chan struct{}), next: c.s.feed.end()}
 		for _, kind := range subscriptionKinds {
-			c.sub.sets[kind] = map[string]bool{}
+			c.sub.sets[kind] = map[string]*user{}
 		}
 	}
 	return c.sub
@@ -82,6 +82,9 @@ func (s *subscriber) send() {
 	}
 }
 
+// workWake is the work of waking a subscriber, which each message of any user does.
+const workWake = 2000
+
 func (s *subscriber) deliver(list []message) bool {
 	if sizeOf(list) > freeBytes {
 		sent := make(chan struct{})
@@ -90,6 +93,7 @@ func (s *subscriber) deliver(list []message) bool {
 	}
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
+	s.user.pay(&s.user.deliveries, workWake+len(list)*workArgument)
 	for _, m := range list {
 		if m.at <= s.after || !s.hears(&m) {
 			continue
@@ -126,10 +130,10 @@ func (s *subscriber) place() uint64 {
 
 // hears reports whether the message is meant for the client's user.
 func (s *subscriber) hears(m *message) bool {
-	if !m.ofKey || s.prefix == "" {
-		return strings.HasPrefix(strings.TrimPrefix(m.channel, shardMark), s.prefix)
+	if !m.ofKey || s.user.prefix == "" {
+		return strings.HasPrefix(strings.TrimPrefix(m.channel, shardMark), s.user.prefix)
 	}
-	return strings.HasPrefix(m.text, s.prefix) && strings.HasPrefix(m.channel, keyEvents+"0__")
+	return strings.HasPrefix(m.text, s.user.prefix) && strings.HasPrefix(m.channel, keyEvents+"0__")
 }
 
 // write writes a message, once for each subscription that it meets. An agent gets it once, with its
@@ -137,23 +141,30 @@ func (s *subscriber) hears(m *message) bool {
 // false if the connection is over.
 func (s *subscriber) write(m *message) bool {
 	var copies [][]string
-	if s.sets["subscribe"][m.channel] {
+	if s.sets["subscribe"][m.channel] != nil {
 		copies = append(copies, []string{"message", m.channel, m.text})
 	}
-	if name, ok := strings.CutPrefix(m.channel, shardMark); ok && s.sets["ssubscribe"][name] {
+	if name, ok := strings.CutPrefix(m.channel, shardMark); ok && s.sets["ssubscribe"][name] != nil {
 		copies = append(copies, []string{"smessage", name, m.text})
 	}
+	work := 0
 	for pattern := range s.sets["psubscribe"] {
-		if meets(pattern, m.channel) {
-			copies = append(copies, []string{"pmessage", pattern, m.channel, m.text})
-		}
+		work += matchWork(pattern, m.channel)
 	}
+	s.user.match(&s.user.deliveries, work, func() {
+		for pattern := range s.sets["psubscribe"] {
+			if meets(pattern, m.channel) {
+				copies = append(copies, []string{"pmessage", pattern, m.channel, m.text})
+			}
+		}
+	})
 	if s.agent && len(copies) > 0 {
 		copies = [][]string{{"message", m.channel, m.text, strconv.FormatUint(m.at, 10)}}
 	}
 	w := &s.c.out
 	w.resp3 = s.resp3
 	for _, parts := range copies {
+		s.user.pay(&s.user.deliveries, workSyscalls/2+len(m.text))
 		w.push(len(parts))
 		for _, p := range parts {
 			if !s.c.sendText(p) {
@@ -176,8 +187,8 @@ func (s *subscriber) end() {
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
 	for kind, names := range s.sets {
-		for name := range names {
-			s.c.s.audience.add(kind, name, -1)
+		for name, u := range names {
+			s.c.s.audiences.add(u, kind, name, -1)
 		}
 	}
 }

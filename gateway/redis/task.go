@@ -3,7 +3,6 @@ package redis
 import (
 	"bytes"
 	"slices"
-	"sync/atomic"
 
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -13,95 +12,61 @@ type task struct {
 	// ops run all at one time. reply makes what the client reads of their answers.
 	ops   []*wire.KeyOp
 	reply func(*writer, []*wire.KeyReply)
-	// raw is a write that has its number already, from an agent.
-	raw *wire.KeyWrite
-	// run, where set, is a command that takes several steps: it runs by itself.
+	// forward, where set, is a query or write of an agent.
+	forward *forwarded
+	// run, where set, is a command that takes several steps.
 	run func(*conn, *writer) error
 	// script, where set, is run with the keys of ops.
 	script *scriptCall
 	// start, where set, brings the answer otherwise.
 	start func(done func(*wire.KeyAnswer, error))
-	// joins: the next task of this sort may become a part of this one.
-	joins bool
-	// after runs once the reply is written.
+	// after runs once the reply is written. Later commands are parsed only then.
 	after func(*conn)
+	// alone: its operations are not sent together with those of other commands.
+	alone bool
+	// transaction: the task is an EXEC.
+	transaction bool
+	// invalidate, if not nil, names the keys that the client must not cache; see tracking.
+	invalidate [][]byte
 
-	bytes  int          // of ops; see checkSize
-	size   int          // of the command, and of what else its reply is made of
-	held   atomic.Int64 // see conn.keep
-	resp3  bool
-	prefix string // that the user's keys have
-	db     database
-	agent  bool // an agent reads the reply
-	answer *wire.KeyAnswer
-	err    error
+	size    int // of the command, and of what else its reply is made of
+	held    int // see conn.keep
+	resp3   bool
+	user    *user
+	replies []*wire.KeyReply
+	err     error
 }
 
-// writes reports whether the task may change the key space, or must go through the log.
-func (t *task) writes() bool {
-	for _, op := range t.ops {
-		if op.GetKind() >= wire.KeyOpKind_KEY_OP_KIND_SET || op.GetKind() == wire.KeyOpKind_KEY_OP_KIND_EXPECT {
-			return true
-		}
-	}
-	return t.raw != nil || t.script != nil
-}
-
-// reads reports whether the task only reads keys, so that it may do so later, or again.
-func (t *task) reads() bool { return len(t.ops) > 0 && !t.writes() }
-
-// publishes reports whether the task is known to publish messages.
-func (t *task) publishes() bool {
-	return slices.ContainsFunc(t.ops, func(op *wire.KeyOp) bool { return op.GetKind() == opPublish })
-}
-
-// repliesLong reports whether the reply may be long, as that to most writes is not.
-func (t *task) repliesLong() bool { return !t.writes() || t.script != nil }
-
-// permitted reports whether all keys of the task have the prefix of its user. What concerns
-// all keys is refused to a user with a prefix, but for lists of keys that begin with it.
-func (t *task) permitted() bool {
-	ops := t.ops
-	if t.raw != nil {
-		ops = t.raw.GetOps()
-	}
-	return !slices.ContainsFunc(ops, func(op *wire.KeyOp) bool {
-		names := keysOf(op)
-		if namesAll(op) {
-			names = op.GetArgs() // the pattern, if it has one
-			if op.GetKind() != wire.KeyOpKind_KEY_OP_KIND_SCAN || len(names) == 0 {
-				return true
-			}
-		}
-		return slices.ContainsFunc(names, func(name []byte) bool { return !bytes.HasPrefix(name, []byte(t.prefix)) })
-	})
-}
-
-// place gives the task's keys the names that they have in the cluster, or refuses the task.
-func (t *task) place() {
-	if t.prefix != "" && !t.permitted() {
-		t.err = wire.Errorf(wire.Code_NOT_AUTHORISED, "the user may not use these keys")
-		return
-	}
-	t.ops = t.db.place(t.ops)
-}
-
-// replies returns the cluster's answers, with the names of keys that the client knows.
-func (t *task) replies() []*wire.KeyReply {
-	if t.agent {
-		return t.answer.GetReplies()
-	}
-	return t.db.own(t.ops, t.answer.GetReplies())
-}
-
-// waits reports whether the task needs an answer that it does not have.
+// waits reports whether the task needs an answer of the cluster before its reply.
 func (t *task) waits() bool {
-	return t.answer == nil && t.err == nil && (len(t.ops) > 0 || t.raw != nil || t.script != nil || t.start != nil)
+	return t.err == nil && (len(t.ops) > 0 || t.forward != nil || t.script != nil || t.start != nil)
+}
+
+// writes reports whether operations may change the key space, or must go through the log.
+func writes(ops []*wire.KeyOp) bool {
+	return slices.ContainsFunc(ops, func(op *wire.KeyOp) bool { return op.GetKind() >= opSet || op.GetKind() == opExpect })
+}
+
+func publishes(op *wire.KeyOp) bool { return op.GetKind() == opPublish }
+
+var errNotPermitted error = wire.Errorf(wire.Code_NOT_AUTHORISED, "the user may not use these keys")
+
+// permits reports whether all keys of ops have the user's prefix. Operations on all keys are
+// refused to a user with a prefix, but for a lone SCAN whose pattern begins with it; see scanOwn.
+func (u *user) permits(ops []*wire.KeyOp) bool {
+	foreign := func(name []byte) bool { return !bytes.HasPrefix(name, []byte(u.prefix)) }
+	return u.prefix == "" || !slices.ContainsFunc(ops, func(op *wire.KeyOp) bool {
+		if !namesAll(op) {
+			return slices.ContainsFunc(keysOf(op), foreign)
+		}
+		return op.GetKind() != opScan || len(ops) > 1 || op.GetFlags() == 0 || op.GetDatabase() != 0 || len(op.GetKey()) > 0 ||
+			len(op.GetArgs()) == 0 || foreign(op.GetArgs()[0])
+	})
 }
 
 func namesAll(op *wire.KeyOp) bool {
 	switch op.GetKind() {
-	case wire.KeyOpKind_KEY_OP_KIND_SCAN, wire.KeyOpKind_KEY_OP_KIND_COUNT, wire.KeyOpKind_KEY_OP_KIND_FLUSH:
+	case opScan, wire.KeyOpKind_KEY_OP_KIND_COUNT, wire.KeyOpKind_KEY_OP_KIND_FLUSH:
 		return true
 	}
 	return false
@@ -117,4 +82,35 @@ func keysOf(op *wire.KeyOp) [][]byte {
 		return [][]byte{bytes.TrimPrefix(op.GetKey(), []byte(shardMark))}
 	}
 	return [][]byte{op.GetKey()}
+}
+
+const (
+	// opsBytesMax bounds the operations of a command or a transaction: they become one
+	// entry of the log, which holds 4 MiB.
+	opsBytesMax = 3 << 20
+	// opBytes and argBytes are charged for each operation and argument besides its bytes.
+	opBytes, argBytes = 32, 8
+)
+
+func opsBytes(ops []*wire.KeyOp) (n int) {
+	for _, op := range ops {
+		n += opBytes + len(op.GetKey()) + commandBytes(op.GetArgs())
+	}
+	return n
+}
+
+// checkSize refuses operations that the cluster would refuse, before they are sent there.
+func checkSize(ops []*wire.KeyOp) error {
+	for _, op := range ops {
+		if len(op.GetKey()) > wire.KeyBytesMax {
+			return errKeySize
+		}
+		if slices.ContainsFunc(op.GetArgs(), func(a []byte) bool { return len(a) > wire.ValueBytesMax }) {
+			return errValueSize
+		}
+	}
+	if len(ops) > wire.EntryCommandsMax || opsBytes(ops) > opsBytesMax {
+		return errCommandSize
+	}
+	return nil
 }

@@ -2,177 +2,209 @@ package redis
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/baton-cluster/baton/internal/keyspace"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// watch is WATCH key [key …]. The next transaction begins with the records that the keys have
-// now, as the write of a script does: it takes effect only if they are still the same.
-func watch(c *conn, a [][]byte) (*task, error) {
-	if c.multi != nil {
-		return nil, refusal("ERR WATCH inside MULTI is not allowed")
-	}
-	return &task{
-		ops: keyspace.Records(a[1:]),
-		reply: func(w *writer, records []*wire.KeyReply) {
-			for _, r := range records {
-				if r.GetCode() != wire.Code_OK {
-					w.result(r, value)
-					return
-				}
-			}
-			watched := &task{ops: append(c.watched, keyspace.Expect(a[1:], records)...)}
-			if err := watched.checkSize(); err != nil {
-				w.err(err.Error())
-				return
-			}
-			c.watched, c.watchedBytes = watched.ops, watched.bytes
-			w.ok()
-		},
-		after: func(*conn) {}, // so that the records are there before EXEC is parsed
-	}, nil
+// transaction is the state of a connection between WATCH or MULTI and EXEC.
+type transaction struct {
+	watched      []*wire.KeyOp // the conditions of the next EXEC
+	watchedBytes int
+
+	open        bool // after MULTI
+	queued      []queuedCommand
+	queuedBytes int
+	spoilt      bool // a command could not be queued
 }
 
-// unwatch changes nothing after MULTI, as in Redis.
-func unwatch(c *conn, _ [][]byte) (*task, error) {
-	if c.multi == nil {
-		c.watched, c.watchedBytes = nil, 0
-	}
-	return sayOK()
+// queuedCommand is parsed at EXEC, as in Redis: until then it has no effect, and a bad argument fails
+// only this command.
+type queuedCommand struct {
+	*command
+	args [][]byte
 }
 
-// transacts reports whether the client is within a transaction, which another connection could
-// not go on with. It begins with WATCH.
-func (c *conn) transacts() bool { return c.multi != nil || c.watched != nil }
+// underWay reports whether the client is within a transaction, which another connection could
+// not go on with.
+func (tx *transaction) underWay() bool { return tx.open || tx.watched != nil }
+
+// transactionCommands run at once after MULTI, and unqueuedCommands are refused there.
+var (
+	transactionCommands = []string{"multi", "exec", "discard", "watch", "quit"}
+	unqueuedCommands    = []string{
+		"hello", "auth", "subscribe", "psubscribe", "ssubscribe", "unsubscribe", "punsubscribe", "sunsubscribe", "pubsub",
+		"baton.query", "baton.write", "baton.follow",
+	}
+)
 
 // queuedMax bounds the commands of a transaction: they become one entry of the log.
 const queuedMax = 1024
 
-func multi(c *conn, _ [][]byte) (*task, error) {
-	if c.multi != nil {
-		return nil, refusal("ERR MULTI calls can not be nested")
+func (tx *transaction) enqueue(cmd *command, args [][]byte) error {
+	size := commandBytes(args)
+	switch {
+	case slices.Contains(unqueuedCommands, cmd.name):
+		return unsupported("ERR " + strings.ToUpper(cmd.name) + " is not allowed after MULTI")
+	case len(tx.queued) >= queuedMax || tx.queuedBytes+size > opsBytesMax:
+		return unsupported("ERR too many commands after MULTI")
 	}
-	c.multi, c.queuedBytes, c.spoilt = []*task{}, 0, false
+	tx.queued, tx.queuedBytes = append(tx.queued, queuedCommand{cmd, args}), tx.queuedBytes+size
+	return nil
+}
+
+// watch is WATCH key [key …]. The next transaction begins with the condition that the keys have not
+// changed since the current revision.
+func watch(c *conn, a [][]byte) (*task, error) {
+	switch {
+	case c.tx.open:
+		return nil, refusal("ERR WATCH inside MULTI is not allowed")
+	case len(c.tx.watched)+len(a)-1 > queuedMax:
+		return nil, unsupported("ERR too many watched keys")
+	}
+	t := &task{
+		alone: true,           // the revision must follow all earlier writes
+		after: func(*conn) {}, // so that the conditions are there before EXEC is parsed
+	}
+	for _, key := range a[1:] {
+		t.ops = append(t.ops, &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_WATCH, Key: key})
+	}
+	t.reply = func(w *writer, replies []*wire.KeyReply) {
+		for i, r := range replies {
+			c.tx.watched = append(c.tx.watched, keyspace.Unchanged(t.ops[i].GetKey(), r))
+		}
+		c.tx.watchedBytes += t.size + len(replies)*keyReplyBytes
+		w.ok()
+	}
+	return t, nil
+}
+
+func unwatch(c *conn, _ [][]byte) (*task, error) {
+	c.tx = transaction{}
 	return sayOK()
 }
 
-func (c *conn) enqueue(t *task) *task {
-	if t.run != nil || t.start != nil {
-		c.spoilt = true
-		return failed(refusal("ERR this command is not allowed after MULTI"))
+func multi(c *conn, _ [][]byte) (*task, error) {
+	if c.tx.open {
+		return nil, refusal("ERR MULTI calls can not be nested")
 	}
-	t.db = c.db
-	c.multi = append(c.multi, t)
-	c.queuedBytes += max(t.bytes, t.size)
-	queued, _ := say(func(w *writer) { w.simple("QUEUED") })
-	return queued
+	c.tx.open = true
+	return sayOK()
 }
 
 func discard(c *conn, _ [][]byte) (*task, error) {
-	if c.multi == nil {
+	if !c.tx.open {
 		return nil, refusal("ERR DISCARD without MULTI")
 	}
-	c.multi, c.watched, c.watchedBytes = nil, nil, 0
-	return sayOK()
+	return unwatch(c, nil)
 }
 
-// exec makes one task of all that were queued: their operations run at one place of
-// the log.
+// exec makes one task of all queued commands: their operations run at one place of the log.
 func exec(c *conn, _ [][]byte) (*task, error) {
-	queued, watched, size := c.multi, c.watched, c.queuedBytes+c.watchedBytes
-	if queued != nil {
-		c.multi, c.watched, c.watchedBytes = nil, nil, 0
-	}
-	switch {
-	case queued == nil:
+	tx := c.tx
+	if !tx.open {
 		return nil, refusal("ERR EXEC without MULTI")
-	case c.spoilt:
+	}
+	if c.tx = (transaction{}); tx.spoilt {
 		return nil, refusal("EXECABORT Transaction discarded because of previous errors.")
 	}
-	t := &task{ops: watched, size: size}
-	for _, q := range queued {
-		t.ops = append(t.ops, q.ops...)
+	t, before, ran := &task{transaction: true, size: tx.queuedBytes + tx.watchedBytes}, c.settings, false
+	queued := c.parseQueued(tx.queued, t)
+	if t.ops = keyspace.Guard(tx.watched, t.ops); t.err == nil {
+		t.err = checkSize(t.ops)
+	}
+	if c.settings != before {
+		t.after = func(c *conn) {
+			if !ran {
+				c.restore(before)
+			}
+		}
 	}
 	t.reply = func(w *writer, r []*wire.KeyReply) {
-		if outOfMemory(r) {
-			w.err("EXECABORT Transaction discarded because of: " + errMemory)
-			return
-		}
-		if n := len(r); n > 0 && n <= len(watched) && r[n-1].GetNone() { // a watched key has changed
+		if ran = keyspace.Held(r[:len(tx.watched)]); !ran {
 			w.nullArray()
 			return
 		}
-		r = r[len(watched):]
+		r = r[len(tx.watched):]
 		w.array(len(queued))
 		for _, q := range queued {
 			q.reply(w, r[:len(q.ops)])
 			r = r[len(q.ops):]
 		}
 	}
-	if slices.ContainsFunc(queued, func(q *task) bool { return q.script != nil }) {
-		return withScripts(c, t, watched, queued)
+	if t.err == nil && slices.ContainsFunc(queued, func(q *task) bool { return q.script != nil }) {
+		c.onDraft(t, tx.watched, queued)
 	}
 	return t, nil
 }
 
-// withScripts makes the transaction t run on copies of its keys, as a script does: the log has no
-// scripts.
-func withScripts(c *conn, t *task, watched []*wire.KeyOp, queued []*task) (*task, error) {
-	var keys [][]byte
-	for _, op := range t.ops {
-		if namesAll(op) {
-			return nil, refusal("EXECABORT Transaction discarded because of: a command for all keys beside a script")
+// transactionWorkMax bounds the gateway's own work for the commands of a transaction, such as
+// compiling scripts, and transactionBytesMax their replies that need no answer of the cluster.
+const (
+	transactionWorkMax  = keyspace.WorkMax
+	transactionBytesMax = 16 << 20
+)
+
+// parseQueued returns the tasks of a transaction's commands, and adds their operations to t.
+func (c *conn) parseQueued(commands []queuedCommand, t *task) []*task {
+	c.atomic = true
+	defer func() { c.atomic = false }()
+	queued := make([]*task, len(commands))
+	for i, cmd := range commands {
+		q, err := c.parse(cmd.command, cmd.args)
+		if err != nil {
+			q = failed(err)
 		}
-		if op.GetKind() != opPublish {
-			keys = append(keys, keysOf(op)...)
+		queued[i], t.ops, t.size = q, append(t.ops, q.ops...), t.size+q.size-min(q.size, commandBytes(cmd.args))
+		if c.tracking.caching {
+			t.invalidate = append(t.invalidate, cachedKeys(cmd.command, cmd.args, q)...)
+		}
+		if t.err = q.err; t.err == nil && (c.work > transactionWorkMax || t.size > transactionBytesMax || len(t.ops) > wire.EntryCommandsMax) {
+			t.err = errCommandSize
+		}
+		if t.err != nil {
+			break
 		}
 	}
-	db, resp3 := c.db, c.resp3
-	call := &scriptCall{s: c.s, placed: db.names(keys)}
-	call.lane = c.s.scripts.lane(call.placed)
-	call.transaction = func(d *keyspace.Draft) {
-		read := 0
-		for _, key := range call.placed {
-			read += d.Size(key)
-		}
-		if read > scriptBytesMax {
-			call.fail("EXECABORT Transaction discarded because of: its values are too large")
-			return
-		}
-		w := &writer{resp3: resp3}
-		t.reply(w, inOrder(d, db.place(watched), queued))
-		call.answer(w.b)
-	}
-	return &task{ops: t.ops, size: t.size, script: call, reply: func(w *writer, _ []*wire.KeyReply) { call.reply(w) }}, nil
+	return queued
 }
 
-// inOrder runs a transaction on a draft. It ends at a watched key that has changed. Commands take
-// effect but have an error for a reply once the replies are too large, as in the cluster.
-func inOrder(d *keyspace.Draft, watched []*wire.KeyOp, queued []*task) (replies []*wire.KeyReply) {
-	for _, op := range watched {
-		replies = append(replies, d.Do(op))
-		if replies[len(replies)-1].GetNone() {
-			return replies
+// onDraft makes the transaction t run on copies of its keys, as a script does: the log has no
+// scripts.
+func (c *conn) onDraft(t *task, watched []*wire.KeyOp, queued []*task) {
+	if slices.ContainsFunc(t.ops, namesAll) {
+		t.err = unsupported("ERR a command for all keys beside a script")
+		return
+	}
+	call := &scriptCall{user: c.user, resp3: c.resp3}
+	for _, op := range t.ops {
+		if !publishes(op) {
+			call.placed = append(call.placed, keysOf(op)...)
 		}
 	}
-	bytes := 0
-	for _, q := range queued {
-		if q.script != nil {
-			q.script.kept = 0
-			q.script.keep = func(n int) bool { bytes += n; return bytes <= scriptBytesMax }
-			q.script.try(d)
-			replies = append(replies, make([]*wire.KeyReply, len(q.ops))...) // it has a reply of its own
-			continue
-		}
-		for _, op := range q.db.place(q.ops) {
-			r := []*wire.KeyReply{d.Do(op)}
-			n := repliesBytes(r)
-			if bytes += n; bytes > scriptBytesMax && n > keyReplyBytes {
-				r[0] = &wire.KeyReply{Code: wire.Code_REPLY_TOO_LARGE}
+	reply := t.reply
+	call.transaction = func(d *keyspace.Draft) (work int, err error) {
+		replies := d.Do(watched)
+		for _, q := range queued {
+			switch {
+			case !keyspace.Held(replies[:len(watched)]):
+			case q.script == nil:
+				replies = append(replies, d.Do(call.user.s.timed(q.ops))...)
+			default:
+				if work += q.script.try(d) + len(q.script.reply); work > transactionWorkMax {
+					return work, errOverworked
+				}
+				replies = append(replies, make([]*wire.KeyReply, len(q.ops))...) // it has a reply of its own
 			}
-			replies = append(replies, r...)
 		}
+		if d.Overworked() {
+			return work, errOverworked
+		}
+		w := &writer{resp3: call.resp3}
+		reply(w, replies)
+		call.reply = w.b
+		return work, nil
 	}
-	return replies
+	t.script, t.reply = call, call.write
 }

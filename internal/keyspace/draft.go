@@ -2,30 +2,22 @@ package keyspace
 
 import (
 	"math"
+	"slices"
 
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// record returns a key's record, and the log time from which on it may be read.
+// record returns a key's record and the log time from which on it may be read. Its items are the
+// current revision and the revision of the key's last change.
 func (e *eval) record(op *wire.KeyOp) *wire.KeyReply {
 	f := e.find(op.GetKey())
-	if !f.ok {
-		return &wire.KeyReply{None: true, Number: int64(e.clock)}
+	reply := none()
+	if f.ok {
+		reply = e.value(f.row.rec)
 	}
-	return &wire.KeyReply{Value: []byte(f.row.rec), Number: int64(e.clock)}
-}
-
-// expect reports whether a key still has a record. What follows it was worked out with
-// another log time, so it goes through the log even if it seems to change nothing.
-func (e *eval) expect(op *wire.KeyOp) *wire.KeyReply {
-	if !e.write {
-		return mustWrite()
-	}
-	f := e.find(op.GetKey())
-	if f.ok != (len(op.GetArgs()) > 0) || f.ok && f.row.rec != string(arg(op)) {
-		return none()
-	}
-	return &wire.KeyReply{}
+	reply.Number = int64(e.clock)
+	reply.Items = []*wire.KeyReply{number(int64(e.t.history.revision)), number(int64(e.changed(op.GetKey(), f)))}
+	return reply
 }
 
 // Draft is a copy of some keys. A gateway tries operations on it one by one, each depending
@@ -46,30 +38,21 @@ func Records(keys [][]byte) []*wire.KeyOp {
 	return ops
 }
 
-// Expect returns the operations with which a write begins that takes effect only if the keys still
-// have these records, the answers to Records.
-func Expect(keys [][]byte, records []*wire.KeyReply) []*wire.KeyOp {
-	ops := make([]*wire.KeyOp, len(keys))
-	for i, r := range records {
-		ops[i] = &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_EXPECT, Key: keys[i]}
-		if !r.GetNone() {
-			ops[i].Args = [][]byte{r.GetValue()}
-		}
-	}
-	return ops
-}
-
 // NewDraft makes a draft of the answers to Records. It reports false if they are no records.
 func NewDraft(keys [][]byte, records []*wire.KeyReply) (d *Draft, ok bool) {
-	d = &Draft{eval: eval{t: New(), room: math.MaxInt64 / 2}} // it grows when a value gets shorter
 	if len(records) != len(keys) {
 		return nil, false
 	}
-	d.expects = Expect(keys, records)
+	t := New()
+	// The room grows when a value gets shorter.
+	d = &Draft{eval: eval{t: t, room: math.MaxInt64 / 2, meter: newMeter(WorkMax), draft: true}}
 	for i, r := range records {
-		if !r.GetNone() && !d.eval.t.loadRecord(string(keys[i]), string(r.GetValue())) {
+		if len(r.GetItems()) != 2 || !r.GetNone() && !t.loadRecord(string(keys[i]), string(r.GetValue())) {
 			return nil, false
 		}
+		current, changed := r.GetItems()[0].GetNumber(), r.GetItems()[1].GetNumber()
+		t.history.revision, t.history.latest[hashKey(keys[i])] = uint64(current), uint64(changed)
+		d.expects = append(d.expects, Unchanged(keys[i], &wire.KeyReply{None: r.GetNone(), Number: current}))
 		d.eval.now = max(d.eval.now, uint64(r.GetNumber()))
 	}
 	d.eval.clock = d.eval.now
@@ -82,7 +65,7 @@ func (t *Table) loadRecord(key, rec string) bool {
 		return false
 	}
 	i := unpack(rec)
-	if !i.readable() {
+	if !i.countFields() {
 		return false
 	}
 	old, replaces := t.find([]byte(key))
@@ -90,42 +73,44 @@ func (t *Table) loadRecord(key, rec string) bool {
 	return true
 }
 
-// Do answers an operation as the cluster would.
-func (d *Draft) Do(op *wire.KeyOp) *wire.KeyReply {
-	d.eval.write = op.GetKind() == wire.KeyOpKind_KEY_OP_KIND_EXPECT // it changes nothing
-	r := d.eval.do(op)
-	if r.GetCode() != wire.Code_RETRY {
-		return r
+// Do answers operations as the cluster would. Once all operations of the draft together need more
+// than WorkMax, it refuses them, and the draft must not be written; see Overworked.
+func (d *Draft) Do(ops []*wire.KeyOp) []*wire.KeyReply {
+	e := &d.eval
+	e.write, e.returned = false, 0
+	replies := e.answer(ops).GetReplies()
+	if len(ops) == 0 || replies[len(ops)-1].GetCode() != wire.Code_RETRY {
+		return replies
 	}
-	d.eval.write = true
-	d.writes = append(d.writes, op)
-	defer d.eval.pack()
-	return d.eval.do(op)
+	e.write, e.returned = true, 0
+	replies = e.answer(ops).GetReplies()
+	e.open = nil
+	if slices.ContainsFunc(ops, func(op *wire.KeyOp) bool { return op.GetKind() != wire.KeyOpKind_KEY_OP_KIND_EXPECT }) {
+		d.writes = append(d.writes, ops...)
+	}
+	return replies
 }
 
-// Size returns how many bytes a key's record has.
-func (d *Draft) Size(key []byte) int {
-	r, _ := d.eval.t.find(key)
-	return len(r.rec)
-}
+// Work returns the work of the draft's operations so far.
+func (d *Draft) Work() uint64 { return min(d.eval.used, WorkMax) }
+
+// Overworked reports whether the draft has refused operations.
+func (d *Draft) Overworked() bool { return d.eval.used > WorkMax }
 
 // Len returns the number of operations so far that changed something.
 func (d *Draft) Len() int { return len(d.writes) }
 
-// Write returns the operations that do what the draft did, if the keys are as they were;
-// see Held. It returns nothing if the draft changed nothing.
-func (d *Draft) Write() []*wire.KeyOp {
-	if len(d.writes) == 0 {
+// Write returns the operations that repeat the draft's changes and then run more, if the keys are
+// as they were; see Held. It returns nothing if there is nothing to do.
+func (d *Draft) Write(more []*wire.KeyOp) []*wire.KeyOp {
+	if len(d.writes)+len(more) == 0 {
 		return nil
 	}
-	return append(d.expects, d.writes...)
+	return Guard(d.expects, slices.Concat(d.writes, more))
 }
 
-// Held returns the answers to the draft's changes, from the answers to Write. Not ok: a key
-// was not as the draft had it. Then nothing has changed, and there has to be another draft.
+// Held returns the answers to Write without those to its conditions. Not ok: a key was not as
+// the draft had it. Then nothing has changed, and there has to be another draft.
 func (d *Draft) Held(replies []*wire.KeyReply) (changes []*wire.KeyReply, ok bool) {
-	if len(replies) != len(d.expects)+len(d.writes) {
-		return nil, false
-	}
-	return replies[len(d.expects):], true
+	return replies[len(d.expects):], Held(replies[:len(d.expects)])
 }

@@ -16,6 +16,7 @@ type edit struct {
 	fresh   []field           // the other fields
 	places  map[string]int    // of those in fresh that are not gone
 	size    int               // of all fields, packed
+	fields  int               // how many there are
 	// charged is what the byte budget counts for the key.
 	charged uint64
 	changed bool
@@ -31,7 +32,7 @@ func (e *eval) edit(key []byte, kind byte) (d *edit, ok bool) {
 	if f.ok && f.kind != kind {
 		return nil, false
 	}
-	d = &edit{found: f, finder: e.finder(key, f.value), size: len(f.value), former: map[string]string{}, places: map[string]int{}}
+	d = &edit{found: f, finder: e.finder(key, f), size: len(f.value), fields: f.count, former: map[string]string{}, places: map[string]int{}}
 	if f.replaces {
 		d.charged = charge(f.row.rec)
 	}
@@ -50,10 +51,13 @@ func (e *eval) pack() {
 	case d.size > 0:
 		d.sort()
 		i := d.item
-		i.value = replace(d.packed, d.former) + joinFields(d.fresh)
-		e.t.put(i, d.row, d.replaces)
+		i.value, i.count = d.replace()+joinFields(d.fresh), d.fields
+		e.store(i, d.found)
 	case d.replaces:
-		e.t.remove(d.row)
+		e.delete(d.row)
+		e.t.emit(Event{Kind: Deleted, Key: d.key})
+	default: // the write has created the key, too
+		e.removed = append(e.removed, hashKey([]byte(d.key)))
 		e.t.emit(Event{Kind: Deleted, Key: d.key})
 	}
 }
@@ -80,6 +84,7 @@ func (d *edit) set(f field, there bool) {
 	default:
 		d.places[f.name] = len(d.fresh)
 		d.fresh = append(d.fresh, f)
+		d.fields++
 	}
 }
 
@@ -91,6 +96,7 @@ func (d *edit) remove(f field) {
 	} else {
 		d.former[f.name] = ""
 	}
+	d.fields--
 	d.size -= f.size()
 	d.charged -= uint64(f.size())
 	d.changed = true
@@ -115,12 +121,13 @@ func (e *eval) grow(d *edit, n int) wire.Code {
 	return wire.Code_OK
 }
 
-// replace returns packed fields with others in place of those that by names. The others are packed
-// as well.
-func replace(packed string, by map[string]string) string {
+// replace returns the packed fields with the changes in d.former.
+func (d *edit) replace() string {
+	packed, by := d.packed, d.former
 	if len(by) == 0 {
 		return packed
 	}
+	d.meter.spend(len(packed) + d.packedFields*workIndex/4)
 	var b strings.Builder
 	b.Grow(len(packed))
 	done := 0 // how much of packed is in b, or replaced

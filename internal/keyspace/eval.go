@@ -3,6 +3,7 @@ package keyspace
 import (
 	"math"
 	"strconv"
+	"strings"
 
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -14,12 +15,11 @@ const (
 	SetKeepTTL = 4
 	SetReturn  = 8 // return the former value
 
-	ExpireNone    = 1 // only if the key has no TTL
-	ExpireSome    = 2 // only if it has one
-	ExpireLater   = 4 // only if the new end is later
-	ExpireEarlier = 8 // only if it is earlier
-	// ExpireString: only if the key holds a string. From wire.LevelAnswers on.
-	ExpireString = 16
+	ExpireNone    = 1  // only if the key has no TTL
+	ExpireSome    = 2  // only if it has one
+	ExpireLater   = 4  // only if the new end is later
+	ExpireEarlier = 8  // only if it is earlier
+	ExpireString  = 16 // only if the key holds a string
 )
 
 // What a KeyReply's number says where its code is BAD_REQUEST.
@@ -29,20 +29,6 @@ const (
 	Overflow
 	NotANumber
 )
-
-// slackFromUS is from which TTL on a refresh lasts a tenth longer than was asked
-// for. Refreshes within that tenth then change nothing, and need no log entry:
-// about half of the session middleware refreshes on each page view.
-const slackFromUS = 60_000_000
-
-// slack returns how much longer than was asked for a refreshed key lives. One that is empty is
-// there for its end alone, and other keys may have to outlive it.
-func (e *eval) slack(i *item, ttl uint64) uint64 {
-	if ttl < slackFromUS || i.kind == kindString && i.value == "" && !e.loose {
-		return 0
-	}
-	return ttl / 10
-}
 
 // eval runs operations on a table. In a query (write is false) an operation that
 // would change something is answered with RETRY: it has to go through the log.
@@ -58,11 +44,13 @@ type eval struct {
 	room  int64
 	// ended: a key whose TTL has ended by clock, but not by now, was looked at.
 	ended bool
-	// bytes is what the replies take so far.
-	bytes  int
-	former bool  // below wire.LevelAnswers
-	loose  bool  // below wire.LevelMessages
-	open   *edit // nil: none
+	meter
+	// removed has the hashes of the keys that the write has removed, and flushed is set once it has
+	// removed all keys.
+	removed []uint64
+	flushed bool
+	draft   bool  // the table is a Draft's
+	open    *edit // nil: none
 	// finders are those of the last few hashes and sets that were looked into, by key.
 	finders map[string]*finder
 }
@@ -70,9 +58,9 @@ type eval struct {
 // Query answers operations from the table as it is. clock is the current log time,
 // now that of the last applied entry. Query returns nil if the TTL of a key ended between
 // the two: only another entry removes the key, on all replicas at once.
-func (t *Table) Query(ops []*wire.KeyOp, now, clock uint64) *wire.KeyAnswer {
-	e := eval{t: t, now: now, clock: max(now, clock)}
-	a := e.answer(ops)
+func (t *Table) Query(q *wire.KeyQuery, now, clock uint64) *wire.KeyAnswer {
+	e := eval{t: t, now: now, clock: max(now, clock), meter: newMeter(q.GetWorkMax())}
+	a := e.answer(q.GetOps())
 	if e.ended {
 		return nil
 	}
@@ -87,50 +75,35 @@ func (t *Table) Get(key []byte, now, clock uint64) (value string, ok bool) {
 	return f.value, f.ok && f.kind == kindString && !e.ended
 }
 
+// answer runs operations. If they need too much work, the caller has to undo their changes.
 func (e *eval) answer(ops []*wire.KeyOp) *wire.KeyAnswer {
-	a := &wire.KeyAnswer{Replies: make([]*wire.KeyReply, len(ops))}
-	for i, op := range ops {
-		if e.bytes > answerBytes && returnsValues(op) {
-			a.Replies[i] = refuse(wire.Code_REPLY_TOO_LARGE)
-			continue
+	replies := make([]*wire.KeyReply, 0, len(ops))
+	finished := e.try(func() {
+		for len(replies) < len(ops) {
+			op := ops[len(replies)]
+			r := e.do(op)
+			replies = append(replies, r)
+			for range min(skips(op, r), len(ops)-len(replies)) {
+				replies = append(replies, r)
+			}
 		}
-		r := e.do(op)
-		a.Replies[i] = r
-		e.bytes += e.size(r)
-		for _, item := range r.GetItems() {
-			e.bytes += e.size(item)
-		}
-		if op.GetKind() == wire.KeyOpKind_KEY_OP_KIND_EXPECT && r.GetNone() {
-			a.Replies = a.Replies[:i+1]
-			break
-		}
+		e.pack()
+	})
+	if !finished {
+		return e.refuseAll(ops, wire.Code_OVERLOADED)
 	}
-	e.pack()
-	return a
+	return &wire.KeyAnswer{Replies: replies, Work: e.used}
 }
 
-// answerBytes is how large an answer may be before what returns more is refused. The
-// last reply may pass it by the largest value, and the answer still fits a frame.
-const answerBytes = 8 << 20
-
-// replyBytes is what a reply takes besides its value.
-const replyBytes = 32
-
-func (e *eval) size(r *wire.KeyReply) int {
-	if e.former {
-		return len(r.GetValue())
+// skips returns how many operations behind op are left out and share its reply.
+func skips(op *wire.KeyOp, r *wire.KeyReply) int {
+	switch {
+	case r.GetCode() == wire.Code_RETRY: // the log will run all of them
+		return math.MaxInt
+	case op.GetKind() == wire.KeyOpKind_KEY_OP_KIND_EXPECT && r.GetNone():
+		return int(op.GetSkip())
 	}
-	return replyBytes + len(r.GetValue())
-}
-
-func returnsValues(op *wire.KeyOp) bool {
-	switch op.GetKind() {
-	case wire.KeyOpKind_KEY_OP_KIND_GET, wire.KeyOpKind_KEY_OP_KIND_HGET, wire.KeyOpKind_KEY_OP_KIND_HGETALL, wire.KeyOpKind_KEY_OP_KIND_SCAN,
-		wire.KeyOpKind_KEY_OP_KIND_RECORD, wire.KeyOpKind_KEY_OP_KIND_SMEMBERS, wire.KeyOpKind_KEY_OP_KIND_SPOP,
-		wire.KeyOpKind_KEY_OP_KIND_LRANGE, wire.KeyOpKind_KEY_OP_KIND_ZRANGE, wire.KeyOpKind_KEY_OP_KIND_LCUT:
-		return true
-	}
-	return op.GetKind() == wire.KeyOpKind_KEY_OP_KIND_SET && op.GetFlags()&SetReturn != 0
+	return 0
 }
 
 // operations has one function for each kind.
@@ -172,9 +145,12 @@ var operations = map[wire.KeyOpKind]func(*eval, *wire.KeyOp) *wire.KeyReply{
 	wire.KeyOpKind_KEY_OP_KIND_ZCUT:      (*eval).zcut,
 	wire.KeyOpKind_KEY_OP_KIND_APPEND:    (*eval).append,
 	wire.KeyOpKind_KEY_OP_KIND_PUBLISH:   (*eval).publish,
+	wire.KeyOpKind_KEY_OP_KIND_LENGTH:    (*eval).length,
+	wire.KeyOpKind_KEY_OP_KIND_WATCH:     (*eval).watch,
 }
 
 func (e *eval) do(op *wire.KeyOp) *wire.KeyReply {
+	e.spend(workOp + len(op.GetArgs())*workArgument)
 	if f := operations[op.GetKind()]; f != nil {
 		return f(e, op)
 	}
@@ -225,8 +201,30 @@ func (e *eval) put(i item, f found) wire.Code {
 		return wire.Code_BUDGET_EXCEEDED
 	}
 	e.room -= grown
-	e.t.put(i, f.row, f.replaces)
+	e.store(i, f)
 	return wire.Code_OK
+}
+
+// store writes i in place of f, at the revision of this write.
+func (e *eval) store(i item, f found) {
+	e.spend(workOp + len(i.value) + len(f.row.rec)/hashedPerWork)
+	i.revision = e.t.history.revision + 1
+	e.t.put(i, f.row, f.replaces)
+}
+
+// hashedPerWork is how many bytes of a removed record are hashed for a unit of work.
+const hashedPerWork = 8
+
+func (e *eval) delete(r row) {
+	e.spend(workOp + len(r.rec)/hashedPerWork)
+	e.t.remove(r)
+	e.removed = append(e.removed, r.hash)
+}
+
+// value returns a reply with a copy of s.
+func (e *eval) value(s string) *wire.KeyReply {
+	e.spendReply(1, len(s))
+	return &wire.KeyReply{Value: []byte(s)}
 }
 
 func (e *eval) get(op *wire.KeyOp) *wire.KeyReply {
@@ -237,7 +235,7 @@ func (e *eval) get(op *wire.KeyOp) *wire.KeyReply {
 	case f.kind != kindString:
 		return wrong(WrongType)
 	}
-	return &wire.KeyReply{Value: []byte(f.value)}
+	return e.value(f.value)
 }
 
 func (e *eval) exists(op *wire.KeyOp) *wire.KeyReply {
@@ -247,63 +245,27 @@ func (e *eval) exists(op *wire.KeyOp) *wire.KeyReply {
 	return number(0)
 }
 
-// ttl returns what is left in microseconds, -1 for a key without a TTL.
-func (e *eval) ttl(op *wire.KeyOp) *wire.KeyReply {
-	f := e.find(op.GetKey())
-	switch {
-	case !f.ok:
-		return none()
-	case f.expires == 0:
-		return number(-1)
-	}
-	return number(int64(min(f.expires-min(f.expires, e.clock), f.ttl)))
-}
-
-func (e *eval) count(*wire.KeyOp) *wire.KeyReply {
-	e.pack()
-	return number(int64(e.t.Len()))
-}
-
 // kind returns the type's name as Redis calls it.
 func (e *eval) kind(op *wire.KeyOp) *wire.KeyReply {
-	f := e.find(op.GetKey())
-	switch {
-	case !f.ok:
-		return none()
-	case f.kind == kindHash:
-		return &wire.KeyReply{Value: []byte("hash")}
-	case f.kind == kindSet:
-		return &wire.KeyReply{Value: []byte("set")}
-	case f.kind == kindList:
-		return &wire.KeyReply{Value: []byte("list")}
-	case f.kind == kindSorted:
-		return &wire.KeyReply{Value: []byte("zset")}
+	if f := e.find(op.GetKey()); f.ok {
+		return e.value(kindNames[f.kind])
 	}
-	return &wire.KeyReply{Value: []byte("string")}
+	return none()
 }
 
-// lasts reports whether f's end need not be changed for a refresh with ttl.
-func (e *eval) lasts(f found, ttl uint64) bool {
-	if ttl == 0 || f.expires == 0 {
-		return ttl == 0 && f.expires == 0
+// length returns the bytes of a string or the fields of a collection, without reading the value.
+func (e *eval) length(op *wire.KeyOp) *wire.KeyReply {
+	if d := e.open; d != nil && d.key == string(op.GetKey()) && kindNames[d.kind] == string(arg(op)) {
+		return number(int64(d.fields))
 	}
-	left := f.expires - min(f.expires, e.clock)
-	return left >= ttl && left <= ttl+e.slack(&f.item, ttl)
-}
-
-// refresh sets the end of a key that is there already.
-func (e *eval) refresh(i *item, ttl uint64) {
-	i.ttl, i.expires = ttl, 0
-	if ttl != 0 {
-		i.expires = later(e.now, ttl+e.slack(i, ttl))
+	switch f := e.find(op.GetKey()); {
+	case f.ok && kindNames[f.kind] != string(arg(op)):
+		return wrong(WrongType)
+	case f.kind == kindString:
+		return number(int64(len(f.value)))
+	default:
+		return number(int64(f.count))
 	}
-}
-
-func later(now, ttl uint64) uint64 {
-	if ttl > math.MaxUint64-now {
-		return math.MaxUint64
-	}
-	return now + ttl
 }
 
 // arg returns the first argument, nil if there is none.
@@ -323,7 +285,7 @@ func (e *eval) set(op *wire.KeyOp) *wire.KeyReply {
 			return wrong(WrongType)
 		}
 		if f.ok {
-			reply = &wire.KeyReply{Value: []byte(f.value)}
+			reply = e.value(f.value)
 		}
 	}
 	if op.GetFlags()&SetAbsent != 0 && f.ok || op.GetFlags()&SetPresent != 0 && !f.ok {
@@ -332,22 +294,19 @@ func (e *eval) set(op *wire.KeyOp) *wire.KeyReply {
 		}
 		return none()
 	}
-	same := f.ok && f.kind == kindString && f.value == string(arg(op))
-	keep := op.GetFlags()&SetKeepTTL != 0
+	refresh := f.ok && f.kind == kindString && f.refreshes(op) && f.value == string(arg(op))
 	switch {
-	case same && (keep || e.lasts(f, op.GetTtlUs())):
+	case refresh && e.merges(&f.item, op):
 		return reply
 	case !e.write:
 		return mustWrite()
+	case passed(op):
+		e.del(op)
+		return reply
 	}
-	i := item{kind: kindString, key: string(op.GetKey()), value: string(arg(op)), ttl: op.GetTtlUs()}
-	switch {
-	case keep && f.ok:
-		i.expires, i.ttl = f.expires, f.ttl
-	case same:
-		e.refresh(&i, op.GetTtlUs())
-	case op.GetTtlUs() != 0:
-		i.expires = later(e.now, op.GetTtlUs())
+	i := item{kind: kindString, key: string(op.GetKey()), value: string(arg(op)), expires: f.expires, ttl: f.ttl, flags: f.flags}
+	if op.GetFlags()&SetKeepTTL == 0 {
+		e.setEnd(&i, op, refresh)
 	}
 	if code := e.put(i, f); code != wire.Code_OK {
 		return refuse(code)
@@ -363,8 +322,8 @@ func (e *eval) del(op *wire.KeyOp) *wire.KeyReply {
 	case !e.write:
 		return mustWrite()
 	}
-	e.t.remove(f.row)
-	e.t.emit(Event{Kind: Deleted, Key: f.key})
+	e.delete(f.row)
+	e.t.emit(Event{Kind: Deleted, Key: strings.Clone(f.key)})
 	return number(1)
 }
 
@@ -379,49 +338,16 @@ func (e *eval) deleteIf(op *wire.KeyOp) *wire.KeyReply {
 	return e.del(op)
 }
 
-// expire sets a key's TTL, or takes it away where that is 0.
-func (e *eval) expire(op *wire.KeyOp) *wire.KeyReply {
-	f := e.find(op.GetKey())
-	if !f.ok || op.GetTtlUs() == 0 && f.expires == 0 || op.GetFlags() != 0 && !e.allowed(op, f) {
-		return number(0)
-	}
-	if e.lasts(f, op.GetTtlUs()) {
-		return number(1)
-	}
-	if !e.write {
-		return mustWrite()
-	}
-	i := f.item
-	e.refresh(&i, op.GetTtlUs())
-	e.t.put(i, f.row, true)
-	return number(1)
-}
-
-// allowed checks the conditions of an EXPIRE. A key without a TTL lives for ever.
-func (e *eval) allowed(op *wire.KeyOp, f found) bool {
-	end := later(e.clock, op.GetTtlUs())
-	switch flags := op.GetFlags(); {
-	case flags&ExpireString != 0 && f.kind != kindString && !e.former,
-		flags&ExpireNone != 0 && f.expires != 0,
-		flags&ExpireSome != 0 && f.expires == 0,
-		flags&ExpireLater != 0 && (f.expires == 0 || end <= f.expires),
-		flags&ExpireEarlier != 0 && f.expires != 0 && end >= f.expires:
-		return false
-	}
-	return true
-}
-
 // append returns the length of the string.
 func (e *eval) append(op *wire.KeyOp) *wire.KeyReply {
 	f := e.find(op.GetKey())
 	switch {
 	case f.ok && f.kind != kindString:
 		return wrong(WrongType)
-	case f.ok && len(arg(op)) == 0:
-		return number(int64(len(f.value)))
 	case !e.write:
 		return mustWrite()
 	}
+	e.spend(len(f.value))
 	i := f.item
 	i.kind, i.key, i.value = kindString, string(op.GetKey()), i.value+string(arg(op))
 	if code := e.put(i, f); code != wire.Code_OK {
@@ -455,7 +381,7 @@ func (e *eval) incr(op *wire.KeyOp) *wire.KeyReply {
 
 // add returns the sum of a value and a number, or why there is none.
 func add(value string, by int64) (sum int64, refused *wire.KeyReply) {
-	n, err := strconv.ParseInt(value, 10, 64)
+	n, err := strconv.ParseInt(value[:min(len(value), 32)], 10, 64) // an error would copy all of it
 	if err != nil || strconv.FormatInt(n, 10) != value {
 		return 0, wrong(NotInteger)
 	}
@@ -480,19 +406,6 @@ func (e *eval) rename(op *wire.KeyOp) *wire.KeyReply {
 	if code := e.put(i, e.find(arg(op))); code != wire.Code_OK {
 		return refuse(code)
 	}
-	e.t.remove(f.row)
+	e.delete(f.row)
 	return number(1)
-}
-
-func (e *eval) flush(*wire.KeyOp) *wire.KeyReply {
-	e.pack()
-	switch {
-	case e.t.Len() == 0:
-		return number(0)
-	case !e.write:
-		return mustWrite()
-	}
-	e.room += int64(e.t.used)
-	e.t.flush()
-	return number(0)
 }

@@ -42,14 +42,11 @@ func TestEvents(t *testing.T) {
 // Spring Session has an empty key whose end is that of a session, and keeps the session for five
 // minutes more.
 func TestEmptyKeysEndWhenTheyWereAskedTo(t *testing.T) {
-	for level, extra := range map[uint32]uint64{wire.LevelMessages: 0, wire.LevelLists: 360 * second} {
-		w := newWorld(t)
-		w.t.Level = level
-		w.write(lasting(op(set, "end", ""), 3600*second))
-		w.now += 100 * second
-		w.write(lasting(op(expire, "end"), 3600*second))
-		if left := uint64At(mustFind(w, "end"), atExpires) - w.now; left != 3600*second+extra {
-			t.Errorf("at level %d the key lives for %d s", level, left/second)
-		}
+	w := newWorld(t)
+	w.write(lasting(op(set, "end", ""), 3600*second))
+	w.now += 100 * second
+	w.write(lasting(op(expire, "end"), 3600*second))
+	if left := uint64At(mustFind(w, "end"), atExpires) - w.now; left != 3600*second {
+		t.Errorf("the key lives for %d s", left/second)
 	}
 }

@@ -1,8 +1,6 @@
 package keyspace
 
 import (
-	"maps"
-	"slices"
 	"strings"
 
 	"github.com/tidwall/btree"
@@ -43,50 +41,43 @@ func (s deadlines) remove(d deadline) {
 	}
 }
 
-func (s deadlines) copy() deadlines { return deadlines{s.tree.Copy(), maps.Clone(s.more)} }
-
 // NextDeadline returns the earliest log time at which a TTL ends.
 func (t *Table) NextDeadline() (us uint64, ok bool) {
 	d, ok := t.expiry.tree.Min()
 	return d.us, ok
 }
 
-// sweepMax bounds how many expired keys one entry removes, so that applying it is
+// sweepMax and sweepBytesMax bound the expired keys that one entry removes, so that applying it is
 // bounded.
-const sweepMax = 2048
+const (
+	sweepMax      = 512
+	sweepBytesMax = 4 << 20
+)
 
 // Sweep removes keys whose TTL has ended at log time now. Each entry of the log begins with it.
 func (t *Table) Sweep(now uint64) {
 	t.countMore()
-	for left := sweepMax; left > 0; {
-		us, ok := t.NextDeadline()
-		if !ok || us > now {
+	for keys, bytes := 0, 0; keys < sweepMax && bytes < sweepBytesMax; keys++ {
+		d, ok := t.expiry.tree.Min()
+		if !ok || d.us > now {
 			return
 		}
-		due := t.endingAt(us)
-		for _, r := range due[:min(left, len(due))] {
-			t.remove(r)
-			t.emit(Event{Kind: Expired, Key: keyOf(r.rec)})
+		if keys == 0 {
+			t.history.revision++
 		}
-		left -= max(len(due), 1)
+		r := t.rowOf(d)
+		t.remove(r)
+		t.history.add(removal{r.hash, t.history.revision})
+		t.emit(Event{Kind: Expired, Key: strings.Clone(keyOf(r.rec))})
+		bytes += len(r.rec)
 	}
 }
 
-// endingAt returns the rows whose TTL ends in one microsecond, as it does for keys that one
-// entry wrote. They are sorted by key: nodes of all builds must remove them in the same order.
-func (t *Table) endingAt(us uint64) (rows []row) {
-	t.expiry.tree.Ascend(deadline{us: us}, func(d deadline) bool {
-		if d.us != us {
-			return false
-		}
-		t.rows.Ascend(row{hash: d.hash, rec: emptyKey}, func(r row) bool {
-			if r.hash == d.hash && uint64At(r.rec, atExpires) == us {
-				rows = append(rows, r)
-			}
-			return r.hash == d.hash
-		})
-		return true
+// rowOf returns the first row that has a deadline.
+func (t *Table) rowOf(d deadline) (due row) {
+	t.rows.Ascend(row{hash: d.hash, rec: emptyKey}, func(r row) bool {
+		due = r
+		return uint64At(r.rec, atExpires) != d.us
 	})
-	slices.SortFunc(rows, func(a, b row) int { return strings.Compare(keyOf(a.rec), keyOf(b.rec)) })
-	return rows
+	return due
 }

@@ -1,22 +1,11 @@
 package keyspace
 
 import (
+	"encoding/binary"
 	"strconv"
 
 	"github.com/baton-cluster/baton/internal/wire"
 )
-
-// fieldsOf returns the fields of a key's hash or set. A key that is not there has none. Not
-// ok: it holds another type.
-func fieldsOf(f found, kind byte) (list []field, ok bool) {
-	if !f.ok {
-		return nil, true
-	}
-	if f.kind != kind {
-		return nil, false
-	}
-	return parseFields(f.value)
-}
 
 func (e *eval) hget(op *wire.KeyOp) *wire.KeyReply { return e.values(op, kindHash) }
 
@@ -27,34 +16,42 @@ func (e *eval) values(op *wire.KeyOp, kind byte) *wire.KeyReply {
 		return wrong(WrongType)
 	}
 	reply := &wire.KeyReply{Items: make([]*wire.KeyReply, len(op.GetArgs()))}
-	bytes := e.bytes
-	if e.former {
-		bytes = 0
-	}
 	for i, name := range op.GetArgs() {
-		reply.Items[i] = none()
 		if value, ok := find(string(name)); ok {
-			reply.Items[i] = &wire.KeyReply{Value: []byte(value)}
-		}
-		if bytes += e.size(reply.Items[i]); bytes > answerBytes { // a field may be named often
-			return refuse(wire.Code_REPLY_TOO_LARGE)
+			reply.Items[i] = e.value(value)
+		} else {
+			reply.Items[i] = none()
 		}
 	}
 	return reply
 }
 
+// items returns a reply with count empty items, and a copy of the packed fields that their values
+// are cut from. So a long list takes three allocations.
+func (e *eval) items(count int, packed string) (reply *wire.KeyReply, values []byte) {
+	e.spendReply(count, len(packed))
+	slab := make([]wire.KeyReply, count)
+	reply = &wire.KeyReply{Items: make([]*wire.KeyReply, count)}
+	for i := range slab {
+		reply.Items[i] = &slab[i]
+	}
+	return reply, []byte(packed)
+}
+
+// cutBytes returns the first name or value of packed fields, which must be readable.
+func cutBytes(packed []byte) (part, rest []byte) {
+	end := 4 + binary.BigEndian.Uint32(packed)
+	return packed[4:end:end], packed[end:]
+}
+
 func (e *eval) hgetall(op *wire.KeyOp) *wire.KeyReply {
 	f := e.find(op.GetKey())
-	list, ok := fieldsOf(f, kindHash)
-	if !ok {
+	if f.ok && f.kind != kindHash {
 		return wrong(WrongType)
 	}
-	if !e.former && e.bytes+2*replyBytes*len(list)+len(f.value) > answerBytes {
-		return refuse(wire.Code_REPLY_TOO_LARGE)
-	}
-	reply := &wire.KeyReply{}
-	for _, f := range list {
-		reply.Items = append(reply.Items, &wire.KeyReply{Value: []byte(f.name)}, &wire.KeyReply{Value: []byte(f.value)})
+	reply, packed := e.items(2*f.count, f.value)
+	for _, item := range reply.GetItems() {
+		item.Value, packed = cutBytes(packed)
 	}
 	return reply
 }
@@ -72,24 +69,28 @@ func (e *eval) lookup(key []byte, kind byte, lookups int) (find func(name string
 	if f.ok && f.kind != kind {
 		return nil, false
 	}
-	d := e.finder(key, f.value)
+	d := e.finder(key, f)
 	d.lookups += lookups
 	return d.get, true
 }
+
+// comparedPerWork is how many bytes are compared for a unit of work.
+const comparedPerWork = 32
 
 // findersMax bounds the finders of one answer: an index takes several times what it is of.
 const findersMax = 8
 
 // finder returns the finder of a key's packed fields. Operations of one answer share it: if each
 // made its own, a transaction with a thousand reads of a large hash would hold up the cluster.
-func (e *eval) finder(key []byte, packed string) *finder {
-	if f := e.finders[string(key)]; f != nil && f.packed == packed {
+func (e *eval) finder(key []byte, of found) *finder {
+	e.spend(len(of.value) / comparedPerWork)
+	if f := e.finders[string(key)]; f != nil && f.packed == of.value {
 		return f
 	}
 	if e.finders == nil || len(e.finders) >= findersMax {
 		e.finders = map[string]*finder{}
 	}
-	f := &finder{packed: packed}
+	f := &finder{meter: &e.meter, packed: of.value, packedFields: of.count}
 	e.finders[string(key)] = f
 	return f
 }
@@ -97,14 +98,17 @@ func (e *eval) finder(key []byte, packed string) *finder {
 // finder finds the values of packed fields. For many look-ups it makes an index first, so that a
 // large command costs no more than its size.
 type finder struct {
-	packed  string
-	lookups int // those to come as well
-	index   map[string]string
-	begins  []int32 // see starts
+	meter        *meter
+	packed       string
+	packedFields int
+	lookups      int // those to come as well
+	index        map[string]string
+	begins       []int32 // see starts
 }
 
 func (d *finder) get(name string) (value string, ok bool) {
 	if d.lookups < 8 {
+		d.meter.spend(d.packedFields*workField + len(d.packed)/comparedPerWork)
 		for s := d.packed; s != ""; {
 			var f field
 			if f, s, _ = cutField(s); f.name == name {
@@ -114,7 +118,8 @@ func (d *finder) get(name string) (value string, ok bool) {
 		return "", false
 	}
 	if d.index == nil {
-		d.index = map[string]string{}
+		d.meter.spend(d.packedFields*workIndex + len(d.packed)/hashedPerWork)
+		d.index = make(map[string]string, d.packedFields)
 		for s := d.packed; s != ""; {
 			var f field
 			f, s, _ = cutField(s)
@@ -130,6 +135,13 @@ func (e *eval) hset(op *wire.KeyOp) *wire.KeyReply {
 	args := op.GetArgs()
 	if len(args) == 0 || len(args)%2 != 0 {
 		return refuse(wire.Code_UNKNOWN_METHOD)
+	}
+	if op.GetFlags()&SetAbsent != 0 {
+		if find, ok := e.lookup(op.GetKey(), kindHash, 1); ok {
+			if _, there := find(string(args[0])); there {
+				return number(0)
+			}
+		}
 	}
 	// The last value of a field that is named twice counts.
 	given := make([]field, 0, len(args)/2)
@@ -161,11 +173,12 @@ func (e *eval) setFields(op *wire.KeyOp, kind byte, given []field) *wire.KeyRepl
 		case !ok:
 			fresh++
 			grown += g.size()
-		case old == g.value:
+		case old == g.value && kind != kindHash: // as in Redis, WATCH notices each HSET
 			continue
 		default:
 			grown += len(g.value) - len(old)
 		}
+		e.spend(len(g.value))
 		changed, there = append(changed, g), append(there, ok)
 	}
 	switch {

@@ -38,8 +38,7 @@ type Range struct {
 	Min, Max    []byte // empty: no bound
 }
 
-// Op returns an operation on the range. It uses the fields that a wire.KeyOp has always had: older
-// nodes cannot read a log with others.
+// Op returns an operation on the range.
 func (r Range) Op(kind wire.KeyOpKind, key []byte, flags uint32) *wire.KeyOp {
 	if r.Reverse {
 		flags |= rangeReverse
@@ -59,7 +58,7 @@ func rangeOf(op *wire.KeyOp) Range {
 func (e *eval) ordered(op *wire.KeyOp, kind byte) (d *finder, ok bool) {
 	if !e.write {
 		f := e.find(op.GetKey())
-		return e.finder(op.GetKey(), f.value), !f.ok || f.kind == kind
+		return e.finder(op.GetKey(), f), !f.ok || f.kind == kind
 	}
 	open, ok := e.edit(op.GetKey(), kind)
 	if !ok {
@@ -74,7 +73,7 @@ func (e *eval) rewrite(by *finder) wire.Code {
 	if code := e.grow(e.open, len(by.packed)-e.open.size); code != wire.Code_OK {
 		return code
 	}
-	e.open.finder = by
+	e.open.finder, e.open.fields = by, by.packedFields
 	return wire.Code_OK
 }
 
@@ -90,10 +89,14 @@ func (d *edit) sort() {
 		}
 		d.former[name] = ""
 	}
+	d.meter.spend(len(moved)*workSorted + d.packedFields*2*workField + d.size)
 	slices.SortFunc(moved, compare)
-	d.finder = &finder{packed: insert(replace(d.packed, d.former), moved)}
+	d.finder = &finder{meter: d.meter, packed: insert(d.replace(), moved), packedFields: d.fields}
 	d.former, d.fresh, d.places = map[string]string{}, nil, map[string]int{}
 }
+
+// workSorted is the work of sorting, for each member.
+const workSorted = 200
 
 func compare(a, b field) int {
 	if a.value != b.value {
@@ -127,8 +130,8 @@ func insert(packed string, added []field) string {
 // cluster.
 func (d *finder) starts() []int32 {
 	if d.begins == nil {
-		first, _, _ := cutField(d.packed)
-		d.begins = make([]int32, 0, len(d.packed)/first.size()+1) // most have about the same size
+		d.meter.spend(d.packedFields * workField)
+		d.begins = make([]int32, 0, d.packedFields+1)
 		for at := 0; at < len(d.packed); {
 			d.begins = append(d.begins, int32(at))
 			f, _, _ := cutField(d.packed[at:])
@@ -142,7 +145,8 @@ func (d *finder) starts() []int32 {
 // splice returns the fields with others in place of those from one place up to another.
 func (d *finder) splice(from, to int, added []field) *finder {
 	old := d.starts()
-	s := &finder{packed: d.packed[:old[from]] + joinFields(added) + d.packed[old[to]:]}
+	d.meter.spend(len(d.packed)/2 + 2*len(old))
+	s := &finder{meter: d.meter, packed: d.packed[:old[from]] + joinFields(added) + d.packed[old[to]:], packedFields: d.packedFields + from - to + len(added)}
 	s.begins = append(make([]int32, 0, len(old)+len(added)), old[:from]...)
 	next := old[from]
 	for _, f := range added {
@@ -203,20 +207,12 @@ func (e *eval) part(op *wire.KeyOp, kind byte) *wire.KeyReply {
 	return e.list(op, d.packed[d.starts()[from]:d.starts()[to]], to-from)
 }
 
-// list returns count fields, or only how many there are. The number of a member is its score.
+// list returns count fields, or only how many there are.
 func (e *eval) list(op *wire.KeyOp, packed string, count int) *wire.KeyReply {
 	if op.GetFlags()&RangeCount != 0 {
 		return number(int64(count))
 	}
-	reply, bytes := &wire.KeyReply{}, e.bytes
-	for packed != "" {
-		f, rest, _ := cutField(packed)
-		item := &wire.KeyReply{Value: []byte(f.name), Number: scoreNumber(f.value)}
-		if bytes += e.size(item); bytes > answerBytes {
-			return refuse(wire.Code_REPLY_TOO_LARGE)
-		}
-		reply.Items, packed = append(reply.Items, item), rest
-	}
+	reply := e.members(packed, count)
 	if rangeOf(op).Reverse {
 		slices.Reverse(reply.Items)
 	}
@@ -239,11 +235,12 @@ func (e *eval) cut(op *wire.KeyOp, kind byte) *wire.KeyReply {
 	places := d.starts()
 	gone, count := d.packed[places[from]:places[to]], to-from
 	if op.GetFlags()&RangeKeep != 0 {
+		e.spend(len(d.packed) - len(gone))
 		gone, count = d.packed[:places[from]]+d.packed[places[to]:], len(places)-1-count
 	}
 	reply := e.list(op, gone, count)
 	switch {
-	case gone == "" || reply.GetCode() != wire.Code_OK:
+	case gone == "" && op.GetFlags()&RangeKeep == 0: // as in Redis, WATCH notices each LTRIM
 		return reply
 	case !e.write:
 		return mustWrite()
@@ -288,6 +285,7 @@ func (e *eval) lrem(op *wire.KeyOp) *wire.KeyReply {
 		return wrong(WrongType)
 	}
 	packed := d.packed
+	e.spend(2*d.packedFields*workField + len(packed))
 	var places []int // of those that are equal, and behind each the place where it ends
 	for rest := packed; rest != ""; {
 		f, behind, _ := cutField(rest)
@@ -315,7 +313,7 @@ func (e *eval) lrem(op *wire.KeyOp) *wire.KeyReply {
 		done = places[i+1]
 	}
 	b.WriteString(packed[done:])
-	e.rewrite(&finder{packed: b.String()})
+	e.rewrite(&finder{meter: d.meter, packed: b.String(), packedFields: d.packedFields - len(places)/2})
 	return number(int64(len(places) / 2))
 }
 

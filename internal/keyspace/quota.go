@@ -102,12 +102,3 @@ func (q *quota) left() int64 { return int64(min(q.bytes, math.MaxInt64)) - int64
 func (t *Table) overQuota(key string, grown int64) bool {
 	return slices.ContainsFunc(t.quotas, func(q quota) bool { return strings.HasPrefix(key, q.prefix) && grown > q.left() })
 }
-
-// quotaLeft returns how many bytes each quota has left at least.
-func (t *Table) quotaLeft() int64 {
-	left := int64(math.MaxInt64)
-	for _, q := range t.quotas {
-		left = min(left, q.left())
-	}
-	return left
-}

@@ -1,55 +1,93 @@
 package keyspace
 
-import "github.com/baton-cluster/baton/internal/wire"
+import (
+	"strings"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
 
 const (
 	// cursorShift leaves 52 bits of a key's hash for a cursor: some clients hold it
 	// in a floating-point number.
 	cursorShift = 12
-	// scanMax bounds how many keys one SCAN examines, and scanBytesMax what it
-	// returns.
-	scanMax      = 4096
-	scanBytesMax = 1 << 20
-	// patternBytesMax bounds a pattern, and scanSteps is how many steps of matching count
-	// as one more key: long patterns must not hold up the log.
-	patternBytesMax = 2 * wire.KeyBytesMax
-	scanSteps       = 4096
+	// ScanWork is the work after which a SCAN returns its cursor.
+	ScanWork = 400_000
+	// PatternBytesMax bounds a pattern.
+	PatternBytesMax = 2 * wire.KeyBytesMax
 )
 
 // scan examines keys from the cursor on and returns those that match, and in number
 // the next cursor, 0 at the end. A key that is there all the while is returned once:
 // its place depends on the key alone.
+//
+// Cursors and the lengths of pages reveal which other keys exist. So a scan with a prefix counts
+// only the keys that it returns, and its cursor follows the last of them. If it has to stop
+// earlier it sets None: that cursor must not reach the client.
 func (e *eval) scan(op *wire.KeyOp) *wire.KeyReply {
 	e.pack()
-	reply := &wire.KeyReply{}
-	limit := min(max(int(op.GetFlags()), 1), scanMax)
-	pattern, all := string(arg(op)), len(op.GetArgs()) == 0
-	if len(pattern) > patternBytesMax && !e.former {
+	s := newScanner(op)
+	if len(s.pattern) > PatternBytesMax {
 		return refuse(wire.Code_BAD_KEY)
 	}
-	examined, bytes := 0, 0
-	last := uint64(0)
-	start := row{hash: uint64(op.GetNumber()) << cursorShift, rec: emptyKey}
-	e.t.rows.Ascend(start, func(r row) bool {
+	reply, began := &wire.KeyReply{}, e.used
+	examined, last := 0, uint64(0)
+	e.t.rows.Ascend(row{hash: uint64(op.GetNumber()) << cursorShift, rec: emptyKey}, func(r row) bool {
+		counted := examined
+		if s.prefix != "" {
+			counted = len(reply.GetItems())
+		}
 		// Keys whose hashes begin alike share a cursor, so they go together.
-		if (examined >= limit || bytes >= scanBytesMax) && r.hash>>cursorShift != last {
-			reply.Number = int64(r.hash >> cursorShift)
+		if s.count > 0 && r.hash>>cursorShift != last && (counted >= s.count || e.used-began >= ScanWork) {
+			reply.Number, reply.None = int64(last+1), s.prefix != "" && counted < s.count
 			return false
 		}
 		last = r.hash >> cursorShift
 		examined++
-		i := unpack(r.rec)
-		if !e.former {
-			examined += len(pattern) * len(i.key) / scanSteps
+		if key, ok := s.match(e, r); ok {
+			reply.Items = append(reply.Items, e.value(key))
 		}
-		if i.expires != 0 && i.expires <= e.clock || !all && !Match(pattern, i.key) {
-			return true
-		}
-		bytes += len(i.key)
-		reply.Items = append(reply.Items, &wire.KeyReply{Value: []byte(i.key)})
 		return true
 	})
+	if s.prefix != "" && len(reply.GetItems()) >= s.count { // whether or not other keys follow
+		reply.Number = int64(last+1) % (1 << (64 - cursorShift))
+	}
 	return reply
+}
+
+// scanner selects the keys that a SCAN returns.
+type scanner struct {
+	db, count             int
+	prefix, pattern, kind string
+}
+
+func newScanner(op *wire.KeyOp) scanner {
+	s := scanner{db: int(op.GetDatabase()), count: int(op.GetFlags()), prefix: string(op.GetKey()), pattern: "*"}
+	if len(op.GetArgs()) > 0 {
+		s.pattern = string(op.GetArgs()[0])
+	}
+	if len(op.GetArgs()) > 1 {
+		s.kind = string(op.GetArgs()[1])
+	}
+	return s
+}
+
+// match returns the name that a selected key has in its database.
+func (s *scanner) match(e *eval, r row) (key string, ok bool) {
+	e.spend(workKey)
+	db, key := Split(keyOf(r.rec))
+	expires := uint64At(r.rec, atExpires)
+	if db != s.db || !strings.HasPrefix(key, s.prefix) || expires != 0 && expires <= e.clock || s.kind != "" && s.kind != kindNames[r.rec[0]] {
+		return "", false
+	}
+	e.spend(MatchWork(s.pattern, key))
+	return key, Match(s.pattern, key)
+}
+
+// MatchWork bounds the work of Match. Only the part of a pattern behind its first star is matched
+// more than once.
+func MatchWork(pattern, s string) int {
+	_, repeated, _ := strings.Cut(pattern, "*")
+	return 2 * (len(pattern) + (len(repeated)+1)*len(s))
 }
 
 // emptyKey is the record that comes before all others of its hash.

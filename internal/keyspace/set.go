@@ -21,23 +21,31 @@ func (e *eval) sadd(op *wire.KeyOp) *wire.KeyReply {
 }
 
 func (e *eval) smembers(op *wire.KeyOp) *wire.KeyReply {
-	list, ok := fieldsOf(e.find(op.GetKey()), kindSet)
-	if !ok {
+	f := e.find(op.GetKey())
+	if f.ok && f.kind != kindSet {
 		return wrong(WrongType)
 	}
-	return e.members(list)
+	return e.members(f.value, f.count)
 }
 
-func (e *eval) members(list []field) *wire.KeyReply {
-	reply, bytes := &wire.KeyReply{}, e.bytes
-	for _, f := range list {
-		item := &wire.KeyReply{Value: []byte(f.name)}
-		if bytes += e.size(item); bytes > answerBytes {
-			return refuse(wire.Code_REPLY_TOO_LARGE)
-		}
-		reply.Items = append(reply.Items, item)
+// members returns the names of count packed fields. The number of a member is its score.
+func (e *eval) members(packed string, count int) *wire.KeyReply {
+	reply, rest := e.items(count, packed)
+	for _, item := range reply.GetItems() {
+		var score []byte
+		item.Value, rest = cutBytes(rest)
+		score, rest = cutBytes(rest)
+		item.Number = scoreNumber(string(score))
 	}
 	return reply
+}
+
+// skipFields returns the packed fields behind the first n.
+func skipFields(packed string, n int) string {
+	for range n {
+		_, packed, _ = cutField(packed)
+	}
+	return packed
 }
 
 // spop removes members and returns them. All replicas must remove the same, so the gateway
@@ -52,29 +60,17 @@ func (e *eval) spop(op *wire.KeyOp) *wire.KeyReply {
 	case !e.write:
 		return mustWrite()
 	}
-	members := int64(0)
-	for s := f.value; s != ""; members++ {
-		_, s, _ = cutField(s)
-	}
-	left := f.value
-	for range op.GetNumber() % members {
-		_, left, _ = cutField(left)
-	}
-	left += f.value[:len(f.value)-len(left)]
-	var chosen []field
-	for range min(int64(op.GetFlags()), members) {
-		var first field
-		first, left, _ = cutField(left)
-		chosen = append(chosen, first)
-	}
-	reply := e.members(chosen)
-	switch {
-	case reply.GetCode() != wire.Code_OK:
-	case left == "":
-		e.t.remove(f.row)
-	default:
-		f.value = left
-		e.t.put(f.item, f.row, true)
+	e.spend(2*f.count*workField + len(f.value))
+	tail := skipFields(f.value, int(op.GetNumber()%int64(f.count)))
+	rotated := tail + f.value[:len(f.value)-len(tail)]
+	count := min(int(op.GetFlags()), f.count)
+	i := f.item
+	i.value, i.count = skipFields(rotated, count), f.count-count
+	reply := e.members(rotated[:len(rotated)-len(i.value)], count)
+	if i.count == 0 {
+		e.del(op)
+	} else {
+		e.store(i, f)
 	}
 	return reply
 }

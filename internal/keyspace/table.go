@@ -6,6 +6,7 @@
 package keyspace
 
 import (
+	"crypto/sha256"
 	"encoding/binary"
 	"slices"
 	"strings"
@@ -22,22 +23,18 @@ const overhead = wire.EntryOverheadBytes
 // Table is the key space. It is single-threaded like the store that holds it:
 // queries may run beside each other, but not beside Apply or Copy.
 type Table struct {
-	rows    *btree.BTreeG[row]
-	expiry  deadlines
+	contents
+	history history
 	writers map[uint64]*writer
 	// userBytes is what the answers take that are kept for writers of users.
 	userBytes int
-	// sum is the xor of the hashes of all rows and of all that writers hold.
-	sum  uint64
-	used uint64
-	// quotas are by rising prefix.
-	quotas []quota
-	// Level is the cluster's feature level: Apply does what all its nodes do.
-	Level uint32
 	// events are those that TakeEvents has not returned yet.
 	events []Event
 	// scratch is where records are packed. Under Apply only.
 	scratch []byte
+	// journal holds the changes of the write that is running, while journaling is set.
+	journal    []change
+	journaling bool
 }
 
 // row is a key. hash is that of the key and orders the table, so that a number can
@@ -49,12 +46,18 @@ type row struct {
 
 // New returns an empty table.
 func New() *Table {
-	return &Table{
-		rows:    btree.NewBTreeGOptions(lessRow, btree.Options{NoLocks: true}),
-		expiry:  newDeadlines(),
-		writers: map[uint64]*writer{},
-		Level:   wire.FeatureLevel,
-	}
+	return &Table{contents: newContents(), history: history{latest: map[uint64]uint64{}}, writers: map[uint64]*writer{}}
+}
+
+func newContents() contents {
+	return contents{rows: btree.NewBTreeGOptions(lessRow, btree.Options{NoLocks: true}), expiry: newDeadlines()}
+}
+
+// hashKey returns the hash that orders the rows. Keys with equal hashes are scanned and swept
+// together, so clients must not be able to make many of them.
+func hashKey(key []byte) uint64 {
+	sum := sha256.Sum256(key)
+	return binary.BigEndian.Uint64(sum[:])
 }
 
 func lessRow(a, b row) bool {
@@ -64,7 +67,7 @@ func lessRow(a, b row) bool {
 	return keyOf(a.rec) < keyOf(b.rec)
 }
 
-// A record is: kind, expiry, TTL, length of the key, key, value.
+// A record is: kind, flags, expiry, TTL, revision, number of fields, length of the key, key, value.
 const (
 	kindString = 's'
 	kindHash   = 'h'
@@ -72,18 +75,28 @@ const (
 	kindList   = 'l' // see ordered
 	kindSorted = 'z'
 
-	atExpires = 1
-	atTTL     = atExpires + 8
-	atLength  = atTTL + 8
-	atKey     = atLength + 2
+	flagAbsolute = 1 // the TTL is a deadline in Unix milliseconds
+	flagWatched  = 2 // see eval.watch
+
+	atExpires  = 2
+	atTTL      = atExpires + 8
+	atRevision = atTTL + 8
+	atCount    = atRevision + 8
+	atLength   = atCount + 4
+	atKey      = atLength + 2
 )
+
+// kindNames are the names that Redis has for the kinds.
+var kindNames = [256]string{kindString: "string", kindHash: "hash", kindSet: "set", kindList: "list", kindSorted: "zset"}
 
 // item is a record, unpacked. Its strings share the record's memory.
 type item struct {
-	kind       byte
-	expires    uint64 // log time, 0: never
-	ttl        uint64 // as it was asked for last
-	key, value string
+	kind, flags byte
+	count       int    // of fields
+	revision    uint64 // of the last change
+	expires     uint64 // log time, 0: never
+	ttl         uint64 // as it was asked for last
+	key, value  string
 }
 
 func keyLength(rec string) int { return int(rec[atLength])<<8 | int(rec[atLength+1]) }
@@ -100,15 +113,18 @@ func uint64At(rec string, at int) (v uint64) {
 func unpack(rec string) item {
 	key := keyOf(rec)
 	return item{
-		kind: rec[0], expires: uint64At(rec, atExpires), ttl: uint64At(rec, atTTL),
+		kind: rec[0], flags: rec[1], expires: uint64At(rec, atExpires), ttl: uint64At(rec, atTTL),
+		revision: uint64At(rec, atRevision), count: int(uint32(uint64At(rec, atLength-8))),
 		key: key, value: rec[atKey+len(key):],
 	}
 }
 
 func (i *item) pack(b []byte) []byte {
-	b = append(b, i.kind)
+	b = append(b, i.kind, i.flags)
 	b = binary.BigEndian.AppendUint64(b, i.expires)
 	b = binary.BigEndian.AppendUint64(b, i.ttl)
+	b = binary.BigEndian.AppendUint64(b, i.revision)
+	b = binary.BigEndian.AppendUint32(b, uint32(i.count))
 	b = binary.BigEndian.AppendUint16(b, uint16(len(i.key)))
 	b = append(b, i.key...)
 	return append(b, i.value...)
@@ -122,7 +138,7 @@ func (t *Table) find(key []byte) (row, bool) {
 	// The search key is a record without a value.
 	var space [atKey + 128]byte
 	seek := binary.BigEndian.AppendUint16(space[:atLength], uint16(len(key)))
-	return t.rows.Get(row{hash: xxhash.Sum64(key), rec: string(append(seek, key...))})
+	return t.rows.Get(row{hash: hashKey(key), rec: string(append(seek, key...))})
 }
 
 // put makes i the row of its key, in place of old, if there is one.
@@ -131,7 +147,7 @@ func (t *Table) put(i item, old row, replaces bool) {
 		t.remove(old)
 	}
 	t.scratch = i.pack(t.scratch[:0])
-	t.insert(row{hash: xxhash.Sum64String(i.key), rec: string(t.scratch)})
+	t.insert(row{hash: hashKey(t.scratch[atKey : atKey+len(i.key)]), rec: string(t.scratch)})
 }
 
 func (t *Table) insert(r row) {
@@ -141,6 +157,8 @@ func (t *Table) insert(r row) {
 	}
 	t.sum ^= xxhash.Sum64String(r.rec)
 	t.count(r, charge(r.rec))
+	t.tally(r, 1)
+	t.note(change{row: r, inserted: true})
 }
 
 func (t *Table) remove(r row) {
@@ -150,17 +168,21 @@ func (t *Table) remove(r row) {
 	}
 	t.sum ^= xxhash.Sum64String(r.rec)
 	t.count(r, -charge(r.rec))
+	t.tally(r, -1)
+	t.note(change{row: r})
 }
 
 func charge(rec string) uint64 { return uint64(len(rec) + overhead) }
 
 // flush removes all keys.
 func (t *Table) flush() {
-	fresh := New()
+	former := t.contents
+	t.note(change{flushed: &former})
+	t.contents = newContents()
 	for _, w := range t.writers { // a sum: order does not matter
-		fresh.sum ^= w.hash()
+		t.sum ^= w.hash()
 	}
-	t.rows, t.expiry, t.sum, t.used = fresh.rows, fresh.expiry, fresh.sum, 0
+	t.quotas = slices.Clone(former.quotas)
 	for i := range t.quotas {
 		t.quotas[i].used = 0
 	}
@@ -170,7 +192,7 @@ func (t *Table) flush() {
 func (t *Table) Len() int { return t.rows.Len() }
 
 // Sum returns the table's part of the state hash.
-func (t *Table) Sum() uint64 { return t.sum }
+func (t *Table) Sum() uint64 { return t.sum ^ t.history.hash() }
 
 // Used returns what the keys are charged against the byte budget.
 func (t *Table) Used() uint64 { return t.used }
@@ -178,7 +200,8 @@ func (t *Table) Used() uint64 { return t.used }
 // Copy returns the table as it is now. It costs what writers have under way, not
 // what the table holds. The copy is to be read only.
 func (t *Table) Copy() *Table {
-	c := &Table{rows: t.rows.Copy(), writers: make(map[uint64]*writer, len(t.writers)), sum: t.sum, used: t.used}
+	c := &Table{contents: contents{rows: t.rows.Copy(), sum: t.sum, used: t.used}, history: t.history, writers: make(map[uint64]*writer, len(t.writers))}
+	c.history.latest = nil
 	for id, w := range t.writers {
 		c.writers[id] = w.clone()
 	}
@@ -193,7 +216,8 @@ func (t *Table) Rows(fn func(*wire.KeyRow) bool) {
 		i := unpack(r.rec)
 		k.Key, k.Value = append(k.Key[:0], i.key...), append(k.Value[:0], i.value...)
 		k.Hash, k.Set, k.List, k.SortedSet = i.kind == kindHash, i.kind == kindSet, i.kind == kindList, i.kind == kindSorted
-		k.ExpiresUs, k.TtlUs = i.expires, i.ttl
+		k.ExpiresUs, k.TtlUs, k.Revision = i.expires, i.ttl, i.revision
+		k.Absolute, k.Watched = i.flags&flagAbsolute != 0, i.flags&flagWatched != 0
 		return fn(k)
 	})
 }
@@ -201,7 +225,13 @@ func (t *Table) Rows(fn func(*wire.KeyRow) bool) {
 // Load adds a key of a snapshot. It reports false if the key is there already, is
 // out of bounds, or holds fields that cannot be read.
 func (t *Table) Load(p *wire.KeyRow) bool {
-	i := item{kind: kindString, expires: p.GetExpiresUs(), ttl: p.GetTtlUs(), key: string(p.GetKey()), value: string(p.GetValue())}
+	i := item{kind: kindString, expires: p.GetExpiresUs(), ttl: p.GetTtlUs(), revision: p.GetRevision(), key: string(p.GetKey()), value: string(p.GetValue())}
+	if p.GetAbsolute() {
+		i.flags |= flagAbsolute
+	}
+	if p.GetWatched() {
+		i.flags |= flagWatched
+	}
 	for _, k := range [...]struct {
 		is   bool
 		kind byte
@@ -216,7 +246,7 @@ func (t *Table) Load(p *wire.KeyRow) bool {
 	if checkSize(p.GetKey(), len(i.value)) != wire.Code_OK {
 		return false
 	}
-	if !i.readable() {
+	if !i.countFields() {
 		return false
 	}
 	if _, ok := t.find(p.GetKey()); ok {
@@ -245,29 +275,17 @@ type field struct {
 // size returns how many bytes the packed field has.
 func (f field) size() int { return 8 + len(f.name) + len(f.value) }
 
-// readable reports whether the fields of i can be read, if it should have any.
-func (i *item) readable() bool {
-	if i.kind == kindString {
-		return true
-	}
-	list, ok := parseFields(i.value)
-	return ok && (i.kind != kindSorted || !slices.ContainsFunc(list, func(f field) bool { return len(f.value) != scoreBytes }))
-}
-
-func parseFields(s string) ([]field, bool) {
-	count, left := 0, s
-	for ok := true; ok; count++ {
-		_, left, ok = cutField(left)
-	}
-	list := make([]field, 0, count) // with room for one more
-	for len(s) > 0 {
-		f, rest, ok := cutField(s)
-		if !ok {
-			return nil, false
+// countFields sets i.count. It reports false if the fields cannot be read.
+func (i *item) countFields() bool {
+	i.count = 0
+	for rest := i.value; rest != "" && i.kind != kindString; i.count++ {
+		f, behind, ok := cutField(rest)
+		if !ok || i.kind == kindSorted && len(f.value) != scoreBytes {
+			return false
 		}
-		list, s = append(list, f), rest
+		rest = behind
 	}
-	return list, true
+	return true
 }
 
 // cutField returns the first field. Not ok: there is none that can be read, and rest is empty.

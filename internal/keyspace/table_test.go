@@ -87,7 +87,7 @@ func (w *world) write(ops ...*wire.KeyOp) []*wire.KeyReply {
 }
 
 func (w *world) query(o *wire.KeyOp) *wire.KeyReply {
-	return w.t.Query([]*wire.KeyOp{o}, w.now, w.now).GetReplies()[0]
+	return w.t.Query(&wire.KeyQuery{Ops: []*wire.KeyOp{o}}, w.now, w.now).GetReplies()[0]
 }
 
 func (w *world) want(o *wire.KeyOp, want *wire.KeyReply) {
@@ -183,29 +183,6 @@ func TestAWriteWithoutRoomChangesNothing(t *testing.T) {
 	}
 }
 
-// Many small replies take memory, too.
-func TestAnswersAreBounded(t *testing.T) {
-	w := newWorld(t)
-	var fields []string
-	for i := range 50_000 {
-		fields = append(fields, strconv.Itoa(i), "")
-	}
-	w.write(op(hset, "h", fields...))
-	all := slices.Repeat([]*wire.KeyOp{op(wire.KeyOpKind_KEY_OP_KIND_HGETALL, "h")}, 4)
-	none := slices.Repeat([]*wire.KeyOp{op(hget, "h", slices.Repeat([]string{"x"}, 100_000)...)}, 4)
-	for _, ops := range [][]*wire.KeyOp{all, none} {
-		for _, replies := range [][]*wire.KeyReply{w.write(ops...), w.t.Query(ops, w.now, w.now).GetReplies()} {
-			items := 0
-			for _, r := range replies {
-				items += len(r.GetItems())
-			}
-			if last := replies[3].GetCode(); items > answerBytes/replyBytes || items < 100_000 || last != wire.Code_REPLY_TOO_LARGE {
-				t.Errorf("%d items in one answer, of which the last part is %v", items, last)
-			}
-		}
-	}
-}
-
 func TestWritersAreBounded(t *testing.T) {
 	w := newWorld(t)
 	for i := uint64(2); i < writersMax+10; i++ {
@@ -254,7 +231,7 @@ func TestRefreshesAreMerged(t *testing.T) {
 	w.write(lasting(op(set, "k", "v"), hour))
 	logged := 0
 	for range 3600 {
-		w.now += second
+		w.now += second + 1
 		for _, o := range []*wire.KeyOp{touch, again} {
 			r := w.query(o)
 			if r.GetCode() == wire.Code_RETRY {
@@ -269,8 +246,8 @@ func TestRefreshesAreMerged(t *testing.T) {
 		if left < hour || left > hour+hour/10 {
 			t.Fatalf("%d s are left", left/second)
 		}
-		if r := w.query(op(ttl, "k")); r.GetNumber() != hour {
-			t.Fatalf("TTL says %d s", r.GetNumber()/second)
+		if r := w.query(op(ttl, "k")); r.GetNumber() != hour/1000 {
+			t.Fatalf("TTL says %d s", r.GetNumber()/1000)
 		}
 	}
 	if logged > 11 {
@@ -298,7 +275,7 @@ func TestAQueryChangesNothing(t *testing.T) {
 	sum := w.t.Sum()
 	for _, o := range []*wire.KeyOp{
 		op(set, "k", "w"), op(set, "new", "v"), op(del, "k"), lasting(op(expire, "k"), second), op(hset, "h", "g", "1"),
-		op(hset, "h", "f", "2"), op(hdel, "h", "f"), op(rename, "k", "l"), op(flush, ""), op(deleteIf, "k", "v"),
+		op(set, "k", "v"), op(hset, "h", "f", "1"), op(hset, "h", "f", "2"), op(hdel, "h", "f"), op(rename, "k", "l"), op(flush, ""), op(deleteIf, "k", "v"),
 		{Kind: incr, Key: []byte("n"), Number: 1},
 	} {
 		if r := w.query(o); r.GetCode() != wire.Code_RETRY {
@@ -306,7 +283,7 @@ func TestAQueryChangesNothing(t *testing.T) {
 		}
 	}
 	for _, o := range []*wire.KeyOp{
-		op(set, "k", "v"), op(del, "none"), op(expire, "none"), op(hset, "h", "f", "1"), op(hdel, "h", "g"),
+		op(del, "none"), op(expire, "none"), op(hdel, "h", "g"),
 		op(deleteIf, "k", "w"), op(rename, "none", "l"), {Kind: set, Key: []byte("k"), Args: [][]byte{[]byte("w")}, Flags: SetAbsent},
 	} {
 		if r := w.query(o); r.GetCode() != wire.Code_OK {
@@ -323,7 +300,9 @@ func TestAQueryChangesNothing(t *testing.T) {
 func TestTTLEndsBetweenEntries(t *testing.T) {
 	w := newWorld(t)
 	w.write(lasting(op(set, "k", "v"), second), op(set, "l", "v"))
-	ask := func(o *wire.KeyOp) *wire.KeyAnswer { return w.t.Query([]*wire.KeyOp{o}, w.now, w.now+second) }
+	ask := func(o *wire.KeyOp) *wire.KeyAnswer {
+		return w.t.Query(&wire.KeyQuery{Ops: []*wire.KeyOp{o}}, w.now, w.now+second)
+	}
 	if a := ask(op(get, "k")); a != nil {
 		t.Errorf("after the TTL of k GET answers %v", a)
 	}
@@ -374,11 +353,11 @@ func TestScanIsBoundedByItsWork(t *testing.T) {
 		w.write(op(set, long+strconv.Itoa(i), "v"))
 	}
 	o := op(scan, "", "*"+long[:500]+"b")
-	o.Flags = scanMax
+	o.Flags = 4096
 	if w.query(o).GetNumber() == 0 {
 		t.Error("all keys were examined at one time")
 	}
-	if r := w.query(op(scan, "", strings.Repeat("*", patternBytesMax+1))); r.GetCode() != wire.Code_BAD_KEY {
+	if r := w.query(op(scan, "", strings.Repeat("*", PatternBytesMax+1))); r.GetCode() != wire.Code_BAD_KEY {
 		t.Errorf("a long pattern answers %v", r)
 	}
 }
@@ -489,6 +468,9 @@ func (w *world) reload() {
 			w.Fatal("a writer cannot be loaded")
 		}
 	}
+	if !fresh.LoadHistory(c.History()) {
+		w.Fatal("the history cannot be loaded")
+	}
 	c.Rows(func(r *wire.KeyRow) bool {
 		if !fresh.Load(r) {
 			w.Fatalf("%v cannot be loaded", r)
@@ -498,6 +480,9 @@ func (w *world) reload() {
 	if fresh.Sum() != w.t.Sum() || fresh.Used() != w.t.Used() || fresh.expiry.tree.Len() != w.t.expiry.tree.Len() {
 		w.Fatalf("sum %x, %d bytes, %d deadlines; loaded %x, %d and %d",
 			w.t.Sum(), w.t.Used(), w.t.expiry.tree.Len(), fresh.Sum(), fresh.Used(), fresh.expiry.tree.Len())
+	}
+	if fresh.census != w.t.census {
+		w.Fatalf("the census is %v; loaded %v", w.t.census, fresh.census)
 	}
 	if _, counted := fresh.Quotas(); !slices.Equal(counted, used) {
 		w.Fatalf("the quotas count %v bytes; loaded %v", used, counted)
@@ -602,12 +587,13 @@ func TestDrafts(t *testing.T) {
 	w.write(lasting(op(set, "a", "1"), 60*second), op(hset, "h", "f", "v"))
 	keys := [][]byte{[]byte("a"), []byte("h"), []byte("none")}
 	draft := func() *Draft {
-		d, ok := NewDraft(keys, w.t.Query(Records(keys), w.now, w.now).GetReplies())
+		d, ok := NewDraft(keys, w.t.Query(&wire.KeyQuery{Ops: Records(keys)}, w.now, w.now).GetReplies())
 		if !ok {
 			t.Fatal("the records make no draft")
 		}
 		return d
 	}
+	do := func(d *Draft, o *wire.KeyOp) *wire.KeyReply { return d.Do([]*wire.KeyOp{o})[0] }
 	d := draft()
 	one := op(incr, "a")
 	one.Number = 1
@@ -618,32 +604,32 @@ func TestDrafts(t *testing.T) {
 		{op(get, "a"), value("1")},
 		{one, number(2)},
 		{one, number(3)},
-		{op(ttl, "a"), number(60 * second)},
+		{op(ttl, "a"), number(60_000)},
 		{op(get, "none"), none()},
 		{op(hget, "h", "f"), &wire.KeyReply{Items: []*wire.KeyReply{value("v")}}},
 		{op(del, "none"), number(0)},
 	} {
-		if got := d.Do(step.op); !proto.Equal(got, step.want) {
+		if got := do(d, step.op); !proto.Equal(got, step.want) {
 			t.Errorf("%v answers %v, want %v", step.op, got, step.want)
 		}
 	}
 	late := draft()
-	late.Do(op(set, "none", "x"))
-	if replies, ok := d.Held(w.write(d.Write()...)); !ok || len(replies) != d.Len() || !proto.Equal(replies[1], number(3)) {
+	do(late, op(set, "none", "x"))
+	if replies, ok := d.Held(w.write(d.Write(nil)...)); !ok || len(replies) != d.Len() || !proto.Equal(replies[1], number(3)) {
 		t.Fatalf("nothing changed, but the answers are %v", replies)
 	}
 	w.want(op(get, "a"), value("3"))
-	if _, ok := late.Held(w.write(late.Write()...)); ok {
+	if _, ok := late.Held(w.write(late.Write(nil)...)); ok {
 		t.Fatal("a draft held although a key had changed")
 	}
 	w.want(op(get, "none"), none())
-	if idle := draft(); idle.Do(op(get, "a")) == nil || idle.Write() != nil {
+	if idle := draft(); do(idle, op(get, "a")) == nil || idle.Write(nil) != nil {
 		t.Fatal("a draft that only read has something to write")
 	}
 
 	w.now += 61 * second // a has expired, but nothing was written since
 	d = draft()
-	if got := d.Do(op(get, "a")); !got.GetNone() {
+	if got := do(d, op(get, "a")); !got.GetNone() {
 		t.Errorf("an expired key answers %v", got)
 	}
 }
@@ -662,8 +648,8 @@ func TestAWritePacksItsChangesOnce(t *testing.T) {
 	}
 	whole, parts := New(), New()
 	for now := range uint64(5000) {
-		a := eval{t: whole, now: now, clock: now, write: true, room: int64(rng.IntN(600))}
-		b := eval{t: parts, now: now, clock: now, write: true, room: a.room}
+		a := eval{t: whole, now: now, clock: now, write: true, meter: newMeter(0), room: int64(rng.IntN(600))}
+		b := eval{t: parts, now: now, clock: now, write: true, meter: newMeter(0), room: a.room}
 		var ops []*wire.KeyOp
 		for range 1 + rng.IntN(12) {
 			o := op(kinds[rng.IntN(len(kinds))], pick("a", "a", "a", "b"))
@@ -751,7 +737,7 @@ func TestManyReadsOfLargeHashes(t *testing.T) {
 	for range 100 {
 		reads = append(reads, op(hget, "a", slices.Repeat([]string{"f1"}, 8)...), op(hget, "b", slices.Repeat([]string{"f1"}, 8)...))
 	}
-	for name, read := range map[string]func(){"query": func() { w.t.Query(reads, w.now, w.now) }, "write": func() { w.write(reads...) }} {
+	for name, read := range map[string]func(){"query": func() { w.t.Query(&wire.KeyQuery{Ops: reads}, w.now, w.now) }, "write": func() { w.write(reads...) }} {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		read()
@@ -766,7 +752,7 @@ func TestManyReadsOfLargeHashes(t *testing.T) {
 func TestReadsOfAListShareItsPlaces(t *testing.T) {
 	w := newWorld(t)
 	w.write(op(lpush, "l", "a", "b", "c"))
-	e := eval{t: w.t, now: w.now, clock: w.now}
+	e := eval{t: w.t, now: w.now, clock: w.now, meter: newMeter(0)}
 	var first *int32
 	for range 3 {
 		e.answer([]*wire.KeyOp{Range{Last: -1}.Op(lrange, []byte("l"), RangeCount)})

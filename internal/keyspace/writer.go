@@ -145,9 +145,6 @@ func (t *Table) Apply(c *wire.KeyWrite, position, now uint64, room int64) (*wire
 	if a, ok := w.answers[c.GetSeq()]; ok {
 		return a.answer(), wire.Code_OK
 	}
-	if t.Level < wire.LevelAnswers && w.full() {
-		return nil, wire.Code_TOO_MANY
-	}
 	t.sum ^= w.hash()
 	t.hold(w, -1)
 	defer t.hold(w, 1)
@@ -160,30 +157,11 @@ func (t *Table) Apply(c *wire.KeyWrite, position, now uint64, room int64) (*wire
 		return nil, wire.Code_TOO_MANY
 	}
 	// The operations may flush the table, which works out its sum from the writers.
-	a := t.run(c.GetOps(), now, room)
+	a := t.run(c, now, room)
 	t.sum ^= w.hash()
 	w.keep(c.GetSeq(), a)
 	t.sum ^= w.hash()
 	return a, wire.Code_OK
-}
-
-// growthMax is what one operation takes of the budget at most.
-const growthMax = atKey + wire.KeyBytesMax + wire.ValueBytesMax + overhead
-
-// run runs the operations of a write. If the budget has no room for one of them, all are refused,
-// and nothing has changed: a client that replaces a key by another one would lose both.
-func (t *Table) run(ops []*wire.KeyOp, now uint64, room int64) *wire.KeyAnswer {
-	e := eval{t: t, now: now, clock: now, write: true, room: room, former: t.Level < wire.LevelAnswers, loose: t.Level < wire.LevelMessages}
-	if t.Level < wire.LevelWhole || len(ops) < 2 || min(room, t.quotaLeft()) >= int64(len(ops))*growthMax {
-		return e.answer(ops)
-	}
-	rows, expiry, sum, used, quotas, told := t.rows.Copy(), t.expiry.copy(), t.sum, t.used, slices.Clone(t.quotas), len(t.events)
-	a := e.answer(ops)
-	if slices.ContainsFunc(a.GetReplies(), func(r *wire.KeyReply) bool { return r.GetCode() == wire.Code_BUDGET_EXCEEDED }) {
-		t.rows, t.expiry, t.sum, t.used, t.quotas, t.events = rows, expiry, sum, used, quotas, t.events[:told]
-		a = &wire.KeyAnswer{Replies: slices.Repeat([]*wire.KeyReply{refuse(wire.Code_BUDGET_EXCEEDED)}, len(ops))}
-	}
-	return a
 }
 
 func (t *Table) register(w *writer) {

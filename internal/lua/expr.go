@@ -2,8 +2,6 @@ package lua
 
 import (
 	"math"
-	"strconv"
-	"strings"
 
 	"github.com/yuin/gopher-lua/ast"
 )
@@ -18,7 +16,7 @@ func (r *run) expr(e ast.Expr, s *scope) Value {
 // weigh accounts for the time that it takes to compare, convert or hash a long string.
 func (r *run) weigh(v Value) Value {
 	if text, ok := v.(string); ok {
-		r.step(len(text) / 1024)
+		r.step(len(text) / 256)
 	}
 	return v
 }
@@ -34,7 +32,7 @@ func (r *run) eval(e ast.Expr, s *scope) Value {
 	case *ast.NumberExpr:
 		n, ok := toNumber(e.Value)
 		if !ok {
-			Raise("line %d: malformed number", e.Line())
+			Abort("line %d: malformed number", e.Line())
 		}
 		return n
 	case *ast.StringExpr:
@@ -43,13 +41,13 @@ func (r *run) eval(e ast.Expr, s *scope) Value {
 		if found := s.find(e.Value); found != nil {
 			return found.value
 		}
-		return r.globals[e.Value]
-	case *ast.AttrGetExpr:
-		t, ok := r.expr(e.Object, s).(*Table)
-		if !ok {
-			Raise("line %d: attempt to index %s, which is no table", e.Line(), describe(e.Object))
+		v := r.globals[e.Value]
+		if v == nil {
+			Abort("line %d: Script attempted to access nonexistent or unsupported global variable '%s'", e.Line(), e.Value)
 		}
-		return t.Get(r.expr(e.Key, s))
+		return v
+	case *ast.AttrGetExpr:
+		return r.index(e, s)
 	case *ast.TableExpr:
 		return r.table(e, s)
 	case *ast.FuncCallExpr:
@@ -65,70 +63,126 @@ func (r *run) eval(e ast.Expr, s *scope) Value {
 	case *ast.UnaryNotOpExpr:
 		return !truth(r.expr(e.Expr, s))
 	case *ast.UnaryMinusOpExpr:
-		return -r.number(e.Expr, s)
+		return checkZero(e, -r.number(e.Expr, s))
 	case *ast.UnaryLenOpExpr:
 		switch v := r.expr(e.Expr, s).(type) {
 		case string:
 			return float64(len(v))
 		case *Table:
-			return float64(r.length(v))
+			return float64(v.length())
 		}
-		Raise("attempt to get the length of a value that has none")
+		Abort("attempt to get the length of a value that has none")
 	case *ast.StringConcatOpExpr:
 		return r.join(r.expr(e.Lhs, s), r.expr(e.Rhs, s))
 	case *ast.ArithmeticOpExpr:
-		return arithmetic(e.Operator, r.number(e.Lhs, s), r.number(e.Rhs, s))
+		a, b := r.operands(e.Lhs, e.Rhs, s)
+		return checkZero(e, r.arithmetic(e.Operator, operand(e.Lhs, a), operand(e.Rhs, b)))
 	case *ast.RelationalOpExpr:
-		return compare(e.Operator, r.expr(e.Lhs, s), r.expr(e.Rhs, s))
+		a, b := r.operands(e.Lhs, e.Rhs, s)
+		return compare(e.Operator, a, b)
 	}
-	Raise("line %d: this expression is not supported", e.Line())
+	Abort("line %d: this expression is not supported", e.Line())
 	return nil
 }
 
+func (r *run) index(e *ast.AttrGetExpr, s *scope) Value {
+	object, key := r.operands(e.Object, e.Key, s)
+	t, ok := object.(*Table)
+	if !ok {
+		Abort("line %d: attempt to index %s, which is no table", e.Line(), describe(e.Object))
+	}
+	v := t.Get(key)
+	if v == nil && t.library != "" {
+		Abort("line %d: %s.%v is not supported", e.Line(), t.library, key)
+	}
+	return v
+}
+
+// operands evaluates two expressions in order.
+func (r *run) operands(left, right ast.Expr, s *scope) (a, b Value) {
+	a, b = r.expr(left, s), r.expr(right, s)
+	r.checkUnchanged(left, a, s)
+	return a, b
+}
+
+// checkUnchanged aborts if e is a local variable that no longer has the value that was read. Lua reads
+// some local variables only when it uses them.
+func (r *run) checkUnchanged(e ast.Expr, read Value, s *scope) {
+	if name, ok := e.(*ast.IdentExpr); ok && read == read { //nolint:staticcheck // NaN differs from itself
+		if found := s.find(name.Value); found != nil && found.value != read {
+			Abort("line %d: changing %s within an expression that uses it is not supported", e.Line(), name.Value)
+		}
+	}
+}
+
+// checkZero returns the result of e. Lua computes constant expressions beforehand, and then confuses
+// -0 with any other zero of the function.
+func checkZero(e ast.Expr, n float64) float64 {
+	if n == 0 && math.Signbit(n) && isConstant(e) {
+		Abort("line %d: the constant -0 is not supported", e.Line())
+	}
+	return n
+}
+
+func isConstant(e ast.Expr) bool {
+	switch e := e.(type) {
+	case *ast.NumberExpr:
+		return true
+	case *ast.UnaryMinusOpExpr:
+		return isConstant(e.Expr)
+	case *ast.ArithmeticOpExpr:
+		return isConstant(e.Rhs) && isConstant(e.Lhs)
+	}
+	return false
+}
+
 func (r *run) table(e *ast.TableExpr, s *scope) *Table {
+	r.take(64)
 	t := &Table{}
+	var list []Value
 	for i, field := range e.Fields {
-		if field.Key != nil {
+		switch {
+		case field.Key != nil:
 			r.set(t, r.expr(field.Key, s), r.expr(field.Value, s))
-			continue
+		case i < len(e.Fields)-1:
+			list = append(list, r.expr(field.Value, s))
+		default:
+			list = append(list, r.exprs([]ast.Expr{field.Value}, s)...)
 		}
-		if i < len(e.Fields)-1 {
-			r.add(t, r.expr(field.Value, s))
-			continue
+	}
+	t.scattered = len(t.list) > 0 || t.sparse > 0
+	for i, v := range list {
+		if t.Get(float64(i+1)) != nil {
+			Abort("line %d: a table that names the index %d twice is not supported", e.Line(), i+1)
 		}
-		for _, v := range r.exprs([]ast.Expr{field.Value}, s) {
-			r.add(t, v)
-		}
+		r.set(t, float64(i+1), v)
 	}
 	return t
 }
 
-// add appends to a list. A nil leaves a gap.
-func (r *run) add(t *Table, v Value) {
-	r.take(64)
-	t.list = append(t.list, v)
-}
-
 // number returns the value of an expression that has to be a number.
-func (r *run) number(e ast.Expr, s *scope) float64 {
-	n, ok := toNumber(r.expr(e, s))
+func (r *run) number(e ast.Expr, s *scope) float64 { return operand(e, r.expr(e, s)) }
+
+// operand returns v, the value of e, as a number.
+func operand(e ast.Expr, v Value) float64 {
+	n, ok := toNumber(v)
 	if !ok {
-		Raise("line %d: attempt to perform arithmetic on %s, which is no number", e.Line(), describe(e))
+		Abort("line %d: attempt to perform arithmetic on %s, which is no number", e.Line(), describe(e))
 	}
 	return n
 }
 
 func (r *run) join(a, b Value) string {
-	left, ok1 := toString(a)
-	right, ok2 := toString(b)
+	left, ok1 := ToString(a)
+	right, ok2 := ToString(b)
 	if !ok1 || !ok2 {
-		Raise("attempt to concatenate a value that is neither a string nor a number")
+		Abort("attempt to concatenate a value that is neither a string nor a number")
 	}
 	r.take(len(left) + len(right))
 	return left + right
 }
 
-func arithmetic(operator string, a, b float64) float64 {
+func (r *run) arithmetic(operator string, a, b float64) float64 {
 	switch operator {
 	case "+":
 		return a + b
@@ -139,9 +193,9 @@ func arithmetic(operator string, a, b float64) float64 {
 	case "/":
 		return a / b
 	case "%":
-		return a - math.Floor(a/b)*b
+		return a - float64(math.Floor(a/b)*b) // the conversion forbids a fused operation
 	}
-	return math.Pow(a, b)
+	return r.pow(a, b)
 }
 
 func compare(operator string, a, b Value) bool {
@@ -161,7 +215,7 @@ func compare(operator string, a, b Value) bool {
 			return ordered(operator, a < b, a == b, a > b)
 		}
 	}
-	Raise("attempt to compare %s with %s", typeOf(a), typeOf(b))
+	Abort("attempt to compare %s with %s", typeOf(a), typeOf(b))
 	return false
 }
 
@@ -176,36 +230,3 @@ func ordered(operator string, less, same, more bool) bool {
 	}
 	return more || same
 }
-
-// toNumber returns a number, or that of a string that is one.
-func toNumber(v Value) (float64, bool) {
-	switch v := v.(type) {
-	case float64:
-		return v, true
-	case string:
-		text := strings.TrimSpace(v)
-		if len(text) > 1024 || strings.ContainsAny(text, "_nNiI") { // Go has 1_000, inf and nan; Lua does not
-			return 0, false
-		}
-		if n, err := strconv.ParseInt(text, 0, 64); err == nil && strings.ContainsAny(text, "xX") {
-			return float64(n), true
-		}
-		n, err := strconv.ParseFloat(text, 64)
-		return n, err == nil
-	}
-	return 0, false
-}
-
-// toString returns a string, or the text of a number.
-func toString(v Value) (string, bool) {
-	switch v := v.(type) {
-	case string:
-		return v, true
-	case float64:
-		return FormatNumber(v), true
-	}
-	return "", false
-}
-
-// FormatNumber returns a number as Lua writes it.
-func FormatNumber(n float64) string { return strconv.FormatFloat(n, 'g', 14, 64) }

@@ -1,53 +1,103 @@
 package lua
 
 import (
-	"fmt"
+	"errors"
 	"math"
-	"regexp"
 	"strconv"
 	"strings"
 )
 
 // library returns the functions that scripts may call.
 func (r *run) library() map[string]Value {
+	next := &Func{r.next}
 	return map[string]Value{
-		"tonumber": fn(func(a []Value) Value {
-			if base, ok := toNumber(at(a, 1)); ok && base != 10 {
-				text, _ := toString(first(a))
-				if n, err := strconv.ParseInt(strings.TrimSpace(text), int(base), 64); err == nil && base > 1 {
-					return float64(n)
-				}
-				return nil
-			}
-			if n, ok := toNumber(first(a)); ok {
-				return n
-			}
-			return nil
-		}),
-		"tostring": fn(func(a []Value) Value { return text(first(a)) }),
-		"type":     fn(func(a []Value) Value { return typeOf(first(a)) }),
-		"error":    &Func{func(a []Value) []Value { panic(&Error{first(a)}) }},
+		"tonumber": fn(tonumber),
+		"tostring": fn(func(a []Value) Value { return text(anyArg(a)) }),
+		"type":     fn(func(a []Value) Value { return typeOf(anyArg(a)) }),
+		"error":    &Func{r.raise},
+		"assert":   &Func{r.assert},
 		"pcall":    &Func{r.pcall},
 		"unpack":   &Func{r.unpack},
-		"pairs":    &Func{func(a []Value) []Value { return []Value{r.walk(table(a), false)} }},
-		"ipairs":   &Func{func(a []Value) []Value { return []Value{r.walk(table(a), true)} }},
-		"math":     mathLibrary(),
+		"next":     next,
+		"pairs":    &Func{func(a []Value) []Value { return []Value{next, table(a), nil} }},
+		"ipairs":   &Func{func(a []Value) []Value { return []Value{nextInList, table(a), 0.0} }},
+		"math":     r.mathLibrary(),
 		"string":   r.stringLibrary(),
 		"table":    r.tableLibrary(),
 	}
 }
 
+var nextInList = &Func{func(a []Value) []Value {
+	i := float64(index(a, 1, 0) + 1)
+	if v := table(a).Get(i); v != nil {
+		return []Value{i, v}
+	}
+	return nil
+}}
+
+func tonumber(a []Value) Value {
+	base := index(a, 1, 10)
+	if base == 10 {
+		if n, ok := toNumber(anyArg(a)); ok {
+			return n
+		}
+		return nil
+	}
+	text := strings.Trim(stringArg(a, 0), blanks)
+	n, err := strconv.ParseUint(text[:min(len(text), numberBytesMax)], base, 64)
+	if base < 2 || base > 36 || len(text) > numberBytesMax || errors.Is(err, strconv.ErrRange) || err != nil && strings.ContainsAny(text, "+-xX\x00") {
+		Abort("converting %.20q with base %d is not supported", text, base)
+	}
+	if err != nil {
+		return nil
+	}
+	return float64(n)
+}
+
+// raise is Lua's function error.
+func (r *run) raise(a []Value) []Value {
+	message, ok := ToString(first(a))
+	switch level := index(a, 1, 1); {
+	case !ok || level == 0:
+		Raise(first(a))
+	case level != 1:
+		Abort("%s", message)
+	}
+	Raise(r.locate(message))
+	return nil
+}
+
+// locate puts the line of the current call before a message.
+func (r *run) locate(message string) string {
+	if r.take(len(message)); r.line == 0 {
+		return message
+	}
+	return "user_script:" + strconv.Itoa(r.line) + ": " + message
+}
+
+func (r *run) assert(a []Value) []Value {
+	if truth(anyArg(a)) {
+		return a
+	}
+	message := "assertion failed!"
+	if At(a, 1) != nil {
+		message, _, _ = strings.Cut(stringArg(a, 1), "\x00")
+	}
+	Raise(r.locate(message))
+	return nil
+}
+
+// anyArg returns the first argument, which may be nil but not missing.
+func anyArg(args []Value) Value {
+	if len(args) == 0 {
+		Abort("value expected")
+	}
+	return args[0]
+}
+
 // fn makes a function with one result.
 func fn(f func(args []Value) Value) *Func {
 	return &Func{func(a []Value) []Value { return []Value{f(a)} }}
-}
-
-func fields(values map[string]Value) *Table {
-	t := &Table{}
-	for name, v := range values {
-		t.Set(name, v)
-	}
-	return t
 }
 
 func typeOf(v Value) string {
@@ -67,71 +117,97 @@ func typeOf(v Value) string {
 }
 
 func text(v Value) string {
-	if s, ok := toString(v); ok {
+	if s, ok := ToString(v); ok {
 		return s
 	}
 	if b, ok := v.(bool); ok {
 		return strconv.FormatBool(b)
 	}
-	return typeOf(v)
+	if v != nil {
+		Abort("the text of a %s is not supported", typeOf(v))
+	}
+	return "nil"
 }
 
 func table(args []Value) *Table {
 	t, ok := first(args).(*Table)
 	if !ok {
-		Raise("table expected, got %s", typeOf(first(args)))
+		Abort("table expected, got %s", typeOf(first(args)))
 	}
 	return t
 }
 
 func numberArg(args []Value, i int) float64 {
-	n, ok := toNumber(at(args, i))
+	n, ok := toNumber(At(args, i))
 	if !ok {
-		Raise("number expected, got %s", typeOf(at(args, i)))
+		Abort("number expected, got %s", typeOf(At(args, i)))
 	}
 	return n
 }
 
 func stringArg(args []Value, i int) string {
-	s, ok := toString(at(args, i))
+	s, ok := ToString(At(args, i))
 	if !ok {
-		Raise("string expected, got %s", typeOf(at(args, i)))
+		Abort("string expected, got %s", typeOf(At(args, i)))
 	}
 	return s
 }
 
 // index returns an argument that is a place, or def if it is missing.
 func index(args []Value, i, def int) int {
-	if at(args, i) == nil {
+	if At(args, i) == nil {
 		return def
 	}
-	return int(min(max(numberArg(args, i), math.MinInt32), math.MaxInt32))
+	n := numberArg(args, i)
+	if !(n >= math.MinInt32 && n <= math.MaxInt32) {
+		Abort("the index %v is out of range", n)
+	}
+	return int(n)
 }
 
+// pcall returns an error reply as its text, as Redis does.
 func (r *run) pcall(args []Value) (results []Value) {
 	depth := r.depth
 	defer func() {
 		if p := recover(); p != nil {
 			raised, ok := p.(*Error)
-			if !ok || r.steps > stepsMax || r.memory > memoryMax {
+			if !ok || !raised.catchable {
 				panic(p)
 			}
-			r.depth = depth
-			results = []Value{false, raised.Value}
+			r.depth, results = depth, []Value{false, raised.Value}
+			if raised.IsReply() {
+				results[1] = raised.Error()
+			}
+			r.step(100) // the panic
 		}
 	}()
-	if len(args) == 0 {
-		Raise("value expected")
+	r.enter()
+	r.line = 0
+	results = append([]Value{true}, function(anyArg(args)).Call(args[1:])...)
+	r.leave()
+	return results
+}
+
+// unpackMax bounds the results of unpack, as the stack of Lua does.
+const unpackMax = 7999
+
+// lastIndex returns the argument that ends a range of a list, by default its length.
+func lastIndex(t *Table, args []Value, i int) int {
+	if At(args, i) == nil {
+		return t.length()
 	}
-	return append([]Value{true}, function(args[0]).Call(args[1:])...)
+	return index(args, i, 0)
 }
 
 func (r *run) unpack(args []Value) []Value {
 	t := table(args)
 	from := index(args, 1, 1)
-	to := index(args, 2, r.length(t))
+	to := lastIndex(t, args, 2)
 	if from > to {
 		return nil
+	}
+	if to-from >= unpackMax {
+		Abort("too many results to unpack")
 	}
 	r.step(to - from + 1)
 	values := make([]Value, 0, to-from+1)
@@ -141,57 +217,45 @@ func (r *run) unpack(args []Value) []Value {
 	return values
 }
 
-// walk returns an iterator over a table, or over its list up to the first nil.
-func (r *run) walk(t *Table, listOnly bool) *Func {
-	i := 0
-	return &Func{func([]Value) []Value {
-		for ; i < len(t.list); r.step(1) {
-			i++
-			if v := t.list[i-1]; v != nil {
-				return []Value{float64(i), v}
-			} else if listOnly {
-				return nil
-			}
-		}
-		for ; !listOnly && i-len(t.list) < len(t.keys); r.step(1) {
-			key := t.keys[i-len(t.list)]
-			i++
-			if v := t.fields[key]; v != nil {
-				return []Value{key, v}
-			}
-		}
-		return nil
-	}}
-}
-
-func mathLibrary() *Table {
+func (r *run) mathLibrary() *Table {
 	one := func(f func(float64) float64) *Func {
 		return fn(func(a []Value) Value { return f(numberArg(a, 0)) })
 	}
-	choose := func(f func(a, b float64) float64) *Func {
+	choose := func(better func(a, b float64) bool) *Func {
 		return fn(func(a []Value) Value {
 			n := numberArg(a, 0)
 			for i := range a {
-				n = f(n, numberArg(a, i))
+				if other := numberArg(a, i); better(other, n) {
+					n = other
+				}
 			}
 			return n
 		})
 	}
-	return fields(map[string]Value{
+	return Library("math", map[string]Value{
 		"abs": one(math.Abs), "ceil": one(math.Ceil), "floor": one(math.Floor), "sqrt": one(math.Sqrt), "exp": one(math.Exp), "log": one(math.Log),
-		"max": choose(math.Max), "min": choose(math.Min), "huge": math.Inf(1),
-		"pow":  fn(func(a []Value) Value { return math.Pow(numberArg(a, 0), numberArg(a, 1)) }),
-		"fmod": fn(func(a []Value) Value { return math.Mod(numberArg(a, 0), numberArg(a, 1)) }),
+		"max":  choose(func(a, b float64) bool { return a > b }),
+		"min":  choose(func(a, b float64) bool { return a < b }),
+		"huge": math.Inf(1), "pi": math.Pi,
+		"pow": fn(func(a []Value) Value { return r.pow(numberArg(a, 0), numberArg(a, 1)) }),
+		"fmod": fn(func(a []Value) Value {
+			x, y := numberArg(a, 0), numberArg(a, 1)
+			_, high := math.Frexp(x)
+			_, low := math.Frexp(y)
+			r.step(max(high-low, 0) / 4) // it subtracts once for each bit between them
+			return math.Mod(x, y)
+		}),
 	})
 }
 
 func (r *run) stringLibrary() *Table {
-	return fields(map[string]Value{
+	return Library("string", map[string]Value{
 		"len":   fn(func(a []Value) Value { return float64(len(stringArg(a, 0))) }),
 		"lower": fn(func(a []Value) Value { return r.new(letters(stringArg(a, 0), 'A', 'Z')) }),
 		"upper": fn(func(a []Value) Value { return r.new(letters(stringArg(a, 0), 'a', 'z')) }),
 		"sub": fn(func(a []Value) Value {
 			s := stringArg(a, 0)
+			numberArg(a, 1)
 			from, to := index(a, 1, 1), index(a, 2, -1)
 			if from < 0 {
 				from = max(len(s)+from+1, 1)
@@ -228,58 +292,34 @@ func (r *run) new(s string) string {
 }
 
 func (r *run) tableLibrary() *Table {
-	return fields(map[string]Value{
-		"getn": fn(func(a []Value) Value { return float64(r.length(table(a))) }),
+	return Library("table", map[string]Value{
+		"getn": fn(func(a []Value) Value { return float64(table(a).length()) }),
 		"maxn": fn(func(a []Value) Value {
 			t := table(a)
-			n := float64(r.length(t))
-			r.step(len(t.keys))
-			for _, key := range t.keys {
-				if i, ok := key.(float64); ok && t.fields[key] != nil {
+			n := float64(len(t.list))
+			r.step(100 + len(t.fields))
+			for key := range t.fields {
+				if i, ok := key.(float64); ok {
 					n = max(n, i)
 				}
 			}
 			return n
 		}),
-		"insert": &Func{func(a []Value) []Value {
-			t := table(a)
-			n := r.length(t)
-			if len(a) < 3 {
-				r.set(t, float64(n+1), at(a, 1))
-				return nil
-			}
-			place := index(a, 1, n+1)
-			r.step(max(n-place, 0))
-			for i := n; i >= place; i-- {
-				r.set(t, float64(i+1), t.Get(float64(i)))
-			}
-			r.set(t, float64(place), a[2])
-			return nil
-		}},
-		"remove": fn(func(a []Value) Value {
-			t := table(a)
-			n := r.length(t)
-			place := index(a, 1, n)
-			removed := t.Get(float64(place))
-			r.step(max(n-place, 0))
-			for i := max(place, 1); i <= n; i++ {
-				t.Set(float64(i), t.Get(float64(i+1)))
-			}
-			return removed
-		}),
+		"insert": &Func{r.insert},
+		"remove": &Func{r.remove},
 		"concat": fn(func(a []Value) Value {
 			t := table(a)
 			between := ""
-			if len(a) > 1 {
+			if At(a, 1) != nil {
 				between = stringArg(a, 1)
 			}
 			var b strings.Builder
-			from, to := index(a, 2, 1), index(a, 3, r.length(t))
+			from, to := index(a, 2, 1), lastIndex(t, a, 3)
 			for i := from; i <= to; i++ {
 				r.step(1)
-				s, ok := toString(t.Get(float64(i)))
+				s, ok := ToString(t.Get(float64(i)))
 				if !ok {
-					Raise("invalid value at index %d in table for 'concat'", i)
+					Abort("invalid value at index %d in table for 'concat'", i)
 				}
 				r.take(len(s) + len(between))
 				if i > from {
@@ -292,46 +332,35 @@ func (r *run) tableLibrary() *Table {
 	})
 }
 
-// format is string.format for %d, %i, %u, %s, %f, %g, %e, %x, %X and %%, with flags and, of at
-// most two digits each, width and precision.
-func (r *run) format(layout string, args []Value) string {
-	var b strings.Builder
-	for layout != "" {
-		plain, rest, found := strings.Cut(layout, "%")
-		r.take(len(plain))
-		b.WriteString(plain)
-		if !found {
-			break
-		}
-		option := formatOption.FindStringSubmatch(rest)
-		if option == nil {
-			Raise("invalid option in 'format'")
-		}
-		layout = rest[len(option[0]):]
-		flags, verb := "%"+option[1], option[2]
-		if verb == "%" {
-			b.WriteByte('%')
-			continue
-		}
-		r.take(formatBytesMax)
-		switch verb {
-		case "s":
-			s := text(at(args, 0))
-			r.take(len(s))
-			fmt.Fprintf(&b, flags+verb, s)
-		case "f", "g", "e":
-			fmt.Fprintf(&b, flags+verb, numberArg(args, 0))
-		case "x", "X":
-			fmt.Fprintf(&b, flags+verb, int64(numberArg(args, 0)))
-		default:
-			fmt.Fprintf(&b, flags+"d", int64(numberArg(args, 0)))
-		}
-		args = args[min(1, len(args)):]
+func (r *run) insert(a []Value) []Value {
+	t := table(a)
+	n := t.length()
+	place := n + 1
+	if len(a) == 3 {
+		place = index(a, 1, 0)
 	}
-	return b.String()
+	if len(a) < 2 || len(a) > 3 || place < 1 || place > n+1 {
+		Abort("wrong arguments to 'insert'")
+	}
+	r.step(n + 1 - place)
+	for i := n; i >= place; i-- {
+		t.Set(float64(i+1), t.Get(float64(i)))
+	}
+	r.set(t, float64(place), a[len(a)-1])
+	return nil
 }
 
-var formatOption = regexp.MustCompile(`^([-+ #0]{0,5}\d{0,2}(?:\.\d{0,2})?)([diusfgexX%])`)
-
-// formatBytesMax bounds what a number takes: 1e308 has 309 digits before its point.
-const formatBytesMax = 512
+func (r *run) remove(a []Value) []Value {
+	t := table(a)
+	n := t.length()
+	place := index(a, 1, n)
+	if place < 1 || place > n {
+		return nil
+	}
+	removed := t.Get(float64(place))
+	r.step(n - place)
+	for i := place; i <= n; i++ {
+		t.Set(float64(i), t.Get(float64(i+1)))
+	}
+	return []Value{removed}
+}

@@ -1,11 +1,16 @@
 // Package lua runs the short Lua scripts that clients of the Redis protocol send. The time
 // and the memory that a script takes are bounded, as a client may send anything. It has the
-// part of Lua 5.1 that such scripts use: no metatables, methods, varargs, coroutines or goto.
+// part of Lua 5.1 that such scripts use: no metatables, methods, varargs or coroutines. Where it
+// would behave otherwise than the Lua of Redis, it aborts the script, and pcall does not catch that.
+//
+// Complete interpreters for Go bound neither the memory of a script nor the time of one call of
+// their libraries.
 package lua
 
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/yuin/gopher-lua/ast"
@@ -13,8 +18,8 @@ import (
 )
 
 const (
-	// sourceBytesMax bounds the text of a script.
-	sourceBytesMax = 64 << 10
+	// SourceBytesMax bounds the text of a script.
+	SourceBytesMax = 64 << 10
 	// stepsMax bounds the statements and expressions that a script evaluates: some
 	// milliseconds.
 	stepsMax = 200_000
@@ -24,37 +29,55 @@ const (
 	depthMax = 1000
 	// localsMax bounds the local variables that a statement sees, as each use of a name looks
 	// for it.
-	localsMax = 1000
+	localsMax = 200
 )
 
 // Value is nil, a bool, a float64, a string, a *Table or a *Func.
 type Value any
 
-// Func is a function. It returns no error but panics with a *Error; see Raise.
+// Func is a function. It returns no error but panics with a *Error; see Raise and Abort.
 type Func struct{ Call func(args []Value) []Value }
 
-// Error is the value that a script raised: mostly a string.
-type Error struct{ Value Value }
+// Error ends a script. Its value is mostly a string.
+type Error struct {
+	Value Value
+	// catchable: the script or a command raised it, with the value that it has in Redis.
+	catchable bool
+}
+
+// IsReply reports whether the error is a table whose field err holds the text of an error reply.
+func (e *Error) IsReply() bool {
+	t, ok := e.Value.(*Table)
+	if ok {
+		_, ok = t.Get("err").(string)
+	}
+	return ok
+}
 
 func (e *Error) Error() string {
-	if t, ok := e.Value.(*Table); ok {
-		return fmt.Sprint(t.Get("err"))
+	v := e.Value
+	if e.IsReply() {
+		v = v.(*Table).Get("err")
 	}
-	return fmt.Sprint(e.Value)
+	if text, ok := v.(string); ok {
+		return text
+	}
+	return "the script raised a " + typeOf(v) + " value"
 }
 
-// Raise ends the function of a script that is running with an error.
-func Raise(format string, args ...any) {
-	panic(&Error{fmt.Sprintf(format, args...)})
-}
+// Raise raises an error that pcall catches.
+func Raise(v Value) { panic(&Error{v, true}) }
+
+// Abort ends the script that is running with an error that pcall does not catch.
+func Abort(format string, args ...any) { panic(&Error{Value: fmt.Sprintf(format, args...)}) }
 
 // Script is a script that was parsed. It may run several times at once.
 type Script struct{ stmts []ast.Stmt }
 
 // Parse returns the script with the text src.
 func Parse(src string) (*Script, error) {
-	if len(src) > sourceBytesMax {
-		return nil, fmt.Errorf("the script has more than %d bytes", sourceBytesMax)
+	if len(src) > SourceBytesMax {
+		return nil, fmt.Errorf("the script has more than %d bytes", SourceBytesMax)
 	}
 	stmts, err := parse.Parse(strings.NewReader(src), "script")
 	if err != nil {
@@ -63,15 +86,19 @@ func Parse(src string) (*Script, error) {
 	return &Script{stmts}, nil
 }
 
+// Usage is what a run took.
+type Usage struct{ Steps, Bytes int }
+
 // Run runs the script with globals besides the library, and returns its first result. The
 // error is an *Error.
-func (s *Script) Run(globals map[string]Value) (v Value, err error) {
+func (s *Script) Run(globals map[string]Value) (v Value, used Usage, err error) {
 	r := &run{}
 	r.globals = r.library()
 	for name, g := range globals {
 		r.globals[name] = g
 	}
 	defer func() {
+		used = Usage{min(r.steps, stepsMax), min(r.memory, memoryMax)}
 		if p := recover(); p != nil {
 			raised, ok := p.(*Error)
 			if !ok {
@@ -80,8 +107,16 @@ func (s *Script) Run(globals map[string]Value) (v Value, err error) {
 			v, err = nil, raised
 		}
 	}()
-	_, results := r.block(s.stmts, nil)
-	return first(results), nil
+	return first(r.body(s.stmts, nil)), used, nil
+}
+
+// body runs the statements of a function and returns its results.
+func (r *run) body(stmts []ast.Stmt, s *scope) []Value {
+	f, results := r.block(stmts, s)
+	if f == broke {
+		Abort("no loop to break")
+	}
+	return results
 }
 
 // run is one run of a script.
@@ -89,18 +124,19 @@ type run struct {
 	globals       map[string]Value
 	steps, memory int
 	depth         int
+	line          int // of the call that is running; 0: pcall made it
 }
 
 func (r *run) step(n int) {
 	if r.steps += n; r.steps > stepsMax {
-		Raise("the script takes too long")
+		Abort("the script takes too long")
 	}
 }
 
 // take accounts for n bytes, before they are allocated.
 func (r *run) take(n int) {
 	if r.memory += n; n < 0 || r.memory > memoryMax {
-		Raise("the script needs too much memory")
+		Abort("the script needs too much memory")
 	}
 }
 
@@ -126,7 +162,7 @@ func (r *run) declare(name string, v Value, up *scope) *scope {
 		count += up.count
 	}
 	if count > localsMax {
-		Raise("the script has too many local variables")
+		Abort("the script has too many local variables")
 	}
 	return &scope{name, v, up, count}
 }
@@ -158,23 +194,21 @@ func (r *run) block(stmts []ast.Stmt, s *scope) (flow, []Value) {
 
 func (r *run) enter() {
 	if r.depth++; r.depth > depthMax {
-		Raise("the script is nested too deeply")
+		Abort("the script is nested too deeply")
 	}
 }
 
 func (r *run) leave() { r.depth-- }
 
 func (r *run) local(stmt *ast.LocalAssignStmt, s *scope) *scope {
-	if len(stmt.Names) == 1 && len(stmt.Exprs) == 1 {
-		if _, ok := stmt.Exprs[0].(*ast.FunctionExpr); ok { // it may call itself
-			s = r.declare(stmt.Names[0], nil, s)
-			s.value = r.expr(stmt.Exprs[0], s)
-			return s
-		}
+	if stmt.LastLine() != 0 { // the parser sets that only for "local function", which may call itself
+		s = r.declare(stmt.Names[0], nil, s)
+		s.value = r.expr(stmt.Exprs[0], s)
+		return s
 	}
 	values := r.exprs(stmt.Exprs, s)
 	for i, name := range stmt.Names {
-		s = r.declare(name, at(values, i), s)
+		s = r.declare(name, At(values, i), s)
 	}
 	return s
 }
@@ -182,10 +216,7 @@ func (r *run) local(stmt *ast.LocalAssignStmt, s *scope) *scope {
 func (r *run) stmt(stmt ast.Stmt, s *scope) (flow, []Value) {
 	switch stmt := stmt.(type) {
 	case *ast.AssignStmt:
-		values := r.exprs(stmt.Rhs, s)
-		for i, target := range stmt.Lhs {
-			r.assign(target, at(values, i), s)
-		}
+		r.assign(stmt, s)
 	case *ast.FuncCallStmt:
 		r.call(stmt.Expr.(*ast.FuncCallExpr), s)
 	case *ast.DoBlockStmt:
@@ -212,7 +243,7 @@ func (r *run) stmt(stmt ast.Stmt, s *scope) (flow, []Value) {
 	case *ast.GenericForStmt:
 		return r.each(stmt, s)
 	default:
-		Raise("line %d: this statement is not supported", stmt.Line())
+		Abort("line %d: this statement is not supported", stmt.Line())
 	}
 	return goOn, nil
 }
@@ -235,12 +266,12 @@ func (r *run) count(stmt *ast.NumberForStmt, s *scope) (flow, []Value) {
 	if stmt.Step != nil {
 		by = r.number(stmt.Step, s)
 	}
+	i -= by // as Lua does, with its rounding
 	return r.loop(func() (bool, flow, []Value) {
-		if by >= 0 && i > limit || by < 0 && i < limit {
+		if i += by; !(by > 0 && i <= limit || !(by > 0) && limit <= i) {
 			return false, goOn, nil
 		}
 		f, results := r.block(stmt.Stmts, r.declare(stmt.Name, i, s))
-		i += by
 		return true, f, results
 	})
 }
@@ -248,35 +279,53 @@ func (r *run) count(stmt *ast.NumberForStmt, s *scope) (flow, []Value) {
 // each runs a loop over an iterator, as pairs and ipairs return it.
 func (r *run) each(stmt *ast.GenericForStmt, s *scope) (flow, []Value) {
 	iterator := r.exprs(stmt.Exprs, s)
-	next, state, key := function(at(iterator, 0)), at(iterator, 1), at(iterator, 2)
+	next, state, key := function(At(iterator, 0)), At(iterator, 1), At(iterator, 2)
 	return r.loop(func() (bool, flow, []Value) {
 		values := next.Call([]Value{state, key})
-		if key = at(values, 0); key == nil {
+		if key = At(values, 0); key == nil {
 			return false, goOn, nil
 		}
 		inner := s
 		for i, name := range stmt.Names {
-			inner = r.declare(name, at(values, i), inner)
+			inner = r.declare(name, At(values, i), inner)
 		}
 		f, results := r.block(stmt.Stmts, inner)
 		return true, f, results
 	})
 }
 
-func (r *run) assign(target ast.Expr, v Value, s *scope) {
-	switch target := target.(type) {
-	case *ast.IdentExpr:
-		found := s.find(target.Value)
-		if found == nil {
-			Raise("Script attempted to create global variable '%s'", target.Value)
+// assign evaluates the targets, then the values, and assigns from right to left, as Lua does.
+func (r *run) assign(stmt *ast.AssignStmt, s *scope) {
+	setters := make([]func(Value), len(stmt.Lhs))
+	for i, target := range stmt.Lhs {
+		r.step(1)
+		switch target := target.(type) {
+		case *ast.IdentExpr:
+			found := s.find(target.Value)
+			if found == nil {
+				Abort("Script attempted to create global variable '%s'", target.Value)
+			}
+			setters[i] = func(v Value) { found.value = v }
+		case *ast.AttrGetExpr:
+			object, key := r.operands(target.Object, target.Key, s)
+			t, ok := object.(*Table)
+			if !ok {
+				Abort("line %d: attempt to index a value that is no table", target.Line())
+			}
+			setters[i] = func(v Value) {
+				if len(setters) == 1 { // otherwise an assignment before this one may have changed them
+					r.checkUnchanged(target.Object, object, s)
+					r.checkUnchanged(target.Key, key, s)
+				}
+				r.set(t, key, v)
+			}
+		default:
+			Abort("line %d: this cannot be assigned to", target.Line())
 		}
-		found.value = v
-	case *ast.AttrGetExpr:
-		t, ok := r.expr(target.Object, s).(*Table)
-		if !ok {
-			Raise("line %d: attempt to index a value that is no table", target.Line())
-		}
-		r.set(t, r.expr(target.Key, s), v)
+	}
+	values := r.exprs(stmt.Rhs, s)
+	for i, set := range slices.Backward(setters) {
+		set(At(values, i))
 	}
 }
 
@@ -297,38 +346,41 @@ func (r *run) exprs(list []ast.Expr, s *scope) []Value {
 	return values
 }
 
-func at(list []Value, i int) Value {
+// At returns an argument, nil if it is missing.
+func At(list []Value, i int) Value {
 	if i < len(list) {
 		return list[i]
 	}
 	return nil
 }
 
-func first(list []Value) Value { return at(list, 0) }
+func first(list []Value) Value { return At(list, 0) }
 
 func truth(v Value) bool { return v != nil && v != false }
 
 func function(v Value) *Func {
 	f, ok := v.(*Func)
 	if !ok {
-		Raise("attempt to call a value that is no function")
+		Abort("attempt to call a value that is no function")
 	}
 	return f
 }
 
 func (r *run) call(e *ast.FuncCallExpr, s *scope) []Value {
 	if e.Func == nil {
-		Raise("line %d: methods are not supported", e.Line())
+		Abort("line %d: methods are not supported", e.Line())
 	}
 	f, ok := r.expr(e.Func, s).(*Func)
 	if !ok {
-		Raise("line %d: attempt to call %s, which this server does not have", e.Line(), describe(e.Func))
+		Abort("line %d: attempt to call %s, which is no function", e.Line(), describe(e.Func))
 	}
 	args := r.exprs(e.Args, s)
 	r.step(1 + len(args))
 	r.enter()
 	defer r.leave()
+	r.line = e.Line()
 	results := f.Call(args)
+	r.step(len(results))
 	for _, v := range results {
 		r.weigh(v)
 	}
@@ -350,14 +402,13 @@ func describe(e ast.Expr) string {
 
 func (r *run) closure(e *ast.FunctionExpr, s *scope) *Func {
 	if e.ParList.HasVargs {
-		Raise("line %d: '...' is not supported", e.Line())
+		Abort("line %d: '...' is not supported", e.Line())
 	}
 	return &Func{func(args []Value) []Value {
 		inner := s
 		for i, name := range e.ParList.Names {
-			inner = r.declare(name, at(args, i), inner)
+			inner = r.declare(name, At(args, i), inner)
 		}
-		_, results := r.block(e.Stmts, inner)
-		return results
+		return r.body(e.Stmts, inner)
 	}}
 }

@@ -2,70 +2,121 @@ package lua
 
 import "math"
 
-// Table is a table of Lua. The values of 1, 2, 3, … are in list.
+// Table is a table of Lua. The values of 1, 2, 3, … are in list, whose last value is not nil.
+//
+// In Lua the length of a list with gaps, and the order of all other keys, depend on how the table
+// was built. Such uses abort a script.
 type Table struct {
 	list   []Value
 	fields map[Value]Value
-	keys   []Value // of fields, in the order in which they came
+	gaps   int // nil values in list
+	sparse int // positive integers among the keys of fields
+	// scattered: the list was not built in order, so Lua may not walk it in order.
+	scattered bool
+	// library is the name of a table that is read-only, and of which Redis may have more fields.
+	library string
 }
 
-// List returns a table with the values of 1, 2, 3, …
+// List returns a table with the values of 1, 2, 3, …, of which none may be nil.
 func List(values ...Value) *Table { return &Table{list: values} }
+
+// Library returns a read-only table. A script that reads another field is aborted.
+func Library(name string, values map[string]Value) *Table {
+	t := &Table{fields: make(map[Value]Value, len(values)), library: name}
+	for field, v := range values {
+		t.fields[field] = v
+	}
+	return t
+}
 
 // Get returns the value of a key, nil if there is none.
 func (t *Table) Get(key Value) Value {
-	if i, ok := t.place(key); ok {
-		return t.list[i]
+	if n, ok := position(key); ok && n <= float64(len(t.list)) {
+		return t.list[int(n)-1]
 	}
 	return t.fields[key]
 }
 
-// place returns where the value of key is in the list.
-func (t *Table) place(key Value) (int, bool) {
+// position returns a key that is a positive integer.
+func position(key Value) (float64, bool) {
 	n, ok := key.(float64)
-	if !ok || n < 1 || n > float64(len(t.list)) || n != math.Trunc(n) {
-		return 0, false
-	}
-	return int(n) - 1, true
+	return n, ok && n >= 1 && n == math.Trunc(n)
 }
 
 // Set sets the value of a key. A nil removes it.
 func (t *Table) Set(key, v Value) {
-	if n, ok := key.(float64); key == nil || ok && n != n {
-		Raise("a key of a table is nil or no number")
-	}
-	if i, ok := t.place(key); ok {
-		t.list[i] = v
-		return
-	}
-	if key == float64(len(t.list)+1) && v != nil {
-		t.list = append(t.list, v)
-		delete(t.fields, key)
-		for next := float64(len(t.list) + 1); t.fields[next] != nil; next++ {
-			t.list = append(t.list, t.fields[next])
-			delete(t.fields, next)
-		}
-		return
-	}
-	_, known := t.fields[key]
+	n, positive := position(key)
 	switch {
-	case v == nil && !known:
-		return
-	case t.fields == nil:
-		t.fields = map[Value]Value{}
+	case key == nil || n != n:
+		Abort("a key of a table is nil or no number")
+	case t.library != "":
+		Abort("Attempt to modify a readonly table")
+	case positive && n <= float64(len(t.list)):
+		t.replace(int(n)-1, v)
+	case positive && n == float64(len(t.list)+1) && v != nil:
+		t.list = append(t.list, v)
+		for next := n + 1; t.fields[next] != nil; next++ {
+			t.list, t.scattered = append(t.list, t.fields[next]), true
+			t.setField(next, nil)
+		}
+	default:
+		t.setField(key, v)
 	}
-	if !known {
-		t.keys = append(t.keys, key)
-	}
-	t.fields[key] = v // a nil stays, so that keys has each key once
 }
 
-// length returns what # does: the place of the last value that is not nil.
-func (r *run) length(t *Table) int {
-	n := len(t.list)
-	for n > 0 && t.list[n-1] == nil {
-		n--
+func (t *Table) replace(i int, v Value) {
+	if t.list[i] == nil {
+		t.gaps--
 	}
-	r.step((len(t.list) - n) / 64)
-	return n
+	if t.list[i] = v; v == nil {
+		t.gaps++
+	}
+	for n := len(t.list); n > 0 && t.list[n-1] == nil; n-- {
+		t.list = t.list[:n-1]
+		t.gaps--
+	}
+}
+
+func (t *Table) setField(key, v Value) {
+	before := len(t.fields)
+	switch {
+	case v == nil:
+		delete(t.fields, key)
+	case t.fields == nil:
+		t.fields = map[Value]Value{key: v}
+	default:
+		t.fields[key] = v
+	}
+	if _, positive := position(key); positive {
+		t.sparse += len(t.fields) - before
+	}
+}
+
+// length returns what # does.
+func (t *Table) length() int {
+	if t.gaps+t.sparse > 0 {
+		Abort("the length of a list with gaps is not supported")
+	}
+	return len(t.list)
+}
+
+// next is Lua's function of that name, for a list and for a table with one key.
+func (r *run) next(args []Value) []Value {
+	t, after := table(args), At(args, 1)
+	if size := len(t.list) - t.gaps + len(t.fields); size > 1 && (len(t.fields) > 0 || t.scattered) {
+		Abort("pairs and next are supported only for lists: the order of other keys is not that of Redis")
+	}
+	from, inList := position(after)
+	for i := int(min(from, float64(len(t.list)))); (inList || after == nil) && i < len(t.list); i++ {
+		if r.step(1); t.list[i] != nil {
+			return []Value{float64(i + 1), t.list[i]}
+		}
+	}
+	if after == nil {
+		r.step(100) // the map may once have been large
+		for key, v := range t.fields {
+			return []Value{key, v}
+		}
+	}
+	return []Value{nil}
 }

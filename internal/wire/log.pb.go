@@ -325,18 +325,21 @@ type KeyOpKind int32
 const (
 	KeyOpKind_KEY_OP_KIND_UNSPECIFIED KeyOpKind = 0
 	// Operations that only read.
-	KeyOpKind_KEY_OP_KIND_GET     KeyOpKind = 1
-	KeyOpKind_KEY_OP_KIND_EXISTS  KeyOpKind = 2
-	KeyOpKind_KEY_OP_KIND_TTL     KeyOpKind = 3
-	KeyOpKind_KEY_OP_KIND_SCAN    KeyOpKind = 4 // args: pattern; number: cursor; flags: how many keys to examine
-	KeyOpKind_KEY_OP_KIND_COUNT   KeyOpKind = 5
+	KeyOpKind_KEY_OP_KIND_GET    KeyOpKind = 1
+	KeyOpKind_KEY_OP_KIND_EXISTS KeyOpKind = 2
+	KeyOpKind_KEY_OP_KIND_TTL    KeyOpKind = 3
+	// args: a pattern, and optionally a type; number: cursor; flags: how many keys to examine, 0 all.
+	// With a key, which is a prefix, flags is how many keys to return; see package keyspace.
+	KeyOpKind_KEY_OP_KIND_SCAN    KeyOpKind = 4
+	KeyOpKind_KEY_OP_KIND_COUNT   KeyOpKind = 5 // flags: 1 the statistics of all databases
 	KeyOpKind_KEY_OP_KIND_HGET    KeyOpKind = 6 // args: fields
 	KeyOpKind_KEY_OP_KIND_HGETALL KeyOpKind = 7
 	KeyOpKind_KEY_OP_KIND_TYPE    KeyOpKind = 8
-	// From feature level 5 on: a key's record, as package keyspace packs it, and the log time.
+	// From feature level 5 on: a key's record, as package keyspace packs it, the log time
+	// and revisions.
 	KeyOpKind_KEY_OP_KIND_RECORD KeyOpKind = 9
-	// From feature level 5 on. args: the record that the key must have, or nothing where there
-	// must be no such key. If it does not hold, the operations behind it are left out.
+	// From feature level 5 on. A condition for the next skip operations. flags: 1 the key must
+	// exist (otherwise it must not), 2 it must not have changed since the revision in number.
 	KeyOpKind_KEY_OP_KIND_EXPECT KeyOpKind = 10
 	// From feature level 8 on.
 	KeyOpKind_KEY_OP_KIND_SISMEMBER KeyOpKind = 11 // args: members
@@ -346,16 +349,17 @@ const (
 	KeyOpKind_KEY_OP_KIND_ZRANGE KeyOpKind = 14
 	KeyOpKind_KEY_OP_KIND_ZSCORE KeyOpKind = 15 // args: members
 	KeyOpKind_KEY_OP_KIND_ZRANK  KeyOpKind = 16 // args: a member; flags: 1 from the highest score on
+	KeyOpKind_KEY_OP_KIND_LENGTH KeyOpKind = 17 // args: the type that the key must hold
 	// Operations that may write.
 	KeyOpKind_KEY_OP_KIND_SET       KeyOpKind = 20 // args: value
 	KeyOpKind_KEY_OP_KIND_DELETE    KeyOpKind = 21
 	KeyOpKind_KEY_OP_KIND_EXPIRE    KeyOpKind = 22
 	KeyOpKind_KEY_OP_KIND_DELETE_IF KeyOpKind = 23 // args: the value that the key must hold
 	KeyOpKind_KEY_OP_KIND_INCR      KeyOpKind = 24 // number: by how much
-	KeyOpKind_KEY_OP_KIND_HSET      KeyOpKind = 25 // args: fields and values
+	KeyOpKind_KEY_OP_KIND_HSET      KeyOpKind = 25 // args: fields and values; flags: 1 only if the first field is absent
 	KeyOpKind_KEY_OP_KIND_HDEL      KeyOpKind = 26 // args: fields
 	KeyOpKind_KEY_OP_KIND_RENAME    KeyOpKind = 27 // args: the new key
-	KeyOpKind_KEY_OP_KIND_FLUSH     KeyOpKind = 28
+	KeyOpKind_KEY_OP_KIND_FLUSH     KeyOpKind = 28 // flags: 1 only the keys of one database
 	KeyOpKind_KEY_OP_KIND_HINCR     KeyOpKind = 29 // args: a field; number: by how much. From feature level 5 on.
 	// From feature level 8 on.
 	KeyOpKind_KEY_OP_KIND_SADD KeyOpKind = 30 // args: members
@@ -371,6 +375,7 @@ const (
 	// From feature level 13 on.
 	KeyOpKind_KEY_OP_KIND_APPEND  KeyOpKind = 39 // args: what follows the string
 	KeyOpKind_KEY_OP_KIND_PUBLISH KeyOpKind = 40 // key: a channel; args: the message. It changes no key.
+	KeyOpKind_KEY_OP_KIND_WATCH   KeyOpKind = 41 // returns the revision for a later EXPECT
 )
 
 // Enum value maps for KeyOpKind.
@@ -393,6 +398,7 @@ var (
 		14: "KEY_OP_KIND_ZRANGE",
 		15: "KEY_OP_KIND_ZSCORE",
 		16: "KEY_OP_KIND_ZRANK",
+		17: "KEY_OP_KIND_LENGTH",
 		20: "KEY_OP_KIND_SET",
 		21: "KEY_OP_KIND_DELETE",
 		22: "KEY_OP_KIND_EXPIRE",
@@ -414,6 +420,7 @@ var (
 		38: "KEY_OP_KIND_ZCUT",
 		39: "KEY_OP_KIND_APPEND",
 		40: "KEY_OP_KIND_PUBLISH",
+		41: "KEY_OP_KIND_WATCH",
 	}
 	KeyOpKind_value = map[string]int32{
 		"KEY_OP_KIND_UNSPECIFIED": 0,
@@ -433,6 +440,7 @@ var (
 		"KEY_OP_KIND_ZRANGE":      14,
 		"KEY_OP_KIND_ZSCORE":      15,
 		"KEY_OP_KIND_ZRANK":       16,
+		"KEY_OP_KIND_LENGTH":      17,
 		"KEY_OP_KIND_SET":         20,
 		"KEY_OP_KIND_DELETE":      21,
 		"KEY_OP_KIND_EXPIRE":      22,
@@ -454,6 +462,7 @@ var (
 		"KEY_OP_KIND_ZCUT":        38,
 		"KEY_OP_KIND_APPEND":      39,
 		"KEY_OP_KIND_PUBLISH":     40,
+		"KEY_OP_KIND_WATCH":       41,
 	}
 )
 
@@ -4300,8 +4309,10 @@ type KeyWrite struct {
 	Ack    uint64                 `protobuf:"varint,3,opt,name=ack,proto3" json:"ack,omitempty"`
 	Ops    []*KeyOp               `protobuf:"bytes,4,rep,name=ops,proto3" json:"ops,omitempty"`
 	Again  bool                   `protobuf:"varint,5,opt,name=again,proto3" json:"again,omitempty"` // it may have been sent before: only the log has its answer
-	// With seq 0: the prefix of the user whose agent the writer is. From feature level 11 on.
+	// The prefix of the user who writes. With seq 0 the writer belongs to that user. From feature
+	// level 11 on.
 	User          []byte `protobuf:"bytes,6,opt,name=user,proto3" json:"user,omitempty"`
+	WorkMax       uint64 `protobuf:"varint,7,opt,name=work_max,json=workMax,proto3" json:"work_max,omitempty"` // how much work the operations may take; 0: keyspace.WorkMax
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4373,19 +4384,31 @@ func (x *KeyWrite) GetUser() []byte {
 	return nil
 }
 
+func (x *KeyWrite) GetWorkMax() uint64 {
+	if x != nil {
+		return x.WorkMax
+	}
+	return 0
+}
+
 // KeyOp is one operation on the key space. ttl_us is in log time, 0: none. flags
 // of SET are bits: 1 only if absent, 2 only if present, 4 keep the TTL, 8 return
 // the former value. flags of EXPIRE are bits, too: 1 only if it has no TTL, 2 only
 // if it has one, 4 only if later, 8 only if earlier, 16 only if it holds a string (from
 // feature level 6 on).
 type KeyOp struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Kind          KeyOpKind              `protobuf:"varint,1,opt,name=kind,proto3,enum=baton.wire.v1.KeyOpKind" json:"kind,omitempty"`
-	Key           []byte                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
-	Args          [][]byte               `protobuf:"bytes,3,rep,name=args,proto3" json:"args,omitempty"`
-	TtlUs         uint64                 `protobuf:"varint,4,opt,name=ttl_us,json=ttlUs,proto3" json:"ttl_us,omitempty"`
-	Flags         uint32                 `protobuf:"varint,5,opt,name=flags,proto3" json:"flags,omitempty"`
-	Number        int64                  `protobuf:"varint,6,opt,name=number,proto3" json:"number,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Kind   KeyOpKind              `protobuf:"varint,1,opt,name=kind,proto3,enum=baton.wire.v1.KeyOpKind" json:"kind,omitempty"`
+	Key    []byte                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	Args   [][]byte               `protobuf:"bytes,3,rep,name=args,proto3" json:"args,omitempty"`
+	TtlUs  uint64                 `protobuf:"varint,4,opt,name=ttl_us,json=ttlUs,proto3" json:"ttl_us,omitempty"`
+	Flags  uint32                 `protobuf:"varint,5,opt,name=flags,proto3" json:"flags,omitempty"`
+	Number int64                  `protobuf:"varint,6,opt,name=number,proto3" json:"number,omitempty"`
+	Skip   uint32                 `protobuf:"varint,7,opt,name=skip,proto3" json:"skip,omitempty"` // of EXPECT
+	// Of SET and EXPIRE: the end as the client gave it, in Unix milliseconds. ttl_us is then
+	// the time that is left, and 0 if the end has passed.
+	DeadlineMs    uint64 `protobuf:"varint,8,opt,name=deadline_ms,json=deadlineMs,proto3" json:"deadline_ms,omitempty"`
+	Database      uint32 `protobuf:"varint,9,opt,name=database,proto3" json:"database,omitempty"` // of SCAN, COUNT and FLUSH
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4457,9 +4480,31 @@ func (x *KeyOp) GetNumber() int64 {
 	return 0
 }
 
+func (x *KeyOp) GetSkip() uint32 {
+	if x != nil {
+		return x.Skip
+	}
+	return 0
+}
+
+func (x *KeyOp) GetDeadlineMs() uint64 {
+	if x != nil {
+		return x.DeadlineMs
+	}
+	return 0
+}
+
+func (x *KeyOp) GetDatabase() uint32 {
+	if x != nil {
+		return x.Database
+	}
+	return 0
+}
+
 // KeyReply answers one KeyOp. Codes: OK, BAD_REQUEST (the key holds another type, or
 // no number), VALUE_TOO_LARGE, BAD_KEY, BUDGET_EXCEEDED. RETRY: a query named an
-// operation that has to write; it belongs into the log.
+// operation that has to write; it belongs into the log. OVERLOADED, in all replies of an
+// answer: the operations need more work than they were allowed, and nothing has changed.
 type KeyReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Code          Code                   `protobuf:"varint,1,opt,name=code,proto3,enum=baton.wire.v1.Code" json:"code,omitempty"`
@@ -4534,6 +4579,7 @@ func (x *KeyReply) GetItems() []*KeyReply {
 type KeyAnswer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Replies       []*KeyReply            `protobuf:"bytes,1,rep,name=replies,proto3" json:"replies,omitempty"`
+	Work          uint64                 `protobuf:"varint,2,opt,name=work,proto3" json:"work,omitempty"` // that the operations took; if they were refused, the least that they need
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4570,6 +4616,13 @@ func (x *KeyAnswer) GetReplies() []*KeyReply {
 	return nil
 }
 
+func (x *KeyAnswer) GetWork() uint64 {
+	if x != nil {
+		return x.Work
+	}
+	return 0
+}
+
 // KeyRow is a key of the key space. hash: the value is fields and values. set and list: the
 // same, and the values are empty. sorted_set: the values are scores.
 type KeyRow struct {
@@ -4582,6 +4635,9 @@ type KeyRow struct {
 	Set           bool                   `protobuf:"varint,6,opt,name=set,proto3" json:"set,omitempty"`                              // from feature level 8 on
 	List          bool                   `protobuf:"varint,7,opt,name=list,proto3" json:"list,omitempty"`                            // from feature level 12 on
 	SortedSet     bool                   `protobuf:"varint,8,opt,name=sorted_set,json=sortedSet,proto3" json:"sorted_set,omitempty"` // from feature level 12 on
+	Revision      uint64                 `protobuf:"varint,9,opt,name=revision,proto3" json:"revision,omitempty"`                    // of its last change
+	Absolute      bool                   `protobuf:"varint,10,opt,name=absolute,proto3" json:"absolute,omitempty"`                   // ttl_us holds KeyOp.deadline_ms
+	Watched       bool                   `protobuf:"varint,11,opt,name=watched,proto3" json:"watched,omitempty"`                     // the next refresh of its TTL must not be merged
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4667,6 +4723,91 @@ func (x *KeyRow) GetSortedSet() bool {
 	return false
 }
 
+func (x *KeyRow) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *KeyRow) GetAbsolute() bool {
+	if x != nil {
+		return x.Absolute
+	}
+	return false
+}
+
+func (x *KeyRow) GetWatched() bool {
+	if x != nil {
+		return x.Watched
+	}
+	return false
+}
+
+// KeyHistory is the key space's revision and its latest removals, oldest first.
+type KeyHistory struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Revision      uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
+	Horizon       uint64                 `protobuf:"varint,2,opt,name=horizon,proto3" json:"horizon,omitempty"` // removals up to this revision may be missing
+	Hashes        []uint64               `protobuf:"fixed64,3,rep,packed,name=hashes,proto3" json:"hashes,omitempty"`
+	Revisions     []uint64               `protobuf:"varint,4,rep,packed,name=revisions,proto3" json:"revisions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeyHistory) Reset() {
+	*x = KeyHistory{}
+	mi := &file_wire_log_proto_msgTypes[49]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeyHistory) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeyHistory) ProtoMessage() {}
+
+func (x *KeyHistory) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[49]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *KeyHistory) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *KeyHistory) GetHorizon() uint64 {
+	if x != nil {
+		return x.Horizon
+	}
+	return 0
+}
+
+func (x *KeyHistory) GetHashes() []uint64 {
+	if x != nil {
+		return x.Hashes
+	}
+	return nil
+}
+
+func (x *KeyHistory) GetRevisions() []uint64 {
+	if x != nil {
+		return x.Revisions
+	}
+	return nil
+}
+
 // KeyWriter is what makes a gateway's writes take effect once.
 type KeyWriter struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4681,7 +4822,7 @@ type KeyWriter struct {
 
 func (x *KeyWriter) Reset() {
 	*x = KeyWriter{}
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4693,7 +4834,7 @@ func (x *KeyWriter) String() string {
 func (*KeyWriter) ProtoMessage() {}
 
 func (x *KeyWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4749,7 +4890,7 @@ type KeyAnswered struct {
 
 func (x *KeyAnswered) Reset() {
 	*x = KeyAnswered{}
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4761,7 +4902,7 @@ func (x *KeyAnswered) String() string {
 func (*KeyAnswered) ProtoMessage() {}
 
 func (x *KeyAnswered) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4801,7 +4942,7 @@ type SetLimits struct {
 
 func (x *SetLimits) Reset() {
 	*x = SetLimits{}
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4813,7 +4954,7 @@ func (x *SetLimits) String() string {
 func (*SetLimits) ProtoMessage() {}
 
 func (x *SetLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4871,7 +5012,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4883,7 +5024,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4928,7 +5069,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4940,7 +5081,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4986,7 +5127,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4998,7 +5139,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5052,7 +5193,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5064,7 +5205,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5114,7 +5255,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5126,7 +5267,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5169,7 +5310,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5181,7 +5322,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5327,7 +5468,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5339,7 +5480,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5418,7 +5559,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5430,7 +5571,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5520,7 +5661,7 @@ type Voter struct {
 
 func (x *Voter) Reset() {
 	*x = Voter{}
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5532,7 +5673,7 @@ func (x *Voter) String() string {
 func (*Voter) ProtoMessage() {}
 
 func (x *Voter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5568,7 +5709,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5580,7 +5721,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5668,7 +5809,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5680,7 +5821,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5792,7 +5933,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5804,7 +5945,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5839,7 +5980,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5851,7 +5992,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5892,7 +6033,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5904,7 +6045,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5974,7 +6115,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5986,7 +6127,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6028,7 +6169,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6040,7 +6181,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6146,7 +6287,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6158,7 +6299,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6367,7 +6508,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6379,7 +6520,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6579,7 +6720,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6591,7 +6732,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6788,7 +6929,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6800,7 +6941,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6838,7 +6979,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6850,7 +6991,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6903,6 +7044,7 @@ type SnapshotRecord struct {
 	//	*SnapshotRecord_Job
 	//	*SnapshotRecord_KeyWriter
 	//	*SnapshotRecord_Key
+	//	*SnapshotRecord_KeyHistory
 	Kind          isSnapshotRecord_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6910,7 +7052,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6922,7 +7064,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7021,6 +7163,15 @@ func (x *SnapshotRecord) GetKey() *KeyRow {
 	return nil
 }
 
+func (x *SnapshotRecord) GetKeyHistory() *KeyHistory {
+	if x != nil {
+		if x, ok := x.Kind.(*SnapshotRecord_KeyHistory); ok {
+			return x.KeyHistory
+		}
+	}
+	return nil
+}
+
 type isSnapshotRecord_Kind interface {
 	isSnapshotRecord_Kind()
 }
@@ -7061,6 +7212,10 @@ type SnapshotRecord_Key struct {
 	Key *KeyRow `protobuf:"bytes,401,opt,name=key,proto3,oneof"`
 }
 
+type SnapshotRecord_KeyHistory struct {
+	KeyHistory *KeyHistory `protobuf:"bytes,402,opt,name=key_history,json=keyHistory,proto3,oneof"`
+}
+
 func (*SnapshotRecord_Cluster) isSnapshotRecord_Kind() {}
 
 func (*SnapshotRecord_Worker) isSnapshotRecord_Kind() {}
@@ -7079,6 +7234,8 @@ func (*SnapshotRecord_KeyWriter) isSnapshotRecord_Kind() {}
 
 func (*SnapshotRecord_Key) isSnapshotRecord_Kind() {}
 
+func (*SnapshotRecord_KeyHistory) isSnapshotRecord_Kind() {}
+
 // SnapshotEnd is the last record: what was before it must agree.
 type SnapshotEnd struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -7090,7 +7247,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7102,7 +7259,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7453,29 +7610,35 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x19\n" +
 	"\bkey_hash\x18\x04 \x01(\fR\akeyHash\"!\n" +
 	"\x0fRevokeJoinToken\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\fR\x02id\"\x98\x01\n" +
+	"\x02id\x18\x01 \x01(\fR\x02id\"\xb3\x01\n" +
 	"\bKeyWrite\x12\x16\n" +
 	"\x06writer\x18\x01 \x01(\x04R\x06writer\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x10\n" +
 	"\x03ack\x18\x03 \x01(\x04R\x03ack\x12&\n" +
 	"\x03ops\x18\x04 \x03(\v2\x14.baton.wire.v1.KeyOpR\x03ops\x12\x14\n" +
 	"\x05again\x18\x05 \x01(\bR\x05again\x12\x12\n" +
-	"\x04user\x18\x06 \x01(\fR\x04user\"\xa0\x01\n" +
+	"\x04user\x18\x06 \x01(\fR\x04user\x12\x19\n" +
+	"\bwork_max\x18\a \x01(\x04R\aworkMax\"\xf1\x01\n" +
 	"\x05KeyOp\x12,\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x18.baton.wire.v1.KeyOpKindR\x04kind\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x12\n" +
 	"\x04args\x18\x03 \x03(\fR\x04args\x12\x15\n" +
 	"\x06ttl_us\x18\x04 \x01(\x04R\x05ttlUs\x12\x14\n" +
 	"\x05flags\x18\x05 \x01(\rR\x05flags\x12\x16\n" +
-	"\x06number\x18\x06 \x01(\x03R\x06number\"\xa4\x01\n" +
+	"\x06number\x18\x06 \x01(\x03R\x06number\x12\x12\n" +
+	"\x04skip\x18\a \x01(\rR\x04skip\x12\x1f\n" +
+	"\vdeadline_ms\x18\b \x01(\x04R\n" +
+	"deadlineMs\x12\x1a\n" +
+	"\bdatabase\x18\t \x01(\rR\bdatabase\"\xa4\x01\n" +
 	"\bKeyReply\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x12\n" +
 	"\x04none\x18\x02 \x01(\bR\x04none\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\x03R\x06number\x12\x14\n" +
 	"\x05value\x18\x04 \x01(\fR\x05value\x12-\n" +
-	"\x05items\x18\x05 \x03(\v2\x17.baton.wire.v1.KeyReplyR\x05items\">\n" +
+	"\x05items\x18\x05 \x03(\v2\x17.baton.wire.v1.KeyReplyR\x05items\"R\n" +
 	"\tKeyAnswer\x121\n" +
-	"\areplies\x18\x01 \x03(\v2\x17.baton.wire.v1.KeyReplyR\areplies\"\xbf\x01\n" +
+	"\areplies\x18\x01 \x03(\v2\x17.baton.wire.v1.KeyReplyR\areplies\x12\x12\n" +
+	"\x04work\x18\x02 \x01(\x04R\x04work\"\x91\x02\n" +
 	"\x06KeyRow\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\x12\n" +
@@ -7486,7 +7649,17 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x03set\x18\x06 \x01(\bR\x03set\x12\x12\n" +
 	"\x04list\x18\a \x01(\bR\x04list\x12\x1d\n" +
 	"\n" +
-	"sorted_set\x18\b \x01(\bR\tsortedSet\"\x8b\x01\n" +
+	"sorted_set\x18\b \x01(\bR\tsortedSet\x12\x1a\n" +
+	"\brevision\x18\t \x01(\x04R\brevision\x12\x1a\n" +
+	"\babsolute\x18\n" +
+	" \x01(\bR\babsolute\x12\x18\n" +
+	"\awatched\x18\v \x01(\bR\awatched\"x\n" +
+	"\n" +
+	"KeyHistory\x12\x1a\n" +
+	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x18\n" +
+	"\ahorizon\x18\x02 \x01(\x04R\ahorizon\x12\x16\n" +
+	"\x06hashes\x18\x03 \x03(\x06R\x06hashes\x12\x1c\n" +
+	"\trevisions\x18\x04 \x03(\x04R\trevisions\"\x8b\x01\n" +
 	"\tKeyWriter\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x10\n" +
 	"\x03ack\x18\x02 \x01(\x04R\x03ack\x12\x12\n" +
@@ -7721,7 +7894,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x19\n" +
 	"\buntil_us\x18\x03 \x01(\x04R\auntilUs\x12%\n" +
-	"\x03why\x18\x04 \x01(\x0e2\x13.baton.wire.v1.CodeR\x03why\"\xe5\x03\n" +
+	"\x03why\x18\x04 \x01(\x0e2\x13.baton.wire.v1.CodeR\x03why\"\xa4\x04\n" +
 	"\x0eSnapshotRecord\x125\n" +
 	"\acluster\x18\x01 \x01(\v2\x19.baton.wire.v1.ClusterRowH\x00R\acluster\x122\n" +
 	"\x06worker\x18\x02 \x01(\v2\x18.baton.wire.v1.WorkerRowH\x00R\x06worker\x125\n" +
@@ -7732,7 +7905,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x03job\x18\a \x01(\v2\x12.baton.wire.v1.JobH\x00R\x03job\x12:\n" +
 	"\n" +
 	"key_writer\x18\x90\x03 \x01(\v2\x18.baton.wire.v1.KeyWriterH\x00R\tkeyWriter\x12*\n" +
-	"\x03key\x18\x91\x03 \x01(\v2\x15.baton.wire.v1.KeyRowH\x00R\x03keyB\x06\n" +
+	"\x03key\x18\x91\x03 \x01(\v2\x15.baton.wire.v1.KeyRowH\x00R\x03key\x12=\n" +
+	"\vkey_history\x18\x92\x03 \x01(\v2\x19.baton.wire.v1.KeyHistoryH\x00R\n" +
+	"keyHistoryB\x06\n" +
 	"\x04kind\"F\n" +
 	"\vSnapshotEnd\x12\x18\n" +
 	"\arecords\x18\x01 \x01(\x04R\arecords\x12\x1d\n" +
@@ -7771,7 +7946,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x14KEY_KIND_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fKEY_KIND_TICKET\x10\x01\x12\x14\n" +
 	"\x10KEY_KIND_ADDRESS\x10\x02\x12\x11\n" +
-	"\rKEY_KIND_SEAL\x10\x04*\x80\a\n" +
+	"\rKEY_KIND_SEAL\x10\x04*\xaf\a\n" +
 	"\tKeyOpKind\x12\x1b\n" +
 	"\x17KEY_OP_KIND_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fKEY_OP_KIND_GET\x10\x01\x12\x16\n" +
@@ -7790,7 +7965,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12KEY_OP_KIND_LRANGE\x10\r\x12\x16\n" +
 	"\x12KEY_OP_KIND_ZRANGE\x10\x0e\x12\x16\n" +
 	"\x12KEY_OP_KIND_ZSCORE\x10\x0f\x12\x15\n" +
-	"\x11KEY_OP_KIND_ZRANK\x10\x10\x12\x13\n" +
+	"\x11KEY_OP_KIND_ZRANK\x10\x10\x12\x16\n" +
+	"\x12KEY_OP_KIND_LENGTH\x10\x11\x12\x13\n" +
 	"\x0fKEY_OP_KIND_SET\x10\x14\x12\x16\n" +
 	"\x12KEY_OP_KIND_DELETE\x10\x15\x12\x16\n" +
 	"\x12KEY_OP_KIND_EXPIRE\x10\x16\x12\x19\n" +
@@ -7811,7 +7987,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x10KEY_OP_KIND_ZREM\x10%\x12\x14\n" +
 	"\x10KEY_OP_KIND_ZCUT\x10&\x12\x16\n" +
 	"\x12KEY_OP_KIND_APPEND\x10'\x12\x17\n" +
-	"\x13KEY_OP_KIND_PUBLISH\x10(*|\n" +
+	"\x13KEY_OP_KIND_PUBLISH\x10(\x12\x15\n" +
+	"\x11KEY_OP_KIND_WATCH\x10)*|\n" +
 	"\x05Phase\x12\x15\n" +
 	"\x11PHASE_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vPHASE_BEGUN\x10\x01\x12\x11\n" +
@@ -7821,7 +7998,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\fPHASE_FAILED\x10\x05B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 75)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 76)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),        // 0: baton.wire.v1.WorkerState
 	(Reason)(0),             // 1: baton.wire.v1.Reason
@@ -7880,33 +8057,34 @@ var file_wire_log_proto_goTypes = []any{
 	(*KeyReply)(nil),        // 54: baton.wire.v1.KeyReply
 	(*KeyAnswer)(nil),       // 55: baton.wire.v1.KeyAnswer
 	(*KeyRow)(nil),          // 56: baton.wire.v1.KeyRow
-	(*KeyWriter)(nil),       // 57: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),     // 58: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),       // 59: baton.wire.v1.SetLimits
-	(*Quota)(nil),           // 60: baton.wire.v1.Quota
-	(*KeyQuota)(nil),        // 61: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),         // 62: baton.wire.v1.NoteAct
-	(*NoteRun)(nil),         // 63: baton.wire.v1.NoteRun
-	(*RaiseLevel)(nil),      // 64: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),      // 65: baton.wire.v1.ClusterRow
-	(*OperatorAct)(nil),     // 66: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),       // 67: baton.wire.v1.JoinToken
-	(*Voter)(nil),           // 68: baton.wire.v1.Voter
-	(*KeyGeneration)(nil),   // 69: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),       // 70: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),      // 71: baton.wire.v1.Attachment
-	(*CachedReply)(nil),     // 72: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),    // 73: baton.wire.v1.ClientWindow
-	(*Push)(nil),            // 74: baton.wire.v1.Push
-	(*OwnerChange)(nil),     // 75: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),      // 76: baton.wire.v1.SessionRow
-	(*Migration)(nil),       // 77: baton.wire.v1.Migration
-	(*Job)(nil),             // 78: baton.wire.v1.Job
-	(*PauseBucket)(nil),     // 79: baton.wire.v1.PauseBucket
-	(*Closed)(nil),          // 80: baton.wire.v1.Closed
-	(*SnapshotRecord)(nil),  // 81: baton.wire.v1.SnapshotRecord
-	(*SnapshotEnd)(nil),     // 82: baton.wire.v1.SnapshotEnd
-	(Code)(0),               // 83: baton.wire.v1.Code
+	(*KeyHistory)(nil),      // 57: baton.wire.v1.KeyHistory
+	(*KeyWriter)(nil),       // 58: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),     // 59: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),       // 60: baton.wire.v1.SetLimits
+	(*Quota)(nil),           // 61: baton.wire.v1.Quota
+	(*KeyQuota)(nil),        // 62: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),         // 63: baton.wire.v1.NoteAct
+	(*NoteRun)(nil),         // 64: baton.wire.v1.NoteRun
+	(*RaiseLevel)(nil),      // 65: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),      // 66: baton.wire.v1.ClusterRow
+	(*OperatorAct)(nil),     // 67: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),       // 68: baton.wire.v1.JoinToken
+	(*Voter)(nil),           // 69: baton.wire.v1.Voter
+	(*KeyGeneration)(nil),   // 70: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),       // 71: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),      // 72: baton.wire.v1.Attachment
+	(*CachedReply)(nil),     // 73: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),    // 74: baton.wire.v1.ClientWindow
+	(*Push)(nil),            // 75: baton.wire.v1.Push
+	(*OwnerChange)(nil),     // 76: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),      // 77: baton.wire.v1.SessionRow
+	(*Migration)(nil),       // 78: baton.wire.v1.Migration
+	(*Job)(nil),             // 79: baton.wire.v1.Job
+	(*PauseBucket)(nil),     // 80: baton.wire.v1.PauseBucket
+	(*Closed)(nil),          // 81: baton.wire.v1.Closed
+	(*SnapshotRecord)(nil),  // 82: baton.wire.v1.SnapshotRecord
+	(*SnapshotEnd)(nil),     // 83: baton.wire.v1.SnapshotEnd
+	(Code)(0),               // 84: baton.wire.v1.Code
 }
 var file_wire_log_proto_depIdxs = []int32{
 	9,   // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -7941,20 +8119,20 @@ var file_wire_log_proto_depIdxs = []int32{
 	50,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
 	51,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
 	52,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	59,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	62,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	64,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	63,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	83,  // 36: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	60,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	63,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	65,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	64,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	84,  // 36: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
 	26,  // 37: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	76,  // 38: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	77,  // 39: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	77,  // 38: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	78,  // 39: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
 	11,  // 40: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	78,  // 41: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	79,  // 41: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
 	55,  // 42: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
 	12,  // 43: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
 	13,  // 44: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	83,  // 45: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	84,  // 45: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
 	13,  // 46: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
 	17,  // 47: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
 	0,   // 48: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
@@ -7962,7 +8140,7 @@ var file_wire_log_proto_depIdxs = []int32{
 	12,  // 50: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
 	12,  // 51: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
 	12,  // 52: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	83,  // 53: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	84,  // 53: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
 	12,  // 54: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
 	25,  // 55: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
 	26,  // 56: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
@@ -7986,37 +8164,37 @@ var file_wire_log_proto_depIdxs = []int32{
 	3,   // 74: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
 	43,  // 75: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
 	3,   // 76: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	83,  // 77: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	84,  // 77: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
 	53,  // 78: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
 	6,   // 79: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	83,  // 80: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	84,  // 80: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
 	54,  // 81: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
 	54,  // 82: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	58,  // 83: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	59,  // 83: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
 	55,  // 84: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	60,  // 85: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	60,  // 86: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	61,  // 87: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	61,  // 85: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	61,  // 86: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	62,  // 87: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
 	12,  // 88: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	69,  // 89: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	68,  // 90: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
-	67,  // 91: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
-	66,  // 92: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	60,  // 93: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	60,  // 94: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	61,  // 95: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	70,  // 89: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	69,  // 90: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
+	68,  // 91: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
+	67,  // 92: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	61,  // 93: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	61,  // 94: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	62,  // 95: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
 	13,  // 96: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
 	0,   // 97: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
 	17,  // 98: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
 	26,  // 99: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	72,  // 100: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	73,  // 100: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
 	12,  // 101: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
 	12,  // 102: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	71,  // 103: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	72,  // 103: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
 	25,  // 104: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	73,  // 105: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	74,  // 106: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	75,  // 107: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	74,  // 105: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	75,  // 106: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	76,  // 107: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
 	29,  // 108: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
 	12,  // 109: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
 	12,  // 110: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
@@ -8027,25 +8205,26 @@ var file_wire_log_proto_depIdxs = []int32{
 	3,   // 115: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
 	43,  // 116: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
 	4,   // 117: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	83,  // 118: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	79,  // 119: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	84,  // 118: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	80,  // 119: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
 	44,  // 120: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
 	12,  // 121: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	83,  // 122: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	65,  // 123: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
-	70,  // 124: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
-	76,  // 125: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
-	77,  // 126: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
-	80,  // 127: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
-	82,  // 128: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	78,  // 129: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
-	57,  // 130: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	84,  // 122: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	66,  // 123: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
+	71,  // 124: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
+	77,  // 125: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
+	78,  // 126: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
+	81,  // 127: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
+	83,  // 128: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	79,  // 129: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
+	58,  // 130: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
 	56,  // 131: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	132, // [132:132] is the sub-list for method output_type
-	132, // [132:132] is the sub-list for method input_type
-	132, // [132:132] is the sub-list for extension type_name
-	132, // [132:132] is the sub-list for extension extendee
-	0,   // [0:132] is the sub-list for field type_name
+	57,  // 132: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	133, // [133:133] is the sub-list for method output_type
+	133, // [133:133] is the sub-list for method input_type
+	133, // [133:133] is the sub-list for extension type_name
+	133, // [133:133] is the sub-list for extension extendee
+	0,   // [0:133] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -8091,7 +8270,7 @@ func file_wire_log_proto_init() {
 		(*Command_RaiseLevel)(nil),
 		(*Command_NoteRun)(nil),
 	}
-	file_wire_log_proto_msgTypes[73].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[74].OneofWrappers = []any{
 		(*SnapshotRecord_Cluster)(nil),
 		(*SnapshotRecord_Worker)(nil),
 		(*SnapshotRecord_Session)(nil),
@@ -8101,6 +8280,7 @@ func file_wire_log_proto_init() {
 		(*SnapshotRecord_Job)(nil),
 		(*SnapshotRecord_KeyWriter)(nil),
 		(*SnapshotRecord_Key)(nil),
+		(*SnapshotRecord_KeyHistory)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -8108,7 +8288,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      8,
-			NumMessages:   75,
+			NumMessages:   76,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

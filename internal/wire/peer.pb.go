@@ -3307,6 +3307,7 @@ func (x *KeyQueryReq) GetTerm() uint64 {
 type KeyQuery struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ops           []*KeyOp               `protobuf:"bytes,1,rep,name=ops,proto3" json:"ops,omitempty"`
+	WorkMax       uint64                 `protobuf:"varint,2,opt,name=work_max,json=workMax,proto3" json:"work_max,omitempty"` // see KeyWrite
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3341,6 +3342,13 @@ func (x *KeyQuery) GetOps() []*KeyOp {
 		return x.Ops
 	}
 	return nil
+}
+
+func (x *KeyQuery) GetWorkMax() uint64 {
+	if x != nil {
+		return x.WorkMax
+	}
+	return 0
 }
 
 type KeyQueryResp struct {
@@ -3825,9 +3833,10 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\"T\n" +
 	"\vKeyQueryReq\x121\n" +
 	"\aqueries\x18\x01 \x03(\v2\x17.baton.wire.v1.KeyQueryR\aqueries\x12\x12\n" +
-	"\x04term\x18\x02 \x01(\x04R\x04term\"2\n" +
+	"\x04term\x18\x02 \x01(\x04R\x04term\"M\n" +
 	"\bKeyQuery\x12&\n" +
-	"\x03ops\x18\x01 \x03(\v2\x14.baton.wire.v1.KeyOpR\x03ops\"B\n" +
+	"\x03ops\x18\x01 \x03(\v2\x14.baton.wire.v1.KeyOpR\x03ops\x12\x19\n" +
+	"\bwork_max\x18\x02 \x01(\x04R\aworkMax\"B\n" +
 	"\fKeyQueryResp\x122\n" +
 	"\aanswers\x18\x01 \x03(\v2\x18.baton.wire.v1.KeyAnswerR\aanswers\"\n" +
 	"\n" +

@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"os"
 	"strings"
+	"time"
 
 	"github.com/baton-cluster/baton/internal/livefile"
 )
@@ -29,9 +30,18 @@ type redisUser struct {
 //	user shop on #<SHA-256 of the password> ~shop:* +@all
 //
 // Each user has one pattern of keys, which is a prefix and a star, and all commands. When the
-// file changes it is read again; connections that exist stay. log may be nil.
+// file changes it is read again, and the server closes the connections whose credentials are no
+// longer in it. log may be nil.
 func RedisUsers(file string, log *slog.Logger) (func(ctx context.Context, user, password string) (prefix string, err error), error) {
-	users, err := livefile.Open(func() (map[string]*redisUser, error) { return readRedisUsers(file) }, log, file)
+	started := false
+	users, err := livefile.Open(func() (map[string]*redisUser, error) {
+		users, err := readRedisUsers(file)
+		if err == nil && len(users) == 0 && (!started || beingWritten(file)) {
+			return nil, fmt.Errorf("%s has no user", file)
+		}
+		return users, err
+	}, log, file)
+	started = true
 	if err != nil {
 		return nil, err
 	}
@@ -42,6 +52,15 @@ func RedisUsers(file string, log *slog.Logger) (func(ctx context.Context, user, 
 		}
 		return u.prefix, nil
 	}, nil
+}
+
+// writeTime is how long a file without users is taken for unfinished: a shell empties a file before
+// it is written.
+const writeTime = 2 * time.Second
+
+func beingWritten(file string) bool {
+	info, err := os.Stat(file)
+	return err != nil || time.Since(info.ModTime()).Abs() < writeTime
 }
 
 func readRedisUsers(file string) (map[string]*redisUser, error) {
@@ -72,9 +91,6 @@ func readRedisUsers(file string) (map[string]*redisUser, error) {
 			return nil, fmt.Errorf("%s, line %d: %s", file, i+1, fault)
 		}
 		users[words[1]] = u
-	}
-	if len(users) == 0 { // a shell empties a file before it is written
-		return nil, fmt.Errorf("%s has no user; to exclude the last one, write off instead of on", file)
 	}
 	return users, nil
 }

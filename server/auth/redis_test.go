@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 )
 
 func redisUsers(t *testing.T, text string) (func(user, password string) string, error) {
@@ -99,5 +100,12 @@ func TestRedisUsersChange(t *testing.T) {
 	}
 	if _, err := login(t.Context(), "shop", "pw"); err == nil {
 		t.Error("a user who is no longer in the file can log in")
+	}
+	past := time.Now().Add(-time.Minute)
+	if err := os.Chtimes(file, past, past); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := login(t.Context(), "forum", "pw"); err == nil {
+		t.Error("the last user can log in long after it was removed")
 	}
 }

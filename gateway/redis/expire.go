@@ -1,0 +1,91 @@
+package redis
+
+import (
+	"math"
+	"strings"
+
+	"github.com/baton-cluster/baton/internal/keyspace"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// lifetimeMaxMS bounds TTLs and deadlines to about 570,000 years, which fit 64 bits in microseconds.
+const lifetimeMaxMS = 18e15
+
+// lifetime is a TTL or deadline as a command gives it.
+type lifetime struct {
+	option string // ex, px, exat or pxat
+	value  []byte
+}
+
+// apply gives op the lifetime. A deadline becomes a TTL when op is sent; see Server.timed. With
+// positive, a number below 1 is an error.
+func (l lifetime) apply(op *wire.KeyOp, command []byte, positive bool) error {
+	n, err := integer(l.value)
+	if err != nil {
+		return err
+	}
+	unit := int64(1)
+	if strings.HasPrefix(l.option, "ex") {
+		unit = 1000
+	}
+	invalid := "ERR invalid expire time in '" + strings.ToLower(string(command)) + "' command"
+	switch {
+	case n < math.MinInt64/unit || n < 1 && positive:
+		return refusal(invalid)
+	case n > lifetimeMaxMS/unit:
+		return unsupported(invalid)
+	case n < 1:
+		op.DeadlineMs = 1 // it has passed
+	case strings.HasSuffix(l.option, "at"):
+		op.DeadlineMs = uint64(n * unit)
+	default:
+		op.TtlUs = uint64(n*unit) * 1000
+	}
+	return nil
+}
+
+// ttl answers in a unit of so many milliseconds, rounded to the nearest.
+func ttl(unit int64) func(*conn, [][]byte) (*task, error) {
+	return func(_ *conn, a [][]byte) (*task, error) {
+		return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_TTL, Key: a[1]}, func(w *writer, r *wire.KeyReply) {
+			switch {
+			case r.GetNone():
+				w.number(-2)
+			case r.GetNumber() < 0:
+				w.number(-1)
+			default:
+				w.number((r.GetNumber() + unit/2) / unit)
+			}
+		})
+	}
+}
+
+var expireFlags = map[string]uint32{"nx": keyspace.ExpireNone, "xx": keyspace.ExpireSome, "gt": keyspace.ExpireLater, "lt": keyspace.ExpireEarlier}
+
+// expire is EXPIRE key time [NX | XX | GT | LT] and its like. option says what the time is.
+func expire(option string) func(*conn, [][]byte) (*task, error) {
+	return func(_ *conn, a [][]byte) (*task, error) {
+		op := &wire.KeyOp{Kind: opExpire, Key: a[1]}
+		for _, name := range a[3:] {
+			flag := expireFlags[strings.ToLower(string(name))]
+			if flag == 0 {
+				return nil, refusef("ERR Unsupported option %s", clean(name))
+			}
+			op.Flags |= flag
+		}
+		switch flags := op.GetFlags(); {
+		case flags&keyspace.ExpireNone != 0 && flags != keyspace.ExpireNone:
+			return nil, refusal("ERR NX and XX, GT or LT options at the same time are not compatible")
+		case flags&keyspace.ExpireLater != 0 && flags&keyspace.ExpireEarlier != 0:
+			return nil, refusal("ERR GT and LT options at the same time are not compatible")
+		}
+		if err := (lifetime{option, a[2]}).apply(op, a[0], false); err != nil {
+			return nil, err
+		}
+		return ask(op, number)
+	}
+}
+
+func persist(_ *conn, a [][]byte) (*task, error) {
+	return ask(&wire.KeyOp{Kind: opExpire, Key: a[1]}, number)
+}

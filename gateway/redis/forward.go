@@ -1,0 +1,138 @@
+package redis
+
+import (
+	"cmp"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton/internal/keyspace"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// forwarded is what an agent sends: operations as they are, and writes with their numbers, so that
+// it may send them again to another node. The node trusts an agent no more than any client.
+type forwarded struct {
+	write     *wire.KeyWrite // nil: it is a query
+	allowance uint64
+	work      uint64 // of the answer
+}
+
+// agentError begins an error that an agent reads; the code's label follows.
+const agentError = "BATON "
+
+var errForwardedSize = refusal(agentError + wire.Code_FRAME_TOO_LARGE.Label())
+
+// unmarshalBounded parses a query or write. Its fields are counted first, as an empty operation
+// takes two bytes on the wire and a hundred times as much in memory.
+func unmarshalBounded(b []byte, m proto.Message) error {
+	const otherFields = 16
+	if len(b) > opsBytesMax {
+		return errForwardedSize
+	}
+	for fields, rest := 0, b; len(rest) > 0; fields++ {
+		_, _, n := protowire.ConsumeField(rest)
+		switch {
+		case n < 0:
+			return errSyntax
+		case fields > wire.EntryCommandsMax+otherFields:
+			return errForwardedSize
+		}
+		rest = rest[n:]
+	}
+	// The log refuses fields that are unknown, and all commands that come with them go one by one.
+	if (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(b, m) != nil {
+		return errSyntax
+	}
+	return nil
+}
+
+func batonQuery(_ *conn, a [][]byte) (*task, error) {
+	q := &wire.KeyQuery{}
+	if err := unmarshalBounded(a[1], q); err != nil {
+		return nil, err
+	}
+	return fromAgent(q.GetOps(), q.GetWorkMax(), nil)
+}
+
+func batonWrite(c *conn, a [][]byte) (*task, error) {
+	w := &wire.KeyWrite{}
+	if err := unmarshalBounded(a[1], w); err != nil {
+		return nil, err
+	}
+	w.User = []byte(c.user.prefix)
+	t, err := fromAgent(w.GetOps(), w.GetWorkMax(), w)
+	if err == nil && t.alone && c.user.prefix != "" { // only a query hides the keys of others
+		t.err = errNotPermitted
+	}
+	return t, err
+}
+
+func fromAgent(ops []*wire.KeyOp, workMax uint64, w *wire.KeyWrite) (*task, error) {
+	if checkSize(ops) != nil {
+		return nil, errForwardedSize
+	}
+	f := &forwarded{write: w, allowance: min(cmp.Or(workMax, keyspace.WorkMax), keyspace.WorkMax)}
+	return &task{ops: ops, forward: f, alone: len(ops) == 1 && ops[0].GetKind() == opScan, reply: func(w *writer, r []*wire.KeyReply) {
+		b, _ := proto.Marshal(&wire.KeyAnswer{Replies: r, Work: f.work}) // it holds only numbers and bytes
+		w.bulk(b)
+	}}, nil
+}
+
+// forwardedLength returns how many of the first tasks are an agent's and may run concurrently. Each
+// belongs to another client of the agent, so they have no order. Their allowances bound their answers.
+func forwardedLength(tasks []*task) int {
+	work := uint64(0)
+	for i, t := range tasks {
+		if t.forward == nil || t.alone {
+			return i
+		}
+		if work += t.forward.allowance; i > 0 && work > 2*keyspace.WorkMax {
+			return i
+		}
+	}
+	return len(tasks)
+}
+
+// forward gives an agent's tasks their answers. It has no timeout, as the agent has its own.
+func (c *conn) forward(tasks []*task) {
+	var pending sync.WaitGroup
+	deadline := time.Now().Add(c.s.cfg.Patience)
+	for _, t := range tasks {
+		f := t.forward
+		if t.alone && t.user.prefix != "" {
+			t.replies, t.err = t.user.scanOwn(request{ops: t.ops, deadline: deadline})
+			continue
+		}
+		finish, err := t.user.enter(t.ops, f.allowance, deadline)
+		if t.err = err; err != nil {
+			continue
+		}
+		pending.Add(1)
+		c.s.startForwarded(t, func(a *wire.KeyAnswer, err error) {
+			defer pending.Done()
+			finish(a)
+			if t.replies, f.work, t.err = a.GetReplies(), a.GetWork(), err; !c.keep(t, repliesBytes(t.replies)) {
+				t.replies, t.err = nil, errEvicted
+			}
+		})
+	}
+	pending.Wait()
+}
+
+func (s *Server) startForwarded(t *task, done func(*wire.KeyAnswer, error)) {
+	ops := s.timed(t.ops)
+	if w := t.forward.write; w != nil {
+		w.Ops = ops
+		s.cfg.Backend.Write(w, done)
+		return
+	}
+	q := &wire.KeyQuery{Ops: ops, WorkMax: t.forward.allowance}
+	if a := s.cfg.Backend.Read(q); a != nil {
+		done(a, nil)
+		return
+	}
+	s.cfg.Backend.Query(q, done)
+}

@@ -1,0 +1,169 @@
+package redis
+
+import (
+	"context"
+	"crypto/subtle"
+	"errors"
+	"os"
+	"strings"
+	"sync/atomic"
+	"time"
+)
+
+// credential is a login that Config.Login has accepted.
+type credential struct{ user, password, prefix string }
+
+func (c *conn) login(user, password []byte) error {
+	cfg := &c.s.cfg
+	if cfg.open() {
+		return nil
+	}
+	var given *credential
+	prefix := ""
+	switch {
+	case string(user) == "default":
+		if cfg.Password == "" || subtle.ConstantTimeCompare(password, []byte(cfg.Password)) != 1 {
+			return errWrongPass
+		}
+	case cfg.Login == nil, len(user)+len(password) > strangerBytesMax:
+		return errWrongPass
+	default:
+		var err error
+		c.work += workLogin
+		if prefix, err = cfg.Login(string(user), string(password)); err != nil {
+			cfg.Log.Debug("a login at the Redis port was refused", "client", c.RemoteAddr(), "err", err)
+			return errWrongPass
+		}
+		given = &credential{string(user), string(password), prefix}
+	}
+	if !c.s.admit(c, prefix) {
+		return errClients
+	}
+	if c.credential.Store(given); prefix != "" {
+		c.use(0) // see selectDB
+	}
+	_ = c.SetReadDeadline(noDeadline)
+	return nil
+}
+
+// workLogin is the work of a call of Config.Login.
+const workLogin = 20_000
+
+// loginCheckEvery is how often the credentials of open connections are checked again.
+const loginCheckEvery = time.Second
+
+// watchLogins checks logins until the server is closed.
+func (s *Server) watchLogins() {
+	tick := time.NewTicker(loginCheckEvery)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+			s.checkLogins()
+		case <-s.ctx.Done():
+			return
+		}
+	}
+}
+
+// checkLogins closes the connections of users who were removed, or whose password or prefix has
+// changed. Connections with the same credential share one call of Config.Login.
+func (s *Server) checkLogins() {
+	revoked := map[credential]bool{}
+	for _, c := range s.all() {
+		for _, used := range []*atomic.Pointer[credential]{&c.credential, &c.subscribedAs} {
+			given := used.Load()
+			if given == nil || c.evicted() {
+				continue
+			}
+			if _, checked := revoked[*given]; !checked {
+				revoked[*given] = s.revoked(*given)
+			}
+			if revoked[*given] {
+				c.count(evictedMark)              // so that it runs no command that it has read already
+				s.wg.Go(func() { _ = c.Close() }) // with TLS it may block
+			}
+		}
+	}
+}
+
+func (s *Server) revoked(given credential) bool {
+	prefix, err := s.cfg.Login(given.user, given.password)
+	if err == nil && prefix == given.prefix || os.IsTimeout(err) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
+		return false
+	}
+	s.cfg.Log.Info("the credential of a Redis user is no longer valid: its connections are closed", "user", given.user, "err", err)
+	return true
+}
+
+func auth(c *conn, args [][]byte) (*task, error) {
+	user := []byte("default")
+	switch {
+	case len(args) > 3:
+		return nil, errSyntax
+	case len(args) == 3:
+		user = args[1]
+	case c.s.cfg.open():
+		return nil, refusal("ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?")
+	}
+	if err := c.login(user, args[len(args)-1]); err != nil {
+		return nil, err
+	}
+	return sayOK()
+}
+
+func hello(c *conn, args [][]byte) (*task, error) {
+	proto := ""
+	if len(args) > 1 {
+		if proto = string(args[1]); proto != "2" && proto != "3" {
+			return nil, refusal("NOPROTO unsupported protocol version")
+		}
+	}
+	for i := 2; i < len(args); i++ {
+		switch option := strings.ToLower(string(args[i])); {
+		case option == "auth" && i+2 < len(args):
+			if err := c.login(args[i+1], args[i+2]); err != nil {
+				return nil, err
+			}
+			i += 2
+		case option == "setname" && i+1 < len(args):
+			if err := c.describe(&c.name, args[i+1], "Client names"); err != nil {
+				return nil, err
+			}
+			i++
+		default:
+			return nil, refusef("ERR Syntax error in HELLO option '%s'", clean(args[i]))
+		}
+	}
+	if c.user == nil {
+		return nil, refusal("NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time")
+	}
+	if proto != "" {
+		c.resp3 = proto == "3"
+	}
+	return say(c.greeting(c.resp3))
+}
+
+func (c *conn) greeting(resp3 bool) func(*writer) {
+	return func(w *writer) {
+		version := int64(2)
+		if resp3 {
+			version = 3
+		}
+		w.pairs(7)
+		w.text("server")
+		w.text("redis")
+		w.text("version")
+		w.text(redisVersion)
+		w.text("proto")
+		w.number(version)
+		w.text("id")
+		w.number(c.id)
+		w.text("mode")
+		w.text("standalone")
+		w.text("role")
+		w.text("master")
+		w.text("modules")
+		w.array(0)
+	}
+}

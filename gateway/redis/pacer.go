@@ -1,0 +1,115 @@
+package redis
+
+import (
+	"context"
+	"runtime"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+)
+
+// The gateway counts work in the units of package keyspace: about a nanosecond of one processor.
+const (
+	workCommand = 1000 // parsing a command and writing its reply
+	workRead    = 1500 // an operation of a query
+	workWrite   = 4000 // an operation of a write
+	workLogByte = 8    // a byte in the log, which all nodes receive and sync
+
+	// wideWindow bounds the work that one user has in flight, and narrowWindow does so while other
+	// users write: their requests wait behind that much at most.
+	wideWindow   = 16_000_000
+	narrowWindow = 400_000
+
+	// pauseCredit is how much pause a user who was idle may skip.
+	pauseCredit = 50 * time.Millisecond
+	// A request holds up the state machine for all users. So the factor of the pause behind it
+	// rises by one for each stallStep of its work, up to stallFactorMax: long stalls must be rare.
+	stallStep      = 50_000
+	stallFactorMax = 100
+	pauseMax       = 4 * time.Second
+)
+
+// pauseFactor is the ratio of a user's pauses to its work, while other users write.
+func pauseFactor() uint64 { return uint64(max(48/runtime.GOMAXPROCS(0), 4)) }
+
+// pacer spreads work over time.
+type pacer struct {
+	mu   sync.Mutex
+	next time.Time // when more work may begin
+}
+
+// postpone delays later work by a pause.
+func (p *pacer) postpone(pause time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if earliest := time.Now().Add(-pauseCredit); p.next.Before(earliest) {
+		p.next = earliest
+	}
+	p.next = p.next.Add(pause)
+}
+
+// delay returns how long work has to wait now.
+func (p *pacer) delay() time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return max(time.Until(p.next), 0)
+}
+
+// wait returns when the pauses so far have passed, or ctx has ended.
+func (p *pacer) wait(ctx context.Context) {
+	delay := p.delay()
+	if delay == 0 {
+		return
+	}
+	timer := time.NewTimer(delay)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+	case <-ctx.Done():
+	}
+}
+
+// gate admits a user's requests to the cluster in the order of their arrival. It bounds their work
+// in flight, and paces them by the work that earlier requests took.
+type gate struct {
+	pacer
+	window *semaphore.Weighted
+}
+
+func newGate() *gate { return &gate{window: semaphore.NewWeighted(wideWindow)} }
+
+// permit is the place of one request in a gate's window.
+type permit struct {
+	gate      *gate
+	weight    int64
+	contended bool
+}
+
+// enter waits until a request with so much work may be sent. It gives up at the deadline.
+func (g *gate) enter(ctx context.Context, work uint64, contended bool, deadline time.Time) (permit, error) {
+	if contended {
+		work *= wideWindow / narrowWindow
+	}
+	p := permit{g, int64(min(work, wideWindow)), contended}
+	if !g.window.TryAcquire(p.weight) {
+		ctx, cancel := context.WithDeadline(ctx, deadline)
+		defer cancel()
+		if err := g.window.Acquire(ctx, p.weight); err != nil {
+			return p, errLate
+		}
+	}
+	if contended {
+		g.wait(ctx)
+	}
+	return p, nil
+}
+
+// leave ends a request that took so much work.
+func (p permit) leave(work uint64) {
+	if p.contended {
+		factor := max(pauseFactor(), min(work/stallStep, stallFactorMax))
+		p.gate.postpone(min(time.Duration(work*factor), pauseMax))
+	}
+	p.gate.window.Release(p.weight)
+}

@@ -1,0 +1,247 @@
+package redis
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// The commands of a connection take effect in the order in which they were sent. Consecutive
+// commands form a batch, which the cluster runs as one query or write; the next batch begins when
+// that is answered. So a client that sends all requests of an application over one connection does
+// not wait for a commit for each of them.
+const (
+	// pendingMax bounds the commands that are parsed and not answered.
+	pendingMax = 1024
+	// batchOpsMax, batchBytesMax and batchWorkMax bound a batch of several commands. The work also
+	// bounds their replies, which are in memory at one time, to 4 MiB.
+	batchOpsMax   = 1024
+	batchBytesMax = wire.EntryBytesMax / 2
+	batchWorkMax  = 8_000_000
+)
+
+// flush runs the pending commands and sends their replies. It reports false if the connection is
+// over: an answer that is not certain is none.
+func (c *conn) flush() bool {
+	tasks := c.pending
+	if len(tasks) == 0 {
+		return true
+	}
+	good := true
+	for rest := tasks; good && len(rest) > 0; {
+		batch := rest[:batchLength(rest[:min(len(rest), c.batchMax)])]
+		if !c.lost && !c.execute(batch) {
+			c.batchMax = len(batch) / 2
+			continue
+		}
+		c.batchMax, rest = min(2*c.batchMax, pendingMax), rest[len(batch):]
+		c.in.trim() // before the replies: idle clients leave the room to others
+		good = c.holdInput() && c.respond(batch)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	good = c.send() && good
+	if last := tasks[len(tasks)-1]; good && !c.lost && last.after != nil {
+		last.after(c)
+	}
+	clear(tasks)
+	c.pending = tasks[:0]
+	return good && !c.closing && !c.lost && !c.evicted()
+}
+
+// batchLength returns how many of the first tasks form a batch.
+func batchLength(tasks []*task) int {
+	first := tasks[0]
+	if first.forward != nil && !first.alone {
+		return forwardedLength(tasks)
+	}
+	n, ops, bytes, work, scripts := 0, 0, 0, uint64(0), false
+	for _, t := range tasks {
+		alone := t.alone || t.run != nil || t.start != nil || t.forward != nil || slices.ContainsFunc(t.ops, namesAll)
+		if len(t.ops) > 0 {
+			ops, bytes, work = ops+len(t.ops), bytes+opsBytes(t.ops), work+transportWork(t.ops)
+		}
+		if n == 0 && alone {
+			return 1
+		}
+		if n > 0 && (alone || t.user != first.user || ops > batchOpsMax || bytes > batchBytesMax || work > narrowWindow && first.user.contended()) {
+			break
+		}
+		n, scripts = n+1, scripts || t.script != nil
+	}
+	if scripts {
+		return scriptBatchLength(tasks[:n])
+	}
+	return n
+}
+
+// scriptBatchLength shortens a batch with scripts. Its other commands run behind all its scripts, in
+// the same write. No client can tell, as long as they name other keys than the scripts, and no
+// script follows a message.
+func scriptBatchLength(tasks []*task) int {
+	byScript, published := map[string]bool{}, false
+	for i, t := range tasks {
+		if t.script != nil && published {
+			return i
+		}
+		for _, op := range t.ops {
+			published = published || publishes(op)
+			for _, key := range keysOf(op) {
+				if was, named := byScript[string(key)]; named && was != (t.script != nil) {
+					return i
+				}
+				byScript[string(key)] = t.script != nil
+			}
+		}
+	}
+	return len(tasks)
+}
+
+// execute gives the tasks of a batch their answers. It reports false if the cluster refused several
+// commands together: then none has taken effect, and they have to run in smaller batches.
+func (c *conn) execute(batch []*task) bool {
+	waiting := slices.DeleteFunc(slices.Clone(batch), func(t *task) bool { return !t.waits() })
+	if len(waiting) == 0 {
+		return true
+	}
+	c.awaits.Store(true)
+	defer c.awaits.Store(false)
+	if waiting[0].forward != nil {
+		c.forward(waiting)
+		return true
+	}
+	replies, err := c.request(waiting)
+	if err != nil && len(waiting) > 1 && refusedWhole(err) {
+		return false
+	}
+	for _, t := range waiting {
+		if err == nil && t.script == nil {
+			t.replies, replies = replies[:len(t.ops)], replies[len(t.ops):]
+		}
+		if t.err = err; err == nil && !c.keep(t, repliesBytes(t.replies)+t.script.replyBytes()) {
+			t.replies, t.err = nil, errEvicted
+		}
+	}
+	return true
+}
+
+// request runs tasks, and returns the replies to the operations of all that are no scripts.
+func (c *conn) request(tasks []*task) ([]*wire.KeyReply, error) {
+	r := request{deadline: time.Now().Add(c.s.cfg.Patience)}
+	if start := tasks[0].start; start != nil {
+		result := make(chan outcome, 1)
+		start(func(a *wire.KeyAnswer, err error) { result <- outcome{a, err} })
+		_, err := await(result, r.deadline)
+		return nil, err
+	}
+	var calls []*scriptCall
+	for _, t := range tasks {
+		if t.script != nil {
+			calls = append(calls, t.script)
+		} else {
+			r.ops = append(r.ops, t.ops...)
+		}
+	}
+	if len(tasks) > 1 {
+		if r.workMax = batchWorkMax; c.s.held.Load() > c.s.cfg.HeldBytesMax/2 {
+			r.workMax = 2 * freeBytes
+		}
+	}
+	if len(calls) == 0 {
+		return tasks[0].user.do(r)
+	}
+	a, err := await(tasks[0].user.startScripts(calls, r), r.deadline)
+	return a.GetReplies(), err
+}
+
+// respond writes the replies of a batch, and sends them once they are many.
+func (c *conn) respond(batch []*task) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, t := range batch {
+		c.out.resp3 = t.resp3
+		good := c.answer(t)
+		c.release(t)
+		if !good || len(c.out.b) > sendBytes && !c.send() {
+			return false
+		}
+	}
+	return true
+}
+
+// answer writes a task's reply. It reports false if the outcome is unknown. c.mu is held.
+func (c *conn) answer(t *task) bool {
+	if t.run != nil && t.err == nil && !c.lost {
+		before := len(c.out.b)
+		if t.err = t.run(c, &c.out); t.err != nil {
+			c.out.b = c.out.b[:before]
+		}
+	}
+	c.lost = c.lost || t.err == errLate && t.forward == nil
+	switch {
+	case c.lost:
+		c.out.err(string(errNoMajority))
+	case t.err == nil:
+		if t.run == nil {
+			t.reply(&c.out, t.replies)
+		}
+		c.out.invalidation(t.invalidate)
+	default:
+		why := t.refusal()
+		if why == nil {
+			c.s.cfg.Log.Debug("a command's outcome is unknown", "client", c.RemoteAddr(), "err", t.err)
+			return false
+		}
+		c.out.err(why.Error())
+	}
+	return true
+}
+
+// refusal returns the task's error as the client reads it, nil if the outcome is unknown.
+func (t *task) refusal() error {
+	code := wire.CodeOf(t.err)
+	switch {
+	case t.forward != nil && code != wire.Code_SHUTTING_DOWN && !errors.Is(t.err, errEvicted) && t.err != errLate:
+		return refusal(agentError + code.Label())
+	case !refusedWhole(t.err):
+		return nil
+	case code == wire.Code_NOT_AUTHORISED && (t.start != nil || len(t.ops) == 1 && publishes(t.ops[0])):
+		return errNoChannel
+	case code == wire.Code_NOT_AUTHORISED:
+		return errNoPerm
+	}
+	why := t.err
+	if code == wire.Code_FRAME_TOO_LARGE || code == wire.Code_BAD_REQUEST {
+		why = errCommandSize
+	}
+	if t.transaction {
+		return refusal("EXECABORT Transaction discarded because of: " + why.Error())
+	}
+	return why
+}
+
+// stepsBytesMax bounds the reply to a command that takes several steps.
+const stepsBytesMax = 128 << 20
+
+// do runs one step of a command that takes several. The command keeps what it needs of earlier
+// steps in its reply. c.mu is held.
+func (c *conn) do(ops []*wire.KeyOp) ([]*wire.KeyReply, error) {
+	switch {
+	case len(c.out.b) > stepsBytesMax:
+		return nil, unsupported("ERR the reply is too large: use SCAN, and ask for fewer keys at a time")
+	case !c.holdOutput():
+		return nil, errEvicted
+	case !c.user.permits(ops):
+		return nil, errNotPermitted
+	}
+	placed, err := c.db.place(ops)
+	if err != nil {
+		return nil, err
+	}
+	t := &task{ops: placed, user: c.user}
+	defer c.release(t)
+	c.execute([]*task{t})
+	return t.replies, t.err
+}

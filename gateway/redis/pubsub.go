@@ -1,0 +1,109 @@
+package redis
+
+import (
+	"bytes"
+	"strconv"
+	"strings"
+
+	"github.com/baton-cluster/baton/internal/keyspace"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// Work of PUBSUB, which writes an entry of the log and calls all nodes, and of each name in its answers.
+const (
+	workPubsub = 200_000
+	workName   = 1000
+)
+
+// pubsub is PUBSUB NUMSUB [channel …], PUBSUB CHANNELS [pattern], the same with SHARD for sharded
+// channels, or PUBSUB NUMPAT. It asks all nodes.
+func pubsub(c *conn, a [][]byte) (*task, error) {
+	sub, mark, names, u := strings.ToLower(string(a[1])), "", a[2:], c.user
+	if rest, ok := strings.CutPrefix(sub, "shard"); ok {
+		sub, mark = rest, shardMark
+	}
+	var ask func() reply
+	switch {
+	case sub == "channels" && len(names) == 0:
+		ask = func() reply { return u.channels(mark, u.prefix+"*") }
+	case sub == "channels" && len(names) == 1:
+		ask = func() reply { return u.channels(mark, string(names[0])) }
+	case sub == "numsub" && len(names) <= subscriptionsMax:
+		ask = func() reply { return u.subscribers(mark, names) }
+	case sub == "numpat" && len(names) == 0 && mark == "":
+		ask = func() reply { return integerReply(len(u.channels(patternMark, u.prefix+"*").items)) }
+	default:
+		return nil, refusef("ERR unknown subcommand or wrong number of arguments for '%s'. Try PUBSUB HELP.", clean(a[1]))
+	}
+	for _, name := range names {
+		switch {
+		case len(name) > wire.KeyBytesMax:
+			return nil, errKeySize
+		case !bytes.HasPrefix(name, []byte(u.prefix)):
+			return nil, errNoChannel
+		}
+	}
+	c.work += workPubsub + len(names)*workName
+	c.pay()
+	var answer reply
+	run := func() (err error) {
+		if c.s.agent != nil {
+			answer, err = c.s.agent.pubsub(a)
+		} else {
+			answer = ask()
+		}
+		return err
+	}
+	return &task{
+		start: func(done func(*wire.KeyAnswer, error)) { go func() { done(nil, run()) }() },
+		after: func(*conn) {}, // one at a time: the answer may be large
+		reply: func(w *writer, _ []*wire.KeyReply) { w.relay(&answer) },
+	}, nil
+}
+
+func integerReply(n int) reply { return reply{kind: ':', text: strconv.AppendInt(nil, int64(n), 10)} }
+
+// channels lists the names with a mark that match a pattern. The other nodes look only at the
+// beginning of the pattern, so that the user pays for the matching here.
+func (u *user) channels(mark, pattern string) reply {
+	list := reply{kind: '*'}
+	start := pattern[:strings.IndexAny(pattern+"*", `*?[\`)]
+	u.listing.Lock()
+	defer u.listing.Unlock()
+	for _, name := range u.s.cfg.Channels(mark + start) {
+		name = strings.TrimPrefix(name, mark)
+		u.match(&u.commands, workName+keyspace.MatchWork(pattern, name), func() {
+			if keyspace.Match(pattern, name) {
+				list.items = append(list.items, reply{kind: '$', text: []byte(name)})
+			}
+		})
+	}
+	return list
+}
+
+// subscribers lists channels and the numbers of their subscribers.
+func (u *user) subscribers(mark string, channels [][]byte) reply {
+	list, names := reply{kind: '*'}, make([]string, len(channels))
+	for i, name := range channels {
+		names[i] = mark + string(name)
+	}
+	for i, count := range u.s.cfg.Subscribers(names) {
+		list.items = append(list.items, reply{kind: '$', text: channels[i]}, integerReply(count))
+	}
+	return list
+}
+
+// relay writes a reply of numbers, strings and lists.
+func (w *writer) relay(r *reply) {
+	switch r.kind {
+	case '*':
+		w.array(len(r.items))
+		for i := range r.items {
+			w.relay(&r.items[i])
+		}
+	case ':':
+		w.line(':', string(r.text))
+	default:
+		w.bulk(r.text)
+	}
+}

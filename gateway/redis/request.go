@@ -1,0 +1,177 @@
+package redis
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/keyspace"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// request is a list of operations that the cluster runs at one time.
+type request struct {
+	ops []*wire.KeyOp
+	// workMax bounds its work; 0: keyspace.WorkMax.
+	workMax uint64
+	// deadline is when its client gets an error. With patient, a request that was sent waits for its
+	// answer beyond that.
+	deadline time.Time
+	patient  bool
+}
+
+var (
+	errLate       error = wire.Errorf(wire.Code_UNAVAILABLE, "the cluster has not answered in time")
+	errOverworked       = unsupported("ERR too much work at one time: send fewer commands together, or use smaller values")
+	errMemory           = refusal("OOM command not allowed when used memory > 'maxmemory'.")
+)
+
+// refusedWhole reports whether err means that nothing has changed, and that parts of the request
+// may succeed by themselves.
+func refusedWhole(err error) bool {
+	switch wire.CodeOf(err) {
+	case wire.Code_NOT_AUTHORISED, wire.Code_FRAME_TOO_LARGE, wire.Code_BAD_REQUEST:
+		return true
+	}
+	return errors.As(err, new(refusal)) || errors.As(err, new(unsupported))
+}
+
+// do returns the replies to a request. The work that it needs is not known beforehand. So it is
+// sent with a small allowance, and again with a larger one if the cluster refuses it: then it
+// waits for a larger part of the user's share.
+func (u *user) do(r request) ([]*wire.KeyReply, error) {
+	if u.prefix != "" && len(r.ops) == 1 && r.ops[0].GetKind() == opScan && len(r.ops[0].GetKey()) == 0 {
+		return u.scanOwn(r)
+	}
+	if r.workMax == 0 {
+		r.workMax = keyspace.WorkMax
+	}
+	for allowance := min(keyspace.Allowance(r.ops), r.workMax); ; {
+		a, err := u.send(r, allowance)
+		switch replies := a.GetReplies(); {
+		case err != nil:
+			return nil, err
+		case len(replies) != len(r.ops):
+			return nil, wire.Errorf(wire.Code_INTERNAL, "%d operations brought %d replies", len(r.ops), len(replies))
+		case len(replies) > 0 && replies[0].GetCode() == wire.Code_BUDGET_EXCEEDED:
+			return nil, errMemory
+		case !keyspace.Overworked(replies):
+			return replies, nil
+		case a.GetWork() > r.workMax || allowance == r.workMax:
+			if r.workMax == keyspace.WorkMax {
+				u.s.overworked.Add(1)
+			}
+			return nil, errOverworked
+		}
+		allowance = min(max(8*allowance, 2*a.GetWork()), r.workMax)
+	}
+}
+
+// outcome is the result of one query or write.
+type outcome struct {
+	answer *wire.KeyAnswer
+	err    error
+}
+
+// send runs a request once.
+func (u *user) send(r request, allowance uint64) (*wire.KeyAnswer, error) {
+	finish, err := u.enter(r.ops, allowance, r.deadline)
+	if err != nil {
+		return nil, err
+	}
+	ops, backend := u.s.timed(r.ops), u.s.cfg.Backend
+	query := &wire.KeyQuery{Ops: ops, WorkMax: allowance}
+	write := writes(ops)
+	if !write {
+		if a := backend.Read(query); a != nil {
+			finish(a)
+			return a, nil
+		}
+	}
+	result := make(chan outcome, 1)
+	done := func(a *wire.KeyAnswer, err error) {
+		finish(a)
+		result <- outcome{a, err}
+	}
+	if write {
+		u.s.writer.write(&wire.KeyWrite{Ops: ops, WorkMax: allowance, User: []byte(u.prefix)}, done)
+	} else {
+		backend.Query(query, done)
+	}
+	if r.patient {
+		o := <-result
+		return o.answer, o.err
+	}
+	return await(result, r.deadline)
+}
+
+// await returns a result, or errLate at the deadline.
+func await(result <-chan outcome, deadline time.Time) (*wire.KeyAnswer, error) {
+	timer := time.NewTimer(time.Until(deadline))
+	defer timer.Stop()
+	select {
+	case o := <-result:
+		return o.answer, o.err
+	case <-timer.C:
+		return nil, errLate
+	}
+}
+
+// enter waits until the user may send operations with an allowance of work. The caller calls finish
+// with their answer, which may be nil.
+func (u *user) enter(ops []*wire.KeyOp, allowance uint64, deadline time.Time) (finish func(*wire.KeyAnswer), err error) {
+	known := transportWork(ops)
+	expected, g := known, u.light
+	if allowance > keyspace.Allowance(ops) {
+		expected += allowance
+	}
+	if expected > narrowWindow {
+		expected, g = known+allowance, u.heavy
+	}
+	contended := u.contended()
+	if contended {
+		u.s.paced.Add(int64(g.delay()))
+	}
+	p, err := g.enter(u.s.ctx, expected, contended, deadline)
+	return func(a *wire.KeyAnswer) { p.leave(known + min(a.GetWork(), allowance)) }, err
+}
+
+// registerWork is the work of a write without operations, which registers a writer and may evict
+// another.
+const registerWork = 300_000
+
+// transportWork returns the work of bringing operations to the state machine.
+func transportWork(ops []*wire.KeyOp) uint64 {
+	if len(ops) == 0 {
+		return registerWork
+	}
+	perOp, perByte := workRead, 2
+	if writes(ops) {
+		perOp, perByte = workWrite, workLogByte
+	}
+	return uint64(len(ops)*perOp + opsBytes(ops)*perByte)
+}
+
+// timed returns operations whose deadlines are turned into the time that is left now.
+func (s *Server) timed(ops []*wire.KeyOp) []*wire.KeyOp {
+	if !slices.ContainsFunc(ops, func(op *wire.KeyOp) bool { return op.GetDeadlineMs() != 0 }) {
+		return ops
+	}
+	ops = slices.Clone(ops)
+	now := uint64(s.cfg.Now().UnixMicro())
+	for i, op := range ops {
+		if end := min(op.GetDeadlineMs(), lifetimeMaxMS) * 1000; end != 0 {
+			ops[i] = copyOp(op)
+			ops[i].TtlUs = end - min(end, now)
+		}
+	}
+	return ops
+}
+
+// copyOp returns a copy of op that shares its key and arguments.
+func copyOp(op *wire.KeyOp) *wire.KeyOp {
+	return &wire.KeyOp{
+		Kind: op.GetKind(), Key: op.GetKey(), Args: op.GetArgs(), TtlUs: op.GetTtlUs(), Flags: op.GetFlags(), Number: op.GetNumber(),
+		Skip: op.GetSkip(), DeadlineMs: op.GetDeadlineMs(), Database: op.GetDatabase(),
+	}
+}

@@ -1,0 +1,118 @@
+package redis
+
+import (
+	"runtime"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// user holds all that the connections of one user share at this gateway, and that other users can
+// neither see nor use up. Users with the same prefix have the same rights and count as one.
+type user struct {
+	s      *Server
+	prefix string // of its keys and channels; empty: it may use all
+
+	// light and heavy admit its requests to the cluster. They are separate, so that ordinary
+	// requests do not wait for the pause behind an expensive request.
+	light, heavy *gate
+	// commands paces the gateway's own work for its commands, and deliveries the work for its
+	// subscribers. processors bounds how many of its scripts run at once, and matchers how
+	// many long matches of patterns, which scripts may wait for.
+	commands, deliveries pacer
+	processors, matchers chan struct{}
+
+	scripts  scripts
+	audience audience
+	listing  sync.Mutex // lets it list the channels of all nodes once at a time
+
+	// checkedAt and wasContended cache the result of Config.Contended.
+	checkedAt    atomic.Int64
+	wasContended atomic.Bool
+
+	connections   int // guarded by s.mu
+	logins, taken atomic.Int64
+}
+
+func newUser(s *Server, prefix string) *user {
+	half := max(runtime.GOMAXPROCS(0)/2, 1)
+	u := &user{s: s, prefix: prefix, light: newGate(), heavy: newGate(), processors: make(chan struct{}, half), matchers: make(chan struct{}, half)}
+	_, _, _ = u.scripts.add([]byte(deleteIfScript)) // phpredis asks for it by its hash first
+	return u
+}
+
+// contendedCache is how long a result of Config.Contended is used.
+const contendedCache = 10 * time.Millisecond
+
+// contended reports whether others write to the cluster. Only then is the user paced.
+func (u *user) contended() bool {
+	if u.s.cfg.Contended == nil {
+		return false
+	}
+	if now, at := int64(time.Since(u.s.started)), u.checkedAt.Load(); (at == 0 || now-at > int64(contendedCache)) && u.checkedAt.CompareAndSwap(at, now) {
+		u.wasContended.Store(u.s.cfg.Contended(u.prefix))
+	}
+	return u.wasContended.Load()
+}
+
+// pay accounts for work of the gateway itself, and waits if the user is ahead of its share.
+func (u *user) pay(p *pacer, work int) {
+	if work > 0 && u.contended() {
+		p.postpone(min(time.Duration(uint64(work)*pauseFactor()), pauseMax))
+		if delay := p.delay(); delay > 0 {
+			u.s.paced.Add(int64(delay))
+			p.wait(u.s.ctx)
+		}
+	}
+}
+
+// compute runs fn, which may take milliseconds and returns its work, on one of the user's
+// processors. fn must not call compute.
+func (u *user) compute(fn func() (work int)) {
+	u.processors <- struct{}{}
+	defer func() { <-u.processors }()
+	u.pay(&u.commands, fn())
+}
+
+// idleUsersMax bounds the users without a connection whose scripts and pauses are remembered.
+const idleUsersMax = 64
+
+// admit makes c a connection of the user with a prefix. It reports false if that user has too many:
+// an application that leaks connections must leave some to the others.
+func (s *Server) admit(c *conn, prefix string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	u := s.users[prefix]
+	switch {
+	case u == nil:
+		u = newUser(s, prefix)
+		s.users[prefix] = u
+	case u == c.user:
+		return true
+	case prefix != "" && u.connections >= s.cfg.ClientsMax*3/4:
+		s.refused.Add(1)
+		return false
+	case u.connections == 0:
+		s.idle = slices.DeleteFunc(s.idle, func(other *user) bool { return other == u })
+	}
+	u.connections++
+	u.logins.Add(1)
+	s.release(c.user)
+	c.user = u
+	return true
+}
+
+// release counts a connection less for u, which may be nil. s.mu is held.
+func (s *Server) release(u *user) {
+	if u == nil {
+		return
+	}
+	if u.connections--; u.connections > 0 {
+		return
+	}
+	if s.idle = append(s.idle, u); len(s.idle) > idleUsersMax {
+		delete(s.users, s.idle[0].prefix)
+		s.idle = slices.Delete(s.idle, 0, 1)
+	}
+}

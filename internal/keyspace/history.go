@@ -1,0 +1,147 @@
+package keyspace
+
+import (
+	"encoding/binary"
+	"slices"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// Flags of EXPECT; see wire.KeyOp.
+const (
+	ExpectPresent   = 1 // the key exists; without this flag it does not
+	ExpectUnchanged = 2 // the key has not changed since a revision
+)
+
+// removalsMax bounds the remembered removals.
+const removalsMax = 1 << 15
+
+// history tells whether a key has changed since a revision. A key that exists has the revision of
+// its last change in its record. For the other keys history remembers the latest removals.
+type history struct {
+	revision uint64 // rises with each write and each sweep that changes a key
+	horizon  uint64 // removals up to this revision may be forgotten
+	// removals are in order. Elements are never overwritten, so copies share them.
+	removals []removal
+	latest   map[uint64]uint64 // revision of the last removal, by hash
+	sum      uint64
+}
+
+type removal struct{ hash, revision uint64 }
+
+func sumPair(a, b uint64) uint64 {
+	var space [16]byte
+	return xxhash.Sum64(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(space[:0], a), b))
+}
+
+func (h *history) hash() uint64 {
+	if h.revision == 0 {
+		return 0
+	}
+	return h.sum ^ sumPair(h.revision, h.horizon)
+}
+
+func (h *history) add(r removal) {
+	if h.latest[r.hash] == r.revision {
+		return
+	}
+	if len(h.removals) == removalsMax {
+		old := h.removals[0]
+		h.removals, h.horizon = h.removals[1:], max(h.horizon, old.revision)
+		h.sum ^= sumPair(old.hash, old.revision)
+		if h.latest[old.hash] == old.revision {
+			delete(h.latest, old.hash)
+		}
+	}
+	h.removals, h.latest[r.hash] = append(h.removals, r), r.revision
+	h.sum ^= sumPair(r.hash, r.revision)
+}
+
+// History returns the table's revision and removals for a snapshot, nil if no key was ever written.
+func (t *Table) History() *wire.KeyHistory {
+	if t.history.revision == 0 {
+		return nil
+	}
+	p := &wire.KeyHistory{Revision: t.history.revision, Horizon: t.history.horizon}
+	for _, r := range t.history.removals {
+		p.Hashes, p.Revisions = append(p.Hashes, r.hash), append(p.Revisions, r.revision)
+	}
+	return p
+}
+
+// LoadHistory restores the history of a snapshot. It reports false if that is inconsistent.
+func (t *Table) LoadHistory(p *wire.KeyHistory) bool {
+	if len(p.GetHashes()) != len(p.GetRevisions()) || len(p.GetHashes()) > removalsMax {
+		return false
+	}
+	t.history.revision, t.history.horizon = p.GetRevision(), p.GetHorizon()
+	for i, hash := range p.GetHashes() {
+		t.history.add(removal{hash, p.GetRevisions()[i]})
+	}
+	return true
+}
+
+// changed returns the revision of a key's last change, or a later one if that is forgotten.
+func (e *eval) changed(key []byte, f found) uint64 {
+	if f.replaces {
+		return uint64At(f.row.rec, atRevision)
+	}
+	hash := hashKey(key)
+	if e.spend(len(e.removed)); e.flushed || slices.Contains(e.removed, hash) {
+		return e.t.history.revision + 1
+	}
+	return max(e.t.history.latest[hash], e.t.history.horizon)
+}
+
+// watch returns the current revision, and None for a missing key. A merged refresh changes no
+// record, so watch marks a key whose next refresh would be merged.
+func (e *eval) watch(op *wire.KeyOp) *wire.KeyReply {
+	f := e.find(op.GetKey())
+	if f.ok && f.hasSlack(e.now) && f.flags&flagWatched == 0 {
+		if !e.write {
+			return mustWrite()
+		}
+		f.flags |= flagWatched
+		e.spend(len(f.row.rec))
+		e.t.put(f.item, f.row, true)
+	}
+	return &wire.KeyReply{None: !f.ok, Number: int64(e.t.history.revision)}
+}
+
+// Unchanged returns the condition that a key is as it was when WATCH brought a reply.
+func Unchanged(key []byte, watched *wire.KeyReply) *wire.KeyOp {
+	op := &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_EXPECT, Key: key, Flags: ExpectUnchanged, Number: watched.GetNumber()}
+	if !watched.GetNone() {
+		op.Flags |= ExpectPresent
+	}
+	return op
+}
+
+// Guard returns conditions followed by operations that run only if all conditions hold.
+func Guard(conditions, ops []*wire.KeyOp) []*wire.KeyOp {
+	all := slices.Concat(conditions, ops)
+	for i, c := range conditions {
+		all[i] = &wire.KeyOp{Kind: c.GetKind(), Key: c.GetKey(), Flags: c.GetFlags(), Number: c.GetNumber(), Skip: uint32(len(all) - i - 1)}
+	}
+	return all
+}
+
+// Held reports whether the conditions with these replies all held.
+func Held(replies []*wire.KeyReply) bool {
+	return !slices.ContainsFunc(replies, (*wire.KeyReply).GetNone)
+}
+
+// expect returns None unless a condition holds. The operations behind it may have been computed at
+// another log time, so it goes through the log even if they seem to change nothing.
+func (e *eval) expect(op *wire.KeyOp) *wire.KeyReply {
+	if !e.write {
+		return mustWrite()
+	}
+	f := e.find(op.GetKey())
+	if f.ok != (op.GetFlags()&ExpectPresent != 0) || op.GetFlags()&ExpectUnchanged != 0 && e.changed(op.GetKey(), f) > uint64(op.GetNumber()) {
+		return none()
+	}
+	return &wire.KeyReply{}
+}

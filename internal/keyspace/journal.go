@@ -1,0 +1,85 @@
+package keyspace
+
+import (
+	"slices"
+
+	"github.com/tidwall/btree"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// change is an entry in the journal of a write: a row that it inserted or removed, or all that a
+// flush replaced.
+type change struct {
+	row      row
+	inserted bool
+	flushed  *contents
+}
+
+// contents is the part of a table that a flush replaces.
+type contents struct {
+	rows   *btree.BTreeG[row]
+	expiry deadlines
+	census [Databases]census
+	used   uint64
+	// sum is the xor of the hashes of all rows and of all that writers hold.
+	sum uint64
+	// quotas are by rising prefix.
+	quotas []quota
+}
+
+func (t *Table) note(c change) {
+	if t.journaling {
+		t.journal = append(t.journal, c)
+	}
+}
+
+// undo reverts the changes in the journal.
+func (t *Table) undo() {
+	for _, c := range slices.Backward(t.journal) {
+		switch {
+		case c.flushed != nil:
+			t.contents = *c.flushed
+		case c.inserted:
+			t.remove(c.row)
+		default:
+			t.insert(c.row)
+		}
+	}
+}
+
+// run runs the operations of a write. If they need too much work, or the budget has no room for one
+// of them, all are refused and nothing has changed: a client that replaces a key by another would
+// otherwise lose both.
+func (t *Table) run(c *wire.KeyWrite, now uint64, room int64) *wire.KeyAnswer {
+	e := eval{t: t, now: now, clock: now, write: true, room: room, meter: newMeter(c.GetWorkMax())}
+	events := len(t.events)
+	t.journaling = true
+	a := e.answer(c.GetOps())
+	t.journaling = false
+	if slices.ContainsFunc(a.GetReplies(), func(r *wire.KeyReply) bool { return r.GetCode() == wire.Code_BUDGET_EXCEEDED }) {
+		a = e.refuseAll(c.GetOps(), wire.Code_BUDGET_EXCEEDED)
+	}
+	switch {
+	case len(t.journal) == 0 && len(t.events) == events:
+	case Overworked(a.GetReplies()) || a.GetReplies()[0].GetCode() == wire.Code_BUDGET_EXCEEDED:
+		t.undo()
+		t.events = t.events[:events]
+	case len(t.journal)+len(e.removed) > 0:
+		e.commit()
+	}
+	clear(t.journal)
+	t.journal = t.journal[:0]
+	return a
+}
+
+// commit makes the revision of a write's changes the current one.
+func (e *eval) commit() {
+	h := &e.t.history
+	if h.revision++; e.flushed {
+		h.horizon = h.revision
+	}
+	for _, hash := range e.removed {
+		h.add(removal{hash, h.revision})
+	}
+}

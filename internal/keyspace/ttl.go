@@ -1,0 +1,119 @@
+package keyspace
+
+import (
+	"cmp"
+	"math"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// About half of all session middleware refreshes a TTL on each page view. A refresh sets the same
+// relative TTL that the key was given last. It extends the key's life by some slack, and further
+// refreshes within that slack are merged: they change nothing and need no log entry. All other
+// TTLs and deadlines are exact.
+const (
+	slackFromUS = 60_000_000  // shorter TTLs get no slack
+	slackMaxUS  = 600_000_000 // the slack is a tenth of the TTL, up to this
+)
+
+// left returns the time until the key ends, with its slack.
+func (i *item) left(clock uint64) uint64 { return i.expires - min(i.expires, clock) }
+
+// hasSlack reports whether the key has more time left than its last TTL.
+func (i *item) hasSlack(clock uint64) bool { return i.flags&flagAbsolute == 0 && i.left(clock) > i.ttl }
+
+// shown returns the time that TTL reports, which leaves out the slack.
+func (i *item) shown(clock uint64) uint64 {
+	if i.hasSlack(clock) {
+		return i.ttl
+	}
+	return i.left(clock)
+}
+
+// refreshes reports whether op repeats the key's relative TTL. An empty string exists only for its
+// end, which other keys may have to outlive, so it is never refreshed in this sense.
+func (i *item) refreshes(op *wire.KeyOp) bool {
+	return op.GetDeadlineMs() == 0 && i.flags&flagAbsolute == 0 && op.GetTtlUs() == i.ttl && i.ttl >= slackFromUS &&
+		(i.kind != kindString || i.value != "")
+}
+
+// merges reports whether op is a refresh that need not change the key.
+func (e *eval) merges(i *item, op *wire.KeyOp) bool {
+	return !e.draft && i.refreshes(op) && i.hasSlack(e.clock) && i.flags&flagWatched == 0
+}
+
+// passed reports whether op sets a deadline that is over.
+func passed(op *wire.KeyOp) bool { return op.GetDeadlineMs() != 0 && op.GetTtlUs() == 0 }
+
+// setEnd gives a key the TTL of op, or none. With refresh it adds the slack.
+func (e *eval) setEnd(i *item, op *wire.KeyOp, refresh bool) {
+	ttl := op.GetTtlUs()
+	refresh = refresh && i.left(e.now) != ttl // otherwise the TTL was set at this very time
+	i.ttl, i.expires, i.flags = ttl, 0, 0
+	if ttl == 0 {
+		return
+	}
+	if i.expires = later(e.now, ttl); refresh {
+		i.expires = later(i.expires, min(ttl/10, slackMaxUS))
+	}
+	if op.GetDeadlineMs() != 0 {
+		i.ttl, i.flags = op.GetDeadlineMs(), flagAbsolute
+	}
+}
+
+func later(now, ttl uint64) uint64 { return now + min(ttl, math.MaxUint64-now) }
+
+// ttl returns the time that is left, in milliseconds; -1 for a key without a TTL.
+func (e *eval) ttl(op *wire.KeyOp) *wire.KeyReply {
+	f := e.find(op.GetKey())
+	switch {
+	case !f.ok:
+		return none()
+	case f.expires == 0:
+		return number(-1)
+	}
+	return number(int64(later(f.shown(e.clock), 999) / 1000))
+}
+
+// expire sets a key's TTL, or removes the TTL if op has none. A deadline that is over deletes the
+// key.
+func (e *eval) expire(op *wire.KeyOp) *wire.KeyReply {
+	f := e.find(op.GetKey())
+	exact := op.GetFlags()&(ExpireLater|ExpireEarlier) != 0
+	switch {
+	case !f.ok, op.GetTtlUs() == 0 && !passed(op) && f.expires == 0, !e.allowed(op, f):
+		return number(0)
+	case passed(op):
+		return e.del(op)
+	case !exact && e.merges(&f.item, op):
+		return number(1)
+	case !e.write:
+		return mustWrite()
+	}
+	i := f.item
+	e.setEnd(&i, op, !exact && i.refreshes(op))
+	e.store(i, f)
+	return number(1)
+}
+
+// allowed checks the conditions of an EXPIRE. A key without a TTL lives for ever.
+func (e *eval) allowed(op *wire.KeyOp, f found) bool {
+	order := cmp.Compare(op.GetTtlUs(), f.shown(e.clock))
+	switch {
+	case f.expires == 0:
+		order = -1
+	case op.GetDeadlineMs() != 0 && f.flags&flagAbsolute != 0:
+		order = cmp.Compare(op.GetDeadlineMs(), f.ttl)
+	case order == 0 && f.hasSlack(e.clock): // time has passed since the last refresh
+		order = 1
+	}
+	switch flags := op.GetFlags(); {
+	case flags&ExpireString != 0 && f.kind != kindString,
+		flags&ExpireNone != 0 && f.expires != 0,
+		flags&ExpireSome != 0 && f.expires == 0,
+		flags&ExpireLater != 0 && order <= 0,
+		flags&ExpireEarlier != 0 && order >= 0:
+		return false
+	}
+	return true
+}

@@ -1,0 +1,90 @@
+package keyspace
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// Work is counted in units of about a nanosecond of one processor. The count depends only on the
+// operations and the table, so all replicas refuse the same writes.
+const (
+	// WorkMax bounds the work of one query or write. It suffices for any single operation on a
+	// value of the largest size.
+	WorkMax = 48_000_000
+
+	workOp       = 500 // an operation
+	workArgument = 200 // an argument, which may enter several maps
+	workItem     = 150 // an item of a reply
+	workIndex    = 80  // a field that enters an index
+	workKey      = 100 // a key that a scan examines
+	workField    = 8   // a field that is passed over
+	workReturned = 2   // a byte of a reply; a byte that is stored costs 1
+)
+
+// answerBytes bounds the values in one answer, so that it fits a frame.
+const answerBytes = 8 << 20
+
+// meter counts the work of one query or write. Work is counted before it is done, and spend
+// panics with overLimit instead of exceeding the limit; eval.try recovers.
+type meter struct {
+	used, limit uint64
+	returned    int // bytes of values
+}
+
+type overLimit struct{}
+
+func newMeter(limit uint64) meter { return meter{limit: min(cmp.Or(limit, WorkMax), WorkMax)} }
+
+func (m *meter) spend(work int) {
+	if m.used += uint64(work); m.used > m.limit {
+		panic(overLimit{})
+	}
+}
+
+// spendReply counts items of a reply whose values have so many bytes together.
+func (m *meter) spendReply(items, bytes int) {
+	if m.returned += bytes; m.returned > answerBytes {
+		m.spend(WorkMax)
+	}
+	m.spend(items*workItem + bytes*workReturned)
+}
+
+// try calls fn and reports whether it stayed within the limit of work.
+func (e *eval) try(fn func()) (ok bool) {
+	defer func() {
+		if p := recover(); p != nil && p != (overLimit{}) {
+			panic(p)
+		}
+	}()
+	fn()
+	return true
+}
+
+// refuseAll returns the answer to operations of which none has taken effect.
+func (e *eval) refuseAll(ops []*wire.KeyOp, code wire.Code) *wire.KeyAnswer {
+	return &wire.KeyAnswer{Replies: slices.Repeat([]*wire.KeyReply{refuse(code)}, len(ops)), Work: e.used}
+}
+
+// Overworked reports whether the operations were refused because they need more work than they
+// were allowed. Nothing has changed then.
+func Overworked(replies []*wire.KeyReply) bool {
+	return len(replies) > 0 && replies[0].GetCode() == wire.Code_OVERLOADED
+}
+
+// Allowance returns a limit of work that suffices for operations on values of ordinary size.
+func Allowance(ops []*wire.KeyOp) uint64 {
+	const perOp = 128_000
+	work := 0
+	for _, op := range ops {
+		work += perOp + len(op.GetArgs())*workArgument
+		if op.GetKind() == wire.KeyOpKind_KEY_OP_KIND_SCAN {
+			work += ScanWork
+		}
+		for _, a := range op.GetArgs() {
+			work += 2 * len(a)
+		}
+	}
+	return uint64(min(work, WorkMax))
+}
