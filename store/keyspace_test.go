@@ -15,18 +15,18 @@ func TestKeyOperationsOfALaterLevel(t *testing.T) {
 	h := newHarness(t)
 	h.ok(&wire.Command{Kind: &wire.Command_KeyWrite{KeyWrite: &wire.KeyWrite{Writer: 7}}})
 	set := &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_SET, Key: []byte("k"), Args: [][]byte{[]byte("v")}}
-	never := &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_EXPECT, Key: []byte("k"), Args: [][]byte{[]byte("no such record")}}
+	never := &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_EXPECT, Key: []byte("k"), Skip: 1}
 	hincr := &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_HINCR, Key: []byte("h"), Args: [][]byte{[]byte("f")}, Number: 2}
 	unknown := &wire.KeyReply{Code: wire.Code_UNKNOWN_METHOD}
 	want := func(seq uint64, ops []*wire.KeyOp, want ...*wire.KeyReply) {
 		t.Helper()
-		if got := h.ok(keyWriteCmd(seq, ops...)).GetKeys(); !proto.Equal(got, &wire.KeyAnswer{Replies: want}) {
+		if got := h.ok(keyWriteCmd(seq, ops...)).GetKeys(); !proto.Equal(got, &wire.KeyAnswer{Replies: want, Work: got.GetWork()}) {
 			t.Errorf("the cluster answers %v, want %v", got, want)
 		}
 	}
 	want(1, []*wire.KeyOp{never, hincr, set}, unknown, unknown, &wire.KeyReply{})
 	h.ok(&wire.Command{Kind: &wire.Command_RaiseLevel{RaiseLevel: &wire.RaiseLevel{Level: wire.LevelScripts}}})
-	want(2, []*wire.KeyOp{hincr, never, set}, &wire.KeyReply{Number: 2}, &wire.KeyReply{None: true})
+	want(2, []*wire.KeyOp{hincr, never, set}, &wire.KeyReply{Number: 2}, &wire.KeyReply{None: true}, &wire.KeyReply{None: true})
 
 	var ops []*wire.KeyOp
 	for _, kind := range []wire.KeyOpKind{
@@ -63,6 +63,23 @@ func TestWritersHaveUsersBeforeThereAreLists(t *testing.T) {
 	for w := range h.s.space.Writers() {
 		if string(w.GetUser()) != "shop:" {
 			t.Errorf("the writer belongs to %q", w.GetUser())
+		}
+	}
+}
+
+// A user shares the cluster while another user has written of late.
+func TestOthersWrote(t *testing.T) {
+	h := newHarness(t)
+	h.ok(&wire.Command{Kind: &wire.Command_KeyWrite{KeyWrite: &wire.KeyWrite{Writer: 7}}})
+	for i, step := range []struct {
+		user       string
+		shop, blog bool
+	}{{"shop:", false, true}, {"shop:", false, true}, {"blog:", true, true}} {
+		c := keyWriteCmd(uint64(i+1), &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_SET, Key: []byte("k")})
+		c.GetKeyWrite().User = []byte(step.user)
+		h.ok(c)
+		if h.s.OthersWrote("shop:", 0) != step.shop || h.s.OthersWrote("blog:", 0) != step.blog || h.s.OthersWrote("shop:", h.s.TimeUS()+1) {
+			t.Errorf("after write %d: %+v", i, h.s.activity)
 		}
 	}
 }

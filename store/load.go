@@ -138,7 +138,7 @@ func (l *loader) record(rec *wire.SnapshotRecord) error {
 			return err
 		}
 		if !l.s.space.LoadHistory(k.KeyHistory) {
-			return badf("the history of the key space is inconsistent")
+			return badf("the history of the key space is too long")
 		}
 		return nil
 	case *wire.SnapshotRecord_Key:

@@ -66,19 +66,19 @@ func (t *Table) History() *wire.KeyHistory {
 	}
 	p := &wire.KeyHistory{Revision: t.history.revision, Horizon: t.history.horizon}
 	for _, r := range t.history.removals {
-		p.Hashes, p.Revisions = append(p.Hashes, r.hash), append(p.Revisions, r.revision)
+		p.Removals = append(p.Removals, &wire.KeyRemoval{Hash: r.hash, Revision: r.revision})
 	}
 	return p
 }
 
-// LoadHistory restores the history of a snapshot. It reports false if that is inconsistent.
+// LoadHistory restores the history of a snapshot. It reports false if that is too long.
 func (t *Table) LoadHistory(p *wire.KeyHistory) bool {
-	if len(p.GetHashes()) != len(p.GetRevisions()) || len(p.GetHashes()) > removalsMax {
+	if len(p.GetRemovals()) > removalsMax {
 		return false
 	}
 	t.history.revision, t.history.horizon = p.GetRevision(), p.GetHorizon()
-	for i, hash := range p.GetHashes() {
-		t.history.add(removal{hash, p.GetRevisions()[i]})
+	for _, r := range p.GetRemovals() {
+		t.history.add(removal{r.GetHash(), r.GetRevision()})
 	}
 	return true
 }

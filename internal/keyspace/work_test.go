@@ -108,3 +108,16 @@ func TestASweepIsBoundedByItsBytes(t *testing.T) {
 		t.Errorf("%d large keys went at one time", n)
 	}
 }
+
+// A write that claims to repeat another does not get its answer for less work.
+func TestARepeatedWriteNeedsItsAllowance(t *testing.T) {
+	w := newWorld(t)
+	ops := []*wire.KeyOp{op(sadd, "s", shortNames(1000, nil, nil)...), op(smembers, "s")}
+	w.write(ops...)
+	for _, again := range []*wire.KeyWrite{{Ops: ops, WorkMax: 1000}, {Ops: ops[:1]}} {
+		again.Writer, again.Seq = 1, w.seq
+		if _, code := w.t.Apply(again, w.pos+1, w.now, room); code != wire.Code_BAD_REQUEST {
+			t.Errorf("the write is answered with %v", code)
+		}
+	}
+}

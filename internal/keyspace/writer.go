@@ -40,12 +40,21 @@ type writer struct {
 type answered struct {
 	packed []byte // the wire.KeyAnswer: with many small values it takes 50 times as much
 	sum    uint64
+	// ops and work are the least that its write had of operations and of allowance.
+	ops  int
+	work uint64
 }
 
 func (a *answered) answer() *wire.KeyAnswer {
 	answer := &wire.KeyAnswer{}
 	_ = proto.Unmarshal(a.packed, answer) // keep has packed it
 	return answer
+}
+
+// exceeds reports whether c is smaller than the write that it claims to repeat. A cheap write must not
+// have a large answer unpacked.
+func (a answered) exceeds(c *wire.KeyWrite) bool {
+	return a.ops > len(c.GetOps()) || a.work > newMeter(c.GetWorkMax()).limit
 }
 
 func (w *writer) clone() *writer {
@@ -61,11 +70,18 @@ func (w *writer) hash() uint64 {
 	return xxhash.Sum64(append(b, w.user...)) ^ w.sum
 }
 
+// held returns what the writer's answers count towards userBytesMax. Each has a fixed part, as a
+// snapshot copies their index under the lock of the state machine.
+func (w *writer) held() int { return w.bytes + len(w.answers)<<10 }
+
 func (w *writer) full() bool { return len(w.answers) >= answersMax || w.bytes >= answerBytesMax }
 
 func (w *writer) keep(seq uint64, a *wire.KeyAnswer) {
 	packed, _ := proto.Marshal(a) // it holds only numbers and bytes, and they always can be
-	kept := answered{packed, sumAnswer(w.id, seq, a)}
+	kept := answered{packed: packed, sum: sumAnswer(w.id, seq, a), ops: len(a.GetReplies())}
+	if !Overworked(a.GetReplies()) {
+		kept.work = a.GetWork()
+	}
 	w.answers[seq] = kept
 	w.sum ^= kept.sum
 	w.bytes += len(packed)
@@ -100,6 +116,7 @@ func sumAnswer(id, seq uint64, a *wire.KeyAnswer) uint64 {
 	var space [256]byte
 	b := binary.BigEndian.AppendUint64(space[:0], id)
 	b = binary.BigEndian.AppendUint64(b, seq)
+	b = binary.BigEndian.AppendUint64(b, a.GetWork())
 	return xxhash.Sum64(appendReplies(b, a.GetReplies()))
 }
 
@@ -142,6 +159,9 @@ func (t *Table) Apply(c *wire.KeyWrite, position, now uint64, room int64) (*wire
 	case c.GetSeq() < w.ack:
 		return nil, wire.Code_REPLY_GONE
 	}
+	if w.answers[c.GetSeq()].exceeds(c) {
+		return nil, wire.Code_BAD_REQUEST
+	}
 	if a, ok := w.answers[c.GetSeq()]; ok {
 		return a.answer(), wire.Code_OK
 	}
@@ -179,9 +199,9 @@ func (t *Table) hold(w *writer, sign int) {
 	if w.user == "" {
 		return
 	}
-	t.userBytes += sign * w.bytes
+	t.userBytes += sign * w.held()
 	for t.userBytes > userBytesMax {
-		t.evict(func(w *writer) int { return min(len(w.user), 1) * w.bytes })
+		t.evict(func(w *writer) int { return min(len(w.user), 1) * w.held() })
 	}
 }
 

@@ -4749,8 +4749,7 @@ type KeyHistory struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Revision      uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	Horizon       uint64                 `protobuf:"varint,2,opt,name=horizon,proto3" json:"horizon,omitempty"` // removals up to this revision may be missing
-	Hashes        []uint64               `protobuf:"fixed64,3,rep,packed,name=hashes,proto3" json:"hashes,omitempty"`
-	Revisions     []uint64               `protobuf:"varint,4,rep,packed,name=revisions,proto3" json:"revisions,omitempty"`
+	Removals      []*KeyRemoval          `protobuf:"bytes,3,rep,name=removals,proto3" json:"removals,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4794,18 +4793,58 @@ func (x *KeyHistory) GetHorizon() uint64 {
 	return 0
 }
 
-func (x *KeyHistory) GetHashes() []uint64 {
+func (x *KeyHistory) GetRemovals() []*KeyRemoval {
 	if x != nil {
-		return x.Hashes
+		return x.Removals
 	}
 	return nil
 }
 
-func (x *KeyHistory) GetRevisions() []uint64 {
+type KeyRemoval struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Hash          uint64                 `protobuf:"varint,1,opt,name=hash,proto3" json:"hash,omitempty"`
+	Revision      uint64                 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeyRemoval) Reset() {
+	*x = KeyRemoval{}
+	mi := &file_wire_log_proto_msgTypes[50]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeyRemoval) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeyRemoval) ProtoMessage() {}
+
+func (x *KeyRemoval) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[50]
 	if x != nil {
-		return x.Revisions
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
 	}
-	return nil
+	return mi.MessageOf(x)
+}
+
+func (x *KeyRemoval) GetHash() uint64 {
+	if x != nil {
+		return x.Hash
+	}
+	return 0
+}
+
+func (x *KeyRemoval) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
 }
 
 // KeyWriter is what makes a gateway's writes take effect once.
@@ -4822,7 +4861,7 @@ type KeyWriter struct {
 
 func (x *KeyWriter) Reset() {
 	*x = KeyWriter{}
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4834,7 +4873,7 @@ func (x *KeyWriter) String() string {
 func (*KeyWriter) ProtoMessage() {}
 
 func (x *KeyWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4890,7 +4929,7 @@ type KeyAnswered struct {
 
 func (x *KeyAnswered) Reset() {
 	*x = KeyAnswered{}
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4902,7 +4941,7 @@ func (x *KeyAnswered) String() string {
 func (*KeyAnswered) ProtoMessage() {}
 
 func (x *KeyAnswered) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4942,7 +4981,7 @@ type SetLimits struct {
 
 func (x *SetLimits) Reset() {
 	*x = SetLimits{}
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4954,7 +4993,7 @@ func (x *SetLimits) String() string {
 func (*SetLimits) ProtoMessage() {}
 
 func (x *SetLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5012,7 +5051,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5024,7 +5063,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5069,7 +5108,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5081,7 +5120,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5127,7 +5166,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5139,7 +5178,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5193,7 +5232,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5205,7 +5244,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5255,7 +5294,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5267,7 +5306,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5310,7 +5349,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5322,7 +5361,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5468,7 +5507,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5480,7 +5519,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5559,7 +5598,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5571,7 +5610,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5661,7 +5700,7 @@ type Voter struct {
 
 func (x *Voter) Reset() {
 	*x = Voter{}
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5673,7 +5712,7 @@ func (x *Voter) String() string {
 func (*Voter) ProtoMessage() {}
 
 func (x *Voter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5709,7 +5748,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5721,7 +5760,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5809,7 +5848,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5821,7 +5860,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5933,7 +5972,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5945,7 +5984,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5980,7 +6019,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5992,7 +6031,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6033,7 +6072,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6045,7 +6084,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6115,7 +6154,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6127,7 +6166,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6169,7 +6208,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6181,7 +6220,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6287,7 +6326,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6299,7 +6338,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6508,7 +6547,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6520,7 +6559,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6720,7 +6759,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6732,7 +6771,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6929,7 +6968,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6941,7 +6980,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6979,7 +7018,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6991,7 +7030,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7052,7 +7091,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7064,7 +7103,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7247,7 +7286,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7259,7 +7298,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7653,13 +7692,16 @@ const file_wire_log_proto_rawDesc = "" +
 	"\brevision\x18\t \x01(\x04R\brevision\x12\x1a\n" +
 	"\babsolute\x18\n" +
 	" \x01(\bR\babsolute\x12\x18\n" +
-	"\awatched\x18\v \x01(\bR\awatched\"x\n" +
+	"\awatched\x18\v \x01(\bR\awatched\"y\n" +
 	"\n" +
 	"KeyHistory\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x18\n" +
-	"\ahorizon\x18\x02 \x01(\x04R\ahorizon\x12\x16\n" +
-	"\x06hashes\x18\x03 \x03(\x06R\x06hashes\x12\x1c\n" +
-	"\trevisions\x18\x04 \x03(\x04R\trevisions\"\x8b\x01\n" +
+	"\ahorizon\x18\x02 \x01(\x04R\ahorizon\x125\n" +
+	"\bremovals\x18\x03 \x03(\v2\x19.baton.wire.v1.KeyRemovalR\bremovals\"<\n" +
+	"\n" +
+	"KeyRemoval\x12\x12\n" +
+	"\x04hash\x18\x01 \x01(\x04R\x04hash\x12\x1a\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"\x8b\x01\n" +
 	"\tKeyWriter\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x10\n" +
 	"\x03ack\x18\x02 \x01(\x04R\x03ack\x12\x12\n" +
@@ -7998,7 +8040,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\fPHASE_FAILED\x10\x05B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 76)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 77)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),        // 0: baton.wire.v1.WorkerState
 	(Reason)(0),             // 1: baton.wire.v1.Reason
@@ -8058,33 +8100,34 @@ var file_wire_log_proto_goTypes = []any{
 	(*KeyAnswer)(nil),       // 55: baton.wire.v1.KeyAnswer
 	(*KeyRow)(nil),          // 56: baton.wire.v1.KeyRow
 	(*KeyHistory)(nil),      // 57: baton.wire.v1.KeyHistory
-	(*KeyWriter)(nil),       // 58: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),     // 59: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),       // 60: baton.wire.v1.SetLimits
-	(*Quota)(nil),           // 61: baton.wire.v1.Quota
-	(*KeyQuota)(nil),        // 62: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),         // 63: baton.wire.v1.NoteAct
-	(*NoteRun)(nil),         // 64: baton.wire.v1.NoteRun
-	(*RaiseLevel)(nil),      // 65: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),      // 66: baton.wire.v1.ClusterRow
-	(*OperatorAct)(nil),     // 67: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),       // 68: baton.wire.v1.JoinToken
-	(*Voter)(nil),           // 69: baton.wire.v1.Voter
-	(*KeyGeneration)(nil),   // 70: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),       // 71: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),      // 72: baton.wire.v1.Attachment
-	(*CachedReply)(nil),     // 73: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),    // 74: baton.wire.v1.ClientWindow
-	(*Push)(nil),            // 75: baton.wire.v1.Push
-	(*OwnerChange)(nil),     // 76: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),      // 77: baton.wire.v1.SessionRow
-	(*Migration)(nil),       // 78: baton.wire.v1.Migration
-	(*Job)(nil),             // 79: baton.wire.v1.Job
-	(*PauseBucket)(nil),     // 80: baton.wire.v1.PauseBucket
-	(*Closed)(nil),          // 81: baton.wire.v1.Closed
-	(*SnapshotRecord)(nil),  // 82: baton.wire.v1.SnapshotRecord
-	(*SnapshotEnd)(nil),     // 83: baton.wire.v1.SnapshotEnd
-	(Code)(0),               // 84: baton.wire.v1.Code
+	(*KeyRemoval)(nil),      // 58: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),       // 59: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),     // 60: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),       // 61: baton.wire.v1.SetLimits
+	(*Quota)(nil),           // 62: baton.wire.v1.Quota
+	(*KeyQuota)(nil),        // 63: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),         // 64: baton.wire.v1.NoteAct
+	(*NoteRun)(nil),         // 65: baton.wire.v1.NoteRun
+	(*RaiseLevel)(nil),      // 66: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),      // 67: baton.wire.v1.ClusterRow
+	(*OperatorAct)(nil),     // 68: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),       // 69: baton.wire.v1.JoinToken
+	(*Voter)(nil),           // 70: baton.wire.v1.Voter
+	(*KeyGeneration)(nil),   // 71: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),       // 72: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),      // 73: baton.wire.v1.Attachment
+	(*CachedReply)(nil),     // 74: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),    // 75: baton.wire.v1.ClientWindow
+	(*Push)(nil),            // 76: baton.wire.v1.Push
+	(*OwnerChange)(nil),     // 77: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),      // 78: baton.wire.v1.SessionRow
+	(*Migration)(nil),       // 79: baton.wire.v1.Migration
+	(*Job)(nil),             // 80: baton.wire.v1.Job
+	(*PauseBucket)(nil),     // 81: baton.wire.v1.PauseBucket
+	(*Closed)(nil),          // 82: baton.wire.v1.Closed
+	(*SnapshotRecord)(nil),  // 83: baton.wire.v1.SnapshotRecord
+	(*SnapshotEnd)(nil),     // 84: baton.wire.v1.SnapshotEnd
+	(Code)(0),               // 85: baton.wire.v1.Code
 }
 var file_wire_log_proto_depIdxs = []int32{
 	9,   // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -8119,20 +8162,20 @@ var file_wire_log_proto_depIdxs = []int32{
 	50,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
 	51,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
 	52,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	60,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	63,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	65,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	64,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	84,  // 36: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	61,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	64,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	66,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	65,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	85,  // 36: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
 	26,  // 37: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	77,  // 38: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	78,  // 39: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	78,  // 38: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	79,  // 39: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
 	11,  // 40: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	79,  // 41: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	80,  // 41: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
 	55,  // 42: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
 	12,  // 43: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
 	13,  // 44: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	84,  // 45: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	85,  // 45: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
 	13,  // 46: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
 	17,  // 47: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
 	0,   // 48: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
@@ -8140,7 +8183,7 @@ var file_wire_log_proto_depIdxs = []int32{
 	12,  // 50: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
 	12,  // 51: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
 	12,  // 52: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	84,  // 53: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	85,  // 53: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
 	12,  // 54: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
 	25,  // 55: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
 	26,  // 56: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
@@ -8164,67 +8207,68 @@ var file_wire_log_proto_depIdxs = []int32{
 	3,   // 74: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
 	43,  // 75: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
 	3,   // 76: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	84,  // 77: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	85,  // 77: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
 	53,  // 78: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
 	6,   // 79: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	84,  // 80: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	85,  // 80: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
 	54,  // 81: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
 	54,  // 82: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	59,  // 83: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	55,  // 84: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	61,  // 85: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	61,  // 86: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	62,  // 87: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	12,  // 88: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	70,  // 89: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	69,  // 90: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
-	68,  // 91: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
-	67,  // 92: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	61,  // 93: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	61,  // 94: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	62,  // 95: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	13,  // 96: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 97: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	17,  // 98: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	26,  // 99: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	73,  // 100: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	12,  // 101: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	12,  // 102: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	72,  // 103: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	25,  // 104: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	74,  // 105: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	75,  // 106: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	76,  // 107: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	29,  // 108: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
-	12,  // 109: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	12,  // 110: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	7,   // 111: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	1,   // 112: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	36,  // 113: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	2,   // 114: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	3,   // 115: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	43,  // 116: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	4,   // 117: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	84,  // 118: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	80,  // 119: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	44,  // 120: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	12,  // 121: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	84,  // 122: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	66,  // 123: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
-	71,  // 124: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
-	77,  // 125: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
-	78,  // 126: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
-	81,  // 127: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
-	83,  // 128: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	79,  // 129: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
-	58,  // 130: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	56,  // 131: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	57,  // 132: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	133, // [133:133] is the sub-list for method output_type
-	133, // [133:133] is the sub-list for method input_type
-	133, // [133:133] is the sub-list for extension type_name
-	133, // [133:133] is the sub-list for extension extendee
-	0,   // [0:133] is the sub-list for field type_name
+	58,  // 83: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	60,  // 84: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	55,  // 85: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	62,  // 86: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	62,  // 87: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	63,  // 88: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	12,  // 89: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	71,  // 90: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	70,  // 91: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
+	69,  // 92: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
+	68,  // 93: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	62,  // 94: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	62,  // 95: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	63,  // 96: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	13,  // 97: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 98: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	17,  // 99: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	26,  // 100: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	74,  // 101: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	12,  // 102: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	12,  // 103: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	73,  // 104: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	25,  // 105: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	75,  // 106: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	76,  // 107: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	77,  // 108: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	29,  // 109: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
+	12,  // 110: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	12,  // 111: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	7,   // 112: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	1,   // 113: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	36,  // 114: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	2,   // 115: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	3,   // 116: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	43,  // 117: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	4,   // 118: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	85,  // 119: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	81,  // 120: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	44,  // 121: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	12,  // 122: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	85,  // 123: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	67,  // 124: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
+	72,  // 125: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
+	78,  // 126: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
+	79,  // 127: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
+	82,  // 128: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
+	84,  // 129: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	80,  // 130: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
+	59,  // 131: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	56,  // 132: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	57,  // 133: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	134, // [134:134] is the sub-list for method output_type
+	134, // [134:134] is the sub-list for method input_type
+	134, // [134:134] is the sub-list for extension type_name
+	134, // [134:134] is the sub-list for extension extendee
+	0,   // [0:134] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -8270,7 +8314,7 @@ func file_wire_log_proto_init() {
 		(*Command_RaiseLevel)(nil),
 		(*Command_NoteRun)(nil),
 	}
-	file_wire_log_proto_msgTypes[74].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[75].OneofWrappers = []any{
 		(*SnapshotRecord_Cluster)(nil),
 		(*SnapshotRecord_Worker)(nil),
 		(*SnapshotRecord_Session)(nil),
@@ -8288,7 +8332,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      8,
-			NumMessages:   76,
+			NumMessages:   77,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
