@@ -29,7 +29,13 @@ var (
 	ErrBadSecret      = &Error{Code: wire.Code_BAD_SECRET}
 	// ErrNotAuthorised refuses, for example, a client that may not open sessions.
 	ErrNotAuthorised = &Error{Code: wire.Code_NOT_AUTHORISED}
-	ErrDisplaced     = &Error{Code: wire.Code_DISPLACED}
+	// ErrPermissionDenied refuses a request that the client's Permission does not include.
+	ErrPermissionDenied = &Error{Code: wire.Code_PERMISSION_DENIED}
+	// ErrRevoked ends the session of a client that was disconnected, and refuses its credentials.
+	ErrRevoked = &Error{Code: wire.Code_REVOKED}
+	// ErrTokenExpired refuses credentials that have expired.
+	ErrTokenExpired = &Error{Code: wire.Code_TOKEN_EXPIRED}
+	ErrDisplaced    = &Error{Code: wire.Code_DISPLACED}
 	// ErrWrongCluster ends a session whose cluster was restored from a backup: the latest writes
 	// may be missing. Client.Resume goes on with what is left.
 	ErrWrongCluster = &Error{Code: wire.Code_WRONG_CLUSTER}

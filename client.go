@@ -41,7 +41,9 @@ type ClientConfig struct {
 	// only listens learns of the crash at once. Without it that takes several seconds.
 	NoStandby bool
 	// Credentials, if set, returns what the cluster's authorization asks for, for example
-	// a JSON Web Token. It is called once for each Open and Resume. See also [Token].
+	// a JSON Web Token. It is called for each Open, Resume and Listen, and again when a node
+	// refuses the credentials of a session that returns after a move, a crash or an expiry. The
+	// session ends if that call fails, or if its result is refused too. See also [Token].
 	Credentials func(ctx context.Context, session string) ([]byte, error)
 	Log         *slog.Logger // nil: silent
 	// Network and Clock replace those of the operating system, for tests.
@@ -141,7 +143,8 @@ func (c *Client) Open(ctx context.Context, o OpenOptions) (*Session, error) {
 	return &Session{s}, nil
 }
 
-// Resume attaches to an existing session.
+// Resume attaches to an existing session. It fails with PERMISSION_DENIED if the secret, or the
+// cluster's authorization, only lets the client listen.
 func (c *Client) Resume(ctx context.Context, id string, secret []byte) (*Session, error) {
 	s, err := c.c.Resume(ctx, id, secret)
 	if err != nil {
@@ -181,6 +184,9 @@ func (s *Session) ID() string { return s.s.ID() }
 
 // Secret returns what Resume needs beside the id. Its holder has the session.
 func (s *Session) Secret() []byte { return s.s.Secret() }
+
+// Permission returns what this client may do in the session.
+func (s *Session) Permission() Permission { return Permission(s.s.Permission()) }
 
 // Epoch returns the highest epoch that the client has seen.
 func (s *Session) Epoch() uint64 { return s.s.Epoch() }
@@ -247,7 +253,8 @@ func (s *Session) Err() error { return s.s.Err() }
 // goroutines are still waiting for fail with NOT_ATTACHED, and streams end: finish them first.
 func (s *Session) Detach(ctx context.Context) error { return s.s.Detach(ctx) }
 
-// Close ends the session permanently, for all clients.
+// Close ends the session permanently, for all clients. Without [PermitClose] it fails with
+// PERMISSION_DENIED, and the client stays attached.
 func (s *Session) Close(ctx context.Context) error { return s.s.Close(ctx) }
 
 // Value is the result of Get.
@@ -312,7 +319,7 @@ func (s *Session) Push(ctx context.Context, payload []byte) (Reply, error) {
 // Ticket returns what lets a page, or a program in Node.js, resume a session: it passes the
 // ticket to resume or listen of the JavaScript client. nodes are addresses for pages, such as
 // https://node-1.example.com:7400; they may be left out if the page knows some. The ticket
-// gives access to the session, as the secret does.
+// gives the same access as the secret: see [NarrowSecret].
 func Ticket(id string, secret []byte, nodes ...string) string {
 	b, _ := json.Marshal(struct { // strings and bytes always have a form in JSON
 		ID     string   `json:"id"`

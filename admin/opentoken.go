@@ -19,11 +19,15 @@ type OpenTokenRequest struct {
 	Session string `json:"session,omitempty"`
 	// Identity is the name of the user that gets the token; see server.Identity.
 	Identity string `json:"identity,omitempty"`
+	// Permission is the most that the token's client may do: listen, call, close or internal.
+	// Empty: the default of server.Identity. A token for listen or call cannot open the session.
+	Permission string `json:"permission,omitempty"`
 	// LifeUS is how long the token is valid, in microseconds. 0: OpenTokenLife.
 	LifeUS int64 `json:"life_us,omitempty"`
 }
 
-// OpenToken lets a client open one session, once.
+// OpenToken lets a client open one session, once. Until it expires, it also gives its identity to
+// clients that resume the session with a secret, or listen to it.
 type OpenToken struct {
 	Token       string `json:"token"` // a secret
 	Session     string `json:"session"`

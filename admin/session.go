@@ -2,9 +2,10 @@ package admin
 
 import (
 	"context"
-	"crypto/sha256"
 	"iter"
 	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
 )
 
 // What operators do to sessions without their secrets. Each act is recorded before it is
@@ -16,17 +17,14 @@ type ReadRequest struct {
 	// Key is the only one to read; without it the keys with Prefix are listed.
 	Key    string `json:"key,omitempty"`
 	Prefix string `json:"prefix,omitempty"`
-	// SecretHash is the SHA-256 of the session's secret. With it the reader is the user,
+	// SecretHash is the HashSecret of the session's secret. With it the reader is the user,
 	// and nothing is recorded; BAD_SECRET if it is not that of the session.
 	SecretHash []byte `json:"secret_hash,omitempty"`
 	By         string `json:"by,omitempty"`
 }
 
 // HashSecret returns the SecretHash of a session's secret.
-func HashSecret(secret []byte) []byte {
-	sum := sha256.Sum256(secret)
-	return sum[:]
-}
+func HashSecret(secret []byte) []byte { return wire.HashSecret(secret) }
 
 // SessionContent is what a session holds, as committed.
 type SessionContent struct {
@@ -46,7 +44,7 @@ type KeyValue struct {
 
 // OperatorAct is what an operator did to a session without its secret.
 type OperatorAct struct {
-	Act    string    `json:"act"` // read, close, disconnect
+	Act    string    `json:"act"` // read, close, disconnect, replace secret
 	Detail string    `json:"detail,omitempty"`
 	By     string    `json:"by"`
 	At     time.Time `json:"at"` // the last time
@@ -54,16 +52,10 @@ type OperatorAct struct {
 	Times  uint64    `json:"times"`
 }
 
-// SessionAct names a session, and for Disconnect one of its clients.
+// SessionAct names a session that an operator acts on.
 type SessionAct struct {
-	ID     string `json:"id"`
-	Client string `json:"client,omitempty"` // as in SessionInfo.Clients; empty: all
-	By     string `json:"by,omitempty"`
-}
-
-// Disconnected says how many clients were disconnected.
-type Disconnected struct {
-	Clients int `json:"clients"`
+	ID string `json:"id"`
+	By string `json:"by,omitempty"`
 }
 
 // ReadSession returns keys of a session, linearizably. It does not attach, so
@@ -76,13 +68,6 @@ func (a *Client) ReadSession(ctx context.Context, req ReadRequest) (SessionConte
 func (a *Client) CloseSession(ctx context.Context, req SessionAct) error {
 	_, err := askOnce[struct{}](ctx, a, "session-close", req)
 	return err
-}
-
-// Disconnect ends the attachment of one client of a session, or of all. They get
-// DISPLACED and do not return by themselves; the session lives on for its TTL.
-// NOT_ATTACHED: there is no such client.
-func (a *Client) Disconnect(ctx context.Context, req SessionAct) (Disconnected, error) {
-	return askOnce[Disconnected](ctx, a, "session-disconnect", req)
 }
 
 // EachSession returns all sessions that f selects, by id, and asks for them page by page.

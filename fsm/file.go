@@ -43,8 +43,8 @@ const (
 	// enough that a bad one is found early.
 	blockBytes = 256 << 10
 	// RecordBytesMax bounds one record, but for those of writers. The largest is a session
-	// with state, outbox, replies and windows all full: below 4 MiB.
-	RecordBytesMax = 8 << 20
+	// with state, outbox, replies and windows all full: below 12 MiB.
+	RecordBytesMax = 16 << 20
 	// writerBytesMax bounds the record of a gateway's writer. It holds all answers that the
 	// gateway has not acknowledged. The key space takes no further write of it while these
 	// have 16 MiB, and the last answer may have as much again and more.

@@ -18,8 +18,8 @@ export class Data extends Uint8Array {
 export interface Options {
   /** Gives up opening or resuming, which rejects with the signal's reason, or after a timeout with deadline_exceeded and what the last node answered. Default: after 10 seconds. */
   signal?: AbortSignal
-  /** What the cluster's authorization asks for, for example a JSON Web Token. It is needed only until the client is attached. */
-  credentials?: Payload
+  /** What the cluster's authorization asks for, for example a JSON Web Token. It is sent with each attachment, also after a move or a crash. A function is called first, and again when a node refuses its last result; the session ends if that fails or is refused too. */
+  credentials?: Payload | ((session: string) => Payload | Promise<Payload>)
   /** How long call, query, detach and close wait, in ms. Default: 15000. With Infinity they wait until a node answers. */
   timeout?: number
   /** Only this transport. Default: WebTransport in Chromium if UDP is not blocked, otherwise WebSocket. */
@@ -29,7 +29,7 @@ export interface Options {
 }
 
 export interface OpenOptions extends Options {
-  /** Default: a random one. */
+  /** Default: a generated one, which every user with a JSON Web Token may open. Pages of insecure origins get a random one instead. */
   id?: string
   /** Seconds that the session outlives its last client. Default: an hour. */
   ttl?: number
@@ -48,8 +48,10 @@ export type State =
 /** Iterate over a session to receive its pushes: in order, without duplicates. The loop throws a BatonError when the session ends for this client, except by its own close or detach. */
 export interface Session extends AsyncIterable<Data> {
   readonly id: string
-  /** Takes up the session after a reload, or on another device: see resume. It gives access to the session without anything else. */
+  /** Takes up the session after a reload, or on another device: see resume. It gives the same access as this client's secret: see narrow. */
   readonly ticket: string
+  /** What this client may do. Each permission includes the ones before it. */
+  readonly permission: 'listen' | 'call' | 'close' | 'internal'
   readonly state: State
   /** Is called after each change of state. */
   onstate: ((state: State) => void) | null
@@ -59,7 +61,7 @@ export interface Session extends AsyncIterable<Data> {
   query(method: string, payload?: Payload, options?: CallOptions): Promise<Data>
   /** Waits for the outcome of earlier calls, then leaves the session, which lives on for its ttl. Later calls reject with not_attached. After the timeout the client has left all the same, and calls without an outcome reject with deadline_exceeded. */
   detach(options?: CallOptions): Promise<void>
-  /** Waits like detach, then ends the session and deletes its state. If it rejects, for example with deadline_exceeded, the client has left and the session may live on for its ttl. */
+  /** Waits like detach, then ends the session and deletes its state. If it rejects, for example with deadline_exceeded, the client has left and the session may live on for its ttl. Without the permission close it rejects with permission_denied, and the client stays. */
   close(options?: CallOptions): Promise<void>
 }
 
@@ -81,6 +83,9 @@ export function resume(nodes: string | string[] | undefined, ticket: string, opt
 
 /** Attaches to the session of a ticket as a listener, which receives pushes and may query. A session can have thousands of them: they do not keep it from expiring, and take no place of a client. */
 export function listen(nodes: string | string[] | undefined, ticket: string, options?: Options): Promise<Listener>
+
+/** Returns a ticket of the same session that gives at most this permission. A wider ticket cannot be derived from it. Pages need a secure origin for this. */
+export function narrow(ticket: string, permission: 'listen' | 'call' | 'close'): Promise<string>
 
 /** Encodes and decodes messages of the protocol, as {field number: value}. For tests. */
 export function encode(fields: Record<number, unknown>): Uint8Array

@@ -38,7 +38,7 @@ const names = {
   111: 'token_unknown token_used token_expired token_revoked token_wrong_session',
   145: 'wrong_cluster wrong_group wrong_version name_in_use not_authorised',
   160: 'unavailable not_leader retry shutting_down overloaded deadline_exceeded internal',
-  340: 'quota_exceeded'
+  340: 'quota_exceeded permission_denied revoked'
 }
 function nameOf(code) {
   const first = Object.keys(names).findLast(k => k <= code)
@@ -124,6 +124,8 @@ export function decode(b) {
   return out
 }
 
+const sha256 = async (label, b) => new Uint8Array(await crypto.subtle.digest('SHA-256', join([utf8.encode(label), b])))
+const readTicket = ticket => JSON.parse(text(fromBase64(ticket))), writeTicket = t => toBase64(utf8.encode(JSON.stringify(t)))
 const text = b => b ? fromUTF8.decode(b) : ''
 
 // WebTransport has so many ms before a WebSocket is tried beside it.
@@ -262,9 +264,14 @@ const strangerTime = 3000
 const unreadMax = 100
 
 const backoff = (n, least, most) => Math.min(most, least * 2 ** n) * (1 + Math.random()) / 2
-const endsSession = code => code > 0 && code < 8
+const endsSession = code => code > 0 && code < 8 || code === 342
+// Refusals of the credentials.
+const denied = [84, 111, 112, 113, 115, 149, 340, 341]
 // Refusals of a first attachment: final ones, and those that another node may not share.
-const hopeless = [9, 60, 61, 64, 84, 111, 112, 113, 115, 149, 340], misfit = [145, 147]
+const hopeless = [9, 60, 61, 64, ...denied], misfit = [145, 147]
+// For so many ms a refusal of new credentials is final.
+const renewalTime = 30000
+const permissions = [, 'listen', 'call', 'close', 'internal']
 // Refusals of a call that pass: perhaps, at another node, and with time.
 const full = [44, 66, 67], elsewhere = [8, 20, 21, 23, 24, 26, 160, 163], retryable = [...full, ...elsewhere, 25, 40, 42, 161, 162, 164, 165, 223]
 
@@ -276,6 +283,7 @@ class Session {
   onstate = null
   #state = { is: 'away' }
   #opt; #id; #secret; #nonce; #instance = random(16)
+  #credentials; #renewed; #pass; #permission
   #given; #nodes; #suspects = new Map(); #turn = 0
   // Nodes that answer for another cluster, and since when
   #cluster; #strangers = new Set()
@@ -295,14 +303,15 @@ class Session {
     expect('id', opt.id, 'string')
     expect('ttl', opt.ttl, 'number')
     expect('timeout', opt.timeout, 'number')
-    this.#opt = { ...opt, shared: !!opt.shared, credentials: opt.credentials ? bytesOf(opt.credentials) : null }
+    this.#opt = { ...opt, shared: !!opt.shared }
+    if (opt.credentials && typeof opt.credentials !== 'function') this.#credentials = bytesOf(opt.credentials)
     const given = [nodes ?? [], known?.nodes ?? []].flat()
     this.#given = (given[0] ? given : [import.meta.url]).map(n => {
       if (!/^https?:/.test(n)) throw new BatonError(60, `${n} is no address like https://node-1:7400`)
       return new URL(n).origin
     })
     this.#nodes = new Set(this.#given)
-    this.#id = known?.id ?? opt.id ?? 'web-' + toBase64(random(12)).replaceAll('+', '-').replaceAll('/', '_')
+    this.#id = known?.id ?? opt.id
     this.#secret = known ? fromBase64(known.secret) : random(32)
     this.#nonce = known ? null : random(16)
     this.#ended = new Promise(done => { this.#over = done })
@@ -329,14 +338,29 @@ class Session {
         else s.#check()
       }
       for (const e of ['online', 'visibilitychange']) globalThis.addEventListener?.(e, look, { signal: s.#stop.signal })
-      s.#hunt()
+      s.#prepare().then(() => s.#hunt(), e => s.#end(e))
       s.#watch()
     })
   }
 
+  // Derives the session's id from the nonce, unless one is given, and fetches the credentials.
+  async #prepare() {
+    // Only pages of secure origins have SHA-256.
+    this.#id ??= [...(crypto.subtle ? await sha256('baton id', this.#nonce) : random(16)).slice(0, 16)].map(b => b.toString(16).padStart(2, 0)).join('')
+    if (typeof this.#opt.credentials === 'function') this.#credentials = bytesOf(await this.#opt.credentials(this.#id))
+  }
+
+  // Fetches new credentials after a refusal, once. Otherwise the session ends with the refusal.
+  async #renew(error) {
+    if (typeof this.#opt.credentials !== 'function' || now() - this.#renewed < renewalTime) return this.#end(error)
+    await this.#prepare().catch(cause => this.#end(Object.assign(error, { cause })))
+    this.#renewed = now()
+  }
+
   get id() { return this.#id }
   get state() { return this.#state }
-  get ticket() { return toBase64(utf8.encode(JSON.stringify({ id: this.#id, secret: toBase64(this.#secret), nodes: this.#near ? [...this.#nodes] : this.#given }))) }
+  get permission() { return permissions[this.#permission] }
+  get ticket() { return writeTicket({ id: this.#id, secret: toBase64(this.#secret), nodes: this.#near ? [...this.#nodes] : this.#given }) }
   call(method, payload, o) { return this.#ask(method, payload, true, o) }
   query(method, payload, o) { return this.#ask(method, payload, false, o) }
   detach(o) { return this.#leave(DETACH, o) }
@@ -556,9 +580,9 @@ class Session {
         return this.#gone(r, { to: this.#learn(f[1]) })
       case BYE: {
         const code = f[1] ?? 0
-        if (endsSession(code) || this.#leaving && !code) return this.#end(new BatonError(code || (this.#leaving === CLOSE ? 3 : 8), text(f[2])))
+        if (endsSession(code) || this.#leaving && (!code || code === 341)) return this.#end(new BatonError(code || (this.#leaving === CLOSE ? 3 : 8), text(f[2])))
         if (code === 163) this.#suspect(r.url)
-        this.#gone(r, { wait: (f[3] ?? 0) / 1000 })
+        this.#gone(r, code === 113 ? { to: r } : { wait: (f[3] ?? 0) / 1000 })
       }
     }
   }
@@ -582,8 +606,9 @@ class Session {
     this.#suspects.delete(r.url)
     this.#strangers.clear()
     this.#cluster = f[10]
-    // Only listeners get further ones.
-    this.#opt.credentials = f[22]
+    this.#pass = f[22]
+    this.#permission = f[23]
+    this.#renewed = undefined
     this.#trying?.done({})
     if (old && old !== r) old.drop()
     this.#successor = this.#learn(f[15])
@@ -607,7 +632,7 @@ class Session {
   }
 
   #attach(more) {
-    return { [ATTACH]: { 1: 1, 2: this.#cluster, 3: this.#id, 4: this.#instance, 5: this.#secret, 8: !this.#attached, 9: this.#epoch, 10: this.#delivered, 60: this.#opt.credentials, 130: this.#opt.listens, ...more } }
+    return { [ATTACH]: { 1: 1, 2: this.#cluster, 3: this.#id, 4: this.#instance, 5: this.#secret, 8: !this.#attached, 9: this.#epoch, 10: this.#delivered, 60: this.#credentials, 62: this.#pass, 130: this.#opt.listens, ...more } }
   }
 
   // Opens a stream to the target of a move: directly, once more, then through the owner.
@@ -672,6 +697,10 @@ class Session {
       const url = relay ? via : to?.url ?? this.#next(), slow = round % 3
       const got = await this.#try(url, relay && to.id, this.#attached && !to, (via && !relay || !this.#nodes.has(url) ? this.#pace : answerTime) << slow, answerTime << slow)
       if (this.#serving || this.#error) break
+      if (this.#attached && denied.includes(got.code)) {
+        await this.#renew(got.error)
+        continue
+      }
       if (got.silent || got.code === 163) this.#suspect(url, got.silent)
       if (got.to && hops++ < 4) {
         to = got.to
@@ -741,7 +770,7 @@ class Session {
     return new Promise(done => {
       const opening = this.#nonce && !this.#attached && !relayTo, relay = this.#far || !!relayTo
       const r = new Route(url, this.#opt, opening
-        ? { [OPEN]: { 1: 1, 3: this.#id, 4: this.#secret, 5: this.#nonce, 6: this.#instance, 7: Math.min(Math.ceil((this.#opt.ttl ?? 0) * 1e6), 1e15), 8: this.#opt.shared, 60: this.#opt.credentials } }
+        ? { [OPEN]: { 1: 1, 3: this.#id, 4: this.#secret, 5: this.#nonce, 6: this.#instance, 7: Math.min(Math.ceil((this.#opt.ttl ?? 0) * 1e6), 1e15), 8: this.#opt.shared, 60: this.#credentials } }
         : this.#attach({ 11: relay, 12: relayTo, 15: stand && !relay }), this.#on)
       r.relay = relay
       r.done = got => {
@@ -813,6 +842,7 @@ class Session {
   }
 
   async #leave(how, o) {
+    if (how === CLOSE && this.permission === 'call') throw new BatonError(341, 'this client may not close the session')
     const cancel = this.#limit(o, why => this.#end(why instanceof BatonError ? why : new BatonError(165, 'the caller gave up')))
     this.#left ??= new BatonError(8, 'this client has left the session')
     if (this.#pending.size) await Promise.allSettled(this.#pending)
@@ -851,6 +881,14 @@ class Session {
 export const open = async (nodes, options = {}) => Session.start(new Session(nodes, options), options.signal)
 
 export const resume = async (nodes, ticket, options = {}) =>
-  Session.start(new Session(nodes, options, JSON.parse(fromUTF8.decode(fromBase64(ticket)))), options.signal)
+  Session.start(new Session(nodes, options, readTicket(ticket)), options.signal)
 
 export const listen = (nodes, ticket, options) => resume(nodes, ticket, { ...options, listens: true })
+
+export async function narrow(ticket, permission) {
+  const t = readTicket(ticket), want = permissions.indexOf(permission)
+  if (want < 1) throw new TypeError('a permission is listen, call or close')
+  let secret = fromBase64(t.secret)
+  for (let has = secret.length > 32 ? secret[0] : 3; has > want;) secret = join([[--has], await sha256('baton narrow', secret)])
+  return writeTicket({ ...t, secret: toBase64(secret) })
+}

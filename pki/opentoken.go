@@ -22,8 +22,11 @@ const OpenTokenLifeMax = 24 * time.Hour
 // OpenToken lets a client open one session, once. It is signed with the cluster's key ring,
 // so the cluster stores nothing for a token until it is used.
 type OpenToken struct {
-	Session  string `json:"session"`
-	Identity string `json:"identity,omitempty"`
+	Session    string          `json:"session"`
+	Identity   string          `json:"identity,omitempty"`
+	Permission wire.Permission `json:"permission,omitempty"`
+	// IssuedUS is the Unix time in microseconds at which the token was made.
+	IssuedUS int64 `json:"issued_us"`
 	// ExpiresUS is in log time.
 	ExpiresUS uint64 `json:"expires_us"`
 	// Nonce is that of the one Open that the token is good for.

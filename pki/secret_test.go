@@ -30,12 +30,12 @@ func TestReplaceClusterKey(t *testing.T) {
 	both := start()
 	hear("one node was restarted", true, former, both)
 	for _, pair := range [][2]*Identity{{former, both}, {both, former}} {
-		if !pair[0].IsListener(pair[1].SignListener("s", nil), "s", nil) {
+		if pair[0].ReadPass(pair[1].SignPass("s", nil, nil), "s", nil) == nil {
 			t.Error("a listener is refused after it has moved")
 		}
 		mustRing(t, pair[0], keyRows(t, pair[1], 1))
 	}
-	listener := both.SignListener("s", nil)
+	listener := both.SignPass("s", nil, nil)
 
 	must(t, Renew(dir))
 	other := start()
@@ -49,7 +49,7 @@ func TestReplaceClusterKey(t *testing.T) {
 	last := start()
 	hear("one node was restarted after the end", true, both, last)
 	hear("the end", false, last, thief)
-	if !last.IsListener(listener, "s", nil) || last.IsListener(thief.SignListener("s", nil), "s", nil) {
+	if last.ReadPass(listener, "s", nil) == nil || last.ReadPass(thief.SignPass("s", nil, nil), "s", nil) != nil {
 		t.Error("a listener is refused, or the former key admits one")
 	}
 	if !mustRing(t, last, rows).Former() || mustRing(t, both, rows).Former() {

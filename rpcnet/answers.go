@@ -35,7 +35,7 @@ func (c *core) response(now time.Duration, resp *wire.Response) {
 			Payload: resp.GetPayload(), Epoch: resp.GetEpoch(), Seq: p.seq, Change: resp.GetChange(),
 			Node: c.ownerName(), Attempts: int(p.attempt), Leased: resp.GetLeaseLeftUs() > 0, At: now,
 		}, nil)
-	case endsSession(resp.GetCode()) && !(resp.GetCode() == wire.Code_DISPLACED && c.lookup.on):
+	case resp.GetCode().EndsSession() && !(resp.GetCode() == wire.Code_DISPLACED && c.lookup.on):
 		c.end(c.endErr(errorOf(resp)))
 		return
 	default:

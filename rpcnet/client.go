@@ -7,7 +7,6 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"encoding/binary"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -361,12 +360,12 @@ type OpenOptions struct {
 // BAD_REQUEST, WRONG_CLUSTER, WRONG_VERSION, SHUTTING_DOWN after Close. After a
 // DEADLINE_EXCEEDED the session may exist; Resume with the secret given.
 func (c *Client) Open(ctx context.Context, o OpenOptions) (*Session, error) {
+	nonce, err := c.random(wire.IDBytes)
+	if err != nil {
+		return nil, err
+	}
 	if o.ID == "" {
-		b, err := c.random(wire.IDBytes)
-		if err != nil {
-			return nil, err
-		}
-		o.ID = hex.EncodeToString(b)
+		o.ID = wire.GeneratedID(nonce)
 	}
 	if err := wire.CheckSessionID(o.ID); err != nil {
 		return nil, err
@@ -377,15 +376,13 @@ func (c *Client) Open(ctx context.Context, o OpenOptions) (*Session, error) {
 	if o.TTL < wire.TTLMin || o.TTL > wire.TTLMax {
 		return nil, badRequest("a TTL is %v to %v, not %v", wire.TTLMin, wire.TTLMax, o.TTL)
 	}
-	var err error
 	if o.Secret == nil {
 		if o.Secret, err = c.random(wire.SecretBytes); err != nil {
 			return nil, err
 		}
 	}
-	nonce, err := c.random(wire.IDBytes)
-	if err != nil {
-		return nil, err
+	if len(o.Secret) != wire.SecretBytes {
+		return nil, wire.Errorf(wire.Code_BAD_SECRET, "a new session's secret has %d bytes, this one %d", wire.SecretBytes, len(o.Secret))
 	}
 	return c.newSession(ctx, o.ID, o.Secret, o.Node, &wire.OpenReq{
 		Version: wire.Version, Session: o.ID, Nonce: nonce,

@@ -33,7 +33,7 @@ type serverConn struct {
 
 	secured atomic.Pointer[security] // set once the handshake is complete
 
-	sessions map[*Stream]Carried
+	sessions map[*Stream]carried
 }
 
 // serves is what has attached through a connection. It only rises.
@@ -70,8 +70,8 @@ func (s *Server) Attached() (members, listeners int) {
 	return s.serving[servesMembers], s.serving[servesListeners]
 }
 
-// Carried is a session that a connection carries for a client instance.
-type Carried struct{ Session, Client string }
+// carried is a session that a connection carries, and the identity of its client.
+type carried struct{ session, identity string }
 
 // security is what secures a connection.
 type security struct {
@@ -106,7 +106,7 @@ func (s *Server) newConn(qc MuxConn) *serverConn {
 	cs := qc.ConnectionState()
 	return &serverConn{
 		qc: qc, alpn: cs.TLS.NegotiatedProtocol, relayed: cs.TLS.NegotiatedProtocol == ALPNRelay,
-		early: cs.Used0RTT, resumed: cs.TLS.DidResume, since: s.cfg.Clock.Now(), sessions: map[*Stream]Carried{},
+		early: cs.Used0RTT, resumed: cs.TLS.DidResume, since: s.cfg.Clock.Now(), sessions: map[*Stream]carried{},
 		writer: connWriter{workers: &s.workers},
 	}
 }
@@ -123,8 +123,9 @@ type Conn struct {
 	// Sessions are those that it carries, sorted; a session of several attached
 	// clients may be there more than once.
 	Sessions []string
-	Clients  []Carried
-	Stats    *wire.Transport
+	// Identities are those of the connection's clients, sorted, without the empty one.
+	Identities []string
+	Stats      *wire.Transport
 }
 
 // ConnList lists the connections by their ids.
@@ -136,13 +137,18 @@ func (s *Server) ConnList() []Conn {
 	for _, c := range s.conns {
 		conn := Conn{ID: c.id, ALPN: c.alpn, Relayed: c.relayed, ZeroRTT: c.early, Resumed: c.resumed, Age: now - c.since}
 		for _, of := range c.sessions {
-			conn.Sessions, conn.Clients = append(conn.Sessions, of.Session), append(conn.Clients, of)
+			conn.Sessions = append(conn.Sessions, of.session)
+			if of.identity != "" {
+				conn.Identities = append(conn.Identities, of.identity)
+			}
 		}
 		list, open = append(list, conn), append(open, c.qc)
 	}
 	s.mu.Unlock()
 	for i, qc := range open { // without the mutex, which every stream needs
 		slices.Sort(list[i].Sessions)
+		slices.Sort(list[i].Identities)
+		list[i].Identities = slices.Compact(list[i].Identities)
 		list[i].Remote, list[i].Stats = qc.RemoteAddr(), transportOf(qc)
 	}
 	slices.SortFunc(list, func(a, b Conn) int { return cmp.Compare(a.ID, b.ID) })
@@ -165,7 +171,7 @@ func (s *Server) SessionsByConn(after uint64, limit int) (sessions []string, las
 	for i, id := range ids {
 		begin := len(sessions)
 		for _, of := range s.conns[id].sessions {
-			sessions = append(sessions, of.Session)
+			sessions = append(sessions, of.session)
 		}
 		slices.Sort(sessions[begin:])
 		sessions = sessions[:begin+len(slices.Compact(sessions[begin:]))]
@@ -193,14 +199,26 @@ func (s *Server) gone(c *serverConn) {
 	s.serving[c.serves]--
 }
 
+// SetIdentity records the identity of the stream's client, for ConnList.
+func (st *Stream) SetIdentity(identity string) {
+	if identity == "" {
+		return
+	}
+	st.srv.mu.Lock()
+	defer st.srv.mu.Unlock()
+	if c, ok := st.conn.sessions[st]; ok {
+		st.conn.sessions[st] = carried{c.session, identity}
+	}
+}
+
 // carry notes that a stream is a session's, unless its connection carries as many
 // as it may. A relay's connections have other nodes' clients on them, and no
 // bound but that of streams.
-func (s *Server) carry(st *Stream, session string, client []byte) bool {
+func (s *Server) carry(st *Stream, session string) bool {
 	s.mu.Lock()
 	full := !st.conn.relayed && len(st.conn.sessions) >= s.cfg.SessionsPerConnMax
 	if !full {
-		st.conn.sessions[st] = Carried{session, string(client)}
+		st.conn.sessions[st] = carried{session: session}
 	}
 	s.mu.Unlock()
 	if full {

@@ -76,9 +76,9 @@ func TestConnectionsAndTheirSessions(t *testing.T) {
 func TestSessionsByConnection(t *testing.T) {
 	srv := &Server{conns: map[uint64]*serverConn{}}
 	for id, sessions := range map[uint64][]string{7: {"c", "a", "b", "a"}, 2: {"z", "y"}, 9: {}, 11: {"k"}} {
-		c := &serverConn{sessions: map[*Stream]Carried{}}
+		c := &serverConn{sessions: map[*Stream]carried{}}
 		for _, s := range sessions {
-			c.sessions[&Stream{}] = Carried{Session: s}
+			c.sessions[&Stream{}] = carried{session: s}
 		}
 		srv.conns[id] = c
 	}

@@ -1,6 +1,7 @@
 package rpcnet
 
 import (
+	"maps"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
@@ -18,7 +19,7 @@ const (
 
 // refuses reports whether a stream that ends with code was a client's without the right to it.
 func refuses(code wire.Code) bool {
-	return refusesCredentials(code) || code == wire.Code_BAD_SECRET || code == wire.Code_UNKNOWN_SESSION
+	return code.RefusesCredentials() || code == wire.Code_REVOKED || code == wire.Code_BAD_SECRET || code == wire.Code_UNKNOWN_SESSION
 }
 
 // Trust notes that the client has proved who it is. Its connection is no stranger's then, and
@@ -30,14 +31,22 @@ func (st *Stream) Trust() {
 	}
 }
 
-// refused counts a refusal on c.
-func (s *Server) refused(c *serverConn) {
-	if c.relayed { // the node at the other end has counted it
-		return
-	}
+// Denials returns how many streams this server has ended for lack of access, by code.
+func (s *Server) Denials() map[wire.Code]uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.refusals.take(s.cfg.Clock.Now()) {
+	return maps.Clone(s.denials)
+}
+
+// refused counts a refusal on c. A relay is never slowed down: it carries many clients.
+func (s *Server) refused(c *serverConn, code wire.Code) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.denials == nil {
+		s.denials = map[wire.Code]uint64{}
+	}
+	s.denials[code]++
+	if !c.relayed && !s.refusals.take(s.cfg.Clock.Now()) {
 		c.slowed.Add(1)
 	}
 }

@@ -90,7 +90,7 @@ func forwarded(first *wire.ClientFrame) *wire.ClientFrame {
 	f := proto.Clone(first).(*wire.ClientFrame)
 	switch k := f.GetKind().(type) {
 	case *wire.ClientFrame_Attach:
-		k.Attach.Relay, k.Attach.RelayTo, k.Attach.Credentials = false, "", nil
+		k.Attach.Relay, k.Attach.RelayTo, k.Attach.Credentials, k.Attach.Pass = false, "", nil, nil
 	case *wire.ClientFrame_Stream:
 		k.Stream.Relay, k.Stream.RelayTo = false, ""
 	}

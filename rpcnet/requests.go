@@ -84,6 +84,7 @@ const (
 	actMove                          // notify the application of a move
 	actAttempt                       // report attempt
 	actGreet                         // greet addr beside the session; see book
+	actRenew                         // fetch new credentials for core.setCredentials
 	actReady                         // the session is attached for the first time
 	actEnd                           // the session has ended; core.ended says why
 )
@@ -397,17 +398,6 @@ type causedError struct {
 
 func (e *causedError) Error() string   { return e.refusal.Error() }
 func (e *causedError) Unwrap() []error { return []error{e.refusal, e.cause} }
-
-// endsSession reports whether a refusal is about the session as a whole, and
-// final.
-func endsSession(code wire.Code) bool {
-	switch code {
-	case wire.Code_UNKNOWN_SESSION, wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED, wire.Code_BAD_SECRET,
-		wire.Code_CLIENT_GONE, wire.Code_DISPLACED:
-		return true
-	}
-	return false
-}
 
 // pop takes the first of a list. An emptied list keeps its memory: most lists
 // hold one call at a time.

@@ -47,13 +47,16 @@ type core struct {
 	cfg  coreConfig
 	book *book
 
-	epoch         uint64         // highest seen
-	trusted       uint64         // the last for which a suspicion was ended
-	owner         *wire.NodeInfo // as of the latest Attached
-	token         string         // also of the attachment: what byte streams present
-	attached      bool           // an Attached was received once
-	cluster       []byte         // that the session is of, once it is attached
-	incompatibles []string       // addresses that refused the client before it was attached
+	epoch         uint64          // highest seen
+	trusted       uint64          // the last for which a suspicion was ended
+	owner         *wire.NodeInfo  // as of the latest Attached
+	token         string          // also of the attachment: what byte streams present
+	pass          []byte          // of the latest Attached
+	permission    wire.Permission // likewise
+	renewal       renewal
+	attached      bool     // an Attached was received once
+	cluster       []byte   // that the session is of, once it is attached
+	incompatibles []string // addresses that refused the client before it was attached
 	strangers     strangers
 	ttl           time.Duration // of the session, 0: not known
 	ended         error         // why nothing goes any more
@@ -97,9 +100,9 @@ const (
 type coreConfig struct {
 	session string
 	secret  []byte
-	// credentials are sent until the client is attached for the first time. A listener
-	// always sends them, and gets its own from the node.
+	// credentials are sent with each attach. renews: the application can supply new ones.
 	credentials []byte
+	renews      bool
 	instance    []byte
 	open        *wire.OpenReq // set: the session is to be opened first
 	listen      bool          // the client only reads
@@ -242,7 +245,7 @@ func (c *core) reroute(now time.Duration) {
 // stepLookup starts the next attempt if its time has come.
 func (c *core) stepLookup(now time.Duration) {
 	h := &c.lookup
-	if !h.on || h.attempt != nil {
+	if !h.on || h.attempt != nil || c.renewal.pending {
 		return
 	}
 	if now < h.nextAt {
@@ -279,14 +282,11 @@ func (c *core) newRoute(addr string, relay bool) *route {
 }
 
 func (c *core) attachReq(relay bool, relayTo string) *wire.AttachReq {
-	a := &wire.AttachReq{
+	return &wire.AttachReq{
 		Version: wire.Version, ClusterId: c.clusterID(), Session: c.cfg.session, Instance: c.cfg.instance,
 		Secret: c.cfg.secret, Fresh: !c.attached, Epoch: c.epoch, PushAck: c.delivered, Relay: relay, RelayTo: relayTo, Listen: c.cfg.listen,
+		Credentials: c.cfg.credentials, Pass: c.pass,
 	}
-	if a.Fresh || a.Listen {
-		a.Credentials = c.cfg.credentials
-	}
-	return a
 }
 
 // choose says whom to ask next: the owner, if one was named; through the node

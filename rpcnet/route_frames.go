@@ -72,15 +72,6 @@ func incompatible(err error) bool {
 	return false
 }
 
-// refusesCredentials reports whether a node refused a client for who it is.
-func refusesCredentials(code wire.Code) bool {
-	switch code {
-	case wire.Code_NOT_AUTHORISED, wire.Code_APPLICATION_ERROR, wire.Code_QUOTA_EXCEEDED, wire.Code_TOKEN_UNKNOWN, wire.Code_TOKEN_USED, wire.Code_TOKEN_EXPIRED, wire.Code_TOKEN_WRONG_SESSION:
-		return true
-	}
-	return false
-}
-
 // refusedForGood reports whether err, at a first attachment, leaves no hope: what is
 // asked for is refused, or no node is left that the client would fit.
 func (c *core) refusedForGood(r *route, err error) bool {
@@ -204,9 +195,7 @@ func (c *core) gotAttached(now time.Duration, r *route, a *wire.Attached) {
 		c.pushNext = a.GetPushNext()
 	}
 	c.epoch, c.owner, c.token = a.GetEpoch(), a.GetNode(), string(a.GetStreamToken())
-	if b := a.GetCredentials(); len(b) > 0 {
-		c.cfg.credentials = b
-	}
+	c.pass, c.permission, c.renewal.until = a.GetPass(), a.GetPermission(), 0
 	c.ttl = time.Duration(min(a.GetTtlUs(), uint64(wire.TTLMax/time.Microsecond))) * time.Microsecond
 	if n := int(a.GetFrameLimit()); n > 0 {
 		c.frameLimit = min(n, wire.FrameBytesMax)
@@ -329,10 +318,12 @@ func (c *core) gotBye(now time.Duration, r *route, b *wire.Bye) {
 		c.byeServing(now, r, b, err, wait)
 	case wire.Succeeds(b.GetClusterId(), c.clusterID()):
 		c.refusedBySuccessor(now, r, b.GetClusterId(), err)
-	case endsSession(b.GetCode()) && c.takesAsEnd(r, b.GetCode()):
+	case b.GetCode().EndsSession() && c.takesAsEnd(r, b.GetCode()):
 		c.end(c.endErr(err))
-	case !c.attached && refusesCredentials(b.GetCode()):
-		c.end(err) // all nodes would
+	case b.GetCode().RefusesCredentials():
+		if c.renewCredentials(now, err) {
+			c.failAttempt(now, err, 0, true)
+		}
 	case c.refusedForGood(r, err), !c.attached && b.GetCode() == wire.Code_TOO_MANY:
 		c.end(err) // TOO_MANY: as many clients as may be are attached
 	case incompatible(err):
@@ -363,8 +354,6 @@ func (c *core) takesAsEnd(r *route, code wire.Code) bool {
 		// The same holds here; it is then a former session of that id that has
 		// ended.
 		return c.attached || c.cfg.open == nil || r.asOpen
-	case wire.Code_DISPLACED:
-		return c.serving == nil
 	}
 	return true
 }
@@ -374,7 +363,7 @@ func (c *core) byeServing(now time.Duration, r *route, b *wire.Bye, err error, w
 	case b.GetCode() == wire.Code_DISPLACED && c.lookup.on:
 		// Our own next attachment displaced this one.
 		c.lostServing(now, err, nil, wait)
-	case endsSession(b.GetCode()):
+	case b.GetCode().EndsSession(), b.GetCode() == wire.Code_PERMISSION_DENIED && c.leaving == closing:
 		c.end(c.endErr(err))
 	case b.GetCode() == wire.Code_OK && c.leaving == detaching:
 		c.end(errDetached)

@@ -242,7 +242,21 @@ func (c *core) standbyFrame(now time.Duration, r *route, f *wire.ServerFrame) {
 	case *wire.ServerFrame_Redirect:
 		c.standbyRedirect(now, r, k.Redirect)
 	case *wire.ServerFrame_Bye:
-		c.lostStandby(now, wire.Errorf(k.Bye.GetCode(), "%s", k.Bye.GetMessage()))
+		c.standbyBye(now, wire.Errorf(k.Bye.GetCode(), "%s", k.Bye.GetMessage()))
+	}
+}
+
+// standbyBye handles the successor's end of the stream. A final error comes from the log, and ends
+// the session: the owner may be dead, and so never report it. A refusal of the credentials means
+// that the successor has become the owner.
+func (c *core) standbyBye(now time.Duration, err *wire.Error) {
+	successor := c.stand.next
+	c.lostStandby(now, err)
+	switch {
+	case err.Code.EndsSession():
+		c.end(c.endErr(err))
+	case err.Code.RefusesCredentials() && c.renewCredentials(now, err):
+		c.startLookup(now, successor, 0, "")
 	}
 }
 

@@ -352,3 +352,19 @@ func TestOneStreamStandsBy(t *testing.T) {
 	s.opened(4)
 	s.want(s.frame(3, standingFrame()), "drop 4")
 }
+
+// A client that was displaced while its owner died learns it from the successor alone, whether or
+// not it has noticed the death.
+func TestStandbyReportsTheEnd(t *testing.T) {
+	s := standingBy(t)
+	s.want(s.frame(2, byeFrame(wire.Code_DISPLACED)), lines("attempt b:1 displaced", "drop 2", "drop 1", "end"))
+
+	s = standingBy(t)
+	s.write("w1")
+	s.want(s.pass(time.Second), "dial 3 b:1 attach relay=id-a")
+	s.opened(3)
+	s.frame(3, byeFrame(wire.Code_DISPLACED))
+	if wire.CodeOf(s.c.ended) != wire.Code_DISPLACED {
+		t.Errorf("beside a silent owner the session ends with %v", s.c.ended)
+	}
+}

@@ -45,6 +45,7 @@ type Server struct {
 	connCount  int
 	shakes     bucket
 	refusals   bucket
+	denials    map[wire.Code]uint64
 	places     places
 	streams    map[*Stream]struct{}
 	conns      map[uint64]*serverConn
@@ -237,7 +238,7 @@ func (s *Server) serveStream(st *Stream) {
 			_ = st.out.send(helloFrame(s.cfg.Hello()), true)
 		}
 	case *wire.ClientFrame_Open:
-		if s.checkPeer(st, k.Open.GetVersion(), k.Open.GetClusterId(), wire.Code_WRONG_CLUSTER) && s.carry(st, k.Open.GetSession(), k.Open.GetInstance()) {
+		if s.checkPeer(st, k.Open.GetVersion(), k.Open.GetClusterId(), wire.Code_WRONG_CLUSTER) && s.carry(st, k.Open.GetSession()) {
 			s.cfg.Serve(st, f)
 		}
 	case *wire.ClientFrame_Attach:
@@ -246,7 +247,7 @@ func (s *Server) serveStream(st *Stream) {
 		if len(k.Attach.GetToken()) > 0 {
 			foreign = wire.Code_TOKEN_WRONG_CLUSTER
 		}
-		if s.checkPeer(st, k.Attach.GetVersion(), k.Attach.GetClusterId(), foreign) && s.carry(st, k.Attach.GetSession(), k.Attach.GetInstance()) {
+		if s.checkPeer(st, k.Attach.GetVersion(), k.Attach.GetClusterId(), foreign) && s.carry(st, k.Attach.GetSession()) {
 			s.cfg.Serve(st, f)
 		}
 	case *wire.ClientFrame_Stream:

@@ -90,6 +90,13 @@ func (s *Session) Owner() *wire.NodeInfo {
 	return s.core.owner
 }
 
+// Permission is that of the client's latest attachment.
+func (s *Session) Permission() wire.Permission {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.core.permission
+}
+
 // Done is closed when the session has ended for this client: closed, left,
 // expired, displaced. Err then says why.
 func (s *Session) Done() <-chan struct{} { return s.done }
@@ -193,6 +200,9 @@ func (s *Session) Detach(ctx context.Context) error { return s.leave(ctx, detach
 func (s *Session) Close(ctx context.Context) error {
 	if s.listens {
 		return errListens
+	}
+	if s.Permission() == wire.Permission_PERMISSION_CALL {
+		return wire.Errorf(wire.Code_PERMISSION_DENIED, "this client may call the session, but not close it: detach to leave")
 	}
 	return s.leave(ctx, closing, errClosed)
 }

@@ -72,8 +72,8 @@ func (cs *clientStream) hears() bool { return cs.pc != nil && cs.pc.received() >
 
 // newSession makes a session and waits until it is attached.
 func (c *Client) newSession(ctx context.Context, id string, secret []byte, node string, open *wire.OpenReq, listen bool) (*Session, error) {
-	if len(secret) != wire.SecretBytes {
-		return nil, wire.Errorf(wire.Code_BAD_SECRET, "a secret has %d bytes, this one %d", wire.SecretBytes, len(secret))
+	if err := wire.CheckSecret(secret); err != nil {
+		return nil, err
 	}
 	instance, err := c.random(wire.IDBytes)
 	if err != nil {
@@ -93,7 +93,7 @@ func (c *Client) newSession(ctx context.Context, id string, secret []byte, node 
 	s.ready, s.done = make(chan struct{}), make(chan struct{})
 	s.streams, s.bytes = map[int]*clientStream{}, newByteStreams()
 	s.core = newCore(coreConfig{
-		session: id, secret: secret, credentials: credentials, instance: instance, open: open, listen: listen, prefer: node, cluster: c.clusterID, succeeded: c.succeeded,
+		session: id, secret: secret, credentials: credentials, renews: c.cfg.Credentials != nil, instance: instance, open: open, listen: listen, prefer: node, cluster: c.clusterID, succeeded: c.succeeded,
 		relay: c.cfg.Relay, silence: c.cfg.ResponseTimeout, suspect: 2 * c.cfg.ResponseTimeout, book: c.book, jitter: c.jitter,
 		boot:    func() time.Duration { return env.Boot(c.cfg.Clock) },
 		standby: c.cfg.Standby, slot: c.slot,
@@ -130,7 +130,7 @@ func (c *Client) credentials(ctx context.Context, session string) ([]byte, error
 	}
 	b, err := c.cfg.Credentials(ctx, session)
 	if err != nil {
-		return nil, fmt.Errorf("the client's credentials cannot be had: %w", err)
+		return nil, fmt.Errorf("cannot get the client's credentials: %w", err)
 	}
 	if len(b) > wire.CredentialsBytesMax {
 		return nil, badRequest("credentials have at most %d bytes, these %d", wire.CredentialsBytesMax, len(b))
@@ -248,11 +248,21 @@ func (r *runner) run(a *action) {
 	case actGreet:
 		addr := a.addr
 		r.client.wg.Go(func() { r.client.look(addr) })
+	case actRenew:
+		go r.renewCredentials() // as with callbacks, Close does not wait for the application
 	case actReady:
 		close(r.ready)
 	case actEnd:
 		r.ended()
 	}
+}
+
+// renewCredentials fetches new credentials from the application, and hands them to the core.
+func (r *runner) renewCredentials() {
+	ctx, cancel := context.WithTimeout(r.ctx, r.cfg.RequestTimeout)
+	defer cancel()
+	b, err := r.client.credentials(ctx, r.self.id)
+	r.do(func(now time.Duration) { r.core.setCredentials(now, b, err) })
 }
 
 // arm sets the timer if it has to fire earlier than it is set for. A timer that
@@ -323,7 +333,7 @@ func (r *runner) dial(id int, addr string, first *wire.ClientFrame, storm time.D
 }
 
 // earlyFrame is first, encoded, if it may travel in 0-RTT: it is idempotent, and
-// bears no secret but a token that a pivot uses up.
+// lacks the session's secret. A replay gains nothing from its token, pass and credentials.
 func earlyFrame(first *wire.ClientFrame) []byte {
 	if a := first.GetAttach(); a.GetMigration() == 0 || len(a.GetSecret()) > 0 {
 		return nil

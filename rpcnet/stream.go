@@ -152,7 +152,7 @@ func (st *Stream) Bye(code wire.Code, message string) {
 // ByeFrame is Bye with an epoch or a hint when to come back.
 func (st *Stream) ByeFrame(bye *wire.Bye) {
 	if refuses(bye.GetCode()) {
-		st.srv.refused(st.conn)
+		st.srv.refused(st.conn, bye.GetCode())
 	}
 	_ = st.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Bye{Bye: bye}})
 }

@@ -118,9 +118,9 @@ func checkAttach(a *wire.AttachReq) *wire.Error {
 	switch {
 	case len(a.GetToken()) > tokenBytesMax:
 		return badRequest("a token has at most %d bytes", tokenBytesMax)
-	case len(a.GetToken()) == 0 && len(a.GetSecret()) != wire.SecretBytes:
+	case len(a.GetToken()) == 0 && wire.CheckSecret(a.GetSecret()) != nil:
 		return badRequest("an attach carries a secret of %d bytes or a token; the secret has %d", wire.SecretBytes, len(a.GetSecret()))
-	case len(a.GetSecret()) != 0 && len(a.GetSecret()) != wire.SecretBytes:
+	case len(a.GetSecret()) != 0 && wire.CheckSecret(a.GetSecret()) != nil:
 		return badRequest("a secret has %d bytes, this one %d", wire.SecretBytes, len(a.GetSecret()))
 	case a.GetStandby() && (len(a.GetToken()) > 0 || a.GetMigration() != 0):
 		return badRequest("an attach that stands by carries a secret, and belongs to no migration")

@@ -27,10 +27,11 @@ func TestProtocolVectors(t *testing.T) {
 			Kind, From, About, Hex string
 			Unusual                bool
 		}
-		Stream struct{ Messages, Frames []string }
-		Again  []string
-		Ended  []string
-		Codes  map[string]int32
+		Stream  struct{ Messages, Frames []string }
+		Again   []string
+		Ended   []string
+		Secrets map[string]string
+		Codes   map[string]int32
 	}
 	if err := json.Unmarshal(raw, &vectors); err != nil {
 		t.Fatal(err)
@@ -70,6 +71,12 @@ func TestProtocolVectors(t *testing.T) {
 			t.Errorf("the stream has the frame %x, %v; want %s", b, err, want)
 		}
 	}
+	whole, _ := hex.DecodeString(vectors.Secrets["close"])
+	for _, p := range []wire.Permission{wire.Permission_PERMISSION_CALL, wire.Permission_PERMISSION_LISTEN} {
+		if got := hex.EncodeToString(wire.NarrowSecret(whole, p)); got != vectors.Secrets[p.Label()] {
+			t.Errorf("the secret for %s is %s", p.Label(), got)
+		}
+	}
 	codes := map[string]int32{}
 	for number := range wire.Code_name {
 		c := wire.Code(number)
@@ -77,7 +84,7 @@ func TestProtocolVectors(t *testing.T) {
 		if again := slices.Contains(vectors.Again, c.Label()); again != c.Retryable() {
 			t.Errorf("again has %s: %v", c.Label(), again)
 		}
-		if ended := slices.Contains(vectors.Ended, c.Label()); ended != endsSession(c) {
+		if ended := slices.Contains(vectors.Ended, c.Label()); ended != c.EndsSession() {
 			t.Errorf("ended has %s: %v", c.Label(), ended)
 		}
 	}

@@ -3,8 +3,6 @@ package server
 import (
 	"context"
 	"crypto/subtle"
-	"encoding/hex"
-	"encoding/json"
 	"strings"
 	"time"
 
@@ -116,61 +114,4 @@ func (n *Node) closeSession(ctx context.Context, req admin.SessionAct) (struct{}
 			return struct{}{}, wire.Errorf(wire.Code_UNAVAILABLE, "session %q has no owner that could close it (%s): ask again", req.ID, code.Label())
 		}
 	}
-}
-
-// disconnect asks the session's owner to end attachments. While the session moves no node
-// may have them, so it asks again for a while.
-func (n *Node) disconnect(ctx context.Context, req admin.SessionAct) (admin.Disconnected, error) {
-	if _, err := hex.DecodeString(req.Client); err != nil {
-		return admin.Disconnected{}, wire.Errorf(wire.Code_BAD_REQUEST, "%q is no client: `baton session show %s` lists them", req.Client, req.ID)
-	}
-	if err := n.note(ctx, &wire.NoteAct{Session: req.ID, Act: "disconnect", Detail: req.Client, By: req.By}); err != nil {
-		return admin.Disconnected{}, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, leaderTime)
-	defer cancel()
-	for {
-		row, sum, _, err := n.row(ctx, req.ID)
-		if err != nil {
-			return admin.Disconnected{}, err
-		}
-		attached := false
-		for _, a := range row.GetAttachments() {
-			attached = attached || req.Client == "" || req.Client == hex.EncodeToString(a.GetClient())
-		}
-		if !attached {
-			return admin.Disconnected{}, wire.Errorf(wire.Code_NOT_ATTACHED, "no such client is attached to session %q: `baton session show %s` lists them", req.ID, req.ID)
-		}
-		out, err := n.cutAt(ctx, sum.Owner.GetWorker(), req)
-		if err == nil && out.Clients > 0 {
-			return out, nil
-		}
-		if env.Sleep(ctx, n.cfg.Clock, actRetry) != nil {
-			return admin.Disconnected{}, wire.Errorf(wire.Code_UNAVAILABLE, "the owner of session %q does not serve that client at the moment: retry", req.ID)
-		}
-	}
-}
-
-// cutAt has the owner end attachments.
-func (n *Node) cutAt(ctx context.Context, owner string, req admin.SessionAct) (out admin.Disconnected, err error) {
-	if owner == n.id {
-		return n.cut(req)
-	}
-	w, err := n.workerByName(owner)
-	if err != nil {
-		return out, err
-	}
-	body, err := marshal(req)
-	if err == nil {
-		body, err = n.peers.Call(ctx, mgmtAddr(w), callCut, body)
-	}
-	if err == nil {
-		err = json.Unmarshal(body, &out)
-	}
-	return out, err
-}
-
-func (n *Node) cut(req admin.SessionAct) (admin.Disconnected, error) {
-	client, err := hex.DecodeString(req.Client)
-	return admin.Disconnected{Clients: n.worker.Disconnect(req.ID, client, "an operator disconnected the client")}, err
 }

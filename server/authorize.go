@@ -3,10 +3,15 @@ package server
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"runtime/debug"
 	"time"
 	"unicode/utf8"
 
+	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/pki"
@@ -14,34 +19,58 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// authorizeTime bounds a call of Config.Authorize.
-const authorizeTime = 5 * time.Second
+const (
+	// authorizeTime bounds a call of Config.Authorize.
+	authorizeTime = 5 * time.Second
+	// moveAuthorizeTime bounds it for a client that follows a move, which waits for the client.
+	moveAuthorizeTime = 250 * time.Millisecond
+)
 
-// AuthRequest describes a client that wants to open or to resume a session; see
+// AuthRequest describes a client that wants to open a session or to attach to one; see
 // Config.Authorize.
 type AuthRequest struct {
 	// Credentials are the client's own (baton.ClientConfig.Credentials), up to 8 KiB.
 	Credentials []byte
-	// Remote is the client's address, and Transport what it speaks: baton/1 (QUIC),
+	// Remote is the client's address, and Transport its protocol: baton/1 (QUIC),
 	// webtransport or websocket.
 	Remote, Transport string
-	// Session is the session's id. Resume: it exists, and the client claims to have its
-	// secret, which is checked later.
+	// Session is the session's id.
 	Session string
-	Resume  bool
+	// Resume is false if the client opens the session. Otherwise it claims to have a secret of
+	// the session, which is checked later.
+	Resume bool
+	// Permission is what the client requests: PermitListen for a listener, PermitClose for a
+	// client that opens the session, and otherwise the permission of its secret.
+	Permission baton.Permission
+	// Previous is set if the client was admitted before, and returns by itself after a move, a
+	// crash or a lost connection. It is the result of its last authorization. The client sends
+	// the same credentials again; if they are refused, it fetches new ones once.
+	Previous *Identity
 	// TTL and Shared are the options of a session to be opened. A TTL of 0 is the default.
 	TTL    time.Duration
 	Shared bool
+	// GeneratedID reports that the client library chose the id of a session to be opened. Such
+	// an id cannot be one that another user or the back end relies on.
+	GeneratedID bool
 	// Now is the time by the clocks of most nodes, for credentials that expire.
 	Now time.Time
 }
 
-// Identity is what Config.Authorize knows of a client. The cluster keeps it with the session:
-// see [Tx.Identity].
+// Identity is what Config.Authorize knows of a client. Handlers get its Name: see [Tx.Identity].
 type Identity struct {
-	// Name is, for example, a user's id: up to 256 bytes of UTF-8. Only a client with the
-	// same name may resume the session, unless it is shared, or one of the names is empty.
+	// Name is, for example, a user's id: up to 256 bytes of UTF-8. Empty: the client is anonymous.
+	// A session that was opened with a name, and is not shared, can be resumed only with that name.
 	Name string
+	// Permission is the most that the client may do. The default, 0, is the permission of its
+	// secret, except that a session opened with a name can be closed only with that name.
+	Permission baton.Permission
+	// IssuedAt is when the credentials were issued, for example at a login. After a revocation
+	// ([Access.Disconnect]) only later credentials are accepted. Zero: it is not known, and the
+	// user is refused until the revocation is lifted.
+	IssuedAt time.Time
+	// Expires is when the client must present credentials again. Zero: never. The node ends the
+	// client's connection then, and the client attaches again without losing a call.
+	Expires time.Time
 }
 
 // Identity returns who opened a session, for hooks like [Mux.OnResume] and [Mux.OnEnd], which
@@ -50,6 +79,25 @@ func (n *Node) Identity(session string) Identity { return Identity{Name: n.worke
 
 func validIdentity(name string) bool {
 	return len(name) <= wire.IdentityBytesMax && utf8.ValidString(name)
+}
+
+func identityOf(g *wire.Grant) *Identity {
+	return &Identity{Name: g.GetIdentity(), Permission: baton.Permission(g.GetAllowed()), IssuedAt: timeOf(g.GetIssuedUs()), Expires: timeOf(g.GetExpiresUs())}
+}
+
+// timeOf and unixMicro convert between times and Unix microseconds. The zero values correspond.
+func timeOf(us int64) time.Time {
+	if us == 0 {
+		return time.Time{}
+	}
+	return time.UnixMicro(us).UTC()
+}
+
+func unixMicro(t time.Time) int64 {
+	if t.IsZero() {
+		return 0
+	}
+	return t.UnixMicro()
 }
 
 // Anyone is a Config.Authorize that lets every client open sessions.
@@ -63,93 +111,168 @@ func noAuthorize(_ context.Context, r AuthRequest) (Identity, error) {
 	return Identity{}, wire.Errorf(wire.Code_NOT_AUTHORISED, "an open token is needed to open a session here: the back end gets one for you with `baton open-token` or the admin API")
 }
 
-// authorize reports whether a stream may begin with first, and refuses it otherwise.
-// Clients that come with a token of a move, or were attached before, have proved
-// themselves: the log refuses an attachment that is not fresh and not known. It does not know
-// listeners, so those come back with credentials that their last node has signed. For a
-// relayed stream the node that the client is connected to has asked.
-func (n *Node) authorize(st *rpcnet.Stream, first *wire.ClientFrame) (who worker.Admission, ok bool) {
-	open, attach := first.GetOpen(), first.GetAttach()
-	if st.Relayed() {
-		return worker.Admission{Identity: attach.GetIdentity()}, true
-	}
-	if open == nil && (len(attach.GetToken()) > 0 || !attach.GetFresh() && !attach.GetListen()) {
-		return who, true
-	}
-	if attach.GetListen() && n.isListener(attach) {
-		attach.Credentials = nil
-		return who, true
-	}
-	r := AuthRequest{Remote: st.Remote(), Transport: st.ALPN(), Now: n.wall()}
-	if open != nil {
-		r.Credentials, r.Session, r.Shared = open.GetCredentials(), open.GetSession(), open.GetShared()
+// authorizer turns the first frame of a client's stream into a grant.
+type authorizer struct {
+	authorize func(context.Context, AuthRequest) (Identity, error)
+	identity  *pki.Identity
+	tokens    *openTokens
+	view      func(func(*store.Store))
+	clock     env.Clock
+	wall      func() time.Time
+	log       *slog.Logger
+	opens     opens
+}
+
+// admit authorizes the client whose stream begins with first. If ok is false, it has ended the stream.
+func (a *authorizer) admit(st *rpcnet.Stream, first *wire.ClientFrame) (who worker.Admission, ok bool) {
+	var err error
+	r := AuthRequest{Remote: st.Remote(), Transport: st.ALPN()}
+	switch open, attach := first.GetOpen(), first.GetAttach(); {
+	case st.Relayed(): // the node that the client is connected to has authorized it
+		st.SetIdentity(attach.GetGrant().GetIdentity())
+		return worker.Admission{Grant: attach.GetGrant()}, true
+	case open != nil:
+		r.Credentials, r.Session, r.Permission = open.GetCredentials(), open.GetSession(), baton.PermitClose
+		r.Shared, r.GeneratedID = open.GetShared(), r.Session == wire.GeneratedID(open.GetNonce())
 		r.TTL = time.Duration(min(open.GetTtlUs(), uint64(wire.TTLMax/time.Microsecond))) * time.Microsecond
 		open.Credentials = nil // the frame is kept for as long as the stream
-	} else {
+		who, err = a.admitNew(st.Context(), r)
+	case attach != nil:
 		r.Credentials, r.Session, r.Resume = attach.GetCredentials(), attach.GetSession(), true
-		attach.Credentials = nil
+		who, err = a.admitAttach(st.Context(), r, attach)
+		attach.Credentials, attach.Pass = nil, nil
+	default: // a byte stream has the token of an attachment
+		return who, true
 	}
-	who, err := n.admit(st.Context(), r)
-	if refusal := (*wire.Error)(nil); errors.As(err, &refusal) {
-		st.Bye(refusal.Code, refusal.Message)
+	if err != nil {
+		e := wire.AsError(err)
+		st.Bye(e.Code, e.Message)
+		return who, false
 	}
-	if err == nil && (!r.Resume || who.Identity != "") { // by default all may try a secret
+	st.SetIdentity(who.Grant.GetIdentity())
+	if !r.Resume || who.Grant.GetIdentity() != "" { // by default all may try a secret
 		st.Trust()
 	}
-	return who, err == nil
+	return who, true
 }
 
-// isListener reports whether a node has admitted the listener before.
-func (n *Node) isListener(a *wire.AttachReq) bool {
-	return n.identity.IsListener(a.GetCredentials(), a.GetSession(), a.GetInstance()) ||
-		n.keys.ring.Load().IsListener(a.GetCredentials(), a.GetSession(), a.GetInstance())
+func (a *authorizer) admitAttach(ctx context.Context, r AuthRequest, f *wire.AttachReq) (who worker.Admission, err error) {
+	r.Permission = baton.Permission(f.RequestedPermission())
+	var pass *wire.Grant
+	if !f.GetFresh() {
+		pass = a.identity.ReadPass(f.GetPass(), f.GetSession(), f.GetInstance())
+	}
+	switch {
+	case len(f.GetToken()) > 0:
+		who.Grant = a.renewForMove(ctx, r, pass)
+	case pass == nil:
+		who, err = a.admitNew(ctx, r)
+		pass = who.Grant
+	case f.GetStandby():
+		who.Grant = pass // the check comes when the client is attached
+	default:
+		who.Grant, err = a.renew(ctx, r, pass)
+	}
+	if f.GetStandby() && err == nil {
+		pass = proto.CloneOf(pass) // the worker changes who.Grant
+		who.Renew = func() (*wire.Grant, error) { return a.renew(ctx, r, pass) }
+	}
+	return who, err
 }
 
-// admit finds out who a client is, and keeps it within the quotas of its address and of
-// its identity. All errors are *wire.Error.
-func (n *Node) admit(ctx context.Context, r AuthRequest) (who worker.Admission, err error) {
+// admitNew authorizes a client without a pass, within the quotas of its address and its identity.
+func (a *authorizer) admitNew(ctx context.Context, r AuthRequest) (who worker.Admission, err error) {
 	var ofIdentity, ofAddress *wire.Quota
-	n.cluster.FSM().View(func(st *store.Store) { ofIdentity, ofAddress = st.Quotas() })
-	address := addressOf(r.Remote)
-	if n.opens.exceeds(n.cfg.Clock.Now(), "address "+string(address), ofAddress.GetOpens()) {
+	a.view(func(st *store.Store) { ofIdentity, ofAddress = st.Quotas() })
+	if a.opens.exceeds(a.clock.Now(), "address "+string(addressOf(r.Remote)), ofAddress.GetOpens()) {
 		return who, wire.Errorf(wire.Code_QUOTA_EXCEEDED, "too many sessions were opened or resumed from this address within a second: ask again later")
 	}
-	if pki.IsOpenToken(r.Credentials) {
-		who, err = n.redeem(r)
-	} else {
-		var id Identity
-		id, err = n.ask(ctx, r)
-		who.Identity = id.Name
-	}
-	who.Address = address
-	if err == nil && who.Identity != "" && n.opens.exceeds(n.cfg.Clock.Now(), "identity "+who.Identity, ofIdentity.GetOpens()) {
+	who, err = a.check(ctx, r)
+	if name := who.Grant.GetIdentity(); err == nil && name != "" && a.opens.exceeds(a.clock.Now(), "identity "+name, ofIdentity.GetOpens()) {
 		err = wire.Errorf(wire.Code_QUOTA_EXCEEDED, "this user opened or resumed too many sessions within a second: ask again later")
 	}
 	return who, err
 }
 
-// ask calls Config.Authorize. Clients choose what it gets, so its panic is a refusal.
-func (n *Node) ask(ctx context.Context, r AuthRequest) (who Identity, err error) {
+// renew authorizes a client that returns with the grant of its last attachment. An open token
+// was the back end's decision and is not checked again: only a revocation takes it back.
+func (a *authorizer) renew(ctx context.Context, r AuthRequest, last *wire.Grant) (*wire.Grant, error) {
+	g := proto.CloneOf(last)
+	if !last.GetByToken() {
+		r.Previous = identityOf(last)
+		who, err := a.check(ctx, r)
+		if err != nil {
+			return nil, err
+		}
+		if g = who.Grant; g.GetIdentity() != last.GetIdentity() {
+			return nil, wire.Errorf(wire.Code_NOT_AUTHORISED, "the credentials are of another user than before: resume the session as a new client")
+		}
+	}
+	g.Requested, g.Address = wire.Permission(r.Permission), addressOf(r.Remote)
+	g.FirstEpoch, g.SecretVersion = last.GetFirstEpoch(), last.GetSecretVersion()
+	return g, nil
+}
+
+// renewForMove returns the grant of a client that follows a move, nil without a pass. No outcome
+// of the authorization stops the move: a refused client gets an expired grant, and learns the
+// reason when it attaches again. If the authorization is unavailable, the last grant stands.
+func (a *authorizer) renewForMove(ctx context.Context, r AuthRequest, last *wire.Grant) *wire.Grant {
+	if last == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, moveAuthorizeTime)
+	defer cancel()
+	r.Permission = baton.Permission(last.GetRequested())
+	g, err := a.renew(ctx, r, last)
+	switch {
+	case err == nil && g.GetAllowed() != wire.Permission_PERMISSION_LISTEN:
+		return g
+	case !wire.CodeOf(err).Retryable():
+		last.ExpiresUs = 1
+	}
+	return last
+}
+
+// check verifies a client's credentials. All errors are *wire.Error.
+func (a *authorizer) check(ctx context.Context, r AuthRequest) (who worker.Admission, err error) {
+	if pki.IsOpenToken(r.Credentials) {
+		who, err = a.tokens.redeem(r)
+	} else {
+		who.Grant, err = a.callAuthorize(ctx, r)
+	}
+	if err == nil {
+		who.Grant.Address = addressOf(r.Remote)
+	}
+	return who, err
+}
+
+var errAuthorizeFailed = wire.Errorf(wire.Code_NOT_AUTHORISED, "the authorization failed; the node's log has the reason")
+
+// callAuthorize calls Config.Authorize. Clients choose its input, so its panic is a refusal.
+func (a *authorizer) callAuthorize(ctx context.Context, r AuthRequest) (_ *wire.Grant, err error) {
 	ctx, cancel := context.WithTimeout(ctx, authorizeTime)
 	defer cancel()
 	defer func() {
 		if p := recover(); p != nil {
-			n.cfg.Log.Error("Config.Authorize panicked: the client was refused", "panic", p, "session", r.Session, "stack", string(debug.Stack()))
-			err = wire.Errorf(wire.Code_NOT_AUTHORISED, "the authorization failed; the node's log has the reason")
+			a.log.Error("Config.Authorize panicked: the client was refused", "panic", p, "session", r.Session, "stack", string(debug.Stack()))
+			err = errAuthorizeFailed
 		}
 	}()
-	who, err = n.cfg.Authorize(ctx, r)
-	refusal := (*wire.Error)(nil)
+	r.Now = a.wall()
+	id, err := a.authorize(ctx, r)
+	typed, isTyped := errors.AsType[*wire.Error](err)
 	switch {
-	case err == nil && !validIdentity(who.Name):
-		n.cfg.Log.Error("Config.Authorize returned a name that cannot be used: the client was refused", "session", r.Session, "max_bytes", wire.IdentityBytesMax)
-		return who, wire.Errorf(wire.Code_NOT_AUTHORISED, "the authorization failed; the node's log has the reason")
-	case err == nil:
-		return who, nil
-	case errors.As(err, &refusal):
-		return who, refusal
-	case ctx.Err() != nil:
-		return who, wire.Errorf(wire.Code_UNAVAILABLE, "the authorization took too long: ask again")
+	case isTyped && (typed.Code.Retryable() || typed.Code.RefusesCredentials() || typed.Code.EndsSession()):
+		return nil, typed
+	case err != nil && ctx.Err() != nil:
+		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the authorization took too long: ask again")
+	case err != nil:
+		return nil, wire.Errorf(wire.Code_NOT_AUTHORISED, "%v", err)
+	case !validIdentity(id.Name) || id.Permission > baton.PermitInternal:
+		a.log.Error("Config.Authorize returned an invalid name or permission: the client was refused", "session", r.Session, "max_bytes", wire.IdentityBytesMax)
+		return nil, errAuthorizeFailed
+	case !id.Expires.IsZero() && !id.Expires.After(a.wall()):
+		return nil, wire.Errorf(wire.Code_TOKEN_EXPIRED, "the credentials have expired: log in again")
 	}
-	return who, wire.Errorf(wire.Code_NOT_AUTHORISED, "%v", err)
+	return &wire.Grant{Identity: id.Name, Allowed: wire.Permission(id.Permission), IssuedUs: unixMicro(id.IssuedAt), ExpiresUs: unixMicro(id.Expires)}, nil
 }

@@ -3,10 +3,6 @@ package server_test
 import (
 	"bufio"
 	"context"
-	"crypto/hkdf"
-	"crypto/hmac"
-	"crypto/sha256"
-	"encoding/binary"
 	"errors"
 	"slices"
 	"strings"
@@ -23,15 +19,16 @@ import (
 	"github.com/baton-cluster/baton/server"
 )
 
-// door is a Config.Authorize that accepts the credentials "good" while it is open.
+// door is a Config.Authorize that accepts the credentials "good" while it is open, and
+// clients that return.
 type door struct {
-	shut  atomic.Bool
-	asked atomic.Int64
+	shut atomic.Bool
 }
 
 func (d *door) authorize(_ context.Context, r server.AuthRequest) (server.Identity, error) {
-	d.asked.Add(1)
 	switch {
+	case r.Previous != nil:
+		return *r.Previous, nil
 	case d.shut.Load() || string(r.Credentials) == "expired":
 		return server.Identity{}, errors.New("the token has expired")
 	case string(r.Credentials) == "panic":
@@ -140,22 +137,23 @@ func TestListenersNeedCredentials(t *testing.T) {
 	ctx := testContext(t)
 	s, err := c.clientWith("good", c.user...).Open(ctx, baton.OpenOptions{ID: "s"})
 	must(t, err)
-	listen := func(credentials string) (own string, code wire.Code) {
+	listen := func(credentials, pass string) (own string, code wire.Code) {
 		for {
 			f := c.firstFrame(ctx, c.user[0], &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
-				Version: wire.Version, Session: "s", Secret: s.Secret(), Instance: make([]byte, wire.IDBytes), Listen: true, Relay: true, Credentials: []byte(credentials),
+				Version: wire.Version, Session: "s", Secret: s.Secret(), Instance: make([]byte, wire.IDBytes), Listen: true, Relay: true,
+				Credentials: []byte(credentials), Pass: []byte(pass),
 			}}})
 			if code = f.GetBye().GetCode(); !code.Retryable() && f.GetRedirect() == nil {
-				return string(f.GetAttached().GetCredentials()), code
+				return string(f.GetAttached().GetPass()), code
 			}
 		}
 	}
 	for _, credentials := range []string{"", "expired", strings.Repeat("x", 32)} {
-		if _, code := listen(credentials); code != wire.Code_NOT_AUTHORISED {
+		if _, code := listen(credentials, credentials); code != wire.Code_NOT_AUTHORISED {
 			t.Errorf("a listener with the credentials %q gets %v", credentials, code)
 		}
 	}
-	own, code := listen("good")
+	own, code := listen("good", "")
 	if code != wire.Code_OK {
 		t.Fatalf("a listener with good credentials gets %v", code)
 	}
@@ -170,16 +168,6 @@ func TestListenersNeedCredentials(t *testing.T) {
 			t.Errorf("after a move the listener reads %q, %v", v.Value, err)
 		}
 	}
-	// Nodes of earlier builds signed with the key that connection states are sealed with.
-	generation, seal := c.nodes[0].Seal()
-	key, err := hkdf.Key(sha256.New, seal, nil, "baton listeners", sha256.Size)
-	must(t, err)
-	former := hmac.New(sha256.New, key)
-	former.Write(append(binary.BigEndian.AppendUint64(nil, 1), 's'))
-	former.Write(make([]byte, wire.IDBytes))
-	if _, code := listen(string(former.Sum(binary.BigEndian.AppendUint64(nil, generation)))); code != wire.Code_OK {
-		t.Errorf("a listener that a node of an earlier build has admitted gets %v", code)
-	}
 	a, newest := c.admin(), uint64(0)
 	for range wire.KeyGenerationsMax { // which drops those of before
 		must(t, retryUntilFinal(ctx, func() error {
@@ -191,7 +179,7 @@ func TestListenersNeedCredentials(t *testing.T) {
 		}))
 	}
 	adopted(t, a, newest)
-	if _, code := listen(own); code != wire.Code_OK {
+	if _, code := listen("", own); code != wire.Code_OK {
 		t.Errorf("after rotations of the keys an admitted listener gets %v", code)
 	}
 }
@@ -220,7 +208,6 @@ func TestSessionOutlivesItsCredentials(t *testing.T) {
 	s, err := c.clientWith("good", c.user...).Open(ctx, baton.OpenOptions{ID: "s"})
 	must(t, err)
 	d.shut.Store(true)
-	asked := d.asked.Load()
 	isAda := func(when string) {
 		t.Helper()
 		called, err := s.Call(ctx, "who", nil)
@@ -245,9 +232,6 @@ func TestSessionOutlivesItsCredentials(t *testing.T) {
 	isAda("after the owner's death")
 	if who := c.nodes[c.ownerIndex(s)].Identity("s"); who.Name != "ada" {
 		t.Errorf("a hook gets the identity %q", who.Name)
-	}
-	if d.asked.Load() != asked {
-		t.Errorf("the authorization was asked %d times more", d.asked.Load()-asked)
 	}
 }
 

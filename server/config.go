@@ -64,13 +64,13 @@ type Config struct {
 	// Authorize decides which clients may open sessions; [Anyone] lets all of them. nil:
 	// none may, and sessions that exist can be resumed.
 	//
-	// It is called before a session is opened, and before a client resumes one with its
-	// secret, at the node that the client is connected to, maybe more than once. It is not
-	// called for clients that come back by themselves, for example after a crash or a
-	// move, so credentials may be short-lived. An error refuses the client with
-	// NOT_AUTHORISED and the error's text, or with the code of an [Error] in it: with
-	// UNAVAILABLE, for example, the client tries again. ctx ends after a few seconds, and
-	// when the client is lost.
+	// It is called before a session is opened and whenever a client attaches to one, at the
+	// node that the client is connected to, maybe more than once. That includes clients that
+	// return by themselves after a move or a crash (see [AuthRequest].Previous), but not
+	// clients with an open token. An error refuses the client with NOT_AUTHORISED and the
+	// error's text, or with the code of an [Error] in it. Return [baton.ErrUnavailable] while
+	// the answer cannot be determined: the client then tries again. ctx ends after a few
+	// seconds, and when the client is lost.
 	Authorize func(ctx context.Context, r AuthRequest) (Identity, error)
 	// Web, where set, lets browsers hold sessions.
 	Web *Web

@@ -9,8 +9,6 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/rpcnet"
-	"github.com/baton-cluster/baton/store"
 )
 
 // connMovesMax bounds the moves of one connection's sessions that are asked for
@@ -30,23 +28,10 @@ func (n *Node) Connections() []admin.ConnectionInfo {
 		if info.Sessions == nil {
 			info.Sessions = []string{}
 		}
-		info.Identities = n.identitiesOf(c.Clients)
+		info.Identities = append([]string{}, c.Identities...)
 		out = append(out, info)
 	}
 	return out
-}
-
-func (n *Node) identitiesOf(clients []rpcnet.Carried) []string {
-	names := []string{}
-	n.cluster.FSM().View(func(st *store.Store) {
-		for _, c := range clients {
-			if name := st.Identity(c.Session, c.Client); name != "" {
-				names = append(names, name)
-			}
-		}
-	})
-	slices.Sort(names)
-	return slices.Compact(names)
 }
 
 func (n *Node) listConnections(ctx context.Context, f admin.ConnectionFilter) ([]admin.ConnectionInfo, error) {

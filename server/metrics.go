@@ -53,6 +53,8 @@ var (
 	metricHandshake  = desc("user_handshakes_total", "Connections of clients, by kind of handshake.", "kind")
 	metricConns      = desc("user_connections", "Connections of clients now.")
 	metricRefused    = desc("user_refused_total", "Connections of clients that a limit turned away.", "by")
+	metricDenied     = desc("access_denied_total", "Streams of clients that this node refused or ended for their credentials, secret, permission or quota, by error code.", "code")
+	metricRevoked    = desc("revocations", "Revocations in the cluster, as this node has applied it.")
 	metricAlarms     = desc("false_alarms_total", "Suspicions of this node's director that proved wrong.")
 	metricFences     = desc("fences_total", "Fences of this node's director.")
 	metricClock      = desc("clock_ahead_seconds", "How far this node's clock is ahead of those of most nodes; negative: behind. 0 for less than two seconds.")
@@ -64,7 +66,7 @@ func (m *metrics) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		metricReady, metricFault, metricLeader, metricVoters, metricTerm, metricCommit, metricApplied, metricLast, metricContact, metricWrites,
 		metricBytes, metricFsync, metricCommitTime, metricEntries, metricCommands, metricPending, metricSessions, metricOwned, metricKeys, metricBudget, metricKeyQuota,
-		metricLease, metricHandshake, metricConns, metricRefused, metricAlarms, metricFences, metricClock, metricCert,
+		metricLease, metricHandshake, metricConns, metricRefused, metricDenied, metricRevoked, metricAlarms, metricFences, metricClock, metricCert,
 		metricDisk, metricMemory, metricResponses, metricRedisConns, metricRedisMany, metricRedisWork, metricRedisPaced,
 	} {
 		ch <- d
@@ -150,6 +152,7 @@ func (n *Node) collectState(to sink, s *store.Store) {
 	to.gauge(metricSessions, float64(counts.Sessions-counts.Attached), "detached")
 	to.gauge(metricOwned, float64(counts.Owned[n.id]))
 	to.gauge(metricKeys, float64(keys))
+	to.gauge(metricRevoked, float64(s.RevocationCount()))
 	to.gauge(metricBudget, float64(budget.Used), "used")
 	to.gauge(metricBudget, float64(budget.Limit), "limit")
 	quotas, used := s.KeyQuotas()
@@ -169,6 +172,9 @@ func (n *Node) collectClients(to sink) {
 	to.gauge(metricConns, float64(conns.Open))
 	to.counter(metricRefused, conns.Refused, "limit")
 	to.counter(metricRefused, conns.Overflown, "queue")
+	for code, count := range n.server.Denials() {
+		to.counter(metricDenied, count, code.Label())
+	}
 	outcomes := n.worker.Outcomes()
 	for _, code := range []wire.Code{wire.Code_OK, wire.Code_HANDLER_PANIC} {
 		outcomes[code] += 0 // Prometheus sees an increase only of what was there before

@@ -40,6 +40,13 @@ func (m *Mux) Handle(method string, h Handler) {
 	m.m.Handle(method, func(tx *worker.Tx, payload []byte) ([]byte, error) { return h(&Tx{tx}, payload) })
 }
 
+// HandleInternal registers a method for the back end. [Node.Call] reaches it, from a program, an
+// alarm or another session. Clients get PERMISSION_DENIED, unless Config.Authorize has granted
+// them [baton.PermitInternal].
+func (m *Mux) HandleInternal(method string, h Handler) {
+	m.m.HandleInternal(method, func(tx *worker.Tx, payload []byte) ([]byte, error) { return h(&Tx{tx}, payload) })
+}
+
 // HandleRead registers a read-only method. Clients query it, and may call it.
 func (m *Mux) HandleRead(method string, h ReadHandler) { m.m.HandleRead(method, h.inner()) }
 

@@ -93,7 +93,8 @@ type frontends struct {
 	userPort net.PacketConn // bound; server closes it
 	server   *rpcnet.Server
 	web      webPort
-	opens    opens         // by clients, within the present second
+	tokens   *openTokens
+	access   *Access
 	redis    *redis.Server // nil: none
 	http     *http.Server  // nil: none
 }
@@ -302,8 +303,10 @@ func (n *Node) openWorker(context.Context) error {
 		App: n.cfg.Mux.m, Clock: n.cfg.Clock, Rand: rand.Reader, Seals: &n.keys,
 		Logger: n.cfg.Log, OnFenced: n.wasFenced, Spread: n.spread, Lease: n.readLease, Alive: n.liveness.alive,
 		CatchUp: n.current, LogTime: n.cluster.LogTimeUS,
-		SignListener: n.identity.SignListener, StallAfter: worker.StallElections * timings.Election,
+		SignPass: n.identity.SignPass, Wall: n.wall, StallAfter: worker.StallElections * timings.Election,
 	})
+	n.tokens = &openTokens{ring: n.keys.ring.Load, logTime: n.cluster.LogTimeUS, wall: n.wall}
+	n.access = newAccess(n)
 	n.renewer = newRenewer(n)
 	n.servePeers(n.services)
 	n.events = newEventQueue(n.observe)
@@ -348,12 +351,15 @@ func (n *Node) serveUserPort(ctx context.Context) (err error) {
 	if err := n.openWeb(); err != nil {
 		return err
 	}
+	auth := &authorizer{
+		authorize: n.cfg.Authorize, identity: n.identity, tokens: n.tokens, view: n.cluster.FSM().View, clock: n.cfg.Clock, wall: n.wall, log: n.cfg.Log,
+	}
 	n.server, err = rpcnet.NewServer(rpcnet.ServerConfig{
 		Packet: n.userPort, Network: n.cfg.Network, TLS: n.web.tls(user.Config()), Other: n.web.other(), Clock: n.cfg.Clock, Log: n.cfg.Log,
 		TokenKey: &token, ResetKey: &reset,
 		Hello: n.hello, ClusterID: n.record.ClusterID, Identify: pki.Identify,
 		Serve: func(st *rpcnet.Stream, first *wire.ClientFrame) {
-			if who, ok := n.authorize(st, first); ok {
+			if who, ok := auth.admit(st, first); ok {
 				n.worker.Serve(st, first, who)
 			}
 		},

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/hex"
+	"strings"
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
@@ -12,13 +13,18 @@ import (
 	"github.com/baton-cluster/baton/pki"
 )
 
-// Open tokens let a back end decide who may open a session. A token is signed with the
+// openTokens makes and checks open tokens. They let a back end decide who may open a session. A token is signed with the
 // cluster's key ring and names the session, the log time until which it is valid, and the
 // nonce of the Open. The log accepts a nonce once, and remembers it for as long as an Open
 // with it could come. So a token opens one session, and costs nothing until then.
+type openTokens struct {
+	ring    func() *pki.Ring
+	logTime func() uint64
+	wall    func() time.Time
+}
 
-// createOpenToken runs on the leader, because the leader's log time is exact.
-func (n *Node) createOpenToken(_ context.Context, req admin.OpenTokenRequest) (admin.OpenToken, error) {
+// create runs on the leader, because the leader's log time is exact.
+func (o *openTokens) create(_ context.Context, req admin.OpenTokenRequest) (admin.OpenToken, error) {
 	life := time.Duration(req.LifeUS) * time.Microsecond
 	if req.LifeUS == 0 {
 		life = admin.OpenTokenLife
@@ -37,22 +43,30 @@ func (n *Node) createOpenToken(_ context.Context, req admin.OpenTokenRequest) (a
 	if life < time.Second || life > admin.OpenTokenLifeMax {
 		return admin.OpenToken{}, wire.Errorf(wire.Code_BAD_REQUEST, "an open token is valid for 1s to %v, not %v", admin.OpenTokenLifeMax, life)
 	}
-	text, err := n.keys.ring.Load().SignOpenToken(pki.OpenToken{
-		Session: req.Session, Identity: req.Identity, ExpiresUS: n.cluster.LogTimeUS() + uint64(life.Microseconds()),
+	permission := wire.Permission(wire.Permission_value["PERMISSION_"+strings.ToUpper(req.Permission)])
+	if permission == wire.Permission_PERMISSION_UNSPECIFIED && req.Permission != "" {
+		return admin.OpenToken{}, wire.Errorf(wire.Code_BAD_REQUEST, "invalid permission %q: use listen, call, close or internal", req.Permission)
+	}
+	text, err := o.ring().SignOpenToken(pki.OpenToken{
+		Session: req.Session, Identity: req.Identity, Permission: permission,
+		IssuedUS: o.wall().UnixMicro(), ExpiresUS: o.logTime() + uint64(life.Microseconds()),
 	})
 	return admin.OpenToken{Token: text, Session: req.Session, Identity: req.Identity, ExpiresInUS: life.Microseconds()}, err
 }
 
 // redeem checks an open token. Whether it was used is for the log to say.
-func (n *Node) redeem(r AuthRequest) (worker.Admission, error) {
-	t, err := n.keys.ring.Load().ReadOpenToken(string(r.Credentials))
+func (o *openTokens) redeem(r AuthRequest) (worker.Admission, error) {
+	t, err := o.ring().ReadOpenToken(string(r.Credentials))
 	switch {
 	case err != nil:
 		return worker.Admission{}, err
 	case t.Session != r.Session:
 		return worker.Admission{}, wire.Errorf(wire.Code_TOKEN_WRONG_SESSION, "the open token is for session %q: open that one", t.Session)
-	case t.ExpiresUS <= n.cluster.LogTimeUS():
+	case t.ExpiresUS <= o.logTime():
 		return worker.Admission{}, wire.Errorf(wire.Code_TOKEN_EXPIRED, "the open token has expired: get another one")
+	case !r.Resume && (t.Permission == wire.Permission_PERMISSION_LISTEN || t.Permission == wire.Permission_PERMISSION_CALL):
+		return worker.Admission{}, wire.Errorf(wire.Code_PERMISSION_DENIED, "this token has the permission %s: it does not open the session", t.Permission.Label())
 	}
-	return worker.Admission{Identity: t.Identity, Nonce: t.Nonce, DeadlineUS: t.ExpiresUS}, nil
+	grant := &wire.Grant{Identity: t.Identity, Allowed: t.Permission, IssuedUs: t.IssuedUS, ByToken: true}
+	return worker.Admission{Grant: grant, Nonce: t.Nonce, DeadlineUS: t.ExpiresUS}, nil
 }

@@ -53,20 +53,32 @@ func (n *Node) serveAdmin(s *peer.Services) {
 			all, _ := n.gatherIntervals(ctx)
 			return all, nil
 		}),
-		"session-read":       method(n.readSession),
-		"session-disconnect": method(n.disconnect),
-		"limits":             method(n.limits),
-		"keys":               method(func(ctx context.Context, _ struct{}) (admin.KeyRing, error) { return n.keyRing(ctx), nil }),
-		"web-hashes":         method(func(context.Context, struct{}) (admin.WebHashes, error) { return n.webHashes() }),
-		"undrain":            method(n.setActive),
-		"abort":              method(n.abortMigration),
-		"kill":               method(n.killByName),
-		"leave":              method(n.leaveByName),
-		"unowned":            method(n.listUnowned),
-		"conns":              method(n.listConnections),
-		"regroup":            method(n.migrateConnection),
-		"backup":             method(n.backups.open),
-		"backup-part":        n.backups.part,
+		"session-read": method(n.readSession),
+		"clients": method(func(ctx context.Context, f admin.ClientFilter) (admin.ClientList, error) {
+			return n.access.Clients(ctx, f)
+		}),
+		"disconnect": method(func(ctx context.Context, r admin.DisconnectRequest) (admin.Disconnected, error) {
+			return n.access.Disconnect(ctx, r)
+		}),
+		"replace-secret": method(func(ctx context.Context, r admin.ReplaceSecretRequest) (admin.ReplacedSecret, error) {
+			return n.access.ReplaceSecret(ctx, r)
+		}),
+		"revocations": method(func(ctx context.Context, k admin.RevocationKey) ([]admin.Revocation, error) {
+			return n.access.Revocations(ctx, k)
+		}),
+		"lift-revocation": method(func(ctx context.Context, k admin.RevocationKey) (bool, error) { return n.access.LiftRevocation(ctx, k) }),
+		"limits":          method(n.limits),
+		"keys":            method(func(ctx context.Context, _ struct{}) (admin.KeyRing, error) { return n.keyRing(ctx), nil }),
+		"web-hashes":      method(func(context.Context, struct{}) (admin.WebHashes, error) { return n.webHashes() }),
+		"undrain":         method(n.setActive),
+		"abort":           method(n.abortMigration),
+		"kill":            method(n.killByName),
+		"leave":           method(n.leaveByName),
+		"unowned":         method(n.listUnowned),
+		"conns":           method(n.listConnections),
+		"regroup":         method(n.migrateConnection),
+		"backup":          method(n.backups.open),
+		"backup-part":     n.backups.part,
 	}
 	for name, fn := range any {
 		registerAdmin(s, name, n.whenReady(fn))
@@ -96,7 +108,9 @@ func (n *Node) leaderMethods() map[string]adminMethod {
 		"set-limits":      method(n.setLimits),
 		"keys-rotate":     method(n.rotateKeys),
 
-		"open-token":        method(n.createOpenToken),
+		"open-token": method(func(ctx context.Context, r admin.OpenTokenRequest) (admin.OpenToken, error) {
+			return n.tokens.create(ctx, r)
+		}),
 		"join-token-create": method(n.createJoinToken),
 		"join-token-revoke": method(n.revokeJoinToken),
 		"join-tokens":       method(func(context.Context, struct{}) ([]admin.JoinTokenInfo, error) { return n.joinTokens(), nil }),

@@ -42,14 +42,16 @@ func TestOperatorWithoutASecret(t *testing.T) {
 
 	info, err := op.Session(ctx, "a")
 	must(t, err)
-	if out, err := op.Disconnect(ctx, admin.SessionAct{ID: "a", Client: info.Clients[0]}); err != nil || out.Clients != 1 {
+	one := admin.DisconnectRequest{Session: "a", Client: info.Clients[0]}
+	if out, err := op.Disconnect(ctx, one); err != nil || out.Clients != 1 || out.Revoked {
 		t.Fatalf("disconnected %+v, %v", out, err)
 	}
 	<-s.Done()
-	if wire.CodeOf(s.Err()) != wire.Code_DISPLACED {
+	if wire.CodeOf(s.Err()) != wire.Code_REVOKED {
 		t.Fatalf("the disconnected client got %v", s.Err())
 	}
-	if _, err := op.Disconnect(ctx, admin.SessionAct{ID: "a"}); wire.CodeOf(err) != wire.Code_NOT_ATTACHED {
+	one.Client = "00"
+	if _, err := op.Disconnect(ctx, one); wire.CodeOf(err) != wire.Code_NOT_ATTACHED {
 		t.Fatalf("disconnecting again: %v", err)
 	}
 	s, err = client.Resume(ctx, "a", s.Secret())

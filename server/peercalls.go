@@ -40,7 +40,7 @@ const (
 	callRedis     = "node.redis"
 	callAudience  = "node.subscribers"
 	callChannels  = "node.channels"
-	callCut       = "node.disconnect"
+	callClients   = "node.clients"
 	callLevel     = "node.level"
 	callSession   = "session.call"
 )
@@ -86,7 +86,9 @@ func (n *Node) servePeers(s *peer.Services) {
 		return selectConnections(n.Connections(), f), nil
 	})))
 	registerAdmin(s, callMoveConn, n.whenReady(method(n.moveConnection)))
-	registerAdmin(s, callCut, n.whenReady(method(func(_ context.Context, req admin.SessionAct) (admin.Disconnected, error) { return n.cut(req) })))
+	registerAdmin(s, callClients, method(func(ctx context.Context, req clientsRequest) (clientsResponse, error) {
+		return n.access.serve(ctx, req), nil
+	}))
 	leave := method(n.leaveByName)
 	peer.RegisterRaw(s, callLeave, func(ctx context.Context, _ peer.Caller, body []byte) ([]byte, error) { return leave(ctx, body) })
 	for method, fn := range n.leaderMethods() {

@@ -17,10 +17,11 @@ func TestQuotas(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), formerTime)
 	defer cancel()
-	n, _ := openSole(t, KV())
-	n.cfg.Authorize = func(_ context.Context, r AuthRequest) (Identity, error) {
-		return Identity{Name: string(r.Credentials)}, nil
-	}
+	n, _ := openSole(t, KV(), func(cfg *Config) {
+		cfg.Authorize = func(_ context.Context, r AuthRequest) (Identity, error) {
+			return Identity{Name: string(r.Credentials)}, nil
+		}
+	})
 	operator, err := admin.Dial(ctx, admin.Config{Addrs: []string{n.mgmt.Addr().String()}, PKI: n.cfg.PKI})
 	check(t, err)
 	defer operator.Close()
@@ -94,8 +95,9 @@ func TestAlarmHasAnIdentity(t *testing.T) {
 	mux := NewMux()
 	mux.Handle("later", func(tx *Tx, _ []byte) ([]byte, error) { return nil, tx.SetAlarm("a", time.Now(), nil) })
 	mux.OnAlarm(func(tx *Tx, _ string, _ []byte) error { return tx.Push([]byte(tx.Identity().Name)) })
-	n, _ := openSole(t, mux)
-	n.cfg.Authorize = func(context.Context, AuthRequest) (Identity, error) { return Identity{Name: "ada"}, nil }
+	n, _ := openSole(t, mux, func(cfg *Config) {
+		cfg.Authorize = func(context.Context, AuthRequest) (Identity, error) { return Identity{Name: "ada"}, nil }
+	})
 	c, err := baton.Dial(t.Context(), baton.ClientConfig{Addrs: []string{n.userAddr}, PKI: n.cfg.PKI})
 	check(t, err)
 	defer c.Close()

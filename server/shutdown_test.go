@@ -19,15 +19,19 @@ func check(t *testing.T, err error) {
 }
 
 // openSole starts a cluster of one node, and a client of it.
-func openSole(t *testing.T, mux *Mux) (*Node, *baton.Client) {
+func openSole(t *testing.T, mux *Mux, edits ...func(*Config)) (*Node, *baton.Client) {
 	t.Helper()
 	dir := t.TempDir()
 	ca := filepath.Join(dir, "pki")
 	check(t, pki.Init(ca))
 	check(t, pki.Issue(ca, "n1", []string{"127.0.0.1"}))
-	n, err := Open(t.Context(), Config{
+	cfg := Config{
 		Name: "n1", Data: filepath.Join(dir, "n1"), PKI: ca, UserAddr: "127.0.0.1:0", MgmtAddr: "127.0.0.1:0", Expect: 1, Profile: "local", Mux: mux, Authorize: Anyone,
-	})
+	}
+	for _, edit := range edits {
+		edit(&cfg)
+	}
+	n, err := Open(t.Context(), cfg)
 	check(t, err)
 	t.Cleanup(func() { _ = n.Close() })
 	c, err := baton.Dial(t.Context(), baton.ClientConfig{Addrs: []string{n.userAddr}, PKI: ca})

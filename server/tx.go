@@ -29,9 +29,8 @@ type Tx struct{ tx *worker.Tx }
 // Session returns the session's id.
 func (tx *Tx) Session() string { return tx.tx.Session() }
 
-// Identity returns what Config.Authorize returned for the client that calls. In a session that
-// is not shared that is the identity that opened it. So it is for alarms and for calls from
-// nodes, in every session.
+// Identity returns the name that Config.Authorize returned for the client that calls; the other
+// fields are zero. For alarms and calls from nodes it is the name that opened the session.
 func (tx *Tx) Identity() Identity { return Identity{Name: tx.tx.Fence().Identity} }
 
 // Fence returns the call's names for other systems.
@@ -98,8 +97,7 @@ type View struct{ v *worker.View }
 // Session returns the session's id.
 func (v *View) Session() string { return v.v.Session() }
 
-// Identity returns what Config.Authorize returned for the client that asks. It is empty for
-// listeners: sessions do not keep theirs.
+// Identity returns the name that Config.Authorize returned for the client or listener that queries.
 func (v *View) Identity() Identity { return Identity{Name: v.v.Fence().Identity} }
 
 // Fence returns the query's names for other systems.

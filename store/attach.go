@@ -43,22 +43,13 @@ func (s *Store) applyAttach(c *wire.Attach, res *wire.Result) {
 		res.Row = r.proto()
 		return
 	}
-	if c.GetReturns() && r.displaced(client) && (r.window(client) != nil || s.featureLevel >= wire.LevelWindows) {
-		res.Code = wire.Code_DISPLACED
+	if res.Code = s.checkAttach(r, c); res.Code != wire.Code_OK {
 		return
 	}
-	who := c.GetIdentity()
-	if !r.shared {
-		if who != "" && r.identity != "" && who != r.identity {
-			res.Code = wire.Code_NOT_AUTHORISED
-			return
-		}
-		who = cmp.Or(who, r.identity)
-	}
-	drop := ""
-	if r.window(client) == nil {
+	isNew, drop := r.window(client) == nil, ""
+	if isNew {
 		var ok bool
-		switch drop, ok = r.windowToDrop(); {
+		switch drop, ok = r.windowToDrop(c.GetIdentity()); {
 		case !c.GetFresh():
 			res.Code = wire.Code_CLIENT_GONE
 			return
@@ -69,16 +60,34 @@ func (s *Store) applyAttach(c *wire.Attach, res *wire.Result) {
 	}
 	r, keys := s.edit(r)
 	if drop != "" {
+		r.attachments = slices.DeleteFunc(r.attachments, func(a attachment) bool { return a.client == drop })
 		r.dropWindow(drop)
 	}
-	s.attach(r, client, c.GetNumber())
-	if c.GetFresh() {
-		r.identify(&s.h, client, who)
+	if isNew {
+		r.addWindow(&s.h, window{client: client, identity: c.GetIdentity()})
 	}
+	s.attach(r, client, c.GetNumber())
 	s.touch(r, res)
 	s.commit(r, keys)
 	res.Epoch = r.epoch
 	res.Row = r.proto()
+}
+
+// checkAttach returns why a client has no access to the session (P7).
+func (s *Store) checkAttach(r *row, c *wire.Attach) wire.Code {
+	client, identity := string(c.GetClient()), c.GetIdentity()
+	w := r.window(client)
+	switch {
+	case c.GetSecretVersion() != r.secretVersion:
+		return wire.Code_BAD_SECRET
+	case s.Revoked(r.id, identity, c.GetIssuedUs()):
+		return wire.Code_REVOKED
+	case c.GetReturns() && r.displaced(client) && (w != nil || s.featureLevel >= wire.LevelWindows):
+		return wire.Code_DISPLACED
+	case w != nil && w.identity != identity, !r.shared && r.identity != "" && r.identity != identity:
+		return wire.Code_NOT_AUTHORISED
+	}
+	return wire.Code_OK
 }
 
 // displaced reports whether another instance has attached since this one did, to a
@@ -93,7 +102,7 @@ func (r *row) displaced(client string) bool {
 	return !r.shared && slices.ContainsFunc(r.windows, func(o window) bool { return o.attached > attached })
 }
 
-// attach opens an attachment. In a session that is not shared it displaces the
+// attach opens an attachment for a client that has a window. In a session that is not shared it displaces the
 // attached client. A client instance has at most one attachment.
 func (s *Store) attach(r *row, client string, number uint64) {
 	r.attachments = slices.DeleteFunc(r.attachments, func(a attachment) bool {
@@ -102,12 +111,9 @@ func (s *Store) attach(r *row, client string, number uint64) {
 	r.attachments = append(r.attachments, attachment{number, client})
 	r.attachHigh = number
 	r.expiresUS = 0
-	if w := r.window(client); w == nil {
-		r.addWindow(&s.h, window{client: client, attached: s.position})
-	} else {
-		w.attached = s.position
-		r.sealWindow(&s.h, w)
-	}
+	w := r.window(client)
+	w.attached = s.position
+	r.sealWindow(&s.h, w)
 	s.dropPast(r)
 }
 
@@ -130,32 +136,39 @@ func (s *Store) dropPast(r *row) {
 	}
 }
 
-// windowToDrop chooses the window that gives way to a new one: none while there
-// is room, else that of the instance which attached longest ago and will not be
-// attached. Not ok: every one is attached.
-func (r *row) windowToDrop() (client string, ok bool) {
-	clients := 0
-	var oldest *window
+// windowToDrop chooses the window that gives way to a new one of identity: none while there is
+// room. The identity with the most windows loses the one that attached longest ago, so one user
+// cannot take the room of the others (P9). An attached client loses its window only if all are
+// attached, and its identity has at least two more than the newcomer's. Otherwise ok is false.
+func (r *row) windowToDrop(identity string) (client string, ok bool) {
+	if len(r.windows) < wire.ClientWindowsMax {
+		return "", true
+	}
+	var detached, attached []*window
+	count := map[string]int{}
 	for i := range r.windows {
 		w := &r.windows[i]
-		if strings.HasPrefix(w.client, callerPrefix) {
+		switch {
+		case strings.HasPrefix(w.client, callerPrefix):
 			continue
+		case r.shared && r.isAttached(w.client):
+			attached = append(attached, w)
+		default:
+			detached = append(detached, w)
 		}
-		clients++
-		if r.shared && r.isAttached(w.client) {
-			continue
-		}
-		if oldest == nil || w.attached < oldest.attached {
-			oldest = w
-		}
+		count[w.identity]++
 	}
-	switch {
-	case clients < wire.ClientWindowsMax:
+	if len(detached)+len(attached) < wire.ClientWindowsMax {
 		return "", true
-	case oldest == nil:
-		return "", false
 	}
-	return oldest.client, true
+	first := func(a, b *window) int {
+		return cmp.Or(cmp.Compare(count[b.identity], count[a.identity]), cmp.Compare(a.attached, b.attached))
+	}
+	if len(detached) > 0 {
+		return slices.MinFunc(detached, first).client, true
+	}
+	w := slices.MinFunc(attached, first)
+	return w.client, count[w.identity] >= count[identity]+2
 }
 
 func (s *Store) applyDetach(c *wire.Detach, res *wire.Result) {

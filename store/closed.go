@@ -51,6 +51,7 @@ func (c *closed) charge() uint64 {
 func (s *Store) retire(r *row, why wire.Code, note string) {
 	r = s.endMigrationOf(r, note)
 	s.remove(r)
+	s.liftRevocation(r.id, "")
 	s.remember(&closed{
 		session: r.id,
 		nonce:   string(r.nonce),

@@ -59,7 +59,9 @@ func (r *row) appendSession(b []byte) []byte {
 	b = appendText(b, identityField, r.identity)
 	b = appendRaw(b, addressField, r.address)
 	b = appendUint(b, runField, r.run)
-	return appendUint(b, runLostField, r.runLost)
+	b = appendUint(b, runLostField, r.runLost)
+	b = appendUint(b, firstEpochField, r.firstEpoch)
+	return appendUint(b, secretVersionField, r.secretVersion)
 }
 
 func (a *alarm) append(b []byte, field protowire.Number) []byte {
@@ -78,6 +80,9 @@ const (
 	addressField  = 141
 	runField      = 150
 	runLostField  = 151
+
+	firstEpochField    = 160
+	secretVersionField = 161
 )
 
 func (o owner) append(b []byte, field protowire.Number) []byte {

@@ -32,6 +32,7 @@ const (
 	tagPlan
 	tagAct
 	tagAlarm
+	tagRevocation
 )
 
 // hasher gathers the fields of one part. Values are hashed first, so that its
@@ -196,6 +197,11 @@ func (h *hasher) row(r *row) uint64 {
 		h.u64(3)
 		h.u64(r.run)
 		h.u64(r.runLost)
+	}
+	if r.firstEpoch|r.secretVersion != 0 {
+		h.u64(4)
+		h.u64(r.firstEpoch)
+		h.u64(r.secretVersion)
 	}
 	return h.sum()
 }

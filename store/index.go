@@ -35,6 +35,10 @@ type indexes struct {
 	jobNonces map[string]uint64
 	// forget has the closed records by when they may be forgotten.
 	forget *btree.BTreeG[*closed]
+	// idle has the sessions that may give way to a new one of the same identity.
+	idle *btree.BTreeG[idleSession]
+	// lapsing has the revocations that have an end, by their end.
+	lapsing *btree.BTreeG[*revocation]
 }
 
 // group has the sessions of one incarnation. awake has those with a client or an alarm,
@@ -84,14 +88,16 @@ func lessNumbered(a, b numbered) bool {
 func newIndexes() indexes {
 	opts := btree.Options{NoLocks: true}
 	return indexes{
-		groups: map[owner]*group{},
-		usage:  map[uint64]usage{},
-		expiry: btree.NewBTreeGOptions(lessDeadline, opts),
-		begun:  btree.NewBTreeGOptions(lessNumbered, opts),
-		open:   btree.NewBTreeGOptions(lessUint, opts),
-		ended:  btree.NewBTreeGOptions(lessNumbered, opts),
-		nonces: map[string]uint64{},
-		forget: btree.NewBTreeGOptions(lessForget, opts),
+		groups:  map[owner]*group{},
+		usage:   map[uint64]usage{},
+		expiry:  btree.NewBTreeGOptions(lessDeadline, opts),
+		begun:   btree.NewBTreeGOptions(lessNumbered, opts),
+		open:    btree.NewBTreeGOptions(lessUint, opts),
+		ended:   btree.NewBTreeGOptions(lessNumbered, opts),
+		nonces:  map[string]uint64{},
+		forget:  btree.NewBTreeGOptions(lessForget, opts),
+		idle:    btree.NewBTreeGOptions(lessIdle, opts),
+		lapsing: btree.NewBTreeGOptions(lessLapsing, opts),
 
 		openJobs:  btree.NewBTreeGOptions(lessUint, opts),
 		jobNonces: map[string]uint64{},
@@ -107,10 +113,11 @@ type rowKeys struct {
 	due      uint64 // of the first alarm, 0: there is none
 	bytes    uint64
 	hash     uint64
+	idle     idleKey
 }
 
 func keysOf(r *row) rowKeys {
-	return rowKeys{r.owner, r.expiresUS, r.attached(), r.due(), r.bytes, r.hash}
+	return rowKeys{r.owner, r.expiresUS, r.attached(), r.due(), r.bytes, r.hash, idleKeyOf(r)}
 }
 
 // edit returns a row that may be modified, in place of r, and what commit needs
@@ -136,10 +143,10 @@ func (s *Store) commit(r *row, old rowKeys) {
 	r.hash = s.h.row(r)
 	s.sum ^= old.hash ^ r.hash
 	s.used += r.bytes - old.bytes
-	if r.bytes != old.bytes {
-		s.tally(r, 0, int64(r.bytes-old.bytes))
-	}
 	now := keysOf(r)
+	if now.bytes != old.bytes || now.attached != old.attached {
+		s.tally(r, 0, int64(now.bytes-old.bytes), asInt(now.attached)-asInt(old.attached))
+	}
 	id, atRest := r.id, !now.attached
 	if atRest {
 		id = s.put(r) // another string each time: the indexes must not keep the former
@@ -154,6 +161,13 @@ func (s *Store) commit(r *row, old rowKeys) {
 	}
 }
 
+func asInt(b bool) int {
+	if b {
+		return 1
+	}
+	return 0
+}
+
 // insert adds a new row.
 func (s *Store) insert(r *row) {
 	s.expire(s.place(r), keysOf(r))
@@ -165,7 +179,7 @@ func (s *Store) place(r *row) (id string) {
 	r.hash = s.h.row(r)
 	s.sum ^= r.hash
 	s.used += r.bytes
-	s.tally(r, 1, int64(r.bytes))
+	s.tally(r, 1, int64(r.bytes), asInt(r.attached()))
 	id = s.put(r)
 	s.joinGroup(id, keysOf(r))
 	return id
@@ -178,7 +192,7 @@ func (s *Store) remove(r *row) {
 	}
 	s.sum ^= r.hash
 	s.used -= r.bytes
-	s.tally(r, -1, -int64(r.bytes))
+	s.tally(r, -1, -int64(r.bytes), -asInt(r.attached()))
 	s.sessions.Delete(slot{live: r})
 	keys := keysOf(r)
 	s.leaveGroup(r.id, keys)
@@ -202,6 +216,9 @@ func (s *Store) joinGroup(id string, k rowKeys) {
 	if k.due != 0 {
 		g.alarms.Set(deadline{k.due, id})
 	}
+	if k.idle.holder != 0 {
+		s.idle.Set(idleSession{k.idle, id})
+	}
 }
 
 func (s *Store) leaveGroup(id string, k rowKeys) {
@@ -216,6 +233,9 @@ func (s *Store) leaveGroup(id string, k rowKeys) {
 	}
 	if k.due != 0 {
 		g.alarms.Delete(deadline{k.due, id})
+	}
+	if k.idle.holder != 0 {
+		s.idle.Delete(idleSession{k.idle, id})
 	}
 	if g.ids.Len() == 0 {
 		delete(s.groups, k.owner)

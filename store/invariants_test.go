@@ -91,6 +91,10 @@ func checkInvariants(t fataler, s *Store) {
 		fresh.setJob(again)
 		return true
 	})
+	s.revocations.Scan(func(v *revocation) bool {
+		fresh.addRevocation(revocationOf(v.proto()))
+		return true
+	})
 	if keys, ok := ringOf(s.Keys()); !ok || len(keys) != len(s.keys) {
 		t.Fatalf("the key ring could not be loaded: %v", s.Keys())
 	}
@@ -163,7 +167,7 @@ func checkRow(t fataler, s *Store, r *row) {
 		t.Fatalf("session %s: TTL must run exactly while it has neither client nor alarm", r.id)
 	case !r.shared && len(r.attachments) > 1:
 		t.Fatalf("session %s: it is not shared and has %d attachments", r.id, len(r.attachments))
-	case r.stateBytes > wire.StateBytesMax, r.replyBytes > wire.ReplyBytesMax, r.replyCount > cancelsMax+wire.RepliesMax,
+	case r.stateBytes > wire.StateBytesMax, slices.ContainsFunc(r.windows, overShare),
 		len(r.outbox) > wire.OutboxMax, r.outboxBytes > wire.OutboxBytesMax,
 		len(r.windows) > wire.ClientWindowsMax, len(r.history) > wire.HistoryMax, len(r.alarms) > wire.AlarmsMax:
 		t.Fatalf("session %s: past a limit", r.id)
@@ -178,6 +182,10 @@ func checkRow(t fataler, s *Store, r *row) {
 	}
 }
 
+func overShare(w window) bool {
+	return replyBytes(w.replies) > wire.ReplyBytesMax || len(w.replies) > cancelsMax
+}
+
 // dumpIndexes writes the indexes as text.
 func dumpIndexes(s *Store) []string {
 	var lines []string
@@ -188,6 +196,7 @@ func dumpIndexes(s *Store) []string {
 	lines = append(lines, fmt.Sprintf("attached %d", s.attached))
 	lines = append(lines, fmt.Sprintf("expiry %v", s.expiry.Items()))
 	lines = append(lines, fmt.Sprintf("begun %v open %v ended %v", s.begun.Items(), s.open.Items(), s.ended.Items()))
+	lines = append(lines, fmt.Sprintf("usage %v idle %v lapsing %d", s.usage, s.idle.Items(), s.lapsing.Len()))
 	lines = append(lines, fmt.Sprintf("nonces %v", s.nonces))
 	lines = append(lines, fmt.Sprintf("open jobs %v nonces %v", s.openJobs.Items(), s.jobNonces))
 	s.forget.Scan(func(c *closed) bool {

@@ -55,6 +55,7 @@ const (
 	sectionMigrations
 	sectionClosed
 	sectionJobs
+	sectionRevocations
 	sectionKeyWriters
 	sectionKeyHistory
 	sectionKeys
@@ -125,6 +126,8 @@ func (l *loader) record(rec *wire.SnapshotRecord) error {
 		return l.closed(k.Closed)
 	case *wire.SnapshotRecord_Job:
 		return l.job(k.Job)
+	case *wire.SnapshotRecord_Revocation:
+		return l.revocation(k.Revocation)
 	case *wire.SnapshotRecord_KeyWriter:
 		if err := l.step(sectionKeyWriters, "", k.KeyWriter.GetId()); err != nil {
 			return err
@@ -255,6 +258,16 @@ func (l *loader) closed(p *wire.Closed) error {
 	return nil
 }
 
+func (l *loader) revocation(p *wire.Revocation) error {
+	if err := l.step(sectionRevocations, p.GetSession()+"\x00"+p.GetIdentity(), 1); err != nil {
+		return err
+	}
+	v := revocationOf(p)
+	l.s.addRevocation(v)
+	l.sum ^= v.hash
+	return nil
+}
+
 func (l *loader) session(p *wire.SessionRow) error {
 	if err := l.step(sectionSessions, p.GetId(), 1); err != nil {
 		return err
@@ -293,6 +306,7 @@ func loadRow(h *hasher, p *wire.SessionRow) (*row, error) {
 	r.attachHigh, r.expiresUS = p.GetAttachHigh(), p.GetExpiresUs()
 	r.change, r.migration = p.GetChange(), p.GetMigration()
 	r.run, r.runLost = p.GetRun(), p.GetRunLost()
+	r.firstEpoch, r.secretVersion = p.GetFirstEpoch(), p.GetSecretVersion()
 	for i, c := range p.GetState() {
 		if c.GetDelete() || (i > 0 && c.GetKey() <= p.GetState()[i-1].GetKey()) {
 			return nil, badf("state out of order")

@@ -118,6 +118,7 @@ func (r *row) pack(b []byte, n *names) []byte {
 	}
 	for _, v := range [...]uint64{
 		shared, r.ttlUS, r.openDeadlineUS, r.epoch, r.attachHigh, r.expiresUS, r.pushNext, r.change, r.migration, r.run, r.runLost,
+		r.firstEpoch, r.secretVersion,
 	} {
 		b = binary.AppendUvarint(b, v)
 	}
@@ -319,6 +320,7 @@ func (r *row) unpack(u unpacker) {
 	r.change = u.uint()
 	r.migration = u.uint()
 	r.run, r.runLost = u.uint(), u.uint()
+	r.firstEpoch, r.secretVersion = u.uint(), u.uint()
 	r.state = sized(r.state, u.uint())
 	for i := range r.state {
 		e := &r.state[i]

@@ -160,6 +160,13 @@ func (g *generator) session() (id string, epoch uint64, o *wire.Owner, r *wire.S
 	return id, epoch, o, r
 }
 
+func (g *generator) secretVersion(r *wire.SessionRow) uint64 {
+	if g.rarely("former secret") {
+		return r.SecretVersion - min(r.SecretVersion, 1)
+	}
+	return r.SecretVersion
+}
+
 func (g *generator) migration() uint64 {
 	list := g.s.Migrations(4)
 	if len(list) == 0 {
@@ -172,14 +179,14 @@ func (g *generator) command() *wire.Command {
 	client := []byte(g.pick("client", "c1", "c1", "c2", "c3"))
 	worker := g.pick("worker", "w1", "w2", "w3")
 	kind := g.pick("kind", "open", "attach", "attach", "detach", "claim", "write", "write", "write", "write", "cancel", "ack",
-		"close", "assign", "assign", "expire", "begin", "begin", "pivot", "pivot", "abort", "end", "register", "fence", "remove", "lease", "state", "marker", "drain", "rebalance", "update job", "end job", "rotate", "join token", "limits", "act", "level", "alarm", "alarm", "run", "run")
+		"close", "assign", "assign", "expire", "begin", "begin", "pivot", "pivot", "abort", "end", "register", "fence", "remove", "lease", "state", "marker", "drain", "rebalance", "update job", "end job", "rotate", "join token", "limits", "act", "level", "alarm", "alarm", "run", "run", "open", "revoke", "lift", "secret")
 	switch kind {
 	case "open":
 		return &wire.Command{Kind: &wire.Command_Open{Open: &wire.OpenSession{
 			Session: g.pick("session", "a", "b", "c"), Nonce: []byte(g.pick("nonce", "n1", "n2", "n3")), SecretHash: []byte("h"),
 			TtlUs: ttl, Shared: rapid.Bool().Draw(g.t, "shared"), Owner: g.owner(worker),
 			DeadlineUs: g.time + rapid.SampledFrom([]uint64{10 * second, 200 * second}).Draw(g.t, "deadline"), By: "by",
-			Identity: g.pick("identity", "", "", "ada", "bob"), Address: []byte(g.pick("address", "", "1", "2")),
+			Identity: g.pick("identity", "", "", "ada", "bob"), Address: []byte(g.pick("address", "", "1", "2")), IssuedUs: int64(g.number("issued", 3)),
 		}}}
 	case "register":
 		g.nonces++
@@ -233,11 +240,21 @@ func (g *generator) command() *wire.Command {
 		return &wire.Command{Kind: &wire.Command_Attach{Attach: &wire.Attach{
 			Session: id, Epoch: epoch, Owner: o, Number: max(1, r.AttachHigh) + g.number("number", 2) - min(1, r.AttachHigh),
 			Client: client, Fresh: rapid.Bool().Draw(g.t, "fresh"), Returns: rapid.Bool().Draw(g.t, "returns"),
-			Identity: g.pick("identity", "", "", "ada", "bob"),
+			Identity: g.pick("identity", "", r.Identity, r.Identity, "bob"), IssuedUs: int64(g.number("issued", 3)), SecretVersion: g.secretVersion(r),
 		}}}
 	case "detach":
 		return &wire.Command{Kind: &wire.Command_Detach{Detach: &wire.Detach{
 			Session: id, Epoch: epoch, Owner: o, Number: r.AttachHigh - min(r.AttachHigh, g.number("number", 1)),
+		}}}
+	case "revoke":
+		return &wire.Command{Kind: &wire.Command_Revoke{Revoke: &wire.Revoke{
+			Session: g.pick("of", id, ""), Identity: g.pick("identity", "", "ada"), IssuedUs: int64(g.number("issued", 2)), LifeUs: g.number("life", 2) * second, By: "by",
+		}}}
+	case "lift":
+		return &wire.Command{Kind: &wire.Command_LiftRevocation{LiftRevocation: &wire.LiftRevocation{Session: g.pick("of", id, ""), Identity: g.pick("identity", "", "ada")}}}
+	case "secret":
+		return &wire.Command{Kind: &wire.Command_ReplaceSecret{ReplaceSecret: &wire.ReplaceSecret{
+			Session: id, FirstEpoch: g.s.Location(id).FirstEpoch + g.number("reopened", 3)/3, Version: g.secretVersion(r), SecretHash: []byte(g.pick("hash", "h", "i")),
 		}}}
 	case "claim":
 		return &wire.Command{Kind: &wire.Command_Claim{Claim: &wire.Claim{Session: id, Epoch: epoch, Owner: o}}}

@@ -25,6 +25,8 @@ func (r *row) proto() *wire.SessionRow {
 		Address:        r.address,
 		Run:            r.run,
 		RunLost:        r.runLost,
+		FirstEpoch:     r.firstEpoch,
+		SecretVersion:  r.secretVersion,
 	}
 	for _, a := range r.attachments {
 		p.Attachments = append(p.Attachments, &wire.Attachment{Number: a.number, Client: []byte(a.client)})

@@ -82,16 +82,6 @@ func (s *Store) Session(id string) (Summary, bool) {
 	return s.summary(r), true
 }
 
-// Identity returns who a client of a session is, "" if that is not known.
-func (s *Store) Identity(session, client string) string {
-	if r := s.row(session); r != nil {
-		if w := r.window(client); w != nil {
-			return w.identity
-		}
-	}
-	return ""
-}
-
 // Row returns a session's whole row, nil if there is none. O(its state).
 func (s *Store) Row(id string) *wire.SessionRow {
 	r := s.row(id)
@@ -119,6 +109,7 @@ func (s *Store) Location(id string) *wire.Location {
 	}
 	l := &wire.Location{
 		Found: true, SecretHash: r.secretHash, Owner: r.owner.proto(), Epoch: r.epoch, Valid: s.valid(r.owner),
+		FirstEpoch: r.firstEpoch, SecretVersion: r.secretVersion,
 	}
 	if w := s.worker(r.owner.worker); w != nil {
 		l.Endpoint = w.endpoint()
@@ -234,7 +225,7 @@ func (s *Store) Expired(limit int) []Summary {
 
 // NextDeadline returns the earliest log time at which something falls due: a session's or
 // key's TTL, an alarm, a migration's or job's deadline, the memory of a closed session, a
-// join token that can be used. Not ok: nothing is pending.
+// join token that can be used, a revocation. Not ok: nothing is pending.
 func (s *Store) NextDeadline() (us uint64, ok bool) {
 	if d, found := s.expiry.Min(); found {
 		us, ok = d.us, true
@@ -256,6 +247,9 @@ func (s *Store) NextDeadline() (us uint64, ok bool) {
 	}
 	if c, found := s.forget.Min(); found && (!ok || c.untilUS < us) {
 		us, ok = c.untilUS, true
+	}
+	if v, found := s.lapsing.Min(); found && (!ok || v.untilUS < us) {
+		us, ok = v.untilUS, true
 	}
 	s.openJobs.Scan(func(id uint64) bool {
 		j := s.job(id)

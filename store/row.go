@@ -116,6 +116,9 @@ type row struct {
 	// run is that of the last NoteRun, and runLost how many owners were lost since it was
 	// first noted.
 	run, runLost uint64
+	// firstEpoch is the epoch in which the session was opened, and secretVersion how often its
+	// secret was replaced.
+	firstEpoch, secretVersion uint64
 
 	// Derived from the above; kept so that limits cost nothing to check.
 	stateBytes  int // of state and alarms
@@ -322,15 +325,6 @@ func (r *row) sealWindow(h *hasher, w *window) {
 	sum := h.window(r, w)
 	r.rehash(w.sum, sum)
 	w.sum = sum
-}
-
-// identify records who the client is.
-func (r *row) identify(h *hasher, client, identity string) {
-	w := r.window(client)
-	r.discharge(windowBytes(w))
-	w.identity = identity
-	r.charge(windowBytes(w))
-	r.sealWindow(h, w)
 }
 
 func (r *row) addReply(h *hasher, w *window, p cachedReply) {

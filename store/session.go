@@ -68,6 +68,13 @@ func (s *Store) applyOpen(c *wire.OpenSession, res *wire.Result) {
 		}
 		return
 	}
+	replaced, code := s.planOpen(c)
+	if res.Code = code; code != wire.Code_OK {
+		return
+	}
+	for _, old := range replaced {
+		s.retire(old, wire.Code_SESSION_EXPIRED, "session expired")
+	}
 	r := newRow(id)
 	r.secretHash = c.GetSecretHash()
 	r.ttlUS = c.GetTtlUs()
@@ -78,6 +85,7 @@ func (s *Store) applyOpen(c *wire.OpenSession, res *wire.Result) {
 	r.expiresUS = saturate(s.timeUS, r.ttlUS) // a new session counts as detached (S8)
 	r.charge(len(id) + len(r.identity) + len(r.address))
 	s.assign(r, ownerOf(c.GetOwner()), ownerChange{reason: reasonOpened, by: clip(c.GetBy())})
+	r.firstEpoch = r.epoch
 	s.touch(r, res)
 	s.insert(r)
 	res.Epoch = r.epoch
@@ -94,7 +102,6 @@ func (s *Store) checkOpen(c *wire.OpenSession) wire.Code {
 	if old, ok := s.closed.Get(&closed{session: id, nonce: string(c.GetNonce())}); ok {
 		return old.why
 	}
-	bytes := wire.SessionBytesFixed + len(id) + len(c.GetIdentity()) + len(c.GetAddress())
 	switch {
 	case !label(string(c.GetNonce())), !label(string(c.GetSecretHash())), len(c.GetIdentity()) > wire.IdentityBytesMax, len(c.GetAddress()) > wire.AddressBytesMax:
 		return wire.Code_BAD_REQUEST
@@ -108,12 +115,17 @@ func (s *Store) checkOpen(c *wire.OpenSession) wire.Code {
 		return wire.Code_RETRY
 	case !s.valid(ownerOf(c.GetOwner())):
 		return wire.Code_STALE_INCARNATION
-	case s.overBudget(bytes):
+	case s.Revoked(id, c.GetIdentity(), c.GetIssuedUs()):
+		return wire.Code_REVOKED
+	case s.overBudget(openBytes(c)):
 		return wire.Code_BUDGET_EXCEEDED
-	case s.overQuota(c.GetIdentity(), c.GetAddress(), 1, bytes):
-		return wire.Code_QUOTA_EXCEEDED
 	}
 	return wire.Code_OK
+}
+
+// openBytes returns the charge of a new session.
+func openBytes(c *wire.OpenSession) int {
+	return wire.SessionBytesFixed + len(c.GetSession()) + len(c.GetIdentity()) + len(c.GetAddress())
 }
 
 // overBudget reports whether growing by n bytes would pass the byte budget (S9).

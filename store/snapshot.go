@@ -11,16 +11,17 @@ import (
 // Snapshot is the tables as they were at one index. It may be streamed from
 // another goroutine while the store moves on.
 type Snapshot struct {
-	cluster    *wire.ClusterRow
-	hash       uint64
-	index      uint64
-	workers    *btree.BTreeG[*worker]
-	sessions   *btree.BTreeG[slot]
-	names      []string // that the sessions' packed rows go by
-	migrations *btree.BTreeG[*migration]
-	closed     *btree.BTreeG[*closed]
-	jobs       *btree.BTreeG[*job]
-	space      *keyspace.Table
+	cluster     *wire.ClusterRow
+	hash        uint64
+	index       uint64
+	workers     *btree.BTreeG[*worker]
+	sessions    *btree.BTreeG[slot]
+	names       []string // that the sessions' packed rows go by
+	migrations  *btree.BTreeG[*migration]
+	closed      *btree.BTreeG[*closed]
+	jobs        *btree.BTreeG[*job]
+	revocations *btree.BTreeG[*revocation]
+	space       *keyspace.Table
 }
 
 // Snapshot takes a snapshot in O(1): the trees are copied on write, and raising
@@ -28,16 +29,17 @@ type Snapshot struct {
 func (s *Store) Snapshot() *Snapshot {
 	s.gen++
 	return &Snapshot{
-		cluster:    s.Cluster(),
-		hash:       s.Hash(),
-		index:      s.index,
-		workers:    s.workers.Copy(),
-		sessions:   s.sessions.Copy(),
-		names:      s.names.list,
-		migrations: s.migrations.Copy(),
-		closed:     s.closed.Copy(),
-		jobs:       s.jobs.Copy(),
-		space:      s.space.Copy(),
+		cluster:     s.Cluster(),
+		hash:        s.Hash(),
+		index:       s.index,
+		workers:     s.workers.Copy(),
+		sessions:    s.sessions.Copy(),
+		names:       s.names.list,
+		migrations:  s.migrations.Copy(),
+		closed:      s.closed.Copy(),
+		jobs:        s.jobs.Copy(),
+		revocations: s.revocations.Copy(),
+		space:       s.space.Copy(),
 	}
 }
 
@@ -45,9 +47,9 @@ func (s *Store) Snapshot() *Snapshot {
 func (p *Snapshot) Index() uint64 { return p.index }
 
 // Records streams the snapshot as encoded wire.SnapshotRecords: the cluster, then
-// workers, sessions, migrations, closed records and jobs, each by rising key, then the
-// key space's writers, history and keys, then SnapshotEnd. It stops at write's first error and returns it. A record is valid until
-// write returns.
+// workers, sessions, migrations, closed records, jobs and revocations, each by rising key,
+// then the key space's writers, history and keys, then SnapshotEnd. It stops at write's first error and
+// returns it. A record is valid until write returns.
 func (p *Snapshot) Records(write func(record []byte) error) error {
 	w := recordWriter{write: write}
 	w.put(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Cluster{Cluster: p.cluster}})
@@ -66,6 +68,9 @@ func (p *Snapshot) Records(write func(record []byte) error) error {
 	})
 	p.jobs.Scan(func(j *job) bool {
 		return w.put(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Job{Job: j.proto()}})
+	})
+	p.revocations.Scan(func(v *revocation) bool {
+		return w.put(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Revocation{Revocation: v.proto()}})
 	})
 	for k := range p.space.Writers() {
 		w.put(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_KeyWriter{KeyWriter: k}})

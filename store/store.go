@@ -66,6 +66,8 @@ type Store struct {
 	migrations *btree.BTreeG[*migration]
 	closed     *btree.BTreeG[*closed]
 	jobs       *btree.BTreeG[*job]
+	// revocations are not charged to the byte budget: a full cluster must be able to revoke.
+	revocations *btree.BTreeG[*revocation]
 	// space has the keys that gateways serve. Its hash and its bytes are its own: they
 	// are in neither sum nor used.
 	space    *keyspace.Table
@@ -93,14 +95,15 @@ type Store struct {
 func New() *Store {
 	opts := btree.Options{NoLocks: true}
 	return &Store{
-		gen:        1,
-		workers:    btree.NewBTreeGOptions(lessWorker, opts),
-		sessions:   btree.NewBTreeGOptions(lessSlot, opts),
-		migrations: btree.NewBTreeGOptions(lessMigration, opts),
-		closed:     btree.NewBTreeGOptions(lessClosed, opts),
-		jobs:       btree.NewBTreeGOptions(lessJob, opts),
-		space:      keyspace.New(),
-		indexes:    newIndexes(),
+		gen:         1,
+		workers:     btree.NewBTreeGOptions(lessWorker, opts),
+		sessions:    btree.NewBTreeGOptions(lessSlot, opts),
+		migrations:  btree.NewBTreeGOptions(lessMigration, opts),
+		closed:      btree.NewBTreeGOptions(lessClosed, opts),
+		jobs:        btree.NewBTreeGOptions(lessJob, opts),
+		revocations: btree.NewBTreeGOptions(lessRevocation, opts),
+		space:       keyspace.New(),
+		indexes:     newIndexes(),
 	}
 }
 
@@ -125,6 +128,8 @@ const (
 	EventVoters
 	// EventKeys: a generation of keys began or was dropped.
 	EventKeys
+	// EventAccess: access to Session, or of Identity, or both, was revoked.
+	EventAccess
 )
 
 // Event is a hint to watchers that something changed: look again. Fields that
@@ -134,6 +139,7 @@ type Event struct {
 	Session   string
 	Worker    string // the owner's, or the worker that changed
 	Migration uint64
+	Identity  string
 }
 
 // applier applies one kind of command. It completes res, which has code OK and
@@ -181,6 +187,10 @@ var appliers = map[reflect.Type]applier{
 	kind(&wire.Command_NoteAct{}):   bind((*wire.Command).GetNoteAct, (*Store).applyNoteAct),
 	kind(&wire.Command_NoteRun{}):   bind((*wire.Command).GetNoteRun, (*Store).applyNoteRun),
 
+	kind(&wire.Command_Revoke{}):         bind((*wire.Command).GetRevoke, (*Store).applyRevoke),
+	kind(&wire.Command_LiftRevocation{}): bind((*wire.Command).GetLiftRevocation, (*Store).applyLiftRevocation),
+	kind(&wire.Command_ReplaceSecret{}):  bind((*wire.Command).GetReplaceSecret, (*Store).applyReplaceSecret),
+
 	kind(&wire.Command_RaiseLevel{}): bind((*wire.Command).GetRaiseLevel, (*Store).applyRaiseLevel),
 }
 
@@ -216,6 +226,7 @@ func (s *Store) Apply(index uint64, e *wire.Entry) ([]*wire.Result, []Event) {
 	s.sweepClosed()
 	s.sweepKeys()
 	s.sweepJoinTokens()
+	s.sweepRevocations()
 	s.space.Sweep(s.timeUS)
 
 	results := make([]*wire.Result, len(commands))

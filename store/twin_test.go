@@ -17,20 +17,22 @@ import (
 // everything copied, everything searched, nothing kept that can be worked out.
 // The property tests hold the store against it.
 type twin struct {
-	cluster    *wire.ClusterRow
-	index      uint64
-	wall       int64
-	workers    map[string]*wire.WorkerRow
-	sessions   map[string]*wire.SessionRow
-	migrations map[uint64]*wire.Migration
-	closed     map[string]*wire.Closed // by session NUL nonce
-	jobs       map[uint64]*wire.Job
+	cluster     *wire.ClusterRow
+	index       uint64
+	wall        int64
+	workers     map[string]*wire.WorkerRow
+	sessions    map[string]*wire.SessionRow
+	migrations  map[uint64]*wire.Migration
+	closed      map[string]*wire.Closed // by session NUL nonce
+	jobs        map[uint64]*wire.Job
+	revocations map[string]*wire.Revocation // by session NUL identity
 }
 
 func newTwin() *twin {
 	return &twin{
 		cluster: &wire.ClusterRow{}, workers: map[string]*wire.WorkerRow{}, sessions: map[string]*wire.SessionRow{},
 		migrations: map[uint64]*wire.Migration{}, closed: map[string]*wire.Closed{}, jobs: map[uint64]*wire.Job{},
+		revocations: map[string]*wire.Revocation{},
 	}
 }
 
@@ -41,6 +43,7 @@ func (w *twin) apply(index uint64, e *wire.Entry) []*wire.Result {
 	maps.DeleteFunc(w.closed, func(_ string, c *wire.Closed) bool { return c.UntilUs < w.cluster.TimeUs })
 	w.dropKeys()
 	w.dropJoinTokens()
+	maps.DeleteFunc(w.revocations, func(_ string, v *wire.Revocation) bool { return v.UntilUs != 0 && v.UntilUs <= w.cluster.TimeUs })
 	var results []*wire.Result
 	for i, c := range e.Commands {
 		w.cluster.Position = index<<12 + uint64(i)
@@ -106,6 +109,9 @@ func (w *twin) dump() []*wire.SnapshotRecord {
 	}
 	for _, k := range slices.Sorted(maps.Keys(w.jobs)) {
 		list = append(list, &wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Job{Job: w.jobs[k]}})
+	}
+	for _, k := range slices.Sorted(maps.Keys(w.revocations)) {
+		list = append(list, &wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Revocation{Revocation: w.revocations[k]}})
 	}
 	return list
 }
@@ -208,6 +214,17 @@ func (w *twin) command(c *wire.Command) *wire.Result {
 		return w.noteAct(k.NoteAct)
 	case *wire.Command_NoteRun:
 		return w.gated(k.NoteRun, func(r *wire.SessionRow) *wire.Result { return w.noteRun(r, k.NoteRun) })
+	case *wire.Command_Revoke:
+		return w.revoke(k.Revoke)
+	case *wire.Command_LiftRevocation:
+		key := k.LiftRevocation.Session + "\x00" + k.LiftRevocation.Identity
+		if key == "\x00" {
+			return code(wire.Code_BAD_REQUEST)
+		}
+		defer delete(w.revocations, key)
+		return &wire.Result{Duplicate: w.revocations[key] == nil}
+	case *wire.Command_ReplaceSecret:
+		return w.replaceSecret(k.ReplaceSecret)
 	case *wire.Command_RaiseLevel:
 		if k.RaiseLevel.Level == 0 {
 			return code(wire.Code_BAD_REQUEST)
@@ -410,9 +427,11 @@ func (w *twin) open(c *wire.OpenSession) *wire.Result {
 		return code(wire.Code_SESSION_EXISTS)
 	case !w.valid(c.Owner):
 		return code(wire.Code_STALE_INCARNATION)
+	case w.revoked(c.Session, c.Identity, c.IssuedUs):
+		return code(wire.Code_REVOKED)
 	case w.cluster.BytesUsed+2048+uint64(len(c.Session)+len(c.Identity)+len(c.Address)) > w.cluster.ByteBudget:
 		return code(wire.Code_BUDGET_EXCEEDED)
-	case w.overQuota(c.Identity, c.Address, 1, 2048+len(c.Session)+len(c.Identity)+len(c.Address)):
+	case !w.replaceIdle(c):
 		return code(wire.Code_QUOTA_EXCEEDED)
 	}
 	r := &wire.SessionRow{
@@ -421,6 +440,7 @@ func (w *twin) open(c *wire.OpenSession) *wire.Result {
 	}
 	w.sessions[r.Id] = r
 	w.give(r, c.Owner, &wire.OwnerChange{Reason: "opened", By: c.By})
+	r.FirstEpoch = r.Epoch
 	w.account()
 	return &wire.Result{After: r.Change, Epoch: r.Epoch, Row: r}
 }
@@ -465,6 +485,12 @@ func (w *twin) attach(r *wire.SessionRow, c *wire.Attach) *wire.Result {
 		}
 		return code(wire.Code_NOT_ATTACHED)
 	}
+	if c.SecretVersion != r.SecretVersion {
+		return code(wire.Code_BAD_SECRET)
+	}
+	if w.revoked(r.Id, c.Identity, c.IssuedUs) {
+		return code(wire.Code_REVOKED)
+	}
 	if own := (*twinRow)(r).window(c.Client); c.Returns && !r.Shared && (own != nil || w.cluster.FeatureLevel >= wire.LevelWindows) {
 		for _, other := range r.Clients {
 			if other.Attached > own.GetAttached() {
@@ -472,20 +498,14 @@ func (w *twin) attach(r *wire.SessionRow, c *wire.Attach) *wire.Result {
 			}
 		}
 	}
-	if !r.Shared && c.Identity != "" && r.Identity != "" && c.Identity != r.Identity {
+	if own := (*twinRow)(r).window(c.Client); own != nil && own.Identity != c.Identity || !r.Shared && r.Identity != "" && c.Identity != r.Identity {
 		return code(wire.Code_NOT_AUTHORISED)
 	}
 	if (*twinRow)(r).window(c.Client) == nil && !c.Fresh {
 		return code(wire.Code_CLIENT_GONE)
 	}
 	w.join(r, c.Client, c.Number)
-	if c.Fresh {
-		win := (*twinRow)(r).window(c.Client)
-		win.Identity = c.Identity
-		if c.Identity == "" && !r.Shared {
-			win.Identity = r.Identity
-		}
-	}
+	(*twinRow)(r).window(c.Client).Identity = c.Identity
 	return &wire.Result{Epoch: r.Epoch, Row: w.changed(r)}
 }
 
@@ -658,7 +678,7 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 	switch {
 	case len(c.Pushes) > 0 && len(r.Outbox) > wire.OutboxMax:
 		return undo(wire.Code_OUTBOX_FULL)
-	case !w.makeRoom(r):
+	case len((*twinRow)(r).window(c.Client).GetReplies()) > wire.RepliesMax && c.Ran == nil:
 		return undo(wire.Code_REPLY_CACHE_FULL)
 	}
 	w.account()
@@ -702,27 +722,6 @@ func (w *twin) callsNoMore(c *wire.ClientWindow) bool {
 	var o wire.Owner
 	n, _ := fmt.Sscanf(string(c.Client), "calls of the node %s %d", &o.Worker, &o.Incarnation)
 	return n == 2 && !w.valid(&o)
-}
-
-// makeRoom drops windows of departed instances until the replies fit.
-func (w *twin) makeRoom(r *wire.SessionRow) bool {
-	for {
-		n := 0
-		var oldest *wire.ClientWindow
-		for _, c := range r.Clients {
-			n += len(c.Replies)
-			if len(c.Replies) > 0 && (*twinRow)(r).attached(c.Client) == nil && (len(c.Client) < 16 || w.callsNoMore(c)) && (oldest == nil || c.Attached < oldest.Attached) {
-				oldest = c
-			}
-		}
-		if n <= wire.RepliesMax {
-			return true
-		}
-		if oldest == nil {
-			return false
-		}
-		r.Clients = slices.DeleteFunc(r.Clients, func(c *wire.ClientWindow) bool { return c == oldest })
-	}
 }
 
 // received notes what the client has, and drops it.
@@ -780,6 +779,7 @@ func (w *twin) ack(r *wire.SessionRow, c *wire.Ack) *wire.Result {
 }
 
 func (w *twin) retire(r *wire.SessionRow, why wire.Code, note string) *wire.Result {
+	delete(w.revocations, r.Id+"\x00")
 	w.endOf(r, note)
 	delete(w.sessions, r.Id)
 	w.closed[r.Id+"\x00"+string(r.OpenNonce)] = &wire.Closed{

@@ -11,10 +11,10 @@ const (
 	// changesMax is the number of changes that one Write may carry: as many as
 	// there can be entries in a state.
 	changesMax = wire.StateBytesMax / wire.EntryOverheadBytes
-	// cancelsMax bounds the cached replies where Cancel passes over
+	// cancelsMax bounds a client's cached replies where Cancel passes over
 	// wire.RepliesMax: it settles a seq so that its successors are not blocked,
 	// hence has room where a Write has none, but not without end.
-	cancelsMax = 16 * wire.RepliesMax
+	cancelsMax = 4 * wire.RepliesMax
 )
 
 // member is the gate of what a client instance commands: it must be attached
@@ -76,7 +76,7 @@ type plan struct {
 	// Of a client's Write.
 	reply cachedReply
 	ack   uint64
-	evict []string // windows that give way to the reply
+	evict []string // windows of detached clients that are dropped
 }
 
 func (s *Store) applyWrite(c *wire.Write, res *wire.Result) {
@@ -237,12 +237,13 @@ func (s *Store) planWrite(r *row, w *window, c *wire.Write) (plan, wire.Code) {
 	if r.window(w.client) == nil {
 		p.grown += windowBytes(w)
 	}
-	evict, replies, ok := s.roomForReply(r, w, p.ack, p.reply.size())
+	replies, ok := r.roomForReply(w, p.ack, p.reply.size())
 	if !ok {
 		return p, wire.Code_REPLY_CACHE_FULL
 	}
+	evict, freed := s.windowsToEvict(r)
 	p.evict = evict
-	p.grown += replies
+	p.grown += replies - freed
 	return p, s.checkSpace(r, c, p.grown)
 }
 
@@ -374,62 +375,6 @@ func (r *row) unattendedFloor() uint64 {
 	return r.pushFloor("", 0)
 }
 
-// roomForReply reports whether the session's reply cache has room for one more
-// reply of this size, once the client's own replies below ack are dropped.
-// Replies that an attached client has not acknowledged are never dropped. If
-// there is no room, it drops whole windows of clients that are not attached,
-// the longest absent first: their next request fails with CLIENT_GONE.
-// Otherwise replies that departed clients never acknowledged would block the
-// session permanently. grown is by how much the row becomes larger.
-func (s *Store) roomForReply(r *row, w *window, ack uint64, size int) (evict []string, grown int, ok bool) {
-	count, bytes := r.replyCount+1, r.replyBytes+size
-	grown = size + wire.EntryOverheadBytes
-	trimmed, _ := w.findReply(max(w.ack, ack))
-	for i := range w.replies[:trimmed] {
-		count--
-		bytes -= w.replies[i].size()
-		grown -= replyCharge(&w.replies[i])
-	}
-	fits := func() bool { return count <= wire.RepliesMax && bytes <= wire.ReplyBytesMax }
-	if fits() {
-		return nil, grown, true
-	}
-	for _, away := range s.windowsAway(r) {
-		evict = append(evict, away.client)
-		grown -= windowBytes(away)
-		for i := range away.replies {
-			count--
-			bytes -= away.replies[i].size()
-			grown -= replyCharge(&away.replies[i])
-		}
-		if fits() {
-			return evict, grown, true
-		}
-	}
-	return nil, 0, false
-}
-
-// windowsAway lists the windows that hold replies and whose instance is not
-// attached, by rising last attachment.
-func (s *Store) windowsAway(r *row) []*window {
-	var away []*window
-	for i := range r.windows {
-		if w := &r.windows[i]; len(w.replies) > 0 && !r.isAttached(w.client) && !s.calls(w) {
-			away = append(away, w)
-		}
-	}
-	slices.SortStableFunc(away, func(a, b *window) int {
-		switch {
-		case a.attached < b.attached:
-			return -1
-		case a.attached > b.attached:
-			return 1
-		}
-		return 0
-	})
-	return away
-}
-
 // applyCancel settles a seq that its caller gave up, unless it ran: then its
 // reply is returned. Its own reply is small and is not refused for space.
 func (s *Store) applyCancel(c *wire.Cancel, res *wire.Result) {
@@ -446,7 +391,7 @@ func (s *Store) applyCancel(c *wire.Cancel, res *wire.Result) {
 	case c.GetAck() > c.GetSeq():
 		res.Code = wire.Code_BAD_REQUEST
 		return
-	case r.replyCount >= cancelsMax && len(w.replies) > 0 && w.replies[0].seq >= c.GetAck():
+	case len(w.replies) >= cancelsMax && w.replies[0].seq >= c.GetAck():
 		res.Code = wire.Code_REPLY_CACHE_FULL
 		return
 	}

@@ -197,27 +197,51 @@ func TestReplyCacheFull(t *testing.T) {
 	bytesFull.ok(large(3, 2))
 }
 
-// Replies that departed clients never acknowledged must not block the session:
-// their windows are dropped whole, the longest absent first, and their next
-// request fails with CLIENT_GONE.
-func TestDepartedInstancesGiveWay(t *testing.T) {
+// P9: each member has its own share of the reply cache, in count and in bytes.
+func TestMembersHaveOwnReplyShares(t *testing.T) {
 	h := newHarness(t)
-	h.open("s", "w1")
-	for i := range uint64(4) {
-		client := fmt.Sprintf("c%d", i)
+	h.openShared("s", "w1")
+	for i, client := range []string{"many", "large", "other"} {
+		h.ok(h.attachCmd("s", client, uint64(i)+1))
+	}
+	for seq := uint64(1); seq <= wire.RepliesMax; seq++ {
+		h.ok(h.writeCmd("s", "many", seq, seq-1))
+	}
+	h.refuse(wire.Code_REPLY_CACHE_FULL, h.writeCmd("s", "many", wire.RepliesMax+1, wire.RepliesMax))
+	h.ok(with(h.writeCmd("s", "large", 1, 0), largestReply))
+	h.refuse(wire.Code_REPLY_CACHE_FULL, h.writeCmd("s", "large", 2, 1))
+	h.ok(with(h.writeCmd("s", "other", 1, 0), largestReply))
+}
+
+func largestReply(c *wire.Command) {
+	c.GetWrite().Reply.Payload = make([]byte, wire.SharedReplyBytesMax)
+}
+
+// The replies of detached clients are bounded. Those with the most lose their windows, the
+// longest absent first, and their next request fails with CLIENT_GONE.
+func TestDetachedClientsGiveWay(t *testing.T) {
+	h := newHarness(t)
+	h.openShared("s", "w1")
+	const large = wire.DetachedReplyBytesMax / wire.SharedReplyBytesMax
+	for i := range uint64(large + 1) {
+		client := fmt.Sprint("c", i)
 		h.ok(h.attachCmd("s", client, i+1))
-		for seq := uint64(1); seq <= wire.RepliesMax/4; seq++ {
-			h.ok(h.writeCmd("s", client, seq, seq-1))
+		write := h.writeCmd("s", client, 1, 0)
+		if i > 0 {
+			largestReply(write)
 		}
+		h.ok(write)
+		h.ok(h.detachCmd("s", i+1))
 	}
-	h.ok(h.attachCmd("s", "c4", 5))
-	h.ok(h.writeCmd("s", "c4", 1, 0))
-	back := func(client string) *wire.Command {
-		return with(h.attachCmd("s", client, 6), func(c *wire.Command) { c.GetAttach().Fresh = false })
+	h.ok(h.attachCmd("s", "next", 20))
+	h.ok(h.writeCmd("s", "next", 1, 0))
+	back := func(client string, number uint64) *wire.Command {
+		return with(h.attachCmd("s", client, number), func(c *wire.Command) { c.GetAttach().Fresh = false })
 	}
-	h.refuse(wire.Code_CLIENT_GONE, back("c0"))
-	h.ok(back("c1"))
-	h.duplicate(h.writeCmd("s", "c1", 1, 0))
+	h.refuse(wire.Code_CLIENT_GONE, back("c1", 21))
+	h.ok(back("c0", 22))
+	h.ok(back("c2", 23))
+	h.duplicate(h.writeCmd("s", "c0", 1, 0))
 }
 
 func TestCancelIsBounded(t *testing.T) {

@@ -146,7 +146,7 @@ func (p *program) root() *cobra.Command {
 	root.AddCommand(
 		p.demoCmd(), p.devCmd(), p.startCmd(), p.superviseCmd(), p.agentCmd(), p.redisCmd(), p.pkiCmd(), p.joinTokenCmd(), p.openTokenCmd(),
 		p.statusCmd(), p.dashboardCmd(), p.membersCmd(), p.raftCmd(), p.leaveCmd(),
-		p.sessionCmd(), p.migrateCmd(), p.connectionsCmd(), p.migrationsCmd(), p.migrationCmd(),
+		p.sessionCmd(), p.clientsCmd(), p.migrateCmd(), p.connectionsCmd(), p.migrationsCmd(), p.migrationCmd(),
 		p.drainCmd(), p.undrainCmd(), p.rebalanceCmd(), p.drillCmd(), p.jobsCmd(), p.jobCmd(), p.fenceCmd(), p.keysCmd(), p.webCmd(),
 		p.limitsCmd(), p.snapshotCmd(), p.recoverCmd(),
 		p.verifyCmd(), p.debugCmd(), p.benchCmd(), p.versionCmd(),

@@ -115,11 +115,13 @@ type user struct {
 	reach
 	userAddrs  []string
 	secretFile string
+	identity   string
 }
 
 func (u *user) flags(cmd *cobra.Command) {
 	u.reach.flags(cmd)
 	cmd.Flags().StringSliceVar(&u.userAddrs, "user-addr", nil, "user addresses HOST:PORT[,…] of any nodes (default: asked of --addr)")
+	cmd.Flags().StringVar(&u.identity, "identity", "", "act as this user, which a session that was opened with an identity requires; takes the operator's certificate")
 }
 
 func (u *user) secretFlag(cmd *cobra.Command) {
@@ -161,7 +163,7 @@ func (u *user) dial(ctx context.Context, node string) (*baton.Client, error) {
 // node answers at --addr, the session's node decides without.
 func (u *user) credentials(ctx context.Context, session string) (token []byte, err error) {
 	err = u.ask(ctx, func(ctx context.Context, a *admin.Client) error {
-		t, err := a.CreateOpenToken(ctx, admin.OpenTokenRequest{Session: session})
+		t, err := a.CreateOpenToken(ctx, admin.OpenTokenRequest{Session: session, Identity: u.identity})
 		token = []byte(t.Token)
 		return err
 	})
@@ -197,7 +199,7 @@ func (p *program) secret(ctx context.Context, file string) ([]byte, error) {
 		return nil, usageError{errors.New("a session's secret is needed: set BATON_SECRET, or give --secret-file or standard input"), "baton session"}
 	}
 	secret, err := hex.DecodeString(text)
-	if err != nil || len(secret) != secretBytes {
+	if err != nil || len(secret) != secretBytes && len(secret) != secretBytes+1 { // a narrowed secret has one more
 		return nil, usageError{fmt.Errorf("a secret is %d hexadecimal digits, as `baton session open` prints them", 2*secretBytes), "baton session"}
 	}
 	return secret, nil

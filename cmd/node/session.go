@@ -31,7 +31,8 @@ func (p *program) sessionCmd() *cobra.Command {
 	cmd.AddCommand(
 		p.sessionOpenCmd(), p.sessionPutCmd(), p.sessionGetCmd(), p.sessionDeleteCmd(),
 		p.sessionCasCmd(), p.sessionIncrCmd(), p.sessionCloseCmd(), p.sessionAttachCmd(),
-		p.sessionKeysCmd(), p.sessionDisconnectCmd(), p.sessionListCmd(), p.sessionShowCmd(), p.sessionExplainCmd(),
+		p.sessionKeysCmd(), p.sessionDisconnectCmd(), p.replaceSecretCmd(), p.narrowSecretCmd(),
+		p.sessionListCmd(), p.sessionShowCmd(), p.sessionExplainCmd(),
 	)
 	return cmd
 }

@@ -114,23 +114,3 @@ func (p *program) closeAsOperator(ctx context.Context, u *user, id string) error
 func (p *program) printClosed(id string) {
 	p.print(map[string]any{"id": id, "closed": true}, func(w io.Writer) { fmt.Fprintln(w, "closed") })
 }
-
-func (p *program) sessionDisconnectCmd() *cobra.Command {
-	return asks(p, &cobra.Command{
-		Use:   "disconnect ID [CLIENT]",
-		Short: "Disconnect one client of a session, or all",
-		Long: "Ends the attachment of a client, as `baton session show` lists them, or of all clients. Their programs\n" +
-			"get `displaced` and do not return by themselves. The session lives on for its TTL. It takes the\n" +
-			"operator's certificate and no secret, and `baton session explain` shows it.",
-		Example: "  baton session disconnect cart-7",
-		Args:    cobra.RangeArgs(1, 2),
-	}, func(ctx context.Context, a *admin.Client, args []string) (admin.Disconnected, error) {
-		act := admin.SessionAct{ID: args[0]}
-		if len(args) > 1 {
-			act.Client = args[1]
-		}
-		return a.Disconnect(ctx, act)
-	}, func(out admin.Disconnected) {
-		p.print(out, func(w io.Writer) { fmt.Fprintf(w, "disconnected %d\n", out.Clients) })
-	})
-}

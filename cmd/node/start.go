@@ -37,6 +37,8 @@ type startFlags struct {
 	webOrigins                                        []string
 	redis                                             redisFlags
 	auth, authIssuer, authAudience                    string
+	authSessions                                      []string
+	authExpire                                        bool
 }
 
 const (
@@ -64,6 +66,8 @@ func (p *program) startCmd() *cobra.Command {
 	f.StringVar(&s.auth, "auth", authTokens, "which clients may open sessions: tokens (those with a token of baton open-token), anyone, or those with a\nJSON Web Token that is signed with a key in this PEM file or JWKS URL")
 	f.StringVar(&s.authIssuer, "auth-issuer", "", "what a JSON Web Token must have in iss")
 	f.StringVar(&s.authAudience, "auth-audience", "", "what a JSON Web Token must have in aud; set it if other applications use the same issuer")
+	f.StringSliceVar(&s.authSessions, "auth-sessions", nil, "ids that a user with a JSON Web Token may open, such as 'user-{sub}' or 'doc:{sub}:*', beside generated ids\nand those in the token's claim baton_sessions")
+	f.BoolVar(&s.authExpire, "auth-expire", false, "make clients present a new JSON Web Token when theirs expires")
 	f.BoolVar(&s.web, "web", false, "let browsers hold sessions: WebTransport on --user-addr, WebSocket on the TCP port of that number")
 	f.StringVar(&s.webCert, "web-cert", "", "public certificate for browsers, loaded again when it changes (default: one for development, see baton web hashes)")
 	f.StringVar(&s.webKey, "web-key", "", "private key of --web-cert")
@@ -143,8 +147,8 @@ func (s *startFlags) check() (*server.Mux, slog.Level, error) {
 	default:
 		faults = append(faults, fmt.Errorf("--log-store %q: want wal or bolt", s.logStore))
 	}
-	if (s.auth == authTokens || s.auth == authAnyone) && s.authIssuer+s.authAudience != "" {
-		faults = append(faults, fmt.Errorf("--auth-issuer and --auth-audience are for JSON Web Tokens, not for --auth %s", s.auth))
+	if (s.auth == authTokens || s.auth == authAnyone) && (s.authIssuer+s.authAudience != "" || len(s.authSessions) > 0 || s.authExpire) {
+		faults = append(faults, fmt.Errorf("--auth-issuer, --auth-audience, --auth-sessions and --auth-expire are for JSON Web Tokens, not for --auth %s", s.auth))
 	}
 	mux := server.NewMux()
 	switch s.app {
@@ -186,7 +190,7 @@ func (s *startFlags) authorize(ctx context.Context, log *slog.Logger) (func(cont
 	case authAnyone:
 		return server.Anyone, nil
 	}
-	return auth.JWT{Keys: s.auth, Issuer: s.authIssuer, Audience: s.authAudience, Log: log}.Authorize(ctx)
+	return auth.JWT{Keys: s.auth, Issuer: s.authIssuer, Audience: s.authAudience, Sessions: s.authSessions, Expire: s.authExpire, Log: log}.Authorize(ctx)
 }
 
 // killedCode is what a node exits with that a drill ended: as by SIGKILL.

@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/http"
 	"sync/atomic"
+	"time"
 
 	"github.com/quic-go/quic-go"
 	"github.com/quic-go/quic-go/http3"
@@ -98,10 +99,15 @@ type wtStream struct{ *webtransport.Stream }
 // TryWriteAll never writes: a WebTransport stream cannot say whether it would block.
 func (s wtStream) TryWriteAll([]byte) error { return quic.ErrWouldBlock }
 
+// CancelRead also expires the deadline. In webtransport-go 0.13.0 a Read or Write may stay blocked
+// after a cancellation, even when the session has ended, and the node could then never close.
 func (s wtStream) CancelRead(code quic.StreamErrorCode) {
 	s.Stream.CancelRead(webtransport.StreamErrorCode(code))
+	_ = s.SetReadDeadline(time.Unix(1, 0))
 }
 
+// CancelWrite expires the deadline as CancelRead does.
 func (s wtStream) CancelWrite(code quic.StreamErrorCode) {
 	s.Stream.CancelWrite(webtransport.StreamErrorCode(code))
+	_ = s.SetWriteDeadline(time.Unix(1, 0))
 }

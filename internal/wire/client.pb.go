@@ -25,6 +25,57 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Permission is a level of access to a session. Each level includes the lower ones.
+type Permission int32
+
+const (
+	Permission_PERMISSION_UNSPECIFIED Permission = 0
+	Permission_PERMISSION_LISTEN      Permission = 1 // receive pushes, and query
+	Permission_PERMISSION_CALL        Permission = 2 // call methods, and open byte streams
+	Permission_PERMISSION_CLOSE       Permission = 3 // close the session
+	Permission_PERMISSION_INTERNAL    Permission = 4 // call internal methods
+)
+
+// Enum value maps for Permission.
+var (
+	Permission_name = map[int32]string{
+		0: "PERMISSION_UNSPECIFIED",
+		1: "PERMISSION_LISTEN",
+		2: "PERMISSION_CALL",
+		3: "PERMISSION_CLOSE",
+		4: "PERMISSION_INTERNAL",
+	}
+	Permission_value = map[string]int32{
+		"PERMISSION_UNSPECIFIED": 0,
+		"PERMISSION_LISTEN":      1,
+		"PERMISSION_CALL":        2,
+		"PERMISSION_CLOSE":       3,
+		"PERMISSION_INTERNAL":    4,
+	}
+)
+
+func (x Permission) Enum() *Permission {
+	p := new(Permission)
+	*p = x
+	return p
+}
+
+func (x Permission) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Permission) Descriptor() protoreflect.EnumDescriptor {
+	return file_wire_client_proto_enumTypes[0].Descriptor()
+}
+
+func (Permission) Type() protoreflect.EnumType {
+	return &file_wire_client_proto_enumTypes[0]
+}
+
+func (x Permission) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
 type ClientFrame struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Kind:
@@ -900,7 +951,7 @@ type AttachReq struct {
 	ClusterId []byte                 `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	Session   string                 `protobuf:"bytes,3,opt,name=session,proto3" json:"session,omitempty"`
 	Instance  []byte                 `protobuf:"bytes,4,opt,name=instance,proto3" json:"instance,omitempty"`
-	Secret    []byte                 `protobuf:"bytes,5,opt,name=secret,proto3" json:"secret,omitempty"`
+	Secret    []byte                 `protobuf:"bytes,5,opt,name=secret,proto3" json:"secret,omitempty"` // the session's, or one that was narrowed from it
 	Token     []byte                 `protobuf:"bytes,6,opt,name=token,proto3" json:"token,omitempty"`
 	Migration uint64                 `protobuf:"varint,7,opt,name=migration,proto3" json:"migration,omitempty"`             // with token
 	Fresh     bool                   `protobuf:"varint,8,opt,name=fresh,proto3" json:"fresh,omitempty"`                     // the instance has never been attached
@@ -916,13 +967,13 @@ type AttachReq struct {
 	// Standby: attach when the session's owner is lost and this node has become its
 	// owner, not before. Until then the stream stands by.
 	Standby bool `protobuf:"varint,15,opt,name=standby,proto3" json:"standby,omitempty"`
-	// credentials are as in OpenReq. They are needed with fresh: a client that was
-	// attached before has proved itself. The log does not know listeners: one that was
-	// attached before sends the credentials of its latest Attached. A relay does not pass
-	// them on.
+	// credentials are as in OpenReq. The client sends them with every AttachReq. A relay
+	// does not forward them.
 	Credentials []byte `protobuf:"bytes,60,opt,name=credentials,proto3" json:"credentials,omitempty"`
-	// identity is what a relay has found out by them. Nodes ignore it from clients.
-	Identity      string `protobuf:"bytes,61,opt,name=identity,proto3" json:"identity,omitempty"`
+	// pass is that of the latest Attached. It is required with token.
+	Pass []byte `protobuf:"bytes,62,opt,name=pass,proto3" json:"pass,omitempty"`
+	// grant is the result of the authorization at a relay. Nodes ignore it from clients.
+	Grant         *Grant `protobuf:"bytes,63,opt,name=grant,proto3" json:"grant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1057,11 +1108,123 @@ func (x *AttachReq) GetCredentials() []byte {
 	return nil
 }
 
-func (x *AttachReq) GetIdentity() string {
+func (x *AttachReq) GetPass() []byte {
+	if x != nil {
+		return x.Pass
+	}
+	return nil
+}
+
+func (x *AttachReq) GetGrant() *Grant {
+	if x != nil {
+		return x.Grant
+	}
+	return nil
+}
+
+// Grant is the result of a client's authorization. Signed by a node, it is the client's pass.
+type Grant struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Identity  string                 `protobuf:"bytes,1,opt,name=identity,proto3" json:"identity,omitempty"`
+	Allowed   Permission             `protobuf:"varint,2,opt,name=allowed,proto3,enum=baton.wire.v1.Permission" json:"allowed,omitempty"`     // by the authorization; unspecified: the default
+	Requested Permission             `protobuf:"varint,3,opt,name=requested,proto3,enum=baton.wire.v1.Permission" json:"requested,omitempty"` // by the client's secret, and by AttachReq.listen
+	IssuedUs  int64                  `protobuf:"varint,4,opt,name=issued_us,json=issuedUs,proto3" json:"issued_us,omitempty"`                 // Unix time at which the credentials were issued, 0: unknown
+	ExpiresUs int64                  `protobuf:"varint,5,opt,name=expires_us,json=expiresUs,proto3" json:"expires_us,omitempty"`              // Unix time at which new credentials are due, 0: never
+	ByToken   bool                   `protobuf:"varint,6,opt,name=by_token,json=byToken,proto3" json:"by_token,omitempty"`                    // the credentials were an open token
+	Address   []byte                 `protobuf:"bytes,7,opt,name=address,proto3" json:"address,omitempty"`                                    // of the client, as in OpenSession
+	// Of the session at the client's last attachment, as in SessionRow. 0 before the first.
+	FirstEpoch    uint64 `protobuf:"varint,8,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"`
+	SecretVersion uint64 `protobuf:"varint,9,opt,name=secret_version,json=secretVersion,proto3" json:"secret_version,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Grant) Reset() {
+	*x = Grant{}
+	mi := &file_wire_client_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Grant) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Grant) ProtoMessage() {}
+
+func (x *Grant) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_client_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Grant) GetIdentity() string {
 	if x != nil {
 		return x.Identity
 	}
 	return ""
+}
+
+func (x *Grant) GetAllowed() Permission {
+	if x != nil {
+		return x.Allowed
+	}
+	return Permission_PERMISSION_UNSPECIFIED
+}
+
+func (x *Grant) GetRequested() Permission {
+	if x != nil {
+		return x.Requested
+	}
+	return Permission_PERMISSION_UNSPECIFIED
+}
+
+func (x *Grant) GetIssuedUs() int64 {
+	if x != nil {
+		return x.IssuedUs
+	}
+	return 0
+}
+
+func (x *Grant) GetExpiresUs() int64 {
+	if x != nil {
+		return x.ExpiresUs
+	}
+	return 0
+}
+
+func (x *Grant) GetByToken() bool {
+	if x != nil {
+		return x.ByToken
+	}
+	return false
+}
+
+func (x *Grant) GetAddress() []byte {
+	if x != nil {
+		return x.Address
+	}
+	return nil
+}
+
+func (x *Grant) GetFirstEpoch() uint64 {
+	if x != nil {
+		return x.FirstEpoch
+	}
+	return 0
+}
+
+func (x *Grant) GetSecretVersion() uint64 {
+	if x != nil {
+		return x.SecretVersion
+	}
+	return 0
 }
 
 // Request is one call. seq numbers all requests of the client instance, from 1.
@@ -1084,7 +1247,7 @@ type Request struct {
 
 func (x *Request) Reset() {
 	*x = Request{}
-	mi := &file_wire_client_proto_msgTypes[7]
+	mi := &file_wire_client_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1096,7 +1259,7 @@ func (x *Request) String() string {
 func (*Request) ProtoMessage() {}
 
 func (x *Request) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[7]
+	mi := &file_wire_client_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1189,7 +1352,7 @@ type CancelReq struct {
 
 func (x *CancelReq) Reset() {
 	*x = CancelReq{}
-	mi := &file_wire_client_proto_msgTypes[8]
+	mi := &file_wire_client_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1201,7 +1364,7 @@ func (x *CancelReq) String() string {
 func (*CancelReq) ProtoMessage() {}
 
 func (x *CancelReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[8]
+	mi := &file_wire_client_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1245,7 +1408,7 @@ type PushAck struct {
 
 func (x *PushAck) Reset() {
 	*x = PushAck{}
-	mi := &file_wire_client_proto_msgTypes[9]
+	mi := &file_wire_client_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1257,7 +1420,7 @@ func (x *PushAck) String() string {
 func (*PushAck) ProtoMessage() {}
 
 func (x *PushAck) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[9]
+	mi := &file_wire_client_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1299,7 +1462,7 @@ type AckWanted struct {
 
 func (x *AckWanted) Reset() {
 	*x = AckWanted{}
-	mi := &file_wire_client_proto_msgTypes[10]
+	mi := &file_wire_client_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1311,7 +1474,7 @@ func (x *AckWanted) String() string {
 func (*AckWanted) ProtoMessage() {}
 
 func (x *AckWanted) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[10]
+	mi := &file_wire_client_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1330,7 +1493,7 @@ type CloseReq struct {
 
 func (x *CloseReq) Reset() {
 	*x = CloseReq{}
-	mi := &file_wire_client_proto_msgTypes[11]
+	mi := &file_wire_client_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1342,7 +1505,7 @@ func (x *CloseReq) String() string {
 func (*CloseReq) ProtoMessage() {}
 
 func (x *CloseReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[11]
+	mi := &file_wire_client_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1361,7 +1524,7 @@ type DetachReq struct {
 
 func (x *DetachReq) Reset() {
 	*x = DetachReq{}
-	mi := &file_wire_client_proto_msgTypes[12]
+	mi := &file_wire_client_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1373,7 +1536,7 @@ func (x *DetachReq) String() string {
 func (*DetachReq) ProtoMessage() {}
 
 func (x *DetachReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[12]
+	mi := &file_wire_client_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1394,7 +1557,7 @@ type Confirm struct {
 
 func (x *Confirm) Reset() {
 	*x = Confirm{}
-	mi := &file_wire_client_proto_msgTypes[13]
+	mi := &file_wire_client_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1406,7 +1569,7 @@ func (x *Confirm) String() string {
 func (*Confirm) ProtoMessage() {}
 
 func (x *Confirm) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[13]
+	mi := &file_wire_client_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1449,15 +1612,16 @@ type Attached struct {
 	// of the owner are to spread their connections then. See Successor.
 	Successor *NodeInfo `protobuf:"bytes,15,opt,name=successor,proto3" json:"successor,omitempty"`
 	SpreadUs  uint64    `protobuf:"varint,16,opt,name=spread_us,json=spreadUs,proto3" json:"spread_us,omitempty"`
-	// Of a listener: the credentials with which it attaches again.
-	Credentials   []byte `protobuf:"bytes,22,opt,name=credentials,proto3" json:"credentials,omitempty"`
+	// pass proves to other nodes that this client instance was admitted. It is opaque.
+	Pass          []byte     `protobuf:"bytes,22,opt,name=pass,proto3" json:"pass,omitempty"`
+	Permission    Permission `protobuf:"varint,23,opt,name=permission,proto3,enum=baton.wire.v1.Permission" json:"permission,omitempty"` // of this attachment
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Attached) Reset() {
 	*x = Attached{}
-	mi := &file_wire_client_proto_msgTypes[14]
+	mi := &file_wire_client_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1469,7 +1633,7 @@ func (x *Attached) String() string {
 func (*Attached) ProtoMessage() {}
 
 func (x *Attached) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[14]
+	mi := &file_wire_client_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1585,11 +1749,18 @@ func (x *Attached) GetSpreadUs() uint64 {
 	return 0
 }
 
-func (x *Attached) GetCredentials() []byte {
+func (x *Attached) GetPass() []byte {
 	if x != nil {
-		return x.Credentials
+		return x.Pass
 	}
 	return nil
+}
+
+func (x *Attached) GetPermission() Permission {
+	if x != nil {
+		return x.Permission
+	}
+	return Permission_PERMISSION_UNSPECIFIED
 }
 
 type Redirect struct {
@@ -1602,7 +1773,7 @@ type Redirect struct {
 
 func (x *Redirect) Reset() {
 	*x = Redirect{}
-	mi := &file_wire_client_proto_msgTypes[15]
+	mi := &file_wire_client_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1614,7 +1785,7 @@ func (x *Redirect) String() string {
 func (*Redirect) ProtoMessage() {}
 
 func (x *Redirect) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[15]
+	mi := &file_wire_client_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1661,7 +1832,7 @@ type Response struct {
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_wire_client_proto_msgTypes[16]
+	mi := &file_wire_client_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1673,7 +1844,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[16]
+	mi := &file_wire_client_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1758,7 +1929,7 @@ type PushFrame struct {
 
 func (x *PushFrame) Reset() {
 	*x = PushFrame{}
-	mi := &file_wire_client_proto_msgTypes[17]
+	mi := &file_wire_client_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1770,7 +1941,7 @@ func (x *PushFrame) String() string {
 func (*PushFrame) ProtoMessage() {}
 
 func (x *PushFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[17]
+	mi := &file_wire_client_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1815,7 +1986,7 @@ type Pivot struct {
 
 func (x *Pivot) Reset() {
 	*x = Pivot{}
-	mi := &file_wire_client_proto_msgTypes[18]
+	mi := &file_wire_client_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1827,7 +1998,7 @@ func (x *Pivot) String() string {
 func (*Pivot) ProtoMessage() {}
 
 func (x *Pivot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[18]
+	mi := &file_wire_client_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1875,7 +2046,7 @@ type Warm struct {
 
 func (x *Warm) Reset() {
 	*x = Warm{}
-	mi := &file_wire_client_proto_msgTypes[19]
+	mi := &file_wire_client_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1887,7 +2058,7 @@ func (x *Warm) String() string {
 func (*Warm) ProtoMessage() {}
 
 func (x *Warm) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[19]
+	mi := &file_wire_client_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1915,7 +2086,7 @@ type Frozen struct {
 
 func (x *Frozen) Reset() {
 	*x = Frozen{}
-	mi := &file_wire_client_proto_msgTypes[20]
+	mi := &file_wire_client_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1927,7 +2098,7 @@ func (x *Frozen) String() string {
 func (*Frozen) ProtoMessage() {}
 
 func (x *Frozen) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[20]
+	mi := &file_wire_client_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1955,7 +2126,7 @@ type Unfrozen struct {
 
 func (x *Unfrozen) Reset() {
 	*x = Unfrozen{}
-	mi := &file_wire_client_proto_msgTypes[21]
+	mi := &file_wire_client_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1967,7 +2138,7 @@ func (x *Unfrozen) String() string {
 func (*Unfrozen) ProtoMessage() {}
 
 func (x *Unfrozen) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[21]
+	mi := &file_wire_client_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1995,7 +2166,7 @@ type Bounced struct {
 
 func (x *Bounced) Reset() {
 	*x = Bounced{}
-	mi := &file_wire_client_proto_msgTypes[22]
+	mi := &file_wire_client_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2007,7 +2178,7 @@ func (x *Bounced) String() string {
 func (*Bounced) ProtoMessage() {}
 
 func (x *Bounced) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[22]
+	mi := &file_wire_client_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2046,7 +2217,7 @@ type Bye struct {
 
 func (x *Bye) Reset() {
 	*x = Bye{}
-	mi := &file_wire_client_proto_msgTypes[23]
+	mi := &file_wire_client_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2058,7 +2229,7 @@ func (x *Bye) String() string {
 func (*Bye) ProtoMessage() {}
 
 func (x *Bye) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[23]
+	mi := &file_wire_client_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2130,7 +2301,7 @@ type StreamReq struct {
 
 func (x *StreamReq) Reset() {
 	*x = StreamReq{}
-	mi := &file_wire_client_proto_msgTypes[24]
+	mi := &file_wire_client_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2142,7 +2313,7 @@ func (x *StreamReq) String() string {
 func (*StreamReq) ProtoMessage() {}
 
 func (x *StreamReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[24]
+	mi := &file_wire_client_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2262,7 +2433,7 @@ type StreamOpened struct {
 
 func (x *StreamOpened) Reset() {
 	*x = StreamOpened{}
-	mi := &file_wire_client_proto_msgTypes[25]
+	mi := &file_wire_client_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2274,7 +2445,7 @@ func (x *StreamOpened) String() string {
 func (*StreamOpened) ProtoMessage() {}
 
 func (x *StreamOpened) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[25]
+	mi := &file_wire_client_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2314,7 +2485,7 @@ type StreamData struct {
 
 func (x *StreamData) Reset() {
 	*x = StreamData{}
-	mi := &file_wire_client_proto_msgTypes[26]
+	mi := &file_wire_client_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2326,7 +2497,7 @@ func (x *StreamData) String() string {
 func (*StreamData) ProtoMessage() {}
 
 func (x *StreamData) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[26]
+	mi := &file_wire_client_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2384,7 +2555,7 @@ type StreamAck struct {
 
 func (x *StreamAck) Reset() {
 	*x = StreamAck{}
-	mi := &file_wire_client_proto_msgTypes[27]
+	mi := &file_wire_client_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2396,7 +2567,7 @@ func (x *StreamAck) String() string {
 func (*StreamAck) ProtoMessage() {}
 
 func (x *StreamAck) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[27]
+	mi := &file_wire_client_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2435,7 +2606,7 @@ type StreamCommit struct {
 
 func (x *StreamCommit) Reset() {
 	*x = StreamCommit{}
-	mi := &file_wire_client_proto_msgTypes[28]
+	mi := &file_wire_client_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2447,7 +2618,7 @@ func (x *StreamCommit) String() string {
 func (*StreamCommit) ProtoMessage() {}
 
 func (x *StreamCommit) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[28]
+	mi := &file_wire_client_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2488,7 +2659,7 @@ type StreamCancel struct {
 
 func (x *StreamCancel) Reset() {
 	*x = StreamCancel{}
-	mi := &file_wire_client_proto_msgTypes[29]
+	mi := &file_wire_client_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2500,7 +2671,7 @@ func (x *StreamCancel) String() string {
 func (*StreamCancel) ProtoMessage() {}
 
 func (x *StreamCancel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[29]
+	mi := &file_wire_client_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2524,7 +2695,7 @@ type Standing struct {
 
 func (x *Standing) Reset() {
 	*x = Standing{}
-	mi := &file_wire_client_proto_msgTypes[30]
+	mi := &file_wire_client_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2536,7 +2707,7 @@ func (x *Standing) String() string {
 func (*Standing) ProtoMessage() {}
 
 func (x *Standing) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[30]
+	mi := &file_wire_client_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2572,7 +2743,7 @@ type Successor struct {
 
 func (x *Successor) Reset() {
 	*x = Successor{}
-	mi := &file_wire_client_proto_msgTypes[31]
+	mi := &file_wire_client_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2584,7 +2755,7 @@ func (x *Successor) String() string {
 func (*Successor) ProtoMessage() {}
 
 func (x *Successor) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[31]
+	mi := &file_wire_client_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2680,7 +2851,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\binstance\x18\x06 \x01(\fR\binstance\x12\x15\n" +
 	"\x06ttl_us\x18\a \x01(\x04R\x05ttlUs\x12\x16\n" +
 	"\x06shared\x18\b \x01(\bR\x06shared\x12 \n" +
-	"\vcredentials\x18< \x01(\fR\vcredentials\"\xaf\x03\n" +
+	"\vcredentials\x18< \x01(\fR\vcredentials\"\xd9\x03\n" +
 	"\tAttachReq\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +
@@ -2698,8 +2869,21 @@ const file_wire_client_proto_rawDesc = "" +
 	"\brelay_to\x18\f \x01(\tR\arelayTo\x12\x17\n" +
 	"\x06listen\x18\x82\x01 \x01(\bR\x06listen\x12\x18\n" +
 	"\astandby\x18\x0f \x01(\bR\astandby\x12 \n" +
-	"\vcredentials\x18< \x01(\fR\vcredentials\x12\x1a\n" +
-	"\bidentity\x18= \x01(\tR\bidentity\"\x82\x02\n" +
+	"\vcredentials\x18< \x01(\fR\vcredentials\x12\x12\n" +
+	"\x04pass\x18> \x01(\fR\x04pass\x12*\n" +
+	"\x05grant\x18? \x01(\v2\x14.baton.wire.v1.GrantR\x05grantJ\x04\b=\x10>\"\xca\x02\n" +
+	"\x05Grant\x12\x1a\n" +
+	"\bidentity\x18\x01 \x01(\tR\bidentity\x123\n" +
+	"\aallowed\x18\x02 \x01(\x0e2\x19.baton.wire.v1.PermissionR\aallowed\x127\n" +
+	"\trequested\x18\x03 \x01(\x0e2\x19.baton.wire.v1.PermissionR\trequested\x12\x1b\n" +
+	"\tissued_us\x18\x04 \x01(\x03R\bissuedUs\x12\x1d\n" +
+	"\n" +
+	"expires_us\x18\x05 \x01(\x03R\texpiresUs\x12\x19\n" +
+	"\bby_token\x18\x06 \x01(\bR\abyToken\x12\x18\n" +
+	"\aaddress\x18\a \x01(\fR\aaddress\x12\x1f\n" +
+	"\vfirst_epoch\x18\b \x01(\x04R\n" +
+	"firstEpoch\x12%\n" +
+	"\x0esecret_version\x18\t \x01(\x04R\rsecretVersion\"\x82\x02\n" +
 	"\aRequest\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x12\n" +
@@ -2726,7 +2910,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\bCloseReq\"\v\n" +
 	"\tDetachReq\"\x1f\n" +
 	"\aConfirm\x12\x14\n" +
-	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\"\xeb\x03\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\"\x98\x04\n" +
 	"\bAttached\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x16\n" +
@@ -2746,8 +2930,11 @@ const file_wire_client_proto_rawDesc = "" +
 	"\n" +
 	"push_first\x18\x15 \x01(\x04R\tpushFirst\x125\n" +
 	"\tsuccessor\x18\x0f \x01(\v2\x17.baton.wire.v1.NodeInfoR\tsuccessor\x12\x1b\n" +
-	"\tspread_us\x18\x10 \x01(\x04R\bspreadUs\x12 \n" +
-	"\vcredentials\x18\x16 \x01(\fR\vcredentials\"O\n" +
+	"\tspread_us\x18\x10 \x01(\x04R\bspreadUs\x12\x12\n" +
+	"\x04pass\x18\x16 \x01(\fR\x04pass\x129\n" +
+	"\n" +
+	"permission\x18\x17 \x01(\x0e2\x19.baton.wire.v1.PermissionR\n" +
+	"permission\"O\n" +
 	"\bRedirect\x12-\n" +
 	"\x05owner\x18\x01 \x01(\v2\x17.baton.wire.v1.NodeInfoR\x05owner\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"\xff\x01\n" +
@@ -2826,93 +3013,107 @@ const file_wire_client_proto_rawDesc = "" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"U\n" +
 	"\tSuccessor\x12+\n" +
 	"\x04node\x18\x01 \x01(\v2\x17.baton.wire.v1.NodeInfoR\x04node\x12\x1b\n" +
-	"\tspread_us\x18\x02 \x01(\x04R\bspreadUsB.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
+	"\tspread_us\x18\x02 \x01(\x04R\bspreadUs*\x83\x01\n" +
+	"\n" +
+	"Permission\x12\x1a\n" +
+	"\x16PERMISSION_UNSPECIFIED\x10\x00\x12\x15\n" +
+	"\x11PERMISSION_LISTEN\x10\x01\x12\x13\n" +
+	"\x0fPERMISSION_CALL\x10\x02\x12\x14\n" +
+	"\x10PERMISSION_CLOSE\x10\x03\x12\x17\n" +
+	"\x13PERMISSION_INTERNAL\x10\x04B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
-var file_wire_client_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_wire_client_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_wire_client_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_wire_client_proto_goTypes = []any{
-	(*ClientFrame)(nil),  // 0: baton.wire.v1.ClientFrame
-	(*ServerFrame)(nil),  // 1: baton.wire.v1.ServerFrame
-	(*Hello)(nil),        // 2: baton.wire.v1.Hello
-	(*NodeInfo)(nil),     // 3: baton.wire.v1.NodeInfo
-	(*HelloOK)(nil),      // 4: baton.wire.v1.HelloOK
-	(*OpenReq)(nil),      // 5: baton.wire.v1.OpenReq
-	(*AttachReq)(nil),    // 6: baton.wire.v1.AttachReq
-	(*Request)(nil),      // 7: baton.wire.v1.Request
-	(*CancelReq)(nil),    // 8: baton.wire.v1.CancelReq
-	(*PushAck)(nil),      // 9: baton.wire.v1.PushAck
-	(*AckWanted)(nil),    // 10: baton.wire.v1.AckWanted
-	(*CloseReq)(nil),     // 11: baton.wire.v1.CloseReq
-	(*DetachReq)(nil),    // 12: baton.wire.v1.DetachReq
-	(*Confirm)(nil),      // 13: baton.wire.v1.Confirm
-	(*Attached)(nil),     // 14: baton.wire.v1.Attached
-	(*Redirect)(nil),     // 15: baton.wire.v1.Redirect
-	(*Response)(nil),     // 16: baton.wire.v1.Response
-	(*PushFrame)(nil),    // 17: baton.wire.v1.PushFrame
-	(*Pivot)(nil),        // 18: baton.wire.v1.Pivot
-	(*Warm)(nil),         // 19: baton.wire.v1.Warm
-	(*Frozen)(nil),       // 20: baton.wire.v1.Frozen
-	(*Unfrozen)(nil),     // 21: baton.wire.v1.Unfrozen
-	(*Bounced)(nil),      // 22: baton.wire.v1.Bounced
-	(*Bye)(nil),          // 23: baton.wire.v1.Bye
-	(*StreamReq)(nil),    // 24: baton.wire.v1.StreamReq
-	(*StreamOpened)(nil), // 25: baton.wire.v1.StreamOpened
-	(*StreamData)(nil),   // 26: baton.wire.v1.StreamData
-	(*StreamAck)(nil),    // 27: baton.wire.v1.StreamAck
-	(*StreamCommit)(nil), // 28: baton.wire.v1.StreamCommit
-	(*StreamCancel)(nil), // 29: baton.wire.v1.StreamCancel
-	(*Standing)(nil),     // 30: baton.wire.v1.Standing
-	(*Successor)(nil),    // 31: baton.wire.v1.Successor
-	(Code)(0),            // 32: baton.wire.v1.Code
+	(Permission)(0),      // 0: baton.wire.v1.Permission
+	(*ClientFrame)(nil),  // 1: baton.wire.v1.ClientFrame
+	(*ServerFrame)(nil),  // 2: baton.wire.v1.ServerFrame
+	(*Hello)(nil),        // 3: baton.wire.v1.Hello
+	(*NodeInfo)(nil),     // 4: baton.wire.v1.NodeInfo
+	(*HelloOK)(nil),      // 5: baton.wire.v1.HelloOK
+	(*OpenReq)(nil),      // 6: baton.wire.v1.OpenReq
+	(*AttachReq)(nil),    // 7: baton.wire.v1.AttachReq
+	(*Grant)(nil),        // 8: baton.wire.v1.Grant
+	(*Request)(nil),      // 9: baton.wire.v1.Request
+	(*CancelReq)(nil),    // 10: baton.wire.v1.CancelReq
+	(*PushAck)(nil),      // 11: baton.wire.v1.PushAck
+	(*AckWanted)(nil),    // 12: baton.wire.v1.AckWanted
+	(*CloseReq)(nil),     // 13: baton.wire.v1.CloseReq
+	(*DetachReq)(nil),    // 14: baton.wire.v1.DetachReq
+	(*Confirm)(nil),      // 15: baton.wire.v1.Confirm
+	(*Attached)(nil),     // 16: baton.wire.v1.Attached
+	(*Redirect)(nil),     // 17: baton.wire.v1.Redirect
+	(*Response)(nil),     // 18: baton.wire.v1.Response
+	(*PushFrame)(nil),    // 19: baton.wire.v1.PushFrame
+	(*Pivot)(nil),        // 20: baton.wire.v1.Pivot
+	(*Warm)(nil),         // 21: baton.wire.v1.Warm
+	(*Frozen)(nil),       // 22: baton.wire.v1.Frozen
+	(*Unfrozen)(nil),     // 23: baton.wire.v1.Unfrozen
+	(*Bounced)(nil),      // 24: baton.wire.v1.Bounced
+	(*Bye)(nil),          // 25: baton.wire.v1.Bye
+	(*StreamReq)(nil),    // 26: baton.wire.v1.StreamReq
+	(*StreamOpened)(nil), // 27: baton.wire.v1.StreamOpened
+	(*StreamData)(nil),   // 28: baton.wire.v1.StreamData
+	(*StreamAck)(nil),    // 29: baton.wire.v1.StreamAck
+	(*StreamCommit)(nil), // 30: baton.wire.v1.StreamCommit
+	(*StreamCancel)(nil), // 31: baton.wire.v1.StreamCancel
+	(*Standing)(nil),     // 32: baton.wire.v1.Standing
+	(*Successor)(nil),    // 33: baton.wire.v1.Successor
+	(Code)(0),            // 34: baton.wire.v1.Code
 }
 var file_wire_client_proto_depIdxs = []int32{
-	2,  // 0: baton.wire.v1.ClientFrame.hello:type_name -> baton.wire.v1.Hello
-	5,  // 1: baton.wire.v1.ClientFrame.open:type_name -> baton.wire.v1.OpenReq
-	6,  // 2: baton.wire.v1.ClientFrame.attach:type_name -> baton.wire.v1.AttachReq
-	7,  // 3: baton.wire.v1.ClientFrame.request:type_name -> baton.wire.v1.Request
-	8,  // 4: baton.wire.v1.ClientFrame.cancel:type_name -> baton.wire.v1.CancelReq
-	9,  // 5: baton.wire.v1.ClientFrame.push_ack:type_name -> baton.wire.v1.PushAck
-	11, // 6: baton.wire.v1.ClientFrame.close:type_name -> baton.wire.v1.CloseReq
-	12, // 7: baton.wire.v1.ClientFrame.detach:type_name -> baton.wire.v1.DetachReq
-	13, // 8: baton.wire.v1.ClientFrame.confirm:type_name -> baton.wire.v1.Confirm
-	24, // 9: baton.wire.v1.ClientFrame.stream:type_name -> baton.wire.v1.StreamReq
-	26, // 10: baton.wire.v1.ClientFrame.stream_data:type_name -> baton.wire.v1.StreamData
-	27, // 11: baton.wire.v1.ClientFrame.stream_ack:type_name -> baton.wire.v1.StreamAck
-	29, // 12: baton.wire.v1.ClientFrame.stream_cancel:type_name -> baton.wire.v1.StreamCancel
-	4,  // 13: baton.wire.v1.ServerFrame.hello:type_name -> baton.wire.v1.HelloOK
-	14, // 14: baton.wire.v1.ServerFrame.attached:type_name -> baton.wire.v1.Attached
-	15, // 15: baton.wire.v1.ServerFrame.redirect:type_name -> baton.wire.v1.Redirect
-	16, // 16: baton.wire.v1.ServerFrame.response:type_name -> baton.wire.v1.Response
-	17, // 17: baton.wire.v1.ServerFrame.push:type_name -> baton.wire.v1.PushFrame
-	18, // 18: baton.wire.v1.ServerFrame.pivot:type_name -> baton.wire.v1.Pivot
-	19, // 19: baton.wire.v1.ServerFrame.warm:type_name -> baton.wire.v1.Warm
-	20, // 20: baton.wire.v1.ServerFrame.frozen:type_name -> baton.wire.v1.Frozen
-	21, // 21: baton.wire.v1.ServerFrame.unfrozen:type_name -> baton.wire.v1.Unfrozen
-	22, // 22: baton.wire.v1.ServerFrame.bounced:type_name -> baton.wire.v1.Bounced
-	23, // 23: baton.wire.v1.ServerFrame.bye:type_name -> baton.wire.v1.Bye
-	10, // 24: baton.wire.v1.ServerFrame.ack_wanted:type_name -> baton.wire.v1.AckWanted
-	25, // 25: baton.wire.v1.ServerFrame.stream_opened:type_name -> baton.wire.v1.StreamOpened
-	26, // 26: baton.wire.v1.ServerFrame.stream_data:type_name -> baton.wire.v1.StreamData
-	27, // 27: baton.wire.v1.ServerFrame.stream_ack:type_name -> baton.wire.v1.StreamAck
-	30, // 28: baton.wire.v1.ServerFrame.standing:type_name -> baton.wire.v1.Standing
-	31, // 29: baton.wire.v1.ServerFrame.successor:type_name -> baton.wire.v1.Successor
-	28, // 30: baton.wire.v1.ServerFrame.stream_commit:type_name -> baton.wire.v1.StreamCommit
-	3,  // 31: baton.wire.v1.HelloOK.self:type_name -> baton.wire.v1.NodeInfo
-	3,  // 32: baton.wire.v1.HelloOK.nodes:type_name -> baton.wire.v1.NodeInfo
-	3,  // 33: baton.wire.v1.Attached.node:type_name -> baton.wire.v1.NodeInfo
-	3,  // 34: baton.wire.v1.Attached.successor:type_name -> baton.wire.v1.NodeInfo
-	3,  // 35: baton.wire.v1.Redirect.owner:type_name -> baton.wire.v1.NodeInfo
-	32, // 36: baton.wire.v1.Response.code:type_name -> baton.wire.v1.Code
-	3,  // 37: baton.wire.v1.Pivot.target:type_name -> baton.wire.v1.NodeInfo
-	32, // 38: baton.wire.v1.Bounced.code:type_name -> baton.wire.v1.Code
-	32, // 39: baton.wire.v1.Bye.code:type_name -> baton.wire.v1.Code
-	32, // 40: baton.wire.v1.StreamData.code:type_name -> baton.wire.v1.Code
-	3,  // 41: baton.wire.v1.Standing.owner:type_name -> baton.wire.v1.NodeInfo
-	3,  // 42: baton.wire.v1.Successor.node:type_name -> baton.wire.v1.NodeInfo
-	43, // [43:43] is the sub-list for method output_type
-	43, // [43:43] is the sub-list for method input_type
-	43, // [43:43] is the sub-list for extension type_name
-	43, // [43:43] is the sub-list for extension extendee
-	0,  // [0:43] is the sub-list for field type_name
+	3,  // 0: baton.wire.v1.ClientFrame.hello:type_name -> baton.wire.v1.Hello
+	6,  // 1: baton.wire.v1.ClientFrame.open:type_name -> baton.wire.v1.OpenReq
+	7,  // 2: baton.wire.v1.ClientFrame.attach:type_name -> baton.wire.v1.AttachReq
+	9,  // 3: baton.wire.v1.ClientFrame.request:type_name -> baton.wire.v1.Request
+	10, // 4: baton.wire.v1.ClientFrame.cancel:type_name -> baton.wire.v1.CancelReq
+	11, // 5: baton.wire.v1.ClientFrame.push_ack:type_name -> baton.wire.v1.PushAck
+	13, // 6: baton.wire.v1.ClientFrame.close:type_name -> baton.wire.v1.CloseReq
+	14, // 7: baton.wire.v1.ClientFrame.detach:type_name -> baton.wire.v1.DetachReq
+	15, // 8: baton.wire.v1.ClientFrame.confirm:type_name -> baton.wire.v1.Confirm
+	26, // 9: baton.wire.v1.ClientFrame.stream:type_name -> baton.wire.v1.StreamReq
+	28, // 10: baton.wire.v1.ClientFrame.stream_data:type_name -> baton.wire.v1.StreamData
+	29, // 11: baton.wire.v1.ClientFrame.stream_ack:type_name -> baton.wire.v1.StreamAck
+	31, // 12: baton.wire.v1.ClientFrame.stream_cancel:type_name -> baton.wire.v1.StreamCancel
+	5,  // 13: baton.wire.v1.ServerFrame.hello:type_name -> baton.wire.v1.HelloOK
+	16, // 14: baton.wire.v1.ServerFrame.attached:type_name -> baton.wire.v1.Attached
+	17, // 15: baton.wire.v1.ServerFrame.redirect:type_name -> baton.wire.v1.Redirect
+	18, // 16: baton.wire.v1.ServerFrame.response:type_name -> baton.wire.v1.Response
+	19, // 17: baton.wire.v1.ServerFrame.push:type_name -> baton.wire.v1.PushFrame
+	20, // 18: baton.wire.v1.ServerFrame.pivot:type_name -> baton.wire.v1.Pivot
+	21, // 19: baton.wire.v1.ServerFrame.warm:type_name -> baton.wire.v1.Warm
+	22, // 20: baton.wire.v1.ServerFrame.frozen:type_name -> baton.wire.v1.Frozen
+	23, // 21: baton.wire.v1.ServerFrame.unfrozen:type_name -> baton.wire.v1.Unfrozen
+	24, // 22: baton.wire.v1.ServerFrame.bounced:type_name -> baton.wire.v1.Bounced
+	25, // 23: baton.wire.v1.ServerFrame.bye:type_name -> baton.wire.v1.Bye
+	12, // 24: baton.wire.v1.ServerFrame.ack_wanted:type_name -> baton.wire.v1.AckWanted
+	27, // 25: baton.wire.v1.ServerFrame.stream_opened:type_name -> baton.wire.v1.StreamOpened
+	28, // 26: baton.wire.v1.ServerFrame.stream_data:type_name -> baton.wire.v1.StreamData
+	29, // 27: baton.wire.v1.ServerFrame.stream_ack:type_name -> baton.wire.v1.StreamAck
+	32, // 28: baton.wire.v1.ServerFrame.standing:type_name -> baton.wire.v1.Standing
+	33, // 29: baton.wire.v1.ServerFrame.successor:type_name -> baton.wire.v1.Successor
+	30, // 30: baton.wire.v1.ServerFrame.stream_commit:type_name -> baton.wire.v1.StreamCommit
+	4,  // 31: baton.wire.v1.HelloOK.self:type_name -> baton.wire.v1.NodeInfo
+	4,  // 32: baton.wire.v1.HelloOK.nodes:type_name -> baton.wire.v1.NodeInfo
+	8,  // 33: baton.wire.v1.AttachReq.grant:type_name -> baton.wire.v1.Grant
+	0,  // 34: baton.wire.v1.Grant.allowed:type_name -> baton.wire.v1.Permission
+	0,  // 35: baton.wire.v1.Grant.requested:type_name -> baton.wire.v1.Permission
+	4,  // 36: baton.wire.v1.Attached.node:type_name -> baton.wire.v1.NodeInfo
+	4,  // 37: baton.wire.v1.Attached.successor:type_name -> baton.wire.v1.NodeInfo
+	0,  // 38: baton.wire.v1.Attached.permission:type_name -> baton.wire.v1.Permission
+	4,  // 39: baton.wire.v1.Redirect.owner:type_name -> baton.wire.v1.NodeInfo
+	34, // 40: baton.wire.v1.Response.code:type_name -> baton.wire.v1.Code
+	4,  // 41: baton.wire.v1.Pivot.target:type_name -> baton.wire.v1.NodeInfo
+	34, // 42: baton.wire.v1.Bounced.code:type_name -> baton.wire.v1.Code
+	34, // 43: baton.wire.v1.Bye.code:type_name -> baton.wire.v1.Code
+	34, // 44: baton.wire.v1.StreamData.code:type_name -> baton.wire.v1.Code
+	4,  // 45: baton.wire.v1.Standing.owner:type_name -> baton.wire.v1.NodeInfo
+	4,  // 46: baton.wire.v1.Successor.node:type_name -> baton.wire.v1.NodeInfo
+	47, // [47:47] is the sub-list for method output_type
+	47, // [47:47] is the sub-list for method input_type
+	47, // [47:47] is the sub-list for extension type_name
+	47, // [47:47] is the sub-list for extension extendee
+	0,  // [0:47] is the sub-list for field type_name
 }
 
 func init() { file_wire_client_proto_init() }
@@ -2961,13 +3162,14 @@ func file_wire_client_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_client_proto_rawDesc), len(file_wire_client_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   32,
+			NumEnums:      1,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
 		GoTypes:           file_wire_client_proto_goTypes,
 		DependencyIndexes: file_wire_client_proto_depIdxs,
+		EnumInfos:         file_wire_client_proto_enumTypes,
 		MessageInfos:      file_wire_client_proto_msgTypes,
 	}.Build()
 	File_wire_client_proto = out.File

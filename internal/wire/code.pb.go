@@ -148,6 +148,9 @@ const (
 	Code_TOKEN_WRONG_NAME Code = 330 // it is for a node of another name
 	Code_NO_AUTHORITY     Code = 331 // no node can issue certificates
 	Code_QUOTA_EXCEEDED   Code = 340 // of the client's identity, or of its address
+	// Access.
+	Code_PERMISSION_DENIED Code = 341 // the client's permission does not include the request
+	Code_REVOKED           Code = 342 // the client's credentials, or its secret, were revoked
 )
 
 // Enum value maps for Code.
@@ -260,6 +263,8 @@ var (
 		330: "TOKEN_WRONG_NAME",
 		331: "NO_AUTHORITY",
 		340: "QUOTA_EXCEEDED",
+		341: "PERMISSION_DENIED",
+		342: "REVOKED",
 	}
 	Code_value = map[string]int32{
 		"OK":                   0,
@@ -369,6 +374,8 @@ var (
 		"TOKEN_WRONG_NAME":     330,
 		"NO_AUTHORITY":         331,
 		"QUOTA_EXCEEDED":       340,
+		"PERMISSION_DENIED":    341,
+		"REVOKED":              342,
 	}
 )
 
@@ -398,7 +405,7 @@ var File_wire_code_proto protoreflect.FileDescriptor
 
 const file_wire_code_proto_rawDesc = "" +
 	"\n" +
-	"\x0fwire/code.proto\x12\rbaton.wire.v1*\xa8\x10\n" +
+	"\x0fwire/code.proto\x12\rbaton.wire.v1*\xce\x10\n" +
 	"\x04Code\x12\x06\n" +
 	"\x02OK\x10\x00\x12\x13\n" +
 	"\x0fUNKNOWN_SESSION\x10\x01\x12\x12\n" +
@@ -516,7 +523,9 @@ const file_wire_code_proto_rawDesc = "" +
 	"\rSESSIONS_LEFT\x10\xff\x01\x12\x15\n" +
 	"\x10TOKEN_WRONG_NAME\x10\xca\x02\x12\x11\n" +
 	"\fNO_AUTHORITY\x10\xcb\x02\x12\x13\n" +
-	"\x0eQUOTA_EXCEEDED\x10\xd4\x02B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
+	"\x0eQUOTA_EXCEEDED\x10\xd4\x02\x12\x16\n" +
+	"\x11PERMISSION_DENIED\x10\xd5\x02\x12\f\n" +
+	"\aREVOKED\x10\xd6\x02B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_code_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_wire_code_proto_goTypes = []any{

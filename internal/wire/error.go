@@ -99,6 +99,26 @@ func CodeNamed(label string) (c Code, ok bool) {
 	return Code(n), true
 }
 
+// EndsSession reports whether a client that gets the code cannot continue with its session.
+func (c Code) EndsSession() bool {
+	switch c {
+	case Code_UNKNOWN_SESSION, Code_SESSION_CLOSED, Code_SESSION_EXPIRED, Code_BAD_SECRET, Code_CLIENT_GONE, Code_DISPLACED, Code_REVOKED:
+		return true
+	}
+	return false
+}
+
+// RefusesCredentials reports whether a node refuses an attachment with the code because of who the
+// client is. Other nodes would refuse it too, unless it presents other credentials.
+func (c Code) RefusesCredentials() bool {
+	switch c {
+	case Code_NOT_AUTHORISED, Code_PERMISSION_DENIED, Code_APPLICATION_ERROR, Code_QUOTA_EXCEEDED,
+		Code_TOKEN_UNKNOWN, Code_TOKEN_USED, Code_TOKEN_EXPIRED, Code_TOKEN_WRONG_SESSION:
+		return true
+	}
+	return false
+}
+
 // Retryable reports whether the same request may be sent again, as the client library does
 // by itself. A second Session.Call is another request: after DEADLINE_EXCEEDED, for example,
 // both may take effect.

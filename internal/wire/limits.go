@@ -40,9 +40,15 @@ const (
 	// (8 MiB), its row and its envelope.
 	PeerFrameBytesMax = 16 << 20
 
-	// RepliesMax and ReplyBytesMax bound the cached replies of one session.
-	RepliesMax    = 64
-	ReplyBytesMax = 256 << 10
+	// RepliesMax and ReplyBytesMax bound the cached replies of one client instance. Each
+	// client of a shared session has SharedReplyBytesMax instead, which holds the largest
+	// reply of a handler.
+	RepliesMax          = 64
+	ReplyBytesMax       = 256 << 10
+	SharedReplyBytesMax = ReplyBytesMax / 2
+	// DetachedReplyBytesMax bounds the replies that a session keeps for clients that are not
+	// attached. Beyond it, the client with the most loses its window.
+	DetachedReplyBytesMax = 1 << 20
 	// ClientWindowsMax bounds the dedup windows of one session. Beyond it, the
 	// detached client that attached longest ago loses its window, and its next
 	// request fails with CLIENT_GONE.
@@ -132,6 +138,9 @@ const (
 // travel in one record of a snapshot.
 const OperatorActsMax = 256
 
+// RevocationsMax bounds the revocation records of a cluster.
+const RevocationsMax = 1 << 18
+
 // ByteBudgetDefault bounds what all sessions of a cluster may hold together.
 const ByteBudgetDefault = 4 << 30
 
@@ -159,6 +168,8 @@ const (
 	// StreamsPerSessionMax bounds a session's byte streams, so what a move has to
 	// carry of them.
 	StreamsPerSessionMax = 16
+	// StreamsPerMemberMax bounds the byte streams of one user in a shared session.
+	StreamsPerMemberMax = StreamsPerSessionMax / 4
 	// StreamTokenBytes is the size of what shows that a byte stream is an
 	// attachment's.
 	StreamTokenBytes = 16

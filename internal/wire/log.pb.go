@@ -641,6 +641,9 @@ type Command struct {
 	//	*Command_NoteAct
 	//	*Command_RaiseLevel
 	//	*Command_NoteRun
+	//	*Command_Revoke
+	//	*Command_LiftRevocation
+	//	*Command_ReplaceSecret
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1000,6 +1003,33 @@ func (x *Command) GetNoteRun() *NoteRun {
 	return nil
 }
 
+func (x *Command) GetRevoke() *Revoke {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_Revoke); ok {
+			return x.Revoke
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetLiftRevocation() *LiftRevocation {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_LiftRevocation); ok {
+			return x.LiftRevocation
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetReplaceSecret() *ReplaceSecret {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_ReplaceSecret); ok {
+			return x.ReplaceSecret
+		}
+	}
+	return nil
+}
+
 type isCommand_Kind interface {
 	isCommand_Kind()
 }
@@ -1144,6 +1174,18 @@ type Command_NoteRun struct {
 	NoteRun *NoteRun `protobuf:"bytes,150,opt,name=note_run,json=noteRun,proto3,oneof"`
 }
 
+type Command_Revoke struct {
+	Revoke *Revoke `protobuf:"bytes,160,opt,name=revoke,proto3,oneof"`
+}
+
+type Command_LiftRevocation struct {
+	LiftRevocation *LiftRevocation `protobuf:"bytes,161,opt,name=lift_revocation,json=liftRevocation,proto3,oneof"`
+}
+
+type Command_ReplaceSecret struct {
+	ReplaceSecret *ReplaceSecret `protobuf:"bytes,162,opt,name=replace_secret,json=replaceSecret,proto3,oneof"`
+}
+
 func (*Command_InitCluster) isCommand_Kind() {}
 
 func (*Command_RegisterWorker) isCommand_Kind() {}
@@ -1213,6 +1255,12 @@ func (*Command_NoteAct) isCommand_Kind() {}
 func (*Command_RaiseLevel) isCommand_Kind() {}
 
 func (*Command_NoteRun) isCommand_Kind() {}
+
+func (*Command_Revoke) isCommand_Kind() {}
+
+func (*Command_LiftRevocation) isCommand_Kind() {}
+
+func (*Command_ReplaceSecret) isCommand_Kind() {}
 
 // Result answers one command. A refusal is a code; it is the same on every
 // replica.
@@ -1399,7 +1447,10 @@ type Location struct {
 	Endpoint *Endpoint `protobuf:"bytes,6,opt,name=endpoint,proto3" json:"endpoint,omitempty"`
 	// Not found: SESSION_CLOSED or SESSION_EXPIRED while that is remembered,
 	// else UNKNOWN_SESSION.
-	Gone          Code `protobuf:"varint,7,opt,name=gone,proto3,enum=baton.wire.v1.Code" json:"gone,omitempty"`
+	Gone Code `protobuf:"varint,7,opt,name=gone,proto3,enum=baton.wire.v1.Code" json:"gone,omitempty"`
+	// As in SessionRow.
+	FirstEpoch    uint64 `protobuf:"varint,8,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"`
+	SecretVersion uint64 `protobuf:"varint,9,opt,name=secret_version,json=secretVersion,proto3" json:"secret_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1476,6 +1527,20 @@ func (x *Location) GetGone() Code {
 		return x.Gone
 	}
 	return Code_OK
+}
+
+func (x *Location) GetFirstEpoch() uint64 {
+	if x != nil {
+		return x.FirstEpoch
+	}
+	return 0
+}
+
+func (x *Location) GetSecretVersion() uint64 {
+	if x != nil {
+		return x.SecretVersion
+	}
+	return 0
 }
 
 type Owner struct {
@@ -2076,7 +2141,7 @@ type OpenSession struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Session    string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
 	Nonce      []byte                 `protobuf:"bytes,2,opt,name=nonce,proto3" json:"nonce,omitempty"`
-	SecretHash []byte                 `protobuf:"bytes,3,opt,name=secret_hash,json=secretHash,proto3" json:"secret_hash,omitempty"` // SHA-256 of the secret that the client chose
+	SecretHash []byte                 `protobuf:"bytes,3,opt,name=secret_hash,json=secretHash,proto3" json:"secret_hash,omitempty"` // of the secret that the client chose; see HashSecret
 	TtlUs      uint64                 `protobuf:"varint,4,opt,name=ttl_us,json=ttlUs,proto3" json:"ttl_us,omitempty"`
 	Shared     bool                   `protobuf:"varint,5,opt,name=shared,proto3" json:"shared,omitempty"`
 	Owner      *Owner                 `protobuf:"bytes,6,opt,name=owner,proto3" json:"owner,omitempty"`
@@ -2085,7 +2150,8 @@ type OpenSession struct {
 	// identity is who opens the session, by the application's authorization. From feature
 	// level 2 on.
 	Identity      string `protobuf:"bytes,140,opt,name=identity,proto3" json:"identity,omitempty"`
-	Address       []byte `protobuf:"bytes,141,opt,name=address,proto3" json:"address,omitempty"` // of the client: IPv4, or the first 8 bytes of IPv6
+	Address       []byte `protobuf:"bytes,141,opt,name=address,proto3" json:"address,omitempty"`                    // of the client: IPv4, or the first 8 bytes of IPv6
+	IssuedUs      int64  `protobuf:"varint,142,opt,name=issued_us,json=issuedUs,proto3" json:"issued_us,omitempty"` // of the client's credentials, as in Grant
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2185,6 +2251,13 @@ func (x *OpenSession) GetAddress() []byte {
 	return nil
 }
 
+func (x *OpenSession) GetIssuedUs() int64 {
+	if x != nil {
+		return x.IssuedUs
+	}
+	return 0
+}
+
 // Attach opens attachment number of the session's epoch for a client instance.
 // fresh: the instance has sent no request yet, so its dedup window may be made;
 // otherwise a missing window is refused with CLIENT_GONE.
@@ -2200,9 +2273,11 @@ type Attach struct {
 	Client  []byte                 `protobuf:"bytes,5,opt,name=client,proto3" json:"client,omitempty"`
 	Fresh   bool                   `protobuf:"varint,6,opt,name=fresh,proto3" json:"fresh,omitempty"`
 	Returns bool                   `protobuf:"varint,7,opt,name=returns,proto3" json:"returns,omitempty"`
-	// identity is the client's, with fresh. A session that is not shared refuses another than
-	// its own with NOT_AUTHORISED; empty stands for its own. From feature level 2 on.
+	// identity is the client's. It must be that of the instance's window, if there is one, and
+	// that of the session, if the session has one and is not shared: NOT_AUTHORISED otherwise.
 	Identity      string `protobuf:"bytes,140,opt,name=identity,proto3" json:"identity,omitempty"`
+	IssuedUs      int64  `protobuf:"varint,141,opt,name=issued_us,json=issuedUs,proto3" json:"issued_us,omitempty"`                // of the client's credentials, as in Grant; see Revoke
+	SecretVersion uint64 `protobuf:"varint,142,opt,name=secret_version,json=secretVersion,proto3" json:"secret_version,omitempty"` // that the client's secret matched; BAD_SECRET after a replacement
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2286,6 +2361,20 @@ func (x *Attach) GetIdentity() string {
 		return x.Identity
 	}
 	return ""
+}
+
+func (x *Attach) GetIssuedUs() int64 {
+	if x != nil {
+		return x.IssuedUs
+	}
+	return 0
+}
+
+func (x *Attach) GetSecretVersion() uint64 {
+	if x != nil {
+		return x.SecretVersion
+	}
+	return 0
 }
 
 // Detach closes attachment number, if it is (one of) the current.
@@ -5217,6 +5306,195 @@ func (x *NoteAct) GetBy() string {
 	return ""
 }
 
+// Revoke makes Open and Attach fail with REVOKED for credentials that were issued up to
+// issued_us. Without a session it applies to all sessions of the identity, and without an identity
+// to all clients of the session. There is one record for each pair of session and identity, and
+// Revoke never weakens it. Refusals: TOO_MANY, and those of a missing session if there is no identity.
+type Revoke struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
+	Identity      string                 `protobuf:"bytes,2,opt,name=identity,proto3" json:"identity,omitempty"`
+	IssuedUs      int64                  `protobuf:"varint,3,opt,name=issued_us,json=issuedUs,proto3" json:"issued_us,omitempty"` // Unix time
+	LifeUs        uint64                 `protobuf:"varint,4,opt,name=life_us,json=lifeUs,proto3" json:"life_us,omitempty"`       // log time for which the record is kept, 0: until it is lifted
+	By            string                 `protobuf:"bytes,5,opt,name=by,proto3" json:"by,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Revoke) Reset() {
+	*x = Revoke{}
+	mi := &file_wire_log_proto_msgTypes[57]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Revoke) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Revoke) ProtoMessage() {}
+
+func (x *Revoke) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[57]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Revoke) GetSession() string {
+	if x != nil {
+		return x.Session
+	}
+	return ""
+}
+
+func (x *Revoke) GetIdentity() string {
+	if x != nil {
+		return x.Identity
+	}
+	return ""
+}
+
+func (x *Revoke) GetIssuedUs() int64 {
+	if x != nil {
+		return x.IssuedUs
+	}
+	return 0
+}
+
+func (x *Revoke) GetLifeUs() uint64 {
+	if x != nil {
+		return x.LifeUs
+	}
+	return 0
+}
+
+func (x *Revoke) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
+// LiftRevocation removes the record of a Revoke. It is a duplicate if there is none.
+type LiftRevocation struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
+	Identity      string                 `protobuf:"bytes,2,opt,name=identity,proto3" json:"identity,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LiftRevocation) Reset() {
+	*x = LiftRevocation{}
+	mi := &file_wire_log_proto_msgTypes[58]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LiftRevocation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LiftRevocation) ProtoMessage() {}
+
+func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[58]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *LiftRevocation) GetSession() string {
+	if x != nil {
+		return x.Session
+	}
+	return ""
+}
+
+func (x *LiftRevocation) GetIdentity() string {
+	if x != nil {
+		return x.Identity
+	}
+	return ""
+}
+
+// ReplaceSecret gives a session another secret, and lifts the revocation of all its clients.
+// It is refused with CHANGE_MISMATCH unless version is the session's secret_version, so a
+// delayed command cannot bring a former secret back. The row's change position stays.
+type ReplaceSecret struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
+	FirstEpoch    uint64                 `protobuf:"varint,2,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"`
+	Version       uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	SecretHash    []byte                 `protobuf:"bytes,4,opt,name=secret_hash,json=secretHash,proto3" json:"secret_hash,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplaceSecret) Reset() {
+	*x = ReplaceSecret{}
+	mi := &file_wire_log_proto_msgTypes[59]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplaceSecret) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplaceSecret) ProtoMessage() {}
+
+func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[59]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *ReplaceSecret) GetSession() string {
+	if x != nil {
+		return x.Session
+	}
+	return ""
+}
+
+func (x *ReplaceSecret) GetFirstEpoch() uint64 {
+	if x != nil {
+		return x.FirstEpoch
+	}
+	return 0
+}
+
+func (x *ReplaceSecret) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *ReplaceSecret) GetSecretHash() []byte {
+	if x != nil {
+		return x.SecretHash
+	}
+	return nil
+}
+
 // NoteRun records which handler a session's owner is about to run again, because owners
 // that ran it before were lost. So the next owner knows whether this one was, too. It leaves
 // the row's change position as it is. From feature level 4 on.
@@ -5232,7 +5510,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5244,7 +5522,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5294,7 +5572,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5306,7 +5584,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5349,7 +5627,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5361,7 +5639,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5507,7 +5785,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5519,7 +5797,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5598,7 +5876,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5610,7 +5888,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5700,7 +5978,7 @@ type Voter struct {
 
 func (x *Voter) Reset() {
 	*x = Voter{}
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5712,7 +5990,7 @@ func (x *Voter) String() string {
 func (*Voter) ProtoMessage() {}
 
 func (x *Voter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5748,7 +6026,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5760,7 +6038,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5848,7 +6126,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5860,7 +6138,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5972,7 +6250,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5984,7 +6262,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6019,7 +6297,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6031,7 +6309,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6072,7 +6350,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6084,7 +6362,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6154,7 +6432,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6166,7 +6444,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6208,7 +6486,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6220,7 +6498,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6311,22 +6589,24 @@ type SessionRow struct {
 	Clients        []*ClientWindow        `protobuf:"bytes,13,rep,name=clients,proto3" json:"clients,omitempty"`                          // by client id
 	Outbox         []*Push                `protobuf:"bytes,14,rep,name=outbox,proto3" json:"outbox,omitempty"`                            // by rising seq
 	PushNext       uint64                 `protobuf:"varint,15,opt,name=push_next,json=pushNext,proto3" json:"push_next,omitempty"`
-	Change         uint64                 `protobuf:"varint,16,opt,name=change,proto3" json:"change,omitempty"`                   // position of the last command that changed the row
-	History        []*OwnerChange         `protobuf:"bytes,17,rep,name=history,proto3" json:"history,omitempty"`                  // oldest first, bounded
-	Migration      uint64                 `protobuf:"varint,18,opt,name=migration,proto3" json:"migration,omitempty"`             // the active one, 0: none
-	Bytes          uint64                 `protobuf:"varint,19,opt,name=bytes,proto3" json:"bytes,omitempty"`                     // charged against the byte budget
-	Alarms         []*Alarm               `protobuf:"bytes,130,rep,name=alarms,proto3" json:"alarms,omitempty"`                   // by rising name
-	Identity       string                 `protobuf:"bytes,140,opt,name=identity,proto3" json:"identity,omitempty"`               // of the client that opened it
-	Address        []byte                 `protobuf:"bytes,141,opt,name=address,proto3" json:"address,omitempty"`                 // of the same client
-	Run            uint64                 `protobuf:"varint,150,opt,name=run,proto3" json:"run,omitempty"`                        // of the last NoteRun, 0: none
-	RunLost        uint64                 `protobuf:"varint,151,opt,name=run_lost,json=runLost,proto3" json:"run_lost,omitempty"` // owners that were lost since it was first noted
+	Change         uint64                 `protobuf:"varint,16,opt,name=change,proto3" json:"change,omitempty"`                                     // position of the last command that changed the row
+	History        []*OwnerChange         `protobuf:"bytes,17,rep,name=history,proto3" json:"history,omitempty"`                                    // oldest first, bounded
+	Migration      uint64                 `protobuf:"varint,18,opt,name=migration,proto3" json:"migration,omitempty"`                               // the active one, 0: none
+	Bytes          uint64                 `protobuf:"varint,19,opt,name=bytes,proto3" json:"bytes,omitempty"`                                       // charged against the byte budget
+	Alarms         []*Alarm               `protobuf:"bytes,130,rep,name=alarms,proto3" json:"alarms,omitempty"`                                     // by rising name
+	Identity       string                 `protobuf:"bytes,140,opt,name=identity,proto3" json:"identity,omitempty"`                                 // of the client that opened it
+	Address        []byte                 `protobuf:"bytes,141,opt,name=address,proto3" json:"address,omitempty"`                                   // of the same client
+	Run            uint64                 `protobuf:"varint,150,opt,name=run,proto3" json:"run,omitempty"`                                          // of the last NoteRun, 0: none
+	RunLost        uint64                 `protobuf:"varint,151,opt,name=run_lost,json=runLost,proto3" json:"run_lost,omitempty"`                   // owners that were lost since it was first noted
+	FirstEpoch     uint64                 `protobuf:"varint,160,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"`          // tells the session from former ones of the same id
+	SecretVersion  uint64                 `protobuf:"varint,161,opt,name=secret_version,json=secretVersion,proto3" json:"secret_version,omitempty"` // how often the secret was replaced
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6338,7 +6618,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6517,6 +6797,20 @@ func (x *SessionRow) GetRunLost() uint64 {
 	return 0
 }
 
+func (x *SessionRow) GetFirstEpoch() uint64 {
+	if x != nil {
+		return x.FirstEpoch
+	}
+	return 0
+}
+
+func (x *SessionRow) GetSecretVersion() uint64 {
+	if x != nil {
+		return x.SecretVersion
+	}
+	return 0
+}
+
 type Migration struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // position of its BeginMigration
@@ -6547,7 +6841,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6559,7 +6853,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6759,7 +7053,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6771,7 +7065,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6968,7 +7262,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6980,7 +7274,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7018,7 +7312,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7030,7 +7324,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7069,6 +7363,78 @@ func (x *Closed) GetWhy() Code {
 	return Code_OK
 }
 
+// Revocation is the record of a Revoke.
+type Revocation struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
+	Identity      string                 `protobuf:"bytes,2,opt,name=identity,proto3" json:"identity,omitempty"`
+	IssuedUs      int64                  `protobuf:"varint,3,opt,name=issued_us,json=issuedUs,proto3" json:"issued_us,omitempty"`
+	UntilUs       uint64                 `protobuf:"varint,4,opt,name=until_us,json=untilUs,proto3" json:"until_us,omitempty"` // log time, 0: until it is lifted
+	By            string                 `protobuf:"bytes,5,opt,name=by,proto3" json:"by,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Revocation) Reset() {
+	*x = Revocation{}
+	mi := &file_wire_log_proto_msgTypes[78]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Revocation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Revocation) ProtoMessage() {}
+
+func (x *Revocation) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[78]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Revocation) GetSession() string {
+	if x != nil {
+		return x.Session
+	}
+	return ""
+}
+
+func (x *Revocation) GetIdentity() string {
+	if x != nil {
+		return x.Identity
+	}
+	return ""
+}
+
+func (x *Revocation) GetIssuedUs() int64 {
+	if x != nil {
+		return x.IssuedUs
+	}
+	return 0
+}
+
+func (x *Revocation) GetUntilUs() uint64 {
+	if x != nil {
+		return x.UntilUs
+	}
+	return 0
+}
+
+func (x *Revocation) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
 // SnapshotRecord is one record of a snapshot file.
 type SnapshotRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -7081,6 +7447,7 @@ type SnapshotRecord struct {
 	//	*SnapshotRecord_Closed
 	//	*SnapshotRecord_End
 	//	*SnapshotRecord_Job
+	//	*SnapshotRecord_Revocation
 	//	*SnapshotRecord_KeyWriter
 	//	*SnapshotRecord_Key
 	//	*SnapshotRecord_KeyHistory
@@ -7091,7 +7458,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7103,7 +7470,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7184,6 +7551,15 @@ func (x *SnapshotRecord) GetJob() *Job {
 	return nil
 }
 
+func (x *SnapshotRecord) GetRevocation() *Revocation {
+	if x != nil {
+		if x, ok := x.Kind.(*SnapshotRecord_Revocation); ok {
+			return x.Revocation
+		}
+	}
+	return nil
+}
+
 func (x *SnapshotRecord) GetKeyWriter() *KeyWriter {
 	if x != nil {
 		if x, ok := x.Kind.(*SnapshotRecord_KeyWriter); ok {
@@ -7243,6 +7619,10 @@ type SnapshotRecord_Job struct {
 	Job *Job `protobuf:"bytes,7,opt,name=job,proto3,oneof"`
 }
 
+type SnapshotRecord_Revocation struct {
+	Revocation *Revocation `protobuf:"bytes,8,opt,name=revocation,proto3,oneof"`
+}
+
 type SnapshotRecord_KeyWriter struct {
 	KeyWriter *KeyWriter `protobuf:"bytes,400,opt,name=key_writer,json=keyWriter,proto3,oneof"`
 }
@@ -7269,6 +7649,8 @@ func (*SnapshotRecord_End) isSnapshotRecord_Kind() {}
 
 func (*SnapshotRecord_Job) isSnapshotRecord_Kind() {}
 
+func (*SnapshotRecord_Revocation) isSnapshotRecord_Kind() {}
+
 func (*SnapshotRecord_KeyWriter) isSnapshotRecord_Kind() {}
 
 func (*SnapshotRecord_Key) isSnapshotRecord_Kind() {}
@@ -7286,7 +7668,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7298,7 +7680,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7331,7 +7713,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05Entry\x12\x17\n" +
 	"\atime_us\x18\x01 \x01(\x04R\x06timeUs\x12\x17\n" +
 	"\awall_us\x18\x02 \x01(\x03R\x06wallUs\x122\n" +
-	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xe3\x0f\n" +
+	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xa8\x11\n" +
 	"\aCommand\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12?\n" +
 	"\finit_cluster\x18\x02 \x01(\v2\x1a.baton.wire.v1.InitClusterH\x00R\vinitCluster\x12H\n" +
@@ -7374,7 +7756,10 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bnote_act\x18y \x01(\v2\x16.baton.wire.v1.NoteActH\x00R\anoteAct\x12=\n" +
 	"\vraise_level\x18\x82\x01 \x01(\v2\x19.baton.wire.v1.RaiseLevelH\x00R\n" +
 	"raiseLevel\x124\n" +
-	"\bnote_run\x18\x96\x01 \x01(\v2\x16.baton.wire.v1.NoteRunH\x00R\anoteRunB\x06\n" +
+	"\bnote_run\x18\x96\x01 \x01(\v2\x16.baton.wire.v1.NoteRunH\x00R\anoteRun\x120\n" +
+	"\x06revoke\x18\xa0\x01 \x01(\v2\x15.baton.wire.v1.RevokeH\x00R\x06revoke\x12I\n" +
+	"\x0flift_revocation\x18\xa1\x01 \x01(\v2\x1d.baton.wire.v1.LiftRevocationH\x00R\x0eliftRevocation\x12F\n" +
+	"\x0ereplace_secret\x18\xa2\x01 \x01(\v2\x1c.baton.wire.v1.ReplaceSecretH\x00R\rreplaceSecretB\x06\n" +
 	"\x04kind\"\x95\x04\n" +
 	"\x06Result\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x1a\n" +
@@ -7392,7 +7777,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\acurrent\x18\f \x01(\x04R\acurrent\x12$\n" +
 	"\x03job\x18\r \x01(\v2\x12.baton.wire.v1.JobR\x03job\x12\x17\n" +
 	"\atime_us\x18i \x01(\x04R\x06timeUs\x12-\n" +
-	"\x04keys\x18\x90\x03 \x01(\v2\x18.baton.wire.v1.KeyAnswerR\x04keys\"\xf7\x01\n" +
+	"\x04keys\x18\x90\x03 \x01(\v2\x18.baton.wire.v1.KeyAnswerR\x04keys\"\xbf\x02\n" +
 	"\bLocation\x12\x14\n" +
 	"\x05found\x18\x01 \x01(\bR\x05found\x12\x1f\n" +
 	"\vsecret_hash\x18\x02 \x01(\fR\n" +
@@ -7401,7 +7786,10 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05epoch\x18\x04 \x01(\x04R\x05epoch\x12\x14\n" +
 	"\x05valid\x18\x05 \x01(\bR\x05valid\x123\n" +
 	"\bendpoint\x18\x06 \x01(\v2\x17.baton.wire.v1.EndpointR\bendpoint\x12'\n" +
-	"\x04gone\x18\a \x01(\x0e2\x13.baton.wire.v1.CodeR\x04gone\"A\n" +
+	"\x04gone\x18\a \x01(\x0e2\x13.baton.wire.v1.CodeR\x04gone\x12\x1f\n" +
+	"\vfirst_epoch\x18\b \x01(\x04R\n" +
+	"firstEpoch\x12%\n" +
+	"\x0esecret_version\x18\t \x01(\x04R\rsecretVersion\"A\n" +
 	"\x05Owner\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\"\x94\x01\n" +
@@ -7451,7 +7839,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x02by\x18\x05 \x01(\tR\x02by\"@\n" +
 	"\fRemoveWorker\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
-	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\"\xa2\x02\n" +
+	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\"\xc0\x02\n" +
 	"\vOpenSession\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x1f\n" +
@@ -7464,7 +7852,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"deadlineUs\x12\x0e\n" +
 	"\x02by\x18\b \x01(\tR\x02by\x12\x1b\n" +
 	"\bidentity\x18\x8c\x01 \x01(\tR\bidentity\x12\x19\n" +
-	"\aaddress\x18\x8d\x01 \x01(\fR\aaddress\"\xe1\x01\n" +
+	"\aaddress\x18\x8d\x01 \x01(\fR\aaddress\x12\x1c\n" +
+	"\tissued_us\x18\x8e\x01 \x01(\x03R\bissuedUs\"\xa7\x02\n" +
 	"\x06Attach\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -7473,7 +7862,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06client\x18\x05 \x01(\fR\x06client\x12\x14\n" +
 	"\x05fresh\x18\x06 \x01(\bR\x05fresh\x12\x18\n" +
 	"\areturns\x18\a \x01(\bR\areturns\x12\x1b\n" +
-	"\bidentity\x18\x8c\x01 \x01(\tR\bidentity\"|\n" +
+	"\bidentity\x18\x8c\x01 \x01(\tR\bidentity\x12\x1c\n" +
+	"\tissued_us\x18\x8d\x01 \x01(\x03R\bissuedUs\x12&\n" +
+	"\x0esecret_version\x18\x8e\x01 \x01(\x04R\rsecretVersion\"|\n" +
 	"\x06Detach\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -7730,7 +8121,23 @@ const file_wire_log_proto_rawDesc = "" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x10\n" +
 	"\x03act\x18\x02 \x01(\tR\x03act\x12\x16\n" +
 	"\x06detail\x18\x03 \x01(\tR\x06detail\x12\x0e\n" +
-	"\x02by\x18\x04 \x01(\tR\x02by\"w\n" +
+	"\x02by\x18\x04 \x01(\tR\x02by\"\x84\x01\n" +
+	"\x06Revoke\x12\x18\n" +
+	"\asession\x18\x01 \x01(\tR\asession\x12\x1a\n" +
+	"\bidentity\x18\x02 \x01(\tR\bidentity\x12\x1b\n" +
+	"\tissued_us\x18\x03 \x01(\x03R\bissuedUs\x12\x17\n" +
+	"\alife_us\x18\x04 \x01(\x04R\x06lifeUs\x12\x0e\n" +
+	"\x02by\x18\x05 \x01(\tR\x02by\"F\n" +
+	"\x0eLiftRevocation\x12\x18\n" +
+	"\asession\x18\x01 \x01(\tR\asession\x12\x1a\n" +
+	"\bidentity\x18\x02 \x01(\tR\bidentity\"\x85\x01\n" +
+	"\rReplaceSecret\x12\x18\n" +
+	"\asession\x18\x01 \x01(\tR\asession\x12\x1f\n" +
+	"\vfirst_epoch\x18\x02 \x01(\x04R\n" +
+	"firstEpoch\x12\x18\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x1f\n" +
+	"\vsecret_hash\x18\x04 \x01(\fR\n" +
+	"secretHash\"w\n" +
 	"\aNoteRun\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -7842,7 +8249,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06reason\x18\x06 \x01(\tR\x06reason\x12\x0e\n" +
 	"\x02by\x18\a \x01(\tR\x02by\x12\x1c\n" +
 	"\tmigration\x18\b \x01(\x04R\tmigration\x12\x19\n" +
-	"\bpause_us\x18\t \x01(\x04R\apauseUs\"\xba\x06\n" +
+	"\bpause_us\x18\t \x01(\x04R\apauseUs\"\x84\a\n" +
 	"\n" +
 	"SessionRow\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
@@ -7873,7 +8280,10 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bidentity\x18\x8c\x01 \x01(\tR\bidentity\x12\x19\n" +
 	"\aaddress\x18\x8d\x01 \x01(\fR\aaddress\x12\x11\n" +
 	"\x03run\x18\x96\x01 \x01(\x04R\x03run\x12\x1a\n" +
-	"\brun_lost\x18\x97\x01 \x01(\x04R\arunLost\"\xaf\x05\n" +
+	"\brun_lost\x18\x97\x01 \x01(\x04R\arunLost\x12 \n" +
+	"\vfirst_epoch\x18\xa0\x01 \x01(\x04R\n" +
+	"firstEpoch\x12&\n" +
+	"\x0esecret_version\x18\xa1\x01 \x01(\x04R\rsecretVersion\"\xaf\x05\n" +
 	"\tMigration\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x18\n" +
@@ -7936,7 +8346,14 @@ const file_wire_log_proto_rawDesc = "" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x19\n" +
 	"\buntil_us\x18\x03 \x01(\x04R\auntilUs\x12%\n" +
-	"\x03why\x18\x04 \x01(\x0e2\x13.baton.wire.v1.CodeR\x03why\"\xa4\x04\n" +
+	"\x03why\x18\x04 \x01(\x0e2\x13.baton.wire.v1.CodeR\x03why\"\x8a\x01\n" +
+	"\n" +
+	"Revocation\x12\x18\n" +
+	"\asession\x18\x01 \x01(\tR\asession\x12\x1a\n" +
+	"\bidentity\x18\x02 \x01(\tR\bidentity\x12\x1b\n" +
+	"\tissued_us\x18\x03 \x01(\x03R\bissuedUs\x12\x19\n" +
+	"\buntil_us\x18\x04 \x01(\x04R\auntilUs\x12\x0e\n" +
+	"\x02by\x18\x05 \x01(\tR\x02by\"\xe1\x04\n" +
 	"\x0eSnapshotRecord\x125\n" +
 	"\acluster\x18\x01 \x01(\v2\x19.baton.wire.v1.ClusterRowH\x00R\acluster\x122\n" +
 	"\x06worker\x18\x02 \x01(\v2\x18.baton.wire.v1.WorkerRowH\x00R\x06worker\x125\n" +
@@ -7944,7 +8361,10 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tmigration\x18\x04 \x01(\v2\x18.baton.wire.v1.MigrationH\x00R\tmigration\x12/\n" +
 	"\x06closed\x18\x05 \x01(\v2\x15.baton.wire.v1.ClosedH\x00R\x06closed\x12.\n" +
 	"\x03end\x18\x06 \x01(\v2\x1a.baton.wire.v1.SnapshotEndH\x00R\x03end\x12&\n" +
-	"\x03job\x18\a \x01(\v2\x12.baton.wire.v1.JobH\x00R\x03job\x12:\n" +
+	"\x03job\x18\a \x01(\v2\x12.baton.wire.v1.JobH\x00R\x03job\x12;\n" +
+	"\n" +
+	"revocation\x18\b \x01(\v2\x19.baton.wire.v1.RevocationH\x00R\n" +
+	"revocation\x12:\n" +
 	"\n" +
 	"key_writer\x18\x90\x03 \x01(\v2\x18.baton.wire.v1.KeyWriterH\x00R\tkeyWriter\x12*\n" +
 	"\x03key\x18\x91\x03 \x01(\v2\x15.baton.wire.v1.KeyRowH\x00R\x03key\x12=\n" +
@@ -8040,7 +8460,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\fPHASE_FAILED\x10\x05B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 77)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 81)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),        // 0: baton.wire.v1.WorkerState
 	(Reason)(0),             // 1: baton.wire.v1.Reason
@@ -8107,27 +8527,31 @@ var file_wire_log_proto_goTypes = []any{
 	(*Quota)(nil),           // 62: baton.wire.v1.Quota
 	(*KeyQuota)(nil),        // 63: baton.wire.v1.KeyQuota
 	(*NoteAct)(nil),         // 64: baton.wire.v1.NoteAct
-	(*NoteRun)(nil),         // 65: baton.wire.v1.NoteRun
-	(*RaiseLevel)(nil),      // 66: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),      // 67: baton.wire.v1.ClusterRow
-	(*OperatorAct)(nil),     // 68: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),       // 69: baton.wire.v1.JoinToken
-	(*Voter)(nil),           // 70: baton.wire.v1.Voter
-	(*KeyGeneration)(nil),   // 71: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),       // 72: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),      // 73: baton.wire.v1.Attachment
-	(*CachedReply)(nil),     // 74: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),    // 75: baton.wire.v1.ClientWindow
-	(*Push)(nil),            // 76: baton.wire.v1.Push
-	(*OwnerChange)(nil),     // 77: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),      // 78: baton.wire.v1.SessionRow
-	(*Migration)(nil),       // 79: baton.wire.v1.Migration
-	(*Job)(nil),             // 80: baton.wire.v1.Job
-	(*PauseBucket)(nil),     // 81: baton.wire.v1.PauseBucket
-	(*Closed)(nil),          // 82: baton.wire.v1.Closed
-	(*SnapshotRecord)(nil),  // 83: baton.wire.v1.SnapshotRecord
-	(*SnapshotEnd)(nil),     // 84: baton.wire.v1.SnapshotEnd
-	(Code)(0),               // 85: baton.wire.v1.Code
+	(*Revoke)(nil),          // 65: baton.wire.v1.Revoke
+	(*LiftRevocation)(nil),  // 66: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),   // 67: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),         // 68: baton.wire.v1.NoteRun
+	(*RaiseLevel)(nil),      // 69: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),      // 70: baton.wire.v1.ClusterRow
+	(*OperatorAct)(nil),     // 71: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),       // 72: baton.wire.v1.JoinToken
+	(*Voter)(nil),           // 73: baton.wire.v1.Voter
+	(*KeyGeneration)(nil),   // 74: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),       // 75: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),      // 76: baton.wire.v1.Attachment
+	(*CachedReply)(nil),     // 77: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),    // 78: baton.wire.v1.ClientWindow
+	(*Push)(nil),            // 79: baton.wire.v1.Push
+	(*OwnerChange)(nil),     // 80: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),      // 81: baton.wire.v1.SessionRow
+	(*Migration)(nil),       // 82: baton.wire.v1.Migration
+	(*Job)(nil),             // 83: baton.wire.v1.Job
+	(*PauseBucket)(nil),     // 84: baton.wire.v1.PauseBucket
+	(*Closed)(nil),          // 85: baton.wire.v1.Closed
+	(*Revocation)(nil),      // 86: baton.wire.v1.Revocation
+	(*SnapshotRecord)(nil),  // 87: baton.wire.v1.SnapshotRecord
+	(*SnapshotEnd)(nil),     // 88: baton.wire.v1.SnapshotEnd
+	(Code)(0),               // 89: baton.wire.v1.Code
 }
 var file_wire_log_proto_depIdxs = []int32{
 	9,   // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -8164,111 +8588,115 @@ var file_wire_log_proto_depIdxs = []int32{
 	52,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
 	61,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
 	64,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	66,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	65,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	85,  // 36: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
-	26,  // 37: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	78,  // 38: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	79,  // 39: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
-	11,  // 40: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	80,  // 41: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	55,  // 42: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	12,  // 43: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
-	13,  // 44: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	85,  // 45: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
-	13,  // 46: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
-	17,  // 47: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
-	0,   // 48: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
-	12,  // 49: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
-	12,  // 50: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	12,  // 51: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
-	12,  // 52: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	85,  // 53: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
-	12,  // 54: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	25,  // 55: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	26,  // 56: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	28,  // 57: baton.wire.v1.Write.alarms:type_name -> baton.wire.v1.AlarmChange
-	29,  // 58: baton.wire.v1.Write.ran:type_name -> baton.wire.v1.Alarm
-	12,  // 59: baton.wire.v1.Write.caller:type_name -> baton.wire.v1.Owner
-	12,  // 60: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	12,  // 61: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	12,  // 62: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	12,  // 63: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	12,  // 64: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	12,  // 65: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	1,   // 66: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	36,  // 67: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	12,  // 68: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	2,   // 69: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	44,  // 70: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	12,  // 71: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	43,  // 72: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	4,   // 73: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	3,   // 74: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	43,  // 75: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	3,   // 76: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	85,  // 77: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	53,  // 78: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	6,   // 79: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	85,  // 80: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	54,  // 81: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	54,  // 82: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	58,  // 83: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	60,  // 84: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	55,  // 85: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	62,  // 86: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	62,  // 87: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	63,  // 88: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	12,  // 89: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	71,  // 90: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	70,  // 91: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
-	69,  // 92: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
-	68,  // 93: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	62,  // 94: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	62,  // 95: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	63,  // 96: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	13,  // 97: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 98: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	17,  // 99: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	26,  // 100: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	74,  // 101: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	12,  // 102: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	12,  // 103: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	73,  // 104: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	25,  // 105: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	75,  // 106: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	76,  // 107: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	77,  // 108: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	29,  // 109: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
-	12,  // 110: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	12,  // 111: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	7,   // 112: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	1,   // 113: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	36,  // 114: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	2,   // 115: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	3,   // 116: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	43,  // 117: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	4,   // 118: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	85,  // 119: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	81,  // 120: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	44,  // 121: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	12,  // 122: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	85,  // 123: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	67,  // 124: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
-	72,  // 125: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
-	78,  // 126: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
-	79,  // 127: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
-	82,  // 128: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
-	84,  // 129: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	80,  // 130: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
-	59,  // 131: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	56,  // 132: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	57,  // 133: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	134, // [134:134] is the sub-list for method output_type
-	134, // [134:134] is the sub-list for method input_type
-	134, // [134:134] is the sub-list for extension type_name
-	134, // [134:134] is the sub-list for extension extendee
-	0,   // [0:134] is the sub-list for field type_name
+	69,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	68,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	65,  // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	66,  // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	67,  // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	89,  // 39: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	26,  // 40: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
+	81,  // 41: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	82,  // 42: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	11,  // 43: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
+	83,  // 44: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	55,  // 45: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	12,  // 46: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
+	13,  // 47: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
+	89,  // 48: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	13,  // 49: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
+	17,  // 50: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
+	0,   // 51: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
+	12,  // 52: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
+	12,  // 53: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
+	12,  // 54: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
+	12,  // 55: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
+	89,  // 56: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	12,  // 57: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
+	25,  // 58: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	26,  // 59: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	28,  // 60: baton.wire.v1.Write.alarms:type_name -> baton.wire.v1.AlarmChange
+	29,  // 61: baton.wire.v1.Write.ran:type_name -> baton.wire.v1.Alarm
+	12,  // 62: baton.wire.v1.Write.caller:type_name -> baton.wire.v1.Owner
+	12,  // 63: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	12,  // 64: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	12,  // 65: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	12,  // 66: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	12,  // 67: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	12,  // 68: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	1,   // 69: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	36,  // 70: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	12,  // 71: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	2,   // 72: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	44,  // 73: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	12,  // 74: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	43,  // 75: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	4,   // 76: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	3,   // 77: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	43,  // 78: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	3,   // 79: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	89,  // 80: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	53,  // 81: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	6,   // 82: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	89,  // 83: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	54,  // 84: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	54,  // 85: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	58,  // 86: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	60,  // 87: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	55,  // 88: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	62,  // 89: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	62,  // 90: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	63,  // 91: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	12,  // 92: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	74,  // 93: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	73,  // 94: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
+	72,  // 95: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
+	71,  // 96: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	62,  // 97: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	62,  // 98: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	63,  // 99: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	13,  // 100: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 101: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	17,  // 102: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	26,  // 103: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	77,  // 104: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	12,  // 105: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	12,  // 106: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	76,  // 107: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	25,  // 108: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	78,  // 109: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	79,  // 110: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	80,  // 111: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	29,  // 112: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
+	12,  // 113: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	12,  // 114: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	7,   // 115: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	1,   // 116: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	36,  // 117: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	2,   // 118: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	3,   // 119: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	43,  // 120: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	4,   // 121: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	89,  // 122: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	84,  // 123: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	44,  // 124: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	12,  // 125: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	89,  // 126: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	70,  // 127: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
+	75,  // 128: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
+	81,  // 129: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
+	82,  // 130: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
+	85,  // 131: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
+	88,  // 132: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	83,  // 133: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
+	86,  // 134: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
+	59,  // 135: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	56,  // 136: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	57,  // 137: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	138, // [138:138] is the sub-list for method output_type
+	138, // [138:138] is the sub-list for method input_type
+	138, // [138:138] is the sub-list for extension type_name
+	138, // [138:138] is the sub-list for extension extendee
+	0,   // [0:138] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -8313,8 +8741,11 @@ func file_wire_log_proto_init() {
 		(*Command_NoteAct)(nil),
 		(*Command_RaiseLevel)(nil),
 		(*Command_NoteRun)(nil),
+		(*Command_Revoke)(nil),
+		(*Command_LiftRevocation)(nil),
+		(*Command_ReplaceSecret)(nil),
 	}
-	file_wire_log_proto_msgTypes[75].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[79].OneofWrappers = []any{
 		(*SnapshotRecord_Cluster)(nil),
 		(*SnapshotRecord_Worker)(nil),
 		(*SnapshotRecord_Session)(nil),
@@ -8322,6 +8753,7 @@ func file_wire_log_proto_init() {
 		(*SnapshotRecord_Closed)(nil),
 		(*SnapshotRecord_End)(nil),
 		(*SnapshotRecord_Job)(nil),
+		(*SnapshotRecord_Revocation)(nil),
 		(*SnapshotRecord_KeyWriter)(nil),
 		(*SnapshotRecord_Key)(nil),
 		(*SnapshotRecord_KeyHistory)(nil),
@@ -8332,7 +8764,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      8,
-			NumMessages:   77,
+			NumMessages:   81,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -3,25 +3,17 @@ package worker
 import "github.com/baton-cluster/baton/internal/wire"
 
 // A client acknowledges replies and pushes with its next request, or with a frame for
-// that alone. The last replies of an idle client therefore stay in the session's cache.
-// That is harmless until other clients of a shared session need the space: then the
-// owner asks the idle client for an acknowledgement.
+// that alone. The last replies of an idle client therefore stay in its share of the reply cache.
 
-// roomFor reports whether the session's reply cache has room for the reply to r,
-// with what its client acknowledges by it and beside the replies to the group
-// that it joins. Of those who are not attached the log makes room itself. s.mu is
-// held.
+// roomFor reports whether the client's share of the reply cache has room for the reply to r,
+// beside the replies to the group that r joins and without those that r acknowledges. s.mu is held.
 func (s *session) roomFor(q *queue, g *group, r *request) bool {
-	kept := len(g.reqs)
-	for client := range s.act.numbers {
-		if win := s.act.windows[client]; win != nil {
-			kept += len(win.replies)
-		}
-	}
+	replies := s.act.windows[q.att.name].replies
+	kept := len(g.reqs) + len(replies)
 	if kept < wire.RepliesMax || r.cancel {
 		return true
 	}
-	for seq := range s.act.windows[q.att.name].replies {
+	for seq := range replies {
 		if seq < r.ack {
 			kept--
 		}
@@ -35,21 +27,38 @@ func (s *session) roomFor(q *queue, g *group, r *request) bool {
 }
 
 // noRoom refuses a request whose reply could not be kept, before anything of it
-// has run, and asks all clients what they have received. s.mu is held.
+// has run, and asks the client for an acknowledgement. s.mu is held.
 func (s *session) noRoom(q *queue, r *request) {
 	delete(q.bySeq, r.seq)
 	s.reply(q, r, &wire.Response{Code: wire.Code_REPLY_CACHE_FULL, Message: refusal(wire.Code_REPLY_CACHE_FULL)})
-	s.wantAcks()
+	s.requestAck(q)
 	s.runReads(q)
 }
 
-func (s *session) wantAcks() {
-	for client, q := range s.members() {
-		win := s.act.windows[client]
-		if !q.ackWanted && win != nil && (len(win.replies) > 0 || win.pushAck+1 < s.act.next) {
-			q.ackWanted = true
-			_ = q.att.link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_AckWanted{AckWanted: &wire.AckWanted{}}})
-		}
+// requestAck asks a client which replies and pushes it has received. s.mu is held.
+func (s *session) requestAck(q *queue) {
+	if !q.ackWanted {
+		q.ackWanted = true
+		_ = q.att.link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_AckWanted{AckWanted: &wire.AckWanted{}}})
+	}
+}
+
+// idleReplyBytesMax is how many bytes of replies a member of a shared session may leave
+// unacknowledged. A failover detaches all members at once, and none of them may then lose its window.
+const idleReplyBytesMax = wire.DetachedReplyBytesMax / wire.ClientWindowsMax
+
+// requestAckOfLargeReplies is requestAck for a member above idleReplyBytesMax. s.mu is held.
+func (s *session) requestAckOfLargeReplies(q *queue) {
+	win := s.act.windows[q.att.name]
+	if !s.act.shared() || win == nil {
+		return
+	}
+	bytes := 0
+	for _, reply := range win.replies {
+		bytes += len(reply.GetPayload()) + len(reply.GetMessage())
+	}
+	if bytes > idleReplyBytesMax {
+		s.requestAck(q)
 	}
 }
 
@@ -113,7 +122,7 @@ func (s *session) hasReceived(q *queue, seq uint64) {
 }
 
 // owesAck reports whether the log should hear of what the client has received:
-// there are pushes that wait for it, or its replies are in others' way.
+// there are pushes that wait for it, or it was asked to acknowledge its replies.
 func (s *session) owesAck(q *queue) bool {
 	win := s.act.windows[q.att.name]
 	if win == nil {

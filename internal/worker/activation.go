@@ -47,6 +47,8 @@ type activation struct {
 	since     uint64
 }
 
+func (a *activation) shared() bool { return a.ttlUS == 0 }
+
 // pushFrame returns the frame that brings p to a client.
 func (a *activation) pushFrame(p *wire.Push) *wire.ServerFrame {
 	if a.sent.GetPush().GetSeq() != p.GetSeq() {

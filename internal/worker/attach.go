@@ -2,9 +2,10 @@ package worker
 
 import (
 	"bytes"
+	"cmp"
 	"context"
-	"crypto/sha256"
 	"crypto/subtle"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"slices"
@@ -17,13 +18,6 @@ import (
 // askTime bounds how long a stream waits for a barrier, or for the leader's choice of
 // an owner, before its client must ask again.
 const askTime = 2 * time.Second
-
-// HashSecret is what the log keeps of a session's secret. Secrets are random
-// and long, so a plain hash cannot be searched.
-func HashSecret(secret []byte) []byte {
-	h := sha256.Sum256(secret)
-	return h[:]
-}
 
 func checkIDs(session string, instance []byte) error {
 	if err := wire.CheckSessionID(session); err != nil {
@@ -116,11 +110,24 @@ func (w *Worker) nodeInfo(id string) (info *wire.NodeInfo) {
 	return info
 }
 
-// locate finds a valid owner: by the local state machine, which may lag; by the
-// log, before anything terminal is said; by the leader, if there is none.
+// locate finds a valid owner of a client's session. The leader assigns one if there is none.
 func (w *Worker) locate(f *wire.AttachReq) (*wire.Location, error) {
 	ctx, cancel := context.WithTimeout(w.ctx, askTime)
 	defer cancel()
+	loc, err := w.locateChecked(ctx, f)
+	if err != nil {
+		return nil, err
+	}
+	if loc, err = w.withOwner(ctx, f.GetSession(), loc); err == nil && loc.GetFirstEpoch() != f.GetGrant().GetFirstEpoch() {
+		return nil, wire.Errorf(wire.Code_RETRY, "the session was opened again in the meantime: retry")
+	}
+	return loc, err
+}
+
+// locateChecked returns the location of a session to which the client has access, and binds the
+// client's grant to that session. It reads the local state machine, which may lag, and so asks
+// the log before it returns a final error.
+func (w *Worker) locateChecked(ctx context.Context, f *wire.AttachReq) (*wire.Location, error) {
 	loc := w.location(f.GetSession())
 	if !loc.GetFound() || !secretMatches(f.GetSecret(), loc) || f.GetEpoch() > loc.GetEpoch() {
 		var err error
@@ -137,9 +144,15 @@ func (w *Worker) locate(f *wire.AttachReq) (*wire.Location, error) {
 		return nil, wire.Errorf(loc.GetGone(), "there is no session %q", f.GetSession())
 	}
 	if !secretMatches(f.GetSecret(), loc) {
-		return nil, wire.Errorf(wire.Code_BAD_SECRET, "the secret is not that of session %q", f.GetSession())
+		return nil, wire.Errorf(wire.Code_BAD_SECRET, "the secret is not that of session %q, or was replaced", f.GetSession())
 	}
-	return w.withOwner(ctx, f.GetSession(), loc)
+	g := f.GetGrant()
+	if seen := cmp.Or(g.GetFirstEpoch(), f.GetEpoch()); seen != 0 && seen < loc.GetFirstEpoch() {
+		// Pushes and requests are numbered from 1 again: to continue would hide a gap (P5).
+		return nil, wire.Errorf(wire.Code_SESSION_EXPIRED, "session %q has ended, and another was opened with its id: resume the new one", f.GetSession())
+	}
+	g.FirstEpoch, g.SecretVersion = loc.GetFirstEpoch(), loc.GetSecretVersion()
+	return loc, w.access.confirm(ctx, f.GetSession(), g)
 }
 
 // withOwner returns a location with a valid owner: loc, or what the leader makes of it.
@@ -168,7 +181,7 @@ func (w *Worker) checkCluster(theirs []byte) error {
 }
 
 func secretMatches(secret []byte, loc *wire.Location) bool {
-	return len(secret) == wire.SecretBytes && subtle.ConstantTimeCompare(HashSecret(secret), loc.GetSecretHash()) == 1
+	return wire.CheckSecret(secret) == nil && subtle.ConstantTimeCompare(wire.HashSecret(secret), loc.GetSecretHash()) == 1
 }
 
 // attachAt attaches a client whose secret was checked to a session that is this
@@ -178,9 +191,9 @@ func (w *Worker) attachAt(link Link, f *wire.AttachReq, loc *wire.Location) *att
 		link.Bye(wire.Code_RETRY, "the node has registered again in the meantime: retry")
 		return nil
 	}
-	att := newAttachment(link, f.GetInstance(), f.GetPushAck())
+	att := attachmentOf(link, f)
 	open := attachOp
-	if att.listens = f.GetListen(); att.listens {
+	if att.listens {
 		open = listenOp
 	}
 	w.attachesItself(f.GetSession(), att)
@@ -245,13 +258,10 @@ func attachOp(att *attachment, f *wire.AttachReq, loc *wire.Location, attached c
 				return nil
 			}
 			att.opened(loc.GetEpoch(), s.w.numbers.Add(1))
-			identity := f.GetIdentity()
-			if identity != "" && !s.w.recordsIdentities() {
-				identity = ""
-			}
 			return []*wire.Command{{Kind: &wire.Command_Attach{Attach: &wire.Attach{
 				Session: s.id, Epoch: loc.GetEpoch(), Owner: loc.GetOwner(), Number: att.number,
-				Client: att.client, Fresh: f.GetFresh(), Returns: !f.GetFresh(), Identity: identity,
+				Client: att.client, Fresh: f.GetFresh(), Returns: !f.GetFresh(),
+				Identity: att.grant.GetIdentity(), IssuedUs: att.grant.GetIssuedUs(), SecretVersion: att.grant.GetSecretVersion(),
 			}}}}
 		},
 		before: func(s *session, res []*wire.Result) {
@@ -282,8 +292,7 @@ func attachOp(att *attachment, f *wire.AttachReq, loc *wire.Location, attached c
 				s.stale = s.act != nil
 				no(wire.Code_FROZEN, "the session is being handed over: ask again")
 			default:
-				s.attached(att, res[0], gap)
-				attached <- true
+				attached <- s.attached(att, res[0], gap)
 			}
 		},
 	}
@@ -300,7 +309,9 @@ func (s *session) attachRefused(no func(wire.Code, string), code wire.Code, loc 
 	case wire.Code_DISPLACED:
 		no(code, "another client attached to the session while this one was away; resume the session to take it back")
 	case wire.Code_NOT_AUTHORISED:
-		no(code, "the session belongs to another user")
+		no(code, "the session belongs to another user: present the credentials of that user")
+	case wire.Code_BAD_SECRET, wire.Code_REVOKED:
+		no(code, refusal(code))
 	case wire.Code_TOO_MANY:
 		no(code, fmt.Sprintf("%d clients are attached to this session, which is the most: detach one, then ask again", wire.ClientWindowsMax))
 	case wire.Code_CLIENT_GONE:
@@ -311,8 +322,9 @@ func (s *session) attachRefused(no func(wire.Code, string), code wire.Code, loc 
 }
 
 // attached makes the attachment the current one, notifies the client, and sends what it
-// has not received. s.mu is held.
-func (s *session) attached(att *attachment, res *wire.Result, gap bool) {
+// has not received. It reports false if the client's access was revoked since the Attach was
+// applied. s.mu is held.
+func (s *session) attached(att *attachment, res *wire.Result, gap bool) bool {
 	old := s.queues[att.name]
 	if old != nil {
 		old.att.link.Bye(wire.Code_RETRY, "the client attached again")
@@ -320,9 +332,15 @@ func (s *session) attached(att *attachment, res *wire.Result, gap bool) {
 	}
 	s.add(att)
 	s.remake(res)
-	s.announce(att, false, gap)
+	valid := s.w.access.valid(s.id, att.grant)
+	if valid {
+		s.announce(att, false, gap)
+	} else {
+		s.expel(att, errCheckAgain)
+	}
 	s.releaseHeld()
 	s.reexamine()
+	return valid
 }
 
 // announce sends the client the frame that its stream serves. gap: live state was lost
@@ -333,17 +351,19 @@ func (s *session) announce(att *attachment, pivoted, gap bool) {
 		win = &window{}
 	}
 	successor, spreadUS := s.foretell(att)
-	var credentials []byte
+	att.permission = permissionOf(att.grant, s.act.opener)
+	var pass []byte
+	if sign := s.w.cfg.SignPass; sign != nil {
+		pass = sign(s.id, att.client, att.grant)
+	}
 	if !att.listens { // a listener has no byte streams
 		att.streamToken = s.w.newStreamToken()
-	} else if sign := s.w.cfg.SignListener; sign != nil {
-		credentials = sign(s.id, att.client)
 	}
 	_ = att.link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Attached{Attached: &wire.Attached{
 		Session: s.id, Epoch: s.act.epoch, Number: att.number, Node: s.w.cfg.Self(),
 		Last: win.last, PushNext: s.act.next, PushFirst: s.act.firstPush(att.sent), TtlUs: s.act.ttlUS, Pivoted: pivoted,
 		FrameLimit: wire.FrameBytesMax, ClusterId: s.w.cfg.ClusterID(), Gap: gap,
-		StreamToken: att.streamToken, Successor: successor, SpreadUs: spreadUS, Credentials: credentials,
+		StreamToken: att.streamToken, Successor: successor, SpreadUs: spreadUS, Pass: pass, Permission: att.permission,
 	}}})
 }
 
@@ -361,29 +381,13 @@ func (w *Worker) leave(att *attachment, id string) {
 	s.enqueue(detachOp(att, false))
 }
 
-// Disconnect ends the attachment of a client to a session that is served here, or of all
-// clients if client is empty, and returns how many there were. They get DISPLACED, after
-// which a client does not return by itself.
-func (w *Worker) Disconnect(session string, client []byte, message string) (clients int) {
-	s := w.lookup(session)
-	if s == nil {
-		return 0
+// expel ends a client's stream and its byte streams with an error. s.mu is held.
+func (s *session) expel(att *attachment, why *wire.Error) {
+	att.link.Bye(why.Code, why.Message)
+	if !why.Code.Retryable() {
+		s.w.streams.endClient(s.id, att.name, why)
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.act == nil || s.freeze != nil {
-		return 0
-	}
-	for name, q := range s.queues {
-		if len(client) > 0 && name != string(client) {
-			continue
-		}
-		clients++
-		q.att.link.Bye(wire.Code_DISPLACED, message)
-		s.w.streams.endClient(s.id, name, wire.Errorf(wire.Code_DISPLACED, "%s", message))
-		s.enqueue(detachOp(q.att, false))
-	}
-	return clients
+	s.enqueue(detachOp(att, false))
 }
 
 // detachOp closes an attachment: what runs is finished, nothing new is served,
@@ -466,7 +470,8 @@ func closeOp(att *attachment) op {
 			switch code := res[0].GetCode(); code {
 			case wire.Code_OK, wire.Code_SESSION_CLOSED, wire.Code_UNKNOWN_SESSION:
 				if code == wire.Code_OK {
-					s.w.cfg.Logger.Info("a client has closed its session", "session", s.id)
+					s.w.cfg.Logger.Info("a client has closed its session", "session", s.id,
+						"identity", att.grant.GetIdentity(), "client", hex.EncodeToString(att.client))
 				}
 				s.drop(wire.Code_SESSION_CLOSED, "the session is closed")
 			case wire.Code_SESSION_EXPIRED:

@@ -33,7 +33,7 @@ var errAskAgain = wire.Errorf(wire.Code_RETRY, "the session was not served here:
 // to have happened, and the call may be repeated with the same seq.
 func (w *Worker) Call(ctx context.Context, caller *wire.Owner, f *wire.CallReq) (*wire.Reply, error) {
 	c := &call{caller: caller, answer: make(chan callAnswer, 1), req: &request{
-		seq: f.GetSeq(), ack: f.GetAck(), again: f.GetAgain(), method: f.GetMethod(), payload: f.GetPayload(),
+		seq: f.GetSeq(), ack: f.GetAck(), again: f.GetAgain(), method: f.GetMethod(), payload: f.GetPayload(), internal: true,
 	}}
 	if us := f.GetTimeoutUs(); us > 0 && us < timeoutUSMax {
 		c.req.caller.expires = w.cfg.Clock.Now() + time.Duration(us)*time.Microsecond
@@ -170,9 +170,6 @@ func (g *group) resolveCall(res []*wire.Result, err error) {
 		}
 	case wire.Code_REPLY_CACHE_FULL:
 		c.fail(errAskAgain)
-		if s.act == g.act {
-			s.wantAcks()
-		}
 	case wire.Code_CLIENT_GONE, wire.Code_REPLY_GONE:
 		c.fail(wire.Errorf(wire.Code_CLIENT_GONE, "the node that calls was taken for dead: it is not known whether the call took effect"))
 	default:

@@ -7,6 +7,7 @@ func (s *session) add(att *attachment) {
 	s.remove(att.name)
 	q := &queue{att: att, waiting: make(map[uint64]*request), bySeq: make(map[uint64]*request)}
 	s.queues[att.name] = q
+	s.w.access.add(s, att)
 	if att.listens {
 		q.place = s.order.PushBack(q)
 	} else {
@@ -19,6 +20,7 @@ func (s *session) remove(client string) {
 	if q := s.queues[client]; q != nil {
 		delete(s.queues, client)
 		s.order.Remove(q.place)
+		s.w.access.remove(q.att)
 	}
 }
 

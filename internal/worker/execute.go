@@ -123,8 +123,8 @@ func (m *Mux) run(tx *Tx, r *request, own Handler) *wire.Reply {
 	if err == errNotServed {
 		return nil
 	}
-	if err == nil && len(payload) > wire.ReplyBytesMax/2 {
-		err = wire.Errorf(wire.Code_REPLY_TOO_LARGE, "the reply has %d bytes, at most %d fit the reply cache: read it with a query instead", len(payload), wire.ReplyBytesMax/2)
+	if err == nil && len(payload) > wire.SharedReplyBytesMax {
+		err = wire.Errorf(wire.Code_REPLY_TOO_LARGE, "the reply has %d bytes, at most %d fit the reply cache: read it with a query instead", len(payload), wire.SharedReplyBytesMax)
 	}
 	if err == nil {
 		reply.Payload = bytes.Clone(payload) // the handler may use its memory again
@@ -191,6 +191,9 @@ func (m *Mux) call(tx *Tx, r *request, own Handler) (payload []byte, err error) 
 	payload = bytes.Clone(r.payload) // the handler may write into it, and may run again
 	if own != nil {
 		return own(tx, payload)
+	}
+	if err := m.checkCaller(r); err != nil {
+		return nil, err
 	}
 	if h := m.handlers[r.method]; h != nil {
 		return h(tx, payload)
@@ -259,6 +262,7 @@ func (g *group) resolve(s *session, res []*wire.Result, err error) {
 	}
 	s.sendAllPushes()
 	if q != nil {
+		s.requestAckOfLargeReplies(q)
 		s.runReads(q)
 	}
 }
@@ -292,8 +296,8 @@ func (g *group) resolveOne(q *queue, r *request, cmd *wire.Command, res *wire.Re
 		s.lost(code)
 		return false
 	default:
-		if code == wire.Code_REPLY_CACHE_FULL || code == wire.Code_OUTBOX_FULL {
-			s.wantAcks()
+		if q != nil && (code == wire.Code_REPLY_CACHE_FULL || code == wire.Code_OUTBOX_FULL) {
+			s.requestAck(q)
 		}
 		s.reply(q, r, &wire.Response{Code: code, Message: refusal(code)})
 	}
@@ -379,6 +383,10 @@ func refusal(code wire.Code) string {
 		return "too many pushes are not received: let the client catch up, then ask again"
 	case wire.Code_QUOTA_EXCEEDED:
 		return "this user, or this address, has as many sessions or bytes as it may: close sessions or delete keys first"
+	case wire.Code_BAD_SECRET:
+		return "the session's secret was replaced: get a new ticket"
+	case wire.Code_REVOKED:
+		return "this client's access was revoked: its credentials are not accepted any more"
 	case wire.Code_TOKEN_USED:
 		return "the open token was used already, and is valid for one session: get another one"
 	case wire.Code_TOKEN_EXPIRED:

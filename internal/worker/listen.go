@@ -21,10 +21,20 @@ func listenOp(att *attachment, f *wire.AttachReq, loc *wire.Location, joined cha
 		joined <- false
 	}
 	join := func(s *session) {
+		if s.act.epoch != loc.GetEpoch() { // it may be another session of the same id
+			refuse(wire.Code_RETRY, "the session has another owner: ask again")
+			return
+		}
 		if old := s.queues[att.name]; old != nil {
 			old.att.link.Bye(wire.Code_RETRY, "the client has attached again")
 		}
 		s.add(att)
+		if err := s.w.access.checkListener(s.id, att.grant); err != nil {
+			s.remove(att.name)
+			s.unattended()
+			refuse(err.Code, err.Message)
+			return
+		}
 		lost := f.GetEpoch() != 0 && f.GetEpoch() < s.act.epoch && s.w.live.lostAt(s.id, s.act.epoch)
 		s.announce(att, false, lost)
 		s.sendPushes(att)
@@ -48,6 +58,17 @@ func listenOp(att *attachment, f *wire.AttachReq, loc *wire.Location, joined cha
 			}
 			join(s)
 		},
+	}
+}
+
+// dismissListeners makes the listeners of a former activation attach again: the new activation
+// may be of another session with the same id. s.mu is held.
+func (s *session) dismissListeners() {
+	for q := range s.clients() {
+		if q.att.listens {
+			s.remove(q.att.name)
+			s.w.sendAfter(q.att, "the session has another owner now")
+		}
 	}
 }
 

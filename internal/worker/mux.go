@@ -20,6 +20,7 @@ type ReadHandler func(v *View, payload []byte) ([]byte, error)
 // Mux maps methods to handlers. Register everything before the node opens.
 type Mux struct {
 	handlers map[string]Handler
+	internal map[string]bool // methods of handlers that clients may not call
 	readers  map[string]reader
 	streams  map[string]*streamMethod
 	onFreeze FreezeHook
@@ -38,13 +39,31 @@ type reader struct {
 
 // NewMux makes an empty Mux.
 func NewMux() *Mux {
-	return &Mux{handlers: map[string]Handler{}, readers: map[string]reader{}, streams: map[string]*streamMethod{}, logger: slog.New(slog.DiscardHandler)}
+	return &Mux{
+		handlers: map[string]Handler{}, internal: map[string]bool{}, readers: map[string]reader{}, streams: map[string]*streamMethod{},
+		logger: slog.New(slog.DiscardHandler),
+	}
 }
 
 // Handle registers a write-class method. It panics if the method is taken.
 func (m *Mux) Handle(method string, h Handler) {
 	m.free(method)
 	m.handlers[method] = h
+}
+
+// HandleInternal is Handle for a method that only nodes, and clients with PERMISSION_INTERNAL,
+// may call.
+func (m *Mux) HandleInternal(method string, h Handler) {
+	m.Handle(method, h)
+	m.internal[method] = true
+}
+
+// checkCaller returns PERMISSION_DENIED if the request's method is internal and its caller is not.
+func (m *Mux) checkCaller(r *request) error {
+	if !r.internal && m.internal[r.method] {
+		return wire.Errorf(wire.Code_PERMISSION_DENIED, "method %q is internal: only the back end may call it", r.method)
+	}
+	return nil
 }
 
 // HandleRead registers a read-only method. It panics if the method is taken.
@@ -78,6 +97,9 @@ func (m *Mux) panicked(method string, p any, stack []byte) {
 func (m *Mux) query(v *View, r *request) (payload []byte, err error) {
 	h := m.readers[r.method].handler
 	if h == nil {
+		if err := m.checkCaller(r); err != nil {
+			return nil, err
+		}
 		if m.handlers[r.method] != nil {
 			return nil, wire.Errorf(wire.Code_NOT_READ_ONLY, "method %q may write: call it instead of querying it", r.method)
 		}

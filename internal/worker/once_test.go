@@ -2,6 +2,7 @@ package worker
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -113,40 +114,26 @@ func TestFullReplyCacheRefusesBeforeExecuting(t *testing.T) {
 	c.ok(c.seq, "")
 }
 
-// TestIdleClientsMakeRoom: clients of a shared session who ask nothing any more
-// keep their last replies, until there is no room for another's. Then they are
-// asked what they have received.
-func TestIdleClientsMakeRoom(t *testing.T) {
+// P9: a member that acknowledges none of its replies delays no other member.
+func TestSilentMemberDelaysOnlyItself(t *testing.T) {
 	w := newWorld(t, "a")
 	first := w.open("a", "s", true)
-	var idle []*client
-	for range wire.RepliesMax / 2 {
-		c := w.newClient("s", first.secret)
-		c.attach("a", true)
-		c.attached()
-		c.ok(c.write("incr", "n"), fmt.Sprint(2*len(idle)+1))
-		c.ok(c.write("incr", "n"), fmt.Sprint(2*len(idle)+2))
-		idle = append(idle, c)
-	}
-	seq := first.write("incr", "n")
-	if r := first.response(seq); r.GetCode() != wire.Code_REPLY_CACHE_FULL {
+	silent := w.newClient("s", first.secret)
+	silent.attach("a", true)
+	silent.attached()
+	fillReplies(silent)
+	if r := silent.response(silent.write("incr", "n")); r.GetCode() != wire.Code_REPLY_CACHE_FULL {
 		t.Fatalf("%v", r)
 	}
-	for _, c := range idle {
-		c.until("AckWanted", func(f *wire.ServerFrame) bool { return f.GetAckWanted() != nil })
-		c.send(&wire.ClientFrame{Kind: &wire.ClientFrame_PushAck{PushAck: &wire.PushAck{Ack: 3}}})
+	first.ok(first.write("incr", "n"), fmt.Sprint(wire.RepliesMax+1))
+}
+
+// fillReplies fills a client's share of the reply cache.
+func fillReplies(c *client) {
+	c.t.Helper()
+	for i := range wire.RepliesMax {
+		c.ok(c.write("incr", "n"), fmt.Sprint(i+1))
 	}
-	w.idle("a", "s")
-	eventually(t, "all have acknowledged", func() bool {
-		n := 0
-		for _, c := range w.row("s").GetClients() {
-			n += len(c.GetReplies())
-		}
-		return n == 0
-	})
-	w.idle("a", "s")
-	first.request(seq, 0, "incr", "n")
-	first.ok(seq, fmt.Sprint(wire.RepliesMax+1))
 }
 
 // TestReopenedSession: closed and opened again under its id, a session has a
@@ -189,51 +176,52 @@ func TestReopenedSession(t *testing.T) {
 	}
 }
 
-// TestClientsAreAskedAgain, where what they said led to nothing.
-func TestClientsAreAskedAgain(t *testing.T) {
+// A client whose acknowledgement frees no room is asked for another.
+func TestClientIsAskedAgain(t *testing.T) {
 	w := newWorld(t, "a")
-	first := w.open("a", "s", true)
-	other := w.newClient("s", first.secret)
-	other.attach("a", true)
-	other.attached()
-	for i := range wire.RepliesMax {
-		other.ok(other.write("incr", "n"), fmt.Sprint(i+1))
-	}
-	seq := first.write("incr", "n")
+	c := w.open("a", "s", true)
+	fillReplies(c)
+	seq := c.write("incr", "n")
 	for _, ack := range []uint64{1, wire.RepliesMax + 1} { // a query is without an answer; then it is not
-		if r := first.response(seq); r.GetCode() != wire.Code_REPLY_CACHE_FULL {
+		if r := c.response(seq); r.GetCode() != wire.Code_REPLY_CACHE_FULL {
 			t.Fatalf("%v", r)
 		}
-		other.until("AckWanted", func(f *wire.ServerFrame) bool { return f.GetAckWanted() != nil })
-		other.send(&wire.ClientFrame{Kind: &wire.ClientFrame_PushAck{PushAck: &wire.PushAck{Ack: ack}}})
-		other.taken()
+		c.until("AckWanted", func(f *wire.ServerFrame) bool { return f.GetAckWanted() != nil })
+		c.send(&wire.ClientFrame{Kind: &wire.ClientFrame_PushAck{PushAck: &wire.PushAck{Ack: ack}}})
+		c.taken()
 		w.idle("a", "s")
-		first.request(seq, 0, "incr", "n")
+		c.request(seq, seq-1, "incr", "n")
 	}
-	first.ok(seq, fmt.Sprint(wire.RepliesMax+1))
+	c.ok(seq, fmt.Sprint(wire.RepliesMax+1))
 }
 
-// TestFullOutboxAsks those who have not said that they have the pushes.
+// A member is asked to acknowledge a large reply, so that it keeps its window in a failover.
+func TestLargeReplyIsAcknowledged(t *testing.T) {
+	w := newWorld(t, "a")
+	c := w.open("a", "s", true)
+	c.ok(c.write("put", "k="+strings.Repeat("x", idleReplyBytesMax+1)), "k")
+	c.response(c.write("get", "k"))
+	c.until("AckWanted", func(f *wire.ServerFrame) bool { return f.GetAckWanted() != nil })
+}
+
+// A client whose outbox is full is asked which pushes it has.
 func TestFullOutboxAsks(t *testing.T) {
 	w := newWorld(t, "a")
-	first := w.open("a", "s", true)
-	other := w.newClient("s", first.secret)
-	other.attach("a", true)
-	other.attached()
+	first := w.open("a", "s", false)
 	push := func(seq uint64) {
 		first.send(&wire.ClientFrame{Kind: &wire.ClientFrame_Request{Request: &wire.Request{
-			Seq: seq, Prev: seq - 1, Ack: seq, PushAck: seq - 1, Method: "push", Payload: []byte("x")}}})
+			Seq: seq, Prev: seq - 1, Ack: seq, Method: "push", Payload: []byte("x")}}})
 	}
 	for seq := uint64(1); seq <= wire.OutboxMax; seq++ {
 		push(seq)
 		first.ok(seq, "")
 	}
 	push(wire.OutboxMax + 1)
+	first.until("AckWanted", func(f *wire.ServerFrame) bool { return f.GetAckWanted() != nil })
 	if r := first.response(wire.OutboxMax + 1); r.GetCode() != wire.Code_OUTBOX_FULL {
 		t.Fatalf("%v", r)
 	}
-	other.until("AckWanted", func(f *wire.ServerFrame) bool { return f.GetAckWanted() != nil })
-	other.send(&wire.ClientFrame{Kind: &wire.ClientFrame_PushAck{PushAck: &wire.PushAck{Seq: wire.OutboxMax, Ack: 1}}})
+	first.send(&wire.ClientFrame{Kind: &wire.ClientFrame_PushAck{PushAck: &wire.PushAck{Seq: wire.OutboxMax, Ack: 1}}})
 	eventually(t, "room", func() bool { return len(w.row("s").GetOutbox()) < wire.OutboxMax })
 	w.idle("a", "s")
 	push(wire.OutboxMax + 1)
@@ -245,13 +233,7 @@ func TestFullOutboxAsks(t *testing.T) {
 func TestQueriesBehindARefusedWrite(t *testing.T) {
 	w := newWorld(t, "a")
 	first := w.open("a", "s", true)
-	for i := range wire.RepliesMax / 2 {
-		c := w.newClient("s", first.secret)
-		c.attach("a", true)
-		c.attached()
-		c.ok(c.write("incr", "n"), fmt.Sprint(2*i+1))
-		c.ok(c.write("incr", "n"), fmt.Sprint(2*i+2))
-	}
+	fillReplies(first)
 	attaches := w.log.hold(func(c *wire.Command) bool { return c.GetAttach() != nil })
 	w.newClient("s", first.secret).attach("a", true)
 	turn := attaches.next(t) // until it has its answer, writes wait for their turn

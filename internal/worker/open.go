@@ -17,8 +17,10 @@ const openGrace = 60 * time.Second
 
 // Admission is what the node's authorization found out about a client.
 type Admission struct {
-	Identity string
-	Address  []byte // as the log counts it
+	// Grant is the client's. nil: that of a client without an identity.
+	Grant *wire.Grant
+	// Renew, if set, authorizes a client that stands by once more, before it is attached.
+	Renew func() (*wire.Grant, error)
 	// Nonce, where set, is that of the client's open token, and takes the place of the
 	// client's own: so the token opens one session. DeadlineUS is its end in log time.
 	Nonce      []byte
@@ -29,6 +31,12 @@ type Admission struct {
 // ended the stream.
 func (w *Worker) takeOpen(link Link, f *wire.OpenReq, who Admission) (att *attachment) {
 	if err := w.checkOpen(f); err != nil {
+		bye(link, err)
+		return
+	}
+	grant := who.Grant
+	grant.Requested = wire.Permission_PERMISSION_CLOSE
+	if err := checkMember(grant); err != nil {
 		bye(link, err)
 		return
 	}
@@ -47,13 +55,10 @@ func (w *Worker) takeOpen(link Link, f *wire.OpenReq, who Admission) (att *attac
 			return
 		}
 	}
-	identity, address := who.Identity, who.Address
-	if !w.recordsIdentities() {
-		identity, address = "", nil
-	}
 	res, err := w.proposeOpen(&wire.OpenSession{
-		Session: f.GetSession(), Nonce: nonce, DeadlineUs: who.DeadlineUS, SecretHash: HashSecret(f.GetSecret()), TtlUs: ttl,
-		Shared: f.GetShared(), Owner: w.ownerOfNew(f.GetSession()), By: "client", Identity: identity, Address: address,
+		Session: f.GetSession(), Nonce: nonce, DeadlineUs: who.DeadlineUS, SecretHash: wire.HashSecret(f.GetSecret()), TtlUs: ttl,
+		Shared: f.GetShared(), Owner: w.ownerOfNew(f.GetSession()), By: "client",
+		Identity: grant.GetIdentity(), Address: grant.GetAddress(), IssuedUs: grant.GetIssuedUs(),
 	})
 	if err != nil {
 		bye(link, err)
@@ -68,7 +73,8 @@ func (w *Worker) takeOpen(link Link, f *wire.OpenReq, who Admission) (att *attac
 	}
 	switch code {
 	case wire.Code_OK:
-		req := &wire.AttachReq{Session: f.GetSession(), Instance: f.GetInstance(), Secret: f.GetSecret(), Fresh: true, Identity: who.Identity}
+		req := &wire.AttachReq{Session: f.GetSession(), Instance: f.GetInstance(), Secret: f.GetSecret(), Fresh: true, Grant: grant}
+		grant.FirstEpoch, grant.SecretVersion = row.GetFirstEpoch(), row.GetSecretVersion()
 		if row.GetOwner().GetIncarnation() != w.Incarnation() {
 			// This node drains; or this is a repeated Open whose first answer was lost,
 			// and the session has or had an owner.
@@ -77,26 +83,26 @@ func (w *Worker) takeOpen(link Link, f *wire.OpenReq, who Admission) (att *attac
 		return w.attachAt(link, req, &wire.Location{Found: true, SecretHash: row.GetSecretHash(), Owner: row.GetOwner(), Epoch: row.GetEpoch(), Valid: true})
 	case wire.Code_STALE_INCARNATION:
 		w.checkIncarnation(w.Incarnation())
-		link.Bye(wire.Code_RETRY, "the node that was to own it was fenced: ask again")
-	case wire.Code_BAD_SECRET:
-		link.Bye(code, "the session was opened with another secret")
-	case wire.Code_OPEN_TOO_LATE: // the deadline was this node's own choice
-		link.Bye(wire.Code_RETRY, "the log took too long: ask again")
-	case wire.Code_SESSION_EXISTS:
-		link.Bye(code, "a session of this id is there already: resume it, or choose another id")
-	case wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED:
-		link.Bye(code, "the session was opened before, and has ended: open another one")
-	default:
-		link.Bye(code, refusal(code))
 	}
+	bye(link, openError(code))
 	return
 }
 
-// recordsIdentities reports whether the log takes identities: not while the cluster has nodes
-// that could not read it then. Their sessions have no identity either.
-func (w *Worker) recordsIdentities() (yes bool) {
-	w.cfg.View(func(st *store.Store) { yes = st.FeatureLevel() >= wire.LevelIdentities })
-	return yes
+// openError returns the client's error for an Open that the log refused.
+func openError(code wire.Code) error {
+	switch code {
+	case wire.Code_STALE_INCARNATION:
+		return wire.Errorf(wire.Code_RETRY, "the node that was to own it was fenced: ask again")
+	case wire.Code_BAD_SECRET:
+		return wire.Errorf(code, "the session was opened with another secret")
+	case wire.Code_OPEN_TOO_LATE: // the deadline was this node's own choice
+		return wire.Errorf(wire.Code_RETRY, "the log took too long: ask again")
+	case wire.Code_SESSION_EXISTS:
+		return wire.Errorf(code, "a session of this id is there already: resume it, or choose another id")
+	case wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED:
+		return wire.Errorf(code, "the session was opened before, and has ended: open another one")
+	}
+	return wire.Errorf(code, "%s", refusal(code))
 }
 
 // ofToken returns what the outcome of an Open means for the open token whose nonce it had.

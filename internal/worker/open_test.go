@@ -64,19 +64,3 @@ func TestOpenAtADrainingNodeAvoidsTheDead(t *testing.T) {
 		}
 	}
 }
-
-// TestOldNodesReadTheLog: while the cluster's feature level is that of older nodes, the log
-// has no field that they cannot read, whatever the authorization returns.
-func TestOldNodesReadTheLog(t *testing.T) {
-	w := newWorld(t, "a")
-	c := w.newClient("s", fresh(32))
-	c.who = Admission{Identity: "ada", Address: []byte{127, 0, 0, 1}}
-	c.serve("a", &wire.ClientFrame{Kind: &wire.ClientFrame_Open{Open: &wire.OpenReq{
-		Session: "s", Secret: c.secret, Nonce: fresh(16), Instance: c.instance,
-	}}})
-	c.attached()
-	row := w.row("s")
-	if row.GetIdentity() != "" || len(row.GetAddress()) > 0 || row.GetClients()[0].GetIdentity() != "" {
-		t.Errorf("the session is %v", row)
-	}
-}

@@ -66,7 +66,7 @@ func (s *session) newRead(att *attachment, r *request) *read {
 	rd := &read{s: s, act: s.act, att: att, req: r}
 	rd.view = View{
 		state: s.act.version(), w: s.w, caller: &r.caller,
-		fence: Fence{Session: s.id, Epoch: s.act.epoch, Client: att.name, Seq: r.seq, Identity: s.act.identity(att.name)},
+		fence: Fence{Session: s.id, Epoch: s.act.epoch, Client: att.name[:len(att.client)], Seq: r.seq, Identity: att.grant.GetIdentity()},
 	}
 	rd.resp.Seq, rd.resp.Attempt, rd.resp.Epoch = r.seq, r.attempt, s.act.epoch
 	rd.resp.Change, rd.resp.Settled = s.act.change, true

@@ -72,6 +72,10 @@ func (s *session) dispatch(q *queue, f *wire.ClientFrame) *read {
 			q.att.link.Bye(wire.Code_NOT_READ_ONLY, "a listener cannot close the session")
 			return nil
 		}
+		if q.att.permission < wire.Permission_PERMISSION_CLOSE {
+			q.att.link.Bye(wire.Code_PERMISSION_DENIED, "this client may call the session, but not close it")
+			return nil
+		}
 		s.leave(q, closeOp(q.att))
 	case *wire.ClientFrame_Detach:
 		s.leave(q, detachOp(q.att, true))
@@ -110,6 +114,7 @@ func (s *session) request(q *queue, f *wire.Request) *read {
 	r := &request{
 		client: q.att.client, seq: f.GetSeq(), prev: f.GetPrev(), ack: f.GetAck(), pushAck: f.GetPushAck(),
 		attempt: f.GetAttempt(), again: f.GetAttempt() > 1, confirmed: f.GetConfirmed(), method: f.GetMethod(), payload: f.GetPayload(),
+		internal: q.att.permission == wire.Permission_PERMISSION_INTERNAL,
 	}
 	if us := f.GetTimeoutUs(); us > 0 && us < timeoutUSMax && r.method != wire.StreamCommitMethod {
 		r.caller.expires = s.w.cfg.Clock.Now() + time.Duration(us)*time.Microsecond

@@ -68,7 +68,7 @@ type op struct {
 type attachment struct {
 	link   Link
 	client []byte
-	name   string // client, as the key of maps
+	name   string // the key of maps: client, or for a listener a string that no instance equals
 	epoch  uint64 // in which it has number
 	number uint64 // 0: none was ever opened for it
 	sent   uint64 // highest push sent
@@ -78,6 +78,11 @@ type attachment struct {
 	queries map[uint64]*request
 	// listens: the client only reads, and the log does not know of it; see listen.go.
 	listens bool
+	// grant is the result of the client's authorization, and permission what follows from it
+	// for this session. Both are constant once the client is served.
+	grant      *wire.Grant
+	permission wire.Permission
+	expiry     env.Timer // ends the stream when the grant expires; nil: it does not
 	// streamToken shows that a byte stream is this attachment's.
 	streamToken []byte
 	// The successor that the client knows, and how it is reached.
@@ -118,13 +123,25 @@ type request struct {
 	abandoned bool
 	// confirmed: a query to be answered by way of the log.
 	confirmed bool
-	method    string
-	payload   []byte
-	caller    caller
+	// internal: the caller may call internal methods.
+	internal bool
+	method   string
+	payload  []byte
+	caller   caller
 }
 
 func newAttachment(link Link, client []byte, sent uint64) *attachment {
 	return &attachment{link: link, client: client, name: string(client), sent: sent, heard: sent}
+}
+
+// attachmentOf returns the attachment that an AttachReq asks for. The log does not check the
+// instances of listeners, so their names collide neither with members nor with other users.
+func attachmentOf(link Link, f *wire.AttachReq) *attachment {
+	att := newAttachment(link, f.GetInstance(), f.GetPushAck())
+	if att.grant, att.listens = f.GetGrant(), f.GetListen(); att.listens {
+		att.name += "/" + att.grant.GetIdentity()
+	}
+	return att
 }
 
 // opened records the attachment's place in the log. Each epoch starts from one.
@@ -323,6 +340,7 @@ func (s *session) remake(res *wire.Result) {
 	if s.act != nil && s.act.epoch == act.epoch {
 		first, since, act.lostRun = s.act.first, s.act.streamsSince, s.act.lostRun
 	} else {
+		s.dismissListeners()
 		s.retireActivation()
 		s.w.streams.begin(s.id, act.epoch)
 	}
@@ -398,14 +416,13 @@ func (s *session) retireActivation() {
 // attachments stay on record until a Detach, an Attach or a change of owner.
 func (s *session) dropLinks(code wire.Code, message string) {
 	for q := range s.clients() {
+		s.remove(q.att.name)
 		if q.att.listens && code == wire.Code_MOVED {
 			s.w.sendAfter(q.att, message)
 			continue
 		}
 		q.att.link.Bye(code, message)
 	}
-	clear(s.queues)
-	s.order.Init()
 	s.w.streams.cut(s.id, "", code, message)
 	s.held = nil
 }

@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"context"
 	"maps"
 	"slices"
 	"sync"
@@ -33,12 +34,15 @@ type standbys struct {
 type standby struct {
 	att *attachment
 	req *wire.AttachReq
+	// renew is Admission.Renew.
+	renew func() (*wire.Grant, error)
 
 	mu sync.Mutex
 	// owner and epoch are the last that were seen valid.
-	owner *wire.Owner
-	epoch uint64
-	over  bool // attaches, was sent elsewhere, or has left
+	owner    *wire.Owner
+	epoch    uint64
+	over     bool // attaches, was sent elsewhere, or has left
+	renewing bool // renew runs
 }
 
 // add returns the other stream with which the same listener stands by, if there is one. It is
@@ -128,8 +132,8 @@ func (b *standbys) all() []*standby {
 }
 
 // serveStandby keeps a client's stream until its session's owner is lost. Nothing
-// is kept for one that does not have the secret of a session on record here.
-func (w *Worker) serveStandby(link Link, f *wire.AttachReq) {
+// is kept for a client without access to the session.
+func (w *Worker) serveStandby(link Link, f *wire.AttachReq, renew func() (*wire.Grant, error)) {
 	if err := checkIDs(f.GetSession(), f.GetInstance()); err != nil {
 		bye(link, err)
 		return
@@ -137,22 +141,14 @@ func (w *Worker) serveStandby(link Link, f *wire.AttachReq) {
 	if w.unavailable(link) {
 		return
 	}
-	loc := w.location(f.GetSession())
-	switch {
-	case !loc.GetFound(), loc.GetEpoch() < f.GetEpoch():
-		// Nothing terminal is said without the log.
-		link.Bye(wire.Code_RETRY, "the session is not known here yet: ask again")
-		return
-	case !secretMatches(f.GetSecret(), loc):
-		link.Bye(wire.Code_BAD_SECRET, "the secret is not that of the session")
+	ctx, cancel := context.WithTimeout(w.ctx, askTime)
+	loc, err := w.locateChecked(ctx, f)
+	cancel()
+	if err != nil {
+		bye(link, err)
 		return
 	}
-	sb := &standby{
-		att:   newAttachment(link, f.GetInstance(), f.GetPushAck()),
-		req:   f,
-		owner: loc.GetOwner(), epoch: loc.GetEpoch(),
-	}
-	sb.att.listens = f.GetListen()
+	sb := &standby{att: attachmentOf(link, f), req: f, renew: renew, owner: loc.GetOwner(), epoch: loc.GetEpoch()}
 	if f.GetEpoch() > 0 && f.GetEpoch() < loc.GetEpoch() && loc.GetValid() {
 		sb.epoch, sb.owner = f.GetEpoch(), nil // it has missed a change of owner
 	}
@@ -185,7 +181,7 @@ func (w *Worker) serveStandby(link Link, f *wire.AttachReq) {
 func (w *Worker) look(sb *standby) {
 	sb.mu.Lock()
 	defer sb.mu.Unlock()
-	if sb.over {
+	if sb.over || sb.renewing {
 		return
 	}
 	var loc *wire.Location
@@ -196,16 +192,17 @@ func (w *Worker) look(sb *standby) {
 	})
 	here := loc.GetOwner().GetWorker() == w.cfg.ID
 	switch {
-	case !loc.GetFound():
+	case !loc.GetFound() || loc.GetFirstEpoch() > sb.att.grant.GetFirstEpoch():
 		sb.end(wire.Code_RETRY, "the session is no more")
 	case loc.GetEpoch() <= sb.epoch || !loc.GetValid():
 	case planned && here:
 		sb.end(wire.Code_RETRY, "the session has moved here: it has another successor")
 	case planned:
 		sb.owner, sb.epoch = loc.GetOwner(), loc.GetEpoch()
+	case here && sb.renew != nil:
+		sb.renewing = true
+		w.spawn(func() { w.renewAndTakeOver(sb, loc) })
 	case here:
-		sb.over = true
-		w.standbys.remove(sb)
 		w.takeOver(sb, loc)
 	default:
 		if to := w.nodeInfo(loc.GetOwner().GetWorker()); to != nil {
@@ -230,9 +227,30 @@ func (sb *standby) letGo(code wire.Code, message string) {
 	}
 }
 
+// renewAndTakeOver authorizes a client again, and then attaches it. It may have stood by for days.
+func (w *Worker) renewAndTakeOver(sb *standby, loc *wire.Location) {
+	grant, err := sb.renew()
+	sb.mu.Lock()
+	defer sb.mu.Unlock()
+	if err == nil && !sb.att.listens {
+		err = checkMember(grant)
+	}
+	switch {
+	case sb.over:
+	case err != nil:
+		sb.end(wire.CodeOf(err), message(err))
+	default:
+		grant.FirstEpoch, grant.SecretVersion = sb.att.grant.GetFirstEpoch(), sb.att.grant.GetSecretVersion()
+		sb.att.grant = grant
+		w.takeOver(sb, loc)
+	}
+}
+
 // takeOver attaches a client that stood by. It does not block; sb.mu is held, so
 // that the client's leaving comes after it.
 func (w *Worker) takeOver(sb *standby, loc *wire.Location) {
+	sb.over = true
+	w.standbys.remove(sb)
 	if loc.GetOwner().GetIncarnation() != w.Incarnation() {
 		sb.att.link.Bye(wire.Code_RETRY, "the node has registered again in the meantime: retry")
 		return

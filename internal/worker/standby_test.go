@@ -210,8 +210,7 @@ func TestStandbyRefusals(t *testing.T) {
 	c := w.open("a", "s", false)
 	stranger := w.newClient("s", fresh(32))
 	stranger.asks("b", 0).bye(wire.Code_BAD_SECRET)
-	w.newClient("nothing", fresh(32)).asks("b", 0).bye(wire.Code_RETRY)
-	c.asks("b", c.epochSeen()+1).bye(wire.Code_RETRY) // b lags
+	w.newClient("nothing", fresh(32)).asks("b", 0).bye(wire.Code_UNKNOWN_SESSION)
 	if n := w.workers["b"].Standbys(); n != 0 {
 		t.Fatalf("%d stand by on strangers' word", n)
 	}

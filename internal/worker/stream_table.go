@@ -142,7 +142,7 @@ func (t *streams) bind(s *session, link Link, f *wire.StreamReq) (*stream, error
 	st := e.byKey[key]
 	fresh := st == nil
 	if fresh {
-		if err := t.mayBegin(e, s.act.streamsSince, f); err != nil {
+		if err := t.mayBegin(e, s.act, f); err != nil {
 			t.tidy(s.id, e)
 			return nil, err
 		}
@@ -164,19 +164,32 @@ func (t *streams) bind(s *session, link Link, f *wire.StreamReq) (*stream, error
 
 // mayBegin decides about a stream that is not known here. One that the client has
 // seen begun, or that may have begun in an earlier epoch, must not begin twice. In
-// one of the epochs from since on it has not: it would have come along.
-func (t *streams) mayBegin(e *sessionStreams, since uint64, f *wire.StreamReq) error {
+// one of the epochs from streamsSince on it has not: it would have come along.
+func (t *streams) mayBegin(e *sessionStreams, act *activation, f *wire.StreamReq) error {
+	client := string(f.GetInstance())
 	switch {
-	case f.GetOpened() || f.GetBorn() < since || f.GetBorn() > e.epoch || f.GetStream() <= e.lost[string(f.GetInstance())]:
+	case f.GetOpened() || f.GetBorn() < act.streamsSince || f.GetBorn() > e.epoch || f.GetStream() <= e.lost[client]:
 		return wire.Errorf(wire.Code_STREAM_LOST, "the stream has ended, or its node has failed and the progress of its handler is unknown: open another stream")
 	case t.w.cfg.App.streams[f.GetMethod()] == nil:
 		return wire.Errorf(wire.Code_UNKNOWN_METHOD, "this server has no stream method %q", f.GetMethod())
 	case len(e.byKey) >= wire.StreamsPerSessionMax:
 		return wire.Errorf(wire.Code_TOO_MANY, "a session has at most %d byte streams at once: end some first", wire.StreamsPerSessionMax)
+	case act.shared() && e.countOf(client, act.identity(client)) >= wire.StreamsPerMemberMax:
+		return wire.Errorf(wire.Code_TOO_MANY, "a user has at most %d byte streams in a shared session: end some first", wire.StreamsPerMemberMax)
 	case t.running.Load() >= streamsMax:
 		return wire.Errorf(wire.Code_TOO_MANY, "this node serves %d byte streams already: try again later", streamsMax)
 	}
 	return nil
+}
+
+// countOf returns the number of byte streams of a client, and of other clients with its identity.
+func (e *sessionStreams) countOf(client, identity string) (n int) {
+	for key, st := range e.byKey {
+		if key.client == client || identity != "" && st.identity == identity {
+			n++
+		}
+	}
+	return n
 }
 
 func (t *streams) newStream(session string, e *sessionStreams, key streamKey, identity string) *stream {

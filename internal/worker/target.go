@@ -106,12 +106,21 @@ func (w *Worker) serveWarm(link Link, f *wire.AttachReq) {
 		bye(link, err)
 		return
 	}
+	if w.cfg.SignPass == nil {
+		f.Grant.Requested = wire.Permission_PERMISSION_CLOSE
+	}
+	if checkMember(f.GetGrant()) != nil {
+		// All members get the same token, so it does not prove which of them this is.
+		link.Bye(wire.Code_NOT_AUTHORISED, "a client follows a move with the pass of its latest attachment")
+		return
+	}
 	if link.Confirmed() != nil {
 		// A replay in 0-RTT shows that the client was able to reach some node
 		// once, not that it reaches this one: it must not count as warm.
 		return
 	}
-	c := &warmClient{att: newAttachment(link, f.GetInstance(), f.GetPushAck())}
+	f.Listen = false
+	c := &warmClient{att: attachmentOf(link, f)}
 	if !in.admit(c) {
 		link.Bye(wire.Code_MIGRATION_ENDED, "the move is over: attach with the session's secret")
 		return
@@ -329,8 +338,12 @@ func (s *session) install(warm map[string]*warmClient, gap bool) {
 		if c == nil || s.queues[client] != nil {
 			continue
 		}
-		c.att.opened(s.act.epoch, number)
 		s.add(c.att)
+		if g := c.att.grant; g.GetIdentity() != s.act.identity(client) || !s.w.access.valid(s.id, g) {
+			s.remove(client) // its next attach gets the reason
+			continue
+		}
+		c.att.opened(s.act.epoch, number)
 		s.announce(c.att, true, gap)
 		s.sendPushes(c.att)
 	}

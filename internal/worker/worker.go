@@ -71,7 +71,7 @@ type Seals interface {
 }
 
 // Config of a Worker. All fields are required but Logger, StallAfter, Lease, CatchUp,
-// Spread, LogTime and Alive.
+// Spread, LogTime, SignPass, Wall and Alive.
 type Config struct {
 	ID string // the node's id
 	// Self returns what clients need to know of this node. It is not read from the
@@ -107,8 +107,10 @@ type Config struct {
 	// node knows it: never ahead, and at most a moment behind. nil: that of the local
 	// state machine.
 	LogTime func() uint64
-	// SignListener, if set, returns the credentials with which a listener attaches again.
-	SignListener func(session string, instance []byte) []byte
+	// SignPass, if set, returns the pass that a client presents when it attaches again.
+	SignPass func(session string, instance []byte, grant *wire.Grant) []byte
+	// Wall, if set, returns the time of day at which grants expire. nil: that of Clock.
+	Wall func() time.Time
 	// Alive, if set, reports whether a node seems alive, if that is known. It must be
 	// quick.
 	Alive func(id string) (alive, known bool)
@@ -146,6 +148,7 @@ type Worker struct {
 	lookups    lookups
 	successors successors
 	departures departures
+	access     access
 
 	markers  markers
 	answers  executor // to groups of requests
@@ -171,6 +174,9 @@ func New(cfg Config) *Worker {
 			return us
 		}
 	}
+	if cfg.Wall == nil {
+		cfg.Wall = cfg.Clock.Wall
+	}
 	if cfg.StallAfter == 0 {
 		cfg.StallAfter = StallAfterDefault
 	}
@@ -182,7 +188,7 @@ func New(cfg Config) *Worker {
 	}
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	w.numbers.Store(attachmentFirst)
-	w.markers.w = w
+	w.markers.w, w.access.w = w, w
 	w.streams = streams{w: w, of: make(map[string]*sessionStreams)}
 	w.spawn(w.watchProgress)
 	if cfg.App.onAlarm != nil {
@@ -222,18 +228,14 @@ func (w *Worker) owner() *wire.Owner {
 func (w *Worker) Serve(link Link, first *wire.ClientFrame, who Admission) {
 	var att *attachment
 	var session string
+	if who.Grant == nil {
+		who.Grant = &wire.Grant{}
+	}
 	switch f := first.GetKind().(type) {
 	case *wire.ClientFrame_Open:
 		att, session = w.takeOpen(link, f.Open, who), f.Open.GetSession()
 	case *wire.ClientFrame_Attach:
-		f.Attach.Identity = who.Identity // whatever the client has written there
-		if len(f.Attach.GetToken()) > 0 {
-			w.serveWarm(link, f.Attach)
-		} else if f.Attach.GetStandby() {
-			w.serveStandby(link, f.Attach)
-		} else {
-			att, session = w.takeAttach(link, f.Attach), f.Attach.GetSession()
-		}
+		att, session = w.serveAttach(link, f.Attach, who), f.Attach.GetSession()
 	case *wire.ClientFrame_Stream:
 		w.serveStream(link, f.Stream)
 	default:
@@ -243,6 +245,25 @@ func (w *Worker) Serve(link Link, first *wire.ClientFrame, who Admission) {
 		w.serveFrames(att, session)
 		w.leave(att, session)
 	}
+}
+
+// serveAttach serves a stream that begins with an AttachReq. It returns nil if the stream has ended.
+func (w *Worker) serveAttach(link Link, f *wire.AttachReq, who Admission) *attachment {
+	f.Grant = who.Grant // whatever the client has written there
+	if len(f.GetToken()) > 0 {
+		w.serveWarm(link, f)
+		return nil
+	}
+	f.Grant.Requested = f.RequestedPermission()
+	if err := checkMember(f.GetGrant()); err != nil && !f.GetListen() {
+		bye(link, err)
+		return nil
+	}
+	if f.GetStandby() {
+		w.serveStandby(link, f, who.Renew)
+		return nil
+	}
+	return w.takeAttach(link, f)
 }
 
 // Observe takes what the local state machine applied. It must not block: it is
@@ -262,6 +283,8 @@ func (w *Worker) Observe(events []store.Event) {
 			if e.Worker == w.cfg.ID {
 				w.checkIncarnation(w.Incarnation())
 			}
+		case store.EventAccess:
+			w.access.enforce(e.Session, e.Identity)
 		case store.EventRestored:
 			w.observeAll()
 		}
@@ -279,6 +302,7 @@ func (w *Worker) observeAll() {
 	for _, id := range ids {
 		w.observeSession(id)
 	}
+	w.access.enforce("", "")
 	for _, id := range w.streams.ids() {
 		w.streams.observe(id, w.cfg.View)
 	}

@@ -2,11 +2,12 @@
 // move and nodes refuse. The nodes are WebSockets that a test answers by hand, and time
 // passes only while the test waits.
 import { readFileSync } from 'node:fs'
+import { createHash } from 'node:crypto'
 import { getEventListeners } from 'node:events'
 import { afterEach, beforeEach, mock, test } from 'node:test'
 import { runInNewContext } from 'node:vm'
 import assert from 'node:assert/strict'
-import { BatonError, decode, encode, listen, open, resume } from '../baton.js'
+import { BatonError, decode, encode, listen, narrow, open, resume } from '../baton.js'
 import * as kv from '../kv.js'
 
 const vectors = JSON.parse(readFileSync(new URL('../../docs/protocol.json', import.meta.url)))
@@ -17,6 +18,8 @@ let all = [], sessions = [], streams, refuse, silent
 let clock = 0
 mock.timers.enable({ apis: ['setTimeout', 'setInterval'] })
 performance.now = () => clock
+// The real one answers on another thread, while any amount of this clock's time passes.
+crypto.subtle.digest = async (_, data) => createHash('sha256').update(data).digest()
 
 /** Lets time pass until a condition holds. */
 async function until(holds) {
@@ -750,18 +753,59 @@ test('a client that only listens learns what it missed when it is attached again
   assert.equal(s.state.missed, 2)
 })
 
-test('credentials go with a first attachment only, and a refusal of them is final', async () => {
+test('credentials go with each attachment, and a refusal of a first one is final', async () => {
   const { s, a, first } = await opened({ credentials: 'jwt' })
   assert.equal(text(first[60]), 'jwt')
   a.onclose()
   const back = await accept()
-  assert.equal((await back.recv(ATTACH))[60], undefined)
+  assert.equal(text((await back.recv(ATTACH))[60]), 'jwt')
   back.reply(attached('b', 6))
 
   const resuming = resume(nodes, s.ticket, { credentials: 'expired' }), b = await accept()
   assert.equal(text((await b.recv(ATTACH))[60]), 'expired')
   b.reply({ 11: { 1: 149, 2: 'log in again' } })
   await assert.rejects(resuming, { code: 'not_authorised', message: 'not_authorised: log in again' })
+})
+
+test('refused credentials are fetched again, once, and no call is lost', async () => {
+  let fetched = 0
+  const { s, a } = await opened({ credentials: async () => 'jwt ' + ++fetched }), call = s.call('m')
+  const refuse = async want => {
+    const back = await accept()
+    assert.equal(text((await back.recv(ATTACH))[60]), want)
+    back.reply({ 11: { 1: 113 } })
+  }
+  a.reply({ 11: { 1: 113 } })
+  await refuse('jwt 1')
+  const b = await accept()
+  assert.equal(text((await b.recv(ATTACH))[60]), 'jwt 2')
+  b.reply(attached('a', 5), answer(1, 5, 'done'))
+  assert.equal(`${await call}`, 'done')
+  b.reply({ 11: { 1: 113 } })
+  await refuse('jwt 2')
+  await refuse('jwt 3')
+  await until(() => s.state.is === 'ended')
+  assert.equal(s.state.error.code, 'token_expired')
+})
+
+test('a client that may not close stays attached, and a revoked one ends', async () => {
+  const opening = open(nodes), a = await accept()
+  a.reply(attached('a', 5, { 23: 2 }))
+  const s = await opening
+  await assert.rejects(s.close(), { code: 'permission_denied' })
+  assert.deepEqual([s.permission, s.state.is], ['call', 'live'])
+  a.reply({ 11: { 1: 342 } })
+  assert.equal(s.state.error.code, 'revoked')
+})
+
+test('narrowed secrets and generated ids are those of the protocol', async () => {
+  const { secrets } = vectors, ticket = name => btoa(JSON.stringify({ id: 's', secret: Buffer.from(secrets[name], 'hex').toString('base64') }))
+  for (const [from, to, want] of [['close', 'call', 'call'], ['close', 'listen', 'listen'], ['call', 'listen', 'listen'], ['listen', 'close', 'listen']]) {
+    assert.equal(await narrow(ticket(from), to), ticket(want))
+  }
+  await assert.rejects(narrow(ticket('close'), 'read'), TypeError)
+  const { first } = await opened()
+  assert.equal(text(first[3]), createHash('sha256').update('baton id').update(first[5]).digest('hex').slice(0, 32))
 })
 
 test('a call without a valid method fails and is not sent', async () => {
@@ -783,7 +827,7 @@ test('a listener gets pushes, follows the session, and only queries', async () =
   await assert.rejects(l.call('vote'), { code: 'not_read_only' })
   a.onclose()
   const b = await accept(), attach = await b.recv(ATTACH)
-  assert.deepEqual([attach[130], attach[10], text(attach[60])], [1, 1, 'signed'])
+  assert.deepEqual([attach[130], attach[10], text(attach[60]), text(attach[62])], [1, 1, 'jwt', 'signed'])
   b.reply(attached('b', 6, { 6: 4, 21: 4 }), { 5: { 1: 4, 2: 6, 3: 'four' } })
   const four = (await pushes.next()).value
   assert.deepEqual([`${four}`, four.missed], ['four', 2])

@@ -11,12 +11,9 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
-	"github.com/MicahParks/keyfunc/v3"
 	"github.com/golang-jwt/jwt/v5"
-	"golang.org/x/time/rate"
 
 	"github.com/baton-cluster/baton/internal/livefile"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -32,25 +29,28 @@ type JWT struct {
 	// Issuer and Audience, if set, are what a token must have in iss and aud. Where other
 	// applications get tokens from the same issuer, set Audience: theirs would be valid, too.
 	Issuer, Audience string
+	// Sessions are patterns of the ids that every user may open, for example "user-{sub}". {sub}
+	// stands for the token's subject, and a final * for any text. A token may name further ids in
+	// its claim baton_sessions, a string or a list of strings, also with a final *. Beyond these a
+	// user may open only sessions whose id the client library has generated. Resuming a session
+	// takes its secret, and no pattern.
+	Sessions []string
+	// Expire makes clients present a new token when theirs expires. By default a client that was
+	// admitted keeps its session, as long as its token has a valid signature.
+	Expire bool
 	// Log reports keys that cannot be read or fetched. nil: it is not reported.
 	Log *slog.Logger
 }
 
-const (
-	// clockSkew is how far the issuer's clock and a node's may differ.
-	clockSkew = 30 * time.Second
-	// refetchEvery bounds how often forged tokens make a node fetch the key set, and
-	// fetchTime how long a client waits for that.
-	refetchEvery = 30 * time.Second
-	fetchTime    = 3 * time.Second
-)
+// clockSkew is how far the issuer's clock and a node's may differ.
+const clockSkew = 30 * time.Second
 
 // methods are the signatures with a public key. (With a shared secret, a node could make
 // tokens.)
 var methods = []string{"RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA"}
 
 // Authorize returns a server.Config.Authorize that checks tokens. A client's identity is the
-// token's subject. The key set is kept up to date until ctx ends.
+// token's subject, and its IssuedAt the claim iat. The key set is kept up to date until ctx ends.
 func (j JWT) Authorize(ctx context.Context) (func(context.Context, server.AuthRequest) (server.Identity, error), error) {
 	keys, err := j.keys(ctx)
 	if err != nil {
@@ -68,21 +68,66 @@ func (j JWT) Authorize(ctx context.Context) (func(context.Context, server.AuthRe
 		if len(r.Credentials) == 0 {
 			return server.Identity{}, refuse("log in first: a JSON Web Token is needed to open a session")
 		}
-		parser := jwt.NewParser(append(options, jwt.WithTimeFunc(now(r)))...)
-		claims := jwt.RegisteredClaims{}
-		_, err := parser.ParseWithClaims(string(r.Credentials), &claims, keys(ctx))
-		switch {
-		case errors.Is(err, errNoKeys):
-			return server.Identity{}, wire.Errorf(wire.Code_UNAVAILABLE, "the keys that tokens are checked with cannot be fetched: ask again")
-		case errors.Is(err, jwt.ErrTokenExpired):
-			return server.Identity{}, wire.Errorf(wire.Code_TOKEN_EXPIRED, "the token has expired: log in again")
-		case err != nil:
-			return server.Identity{}, refuse("the token is not accepted: %v", err)
-		case claims.Subject == "":
-			return server.Identity{}, refuse("the token has no subject")
+		var claims claims
+		err := claims.parse(r, keys(ctx, r), options, r.Previous == nil || j.Expire)
+		if err != nil {
+			return server.Identity{}, err
 		}
-		return server.Identity{Name: claims.Subject}, nil
+		if !r.Resume && !r.GeneratedID && !j.mayOpen(&claims, r.Session) {
+			return server.Identity{}, refuse("the token does not let %q open the session %q: leave the id to the client library, or name it in the claim baton_sessions or in --auth-sessions", claims.Subject, r.Session)
+		}
+		id := server.Identity{Name: claims.Subject}
+		if claims.IssuedAt != nil {
+			id.IssuedAt = claims.IssuedAt.Time
+		}
+		if j.Expire {
+			id.Expires = claims.ExpiresAt.Add(clockSkew)
+		}
+		return id, nil
 	}, nil
+}
+
+// claims are those of RFC 7519, and the session ids that the token may open.
+type claims struct {
+	jwt.RegisteredClaims
+	Sessions jwt.ClaimStrings `json:"baton_sessions"`
+	// timeless: the token counts as valid after its expiry.
+	timeless bool
+}
+
+// GetExpirationTime implements jwt.Claims.
+func (c *claims) GetExpirationTime() (*jwt.NumericDate, error) {
+	if c.timeless && c.ExpiresAt != nil {
+		return jwt.NewNumericDate(c.ExpiresAt.AddDate(1000, 0, 0)), nil
+	}
+	return c.ExpiresAt, nil
+}
+
+// parse verifies the token of a request, and fills in c. All errors are *wire.Error.
+func (c *claims) parse(r server.AuthRequest, key jwt.Keyfunc, options []jwt.ParserOption, checkExpiry bool) error {
+	c.timeless = !checkExpiry
+	_, err := jwt.NewParser(append(options, jwt.WithTimeFunc(now(r)))...).ParseWithClaims(string(r.Credentials), c, key)
+	if typed, ok := errors.AsType[*wire.Error](err); ok {
+		return typed
+	}
+	switch {
+	case errors.Is(err, jwt.ErrTokenExpired):
+		return wire.Errorf(wire.Code_TOKEN_EXPIRED, "the token has expired: log in again")
+	case err != nil:
+		return refuse("the token is not accepted: %v", err)
+	case c.Subject == "":
+		return refuse("the token has no subject")
+	}
+	return nil
+}
+
+// mayOpen reports whether a pattern of j or of the token matches a session id.
+func (j JWT) mayOpen(c *claims, id string) bool {
+	return slices.ContainsFunc(slices.Concat(j.Sessions, c.Sessions), func(pattern string) bool {
+		text, isPrefix := strings.CutSuffix(pattern, "*") // first: a * in the subject is no pattern
+		text = strings.ReplaceAll(text, "{sub}", c.Subject)
+		return id == text || isPrefix && strings.HasPrefix(id, text)
+	})
 }
 
 // now returns a clock for one request.
@@ -97,55 +142,20 @@ func refuse(format string, args ...any) error {
 	return wire.Errorf(wire.Code_NOT_AUTHORISED, format, args...)
 }
 
-// errNoKeys: the key set has not been fetched yet.
-var errNoKeys = errors.New("no keys")
-
-func (j JWT) keys(ctx context.Context) (func(context.Context) jwt.Keyfunc, error) {
+// keys returns the source of the keys that a request's token is checked with.
+func (j JWT) keys(ctx context.Context) (func(context.Context, server.AuthRequest) jwt.Keyfunc, error) {
 	log := j.Log
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
 	if !strings.HasPrefix(j.Keys, "https://") && !strings.HasPrefix(j.Keys, "http://") {
 		file, err := livefile.Open(func() (jwt.VerificationKeySet, error) { return readKeys(j.Keys) }, log, j.Keys)
-		return func(context.Context) jwt.Keyfunc {
+		return func(context.Context, server.AuthRequest) jwt.Keyfunc {
 			return func(*jwt.Token) (any, error) { return file.Get(), nil }
 		}, err
 	}
-	remote, err := keyfunc.NewDefaultOverrideCtx(ctx, []string{j.Keys}, keyfunc.Override{
-		RefreshUnknownKID: rate.NewLimiter(rate.Every(refetchEvery), 1), RateLimitWaitMax: fetchTime, HTTPTimeout: fetchTime,
-		RefreshErrorHandlerFunc: func(url string) func(context.Context, error) {
-			return func(_ context.Context, err error) { log.Error("the key set cannot be fetched", "url", url, "err", err) }
-		},
-	})
-	if err != nil {
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the key set at %s cannot be used: %v", j.Keys, err)
-	}
-	var unknown sync.Mutex // held while the set may be fetched for a key that is not in it
-	return func(ctx context.Context) jwt.Keyfunc {
-		return func(t *jwt.Token) (any, error) {
-			if !hasKey(ctx, remote, t.Header["kid"]) {
-				// Of those who come with a new key at the same time, the first fetches it for all.
-				unknown.Lock()
-				defer unknown.Unlock()
-			}
-			key, err := remote.KeyfuncCtx(ctx)(t)
-			if all, readErr := remote.Storage().KeyReadAll(ctx); readErr == nil && len(all) == 0 {
-				return nil, errNoKeys
-			}
-			return key, err
-		}
-	}, nil
-}
-
-// hasKey reports whether the key set has the key, without fetching it.
-func hasKey(ctx context.Context, set keyfunc.Keyfunc, id any) bool {
-	all, _ := set.Storage().KeyReadAll(ctx)
-	for _, key := range all {
-		if key.Marshal().KID == id {
-			return true
-		}
-	}
-	return false
+	set, err := openKeySet(ctx, j.Keys, log)
+	return set.keyfunc, err
 }
 
 // readKeys reads the public keys in a PEM file.

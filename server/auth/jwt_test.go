@@ -9,6 +9,7 @@ import (
 	"encoding/base64"
 	"encoding/pem"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -19,6 +20,7 @@ import (
 	"time"
 
 	"github.com/golang-jwt/jwt/v5"
+	"golang.org/x/time/rate"
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
@@ -85,13 +87,13 @@ func TestTokensByKeyFile(t *testing.T) {
 		"for another program":    {token(t, key, es, set("aud", "other")), wire.Code_NOT_AUTHORISED},
 		"without a subject":      {token(t, key, es, set("sub", "")), wire.Code_NOT_AUTHORISED},
 	} {
-		who, err := authorize(t.Context(), server.AuthRequest{Credentials: []byte(c.token)})
+		who, err := authorize(t.Context(), server.AuthRequest{GeneratedID: true, Credentials: []byte(c.token)})
 		if wire.CodeOf(err) != c.want || err == nil && who.Name != "ada" {
 			t.Errorf("a token that is %s: %+v, %v", what, who, err)
 		}
 	}
 	// What has ended is decided by the time that the node passes on, not by its own clock.
-	late := server.AuthRequest{Credentials: []byte(token(t, key, es, nil)), Now: time.Now().Add(2 * time.Hour)}
+	late := server.AuthRequest{GeneratedID: true, Credentials: []byte(token(t, key, es, nil)), Now: time.Now().Add(2 * time.Hour)}
 	if _, err := authorize(t.Context(), late); wire.CodeOf(err) != wire.Code_TOKEN_EXPIRED {
 		t.Errorf("two hours later: %v", err)
 	}
@@ -101,7 +103,7 @@ func TestTokensByKeyFile(t *testing.T) {
 	must(t, os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der}), 0o600))
 	for range 2 {
 		for signer, want := range map[*ecdsa.PrivateKey]wire.Code{key: wire.Code_NOT_AUTHORISED, next: wire.Code_OK} {
-			if _, err := authorize(t.Context(), server.AuthRequest{Credentials: []byte(token(t, signer, es, nil))}); wire.CodeOf(err) != want {
+			if _, err := authorize(t.Context(), server.AuthRequest{GeneratedID: true, Credentials: []byte(token(t, signer, es, nil))}); wire.CodeOf(err) != want {
 				t.Errorf("after the rotation: %v, want %v", err, want)
 			}
 		}
@@ -120,19 +122,13 @@ func TestTokensByKeySet(t *testing.T) {
 	old, next := newKey(t), newKey(t)
 	var rotated atomic.Bool
 	var asked atomic.Int64
-	jwk := func(id string, k *ecdsa.PrivateKey) string {
-		point, err := k.PublicKey.Bytes()
-		must(t, err)
-		enc := base64.RawURLEncoding.EncodeToString
-		return fmt.Sprintf(`{"kty":"EC","crv":"P-256","kid":%q,"x":%q,"y":%q}`, id, enc(point[1:33]), enc(point[33:]))
-	}
 	var first sync.Once // fetch of the new key
 	fetching, others := make(chan struct{}), make(chan wire.Code, 1)
 	issuer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		asked.Add(1)
-		keys := jwk("old", old)
+		keys := jwk(t, "old", old)
 		if rotated.Load() {
-			keys += "," + jwk("next", next)
+			keys += "," + jwk(t, "next", next)
 			first.Do(func() {
 				close(fetching)
 				select {
@@ -150,7 +146,7 @@ func TestTokensByKeySet(t *testing.T) {
 	authorize, err := JWT{Keys: issuer.URL}.Authorize(ctx)
 	must(t, err)
 	try := func(id string, key *ecdsa.PrivateKey) wire.Code {
-		_, err := authorize(t.Context(), server.AuthRequest{Credentials: []byte(token(t, key, jwt.SigningMethodES256, func(h map[string]any, _ jwt.MapClaims) { h["kid"] = id }))})
+		_, err := authorize(t.Context(), server.AuthRequest{GeneratedID: true, Credentials: []byte(token(t, key, jwt.SigningMethodES256, func(h map[string]any, _ jwt.MapClaims) { h["kid"] = id }))})
 		return wire.CodeOf(err)
 	}
 	if code := try("old", old); code != wire.Code_OK {
@@ -169,7 +165,7 @@ func TestTokensByKeySet(t *testing.T) {
 	}
 	before := asked.Load()
 	for i := range 50 {
-		if code := try(fmt.Sprint("forged", i), next); code != wire.Code_NOT_AUTHORISED {
+		if code := try(fmt.Sprint("forged", i), next); code != wire.Code_UNAVAILABLE {
 			t.Errorf("a forged token gets %v", code)
 		}
 	}
@@ -184,8 +180,115 @@ func TestNoKeySet(t *testing.T) {
 	issuer.Close()
 	authorize, err := JWT{Keys: issuer.URL}.Authorize(t.Context())
 	must(t, err)
-	_, err = authorize(t.Context(), server.AuthRequest{Credentials: []byte(token(t, newKey(t), jwt.SigningMethodES256, nil))})
+	_, err = authorize(t.Context(), server.AuthRequest{GeneratedID: true, Credentials: []byte(token(t, newKey(t), jwt.SigningMethodES256, nil))})
 	if wire.CodeOf(err) != wire.Code_UNAVAILABLE {
 		t.Errorf("%v", err)
+	}
+}
+
+func jwk(t *testing.T, id string, k *ecdsa.PrivateKey) string {
+	point, err := k.PublicKey.Bytes()
+	must(t, err)
+	enc := base64.RawURLEncoding.EncodeToString
+	return fmt.Sprintf(`{"kty":"EC","crv":"P-256","kid":%q,"x":%q,"y":%q}`, id, enc(point[1:33]), enc(point[33:]))
+}
+
+// TestUnknownKey: the error is retryable while the issuer is down and while it may be about to
+// publish the key, and final only after that.
+func TestUnknownKey(t *testing.T) {
+	old, next := newKey(t), newKey(t)
+	var keys atomic.Value
+	keys.Store(jwk(t, "old", old))
+	issuer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if keys.Load() == "" {
+			w.WriteHeader(http.StatusBadGateway)
+		}
+		fmt.Fprintf(w, `{"keys":[%s]}`, keys.Load())
+	}))
+	defer issuer.Close()
+	set, err := openKeySet(t.Context(), issuer.URL, slog.New(slog.DiscardHandler))
+	must(t, err)
+	set.refetches.SetLimit(rate.Inf)
+	begun := time.Now()
+	check := func(when string, later time.Duration, id string, key *ecdsa.PrivateKey, want wire.Code) {
+		t.Helper()
+		text := token(t, key, jwt.SigningMethodES256, func(h map[string]any, _ jwt.MapClaims) { h["kid"] = id })
+		r := server.AuthRequest{Credentials: []byte(text), Now: begun.Add(later)}
+		if err := new(claims).parse(r, set.keyfunc(t.Context(), r), nil, true); wire.CodeOf(err) != want {
+			t.Errorf("%s: %v, want %v", when, err, want)
+		}
+	}
+	check("before the key is published", 0, "next", next, wire.Code_UNAVAILABLE)
+	check("when it is overdue", publishGrace, "next", next, wire.Code_NOT_AUTHORISED)
+	keys.Store("")
+	check("while the issuer is down", publishGrace, "next", next, wire.Code_UNAVAILABLE)
+	check("a known key while the issuer is down", publishGrace, "old", old, wire.Code_OK)
+	keys.Store(jwk(t, "next", next))
+	check("when it is published", publishGrace, "next", next, wire.Code_OK)
+}
+
+// withKeyFile returns j's check for tokens that are signed with key.
+func withKeyFile(t *testing.T, j JWT, key *ecdsa.PrivateKey) func(context.Context, server.AuthRequest) (server.Identity, error) {
+	der, err := x509.MarshalPKIXPublicKey(key.Public())
+	must(t, err)
+	j.Keys = filepath.Join(t.TempDir(), "keys.pem")
+	must(t, os.WriteFile(j.Keys, pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der}), 0o600))
+	authorize, err := j.Authorize(t.Context())
+	must(t, err)
+	return authorize
+}
+
+// TestSessionIDs: a user opens only ids that the configuration or the token names.
+func TestSessionIDs(t *testing.T) {
+	key := newKey(t)
+	authorize := withKeyFile(t, JWT{Sessions: []string{"user-{sub}", "doc:{sub}:*"}}, key)
+	for _, c := range []struct {
+		subject string
+		claim   any
+		id      string
+		want    bool
+	}{
+		{"ada", nil, "user-ada", true},
+		{"ada", nil, "user-bob", false},
+		{"ada", nil, "user-adam", false},
+		{"*", nil, "user-bob", false},
+		{"ada", nil, "doc:ada:1", true},
+		{"ada", nil, "lobby", false},
+		{"ada", "lobby", "lobby", true},
+		{"ada", []string{"lobby", "room-*"}, "room-7", true},
+		{"ada", []string{"lobby", "room-*"}, "lobby-2", false},
+	} {
+		text := token(t, key, jwt.SigningMethodES256, func(_ map[string]any, m jwt.MapClaims) { m["sub"], m["baton_sessions"] = c.subject, c.claim })
+		r := server.AuthRequest{Credentials: []byte(text), Session: c.id}
+		if _, err := authorize(t.Context(), r); (err == nil) != c.want {
+			t.Errorf("%q with the claim %v opens %q: %v", c.subject, c.claim, c.id, err)
+		}
+		r.Resume = true
+		if _, err := authorize(t.Context(), r); err != nil {
+			t.Errorf("%q resumes %q: %v", c.subject, c.id, err)
+		}
+	}
+}
+
+// TestReturningClient: its token may have expired, unless Expire is set, but needs a valid signature.
+func TestReturningClient(t *testing.T) {
+	key := newKey(t)
+	issued := time.Now().Truncate(time.Second)
+	text := token(t, key, jwt.SigningMethodES256, func(_ map[string]any, m jwt.MapClaims) { m["iat"] = issued.Unix() })
+	r := server.AuthRequest{Credentials: []byte(text), Resume: true}
+	strict := withKeyFile(t, JWT{Expire: true}, key)
+	id, err := strict(t.Context(), r)
+	if err != nil || !id.IssuedAt.Equal(issued) || id.Expires.Before(issued.Add(time.Hour)) {
+		t.Fatalf("%+v, %v", id, err)
+	}
+	r.Previous, r.Now = &id, issued.Add(24*time.Hour)
+	if _, err := strict(t.Context(), r); wire.CodeOf(err) != wire.Code_TOKEN_EXPIRED {
+		t.Errorf("with Expire: %v", err)
+	}
+	if id, err := withKeyFile(t, JWT{}, key)(t.Context(), r); err != nil || !id.Expires.IsZero() {
+		t.Errorf("by default: %+v, %v", id, err)
+	}
+	if _, err := withKeyFile(t, JWT{}, newKey(t))(t.Context(), r); wire.CodeOf(err) != wire.Code_NOT_AUTHORISED {
+		t.Errorf("after its key was removed: %v", err)
 	}
 }

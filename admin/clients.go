@@ -1,0 +1,128 @@
+package admin
+
+import (
+	"context"
+	"time"
+)
+
+// ClientFilter selects clients. Fields that are empty select all.
+type ClientFilter struct {
+	Session  string `json:"session,omitempty"`
+	Identity string `json:"identity,omitempty"`
+	Client   string `json:"client,omitempty"` // as in ClientInfo
+	Limit    int    `json:"limit,omitempty"`  // 0: 1000; at most ClientsListMax
+}
+
+// ClientsListMax bounds one list of clients, which must fit a frame between nodes.
+const ClientsListMax = 20_000
+
+// ClientInfo describes an attached client or a listener.
+type ClientInfo struct {
+	Session  string `json:"session"`
+	Client   string `json:"client"`   // the client instance, in hexadecimal
+	Identity string `json:"identity"` // empty: the client is anonymous
+	// Permission is listen for a listener, and otherwise call, close or internal.
+	Permission string    `json:"permission"`
+	Node       string    `json:"node"`             // the session's owner
+	Expires    time.Time `json:"expires,omitzero"` // when the client must present credentials again
+}
+
+// ClientList is a list of clients, ordered by session, identity and client.
+type ClientList struct {
+	Clients []ClientInfo `json:"clients"`
+	// Total counts the selected clients, including those beyond the limit.
+	Total int `json:"total"`
+	// Unreachable names the nodes whose clients are missing.
+	Unreachable []string `json:"unreachable,omitempty"`
+}
+
+// DisconnectRequest selects the clients whose access is taken back:
+//
+//	Identity           all its clients, in all sessions
+//	Identity, Session  its clients in that session, and in later sessions of that id
+//	Session            all clients of the session, anonymous ones included
+//	Session, Client    as Identity and Session, with the identity of that client
+//
+// An anonymous Client has no credentials of its own. It is disconnected, but can return with
+// the session's secret; see ReplaceSecret.
+type DisconnectRequest struct {
+	Session  string `json:"session,omitempty"`
+	Identity string `json:"identity,omitempty"`
+	Client   string `json:"client,omitempty"`
+	// LifeUS is how long the revocation is kept, in microseconds. 0: until it is lifted. It need
+	// not outlast the clients' credentials.
+	LifeUS int64  `json:"life_us,omitempty"`
+	By     string `json:"by,omitempty"`
+}
+
+// Disconnected is the result of Disconnect.
+type Disconnected struct {
+	Clients int  `json:"clients"` // how many were connected
+	Revoked bool `json:"revoked"` // false for a single anonymous client
+	// Unreachable names the nodes that did not confirm. They act when they apply the
+	// revocation, or lose their sessions.
+	Unreachable []string `json:"unreachable,omitempty"`
+}
+
+// RevocationKey names a revocation. An empty field stands for all sessions, or all identities.
+type RevocationKey struct {
+	Session  string `json:"session"`
+	Identity string `json:"identity"`
+}
+
+// Revocation is the record of a Disconnect.
+type Revocation struct {
+	RevocationKey
+	At       time.Time `json:"at"`                   // credentials issued up to this time are refused
+	EndsInUS int64     `json:"ends_in_us,omitempty"` // 0: it lasts until it is lifted
+	By       string    `json:"by"`
+}
+
+// RevocationsPage is the most revocations that one call of Revocations returns.
+const RevocationsPage = 1000
+
+// ReplaceSecretRequest asks for a new secret of a session.
+type ReplaceSecretRequest struct {
+	Session string `json:"session"`
+	Secret  []byte `json:"secret,omitempty"` // 32 bytes; empty: a random one
+	By      string `json:"by,omitempty"`
+}
+
+// ReplacedSecret is the result of ReplaceSecret.
+type ReplacedSecret struct {
+	Secret      []byte   `json:"secret"`
+	Unreachable []string `json:"unreachable,omitempty"` // as in Disconnected
+}
+
+// Clients lists the attached clients and listeners that f selects.
+func (a *Client) Clients(ctx context.Context, f ClientFilter) (ClientList, error) {
+	return ask[ClientList](ctx, a, "clients", f)
+}
+
+// Disconnect ends the connections of the clients that req selects, and revokes their credentials:
+// from then on the cluster refuses credentials that were issued earlier, with REVOKED.
+//
+// Errors: BAD_REQUEST; NOT_ATTACHED if there is no such client; those of a missing session, unless
+// an identity is given; TOO_MANY if the cluster has 262,144 revocations.
+func (a *Client) Disconnect(ctx context.Context, req DisconnectRequest) (Disconnected, error) {
+	return askOnce[Disconnected](ctx, a, "disconnect", req)
+}
+
+// ReplaceSecret gives a session a new secret, and returns it. All its clients end with BAD_SECRET,
+// and all tickets and narrowed secrets become useless. Errors: BAD_SECRET, those of a missing
+// session, and CHANGE_MISMATCH if another replacement came first.
+func (a *Client) ReplaceSecret(ctx context.Context, req ReplaceSecretRequest) (ReplacedSecret, error) {
+	return askOnce[ReplacedSecret](ctx, a, "replace-secret", req)
+}
+
+// Revocations returns up to RevocationsPage revocations that follow after, ordered by session and
+// identity. The zero value of after comes before all.
+func (a *Client) Revocations(ctx context.Context, after RevocationKey) ([]Revocation, error) {
+	return ask[[]Revocation](ctx, a, "revocations", after)
+}
+
+// LiftRevocation removes a revocation, so that the credentials which it covered are accepted
+// again. It reports whether the revocation existed.
+func (a *Client) LiftRevocation(ctx context.Context, key RevocationKey) (bool, error) {
+	return askOnce[bool](ctx, a, "lift-revocation", key)
+}

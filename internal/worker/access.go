@@ -1,0 +1,228 @@
+package worker
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+// access ends the streams of clients whose access was revoked or has expired (P7), and counts
+// listeners for the quotas. The log refuses the Attach of a revoked client; access covers the
+// clients that are attached already, and listeners, which the log does not know.
+//
+// Invariant: a client is added before its grant is checked against the local state machine. So
+// a revocation is seen either by that check, or by enforce.
+type access struct {
+	w *Worker
+
+	mu         sync.Mutex // is taken after a session's
+	byIdentity map[string]map[*attachment]*session
+	listeners  [2]map[string]int // by identity, and by address
+}
+
+var (
+	// errCheckAgain refuses a client because of the local state machine, which may lag. The
+	// client's next attach gets the final answer.
+	errCheckAgain   = wire.Errorf(wire.Code_RETRY, "the client's access may have ended: attach again")
+	errGrantExpired = wire.Errorf(wire.Code_TOKEN_EXPIRED, "the client's credentials have expired: attach with new ones")
+)
+
+// add registers a client that a session serves. s.mu is held.
+func (a *access) add(s *session, att *attachment) {
+	if us := att.grant.GetExpiresUs(); us != 0 {
+		att.expiry = a.w.cfg.Clock.AfterFunc(time.UnixMicro(us).Sub(a.w.cfg.Wall()), func() {
+			att.link.Bye(errGrantExpired.Code, errGrantExpired.Message)
+		})
+	}
+	identity := att.grant.GetIdentity()
+	if identity == "" && !att.listens {
+		return
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.byIdentity == nil {
+		a.byIdentity, a.listeners = map[string]map[*attachment]*session{}, [2]map[string]int{{}, {}}
+	}
+	a.countListener(att, 1)
+	if identity != "" {
+		if a.byIdentity[identity] == nil {
+			a.byIdentity[identity] = map[*attachment]*session{}
+		}
+		a.byIdentity[identity][att] = s
+	}
+}
+
+// remove undoes add. The session's mutex is held.
+func (a *access) remove(att *attachment) {
+	if att.expiry != nil {
+		att.expiry.Stop()
+	}
+	identity := att.grant.GetIdentity()
+	if identity == "" && !att.listens {
+		return
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.countListener(att, -1)
+	if delete(a.byIdentity[identity], att); len(a.byIdentity[identity]) == 0 {
+		delete(a.byIdentity, identity)
+	}
+}
+
+// countListener adds n to the listener counts of att's identity and address. a.mu is held.
+func (a *access) countListener(att *attachment, n int) {
+	if !att.listens {
+		return
+	}
+	for i, key := range [2]string{att.grant.GetIdentity(), string(att.grant.GetAddress())} {
+		if a.listeners[i][key] += n; a.listeners[i][key] == 0 {
+			delete(a.listeners[i], key)
+		}
+	}
+}
+
+// denial returns why a grant gives no access to the session at loc, or nil.
+func denial(st *store.Store, session string, loc *wire.Location, g *wire.Grant) *wire.Error {
+	switch {
+	case loc.GetFirstEpoch() == g.GetFirstEpoch() && loc.GetSecretVersion() > g.GetSecretVersion():
+		return wire.Errorf(wire.Code_BAD_SECRET, "%s", refusal(wire.Code_BAD_SECRET))
+	case st.Revoked(session, g.GetIdentity(), g.GetIssuedUs()):
+		return wire.Errorf(wire.Code_REVOKED, "%s", refusal(wire.Code_REVOKED))
+	}
+	return nil
+}
+
+// valid reports whether a grant has neither expired nor been revoked, by the local state machine.
+func (a *access) valid(session string, g *wire.Grant) (ok bool) {
+	if us := g.GetExpiresUs(); us != 0 && us <= a.w.cfg.Wall().UnixMicro() {
+		return false
+	}
+	a.w.cfg.View(func(st *store.Store) { ok = denial(st, session, st.Location(session), g) == nil })
+	return ok
+}
+
+// confirm returns REVOKED if a grant is revoked, also after the local state machine has caught up.
+func (a *access) confirm(ctx context.Context, session string, g *wire.Grant) error {
+	revoked := func() (yes bool) {
+		a.w.cfg.View(func(st *store.Store) { yes = st.Revoked(session, g.GetIdentity(), g.GetIssuedUs()) })
+		return yes
+	}
+	if !revoked() {
+		return nil
+	}
+	if a.w.cfg.CatchUp != nil {
+		if err := a.w.awaitCatchUp(ctx); err != nil || !revoked() {
+			return err
+		}
+	}
+	return wire.Errorf(wire.Code_REVOKED, "%s", refusal(wire.Code_REVOKED))
+}
+
+// checkListener returns why a listener that was just added may not stay.
+func (a *access) checkListener(session string, g *wire.Grant) *wire.Error {
+	if !a.valid(session, g) {
+		return errCheckAgain
+	}
+	a.mu.Lock()
+	ofIdentity, ofAddress := a.listeners[0][g.GetIdentity()]-1, a.listeners[1][string(g.GetAddress())]-1
+	a.mu.Unlock()
+	var ok bool
+	a.w.cfg.View(func(st *store.Store) { ok = st.MayListen(g.GetIdentity(), g.GetAddress(), ofIdentity, ofAddress) })
+	if !ok {
+		return wire.Errorf(wire.Code_QUOTA_EXCEEDED, "this user, or this address, has as many sessions and listeners as it may: leave some first")
+	}
+	return nil
+}
+
+// visit calls f for each session that may have clients of identity, with the session's mutex held.
+// f gets these clients, members first. An empty id or identity stands for all.
+func (a *access) visit(id, identity string, f func(*session, []*attachment)) {
+	var sessions []*session
+	switch {
+	case id != "":
+		if s := a.w.lookup(id); s != nil {
+			sessions = []*session{s}
+		}
+	case identity != "":
+		set := map[*session]bool{}
+		a.mu.Lock()
+		for _, s := range a.byIdentity[identity] {
+			set[s] = true
+		}
+		a.mu.Unlock()
+		sessions = slices.Collect(maps.Keys(set))
+	default:
+		sessions = a.w.all()
+	}
+	for _, s := range sessions {
+		s.mu.Lock()
+		var clients []*attachment
+		for q := range s.clients() {
+			if identity == "" || q.att.grant.GetIdentity() == identity {
+				clients = append(clients, q.att)
+			}
+		}
+		f(s, clients)
+		s.mu.Unlock()
+	}
+}
+
+// enforce expels the clients of a session and an identity whose access the local state machine
+// denies. An empty id or identity stands for all.
+func (a *access) enforce(id, identity string) {
+	a.visit(id, identity, func(s *session, clients []*attachment) {
+		denied := make([]*wire.Error, len(clients))
+		a.w.cfg.View(func(st *store.Store) {
+			loc := st.Location(s.id)
+			for i, att := range clients {
+				denied[i] = denial(st, s.id, loc, att.grant)
+			}
+		})
+		for i, why := range denied {
+			if why != nil {
+				s.expel(clients[i], why)
+			}
+		}
+	})
+}
+
+// Client describes a client that the worker serves.
+type Client struct {
+	Session    string
+	Instance   []byte
+	Grant      *wire.Grant // must not be changed
+	Permission wire.Permission
+}
+
+// Clients returns the clients of a session and an identity, listeners included. An empty id
+// or identity stands for all.
+func (w *Worker) Clients(id, identity string) (list []Client) {
+	w.access.visit(id, identity, func(s *session, clients []*attachment) {
+		for _, att := range clients {
+			list = append(list, Client{Session: s.id, Instance: att.client, Grant: att.grant, Permission: att.permission})
+		}
+	})
+	return list
+}
+
+// Enforce ends the streams of the clients of a session and an identity whose access the local
+// state machine denies, without waiting for its events. If instance is set, that client's stream
+// ends with REVOKED in any case.
+func (w *Worker) Enforce(id, identity string, instance []byte) {
+	w.access.enforce(id, identity)
+	if len(instance) == 0 {
+		return
+	}
+	w.access.visit(id, identity, func(s *session, clients []*attachment) {
+		for _, att := range clients {
+			if string(att.client) == string(instance) && att.grant.GetIdentity() == identity {
+				s.expel(att, wire.Errorf(wire.Code_REVOKED, "the client was disconnected"))
+			}
+		}
+	})
+}

@@ -1,0 +1,30 @@
+package worker
+
+import "github.com/baton-cluster/baton/internal/wire"
+
+// permissionOf returns a client's permission in a session that opener has opened: the lower of
+// those that its secret and the authorization give. By default only the opener may close a
+// session that has an identity. PERMISSION_INTERNAL takes the whole secret and an explicit grant.
+func permissionOf(g *wire.Grant, opener string) wire.Permission {
+	requested, allowed := g.GetRequested(), g.GetAllowed()
+	switch {
+	case allowed == wire.Permission_PERMISSION_INTERNAL && requested == wire.Permission_PERMISSION_CLOSE:
+		return allowed
+	case allowed != wire.Permission_PERMISSION_UNSPECIFIED:
+		return min(requested, allowed)
+	case opener != "" && opener != g.GetIdentity():
+		return min(requested, wire.Permission_PERMISSION_CALL)
+	}
+	return requested
+}
+
+// checkMember returns PERMISSION_DENIED if a grant lets its client only listen.
+func checkMember(g *wire.Grant) error {
+	switch {
+	case g.GetRequested() < wire.Permission_PERMISSION_CALL:
+		return wire.Errorf(wire.Code_PERMISSION_DENIED, "this secret only lets a client listen: use listen instead of resume")
+	case g.GetAllowed() == wire.Permission_PERMISSION_LISTEN:
+		return wire.Errorf(wire.Code_PERMISSION_DENIED, "this user may only listen: use listen instead of open or resume")
+	}
+	return nil
+}

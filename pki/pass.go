@@ -1,0 +1,62 @@
+package pki
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/binary"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// A pass is a grant that a node has signed for one client instance of one session:
+//
+//	number of signatures (1 byte) || HMAC-SHA-256 signatures || wire.Grant
+//
+// It is signed with the cluster key and not with the key ring, because a client may be attached
+// for months before it needs its pass. While a new cluster key replaces the former, a pass has a
+// signature with each: the client may return to a node that knows only one of them.
+
+// SignPass returns the pass with which an admitted client attaches to its session again. It
+// returns nil if the grant cannot be encoded.
+func (id *Identity) SignPass(session string, instance []byte, grant *wire.Grant) []byte {
+	body, err := proto.Marshal(grant)
+	if err != nil {
+		return nil
+	}
+	keys := id.ClusterKeys("passes")
+	pass := []byte{byte(len(keys))}
+	for _, key := range keys {
+		pass = append(pass, signPass(key, session, instance, body)...)
+	}
+	return append(pass, body...)
+}
+
+// ReadPass returns the grant in a pass, or nil unless SignPass made the pass for this session
+// and instance.
+func (id *Identity) ReadPass(pass []byte, session string, instance []byte) *wire.Grant {
+	if len(pass) == 0 || len(pass) < 1+int(pass[0])*sha256.Size {
+		return nil
+	}
+	signatures, body := pass[1:1+int(pass[0])*sha256.Size], pass[1+int(pass[0])*sha256.Size:]
+	for _, key := range id.ClusterKeys("passes") {
+		want := signPass(key, session, instance, body)
+		for signature := range slices.Chunk(signatures, sha256.Size) {
+			if grant := new(wire.Grant); hmac.Equal(signature, want) && proto.Unmarshal(body, grant) == nil {
+				return grant
+			}
+		}
+	}
+	return nil
+}
+
+func signPass(key []byte, session string, instance, body []byte) []byte {
+	mac := hmac.New(sha256.New, key)
+	for _, field := range [][]byte{[]byte(session), instance, body} {
+		mac.Write(binary.BigEndian.AppendUint64(nil, uint64(len(field))))
+		mac.Write(field)
+	}
+	return mac.Sum(nil)
+}

@@ -1,0 +1,272 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/store"
+)
+
+// Access lists the clients of the whole cluster and takes their access back. [Node.Access] returns
+// it; [admin.Client] has the same methods for programs that run no node. It is safe for concurrent
+// use. All methods fail with UNAVAILABLE if the node cannot reach a quorum.
+type Access struct {
+	node    string // this node's name
+	worker  *worker.Worker
+	view    func(func(*store.Store))
+	propose func(context.Context, ...*wire.Command) ([]*wire.Result, error)
+	catchUp func(context.Context) error
+	note    func(context.Context, *wire.NoteAct) error
+	// broadcast runs serve on all workers that are not fenced, and names those that fail.
+	broadcast func(context.Context, clientsRequest) (map[string]clientsResponse, []string)
+	wall      func() time.Time
+	log       *slog.Logger
+}
+
+// clientsRequest asks a worker for the clients that it serves. With Enforce the worker instead
+// catches up with the log, and then ends the streams of revoked clients and of ClientFilter.Client.
+type clientsRequest struct {
+	admin.ClientFilter
+	Enforce bool
+}
+
+type clientsResponse struct {
+	admin.ClientList
+	NewestUS int64 // the latest time at which credentials of these clients were issued
+}
+
+// Clients lists the attached clients and listeners that f selects.
+func (a *Access) Clients(ctx context.Context, f admin.ClientFilter) (admin.ClientList, error) {
+	all, err := a.gather(ctx, clientsRequest{ClientFilter: f})
+	return all.ClientList, err
+}
+
+// Disconnect ends the connections of the clients that req selects, and revokes their credentials:
+// from then on the cluster refuses credentials that were issued earlier, with REVOKED. When it
+// returns without unreachable nodes, none of these clients is served any more.
+//
+// Errors: BAD_REQUEST; NOT_ATTACHED if there is no such client; those of a missing session, unless
+// an identity is given; TOO_MANY if the cluster has 262,144 revocations.
+func (a *Access) Disconnect(ctx context.Context, req admin.DisconnectRequest) (admin.Disconnected, error) {
+	if err := checkDisconnect(req); err != nil {
+		return admin.Disconnected{}, err
+	}
+	req.By = cmp.Or(req.By, "operator")
+	if req.Session != "" {
+		err := a.note(ctx, &wire.NoteAct{Session: req.Session, Act: "disconnect", Detail: cmp.Or(req.Client, req.Identity), By: req.By})
+		if err != nil && (req.Identity == "" || !wire.CodeOf(err).EndsSession()) {
+			return admin.Disconnected{}, err
+		}
+	}
+	f, err := a.resolveClient(ctx, admin.ClientFilter{Session: req.Session, Identity: req.Identity, Client: req.Client, Limit: 1})
+	if err != nil {
+		return admin.Disconnected{}, err
+	}
+	before, err := a.gather(ctx, clientsRequest{ClientFilter: f})
+	if err != nil {
+		return admin.Disconnected{}, err
+	}
+	out := admin.Disconnected{Clients: before.Total, Revoked: f.Client == ""}
+	if out.Revoked {
+		// The clock of an issuer may be ahead of this node's.
+		revoke := &wire.Revoke{Session: f.Session, Identity: f.Identity, IssuedUs: max(a.wall().UnixMicro(), before.NewestUS), LifeUs: uint64(req.LifeUS), By: req.By}
+		if _, err := a.apply(ctx, &wire.Command{Kind: &wire.Command_Revoke{Revoke: revoke}}); err != nil {
+			return admin.Disconnected{}, err
+		}
+	}
+	a.log.Info("clients were disconnected", "session", f.Session, "identity", f.Identity, "clients", out.Clients, "revoked", out.Revoked, "by", req.By)
+	out.Unreachable = a.enforce(ctx, f)
+	return out, nil
+}
+
+func checkDisconnect(req admin.DisconnectRequest) error {
+	switch {
+	case req.Session == "" && req.Identity == "", req.Session == "" && req.Client != "":
+		return wire.Errorf(wire.Code_BAD_REQUEST, "name a session, a client of a session, or an identity")
+	case !validIdentity(req.Identity):
+		return wire.Errorf(wire.Code_BAD_REQUEST, "an identity has at most %d bytes of UTF-8", wire.IdentityBytesMax)
+	case req.LifeUS < 0:
+		return wire.Errorf(wire.Code_BAD_REQUEST, "the life of a revocation must not be negative")
+	}
+	return nil
+}
+
+// resolveClient replaces the client in f by its identity: a revocation applies to credentials,
+// and not to one instance. An anonymous client stays in f.
+func (a *Access) resolveClient(ctx context.Context, f admin.ClientFilter) (admin.ClientFilter, error) {
+	if f.Client == "" {
+		return f, nil
+	}
+	query := f
+	query.Limit = 2
+	found, err := a.Clients(ctx, query)
+	switch {
+	case err != nil:
+		return f, err
+	case found.Total == 0:
+		return f, wire.Errorf(wire.Code_NOT_ATTACHED, "no such client is attached to session %q: `baton clients list --session %s` lists them", f.Session, f.Session)
+	case found.Total > 1 && found.Clients[0].Identity != found.Clients[1].Identity:
+		return f, wire.Errorf(wire.Code_BAD_REQUEST, "several users have the client id %s: disconnect one by its identity", f.Client)
+	}
+	if f.Identity = found.Clients[0].Identity; f.Identity != "" {
+		f.Client = ""
+	}
+	return f, nil
+}
+
+// ReplaceSecret gives a session a new secret, and returns it. All its clients end with BAD_SECRET,
+// and all tickets and narrowed secrets become useless. It lifts a revocation of all the session's
+// clients. Errors: BAD_SECRET if req.Secret is neither empty nor 32 bytes long, those of a missing
+// session, and CHANGE_MISMATCH if another replacement came first.
+func (a *Access) ReplaceSecret(ctx context.Context, req admin.ReplaceSecretRequest) (admin.ReplacedSecret, error) {
+	if len(req.Secret) == 0 {
+		req.Secret = make([]byte, wire.SecretBytes)
+		rand.Read(req.Secret)
+	}
+	if len(req.Secret) != wire.SecretBytes {
+		return admin.ReplacedSecret{}, wire.Errorf(wire.Code_BAD_SECRET, "a session's secret has %d bytes, this one %d", wire.SecretBytes, len(req.Secret))
+	}
+	if err := a.note(ctx, &wire.NoteAct{Session: req.Session, Act: "replace secret", By: req.By}); err != nil {
+		return admin.ReplacedSecret{}, err
+	}
+	res, err := a.apply(ctx, &wire.Command{Kind: &wire.Command_Locate{Locate: &wire.Locate{Session: req.Session}}})
+	if err == nil {
+		_, err = a.apply(ctx, &wire.Command{Kind: &wire.Command_ReplaceSecret{ReplaceSecret: &wire.ReplaceSecret{
+			Session: req.Session, FirstEpoch: res.GetLocation().GetFirstEpoch(), Version: res.GetLocation().GetSecretVersion(), SecretHash: wire.HashSecret(req.Secret),
+		}}})
+	}
+	if err != nil {
+		return admin.ReplacedSecret{}, err
+	}
+	a.log.Info("a session's secret was replaced", "session", req.Session, "by", req.By)
+	return admin.ReplacedSecret{Secret: req.Secret, Unreachable: a.enforce(ctx, admin.ClientFilter{Session: req.Session})}, nil
+}
+
+// Revocations returns up to 1,000 revocations that follow after, ordered by session and identity.
+// The zero value of after comes before all.
+func (a *Access) Revocations(ctx context.Context, after admin.RevocationKey) ([]admin.Revocation, error) {
+	if err := a.catchUp(ctx); err != nil {
+		return nil, err
+	}
+	list := []admin.Revocation{}
+	a.view(func(st *store.Store) {
+		for _, v := range st.Revocations(after.Session, after.Identity, admin.RevocationsPage) {
+			r := admin.Revocation{RevocationKey: admin.RevocationKey{Session: v.GetSession(), Identity: v.GetIdentity()}, At: timeOf(v.GetIssuedUs()), By: v.GetBy()}
+			if until := v.GetUntilUs(); until != 0 {
+				r.EndsInUS = max(1, int64(until-st.TimeUS()))
+			}
+			list = append(list, r)
+		}
+	})
+	return list, nil
+}
+
+// LiftRevocation removes a revocation, so that the credentials which it covered are accepted
+// again. It reports whether the revocation existed.
+func (a *Access) LiftRevocation(ctx context.Context, key admin.RevocationKey) (bool, error) {
+	res, err := a.apply(ctx, &wire.Command{Kind: &wire.Command_LiftRevocation{LiftRevocation: &wire.LiftRevocation{Session: key.Session, Identity: key.Identity}}})
+	if err != nil || res.GetDuplicate() {
+		return false, err
+	}
+	a.log.Info("a revocation was lifted", "session", key.Session, "identity", key.Identity)
+	return true, nil
+}
+
+// apply commits a command, and turns a refusal into an error.
+func (a *Access) apply(ctx context.Context, cmd *wire.Command) (*wire.Result, error) {
+	ctx, cancel := context.WithTimeout(ctx, leaderTime)
+	defer cancel()
+	res, err := a.propose(ctx, cmd)
+	if err != nil {
+		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the change may or may not have been made: repeat it (%v)", err)
+	}
+	switch code := res[0].GetCode(); code {
+	case wire.Code_OK:
+		return res[0], nil
+	case wire.Code_TOO_MANY:
+		return nil, wire.Errorf(code, "the cluster has %d revocations, which is the most: lift some", wire.RevocationsMax)
+	default:
+		return nil, wire.Errorf(code, "the session has ended or changed in the meantime")
+	}
+}
+
+// enforce waits until all workers have acted on the log, and names those that have not.
+func (a *Access) enforce(ctx context.Context, f admin.ClientFilter) []string {
+	all, _ := a.gather(ctx, clientsRequest{ClientFilter: f, Enforce: true}) // f was checked
+	return all.Unreachable
+}
+
+func (a *Access) gather(ctx context.Context, req clientsRequest) (all clientsResponse, err error) {
+	if _, err := hex.DecodeString(req.Client); err != nil {
+		return all, wire.Errorf(wire.Code_BAD_REQUEST, "invalid client id %q: `baton clients list` lists them", req.Client)
+	}
+	responses, unreachable := a.broadcast(ctx, req)
+	all.Clients, all.Unreachable = []admin.ClientInfo{}, unreachable
+	for _, r := range responses {
+		all.Clients, all.Unreachable = append(all.Clients, r.Clients...), append(all.Unreachable, r.Unreachable...)
+		all.Total += r.Total
+		all.NewestUS = max(all.NewestUS, r.NewestUS)
+	}
+	all.Clients = firstClients(all.Clients, req.Limit)
+	slices.Sort(all.Unreachable)
+	return all, nil
+}
+
+// serve answers a clientsRequest for this node's worker.
+func (a *Access) serve(ctx context.Context, req clientsRequest) (resp clientsResponse) {
+	instance, _ := hex.DecodeString(req.Client) // the sender has checked it
+	if req.Enforce {
+		if a.catchUp(ctx) != nil {
+			resp.Unreachable = []string{a.node}
+		}
+		a.worker.Enforce(req.Session, req.Identity, instance)
+		return resp
+	}
+	for _, c := range a.worker.Clients(req.Session, req.Identity) {
+		if req.Client != "" && string(c.Instance) != string(instance) {
+			continue
+		}
+		resp.NewestUS = max(resp.NewestUS, c.Grant.GetIssuedUs())
+		resp.Clients = append(resp.Clients, admin.ClientInfo{
+			Session: c.Session, Client: hex.EncodeToString(c.Instance), Identity: c.Grant.GetIdentity(), Permission: c.Permission.Label(),
+			Node: a.node, Expires: timeOf(c.Grant.GetExpiresUs()),
+		})
+	}
+	resp.Total, resp.Clients = len(resp.Clients), firstClients(resp.Clients, req.Limit)
+	return resp
+}
+
+// firstClients sorts list and cuts it to a ClientFilter's limit.
+func firstClients(list []admin.ClientInfo, limit int) []admin.ClientInfo {
+	slices.SortFunc(list, func(a, b admin.ClientInfo) int {
+		return cmp.Or(cmp.Compare(a.Session, b.Session), cmp.Compare(a.Identity, b.Identity), cmp.Compare(a.Client, b.Client))
+	})
+	if limit <= 0 {
+		limit = 1000
+	}
+	return list[:min(len(list), limit, admin.ClientsListMax)]
+}
+
+// Access returns the means to list clients and to take their access back.
+func (n *Node) Access() *Access { return n.access }
+
+func newAccess(n *Node) *Access {
+	a := &Access{
+		node: n.cfg.Name, worker: n.worker, view: n.cluster.FSM().View, propose: n.cluster.ProposeWait,
+		catchUp: n.current, note: n.note, wall: n.wall, log: n.cfg.Log,
+	}
+	a.broadcast = func(ctx context.Context, req clientsRequest) (map[string]clientsResponse, []string) {
+		body, _ := marshal(req) // strings and numbers always encode
+		workers := slices.DeleteFunc(n.workers(), func(w *wire.WorkerRow) bool { return w.GetState() == wire.WorkerState_WORKER_STATE_FENCED })
+		return gatherFrom(ctx, n, workers, callClients, body, func() clientsResponse { return a.serve(ctx, req) })
+	}
+	return a
+}

@@ -1,0 +1,122 @@
+package store
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// as gives an Open or an Attach an identity, with credentials that were issued at issuedUS.
+func as(identity string, issuedUS int64, c *wire.Command) *wire.Command {
+	if o := c.GetOpen(); o != nil {
+		o.Identity, o.IssuedUs = identity, issuedUS
+	} else {
+		c.GetAttach().Identity, c.GetAttach().IssuedUs = identity, issuedUS
+	}
+	return c
+}
+
+func revokeCmd(session, identity string, issuedUS int64, lifeUS uint64) *wire.Command {
+	return &wire.Command{Kind: &wire.Command_Revoke{Revoke: &wire.Revoke{Session: session, Identity: identity, IssuedUs: issuedUS, LifeUs: lifeUS}}}
+}
+
+// P7: a client has only the identity that it presents.
+func TestIdentityIsNotInherited(t *testing.T) {
+	h := newHarness(t)
+	h.ok(as("ada", 0, h.openCmd("cart", "w1")))
+	h.refuse(wire.Code_NOT_AUTHORISED, h.attachCmd("cart", "c", 1))
+	h.openShared("room", "w1")
+	h.ok(as("ada", 0, h.attachCmd("room", "c", 1)))
+	for _, other := range []string{"", "bob"} {
+		h.refuse(wire.Code_NOT_AUTHORISED, as(other, 0, h.attachCmd("room", "c", 2)))
+	}
+}
+
+// P7: a revocation covers older credentials under any instance, and outlives the session.
+func TestRevocation(t *testing.T) {
+	h := newHarness(t)
+	h.openShared("room", "w1")
+	h.openShared("other", "w1")
+	h.ok(revokeCmd("room", "eve", 100, 0))
+	h.ok(revokeCmd("room", "eve", 50, second)) // weaker, and so without effect
+	h.time += 2 * second
+	h.ok(h.closeCmd("room"))
+	h.ok(with(h.openCmd("room", "w1"), func(c *wire.Command) { c.GetOpen().Nonce = []byte("again") }))
+	for _, issuedUS := range []int64{0, 100} {
+		h.refuse(wire.Code_REVOKED, as("eve", issuedUS, h.attachCmd("room", "c", 1)))
+	}
+	h.ok(as("eve", 101, h.attachCmd("room", "c", 1)))
+	h.ok(as("eve", 0, h.attachCmd("other", "c", 1)))
+
+	h.ok(revokeCmd("", "eve", 200, second))
+	h.refuse(wire.Code_REVOKED, as("eve", 101, h.attachCmd("other", "c", 2)))
+	h.refuse(wire.Code_REVOKED, as("eve", 101, h.openCmd("own", "w1")))
+	h.time += second
+	h.ok(as("eve", 101, h.openCmd("own", "w1")))
+}
+
+// P7: a delayed ReplaceSecret does not bring a former secret back, and a client whose secret was
+// checked before a replacement is not attached after it.
+func TestReplaceSecret(t *testing.T) {
+	h := newHarness(t)
+	first := h.open("s", "w1").FirstEpoch
+	replace := func(version uint64, hash string) *wire.Command {
+		return &wire.Command{Kind: &wire.Command_ReplaceSecret{ReplaceSecret: &wire.ReplaceSecret{Session: "s", FirstEpoch: first, Version: version, SecretHash: []byte(hash)}}}
+	}
+	h.ok(revokeCmd("s", "", 1, 0))
+	h.refuse(wire.Code_REVOKED, h.attachCmd("s", "c", 1))
+	h.ok(replace(0, "second"))
+	h.duplicate(replace(0, "second"))
+	h.ok(replace(1, "third"))
+	h.refuse(wire.Code_CHANGE_MISMATCH, replace(0, "second"))
+	h.refuse(wire.Code_BAD_SECRET, h.attachCmd("s", "c", 1))
+	h.ok(with(h.attachCmd("s", "c", 1), func(c *wire.Command) { c.GetAttach().SecretVersion = 2 }))
+}
+
+// P9: one user can neither fill a room, nor push out the windows of members that are away.
+func TestOneUserDoesNotFillARoom(t *testing.T) {
+	h := newHarness(t)
+	h.openShared("s", "w1")
+	number := uint64(0)
+	attach := func(identity, client string) *wire.Command {
+		number++
+		return as(identity, 0, h.attachCmd("s", client, number))
+	}
+	h.ok(attach("ada", "ada"))
+	h.ok(h.detachCmd("s", number))
+	for i := range 2 * wire.ClientWindowsMax {
+		h.ok(attach("eve", fmt.Sprint("gone", i)))
+		h.ok(h.detachCmd("s", number))
+	}
+	h.ok(with(attach("ada", "ada"), func(c *wire.Command) { c.GetAttach().Fresh = false }))
+	for i := range wire.ClientWindowsMax - 1 {
+		h.ok(attach("eve", fmt.Sprint("stays", i)))
+	}
+	h.refuse(wire.Code_TOO_MANY, attach("eve", "more"))
+	h.ok(attach("bob", "bob"))
+	if r := h.s.row("s"); !r.isAttached("ada") || r.isAttached("stays0") {
+		t.Errorf("the attachments are %v", r.attachments)
+	}
+}
+
+// At its quota a user loses the session that has been idle longest, and no session that is in use.
+func TestIdleSessionGivesWay(t *testing.T) {
+	h := newHarness(t)
+	h.ok(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{IdentityQuota: &wire.Quota{Sessions: 5}}}})
+	open := func(id string) *wire.Command { return as("ann", 0, h.openCmd(id, "w1")) }
+	h.ok(with(open("room"), func(c *wire.Command) { c.GetOpen().Shared = true }))
+	for _, id := range []string{"attached", "older", "newer"} {
+		h.ok(open(id))
+		h.ok(as("ann", 0, h.attachCmd(id, "c", 1)))
+	}
+	h.ok(open("unattached"))
+	h.refuse(wire.Code_QUOTA_EXCEEDED, open("next"))
+	h.ok(h.detachCmd("older", 1))
+	h.time++
+	h.ok(h.detachCmd("newer", 1))
+	h.ok(open("next"))
+	if gone := h.s.Location("older").Gone; gone != wire.Code_SESSION_EXPIRED || h.s.Counts().Sessions != 5 {
+		t.Errorf("the older session is %v, and there are %d", gone, h.s.Counts().Sessions)
+	}
+}

@@ -1,0 +1,61 @@
+package store
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// Each client instance has its own share of a session's reply cache. A client that does not
+// acknowledge its replies delays only its own calls (P9).
+
+// roomForReply reports whether w has room for one more reply of size bytes, once its replies
+// below ack are dropped. grown is the change of the row's charge.
+func (r *row) roomForReply(w *window, ack uint64, size int) (grown int, ok bool) {
+	trimmed, _ := w.findReply(max(w.ack, ack))
+	dropped, kept := w.replies[:trimmed], w.replies[trimmed:]
+	bytesMax := wire.ReplyBytesMax
+	if r.shared {
+		bytesMax = wire.SharedReplyBytesMax
+	}
+	grown = size - replyBytes(dropped) + (1-len(dropped))*wire.EntryOverheadBytes
+	return grown, len(kept) < wire.RepliesMax && replyBytes(kept)+size <= bytesMax
+}
+
+func replyBytes(replies []cachedReply) (n int) {
+	for i := range replies {
+		n += replies[i].size()
+	}
+	return n
+}
+
+// windowsToEvict chooses windows of detached clients, the largest first, until the replies of the
+// others fit wire.DetachedReplyBytesMax. The next request of an evicted client fails with
+// CLIENT_GONE. freed is the charge of the chosen windows.
+func (s *Store) windowsToEvict(r *row) (clients []string, freed int) {
+	if r.replyBytes <= wire.DetachedReplyBytesMax {
+		return nil, 0
+	}
+	var detached []*window
+	total := 0
+	for i := range r.windows {
+		if w := &r.windows[i]; !r.isAttached(w.client) && !s.calls(w) {
+			detached = append(detached, w)
+			total += replyBytes(w.replies)
+		}
+	}
+	slices.SortStableFunc(detached, func(a, b *window) int {
+		return cmp.Or(cmp.Compare(replyBytes(b.replies), replyBytes(a.replies)), cmp.Compare(a.attached, b.attached))
+	})
+	for _, w := range detached {
+		if total <= wire.DetachedReplyBytesMax {
+			break
+		}
+		n := replyBytes(w.replies)
+		total -= n
+		freed += windowBytes(w) + n + len(w.replies)*wire.EntryOverheadBytes
+		clients = append(clients, w.client)
+	}
+	return clients, freed
+}

@@ -1,0 +1,174 @@
+package store
+
+import (
+	"cmp"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// revocationSweepMax bounds how many lapsed revocations one entry removes (S6).
+const revocationSweepMax = 1024
+
+// revocation is a wire.Revocation. Immutable. Either session or identity may be empty, and
+// then stands for all.
+//
+// A record with an identity outlives its session, because a room may be opened again with the
+// same secret. A record without an identity ends with the session, or with its secret.
+type revocation struct {
+	session, identity string
+	issuedUS          int64
+	untilUS           uint64
+	by                string
+	hash              uint64
+}
+
+func lessRevocation(a, b *revocation) bool {
+	return cmp.Or(cmp.Compare(a.session, b.session), cmp.Compare(a.identity, b.identity)) < 0
+}
+
+func lessLapsing(a, b *revocation) bool {
+	if a.untilUS != b.untilUS {
+		return a.untilUS < b.untilUS
+	}
+	return lessRevocation(a, b)
+}
+
+func (v *revocation) proto() *wire.Revocation {
+	return &wire.Revocation{Session: v.session, Identity: v.identity, IssuedUs: v.issuedUS, UntilUs: v.untilUS, By: v.by}
+}
+
+func revocationOf(p *wire.Revocation) *revocation {
+	return &revocation{session: p.GetSession(), identity: p.GetIdentity(), issuedUS: p.GetIssuedUs(), untilUS: p.GetUntilUs(), by: p.GetBy()}
+}
+
+func (h *hasher) revocation(v *revocation) uint64 {
+	h.start(tagRevocation, 0)
+	h.str(v.session)
+	h.str(v.identity)
+	h.u64(uint64(v.issuedUS))
+	h.u64(v.untilUS)
+	h.str(v.by)
+	return h.sum()
+}
+
+// Revoked reports whether credentials of identity, issued at the Unix time issuedUS, are revoked
+// for a session. Credentials of unknown age have issuedUS 0.
+func (s *Store) Revoked(session, identity string, issuedUS int64) bool {
+	if s.revocations.Len() == 0 {
+		return false
+	}
+	for _, key := range [...]revocation{{session: session}, {identity: identity}, {session: session, identity: identity}} {
+		if v, ok := s.revocations.Get(&key); ok && issuedUS <= v.issuedUS {
+			return true
+		}
+	}
+	return false
+}
+
+// Revocations returns up to limit records that follow the record of session and identity, ordered
+// by session and then by identity. Two empty strings come before all records.
+func (s *Store) Revocations(session, identity string, limit int) (list []*wire.Revocation) {
+	s.revocations.Ascend(&revocation{session: session, identity: identity + "\x00"}, func(v *revocation) bool {
+		list = append(list, v.proto())
+		return len(list) < limit
+	})
+	return list
+}
+
+// RevocationCount returns the number of revocation records.
+func (s *Store) RevocationCount() int { return s.revocations.Len() }
+
+func (s *Store) applyRevoke(c *wire.Revoke, res *wire.Result) {
+	v := &revocation{session: c.GetSession(), identity: c.GetIdentity(), issuedUS: c.GetIssuedUs(), by: clip(c.GetBy())}
+	if c.GetLifeUs() != 0 {
+		v.untilUS = saturate(s.timeUS, c.GetLifeUs())
+	}
+	old, exists := s.revocations.Get(v)
+	switch {
+	case v.session == "" && v.identity == "", v.session != "" && checkID(v.session) != wire.Code_OK,
+		len(v.identity) > wire.IdentityBytesMax, v.issuedUS <= 0:
+		res.Code = wire.Code_BAD_REQUEST
+		return
+	case v.identity == "" && s.row(v.session) == nil:
+		res.Code = s.goneCode(v.session)
+		return
+	case !exists && s.revocations.Len() >= wire.RevocationsMax:
+		res.Code = wire.Code_TOO_MANY
+		return
+	case exists:
+		v.issuedUS = max(v.issuedUS, old.issuedUS)
+		if old.untilUS == 0 || v.untilUS != 0 && v.untilUS < old.untilUS {
+			v.untilUS = old.untilUS
+		}
+		s.removeRevocation(old)
+	}
+	s.addRevocation(v)
+	s.emit(Event{Kind: EventAccess, Session: v.session, Identity: v.identity})
+}
+
+func (s *Store) applyLiftRevocation(c *wire.LiftRevocation, res *wire.Result) {
+	if c.GetSession() == "" && c.GetIdentity() == "" {
+		res.Code = wire.Code_BAD_REQUEST
+		return
+	}
+	res.Duplicate = !s.liftRevocation(c.GetSession(), c.GetIdentity())
+}
+
+// applyReplaceSecret leaves the row's change position as it is: the owner's activation does not
+// depend on the secret.
+func (s *Store) applyReplaceSecret(c *wire.ReplaceSecret, res *wire.Result) {
+	r := s.row(c.GetSession())
+	switch {
+	case r == nil:
+		res.Code = s.goneCode(c.GetSession())
+	case !label(string(c.GetSecretHash())):
+		res.Code = wire.Code_BAD_REQUEST
+	case r.firstEpoch != c.GetFirstEpoch():
+		res.Code = wire.Code_CHANGE_MISMATCH
+	case string(r.secretHash) == string(c.GetSecretHash()):
+		res.Duplicate = true
+	case r.secretVersion != c.GetVersion():
+		res.Code = wire.Code_CHANGE_MISMATCH
+	default:
+		r, keys := s.edit(r)
+		r.secretHash = c.GetSecretHash()
+		r.secretVersion++
+		s.commit(r, keys)
+		s.liftRevocation(r.id, "")
+		s.emit(Event{Kind: EventAccess, Session: r.id})
+	}
+}
+
+// liftRevocation removes a record, and reports whether it existed.
+func (s *Store) liftRevocation(session, identity string) bool {
+	v, ok := s.revocations.Get(&revocation{session: session, identity: identity})
+	if ok {
+		s.removeRevocation(v)
+	}
+	return ok
+}
+
+func (s *Store) addRevocation(v *revocation) {
+	v.hash = s.h.revocation(v)
+	s.sum ^= v.hash
+	s.revocations.Set(v)
+	if v.untilUS != 0 {
+		s.lapsing.Set(v)
+	}
+}
+
+func (s *Store) removeRevocation(v *revocation) {
+	s.sum ^= v.hash
+	s.revocations.Delete(v)
+	s.lapsing.Delete(v)
+}
+
+func (s *Store) sweepRevocations() {
+	for range revocationSweepMax {
+		v, ok := s.lapsing.Min()
+		if !ok || v.untilUS > s.timeUS {
+			return
+		}
+		s.removeRevocation(v)
+	}
+}
