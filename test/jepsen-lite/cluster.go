@@ -269,7 +269,7 @@ func (c *cluster) dial(ctx context.Context, i int) (*baton.Client, error) {
 	for j := range c.n {
 		addrs = append(addrs, c.mesh.PublicUser((i+j)%c.n))
 	}
-	return baton.Dial(ctx, baton.ClientConfig{Addrs: addrs, PKI: c.pki, Network: c.network(i)})
+	return baton.Dial(ctx, baton.ClientConfig{Addrs: addrs, PKI: c.pki, Network: c.network(i), Credentials: userCredentials})
 }
 
 // collect asks the nodes for their serving intervals, once every step, until

@@ -107,7 +107,7 @@ func (t *torture) finalRead(ctx context.Context, n *lane, ops []history.Op) {
 		t.finalAlarms(ctx, n, s, ops)
 		return
 	}
-	keys := map[slotKind][]string{counter: {"n"}, theft: {"n"}, register: {"r"}, shared: {"r"}}[n.kind]
+	keys := map[slotKind][]string{counter: {"n"}, theft: {"n"}, revoking: {"n"}, register: {"r"}, shared: {"r"}}[n.kind]
 	if n.kind == appends {
 		for k := range n.lists + 1 {
 			keys = append(keys, listKey(k))
@@ -134,7 +134,7 @@ func (t *torture) ledger(n *lane, key, value string, all []history.Op) {
 	counts := check.Tally(ops)
 	var bad []check.Violation
 	switch n.kind {
-	case counter, theft:
+	case counter, theft, revoking:
 		sum, err := strconv.ParseInt("0"+value, 10, 64)
 		if err != nil {
 			bad = append(bad, check.Violation{Check: "lost", Session: n.id, Detail: "the counter ends as " + value})

@@ -29,9 +29,10 @@ const (
 	churning slotKind = "churn" // short lives
 	theft    slotKind = "theft" // others try to get at it
 	alarms   slotKind = "alarm"
+	revoking slotKind = "revocation" // a room whose users are disconnected
 )
 
-var slotKinds = []slotKind{counter, register, shared, streams, appends, pushes, churning, shared, theft, register, alarms}
+var slotKinds = []slotKind{counter, register, shared, streams, appends, pushes, churning, shared, theft, register, alarms, revoking}
 
 const (
 	// opLimit is long, so that an operation outlives most faults and its outcome
@@ -73,11 +74,12 @@ type load struct {
 
 // lane is one session's life under load.
 type lane struct {
-	load   *load
-	kind   slotKind
-	id     string
-	secret []byte
-	home   int // client host that opened it
+	load    *load
+	kind    slotKind
+	id      string
+	secret  []byte
+	home    int      // client host that opened it
+	revoked []string // users that were disconnected; only the lane's one hand uses it
 
 	mu       sync.Mutex
 	sess     *baton.Session
@@ -146,7 +148,7 @@ func (l *load) slot(ctx context.Context, k, g int, rng *rand.Rand) {
 		n.churn(span, rng, &wg)
 	case streams:
 		hands = streamHands
-	case theft:
+	case theft, revoking:
 		hands = 1
 	}
 	for h := range hands {
@@ -181,7 +183,7 @@ func (l *load) slot(ctx context.Context, k, g int, rng *rand.Rand) {
 func (n *lane) open(ctx context.Context) bool {
 	octx, cancel := context.WithTimeout(ctx, opLimit)
 	defer cancel()
-	s, err := n.load.clients[n.home].Open(octx, baton.OpenOptions{ID: n.id, TTL: lifeTTL, Shared: n.kind == shared})
+	s, err := n.load.clients[n.home].Open(octx, baton.OpenOptions{ID: n.id, TTL: lifeTTL, Shared: n.kind == shared || n.kind == revoking})
 	if err != nil {
 		if octx.Err() == nil {
 			n.load.complain("open", n.id, err.Error())
@@ -245,6 +247,10 @@ func (n *lane) work(ctx context.Context, rng *rand.Rand) {
 			n.tempt(s, rng)
 			n.count(s, client, rng)
 			pause(ctx, time.Second)
+		case revoking:
+			n.revoke(rng)
+			n.count(s, client, rng)
+			pause(ctx, 200*time.Millisecond)
 		}
 		pause(ctx, n.load.think/2+time.Duration(rng.Int64N(int64(n.load.think)+1)))
 	}

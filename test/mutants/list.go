@@ -316,7 +316,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "attach-refused-for-space", Fault: "a full cluster refuses control commands", Package: "store",
-		Edits: []Edit{{"store/attach.go", "	drop := \"\"\n", "	if s.overBudget(1) {\n		res.Code = wire.Code_BUDGET_EXCEEDED\n		return\n	}\n	drop := \"\"\n"}},
+		Edits: []Edit{{"store/attach.go", "	case c.GetSecretVersion() != r.secretVersion:\n", "	case s.overBudget(1):\n		return wire.Code_BUDGET_EXCEEDED\n	case c.GetSecretVersion() != r.secretVersion:\n"}},
 	},
 	{
 		Name: "errors-not-kept", Fault: "the outcome of a handler that failed is not kept", Package: "test/explore",
@@ -388,11 +388,11 @@ var All = []Mutant{
 	},
 	{
 		Name: "another-user-resumes", Fault: "a session's secret lets in any user", Package: "store",
-		Edits: []Edit{{"store/attach.go", "who != r.identity {", "who == \"\" {"}},
+		Edits: []Edit{{"store/attach.go", "r.identity != identity:", "identity == \"\":"}},
 	},
 	{
 		Name: "quota-of-one-more", Fault: "a user may have a session more than its quota", Package: "store",
-		Edits: []Edit{{"store/quota.go", "u.sessions+sessions > q.sessions", "u.sessions > q.sessions"}},
+		Edits: []Edit{{"store/quota.go", "u.sessions+uint64(sessions) > q.sessions", "u.sessions > q.sessions"}},
 	},
 	{
 		Name: "open-token-twice", Fault: "an open token opens any number of sessions", Package: "server", Tests: "TestOpenTokenOpensOneSession",

@@ -45,12 +45,12 @@ var client = []Mutant{
 		Edits: []Edit{{"internal/worker/source.go", "	if claim.GetPosition() < f.last {\n", "	if false {\n"}},
 	},
 	{
-		Name: "asked-once", Fault: "a client whose answer led to nothing is never asked again what it has received", Package: "internal/worker", Tests: "TestClientsAreAskedAgain",
+		Name: "asked-once", Fault: "a client whose answer led to nothing is never asked again what it has received", Package: "internal/worker", Tests: "TestClientIsAskedAgain",
 		Edits: []Edit{{"internal/worker/ack.go", "		q.ackWanted = false // it has said;", "		// it has said;"}},
 	},
 	{
 		Name: "full-outbox-asks-nobody", Fault: "an acknowledgement of pushes that was lost keeps the outbox full", Package: "internal/worker", Tests: "TestFullOutboxAsks",
-		Edits: []Edit{{"internal/worker/execute.go", "if code == wire.Code_REPLY_CACHE_FULL || code == wire.Code_OUTBOX_FULL {", "if code == wire.Code_REPLY_CACHE_FULL {"}},
+		Edits: []Edit{{"internal/worker/execute.go", "(code == wire.Code_REPLY_CACHE_FULL || code == wire.Code_OUTBOX_FULL)", "code == wire.Code_REPLY_CACHE_FULL"}},
 	},
 	{
 		Name: "raw-panic", Fault: "what a hook panics with makes the abort of its move uncommittable", Package: "internal/worker", Tests: "TestPanicOfAHookIsCommittable",

@@ -47,7 +47,7 @@ var edges = []Mutant{
 	},
 	{
 		Name: "reads-without-room", Fault: "a query behind a write that is refused for want of room is not run", Package: "internal/worker", Tests: "TestQueriesBehindARefusedWrite",
-		Edits: []Edit{{"internal/worker/ack.go", "	s.wantAcks()\n	s.runReads(q)\n", "	s.wantAcks()\n"}},
+		Edits: []Edit{{"internal/worker/ack.go", "	s.requestAck(q)\n	s.runReads(q)\n", "	s.requestAck(q)\n"}},
 	},
 	{
 		Name: "forgets-the-slow", Fault: "a move that took long is forgotten with the command that ends it", Package: "store", Tests: "TestSlowMigrationIsRemembered",
@@ -78,7 +78,7 @@ var edges = []Mutant{
 	},
 	{
 		Name: "doubt-is-loss", Fault: "a stream that is opened while its session moves is lost", Package: "internal/worker", Tests: "TestStreamInDoubt",
-		Edits: []Edit{{"internal/worker/stream_table.go", "f.GetBorn() < since || f.GetBorn() > e.epoch", "f.GetBorn() != e.epoch"}},
+		Edits: []Edit{{"internal/worker/stream_table.go", "f.GetBorn() < act.streamsSince || f.GetBorn() > e.epoch", "f.GetBorn() != e.epoch"}},
 	},
 	{
 		Name: "loss-is-doubt", Fault: "a stream that may have begun at a lost owner begins again", Package: "internal/worker", Tests: "TestStreamInDoubt",
@@ -86,7 +86,7 @@ var edges = []Mutant{
 	},
 	{
 		Name: "lost-begins-again", Fault: "a stream begins again that has ended without its client's hearing of either", Package: "internal/worker", Tests: "TestLostStreamBeginsOnce",
-		Edits: []Edit{{"internal/worker/stream_table.go", "f.GetStream() <= e.lost[string(f.GetInstance())]", "false"}},
+		Edits: []Edit{{"internal/worker/stream_table.go", "f.GetStream() <= e.lost[client]", "false"}},
 	},
 	{
 		Name: "lost-is-not-carried", Fault: "the same at the target of a move", Package: "internal/worker", Tests: "TestLostStreamBeginsOnce",

@@ -1,0 +1,51 @@
+package worker
+
+import (
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+func TestGrantExpires(t *testing.T) {
+	w := newWorld(t, "a")
+	c := w.newClient("s", w.open("a", "s", true).secret)
+	c.who.Grant = &wire.Grant{ExpiresUs: w.clock.Wall().Add(time.Hour).UnixMicro()}
+	c.attach("a", true)
+	c.attached()
+	w.clock.advance(time.Hour)
+	c.bye(wire.Code_TOKEN_EXPIRED)
+}
+
+// The token of a move is the same for all members, so it does not stand for one of them.
+func TestMoveNeedsAPass(t *testing.T) {
+	w := newWorld(t, "a", "b")
+	w.workers["b"].cfg.SignPass = func(string, []byte, *wire.Grant) []byte { return nil }
+	c := w.open("a", "s", true)
+	mv := w.begin("s", "a", "b")
+	c.serve("b", &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
+		Session: "s", Instance: c.instance, Token: mv.token[:], Migration: mv.m.GetId(), Epoch: mv.m.GetSourceEpoch(),
+	}}})
+	if f := c.next(); f.GetBye().GetCode() != wire.Code_NOT_AUTHORISED {
+		t.Fatalf("%v", f)
+	}
+}
+
+// A room may be closed and opened again before its owner has noticed. Its listeners are not
+// carried over: the new room has other pushes, and may have another secret.
+func TestListenerOfAFormerSession(t *testing.T) {
+	w := newWorld(t, "a")
+	listener := w.newClient("s", w.open("a", "s", true).secret)
+	listener.serve("a", &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
+		Session: "s", Instance: listener.instance, Secret: listener.secret, Fresh: true, Listen: true,
+	}}})
+	listener.attached()
+	w.idle("a", "s")
+	row, s := w.row("s"), w.workers["a"].lookup("s")
+	row.Epoch++
+	row.FirstEpoch = row.GetEpoch()
+	s.mu.Lock()
+	s.remake(&wire.Result{Row: row})
+	s.mu.Unlock()
+	listener.bye(wire.Code_MOVED)
+}

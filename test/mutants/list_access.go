@@ -1,0 +1,60 @@
+package mutants
+
+func init() { All = append(All, access...) }
+
+// access takes out the rules that narrow a client's access, take it back, and keep clients from
+// delaying each other (P7, P9).
+var access = []Mutant{
+	{
+		Name: "revocation-ends-with-epoch", Fault: "a revocation is forgotten when the session gets another owner", Package: "server", Tests: "TestRevocationLasts", Nemesis: "kill,drain",
+		Edits: []Edit{{"store/session.go", "	r.epoch = s.nextEpoch()\n", "	r.epoch = s.nextEpoch()\n	for _, v := range s.Revocations(r.id, \"\", 1000) {\n		s.liftRevocation(r.id, v.GetIdentity())\n	}\n"}},
+	},
+	{
+		Name: "log-admits-revoked", Fault: "only nodes, which may lag, refuse revoked credentials", Package: "store", Tests: "TestRevocation",
+		Edits: []Edit{{"store/attach.go", "case s.Revoked(r.id, identity, c.GetIssuedUs()):", "case false:"}},
+	},
+	{
+		Name: "revoked-stay-attached", Fault: "a revocation does not end the clients that are attached", Package: "server", Tests: "TestAnonymousClientsAreRevoked",
+		Edits: []Edit{{"internal/worker/access.go", "			if why != nil {\n", "			if why != nil && i < 0 {\n"}},
+	},
+	{
+		Name: "former-secret-returns", Fault: "a delayed replacement brings a former secret back", Package: "store", Tests: "TestReplaceSecret",
+		Edits: []Edit{{"store/revocation.go", "case r.secretVersion != c.GetVersion():", "case false:"}},
+	},
+	{
+		Name: "return-unchecked", Fault: "a client that returns is not authorized again", Package: "server", Tests: "TestRefusedUserDoesNotReturn",
+		Edits: []Edit{{"server/authorize.go", "if !last.GetByToken() {", "if false {"}},
+	},
+	{
+		Name: "grant-never-expires", Fault: "a client stays attached after its identity has expired", Package: "internal/worker", Tests: "TestGrantExpires",
+		Edits: []Edit{{"internal/worker/access.go", "if us := att.grant.GetExpiresUs(); us != 0 {", "if us := att.grant.GetExpiresUs(); us < 0 {"}},
+	},
+	{
+		Name: "any-member-closes", Fault: "a member closes the room without the permission", Package: "server", Tests: "TestAccessTable",
+		Edits: []Edit{{"internal/worker/requests.go", "if q.att.permission < wire.Permission_PERMISSION_CLOSE {", "if false {"}},
+	},
+	{
+		Name: "instance-gives-identity", Fault: "another user attaches under a member's instance id", Package: "store", Tests: "TestIdentityIsNotInherited",
+		Edits: []Edit{{"store/attach.go", "case w != nil && w.identity != identity, ", "case "}},
+	},
+	{
+		Name: "move-without-pass", Fault: "a member follows a move under another's instance id", Package: "internal/worker", Tests: "TestMoveNeedsAPass",
+		Edits: []Edit{{"internal/worker/target.go", "if checkMember(f.GetGrant()) != nil {", "if false {"}},
+	},
+	{
+		Name: "reopened-unnoticed", Fault: "a listener continues in another room of the same id", Package: "server", Tests: "TestInstanceIDsProveNothing",
+		Edits: []Edit{{"internal/worker/attach.go", "seen != 0 && seen < loc.GetFirstEpoch()", "seen != 0 && false"}},
+	},
+	{
+		Name: "listener-is-inherited", Fault: "the listeners of a closed room stay in a new room of the same id", Package: "internal/worker", Tests: "TestListenerOfAFormerSession",
+		Edits: []Edit{{"internal/worker/session.go", "		s.dismissListeners()\n", ""}},
+	},
+	{
+		Name: "successor-unheard", Fault: "a client ignores that the successor reports the end of its session", Package: "rpcnet", Tests: "TestStandbyReportsTheEnd",
+		Edits: []Edit{{"rpcnet/route_standby.go", "case err.Code.EndsSession():", "case false:"}},
+	},
+	{
+		Name: "replies-shared", Fault: "the replies of one member take the room of the others", Package: "store", Tests: "TestMembersHaveOwnReplyShares",
+		Edits: []Edit{{"store/replies.go", "len(kept) < wire.RepliesMax &&", "r.replyCount-len(dropped) < wire.RepliesMax &&"}},
+	},
+}
