@@ -6,7 +6,7 @@ func init() { All = append(All, access...) }
 // delaying each other (P7, P9).
 var access = []Mutant{
 	{
-		Name: "revocation-ends-with-epoch", Fault: "a revocation is forgotten when the session gets another owner", Package: "server", Tests: "TestRevocationLasts", Nemesis: "kill,drain",
+		Name: "revocation-ends-with-epoch", Fault: "a revocation is forgotten when the session gets another owner", Package: "server", Tests: "TestRevocationLasts", Nemesis: "migrate,kill",
 		Edits: []Edit{{"store/session.go", "	r.epoch = s.nextEpoch()\n", "	r.epoch = s.nextEpoch()\n	for _, v := range s.Revocations(r.id, \"\", 1000) {\n		s.liftRevocation(r.id, v.GetIdentity())\n	}\n"}},
 	},
 	{
