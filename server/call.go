@@ -18,7 +18,7 @@ const (
 	// callAttempt bounds one attempt: an owner that does not answer may be dead.
 	callAttempt = 5 * time.Second
 	// callBytesKeptMax is how large a reply may be that a session keeps for a node that does not
-	// call it any more. Clients need the room; see wire.ReplyBytesMax.
+	// call it any more. Such replies count towards wire.DetachedReplyBytesMax.
 	callBytesKeptMax = 4 << 10
 	// ackTime bounds how long a node tries to acknowledge replies: longer than a failover.
 	ackTime = 30 * time.Second

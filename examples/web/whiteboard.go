@@ -47,7 +47,8 @@ func whiteboard(mux *server.Mux) {
 	})
 }
 
-// openBoard opens the session that all visitors share, and returns its ticket.
+// openBoard opens the session that all visitors share, and returns a ticket with which they
+// may draw, but not close it.
 func (c *cluster) openBoard(ctx context.Context, certs string) (string, error) {
 	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.user, PKI: certs})
 	if err != nil {
@@ -58,5 +59,5 @@ func (c *cluster) openBoard(ctx context.Context, certs string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return baton.Ticket(s.ID(), s.Secret(), c.urls()...), s.Detach(ctx)
+	return baton.Ticket(s.ID(), baton.NarrowSecret(s.Secret(), baton.PermitCall), c.urls()...), s.Detach(ctx)
 }
