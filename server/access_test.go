@@ -129,11 +129,11 @@ func TestAnonymousClientsAreRevoked(t *testing.T) {
 	}
 	endsWith(ctx, t, listener, baton.ErrRevoked)
 	c.refuses(ctx, "after the disconnect", "", room, baton.ErrRevoked)
-	for range 2 {
+	for _, want := range []error{baton.ErrRevoked, baton.ErrBadSecret} {
 		replaced, err := op.ReplaceSecret(ctx, admin.ReplaceSecretRequest{Session: "room"})
 		must(t, err)
-		<-room.Done()
-		<-listener.Done()
+		endsWith(ctx, t, room, want)
+		endsWith(ctx, t, listener, want)
 		c.refuses(ctx, "after the replacement", "", room, baton.ErrBadSecret)
 		room, err = c.client().Resume(ctx, "room", replaced.Secret)
 		must(t, err)

@@ -72,6 +72,11 @@ type Config struct {
 	// the answer cannot be determined: the client then tries again. ctx ends after a few
 	// seconds, and when the client is lost.
 	Authorize func(ctx context.Context, r AuthRequest) (Identity, error)
+	// UserRate limits the work that each user with an identity causes at this node, in bytes a
+	// second. A call counts as its payload and 2 KiB; docs/security.md has the other amounts.
+	// Requests beyond the rate are delayed. Users with [baton.PermitInternal] are exempt.
+	// 0: [UserRateDefault]; negative: no limit.
+	UserRate int64
 	// Web, where set, lets browsers hold sessions.
 	Web *Web
 	// Join holds management addresses of other nodes.
@@ -186,6 +191,9 @@ func (c *Config) setDefaults() {
 	}
 	if c.Authorize == nil {
 		c.Authorize = noAuthorize
+	}
+	if c.UserRate == 0 {
+		c.UserRate = UserRateDefault
 	}
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)

@@ -54,6 +54,7 @@ var (
 	metricConns      = desc("user_connections", "Connections of clients now.")
 	metricRefused    = desc("user_refused_total", "Connections of clients that a limit turned away.", "by")
 	metricDenied     = desc("access_denied_total", "Streams of clients that this node refused or ended for their credentials, secret, permission or quota, by error code.", "code")
+	metricUserPaced  = desc("user_paced_seconds_total", "How long requests of clients were delayed because their user was over the rate limit.")
 	metricRevoked    = desc("revocations", "Revocations in the cluster, as this node has applied it.")
 	metricAlarms     = desc("false_alarms_total", "Suspicions of this node's director that proved wrong.")
 	metricFences     = desc("fences_total", "Fences of this node's director.")
@@ -66,7 +67,7 @@ func (m *metrics) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		metricReady, metricFault, metricLeader, metricVoters, metricTerm, metricCommit, metricApplied, metricLast, metricContact, metricWrites,
 		metricBytes, metricFsync, metricCommitTime, metricEntries, metricCommands, metricPending, metricSessions, metricOwned, metricKeys, metricBudget, metricKeyQuota,
-		metricLease, metricHandshake, metricConns, metricRefused, metricDenied, metricRevoked, metricAlarms, metricFences, metricClock, metricCert,
+		metricLease, metricHandshake, metricConns, metricRefused, metricDenied, metricUserPaced, metricRevoked, metricAlarms, metricFences, metricClock, metricCert,
 		metricDisk, metricMemory, metricResponses, metricRedisConns, metricRedisMany, metricRedisWork, metricRedisPaced,
 	} {
 		ch <- d
@@ -172,6 +173,7 @@ func (n *Node) collectClients(to sink) {
 	to.gauge(metricConns, float64(conns.Open))
 	to.counter(metricRefused, conns.Refused, "limit")
 	to.counter(metricRefused, conns.Overflown, "queue")
+	to.counter(metricUserPaced, n.rates.delayedSeconds())
 	for code, count := range n.server.Denials() {
 		to.counter(metricDenied, count, code.Label())
 	}

@@ -92,6 +92,7 @@ type management struct {
 type frontends struct {
 	userPort net.PacketConn // bound; server closes it
 	server   *rpcnet.Server
+	rates    *userRates
 	web      webPort
 	tokens   *openTokens
 	access   *Access
@@ -354,13 +355,14 @@ func (n *Node) serveUserPort(ctx context.Context) (err error) {
 	auth := &authorizer{
 		authorize: n.cfg.Authorize, identity: n.identity, tokens: n.tokens, view: n.cluster.FSM().View, clock: n.cfg.Clock, wall: n.wall, log: n.cfg.Log,
 	}
+	n.rates = &userRates{perSecond: n.cfg.UserRate, clock: n.cfg.Clock, view: auth.view, log: n.cfg.Log, users: map[string]*userRate{}}
 	n.server, err = rpcnet.NewServer(rpcnet.ServerConfig{
 		Packet: n.userPort, Network: n.cfg.Network, TLS: n.web.tls(user.Config()), Other: n.web.other(), Clock: n.cfg.Clock, Log: n.cfg.Log,
 		TokenKey: &token, ResetKey: &reset,
 		Hello: n.hello, ClusterID: n.record.ClusterID, Identify: pki.Identify,
 		Serve: func(st *rpcnet.Stream, first *wire.ClientFrame) {
 			if who, ok := auth.admit(st, first); ok {
-				n.worker.Serve(st, first, who)
+				n.rates.serve(st, first, who.Grant, func(link worker.Link) { n.worker.Serve(link, first, who) })
 			}
 		},
 	})

@@ -192,6 +192,9 @@ func (c workerCalls) Transfer(ctx context.Context, addr string, req *wire.Transf
 }
 
 func (c workerCalls) Relay(link worker.Link, first *wire.ClientFrame, to *wire.NodeInfo) error {
+	if limited, ok := link.(*limitedLink); ok { // the owner limits the requests
+		link = limited.Stream
+	}
 	st, ok := link.(*rpcnet.Stream)
 	if !ok {
 		return wire.Errorf(wire.Code_INTERNAL, "only streams can be relayed")

@@ -192,3 +192,21 @@ func (f *sizeFlag) Set(text string) error {
 	*f = sizeFlag(n)
 	return err
 }
+
+// rateFlag is a flag's number of bytes a second. 0 stands for a default, and -1 for none.
+type rateFlag int64
+
+func (f *rateFlag) String() string { return strconv.FormatInt(int64(*f), 10) }
+
+func (f *rateFlag) Type() string { return "size" }
+
+func (f *rateFlag) Set(text string) error {
+	if text == "none" {
+		*f = -1
+		return nil
+	}
+	var n sizeFlag
+	err := n.Set(text)
+	*f = rateFlag(n)
+	return err
+}

@@ -38,6 +38,7 @@ type startFlags struct {
 	redis                                             redisFlags
 	auth, authIssuer, authAudience                    string
 	authSessions                                      []string
+	userRate                                          rateFlag
 	authExpire                                        bool
 }
 
@@ -67,6 +68,7 @@ func (p *program) startCmd() *cobra.Command {
 	f.StringVar(&s.authIssuer, "auth-issuer", "", "what a JSON Web Token must have in iss")
 	f.StringVar(&s.authAudience, "auth-audience", "", "what a JSON Web Token must have in aud; set it if other applications use the same issuer")
 	f.StringSliceVar(&s.authSessions, "auth-sessions", nil, "ids that a user with a JSON Web Token may open, such as 'user-{sub}' or 'doc:{sub}:*', beside generated ids\nand those in the token's claim baton_sessions")
+	f.Var(&s.userRate, "user-rate", "the work that one user may cause at this node in a second, as bytes of calls, or none (0: 2MiB)")
 	f.BoolVar(&s.authExpire, "auth-expire", false, "make clients present a new JSON Web Token when theirs expires")
 	f.BoolVar(&s.web, "web", false, "let browsers hold sessions: WebTransport on --user-addr, WebSocket on the TCP port of that number")
 	f.StringVar(&s.webCert, "web-cert", "", "public certificate for browsers, loaded again when it changes (default: one for development, see baton web hashes)")
@@ -226,7 +228,7 @@ func (p *program) start(ctx context.Context, s startFlags) error {
 		Name: s.name, Data: s.data, UserAddr: s.userAddr, MgmtAddr: s.mgmtAddr,
 		AdvertiseHost: s.advertiseHost, AdvertiseUser: s.advertiseUser, AdvertiseMgmt: s.advertiseMgmt, PKI: s.pki, Zone: s.zone, Profile: s.profile,
 		HTTPAddr: s.http, TargetVoters: s.targetVoters, ReplaceDeadAfter: s.replaceAfter,
-		Join: s.join, Expect: s.expect, Mux: mux, ByteBudget: s.byteBudget, ConfirmedReads: s.confirmedReads,
+		Join: s.join, Expect: s.expect, Mux: mux, ByteBudget: s.byteBudget, ConfirmedReads: s.confirmedReads, UserRate: int64(s.userRate),
 		Lease:    s.lease,
 		Web:      s.webConfig(),
 		OnKill:   func() { os.Exit(killedCode) },

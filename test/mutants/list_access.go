@@ -54,6 +54,10 @@ var access = []Mutant{
 		Edits: []Edit{{"rpcnet/route_standby.go", "case err.Code.EndsSession():", "case false:"}},
 	},
 	{
+		Name: "rate-of-each-stream", Fault: "each stream of a user has a rate of its own", Package: "server", Tests: "TestUserRate",
+		Edits: []Edit{{"server/userrate.go", "		r.users[name] = u\n", ""}},
+	},
+	{
 		Name: "replies-shared", Fault: "the replies of one member take the room of the others", Package: "store", Tests: "TestMembersHaveOwnReplyShares",
 		Edits: []Edit{{"store/replies.go", "len(kept) < wire.RepliesMax &&", "r.replyCount-len(dropped) < wire.RepliesMax &&"}},
 	},

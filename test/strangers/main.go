@@ -6,6 +6,8 @@
 //
 // The strangers are a process of low priority: elsewhere they would have machines of their own.
 // Nodes slow them down, so the report has how many attempts were in fact made and refused.
+//
+// With --user, one user with credentials sends expensive requests instead.
 package main
 
 import (
@@ -49,12 +51,18 @@ var (
 	sources = flag.Int("addresses", 50, "loopback addresses of the strangers, up to 250; each has a connection to each node")
 	waiting = flag.Int("waiting", 4, "attempts without an answer on each connection, at most")
 	resume  = flag.Bool("resume", false, "the strangers guess sessions and secrets, instead of opening sessions")
+	user    = flag.String("user", "", "instead of strangers, a user sends small-writes, large-writes, large-reads, attachments or opens")
+	limit   = flag.String("user-rate", "0", "the nodes' --user-rate")
+	mgmt    = flag.String("mgmt", "", "with --attack: the management addresses")
 )
 
 func main() {
 	flag.Parse()
 	do := run
-	if *attack != "" {
+	switch {
+	case *attack != "" && *user != "":
+		do = beUser
+	case *attack != "":
 		do = beStrangers
 	}
 	if err := do(context.Background()); err != nil {
@@ -108,7 +116,7 @@ func (c *cluster) start(ctx context.Context) error {
 			return err
 		}
 		cmd := exec.Command(*binary, "start", "--name", name, "--data", filepath.Join(c.dir, name), "--pki", c.pki, "--user-addr", c.users[i],
-			"--mgmt-addr", c.mgmt[i], "--join", strings.Join(c.mgmt, ","), "--bootstrap-expect", "3", "--profile", "local")
+			"--mgmt-addr", c.mgmt[i], "--join", strings.Join(c.mgmt, ","), "--bootstrap-expect", "3", "--profile", "local", "--user-rate", *limit)
 		cmd.Stderr = os.Stderr
 		if err := cmd.Start(); err != nil {
 			return err
@@ -163,10 +171,7 @@ func (l *latencies) add(d time.Duration) {
 
 // open opens a session for each writer, with a token from the back end.
 func (m *measurement) open(ctx context.Context, c *cluster) error {
-	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.users, PKI: c.pki, Credentials: func(ctx context.Context, session string) ([]byte, error) {
-		t, err := c.admin.CreateOpenToken(ctx, admin.OpenTokenRequest{Session: session})
-		return []byte(t.Token), err
-	}})
+	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.users, PKI: c.pki, Credentials: openTokens(c.admin, "")})
 	for i := 0; err == nil && i < *writers; i++ {
 		var s *baton.Session
 		if s, err = client.Open(ctx, baton.OpenOptions{Node: fmt.Sprintf("n%d", i%3+1)}); err == nil {
@@ -201,7 +206,8 @@ func (m *measurement) disturb(ctx context.Context, c *cluster) error {
 		return err
 	}
 	cmd := exec.CommandContext(ctx, "nice", "-n", "19", self, "--attack", strings.Join(c.users, ","), "--pki", c.pki, "--rate", fmt.Sprint(*rate),
-		"--addresses", fmt.Sprint(*sources), "--waiting", fmt.Sprint(*waiting), fmt.Sprintf("--resume=%v", *resume))
+		"--addresses", fmt.Sprint(*sources), "--waiting", fmt.Sprint(*waiting), fmt.Sprintf("--resume=%v", *resume),
+		"--user", *user, "--mgmt", strings.Join(c.mgmt, ","))
 	cmd.Stderr = os.Stderr
 	in, err := cmd.StdinPipe()
 	if err != nil {
@@ -332,7 +338,7 @@ func (m *measurement) report() error {
 	if m.quiet.hist == nil || m.disturbed.hist == nil {
 		return errors.New("nothing was measured")
 	}
-	fmt.Printf("%.0f attempts a second were refused\n", float64(m.attempts)/m.took.Seconds())
+	fmt.Printf("%.0f attempts a second were answered\n", float64(m.attempts)/m.took.Seconds())
 	for _, q := range []float64{50, 90, 99} {
 		quiet, disturbed := m.quiet.hist.ValueAtQuantile(q), m.disturbed.hist.ValueAtQuantile(q)
 		fmt.Printf("write p%.0f: %d us without them, %d us with them, ratio %.2f\n", q, quiet, disturbed, float64(disturbed)/float64(quiet))
