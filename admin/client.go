@@ -15,10 +15,10 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/peer"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/rpcnet"
-	"github.com/baton-cluster/baton/rpcnet/peer"
 )
 
 // Config says how an operator's program reaches a cluster.

@@ -4,10 +4,10 @@ import (
 	"context"
 	"sync"
 
-	"github.com/baton-cluster/baton/cluster/transport"
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/peer"
+	"github.com/baton-cluster/baton/internal/transport"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/rpcnet/peer"
 )
 
 // methodVotes asks the leader how the cluster's votes stand.

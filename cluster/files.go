@@ -8,7 +8,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/baton-cluster/baton/cluster/raftlog"
+	"github.com/baton-cluster/baton/internal/raftlog"
 )
 
 // stateFileBytesMax bounds a state file that is read: they hold ids.

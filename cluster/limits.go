@@ -3,8 +3,8 @@ package cluster
 import (
 	"time"
 
-	"github.com/baton-cluster/baton/cluster/transport"
 	"github.com/baton-cluster/baton/fsm"
+	"github.com/baton-cluster/baton/internal/transport"
 )
 
 const (

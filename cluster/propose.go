@@ -4,8 +4,8 @@ import (
 	"context"
 	"sync"
 
+	"github.com/baton-cluster/baton/internal/peer"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/rpcnet/peer"
 	"github.com/baton-cluster/baton/store"
 )
 

@@ -6,8 +6,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/baton-cluster/baton/cluster/raftlog"
-	"github.com/baton-cluster/baton/cluster/transport"
+	"github.com/baton-cluster/baton/internal/raftlog"
+	"github.com/baton-cluster/baton/internal/transport"
 )
 
 // TestFollowerKeepsUpAfterSnapshot: a follower that has installed a snapshot knows the snapshot's

@@ -7,8 +7,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/baton-cluster/baton/cluster/raftlog"
 	"github.com/baton-cluster/baton/fsm"
+	"github.com/baton-cluster/baton/internal/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/baton-cluster/baton/cluster/transport"
+	"github.com/baton-cluster/baton/internal/transport"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -64,7 +64,7 @@ func (c *Cluster) successor(ctx context.Context, r *leaderTerm, slow float64) (S
 	defer cancel()
 	defer context.AfterFunc(c.ctx, cancel)() // Close waits for those who ask
 	// Until then raft learns of no server that has the newest entries
-	// (raftlog/parallel.go).
+	// (internal/raftlog/parallel.go).
 	if err := c.log.WaitForSync(ctx.Done()); err != nil {
 		return Server{}, wire.Errorf(wire.Code_UNAVAILABLE, "leadership was not handed on: %v", err)
 	}

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/cluster/raftlog"
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 

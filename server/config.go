@@ -19,11 +19,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/baton-cluster/baton/cluster/raftlog"
 	"github.com/baton-cluster/baton/internal/director"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/httphost"
 	"github.com/baton-cluster/baton/internal/lease"
+	"github.com/baton-cluster/baton/internal/raftlog"
 	"github.com/baton-cluster/baton/internal/steady"
 	"github.com/baton-cluster/baton/internal/wire"
 )

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/peer"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
-	"github.com/baton-cluster/baton/rpcnet/peer"
 )
 
 // serveEnrol answers a node that has no certificate: by itself if it has the

@@ -5,8 +5,8 @@ import (
 	"encoding/json"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/peer"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/rpcnet/peer"
 )
 
 func (n *Node) listFailovers(context.Context, struct{}) ([]admin.Failover, error) {

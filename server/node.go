@@ -13,12 +13,12 @@ import (
 	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/gateway/redis"
 	"github.com/baton-cluster/baton/internal/director"
+	"github.com/baton-cluster/baton/internal/peer"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/membership"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/rpcnet"
-	"github.com/baton-cluster/baton/rpcnet/peer"
 	"github.com/baton-cluster/baton/store"
 )
 

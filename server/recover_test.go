@@ -7,7 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/baton-cluster/baton/cluster/raftlog"
+	"github.com/baton-cluster/baton/internal/raftlog"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/server"
 )

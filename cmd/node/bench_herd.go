@@ -15,9 +15,9 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/cmd/node/internal/checker"
-	"github.com/baton-cluster/baton/cmd/node/internal/localcluster"
-	"github.com/baton-cluster/baton/cmd/node/internal/workload"
+	"github.com/baton-cluster/baton/internal/lab/checker"
+	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/internal/lab/workload"
 )
 
 const (

@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/cmd/node/internal/pages"
 	"github.com/baton-cluster/baton/internal/httphost"
+	"github.com/baton-cluster/baton/internal/lab/pages"
 )
 
 // shownLast is how many jobs the dashboard shows.

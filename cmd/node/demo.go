@@ -12,9 +12,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/cmd/node/internal/checker"
-	"github.com/baton-cluster/baton/cmd/node/internal/localcluster"
-	"github.com/baton-cluster/baton/cmd/node/internal/workload"
+	"github.com/baton-cluster/baton/internal/lab/checker"
+	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/internal/lab/workload"
 )
 
 // demoFlags are the settings of a demo.

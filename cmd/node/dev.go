@@ -12,8 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-cluster/baton/cmd/node/internal/localcluster"
 	"github.com/baton-cluster/baton/gateway/redis"
+	"github.com/baton-cluster/baton/internal/lab/localcluster"
 )
 
 type devNodeJSON struct {

@@ -17,8 +17,8 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"github.com/baton-cluster/baton/cmd/node/internal/checker"
-	"github.com/baton-cluster/baton/cmd/node/internal/localcluster"
+	"github.com/baton-cluster/baton/internal/lab/checker"
+	"github.com/baton-cluster/baton/internal/lab/localcluster"
 )
 
 // runAsBaton makes the test binary be the product: for the nodes that a cluster

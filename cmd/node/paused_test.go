@@ -12,7 +12,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/cmd/node/internal/localcluster"
+	"github.com/baton-cluster/baton/internal/lab/localcluster"
 )
 
 // count is what the callers of one session have received.

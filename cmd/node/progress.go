@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-cluster/baton/cmd/node/internal/checker"
+	"github.com/baton-cluster/baton/internal/lab/checker"
 )
 
 const (

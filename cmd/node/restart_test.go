@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/cmd/node/internal/localcluster"
+	"github.com/baton-cluster/baton/internal/lab/localcluster"
 )
 
 // restartTime bounds one step of these tests; it only ends one that hangs.

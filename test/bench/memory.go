@@ -18,7 +18,7 @@ import (
 const againstMemory = "memory"
 
 const (
-	diskFile = "cluster/raftlog/logstore.go"
+	diskFile = "internal/raftlog/logstore.go"
 	diskLine = "	return WALDisk{}.Open(dir)\n"
 	noDisk   = `	mem := raft.NewInmemStore()
 	snaps, err := openSnapshots(dir)

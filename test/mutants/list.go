@@ -47,12 +47,12 @@ var All = []Mutant{
 		Edits: []Edit{{"store/proto.go", "for i := range w.replies {", "for i := range w.replies[:0] {"}},
 	},
 	{
-		Name: "cache-keeps-answers", Fault: "a cached log entry keeps what was answered to it", Package: "cluster/raftlog", Tests: "TestLogCacheKeepsEntriesOnly",
-		Edits: []Edit{{"cluster/raftlog/cache.go", "kept := *e // e is part of raft's future, which holds the entry's results\n\t\tc.ring[e.Index%logCacheEntries] = &kept", "c.ring[e.Index%logCacheEntries] = e"}},
+		Name: "cache-keeps-answers", Fault: "a cached log entry keeps what was answered to it", Package: "internal/raftlog", Tests: "TestLogCacheKeepsEntriesOnly",
+		Edits: []Edit{{"internal/raftlog/cache.go", "kept := *e // e is part of raft's future, which holds the entry's results\n\t\tc.ring[e.Index%logCacheEntries] = &kept", "c.ring[e.Index%logCacheEntries] = e"}},
 	},
 	{
-		Name: "sleep-is-the-disks", Fault: "a node that was stopped for long takes its sleep for the disk's", Package: "cluster/raftlog", Tests: "TestGuardReportsWhileTheWriteHangs",
-		Edits: []Edit{{"cluster/raftlog/awake.go", "awakeSteps = 4", "awakeSteps = 1"}},
+		Name: "sleep-is-the-disks", Fault: "a node that was stopped for long takes its sleep for the disk's", Package: "internal/raftlog", Tests: "TestGuardReportsWhileTheWriteHangs",
+		Edits: []Edit{{"internal/raftlog/awake.go", "awakeSteps = 4", "awakeSteps = 1"}},
 	},
 	{
 		Name: "packed-forgets", Fault: "a session at rest forgets its highest attachment, and a late Attach opens it again", Package: "store",
@@ -475,12 +475,12 @@ var All = []Mutant{
 		Edits: []Edit{{"cluster/queue.go", "				if u.g.forwarded { // a barrier", "				if false { // a barrier"}},
 	},
 	{
-		Name: "no-patience", Fault: "a server that is back after a while gets no entry for ten seconds", Package: "cluster/transport", Tests: "TestPatientTransport",
-		Edits: []Edit{{"cluster/transport/patience.go", "		return a.back\n", "		return nil\n"}},
+		Name: "no-patience", Fault: "a server that is back after a while gets no entry for ten seconds", Package: "internal/transport", Tests: "TestPatientTransport",
+		Edits: []Edit{{"internal/transport/patience.go", "		return a.back\n", "		return nil\n"}},
 	},
 	{
-		Name: "no-portions", Fault: "a server that lacks many large entries is sent more than it takes, for ever", Package: "cluster/transport", Tests: "TestPortions",
-		Edits: []Edit{{"cluster/transport/portions.go", "			req.Entries = req.Entries[:i]\n", ""}},
+		Name: "no-portions", Fault: "a server that lacks many large entries is sent more than it takes, for ever", Package: "internal/transport", Tests: "TestPortions",
+		Edits: []Edit{{"internal/transport/portions.go", "			req.Entries = req.Entries[:i]\n", ""}},
 	},
 	{
 		Name: "never-halved", Fault: "a batch whose results are more than an answer holds is proposed for ever", Package: "cluster", Tests: "TestResultsThatFitNoAnswer",

@@ -57,7 +57,7 @@ var client = []Mutant{
 		Edits: []Edit{{"internal/worker/live.go", "panicked: %s\", clip(fmt.Sprint(p)))", "panicked: %s\", fmt.Sprint(p))"}},
 	},
 	{
-		Name: "due-is-given-up", Fault: "a call between nodes that begins after its deadline looks as if its caller had left", Package: "rpcnet/peer", Tests: "TestPeerCallThatIsDue",
-		Edits: []Edit{{"rpcnet/peer/conn.go", "peerContextError(context.DeadlineExceeded, method, c.addr)", "peerContextError(ctx.Err(), method, c.addr)"}},
+		Name: "due-is-given-up", Fault: "a call between nodes that begins after its deadline looks as if its caller had left", Package: "internal/peer", Tests: "TestPeerCallThatIsDue",
+		Edits: []Edit{{"internal/peer/conn.go", "peerContextError(context.DeadlineExceeded, method, c.addr)", "peerContextError(ctx.Err(), method, c.addr)"}},
 	},
 }

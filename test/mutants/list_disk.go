@@ -5,10 +5,10 @@ func init() { All = append(All, disk...) }
 // disk takes out what keeps the log whole on disks that lose, tear and rot.
 var disk = []Mutant{
 	{
-		Name: "unsynced", Fault: "the log is not synced before it is answered", Package: "cluster/raftlog", Tests: "TestWALSyncsWhatItAnswers", Storm: "power-cut,power-cut-in-sync",
+		Name: "unsynced", Fault: "the log is not synced before it is answered", Package: "internal/raftlog", Tests: "TestWALSyncsWhatItAnswers", Storm: "power-cut,power-cut-in-sync",
 		Edits: []Edit{
-			{"cluster/raftlog/waldisk.go", "segment.NewFiler(path, deferred)", "segment.NewFiler(path, unsyncedFiles{deferred})"},
-			{"cluster/raftlog/waldisk.go", "// walLog is the library's log, with what it leaves out.", `type unsyncedFiles struct{ types.VFS }
+			{"internal/raftlog/waldisk.go", "segment.NewFiler(path, deferred)", "segment.NewFiler(path, unsyncedFiles{deferred})"},
+			{"internal/raftlog/waldisk.go", "// walLog is the library's log, with what it leaves out.", `type unsyncedFiles struct{ types.VFS }
 
 func (f unsyncedFiles) Create(dir, name string, size uint64) (types.WritableFile, error) {
 	w, err := f.VFS.Create(dir, name, size)
@@ -29,82 +29,82 @@ func (unsyncedFile) Sync() error { return nil }
 	},
 	{
 		Name: "early-ack", Fault: "an entry is committed before the leader's own copy is synced", Package: "test/sim", Tests: "TestAnswersOutliveTheLeadersDisk",
-		Edits: []Edit{{"cluster/raftlog/parallel.go", "if p == nil || index < p.first {", "if p == nil || index < math.MaxUint64 {"}},
+		Edits: []Edit{{"internal/raftlog/parallel.go", "if p == nil || index < p.first {", "if p == nil || index < math.MaxUint64 {"}},
 	},
 	{
 		Name: "early-alone", Fault: "a server that commits alone does so before the sync", Package: "cluster", Tests: "TestLeaderSyncsWhileItSends",
 		Edits: []Edit{{"cluster/voters.go", "r.GetConfiguration().Configuration())) > 1", "r.GetConfiguration().Configuration())) > 0"}},
 	},
 	{
-		Name: "early-config", Fault: "a change of the servers is sent before it is synced", Package: "cluster/raftlog", Tests: "TestWhatIsSentEarly",
-		Edits: []Edit{{"cluster/raftlog/parallel.go", "!onlyCommands(logs) || ", ""}},
+		Name: "early-config", Fault: "a change of the servers is sent before it is synced", Package: "internal/raftlog", Tests: "TestWhatIsSentEarly",
+		Edits: []Edit{{"internal/raftlog/parallel.go", "!onlyCommands(logs) || ", ""}},
 	},
 	{
-		Name: "two-unsynced", Fault: "an append follows one that is not synced", Package: "cluster/raftlog", Tests: "TestSyncGoesBeforeTheNextWrite",
-		Edits: []Edit{{"cluster/raftlog/parallel.go", "if err := l.WaitForSync(nil); err != nil {", "if err := error(nil); err != nil {"}},
+		Name: "two-unsynced", Fault: "an append follows one that is not synced", Package: "internal/raftlog", Tests: "TestSyncGoesBeforeTheNextWrite",
+		Edits: []Edit{{"internal/raftlog/parallel.go", "if err := l.WaitForSync(nil); err != nil {", "if err := error(nil); err != nil {"}},
 	},
 	{
-		Name: "term-before-sync", Fault: "a new term begins before the log of the old one is synced", Package: "cluster/raftlog", Tests: "TestSyncGoesBeforeTheNextWrite",
-		Edits: []Edit{{"cluster/raftlog/log.go", "	err := s.log.WaitForSync(nil)\n", "	err := error(nil)\n"}},
+		Name: "term-before-sync", Fault: "a new term begins before the log of the old one is synced", Package: "internal/raftlog", Tests: "TestSyncGoesBeforeTheNextWrite",
+		Edits: []Edit{{"internal/raftlog/log.go", "	err := s.log.WaitForSync(nil)\n", "	err := error(nil)\n"}},
 	},
 	{
-		Name: "full-unsynced", Fault: "a segment of the log counts as full before its last append is synced", Package: "cluster/raftlog", Tests: "TestWALSyncsLater",
-		Edits: []Edit{{"cluster/raftlog/waldisk.go", "if err := m.files.sync(); err != nil {", "if err := error(nil); err != nil {"}},
+		Name: "full-unsynced", Fault: "a segment of the log counts as full before its last append is synced", Package: "internal/raftlog", Tests: "TestWALSyncsLater",
+		Edits: []Edit{{"internal/raftlog/waldisk.go", "if err := m.files.sync(); err != nil {", "if err := error(nil); err != nil {"}},
 	},
 	{
-		Name: "marks-unsynced", Fault: "a log is said to reach as far as an append whose sync failed", Package: "cluster/raftlog", Tests: "TestWALFailedSyncIsNoMark",
-		Edits: []Edit{{"cluster/raftlog/waldisk.go", "if serr := l.files.sync(); err == nil {", "if serr := error(nil); err == nil {"}},
+		Name: "marks-unsynced", Fault: "a log is said to reach as far as an append whose sync failed", Package: "internal/raftlog", Tests: "TestWALFailedSyncIsNoMark",
+		Edits: []Edit{{"internal/raftlog/waldisk.go", "if serr := l.files.sync(); err == nil {", "if serr := error(nil); err == nil {"}},
 	},
 	{
-		Name: "newest-unsynced", Fault: "what a killed process had not synced counts after its restart", Package: "cluster/raftlog", Tests: "TestWALNewestAppendIsSyncedAtStart", Storm: "crash,power-cut-in-sync",
-		Edits: []Edit{{"cluster/raftlog/walcheck.go", "if err := writeDurably(files, path, name, int64(tail.last), data[tail.last:tail.end]); err != nil {", "if err != nil {"}},
+		Name: "newest-unsynced", Fault: "what a killed process had not synced counts after its restart", Package: "internal/raftlog", Tests: "TestWALNewestAppendIsSyncedAtStart", Storm: "crash,power-cut-in-sync",
+		Edits: []Edit{{"internal/raftlog/walcheck.go", "if err := writeDurably(files, path, name, int64(tail.last), data[tail.last:tail.end]); err != nil {", "if err != nil {"}},
 	},
 	{
-		Name: "torn-append", Fault: "an append that a crash tore is taken for whole", Package: "cluster/raftlog", Tests: "TestWALTornAppend", Storm: "power-cut-in-sync",
-		Edits: []Edit{{"cluster/raftlog/walcheck.go", "return a, binary.LittleEndian.Uint32(data[at+4:]) == crc32.Checksum(data[sumFrom:at], walCRC)", "return a, true"}},
+		Name: "torn-append", Fault: "an append that a crash tore is taken for whole", Package: "internal/raftlog", Tests: "TestWALTornAppend", Storm: "power-cut-in-sync",
+		Edits: []Edit{{"internal/raftlog/walcheck.go", "return a, binary.LittleEndian.Uint32(data[at+4:]) == crc32.Checksum(data[sumFrom:at], walCRC)", "return a, true"}},
 	},
 	{
-		Name: "log-cut-by-rot", Fault: "a log ends where it has rotted, though synced entries follow", Package: "cluster/raftlog", Tests: "TestWALFlippedBits", Storm: "bit-flip",
-		Edits: []Edit{{"cluster/raftlog/walcheck.go", "		t.damage = next\n", ""}},
+		Name: "log-cut-by-rot", Fault: "a log ends where it has rotted, though synced entries follow", Package: "internal/raftlog", Tests: "TestWALFlippedBits", Storm: "bit-flip",
+		Edits: []Edit{{"internal/raftlog/walcheck.go", "		t.damage = next\n", ""}},
 	},
 	{
-		Name: "rotten-commit", Fault: "a log ends where a commit has rotted, though a synced append follows", Package: "cluster/raftlog", Tests: "TestWALFlippedBits",
-		Edits: []Edit{{"cluster/raftlog/walcheck.go", "		if t.isDamage(data, at) {\n			return t\n		}\n		next, ok := nextFrame(data, at)", "		next, ok := nextFrame(data, at)"}},
+		Name: "rotten-commit", Fault: "a log ends where a commit has rotted, though a synced append follows", Package: "internal/raftlog", Tests: "TestWALFlippedBits",
+		Edits: []Edit{{"internal/raftlog/walcheck.go", "		if t.isDamage(data, at) {\n			return t\n		}\n		next, ok := nextFrame(data, at)", "		next, ok := nextFrame(data, at)"}},
 	},
 	{
-		Name: "record-unchecked", Fault: "a record that has rotted is read", Package: "cluster/raftlog", Tests: "TestWALFlippedBits", Storm: "bit-flip",
-		Edits: []Edit{{"cluster/raftlog/waldisk.go", "if xxhash.Sum64(body) != binary.BigEndian.Uint64(sum) {", "if len(sum) == 0 {"}},
+		Name: "record-unchecked", Fault: "a record that has rotted is read", Package: "internal/raftlog", Tests: "TestWALFlippedBits", Storm: "bit-flip",
+		Edits: []Edit{{"internal/raftlog/waldisk.go", "if xxhash.Sum64(body) != binary.BigEndian.Uint64(sum) {", "if len(sum) == 0 {"}},
 	},
 	{
-		Name: "segment-full-for-ever", Fault: "a segment that is full, and not listed so, is written to", Package: "cluster/raftlog", Tests: "TestWALFullSegmentAtCrash", Storm: "crash-next-segment",
-		Edits: []Edit{{"cluster/raftlog/walcheck.go", "return end, meta.CommitState(rotated(state, end, tail.index))", "return end, nil"}},
+		Name: "segment-full-for-ever", Fault: "a segment that is full, and not listed so, is written to", Package: "internal/raftlog", Tests: "TestWALFullSegmentAtCrash", Storm: "crash-next-segment",
+		Edits: []Edit{{"internal/raftlog/walcheck.go", "return end, meta.CommitState(rotated(state, end, tail.index))", "return end, nil"}},
 	},
 	{
-		Name: "small-is-damaged", Fault: "a log that found no room for a segment is taken for damaged", Package: "cluster/raftlog", Tests: "TestWALFullDisk",
-		Edits: []Edit{{"cluster/raftlog/walcheck.go", "return 0, files.Delete(path, name)", "_ = files.Delete"}},
+		Name: "small-is-damaged", Fault: "a log that found no room for a segment is taken for damaged", Package: "internal/raftlog", Tests: "TestWALFullDisk",
+		Edits: []Edit{{"internal/raftlog/walcheck.go", "return 0, files.Delete(path, name)", "_ = files.Delete"}},
 	},
 	{
 		Name: "snapshot-end-unknown", Fault: "the log store does not answer for the last index of the newest snapshot", Package: "cluster", Tests: "TestFollowerKeepsUpAfterSnapshot",
-		Edits: []Edit{{"cluster/raftlog/boundary.go", "case index == end.Index && index > 1:", "case false:"}},
+		Edits: []Edit{{"internal/raftlog/boundary.go", "case index == end.Index && index > 1:", "case false:"}},
 	},
 	{
 		Name: "old-snapshot-installed", Fault: "a follower installs a snapshot that is older than its state", Package: "cluster", Tests: "TestFollowerKeepsUpAfterSnapshot",
-		Edits: []Edit{{"cluster/transport/transport.go", "	t = newInboundGuard(t, c)\n", ""}},
+		Edits: []Edit{{"internal/transport/transport.go", "	t = newInboundGuard(t, c)\n", ""}},
 	},
 	{
-		Name: "discarded-stays", Fault: "a follower waits for entries that it discarded for a snapshot", Package: "cluster/raftlog", Tests: "TestDiscardedEntriesMatchNoTerm",
-		Edits: []Edit{{"cluster/raftlog/log.go", "l.discarded.Store(last)", "l.discarded.Store(0)"}},
+		Name: "discarded-stays", Fault: "a follower waits for entries that it discarded for a snapshot", Package: "internal/raftlog", Tests: "TestDiscardedEntriesMatchNoTerm",
+		Edits: []Edit{{"internal/raftlog/log.go", "l.discarded.Store(last)", "l.discarded.Store(0)"}},
 	},
 	{
-		Name: "commit-beyond-request", Fault: "a follower commits entries that it has not compared with the leader's", Package: "cluster/transport", Tests: "TestTrimAppend",
-		Edits: []Edit{{"cluster/transport/inbound.go", "min(req.LeaderCommitIndex, req.PrevLogEntry+uint64(len(req.Entries)))", "max(req.LeaderCommitIndex, 0)"}},
+		Name: "commit-beyond-request", Fault: "a follower commits entries that it has not compared with the leader's", Package: "internal/transport", Tests: "TestTrimAppend",
+		Edits: []Edit{{"internal/transport/inbound.go", "min(req.LeaderCommitIndex, req.PrevLogEntry+uint64(len(req.Entries)))", "max(req.LeaderCommitIndex, 0)"}},
 	},
 	{
 		Name: "behind-is-healthy", Fault: "a voter that is far behind counts towards failure tolerance", Package: "server", Tests: "TestStatusReportsVoterThatIsBehind",
 		Edits: []Edit{{"server/status.go", "if applied+lagMax >= newest {", "if true {"}},
 	},
 	{
-		Name: "unfinished-stays", Fault: "a snapshot for which there was no room keeps the room that it took", Package: "cluster/raftlog", Tests: "TestUnfinishedSnapshotsAreRemoved",
-		Edits: []Edit{{"cluster/raftlog/snapshots.go", "	return s.removeLocked()\n}\n\ntype tidySink", "	return nil\n}\n\ntype tidySink"}},
+		Name: "unfinished-stays", Fault: "a snapshot for which there was no room keeps the room that it took", Package: "internal/raftlog", Tests: "TestUnfinishedSnapshotsAreRemoved",
+		Edits: []Edit{{"internal/raftlog/snapshots.go", "	return s.removeLocked()\n}\n\ntype tidySink", "	return nil\n}\n\ntype tidySink"}},
 	},
 }

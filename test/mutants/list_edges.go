@@ -61,8 +61,8 @@ var edges = []Mutant{
 		Edits: []Edit{{"store/job.go", "case w.state == wire.WorkerState_WORKER_STATE_FENCED && w.job == drain.id:", "case false && w.job == drain.id:"}},
 	},
 	{
-		Name: "trim-is-rollback", Fault: "a server promises before it has applied what its log held", Package: "cluster/raftlog", Tests: "TestTrimIsNoRollback",
-		Edits: []Edit{{"cluster/raftlog/log.go", "if hi >= last {", "if last > 0 {"}},
+		Name: "trim-is-rollback", Fault: "a server promises before it has applied what its log held", Package: "internal/raftlog", Tests: "TestTrimIsNoRollback",
+		Edits: []Edit{{"internal/raftlog/log.go", "if hi >= last {", "if last > 0 {"}},
 	},
 	{
 		Name: "panic-accepts", Fault: "an application that panics when it is asked about a move has accepted it", Package: "server", Tests: "TestConfirmMoveThatFails",

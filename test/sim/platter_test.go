@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft-wal/types"
 
-	"github.com/baton-cluster/baton/cluster/raftlog"
+	"github.com/baton-cluster/baton/internal/raftlog"
 )
 
 const (

@@ -17,8 +17,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/cmd/node/internal/checker"
-	"github.com/baton-cluster/baton/cmd/node/internal/localcluster"
+	"github.com/baton-cluster/baton/internal/lab/checker"
+	"github.com/baton-cluster/baton/internal/lab/localcluster"
 )
 
 const (

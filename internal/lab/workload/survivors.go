@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/cmd/node/internal/checker"
+	"github.com/baton-cluster/baton/internal/lab/checker"
 )
 
 // AnsweredWithin bounds a call: however long a failover takes, each call has
