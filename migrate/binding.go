@@ -6,9 +6,9 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Binding is what a token and a sealed snapshot are bound to: one migration of
-// one session between two incarnations in one cluster. Either, put to another
-// use, is refused.
+// Binding identifies one migration of one session between two incarnations in one
+// cluster. A token or a sealed snapshot is valid only with the Binding that it was
+// created for.
 type Binding struct {
 	ClusterID   []byte
 	Migration   uint64 // snapshots only: a token is minted before its migration has an id
@@ -18,7 +18,7 @@ type Binding struct {
 	Target      *wire.Owner
 }
 
-// BindingOf is the binding of migration m in cluster clusterID.
+// BindingOf returns the binding of migration m in cluster clusterID.
 func BindingOf(clusterID []byte, m *wire.Migration) Binding {
 	return Binding{
 		ClusterID:   clusterID,

@@ -1,5 +1,6 @@
-// Package migrate holds the rules of moving a session between workers: the state
-// machine of one move (Handoff), tokens, requests, placement and the sealed snapshot.
+// Package migrate, which is not a stable API, holds the rules for moving a session
+// between workers: the state machine of a move (Move), tokens, requests, placement and
+// the sealed snapshot.
 //
 // It is pure: no clock, no goroutine, no IO, and randomness only from a reader that the
 // caller passes. The director on the leader runs the moves (internal/director). Workers

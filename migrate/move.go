@@ -7,20 +7,19 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Time-outs of the states that a migration's own deadline does not bound.
+// Timeouts of the states that the migration's own deadline does not cover.
 const (
-	// checkTimeout bounds a look at the local tables.
+	// checkTimeout bounds the check against the local store.
 	checkTimeout = time.Second
-	// verifyTimeout is how long a director that knows of the pivot waits for the
-	// source's account of it, which only adds the pause to the record.
+	// verifyTimeout is how long the director waits for the source's response once it
+	// has seen the pivot. The response only adds the pause to the record.
 	verifyTimeout = time.Second
-	// outcomeRetry is how long after a commit could not be proposed it is
-	// proposed again.
+	// outcomeRetry is the delay before a failed proposal is retried.
 	outcomeRetry = time.Second
-	// prepareNum/prepareDen of a migration's time may go by before the freeze; the rest is
-	// for the handover.
+	// prepareNum/prepareDen is the fraction of a migration's timeout that may pass
+	// before the freeze. The rest is reserved for freeze, transfer and pivot.
 	prepareNum, prepareDen = 2, 3
-	// WhyBytesMax bounds what an abort writes into the log.
+	// WhyBytesMax bounds the reason that an abort writes to the log.
 	WhyBytesMax = 256
 )
 
@@ -32,15 +31,15 @@ type Plan struct {
 	Attached    bool
 }
 
-// Params is all that a handoff is born with. The randomness comes in here, so
-// that the core needs none.
+// Params holds the parameters of a Move. The caller supplies nonce and token, so that
+// Move needs no source of randomness.
 type Params struct {
 	Request   Request
 	Nonce     []byte
 	Token     Token
 	ClusterID []byte
-	// Timeout bounds the migration from its Begin, in log time and in the
-	// director's own.
+	// Timeout bounds the migration, counted from BeginMigration. It applies both in log
+	// time and on the director's clock.
 	Timeout time.Duration
 }
 
@@ -48,7 +47,7 @@ type Params struct {
 type InputKind uint8
 
 const (
-	InStart      InputKind = iota // begin with it
+	InStart      InputKind = iota // the first input
 	InChecked                     // Plan, or Err
 	InConfirmed                   // TimeUS, or Err and Defer or Blame
 	InProposed                    // Result of the one command in flight, or Err
@@ -56,115 +55,131 @@ const (
 	InInvited                     // Clients, or Err
 	InWarm                        // Clients, or Err
 	InHandedOver                  // Handover, or Err
-	InSeen                        // Migration: the applied state's view of it; nil: it has none
+	InObserved                    // Migration from the applied state; nil if it has no record
 	InTime                        // time has passed
 )
 
-// Input is one thing that happened. Kind says which fields count.
+// Input is an event for Move.Step. Kind determines which fields are set.
 type Input struct {
 	Kind   InputKind
 	Err    error
 	Plan   *Plan
 	TimeUS uint64 // log time
-	// Defer: Err is a deferral for so long. Blame: Err is for want of an answer
-	// of that worker. With InConfirmed.
+	// With InConfirmed, Defer is the delay if Err is a deferral, and Blame is the
+	// worker that did not respond or was too busy.
 	Defer  time.Duration
 	Blame  string
 	Result *wire.Result
-	// Command is the one that Result or Err answers. With InProposed.
+	// With InProposed, Command is the command that Result or Err belongs to.
 	Command   *wire.Command
 	Clients   [][]byte
 	Handover  *wire.HandoverResp
 	Migration *wire.Migration
-	// Gone is why the session is not there any more, OK while it is. With InSeen.
+	// With InObserved, Gone is the reason why the session no longer exists, or OK.
 	Gone wire.Code
 }
 
-// ActionKind is what a handoff can ask of its runner.
+// ActionKind is a kind of Action. The caller reports the result with the input named
+// beside each kind.
 type ActionKind uint8
 
 const (
-	ActCheck     ActionKind = iota // look at the tables; answer InChecked
-	ActConfirm                     // ask who may object; answer InConfirmed
-	ActPropose                     // Command; answer InProposed once it is resolved
-	ActPrepare                     // call the target; answer InPrepared
-	ActInvite                      // call the source; answer InInvited
-	ActAwaitWarm                   // call the target; answer InWarm
-	ActHandover                    // call the source; answer InHandedOver
-	ActLook                        // answer InSeen
-	ActFinish                      // it is over: cancel what it still waits for
+	ActCheck     ActionKind = iota // check the request against the store; InChecked
+	ActConfirm                     // request confirmation from source and target; InConfirmed
+	ActPropose                     // propose Command; InProposed
+	ActPrepare                     // call the target; InPrepared
+	ActInvite                      // call the source; InInvited
+	ActAwaitWarm                   // call the target; InWarm
+	ActHandover                    // call the source to freeze and transfer; InHandedOver
+	ActObserve                     // read the migration from the applied state; InObserved
+	ActFinish                      // the move has ended: cancel its pending calls
 )
 
-// Action is one thing to do. Within bounds a call: by then its answer is of no
-// use.
+// ResponseKind returns the kind of input that reports the result of a call to a
+// worker.
+func ResponseKind(call ActionKind) InputKind {
+	switch call {
+	case ActPrepare:
+		return InPrepared
+	case ActInvite:
+		return InInvited
+	case ActAwaitWarm:
+		return InWarm
+	}
+	return InHandedOver
+}
+
+// Action is an operation that the caller of Move.Step must perform. Within is the
+// timeout of a call.
 type Action struct {
 	Kind    ActionKind
 	Command *wire.Command
 	Within  time.Duration
-	Clients [][]byte // ActHandover: the warm ones
+	Clients [][]byte // the clients to wait for (ActAwaitWarm) or that reached the target (ActHandover)
 }
 
-// Passage is the entry into a state, in the runner's elapsed time.
-type Passage struct {
+// stateEntry records when a state was entered, in the caller's elapsed time.
+type stateEntry struct {
 	State State
 	At    time.Duration
 }
 
-// Handoff is one migration as its director drives it: a pure core. Inputs come
-// in with the elapsed time, actions go out; at most one call and one command of
-// it are waited for. Every state that is not final has a deadline, at which
-// the handoff goes back (before the pivot) or forward (after it) by a commit;
-// while that commit cannot be made, it stays where it is and asks again.
+// Move is the state machine of one move, driven by the director. It does no IO: Step
+// receives inputs with the elapsed time and returns actions. At most one call and one
+// command are pending at a time. Every non-final state has a deadline, at which the
+// move is aborted (before the pivot) or completed (after it) by a commit. If that
+// commit fails, the move keeps its state and retries.
 //
-// What it never does: conclude an outcome from a call's answer or a time-out.
-// The log's word (a command's result, or the applied state) is the only one
-// that turns Begun into Pivoted or Aborted.
-type Handoff struct {
-	p        Params
-	plan     *Plan
-	m        *wire.Migration // from commit 1 on
-	state    State
-	deadline time.Duration
-	total    time.Duration // when the migration's own time is over
+// Move never infers the outcome from a worker's response or from a timeout. Only the
+// log (a command's result, or the applied state) turns a begun migration into a pivoted
+// or aborted migration.
+type Move struct {
+	p             Params
+	plan          *Plan
+	m             *wire.Migration // nil until BeginMigration is committed
+	state         State
+	deadline      time.Duration
+	totalDeadline time.Duration // deadline of the whole migration
 
 	calling ActionKind // the call in flight
 	inCall  bool
 	warm    [][]byte
 
-	// inFlight is the command that was last proposed and is not resolved. An
-	// End may overtake an Abort whose answer is still to come: that is ignored.
+	// inFlight is the last proposed command, until its result arrives. An EndMigration
+	// may replace a pending AbortMigration, whose result is then ignored.
 	inFlight *wire.Command
 
-	// Invariant: once cause is set, nothing but an abort is proposed, until the
-	// log says that the pivot came first.
+	// cause is the reason for aborting. Invariant: once it is set, only an abort is
+	// proposed, unless the log shows that the pivot committed first.
 	cause     *wire.Error
 	pivotSeen bool
 
-	// again is when to ask for confirmation once more, 0: not deferred; deferral is
-	// the last one's length.
-	again    time.Duration
-	deferral *wire.Error
-	after    time.Duration
+	// confirmRetryAt is when to request confirmation again, or 0 if the move is not
+	// deferred. deferral and deferredFor are the error and the delay of the last
+	// deferral.
+	confirmRetryAt time.Duration
+	deferral       *wire.Error
+	deferredFor    time.Duration
 
-	blame    string // worker whose call failed for want of an answer
-	err      *wire.Error
-	epoch    uint64
-	pauseUS  uint64
-	parts    Parts
-	conns    []*wire.Connection
-	passages []Passage
-	out      []Action
+	blame   string // the worker that did not respond or was too busy
+	err     *wire.Error
+	epoch   uint64
+	pauseUS uint64
+	parts   Parts
+	conns   []*wire.Connection
+	history []stateEntry
+	out     []Action
 }
 
-// NewHandoff makes a handoff in state Idle. It acts from InStart on.
-func NewHandoff(p Params, now time.Duration) *Handoff {
-	return &Handoff{p: p, deadline: now + checkTimeout, passages: []Passage{{Idle, now}}}
+// NewMove returns a Move in state Idle. The input InStart starts it.
+func NewMove(p Params, now time.Duration) *Move {
+	return &Move{p: p, deadline: now + checkTimeout, history: []stateEntry{{Idle, now}}}
 }
 
-// AdoptHandoff takes over migration m, found begun or pivoted in the log
-// without a director: at InStart it aborts the one and ends the other.
-func AdoptHandoff(m *wire.Migration, now time.Duration) *Handoff {
-	h := &Handoff{
+// AdoptMove returns a Move for migration m, which an earlier director left unfinished.
+// On InStart it aborts a begun migration or completes a pivoted migration.
+func AdoptMove(m *wire.Migration, now time.Duration) *Move {
+	h := &Move{
 		p: Params{Request: Request{
 			Session: m.GetSession(), Target: m.GetTarget().GetWorker(),
 			Reason: m.GetReason(), Priority: m.GetPriority(), By: m.GetBy(), Metadata: m.GetMetadata(),
@@ -175,58 +190,60 @@ func AdoptHandoff(m *wire.Migration, now time.Duration) *Handoff {
 		epoch:    m.GetTargetEpoch(),
 		deadline: now + outcomeRetry,
 	}
-	h.passages = []Passage{{h.state, now}}
+	h.history = []stateEntry{{h.state, now}}
 	return h
 }
 
-// State is where the handoff is.
-func (h *Handoff) State() State { return h.state }
+// State returns the current state.
+func (h *Move) State() State { return h.state }
 
-// Deadline is when InTime is due. A final state has none.
-func (h *Handoff) Deadline() (at time.Duration, ok bool) {
+// Deadline returns when the next InTime input is due. ok is false in a final state.
+func (h *Move) Deadline() (at time.Duration, ok bool) {
 	at = h.deadline
-	if h.again != 0 {
-		at = min(at, h.again)
+	if h.confirmRetryAt != 0 {
+		at = min(at, h.confirmRetryAt)
 	}
 	return at, !h.state.Terminal()
 }
 
-// Params returns what the migration was made of.
-func (h *Handoff) Params() *Params { return &h.p }
+// Params returns the parameters of the move.
+func (h *Move) Params() *Params { return &h.p }
 
-// Plan returns source, target and clients, nil until they are known.
-func (h *Handoff) Plan() *Plan { return h.plan }
+// Plan returns the source, target and epoch, or nil before the check.
+func (h *Move) Plan() *Plan { return h.plan }
 
-// Migration is the log's record as last seen, nil before commit 1.
-func (h *Handoff) Migration() *wire.Migration { return h.m }
+// Migration returns the last known record of the migration, or nil before
+// BeginMigration is committed.
+func (h *Move) Migration() *wire.Migration { return h.m }
 
-// Err is why it ended Aborted or Failed, nil otherwise.
-func (h *Handoff) Err() error {
+// Err returns the error of an Aborted or Failed move, and nil otherwise.
+func (h *Move) Err() error {
 	if h.err == nil {
 		return nil
 	}
 	return h.err
 }
 
-// Deferred returns for how long the move was deferred when it ended, or 0 if it
-// ended for another reason.
-func (h *Handoff) Deferred() time.Duration {
+// Deferred returns the requested delay if the move failed with MOVE_DEFERRED, and 0
+// otherwise.
+func (h *Move) Deferred() time.Duration {
 	if h.err == nil || h.err.Code != wire.Code_MOVE_DEFERRED {
 		return 0
 	}
-	return h.after
+	return h.deferredFor
 }
 
 // Pause returns for how long the session was not served, as reported by the
 // source, or 0 while that is unknown.
-func (h *Handoff) Pause() time.Duration { return time.Duration(h.pauseUS) * time.Microsecond }
+func (h *Move) Pause() time.Duration { return time.Duration(h.pauseUS) * time.Microsecond }
 
-// Blame is the worker that did not answer a call, empty if none.
-func (h *Handoff) Blame() string { return h.blame }
+// Blame returns the id of the worker that did not respond to a call or was too busy to
+// accept the move, or "".
+func (h *Move) Blame() string { return h.blame }
 
 // Step processes one input and returns the actions to take. The returned slice
 // is valid until the next Step.
-func (h *Handoff) Step(now time.Duration, in Input) []Action {
+func (h *Move) Step(now time.Duration, in Input) []Action {
 	h.out = h.out[:0]
 	if h.state.Terminal() {
 		return nil
@@ -235,51 +252,50 @@ func (h *Handoff) Step(now time.Duration, in Input) []Action {
 	case InStart:
 		h.start(now)
 	case InChecked:
-		h.checked(now, in)
+		h.handleChecked(now, in)
 	case InConfirmed:
-		h.confirmed(now, in)
+		h.handleConfirmed(now, in)
 	case InProposed:
-		h.proposed(now, in)
+		h.handleResult(now, in)
 	case InPrepared, InInvited, InWarm, InHandedOver:
-		h.answered(now, in)
-	case InSeen:
-		h.seen(now, in)
+		h.handleResponse(now, in)
+	case InObserved:
+		h.handleObserved(now, in)
 	case InTime:
 		switch {
 		case now >= h.deadline:
-			h.late(now)
-		case h.again != 0 && now >= h.again:
-			h.askAgain(now)
+			h.handleTimeout(now)
+		case h.confirmRetryAt != 0 && now >= h.confirmRetryAt:
+			h.retryConfirm(now)
 		}
 	}
 	return h.out
 }
 
-// to moves the machine. Taking an event that the state does not take is a bug
-// of this file: it must not be survived silently.
-func (h *Handoff) to(at time.Duration, on Event) {
+// transition applies an event. An invalid transition is a bug in Move, so it panics.
+func (h *Move) transition(at time.Duration, on Event) {
 	next, err := Next(h.state, on)
 	if err != nil {
 		panic(fmt.Sprintf("migrate: %v", err))
 	}
 	h.state = next
-	h.passages = append(h.passages, Passage{next, at})
+	h.history = append(h.history, stateEntry{next, at})
 }
 
-func (h *Handoff) act(a Action) { h.out = append(h.out, a) }
+func (h *Move) emit(a Action) { h.out = append(h.out, a) }
 
-func (h *Handoff) call(now time.Duration, a Action) {
+func (h *Move) call(now time.Duration, a Action) {
 	a.Within = h.deadline - now
 	h.calling, h.inCall = a.Kind, true
-	h.act(a)
+	h.emit(a)
 }
 
-func (h *Handoff) propose(c *wire.Command) {
+func (h *Move) propose(c *wire.Command) {
 	h.inFlight = c
-	h.act(Action{Kind: ActPropose, Command: c})
+	h.emit(Action{Kind: ActPropose, Command: c})
 }
 
-func (h *Handoff) finish() {
+func (h *Move) finish() {
 	h.inCall = false
-	h.act(Action{Kind: ActFinish})
+	h.emit(Action{Kind: ActFinish})
 }

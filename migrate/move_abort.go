@@ -6,31 +6,32 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// This file is the handoff's way back, and its deadlines.
+// This file has the abort path and the timeouts of a move.
 
-// callFailed goes back because a call failed, or its time ran out.
-func (h *Handoff) callFailed(now time.Duration, call ActionKind, err error) {
+// handleCallError aborts the move because a call failed or timed out.
+func (h *Move) handleCallError(now time.Duration, call ActionKind, err error) {
 	e := wire.AsError(err)
-	who, what := h.plan.Target.GetWorker(), "prepare for the session"
+	worker, action := h.plan.Target.GetWorker(), "prepare for the session"
 	switch call {
 	case ActInvite:
-		who, what = h.plan.Source.GetWorker(), "invite its clients"
+		worker, action = h.plan.Source.GetWorker(), "invite its clients"
 	case ActAwaitWarm:
-		what = "see the client arrive"
+		action = "see the client arrive"
 		if e.Code == wire.Code_DEADLINE_EXCEEDED {
 			e = wire.Errorf(wire.Code_CLIENT_CANNOT_REACH, "%s", e.Message)
 		}
 	case ActHandover:
-		who, what = h.plan.Source.GetWorker(), "hand the session over"
+		worker, action = h.plan.Source.GetWorker(), "transfer the session"
 	}
 	if e.Code == wire.Code_UNAVAILABLE || e.Code == wire.Code_DEADLINE_EXCEEDED {
-		h.blame = who
+		h.blame = worker
 	}
-	h.abort(now, wire.Errorf(e.Code, "worker %s did not %s: %s", who, what, e.Message))
+	h.abort(now, wire.Errorf(e.Code, "worker %s did not %s: %s", worker, action, e.Message))
 }
 
-// abort starts on the way back. The cause stays the first one.
-func (h *Handoff) abort(now time.Duration, cause *wire.Error) {
+// abort records the first cause and, if the migration has begun, proposes
+// AbortMigration.
+func (h *Move) abort(now time.Duration, cause *wire.Error) {
 	if h.cause == nil {
 		h.cause = cause
 	}
@@ -39,7 +40,7 @@ func (h *Handoff) abort(now time.Duration, cause *wire.Error) {
 	}
 }
 
-func (h *Handoff) proposeAbort(now time.Duration) {
+func (h *Move) proposeAbort(now time.Duration) {
 	h.deadline = now + outcomeRetry
 	if h.inFlight != nil {
 		return
@@ -49,9 +50,9 @@ func (h *Handoff) proposeAbort(now time.Duration) {
 	}}})
 }
 
-// rolledBack ends it as aborted, by this director or by whatever else ended the
-// migration: another director, the session's close, expiry or reassignment.
-func (h *Handoff) rolledBack(now time.Duration, gone wire.Code) {
+// finishAborted ends the move as Aborted. The abort may come from this director, from
+// another director, or from the session's close, expiry or reassignment.
+func (h *Move) finishAborted(now time.Duration, gone wire.Code) {
 	e := h.cause
 	switch {
 	case gone != wire.Code_OK:
@@ -62,65 +63,65 @@ func (h *Handoff) rolledBack(now time.Duration, gone wire.Code) {
 		e = wire.Errorf(e.Code, "%s; the move was aborted", e.Message)
 	}
 	h.err = e
-	h.to(now, RolledBack)
+	h.transition(now, RolledBack)
 	h.finish()
 }
 
-func (h *Handoff) forgotten(now time.Duration) {
+func (h *Move) finishForgotten(now time.Duration) {
 	h.err = wire.Errorf(wire.Code_UNKNOWN_MIGRATION,
-		"the log no longer remembers migration %d; the session's history shows how it ended", h.m.GetId())
-	h.to(now, Forgotten)
+		"the log no longer has a record of migration %d; the session's history shows how it ended", h.m.GetId())
+	h.transition(now, Forgotten)
 	h.finish()
 }
 
-// refuse ends it before commit 1.
-func (h *Handoff) refuse(now time.Duration, err *wire.Error) {
+// finishRefused ends a move as Failed before BeginMigration is committed.
+func (h *Move) finishRefused(now time.Duration, err *wire.Error) {
 	h.err = err
 	if h.cause != nil {
 		h.err = h.cause
 	}
-	h.to(now, Refused)
+	h.transition(now, Refused)
 	h.finish()
 }
 
-// late enforces the deadline of the state: see the type's comment.
-func (h *Handoff) late(now time.Duration) {
+// handleTimeout handles the deadline of the current state; see Move.
+func (h *Move) handleTimeout(now time.Duration) {
 	switch h.state {
 	case Idle, Initiating, WaitingConfirmation:
-		h.lateBefore(now)
+		h.timeoutBeforeBegin(now)
 	case Verifying:
-		h.verified(now)
+		h.completeMove(now)
 	case Completing:
 		h.deadline = now + outcomeRetry
 		if h.inFlight == nil {
 			h.proposeEnd(now)
 		}
 	case Preparing, CapturingState, TransferringState, Pivoting:
-		h.lateBegun(now)
+		h.timeoutAfterBegin(now)
 	}
 }
 
-func (h *Handoff) lateBefore(now time.Duration) {
+func (h *Move) timeoutBeforeBegin(now time.Duration) {
 	at := h.state
 	if at == Idle {
-		h.to(now, Requested)
+		h.transition(now, Requested)
 	}
-	h.refuse(now, wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the move's time ran out in state %v; ask again", at))
+	h.finishRefused(now, wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the move timed out in state %v; retry", at))
 }
 
-func (h *Handoff) lateBegun(now time.Duration) {
+func (h *Move) timeoutAfterBegin(now time.Duration) {
 	switch {
 	case h.pivotSeen:
-		h.pivoted(now) // without the source's account
+		h.handlePivot(now) // without the source's timings
 	case h.cause != nil:
 		h.deadline = now + outcomeRetry
 		if h.m != nil {
 			h.proposeAbort(now)
 		}
 	case h.inCall:
-		h.callFailed(now, h.calling, wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "no answer in time"))
+		h.handleCallError(now, h.calling, wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "no response before the deadline"))
 	default:
 		h.deadline = now + outcomeRetry
-		h.abort(now, wire.Errorf(wire.Code_DEADLINE_PASSED, "the move's time ran out in state %v", h.state))
+		h.abort(now, wire.Errorf(wire.Code_DEADLINE_PASSED, "the move timed out in state %v", h.state))
 	}
 }

@@ -11,17 +11,17 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Whatever happens in whatever order: no panic, one call at a time, the end is
-// the log's, and it comes once the log and the clock go on.
-func TestHandoffRandom(t *testing.T) {
+// For any order of inputs, a Move does not panic, has at most one pending call, ends as
+// the log says, and ends once commits succeed and time passes.
+func TestMoveRandom(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		r := &randomRun{t: t, h: NewHandoff(testParams(), 0)}
+		r := &randomRun{t: t, h: NewMove(testParams(), 0)}
 		if rapid.Bool().Draw(t, "adopted") {
 			r.log.begin(&wire.BeginMigration{Session: "s", Source: testSource, Target: testTarget})
 			if rapid.Bool().Draw(t, "pivoted") {
 				r.log.pivot()
 			}
-			r.h = AdoptHandoff(r.log.copy(), 0)
+			r.h = AdoptMove(r.log.copy(), 0)
 		}
 		r.step(Input{Kind: InStart})
 		for range rapid.IntRange(0, 40).Draw(t, "steps") {
@@ -44,7 +44,7 @@ func TestHandoffRandom(t *testing.T) {
 
 type randomRun struct {
 	t       *rapid.T
-	h       *Handoff
+	h       *Move
 	log     coreLog
 	now     time.Duration
 	call    InputKind
@@ -66,14 +66,14 @@ func (r *randomRun) step(in Input) {
 			if r.inCall {
 				r.t.Fatalf("two calls at once: %v", r.trace)
 			}
-			r.call, r.inCall = AnswerOf(a.Kind), true
+			r.call, r.inCall = ResponseKind(a.Kind), true
 		case ActFinish:
 			r.inCall = false
 		}
 	}
 }
 
-// resolve answers a pending command, by the log or with "not proposed".
+// resolve completes a pending command with the log's result or with a proposal error.
 func (r *randomRun) resolve(i int, refuse bool) {
 	c := r.pending[i]
 	r.pending = slices.Delete(r.pending, i, i+1)
@@ -116,7 +116,7 @@ func (r *randomRun) random() {
 	case 5:
 		r.log.pivot()
 	case 6:
-		r.step(Input{Kind: InSeen, Migration: r.log.copy()})
+		r.step(Input{Kind: InObserved, Migration: r.log.copy()})
 	case 7:
 		r.now += time.Duration(rapid.IntRange(0, 4000).Draw(r.t, "ms")) * time.Millisecond
 		r.step(Input{Kind: InTime})
@@ -127,7 +127,7 @@ func (r *randomRun) random() {
 	}
 }
 
-// advance lets what is under way go well, so that the later states are reached.
+// advance makes the pending step succeed, so that later states are reached.
 func (r *randomRun) advance() {
 	switch {
 	case r.h.State() == Initiating:
@@ -157,8 +157,8 @@ func (r *randomRun) check() {
 			r.t.Fatalf("aborted, log says %v, err %v: %v", phase, r.h.Err(), r.trace)
 		}
 	case Failed:
-		// Forgotten needs a migration that the log dropped, which this one never does
-		// unless asked about one that it never had.
+		// Forgotten needs a dropped record, and this log only reports that for a
+		// migration that it never had.
 		if r.h.Migration() != nil || r.h.Err() == nil {
 			r.t.Fatalf("failed after its begin, err %v: %v", r.h.Err(), r.trace)
 		}
@@ -171,7 +171,7 @@ func (r *randomRun) check() {
 func BenchmarkBegin(b *testing.B) {
 	plan := testPlan()
 	for b.Loop() {
-		h := NewHandoff(testParams(), 0)
+		h := NewMove(testParams(), 0)
 		h.Step(0, Input{Kind: InStart})
 		h.Step(0, Input{Kind: InChecked, Plan: plan})
 		if len(h.Step(0, Input{Kind: InConfirmed, TimeUS: 1})) != 1 {

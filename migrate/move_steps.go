@@ -6,48 +6,48 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// This file is the handoff's way forward, in the order in which it goes.
+// This file has the steps of a successful move, in order.
 
-func (h *Handoff) start(now time.Duration) {
+func (h *Move) start(now time.Duration) {
 	switch {
 	case h.state == Idle:
-		h.to(now, Requested)
+		h.transition(now, Requested)
 		h.deadline = now + checkTimeout
-		h.act(Action{Kind: ActCheck})
+		h.emit(Action{Kind: ActCheck})
 	case h.m == nil || h.inFlight != nil || h.cause != nil:
-		// Reported twice.
+		// Duplicate InStart.
 	case h.m.GetPhase() == wire.Phase_PHASE_BEGUN:
 		h.abort(now, wire.Errorf(wire.Code_UNAVAILABLE, "its director was lost"))
 	case h.state == Verifying:
-		h.verified(now)
+		h.completeMove(now)
 	}
 }
 
-func (h *Handoff) checked(now time.Duration, in Input) {
+func (h *Move) handleChecked(now time.Duration, in Input) {
 	if h.state != Initiating {
 		return
 	}
 	if in.Err != nil {
-		h.refuse(now, wire.AsError(in.Err))
+		h.finishRefused(now, wire.AsError(in.Err))
 		return
 	}
 	h.plan = in.Plan
-	h.to(now, Checked)
+	h.transition(now, Checked)
 	h.deadline = now + h.p.Timeout
-	h.act(Action{Kind: ActConfirm, Within: h.p.Timeout})
+	h.emit(Action{Kind: ActConfirm, Within: h.p.Timeout})
 }
 
-func (h *Handoff) confirmed(now time.Duration, in Input) {
-	if h.state != WaitingConfirmation || h.again != 0 {
+func (h *Move) handleConfirmed(now time.Duration, in Input) {
+	if h.state != WaitingConfirmation || h.confirmRetryAt != 0 {
 		return
 	}
 	if in.Err != nil {
 		h.blame = in.Blame
-		h.objected(now, in)
+		h.handleObjection(now, in)
 		return
 	}
-	h.to(now, Accepted)
-	h.total = now + h.p.Timeout
+	h.transition(now, Accepted)
+	h.totalDeadline = now + h.p.Timeout
 	h.deadline = now + h.p.Timeout*prepareNum/prepareDen
 	r := &h.p.Request
 	h.propose(&wire.Command{Kind: &wire.Command_Begin{Begin: &wire.BeginMigration{
@@ -66,32 +66,34 @@ func (h *Handoff) confirmed(now time.Duration, in Input) {
 	}}})
 }
 
-// objected takes a no. A deferral that its time allows is waited for; a job's
-// move is not, because another session can have its place in the meantime.
-func (h *Handoff) objected(now time.Duration, in Input) {
-	if h.after = in.Defer; in.Defer > 0 && h.p.Request.Job == 0 && now+in.Defer < h.deadline {
-		h.again, h.deferral = now+in.Defer, wire.AsError(in.Err)
+// handleObjection handles a rejection or deferral. The move waits out a deferral that
+// ends before its deadline. A job's move fails instead, so that another session can use
+// its slot.
+func (h *Move) handleObjection(now time.Duration, in Input) {
+	if h.deferredFor = in.Defer; in.Defer > 0 && h.p.Request.Job == 0 && now+in.Defer < h.deadline {
+		h.confirmRetryAt, h.deferral = now+in.Defer, wire.AsError(in.Err)
 		return
 	}
-	h.refuse(now, wire.AsError(in.Err))
+	h.finishRefused(now, wire.AsError(in.Err))
 }
 
-func (h *Handoff) askAgain(now time.Duration) {
-	h.again = 0
-	h.act(Action{Kind: ActConfirm, Within: h.deadline - now})
+func (h *Move) retryConfirm(now time.Duration) {
+	h.confirmRetryAt = 0
+	h.emit(Action{Kind: ActConfirm, Within: h.deadline - now})
 }
 
-// proposed takes the outcome of the one command in flight: Begin while there is
-// no migration yet, End in Completing, else Abort.
-func (h *Handoff) proposed(now time.Duration, in Input) {
+// handleResult handles the result of the pending command: BeginMigration if there is no
+// migration yet, EndMigration in Completing, and otherwise AbortMigration.
+func (h *Move) handleResult(now time.Duration, in Input) {
 	if h.inFlight == nil || in.Command != h.inFlight {
 		return
 	}
 	h.inFlight = nil
 	if in.Err != nil {
-		// Nothing was proposed. A Begin can be given up; the others must come.
+		// Nothing was proposed. A failed Begin fails the move; End and Abort are
+		// retried.
 		if h.m == nil {
-			h.refuse(now, wire.AsError(in.Err))
+			h.finishRefused(now, wire.AsError(in.Err))
 		} else {
 			h.deadline = now + outcomeRetry
 		}
@@ -99,51 +101,53 @@ func (h *Handoff) proposed(now time.Duration, in Input) {
 	}
 	switch {
 	case h.m == nil:
-		h.begun(now, in.Result)
+		h.handleBeginResult(now, in.Result)
 	case h.state == Completing:
 		// MIGRATION_ENDED and UNKNOWN_MIGRATION: another director was faster.
-		h.to(now, Ended)
+		h.transition(now, Ended)
 		h.finish()
 	case h.state != Verifying:
-		h.abortResolved(now, in.Result)
+		h.handleAbortResult(now, in.Result)
 	}
 }
 
-func (h *Handoff) begun(now time.Duration, res *wire.Result) {
+func (h *Move) handleBeginResult(now time.Duration, res *wire.Result) {
 	if res.GetCode() != wire.Code_OK {
-		h.refuse(now, wire.Errorf(res.GetCode(), "the log refused to begin the move of session %q; nothing was changed", h.p.Request.Session))
+		h.finishRefused(now, wire.Errorf(res.GetCode(), "the log refused to begin the move of session %q; nothing was changed", h.p.Request.Session))
 		return
 	}
 	h.m = res.GetMigration()
 	switch {
 	case h.m.GetPhase() != wire.Phase_PHASE_BEGUN:
-		h.outcome(now, h.m, wire.Code_OK)
-	case h.cause != nil: // its time ran out before the log had answered
+		h.handleOutcome(now, h.m, wire.Code_OK)
+	case h.cause != nil: // the deadline passed while Begin was pending
 		h.proposeAbort(now)
 	default:
 		h.call(now, Action{Kind: ActPrepare})
 	}
 }
 
-func (h *Handoff) abortResolved(now time.Duration, res *wire.Result) {
+func (h *Move) handleAbortResult(now time.Duration, res *wire.Result) {
 	if m := res.GetMigration(); m.GetId() == h.m.GetId() && m.GetPhase() != wire.Phase_PHASE_BEGUN {
-		h.outcome(now, m, wire.Code_OK)
+		h.handleOutcome(now, m, wire.Code_OK)
 		return
 	}
 	switch res.GetCode() {
 	case wire.Code_OK:
-		h.rolledBack(now, wire.Code_OK)
+		h.finishAborted(now, wire.Code_OK)
 	case wire.Code_UNKNOWN_MIGRATION:
-		h.forgotten(now)
+		h.finishForgotten(now)
 	default:
-		// The log said pivoted or ended without saying which: look.
+		// The result does not tell whether the migration pivoted or ended, so read the
+		// applied state.
 		h.deadline = now + outcomeRetry
-		h.act(Action{Kind: ActLook})
+		h.emit(Action{Kind: ActObserve})
 	}
 }
 
-// answered takes the answer of the call in flight; others are late and ignored.
-func (h *Handoff) answered(now time.Duration, in Input) {
+// handleResponse handles the response to the pending call. Responses to earlier calls
+// are ignored.
+func (h *Move) handleResponse(now time.Duration, in Input) {
 	want := map[InputKind]ActionKind{
 		InPrepared: ActPrepare, InInvited: ActInvite, InWarm: ActAwaitWarm, InHandedOver: ActHandover,
 	}[in.Kind]
@@ -152,14 +156,14 @@ func (h *Handoff) answered(now time.Duration, in Input) {
 	}
 	h.inCall = false
 	if in.Kind == InHandedOver {
-		h.handedOver(now, in)
+		h.handleSourceReport(now, in)
 		return
 	}
 	if h.cause != nil || h.state != Preparing {
-		return // being aborted: the log's answer counts, not this one
+		return // an abort is pending, and its result decides
 	}
 	if in.Err != nil {
-		h.callFailed(now, want, in.Err)
+		h.handleCallError(now, want, in.Err)
 		return
 	}
 	switch in.Kind {
@@ -167,31 +171,31 @@ func (h *Handoff) answered(now time.Duration, in Input) {
 		h.call(now, Action{Kind: ActInvite})
 	case InInvited:
 		if len(in.Clients) == 0 {
-			h.prepared(now)
+			h.startTransfer(now)
 			return
 		}
 		h.warm = in.Clients
 		h.call(now, Action{Kind: ActAwaitWarm, Clients: h.warm})
 	case InWarm:
-		if n := missing(h.warm, in.Clients); n > 0 {
+		if n := countMissing(h.warm, in.Clients); n > 0 {
 			h.abort(now, wire.Errorf(wire.Code_CLIENT_CANNOT_REACH,
 				"%d of %d attached clients did not reach the target", n, len(h.warm)))
 			return
 		}
 		h.warm = in.Clients
-		h.prepared(now)
+		h.startTransfer(now)
 	}
 }
 
-func (h *Handoff) prepared(now time.Duration) {
-	h.to(now, Prepared)
-	h.deadline = h.total
+func (h *Move) startTransfer(now time.Duration) {
+	h.transition(now, Prepared)
+	h.deadline = h.totalDeadline
 	h.call(now, Action{Kind: ActHandover, Clients: h.warm})
 }
 
-// handedOver takes the source's report: what happened and how long it took.
-// Whether the session moved is decided by the log.
-func (h *Handoff) handedOver(now time.Duration, in Input) {
+// handleSourceReport handles the source's response to ActHandover, which has the
+// timings of the transfer. Only the log decides whether the session moved.
+func (h *Move) handleSourceReport(now time.Duration, in Input) {
 	if in.Err == nil {
 		h.pauseUS = in.Handover.GetPauseUs()
 		h.conns = in.Handover.GetConnections()
@@ -203,93 +207,94 @@ func (h *Handoff) handedOver(now time.Duration, in Input) {
 	}
 	switch {
 	case h.pivotSeen:
-		h.account(now, in)
-		h.pivoted(now)
+		h.recordSourceStates(now, in)
+		h.handlePivot(now)
 	case h.cause != nil:
-		// Being aborted: the log's answer counts.
+		// An abort is pending, and its result decides.
 	case in.Err != nil:
-		h.callFailed(now, ActHandover, in.Err)
-	case movedOn(in.Handover.GetMigration()):
-		h.account(now, in)
-		h.act(Action{Kind: ActLook})
+		h.handleCallError(now, ActHandover, in.Err)
+	case hasPivoted(in.Handover.GetMigration()):
+		h.recordSourceStates(now, in)
+		h.emit(Action{Kind: ActObserve})
 	default:
-		h.abort(now, wire.Errorf(wire.Code_RETRY, "the source did not hand over"))
+		h.abort(now, wire.Errorf(wire.Code_RETRY, "the source did not transfer the session"))
 	}
 }
 
-// account enters the states that the source went through, at the times in its
-// report.
-func (h *Handoff) account(now time.Duration, in Input) {
+// recordSourceStates adds the states that the source went through, with the times from
+// its response.
+func (h *Move) recordSourceStates(now time.Duration, in Input) {
 	if in.Err != nil || h.state != CapturingState {
 		return
 	}
-	entered := h.passages[len(h.passages)-1].At
+	entered := h.history[len(h.history)-1].At
 	transfer := time.Duration(in.Handover.GetTransferUs()) * time.Microsecond
-	h.to(max(entered, now-max(transfer, 0)), Captured)
-	h.to(now, Transferred)
+	h.transition(max(entered, now-max(transfer, 0)), Captured)
+	h.transition(now, Transferred)
 }
 
-// seen takes the applied state's view. Only an end is news.
-func (h *Handoff) seen(now time.Duration, in Input) {
+// handleObserved handles the migration's record in the applied state. A migration that
+// is still in phase BEGUN changes nothing.
+func (h *Move) handleObserved(now time.Duration, in Input) {
 	switch {
 	case h.m == nil || h.state == Verifying || h.state == Completing:
 	case in.Migration == nil:
-		h.forgotten(now)
+		h.finishForgotten(now)
 	case in.Migration.GetId() != h.m.GetId() || in.Migration.GetPhase() == wire.Phase_PHASE_BEGUN:
 	default:
-		h.outcome(now, in.Migration, in.Gone)
+		h.handleOutcome(now, in.Migration, in.Gone)
 	}
 }
 
-// outcome takes the log's word on the migration: no longer begun.
-func (h *Handoff) outcome(now time.Duration, m *wire.Migration, gone wire.Code) {
+// handleOutcome handles a migration that the log records as pivoted or ended.
+func (h *Move) handleOutcome(now time.Duration, m *wire.Migration, gone wire.Code) {
 	h.m = m
-	if !movedOn(m) {
-		h.rolledBack(now, gone)
+	if !hasPivoted(m) {
+		h.finishAborted(now, gone)
 		return
 	}
 	h.epoch = m.GetTargetEpoch()
 	h.cause = nil
 	if h.inCall && h.calling == ActHandover {
-		// The source is about to answer with the pause: worth a moment.
+		// Wait briefly for the source's response, which reports the pause.
 		if !h.pivotSeen {
 			h.pivotSeen = true
 			h.deadline = now + verifyTimeout
 		}
 		return
 	}
-	h.pivoted(now)
+	h.handlePivot(now)
 }
 
-func (h *Handoff) pivoted(now time.Duration) {
-	h.inCall = false // an answer that is still to come adds nothing now
-	h.to(now, Pivoted)
-	h.verified(now)
+func (h *Move) handlePivot(now time.Duration) {
+	h.inCall = false // ignore a late response
+	h.transition(now, Pivoted)
+	h.completeMove(now)
 }
 
-func (h *Handoff) verified(now time.Duration) {
-	h.to(now, Verified)
+func (h *Move) completeMove(now time.Duration) {
+	h.transition(now, Verified)
 	if h.m.GetPhase() == wire.Phase_PHASE_COMPLETED {
-		h.to(now, Ended)
+		h.transition(now, Ended)
 		h.finish()
 		return
 	}
 	h.proposeEnd(now)
 }
 
-func (h *Handoff) proposeEnd(now time.Duration) {
+func (h *Move) proposeEnd(now time.Duration) {
 	h.deadline = now + outcomeRetry
 	h.propose(&wire.Command{Kind: &wire.Command_End{End: &wire.EndMigration{
 		Migration: h.m.GetId(), PauseUs: h.pauseUS,
 	}}})
 }
 
-func movedOn(m *wire.Migration) bool {
+func hasPivoted(m *wire.Migration) bool {
 	return m.GetPhase() == wire.Phase_PHASE_PIVOTED || m.GetPhase() == wire.Phase_PHASE_COMPLETED
 }
 
-// missing counts those of want that are not in have.
-func missing(want, have [][]byte) int {
+// countMissing counts the client ids in want that are not in have.
+func countMissing(want, have [][]byte) int {
 	n := len(want)
 	for _, w := range want {
 		for _, g := range have {

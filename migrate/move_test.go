@@ -11,8 +11,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// coreLog is the log as one handoff knows it: a dumb twin of the store's rules
-// for one migration.
+// coreLog is a simple model of the store's rules for one migration.
 type coreLog struct {
 	m *wire.Migration
 }
@@ -48,7 +47,7 @@ func (l *coreLog) apply(c *wire.Command) *wire.Result {
 	switch {
 	case c.GetAbort() != nil && l.m.Phase == wire.Phase_PHASE_BEGUN:
 		l.m.Phase, l.m.Why = wire.Phase_PHASE_ABORTED, c.GetAbort().GetReason()
-	case c.GetAbort() != nil && movedOn(l.m):
+	case c.GetAbort() != nil && hasPivoted(l.m):
 		code = wire.Code_MIGRATION_PIVOTED
 	case c.GetEnd() != nil && l.m.Phase == wire.Phase_PHASE_PIVOTED:
 		l.m.Phase = wire.Phase_PHASE_COMPLETED
@@ -58,7 +57,7 @@ func (l *coreLog) apply(c *wire.Command) *wire.Result {
 	return &wire.Result{Code: code, Migration: l.copy()}
 }
 
-// pivot is what the target does, without the director.
+// pivot commits the pivot, as the target does without the director.
 func (l *coreLog) pivot() {
 	if l.m != nil && l.m.Phase == wire.Phase_PHASE_BEGUN {
 		l.m.Phase, l.m.TargetEpoch = wire.Phase_PHASE_PIVOTED, 8
@@ -76,10 +75,10 @@ func testPlan() *Plan {
 	return &Plan{Source: testSource, Target: testTarget, SourceEpoch: 7, Attached: true}
 }
 
-// coreScript runs a handoff and writes down what it does.
+// coreScript runs a Move and records its actions.
 type coreScript struct {
 	t     *testing.T
-	h     *Handoff
+	h     *Move
 	now   time.Duration
 	log   coreLog
 	last  *wire.Command
@@ -87,7 +86,7 @@ type coreScript struct {
 }
 
 func newScript(t *testing.T) *coreScript {
-	return &coreScript{t: t, h: NewHandoff(testParams(), 0)}
+	return &coreScript{t: t, h: NewMove(testParams(), 0)}
 }
 
 func (c *coreScript) in(in Input) *coreScript {
@@ -101,7 +100,7 @@ func (c *coreScript) in(in Input) *coreScript {
 	return c
 }
 
-// committed answers the command in flight as the log does.
+// committed applies the pending command to the log and delivers its result.
 func (c *coreScript) committed() *coreScript {
 	c.t.Helper()
 	if c.last == nil {
@@ -121,7 +120,7 @@ func (c *coreScript) late() *coreScript {
 	return c.in(Input{Kind: InTime})
 }
 
-// begun brings it to the first call.
+// begun advances the move to its first call.
 func (c *coreScript) begun() *coreScript {
 	c.t.Helper()
 	return c.in(Input{Kind: InStart}).in(Input{Kind: InChecked, Plan: testPlan()}).
@@ -169,7 +168,7 @@ func actionName(a Action) string {
 		return "warm"
 	case ActHandover:
 		return "handover"
-	case ActLook:
+	case ActObserve:
 		return "look"
 	case ActFinish:
 		return "finish"
@@ -187,9 +186,11 @@ func (c *coreScript) handedOver() *coreScript {
 	return c.in(Input{Kind: InHandedOver, Handover: &wire.HandoverResp{Migration: c.log.copy(), TransferUs: 20, PauseUs: 30}})
 }
 
-func (c *coreScript) seen() *coreScript { return c.in(Input{Kind: InSeen, Migration: c.log.copy()}) }
+func (c *coreScript) seen() *coreScript {
+	return c.in(Input{Kind: InObserved, Migration: c.log.copy()})
+}
 
-func TestHandoffHappyPath(t *testing.T) {
+func TestMoveHappyPath(t *testing.T) {
 	c := newScript(t).handingOver().handedOver().seen().committed()
 	c.expect(Completed, wire.Code_OK, toHandover+" look end finish")
 	var states []State
@@ -205,14 +206,14 @@ func TestHandoffHappyPath(t *testing.T) {
 	}
 }
 
-func TestHandoffDetachedNeedsNoWarmClient(t *testing.T) {
+func TestMoveDetachedNeedsNoWarmClient(t *testing.T) {
 	newScript(t).begun().in(Input{Kind: InPrepared}).in(Input{Kind: InInvited}).handedOver().seen().committed().
 		expect(Completed, wire.Code_OK, toBegin+" prepare invite handover look end finish")
 }
 
-// The pivot appears in the tables before the source has answered. The answer
-// has the pause, so it is worth a short wait.
-func TestHandoffPivotSeenFirst(t *testing.T) {
+// If the pivot appears in the store before the source responds, the move waits briefly
+// for the response, which reports the pause.
+func TestMovePivotSeenFirst(t *testing.T) {
 	c := newScript(t).handingOver()
 	c.log.pivot()
 	c.seen()
@@ -224,12 +225,12 @@ func TestHandoffPivotSeenFirst(t *testing.T) {
 	c = newScript(t).handingOver()
 	c.log.pivot()
 	c.seen().seen().late()
-	// The answer arrives after the wait has ended, and is ignored.
+	// The response arrives after the wait has ended, and is ignored.
 	c.in(Input{Kind: InHandedOver, Err: errors.New("lost")})
 	c.committed().expect(Completed, wire.Code_OK, toHandover+" end finish")
 }
 
-func TestHandoffRefusedBeforeBegin(t *testing.T) {
+func TestMoveRefusedBeforeBegin(t *testing.T) {
 	refusal := wire.Errorf(wire.Code_UNKNOWN_SESSION, "none")
 	newScript(t).in(Input{Kind: InStart}).in(Input{Kind: InChecked, Err: refusal}).
 		expect(Failed, wire.Code_UNKNOWN_SESSION, "check finish")
@@ -243,14 +244,14 @@ func TestHandoffRefusedBeforeBegin(t *testing.T) {
 		expect(Failed, wire.Code_OVERLOADED, toBegin+" finish")
 }
 
-// Every state that is not final ends by its deadline: before commit 1 at once,
-// after it by a commit.
-func TestHandoffDeadlines(t *testing.T) {
+// Every non-final state ends at its deadline: immediately before BeginMigration is
+// committed, and by another commit afterwards.
+func TestMoveDeadlines(t *testing.T) {
 	newScript(t).late().expect(Failed, wire.Code_DEADLINE_EXCEEDED, "finish")
 	newScript(t).in(Input{Kind: InStart}).late().expect(Failed, wire.Code_DEADLINE_EXCEEDED, "check finish")
 	newScript(t).in(Input{Kind: InStart}).in(Input{Kind: InChecked, Plan: testPlan()}).late().
 		expect(Failed, wire.Code_DEADLINE_EXCEEDED, "check confirm finish")
-	// The log answers Begin too late: it is undone at once.
+	// Begin commits after the deadline, and is aborted immediately.
 	newScript(t).in(Input{Kind: InStart}).in(Input{Kind: InChecked, Plan: testPlan()}).in(Input{Kind: InConfirmed}).
 		late().late().committed().committed().
 		expect(Aborted, wire.Code_DEADLINE_PASSED, toBegin+" abort finish")
@@ -262,13 +263,13 @@ func TestHandoffDeadlines(t *testing.T) {
 		expect(Aborted, wire.Code_CLIENT_CANNOT_REACH, toBegin+" prepare invite warm abort finish")
 	newScript(t).handingOver().late().committed().
 		expect(Aborted, wire.Code_DEADLINE_EXCEEDED, toHandover+" abort finish")
-	// The source says moved, the log never does.
+	// The source reports a pivot that the log never shows.
 	c := newScript(t).handingOver()
 	c.in(Input{Kind: InHandedOver, Handover: &wire.HandoverResp{Migration: &wire.Migration{Phase: wire.Phase_PHASE_PIVOTED}}})
 	c.seen().late().committed().expect(Aborted, wire.Code_DEADLINE_PASSED, toHandover+" look abort finish")
 }
 
-func TestHandoffCallFails(t *testing.T) {
+func TestMoveCallFails(t *testing.T) {
 	lost := errors.New("connection lost")
 	c := newScript(t).begun().in(Input{Kind: InPrepared, Err: lost}).committed()
 	c.expect(Aborted, wire.Code_UNAVAILABLE, toBegin+" prepare abort finish")
@@ -291,8 +292,9 @@ func TestHandoffCallFails(t *testing.T) {
 		committed().expect(Aborted, wire.Code_RETRY, toHandover+" abort finish")
 }
 
-// The handover's answer is lost: the abort asks the log, which knows better.
-func TestHandoffLostAnswer(t *testing.T) {
+// The source's response is lost. The director proposes an abort, and learns from its
+// result that the pivot came first.
+func TestMoveLostAnswer(t *testing.T) {
 	lost := Input{Kind: InHandedOver, Err: errors.New("connection lost")}
 	newScript(t).handingOver().in(lost).committed().
 		expect(Aborted, wire.Code_UNAVAILABLE, toHandover+" abort finish")
@@ -301,9 +303,9 @@ func TestHandoffLostAnswer(t *testing.T) {
 	c.committed().committed().expect(Completed, wire.Code_OK, toHandover+" abort end finish")
 }
 
-// The pivot is seen while the abort is on its way: the abort's late answer is
-// not taken for the end's.
-func TestHandoffEndOvertakesAbort(t *testing.T) {
+// The pivot is observed while an abort is pending. The abort's late result must not be
+// mistaken for the result of EndMigration.
+func TestMoveEndOvertakesAbort(t *testing.T) {
 	c := newScript(t).handingOver().in(Input{Kind: InHandedOver, Err: errors.New("lost")})
 	abort := c.last
 	c.log.pivot()
@@ -316,7 +318,7 @@ func TestHandoffEndOvertakesAbort(t *testing.T) {
 }
 
 // Commits that could not be proposed are proposed again.
-func TestHandoffRetriesCommits(t *testing.T) {
+func TestMoveRetriesCommits(t *testing.T) {
 	over := wire.Errorf(wire.Code_OVERLOADED, "")
 	c := newScript(t).begun().in(Input{Kind: InPrepared, Err: errors.New("x")})
 	c.in(Input{Kind: InProposed, Command: c.last, Err: over}).late().committed().
@@ -327,15 +329,15 @@ func TestHandoffRetriesCommits(t *testing.T) {
 }
 
 // Others end the migration: another director, close, expiry, reassignment.
-func TestHandoffEndedByOthers(t *testing.T) {
+func TestMoveEndedByOthers(t *testing.T) {
 	c := newScript(t).begun()
 	c.log.apply(abortCommand("another director"))
 	c.seen().expect(Aborted, wire.Code_MIGRATION_ENDED, toBegin+" prepare finish")
 	c = newScript(t).begun()
 	c.log.apply(abortCommand("session closed"))
-	c.in(Input{Kind: InSeen, Migration: c.log.copy(), Gone: wire.Code_SESSION_CLOSED}).
+	c.in(Input{Kind: InObserved, Migration: c.log.copy(), Gone: wire.Code_SESSION_CLOSED}).
 		expect(Aborted, wire.Code_SESSION_CLOSED, toBegin+" prepare finish")
-	newScript(t).begun().in(Input{Kind: InSeen}).
+	newScript(t).begun().in(Input{Kind: InObserved}).
 		expect(Failed, wire.Code_UNKNOWN_MIGRATION, toBegin+" prepare finish")
 	c = newScript(t).begun().late()
 	c.in(Input{Kind: InProposed, Command: c.last, Result: &wire.Result{Code: wire.Code_UNKNOWN_MIGRATION}}).
@@ -351,12 +353,12 @@ func abortCommand(why string) *wire.Command {
 	return &wire.Command{Kind: &wire.Command_Abort{Abort: &wire.AbortMigration{Migration: 1 << 12, Reason: why}}}
 }
 
-func TestHandoffAdopted(t *testing.T) {
+func TestMoveAdopted(t *testing.T) {
 	for phase, want := range map[wire.Phase]State{wire.Phase_PHASE_BEGUN: Aborted, wire.Phase_PHASE_PIVOTED: Completed} {
 		c := &coreScript{t: t}
 		c.log.begin(&wire.BeginMigration{Session: "s", Source: testSource, Target: testTarget})
 		c.log.m.Phase = phase
-		c.h = AdoptHandoff(c.log.copy(), 0)
+		c.h = AdoptMove(c.log.copy(), 0)
 		c.in(Input{Kind: InStart}).in(Input{Kind: InStart}).committed()
 		if c.h.State() != want || c.log.m.Phase == phase {
 			t.Errorf("%v: ended %v, log %v, by %v", phase, c.h.State(), c.log.m.Phase, c.trace)
@@ -364,15 +366,15 @@ func TestHandoffAdopted(t *testing.T) {
 	}
 }
 
-// A long error from a peer does not go into the log as it is.
-func TestHandoffClipsReason(t *testing.T) {
+// A long error from a peer is truncated before it is written to the log.
+func TestMoveClipsReason(t *testing.T) {
 	c := newScript(t).begun().in(Input{Kind: InPrepared, Err: errors.New(strings.Repeat("é", 5000))})
 	if n := len(c.last.GetAbort().GetReason()); n > WhyBytesMax || n < WhyBytesMax/2 {
 		t.Errorf("%d bytes", n)
 	}
 }
 
-// TestClipMakesText: what is clipped is to be committed.
+// Clip returns valid text, because its result is committed to the log.
 func TestClipMakesText(t *testing.T) {
 	for in, want := range map[string]string{"abc": "abc", "abcdef": "abcd", "abc\u00e4": "abc", "a\xffb": "ab", "\xff": ""} {
 		if got := wire.Clip(in, 4); got != want {

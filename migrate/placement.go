@@ -19,22 +19,22 @@ const loadMax = 1 << 53
 type Candidate struct {
 	ID          string
 	Incarnation uint64
-	// Load is how many sessions it owns.
+	// Load is the number of sessions that the worker owns.
 	Load int
 	// Capacity is its relative weight; 0 counts as 1.
 	Capacity uint64
-	// Eligible is false for one that must get nothing.
+	// Eligible is false if the worker must not receive sessions.
 	Eligible bool
-	// Zone is where it stands, for zone spread.
+	// Zone is the worker's zone, used by the zone spread policy.
 	Zone string
 }
 
-// Place chooses a worker for session: of the eligible ones that are below their
-// bound, the one that ranks highest by weighted rendezvous hashing. The bound is
-// ceil(factor × (total load + 1) × the worker's share of the capacity), factor
-// at least 1, so there is always one below it. A worker that comes or goes moves
-// only the sessions that it gains or loses, unless bounds are hit. The order of
-// workers does not matter. ok is false if none is eligible.
+// Place chooses a worker for session. Among the eligible workers below their load
+// bound, it picks the highest by weighted rendezvous hashing. The bound is ceil(factor
+// × (total load + 1) × the worker's share of the capacity) with factor at least 1, so
+// some worker is always below it. Adding or removing a worker affects only the sessions
+// that it gains or loses, unless bounds are hit. The order of workers does not matter.
+// ok is false if no worker is eligible.
 //
 // Thaler and Ravishankar, "Using Name-Based Mappings to Increase Hit Rates",
 // 1998; Mirrokni, Thorup and Zadimoghaddam, "Consistent Hashing with Bounded
@@ -65,10 +65,10 @@ func Place(session string, workers []Candidate, factor float64) (index int, ok b
 	return best, best >= 0
 }
 
-// Successor is the worker that is to take session when its owner dies: of the
-// eligible ones but owner, the one that ranks highest by rendezvous hashing. It
-// depends on nothing else, so all nodes that know the same workers name the same
-// one. ok is false if there is none.
+// Successor returns the worker that takes over session if its owner dies: the eligible
+// worker, other than owner, that ranks highest by rendezvous hashing. Load is ignored,
+// so all nodes that know the same workers compute the same successor. ok is false if
+// there is no such worker.
 func Successor(session, owner string, workers []Candidate) (index int, ok bool) {
 	best, bestScore := -1, 0.0
 	for i := range workers {
@@ -87,19 +87,20 @@ func Successor(session, owner string, workers []Candidate) (index int, ok bool) 
 // Weight returns the capacity as a weight, at least 1.
 func (c *Candidate) Weight() float64 { return float64(max(c.Capacity, 1)) }
 
-// Bound returns how many sessions the worker may have when total sessions are spread
-// over workers of capacity in all: factor times its share, at least 1.
+// Bound returns how many sessions the worker may own when total sessions are spread
+// over workers with the given combined capacity: factor times its share, at least 1.
 func (c *Candidate) Bound(total int, capacity, factor float64) int {
 	if !(factor >= 1) { // also catches NaN
 		factor = 1
 	}
-	// Divided last: a share that is a whole number must not be rounded past it.
+	// Divide last, so that a rounding error cannot push a whole number up.
 	b := math.Ceil(factor * float64(total+1) * c.Weight() / capacity)
 	return int(min(max(b, 1), loadMax))
 }
 
-// Score returns −weight / ln(u), u in (0, 1) from the hash of session and worker: the
-// highest is each worker's with a probability in proportion to its weight.
+// Score returns the rendezvous score −weight / ln(u), where u in (0, 1) is the hash of
+// session and worker id. A worker has the highest score with a probability proportional
+// to its weight.
 func (c *Candidate) Score(session string) float64 {
 	var d xxhash.Digest
 	d.Reset()

@@ -23,7 +23,7 @@ var genCandidates = rapid.Custom(func(t *rapid.T) []Candidate {
 	return ws
 })
 
-// bound is the load that Place does not fill worker i beyond.
+// bound returns the load bound of worker i.
 func bound(workers []Candidate, i int, factor float64) int {
 	total, capacity := 0, 0.0
 	for j := range workers {
@@ -38,8 +38,8 @@ func bound(workers []Candidate, i int, factor float64) int {
 	return workers[i].Bound(total, capacity, factor)
 }
 
-// There is a place whenever anyone is eligible; it is eligible, below its bound,
-// and does not depend on the order of the workers.
+// Place succeeds whenever a worker is eligible. The chosen worker is eligible and below
+// its bound, and does not depend on the order of the workers.
 func TestPlaceProperties(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		ws := genCandidates.Draw(t, "workers")
@@ -87,8 +87,8 @@ func TestPlaceBound(t *testing.T) {
 	})
 }
 
-// A worker that leaves moves only its own sessions, one that comes takes only
-// what it wins, as long as no bound is hit.
+// While no bound is hit, removing a worker moves only its own sessions, and adding a
+// worker moves sessions only to it.
 func TestPlaceStability(t *testing.T) {
 	const sessions, unbounded = 2000, 1000
 	ws := make([]Candidate, 8)
@@ -152,7 +152,7 @@ func TestPlaceOddNumbers(t *testing.T) {
 	}
 }
 
-// 1.25 × 120 × 7/25 is 42, not a rounding error more.
+// 1.25 × 120 × 7/25 is exactly 42; a rounding error must not make it 43.
 func TestBoundIsExact(t *testing.T) {
 	ws := []Candidate{{ID: "a", Capacity: 7, Eligible: true, Load: 60}, {ID: "b", Capacity: 18, Eligible: true, Load: 59}, {ID: "c", Load: 9}}
 	if got := bound(ws, 0, PlacementFactor); got != 42 {

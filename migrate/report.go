@@ -6,46 +6,47 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Report is what is known of one migration.
+// Report describes the progress or outcome of one migration.
 type Report struct {
 	Migration uint64 `json:"migration"` // 0: not begun
 	Session   string `json:"session"`
 	State     State  `json:"state"`
 	From      string `json:"from"` // worker ids
 	To        string `json:"to"`
-	Epoch     uint64 `json:"epoch"` // the new one, 0 before the pivot
+	Epoch     uint64 `json:"epoch"` // the new epoch; 0 before the pivot
 	PauseUS   uint64 `json:"pause_us"`
 	Parts     Parts  `json:"parts"`
-	// Connections served the session at the source, if that has handed it over.
+	// Connections lists the session's connections at the source. It is empty until the
+	// source has reported the transfer.
 	Connections []*wire.Connection `json:"-"`
 	Reason      wire.Reason        `json:"-"`
 	Priority    uint32             `json:"priority"`
 	By          string             `json:"by"`
 	Metadata    []*wire.Label      `json:"-"`
-	Why         string             `json:"why,omitempty"` // of an end that is not Completed, or of a deferral
+	Why         string             `json:"why,omitempty"` // why the move failed, was aborted or is deferred
 	Steps       []Step             `json:"steps"`
 }
 
-// Parts are what the pause consists of, as the nodes saw it.
+// Parts splits the pause of a move into phases, as measured by the nodes.
 type Parts struct {
-	FreezeUS   uint64 `json:"freeze_us"`   // what ran was settled, live state given up
-	TransferUS uint64 `json:"transfer_us"` // seal, call to the target, answer
+	FreezeUS   uint64 `json:"freeze_us"`   // finishing running handlers and capturing live state
+	TransferUS uint64 `json:"transfer_us"` // sealing, and the round trip to the target
 	CommitUS   uint64 `json:"commit_us"`   // CommitPivot in the log
 }
 
 // Step is one state that a migration entered.
 type Step struct {
 	State State `json:"state"`
-	// At is when it was entered, RFC 3339, by the director's wall clock.
+	// At is when the state was entered: RFC 3339, on the director's wall clock.
 	At string `json:"at"`
-	// TookUS is how long it stayed, in microseconds; so far, for the last one of
-	// a migration under way.
+	// TookUS is the time spent in the state, in microseconds. For the current state of
+	// a running migration it is the time so far.
 	TookUS int64 `json:"took_us"`
 }
 
-// Report returns a report about h. now is the elapsed time at which the wall
-// clock showed wall.
-func (h *Handoff) Report(now time.Duration, wall time.Time) Report {
+// Report returns the current report of the move. now and wall are the same instant as
+// elapsed time and as wall-clock time.
+func (h *Move) Report(now time.Duration, wall time.Time) Report {
 	r := Report{
 		Migration:   h.m.GetId(),
 		Session:     h.p.Request.Session,
@@ -64,16 +65,16 @@ func (h *Handoff) Report(now time.Duration, wall time.Time) Report {
 	if h.plan != nil {
 		r.From, r.To = h.plan.Source.GetWorker(), h.plan.Target.GetWorker()
 	}
-	if h.deferral != nil && h.again != 0 {
+	if h.deferral != nil && h.confirmRetryAt != 0 {
 		r.Why = h.deferral.Error()
 	}
 	if h.err != nil {
 		r.Why = h.err.Error()
 	}
-	for i, p := range h.passages {
+	for i, p := range h.history {
 		end := now
-		if i+1 < len(h.passages) {
-			end = h.passages[i+1].At
+		if i+1 < len(h.history) {
+			end = h.history[i+1].At
 		} else if h.state.Terminal() {
 			end = p.At
 		}

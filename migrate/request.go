@@ -11,13 +11,14 @@ import (
 )
 
 const (
-	// PriorityDefault is what a request without a priority gets.
+	// PriorityDefault applies to a request without a priority.
 	PriorityDefault = wire.PriorityDefault
-	// PriorityMax is the last to be served; 1 is the first.
+	// PriorityMax is the lowest priority; 1 is the highest.
 	PriorityMax = wire.PriorityMax
-	// DeadlineMin: below it not even one round of calls is sure to fit.
+	// DeadlineMin is the shortest deadline. Less may not suffice for one round of
+	// calls.
 	DeadlineMin = 100 * time.Millisecond
-	// DeadlineMax bounds how long a client may be left warming a connection.
+	// DeadlineMax bounds how long a client may keep an unused connection to the target.
 	DeadlineMax = 10 * time.Minute
 	// ByBytesMax bounds the requester's name: it is kept in the session's history.
 	ByBytesMax = 128
@@ -25,11 +26,11 @@ const (
 	targetBytesMax = 128
 )
 
-// Request asks for one session to be moved.
+// Request is a request to move one session.
 type Request struct {
 	Session string
-	// Target is the id or the name of the worker to move to. Empty: the
-	// director places the session.
+	// Target is the id or name of the worker to move to. If it is empty, the director
+	// chooses a worker.
 	Target string
 	Reason wire.Reason
 	// Priority is 1 (first) to PriorityMax; 0 means PriorityDefault.
@@ -37,15 +38,15 @@ type Request struct {
 	// Deadline is how long the move may take from its beginning, DeadlineMin to
 	// DeadlineMax; 0 means the director's MigrationTimeout.
 	Deadline time.Duration
-	// By says who asks, for the session's history.
+	// By names the requester in the session's history.
 	By string
-	// Job is the drain or rebalance that it belongs to, 0: none.
+	// Job is the id of the drain or rebalance that the move belongs to, or 0.
 	Job uint64
-	// Metadata are the requester's notes, by rising key; see wire.CheckMetadata.
+	// Metadata holds the requester's labels, sorted by key; see wire.CheckMetadata.
 	Metadata []*wire.Label
 }
 
-// Validate names all faults of r at once, as one BAD_REQUEST.
+// Validate reports all invalid fields of r in one BAD_REQUEST error.
 func (r *Request) Validate() error {
 	var faults []string
 	add := func(format string, args ...any) { faults = append(faults, fmt.Sprintf(format, args...)) }
@@ -56,7 +57,7 @@ func (r *Request) Validate() error {
 		add("target: a worker's id or name has at most %d printable bytes", targetBytesMax)
 	}
 	if _, known := wire.Reason_name[int32(r.Reason)]; !known || r.Reason == wire.Reason_REASON_UNSPECIFIED {
-		add("reason: %v is none; name one of the listed reasons", r.Reason)
+		add("reason: %v is invalid; use one of the listed reasons", r.Reason)
 	}
 	if r.Priority > PriorityMax {
 		add("priority: %d is not in 1 to %d", r.Priority, PriorityMax)

@@ -15,23 +15,24 @@ import (
 )
 
 const (
-	// SnapshotVersion is the version of ConnectionState that this build makes
-	// and takes.
+	// SnapshotVersion is the version of ConnectionState that this build writes and
+	// accepts.
 	SnapshotVersion = 1
 	// SealKeyBytes is the size of a seal key: AES-256. With random nonces one
 	// key is good for 2^32 seals.
 	SealKeyBytes = 32
-	// CursorsMax: a session has no more clients than dedup windows.
+	// CursorsMax bounds the client cursors in a snapshot. A session has at most one
+	// client per dedup window.
 	CursorsMax = wire.ClientWindowsMax
 	// clientIDBytesMax bounds a client instance's id in a cursor.
 	clientIDBytesMax = 64
-	// connectionTextBytesMax bounds the texts of a connection; a certificate's role
-	// and name are the longest of them.
+	// connectionTextBytesMax bounds each string field of a connection. The longest is
+	// the identity: a certificate's role and name.
 	connectionTextBytesMax = 128
-	// StateEnvelopeBytesMax is room for everything but live state and streams.
+	// StateEnvelopeBytesMax is the space for all fields except live state and streams.
 	StateEnvelopeBytesMax = 64 << 10
-	// StreamsBytesMax is room for what a session's byte streams carry along: a
-	// window of what their clients have not read, argument, cookie and message.
+	// StreamsBytesMax is the space for a session's byte streams: for each stream one
+	// window of unread data, plus its argument, cookie and error message.
 	StreamsBytesMax = wire.StreamsPerSessionMax * (bytestream.WindowBytes + 16<<10)
 	// StateBytesMax bounds an encoded ConnectionState.
 	StateBytesMax = wire.LiveBytesMax + StreamsBytesMax + StateEnvelopeBytesMax
@@ -49,7 +50,7 @@ const (
 	purposeSeal = "baton connection state 1: seal"
 )
 
-// Fields of ConnectionState that repeat.
+// Numbers of the repeated fields of ConnectionState.
 const (
 	cursorsField     protowire.Number = 8
 	streamsField     protowire.Number = 12
@@ -62,12 +63,12 @@ type SealKey struct {
 	Key        []byte // SealKeyBytes
 }
 
-// Seal encodes and encrypts cs for the one use that b names: cluster,
-// migration, session, source epoch and target, all of which cs must name too.
-// It returns the digest that CommitPivot carries. The key is known to the
-// cluster's nodes only; the seal names its generation. Refusals: SNAPSHOT_TOO_LARGE (the
-// migration cannot be made, nothing is lost), SNAPSHOT_BAD (cs does not agree
-// with b), INTERNAL (key, randomness).
+// Seal encodes and encrypts cs for binding b. The cluster, migration, session, source
+// epoch and target in cs must match b. It also returns the digest for CommitPivot. Only
+// the cluster's nodes know the key; the sealed snapshot records its generation.
+//
+// Errors: SNAPSHOT_TOO_LARGE (the session cannot move; nothing is lost), SNAPSHOT_BAD
+// (cs does not match b), INTERNAL (invalid key, or rand failed).
 func Seal(key SealKey, b Binding, cs *wire.ConnectionState, rand io.Reader) (sealed []byte, digest uint64, err error) {
 	if err := checkState(b, cs); err != nil {
 		return nil, 0, err
@@ -85,37 +86,38 @@ func Seal(key SealKey, b Binding, cs *wire.ConnectionState, rand io.Reader) (sea
 	out[0] = sealFormat
 	binary.BigEndian.PutUint64(out[1:], key.Generation)
 	if _, err := io.ReadFull(rand, out[sealHeadSize:]); err != nil {
-		return nil, 0, wire.Errorf(wire.Code_INTERNAL, "no randomness to seal a snapshot: %v", err)
+		return nil, 0, wire.Errorf(wire.Code_INTERNAL, "cannot generate a nonce to seal a snapshot: %v", err)
 	}
 	out, err = proto.MarshalOptions{}.MarshalAppend(out, cs)
 	if err != nil {
-		return nil, 0, wire.Errorf(wire.Code_INTERNAL, "connection state does not encode: %v", err)
+		return nil, 0, wire.Errorf(wire.Code_INTERNAL, "cannot encode connection state: %v", err)
 	}
-	// Encrypted where it stands: no second copy of megabytes of live state, and
-	// no plaintext left behind.
+	// Encrypt in place, to avoid a second copy of megabytes of live state and to leave
+	// no plaintext behind.
 	head, plain := out[:sealHeadSize+sealNonceSize], out[sealHeadSize+sealNonceSize:]
-	return aead.Seal(head, head[sealHeadSize:], plain, sealData(key.Generation, b)), Digest(cs), nil
+	return aead.Seal(head, head[sealHeadSize:], plain, additionalData(key.Generation, b)), Digest(cs), nil
 }
 
-// SealedWith is the generation of the key that a snapshot was sealed with, as it
-// says; opening it proves that. Refusals: SNAPSHOT_TOO_LARGE, SNAPSHOT_BAD.
+// SealedWith returns the key generation in the header of a sealed snapshot. The value
+// is not authenticated until Unseal succeeds. Errors: SNAPSHOT_TOO_LARGE, SNAPSHOT_BAD.
 func SealedWith(sealed []byte) (generation uint64, err error) {
 	switch {
 	case len(sealed) > SealedBytesMax:
 		return 0, wire.Errorf(wire.Code_SNAPSHOT_TOO_LARGE,
 			"sealed snapshot has %d bytes, the limit is %d", len(sealed), SealedBytesMax)
 	case len(sealed) < sealOverhead:
-		return 0, wire.Errorf(wire.Code_SNAPSHOT_BAD, "sealed snapshot is cut short at %d bytes", len(sealed))
+		return 0, wire.Errorf(wire.Code_SNAPSHOT_BAD, "sealed snapshot is truncated at %d bytes", len(sealed))
 	case sealed[0] != sealFormat:
 		return 0, wire.Errorf(wire.Code_SNAPSHOT_BAD, "sealed snapshot has format %d, this node reads %d", sealed[0], sealFormat)
 	}
 	return binary.BigEndian.Uint64(sealed[1:]), nil
 }
 
-// Unseal opens what Seal made, if it was made with this key for the use that b
-// names, and returns it with its digest. sealed is not kept. Refusals:
-// SNAPSHOT_TOO_LARGE, SNAPSHOT_BAD (damaged, forged, or sealed with another key or
-// for another use), INTERNAL (key).
+// Unseal decrypts a snapshot that was sealed with key for binding b, and returns the
+// state and its digest. It does not retain sealed.
+//
+// Errors: SNAPSHOT_TOO_LARGE, SNAPSHOT_BAD (damaged, forged, or sealed with another key
+// or binding), INTERNAL (invalid key).
 func Unseal(key SealKey, b Binding, sealed []byte) (*wire.ConnectionState, uint64, error) {
 	generation, err := SealedWith(sealed)
 	if err != nil {
@@ -126,10 +128,10 @@ func Unseal(key SealKey, b Binding, sealed []byte) (*wire.ConnectionState, uint6
 		return nil, 0, err
 	}
 	rest := sealed[sealHeadSize:]
-	plain, err := aead.Open(nil, rest[:sealNonceSize], rest[sealNonceSize:], sealData(generation, b))
+	plain, err := aead.Open(nil, rest[:sealNonceSize], rest[sealNonceSize:], additionalData(generation, b))
 	if err != nil {
 		return nil, 0, wire.Errorf(wire.Code_SNAPSHOT_BAD,
-			"sealed snapshot does not open: it was damaged, or sealed with another key, or for another migration, session, epoch, target or cluster")
+			"cannot open sealed snapshot: it was damaged, or sealed with another key, or for another migration, session, epoch, target or cluster")
 	}
 	cs, err := decodeState(plain)
 	if err != nil {
@@ -141,8 +143,8 @@ func Unseal(key SealKey, b Binding, sealed []byte) (*wire.ConnectionState, uint6
 	return cs, Digest(cs), nil
 }
 
-// Digest is the digest of everything in cs. It hashes fields, not encoded
-// bytes, because protobuf is not canonical.
+// Digest returns a hash of all fields of cs. It does not hash the encoded bytes,
+// because protobuf encoding is not canonical.
 func Digest(cs *wire.ConnectionState) uint64 {
 	buf := make([]byte, 0, 1024)
 	buf = binary.BigEndian.AppendUint64(buf, uint64(cs.GetVersion()))
@@ -191,8 +193,8 @@ func appendConnections(buf []byte, list []*wire.Connection) []byte {
 	return binary.BigEndian.AppendUint64(buf, uint64(len(list)))
 }
 
-// checkState is run on both sides of the transfer: a state that breaks a limit
-// or names another use is neither sealed nor accepted.
+// checkState returns an error if cs exceeds a limit or does not match b. Both Seal and
+// Unseal call it.
 func checkState(b Binding, cs *wire.ConnectionState) error {
 	if n := len(cs.GetLive()); n > wire.LiveBytesMax {
 		return wire.Errorf(wire.Code_SNAPSHOT_TOO_LARGE,
@@ -232,18 +234,18 @@ func checkState(b Binding, cs *wire.ConnectionState) error {
 	return nil
 }
 
-// decodeState counts before it decodes: an empty cursor takes two bytes encoded
-// and a hundred decoded, so the count must not be believed unseen.
+// decodeState decodes a ConnectionState. It checks the counts of repeated fields first,
+// because an empty cursor takes two bytes encoded but a hundred decoded.
 func decodeState(plain []byte) (*wire.ConnectionState, error) {
 	cursors, streams, connections := 0, 0, 0
 	for rest := plain; len(rest) > 0; {
 		num, typ, n := protowire.ConsumeTag(rest)
 		if n < 0 {
-			return nil, wire.Errorf(wire.Code_SNAPSHOT_BAD, "connection state does not decode: %v", protowire.ParseError(n))
+			return nil, wire.Errorf(wire.Code_SNAPSHOT_BAD, "cannot decode connection state: %v", protowire.ParseError(n))
 		}
 		m := protowire.ConsumeFieldValue(num, typ, rest[n:])
 		if m < 0 {
-			return nil, wire.Errorf(wire.Code_SNAPSHOT_BAD, "connection state does not decode: %v", protowire.ParseError(m))
+			return nil, wire.Errorf(wire.Code_SNAPSHOT_BAD, "cannot decode connection state: %v", protowire.ParseError(m))
 		}
 		if num == cursorsField {
 			if cursors++; cursors > CursorsMax {
@@ -264,13 +266,13 @@ func decodeState(plain []byte) (*wire.ConnectionState, error) {
 	}
 	cs := &wire.ConnectionState{}
 	if err := proto.Unmarshal(plain, cs); err != nil {
-		return nil, wire.Errorf(wire.Code_SNAPSHOT_BAD, "connection state does not decode: %v", err)
+		return nil, wire.Errorf(wire.Code_SNAPSHOT_BAD, "cannot decode connection state: %v", err)
 	}
 	return cs, nil
 }
 
-// sealData is the additional data of a seal.
-func sealData(generation uint64, b Binding) []byte {
+// additionalData returns the additional authenticated data of a sealed snapshot.
+func additionalData(generation uint64, b Binding) []byte {
 	buf := make([]byte, 0, 256)
 	buf = append(buf, purposeSeal...)
 	buf = binary.BigEndian.AppendUint64(buf, generation)
@@ -283,7 +285,7 @@ func sealData(generation uint64, b Binding) []byte {
 
 func newSealer(key []byte) (cipher.AEAD, error) {
 	if len(key) != SealKeyBytes {
-		return nil, wire.Errorf(wire.Code_INTERNAL, "a seal key has %d bytes, this one %d", SealKeyBytes, len(key))
+		return nil, wire.Errorf(wire.Code_INTERNAL, "seal key has %d bytes, want %d", len(key), SealKeyBytes)
 	}
 	block, err := aes.NewCipher(key)
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 // streamMessageBytesMax bounds the text of a handler's error.
 const streamMessageBytesMax = 4 << 10
 
-// checkStreams is checkState's part for byte streams.
+// checkStreams returns an error if a byte stream is malformed or exceeds a limit.
 func checkStreams(streams []*wire.StreamState) error {
 	if n := len(streams); n > wire.StreamsPerSessionMax {
 		return wire.Errorf(wire.Code_SNAPSHOT_TOO_LARGE, "connection state has %d byte streams, the limit is %d", n, wire.StreamsPerSessionMax)
@@ -31,7 +31,7 @@ func checkStreams(streams []*wire.StreamState) error {
 	return nil
 }
 
-// appendStreams is Digest's part for byte streams.
+// appendStreams appends the fields of the byte streams to the input of Digest.
 func appendStreams(buf []byte, streams []*wire.StreamState) []byte {
 	for _, s := range streams {
 		buf = appendBytes(buf, s.GetClient())

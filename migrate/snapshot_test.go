@@ -61,7 +61,7 @@ func TestSealUnseal(t *testing.T) {
 	}
 }
 
-// Any bit flipped and any byte cut off is found.
+// Unseal detects every flipped bit and every truncation.
 func TestUnsealFindsDamage(t *testing.T) {
 	b, cs := testState()
 	sealed, _ := mustSeal(t, b, cs)
@@ -82,7 +82,7 @@ func TestUnsealFindsDamage(t *testing.T) {
 	}
 }
 
-// A seal opens for its one use only.
+// A sealed snapshot opens only with its own binding.
 func TestUnsealOtherUse(t *testing.T) {
 	b, cs := testState()
 	sealed, _ := mustSeal(t, b, cs)
@@ -108,7 +108,7 @@ func TestUnsealOtherUse(t *testing.T) {
 	}
 }
 
-// What is sealed must agree with its binding, and with the limits, on both sides.
+// Both Seal and Unseal check the state against its binding and the limits.
 func TestSealRefusals(t *testing.T) {
 	cases := map[string]struct {
 		change func(*wire.ConnectionState)
@@ -168,7 +168,7 @@ func TestSealRefusals(t *testing.T) {
 	}
 }
 
-// sealRaw seals what Seal would refuse.
+// sealRaw seals plaintext without the checks of Seal.
 func sealRaw(t testing.TB, b Binding, cs *wire.ConnectionState) []byte {
 	t.Helper()
 	plain, err := proto.Marshal(cs)
@@ -187,10 +187,10 @@ func sealBytes(t testing.TB, b Binding, plain []byte) []byte {
 	out := make([]byte, sealHeadSize+sealNonceSize)
 	out[0] = sealFormat
 	binary.BigEndian.PutUint64(out[1:], testKey.Generation)
-	return aead.Seal(out, out[sealHeadSize:], plain, sealData(testKey.Generation, b))
+	return aead.Seal(out, out[sealHeadSize:], plain, additionalData(testKey.Generation, b))
 }
 
-// Each field counts in the digest.
+// Each field affects the digest.
 func TestDigestCoversFields(t *testing.T) {
 	_, cs := testState()
 	base := Digest(cs)
@@ -254,7 +254,7 @@ func TestDigestCoversFields(t *testing.T) {
 	}
 }
 
-// Whatever the bytes, Unseal refuses or returns what is within bounds.
+// For any input, Unseal fails or returns a state within the limits.
 func FuzzUnseal(f *testing.F) {
 	b, cs := testState()
 	sealed, _ := mustSeal(f, b, cs)
@@ -272,7 +272,8 @@ func FuzzUnseal(f *testing.F) {
 	})
 }
 
-// The same behind a valid seal: a faulty node has the key.
+// Like FuzzUnseal, but with arbitrary plaintext under a valid seal, as from a faulty
+// node that has the key.
 func FuzzUnsealPlaintext(f *testing.F) {
 	b, cs := testState()
 	plain, err := proto.Marshal(cs)

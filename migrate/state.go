@@ -6,7 +6,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// State is where a migration is in its life. The whole machine:
+// State is the state of a move. The transitions are:
 //
 //	from                 on           next
 //	Idle                 Requested    Initiating
@@ -33,10 +33,11 @@ import (
 //	Verifying            Verified     Completing
 //	Completing           Ended        Completed
 //
-// Completed, Aborted and Failed are final. Aborted means that commit 1 was
-// undone by another commit; Failed, that there was no commit 1, or that the log
-// had dropped the migration's record before this director learnt its end.
-// TestNextMatchesDoc parses this comment and compares it with the table.
+// Completed, Aborted and Failed are final. Aborted means that BeginMigration was
+// committed and then undone by another commit. Failed means that BeginMigration was
+// never committed, or that the log dropped the migration's record before this director
+// learned the outcome. TestNextMatchesDoc parses this comment and compares it with the
+// table.
 type State uint8
 
 const (
@@ -55,22 +56,22 @@ const (
 	stateCount
 )
 
-// Event is what moves a migration from one state to the next.
+// Event triggers a transition from one State to the next.
 type Event uint8
 
 const (
 	Requested   Event = iota // the move was requested
 	Checked                  // session, source and target exist and are valid
-	Accepted                 // no node and no application objects
-	Refused                  // it never began: nothing was committed
-	Prepared                 // begun (commit 1), and the client is warm at the target
+	Accepted                 // source, target and application confirmed the move
+	Refused                  // the move never began: nothing was committed
+	Prepared                 // BeginMigration is committed and the clients have reached the target
 	Captured                 // the source froze the session and captured its state
 	Transferred              // the target has the sealed snapshot
-	Pivoted                  // the log says so: commit 2
-	Verified                 // the new owner is on record and was heard of
-	Ended                    // commit 3
-	RolledBack               // the log says that it was aborted
-	Forgotten                // the log has dropped the record, outcome unknown here
+	Pivoted                  // CommitPivot is committed
+	Verified                 // the new owner is recorded in the log
+	Ended                    // EndMigration is committed
+	RolledBack               // the log records the migration as aborted
+	Forgotten                // the log dropped the record; the outcome is unknown
 	eventCount
 )
 
@@ -104,11 +105,11 @@ var eventNames = [eventCount]string{
 	Forgotten:   "Forgotten",
 }
 
-// none marks an event that a state does not take. It is no State, so that the
-// zero value of the table cannot pass for Idle.
+// none marks an invalid transition in the table. The zero value cannot serve, because
+// it is Idle.
 const none = stateCount
 
-// transitions is the machine. Anything not listed is refused.
+// transitions is the transition table. Unlisted transitions are invalid.
 var transitions = buildTransitions([]transition{
 	{Idle, Requested, Initiating},
 	{Initiating, Checked, WaitingConfirmation},
@@ -153,11 +154,11 @@ func buildTransitions(rows []transition) (table [stateCount][eventCount]State) {
 	return table
 }
 
-// Next returns the state after event on in state s. An event that s does not
-// take is an INTERNAL error, and the state stays.
+// Next returns the state that follows s on the given event. For an invalid transition
+// it returns s and an INTERNAL error.
 func Next(s State, on Event) (State, error) {
 	if s >= stateCount || on >= eventCount || transitions[s][on] == none {
-		return s, wire.Errorf(wire.Code_INTERNAL, "a migration in state %v does not take event %v", s, on)
+		return s, wire.Errorf(wire.Code_INTERNAL, "invalid event %v for a migration in state %v", on, s)
 	}
 	return transitions[s][on], nil
 }
@@ -165,7 +166,7 @@ func Next(s State, on Event) (State, error) {
 // Terminal reports whether s is final.
 func (s State) Terminal() bool { return s == Completed || s == Aborted || s == Failed }
 
-// String is the state's name as reports and the command line print it.
+// String returns the state's name as printed in reports and on the command line.
 func (s State) String() string {
 	if s < stateCount {
 		return stateNames[s]
@@ -176,7 +177,7 @@ func (s State) String() string {
 // MarshalText makes a State print as its name in JSON.
 func (s State) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
-// UnmarshalText reads what MarshalText wrote.
+// UnmarshalText parses a state's name.
 func (s *State) UnmarshalText(text []byte) error {
 	for i, n := range stateNames {
 		if n == string(text) {
@@ -184,10 +185,10 @@ func (s *State) UnmarshalText(text []byte) error {
 			return nil
 		}
 	}
-	return wire.Errorf(wire.Code_BAD_REQUEST, "%q is not the name of a migration's state", text)
+	return wire.Errorf(wire.Code_BAD_REQUEST, "invalid migration state %q", text)
 }
 
-// String is the event's name.
+// String returns the event's name.
 func (e Event) String() string {
 	if e < eventCount {
 		return eventNames[e]
@@ -195,9 +196,9 @@ func (e Event) String() string {
 	return fmt.Sprintf("Event(%d)", uint8(e))
 }
 
-// StateOf is the state that the log's phase of a migration amounts to, for a
-// reader that did not run it: a begun one is at least Preparing, a pivoted one
-// is at least Verifying.
+// StateOf maps a migration's phase in the log to a State, for callers that did not run
+// the move. It returns the earliest possible state: Preparing for a begun migration,
+// Verifying for a pivoted migration.
 func StateOf(p wire.Phase) State {
 	switch p {
 	case wire.Phase_PHASE_BEGUN:

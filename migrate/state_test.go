@@ -81,7 +81,7 @@ func TestTerminalStatesHaveNoWayOut(t *testing.T) {
 	}
 }
 
-// After the pivot there is no way back, and every end can be reached.
+// A move cannot be aborted after the pivot, and every final state is reachable.
 func TestForwardOrBack(t *testing.T) {
 	reach := func(from State) map[State]bool {
 		seen := map[State]bool{from: true}

@@ -12,32 +12,32 @@ import (
 // TokenBytes is the size of a token: 256 random bits cannot be guessed.
 const TokenBytes = 32
 
-// HashBytes is the size of a token's hash: one half proves possession, the
-// other binds it. Two halves let a refusal say which of the two is wrong, and
-// only to someone who has the token.
+// HashBytes is the size of a token's hash. The first half proves possession of the
+// token; the second half ties it to its Binding. Check can therefore report a wrong
+// binding, but only to a client that has the token.
 const HashBytes = 2 * sha256.Size
 
-// Token lets its holder warm a connection to a migration's target. It travels
-// to the client through the source; only its hash is in the log.
+// Token authorizes a client to connect to a migration's target before the pivot. The
+// source sends it to the client; the log holds only its hash.
 type Token [TokenBytes]byte
 
-// Purposes keep a hash made for one use from passing for another's.
+// Domain separation prefixes for the two halves of the hash.
 const (
 	purposePossess = "baton migration token 1: possession"
 	purposeBind    = "baton migration token 1: binding"
 )
 
-// Mint makes a token out of rand. The error is rand's, as INTERNAL.
+// Mint creates a token from rand. A read error is returned as INTERNAL.
 func Mint(rand io.Reader) (Token, error) {
 	var t Token
 	if _, err := io.ReadFull(rand, t[:]); err != nil {
-		return Token{}, wire.Errorf(wire.Code_INTERNAL, "no randomness for a migration token: %v", err)
+		return Token{}, wire.Errorf(wire.Code_INTERNAL, "cannot generate a migration token: %v", err)
 	}
 	return t, nil
 }
 
-// Hash is what the log keeps of a token: HashBytes bytes, bound to everything
-// that the arguments name.
+// Hash returns the hash of tok that is stored in the log. It is HashBytes long and
+// covers all arguments.
 func Hash(tok Token, clusterID []byte, session string, sourceEpoch uint64, source, target *wire.Owner) []byte {
 	buf := make([]byte, 0, 512)
 	buf = append(buf, purposePossess...)
@@ -55,7 +55,7 @@ func Hash(tok Token, clusterID []byte, session string, sourceEpoch uint64, sourc
 	return append(possess[:], bind[:]...)
 }
 
-// TokenState is where a token is in its life.
+// TokenState is the lifecycle state of a token.
 type TokenState uint8
 
 const (
@@ -66,8 +66,8 @@ const (
 	TokenRevoked                     // its migration was aborted
 )
 
-// StateOfToken is the state of the token of migration m at log time nowUS; m is
-// nil where the log knows of none.
+// StateOfToken returns the state of the token of migration m at log time nowUS. m is
+// nil if the log has no such migration.
 func StateOfToken(m *wire.Migration, nowUS uint64) TokenState {
 	switch m.GetPhase() {
 	case wire.Phase_PHASE_UNSPECIFIED:
@@ -83,12 +83,12 @@ func StateOfToken(m *wire.Migration, nowUS uint64) TokenState {
 	return TokenRevoked
 }
 
-// Check decides whether tok, presented for the use that b names, is the active
-// token of migration m at log time nowUS. m is nil if the log has no such
-// migration; b.Migration is not compared, because m is the migration that the
-// client named. Check consumes nothing: the pivot does.
+// Check returns nil if tok, presented with binding b, is the active token of migration
+// m at log time nowUS. m is nil if the log has no such migration. b.Migration is not
+// compared, because the client selected m by that id. Check does not consume the token;
+// the pivot does.
 //
-// Refusals, in this order: TOKEN_UNKNOWN (forged, or of another migration),
+// Errors, in this order: TOKEN_UNKNOWN (forged, or of another migration),
 // TOKEN_WRONG_SESSION, TOKEN_WRONG_EPOCH, TOKEN_WRONG_SOURCE,
 // TOKEN_WRONG_TARGET, TOKEN_WRONG_CLUSTER, TOKEN_USED, TOKEN_REVOKED,
 // TOKEN_EXPIRED. All comparisons run in constant time before any result is
@@ -97,7 +97,7 @@ func Check(tok Token, b Binding, m *wire.Migration, nowUS uint64) error {
 	got := Hash(tok, b.ClusterID, b.Session, b.SourceEpoch, b.Source, b.Target)
 	want := m.GetTokenHash()
 	if len(want) != HashBytes {
-		want = make([]byte, HashBytes) // no hash is all zeros
+		want = make([]byte, HashBytes) // matches no real hash
 	}
 	possess := subtle.ConstantTimeCompare(got[:sha256.Size], want[:sha256.Size])
 	bound := subtle.ConstantTimeCompare(got[sha256.Size:], want[sha256.Size:])
@@ -108,7 +108,7 @@ func Check(tok Token, b Binding, m *wire.Migration, nowUS uint64) error {
 
 	switch {
 	case m == nil || possess != 1:
-		return wire.Errorf(wire.Code_TOKEN_UNKNOWN, "no migration under way has this token; attach with the session's secret")
+		return wire.Errorf(wire.Code_TOKEN_UNKNOWN, "no active migration has this token; attach with the session's secret")
 	case session != 1:
 		return wire.Errorf(wire.Code_TOKEN_WRONG_SESSION, "the token was made for another session")
 	case epoch != 1:
@@ -117,7 +117,7 @@ func Check(tok Token, b Binding, m *wire.Migration, nowUS uint64) error {
 		return wire.Errorf(wire.Code_TOKEN_WRONG_SOURCE, "the token was made for a move from another node; attach with the session's secret")
 	case target != 1:
 		return wire.Errorf(wire.Code_TOKEN_WRONG_TARGET, "the token was made for a move to another node, or to an earlier start of this one; attach with the session's secret")
-	case bound != 1: // everything else agrees: what is left is the cluster
+	case bound != 1: // all other fields match, so the cluster differs
 		return wire.Errorf(wire.Code_TOKEN_WRONG_CLUSTER, "the token was made in another cluster")
 	}
 	switch StateOfToken(m, nowUS) {
@@ -126,9 +126,9 @@ func Check(tok Token, b Binding, m *wire.Migration, nowUS uint64) error {
 	case TokenUsed:
 		return wire.Errorf(wire.Code_TOKEN_USED, "the token was used: the session has moved; attach with its secret")
 	case TokenExpired:
-		return wire.Errorf(wire.Code_TOKEN_EXPIRED, "the token has expired with its migration; stay with the session's present owner")
+		return wire.Errorf(wire.Code_TOKEN_EXPIRED, "the token has expired with its migration; stay with the session's current owner")
 	case TokenRevoked:
-		return wire.Errorf(wire.Code_TOKEN_REVOKED, "the token was revoked: the move was aborted; stay with the session's present owner")
+		return wire.Errorf(wire.Code_TOKEN_REVOKED, "the token was revoked: the move was aborted; stay with the session's current owner")
 	}
 	return wire.Errorf(wire.Code_TOKEN_UNKNOWN, "the token's migration has not begun")
 }

@@ -94,7 +94,7 @@ func TestTokenRefusals(t *testing.T) {
 	}
 }
 
-// The token of one binding never passes for another's.
+// A token is never valid for another binding.
 func TestTokenBinding(t *testing.T) {
 	owner := rapid.Custom(func(t *rapid.T) *wire.Owner {
 		return &wire.Owner{Worker: rapid.StringN(0, 3, 3).Draw(t, "worker"), Incarnation: rapid.Uint64Range(0, 2).Draw(t, "incarnation")}

@@ -8,28 +8,28 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// A sealed snapshot travels in chunks. Most fit one chunk, and then one message
-// is transfer and answer at once. A larger snapshot has a window of chunks in
-// flight, in any order and possibly twice. The last chunk is held back until
-// the target has all others, because its answer is the outcome of the pivot.
-// After a broken connection the transfer continues behind what the target has.
-// The checksum of the whole distinguishes damage on the way from a snapshot
-// that was sealed for another use.
+// A sealed snapshot is sent in chunks. Most snapshots fit in one chunk and need a
+// single round trip. A larger snapshot has a window of chunks in flight, which may
+// arrive out of order or twice. The last chunk is held back until the target has all
+// others, because its response carries the outcome of the pivot. After a broken
+// connection the transfer resumes at the last acknowledged offset. A checksum of the
+// complete snapshot distinguishes damage in transit from a snapshot that was sealed for
+// another binding.
 //
-// Both sides are pure: worker makes the calls, and bounds memory and time.
+// Neither side does IO: package worker makes the calls and bounds memory and time.
 
 const (
-	// ChunkBytes is what one message carries; part of the format, as both sides
-	// number chunks by it.
+	// ChunkBytes is the size of a chunk. It is part of the protocol, because both sides
+	// derive chunk numbers from it.
 	ChunkBytes = 256 << 10
-	// TransferWindow is how many chunks of one transfer may be unanswered: it
-	// keeps a fast link busy, and a slow one from queueing up.
+	// TransferWindow is the maximum number of unacknowledged chunks in one transfer. It
+	// keeps a fast link busy without building a queue on a slow link.
 	TransferWindow = 4
-	// chunksMax: the chunks that have arrived are one word of bits.
+	// chunksMax is the number of bits in the bitmap of received chunks.
 	chunksMax = 64
 )
 
-// A larger cap needs another set of chunks.
+// Compile-time check that the largest snapshot has at most chunksMax chunks.
 var _ = [chunksMax - (SealedBytesMax+ChunkBytes-1)/ChunkBytes]struct{}{}
 
 // Outgoing is the source's side of one transfer.
@@ -39,25 +39,26 @@ type Outgoing struct {
 	warm      [][]byte
 	sealed    []byte
 	sum       uint64
-	have      int // Invariant: the target has what is below
-	next      int // the first byte that is not under way
+	acked     int // Invariant: the target has all bytes before this offset
+	next      int // offset of the first unsent byte
 	ended     bool
 }
 
-// NewOutgoing begins the transfer of what Seal made. capture numbers the
-// source's captures for the migration, from 1.
+// NewOutgoing starts the transfer of a sealed snapshot. capture counts the source's
+// captures for this migration, starting at 1.
 func NewOutgoing(migration uint64, capture uint32, warm [][]byte, sealed []byte) *Outgoing {
 	return &Outgoing{migration: migration, capture: capture, warm: warm, sealed: sealed, sum: xxhash.Sum64(sealed)}
 }
 
-// Single reports whether the whole fits one message.
+// Single reports whether the snapshot fits in one message.
 func (o *Outgoing) Single() bool { return len(o.sealed) <= ChunkBytes }
 
-// Next returns the next message to send, nil if an answer must come first.
+// Next returns the next message to send, or nil if the caller must wait for a response
+// first.
 func (o *Outgoing) Next() *wire.TransferReq {
 	last := (len(o.sealed) - 1) / ChunkBytes * ChunkBytes
 	switch {
-	case o.ended, o.next-o.have >= TransferWindow*ChunkBytes, o.next >= last && o.have < last:
+	case o.ended, o.next-o.acked >= TransferWindow*ChunkBytes, o.next >= last && o.acked < last:
 		return nil
 	}
 	end := min(o.next+ChunkBytes, len(o.sealed))
@@ -71,39 +72,39 @@ func (o *Outgoing) Next() *wire.TransferReq {
 	return req
 }
 
-// Has takes an answer: the target has that many bytes from the start. It reports
-// whether that is more than was known.
-func (o *Outgoing) Has(received uint64) bool {
+// Ack records that the target has the first received bytes of the snapshot. It reports
+// whether the acknowledged offset advanced.
+func (o *Outgoing) Ack(received uint64) bool {
 	n := int(min(received, uint64(len(o.sealed))))
-	if n <= o.have || n%ChunkBytes != 0 && n != len(o.sealed) {
+	if n <= o.acked || n%ChunkBytes != 0 && n != len(o.sealed) {
 		return false
 	}
-	o.have = n
+	o.acked = n
 	o.next = max(o.next, n)
 	return true
 }
 
-// Resume goes on behind what the target has: what else was sent is lost, or
-// will be ignored.
-func (o *Outgoing) Resume() { o.next, o.ended = o.have, false }
+// Resume restarts sending at the acknowledged offset. Chunks sent beyond it are either
+// lost or ignored as duplicates.
+func (o *Outgoing) Resume() { o.next, o.ended = o.acked, false }
 
-// Arriving is the target's side of one transfer.
-type Arriving struct {
-	buf []byte
-	sum uint64
-	got uint64 // bit n: chunk n is there
+// Incoming is the target's side of one transfer.
+type Incoming struct {
+	buf    []byte
+	sum    uint64
+	chunks uint64 // bit n is set if chunk n has arrived
 }
 
-// Arrive begins to take the transfer that req is of: it needs req.Total bytes,
-// which the caller has set aside. Refusals: SNAPSHOT_TOO_LARGE, BAD_REQUEST.
-func Arrive(req *wire.TransferReq) (*Arriving, error) {
+// NewIncoming starts receiving the transfer that req belongs to. The caller must have
+// reserved req.Total bytes of memory. Errors: SNAPSHOT_TOO_LARGE, BAD_REQUEST.
+func NewIncoming(req *wire.TransferReq) (*Incoming, error) {
 	switch {
 	case req.GetTotal() > SealedBytesMax:
 		return nil, wire.Errorf(wire.Code_SNAPSHOT_TOO_LARGE, "the snapshot has %d bytes, at most %d can move", req.GetTotal(), SealedBytesMax)
 	case req.GetTotal() == 0:
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a snapshot has at least one byte")
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "empty snapshot")
 	}
-	a := &Arriving{sum: req.GetSum()}
+	a := &Incoming{sum: req.GetSum()}
 	if req.GetTotal() == uint64(len(req.GetSealed())) && len(req.GetSealed()) <= ChunkBytes {
 		a.buf = req.GetSealed()
 	} else {
@@ -112,31 +113,31 @@ func Arrive(req *wire.TransferReq) (*Arriving, error) {
 	return a, nil
 }
 
-// Add takes one message of the transfer. It returns how much there is from the
-// start without a gap, and whether the message asks for the pivot and all is
-// there. BAD_REQUEST: it is no chunk of this transfer.
-func (a *Arriving) Add(req *wire.TransferReq) (received uint64, whole bool, err error) {
+// Add stores one chunk. received is the length of the contiguous prefix that has
+// arrived. whole is true if the snapshot is complete and req is the last chunk, which
+// requests the pivot. Add fails with BAD_REQUEST if req is not a valid chunk of this
+// transfer.
+func (a *Incoming) Add(req *wire.TransferReq) (received uint64, whole bool, err error) {
 	total, at, n := uint64(len(a.buf)), req.GetOffset(), uint64(len(req.GetSealed()))
 	if req.GetTotal() != total || req.GetSum() != a.sum || at > total || n != min(ChunkBytes, total-at) || at%ChunkBytes != 0 && at != total {
-		return 0, false, wire.Errorf(wire.Code_BAD_REQUEST, "%d bytes at %d are no chunk of the %d that come", n, at, total)
+		return 0, false, wire.Errorf(wire.Code_BAD_REQUEST, "invalid chunk: %d bytes at offset %d of %d", n, at, total)
 	}
-	if bit := uint64(1) << (at / ChunkBytes); n > 0 && a.got&bit == 0 {
+	if bit := uint64(1) << (at / ChunkBytes); n > 0 && a.chunks&bit == 0 {
 		if len(a.buf) > ChunkBytes {
 			copy(a.buf[at:], req.GetSealed())
 		} else {
 			a.buf = req.GetSealed()
 		}
-		a.got |= bit
+		a.chunks |= bit
 	}
-	received = min(uint64(bits.TrailingZeros64(^a.got))*ChunkBytes, total)
+	received = min(uint64(bits.TrailingZeros64(^a.chunks))*ChunkBytes, total)
 	return received, received == total && at+n == total, nil
 }
 
-// Sealed returns the whole, once it is there and its sum is right, else
-// SNAPSHOT_BAD.
-func (a *Arriving) Sealed() ([]byte, error) {
+// Sealed returns the complete snapshot, or SNAPSHOT_BAD if its checksum is wrong.
+func (a *Incoming) Sealed() ([]byte, error) {
 	if sum := xxhash.Sum64(a.buf); sum != a.sum {
-		return nil, wire.Errorf(wire.Code_SNAPSHOT_BAD, "the snapshot was damaged on its way: its sum is %016x, the source says %016x", sum, a.sum)
+		return nil, wire.Errorf(wire.Code_SNAPSHOT_BAD, "the snapshot was damaged in transit: checksum %016x, want %016x", sum, a.sum)
 	}
 	return a.buf, nil
 }

@@ -21,7 +21,7 @@ func randomBytes(t testing.TB, n int) []byte {
 	return b
 }
 
-// deliver decodes what travels, as a node does.
+// deliver passes a message through the wire encoding.
 func deliver(t testing.TB, req *wire.TransferReq) *wire.TransferReq {
 	t.Helper()
 	b, err := proto.Marshal(req)
@@ -35,7 +35,7 @@ func deliver(t testing.TB, req *wire.TransferReq) *wire.TransferReq {
 	return got
 }
 
-// What fits one chunk is one message; the target keeps it as it came.
+// A snapshot that fits in one chunk is one message, and the target does not copy it.
 func TestTransferOfOneMessage(t *testing.T) {
 	for _, size := range []int{1, 100, ChunkBytes} {
 		sealed := randomBytes(t, size)
@@ -44,7 +44,7 @@ func TestTransferOfOneMessage(t *testing.T) {
 		if !o.Single() || req == nil || len(req.GetWarm()) != 1 || o.Next() != nil {
 			t.Fatalf("%d bytes: not one message", size)
 		}
-		a, err := Arrive(req)
+		a, err := NewIncoming(req)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -56,14 +56,14 @@ func TestTransferOfOneMessage(t *testing.T) {
 	}
 }
 
-// Whatever of it is cut, lost, repeated or comes in another order, the target
-// ends with the whole.
+// The target receives the complete snapshot although chunks are lost, duplicated or
+// reordered.
 func TestTransferArrivesWhateverHappens(t *testing.T) {
 	whole := randomBytes(t, SealedBytesMax)
 	rapid.Check(t, func(rt *rapid.T) {
 		size := rapid.SampledFrom([]int{ChunkBytes + 1, 2 * ChunkBytes, 5*ChunkBytes - 1, 9 * ChunkBytes, SealedBytesMax}).Draw(rt, "size")
 		o := NewOutgoing(7, 1, nil, whole[:size])
-		var a *Arriving
+		var a *Incoming
 		var flight, late []*wire.TransferReq
 		cuts := rapid.IntRange(0, 8).Draw(rt, "cuts")
 		for steps := 0; ; steps++ {
@@ -93,7 +93,7 @@ func TestTransferArrivesWhateverHappens(t *testing.T) {
 			*from = slices.Delete(*from, i, i+1)
 			if a == nil {
 				var err error
-				if a, err = Arrive(req); err != nil {
+				if a, err = NewIncoming(req); err != nil {
 					rt.Fatal(err)
 				}
 			}
@@ -102,7 +102,7 @@ func TestTransferArrivesWhateverHappens(t *testing.T) {
 				rt.Fatal(err)
 			}
 			if from == &flight {
-				o.Has(received)
+				o.Ack(received)
 			}
 			if rapid.IntRange(0, 4).Draw(rt, "again") == 0 {
 				if again, _, err := a.Add(req); err != nil || again != received {
@@ -119,7 +119,8 @@ func TestTransferArrivesWhateverHappens(t *testing.T) {
 	})
 }
 
-// The last chunk has the outcome as its answer, so it waits for all others.
+// The last chunk is sent after all others are acknowledged, because its response
+// carries the outcome.
 func TestTransferHoldsTheLastChunkBack(t *testing.T) {
 	o := NewOutgoing(7, 1, nil, randomBytes(t, 3*ChunkBytes))
 	for range 2 {
@@ -133,15 +134,16 @@ func TestTransferHoldsTheLastChunkBack(t *testing.T) {
 			t.Fatalf("chunk %d: the window is not kept", n)
 		}
 	}
-	if o.Has(ChunkBytes); o.Next() != nil {
+	if o.Ack(ChunkBytes); o.Next() != nil {
 		t.Fatal("the last chunk overtakes")
 	}
-	if o.Has(2 * ChunkBytes); o.Next() == nil || o.Next() != nil {
+	if o.Ack(2 * ChunkBytes); o.Next() == nil || o.Next() != nil {
 		t.Fatal("the last chunk is not sent once")
 	}
-	// Its answer is lost, and the target has it all: an empty message asks again.
+	// The response is lost although the target has all chunks: an empty message
+	// requests it again.
 	o.Resume()
-	o.Has(3 * ChunkBytes)
+	o.Ack(3 * ChunkBytes)
 	if req := o.Next(); req.GetOffset() != 3*ChunkBytes || len(req.GetSealed()) != 0 || o.Next() != nil {
 		t.Fatalf("%v", req)
 	}
@@ -150,10 +152,10 @@ func TestTransferHoldsTheLastChunkBack(t *testing.T) {
 func TestTransferRefusals(t *testing.T) {
 	sealed := randomBytes(t, 2*ChunkBytes+5)
 	good := NewOutgoing(7, 1, nil, sealed).Next()
-	if _, err := Arrive(&wire.TransferReq{Total: SealedBytesMax + 1}); wire.CodeOf(err) != wire.Code_SNAPSHOT_TOO_LARGE {
+	if _, err := NewIncoming(&wire.TransferReq{Total: SealedBytesMax + 1}); wire.CodeOf(err) != wire.Code_SNAPSHOT_TOO_LARGE {
 		t.Errorf("over the cap: %v", err)
 	}
-	if _, err := Arrive(&wire.TransferReq{}); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
+	if _, err := NewIncoming(&wire.TransferReq{}); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
 		t.Errorf("nothing: %v", err)
 	}
 	for name, change := range map[string]func(*wire.TransferReq){
@@ -167,7 +169,7 @@ func TestTransferRefusals(t *testing.T) {
 		"last, too long":  func(r *wire.TransferReq) { r.Offset = 2 * ChunkBytes },
 		"last, too short": func(r *wire.TransferReq) { r.Offset, r.Sealed = 2*ChunkBytes, r.Sealed[:4] },
 	} {
-		a, err := Arrive(good)
+		a, err := NewIncoming(good)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -179,25 +181,25 @@ func TestTransferRefusals(t *testing.T) {
 	}
 }
 
-// A bit flipped in any chunk is found before anything is opened.
+// A flipped bit in any chunk is detected before decryption.
 func TestTransferFindsDamage(t *testing.T) {
 	sealed := randomBytes(t, 2*ChunkBytes+5)
 	for at := 0; at < len(sealed); at += ChunkBytes/8 + 1 {
 		o := NewOutgoing(7, 1, nil, sealed)
-		var a *Arriving
+		var a *Incoming
 		for req := o.Next(); req != nil; req = o.Next() {
 			req = deliver(t, req)
 			if i := at - int(req.GetOffset()); i >= 0 && i < len(req.GetSealed()) {
 				req.Sealed[i] ^= 1 << (at % 8)
 			}
 			if a == nil {
-				a, _ = Arrive(req)
+				a, _ = NewIncoming(req)
 			}
 			received, _, err := a.Add(req)
 			if err != nil {
 				t.Fatal(err)
 			}
-			o.Has(received)
+			o.Ack(received)
 		}
 		if _, err := a.Sealed(); wire.CodeOf(err) != wire.Code_SNAPSHOT_BAD {
 			t.Fatalf("a bit of byte %d flipped: %v", at, err)
@@ -205,13 +207,13 @@ func TestTransferFindsDamage(t *testing.T) {
 	}
 }
 
-// FuzzArriving: whatever comes is refused or kept within what was announced.
-func FuzzArriving(f *testing.F) {
+// Any message is either rejected or stored within the announced size.
+func FuzzIncoming(f *testing.F) {
 	f.Add(uint64(10), uint64(0), uint64(0), []byte("0123456789"), uint64(10), uint64(0), []byte{})
 	f.Add(uint64(ChunkBytes+1), uint64(0), uint64(3), []byte("x"), uint64(ChunkBytes+1), uint64(ChunkBytes), []byte("y"))
 	f.Add(uint64(1<<63), uint64(1<<63), uint64(0), []byte{}, uint64(1), uint64(1<<62), []byte("z"))
 	f.Fuzz(func(t *testing.T, total, offset, sum uint64, first []byte, total2, offset2 uint64, second []byte) {
-		a, err := Arrive(&wire.TransferReq{Total: total, Offset: offset, Sum: sum, Sealed: first})
+		a, err := NewIncoming(&wire.TransferReq{Total: total, Offset: offset, Sum: sum, Sealed: first})
 		if err != nil {
 			return
 		}

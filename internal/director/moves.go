@@ -24,7 +24,7 @@ type move struct {
 	holds bool        // it takes up one of its job's places
 
 	order  uint64
-	h      *migrate.Handoff
+	h      *migrate.Move
 	ctx    context.Context
 	cancel context.CancelFunc
 
@@ -88,17 +88,17 @@ func (r *run) begin(m *move) {
 		return
 	}
 	p.Token = tok
-	r.take(m, migrate.NewHandoff(p, r.cfg.Clock.Now()))
+	r.take(m, migrate.NewMove(p, r.cfg.Clock.Now()))
 }
 
 // adopt takes over a migration that the log has and no director.
 func (r *run) adopt(mig *wire.Migration) {
 	m := &move{req: migrate.Request{Session: mig.GetSession()}, done: make(chan struct{})}
 	r.cfg.Log.Info("migration without a director", "migration", mig.GetId(), "session", mig.GetSession(), "phase", mig.GetPhase())
-	r.take(m, migrate.AdoptHandoff(mig, r.cfg.Clock.Now()))
+	r.take(m, migrate.AdoptMove(mig, r.cfg.Clock.Now()))
 }
 
-func (r *run) take(m *move, h *migrate.Handoff) {
+func (r *run) take(m *move, h *migrate.Move) {
 	r.keep.order++
 	m.order, m.h = r.keep.order, h
 	m.ctx, m.cancel = context.WithCancel(r.ctx)
@@ -148,7 +148,7 @@ func (r *run) do(m *move, a migrate.Action) {
 		r.call(m, a)
 	case migrate.ActHandover:
 		r.handOver(m, a)
-	case migrate.ActLook:
+	case migrate.ActObserve:
 		var in migrate.Input
 		var news bool
 		r.cfg.View(func(s *store.Store) { in, news = m.seenIn(s) })
@@ -236,7 +236,7 @@ func (r *run) call(m *move, a migrate.Action) {
 		source, target = s.Worker(mig.GetSource().GetWorker()), s.Worker(mig.GetTarget().GetWorker())
 	})
 	ctx := r.within(m, a.Within)
-	in := migrate.Input{Kind: migrate.AnswerOf(a.Kind)}
+	in := migrate.Input{Kind: migrate.ResponseKind(a.Kind)}
 	if err := stillCurrent(mig, source, target); err != nil {
 		// Later, not now: a step must not happen inside a step.
 		in.Err = err
@@ -420,7 +420,7 @@ func (m *move) seenIn(s *store.Store) (in migrate.Input, news bool) {
 	if s.Phase(mig.GetId()) == wire.Phase_PHASE_BEGUN {
 		return in, false
 	}
-	in = migrate.Input{Kind: migrate.InSeen, Migration: s.Migration(mig.GetId())}
+	in = migrate.Input{Kind: migrate.InObserved, Migration: s.Migration(mig.GetId())}
 	if _, ok := s.Session(m.req.Session); !ok {
 		in.Gone = s.Location(m.req.Session).GetGone()
 	}

@@ -121,7 +121,7 @@ func initiate(p migrate.Params, plan *migrate.Plan, nowUS uint64) (*wire.Command
 	if err := p.Request.Validate(); err != nil {
 		return nil, err
 	}
-	h := migrate.NewHandoff(p, 0)
+	h := migrate.NewMove(p, 0)
 	h.Step(0, migrate.Input{Kind: migrate.InStart})
 	h.Step(0, migrate.Input{Kind: migrate.InChecked, Plan: plan})
 	actions := h.Step(0, migrate.Input{Kind: migrate.InConfirmed, TimeUS: nowUS})

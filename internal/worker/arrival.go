@@ -38,7 +38,7 @@ func (r *room) give(n int64) { r.used.Add(-n) }
 type arrival struct {
 	capture uint32
 	bytes   int64             // taken of the node's room
-	in      *migrate.Arriving // nil once it is opened
+	in      *migrate.Incoming // nil once it is opened
 	done    chan struct{}     // closed with resp and err set
 	resp    *wire.TransferResp
 	err     error
@@ -107,7 +107,7 @@ func (w *Worker) outcome(id uint64) (*wire.TransferResp, error) {
 
 // receive keeps a chunk. It returns the arrival if req asks for the outcome, and
 // the whole snapshot to whom it falls to pivot with it.
-func (w *Worker) receive(in *incoming, req *wire.TransferReq) (a *arrival, received uint64, whole *migrate.Arriving, err error) {
+func (w *Worker) receive(in *incoming, req *wire.TransferReq) (a *arrival, received uint64, whole *migrate.Incoming, err error) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if in.closed {
@@ -143,7 +143,7 @@ func (w *Worker) arrivalOf(in *incoming, req *wire.TransferReq) (*arrival, error
 	if !w.arriving.take(size) {
 		return nil, wire.Errorf(wire.Code_OVERLOADED, "%d bytes of snapshots arrive at this node already: send it again in a moment", arrivingBytesMax)
 	}
-	arriving, err := migrate.Arrive(req)
+	arriving, err := migrate.NewIncoming(req)
 	if err != nil {
 		w.arriving.give(size)
 		return nil, err
@@ -186,7 +186,7 @@ func (in *incoming) pivotsUnderWay() bool {
 // The pivot takes the session's turn like any command of its own: nothing else
 // of the session is with the log beside it, so that its row is the newest there
 // is when it becomes the activation, and a freeze for the next move waits for it.
-func (w *Worker) pivot(ctx context.Context, in *incoming, a *arrival, whole *migrate.Arriving, warm [][]byte) {
+func (w *Worker) pivot(ctx context.Context, in *incoming, a *arrival, whole *migrate.Incoming, warm [][]byte) {
 	state, digest, err := w.open(ctx, in, whole)
 	if err != nil {
 		w.settle(in, a, nil, err)
@@ -230,7 +230,7 @@ func (w *Worker) pivot(ctx context.Context, in *incoming, a *arrival, whole *mig
 }
 
 // open verifies and opens a snapshot that is there as a whole.
-func (w *Worker) open(ctx context.Context, in *incoming, whole *migrate.Arriving) (*wire.ConnectionState, uint64, error) {
+func (w *Worker) open(ctx context.Context, in *incoming, whole *migrate.Incoming) (*wire.ConnectionState, uint64, error) {
 	sealed, err := whole.Sealed()
 	if err != nil {
 		return nil, 0, err

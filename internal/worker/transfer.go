@@ -78,7 +78,7 @@ func (w *Worker) send(m *wire.Migration, addr string, out *migrate.Outgoing) (*w
 		case a.err == nil && decided(a.resp):
 			return a.resp, nil
 		case a.err == nil:
-			if out.Has(a.resp.GetReceived()) {
+			if out.Ack(a.resp.GetReceived()) {
 				t.moved = w.cfg.Clock.Now()
 			}
 		case !t.resumable(a.err):

@@ -209,7 +209,7 @@ func TestTransferDamaged(t *testing.T) {
 				return next()
 			})
 			mv.failed(mv.settle(mv.handover(c)), wire.Code_SNAPSHOT_BAD)
-			mv.stayed(t, app, c, warm, live, "damaged on its way")
+			mv.stayed(t, app, c, warm, live, "damaged in transit")
 		}))
 	}
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // A director's handoff, as package migrate drives it. Like a state of the tables
-// a state of a handoff is a number, and a step is taken by migrate.Handoff itself
+// a state of a handoff is a number, and a step is taken by migrate.Move itself
 // the first time. Time passes for it only by its own deadlines, so no state
 // depends on how late it is.
 
@@ -78,12 +78,12 @@ func (o *office) begin(s handoffStart) stepped {
 	})
 }
 
-func (o *office) birth(s handoffStart) (h *migrate.Handoff, now time.Duration, w wants) {
+func (o *office) birth(s handoffStart) (h *migrate.Move, now time.Duration, w wants) {
 	if s.adopted {
-		h = migrate.AdoptHandoff(o.b.migration(s.m), 0)
+		h = migrate.AdoptMove(o.b.migration(s.m), 0)
 		return h, 0, o.wants(h.Step(0, migrate.Input{Kind: migrate.InStart}))
 	}
-	h = migrate.NewHandoff(migrate.Params{
+	h = migrate.NewMove(migrate.Params{
 		Request: migrate.Request{Session: session, Target: worker(s.to), Reason: wire.Reason_REASON_ADMIN_REQUEST, Priority: 3},
 		Nonce:   []byte{'b', s.nonce}, ClusterID: clusterID, Timeout: timeout,
 	}, 0)
@@ -111,7 +111,7 @@ func (o *office) wants(acts []migrate.Action) (w wants) {
 			for _, c := range a.Clients {
 				w.warm |= 1 << (c[1] - 'a')
 			}
-		case migrate.ActLook:
+		case migrate.ActObserve:
 			w.look = true
 		case migrate.ActFinish:
 			w.over = true
@@ -142,7 +142,7 @@ func (o *office) step(n uint32, in tell) stepped {
 	})
 }
 
-func (o *office) tell(h *migrate.Handoff, now time.Duration, in tell) (time.Duration, wants) {
+func (o *office) tell(h *migrate.Move, now time.Duration, in tell) (time.Duration, wants) {
 	v := migrate.Input{Kind: in.kind}
 	if in.bad {
 		v.Err = wire.Errorf(wire.Code_UNAVAILABLE, "lost")
@@ -162,7 +162,7 @@ func (o *office) tell(h *migrate.Handoff, now time.Duration, in tell) (time.Dura
 		}
 	case migrate.InHandedOver:
 		v.Handover = &wire.HandoverResp{Migration: m}
-	case migrate.InSeen:
+	case migrate.InObserved:
 		v.Migration = m
 	case migrate.InTime:
 		if at, ok := h.Deadline(); ok {
@@ -173,7 +173,7 @@ func (o *office) tell(h *migrate.Handoff, now time.Duration, in tell) (time.Dura
 }
 
 // inFlight is the command that the handoff waits for.
-func inFlight(h *migrate.Handoff) *wire.Command {
+func inFlight(h *migrate.Move) *wire.Command {
 	f := reflect.ValueOf(h).Elem().FieldByName("inFlight")
 	return (*wire.Command)(f.UnsafePointer())
 }
@@ -189,7 +189,7 @@ func (b *book) migration(m move) *wire.Migration {
 }
 
 // enter numbers the state that h is in.
-func (o *office) enter(h *migrate.Handoff, at handoff) uint32 {
+func (o *office) enter(h *migrate.Move, at handoff) uint32 {
 	v := reflect.ValueOf(h).Elem()
 	warm := v.FieldByName("warm")
 	flight := ""

@@ -426,9 +426,9 @@ func (x *stepper) director(d uint8) {
 
 func seen(m *move) tell {
 	if m == nil {
-		return tell{kind: migrate.InSeen}
+		return tell{kind: migrate.InObserved}
 	}
-	return tell{kind: migrate.InSeen, res: result{mig: m.id, phase: m.phase, epoch: m.toEpoch}}
+	return tell{kind: migrate.InObserved, res: result{mig: m.id, phase: m.phase, epoch: m.toEpoch}}
 }
 
 func (w *world) invite(t *state, d uint8, m *move) {
