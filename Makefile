@@ -154,9 +154,9 @@ check-web: build ## half a minute of test-web, with the browsers that are instal
 	else echo 'SKIPPED: the tests of the JavaScript client, which need Node.js 20 or later'; fi
 
 .PHONY: test-redis
-test-redis: build ## Express, Django, PHP, scs, ioredis and go-redis against three nodes that are killed and restarted; installs what it needs
+test-redis: build ## Express, Django, PHP, scs, ioredis and go-redis against three nodes that are killed and restarted, and the same random commands to a Redis; installs what it needs
 	test/redis/setup.sh
-	cd test/redis && $(GO) test -count=1 -v -timeout 15m .
+	cd test/redis && PATH=$$PWD/.redis/bin:$$PATH $(GO) test -count=1 -v -timeout 15m .
 
 .PHONY: mutants
 mutants: ## the tests on the product with one rule taken out at a time: some layer must notice

@@ -31,6 +31,8 @@ type Agent struct {
 	asks  atomic.Int32 // which node has answered last how many clients have subscribed
 	// cutOff: no node answers, which has been logged.
 	cutOff atomic.Bool
+	// paced: the node that answered last holds the agent's user to a share.
+	paced atomic.Bool
 }
 
 const (
@@ -326,13 +328,14 @@ func (l *lane) receive(c *link, answered *bool) error {
 		if err != nil {
 			return err
 		}
-		answer := &wire.KeyAnswer{}
+		answer := &wire.AgentAnswer{}
 		var refused error
 		switch label, typed := strings.CutPrefix(string(r.text), agentError); {
 		case r.kind == '$':
 			if err := proto.Unmarshal(r.text, answer); err != nil {
 				return err
 			}
+			l.a.paced.Store(answer.GetPaced())
 		case r.kind == '-' && typed:
 			code, _ := wire.CodeNamed(label)
 			refused = wire.Errorf(code, "a node refused the command")
@@ -351,6 +354,6 @@ func (l *lane) receive(c *link, answered *bool) error {
 		l.heard = time.Now()
 		*answered = true
 		l.mu.Unlock()
-		first.done(answer, refused)
+		first.done(answer.GetAnswer(), refused)
 	}
 }

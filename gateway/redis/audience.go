@@ -144,7 +144,7 @@ func (u *user) match(p *pacer, work int, fn func()) {
 		defer func() { <-u.matchers }()
 	}
 	fn()
-	u.pay(p, work)
+	u.pay(p, stretch(work))
 }
 
 func matchWork(pattern, channel string) int {

@@ -3,6 +3,7 @@ package redis
 import (
 	"bufio"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"net"
 	osexec "os/exec"
@@ -205,6 +206,30 @@ func TestRepliesAreThoseOfRedis(t *testing.T) {
 			})
 			if got, want := plain(&got[i], sorted), plain(&want[i], sorted); got != want {
 				t.Fatalf("%q\n got %s\nwant %s", sent[max(0, at-20):at+1], got, want)
+			}
+		}
+	}
+}
+
+// Numbers are written with the digits of Redis.
+func TestDigitsAreThoseOfRedis(t *testing.T) {
+	theirs, r := startRedis(t), rand.New(rand.NewPCG(1, 2))
+	var numbers []float64
+	for range 5000 {
+		numbers = append(numbers, math.Float64frombits(r.Uint64N(0x7ff<<52)), r.Float64()*math.Pow10(r.IntN(40)-15), -float64(r.IntN(1e4))*math.Pow10(r.IntN(40)-15),
+			math.Ldexp(1, r.IntN(2098)-1074))
+	}
+	for some := range slices.Chunk(numbers, 100) {
+		for _, f := range some {
+			theirs.send([]byte("EVAL"), []byte("return redis.call('ECHO', ARGV[1] + 0)"), []byte("0"), fmt.Append(nil, f))
+		}
+		replies, err := theirs.replies(len(some))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i, f := range some {
+			if got := formatScore(f); got != string(replies[i].text) {
+				t.Fatalf("%v is written as %s, and by Redis as %s", f, got, replies[i].text)
 			}
 		}
 	}

@@ -80,7 +80,7 @@ func (c *conn) serve() {
 			_ = c.SetReadDeadline(c.since.Add(strangerTime))
 		}
 		n, err := c.wait(read)
-		if n > 0 && !c.take(read[:n]) || err != nil {
+		if n > 0 && !c.handleInput(read[:n]) || err != nil {
 			return
 		}
 	}
@@ -111,8 +111,8 @@ const (
 
 const errHeld = "OOM clients hold too much memory: try again"
 
-// take handles input. It reports false if the connection is over.
-func (c *conn) take(b []byte) bool {
+// handleInput runs the commands that b completes. It reports false if the connection is over.
+func (c *conn) handleInput(b []byte) bool {
 	c.mu.Lock()
 	if c.closing {
 		c.mu.Unlock()
@@ -156,8 +156,8 @@ func (c *conn) handle(args [][]byte) bool {
 		c.pay()
 	}
 	if c.user != nil {
-		c.user.taken.Add(1)
-		c.s.taken.Add(1)
+		c.user.commandCount.Add(1)
+		c.s.commandCount.Add(1)
 	}
 	if c.get(args) {
 		return true

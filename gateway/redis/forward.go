@@ -18,6 +18,7 @@ type forwarded struct {
 	write     *wire.KeyWrite // nil: it is a query
 	allowance uint64
 	work      uint64 // of the answer
+	paced     bool
 }
 
 // agentError begins an error that an agent reads; the code's label follows.
@@ -76,7 +77,7 @@ func fromAgent(ops []*wire.KeyOp, workMax uint64, w *wire.KeyWrite) (*task, erro
 	}
 	f := &forwarded{write: w, allowance: min(cmp.Or(workMax, keyspace.WorkMax), keyspace.WorkMax)}
 	return &task{ops: ops, forward: f, alone: len(ops) == 1 && ops[0].GetKind() == opScan, reply: func(w *writer, r []*wire.KeyReply) {
-		b, _ := proto.Marshal(&wire.KeyAnswer{Replies: r, Work: f.work}) // it holds only numbers and bytes
+		b, _ := proto.Marshal(&wire.AgentAnswer{Answer: &wire.KeyAnswer{Replies: r, Work: f.work}, Paced: f.paced}) // it holds only numbers and bytes
 		w.bulk(b)
 	}}, nil
 }
@@ -102,6 +103,7 @@ func (c *conn) forward(tasks []*task) {
 	deadline := time.Now().Add(c.s.cfg.Patience)
 	for _, t := range tasks {
 		f := t.forward
+		f.paced = t.user.contended()
 		if t.alone && t.user.prefix != "" {
 			t.replies, t.err = t.user.scanOwn(request{ops: t.ops, deadline: deadline})
 			continue

@@ -61,9 +61,9 @@ func (c *conn) report() *report {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if u := c.user; u.prefix != "" {
-		r.clients, r.received, r.commands = u.connections, u.logins.Load(), u.taken.Load()
+		r.clients, r.received, r.commands = u.connections, u.logins.Load(), u.commandCount.Load()
 	} else {
-		r.clients, r.received, r.commands, r.refused = len(s.conns), s.ids.Load(), s.taken.Load(), int64(s.Refused())
+		r.clients, r.received, r.commands, r.refused = len(s.conns), s.ids.Load(), s.commandCount.Load(), int64(s.Refused())
 	}
 	return r
 }

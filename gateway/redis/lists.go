@@ -94,5 +94,8 @@ func lrem(_ *conn, a [][]byte) (*task, error) {
 	if err != nil {
 		return nil, err
 	}
+	if n == math.MinInt64 {
+		return nil, refusal("ERR value is out of range")
+	}
 	return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_LREM, Key: a[1], Args: a[3:], Number: n}, number)
 }

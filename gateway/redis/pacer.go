@@ -4,6 +4,7 @@ import (
 	"context"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -19,19 +20,23 @@ const (
 	// wideWindow bounds the work that one user has in flight, and narrowWindow does so while other
 	// users write: their requests wait behind that much at most.
 	wideWindow   = 16_000_000
-	narrowWindow = 400_000
+	narrowWindow = 160_000
+	// heavyWork is the work from which on a request counts as expensive.
+	heavyWork = 400_000
 
 	// pauseCredit is how much pause a user who was idle may skip.
 	pauseCredit = 50 * time.Millisecond
 	// A request holds up the state machine for all users. So the factor of the pause behind it
 	// rises by one for each stallStep of its work, up to stallFactorMax: long stalls must be rare.
-	stallStep      = 50_000
-	stallFactorMax = 100
+	stallStep      = 5_000
+	stallFactorMax = 400
 	pauseMax       = 4 * time.Second
 )
 
-// pauseFactor is the ratio of a user's pauses to its work, while other users write.
-func pauseFactor() uint64 { return uint64(max(48/runtime.GOMAXPROCS(0), 4)) }
+// pauseFactor is the ratio of a user's pauses to the work of its requests, while other users write.
+// localFactor is the same for the gateway's own work, which holds no lock and is not replicated.
+func pauseFactor() uint64 { return uint64(max(64/runtime.GOMAXPROCS(0), 4)) }
+func localFactor() uint64 { return uint64(max(24/runtime.GOMAXPROCS(0), 1)) }
 
 // pacer spreads work over time.
 type pacer struct {
@@ -75,6 +80,9 @@ func (p *pacer) wait(ctx context.Context) {
 type gate struct {
 	pacer
 	window *semaphore.Weighted
+	// excess is by which factor recent requests took more work than expected, in sixteenths. It rises
+	// at once and sinks slowly.
+	excess atomic.Uint64
 }
 
 func newGate() *gate { return &gate{window: semaphore.NewWeighted(wideWindow)} }
@@ -82,16 +90,18 @@ func newGate() *gate { return &gate{window: semaphore.NewWeighted(wideWindow)} }
 // permit is the place of one request in a gate's window.
 type permit struct {
 	gate      *gate
+	expected  uint64 // work
 	weight    int64
 	contended bool
 }
 
 // enter waits until a request with so much work may be sent. It gives up at the deadline.
 func (g *gate) enter(ctx context.Context, work uint64, contended bool, deadline time.Time) (permit, error) {
+	weight := max(work, work*g.excess.Load()/16)
 	if contended {
-		work *= wideWindow / narrowWindow
+		weight *= wideWindow / narrowWindow
 	}
-	p := permit{g, int64(min(work, wideWindow)), contended}
+	p := permit{g, work, int64(min(weight, wideWindow)), contended}
 	if !g.window.TryAcquire(p.weight) {
 		ctx, cancel := context.WithDeadline(ctx, deadline)
 		defer cancel()
@@ -111,5 +121,7 @@ func (p permit) leave(work uint64) {
 		factor := max(pauseFactor(), min(work/stallStep, stallFactorMax))
 		p.gate.postpone(min(time.Duration(work*factor), pauseMax))
 	}
+	excess := p.gate.excess.Load()
+	p.gate.excess.Store(max(16*work/p.expected, excess-excess/8))
 	p.gate.window.Release(p.weight)
 }

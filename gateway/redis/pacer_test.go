@@ -35,7 +35,7 @@ func TestAUserIsHeldToItsShare(t *testing.T) {
 		for contended, period := range map[bool]time.Duration{true: 2 * time.Second, false: 100 * time.Millisecond} {
 			share := 2 * uint64(period+pauseCredit) / pauseFactor() // of its two gates
 			synctest.Test(t, func(t *testing.T) {
-				m := &metered{distant: distant{memory: newMemory()}, work: map[string]uint64{}}
+				m := &metered{distant: distant{newMemory(), time.Nanosecond}, work: map[string]uint64{}}
 				s := New(Config{Backend: m, Contended: func(string) bool { return contended }})
 				users := map[string]*user{"": s.user(""), "blog:": s.user("blog:"), "shop:": s.user("shop:")}
 				write := func(prefix string, op *wire.KeyOp) {

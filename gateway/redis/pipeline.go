@@ -66,7 +66,7 @@ func batchLength(tasks []*task) int {
 		if n == 0 && alone {
 			return 1
 		}
-		if n > 0 && (alone || t.user != first.user || ops > batchOpsMax || bytes > batchBytesMax || work > narrowWindow && first.user.contended()) {
+		if n > 0 && (alone || t.user != first.user || ops > batchOpsMax || bytes > batchBytesMax || work > narrowWindow && first.user.paced()) {
 			break
 		}
 		n, scripts = n+1, scripts || t.script != nil
@@ -144,10 +144,14 @@ func (c *conn) request(tasks []*task) ([]*wire.KeyReply, error) {
 			r.ops = append(r.ops, t.ops...)
 		}
 	}
-	if len(tasks) > 1 {
-		if r.workMax = batchWorkMax; c.s.held.Load() > c.s.cfg.HeldBytesMax/2 {
-			r.workMax = 2 * freeBytes
-		}
+	switch {
+	case len(tasks) == 1:
+	case c.s.held.Load() > c.s.cfg.HeldBytesMax/2:
+		r.workMax = 2 * freeBytes
+	case tasks[0].user.paced(): // several short pauses are less than one behind all of the work
+		r.workMax = heavyWork
+	default:
+		r.workMax = batchWorkMax
 	}
 	if len(calls) == 0 {
 		return tasks[0].user.do(r)

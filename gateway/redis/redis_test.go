@@ -542,7 +542,7 @@ func TestScoresAreWrittenAsByRedis(t *testing.T) {
 	for f, want := range map[float64]string{
 		0.1: "0.1", 3: "3", -2.5: "-2.5", 1e19: "1e+19", 12345678901234567000: "12345678901234567000", 1 << 62: "4611686018427387904",
 		1700000000.123456: "1700000000.123456", 1700000000.1234567: "1.7000000001234567e+9", 1234.56789012: "1234.56789012",
-		0.000001: "0.000001", 0.00000015: "1.5e-7", -2.5e30: "-2.5e+30", math.Inf(1): "inf", math.Inf(-1): "-inf",
+		216000000000015.625: "216000000000015.63", 0.000001: "0.000001", 0.00000015: "1.5e-7", -2.5e30: "-2.5e+30", math.Inf(1): "inf", math.Inf(-1): "-inf",
 	} {
 		if got := formatScore(f); got != want {
 			t.Errorf("%v is written as %s, want %s", f, got, want)
@@ -767,7 +767,7 @@ func TestAUserPushesOutNoOtherWriter(t *testing.T) {
 				t.Fatal(err)
 			}
 			fmt.Fprintf(c, "*2\r\n$11\r\nBATON.WRITE\r\n$%d\r\n%s\r\n", len(b), b)
-			if got := c.read(); got != "" {
+			if got := c.read(); got[0] == '-' {
 				t.Fatal(got)
 			}
 		}

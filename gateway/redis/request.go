@@ -125,7 +125,7 @@ func (u *user) enter(ops []*wire.KeyOp, allowance uint64, deadline time.Time) (f
 	if allowance > keyspace.Allowance(ops) {
 		expected += allowance
 	}
-	if expected > narrowWindow {
+	if expected > heavyWork {
 		expected, g = known+allowance, u.heavy
 	}
 	contended := u.contended()

@@ -63,13 +63,13 @@ type Server struct {
 	ids    atomic.Int64
 	// refused counts the clients that were too many.
 	refused atomic.Uint64
-	// taken counts commands, overworked those that needed too much work, and paced the nanoseconds
+	// commandCount counts commands, overworked those that needed too much work, and paced the nanoseconds
 	// that requests were delayed.
-	taken, overworked, paced atomic.Int64
-	warnedHTTP               rate.Sometimes
-	started                  time.Time
-	ctx                      context.Context // ends at Close
-	stop                     context.CancelFunc
+	commandCount, overworked, paced atomic.Int64
+	warnedHTTP                      rate.Sometimes
+	started                         time.Time
+	ctx                             context.Context // ends at Close
+	stop                            context.CancelFunc
 	// draining is set while clients are to go elsewhere.
 	draining atomic.Pointer[drain]
 	// closeBy is set while connections are closed at quiet moments: to when that ends.

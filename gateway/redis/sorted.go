@@ -1,8 +1,9 @@
 package redis
 
 import (
+	"cmp"
 	"encoding/binary"
-	"fmt"
+	"errors"
 	"math"
 	"strconv"
 	"strings"
@@ -18,33 +19,13 @@ const (
 	opZAdd   = wire.KeyOpKind_KEY_OP_KIND_ZADD
 )
 
-// float parses a number as Redis does: "inf" is one, but "nan" and "1_000" are not.
+// float parses a score.
 func float(b []byte) (float64, error) {
-	f, err := strconv.ParseFloat(string(b), 64)
-	if err != nil || math.IsNaN(f) || strings.Contains(string(b), "_") {
+	f, err := parseFloat(string(b))
+	if err != nil {
 		return 0, refusal("ERR value is not a valid float")
 	}
 	return f, nil
-}
-
-// formatScore writes a score as Redis does.
-func formatScore(f float64) string {
-	switch {
-	case math.IsInf(f, 0):
-		return strings.ToLower(strings.TrimPrefix(strconv.FormatFloat(f, 'g', -1, 64), "+"))
-	case f == math.Trunc(f) && math.Abs(f) <= 1<<62:
-		return strconv.FormatInt(int64(f), 10)
-	}
-	digits, exponent, _ := strings.Cut(strconv.FormatFloat(f, 'e', -1, 64), "e")
-	exp, _ := strconv.Atoi(exponent)
-	last := exp // the power of ten of the last digit
-	if _, fraction, ok := strings.Cut(digits, "."); ok {
-		last -= len(fraction)
-	}
-	if last > -7 && last < 8 || last < 0 && exp > -4 && exp < 4 {
-		return strconv.FormatFloat(f, 'f', -1, 64)
-	}
-	return fmt.Sprintf("%se%+d", digits, exp)
 }
 
 // scoreText returns the score that an answer has as its number.
@@ -94,8 +75,8 @@ func flatScores(w *writer, r *wire.KeyReply) {
 func scores(lowest, highest []byte) (keyspace.Range, error) {
 	bound := func(b []byte, next uint64) ([]byte, error) {
 		text, open := strings.CutPrefix(string(b), "(") // the score itself is not in the range
-		f, err := float([]byte(text))
-		if err != nil {
+		f, err := parseFloat(cmp.Or(text, "0"))
+		if err != nil && !errors.Is(err, strconv.ErrRange) {
 			return nil, refusal("ERR min or max is not a float")
 		}
 		packed := keyspace.PackScore(f)
@@ -111,15 +92,17 @@ func scores(lowest, highest []byte) (keyspace.Range, error) {
 	return r, err
 }
 
+var zaddFlags = map[string]uint32{
+	"nx": keyspace.ScoreAbsent, "xx": keyspace.ScorePresent, "gt": keyspace.ScoreGreater, "lt": keyspace.ScoreLess,
+	"ch": keyspace.ScoreChanged, "incr": keyspace.ScoreAdd,
+}
+
 // zadd is ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member….
 func zadd(_ *conn, a [][]byte) (*task, error) {
 	op := &wire.KeyOp{Kind: opZAdd, Key: a[1]}
 	pairs := a[2:]
 	for ; len(pairs) > 0; pairs = pairs[1:] {
-		flag := map[string]uint32{
-			"nx": keyspace.ScoreAbsent, "xx": keyspace.ScorePresent, "gt": keyspace.ScoreGreater, "lt": keyspace.ScoreLess,
-			"ch": keyspace.ScoreChanged, "incr": keyspace.ScoreAdd,
-		}[strings.ToLower(string(pairs[0]))]
+		flag := zaddFlags[strings.ToLower(string(pairs[0]))]
 		if flag == 0 {
 			break
 		}
@@ -141,6 +124,9 @@ func zadd(_ *conn, a [][]byte) (*task, error) {
 		if err != nil {
 			return nil, err
 		}
+		if f == 0 && math.Signbit(f) && op.GetFlags()&keyspace.ScoreAdd != 0 {
+			return nil, unsupported("ERR an increment of -0 is not supported")
+		}
 		op.Args = append(op.Args, keyspace.PackScore(f), pairs[i+1])
 	}
 	if op.GetFlags()&keyspace.ScoreAdd != 0 {
@@ -149,12 +135,11 @@ func zadd(_ *conn, a [][]byte) (*task, error) {
 	return ask(op, number)
 }
 
-func zincrby(_ *conn, a [][]byte) (*task, error) {
-	f, err := float(a[2])
-	if err != nil {
+func zincrby(c *conn, a [][]byte) (*task, error) {
+	if _, err := float(a[2]); err != nil {
 		return nil, err
 	}
-	return ask(&wire.KeyOp{Kind: opZAdd, Key: a[1], Args: [][]byte{keyspace.PackScore(f), a[3]}, Flags: keyspace.ScoreAdd}, score)
+	return zadd(c, [][]byte{a[0], a[1], []byte("incr"), a[2], a[3]})
 }
 
 // zrange is ZRANGE key from to [BYSCORE] [REV] [LIMIT offset count] [WITHSCORES], or one of the

@@ -149,9 +149,10 @@ func collectionCommands() []command {
 }
 
 func sortedCommands() []command {
+	const negativeZero = "An increment of -0 is refused."
 	return []command{
-		{"zadd", -4, one, zadd, ""},
-		{"zincrby", 4, one, zincrby, ""},
+		{"zadd", -4, one, zadd, negativeZero},
+		{"zincrby", 4, one, zincrby, negativeZero},
 		{"zrem", -3, one, members(wire.KeyOpKind_KEY_OP_KIND_ZREM, number), ""},
 		{"zcard", 2, one, length("zset"), ""},
 		{"zcount", 4, one, ranged(opZRange, scores), ""},

@@ -31,8 +31,8 @@ type user struct {
 	checkedAt    atomic.Int64
 	wasContended atomic.Bool
 
-	connections   int // guarded by s.mu
-	logins, taken atomic.Int64
+	connections          int // guarded by s.mu
+	logins, commandCount atomic.Int64
 }
 
 func newUser(s *Server, prefix string) *user {
@@ -56,10 +56,13 @@ func (u *user) contended() bool {
 	return u.wasContended.Load()
 }
 
+// paced reports whether the user's requests are paced, here or at the nodes of an agent.
+func (u *user) paced() bool { return u.contended() || u.s.agent != nil && u.s.agent.paced.Load() }
+
 // pay accounts for work of the gateway itself, and waits if the user is ahead of its share.
 func (u *user) pay(p *pacer, work int) {
 	if work > 0 && u.contended() {
-		p.postpone(min(time.Duration(uint64(work)*pauseFactor()), pauseMax))
+		p.postpone(min(time.Duration(uint64(work)*localFactor()), pauseMax))
 		if delay := p.delay(); delay > 0 {
 			u.s.paced.Add(int64(delay))
 			p.wait(u.s.ctx)
@@ -67,12 +70,16 @@ func (u *user) pay(p *pacer, work int) {
 	}
 }
 
+// stretch returns the work to pay for an uninterrupted computation. One that takes milliseconds delays
+// the goroutines of other users, so it has to be rare.
+func stretch(work int) int { return work * min(max(work/1_000_000, 1), 16) }
+
 // compute runs fn, which may take milliseconds and returns its work, on one of the user's
 // processors. fn must not call compute.
 func (u *user) compute(fn func() (work int)) {
 	u.processors <- struct{}{}
 	defer func() { <-u.processors }()
-	u.pay(&u.commands, fn())
+	u.pay(&u.commands, stretch(fn()))
 }
 
 // idleUsersMax bounds the users without a connection whose scripts and pauses are remembered.

@@ -208,7 +208,7 @@ func (e *eval) put(i item, f found) wire.Code {
 // store writes i in place of f, at the revision of this write.
 func (e *eval) store(i item, f found) {
 	e.spend(workOp + len(i.value) + len(f.row.rec)/hashedPerWork)
-	i.revision = e.t.history.revision + 1
+	i.revision, i.flags = e.t.history.revision+1, i.flags&^flagWatched
 	e.t.put(i, f.row, f.replaces)
 }
 
@@ -294,9 +294,10 @@ func (e *eval) set(op *wire.KeyOp) *wire.KeyReply {
 		}
 		return none()
 	}
-	refresh := f.ok && f.kind == kindString && f.refreshes(op) && f.value == string(arg(op))
+	same := f.ok && f.kind == kindString && f.value == string(arg(op))
+	keepsEnd := op.GetFlags()&SetKeepTTL != 0 || f.expires == 0 && op.GetTtlUs() == 0 && !passed(op)
 	switch {
-	case refresh && e.merges(&f.item, op):
+	case same && (keepsEnd && e.omits(&f.item) || e.merges(&f.item, op)):
 		return reply
 	case !e.write:
 		return mustWrite()
@@ -306,7 +307,7 @@ func (e *eval) set(op *wire.KeyOp) *wire.KeyReply {
 	}
 	i := item{kind: kindString, key: string(op.GetKey()), value: string(arg(op)), expires: f.expires, ttl: f.ttl, flags: f.flags}
 	if op.GetFlags()&SetKeepTTL == 0 {
-		e.setEnd(&i, op, refresh)
+		e.setEnd(&i, op, same && f.refreshes(op))
 	}
 	if code := e.put(i, f); code != wire.Code_OK {
 		return refuse(code)

@@ -74,6 +74,15 @@ func (e *eval) lookup(key []byte, kind byte, lookups int) (find func(name string
 	return d.get, true
 }
 
+// current returns the record of the key that lookup was last called for, without ending its edit.
+func (e *eval) current(key []byte) *item {
+	if e.open != nil {
+		return &e.open.item
+	}
+	f := e.find(key)
+	return &f.item
+}
+
 // comparedPerWork is how many bytes are compared for a unit of work.
 const comparedPerWork = 32
 
@@ -164,6 +173,7 @@ func (e *eval) setFields(op *wire.KeyOp, kind byte, given []field) *wire.KeyRepl
 	if !ok {
 		return wrong(WrongType)
 	}
+	omit := kind != kindHash || e.omits(e.current(op.GetKey())) // Redis, too, ignores a repeated SADD or ZADD
 	fresh, grown := 0, 0
 	var changed []field
 	var there []bool // whether each of these has a value already
@@ -173,7 +183,7 @@ func (e *eval) setFields(op *wire.KeyOp, kind byte, given []field) *wire.KeyRepl
 		case !ok:
 			fresh++
 			grown += g.size()
-		case old == g.value && kind != kindHash: // as in Redis, WATCH notices each HSET
+		case old == g.value && omit:
 			continue
 		default:
 			grown += len(g.value) - len(old)

@@ -95,11 +95,12 @@ func (e *eval) changed(key []byte, f found) uint64 {
 	return max(e.t.history.latest[hash], e.t.history.horizon)
 }
 
-// watch returns the current revision, and None for a missing key. A merged refresh changes no
-// record, so watch marks a key whose next refresh would be merged.
+// watch returns the current revision, and None for a missing key. A merged refresh, and a write of
+// the bytes that are there, change no record. Redis counts them as changes, so watch marks the key:
+// its next write is not left out.
 func (e *eval) watch(op *wire.KeyOp) *wire.KeyReply {
 	f := e.find(op.GetKey())
-	if f.ok && f.hasSlack(e.now) && f.flags&flagWatched == 0 {
+	if f.ok && (f.kind == kindString || f.kind == kindHash || f.hasSlack(e.now)) && f.flags&flagWatched == 0 {
 		if !e.write {
 			return mustWrite()
 		}
@@ -109,6 +110,10 @@ func (e *eval) watch(op *wire.KeyOp) *wire.KeyReply {
 	}
 	return &wire.KeyReply{None: !f.ok, Number: int64(e.t.history.revision)}
 }
+
+// omits reports whether a write that would leave the key as it is may be left out. The writes of a
+// draft run later, when the key may be watched.
+func (e *eval) omits(i *item) bool { return !e.draft && i.flags&flagWatched == 0 }
 
 // Unchanged returns the condition that a key is as it was when WATCH brought a reply.
 func Unchanged(key []byte, watched *wire.KeyReply) *wire.KeyOp {

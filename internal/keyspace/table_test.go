@@ -275,7 +275,7 @@ func TestAQueryChangesNothing(t *testing.T) {
 	sum := w.t.Sum()
 	for _, o := range []*wire.KeyOp{
 		op(set, "k", "w"), op(set, "new", "v"), op(del, "k"), lasting(op(expire, "k"), second), op(hset, "h", "g", "1"),
-		op(set, "k", "v"), op(hset, "h", "f", "1"), op(hset, "h", "f", "2"), op(hdel, "h", "f"), op(rename, "k", "l"), op(flush, ""), op(deleteIf, "k", "v"),
+		op(hset, "h", "f", "2"), op(hdel, "h", "f"), op(rename, "k", "l"), op(flush, ""), op(deleteIf, "k", "v"),
 		{Kind: incr, Key: []byte("n"), Number: 1},
 	} {
 		if r := w.query(o); r.GetCode() != wire.Code_RETRY {
@@ -283,7 +283,7 @@ func TestAQueryChangesNothing(t *testing.T) {
 		}
 	}
 	for _, o := range []*wire.KeyOp{
-		op(del, "none"), op(expire, "none"), op(hdel, "h", "g"),
+		op(set, "k", "v"), op(del, "none"), op(expire, "none"), op(hset, "h", "f", "1"), op(hdel, "h", "g"),
 		op(deleteIf, "k", "w"), op(rename, "none", "l"), {Kind: set, Key: []byte("k"), Args: [][]byte{[]byte("w")}, Flags: SetAbsent},
 	} {
 		if r := w.query(o); r.GetCode() != wire.Code_OK {

@@ -39,7 +39,7 @@ func (i *item) refreshes(op *wire.KeyOp) bool {
 
 // merges reports whether op is a refresh that need not change the key.
 func (e *eval) merges(i *item, op *wire.KeyOp) bool {
-	return !e.draft && i.refreshes(op) && i.hasSlack(e.clock) && i.flags&flagWatched == 0
+	return e.omits(i) && i.refreshes(op) && i.hasSlack(e.clock)
 }
 
 // passed reports whether op sets a deadline that is over.

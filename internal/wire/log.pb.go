@@ -4726,7 +4726,7 @@ type KeyRow struct {
 	SortedSet     bool                   `protobuf:"varint,8,opt,name=sorted_set,json=sortedSet,proto3" json:"sorted_set,omitempty"` // from feature level 12 on
 	Revision      uint64                 `protobuf:"varint,9,opt,name=revision,proto3" json:"revision,omitempty"`                    // of its last change
 	Absolute      bool                   `protobuf:"varint,10,opt,name=absolute,proto3" json:"absolute,omitempty"`                   // ttl_us holds KeyOp.deadline_ms
-	Watched       bool                   `protobuf:"varint,11,opt,name=watched,proto3" json:"watched,omitempty"`                     // the next refresh of its TTL must not be merged
+	Watched       bool                   `protobuf:"varint,11,opt,name=watched,proto3" json:"watched,omitempty"`                     // its next write must change the revision
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

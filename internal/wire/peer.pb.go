@@ -3351,6 +3351,54 @@ func (x *KeyQuery) GetWorkMax() uint64 {
 	return 0
 }
 
+// AgentAnswer is a node's reply to a query or write that an agent has sent to its Redis port.
+type AgentAnswer struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Answer        *KeyAnswer             `protobuf:"bytes,1,opt,name=answer,proto3" json:"answer,omitempty"`
+	Paced         bool                   `protobuf:"varint,2,opt,name=paced,proto3" json:"paced,omitempty"` // the agent's user is held to a share, so small batches serve it better
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AgentAnswer) Reset() {
+	*x = AgentAnswer{}
+	mi := &file_wire_peer_proto_msgTypes[55]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AgentAnswer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AgentAnswer) ProtoMessage() {}
+
+func (x *AgentAnswer) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_peer_proto_msgTypes[55]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *AgentAnswer) GetAnswer() *KeyAnswer {
+	if x != nil {
+		return x.Answer
+	}
+	return nil
+}
+
+func (x *AgentAnswer) GetPaced() bool {
+	if x != nil {
+		return x.Paced
+	}
+	return false
+}
+
 type KeyQueryResp struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Answers       []*KeyAnswer           `protobuf:"bytes,1,rep,name=answers,proto3" json:"answers,omitempty"`
@@ -3360,7 +3408,7 @@ type KeyQueryResp struct {
 
 func (x *KeyQueryResp) Reset() {
 	*x = KeyQueryResp{}
-	mi := &file_wire_peer_proto_msgTypes[55]
+	mi := &file_wire_peer_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3372,7 +3420,7 @@ func (x *KeyQueryResp) String() string {
 func (*KeyQueryResp) ProtoMessage() {}
 
 func (x *KeyQueryResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[55]
+	mi := &file_wire_peer_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3400,7 +3448,7 @@ type LevelReq struct {
 
 func (x *LevelReq) Reset() {
 	*x = LevelReq{}
-	mi := &file_wire_peer_proto_msgTypes[56]
+	mi := &file_wire_peer_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3412,7 +3460,7 @@ func (x *LevelReq) String() string {
 func (*LevelReq) ProtoMessage() {}
 
 func (x *LevelReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[56]
+	mi := &file_wire_peer_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3432,7 +3480,7 @@ type LevelResp struct {
 
 func (x *LevelResp) Reset() {
 	*x = LevelResp{}
-	mi := &file_wire_peer_proto_msgTypes[57]
+	mi := &file_wire_peer_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3444,7 +3492,7 @@ func (x *LevelResp) String() string {
 func (*LevelResp) ProtoMessage() {}
 
 func (x *LevelResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[57]
+	mi := &file_wire_peer_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3482,7 +3530,7 @@ type CallReq struct {
 
 func (x *CallReq) Reset() {
 	*x = CallReq{}
-	mi := &file_wire_peer_proto_msgTypes[58]
+	mi := &file_wire_peer_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3494,7 +3542,7 @@ func (x *CallReq) String() string {
 func (*CallReq) ProtoMessage() {}
 
 func (x *CallReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[58]
+	mi := &file_wire_peer_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3836,7 +3884,10 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\"M\n" +
 	"\bKeyQuery\x12&\n" +
 	"\x03ops\x18\x01 \x03(\v2\x14.baton.wire.v1.KeyOpR\x03ops\x12\x19\n" +
-	"\bwork_max\x18\x02 \x01(\x04R\aworkMax\"B\n" +
+	"\bwork_max\x18\x02 \x01(\x04R\aworkMax\"U\n" +
+	"\vAgentAnswer\x120\n" +
+	"\x06answer\x18\x01 \x01(\v2\x18.baton.wire.v1.KeyAnswerR\x06answer\x12\x14\n" +
+	"\x05paced\x18\x02 \x01(\bR\x05paced\"B\n" +
 	"\fKeyQueryResp\x122\n" +
 	"\aanswers\x18\x01 \x03(\v2\x18.baton.wire.v1.KeyAnswerR\aanswers\"\n" +
 	"\n" +
@@ -3859,7 +3910,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\rVERDICT_DEFER\x10\x02B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_wire_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 59)
+var file_wire_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
 var file_wire_peer_proto_goTypes = []any{
 	(Verdict)(0),            // 0: baton.wire.v1.Verdict
 	(*PeerHello)(nil),       // 1: baton.wire.v1.PeerHello
@@ -3917,60 +3968,62 @@ var file_wire_peer_proto_goTypes = []any{
 	(*TermResp)(nil),        // 53: baton.wire.v1.TermResp
 	(*KeyQueryReq)(nil),     // 54: baton.wire.v1.KeyQueryReq
 	(*KeyQuery)(nil),        // 55: baton.wire.v1.KeyQuery
-	(*KeyQueryResp)(nil),    // 56: baton.wire.v1.KeyQueryResp
-	(*LevelReq)(nil),        // 57: baton.wire.v1.LevelReq
-	(*LevelResp)(nil),       // 58: baton.wire.v1.LevelResp
-	(*CallReq)(nil),         // 59: baton.wire.v1.CallReq
-	(Code)(0),               // 60: baton.wire.v1.Code
-	(*Command)(nil),         // 61: baton.wire.v1.Command
-	(*Result)(nil),          // 62: baton.wire.v1.Result
-	(*Migration)(nil),       // 63: baton.wire.v1.Migration
-	(*Endpoint)(nil),        // 64: baton.wire.v1.Endpoint
-	(*Owner)(nil),           // 65: baton.wire.v1.Owner
-	(Reason)(0),             // 66: baton.wire.v1.Reason
-	(*ReadMarker)(nil),      // 67: baton.wire.v1.ReadMarker
-	(*KeyOp)(nil),           // 68: baton.wire.v1.KeyOp
-	(*KeyAnswer)(nil),       // 69: baton.wire.v1.KeyAnswer
+	(*AgentAnswer)(nil),     // 56: baton.wire.v1.AgentAnswer
+	(*KeyQueryResp)(nil),    // 57: baton.wire.v1.KeyQueryResp
+	(*LevelReq)(nil),        // 58: baton.wire.v1.LevelReq
+	(*LevelResp)(nil),       // 59: baton.wire.v1.LevelResp
+	(*CallReq)(nil),         // 60: baton.wire.v1.CallReq
+	(Code)(0),               // 61: baton.wire.v1.Code
+	(*Command)(nil),         // 62: baton.wire.v1.Command
+	(*Result)(nil),          // 63: baton.wire.v1.Result
+	(*Migration)(nil),       // 64: baton.wire.v1.Migration
+	(*Endpoint)(nil),        // 65: baton.wire.v1.Endpoint
+	(*Owner)(nil),           // 66: baton.wire.v1.Owner
+	(Reason)(0),             // 67: baton.wire.v1.Reason
+	(*ReadMarker)(nil),      // 68: baton.wire.v1.ReadMarker
+	(*KeyOp)(nil),           // 69: baton.wire.v1.KeyOp
+	(*KeyAnswer)(nil),       // 70: baton.wire.v1.KeyAnswer
 }
 var file_wire_peer_proto_depIdxs = []int32{
-	60, // 0: baton.wire.v1.PeerHello.refused:type_name -> baton.wire.v1.Code
+	61, // 0: baton.wire.v1.PeerHello.refused:type_name -> baton.wire.v1.Code
 	3,  // 1: baton.wire.v1.PeerFrame.call:type_name -> baton.wire.v1.PeerCall
 	4,  // 2: baton.wire.v1.PeerFrame.answer:type_name -> baton.wire.v1.PeerAnswer
 	5,  // 3: baton.wire.v1.PeerFrame.cancel:type_name -> baton.wire.v1.PeerCancel
-	60, // 4: baton.wire.v1.PeerAnswer.code:type_name -> baton.wire.v1.Code
-	61, // 5: baton.wire.v1.ProposeReq.commands:type_name -> baton.wire.v1.Command
-	62, // 6: baton.wire.v1.ProposeResp.results:type_name -> baton.wire.v1.Result
-	63, // 7: baton.wire.v1.PrepareReq.migration:type_name -> baton.wire.v1.Migration
-	63, // 8: baton.wire.v1.InviteReq.migration:type_name -> baton.wire.v1.Migration
-	64, // 9: baton.wire.v1.InviteReq.endpoint:type_name -> baton.wire.v1.Endpoint
-	63, // 10: baton.wire.v1.HandoverReq.migration:type_name -> baton.wire.v1.Migration
-	63, // 11: baton.wire.v1.HandoverResp.migration:type_name -> baton.wire.v1.Migration
+	61, // 4: baton.wire.v1.PeerAnswer.code:type_name -> baton.wire.v1.Code
+	62, // 5: baton.wire.v1.ProposeReq.commands:type_name -> baton.wire.v1.Command
+	63, // 6: baton.wire.v1.ProposeResp.results:type_name -> baton.wire.v1.Result
+	64, // 7: baton.wire.v1.PrepareReq.migration:type_name -> baton.wire.v1.Migration
+	64, // 8: baton.wire.v1.InviteReq.migration:type_name -> baton.wire.v1.Migration
+	65, // 9: baton.wire.v1.InviteReq.endpoint:type_name -> baton.wire.v1.Endpoint
+	64, // 10: baton.wire.v1.HandoverReq.migration:type_name -> baton.wire.v1.Migration
+	64, // 11: baton.wire.v1.HandoverResp.migration:type_name -> baton.wire.v1.Migration
 	30, // 12: baton.wire.v1.HandoverResp.connections:type_name -> baton.wire.v1.Connection
-	63, // 13: baton.wire.v1.TransferResp.migration:type_name -> baton.wire.v1.Migration
-	60, // 14: baton.wire.v1.TransferResp.code:type_name -> baton.wire.v1.Code
+	64, // 13: baton.wire.v1.TransferResp.migration:type_name -> baton.wire.v1.Migration
+	61, // 14: baton.wire.v1.TransferResp.code:type_name -> baton.wire.v1.Code
 	31, // 15: baton.wire.v1.ConnectionState.cursors:type_name -> baton.wire.v1.Cursor
 	32, // 16: baton.wire.v1.ConnectionState.streams:type_name -> baton.wire.v1.StreamState
 	30, // 17: baton.wire.v1.ConnectionState.connections:type_name -> baton.wire.v1.Connection
 	33, // 18: baton.wire.v1.Connection.transport:type_name -> baton.wire.v1.Transport
-	60, // 19: baton.wire.v1.StreamState.code:type_name -> baton.wire.v1.Code
-	65, // 20: baton.wire.v1.MoveOffer.source:type_name -> baton.wire.v1.Owner
-	65, // 21: baton.wire.v1.MoveOffer.target:type_name -> baton.wire.v1.Owner
-	66, // 22: baton.wire.v1.MoveOffer.reason:type_name -> baton.wire.v1.Reason
+	61, // 19: baton.wire.v1.StreamState.code:type_name -> baton.wire.v1.Code
+	66, // 20: baton.wire.v1.MoveOffer.source:type_name -> baton.wire.v1.Owner
+	66, // 21: baton.wire.v1.MoveOffer.target:type_name -> baton.wire.v1.Owner
+	67, // 22: baton.wire.v1.MoveOffer.reason:type_name -> baton.wire.v1.Reason
 	0,  // 23: baton.wire.v1.MoveAnswer.verdict:type_name -> baton.wire.v1.Verdict
 	36, // 24: baton.wire.v1.ConfirmReq.offers:type_name -> baton.wire.v1.MoveOffer
 	37, // 25: baton.wire.v1.ConfirmResp.answers:type_name -> baton.wire.v1.MoveAnswer
-	60, // 26: baton.wire.v1.RenewResp.code:type_name -> baton.wire.v1.Code
-	60, // 27: baton.wire.v1.EnrolResp.code:type_name -> baton.wire.v1.Code
-	67, // 28: baton.wire.v1.MarkerReq.marker:type_name -> baton.wire.v1.ReadMarker
-	62, // 29: baton.wire.v1.MarkerResp.result:type_name -> baton.wire.v1.Result
+	61, // 26: baton.wire.v1.RenewResp.code:type_name -> baton.wire.v1.Code
+	61, // 27: baton.wire.v1.EnrolResp.code:type_name -> baton.wire.v1.Code
+	68, // 28: baton.wire.v1.MarkerReq.marker:type_name -> baton.wire.v1.ReadMarker
+	63, // 29: baton.wire.v1.MarkerResp.result:type_name -> baton.wire.v1.Result
 	55, // 30: baton.wire.v1.KeyQueryReq.queries:type_name -> baton.wire.v1.KeyQuery
-	68, // 31: baton.wire.v1.KeyQuery.ops:type_name -> baton.wire.v1.KeyOp
-	69, // 32: baton.wire.v1.KeyQueryResp.answers:type_name -> baton.wire.v1.KeyAnswer
-	33, // [33:33] is the sub-list for method output_type
-	33, // [33:33] is the sub-list for method input_type
-	33, // [33:33] is the sub-list for extension type_name
-	33, // [33:33] is the sub-list for extension extendee
-	0,  // [0:33] is the sub-list for field type_name
+	69, // 31: baton.wire.v1.KeyQuery.ops:type_name -> baton.wire.v1.KeyOp
+	70, // 32: baton.wire.v1.AgentAnswer.answer:type_name -> baton.wire.v1.KeyAnswer
+	70, // 33: baton.wire.v1.KeyQueryResp.answers:type_name -> baton.wire.v1.KeyAnswer
+	34, // [34:34] is the sub-list for method output_type
+	34, // [34:34] is the sub-list for method input_type
+	34, // [34:34] is the sub-list for extension type_name
+	34, // [34:34] is the sub-list for extension extendee
+	0,  // [0:34] is the sub-list for field type_name
 }
 
 func init() { file_wire_peer_proto_init() }
@@ -3991,7 +4044,7 @@ func file_wire_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_peer_proto_rawDesc), len(file_wire_peer_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   59,
+			NumMessages:   60,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -25,12 +25,13 @@ type member struct {
 }
 
 type cluster struct {
-	*testing.T
+	testing.TB
 	dir   string
 	nodes []*member
+	flags []string // of each node
 }
 
-func freeAddr(t *testing.T) string {
+func freeAddr(t testing.TB) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -40,9 +41,9 @@ func freeAddr(t *testing.T) string {
 	return l.Addr().String()
 }
 
-func startCluster(t *testing.T) *cluster {
+func startCluster(t testing.TB, flags ...string) *cluster {
 	t.Helper()
-	c := &cluster{T: t, dir: t.TempDir()}
+	c := &cluster{TB: t, dir: t.TempDir(), flags: flags}
 	c.baton("pki", "init", c.pki())
 	for i := range 3 {
 		n := &member{name: fmt.Sprint("n", i+1), user: freeAddr(t), mgmt: freeAddr(t), redis: freeAddr(t)}
@@ -105,6 +106,7 @@ func (c *cluster) run(n *member) {
 	defer log.Close()
 	n.cmd = exec.Command(binary, "start", "--name", n.name, "--data", filepath.Join(c.dir, n.name), "--pki", c.pki(), "--profile", "local",
 		"--user-addr", n.user, "--mgmt-addr", n.mgmt, "--redis", n.redis, "--join", c.mgmt(), "--bootstrap-expect", "3")
+	n.cmd.Args = append(n.cmd.Args, c.flags...)
 	n.cmd.Stdout, n.cmd.Stderr = log, log
 	if err := n.cmd.Start(); err != nil {
 		c.Fatal(err)
@@ -123,14 +125,14 @@ func (c *cluster) restart(n *member, sig syscall.Signal) {
 // agent starts an agent for all nodes and returns where clients connect.
 func (c *cluster) agent() string {
 	c.Helper()
-	addr := freeAddr(c.T)
-	background(c.T, binary, "agent", "--redis", addr, "--nodes", c.redis())
-	awaitPort(c.T, addr)
+	addr := freeAddr(c.TB)
+	background(c.TB, binary, "agent", "--redis", addr, "--nodes", c.redis())
+	awaitPort(c.TB, addr)
 	return addr
 }
 
 // background runs a program until the test ends.
-func background(t *testing.T, name string, args ...string) {
+func background(t testing.TB, name string, args ...string) {
 	t.Helper()
 	cmd := exec.Command(name, args...)
 	var out strings.Builder

@@ -116,7 +116,7 @@ func (u *user) get(path, want string) {
 	}
 }
 
-func awaitPort(t *testing.T, addr string) {
+func awaitPort(t testing.TB, addr string) {
 	t.Helper()
 	for begun := time.Now(); time.Since(begun) < hang; time.Sleep(50 * time.Millisecond) {
 		if c, err := net.Dial("tcp", addr); err == nil {
@@ -144,7 +144,7 @@ func TestMiddleware(t *testing.T) {
 			u.get("/write", "n 2")
 			u.get("/logout", "out")
 			u.get("/", "hello stranger")
-			u = newUser(c.T, app, agent) // it goes on when this part of the test is over
+			u = newUser(c.TB.(*testing.T), app, agent) // it goes on when this part of the test is over
 			u.get("/login", "in")
 			users = append(users, u)
 		})

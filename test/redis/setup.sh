@@ -1,12 +1,16 @@
 #!/bin/sh
 # Installs the session middleware that the tests run, as far as it is missing: packages
-# of npm, and of Debian. Tests of what cannot be installed here are skipped.
+# of npm and of Debian, and a Redis from conda-forge. Tests of what cannot be installed here are skipped.
 set -e
 cd "$(dirname "$0")"
 if ! command -v npm >/dev/null; then
   echo "setup.sh: npm is missing: install Node.js to test Express, ioredis and node-redis"
 elif [ ! -d node_modules/rate-limit-redis ]; then
   npm install --no-fund --no-audit --no-package-lock --silent
+fi
+if ! PATH=$PWD/.redis/bin:$PATH redis-server --version 2>/dev/null | grep -qE 'v=(7\.[2-9]|[89]|[1-9][0-9])'; then
+  micromamba create -q -y -p "$PWD/.redis" -c conda-forge redis-server >/dev/null ||
+    echo "setup.sh: put a redis-server from 7.2 on PATH, or install micromamba, to compare the replies with Redis's"
 fi
 if php -r 'require "Illuminate/Cache/autoload.php"; exit(extension_loaded("redis") ? 0 : 1);' >/dev/null 2>&1 && /usr/bin/python3 -c 'import django_redis' 2>/dev/null; then
   exit
