@@ -24,27 +24,27 @@ func Enrolled(dir, name string) bool {
 	return err == nil
 }
 
-// Request is a certificate request (PKCS #10, DER) for node name, with the key
-// NAME.key in dir. The key is made if there is none; if there is, a former attempt
-// made it, and the same request comes of it.
+// Request returns a certificate request (PKCS #10, DER) for node name, signed
+// with the key NAME.key in dir. It creates the key if the file is missing, and
+// otherwise reuses the key of an earlier attempt.
 func Request(dir, name string) ([]byte, error) {
 	if err := checkName(name); err != nil {
 		return nil, err
 	}
-	key, err := ownKey(dir, name)
+	key, err := loadOrCreateKey(dir, name)
 	if err != nil {
 		return nil, err
 	}
 	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, key)
 	if err != nil {
-		return nil, fault(Invalid, "", "cannot make a certificate request: %v", err)
+		return nil, newError(Invalid, "", "cannot create a certificate request: %v", err)
 	}
 	return der, nil
 }
 
-func ownKey(dir, name string) (*ecdsa.PrivateKey, error) {
+func loadOrCreateKey(dir, name string) (*ecdsa.PrivateKey, error) {
 	path := filepath.Join(dir, name+keySuffix)
-	data, err := read(path, "")
+	data, err := readFile(path, "")
 	if err == nil {
 		return parseKey(path, data)
 	}
@@ -52,7 +52,7 @@ func ownKey(dir, name string) (*ecdsa.PrivateKey, error) {
 		return nil, err
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fault(Unreadable, dir, "cannot make %s: %v", dir, err)
+		return nil, newError(Unreadable, dir, "cannot create %s: %v", dir, err)
 	}
 	key, err := newKey()
 	if err != nil {
@@ -60,14 +60,14 @@ func ownKey(dir, name string) (*ecdsa.PrivateKey, error) {
 	}
 	keyPEM, err := encodeKey(key)
 	if err != nil {
-		return nil, fault(Invalid, "", "cannot encode the key of %q: %v", name, err)
+		return nil, newError(Invalid, "", "cannot encode the key of %q: %v", name, err)
 	}
-	return key, replace(dir, newFile{name + keySuffix, keyPEM, 0o600})
+	return key, replaceFile(dir, newFile{name + keySuffix, keyPEM, 0o600})
 }
 
-// RequestKey checks a request and returns the hash of its public key, by which a
-// request that comes again is known. BAD_REQUEST: it is none, or its sender does
-// not hold the key.
+// RequestKey verifies a certificate request and returns the hash of its public
+// key, which identifies a retried request. It fails with BAD_REQUEST if the
+// request is malformed or its sender does not hold the key.
 func RequestKey(request []byte) (hash []byte, err error) {
 	key, err := requestKey(request)
 	if err != nil {
@@ -93,16 +93,18 @@ func requestKey(request []byte) (*ecdsa.PublicKey, error) {
 	return key, nil
 }
 
-// CanSign reports whether dir holds the authority's key, so that Sign works. While a new
-// authority replaces the former it does not: a node that joins would trust one of them only.
+// CanSign reports whether dir holds the authority's key, so that Sign works. It
+// returns false while the authority is being replaced, because a joining node
+// would trust only one of the two authorities.
 func CanSign(dir string) bool {
 	signer, err := loadAuthority(dir, time.Now())
 	return err == nil && len(signer.trusts) == 1
 }
 
-// Sign makes node name's certificate (DER) for the key of a request, as Issue does.
-// Nothing else of the request counts. dir must hold ca.key. host may be empty. Sign leaves a copy
-// in dir, so that Renew finds it, unless dir has a key of that name or cannot be written to.
+// Sign issues the certificate (DER) of node name for the public key in a
+// certificate request; the rest of the request is ignored. dir must hold
+// ca.key. host may be empty. Sign leaves a copy in dir for Renew, unless dir
+// has a key of that name or is not writable.
 func Sign(dir, name, host string, request []byte) ([]byte, error) {
 	if err := CheckRequest(name, host); err != nil {
 		return nil, err
@@ -121,12 +123,13 @@ func Sign(dir, name, host string, request []byte) ([]byte, error) {
 		return nil, err
 	}
 	if _, err := os.Stat(filepath.Join(dir, name+keySuffix)); errors.Is(err, fs.ErrNotExist) {
-		_ = replace(dir, newFile{name + certSuffix, encodeCert(cert), 0o644})
+		_ = replaceFile(dir, newFile{name + certSuffix, encodeCert(cert), 0o644})
 	}
 	return cert, nil
 }
 
-// CheckRequest reports whether a certificate can be made for that name and host.
+// CheckRequest returns an error if no certificate can be issued for the name
+// and host.
 func CheckRequest(name, host string) error {
 	if err := checkName(name); err != nil {
 		return err
@@ -141,73 +144,75 @@ func hostList(host string) []string {
 	return []string{host}
 }
 
-// Secret is the content of cluster.key, for a node that joins: its secrets one after another.
+// Secret returns the secrets of cluster.key, concatenated, for a joining node.
 func (id *Identity) Secret() []byte { return bytes.Join(id.secrets, nil) }
 
-// Enrol writes what a node got for its request: ca.crt as the handshake cs brought
-// it, cluster.key, and last NAME.crt. Before, it checks that all belong together.
-// Files that are there already must be the same.
+// Enrol verifies the cluster's response to a certificate request and writes the
+// node's files: ca.crt from the handshake cs, cluster.key, and last NAME.crt.
+// Files that exist already must have the same content.
 func (t JoinToken) Enrol(dir, name string, cs tls.ConnectionState, certificate, secret []byte) error {
 	ca, err := t.verify(cs)
 	if err != nil {
 		return err
 	}
-	key, err := ownKey(dir, name)
+	key, err := loadOrCreateKey(dir, name)
 	if err != nil {
 		return err
 	}
 	cert, err := x509.ParseCertificate(certificate)
 	if err != nil {
-		return fault(Unreadable, "", "the cluster sent a certificate that cannot be read: %v", err)
+		return newError(Unreadable, "", "the cluster sent a certificate that cannot be read: %v", err)
 	}
 	if err := checkLeaf("the certificate that the cluster sent", authorities{ca}, cert, RoleNode, name, time.Now()); err != nil {
 		return err
 	}
 	all := secrets(slices.Collect(slices.Chunk(secret, clusterKeyBytes)))
-	if !key.PublicKey.Equal(cert.PublicKey) || len(secret)%clusterKeyBytes != 0 || all.of(ca) == nil {
-		return fault(Mismatched, "", "what the cluster sent does not belong together: ask for another token")
+	if !key.PublicKey.Equal(cert.PublicKey) || len(secret)%clusterKeyBytes != 0 || all.forAuthority(ca) == nil {
+		return newError(Mismatched, "", "the certificate and secret from the cluster do not match this node's key or the authority: create another token")
 	}
 	for _, f := range []newFile{
 		{caName + certSuffix, encodeCert(ca.Raw), 0o644},
 		all.file(),
 		{name + certSuffix, encodeCert(cert.Raw), 0o644},
 	} {
-		if err := add(dir, f); err != nil {
+		if err := createIfMissing(dir, f); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// add makes a file that is not there, and refuses to change one that is.
-func add(dir string, f newFile) error {
+// createIfMissing creates a file. It fails if the file exists with different
+// content.
+func createIfMissing(dir string, f newFile) error {
 	path := filepath.Join(dir, f.name)
-	have, err := read(path, "")
+	have, err := readFile(path, "")
 	switch {
 	case KindOf(err) == Missing:
-		return replace(dir, f)
+		return replaceFile(dir, f)
 	case err != nil:
 		return err
 	case string(have) != string(f.data):
-		return fault(Exists, path, "%s is of another cluster; give --pki another directory", path)
+		return newError(Exists, path, "%s belongs to another cluster; give --pki another directory", path)
 	}
 	return nil
 }
 
-// replace makes a file whole or not at all, whenever the process dies. Of a link it replaces the target.
-func replace(dir string, f newFile) error {
+// replaceFile writes a file atomically. If the file is a symbolic link, its
+// target is replaced.
+func replaceFile(dir string, f newFile) error {
 	if target, err := filepath.EvalSymlinks(filepath.Join(dir, f.name)); err == nil {
 		dir, f.name = filepath.Dir(target), filepath.Base(target)
 	}
 	temp := filepath.Join(dir, f.name+".new")
 	if err := os.Remove(temp); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fault(Unreadable, temp, "cannot remove %s: %v", temp, err)
+		return newError(Unreadable, temp, "cannot remove %s: %v", temp, err)
 	}
 	if err := writeAll(dir, []newFile{{f.name + ".new", f.data, f.mode}}); err != nil {
 		return err
 	}
 	if err := os.Rename(temp, filepath.Join(dir, f.name)); err != nil {
-		return fault(Unreadable, temp, "cannot rename %s: %v", temp, err)
+		return newError(Unreadable, temp, "cannot rename %s: %v", temp, err)
 	}
 	return syncDir(dir)
 }

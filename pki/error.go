@@ -7,20 +7,20 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Kind is what is wrong with the files.
+// Kind classifies an Error.
 type Kind uint8
 
 const (
-	// Missing: a file that is needed is not there.
+	// Missing: a required file does not exist.
 	Missing Kind = iota + 1
-	// Exists: a file that would be made is there already.
+	// Exists: a file to be created exists already.
 	Exists
-	// Unreadable: a file is there, but cannot be read or is no such thing.
+	// Unreadable: a file cannot be read, written or parsed.
 	Unreadable
 	// Foreign: a certificate was not issued by this directory's authority, or
 	// not for this name or role.
 	Foreign
-	// Expired: a certificate's time has passed, or has not come.
+	// Expired: a certificate has expired, or is not yet valid.
 	Expired
 	// Mismatched: two files do not belong together.
 	Mismatched
@@ -28,9 +28,9 @@ const (
 	Invalid
 )
 
-// Error says which file is wrong, how, and what to do. It unwraps to a
-// *wire.Error, so that it can be reported like any other refusal; compare
-// kinds with KindOf, never the text.
+// Error describes a problem with a file, and how to fix it. It unwraps to a
+// *wire.Error, so it can be reported like any other error of the cluster.
+// Compare kinds with KindOf, never the text.
 type Error struct {
 	Kind Kind
 	File string // path; empty for Invalid
@@ -50,7 +50,7 @@ func KindOf(err error) Kind {
 	return 0
 }
 
-// code gives each kind the nearest of the codes that all refusals share.
+// code returns the wire error code that is closest to the kind.
 func (k Kind) code() wire.Code {
 	switch k {
 	case Missing:
@@ -63,6 +63,6 @@ func (k Kind) code() wire.Code {
 	return wire.Code_NOT_AUTHORISED
 }
 
-func fault(kind Kind, file, format string, args ...any) *Error {
+func newError(kind Kind, file, format string, args ...any) *Error {
 	return &Error{Kind: kind, File: file, err: &wire.Error{Code: kind.code(), Message: fmt.Sprintf(format, args...)}}
 }

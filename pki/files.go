@@ -25,8 +25,8 @@ type newFile struct {
 	mode fs.FileMode
 }
 
-// writeAll makes all the files, or none: on an error it removes those that it
-// made. It overwrites nothing.
+// writeAll creates all the files, or none: on an error it removes the files
+// that it created. It overwrites nothing.
 func writeAll(dir string, files []newFile) (err error) {
 	var made []string
 	defer func() {
@@ -40,51 +40,52 @@ func writeAll(dir string, files []newFile) (err error) {
 		path := filepath.Join(dir, f.name)
 		out, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, f.mode)
 		if errors.Is(err, fs.ErrExist) {
-			return fault(Exists, path, "%s exists already, and is never overwritten; choose another name or directory, or move it away", path)
+			return newError(Exists, path, "%s exists already, and is never overwritten; choose another name or directory, or move it away", path)
 		}
 		if err != nil {
-			return fault(Unreadable, path, "cannot make %s: %v", path, err)
+			return newError(Unreadable, path, "cannot create %s: %v", path, err)
 		}
 		made = append(made, path)
 		_, err = out.Write(f.data)
 		err = errors.Join(err, out.Sync(), out.Close())
 		if err != nil {
-			return fault(Unreadable, path, "cannot write %s: %v", path, err)
+			return newError(Unreadable, path, "cannot write %s: %v", path, err)
 		}
 	}
 	return syncDir(dir)
 }
 
-// syncDir makes the names durable too: keys that vanish with the power would
-// take the cluster's identity with them.
+// syncDir makes the directory's entries durable, so that a power failure cannot
+// lose the cluster's keys.
 func syncDir(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {
-		return fault(Unreadable, dir, "cannot open %s: %v", dir, err)
+		return newError(Unreadable, dir, "cannot open %s: %v", dir, err)
 	}
 	defer d.Close()
 	if err := d.Sync(); err != nil {
-		return fault(Unreadable, dir, "cannot sync %s: %v", dir, err)
+		return newError(Unreadable, dir, "cannot sync %s: %v", dir, err)
 	}
 	return nil
 }
 
-// read returns a small file's content. hint says how to come by the file.
-func read(path, hint string) ([]byte, error) {
+// readFile returns a small file's content. If the file is missing, the error
+// includes hint, which explains how to get it.
+func readFile(path, hint string) ([]byte, error) {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fault(Missing, path, "%s is missing; %s", path, hint)
+		return nil, newError(Missing, path, "%s is missing; %s", path, hint)
 	}
 	if err != nil {
-		return nil, fault(Unreadable, path, "cannot open %s: %v", path, err)
+		return nil, newError(Unreadable, path, "cannot open %s: %v", path, err)
 	}
 	defer f.Close()
 	data, err := io.ReadAll(io.LimitReader(f, fileBytesMax+1))
 	if err != nil {
-		return nil, fault(Unreadable, path, "cannot read %s: %v", path, err)
+		return nil, newError(Unreadable, path, "cannot read %s: %v", path, err)
 	}
 	if len(data) > fileBytesMax {
-		return nil, fault(Unreadable, path, "%s has more than %d bytes: it is not what its name says", path, fileBytesMax)
+		return nil, newError(Unreadable, path, "%s is larger than %d bytes, too large for a certificate or key", path, fileBytesMax)
 	}
 	return data, nil
 }
@@ -96,7 +97,7 @@ func parseCert(path string, data []byte) (*x509.Certificate, error) {
 		return nil, err
 	}
 	if len(certs) > 1 {
-		return nil, fault(Unreadable, path, "%s holds %d PEM certificates, not one; restore it or issue it again", path, len(certs))
+		return nil, newError(Unreadable, path, "%s holds %d PEM certificates, not one; restore it or issue it again", path, len(certs))
 	}
 	return certs[0], nil
 }
@@ -106,11 +107,11 @@ func parseCerts(path string, data []byte) (certs []*x509.Certificate, err error)
 	for rest := data; len(certs) == 0 || len(bytes.TrimSpace(rest)) > 0; {
 		var block *pem.Block
 		if block, rest = pem.Decode(rest); block == nil || block.Type != pemCert {
-			return nil, fault(Unreadable, path, "%s does not hold PEM certificates alone; restore it or issue it again", path)
+			return nil, newError(Unreadable, path, "%s does not hold PEM certificates alone; restore it or issue it again", path)
 		}
 		cert, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
-			return nil, fault(Unreadable, path, "%s does not hold a certificate (%v); restore it or issue it again", path, err)
+			return nil, newError(Unreadable, path, "%s does not hold a certificate (%v); restore it or issue it again", path, err)
 		}
 		certs = append(certs, cert)
 	}
@@ -121,25 +122,26 @@ func parseCerts(path string, data []byte) (certs []*x509.Certificate, err error)
 func parseKey(path string, data []byte) (*ecdsa.PrivateKey, error) {
 	block, rest := pem.Decode(data)
 	if block == nil || block.Type != pemKey || len(bytes.TrimSpace(rest)) > 0 {
-		return nil, fault(Unreadable, path, "%s does not hold one PEM private key; restore it or issue it again", path)
+		return nil, newError(Unreadable, path, "%s does not hold one PEM private key; restore it or issue it again", path)
 	}
 	parsed, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 	if err != nil {
-		return nil, fault(Unreadable, path, "%s does not hold a private key (%v); restore it or issue it again", path, err)
+		return nil, newError(Unreadable, path, "%s does not hold a private key (%v); restore it or issue it again", path, err)
 	}
 	key, ok := parsed.(*ecdsa.PrivateKey)
 	if !ok {
-		return nil, fault(Unreadable, path, "%s holds a %T, not an ECDSA key; issue it again", path, parsed)
+		return nil, newError(Unreadable, path, "%s holds a %T, not an ECDSA key; issue it again", path, parsed)
 	}
 	return key, nil
 }
 
-// secrets are those of cluster.key: one for each authority that the cluster has had, the newest
-// first.
+// secrets is the content of cluster.key: one secret for each authority that the
+// cluster has had, the newest first.
 type secrets [][]byte
 
-// of returns the secret that was made with an authority, nil if it is not there.
-func (s secrets) of(ca *x509.Certificate) []byte {
+// forAuthority returns the secret that was created with ca, or nil if it is
+// missing.
+func (s secrets) forAuthority(ca *x509.Certificate) []byte {
 	for _, secret := range s {
 		if checkValue(secret) == ca.Subject.SerialNumber {
 			return secret
@@ -148,7 +150,7 @@ func (s secrets) of(ca *x509.Certificate) []byte {
 	return nil
 }
 
-// file returns cluster.key.
+// file encodes the secrets as cluster.key.
 func (s secrets) file() newFile {
 	var text []byte
 	for _, secret := range s {
@@ -160,7 +162,7 @@ func (s secrets) file() newFile {
 // readSecrets reads cluster.key in dir.
 func readSecrets(dir string) (secrets, error) {
 	path := filepath.Join(dir, clusterKeyFile)
-	data, err := read(path, "copy it from where `baton pki init` was run")
+	data, err := readFile(path, "copy it from where `baton pki init` was run")
 	if err != nil {
 		return nil, err
 	}
@@ -171,7 +173,7 @@ func parseSecrets(path string, data []byte) (s secrets, err error) {
 	for line := range bytes.Lines(append(bytes.TrimSpace(data), '\n')) {
 		secret, err := hex.DecodeString(string(bytes.TrimSpace(line)))
 		if err != nil || len(secret) != clusterKeyBytes {
-			return nil, fault(Unreadable, path, "%s does not hold %d bytes in hex on each line; copy it again from where the cluster's files were made", path, clusterKeyBytes)
+			return nil, newError(Unreadable, path, "%s does not hold %d bytes in hex on each line; copy it again from where the cluster's files were made", path, clusterKeyBytes)
 		}
 		s = append(s, secret)
 	}

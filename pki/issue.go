@@ -15,14 +15,14 @@ import (
 	"time"
 )
 
-// Init makes the files of a new cluster in dir: its authority, its secret and
-// the operator's certificate. It makes dir if need be, and overwrites nothing:
-// where a file exists, the error's kind is Exists and dir is as it was.
+// Init creates the files of a new cluster in dir: its authority, its secret and
+// the operator's certificate. It creates dir if necessary. If a file exists,
+// Init fails with kind Exists and leaves dir unchanged.
 func Init(dir string) error { return initAt(dir, time.Now()) }
 
 func initAt(dir string, now time.Time) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return fault(Unreadable, dir, "cannot make %s: %v", dir, err)
+		return newError(Unreadable, dir, "cannot create %s: %v", dir, err)
 	}
 	signer, secret, err := newAuthority(now)
 	if err != nil {
@@ -30,7 +30,7 @@ func initAt(dir string, now time.Time) error {
 	}
 	caPEM, err := encodeKey(signer.key)
 	if err != nil {
-		return fault(Invalid, "", "cannot encode the authority's key: %v", err)
+		return newError(Invalid, "", "cannot encode the authority's key: %v", err)
 	}
 	admin, err := signer.issue(RoleAdmin, adminName, nil, now)
 	if err != nil {
@@ -43,12 +43,14 @@ func initAt(dir string, now time.Time) error {
 	}, admin...))
 }
 
-// Issue makes NAME.crt and NAME.key in dir for a node: valid for the DNS name
-// "baton" and for hosts (names or IP addresses), as server and as client.
-// dir must hold ca.crt and ca.key. It overwrites nothing. A name has 1 to 63
-// letters, digits, dots, dashes and underscores, and begins with a letter or
-// digit; ca and cluster are taken. The name admin is the operator's, without hosts: Init has
-// issued that certificate, so another is needed only if its key was lost or leaked.
+// Issue creates NAME.crt and NAME.key in dir for a node. The certificate is
+// valid as server and as client, for the DNS name "baton" and for hosts (names
+// or IP addresses). dir must hold ca.crt and ca.key. Issue overwrites nothing.
+//
+// A name has 1 to 63 letters, digits, dots, dashes and underscores, and begins
+// with a letter or digit; "ca" and "cluster" are reserved. The name "admin",
+// without hosts, issues the operator's certificate. Init has done that already,
+// so it is needed only if the key was lost or leaked.
 func Issue(dir, name string, hosts []string) error { return issueAt(dir, name, hosts, time.Now()) }
 
 func issueAt(dir, name string, hosts []string, now time.Time) error {
@@ -69,16 +71,17 @@ func issueAt(dir, name string, hosts []string, now time.Time) error {
 	return writeAll(dir, files)
 }
 
-// authority can sign.
+// authority is a certificate authority with its signing key.
 type authority struct {
 	cert   *x509.Certificate
 	key    *ecdsa.PrivateKey
-	trusts authorities // cert is one of them
+	trusts authorities // all authorities in ca.crt, including cert
 }
 
-// newAuthority makes an authority and its secret for cluster.key. The check value ties them
-// together: a node that was given files of two clusters fails at its start, instead of waiting
-// for nodes that cannot hear it.
+// newAuthority creates an authority and its secret for cluster.key. The
+// certificate contains the secret's check value, so a node that was given files
+// of two clusters fails at startup instead of waiting for peers that cannot
+// decrypt its messages.
 func newAuthority(now time.Time) (a *authority, secret []byte, err error) {
 	secret = make([]byte, clusterKeyBytes)
 	rand.Read(secret)
@@ -98,10 +101,10 @@ func newAuthority(now time.Time) (a *authority, secret []byte, err error) {
 	}
 	der, err := x509.CreateCertificate(rand.Reader, ca, ca, key.Public(), key)
 	if err != nil {
-		return nil, nil, fault(Invalid, "", "cannot make the authority's certificate: %v", err)
+		return nil, nil, newError(Invalid, "", "cannot create the authority's certificate: %v", err)
 	}
 	if ca, err = x509.ParseCertificate(der); err != nil {
-		return nil, nil, fault(Invalid, "", "cannot read back the authority's certificate: %v", err)
+		return nil, nil, newError(Invalid, "", "cannot read back the authority's certificate: %v", err)
 	}
 	return &authority{cert: ca, key: key, trusts: authorities{ca}}, secret, nil
 }
@@ -112,7 +115,7 @@ func loadAuthority(dir string, now time.Time) (*authority, error) {
 		return nil, err
 	}
 	path := filepath.Join(dir, caName+keySuffix)
-	data, err := read(path, "certificates are issued where `baton pki init` was run; run it there and copy the files")
+	data, err := readFile(path, "certificates are issued where `baton pki init` was run; run it there and copy the files")
 	if err != nil {
 		return nil, err
 	}
@@ -125,7 +128,7 @@ func loadAuthority(dir string, now time.Time) (*authority, error) {
 			return &authority{cert: ca, key: key, trusts: trusts}, nil
 		}
 	}
-	return nil, fault(Mismatched, path, "%s is not the key of %s; they come from two clusters", path, caName+certSuffix)
+	return nil, newError(Mismatched, path, "%s is not the key of %s; they come from two clusters", path, caName+certSuffix)
 }
 
 // issue makes a certificate and its key for one role and name.
@@ -140,7 +143,7 @@ func (a *authority) issue(role Role, name string, hosts []string, now time.Time)
 	}
 	keyPEM, err := encodeKey(key)
 	if err != nil {
-		return nil, fault(Invalid, "", "cannot encode the key of %q: %v", name, err)
+		return nil, newError(Invalid, "", "cannot encode the key of %q: %v", name, err)
 	}
 	return []newFile{
 		{name + certSuffix, encodeCert(der), 0o644},
@@ -148,7 +151,7 @@ func (a *authority) issue(role Role, name string, hosts []string, now time.Time)
 	}, nil
 }
 
-// certify makes a certificate for the holder of a key.
+// certify signs a certificate for a public key.
 func (a *authority) certify(role Role, name string, hosts []string, key *ecdsa.PublicKey, now time.Time) ([]byte, error) {
 	notAfter := now.Add(leafLife)
 	if notAfter.After(a.cert.NotAfter) {
@@ -175,12 +178,12 @@ func (a *authority) certify(role Role, name string, hosts []string, key *ecdsa.P
 	}
 	der, err := x509.CreateCertificate(rand.Reader, leaf, a.cert, key, a.key)
 	if err != nil {
-		return nil, fault(Invalid, "", "cannot make a certificate for %q: %v", name, err)
+		return nil, newError(Invalid, "", "cannot create a certificate for %q: %v", name, err)
 	}
 	return der, nil
 }
 
-// addHosts sorts hosts into addresses and names.
+// addHosts adds each host to the certificate, as an IP address or a DNS name.
 func addHosts(leaf *x509.Certificate, hosts []string) error {
 	for _, h := range hosts {
 		if ip := net.ParseIP(h); ip != nil {
@@ -188,7 +191,7 @@ func addHosts(leaf *x509.Certificate, hosts []string) error {
 			continue
 		}
 		if !isHostname(h) {
-			return fault(Invalid, "", "%q is neither an IP address nor a host name; give it without port or scheme", h)
+			return newError(Invalid, "", "%q is neither an IP address nor a host name; give it without port or scheme", h)
 		}
 		if h != ServerName {
 			leaf.DNSNames = append(leaf.DNSNames, h)
@@ -219,11 +222,11 @@ func isAlphanumeric(c byte) bool {
 	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9'
 }
 
-// checkName reports why name cannot be a node's: it becomes two files' names
-// and part of a URI.
+// checkName returns an error if name is not a valid node name. A name becomes
+// part of two file names and a URI.
 func checkName(name string) error {
 	bad := func(why string) error {
-		return fault(Invalid, "", "%q cannot be a node's name: %s; use 1 to %d letters, digits, dots, dashes and underscores, such as node-1", name, why, nameBytesMax)
+		return newError(Invalid, "", "%q cannot be a node's name: %s; use 1 to %d letters, digits, dots, dashes and underscores, such as node-1", name, why, nameBytesMax)
 	}
 	if name == "" {
 		return bad("it is empty")
@@ -241,7 +244,7 @@ func checkName(name string) error {
 	}
 	switch strings.ToLower(name) {
 	case caName, adminName, "cluster":
-		return bad("that name is taken by the cluster's own files")
+		return bad("it is reserved for the cluster's own files")
 	}
 	return nil
 }
@@ -249,13 +252,13 @@ func checkName(name string) error {
 func newKey() (*ecdsa.PrivateKey, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return nil, fault(Invalid, "", "cannot make a key: %v", err)
+		return nil, newError(Invalid, "", "cannot create a key: %v", err)
 	}
 	return key, nil
 }
 
-// newSerial is 127 random bits (RFC 5280 wants a positive number of at most 20
-// bytes).
+// newSerial returns 127 random bits (RFC 5280 requires a positive number of at
+// most 20 bytes).
 func newSerial() *big.Int {
 	b := make([]byte, 16)
 	rand.Read(b)

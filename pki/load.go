@@ -14,30 +14,31 @@ import (
 	"time"
 )
 
-// Identity is what a process needs to prove its place in a cluster: the
-// authority that it trusts, its own certificate, and the cluster's secrets. Only
-// the certificate changes, by Refresh.
+// Identity holds the credentials of a node or operator: the authorities that it
+// trusts, its own certificate, and the cluster's secrets. Only the certificate
+// changes, by Refresh.
 type Identity struct {
 	dir    string
 	name   string
 	role   Role
 	trusts authorities
 	cert   atomic.Pointer[issued]
-	// secrets are those of cluster.key, keys the one of each authority in trusts. An operator has none.
+	// secrets has all secrets of cluster.key; keys has the secret of each
+	// authority in trusts. Both are empty for an operator.
 	secrets secrets
 	keys    secrets
 }
 
-// issued is a certificate with its key, and the authority that issued it. To find that takes as
-// long as a signature.
+// issued is a certificate with its key and its issuer. The issuer is cached
+// because finding it costs a signature check.
 type issued struct {
 	*tls.Certificate
-	by *x509.Certificate
+	issuer *x509.Certificate
 }
 
 // Load reads a node's identity from dir: ca.crt, cluster.key, NAME.crt and
-// NAME.key. An error is an *Error whose kind and message say which file is
-// missing, foreign, expired or mismatched.
+// NAME.key. An error is an *Error that names the missing, foreign, expired or
+// mismatched file.
 func Load(dir, name string) (*Identity, error) { return loadAt(dir, name, time.Now()) }
 
 func loadAt(dir, name string, now time.Time) (*Identity, error) {
@@ -52,10 +53,10 @@ func loadAt(dir, name string, now time.Time) (*Identity, error) {
 		return nil, err
 	}
 	for _, ca := range id.trusts {
-		key := id.secrets.of(ca)
+		key := id.secrets.forAuthority(ca)
 		if key == nil {
 			path := filepath.Join(dir, clusterKeyFile)
-			return nil, fault(Mismatched, path, "%s does not belong to %s; copy both from where `baton pki init` or `baton pki replace` was run last", path, caName+certSuffix)
+			return nil, newError(Mismatched, path, "%s does not belong to %s; copy both from where `baton pki init` or `baton pki replace` was run last", path, caName+certSuffix)
 		}
 		id.keys = append(id.keys, key)
 	}
@@ -78,7 +79,7 @@ func loadLeaf(dir string, role Role, name string, now time.Time) (*Identity, err
 		hint = "copy it from where `baton pki init` was run"
 	}
 	certPath := filepath.Join(dir, name+certSuffix)
-	data, err := read(certPath, hint)
+	data, err := readFile(certPath, hint)
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +91,7 @@ func loadLeaf(dir string, role Role, name string, now time.Time) (*Identity, err
 		return nil, err
 	}
 	keyPath := filepath.Join(dir, name+keySuffix)
-	if data, err = read(keyPath, hint); err != nil {
+	if data, err = readFile(keyPath, hint); err != nil {
 		return nil, err
 	}
 	key, err := parseKey(keyPath, data)
@@ -98,15 +99,15 @@ func loadLeaf(dir string, role Role, name string, now time.Time) (*Identity, err
 		return nil, err
 	}
 	if !key.PublicKey.Equal(cert.PublicKey) {
-		return nil, fault(Mismatched, keyPath, "%s is not the key of %s; %s", keyPath, certPath, hint)
+		return nil, newError(Mismatched, keyPath, "%s is not the key of %s; %s", keyPath, certPath, hint)
 	}
 	id := &Identity{dir: dir, name: name, role: role, trusts: trusts}
 	id.cert.Store(&issued{&tls.Certificate{Certificate: [][]byte{cert.Raw}, PrivateKey: key, Leaf: cert}, trusts.issuer(cert)})
 	return id, nil
 }
 
-// authorities are those whose certificates a process accepts: one, or two while a new one
-// replaces the former (see Replace).
+// authorities lists the authorities that a process trusts: one, or two during a
+// replacement (see Replace).
 type authorities []*x509.Certificate
 
 // issuer returns the authority that issued a certificate, nil if none of them did.
@@ -127,10 +128,11 @@ func (a authorities) pool() *x509.CertPool {
 	return pool
 }
 
-// loadAuthorities reads ca.crt. It leaves out those that have ended, unless all have.
+// loadAuthorities reads ca.crt. It skips expired authorities, and fails if all
+// have expired.
 func loadAuthorities(dir string, now time.Time) (authorities, error) {
 	path := filepath.Join(dir, caName+certSuffix)
-	data, err := read(path, "make a cluster's files with `baton pki init "+dir+"`, copy them from where that was done, or name their directory (--pki, BATON_PKI)")
+	data, err := readFile(path, "make a cluster's files with `baton pki init "+dir+"`, copy them from where that was done, or name their directory (--pki, BATON_PKI)")
 	if err != nil {
 		return nil, err
 	}
@@ -142,7 +144,7 @@ func loadAuthorities(dir string, now time.Time) (authorities, error) {
 	var ended error
 	for _, ca := range certs {
 		if !ca.IsCA || !bytes.Equal(ca.RawIssuer, ca.RawSubject) || ca.CheckSignatureFrom(ca) != nil {
-			return nil, fault(Foreign, path, "%s is not a cluster's authority; copy the one that `baton pki init` made", path)
+			return nil, newError(Foreign, path, "%s is not a cluster's authority; copy the one that `baton pki init` made", path)
 		}
 		if err := checkTime(path, ca, now); err != nil {
 			ended = err
@@ -160,41 +162,41 @@ func loadAuthorities(dir string, now time.Time) (authorities, error) {
 // TLS alert.
 func checkLeaf(path string, trusts authorities, cert *x509.Certificate, role Role, name string, now time.Time) error {
 	if trusts.issuer(cert) == nil {
-		return fault(Foreign, path, "%s was not issued by the authority in %s; copy both again from where `baton pki init` was run", path, caName+certSuffix)
+		return newError(Foreign, path, "%s was not issued by the authority in %s; copy both again from where `baton pki init` was run", path, caName+certSuffix)
 	}
 	if err := checkTime(path, cert, now); err != nil {
 		return err
 	}
 	gotRole, gotName := roleOfCert(cert)
 	if gotRole != role || gotName != name {
-		return fault(Foreign, path, "%s is the certificate of %s, not of %s; issue one under that name instead of renaming files", path, describe(gotRole, gotName), describe(role, name))
+		return newError(Foreign, path, "%s is the certificate of %s, not of %s; issue a certificate under that name instead of renaming files", path, describeHolder(gotRole, gotName), describeHolder(role, name))
 	}
 	return nil
 }
 
 func checkTime(path string, cert *x509.Certificate, now time.Time) error {
 	if now.After(cert.NotAfter) {
-		return fault(Expired, path, "%s expired on %s; renew it with `baton pki renew` where the authority's key is, and copy it here (or set this machine's clock right: it says %s)",
+		return newError(Expired, path, "%s expired on %s; renew it with `baton pki renew` where the authority's key is, and copy it here (or correct this machine's clock: it shows %s)",
 			path, cert.NotAfter.UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
 	}
 	if now.Before(cert.NotBefore) {
-		return fault(Expired, path, "%s is not valid before %s; set this machine's clock right: it says %s",
+		return newError(Expired, path, "%s is not valid before %s; correct this machine's clock: it shows %s",
 			path, cert.NotBefore.UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
 	}
 	return nil
 }
 
-// Fingerprint is the SHA-256 of the certificate of the authority that issued this
-// identity's: it names the cluster until that has an id.
+// Fingerprint returns the SHA-256 of the issuing authority's certificate. It
+// identifies the cluster until the cluster has an id.
 func (id *Identity) Fingerprint() []byte {
-	sum := sha256.Sum256(id.cert.Load().by.Raw)
+	sum := sha256.Sum256(id.cert.Load().issuer.Raw)
 	return sum[:]
 }
 
 // ClusterKey derives 32 bytes from the cluster's secret (HKDF, RFC 5869). Each
-// purpose has its own key, which is the same on all nodes. While a new secret replaces the
-// former, it is that of the former, which all nodes have. ClusterKey returns
-// nil for an operator, because an operator does not have the secret.
+// purpose has its own key, which is the same on all nodes. During a replacement
+// (see Replace) the key is derived from the former secret, which all nodes
+// have. ClusterKey returns nil for an operator, which has no secret.
 func (id *Identity) ClusterKey(purpose string) []byte {
 	if len(id.keys) == 0 {
 		return nil
@@ -202,11 +204,12 @@ func (id *Identity) ClusterKey(purpose string) []byte {
 	return clusterKey(id.keys[len(id.keys)-1], purpose)
 }
 
-// ClusterKeys returns the keys for a purpose that are in force: one, or two while a new secret
-// replaces the former. The first is that of the authority that issued the node's certificate. A
-// node gets a certificate of a new authority once all nodes have both keys.
+// ClusterKeys returns the current keys for a purpose: one, or two during a
+// replacement. The first key belongs to the authority that issued the node's
+// certificate. A node gets a certificate from the new authority only after all
+// nodes have both keys.
 func (id *Identity) ClusterKeys(purpose string) [][]byte {
-	keys := [][]byte{clusterKey(id.secrets.of(id.cert.Load().by), purpose)}
+	keys := [][]byte{clusterKey(id.secrets.forAuthority(id.cert.Load().issuer), purpose)}
 	for _, secret := range id.keys {
 		if key := clusterKey(secret, purpose); !bytes.Equal(key, keys[0]) {
 			keys = append(keys, key)
@@ -215,15 +218,15 @@ func (id *Identity) ClusterKeys(purpose string) [][]byte {
 	return keys
 }
 
-// FirstKey returns the key for a purpose that the cluster began with. It says which cluster this
-// is, and protects nothing.
+// FirstKey returns the key for a purpose that is derived from the cluster's
+// oldest secret. Use it to identify the cluster, not to protect data.
 func (id *Identity) FirstKey(purpose string) []byte {
 	return clusterKey(id.secrets[len(id.secrets)-1], purpose)
 }
 
 func clusterKey(secret []byte, purpose string) []byte { return derive(secret, "baton key: "+purpose) }
 
-// zeroKey is a key of generation 0 of the ring.
+// zeroKey returns the key for a purpose in generation 0 of the key ring.
 func (id *Identity) zeroKey(purpose string) []byte {
 	return id.ClusterKey(purpose + ", generation 0")
 }
@@ -255,13 +258,13 @@ func derive(secret []byte, info string) []byte {
 	return key
 }
 
-// roleURI is how a certificate says what its holder is.
+// roleURI returns the URI name that records a role and name in a certificate.
 func roleURI(role Role, name string) *url.URL {
 	return &url.URL{Scheme: "baton", Host: string(role), Path: "/" + name}
 }
 
-// roleOfCert reads it back. A certificate with none, or with more than one
-// name of this scheme, has no role.
+// roleOfCert returns the role and name in a certificate's baton:// URI. A
+// certificate without exactly one such URI has no role.
 func roleOfCert(cert *x509.Certificate) (Role, string) {
 	role, name := RoleNone, ""
 	for _, u := range cert.URIs {
@@ -284,7 +287,7 @@ func roleOfCert(cert *x509.Certificate) (Role, string) {
 	return role, name
 }
 
-func describe(role Role, name string) string {
+func describeHolder(role Role, name string) string {
 	switch role {
 	case RoleNode:
 		return "node " + name

@@ -25,13 +25,13 @@ type OpenToken struct {
 	Session    string          `json:"session"`
 	Identity   string          `json:"identity,omitempty"`
 	Permission wire.Permission `json:"permission,omitempty"`
-	// IssuedUS is the Unix time in microseconds at which the token was made.
+	// IssuedUS is the Unix time in microseconds at which the token was issued.
 	IssuedUS int64 `json:"issued_us"`
 	// ExpiresUS is in log time.
 	ExpiresUS uint64 `json:"expires_us"`
-	// Nonce is that of the one Open that the token is good for.
+	// Nonce is the nonce of the single Open command that the token permits.
 	Nonce []byte `json:"nonce"`
-	// Generation is that of the key.
+	// Generation is the key ring generation of the signing key.
 	Generation uint64 `json:"key"`
 }
 
@@ -40,7 +40,8 @@ func IsOpenToken(credentials []byte) bool {
 	return strings.HasPrefix(string(credentials), openTokenPrefix)
 }
 
-// SignOpenToken draws a nonce for the token and returns its text, which is a secret.
+// SignOpenToken gives the token a random nonce, signs it, and returns its text,
+// which is a secret.
 func (r *Ring) SignOpenToken(t OpenToken) (string, error) {
 	var key []byte
 	t.Generation, key = r.Seal()
@@ -60,8 +61,9 @@ func openTokenSum(key []byte, signed string) []byte {
 	return mac.Sum(nil)
 }
 
-// ReadOpenToken reads what SignOpenToken returned. TOKEN_UNKNOWN: this cluster did not sign
-// it, or has dropped the key since. It does not check the time.
+// ReadOpenToken verifies and decodes a token from SignOpenToken. It fails with
+// TOKEN_UNKNOWN if this cluster did not sign the token or has since dropped the
+// key. It does not check expiry.
 func (r *Ring) ReadOpenToken(text string) (t OpenToken, err error) {
 	unknown := wire.Errorf(wire.Code_TOKEN_UNKNOWN, "this cluster did not make the open token, or has dropped its key since: get another one")
 	signed, sum := text, ""
@@ -73,8 +75,9 @@ func (r *Ring) ReadOpenToken(text string) (t OpenToken, err error) {
 		return OpenToken{}, unknown
 	}
 	key, ok := r.SealOf(t.Generation)
-	// With a stolen key, tokens could be made until the ring drops it, a week after its replacement.
-	if end := r.end(t.Generation); end != 0 && t.ExpiresUS > end+uint64(OpenTokenLifeMax.Microseconds()) {
+	// Reject an expiry that no token of a replaced key can have. Otherwise a
+	// stolen key could sign tokens until the ring drops it, a week later.
+	if end := r.replacedAt(t.Generation); end != 0 && t.ExpiresUS > end+uint64(OpenTokenLifeMax.Microseconds()) {
 		ok = false
 	}
 	given, err := base64.RawURLEncoding.DecodeString(sum)

@@ -37,11 +37,12 @@ func renewAt(dir string, names []string, now time.Time) error {
 	return nil
 }
 
-// leafNames are those whose certificates in dir are of the authority.
+// leafNames returns the names of the certificates in dir that an authority in
+// trusts issued.
 func leafNames(dir string, trusts authorities) (names []string, err error) {
 	entries, err := os.ReadDir(dir) // sorted by name
 	if err != nil {
-		return nil, fault(Unreadable, dir, "cannot list %s: %v", dir, err)
+		return nil, newError(Unreadable, dir, "cannot list %s: %v", dir, err)
 	}
 	for _, e := range entries {
 		name, ok := strings.CutSuffix(e.Name(), certSuffix)
@@ -49,7 +50,7 @@ func leafNames(dir string, trusts authorities) (names []string, err error) {
 			continue
 		}
 		path := filepath.Join(dir, e.Name())
-		data, err := read(path, "")
+		data, err := readFile(path, "")
 		if err != nil {
 			return nil, err
 		}
@@ -62,7 +63,7 @@ func leafNames(dir string, trusts authorities) (names []string, err error) {
 
 func (a *authority) renew(dir, name string, now time.Time) error {
 	path := filepath.Join(dir, name+certSuffix)
-	data, err := read(path, "copy it here from the node's host, or issue one with `baton pki issue "+dir+" --name "+name+"`")
+	data, err := readFile(path, "copy it here from the node's host, or issue one with `baton pki issue "+dir+" --name "+name+"`")
 	if err != nil {
 		return err
 	}
@@ -73,7 +74,7 @@ func (a *authority) renew(dir, name string, now time.Time) error {
 	role, holder := roleOfCert(old)
 	key, ours := old.PublicKey.(*ecdsa.PublicKey)
 	if a.trusts.issuer(old) == nil || role == RoleNone || holder != name || !ours {
-		return fault(Foreign, path, "%s was not issued by the authority in %s for that name, so it cannot be renewed", path, dir)
+		return newError(Foreign, path, "%s was not issued by the authority in %s for that name, so it cannot be renewed", path, dir)
 	}
 	var hosts []string
 	if role == RoleNode {
@@ -86,7 +87,7 @@ func (a *authority) renew(dir, name string, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	return replace(dir, newFile{name + certSuffix, encodeCert(der), 0o644})
+	return replaceFile(dir, newFile{name + certSuffix, encodeCert(der), 0o644})
 }
 
 // Refresh loads a certificate that replaced the current one on disk and uses it
@@ -97,7 +98,7 @@ func (id *Identity) Refresh() (bool, error) { return id.refreshAt(time.Now()) }
 
 func (id *Identity) refreshAt(now time.Time) (bool, error) {
 	path := filepath.Join(id.dir, id.name+certSuffix)
-	data, err := read(path, "the certificate that was loaded from it is used on; put a valid one there")
+	data, err := readFile(path, "the certificate loaded earlier stays in use; put a valid certificate there")
 	if err != nil {
 		return false, err
 	}
@@ -112,19 +113,21 @@ func (id *Identity) refreshAt(now time.Time) (bool, error) {
 	own := fresh.cert.Load().Certificate
 	by := id.trusts.issuer(own.Leaf)
 	if by == nil {
-		return false, fault(Foreign, path, "%s is of an authority that was not in %s when this process started; start it again", path, caName+certSuffix)
+		return false, newError(Foreign, path, "%s was issued by an authority that was not in %s when this process started; restart the process", path, caName+certSuffix)
 	}
 	id.cert.Store(&issued{own, by})
 	return true, nil
 }
 
-// NotAfter is when the certificate in use ends, and when its authority does.
+// NotAfter returns the expiry times of the current certificate and of its
+// authority.
 func (id *Identity) NotAfter() (leaf, authority time.Time) {
 	own := id.cert.Load()
-	return own.Leaf.NotAfter, own.by.NotAfter
+	return own.Leaf.NotAfter, own.issuer.NotAfter
 }
 
-// serverCert and clientCert are asked at each handshake, for Refresh's sake.
+// serverCert and clientCert are called at each handshake, so that Refresh takes
+// effect.
 func (id *Identity) serverCert(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	return id.cert.Load().Certificate, nil
 }

@@ -19,11 +19,11 @@ import (
 // one root. Generation 0 has no root: its keys are derived from the secret
 // itself, so that a node has keys before it has received the ring.
 
-// purposeWrap is that of the key that wraps roots, and begins what is bound to
-// the wrapping.
+// purposeWrap is the purpose of the key that wraps root keys, and the prefix of
+// the wrapping's additional authenticated data.
 const purposeWrap = "key ring root"
 
-// Ring is the opened key ring. It is immutable.
+// Ring is the decrypted key ring. It is immutable.
 type Ring struct {
 	id   *Identity
 	gens []ringGeneration // by rising number, never empty
@@ -32,19 +32,19 @@ type Ring struct {
 type ringGeneration struct {
 	number uint64
 	root   []byte // nil: generation 0
-	former bool   // root was wrapped with a secret that is not in force any more
+	former bool   // root was wrapped with a secret that is no longer current
 	kinds  uint32
-	endUS  uint64        // log time when it was replaced; 0: it has a newest key
-	seal   func() []byte // derives once: every move asks for it
+	endUS  uint64        // log time when it was replaced; 0: still the newest for some kind
+	seal   func() []byte // returns the seal key, cached because every move needs it
 }
 
-// NewRoot makes the root key of a generation and wraps it for the cluster with
-// that id. The error is randomness', or NOT_AUTHORISED for an operator.
+// NewRoot creates the root key of a generation and wraps it for the given
+// cluster. It fails if rand does, and with NOT_AUTHORISED for an operator.
 func (id *Identity) NewRoot(clusterID []byte, generation uint64, rand io.Reader) (wrapped []byte, err error) {
 	if err := id.checkSecret(); err != nil {
 		return nil, err
 	}
-	aead, err := wrapper(id.ClusterKey(purposeWrap))
+	aead, err := newWrapCipher(id.ClusterKey(purposeWrap))
 	if err != nil {
 		return nil, err
 	}
@@ -56,8 +56,9 @@ func (id *Identity) NewRoot(clusterID []byte, generation uint64, rand io.Reader)
 	return aead.Seal(slices.Clone(nonce), nonce, root, wrapData(clusterID, generation)), nil
 }
 
-// OpenRing opens a cluster's key ring, as the state has it. KEYS_UNREADABLE: it
-// was wrapped with another secret, or for another cluster.
+// OpenRing decrypts the key ring from the replicated state. It fails with
+// KEYS_UNREADABLE if the ring was wrapped with another secret or for another
+// cluster.
 func (id *Identity) OpenRing(clusterID []byte, keys []*wire.KeyGeneration) (*Ring, error) {
 	r := &Ring{id: id}
 	if len(keys) == 0 {
@@ -72,7 +73,7 @@ func (id *Identity) OpenRing(clusterID []byte, keys []*wire.KeyGeneration) (*Rin
 		if g.number > 0 {
 			if g.root, g.former = id.openRoot(k.GetRoot(), wrapData(clusterID, g.number)); g.root == nil {
 				return nil, wire.Errorf(wire.Code_KEYS_UNREADABLE,
-					"generation %d of the cluster's key ring does not open with this node's %s: it is not that of this cluster, or the data is of another; start the node with the PKI files and the data directory that belong together",
+					"generation %d of the cluster's key ring cannot be decrypted with this node's %s: the file or the data belongs to another cluster; start the node with the PKI files and the data directory that belong together",
 					g.number, clusterKeyFile)
 			}
 		}
@@ -90,17 +91,17 @@ func (id *Identity) checkSecret() error {
 	if len(id.secrets) > 0 {
 		return nil
 	}
-	return wire.Errorf(wire.Code_NOT_AUTHORISED, "%s has no %s: only nodes handle keys", describe(id.role, id.name), clusterKeyFile)
+	return wire.Errorf(wire.Code_NOT_AUTHORISED, "%s has no %s: only nodes handle keys", describeHolder(id.role, id.name), clusterKeyFile)
 }
 
-// openRoot unwraps a root key, which is nil if no secret of cluster.key opens it. former: that
-// secret is not in force any more.
+// openRoot unwraps a root key. root is nil if no secret of cluster.key decrypts
+// it; former reports that the secret is no longer current.
 func (id *Identity) openRoot(wrapped, data []byte) (root []byte, former bool) {
 	if len(wrapped) != wire.WrappedRootBytes {
 		return nil, false
 	}
 	for _, secret := range id.secrets {
-		aead, err := wrapper(clusterKey(secret, purposeWrap))
+		aead, err := newWrapCipher(clusterKey(secret, purposeWrap))
 		if err != nil {
 			return nil, false
 		}
@@ -111,7 +112,7 @@ func (id *Identity) openRoot(wrapped, data []byte) (root []byte, former bool) {
 	return nil, false
 }
 
-func wrapper(key []byte) (cipher.AEAD, error) {
+func newWrapCipher(key []byte) (cipher.AEAD, error) {
 	block, err := aes.NewCipher(key)
 	if err != nil {
 		return nil, wire.Errorf(wire.Code_INTERNAL, "the key ring's cipher: %v", err)
@@ -124,11 +125,11 @@ func wrapData(clusterID []byte, generation uint64) []byte {
 	return append(buf, clusterID...)
 }
 
-// Generation is the newest.
+// Generation returns the number of the newest generation.
 func (r *Ring) Generation() uint64 { return r.gens[len(r.gens)-1].number }
 
-// Former reports whether keys in use are wrapped with a secret that is not in force any more: see
-// Replace. Then the cluster needs a new generation.
+// Former reports whether keys in use are wrapped with a secret that is no
+// longer current (see Replace). If so, the cluster needs a new generation.
 func (r *Ring) Former() bool {
 	for kind := range purposeOf {
 		if r.newest(kind).former {
@@ -138,12 +139,12 @@ func (r *Ring) Former() bool {
 	return false
 }
 
-// derive makes the key of one kind out of a generation.
+// derive returns a generation's key of the given kind.
 func (r *Ring) derive(g *ringGeneration, kind wire.KeyKind) []byte {
 	if g.root != nil {
 		return derive(g.root, "baton key: "+purposeOf[kind])
 	}
-	if kind == wire.KeyKind_KEY_KIND_SEAL { // it was there before there were generations
+	if kind == wire.KeyKind_KEY_KIND_SEAL { // this key's derivation does not include a generation
 		return r.id.ClusterKey(purposeOf[kind])
 	}
 	return r.id.zeroKey(purposeOf[kind])
@@ -155,8 +156,9 @@ var purposeOf = map[wire.KeyKind]string{
 	wire.KeyKind_KEY_KIND_SEAL:    "seal",
 }
 
-// newest is the newest generation that has kind. There always is one, as the
-// state never drops it; a ring without is one that was made up, and has none.
+// newest returns the newest generation that has a key of the kind. The
+// replicated state always keeps such a generation; if there is none, newest
+// returns generation 0.
 func (r *Ring) newest(kind wire.KeyKind) *ringGeneration {
 	for i := len(r.gens) - 1; i >= 0; i-- {
 		if r.gens[i].kinds&uint32(kind) != 0 {
@@ -168,7 +170,8 @@ func (r *Ring) newest(kind wire.KeyKind) *ringGeneration {
 	return &none
 }
 
-// tickets are the keys of session tickets: the first seals, all of them open.
+// tickets returns the TLS session ticket keys. The first key encrypts; all keys
+// decrypt.
 func (r *Ring) tickets() (keys [][32]byte) {
 	for i := len(r.gens) - 1; i >= 0; i-- {
 		if g := &r.gens[i]; g.kinds&uint32(wire.KeyKind_KEY_KIND_TICKET) != 0 {
@@ -178,13 +181,13 @@ func (r *Ring) tickets() (keys [][32]byte) {
 	return keys
 }
 
-// AddressToken is the key that seals proofs of a client's address.
+// AddressToken returns the key that encrypts QUIC address validation tokens.
 func (r *Ring) AddressToken() [32]byte {
 	return [32]byte(r.derive(r.newest(wire.KeyKind_KEY_KIND_ADDRESS), wire.KeyKind_KEY_KIND_ADDRESS))
 }
 
-// Seal is the key to seal connection states with, not to be changed, and its
-// generation.
+// Seal returns the current key for sealing connection state, and its
+// generation. The caller must not modify the key.
 func (r *Ring) Seal() (generation uint64, key []byte) {
 	g := r.newest(wire.KeyKind_KEY_KIND_SEAL)
 	return g.number, g.seal()
@@ -197,8 +200,8 @@ func (r *Ring) Web() []byte {
 	return derive(seal, "baton web certificates")
 }
 
-// SealOf is the key of a generation, to open with; not ok if the ring has none
-// of it.
+// SealOf returns the seal key of a generation, for decryption. ok is false if
+// the ring does not have that key.
 func (r *Ring) SealOf(generation uint64) (key []byte, ok bool) {
 	for i := range r.gens {
 		if g := &r.gens[i]; g.number == generation && g.kinds&uint32(wire.KeyKind_KEY_KIND_SEAL) != 0 {
@@ -208,8 +211,9 @@ func (r *Ring) SealOf(generation uint64) (key []byte, ok bool) {
 	return nil, false
 }
 
-// end returns the log time at which a generation was replaced; 0: it was not.
-func (r *Ring) end(generation uint64) uint64 {
+// replacedAt returns the log time at which a generation was replaced, or 0 if
+// it was not.
+func (r *Ring) replacedAt(generation uint64) uint64 {
 	for i := range r.gens {
 		if r.gens[i].number == generation {
 			return r.gens[i].endUS
@@ -221,12 +225,13 @@ func (r *Ring) end(generation uint64) uint64 {
 // UserTLS is the TLS configuration of a user port. Its ticket keys change while
 // it serves.
 type UserTLS struct {
-	config *tls.Config // what is listened with
-	base   *tls.Config // what a client's handshake uses; has the ticket keys
+	config *tls.Config // given to the listener
+	base   *tls.Config // used for client handshakes; has the ticket keys
 }
 
-// Config is to be listened with. It must not be changed.
+// Config returns the configuration for the listener. The caller must not modify
+// it.
 func (u *UserTLS) Config() *tls.Config { return u.config }
 
-// SetRing lets the handshakes that come use the ring's ticket keys.
+// SetRing makes later handshakes use the ring's ticket keys.
 func (u *UserTLS) SetRing(r *Ring) { u.base.SetSessionTicketKeys(r.tickets()) }

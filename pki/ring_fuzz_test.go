@@ -16,7 +16,7 @@ func FuzzOpenRing(f *testing.F) {
 	id, err := Load(dir, "n1")
 	must(f, err)
 	cluster := bytes.Repeat([]byte{1}, wire.IDBytes)
-	aead, err := wrapper(id.ClusterKey(purposeWrap))
+	aead, err := newWrapCipher(id.ClusterKey(purposeWrap))
 	must(f, err)
 	// One that is the same in each process: the secret is not.
 	f.Add(uint64(1), []byte{}, cluster)

@@ -10,20 +10,22 @@ import (
 	"time"
 )
 
-// CertInfo is one certificate, for people.
+// CertInfo describes a certificate for display.
 type CertInfo struct {
 	Name        string    `json:"name"`
 	Role        Role      `json:"role"`
 	Hosts       []string  `json:"hosts"`
 	NotAfter    time.Time `json:"not_after"`
 	Fingerprint string    `json:"fingerprint"` // SHA-256, hex
-	// Former: it is of the authority that is being replaced, or is that authority: see Replace.
+	// Former is set for the authority that is being replaced, and for its
+	// certificates. See Replace.
 	Former bool `json:"former,omitempty"`
-	// Problem says why the certificate would not be accepted; empty if it would.
+	// Problem is the reason why the certificate would be rejected; empty if it is
+	// valid.
 	Problem string `json:"problem,omitempty"`
 }
 
-// Show lists the certificates in dir, those of the authority included, sorted by file
+// Show lists the certificates in dir, including the authority's, sorted by file
 // name. An unusable certificate is listed with its problem. Only a directory
 // without a usable authority is an error.
 func Show(dir string) ([]CertInfo, error) { return showAt(dir, time.Now()) }
@@ -35,7 +37,7 @@ func showAt(dir string, now time.Time) ([]CertInfo, error) {
 	}
 	entries, err := os.ReadDir(dir) // sorted by name
 	if err != nil {
-		return nil, fault(Unreadable, dir, "cannot list %s: %v", dir, err)
+		return nil, newError(Unreadable, dir, "cannot list %s: %v", dir, err)
 	}
 	var infos []CertInfo
 	for _, e := range entries {
@@ -53,7 +55,7 @@ func showAt(dir string, now time.Time) ([]CertInfo, error) {
 		}
 		path := filepath.Join(dir, e.Name())
 		var cert *x509.Certificate
-		data, err := read(path, "")
+		data, err := readFile(path, "")
 		if err == nil {
 			cert, err = parseCert(path, data)
 		}

@@ -19,9 +19,9 @@ func RoleOf(cs tls.ConnectionState) (role Role, name string) {
 	return roleOfCert(cs.PeerCertificates[0])
 }
 
-// PeerServer is for the management port: mutual TLS 1.3, offering the named
-// protocols. The other end must hold a node's certificate of this cluster; for
-// the admin protocol an operator's will do too.
+// PeerServer returns the configuration for the management port: mutual TLS 1.3
+// with the given protocols. The client must present a node certificate of this
+// cluster, or, for the admin protocol, an operator certificate.
 func (id *Identity) PeerServer(alpn ...string) *tls.Config {
 	return &tls.Config{
 		MinVersion:     tls.VersionTLS13,
@@ -36,15 +36,16 @@ func (id *Identity) PeerServer(alpn ...string) *tls.Config {
 	}
 }
 
-// MgmtServer is PeerServer that also lets those enrol who have no certificate yet:
-// they may speak that protocol and nothing else, and get the authority's
-// certificate with the node's, so that they can check it against their token.
+// MgmtServer is like PeerServer, but also accepts clients without a
+// certificate, for the enrolment protocol only. It sends them the authority's
+// certificate along with the node's, so that they can check it against their
+// join token.
 func (id *Identity) MgmtServer(alpn ...string) *tls.Config {
 	enrol := &tls.Config{
 		MinVersion: tls.VersionTLS13,
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 			own := id.cert.Load()
-			return &tls.Certificate{Certificate: [][]byte{own.Leaf.Raw, own.by.Raw}, PrivateKey: own.PrivateKey, Leaf: own.Leaf}, nil
+			return &tls.Certificate{Certificate: [][]byte{own.Leaf.Raw, own.issuer.Raw}, PrivateKey: own.PrivateKey, Leaf: own.Leaf}, nil
 		},
 		NextProtos:             []string{alpnEnrol},
 		SessionTicketsDisabled: true,
@@ -59,7 +60,8 @@ func (id *Identity) MgmtServer(alpn ...string) *tls.Config {
 	return conf
 }
 
-// PeerClient dials a management port for one protocol.
+// PeerClient returns the configuration for dialling a management port with one
+// protocol.
 func (id *Identity) PeerClient(alpn string) *tls.Config {
 	return &tls.Config{
 		MinVersion:           tls.VersionTLS13,
@@ -71,13 +73,14 @@ func (id *Identity) PeerClient(alpn string) *tls.Config {
 	}
 }
 
-// UserServer is for the user port (QUIC), offering the named protocols. Clients
-// need no certificate, except that "baton-relay/1" is for nodes only. The two
-// kinds of client get two configurations, chosen by what they offer, because a
-// server must ask for a certificate before it has agreed on a protocol.
+// UserServer returns the configuration for the user port (QUIC) with the given
+// protocols. Clients need no certificate, but "baton-relay/1" is for nodes
+// only. Relays get a separate configuration, chosen by the protocols that they
+// offer, because a server must request a certificate before the protocol is
+// negotiated.
 //
-// Session tickets are sealed with the ring's newest key and opened with any key
-// of the ring, so that a client resumes at one node what it began at another.
+// Session tickets are encrypted with the ring's newest key and decrypted with
+// any key of the ring, so a client can resume its TLS session at any node.
 // Tickets are disabled for relay connections.
 func (id *Identity) UserServer(ring *Ring, alpn ...string) *UserTLS {
 	base := &tls.Config{
@@ -92,7 +95,8 @@ func (id *Identity) UserServer(ring *Ring, alpn ...string) *UserTLS {
 	}
 	relay := id.PeerServer(alpnRelay)
 	u.config = base.Clone()
-	// Without this the handshake of a relay would be refused before the choice.
+	// Otherwise a relay's handshake would fail before GetConfigForClient is
+	// called.
 	u.config.NextProtos = slices.Clone(alpn)
 	u.config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		if slices.Contains(hello.SupportedProtos, alpnRelay) {
@@ -103,12 +107,13 @@ func (id *Identity) UserServer(ring *Ring, alpn ...string) *UserTLS {
 	return u
 }
 
-// RelayClient dials another node's user port to relay sessions.
+// RelayClient returns the configuration for dialling another node's user port
+// to relay sessions.
 func (id *Identity) RelayClient() *tls.Config { return id.PeerClient(alpnRelay) }
 
-// LoadClient reads what a client needs from dir: ca.crt alone. The
-// configuration verifies that the other end is a node of that cluster, and
-// offers the clients' protocol.
+// LoadClient reads ca.crt from dir and returns a client configuration. It
+// verifies that the server is a node of that cluster, and offers the client
+// protocol.
 func LoadClient(dir string) (*tls.Config, error) {
 	trusts, err := loadAuthorities(filepath.Clean(dir), time.Now())
 	if err != nil {
@@ -128,22 +133,22 @@ func verifyClient(cs tls.ConnectionState) error {
 	role, name := RoleOf(cs)
 	switch {
 	case cs.NegotiatedProtocol == "":
-		return wire.Errorf(wire.Code_WRONG_VERSION, "the other end names none of the protocols spoken here")
+		return wire.Errorf(wire.Code_WRONG_VERSION, "the client offers no supported protocol")
 	case role == RoleNode:
 		return nil
 	case role == RoleAdmin && cs.NegotiatedProtocol == alpnAdmin:
 		return nil
 	}
-	return wire.Errorf(wire.Code_NOT_AUTHORISED, "%s may not speak %s", describe(role, name), cs.NegotiatedProtocol)
+	return wire.Errorf(wire.Code_NOT_AUTHORISED, "%s may not use protocol %s", describeHolder(role, name), cs.NegotiatedProtocol)
 }
 
 // verifyServer runs after the chain and the server's name were verified.
 func verifyServer(cs tls.ConnectionState) error {
 	if cs.NegotiatedProtocol == "" {
-		return wire.Errorf(wire.Code_WRONG_VERSION, "the other end did not agree on a protocol; is it another version?")
+		return wire.Errorf(wire.Code_WRONG_VERSION, "no protocol was negotiated; the server may run another version")
 	}
 	if role, name := RoleOf(cs); role != RoleNode {
-		return wire.Errorf(wire.Code_NOT_AUTHORISED, "%s answered in place of a node", describe(role, name))
+		return wire.Errorf(wire.Code_NOT_AUTHORISED, "the server's certificate (%s) is not a node certificate", describeHolder(role, name))
 	}
 	return nil
 }

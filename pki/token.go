@@ -27,14 +27,14 @@ const (
 	// tokenPrefix identifies a join token for people and for scanners that look
 	// for leaked secrets. The number rises with the format.
 	tokenPrefix = "baton-join-1."
-	// tokenSumBytes is how many bytes of a SHA-256 follow, to distinguish a
-	// truncated token from a forged one.
+	// tokenSumBytes is the size of the checksum, a truncated SHA-256, which
+	// distinguishes a damaged token from a forged token.
 	tokenSumBytes = 4
 	tokenBytes    = 2*wire.IDBytes + wire.HashBytes + 32
 )
 
-// NewJoinToken draws a token for the cluster of that authority. The cluster's id
-// is to be filled in.
+// NewJoinToken returns a random token for this identity's authority. The caller
+// must set Cluster.
 func (id *Identity) NewJoinToken() JoinToken {
 	t := JoinToken{Authority: [wire.HashBytes]byte(id.Fingerprint())}
 	rand.Read(t.ID[:])
@@ -42,20 +42,20 @@ func (id *Identity) NewJoinToken() JoinToken {
 	return t
 }
 
-// SecretHash is what the cluster keeps of the secret. The secret is 256 random
-// bits, so that a plain hash will do.
+// SecretHash returns the hash that the cluster stores instead of the secret.
+// The secret is 256 random bits, so a plain hash is sufficient.
 func (t JoinToken) SecretHash() []byte { return SecretHash(t.Secret[:]) }
 
-// SecretHash is that of a secret that was shown.
+// SecretHash returns the hash of a secret that a joining node presented.
 func SecretHash(secret []byte) []byte {
 	sum := sha256.Sum256(secret)
 	return sum[:]
 }
 
-// IDText is the id as people see it.
+// IDText returns the id in hex.
 func (t JoinToken) IDText() string { return hex.EncodeToString(t.ID[:]) }
 
-// Text is the token as it is handed over. It is a secret.
+// Text returns the encoded token, which is a secret.
 func (t JoinToken) Text() string {
 	b := t.bytes()
 	sum := sha256.Sum256(b)
@@ -69,13 +69,13 @@ func (t JoinToken) bytes() []byte {
 	return bytes.Join([][]byte{t.Cluster[:], t.Authority[:], t.ID[:], t.Secret[:]}, nil)
 }
 
-// ParseJoinToken reads Text; spaces around it and line breaks do not count.
-// BAD_REQUEST: it is none.
+// ParseJoinToken decodes the output of Text, ignoring surrounding spaces and
+// line breaks. It fails with BAD_REQUEST if the token is malformed.
 func ParseJoinToken(text string) (t JoinToken, err error) {
 	rest, ok := strings.CutPrefix(strings.TrimSpace(text), tokenPrefix)
 	raw, err := base64.RawURLEncoding.Strict().DecodeString(rest)
 	if !ok || err != nil || len(raw) != tokenBytes+tokenSumBytes {
-		return t, wire.Errorf(wire.Code_BAD_REQUEST, "that is no join token: copy the whole line that `baton join-token create` prints, from %q on", tokenPrefix)
+		return t, wire.Errorf(wire.Code_BAD_REQUEST, "invalid join token: copy the whole line that `baton join-token create` prints, from %q on", tokenPrefix)
 	}
 	b, sum := raw[:tokenBytes], sha256.Sum256(raw[:tokenBytes])
 	if !bytes.Equal(sum[:tokenSumBytes], raw[tokenBytes:]) {
@@ -95,7 +95,7 @@ func (t JoinToken) EnrolClient() *tls.Config {
 		MinVersion: tls.VersionTLS13,
 		ServerName: ServerName,
 		NextProtos: []string{alpnEnrol},
-		// There is no authority to verify by before the handshake: see verify.
+		// The authority's certificate arrives in the handshake: see verify.
 		InsecureSkipVerify: true,
 		VerifyConnection:   func(cs tls.ConnectionState) error { _, err := t.verify(cs); return err },
 	}
@@ -115,12 +115,12 @@ func (t JoinToken) verify(cs tls.ConnectionState) (*x509.Certificate, error) {
 		pool.AddCert(ca)
 		leaf := cs.PeerCertificates[0]
 		if _, err := leaf.Verify(x509.VerifyOptions{Roots: pool, DNSName: ServerName}); err != nil {
-			return nil, wire.Errorf(wire.Code_NOT_AUTHORISED, "the other end is no node of the token's cluster: %v", err)
+			return nil, wire.Errorf(wire.Code_NOT_AUTHORISED, "the server is not a node of the token's cluster: %v", err)
 		}
 		if role, name := roleOfCert(leaf); role != RoleNode {
-			return nil, wire.Errorf(wire.Code_NOT_AUTHORISED, "%s answered in place of a node", describe(role, name))
+			return nil, wire.Errorf(wire.Code_NOT_AUTHORISED, "the server's certificate (%s) is not a node certificate", describeHolder(role, name))
 		}
 		return ca, nil
 	}
-	return nil, wire.Errorf(wire.Code_WRONG_CLUSTER, "the node there is of another cluster than the join token: check --join, or make a token there")
+	return nil, wire.Errorf(wire.Code_WRONG_CLUSTER, "the server and the join token belong to different clusters: check --join, or create a token in that cluster")
 }
