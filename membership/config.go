@@ -21,8 +21,8 @@ const (
 	nameBytesMax    = 63
 	addrBytesMax    = 255
 	clusterBytesMax = 64
-	// membersMax bounds the table; past it the longest dead is forgotten, and
-	// without one newcomers are refused.
+	// membersMax bounds the table. When it is full, the member that has been dead
+	// longest is evicted; if all are alive, new members are rejected.
 	membersMax = 4096
 	// resolveTimeout bounds looking up a host name.
 	resolveTimeout = 5 * time.Second
@@ -31,14 +31,15 @@ const (
 // Profile is a set of timings. Detection of a dead node takes about
 // ProbeEvery·(2 + SuspectRounds) in a cluster of three.
 type Profile struct {
-	// ProbeEvery: one other node is probed each such interval.
+	// ProbeEvery is the interval between probes, each of one other node.
 	ProbeEvery time.Duration
-	// ProbeTimeout is the wait for a direct answer before others are asked to
-	// probe; well below ProbeEvery.
+	// ProbeTimeout is the timeout of a direct probe, after which other nodes
+	// probe indirectly. It must be well below ProbeEvery.
 	ProbeTimeout time.Duration
-	// SuspectRounds is for how many intervals a suspect may still refute.
+	// SuspectRounds is the number of probe intervals in which a suspected node
+	// can refute the suspicion.
 	SuspectRounds int
-	// GossipEvery is the interval of spreading news.
+	// GossipEvery is the interval between gossip messages.
 	GossipEvery time.Duration
 	// PushPullEvery is the interval of full exchanges with one random node.
 	PushPullEvery time.Duration
@@ -46,26 +47,29 @@ type Profile struct {
 	StreamTimeout time.Duration
 	// RejoinEvery is the interval of redialling peers that are missing.
 	RejoinEvery time.Duration
-	// KeepDead is how long news still go to a dead node, so that it may refute.
+	// KeepDead is how long gossip is still sent to a dead node, so that it can
+	// refute its death.
 	KeepDead time.Duration
 }
 
 // The profiles, by how far apart the nodes are.
 var (
-	// Local detects in about a second: one machine, or one rack.
+	// Local detects a failure in about a second. It suits one machine or one
+	// rack.
 	Local = Profile{
 		ProbeEvery: 200 * time.Millisecond, ProbeTimeout: 100 * time.Millisecond, SuspectRounds: 3,
 		GossipEvery: 50 * time.Millisecond, PushPullEvery: 5 * time.Second, StreamTimeout: 2 * time.Second,
 		RejoinEvery: time.Second, KeepDead: 15 * time.Second,
 	}
-	// LAN detects in little more than a second, about when a lease has run out: one
-	// site, and the default.
+	// LAN, the default, detects a failure in just over a second, about when a
+	// lease expires. It suits one site.
 	LAN = Profile{
 		ProbeEvery: 250 * time.Millisecond, ProbeTimeout: 125 * time.Millisecond, SuspectRounds: 3,
 		GossipEvery: 200 * time.Millisecond, PushPullEvery: 15 * time.Second, StreamTimeout: 5 * time.Second,
 		RejoinEvery: 3 * time.Second, KeepDead: 30 * time.Second,
 	}
-	// WAN detects in about ten seconds: sites with round trips up to a second.
+	// WAN detects a failure in about ten seconds. It suits round trips of up to a
+	// second.
 	WAN = Profile{
 		ProbeEvery: 1500 * time.Millisecond, ProbeTimeout: time.Second, SuspectRounds: 5,
 		GossipEvery: 400 * time.Millisecond, PushPullEvery: 30 * time.Second, StreamTimeout: 10 * time.Second,
@@ -83,47 +87,47 @@ func ProfileNamed(name string) (Profile, error) {
 	case "wan":
 		return WAN, nil
 	}
-	return Profile{}, wire.Errorf(wire.Code_BAD_REQUEST, "there is no profile %q; choose local, lan or wan", name)
+	return Profile{}, wire.Errorf(wire.Code_BAD_REQUEST, "unknown profile %q; choose local, lan or wan", name)
 }
 
 // Config configures the gossip of one node.
 type Config struct {
 	// ID is the node's id: unique, and never used again by another node.
 	ID string
-	// Name is what people call the node.
+	// Name is the node's human-readable name.
 	Name    string
 	Network env.Network // used only if Packet is nil
 	Clock   env.Clock
 	// Packet is the UDP socket, bound to the management port's number. New takes
-	// it over: it is closed by Close, and if New fails. Nil: Advertise is bound.
+	// ownership: the socket is closed by Close, or if New fails. If Packet is
+	// nil, New binds Advertise.
 	Packet net.PacketConn
-	// Advertise is the management address (host:port) under which others reach
-	// this node, by packet and stream. Those look up a host name again where the
-	// address that it had in New does not answer.
+	// Advertise is the management address (host:port) at which other nodes reach
+	// this node, by packet and stream. If it has a host name, they resolve the
+	// name again when the node does not respond.
 	Advertise string
 	// Key is 32 bytes, the same on all nodes, for this purpose only.
 	Key []byte
-	// Keys, if set, returns the keys that have replaced Key, which then only says which cluster
-	// this is. Packets are encrypted with the first, and accepted with any that Keys returned in
-	// New. The order may change.
+	// Keys, if set, returns the encryption keys; Key then only identifies the
+	// cluster. Packets are encrypted with the first key, and accepted with any
+	// key that Keys returned during New. The order may change.
 	Keys func() [][]byte
-	// ClusterID returns the cluster's id, or nothing while it is unknown. A node
-	// that states another one is not taken in. It must be quick, and must not
-	// call Members.
+	// ClusterID returns the cluster's id, or nil while it is unknown. Nodes with
+	// a different id are rejected. It must be quick, and must not call Members.
 	ClusterID func() []byte
 	// Dial opens a stream to a management port (TLS, with gossip's ALPN).
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 	// Profile: zero means LAN.
 	Profile Profile
 	Log     *slog.Logger // nil: silent
-	// OnChange is called, on one goroutine, after members came, went or changed;
-	// several changes may be one call. Close waits for it, so it must not call
-	// Close.
+	// OnChange is called, on one goroutine, after members joined, left or
+	// changed. Several changes may be coalesced into one call. Close waits for
+	// it, so it must not call Close.
 	OnChange func()
 }
 
-// fill sets defaults and reports what is missing or out of range.
-func (c *Config) fill() error {
+// applyDefaults sets the defaults and validates the configuration.
+func (c *Config) applyDefaults() error {
 	bad := func(format string, args ...any) error { return wire.Errorf(wire.Code_BAD_REQUEST, format, args...) }
 	if c.Clock == nil {
 		c.Clock = env.OSClock{}
@@ -165,7 +169,7 @@ func (c *Config) fill() error {
 	return nil
 }
 
-// splitAddr takes host:port apart.
+// splitAddr splits host:port.
 func splitAddr(addr string) (host string, port uint16, err error) {
 	host, text, err := net.SplitHostPort(addr)
 	if err == nil && host != "" {
@@ -177,7 +181,7 @@ func splitAddr(addr string) (host string, port uint16, err error) {
 	return "", 0, wire.Errorf(wire.Code_BAD_REQUEST, "%q is not a management address; give host:port", addr)
 }
 
-// resolve finds the IP addresses of a host, which may be one already.
+// resolve returns the IP addresses of a host name or IP literal.
 func (c *Config) resolve(ctx context.Context, host string) ([]netip.Addr, error) {
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return []netip.Addr{ip.Unmap()}, nil

@@ -10,38 +10,38 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 )
 
-// logLinesMax a second pass; anyone can send garbage to a UDP port, and each
-// piece of it is a line of memberlist's.
+// logLinesMax bounds the lines logged per second. Anyone can send garbage to a
+// UDP port, and memberlist logs a line for each such packet.
 const logLinesMax = 20
 
-// logWriter turns memberlist's lines into records. Its errors and warnings are
-// information here: that another node cannot be reached is no fault of this
-// one, and who acts on it says so.
+// logWriter converts memberlist's log lines to slog records. Errors and
+// warnings are logged at info level: an unreachable peer is not a fault of this
+// node, and the component that reacts to it logs that itself.
 type logWriter struct {
 	log   *slog.Logger
 	clock env.Clock
 
 	mu      sync.Mutex
-	since   time.Duration // begin of the current second
+	since   time.Duration // start of the current second
 	lines   int
 	dropped int
 }
 
 func (w *logWriter) Write(line []byte) (int, error) {
 	level, text := parseLine(line)
-	if w.log.Enabled(context.Background(), level) && w.pass() {
+	if w.log.Enabled(context.Background(), level) && w.allow() {
 		w.log.Log(context.Background(), level, text)
 	}
 	return len(line), nil
 }
 
-func (w *logWriter) pass() bool {
+func (w *logWriter) allow() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := w.clock.Now()
 	if now-w.since >= time.Second {
 		if w.dropped > 0 {
-			w.log.Warn("gossip's messages came too fast", "dropped", w.dropped)
+			w.log.Warn("gossip log lines were dropped by the rate limit", "dropped", w.dropped)
 		}
 		w.since, w.lines, w.dropped = now, 0, 0
 	}

@@ -16,15 +16,15 @@ import (
 )
 
 const (
-	// announceTimeout bounds the wait until a change of our meta went out. It is
-	// queued in any case, so a timeout loses nothing.
+	// announceTimeout bounds the wait for a meta update to be broadcast. The
+	// update stays queued, so a timeout loses nothing.
 	announceTimeout = time.Second
-	// leaveTimeout bounds each step of Leave, and so how long Close may wait
-	// for one.
+	// leaveTimeout bounds the broadcast of Leave, for which Close may have to
+	// wait.
 	leaveTimeout = 3 * time.Second
 )
 
-// Members is one node's part in gossip.
+// Members runs gossip on one node.
 type Members struct {
 	cfg       Config
 	table     *table
@@ -34,17 +34,17 @@ type Members struct {
 	ctx       context.Context // ends at Close
 	cancel    context.CancelFunc
 	wg        sync.WaitGroup // of this package's goroutines, except the transport's
-	events    chan struct{}  // a change to report; holds one
-	poke      chan struct{}  // look for missing peers now; holds one
+	events    chan struct{}  // signals a change for OnChange; capacity 1
+	rejoinNow chan struct{}  // triggers a rejoin now; capacity 1
 
 	mu      sync.Mutex
 	peers   func() []string
-	cluster string // the cluster id that our meta states
+	cluster string // the cluster id in our meta
 	leaving bool
-	left    chan struct{} // closed when Leave is through; nil before it began
+	left    chan struct{} // closed when Leave has finished; nil before it began
 	leftErr error
 	closed  bool
-	done    chan struct{} // closed when Close is through
+	done    chan struct{} // closed when Close has finished
 }
 
 // New opens the sockets and starts gossip. It knows no other nodes until
@@ -64,14 +64,14 @@ func New(cfg Config) (*Members, error) {
 		return nil, wire.Errorf(wire.Code_INTERNAL, "gossip cannot start: %v", err)
 	}
 	m.wg.Add(2)
-	go m.report()
+	go m.reportChanges()
 	go m.rejoinLoop()
 	return m, nil
 }
 
-// prepare checks the configuration and builds everything that does not run.
+// prepare validates the configuration and builds a Members without starting it.
 func prepare(cfg Config) (*Members, error) {
-	if err := cfg.fill(); err != nil {
+	if err := cfg.applyDefaults(); err != nil {
 		return nil, err
 	}
 	cluster := string(cfg.ClusterID())
@@ -92,7 +92,7 @@ func prepare(cfg Config) (*Members, error) {
 		}
 	}
 	m := &Members{
-		cfg: cfg, events: make(chan struct{}, 1), poke: make(chan struct{}, 1),
+		cfg: cfg, events: make(chan struct{}, 1), rejoinNow: make(chan struct{}, 1),
 		peers: func() []string { return nil }, cluster: cluster, done: make(chan struct{}),
 	}
 	keys := cfg.Keys()
@@ -102,7 +102,7 @@ func prepare(cfg Config) (*Members, error) {
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.table = &table{
 		self: cfg.ID, clock: cfg.Clock, probeEvery: cfg.Profile.ProbeEvery, clusterID: cfg.ClusterID,
-		local: m.localMeta, changed: m.changed, members: map[string]*entry{},
+		local: m.localMeta, changed: m.notifyChange, members: map[string]*entry{},
 	}
 	m.transport = &transport{
 		packet: cfg.Packet, ip: ips[0].AsSlice(), port: int(port), dialFn: cfg.Dial, addrOf: m.table.addr, packetAddr: m.table.packetAddr,
@@ -113,7 +113,7 @@ func prepare(cfg Config) (*Members, error) {
 	return m, nil
 }
 
-// listConfig is memberlist's, from the profile.
+// listConfig returns the memberlist configuration for the profile.
 func (m *Members) listConfig() *memberlist.Config {
 	p := m.cfg.Profile
 	c := memberlist.DefaultLANConfig()
@@ -123,7 +123,7 @@ func (m *Members) listConfig() *memberlist.Config {
 	c.Label = label(m.cfg.Key)
 	c.Keyring = m.keys
 	c.GossipVerifyIncoming, c.GossipVerifyOutgoing = true, true
-	// Our messages are small, and what is not accepted cannot be a bomb.
+	// Our messages are small, and this rules out decompression bombs.
 	c.EnableCompression = false
 	c.UDPBufferSize = 1200 // fits a link with an MTU of 1280
 	c.ProbeInterval, c.ProbeTimeout = p.ProbeEvery, p.ProbeTimeout
@@ -147,11 +147,12 @@ func label(key []byte) string {
 	return hex.EncodeToString(sum[:8])
 }
 
-// Handle takes a stream that came in on the management port, and owns it.
+// Handle takes ownership of an inbound stream from the management port.
 func (m *Members) Handle(c net.Conn) { m.transport.accept(c) }
 
-// join exchanges members with the node at a management address. It resolves by itself:
-// memberlist would ask DNS servers in its own way.
+// join exchanges member lists with the node at a management address. It
+// resolves the host itself, because memberlist would query DNS servers
+// directly.
 func (m *Members) join(addr string) error {
 	host, port, err := splitAddr(addr)
 	if err != nil {
@@ -169,11 +170,11 @@ func (m *Members) join(addr string) error {
 	return err
 }
 
-// List returns all members known, this node among them, by id.
+// List returns all known members, including this node, sorted by id.
 func (m *Members) List() []Member { return m.table.list() }
 
-// Alive reports whether gossip holds the node for alive (or merely suspects
-// it), and whether it was ever heard of.
+// Alive reports whether gossip considers the node alive (or only suspected),
+// and whether the node is known at all.
 func (m *Members) Alive(id string) (alive, known bool) { return m.table.alive(id) }
 
 // Where returns the address of a member that seems alive, or "".
@@ -191,16 +192,16 @@ func (m *Members) localMeta() meta {
 	return meta{leaving: m.leaving, name: m.cfg.Name, addr: m.cfg.Advertise, cluster: m.cluster}
 }
 
-// changed notes that there is something to report.
-func (m *Members) changed() {
+// notifyChange schedules a call of OnChange.
+func (m *Members) notifyChange() {
 	select {
 	case m.events <- struct{}{}:
 	default:
 	}
 }
 
-// report calls OnChange until Close.
-func (m *Members) report() {
+// reportChanges calls OnChange after each change, until Close.
+func (m *Members) reportChanges() {
 	defer m.wg.Done()
 	for {
 		select {
@@ -242,10 +243,10 @@ func (m *Members) Leave(ctx context.Context) error {
 
 func (m *Members) leave() {
 	defer m.wg.Done()
-	_ = m.ml.UpdateNode(announceTimeout) // what it says is repeated by the next line
+	_ = m.ml.UpdateNode(announceTimeout) // Leave broadcasts too, so an error is harmless
 	err := m.ml.Leave(leaveTimeout)
 	if err != nil {
-		err = wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the others may not have heard that this node leaves: %v", err)
+		err = wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "other nodes may not have received the leave message: %v", err)
 	}
 	m.mu.Lock()
 	m.leftErr = err
@@ -253,8 +254,9 @@ func (m *Members) leave() {
 	close(m.left)
 }
 
-// Close stops gossiping: without Leave the others will find this node dead. It
-// closes the socket and all streams, and waits. It may be called repeatedly.
+// Close stops gossip, closes the socket and all streams, and waits for this
+// package's goroutines. Without a prior Leave, other nodes will consider this
+// node dead. Close may be called repeatedly.
 func (m *Members) Close() error {
 	m.mu.Lock()
 	if m.closed {

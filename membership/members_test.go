@@ -511,8 +511,8 @@ func TestConfigFaults(t *testing.T) {
 	for _, name := range []string{"local", "lan", "wan"} {
 		p, err := ProfileNamed(name)
 		cfg := Config{ID: "a", Key: c.key, Dial: func(context.Context, string) (net.Conn, error) { return nil, nil }, Profile: p}
-		if err != nil || cfg.fill() != nil {
-			t.Errorf("profile %s: %v, %v", name, err, cfg.fill())
+		if err != nil || cfg.applyDefaults() != nil {
+			t.Errorf("profile %s: %v, %v", name, err, cfg.applyDefaults())
 		}
 	}
 	if _, err := ProfileNamed("moon"); err == nil {

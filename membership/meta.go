@@ -4,9 +4,9 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// meta is what a node says of itself with each sign of life. Its encoding is a
-// version byte, a flags byte, and three texts, each after a byte of length. New
-// fields are appended: readers of this version ignore what follows.
+// meta is the metadata that a node gossips about itself. Its encoding is a
+// version byte, a flags byte, and three strings, each prefixed by a length
+// byte. New fields are appended: readers ignore trailing bytes.
 type meta struct {
 	leaving bool
 	name    string
@@ -37,7 +37,7 @@ func decodeMeta(b []byte) (meta, error) {
 		return meta{}, bad
 	}
 	if b[0] != metaVersion {
-		return meta{}, wire.Errorf(wire.Code_WRONG_VERSION, "a node's meta has version %d; %d is spoken here", b[0], metaVersion)
+		return meta{}, wire.Errorf(wire.Code_WRONG_VERSION, "a node's meta has version %d; this node supports %d", b[0], metaVersion)
 	}
 	m := meta{leaving: b[1]&metaLeaving != 0}
 	b = b[2:]

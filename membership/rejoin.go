@@ -6,26 +6,27 @@ import (
 	"sync"
 )
 
-// rejoinAtOnce bounds the peers dialled at once: those that are cut off each
-// take a timeout, and must not make the others wait for all of them.
+// rejoinAtOnce bounds the concurrent dials. Each unreachable peer costs a
+// timeout, which must not delay all other peers.
 const rejoinAtOnce = 4
 
-// SetPeers names where to find the other nodes (management addresses, from the
-// Raft configuration). From now on those that gossip does not hold for alive
-// are redialled, every few seconds: after a partition longer than its memory of
-// the dead, memberlist alone would never find them again. peers must be quick
-// and must not call Members.
+// SetPeers sets the function that returns the other nodes' management
+// addresses, from the Raft configuration. Peers that gossip does not consider
+// alive are then redialled every few seconds: after a long partition,
+// memberlist alone would never find them again. peers must be quick and must
+// not call Members.
 func (m *Members) SetPeers(peers func() []string) {
 	m.mu.Lock()
 	m.peers = peers
 	m.mu.Unlock()
 	select {
-	case m.poke <- struct{}{}:
+	case m.rejoinNow <- struct{}{}:
 	default:
 	}
 }
 
-// rejoinLoop also makes known what the node learns of itself.
+// rejoinLoop periodically redials missing peers, and applies changes of this
+// node's gossip key and cluster id.
 func (m *Members) rejoinLoop() {
 	defer m.wg.Done()
 	tick := make(chan struct{}, 1)
@@ -35,25 +36,25 @@ func (m *Members) rejoinLoop() {
 		case <-m.ctx.Done():
 			timer.Stop()
 			return
-		case <-m.poke:
+		case <-m.rejoinNow:
 			if !timer.Stop() {
 				<-tick
 			}
 		case <-tick:
 		}
-		_ = m.keys.UseKey(m.cfg.Keys()[0]) // fails for a key that New did not know: the former stays
-		m.announce()
+		_ = m.keys.UseKey(m.cfg.Keys()[0]) // fails for a key that New did not get: the old key stays
+		m.announceClusterID()
 		m.mu.Lock()
 		peers := m.peers
 		m.mu.Unlock()
 		m.table.forgetGone(peers())
-		m.lookUp()
+		m.resolveUnresponsive()
 		m.rejoin()
 	}
 }
 
-// announce renews our meta once the cluster's id is known.
-func (m *Members) announce() {
+// announceClusterID updates our meta once the cluster's id is known.
+func (m *Members) announceClusterID() {
 	id := string(m.cfg.ClusterID())
 	m.mu.Lock()
 	news := id != m.cluster && len(id) <= clusterBytesMax && !m.leaving
@@ -62,14 +63,15 @@ func (m *Members) announce() {
 	}
 	m.mu.Unlock()
 	if news {
-		_ = m.ml.UpdateNode(announceTimeout) // a timeout only means: not yet
+		_ = m.ml.UpdateNode(announceTimeout) // after a timeout the update stays queued
 	}
 }
 
-// lookUp looks up the host names of members that do not answer. memberlist sends packets to
-// the address that a member had for itself when it started. That is out of date where its
-// name was: the name of a pod, for example, leads to its predecessor for some seconds.
-func (m *Members) lookUp() {
+// resolveUnresponsive resolves the host names of members that do not respond.
+// memberlist sends packets to the IP address that a member resolved for itself
+// at startup, which may be stale: the name of a pod, for example, resolves to
+// its predecessor for some seconds.
+func (m *Members) resolveUnresponsive() {
 	var wg sync.WaitGroup
 	room := make(chan struct{}, rejoinAtOnce)
 	for _, member := range m.table.list() {
@@ -85,7 +87,7 @@ func (m *Members) lookUp() {
 				for i, ip := range ips {
 					addrs[i] = netip.AddrPortFrom(ip, port).String()
 				}
-				m.table.found(member.ID, addrs)
+				m.table.setResolved(member.ID, addrs)
 			}
 		})
 	}
@@ -108,7 +110,7 @@ func (m *Members) rejoin() {
 		if present[addr] {
 			continue
 		}
-		present[addr] = true // once each
+		present[addr] = true // dial each address once
 		room <- struct{}{}
 		if m.ctx.Err() != nil {
 			break
@@ -121,12 +123,13 @@ func (m *Members) rejoin() {
 		})
 	}
 	wg.Wait()
-	if now := len(m.present()); now > before { // a name that stands for all nodes is always dialled
+	if now := len(m.present()); now > before { // a name that resolves to all nodes is always dialled
 		m.cfg.Log.Info("peers are back in gossip", "members", now)
 	}
 }
 
-// present returns the addresses of the members that seem alive, this node's among them.
+// present returns the addresses of the members that seem alive, including this
+// node's.
 func (m *Members) present() map[string]bool {
 	out := map[string]bool{m.cfg.Advertise: true}
 	for _, member := range m.table.list() {

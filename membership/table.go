@@ -13,16 +13,16 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// State is how a member seems from here.
+// State is a member's state as this node sees it.
 type State string
 
 const (
 	Alive State = "alive"
-	// Suspect: gossip still holds it for alive, but this node's own probes have
-	// had no direct answer for more than a round.
+	// Suspect: gossip still considers the member alive, but this node's probes
+	// have had no direct response for more than a round.
 	Suspect State = "suspect"
 	Dead    State = "dead"
-	// Left: it said that it was leaving before it went.
+	// Left: the member announced that it was leaving.
 	Left State = "left"
 )
 
@@ -31,10 +31,10 @@ type Member struct {
 	ID   string
 	Name string
 	Addr string // management host:port
-	// State is how it seems from here.
+	// State is the member's state as this node sees it.
 	State State
-	// LastSeen is when it last answered this node directly, joined or went; for
-	// people.
+	// LastSeen is when the member last responded directly to this node, joined or
+	// left. It is for display only.
 	LastSeen time.Time
 }
 
@@ -42,19 +42,22 @@ type Member struct {
 type entry struct {
 	meta
 	state State         // Alive, Dead or Left
-	seen  time.Duration // on the clock
+	seen  time.Duration // monotonic time
 	wall  time.Time
-	// ip is the address that memberlist sends packets to, and moved, where set, the one
-	// that the member's host name has instead.
+	// ip is the address that memberlist sends packets to. moved, if set, is the
+	// different address that the member's host name now resolves to.
 	ip, moved string
-	// sinceBoot is its wall clock less this node's boot-time clock; 0: not known.
+	// sinceBoot is the member's wall clock minus this node's boot-time clock; 0:
+	// unknown.
 	sinceBoot time.Duration
 }
 
-// table is the members by id. memberlist forgets the dead after a while; the
-// table remembers those that belong to the cluster, since "known to be dead" and
-// "never heard of" are different answers. It is memberlist's delegate: those methods run under memberlist's
-// lock, so they note and return, and never call memberlist.
+// table holds the members by id. memberlist forgets dead members after a while,
+// but the table keeps them if they belong to the cluster, because callers
+// distinguish "dead" from "unknown".
+//
+// table is memberlist's delegate. The delegate methods run under memberlist's
+// lock, so they only record the event and never call memberlist.
 type table struct {
 	self       string
 	clock      env.Clock
@@ -74,7 +77,7 @@ var (
 	_ memberlist.Delegate      = (*table)(nil)
 )
 
-// list returns copies, by id.
+// list returns copies of the members, sorted by id.
 func (t *table) list() []Member {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -106,7 +109,7 @@ func (t *table) alive(id string) (alive, known bool) {
 	return known && e.state == Alive, known
 }
 
-// addr is the member's stated address, empty if unknown.
+// addr returns the member's advertised address, or "" if it is unknown.
 func (t *table) addr(id string) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -116,7 +119,8 @@ func (t *table) addr(id string) string {
 	return ""
 }
 
-// packetAddr returns where packets reach a member that memberlist has at addr.
+// packetAddr returns the address for packets to a member: addr, unless its host
+// name now resolves elsewhere.
 func (t *table) packetAddr(id, addr string) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -126,8 +130,8 @@ func (t *table) packetAddr(id, addr string) string {
 	return addr
 }
 
-// found notes the addresses that a member's host name has now.
-func (t *table) found(id string, addrs []string) {
+// setResolved records the addresses that a member's host name now resolves to.
+func (t *table) setResolved(id string, addrs []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e := t.members[id]
@@ -140,8 +144,8 @@ func (t *table) found(id string, addrs []string) {
 	}
 }
 
-// set notes a state. A meta that cannot be read leaves what is known.
-func (t *table) set(n *memberlist.Node, state State) {
+// setState records a member's state and meta. An unreadable meta is ignored.
+func (t *table) setState(n *memberlist.Node, state State) {
 	m, err := decodeMeta(n.Meta)
 	t.mu.Lock()
 	e := t.members[n.Name]
@@ -165,7 +169,8 @@ func (t *table) set(n *memberlist.Node, state State) {
 	t.changed()
 }
 
-// makeRoom forgets the longest dead if the table is full. t.mu is held.
+// makeRoom evicts the member that has been dead longest, if the table is full.
+// t.mu is held.
 func (t *table) makeRoom() {
 	if len(t.members) < membersMax {
 		return
@@ -182,11 +187,12 @@ func (t *table) makeRoom() {
 	delete(t.members, oldest)
 }
 
-// goneAfter is how long members are remembered that have been replaced or removed.
+// goneAfter is how long replaced or removed members stay in the table.
 const goneAfter = 10 * time.Minute
 
-// forgetGone forgets the members that have been away for long, but for those that are missed: no
-// other member is at their address now, which is among peers.
+// forgetGone deletes the members that have been dead or left for goneAfter. It
+// keeps a member whose address is in peers, unless a live member now has that
+// address.
 func (t *table) forgetGone(peers []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -205,17 +211,17 @@ func (t *table) forgetGone(peers []string) {
 	})
 }
 
-// NotifyJoin: a member is alive that was dead, had left, or is new.
-func (t *table) NotifyJoin(n *memberlist.Node) { t.set(n, Alive) }
+// NotifyJoin is called when a member joins or comes back.
+func (t *table) NotifyJoin(n *memberlist.Node) { t.setState(n, Alive) }
 
-// NotifyUpdate: its meta changed.
-func (t *table) NotifyUpdate(n *memberlist.Node) { t.set(n, Alive) }
+// NotifyUpdate is called when a member's meta changes.
+func (t *table) NotifyUpdate(n *memberlist.Node) { t.setState(n, Alive) }
 
-// NotifyLeave: it is dead, or has left.
-func (t *table) NotifyLeave(n *memberlist.Node) { t.set(n, Dead) }
+// NotifyLeave is called when a member dies or leaves.
+func (t *table) NotifyLeave(n *memberlist.Node) { t.setState(n, Dead) }
 
-// NotifyAlive refuses members that do not belong here. An error keeps
-// memberlist from believing this sign of life.
+// NotifyAlive rejects members that are malformed, belong to another cluster or
+// exceed membersMax. After an error, memberlist ignores the alive message.
 func (t *table) NotifyAlive(n *memberlist.Node) error {
 	m, err := decodeMeta(n.Meta)
 	if err != nil {
@@ -240,24 +246,25 @@ func (t *table) NotifyAlive(n *memberlist.Node) error {
 	return wire.Errorf(wire.Code_TOO_MANY, "there are %d members already", membersMax)
 }
 
-// NotifyPingComplete: a member answered this node's own probe.
+// NotifyPingComplete is called when a member responds to this node's probe.
 func (t *table) NotifyPingComplete(n *memberlist.Node, rtt time.Duration, payload []byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if e := t.members[n.Name]; e != nil {
 		e.seen, e.wall = t.clock.Now(), t.clock.Wall()
-		t.noteClock(e, rtt, payload)
+		t.recordClock(e, rtt, payload)
 	}
 }
 
-// AckPayload is this node's wall clock: see clockAhead.
+// AckPayload returns this node's wall clock for probe responses: see
+// clockAhead.
 func (t *table) AckPayload() []byte {
 	wall, _ := t.clock.Wall().UTC().MarshalBinary()
 	return wall
 }
 
-// NodeMeta is what this node says of itself. Config's limits keep it below any
-// limit that memberlist asks for (512).
+// NodeMeta returns this node's meta. Config's limits keep it below memberlist's
+// limit of 512 bytes.
 func (t *table) NodeMeta(int) []byte { return t.local().encode() }
 
 // The other memberlist messages are unused: nodes exchange data through rpcnet

@@ -31,8 +31,8 @@ type transport struct {
 	ip     net.IP
 	port   int
 	dialFn func(ctx context.Context, addr string) (net.Conn, error)
-	addrOf func(id string) string // a member's stated address
-	// packetAddr returns where packets reach a member that memberlist has at addr.
+	addrOf func(id string) string // a member's advertised address
+	// packetAddr maps memberlist's address of a member to its current address.
 	packetAddr func(id, addr string) string
 	clock      env.Clock
 	log        *slog.Logger
@@ -85,7 +85,7 @@ func (t *transport) read() {
 	}
 }
 
-// abort ends all streams and lets no new one open.
+// abort closes all streams and rejects new streams.
 func (t *transport) abort() {
 	t.cancel()
 	t.mu.Lock()
@@ -100,7 +100,7 @@ func (t *transport) abort() {
 	}
 }
 
-// Shutdown is memberlist's, and may be called repeatedly.
+// Shutdown implements memberlist.Transport. It may be called repeatedly.
 func (t *transport) Shutdown() error {
 	t.abort()
 	err := t.packet.Close()
@@ -111,7 +111,7 @@ func (t *transport) Shutdown() error {
 	return err
 }
 
-// FinalAdvertiseAddr is what Config.Advertise resolved to.
+// FinalAdvertiseAddr returns the resolved Config.Advertise.
 func (t *transport) FinalAdvertiseAddr(string, int) (net.IP, int, error) { return t.ip, t.port, nil }
 
 func (t *transport) PacketCh() <-chan *memberlist.Packet { return t.packets }
@@ -140,8 +140,8 @@ func (t *transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, e
 	return t.DialAddressTimeout(memberlist.Address{Addr: addr}, timeout)
 }
 
-// DialAddressTimeout opens a stream. A member that states a host name is dialled
-// by it, since that may have moved to another IP address.
+// DialAddressTimeout opens a stream. If the member advertises a host name, it
+// dials that name, which may have moved to another IP address.
 func (t *transport) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
 	addr := a.Addr
 	if stated := t.addrOf(a.Name); stated != "" {
@@ -158,7 +158,7 @@ func (t *transport) DialAddressTimeout(a memberlist.Address, timeout time.Durati
 	return t.track(c)
 }
 
-// accept hands a stream that came in to memberlist, which then owns it.
+// accept passes an inbound stream to memberlist, which then owns it.
 func (t *transport) accept(c net.Conn) {
 	tracked, err := t.track(c)
 	if err != nil {
@@ -171,7 +171,7 @@ func (t *transport) accept(c net.Conn) {
 	}
 }
 
-// track notes a stream until it is closed; on an error it is closed already.
+// track registers a stream until it is closed. On an error it closes c.
 func (t *transport) track(c net.Conn) (net.Conn, error) {
 	tracked := &trackedConn{Conn: c, t: t}
 	t.mu.Lock()
@@ -191,7 +191,7 @@ func (t *transport) track(c net.Conn) (net.Conn, error) {
 	return tracked, nil
 }
 
-// trackedConn is a stream that ends with the transport.
+// trackedConn is a stream that is closed when the transport stops.
 type trackedConn struct {
 	net.Conn
 	t *transport
