@@ -16,34 +16,34 @@ import (
 )
 
 // streamLayer carries raft over the management port's TLS. Raft's own transport
-// has no authentication and no bounds: TLS checks the authority, the preamble
-// names the cluster and the node, and each connection bounds what one request
-// may take.
+// has no authentication and no limits. Here TLS verifies the peer, a preamble
+// identifies the cluster and the node, and each connection limits the size and
+// duration of a request.
 type streamLayer struct {
-	self    raft.ServerAddress
-	dial    func(ctx context.Context, addr string) (net.Conn, error)
-	know    func() Members
-	timeout time.Duration // of dial and preamble, and for a request to arrive in full
-	onWrong func(error)   // a preamble that was refused
+	self      raft.ServerAddress
+	dial      func(ctx context.Context, addr string) (net.Conn, error)
+	members   func() Members
+	timeout   time.Duration // of dial and preamble, and for a request to arrive in full
+	onRefused func(error)   // called when a preamble exchange fails
 
 	ctx      context.Context
 	cancel   context.CancelFunc
 	ready    chan net.Conn
 	mu       sync.Mutex
-	conns    map[*raftConn]raft.ServerID // the server that was dialled; empty: none was
-	in       int                         // inbound ones among conns, and those in their preamble
+	conns    map[*raftConn]raft.ServerID // the server that was dialled; empty if inbound or loopback
+	in       int                         // inbound connections, including any still in their preamble
 	closed   bool
-	isolated int            // writes of the disk that hang: no connection while there are any
+	isolated int            // hung disk writes; no connections are allowed while positive
 	wg       sync.WaitGroup // inbound handlers
 }
 
 var _ raft.StreamLayer = (*streamLayer)(nil)
 
 func newStreamLayer(self string, timeout time.Duration, dial func(context.Context, string) (net.Conn, error),
-	know func() Members, onWrong func(error)) *streamLayer {
+	members func() Members, onRefused func(error)) *streamLayer {
 	ctx, cancel := context.WithCancel(context.Background())
 	return &streamLayer{
-		self: raft.ServerAddress(self), dial: dial, know: know, timeout: timeout, onWrong: onWrong,
+		self: raft.ServerAddress(self), dial: dial, members: members, timeout: timeout, onRefused: onRefused,
 		ctx: ctx, cancel: cancel,
 		ready: make(chan net.Conn, backlog),
 		conns: map[*raftConn]raft.ServerID{},
@@ -60,8 +60,8 @@ func (s *streamLayer) handle(c net.Conn) {
 	}
 	defer s.wg.Done()
 	defer func() { _ = rc.Close() }()
-	if err := s.greet(c); err != nil {
-		s.onWrong(err)
+	if err := s.acceptPreamble(c); err != nil {
+		s.onRefused(err)
 		return
 	}
 	select {
@@ -75,8 +75,9 @@ func (s *streamLayer) handle(c net.Conn) {
 	}
 }
 
-// greet reads the other's preamble and answers with ours and our verdict.
-func (s *streamLayer) greet(c net.Conn) error {
+// acceptPreamble reads the peer's preamble and responds with ours, which
+// carries the error if the peer is rejected.
+func (s *streamLayer) acceptPreamble(c net.Conn) error {
 	if err := c.SetDeadline(env.Deadline(s.timeout)); err != nil {
 		return err
 	}
@@ -84,9 +85,9 @@ func (s *streamLayer) greet(c net.Conn) error {
 	if err != nil {
 		return err
 	}
-	a := s.know()
+	a := s.members()
 	ours := &wire.PeerHello{Version: wire.Version, ClusterId: a.ClusterID, Node: a.Self}
-	refusal := a.judge(theirs, "")
+	refusal := a.checkPreamble(theirs, "")
 	if refusal != nil {
 		ours.Refused, ours.Message = refusal.Code, refusal.Message
 	}
@@ -99,15 +100,16 @@ func (s *streamLayer) greet(c net.Conn) error {
 	return c.SetDeadline(time.Time{})
 }
 
-// Dial implements raft.StreamLayer. It tries all addresses of the server at once, and
-// returns a connection to the first at which the server itself answers.
+// Dial implements raft.StreamLayer. It dials all addresses of the server
+// concurrently, and returns the first connection whose peer has the expected
+// id.
 func (s *streamLayer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	if addr == s.self {
-		return s.loop()
+		return s.dialSelf()
 	}
 	ctx, cancel := context.WithTimeout(s.ctx, min(timeout, s.timeout))
 	defer cancel()
-	id, a := dialled(addr), s.know()
+	id, a := idFromAddress(addr), s.members()
 	addrs := a.Servers[id]
 	if len(addrs) == 0 {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "no address of server %s is known", id)
@@ -118,7 +120,7 @@ func (s *streamLayer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.
 	errs := make([]error, len(addrs))
 	for i, at := range addrs {
 		wg.Go(func() {
-			rc, err := s.reach(ctx, a, id, at)
+			rc, err := s.dialServer(ctx, a, id, at)
 			mu.Lock()
 			defer mu.Unlock()
 			switch {
@@ -128,7 +130,7 @@ func (s *streamLayer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.
 				_ = rc.Close()
 			default:
 				won = rc
-				cancel() // the others
+				cancel() // stop the other dials
 			}
 		})
 	}
@@ -139,9 +141,9 @@ func (s *streamLayer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.
 	return nil, errors.Join(errs...)
 }
 
-// loop returns a connection to this node's own raft, which has no other way to be asked
-// to stand for election.
-func (s *streamLayer) loop() (net.Conn, error) {
+// dialSelf returns an in-memory connection to this node's own raft. Only an RPC
+// can make raft start an election.
+func (s *streamLayer) dialSelf() (net.Conn, error) {
 	near, far := net.Pipe()
 	out, in := s.track(near, false, ""), s.track(far, true, "")
 	if in != nil {
@@ -163,8 +165,8 @@ func (s *streamLayer) loop() (net.Conn, error) {
 	return out, nil
 }
 
-// reach connects to the server id at one address.
-func (s *streamLayer) reach(ctx context.Context, a Members, id, addr string) (*raftConn, error) {
+// dialServer connects to the server id at one address.
+func (s *streamLayer) dialServer(ctx context.Context, a Members, id, addr string) (*raftConn, error) {
 	c, err := s.dial(ctx, addr)
 	if err != nil {
 		return nil, err
@@ -175,7 +177,7 @@ func (s *streamLayer) reach(ctx context.Context, a Members, id, addr string) (*r
 		return nil, wire.Errorf(wire.Code_SHUTTING_DOWN, "this node is closing")
 	}
 	stop := context.AfterFunc(ctx, func() { _ = rc.Close() })
-	if err = s.introduce(c, a, id, addr); !stop() && err == nil {
+	if err = s.offerPreamble(c, a, id, addr); !stop() && err == nil {
 		err = ctx.Err()
 	}
 	if err != nil {
@@ -185,8 +187,8 @@ func (s *streamLayer) reach(ctx context.Context, a Members, id, addr string) (*r
 	return rc, nil
 }
 
-// introduce sends our preamble and judges the answer.
-func (s *streamLayer) introduce(c net.Conn, a Members, id, addr string) error {
+// offerPreamble sends our preamble and checks the response.
+func (s *streamLayer) offerPreamble(c net.Conn, a Members, id, addr string) error {
 	if err := c.SetDeadline(env.Deadline(s.timeout)); err != nil {
 		return err
 	}
@@ -200,15 +202,15 @@ func (s *streamLayer) introduce(c net.Conn, a Members, id, addr string) error {
 	if theirs.GetRefused() != wire.Code_OK {
 		return &wire.Error{Code: theirs.GetRefused(), Message: "the node at " + addr + " refuses raft: " + theirs.GetMessage()}
 	}
-	if refusal := a.judge(theirs, id); refusal != nil {
-		s.onWrong(refusal)
+	if refusal := a.checkPreamble(theirs, id); refusal != nil {
+		s.onRefused(refusal)
 		return refusal
 	}
 	return c.SetDeadline(time.Time{})
 }
 
-// track takes note of a connection, of one that this server dialled with the server to; nil if
-// the layer is closed or full.
+// track registers a connection; to is the dialled server, if any. It returns
+// nil if the layer is closed, isolated or full.
 func (s *streamLayer) track(c net.Conn, inbound bool, to raft.ServerID) *raftConn {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -224,9 +226,10 @@ func (s *streamLayer) track(c net.Conn, inbound bool, to raft.ServerID) *raftCon
 	return rc
 }
 
-// isolate cuts this node off from raft, or lets it back: its heartbeats run apart
-// from its disk, and would keep the others from electing while it can commit
-// nothing. Each true needs a false.
+// isolate closes and blocks all raft connections, or allows them again.
+// Heartbeats do not depend on the disk, so a leader with a hung disk would
+// otherwise prevent an election although it cannot commit. Each call with true
+// needs a call with false.
 func (s *streamLayer) isolate(on bool) {
 	s.mu.Lock()
 	if !on {
@@ -245,9 +248,10 @@ func (s *streamLayer) isolate(on bool) {
 	}
 }
 
-// toGone returns the connections to servers that do not belong to the cluster any more.
-func (s *streamLayer) toGone() map[raft.ServerID][]*raftConn {
-	servers := s.know().Servers
+// connsToRemoved returns the connections to servers that are no longer in the
+// cluster.
+func (s *streamLayer) connsToRemoved() map[raft.ServerID][]*raftConn {
+	servers := s.members().Servers
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	gone := map[raft.ServerID][]*raftConn{}
@@ -259,7 +263,7 @@ func (s *streamLayer) toGone() map[raft.ServerID][]*raftConn {
 	return gone
 }
 
-func (s *streamLayer) forget(rc *raftConn) {
+func (s *streamLayer) untrack(rc *raftConn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if _, ok := s.conns[rc]; !ok {
@@ -281,7 +285,7 @@ func (s *streamLayer) Accept() (net.Conn, error) {
 	}
 }
 
-// Addr implements net.Listener: the address that other nodes reach us at.
+// Addr implements net.Listener. It returns the advertised address.
 func (s *streamLayer) Addr() net.Addr { return advertised(s.self) }
 
 type advertised string
@@ -307,22 +311,22 @@ func (s *streamLayer) Close() error {
 	return nil
 }
 
-// raftConn bounds one request on an inbound connection. Raft reads a request in
-// full, answers it, and only then reads on; so bytes that follow an answer begin
-// a request, and until the next answer they belong to it.
+// raftConn limits the size and duration of each request on an inbound
+// connection. Raft reads a whole request and responds before it reads on, so
+// all bytes read between two writes belong to one request.
 type raftConn struct {
 	net.Conn
 	layer   *streamLayer
 	inbound bool
 	timeout time.Duration
 
-	taken    atomic.Int64 // bytes of the request at hand; 0 between requests
-	snapshot atomic.Bool  // the request at hand streams a snapshot, of any size
-	once     sync.Once
-	done     chan struct{}
+	requestBytes atomic.Int64 // bytes read of the current request; 0 between requests
+	snapshot     atomic.Bool  // the current request streams a snapshot, of any size
+	once         sync.Once
+	done         chan struct{}
 }
 
-// rpcInstallSnapshot is the byte with which raft's transport begins one.
+// rpcInstallSnapshot is the first byte of raft's InstallSnapshot request.
 const rpcInstallSnapshot = 2
 
 func (c *raftConn) Read(p []byte) (int, error) {
@@ -332,7 +336,7 @@ func (c *raftConn) Read(p []byte) (int, error) {
 	// Between requests a connection may idle for days (keep-alive finds a dead
 	// peer); within one it must make progress.
 	deadline := time.Time{}
-	if c.taken.Load() > 0 {
+	if c.requestBytes.Load() > 0 {
 		deadline = env.Deadline(c.timeout)
 	}
 	if err := c.SetReadDeadline(deadline); err != nil {
@@ -340,10 +344,10 @@ func (c *raftConn) Read(p []byte) (int, error) {
 	}
 	n, err := c.Conn.Read(p)
 	if n > 0 {
-		if c.taken.Load() == 0 {
+		if c.requestBytes.Load() == 0 {
 			c.snapshot.Store(p[0] == rpcInstallSnapshot)
 		}
-		if total := c.taken.Add(int64(n)); total > RequestBytesMax && !c.snapshot.Load() {
+		if total := c.requestBytes.Add(int64(n)); total > RequestBytesMax && !c.snapshot.Load() {
 			return 0, wire.Errorf(wire.Code_FRAME_TOO_LARGE, "a raft request is over %d bytes", RequestBytesMax)
 		}
 	}
@@ -354,7 +358,7 @@ func (c *raftConn) Write(p []byte) (int, error) {
 	if !c.inbound {
 		return c.Conn.Write(p)
 	}
-	c.taken.Store(0)
+	c.requestBytes.Store(0)
 	if err := c.SetWriteDeadline(env.Deadline(c.timeout)); err != nil {
 		return 0, err
 	}
@@ -366,16 +370,17 @@ func (c *raftConn) Close() error {
 	c.once.Do(func() {
 		err = c.Conn.Close()
 		close(c.done)
-		c.layer.forget(c)
+		c.layer.untrack(c)
 	})
 	return err
 }
 
-// byID marks the addresses that raft's transport dials: an id follows.
+// byID is the prefix of addresses that name a server by its id.
 const byID = "id:"
 
-// Address returns the address at which a Transport dials the server id, wherever it is.
+// Address returns the address that makes a Transport dial the server id at its
+// current addresses.
 func Address(id raft.ServerID) raft.ServerAddress { return byID + raft.ServerAddress(id) }
 
-// dialled returns the id in an address that raft dials.
-func dialled(addr raft.ServerAddress) string { return strings.TrimPrefix(string(addr), byID) }
+// idFromAddress returns the server id in an address from Address.
+func idFromAddress(addr raft.ServerAddress) string { return strings.TrimPrefix(string(addr), byID) }

@@ -124,7 +124,7 @@ func TestMembers(t *testing.T) {
 		{"an empty node trusts no other", Members{Self: "a"}, "b", id, "", wire.Code_WRONG_CLUSTER},
 		{"not whom we meant", Members{Self: "a", ClusterID: id}, "c", id, "b", wire.Code_UNAVAILABLE},
 	} {
-		err := c.a.judge(&wire.PeerHello{Version: wire.Version, Node: c.node, ClusterId: c.id}, c.expect)
+		err := c.a.checkPreamble(&wire.PeerHello{Version: wire.Version, Node: c.node, ClusterId: c.id}, c.expect)
 		got := wire.Code_OK
 		if err != nil {
 			got = err.Code

@@ -12,76 +12,75 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// raftNetwork is what raft uses of its transport.
+// raftNetwork is the set of transport interfaces that raft uses.
 type raftNetwork interface {
 	raft.Transport
 	raft.WithPreVote
 	raft.WithClose
 }
 
-// patientTransport holds what raft has to replicate to a server that does not answer
-// heartbeats, until it does.
+// holdingTransport holds replication requests to a server whose heartbeats
+// fail, until a heartbeat succeeds.
 //
-// Raft pauses ever longer before it tries such a server again, up to ten seconds, and
-// nothing ends a pause (hashicorp/raft 1.8, replicateTo): a server that is back would
-// get no entry for as long as that, though it answers heartbeats, which go on all the
-// while. To raft a request that is held is one that takes long; it counts as one
-// failure, after which raft pauses for milliseconds.
-type patientTransport struct {
+// After each failed request raft backs off, for up to ten seconds, and nothing
+// interrupts the backoff (hashicorp/raft 1.8, replicateTo). A server that has
+// recovered would get no entries for that long. A held request counts as a
+// single failure, after which raft backs off for only milliseconds.
+type holdingTransport struct {
 	raftNetwork
-	ctx   context.Context // ends what is held
+	ctx   context.Context // cancels held requests
 	clock env.Clock
-	// look is how often a request that is held looks whether raft still wants it:
-	// whether this node leads in its term, and the server belongs to the cluster.
-	look   time.Duration
-	wanted func(to raft.ServerID, term uint64) bool
+	// pollEvery is how often a held request calls wanted, which reports whether
+	// this node still leads in the term and the server is still a member.
+	pollEvery time.Duration
+	wanted    func(to raft.ServerID, term uint64) bool
 
 	mu   sync.Mutex
 	away map[raft.ServerID]absence
 }
 
-// absence is of a server whose heartbeats of a term fail.
+// absence records that heartbeats to a server are failing in a term.
 type absence struct {
 	term uint64
-	back chan struct{} // closed when it answers one of that term
+	back chan struct{} // closed when a heartbeat succeeds, or the term is superseded
 }
 
-// ErrAway is what a request ends with that was held for long. Raft makes a new one if
-// it still wants to: to where the server is now, with what the log holds now.
+// ErrAway is the error of a request that was held for long. Raft retries if
+// necessary, with the server's current address and the current log.
 var ErrAway = wire.Errorf(wire.Code_UNAVAILABLE, "the server did not answer heartbeats")
 
-func (t *patientTransport) AppendEntries(to raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	if heartbeat(req) {
+func (t *holdingTransport) AppendEntries(to raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	if isHeartbeat(req) {
 		err := t.raftNetwork.AppendEntries(to, addr, req, resp)
-		t.heard(to, req.Term, err == nil)
+		t.recordHeartbeat(to, req.Term, err == nil)
 		return err
 	}
-	if err := t.await(to, req.Term, func() { req.Entries = nil }); err != nil {
+	if err := t.awaitServer(to, req.Term, func() { req.Entries = nil }); err != nil {
 		return err
 	}
 	return t.raftNetwork.AppendEntries(to, addr, req, resp)
 }
 
-func (t *patientTransport) InstallSnapshot(to raft.ServerID, addr raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+func (t *holdingTransport) InstallSnapshot(to raft.ServerID, addr raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
 	late := func() {
 		if file, ok := data.(io.Closer); ok {
-			_ = file.Close() // else the disk keeps it for as long as the server is away, though raft has deleted it
+			_ = file.Close() // otherwise the open file keeps its disk space after raft has deleted it
 		}
 	}
-	if err := t.await(to, req.Term, late); err != nil {
+	if err := t.awaitServer(to, req.Term, late); err != nil {
 		return err
 	}
 	return t.raftNetwork.InstallSnapshot(to, addr, req, resp, data)
 }
 
-// heartbeat recognizes heartbeats as raft does.
-func heartbeat(req *raft.AppendEntriesRequest) bool {
+// isHeartbeat recognizes heartbeats as raft does.
+func isHeartbeat(req *raft.AppendEntriesRequest) bool {
 	return len(req.Entries) == 0 && req.PrevLogEntry == 0 && req.PrevLogTerm == 0 && req.LeaderCommitIndex == 0
 }
 
-// heard notes whether a server answered a heartbeat of a term. What an earlier term's
-// comes to is of no interest any more.
-func (t *patientTransport) heard(from raft.ServerID, term uint64, answered bool) {
+// recordHeartbeat records the outcome of a heartbeat. It ignores terms before
+// the term of the recorded absence.
+func (t *holdingTransport) recordHeartbeat(from raft.ServerID, term uint64, answered bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	a, away := t.away[from]
@@ -98,9 +97,9 @@ func (t *patientTransport) heard(from raft.ServerID, term uint64, answered bool)
 	}
 }
 
-// isAway returns what is closed when the server answers a heartbeat of term again, nil
-// if none of them failed since.
-func (t *patientTransport) isAway(to raft.ServerID, term uint64) chan struct{} {
+// recoveryChan returns a channel that is closed when a heartbeat of term
+// succeeds again, or nil if heartbeats are not failing.
+func (t *holdingTransport) recoveryChan(to raft.ServerID, term uint64) chan struct{} {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if a, away := t.away[to]; away && a.term == term {
@@ -109,30 +108,30 @@ func (t *patientTransport) isAway(to raft.ServerID, term uint64) chan struct{} {
 	return nil
 }
 
-// await returns nil when the server answers heartbeats, if that is soon: one
-// heartbeat may be lost. Otherwise it calls late, and returns an error when the
-// server answers or when waiting has become pointless.
-func (t *patientTransport) await(to raft.ServerID, term uint64, late func()) error {
-	for looks := 0; ; looks++ {
-		back := t.isAway(to, term)
+// awaitServer returns nil if heartbeats to the server succeed, now or within
+// pollEvery: one heartbeat may be lost. Otherwise it calls late, and returns
+// ErrAway once the server recovers or the request is no longer wanted.
+func (t *holdingTransport) awaitServer(to raft.ServerID, term uint64, late func()) error {
+	for polls := 0; ; polls++ {
+		back := t.recoveryChan(to, term)
 		switch {
-		case back == nil && looks == 0:
+		case back == nil && polls == 0:
 			return nil
 		case back == nil || !t.wanted(to, term):
 			return ErrAway
-		case looks == 1:
+		case polls == 1:
 			late()
 		}
-		look := make(chan struct{})
-		timer := t.clock.AfterFunc(t.look, func() { close(look) })
+		poll := make(chan struct{})
+		timer := t.clock.AfterFunc(t.pollEvery, func() { close(poll) })
 		select {
 		case <-back:
 			timer.Stop()
-			if looks == 0 {
+			if polls == 0 {
 				return nil
 			}
 			return ErrAway
-		case <-look:
+		case <-poll:
 		case <-t.ctx.Done():
 			timer.Stop()
 			return ErrAway

@@ -26,7 +26,7 @@ func (a *absent) AppendEntries(_ raft.ServerID, _ raft.ServerAddress, req *raft.
 	if a.away {
 		return errors.New("connection refused")
 	}
-	if !heartbeat(req) {
+	if !isHeartbeat(req) {
 		a.sent++
 	}
 	return nil
@@ -43,12 +43,12 @@ func TestPatientTransport(t *testing.T) {
 		return &raft.AppendEntriesRequest{Term: 1, PrevLogEntry: 7, PrevLogTerm: 1, Entries: []*raft.Log{{Index: 8}}}
 	}
 	// held starts with a server that is away, and a request to it under way.
-	held := func(t *testing.T) (n *absent, tr *patientTransport, wanted *atomic.Bool, end func(), done chan error) {
+	held := func(t *testing.T) (n *absent, tr *holdingTransport, wanted *atomic.Bool, end func(), done chan error) {
 		ctx, cancel := context.WithCancel(context.Background())
 		n, wanted, done = &absent{away: true}, new(atomic.Bool), make(chan error, 1)
 		wanted.Store(true)
-		tr = &patientTransport{
-			raftNetwork: n, ctx: ctx, clock: env.OSClock{}, look: time.Second, away: map[raft.ServerID]absence{},
+		tr = &holdingTransport{
+			raftNetwork: n, ctx: ctx, clock: env.OSClock{}, pollEvery: time.Second, away: map[raft.ServerID]absence{},
 			wanted: func(raft.ServerID, uint64) bool { return wanted.Load() },
 		}
 		if tr.AppendEntries("s", "", beat, nil) == nil {
@@ -86,7 +86,7 @@ func TestPatientTransport(t *testing.T) {
 			n.away = true
 			_ = tr.AppendEntries("s", "", beat, nil)
 			go func() { done <- tr.AppendEntries("s", "", entry(), nil) }()
-			time.Sleep(tr.look / 2)
+			time.Sleep(tr.pollEvery / 2)
 			n.away = false
 			_ = tr.AppendEntries("s", "", beat, nil)
 			if err := <-done; err != nil || n.sent != 1 {
@@ -131,7 +131,7 @@ func TestPatientTransport(t *testing.T) {
 				t.Fatal(err)
 			}
 			go func() { snap <- tr.InstallSnapshot("s", "", &raft.InstallSnapshotRequest{Term: 1}, nil, file) }()
-			time.Sleep(2 * tr.look)
+			time.Sleep(2 * tr.pollEvery)
 			synctest.Wait()
 			if err := file.Close(); !errors.Is(err, os.ErrClosed) {
 				t.Errorf("the file is open while the server is away: %v", err)

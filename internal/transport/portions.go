@@ -2,41 +2,42 @@ package transport
 
 import "github.com/hashicorp/raft"
 
-// portionBytesMax bounds the entries of one request to a server: what a link of a
-// megabyte a second carries within raft's time-out.
-const portionBytesMax = 2 << 20
+// appendBytesMax bounds the entry bytes in one request, so that a link of one
+// megabyte per second carries them within raft's timeout.
+const appendBytesMax = 2 << 20
 
-// portions sends no more in one request than a link may carry in time. Raft counts
-// entries only, of which 64 may have 64 MiB: a server that lacked them would refuse
-// such a request, or its answer would come too late, and raft would send it again, for
-// ever. What is cut off goes with the next request, as raft looks at what was sent.
-type portions struct{ raftNetwork }
+// sizeLimiter truncates AppendEntries requests to appendBytesMax. Raft limits
+// only the number of entries, and 64 entries may have 64 MiB. Such a request
+// would be rejected or time out, and raft would retry it forever. The remaining
+// entries go in the next request, because raft continues after the last entry
+// that was sent.
+type sizeLimiter struct{ raftNetwork }
 
-func (p portions) AppendEntries(to raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	cutPortion(req)
+func (p sizeLimiter) AppendEntries(to raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	truncateEntries(req)
 	return p.raftNetwork.AppendEntries(to, addr, req, resp)
 }
 
-func (p portions) AppendEntriesPipeline(to raft.ServerID, addr raft.ServerAddress) (raft.AppendPipeline, error) {
+func (p sizeLimiter) AppendEntriesPipeline(to raft.ServerID, addr raft.ServerAddress) (raft.AppendPipeline, error) {
 	pipeline, err := p.raftNetwork.AppendEntriesPipeline(to, addr)
 	if err != nil {
 		return nil, err
 	}
-	return pipelinePortions{pipeline}, nil
+	return sizeLimitedPipeline{pipeline}, nil
 }
 
-type pipelinePortions struct{ raft.AppendPipeline }
+type sizeLimitedPipeline struct{ raft.AppendPipeline }
 
-func (p pipelinePortions) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	cutPortion(req)
+func (p sizeLimitedPipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+	truncateEntries(req)
 	return p.AppendPipeline.AppendEntries(req, resp)
 }
 
-// cutPortion leaves the first entries of req, one at least.
-func cutPortion(req *raft.AppendEntriesRequest) {
+// truncateEntries shortens req to appendBytesMax, keeping at least one entry.
+func truncateEntries(req *raft.AppendEntriesRequest) {
 	bytes := 0
 	for i, e := range req.Entries {
-		if bytes += len(e.Data) + len(e.Extensions); bytes > portionBytesMax && i > 0 {
+		if bytes += len(e.Data) + len(e.Extensions); bytes > appendBytesMax && i > 0 {
 			req.Entries = req.Entries[:i]
 			return
 		}

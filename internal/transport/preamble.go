@@ -11,7 +11,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// preambleBytesMax bounds a preamble: two ids and a sentence.
+// preambleBytesMax bounds a preamble, which has two ids and an error message.
 const preambleBytesMax = 1024
 
 // writePreamble sends a PeerHello, preceded by its length.
@@ -27,8 +27,9 @@ func writePreamble(w io.Writer, h *wire.PeerHello) error {
 	return err
 }
 
-// readPreamble reads exactly one PeerHello: what follows belongs to raft.
-// Errors: FRAME_TOO_LARGE, BAD_REQUEST for what is no preamble, or r's own.
+// readPreamble reads exactly one PeerHello; the following bytes belong to raft.
+// It fails with FRAME_TOO_LARGE, with BAD_REQUEST for a malformed preamble, or
+// with r's error.
 func readPreamble(r io.Reader) (*wire.PeerHello, error) {
 	var head [4]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
@@ -52,29 +53,28 @@ func readPreamble(r io.Reader) (*wire.PeerHello, error) {
 	return h, nil
 }
 
-// Members is what a server knows of its cluster when it judges the preamble of another.
+// Members is a server's view of its cluster, against which it checks preambles.
 type Members struct {
 	Self        string              // its own id
 	ClusterID   []byte              // nil: not known yet
-	Servers     map[string][]string // by id: the addresses where each server of raft's configuration may be
+	Servers     map[string][]string // candidate addresses of each server in raft's configuration, by id
 	VoteServers []string            // ids of the bootstrap that this server voted for
 }
 
-// judge checks the preamble of the node that speaks to us. expect is the id that
-// we meant to reach, empty if any will do. Two nodes that both know a cluster id
-// must know the same. A node that does not know one yet (its first entry is on
-// its way) is trusted only as a server that we already count on: raft itself has
-// no cluster id and would merge two clusters.
-func (a Members) judge(h *wire.PeerHello, expect string) *wire.Error {
+// checkPreamble validates a peer's preamble. expect is the id that was dialled,
+// or empty. If both nodes have a cluster id, the ids must match. If either has
+// none yet, the peer must be a known server: raft itself has no cluster id and
+// would merge two clusters.
+func (a Members) checkPreamble(h *wire.PeerHello, expect string) *wire.Error {
 	switch {
 	case h.GetVersion() != wire.Version:
-		return wire.Errorf(wire.Code_WRONG_VERSION, "this node speaks version %d, the other %d: upgrade the older", wire.Version, h.GetVersion())
+		return wire.Errorf(wire.Code_WRONG_VERSION, "this node uses protocol version %d, the peer %d: upgrade the older node", wire.Version, h.GetVersion())
 	case h.GetNode() == "":
-		return wire.Errorf(wire.Code_BAD_REQUEST, "the other side names no node")
+		return wire.Errorf(wire.Code_BAD_REQUEST, "the peer's preamble has no node id")
 	case h.GetNode() == a.Self:
-		return wire.Errorf(wire.Code_BAD_REQUEST, "node %s speaks to itself: two nodes share an advertised address, or a data directory was copied", a.Self)
+		return wire.Errorf(wire.Code_BAD_REQUEST, "node %s connected to itself: two nodes share an advertised address, or a data directory was copied", a.Self)
 	case expect != "" && h.GetNode() != expect:
-		return wire.Errorf(wire.Code_UNAVAILABLE, "node %s answers where %s was: its disk was replaced, or addresses were swapped", h.GetNode(), expect)
+		return wire.Errorf(wire.Code_UNAVAILABLE, "found node %s at the address of %s: its disk was replaced, or addresses were swapped", h.GetNode(), expect)
 	}
 	theirs := h.GetClusterId()
 	if len(a.ClusterID) > 0 && len(theirs) > 0 {
@@ -86,5 +86,5 @@ func (a Members) judge(h *wire.PeerHello, expect string) *wire.Error {
 	if _, known := a.Servers[h.GetNode()]; known || slices.Contains(a.VoteServers, h.GetNode()) {
 		return nil
 	}
-	return wire.Errorf(wire.Code_WRONG_CLUSTER, "node %s is no server of this node's cluster, and the two have no cluster id in common yet", h.GetNode())
+	return wire.Errorf(wire.Code_WRONG_CLUSTER, "node %s is not a server of this node's cluster, and the two have no cluster id in common yet", h.GetNode())
 }

@@ -10,11 +10,11 @@ import (
 // syncedFunc waits until this server has an entry on its disk, or until ended is closed.
 type syncedFunc func(index uint64, ended <-chan struct{}) error
 
-// syncedTransport holds back what other servers say of entries that this one has not
-// synced.
+// syncedTransport delays AppendEntries responses until the leader has synced
+// the same entries to its own disk.
 type syncedTransport struct {
 	raftNetwork
-	ctx    context.Context // ends what is held back
+	ctx    context.Context // cancels delayed responses
 	synced syncedFunc
 }
 
@@ -22,7 +22,7 @@ func (t syncedTransport) AppendEntries(to raft.ServerID, addr raft.ServerAddress
 	if err := t.raftNetwork.AppendEntries(to, addr, req, resp); err != nil {
 		return err
 	}
-	return t.synced(lastOf(req), t.ctx.Done())
+	return t.synced(lastIndex(req), t.ctx.Done())
 }
 
 func (t syncedTransport) AppendEntriesPipeline(to raft.ServerID, addr raft.ServerAddress) (raft.AppendPipeline, error) {
@@ -35,8 +35,8 @@ func (t syncedTransport) AppendEntriesPipeline(to raft.ServerID, addr raft.Serve
 	return p, nil
 }
 
-// lastOf is the index of the last entry of req, 0 if it has none.
-func lastOf(req *raft.AppendEntriesRequest) uint64 {
+// lastIndex returns the index of the last entry of req, or 0 if it has none.
+func lastIndex(req *raft.AppendEntriesRequest) uint64 {
 	if n := len(req.Entries); n > 0 {
 		return req.Entries[n-1].Index
 	}
@@ -64,8 +64,8 @@ func (p *syncedPipeline) relay() {
 	for {
 		select {
 		case f := <-p.AppendPipeline.Consumer():
-			if p.synced(lastOf(f.Request()), p.ended) != nil {
-				continue // this server stops; raft goes on sending until it has
+			if p.synced(lastIndex(f.Request()), p.ended) != nil {
+				continue // this server is stopping; keep draining until raft has stopped
 			}
 			select {
 			case p.ready <- f:

@@ -120,7 +120,7 @@ func TestOthersAreHeardAfterTheSync(t *testing.T) {
 				_, err := pipeline.AppendEntries(entry(index), nil)
 				must(t, err)
 			}
-			if got := lastOf((<-pipeline.Consumer()).Request()); got != 6 {
+			if got := lastIndex((<-pipeline.Consumer()).Request()); got != 6 {
 				t.Errorf("the first answer is of %d, want 6", got)
 			}
 			synctest.Wait()
@@ -130,7 +130,7 @@ func TestOthersAreHeardAfterTheSync(t *testing.T) {
 			default:
 			}
 			close(p.done)
-			if got := lastOf((<-pipeline.Consumer()).Request()); got != 8 {
+			if got := lastIndex((<-pipeline.Consumer()).Request()); got != 8 {
 				t.Errorf("the next answer is of %d, want 8", got)
 			}
 			must(t, pipeline.Close())

@@ -17,9 +17,9 @@ type idAddresses struct{}
 func (idAddresses) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) { return Address(id), nil }
 
 // openTransport returns the transport of a server that answers every request.
-func openTransport(t *testing.T, self string, know func() Members, dial func(context.Context, string) (net.Conn, error)) *Transport {
+func openTransport(t *testing.T, self string, members func() Members, dial func(context.Context, string) (net.Conn, error)) *Transport {
 	tr := New(t.Context(), Config{
-		Self: self + ":1", Addresses: idAddresses{}, Dial: dial, Members: know, Refused: func(error) {},
+		Self: self + ":1", Addresses: idAddresses{}, Dial: dial, Members: members, Refused: func(error) {},
 		Synced: func(uint64, <-chan struct{}) error { return nil }, Leads: func(raft.ServerID, uint64) bool { return true },
 		Applied: func() uint64 { return 0 }, Compacted: func() uint64 { return 0 },
 		Clock: env.OSClock{}, RPC: testTime, Heartbeat: testTime, Log: hclog.NewNullLogger(),

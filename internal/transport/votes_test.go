@@ -58,7 +58,7 @@ func TestVotesOfRestartedServers(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				for _, pre := range []bool{false, true} {
 					n := c.net
-					tr := repeatedVotes{&n, env.OSClock{}, time.Second}
+					tr := voteRetrier{&n, env.OSClock{}, time.Second}
 					var vote raft.RequestVoteResponse
 					var preVote raft.RequestPreVoteResponse
 					err := error(nil)
