@@ -476,11 +476,11 @@ var All = []Mutant{
 	},
 	{
 		Name: "no-patience", Fault: "a server that is back after a while gets no entry for ten seconds", Package: "internal/transport", Tests: "TestPatientTransport",
-		Edits: []Edit{{"internal/transport/patience.go", "		return a.back\n", "		return nil\n"}},
+		Edits: []Edit{{"internal/transport/hold.go", "		return a.back\n", "		return nil\n"}},
 	},
 	{
 		Name: "no-portions", Fault: "a server that lacks many large entries is sent more than it takes, for ever", Package: "internal/transport", Tests: "TestPortions",
-		Edits: []Edit{{"internal/transport/portions.go", "			req.Entries = req.Entries[:i]\n", ""}},
+		Edits: []Edit{{"internal/transport/sizelimit.go", "			req.Entries = req.Entries[:i]\n", ""}},
 	},
 	{
 		Name: "never-halved", Fault: "a batch whose results are more than an answer holds is proposed for ever", Package: "cluster", Tests: "TestResultsThatFitNoAnswer",
