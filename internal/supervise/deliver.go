@@ -9,16 +9,16 @@ import (
 )
 
 const (
-	// deliverTime bounds the delivery: by then a lease of the default length has run
-	// out.
+	// deliverTime bounds the delivery: by then a lease of the default length has
+	// expired.
 	deliverTime = time.Second
-	// repeatAfter is when a datagram without an answer is sent again; each pause is
-	// twice as long as the one before.
-	repeatAfter = 20 * time.Millisecond
+	// retryAfter is the delay before an unacknowledged datagram is resent. It
+	// doubles with each retry.
+	retryAfter = 20 * time.Millisecond
 )
 
-// Deliver sends the notice to all its addresses at once. It returns when each has
-// answered or refused, or after a second.
+// Deliver sends the notice to all its addresses concurrently. It returns when
+// each has responded or refused the datagram, or after a second.
 func (n Notice) Deliver() {
 	var wg sync.WaitGroup
 	until := time.Now().Add(deliverTime)
@@ -35,7 +35,7 @@ func deliver(datagram []byte, to string, until time.Time) {
 	}
 	defer conn.Close()
 	answer := make([]byte, 1)
-	for pause := repeatAfter; time.Now().Before(until); pause *= 2 {
+	for pause := retryAfter; time.Now().Before(until); pause *= 2 {
 		if _, err = conn.Write(datagram); err == nil {
 			_ = conn.SetReadDeadline(time.Now().Add(pause))
 			_, err = conn.Read(answer)

@@ -1,12 +1,13 @@
-// Package supervise keeps a small process beside a node, its supervisor, which
-// reports to other nodes that the node's process has ended. The others need not
-// wait until its lease has run out then. See DESIGN.md.
+// Package supervise runs a small process beside a node, its supervisor, which
+// reports to other nodes that the node's process has ended. They then need not
+// wait for its lease to expire. See DESIGN.md.
 package supervise
 
-// Notice is what a supervisor sends when the process has ended, and to whom.
+// Notice is the message that a supervisor sends when the process has ended,
+// with its recipients.
 type Notice struct {
-	// Datagram is sent as it is; an answer, whatever it says, confirms it.
+	// Datagram is sent unchanged. Any response acknowledges it.
 	Datagram []byte
-	// To are UDP addresses, host:port.
+	// To lists UDP addresses, as host:port.
 	To []string
 }

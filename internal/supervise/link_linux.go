@@ -11,9 +11,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// linkVar is how a program that was started by its supervisor, or in the place of
-// `baton supervise`, finds the socket to it: the descriptor and the inode. A
-// descriptor that is another file by now does not match.
+// linkVar is the environment variable through which a program finds the socket
+// to its supervisor, if the supervisor or `baton supervise` started the
+// program. It holds the descriptor and the inode; the inode detects a
+// descriptor that has been reused for another file.
 const linkVar = "BATON_SUPERVISOR"
 
 // link is this process's end of the socket to its supervisor.
@@ -22,11 +23,11 @@ var link struct {
 	fd int // 0: there is none
 }
 
-// ErrNone says that this process has no supervisor.
+// ErrNone is returned if this process has no supervisor.
 var ErrNone = errors.New("this process has no supervisor")
 
-// Hold gives the supervisor a notice of this process's death, in place of an earlier
-// one. It does not block.
+// Hold gives the supervisor the notice to send when this process dies,
+// replacing any earlier notice. It does not block.
 func Hold(n Notice) error {
 	data, err := json.Marshal(n)
 	if err != nil {
@@ -34,15 +35,15 @@ func Hold(n Notice) error {
 	}
 	link.mu.Lock()
 	defer link.mu.Unlock()
-	if link.fd == 0 && !adopt() {
+	if link.fd == 0 && !adoptLink() {
 		return ErrNone
 	}
 	return unix.Sendto(link.fd, data, unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL, nil)
 }
 
-// adopt takes up the socket that the environment names. Programs that this one
-// starts get neither. link.mu is held.
-func adopt() bool {
+// adoptLink takes over the socket that linkVar names. Child processes inherit
+// neither the socket nor the variable. link.mu is held.
+func adoptLink() bool {
 	text, ok := os.LookupEnv(linkVar)
 	if !ok {
 		return false
@@ -59,9 +60,9 @@ func adopt() bool {
 	return true
 }
 
-// setting returns linkVar's entry in an environment for the program that gets the
+// linkEnv returns the linkVar environment entry for a program that gets the
 // socket f as descriptor fd.
-func setting(f *os.File, fd int) (string, error) {
+func linkEnv(f *os.File, fd int) (string, error) {
 	var st unix.Stat_t
 	if err := unix.Fstat(int(f.Fd()), &st); err != nil {
 		return "", err
@@ -69,8 +70,8 @@ func setting(f *os.File, fd int) (string, error) {
 	return linkVar + "=" + strconv.Itoa(fd) + ":" + strconv.FormatUint(st.Ino, 10), nil
 }
 
-// newLink returns both ends of a new socket. The kernel adds to each message the
-// process that sent it.
+// newLink returns both ends of a new socket pair. The kernel adds the sender's
+// process id to each message.
 func newLink() (supervisor, supervised *os.File, err error) {
 	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -87,9 +88,10 @@ func newLink() (supervisor, supervised *os.File, err error) {
 // noticeBytesMax bounds a message: a datagram and the addresses of all voters.
 const noticeBytesMax = 16 << 10
 
-// receive returns the newest notice of process pid among the messages that have
-// arrived, or last if there is none, and whether more may come. It does not block.
-func receive(fd, pid int, last Notice) (n Notice, open bool) {
+// receiveNotice reads the pending messages without blocking. It returns the
+// newest notice from process pid, or last if there is none, and whether the
+// socket is still open.
+func receiveNotice(fd, pid int, last Notice) (n Notice, open bool) {
 	data, oob := make([]byte, noticeBytesMax), make([]byte, unix.CmsgSpace(unix.SizeofUcred))
 	for {
 		size, oobSize, _, _, err := unix.Recvmsg(fd, data, oob, unix.MSG_DONTWAIT)
@@ -108,7 +110,8 @@ func receive(fd, pid int, last Notice) (n Notice, open bool) {
 	}
 }
 
-// sender returns the process that sent a message, 0 if it is not known.
+// sender returns the id of the process that sent a message, or 0 if it is
+// unknown.
 func sender(oob []byte) int {
 	msgs, err := unix.ParseSocketControlMessage(oob)
 	if err != nil {

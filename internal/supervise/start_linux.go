@@ -11,14 +11,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Start gives this process a supervisor, unless it has one. The supervisor is a
-// child of this process. The end of a container's first process ends all others.
-// If this is one, the two change places: Start does not return, and the
-// program starts again as a child of this process.
+// Start gives this process a supervisor, unless it has one. The supervisor is
+// normally a child of this process. But when a container's first process ends,
+// the kernel kills all others. So if this is process 1, Start does not return:
+// this process becomes the supervisor, and runs the program again as its child.
 func Start() error {
 	link.mu.Lock()
 	defer link.mu.Unlock()
-	if link.fd != 0 || adopt() {
+	if link.fd != 0 || adoptLink() {
 		return nil
 	}
 	if os.Getpid() == 1 {
@@ -37,8 +37,8 @@ func Start() error {
 	return err
 }
 
-// Exec runs a program with a supervisor in the place of this one. It returns only if
-// that fails.
+// Exec replaces this process with a supervised program. It returns only on
+// failure.
 func Exec(args []string) error {
 	path, err := exec.LookPath(args[0])
 	if err != nil {
@@ -55,7 +55,7 @@ func Exec(args []string) error {
 	if err != nil {
 		return err
 	}
-	env, err := setting(f, fd)
+	env, err := linkEnv(f, fd)
 	if err != nil {
 		return err
 	}
@@ -84,13 +84,13 @@ func startBeside() (*os.File, error) {
 	return ours, nil
 }
 
-// becomeParent has this process run the program at path as a child and supervise
-// it. It returns only if it cannot.
+// becomeParent replaces this process with a supervisor that runs the program at
+// path as its child. It returns only on failure.
 func becomeParent(path string, args []string) error {
 	return syscall.Exec("/proc/self/exe", args, append(environ(), roleVar+"="+roleParent+path))
 }
 
-// environ is this process's environment without what this package sets.
+// environ returns this process's environment without this package's variables.
 func environ() []string {
 	return slices.DeleteFunc(os.Environ(), func(e string) bool {
 		return strings.HasPrefix(e, roleVar+"=") || strings.HasPrefix(e, linkVar+"=")
