@@ -8,16 +8,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// bootTime is CLOCK_BOOTTIME. Go's own clock is CLOCK_MONOTONIC, which stops while the machine
-// sleeps.
+// bootTime returns CLOCK_BOOTTIME. Go's own clock is CLOCK_MONOTONIC, which
+// stops while the machine sleeps.
 func bootTime() time.Duration {
 	now := time.Now()
 	running := now.Sub(processStart)
-	return boot.at(running, time.Duration(now.UnixNano())-running, askBootTime)
+	return boot.at(running, time.Duration(now.UnixNano())-running, readBootTime)
 }
 
-// askBootTime reads the clock by a raw call, as it never blocks.
-func askBootTime() time.Duration {
+// readBootTime reads the kernel's clock. The system call is raw because it
+// never blocks.
+func readBootTime() time.Duration {
 	var ts unix.Timespec
 	if _, _, err := unix.RawSyscall(unix.SYS_CLOCK_GETTIME, unix.CLOCK_BOOTTIME, uintptr(unsafe.Pointer(&ts)), 0); err != 0 {
 		panic("env: this kernel has no boot-time clock: " + err.Error())
@@ -27,34 +28,37 @@ func askBootTime() time.Duration {
 
 var boot bootClock
 
-// bootClock makes CLOCK_BOOTTIME out of Go's clock, which is read without a system call: calls
-// of sessions read the time, and a system call takes as long as the rest of some. The kernel is
-// asked when the machine may have slept. Linux then moves the wall clock and CLOCK_BOOTTIME
-// ahead by the same time.
+// bootClock computes CLOCK_BOOTTIME from Go's monotonic clock and a cached
+// offset. Session calls read the time, and a system call would double the cost
+// of some. The kernel is queried only if the machine may have slept, which
+// shows as a jump of the wall clock: Linux advances it and CLOCK_BOOTTIME by
+// the same amount.
 type bootClock struct {
-	ahead atomic.Pointer[ahead]
+	offsets atomic.Pointer[clockOffsets]
 }
 
-// ahead is how far two clocks are ahead of Go's.
-type ahead struct{ wall, boot time.Duration }
+// clockOffsets holds how far the wall and boot clocks are ahead of Go's
+// monotonic clock.
+type clockOffsets struct{ wall, boot time.Duration }
 
 const (
-	// sleepMin is more than the wall clock and Go's seem to differ by because they are read
-	// one after the other, and much less than a machine can sleep.
+	// sleepMin is the smallest wall clock jump that counts as a possible sleep.
+	// It exceeds the jitter of reading two clocks, and is far shorter than any
+	// sleep.
 	sleepMin = time.Millisecond
-	// bootError is how far at most the time is ahead of the kernel's.
+	// bootError bounds how far the computed time is ahead of the kernel's.
 	bootError = 20 * time.Microsecond
 )
 
-// at returns the time at the moment when Go's clock was at running and the wall clock ahead of
-// it by wall. ask reads CLOCK_BOOTTIME.
-func (c *bootClock) at(running, wall time.Duration, ask func() time.Duration) time.Duration {
-	if a := c.ahead.Load(); a != nil && (wall-a.wall).Abs() < sleepMin {
+// at returns the boot time for the monotonic time running and the wall clock
+// offset wall. read reads CLOCK_BOOTTIME.
+func (c *bootClock) at(running, wall time.Duration, read func() time.Duration) time.Duration {
+	if a := c.offsets.Load(); a != nil && (wall-a.wall).Abs() < sleepMin {
 		return running + a.boot
 	}
-	now := ask()
+	now := read()
 	if time.Since(processStart)-running < bootError {
-		c.ahead.Store(&ahead{wall, now - running})
+		c.offsets.Store(&clockOffsets{wall, now - running})
 	}
 	return now
 }

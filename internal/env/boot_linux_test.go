@@ -8,7 +8,7 @@ import (
 // TestBootTime: the time is the kernel's, though it is rarely asked.
 func TestBootTime(t *testing.T) {
 	for range 1000 {
-		before, got, after := askBootTime(), bootTime(), askBootTime()
+		before, got, after := readBootTime(), bootTime(), readBootTime()
 		if got < before || got > after+bootError {
 			t.Fatalf("%v, read between %v and %v", got, before, after)
 		}
@@ -29,7 +29,7 @@ func TestBootTimeAfterSleep(t *testing.T) {
 		}
 	}
 	check("first", 1)
-	for c.ahead.Load() == nil { // the test itself was interrupted in between
+	for c.offsets.Load() == nil { // the test itself was interrupted in between
 		asked = 0
 		check("first", 1)
 	}

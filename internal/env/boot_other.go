@@ -4,6 +4,6 @@ package env
 
 import "time"
 
-// bootTime is Go's own clock: it goes on while the machine sleeps here, or there
-// is none that does.
+// bootTime returns Go's monotonic clock. On these platforms it either continues
+// during sleep, or no clock does.
 func bootTime() time.Duration { return time.Since(processStart) }

@@ -17,7 +17,7 @@ type Network interface {
 }
 
 // Clock measures elapsed time and runs timers. Compare Now only with other
-// values of the same clock. Wall is shown to people and decides nothing.
+// values of the same clock. Wall is for display; no decision may depend on it.
 type Clock interface {
 	Now() time.Duration
 	Wall() time.Time
@@ -34,8 +34,8 @@ type BootClock interface {
 }
 
 // Boot returns elapsed time that continues while the machine sleeps, for
-// deadlines that other nodes rely on. For a Clock that is no BootClock it
-// returns Now.
+// deadlines that other nodes rely on. If c is not a BootClock, it returns
+// c.Now().
 func Boot(c Clock) time.Duration {
 	if b, ok := c.(BootClock); ok {
 		return b.Boot()

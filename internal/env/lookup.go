@@ -6,13 +6,14 @@ import (
 	"net/netip"
 )
 
-// Resolver is a Network whose host names may stand for several addresses.
+// Resolver is implemented by a Network that can resolve host names.
 type Resolver interface {
 	LookupHost(ctx context.Context, host string) ([]netip.Addr, error)
 }
 
-// Lookup returns all addresses that addr (host:port) stands for, IPv4 and IPv6: one name
-// may be that of all nodes. Where the host is no name, or is not found, it returns addr.
+// Lookup returns all IPv4 and IPv6 addresses of addr (host:port): one name may
+// resolve to all nodes. If the host is an IP address or cannot be resolved, it
+// returns addr.
 func Lookup(ctx context.Context, n Network, addr string) []string {
 	resolver, ok := n.(Resolver)
 	host, port, err := net.SplitHostPort(addr)

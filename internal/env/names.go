@@ -11,31 +11,33 @@ import (
 )
 
 const (
-	// lookupPatience is how long to wait for a name server where an address is known.
-	lookupPatience = 250 * time.Millisecond
-	// lookupTime bounds a look-up: where one name server does not answer, the resolver asks
-	// the next after some seconds.
-	lookupTime = 20 * time.Second
-	// namesMax bounds the names that are remembered.
+	// cachedLookupTimeout is how long to wait for a name server if an address is
+	// cached.
+	cachedLookupTimeout = 250 * time.Millisecond
+	// lookupTimeout bounds a lookup. It leaves the resolver time to try the next
+	// name server, which it does after some seconds.
+	lookupTimeout = 20 * time.Second
+	// namesMax bounds the number of cached names.
 	namesMax = 4096
 )
 
-// names looks up host names, and remembers their addresses for when no name server answers.
-// Otherwise a cluster could elect no leader while its name servers are down.
-type names struct {
-	look func(ctx context.Context, host string) ([]netip.Addr, error)
+// hostCache resolves host names, and falls back to the last result if no name
+// server responds. Otherwise a cluster could not elect a leader while its name
+// servers are down.
+type hostCache struct {
+	resolve func(ctx context.Context, host string) ([]netip.Addr, error)
 
 	mu    sync.Mutex
-	hosts map[string]*name
+	hosts map[string]*hostEntry
 }
 
-type name struct {
-	ips  []netip.Addr  // the last answer
-	err  error         // of the last look-up
-	busy chan struct{} // closed when the look-up under way has ended; nil without one
+type hostEntry struct {
+	ips     []netip.Addr  // the last result
+	err     error         // of the last lookup
+	pending chan struct{} // closed when the pending lookup has ended; nil if there is none
 }
 
-var osNames = names{hosts: map[string]*name{}, look: func(ctx context.Context, host string) ([]netip.Addr, error) {
+var osHosts = hostCache{hosts: map[string]*hostEntry{}, resolve: func(ctx context.Context, host string) ([]netip.Addr, error) {
 	ips, err := net.DefaultResolver.LookupIPAddr(ctx, host)
 	var out []netip.Addr
 	for _, ip := range ips { // LookupNetIP would lose their zones
@@ -45,13 +47,13 @@ var osNames = names{hosts: map[string]*name{}, look: func(ctx context.Context, h
 	return out, err
 }}
 
-// LookupHost implements Resolver. Where no name server answers, it returns the addresses that
-// the host had last.
+// LookupHost implements Resolver. If no name server responds, it returns the
+// host's last known addresses.
 func (OSNetwork) LookupHost(ctx context.Context, host string) ([]netip.Addr, error) {
-	return osNames.lookup(ctx, host)
+	return osHosts.lookup(ctx, host)
 }
 
-func (n *names) lookup(ctx context.Context, host string) ([]netip.Addr, error) {
+func (n *hostCache) lookup(ctx context.Context, host string) ([]netip.Addr, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	h := n.hosts[host]
@@ -59,19 +61,19 @@ func (n *names) lookup(ctx context.Context, host string) ([]netip.Addr, error) {
 		if len(n.hosts) >= namesMax {
 			clear(n.hosts)
 		}
-		h = &name{}
+		h = &hostEntry{}
 		n.hosts[host] = h
 	}
-	if h.busy == nil {
-		h.busy = make(chan struct{})
+	if h.pending == nil {
+		h.pending = make(chan struct{})
 		go n.refresh(h, host)
 	}
 	if h.ips != nil {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, lookupPatience)
+		ctx, cancel = context.WithTimeout(ctx, cachedLookupTimeout)
 		defer cancel()
 	}
-	busy := h.busy
+	busy := h.pending
 	n.mu.Unlock()
 	select {
 	case <-busy:
@@ -81,17 +83,18 @@ func (n *names) lookup(ctx context.Context, host string) ([]netip.Addr, error) {
 	switch {
 	case h.ips != nil:
 		return slices.Clone(h.ips), nil
-	case h.busy == busy:
+	case h.pending == busy:
 		return nil, ctx.Err()
 	}
 	return nil, h.err
 }
 
-// refresh looks a host up, also for callers that give up meanwhile.
-func (n *names) refresh(h *name, host string) {
-	ctx, cancel := context.WithTimeout(context.Background(), lookupTime)
+// refresh resolves a host and updates its entry, even if all callers have given
+// up.
+func (n *hostCache) refresh(h *hostEntry, host string) {
+	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 	defer cancel()
-	ips, err := n.look(ctx, host)
+	ips, err := n.resolve(ctx, host)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	var failed *net.DNSError
@@ -99,12 +102,13 @@ func (n *names) refresh(h *name, host string) {
 		h.ips = ips
 	}
 	h.err = err
-	close(h.busy)
-	h.busy = nil
+	close(h.pending)
+	h.pending = nil
 }
 
-// dialFirst connects to all of a host's addresses at once, and returns the first connection, or
-// the last error: one that refuses may be unused, while the host is behind one that is silent.
+// dialFirst dials all of a host's addresses concurrently, and returns the first
+// connection, or the last error. An early refusal is not conclusive: that
+// address may be unused, while the host's real address is slow to respond.
 func dialFirst(ctx context.Context, d *net.Dialer, ips []netip.Addr, port string) (net.Conn, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

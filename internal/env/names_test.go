@@ -20,7 +20,7 @@ func TestNameServersAreDown(t *testing.T) {
 			<-ctx.Done()
 			return nil, &net.DNSError{Err: "i/o timeout", IsTimeout: true}
 		}
-		n := names{hosts: map[string]*name{}}
+		n := hostCache{hosts: map[string]*hostEntry{}}
 		want := func(what string, want ...netip.Addr) {
 			t.Helper()
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -28,25 +28,25 @@ func TestNameServersAreDown(t *testing.T) {
 			if got, err := n.lookup(ctx, "n1"); !slices.Equal(got, want) || (err == nil) != (want != nil) {
 				t.Errorf("%s: %v, %v, want %v", what, got, err, want)
 			}
-			time.Sleep(lookupTime) // what is under way ends
+			time.Sleep(lookupTimeout) // what is under way ends
 			synctest.Wait()
 		}
-		n.look = hang
+		n.resolve = hang
 		want("nothing was known")
-		n.look = func(context.Context, string) ([]netip.Addr, error) { return []netip.Addr{first}, nil }
+		n.resolve = func(context.Context, string) ([]netip.Addr, error) { return []netip.Addr{first}, nil }
 		want("an answer", first)
-		n.look = hang
+		n.resolve = hang
 		want("no answer", first)
-		n.look = func(context.Context, string) ([]netip.Addr, error) { return nil, errors.New("server misbehaving") }
+		n.resolve = func(context.Context, string) ([]netip.Addr, error) { return nil, errors.New("server misbehaving") }
 		want("a server that fails", first)
-		n.look = func(context.Context, string) ([]netip.Addr, error) {
-			time.Sleep(2 * lookupPatience)
+		n.resolve = func(context.Context, string) ([]netip.Addr, error) {
+			time.Sleep(2 * cachedLookupTimeout)
 			return []netip.Addr{second}, nil
 		}
 		want("a slow answer", first)
-		n.look = hang
+		n.resolve = hang
 		want("after the slow answer", second)
-		n.look = func(context.Context, string) ([]netip.Addr, error) {
+		n.resolve = func(context.Context, string) ([]netip.Addr, error) {
 			return nil, &net.DNSError{Err: "no such host", IsNotFound: true}
 		}
 		want("the name is gone")

@@ -12,8 +12,8 @@ type OSNetwork struct {
 	LocalIP net.IP
 }
 
-// udpBufferBytes is asked for on packet sockets. The kernel may grant less; see
-// net.core.rmem_max.
+// udpBufferBytes is the buffer size requested for packet sockets. The kernel
+// may grant less; see net.core.rmem_max.
 const udpBufferBytes = 4 << 20
 
 func (OSNetwork) ListenPacket(addr string) (net.PacketConn, error) {
@@ -61,9 +61,8 @@ func (OSClock) AfterFunc(d time.Duration, f func()) Timer {
 	return time.AfterFunc(d, f)
 }
 
-// Deadline is d from now as sockets and contexts take it. They go by the
-// runtime's clock, whatever Clock the process is given: a Clock's Wall may be a
-// day off and must decide nothing.
+// Deadline returns the time d from now, for sockets and contexts. They use the
+// runtime's clock, not the process's Clock, whose Wall may be a day off.
 func Deadline(d time.Duration) time.Time { return time.Now().Add(d) }
 
 // Sleep blocks for d on clock, or until ctx ends. Then it returns the error of

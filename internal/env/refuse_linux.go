@@ -7,25 +7,27 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Refuse makes the system refuse connections to l, which keeps its port, until Admit is
-// called. Otherwise the system would accept them, and they would wait for an answer.
+// Refuse makes the kernel refuse connections to l until Admit is called; l
+// keeps its port. Otherwise the kernel would accept them, and the clients would
+// wait for a response.
 func Refuse(l net.Listener) {
-	_ = control(l, func(fd int) error { return unix.Shutdown(fd, unix.SHUT_RDWR) }) // else they do wait
+	_ = control(l, func(fd int) error { return unix.Shutdown(fd, unix.SHUT_RDWR) }) // on failure, clients wait
 }
 
-// Admit ends what Refuse began.
+// Admit undoes Refuse.
 func Admit(l net.Listener) error {
 	return control(l, func(fd int) error { return unix.Listen(fd, backlogMax) })
 }
 
-// backlogMax is as much as every kernel takes. It uses less where net.core.somaxconn is lower.
+// backlogMax is the largest listen backlog that every kernel accepts. The
+// kernel caps it at net.core.somaxconn.
 const backlogMax = 1<<16 - 1
 
 // control calls f with the socket of a listener or connection.
 func control(socket any, f func(fd int) error) error {
 	c, ok := socket.(syscall.Conn)
 	if !ok {
-		return nil // a wrapped or simulated one
+		return nil // a wrapped or simulated socket
 	}
 	raw, err := c.SyscallConn()
 	if err != nil {

@@ -4,7 +4,8 @@ package env
 
 import "net"
 
-// Refuse does nothing here: only Linux takes a listening port back.
+// Refuse does nothing here: only Linux can make a socket stop listening and
+// keep its port.
 func Refuse(net.Listener) {}
 
 // Admit does nothing here.

@@ -9,7 +9,7 @@ import (
 )
 
 // TestEndUnanswered: a connection ends whose far side takes nothing more.
-func TestEndUnanswered(t *testing.T) {
+func TestSetUserTimeout(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -20,7 +20,7 @@ func TestEndUnanswered(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	EndUnanswered(c, 100*time.Millisecond)
+	SetUserTimeout(c, 100*time.Millisecond)
 	_ = c.SetWriteDeadline(time.Now().Add(time.Minute))
 	for err == nil {
 		_, err = c.Write(make([]byte, 1<<20))

@@ -7,5 +7,5 @@ import (
 	"time"
 )
 
-// EndUnanswered does nothing here: only Linux has the setting.
-func EndUnanswered(net.Conn, time.Duration) {}
+// SetUserTimeout does nothing here: only Linux has TCP_USER_TIMEOUT.
+func SetUserTimeout(net.Conn, time.Duration) {}

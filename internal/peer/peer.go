@@ -312,7 +312,7 @@ func (p *Peers) dial(addr string) (*peerConn, error) {
 	}
 	if tcp, ok := raw.(*net.TCPConn); ok {
 		_ = tcp.SetKeepAliveConfig(peerKeepAliveTCP)
-		env.EndUnanswered(tcp, peerUnanswered)
+		env.SetUserTimeout(tcp, peerUnanswered)
 	}
 	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
 	defer stop()
