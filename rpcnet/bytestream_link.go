@@ -218,7 +218,7 @@ func (b *ByteStream) gotData(link *byteLink, d *wire.StreamData) error {
 	if !link.opened {
 		return badRequest("data came before the stream was opened")
 	}
-	if err := b.in.Take(bytestream.Chunk{Offset: d.GetOffset(), Data: d.GetPayload(), Fin: d.GetFin()}); err != nil {
+	if err := b.in.Receive(bytestream.Chunk{Offset: d.GetOffset(), Data: d.GetPayload(), Fin: d.GetFin()}); err != nil {
 		return err
 	}
 	if d.GetFin() && b.outcome == nil {

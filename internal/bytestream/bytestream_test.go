@@ -55,7 +55,7 @@ func (p *pair) send() {
 
 func (p *pair) deliver() {
 	if len(p.wire) > 0 {
-		if err := p.r.Take(p.wire[0]); err != nil {
+		if err := p.r.Receive(p.wire[0]); err != nil {
 			p.t.Fatal(err)
 		}
 		p.wire = p.wire[1:]
@@ -211,21 +211,21 @@ func TestOtherSideIsNotBelieved(t *testing.T) {
 		"wraps around":      {Offset: ^uint64(0), Data: []byte("xy")},
 	} {
 		var r Receiver
-		if err := r.Take(c); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
+		if err := r.Receive(c); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
 			t.Errorf("a sender that %s: %v", name, err)
 		}
 	}
 	var r Receiver
 	for _, c := range []Chunk{{Data: []byte("e")}, {Data: []byte("en")}, {Offset: 1, Data: []byte("n")}} { // again and again
-		if err := r.Take(c); err != nil {
+		if err := r.Receive(c); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := r.Take(Chunk{Data: []byte("end"), Fin: true}); err != nil {
+	if err := r.Receive(Chunk{Data: []byte("end"), Fin: true}); err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range []Chunk{{Offset: 3, Data: []byte("x")}, {Offset: 0, Data: []byte("e"), Fin: true}} {
-		if err := r.Take(c); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
+		if err := r.Receive(c); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
 			t.Errorf("behind the end: %v", err)
 		}
 	}

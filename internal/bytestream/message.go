@@ -7,15 +7,16 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// MessageBytesMax bounds a message on a byte stream: one is written as a whole or
-// not at all, and several fit a window, so that a reader may acknowledge one
-// while the next comes.
+// MessageBytesMax bounds a message on a byte stream. A message is written whole
+// or not at all, and several fit in a window, so a reader can acknowledge a
+// message while the next arrives.
 const MessageBytesMax = WindowBytes/4 - messageHeaderBytes
 
 // messageHeaderBytes precede each message: its length, big-endian.
 const messageHeaderBytes = 4
 
-// AppendMessage appends m, framed. Over MessageBytesMax it is VALUE_TOO_LARGE.
+// AppendMessage appends m with its length prefix. It fails with VALUE_TOO_LARGE
+// if m exceeds MessageBytesMax.
 func AppendMessage(dst, m []byte) ([]byte, error) {
 	if len(m) > MessageBytesMax {
 		return dst, wire.Errorf(wire.Code_VALUE_TOO_LARGE, "a message has at most %d bytes, this one %d: write it as plain bytes, or in parts", MessageBytesMax, len(m))
@@ -23,9 +24,9 @@ func AppendMessage(dst, m []byte) ([]byte, error) {
 	return append(binary.BigEndian.AppendUint32(dst, uint32(len(m))), m...), nil
 }
 
-// ReadMessage reads one message. Errors: io.EOF between messages,
-// io.ErrUnexpectedEOF within one, VALUE_TOO_LARGE for one that is announced with
-// more than MessageBytesMax, of which nothing is allocated; else r's.
+// ReadMessage reads one message. It returns io.EOF between messages,
+// io.ErrUnexpectedEOF within a message, VALUE_TOO_LARGE (before allocating) if
+// the length exceeds MessageBytesMax, or r's error.
 func ReadMessage(r io.Reader) ([]byte, error) {
 	var header [messageHeaderBytes]byte
 	if _, err := io.ReadFull(r, header[:]); err != nil {

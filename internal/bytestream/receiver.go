@@ -4,31 +4,32 @@ import "io"
 
 // Receiver is the receiving end of one direction. Its zero value begins at 0.
 type Receiver struct {
-	// Invariant: acked <= read <= next <= acked+WindowBytes; held are the bytes
+	// Invariant: acked <= read <= next <= acked+WindowBytes; held has the bytes
 	// from read to next.
 	acked, read, next uint64
-	told              uint64 // highest acknowledgement that the far side was sent
+	ackSent           uint64 // highest acknowledgement sent to the peer
 	held              []byte
 	fin               bool // nothing follows next
 }
 
-// NewReceiver goes on at the first byte that a former one's application had not
-// acknowledged.
+// NewReceiver returns a Receiver that resumes at offset acked, the first byte
+// that the application has not acknowledged.
 func NewReceiver(acked uint64) Receiver {
-	return Receiver{acked: acked, read: acked, next: acked, told: acked}
+	return Receiver{acked: acked, read: acked, next: acked, ackSent: acked}
 }
 
-// Take takes a chunk. What has been received before is passed over. BAD_REQUEST:
-// bytes are missing before it, or it goes past the end or the window.
-func (r *Receiver) Take(c Chunk) error {
+// Receive buffers a chunk, skipping bytes that were received before. It fails
+// with BAD_REQUEST if the chunk leaves a gap, or goes past the stream's end or
+// the window.
+func (r *Receiver) Receive(c Chunk) error {
 	end := c.Offset + uint64(len(c.Data))
 	switch {
 	case end < c.Offset, c.Offset > r.next:
-		return badRequest("bytes from %d on came where those from %d on were due", c.Offset, r.next)
+		return badRequest("received a chunk at offset %d, expected offset %d", c.Offset, r.next)
 	case end > r.acked+WindowBytes:
-		return badRequest("bytes up to %d came, the window ends at %d", end, r.acked+WindowBytes)
+		return badRequest("received bytes up to %d, but the window ends at %d", end, r.acked+WindowBytes)
 	case r.fin && end > r.next, c.Fin && end < r.next, r.fin && c.Fin && end != r.next:
-		return badRequest("bytes up to %d came, the end was at %d", end, r.next)
+		return badRequest("received bytes up to %d, but the end was at %d", end, r.next)
 	}
 	if end > r.next {
 		r.held = append(r.held, c.Data[r.next-c.Offset:]...)
@@ -38,14 +39,14 @@ func (r *Receiver) Take(c Chunk) error {
 	return nil
 }
 
-// Readable reports whether Read has something to say.
+// Readable reports whether Read would return data or an error.
 func (r *Receiver) Readable() bool {
 	return len(r.held) > 0 || r.fin || r.read == r.acked+WindowBytes
 }
 
-// Read passes on what came, io.EOF behind the end, and 0 and nil if nothing is
-// there. BAD_REQUEST: a whole window is read and not acknowledged, so nothing
-// more can come.
+// Read copies buffered bytes to p. It returns io.EOF at the end of the stream,
+// and 0, nil if no bytes are buffered. It fails with BAD_REQUEST if a whole
+// window was read but not acknowledged, because no more bytes can arrive.
 func (r *Receiver) Read(p []byte) (int, error) {
 	switch {
 	case len(r.held) > 0:
@@ -63,8 +64,8 @@ func (r *Receiver) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// Ack says that the application needs no byte below to again. BAD_REQUEST: it has
-// not read as far.
+// Ack records that the application no longer needs the bytes below offset to.
+// It fails with BAD_REQUEST if they have not all been read.
 func (r *Receiver) Ack(to uint64) error {
 	if to > r.read {
 		return badRequest("byte %d cannot be acknowledged, only %d were read", to, r.read)
@@ -73,31 +74,30 @@ func (r *Receiver) Ack(to uint64) error {
 	return nil
 }
 
-// Acked, ReadTo and Next are the first byte that is not acknowledged, not read,
-// not received.
+// Acked returns the offset of the first unacknowledged byte.
 func (r *Receiver) Acked() uint64 { return r.acked }
 
-// ReadTo is where the application reads next.
+// ReadTo returns the offset of the first unread byte.
 func (r *Receiver) ReadTo() uint64 { return r.read }
 
-// Next is what is due from the far side.
+// Next returns the offset of the next byte expected from the peer.
 func (r *Receiver) Next() uint64 { return r.next }
 
-// Finished reports whether the far side's end was received.
+// Finished reports whether the end of the stream was received.
 func (r *Receiver) Finished() bool { return r.fin }
 
-// Due is the acknowledgement to send now, if it is time for one: not for every
-// byte, but in time for the sender to go on.
+// Due returns the acknowledgement to send, if one is due, and records it as
+// sent. Acknowledgements are batched: see ackEvery.
 func (r *Receiver) Due() (to uint64, due bool) {
-	if r.acked < r.told+ackEvery {
+	if r.acked < r.ackSent+ackEvery {
 		return 0, false
 	}
-	r.told = r.acked
+	r.ackSent = r.acked
 	return r.acked, true
 }
 
 // AckNow returns the current acknowledgement, with which a new connection begins.
 func (r *Receiver) AckNow() uint64 {
-	r.told = r.acked
+	r.ackSent = r.acked
 	return r.acked
 }

@@ -3,21 +3,21 @@ package bytestream
 // Sender is the sending end of one direction. Its zero value begins at 0.
 type Sender struct {
 	// Invariant: acked <= sent <= acked+len(kept), and len(kept) <= WindowBytes.
-	// kept holds the bytes from acked on; those from sent on are not on the
-	// present connection yet.
+	// kept holds the bytes from acked on; the bytes from sent on have not been
+	// sent on the current connection.
 	acked, sent uint64
 	kept        []byte
 	fin         bool // nothing follows kept
-	finSent     bool // on the present connection
+	finSent     bool // on the current connection
 }
 
-// NewSender goes on where another ended: kept, which it takes over, are the bytes
-// from acked on, all of which are to be sent again.
+// NewSender returns a Sender that resumes an earlier Sender's stream. It takes
+// ownership of kept, the bytes from acked on, and resends them all.
 func NewSender(acked uint64, kept []byte, fin bool) Sender {
 	return Sender{acked: acked, sent: acked, kept: kept, fin: fin}
 }
 
-// Room is how many bytes Write takes now.
+// Room returns how many bytes Write would accept now.
 func (s *Sender) Room() int {
 	if s.fin {
 		return 0
@@ -25,31 +25,31 @@ func (s *Sender) Room() int {
 	return WindowBytes - len(s.kept)
 }
 
-// Write takes as much of p as there is room for.
+// Write buffers as much of p as fits, and returns the number of bytes.
 func (s *Sender) Write(p []byte) int {
 	n := min(len(p), s.Room())
 	s.kept = append(s.kept, p[:n]...)
 	return n
 }
 
-// Finish says that nothing follows.
+// Finish marks the end of the stream.
 func (s *Sender) Finish() { s.fin = true }
 
 // Finished reports whether Finish was called.
 func (s *Sender) Finished() bool { return s.fin }
 
-// Acked is the first byte that the far application has not acknowledged, End the
-// first that was not written yet.
+// Acked returns the offset of the first byte that the remote application has
+// not acknowledged.
 func (s *Sender) Acked() uint64 { return s.acked }
 
-// End is where the next Write goes.
+// End returns the offset of the next Write.
 func (s *Sender) End() uint64 { return s.acked + uint64(len(s.kept)) }
 
-// Kept are the bytes from Acked on, valid until the next call.
+// Kept returns the bytes from Acked on. They are valid until the next call.
 func (s *Sender) Kept() []byte { return s.kept }
 
-// Next is what goes on the connection next, if anything does. Its data is valid
-// until the next call.
+// Next returns the next chunk to send, if any. Its data is valid until the next
+// call.
 func (s *Sender) Next() (Chunk, bool) {
 	rest := s.kept[s.sent-s.acked:]
 	if len(rest) == 0 && (!s.fin || s.finSent) {
@@ -63,8 +63,8 @@ func (s *Sender) Next() (Chunk, bool) {
 	return c, true
 }
 
-// Ack forgets what is below to, by the far side's word. What was never sent
-// cannot be acknowledged: that is BAD_REQUEST.
+// Ack drops the bytes below offset to, which the peer has acknowledged. It
+// fails with BAD_REQUEST if to is beyond End.
 func (s *Sender) Ack(to uint64) error {
 	if to > s.End() {
 		return badRequest("byte %d was acknowledged, and only %d were sent", to, s.End())
@@ -80,11 +80,11 @@ func (s *Sender) Ack(to uint64) error {
 	return nil
 }
 
-// Rewind begins a new connection, on which the far side wants the bytes from
-// from on. BAD_REQUEST: they are forgotten, or were never written.
+// Rewind restarts sending at offset from, for a new connection. It fails with
+// BAD_REQUEST if from is below Acked or beyond End.
 func (s *Sender) Rewind(from uint64) error {
 	if from < s.acked || from > s.End() {
-		return badRequest("bytes from %d on are wanted, those from %d to %d are kept", from, s.acked, s.End())
+		return badRequest("offset %d was requested, but only bytes %d to %d are kept", from, s.acked, s.End())
 	}
 	s.sent, s.finSent = from, false
 	return nil

@@ -195,7 +195,7 @@ func (f *flow) take() *wire.Bye {
 	switch {
 	case s.GetStreamData() != nil:
 		d := s.GetStreamData()
-		if err := f.in.Take(bytestream.Chunk{Offset: d.GetOffset(), Data: d.GetPayload(), Fin: d.GetFin()}); err != nil {
+		if err := f.in.Receive(bytestream.Chunk{Offset: d.GetOffset(), Data: d.GetPayload(), Fin: d.GetFin()}); err != nil {
 			f.c.t.Fatal(err)
 		}
 		if d.GetFin() {

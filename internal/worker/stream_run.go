@@ -214,7 +214,7 @@ func (st *stream) take(link Link, f *wire.ClientFrame) (on, over bool, why error
 	case *wire.ClientFrame_StreamData:
 		if !st.ended { // it has no reader any more
 			d := k.StreamData
-			why = st.in.Take(bytestream.Chunk{Offset: d.GetOffset(), Data: d.GetPayload(), Fin: d.GetFin()})
+			why = st.in.Receive(bytestream.Chunk{Offset: d.GetOffset(), Data: d.GetPayload(), Fin: d.GetFin()})
 		}
 	case *wire.ClientFrame_StreamAck:
 		why = st.out.Ack(k.StreamAck.GetOffset())
