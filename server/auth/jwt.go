@@ -20,33 +20,35 @@ import (
 	"github.com/baton-cluster/baton/server"
 )
 
-// JWT says which JSON Web Tokens let a client open sessions.
+// JWT configures which JSON Web Tokens let a client open sessions.
 type JWT struct {
 	// Keys is a PEM file with public keys or certificates, or the URL of a JSON Web Key Set.
 	// A file is read again when it changes. A set is fetched again every hour, and when a token
 	// names a key that is not in it.
 	Keys string
-	// Issuer and Audience, if set, are what a token must have in iss and aud. Where other
-	// applications get tokens from the same issuer, set Audience: theirs would be valid, too.
+	// Issuer and Audience, if set, must match a token's iss and aud claims. Set
+	// Audience if other applications get tokens from the same issuer; otherwise
+	// their tokens are valid here too.
 	Issuer, Audience string
-	// Sessions are patterns of the ids that every user may open, for example "user-{sub}". {sub}
-	// stands for the token's subject, and a final * for any text. A token may name further ids in
-	// its claim baton_sessions, a string or a list of strings, also with a final *. Beyond these a
-	// user may open only sessions whose id the client library has generated. Resuming a session
-	// takes its secret, and no pattern.
+	// Sessions lists patterns of the ids that every user may open, for example
+	// "user-{sub}". {sub} stands for the token's subject, and a final * for any
+	// text. A token may name further ids in its claim baton_sessions, a string or
+	// a list of strings, also with a final *. Beyond these a user may open only
+	// sessions whose id the client library has generated. Resuming a session
+	// requires its secret, but no matching pattern.
 	Sessions []string
 	// Expire makes clients present a new token when theirs expires. By default a client that was
 	// admitted keeps its session, as long as its token has a valid signature.
 	Expire bool
-	// Log reports keys that cannot be read or fetched. nil: it is not reported.
+	// Log receives errors from reading or fetching keys. It may be nil.
 	Log *slog.Logger
 }
 
 // clockSkew is how far the issuer's clock and a node's may differ.
 const clockSkew = 30 * time.Second
 
-// methods are the signatures with a public key. (With a shared secret, a node could make
-// tokens.)
+// methods lists the accepted signature algorithms, all with public keys. With a
+// shared secret, a node could forge tokens.
 var methods = []string{"RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA"}
 
 // Authorize returns a server.Config.Authorize that checks tokens. A client's identity is the
@@ -66,7 +68,7 @@ func (j JWT) Authorize(ctx context.Context) (func(context.Context, server.AuthRe
 	options = slices.Clip(options)
 	return func(ctx context.Context, r server.AuthRequest) (server.Identity, error) {
 		if len(r.Credentials) == 0 {
-			return server.Identity{}, refuse("log in first: a JSON Web Token is needed to open a session")
+			return server.Identity{}, notAuthorised("log in first: a JSON Web Token is needed to open a session")
 		}
 		var claims claims
 		err := claims.parse(r, keys(ctx, r), options, r.Previous == nil || j.Expire)
@@ -74,7 +76,7 @@ func (j JWT) Authorize(ctx context.Context) (func(context.Context, server.AuthRe
 			return server.Identity{}, err
 		}
 		if !r.Resume && !r.GeneratedID && !j.mayOpen(&claims, r.Session) {
-			return server.Identity{}, refuse("the token does not let %q open the session %q: leave the id to the client library, or name it in the claim baton_sessions or in --auth-sessions", claims.Subject, r.Session)
+			return server.Identity{}, notAuthorised("the token does not let %q open the session %q: leave the id to the client library, or name it in the claim baton_sessions or in --auth-sessions", claims.Subject, r.Session)
 		}
 		id := server.Identity{Name: claims.Subject}
 		if claims.IssuedAt != nil {
@@ -87,17 +89,18 @@ func (j JWT) Authorize(ctx context.Context) (func(context.Context, server.AuthRe
 	}, nil
 }
 
-// claims are those of RFC 7519, and the session ids that the token may open.
+// claims holds the registered claims of RFC 7519, and the session ids that the
+// token may open.
 type claims struct {
 	jwt.RegisteredClaims
 	Sessions jwt.ClaimStrings `json:"baton_sessions"`
-	// timeless: the token counts as valid after its expiry.
-	timeless bool
+	// ignoreExpiry makes the token valid after its expiry.
+	ignoreExpiry bool
 }
 
 // GetExpirationTime implements jwt.Claims.
 func (c *claims) GetExpirationTime() (*jwt.NumericDate, error) {
-	if c.timeless && c.ExpiresAt != nil {
+	if c.ignoreExpiry && c.ExpiresAt != nil {
 		return jwt.NewNumericDate(c.ExpiresAt.AddDate(1000, 0, 0)), nil
 	}
 	return c.ExpiresAt, nil
@@ -105,8 +108,8 @@ func (c *claims) GetExpirationTime() (*jwt.NumericDate, error) {
 
 // parse verifies the token of a request, and fills in c. All errors are *wire.Error.
 func (c *claims) parse(r server.AuthRequest, key jwt.Keyfunc, options []jwt.ParserOption, checkExpiry bool) error {
-	c.timeless = !checkExpiry
-	_, err := jwt.NewParser(append(options, jwt.WithTimeFunc(now(r)))...).ParseWithClaims(string(r.Credentials), c, key)
+	c.ignoreExpiry = !checkExpiry
+	_, err := jwt.NewParser(append(options, jwt.WithTimeFunc(requestClock(r)))...).ParseWithClaims(string(r.Credentials), c, key)
 	if typed, ok := errors.AsType[*wire.Error](err); ok {
 		return typed
 	}
@@ -114,9 +117,9 @@ func (c *claims) parse(r server.AuthRequest, key jwt.Keyfunc, options []jwt.Pars
 	case errors.Is(err, jwt.ErrTokenExpired):
 		return wire.Errorf(wire.Code_TOKEN_EXPIRED, "the token has expired: log in again")
 	case err != nil:
-		return refuse("the token is not accepted: %v", err)
+		return notAuthorised("the token is not accepted: %v", err)
 	case c.Subject == "":
-		return refuse("the token has no subject")
+		return notAuthorised("the token has no subject")
 	}
 	return nil
 }
@@ -124,21 +127,21 @@ func (c *claims) parse(r server.AuthRequest, key jwt.Keyfunc, options []jwt.Pars
 // mayOpen reports whether a pattern of j or of the token matches a session id.
 func (j JWT) mayOpen(c *claims, id string) bool {
 	return slices.ContainsFunc(slices.Concat(j.Sessions, c.Sessions), func(pattern string) bool {
-		text, isPrefix := strings.CutSuffix(pattern, "*") // first: a * in the subject is no pattern
+		text, isPrefix := strings.CutSuffix(pattern, "*") // cut first, so that a * in the subject is not a wildcard
 		text = strings.ReplaceAll(text, "{sub}", c.Subject)
 		return id == text || isPrefix && strings.HasPrefix(id, text)
 	})
 }
 
-// now returns a clock for one request.
-func now(r server.AuthRequest) func() time.Time {
+// requestClock returns a clock for one request.
+func requestClock(r server.AuthRequest) func() time.Time {
 	if r.Now.IsZero() {
 		return time.Now
 	}
 	return func() time.Time { return r.Now }
 }
 
-func refuse(format string, args ...any) error {
+func notAuthorised(format string, args ...any) error {
 	return wire.Errorf(wire.Code_NOT_AUTHORISED, format, args...)
 }
 
@@ -162,7 +165,7 @@ func (j JWT) keys(ctx context.Context) (func(context.Context, server.AuthRequest
 func readKeys(file string) (set jwt.VerificationKeySet, err error) {
 	rest, err := os.ReadFile(file)
 	if err != nil {
-		return set, wire.Errorf(wire.Code_BAD_REQUEST, "the keys that tokens are checked with cannot be read: %v", err)
+		return set, wire.Errorf(wire.Code_BAD_REQUEST, "the token verification keys cannot be read: %v", err)
 	}
 	for {
 		var block *pem.Block
@@ -194,5 +197,5 @@ func publicKey(block *pem.Block) (jwt.VerificationKey, error) {
 		}
 		return cert.PublicKey, nil
 	}
-	return nil, fmt.Errorf("a block %q is no public key", block.Type)
+	return nil, fmt.Errorf("PEM block %q is not a public key", block.Type)
 }

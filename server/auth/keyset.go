@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// refetchInterval bounds how often tokens with unknown keys make a node fetch the key set,
-	// and fetchTimeout how long one fetch takes.
+	// refetchInterval is the minimum time between fetches for tokens with unknown
+	// keys. fetchTimeout bounds one fetch.
 	refetchInterval = 2 * time.Second
 	fetchTimeout    = 3 * time.Second
 	// publishGrace is how long an issuer may sign with a key before its key set has that key.
@@ -34,7 +34,8 @@ type keySet struct {
 	remote keyfunc.Keyfunc
 	failed atomic.Bool // the last fetch failed
 
-	// fetching is full while a request may fetch the set.
+	// fetching is a lock with a cancellable wait, held while a request may fetch
+	// the set.
 	fetching  chan struct{}
 	refetches *rate.Limiter
 
@@ -74,8 +75,8 @@ func (s *keySet) keyfunc(ctx context.Context, r server.AuthRequest) jwt.Keyfunc 
 		}
 		switch {
 		case s.failed.Load() || empty:
-			return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the keys that tokens are checked with cannot be fetched: retry")
-		case !current, r.Previous == nil && s.mayAppear(id, now(r)()): // a returning client's key was retired
+			return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the token verification keys cannot be fetched: retry")
+		case !current, r.Previous == nil && s.mayAppear(id, requestClock(r)()): // a returning client's key was retired
 			return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the issuer's key set does not have the token's key yet: retry")
 		}
 		return nil, errors.New("its key is not in the issuer's key set")
@@ -93,8 +94,9 @@ func (s *keySet) has(ctx context.Context, id string) (known, empty bool) {
 	return false, len(all) == 0
 }
 
-// refetch fetches the set, unless that was done within refetchInterval. Of concurrent requests
-// the first fetches for all. It reports false if ctx ended first.
+// refetch fetches the set, unless that was done within refetchInterval.
+// Concurrent requests share the first request's fetch. It reports false if ctx
+// ended first.
 func (s *keySet) refetch(ctx context.Context, id string) bool {
 	select {
 	case s.fetching <- struct{}{}:
@@ -104,8 +106,8 @@ func (s *keySet) refetch(ctx context.Context, id string) bool {
 	}
 	if known, _ := s.has(ctx, id); !known && s.refetches.Allow() {
 		s.failed.Store(false)
-		// The storage fetches the set when it is asked for a key that it lacks. The fetch is for
-		// all clients, so it does not end with this one.
+		// Reading a missing key makes the storage fetch the set. The fetch serves
+		// all clients, so this request's cancellation must not end it.
 		_, _ = s.remote.Storage().KeyRead(context.WithoutCancel(ctx), id)
 	}
 	return true

@@ -15,23 +15,24 @@ import (
 	"github.com/baton-cluster/baton/internal/livefile"
 )
 
-// redisUser is one that may use the Redis port.
+// redisUser is an account for the Redis port.
 type redisUser struct {
 	on        bool
 	passwords [][]byte // their SHA-256
-	keys      int      // how many patterns it has
+	keys      int      // number of key patterns
 	prefix    string
 	commands  bool
 }
 
-// RedisUsers returns a server.Config.RedisLogin for the users in a file. It has the format of
-// Redis's ACL files, for example
+// RedisUsers returns a server.Config.RedisLogin for the users in a file. It has
+// the format of Redis's ACL files, for example
 //
 //	user shop on #<SHA-256 of the password> ~shop:* +@all
 //
-// Each user has one pattern of keys, which is a prefix and a star, and all commands. When the
-// file changes it is read again, and the server closes the connections whose credentials are no
-// longer in it. log may be nil.
+// Each user must have exactly one key pattern, which is a prefix and a star,
+// and must be allowed all commands. When the file changes it is read again, and
+// the server closes the connections whose credentials are no longer in it. log
+// may be nil.
 func RedisUsers(file string, log *slog.Logger) (func(ctx context.Context, user, password string) (prefix string, err error), error) {
 	started := false
 	users, err := livefile.Open(func() (map[string]*redisUser, error) {
@@ -54,8 +55,8 @@ func RedisUsers(file string, log *slog.Logger) (func(ctx context.Context, user, 
 	}, nil
 }
 
-// writeTime is how long a file without users is taken for unfinished: a shell empties a file before
-// it is written.
+// writeTime is how long a file without users is assumed to be partly written: a
+// shell truncates a file before writing it.
 const writeTime = 2 * time.Second
 
 func beingWritten(file string) bool {
@@ -81,7 +82,7 @@ func readRedisUsers(file string) (map[string]*redisUser, error) {
 		case words[1] == "default":
 			fault = "the user default has the password of the port: leave the line out"
 		case users[words[1]] != nil:
-			fault = "this user is there twice"
+			fault = "duplicate user"
 		}
 		var u *redisUser
 		if fault == "" {
@@ -103,7 +104,8 @@ func (u *redisUser) accepts(password string) (yes bool) {
 	return yes
 }
 
-// parseRedisUser reads a user's rules. A rule that this server would not keep is a fault.
+// parseRedisUser parses a user's rules. It returns an error message for a rule
+// that this server cannot enforce.
 func parseRedisUser(rules []string) (*redisUser, string) {
 	u := &redisUser{}
 	for _, rule := range rules {
@@ -116,7 +118,7 @@ func parseRedisUser(rules []string) (*redisUser, string) {
 		case strings.HasPrefix(rule, "#"):
 			hash, err := hex.DecodeString(rule[1:])
 			if err != nil || len(hash) != sha256.Size {
-				return nil, fmt.Sprintf("%s is no SHA-256: make one with printf %%s PASSWORD | sha256sum", rule)
+				return nil, fmt.Sprintf("%s is not a SHA-256 hash: create one with printf %%s PASSWORD | sha256sum", rule)
 			}
 			u.passwords = append(u.passwords, hash)
 		case rule == "allkeys", strings.HasPrefix(rule, "~"):
@@ -125,7 +127,7 @@ func parseRedisUser(rules []string) (*redisUser, string) {
 				prefix, star = "", true
 			}
 			if !star || strings.ContainsAny(prefix, `*?[]\`) {
-				return nil, fmt.Sprintf("%s is no prefix: want, for example, ~shop:*", rule)
+				return nil, fmt.Sprintf("%s is not a prefix pattern: want, for example, ~shop:*", rule)
 			}
 			u.prefix = prefix
 			u.keys++

@@ -68,7 +68,7 @@ func TestRedisUsersWithOtherRules(t *testing.T) {
 		"user a on nopass ~* +@all":         "nopass is not supported",
 		"user a on #abc ~* +@all":           "no SHA-256",
 		"user default on >p ~* +@all":       "password of the port",
-		"\nuser a on >p ~* +@all\nuser a":   "line 3: this user is there twice",
+		"\nuser a on >p ~* +@all\nuser a":   "line 3: duplicate user",
 		"users a":                           "want user NAME",
 	} {
 		if _, err := redisUsers(t, text); err == nil || !strings.Contains(err.Error(), want) {
