@@ -15,14 +15,15 @@ import (
 	"time"
 )
 
-// A browser takes a certificate that no authority has signed if the page names its
-// SHA-256, the key is ECDSA, and it is valid for at most 14 days. So that one hash
-// serves the whole cluster, the nodes derive key, serial number, dates and signature
-// from a secret that they share and from the week. A page that knows the hashes of this
-// week and the next survives the change of certificate.
+// A browser accepts a self-signed certificate if the page names its SHA-256,
+// the key is ECDSA, and it is valid for at most 14 days. So that one hash
+// serves the whole cluster, the nodes derive key, serial number, dates and
+// signature from a shared secret and the week. A page that has the hashes of
+// this week and the next survives the change of certificate.
 const (
 	week = 7 * 24 * time.Hour
-	// certEarly and certLate let clocks differ, and pages stay open over the change.
+	// certEarly and certLate extend the validity, for clock skew and for pages
+	// that stay open across the change.
 	certEarly = 24 * time.Hour
 	certLate  = 5 * 24 * time.Hour
 )
@@ -63,8 +64,9 @@ func derivedKey(secret []byte, begin time.Time) (*ecdsa.PrivateKey, error) {
 	}
 }
 
-// Hashes returns what a page passes to WebTransport as serverCertificateHashes, in
-// base64: those of the certificates that nodes derive from secret this week and the next.
+// Hashes returns the base64 hashes of the certificates that nodes derive from
+// secret this week and the next. A page passes them to WebTransport as
+// serverCertificateHashes.
 func Hashes(secret []byte, now time.Time) ([]string, error) {
 	var out []string
 	for _, t := range []time.Time{now, now.Add(week)} {
@@ -78,18 +80,18 @@ func Hashes(secret []byte, now time.Time) ([]string, error) {
 	return out, nil
 }
 
-// derived serves the current derived certificate.
-type derived struct {
+// certCache caches the current derived certificate.
+type certCache struct {
 	secret func() []byte
 	now    func() time.Time
 
 	mu   sync.Mutex
-	from string // the secret and the week that cert and sums are of
+	from string // the secret and week from which cert and sums were derived
 	cert *tls.Certificate
 	sums []string
 }
 
-func (d *derived) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+func (d *certCache) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	err := d.refresh()
@@ -97,7 +99,7 @@ func (d *derived) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 }
 
 // hashes returns Hashes without signing certificates for each request.
-func (d *derived) hashes() ([]string, error) {
+func (d *certCache) hashes() ([]string, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	err := d.refresh()
@@ -105,7 +107,7 @@ func (d *derived) hashes() ([]string, error) {
 }
 
 // refresh derives the certificate again if the secret or the week has changed. d.mu is held.
-func (d *derived) refresh() error {
+func (d *certCache) refresh() error {
 	secret, now := d.secret(), d.now()
 	from := string(secret) + now.UTC().Truncate(week).String()
 	if d.from == from {

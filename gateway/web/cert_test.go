@@ -49,7 +49,7 @@ func TestDerivedCertificate(t *testing.T) {
 
 func TestHashesAreKept(t *testing.T) {
 	now := time.Now()
-	d := &derived{secret: func() []byte { return []byte("secret") }, now: func() time.Time { return now }}
+	d := &certCache{secret: func() []byte { return []byte("secret") }, now: func() time.Time { return now }}
 	first, err := d.hashes()
 	must(t, err)
 	if again, _ := d.hashes(); &again[0] != &first[0] {

@@ -12,26 +12,26 @@ import (
 	"github.com/baton-cluster/baton/js"
 )
 
-// clientFile is a file of the client for browsers, as it is served.
+// clientFile is a file of the JavaScript client, ready to be served.
 type clientFile struct {
-	kind          string
+	contentType   string
 	plain, zipped []byte
 }
 
-// unread is what pages do not need: indentation, empty lines and comments.
-var unread = regexp.MustCompile(`(?m)^\s*(//.*\n\s*)*| */\*.*?\*/`)
+// commentsAndIndent matches comments, indentation and empty lines.
+var commentsAndIndent = regexp.MustCompile(`(?m)^\s*(//.*\n\s*)*| */\*.*?\*/`)
 
-// spaced is an operator between spaces, which pages do not need either. No text of the
-// client has one.
-var spaced = regexp.MustCompile(` ([-+*/%<>=!?:&|]+) `)
+// spacedOperator matches an operator between spaces. No string literal of the
+// client may contain such a sequence.
+var spacedOperator = regexp.MustCompile(` ([-+*/%<>=!?:&|]+) `)
 
-// private is a name that only the class knows which has it.
-var private = regexp.MustCompile(`#[a-zA-Z]+`)
+// privateName matches the name of a private class member.
+var privateName = regexp.MustCompile(`#[a-zA-Z]+`)
 
-// shorten returns a module as pages get it.
-func shorten(module []byte) []byte {
+// minify shortens a JavaScript module for serving.
+func minify(module []byte) []byte {
 	names := map[string]string{}
-	return private.ReplaceAllFunc(spaced.ReplaceAll(unread.ReplaceAll(module, nil), []byte("$1")), func(name []byte) []byte {
+	return privateName.ReplaceAllFunc(spacedOperator.ReplaceAll(commentsAndIndent.ReplaceAll(module, nil), []byte("$1")), func(name []byte) []byte {
 		short, ok := names[string(name)]
 		if !ok {
 			short = "#_" + strconv.FormatInt(int64(len(names)), 36)
@@ -45,10 +45,10 @@ func loadClient(name string) (f clientFile, err error) {
 	if f.plain, err = js.Files.ReadFile(name); err != nil {
 		return f, err
 	}
-	f.kind = "text/plain; charset=utf-8"
+	f.contentType = "text/plain; charset=utf-8"
 	if strings.HasSuffix(name, ".js") {
-		f.kind = "text/javascript; charset=utf-8"
-		f.plain = shorten(f.plain)
+		f.contentType = "text/javascript; charset=utf-8"
+		f.plain = minify(f.plain)
 	}
 	var out bytes.Buffer
 	z, err := gzip.NewWriterLevel(&out, gzip.BestCompression)
@@ -65,7 +65,7 @@ func loadClient(name string) (f clientFile, err error) {
 // ServeHTTP serves the file to pages of all origins: it holds no secret.
 func (f clientFile) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
-	h.Set("Content-Type", f.kind)
+	h.Set("Content-Type", f.contentType)
 	h.Set("Access-Control-Allow-Origin", "*")
 	h.Set("Cache-Control", "max-age=60")
 	h.Set("Vary", "Accept-Encoding")

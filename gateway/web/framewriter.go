@@ -21,12 +21,12 @@ type frameWriter struct {
 	conn io.Writer
 
 	mu     sync.Mutex
-	rest   int // bytes that the library's current frame still lacks
+	rest   int // bytes remaining of the library's current frame
 	closed bool
 }
 
-// Write writes for the library, which flushes after each frame: a frame begins with a Write that
-// holds its whole header.
+// Write is called by the WebSocket library, which flushes after each frame. So
+// a frame begins with a Write that holds its whole header.
 func (w *frameWriter) Write(b []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -49,8 +49,8 @@ func frameBytes(b []byte) int {
 	return 2 + int(b[1])
 }
 
-// writeSmall sends a message that fits a message buffer. It bypasses the library, which would take
-// a fifth of the time of a system call more.
+// writeSmall sends a message that fits a message buffer. It bypasses the
+// library, whose overhead is a fifth of the system call's time.
 func (w *frameWriter) writeSmall(b []byte) (int, error) {
 	buf := messageBuffers.Get().(*[messageBufferBytes]byte)
 	defer messageBuffers.Put(buf)

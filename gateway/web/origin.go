@@ -11,24 +11,26 @@ import (
 	"github.com/baton-cluster/baton/internal/httphost"
 )
 
-// origins are the patterns of the pages that may connect, beside those from the node's
-// own host. For example https://app.example.com, https://*.example.com, or * for all.
+// origins lists patterns of the page origins that may connect, besides the
+// node's own host. For example https://app.example.com, https://*.example.com,
+// or * for all.
 type origins []string
 
 func (o origins) check() error {
 	for _, p := range o {
 		if _, err := path.Match(p, ""); err != nil || p != "*" && p != "null" && !strings.Contains(p, "://") {
-			return fmt.Errorf("the origin %q is no pattern: write it as the browser sends it, for example https://app.example.com or https://*.example.com", p)
+			return fmt.Errorf("invalid origin pattern %q: write it as the browser sends it, for example https://app.example.com or https://*.example.com", p)
 		}
 	}
 	return nil
 }
 
-// allow reports whether the page that sends a request may connect. A program that is no
-// browser sends no origin, and may: what protects a session is its secret.
+// allow reports whether the page that sends a request may connect. Requests
+// without an origin come from other programs than browsers, and are allowed: a
+// session is protected by its secret.
 //
-// A page may connect to its own host if isOwn accepts that host. Without that check any page could
-// connect, by making its name resolve to the node.
+// A page may connect to its own host if isOwn accepts that host. Without that
+// check any page could connect, by making its name resolve to the node.
 func (o origins) allow(r *http.Request, isOwn func(host string) bool) bool {
 	origin := strings.ToLower(r.Header.Get("Origin"))
 	if origin == "" {
@@ -57,7 +59,7 @@ func (g *Gateway) isOwnHost(host string) bool {
 	if httphost.IsTrusted(host, g.cfg.Host) {
 		return true
 	}
-	if !g.public() {
+	if !g.hasPublicCert() {
 		return false
 	}
 	cert, err := g.cert(&tls.ClientHelloInfo{})

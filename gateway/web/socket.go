@@ -7,21 +7,21 @@ import (
 	"syscall"
 )
 
-// keptBytesMax is how much a socket keeps before Write waits for its client.
-const keptBytesMax = 32 << 10
+// pendingBytesMax is how much a socket buffers before Write blocks.
+const pendingBytesMax = 32 << 10
 
-// socket is a TCP connection. Once it belongs to a WebSocket, Write waits only for clients that
-// do not read: it writes what the system takes at once, keeps the rest, and writes that in
-// another goroutine. TLS may be on top of it.
+// socket is a TCP connection, possibly below TLS. After the WebSocket upgrade,
+// Write blocks only if the client does not read: it writes as much as the
+// kernel accepts at once, and buffers the rest for another goroutine to write.
 type socket struct {
 	net.Conn
 	release func()
 	workers *sync.WaitGroup
-	raw     syscall.RawConn // nil: it belongs to no WebSocket yet
+	raw     syscall.RawConn // nil before the upgrade
 
 	mu      sync.Mutex
 	changed sync.Cond
-	kept    []byte
+	pending []byte
 	trying  bool
 	err     error // of a write
 }
@@ -31,26 +31,28 @@ func (s *socket) Close() error {
 	return s.Conn.Close()
 }
 
-// upgrade makes the connection a WebSocket's, before others write to it.
+// upgrade switches to buffered writes. It must be called before other
+// goroutines write.
 func (s *socket) upgrade() {
 	s.changed.L = &s.mu
 	if c, ok := s.Conn.(syscall.Conn); ok {
-		s.raw, _ = c.SyscallConn() // without it writes wait
+		s.raw, _ = c.SyscallConn() // if this fails, writes block
 	}
 }
 
-// begin reports whether the system has taken all that was written. If so, no Write waits until end.
-func (s *socket) begin() bool {
+// beginTryWrite reports whether the buffer is empty. If so, no Write blocks
+// until endTryWrite.
+func (s *socket) beginTryWrite() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.raw == nil || s.trying || len(s.kept) > 0 {
+	if s.raw == nil || s.trying || len(s.pending) > 0 {
 		return false
 	}
 	s.trying = true
 	return true
 }
 
-func (s *socket) end() {
+func (s *socket) endTryWrite() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.trying = false
@@ -62,28 +64,28 @@ func (s *socket) Write(b []byte) (int, error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for len(s.kept) > keptBytesMax && !s.trying && s.err == nil {
+	for len(s.pending) > pendingBytesMax && !s.trying && s.err == nil {
 		s.changed.Wait()
 	}
 	if s.err != nil {
 		return 0, s.err
 	}
 	sent := 0
-	if len(s.kept) == 0 {
+	if len(s.pending) == 0 {
 		if sent, s.err = s.writeNow(b); s.err != nil {
 			return sent, s.err
 		}
 	}
 	if sent < len(b) {
-		if len(s.kept) == 0 {
-			s.workers.Go(s.writeKept)
+		if len(s.pending) == 0 {
+			s.workers.Go(s.writePending)
 		}
-		s.kept = append(s.kept, b[sent:]...)
+		s.pending = append(s.pending, b[sent:]...)
 	}
 	return len(b), nil
 }
 
-// writeNow writes as much as the system takes at once.
+// writeNow writes as much as the kernel accepts without blocking.
 func (s *socket) writeNow(b []byte) (sent int, err error) {
 	broken := s.raw.Write(func(fd uintptr) bool {
 		sent, err = syscall.Write(int(fd), b)
@@ -95,18 +97,18 @@ func (s *socket) writeNow(b []byte) (sent int, err error) {
 	return max(sent, 0), errors.Join(broken, err)
 }
 
-func (s *socket) writeKept() {
+func (s *socket) writePending() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for len(s.kept) > 0 && s.err == nil {
-		b := s.kept
+	for len(s.pending) > 0 && s.err == nil {
+		b := s.pending
 		s.mu.Unlock()
 		n, err := s.Conn.Write(b)
 		s.mu.Lock()
-		s.kept, s.err = s.kept[n:], err
+		s.pending, s.err = s.pending[n:], err
 		s.changed.Broadcast()
 	}
-	if len(s.kept) == 0 {
-		s.kept = nil // with its memory
+	if len(s.pending) == 0 {
+		s.pending = nil // free the buffer
 	}
 }

@@ -49,8 +49,8 @@ func TestSocketKeeps(t *testing.T) {
 			runtime.Gosched() // for the goroutine that writes what is kept
 		}
 	})
-	for s.begin() { // until the system is full
-		s.end()
+	for s.beginTryWrite() { // until the system is full
+		s.endTryWrite()
 		runtime.Gosched()
 	}
 	got := make([]byte, len(want))

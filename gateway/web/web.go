@@ -23,67 +23,72 @@ import (
 )
 
 const (
-	// Path is where WebSockets and WebTransport sessions begin.
+	// Path is the URL path for WebSockets and WebTransport sessions.
 	Path = "/baton"
-	// heartbeat is how often a client is asked for a sign of life. With three missed
-	// ones a lost client is noticed within 16 s. A page counts a node as lost after two.
+	// heartbeat is the interval between heartbeats to a client. After three
+	// missed heartbeats, a lost client is detected within 16 s. A page considers
+	// a node lost after two.
 	heartbeat = 4 * time.Second
-	// Limits of requests: they are few, small, and answered at once.
+	// Limits of HTTP requests, which are few, small and quick to serve.
 	headerBytesMax = 16 << 10
-	headerTime     = 5 * time.Second
-	answerTime     = 10 * time.Second
-	idleTime       = 30 * time.Second
-	// requestsPerSecond bounds the requests that begin no connection: files, and refusals.
+	headerTimeout  = 5 * time.Second
+	requestTimeout = 10 * time.Second
+	idleTimeout    = 30 * time.Second
+	// requestsPerSecond limits the requests that do not open a connection: file
+	// downloads and rejected requests.
 	requestsPerSecond = 1000
-	// warnEvery is how often the log warns of pages that may not connect: they try again
-	// and again, and a stranger's may do so on purpose.
+	// warnEvery is the minimum interval between warnings about rejected pages.
+	// They retry constantly, and an attacker's page may do so on purpose.
 	warnEvery = time.Minute
 	alpnH3    = "h3"
 )
 
 // Config configures a Gateway.
 type Config struct {
-	// CertFile and KeyFile hold a public certificate for the names that pages reach the
-	// nodes by. They are loaded again when they change. Without them WebTransport uses a
-	// certificate that is derived from Secret, and the TCP port speaks plain HTTP: for
-	// development, or behind a proxy that ends TLS.
+	// CertFile and KeyFile hold a public certificate for the host names that
+	// pages use to reach the nodes. They are reloaded when they change. Without
+	// them WebTransport uses a certificate that is derived from Secret, and the
+	// TCP port serves plain HTTP: for development, or behind a proxy that
+	// terminates TLS.
 	CertFile, KeyFile string
-	// Secret returns what all nodes of the cluster share.
+	// Secret returns a secret that all nodes of the cluster share.
 	Secret func() []byte
 	// Host is the name that the node advertises.
 	Host string
-	// Origins are the pages that may connect, beside those from the node's own host. For
-	// example https://app.example.com, https://*.example.com, or * for all.
+	// Origins lists patterns of the page origins that may connect, besides the
+	// node's own host. For example https://app.example.com,
+	// https://*.example.com, or * for all.
 	Origins []string
 	// Now is the wall clock.
 	Now func() time.Time
 	Log *slog.Logger
 }
 
-// Gateway serves browsers on a node's user port. Use its TLS and Other to make the
-// rpcnet.Server, then call Serve, and then the server's Serve.
+// Gateway serves browsers on a node's user port. Configure the rpcnet.Server
+// with the results of TLS and Other, then call Serve, and then the server's
+// Serve.
 type Gateway struct {
 	cfg     Config
 	origins origins
 	cert    func(*tls.ClientHelloInfo) (*tls.Certificate, error)
-	derived *derived // nil with a public certificate
+	derived *certCache // nil with a public certificate
 	wt      *webtransport.Server
 	http    *http.Server
 	server  *rpcnet.Server
 
 	workers sync.WaitGroup // every goroutine of the gateway
-	warned  atomic.Int64   // when a page was refused, in nanoseconds: see warnEvery
+	warned  atomic.Int64   // time of the last warning, in Unix nanoseconds: see warnEvery
 }
 
-// New makes a gateway. It fails if the certificate cannot be loaded or an origin is no
-// pattern.
+// New returns a gateway. It fails if the certificate cannot be loaded or an
+// origin pattern is invalid.
 func New(cfg Config) (*Gateway, error) {
 	g := &Gateway{cfg: cfg, origins: cfg.Origins}
 	if err := g.origins.check(); err != nil {
 		return nil, err
 	}
 	if cfg.CertFile == "" && cfg.KeyFile == "" {
-		g.derived = &derived{secret: cfg.Secret, now: cfg.Now}
+		g.derived = &certCache{secret: cfg.Secret, now: cfg.Now}
 		g.cert = g.derived.get
 	} else {
 		var err error
@@ -94,19 +99,19 @@ func New(cfg Config) (*Gateway, error) {
 	h := g.handler()
 	g.wt = g.newWebTransport(h)
 	g.http = &http.Server{
-		Handler: h, MaxHeaderBytes: headerBytesMax, ReadHeaderTimeout: headerTime, ReadTimeout: answerTime, WriteTimeout: answerTime, IdleTimeout: idleTime,
+		Handler: h, MaxHeaderBytes: headerBytesMax, ReadHeaderTimeout: headerTimeout, ReadTimeout: requestTimeout, WriteTimeout: requestTimeout, IdleTimeout: idleTimeout,
 		ErrorLog: slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug),
 	}
 	return g, nil
 }
 
-func (g *Gateway) public() bool { return g.cfg.CertFile != "" }
+func (g *Gateway) hasPublicCert() bool { return g.cfg.CertFile != "" }
 
 // TLS returns base, the configuration of the user port, with HTTP/3 added.
 func (g *Gateway) TLS(base *tls.Config) *tls.Config {
 	web := &tls.Config{
 		MinVersion: tls.VersionTLS13, GetCertificate: g.cert, NextProtos: []string{alpnH3},
-		SessionTicketsDisabled: true, // without tickets nothing comes in 0-RTT, which could be a replay
+		SessionTicketsDisabled: true, // no tickets, so no 0-RTT data, which could be replayed
 	}
 	c := base.Clone()
 	c.NextProtos = append(slices.Clone(c.NextProtos), alpnH3)
@@ -123,7 +128,7 @@ func (g *Gateway) TLS(base *tls.Config) *tls.Config {
 	return c
 }
 
-// Other returns the protocols of rpcnet.ServerConfig.Other that the gateway serves.
+// Other returns the gateway's protocol handlers, for rpcnet.ServerConfig.Other.
 func (g *Gateway) Other() map[string]func(*quic.Conn) {
 	return map[string]func(*quic.Conn){alpnH3: func(c *quic.Conn) {
 		if err := g.wt.ServeQUICConn(c); err != nil {
@@ -132,14 +137,15 @@ func (g *Gateway) Other() map[string]func(*quic.Conn) {
 	}}
 }
 
-// Serve begins to serve the WebSockets of l, on behalf of server. It does not block.
+// Serve starts accepting WebSockets on l and passing them to server. It does
+// not block.
 func (g *Gateway) Serve(server *rpcnet.Server, l net.Listener) {
 	g.server = server
 	l = &listener{Listener: l, server: server, workers: &g.workers}
-	if !g.public() && !httphost.IsLoopback(l.Addr().String()) {
-		g.cfg.Log.Warn("browsers connect without encryption: set --web-cert, or end TLS in front of the node", "addr", l.Addr())
+	if !g.hasPublicCert() && !httphost.IsLoopback(l.Addr().String()) {
+		g.cfg.Log.Warn("browsers connect without encryption: set --web-cert, or terminate TLS in front of the node", "addr", l.Addr())
 	}
-	if g.public() {
+	if g.hasPublicCert() {
 		l = tls.NewListener(l, &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: g.cert, NextProtos: []string{"http/1.1"}})
 	}
 	g.workers.Go(func() {
@@ -149,17 +155,18 @@ func (g *Gateway) Serve(server *rpcnet.Server, l net.Listener) {
 	})
 }
 
-// StopAccepting refuses new WebSockets; those that there are live on.
+// StopAccepting refuses new WebSockets. Open WebSockets are not affected.
 func (g *Gateway) StopAccepting() { _ = g.http.Close() }
 
-// Close ends what is left when the rpcnet.Server is closed, and waits for every goroutine.
+// Close stops the gateway and waits for its goroutines. Close the rpcnet.Server
+// first.
 func (g *Gateway) Close() {
 	_ = g.http.Close()
 	_ = g.wt.Close()
 	g.workers.Wait()
 }
 
-// handler serves both ports.
+// handler returns the HTTP handler of both ports.
 func (g *Gateway) handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc(Path, g.refuse)
@@ -178,7 +185,7 @@ func (g *Gateway) handler() http.Handler {
 			paced.ServeHTTP(w, r)
 		case r.Method == http.MethodConnect && r.ProtoMajor == 3:
 			g.serveWebTransport(w, r)
-		case offers(r, Subprotocol) && r.ProtoMajor == 1:
+		case offersSubprotocol(r, Subprotocol) && r.ProtoMajor == 1:
 			g.serveWebSocket(w, r)
 		default:
 			paced.ServeHTTP(w, r)
@@ -186,7 +193,8 @@ func (g *Gateway) handler() http.Handler {
 	})
 }
 
-// warn logs why a page cannot connect. The page itself does not learn that.
+// warn logs why a page cannot connect, because browsers hide the reason from
+// the page.
 func (g *Gateway) warn(r *http.Request, why string) {
 	last, now := g.warned.Load(), g.cfg.Now().UnixNano()
 	if now-last >= int64(warnEvery) && g.warned.CompareAndSwap(last, now) {
@@ -194,7 +202,8 @@ func (g *Gateway) warn(r *http.Request, why string) {
 	}
 }
 
-// refuse explains why a request begins neither a WebSocket nor a WebTransport session.
+// refuse responds to a request that opens neither a WebSocket nor a
+// WebTransport session, with the reason.
 func (g *Gateway) refuse(w http.ResponseWriter, r *http.Request) {
 	if !g.allowOrigin(r) {
 		g.warn(r, "a page may not connect: allow its origin with --web-origin or Web.Origins")
@@ -204,7 +213,7 @@ func (g *Gateway) refuse(w http.ResponseWriter, r *http.Request) {
 	http.Error(w, "this is for WebSockets with the subprotocol "+Subprotocol+", and for WebTransport over HTTP/3", http.StatusBadRequest)
 }
 
-func offers(r *http.Request, subprotocol string) bool {
+func offersSubprotocol(r *http.Request, subprotocol string) bool {
 	for _, h := range r.Header.Values("Sec-WebSocket-Protocol") {
 		for p := range strings.SplitSeq(h, ",") {
 			if strings.TrimSpace(p) == subprotocol {
@@ -215,11 +224,11 @@ func offers(r *http.Request, subprotocol string) bool {
 	return false
 }
 
-// serveHashes serves Hashes as a JSON list, empty if the certificate is public. They
-// are no secret: a node shows its certificate to each client.
+// serveHashes serves Hashes as a JSON list, empty if the certificate is public.
+// They are not secret: a node sends its certificate to every client.
 func (g *Gateway) serveHashes(w http.ResponseWriter, r *http.Request) {
 	hashes := []string{}
-	if !g.public() {
+	if !g.hasPublicCert() {
 		var err error
 		if hashes, err = g.derived.hashes(); err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
@@ -232,8 +241,8 @@ func (g *Gateway) serveHashes(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(hashes)
 }
 
-// listener counts its connections against the limits of the user port, from before
-// their first byte on.
+// listener counts its connections against the limits of the user port as soon
+// as they are accepted.
 type listener struct {
 	net.Listener
 	server  *rpcnet.Server

@@ -19,37 +19,40 @@ import (
 )
 
 const (
-	// Subprotocol is what a WebSocket client offers. It may offer bearer.TOKEN beside
-	// it: so the token stands in a header, not in a URL, which would be logged.
+	// Subprotocol is the WebSocket subprotocol that a client must offer. It may
+	// also offer bearer.TOKEN, which puts the token in a header rather than in a
+	// URL that would be logged.
 	Subprotocol = "baton.1"
 	// partBytesMax bounds the messages that a node sends.
 	partBytesMax = 16 << 10
-	// bufferBytes is for each direction. Larger messages pass the buffers by.
+	// bufferBytes is the buffer size of each direction. Larger messages bypass
+	// the buffers.
 	bufferBytes = 512
 	// messageBufferBytes is how much of a message is received at a time.
 	messageBufferBytes = 4 << 10
 	frameHeaderBytes   = 4 // of a message that fits a buffer
-	controlFrame       = 8 // in the first byte of a frame: it is a ping, pong or close
-	// restTime is how long the rest of a message may take that comes while the stream ends.
-	restTime = 2 * time.Second
+	controlFrame       = 8 // bit in a frame's first byte that marks a ping, pong or close
+	// restTimeout is how long an interrupted Read waits for the rest of a
+	// message.
+	restTimeout = 2 * time.Second
 )
 
 var messageBuffers = sync.Pool{New: func() any { return new([messageBufferBytes]byte) }}
 
-// serveWebSocket begins to serve one WebSocket, which is a connection of one stream. The
-// messages of the client, joined, are the stream's bytes. It returns at once, so that
-// nothing of the HTTP request stays in memory.
+// serveWebSocket starts serving a WebSocket as a connection with one stream,
+// whose bytes are the client's messages concatenated. It returns at once, so
+// that the HTTP request can be freed.
 func (g *Gateway) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 	if !r.ProtoAtLeast(1, 1) || r.Header.Get("Upgrade") == "" {
 		g.warn(r, "a page cannot connect: the proxy before this node must speak HTTP/1.1 to it and pass on the headers Upgrade and Connection")
 	}
-	w.Header().Set("Connection", "close") // after a refusal: new connections are paced
+	w.Header().Set("Connection", "close") // after a refusal the client must reconnect, which is rate-limited
 	h := &hijacker{ResponseWriter: w}
 	ws, err := websocket.Accept(h, r, &websocket.AcceptOptions{
 		Subprotocols: []string{Subprotocol}, InsecureSkipVerify: true, // the origin was checked
 	})
 	if err != nil {
-		return // the client has its answer
+		return // Accept has sent the response
 	}
 	ws.SetReadLimit(-1) // a message is received in pieces, and may hold many frames
 	ctx, cancel := context.WithCancel(context.Background())
@@ -73,8 +76,8 @@ func (g *Gateway) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// hijacker hands a connection over with smaller buffers than the HTTP server's, because it
-// keeps them as long as it lives.
+// hijacker hijacks a connection with smaller buffers than the HTTP server's,
+// because a WebSocket keeps its buffers for its whole life.
 type hijacker struct {
 	http.ResponseWriter
 	conn net.Conn
@@ -88,7 +91,7 @@ func (w *hijacker) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 		return nil, nil, err
 	}
 	w.conn, w.out = c, &frameWriter{conn: c}
-	early, err := large.Peek(large.Reader.Buffered()) // what the client sent with its request
+	early, err := large.Peek(large.Reader.Buffered()) // bytes that the client sent after its request
 	if err != nil {
 		return nil, nil, err
 	}
@@ -97,11 +100,11 @@ func (w *hijacker) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 		from = io.MultiReader(bytes.NewReader(bytes.Clone(early)), c)
 	}
 	w.in = bufio.NewReaderSize(from, max(bufferBytes, len(early)))
-	_, err = w.in.Peek(len(early)) // the caller keeps what the buffer has
+	_, err = w.in.Peek(len(early)) // fill the buffer: the library keeps only buffered bytes
 	return c, bufio.NewReadWriter(w.in, bufio.NewWriterSize(w.out, bufferBytes)), err
 }
 
-// socketOf returns what a connection of the gateway's listener writes to.
+// socketOf returns the socket below a connection from the gateway's listener.
 func socketOf(c net.Conn) *socket {
 	if t, ok := c.(*tls.Conn); ok {
 		c = t.NetConn()
@@ -117,7 +120,7 @@ func remoteAddr(s string) net.Addr {
 	return a
 }
 
-// wsConn is a WebSocket as rpcnet.Server wants a connection.
+// wsConn adapts a WebSocket to rpcnet.MuxConn.
 type wsConn struct {
 	ctx    context.Context // ends with the WebSocket
 	cancel context.CancelFunc
@@ -142,55 +145,56 @@ func (c *wsConn) ConnectionState() quic.ConnectionState {
 func (c *wsConn) ConnectionStats() quic.ConnectionStats { return quic.ConnectionStats{} }
 func (c *wsConn) RemoteAddr() net.Addr                  { return c.remote }
 
-// complete is the end of a handshake that is past.
+// complete is a closed channel, for handshakes that have finished.
 var complete = func() chan struct{} {
 	c := make(chan struct{})
 	close(c)
 	return c
 }()
 
-// wsStream is a WebSocket as rpcnet.Server wants a stream. A stream whose Read was interrupted
-// has ended, and the server reads on only to see that the client has, too.
+// wsStream adapts a WebSocket to rpcnet.MuxStream. A stream whose Read was
+// interrupted has ended; the server then reads only to detect the client's
+// close.
 type wsStream struct {
 	ws      *websocket.Conn
 	tcp     net.Conn      // or TLS
 	socket  *socket       // below tcp, or tcp itself
-	in      *bufio.Reader // what ws reads from
+	in      *bufio.Reader // the reader below ws
 	out     *frameWriter
 	conn    *wsConn
 	workers *sync.WaitGroup
 
-	// Read's own: the message that is being received, and what of it was not read yet.
+	// Used only by Read: the current message, and its received but unread bytes.
 	message io.Reader
 	buf     *[messageBufferBytes]byte
-	have    []byte
+	unread  []byte
 
 	mu          sync.Mutex
 	changed     sync.Cond
-	receives    receiving
-	interrupted bool // by a deadline that is past
-	cut         bool // the connection has that deadline
+	state       readState
+	interrupted bool // SetReadDeadline has interrupted Read
+	deadlineSet bool // interrupt has set a read deadline on tcp
 	closing     bool
 }
 
-// receiving is what Read waits for.
-type receiving int
+// readState is the input that Read is waiting for.
+type readState int
 
 const (
-	nothing receiving = iota
+	notReading readState = iota
 	nextMessage
 	restOfMessage
 )
 
 // Read has no buffer while it waits for a message.
 func (s *wsStream) Read(b []byte) (int, error) {
-	for len(s.have) == 0 {
+	for len(s.unread) == 0 {
 		if err := s.receive(); err != nil {
 			return 0, err
 		}
 	}
-	n := copy(b, s.have)
-	if s.have = s.have[n:]; len(s.have) == 0 {
+	n := copy(b, s.unread)
+	if s.unread = s.unread[n:]; len(s.unread) == 0 {
 		messageBuffers.Put(s.buf)
 		s.buf = nil
 	}
@@ -204,23 +208,25 @@ func (s *wsStream) ReadByte() (byte, error) {
 	return b[0], err
 }
 
-// receive waits for the next message, or the next part of one.
+// receive waits for the next message, or the next part of the current message.
 func (s *wsStream) receive() error {
-	defer s.enter(nothing)
+	defer s.setReadState(notReading)
 	for {
 		if s.message == nil {
-			if err := s.enter(nextMessage); err != nil {
+			if err := s.setReadState(nextMessage); err != nil {
 				return err
 			}
-			// An interrupted Reader loses what it has of a header. A ping may be followed by nothing.
+			// An interrupted Reader loses a partly read header, so treat a data frame
+			// as begun from its first byte. A ping does not count: no message need
+			// follow it.
 			if b, err := s.in.Peek(1); err == nil && b[0]&controlFrame == 0 {
-				if err := s.enter(restOfMessage); err != nil {
+				if err := s.setReadState(restOfMessage); err != nil {
 					return err
 				}
 			}
 			kind, r, err := s.ws.Reader(context.Background())
 			if err != nil {
-				if s.ended() {
+				if s.connEnded() {
 					return io.EOF
 				}
 				continue
@@ -231,7 +237,7 @@ func (s *wsStream) receive() error {
 			}
 			s.message = r
 		}
-		if err := s.enter(restOfMessage); err != nil {
+		if err := s.setReadState(restOfMessage); err != nil {
 			return err
 		}
 		buf := messageBuffers.Get().(*[messageBufferBytes]byte)
@@ -240,29 +246,30 @@ func (s *wsStream) receive() error {
 			s.message = nil
 		}
 		if n > 0 {
-			s.buf, s.have = buf, buf[:n]
+			s.buf, s.unread = buf, buf[:n]
 			return nil
 		}
 		messageBuffers.Put(buf)
-		if err != nil && err != io.EOF && s.ended() {
+		if err != nil && err != io.EOF && s.connEnded() {
 			return io.EOF
 		}
 	}
 }
 
-// enter notes what Read waits for next. It returns an error if Read is interrupted or the
-// WebSocket has ended. Once Close was called, only Close reads from the WebSocket.
-func (s *wsStream) enter(next receiving) error {
+// setReadState records the input that Read waits for next. It returns an error
+// if Read is interrupted or the WebSocket has ended. After Close, only Close
+// reads from the WebSocket.
+func (s *wsStream) setReadState(next readState) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.receives = nothing; s.cut {
-		s.cut = false
+	if s.state = notReading; s.deadlineSet {
+		s.deadlineSet = false
 		_ = s.tcp.SetReadDeadline(time.Time{})
 	}
 	if s.closing {
 		s.changed.Broadcast()
 	}
-	if next == nothing {
+	if next == notReading {
 		return nil
 	}
 	for s.closing && !s.interrupted && s.conn.ctx.Err() == nil {
@@ -274,32 +281,34 @@ func (s *wsStream) enter(next receiving) error {
 	case s.conn.ctx.Err() != nil:
 		return io.EOF
 	}
-	s.receives = next
+	s.state = next
 	return nil
 }
 
-// ended reports whether an error came from the connection, not from interrupt.
-func (s *wsStream) ended() bool {
+// connEnded reports whether a read error came from the connection, not from
+// interrupt.
+func (s *wsStream) connEnded() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return !s.cut
+	return !s.deadlineSet
 }
 
-// interrupt makes Read look around. A message under way may come to its end: without it the
-// connection would be lost. s.mu is held.
+// interrupt wakes a blocked Read. A partly received message gets restTimeout to
+// complete, because abandoning it would break the connection. s.mu is held.
 func (s *wsStream) interrupt() {
-	switch s.receives {
+	switch s.state {
 	case nextMessage:
-		s.cut = true
+		s.deadlineSet = true
 		_ = s.tcp.SetReadDeadline(time.Unix(1, 0))
 	case restOfMessage:
-		s.cut = true
-		_ = s.tcp.SetReadDeadline(time.Now().Add(restTime))
+		s.deadlineSet = true
+		_ = s.tcp.SetReadDeadline(time.Now().Add(restTimeout))
 	}
 	s.changed.Broadcast()
 }
 
-// SetReadDeadline takes a time that is past, which interrupts Read, or none.
+// SetReadDeadline supports only two values: any non-zero time interrupts Read
+// at once, and the zero time clears the interruption.
 func (s *wsStream) SetReadDeadline(t time.Time) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -309,8 +318,9 @@ func (s *wsStream) SetReadDeadline(t time.Time) error {
 	return nil
 }
 
-// Write sends small frames as one message, and large ones in parts: a browser shows a
-// message to the client when it is complete, and on a slow network that takes seconds.
+// Write sends a small frame as one message, and a large frame in parts. A
+// browser delivers a message only when it is complete, which takes seconds on a
+// slow network.
 func (s *wsStream) Write(b []byte) (sent int, err error) {
 	if len(b) <= messageBufferBytes-frameHeaderBytes {
 		return s.out.writeSmall(b)
@@ -325,17 +335,18 @@ func (s *wsStream) Write(b []byte) (sent int, err error) {
 	return sent, nil
 }
 
-// TryWriteAll is for small messages, as most are.
+// TryWriteAll writes a small message without blocking, or returns
+// quic.ErrWouldBlock.
 func (s *wsStream) TryWriteAll(b []byte) error {
-	if len(b) > messageBufferBytes-frameHeaderBytes || !s.socket.begin() {
+	if len(b) > messageBufferBytes-frameHeaderBytes || !s.socket.beginTryWrite() {
 		return quic.ErrWouldBlock
 	}
-	defer s.socket.end()
+	defer s.socket.endTryWrite()
 	_, err := s.out.writeSmall(b)
 	return err
 }
 
-// Close says that the last frame was sent. The client reads it, and closes too.
+// Close starts the closing handshake after the last frame. It does not block.
 func (s *wsStream) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -347,7 +358,7 @@ func (s *wsStream) Close() error {
 
 func (s *wsStream) close() {
 	s.mu.Lock()
-	for s.receives != nothing {
+	for s.state != notReading {
 		s.changed.Wait()
 	}
 	s.mu.Unlock()

@@ -14,8 +14,8 @@ import (
 	"github.com/baton-cluster/baton/rpcnet"
 )
 
-// Limits of one WebTransport session; those of its QUIC connection hold as well. Safari
-// connects only to a server that announces all three.
+// Limits of one WebTransport session, in addition to the QUIC connection's.
+// Safari connects only to a server that announces all three.
 const (
 	streamsMax    = 256
 	uniStreamsMax = 1
@@ -24,8 +24,9 @@ const (
 
 type quicConnKey struct{}
 
-// h3Conn is a QUIC connection of HTTP/3. It carries one WebTransport session in its life, because
-// the server's limits and the pace of refusals count connections.
+// h3Conn is an HTTP/3 connection. It may carry only one WebTransport session in
+// its life, because the server's limits and its pacing of refusals count
+// connections.
 type h3Conn struct {
 	*quic.Conn
 	used atomic.Bool
@@ -60,7 +61,7 @@ func (g *Gateway) serveWebTransport(w http.ResponseWriter, r *http.Request) {
 	g.server.ServeConn(&wtConn{session: session, qc: c.Conn}, heartbeat)
 }
 
-// wtConn is a WebTransport session as rpcnet.Server wants a connection.
+// wtConn adapts a WebTransport session to rpcnet.MuxConn.
 type wtConn struct {
 	session *webtransport.Session
 	qc      *quic.Conn
@@ -93,10 +94,10 @@ func (c *wtConn) ConnectionState() quic.ConnectionState {
 func (c *wtConn) ConnectionStats() quic.ConnectionStats { return c.qc.ConnectionStats() }
 func (c *wtConn) RemoteAddr() net.Addr                  { return c.qc.RemoteAddr() }
 
-// wtStream is a WebTransport stream as rpcnet.Server wants it.
+// wtStream adapts a WebTransport stream to rpcnet.MuxStream.
 type wtStream struct{ *webtransport.Stream }
 
-// TryWriteAll never writes: a WebTransport stream cannot say whether it would block.
+// TryWriteAll never writes: a WebTransport stream has no non-blocking write.
 func (s wtStream) TryWriteAll([]byte) error { return quic.ErrWouldBlock }
 
 // CancelRead also expires the deadline. In webtransport-go 0.13.0 a Read or Write may stay blocked
