@@ -8,12 +8,12 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Methods of the key→value application. Keys, values and what goes with them are
-// fields, each preceded by its length as an unsigned varint, and so is what
-// MethodGet returns. The payloads of MethodPush and MethodEcho, and all other
-// replies, are bytes as they are.
+// Methods of the key→value application. Arguments, and the reply of MethodGet,
+// are sequences of fields, each preceded by its length as an unsigned varint.
+// The payloads of MethodPush and MethodEcho, and all other replies, are raw
+// bytes.
 const (
-	MethodGet    = "kv.get"    // key → "1" and value, or "0" and an empty one
+	MethodGet    = "kv.get"    // key → "1" and the value, or "0" and an empty field
 	MethodPut    = "kv.put"    // key, value → nothing
 	MethodDelete = "kv.delete" // key → "1" if it was there, else "0"
 	MethodCAS    = "kv.cas"    // key, has-old ("1" or "0"), old, value → "1" if it was set, else "0"
@@ -22,6 +22,7 @@ const (
 	MethodEcho   = "echo"      // payload → payload, writes nothing
 )
 
+// Flag encodes a boolean as "1" or "0".
 func Flag(b bool) []byte {
 	if b {
 		return []byte("1")
@@ -39,7 +40,7 @@ func Join(fields ...[]byte) []byte {
 	return out
 }
 
-// fields decodes exactly n fields. They alias p; none is nil.
+// Fields decodes exactly n fields. They alias p; none is nil.
 func Fields(p []byte, n int) ([][]byte, error) {
 	out := make([][]byte, 0, n)
 	for range n {

@@ -1,4 +1,5 @@
-// Package livefile keeps what was loaded from files, and loads it again when they change.
+// Package livefile caches a value that is loaded from files, and reloads it
+// when they change.
 package livefile
 
 import (
@@ -12,20 +13,20 @@ import (
 	"sync/atomic"
 )
 
-// Value is what was loaded from some files.
+// Value holds a value that is loaded from files.
 type Value[T any] struct {
 	load  func() (T, error)
 	files []string
 	log   *slog.Logger
 	value atomic.Pointer[T]
 
-	mu   sync.Mutex
-	seen []fs.FileInfo // the files as the value was loaded from them
-	why  string        // the last error, logged once
+	mu      sync.Mutex
+	seen    []fs.FileInfo // the state of the files at the last successful load
+	lastErr string        // the last error, logged once
 }
 
-// Open returns a Value that load reads from files. It returns the error of the first load.
-// log reports changes; nil: they are not reported.
+// Open returns a Value that load reads from files, and the error of the first
+// load. Reloads are logged to log, which may be nil.
 func Open[T any](load func() (T, error), log *slog.Logger, files ...string) (*Value[T], error) {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
@@ -37,9 +38,10 @@ func Open[T any](load func() (T, error), log *slog.Logger, files ...string) (*Va
 	return v, err
 }
 
-// Get returns the newest value. While the files cannot be loaded, because only one of two
-// was replaced so far, say, that is the former one. So it is while another call reads them:
-// a disk that does not answer holds up one caller, not all.
+// Get reloads the value if the files have changed, and returns it. It returns
+// the previous value if they cannot be loaded, for example because only one of
+// two has been replaced so far. It also does so while another call is reading
+// them, so a hung disk blocks only one caller.
 func (v *Value[T]) Get() T {
 	if v.mu.TryLock() {
 		v.refresh()
@@ -48,28 +50,29 @@ func (v *Value[T]) Get() T {
 	return *v.value.Load()
 }
 
-// refresh loads files that have changed. It tries again at the next call if they cannot be
-// loaded: what helps, for example chmod, may leave no trace in their size and time.
+// refresh reloads the value if the files have changed. After a failure it
+// retries at every call, because a fix such as chmod may not change their size
+// or time.
 func (v *Value[T]) refresh() {
 	files := v.stat()
 	if slices.EqualFunc(files, v.seen, unchanged) {
-		v.why = ""
+		v.lastErr = ""
 		return
 	}
 	value, err := v.load()
 	if err != nil {
-		if err.Error() != v.why {
-			v.why = err.Error()
+		if err.Error() != v.lastErr {
+			v.lastErr = err.Error()
 			v.log.Warn("a file has changed and cannot be loaded; its former content stays in use", "file", v.files[0], "err", err)
 		}
 		return
 	}
 	v.value.Store(&value)
-	v.seen, v.why = files, ""
+	v.seen, v.lastErr = files, ""
 	v.log.Info("a file that has changed was loaded again", "file", v.files[0])
 }
 
-// stat describes the files; nil stands for one that is missing.
+// stat returns each file's info, or nil for a missing file.
 func (v *Value[T]) stat() []fs.FileInfo {
 	infos := make([]fs.FileInfo, len(v.files))
 	for i, name := range v.files {
@@ -80,8 +83,8 @@ func (v *Value[T]) stat() []fs.FileInfo {
 	return infos
 }
 
-// unchanged compares the files themselves, too: one that replaces another may have its size
-// and time.
+// unchanged also compares file identity, because a replacement may have the
+// same size and time.
 func unchanged(a, b fs.FileInfo) bool {
 	if a == nil || b == nil {
 		return a == b
@@ -89,8 +92,8 @@ func unchanged(a, b fs.FileInfo) bool {
 	return os.SameFile(a, b) && a.Size() == b.Size() && a.ModTime().Equal(b.ModTime())
 }
 
-// OpenCertificate returns a function for tls.Config.GetCertificate that serves the certificate
-// in two files. An error says which file is wrong.
+// OpenCertificate returns a function for tls.Config.GetCertificate that serves
+// the certificate in two files, and reloads it when they change.
 func OpenCertificate(certFile, keyFile string, log *slog.Logger) (func(*tls.ClientHelloInfo) (*tls.Certificate, error), error) {
 	v, err := Open(func() (*tls.Certificate, error) {
 		cert, err := tls.LoadX509KeyPair(certFile, keyFile)

@@ -1,6 +1,7 @@
-// Package steady keeps a server from waiting for the reader of its log. A log often goes
-// through a pipe to a container engine or a service manager. If that hangs, each goroutine
-// that logs would hang too, and where the server leads a cluster, the cluster with it.
+// Package steady keeps a server from blocking on its log output. A log often
+// goes through a pipe to a container engine or a service manager. If that
+// reader hangs, every goroutine that logs would hang too, and on a leader that
+// stalls the whole cluster.
 package steady
 
 import (
@@ -12,27 +13,28 @@ import (
 	"time"
 )
 
-// patience is how long a line may take. After that, lines are lost until it is written.
-const patience = time.Second
+// writeTimeout is how long a caller waits for its line to be written. After
+// that, further lines are dropped until the write returns.
+const writeTimeout = time.Second
 
-// gate lets one line through at a time.
+// gate serializes writes, and drops lines while a write hangs.
 type gate struct {
 	mu   sync.Mutex
-	late chan struct{} // closed when the line that took too long is written; nil without one
-	lost int           // lines since
+	hung chan struct{} // closed when the hung write returns; nil if there is none
+	lost int           // lines dropped since the last write
 }
 
-// pass calls write, on a goroutine of its own, and returns when that has returned or patience is
-// over. write gets the number of lines that were lost before. While a former call has not
-// returned, pass loses the line.
-func (g *gate) pass(write func(lost int)) {
+// runWrite calls write on a new goroutine, and waits for at most writeTimeout.
+// write gets the number of lines that were dropped before it. While an earlier
+// write hangs, runWrite drops the line.
+func (g *gate) runWrite(write func(lost int)) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	select {
-	case <-g.late:
-		g.late = nil
+	case <-g.hung:
+		g.hung = nil
 	default:
-		if g.late != nil {
+		if g.hung != nil {
 			g.lost++
 			return
 		}
@@ -43,12 +45,12 @@ func (g *gate) pass(write func(lost int)) {
 		defer close(done)
 		write(lost)
 	}()
-	timer := time.NewTimer(patience)
+	timer := time.NewTimer(writeTimeout)
 	defer timer.Stop()
 	select {
 	case <-done:
 	case <-timer.C:
-		g.late = done
+		g.hung = done
 	}
 }
 
@@ -61,8 +63,8 @@ type writer struct {
 func Writer(w io.Writer) io.Writer { return &writer{to: w} }
 
 func (w *writer) Write(b []byte) (int, error) {
-	kept := bytes.Clone(b) // the caller may use b again although it is not written yet
-	w.gate.pass(func(int) { _, _ = w.to.Write(kept) })
+	kept := bytes.Clone(b) // the caller may reuse b before it is written
+	w.gate.runWrite(func(int) { _, _ = w.to.Write(kept) })
 	return len(b), nil
 }
 
@@ -71,8 +73,8 @@ type handler struct {
 	gate *gate
 }
 
-// Handler returns a handler that passes records on to h and does not hang with it. It logs how
-// many records were lost.
+// Handler returns a handler that passes records to h, and drops them while h
+// hangs. It logs how many records were dropped.
 func Handler(h slog.Handler) slog.Handler {
 	if _, ok := h.(handler); ok {
 		return h
@@ -82,7 +84,7 @@ func Handler(h slog.Handler) slog.Handler {
 
 func (h handler) Handle(ctx context.Context, r slog.Record) error {
 	ctx = context.WithoutCancel(ctx)
-	h.gate.pass(func(lost int) {
+	h.gate.runWrite(func(lost int) {
 		if lost > 0 {
 			missing := slog.NewRecord(r.Time, slog.LevelWarn, "the reader of this log hung, and records are missing", 0)
 			missing.AddAttrs(slog.Int("records", lost))
