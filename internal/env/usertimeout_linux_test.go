@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// TestEndUnanswered: a connection ends whose far side takes nothing more.
+// TestSetUserTimeout checks that a connection ends when its peer stops acknowledging.
 func TestSetUserTimeout(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
