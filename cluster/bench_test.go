@@ -17,7 +17,7 @@ func BenchmarkPropose(b *testing.B) {
 	disks := []struct {
 		name string
 		disk raftlog.Disk
-	}{{"wal", raftlog.FileDisk{Kind: raftlog.KindWAL}}, {"bolt", raftlog.FileDisk{Kind: raftlog.KindBolt}}, {"memory", memoryDisk{}}}
+	}{{"wal", raftlog.WALDisk{}}, {"memory", memoryDisk{}}}
 	for _, d := range disks {
 		for _, through := range []string{"leader", "follower"} {
 			for _, inflight := range []int{1, 64, 512} {

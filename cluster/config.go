@@ -52,7 +52,7 @@ type Config struct {
 	// Where is the address at which gossip finds a node id alive, empty if it does not;
 	// nil: no gossip.
 	Where func(id string) string
-	Disk  raftlog.Disk // nil: raftlog.FileDisk{}
+	Disk  raftlog.Disk // nil: raftlog.WALDisk{}
 	// ByteBudget bounds what all sessions hold together; the first leader puts
 	// it into the cluster's record. 0: wire.ByteBudgetDefault.
 	ByteBudget uint64
@@ -124,7 +124,7 @@ func (c Config) check() (Config, error) {
 		c.Clock = env.OSClock{}
 	}
 	if c.Disk == nil {
-		c.Disk = raftlog.FileDisk{}
+		c.Disk = raftlog.WALDisk{}
 	}
 	if c.ByteBudget == 0 {
 		c.ByteBudget = wire.ByteBudgetDefault

@@ -18,14 +18,17 @@ import (
 const (
 	lockFile = "lock"
 	nodeFile = "node.json"
+	// dirFormat is the format of the data directory. Builds before release 0.1 wrote none.
+	dirFormat = 1
 )
 
 // Identity is who a data directory belongs to. The id is drawn once, when the
 // directory is made, so that a node whose disk was wiped is another node: raft
 // must never meet an id that has forgotten its vote.
 type Identity struct {
-	ID   string `json:"id"` // 16 hexadecimal digits
-	Name string `json:"name"`
+	ID     string `json:"id"` // 16 hexadecimal digits
+	Name   string `json:"name"`
+	Format int    `json:"format"`
 }
 
 // DirLock holds a data directory for one process. The kernel gives the lock
@@ -37,13 +40,17 @@ type DirLock struct {
 }
 
 // LockDir makes dir if need be (mode 0700) and locks it. A directory that
-// another process holds is refused with UNAVAILABLE.
+// another process holds is refused with UNAVAILABLE, and a directory of another format with
+// WRONG_VERSION.
 func LockDir(dir string) (*DirLock, error) {
 	if dir == "" {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a node needs a data directory")
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the data directory %s cannot be made: %v", dir, err)
+	}
+	if err := checkFormat(dir); err != nil {
+		return nil, err
 	}
 	path := filepath.Join(dir, lockFile)
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
@@ -59,6 +66,22 @@ func LockDir(dir string) (*DirLock, error) {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the data directory %s cannot be locked: %v", dir, err)
 	}
 	return &DirLock{dir: dir, file: f}, nil
+}
+
+// checkFormat refuses a data directory that this build cannot read. It changes nothing.
+func checkFormat(dir string) error {
+	var id Identity
+	found, err := readJSON(dir, nodeFile, &id)
+	switch {
+	case err != nil || !found || !idPattern.MatchString(id.ID): // Identity reports damage
+		return nil
+	case id.Format < dirFormat:
+		return wire.Errorf(wire.Code_WRONG_VERSION, "the data directory %s is from before release 0.1, whose formats differ, and was left unchanged: "+
+			"run it with the build that wrote it, or start a new cluster in an empty directory", dir)
+	case id.Format > dirFormat:
+		return wire.Errorf(wire.Code_WRONG_VERSION, "the data directory %s has format %d, this build reads %d: use the version that wrote it, or a later one", dir, id.Format, dirFormat)
+	}
+	return nil
 }
 
 // Dir returns the directory.
@@ -93,7 +116,7 @@ func (l *DirLock) Identity(name string) (Identity, error) {
 	if _, err := rand.Read(raw[:]); err != nil {
 		return Identity{}, wire.Errorf(wire.Code_INTERNAL, "no randomness for a node id: %v", err)
 	}
-	id = Identity{ID: hex.EncodeToString(raw[:]), Name: name}
+	id = Identity{ID: hex.EncodeToString(raw[:]), Name: name, Format: dirFormat}
 	if err := writeJSON(l.dir, nodeFile, id); err != nil {
 		return Identity{}, wire.Errorf(wire.Code_INTERNAL, "the node's identity cannot be written: %v", err)
 	}

@@ -29,7 +29,7 @@ type offsetClock struct {
 
 func (c *offsetClock) Now() time.Duration { return c.OSClock.Now() + c.by }
 
-// faultDisk is raftlog.FileDisk with a switch that makes appends hang or fail.
+// faultDisk is raftlog.WALDisk with a switch that makes appends hang or fail.
 type faultDisk struct {
 	mu   sync.Mutex
 	gate chan struct{} // not nil: appends wait until it is closed
@@ -38,7 +38,7 @@ type faultDisk struct {
 }
 
 func (d *faultDisk) Open(dir string) (raft.LogStore, raft.StableStore, raft.SnapshotStore, io.Closer, error) {
-	logs, stable, snaps, closer, err := raftlog.FileDisk{}.Open(dir)
+	logs, stable, snaps, closer, err := raftlog.WALDisk{}.Open(dir)
 	return &faultLog{logs, d}, stable, snaps, closer, err
 }
 
@@ -200,17 +200,17 @@ func write(t *testing.T, path string, data []byte) {
 	}
 }
 
-func TestDamagedLog(t *testing.T) {
+func TestDamagedVote(t *testing.T) {
 	t.Parallel()
 	for name, damage := range map[string]func(path string) error{
 		"garbage":   func(path string) error { return os.WriteFile(path, make([]byte, 1<<16), 0o600) },
 		"cut short": func(path string) error { return os.Truncate(path, 8192) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			nodes := newCluster(t, 1, func(c *Config) { c.Disk = raftlog.FileDisk{Kind: raftlog.KindBolt} })
+			nodes := newCluster(t, 1, nil)
 			n := nodes[0]
 			n.close()
-			if err := damage(filepath.Join(n.dir, "raft.db")); err != nil {
+			if err := damage(filepath.Join(n.dir, "wal", "vote.db")); err != nil {
 				t.Fatal(err)
 			}
 			if err := n.open(1); wire.CodeOf(err) != wire.Code_INTERNAL {
@@ -243,10 +243,10 @@ func TestDamagedEntryAtStart(t *testing.T) {
 }
 
 // damagedDisk cannot read entry 3.
-type damagedDisk struct{ raftlog.FileDisk }
+type damagedDisk struct{ raftlog.WALDisk }
 
 func (d damagedDisk) Open(dir string) (raft.LogStore, raft.StableStore, raft.SnapshotStore, io.Closer, error) {
-	logs, stable, snaps, closer, err := d.FileDisk.Open(dir)
+	logs, stable, snaps, closer, err := d.WALDisk.Open(dir)
 	return damagedEntry{logs}, stable, snaps, closer, err
 }
 
@@ -272,7 +272,7 @@ func TestNewerSnapshot(t *testing.T) {
 	}}}}})
 	must(t, err)
 	later.Apply(&raft.Log{Index: 1000, Data: data})
-	_, _, snaps, closer, err := raftlog.FileDisk{}.Open(n.dir)
+	_, _, snaps, closer, err := raftlog.WALDisk{}.Open(n.dir)
 	must(t, err)
 	later.View(func(st *store.Store) {
 		must(t, plant(snaps, 1000, 9, raft.Server{ID: raft.ServerID(n.id.ID), Address: raft.ServerAddress(n.addr)}, st))

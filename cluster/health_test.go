@@ -19,7 +19,6 @@ import (
 
 // sickDisk is a disk of which each part can hang or fail on its own.
 type sickDisk struct {
-	kind    raftlog.Kind
 	mu      sync.Mutex
 	sick    map[string]illness // by part: log, stable, snapshot
 	hanging map[string]int     // writes that wait
@@ -69,7 +68,7 @@ func (d *sickDisk) hangs(part string) bool {
 }
 
 func (d *sickDisk) Open(dir string) (raft.LogStore, raft.StableStore, raft.SnapshotStore, io.Closer, error) {
-	logs, stable, snaps, closer, err := raftlog.FileDisk{Kind: d.kind}.Open(dir)
+	logs, stable, snaps, closer, err := raftlog.WALDisk{}.Open(dir)
 	return &sickLog{logs, d}, &sickStable{stable, d}, &sickSnapshots{snaps, d}, closer, err
 }
 

@@ -1,33 +1,22 @@
 package cluster
 
 import (
-	"fmt"
 	"testing"
 
-	"github.com/baton-cluster/baton/internal/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// TestMixedLogStores: one cluster may hold both kinds; each takes a snapshot from
-// another node when its log is too old, and a restart after that.
-func TestMixedLogStores(t *testing.T) {
+// TestSnapshotReplacesLog: each node installs a snapshot when its log is too old, and restarts.
+func TestSnapshotReplacesLog(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes long: make soak")
 	}
-	stores := []raftlog.Kind{raftlog.KindBolt, raftlog.KindWAL, raftlog.KindWAL}
-	nodes := make([]*testNode, 3)
+	nodes := newCluster(t, 3, nil)
 	var addrs []string
-	for i := range nodes {
-		nodes[i] = newTestNode(t, fmt.Sprintf("n%d", i+1))
-		nodes[i].edit = func(c *Config) { c.Disk = raftlog.FileDisk{Kind: stores[i]} }
-		addrs = append(addrs, nodes[i].addr)
-	}
 	for _, n := range nodes {
-		n.mustOpen(3, addrs...)
+		addrs = append(addrs, n.addr)
 	}
-	t.Cleanup(func() { closeAll(nodes) })
-	waitReady(t, nodes...)
 	w := register(t, nodes[0], "worker")
 	epoch := w.session(t, nodes[0], "s")
 	seq := uint64(0)

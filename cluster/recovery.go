@@ -27,7 +27,7 @@ type Offline struct {
 // OpenOffline prepares a locked directory. Errors are as Open's.
 func OpenOffline(lock *DirLock, disk raftlog.Disk) (*Offline, error) {
 	if disk == nil {
-		disk = raftlog.FileDisk{}
+		disk = raftlog.WALDisk{}
 	}
 	rec, err := OpenRecord(lock.Dir())
 	if err != nil {

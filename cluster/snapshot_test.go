@@ -6,7 +6,6 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/baton-cluster/baton/internal/raftlog"
 	"github.com/baton-cluster/baton/internal/transport"
 )
 
@@ -16,11 +15,7 @@ func TestFollowerKeepsUpAfterSnapshot(t *testing.T) {
 	limit := func(c *Config) {
 		c.log = logLimits{entries: 8192, bytes: 1 << 20, trailing: 4, trailingBytes: 1 << 20}
 	}
-	// A log of bbolt forgets the entries that it has trimmed at once.
-	leader := newCluster(t, 1, func(c *Config) {
-		limit(c)
-		c.Disk = raftlog.BoltDisk{}
-	})[0]
+	leader := newCluster(t, 1, limit)[0]
 	follower, ctx := newTestNode(t, "follower"), testCtx(t)
 	follower.edit = limit
 	nodes := []*testNode{leader, follower}

@@ -57,30 +57,28 @@ func BenchmarkStageBatch(b *testing.B) {
 	}
 }
 
-// BenchmarkStageAppend appends entries of one write, and of a batch, to each log
-// store, synced.
+// BenchmarkStageAppend appends entries of one write, and of a batch, to the log,
+// synced.
 func BenchmarkStageAppend(b *testing.B) {
 	for _, size := range []int{300, 16 << 10} {
-		for _, s := range []raftlog.Kind{raftlog.KindWAL, raftlog.KindBolt} {
-			b.Run(fmt.Sprintf("store=%s/bytes=%d", s, size), func(b *testing.B) {
-				logs, _, _, closer, err := raftlog.FileDisk{Kind: s}.Open(b.TempDir())
-				must(b, err)
-				data := make([]byte, size)
-				b.ReportAllocs()
-				b.SetBytes(int64(size))
-				index := uint64(0)
-				for b.Loop() {
-					index++
-					if err := logs.StoreLog(&raft.Log{Index: index, Term: 1, Data: data}); err != nil {
-						b.Fatal(err)
-					}
+		b.Run(fmt.Sprintf("bytes=%d", size), func(b *testing.B) {
+			logs, _, _, closer, err := raftlog.WALDisk{}.Open(b.TempDir())
+			must(b, err)
+			data := make([]byte, size)
+			b.ReportAllocs()
+			b.SetBytes(int64(size))
+			index := uint64(0)
+			for b.Loop() {
+				index++
+				if err := logs.StoreLog(&raft.Log{Index: index, Term: 1, Data: data}); err != nil {
+					b.Fatal(err)
 				}
-				if last, err := logs.LastIndex(); last != index || err != nil {
-					b.Fatalf("%d entries were appended, the log ends at %d: %v", index, last, err)
-				}
-				must(b, closer.Close())
-			})
-		}
+			}
+			if last, err := logs.LastIndex(); last != index || err != nil {
+				b.Fatalf("%d entries were appended, the log ends at %d: %v", index, last, err)
+			}
+			must(b, closer.Close())
+		})
 	}
 }
 

@@ -10,7 +10,6 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 	"github.com/klauspost/compress/s2"
-	"github.com/klauspost/compress/zstd"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
@@ -18,7 +17,7 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// The snapshot file, version 2. Numbers are big-endian.
+// The snapshot file, version 3. Numbers are big-endian.
 //
 //	magic    8 bytes "BATONSNP"
 //	version  u32
@@ -26,7 +25,7 @@ import (
 //	  raw length         u32, of the decompressed content
 //	  compressed length  u32
 //	  checksum           u64, xxhash64 of the compressed bytes
-//	  compressed bytes   an S2 block; in version 1, zstd
+//	  compressed bytes   an S2 block
 //
 // A block's content is whole SnapshotRecords, each preceded by its length as a
 // protobuf varint. The last record of the last block is the SnapshotEnd, with
@@ -34,9 +33,7 @@ import (
 // missing, repeated or of another file.
 const (
 	fileMagic   = "BATONSNP"
-	fileVersion = 2
-	// zstdVersion had files a fifth smaller, for nearly twice the time to write them.
-	zstdVersion = 1
+	fileVersion = 3 // 1 and 2 were never released
 
 	blockHeaderBytes = 4 + 4 + 8
 	// blockBytes is where a block is ended: large enough to compress well, small
@@ -136,19 +133,9 @@ func (b *blockWriter) flush() error {
 // *wire.Error with SNAPSHOT_BAD, or WRONG_VERSION if only a newer build can read it. Blocks
 // are decoded on one goroutine while rows are built from those before on another.
 func ReadSnapshot(r io.Reader) (*store.Store, error) {
-	b := blockReader{r: r, expand: expandS2}
-	version, err := b.header()
-	if err != nil {
+	b := blockReader{r: r}
+	if err := b.header(); err != nil {
 		return nil, err
-	}
-	if version == zstdVersion {
-		dec, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1),
-			zstd.WithDecoderLowmem(true), zstd.WithDecoderMaxMemory(rawBytesMax))
-		if err != nil {
-			return nil, err
-		}
-		defer dec.Close()
-		b.expand = func(buf, comp []byte, _ int) ([]byte, error) { return dec.DecodeAll(comp, buf[:0]) }
 	}
 	a := b.ahead()
 	defer a.stop()
@@ -216,10 +203,7 @@ func (a *readAhead) stop() {
 }
 
 type blockReader struct {
-	r io.Reader
-	// expand decompresses a block that claims to have raw bytes, into buf if that is
-	// large enough.
-	expand func(buf, comp []byte, raw int) ([]byte, error)
+	r      io.Reader
 	blocks int
 	comp   bytes.Buffer
 	buf    []byte // decompressed block
@@ -233,22 +217,21 @@ func expandS2(buf, comp []byte, raw int) ([]byte, error) {
 	return s2.Decode(buf[:cap(buf)], comp)
 }
 
-func (b *blockReader) header() (version uint32, err error) {
+func (b *blockReader) header() error {
 	header := make([]byte, len(fileMagic)+4)
 	if _, err := io.ReadFull(b.r, header); err != nil {
-		return 0, badFile("no header: %v", err)
+		return badFile("no header: %v", err)
 	}
 	if string(header[:len(fileMagic)]) != fileMagic {
-		return 0, badFile("this is not one (wrong magic)")
+		return badFile("wrong magic number")
 	}
-	version = binary.BigEndian.Uint32(header[len(fileMagic):])
-	switch {
+	switch version := binary.BigEndian.Uint32(header[len(fileMagic):]); {
 	case version > fileVersion:
-		return 0, newerFile(fmt.Errorf("format %d, this build reads %d to %d", version, zstdVersion, fileVersion))
-	case version < zstdVersion:
-		return 0, badFile("there is no format %d", version)
+		return newerFile(fmt.Errorf("format %d, this build reads %d", version, fileVersion))
+	case version < fileVersion:
+		return badFile("format %d is from before release 0.1, and only the build that wrote it can read it", version)
 	}
-	return version, nil
+	return nil
 }
 
 // records returns those of the next block, or io.EOF after the last.
@@ -310,7 +293,7 @@ func (b *blockReader) block() error {
 		return badFile("block %d: checksum mismatch: the file is damaged", b.blocks)
 	}
 	var err error
-	b.buf, err = b.expand(b.buf, b.comp.Bytes(), int(raw))
+	b.buf, err = expandS2(b.buf, b.comp.Bytes(), int(raw))
 	if err != nil || len(b.buf) != int(raw) {
 		return badFile("block %d: %d bytes instead of %d: %v", b.blocks, len(b.buf), raw, err)
 	}

@@ -126,9 +126,6 @@ func (n *Node) callSession(ctx context.Context, session, method string, payload 
 	if err := wire.CheckSessionID(session); err != nil {
 		return nil, err
 	}
-	if n.featureLevel() < wire.LevelAlarms {
-		return nil, wire.Errorf(wire.Code_WRONG_VERSION, "a node of the cluster does not know calls from nodes yet: upgrade all nodes first")
-	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(n.ctx, cancel)()

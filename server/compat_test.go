@@ -16,10 +16,11 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
 )
 
-// envWriteData names a kind of log store: then TestOpensFormerData first writes the
+// envWriteData names an archive, such as node-2: then TestOpensFormerData first writes the
 // data directory of today's format under testdata, where there is none of that name.
 // A directory that is there is never written again: it is what a release wrote.
 const envWriteData = "BATON_WRITE_DATA"
@@ -41,12 +42,12 @@ var formerSecret = bytes.Repeat([]byte{7}, 32)
 // TestOpensFormerData: a node starts on what every released format left, and has
 // all of it.
 func TestOpensFormerData(t *testing.T) {
-	if kind := os.Getenv(envWriteData); kind != "" {
-		writeData(t, kind)
+	if name := os.Getenv(envWriteData); name != "" {
+		writeData(t, name)
 	}
 	archives, err := filepath.Glob(formerData)
-	if err != nil || len(archives) < 2 {
-		t.Fatalf("%d archives, want one for each log store at least: %v", len(archives), err)
+	if err != nil || len(archives) == 0 {
+		t.Fatalf("no archives: %v", err)
 	}
 	for _, archive := range archives {
 		t.Run(filepath.Base(archive), func(t *testing.T) {
@@ -55,7 +56,7 @@ func TestOpensFormerData(t *testing.T) {
 			fatal(t, unpack(archive, dir))
 			ctx, cancel := context.WithTimeout(context.Background(), formerTime)
 			defer cancel()
-			n, client := openFormer(t, ctx, dir, "")
+			n, client := openFormer(t, ctx, dir)
 			s, err := client.Resume(ctx, formerID, formerSecret)
 			fatal(t, err)
 			v, err := s.Get(ctx, "before the snapshot")
@@ -92,6 +93,30 @@ func TestOpensFormerData(t *testing.T) {
 	}
 }
 
+// A directory from before the reset of the formats is refused, and no file changes.
+func TestRefusesUnreleasedData(t *testing.T) {
+	t.Parallel()
+	dir, packed := t.TempDir(), t.TempDir()
+	fatal(t, unpack("testdata/before-reset.tar.gz", dir))
+	content := func() []byte {
+		fatal(t, pack(dir, filepath.Join(packed, "now")))
+		b, err := os.ReadFile(filepath.Join(packed, "now"))
+		fatal(t, err)
+		return b
+	}
+	before, data := content(), filepath.Join(dir, "n1")
+	_, opened := Open(t.Context(), Config{Name: "n1", Data: data, PKI: filepath.Join(dir, "pki"), UserAddr: "127.0.0.1:0", MgmtAddr: "127.0.0.1:0", Expect: 1})
+	_, recovered := Recover(NewCluster{Data: data}, true)
+	for _, err := range []error{opened, recovered} {
+		if baton.CodeOf(err) != wire.Code_WRONG_VERSION {
+			t.Errorf("error %v, want wrong_version", err)
+		}
+	}
+	if !bytes.Equal(before, content()) {
+		t.Error("the directory has changed")
+	}
+}
+
 func fatal(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
@@ -100,11 +125,11 @@ func fatal(t *testing.T, err error) {
 }
 
 // openFormer opens the node of dir, alone, and a client.
-func openFormer(t *testing.T, ctx context.Context, dir, kind string) (*Node, *baton.Client) {
+func openFormer(t *testing.T, ctx context.Context, dir string) (*Node, *baton.Client) {
 	t.Helper()
 	cfg := Config{
 		Name: "n1", Data: filepath.Join(dir, "n1"), PKI: filepath.Join(dir, "pki"), UserAddr: "127.0.0.1:0", MgmtAddr: "127.0.0.1:0",
-		AdvertiseMgmt: formerAddr, Expect: 1, Profile: "local", LogStore: kind, Authorize: Anyone,
+		AdvertiseMgmt: formerAddr, Expect: 1, Profile: "local", Authorize: Anyone,
 	}
 	n, err := Open(ctx, cfg)
 	fatal(t, err)
@@ -117,13 +142,13 @@ func openFormer(t *testing.T, ctx context.Context, dir, kind string) (*Node, *ba
 
 // writeData writes an archive. What it does to the node must cover what a data
 // directory can hold.
-func writeData(t *testing.T, kind string) {
+func writeData(t *testing.T, name string) {
 	dir := t.TempDir()
 	fatal(t, pki.Init(filepath.Join(dir, "pki")))
 	fatal(t, pki.Issue(filepath.Join(dir, "pki"), "n1", []string{"127.0.0.1"}))
 	ctx, cancel := context.WithTimeout(context.Background(), formerTime)
 	defer cancel()
-	n, client := openFormer(t, ctx, dir, kind)
+	n, client := openFormer(t, ctx, dir)
 	s, err := client.Open(ctx, baton.OpenOptions{ID: formerID, Secret: formerSecret, TTL: 90 * 24 * time.Hour})
 	fatal(t, err)
 	s.OnPush(nil)
@@ -149,12 +174,12 @@ func writeData(t *testing.T, kind string) {
 	fatal(t, err)
 	_, err = reader.Push(ctx, []byte("unread")) // no OnPush: it stays
 	fatal(t, err)
-	_, err = os.Stat("testdata/node-1-" + kind + ".tar.gz")
+	_, err = os.Stat("testdata/" + name + ".tar.gz")
 	if !errors.Is(err, os.ErrNotExist) {
 		t.Fatalf("there is one already: %v", err)
 	}
 	fatal(t, os.MkdirAll("testdata", 0o755))
-	fatal(t, pack(dir, "testdata/node-1-"+kind+".tar.gz")) // while it runs, as a crash leaves it
+	fatal(t, pack(dir, "testdata/"+name+".tar.gz")) // while it runs, as a crash leaves it
 }
 
 func pack(dir, path string) error {

@@ -135,11 +135,7 @@ type Config struct {
 	// Network and Clock default to the operating system's.
 	Network env.Network
 	Clock   env.Clock
-	// LogStore keeps Raft's log: "wal" (segment files, one sync an append) or
-	// "bolt" (one bbolt file, two syncs). Empty: what Data already holds, and wal
-	// where that is nothing. Another than Data holds is refused with BAD_REQUEST.
-	LogStore string
-	// Disk replaces the files under Data; LogStore is then ignored.
+	// Disk replaces the files under Data.
 	Disk raftlog.Disk
 }
 
@@ -174,7 +170,6 @@ func (c Config) check() (Config, error) {
 	_, policyErr := director.PolicyOf(c.Placement)
 	need(policyErr == nil, "Placement must be bounded_load, least_loaded or zone_spread")
 	need(c.Web == nil || (c.Web.CertFile == "") == (c.Web.KeyFile == ""), "Web needs both CertFile and KeyFile, or neither")
-	need(raftlog.Kind(c.LogStore).Valid(), "LogStore must be wal, bolt or empty")
 	for _, a := range c.Join {
 		need(env.IsHostPort(a), "Join holds "+strconv.Quote(a)+", which is not host:port")
 	}
@@ -207,7 +202,7 @@ func (c *Config) setDefaults() {
 		c.Clock = env.OSClock{}
 	}
 	if c.Disk == nil {
-		c.Disk = raftlog.FileDisk{Kind: raftlog.Kind(c.LogStore)}
+		c.Disk = raftlog.WALDisk{}
 	}
 	if c.AdvertiseHost == "" {
 		c.AdvertiseHost, _, _ = net.SplitHostPort(c.MgmtAddr)

@@ -31,13 +31,13 @@ import (
 // hangingDisk is the product's, with a gate before each write to the vote's
 // store, which an idle node is known to make.
 type hangingDisk struct {
-	raftlog.FileDisk
+	raftlog.WALDisk
 	mu   sync.Mutex
 	gate chan struct{} // not nil: writes wait until it is closed
 }
 
 func (d *hangingDisk) Open(dir string) (raft.LogStore, raft.StableStore, raft.SnapshotStore, io.Closer, error) {
-	logs, stable, snaps, closer, err := d.FileDisk.Open(dir)
+	logs, stable, snaps, closer, err := d.WALDisk.Open(dir)
 	return logs, hangingStable{stable, d}, snaps, closer, err
 }
 
@@ -153,13 +153,13 @@ func TestReadyzTurnsRedWhenItsDiskHangs(t *testing.T) {
 
 // gatedLog is a disk whose appends wait while its lock is held.
 type gatedLog struct {
-	raftlog.FileDisk
+	raftlog.WALDisk
 	raft.LogStore
 	gate sync.Mutex
 }
 
 func (d *gatedLog) Open(dir string) (raft.LogStore, raft.StableStore, raft.SnapshotStore, io.Closer, error) {
-	logs, stable, snaps, closer, err := d.FileDisk.Open(dir)
+	logs, stable, snaps, closer, err := d.WALDisk.Open(dir)
 	d.LogStore = logs
 	return d, stable, snaps, closer, err
 }

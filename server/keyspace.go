@@ -43,9 +43,6 @@ func (k keySpace) Query(q *wire.KeyQuery, done func(*wire.KeyAnswer, error)) {
 // worth the question; the leader's state decides.
 func (k keySpace) Write(w *wire.KeyWrite, done func(*wire.KeyAnswer, error)) {
 	until := k.n.cfg.Clock.Now() + cluster.KeyPatience
-	if len(w.GetUser()) > 0 && k.n.featureLevel() < wire.LevelKeyUsers {
-		w.User = nil // older nodes cannot read it
-	}
 	q := &wire.KeyQuery{Ops: w.GetOps(), WorkMax: w.GetWorkMax()}
 	if w.GetAgain() || len(w.GetOps()) == 0 || !k.changesNothing(q) {
 		k.propose(w, until, done)

@@ -27,10 +27,6 @@ func quotaRow(q *admin.Quota) *wire.Quota {
 }
 
 func (n *Node) setQuotas(ctx context.Context, c admin.LimitsChange) error {
-	level := n.featureLevel()
-	if level < wire.LevelIdentities || c.Keys != nil && level < wire.LevelKeyQuotas {
-		return wire.Errorf(wire.Code_WRONG_VERSION, "some nodes are too old for quotas: upgrade all of them first")
-	}
 	set := &wire.SetLimits{IdentityQuota: quotaRow(c.Identity), AddressQuota: quotaRow(c.Address), By: c.By}
 	if c.Keys != nil {
 		set.KeyQuota = &wire.KeyQuota{Prefix: c.Keys.Prefix, Bytes: c.Keys.Limit}

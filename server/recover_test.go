@@ -25,7 +25,7 @@ func TestSurvivorsCanBeCompared(t *testing.T) {
 	defer func() { _ = backup.Close() }()
 	was, err := server.Restore(c, backup)
 	must(t, err)
-	log, _, _, closer, err := raftlog.FileDisk{}.Open(c.Data)
+	log, _, _, closer, err := raftlog.WALDisk{}.Open(c.Data)
 	must(t, err)
 	must(t, log.StoreLog(&raft.Log{Index: was.Index + 1, Term: 3, Type: raft.LogNoop}))
 	must(t, closer.Close())

@@ -105,7 +105,6 @@ func TestDueAlarms(t *testing.T) {
 // away, is in the way of an alarm or of another member.
 func TestFullOutboxDropsOldest(t *testing.T) {
 	h := newHarness(t)
-	h.ok(&wire.Command{Kind: &wire.Command_RaiseLevel{RaiseLevel: &wire.RaiseLevel{Level: wire.FeatureLevel}}})
 	h.openShared("s", "w1")
 	h.ok(h.attachCmd("s", "c", 1))
 	h.ok(h.attachCmd("s", "slow", 2))

@@ -82,7 +82,7 @@ func (s *Store) checkAttach(r *row, c *wire.Attach) wire.Code {
 		return wire.Code_BAD_SECRET
 	case s.Revoked(r.id, identity, c.GetIssuedUs()):
 		return wire.Code_REVOKED
-	case c.GetReturns() && r.displaced(client) && (w != nil || s.featureLevel >= wire.LevelWindows):
+	case c.GetReturns() && r.displaced(client):
 		return wire.Code_DISPLACED
 	case w != nil && w.identity != identity, !r.shared && r.identity != "" && r.identity != identity:
 		return wire.Code_NOT_AUTHORISED
@@ -121,9 +121,6 @@ func (s *Store) attach(r *row, client string, number uint64) {
 // for the calls of nodes whose incarnation is over. A session that lives for months would
 // otherwise keep the last replies to dozens of them.
 func (s *Store) dropPast(r *row) {
-	if s.featureLevel < wire.LevelWindows {
-		return
-	}
 	var past []string
 	for i := range r.windows {
 		w := &r.windows[i]

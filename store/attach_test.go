@@ -136,7 +136,6 @@ func TestWindowsAreBounded(t *testing.T) {
 // other, and the servers that call it restart.
 func TestSessionsDoNotGrowWithTheirVisitors(t *testing.T) {
 	h := newHarness(t)
-	h.ok(&wire.Command{Kind: &wire.Command_RaiseLevel{RaiseLevel: &wire.RaiseLevel{Level: wire.LevelWindows}}})
 	h.open("s", "w1")
 	returns := func(c *wire.Command) { c.GetAttach().Fresh, c.GetAttach().Returns = false, true }
 	for n := uint64(1); n < 10; n++ {

@@ -29,7 +29,6 @@ type migration struct {
 	pauseUS     uint64
 	wallUS      int64
 	job         uint64
-	confirmedBy string
 	metadata    []note // by rising key
 	hash        uint64
 }
@@ -98,7 +97,6 @@ func (s *Store) applyBegin(c *wire.BeginMigration, res *wire.Result) {
 		begunUS:     s.timeUS,
 		wallUS:      s.wallUS,
 		job:         c.GetJob(),
-		confirmedBy: clip(c.GetConfirmedBy()),
 		metadata:    notesOf(c.GetMetadata()),
 	}
 	s.setMigration(m)

@@ -111,7 +111,7 @@ func (m *migration) proto() *wire.Migration {
 		SourceEpoch: m.sourceEpoch, TargetEpoch: m.targetEpoch, TokenHash: m.tokenHash,
 		DeadlineUs: m.deadlineUS, Phase: m.phase, Reason: m.reason, Priority: m.priority, By: m.by,
 		Why: m.why, Digest: m.digest, BegunUs: m.begunUS, EndedUs: m.endedUS, PauseUs: m.pauseUS,
-		WallUs: m.wallUS, Job: m.job, ConfirmedBy: m.confirmedBy, Metadata: labels(m.metadata),
+		WallUs: m.wallUS, Job: m.job, Metadata: labels(m.metadata),
 	}
 }
 
@@ -122,7 +122,7 @@ func migrationOf(p *wire.Migration) *migration {
 		tokenHash: p.GetTokenHash(), deadlineUS: p.GetDeadlineUs(), phase: p.GetPhase(),
 		reason: p.GetReason(), priority: p.GetPriority(), by: p.GetBy(), why: p.GetWhy(),
 		digest: p.GetDigest(), begunUS: p.GetBegunUs(), endedUS: p.GetEndedUs(), pauseUS: p.GetPauseUs(),
-		wallUS: p.GetWallUs(), job: p.GetJob(), confirmedBy: p.GetConfirmedBy(), metadata: notesOf(p.GetMetadata()),
+		wallUS: p.GetWallUs(), job: p.GetJob(), metadata: notesOf(p.GetMetadata()),
 	}
 }
 

@@ -252,11 +252,8 @@ func (s *Store) NextDeadline() (us uint64, ok bool) {
 		us, ok = v.untilUS, true
 	}
 	s.openJobs.Scan(func(id uint64) bool {
-		j := s.job(id)
-		for _, at := range [...]uint64{j.deadlineUS, j.confirmByUS} {
-			if at != 0 && (!ok || at < us) {
-				us, ok = at, true
-			}
+		if at := s.job(id).deadlineUS; at != 0 && (!ok || at < us) {
+			us, ok = at, true
 		}
 		return true
 	})

@@ -491,7 +491,7 @@ func (w *twin) attach(r *wire.SessionRow, c *wire.Attach) *wire.Result {
 	if w.revoked(r.Id, c.Identity, c.IssuedUs) {
 		return code(wire.Code_REVOKED)
 	}
-	if own := (*twinRow)(r).window(c.Client); c.Returns && !r.Shared && (own != nil || w.cluster.FeatureLevel >= wire.LevelWindows) {
+	if own := (*twinRow)(r).window(c.Client); c.Returns && !r.Shared {
 		for _, other := range r.Clients {
 			if other.Attached > own.GetAttached() {
 				return code(wire.Code_DISPLACED)
@@ -534,9 +534,6 @@ func (w *twin) join(r *wire.SessionRow, client []byte, number uint64) {
 
 // dropPast drops the windows of displaced clients and of nodes that are over.
 func (w *twin) dropPast(r *wire.SessionRow) {
-	if w.cluster.FeatureLevel < wire.LevelWindows {
-		return
-	}
 	latest := uint64(0)
 	for _, c := range r.Clients {
 		latest = max(latest, c.Attached)
@@ -664,7 +661,7 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 		r.Outbox = append(r.Outbox, &wire.Push{Seq: r.PushNext, Payload: p})
 		r.PushNext++
 	}
-	if w.cluster.FeatureLevel >= 3 && (r.Shared || c.Ran != nil || c.Caller != nil) && len(c.Pushes) > 0 {
+	if (r.Shared || c.Ran != nil || c.Caller != nil) && len(c.Pushes) > 0 {
 		r.Outbox = r.Outbox[max(0, len(r.Outbox)-wire.OutboxMax):]
 	}
 	w.ring(r, c)
@@ -894,7 +891,7 @@ func (w *twin) begin(c *wire.BeginMigration) *wire.Result {
 			Id: w.cluster.Position, Nonce: c.Nonce, Session: c.Session, Source: c.Source, Target: c.Target,
 			SourceEpoch: c.SourceEpoch, TokenHash: c.TokenHash, DeadlineUs: c.DeadlineUs,
 			Phase: wire.Phase_PHASE_BEGUN, Reason: c.Reason, Priority: c.Priority, By: c.By,
-			BegunUs: w.cluster.TimeUs, WallUs: w.wall, Job: c.Job, ConfirmedBy: c.ConfirmedBy, Metadata: c.Metadata,
+			BegunUs: w.cluster.TimeUs, WallUs: w.wall, Job: c.Job, Metadata: c.Metadata,
 		}
 		w.migrations[m.Id], r.Migration, res.Migration = m, m.Id, m
 	}

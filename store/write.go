@@ -289,7 +289,7 @@ func (s *Store) planEffects(r *row, c *wire.Write, floor uint64) (plan, wire.Cod
 	full := func() bool {
 		return len(c.GetPushes()) > 0 && (pushes > wire.OutboxMax || pushBytes > wire.OutboxBytesMax)
 	}
-	for ; full() && s.mayDropPushes(r, c) && trimmed < len(r.outbox); trimmed++ {
+	for ; full() && mayDropPushes(r, c) && trimmed < len(r.outbox); trimmed++ {
 		q := &r.outbox[trimmed]
 		pushes--
 		pushBytes -= len(q.payload)
@@ -305,8 +305,8 @@ func (s *Store) planEffects(r *row, c *wire.Write, floor uint64) (plan, wire.Cod
 // mayDropPushes reports whether the oldest pushes give way where a Write's do not fit. The
 // clients that have not received them are notified of a gap. Only the one client of a
 // session that is not shared is held up by its own slowness instead.
-func (s *Store) mayDropPushes(r *row, c *wire.Write) bool {
-	return s.featureLevel >= wire.LevelAlarms && (r.shared || c.GetRan() != nil || c.GetCaller() != nil)
+func mayDropPushes(r *row, c *wire.Write) bool {
+	return r.shared || c.GetRan() != nil || c.GetCaller() != nil
 }
 
 // deletesOnly reports whether the Write only removes: that is never refused for

@@ -20,26 +20,26 @@ import (
 
 // startFlags are the settings of a node.
 type startFlags struct {
-	name, data, userAddr, mgmtAddr                    string
-	advertiseHost, advertiseUser, advertiseMgmt       string
-	http, pki, zone, profile, app, logLevel, logStore string
-	join                                              []string
-	expect, targetVoters                              int
-	replaceAfter                                      time.Duration
-	roles                                             []string
-	capacity, byteBudget                              uint64
-	confirmedReads                                    bool
-	lease                                             time.Duration
-	joinTokenFile                                     string
-	tuneScheduler, supervise                          bool
-	web                                               bool
-	webCert, webKey                                   string
-	webOrigins                                        []string
-	redis                                             redisFlags
-	auth, authIssuer, authAudience                    string
-	authSessions                                      []string
-	userRate                                          rateFlag
-	authExpire                                        bool
+	name, data, userAddr, mgmtAddr              string
+	advertiseHost, advertiseUser, advertiseMgmt string
+	http, pki, zone, profile, app, logLevel     string
+	join                                        []string
+	expect, targetVoters                        int
+	replaceAfter                                time.Duration
+	roles                                       []string
+	capacity, byteBudget                        uint64
+	confirmedReads                              bool
+	lease                                       time.Duration
+	joinTokenFile                               string
+	tuneScheduler, supervise                    bool
+	web                                         bool
+	webCert, webKey                             string
+	webOrigins                                  []string
+	redis                                       redisFlags
+	auth, authIssuer, authAudience              string
+	authSessions                                []string
+	userRate                                    rateFlag
+	authExpire                                  bool
 }
 
 const (
@@ -93,7 +93,6 @@ func (p *program) startCmd() *cobra.Command {
 	f.DurationVar(&s.lease, "lease", 0, "how long leases last, 200ms to 5s, set by the first leader; then see baton limits set (0: as the profile has it)")
 	f.BoolVar(&s.tuneScheduler, "tune-scheduler", true, "restart this process once with GODEBUG=schedtrace, which saves a sixth of its processor time")
 	f.BoolVar(&s.supervise, "supervise", true, "keep a small process beside this one that reports its end to the other nodes at once (Linux)")
-	f.StringVar(&s.logStore, "log-store", "", "what keeps the log: wal or bolt (default: what --data holds, wal in a new one)")
 	f.StringVar(&s.logLevel, "log-level", "warn", "debug, info, warn or error; with --json the log is in JSON")
 	s.redis.add(f)
 	cmd.RunE = p.run(func(ctx context.Context, _ []string) error { return p.start(ctx, s) })
@@ -143,11 +142,6 @@ func (s *startFlags) check() (*server.Mux, slog.Level, error) {
 	case "local", "lan", "wan":
 	default:
 		faults = append(faults, fmt.Errorf("--profile %q: want local, lan or wan", s.profile))
-	}
-	switch s.logStore {
-	case "", "wal", "bolt":
-	default:
-		faults = append(faults, fmt.Errorf("--log-store %q: want wal or bolt", s.logStore))
 	}
 	if (s.auth == authTokens || s.auth == authAnyone) && (s.authIssuer+s.authAudience != "" || len(s.authSessions) > 0 || s.authExpire) {
 		faults = append(faults, fmt.Errorf("--auth-issuer, --auth-audience, --auth-sessions and --auth-expire are for JSON Web Tokens, not for --auth %s", s.auth))
@@ -232,7 +226,7 @@ func (p *program) start(ctx context.Context, s startFlags) error {
 		Lease:    s.lease,
 		Web:      s.webConfig(),
 		OnKill:   func() { os.Exit(killedCode) },
-		NonVoter: !slices.Contains(s.roles, "server"), Capacity: s.capacity, Version: version, LogStore: s.logStore,
+		NonVoter: !slices.Contains(s.roles, "server"), Capacity: s.capacity, Version: version,
 		Log: log,
 	}
 	if err := s.redis.configure(p, &config); err != nil {

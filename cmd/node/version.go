@@ -15,7 +15,7 @@ var version = "dev"
 const (
 	// featureLevel is the highest level of the replicated state that this binary
 	// reads and writes.
-	featureLevel = 12
+	featureLevel = 1
 	// wireVersion is the version of the frames on both planes.
 	wireVersion = 1
 )

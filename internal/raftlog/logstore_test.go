@@ -11,54 +11,7 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
-
-	"github.com/baton-cluster/baton/internal/wire"
 )
-
-func TestLogStoreChoice(t *testing.T) {
-	open := func(dir string, s Kind) error {
-		_, _, _, closer, err := FileDisk{s}.Open(dir)
-		if err == nil {
-			err = closer.Close()
-		}
-		return err
-	}
-	held := func(dir string) Kind {
-		h, err := heldLogStore(dir)
-		must(t, err)
-		return h
-	}
-	for _, c := range []struct{ made, want Kind }{
-		{KindAuto, KindWAL}, {KindWAL, KindWAL}, {KindBolt, KindBolt},
-	} {
-		dir := t.TempDir()
-		for _, s := range []Kind{c.made, KindAuto, c.want} {
-			must(t, open(dir, s))
-			if h := held(dir); h != c.want {
-				t.Errorf("made with %q: holds %q", c.made, h)
-			}
-		}
-		other := KindBolt
-		if c.want == KindBolt {
-			other = KindWAL
-		}
-		if err := open(dir, other); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
-			t.Errorf("%q where %q is: %v", other, c.want, err)
-		}
-		if h := held(dir); h != c.want {
-			t.Errorf("the refusal left %q", h)
-		}
-	}
-	dir := t.TempDir()
-	if err := open(dir, "paper"); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
-		t.Errorf("%v", err)
-	}
-	must(t, open(dir, KindBolt))
-	must(t, os.Mkdir(filepath.Join(dir, walDir), 0o700))
-	if err := open(dir, KindAuto); wire.CodeOf(err) != wire.Code_INTERNAL {
-		t.Errorf("two logs: %v", err)
-	}
-}
 
 // keptEntries are in each kept directory, with term 9 in the stable store.
 const keptEntries = 40
@@ -69,14 +22,14 @@ func TestKeptDirectories(t *testing.T) {
 	for _, c := range []struct {
 		file string
 		make Disk
-	}{{"bolt-1", BoltDisk{}}, {"wal-1", WALDisk{SegmentBytes: testSegment}}} {
+	}{{"wal-1", WALDisk{SegmentBytes: testSegment}}} {
 		t.Run(c.file, func(t *testing.T) {
 			path := filepath.Join("testdata", c.file+".tar.gz")
 			if os.Getenv("BATON_KEEP") == c.file {
 				keep(t, c.make, path)
 			}
 			dir := unpack(t, path)
-			logs, stable, _, closer, err := FileDisk{}.Open(dir)
+			logs, stable, _, closer, err := WALDisk{}.Open(dir)
 			must(t, err)
 			defer func() { must(t, closer.Close()) }()
 			if first, last := span(t, logs); first != 5 || last != keptEntries {

@@ -12,7 +12,9 @@ import (
 
 // Beside is what a WALDisk keeps beside its segments.
 type Beside interface {
-	// Meta is where the segments are listed and the vote is kept, not opened yet.
+	// Vote opens the store of term and vote in the log's directory, after Prepare.
+	Vote(path string) (VoteStore, error)
+	// Meta is where the segments are listed, not opened yet.
 	Meta() types.MetaStore
 	// Prepare makes the log's directory and the names in it durable, and finds what
 	// Meta would take for a new log.

@@ -22,7 +22,7 @@ import (
 )
 
 // WALDisk keeps raft's log in segment files, one sync an append, and its vote in
-// a small bbolt file beside them. Every write is synced before it is answered.
+// a small bbolt file (raft-boltdb) beside them. Every write is synced before it is answered.
 //
 // The library takes what it finds: it checks no record when it reads one, and at
 // the first byte of a segment that makes no sense it takes the log to end there.
@@ -48,7 +48,7 @@ const (
 	walSumSize = 8
 )
 
-// walMarkKey holds, in the stable store, an index that the log reached at least.
+// walMarkKey holds, in the log's metadata, an index that the log reached at least.
 var walMarkKey = []byte("baton-log-reached")
 
 // Open implements Disk. Damage is an error that names the directory, never a
@@ -68,6 +68,7 @@ func (d WALDisk) Open(dir string) (logs raft.LogStore, stable raft.StableStore, 
 	deferred := &deferredFiles{VFS: files}
 	meta := &walMeta{beside.Meta(), deferred}
 	var w *wal.WAL
+	var vote VoteStore
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if p := recover(); p != nil {
@@ -79,9 +80,15 @@ func (d WALDisk) Open(dir string) (logs raft.LogStore, stable raft.StableStore, 
 				_ = w.Close()
 			}
 			_ = meta.Close()
+			if vote != nil {
+				_ = vote.Close()
+			}
 		}
 	}()
 	if err := beside.Prepare(path); err != nil {
+		return nil, nil, nil, nil, err
+	}
+	if vote, err = beside.Vote(path); err != nil {
 		return nil, nil, nil, nil, err
 	}
 	end, err := checkWAL(path, files, meta)
@@ -93,20 +100,21 @@ func (d WALDisk) Open(dir string) (logs raft.LogStore, stable raft.StableStore, 
 	if err != nil {
 		return nil, nil, nil, nil, Damaged(path, err)
 	}
-	l := &walLog{WAL: w, files: deferred}
+	l := &walLog{WAL: w, files: deferred, vote: vote}
 	if err := l.check(end); err != nil {
 		return nil, nil, nil, nil, Damaged(path, err)
 	}
 	if snaps, err = beside.Snapshots(dir); err != nil {
 		return nil, nil, nil, nil, err
 	}
-	return l, w, snaps, l, nil
+	return l, vote, snaps, l, nil
 }
 
 // walLog is the library's log, with what it leaves out.
 type walLog struct {
 	*wal.WAL
 	files *deferredFiles
+	vote  io.Closer
 	mu    sync.Mutex
 	mark  uint64 // as on disk: the log reaches at least this index
 	once  sync.Once
@@ -204,7 +212,7 @@ func (l *walLog) Close() error {
 		if err == nil && last != l.mark {
 			err = l.setMark(last)
 		}
-		l.err = errors.Join(err, l.WAL.Close())
+		l.err = errors.Join(err, l.WAL.Close(), l.vote.Close())
 		l.files.removals.Wait()
 	})
 	return l.err

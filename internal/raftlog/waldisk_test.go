@@ -313,6 +313,9 @@ func TestWALDamage(t *testing.T) {
 		"an old segment is cut short":   func(t *testing.T, dir string) { must(t, os.Truncate(firstFile(t, dir), 100)) },
 		"an old segment lost its index": func(t *testing.T, dir string) { must(t, os.Truncate(firstFile(t, dir), 3000)) },
 		"an old segment is missing":     func(t *testing.T, dir string) { must(t, os.Remove(firstFile(t, dir))) },
+		"the vote is missing":           func(t *testing.T, dir string) { must(t, os.Remove(filepath.Join(dir, walDir, voteFile))) },
+		"the vote is empty":             func(t *testing.T, dir string) { must(t, os.Truncate(filepath.Join(dir, walDir, voteFile), 0)) },
+		"the vote is cut short":         func(t *testing.T, dir string) { must(t, os.Truncate(filepath.Join(dir, walDir, voteFile), 9000)) },
 		"the metadata is missing":       func(t *testing.T, dir string) { must(t, os.Remove(filepath.Join(dir, meta))) },
 		"the metadata are cut short":    func(t *testing.T, dir string) { must(t, os.Truncate(filepath.Join(dir, meta), 9000)) },
 		"the metadata are zeros": func(t *testing.T, dir string) {
@@ -593,9 +596,6 @@ func TestWALStable(t *testing.T) {
 	dir := t.TempDir()
 	logs, stable, _, closer, err := WALDisk{SegmentBytes: testSegment}.Open(dir)
 	must(t, err)
-	if n, err := stable.GetUint64([]byte("CurrentTerm")); err != nil || n != 0 {
-		t.Errorf("of nothing: %d %v", n, err)
-	}
 	must(t, stable.SetUint64([]byte("CurrentTerm"), 7))
 	must(t, stable.Set([]byte("LastVoteCand"), []byte("me")))
 	must(t, logs.StoreLog(testEntry(1)))

@@ -335,16 +335,15 @@ const (
 	KeyOpKind_KEY_OP_KIND_HGET    KeyOpKind = 6 // args: fields
 	KeyOpKind_KEY_OP_KIND_HGETALL KeyOpKind = 7
 	KeyOpKind_KEY_OP_KIND_TYPE    KeyOpKind = 8
-	// From feature level 5 on: a key's record, as package keyspace packs it, the log time
+	// A key's record, as package keyspace packs it, the log time
 	// and revisions.
 	KeyOpKind_KEY_OP_KIND_RECORD KeyOpKind = 9
-	// From feature level 5 on. A condition for the next skip operations. flags: 1 the key must
+	// A condition for the next skip operations. flags: 1 the key must
 	// exist (otherwise it must not), 2 it must not have changed since the revision in number.
-	KeyOpKind_KEY_OP_KIND_EXPECT KeyOpKind = 10
-	// From feature level 8 on.
+	KeyOpKind_KEY_OP_KIND_EXPECT    KeyOpKind = 10
 	KeyOpKind_KEY_OP_KIND_SISMEMBER KeyOpKind = 11 // args: members
 	KeyOpKind_KEY_OP_KIND_SMEMBERS  KeyOpKind = 12
-	// From feature level 12 on. For ranges see package keyspace.
+	// For ranges see package keyspace.
 	KeyOpKind_KEY_OP_KIND_LRANGE KeyOpKind = 13
 	KeyOpKind_KEY_OP_KIND_ZRANGE KeyOpKind = 14
 	KeyOpKind_KEY_OP_KIND_ZSCORE KeyOpKind = 15 // args: members
@@ -360,22 +359,19 @@ const (
 	KeyOpKind_KEY_OP_KIND_HDEL      KeyOpKind = 26 // args: fields
 	KeyOpKind_KEY_OP_KIND_RENAME    KeyOpKind = 27 // args: the new key
 	KeyOpKind_KEY_OP_KIND_FLUSH     KeyOpKind = 28 // flags: 1 only the keys of one database
-	KeyOpKind_KEY_OP_KIND_HINCR     KeyOpKind = 29 // args: a field; number: by how much. From feature level 5 on.
-	// From feature level 8 on.
-	KeyOpKind_KEY_OP_KIND_SADD KeyOpKind = 30 // args: members
-	KeyOpKind_KEY_OP_KIND_SREM KeyOpKind = 31 // args: members
-	KeyOpKind_KEY_OP_KIND_SPOP KeyOpKind = 32 // flags: how many members; number: a random one, not negative
-	// From feature level 12 on.
-	KeyOpKind_KEY_OP_KIND_LPUSH KeyOpKind = 33 // args: elements; flags: 1 before the others
-	KeyOpKind_KEY_OP_KIND_LCUT  KeyOpKind = 34 // removes a range
-	KeyOpKind_KEY_OP_KIND_LREM  KeyOpKind = 35 // args: an element; number: how many, negative from the end, 0 all
-	KeyOpKind_KEY_OP_KIND_ZADD  KeyOpKind = 36 // args: scores and members; flags: see package keyspace
-	KeyOpKind_KEY_OP_KIND_ZREM  KeyOpKind = 37 // args: members
-	KeyOpKind_KEY_OP_KIND_ZCUT  KeyOpKind = 38 // removes a range
-	// From feature level 13 on.
-	KeyOpKind_KEY_OP_KIND_APPEND  KeyOpKind = 39 // args: what follows the string
-	KeyOpKind_KEY_OP_KIND_PUBLISH KeyOpKind = 40 // key: a channel; args: the message. It changes no key.
-	KeyOpKind_KEY_OP_KIND_WATCH   KeyOpKind = 41 // returns the revision for a later EXPECT
+	KeyOpKind_KEY_OP_KIND_HINCR     KeyOpKind = 29 // args: a field; number: by how much.
+	KeyOpKind_KEY_OP_KIND_SADD      KeyOpKind = 30 // args: members
+	KeyOpKind_KEY_OP_KIND_SREM      KeyOpKind = 31 // args: members
+	KeyOpKind_KEY_OP_KIND_SPOP      KeyOpKind = 32 // flags: how many members; number: a random one, not negative
+	KeyOpKind_KEY_OP_KIND_LPUSH     KeyOpKind = 33 // args: elements; flags: 1 before the others
+	KeyOpKind_KEY_OP_KIND_LCUT      KeyOpKind = 34 // removes a range
+	KeyOpKind_KEY_OP_KIND_LREM      KeyOpKind = 35 // args: an element; number: how many, negative from the end, 0 all
+	KeyOpKind_KEY_OP_KIND_ZADD      KeyOpKind = 36 // args: scores and members; flags: see package keyspace
+	KeyOpKind_KEY_OP_KIND_ZREM      KeyOpKind = 37 // args: members
+	KeyOpKind_KEY_OP_KIND_ZCUT      KeyOpKind = 38 // removes a range
+	KeyOpKind_KEY_OP_KIND_APPEND    KeyOpKind = 39 // args: what follows the string
+	KeyOpKind_KEY_OP_KIND_PUBLISH   KeyOpKind = 40 // key: a channel; args: the message. It changes no key.
+	KeyOpKind_KEY_OP_KIND_WATCH     KeyOpKind = 41 // returns the revision for a later EXPECT
 )
 
 // Enum value maps for KeyOpKind.
@@ -2631,8 +2627,7 @@ type Write struct {
 	Reply   *Reply                 `protobuf:"bytes,10,opt,name=reply,proto3" json:"reply,omitempty"`
 	PushAck uint64                 `protobuf:"varint,11,opt,name=push_ack,json=pushAck,proto3" json:"push_ack,omitempty"` // highest push seq that the client has received
 	Digest  uint64                 `protobuf:"varint,12,opt,name=digest,proto3" json:"digest,omitempty"`                  // of changes, pushes, alarms and reply; see Digest
-	// From feature level 2 on.
-	Alarms []*AlarmChange `protobuf:"bytes,130,rep,name=alarms,proto3" json:"alarms,omitempty"`
+	Alarms  []*AlarmChange         `protobuf:"bytes,130,rep,name=alarms,proto3" json:"alarms,omitempty"`
 	// The alarm whose handler this Write is the outcome of, with the name and position
 	// under which it was set. The Write has no client, seq or reply then; it takes effect
 	// while the alarm is there, and removes it.
@@ -3269,9 +3264,8 @@ type BeginMigration struct {
 	Reason        Reason                 `protobuf:"varint,8,opt,name=reason,proto3,enum=baton.wire.v1.Reason" json:"reason,omitempty"`
 	Priority      uint32                 `protobuf:"varint,9,opt,name=priority,proto3" json:"priority,omitempty"` // 1 (first) to 5
 	By            string                 `protobuf:"bytes,10,opt,name=by,proto3" json:"by,omitempty"`
-	Job           uint64                 `protobuf:"varint,11,opt,name=job,proto3" json:"job,omitempty"`                                   // 0: of none; else refused unless the job is running
-	ConfirmedBy   string                 `protobuf:"bytes,12,opt,name=confirmed_by,json=confirmedBy,proto3" json:"confirmed_by,omitempty"` // the operator who let it begin; empty: nobody was asked
-	Metadata      []*Label               `protobuf:"bytes,13,rep,name=metadata,proto3" json:"metadata,omitempty"`                          // by rising key; see CheckMetadata
+	Job           uint64                 `protobuf:"varint,11,opt,name=job,proto3" json:"job,omitempty"`          // 0: of none; else refused unless the job is running
+	Metadata      []*Label               `protobuf:"bytes,13,rep,name=metadata,proto3" json:"metadata,omitempty"` // by rising key; see CheckMetadata
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3376,13 +3370,6 @@ func (x *BeginMigration) GetJob() uint64 {
 		return x.Job
 	}
 	return 0
-}
-
-func (x *BeginMigration) GetConfirmedBy() string {
-	if x != nil {
-		return x.ConfirmedBy
-	}
-	return ""
 }
 
 func (x *BeginMigration) GetMetadata() []*Label {
@@ -3847,9 +3834,6 @@ type StartJob struct {
 	DeadlineUs    uint64                 `protobuf:"varint,10,opt,name=deadline_us,json=deadlineUs,proto3" json:"deadline_us,omitempty"` // log time, 0: none
 	Placement     Placement              `protobuf:"varint,11,opt,name=placement,proto3,enum=baton.wire.v1.Placement" json:"placement,omitempty"`
 	By            string                 `protobuf:"bytes,12,opt,name=by,proto3" json:"by,omitempty"`
-	// Log time until which an operator may confirm it; until then it is paused. 0:
-	// it needs no confirmation.
-	ConfirmByUs   uint64 `protobuf:"varint,30,opt,name=confirm_by_us,json=confirmByUs,proto3" json:"confirm_by_us,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3963,13 +3947,6 @@ func (x *StartJob) GetBy() string {
 	return ""
 }
 
-func (x *StartJob) GetConfirmByUs() uint64 {
-	if x != nil {
-		return x.ConfirmByUs
-	}
-	return 0
-}
-
 // UpdateJob changes an open job. Without pace or a state they stay.
 type UpdateJob struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3978,7 +3955,6 @@ type UpdateJob struct {
 	Pace          *Pace                  `protobuf:"bytes,3,opt,name=pace,proto3" json:"pace,omitempty"`
 	DeadlineUs    uint64                 `protobuf:"varint,4,opt,name=deadline_us,json=deadlineUs,proto3" json:"deadline_us,omitempty"` // 0: unchanged
 	By            string                 `protobuf:"bytes,5,opt,name=by,proto3" json:"by,omitempty"`
-	Confirm       bool                   `protobuf:"varint,30,opt,name=confirm,proto3" json:"confirm,omitempty"` // it was confirmed, and runs; without, one that waits is not resumed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4041,13 +4017,6 @@ func (x *UpdateJob) GetBy() string {
 		return x.By
 	}
 	return ""
-}
-
-func (x *UpdateJob) GetConfirm() bool {
-	if x != nil {
-		return x.Confirm
-	}
-	return false
 }
 
 // EndJob ends an open job. A drain is refused as DONE, with JOB_NOT_DONE, while
@@ -4388,8 +4357,7 @@ func (x *RevokeJoinToken) GetId() []byte {
 // position of the log. writer and seq make it take effect once: a repeated one
 // brings the first answer. ack is the writer's lowest seq without an answer. A
 // write with seq 0 and no operations registers the writer. Where the byte budget has no
-// room for one operation, all are answered with BUDGET_EXCEEDED, and nothing changes (from
-// feature level 7 on). Refusals: CLIENT_GONE (the writer is unknown: the outcome is
+// room for one operation, all are answered with BUDGET_EXCEEDED, and nothing changes. Refusals: CLIENT_GONE (the writer is unknown: the outcome is
 // unknowable), REPLY_GONE, TOO_MANY.
 type KeyWrite struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -4483,8 +4451,7 @@ func (x *KeyWrite) GetWorkMax() uint64 {
 // KeyOp is one operation on the key space. ttl_us is in log time, 0: none. flags
 // of SET are bits: 1 only if absent, 2 only if present, 4 keep the TTL, 8 return
 // the former value. flags of EXPIRE are bits, too: 1 only if it has no TTL, 2 only
-// if it has one, 4 only if later, 8 only if earlier, 16 only if it holds a string (from
-// feature level 6 on).
+// if it has one, 4 only if later, 8 only if earlier, 16 only if it holds a string.
 type KeyOp struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Kind   KeyOpKind              `protobuf:"varint,1,opt,name=kind,proto3,enum=baton.wire.v1.KeyOpKind" json:"kind,omitempty"`
@@ -4721,12 +4688,12 @@ type KeyRow struct {
 	Hash          bool                   `protobuf:"varint,3,opt,name=hash,proto3" json:"hash,omitempty"`
 	ExpiresUs     uint64                 `protobuf:"varint,4,opt,name=expires_us,json=expiresUs,proto3" json:"expires_us,omitempty"` // log time, 0: never
 	TtlUs         uint64                 `protobuf:"varint,5,opt,name=ttl_us,json=ttlUs,proto3" json:"ttl_us,omitempty"`             // as it was asked for last
-	Set           bool                   `protobuf:"varint,6,opt,name=set,proto3" json:"set,omitempty"`                              // from feature level 8 on
-	List          bool                   `protobuf:"varint,7,opt,name=list,proto3" json:"list,omitempty"`                            // from feature level 12 on
-	SortedSet     bool                   `protobuf:"varint,8,opt,name=sorted_set,json=sortedSet,proto3" json:"sorted_set,omitempty"` // from feature level 12 on
-	Revision      uint64                 `protobuf:"varint,9,opt,name=revision,proto3" json:"revision,omitempty"`                    // of its last change
-	Absolute      bool                   `protobuf:"varint,10,opt,name=absolute,proto3" json:"absolute,omitempty"`                   // ttl_us holds KeyOp.deadline_ms
-	Watched       bool                   `protobuf:"varint,11,opt,name=watched,proto3" json:"watched,omitempty"`                     // its next write must change the revision
+	Set           bool                   `protobuf:"varint,6,opt,name=set,proto3" json:"set,omitempty"`
+	List          bool                   `protobuf:"varint,7,opt,name=list,proto3" json:"list,omitempty"`
+	SortedSet     bool                   `protobuf:"varint,8,opt,name=sorted_set,json=sortedSet,proto3" json:"sorted_set,omitempty"`
+	Revision      uint64                 `protobuf:"varint,9,opt,name=revision,proto3" json:"revision,omitempty"`  // of its last change
+	Absolute      bool                   `protobuf:"varint,10,opt,name=absolute,proto3" json:"absolute,omitempty"` // ttl_us holds KeyOp.deadline_ms
+	Watched       bool                   `protobuf:"varint,11,opt,name=watched,proto3" json:"watched,omitempty"`   // its next write must change the revision
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5060,10 +5027,10 @@ type SetLimits struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	ByteBudget uint64                 `protobuf:"varint,1,opt,name=byte_budget,json=byteBudget,proto3" json:"byte_budget,omitempty"` // what all sessions may hold together; 0: unchanged
 	By         string                 `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
-	// Those of each identity and of each address; absent: unchanged. From feature level 2 on.
+	// Those of each identity and of each address; absent: unchanged.
 	IdentityQuota *Quota    `protobuf:"bytes,141,opt,name=identity_quota,json=identityQuota,proto3" json:"identity_quota,omitempty"`
 	AddressQuota  *Quota    `protobuf:"bytes,142,opt,name=address_quota,json=addressQuota,proto3" json:"address_quota,omitempty"`
-	KeyQuota      *KeyQuota `protobuf:"bytes,143,opt,name=key_quota,json=keyQuota,proto3" json:"key_quota,omitempty"` // changes or adds one. From feature level 10 on.
+	KeyQuota      *KeyQuota `protobuf:"bytes,143,opt,name=key_quota,json=keyQuota,proto3" json:"key_quota,omitempty"` // changes or adds one.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5497,7 +5464,7 @@ func (x *ReplaceSecret) GetSecretHash() []byte {
 
 // NoteRun records which handler a session's owner is about to run again, because owners
 // that ran it before were lost. So the next owner knows whether this one was, too. It leaves
-// the row's change position as it is. From feature level 4 on.
+// the row's change position as it is.
 type NoteRun struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -6833,7 +6800,6 @@ type Migration struct {
 	PauseUs       uint64                 `protobuf:"varint,18,opt,name=pause_us,json=pauseUs,proto3" json:"pause_us,omitempty"`
 	WallUs        int64                  `protobuf:"varint,19,opt,name=wall_us,json=wallUs,proto3" json:"wall_us,omitempty"` // when begun, for people
 	Job           uint64                 `protobuf:"varint,20,opt,name=job,proto3" json:"job,omitempty"`                     // 0: of none
-	ConfirmedBy   string                 `protobuf:"bytes,21,opt,name=confirmed_by,json=confirmedBy,proto3" json:"confirmed_by,omitempty"`
 	Metadata      []*Label               `protobuf:"bytes,22,rep,name=metadata,proto3" json:"metadata,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7004,13 +6970,6 @@ func (x *Migration) GetJob() uint64 {
 	return 0
 }
 
-func (x *Migration) GetConfirmedBy() string {
-	if x != nil {
-		return x.ConfirmedBy
-	}
-	return ""
-}
-
 func (x *Migration) GetMetadata() []*Label {
 	if x != nil {
 		return x.Metadata
@@ -7045,8 +7004,6 @@ type Job struct {
 	WallUs        int64                  `protobuf:"varint,21,opt,name=wall_us,json=wallUs,proto3" json:"wall_us,omitempty"` // when begun, for people
 	Plan          []*PlannedMove         `protobuf:"bytes,22,rep,name=plan,proto3" json:"plan,omitempty"`                    // empty once ended
 	Targets       []*Owner               `protobuf:"bytes,23,rep,name=targets,proto3" json:"targets,omitempty"`
-	ConfirmByUs   uint64                 `protobuf:"varint,30,opt,name=confirm_by_us,json=confirmByUs,proto3" json:"confirm_by_us,omitempty"` // until then an operator may confirm it, 0: it waits for none
-	ConfirmedBy   string                 `protobuf:"bytes,31,opt,name=confirmed_by,json=confirmedBy,proto3" json:"confirmed_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7235,20 +7192,6 @@ func (x *Job) GetTargets() []*Owner {
 		return x.Targets
 	}
 	return nil
-}
-
-func (x *Job) GetConfirmByUs() uint64 {
-	if x != nil {
-		return x.ConfirmByUs
-	}
-	return 0
-}
-
-func (x *Job) GetConfirmedBy() string {
-	if x != nil {
-		return x.ConfirmedBy
-	}
-	return ""
 }
 
 // PauseBucket counts pauses of about the same length; see PauseIndex.
@@ -7938,7 +7881,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\treturn_us\x18\x06 \x01(\x04R\breturnUs\"8\n" +
 	"\x06Expire\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
-	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"\xc1\x03\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"\x9e\x03\n" +
 	"\x0eBeginMigration\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\fR\x05nonce\x12\x18\n" +
 	"\asession\x18\x02 \x01(\tR\asession\x12!\n" +
@@ -7953,8 +7896,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bpriority\x18\t \x01(\rR\bpriority\x12\x0e\n" +
 	"\x02by\x18\n" +
 	" \x01(\tR\x02by\x12\x10\n" +
-	"\x03job\x18\v \x01(\x04R\x03job\x12!\n" +
-	"\fconfirmed_by\x18\f \x01(\tR\vconfirmedBy\x120\n" +
+	"\x03job\x18\v \x01(\x04R\x03job\x120\n" +
 	"\bmetadata\x18\r \x03(\v2\x14.baton.wire.v1.LabelR\bmetadata\"/\n" +
 	"\x05Label\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -7985,7 +7927,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\vPlannedMove\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x0e\n" +
-	"\x02to\x18\x03 \x01(\rR\x02to\"\xdf\x03\n" +
+	"\x02to\x18\x03 \x01(\rR\x02to\"\xbb\x03\n" +
 	"\bStartJob\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\fR\x05nonce\x12*\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x16.baton.wire.v1.JobKindR\x04kind\x12\x16\n" +
@@ -8000,16 +7942,14 @@ const file_wire_log_proto_rawDesc = "" +
 	" \x01(\x04R\n" +
 	"deadlineUs\x126\n" +
 	"\tplacement\x18\v \x01(\x0e2\x18.baton.wire.v1.PlacementR\tplacement\x12\x0e\n" +
-	"\x02by\x18\f \x01(\tR\x02by\x12\"\n" +
-	"\rconfirm_by_us\x18\x1e \x01(\x04R\vconfirmByUs\"\xc0\x01\n" +
+	"\x02by\x18\f \x01(\tR\x02by\"\xa6\x01\n" +
 	"\tUpdateJob\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\x04R\x03job\x12-\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x17.baton.wire.v1.JobStateR\x05state\x12'\n" +
 	"\x04pace\x18\x03 \x01(\v2\x13.baton.wire.v1.PaceR\x04pace\x12\x1f\n" +
 	"\vdeadline_us\x18\x04 \x01(\x04R\n" +
 	"deadlineUs\x12\x0e\n" +
-	"\x02by\x18\x05 \x01(\tR\x02by\x12\x18\n" +
-	"\aconfirm\x18\x1e \x01(\bR\aconfirm\"\xbc\x01\n" +
+	"\x02by\x18\x05 \x01(\tR\x02by\"\xbc\x01\n" +
 	"\x06EndJob\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\x04R\x03job\x12-\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x17.baton.wire.v1.JobStateR\x05state\x12'\n" +
@@ -8283,7 +8223,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\brun_lost\x18\x97\x01 \x01(\x04R\arunLost\x12 \n" +
 	"\vfirst_epoch\x18\xa0\x01 \x01(\x04R\n" +
 	"firstEpoch\x12&\n" +
-	"\x0esecret_version\x18\xa1\x01 \x01(\x04R\rsecretVersion\"\xaf\x05\n" +
+	"\x0esecret_version\x18\xa1\x01 \x01(\x04R\rsecretVersion\"\x8c\x05\n" +
 	"\tMigration\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x18\n" +
@@ -8307,9 +8247,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bended_us\x18\x11 \x01(\x04R\aendedUs\x12\x19\n" +
 	"\bpause_us\x18\x12 \x01(\x04R\apauseUs\x12\x17\n" +
 	"\awall_us\x18\x13 \x01(\x03R\x06wallUs\x12\x10\n" +
-	"\x03job\x18\x14 \x01(\x04R\x03job\x12!\n" +
-	"\fconfirmed_by\x18\x15 \x01(\tR\vconfirmedBy\x120\n" +
-	"\bmetadata\x18\x16 \x03(\v2\x14.baton.wire.v1.LabelR\bmetadata\"\xbb\x06\n" +
+	"\x03job\x18\x14 \x01(\x04R\x03job\x120\n" +
+	"\bmetadata\x18\x16 \x03(\v2\x14.baton.wire.v1.LabelR\bmetadata\"\xf4\x05\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12*\n" +
@@ -8336,9 +8275,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bended_us\x18\x14 \x01(\x04R\aendedUs\x12\x17\n" +
 	"\awall_us\x18\x15 \x01(\x03R\x06wallUs\x12.\n" +
 	"\x04plan\x18\x16 \x03(\v2\x1a.baton.wire.v1.PlannedMoveR\x04plan\x12.\n" +
-	"\atargets\x18\x17 \x03(\v2\x14.baton.wire.v1.OwnerR\atargets\x12\"\n" +
-	"\rconfirm_by_us\x18\x1e \x01(\x04R\vconfirmByUs\x12!\n" +
-	"\fconfirmed_by\x18\x1f \x01(\tR\vconfirmedBy\"9\n" +
+	"\atargets\x18\x17 \x03(\v2\x14.baton.wire.v1.OwnerR\atargets\"9\n" +
 	"\vPauseBucket\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\rR\x05index\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\"z\n" +

@@ -49,7 +49,7 @@ func (m *Mux) OnAlarm(h AlarmHandler) {
 
 // SetAlarm makes the alarm handler run after some time, with name and payload, once. It
 // replaces the session's alarm of the same name. It fails with BAD_KEY, VALUE_TOO_LARGE or
-// BAD_REQUEST, or with WRONG_VERSION while a node of the cluster runs an older version.
+// BAD_REQUEST.
 func (tx *Tx) SetAlarm(name string, after time.Duration, payload []byte) error {
 	switch {
 	case name == "" || len(name) > wire.KeyBytesMax || !utf8.ValidString(name):
@@ -60,8 +60,6 @@ func (tx *Tx) SetAlarm(name string, after time.Duration, payload []byte) error {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "an alarm is at most %v away, not %v", wire.TTLMax, after)
 	case tx.w.cfg.App.onAlarm == nil:
 		return wire.Errorf(wire.Code_BAD_REQUEST, "no handler runs alarms: register one with Mux.OnAlarm")
-	case !tx.w.alarms.usable(tx.w):
-		return wire.Errorf(wire.Code_WRONG_VERSION, "a node of the cluster does not know alarms yet: upgrade all nodes first")
 	}
 	return tx.changeAlarm(&wire.AlarmChange{Name: name, AfterUs: uint64(max(after, 0).Microseconds()), Payload: bytes.Clone(payload)})
 }
@@ -78,7 +76,7 @@ func (tx *Tx) changeAlarm(c *wire.AlarmChange) error {
 
 // CancelAlarm removes the session's alarm of that name, if there is one.
 func (tx *Tx) CancelAlarm(name string) {
-	if name != "" && len(name) <= wire.KeyBytesMax && utf8.ValidString(name) && tx.w.alarms.usable(tx.w) {
+	if name != "" && len(name) <= wire.KeyBytesMax && utf8.ValidString(name) {
 		_ = tx.changeAlarm(&wire.AlarmChange{Name: name, Cancel: true})
 	}
 }
@@ -86,19 +84,8 @@ func (tx *Tx) CancelAlarm(name string) {
 // alarms is what a worker keeps of sessions that are served for their alarms alone.
 type alarms struct {
 	mu sync.Mutex
-	// known: the cluster's feature level has alarms. It never falls.
-	known bool
 	// alone are the sessions that are active without a client.
 	alone map[string]bool
-}
-
-func (a *alarms) usable(w *Worker) bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if !a.known {
-		w.cfg.View(func(st *store.Store) { a.known = st.FeatureLevel() >= wire.LevelAlarms })
-	}
-	return a.known
 }
 
 func (a *alarms) add(session string) {

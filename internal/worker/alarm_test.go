@@ -67,7 +67,6 @@ func newAlarmWorld(t *testing.T, names ...string) *alarmWorld {
 			return tx.Push([]byte(name))
 		})
 	}, names...)
-	a.must(&wire.Command{Kind: &wire.Command_RaiseLevel{RaiseLevel: &wire.RaiseLevel{Level: wire.FeatureLevel}}})
 	return a
 }
 

@@ -10,7 +10,6 @@ import (
 // all users.
 func TestCalledSessionsLeaveMemory(t *testing.T) {
 	w := newWorld(t, "w1")
-	w.must(&wire.Command{Kind: &wire.Command_RaiseLevel{RaiseLevel: &wire.RaiseLevel{Level: wire.FeatureLevel}}})
 	w.open("w1", "s", false).hangUp()
 	wk := w.workers["w1"]
 	left := func() bool { return wk.Sessions() == 0 }

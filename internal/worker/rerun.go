@@ -9,7 +9,6 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
 )
 
 // A handler can end its process: by a panic in a goroutine that it started, or because
@@ -85,11 +84,7 @@ func (w *Worker) mayResume(row *wire.SessionRow) bool {
 }
 
 func (w *Worker) note(ctx context.Context, session string, epoch uint64, owner *wire.Owner, run uint64) {
-	known := false
-	w.cfg.View(func(st *store.Store) { known = st.FeatureLevel() >= wire.LevelRuns })
-	if known {
-		_, _ = w.proposeWait(ctx, &wire.Command{Kind: &wire.Command_NoteRun{NoteRun: &wire.NoteRun{
-			Session: session, Epoch: epoch, Owner: owner, Run: run,
-		}}})
-	}
+	_, _ = w.proposeWait(ctx, &wire.Command{Kind: &wire.Command_NoteRun{NoteRun: &wire.NoteRun{
+		Session: session, Epoch: epoch, Owner: owner, Run: run,
+	}}})
 }

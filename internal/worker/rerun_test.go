@@ -18,7 +18,6 @@ func TestHandlerThatEndsNodes(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t, "w1", "w2", "w3", "w4")
-			w.must(&wire.Command{Kind: &wire.Command_RaiseLevel{RaiseLevel: &wire.RaiseLevel{Level: wire.FeatureLevel}}})
 			c := w.open("w1", "s", false)
 			again := func() {
 				call.Attempt++
@@ -54,7 +53,6 @@ func TestHandlerThatEndsNodes(t *testing.T) {
 // took too long. A handler may end that owner as well; then the fifth runs neither.
 func TestResumeHookThatEndsNodes(t *testing.T) {
 	w := newWorld(t, "w1", "w2", "w3", "w4", "w5")
-	w.must(&wire.Command{Kind: &wire.Command_RaiseLevel{RaiseLevel: &wire.RaiseLevel{Level: wire.FeatureLevel}}})
 	runs, end := make(chan struct{}, 3), make(chan struct{})
 	defer close(end)
 	w.mux.OnResume(func(string, uint64, []byte, bool) {

@@ -23,7 +23,6 @@ func (c *client) pushes(n uint64) {
 // is sent what the session keeps for one, and goes on behind a gap once it receives again.
 func TestSlowMember(t *testing.T) {
 	w := newWorld(t, "w1")
-	w.must(&wire.Command{Kind: &wire.Command_RaiseLevel{RaiseLevel: &wire.RaiseLevel{Level: wire.FeatureLevel}}})
 	sender := w.open("w1", "room", true)
 	member := func() *client {
 		c := w.newClient("room", sender.secret)
@@ -96,7 +95,6 @@ func (w *world) entries() (n uint64) {
 // when a node pushes.
 func TestSlowClient(t *testing.T) {
 	w := newWorld(t, "w1")
-	w.must(&wire.Command{Kind: &wire.Command_RaiseLevel{RaiseLevel: &wire.RaiseLevel{Level: wire.FeatureLevel}}})
 	slow, wk := w.open("w1", "s", false), w.workers["w1"]
 	const messages = 3 * wire.OutboxMax
 	for n := uint64(1); n <= messages; n++ {

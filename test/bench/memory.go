@@ -18,11 +18,10 @@ import (
 const againstMemory = "memory"
 
 const (
-	diskFile = "internal/raftlog/logstore.go"
-	diskLine = "	return WALDisk{}.Open(dir)\n"
+	diskFile = "internal/raftlog/waldisk.go"
+	diskLine = "	return l, vote, snaps, l, nil\n"
 	noDisk   = `	mem := raft.NewInmemStore()
-	snaps, err := openSnapshots(dir)
-	return mem, mem, snaps, io.NopCloser(nil), err
+	return mem, mem, snaps, l, nil
 `
 )
 
@@ -36,7 +35,7 @@ func buildMemory(ctx context.Context, root, dir, out string) error {
 	if strings.Count(string(text), diskLine) != 1 {
 		return fmt.Errorf("%s does not hold the line that -against memory replaces", diskFile)
 	}
-	mutant := filepath.Join(dir, "logstore.go")
+	mutant := filepath.Join(dir, "waldisk.go")
 	if err := os.WriteFile(mutant, []byte(strings.Replace(string(text), diskLine, noDisk, 1)), 0o600); err != nil {
 		return err
 	}

@@ -76,7 +76,7 @@ func (c *cluster) Damage(i int, kind nemesis.Kind, pick uint64) (what string, su
 		}
 		return flip(segment, walHeader, synced, rng)
 	}
-	files := []string{filepath.Join(c.data(i), "wal", walMeta)}
+	files := []string{filepath.Join(c.data(i), "wal", walMeta), filepath.Join(c.data(i), "wal", "vote.db")}
 	if snapErr == nil {
 		files = append(files, snapshot)
 	}

@@ -221,10 +221,6 @@ var All = []Mutant{
 		Edits: []Edit{{"rpcnet/answers.go", "if resp.GetEpoch() < c.epoch {", "if false {"}},
 	},
 	{
-		Name: "resume-confirms", Fault: "a job that waits for an operator is resumed without one", Package: "store", Tests: "TestJobConfirmation",
-		Edits: []Edit{{"store/job.go", "if j.confirmByUS != 0 && j.state != wire.JobState_JOB_STATE_PAUSED {", "if false {"}},
-	},
-	{
 		Name: "all-paused-at-once", Fault: "any number of sessions is handed over at once", Package: "internal/director", Tests: "TestFewHandoversAtOnce",
 		Edits: []Edit{{"internal/director/gate.go", " && len(g.inside) < r.cfg.HandoversMax", ""}},
 	},

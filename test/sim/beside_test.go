@@ -2,6 +2,7 @@ package sim
 
 import (
 	"bytes"
+	"encoding/binary"
 	"fmt"
 	"io"
 	"os"
@@ -10,6 +11,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft-wal/types"
+
+	"github.com/baton-cluster/baton/internal/raftlog"
 )
 
 // snapshotsKept are as many as the product keeps.
@@ -59,10 +62,31 @@ func (m platterMeta) GetStable(key []byte) ([]byte, error) {
 	return slices.Clone(m.v.d.stable[string(key)]), nil
 }
 
-// SetStable keeps the term and the vote, among others.
 func (m platterMeta) SetStable(key, value []byte) error {
 	value = slices.Clone(value)
 	return m.v.commit(partVote, func() { m.v.d.stable[string(key)] = value })
+}
+
+// Vote is transactional, too.
+func (v *platterView) Vote(string) (raftlog.VoteStore, error) {
+	return platterVote{platterMeta{v}}, nil
+}
+
+type platterVote struct{ platterMeta }
+
+func (v platterVote) Get(key []byte) ([]byte, error) { return v.GetStable(key) }
+func (v platterVote) Set(key, value []byte) error    { return v.SetStable(key, value) }
+
+func (v platterVote) GetUint64(key []byte) (uint64, error) {
+	value, err := v.Get(key)
+	if len(value) == 0 {
+		return 0, err
+	}
+	return binary.BigEndian.Uint64(value), err
+}
+
+func (v platterVote) SetUint64(key []byte, n uint64) error {
+	return v.Set(key, binary.BigEndian.AppendUint64(nil, n))
 }
 
 // Snapshots are there, whole, once they are closed.
