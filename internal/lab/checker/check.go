@@ -7,8 +7,8 @@ import (
 	"github.com/baton-cluster/baton/admin"
 )
 
-// History is all that a checker needs: what clients saw, and what the nodes
-// have on record. check is pure: it knows nothing of how either came about.
+// History is the input of Check: the clients' observations and the nodes'
+// records.
 type History struct {
 	Keys       []SessionKey
 	Ops        []Op
@@ -22,13 +22,15 @@ type History struct {
 	Rows map[string]admin.SessionInfo
 	// Owners is each session's ownership history.
 	Owners map[string][]admin.OwnerChange
-	// OwnershipIntervals are the nodes' own records of having served.
+	// OwnershipIntervals are the nodes' own records of when they served each
+	// session.
 	OwnershipIntervals []admin.OwnershipInterval
-	// Migrations are those that the cluster remembers.
+	// Migrations lists the migrations that the cluster still has records of.
 	Migrations []admin.MigrationInfo
-	// Names of nodes by id.
+	// Names maps node ids to names.
 	Names map[string]string
-	// Interrupted: the load may have been cut short, which cancelled what was under way.
+	// Interrupted is set if the load may have been cut short, which cancels
+	// pending calls.
 	Interrupted bool
 }
 
@@ -44,24 +46,24 @@ type Final struct {
 
 // Findings are a checker's counts. All are zero where every promise was kept.
 type Findings struct {
-	// Lost acknowledged effects: not in the final state, or overwritten by an
-	// owner that did not know of them.
+	// Lost counts acknowledged effects that are missing from the final state, or
+	// were overwritten by an owner that did not have them.
 	Lost int
-	// Duplicated effects: applied more often than they were asked for, and pushes
+	// Duplicated counts effects applied more often than requested, and pushes
 	// delivered twice.
 	Duplicated int
 	// DoubleOwned counts epochs with two owners, and serving intervals of
 	// different epochs that overlap.
 	DoubleOwned int
-	// StaleReads returned less than was acknowledged, or read, before they began.
+	// StaleReads counts reads that returned less than was acknowledged, or read,
+	// before they began.
 	StaleReads int
-	// Refused calls ended in an error, though every call may take as long as it
-	// needs.
+	// Refused counts calls that failed, although they had unlimited time.
 	Refused int
-	// Contradictions between what clients saw and what nodes recorded that are
-	// none of the above.
+	// Contradictions counts all other disagreements between the clients'
+	// observations and the nodes' records.
 	Contradictions int
-	// Violations describes the first findings for people.
+	// Violations has readable descriptions of the first findings.
 	Violations []string
 }
 
@@ -84,7 +86,7 @@ func (f *Findings) Found(count *int, n int, format string, args ...any) {
 	}
 }
 
-// Check compares a history with itself.
+// Check verifies a history. It does no IO.
 func Check(h *History) Findings {
 	var f Findings
 	ops := map[string][]Op{}
@@ -100,17 +102,17 @@ func Check(h *History) Findings {
 		deliveries[d.Session] = append(deliveries[d.Session], d)
 	}
 	for _, id := range h.sessions() {
-		f.refusals(id, ops[id], h.Interrupted)
-		f.counter(id, ops[id], finals[id])
-		f.register(id, ops[id], finals[id])
-		f.reads(id, ops[id])
-		f.pushes(id, ops[id], deliveries[id])
-		f.epochs(id, ops[id])
-		f.row(id, h, ops[id])
+		f.checkErrors(id, ops[id], h.Interrupted)
+		f.checkCounter(id, ops[id], finals[id])
+		f.checkRegister(id, ops[id], finals[id])
+		f.checkReads(id, ops[id])
+		f.checkPushes(id, ops[id], deliveries[id])
+		f.checkEpochs(id, ops[id])
+		f.checkRow(id, h, ops[id])
 	}
-	f.owners(h)
-	f.intervals(h)
-	f.migrations(h)
+	f.checkOwners(h)
+	f.checkIntervals(h)
+	f.checkMigrations(h)
 	return f
 }
 
@@ -131,9 +133,10 @@ func (h *History) sessions() []string {
 	return out
 }
 
-// refusals: a session that is missing without a close is lost; any other error
-// breaks the promise that calls succeed in the end.
-func (f *Findings) refusals(id string, ops []Op, interrupted bool) {
+// checkErrors checks the failed calls. A session that vanished without being
+// closed is lost; any other error breaks the promise that calls eventually
+// succeed.
+func (f *Findings) checkErrors(id string, ops []Op, interrupted bool) {
 	gone := ""
 	refused, code := 0, ""
 	for _, o := range ops {
@@ -152,10 +155,11 @@ func (f *Findings) refusals(id string, ops []Op, interrupted bool) {
 	f.Found(&f.Refused, refused, "session %s: %d calls failed, the last with %s", id, refused, code)
 }
 
-// counter checks increments by one. Every acknowledged one returned the value
-// that it made, so the values are distinct, rise in real time, leave no gap
-// that unacknowledged ones do not explain, and the final value is their number.
-func (f *Findings) counter(id string, ops []Op, finals []Final) {
+// checkCounter checks the increments. Each acknowledged increment returned the
+// new value. So the values must be distinct, rise in real time, and have no
+// more gaps than there are unacknowledged increments; and the final value must
+// match their number.
+func (f *Findings) checkCounter(id string, ops []Op, finals []Final) {
 	var acked []Op
 	unacked := int64(0)
 	for _, o := range ops {
@@ -203,8 +207,8 @@ func finalCounters(finals []Final) string {
 	return out[:len(out)-1]
 }
 
-// regressions counts increments that returned no more than one which had been
-// acknowledged before they began.
+// regressions counts the increments whose result does not exceed a result that
+// was acknowledged before they began.
 func regressions(incrs []Op) int {
 	n := 0
 	sweep(incrs, func(before int64, o Op) {
@@ -233,9 +237,9 @@ func sweep(ops []Op, visit func(before int64, o Op), value func(Op) int64) {
 	}
 }
 
-// register checks the final version against the acknowledged and the issued
-// ones. It has one writer, and its versions rise.
-func (f *Findings) register(id string, ops []Op, finals []Final) {
+// checkRegister checks the final version against the acknowledged and the
+// issued versions. The register has one writer, and its versions rise.
+func (f *Findings) checkRegister(id string, ops []Op, finals []Final) {
 	var acked []int64
 	issued := int64(0)
 	for _, o := range ops {
@@ -267,13 +271,14 @@ func (f *Findings) register(id string, ops []Op, finals []Final) {
 	f.Found(&f.Lost, lost, "session %s: %d acknowledged puts are newer than the final version", id, lost)
 }
 
-// reads checks that no read returned less than what was acknowledged, or read
-// by anybody, before it began, nor more than was asked for before it ended.
-func (f *Findings) reads(id string, ops []Op) {
+// checkReads checks that no read returned less than a value that was
+// acknowledged or read before it began, nor more than was requested before it
+// ended.
+func (f *Findings) checkReads(id string, ops []Op) {
 	for _, pair := range [][2]string{{KindIncr, KindCount}, {KindPut, KindGet}} {
 		var known []Op
 		var begun []int64
-		top := map[int64]int64{} // start → greatest version asked for (puts)
+		top := map[int64]int64{} // start → greatest version requested (puts)
 		for _, o := range ops {
 			if o.Kind == pair[0] {
 				begun = append(begun, o.StartUS)
@@ -294,7 +299,7 @@ func (f *Findings) reads(id string, ops []Op) {
 				stale++
 				worst = o
 			}
-			if o.Value > askedFor(pair[0], begun, top, o.EndUS) {
+			if o.Value > maxReadable(pair[0], begun, top, o.EndUS) {
 				future++
 			}
 		}, func(o Op) int64 { return o.Value })
@@ -303,11 +308,11 @@ func (f *Findings) reads(id string, ops []Op) {
 	}
 }
 
-// askedFor bounds what a read that ended at end may have seen: for a counter
-// the number of increments begun by then, for a register the greatest version.
-// An increment that was applied twice is the counter's business; it is judged
-// there.
-func askedFor(kind string, begun []int64, top map[int64]int64, end int64) int64 {
+// maxReadable returns the greatest value that a read which ended at end may
+// return: for a counter the number of increments begun by then, for a register
+// the greatest version. checkCounter reports increments that were applied
+// twice.
+func maxReadable(kind string, begun []int64, top map[int64]int64, end int64) int64 {
 	n := sort.Search(len(begun), func(i int) bool { return begun[i] > end })
 	if kind == KindIncr {
 		return int64(n)
@@ -318,8 +323,9 @@ func askedFor(kind string, begun []int64, top map[int64]int64, end int64) int64 
 	return top[begun[n-1]] // versions rise with time: one writer
 }
 
-// pushes: in order, none twice, every acknowledged one received.
-func (f *Findings) pushes(id string, ops []Op, got []Delivery) {
+// checkPushes checks that pushes arrived in order and only once, and that every
+// acknowledged push arrived.
+func (f *Findings) checkPushes(id string, ops []Op, got []Delivery) {
 	seen := map[int64]int{}
 	last, twice := uint64(0), 0
 	for _, d := range got {
@@ -339,9 +345,9 @@ func (f *Findings) pushes(id string, ops []Op, got []Delivery) {
 	f.Found(&f.Lost, missing, "session %s: %d acknowledged pushes never arrived", id, missing)
 }
 
-// epochs: once a reply of an epoch has arrived, nothing that begins later is
-// served under an earlier one.
-func (f *Findings) epochs(id string, ops []Op) {
+// checkEpochs checks that after a reply of an epoch has arrived, no later call
+// is served under an earlier epoch.
+func (f *Findings) checkEpochs(id string, ops []Op) {
 	var acked []Op
 	for _, o := range ops {
 		if o.Acked && o.Epoch != 0 {
@@ -359,8 +365,9 @@ func (f *Findings) epochs(id string, ops []Op) {
 	f.Found(&f.DoubleOwned, late, "session %s: %d calls served under an epoch that was over, the last by %s under %d", id, late, worst.Owner, worst.Epoch)
 }
 
-// row compares the cluster's row with the replies that the clients got.
-func (f *Findings) row(id string, h *History, ops []Op) {
+// checkRow compares the session's row in the cluster with the replies that the
+// clients got.
+func (f *Findings) checkRow(id string, h *History, ops []Op) {
 	row, ok := h.Rows[id]
 	if !ok {
 		return
@@ -371,7 +378,7 @@ func (f *Findings) row(id string, h *History, ops []Op) {
 			continue
 		}
 		epoch = max(epoch, o.Epoch)
-		if o.write() {
+		if o.isWrite() {
 			seq = max(seq, o.Seq)
 		}
 	}

@@ -1,4 +1,5 @@
-// Package checker judges what clients saw. A Ledger collects their calls, pushes and
-// moves; Check compares it with what the cluster says: lost or doubled writes, stale reads,
-// two owners of one epoch.
+// Package checker verifies the history that clients observed. A Ledger records
+// their calls, pushes and moves. Check compares these with the cluster's
+// records, and finds lost or duplicated writes, stale reads, and epochs with
+// two owners.
 package checker

@@ -15,14 +15,14 @@ import (
 )
 
 // Kinds of operations in a ledger. Each session has one counter and one
-// register; both only ever grow, which is what lets a checker judge a long
-// History in one pass.
+// register. Both only grow, which lets the checker verify a long History in one
+// pass.
 const (
 	KindIncr  = "incr"  // counter + 1; Value is the counter after it
 	KindPut   = "put"   // register := Value, one writer, rising
 	KindCount = "count" // reads the counter
 	KindGet   = "get"   // reads the register
-	KindPush  = "push"  // asks for a durable push that carries Value
+	KindPush  = "push"  // requests a durable push that carries Value
 )
 
 const (
@@ -30,8 +30,8 @@ const (
 	KeyRegister = "p"
 )
 
-// Op is one call of one client and what became of it. Times are microseconds
-// of the client's monotonic clock since the ledger began.
+// Op is one client call and its outcome. Times are microseconds of the client's
+// monotonic clock since the ledger was created.
 type Op struct {
 	Session  string `json:"session"`
 	Kind     string `json:"kind"`
@@ -42,12 +42,12 @@ type Op struct {
 	Value    int64  `json:"value"`
 	Epoch    uint64 `json:"epoch,omitempty"`
 	Seq      uint64 `json:"seq,omitempty"`
-	Index    uint64 `json:"index,omitempty"` // change position that the reply saw
+	Index    uint64 `json:"index,omitempty"` // the reply's change position
 	Owner    string `json:"owner,omitempty"` // name of the node that served it
 	Attempts int    `json:"attempts,omitempty"`
 }
 
-func (o *Op) write() bool { return o.Kind == KindIncr || o.Kind == KindPut || o.Kind == KindPush }
+func (o *Op) isWrite() bool { return o.Kind == KindIncr || o.Kind == KindPut || o.Kind == KindPush }
 
 // Delivery is one push that a client received.
 type Delivery struct {
@@ -57,7 +57,7 @@ type Delivery struct {
 	Value   int64  `json:"value"`
 }
 
-// MoveSeen is one change of owner as a client lived through it.
+// MoveSeen is a change of owner that a client observed.
 type MoveSeen struct {
 	Session string `json:"session"`
 	Epoch   uint64 `json:"epoch"`
@@ -67,21 +67,21 @@ type MoveSeen struct {
 	PauseUS int64  `json:"pause_us"`
 }
 
-// SeenMove returns a client's move of a session for the ledger.
+// SeenMove converts a client's move event to a ledger record.
 func SeenMove(session string, m baton.Move) MoveSeen {
 	return MoveSeen{session, m.Epoch, m.From.Name, m.To.Name, m.Planned, m.Pause.Microseconds()}
 }
 
-// SessionKey lets a checker read a session again. A file with one is as secret
-// as the sessions are.
+// SessionKey holds the secret with which a checker reads a session. A file that
+// contains it must be kept secret.
 type SessionKey struct {
 	Session string `json:"session"`
 	Secret  string `json:"secret"`
 	Shared  bool   `json:"shared,omitempty"`
 }
 
-// Ledger collects what clients saw. Its methods may be called from any
-// goroutine.
+// Ledger records the calls, pushes and moves that clients observed. It is safe
+// for concurrent use.
 type Ledger struct {
 	begun time.Time
 
@@ -106,10 +106,11 @@ func NewLedger() *Ledger {
 	return &Ledger{begun: time.Now(), latest: map[string]seenOwner{}}
 }
 
-// Now is the ledger's time in microseconds.
+// Now returns the microseconds since the ledger was created.
 func (l *Ledger) Now() int64 { return time.Since(l.begun).Microseconds() }
 
-// AddKey notes the secret of a session, so that it can be read again.
+// AddKey records the secret of a session, so that the session can be read
+// later.
 func (l *Ledger) AddKey(k SessionKey) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -130,28 +131,28 @@ func (l *Ledger) AddOp(o Op) {
 	}
 }
 
-// AddDelivery notes a push that a client received.
+// AddDelivery records a push that a client received.
 func (l *Ledger) AddDelivery(d Delivery) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.deliveries = append(l.deliveries, d)
 }
 
-// AddMove notes a change of owner.
+// AddMove records a change of owner.
 func (l *Ledger) AddMove(m MoveSeen) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.moves = append(l.moves, m)
 }
 
-// AckedOps is how many operations were acknowledged so far.
+// AckedOps returns the number of acknowledged operations.
 func (l *Ledger) AckedOps() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.acked
 }
 
-// FailedOps is how many operations ended in an error so far.
+// FailedOps returns the number of failed operations.
 func (l *Ledger) FailedOps() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -172,7 +173,8 @@ func (l *Ledger) Owned(node string) map[string]uint64 {
 	return out
 }
 
-// MovedOn reports how many of sessions have answered under a later epoch.
+// MovedOn returns how many of the sessions have replied under a later epoch
+// than the given one.
 func (l *Ledger) MovedOn(sessions map[string]uint64) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -205,7 +207,7 @@ func (l *Ledger) Undelivered() int {
 	return n
 }
 
-// History is a copy of what was collected so far.
+// History returns a copy of the records so far.
 func (l *Ledger) History() History {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -217,7 +219,7 @@ func (l *Ledger) History() History {
 	}
 }
 
-// Do makes one call and enters it, whatever comes of it.
+// Do runs call and records it, whether it succeeds or fails.
 func (l *Ledger) Do(session, kind string, call func() (value int64, r baton.Reply, err error)) error {
 	op := Op{Session: session, Kind: kind, StartUS: l.Now()}
 	value, r, err := call()
@@ -225,7 +227,7 @@ func (l *Ledger) Do(session, kind string, call func() (value int64, r baton.Repl
 	op.Value = value
 	if err != nil {
 		op.Code = baton.CodeOf(err).Label()
-		if errors.Is(err, context.Canceled) { // by the end of the load
+		if errors.Is(err, context.Canceled) { // cancelled when the load ended
 			op.Code = "cancelled"
 		}
 	} else {
@@ -274,7 +276,7 @@ func (l *Ledger) Save(path string) error {
 // ledgerLineBytesMax bounds a line of a ledger file.
 const ledgerLineBytesMax = 64 << 10
 
-// readLedger reads what save wrote.
+// readLedger decodes the output of Save.
 func readLedger(r io.Reader) (History, error) {
 	var h History
 	sc := bufio.NewScanner(r)

@@ -14,9 +14,9 @@ type sessionEpoch struct {
 	epoch   uint64
 }
 
-// owners checks that each epoch of each session has one owner, over all that
-// was seen: replies, the cluster's histories, and the nodes' own records.
-func (f *Findings) owners(h *History) {
+// checkOwners checks that each epoch of each session has one owner across all
+// sources: replies, the cluster's histories, and the nodes' own records.
+func (f *Findings) checkOwners(h *History) {
 	who := map[sessionEpoch]map[string]bool{}
 	incarnations := map[sessionEpoch]map[uint64]bool{}
 	note := func(session string, epoch uint64, owner string, incarnation uint64) {
@@ -27,7 +27,7 @@ func (f *Findings) owners(h *History) {
 		if who[k] == nil {
 			who[k], incarnations[k] = map[string]bool{}, map[uint64]bool{}
 		}
-		who[k][h.name(owner)] = true
+		who[k][h.nodeName(owner)] = true
 		if incarnation != 0 {
 			incarnations[k][incarnation] = true
 		}
@@ -50,12 +50,12 @@ func (f *Findings) owners(h *History) {
 			f.Found(&f.DoubleOwned, 1, "session %s: epoch %d had the owners %s", k.session, k.epoch, ownerList(who[k], incarnations[k]))
 		}
 	}
-	f.unrecorded(h)
+	f.checkEpochsRecorded(h)
 }
 
-// unrecorded finds replies under epochs that the cluster's history, where it
-// still reaches back so far, does not have.
-func (f *Findings) unrecorded(h *History) {
+// checkEpochsRecorded finds replies whose epoch is missing from the cluster's
+// history, as far back as that history reaches.
+func (f *Findings) checkEpochsRecorded(h *History) {
 	recorded := map[sessionEpoch]bool{}
 	oldest := map[string]uint64{}
 	for id, changes := range h.Owners {
@@ -74,7 +74,7 @@ func (f *Findings) unrecorded(h *History) {
 			if missing[k] == nil {
 				missing[k] = map[string]bool{}
 			}
-			missing[k][h.name(o.Owner)] = true
+			missing[k][h.nodeName(o.Owner)] = true
 		}
 	}
 	for _, k := range sortedEpochs(missing) {
@@ -82,7 +82,7 @@ func (f *Findings) unrecorded(h *History) {
 	}
 }
 
-func (h *History) name(owner string) string {
+func (h *History) nodeName(owner string) string {
 	if n, ok := h.Names[owner]; ok {
 		return n
 	}
@@ -127,10 +127,11 @@ type span struct {
 	owner       string
 }
 
-// intervals checks that serving intervals of different epochs never overlap:
-// ordered by epoch, each begins after all earlier ones have ended. They come
-// from the positions in replies to writes, and from the nodes' records.
-func (f *Findings) intervals(h *History) {
+// checkIntervals checks that the serving intervals of different epochs never
+// overlap: ordered by epoch, each begins after all earlier intervals have
+// ended. They come from the positions in replies to writes, and from the nodes'
+// records.
+func (f *Findings) checkIntervals(h *History) {
 	spans := map[string]map[uint64]*span{}
 	note := func(session string, epoch, first, last uint64, owner string) {
 		if epoch == 0 || first == 0 {
@@ -147,12 +148,12 @@ func (f *Findings) intervals(h *History) {
 		s.first, s.last = min(s.first, first), max(s.last, last)
 	}
 	for _, o := range h.Ops {
-		if o.Acked && o.write() {
-			note(o.Session, o.Epoch, o.Index, o.Index, h.name(o.Owner))
+		if o.Acked && o.isWrite() {
+			note(o.Session, o.Epoch, o.Index, o.Index, h.nodeName(o.Owner))
 		}
 	}
 	for _, s := range h.OwnershipIntervals {
-		note(s.Session, s.Epoch, s.First, s.Last, h.name(s.Worker))
+		note(s.Session, s.Epoch, s.First, s.Last, h.nodeName(s.Worker))
 	}
 	for _, id := range sortedKeys(spans) {
 		list := make([]*span, 0, len(spans[id]))
@@ -186,9 +187,9 @@ func pivoted(m admin.MigrationInfo) bool {
 	return strings.EqualFold(m.State, "completed") || strings.EqualFold(m.State, "verifying") || strings.EqualFold(m.State, "completing")
 }
 
-// migrations checks that every migration that the cluster calls done is in its
-// session's ownership history, with the owner that it names.
-func (f *Findings) migrations(h *History) {
+// checkMigrations checks that every migration that has pivoted is in its
+// session's ownership history, with its target as the owner.
+func (f *Findings) checkMigrations(h *History) {
 	for _, m := range h.Migrations {
 		changes, known := h.Owners[m.Session]
 		if !known || len(changes) == 0 || !pivoted(m) || m.Epoch < changes[0].Epoch {
@@ -196,16 +197,16 @@ func (f *Findings) migrations(h *History) {
 		}
 		ok := false
 		for _, c := range changes {
-			ok = ok || c.Epoch == m.Epoch && c.Migration == m.Migration && h.name(c.Owner) == h.name(m.To)
+			ok = ok || c.Epoch == m.Epoch && c.Migration == m.Migration && h.nodeName(c.Owner) == h.nodeName(m.To)
 		}
 		if !ok {
-			f.Found(&f.Contradictions, 1, "session %s: migration %d to %s is done, but epoch %d is not its in the session's history", m.Session, m.Migration, m.To, m.Epoch)
+			f.Found(&f.Contradictions, 1, "session %s: migration %d to %s is done, but epoch %d in the session's history does not match it", m.Session, m.Migration, m.To, m.Epoch)
 		}
 	}
 }
 
-// Pivots counts the migrations of the history's sessions that are in an
-// ownership history and, by the cluster's list, done.
+// Pivots counts the migrations that have pivoted, for the sessions that have an
+// ownership history.
 func (h *History) Pivots() int {
 	done := map[uint64]bool{}
 	for _, m := range h.Migrations {
@@ -223,10 +224,10 @@ type Outage struct {
 	Owned map[string]uint64 // its sessions and their epochs just before
 }
 
-// Failovers returns, for each session of a dead or paused node that answered
-// again, how long after the fault the first answer came, in microseconds. Only
-// answers under a later epoch count that, by the cluster's history, no
-// migration gave.
+// Failovers returns, for each session of a killed or paused node, the time from
+// the outage to the first reply under a later epoch, in microseconds. It omits
+// sessions that never replied, and sessions that got their new owner by a
+// migration.
 func (h *History) Failovers(outages []Outage) []int64 {
 	var took []int64
 	for _, out := range outages {
@@ -242,7 +243,7 @@ func (h *History) Failovers(outages []Outage) []int64 {
 		}
 		for _, id := range sortedKeys(out.Owned) {
 			o, ok := first[id]
-			if !ok || !h.assigned(id, out.Owned[id], o.Epoch) {
+			if !ok || !h.reassigned(id, out.Owned[id], o.Epoch) {
 				continue
 			}
 			took = append(took, max(0, o.EndUS-out.AtUS))
@@ -251,10 +252,10 @@ func (h *History) Failovers(outages []Outage) []int64 {
 	return took
 }
 
-// assigned reports whether the session got, after epoch from and up to epoch to, an owner
-// otherwise than by a migration. The cluster remembers only the last changes of a session.
-// For earlier ones, what the session's client saw counts.
-func (h *History) assigned(session string, from, to uint64) bool {
+// reassigned reports whether the session got a new owner without a migration,
+// in an epoch in (from, to]. The cluster keeps only a session's last changes;
+// for earlier epochs the client's observations are used.
+func (h *History) reassigned(session string, from, to uint64) bool {
 	changes := h.Owners[session]
 	for _, c := range changes {
 		if c.Epoch > from && c.Epoch <= to && c.Migration == 0 {
@@ -266,7 +267,8 @@ func (h *History) assigned(session string, from, to uint64) bool {
 	})
 }
 
-// Pauses are those of planned moves, as clients measured them, in microseconds.
+// Pauses returns the pauses of planned moves, as clients measured them, in
+// microseconds.
 func (h *History) Pauses() []int64 {
 	var out []int64
 	for _, m := range h.Moves {
@@ -277,7 +279,7 @@ func (h *History) Pauses() []int64 {
 	return out
 }
 
-// quantiles of values, all zero if there are none.
+// QuantilesOf returns the quantiles of values, all zero if there are none.
 func QuantilesOf(values []int64) admin.Quantiles {
 	if len(values) == 0 {
 		return admin.Quantiles{}
@@ -288,8 +290,8 @@ func QuantilesOf(values []int64) admin.Quantiles {
 	return admin.Quantiles{P50: at(0.5), P99: at(0.99), Max: v[len(v)-1]}
 }
 
-// MergeIntervals adds what nodes reported later to what they had reported
-// before: a node that restarts forgets its records.
+// MergeIntervals merges newer reports of nodes into earlier reports, because a
+// node that restarts forgets its records.
 func MergeIntervals(old, more []admin.OwnershipInterval) []admin.OwnershipInterval {
 	type key struct {
 		sessionEpoch

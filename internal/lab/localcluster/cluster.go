@@ -1,5 +1,5 @@
-// Package localcluster runs three real nodes on this machine, each in a process of its own,
-// and shows them on a page.
+// Package localcluster runs three real nodes on this machine, each in its own
+// process, and shows them on a web page.
 package localcluster
 
 import (
@@ -29,27 +29,27 @@ const (
 	Size = 3
 	// FormWithin is how long a fresh cluster may take to form, on a busy machine.
 	FormWithin = 30 * time.Second
-	// TerminateWithin is how long a node may take from SIGTERM to its end.
+	// TerminateWithin is how long a node may take to exit after SIGTERM.
 	TerminateWithin = 20 * time.Second
-	// Host is where they listen.
+	// Host is the address that the nodes listen on.
 	Host = "127.0.0.1"
 )
 
-// Cluster is three real nodes on loopback, each a process of its own.
+// Cluster is three real nodes on loopback, each in its own process.
 type Cluster struct {
-	Dir   string
-	PKI   string
-	bin   string
-	spawn *spawner
-	Nodes []*Node
-	own   bool // dir was made here, and goes with the cluster
+	Dir     string
+	PKI     string
+	bin     string
+	spawn   *spawner
+	Nodes   []*Node
+	tempDir bool // Dir is temporary, and Close removes it
 
 	mu    sync.Mutex
 	admin *admin.Client
-	away  map[string]bool // nodes not to ask: killed, stopped or restarting
+	away  map[string]bool // nodes that admin calls skip: killed, stopped or restarting
 }
 
-// Node is one node: its settings stay while processes come and go.
+// Node holds a node's settings, which outlive its processes.
 type Node struct {
 	Name, User, Mgmt string
 	Args             []string
@@ -57,9 +57,9 @@ type Node struct {
 	Process          *Process
 }
 
-// New prepares certificates and ports; start runs it. An empty dir means a
-// temporary one. basePort 0 takes free ports; else node i gets user port
-// basePort+10i and the management port after it.
+// New prepares certificates and ports; Run starts the nodes. An empty dir means
+// a temporary directory. If basePort is 0, free ports are chosen; otherwise
+// node i gets user port basePort+10i and the management port after it.
 func New(bin, dir string, basePort int) (*Cluster, error) {
 	f := &Cluster{bin: bin, Dir: dir, spawn: newSpawner(), away: map[string]bool{}}
 	if err := f.prepare(basePort); err != nil {
@@ -70,7 +70,7 @@ func New(bin, dir string, basePort int) (*Cluster, error) {
 }
 
 func (f *Cluster) prepare(basePort int) (err error) {
-	ports, err := TakePorts(basePort) // first: New may be tried again with other ports
+	ports, err := TakePorts(basePort) // first, because New may be retried with other ports
 	if err != nil {
 		return err
 	}
@@ -83,7 +83,7 @@ func (f *Cluster) prepare(basePort int) (err error) {
 		if f.Dir, err = os.MkdirTemp("", "baton-nodes-"); err != nil {
 			return err
 		}
-		f.own = true
+		f.tempDir = true
 	} else if err = os.MkdirAll(f.Dir, 0o700); err != nil {
 		return err
 	}
@@ -122,36 +122,37 @@ func (f *Cluster) prepare(basePort int) (err error) {
 	return nil
 }
 
-// LogLevel sets how much the nodes write to their logs. Call it before run.
+// LogLevel sets the nodes' log level. Call it before Run.
 func (f *Cluster) LogLevel(level string) {
 	for _, n := range f.Nodes {
 		n.Args = append(n.Args, "--log-level", level)
 	}
 }
 
-// http gives the first node an HTTP port; empty: none. Call it before run.
-func (f *Cluster) http(addr string) {
+// enableHTTP gives the first node an HTTP port, unless addr is empty. Call it
+// before Run.
+func (f *Cluster) enableHTTP(addr string) {
 	if addr != "" {
 		f.Nodes[0].Args = append(f.Nodes[0].Args, "--http", addr)
 	}
 }
 
-// Web lets browsers connect to the nodes. Call it before run.
+// Web lets browsers connect to the nodes. Call it before Run.
 func (f *Cluster) Web() {
 	for _, n := range f.Nodes {
 		n.Args = append(n.Args, "--web")
 	}
 }
 
-// Redis has the nodes serve clients of the Redis protocol, on ports that are free now. It
-// returns their addresses. Call it before Run.
+// Redis gives each node a Redis port that is free now, and returns the
+// addresses. Call it before Run.
 func (f *Cluster) Redis() (addrs []string, err error) {
 	for _, n := range f.Nodes {
 		l, err := net.Listen("tcp", HostPort(0))
 		if err != nil {
 			return nil, err
 		}
-		defer l.Close() // until all are found
+		defer l.Close() // hold the port until all are chosen
 		addrs = append(addrs, l.Addr().String())
 		n.Args = append(n.Args, "--redis", l.Addr().String())
 	}
@@ -160,8 +161,8 @@ func (f *Cluster) Redis() (addrs []string, err error) {
 
 func HostPort(port int) string { return net.JoinHostPort(Host, strconv.Itoa(port)) }
 
-// Profile sets the nodes' timing, instead of that for nodes on one machine. Call it
-// before run.
+// Profile sets the nodes' timing profile, instead of "local". Call it before
+// Run.
 func (f *Cluster) Profile(name string) {
 	for _, n := range f.Nodes {
 		n.Args = append(n.Args, "--profile", name)
@@ -175,15 +176,16 @@ var (
 	spareCount atomic.Uint32
 )
 
-// sparePort returns another port each time. It is above the ephemeral range of Linux, where any
-// socket could get it before a node starts, or while it restarts.
+// sparePort returns a different port at each call. The ports lie above Linux's
+// ephemeral range, in which any socket could take them while a node is not
+// running.
 func sparePort() int {
 	const first, count = 61_000, 4096
 	return first + int((spareFrom+spareCount.Add(1))%count)
 }
 
-// TakePorts finds ports for all nodes. Free ones are held until all are found,
-// so that no two nodes get the same.
+// TakePorts finds ports for all nodes. It holds each port until all are found,
+// so that no two nodes get the same port.
 func TakePorts(base int) ([]portPair, error) {
 	var held []interface{ Close() error }
 	defer func() {
@@ -252,12 +254,12 @@ func (f *Cluster) StartNode(n *Node) (err error) {
 	return err
 }
 
-// WaitHealthy waits until all nodes are reachable, active and agree. An ended
-// process is reported at once.
+// WaitHealthy waits until the cluster is healthy and all nodes are voters. It
+// fails at once if a process has exited.
 func (f *Cluster) WaitHealthy(ctx context.Context, limit time.Duration) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("the cluster was not healthy within %s", limit))
 	defer cancel()
-	last := errors.New("no answer")
+	last := errors.New("no response")
 	for {
 		for _, n := range f.Nodes {
 			if n.Process == nil || n.Process.Ended() {
@@ -266,7 +268,7 @@ func (f *Cluster) WaitHealthy(ctx context.Context, limit time.Duration) error {
 		}
 		st, err := f.Status(ctx)
 		switch {
-		case err == nil && st.Healthy && len(st.Nodes) == Size && voters(st) == Size:
+		case err == nil && st.Healthy && len(st.Nodes) == Size && countVoters(st) == Size:
 			return nil
 		case err == nil:
 			last = errors.New(st.WhyUnhealthy(Size))
@@ -276,12 +278,12 @@ func (f *Cluster) WaitHealthy(ctx context.Context, limit time.Duration) error {
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("%w: %w", context.Cause(ctx), last)
-		case <-time.After(askEvery):
+		case <-time.After(healthPollEvery):
 		}
 	}
 }
 
-func voters(st admin.Status) int {
+func countVoters(st admin.Status) int {
 	n := 0
 	for _, e := range st.Nodes {
 		if e.Voter {
@@ -291,6 +293,7 @@ func voters(st admin.Status) int {
 	return n
 }
 
+// LastWords returns the end of the node's log, or its exit error.
 func (n *Node) LastWords() string {
 	if n.Process == nil {
 		return "never started"
@@ -302,14 +305,14 @@ func (n *Node) LastWords() string {
 }
 
 const (
-	// AskWithin bounds one question to the cluster.
+	// AskWithin is the timeout of one admin request.
 	AskWithin = 5 * time.Second
-	// askEvery is how often the cluster is asked whether it is healthy.
-	askEvery = 100 * time.Millisecond
+	// healthPollEvery is how often WaitHealthy polls the cluster's status.
+	healthPollEvery = 100 * time.Millisecond
 )
 
-// noAnswer reports whether err says that no node answered.
-func noAnswer(err error) bool {
+// isUnreachable reports whether err means that no node could serve the request.
+func isUnreachable(err error) bool {
 	switch baton.CodeOf(err).Label() {
 	case "unavailable", "not_leader", "deadline_exceeded":
 		return true
@@ -317,41 +320,40 @@ func noAnswer(err error) bool {
 	return errors.Is(err, context.DeadlineExceeded)
 }
 
-// Ask calls fn with a connection to the cluster's management plane, which is
-// kept until it fails.
+// Ask calls fn with an admin client, which is reused until it fails.
 func (f *Cluster) Ask(ctx context.Context, fn func(context.Context, *admin.Client) error) error {
 	a, err := f.dialAdmin(ctx)
 	if err != nil {
 		return err
 	}
-	if err = fn(ctx, a); err != nil && noAnswer(err) {
-		f.drop(a)
+	if err = fn(ctx, a); err != nil && isUnreachable(err) {
+		f.dropAdmin(a)
 	}
 	return err
 }
 
-// drop makes the next question dial again.
-func (f *Cluster) drop(a *admin.Client) {
+// dropAdmin closes an admin client, so that the next request dials again.
+func (f *Cluster) dropAdmin(a *admin.Client) {
 	f.mu.Lock()
 	if f.admin == a {
 		f.admin = nil
 	}
 	f.mu.Unlock()
 	if a != nil {
-		// Others may still be asking through it: their calls fail, and they retry.
+		// Concurrent calls on this client fail, and are retried.
 		_ = a.Close()
 	}
 }
 
-// SetAway says whether a node is not to be asked: a stopped one would take the
-// question and never answer.
+// SetAway sets whether admin requests skip a node. A stopped process would
+// accept a request and never respond.
 func (f *Cluster) SetAway(name string, away bool) {
 	f.mu.Lock()
 	f.away[name] = away
 	a := f.admin
 	f.mu.Unlock()
 	if away {
-		f.drop(a)
+		f.dropAdmin(a)
 	}
 }
 
@@ -374,7 +376,7 @@ func (f *Cluster) dialAdmin(ctx context.Context) (*admin.Client, error) {
 	return a, err
 }
 
-// Status asks any node.
+// Status returns the cluster's status from any node.
 func (f *Cluster) Status(ctx context.Context) (st admin.Status, err error) {
 	ctx, cancel := context.WithTimeout(ctx, AskWithin)
 	defer cancel()
@@ -385,7 +387,7 @@ func (f *Cluster) Status(ctx context.Context) (st admin.Status, err error) {
 	return st, err
 }
 
-// Node finds a node by its name, nil if there is none.
+// Node returns the node with that name, or nil.
 func (f *Cluster) Node(name string) *Node {
 	for _, n := range f.Nodes {
 		if n.Name == name {
@@ -412,7 +414,7 @@ func (f *Cluster) MgmtAddrs() []string {
 	return out
 }
 
-// Halt ends all nodes: in an orderly way if polite, else at once.
+// Halt stops all nodes: with SIGTERM if polite is set, otherwise with SIGKILL.
 func (f *Cluster) Halt(polite bool) {
 	var g errgroup.Group
 	for _, n := range f.Nodes {
@@ -432,7 +434,8 @@ func (f *Cluster) Halt(polite bool) {
 	_ = g.Wait()
 }
 
-// FirstEnd delivers the first node whose process ends, unless ctx ends before.
+// FirstEnd returns a channel that delivers the first node whose process exits
+// before ctx ends.
 func (f *Cluster) FirstEnd(ctx context.Context) <-chan *Node {
 	first := make(chan *Node, len(f.Nodes))
 	for _, n := range f.Nodes {
@@ -447,7 +450,8 @@ func (f *Cluster) FirstEnd(ctx context.Context) <-chan *Node {
 	return first
 }
 
-// CPUBut is the processor time that the running nodes but one have used so far.
+// CPUBut returns the processor time used so far by all running nodes except
+// but.
 func (f *Cluster) CPUBut(but *Node) (sum time.Duration) {
 	for _, n := range f.Nodes {
 		if n != but && n.Process != nil && !n.Process.Ended() {
@@ -457,7 +461,7 @@ func (f *Cluster) CPUBut(but *Node) (sum time.Duration) {
 	return sum
 }
 
-// CPU is the processor time that the ended nodes used.
+// CPU returns the processor time used by the nodes that have exited.
 func (f *Cluster) CPU() time.Duration {
 	var sum time.Duration
 	for _, n := range f.Nodes {
@@ -468,11 +472,11 @@ func (f *Cluster) CPU() time.Duration {
 	return sum
 }
 
-// Keep leaves the directory with data and logs where it is.
-func (f *Cluster) Keep() { f.own = false }
+// Keep prevents Close from removing the directory with data and logs.
+func (f *Cluster) Keep() { f.tempDir = false }
 
-// Close kills what still runs and removes the directory if it was made here.
-// It may be called again.
+// Close kills the running nodes and removes the directory if New created a
+// temporary one. It may be called repeatedly.
 func (f *Cluster) Close() {
 	f.mu.Lock()
 	if f.admin != nil {
@@ -482,7 +486,7 @@ func (f *Cluster) Close() {
 	f.mu.Unlock()
 	f.Halt(false)
 	f.spawn.close()
-	if f.own {
+	if f.tempDir {
 		_ = os.RemoveAll(f.Dir)
 	}
 }

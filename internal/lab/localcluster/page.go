@@ -21,9 +21,9 @@ import (
 	"github.com/baton-cluster/baton/js"
 )
 
-// Page serves a view of a cluster: its nodes, where each session lives, and, unless a
-// demo drives the cluster, buttons to kill, drain and restart nodes. The visitor's page
-// holds a session of its own.
+// Page serves a web view of a cluster: its nodes, the owner of each session,
+// and, unless a demo drives the cluster, buttons to kill, drain and restart
+// nodes. Each visitor's page opens its own session.
 type Page struct {
 	cluster  *Cluster
 	controls bool
@@ -31,13 +31,14 @@ type Page struct {
 	metrics  string // address of the first node's HTTP port
 	addr     net.Addr
 	dials    atomic.Int64
-	jobs     sync.WaitGroup // restarts under way, and the server
+	jobs     sync.WaitGroup // restarts in progress, and the HTTP server
 
 	mu     sync.Mutex // with controls: guards the processes of the cluster's nodes
 	closed bool
 }
 
-// Page serves the cluster's page at addr; empty: none. Call it before run.
+// Page serves the cluster's page at addr. It returns nil if addr is empty. Call
+// it before Run.
 func (f *Cluster) Page(addr string, controls bool) (*Page, error) {
 	if addr == "" {
 		return nil, nil
@@ -52,7 +53,7 @@ func (f *Cluster) Page(addr string, controls bool) (*Page, error) {
 	if err != nil {
 		return nil, fmt.Errorf("--http: %w", err)
 	}
-	f.http(p.metrics)
+	f.enableHTTP(p.metrics)
 	f.Web()
 	p.addr = l.Addr()
 	p.http = http.Server{Handler: p.handler(addr), ReadHeaderTimeout: 5 * time.Second, ErrorLog: log.New(io.Discard, "", 0)}
@@ -60,7 +61,7 @@ func (f *Cluster) Page(addr string, controls bool) (*Page, error) {
 	return p, nil
 }
 
-// URL returns where browsers find the page, empty if there is none.
+// URL returns the page's URL, or "" for a nil Page.
 func (p *Page) URL() string {
 	if p == nil {
 		return ""
@@ -68,7 +69,8 @@ func (p *Page) URL() string {
 	return "http://" + p.addr.String()
 }
 
-// Close ends the server and waits for what it began. A nil page has nothing to end.
+// Close stops the server and waits for restarts in progress. It does nothing
+// for a nil Page.
 func (p *Page) Close() {
 	if p == nil {
 		return
@@ -80,19 +82,20 @@ func (p *Page) Close() {
 	p.jobs.Wait()
 }
 
-// handler serves the page at IP addresses, localhost and addr.
+// handler serves requests whose Host is an IP address, localhost or addr.
 func (p *Page) handler(addr string) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("GET /", pages.Handler("demo.html"))
 	mux.HandleFunc("GET /cluster", p.showCluster)
 	if p.controls {
-		mux.HandleFunc("POST /nodes/{node}/{act}", p.actOnNode)
+		mux.HandleFunc("POST /nodes/{node}/{act}", p.handleNodeAction)
 		mux.HandleFunc("POST /sessions/{id}/move/{node}", p.moveSession)
 	}
 	client := http.FileServerFS(js.Files)
 	mux.Handle("GET /baton.js", client)
 	mux.Handle("GET /kv.js", client)
-	// A phone reaches this address, but not the nodes on loopback: one of them relays.
+	// A phone can reach this address, but not the nodes on loopback, so proxy to
+	// a node, which relays.
 	mux.Handle("GET /baton", p.forward(p.dialNode))
 	for _, path := range []string{"/livez", "/readyz", "/metrics"} {
 		mux.Handle("GET "+path, p.forward(func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -102,12 +105,13 @@ func (p *Page) handler(addr string) http.Handler {
 	return httphost.Guard(http.NewCrossOriginProtection().Handler(mux), addr)
 }
 
-// forward passes requests on, WebSockets too, over the connections that dial makes.
+// forward proxies requests, including WebSockets, over connections from dial.
 func (p *Page) forward(dial func(ctx context.Context, network, addr string) (net.Conn, error)) http.Handler {
 	return &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
 			r.SetURL(&url.URL{Scheme: "http", Host: "baton"})
-			// Nodes do not know the name of this page. Its own origin is checked here, others there.
+			// Nodes do not know this page's host name. So its own origin is checked
+			// here, and other origins by the node.
 			r.Out.Host = Host
 			if r.In.Header.Get("Origin") == "http://"+r.In.Host {
 				r.Out.Header.Del("Origin")
@@ -118,7 +122,7 @@ func (p *Page) forward(dial func(ctx context.Context, network, addr string) (net
 	}
 }
 
-// dialNode connects to any node that answers, another one each time.
+// dialNode connects to any running node, in round-robin order.
 func (p *Page) dialNode(ctx context.Context, _, _ string) (c net.Conn, err error) {
 	first := int(p.dials.Add(1))
 	for i := range p.cluster.Nodes {
@@ -142,7 +146,7 @@ type pageCluster struct {
 	Nodes    []pageNode        `json:"nodes"`
 	Sessions map[string]string `json:"sessions"` // session to its owner's name
 	Controls bool              `json:"controls"`
-	Error    string            `json:"error,omitempty"` // why the cluster does not answer
+	Error    string            `json:"error,omitempty"` // why the cluster's status is unavailable
 }
 
 // shownMax bounds the sessions that the page shows one by one.
@@ -176,7 +180,8 @@ func (p *Page) showCluster(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(out)
 }
 
-// describeNode needs p.mu. Where a demo drives the cluster, the processes are its own.
+// describeNode returns a node's row on the page. p.mu is held. Without controls
+// a demo owns the processes, so they are not inspected.
 func (p *Page) describeNode(n *Node, st admin.Status) pageNode {
 	out := pageNode{Name: n.Name, URL: "http://" + n.User, State: "starting"}
 	if p.controls && (n.Process == nil || n.Process.Ended()) {
@@ -191,8 +196,9 @@ func (p *Page) describeNode(n *Node, st admin.Status) pageNode {
 	return out
 }
 
-// actOnNode does what a button says. It answers when that has begun.
-func (p *Page) actOnNode(w http.ResponseWriter, r *http.Request) {
+// handleNodeAction performs a button's action. It responds once the action has
+// started.
+func (p *Page) handleNodeAction(w http.ResponseWriter, r *http.Request) {
 	n := p.cluster.Node(r.PathValue("node"))
 	if n == nil {
 		http.Error(w, "there is no such node", http.StatusNotFound)
@@ -203,9 +209,9 @@ func (p *Page) actOnNode(w http.ResponseWriter, r *http.Request) {
 	var err error
 	switch r.PathValue("act") {
 	case "kill":
-		err = p.end(n, false)
+		err = p.stopNode(n, false)
 	case "restart":
-		err = p.end(n, true)
+		err = p.stopNode(n, true)
 	case "drain":
 		err = p.cluster.Ask(ctx, func(ctx context.Context, a *admin.Client) error {
 			_, err := a.StartDrain(ctx, n.Name, admin.DrainOptions{By: "the page"})
@@ -216,10 +222,10 @@ func (p *Page) actOnNode(w http.ResponseWriter, r *http.Request) {
 	default:
 		err = errors.New("a node can be killed, restarted, drained and undrained")
 	}
-	answerAct(w, err)
+	writeActionResult(w, err)
 }
 
-func answerAct(w http.ResponseWriter, err error) {
+func writeActionResult(w http.ResponseWriter, err error) {
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusConflict)
 		return
@@ -227,8 +233,9 @@ func answerAct(w http.ResponseWriter, err error) {
 	w.WriteHeader(http.StatusNoContent)
 }
 
-// end kills a node; or restarts it, in an orderly way if it runs.
-func (p *Page) end(n *Node, restart bool) error {
+// stopNode kills a node, or, if restart is set, terminates it gracefully and
+// starts it again.
+func (p *Page) stopNode(n *Node, restart bool) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
@@ -255,7 +262,7 @@ func (p *Page) end(n *Node, restart bool) error {
 func (p *Page) moveSession(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), AskWithin)
 	defer cancel()
-	answerAct(w, p.cluster.Ask(ctx, func(ctx context.Context, a *admin.Client) error {
+	writeActionResult(w, p.cluster.Ask(ctx, func(ctx context.Context, a *admin.Client) error {
 		_, err := a.Migrate(ctx, admin.MigrateRequest{Session: r.PathValue("id"), To: r.PathValue("node"), Reason: "user_requested", By: "the page"})
 		return err
 	}))

@@ -36,17 +36,17 @@ func newSpawner() *spawner {
 	return s
 }
 
-// close ends the thread. No start may be under way.
+// close ends the thread. No call of start may be in progress.
 func (s *spawner) close() {
 	s.once.Do(func() { close(s.jobs) })
 	<-s.done
 }
 
-// Process is a child process, waited for by a goroutine of its own.
+// Process is a child process. A goroutine waits for it to exit.
 type Process struct {
 	cmd  *exec.Cmd
 	Done chan struct{}
-	err  error // of the wait; valid once done is closed
+	err  error // result of Wait; valid once Done is closed
 	log  string
 }
 
@@ -74,7 +74,7 @@ func (s *spawner) start(bin string, args []string, log string) (*Process, error)
 	return p, nil
 }
 
-// childEnv leaves out the settings that are meant for this command.
+// childEnv removes the BATON_ variables, which are meant for this process.
 func childEnv(env []string) []string {
 	var out []string
 	for _, e := range env {
@@ -87,7 +87,7 @@ func childEnv(env []string) []string {
 
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 
-// Signal sends sig; a process that has ended already is no fault.
+// Signal sends sig. It is not an error if the process has exited.
 func (p *Process) Signal(sig os.Signal) error {
 	err := p.cmd.Process.Signal(sig)
 	if errors.Is(err, os.ErrProcessDone) {
@@ -96,7 +96,8 @@ func (p *Process) Signal(sig os.Signal) error {
 	return err
 }
 
-// ExitCode is that of a process that has ended; -1 if a signal ended it.
+// ExitCode returns the exit code of an ended process, or -1 if a signal ended
+// it.
 func (p *Process) ExitCode() int { return p.cmd.ProcessState.ExitCode() }
 
 // Ended reports whether the process has ended.
@@ -115,8 +116,8 @@ func (p *Process) Kill() {
 	<-p.Done
 }
 
-// Terminate asks the process to end and waits up to limit, then kills it. It
-// returns nil only if the process ended by itself with status 0.
+// Terminate sends SIGTERM and waits up to limit, then kills the process. It
+// returns nil only if the process exited by itself with status 0.
 func (p *Process) Terminate(limit time.Duration) error {
 	if err := p.Signal(syscall.SIGTERM); err != nil {
 		return err
@@ -152,7 +153,8 @@ func (p *Process) Tail(lines int) string {
 	return strings.Join(all, " | ")
 }
 
-// userHz is in what the kernel counts processes' time: part of its interface.
+// userHz is the number of clock ticks per second in /proc, a constant of the
+// kernel's interface.
 const userHz = 100
 
 // CPU returns the processor time that the process has used so far; 0 where the

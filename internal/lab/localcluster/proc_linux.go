@@ -9,15 +9,15 @@ import (
 	"syscall"
 )
 
-// childAttr: the child dies with this process, and Ctrl-C reaches only this
-// process, which ends the child in its own way.
+// childAttr makes the child die with this process, and puts it in its own
+// process group, so that Ctrl-C reaches only this process.
 func childAttr() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 }
 
-// KillChildren ends the processes that a process has started.
+// KillChildren kills the child processes of pid.
 func KillChildren(pid int) {
-	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid)) // each has its own
+	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid)) // each thread lists its own children
 	for _, t := range threads {
 		list, _ := os.ReadFile(t)
 		for child := range strings.FieldsSeq(string(list)) {

@@ -6,7 +6,8 @@ import (
 	"syscall"
 )
 
-// childAttr: Ctrl-C reaches only this process, which ends the child.
+// childAttr puts the child in its own process group, so that Ctrl-C reaches
+// only this process.
 func childAttr() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
 
 // KillChildren has nothing to do here: nodes start no process.

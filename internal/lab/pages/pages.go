@@ -1,5 +1,5 @@
-// Package pages has the files of the pages that the command line serves: demo.html for
-// three nodes on this machine, dashboard.html for any cluster.
+// Package pages embeds the web pages that the command line serves: demo.html
+// for three nodes on this machine, dashboard.html for any cluster.
 package pages
 
 import (
@@ -10,7 +10,7 @@ import (
 //go:embed *.html *.css *.js
 var files embed.FS
 
-// Handler serves the files, and the one that is called page at /.
+// Handler serves the files, with the file named page at /.
 func Handler(page string) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("GET /", http.FileServerFS(files))

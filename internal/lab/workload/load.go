@@ -1,5 +1,5 @@
-// Package workload calls sessions while their nodes are moved, stopped and killed, and
-// compares each answer with what it must be.
+// Package workload calls sessions while they are moved and their nodes are
+// stopped and killed, and checks each reply against the expected value.
 package workload
 
 import (
@@ -22,46 +22,48 @@ import (
 )
 
 const (
-	// clientsPerNode connections are shared by the sessions.
+	// clientsPerNode is the number of clients per node, which the sessions share.
 	clientsPerNode = 2
-	// incrLanes increment a session's counter at once, so that several writes of
-	// one session are outstanding when something breaks.
+	// incrLanes is the number of lanes (goroutines that call in a loop) that
+	// increment a session's counter, so that several writes of one session are
+	// outstanding when something breaks.
 	incrLanes = 2
-	// think is the mean pause between two calls of a lane. It leaves a two-core
-	// machine room for the cluster itself.
-	think = 60 * time.Millisecond
-	// sharedEvery: each so many-th session is open to several clients.
+	// thinkTime is the mean pause between two calls of a lane. It leaves a
+	// two-core machine room for the cluster itself.
+	thinkTime = 60 * time.Millisecond
+	// Every sharedEvery-th session is open to several clients.
 	sharedEvery = 3
-	// fillerMax bounds what a put carries besides its version, in bytes.
+	// fillerMax bounds the padding of a put's value, in bytes.
 	fillerMax = 200
-	// requestTimeout outlasts a demo: each call is to succeed in the end.
+	// requestTimeout outlasts a demo, because each call must eventually succeed.
 	requestTimeout = 2 * time.Minute
 	// OpenersMax bounds how many sessions are opened at once.
 	OpenersMax = 16
 )
 
-// Load is clients on every node that use sessions without pause, and enter in
-// the ledger whatever they see.
+// Load runs clients on every node that call sessions continuously, and records
+// their observations in the ledger.
 type Load struct {
 	Ledger  *checker.Ledger
 	Clients []*baton.Client
 	All     []*loadSession
 
 	Pace atomic.Int32
-	// stop ends the lanes after their present call; cancel ends the calls too.
+	// stop ends the lanes after their current call; cancel also cancels the
+	// calls.
 	stop   chan struct{}
 	cancel context.CancelFunc
 	lanes  sync.WaitGroup
 }
 
-// How fast lanes call.
+// Values of Load.Pace.
 const (
 	Steady int32 = iota
-	// Hurry: without thinking, and mostly pushes, so that as much as possible is
+	// Hurry calls without pauses, mostly pushes, so that as much as possible is
 	// outstanding when a node dies.
 	Hurry
-	// Hush: not at all, so that nothing is outstanding when a node is stopped.
-	// When it wakes up, no unanswered proposal shows it that time has passed.
+	// Hush makes no calls, so that nothing is outstanding when a node is stopped.
+	// When the node resumes, no failed proposal reveals that time has passed.
 	Hush
 )
 
@@ -96,7 +98,7 @@ func (l *Load) Open(ctx context.Context, f *localcluster.Cluster, n int) error {
 				return fmt.Errorf("opening %s: %w", ls.ID, err)
 			}
 			ls.s = s
-			l.watch(ls)
+			l.recordEvents(ls)
 			l.Ledger.AddKey(checker.SessionKey{Session: ls.ID, Secret: hex.EncodeToString(s.Secret()), Shared: ls.shared})
 			l.All[i] = ls
 			return nil
@@ -105,8 +107,8 @@ func (l *Load) Open(ctx context.Context, f *localcluster.Cluster, n int) error {
 	return g.Wait()
 }
 
-// watch enters the session's pushes and moves.
-func (l *Load) watch(ls *loadSession) {
+// recordEvents records the session's pushes and moves in the ledger.
+func (l *Load) recordEvents(ls *loadSession) {
 	ls.s.OnPush(func(m baton.Push) {
 		v, _ := parseVersion(m.Payload)
 		l.Ledger.AddDelivery(checker.Delivery{Session: ls.ID, Seq: m.Seq, Epoch: m.Epoch, Value: v})
@@ -116,8 +118,8 @@ func (l *Load) watch(ls *loadSession) {
 	})
 }
 
-// Run starts the lanes. Calls have no deadline of their own: each is to succeed
-// in the end, however long a node is away.
+// Run starts the lanes. Calls have no deadline of their own: each must
+// eventually succeed, however long a node is down.
 func (l *Load) Run(seed uint64) {
 	ctx, cancel := context.WithCancel(context.Background())
 	l.cancel = cancel
@@ -137,10 +139,10 @@ func (l *Load) Run(seed uint64) {
 	}
 }
 
-// pause waits a while and reports whether to go on.
+// pause waits between two calls, and reports whether to continue.
 func (l *Load) pause(rng *rand.Rand) bool {
 	for {
-		d := time.Duration(rng.Int64N(int64(2 * think)))
+		d := time.Duration(rng.Int64N(int64(2 * thinkTime)))
 		if l.Pace.Load() == Hurry {
 			d = 0
 		}
@@ -157,8 +159,8 @@ func (l *Load) pause(rng *rand.Rand) bool {
 	}
 }
 
-// IsOver reports whether a session is beyond use: going on would only repeat the
-// error.
+// IsOver reports whether err is permanent, so that further calls on the session
+// would only repeat it.
 func IsOver(err error) bool {
 	if err == nil {
 		return false
@@ -171,8 +173,8 @@ func (l *Load) incrLane(ctx context.Context, ls *loadSession, rng *rand.Rand) {
 	for l.pause(rng) {
 		var err error
 		if l.Pace.Load() == Hurry && rng.IntN(4) > 0 {
-			// A push that is applied twice shows at once. A counter may hide it: what
-			// is committed is the sum.
+			// A duplicated push is visible at once. A counter may hide a duplicate,
+			// because the command commits the sum.
 			err = l.push(ctx, ls)
 		} else {
 			err = l.Ledger.Do(ls.ID, checker.KindIncr, func() (int64, baton.Reply, error) {
@@ -185,7 +187,7 @@ func (l *Load) incrLane(ctx context.Context, ls *loadSession, rng *rand.Rand) {
 	}
 }
 
-// push asks for a durable push that no other request asks for.
+// push requests a durable push with a unique value.
 func (l *Load) push(ctx context.Context, ls *loadSession) error {
 	n := ls.pushes.Add(1)
 	return l.Ledger.Do(ls.ID, checker.KindPush, func() (int64, baton.Reply, error) {
@@ -194,7 +196,8 @@ func (l *Load) push(ctx context.Context, ls *loadSession) error {
 	})
 }
 
-// mixedLane writes the register, reads both, and asks for pushes.
+// mixedLane writes the register, reads register and counter, and requests
+// pushes.
 func (l *Load) mixedLane(ctx context.Context, ls *loadSession, rng *rand.Rand) {
 	version := int64(0)
 	for l.pause(rng) {
@@ -228,9 +231,9 @@ func (l *Load) mixedLane(ctx context.Context, ls *loadSession, rng *rand.Rand) {
 	}
 }
 
-// Settle ends the load and waits until every call has its answer. It reports
-// false if that took longer than limit; the rest is cancelled and stands in the
-// ledger as unanswered.
+// Settle ends the load and waits until every call has returned. It reports
+// false if that took longer than limit; the remaining calls are cancelled and
+// recorded as unacknowledged.
 func (l *Load) Settle(limit time.Duration) bool {
 	close(l.stop)
 	done := make(chan struct{})
@@ -248,12 +251,13 @@ func (l *Load) Settle(limit time.Duration) bool {
 	}
 }
 
-// Detach leaves all sessions, so that others can read them undisturbed.
+// Detach detaches from all sessions, so that other clients can read them
+// undisturbed.
 func (l *Load) Detach(ctx context.Context) {
 	var g errgroup.Group
 	g.SetLimit(OpenersMax)
 	for _, ls := range l.All {
-		// A session that cannot be left is displaced by its reader.
+		// If Detach fails, the next reader displaces this client.
 		g.Go(func() error { _ = ls.s.Detach(ctx); return nil })
 	}
 	_ = g.Wait()
@@ -275,7 +279,7 @@ func (l *Load) Close() {
 	}
 }
 
-// VersionBytes is a value that carries a number, and filler bytes.
+// VersionBytes encodes a number, followed by filler bytes of padding.
 func VersionBytes(v int64, filler int) []byte {
 	out := strconv.AppendInt(nil, v, 10)
 	out = append(out, ' ')

@@ -14,44 +14,45 @@ import (
 	"github.com/baton-cluster/baton/internal/lab/checker"
 )
 
-// AnsweredWithin bounds a call: however long a failover takes, each call has
-// to succeed in the end, and one that does not is reported.
+// AnsweredWithin is the timeout of a call. Each call must succeed despite a
+// failover; a call that does not is reported.
 const AnsweredWithin = time.Minute
 
-// lookEvery is how often it is looked whether sessions are served again.
-const lookEvery = 20 * time.Millisecond
+// servedPollEvery is how often Served checks whether sessions are served again.
+const servedPollEvery = 20 * time.Millisecond
 
-// Survivors are sessions that are called while their nodes die, and compare every
-// answer with what it must be: each counts its own calls, one at a time.
+// Survivors is a set of sessions that are called while their nodes die. Each
+// session increments its counter, one call at a time, so every reply has a
+// known expected value.
 type Survivors struct {
 	think time.Duration // mean pause between two calls of a session
-	// Listeners: some sessions make no calls.
+	// Listeners makes some sessions only listen, without calls.
 	Listeners bool
 	Clients   []*baton.Client
 	all       []*Survivor
 
 	Lost, Duplicated atomic.Int64
-	Calls, Refused   atomic.Int64 // refused: calls that ended in an error
+	Calls, Refused   atomic.Int64 // Refused: calls that failed
 	mu               sync.Mutex
-	Unread           int    // sessions whose counter could not be compared in the end
-	why              string // of the last refusal, or of a sum that was wrong
+	Unread           int    // sessions whose final counter could not be read
+	lastFailure      string // describes the last failed call or wrong sum
 	lanes            sync.WaitGroup
 }
 
-// Survivor is one session. The owner's mu guards what changes.
+// Survivor is one session of Survivors, whose mu guards the mutable fields.
 type Survivor struct {
-	id       string
-	s        *baton.Session
-	want     int64 // calls answered so far, and those that counted though refused
-	maybe    int64 // calls that were refused, and may have counted or not
-	epoch    uint64
-	node     string // that answered last
-	servedAt time.Time
-	listens  bool // it makes no calls, and learns of its new owner by itself
-	wake     chan struct{}
+	id        string
+	s         *baton.Session
+	want      int64 // expected counter: acknowledged calls, and failed calls known to have been applied
+	uncertain int64 // failed calls that may or may not have been applied
+	epoch     uint64
+	node      string // the node that replied last
+	servedAt  time.Time
+	listens   bool // makes no calls; its client finds the new owner by itself
+	wake      chan struct{}
 }
 
-// listenersPart is how many sessions there are for each that only listens.
+// One in listenersPart sessions only listens.
 const listenersPart = 10
 
 func NewSurvivors(think time.Duration) *Survivors {
@@ -79,12 +80,12 @@ func (v *Survivors) Open(ctx context.Context, n int, place func(i int) string) e
 	return g.Wait()
 }
 
-// Run calls all sessions until ctx ends; wait returns when the last call has its
-// answer.
+// Run starts calling all sessions until ctx ends. Finish waits for the last
+// calls.
 func (v *Survivors) Run(ctx context.Context) {
 	for i, sv := range v.all {
 		if sv.listens = v.Listeners && i%listenersPart == listenersPart-1; sv.listens {
-			sv.s.OnMove(func(m baton.Move) { v.heard(sv, m) })
+			sv.s.OnMove(func(m baton.Move) { v.recordMove(sv, m) })
 			continue
 		}
 		rng := rand.New(rand.NewPCG(uint64(i), 0))
@@ -118,8 +119,8 @@ func (v *Survivors) call(ctx context.Context, sv *Survivor) {
 	defer v.mu.Unlock()
 	if err != nil {
 		v.Refused.Add(1)
-		sv.maybe++
-		v.why = fmt.Sprintf("%s: %v", sv.id, err)
+		sv.uncertain++
+		v.lastFailure = fmt.Sprintf("%s: %v", sv.id, err)
 		return
 	}
 	sv.want++
@@ -130,8 +131,8 @@ func (v *Survivors) call(ctx context.Context, sv *Survivor) {
 	sv.node = r.Node
 }
 
-// heard notes that a session's client has learnt of a new owner.
-func (v *Survivors) heard(sv *Survivor, m baton.Move) {
+// recordMove records that a session's client has found a new owner.
+func (v *Survivors) recordMove(sv *Survivor, m baton.Move) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if m.Epoch > sv.epoch {
@@ -139,23 +140,23 @@ func (v *Survivors) heard(sv *Survivor, m baton.Move) {
 	}
 }
 
-// compare holds a session's counter against what it must be. v.mu is held.
+// compare checks a session's counter against the expected value. v.mu is held.
 func (v *Survivors) compare(sv *Survivor, sum int64) {
-	if counted := min(sum-sv.want, sv.maybe); counted > 0 {
+	if counted := min(sum-sv.want, sv.uncertain); counted > 0 {
 		sv.want += counted
-		sv.maybe -= counted
+		sv.uncertain -= counted
 	}
 	if sum == sv.want {
 		return
 	}
-	v.why = fmt.Sprintf("%s: the sum was %d after %d calls", sv.id, sum, sv.want)
+	v.lastFailure = fmt.Sprintf("%s: the sum was %d after %d calls", sv.id, sum, sv.want)
 	v.Lost.Add(max(0, sv.want-sum))
 	v.Duplicated.Add(max(0, sum-sv.want))
 	sv.want = sum
 }
 
-// OwnedBy returns the sessions of a node, as far as their clients know, with their
-// epochs: those that call, and those that only listen.
+// OwnedBy returns the sessions whose clients last saw node as the owner, with
+// their epochs, split into callers and listeners.
 func (v *Survivors) OwnedBy(node string) (callers, listeners map[*Survivor]uint64) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -172,8 +173,8 @@ func (v *Survivors) OwnedBy(node string) (callers, listeners map[*Survivor]uint6
 	return callers, listeners
 }
 
-// Hurry makes the sessions of a node that was killed call now. The others go on as before:
-// if they called at once, too, the new owners would be busy with that.
+// Hurry makes the sessions of a killed node call now. Other sessions keep their
+// pace, so that they do not add to the new owners' load.
 func (v *Survivors) Hurry(owned map[*Survivor]uint64) {
 	for sv := range owned {
 		select {
@@ -183,8 +184,9 @@ func (v *Survivors) Hurry(owned map[*Survivor]uint64) {
 	}
 }
 
-// Served waits until all of owned have answered under a later epoch. It returns
-// how long after since each did, in microseconds, and how many have not.
+// Served waits until all sessions in owned have replied under a later epoch, or
+// ctx ends. It returns each session's delay after since, in microseconds, and
+// the number that have not replied.
 func (v *Survivors) Served(ctx context.Context, owned map[*Survivor]uint64, since time.Time) (took []int64, missing int) {
 	for {
 		took, missing = took[:0], 0
@@ -203,13 +205,13 @@ func (v *Survivors) Served(ctx context.Context, owned map[*Survivor]uint64, sinc
 		select {
 		case <-ctx.Done():
 			return took, missing
-		case <-time.After(lookEvery):
+		case <-time.After(servedPollEvery):
 		}
 	}
 }
 
-// Finish waits for the last answers and compares each session's counter on
-// record with the replies that its client got.
+// Finish waits for the last calls, and compares each session's stored counter
+// with the replies that its client got.
 func (v *Survivors) Finish(ctx context.Context) {
 	v.lanes.Wait()
 	var g errgroup.Group
@@ -221,7 +223,7 @@ func (v *Survivors) Finish(ctx context.Context) {
 			defer v.mu.Unlock()
 			if err != nil {
 				v.Unread++
-				v.why = fmt.Sprintf("%s could not be read in the end: %v", sv.id, err)
+				v.lastFailure = fmt.Sprintf("%s could not be read in the end: %v", sv.id, err)
 				return nil
 			}
 			v.compare(sv, sum)
@@ -230,7 +232,7 @@ func (v *Survivors) Finish(ctx context.Context) {
 	}
 	_ = g.Wait()
 	for _, sv := range v.all {
-		g.Go(func() error { _ = sv.s.Close(ctx); return nil }) // what is left expires
+		g.Go(func() error { _ = sv.s.Close(ctx); return nil }) // after a failure the session expires
 	}
 	_ = g.Wait()
 }
@@ -241,9 +243,9 @@ func (v *Survivors) Close() {
 	}
 }
 
-// Reason is what went wrong last, "" if nothing did.
+// Reason describes the last failure, or returns "" if there was none.
 func (v *Survivors) Reason() string {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.why
+	return v.lastFailure
 }

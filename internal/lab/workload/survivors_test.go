@@ -17,7 +17,7 @@ func TestSurvivorsCompare(t *testing.T) {
 		{"two were lost", 5, 3, 3, 2, 0},
 	} {
 		v := NewSurvivors(1)
-		sv := &Survivor{id: "s", want: tc.want, maybe: tc.maybe}
+		sv := &Survivor{id: "s", want: tc.want, uncertain: tc.maybe}
 		v.compare(sv, tc.sum)
 		if v.Lost.Load() != tc.lost || v.Duplicated.Load() != tc.twice {
 			t.Errorf("%s: %d lost, %d twice; want %d, %d", tc.name, v.Lost.Load(), v.Duplicated.Load(), tc.lost, tc.twice)
