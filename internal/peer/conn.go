@@ -12,54 +12,55 @@ import (
 	"github.com/baton-cluster/baton/rpcnet"
 )
 
-// errPeerNotSent: the connection had ended before the frame was queued.
-var errPeerNotSent = errors.New("rpcnet: the connection has ended")
+// errNotSent means that the connection ended before the frame was queued.
+var errNotSent = errors.New("peer: the connection has ended")
 
-// peerPing is the id of keepalive calls, and their method is empty. They are
-// answered by the connection itself.
-const peerPing = 0
+// pingID is the id of keepalive calls, whose method is empty. The connection
+// responds to them without a handler.
+const pingID = 0
 
-var peerPingCall = &wire.PeerFrame{Id: peerPing, Kind: &wire.PeerFrame_Call{Call: &wire.PeerCall{}}}
+var pingCall = &wire.PeerFrame{Id: pingID, Kind: &wire.PeerFrame_Call{Call: &wire.PeerCall{}}}
 
-// peerConn is the calling side of a connection.
-type peerConn struct {
+// clientConn is the calling side of a connection.
+type clientConn struct {
 	peers  *Peers
 	addr   string
 	conn   rpcnet.SecureConn
-	writer *peerWriter
-	reader *peerReader
-	slot   *peerSlot
+	writer *frameWriter
+	reader *deadlineReader
+	slot   *connSlot
 	// ours and theirs are the cluster ids of the handshake; either may be empty.
 	ours   []byte
 	theirs *wire.PeerHello
 	ctx    context.Context // ends with the connection
 	cancel context.CancelFunc
 
-	probing atomic.Bool // it is being looked whether the far side lives
+	probing atomic.Bool // a probe is in progress
 
 	mu      sync.Mutex
 	nextID  uint64
-	calls   map[uint64]chan *wire.PeerAnswer // each with room for its one answer
-	retired bool                             // gets no new calls, ends with its last
+	calls   map[uint64]chan *wire.PeerAnswer // pending calls by id; each channel has capacity 1
+	retired bool                             // accepts no new calls, and closes after its last call
 	err     error                            // why it ended
 }
 
-func newPeerConn(p *Peers, addr string, conn rpcnet.SecureConn, ours []byte, theirs *wire.PeerHello) *peerConn {
-	c := &peerConn{peers: p, addr: addr, conn: conn, ours: ours, theirs: theirs, calls: map[uint64]chan *wire.PeerAnswer{}}
+func newClientConn(p *Peers, addr string, conn rpcnet.SecureConn, ours []byte, theirs *wire.PeerHello) *clientConn {
+	c := &clientConn{peers: p, addr: addr, conn: conn, ours: ours, theirs: theirs, calls: map[uint64]chan *wire.PeerAnswer{}}
 	c.ctx, c.cancel = context.WithCancel(p.ctx)
-	c.reader = &peerReader{conn: conn, silence: p.silence()}
-	c.writer = newPeerWriter(conn, p.silence(), func(err error) {
-		c.fail(peerUnavailable(err, "the connection to %s broke: %v", addr, err))
+	c.reader = &deadlineReader{conn: conn, timeout: p.readTimeout()}
+	c.writer = newFrameWriter(conn, p.readTimeout(), func(err error) {
+		c.fail(unavailableError(err, "the connection to %s broke: %v", addr, err))
 	})
 	return c
 }
 
-// silence is after how long without a byte a connection is given up.
-func (p *Peers) silence() time.Duration { return peerSilence * p.cfg.keepalive }
+// readTimeout returns how long a connection may receive nothing before it is
+// closed.
+func (p *Peers) readTimeout() time.Duration { return missedKeepalivesMax * p.cfg.keepalive }
 
 // start runs the connection's goroutines, which Peers waits for.
-func (c *peerConn) start() {
-	for _, run := range []func(){c.writer.run, c.read, c.keepAlive} {
+func (c *clientConn) start() {
+	for _, run := range []func(){c.writer.run, c.readLoop, c.keepAlive} {
 		c.peers.wg.Add(1)
 		go func() {
 			defer c.peers.wg.Done()
@@ -68,32 +69,34 @@ func (c *peerConn) start() {
 	}
 }
 
-// stale reports whether a new call should use a fresh connection: this one has
-// ended, or was made before we knew our cluster's id and so was not checked.
-func (c *peerConn) stale() bool {
+// stale reports whether a new call needs a fresh connection: this connection
+// has ended, or was opened before we knew our cluster's id and so was not
+// checked.
+func (c *clientConn) stale() bool {
 	return c.ctx.Err() != nil || len(c.ours) == 0 && len(c.peers.cfg.ClusterID()) > 0
 }
 
-// retire lets the calls that wait finish.
-func (c *peerConn) retire() {
+// retire stops new calls, and closes the connection once the pending calls have
+// finished.
+func (c *clientConn) retire() {
 	c.mu.Lock()
 	c.retired = true
 	idle := len(c.calls) == 0
 	c.mu.Unlock()
 	if idle {
-		// Not here: the caller holds the lock that fail needs.
+		// Only cancel: the caller may hold the lock that fail needs.
 		c.cancel()
 	}
 }
 
-// call sends one call and waits for its answer.
-func (c *peerConn) call(ctx context.Context, method string, body []byte) ([]byte, error) {
+// call sends one call and waits for its response.
+func (c *clientConn) call(ctx context.Context, method string, body []byte) ([]byte, error) {
 	call := &wire.PeerCall{Method: method, Body: body}
 	if deadline, ok := ctx.Deadline(); ok {
-		// Contexts keep the runtime's time, not the clock's.
+		// Context deadlines use the runtime's clock, not cfg.Clock.
 		left := time.Until(deadline)
-		if left <= 0 { // ctx itself may not know yet
-			return nil, peerContextError(context.DeadlineExceeded, method, c.addr)
+		if left <= 0 { // ctx.Err may still be nil
+			return nil, contextError(context.DeadlineExceeded, method, c.addr)
 		}
 		call.TimeoutUs = uint64(left.Microseconds()) + 1
 	}
@@ -102,72 +105,73 @@ func (c *peerConn) call(ctx context.Context, method string, body []byte) ([]byte
 	if err != nil {
 		return nil, err
 	}
-	defer c.forget(id)
+	defer c.unregister(id)
 	if err := c.writer.send(&wire.PeerFrame{Id: id, Kind: &wire.PeerFrame_Call{Call: call}}); err != nil {
 		return nil, err
 	}
 	select {
 	case a := <-answer:
-		return peerOutcome(a)
+		return unpackResponse(a)
 	case <-ctx.Done():
-		// The far side may stop; if it has begun to answer, that is ignored.
+		// The peer may cancel the handler. A late response is ignored.
 		_ = c.writer.send(&wire.PeerFrame{Id: id, Kind: &wire.PeerFrame_Cancel{Cancel: &wire.PeerCancel{}}})
 		c.probe()
-		return nil, peerContextError(ctx.Err(), method, c.addr)
+		return nil, contextError(ctx.Err(), method, c.addr)
 	case <-c.ctx.Done():
 		select {
-		case a := <-answer: // it came before the end
-			return peerOutcome(a)
+		case a := <-answer: // the response arrived before the connection ended
+			return unpackResponse(a)
 		default:
 		}
-		return nil, c.reason()
+		return nil, c.closeError()
 	}
 }
 
-func peerOutcome(a *wire.PeerAnswer) ([]byte, error) {
+func unpackResponse(a *wire.PeerAnswer) ([]byte, error) {
 	if a.Code != wire.Code_OK {
 		return nil, &wire.Error{Code: a.Code, Message: a.Message, Leader: a.Leader}
 	}
 	return a.Body, nil
 }
 
-func (c *peerConn) register(answer chan *wire.PeerAnswer) (uint64, error) {
+func (c *clientConn) register(answer chan *wire.PeerAnswer) (uint64, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.err != nil || c.retired || c.ctx.Err() != nil {
-		return 0, errPeerNotSent
+		return 0, errNotSent
 	}
 	c.nextID++
 	c.calls[c.nextID] = answer
 	return c.nextID, nil
 }
 
-// progress counts signs of life of the far side.
-func (c *peerConn) progress() uint64 { return c.reader.reads.Load() + c.writer.large.Load() }
+// progress returns a counter that rises whenever the peer shows that it is
+// alive.
+func (c *clientConn) progress() uint64 { return c.reader.reads.Load() + c.writer.chunksAccepted.Load() }
 
-// probe checks a connection on which a call was given up. If nothing comes
-// from it soon, nor does it take anything, the next call uses another connection. This one
-// may be to a node that has lost its power and is back, and would stand for as long as
-// that was away.
-func (c *peerConn) probe() {
+// probe pings a connection on which a call was abandoned. If it makes no
+// progress within probeTimeout, it is retired. The peer may have lost power and
+// restarted, and TCP's backoff would stall this connection for as long as the
+// peer was down.
+func (c *clientConn) probe() {
 	if !c.probing.CompareAndSwap(false, true) {
 		return
 	}
 	before := c.progress()
-	_ = c.writer.send(peerPingCall)
-	c.peers.cfg.Clock.AfterFunc(peerProbeTime, func() {
+	_ = c.writer.send(pingCall)
+	c.peers.cfg.Clock.AfterFunc(probeTimeout, func() {
 		c.probing.Store(false)
 		if c.progress() != before {
 			return
 		}
 		c.peers.mu.Lock()
-		c.peers.drop(c.addr, c.slot)
+		c.peers.dropSlot(c.addr, c.slot)
 		c.peers.mu.Unlock()
 		c.retire()
 	})
 }
 
-func (c *peerConn) forget(id uint64) {
+func (c *clientConn) unregister(id uint64) {
 	c.mu.Lock()
 	delete(c.calls, id)
 	last := c.retired && len(c.calls) == 0
@@ -177,9 +181,9 @@ func (c *peerConn) forget(id uint64) {
 	}
 }
 
-// reason is why the connection ended; it may end an instant before that is
-// written down.
-func (c *peerConn) reason() error {
+// closeError returns why the connection ended. It has a fallback, because the
+// context may end just before c.err is set.
+func (c *clientConn) closeError() error {
 	if c.peers.ctx.Err() != nil {
 		return wire.Errorf(wire.Code_SHUTTING_DOWN, "this node is shutting down")
 	}
@@ -191,8 +195,9 @@ func (c *peerConn) reason() error {
 	return wire.Errorf(wire.Code_UNAVAILABLE, "the connection to %s ended", c.addr)
 }
 
-// fail ends the connection, and with it all calls. The first reason counts.
-func (c *peerConn) fail(err error) {
+// fail closes the connection and fails all pending calls. The first error is
+// kept.
+func (c *clientConn) fail(err error) {
 	c.mu.Lock()
 	if c.err == nil {
 		c.err = err
@@ -200,36 +205,36 @@ func (c *peerConn) fail(err error) {
 	c.mu.Unlock()
 	c.cancel()
 	c.writer.close()
-	peerCloseSocket(c.conn)
+	closeSocket(c.conn)
 	c.peers.mu.Lock()
-	c.peers.drop(c.addr, c.slot)
+	c.peers.dropSlot(c.addr, c.slot)
 	c.peers.mu.Unlock()
 }
 
-// read delivers answers until the connection ends.
-func (c *peerConn) read() {
-	stop := context.AfterFunc(c.ctx, func() { peerCloseSocket(c.conn) })
+// readLoop delivers responses until the connection ends.
+func (c *clientConn) readLoop() {
+	stop := context.AfterFunc(c.ctx, func() { closeSocket(c.conn) })
 	defer stop()
-	err := readFrames(c.reader, c.handle)
-	c.fail(peerUnavailable(err, "the connection to %s ended: %v", c.addr, err))
+	err := readFrames(c.reader, c.handleFrame)
+	c.fail(unavailableError(err, "the connection to %s ended: %v", c.addr, err))
 }
 
-// handle takes one frame; an error ends the connection.
-func (c *peerConn) handle(f *wire.PeerFrame) error {
+// handleFrame handles one frame. An error closes the connection.
+func (c *clientConn) handleFrame(f *wire.PeerFrame) error {
 	a := f.GetAnswer()
 	if a == nil {
-		return wire.Errorf(wire.Code_BAD_REQUEST, "a frame that is no answer")
+		return wire.Errorf(wire.Code_BAD_REQUEST, "unexpected frame: want a response")
 	}
-	if err := c.peers.sameCluster(c.theirs.ClusterId); err != nil {
+	if err := c.peers.checkCluster(c.theirs.ClusterId); err != nil {
 		return err
 	}
 	c.deliver(f.Id, a)
 	return nil
 }
 
-// deliver passes an answer to its call. If the caller has given up, the answer
-// is dropped.
-func (c *peerConn) deliver(id uint64, a *wire.PeerAnswer) {
+// deliver passes a response to its call. If the caller has given up, the
+// response is dropped.
+func (c *clientConn) deliver(id uint64, a *wire.PeerAnswer) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if answer, ok := c.calls[id]; ok {
@@ -238,10 +243,11 @@ func (c *peerConn) deliver(id uint64, a *wire.PeerAnswer) {
 	}
 }
 
-// keepAlive makes the far side speak, so that its silence means something.
-func (c *peerConn) keepAlive() {
+// keepAlive sends pings, so that a live peer always responds within the read
+// timeout.
+func (c *clientConn) keepAlive() {
 	for env.Sleep(c.ctx, c.peers.cfg.Clock, c.peers.cfg.keepalive) == nil {
-		if c.writer.send(peerPingCall) != nil {
+		if c.writer.send(pingCall) != nil {
 			return
 		}
 	}

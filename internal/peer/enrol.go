@@ -18,10 +18,10 @@ import (
 const (
 	// enrolBytesMax bounds request and response: a certificate has a kilobyte.
 	enrolBytesMax = 16 << 10
-	// enrolAskTime is what a stranger gets to say what it wants, and enrolTime the
-	// whole of its visit: a commit, perhaps an election, and a signature.
-	enrolAskTime = 5 * time.Second
-	enrolTime    = 30 * time.Second
+	// enrolReadTimeout bounds reading the request. enrolTimeout bounds the whole
+	// exchange: a commit, perhaps an election, and a signature.
+	enrolReadTimeout = 5 * time.Second
+	enrolTimeout     = 30 * time.Second
 	// enrolConnsMax bounds clients without a certificate that have finished the
 	// handshake. Nodes join one by one, and retry when all slots are taken.
 	enrolConnsMax = 16
@@ -30,22 +30,22 @@ const (
 	enrolsPerSecond = 10
 )
 
-// Enrolment serves connections of ALPNEnrol, from peers that have proved
-// nothing: one bounded request, one response, and the end. Handle runs for one
-// request at a time, and at a bounded rate, so that strangers cannot fill the log.
+// Enrolment serves connections of ALPNEnrol from unauthenticated peers, with
+// one request and one response each. Handle runs for one request at a time and
+// at a limited rate, so that such peers cannot fill the log.
 type Enrolment struct {
 	Handle func(ctx context.Context, req *wire.EnrolReq) (*wire.EnrolResp, error)
 
-	places chan struct{}
-	turn   chan struct{}
-	pace   *rate.Limiter
+	slots    chan struct{}
+	handling chan struct{}
+	limiter  *rate.Limiter
 }
 
-// NewEnrolment makes one.
+// NewEnrolment returns an Enrolment that passes requests to handle.
 func NewEnrolment(handle func(context.Context, *wire.EnrolReq) (*wire.EnrolResp, error)) *Enrolment {
 	return &Enrolment{
-		Handle: handle, places: make(chan struct{}, enrolConnsMax), turn: make(chan struct{}, 1),
-		pace: rate.NewLimiter(enrolsPerSecond, enrolConnsMax),
+		Handle: handle, slots: make(chan struct{}, enrolConnsMax), handling: make(chan struct{}, 1),
+		limiter: rate.NewLimiter(enrolsPerSecond, enrolConnsMax),
 	}
 }
 
@@ -53,20 +53,20 @@ func NewEnrolment(handle func(context.Context, *wire.EnrolReq) (*wire.EnrolResp,
 func (e *Enrolment) Serve(c net.Conn) {
 	defer c.Close()
 	select {
-	case e.places <- struct{}{}:
-		defer func() { <-e.places }()
+	case e.slots <- struct{}{}:
+		defer func() { <-e.slots }()
 	default:
 		return
 	}
-	_ = c.SetDeadline(env.Deadline(enrolAskTime))
+	_ = c.SetDeadline(env.Deadline(enrolReadTimeout))
 	req := &wire.EnrolReq{}
 	if err := readMessage(c, req); err != nil {
 		return
 	}
-	_ = c.SetDeadline(env.Deadline(enrolTime))
-	ctx, cancel := context.WithTimeout(context.Background(), enrolTime)
+	_ = c.SetDeadline(env.Deadline(enrolTimeout))
+	ctx, cancel := context.WithTimeout(context.Background(), enrolTimeout)
 	defer cancel()
-	resp, err := e.answer(ctx, req)
+	resp, err := e.handleRequest(ctx, req)
 	if err != nil {
 		resp = &wire.EnrolResp{Code: wire.CodeOf(err), Message: err.Error()}
 		var typed *wire.Error
@@ -77,11 +77,11 @@ func (e *Enrolment) Serve(c net.Conn) {
 	_ = writeMessage(c, resp)
 }
 
-func (e *Enrolment) answer(ctx context.Context, req *wire.EnrolReq) (*wire.EnrolResp, error) {
+func (e *Enrolment) handleRequest(ctx context.Context, req *wire.EnrolReq) (*wire.EnrolResp, error) {
 	select {
-	case e.turn <- struct{}{}:
-		defer func() { <-e.turn }()
-		if e.pace.Wait(ctx) == nil {
+	case e.handling <- struct{}{}:
+		defer func() { <-e.handling }()
+		if e.limiter.Wait(ctx) == nil {
 			return e.Handle(ctx, req)
 		}
 	case <-ctx.Done():
@@ -90,17 +90,17 @@ func (e *Enrolment) answer(ctx context.Context, req *wire.EnrolReq) (*wire.Enrol
 }
 
 // Enrol sends one request to the node at addr. It also returns the state of the
-// handshake. An error is a *wire.Error: UNAVAILABLE if no node answers there,
-// else the error of the handshake or of the node.
+// handshake. An error is a *wire.Error: UNAVAILABLE if no node responds,
+// otherwise the error of the handshake or of the node.
 func Enrol(ctx context.Context, network env.Network, conf *tls.Config, addr string, req *wire.EnrolReq) (*wire.EnrolResp, tls.ConnectionState, error) {
-	ctx, cancel := context.WithTimeout(ctx, enrolTime)
+	ctx, cancel := context.WithTimeout(ctx, enrolTimeout)
 	defer cancel()
 	fail := func(err error) (*wire.EnrolResp, tls.ConnectionState, error) {
 		var typed *wire.Error
 		if errors.As(err, &typed) {
 			return nil, tls.ConnectionState{}, err
 		}
-		return nil, tls.ConnectionState{}, wire.Errorf(wire.Code_UNAVAILABLE, "no node lets anybody join at %s: %v", addr, err)
+		return nil, tls.ConnectionState{}, wire.Errorf(wire.Code_UNAVAILABLE, "cannot enrol at %s: %v", addr, err)
 	}
 	raw, err := network.Dial(ctx, addr)
 	if err != nil {

@@ -104,7 +104,7 @@ func TestEnrolmentIsPaced(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		for range 1000 {
-			_, _ = e.answer(ctx, &wire.EnrolReq{})
+			_, _ = e.handleRequest(ctx, &wire.EnrolReq{})
 		}
 		if handled > enrolConnsMax+enrolsPerSecond {
 			t.Errorf("%d requests were handled in a second", handled)

@@ -23,16 +23,16 @@ const (
 	// mgmtConnsMax bounds established connections: each node of a cluster of
 	// hundreds keeps a few to each server.
 	mgmtConnsMax = 4096
-	// mgmtHandshakesMax bounds connections that have proved nothing yet.
-	// Strangers who fill it lose their own oldest connections, and never
-	// take a place from an established peer.
+	// mgmtHandshakesMax bounds unauthenticated connections. A host that exceeds
+	// it loses its own oldest connections, and never displaces an established
+	// peer.
 	mgmtHandshakesMax = 256
 	// mgmtAcceptPause is the wait after a failed accept (out of descriptors).
 	mgmtAcceptPause = 50 * time.Millisecond
 )
 
-// mgmtKeepAlive finds peers that vanished without a word, for protocols that
-// have no pings of their own.
+// mgmtKeepAlive detects vanished peers, for protocols that have no pings of
+// their own.
 var mgmtKeepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 4}
 
 // MgmtConfig configures the management port. Zero durations and counts mean the
@@ -42,23 +42,23 @@ type MgmtConfig struct {
 	Clock   env.Clock
 	// Addr is host:port to listen on.
 	Addr string
-	// TLS requires and verifies the other end's certificate, and names the
-	// protocols offered in NextProtos.
+	// TLS must require and verify the client's certificate, and list the offered
+	// protocols in NextProtos.
 	TLS *tls.Config
 	Log *slog.Logger // nil: silent
 	// HandshakeTimeout bounds the time from accept to an established
 	// connection (5 s).
 	HandshakeTimeout time.Duration
-	// ConnsMax bounds established connections (4096), HandshakesMax those
-	// before (256). Past the first a new connection is closed, past the second
-	// the oldest handshake of the host that has the most.
+	// ConnsMax bounds established connections (4096); beyond it, a new connection
+	// is closed. HandshakesMax bounds unfinished handshakes (256); beyond it, the
+	// host with the most loses its oldest handshake.
 	ConnsMax      int
 	HandshakesMax int
 }
 
-// Mgmt owns the one TLS listener on the management port and passes connections
-// on by ALPN. It bounds the time and number of connections that have not
-// authenticated, and no other code sees their bytes.
+// Mgmt owns the TLS listener on the management port and dispatches connections
+// by ALPN. It bounds the number and duration of unauthenticated connections,
+// and no other code sees their bytes.
 type Mgmt struct {
 	cfg    MgmtConfig
 	ln     net.Listener
@@ -66,12 +66,12 @@ type Mgmt struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // of Serve and all connections' goroutines
 
-	strangers connlimit.Set // connections without a finished handshake
+	unauthenticated connlimit.Set // connections without a finished handshake
 
 	mu          sync.Mutex
 	handlers    map[string]func(net.Conn)
 	conns       map[*mgmtConn]struct{}
-	handshaking int // of conns, those without a finished handshake
+	handshaking int // number of conns without a finished handshake
 	closed      bool
 }
 
@@ -101,13 +101,13 @@ func ListenMgmt(cfg MgmtConfig) (*Mgmt, error) {
 	}
 	ln, err := cfg.Network.Listen(cfg.Addr)
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the management port %s is in use by another process; stop that one or choose another port", cfg.Addr)
+		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the management port %s is in use by another process; stop that process or choose another port", cfg.Addr)
 	}
 	if err != nil {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "cannot listen on the management port %s: %v", cfg.Addr, err)
 	}
 	m := &Mgmt{cfg: cfg, ln: ln, handlers: map[string]func(net.Conn){}, conns: map[*mgmtConn]struct{}{}}
-	m.strangers.Max = cfg.HandshakesMax
+	m.unauthenticated.Max = cfg.HandshakesMax
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	return m, nil
 }
@@ -115,9 +115,9 @@ func ListenMgmt(cfg MgmtConfig) (*Mgmt, error) {
 // Addr is the bound address.
 func (m *Mgmt) Addr() net.Addr { return m.ln.Addr() }
 
-// Handle names who gets the connections of one protocol. fn gets a SecureConn
-// after its handshake, on a goroutine of its own, and owns it from then on: it
-// may keep it after it returns. Call it before Serve.
+// Handle sets the handler of a protocol. fn is called on its own goroutine with
+// a SecureConn after the handshake. It owns the connection, and may keep it
+// after returning. Call Handle before Serve.
 func (m *Mgmt) Handle(alpn string, fn func(net.Conn)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -172,7 +172,7 @@ func (m *Mgmt) Close() error {
 	return nil
 }
 
-// admit starts a connection's goroutine.
+// admit registers a connection and starts its handshake on a new goroutine.
 func (m *Mgmt) admit(raw net.Conn) {
 	if tcp, ok := raw.(*net.TCPConn); ok {
 		_ = tcp.SetKeepAliveConfig(mgmtKeepAlive)
@@ -188,7 +188,7 @@ func (m *Mgmt) admit(raw net.Conn) {
 	m.handshaking++
 	m.wg.Add(1)
 	m.mu.Unlock()
-	if evicted := m.strangers.Add(raw); evicted != nil {
+	if evicted := m.unauthenticated.Add(raw); evicted != nil {
 		m.cfg.Log.Debug("too many unfinished handshakes on the management port", "closed", evicted.RemoteAddr())
 	}
 	go func() {
@@ -197,17 +197,18 @@ func (m *Mgmt) admit(raw net.Conn) {
 	}()
 }
 
-// handshake runs on the connection's goroutine.
+// handshake performs the TLS handshake, and then runs the protocol's handler.
 func (m *Mgmt) handshake(c *mgmtConn) {
 	t := rpcnet.CarrierOf(m.cfg.Network).SecureServer(c, m.cfg.TLS)
-	// One deadline for all of it: a peer that trickles bytes gains nothing.
+	// One deadline for the whole handshake, so that a peer cannot extend it by
+	// trickling bytes.
 	_ = c.SetDeadline(env.Deadline(m.cfg.HandshakeTimeout))
 	err := t.HandshakeContext(m.ctx)
-	m.strangers.Remove(c.Conn)
-	fn, ok := m.established(c, t.ConnectionState().NegotiatedProtocol)
+	m.unauthenticated.Remove(c.Conn)
+	fn, ok := m.finishHandshake(c, t.ConnectionState().NegotiatedProtocol)
 	if err != nil || !ok {
-		// The socket is closed, not the TLS connection: that would wait for a
-		// stranger to take the closing alert.
+		// Close the socket, not the TLS connection, which would wait for the peer
+		// to accept the closing alert.
 		_ = c.Close()
 		m.cfg.Log.Debug("connection refused on the management port", "remote", c.RemoteAddr(), "err", err)
 		return
@@ -216,9 +217,10 @@ func (m *Mgmt) handshake(c *mgmtConn) {
 	fn(t)
 }
 
-// established ends a connection's time as a stranger and finds its handler. It
-// is false where there is none, or no room.
-func (m *Mgmt) established(c *mgmtConn, alpn string) (func(net.Conn), bool) {
+// finishHandshake counts a connection as established and returns its handler.
+// It reports false if there is no handler, the connection is closed, or
+// ConnsMax is exceeded.
+func (m *Mgmt) finishHandshake(c *mgmtConn, alpn string) (func(net.Conn), bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.handshaking--
@@ -232,7 +234,7 @@ func (m *Mgmt) established(c *mgmtConn, alpn string) (func(net.Conn), bool) {
 	return fn, ok
 }
 
-// mgmtConn is an accepted socket that Mgmt knows of until it is closed.
+// mgmtConn is an accepted socket that Mgmt tracks until it is closed.
 type mgmtConn struct {
 	net.Conn
 	mgmt *Mgmt

@@ -20,55 +20,55 @@ import (
 
 // Limits of calls between nodes.
 const (
-	// peerCallsMax bounds calls in flight on one connection, on the answering
-	// side.
-	peerCallsMax = 1024
-	// peerInFlightBytesMax bounds their bodies.
-	peerInFlightBytesMax = 64 << 20
-	// peerPendingBytesMax bounds what waits to be written on one connection. It
-	// holds at least one frame of the largest size beside others.
-	peerPendingBytesMax = 64 << 20
-	// peerHelloBytesMax bounds the first frame, read before its sender is known.
-	peerHelloBytesMax = 4 << 10
-	// peerIDBytesMax bounds a node or cluster id in a hello.
-	peerIDBytesMax = 64
-	// peerMessageBytesMax bounds the text of a refusal.
-	peerMessageBytesMax = 4 << 10
-	// peerDialTimeout bounds dialling, TLS and hello together.
-	peerDialTimeout = 5 * time.Second
-	// peerKeepalive is how often the dialling side says something. Either side
-	// closes a connection on which peerSilence keepalives' time passed without
-	// a byte. It is the same everywhere, since each side relies on the other's.
-	peerKeepalive = 5 * time.Second
-	peerSilence   = 4
-	// peerUnanswered is how long the system of the far side may acknowledge nothing. Calls
-	// that wait then go again on another connection.
-	peerUnanswered = 4 * time.Second
-	// peerProbeTime is how long a connection on which a call was given up may then be
-	// silent: later calls use another.
-	peerProbeTime = time.Second
-	// peerWriteTimeout is for each peerChunkBytes written, not for a frame, so
-	// that a slow link is not mistaken for a dead one.
-	peerWriteTimeout = 10 * time.Second
-	peerChunkBytes   = 256 << 10
-	// peerBufferKeepBytes is the size up to which a connection keeps its
+	// callsMax bounds the calls in flight on one inbound connection.
+	callsMax = 1024
+	// inFlightBytesMax bounds the total size of those calls' bodies.
+	inFlightBytesMax = 64 << 20
+	// pendingBytesMax bounds the write queue of one connection. It holds a frame
+	// of the largest size, and more.
+	pendingBytesMax = 64 << 20
+	// helloBytesMax bounds the first frame, read before its sender is known.
+	helloBytesMax = 4 << 10
+	// idBytesMax bounds a node or cluster id in a hello.
+	idBytesMax = 64
+	// messageBytesMax bounds an error message.
+	messageBytesMax = 4 << 10
+	// dialTimeout bounds dialling, TLS and hello together.
+	dialTimeout = 5 * time.Second
+	// keepaliveInterval is how often the dialling side sends a ping. Either side
+	// closes a connection that receives nothing for missedKeepalivesMax
+	// intervals. Both must be the same on all nodes.
+	keepaliveInterval   = 5 * time.Second
+	missedKeepalivesMax = 4
+	// tcpUserTimeout is how long sent data may stay unacknowledged before the
+	// connection fails. Its pending calls can then be retried on another
+	// connection.
+	tcpUserTimeout = 4 * time.Second
+	// probeTimeout is how long a connection may make no progress after a call was
+	// abandoned. After that, new calls use another connection.
+	probeTimeout = time.Second
+	// writeTimeout applies to each chunkBytes written, not to a frame, so that a
+	// slow link is not mistaken for a dead link.
+	writeTimeout = 10 * time.Second
+	chunkBytes   = 256 << 10
+	// bufferKeepBytes is the size up to which a connection keeps its
 	// buffers between frames.
-	peerBufferKeepBytes = 1 << 20
-	// peerCallTimeMax bounds a call's stated time.
-	peerCallTimeMax = time.Hour
+	bufferKeepBytes = 1 << 20
+	// callTimeoutMax bounds the timeout that a caller can request.
+	callTimeoutMax = time.Hour
 )
 
-// peerKeepAliveTCP has the system ask for acknowledgements where nothing is sent.
-var peerKeepAliveTCP = net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 4}
+// tcpKeepAlive makes the kernel probe idle connections.
+var tcpKeepAlive = net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 4}
 
 // Config configures the calls from and to one node.
 type Config struct {
 	// Self is this node's id; empty for an operator's program.
 	Self string
-	// ClusterID returns the cluster's id, or nothing while it is unknown (nil
-	// func: always unknown). It must be quick.
+	// ClusterID returns the cluster's id, or nil while it is unknown. A nil
+	// function means always unknown. It must be quick.
 	ClusterID func() []byte
-	// Services answers calls that come in; nil answers none.
+	// Services serves inbound calls. If it is nil, no method is served.
 	Services *Services
 	Network  env.Network
 	Clock    env.Clock
@@ -78,36 +78,35 @@ type Config struct {
 	// Identify returns role and name in a verified certificate.
 	Identify func(tls.ConnectionState) (role, name string)
 	Log      *slog.Logger // nil: silent
-	// DialTimeout bounds reaching another node, handshakes included (5 s). It
-	// bounds the first frame from a connection that comes in, too.
+	// DialTimeout bounds connecting to another node, including handshakes (5 s).
+	// It also bounds the wait for an inbound connection's first frame.
 	DialTimeout time.Duration
-	// CallsMax bounds the calls in flight on each connection that comes in
-	// (1024). Past it a call is refused with OVERLOADED, and was not run.
+	// CallsMax bounds the calls in flight on each inbound connection (1024).
+	// Further calls fail with OVERLOADED, without running.
 	CallsMax int
 
 	keepalive time.Duration // tests only
 }
 
-// Peers makes and answers calls, multiplexed over one connection to each
-// address. A connection carries calls from the side that dialled it; calls the
-// other way use a connection of their own.
+// Peers makes and serves calls, multiplexed over one connection to each
+// address. A connection carries only calls from the side that dialled it.
 type Peers struct {
 	cfg    Config
 	ctx    context.Context // ends at Close
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // of all goroutines but jobs, and of Serve calls
-	jobs   gopool.Pool    // calls that came in
+	jobs   gopool.Pool    // runs inbound calls
 
 	mu     sync.Mutex
-	slots  map[string]*peerSlot // by address
+	slots  map[string]*connSlot // by address
 	served map[net.Conn]struct{}
 	closed bool
 }
 
-// peerSlot is a connection to one address, or the attempt to make it.
-type peerSlot struct {
+// connSlot holds the connection to one address, or the pending dial.
+type connSlot struct {
 	ready chan struct{} // closed once conn or err is set
-	conn  *peerConn
+	conn  *clientConn
 	err   error
 }
 
@@ -132,70 +131,70 @@ func New(cfg Config) *Peers {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
 	if cfg.DialTimeout <= 0 {
-		cfg.DialTimeout = peerDialTimeout
+		cfg.DialTimeout = dialTimeout
 	}
 	if cfg.CallsMax <= 0 {
-		cfg.CallsMax = peerCallsMax
+		cfg.CallsMax = callsMax
 	}
 	if cfg.keepalive <= 0 {
-		cfg.keepalive = peerKeepalive
+		cfg.keepalive = keepaliveInterval
 	}
 	if cfg.TLS != nil && cfg.ALPN != "" {
 		cfg.TLS = cfg.TLS.Clone()
 		cfg.TLS.NextProtos = []string{cfg.ALPN}
 	}
-	p := &Peers{cfg: cfg, slots: map[string]*peerSlot{}, served: map[net.Conn]struct{}{}}
+	p := &Peers{cfg: cfg, slots: map[string]*connSlot{}, served: map[net.Conn]struct{}{}}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	return p
 }
 
 // Call sends body to method at addr (host:port of a management port) and
-// returns the answer's body. It dials if necessary; calls share connections.
-// The other node learns ctx's deadline, and when ctx is canceled.
+// returns the response's body. It dials if necessary; calls share connections.
+// ctx's deadline and cancellation propagate to the other node.
 //
-// An error always has a *wire.Error in its chain. If the other node answered,
+// An error always has a *wire.Error in its chain. If the other node responded,
 // it is that node's error. Otherwise: OVERLOADED and FRAME_TOO_LARGE if nothing
-// was sent; WRONG_CLUSTER, WRONG_VERSION or NOT_AUTHORISED if the two ends do
-// not belong together; DEADLINE_EXCEEDED if ctx's deadline passed;
-// SHUTTING_DOWN after Close; and UNAVAILABLE for all other failures. After
-// DEADLINE_EXCEEDED and UNAVAILABLE the call may or may not have run.
+// was sent; WRONG_CLUSTER, WRONG_VERSION or NOT_AUTHORISED if the handshake was
+// rejected; DEADLINE_EXCEEDED if ctx's deadline passed; SHUTTING_DOWN after
+// Close; and UNAVAILABLE for all other failures. After DEADLINE_EXCEEDED and
+// UNAVAILABLE the call may or may not have run.
 func (p *Peers) Call(ctx context.Context, addr, method string, body []byte) ([]byte, error) {
-	// A kept connection may have died since: that is noticed before anything is
-	// sent, and deserves one fresh attempt.
+	// A pooled connection may have died. If that shows before anything is sent,
+	// retry once.
 	for attempt := 0; ; attempt++ {
-		conn, err := p.get(ctx, addr, method)
+		conn, err := p.getConn(ctx, addr, method)
 		if err != nil {
 			return nil, unsentError{err}
 		}
 		answer, err := conn.call(ctx, method, body)
-		if !errors.Is(err, errPeerNotSent) {
+		if !errors.Is(err, errNotSent) {
 			return answer, err
 		}
 		if attempt > 0 {
-			return nil, unsentError{peerUnavailable(err, "the connection to %s ended twice before %q was sent", addr, method)}
+			return nil, unsentError{unavailableError(err, "the connection to %s ended twice before %q was sent", addr, method)}
 		}
 	}
 }
 
 // Reach connects to addr, unless there is a connection already.
 func (p *Peers) Reach(ctx context.Context, addr string) error {
-	_, err := p.get(ctx, addr, "hello")
+	_, err := p.getConn(ctx, addr, "hello")
 	return err
 }
 
-// unsentError is for calls of which nothing went out.
+// unsentError wraps the error of a call that was never sent.
 type unsentError struct{ error }
 
 func (e unsentError) Unwrap() error { return e.error }
 
-// Unsent reports that the far side has nothing of the call that ended in err, so that
-// it may be made again.
+// Unsent reports whether the call that failed with err was never sent, so that
+// it is safe to retry.
 func Unsent(err error) bool {
 	var e unsentError
 	return errors.As(err, &e)
 }
 
-// Invoke is Call with messages; resp is filled.
+// Invoke is Call for protobuf messages. It decodes the response into resp.
 func Invoke[Resp proto.Message](ctx context.Context, p *Peers, addr, method string, req proto.Message, resp Resp) error {
 	body, err := proto.Marshal(req)
 	if err != nil {
@@ -206,17 +205,17 @@ func Invoke[Resp proto.Message](ctx context.Context, p *Peers, addr, method stri
 		return err
 	}
 	if err := proto.Unmarshal(answer, resp); err != nil {
-		return wire.Errorf(wire.Code_INTERNAL, "the answer of %q from %s cannot be read: %v", method, addr, err)
+		return wire.Errorf(wire.Code_INTERNAL, "cannot decode the response to %q from %s: %v", method, addr, err)
 	}
 	return nil
 }
 
-// Close fails all calls that wait, closes all connections and waits for every
-// goroutine, those of handlers that run included. It may be called repeatedly.
+// Close fails all pending calls, closes all connections and waits for every
+// goroutine, including running handlers. It may be called repeatedly.
 func (p *Peers) Close() {
 	p.mu.Lock()
 	p.closed = true
-	var conns []*peerConn
+	var conns []*clientConn
 	for _, s := range p.slots {
 		if s.conn != nil {
 			conns = append(conns, s.conn)
@@ -227,21 +226,21 @@ func (p *Peers) Close() {
 		served = append(served, c)
 	}
 	p.mu.Unlock()
-	// First the reason, then the end: calls that wait report it.
+	// Set the error before cancelling, so that pending calls return it.
 	for _, c := range conns {
 		c.fail(wire.Errorf(wire.Code_SHUTTING_DOWN, "this node is shutting down"))
 	}
 	p.cancel()
 	for _, c := range served {
-		peerCloseSocket(c)
+		closeSocket(c)
 	}
 	p.wg.Wait()
 	p.jobs.Wait()
 }
 
-// get returns the connection to addr, dialling it on a goroutine of Peers' own
-// so that a caller who gives up takes nothing from the others who wait.
-func (p *Peers) get(ctx context.Context, addr, method string) (*peerConn, error) {
+// getConn returns the connection to addr. It dials on a separate goroutine, so
+// that a caller who gives up does not cancel the dial for other callers.
+func (p *Peers) getConn(ctx context.Context, addr, method string) (*clientConn, error) {
 	p.mu.Lock()
 	if p.closed {
 		p.mu.Unlock()
@@ -254,12 +253,12 @@ func (p *Peers) get(ctx context.Context, addr, method string) (*peerConn, error)
 		slot = nil
 	}
 	if slot == nil {
-		slot = &peerSlot{ready: make(chan struct{})}
+		slot = &connSlot{ready: make(chan struct{})}
 		p.slots[addr] = slot
 		p.wg.Add(1)
 		go func() {
 			defer p.wg.Done()
-			p.fill(slot, addr)
+			p.dialSlot(slot, addr)
 		}()
 	}
 	p.mu.Unlock()
@@ -267,23 +266,23 @@ func (p *Peers) get(ctx context.Context, addr, method string) (*peerConn, error)
 	case <-slot.ready:
 		return slot.conn, slot.err
 	case <-ctx.Done():
-		return nil, peerContextError(ctx.Err(), method, addr)
+		return nil, contextError(ctx.Err(), method, addr)
 	}
 }
 
-// fill dials and settles the slot.
-func (p *Peers) fill(slot *peerSlot, addr string) {
+// dialSlot dials addr, stores the result in slot, and marks the slot ready.
+func (p *Peers) dialSlot(slot *connSlot, addr string) {
 	conn, err := p.dial(addr)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	defer close(slot.ready)
 	if err == nil && p.closed {
-		peerCloseSocket(conn.conn)
+		closeSocket(conn.conn)
 		err = wire.Errorf(wire.Code_SHUTTING_DOWN, "this node is shutting down")
 	}
 	if err != nil {
 		slot.err = err
-		p.drop(addr, slot)
+		p.dropSlot(addr, slot)
 		return
 	}
 	slot.conn = conn
@@ -291,15 +290,15 @@ func (p *Peers) fill(slot *peerSlot, addr string) {
 	conn.start()
 }
 
-// drop forgets a slot, unless another took its place. p.mu is held.
-func (p *Peers) drop(addr string, slot *peerSlot) {
+// dropSlot removes a slot, unless it has been replaced. p.mu is held.
+func (p *Peers) dropSlot(addr string, slot *connSlot) {
 	if p.slots[addr] == slot {
 		delete(p.slots, addr)
 	}
 }
 
-// dial reaches addr and exchanges hellos.
-func (p *Peers) dial(addr string) (*peerConn, error) {
+// dial connects to addr and exchanges hellos.
+func (p *Peers) dial(addr string) (*clientConn, error) {
 	if p.cfg.TLS == nil {
 		return nil, wire.Errorf(wire.Code_NOT_AUTHORISED, "no certificate is configured to call other nodes with")
 	}
@@ -308,11 +307,11 @@ func (p *Peers) dial(addr string) (*peerConn, error) {
 	defer cancel()
 	raw, err := p.cfg.Network.Dial(ctx, addr)
 	if err != nil {
-		return nil, peerUnavailable(err, "cannot reach %s: %v", addr, err)
+		return nil, unavailableError(err, "cannot reach %s: %v", addr, err)
 	}
 	if tcp, ok := raw.(*net.TCPConn); ok {
-		_ = tcp.SetKeepAliveConfig(peerKeepAliveTCP)
-		env.SetUserTimeout(tcp, peerUnanswered)
+		_ = tcp.SetKeepAliveConfig(tcpKeepAlive)
+		env.SetUserTimeout(tcp, tcpUserTimeout)
 	}
 	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
 	defer stop()
@@ -320,47 +319,47 @@ func (p *Peers) dial(addr string) (*peerConn, error) {
 	t := rpcnet.CarrierOf(p.cfg.Network).SecureClient(raw, p.cfg.TLS)
 	if err := t.HandshakeContext(ctx); err != nil {
 		_ = raw.Close()
-		return nil, peerHandshakeError(addr, err)
+		return nil, handshakeError(addr, err)
 	}
 	ours := p.hello()
-	theirs, err := peerExchange(t, ours)
+	theirs, err := exchangeHellos(t, ours)
 	if err != nil {
 		_ = raw.Close()
-		return nil, peerHandshakeError(addr, err)
+		return nil, handshakeError(addr, err)
 	}
-	if err := p.judge(theirs); theirs.Refused != wire.Code_OK || err != nil {
+	if err := p.checkHello(theirs); theirs.Refused != wire.Code_OK || err != nil {
 		_ = raw.Close()
 		if err == nil {
-			err = &wire.Error{Code: theirs.Refused, Message: addr + " refuses to talk: " + theirs.Message}
+			err = &wire.Error{Code: theirs.Refused, Message: addr + " rejected the connection: " + theirs.Message}
 		}
 		return nil, err
 	}
 	if !stop() {
-		return nil, peerUnavailable(ctx.Err(), "cannot reach %s: its answer came too late", addr)
+		return nil, unavailableError(ctx.Err(), "cannot reach %s: the handshake timed out", addr)
 	}
 	_ = raw.SetDeadline(time.Time{})
-	return newPeerConn(p, addr, t, ours.ClusterId, theirs), nil
+	return newClientConn(p, addr, t, ours.ClusterId, theirs), nil
 }
 
 func (p *Peers) hello() *wire.PeerHello {
 	return &wire.PeerHello{Version: wire.Version, ClusterId: bytes.Clone(p.cfg.ClusterID()), Node: p.cfg.Self}
 }
 
-// judge reports why the other end does not belong to us. Raft itself has no
-// cluster id: this check is what keeps two clusters from being joined by a
-// mistyped address.
-func (p *Peers) judge(theirs *wire.PeerHello) error {
+// checkHello returns an error if the peer has another version or cluster. Raft
+// itself has no cluster id: this check keeps a mistyped address from merging
+// two clusters.
+func (p *Peers) checkHello(theirs *wire.PeerHello) error {
 	if theirs.Version != wire.Version {
 		return wire.Errorf(wire.Code_WRONG_VERSION, "the peer protocols differ: %d here, %d there; upgrade one version at a time", wire.Version, theirs.Version)
 	}
-	if len(theirs.Node) > peerIDBytesMax || len(theirs.ClusterId) > peerIDBytesMax {
-		return wire.Errorf(wire.Code_BAD_REQUEST, "a node or cluster id has more than %d bytes", peerIDBytesMax)
+	if len(theirs.Node) > idBytesMax || len(theirs.ClusterId) > idBytesMax {
+		return wire.Errorf(wire.Code_BAD_REQUEST, "a node or cluster id has more than %d bytes", idBytesMax)
 	}
-	return p.sameCluster(theirs.ClusterId)
+	return p.checkCluster(theirs.ClusterId)
 }
 
-// sameCluster compares ids as far as both are known.
-func (p *Peers) sameCluster(theirs []byte) error {
+// checkCluster returns an error if both cluster ids are known and differ.
+func (p *Peers) checkCluster(theirs []byte) error {
 	ours := p.cfg.ClusterID()
 	if len(ours) == 0 || len(theirs) == 0 || bytes.Equal(ours, theirs) {
 		return nil
@@ -368,16 +367,17 @@ func (p *Peers) sameCluster(theirs []byte) error {
 	return wire.Errorf(wire.Code_WRONG_CLUSTER, "the two ends belong to different clusters (%x and %x); check the address and the data directory", ours, theirs)
 }
 
-// peerExchange sends our hello and reads theirs. The caller bounds the time.
-func peerExchange(c net.Conn, ours *wire.PeerHello) (*wire.PeerHello, error) {
-	if err := peerSendHello(c, ours); err != nil {
+// exchangeHellos sends our hello and reads the peer's. The caller sets the
+// deadline.
+func exchangeHellos(c net.Conn, ours *wire.PeerHello) (*wire.PeerHello, error) {
+	if err := sendHello(c, ours); err != nil {
 		return nil, err
 	}
-	return peerReadHello(c)
+	return readHello(c)
 }
 
-func peerSendHello(c net.Conn, hello *wire.PeerHello) error {
-	out, err := rpcnet.AppendFrame(nil, hello, peerHelloBytesMax)
+func sendHello(c net.Conn, hello *wire.PeerHello) error {
+	out, err := rpcnet.AppendFrame(nil, hello, helloBytesMax)
 	if err != nil {
 		return err
 	}
@@ -385,42 +385,42 @@ func peerSendHello(c net.Conn, hello *wire.PeerHello) error {
 	return err
 }
 
-func peerReadHello(c net.Conn) (*wire.PeerHello, error) {
-	body, err := rpcnet.ReadFrame(c, peerHelloBytesMax, nil)
+func readHello(c net.Conn) (*wire.PeerHello, error) {
+	body, err := rpcnet.ReadFrame(c, helloBytesMax, nil)
 	if err != nil {
 		return nil, err
 	}
 	hello := &wire.PeerHello{}
 	if err := proto.Unmarshal(body, hello); err != nil {
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the first frame is no hello: %v", err)
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the first frame is not a hello: %v", err)
 	}
 	return hello, nil
 }
 
-// peerHandshakeError distinguishes a node of another cluster from one that
-// cannot be reached.
-func peerHandshakeError(addr string, err error) error {
+// handshakeError classifies a handshake failure: NOT_AUTHORISED for a rejected
+// certificate or protocol, UNAVAILABLE for a network failure.
+func handshakeError(addr string, err error) error {
 	var typed *wire.Error
 	if errors.As(err, &typed) {
 		return err
 	}
 	var bad *tls.CertificateVerificationError
 	if errors.As(err, &bad) {
-		return &peerTransportError{cause: err, err: wire.Errorf(wire.Code_NOT_AUTHORISED,
-			"%s has a certificate that is not of this cluster, or out of date: %v", addr, bad.Err)}
+		return &transportError{cause: err, err: wire.Errorf(wire.Code_NOT_AUTHORISED,
+			"%s has a certificate that belongs to another cluster or has expired: %v", addr, bad.Err)}
 	}
-	// The far side's refusal is an alert, which crypto/tls wraps so.
+	// The peer rejects us with a TLS alert, which crypto/tls wraps like this.
 	var op *net.OpError
 	if errors.As(err, &op) && op.Op == "remote error" {
-		return &peerTransportError{cause: err, err: wire.Errorf(wire.Code_NOT_AUTHORISED,
-			"%s refuses our certificate or protocol (%v); check that both are of one cluster, in date, and of one version", addr, op.Err)}
+		return &transportError{cause: err, err: wire.Errorf(wire.Code_NOT_AUTHORISED,
+			"%s refuses our certificate or protocol (%v); check that both ends belong to one cluster, have valid certificates, and run the same version", addr, op.Err)}
 	}
-	return peerUnavailable(err, "the handshake with %s failed: %v", addr, err)
+	return unavailableError(err, "the handshake with %s failed: %v", addr, err)
 }
 
-// peerCloseSocket closes what lies under TLS: closing TLS itself may wait
-// seconds for the far side to take the closing alert.
-func peerCloseSocket(c net.Conn) {
+// closeSocket closes the socket below TLS. Closing TLS itself may wait seconds
+// for the peer to accept the closing alert.
+func closeSocket(c net.Conn) {
 	if t, ok := c.(rpcnet.SecureConn); ok {
 		c = t.NetConn()
 	}

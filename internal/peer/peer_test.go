@@ -88,7 +88,7 @@ func TestPeerCall(t *testing.T) {
 		t.Errorf("caller %+v", from)
 	}
 	// Sizes around every buffer's edge.
-	for _, n := range []int{0, 1, peerReadBytes, peerChunkBytes + 1, peerBufferKeepBytes + 1, 8 << 20} {
+	for _, n := range []int{0, 1, readBufferBytes, chunkBytes + 1, bufferKeepBytes + 1, 8 << 20} {
 		body := bytes.Repeat([]byte{byte(n)}, n)
 		got, err := p.client.Call(t.Context(), p.addr, "echo", body)
 		if err != nil || !bytes.Equal(got, body) {
@@ -292,7 +292,7 @@ func TestPeerWrongVersion(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	hello, err := peerExchange(c, &wire.PeerHello{Version: wire.Version + 1})
+	hello, err := exchangeHellos(c, &wire.PeerHello{Version: wire.Version + 1})
 	if err != nil || hello.Refused != wire.Code_WRONG_VERSION || hello.Message == "" {
 		t.Fatalf("%v, %v", hello, err)
 	}
@@ -465,7 +465,7 @@ func TestPeerReconnects(t *testing.T) {
 	}
 	p.server.mu.Lock()
 	for c := range p.server.served {
-		peerCloseSocket(c)
+		closeSocket(c)
 	}
 	p.server.mu.Unlock()
 	// The first call may meet the connection before its end was noticed.
@@ -508,7 +508,7 @@ func bubblePeers(t *testing.T, serve func(server *Peers, c net.Conn), test func(
 		services := NewServices()
 		RegisterRaw(services, "echo", func(_ context.Context, _ Caller, body []byte) ([]byte, error) { return body, nil })
 		RegisterRaw(services, "slow", func(ctx context.Context, _ Caller, _ []byte) ([]byte, error) {
-			return []byte("done"), env.Sleep(ctx, env.OSClock{}, 3*peerSilence*peerKeepalive)
+			return []byte("done"), env.Sleep(ctx, env.OSClock{}, 3*missedKeepalivesMax*keepaliveInterval)
 		})
 		server := New(Config{Self: "id1", Services: services})
 		defer server.Close()
@@ -528,19 +528,19 @@ func TestPeerDoubtsTheSilent(t *testing.T) {
 			return
 		}
 		silent = false
-		if _, err := peerReadHello(c); err == nil {
-			_ = peerSendHello(c, &wire.PeerHello{Version: wire.Version})
+		if _, err := readHello(c); err == nil {
+			_ = sendHello(c, &wire.PeerHello{Version: wire.Version})
 		}
 	}
 	bubblePeers(t, serve, func(t *testing.T, client *Peers) {
 		call := func() error {
-			ctx, cancel := context.WithTimeout(t.Context(), peerProbeTime/4)
+			ctx, cancel := context.WithTimeout(t.Context(), probeTimeout/4)
 			defer cancel()
 			_, err := client.Call(ctx, "n1", "echo", nil)
 			return err
 		}
 		wantCode(t, call(), wire.Code_DEADLINE_EXCEEDED)
-		time.Sleep(peerProbeTime)
+		time.Sleep(probeTimeout)
 		synctest.Wait()
 		if err := call(); err != nil {
 			t.Errorf("no new connection is used: %v", err)
@@ -562,7 +562,7 @@ func TestPeerTrustsTheSlow(t *testing.T) {
 		if !conn.probing.Load() {
 			t.Fatal("it is not looked whether the far side lives")
 		}
-		time.Sleep(peerProbeTime)
+		time.Sleep(probeTimeout)
 		synctest.Wait()
 		if _, err := client.Call(t.Context(), "n1", "echo", nil); err != nil {
 			t.Fatal(err)
@@ -620,8 +620,8 @@ func TestPeerSilence(t *testing.T) {
 			return
 		}
 		defer c.Close()
-		if _, err := peerReadHello(c); err == nil {
-			_ = peerSendHello(c, &wire.PeerHello{Version: wire.Version})
+		if _, err := readHello(c); err == nil {
+			_ = sendHello(c, &wire.PeerHello{Version: wire.Version})
 			_, _ = io.Copy(io.Discard, c)
 		}
 	})
@@ -686,7 +686,7 @@ func FuzzPeerAnswers(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		p := New(Config{})
 		defer p.Close()
-		c := newPeerConn(p, "a", tls.Client(fuzzConn{}, &tls.Config{}), nil, &wire.PeerHello{})
+		c := newClientConn(p, "a", tls.Client(fuzzConn{}, &tls.Config{}), nil, &wire.PeerHello{})
 		answer := make(chan *wire.PeerAnswer, 1)
 		if _, err := c.register(answer); err != nil {
 			t.Fatal(err)

@@ -14,15 +14,15 @@ import (
 	"github.com/baton-cluster/baton/rpcnet"
 )
 
-// peerReader extends the read deadline before each read from the network.
-type peerReader struct {
+// deadlineReader extends the read deadline before each read from the network.
+type deadlineReader struct {
 	conn    net.Conn
-	silence time.Duration
-	reads   atomic.Uint64 // that have ended
+	timeout time.Duration
+	reads   atomic.Uint64 // number of finished reads
 }
 
-func (r *peerReader) Read(b []byte) (int, error) {
-	_ = r.conn.SetReadDeadline(env.Deadline(r.silence))
+func (r *deadlineReader) Read(b []byte) (int, error) {
+	_ = r.conn.SetReadDeadline(env.Deadline(r.timeout))
 	n, err := r.conn.Read(b)
 	r.reads.Add(1)
 	return n, err
@@ -30,7 +30,7 @@ func (r *peerReader) Read(b []byte) (int, error) {
 
 // readFrames passes each frame of a connection to handle, until either fails.
 func readFrames(conn io.Reader, handle func(*wire.PeerFrame) error) error {
-	r := bufio.NewReaderSize(conn, peerReadBytes)
+	r := bufio.NewReaderSize(conn, readBufferBytes)
 	var buf []byte
 	for {
 		var err error
@@ -41,7 +41,7 @@ func readFrames(conn io.Reader, handle func(*wire.PeerFrame) error) error {
 		if err := proto.Unmarshal(buf, f); err != nil {
 			return wire.Errorf(wire.Code_BAD_REQUEST, "a frame cannot be read: %v", err)
 		}
-		if cap(buf) > peerBufferKeepBytes {
+		if cap(buf) > bufferKeepBytes {
 			buf = nil
 		}
 		if err := handle(f); err != nil {

@@ -16,14 +16,14 @@ import (
 	"github.com/baton-cluster/baton/rpcnet"
 )
 
-// peerReadBytes is the size of a connection's read buffer.
-const peerReadBytes = 32 << 10
+// readBufferBytes is the size of a connection's read buffer.
+const readBufferBytes = 32 << 10
 
-// Serve answers the calls of one connection that came in, until it ends; it is
-// the handler for Mgmt.Handle. c is a SecureConn after its handshake, and is
-// closed when Serve returns. By then the handlers of its calls have returned.
+// Serve serves the calls of an inbound connection until it ends; it is the
+// handler for Mgmt.Handle. c must be a SecureConn after its handshake. When
+// Serve returns, c is closed and the handlers of its calls have returned.
 func (p *Peers) Serve(c net.Conn) {
-	defer peerCloseSocket(c)
+	defer closeSocket(c)
 	t, ok := c.(rpcnet.SecureConn)
 	if !ok {
 		// Unauthenticated peers are refused.
@@ -48,10 +48,10 @@ func (p *Peers) Serve(c net.Conn) {
 	p.serve(c, role, name)
 }
 
-// serve is Serve for a caller whose certificate said role and name.
+// serve is Serve for a caller with the given certificate role and name.
 func (p *Peers) serve(c net.Conn, role, name string) {
 	_ = c.SetDeadline(env.Deadline(p.cfg.DialTimeout))
-	theirs, err := p.welcome(c)
+	theirs, err := p.acceptHello(c)
 	if err != nil {
 		p.cfg.Log.Warn("a peer was refused", "remote", c.RemoteAddr(), "role", role, "name", name, "err", err)
 		return
@@ -59,44 +59,44 @@ func (p *Peers) serve(c net.Conn, role, name string) {
 	_ = c.SetDeadline(time.Time{})
 	from := Caller{Node: theirs.Node, Role: role, Name: name}
 	if role == "admin" {
-		from.Node = "" // an operator is no node, whatever it says
+		from.Node = "" // ignore the node id in an operator's hello
 	}
-	s := &peerServer{
+	s := &serverConn{
 		peers: p, conn: c, from: from, theirs: theirs,
 		log:   p.cfg.Log.With("remote", c.RemoteAddr().String(), "name", name),
 		calls: map[uint64]context.CancelFunc{},
 	}
 	s.ctx, s.cancel = context.WithCancel(p.ctx)
-	s.writer = newPeerWriter(c, p.silence(), s.fail)
+	s.writer = newFrameWriter(c, p.readTimeout(), s.fail)
 	s.run()
 }
 
-// welcome exchanges hellos. The answering side speaks second, so that its
-// verdict can be in its hello.
-func (p *Peers) welcome(c net.Conn) (*wire.PeerHello, error) {
-	theirs, err := peerReadHello(c)
+// acceptHello reads the peer's hello and responds with ours, which carries the
+// error if the peer is rejected.
+func (p *Peers) acceptHello(c net.Conn) (*wire.PeerHello, error) {
+	theirs, err := readHello(c)
 	if err != nil {
 		return nil, err
 	}
 	ours := p.hello()
-	verdict := p.judge(theirs)
+	verdict := p.checkHello(theirs)
 	if verdict != nil {
-		ours.Refused, ours.Message = wire.CodeOf(verdict), peerText(verdict.Error())
+		ours.Refused, ours.Message = wire.CodeOf(verdict), sanitizeText(verdict.Error())
 	}
-	if err := peerSendHello(c, ours); err != nil {
+	if err := sendHello(c, ours); err != nil {
 		return nil, err
 	}
 	return theirs, verdict
 }
 
-// peerServer is the answering side of a connection.
-type peerServer struct {
+// serverConn is the serving side of a connection.
+type serverConn struct {
 	peers  *Peers
 	conn   net.Conn
 	from   Caller
 	theirs *wire.PeerHello
 	log    *slog.Logger
-	writer *peerWriter
+	writer *frameWriter
 	ctx    context.Context // ends with the connection
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // of the writer and of calls
@@ -106,40 +106,41 @@ type peerServer struct {
 	bytes int                           // of their bodies
 }
 
-// run reads calls until the connection ends, then waits for those in flight.
-func (s *peerServer) run() {
+// run reads calls until the connection ends, then waits for the calls in
+// flight.
+func (s *serverConn) run() {
 	s.wg.Add(1)
 	go func() {
 		defer s.wg.Done()
 		s.writer.run()
 	}()
-	err := readFrames(&peerReader{conn: s.conn, silence: s.peers.silence()}, s.handle)
+	err := readFrames(&deadlineReader{conn: s.conn, timeout: s.peers.readTimeout()}, s.handleFrame)
 	s.fail(err)
 	s.wg.Wait()
 }
 
 // fail ends the connection.
-func (s *peerServer) fail(err error) {
+func (s *serverConn) fail(err error) {
 	if s.ctx.Err() == nil {
 		s.log.Debug("a peer connection ended", "err", err)
 	}
 	s.cancel()
 	s.writer.close()
-	peerCloseSocket(s.conn)
+	closeSocket(s.conn)
 }
 
-// handle takes one frame; an error ends the connection.
-func (s *peerServer) handle(f *wire.PeerFrame) error {
+// handleFrame handles one frame. An error closes the connection.
+func (s *serverConn) handleFrame(f *wire.PeerFrame) error {
 	switch k := f.Kind.(type) {
 	case *wire.PeerFrame_Call:
-		if f.Id == peerPing {
-			return s.answer(f.Id, &wire.PeerAnswer{})
+		if f.Id == pingID {
+			return s.respond(f.Id, &wire.PeerAnswer{})
 		}
 		// Our own id may have become known since the hello.
-		if err := s.peers.sameCluster(s.theirs.ClusterId); err != nil {
-			return s.refuse(f.Id, err)
+		if err := s.peers.checkCluster(s.theirs.ClusterId); err != nil {
+			return s.respondError(f.Id, err)
 		}
-		return s.begin(f.Id, k.Call)
+		return s.startCall(f.Id, k.Call)
 	case *wire.PeerFrame_Cancel:
 		s.mu.Lock()
 		cancel := s.calls[f.Id]
@@ -149,29 +150,30 @@ func (s *peerServer) handle(f *wire.PeerFrame) error {
 		}
 		return nil
 	}
-	return wire.Errorf(wire.Code_BAD_REQUEST, "a frame that is neither call nor cancel")
+	return wire.Errorf(wire.Code_BAD_REQUEST, "unexpected frame: want a call or a cancellation")
 }
 
-// begin starts a call's goroutine, or refuses it without running it.
-func (s *peerServer) begin(id uint64, call *wire.PeerCall) error {
+// startCall starts a call's handler on its own goroutine, or rejects the call
+// without running it.
+func (s *serverConn) startCall(id uint64, call *wire.PeerCall) error {
 	fn, ok := s.peers.cfg.Services.find(call.Method)
 	if !ok {
-		return s.refuse(id, wire.Errorf(wire.Code_UNKNOWN_METHOD, "%q is not served here; the node may still be starting, or be of another version", call.Method))
+		return s.respondError(id, wire.Errorf(wire.Code_UNKNOWN_METHOD, "%q is not served here; the node may still be starting, or run another version", call.Method))
 	}
-	// A call that states no time, or an absurd one, ends with its caller.
-	limit := peerCallTimeMax
-	if us := call.TimeoutUs; us > 0 && us < uint64(peerCallTimeMax.Microseconds()) {
+	// A missing or excessive timeout is replaced by the maximum.
+	limit := callTimeoutMax
+	if us := call.TimeoutUs; us > 0 && us < uint64(callTimeoutMax.Microseconds()) {
 		limit = time.Duration(us) * time.Microsecond
 	}
 	s.mu.Lock()
 	if s.calls[id] != nil {
 		s.mu.Unlock()
-		return wire.Errorf(wire.Code_BAD_REQUEST, "call %d came twice", id)
+		return wire.Errorf(wire.Code_BAD_REQUEST, "duplicate call id %d", id)
 	}
-	if len(s.calls) >= s.peers.cfg.CallsMax || s.bytes+len(call.Body) > peerInFlightBytesMax {
+	if len(s.calls) >= s.peers.cfg.CallsMax || s.bytes+len(call.Body) > inFlightBytesMax {
 		n := len(s.calls)
 		s.mu.Unlock()
-		return s.refuse(id, wire.Errorf(wire.Code_OVERLOADED, "%d calls of this connection are in flight already; ask again later", n))
+		return s.respondError(id, wire.Errorf(wire.Code_OVERLOADED, "%d calls of this connection are in flight already; retry later", n))
 	}
 	ctx, cancel := context.WithTimeout(s.ctx, limit)
 	s.calls[id] = cancel
@@ -187,9 +189,9 @@ func (s *peerServer) begin(id uint64, call *wire.PeerCall) error {
 		s.bytes -= len(call.Body)
 		s.mu.Unlock()
 		if err != nil {
-			err = s.refuse(id, err)
+			err = s.respondError(id, err)
 		} else {
-			err = s.answer(id, &wire.PeerAnswer{Body: body})
+			err = s.respond(id, &wire.PeerAnswer{Body: body})
 		}
 		if err != nil {
 			s.fail(err)
@@ -203,9 +205,9 @@ func (s *peerServer) begin(id uint64, call *wire.PeerCall) error {
 	return nil
 }
 
-// invoke runs the handler. A panic is the call's failure, not the node's: one
-// poisonous call, retried from node to node, must not stop them all.
-func (s *peerServer) invoke(ctx context.Context, fn peerHandler, call *wire.PeerCall) (body []byte, err error) {
+// invoke runs the handler. A panic fails only the call: a poisonous call that
+// is retried at every node must not stop them all.
+func (s *serverConn) invoke(ctx context.Context, fn handlerFunc, call *wire.PeerCall) (body []byte, err error) {
 	defer func() {
 		if r := recover(); r != nil {
 			s.log.Error("a call panicked", "method", call.Method, "panic", r, "stack", string(debug.Stack()))
@@ -215,13 +217,13 @@ func (s *peerServer) invoke(ctx context.Context, fn peerHandler, call *wire.Peer
 	return fn(ctx, s.from, call.Body)
 }
 
-// refuse answers with an error.
-func (s *peerServer) refuse(id uint64, err error) error {
+// respondError queues an error response.
+func (s *serverConn) respondError(id uint64, err error) error {
 	a := &wire.PeerAnswer{Code: wire.CodeOf(err), Message: err.Error()}
 	var typed *wire.Error
 	switch {
 	case errors.As(err, &typed):
-		a.Message, a.Leader = typed.Message, peerText(typed.Leader)
+		a.Message, a.Leader = typed.Message, sanitizeText(typed.Leader)
 	case errors.Is(err, context.DeadlineExceeded):
 		a.Code = wire.Code_DEADLINE_EXCEEDED
 	case errors.Is(err, context.Canceled):
@@ -230,26 +232,27 @@ func (s *peerServer) refuse(id uint64, err error) error {
 	if a.Code == wire.Code_OK {
 		a.Code = wire.Code_INTERNAL
 	}
-	a.Message = peerText(a.Message)
-	return s.answer(id, a)
+	a.Message = sanitizeText(a.Message)
+	return s.respond(id, a)
 }
 
-// answer queues an answer. An error means that the far side does not read.
-func (s *peerServer) answer(id uint64, a *wire.PeerAnswer) error {
+// respond queues a response. It fails if the connection is closed or the peer
+// does not read.
+func (s *serverConn) respond(id uint64, a *wire.PeerAnswer) error {
 	err := s.writer.send(&wire.PeerFrame{Id: id, Kind: &wire.PeerFrame_Answer{Answer: a}})
 	if wire.CodeOf(err) == wire.Code_FRAME_TOO_LARGE {
 		return s.writer.send(&wire.PeerFrame{Id: id, Kind: &wire.PeerFrame_Answer{Answer: &wire.PeerAnswer{
 			Code:    wire.Code_REPLY_TOO_LARGE,
-			Message: fmt.Sprintf("the answer has %d bytes, which no frame holds; ask for less", len(a.Body)),
+			Message: fmt.Sprintf("the response has %d bytes, too large for a frame; request less", len(a.Body)),
 		}}})
 	}
 	return err
 }
 
-// peerText makes a text fit for the wire: valid UTF-8, bounded.
-func peerText(s string) string {
-	if len(s) > peerMessageBytesMax {
-		s = s[:peerMessageBytesMax]
+// sanitizeText truncates s and makes it valid UTF-8, as protobuf requires.
+func sanitizeText(s string) string {
+	if len(s) > messageBytesMax {
+		s = s[:messageBytesMax]
 	}
 	return strings.ToValidUTF8(s, "?")
 }

@@ -10,36 +10,36 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Caller is who sent a call.
+// Caller identifies the sender of a call.
 type Caller struct {
-	// Node is the node id that the caller stated; empty for an operator.
+	// Node is the node id in the caller's hello; empty for an operator.
 	Node string
 	// Role ("node" or "admin") and Name are from the caller's certificate.
 	Role string
 	Name string
 }
 
-// peerHandler serves one method. body is the handler's to keep.
-type peerHandler func(ctx context.Context, from Caller, body []byte) ([]byte, error)
+// handlerFunc serves one method. It may keep body.
+type handlerFunc func(ctx context.Context, from Caller, body []byte) ([]byte, error)
 
-// Services is the methods that a node answers. Methods may be added while
-// calls come in: rooms of a node open one after another, and a call that is too
-// early is refused as UNKNOWN_METHOD.
+// Services is the set of methods that a node serves. Methods may be added while
+// calls arrive, because a node's components start one after another. A call
+// that is too early fails with UNKNOWN_METHOD.
 type Services struct {
 	mu      sync.RWMutex
-	methods map[string]peerHandler
+	methods map[string]handlerFunc
 }
 
 // NewServices returns an empty set.
 func NewServices() *Services {
-	return &Services{methods: map[string]peerHandler{}}
+	return &Services{methods: map[string]handlerFunc{}}
 }
 
-// Register adds a method whose bodies are messages. newReq makes an empty
-// request. fn may be called by many goroutines at once; its ctx ends with the
-// caller's deadline, when the caller gives up, and when the connection ends. An
-// error that is a *wire.Error reaches the caller with code, message and leader;
-// any other as INTERNAL. Registering a name twice replaces the first.
+// Register adds a method whose bodies are protobuf messages. newReq returns an
+// empty request. fn may be called concurrently; its ctx ends at the caller's
+// deadline, when the caller gives up, and when the connection ends. A
+// *wire.Error reaches the caller with code, message and leader; any other error
+// as INTERNAL. Registering a name again replaces the method.
 func Register[Req, Resp proto.Message](s *Services, method string, newReq func() Req, fn func(ctx context.Context, from Caller, req Req) (Resp, error)) {
 	RegisterRaw(s, method, func(ctx context.Context, from Caller, body []byte) ([]byte, error) {
 		req := newReq()
@@ -61,39 +61,38 @@ func RegisterRaw(s *Services, method string, fn func(ctx context.Context, from C
 	s.methods[method] = fn
 }
 
-func (s *Services) find(method string) (peerHandler, bool) {
+func (s *Services) find(method string) (handlerFunc, bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	fn, ok := s.methods[method]
 	return fn, ok
 }
 
-// peerTransportError is a failure of the transport: a code for callers that
-// branch, and the cause for errors.Is (context.DeadlineExceeded, net.ErrClosed,
-// …).
-type peerTransportError struct {
+// transportError is a transport failure. It has a code for callers that branch,
+// and the cause for errors.Is (context.DeadlineExceeded, net.ErrClosed, …).
+type transportError struct {
 	err   *wire.Error
 	cause error
 }
 
-func (e *peerTransportError) Error() string { return e.err.Error() }
+func (e *transportError) Error() string { return e.err.Error() }
 
-func (e *peerTransportError) Unwrap() []error { return []error{e.err, e.cause} }
+func (e *transportError) Unwrap() []error { return []error{e.err, e.cause} }
 
-func peerUnavailable(cause error, format string, args ...any) error {
-	return &peerTransportError{err: wire.Errorf(wire.Code_UNAVAILABLE, format, args...), cause: cause}
+func unavailableError(cause error, format string, args ...any) error {
+	return &transportError{err: wire.Errorf(wire.Code_UNAVAILABLE, format, args...), cause: cause}
 }
 
-// peerContextError is for a call whose context ended for that cause: the outcome is
-// unknown.
-func peerContextError(cause error, method, addr string) error {
+// contextError returns the error of a call whose context ended with cause. The
+// call's outcome is unknown.
+func contextError(cause error, method, addr string) error {
 	code := wire.Code_UNAVAILABLE
-	why := "its caller gave up"
+	why := "was cancelled"
 	if errors.Is(cause, context.DeadlineExceeded) {
-		code, why = wire.Code_DEADLINE_EXCEEDED, "its time was over"
+		code, why = wire.Code_DEADLINE_EXCEEDED, "timed out"
 	}
-	return &peerTransportError{
-		err:   wire.Errorf(code, "the call of %q to %s was not answered before %s", method, addr, why),
+	return &transportError{
+		err:   wire.Errorf(code, "the call of %q to %s %s", method, addr, why),
 		cause: cause,
 	}
 }

@@ -14,39 +14,39 @@ import (
 	"github.com/baton-cluster/baton/rpcnet"
 )
 
-// peerWriter is the one writer of a connection: frames that arrive while a
-// write is under way go out together in the next one, since wake-ups and system
-// calls, not bytes, are the cost.
-type peerWriter struct {
-	conn    net.Conn
-	silence time.Duration
-	fail    func(error)   // called once, when writing fails
-	wake    chan struct{} // something is pending
-	done    chan struct{} // closed by close
-	large   atomic.Uint64 // writes that the far side took
+// frameWriter is the only writer of a connection. Frames that are queued during
+// a write are batched into the next write, because wake-ups and system calls
+// cost more than bytes.
+type frameWriter struct {
+	conn           net.Conn
+	readTimeout    time.Duration
+	fail           func(error)   // called once, when writing fails
+	wake           chan struct{} // signals pending frames
+	done           chan struct{} // closed by close
+	chunksAccepted atomic.Uint64 // chunks of large writes that the peer accepted
 
 	mu      sync.Mutex
 	pending []byte
 	closed  bool
 }
 
-func newPeerWriter(conn net.Conn, silence time.Duration, fail func(error)) *peerWriter {
-	return &peerWriter{conn: conn, silence: silence, fail: fail,
+func newFrameWriter(conn net.Conn, silence time.Duration, fail func(error)) *frameWriter {
+	return &frameWriter{conn: conn, readTimeout: silence, fail: fail,
 		wake: make(chan struct{}, 1), done: make(chan struct{})}
 }
 
-// send queues a frame; it never blocks. The error is errPeerNotSent after
-// close, OVERLOADED when too much waits, FRAME_TOO_LARGE, or the encoder's. In
-// all cases nothing was queued.
-func (w *peerWriter) send(m proto.Message) error {
+// send queues a frame without blocking. It fails, queueing nothing, with
+// errNotSent after close, OVERLOADED if the queue is full, FRAME_TOO_LARGE, or
+// an encoding error.
+func (w *frameWriter) send(m proto.Message) error {
 	w.mu.Lock()
 	if w.closed {
 		w.mu.Unlock()
-		return errPeerNotSent
+		return errNotSent
 	}
-	if len(w.pending) > peerPendingBytesMax {
+	if len(w.pending) > pendingBytesMax {
 		w.mu.Unlock()
-		return wire.Errorf(wire.Code_OVERLOADED, "%d bytes wait to be sent to %s; it does not keep up", peerPendingBytesMax, w.conn.RemoteAddr())
+		return wire.Errorf(wire.Code_OVERLOADED, "%d bytes wait to be sent to %s; it does not keep up", pendingBytesMax, w.conn.RemoteAddr())
 	}
 	var err error
 	w.pending, err = rpcnet.AppendFrame(w.pending, m, wire.PeerFrameBytesMax)
@@ -61,9 +61,9 @@ func (w *peerWriter) send(m proto.Message) error {
 	return nil
 }
 
-// close makes run return, once the write under way has. The caller closes the
-// connection too.
-func (w *peerWriter) close() {
+// close makes run return after the current write. The caller must close the
+// connection.
+func (w *frameWriter) close() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.closed {
@@ -72,8 +72,8 @@ func (w *peerWriter) close() {
 	}
 }
 
-// run writes until close or an error. It is its caller's goroutine.
-func (w *peerWriter) run() {
+// run writes queued frames until close or an error.
+func (w *frameWriter) run() {
 	var out []byte
 	for {
 		select {
@@ -81,28 +81,28 @@ func (w *peerWriter) run() {
 			return
 		case <-w.wake:
 		}
-		// Others that are ready to run may have frames for it, too (see connWriter).
+		// Yield, so that other runnable goroutines can add frames to this batch.
 		runtime.Gosched()
 		w.mu.Lock()
 		out, w.pending = w.pending, out[:0]
 		w.mu.Unlock()
 		for rest := out; len(rest) > 0; {
-			chunk := rest[:min(len(rest), peerChunkBytes)]
-			_ = w.conn.SetWriteDeadline(env.Deadline(peerWriteTimeout))
+			chunk := rest[:min(len(rest), chunkBytes)]
+			_ = w.conn.SetWriteDeadline(env.Deadline(writeTimeout))
 			if _, err := w.conn.Write(chunk); err != nil {
 				w.fail(err)
 				return
 			}
 			rest = rest[len(chunk):]
 			if len(rest) > 0 {
-				// A far side that takes this much is alive, though it may have
-				// nothing to say before it has all. (Small writes prove nothing:
-				// they end in this host's own buffers.)
-				_ = w.conn.SetReadDeadline(env.Deadline(w.silence))
-				w.large.Add(1)
+				// A peer that accepts this much is alive, even if it cannot respond
+				// before it has the whole frame. Small writes prove nothing, because
+				// they fit in this host's buffers.
+				_ = w.conn.SetReadDeadline(env.Deadline(w.readTimeout))
+				w.chunksAccepted.Add(1)
 			}
 		}
-		if cap(out) > peerBufferKeepBytes {
+		if cap(out) > bufferKeepBytes {
 			out = nil
 		}
 	}

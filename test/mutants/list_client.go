@@ -58,6 +58,6 @@ var client = []Mutant{
 	},
 	{
 		Name: "due-is-given-up", Fault: "a call between nodes that begins after its deadline looks as if its caller had left", Package: "internal/peer", Tests: "TestPeerCallThatIsDue",
-		Edits: []Edit{{"internal/peer/conn.go", "peerContextError(context.DeadlineExceeded, method, c.addr)", "peerContextError(ctx.Err(), method, c.addr)"}},
+		Edits: []Edit{{"internal/peer/conn.go", "contextError(context.DeadlineExceeded, method, c.addr)", "contextError(ctx.Err(), method, c.addr)"}},
 	},
 }
