@@ -267,7 +267,7 @@ func (c *Cluster) AskRenew(ctx context.Context, worker string, r lease.Renewal) 
 }
 
 // AskPromise brings a poll's question to its server.
-func (c *Cluster) AskPromise(ctx context.Context, a lease.Ask) (lease.Promise, error) {
+func (c *Cluster) AskPromise(ctx context.Context, a lease.Request) (lease.Promise, error) {
 	if a.Server == c.cfg.ID {
 		return c.Promise(a.Incarnation, a.Withdraw)
 	}

@@ -227,7 +227,7 @@ type fencing struct{ n *Node }
 
 func (f fencing) Electorate() lease.Electorate { return f.n.cluster.Electorate() }
 
-func (f fencing) Ask(ctx context.Context, a lease.Ask) (lease.Promise, error) {
+func (f fencing) Ask(ctx context.Context, a lease.Request) (lease.Promise, error) {
 	return f.n.cluster.AskPromise(ctx, a)
 }
 

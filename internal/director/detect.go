@@ -26,7 +26,7 @@ type Fencing interface {
 	// Electorate returns the servers that must agree to a fence (lease rule L4).
 	Electorate() lease.Electorate
 	// Ask brings a question to a server.
-	Ask(ctx context.Context, ask lease.Ask) (lease.Promise, error)
+	Ask(ctx context.Context, ask lease.Request) (lease.Promise, error)
 	// Own is this node's own promise to an incarnation.
 	Own(incarnation uint64) lease.Promise
 	// Ended reports whether the process of an incarnation is proven to have ended
@@ -222,7 +222,7 @@ func (r *run) stepPoll(sus *suspect, now time.Duration) {
 	if sus.poll == nil || sus.poll.Config() != all.Config {
 		sus.poll = lease.NewPoll(now, sus.row.GetIncarnation(), all.Config, all.Voters)
 	}
-	keys := lease.Keys{Dead: sus.gone || sus.refused, T: r.keep.lease, MayFence: all.MayFence, Earlier: all.Earlier}
+	keys := lease.Conditions{Dead: sus.gone || sus.refused, T: r.keep.lease, MayFence: all.MayFence, Earlier: all.Earlier}
 	asks, wake := sus.poll.Step(now, keys)
 	sus.wake = wake
 	for _, ask := range asks {
@@ -248,7 +248,7 @@ func (r *run) stepPoll(sus *suspect, now time.Duration) {
 const askTimeMin = 500 * time.Millisecond
 
 // ask puts one question of a poll.
-func (r *run) ask(sus *suspect, poll *lease.Poll, ask lease.Ask) {
+func (r *run) ask(sus *suspect, poll *lease.Poll, ask lease.Request) {
 	ctx, cancel := context.WithTimeout(r.ctx, max(r.keep.lease, askTimeMin))
 	r.wg.Go(func() {
 		defer cancel()
@@ -257,7 +257,7 @@ func (r *run) ask(sus *suspect, poll *lease.Poll, ask lease.Ask) {
 			return // the poll does without
 		}
 		r.post(func() {
-			poll.Answered(r.cfg.Clock.Now(), ask, got)
+			poll.Receive(r.cfg.Clock.Now(), ask, got)
 			if sus.poll == poll {
 				sus.wake = r.cfg.Clock.Now()
 			}

@@ -146,11 +146,11 @@ func (p promises) Ended(worker string, incarnation uint64) bool {
 }
 
 func (p promises) Own(incarnation uint64) lease.Promise {
-	got, _ := p.Ask(context.Background(), lease.Ask{Incarnation: incarnation})
+	got, _ := p.Ask(context.Background(), lease.Request{Incarnation: incarnation})
 	return got
 }
 
-func (p promises) Ask(_ context.Context, a lease.Ask) (lease.Promise, error) {
+func (p promises) Ask(_ context.Context, a lease.Request) (lease.Promise, error) {
 	id := ""
 	p.w.view(func(s *store.Store) {
 		for _, r := range s.Workers() {

@@ -11,20 +11,19 @@ import (
 	"time"
 )
 
-// The explorer searches, breadth first, every order of a bounded number of
-// steps, over the code that ships: three servers (and one more that may get a
-// vote), a worker with one incarnation, and leaders that poll. Time passes in
-// ticks, in which the servers' clocks run (1+ρ) times as fast as the worker's:
-// the bound. Messages may be late forever, which is loss, and may overtake each
-// other. The log is raft's, reduced to what the rules look at: which server has
-// which entries, what is committed, what is applied.
+// The explorer does a breadth-first search of all orders of a bounded number of steps,
+// using the production code: three servers (and a fourth that may become a voter), a
+// worker with one incarnation, and leaders that poll. Time passes in ticks, in which
+// the servers' clocks run (1+ρ) times as fast as the worker's, the worst case. Messages
+// may be reordered or lost. The Raft log is reduced to the facts that the rules use:
+// which server has which entries, and which entries are committed and applied.
 //
 // The invariant: once a fence of the incarnation is committed and accepted, the
-// worker's lease has ended, whenever it looks.
+// worker's lease has ended.
 const (
 	tick  = 100 * time.Millisecond // on the worker's clock
 	tickS = tick * (rhoDen + rhoNum) / rhoDen
-	// expT is a lease of two ticks, expLongT one of before it was lowered.
+	// expT is a lease of two ticks; expLongT is the lease length before T was lowered.
 	expT     = 2 * tickS
 	expLongT = 2 * expT
 	// coarse is how far behind a clock may be read.
@@ -39,7 +38,7 @@ type entry struct {
 	config uint64 // of the fence
 }
 
-// mutant takes one rule out. The zero value is the product.
+// mutant disables one rule. The zero value is the production behaviour.
 type mutant struct {
 	name string
 	// holder
@@ -55,7 +54,7 @@ type message struct {
 	to     byte
 	ren    Renewal
 	grant  Grant
-	ask    Ask
+	ask    Request
 	prom   Promise
 	leader byte
 }
@@ -145,7 +144,7 @@ func (x *model) clone() *model {
 	c := *x
 	c.net = slices.Clone(x.net)
 	c.story = slices.Clip(x.story)
-	c.holder.waiting = slices.Clone(x.holder.waiting)
+	c.holder.pending = slices.Clone(x.holder.pending)
 	c.holder.grants = maps.Clone(x.holder.grants)
 	c.servers = maps.Clone(x.servers)
 	c.owned = [len(allServers)]bool{}
@@ -166,20 +165,20 @@ func (x *model) own(id byte) *server {
 	n.log = slices.Clone(s.log)
 	if s.poll != nil {
 		p := *s.poll
-		p.answers = maps.Clone(s.poll.answers)
+		p.responses = maps.Clone(s.poll.responses)
 		n.poll = &p
 	}
 	x.servers[id], *owned = &n, true
 	return &n
 }
 
-// key is the state without its story: times count from now, what has passed is
-// all the same.
+// key identifies a state regardless of its history. Times are relative to now, and all
+// past times are equal.
 func (x *model) key() string {
 	k := make(keyer, 0, 512)
 	k.add(x.left.ticks, x.left.longs, x.left.rounds, x.left.crashes, x.left.changes, x.left.elections, x.left.polls, x.left.asks, x.left.late, x.left.lowers, x.commit)
 	k.add(int(x.holder.incarnation), int(x.holder.config), since(x.holder.until, x.now), flag(x.holder.held))
-	for _, s := range x.holder.waiting {
+	for _, s := range x.holder.pending {
 		k.add('w', int(s.Server[0]), int(s.Nonce), int(s.Config), since(s.at, x.now), int(s.T))
 	}
 	for _, v := range []byte(allServers) {
@@ -190,7 +189,7 @@ func (x *model) key() string {
 	for _, id := range []byte(allServers) {
 		s := x.servers[id]
 		k.add('s', flag(s.up), len(s.disk), flag(s.srv.withdrawn[expInc]), since(s.srv.promises[expInc], x.nowS), since(s.srv.quiet, x.nowS),
-			s.term, s.applied, s.leads, int(s.bound), int(s.srv.bound), int(s.over), since(s.voters.unknown, x.nowS))
+			s.term, s.applied, s.leads, int(s.bound), int(s.srv.bound), int(s.over), since(s.voters.unknownUntil, x.nowS))
 		for _, f := range s.voters.earlier {
 			k.add('v', len(f.voters), since(f.end, x.nowS))
 		}
@@ -200,8 +199,8 @@ func (x *model) key() string {
 		if p := s.poll; p != nil {
 			k.add('p', int(p.config), p.round, since(p.next, x.nowS), flag(p.isOut), flag(p.withdrawing))
 			for _, v := range p.voters {
-				a, ok := p.answers[v]
-				k.add(flag(ok), flag(a.Withdrawn), flag(a.Left == 0), a.round-p.round, flag(a.asked), since(a.runsOut, x.nowS))
+				a, ok := p.responses[v]
+				k.add(flag(ok), flag(a.Withdrawn), flag(a.Left == 0), a.round-p.round, flag(a.requested), since(a.runsOut, x.nowS))
 			}
 		}
 	}
@@ -234,7 +233,7 @@ func flag(v bool) int {
 // since returns t relative to now; all times in the past are equal.
 func since(t, now time.Duration) int { return int(max(t-now, -2*TMax)) }
 
-// violated is the invariant.
+// violated reports whether the invariant is broken.
 func (x *model) violated() bool {
 	if !x.fenced {
 		return false
@@ -259,7 +258,7 @@ func (x *model) settled() bool {
 	return !x.holder.held || x.now-coarse-Margin >= x.holder.until
 }
 
-// next are all states one step on.
+// next returns all states reachable in one step.
 func (x *model) next() (out []*model) {
 	if x.fenced { // time and the log only make it better
 		for i, m := range x.net {
@@ -354,7 +353,7 @@ func (x *model) pass(worker, servers time.Duration, budget *int) bool {
 
 func (x *model) renew() bool {
 	x.left.rounds--
-	x.holder.leader = x.now
+	x.holder.leaderContact = x.now
 	for _, r := range x.holder.Renew(x.now, x.t) {
 		x.net = append(x.net, message{kind: 'r', to: r.Server[0], ren: r})
 	}
@@ -375,7 +374,7 @@ func (m message) String() string {
 	return fmt.Sprintf("an answer (%v, withdrawn %v) from %c to %c", m.prom.Left, m.prom.Withdrawn, m.to, m.leader)
 }
 
-// deliver brings the i-th message. Its answer comes at once, or may be late.
+// deliver delivers the i-th message. Its response arrives immediately or is delayed.
 func (x *model) deliver(i int, late bool) bool {
 	m := x.net[i]
 	x.net = slices.Delete(x.net, i, i+1)
@@ -391,9 +390,9 @@ func (x *model) deliver(i int, late bool) bool {
 func (x *model) receive(m message) bool {
 	if m.kind == 'g' {
 		if x.m.replyTime {
-			for i := range x.holder.waiting {
-				if x.holder.waiting[i].Nonce == m.grant.Nonce {
-					x.holder.waiting[i].at = x.now
+			for i := range x.holder.pending {
+				if x.holder.pending[i].Nonce == m.grant.Nonce {
+					x.holder.pending[i].at = x.now
 				}
 			}
 		}
@@ -406,7 +405,7 @@ func (x *model) receive(m message) bool {
 	}
 	if m.kind == 'a' {
 		if s := x.own(m.leader); s.up && s.poll != nil && s.poll.round >= m.ask.round {
-			s.poll.Answered(x.nowS, m.ask, m.prom)
+			s.poll.Receive(x.nowS, m.ask, m.prom)
 		}
 		return true
 	}
@@ -432,7 +431,7 @@ func (x *model) receive(m message) bool {
 	return true
 }
 
-// keepBound writes the bound of promises to the disk, as it must be for one of t.
+// keepBound writes to disk the bound that a promise of length t requires.
 func (x *model) keepBound(s *server, t time.Duration) {
 	bound, other := s.srv.NextBound(x.nowS-coarse, t)
 	if x.m.lowersAtOnce {
@@ -555,7 +554,7 @@ func (x *model) replicate(from, to byte) bool {
 	return true
 }
 
-// count commits what a majority of the leader's voters has of its term.
+// count commits the entries of the leader's term that a majority of its voters has.
 func (x *model) count(id byte) {
 	l := x.servers[id]
 	for n := len(l.log); n > x.commit; n-- {
@@ -590,7 +589,7 @@ func (x *model) apply(id byte) bool {
 	return true
 }
 
-// change appends other voters, one more or one fewer, once the last change is
+// change appends a configuration with one voter more or fewer, once the last change is
 // committed.
 func (x *model) change(id byte, voters string) bool {
 	s := x.servers[id]
@@ -604,8 +603,8 @@ func (x *model) change(id byte, voters string) bool {
 	return true
 }
 
-// stepPoll takes one step of a leader's poll. Its questions are answered at once,
-// but for one server's: a late one is the same as one that is asked later.
+// stepPoll takes one step of a leader's poll. All servers but one respond immediately,
+// because a late response is equivalent to a later request.
 func (x *model) stepPoll(id, lost byte) bool {
 	s := x.own(id)
 	in, voters := config(s.log, s.applied)
@@ -631,7 +630,7 @@ func (x *model) stepPoll(id, lost byte) bool {
 		return true
 	}
 	round := s.poll.round
-	asks, _ := s.poll.Step(x.nowS, Keys{Dead: true, T: x.t, MayFence: may, Earlier: earlier})
+	asks, _ := s.poll.Step(x.nowS, Conditions{Dead: true, T: x.t, MayFence: may, Earlier: earlier})
 	if s.poll.round > round {
 		if x.left.asks == 0 {
 			return false
@@ -647,7 +646,7 @@ func (x *model) stepPoll(id, lost byte) bool {
 	return len(asks) > 0
 }
 
-// deliverNow brings a message and its answer.
+// deliverNow delivers a message and its response.
 func (x *model) deliverNow(m message) {
 	n := len(x.net)
 	x.receive(m)
@@ -658,7 +657,7 @@ func (x *model) deliverNow(m message) {
 	}
 }
 
-// begin is the model after the steps of a story.
+// begin returns the model after the given steps.
 func begin(t *testing.T, m mutant, b bounds, story []string) *model {
 	t.Helper()
 	x := newModel(m, b)
@@ -673,8 +672,8 @@ func begin(t *testing.T, m mutant, b bounds, story []string) *model {
 	return x
 }
 
-// explore searches up to states states and returns the shortest story of a
-// violation, if there is one.
+// explore searches at most states states and returns the shortest trace to a violation,
+// if any.
 func explore(from *model, states int) (story []string, seen int, complete bool) {
 	defer debug.SetGCPercent(debug.SetGCPercent(400)) // half of the time was the collector's
 	known := map[string]bool{}
@@ -702,8 +701,8 @@ func explore(from *model, states int) (story []string, seen int, complete bool) 
 	return nil, len(known), true
 }
 
-// scopes are what is searched, from where, and which mutants must show in each. The
-// bounds are such that each is searched to its end.
+// scopes lists the searches, their start states, and the mutants that each must catch.
+// The bounds allow each search to be exhaustive.
 var scopes = []struct {
 	name string
 	from []string
@@ -725,10 +724,9 @@ var scopes = []struct {
 		bounds{ticks: 3, rounds: 2, polls: 1, asks: 1, crashes: 1, lowers: 1}, []mutant{
 			{name: "a restart forgets a longer promise", lowersAtOnce: true},
 		}},
-	// Two of the old voters, abc, would promise a lease, or have, while two of the
-	// new, abd, agree to a fence. Stories of that from the very beginning are too long
-	// to search for, so what leads there is given, and the search is of all that may
-	// follow.
+	// Two of the old voters, abc, promise a lease while two of the new voters, abd,
+	// agree to a fence. Traces from the initial state are too long to search, so the
+	// scope gives a fixed prefix and searches everything after it.
 	{"voters have changed", slices.Concat(moved, []string{"T_MAX passes"}),
 		bounds{longs: 1, rounds: 1, polls: 1, asks: 1, changes: 2}, []mutant{
 			{name: "a grant without the configuration's check", noConfigCheck: true},
@@ -742,7 +740,8 @@ var scopes = []struct {
 		}},
 }
 
-// moved is how c's vote goes to d, and leased how b and c promise a lease.
+// moved is the trace that moves c's vote to d. leased is the trace in which b and c
+// promise a lease.
 var (
 	moved = []string{
 		"a makes the voters abcd", "a replicates to c", "a replicates to d", "a makes the voters abd", "a replicates to d",

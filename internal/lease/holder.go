@@ -8,8 +8,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// renewalsMax bounds the renewals whose answers a Holder waits for: more than
-// are sent to the voters of one configuration in 2T.
+// renewalsMax bounds a Holder's pending renewals. It exceeds the number sent to the
+// voters of one configuration in 2T.
 const renewalsMax = 256
 
 // Renewal is a request to one server for a promise.
@@ -21,26 +21,27 @@ type Renewal struct {
 	Config      uint64 // index of the voter configuration that it counts in
 }
 
-// Grant is a server's answer to a Renewal.
+// Grant is a server's response to a Renewal.
 type Grant struct {
 	Server string
 	Nonce  uint64
 	T      time.Duration
-	// Code is OK: promised; LEASE_BEHIND or LEASE_OTHER_CONFIG: ask again later;
-	// LEASE_WITHDRAWN or WORKER_FENCED: the incarnation is over.
+	// Code is OK if the promise was made. LEASE_BEHIND and LEASE_OTHER_CONFIG mean
+	// retry later. LEASE_WITHDRAWN and WORKER_FENCED end the incarnation.
 	Code wire.Code
-	// Leads: the server leads, and was in touch with a majority within T.
+	// Leads is true if the server is the leader and had contact with a majority within
+	// T.
 	Leads bool
 }
 
-// Over reports whether the answer ends the incarnation (L5). A server that is
-// behind, or of other voters, must not strand a healthy worker.
+// Over reports whether the response ends the incarnation (L5). A server that lags or
+// has another voter configuration must not stop a healthy worker.
 func (g Grant) Over() bool {
 	return g.Code == wire.Code_LEASE_WITHDRAWN || g.Code == wire.Code_WORKER_FENCED
 }
 
-// sent is a Renewal on its way.
-type sent struct {
+// pendingRenewal is a Renewal without a response yet, and its send time.
+type pendingRenewal struct {
 	Renewal
 	at time.Duration
 }
@@ -58,25 +59,25 @@ type Holder struct {
 	config      uint64
 	voters      []string
 	nonce       uint64
-	waiting     []sent // by rising nonce
-	// grants are of config's voters, for incarnation.
+	pending     []pendingRenewal // sorted by nonce
+	// grants holds the latest promise of each voter of config to incarnation.
 	grants map[string]granted
-	// until is D. Invariant: it only rises within an incarnation. (What was
-	// granted in an earlier configuration holds on: a fence needs the voters of
-	// that one, too.)
+	// until is the end of the lease. Invariant: it never decreases within an
+	// incarnation. A lease granted in an earlier configuration stays valid, because a
+	// fence needs that configuration's voters too.
 	until time.Duration
 	held  bool
-	// leader is when a renewal was sent that a leader answered.
-	leader time.Duration
+	// leaderContact is the send time of the latest renewal that a leader responded to.
+	leaderContact time.Duration
 }
 
-// Begin makes h hold nothing for a new incarnation. 0: none.
+// Begin resets h for a new incarnation, with no lease. Incarnation 0 stops renewals.
 func (h *Holder) Begin(incarnation uint64, now time.Duration) {
 	nonce := h.nonce
-	*h = Holder{incarnation: incarnation, nonce: nonce, leader: now}
+	*h = Holder{incarnation: incarnation, nonce: nonce, leaderContact: now}
 }
 
-// Incarnation is the one that h renews for; 0: none.
+// Incarnation returns the incarnation that h renews for, or 0.
 func (h *Holder) Incarnation() uint64 { return h.incarnation }
 
 // SetVoters sets the voter configuration that the worker has applied. Grants
@@ -89,10 +90,10 @@ func (h *Holder) SetVoters(config uint64, voters []string) {
 	h.grants = make(map[string]granted, len(voters))
 }
 
-// Renew returns a renewal for each voter, sent now; none without an incarnation.
-// If no leader has been heard for SilenceLeases·t, it asks for no promise (T is 0)
-// but for a leader (L6): a lease without a log is useless, and would freeze its
-// sessions for ever.
+// Renew returns one renewal for each voter, to be sent now, or nil without an
+// incarnation. If no leader has responded for SilenceLeases·t, the renewals have T = 0:
+// they request no promise and only probe for a leader (L6). Otherwise a worker that
+// cannot reach the log would block its sessions forever.
 func (h *Holder) Renew(now, t time.Duration) []Renewal {
 	if h.incarnation == 0 {
 		return nil
@@ -110,46 +111,47 @@ func (h *Holder) Renew(now, t time.Duration) []Renewal {
 func (h *Holder) renew(server string, now, t time.Duration) Renewal {
 	h.nonce++
 	r := Renewal{Server: server, Incarnation: h.incarnation, Nonce: h.nonce, T: t, Config: h.config}
-	if len(h.waiting) >= renewalsMax {
-		h.waiting = slices.Delete(h.waiting, 0, len(h.waiting)-renewalsMax+1)
+	if len(h.pending) >= renewalsMax {
+		h.pending = slices.Delete(h.pending, 0, len(h.pending)-renewalsMax+1)
 	}
-	h.waiting = append(h.waiting, sent{r, now})
+	h.pending = append(h.pending, pendingRenewal{r, now})
 	return r
 }
 
-// Silent reports that no leader in touch with a majority has answered for
+// Silent reports whether no leader in contact with a majority has responded for
 // SilenceLeases·t.
-func (h *Holder) Silent(now, t time.Duration) bool { return now-h.leader > SilenceLeases*t }
+func (h *Holder) Silent(now, t time.Duration) bool { return now-h.leaderContact > SilenceLeases*t }
 
-// Receive takes an answer. It reports whether the incarnation is over: the
-// worker must stop serving it, and register again.
+// Receive processes the response to a renewal. It reports whether the incarnation has
+// ended, in which case the worker must stop serving and register again.
 func (h *Holder) Receive(g Grant) (over bool) {
-	i, ok := slices.BinarySearchFunc(h.waiting, g.Nonce, func(s sent, nonce uint64) int {
+	i, ok := slices.BinarySearchFunc(h.pending, g.Nonce, func(s pendingRenewal, nonce uint64) int {
 		return cmp.Compare(s.Nonce, nonce)
 	})
-	if !ok || h.waiting[i].Server != g.Server {
-		return false // answered already, or of an earlier incarnation
+	if !ok || h.pending[i].Server != g.Server {
+		return false // a duplicate, or a response to an earlier incarnation
 	}
-	s := h.waiting[i]
-	h.waiting = slices.Delete(h.waiting, i, i+1)
+	s := h.pending[i]
+	h.pending = slices.Delete(h.pending, i, i+1)
 	if g.Over() {
 		h.Begin(0, s.at)
 		return true
 	}
 	if g.Leads {
-		h.leader = max(h.leader, s.at)
+		h.leaderContact = max(h.leaderContact, s.at)
 	}
 	if g.Code == wire.Code_OK && s.T > 0 && g.T == s.T && s.Config == h.config {
 		if old, ok := h.grants[g.Server]; !ok || s.at+Shrink(s.T) > old.at+Shrink(old.t) {
 			h.grants[g.Server] = granted{s.at, s.T}
 		}
-		h.count()
+		h.extendLease()
 	}
 	return false
 }
 
-// count works out D: the time until which a majority's promises hold (L1).
-func (h *Holder) count() {
+// extendLease extends the lease to the time until which a majority's promises hold
+// (L1).
+func (h *Holder) extendLease() {
 	ends := make([]time.Duration, 0, len(h.voters))
 	for _, v := range h.voters {
 		if g, ok := h.grants[v]; ok {
@@ -167,7 +169,8 @@ func (h *Holder) count() {
 	}
 }
 
-// Lease returns the lease that h holds. One of an earlier configuration counts.
+// Lease returns the lease that h holds, which may have been granted in an earlier voter
+// configuration.
 func (h *Holder) Lease() Lease {
 	if !h.held {
 		return Lease{}
@@ -175,15 +178,15 @@ func (h *Holder) Lease() Lease {
 	return Lease{h.incarnation, h.until}
 }
 
-// Lease lets a worker answer reads of an incarnation from memory until D. The zero value
-// is none.
+// Lease allows an incarnation to serve reads from memory until Until. The zero value is
+// no lease.
 type Lease struct {
 	Incarnation uint64
-	Until       time.Duration // D
+	Until       time.Duration
 }
 
-// Left returns how long the lease still lasts at now, which must have been read
-// after the request arrived that is to be served by it.
+// Left returns the remaining time of the lease. The caller must read now after the
+// arrival of the request that it wants to serve.
 func (l Lease) Left(incarnation uint64, now time.Duration) (left time.Duration, ok bool) {
 	if incarnation == 0 || incarnation != l.Incarnation || now >= l.Until {
 		return 0, false
@@ -191,5 +194,5 @@ func (l Lease) Left(incarnation uint64, now time.Duration) (left time.Duration, 
 	return l.Until - now, true
 }
 
-// Majority is how many of n voters decide.
+// Majority returns the size of the smallest majority of n voters.
 func Majority(n int) int { return n/2 + 1 }

@@ -7,45 +7,43 @@ import (
 )
 
 const (
-	// TDefault is how long a lease lasts unless the cluster's record says
-	// otherwise: long enough that a busy CPU costs none, and about as long as a
-	// failover waits.
+	// TDefault is the lease length unless the cluster's record sets another. It is long
+	// enough that a busy CPU does not lose a lease. A failover waits about this long.
 	TDefault = wire.LeaseUSDefault * time.Microsecond
-	// TMin and TMax bound T. TMax is compiled in, because a server whose disk does not
-	// say how long its promises were waits for that long when it restarts (L3). A build
-	// with a lower one must never meet promises of a build with a higher one.
+	// TMin and TMax bound T. TMax is a compile-time constant because a restarted server
+	// that has no recorded bound waits for TMax (L3). A build with a lower TMax must
+	// never take over promises made by a build with a higher TMax.
 	TMin = wire.LeaseUSMin * time.Microsecond
 	TMax = wire.LeaseUSMax * time.Microsecond
 
-	// ρ = rhoNum/rhoDen bounds the relative rate of any two clocks. Time daemons
-	// slew a clock by up to 500 ppm (the kernel's own loop) or 83,333 ppm
-	// (chrony's default while it works off an offset): two clocks that slew
-	// against each other part by 18 %. It costs no more than that part of a
-	// lease's length.
+	// ρ = rhoNum/rhoDen bounds the relative rate of any two clocks. Time daemons slew a
+	// clock by up to 500 ppm (the kernel's own loop) or 83,333 ppm (chrony's default
+	// while it corrects an offset), so two clocks that slew in opposite directions
+	// differ by 18 %. The only cost is a lease that is shorter by that fraction.
 	rhoNum, rhoDen = 1, 5
 
-	// Margin covers coarse clocks, which advance by up to 4 ms at once, both at
-	// the server that notes a receipt and at the worker that serves.
+	// Margin covers coarse clocks, which advance in steps of up to 4 ms, both at the
+	// server that receives a renewal and at the worker that serves.
 	Margin = 10 * time.Millisecond
 
-	// RenewalsPerLease is how often a worker renews in T. Two renewals may be
-	// lost before a lease does.
+	// RenewalsPerLease is how often a worker renews per T. The lease survives two lost
+	// renewals.
 	RenewalsPerLease = 4
-	// SilenceLeases: after so many T without a leader that is in touch with a
-	// majority, a worker renews no more (L6). Leases ride through elections that
-	// are shorter.
+	// SilenceLeases is the number of lease lengths without a leader after which a
+	// worker stops renewing (L6). Leases survive shorter elections.
 	SilenceLeases = 2
 )
 
-// Shrink returns how much of d, measured by another clock, has surely not
-// passed there before it has passed here.
+// Shrink returns the longest local duration in which d has certainly not yet elapsed on
+// another process's clock.
 func Shrink(d time.Duration) time.Duration { return d * rhoDen / (rhoDen + rhoNum) }
 
-// Stretch is how long to wait here until d has surely passed by another clock.
+// Stretch returns the local duration after which d has certainly elapsed on another
+// process's clock.
 func Stretch(d time.Duration) time.Duration {
 	return (d*(rhoDen+rhoNum) + rhoDen - 1) / rhoDen
 }
 
-// VoterWait is how long a lease may last that rests on voters who were replaced,
-// counted from when a process has applied the change (L4).
+// VoterWait is how long a lease granted by a former set of voters can last, counted
+// from when a process applies the change of voters (L4).
 const VoterWait = TMax * (rhoDen + rhoNum) / rhoDen

@@ -6,79 +6,81 @@ import (
 )
 
 const (
-	// pollSlack is added to when promises are thought to run out, so that the
-	// next round does not come a moment too early, and once more.
+	// pollSlack is added to the expected expiry of promises, so that the next round
+	// does not start just too early and need repeating.
 	pollSlack = time.Millisecond
-	// pollRetry is how long a round waits for what it still needs before the next
-	// begins, at first: each that brings too few answers makes the next twice as
-	// long, up to half a T or pollRound, whichever is more, because the servers may be that far apart.
+	// pollRetry is the initial timeout of a round. It doubles after each round with too
+	// few responses, up to T/2 or pollRound, whichever is longer, because the round
+	// trip to the servers may take that long.
 	pollRetry = 50 * time.Millisecond
 	pollRound = 400 * time.Millisecond
 )
 
-// Ask is a question of a Poll to one server.
-type Ask struct {
+// Request is a request from a Poll to one server.
+type Request struct {
 	Server      string
 	Incarnation uint64
-	// Withdraw asks for a binding withdrawal, else only how long the promise runs.
+	// Withdraw requests a permanent withdrawal. Otherwise the request only queries the
+	// remaining time of the promise.
 	Withdraw bool
 	round    int
 }
 
-// Keys is what a leader knows when it steps a Poll.
-type Keys struct {
-	// Dead is the second sign: gossip calls the worker dead, its management
-	// port refuses connections, or an operator has ordered the fence. Without
-	// it the poll waits one more T after the promises have run out.
+// Conditions holds the leader's inputs to Poll.Step.
+type Conditions struct {
+	// Dead is a second signal besides missed renewals: gossip reports the worker dead,
+	// its management port refuses connections, or an operator ordered the fence.
+	// Without it the poll waits one more T after the promises expire.
 	Dead bool
 	T    time.Duration
-	// MayFence: the configuration of the poll is in force, no change of the voters is
-	// under way, and Earlier is complete (L4).
+	// MayFence is true if the poll's configuration is current, no change of voters is
+	// pending, and Earlier is complete (L4).
 	MayFence bool
 	// Earlier are former sets of voters that may still support a lease.
 	Earlier [][]string
 }
 
-// PollState is how a Poll stands.
+// PollState is the progress of a Poll.
 type PollState uint8
 
 const (
-	// PollRuns: promises run, or are not known yet.
+	// PollRuns: promises are still valid, or not yet known.
 	PollRuns PollState = iota
-	// PollAlive: a majority has promised again since the poll began, so the
-	// worker is healthy. The poll may be given up, and has cost the worker
-	// nothing.
+	// PollAlive: a majority has renewed its promises since the poll began, so the
+	// worker is healthy. The poll can be abandoned without harm to the worker.
 	PollAlive
-	// PollOut: a majority has no promise left; what is missing is a key.
-	PollOut
-	// PollWithdrawing: withdrawals have been requested, and the poll has to be
-	// finished: a server that withdrew makes the worker register again. If a
-	// majority promised once more before it was asked, the poll continues.
+	// PollExpired: a majority has no promise left, and the poll waits for
+	// Conditions.Dead, for one more T, or for Conditions.MayFence.
+	PollExpired
+	// PollWithdrawing: withdrawals have been requested, so the poll must be finished: a
+	// single withdrawal makes the worker register again. If a majority renewed its
+	// promises before the requests arrived, the poll goes back to waiting.
 	PollWithdrawing
 	// PollAgreed: a majority has withdrawn. The incarnation may be fenced.
 	PollAgreed
 )
 
-// answer is what one server said last.
-type answer struct {
+// response is the latest response of one server.
+type response struct {
 	Promise
-	// The promise runs out between these, by the leader's clock: the server looked
-	// at it after it was asked, and before its answer came.
+	// The promise expires between earliest and runsOut on the leader's clock, because
+	// the server read it between the request and the response.
 	earliest, runsOut time.Duration
 	round             int
-	asked             bool // to withdraw, in that round
+	requested         bool // a withdrawal was requested in that round
 }
 
-func (a answer) none() bool { return a.Left == 0 || a.Withdrawn }
+func (a response) noPromise() bool { return a.Left == 0 || a.Withdrawn }
 
-// counts reports whether the answer counts in a round: a withdrawal does in all.
-func (a answer) counts(round int) bool { return a.Withdrawn || a.round == round }
+// counts reports whether the response is valid in the given round. A withdrawal is
+// valid in every round.
+func (a response) counts(round int) bool { return a.Withdrawn || a.round == round }
 
-// Poll is a leader's attempt to fence one incarnation (L2). It asks every voter
-// how long its promise still runs, and aims its next round at when a majority's
-// will have run out. Only when a majority says in one round that it has none, it
-// asks for withdrawals. So a poll that is given up, or whose leader is lost,
-// strands no healthy worker. Not safe for concurrent use.
+// Poll is a leader's attempt to fence one incarnation (L2). In each round it queries
+// every voter for the remaining time of its promise, and schedules the next round for
+// when a majority's promises will have expired. It requests withdrawals only after a
+// majority has reported no promise in a single round, so an abandoned poll or a lost
+// leader does not harm a healthy worker. Not safe for concurrent use.
 type Poll struct {
 	incarnation uint64
 	config      uint64
@@ -86,12 +88,13 @@ type Poll struct {
 	earlier     [][]string
 	began       time.Duration
 
-	round   int
-	started time.Duration // when the round began
-	wait    time.Duration // and how long its answers count
-	next    time.Duration // when the next round is due
-	answers map[string]answer
-	// out is since when a majority has had no promise, as far as is known.
+	round     int
+	started   time.Duration // when the round began
+	wait      time.Duration // the timeout of a round
+	next      time.Duration // when the next round is due
+	responses map[string]response
+	// out is when the poll first saw a majority without promises. It is valid if isOut
+	// is set.
 	out         time.Duration
 	isOut       bool
 	withdrawing bool
@@ -102,7 +105,7 @@ type Poll struct {
 func NewPoll(now time.Duration, incarnation, config uint64, voters []string) *Poll {
 	return &Poll{
 		incarnation: incarnation, config: config, voters: slices.Clone(voters), began: now, next: now, wait: pollRetry,
-		answers: make(map[string]answer, len(voters)),
+		responses: make(map[string]response, len(voters)),
 	}
 }
 
@@ -112,47 +115,49 @@ func (p *Poll) Config() uint64 { return p.config }
 // State returns the state of the poll.
 func (p *Poll) State() PollState {
 	switch {
-	case p.blocked(func(a answer) bool { return a.Withdrawn }):
+	case p.blocksLease(func(a response) bool { return a.Withdrawn }):
 		return PollAgreed
 	case p.withdrawing:
 		return PollWithdrawing
 	case p.isOut:
-		return PollOut
-	case p.have(func(a answer) bool { return !a.none() && !a.Quiet && a.earliest > p.began+p.t+pollSlack }):
+		return PollExpired
+	case p.hasMajority(func(a response) bool { return !a.noPromise() && !a.Quiet && a.earliest > p.began+p.t+pollSlack }):
 		return PollAlive
 	}
 	return PollRuns
 }
 
-// have reports whether a majority's answers are such.
-func (p *Poll) have(which func(answer) bool) bool {
-	return p.count(p.voters, which) >= Majority(len(p.voters))
+// hasMajority reports whether the responses of a majority of the voters match.
+func (p *Poll) hasMajority(match func(response) bool) bool {
+	return p.count(p.voters, match) >= Majority(len(p.voters))
 }
 
-func (p *Poll) count(voters []string, which func(answer) bool) (n int) {
+func (p *Poll) count(voters []string, match func(response) bool) (n int) {
 	for _, v := range voters {
-		if a, ok := p.answers[v]; ok && which(a) {
+		if a, ok := p.responses[v]; ok && match(a) {
 			n++
 		}
 	}
 	return n
 }
 
-// blocked reports whether so many answers are such that no lease can rest on the
-// others: a majority's, and in each earlier set enough to leave no majority.
-func (p *Poll) blocked(which func(answer) bool) bool {
+// blocksLease reports whether the servers with matching responses suffice to prevent
+// any lease: a majority of the current voters, and a blocking number of each earlier
+// set.
+func (p *Poll) blocksLease(match func(response) bool) bool {
 	for _, voters := range p.earlier {
-		if p.count(voters, which) < blocking(len(voters)) {
+		if p.count(voters, match) < blocking(len(voters)) {
 			return false
 		}
 	}
-	return p.have(which)
+	return p.hasMajority(match)
 }
 
-// blocking is how many of n voters leave no majority without them.
+// blocking returns the smallest number of n voters without which the rest is not a
+// majority.
 func blocking(n int) int { return n - Majority(n) + 1 }
 
-// servers returns the voters, then those of earlier sets.
+// servers returns the current voters, followed by the other members of earlier sets.
 func (p *Poll) servers() []string {
 	all := slices.Clone(p.voters)
 	for _, voters := range p.earlier {
@@ -165,56 +170,56 @@ func (p *Poll) servers() []string {
 	return all
 }
 
-// Step returns what to ask now, in the order of the voters, and when to step
-// again at the latest; an answer is another occasion.
-func (p *Poll) Step(now time.Duration, k Keys) (asks []Ask, wake time.Duration) {
+// Step returns the requests to send now, in the order of the voters, and the latest
+// time for the next Step. Call Step after each Receive as well.
+func (p *Poll) Step(now time.Duration, k Conditions) (reqs []Request, wake time.Duration) {
 	p.t, p.earlier = k.T, k.Earlier
 	late := false
 	switch {
 	case p.State() == PollAgreed:
 		return nil, now + pollRetry
-	case p.blocked(func(a answer) bool { return a.none() && a.counts(p.round) }):
+	case p.blocksLease(func(a response) bool { return a.noPromise() && a.counts(p.round) }):
 		if !p.isOut {
 			p.out, p.isOut = now, true
 		}
 		if at := p.out + Stretch(k.T); !k.Dead && now < at {
-			p.next = at // a sign is missing: one more T, then ask again
+			p.next = at // no second signal: wait one more T, then poll again
 		} else if k.MayFence && now < p.next {
 			p.withdrawing = true
-			return p.withdraw(), p.next
+			return p.requestWithdrawals(), p.next
 		}
 		late = now >= p.next
 	default:
-		p.aim(now)
+		p.scheduleRound(now)
 	}
 	if now < p.next {
 		return nil, p.next
 	}
-	return p.again(now, late), p.next
+	return p.startRound(now, late), p.next
 }
 
-// aim puts the next round where enough promises will have run out, by the answers
-// of this one.
-func (p *Poll) aim(now time.Duration) {
-	next, ok := p.runOut(p.voters, Majority(len(p.voters)))
+// scheduleRound schedules the next round for when enough promises will have expired,
+// according to this round's responses.
+func (p *Poll) scheduleRound(now time.Duration) {
+	next, ok := p.expiryTime(p.voters, Majority(len(p.voters)))
 	for _, voters := range p.earlier {
-		at, known := p.runOut(voters, blocking(len(voters)))
+		at, known := p.expiryTime(voters, blocking(len(voters)))
 		next, ok = max(next, at), ok && known
 	}
 	if !ok {
-		return // the round waits for more, until next
+		return // wait for more responses until p.next
 	}
 	p.next = next + pollSlack
 	p.isOut = p.isOut && p.next <= now
 	p.withdrawing = p.withdrawing && p.isOut
 }
 
-// runOut returns when the promises of need voters will have run out, if so many have
-// answered.
-func (p *Poll) runOut(voters []string, need int) (at time.Duration, ok bool) {
+// expiryTime returns when the promises of need voters will have expired. ok is false if
+// fewer have responded.
+func (p *Poll) expiryTime(voters []string, need int) (at time.Duration, ok bool) {
 	var ends []time.Duration
 	for _, v := range voters {
-		if a, ok := p.answers[v]; ok && a.counts(p.round) {
+		if a, ok := p.responses[v]; ok && a.counts(p.round) {
 			ends = append(ends, a.runsOut)
 		}
 	}
@@ -225,45 +230,45 @@ func (p *Poll) runOut(voters []string, need int) (at time.Duration, ok bool) {
 	return ends[need-1], true
 }
 
-// again starts a round, a longer one if the last brought too few answers, or they were
-// late.
-func (p *Poll) again(now time.Duration, late bool) []Ask {
-	if p.round > 0 && (late || !p.blocked(func(a answer) bool { return a.counts(p.round) })) {
+// startRound starts the next round. It doubles the timeout if the last round's
+// responses were too few or too late.
+func (p *Poll) startRound(now time.Duration, late bool) []Request {
+	if p.round > 0 && (late || !p.blocksLease(func(a response) bool { return a.counts(p.round) })) {
 		p.wait = min(2*p.wait, max(pollRound, p.t/2))
 	}
 	p.round++
 	p.started, p.next = now, now+p.wait
 	servers := p.servers()
-	asks := make([]Ask, 0, len(servers))
+	reqs := make([]Request, 0, len(servers))
 	for _, v := range servers {
-		asks = append(asks, Ask{Server: v, Incarnation: p.incarnation, round: p.round})
+		reqs = append(reqs, Request{Server: v, Incarnation: p.incarnation, round: p.round})
 	}
-	return asks
+	return reqs
 }
 
-// withdraw asks those that said in this round that they have no promise, once.
-func (p *Poll) withdraw() []Ask {
-	var asks []Ask
+// requestWithdrawals returns a withdrawal request for each server that reported no
+// promise in this round and has not been sent such a request yet.
+func (p *Poll) requestWithdrawals() []Request {
+	var reqs []Request
 	for _, v := range p.servers() {
-		a, ok := p.answers[v]
-		if !ok || a.round != p.round || !a.none() || a.Withdrawn || a.asked {
+		a, ok := p.responses[v]
+		if !ok || a.round != p.round || !a.noPromise() || a.Withdrawn || a.requested {
 			continue
 		}
-		a.asked = true
-		p.answers[v] = a
-		asks = append(asks, Ask{Server: v, Incarnation: p.incarnation, Withdraw: true, round: p.round})
+		a.requested = true
+		p.responses[v] = a
+		reqs = append(reqs, Request{Server: v, Incarnation: p.incarnation, Withdraw: true, round: p.round})
 	}
-	return asks
+	return reqs
 }
 
-// Answered takes a server's answer to one of Step's questions. Step is to follow.
-// What does not come, or comes after its round, is as good as lost, except a
-// withdrawal, which is for ever.
-func (p *Poll) Answered(now time.Duration, ask Ask, got Promise) {
-	if old := p.answers[ask.Server]; old.Withdrawn || ask.round != p.round && !got.Withdrawn {
+// Receive records a server's response to a request from Step. Call Step afterwards. A
+// response that arrives after its round is ignored, unless it is a withdrawal.
+func (p *Poll) Receive(now time.Duration, req Request, got Promise) {
+	if old := p.responses[req.Server]; old.Withdrawn || req.round != p.round && !got.Withdrawn {
 		return
 	}
-	p.answers[ask.Server] = answer{
-		Promise: got, earliest: p.started + got.Left, runsOut: now + got.Left, round: ask.round, asked: ask.Withdraw,
+	p.responses[req.Server] = response{
+		Promise: got, earliest: p.started + got.Left, runsOut: now + got.Left, round: req.round, requested: req.Withdraw,
 	}
 }

@@ -17,11 +17,11 @@ func boundServer(bound time.Duration) *Server {
 	return s
 }
 
-// play lets a poll ask three servers, of which the worker renews with the first
-// renewing ones at each quarter of T, until it agrees or limit has passed. The
-// first is the one that asks; the others' answers take rtt. It returns when it
-// agreed, and how many servers withdrew.
-func play(t *testing.T, renewing int, k func(now time.Duration) Keys, rtt, limit time.Duration) (agreed time.Duration, withdrawn int) {
+// play runs a poll against three servers until it reaches agreement or limit has
+// passed. Every T/4 the worker renews with the first renewing servers. The first server
+// is the leader; the others respond after rtt. It returns the time of agreement and the
+// number of withdrawals.
+func play(t *testing.T, renewing int, k func(now time.Duration) Conditions, rtt, limit time.Duration) (agreed time.Duration, withdrawn int) {
 	servers := map[string]*Server{}
 	facts := Facts{Current: true, CaughtUp: true}
 	const T = TDefault
@@ -60,9 +60,9 @@ func play(t *testing.T, renewing int, k func(now time.Duration) Keys, rtt, limit
 					got = servers[a.Server].Withdraw(there, 1)
 				}
 				if back == there {
-					p.Answered(back, a, got)
+					p.Receive(back, a, got)
 				} else {
-					due[back] = append(due[back], func() { p.Answered(back, a, got) })
+					due[back] = append(due[back], func() { p.Receive(back, a, got) })
 				}
 			})
 		}
@@ -76,29 +76,28 @@ func play(t *testing.T, renewing int, k func(now time.Duration) Keys, rtt, limit
 	return agreed, withdrawn
 }
 
-// A poll of a worker that renews with a majority requests no withdrawal,
-// however long it lasts: it harms no healthy worker. One of a silent worker
-// agrees when the promises run out, or one T later if a sign is missing, or not
-// before L4 allows. It does so however far apart the servers are, within a few
-// round trips.
+// A poll never requests a withdrawal while the worker renews with a majority. For a
+// silent worker it reaches agreement when the promises expire, one T later without a
+// second signal, and never before L4 allows. It needs only a few round trips, however
+// slow they are.
 func TestPoll(t *testing.T) {
 	const T = TDefault
 	for name, c := range map[string]struct {
 		renewing int
-		keys     Keys
+		keys     Conditions
 		agreed   time.Duration // 0: never
 	}{
-		"renews with all":     {3, Keys{Dead: true, T: T, MayFence: true}, 0},
-		"renews with two":     {2, Keys{Dead: true, T: T, MayFence: true}, 0},
-		"renews with one":     {1, Keys{Dead: true, T: T, MayFence: true}, T},
-		"silent":              {0, Keys{Dead: true, T: T, MayFence: true}, T},
-		"silent, no key":      {0, Keys{T: T, MayFence: true}, T + Stretch(T)},
-		"silent, voters move": {0, Keys{Dead: true, T: T}, 0},
+		"renews with all":     {3, Conditions{Dead: true, T: T, MayFence: true}, 0},
+		"renews with two":     {2, Conditions{Dead: true, T: T, MayFence: true}, 0},
+		"renews with one":     {1, Conditions{Dead: true, T: T, MayFence: true}, T},
+		"silent":              {0, Conditions{Dead: true, T: T, MayFence: true}, T},
+		"silent, no key":      {0, Conditions{T: T, MayFence: true}, T + Stretch(T)},
+		"silent, voters move": {0, Conditions{Dead: true, T: T}, 0},
 	} {
 		for _, rtt := range []time.Duration{2, 40, 50, 60, 100, 150, 300} {
 			rtt *= time.Millisecond
 			t.Run(fmt.Sprint(name, ", ", rtt), func(t *testing.T) {
-				agreed, withdrawn := play(t, c.renewing, func(time.Duration) Keys { return c.keys }, rtt, 6*T)
+				agreed, withdrawn := play(t, c.renewing, func(time.Duration) Conditions { return c.keys }, rtt, 6*T)
 				if c.agreed == 0 && (agreed != 0 || withdrawn != 0) {
 					t.Fatalf("agreed after %v, %d withdrew", agreed, withdrawn)
 				}
@@ -110,14 +109,14 @@ func TestPoll(t *testing.T) {
 	}
 }
 
-// With a short T its servers may be further apart than half of it.
+// With a short T, the round trip to the servers may exceed T/2.
 func TestPollWithAShortT(t *testing.T) {
 	p := NewPoll(0, 1, 0, three)
-	k := Keys{Dead: true, T: TMin, MayFence: true}
-	late := map[time.Duration][]Ask{}
+	k := Conditions{Dead: true, T: TMin, MayFence: true}
+	late := map[time.Duration][]Request{}
 	for now := time.Duration(0); now < 20*time.Second; now += time.Millisecond {
 		for _, a := range late[now] {
-			p.Answered(now, a, Promise{Withdrawn: a.Withdraw})
+			p.Receive(now, a, Promise{Withdrawn: a.Withdraw})
 		}
 		asks, _ := p.Step(now, k)
 		late[now+300*time.Millisecond] = asks
@@ -128,13 +127,14 @@ func TestPollWithAShortT(t *testing.T) {
 	t.Fatalf("state %d", p.State())
 }
 
-// A promise from before the poll is no sign of life because its news took a while.
+// A promise made before the poll began does not show that the worker is alive, even if
+// the response was delayed.
 func TestPollAllowsForTheWay(t *testing.T) {
-	k := Keys{T: TDefault, MayFence: true}
+	k := Conditions{T: TDefault, MayFence: true}
 	p := NewPoll(0, 1, 0, three)
 	asks, _ := p.Step(0, k)
 	for _, a := range asks[:2] {
-		p.Answered(40*time.Millisecond, a, Promise{Left: TDefault - 20*time.Millisecond})
+		p.Receive(40*time.Millisecond, a, Promise{Left: TDefault - 20*time.Millisecond})
 	}
 	if s := p.State(); s != PollRuns {
 		t.Fatalf("state %d", s)
@@ -144,17 +144,17 @@ func TestPollAllowsForTheWay(t *testing.T) {
 // A withdrawal of a former leader's poll counts in the next.
 func TestPollFindsWithdrawals(t *testing.T) {
 	p := NewPoll(0, 1, 0, three)
-	asks, _ := p.Step(0, Keys{T: TDefault})
-	p.Answered(0, asks[0], Promise{Withdrawn: true})
-	p.Answered(0, asks[2], Promise{Withdrawn: true})
+	asks, _ := p.Step(0, Conditions{T: TDefault})
+	p.Receive(0, asks[0], Promise{Withdrawn: true})
+	p.Receive(0, asks[2], Promise{Withdrawn: true})
 	if p.State() != PollAgreed {
 		t.Fatal(p.State())
 	}
 }
 
-// A server without a promise that stops answering (its disk hangs over the
-// withdrawal) delays no poll: another server's withdrawal and the third's make
-// the majority, in whichever rounds they arrive.
+// A server that stops responding (its disk hangs while writing the withdrawal) does not
+// delay the poll. The other two withdrawals make a majority, in whichever rounds they
+// arrive.
 func TestPollWithAServerThatFallsSilent(t *testing.T) {
 	servers := map[string]*Server{}
 	for _, id := range three {
@@ -162,15 +162,15 @@ func TestPollWithAServerThatFallsSilent(t *testing.T) {
 	}
 	p := NewPoll(0, 1, 0, three)
 	for now := time.Duration(0); now < TDefault; now += time.Millisecond {
-		asks, _ := p.Step(now, Keys{Dead: true, T: TDefault, MayFence: true})
+		asks, _ := p.Step(now, Conditions{Dead: true, T: TDefault, MayFence: true})
 		for _, a := range asks {
 			switch {
 			case a.Server == "b" && (a.Withdraw || a.round > 1):
 			case a.Server == "c" && a.round == 1: // comes late
 			case a.Withdraw:
-				p.Answered(now, a, servers[a.Server].Withdraw(now, 1))
+				p.Receive(now, a, servers[a.Server].Withdraw(now, 1))
 			default:
-				p.Answered(now, a, servers[a.Server].Promise(now, 1))
+				p.Receive(now, a, servers[a.Server].Promise(now, 1))
 			}
 		}
 		if p.State() == PollAgreed {
@@ -180,9 +180,8 @@ func TestPollWithAServerThatFallsSilent(t *testing.T) {
 	t.Fatal("two of three servers would withdraw, and the poll does not agree")
 }
 
-// A worker that wakes up between the answers and the request to withdraw, or before
-// a majority has withdrawn, renews with a majority: the poll says so, rather than go
-// on for as long as the worker lives.
+// If a worker renews with a majority again before a majority has withdrawn, the poll
+// reports it alive instead of running forever.
 func TestPollOfAWorkerThatComesBack(t *testing.T) {
 	for _, withdrawn := range []int{0, 1} {
 		t.Run(fmt.Sprintf("%d withdrew", withdrawn), func(t *testing.T) { testPollOfAWorkerThatComesBack(t, withdrawn) })
@@ -195,7 +194,7 @@ func testPollOfAWorkerThatComesBack(t *testing.T, withdrawn int) {
 	for _, id := range three {
 		servers[id] = boundServer(TMax)
 	}
-	k := Keys{Dead: true, T: TDefault, MayFence: true}
+	k := Conditions{Dead: true, T: TDefault, MayFence: true}
 	p := NewPoll(0, 1, 0, three)
 	awake := false
 	for now := time.Duration(0); now < 3*TDefault; now += time.Millisecond {
@@ -209,7 +208,7 @@ func testPollOfAWorkerThatComesBack(t *testing.T, withdrawn int) {
 			if a.Withdraw {
 				got = servers[a.Server].Withdraw(now, 1)
 			}
-			p.Answered(now, a, got)
+			p.Receive(now, a, got)
 		}
 		if p.State() == PollAlive {
 			return
@@ -218,23 +217,22 @@ func testPollOfAWorkerThatComesBack(t *testing.T, withdrawn int) {
 	t.Fatalf("awake: %v, and the poll is in state %d", awake, p.State())
 }
 
-// One server's promise does not make a worker alive, however late the others answer
-// that they have none.
+// One server's promise does not make a worker alive, however late the other servers
+// respond.
 func TestPollCountsPromisesOnly(t *testing.T) {
-	k := Keys{T: TDefault, MayFence: true}
+	k := Conditions{T: TDefault, MayFence: true}
 	p := NewPoll(0, 1, 0, three)
 	p.Step(0, k)
 	asks, _ := p.Step(2*TDefault, k)
-	p.Answered(2*TDefault, asks[0], Promise{Withdrawn: true})
-	p.Answered(2*TDefault, asks[1], Promise{})
-	p.Answered(2*TDefault, asks[2], Promise{Left: TDefault})
+	p.Receive(2*TDefault, asks[0], Promise{Withdrawn: true})
+	p.Receive(2*TDefault, asks[1], Promise{})
+	p.Receive(2*TDefault, asks[2], Promise{Left: TDefault})
 	if s := p.State(); s == PollAlive {
 		t.Fatal("a worker with one promise is taken to be alive")
 	}
 }
 
-// L4, L5: why a server does not grant, and that only two of the reasons end the
-// incarnation.
+// L4, L5: the reasons for refusing a renewal. Only two of them end the incarnation.
 func TestGrant(t *testing.T) {
 	good := Facts{Logged: 5, Applied: 5, Current: true, CaughtUp: true}
 	ren := Renewal{Incarnation: 7, T: TDefault, Config: 5}
@@ -268,8 +266,8 @@ func TestGrant(t *testing.T) {
 	}
 }
 
-// A lowered T does not take back a promise that runs; a restarted server waits
-// for the longest there may be, and keeps its withdrawals.
+// Lowering T does not shorten an existing promise. A restarted server waits for the
+// longest possible promise and keeps its withdrawals.
 func TestServerKeepsItsWord(t *testing.T) {
 	s := boundServer(TMax)
 	f := Facts{Current: true, CaughtUp: true}
@@ -290,9 +288,9 @@ func TestServerKeepsItsWord(t *testing.T) {
 	}
 }
 
-// L1 and L6 at the worker: D counts from the majority-th latest send, a grant of
-// another configuration or an unknown nonce counts for nothing, and without a
-// leader in touch the worker only asks, until one answers.
+// L1 and L6 at the worker: the lease counts from the send time that completes a
+// majority; grants with another configuration or an unknown nonce are ignored; and
+// without a leader the worker only probes until a leader responds.
 func TestHolder(t *testing.T) {
 	const T = TDefault
 	var h Holder
@@ -333,9 +331,8 @@ func TestHolder(t *testing.T) {
 	}
 }
 
-// A process knows which former voters may still support a lease: those that it saw
-// replaced, for VoterWait. What a snapshot skipped it does not know. What was over in
-// an earlier process is over.
+// Voters reports replaced sets for VoterWait, reports an incomplete list after a
+// snapshot, and does not wait again for sets that had expired before a restart.
 func TestVoters(t *testing.T) {
 	var v Voters
 	check := func(now time.Duration, earlier int, complete bool) {
@@ -375,14 +372,14 @@ func TestVoters(t *testing.T) {
 // they leave no majority of the former voters: a and b do, a and d do not.
 func TestPollAsksFormerVoters(t *testing.T) {
 	voters := []string{"a", "b", "d"}
-	k := Keys{Dead: true, T: TDefault, MayFence: true, Earlier: [][]string{{"a", "b"}, three}}
+	k := Conditions{Dead: true, T: TDefault, MayFence: true, Earlier: [][]string{{"a", "b"}, three}}
 	for dead, want := range map[string]PollState{"d": PollAgreed, "b": PollRuns} {
 		p := NewPoll(0, 1, 0, voters)
 		for now := time.Duration(0); now < TDefault; now += 10 * time.Millisecond {
 			asks, _ := p.Step(now, k)
 			for _, a := range asks {
 				if a.Server != dead && a.Server != "c" {
-					p.Answered(now, a, Promise{Withdrawn: a.Withdraw})
+					p.Receive(now, a, Promise{Withdrawn: a.Withdraw})
 				}
 			}
 		}
@@ -395,7 +392,7 @@ func TestPollAsksFormerVoters(t *testing.T) {
 			asks, _ := p.Step(now+pollRound, k)
 			for _, a := range asks {
 				if a.Server != dead {
-					p.Answered(now+pollRound, a, Promise{Withdrawn: a.Withdraw})
+					p.Receive(now+pollRound, a, Promise{Withdrawn: a.Withdraw})
 				}
 			}
 		}

@@ -8,48 +8,48 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Facts is what a server's own log and applied state say at the moment of a
-// grant. They are to be read under the lock that guards the Server, after the
-// clock.
+// Facts describes a server's log and applied state at the time of a grant. The caller
+// must read them under the lock that guards the Server, after reading the clock.
 type Facts struct {
 	// Logged and Applied are the indices of the latest voter configurations in
 	// this server's log and in its applied state.
 	Logged, Applied uint64
-	// Current: the applied state holds the incarnation current and not fenced.
-	// Past: it holds it for over: fenced, or a later one is current.
+	// Current is true if the applied state has the incarnation as current and not
+	// fenced. Past is true if it is fenced or a later incarnation is current.
 	Current, Past bool
-	// CaughtUp: all that the log held when this process started has been
-	// applied or removed. Before that, the state may be older than a fence that
-	// a former process of this server knew of.
+	// CaughtUp is true once every entry that the log held at process start has been
+	// applied or removed. Until then the state may lack a fence that this server knew
+	// of before its restart.
 	CaughtUp bool
 }
 
-// Promise is what a server says of one incarnation.
+// Promise is the state of a server's promise to one incarnation.
 type Promise struct {
-	Left      time.Duration // until the promise has run out; 0: it has, or there is none
-	Withdrawn bool          // the server has agreed to a fence, for ever
-	// Quiet: Left is what a restarted server waits for promises that it may have
-	// forgotten, and no sign that the worker is alive.
+	Left      time.Duration // time until the promise expires; 0 if it has expired or was never made
+	Withdrawn bool          // the server has permanently agreed to a fence
+	// Quiet is true if Left is only the wait of a restarted server for promises that it
+	// may have forgotten. It is then no evidence that the worker is alive.
 	Quiet bool
 }
 
-// Server is one voter's promises and withdrawals, by incarnation (incarnations
-// are unique in the cluster). Grant and Withdraw must run under one lock, with
-// the clock read inside it. Not safe for concurrent use.
+// Server holds one voter's promises and withdrawals, by incarnation (incarnations are
+// unique in the cluster). Grant and Withdraw must run under one lock, with the clock
+// read inside it. Not safe for concurrent use.
 type Server struct {
-	// quiet is until when nothing is withdrawn: promises of a former life of this
-	// server may run (L3).
+	// quiet is the end of the wait after a restart. No withdrawal is made before it,
+	// because promises from before the restart may still be valid (L3).
 	quiet time.Duration
-	// bound is how long promises may be. Invariant: no promise runs for longer than
-	// the bound on the disk, whichever of two is there while one replaces the other.
+	// bound is the maximum length of a promise. Invariant: no promise is longer than
+	// the bound on disk. While the bound is being rewritten, this holds for both the
+	// old and the new value.
 	bound     time.Duration
-	promises  map[uint64]time.Duration // when they run out
+	promises  map[uint64]time.Duration // expiry times
 	withdrawn map[uint64]bool
 }
 
-// NewServer returns the state of a server whose process starts now, with the
-// withdrawals and the bound that its disk holds. The bound is 0 for a server that
-// has never promised anything, and TMax where the disk does not say.
+// NewServer returns the state of a server that starts now, with the withdrawals and the
+// bound read from its disk. Pass a bound of 0 for a server that has never made a
+// promise, and TMax if the disk has no record.
 func NewServer(now time.Duration, withdrawn []uint64, bound time.Duration) *Server {
 	s := &Server{promises: map[uint64]time.Duration{}, withdrawn: map[uint64]bool{}, quiet: now + bound, bound: bound}
 	for _, n := range withdrawn {
@@ -58,10 +58,10 @@ func NewServer(now time.Duration, withdrawn []uint64, bound time.Duration) *Serv
 	return s
 }
 
-// NextBound returns the bound that the disk should hold for renewals of length t,
-// and whether that is another than it holds. The bound rises before the first
-// longer promise, which Grant refuses until then. It falls when no promise runs for
-// longer than t, one of a former life included.
+// NextBound returns the bound that the disk should hold for renewals of length t, and
+// whether it differs from the current bound. The bound must rise before Grant makes a
+// longer promise. It falls only when no promise, including any from before a restart,
+// has more than t left.
 func (s *Server) NextBound(now, t time.Duration) (bound time.Duration, other bool) {
 	if t < TMin || t > TMax || t == s.bound {
 		return s.bound, false
@@ -79,16 +79,18 @@ func (s *Server) NextBound(now, t time.Duration) (bound time.Duration, other boo
 	return t, true
 }
 
-// SetBound notes a bound that is to be written, or was written. Before the write
-// it can only shorten promises, because a crash may leave either bound on the disk.
+// SetBound records a new bound. Call it both before and after writing the bound to
+// disk. Before the write only a lower bound takes effect, because a crash may leave
+// either value on disk.
 func (s *Server) SetBound(bound time.Duration, written bool) {
 	if written || bound < s.bound {
 		s.bound = bound
 	}
 }
 
-// Grant answers a renewal: OK, and the promise is made, or why not.
-// BAD_REQUEST: T is out of bounds. T 0 asks for no promise, only for an answer.
+// Grant handles a renewal. It makes the promise and returns OK, or returns the reason
+// for refusing; BAD_REQUEST means that T is out of range. A renewal with T = 0 is a
+// probe, which succeeds without a promise.
 func (s *Server) Grant(now time.Duration, r Renewal, f Facts) wire.Code {
 	switch {
 	case r.T == 0:
@@ -104,12 +106,12 @@ func (s *Server) Grant(now time.Duration, r Renewal, f Facts) wire.Code {
 	case f.Logged != r.Config || f.Applied != r.Config:
 		return wire.Code_LEASE_OTHER_CONFIG
 	}
-	// A promise is never shortened: a lower T must not take back what runs.
+	// A renewal with a lower T must not shorten an existing promise.
 	s.promises[r.Incarnation] = max(s.promises[r.Incarnation], now+r.T)
 	return wire.Code_OK
 }
 
-// Promise returns how long the promise to an incarnation still runs.
+// Promise returns the state of the promise to an incarnation.
 func (s *Server) Promise(now time.Duration, incarnation uint64) Promise {
 	if s.withdrawn[incarnation] {
 		return Promise{Withdrawn: true}
@@ -124,9 +126,8 @@ func (s *Server) Promise(now time.Duration, incarnation uint64) Promise {
 	return p
 }
 
-// Withdraw agrees to a fence if the promise has run out, and from then on
-// promises that incarnation nothing. The caller answers a withdrawal only once
-// it is on the disk: see Withdrawals.
+// Withdraw agrees to a fence if the promise has expired, and refuses all later renewals
+// of the incarnation. The caller must write Withdrawals to disk before it responds.
 func (s *Server) Withdraw(now time.Duration, incarnation uint64) Promise {
 	p := s.Promise(now, incarnation)
 	if p.Left == 0 && !p.Withdrawn {
@@ -137,12 +138,13 @@ func (s *Server) Withdraw(now time.Duration, incarnation uint64) Promise {
 	return p
 }
 
-// Withdrawals are the incarnations withdrawn, rising: what the disk must hold.
+// Withdrawals returns the withdrawn incarnations in ascending order, for writing to
+// disk.
 func (s *Server) Withdrawals() []uint64 { return slices.Sorted(maps.Keys(s.withdrawn)) }
 
-// Forget drops what is known of incarnations that are over by the applied state,
-// which refuses them from now on. It must not be called before that has caught
-// up with the log of this server's former life.
+// Forget drops the promises and withdrawals of incarnations that have ended in the
+// applied state, which refuses their renewals from then on. It must not be called
+// before Facts.CaughtUp is true.
 func (s *Server) Forget(past func(incarnation uint64) bool) {
 	maps.DeleteFunc(s.promises, func(n uint64, _ time.Duration) bool { return past(n) })
 	maps.DeleteFunc(s.withdrawn, func(n uint64, _ bool) bool { return past(n) })

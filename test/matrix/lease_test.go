@@ -97,7 +97,7 @@ func (p *process) leaseLeft(incarnation uint64) (time.Duration, bool) {
 }
 
 // promise answers a poll. A withdrawal is on the node's disk before it is said.
-func (p *process) promise(a lease.Ask) lease.Promise {
+func (p *process) promise(a lease.Request) lease.Promise {
 	p.leases.mu.Lock()
 	defer p.leases.mu.Unlock()
 	if !a.Withdraw {
@@ -116,7 +116,7 @@ func (fencing) Electorate() lease.Electorate {
 	return lease.Electorate{Config: voterConfig, Voters: nodeNames, MayFence: true}
 }
 
-func (f fencing) Ask(ctx context.Context, a lease.Ask) (lease.Promise, error) {
+func (f fencing) Ask(ctx context.Context, a lease.Request) (lease.Promise, error) {
 	return answered(func(got *answerOf[lease.Promise]) error {
 		return f.p.call(ctx, a.Server, "", "", func(_ context.Context, q *process) error {
 			return got.set(q.promise(a), nil)
@@ -128,7 +128,7 @@ func (f fencing) Ask(ctx context.Context, a lease.Ask) (lease.Promise, error) {
 func (fencing) Ended(string, uint64) bool { return false }
 
 func (f fencing) Own(incarnation uint64) lease.Promise {
-	return f.p.promise(lease.Ask{Incarnation: incarnation})
+	return f.p.promise(lease.Request{Incarnation: incarnation})
 }
 
 func (f fencing) Refused(_ context.Context, w *wire.WorkerRow) bool {

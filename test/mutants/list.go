@@ -250,7 +250,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "silence-at-once", Fault: "a worker renews its lease only while a leader is heard", Package: "test/sim", Tests: "TestReadsRideThroughElections",
-		Edits: []Edit{{"internal/lease/holder.go", "return now-h.leader > SilenceLeases*t", "return now-h.leader > t/2"}},
+		Edits: []Edit{{"internal/lease/holder.go", "return now-h.leaderContact > SilenceLeases*t", "return now-h.leaderContact > t/2"}},
 	},
 	{
 		Name: "no-self-fence", Fault: "a worker whose machine has slept goes on", Package: "test/sim", Tests: "TestSuspendedMachine",
@@ -360,7 +360,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "former-voters-forgotten", Fault: "a worker is fenced while it holds a lease from former voters", Package: "internal/lease",
-		Edits: []Edit{{"internal/lease/poll.go", "		if p.count(voters, which) < blocking(len(voters)) {\n", "		if false && p.count(voters, which) < blocking(len(voters)) {\n"}},
+		Edits: []Edit{{"internal/lease/poll.go", "		if p.count(voters, match) < blocking(len(voters)) {\n", "		if false && p.count(voters, match) < blocking(len(voters)) {\n"}},
 	},
 	{
 		Name: "promise-after-withdrawal", Fault: "a server promises what it has agreed to fence", Package: "internal/lease",
