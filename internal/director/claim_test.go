@@ -8,10 +8,9 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// TestClaimedIncarnationIsFenced: a new start of a worker has its former
-// incarnation fenced although gossip, which takes the one for the other, calls it
-// alive; that of the worker beside the director too. A claim of another
-// incarnation does nothing, and one that is not repeated ends.
+// A restarted worker gets its former incarnation fenced although gossip reports the
+// worker alive, even on the director's own node. A claim for another incarnation has no
+// effect, and a claim expires unless it is repeated.
 func TestClaimedIncarnationIsFenced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "n1", "n2", "n3")

@@ -15,13 +15,13 @@ func TestConfirmations(t *testing.T) {
 	a, r, d, e := Accept(), Reject("r"), Defer("d", time.Second), Defer("e", time.Minute)
 	for i, c := range []struct{ got, want Confirmation }{
 		{a.And(a), a}, {a.And(r), r}, {r.And(d), r}, {d.And(r), r}, {a.And(d), d}, {d.And(e), e}, {e.And(d), e},
-		{confirmation(d.Proto()), d}, {confirmation(r.Proto()), r}, {confirmation(nil), a},
+		{confirmationFromProto(d.Proto()), d}, {confirmationFromProto(r.Proto()), r}, {confirmationFromProto(nil), a},
 	} {
 		if c.got != c.want {
 			t.Errorf("%d: got %+v, want %+v", i, c.got, c.want)
 		}
 	}
-	if c := confirmation(&wire.MoveAnswer{Verdict: 77}); c.Verdict != wire.Verdict_VERDICT_REJECT {
+	if c := confirmationFromProto(&wire.MoveAnswer{Verdict: 77}); c.Verdict != wire.Verdict_VERDICT_REJECT {
 		t.Errorf("an unknown verdict: %+v", c)
 	}
 	if in := Defer("", 0).input(1); in.Defer != deferDefault {
@@ -32,8 +32,8 @@ func TestConfirmations(t *testing.T) {
 	}
 }
 
-// Source and target may object. The move waits for a deferral while the
-// request's time lasts, and reports it.
+// Source and target may reject or defer a move. The move waits out a deferral that ends
+// before its deadline, and reports it.
 func TestWorkersConfirm(t *testing.T) {
 	objects := func(who string, c Confirmation) func(string, *wire.MoveOffer) Confirmation {
 		return func(worker string, _ *wire.MoveOffer) Confirmation {
@@ -145,7 +145,7 @@ func TestDrainWithDeferrals(t *testing.T) {
 	})
 }
 
-// One call to each side for many moves.
+// Many moves share one confirmation call to each worker.
 func TestConfirmIsBatched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "n1", "n2")

@@ -13,21 +13,20 @@ import (
 )
 
 const (
-	// claimTime is how long a claim stands unless it is repeated.
+	// claimTime is how long a claim is valid unless it is repeated.
 	claimTime = 3 * time.Second
-	// probesPerLease is how often in T a suspect's port is tried.
+	// probesPerLease is how often per lease length a suspect's port is probed.
 	probesPerLease = 4
 )
 
-// Fencing is what a director needs to fence a worker: the servers' promises, and
-// one more sign of whether the worker lives. Nothing but Ask and Refused may
-// block.
+// Fencing provides the voters' promises and the liveness signals that a director needs
+// to fence a worker. Only Ask and Refused may block.
 type Fencing interface {
 	// Electorate returns the servers that must agree to a fence (lease rule L4).
 	Electorate() lease.Electorate
-	// Ask brings a question to a server.
-	Ask(ctx context.Context, ask lease.Request) (lease.Promise, error)
-	// Own is this node's own promise to an incarnation.
+	// Ask sends a poll request to a voter and returns its response.
+	Ask(ctx context.Context, req lease.Request) (lease.Promise, error)
+	// Own returns this node's promise to an incarnation.
 	Own(incarnation uint64) lease.Promise
 	// Ended reports whether the process of an incarnation is proven to have ended
 	// (lease rule L7).
@@ -36,55 +35,58 @@ type Fencing interface {
 	Refused(ctx context.Context, worker *wire.WorkerRow) bool
 }
 
-// claim is what a new start of a worker says of its former incarnation.
+// claim is a restarted worker's report that its former incarnation has ended.
 type claim struct {
 	incarnation uint64
 	at          time.Duration
 }
 
-// firstSeen is when an incarnation was first seen here: it cannot have renewed much
-// before.
+// firstSeen records when this director first saw an incarnation. A new incarnation gets
+// one lease length to start renewing.
 type firstSeen struct {
 	incarnation uint64
 	at          time.Duration
 }
 
-// suspect is a worker that may be dead. Whatever began the suspicion only begins
-// the poll of the servers' promises; the fence waits until those have run out.
+// suspect is a worker that may be dead. A suspicion only starts a poll of the voters'
+// promises; the fence waits until the promises have expired.
 type suspect struct {
 	row   *wire.WorkerRow
 	why   string
 	since time.Duration
-	// gone is the second key: gossip, a claim or an operator says so. refused is
-	// another: nothing listens at its port.
+	// gone and refused are second signals (lease.Conditions.Dead). gone comes from
+	// gossip, a claim or an operator. refused means that the worker's port refuses
+	// connections.
 	gone, refused bool
-	// ended: its process is proven to have ended, so its promises do not matter.
+	// ended is true if the process is proven to have ended, so that promises do not
+	// matter.
 	ended   bool
 	probing bool
 	probeAt time.Duration
 
-	poll *lease.Poll // nil: none at the moment
+	poll *lease.Poll // nil between polls
 	wake time.Duration
-	// fencing: the fence is with the log. It is not proposed again before retry.
+	// fencing is true while FenceWorker is pending. It is not proposed again before
+	// retry.
 	fencing bool
-	told    bool // in the log
+	logged  bool // the fence has been logged
 	retry   time.Duration
-	// asked are operators who wait for the outcome.
-	asked []func(error)
+	// waiters are the callbacks of Fence calls that wait for the outcome.
+	waiters []func(error)
 }
 
-// Detection is what directors have noticed since the process began.
+// Detection summarizes failure detection since the process started.
 type Detection struct {
-	// Suspects are the workers suspected now, by id, and why.
+	// Suspects maps the id of each suspected worker to the reason.
 	Suspects map[string]string
 	// FalseAlarms counts suspicions that ended without a fence, Fences the others.
 	FalseAlarms, Fences uint64
 }
 
-// watchWorkers finds whom to suspect, and whom no longer. It is called outside
-// View: the promises have a lock of their own, under which the tables are read.
+// watchWorkers starts and ends suspicions. It must be called outside View, because the
+// promises have their own lock, under which the store is read.
 func (r *run) watchWorkers(now time.Duration, workers []*wire.WorkerRow) {
-	k := &r.keep
+	k := &r.maint
 	present := map[string]bool{}
 	for _, w := range workers {
 		id := w.GetId()
@@ -99,31 +101,31 @@ func (r *run) watchWorkers(now time.Duration, workers []*wire.WorkerRow) {
 		present[id] = true
 		if k.seen[id].incarnation != w.GetIncarnation() {
 			k.seen[id] = firstSeen{w.GetIncarnation(), now}
-			if !k.looked { // it was there before this term
+			if !k.scanned { // the incarnation predates this term
 				k.seen[id] = firstSeen{w.GetIncarnation(), now - lease.TMax}
 			}
 		}
-		why, gone := r.hint(now, w)
+		why, gone := r.suspicionReason(now, w)
 		ended := r.cfg.Fencing.Ended(id, w.GetIncarnation())
 		if ended {
 			why, gone = wire.ProcessEnded, true
 		}
 		switch {
-		case why == "" && sus != nil && sus.idle():
+		case why == "" && sus != nil && sus.cancelable():
 			k.falseAlarms.Add(1)
 			r.cfg.Log.Info("a suspicion was unfounded", "worker", id, "name", w.GetName(), "why", sus.why)
 			delete(k.suspects, id)
 		case why != "" && sus == nil:
 			r.cfg.Log.Info("a worker is suspected", "worker", id, "name", w.GetName(), "why", why)
-			r.cfg.times.suspected(id, w.GetIncarnation(), why)
+			r.cfg.times.recordSuspicion(id, w.GetIncarnation(), why)
 			k.suspects[id] = &suspect{row: w, why: why, since: now, gone: gone, ended: ended, wake: now}
 		case ended && !sus.ended:
 			sus.why, sus.gone, sus.ended, sus.wake = why, true, true, now
 		case why != "":
-			sus.gone = gone || len(sus.asked) > 0 // an operator's word counts on
+			sus.gone = gone || len(sus.waiters) > 0 // an operator's request remains a second signal
 		}
 	}
-	k.looked = true
+	k.scanned = true
 	for id, sus := range k.suspects {
 		if !present[id] {
 			r.endSuspicion(sus, nil)
@@ -136,10 +138,10 @@ func (r *run) watchWorkers(now time.Duration, workers []*wire.WorkerRow) {
 	}
 }
 
-// hint returns why a worker may be dead, empty if it seems alive, and whether that is
-// enough without further signs.
-func (r *run) hint(now time.Duration, w *wire.WorkerRow) (why string, gone bool) {
-	k := &r.keep
+// suspicionReason returns why a worker may be dead, or "" if it seems alive. gone is
+// true if the reason also counts as the second signal.
+func (r *run) suspicionReason(now time.Duration, w *wire.WorkerRow) (why string, gone bool) {
+	k := &r.maint
 	id, incarnation := w.GetId(), w.GetIncarnation()
 	if c, ok := k.claims[id]; ok {
 		if c.incarnation == incarnation && now-c.at < claimTime {
@@ -152,7 +154,7 @@ func (r *run) hint(now time.Duration, w *wire.WorkerRow) (why string, gone bool)
 		return "a fence was begun", false
 	}
 	if now-k.seen[id].at <= k.lease {
-		return "", false // it has had no time to renew, nor gossip to hear of its return
+		return "", false // too new to have renewed, or for gossip to know that it is back
 	}
 	if alive, known := r.cfg.Alive(id); known && !alive {
 		return "dead by gossip", true
@@ -163,27 +165,28 @@ func (r *run) hint(now time.Duration, w *wire.WorkerRow) (why string, gone bool)
 	return "", false
 }
 
-// idle reports whether only hints keep the suspicion: no caller waits for it, and no
-// server is being asked to withdraw.
-func (s *suspect) idle() bool {
-	return len(s.asked) == 0 && !s.fencing && (s.poll == nil || s.poll.State() < lease.PollWithdrawing)
+// cancelable reports whether the suspicion can simply be dropped: no caller waits for
+// it, and neither a withdrawal nor a fence has been requested.
+func (s *suspect) cancelable() bool {
+	return len(s.waiters) == 0 && !s.fencing && (s.poll == nil || s.poll.State() < lease.PollWithdrawing)
 }
 
-// endSuspicion ends a suspicion: its callers get err.
+// endSuspicion ends a suspicion and passes err to its waiters.
 func (r *run) endSuspicion(sus *suspect, err error) {
-	for _, tell := range sus.asked {
-		tell(err)
+	for _, done := range sus.waiters {
+		done(err)
 	}
-	sus.asked = nil
-	if r.keep.suspects[sus.row.GetId()] == sus {
-		delete(r.keep.suspects, sus.row.GetId())
+	sus.waiters = nil
+	if r.maint.suspects[sus.row.GetId()] == sus {
+		delete(r.maint.suspects, sus.row.GetId())
 	}
 }
 
-// stepSuspects carries the polls on, and returns when to come again.
+// stepSuspects advances the polls and returns when the next step is due. any is false
+// if there is no suspect.
 func (r *run) stepSuspects(now time.Duration) (due time.Duration, any bool) {
-	list := make([]*suspect, 0, len(r.keep.suspects))
-	for _, sus := range r.keep.suspects {
+	list := make([]*suspect, 0, len(r.maint.suspects))
+	for _, sus := range r.maint.suspects {
 		list = append(list, sus)
 	}
 	slices.SortFunc(list, func(a, b *suspect) int { return cmp.Compare(a.row.GetId(), b.row.GetId()) })
@@ -197,7 +200,7 @@ func (r *run) stepSuspects(now time.Duration) (due time.Duration, any bool) {
 	return due, any
 }
 
-// stepPoll does what the poll of one suspect calls for.
+// stepPoll advances the poll of one suspect, and fences it once the voters agree.
 func (r *run) stepPoll(sus *suspect, now time.Duration) {
 	if sus.fencing {
 		sus.wake = now + r.cfg.ScanEvery
@@ -222,11 +225,11 @@ func (r *run) stepPoll(sus *suspect, now time.Duration) {
 	if sus.poll == nil || sus.poll.Config() != all.Config {
 		sus.poll = lease.NewPoll(now, sus.row.GetIncarnation(), all.Config, all.Voters)
 	}
-	keys := lease.Conditions{Dead: sus.gone || sus.refused, T: r.keep.lease, MayFence: all.MayFence, Earlier: all.Earlier}
-	asks, wake := sus.poll.Step(now, keys)
+	cond := lease.Conditions{Dead: sus.gone || sus.refused, T: r.maint.lease, MayFence: all.MayFence, Earlier: all.Earlier}
+	reqs, wake := sus.poll.Step(now, cond)
 	sus.wake = wake
-	for _, ask := range asks {
-		r.ask(sus, sus.poll, ask)
+	for _, req := range reqs {
+		r.sendPollRequest(sus, sus.poll, req)
 	}
 	switch sus.poll.State() {
 	case lease.PollAgreed:
@@ -234,30 +237,30 @@ func (r *run) stepPoll(sus *suspect, now time.Duration) {
 			r.fence(sus, sus.poll.Config(), now)
 		}
 	case lease.PollAlive:
-		// It renews with a majority. Look again later: it may be this node alone
-		// that it cannot reach.
-		sus.poll, sus.wake = nil, now+r.keep.lease/2
-		if len(sus.asked) > 0 {
+		// The worker renews with a majority; perhaps it only cannot reach this node.
+		// Poll again later.
+		sus.poll, sus.wake = nil, now+r.maint.lease/2
+		if len(sus.waiters) > 0 {
 			r.endSuspicion(sus, wire.Errorf(wire.Code_LEASE_HELD,
 				"node %s renews its lease: it is alive, and cannot be fenced; drain it, or stop it first", sus.row.GetName()))
 		}
 	}
 }
 
-// askTimeMin is the least time that a question of a poll has, however short leases are.
-const askTimeMin = 500 * time.Millisecond
+// pollTimeoutMin is the minimum timeout of a poll request, however short leases are.
+const pollTimeoutMin = 500 * time.Millisecond
 
-// ask puts one question of a poll.
-func (r *run) ask(sus *suspect, poll *lease.Poll, ask lease.Request) {
-	ctx, cancel := context.WithTimeout(r.ctx, max(r.keep.lease, askTimeMin))
+// sendPollRequest sends one request of a poll in the background.
+func (r *run) sendPollRequest(sus *suspect, poll *lease.Poll, req lease.Request) {
+	ctx, cancel := context.WithTimeout(r.ctx, max(r.maint.lease, pollTimeoutMin))
 	r.wg.Go(func() {
 		defer cancel()
-		got, err := r.cfg.Fencing.Ask(ctx, ask)
+		got, err := r.cfg.Fencing.Ask(ctx, req)
 		if err != nil {
-			return // the poll does without
+			return // the poll tolerates lost responses
 		}
 		r.post(func() {
-			poll.Receive(r.cfg.Clock.Now(), ask, got)
+			poll.Receive(r.cfg.Clock.Now(), req, got)
 			if sus.poll == poll {
 				sus.wake = r.cfg.Clock.Now()
 			}
@@ -265,14 +268,15 @@ func (r *run) ask(sus *suspect, poll *lease.Poll, ask lease.Request) {
 	})
 }
 
-// probe tries the suspect's port, for the second key.
+// probe checks in the background whether the suspect's port refuses connections, which
+// is a second signal.
 func (r *run) probe(sus *suspect, now time.Duration) {
 	if sus.probing || now < sus.probeAt || sus.gone || sus.refused {
 		return
 	}
 	sus.probing = true
-	ctx, cancel := context.WithTimeout(r.ctx, r.keep.lease)
-	row, again := sus.row, r.keep.lease/probesPerLease
+	ctx, cancel := context.WithTimeout(r.ctx, r.maint.lease)
+	row, again := sus.row, r.maint.lease/probesPerLease
 	r.wg.Go(func() {
 		defer cancel()
 		refused := r.cfg.Fencing.Refused(ctx, row)
@@ -284,24 +288,24 @@ func (r *run) probe(sus *suspect, now time.Duration) {
 	})
 }
 
-// fence commits what a majority of the voters of config has agreed to, or what needs no
-// agreement.
+// fence proposes FenceWorker. Either a majority of the voters of config has agreed, or
+// the process is proven to have ended.
 func (r *run) fence(sus *suspect, config uint64, now time.Duration) {
 	id, incarnation := sus.row.GetId(), sus.row.GetIncarnation()
 	why := sus.why
 	if sus.refused && !sus.ended {
 		why += ", its port refuses connections: " + wire.ProcessEnded
 	}
-	if !sus.told { // it is tried until it is done
+	if !sus.logged { // log only the first attempt
 		level := slog.LevelWarn
-		if r.stoppedInOrder(id) {
+		if r.stoppedCleanly(id) {
 			level = slog.LevelInfo
 		}
 		r.cfg.Log.Log(r.ctx, level, "fencing a worker", "worker", id, "name", sus.row.GetName(),
 			"incarnation", incarnation, "why", why, "suspected_for", now-sus.since)
 	}
-	sus.told = true
-	r.cfg.times.promisesOut(id, incarnation)
+	sus.logged = true
+	r.cfg.times.recordPromisesOut(id, incarnation)
 	sus.fencing = true
 	cmd := &wire.Command{Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{
 		Id: id, Incarnation: incarnation, Reason: why, VoterConfig: config,
@@ -311,13 +315,13 @@ func (r *run) fence(sus *suspect, config uint64, now time.Duration) {
 		sus.retry = r.cfg.Clock.Now() + r.cfg.ScanEvery
 		switch {
 		case err != nil:
-			r.fault("cannot fence a worker yet", err)
+			r.warnOnce("cannot fence a worker yet", err)
 		case res.GetCode() == wire.Code_LEASE_OTHER_CONFIG:
-			sus.poll = nil // counted among voters who are no longer in force
+			sus.poll = nil // the voters changed during the poll
 		default: // it is fenced, or another incarnation is current
-			r.keep.fences.Add(1)
+			r.maint.fences.Add(1)
 			if res.GetCode() == wire.Code_OK && !res.GetDuplicate() {
-				r.cfg.times.fenced(id, incarnation)
+				r.cfg.times.recordFence(id, incarnation)
 			}
 			r.endSuspicion(sus, nil)
 			r.scanSoon = true
@@ -326,84 +330,84 @@ func (r *run) fence(sus *suspect, config uint64, now time.Duration) {
 	}}})
 }
 
-// stoppedInOrder reports whether a worker was drained and owns nothing, as after a
+// stoppedCleanly reports whether a worker was drained and owns nothing, as after a
 // planned stop.
-func (r *run) stoppedInOrder(id string) (yes bool) {
+func (r *run) stoppedCleanly(id string) (yes bool) {
 	r.cfg.View(func(s *store.Store) {
 		yes = s.Worker(id).GetState() == wire.WorkerState_WORKER_STATE_DRAINING && !s.Owns(id)
 	})
 	return yes
 }
 
-// Suspect has an incarnation taken for dead, whatever gossip says of its worker,
-// because the worker has restarted, which gossip cannot tell from the former process.
-// It holds for a few seconds, so the caller must repeat it.
+// Suspect reports that an incarnation is dead because its worker has restarted. Gossip
+// cannot detect that: it does not distinguish the new process from the old. The report
+// is valid for a few seconds, so the caller must repeat it.
 func (d *Director) Suspect(worker string, incarnation uint64) {
 	if r := d.cur.Load(); r != nil {
 		r.post(func() {
-			r.keep.claims[worker] = claim{incarnation, r.cfg.Clock.Now()}
+			r.maint.claims[worker] = claim{incarnation, r.cfg.Clock.Now()}
 			r.scanSoon = true
 		})
 	}
 }
 
-// Fence fences an incarnation of a worker that an operator declares lost, and returns
-// once that has committed. The operator's declaration replaces that of gossip, not the
-// promises: those must run out.
+// Fence fences an incarnation that an operator declares lost, and returns once the
+// fence is committed. The declaration replaces the signal from gossip; the voters'
+// promises must still expire.
 //
 // Errors are *wire.Error: LEASE_HELD (it renews: it is alive), UNKNOWN_WORKER,
 // STALE_INCARNATION, NOT_LEADER, DEADLINE_EXCEEDED.
 func (d *Director) Fence(ctx context.Context, worker string, incarnation uint64) error {
 	r := d.cur.Load()
 	if r == nil {
-		return notDirecting()
+		return errNotLeader()
 	}
 	done := make(chan error, 1)
-	if !r.post(func() { r.fenceAsked(worker, incarnation, func(err error) { done <- err }) }) {
-		return notDirecting()
+	if !r.post(func() { r.requestFence(worker, incarnation, func(err error) { done <- err }) }) {
+		return errNotLeader()
 	}
 	select {
 	case err := <-done:
 		return err
 	case <-ctx.Done():
-		return wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "too few servers have agreed to the fence in time; it goes on while the node seems dead")
+		return wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "too few servers have agreed to the fence in time; the attempt continues while the node seems dead")
 	}
 }
 
-// askedWhy is the reason of a fence that an operator asked for.
-const askedWhy = "an operator declared it lost"
+// operatorReason is the reason recorded for a fence that an operator requested.
+const operatorReason = "an operator declared it lost"
 
-func (r *run) fenceAsked(worker string, incarnation uint64, tell func(error)) {
+func (r *run) requestFence(worker string, incarnation uint64, done func(error)) {
 	var row *wire.WorkerRow
-	r.cfg.View(func(s *store.Store) { row, r.keep.lease = s.Worker(worker), s.Lease() })
+	r.cfg.View(func(s *store.Store) { row, r.maint.lease = s.Worker(worker), s.Lease() })
 	switch {
 	case row == nil:
-		tell(wire.Errorf(wire.Code_UNKNOWN_WORKER, "there is no such worker"))
+		done(wire.Errorf(wire.Code_UNKNOWN_WORKER, "there is no such worker"))
 		return
 	case row.GetIncarnation() != incarnation:
-		tell(wire.Errorf(wire.Code_STALE_INCARNATION, "it has registered again since"))
+		done(wire.Errorf(wire.Code_STALE_INCARNATION, "it has registered again since"))
 		return
 	case row.GetState() == wire.WorkerState_WORKER_STATE_FENCED:
-		tell(nil)
+		done(nil)
 		return
 	}
 	now := r.cfg.Clock.Now()
-	sus := r.keep.suspects[worker]
+	sus := r.maint.suspects[worker]
 	if sus == nil {
-		r.cfg.times.suspected(worker, incarnation, askedWhy)
+		r.cfg.times.recordSuspicion(worker, incarnation, operatorReason)
 		sus = &suspect{row: row, since: now}
-		r.keep.suspects[worker] = sus
+		r.maint.suspects[worker] = sus
 	}
-	sus.why, sus.gone, sus.wake = askedWhy, true, now
-	sus.asked = append(sus.asked, tell)
+	sus.why, sus.gone, sus.wake = operatorReason, true, now
+	sus.waiters = append(sus.waiters, done)
 }
 
-// suspected are the suspects, and why.
-func (r *run) suspected() map[string]string {
+// suspectReasons maps the id of each suspect to the reason for the suspicion.
+func (r *run) suspectReasons() map[string]string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	out := make(map[string]string, len(r.keep.suspects))
-	for id, sus := range r.keep.suspects {
+	out := make(map[string]string, len(r.maint.suspects))
+	for id, sus := range r.maint.suspects {
 		out[id] = sus.why
 	}
 	return out

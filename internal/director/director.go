@@ -14,122 +14,121 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// Caller calls the workers. A call ends with its context; after the context's
-// deadline an answer is worthless. A *wire.Error is the worker's refusal. After
+// Caller makes the director's calls to workers. A call ends with its context, and a
+// response after the deadline is useless. A *wire.Error is the worker's refusal. After
 // any other error the outcome is unknown.
 type Caller interface {
 	// Prepare announces a migration to its target.
 	Prepare(ctx context.Context, worker *wire.WorkerRow, req *wire.PrepareReq) error
-	// Invite has the source send target and token to the attached clients.
+	// Invite makes the source send the target's address and the token to the attached
+	// clients.
 	Invite(ctx context.Context, worker *wire.WorkerRow, req *wire.InviteReq) (*wire.InviteResp, error)
-	// AwaitWarm asks the target which clients have arrived, once all have.
+	// AwaitWarm waits for the invited clients to connect to the target, and returns the
+	// clients that did.
 	AwaitWarm(ctx context.Context, worker *wire.WorkerRow, req *wire.WarmReq) (*wire.WarmResp, error)
 	// Handover makes the source freeze, capture and transfer.
 	Handover(ctx context.Context, worker *wire.WorkerRow, req *wire.HandoverReq) (*wire.HandoverResp, error)
-	// Order asks a worker in what order its sessions are best moved away.
+	// Order returns the order in which a worker's sessions are best moved away.
 	Order(ctx context.Context, worker *wire.WorkerRow, req *wire.OrderReq) (*wire.OrderResp, error)
-	// Confirm asks source or target whether moves suit it, one answer for each.
+	// Confirm offers moves to their source or target, which returns a verdict for each.
 	Confirm(ctx context.Context, worker *wire.WorkerRow, req *wire.ConfirmReq) (*wire.ConfirmResp, error)
 }
 
-// Tunables are the director's paces. A zero value means the default.
+// Tunables are the director's limits and intervals. A zero field means the default.
 type Tunables struct {
-	// DrainConcurrency bounds the moves that all jobs together have under way
-	// before their pivots. Default 64: each pauses one session, and the more there
-	// are the more share an entry. Twice as many made a drain hardly faster and its
-	// pauses longer.
+	// DrainConcurrency bounds the moves of all jobs together that have not yet pivoted.
+	// Default 64: each move pauses one session, and concurrent moves share log entries.
+	// Twice as many made a drain hardly faster and its pauses longer.
 	DrainConcurrency int
 	// MovesMax bounds all migrations that a director has under way. Default 256.
 	MovesMax int
-	// HandoversMax bounds the sessions that are handed over at one time, and so
-	// are not served. Others wait while they are served. Default 16: enough to
-	// share log entries, few enough not to wait for each other's work.
+	// HandoversMax bounds the sessions that are frozen for transfer at the same time.
+	// Other sessions are served while they wait. Default 16: enough to share log
+	// entries, and few enough not to compete for the CPU.
 	HandoversMax int
-	// QueueMax bounds the requests that wait for their turn, by priority; one
-	// beyond it is refused with OVERLOADED. Default 1024.
+	// QueueMax bounds the priority queue of move requests. Further requests fail with
+	// OVERLOADED. Default 1024.
 	QueueMax int
 	// NoTargetAfter is how long a job waits for a worker to move to before it
 	// fails with NO_TARGET. Default 60 s: a restart takes less.
 	NoTargetAfter time.Duration
-	// Placement is how targets are chosen where a job does not say. Default
+	// Placement is the policy for choosing targets unless a job sets its own. Default
 	// bounded load.
 	Placement wire.Placement
-	// AttachedBatch bounds the reassignments of sessions with clients that are
-	// under way. Default: as many as one log entry holds, as clients wait.
+	// AttachedBatch bounds the pending reassignments of sessions with clients. The
+	// default is a full log entry, because clients are waiting.
 	AttachedBatch int
-	// AssignBatch and ExpireBatch bound those of sessions without clients, and
-	// expiries. Default 256: an entry of them applies in well under a millisecond,
-	// between those of the clients.
+	// AssignBatch bounds the pending reassignments of sessions without clients, and
+	// ExpireBatch the pending expiries. Default 256: such an entry applies in well
+	// under a millisecond, so it hardly delays client writes.
 	AssignBatch, ExpireBatch int
-	// TickEvery is how often log time is committed at least. Default 10 s.
+	// TickEvery is the longest interval between two commits of log time. Default 10 s.
 	TickEvery time.Duration
-	// MigrationTimeout is the deadline of a migration that names none. Default
-	// 15 s.
+	// MigrationTimeout applies to move requests without a deadline. Default 15 s.
 	MigrationTimeout time.Duration
-	// ScanEvery is how often the tables are looked through without a Nudge.
-	// Default 100 ms.
+	// ScanEvery is the interval between scans of the store without a Nudge. Default 100
+	// ms.
 	ScanEvery time.Duration
 }
 
 func (t *Tunables) setDefaults() {
-	def(&t.DrainConcurrency, 64)
-	def(&t.MovesMax, 256)
-	def(&t.HandoversMax, 16)
-	def(&t.QueueMax, 1024)
-	def(&t.NoTargetAfter, time.Minute)
-	def(&t.AttachedBatch, wire.EntryCommandsMax)
-	def(&t.AssignBatch, 256)
-	def(&t.ExpireBatch, 256)
-	def(&t.TickEvery, 10*time.Second)
-	def(&t.MigrationTimeout, 15*time.Second)
-	def(&t.ScanEvery, 100*time.Millisecond)
+	setDefault(&t.DrainConcurrency, 64)
+	setDefault(&t.MovesMax, 256)
+	setDefault(&t.HandoversMax, 16)
+	setDefault(&t.QueueMax, 1024)
+	setDefault(&t.NoTargetAfter, time.Minute)
+	setDefault(&t.AttachedBatch, wire.EntryCommandsMax)
+	setDefault(&t.AssignBatch, 256)
+	setDefault(&t.ExpireBatch, 256)
+	setDefault(&t.TickEvery, 10*time.Second)
+	setDefault(&t.MigrationTimeout, 15*time.Second)
+	setDefault(&t.ScanEvery, 100*time.Millisecond)
 	t.MigrationTimeout = min(max(t.MigrationTimeout, migrate.DeadlineMin), migrate.DeadlineMax)
 	t.AssignBatch = min(t.AssignBatch, wire.EntryCommandsMax)
 	t.AttachedBatch = min(t.AttachedBatch, wire.EntryCommandsMax)
 	t.ExpireBatch = min(t.ExpireBatch, wire.EntryCommandsMax)
 }
 
-func def[T int | time.Duration](v *T, to T) {
+func setDefault[T int | time.Duration](v *T, to T) {
 	if *v <= 0 {
 		*v = to
 	}
 }
 
-// DirectorConfig is what a Director needs of the world.
+// DirectorConfig holds a Director's dependencies and settings.
 type DirectorConfig struct {
 	// View runs fn on the applied state, under its read lock.
 	View func(fn func(*store.Store))
-	// Propose commits cmds and calls done once, from any goroutine, with a result
-	// for each. It never blocks. An error is a *wire.Error: SHUTTING_DOWN leaves
-	// the outcome unknown, any other says that nothing was proposed.
+	// Propose commits cmds and calls done once, from any goroutine, with a result for
+	// each. It never blocks. An error is a *wire.Error: SHUTTING_DOWN leaves the
+	// outcome unknown, and any other code means that nothing was proposed.
 	Propose func(cmds []*wire.Command, done func([]*wire.Result, error))
-	// NowUS is log time now. It looks at the state, too: never within View, as who
-	// holds a read lock and waits for another, behind a writer, waits for ever.
+	// NowUS returns the current log time. It takes the state's read lock, so it must
+	// not be called inside View: a nested read lock deadlocks when a writer is waiting.
 	NowUS func() uint64
 	Clock env.Clock
 	// Rand is a cryptographic source, used by one goroutine at a time.
 	Rand io.Reader
 	// ClusterID is the cluster's identity.
 	ClusterID func() []byte
-	// Self is the id of the worker beside this director.
+	// Self is the id of the worker on this node.
 	Self string
 	// Alive is gossip's view of a worker. It must not block.
 	Alive func(workerID string) (alive, known bool)
 	Call  Caller
-	// Fencing reaches the servers whose promises must run out before a fence.
+	// Fencing gives access to the voters, whose promises must expire before a fence.
 	Fencing Fencing
-	// Log; nil discards.
+	// Log may be nil, which discards all messages.
 	Log *slog.Logger
 	Tunables
 
 	times *timeline
 }
 
-// Director moves and looks after sessions while its node leads: it fences dead
-// workers, gives ownerless sessions an owner, expires, keeps log time moving
-// while a deadline is pending, runs jobs and requested migrations, and settles
-// those that an earlier director left. All its state is lost with it, and none
-// of it is needed by the next.
+// Director manages sessions while its node leads. It fences dead workers, assigns
+// ownerless sessions, expires sessions, advances log time, runs jobs and requested
+// moves, and finishes the migrations that an earlier director left. Its state is in
+// memory only; the next director needs none of it.
 type Director struct {
 	cfg DirectorConfig
 
@@ -138,7 +137,7 @@ type Director struct {
 	counts  counts
 }
 
-// counts outlive a term of directing.
+// counts holds the counters that outlive a run.
 type counts struct{ falseAlarms, fences atomic.Uint64 }
 
 // Detection returns the workers that this director suspects, and counts of
@@ -146,12 +145,12 @@ type counts struct{ falseAlarms, fences atomic.Uint64 }
 func (d *Director) Detection() Detection {
 	out := Detection{FalseAlarms: d.counts.falseAlarms.Load(), Fences: d.counts.fences.Load()}
 	if r := d.cur.Load(); r != nil {
-		out.Suspects = r.suspected()
+		out.Suspects = r.suspectReasons()
 	}
 	return out
 }
 
-// NewDirector makes a Director that does nothing until Run.
+// NewDirector returns a Director that does nothing until Run.
 func NewDirector(cfg DirectorConfig) *Director {
 	cfg.setDefaults()
 	if cfg.Log == nil {
@@ -161,8 +160,8 @@ func NewDirector(cfg DirectorConfig) *Director {
 	return &Director{cfg: cfg}
 }
 
-// Run directs until ctx ends, and returns when all that it started has ended.
-// It is to be called while this node leads. A second call waits for the first.
+// Run runs the director until ctx ends, and returns once all its goroutines have
+// exited. Call it while this node leads. A second call waits for the first.
 func (d *Director) Run(ctx context.Context) {
 	d.running.Lock()
 	defer d.running.Unlock()
@@ -172,9 +171,8 @@ func (d *Director) Run(ctx context.Context) {
 	d.cur.Store(nil)
 }
 
-// Nudge says that the tables changed in a way that may concern the director: a
-// worker, an owner, a migration. It is cheap and may be called at any rate, from
-// any goroutine.
+// Nudge requests an early scan, because a worker, an owner or a migration changed in
+// the store. It is cheap and may be called at any rate, from any goroutine.
 func (d *Director) Nudge() {
 	if r := d.cur.Load(); r != nil {
 		r.nudge()
@@ -205,14 +203,14 @@ func (d *Director) Migrate(ctx context.Context, req migrate.Request) (migrate.Re
 	}
 	r := d.cur.Load()
 	if r == nil {
-		return none, notDirecting()
+		return none, errNotLeader()
 	}
 	if _, err := d.locate(ctx, req.Session); err != nil {
 		return none, err
 	}
 	m := &move{req: req, done: make(chan struct{})}
 	if !r.post(func() { r.startMove(m) }) {
-		return none, notDirecting()
+		return none, errNotLeader()
 	}
 	select {
 	case <-m.done:
@@ -224,18 +222,19 @@ func (d *Director) Migrate(ctx context.Context, req migrate.Request) (migrate.Re
 		return rep, m.err
 	}
 	return rep, wire.Errorf(wire.Code_DEADLINE_EXCEEDED,
-		"the caller stopped waiting in state %v; the move goes on by itself, see the list of migrations", rep.State)
+		"the caller stopped waiting in state %v; the move continues, see the list of migrations", rep.State)
 }
 
-// AssignNow gives session an owner if it has none that is valid, and returns
-// where it is. It is for a client that asks before its batch comes.
+// AssignNow gives session an owner if it has no valid owner, and returns its location.
+// It serves a client that looks the session up before the regular reassignment has
+// reached it.
 //
-// Errors are *wire.Error: UNKNOWN_SESSION, SESSION_CLOSED, SESSION_EXPIRED (by
-// the log, not by this node's view), NO_TARGET (no worker can take it),
-// NOT_LEADER, OVERLOADED, DEADLINE_EXCEEDED, RETRY.
+// Errors are *wire.Error: UNKNOWN_SESSION, SESSION_CLOSED, SESSION_EXPIRED (all
+// confirmed through the log), NO_TARGET (no worker is eligible), NOT_LEADER,
+// OVERLOADED, DEADLINE_EXCEEDED, RETRY.
 func (d *Director) AssignNow(ctx context.Context, session string) (*wire.Location, error) {
 	if d.cur.Load() == nil {
-		return nil, notDirecting()
+		return nil, errNotLeader()
 	}
 	for range assignTries {
 		loc, err := d.locate(ctx, session)
@@ -260,24 +259,24 @@ func (d *Director) AssignNow(ctx context.Context, session string) (*wire.Locatio
 			return nil, err
 		}
 		if cmd == nil {
-			continue // it changed in between
+			continue // the session changed concurrently
 		}
 		res, err := d.propose(ctx, cmd)
 		if err != nil {
 			return nil, err
 		}
-		d.cfg.times.assigned(was, res)
-		// It has an owner now, by this command or, with STALE_EPOCH and OWNER_VALID, by
-		// another that came first. TARGET_STALE: choose again.
+		d.cfg.times.recordAssignment(was, res)
+		// The session now has an owner, from this command or (STALE_EPOCH, OWNER_VALID)
+		// from an earlier command. After TARGET_STALE the loop chooses again.
 	}
-	return nil, wire.Errorf(wire.Code_RETRY, "session %q is changing its owner; ask again", session)
+	return nil, wire.Errorf(wire.Code_RETRY, "session %q is changing its owner; retry", session)
 }
 
 // assignTries bounds AssignNow. Each failed try means that another command
 // changed the session or the chosen worker in between.
 const assignTries = 4
 
-// Active reports on all migrations under way, by their ids.
+// Active returns the reports of all running migrations, sorted by id.
 func (d *Director) Active() []migrate.Report {
 	if r := d.cur.Load(); r != nil {
 		return r.reports()
@@ -285,8 +284,7 @@ func (d *Director) Active() []migrate.Report {
 	return nil
 }
 
-// Jobs returns what this director knows about the open jobs beyond their rows,
-// by id.
+// Jobs returns this director's status of each open job, sorted by id.
 func (d *Director) Jobs() []JobStatus {
 	if r := d.cur.Load(); r != nil {
 		return r.jobStatuses()
@@ -294,7 +292,7 @@ func (d *Director) Jobs() []JobStatus {
 	return nil
 }
 
-// PlanRebalance plans on this node's tables. It changes nothing.
+// PlanRebalance plans a rebalance from this node's applied state. It changes nothing.
 func (d *Director) PlanRebalance(opt RebalanceOptions) Rebalance {
 	if opt.Policy == wire.Placement_PLACEMENT_UNSPECIFIED {
 		opt.Policy = d.cfg.Placement
@@ -302,8 +300,8 @@ func (d *Director) PlanRebalance(opt RebalanceOptions) Rebalance {
 	return PlanRebalance(d.cfg.View, d.cfg.Alive, opt)
 }
 
-// locate returns where session is. That it does not exist is believed only of
-// the log, because this node may lag behind.
+// locate returns the location of session. If the applied state lacks the session,
+// locate confirms that through the log, because this node may lag.
 func (d *Director) locate(ctx context.Context, session string) (*wire.Location, error) {
 	var loc *wire.Location
 	d.cfg.View(func(s *store.Store) { loc = s.Location(session) })
@@ -326,12 +324,12 @@ func (d *Director) locate(ctx context.Context, session string) (*wire.Location, 
 
 // propose commits one command from a caller's goroutine.
 func (d *Director) propose(ctx context.Context, cmd *wire.Command) (*wire.Result, error) {
-	type answer struct {
+	type outcome struct {
 		res []*wire.Result
 		err error
 	}
-	ch := make(chan answer, 1)
-	d.cfg.Propose([]*wire.Command{cmd}, func(res []*wire.Result, err error) { ch <- answer{res, err} })
+	ch := make(chan outcome, 1)
+	d.cfg.Propose([]*wire.Command{cmd}, func(res []*wire.Result, err error) { ch <- outcome{res, err} })
 	select {
 	case a := <-ch:
 		switch {
@@ -342,10 +340,10 @@ func (d *Director) propose(ctx context.Context, cmd *wire.Command) (*wire.Result
 		}
 		return a.res[0], nil
 	case <-ctx.Done():
-		return nil, wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the log did not answer in time; ask again")
+		return nil, wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "timed out waiting for the commit; retry")
 	}
 }
 
-func notDirecting() *wire.Error {
-	return wire.Errorf(wire.Code_NOT_LEADER, "this node does not lead; ask the leader")
+func errNotLeader() *wire.Error {
+	return wire.Errorf(wire.Code_NOT_LEADER, "this node is not the leader; send the request to the leader")
 }

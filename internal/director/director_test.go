@@ -124,8 +124,8 @@ func stateCommand(id string, s wire.WorkerState) *wire.Command {
 	return &wire.Command{Kind: &wire.Command_SetWorkerState{SetWorkerState: &wire.SetWorkerState{Id: id, State: s, By: "test"}}}
 }
 
-// Each call fails in each way. Before the pivot the session stays; an answer
-// that is lost after it does not.
+// Each call fails in each way. A failure before the pivot leaves the session at the
+// source; a response lost after the pivot does not undo the move.
 func TestMoveCallFails(t *testing.T) {
 	lost := func(context.Context) error { return errors.New("connection lost") }
 	full := func(context.Context) error { return wire.Errorf(wire.Code_TOO_MANY, "full") }
@@ -169,7 +169,7 @@ func TestMoveCallFails(t *testing.T) {
 	}
 }
 
-// A client that does not come to the target is not forced.
+// A session is not moved if its client does not reach the target.
 func TestMoveClientCannotReach(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "n1", "n2")
@@ -187,7 +187,7 @@ func TestMoveClientCannotReach(t *testing.T) {
 	})
 }
 
-// The log refuses to take commands at times; moves go on once it does.
+// Moves continue after proposals have failed for a while.
 func TestLogOverloaded(t *testing.T) {
 	for name, is := range map[string]func(*wire.Command) bool{
 		"begin": func(c *wire.Command) bool { return c.GetBegin() != nil },
@@ -307,7 +307,7 @@ func TestTooManyMoves(t *testing.T) {
 	})
 }
 
-// The worker that is asked accepts, fails, or hangs.
+// The called worker accepts, fails, or hangs.
 func TestConfirm(t *testing.T) {
 	for name, c := range map[string]struct {
 		fn   func(context.Context) error
@@ -355,7 +355,7 @@ func TestTunableDefaults(t *testing.T) {
 	}
 }
 
-// What the tables say against a move is said before anything is committed.
+// A move that the store's state rules out fails before anything is committed.
 func TestCheckFindsWhatIsInTheWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "n1", "n2", "n3")
@@ -414,7 +414,7 @@ func TestLogShutsDown(t *testing.T) {
 	})
 }
 
-// Without randomness there is no token, and no move.
+// A move fails if its token cannot be generated.
 func TestNoRandomness(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "n1", "n2")

@@ -6,65 +6,65 @@ import (
 	"github.com/baton-cluster/baton/migrate"
 )
 
-// handoverSlow is after how long a handover gives its place to another: it then
-// waits for something else than its turn at the processor, such as a handler.
-const handoverSlow = 100 * time.Millisecond
+// slowTransfer is the time after which a transfer gives up its slot. By then it is
+// waiting for something other than the CPU, such as a handler.
+const slowTransfer = 100 * time.Millisecond
 
-// gate bounds the handovers that run at one time. A session is not served
-// during its handover. If many run at once, each gets a small share of the
-// processors, and all are paused for as long as the whole takes. One after the
-// other, each is paused for its own part only. The loop owns the gate.
+// gate bounds the number of concurrent transfers (Handover calls), during which a
+// session is frozen. If many run at once they share the CPU, and every session is
+// paused until all have finished. With few at a time, each is paused only for its own
+// transfer. Only the loop accesses the gate.
 type gate struct {
-	inside map[*move]time.Duration // since when
-	queue  []waiting
+	running map[*move]time.Duration // start times of the running transfers
+	queue   []queuedTransfer
 }
 
-type waiting struct {
+type queuedTransfer struct {
 	m  *move
 	a  migrate.Action
 	at time.Duration
 }
 
-// handOver calls the source of a move, as soon as there is a place.
-func (r *run) handOver(m *move, a migrate.Action) {
-	r.gate.queue = append(r.gate.queue, waiting{m, a, r.cfg.Clock.Now()})
-	r.letIn()
+// queueTransfer makes the Handover call of a move as soon as a slot is free.
+func (r *run) queueTransfer(m *move, a migrate.Action) {
+	r.gate.queue = append(r.gate.queue, queuedTransfer{m, a, r.cfg.Clock.Now()})
+	r.startTransfers()
 }
 
-// letIn fills the free places.
-func (r *run) letIn() {
+// startTransfers starts queued transfers while there are free slots.
+func (r *run) startTransfers() {
 	g := &r.gate
-	for len(g.queue) > 0 && len(g.inside) < r.cfg.HandoversMax {
+	for len(g.queue) > 0 && len(g.running) < r.cfg.HandoversMax {
 		q := g.queue[0]
 		g.queue = g.queue[1:]
 		if _, ok := r.moves[q.m]; !ok {
 			continue // it ended while it waited
 		}
 		now := r.cfg.Clock.Now()
-		g.inside[q.m] = now
+		g.running[q.m] = now
 		q.a.Within -= now - q.at
 		r.call(q.m, q.a)
 	}
 }
 
-// handedOver frees a move's place.
-func (r *run) handedOver(m *move) {
-	delete(r.gate.inside, m)
-	r.letIn()
+// releaseTransfer frees the slot of a move's transfer.
+func (r *run) releaseTransfer(m *move) {
+	delete(r.gate.running, m)
+	r.startTransfers()
 }
 
-// slowHandovers frees the places of those that take long, and returns when there
-// may be more.
-func (r *run) slowHandovers(now time.Duration) (next time.Duration) {
+// releaseSlowTransfers frees the slots of transfers that have run for slowTransfer, and
+// returns when to check again.
+func (r *run) releaseSlowTransfers(now time.Duration) (next time.Duration) {
 	g := &r.gate
-	next = now + handoverSlow
-	for m, since := range g.inside {
-		if due := since + handoverSlow; due <= now {
-			delete(g.inside, m)
+	next = now + slowTransfer
+	for m, since := range g.running {
+		if due := since + slowTransfer; due <= now {
+			delete(g.running, m)
 		} else {
 			next = min(next, due)
 		}
 	}
-	r.letIn()
+	r.startTransfers()
 	return next
 }

@@ -34,7 +34,8 @@ func gateWorld(t *testing.T, sessions int) (w *world, ids []string) {
 	return w, ids
 }
 
-// Of many moves at once few sessions are paused at once, and all move.
+// With many concurrent moves, only a few sessions are paused at a time, and all are
+// moved.
 func TestFewHandoversAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, ids := gateWorld(t, 64)
@@ -59,7 +60,7 @@ func TestFewHandoversAtOnce(t *testing.T) {
 	})
 }
 
-// Handovers that take long keep no others waiting; their own moves go on.
+// Slow transfers do not block other transfers, and still complete.
 func TestSlowHandoversHoldUpNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, ids := gateWorld(t, 12)
@@ -102,8 +103,7 @@ func TestSlowHandoversHoldUpNobody(t *testing.T) {
 	})
 }
 
-// A move that ends while it waits for its handover is not handed over and takes
-// no slot.
+// A move that ends while its transfer is queued is not transferred and takes no slot.
 func TestMoveEndsBeforeItsHandover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, ids := gateWorld(t, 4)
@@ -143,7 +143,7 @@ func (w *world) waitsForHandover(d *Director, id uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, q := range r.gate.queue {
-		if q.m.h.Migration().GetId() == id {
+		if q.m.machine.Migration().GetId() == id {
 			return true
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// begunSessions lists the sessions that moves have begun of, in order.
+// begunSessions lists the sessions whose moves have begun, in order.
 func (w *world) begunSessions() (sessions []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -25,9 +25,9 @@ func (w *world) begunSessions() (sessions []string) {
 	return sessions
 }
 
-// A drain moves the sessions of a connection one after the other, page by page,
-// then those that the node has not named. None moves twice, although the node
-// names some twice, and some that have ended or moved.
+// A drain moves the sessions of a connection together, page by page, and then the
+// sessions that the worker omitted. No session moves twice, although the worker lists
+// duplicates and sessions that have ended or moved.
 func TestDrainGoesByConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const sessions, conns, concurrency = 120, 10, 4
@@ -72,7 +72,7 @@ func TestDrainGoesByConnections(t *testing.T) {
 	})
 }
 
-// A node that does not say what shares a connection is drained all the same.
+// A worker that returns no order is still drained.
 func TestDrainWithoutAnOrder(t *testing.T) {
 	for name, answer := range map[string]func(context.Context) error{
 		"silent":  hang,
@@ -90,7 +90,7 @@ func TestDrainWithoutAnOrder(t *testing.T) {
 	}
 }
 
-// A session that cannot be moved yet does not delay those behind it.
+// A session that cannot move yet does not delay the sessions after it.
 func TestDrainOrderPassesOverFailures(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := drainWorld(t, 20)

@@ -22,7 +22,7 @@ func drainWorld(t *testing.T, sessions int) *world {
 	return w
 }
 
-// watchMoves counts moves between prepare and handover.
+// watchMoves counts the moves between their Prepare and Handover calls.
 func (w *world) watchMoves() (most func() int) {
 	var mu sync.Mutex
 	now, hi := 0, 0
@@ -114,8 +114,8 @@ func TestDrainSurvivesDirectors(t *testing.T) {
 	})
 }
 
-// A drain towards a worker that does not answer goes on to another, and does not
-// flood the log with what is bound to fail.
+// A drain switches to another target if a worker does not respond, and does not flood
+// the log with moves that must fail.
 func TestDrainDeadTarget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const sessions = 200
@@ -150,7 +150,8 @@ func (d deadTarget) Prepare(ctx context.Context, to *wire.WorkerRow, req *wire.P
 	return d.world.Prepare(ctx, to, req)
 }
 
-// One session's client never reaches the target: it backs off, the others go.
+// A session whose client never reaches the target backs off while the other sessions
+// move.
 func TestDrainStubbornSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const sessions = 50
@@ -197,7 +198,7 @@ func TestDrainBothAndCancel(t *testing.T) {
 	})
 }
 
-// A drained worker dies: what it still has is reassigned.
+// If a draining worker dies, its remaining sessions are reassigned.
 func TestDrainSourceDies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const sessions = 100
@@ -217,7 +218,7 @@ func TestDrainSourceDies(t *testing.T) {
 	})
 }
 
-// While peers hang, the director goes on with everything else.
+// The director continues its other work while peers hang.
 func TestHungPeersDoNotBlock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := drainWorld(t, 100)

@@ -10,9 +10,9 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// planDrain begins up to room moves off a draining worker: first in the order
-// that the worker names, then what is left, by id. It looks at no more sessions
-// than it is likely to need, as it is called for every few free places.
+// planDrain returns up to room moves off a draining worker: first in the order that the
+// worker suggested, then the remaining sessions by id. It reads only as many sessions
+// as it is likely to need, because it runs whenever a few slots are free.
 func (r *run) planDrain(j *jobRun, now time.Duration, nowUS uint64, s *store.Store, p *placer, room int) []*move {
 	starts, more := r.planOrdered(j, now, nowUS, s, p, room)
 	if more {
@@ -30,47 +30,46 @@ func (r *run) planDrain(j *jobRun, now time.Duration, nowUS uint64, s *store.Sto
 			}
 			j.cursor = sum.ID
 			var full bool
-			if starts, full = r.planOne(starts, j, now, nowUS, sum, p); full {
+			if starts, full = r.planDrainMove(starts, j, now, nowUS, sum, p); full {
 				return starts
 			}
 		}
 		if len(page) < want {
-			j.cursor = "" // the end: from the beginning next time
+			j.cursor = "" // last page: start over next time
 			break
 		}
 	}
 	return starts
 }
 
-// planOne adds a session's move off a draining worker to starts, unless it is not
-// to be moved now. full: no worker takes it.
-func (r *run) planOne(starts []*move, j *jobRun, now time.Duration, nowUS uint64, sum *store.Summary, p *placer) (with []*move, full bool) {
+// planDrainMove appends the move of one session to starts, unless the session cannot
+// move now. full is true if no worker is eligible.
+func (r *run) planDrainMove(starts []*move, j *jobRun, now time.Duration, nowUS uint64, sum *store.Summary, p *placer) (with []*move, full bool) {
 	planned := slices.ContainsFunc(starts, func(m *move) bool { return m.req.Session == sum.ID })
 	if planned || !sum.Valid || sum.Migration != 0 || r.isMoving(sum.ID) || r.jobs.backoff[sum.ID].until > now {
 		return starts, false
 	}
-	to := p.elsewhere(sum.ID, j.row.GetWorker())
+	to := p.placeElsewhere(sum.ID, j.row.GetWorker())
 	if to == nil {
 		return starts, true
 	}
-	return append(starts, r.jobMove(j, nowUS, sum, to, wire.Reason_REASON_PLANNED_MAINTENANCE, -1)), false
+	return append(starts, r.newJobMove(j, nowUS, sum, to, wire.Reason_REASON_PLANNED_MAINTENANCE, -1)), false
 }
 
-// drainPageMin is the least number of sessions that a look for the next moves
-// of a drain takes in.
+// drainPageMin is the minimum page size when a drain lists sessions.
 const drainPageMin = 16
 
-// planSteps begins up to room moves of a rebalance's plan, first those that are
-// to be tried again. A session whose epoch is not the planned one has moved, by
-// this step or otherwise, and is left alone: that is how a new leader finds out
-// what is left, and why a plan cannot push a session to and fro.
+// planSteps returns up to room moves of a rebalance's plan, retries first. It skips a
+// session whose epoch differs from the planned epoch, because the session has moved
+// since. This is how a new leader finds the remaining steps, and why a plan never moves
+// a session twice.
 func (r *run) planSteps(j *jobRun, now time.Duration, nowUS uint64, s *store.Store, p *placer, room int) []*move {
 	var starts []*move
-	again := j.again
-	j.again = nil
+	again := j.retries
+	j.retries = nil
 	for i, t := range again {
 		if len(starts) == room || t.at > now {
-			j.again = append(j.again, again[i])
+			j.retries = append(j.retries, again[i])
 			continue
 		}
 		if m := r.planStep(j, t.place, now, nowUS, s, p); m != nil {
@@ -99,46 +98,47 @@ func (r *run) planStep(j *jobRun, place int, now time.Duration, nowUS uint64, s 
 	switch {
 	case w.GetState() != wire.WorkerState_WORKER_STATE_ACTIVE:
 		j.abandoned++
-		j.trouble = fmt.Sprintf("%s: the planned target %s takes no sessions any more", step.Session, step.To.GetWorker())
+		j.lastFailure = fmt.Sprintf("%s: the planned target %s no longer accepts sessions", step.Session, step.To.GetWorker())
 		return nil
-	case sum.Migration != 0 || r.isMoving(sum.ID) || !p.takes(w.GetId()):
-		j.later(place, now+backoffMin)
+	case sum.Migration != 0 || r.isMoving(sum.ID) || !p.isEligible(w.GetId()):
+		j.retryStep(place, now+backoffMin)
 		return nil
 	}
-	return r.jobMove(j, nowUS, &sum, &wire.Owner{Worker: w.GetId(), Incarnation: w.GetIncarnation()}, wire.Reason_REASON_LOAD_BALANCING, place)
+	return r.newJobMove(j, nowUS, &sum, &wire.Owner{Worker: w.GetId(), Incarnation: w.GetIncarnation()}, wire.Reason_REASON_LOAD_BALANCING, place)
 }
 
-// later tries a step once more, or gives it up.
-func (j *jobRun) later(place int, at time.Duration) {
+// retryStep schedules a retry of a step, or abandons the step after planTries attempts.
+func (j *jobRun) retryStep(place int, at time.Duration) {
 	if j.tries[place]++; j.tries[place] >= planTries {
 		j.abandoned++
 		return
 	}
-	j.again = append(j.again, retry{place, at})
+	j.retries = append(j.retries, retry{place, at})
 }
 
-// jobMove is a move of a job: place is that of the plan, negative for a drain.
-func (r *run) jobMove(j *jobRun, nowUS uint64, sum *store.Summary, to *wire.Owner, why wire.Reason, place int) *move {
+// newJobMove returns a move that belongs to job j. place is its index in the plan, or
+// negative for a drain.
+func (r *run) newJobMove(j *jobRun, nowUS uint64, sum *store.Summary, to *wire.Owner, why wire.Reason, place int) *move {
 	within := r.cfg.MigrationTimeout
 	if at := j.row.GetDeadlineUs(); at != 0 {
 		left := time.Duration(min(at-min(at, nowUS), uint64(migrate.DeadlineMax/time.Microsecond))) * time.Microsecond
 		within = max(min(within, left), migrate.DeadlineMin)
 	}
-	what := "drain"
+	kind := "drain"
 	if place >= 0 {
-		what = "rebalance"
+		kind = "rebalance"
 	}
 	return &move{
 		req: migrate.Request{
 			Session: sum.ID, Target: to.GetWorker(), Reason: why, Priority: j.row.GetPriority(), Deadline: within,
-			By:  wire.Clip(fmt.Sprintf("%s, %s %d by %s", r.by(), what, j.row.GetId(), j.row.GetBy()), migrate.ByBytesMax),
+			By:  wire.Clip(fmt.Sprintf("%s, %s %d by %s", r.requester(), kind, j.row.GetId(), j.row.GetBy()), migrate.ByBytesMax),
 			Job: j.row.GetId(),
 		},
 		to: to, epoch: sum.Epoch, job: j, place: place, done: make(chan struct{}),
 	}
 }
 
-// isMoving reports whether a session has a move here, begun or asked for.
+// isMoving reports whether this director has a running or queued move of the session.
 func (r *run) isMoving(session string) bool {
 	return r.bySession[session] != nil || r.queued[session] != nil
 }

@@ -9,33 +9,34 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// The sessions of one connection are drained one after the other, so that
-// messages to and from their client share packets: packets are most of the cost
-// of a move. Only the node knows which sessions share a connection, so the
-// director asks it. The answer is a hint: the tables decide what is moved, and
-// sessions that the node leaves out are moved last.
+// The sessions of one connection are drained one after the other, so that messages to
+// and from their client share packets: packets are most of the cost of a move. Only the
+// draining worker knows which sessions share a connection, so the director requests the
+// order from it. The order is a hint: the store decides which sessions move, and
+// sessions that the worker omits move last.
 
 const (
-	// orderPage is how many sessions a node is asked for at once: a fraction of a
-	// second of a drain, and half a megabyte at most.
+	// orderPage is the number of sessions per request: enough for a fraction of a
+	// second of a drain, and at most half a megabyte.
 	orderPage = 4096
-	// orderAhead is how many are left when it is asked for more.
+	// orderAhead is the number of remaining sessions below which the next page is
+	// requested.
 	orderAhead = 512
-	// orderTimeout is how long its answer is waited for: without one the drain goes
-	// by the sessions' ids.
+	// orderTimeout is the timeout of the request. Without a response the drain proceeds
+	// in order of session id.
 	orderTimeout = time.Second
 )
 
-// order is what a drained node has said, and this director has not used.
-type order struct {
+// drainOrder holds the unused part of the order that a draining worker returned.
+type drainOrder struct {
 	sessions []string
-	after    uint64 // the connection to go on behind
-	asking   bool
-	over     bool // it has named all, or does not answer
+	after    uint64 // the connection after which the next page starts
+	pending  bool
+	done     bool // all pages have arrived, or a request failed
 }
 
-// planOrdered begins up to room moves of sessions that the node named. left: it
-// is, or will be, naming more.
+// planOrdered returns up to room moves of sessions in the worker's order. left is true
+// if the order has more sessions, or more pages are expected.
 func (r *run) planOrdered(j *jobRun, now time.Duration, nowUS uint64, s *store.Store, p *placer, room int) (starts []*move, left bool) {
 	o := &j.order
 	id := j.row.GetWorker()
@@ -46,21 +47,21 @@ func (r *run) planOrdered(j *jobRun, now time.Duration, nowUS uint64, s *store.S
 			continue
 		}
 		var full bool
-		if starts, full = r.planOne(starts, j, now, nowUS, &sum, p); full {
+		if starts, full = r.planDrainMove(starts, j, now, nowUS, &sum, p); full {
 			return starts, true
 		}
 		o.sessions = o.sessions[1:]
 	}
-	if len(o.sessions) < orderAhead && !o.over && !o.asking {
-		r.askOrder(j, s.Worker(id))
+	if len(o.sessions) < orderAhead && !o.done && !o.pending {
+		r.requestOrder(j, s.Worker(id))
 	}
-	return starts, len(o.sessions) > 0 || !o.over
+	return starts, len(o.sessions) > 0 || !o.done
 }
 
-// askOrder asks a drained node for its next sessions.
-func (r *run) askOrder(j *jobRun, source *wire.WorkerRow) {
+// requestOrder requests the next page of the order from a draining worker.
+func (r *run) requestOrder(j *jobRun, source *wire.WorkerRow) {
 	o := &j.order
-	o.asking = true
+	o.pending = true
 	ctx, cancel := context.WithCancel(r.ctx)
 	late := r.cfg.Clock.AfterFunc(orderTimeout, cancel)
 	req := &wire.OrderReq{After: o.after, Limit: orderPage}
@@ -69,11 +70,11 @@ func (r *run) askOrder(j *jobRun, source *wire.WorkerRow) {
 		defer late.Stop()
 		resp, err := r.cfg.Call.Order(callContext{ctx, env.Deadline(orderTimeout)}, source, req)
 		return func() {
-			o.asking = false
+			o.pending = false
 			o.sessions = append(o.sessions, resp.GetSessions()...)
 			o.after = resp.GetLast()
-			o.over = err != nil || o.after == 0
-			r.feedSoon = true
+			o.done = err != nil || o.after == 0
+			r.refillSoon = true
 		}
 	})
 }

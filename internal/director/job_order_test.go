@@ -11,7 +11,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Two of three are drained at once: all end at the third, none goes to and fro.
+// Two of three workers are drained at once: all sessions end at the third, and none
+// moves twice.
 func TestTwoDrainsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "n1", "n2", "n3")
@@ -63,7 +64,7 @@ func TestDrainTowardsEachOther(t *testing.T) {
 	})
 }
 
-// A drain that came as a worker's state alone becomes a job, also a shutdown's.
+// A worker in state DRAINING without a job gets a drain job, also during a shutdown.
 func TestDrainingWorkerGetsAJob(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := drainWorld(t, 20)
@@ -110,7 +111,7 @@ func TestJobPriority(t *testing.T) {
 	})
 }
 
-// Requests beyond the room wait, and are served by priority.
+// Requests beyond MovesMax are queued and served by priority.
 func TestRequestsQueueByPriority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "n1", "n2")

@@ -13,27 +13,28 @@ import (
 )
 
 const (
-	// A session whose move failed is tried again after backoffMin, doubled with
-	// each failure up to backoffMax: its client may come within reach.
+	// A session whose move failed is retried after backoffMin, doubled with each
+	// failure up to backoffMax, because its client may be able to reach the target
+	// later.
 	backoffMin = time.Second
 	backoffMax = 30 * time.Second
-	// troubledFor is how long a worker that did not answer takes no part in jobs:
-	// otherwise a drain off or onto a dead one would begin and abort as fast as
-	// the log goes, until it is fenced.
-	troubledFor = time.Second
-	// planTries bounds how often a rebalance tries one move: what does not want
-	// to move may stay, which a drain cannot let it.
+	// avoidFor is how long jobs avoid a worker that did not respond. Without it, a
+	// drain from or to a dead worker would begin and abort moves as fast as the log
+	// allows, until the worker is fenced.
+	avoidFor = time.Second
+	// planTries bounds the attempts at one move of a rebalance. Unlike a drain, a
+	// rebalance may leave a session where it is.
 	planTries = 4
 )
 
-// jobs is what a director remembers of jobs between scans. It may all be lost:
-// what a job is, and how far it has come, is in the log, and which of its moves
-// are left follows from where the sessions are.
+// jobs is the director's in-memory state of jobs. Losing it is harmless: each job and
+// its progress are in the log, and the remaining moves follow from the sessions'
+// owners.
 type jobs struct {
 	runs     map[uint64]*jobRun
 	backoff  map[string]backoff
-	troubled map[string]time.Duration // worker → until when
-	starting map[string]bool          // workers whose StartJob is with the log
+	avoided  map[string]time.Duration // workers to avoid, and until when
+	starting map[string]bool          // workers with a pending StartJob
 	pacer    pacer
 	turn     int
 	busy     int // moves that have not pivoted
@@ -50,19 +51,21 @@ type jobRun struct {
 	busy   int       // moves that have not pivoted
 	open   int       // moves that have not ended
 	rate   bucket
-	ending bool // its EndJob is with the log
-	// wait is why no move may begin, trouble why the last move failed.
-	wait    *wire.Error
-	trouble string
-	// lonely is since when no worker is active but the drained ones.
-	lonely    time.Duration
-	isLonely  bool
-	order     order  // drain: what the node has said of it
-	cursor    string // drain: the session after which to go on
-	place     int    // rebalance: the next step of the plan
-	tries     map[int]int
-	again     []retry // rebalance: steps to try once more
-	abandoned uint64  // rebalance: steps given up
+	ending bool // its EndJob is pending
+	// wait is the reason why no move can begin. lastFailure describes the last failed
+	// move.
+	wait        *wire.Error
+	lastFailure string
+	// noTargetSince is the time since which no worker has been active. It is valid if
+	// noTarget is set.
+	noTargetSince time.Duration
+	noTarget      bool
+	order         drainOrder // drain: the order that the worker suggested
+	cursor        string     // drain: the last session examined
+	place         int        // rebalance: the next step of the plan
+	tries         map[int]int
+	retries       []retry // rebalance: steps to retry
+	abandoned     uint64  // rebalance: steps given up
 }
 
 type retry struct {
@@ -70,41 +73,42 @@ type retry struct {
 	at    time.Duration
 }
 
-// JobStatus is what the director adds to a job's row.
+// JobStatus is the director's in-memory status of a job, which complements the job's
+// row.
 type JobStatus struct {
 	Job    uint64
 	Active int // moves under way
-	Window int // how many the pause budget allows at present
-	// Wait is why nothing is begun, nil while something may be: JOB_PAUSED,
-	// NO_TARGET, UNAVAILABLE.
+	Window int // concurrent moves that the pause budget currently allows
+	// Wait is the reason why no move can begin (JOB_PAUSED, NO_TARGET, UNAVAILABLE), or
+	// nil.
 	Wait    *wire.Error
-	Trouble string // of the last move that failed
+	Trouble string // the error of the last failed move
 }
 
 func newJobs() jobs {
 	return jobs{
-		runs: map[uint64]*jobRun{}, backoff: map[string]backoff{}, troubled: map[string]time.Duration{},
+		runs: map[uint64]*jobRun{}, backoff: map[string]backoff{}, avoided: map[string]time.Duration{},
 		starting: map[string]bool{},
 	}
 }
 
-// planJobs begins, ends and feeds the jobs. Those of a higher priority come
-// first; among equals another one at each scan, so that a drain of a million
-// sessions does not hold up one of ten.
+// planJobs starts and ends jobs, and returns their next moves. Jobs with a higher
+// priority come first. Jobs of equal priority take turns, so that a drain of a million
+// sessions does not hold up a drain of ten.
 func (r *run) planJobs(now time.Duration, nowUS uint64, s *store.Store) []*move {
 	d := &r.jobs
-	d.forget(now)
-	r.startMissing(s)
+	d.prune(now)
+	r.startMissingDrains(s)
 	open := r.openJobs(s)
 	if len(open) == 0 {
 		return nil
 	}
 	d.setBudget(open)
-	p := newPlacer(s, r.cfg.Alive, func(id string) bool { return d.isTroubled(id, now) })
-	room := min(d.pacer.room(now, r.cfg.DrainConcurrency)-d.busy, r.cfg.MovesMax-len(r.moves))
+	p := newPlacer(s, r.cfg.Alive, func(id string) bool { return d.isAvoided(id, now) })
+	room := min(d.pacer.limit(now, r.cfg.DrainConcurrency)-d.busy, r.cfg.MovesMax-len(r.moves))
 	var starts []*move
 	for _, j := range open {
-		if !r.mayGoOn(j, now, nowUS, s, p) {
+		if !r.checkJob(j, now, nowUS, s, p) {
 			continue
 		}
 		n := room - len(starts)
@@ -112,7 +116,7 @@ func (r *run) planJobs(now time.Duration, nowUS uint64, s *store.Store) []*move 
 			n = min(n, c-j.busy)
 		}
 		if rate := j.row.GetPace().GetRate(); rate > 0 {
-			n = min(n, j.rate.left(now, rate))
+			n = min(n, j.rate.available(now, rate))
 		}
 		if n <= 0 {
 			continue
@@ -162,7 +166,7 @@ func (r *run) openJobs(s *store.Store) []*jobRun {
 	return open
 }
 
-// setBudget aims at the tightest pause budget of the running jobs.
+// setBudget gives the pacer the tightest pause budget of the running jobs.
 func (d *jobs) setBudget(open []*jobRun) {
 	var budget time.Duration
 	var total, over uint64
@@ -182,15 +186,15 @@ func (d *jobs) setBudget(open []*jobRun) {
 		}
 	}
 	if budget != d.pacer.budget {
-		d.pacer.aim(budget)
-		// What an earlier director measured counts for the job's p99.
+		d.pacer.setBudget(budget)
+		// Pauses measured under earlier directors count toward the job's p99.
 		d.pacer.total, d.pacer.over = total, over
 	}
 }
 
-// startMissing makes a job of the drain of every draining worker that has
-// sessions and never had one, or whose last one was done before they came.
-func (r *run) startMissing(s *store.Store) {
+// startMissingDrains starts a drain job for every draining worker that owns sessions
+// but has no job, or whose last job finished before these sessions arrived.
+func (r *run) startMissingDrains(s *store.Store) {
 	workers := s.Workers()
 	active := slices.ContainsFunc(workers, func(w *wire.WorkerRow) bool {
 		return w.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE
@@ -203,19 +207,19 @@ func (r *run) startMissing(s *store.Store) {
 			continue
 		}
 		if !active {
-			r.fault("a drain waits", wire.Errorf(wire.Code_NO_TARGET, "no worker is active; start one, or end a drain"))
+			r.warnOnce("a drain waits", wire.Errorf(wire.Code_NO_TARGET, "no worker is active; start one, or end a drain"))
 			continue
 		}
 		nonce := make([]byte, wire.IDBytes)
 		if _, err := io.ReadFull(r.cfg.Rand, nonce); err != nil {
-			r.fault("cannot start a drain", err)
+			r.warnOnce("cannot start a drain", err)
 			continue
 		}
 		cmd := &wire.Command{Kind: &wire.Command_StartJob{StartJob: &wire.StartJob{
 			Nonce: nonce, Kind: wire.JobKind_JOB_KIND_DRAIN, Worker: id, Incarnation: w.GetIncarnation(),
 			UntilRegister: w.GetUntilRegister(), By: wire.Clip(w.GetReason(), migrate.ByBytesMax),
 		}}}
-		// NO_TARGET, JOB_ACTIVE, STALE_INCARNATION: the next scan sees why.
+		// The next scan handles a refusal (NO_TARGET, JOB_ACTIVE, STALE_INCARNATION).
 		r.jobs.starting[id] = r.enqueue([]proposal{{cmd, ignoreResult}}, func(error) {
 			delete(r.jobs.starting, id)
 			r.scanSoon = true
@@ -223,9 +227,9 @@ func (r *run) startMissing(s *store.Store) {
 	}
 }
 
-// mayGoOn ends a job that is over, and reports whether moves of it may begin.
-// If not, and the job is not over, j.wait has the reason.
-func (r *run) mayGoOn(j *jobRun, now time.Duration, nowUS uint64, s *store.Store, p *placer) bool {
+// checkJob reports whether a job may begin moves. It ends a job that is finished or
+// past its deadline. If the job only has to wait, j.wait is set to the reason.
+func (r *run) checkJob(j *jobRun, now time.Duration, nowUS uint64, s *store.Store, p *placer) bool {
 	j.wait = nil
 	if j.ending {
 		return false
@@ -234,20 +238,20 @@ func (r *run) mayGoOn(j *jobRun, now time.Duration, nowUS uint64, s *store.Store
 	drain := row.GetKind() == wire.JobKind_JOB_KIND_DRAIN
 	switch {
 	case drain && !s.Owns(row.GetWorker()):
-		if j.open == 0 { // else the last pauses would be missing in its figures
+		if j.open == 0 { // wait for the last moves, so that their pauses are recorded
 			r.endJob(j, wire.JobState_JOB_STATE_DONE, wire.Code_OK, "", 0)
 		}
 		return false
-	case !drain && j.place >= int(row.GetPlanned()) && len(j.again) == 0:
+	case !drain && j.place >= int(row.GetPlanned()) && len(j.retries) == 0:
 		if j.open == 0 {
-			r.endJob(j, wire.JobState_JOB_STATE_DONE, wire.Code_OK, j.trouble, j.abandoned)
+			r.endJob(j, wire.JobState_JOB_STATE_DONE, wire.Code_OK, j.lastFailure, j.abandoned)
 		}
 		return false
 	case row.GetDeadlineUs() != 0 && row.GetDeadlineUs() <= nowUS:
-		left := r.left(j, s)
+		left := r.remainingMoves(j, s)
 		r.proposeEnd(j, &wire.EndJob{
 			Job: row.GetId(), State: wire.JobState_JOB_STATE_FAILED, Code: wire.Code_DEADLINE_PASSED, Failed: left,
-			Reason: fmt.Sprintf("its time ran out with %d sessions to go; they stay where they are", left),
+			Reason: fmt.Sprintf("its deadline passed with %d sessions left; they stay where they are", left),
 		})
 		return false
 	case row.GetState() == wire.JobState_JOB_STATE_PAUSED:
@@ -258,13 +262,13 @@ func (r *run) mayGoOn(j *jobRun, now time.Duration, nowUS uint64, s *store.Store
 		r.awaitTarget(j, now, s)
 		return false
 	}
-	j.isLonely = false
+	j.noTarget = false
 	if err := p.err(); err != nil {
 		j.wait = wire.AsError(err)
 		return false
 	}
-	if up, known := r.cfg.Alive(row.GetWorker()); drain && (known && !up || r.jobs.isTroubled(row.GetWorker(), now)) {
-		j.wait = wire.Errorf(wire.Code_UNAVAILABLE, "the node does not answer; if it is dead, its sessions are given to others")
+	if up, known := r.cfg.Alive(row.GetWorker()); drain && (known && !up || r.jobs.isAvoided(row.GetWorker(), now)) {
+		j.wait = wire.Errorf(wire.Code_UNAVAILABLE, "the node does not respond; if it is dead, its sessions are given to others")
 		return false
 	}
 	return true
@@ -274,11 +278,11 @@ func (r *run) mayGoOn(j *jobRun, now time.Duration, nowUS uint64, s *store.Store
 // so that its caller learns that no node can take the sessions. The drained
 // node stays draining and keeps them.
 func (r *run) awaitTarget(j *jobRun, now time.Duration, s *store.Store) {
-	if !j.isLonely {
-		j.isLonely, j.lonely = true, now
+	if !j.noTarget {
+		j.noTarget, j.noTargetSince = true, now
 	}
-	if now-j.lonely >= r.cfg.NoTargetAfter {
-		left := r.left(j, s)
+	if now-j.noTargetSince >= r.cfg.NoTargetAfter {
+		left := r.remainingMoves(j, s)
 		r.endJob(j, wire.JobState_JOB_STATE_FAILED, wire.Code_NO_TARGET,
 			fmt.Sprintf("no other worker is active, %d sessions are left: start a node, or end a drain", left), left)
 		return
@@ -286,8 +290,8 @@ func (r *run) awaitTarget(j *jobRun, now time.Duration, s *store.Store) {
 	j.wait = wire.Errorf(wire.Code_NO_TARGET, "no other worker is active; start a node, or end a drain")
 }
 
-// left counts the moves that a job has not made.
-func (r *run) left(j *jobRun, s *store.Store) (n uint64) {
+// remainingMoves counts the moves that a job has not made yet.
+func (r *run) remainingMoves(j *jobRun, s *store.Store) (n uint64) {
 	if j.row.GetKind() == wire.JobKind_JOB_KIND_DRAIN {
 		return uint64(s.Counts().Owned[j.row.GetWorker()])
 	}
@@ -309,48 +313,49 @@ func (r *run) endJob(j *jobRun, state wire.JobState, code wire.Code, reason stri
 
 func (r *run) proposeEnd(j *jobRun, end *wire.EndJob) {
 	cmd := &wire.Command{Kind: &wire.Command_EndJob{EndJob: end}}
-	// JOB_NOT_DONE: sessions came in the meantime; RETRY: the deadline was extended. The next scan goes on.
+	// The next scan handles a refusal: JOB_NOT_DONE if sessions arrived meanwhile,
+	// RETRY if the deadline was extended.
 	j.ending = r.enqueue([]proposal{{cmd, ignoreResult}}, func(error) {
 		j.ending = false
 		r.scanSoon = true
 	})
 }
 
-// jobPivoted gives a move's slot in its job to another move: its pause is over,
+// handleJobPivot gives a move's slot in its job to another move: its pause is over,
 // and the one commit that is left delays no client.
-func (r *run) jobPivoted(m *move) {
+func (r *run) handleJobPivot(m *move) {
 	delete(r.jobs.backoff, m.req.Session)
-	r.jobs.pacer.paused(r.cfg.Clock.Now(), m.h.Pause(), m.began)
-	r.release(m)
+	r.jobs.pacer.recordPause(r.cfg.Clock.Now(), m.machine.Pause(), m.began)
+	r.releaseSlot(m)
 }
 
-// release frees the place that a move takes up in its job.
-func (r *run) release(m *move) {
-	if !m.holds {
+// releaseSlot frees the slot that a move occupies in its job.
+func (r *run) releaseSlot(m *move) {
+	if !m.holdsSlot {
 		return
 	}
-	m.holds = false
+	m.holdsSlot = false
 	m.job.busy--
 	r.jobs.busy--
-	r.feedSoon = true
+	r.refillSoon = true
 }
 
-// jobEnded takes note of why a job's move did not pivot.
-func (r *run) jobEnded(now time.Duration, m *move) {
+// handleJobFailure records why a job's move did not pivot, and schedules its retry.
+func (r *run) handleJobFailure(now time.Duration, m *move) {
 	d, j := &r.jobs, m.job
 	switch wire.CodeOf(m.err) {
 	case wire.Code_JOB_PAUSED, wire.Code_JOB_ENDED, wire.Code_UNKNOWN_JOB:
 		if m.place >= 0 {
-			j.again = append(j.again, retry{m.place, now})
+			j.retries = append(j.retries, retry{m.place, now})
 		}
 		return // not the session's fault
 	}
 	if m.err != nil {
-		j.trouble = fmt.Sprintf("%s: %v", m.req.Session, m.err)
+		j.lastFailure = fmt.Sprintf("%s: %v", m.req.Session, m.err)
 	}
-	who, after := m.h.Blame(), m.h.Deferred()
+	who, after := m.machine.Blame(), m.machine.Deferred()
 	if who != "" {
-		d.troubled[who] = now + max(troubledFor, after)
+		d.avoided[who] = now + max(avoidFor, after)
 	}
 	b := d.backoff[m.req.Session]
 	b.failures++
@@ -360,18 +365,18 @@ func (r *run) jobEnded(now time.Duration, m *move) {
 	}
 	d.backoff[m.req.Session] = b
 	if m.place >= 0 {
-		j.later(m.place, b.until)
+		j.retryStep(m.place, b.until)
 	}
 }
 
-func (d *jobs) isTroubled(id string, now time.Duration) bool { return d.troubled[id] > now }
+func (d *jobs) isAvoided(id string, now time.Duration) bool { return d.avoided[id] > now }
 
-// forget drops what no longer holds. A session's failures are remembered for a
-// while after its wait, so that the next failure waits longer.
-func (d *jobs) forget(now time.Duration) {
-	for id, until := range d.troubled {
+// prune drops expired entries. A session's failure count is kept for a while after its
+// backoff, so that the next failure backs off longer.
+func (d *jobs) prune(now time.Duration) {
+	for id, until := range d.avoided {
 		if until <= now {
-			delete(d.troubled, id)
+			delete(d.avoided, id)
 		}
 	}
 	for id, b := range d.backoff {
@@ -385,9 +390,9 @@ func (r *run) jobStatuses() []JobStatus {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	list := make([]JobStatus, 0, len(r.jobs.runs))
-	window := r.jobs.pacer.room(r.cfg.Clock.Now(), r.cfg.DrainConcurrency)
+	window := r.jobs.pacer.limit(r.cfg.Clock.Now(), r.cfg.DrainConcurrency)
 	for id, j := range r.jobs.runs {
-		list = append(list, JobStatus{Job: id, Active: j.busy, Window: window, Wait: j.wait, Trouble: j.trouble})
+		list = append(list, JobStatus{Job: id, Active: j.busy, Window: window, Wait: j.wait, Trouble: j.lastFailure})
 	}
 	slices.SortFunc(list, func(a, b JobStatus) int { return cmp.Compare(a.Job, b.Job) })
 	return list

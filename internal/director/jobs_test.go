@@ -138,7 +138,7 @@ func TestJobSurvivesDirectors(t *testing.T) {
 	}
 }
 
-// The target dies in mid-drain: what it got is given on, and the drain ends.
+// The target dies during a drain: its sessions are reassigned, and the drain ends.
 func TestDrainJobTargetDies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const sessions = 200
@@ -161,7 +161,7 @@ func TestDrainJobTargetDies(t *testing.T) {
 	})
 }
 
-// deadWorker answers nothing once gossip calls it dead.
+// deadWorker stops responding once gossip reports it dead.
 type deadWorker struct {
 	*world
 	id string
@@ -229,7 +229,7 @@ func TestJobPaused(t *testing.T) {
 	})
 }
 
-// A dry run shows what is done, session by session.
+// A dry run lists exactly the moves that the rebalance makes.
 func TestRebalanceIsItsDryRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "n1", "n2", "n3")
@@ -266,8 +266,8 @@ func TestRebalanceIsItsDryRun(t *testing.T) {
 	})
 }
 
-// A plan holds for the epochs that it names: what moved since stays, and a target
-// that went away is not replaced behind the operator's back.
+// A plan applies only to the epochs that it names: a session that has moved since
+// stays, and a lost target is not replaced by another.
 func TestRebalanceOvertaken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "n1", "n2", "n3")
@@ -296,8 +296,8 @@ func TestRebalanceOvertaken(t *testing.T) {
 	})
 }
 
-// The budget is kept by slowing down: pauses grow with the number of handovers
-// at once, and p99 of what the log has on record stays within.
+// A drain slows down to meet its pause budget. Pauses grow with the number of
+// concurrent transfers, and the p99 recorded in the log stays within the budget.
 func TestJobKeepsPauseBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const sessions, budget = 2000, 20 * time.Millisecond
@@ -336,7 +336,7 @@ func TestJobKeepsPauseBudget(t *testing.T) {
 	})
 }
 
-// A budget that no move keeps does not stop the drain.
+// A budget that no move can meet does not stop the drain.
 func TestJobWithImpossibleBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const sessions = 60
@@ -368,8 +368,8 @@ func TestJobRateAndConcurrency(t *testing.T) {
 	})
 }
 
-// Its time over, a drain fails with a reason; the node keeps what is left and is
-// not drained again by itself.
+// At its deadline a drain fails with a reason. The node keeps the remaining sessions,
+// and the drain is not restarted.
 func TestJobDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := drainWorld(t, 300)

@@ -8,12 +8,13 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// expiryTickMin is how often at most log time is committed for no other reason
-// than that a deadline has passed. It does not hold while expired keys are left.
+// expiryTickMin is the minimum interval between ticks that are committed only because a
+// deadline has passed. It does not apply while expired keys remain.
 const expiryTickMin = time.Second
 
-// maintenance is what the director does besides moving. Of each kind, one batch is
-// under way at a time: the log's pace is its pace.
+// maintenance is the state of the director's work other than moves: fences,
+// assignments, expiries and ticks. At most one batch of each kind is pending, so the
+// log sets the pace.
 type maintenance struct {
 	order   uint64
 	batches [][]proposal
@@ -21,8 +22,8 @@ type maintenance struct {
 	suspects map[string]*suspect
 	claims   map[string]claim
 	seen     map[string]firstSeen
-	looked   bool          // the workers were looked at in this term
-	lease    time.Duration // T, as of the last scan
+	scanned  bool          // the workers have been scanned in this term
+	lease    time.Duration // the lease length at the last scan
 	*counts
 
 	assigning bool
@@ -35,24 +36,23 @@ type maintenance struct {
 	ticked, tickFailed           bool
 }
 
-// planAssign gives the next batch of ownerless sessions their owners. Those that
-// had a client or have an alarm come first, each batch right after the one before:
-// clients wait. The others follow when none of those is left, a batch a scan. nowUS is
-// log time.
+// planAssign assigns the next batch of ownerless sessions. Sessions that had a client
+// or have an alarm come first, with no delay between batches, because clients are
+// waiting. The other sessions follow at one batch per scan. nowUS is log time.
 func (r *run) planAssign(nowUS uint64, s *store.Store) {
-	k := &r.keep
+	k := &r.maint
 	if k.assigning || nowUS < s.AssignAfterUS() {
 		return
 	}
 	after, limit := &k.attachedAfter, r.cfg.AttachedBatch
 	lost := s.OwnerlessAwake(store.Page{After: *after, Limit: limit})
-	waited := len(lost) > 0 || *after != ""
-	if !waited {
+	urgent := len(lost) > 0 || *after != ""
+	if !urgent {
 		after, limit = &k.detachedAfter, r.cfg.AssignBatch
 		lost = s.Ownerless(store.Page{After: *after, Limit: limit})
 	}
-	// A short batch was the last of this round; the next starts at the beginning
-	// and finds what came since, or was refused.
+	// A short batch ends this round. The next round starts from the beginning and finds
+	// new sessions and refused assignments.
 	*after = ""
 	if len(lost) == limit {
 		*after = lost[len(lost)-1].ID
@@ -61,21 +61,20 @@ func (r *run) planAssign(nowUS uint64, s *store.Store) {
 		return
 	}
 	batch := r.assignments(s, lost)
-	more := *after != "" || waited
+	more := *after != "" || urgent
 	k.assigning = r.enqueue(batch, func(err error) {
 		k.assigning = false
 		if err != nil {
-			return // the log may have no room: not before the next scan
+			return // the log may be overloaded: wait for the next scan
 		}
 		r.scanSoon = r.scanSoon || more
-		if waited {
+		if urgent {
 			r.assignNow()
 		}
 	})
 }
 
-// assignNow gives the next batch of ownerless sessions their owners without waiting for
-// a scan.
+// assignNow assigns the next batch of ownerless sessions without waiting for a scan.
 func (r *run) assignNow() {
 	nowUS := r.cfg.NowUS()
 	r.cfg.View(func(s *store.Store) { r.planAssign(nowUS, s) })
@@ -86,15 +85,15 @@ func (r *run) assignNow() {
 func (r *run) assignments(s *store.Store, lost []store.Summary) []proposal {
 	p := newAssigner(s, r.cfg.Alive, r.cfg.Placement)
 	if err := p.err(); err != nil {
-		r.fault("sessions without an owner cannot be given one", err)
+		r.warnOnce("sessions without an owner cannot be given one", err)
 		return nil
 	}
 	batch := make([]proposal, 0, len(lost))
 	for i := range lost {
 		if to := p.reassign(&lost[i]); to != nil {
-			batch = append(batch, proposal{p.assignCommand(s, &lost[i], to, r.by()), func(res *wire.Result, err error) {
+			batch = append(batch, proposal{p.assignCommand(s, &lost[i], to, r.requester()), func(res *wire.Result, err error) {
 				if err == nil {
-					r.cfg.times.assigned(lost[i], res)
+					r.cfg.times.recordAssignment(lost[i], res)
 				}
 			}})
 		}
@@ -102,12 +101,12 @@ func (r *run) assignments(s *store.Store, lost []store.Summary) []proposal {
 	return batch
 }
 
-// planExpire proposes the end of the next batch of sessions past their TTL. It waits
-// for a while after an election: clients that came in time may have found no leader,
-// and come again.
+// planExpire proposes the expiry of the next batch of sessions past their TTL. It does
+// nothing for a while after an election, so that clients that returned in time but
+// found no leader can retry.
 func (r *run) planExpire(now time.Duration, s *store.Store) {
-	k := &r.keep
-	if k.expiring || now-r.began < returnMin {
+	k := &r.maint
+	if k.expiring || now-r.began < reconnectMin {
 		return
 	}
 	past := s.Expired(r.cfg.ExpireBatch)
@@ -129,15 +128,15 @@ func (r *run) planExpire(now time.Duration, s *store.Store) {
 	})
 }
 
-// planTick commits log time if nothing else has moved it for TickEvery, or if a deadline has
-// passed by now. While expired keys are left, it does so at each scan.
+// planTick commits log time if no entry has advanced it for TickEvery, or if a deadline
+// has passed. While expired keys remain, it does so at each scan.
 //
 // An idle cluster commits log time too: the next leader continues from the log, and some
 // deadlines, such as those of open tokens, are in no table.
 func (r *run) planTick(now time.Duration, nowUS uint64, s *store.Store) {
-	k := &r.keep
+	k := &r.maint
 	at, pending := s.NextDeadline()
-	drop, keys := s.KeysUntil() // a week away: it needs no timer, and is not missed
+	drop, keys := s.KeysUntil() // a week away, so a regular scan is soon enough
 	if k.ticking || nowUS <= s.TimeUS() {
 		return
 	}
@@ -156,8 +155,8 @@ func (r *run) planTick(now time.Duration, nowUS uint64, s *store.Store) {
 	})
 }
 
-// enqueue has batch proposed in one call after the scan, and after called when
-// its results are in. It reports whether there is anything to wait for.
+// enqueue queues batch to be proposed in one call after the scan. The callback after
+// runs when the results arrive. enqueue returns false if the batch is empty.
 func (r *run) enqueue(batch []proposal, after func(err error)) bool {
 	if len(batch) == 0 {
 		return false
@@ -167,25 +166,25 @@ func (r *run) enqueue(batch []proposal, after func(err error)) bool {
 	last.done = func(res *wire.Result, err error) {
 		done(res, err)
 		if err != nil {
-			r.fault("cannot commit a batch yet", err)
+			r.warnOnce("cannot commit a batch yet", err)
 		}
 		after(err)
 	}
-	r.keep.batches = append(r.keep.batches, batch)
+	r.maint.batches = append(r.maint.batches, batch)
 	return true
 }
 
-// flushMaintenance proposes what the scan found, one call a kind, so that none waits
-// for another's results.
+// flushMaintenance proposes each queued batch separately, so that no batch waits for
+// the results of another.
 func (r *run) flushMaintenance() {
-	k := &r.keep
+	k := &r.maint
 	for _, b := range k.batches {
 		r.proposeAll(b)
 	}
 	k.batches = nil
 }
 
-// by is who the director is in a session's history.
-func (r *run) by() string { return wire.Clip("director "+r.cfg.Self, migrate.ByBytesMax) }
+// requester returns the director's name in a session's history.
+func (r *run) requester() string { return wire.Clip("director "+r.cfg.Self, migrate.ByBytesMax) }
 
 func ignoreResult(*wire.Result, error) {}

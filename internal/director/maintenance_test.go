@@ -34,14 +34,14 @@ func (w *world) owned() map[string]int {
 	return c.Owned
 }
 
-// fenced reports whether a worker is.
+// fenced reports whether a worker is fenced.
 func (w *world) fenced(id string) bool {
 	return w.worker(id).GetState() == wire.WorkerState_WORKER_STATE_FENCED
 }
 
-// Any sign that a worker is dead only begins the poll; the fence waits for the
-// promises. With a second sign the fence commits when they run out, without one
-// it waits for one more T. A worker that renews is not fenced by any sign.
+// A signal that a worker is dead only starts the poll; the fence waits for the
+// promises. With a second signal the fence commits when they expire, and without it one
+// T later. A worker that renews is never fenced.
 func TestFenceWaitsForThePromises(t *testing.T) {
 	const T = lease.TDefault
 	for name, c := range map[string]struct {
@@ -123,7 +123,8 @@ func TestEndedProcessIsFencedAtOnce(t *testing.T) {
 	})
 }
 
-// A worker may have started again before anyone missed it, which shows that its process ended.
+// A worker that restarts before it is suspected proves that its former process has
+// ended.
 func TestSessionsOfARestartedWorker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "n1", "n2", "n3")
@@ -140,8 +141,8 @@ func TestSessionsOfARestartedWorker(t *testing.T) {
 	})
 }
 
-// A worker that is merely slow costs a poll: it is counted as a false alarm, and
-// no server was asked to withdraw.
+// A slow worker only causes a poll: it counts as a false alarm, and no withdrawal is
+// requested.
 func TestFalseAlarm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "n1", "n2", "n3")
@@ -180,7 +181,7 @@ func TestUnfinishedFenceIsFinished(t *testing.T) {
 	})
 }
 
-// A fence is a warning, unless the worker was drained before it stopped.
+// A fence is logged as a warning, unless the worker was drained before it stopped.
 func TestFenceAfterAPlannedStopIsNoWarning(t *testing.T) {
 	for _, planned := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -204,8 +205,8 @@ func TestFenceAfterAPlannedStopIsNoWarning(t *testing.T) {
 	}
 }
 
-// An operator's word is a key, not a withdrawal: of a worker that renews it is
-// refused.
+// An operator's request is only a second signal: it fails for a worker that renews its
+// lease.
 func TestFenceByOperator(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "n1", "n2", "n3")
@@ -236,8 +237,8 @@ func TestFenceByOperator(t *testing.T) {
 	})
 }
 
-// A fence that cannot be committed is tried again; one that is refused because
-// the worker came back is not.
+// A fence that cannot be committed is retried, unless it was refused because the worker
+// registered again.
 func TestFenceRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "n1", "n2")
@@ -392,9 +393,8 @@ func TestReassignmentServesClientsFirst(t *testing.T) {
 	})
 }
 
-// A hundred thousand sessions expire at one instant of log time: they go in
-// bounded batches, one under way at a time, and what others propose meanwhile
-// waits for one of them at most.
+// A hundred thousand sessions expire at the same log time. They are removed in bounded
+// batches, one at a time, and other proposals wait for at most one batch.
 func TestMassExpiryStallsNobody(t *testing.T) {
 	if testing.Short() {
 		t.Skip("a hundred thousand sessions")
@@ -484,8 +484,8 @@ func TestReassignmentWaitsForAWorker(t *testing.T) {
 	})
 }
 
-// The last node that takes sessions crashes while the others are drained: those serve them
-// until another takes sessions again. One whose own still leave gets none, nor does a dead one.
+// If the last active node crashes, drained nodes serve its sessions until a node is
+// active again. Nodes that are dead or still draining get none.
 func TestDrainedNodesTakeWhatNobodyServes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "n1", "n2", "n3", "n4")
@@ -514,7 +514,7 @@ func TestDrainedNodesTakeWhatNobodyServes(t *testing.T) {
 	})
 }
 
-// TestFaultsAreLoggedOnce, not at each scan, though two alternate.
+// Each error is logged once rather than at every scan, even if two errors alternate.
 func TestFaultsAreLoggedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "n1", "n2")
@@ -620,8 +620,8 @@ func TestExpiry(t *testing.T) {
 	})
 }
 
-// One entry removes only some thousand keys. In a quiet cluster the others do not wait for the next
-// regular one.
+// One entry removes only a few thousand expired keys. In an idle cluster the remaining
+// keys do not wait for the next regular tick.
 func TestManyKeysExpireAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "n1", "n2")
@@ -650,7 +650,8 @@ func TestManyKeysExpireAtOnce(t *testing.T) {
 	})
 }
 
-// A client that came in time and found no leader can still attach when there is one.
+// A client that returned in time but found no leader can still attach after the
+// election.
 func TestNothingExpiresRightAfterAnElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "n1", "n2")
@@ -659,7 +660,7 @@ func TestNothingExpiresRightAfterAnElection(t *testing.T) {
 		var log bytes.Buffer
 		_, end := w.director(func(c *DirectorConfig) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) })
 		defer end()
-		time.Sleep(returnMin - time.Second)
+		time.Sleep(reconnectMin - time.Second)
 		if w.row("s") == nil {
 			t.Fatal("the session has expired")
 		}
@@ -674,7 +675,7 @@ func TestNothingExpiresRightAfterAnElection(t *testing.T) {
 	})
 }
 
-// A session that is about to expire in mid-move ends it.
+// A session that expires during its move ends the move.
 func TestExpiryMidMove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "n1", "n2")
@@ -690,8 +691,8 @@ func TestExpiryMidMove(t *testing.T) {
 	})
 }
 
-// TestReassignmentWaitsForRoom: what the log has no room for is proposed again with the
-// next scan, not at once and again.
+// An assignment that the log refused for overload is retried at the next scan, not in a
+// busy loop.
 func TestReassignmentWaitsForRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "n1", "n2", "n3")

@@ -63,7 +63,7 @@ func TestDirectorDiesAtEachStep(t *testing.T) {
 	}
 }
 
-// The director dies while a commit of its is under way: the commit counts.
+// A command that is pending when the director dies still takes effect.
 func TestDirectorDiesDuringCommit(t *testing.T) {
 	for name, is := range map[string]func(*wire.Command) bool{
 		"begin": func(c *wire.Command) bool { return c.GetBegin() != nil },
@@ -195,7 +195,8 @@ func TestWorkerLostAtEachStep(t *testing.T) {
 	}
 }
 
-// The session closes or is reassigned in mid-move, behind the director's back.
+// The session is closed or reassigned during its move, without the director's
+// involvement.
 func TestSessionEndsMidMove(t *testing.T) {
 	for _, at := range []string{"prepare", "invite", "warm", "handover"} {
 		t.Run("close at "+at, func(t *testing.T) {

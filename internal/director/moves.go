@@ -13,20 +13,20 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// move is one handoff with what runs it.
+// move is a migrate.Move together with the director's bookkeeping for it.
 type move struct {
-	req   migrate.Request
-	to    *wire.Owner // placed already; nil: resolve req.Target
-	epoch uint64      // if set, the move is of this epoch only
-	job   *jobRun     // nil: of none
-	place int         // in the job's plan, negative: of a drain
-	began stamp       // the pacer's, when it began
-	holds bool        // it takes up one of its job's places
+	req       migrate.Request
+	to        *wire.Owner // the target, if already chosen; otherwise req.Target is resolved
+	epoch     uint64      // if not 0, the move fails unless the session is still in this epoch
+	job       *jobRun     // nil if the move belongs to no job
+	place     int         // index in the job's plan; negative for a drain
+	began     stamp       // the pacer's stamp when the move began
+	holdsSlot bool        // the move occupies one of its job's slots
 
-	order  uint64
-	h      *migrate.Move
-	ctx    context.Context
-	cancel context.CancelFunc
+	order   uint64
+	machine *migrate.Move
+	ctx     context.Context
+	cancel  context.CancelFunc
 
 	// done is closed when report and err are final.
 	done   chan struct{}
@@ -34,19 +34,19 @@ type move struct {
 	err    error
 }
 
-// startMove takes a requested move into the loop.
+// startMove begins, queues or rejects a requested move.
 func (r *run) startMove(m *move) {
 	switch {
 	case r.ctx.Err() != nil:
-		r.reject(m, notDirecting())
+		r.reject(m, errNotLeader())
 	case r.isMoving(m.req.Session):
 		r.reject(m, wire.Errorf(wire.Code_MIGRATION_ACTIVE, "session %q is being moved already; wait for that to end", m.req.Session))
 	case len(r.moves) < r.cfg.MovesMax:
 		r.begin(m)
 	case len(r.queue) >= r.cfg.QueueMax:
-		r.reject(m, wire.Errorf(wire.Code_OVERLOADED, "%d migrations are under way and %d wait, which is the limit; ask again later", len(r.moves), len(r.queue)))
+		r.reject(m, wire.Errorf(wire.Code_OVERLOADED, "%d migrations are under way and %d wait, which is the limit; retry later", len(r.moves), len(r.queue)))
 	default:
-		// After those of its priority that came before.
+		// Insert after earlier requests of the same priority.
 		at := len(r.queue)
 		for at > 0 && r.queue[at-1].req.Priority > m.req.Priority {
 			at--
@@ -56,7 +56,7 @@ func (r *run) startMove(m *move) {
 	}
 }
 
-// startQueued begins requests that waited, while there is room.
+// startQueued begins queued requests while there are free slots.
 func (r *run) startQueued() {
 	for len(r.queue) > 0 && len(r.moves) < r.cfg.MovesMax {
 		m := r.queue[0]
@@ -66,14 +66,14 @@ func (r *run) startQueued() {
 	}
 }
 
-// reject ends a move that the loop never took.
+// reject fails a move that has not begun.
 func (r *run) reject(m *move, err *wire.Error) {
 	m.report = migrate.Report{Session: m.req.Session, To: m.req.Target, State: migrate.Failed, Why: err.Error()}
 	m.err = err
 	close(m.done)
 }
 
-// begin makes the handoff of a move and starts it.
+// begin creates the state machine of a move and starts it.
 func (r *run) begin(m *move) {
 	p := migrate.Params{
 		Request: m.req, Nonce: make([]byte, wire.IDBytes),
@@ -88,22 +88,23 @@ func (r *run) begin(m *move) {
 		return
 	}
 	p.Token = tok
-	r.take(m, migrate.NewMove(p, r.cfg.Clock.Now()))
+	r.addMove(m, migrate.NewMove(p, r.cfg.Clock.Now()))
 }
 
-// adopt takes over a migration that the log has and no director.
+// adopt takes over an unfinished migration that no director is running.
 func (r *run) adopt(mig *wire.Migration) {
 	m := &move{req: migrate.Request{Session: mig.GetSession()}, done: make(chan struct{})}
 	r.cfg.Log.Info("migration without a director", "migration", mig.GetId(), "session", mig.GetSession(), "phase", mig.GetPhase())
-	r.take(m, migrate.AdoptMove(mig, r.cfg.Clock.Now()))
+	r.addMove(m, migrate.AdoptMove(mig, r.cfg.Clock.Now()))
 }
 
-func (r *run) take(m *move, h *migrate.Move) {
-	r.keep.order++
-	m.order, m.h = r.keep.order, h
+// addMove registers a move with its state machine and starts it.
+func (r *run) addMove(m *move, h *migrate.Move) {
+	r.maint.order++
+	m.order, m.machine = r.maint.order, h
 	m.ctx, m.cancel = context.WithCancel(r.ctx)
 	r.moves[m] = struct{}{}
-	// An adopted one may be of a session that is moving again already (H3).
+	// The session of an adopted migration may already be moving again (H3).
 	if r.bySession[m.req.Session] == nil {
 		r.bySession[m.req.Session] = m
 	}
@@ -111,7 +112,7 @@ func (r *run) take(m *move, h *migrate.Move) {
 		m.job.busy++
 		m.job.open++
 		r.jobs.busy++
-		m.holds = true
+		m.holdsSlot = true
 		m.began = r.jobs.pacer.now
 	}
 	r.step(m, migrate.Input{Kind: migrate.InStart})
@@ -120,17 +121,17 @@ func (r *run) take(m *move, h *migrate.Move) {
 // step passes an input to a move and carries out the actions.
 func (r *run) step(m *move, in migrate.Input) {
 	if _, ok := r.moves[m]; !ok {
-		return // it ended before this came
+		return // the move has already ended
 	}
-	for _, a := range append([]migrate.Action(nil), m.h.Step(r.cfg.Clock.Now(), in)...) {
-		r.do(m, a)
+	for _, a := range append([]migrate.Action(nil), m.machine.Step(r.cfg.Clock.Now(), in)...) {
+		r.runAction(m, a)
 	}
-	if m.holds && m.h.State() >= migrate.Verifying {
-		r.jobPivoted(m)
+	if m.holdsSlot && m.machine.State() >= migrate.Verifying {
+		r.handleJobPivot(m)
 	}
 }
 
-func (r *run) do(m *move, a migrate.Action) {
+func (r *run) runAction(m *move, a migrate.Action) {
 	if r.ctx.Err() != nil && a.Kind != migrate.ActFinish {
 		return // the term is over: nothing new is started
 	}
@@ -139,81 +140,82 @@ func (r *run) do(m *move, a migrate.Action) {
 		plan, err := r.check(m)
 		r.step(m, migrate.Input{Kind: migrate.InChecked, Plan: plan, Err: err})
 	case migrate.ActConfirm:
-		r.confirm(m, a)
+		r.queueConfirm(m, a)
 	case migrate.ActPropose:
 		r.out = append(r.out, proposal{a.Command, func(res *wire.Result, err error) {
-			r.resolved(m, a.Command, res, err)
+			r.handleResult(m, a.Command, res, err)
 		}})
 	case migrate.ActPrepare, migrate.ActInvite, migrate.ActAwaitWarm:
 		r.call(m, a)
 	case migrate.ActHandover:
-		r.handOver(m, a)
+		r.queueTransfer(m, a)
 	case migrate.ActObserve:
 		var in migrate.Input
-		var news bool
-		r.cfg.View(func(s *store.Store) { in, news = m.seenIn(s) })
-		if news {
+		var changed bool
+		r.cfg.View(func(s *store.Store) { in, changed = m.observe(s) })
+		if changed {
 			r.step(m, in)
 		}
 	case migrate.ActFinish:
-		r.finished(m)
+		r.finishMove(m)
 	}
 }
 
-// resolved takes the log's answer to a move's command.
-func (r *run) resolved(m *move, cmd *wire.Command, res *wire.Result, err error) {
+// handleResult passes the result of a move's command to the move.
+func (r *run) handleResult(m *move, cmd *wire.Command, res *wire.Result, err error) {
 	if wire.CodeOf(err) == wire.Code_SHUTTING_DOWN {
-		// Whether it commits stays unknown here.
+		// The outcome of the command is unknown.
 		if _, ok := r.moves[m]; ok {
-			r.letGo(m)
+			r.abandonMove(m)
 		}
 		return
 	}
 	r.step(m, migrate.Input{Kind: migrate.InProposed, Command: cmd, Result: res, Err: err})
 }
 
-// letGo forgets a move without an end: the next director settles it.
-func (r *run) letGo(m *move) {
+// abandonMove drops an unfinished move, which the next director will finish.
+func (r *run) abandonMove(m *move) {
 	m.report = r.report(m)
 	m.err = wire.Errorf(wire.Code_UNAVAILABLE,
-		"this director stopped in state %v; the next leader settles the move, see the list of migrations", m.h.State())
-	r.drop(m)
+		"this director stopped in state %v; the next leader finishes the move, see the list of migrations", m.machine.State())
+	r.removeMove(m)
 }
 
-func (r *run) finished(m *move) {
+func (r *run) finishMove(m *move) {
 	m.report = r.report(m)
-	m.err = m.h.Err()
+	m.err = m.machine.Err()
 	if m.err != nil {
 		r.cfg.Log.Info("migration did not complete", "migration", m.report.Migration, "session", m.req.Session, "err", m.err)
 	}
 	switch {
-	case m.holds && m.h.State() == migrate.Completed:
-		r.jobPivoted(m)
-	case m.holds:
-		r.jobEnded(r.cfg.Clock.Now(), m)
+	case m.holdsSlot && m.machine.State() == migrate.Completed:
+		r.handleJobPivot(m)
+	case m.holdsSlot:
+		r.handleJobFailure(r.cfg.Clock.Now(), m)
 	}
-	r.drop(m)
+	r.removeMove(m)
 }
 
-func (r *run) drop(m *move) {
+func (r *run) removeMove(m *move) {
 	m.cancel()
 	delete(r.moves, m)
 	if r.bySession[m.req.Session] == m {
 		delete(r.bySession, m.req.Session)
 	}
 	if m.job != nil {
-		r.release(m)
+		r.releaseSlot(m)
 		m.job.open--
-		r.feedSoon = true // it may have been the last
+		r.refillSoon = true // this may have been the job's last move
 	}
 	close(m.done)
 }
 
 func (r *run) report(m *move) migrate.Report {
-	return m.h.Report(r.cfg.Clock.Now(), r.cfg.Clock.Wall())
+	return m.machine.Report(r.cfg.Clock.Now(), r.cfg.Clock.Wall())
 }
 
-// reportOf is for a caller that stops waiting. ended: m.err counts.
+// reportOf returns the current report for a caller that stops waiting. m.err is valid
+// only if ended is true.
 func (r *run) reportOf(m *move) (rep migrate.Report, ended bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -222,28 +224,28 @@ func (r *run) reportOf(m *move) (rep migrate.Report, ended bool) {
 		return m.report, true
 	default:
 	}
-	if m.h == nil {
+	if m.machine == nil {
 		return migrate.Report{Session: m.req.Session, To: m.req.Target}, false
 	}
 	return r.report(m), false
 }
 
-// call asks a worker, on a goroutine of its own.
+// call sends a move's request to a worker on a separate goroutine.
 func (r *run) call(m *move, a migrate.Action) {
-	mig := m.h.Migration()
+	mig := m.machine.Migration()
 	var source, target *wire.WorkerRow
 	r.cfg.View(func(s *store.Store) {
 		source, target = s.Worker(mig.GetSource().GetWorker()), s.Worker(mig.GetTarget().GetWorker())
 	})
-	ctx := r.within(m, a.Within)
+	ctx := r.moveContext(m, a.Within)
 	in := migrate.Input{Kind: migrate.ResponseKind(a.Kind)}
-	if err := stillCurrent(mig, source, target); err != nil {
-		// Later, not now: a step must not happen inside a step.
+	if err := checkIncarnations(mig, source, target); err != nil {
+		// Deliver the error asynchronously: steps must not nest.
 		in.Err = err
-		r.async(func() func() { return func() { r.called(m, in) } })
+		r.async(func() func() { return func() { r.handleResponse(m, in) } })
 		return
 	}
-	attached, token := m.h.Plan().Attached, m.h.Params().Token
+	attached, token := m.machine.Plan().Attached, m.machine.Params().Token
 	r.async(func() func() {
 		switch a.Kind {
 		case migrate.ActPrepare:
@@ -263,20 +265,20 @@ func (r *run) call(m *move, a migrate.Action) {
 				Migration: mig, TargetAddr: target.GetEndpoint().MgmtAddr(), Warm: a.Clients,
 			})
 		}
-		return func() { r.called(m, in) }
+		return func() { r.handleResponse(m, in) }
 	})
 }
 
-// called takes the answer of a call.
-func (r *run) called(m *move, in migrate.Input) {
+// handleResponse passes a worker's response to the move.
+func (r *run) handleResponse(m *move, in migrate.Input) {
 	if in.Kind == migrate.InHandedOver {
-		r.handedOver(m)
+		r.releaseTransfer(m)
 	}
 	r.step(m, in)
 }
 
-// async runs work on a goroutine that the run waits for, and what it returns in
-// the loop.
+// async runs work on a new goroutine, then runs the callback that work returns in the
+// loop.
 func (r *run) async(work func() func()) {
 	r.wg.Add(1)
 	go func() {
@@ -285,13 +287,14 @@ func (r *run) async(work func() func()) {
 	}()
 }
 
-// within returns the context of a call with a deadline in d. It is canceled
-// when the move ends. The handoff itself notices that d has passed, on the
+// moveContext returns the context for a call of m. It reports a deadline d from now,
+// but is canceled only when the move ends: migrate.Move enforces the timeout on the
 // director's clock.
-func (r *run) within(m *move, d time.Duration) context.Context {
+func (r *run) moveContext(m *move, d time.Duration) context.Context {
 	return callContext{m.ctx, env.Deadline(d)}
 }
 
+// callContext reports a deadline without enforcing it.
 type callContext struct {
 	context.Context
 	deadline time.Time
@@ -299,9 +302,9 @@ type callContext struct {
 
 func (c callContext) Deadline() (time.Time, bool) { return c.deadline, true }
 
-// stillCurrent refuses a call to a worker that has restarted or was fenced: it
-// knows nothing of the migration, and the log would refuse the pivot.
-func stillCurrent(m *wire.Migration, source, target *wire.WorkerRow) error {
+// checkIncarnations returns an error if source or target has restarted or was fenced.
+// Such a worker does not know the migration, and the store would refuse the pivot.
+func checkIncarnations(m *wire.Migration, source, target *wire.WorkerRow) error {
 	if !isCurrent(m.GetSource(), source) {
 		return wire.Errorf(wire.Code_SOURCE_STALE, "it restarted or was fenced")
 	}
@@ -315,7 +318,7 @@ func isCurrent(o *wire.Owner, w *wire.WorkerRow) bool {
 	return w.GetIncarnation() == o.GetIncarnation() && w.GetState() != wire.WorkerState_WORKER_STATE_FENCED
 }
 
-// check finds source and target of a move in the tables, or why there are none.
+// check looks up the source and target of a move in the store.
 func (r *run) check(m *move) (plan *migrate.Plan, err error) {
 	r.cfg.View(func(s *store.Store) { plan, err = r.checkIn(m, s) })
 	return plan, err
@@ -331,7 +334,7 @@ func (r *run) checkIn(m *move, s *store.Store) (*migrate.Plan, error) {
 		return nil, wire.Errorf(code, "there is no session %q", m.req.Session)
 	}
 	if !sum.Valid {
-		return nil, wire.Errorf(wire.Code_NO_OWNER, "session %q has no valid owner and is about to get one; ask again", sum.ID)
+		return nil, wire.Errorf(wire.Code_NO_OWNER, "session %q has no valid owner and is about to get one; retry", sum.ID)
 	}
 	if mig := s.Migration(sum.Migration); mig.GetPhase() == wire.Phase_PHASE_BEGUN {
 		return nil, wire.Errorf(wire.Code_MIGRATION_ACTIVE, "session %q is being moved already, by migration %d; wait for that to end", sum.ID, sum.Migration)
@@ -342,20 +345,20 @@ func (r *run) checkIn(m *move, s *store.Store) (*migrate.Plan, error) {
 	to := m.to
 	if to == nil {
 		var err error
-		if to, err = r.target(m, s, &sum); err != nil {
+		if to, err = r.resolveTarget(m, s, &sum); err != nil {
 			return nil, err
 		}
 	}
 	return &migrate.Plan{Source: sum.Owner, Target: to, SourceEpoch: sum.Epoch, Attached: sum.Attached > 0}, nil
 }
 
-// target finds the worker that a request names by id or name, or places the
+// resolveTarget finds the worker that a request names by id or name, or places the
 // session if it names none.
-func (r *run) target(m *move, s *store.Store, sum *store.Summary) (*wire.Owner, error) {
+func (r *run) resolveTarget(m *move, s *store.Store, sum *store.Summary) (*wire.Owner, error) {
 	if m.req.Target == "" {
 		p := newPlacer(s, r.cfg.Alive, nil)
 		p.policy = r.cfg.Placement
-		if to := p.elsewhere(sum.ID, sum.Owner.GetWorker()); to != nil {
+		if to := p.placeElsewhere(sum.ID, sum.Owner.GetWorker()); to != nil {
 			return to, nil
 		}
 		return nil, wire.Errorf(wire.Code_NO_TARGET, "no other worker is active and alive; start one, or end a drain")
@@ -364,7 +367,7 @@ func (r *run) target(m *move, s *store.Store, sum *store.Summary) (*wire.Owner, 
 	if w == nil {
 		for _, o := range s.Workers() {
 			if o.GetName() == m.req.Target && (w == nil || w.GetState() == wire.WorkerState_WORKER_STATE_FENCED) {
-				w = o // a name may be taken over from a fenced one
+				w = o // a new worker may reuse the name of a fenced worker
 			}
 		}
 	}
@@ -381,28 +384,29 @@ func (r *run) target(m *move, s *store.Store, sum *store.Summary) (*wire.Owner, 
 	return &wire.Owner{Worker: w.GetId(), Incarnation: w.GetIncarnation()}, nil
 }
 
-// orphans are the migrations that are begun or pivoted without a move here.
+// orphans returns the begun or pivoted migrations that this director is not running.
 func (r *run) orphans(s *store.Store) []*wire.Migration {
 	ours := make(map[string]bool, len(r.moves))
 	for m := range r.moves {
-		// By nonce: the result of a Begin may still be on its way.
-		ours[string(m.h.Params().Nonce)] = true
+		// Match by nonce, because a move has no id while its Begin is pending.
+		ours[string(m.machine.Params().Nonce)] = true
 	}
 	return s.ActiveBut(func(nonce []byte) bool { return ours[string(nonce)] }, r.cfg.AssignBatch)
 }
 
-// observation is what the applied state says of a move.
+// observation is an input for a move, derived from the applied state.
 type observation struct {
 	m  *move
 	in migrate.Input
 }
 
-// observations returns the news in the applied state about the moves. They are
-// processed outside of the view, because a step may need a view of its own.
+// observations returns an input for each move whose migration has pivoted or ended in
+// the applied state. The caller processes them outside View, because a step may call
+// View itself.
 func (r *run) observations(s *store.Store) []observation {
 	var all []observation
 	for m := range r.moves {
-		if in, news := m.seenIn(s); news {
+		if in, changed := m.observe(s); changed {
 			all = append(all, observation{m, in})
 		}
 	}
@@ -410,10 +414,10 @@ func (r *run) observations(s *store.Store) []observation {
 	return all
 }
 
-// seenIn looks for the end of a move's migration. That it is still begun is no
-// news, nor is what s says if it lags behind the result that the move has.
-func (m *move) seenIn(s *store.Store) (in migrate.Input, news bool) {
-	mig := m.h.Migration()
+// observe returns the InObserved input for a move. It returns false if the migration is
+// still in phase BEGUN, or if s has not yet applied its BeginMigration.
+func (m *move) observe(s *store.Store) (in migrate.Input, changed bool) {
+	mig := m.machine.Migration()
 	if mig == nil || s.Index() < mig.GetId()>>store.PositionBits {
 		return in, false
 	}

@@ -18,13 +18,13 @@ func simulate(p *pacer, moves int, model func(n int) time.Duration) (over int, t
 	var under []flight
 	now := time.Duration(0)
 	for begun := 0; begun < moves || len(under) > 0; {
-		for begun < moves && len(under) < p.room(now, 64) {
+		for begun < moves && len(under) < p.limit(now, 64) {
 			pause := model(len(under) + 1)
 			under = append(under, flight{now + pause, pause, p.now})
 			begun++
 		}
 		if len(under) == 0 {
-			now = max(p.rest, now+time.Millisecond)
+			now = max(p.notBefore, now+time.Millisecond)
 			continue
 		}
 		first := 0
@@ -35,7 +35,7 @@ func simulate(p *pacer, moves int, model func(n int) time.Duration) (over int, t
 		}
 		f := under[first]
 		now = max(now, f.end)
-		p.paused(now, f.pause, f.began)
+		p.recordPause(now, f.pause, f.began)
 		under = append(under[:first], under[first+1:]...)
 		if f.pause > p.budget {
 			over++
@@ -44,16 +44,15 @@ func simulate(p *pacer, moves int, model func(n int) time.Duration) (over int, t
 	return over, now
 }
 
-// Whatever the machine is like, at most a hundredth of the pauses is past the
-// budget once there are enough of them, and where one at a time is well within
-// it, the pacer uses that.
+// For every pause model, at most 1% of the pauses exceed the budget in the long run,
+// and the pacer raises concurrency if single moves are well within the budget.
 func TestPacerKeepsBudget(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		base := time.Duration(rapid.IntRange(100, 3000).Draw(t, "base µs")) * time.Microsecond
 		each := time.Duration(rapid.IntRange(10, 3000).Draw(t, "each µs")) * time.Microsecond
 		budget := time.Duration(rapid.IntRange(10, 100).Draw(t, "budget ms")) * time.Millisecond
 		p := &pacer{}
-		p.aim(budget)
+		p.setBudget(budget)
 		const moves = 3000
 		over, _ := simulate(p, moves, func(n int) time.Duration { return base + time.Duration(n)*each })
 		if over*100 > moves {
@@ -65,8 +64,8 @@ func TestPacerKeepsBudget(t *testing.T) {
 func TestPacerUsesItsBudget(t *testing.T) {
 	model := func(n int) time.Duration { return time.Millisecond + time.Duration(n)*100*time.Microsecond }
 	slow, fast := &pacer{}, &pacer{}
-	slow.aim(2 * time.Millisecond)
-	fast.aim(20 * time.Millisecond)
+	slow.setBudget(2 * time.Millisecond)
+	fast.setBudget(20 * time.Millisecond)
 	_, a := simulate(slow, 2000, model)
 	_, b := simulate(fast, 2000, model)
 	if b*3 > a {
@@ -74,10 +73,10 @@ func TestPacerUsesItsBudget(t *testing.T) {
 	}
 }
 
-// A budget that cannot be kept makes it slow, never stuck.
+// A budget that cannot be met slows the pacer but never stops it.
 func TestPacerNeverStops(t *testing.T) {
 	p := &pacer{}
-	p.aim(time.Millisecond)
+	p.setBudget(time.Millisecond)
 	_, took := simulate(p, 100, func(int) time.Duration { return 50 * time.Millisecond })
 	if most := 100 * (50*time.Millisecond + gapMax); took > most {
 		t.Errorf("100 moves took %v, at most %v", took, most)
@@ -86,21 +85,20 @@ func TestPacerNeverStops(t *testing.T) {
 
 func TestPacerWithoutBudget(t *testing.T) {
 	p := &pacer{}
-	p.paused(0, time.Hour, stamp{})
-	if n := p.room(0, 32); n != 32 {
+	p.recordPause(0, time.Hour, stamp{})
+	if n := p.limit(0, 32); n != 32 {
 		t.Errorf("room %d", n)
 	}
 }
 
-// Pauses of moves that began before a decrease do not decrease again: a wave is
-// one event.
+// Pauses of moves that began before a decrease do not cause another decrease.
 func TestPacerOneDecreaseAWave(t *testing.T) {
 	p := &pacer{}
-	p.aim(10 * time.Millisecond)
+	p.setBudget(10 * time.Millisecond)
 	p.window = 16
 	began := p.now
 	for range 16 {
-		p.paused(0, 20*time.Millisecond, began)
+		p.recordPause(0, 20*time.Millisecond, began)
 	}
 	if p.window != 8 {
 		t.Errorf("window %v", p.window)
@@ -111,7 +109,7 @@ func TestBucket(t *testing.T) {
 	var b bucket
 	begun := 0
 	for now := time.Duration(0); now <= 10*time.Second; now += 7 * time.Millisecond {
-		n := b.left(now, 50)
+		n := b.available(now, 50)
 		if n > 10 {
 			t.Fatalf("a burst of %d", n)
 		}

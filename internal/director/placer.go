@@ -10,41 +10,42 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// placer places many sessions on one view of the workers, counting as it goes,
-// so that a batch does not pile up on what looked empty at its start.
+// placer places a batch of sessions using one view of the workers. It updates the loads
+// after each placement, so that the batch does not pile up on the worker that was
+// emptiest at the start.
 type placer struct {
-	workers  []migrate.Candidate
-	index    map[string]int
-	active   int
-	policy   wire.Placement
-	eligible int
-	homeless int // sessions without a valid owner that are still to be placed
-	sessions int
+	workers   []migrate.Candidate
+	index     map[string]int
+	active    int
+	policy    wire.Placement
+	eligible  int
+	ownerless int // sessions without a valid owner that are still to be placed
+	sessions  int
 }
 
 const (
-	// returnMin is how long a client that sends nothing may need after a crash of its
-	// session's owner: 5 s to notice the silence, and as long again to find and reach
-	// the new owner, on a machine or network that is slow.
-	returnMin = 15 * time.Second
-	// The clients of a node with many of them spread their coming (see Attached in
-	// package wire). They come no slower than returnsPerSecond to each other node, and
-	// spread it over returnSpreadMax at most.
-	returnsPerSecond = 60
-	returnSpreadMax  = time.Minute
+	// reconnectMin is how long an idle client may need to reconnect after its session's
+	// owner crashed: 5 s to notice the silence, and as long again to find and reach the
+	// new owner on a slow machine or network.
+	reconnectMin = 15 * time.Second
+	// A node's clients spread their reconnects over time if there are many (see
+	// wire.Attached): at least reconnectsPerSecond arrive at each other node, over at
+	// most reconnectSpreadMax.
+	reconnectsPerSecond = 60
+	reconnectSpreadMax  = time.Minute
 )
 
-// returnUS returns how long the clients of a lost owner may need to come back.
-func (p *placer) returnUS() uint64 {
-	spread := time.Duration(p.sessions) * time.Second / time.Duration(returnsPerSecond*max(1, p.eligible))
-	return uint64((returnMin + 2*min(spread, returnSpreadMax)) / time.Microsecond)
+// reconnectUS returns how long the clients of a lost owner may need to reconnect.
+func (p *placer) reconnectUS() uint64 {
+	spread := time.Duration(p.sessions) * time.Second / time.Duration(reconnectsPerSecond*max(1, p.eligible))
+	return uint64((reconnectMin + 2*min(spread, reconnectSpreadMax)) / time.Microsecond)
 }
 
-// newPlacer looks at the workers in s. One that is not active, or fenced, or
-// that gossip calls dead, or for which avoid is true, gets nothing.
+// newPlacer returns a placer for the workers in s. A worker is eligible if it is
+// active, gossip does not report it dead, and avoid does not exclude it.
 func newPlacer(s *store.Store, alive func(string) (bool, bool), avoid func(id string) bool) *placer {
 	counts := s.Counts()
-	p := &placer{index: map[string]int{}, homeless: counts.Ownerless, sessions: counts.Sessions}
+	p := &placer{index: map[string]int{}, ownerless: counts.Ownerless, sessions: counts.Sessions}
 	owned := counts.Owned
 	for _, w := range s.Workers() {
 		ok := w.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE
@@ -66,9 +67,9 @@ func newPlacer(s *store.Store, alive func(string) (bool, bool), avoid func(id st
 	return p
 }
 
-// newAssigner is newPlacer for sessions without a valid owner. While no worker is active,
-// drained ones that are alive take them: those that still move theirs off only if there
-// are no others, and those that stop never.
+// newAssigner is newPlacer for sessions without a valid owner. If no worker is active,
+// it falls back to live workers whose drain has finished, and then to workers that are
+// still draining. Workers that are shutting down are never eligible.
 func newAssigner(s *store.Store, alive func(string) (bool, bool), policy wire.Placement) *placer {
 	p := newPlacer(s, alive, nil)
 	p.policy = policy
@@ -100,14 +101,13 @@ func newAssigner(s *store.Store, alive func(string) (bool, bool), policy wire.Pl
 	return p
 }
 
-// reassign chooses the next owner of a session that has no valid one, nil if
-// there is no worker to take it. A session that had a client goes to its
-// successor, where the client may be waiting, unless that is full. For any other
-// the old owner's new incarnation is as good a choice as any: it no longer counts
-// where it was.
+// reassign chooses the next owner of an ownerless session, or returns nil if no worker
+// is eligible. A session that had a client goes to its successor, where the client may
+// be waiting, unless the successor is full. Other sessions are placed by the policy,
+// possibly on the old owner's new incarnation.
 func (p *placer) reassign(sum *store.Summary) *wire.Owner {
 	from := sum.Owner.GetWorker()
-	p.count(from, -1)
+	p.addLoad(from, -1)
 	i, ok := -1, false
 	if sum.Attached > 0 {
 		i, ok = migrate.Successor(sum.ID, from, p.workers)
@@ -117,18 +117,18 @@ func (p *placer) reassign(sum *store.Summary) *wire.Owner {
 		i, ok = PlaceBy(p.policy, sum.ID, p.workers, migrate.PlacementFactor)
 	}
 	if !ok {
-		p.count(from, 1)
+		p.addLoad(from, 1)
 		return nil
 	}
 	p.workers[i].Load++
-	p.homeless--
+	p.ownerless--
 	return &wire.Owner{Worker: p.workers[i].ID, Incarnation: p.workers[i].Incarnation}
 }
 
-// bound is what worker i is not filled beyond when all sessions without an owner
-// have found one.
+// bound returns the load bound of worker i, counting the ownerless sessions in the
+// total.
 func (p *placer) bound(i int) int {
-	total, capacity := p.homeless, 0.0
+	total, capacity := p.ownerless, 0.0
 	for j := range p.workers {
 		if w := &p.workers[j]; w.Eligible {
 			total += w.Load
@@ -138,8 +138,8 @@ func (p *placer) bound(i int) int {
 	return p.workers[i].Bound(total, capacity, migrate.PlacementFactor)
 }
 
-// elsewhere chooses a worker other than the session's own, nil if there is none.
-func (p *placer) elsewhere(session, from string) *wire.Owner {
+// placeElsewhere chooses a worker other than from, or returns nil if none is eligible.
+func (p *placer) placeElsewhere(session, from string) *wire.Owner {
 	if i, ok := p.index[from]; ok {
 		was := p.workers[i].Eligible
 		p.workers[i].Eligible = false
@@ -150,23 +150,23 @@ func (p *placer) elsewhere(session, from string) *wire.Owner {
 		return nil
 	}
 	p.workers[i].Load++
-	p.count(from, -1)
+	p.addLoad(from, -1)
 	return &wire.Owner{Worker: p.workers[i].ID, Incarnation: p.workers[i].Incarnation}
 }
 
-// takes reports whether a worker may be given sessions.
-func (p *placer) takes(id string) bool {
+// isEligible reports whether a worker may be given sessions.
+func (p *placer) isEligible(id string) bool {
 	i, ok := p.index[id]
 	return ok && p.workers[i].Eligible
 }
 
-func (p *placer) count(id string, n int) {
+func (p *placer) addLoad(id string, n int) {
 	if i, ok := p.index[id]; ok {
 		p.workers[i].Load = max(p.workers[i].Load+n, 0)
 	}
 }
 
-// err says why nothing can be placed, nil if something can.
+// err returns NO_TARGET if no worker is eligible, and nil otherwise.
 func (p *placer) err() error {
 	switch {
 	case p.eligible > 0:
@@ -180,19 +180,19 @@ func (p *placer) err() error {
 // assignCommand returns the command that gives the session of sum to worker to.
 func (p *placer) assignCommand(s *store.Store, sum *store.Summary, to *wire.Owner, by string) *wire.Command {
 	return &wire.Command{Kind: &wire.Command_Assign{Assign: &wire.Assign{
-		Session: sum.ID, Replaces: sum.Epoch, Owner: to, Reason: whyOwnerless(s, sum.Owner), By: by,
-		ReturnUs: p.returnUS(),
+		Session: sum.ID, Replaces: sum.Epoch, Owner: to, Reason: ownerlessReason(s, sum.Owner), By: by,
+		ReturnUs: p.reconnectUS(),
 	}}}
 }
 
-// whyOwnerless is for the session's history.
-func whyOwnerless(s *store.Store, o *wire.Owner) string {
+// ownerlessReason returns the reason for a reassignment, for the session's history.
+func ownerlessReason(s *store.Store, o *wire.Owner) string {
 	w := s.Worker(o.GetWorker())
 	switch {
 	case w == nil:
 		return "owner unknown"
 	case w.GetIncarnation() != o.GetIncarnation():
-		return "owner restarted: " + wire.ProcessEnded // one that was fenced loses its sessions before it registers again
+		return "owner restarted: " + wire.ProcessEnded // a fenced worker loses its sessions before it registers again
 	case w.GetReason() != "":
 		return wire.Clip(fmt.Sprintf("owner fenced: %s", w.GetReason()), migrate.WhyBytesMax)
 	}

@@ -10,10 +10,10 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// RebalanceOptions shape a rebalance.
+// RebalanceOptions are the parameters of a rebalance.
 type RebalanceOptions struct {
 	Policy wire.Placement
-	// MovesMax bounds the plan; 0: by what one job can hold.
+	// MovesMax bounds the moves in the plan. 0 means as many as one job can hold.
 	MovesMax int
 }
 
@@ -25,36 +25,35 @@ type PlannedMove struct {
 	To      *wire.Owner
 }
 
-// Rebalance is a plan: what would move, and the sessions of each eligible worker
-// before and after.
+// Rebalance is a plan: its moves, and the session count of each eligible worker before
+// and after.
 type Rebalance struct {
-	Moves         []PlannedMove // by rising session id
+	Moves         []PlannedMove // sorted by session id
 	Before, After map[string]int
-	// Left is how many moves a complete rebalance would have beyond these.
+	// Left is the number of further moves that a complete rebalance would need.
 	Left int
 }
 
-// planPage is how many sessions are looked at in one view of the state: nothing is applied
-// meanwhile.
+// planPage is the number of sessions read in one view of the state. It is small because
+// a view blocks applying entries.
 const planPage = 256
 
-// PlanRebalance returns the moves after which no worker has more than its
-// share, rounded up. It moves only what exceeds a worker's share: first the
-// sessions that rank highest elsewhere by rendezvous hashing, then others, by
-// rising id. The same tables give the same plan, so a dry run shows what will
-// happen.
+// PlanRebalance returns the moves after which no worker has more than its share,
+// rounded up. It moves only the sessions that exceed a worker's share: first sessions
+// that rank highest on another worker by rendezvous hashing, then others in order of
+// id. The same state gives the same plan, so a dry run shows the actual moves.
 //
 // Sessions within their worker's share stay, although a new hash would put many
 // of them elsewhere, because each move pauses a client.
 //
-// The state is looked at with view, many times. A million sessions take seconds.
+// PlanRebalance calls view many times. A million sessions take seconds.
 func PlanRebalance(view func(func(*store.Store)), alive func(string) (bool, bool), opt RebalanceOptions) Rebalance {
 	var p *placer
 	view(func(s *store.Store) { p = newPlacer(s, alive, nil) })
 	p.policy = opt.Policy
-	b := balancer{view: view, p: p, loads: make([]int, len(p.workers)), quota: make([]int, len(p.workers)), taken: map[string]bool{}, most: wire.JobMovesMax}
+	b := balancer{view: view, p: p, loads: make([]int, len(p.workers)), quota: make([]int, len(p.workers)), taken: map[string]bool{}, movesMax: wire.JobMovesMax}
 	if opt.MovesMax > 0 {
-		b.most = min(b.most, opt.MovesMax)
+		b.movesMax = min(b.movesMax, opt.MovesMax)
 	}
 	plan := Rebalance{Before: map[string]int{}, After: map[string]int{}}
 	total := 0
@@ -69,10 +68,10 @@ func PlanRebalance(view func(func(*store.Store)), alive func(string) (bool, bool
 		// A share that is a whole number must not be rounded past it.
 		b.quota[i] = int(math.Ceil(share*float64(total) - 1e-6))
 	}
-	b.run(true)
-	b.run(false)
+	b.planMoves(true)
+	b.planMoves(false)
 
-	plan.Moves, plan.Left = b.moves, b.left()
+	plan.Moves, plan.Left = b.moves, b.excess()
 	for id, n := range plan.Before {
 		plan.After[id] = n
 	}
@@ -84,7 +83,7 @@ func PlanRebalance(view func(func(*store.Store)), alive func(string) (bool, bool
 	return plan
 }
 
-// moveBytes is what a planned move may take in the log besides its session's id.
+// moveBytes bounds the encoded size of a planned move, excluding its session id.
 const moveBytes = 24
 
 type balancer struct {
@@ -94,13 +93,14 @@ type balancer struct {
 	moves        []PlannedMove
 	bytes        int // of moves
 	taken        map[string]bool
-	most         int // moves; less once they have as many bytes as a plan may
+	movesMax     int // maximum number of moves; lowered when the plan reaches its byte limit
 }
 
-func (b *balancer) full() bool { return len(b.moves) >= b.most }
+func (b *balancer) full() bool { return len(b.moves) >= b.movesMax }
 
-// left returns how many sessions are above the quotas still, if the plan is full.
-func (b *balancer) left() (n int) {
+// excess returns how many sessions remain above the quotas if the plan is full, and 0
+// otherwise.
+func (b *balancer) excess() (n int) {
 	for i := range b.loads {
 		if b.full() && b.p.workers[i].Eligible {
 			n += max(b.loads[i]-b.quota[i], 0)
@@ -109,9 +109,9 @@ func (b *balancer) left() (n int) {
 	return n
 }
 
-// run goes through the sessions of the workers above their quota. willing: only
-// those whose first choice is another worker that has room.
-func (b *balancer) run(willing bool) {
+// planMoves plans moves off the workers that are above their quota. With preferredOnly
+// it moves only sessions whose first choice is another worker with room.
+func (b *balancer) planMoves(preferredOnly bool) {
 	for from := range b.p.workers {
 		w := &b.p.workers[from]
 		for after := ""; w.Eligible && b.loads[from] > b.quota[from] && !b.full(); {
@@ -121,7 +121,7 @@ func (b *balancer) run(willing bool) {
 				if b.loads[from] <= b.quota[from] || b.full() {
 					break
 				}
-				b.consider(from, &page[i], willing)
+				b.consider(from, &page[i], preferredOnly)
 			}
 			if len(page) < planPage {
 				break
@@ -131,12 +131,12 @@ func (b *balancer) run(willing bool) {
 	}
 }
 
-func (b *balancer) consider(from int, sum *store.Summary, willing bool) {
+func (b *balancer) consider(from int, sum *store.Summary, preferredOnly bool) {
 	if !sum.Valid || sum.Migration != 0 || b.taken[sum.ID] {
 		return
 	}
-	if willing {
-		if first := b.first(sum.ID); first == from || b.loads[first] >= b.quota[first] {
+	if preferredOnly {
+		if first := b.firstChoice(sum.ID); first == from || b.loads[first] >= b.quota[first] {
 			return
 		}
 	}
@@ -145,7 +145,7 @@ func (b *balancer) consider(from int, sum *store.Summary, willing bool) {
 		return
 	}
 	if b.bytes += len(sum.ID) + moveBytes; b.bytes > wire.JobPlanBytesMax {
-		b.most = len(b.moves)
+		b.movesMax = len(b.moves)
 		return
 	}
 	b.taken[sum.ID] = true
@@ -158,8 +158,8 @@ func (b *balancer) consider(from int, sum *store.Summary, willing bool) {
 	})
 }
 
-// first is the eligible worker that ranks highest for a session.
-func (b *balancer) first(session string) int {
+// firstChoice returns the eligible worker that ranks highest for a session.
+func (b *balancer) firstChoice(session string) int {
 	best, bestScore := -1, 0.0
 	for i := range b.p.workers {
 		if w := &b.p.workers[i]; w.Eligible {
@@ -184,11 +184,11 @@ func (b *balancer) target(session string) (int, bool) {
 	if !any {
 		return 0, false
 	}
-	// A worker with room may be filled: the quota is the bound here.
+	// The quota is the only bound here, so disable the load factor.
 	return PlaceBy(b.p.policy, session, open, math.MaxInt32)
 }
 
-// Start completes c to the command that begins the plan as a job.
+// Start adds the plan to c and returns the command that starts it as a job.
 func (p *Rebalance) Start(c *wire.StartJob) *wire.Command {
 	c.Kind = wire.JobKind_JOB_KIND_REBALANCE
 	places := map[string]uint32{}

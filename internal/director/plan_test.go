@@ -49,7 +49,7 @@ func TestPlaceByPolicy(t *testing.T) {
 	}
 }
 
-// A filling by each policy is as even as the policy says.
+// Each policy spreads new sessions as evenly as it promises.
 func TestPlaceByFills(t *testing.T) {
 	fill := func(policy wire.Placement) (byWorker, byZone map[string]int) {
 		ws := []migrate.Candidate{{ID: "a", Zone: "z1"}, {ID: "b", Zone: "z1"}, {ID: "c", Zone: "z1"}, {ID: "d", Zone: "z2"}}
@@ -73,7 +73,7 @@ func TestPlaceByFills(t *testing.T) {
 	}
 }
 
-// A plan evens out, moves no more than it must, and is the same twice.
+// A plan evens out the load, moves no more sessions than needed, and is deterministic.
 func TestPlanRebalance(t *testing.T) {
 	for _, policy := range []wire.Placement{0, wire.Placement_PLACEMENT_LEAST_LOADED, wire.Placement_PLACEMENT_ZONE_SPREAD} {
 		t.Run(PolicyName(policy), func(t *testing.T) {
@@ -110,8 +110,7 @@ func TestPlanRebalance(t *testing.T) {
 	}
 }
 
-// TestPlanRebalanceIsNoPause: nothing is applied while the state is looked at, so a plan must
-// not look at all sessions at once.
+// A view blocks applying entries, so planning must not read all sessions in one view.
 func TestPlanRebalanceIsNoPause(t *testing.T) {
 	w := newWorld(t, "n1", "n2")
 	const sessions = 3 * planPage

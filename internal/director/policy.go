@@ -7,8 +7,8 @@ import (
 	"github.com/baton-cluster/baton/migrate"
 )
 
-// PolicyOf is the placement policy that a name stands for: bounded_load (also
-// the empty name), least_loaded or zone_spread.
+// PolicyOf parses the name of a placement policy: bounded_load (also the empty name),
+// least_loaded or zone_spread.
 func PolicyOf(name string) (wire.Placement, error) {
 	switch name {
 	case "", "bounded_load":
@@ -18,10 +18,10 @@ func PolicyOf(name string) (wire.Placement, error) {
 	case "zone_spread":
 		return wire.Placement_PLACEMENT_ZONE_SPREAD, nil
 	}
-	return 0, wire.Errorf(wire.Code_BAD_REQUEST, "%q is no placement policy: use bounded_load, least_loaded or zone_spread", name)
+	return 0, wire.Errorf(wire.Code_BAD_REQUEST, "invalid placement policy %q: use bounded_load, least_loaded or zone_spread", name)
 }
 
-// PolicyName is the name of a policy.
+// PolicyName returns the name of a policy.
 func PolicyName(p wire.Placement) string {
 	switch p {
 	case wire.Placement_PLACEMENT_LEAST_LOADED:
@@ -32,10 +32,11 @@ func PolicyName(p wire.Placement) string {
 	return "bounded_load"
 }
 
-// PlaceBy chooses a worker for session by a policy: Place; the worker with the
-// fewest sessions for its capacity; or, in the zone with the fewest sessions,
-// Place. Ties are broken by rendezvous hashing, so the order of workers does not
-// matter. ok is false if none is eligible.
+// PlaceBy chooses a worker for session. Bounded load uses migrate.Place. Least loaded
+// picks the worker with the fewest sessions for its capacity. Zone spread uses
+// migrate.Place within the zone with the fewest sessions. Ties are broken by rendezvous
+// hashing, so the order of workers does not matter. ok is false if no worker is
+// eligible.
 func PlaceBy(policy wire.Placement, session string, workers []migrate.Candidate, factor float64) (index int, ok bool) {
 	switch policy {
 	case wire.Placement_PLACEMENT_LEAST_LOADED:
@@ -90,9 +91,9 @@ func zoneLoads(workers []migrate.Candidate) map[string]int {
 	return loads
 }
 
-// shares is the part of all sessions that each worker should have: by capacity,
-// and for zone spread the same for each zone and by capacity within it. 0 for
-// those that are not eligible.
+// shares returns the fraction of all sessions that each worker should own, in
+// proportion to its capacity. With zone spread, each zone first gets an equal fraction.
+// An ineligible worker gets 0.
 func shares(policy wire.Placement, workers []migrate.Candidate) []float64 {
 	zoned := policy == wire.Placement_PLACEMENT_ZONE_SPREAD
 	capacity := map[string]float64{}

@@ -13,18 +13,18 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// scansPerPeriod bounds how often Nudge makes the tables be looked through: so
-// many times in ScanEvery.
+// scansPerPeriod is the maximum number of scans per ScanEvery that Nudge can cause.
 const scansPerPeriod = 10
 
-// feedsPerPeriod bounds how often jobs get to fill the places that moves have
-// left: so many times in ScanEvery. Less often and places stay empty, more often
-// and what could share a call and an entry goes alone.
-const feedsPerPeriod = 25
+// refillsPerPeriod is the maximum number of times per ScanEvery that jobs refill their
+// free slots with new moves. A lower rate leaves slots idle; a higher rate starts moves
+// singly that could share a call and a log entry.
+const refillsPerPeriod = 25
 
-// run is one term of directing. Its loop is the only goroutine that decides;
-// calls to workers run on their own, and answer through the inbox, as do
-// commits. Nothing that the loop does waits for a peer or for the log.
+// run is the director's state during one term of leadership. Its loop is the only
+// goroutine that makes decisions. Calls to workers and commits complete on other
+// goroutines and post their results to the inbox, so the loop never waits for a peer or
+// for the log.
 type run struct {
 	cfg  *DirectorConfig
 	wake chan struct{}
@@ -36,34 +36,35 @@ type run struct {
 	inbox   []func()
 	closed  bool
 
-	// mu guards all below. The loop holds it while it works; reports take it.
+	// mu guards the fields below. The loop holds it during a pass.
 	mu    sync.Mutex
 	ctx   context.Context
 	moves map[*move]struct{}
-	// bySession has the moves of moves. Invariant: at most one a session, so that
-	// nothing is begun twice at once.
+	// bySession indexes moves by session. Invariant: a session has at most one entry,
+	// so that two moves of it never begin at once.
 	bySession map[string]*move
-	// queue has the requests that wait for room, by priority, queued the same by
-	// session.
+	// queue holds the requests that wait for a free slot, sorted by priority. queued
+	// indexes them by session.
 	queue  []*move
 	queued map[string]*move
-	// asks is what the pass wants confirmed.
-	asks []*asking
-	// out is what the pass has to propose for moves; one Propose takes all.
+	// confirms holds the moves to be confirmed at the end of this pass.
+	confirms []*confirmBatch
+	// out holds the commands of moves to be proposed as one batch at the end of this
+	// pass.
 	out []proposal
 
-	gate     gate
-	began    time.Duration
-	lastScan time.Duration
-	scanSoon bool
-	lastFeed time.Duration
-	feedSoon bool // a job's place is free
-	keep     maintenance
-	jobs     jobs
-	faults   map[string]string // the last error of each message; see fault
+	gate         gate
+	began        time.Duration
+	lastScan     time.Duration
+	scanSoon     bool
+	lastRefill   time.Duration
+	refillSoon   bool // a job has a free slot
+	maint        maintenance
+	jobs         jobs
+	lastWarnings map[string]string // the last error logged with each message; see warnOnce
 }
 
-// proposal is a command with what waits for its result.
+// proposal is a command and the callback for its result.
 type proposal struct {
 	cmd  *wire.Command
 	done func(*wire.Result, error)
@@ -71,24 +72,25 @@ type proposal struct {
 
 func newRun(ctx context.Context, cfg *DirectorConfig, c *counts) *run {
 	r := &run{
-		cfg:       cfg,
-		wake:      make(chan struct{}, 1),
-		ctx:       ctx,
-		moves:     map[*move]struct{}{},
-		bySession: map[string]*move{},
-		queued:    map[string]*move{},
-		gate:      gate{inside: map[*move]time.Duration{}},
-		jobs:      newJobs(),
-		faults:    map[string]string{},
-		began:     cfg.Clock.Now(),
-		lastScan:  cfg.Clock.Now() - cfg.ScanEvery,
+		cfg:          cfg,
+		wake:         make(chan struct{}, 1),
+		ctx:          ctx,
+		moves:        map[*move]struct{}{},
+		bySession:    map[string]*move{},
+		queued:       map[string]*move{},
+		gate:         gate{running: map[*move]time.Duration{}},
+		jobs:         newJobs(),
+		lastWarnings: map[string]string{},
+		began:        cfg.Clock.Now(),
+		lastScan:     cfg.Clock.Now() - cfg.ScanEvery,
 	}
-	r.keep.suspects, r.keep.claims, r.keep.seen = map[string]*suspect{}, map[string]claim{}, map[string]firstSeen{}
-	r.keep.counts = c
+	r.maint.suspects, r.maint.claims, r.maint.seen = map[string]*suspect{}, map[string]claim{}, map[string]firstSeen{}
+	r.maint.counts = c
 	return r
 }
 
-// post hands fn to the loop. False: the loop has ended and fn will not run.
+// post queues fn to run in the loop. It returns false, and fn never runs, if the loop
+// has ended.
 func (r *run) post(fn func()) bool {
 	r.inboxMu.Lock()
 	closed := r.closed
@@ -115,8 +117,8 @@ func (r *run) wakeUp() {
 	}
 }
 
-// loop runs passes until ctx ends; then it lets go of all moves, which are in
-// the log for the next director, and waits for the calls that it started.
+// loop runs passes until ctx ends. It then abandons all moves, which the next director
+// finds in the log, and waits for its pending calls.
 func (r *run) loop(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -142,20 +144,20 @@ func (r *run) loop(ctx context.Context) {
 	}
 	r.out = nil
 	for m := range r.moves {
-		r.letGo(m)
+		r.abandonMove(m)
 	}
 	for _, m := range r.queue {
-		r.reject(m, notDirecting())
+		r.reject(m, errNotLeader())
 	}
 	r.queue = nil
-	for _, sus := range r.keep.suspects {
-		r.endSuspicion(sus, notDirecting())
+	for _, sus := range r.maint.suspects {
+		r.endSuspicion(sus, errNotLeader())
 	}
 	r.mu.Unlock()
 	r.wg.Wait()
 }
 
-// pass does all that is to be done now, and returns how long nothing will be.
+// pass does all work that is due, and returns the time until more is due.
 func (r *run) pass() time.Duration {
 	r.inboxMu.Lock()
 	inbox := r.inbox
@@ -168,18 +170,18 @@ func (r *run) pass() time.Duration {
 		fn()
 	}
 	now := r.cfg.Clock.Now()
-	r.timeouts(now)
-	slow := r.slowHandovers(now)
+	r.fireTimeouts(now)
+	slow := r.releaseSlowTransfers(now)
 	if r.nudged.Swap(false) {
 		r.scanSoon = true
 	}
 	if now >= r.scanDue() {
 		r.lastScan, r.scanSoon = now, false
-		r.lastFeed, r.feedSoon = now, false
+		r.lastRefill, r.refillSoon = now, false
 		r.scan(now)
-	} else if r.feedSoon && now >= r.feedDue() {
-		r.lastFeed, r.feedSoon = now, false
-		r.feed(now)
+	} else if r.refillSoon && now >= r.refillDue() {
+		r.lastRefill, r.refillSoon = now, false
+		r.refill(now)
 	}
 	wake, suspects := r.stepSuspects(now)
 	r.startQueued()
@@ -188,24 +190,24 @@ func (r *run) pass() time.Duration {
 	if suspects {
 		due = min(due, wake)
 	}
-	if r.feedSoon {
-		due = min(due, r.feedDue())
+	if r.refillSoon {
+		due = min(due, r.refillDue())
 	}
-	return max(min(due, r.due())-r.cfg.Clock.Now(), 0)
+	return max(min(due, r.nextMoveDeadline())-r.cfg.Clock.Now(), 0)
 }
 
-// due is the earliest deadline of a move.
-func (r *run) due() time.Duration {
+// nextMoveDeadline returns the earliest deadline of any move.
+func (r *run) nextMoveDeadline() time.Duration {
 	due := time.Duration(math.MaxInt64)
 	for m := range r.moves {
-		if at, ok := m.h.Deadline(); ok {
+		if at, ok := m.machine.Deadline(); ok {
 			due = min(due, at)
 		}
 	}
 	return due
 }
 
-// scanDue is when the tables are to be looked through next.
+// scanDue returns the time of the next scan.
 func (r *run) scanDue() time.Duration {
 	if r.scanSoon {
 		return r.lastScan + r.cfg.ScanEvery/scansPerPeriod
@@ -213,38 +215,39 @@ func (r *run) scanDue() time.Duration {
 	return r.lastScan + r.cfg.ScanEvery
 }
 
-// feedDue is when free places of jobs are to be filled next.
-func (r *run) feedDue() time.Duration { return r.lastFeed + r.cfg.ScanEvery/feedsPerPeriod }
+// refillDue returns the earliest time of the next refill.
+func (r *run) refillDue() time.Duration { return r.lastRefill + r.cfg.ScanEvery/refillsPerPeriod }
 
-// feed begins moves of jobs where others have left room.
-func (r *run) feed(now time.Duration) {
+// refill begins moves in the free slots of jobs.
+func (r *run) refill(now time.Duration) {
 	var starts []*move
 	nowUS := r.cfg.NowUS()
 	r.cfg.View(func(s *store.Store) { starts = r.planJobs(now, nowUS, s) })
-	r.start(starts)
+	r.beginAll(starts)
 }
 
-// start begins moves that jobs have planned.
-func (r *run) start(moves []*move) {
+// beginAll begins moves that jobs have planned.
+func (r *run) beginAll(moves []*move) {
 	for _, m := range moves {
 		r.begin(m)
 	}
 	r.flushMaintenance()
 }
 
-// timeouts notifies the moves whose deadline has passed.
-func (r *run) timeouts(now time.Duration) {
-	if r.due() > now {
+// fireTimeouts notifies the moves whose deadline has passed.
+func (r *run) fireTimeouts(now time.Duration) {
+	if r.nextMoveDeadline() > now {
 		return
 	}
 	for _, m := range r.sortedMoves() {
-		if at, ok := m.h.Deadline(); ok && at <= now {
+		if at, ok := m.machine.Deadline(); ok && at <= now {
 			r.step(m, migrate.Input{Kind: migrate.InTime})
 		}
 	}
 }
 
-// scan looks through the tables once and does what they call for.
+// scan reads the store once and starts the work that it requires: fences, assignments,
+// expiries, ticks, job moves and orphaned migrations.
 func (r *run) scan(now time.Duration) {
 	var orphans []*wire.Migration
 	var workers []*wire.WorkerRow
@@ -254,7 +257,7 @@ func (r *run) scan(now time.Duration) {
 	r.cfg.View(func(s *store.Store) {
 		orphans = r.orphans(s)
 		seen = r.observations(s)
-		workers, r.keep.lease = s.Workers(), s.Lease()
+		workers, r.maint.lease = s.Workers(), s.Lease()
 		r.planAssign(nowUS, s)
 		r.planExpire(now, s)
 		r.planTick(now, nowUS, s)
@@ -267,13 +270,13 @@ func (r *run) scan(now time.Duration) {
 	for i := range seen {
 		r.step(seen[i].m, seen[i].in)
 	}
-	r.start(starts)
+	r.beginAll(starts)
 }
 
-// flush proposes what the moves want committed, in one call, and has the new
-// ones confirmed.
+// flush sends the pending confirmation requests, and proposes the pending commands of
+// moves as one batch.
 func (r *run) flush() {
-	r.askAll()
+	r.sendConfirms()
 	if len(r.out) == 0 {
 		return
 	}
@@ -282,7 +285,7 @@ func (r *run) flush() {
 	r.proposeAll(batch)
 }
 
-// proposeAll commits a batch in one Propose and hands each its result, in the
+// proposeAll commits a batch with one Propose. Each command's callback runs in the
 // loop.
 func (r *run) proposeAll(batch []proposal) {
 	cmds := make([]*wire.Command, len(batch))
@@ -305,16 +308,16 @@ func (r *run) proposeAll(batch []proposal) {
 	})
 }
 
-// fault logs a refusal that is not worth a line each time.
-func (r *run) fault(msg string, err error) {
-	if text := err.Error(); text != r.faults[msg] {
-		r.faults[msg] = text
+// warnOnce logs a warning, unless the same message was last logged with the same error.
+func (r *run) warnOnce(msg string, err error) {
+	if text := err.Error(); text != r.lastWarnings[msg] {
+		r.lastWarnings[msg] = text
 		r.cfg.Log.Warn(msg, "err", err)
 	}
 }
 
-// sortedMoves are the moves in the order in which they were asked for: nothing
-// here depends on map order.
+// sortedMoves returns the moves in the order in which they began, so that behaviour
+// does not depend on map order.
 func (r *run) sortedMoves() []*move {
 	ms := make([]*move, 0, len(r.moves))
 	for m := range r.moves {

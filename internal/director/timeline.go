@@ -12,17 +12,18 @@ import (
 // failoversMax bounds the failovers that a director remembers.
 const failoversMax = 64
 
-// Failover is how a worker's sessions got new owners, as the director that saw to
-// it lived through it. Times are of its wall clock; the zero time: not, or not yet.
+// Failover is the timeline of one worker's failover, as recorded by the director that
+// handled it. Times are on the director's wall clock; a zero time means that the step
+// has not happened.
 type Failover struct {
 	Worker      string
 	Incarnation uint64
-	Why         string // it was suspected
-	// Suspected is when the worker was first taken for dead; PromisesOut when
-	// nothing stood in the way of a fence any more; Fenced when that had committed.
+	Why         string // the reason for the suspicion
+	// Suspected is when the suspicion began, PromisesOut when the fence became
+	// possible, and Fenced when the fence committed.
 	Suspected, PromisesOut, Fenced time.Time
-	// Assigned is when the last session that had a client had a new owner, Sessions
-	// how many had one.
+	// Assigned is when the last session with a client got its new owner. Sessions
+	// counts the reassigned sessions with clients.
 	Assigned time.Time
 	Sessions int
 }
@@ -34,8 +35,9 @@ type timeline struct {
 	list  []Failover
 }
 
-// note changes what is remembered of an incarnation's failover.
-func (t *timeline) note(worker string, incarnation uint64, fn func(f *Failover, now time.Time)) {
+// update applies fn to the record of an incarnation's failover, creating the record if
+// needed.
+func (t *timeline) update(worker string, incarnation uint64, fn func(f *Failover, now time.Time)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for i := len(t.list) - 1; i >= 0; i-- {
@@ -51,25 +53,25 @@ func (t *timeline) note(worker string, incarnation uint64, fn func(f *Failover, 
 	fn(&t.list[len(t.list)-1], t.clock.Wall())
 }
 
-// suspected: a worker is taken for dead. Of several suspicions the last counts.
-func (t *timeline) suspected(worker string, incarnation uint64, why string) {
-	t.note(worker, incarnation, func(f *Failover, now time.Time) { f.Suspected, f.Why = now, why })
+// recordSuspicion records the start of a suspicion, replacing any earlier suspicion.
+func (t *timeline) recordSuspicion(worker string, incarnation uint64, why string) {
+	t.update(worker, incarnation, func(f *Failover, now time.Time) { f.Suspected, f.Why = now, why })
 }
 
-func (t *timeline) promisesOut(worker string, incarnation uint64) {
-	t.note(worker, incarnation, func(f *Failover, now time.Time) { f.PromisesOut = now })
+func (t *timeline) recordPromisesOut(worker string, incarnation uint64) {
+	t.update(worker, incarnation, func(f *Failover, now time.Time) { f.PromisesOut = now })
 }
 
-func (t *timeline) fenced(worker string, incarnation uint64) {
-	t.note(worker, incarnation, func(f *Failover, now time.Time) { f.Fenced = now })
+func (t *timeline) recordFence(worker string, incarnation uint64) {
+	t.update(worker, incarnation, func(f *Failover, now time.Time) { f.Fenced = now })
 }
 
-// assigned: a session has another owner. It counts if it had a client.
-func (t *timeline) assigned(was store.Summary, res *wire.Result) {
+// recordAssignment records a successful reassignment if the session had a client.
+func (t *timeline) recordAssignment(was store.Summary, res *wire.Result) {
 	if was.Attached == 0 || res.GetCode() != wire.Code_OK || res.GetDuplicate() {
 		return
 	}
-	t.note(was.Owner.GetWorker(), was.Owner.GetIncarnation(), func(f *Failover, now time.Time) {
+	t.update(was.Owner.GetWorker(), was.Owner.GetIncarnation(), func(f *Failover, now time.Time) {
 		f.Assigned = now
 		f.Sessions++
 	})

@@ -20,9 +20,9 @@ import (
 
 var testCluster = []byte("0123456789abcdef")
 
-// world is a cluster without a network: one store is the log's applied state,
-// and the workers do what they are asked, or what the test wants. It lives in a
-// synctest bubble.
+// world is a cluster without a network: one store is the applied state, and fake
+// workers handle the director's calls as the test directs. It runs in a synctest
+// bubble.
 type world struct {
 	t     *testing.T
 	start time.Time
@@ -75,8 +75,7 @@ func newWorld(t *testing.T, workers ...string) *world {
 	return w
 }
 
-// hear makes gossip call a worker alive or dead, and one that it calls dead be
-// silent.
+// hear sets gossip's view of a worker. A dead worker also stops renewing.
 func (w *world) hear(id string, alive bool) {
 	w.gossipMu.Lock()
 	w.gossip[id] = alive
@@ -84,7 +83,7 @@ func (w *world) hear(id string, alive bool) {
 	w.renews(id, alive)
 }
 
-// renews makes a worker renew its lease, or stop to.
+// renews starts or stops a worker's lease renewals.
 func (w *world) renews(id string, does bool) {
 	w.gossipMu.Lock()
 	defer w.gossipMu.Unlock()
@@ -116,7 +115,7 @@ func (w *world) votersChange() {
 	w.mayFence = false
 }
 
-// withdraw has a server agreed to the fence of a worker.
+// withdraw makes a server agree to the fence of a worker.
 func (w *world) withdraw(id string) {
 	incarnation := w.worker(id).GetIncarnation()
 	w.gossipMu.Lock()
@@ -130,7 +129,7 @@ func (w *world) withdrawals() int {
 	return len(w.withdrawn)
 }
 
-// promises are those of three servers, which agree in all.
+// promises models three servers with identical promises.
 type promises struct{ w *world }
 
 func (p promises) Electorate() lease.Electorate {
@@ -202,7 +201,7 @@ func (w *world) owner(id string) *wire.Owner {
 	return &wire.Owner{Worker: id, Incarnation: w.worker(id).GetIncarnation()}
 }
 
-// clock is the bubble's.
+// clock is the clock of the synctest bubble.
 func (w *world) Now() time.Duration { return time.Since(w.start) }
 
 func (w *world) Wall() time.Time { return time.Now() }
@@ -213,7 +212,7 @@ func (w *world) AfterFunc(d time.Duration, f func()) env.Timer {
 
 func (w *world) nowUS() uint64 { return uint64(w.Now() / time.Microsecond) }
 
-// logTimeUS looks at the state, as the product's does: within view it would hang.
+// logTimeUS locks the state, as the real NowUS does, so it would deadlock inside view.
 func (w *world) logTimeUS() (us uint64) {
 	w.view(func(*store.Store) { us = w.nowUS() })
 	return us
@@ -242,7 +241,7 @@ func (w *world) apply(cmds []*wire.Command) []*wire.Result {
 	return res
 }
 
-// note checks what must hold whatever the commands: epochs rise.
+// note checks that epochs rise, whatever the commands.
 func (w *world) note(c *wire.Command, res *wire.Result) {
 	if row := res.GetRow(); row != nil && res.GetCode() == wire.Code_OK && !res.GetDuplicate() {
 		if row.GetEpoch() < w.epochs[row.GetId()] {
@@ -263,7 +262,8 @@ func (w *world) must(cmds ...*wire.Command) []*wire.Result {
 	return res
 }
 
-// propose is the cluster's: it takes a while, and answers from elsewhere.
+// propose models the cluster's Propose: it takes some time and calls back on another
+// goroutine.
 func (w *world) propose(cmds []*wire.Command, done func([]*wire.Result, error)) {
 	w.mu.Lock()
 	w.batches = append(w.batches, cmds)
@@ -448,8 +448,8 @@ func (w *world) Handover(ctx context.Context, to *wire.WorkerRow, req *wire.Hand
 	}
 }
 
-// pausing is what a handover does to its session, in microseconds: by default
-// always the same, else by how many there are at once.
+// pausing returns the pause of a transfer in microseconds. It is constant by default,
+// or depends on the number of concurrent transfers.
 func (w *world) pausing() uint64 {
 	w.mu.Lock()
 	if w.pause == nil {

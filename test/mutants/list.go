@@ -222,11 +222,11 @@ var All = []Mutant{
 	},
 	{
 		Name: "all-paused-at-once", Fault: "any number of sessions is handed over at once", Package: "internal/director", Tests: "TestFewHandoversAtOnce",
-		Edits: []Edit{{"internal/director/gate.go", " && len(g.inside) < r.cfg.HandoversMax", ""}},
+		Edits: []Edit{{"internal/director/gate.go", " && len(g.running) < r.cfg.HandoversMax", ""}},
 	},
 	{
 		Name: "slow-handovers-block", Fault: "handovers that take long keep others waiting", Package: "internal/director", Tests: "TestSlowHandoversHoldUpNobody",
-		Edits: []Edit{{"internal/director/gate.go", "const handoverSlow = 100 * time.Millisecond", "const handoverSlow = time.Hour"}},
+		Edits: []Edit{{"internal/director/gate.go", "const slowTransfer = 100 * time.Millisecond", "const slowTransfer = time.Hour"}},
 	},
 	{
 		Name: "handover-of-an-ended-move", Fault: "a move that ended while it waited is handed over", Package: "internal/director", Tests: "TestMoveEndsBeforeItsHandover",

@@ -98,7 +98,7 @@ var edges = []Mutant{
 	},
 	{
 		Name: "word-is-forgotten", Fault: "an operator's fence order is forgotten at the next look", Package: "internal/director", Tests: "TestFenceByOperator",
-		Edits: []Edit{{"internal/director/detect.go", "sus.gone = gone || len(sus.asked) > 0", "sus.gone = gone"}},
+		Edits: []Edit{{"internal/director/detect.go", "sus.gone = gone || len(sus.waiters) > 0", "sus.gone = gone"}},
 	},
 	{
 		Name: "no-room-at-once", Fault: "what the log has no room for is proposed at once and again", Package: "internal/director", Tests: "TestReassignmentWaitsForRoom",
