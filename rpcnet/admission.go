@@ -10,47 +10,49 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// Admission to the handshake. A handshake that has begun costs a processor about a
-// millisecond, and one that is given up before its end has been work for nothing:
-// where more begin than processors get done, all get slower, until none ends in
-// time. So a node begins only as many as it has processors for, and turns the
-// others away at once, which costs next to nothing, for they come again.
+// Handshake admission. A handshake costs about a millisecond of processor time,
+// which is wasted if the client times out. If more handshakes start than the
+// processors can finish, all slow down until none finishes in time. So a node
+// starts only as many as it has processors for, and refuses the rest at once.
+// That costs almost nothing, and the clients retry.
 //
-// What waits for a processor is a handshake from its first packet until QUIC hands
-// its connection over, which is before anything depends on the client's answer. A
-// client that says only half of its hello must not hold a place for long, so a
-// place is given up after a second; and past HandshakesUnverifiedMax handshakes
-// under way only those get one that have proved their address.
+// A handshake holds a slot from its first packet until QUIC returns its
+// connection from Accept, which needs no response from the client. A slot
+// expires after a second, so a client that sends only half of its hello cannot
+// hold it. Beyond HandshakesUnverifiedMax pending handshakes, only clients with
+// a validated address get a slot.
 const (
-	// handshakesPerProcessor keep a processor busy for some 50 ms: longer than the
-	// node's own pauses, shorter than any client's patience.
+	// handshakesPerProcessor handshakes keep a processor busy for about 50 ms:
+	// longer than the node's own pauses, shorter than any client's timeout.
 	handshakesPerProcessor = 64
-	// placeHeld is after how long a place is free again.
-	placeHeld = time.Second
-	// acceptors wait for connections, beside the 32 that QUIC lets wait for them:
-	// one more than that it refuses, when the work on it has been done. Between them
-	// they take more than there are places, so none is refused for that.
+	// slotTimeout is the time after which a slot expires.
+	slotTimeout = time.Second
+	// acceptors is the number of goroutines that call Accept. quic-go queues only
+	// 32 connections, and refuses more after their handshake work has been done.
+	// The acceptors and that queue together hold more connections than there are
+	// slots, so that this does not happen.
 	acceptors = 256
 )
 
-// HandshakesWaitingMaxDefault is how many handshakes wait for a processor at most.
+// HandshakesWaitingMaxDefault returns the default limit of handshakes that wait
+// for a processor.
 func HandshakesWaitingMaxDefault() int {
 	return min(acceptors, handshakesPerProcessor*runtime.GOMAXPROCS(0))
 }
 
-// places are those of the handshakes that wait for a processor. It does no IO and
-// reads no clock.
-type places struct {
+// handshakeSlots is a semaphore with expiring slots, for the handshakes that
+// wait for a processor. It does no IO and reads no clock.
+type handshakeSlots struct {
 	max  int
-	held []time.Duration // when each was given, oldest first; 0: given back out of turn
+	held []time.Duration // when each slot was acquired, oldest first; 0: released out of order
 	base uint64          // the number of held[0]
-	busy int             // of held, those that are not given back
-	most int             // busy at most, ever
+	busy int             // number of unreleased slots in held
+	peak int             // highest value of busy so far
 }
 
-// take gives a place, unless there is none.
-func (p *places) take(now time.Duration) (place uint64, ok bool) {
-	for len(p.held) > 0 && (p.held[0] == 0 || now-p.held[0] >= placeHeld) {
+// acquire returns a slot's number, or false if no slot is free.
+func (p *handshakeSlots) acquire(now time.Duration) (slot uint64, ok bool) {
+	for len(p.held) > 0 && (p.held[0] == 0 || now-p.held[0] >= slotTimeout) {
 		if p.held[0] != 0 {
 			p.busy--
 		}
@@ -61,58 +63,61 @@ func (p *places) take(now time.Duration) (place uint64, ok bool) {
 	}
 	p.held = append(p.held, max(now, 1))
 	p.busy++
-	p.most = max(p.most, p.busy)
+	p.peak = max(p.peak, p.busy)
 	return p.base + uint64(len(p.held)) - 1, true
 }
 
-// back gives a place back; one that is free again already may be given back, too.
-func (p *places) back(place uint64) {
-	if place >= p.base && p.held[place-p.base] != 0 {
-		p.held[place-p.base] = 0
+// release frees a slot. It does nothing if the slot was released or has
+// expired.
+func (p *handshakeSlots) release(slot uint64) {
+	if slot >= p.base && p.held[slot-p.base] != 0 {
+		p.held[slot-p.base] = 0
 		p.busy--
 	}
 }
 
-// bucket lets so many a second pass, after a burst of as many.
-type bucket struct {
-	perSecond, held float64
-	at              time.Duration
-	begun           bool
+// tokenBucket allows perSecond events per second, with a burst of the same
+// size.
+type tokenBucket struct {
+	perSecond, tokens float64
+	at                time.Duration
+	begun             bool
 }
 
-func (b *bucket) take(now time.Duration) bool {
+func (b *tokenBucket) allow(now time.Duration) bool {
 	if !b.begun {
-		b.begun, b.held, b.at = true, b.perSecond, now
+		b.begun, b.tokens, b.at = true, b.perSecond, now
 	}
-	b.held = min(b.perSecond, b.held+b.perSecond*max(0, now-b.at).Seconds())
+	b.tokens = min(b.perSecond, b.tokens+b.perSecond*max(0, now-b.at).Seconds())
 	b.at = now
-	if b.held < 1 {
+	if b.tokens < 1 {
 		return false
 	}
-	b.held--
+	b.tokens--
 	return true
 }
 
-// handshake is one that was admitted, in its connection's context.
+// handshake is the state of an admitted handshake, stored in its connection's
+// context.
 type handshake struct {
-	place          uint64
-	waiting, under atomic.Bool // for a processor; under way
+	slot             uint64
+	waiting, pending atomic.Bool // holds a slot; has not finished
 }
 
 type handshakeKey struct{}
 
-// admit counts connections before their handshake and refuses those beyond the
-// limits, which costs neither a key exchange nor a goroutine.
+// admit counts a connection before its handshake, or refuses it if a limit is
+// reached. A refusal costs neither a key exchange nor a goroutine.
 func (s *Server) admit(ctx context.Context, info *quic.ClientInfo) (context.Context, error) {
 	ip := hostOf(info.RemoteAddr)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := s.cfg.Clock.Now()
-	if s.closing || s.connCount >= s.cfg.ConnsMax || s.addresses[ip] >= s.cfg.ConnsPerIPMax || !s.shakes.take(now) {
+	if s.closing || s.connCount >= s.cfg.ConnsMax || s.addresses[ip] >= s.cfg.ConnsPerIPMax || !s.handshakeRate.allow(now) {
 		s.counts.refused.Add(1)
 		return nil, errors.New("too many connections")
 	}
-	place, ok := s.places.take(now)
+	slot, ok := s.slots.acquire(now)
 	if !ok {
 		s.counts.refused.Add(1)
 		return nil, errors.New("too many handshakes at once")
@@ -122,9 +127,9 @@ func (s *Server) admit(ctx context.Context, info *quic.ClientInfo) (context.Cont
 		s.counts.verified.Add(1)
 	}
 	s.handshakes.Add(1)
-	h := &handshake{place: place}
+	h := &handshake{slot: slot}
 	h.waiting.Store(true)
-	h.under.Store(true)
+	h.pending.Store(true)
 	context.AfterFunc(ctx, func() {
 		s.handshakeDone(h)
 		if e, ok := errors.AsType[*quic.TransportError](context.Cause(ctx)); ok && !e.Remote && e.ErrorCode == quic.ConnectionRefused {
@@ -132,27 +137,27 @@ func (s *Server) admit(ctx context.Context, info *quic.ClientInfo) (context.Cont
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.leavePlace(h)
+		s.releaseSlot(h)
 		s.countConn(ip, -1)
 	})
 	return context.WithValue(ctx, handshakeKey{}, h), nil
 }
 
-// handshakeOf is that of an accepted connection.
+// handshakeOf returns the handshake state of an accepted connection.
 func handshakeOf(qc MuxConn) *handshake {
 	h, _ := qc.Context().Value(handshakeKey{}).(*handshake)
 	return h
 }
 
-// leavePlace needs s.mu.
-func (s *Server) leavePlace(h *handshake) {
+// releaseSlot releases the handshake's slot, once. s.mu is held.
+func (s *Server) releaseSlot(h *handshake) {
 	if h != nil && h.waiting.CompareAndSwap(true, false) {
-		s.places.back(h.place)
+		s.slots.release(h.slot)
 	}
 }
 
 func (s *Server) handshakeDone(h *handshake) {
-	if h != nil && h.under.CompareAndSwap(true, false) {
+	if h != nil && h.pending.CompareAndSwap(true, false) {
 		s.handshakes.Add(-1)
 	}
 }

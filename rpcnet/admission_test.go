@@ -17,10 +17,10 @@ import (
 )
 
 func TestPlaces(t *testing.T) {
-	p := places{max: 2}
+	p := handshakeSlots{max: 2}
 	take := func(now time.Duration, want bool) uint64 {
 		t.Helper()
-		n, ok := p.take(now)
+		n, ok := p.acquire(now)
 		if ok != want {
 			t.Fatalf("at %v a place was given: %v", now, ok)
 		}
@@ -29,20 +29,20 @@ func TestPlaces(t *testing.T) {
 	a := take(ms, true)
 	b := take(100*ms, true)
 	take(200*ms, false)
-	p.back(b)
-	p.back(b) // twice is once
+	p.release(b)
+	p.release(b) // twice is once
 	c := take(300*ms, true)
 	take(1000*ms, false)
 	d := take(1001*ms, true) // the first was held for too long
-	p.back(a)                // and is given back late
+	p.release(a)             // and is given back late
 	take(1002*ms, false)
-	p.back(d)
-	p.back(c)
+	p.release(d)
+	p.release(c)
 	take(1003*ms, true)
 	take(1004*ms, true)
 	take(1005*ms, false)
 	take(2003*ms, true)
-	if p.most != 2 || p.busy != 2 || len(p.held) > 3 {
+	if p.peak != 2 || p.busy != 2 || len(p.held) > 3 {
 		t.Errorf("%+v", p)
 	}
 }
@@ -52,7 +52,7 @@ func TestPlaces(t *testing.T) {
 // time, in equal shares, as goroutines are; so the more begins, the later all ends.
 type herd struct {
 	now     time.Duration
-	places  places
+	places  handshakeSlots
 	clients []*herdClient
 	work    []*herdWork
 	dials   int // handshakes that the owner began
@@ -95,7 +95,7 @@ const (
 // newHerd returns n clients that are attached at a and know b as the successor,
 // and spread.
 func newHerd(t *testing.T, n int, spread time.Duration) *herd {
-	h := &herd{now: time.Minute, places: places{max: 128}}
+	h := &herd{now: time.Minute, places: handshakeSlots{max: 128}}
 	for i := range n {
 		rng := rand.New(rand.NewPCG(uint64(i), 1))
 		cl := &herdClient{routes: map[int]*herdRoute{}}
@@ -195,7 +195,7 @@ func (h *herd) dial(cl *herdClient, id int, addr string, storm time.Duration) {
 		h.carryOut(cl)
 		return
 	}
-	place, ok := h.places.take(h.now)
+	place, ok := h.places.acquire(h.now)
 	if !ok {
 		h.refused++
 		cl.c.lost(h.now, id, wire.Errorf(wire.Code_OVERLOADED, "refused"), false)
@@ -213,7 +213,7 @@ func (h *herd) dial(cl *herdClient, id int, addr string, storm time.Duration) {
 			h.carryOut(cl)
 		},
 		done: func() {
-			h.places.back(place)
+			h.places.release(place)
 			if r.dropped {
 				h.vain++
 				return
@@ -265,12 +265,12 @@ func TestHerd(t *testing.T) {
 		h := newHerd(t, clients, spread)
 		h.run(2*work + 2*spread)
 		t.Logf("spread %v: %d of %d clients served within %v (%v of work) by %d handshakes, %d in vain, %d turned away, %d dials to others, %d waited at most",
-			spread, h.served, clients, h.now-time.Minute, work, h.dials, h.vain, h.refused, h.others, h.places.most)
+			spread, h.served, clients, h.now-time.Minute, work, h.dials, h.vain, h.refused, h.others, h.places.peak)
 		if h.served != clients || h.vain > 0 || h.others > 0 || h.dials > clients {
 			t.Error("the storm is not served, or makes work")
 		}
-		if h.places.most > h.places.max {
-			t.Errorf("%d handshakes waited at once, %d may", h.places.most, h.places.max)
+		if h.places.peak > h.places.max {
+			t.Errorf("%d handshakes waited at once, %d may", h.places.peak, h.places.max)
 		}
 	}
 }

@@ -1,9 +1,9 @@
 package rpcnet
 
-// The protocols that a TLS handshake may choose (RFC 7301). One port number
-// carries all of the management plane; the ALPN says which part of it a
-// connection is for. A number at the end rises with an incompatible change, so
-// that a peer that does not know it is refused in the handshake.
+// The protocols that a TLS handshake may negotiate (RFC 7301). Several
+// protocols share each port, and ALPN selects among them. The final number
+// rises with an incompatible change, so that an older peer is refused in the
+// handshake.
 const (
 	// ALPNRaft carries hashicorp/raft's own transport.
 	ALPNRaft = "baton-raft/1"

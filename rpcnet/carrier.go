@@ -11,36 +11,35 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 )
 
-// Carrier makes authenticated connections out of a network's raw ones. The
-// product uses TLS over streams and QUIC over packets. An env.Network that is
-// also a Carrier brings its own: a simulation controls both ends and leaves the
-// cryptography out. The author of such a network is responsible for
-// authentication.
+// Carrier builds authenticated connections on a network's raw connections. The
+// default uses TLS over streams and QUIC over packets. An env.Network that also
+// implements Carrier replaces it: a simulation controls both ends and omits the
+// cryptography. The author of such a network is responsible for authentication.
 type Carrier interface {
-	// SecureClient and SecureServer are what tls.Client and tls.Server are.
+	// SecureClient and SecureServer correspond to tls.Client and tls.Server.
 	SecureClient(raw net.Conn, conf *tls.Config) SecureConn
 	SecureServer(raw net.Conn, conf *tls.Config) SecureConn
-	// Muxer carries connections of many streams over a packet socket.
+	// Muxer returns a transport for multiplexed connections over a packet socket.
 	Muxer(packet net.PacketConn, o MuxerOptions) Muxer
 }
 
-// SecureConn is what of a *tls.Conn is used.
+// SecureConn is the subset of tls.Conn that Baton uses.
 type SecureConn interface {
 	net.Conn
 	HandshakeContext(ctx context.Context) error
 	ConnectionState() tls.ConnectionState
-	// NetConn is the raw connection.
+	// NetConn returns the raw connection.
 	NetConn() net.Conn
 }
 
-// MuxerOptions are what of a quic.Transport is set.
+// MuxerOptions holds the settings of quic.Transport that Baton uses.
 type MuxerOptions struct {
 	ConnContext         func(context.Context, *quic.ClientInfo) (context.Context, error)
 	VerifySourceAddress func(net.Addr) bool
 	TokenKey, ResetKey  *[32]byte
 }
 
-// Muxer is what of a quic.Transport is used.
+// Muxer is the subset of quic.Transport that Baton uses.
 type Muxer interface {
 	Listen(conf *tls.Config, q *quic.Config) (MuxListener, error)
 	Dial(ctx context.Context, to net.Addr, conf *tls.Config, q *quic.Config) (MuxConn, error)
@@ -48,28 +47,29 @@ type Muxer interface {
 	Close() error
 }
 
-// MuxListener is what of a *quic.EarlyListener is used.
+// MuxListener is the subset of quic.EarlyListener that the server uses.
 type MuxListener interface {
 	Accept(ctx context.Context) (MuxConn, error)
 	Close() error
 }
 
-// MuxConn is what of a *quic.Conn is used. Errors are QUIC's.
+// MuxConn is the subset of quic.Conn that Baton uses. Its errors have quic-go's
+// types.
 type MuxConn interface {
 	OpenStream() (MuxStream, error)
 	AcceptStream(ctx context.Context) (MuxStream, error)
 	CloseWithError(code quic.ApplicationErrorCode, why string) error
 	Context() context.Context
 	HandshakeComplete() <-chan struct{}
-	// Settle waits for the end of the handshake; after a refusal of 0-RTT it puts
-	// the connection in order.
+	// Settle waits until the handshake is complete. If 0-RTT was rejected, it
+	// makes the connection usable again.
 	Settle(ctx context.Context) error
 	ConnectionState() quic.ConnectionState
 	ConnectionStats() quic.ConnectionStats
 	RemoteAddr() net.Addr
 }
 
-// MuxStream is what of a *quic.Stream is used.
+// MuxStream is the subset of quic.Stream that Baton uses.
 type MuxStream interface {
 	Read(b []byte) (int, error)
 	Write(b []byte) (int, error)
@@ -81,23 +81,28 @@ type MuxStream interface {
 	SetReadDeadline(t time.Time) error
 }
 
-// CarrierOf is the network's own Carrier, or the product's.
+// CarrierOf returns network if it implements Carrier, and the default Carrier
+// otherwise.
 func CarrierOf(network env.Network) Carrier {
 	if c, ok := network.(Carrier); ok {
 		return c
 	}
-	return crypto{}
+	return defaultCarrier{}
 }
 
-// crypto is the product's Carrier: TLS and QUIC.
-type crypto struct{}
+// defaultCarrier implements Carrier with TLS and QUIC.
+type defaultCarrier struct{}
 
-func (crypto) SecureClient(raw net.Conn, conf *tls.Config) SecureConn { return tls.Client(raw, conf) }
-func (crypto) SecureServer(raw net.Conn, conf *tls.Config) SecureConn { return tls.Server(raw, conf) }
+func (defaultCarrier) SecureClient(raw net.Conn, conf *tls.Config) SecureConn {
+	return tls.Client(raw, conf)
+}
+func (defaultCarrier) SecureServer(raw net.Conn, conf *tls.Config) SecureConn {
+	return tls.Server(raw, conf)
+}
 
-func (crypto) Muxer(packet net.PacketConn, o MuxerOptions) Muxer {
+func (defaultCarrier) Muxer(packet net.PacketConn, o MuxerOptions) Muxer {
 	if c, ok := packet.(udpConn); ok {
-		packet = steadyConn{c}
+		packet = tolerantConn{c}
 	}
 	t := &quic.Transport{Conn: packet, ConnContext: o.ConnContext, VerifySourceAddress: o.VerifySourceAddress}
 	if o.TokenKey != nil {
@@ -135,7 +140,7 @@ func (l quicListener) Accept(ctx context.Context) (MuxConn, error) {
 	return asMuxConn(l.EarlyListener.Accept(ctx))
 }
 
-// quicConn hands out streams as the interface has them.
+// quicConn adapts quic.Conn to MuxConn.
 type quicConn struct{ *quic.Conn }
 
 func asMuxConn(c *quic.Conn, err error) (MuxConn, error) {

@@ -7,13 +7,13 @@ import (
 	"syscall"
 )
 
-// steadyConn takes a packet that the system refuses to send for one that was lost on its
-// way, which QUIC sends again. QUIC itself ends a connection of which one packet was
-// refused. A route that is missing for a moment, or a full table of a firewall, would then
-// cost a node all clients that it was just answering.
-type steadyConn struct{ udpConn }
+// tolerantConn treats transient send errors as packet loss, which QUIC repairs
+// by retransmission. quic-go would close the connection at the first such
+// error. A briefly missing route, or a firewall's full table, would then
+// disconnect all clients that the node was sending to.
+type tolerantConn struct{ udpConn }
 
-// udpConn is what QUIC uses of a *net.UDPConn.
+// udpConn is the subset of net.UDPConn that quic-go uses.
 type udpConn interface {
 	net.Conn
 	net.PacketConn
@@ -24,16 +24,16 @@ type udpConn interface {
 	WriteMsgUDP(b, oob []byte, addr *net.UDPAddr) (n, oobn int, err error)
 }
 
-// longHeader is set in the packets of a handshake. One that cannot leave fails at once: the
-// client then tries another address.
+// longHeader is the bit that marks handshake packets. Their send errors are
+// returned at once, so that the client tries another address.
 const longHeader = 0x80
 
-// passing are refusals that may be over with the next packet.
-var passing = []error{syscall.ENETUNREACH, syscall.EHOSTUNREACH, syscall.ENETDOWN, syscall.EADDRNOTAVAIL, syscall.EPERM, syscall.ENOBUFS}
+// transientSendErrors lists the errors that may not recur with the next packet.
+var transientSendErrors = []error{syscall.ENETUNREACH, syscall.EHOSTUNREACH, syscall.ENETDOWN, syscall.EADDRNOTAVAIL, syscall.EPERM, syscall.ENOBUFS}
 
-func (c steadyConn) WriteMsgUDP(b, oob []byte, addr *net.UDPAddr) (n, oobn int, err error) {
+func (c tolerantConn) WriteMsgUDP(b, oob []byte, addr *net.UDPAddr) (n, oobn int, err error) {
 	n, oobn, err = c.udpConn.WriteMsgUDP(b, oob, addr)
-	if err != nil && len(b) > 0 && b[0]&longHeader == 0 && slices.ContainsFunc(passing, func(e error) bool { return errors.Is(err, e) }) {
+	if err != nil && len(b) > 0 && b[0]&longHeader == 0 && slices.ContainsFunc(transientSendErrors, func(e error) bool { return errors.Is(err, e) }) {
 		return len(b), len(oob), nil
 	}
 	return n, oobn, err

@@ -97,7 +97,7 @@ func (c ClientConfig) withDefaults() (ClientConfig, error) {
 		c.TLS.NextProtos = []string{ALPNUser}
 		if c.TLS.ClientSessionCache == nil {
 			// All nodes bear one name: a ticket of one resumes at any other.
-			c.TLS.ClientSessionCache = newTickets(ticketsMax)
+			c.TLS.ClientSessionCache = newTicketCache(ticketsMax)
 		}
 	}
 	if c.Network == nil {

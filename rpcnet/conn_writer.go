@@ -5,17 +5,18 @@ import (
 	"sync"
 )
 
-// writer flushes queues with frames soon, each once for all frames that it has gathered by then.
+// writer schedules flushes of send queues. One flush covers all frames that a
+// queue has batched by then.
 type writer interface {
-	// add takes a queue that waits for no flush yet. Its mutex is held.
+	// add schedules a flush of q, which has none scheduled. q.mu is held.
 	add(q *sendQueue)
 }
 
-// connWriter gathers what the streams of one connection send, so that it travels
-// in few packets. QUIC sends a packet as soon as a stream has something for it;
-// where many streams answer at once, that is a packet each, and packets are most
-// of what a call costs. So frames wait for as long as other goroutines that are
-// ready to run, and may have frames for the connection too, have had their turn.
+// connWriter batches the frames of one connection's streams into few packets.
+// QUIC sends a packet as soon as a stream has data, so concurrent responses
+// would cost a packet each, and packets dominate the cost of a call. connWriter
+// therefore yields before it flushes, so that other runnable goroutines can add
+// their frames.
 type connWriter struct {
 	workers *sync.WaitGroup // counts the goroutine that writes
 
@@ -34,7 +35,7 @@ func (w *connWriter) add(q *sendQueue) {
 	}
 }
 
-// run flushes until there is nothing to be flushed.
+// run flushes queues until none is waiting.
 func (w *connWriter) run() {
 	var batch []*sendQueue
 	for {
@@ -53,13 +54,14 @@ func (w *connWriter) run() {
 	}
 }
 
-// sharedWriter is for all connections that have one stream each. A message to thousands of
-// them keeps every processor busy with writing, but starts no goroutine for each.
+// sharedWriter flushes the queues of all connections that have a single stream.
+// It uses at most GOMAXPROCS goroutines, also when a message goes to thousands
+// of connections.
 type sharedWriter struct {
 	workers *sync.WaitGroup // counts the goroutines that write
 
 	mu          sync.Mutex
-	first, last *sendQueue // those that wait
+	first, last *sendQueue // list of the queues that wait for a flush
 	running     int
 }
 
@@ -78,15 +80,16 @@ func (w *sharedWriter) add(q *sendQueue) {
 	}
 }
 
-// run flushes until there is nothing to be flushed.
+// run flushes queues until none is waiting.
 func (w *sharedWriter) run() {
-	for q := w.take(); q != nil; q = w.take() {
+	for q := w.dequeue(); q != nil; q = w.dequeue() {
 		q.flush()
 	}
 }
 
-// take returns the queue that has waited longest. If there is none, the caller ends.
-func (w *sharedWriter) take() *sendQueue {
+// dequeue returns the queue that has waited longest. If it returns nil, the
+// calling goroutine must exit.
+func (w *sharedWriter) dequeue() *sendQueue {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	q := w.first

@@ -12,10 +12,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// serverConn is one accepted connection and the sessions that it carries: those
-// that its streams began with, for as long as the streams last. When the
-// connection ends, so do its streams, and with them its entry. The server's mutex
-// guards what is not set at the beginning.
+// serverConn is one accepted connection and the sessions of its open streams.
+// Server.mu guards the fields that change after construction.
 type serverConn struct {
 	id      uint64
 	qc      MuxConn
@@ -25,62 +23,66 @@ type serverConn struct {
 	resumed bool
 	since   time.Duration // the clock's elapsed time when it was accepted
 	writer  connWriter
-	// heartbeat is how often its client is asked for a sign of life, 0: never.
+	// heartbeat is the interval between heartbeats to the client; 0: none.
 	heartbeat time.Duration
-	slowed    atomic.Int64 // refusals past the limit, see refusals.go
+	slowed    atomic.Int64 // refusals beyond the rate limit, see refusals.go
 	trusted   atomic.Bool  // see Stream.Trust
-	serves    serves
+	level     attachLevel
 
 	secured atomic.Pointer[security] // set once the handshake is complete
 
-	sessions map[*Stream]carried
+	sessions map[*Stream]connSession
 }
 
-// serves is what has attached through a connection. It only rises.
-type serves int
+// attachLevel is the highest kind of client that has attached through a
+// connection. It only rises.
+type attachLevel int
 
 const (
-	servesNone serves = iota
-	servesListeners
-	servesMembers
+	attachedNone attachLevel = iota
+	attachedListeners
+	attachedMembers
 )
 
-// attached notes that the stream serves its session.
-func (st *Stream) attached() {
+// markAttached records that the stream's client has attached to its session.
+func (st *Stream) markAttached() {
 	st.Trust()
-	now := servesMembers
+	now := attachedMembers
 	if st.listens {
-		now = servesListeners
+		now = attachedListeners
 	}
 	s, c := st.srv, st.conn
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.conns[c.id] == c && now > c.serves {
-		s.serving[c.serves]--
-		s.serving[now]++
-		c.serves = now
+	if s.conns[c.id] == c && now > c.level {
+		s.connsByLevel[c.level]--
+		s.connsByLevel[now]++
+		c.level = now
 	}
 }
 
-// Attached returns how many connections there are through which a member of a session has attached,
-// and how many that have only listeners. Strangers can raise neither.
+// Attached returns the number of connections through which a session member has
+// attached, and the number with only listeners. Unauthenticated clients cannot
+// raise either number.
 func (s *Server) Attached() (members, listeners int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.serving[servesMembers], s.serving[servesListeners]
+	return s.connsByLevel[attachedMembers], s.connsByLevel[attachedListeners]
 }
 
-// carried is a session that a connection carries, and the identity of its client.
-type carried struct{ session, identity string }
+// connSession is a session on a connection, with the identity of its client.
+type connSession struct{ session, identity string }
 
-// security is what secures a connection.
+// security holds a connection's TLS parameters.
 type security struct {
 	alpn           string
 	version, suite uint32
-	identity       string // role and name of the far end's certificate, empty: none
+	identity       string // role and name in the peer's certificate; empty if there is none
 }
 
-// security asks QUIC once, as every move of a session does: it copies much.
+// security returns the connection's TLS parameters. They are cached once the
+// handshake is complete, because every move needs them and ConnectionState
+// copies a lot.
 func (c *serverConn) security(identify func(tls.ConnectionState) (role, name string)) *security {
 	if known := c.secured.Load(); known != nil {
 		return known
@@ -89,7 +91,7 @@ func (c *serverConn) security(identify func(tls.ConnectionState) (role, name str
 	select {
 	case <-c.qc.HandshakeComplete():
 		complete = true
-	default: // more is to come
+	default: // the state may still change
 	}
 	cs := c.qc.ConnectionState().TLS
 	now := &security{alpn: cs.NegotiatedProtocol, version: uint32(cs.Version), suite: uint32(cs.CipherSuite)}
@@ -106,7 +108,7 @@ func (s *Server) newConn(qc MuxConn) *serverConn {
 	cs := qc.ConnectionState()
 	return &serverConn{
 		qc: qc, alpn: cs.TLS.NegotiatedProtocol, relayed: cs.TLS.NegotiatedProtocol == ALPNRelay,
-		early: cs.Used0RTT, resumed: cs.TLS.DidResume, since: s.cfg.Clock.Now(), sessions: map[*Stream]carried{},
+		early: cs.Used0RTT, resumed: cs.TLS.DidResume, since: s.cfg.Clock.Now(), sessions: map[*Stream]connSession{},
 		writer: connWriter{workers: &s.workers},
 	}
 }
@@ -114,21 +116,22 @@ func (s *Server) newConn(qc MuxConn) *serverConn {
 // Conn describes one connection.
 type Conn struct {
 	ID      uint64   // unique in the server
-	Remote  net.Addr // as of now: a client may change its address
+	Remote  net.Addr // the current address: a client may change it
 	ALPN    string
-	Relayed bool // another node is at the far end, and relays for clients
-	ZeroRTT bool // it resumed from a ticket and had its first frame taken in 0-RTT
-	Resumed bool // it resumed from a ticket
+	Relayed bool // the peer is a node that relays for clients
+	ZeroRTT bool // resumed from a ticket, with 0-RTT data accepted
+	Resumed bool // resumed from a ticket
 	Age     time.Duration
-	// Sessions are those that it carries, sorted; a session of several attached
-	// clients may be there more than once.
+	// Sessions lists the ids of the connection's sessions, sorted. A session
+	// appears once for each attached client.
 	Sessions []string
-	// Identities are those of the connection's clients, sorted, without the empty one.
+	// Identities lists the non-empty identities of the connection's clients,
+	// sorted.
 	Identities []string
 	Stats      *wire.Transport
 }
 
-// ConnList lists the connections by their ids.
+// ConnList returns the connections, sorted by id.
 func (s *Server) ConnList() []Conn {
 	now := s.cfg.Clock.Now()
 	s.mu.Lock()
@@ -155,9 +158,10 @@ func (s *Server) ConnList() []Conn {
 	return list
 }
 
-// SessionsByConn lists sessions in the order of their connections, those behind
-// the connection after, until there are limit or more: a connection's are not
-// parted. last is the connection to go on behind, 0 if there are no more.
+// SessionsByConn returns a page of sessions, ordered by connection id and
+// starting after the connection after. A page ends with the connection that
+// brings it to at least limit sessions. last is the next page's after, or 0 if
+// there are no more.
 func (s *Server) SessionsByConn(after uint64, limit int) (sessions []string, last uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -182,21 +186,21 @@ func (s *Server) SessionsByConn(after uint64, limit int) (sessions []string, las
 	return sessions, 0
 }
 
-// enter makes a connection known until its end.
-func (s *Server) enter(c *serverConn) {
+// addConn gives a connection its id and registers it.
+func (s *Server) addConn(c *serverConn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.nextConnID++
 	c.id = s.nextConnID
 	s.conns[c.id] = c
-	s.serving[servesNone]++
+	s.connsByLevel[attachedNone]++
 }
 
-func (s *Server) gone(c *serverConn) {
+func (s *Server) removeConn(c *serverConn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.conns, c.id)
-	s.serving[c.serves]--
+	s.connsByLevel[c.level]--
 }
 
 // SetIdentity records the identity of the stream's client, for ConnList.
@@ -207,18 +211,19 @@ func (st *Stream) SetIdentity(identity string) {
 	st.srv.mu.Lock()
 	defer st.srv.mu.Unlock()
 	if c, ok := st.conn.sessions[st]; ok {
-		st.conn.sessions[st] = carried{c.session, identity}
+		st.conn.sessions[st] = connSession{c.session, identity}
 	}
 }
 
-// carry notes that a stream is a session's, unless its connection carries as many
-// as it may. A relay's connections have other nodes' clients on them, and no
-// bound but that of streams.
-func (s *Server) carry(st *Stream, session string) bool {
+// addSession records a stream's session. If the connection has
+// SessionsPerConnMax sessions already, it ends the stream and reports false.
+// Relay connections are shared by many clients, and only their streams are
+// limited.
+func (s *Server) addSession(st *Stream, session string) bool {
 	s.mu.Lock()
 	full := !st.conn.relayed && len(st.conn.sessions) >= s.cfg.SessionsPerConnMax
 	if !full {
-		st.conn.sessions[st] = carried{session: session}
+		st.conn.sessions[st] = connSession{session: session}
 	}
 	s.mu.Unlock()
 	if full {

@@ -76,9 +76,9 @@ func TestConnectionsAndTheirSessions(t *testing.T) {
 func TestSessionsByConnection(t *testing.T) {
 	srv := &Server{conns: map[uint64]*serverConn{}}
 	for id, sessions := range map[uint64][]string{7: {"c", "a", "b", "a"}, 2: {"z", "y"}, 9: {}, 11: {"k"}} {
-		c := &serverConn{sessions: map[*Stream]carried{}}
+		c := &serverConn{sessions: map[*Stream]connSession{}}
 		for _, s := range sessions {
-			c.sessions[&Stream{}] = carried{session: s}
+			c.sessions[&Stream{}] = connSession{session: s}
 		}
 		srv.conns[id] = c
 	}

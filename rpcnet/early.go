@@ -12,29 +12,29 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// 0-RTT (RFC 9001, 4.6; RFC 8446, 8). A client with a session ticket of any node
-// may send its first frame to another node together with its handshake. An
-// observer of those packets can repeat them, to any node, but cannot complete the
-// handshake. So:
+// 0-RTT (RFC 9001, 4.6; RFC 8446, 8). A client with a session ticket of any
+// node may send its first frame to another node together with its handshake. An
+// observer of those packets can replay them, to any node, but cannot complete
+// the handshake. So:
 //
-//   - A client sends in 0-RTT nothing but the AttachReq with which it shows a
-//     migration's target that it can reach it.
-//   - A server hands only such a frame on before the handshake is complete, and
-//     ServerConfig.Serve treats it as a hint until Stream.Confirmed. Any other
-//     frame, and any further one, waits in the server.
-//   - Relaying takes a certificate, hence a whole handshake: its configuration
-//     takes no tickets.
+//   - A client sends only one frame in 0-RTT: the AttachReq that proves to a
+//     move's target that the client can reach it.
+//   - A server passes on only such a frame before the handshake is complete,
+//     and ServerConfig.Serve treats it as a hint until Stream.Confirmed
+//     returns. All other and later frames wait in the server.
+//   - Relaying requires a certificate, and so a full handshake: its
+//     configuration disables tickets.
 
-// mayBeEarly reports whether f may be acted on, as a hint, when it came in 0-RTT.
-// One to be relayed may not: a replay would make this node dial another.
+// mayBeEarly reports whether f may be handled, as a hint, when it arrived in
+// 0-RTT. A frame that requests relaying may not, because a replay would make
+// this node dial another.
 func mayBeEarly(f *wire.ClientFrame) bool {
 	a := f.GetAttach()
 	return a.GetMigration() != 0 && len(a.GetToken()) > 0 && !a.GetRelay()
 }
 
-// Confirmed waits until the far end has completed its handshake, so that what it
-// sent is no replay. It returns nil at once on a stream that began after that,
-// and an error if the stream ends first.
+// Confirmed waits until the peer has completed its handshake, which proves that
+// its data is not a replay. It returns an error if the stream ends first.
 func (st *Stream) Confirmed() error {
 	select {
 	case <-st.conn.qc.HandshakeComplete():
@@ -49,8 +49,8 @@ func (st *Stream) Confirmed() error {
 	}
 }
 
-// awaitHandshake reports whether the handshake of a connection came to its end,
-// and counts it off.
+// awaitHandshake waits for a connection's handshake, updates the counters, and
+// reports whether the handshake completed.
 func (s *Server) awaitHandshake(qc MuxConn) bool {
 	defer s.handshakeDone(handshakeOf(qc))
 	select {
@@ -65,7 +65,7 @@ func (s *Server) awaitHandshake(qc MuxConn) bool {
 	return true
 }
 
-// serverCounts are those of ServerStats.
+// serverCounts holds the counters of ServerStats.
 type serverCounts struct {
 	full, resumed, zeroRTT, verified, refused, overflown, crowded atomic.Uint64
 }
@@ -81,29 +81,31 @@ func (c *serverCounts) add(cs quic.ConnectionState) {
 	}
 }
 
-// ServerStats counts the connections that completed their handshake, by how.
+// ServerStats counts connections. Full, Resumed and ZeroRTT count the completed
+// handshakes by kind.
 type ServerStats struct {
 	Full    uint64 // with a certificate
 	Resumed uint64 // with a ticket, and not with 0-RTT
 	ZeroRTT uint64
-	// AddrVerified counts those, complete or not, that brought proof of their
-	// address from an earlier connection.
+	// AddrVerified counts the handshakes, complete or not, whose address was
+	// validated.
 	AddrVerified uint64
-	// Refused counts those that a limit turned away before their handshake, and
-	// Overflown those that QUIC did because too many waited to be accepted.
+	// Refused counts the connections that a limit refused before their handshake.
+	// Overflown counts the connections that QUIC refused because its accept queue
+	// was full.
 	Refused   uint64
 	Overflown uint64
-	// WaitingMost is how many handshakes have waited for a processor at once, of
-	// WaitingMax that may.
+	// WaitingMost is the peak number of handshakes that waited for a processor,
+	// and WaitingMax is the limit.
 	WaitingMost, WaitingMax int
-	// Crowded counts the sessions that a connection was too full for.
+	// Crowded counts the sessions that were refused with CONNECTION_FULL.
 	Crowded uint64
-	// Open and Sessions are the connections that there are now, and the sessions on
+	// Open and Sessions are the current numbers of connections and of sessions on
 	// them.
 	Open, Sessions int
 }
 
-// Stats counts the server's connections, those since it was made and those now.
+// Stats returns the server's connection counters.
 func (s *Server) Stats() ServerStats {
 	st := ServerStats{
 		Full: s.counts.full.Load(), Resumed: s.counts.resumed.Load(),
@@ -112,25 +114,26 @@ func (s *Server) Stats() ServerStats {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	st.Open, st.WaitingMost, st.WaitingMax = len(s.conns), s.places.most, s.places.max
+	st.Open, st.WaitingMost, st.WaitingMax = len(s.conns), s.slots.peak, s.slots.max
 	for _, c := range s.conns {
 		st.Sessions += len(c.sessions)
 	}
 	return st
 }
 
-// ClientStats counts the connections that a client made, by how. The first three
-// exclude each other.
+// ClientStats counts a client's connections by kind. The first three are
+// disjoint. A warm connection or stream is opened to a move's target, before
+// the pivot.
 type ClientStats struct {
-	ZeroRTT  uint64 // warm: the first frame was taken in 0-RTT
+	ZeroRTT  uint64 // warm: the first frame was accepted in 0-RTT
 	Fallback uint64 // warm: 0-RTT was offered and refused; the node's keys or limits differ
-	Full     uint64 // nothing was sent early: a first connection, or one that is not warm
-	// WarmFull counts, of Full, those to a migration's target: there was no ticket.
+	Full     uint64 // no 0-RTT was offered: there was no ticket, or the connection is not warm
+	// WarmFull counts the warm connections in Full: there was no ticket.
 	WarmFull uint64
-	// WarmReused counts the warm streams that a connection was there for.
+	// WarmReused counts the warm streams that reused an existing connection.
 	WarmReused uint64
-	// Failed counts the dials that brought no connection, and Refused those of them
-	// that a node turned away because others came at once.
+	// Failed counts the failed dials. Refused counts the subset that a node
+	// refused because it was overloaded.
 	Failed, Refused uint64
 }
 
@@ -141,9 +144,9 @@ func (c *Client) Stats() ClientStats {
 	return c.pool.stats
 }
 
-// connectEarly is connect with a first frame that may travel in 0-RTT. It returns
-// when the handshake is complete, with the stream that the node took the frame
-// on, or with none.
+// connectEarly is like connect, but may send a first frame in 0-RTT. It returns
+// when the handshake is complete. The stream is nil unless the node accepted
+// the frame in 0-RTT.
 func (p *connPool) connectEarly(ctx context.Context, to net.Addr, conf *tls.Config, early []byte) (MuxConn, MuxStream, error) {
 	qc, err := p.cfg.transport.DialEarly(ctx, to, conf, p.cfg.quic)
 	if err != nil {
@@ -152,7 +155,7 @@ func (p *connPool) connectEarly(ctx context.Context, to net.Addr, conf *tls.Conf
 	var qs MuxStream
 	offered := false
 	select {
-	case <-qc.HandshakeComplete(): // there was no ticket, or it was quicker than this
+	case <-qc.HandshakeComplete(): // there was no ticket, or the handshake has already finished
 	default:
 		offered = true
 		if qs, err = qc.OpenStream(); err == nil {
@@ -178,7 +181,7 @@ func (p *connPool) connectEarly(ctx context.Context, to net.Addr, conf *tls.Conf
 		p.stats.WarmFull++
 	}
 	if !used || err != nil {
-		return qc, nil, nil // the frame goes again
+		return qc, nil, nil // the caller resends the frame
 	}
 	return qc, qs, nil
 }

@@ -13,19 +13,20 @@ import (
 const (
 	// frameHeaderBytes precede each frame: its length, big-endian.
 	frameHeaderBytes = 4
-	// frameStepBytes is how far ahead of the bytes that have arrived a reader
-	// allocates. A stranger who announces a large frame and sends nothing costs
-	// no more than this.
+	// frameStepBytes bounds how far a reader allocates ahead of the bytes that
+	// have arrived, so a peer that announces a large frame and sends nothing
+	// costs little.
 	frameStepBytes = 64 << 10
 )
 
-// ReadFrame reads one frame: four bytes of length, big-endian, then as many
-// bytes. It returns the body, in buf's memory where that suffices, so the body
-// is valid until buf is used again. The length may be zero.
+// ReadFrame reads one frame: a four-byte big-endian length, which may be zero,
+// and that many bytes. It returns the body, in buf's memory if it fits, so the
+// body is valid until buf is used again.
 //
-// Errors: FRAME_TOO_LARGE if more than max bytes are announced (nothing is
-// allocated and r stands behind the header: close it), io.EOF if r ends between
-// frames, io.ErrUnexpectedEOF if it ends within one, else r's own.
+// It fails with FRAME_TOO_LARGE if the length exceeds max; nothing is allocated
+// then, and the caller must close r. It returns io.EOF if r ends between
+// frames, io.ErrUnexpectedEOF if it ends within a frame, and otherwise r's
+// error.
 func ReadFrame(r io.Reader, max int, buf []byte) ([]byte, error) {
 	// The header is read into buf too, so that it does not escape to the heap.
 	buf = slices.Grow(buf[:0], frameHeaderBytes)[:frameHeaderBytes]
@@ -52,8 +53,8 @@ func ReadFrame(r io.Reader, max int, buf []byte) ([]byte, error) {
 	return buf, nil
 }
 
-// AppendFrame appends m as one frame to dst and returns the extended slice.
-// Over max bytes it returns dst unchanged, and FRAME_TOO_LARGE.
+// AppendFrame appends m as one frame to dst and returns the extended slice. If
+// m exceeds max bytes, it returns dst unchanged and FRAME_TOO_LARGE.
 func AppendFrame(dst []byte, m proto.Message, max int) ([]byte, error) {
 	size := proto.Size(m)
 	if size > max {

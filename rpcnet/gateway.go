@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-// This file is for gateways: packages that carry the streams of this package over
-// something else than baton/1 on QUIC.
+// This file supports gateways: packages that carry this package's streams over
+// other transports than baton/1 on QUIC.
 
-// serveOther serves a connection that speaks a protocol of ServerConfig.Other, and
-// reports whether it is one.
+// serveOther serves a connection if its protocol is in ServerConfig.Other, and
+// reports whether it did.
 func (s *Server) serveOther(qc MuxConn, alpn string) bool {
 	serve := s.cfg.Other[alpn]
 	raw, ok := qc.(quicConn)
@@ -25,19 +25,19 @@ func (s *Server) serveOther(qc MuxConn, alpn string) bool {
 }
 
 // ServeConn serves the streams of a connection that a gateway has accepted, and
-// returns when the connection has ended. Each stream carries the frames of a baton/1
-// stream. The client is asked for a sign of life every heartbeat, and loses its
-// stream if it sends nothing for heartbeatsMissed of them; 0: it is never asked.
+// returns when the connection has ended. Each stream carries the frames of a
+// baton/1 stream. heartbeat is the interval between heartbeats, or 0 for none.
+// A stream is reset if its client sends nothing for heartbeatsMissed intervals.
 func (s *Server) ServeConn(mc MuxConn, heartbeat time.Duration) {
 	s.serveGateway(mc, heartbeat, s.serveStreams)
 }
 
-// ServeStream is ServeConn for a connection that has one stream and no other. It takes one
-// goroutine, the caller's.
+// ServeStream is ServeConn for a connection with a single stream, which it
+// serves on the caller's goroutine.
 func (s *Server) ServeStream(mc MuxConn, stream MuxStream, heartbeat time.Duration) {
 	s.serveGateway(mc, heartbeat, func(c *serverConn) {
-		s.enter(c)
-		defer s.gone(c)
+		s.addConn(c)
+		defer s.removeConn(c)
 		defer context.AfterFunc(s.ctx, func() { closeConn(mc) })()
 		s.serveStream(s.addStream(c, stream, &s.singles))
 		closeConn(mc)
@@ -61,14 +61,14 @@ func (s *Server) serveGateway(mc MuxConn, heartbeat time.Duration, serve func(*s
 	serve(c)
 }
 
-// Admit counts a connection that a gateway accepts beside the server's own, against
-// the same limits. The caller calls release when the connection has ended. Without ok
-// there are too many connections, and the caller closes the new one.
+// Admit counts a gateway's connection against the server's limits. The caller
+// must call release when the connection has ended. If ok is false, a limit is
+// reached and the caller must close the connection.
 func (s *Server) Admit(remote net.Addr) (release func(), ok bool) {
 	ip := hostOf(remote)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closing || s.connCount >= s.cfg.ConnsMax || s.addresses[ip] >= s.cfg.ConnsPerIPMax || !s.shakes.take(s.cfg.Clock.Now()) {
+	if s.closing || s.connCount >= s.cfg.ConnsMax || s.addresses[ip] >= s.cfg.ConnsPerIPMax || !s.handshakeRate.allow(s.cfg.Clock.Now()) {
 		s.counts.refused.Add(1)
 		return nil, false
 	}
@@ -80,7 +80,7 @@ func (s *Server) Admit(remote net.Addr) (release func(), ok bool) {
 	}, true
 }
 
-// countConn needs s.mu.
+// countConn adds n to the connection counts, in total and for ip. s.mu is held.
 func (s *Server) countConn(ip string, n int) {
 	s.connCount += n
 	if s.addresses[ip] += n; s.addresses[ip] == 0 {

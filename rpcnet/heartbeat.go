@@ -7,29 +7,31 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// heartbeatsMissed is after how many unanswered heartbeats a client counts as lost.
+// heartbeatsMissed is the number of unanswered heartbeats after which a client
+// counts as lost.
 const heartbeatsMissed = 3
 
-// Heartbeats are for clients on transports that do not report the loss of the other
-// end: a WebSocket may look healthy for minutes after the machine behind it is lost.
-// The server sends them because a browser slows down the timers of a hidden page, but
-// delivers its messages on time. The heartbeat is AckWanted: each client answers it
-// with a PushAck, which changes nothing if there is nothing new to acknowledge.
+// Heartbeats are for clients on transports that do not report the loss of the
+// peer: a WebSocket may look healthy for minutes after the machine behind it is
+// lost. The server sends them because a browser slows down the timers of a
+// hidden page, but delivers its messages on time. The heartbeat is AckWanted:
+// each client responds with a PushAck, which changes nothing if there is
+// nothing new to acknowledge.
 
-// heardReader reads from a Stream and notes that the client lives, also while a large frame
-// is on its way.
-type heardReader Stream
+// activityReader reads from a Stream and records that the client is alive, even
+// in the middle of a large frame.
+type activityReader Stream
 
-func (r *heardReader) Read(b []byte) (int, error) {
+func (r *activityReader) Read(b []byte) (int, error) {
 	n, err := r.r.Read(b)
 	if n > 0 {
-		r.heard.Store(true)
+		r.received.Store(true)
 	}
 	return n, err
 }
 
-// startHeartbeat sends heartbeats on the stream, if its connection wants them, until
-// stop is called. It resets a stream whose client does not answer.
+// startHeartbeat sends heartbeats on the stream, if its connection needs them,
+// until stop is called. It resets the stream if the client does not respond.
 func (st *Stream) startHeartbeat() (stop func()) {
 	every := st.conn.heartbeat
 	if every == 0 {
@@ -43,7 +45,7 @@ func (st *Stream) startHeartbeat() (stop func()) {
 		mu.Lock()
 		defer mu.Unlock()
 		missed++
-		if st.heard.Swap(false) {
+		if st.received.Swap(false) {
 			missed = 0
 		}
 		switch {

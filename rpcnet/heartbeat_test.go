@@ -9,7 +9,7 @@ import (
 // that it may miss, and it cannot answer them meanwhile.
 func TestPartOfAFrameIsHeard(t *testing.T) {
 	st := &Stream{r: strings.NewReader("\x00\x01\x00\x00the first bytes")}
-	if _, err := st.recvRaw(); err == nil || !st.heard.Load() {
-		t.Errorf("%v; heard: %v", err, st.heard.Load())
+	if _, err := st.recvRaw(); err == nil || !st.received.Load() {
+		t.Errorf("%v; heard: %v", err, st.received.Load())
 	}
 }

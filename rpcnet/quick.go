@@ -11,21 +11,20 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Requests and responses are nearly all frames that there are, and protobuf
-// finds its way through each by reflection. Here they are read and written by
-// hand, to the same bytes and from them: FuzzQuick holds both against protobuf.
-// What is not quite as usual (a field that this build does not know, text that is
-// not UTF-8, a size over the limit) is left to protobuf, so there is one opinion
-// about it.
+// Nearly all frames are requests and responses, and protobuf handles each by
+// reflection. This file encodes and decodes them by hand, in the same format;
+// FuzzQuick compares both directions with protobuf. Anything unusual (an
+// unknown field, invalid UTF-8, a size over the limit) falls back to protobuf,
+// so that only one implementation defines the result.
 
-// requestFrame is a frame with its request, in one piece of memory.
+// requestFrame holds a frame and its request in one allocation.
 type requestFrame struct {
 	req   wire.Request
 	kind  wire.ClientFrame_Request
 	frame wire.ClientFrame
 }
 
-// responseFrame is the same for a response.
+// responseFrame holds a frame and its response in one allocation.
 type responseFrame struct {
 	resp  wire.Response
 	kind  wire.ServerFrame_Response
@@ -38,8 +37,9 @@ const (
 	responseField = 4
 )
 
-// inner returns the content of a frame that consists of one field, of this number.
-func inner(b []byte, field protowire.Number) ([]byte, bool) {
+// singleField returns the content of b's only field, or false unless b consists
+// of exactly that field.
+func singleField(b []byte, field protowire.Number) ([]byte, bool) {
 	num, typ, n := protowire.ConsumeTag(b)
 	if n < 0 || num != field || typ != protowire.BytesType {
 		return nil, false
@@ -48,9 +48,9 @@ func inner(b []byte, field protowire.Number) ([]byte, bool) {
 	return body, m >= 0 && n+m == len(b)
 }
 
-// fields calls number or bytes with each field of b, until one says no; it
-// reports whether all were taken.
-func fields(b []byte, number func(protowire.Number, uint64) bool, bytes func(protowire.Number, []byte) bool) bool {
+// scanFields calls number or bytes for each field of b. It reports false if a
+// callback does, or if b is malformed or has another wire type.
+func scanFields(b []byte, number func(protowire.Number, uint64) bool, bytes func(protowire.Number, []byte) bool) bool {
 	for len(b) > 0 {
 		num, typ, n := protowire.ConsumeTag(b)
 		if n < 0 {
@@ -76,16 +76,16 @@ func fields(b []byte, number func(protowire.Number, uint64) bool, bytes func(pro
 	return true
 }
 
-// quickRequest decodes a frame with a request; nil leaves b to protobuf. The
-// frame does not alias b.
-func quickRequest(b []byte) *wire.ClientFrame {
-	body, ok := inner(b, requestField)
+// decodeRequestFast decodes a frame with a request, or returns nil if protobuf
+// must decode it. The frame does not alias b.
+func decodeRequestFast(b []byte) *wire.ClientFrame {
+	body, ok := singleField(b, requestField)
 	if !ok {
 		return nil
 	}
 	f := new(requestFrame)
 	r := &f.req
-	ok = fields(body, func(num protowire.Number, v uint64) bool {
+	ok = scanFields(body, func(num protowire.Number, v uint64) bool {
 		switch num {
 		case 1:
 			r.Seq = v
@@ -125,16 +125,16 @@ func quickRequest(b []byte) *wire.ClientFrame {
 	return &f.frame
 }
 
-// quickResponse decodes a frame with a response; nil leaves b to protobuf. The
-// frame does not alias b.
-func quickResponse(b []byte) *wire.ServerFrame {
-	body, ok := inner(b, responseField)
+// decodeResponseFast decodes a frame with a response, or returns nil if
+// protobuf must decode it. The frame does not alias b.
+func decodeResponseFast(b []byte) *wire.ServerFrame {
+	body, ok := singleField(b, responseField)
 	if !ok {
 		return nil
 	}
 	f := new(responseFrame)
 	r := &f.resp
-	ok = fields(body, func(num protowire.Number, v uint64) bool {
+	ok = scanFields(body, func(num protowire.Number, v uint64) bool {
 		switch num {
 		case 1:
 			r.Seq = v
@@ -172,17 +172,20 @@ func quickResponse(b []byte) *wire.ServerFrame {
 	return &f.frame
 }
 
-// encodeFrame is AppendFrame for a frame that this process made.
+// encodeFrame is AppendFrame with a fast path, for frames that this process
+// built.
 func encodeFrame(dst []byte, m proto.Message, max int) ([]byte, error) {
-	if out, ok := quickFrame(dst, m, max); ok {
+	if out, ok := appendFrameFast(dst, m, max); ok {
 		return out, nil
 	}
 	return AppendFrame(dst, m, max)
 }
 
-// quickFrame appends m as AppendFrame does, if it is a request or a response; not ok leaves it to AppendFrame, and dst as it was.
-func quickFrame(dst []byte, m proto.Message, max int) ([]byte, bool) {
-	// The header, the kind's tag and length, and all fields that are numbers.
+// appendFrameFast appends a request or response as AppendFrame would. For any
+// other frame it returns dst unchanged and false.
+func appendFrameFast(dst []byte, m proto.Message, max int) ([]byte, bool) {
+	// Upper bound for the header, the kind's tag and length, and all numeric
+	// fields.
 	const most = frameHeaderBytes + 12*(1+binary.MaxVarintLen64)
 	var body func([]byte) []byte
 	text := 0
@@ -205,9 +208,9 @@ func quickFrame(dst []byte, m proto.Message, max int) ([]byte, bool) {
 	if most+text > max {
 		return dst, false
 	}
-	// The content is written where it would lie after a length of one byte, and
-	// moved where that does not suffice.
-	const tag = requestField<<3 | byte(protowire.BytesType) // responseField's too
+	// Write the content assuming a one-byte length, and move it if the length
+	// needs more.
+	const tag = requestField<<3 | byte(protowire.BytesType) // responseField has the same number
 	start := len(dst)
 	out := append(slices.Grow(dst, most+text), 0, 0, 0, 0, tag, 0)
 	at := len(out)
@@ -222,7 +225,7 @@ func quickFrame(dst []byte, m proto.Message, max int) ([]byte, bool) {
 	return out, true
 }
 
-// appendNumber appends a field that is a number; 0 is not written.
+// appendNumber appends a varint field, unless v is 0.
 func appendNumber(b []byte, field protowire.Number, v uint64) []byte {
 	if v == 0 {
 		return b
@@ -230,7 +233,7 @@ func appendNumber(b []byte, field protowire.Number, v uint64) []byte {
 	return protowire.AppendVarint(protowire.AppendTag(b, field, protowire.VarintType), v)
 }
 
-// appendText appends a field of bytes; none are not written.
+// appendText appends a bytes field, unless v is empty.
 func appendText[T string | []byte](b []byte, field protowire.Number, v T) []byte {
 	if len(v) == 0 {
 		return b

@@ -39,7 +39,7 @@ func TestQuickFramesAreProtobuf(t *testing.T) {
 		} else {
 			m, read = drawResponse(t), &wire.ServerFrame{}
 		}
-		out, ok := quickFrame(before, m, wire.FrameBytesMax)
+		out, ok := appendFrameFast(before, m, wire.FrameBytesMax)
 		if !ok || !bytes.HasPrefix(out, before) {
 			t.Fatalf("%v was not written", m)
 		}
@@ -63,12 +63,12 @@ func TestQuickFramesAreProtobuf(t *testing.T) {
 // quick decodes b by hand, as a frame of like's direction; nil if it does not.
 func quick(b []byte, like proto.Message) proto.Message {
 	if _, ok := like.(*wire.ClientFrame); ok {
-		if f := quickRequest(b); f != nil {
+		if f := decodeRequestFast(b); f != nil {
 			return f
 		}
 		return nil
 	}
-	if f := quickResponse(b); f != nil {
+	if f := decodeResponseFast(b); f != nil {
 		return f
 	}
 	return nil
@@ -92,7 +92,7 @@ func TestQuickLeavesTheRest(t *testing.T) {
 		"a group":               {requestField<<3 | 2, 2, 7<<3 | 3, 7<<3 | 4},
 		"bytes after the frame": append(bytes.Clone(plain), 0),
 	} {
-		if f := quickRequest(b); f != nil {
+		if f := decodeRequestFast(b); f != nil {
 			t.Errorf("%s: taken as %v", name, f)
 		}
 	}
@@ -102,7 +102,7 @@ func TestQuickLeavesTheRest(t *testing.T) {
 		"text not UTF8": &wire.ServerFrame{Kind: &wire.ServerFrame_Response{Response: &wire.Response{Message: "\xff"}}},
 		"too large":     &wire.ServerFrame{Kind: &wire.ServerFrame_Response{Response: &wire.Response{Payload: make([]byte, wire.FrameBytesMax)}}},
 	} {
-		if out, ok := quickFrame([]byte("x"), m, wire.FrameBytesMax); ok || string(out) != "x" {
+		if out, ok := appendFrameFast([]byte("x"), m, wire.FrameBytesMax); ok || string(out) != "x" {
 			t.Errorf("%s: written", name)
 		}
 	}

@@ -19,18 +19,20 @@ import (
 
 // Relay forwards the stream st, which began with first, to the user port of
 // another node until either side ends. All relayed sessions to that node share
-// a connection. It tries the addresses in to (host:port, all of that node) in
-// turn. conf must offer ALPNRelay and this node's certificate.
+// a connection. It tries that node's addresses in to (host:port) in turn. conf
+// must offer ALPNRelay and this node's certificate. Frames are forwarded
+// unchanged and in order. While the owner does not read, Relay does not read
+// from the client.
 //
-// It returns nil when the client ended, or when the node's last frame (which
-// may be a Redirect or a Bye) was passed on. Otherwise the node could not be
-// reached or was lost: Relay sends UNAVAILABLE to the client and returns the
-// same *wire.Error. Frames are passed on unchanged, in order. While the owner
-// does not read, the client is not read either.
+// It returns nil when the client ended, or when the node's last frame (such as
+// a Redirect or a Bye) was forwarded. Otherwise the node could not be reached
+// or was lost: Relay sends UNAVAILABLE to the client and returns the same
+// *wire.Error.
 //
-// The client gets RETRY instead of UNAVAILABLE if it was invited to a move's
-// target and lost the connection before an answer: the connection may have been
-// to a former process. (Other first frames may have had an effect.)
+// The client gets RETRY instead if first attaches to a move's target and the
+// connection was lost before any response: it may have been a stale connection
+// to a former process. Other first frames are not retried, because they may
+// have had an effect.
 func (s *Server) Relay(ctx context.Context, st *Stream, first *wire.ClientFrame, to []string, conf *tls.Config) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -52,11 +54,12 @@ func (s *Server) Relay(ctx context.Context, st *Stream, first *wire.ClientFrame,
 
 	up := &sendQueue{qs: qs, writer: &pc.writer, limit: s.cfg.QueueBytesMax, workers: &s.workers}
 	defer qs.CancelRead(quic.StreamErrorCode(wire.Code_MOVED)) // a no-op once it was read to its end
-	if err := up.send(forwarded(first), false); err != nil {
+	if err := up.send(forwardedFrame(first), false); err != nil {
 		st.Bye(wire.Code_UNAVAILABLE, wire.AsError(err).Message)
 		return err
 	}
-	// Whatever ends the client's stream ends this one too.
+	// If the client's stream ends for any reason, reset the stream to the owner
+	// too.
 	stop := context.AfterFunc(ctx, func() { up.reset(wire.Code_MOVED) })
 
 	var clientDone atomic.Bool
@@ -84,9 +87,9 @@ func (s *Server) Relay(ctx context.Context, st *Stream, first *wire.ClientFrame,
 
 var errNoAddress = wire.Errorf(wire.Code_UNAVAILABLE, "its address is not known")
 
-// forwarded returns a relayed stream's first frame as the owner gets it. The owner
-// needs no credentials: this node has authorized the client.
-func forwarded(first *wire.ClientFrame) *wire.ClientFrame {
+// forwardedFrame returns a relayed stream's first frame for the owner. The
+// owner needs no credentials: this node has authorized the client.
+func forwardedFrame(first *wire.ClientFrame) *wire.ClientFrame {
 	f := proto.Clone(first).(*wire.ClientFrame)
 	switch k := f.GetKind().(type) {
 	case *wire.ClientFrame_Attach:
@@ -97,7 +100,7 @@ func forwarded(first *wire.ClientFrame) *wire.ClientFrame {
 	return f
 }
 
-// relayUp passes the client's frames on until there are no more.
+// relayUp forwards the client's frames to the owner until the stream ends.
 func relayUp(st *Stream, up *sendQueue) {
 	var frame []byte
 	for {
@@ -124,8 +127,8 @@ func relayUp(st *Stream, up *sendQueue) {
 	}
 }
 
-// relayDown passes the node's frames on, up to the last. retry: where none comes the
-// client is to ask again.
+// relayDown forwards the owner's frames to the client, up to the last frame. If
+// retry is set, a failure before the first frame has the code RETRY.
 func relayDown(ctx context.Context, qs MuxStream, st *Stream, retry bool) error {
 	r := bufio.NewReaderSize(qs, streamReadBytes)
 	var buf, frame []byte
@@ -136,7 +139,7 @@ func relayDown(ctx context.Context, qs MuxStream, st *Stream, retry bool) error 
 				return nil // the client's side ended first
 			}
 			if errors.Is(err, io.EOF) {
-				err = io.ErrUnexpectedEOF // a stream ends with a last frame
+				err = io.ErrUnexpectedEOF // a stream must end with a last frame
 			}
 			code := wire.Code_UNAVAILABLE
 			if retry {
@@ -148,10 +151,11 @@ func relayDown(ctx context.Context, qs MuxStream, st *Stream, retry bool) error 
 		frame = binary.BigEndian.AppendUint32(frame[:0], uint32(len(b)))
 		frame = append(frame, b...)
 		if frameField(b) == serverFieldAttached {
-			st.attached()
+			st.markAttached()
 		}
-		// A client that does not read is dropped for it. If it were waited for, what lies
-		// unread would take the room of all that share the connection to the owner.
+		// A client that does not read is dropped. Waiting for it would use up the
+		// flow control window of all clients that share the connection to the
+		// owner.
 		last := endsStream(b)
 		if st.sendRaw(frame, last) != nil || last {
 			return nil

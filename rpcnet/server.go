@@ -18,9 +18,9 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Server is the user plane of one node: it accepts clients' QUIC connections,
-// and those of nodes that relay for clients, answers hellos, and gives each
-// session stream to ServerConfig.Serve. It knows frames, not sessions.
+// Server serves the user port of one node. It accepts QUIC connections from
+// clients and from relaying nodes, responds to hellos, and passes each session
+// stream to ServerConfig.Serve. It has no session logic.
 type Server struct {
 	cfg      ServerConfig
 	log      *slog.Logger
@@ -32,27 +32,27 @@ type Server struct {
 	ctx     context.Context
 	cancel  context.CancelFunc
 	workers sync.WaitGroup // every goroutine of the server
-	singles sharedWriter   // for connections of one stream
+	singles sharedWriter   // flushes the connections that have a single stream
 
 	handshakes atomic.Int64
-	strangers  atomic.Int64 // connections that wait, see refusals.go
+	throttled  atomic.Int64 // untrusted connections that are being delayed, see refusals.go
 	counts     serverCounts
 
-	mu         sync.Mutex
-	closing    bool
-	nextConnID uint64
-	addresses  map[string]int // connections by IP
-	connCount  int
-	shakes     bucket
-	refusals   bucket
-	denials    map[wire.Code]uint64
-	places     places
-	streams    map[*Stream]struct{}
-	conns      map[uint64]*serverConn
-	serving    [servesMembers + 1]int // how many of conns serve what
-	idle       chan struct{}          // closed when closing and no stream is left
-	closeOnce  sync.Once
-	closeErr   error
+	mu            sync.Mutex
+	closing       bool
+	nextConnID    uint64
+	addresses     map[string]int // connections by IP
+	connCount     int
+	handshakeRate tokenBucket
+	refusalRate   tokenBucket
+	denials       map[wire.Code]uint64
+	slots         handshakeSlots
+	streams       map[*Stream]struct{}
+	conns         map[uint64]*serverConn
+	connsByLevel  [attachedMembers + 1]int // number of conns by attachLevel
+	idle          chan struct{}            // closed when closing and no stream is left
+	closeOnce     sync.Once
+	closeErr      error
 }
 
 // NewServer starts to listen. The caller then runs Serve.
@@ -64,9 +64,9 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 	s := &Server{
 		cfg: cfg, log: cfg.Log,
 		addresses: map[string]int{}, streams: map[*Stream]struct{}{}, conns: map[uint64]*serverConn{},
-		idle: make(chan struct{}), shakes: bucket{perSecond: float64(cfg.HandshakesPerSecondMax)}, places: places{max: cfg.HandshakesWaitingMax},
+		idle: make(chan struct{}), handshakeRate: tokenBucket{perSecond: float64(cfg.HandshakesPerSecondMax)}, slots: handshakeSlots{max: cfg.HandshakesWaitingMax},
 	}
-	s.refusals.perSecond = refusalsPerSecondMax
+	s.refusalRate.perSecond = refusalsPerSecondMax
 	s.singles.workers = &s.workers
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.tr = CarrierOf(cfg.Network).Muxer(cfg.Packet, MuxerOptions{
@@ -92,7 +92,7 @@ func (s *Server) isClosing() bool {
 	return s.closing
 }
 
-// Addr is the address that the server listens on.
+// Addr returns the address that the server listens on.
 func (s *Server) Addr() net.Addr { return s.cfg.Packet.LocalAddr() }
 
 // Serve accepts connections until Close, with many goroutines; see acceptors.
@@ -121,17 +121,18 @@ func (s *Server) accept() error {
 		if err != nil {
 			return err
 		}
-		if !s.accepted(qc) {
+		if !s.startConn(qc) {
 			closeConn(qc)
 		}
 	}
 }
 
-// accepted serves a connection on a goroutine that Close waits for, unless closing.
-func (s *Server) accepted(qc MuxConn) bool {
+// startConn serves a connection on a new goroutine, which Close waits for. It
+// reports false if the server is closing.
+func (s *Server) startConn(qc MuxConn) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.leavePlace(handshakeOf(qc))
+	s.releaseSlot(handshakeOf(qc))
 	if s.closing {
 		return false
 	}
@@ -139,19 +140,20 @@ func (s *Server) accepted(qc MuxConn) bool {
 	return true
 }
 
-// Conns counts the connections that are open, those in their handshake too.
+// Conns returns the number of open connections, including unfinished
+// handshakes.
 func (s *Server) Conns() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.connCount
 }
 
-// serveConn takes the streams of one connection. Only where the client resumes
-// with 0-RTT are there any before its handshake is complete; see early.go.
+// serveConn serves one connection. Streams are accepted before the handshake is
+// complete only if the client resumes with 0-RTT; see early.go.
 func (s *Server) serveConn(qc MuxConn) {
 	if qc.ConnectionState().Used0RTT {
-		// The peer may not exist: it counts as a pending handshake until it
-		// ends.
+		// This may be a replay, so it counts as a pending handshake until the
+		// handshake ends.
 		s.workers.Go(func() { s.awaitHandshake(qc) })
 	} else if !s.awaitHandshake(qc) {
 		return
@@ -168,10 +170,10 @@ func (s *Server) serveConn(qc MuxConn) {
 
 // serveStreams serves the streams of a connection until it ends.
 func (s *Server) serveStreams(c *serverConn) {
-	s.enter(c)
-	defer s.gone(c)
+	s.addConn(c)
+	defer s.removeConn(c)
 	for {
-		s.slowDown(c)
+		s.throttle(c)
 		qs, err := c.qc.AcceptStream(s.ctx)
 		if err != nil {
 			closeConn(c.qc) // unless it was closed already
@@ -182,12 +184,12 @@ func (s *Server) serveStreams(c *serverConn) {
 	}
 }
 
-// closeConn closes a connection because the server shuts down, or does not need it any more.
+// closeConn closes a connection with SHUTTING_DOWN.
 func closeConn(mc MuxConn) {
 	_ = mc.CloseWithError(quic.ApplicationErrorCode(wire.Code_SHUTTING_DOWN), "shutting down")
 }
 
-// addStream makes a stream of the server out of one of a connection.
+// addStream wraps a connection's stream in a Stream and registers it.
 func (s *Server) addStream(c *serverConn, qs MuxStream, w writer) *Stream {
 	st := newStream(s, c, qs, w)
 	s.mu.Lock()
@@ -195,13 +197,13 @@ func (s *Server) addStream(c *serverConn, qs MuxStream, w writer) *Stream {
 	s.streams[st] = struct{}{}
 	s.mu.Unlock()
 	if closing {
-		st.Bye(wire.Code_SHUTTING_DOWN, "the node is shutting down; ask another one")
+		st.Bye(wire.Code_SHUTTING_DOWN, "the node is shutting down; try another node")
 	}
 	return st
 }
 
-// mayRelay reports whether a connection for relaying is a node's, and closes it
-// otherwise.
+// mayRelay reports whether a relay connection has a node's certificate, and
+// closes it otherwise.
 func (s *Server) mayRelay(qc MuxConn, cs tls.ConnectionState) bool {
 	select {
 	case <-qc.HandshakeComplete(): // before that the certificate is not verified
@@ -216,12 +218,12 @@ func (s *Server) mayRelay(qc MuxConn, cs tls.ConnectionState) bool {
 	return false
 }
 
-// serveStream reads the first frame, which says what the stream is for.
+// serveStream reads a stream's first frame, and dispatches on its kind.
 func (s *Server) serveStream(st *Stream) {
-	defer s.forget(st)
+	defer s.removeStream(st)
 	defer st.linger()
 	t := s.cfg.Clock.AfterFunc(s.cfg.FirstFrameTimeout, func() {
-		st.Bye(wire.Code_DEADLINE_EXCEEDED, "the stream's first frame did not come in time")
+		st.Bye(wire.Code_DEADLINE_EXCEEDED, "the stream's first frame did not arrive in time")
 	})
 	f, err := st.Recv()
 	if err == nil && !mayBeEarly(f) {
@@ -238,7 +240,7 @@ func (s *Server) serveStream(st *Stream) {
 			_ = st.out.send(helloFrame(s.cfg.Hello()), true)
 		}
 	case *wire.ClientFrame_Open:
-		if s.checkPeer(st, k.Open.GetVersion(), k.Open.GetClusterId(), wire.Code_WRONG_CLUSTER) && s.carry(st, k.Open.GetSession()) {
+		if s.checkPeer(st, k.Open.GetVersion(), k.Open.GetClusterId(), wire.Code_WRONG_CLUSTER) && s.addSession(st, k.Open.GetSession()) {
 			s.cfg.Serve(st, f)
 		}
 	case *wire.ClientFrame_Attach:
@@ -247,7 +249,7 @@ func (s *Server) serveStream(st *Stream) {
 		if len(k.Attach.GetToken()) > 0 {
 			foreign = wire.Code_TOKEN_WRONG_CLUSTER
 		}
-		if s.checkPeer(st, k.Attach.GetVersion(), k.Attach.GetClusterId(), foreign) && s.carry(st, k.Attach.GetSession()) {
+		if s.checkPeer(st, k.Attach.GetVersion(), k.Attach.GetClusterId(), foreign) && s.addSession(st, k.Attach.GetSession()) {
 			s.cfg.Serve(st, f)
 		}
 	case *wire.ClientFrame_Stream:
@@ -259,7 +261,8 @@ func (s *Server) serveStream(st *Stream) {
 	}
 }
 
-// helloFrame is what a client gets of ok: of more nodes than it would take, some.
+// helloFrame returns the response to a hello. If it would exceed helloBytesMax,
+// it lists only a random subset of the nodes.
 func helloFrame(ok *wire.HelloOK) *wire.ServerFrame {
 	f := &wire.ServerFrame{Kind: &wire.ServerFrame_Hello{Hello: ok}}
 	for size := proto.Size(f); size > helloBytesMax && len(ok.Nodes) > 0; size = proto.Size(f) {
@@ -269,11 +272,12 @@ func helloFrame(ok *wire.HelloOK) *wire.ServerFrame {
 	return f
 }
 
-// checkPeer refuses another protocol version and another cluster, the latter as
-// foreign.
+// checkPeer ends the stream and reports false if the client has another
+// protocol version or cluster id. foreign is the error code for another
+// cluster.
 func (s *Server) checkPeer(st *Stream, version uint32, cluster []byte, foreign wire.Code) bool {
 	if version != wire.Version {
-		st.Bye(wire.Code_WRONG_VERSION, fmt.Sprintf("this node speaks version %d, the client %d; use a client library of the cluster's release", wire.Version, version))
+		st.Bye(wire.Code_WRONG_VERSION, fmt.Sprintf("this node uses protocol version %d, the client %d; use a client library of the cluster's release", wire.Version, version))
 		return false
 	}
 	if own := s.cfg.ClusterID(); len(cluster) > 0 && len(own) > 0 && !bytes.Equal(own, cluster) {
@@ -283,7 +287,7 @@ func (s *Server) checkPeer(st *Stream, version uint32, cluster []byte, foreign w
 	return true
 }
 
-func (s *Server) forget(st *Stream) {
+func (s *Server) removeStream(st *Stream) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.streams, st)
@@ -299,9 +303,9 @@ func (s *Server) forget(st *Stream) {
 
 // Close ends every stream with SHUTTING_DOWN and waits until each client has
 // acknowledged that, or ctx ends. Meanwhile it refuses new connections. Then it
-// closes all connections and the packet socket, and waits for every goroutine. The
-// order matters: closing a connection discards what was not sent yet. Close may be
-// called again.
+// closes all connections and the packet socket, and waits for every goroutine.
+// The order matters: closing a connection discards unsent data. Close may be
+// called repeatedly.
 func (s *Server) Close(ctx context.Context) error {
 	s.closeOnce.Do(func() { s.closeErr = s.close(ctx) })
 	return s.closeErr
@@ -319,10 +323,10 @@ func (s *Server) close(ctx context.Context) error {
 	}
 	s.mu.Unlock()
 
-	// The listener stays open, for admit to refuse new connections. QUIC leaves them
-	// without an answer once it is closed.
+	// The listener stays open, so that admit can refuse new connections. A closed
+	// listener would not respond to them.
 	for _, st := range streams {
-		st.Bye(wire.Code_SHUTTING_DOWN, "the node is shutting down; ask another one")
+		st.Bye(wire.Code_SHUTTING_DOWN, "the node is shutting down; try another node")
 	}
 	select {
 	case <-s.idle:

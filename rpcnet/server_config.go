@@ -17,30 +17,34 @@ import (
 const (
 	// ConnsMaxDefault bounds a node's user connections.
 	ConnsMaxDefault = 100_000
-	// ConnsPerIPMaxDefault is high, because a load balancer or a NAT is one
-	// address; it is there so that one address cannot take everything.
+	// ConnsPerIPMaxDefault keeps one address from using all connections. It is
+	// high, because a load balancer or a NAT is one address.
 	ConnsPerIPMaxDefault = 20_000
-	// HandshakesUnverifiedMaxDefault is how many handshakes may be under way
-	// before further ones must first prove their address (RFC 9000, 8.1.2),
-	// which costs them a round trip.
+	// HandshakesUnverifiedMaxDefault is how many handshakes may be pending before
+	// new clients must first validate their address (RFC 9000, 8.1.2), which
+	// costs them a round trip.
 	HandshakesUnverifiedMaxDefault = 256
-	// HandshakesPerSecondMaxDefault is what a node begins at most, after a burst of
-	// as many. A full one costs both ends about 0.6 ms of a processor, so this keeps
-	// a storm from taking all of a small node; a client that is refused comes again.
+	// HandshakesPerSecondMaxDefault limits the rate, and the burst, of new
+	// handshakes. A full handshake costs both ends about 0.6 ms of processor
+	// time, so the limit keeps a reconnect storm from saturating a small node.
+	// Refused clients retry.
 	HandshakesPerSecondMaxDefault = 2000
-	// StreamsPerConnMaxDefault bounds the streams of one connection: those of its
-	// sessions, and what they send beside their calls.
+	// StreamsPerConnMaxDefault bounds the streams of one connection: its
+	// sessions' streams and their byte streams.
 	StreamsPerConnMaxDefault = 256
-	// SessionsPerConnMaxDefault leaves streams for a refusal to travel on.
+	// SessionsPerConnMaxDefault is below the stream limit, so that a stream is
+	// left for sending the refusal.
 	SessionsPerConnMaxDefault = 240
 	// QueueBytesMaxDefault holds a few of the largest frames for a slow reader.
 	QueueBytesMaxDefault = 4 * wire.FrameBytesMax
-	// IdleTimeoutDefault is after how long without any packet a connection is
-	// lost. It is how an idle client notices that its node is dead.
+	// IdleTimeoutDefault is how long a connection may receive no packet before it
+	// is closed. This is how an idle client detects that its node is dead.
 	IdleTimeoutDefault = 5 * time.Second
-	// DialTimeoutDefault is short: elsewhere is usually better.
+	// DialTimeoutDefault is short, because trying another node is usually quicker
+	// than waiting.
 	DialTimeoutDefault = 500 * time.Millisecond
-	// FirstFrameTimeoutDefault is how long a stream may say nothing at first.
+	// FirstFrameTimeoutDefault is how long a client may take to send a stream's
+	// first frame.
 	FirstFrameTimeoutDefault = 5 * time.Second
 	// ByeTimeoutDefault is how long a client may take to acknowledge the end of a
 	// stream when the server closes, and byeTimeouts times as long otherwise.
@@ -48,8 +52,8 @@ const (
 	byeTimeouts       = 5
 )
 
-// QUIC windows: small at first, because connections are many and mostly quiet;
-// large enough at most for a few of the largest frames.
+// QUIC flow control windows. They start small, because most of the many
+// connections are quiet, and grow to hold a few of the largest frames.
 const (
 	streamWindowBytesInitial = 64 << 10
 	streamWindowBytesMax     = 2 << 20
@@ -65,41 +69,43 @@ const relayRole = "node"
 type ServerConfig struct {
 	Packet net.PacketConn // the user port; the server closes it
 	TLS    *tls.Config    // must offer ALPNUser, and ALPNRelay where nodes relay
-	// Network is whose Carrier is used; Packet is of it. nil: QUIC.
+	// Network is the network of Packet, and selects the Carrier. nil means TLS
+	// and QUIC.
 	Network env.Network
 	Clock   env.Clock
 	Log     *slog.Logger
 
-	// Hello says who this node is and which nodes it knows. It must be quick.
+	// Hello returns this node's identity and the nodes that it knows. It must be
+	// quick.
 	Hello func() *wire.HelloOK
-	// ClusterID returns the id of this node's cluster, empty before it is known. It is
-	// called for each stream. nil: Hello's.
+	// ClusterID returns the id of this node's cluster, empty before it is known.
+	// It is called for each stream. If it is nil, the id from Hello is used.
 	ClusterID func() []byte
-	// Serve serves one session stream, on a goroutine of its own, from its first
-	// frame (Open, Attach or Stream, already checked for version and cluster) until it
-	// returns. When the stream's Context ends it must return soon.
+	// Serve serves one session stream, on its own goroutine. It gets the first
+	// frame (Open, Attach or Stream), already checked for version and cluster. It
+	// must return soon after the stream's Context ends.
 	Serve func(*Stream, *wire.ClientFrame)
 	// Identify reads a peer's role and name from its certificate. Without it no
 	// connection may relay.
 	Identify func(tls.ConnectionState) (role, name string)
 
-	// Other serves the connections whose handshake agreed on a protocol that is not
-	// this package's, by that protocol (RFC 7301). A function returns when its
-	// connection has ended; Close ends it.
+	// Other maps further ALPN protocols (RFC 7301) to their connection handlers.
+	// A handler returns when its connection has ended; Close closes the
+	// connection.
 	Other map[string]func(*quic.Conn)
 
-	// TokenKey seals proofs of a client's address; use the same on all nodes.
-	// ResetKey is the key with which this node ends connections that it has
-	// forgotten; keep it across restarts. Without them both are random.
+	// TokenKey encrypts address validation tokens; use the same key on all nodes.
+	// ResetKey is the key for QUIC stateless resets; keep it across restarts. If
+	// nil, they are random.
 	TokenKey, ResetKey *[32]byte
 
 	ConnsMax                int
 	ConnsPerIPMax           int
 	HandshakesUnverifiedMax int
 	HandshakesPerSecondMax  int
-	HandshakesWaitingMax    int // for a processor
+	HandshakesWaitingMax    int // handshakes that wait for a processor; see admission.go
 	StreamsPerConnMax       int
-	SessionsPerConnMax      int // one more is refused with CONNECTION_FULL
+	SessionsPerConnMax      int // further sessions are refused with CONNECTION_FULL
 	QueueBytesMax           int // per stream
 	IdleTimeout             time.Duration
 	FirstFrameTimeout       time.Duration
@@ -107,7 +113,8 @@ type ServerConfig struct {
 	RelayDialTimeout        time.Duration
 }
 
-// withDefaults returns a copy with every field set, or all faults at once.
+// withDefaults returns a copy with every field set, or an error that lists all
+// invalid fields.
 func (c ServerConfig) withDefaults() (ServerConfig, error) {
 	var faults []error
 	if c.Packet == nil {
@@ -151,7 +158,8 @@ func (c ServerConfig) withDefaults() (ServerConfig, error) {
 	return c, errors.Join(faults...)
 }
 
-// defaultTo sets an unset limit, and reports a negative one.
+// defaultTo sets *v to def if it is zero, and returns an error if it is
+// negative.
 func defaultTo[T int | time.Duration](name string, v *T, def T) error {
 	if *v < 0 {
 		return errors.New("rpcnet: " + name + " must not be negative")
@@ -162,9 +170,9 @@ func defaultTo[T int | time.Duration](name string, v *T, def T) error {
 	return nil
 }
 
-// quicServerConfig is the server's side of every user connection. The limits are
-// part of what a session ticket remembers: a node with lower ones than the
-// ticket's refuses 0-RTT (RFC 9000, 7.4.1), so they must be the same everywhere.
+// quicServerConfig returns the server's QUIC configuration. A session ticket
+// records the limits, and a node with lower limits than the ticket's rejects
+// 0-RTT (RFC 9000, 7.4.1), so they must be the same on all nodes.
 func quicServerConfig(c ServerConfig) *quic.Config {
 	return &quic.Config{
 		InitialPacketSize:              packetBytes,
@@ -177,33 +185,35 @@ func quicServerConfig(c ServerConfig) *quic.Config {
 		MaxConnectionReceiveWindow:     connWindowBytesMax,
 		MaxIncomingStreams:             int64(c.StreamsPerConnMax),
 		Allow0RTT:                      true,
-		// For HTTP/3 and WebTransport. All nodes offer the same, whether they serve
-		// browsers or not, so that a ticket of one is good for 0-RTT at another.
+		// For HTTP/3 and WebTransport. Nodes that serve no browsers offer these
+		// too, so that one node's ticket allows 0-RTT at another.
 		MaxIncomingUniStreams:            uniStreamsMax,
 		EnableDatagrams:                  true,
 		EnableStreamResetPartialDelivery: true,
 	}
 }
 
-// packetBytes is the size of all packets: the least that QUIC allows, which fits a link with an MTU
-// of 1280. The size is never raised, because quic-go does not lower it again when the path changes:
-// small packets would keep the connection alive while large ones are lost.
+// packetBytes is the maximum packet size: the smallest that QUIC allows, which
+// fits a link with an MTU of 1280. The size is never raised, because quic-go
+// does not lower it again when the path changes: small packets would keep the
+// connection alive while large packets are lost.
 const packetBytes = 1200
 
-// uniStreamsMax is what HTTP/3 needs: a control stream and two for header compression.
+// uniStreamsMax allows HTTP/3's control stream and its two streams for header
+// compression.
 const uniStreamsMax = 3
 
-// In a storm both ends may be kept from their work for longer than any node is
-// silent, and a connection that is given up then is a handshake more to make. So
-// there a connection lasts for more idle times without a sign of life, and the
-// first half of its handshake too. An end offers the time, and the shorter offer
-// holds, so nodes offer the long one to all.
+// In a reconnect storm both ends may be too busy to respond in time, and each
+// connection that times out costs another handshake. So these factors extend
+// the idle timeout and the handshake's idle timeout. QUIC uses the shorter of
+// both ends' timeouts, so nodes always offer the extended values.
 const (
 	stormIdles          = 4
 	stormHandshakeIdles = 2
 )
 
-// quicStormConfig is base for who dials in a storm.
+// quicStormConfig returns base with the extended timeouts, for dialling during
+// a reconnect storm.
 func quicStormConfig(base *quic.Config) *quic.Config {
 	c := base.Clone()
 	c.MaxIdleTimeout *= stormIdles
@@ -212,19 +222,19 @@ func quicStormConfig(base *quic.Config) *quic.Config {
 	return c
 }
 
-// tokensMax and tokenOriginsMax bound the address tokens that a client keeps:
-// one is used up with each connection and each connection brings new ones, and
-// all nodes are one origin, as they bear one name.
+// Limits of a client's caches of address tokens and session tickets. Each
+// connection uses up one token and receives new tokens. All nodes count as one
+// origin, because they share a DNS name.
 const (
 	tokensMax       = 8
 	tokenOriginsMax = 16
 	ticketsMax      = 16
 )
 
-// quicClientConfig is the dialling side of user and relay connections. It alone
-// keeps the connection alive: one side's probes serve both. One in half the idle
-// time is enough, as QUIC sends it again, and again, if it was lost; more would be
-// most of what idle clients cost.
+// quicClientConfig returns the QUIC configuration for dialling user and relay
+// connections. Only the dialling side sends keepalives. One per half idle
+// timeout is enough, because QUIC retransmits it; more would dominate the cost
+// of idle clients.
 func quicClientConfig(idle time.Duration) *quic.Config {
 	return &quic.Config{
 		InitialPacketSize:              packetBytes,

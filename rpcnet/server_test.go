@@ -317,10 +317,10 @@ func TestHandshakesPerSecondAreBounded(t *testing.T) {
 }
 
 func TestBucket(t *testing.T) {
-	b := bucket{perSecond: 2}
+	b := tokenBucket{perSecond: 2}
 	passed := ""
 	for _, now := range []time.Duration{5000, 5000, 5000, 5400, 5500, 5900, 6000, 60000, 60000, 60000} {
-		passed += map[bool]string{true: "y", false: "n"}[b.take(now*ms)]
+		passed += map[bool]string{true: "y", false: "n"}[b.allow(now*ms)]
 	}
 	if passed != "yynnynyyyn" {
 		t.Errorf("passed %s", passed)

@@ -22,9 +22,9 @@ const streamReadBytes = 1 << 10
 // longAgo as a read deadline interrupts a read.
 var longAgo = time.Unix(1, 0)
 
-// Stream is the server's end of one session stream. Recv is for one goroutine at
-// a time, and must have returned when Serve returns; everything else may be
-// called from anywhere.
+// Stream is the server's end of one session stream. Recv must not be called
+// concurrently, and must have returned when Serve returns. All other methods
+// are safe for concurrent use.
 type Stream struct {
 	srv  *Server
 	conn *serverConn
@@ -32,12 +32,12 @@ type Stream struct {
 	out  sendQueue
 	r    io.Reader
 	buf  []byte
-	// begun: the first frame was received. Recv's own.
+	// begun is set once the first frame was received. Only Recv uses it.
 	begun bool
-	// listens: by that frame the client is a listener.
+	// listens is set if the first frame attaches the client as a listener.
 	listens bool
 
-	heard atomic.Bool // something has come since the last heartbeat
+	received atomic.Bool // bytes have arrived since the last heartbeat
 
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -49,7 +49,7 @@ type Stream struct {
 
 func newStream(s *Server, c *serverConn, qs MuxStream, w writer) *Stream {
 	st := &Stream{srv: s, conn: c, qs: qs, r: qs}
-	if _, ok := qs.(io.ByteReader); !ok { // which has a buffer of its own
+	if _, ok := qs.(io.ByteReader); !ok { // an io.ByteReader has its own buffer
 		st.r = bufio.NewReaderSize(qs, streamReadBytes)
 	}
 	st.out = sendQueue{qs: qs, writer: w, limit: s.cfg.QueueBytesMax, workers: &s.workers}
@@ -57,9 +57,9 @@ func newStream(s *Server, c *serverConn, qs MuxStream, w writer) *Stream {
 	return st
 }
 
-// Recv returns the client's next frame, checked. It returns io.EOF once the
-// client has finished or this side has sent its last frame. A frame that is not
-// one answers the client with Bye, and returns the *wire.Error that was sent.
+// Recv returns the client's next frame, validated. It returns io.EOF once the
+// client has finished or this side has sent its last frame. For an invalid
+// frame it sends Bye to the client, and returns the same *wire.Error.
 func (st *Stream) Recv() (*wire.ClientFrame, error) {
 	b, err := st.recvRaw()
 	if err != nil {
@@ -81,11 +81,11 @@ func (st *Stream) recvRaw() ([]byte, error) {
 	if cap(st.buf) > frameStepBytes { // one large frame must not pin its memory
 		st.buf = nil
 	}
-	b, err := ReadFrame((*heardReader)(st), wire.FrameBytesMax, st.buf)
+	b, err := ReadFrame((*activityReader)(st), wire.FrameBytesMax, st.buf)
 	if err == nil {
 		st.buf = b
 		if st.begun {
-			err = st.Confirmed() // what follows the first frame is for real, always
+			err = st.Confirmed() // only the first frame may be handled before the handshake is complete
 		}
 		st.begun = true
 		return b, err
@@ -102,13 +102,13 @@ func (st *Stream) recvRaw() ([]byte, error) {
 	return nil, streamErr(err)
 }
 
-// Send queues a frame, never blocks, and keeps nothing of f. Redirect, Bounced
-// and Bye end the stream, as Bye does. Past ServerConfig.QueueBytesMax the
-// client is not reading: the stream is reset with OVERLOADED, and that is the
-// error.
+// Send queues a frame. It never blocks, and does not retain f. Redirect,
+// Bounced and Bye frames end the stream. If more than
+// ServerConfig.QueueBytesMax is queued, Send resets the stream and returns
+// OVERLOADED.
 func (st *Stream) Send(f *wire.ServerFrame) error {
 	if f.GetAttached() != nil {
-		st.attached()
+		st.markAttached()
 	}
 	last := isLast(f)
 	if last {
@@ -142,17 +142,17 @@ func (st *Stream) sendRaw(b []byte, last bool) error {
 	return err
 }
 
-// Bye sends the stream's last frame and ends it; only the first call counts. It
-// does not wait: the server keeps the stream until the client has taken the
-// frame, at most for ServerConfig.ByeTimeout.
+// Bye sends the stream's last frame and ends it; later calls do nothing. It
+// does not block: the server keeps the stream until the client has acknowledged
+// the frame. See ByeTimeoutDefault.
 func (st *Stream) Bye(code wire.Code, message string) {
 	st.ByeFrame(&wire.Bye{Code: code, Message: message})
 }
 
-// ByeFrame is Bye with an epoch or a hint when to come back.
+// ByeFrame is like Bye, but the frame can carry an epoch or a retry delay.
 func (st *Stream) ByeFrame(bye *wire.Bye) {
-	if refuses(bye.GetCode()) {
-		st.srv.refused(st.conn, bye.GetCode())
+	if isAccessDenied(bye.GetCode()) {
+		st.srv.recordRefusal(st.conn, bye.GetCode())
 	}
 	_ = st.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Bye{Bye: bye}})
 }
@@ -167,7 +167,7 @@ func (st *Stream) finish() {
 	}
 }
 
-// endLocked needs st.mu. It wakes a Recv that waits for the client.
+// endLocked marks the stream as ended, and wakes a blocked Recv. st.mu is held.
 func (st *Stream) endLocked() {
 	st.ended = true
 	if !st.lingering {
@@ -182,9 +182,9 @@ func (st *Stream) isEnded() bool {
 	return st.ended
 }
 
-// linger finishes the stream after Serve. Closing a connection discards what is
-// not yet sent, so a stream counts as open until the client, having read the
-// last frame, has finished its side too: that is the acknowledgement.
+// linger finishes the stream after Serve. Closing a connection discards unsent
+// data, so a stream counts as open until the client has finished its side too,
+// which acknowledges the last frame.
 func (st *Stream) linger() {
 	st.mu.Lock()
 	st.lingering = true
@@ -195,17 +195,17 @@ func (st *Stream) linger() {
 	_ = st.qs.SetReadDeadline(time.Time{})
 	st.mu.Unlock()
 	st.cancel()
-	defer st.resetLate()()
+	defer st.startLingerTimer()()
 	if n, err := io.Copy(io.Discard, st.qs); err != nil {
 		st.srv.log.Debug("a stream did not end cleanly", slog.Int64("discarded", n), slog.Any("err", err))
 	}
 }
 
-// resetLate gives the stream up if the client does not take its end, which loses
-// what it has not read: when the server closes after one ByeTimeout, else after
-// byeTimeouts of them, as a client in a storm may be late, and would come again.
-// The result stops that.
-func (st *Stream) resetLate() (stop func()) {
+// startLingerTimer resets the stream if the client does not acknowledge its end
+// in time, which discards unread data. The limit is ByeTimeout while the server
+// closes, and otherwise byeTimeouts times as long, because a client in a
+// reconnect storm may be slow and would retry. stop cancels the timer.
+func (st *Stream) startLingerTimer() (stop func()) {
 	var mu sync.Mutex
 	var timer env.Timer
 	waited, over := 0, false
@@ -238,18 +238,18 @@ func (st *Stream) resetLate() (stop func()) {
 // frame, when the connection is lost, and when Serve has returned.
 func (st *Stream) Context() context.Context { return st.ctx }
 
-// Relayed reports whether another node, not the client itself, is at the far
-// end. That node has proved itself with its certificate.
+// Relayed reports whether the peer is a relaying node, authenticated by its
+// certificate, rather than the client itself.
 func (st *Stream) Relayed() bool { return st.conn.relayed }
 
-// Remote is the far end's address, for people.
+// Remote returns the peer's address, for display.
 func (st *Stream) Remote() string { return st.conn.qc.RemoteAddr().String() }
 
-// ALPN returns the protocol that the connection speaks.
+// ALPN returns the connection's protocol.
 func (st *Stream) ALPN() string { return st.conn.alpn }
 
-// Connection returns what secures the connection, and what QUIC measured on it so
-// far. It names no client: that is the session's affair.
+// Connection returns the connection's TLS parameters and QUIC statistics. It
+// does not include the client's identity, which belongs to the session.
 func (st *Stream) Connection() *wire.Connection {
 	c := st.conn.security(st.srv.cfg.Identify)
 	return &wire.Connection{

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// helloBytesMax bounds what a node answers a hello with. A list of nodes takes more
-	// memory decoded than encoded, so it gets a smaller allowance than a payload.
+	// helloBytesMax bounds the response to a hello. A list of nodes takes more
+	// memory decoded than encoded, so its limit is lower than a payload's.
 	helloBytesMax = 64 << 10
 	// firstBytesMax bounds a stream's first frame, which is kept for as long as
 	// the stream, unknown fields included.
@@ -43,18 +43,18 @@ func badRequest(format string, args ...any) *wire.Error {
 // kind, and its sizes and numbers are as documented in wire/client.proto. Every
 // error is a *wire.Error.
 func decodeClientFrame(b []byte) (*wire.ClientFrame, error) {
-	f := quickRequest(b)
+	f := decodeRequestFast(b)
 	if f != nil {
 		return f, orNil(checkRequest(f.GetRequest()))
 	}
 	f = new(wire.ClientFrame)
 	if err := proto.Unmarshal(b, f); err != nil {
-		return nil, badRequest("the frame cannot be decoded; check that the client speaks version %d", wire.Version)
+		return nil, badRequest("the frame cannot be decoded; check that the client uses protocol version %d", wire.Version)
 	}
 	switch k := f.Kind.(type) {
 	case *wire.ClientFrame_Hello, *wire.ClientFrame_Open, *wire.ClientFrame_Attach, *wire.ClientFrame_Stream:
 		if len(b) > firstBytesMax {
-			return nil, badRequest("a stream's first frame has at most %d bytes, this one %d", firstBytesMax, len(b))
+			return nil, badRequest("a stream's first frame must have at most %d bytes, got %d", firstBytesMax, len(b))
 		}
 		return f, orNil(checkFirst(f))
 	case *wire.ClientFrame_Request:
@@ -67,7 +67,7 @@ func decodeClientFrame(b []byte) (*wire.ClientFrame, error) {
 	case *wire.ClientFrame_StreamData:
 		return f, orNil(checkStreamData(k.StreamData))
 	}
-	return nil, badRequest("the frame has no kind that this node knows; the client may be newer")
+	return nil, badRequest("unknown frame kind; the client may be newer")
 }
 
 // checkFirst checks a frame that begins a stream.
@@ -93,7 +93,7 @@ func orNil(err *wire.Error) error {
 
 func checkCluster(id []byte) *wire.Error {
 	if len(id) > 64 {
-		return badRequest("a cluster id has at most 64 bytes, this one %d", len(id))
+		return badRequest("a cluster id must have at most 64 bytes, got %d", len(id))
 	}
 	return nil
 }
@@ -104,9 +104,9 @@ func checkOpen(o *wire.OpenReq) *wire.Error {
 	}
 	switch {
 	case len(o.GetSecret()) != wire.SecretBytes:
-		return badRequest("a secret has %d bytes, this one %d", wire.SecretBytes, len(o.GetSecret()))
+		return badRequest("a secret must have %d bytes, got %d", wire.SecretBytes, len(o.GetSecret()))
 	case len(o.GetNonce()) != wire.IDBytes:
-		return badRequest("a nonce has %d bytes, this one %d", wire.IDBytes, len(o.GetNonce()))
+		return badRequest("a nonce must have %d bytes, got %d", wire.IDBytes, len(o.GetNonce()))
 	}
 	return checkCredentials(o.GetCredentials())
 }
@@ -121,9 +121,9 @@ func checkAttach(a *wire.AttachReq) *wire.Error {
 	case len(a.GetToken()) == 0 && wire.CheckSecret(a.GetSecret()) != nil:
 		return badRequest("an attach carries a secret of %d bytes or a token; the secret has %d", wire.SecretBytes, len(a.GetSecret()))
 	case len(a.GetSecret()) != 0 && wire.CheckSecret(a.GetSecret()) != nil:
-		return badRequest("a secret has %d bytes, this one %d", wire.SecretBytes, len(a.GetSecret()))
+		return badRequest("a secret must have %d bytes, got %d", wire.SecretBytes, len(a.GetSecret()))
 	case a.GetStandby() && (len(a.GetToken()) > 0 || a.GetMigration() != 0):
-		return badRequest("an attach that stands by carries a secret, and belongs to no migration")
+		return badRequest("a standby attach must not have a token or a migration")
 	case len(a.GetRelayTo()) > nodeTextBytesMax:
 		return badRequest("a node id has at most %d bytes", nodeTextBytesMax)
 	}
@@ -132,7 +132,7 @@ func checkAttach(a *wire.AttachReq) *wire.Error {
 
 func checkCredentials(b []byte) *wire.Error {
 	if len(b) > wire.CredentialsBytesMax {
-		return badRequest("credentials have at most %d bytes, these %d", wire.CredentialsBytesMax, len(b))
+		return badRequest("credentials must have at most %d bytes, got %d", wire.CredentialsBytesMax, len(b))
 	}
 	return nil
 }
@@ -140,9 +140,9 @@ func checkCredentials(b []byte) *wire.Error {
 func checkMethod(name string) *wire.Error {
 	switch {
 	case name == "" || len(name) > methodBytesMax:
-		return badRequest("a method has 1 to %d bytes, this one %d", methodBytesMax, len(name))
+		return badRequest("a method must have 1 to %d bytes, got %d", methodBytesMax, len(name))
 	case !utf8.ValidString(name):
-		return badRequest("a method's name is UTF-8, unlike %q", name)
+		return badRequest("method name %q is not valid UTF-8", name)
 	}
 	return nil
 }
@@ -156,9 +156,9 @@ func checkStream(r *wire.StreamReq) *wire.Error {
 	}
 	switch {
 	case len(r.GetToken()) != wire.StreamTokenBytes:
-		return badRequest("a stream's token has %d bytes, this one %d", wire.StreamTokenBytes, len(r.GetToken()))
+		return badRequest("a stream's token must have %d bytes, got %d", wire.StreamTokenBytes, len(r.GetToken()))
 	case len(r.GetArgument()) > wire.StreamArgumentBytesMax:
-		return badRequest("a stream's argument has at most %d bytes, this one %d", wire.StreamArgumentBytesMax, len(r.GetArgument()))
+		return badRequest("a stream's argument must have at most %d bytes, got %d", wire.StreamArgumentBytesMax, len(r.GetArgument()))
 	case r.GetStream() == 0 || r.GetRead() > r.GetReceived():
 		return badRequest("stream %d, read %d, received %d: want a number above 0, and nothing read that was not received", r.GetStream(), r.GetRead(), r.GetReceived())
 	case len(r.GetRelayTo()) > nodeTextBytesMax:
@@ -169,7 +169,7 @@ func checkStream(r *wire.StreamReq) *wire.Error {
 
 func checkStreamData(d *wire.StreamData) *wire.Error {
 	if len(d.GetPayload()) > bytestream.ChunkBytesMax {
-		return badRequest("a chunk has at most %d bytes, this one %d", bytestream.ChunkBytesMax, len(d.GetPayload()))
+		return badRequest("a chunk must have at most %d bytes, got %d", bytestream.ChunkBytesMax, len(d.GetPayload()))
 	}
 	return nil
 }
@@ -179,7 +179,7 @@ func checkID(session string, instance, cluster []byte) *wire.Error {
 		return err.(*wire.Error)
 	}
 	if len(instance) != wire.IDBytes {
-		return badRequest("a client instance has %d bytes, this one %d", wire.IDBytes, len(instance))
+		return badRequest("a client instance must have %d bytes, got %d", wire.IDBytes, len(instance))
 	}
 	return checkCluster(cluster)
 }
@@ -199,9 +199,10 @@ func checkSeq(seq, prev, ack uint64) *wire.Error {
 }
 
 // decodeServerFrame decodes and checks a frame from a node. Every error is a
-// *wire.Error. A frame without a kind is of a newer node: it is to be ignored.
+// *wire.Error. A frame without a kind comes from a newer node, and the caller
+// must ignore it.
 func decodeServerFrame(b []byte) (*wire.ServerFrame, error) {
-	if f := quickResponse(b); f != nil {
+	if f := decodeResponseFast(b); f != nil {
 		return f, nil
 	}
 	if field := frameField(b); field == serverFieldHello && len(b) > helloBytesMax {
@@ -209,7 +210,7 @@ func decodeServerFrame(b []byte) (*wire.ServerFrame, error) {
 	}
 	f := new(wire.ServerFrame)
 	if err := proto.Unmarshal(b, f); err != nil {
-		return nil, badRequest("the node's frame cannot be decoded; check that it speaks version %d", wire.Version)
+		return nil, badRequest("the node's frame cannot be decoded; check that it uses protocol version %d", wire.Version)
 	}
 	for _, n := range []*wire.NodeInfo{f.GetHello().GetSelf(), f.GetAttached().GetNode(), f.GetRedirect().GetOwner(), f.GetPivot().GetTarget(),
 		f.GetAttached().GetSuccessor(), f.GetSuccessor().GetNode(), f.GetStanding().GetOwner()} {
@@ -236,10 +237,10 @@ func checkNode(n *wire.NodeInfo) error {
 	return nil
 }
 
-// frameField returns the number of the field that decides a frame's kind, the
-// last one at its top level, without decoding it: what protobuf's oneof does.
-// Any hello makes it serverFieldHello, because decoding would build that too.
-// 0 means that b is no frame.
+// frameField returns the field number of a frame's kind without decoding the
+// frame. As in protobuf's oneof, the last top-level field wins. But a hello in
+// any position gives serverFieldHello, because decoding would allocate it too.
+// It returns 0 for a malformed frame.
 func frameField(b []byte) int {
 	kind, hello := 0, false
 	for len(b) > 0 {

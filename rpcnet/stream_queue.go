@@ -11,91 +11,93 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// errFinished is the answer to a frame that comes after the last one.
-var errFinished = wire.Errorf(wire.Code_UNAVAILABLE, "the stream has had its last frame")
+// errFinished is returned for a frame that is sent after the last frame.
+var errFinished = wire.Errorf(wire.Code_UNAVAILABLE, "the stream has ended")
 
-// sendQueue puts frames on one QUIC stream, in order, and never blocks whoever
-// sends. Frames are gathered until the connection's writer flushes them, which is
-// at once unless others are about to send on it as well. Wake-ups cost more than
-// bytes, so they then go straight into the stream's own buffer where flow control
-// has room, and only past that into a backlog that one goroutine writes off.
+// sendQueue writes frames to one QUIC stream, in order, without blocking the
+// sender. Frames are batched until the connection's writer flushes them. A
+// flush writes directly into the stream's buffer if flow control allows,
+// because waking a goroutine costs more than copying. Otherwise it appends to a
+// backlog, which one goroutine drains.
 type sendQueue struct {
 	qs      MuxStream
 	writer  writer          // flushes it
-	next    *sendQueue      // of those that wait for a sharedWriter, which guards it
-	limit   int             // bytes of backlog; past it the stream is reset
-	workers *sync.WaitGroup // counts the goroutine that writes the backlog off
+	next    *sendQueue      // next in a sharedWriter's list; guarded by that writer's mutex
+	limit   int             // bytes of backlog beyond which the stream is reset
+	workers *sync.WaitGroup // counts the goroutine that drains the backlog
 
-	mu       sync.Mutex
-	gathered []byte // whole frames, to be flushed
-	waits    bool   // for the writer
-	backlog  []byte
-	inWrite  int // bytes that the writing goroutine has taken
-	writing  bool
-	finished bool  // the last frame was taken; FIN follows the backlog
-	err      error // the stream is broken
-	room     chan struct{}
+	mu        sync.Mutex
+	batch     []byte // whole frames, to be flushed
+	scheduled bool   // a flush is scheduled
+	backlog   []byte
+	inWrite   int // bytes in drainBacklog's current Write
+	writing   bool
+	finished  bool  // the last frame was queued; FIN follows the backlog
+	err       error // the stream is broken
+	drained   chan struct{}
 }
 
-// gatherMax bounds what is gathered of one stream: past it nothing is gained.
-const gatherMax = 16 << 10
+// batchBytesMax is the batch size beyond which a stream is flushed at once.
+const batchBytesMax = 16 << 10
 
-// send encodes m and queues it. With last, the stream's end follows. Errors:
-// FRAME_TOO_LARGE (nothing was sent), OVERLOADED (the far side does not read;
-// the stream has been reset), else that the stream is finished or broken.
+// send encodes m and queues it. If last is set, the stream ends after it. It
+// fails with FRAME_TOO_LARGE (nothing was sent), with OVERLOADED (the peer does
+// not read; the stream has been reset), or because the stream is finished or
+// broken.
 func (q *sendQueue) send(m proto.Message, last bool) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	b, err := encodeFrame(q.gathered, m, wire.FrameBytesMax)
+	b, err := encodeFrame(q.batch, m, wire.FrameBytesMax)
 	if err != nil {
 		return err
 	}
-	return q.gather(b, last)
+	return q.setBatch(b, last)
 }
 
 // sendRaw queues b, a whole frame with its header.
 func (q *sendQueue) sendRaw(b []byte, last bool) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.gather(append(q.gathered, b...), last)
+	return q.setBatch(append(q.batch, b...), last)
 }
 
-// gather needs q.mu. b is what was gathered, and one frame more.
-func (q *sendQueue) gather(b []byte, last bool) error {
+// setBatch stores b, the current batch plus one frame, and flushes it or
+// schedules a flush. q.mu is held.
+func (q *sendQueue) setBatch(b []byte, last bool) error {
 	switch {
 	case q.err != nil:
 		return q.err
 	case q.finished:
 		return errFinished
 	}
-	q.gathered = b
-	if last || len(b) > gatherMax {
+	q.batch = b
+	if last || len(b) > batchBytesMax {
 		return q.flushLocked(last)
 	}
-	if !q.waits {
-		q.waits = true
+	if !q.scheduled {
+		q.scheduled = true
 		q.writer.add(q)
 	}
 	return nil
 }
 
-// flush puts what was gathered on the stream. It is for the writer, once for each add.
+// flush writes the batch to the stream. The writer calls it once for each add.
 func (q *sendQueue) flush() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.waits = false
-	if len(q.gathered) > 0 {
+	q.scheduled = false
+	if len(q.batch) > 0 {
 		_ = q.flushLocked(false) // the next send returns the error
 	}
 }
 
 func (q *sendQueue) flushLocked(last bool) error {
-	b := q.gathered
-	q.gathered = b[:0]
+	b := q.batch
+	q.batch = b[:0]
 	if cap(b) > frameStepBytes { // one large frame must not pin its memory
-		q.gathered = nil
+		q.batch = nil
 	}
-	return q.put(b, last)
+	return q.writeOrQueue(b, last)
 }
 
 // finish queues the stream's end.
@@ -105,8 +107,9 @@ func (q *sendQueue) finish() {
 	_ = q.flushLocked(true)
 }
 
-// put needs q.mu. It copies b.
-func (q *sendQueue) put(b []byte, last bool) error {
+// writeOrQueue writes b to the stream if that does not block, and otherwise
+// copies it to the backlog. q.mu is held.
+func (q *sendQueue) writeOrQueue(b []byte, last bool) error {
 	switch {
 	case q.err != nil:
 		return q.err
@@ -128,22 +131,22 @@ func (q *sendQueue) put(b []byte, last bool) error {
 		}
 	}
 	if len(q.backlog)+q.inWrite+len(b) > q.limit {
-		q.err = wire.Errorf(wire.Code_OVERLOADED, "the other end of the stream does not read: %d bytes wait for it", len(q.backlog)+q.inWrite)
+		q.err = wire.Errorf(wire.Code_OVERLOADED, "the other end of the stream does not read: %d bytes are queued", len(q.backlog)+q.inWrite)
 		q.qs.CancelWrite(quic.StreamErrorCode(wire.Code_OVERLOADED))
 		q.qs.CancelRead(quic.StreamErrorCode(wire.Code_OVERLOADED))
-		q.wakeRoom()
+		q.signalDrained()
 		return q.err
 	}
 	q.backlog = append(q.backlog, b...)
 	q.finished = q.finished || last
 	if !q.writing {
 		q.writing = true
-		q.workers.Go(q.writeOff)
+		q.workers.Go(q.drainBacklog)
 	}
 	return nil
 }
 
-func (q *sendQueue) writeOff() {
+func (q *sendQueue) drainBacklog() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for q.err == nil && len(q.backlog) > 0 {
@@ -153,8 +156,8 @@ func (q *sendQueue) writeOff() {
 		_, err := q.qs.Write(b)
 		q.mu.Lock()
 		q.inWrite = 0
-		if q.gathered == nil && cap(b) <= frameStepBytes {
-			q.gathered = b[:0]
+		if q.batch == nil && cap(b) <= frameStepBytes {
+			q.batch = b[:0]
 		}
 		if err != nil && q.err == nil {
 			q.err = streamErr(err)
@@ -164,14 +167,14 @@ func (q *sendQueue) writeOff() {
 	if q.finished && q.err == nil {
 		_ = q.qs.Close()
 	}
-	q.wakeRoom()
+	q.signalDrained()
 }
 
-// wakeRoom needs q.mu.
-func (q *sendQueue) wakeRoom() {
-	if q.room != nil {
-		close(q.room)
-		q.room = nil
+// signalDrained wakes the goroutines that wait on emptied. q.mu is held.
+func (q *sendQueue) signalDrained() {
+	if q.drained != nil {
+		close(q.drained)
+		q.drained = nil
 	}
 }
 
@@ -183,10 +186,10 @@ func (q *sendQueue) emptied() <-chan struct{} {
 	if !q.writing || q.err != nil {
 		return nil
 	}
-	if q.room == nil {
-		q.room = make(chan struct{})
+	if q.drained == nil {
+		q.drained = make(chan struct{})
 	}
-	return q.room
+	return q.drained
 }
 
 // reset drops the queue and resets the stream with a code.
@@ -196,14 +199,14 @@ func (q *sendQueue) reset(code wire.Code) {
 	if q.err == nil {
 		q.err = wire.Errorf(code, "the stream was reset")
 	}
-	q.gathered = nil
+	q.batch = nil
 	q.qs.CancelWrite(quic.StreamErrorCode(code))
 	q.qs.CancelRead(quic.StreamErrorCode(code))
-	q.wakeRoom()
+	q.signalDrained()
 }
 
-// streamErr turns what quic-go says into a typed error. A code that the far
-// side put on a reset or a close is kept where it is one of ours.
+// streamErr converts a quic-go error to a typed error. It keeps the code of the
+// peer's reset or close if that is a wire.Code.
 func streamErr(err error) error {
 	if err == nil {
 		return nil
@@ -220,20 +223,20 @@ func streamErr(err error) error {
 		code = knownCode(uint64(a.ErrorCode))
 	}
 	if t, ok := errors.AsType[*quic.TransportError](err); ok && !t.Remote && t.ErrorCode.IsCryptoError() {
-		refusal := wire.Errorf(wire.Code_NOT_AUTHORISED, "the other end could not be authenticated (%v); check that both sides use the same CA and that its certificate is in date", t)
+		refusal := wire.Errorf(wire.Code_NOT_AUTHORISED, "the other end could not be authenticated (%v); check that both sides use the same CA and that its certificate has not expired", t)
 		if stranger, ok := errors.AsType[x509.UnknownAuthorityError](t); ok {
 			return &causedError{refusal: refusal, cause: stranger}
 		}
 		return refusal
 	}
 	if t, ok := errors.AsType[*quic.TransportError](err); ok && t.Remote && t.ErrorCode == quic.ConnectionRefused {
-		return wire.Errorf(wire.Code_OVERLOADED, "the node takes no more connections at present: try again, or use another node")
+		return wire.Errorf(wire.Code_OVERLOADED, "the node accepts no more connections at present: try again, or use another node")
 	}
 	return wire.Errorf(code, "the connection was lost: %v", err)
 }
 
-// knownCode maps a number that came from outside to a code; OK and unknown
-// numbers become UNAVAILABLE.
+// knownCode maps a peer's error number to a code; OK and unknown numbers become
+// UNAVAILABLE.
 func knownCode(n uint64) wire.Code {
 	if n > 0 && n < 1<<31 {
 		if _, ok := wire.Code_name[int32(n)]; ok {

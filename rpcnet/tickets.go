@@ -8,16 +8,16 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// tickets is a cache of TLS sessions that takes and gives copies. quic-go
-// writes to the state of a session that it resumes, and several connections
-// may resume from one ticket at the same time.
-type tickets struct{ kept tls.ClientSessionCache }
+// ticketCache is a TLS session cache that stores and returns copies. quic-go
+// writes to the state of a session that it resumes, and several connections may
+// resume from one ticket at the same time.
+type ticketCache struct{ kept tls.ClientSessionCache }
 
-func newTickets(max int) tls.ClientSessionCache {
-	return tickets{kept: tls.NewLRUClientSessionCache(max)}
+func newTicketCache(max int) tls.ClientSessionCache {
+	return ticketCache{kept: tls.NewLRUClientSessionCache(max)}
 }
 
-func (t tickets) Get(key string) (*tls.ClientSessionState, bool) {
+func (t ticketCache) Get(key string) (*tls.ClientSessionState, bool) {
 	kept, ok := t.kept.Get(key)
 	if !ok {
 		return nil, false
@@ -26,12 +26,12 @@ func (t tickets) Get(key string) (*tls.ClientSessionState, bool) {
 	return s, s != nil
 }
 
-func (t tickets) Put(key string, s *tls.ClientSessionState) {
+func (t ticketCache) Put(key string, s *tls.ClientSessionState) {
 	t.kept.Put(key, copyOfTicket(s))
 }
 
-// copyOfTicket returns nil for a ticket that is none, which a cache takes as
-// the order to forget.
+// copyOfTicket returns a deep copy of s, or nil if s is nil or invalid. Putting
+// nil in a cache removes the entry.
 func copyOfTicket(s *tls.ClientSessionState) *tls.ClientSessionState {
 	if s == nil {
 		return nil
@@ -54,10 +54,11 @@ func copyOfTicket(s *tls.ClientSessionState) *tls.ClientSessionState {
 	return c
 }
 
-// dialTickets is the ticket cache of one dial. crypto/tls removes the ticket that
-// it used whenever the handshake fails, because the ticket may be the reason. All
-// nodes share one ticket, so a dead node would cost the client its 0-RTT at every
-// other node. dialTickets keeps the removal back until the reason is known.
+// dialTickets is the ticket cache of one dial. crypto/tls removes the ticket
+// that it used whenever the handshake fails, because the ticket may be the
+// reason. All nodes share one ticket, so a dead node would cost the client its
+// 0-RTT at every other node. dialTickets defers the removal until the reason is
+// known.
 type dialTickets struct {
 	tls.ClientSessionCache
 
@@ -77,7 +78,7 @@ func withDialTickets(conf *tls.Config) (*tls.Config, *dialTickets) {
 	return conf, t
 }
 
-// Put keeps a ticket, or notes the removal of one.
+// Put stores a ticket, or records a removal for later.
 func (t *dialTickets) Put(key string, s *tls.ClientSessionState) {
 	if s != nil {
 		t.ClientSessionCache.Put(key, s)
@@ -88,9 +89,9 @@ func (t *dialTickets) Put(key string, s *tls.ClientSessionState) {
 	t.removed = append(t.removed, key)
 }
 
-// failed ends a dial that brought no connection. It removes the ticket if TLS
-// itself failed: a node that did not answer, or takes no connections, has not
-// looked at the ticket.
+// failed handles a failed dial. It removes the ticket only if TLS itself
+// failed: a node that did not respond, or refused the connection, has not
+// examined the ticket.
 func (t *dialTickets) failed(err error) {
 	if t == nil {
 		return
