@@ -7,12 +7,13 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 )
 
-// awakeSteps is in how many steps an awakeTimer waits.
+// awakeSteps is the number of steps in which an awakeTimer waits.
 const awakeSteps = 4
 
-// awakeTimer runs a function once this process has been awake for a time. A process
-// that was stopped wakes with all its timers due, and would take its own sleep for
-// the disk's. So it waits in steps: a sleep, however long, counts for one at most.
+// awakeTimer runs a function after this process has been running for a time. A
+// process that was stopped resumes with all its timers due, and would mistake
+// its own pause for a hung disk. So the timer waits in steps, and a pause of
+// any length counts as at most one step.
 type awakeTimer struct {
 	clock env.Clock
 	step  time.Duration
@@ -25,7 +26,7 @@ type awakeTimer struct {
 	ran   bool
 }
 
-func awake(clock env.Clock, d time.Duration, fn func()) *awakeTimer {
+func startAwakeTimer(clock env.Clock, d time.Duration, fn func()) *awakeTimer {
 	t := &awakeTimer{clock: clock, step: d / awakeSteps, fn: fn, left: awakeSteps}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -47,7 +48,7 @@ func (t *awakeTimer) next() {
 	t.fn()
 }
 
-// stop reports whether the function has run.
+// stop cancels the timer, and reports whether the function has run.
 func (t *awakeTimer) stop() (ran bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -21,9 +21,10 @@ const (
 	boltPageSizeMax = 64 << 10
 )
 
-// checkBoltLength refuses a file that is shorter than its newest meta page
-// says. bbolt would fault while it walks the mapping, on its own goroutine,
-// where the fault cannot be caught. A missing or empty file will be created.
+// checkBoltLength returns an error if a file is shorter than its newest meta
+// page specifies. bbolt would crash while reading the mapping, on its own
+// goroutine, where the fault cannot be recovered. A missing or empty file is
+// accepted.
 func checkBoltLength(path string) error {
 	f, err := os.Open(path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -37,8 +38,8 @@ func checkBoltLength(path string) error {
 	if err != nil || info.Size() == 0 {
 		return err
 	}
-	// The place of the second one depends on the page size, which only a valid
-	// first one has; otherwise it is a power of two.
+	// The second meta page's offset is the page size, which is unknown if the
+	// first is invalid. So try every power of two.
 	var newest boltMeta
 	for at := int64(0); at <= boltPageSizeMax; at = max(2*at, boltPageSizeMin) {
 		var raw [boltMetaBytes]byte
@@ -56,7 +57,7 @@ func checkBoltLength(path string) error {
 	case newest.pageSize == 0:
 		return errors.New("it is not a bbolt file, or its head is damaged")
 	case info.Size()/newest.pageSize < newest.pages:
-		return fmt.Errorf("it has %d bytes, but %d pages of %d are in use: it was cut short", info.Size(), newest.pages, newest.pageSize)
+		return fmt.Errorf("it has %d bytes, but %d pages of %d are in use: it is truncated", info.Size(), newest.pages, newest.pageSize)
 	}
 	return nil
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Position names an entry of the log.
+// Position identifies an entry of the log.
 type Position struct{ Index, Term uint64 }
 
 // Boundary tracks the last entry that the newest snapshot covers. A snapshot that was received
@@ -17,20 +17,20 @@ type Boundary struct {
 	Applied func() uint64
 
 	mu               sync.Mutex
-	written, inForce Position
+	written, current Position
 }
 
 // SetWritten records a snapshot that is complete on the disk.
 func (b *Boundary) SetWritten(p Position) {
-	b.Position() // the snapshot before it may have come into force
+	b.Position() // first promote the previous snapshot, if it has been applied
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if p.Index >= b.inForce.Index {
+	if p.Index >= b.current.Index {
 		b.written = p
 	}
 }
 
-// Written returns the end of the snapshot that was written last.
+// Written returns the last position of the most recently written snapshot.
 func (b *Boundary) Written() Position {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -42,15 +42,16 @@ func (b *Boundary) Written() Position {
 func (b *Boundary) Position() Position {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.written != b.inForce && b.written.Index <= b.Applied() {
-		b.inForce = b.written
+	if b.written != b.current && b.written.Index <= b.Applied() {
+		b.current = b.written
 	}
-	return b.inForce
+	return b.current
 }
 
-// placeholder fills in an entry that the store lacks and that raft compares with the leader's,
-// and reports whether it did. Raft reads only the term of a placeholder.
-func (l *Log) placeholder(index uint64, out *raft.Log) bool {
+// fillPlaceholder synthesizes an entry that the store lacks but raft compares
+// with the leader's, and reports whether it did. Raft reads only the term of a
+// placeholder.
+func (l *Log) fillPlaceholder(index uint64, out *raft.Log) bool {
 	switch end := l.boundary.Position(); {
 	case index == end.Index && index > 1:
 		// A follower looks for the snapshot's last entry when a request that begins there is

@@ -6,15 +6,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// logCacheEntries and logCacheBytes bound the cache of the newest entries, from which
-// followers are fed.
+// logCacheEntries and logCacheBytes bound logCache.
 const (
 	logCacheEntries = 1024
 	logCacheBytes   = 32 << 20
 )
 
-// logCache holds the newest entries, bounded by count and by bytes: followers
-// are fed from it, not from the disk.
+// logCache holds the newest entries, so that replication to followers need not
+// read the disk.
 type logCache struct {
 	mu    sync.RWMutex
 	ring  [logCacheEntries]*raft.Log
@@ -56,7 +55,7 @@ func (c *logCache) put(logs []*raft.Log) {
 	}
 }
 
-// evict drops one entry; nil is nothing to drop.
+// evict drops an entry, which may be nil.
 func (c *logCache) evict(e *raft.Log) {
 	if e == nil {
 		return

@@ -10,15 +10,16 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Disk is the seam to durable storage. A test wraps WALDisk to inject faults.
+// Disk is the interface to durable storage. Tests wrap WALDisk to inject
+// faults.
 type Disk interface {
-	// Open opens the stores under dir, and makes them if they are not there.
-	// The closer closes all of them.
+	// Open opens the stores under dir, creating them if necessary. The closer
+	// closes all of them.
 	Open(dir string) (raft.LogStore, raft.StableStore, raft.SnapshotStore, io.Closer, error)
 }
 
-// Damaged returns the error for a log that cannot be opened: why says what was found, and
-// the error what to do.
+// Damaged returns the error for a log that cannot be opened. It includes the
+// cause why, and advice for the operator.
 func Damaged(path string, why any) error {
 	if err, ok := why.(error); ok && errors.Is(err, syscall.ENOSPC) {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "the raft log %s cannot be opened: %v; no damage was found: make room on its disk, then start this node again", path, err)

@@ -1,6 +1,6 @@
-// Package raftlog keeps what raft needs on a disk: its log, its vote and its snapshots.
+// Package raftlog stores raft's log, vote and snapshots on disk.
 //
-// A Disk opens them, and finds damage that raft or the libraries would take for a shorter
-// log. A Log wraps what was opened: its Guard watches every write, since a leader whose
-// disk hangs would stop the whole cluster.
+// A Disk opens the stores, and detects damage that raft or the libraries would
+// mistake for a shorter log. A Log wraps the log store. Its Guard watches every
+// write, because a leader whose disk hangs would stop the whole cluster.
 package raftlog

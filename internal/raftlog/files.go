@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// SyncDir makes the names in a directory durable.
+// SyncDir makes a directory's entries durable.
 func SyncDir(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {
@@ -20,13 +20,13 @@ func SyncDir(dir string) error {
 	return err
 }
 
-// Free returns how many bytes the file system of dir has room for.
+// Free returns the available bytes in the file system of dir.
 func Free(dir string) (uint64, error) {
 	var st unix.Statfs_t
 	if err := unix.Statfs(dir, &st); err != nil {
 		return 0, err
 	}
-	if st.Blocks == 0 { // some say nothing of their size
+	if st.Blocks == 0 { // some file systems report no size
 		return math.MaxUint64, nil
 	}
 	return uint64(st.Bavail) * uint64(st.Bsize), nil

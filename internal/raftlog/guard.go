@@ -14,34 +14,34 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Guard watches every write to the disk. Raft's heartbeats run apart from its
-// log, so a leader with a hanging disk stays leader and stops the whole
-// cluster; here it fails the node instead. A failed write does so too, because
-// its effect is unknown.
+// Guard watches every write to the disk, and fails the node if a write hangs.
+// Raft's heartbeats do not depend on its log, so a leader with a hung disk
+// would stay leader and stop the whole cluster. A failed write also fails the
+// node, because its effect is unknown.
 type Guard struct {
 	Clock env.Clock
-	// Limit is how long a write may last, and Fail is called with the reason when one
-	// lasts longer, or fails.
+	// Limit is how long a write may last. Fail is called with the reason when a
+	// write lasts longer, or fails.
 	Limit time.Duration
 	Fail  func(error)
-	// Dir is where the writes go.
+	// Dir is the directory whose free space is reported after a failed write.
 	Dir string
-	// Isolate is called when a write has lasted for IsolateAfter, and when it has
-	// ended: the node's messages would keep the others from electing a leader.
-	// nil: nothing is called.
+	// Isolate, if set, is called with true when a write has lasted for
+	// IsolateAfter, and with false when that write ends. Without isolation, the
+	// node's heartbeats would keep other nodes from electing a leader.
 	Isolate      func(bool)
 	IsolateAfter time.Duration
 
-	fsync  Latencies
-	took   atomic.Int64 // ns, all calls to the disk that have ended
-	slow   slowness
-	writes writes
-	// broken: a write failed. The next could succeed and still not be on the disk,
-	// as a system forgets what it could not sync.
+	fsync     Latencies
+	totalTime atomic.Int64 // total nanoseconds of all finished disk calls
+	slow      slowness
+	writes    pendingWrites
+	// broken is set after a write failed. A later write could succeed without
+	// being durable, because the kernel discards pages that it could not sync.
 	broken atomic.Bool
 }
 
-// write runs one write, with its sync.
+// write runs one synced write under watch, and records its latency.
 func (g *Guard) write(what string, fn func() error) error {
 	start := g.Clock.Now()
 	err := g.watch(what, fn)
@@ -51,7 +51,8 @@ func (g *Guard) write(what string, fn func() error) error {
 	return err
 }
 
-// watch runs one call to the disk. An overrun is reported while it still hangs.
+// watch runs one disk call, and calls Fail if it fails, panics or exceeds
+// Limit. A timeout is reported while the call still hangs.
 func (g *Guard) watch(what string, fn func() error) (err error) {
 	if g.broken.Load() {
 		return wire.Errorf(wire.Code_INTERNAL, "the disk has failed a write before: this node stops")
@@ -59,10 +60,10 @@ func (g *Guard) watch(what string, fn func() error) (err error) {
 	start := g.Clock.Now()
 	defer g.writes.end(g.writes.begin(start))
 	if g.Isolate != nil {
-		defer g.isolating()()
+		defer g.armIsolation()()
 	}
-	overrun := awake(g.Clock, g.Limit, func() {
-		g.Fail(wire.Errorf(wire.Code_INTERNAL, "the disk has not finished a write (%s) within %s: this node stops, so that the others can go on; check the disk", what, g.Limit))
+	overrun := startAwakeTimer(g.Clock, g.Limit, func() {
+		g.Fail(wire.Errorf(wire.Code_INTERNAL, "the disk has not finished a write (%s) within %s: this node stops, so that other nodes can continue; check the disk", what, g.Limit))
 	})
 	defer func() {
 		overrun.stop()
@@ -71,19 +72,19 @@ func (g *Guard) watch(what string, fn func() error) (err error) {
 		}
 		if err != nil {
 			g.broken.Store(true)
-			g.Fail(wire.Errorf(wire.Code_INTERNAL, "the disk failed a write (%s): %v; this node stops: check the disk%s", what, err, g.room()))
+			g.Fail(wire.Errorf(wire.Code_INTERNAL, "the disk failed a write (%s): %v; this node stops: check the disk%s", what, err, g.freeSpaceHint()))
 		}
 	}()
 	err = fn()
 	now := g.Clock.Now()
-	g.took.Add(int64(now - start))
+	g.totalTime.Add(int64(now - start))
 	g.slow.add(now, now-start)
 	return err
 }
 
-// room returns the rest of a sentence on a failed write. The log's own error may say nothing of a
-// full disk.
-func (g *Guard) room() string {
+// freeSpaceHint returns a suffix for an error message with the disk's free
+// space, because the log's own error may not reveal a full disk.
+func (g *Guard) freeSpaceHint() string {
 	free, err := Free(g.Dir)
 	if err != nil {
 		return ""
@@ -91,36 +92,40 @@ func (g *Guard) room() string {
 	return fmt.Sprintf(", which has %d MB free", free/1e6)
 }
 
-// Time returns how long all writes since the start have taken, those under way included.
+// Time returns the total duration of all writes since the start, including the
+// oldest pending write.
 func (g *Guard) Time() time.Duration {
-	return time.Duration(g.took.Load()) + g.Hanging()
+	return time.Duration(g.totalTime.Load()) + g.Hanging()
 }
 
-// Hanging returns how long the oldest write under way has lasted, 0 if there is none.
+// Hanging returns how long the oldest pending write has lasted, or 0 if there
+// is none.
 func (g *Guard) Hanging() time.Duration { return g.writes.longest(g.Clock.Now()) }
 
-// Slowness returns which part of the last twenty seconds or so went into writes that took
-// longer than a tenth of a second: from 0 to 1.
+// Slowness returns the fraction, from 0 to 1, of about the last twenty seconds
+// that was spent in writes slower than 100 ms.
 func (g *Guard) Slowness() float64 { return g.slow.share(g.Clock.Now()) }
 
 // Syncs returns how many synced writes there were since the start.
 func (g *Guard) Syncs() uint64 { return g.fsync.total() }
 
-// SyncTime returns the q-quantile (0 < q ≤ 1) of what synced writes took, to an eighth.
+// SyncTime returns the q-quantile (0 < q ≤ 1) of the latency of synced writes,
+// accurate to an eighth.
 func (g *Guard) SyncTime(q float64) time.Duration { return g.fsync.quantile(q) }
 
-// SyncTimes returns what all synced writes took.
+// SyncTimes returns the latency distribution of all synced writes.
 func (g *Guard) SyncTimes() Distribution { return g.fsync.Distribution() }
 
-// Timed runs a call to the disk that no write of the log waits for, and counts its time.
+// Timed runs a disk call that no log write waits for, and adds its duration to
+// Time.
 func (g *Guard) Timed(fn func() error) error {
 	start := g.Clock.Now()
-	defer func() { g.took.Add(int64(g.Clock.Now() - start)) }()
+	defer func() { g.totalTime.Add(int64(g.Clock.Now() - start)) }()
 	return fn()
 }
 
-// read runs one read of the log. An entry that is not there is no failure, one
-// that cannot be read is: raft would only try again, for ever.
+// read runs one read of the log. Any error but ErrLogNotFound fails the node,
+// because raft would retry forever.
 func (g *Guard) read(fn func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -133,9 +138,9 @@ func (g *Guard) read(fn func() error) (err error) {
 	return fn()
 }
 
-// isolating arms Isolate for one write; the returned function disarms it.
-func (g *Guard) isolating() func() {
-	timer := awake(g.Clock, g.IsolateAfter, func() { g.Isolate(true) })
+// armIsolation arms Isolate for one write; the returned function disarms it.
+func (g *Guard) armIsolation() func() {
+	timer := startAwakeTimer(g.Clock, g.IsolateAfter, func() { g.Isolate(true) })
 	return func() {
 		if timer.stop() {
 			g.Isolate(false)
@@ -143,14 +148,14 @@ func (g *Guard) isolating() func() {
 	}
 }
 
-// writes are those under way.
-type writes struct {
+// pendingWrites tracks the writes in progress.
+type pendingWrites struct {
 	mu   sync.Mutex
-	open map[uint64]time.Duration // by number: when it began
+	open map[uint64]time.Duration // start time by write number
 	last uint64
 }
 
-func (w *writes) begin(now time.Duration) (number uint64) {
+func (w *pendingWrites) begin(now time.Duration) (number uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.open == nil {
@@ -161,14 +166,15 @@ func (w *writes) begin(now time.Duration) (number uint64) {
 	return w.last
 }
 
-func (w *writes) end(number uint64) {
+func (w *pendingWrites) end(number uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	delete(w.open, number)
 }
 
-// longest is how long the oldest write under way has lasted, 0 if there is none.
-func (w *writes) longest(now time.Duration) (d time.Duration) {
+// longest returns how long the oldest pending write has lasted, or 0 if there
+// is none.
+func (w *pendingWrites) longest(now time.Duration) (d time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, since := range w.open {

@@ -6,14 +6,14 @@ import (
 	"time"
 )
 
-// Latencies is a histogram of durations with a finer grain: each doubling of a
-// microsecond is split in eight, so a quantile is exact to an eighth.
+// Latencies is a histogram of durations. Each power of two of microseconds has
+// eight buckets, so a quantile is accurate to an eighth.
 type Latencies struct {
 	counts [36 * 8]atomic.Uint64
 	sum    atomic.Int64 // ns
 }
 
-// Distribution is what Latencies held at one time.
+// Distribution is a snapshot of Latencies.
 type Distribution struct {
 	Count uint64        `json:"count"`
 	Sum   time.Duration `json:"sum"`
@@ -30,7 +30,7 @@ func latencyBucket(us uint64) int {
 	return (exp+1)*8 + int(us>>exp) - 8
 }
 
-// latencyMax is the largest value, in microseconds, of a bucket.
+// latencyMax returns the largest value of a bucket, in microseconds.
 func latencyMax(bucket int) uint64 {
 	if bucket < 8 {
 		return uint64(bucket)
@@ -45,7 +45,7 @@ func (l *Latencies) Add(d time.Duration) {
 	l.counts[min(latencyBucket(uint64(max(d.Microseconds(), 0))), len(l.counts)-1)].Add(1)
 }
 
-// total is how many were added.
+// total returns the number of durations added.
 func (l *Latencies) total() (n uint64) {
 	for i := range l.counts {
 		n += l.counts[i].Load()
@@ -53,7 +53,7 @@ func (l *Latencies) total() (n uint64) {
 	return n
 }
 
-// Distribution returns what was added so far.
+// Distribution returns a snapshot of the histogram.
 func (l *Latencies) Distribution() Distribution {
 	d := Distribution{Sum: time.Duration(l.sum.Load()), Below: map[time.Duration]uint64{}}
 	next := uint64(128)

@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// trimChunk entries are deleted in one transaction, so that appends are not held up
-// behind a long one.
+// trimChunk entries are deleted in one transaction, so that a long deletion
+// does not delay appends.
 const trimChunk = 256
 
 // Log is raft's log store: it guards writes, keeps the newest entries in
@@ -22,18 +22,18 @@ type Log struct {
 	boundary  *Boundary
 	// discarded is the last index of a log that was emptied and has not been appended to since.
 	discarded atomic.Uint64
-	// former is the last index of what the log held when this process started, as
-	// far as it is still there.
+	// former is the last index of the entries that survive from before this
+	// process started.
 	former atomic.Uint64
 	bytes  atomic.Uint64 // appended since the start
-	// parallel reports whether what is stored now may be sent before it is synced: this
-	// server leads, and takes another to commit.
+	// parallel reports whether entries may be sent before they are synced: this
+	// server leads, and a commit needs another voter.
 	parallel func() bool
 	pending  atomic.Pointer[pendingSync]
 	syncs    sync.WaitGroup
 }
 
-// Observer follows what a log holds.
+// Observer is notified of the entries that a Log stores, reads and removes.
 type Observer interface {
 	// Noted is called before an entry is stored, as raft acts on it at once, and when
 	// an entry is read from the disk: raft reads all of its log when it starts.
@@ -58,8 +58,8 @@ func (list observers) Dropped(lo, hi uint64) {
 
 var _ raft.MonotonicLogStore = (*Log)(nil)
 
-// NewLog wraps store. The function parallel reports whether an entry may be sent to other
-// servers before it is on this one's disk.
+// NewLog wraps store. parallel reports whether an entry may be sent to other
+// servers before it is on this server's disk.
 func NewLog(store raft.LogStore, guard *Guard, boundary *Boundary, parallel func() bool, observers ...Observer) (*Log, error) {
 	l := &Log{store: store, guard: guard, boundary: boundary, observers: observers, parallel: parallel}
 	last, err := store.LastIndex()
@@ -67,8 +67,8 @@ func NewLog(store raft.LogStore, guard *Guard, boundary *Boundary, parallel func
 	return l, err
 }
 
-// Former returns the last index of what the log held when it was opened, less what was
-// rolled back since.
+// Former returns the log's last index when it was opened, lowered by any later
+// truncation of its tail.
 func (l *Log) Former() uint64 { return l.former.Load() }
 
 // BytesWritten returns how many bytes of entries were appended since the start.
@@ -83,7 +83,7 @@ func (l *Log) GetLog(index uint64, out *raft.Log) error {
 		return nil
 	}
 	if err := l.guard.read(func() error { return l.store.GetLog(index, out) }); err != nil {
-		if errors.Is(err, raft.ErrLogNotFound) && l.placeholder(index, out) {
+		if errors.Is(err, raft.ErrLogNotFound) && l.fillPlaceholder(index, out) {
 			return nil
 		}
 		return err
@@ -92,7 +92,7 @@ func (l *Log) GetLog(index uint64, out *raft.Log) error {
 	return nil
 }
 
-// IsMonotonic reports whether the store accepts no gap. Then raft empties it
+// IsMonotonic reports whether the store forbids gaps. If so, raft empties it
 // when a snapshot is installed.
 func (l *Log) IsMonotonic() bool {
 	m, ok := l.store.(raft.MonotonicLogStore)
@@ -134,7 +134,7 @@ func (l *Log) DeleteRange(lo, hi uint64) error {
 		err := l.guard.write("truncate", func() error { return l.store.DeleteRange(lo, hi) })
 		if err == nil {
 			l.observers.Dropped(lo, hi)
-			if hi >= last { // else what follows is there still
+			if hi >= last { // the tail was removed
 				l.former.Store(min(l.former.Load(), lo-1))
 			}
 			if lo <= first && hi >= last {
@@ -154,8 +154,9 @@ func (l *Log) DeleteRange(lo, hi uint64) error {
 	return nil
 }
 
-// Stable wraps the store of the term and the vote. What is written there waits for the
-// log's pending sync. ended is closed once this node's part has ended.
+// Stable wraps the store of the term and the vote, so that its writes are
+// guarded and wait for the log's pending sync. ended must be closed when this
+// node's raft has stopped.
 func (l *Log) Stable(store raft.StableStore, ended <-chan struct{}) raft.StableStore {
 	return &stableStore{StableStore: store, guard: l.guard, log: l, ended: ended}
 }
@@ -167,7 +168,7 @@ type stableStore struct {
 	ended <-chan struct{}
 }
 
-// TermKey is raft's own name for where it keeps its term.
+// TermKey is the key under which raft stores its term.
 const TermKey = "CurrentTerm"
 
 func (s *stableStore) Set(key, val []byte) error {
@@ -177,9 +178,9 @@ func (s *stableStore) Set(key, val []byte) error {
 	return s.guard.write("vote", func() error { return s.StableStore.Set(key, val) })
 }
 
-// SetUint64 does not come back from a term that could not be written before the
-// node has ended: raft panics over it, and the node is stopping already, with a
-// reason that can be read.
+// SetUint64 blocks until ended is closed if the term cannot be written. Raft
+// would panic on the error, and the node is already stopping with a clear
+// message.
 func (s *stableStore) SetUint64(key []byte, val uint64) error {
 	err := s.log.WaitForSync(nil)
 	if err == nil {

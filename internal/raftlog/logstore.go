@@ -21,8 +21,9 @@ func exists(path string) (bool, error) {
 }
 
 // BridgeGap empties a log that ends before the newest snapshot, if its store
-// takes no gap: the next entry follows the snapshot. Raft does that when it
-// installs one; this is for a crash between the two.
+// forbids gaps, so that the next entry can follow the snapshot. Raft does this
+// after installing a snapshot; BridgeGap covers a crash between those two
+// steps.
 func BridgeGap(logs raft.LogStore, snapshot uint64) error {
 	if m, ok := logs.(raft.MonotonicLogStore); !ok || !m.IsMonotonic() {
 		return nil

@@ -8,40 +8,43 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A leader sends an entry to the others while it syncs its own copy (Ongaro,
-// Consensus: Bridging Theory and Practice, 2014, section 10.2.1), so that a write
-// waits for one sync and not for two in a row. Raft writes first, sends then, and
-// counts its own copy at once. These rules keep the promise that a committed entry
-// is on the disks of a majority:
+// A leader sends an entry to its followers while it syncs its own copy (Ongaro,
+// Consensus: Bridging Theory and Practice, 2014, section 10.2.1), so that a
+// write waits for one sync and not for two in a row. Raft stores an entry, then
+// sends it, and counts its own copy at once. These rules keep the promise that
+// a committed entry is on the disks of a majority:
 //
-//   - Raft learns that another server has an entry only once this server's copy is
-//     synced (syncedTransport). With two voters or more, nothing is committed before.
-//   - The sync comes before anything else that binds this server: the next append, a
-//     term, a vote, and each message about its log in another term. (Pre-votes bind no
-//     server.)
-//   - Only commands are sent early: with a change of the servers the number of voters
-//     may become one.
+//   - Raft gets another server's acknowledgement only once this server's copy
+//     is synced (transport.Config.Synced). With two or more voters, nothing is
+//     committed before that.
+//   - The sync precedes anything else that binds this server: the next append,
+//     a term, a vote, and each message about its log in another term.
+//     (Pre-votes bind no server.)
+//   - Only commands are sent early, because a configuration change may leave a
+//     single voter.
 
-// UnsyncedStore is a log store that can leave the sync of an append for later.
+// UnsyncedStore is a log store that can defer the sync of an append.
 type UnsyncedStore interface {
 	raft.LogStore
-	// StoreUnsynced appends as StoreLogs does, but for the sync, which the caller makes
-	// before the next append. What the store writes itself meanwhile, it syncs after it.
+	// StoreUnsynced appends like StoreLogs, but without syncing. The caller must
+	// call sync before the next append. If the store writes metadata meanwhile,
+	// it syncs the append first.
 	StoreUnsynced(logs []*raft.Log) (sync func() error, err error)
 }
 
-// pendingSync is of the newest append that was sent early.
+// pendingSync is the deferred sync of the newest append.
 type pendingSync struct {
-	first uint64        // its first index
-	done  chan struct{} // closed when its sync has ended
+	first uint64        // first index of the append
+	done  chan struct{} // closed when the sync has ended
 	err   error         // of the sync, once done
 }
 
-// errUnsynced says that the wait for a sync was given up.
+// errUnsynced means that a sync did not finish, or the wait for it was
+// cancelled.
 var errUnsynced = errors.New("the entry is not on this server's disk yet")
 
-// wait returns once the entry at index is synced, as most are. It gives up when ended
-// is closed, if that is not nil. A nil pendingSync is of none.
+// wait blocks until the entry at index is synced, or until ended, which may be
+// nil, is closed. A nil p means that no sync is pending.
 func (p *pendingSync) wait(index uint64, ended <-chan struct{}) error {
 	if p == nil || index < p.first {
 		return nil
@@ -54,7 +57,7 @@ func (p *pendingSync) wait(index uint64, ended <-chan struct{}) error {
 	}
 }
 
-// append stores logs, and leaves the sync for later if it may.
+// append stores logs, and defers the sync if that is safe.
 func (l *Log) append(logs []*raft.Log) error {
 	if err := l.WaitForSync(nil); err != nil {
 		return err
@@ -79,19 +82,19 @@ func (l *Log) append(logs []*raft.Log) error {
 	return nil
 }
 
-// WaitForSync waits for a sync that was left for later, or until ended is closed, if it is
-// not nil.
+// WaitForSync waits for a deferred sync, or until ended, which may be nil, is
+// closed.
 func (l *Log) WaitForSync(ended <-chan struct{}) error {
 	return l.pending.Load().wait(math.MaxUint64, ended)
 }
 
-// Synced waits until the entry at index is on this server's disk, as most are. It gives up
-// when ended is closed, if that is not nil, and returns the error of a sync that failed.
+// Synced waits until the entry at index is on this server's disk, or until
+// ended, which may be nil, is closed. It returns the error of a failed sync.
 func (l *Log) Synced(index uint64, ended <-chan struct{}) error {
 	return l.pending.Load().wait(index, ended)
 }
 
-// Wait returns when no sync is under way any more. It is called before the store is closed.
+// Wait waits for the sync goroutines. Call it before closing the store.
 func (l *Log) Wait() { l.syncs.Wait() }
 
 func onlyCommands(logs []*raft.Log) bool {

@@ -7,38 +7,37 @@ import (
 )
 
 const (
-	// slowWrite is how long a write takes that users notice.
+	// slowWrite is the write latency that users notice.
 	slowWrite = 100 * time.Millisecond
-	// slowMemory is the time that Slowness looks back on.
+	// slowMemory is the time constant with which slow writes decay.
 	slowMemory = 20 * time.Second
 )
 
-// slowness is how much of the recent past went into slow writes. What is longer ago
-// counts for less.
+// slowness is an exponentially decaying sum of the time spent in slow writes.
 type slowness struct {
 	mu  sync.Mutex
 	sum time.Duration // as of at
 	at  time.Duration
 }
 
-// add notes a write that ended now.
+// add records a write that ended now.
 func (s *slowness) add(now, took time.Duration) {
 	if took < slowWrite {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.sum, s.at = min(s.faded(now)+took, slowMemory), now
+	s.sum, s.at = min(s.decayed(now)+took, slowMemory), now
 }
 
-// share returns a number from 0 to 1.
+// share returns the sum as a fraction of slowMemory, from 0 to 1.
 func (s *slowness) share(now time.Duration) float64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return float64(s.faded(now)) / float64(slowMemory)
+	return float64(s.decayed(now)) / float64(slowMemory)
 }
 
-// faded returns what is left of the sum. s.mu is held.
-func (s *slowness) faded(now time.Duration) time.Duration {
+// decayed returns the sum as of now. s.mu is held.
+func (s *slowness) decayed(now time.Duration) time.Duration {
 	return time.Duration(float64(s.sum) * math.Exp(-float64(max(now-s.at, 0))/float64(slowMemory)))
 }

@@ -15,18 +15,19 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Raft's names for the directory of snapshots, and for what ends that of one which
-// is being written.
+// Raft's names for the snapshot directory, the suffix of an unfinished
+// snapshot, and a snapshot's data file.
 const (
-	snapshotDir   = "snapshots"
-	unfinishedEnd = ".tmp"
-	stateFile     = "state.bin"
+	snapshotDir      = "snapshots"
+	unfinishedSuffix = ".tmp"
+	stateFile        = "state.bin"
 )
 
-// snapshotsKept: the newest and one before it.
+// snapshotsKept keeps the newest snapshot and its predecessor.
 const snapshotsKept = 2
 
-// openSnapshots opens the snapshots under dir, which both kinds of disk share.
+// openSnapshots opens and checks the snapshot store under dir, and removes
+// unfinished snapshots.
 func openSnapshots(dir string) (raft.SnapshotStore, error) {
 	files, err := raft.NewFileSnapshotStoreWithLogger(dir, snapshotsKept, hclog.NewNullLogger())
 	if err != nil {
@@ -36,15 +37,14 @@ func openSnapshots(dir string) (raft.SnapshotStore, error) {
 		return nil, err
 	}
 	tidy := &tidySnapshots{SnapshotStore: files, dir: filepath.Join(dir, snapshotDir), writing: map[string]bool{}, flush: flushRange}
-	if err := tidy.remove(); err != nil {
+	if err := tidy.removeUnfinished(); err != nil {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "an unfinished snapshot under %s cannot be removed: %v", dir, err)
 	}
 	return tidy, nil
 }
 
-// tidySnapshots removes what is left of snapshots that came to no end. The library
-// keeps it when a write fails, and when the process dies, so that a disk that is full
-// would stay full.
+// tidySnapshots removes unfinished snapshots. The library leaves them behind
+// when a write fails or the process dies, so a full disk would stay full.
 type tidySnapshots struct {
 	raft.SnapshotStore
 	dir     string
@@ -53,8 +53,8 @@ type tidySnapshots struct {
 	flush   func(file *os.File, from, to int64)
 }
 
-// remove removes all snapshots that are not being written.
-func (s *tidySnapshots) remove() error {
+// removeUnfinished removes all unfinished snapshots that are not being written.
+func (s *tidySnapshots) removeUnfinished() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.removeLocked()
@@ -67,7 +67,7 @@ func (s *tidySnapshots) removeLocked() error {
 	}
 	var errs []error
 	for _, e := range entries {
-		if id, ok := strings.CutSuffix(e.Name(), unfinishedEnd); ok && !s.writing[id] {
+		if id, ok := strings.CutSuffix(e.Name(), unfinishedSuffix); ok && !s.writing[id] {
 			errs = append(errs, os.RemoveAll(filepath.Join(s.dir, e.Name())))
 		}
 	}
@@ -84,13 +84,14 @@ func (s *tidySnapshots) Create(version raft.SnapshotVersion, index, term uint64,
 		return nil, errors.Join(err, s.removeLocked())
 	}
 	s.writing[sink.ID()] = true
-	// Without the file, which no other store than raft's has there, nothing is early.
-	file, _ := os.Open(filepath.Join(s.dir, sink.ID()+unfinishedEnd, stateFile))
+	// If the file cannot be opened, early writeback is skipped.
+	file, _ := os.Open(filepath.Join(s.dir, sink.ID()+unfinishedSuffix, stateFile))
 	return &tidySink{sink, s, writeback{file: file, flush: s.flush}}, nil
 }
 
-// ended removes what is left if err says that the snapshot came to no end.
-func (s *tidySnapshots) ended(id string, err error) error {
+// finishWrite records that a snapshot is no longer being written, and removes
+// its remains if err is not nil.
+func (s *tidySnapshots) finishWrite(id string, err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.writing, id)
@@ -108,24 +109,25 @@ type tidySink struct {
 
 func (s *tidySink) Write(p []byte) (int, error) {
 	n, err := s.SnapshotSink.Write(p)
-	s.early.wrote(n)
+	s.early.addWritten(n)
 	return n, err
 }
 
 func (s *tidySink) Close() error {
 	s.early.close()
 	err := s.SnapshotSink.Close()
-	return errors.Join(err, s.store.ended(s.ID(), err))
+	return errors.Join(err, s.store.finishWrite(s.ID(), err))
 }
 
-// Cancel does not fail over what cannot be written any more.
+// Cancel discards the snapshot. It fails only if the files cannot be removed.
 func (s *tidySink) Cancel() error {
 	s.early.close()
-	return s.store.ended(s.ID(), s.SnapshotSink.Cancel())
+	return s.store.finishWrite(s.ID(), s.SnapshotSink.Cancel())
 }
 
-// checkSnapshotDirs refuses a snapshot whose metadata does not read: raft would
-// silently take an older one, perhaps older than the compacted log reaches.
+// checkSnapshotDirs returns an error for a snapshot with unreadable metadata.
+// Raft would silently use an older snapshot, which the compacted log may no
+// longer reach.
 func checkSnapshotDirs(dir string, store *raft.FileSnapshotStore) error {
 	listed, err := store.List()
 	if err != nil {
@@ -137,8 +139,8 @@ func checkSnapshotDirs(dir string, store *raft.FileSnapshotStore) error {
 		known[m.ID] = true
 		n, ok := parseSnapshotName(m.ID)
 		if !ok || n.index != m.Index || n.term != m.Term {
-			// Nothing else would notice: raft's checksum is of the state only.
-			return BadSnapshot(filepath.Join(dir, snapshotDir, m.ID), errors.New("its metadata name another place in the log"))
+			// Nothing else would detect this: raft's checksum covers only the state.
+			return BadSnapshot(filepath.Join(dir, snapshotDir, m.ID), errors.New("its metadata does not match its name"))
 		}
 		if n.newer(newest) {
 			newest = n
@@ -149,18 +151,18 @@ func checkSnapshotDirs(dir string, store *raft.FileSnapshotStore) error {
 		return BadSnapshot(filepath.Join(dir, snapshotDir), err)
 	}
 	for _, e := range entries {
-		// Only one that is newer than all good ones matters: an older one may be
-		// half removed by a crash.
+		// Only a snapshot newer than all valid snapshots matters: a crash may leave
+		// an older snapshot half removed.
 		n, ok := parseSnapshotName(e.Name())
 		if !e.IsDir() || known[e.Name()] || !ok || !n.newer(newest) {
 			continue
 		}
-		return BadSnapshot(filepath.Join(dir, snapshotDir, e.Name()), errors.New("its metadata does not read"))
+		return BadSnapshot(filepath.Join(dir, snapshotDir, e.Name()), errors.New("its metadata is unreadable"))
 	}
 	return nil
 }
 
-// snapshotName is what raft puts into a snapshot's directory name.
+// snapshotName holds the fields of a snapshot's directory name.
 type snapshotName struct{ term, index, millis uint64 }
 
 func parseSnapshotName(s string) (n snapshotName, ok bool) {
@@ -173,13 +175,13 @@ func (n snapshotName) newer(o snapshotName) bool {
 	return cmp.Or(cmp.Compare(n.term, o.term), cmp.Compare(n.index, o.index), cmp.Compare(n.millis, o.millis)) > 0
 }
 
-// BadSnapshot returns the error for a snapshot that is damaged, or that only a newer build
-// can read: then nothing is to be removed.
+// BadSnapshot returns the error for a snapshot that is damaged, or that only a
+// newer build can read. In the second case the advice is to keep the data.
 func BadSnapshot(what string, why error) error {
 	if wire.CodeOf(why) == wire.Code_WRONG_VERSION {
 		return wire.Errorf(wire.Code_WRONG_VERSION,
-			"the data is of a newer version of Baton: start that version on it, or a later one; nothing is damaged, so do not remove the directory (%s: %s)", what, wire.AsError(why).Message)
+			"the data was written by a newer version of Baton: start that version on it, or a later one; nothing is damaged, so do not remove the directory (%s: %s)", what, wire.AsError(why).Message)
 	}
 	return wire.Errorf(wire.Code_SNAPSHOT_BAD,
-		"the snapshot %s is damaged: %v; remove this node's data directory and start it again: it then joins as a new node and gets the state from the others", what, why)
+		"the snapshot %s is damaged: %v; remove this node's data directory and start it again: it then joins as a new node and gets the state from the other nodes", what, why)
 }

@@ -45,7 +45,7 @@ func (s *fullSink) end(end func() error) error {
 // and the one that is being written beside it stays whole.
 func TestUnfinishedSnapshotsAreRemoved(t *testing.T) {
 	dir := t.TempDir()
-	killed := filepath.Join(dir, snapshotDir, "3-7-1700000000000"+unfinishedEnd)
+	killed := filepath.Join(dir, snapshotDir, "3-7-1700000000000"+unfinishedSuffix)
 	must(t, os.MkdirAll(killed, 0o700))
 	must(t, os.WriteFile(filepath.Join(killed, "state.bin"), []byte("half"), 0o600))
 	snaps, err := openSnapshots(dir)
@@ -55,7 +55,7 @@ func TestUnfinishedSnapshotsAreRemoved(t *testing.T) {
 	tidy.SnapshotStore = disk
 	left := func(want int) {
 		t.Helper()
-		dirs, err := filepath.Glob(filepath.Join(dir, snapshotDir, "*"+unfinishedEnd))
+		dirs, err := filepath.Glob(filepath.Join(dir, snapshotDir, "*"+unfinishedSuffix))
 		if err != nil || len(dirs) != want {
 			t.Fatalf("unfinished: %v %v, want %d", dirs, err, want)
 		}

@@ -10,31 +10,31 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// Beside is what a WALDisk keeps beside its segments.
+// Beside provides a WALDisk's stores other than the segment files.
 type Beside interface {
 	// Vote opens the store of term and vote in the log's directory, after Prepare.
 	Vote(path string) (VoteStore, error)
-	// Meta is where the segments are listed, not opened yet.
+	// Meta returns the unopened store that lists the segments.
 	Meta() types.MetaStore
-	// Prepare makes the log's directory and the names in it durable, and finds what
-	// Meta would take for a new log.
+	// Prepare creates the log's directory, makes its entries durable, and detects
+	// damage that Meta would mistake for a new log.
 	Prepare(path string) error
-	// Snapshots opens those under dir.
+	// Snapshots opens the snapshot store under dir.
 	Snapshots(dir string) (raft.SnapshotStore, error)
 }
 
-// osBeside is on the operating system's files.
+// osBeside implements Beside with the operating system's files.
 type osBeside struct{}
 
 func (osBeside) Meta() types.MetaStore { return &metadb.BoltMetaDB{} }
 
 func (osBeside) Snapshots(dir string) (raft.SnapshotStore, error) { return openSnapshots(dir) }
 
-// Prepare makes the directory durably: a log that vanished with its entry in
-// the parent would look like that of a new node. It checks the metadata file
-// before bbolt maps it; without that file the library would remove all
-// segments. The names of segments are synced again, because the library does so
-// only in the process that made them, which may have been killed before.
+// Prepare creates the directory durably: a log that vanished with its directory
+// entry would look like a new node's. It checks the metadata file before bbolt
+// maps it; without that file the library would remove all segments. It syncs
+// the directory again, because the library does so only in the process that
+// created a segment, which may have been killed first.
 func (osBeside) Prepare(path string) error {
 	there, err := exists(path)
 	if err != nil {

@@ -31,9 +31,9 @@ const (
 
 var walCRC = crc32.MakeTable(crc32.Castagnoli)
 
-// checkWAL finds damage that the library would not, or would take for the log's
-// end, and mends what a crash may leave. It returns the index that the last
-// segment ends at, 0 if that has no entry.
+// checkWAL detects damage that the library would miss or mistake for the log's
+// end, and repairs the effects of a crash. It returns the last index in the
+// last segment, or 0 if that segment is empty.
 func checkWAL(path string, files types.VFS, meta types.MetaStore) (end uint64, err error) {
 	state, err := meta.Load(path)
 	if err != nil {
@@ -58,7 +58,8 @@ func checkWAL(path string, files types.VFS, meta types.MetaStore) (end uint64, e
 	return end, nil
 }
 
-// checkSealed looks at the length only: each record is checked when it is read.
+// checkSealed checks only a sealed segment's length: each record is checked
+// when it is read.
 func checkSealed(path string, files types.VFS, s types.SegmentInfo) error {
 	name := segment.FileName(s)
 	f, err := files.OpenReader(path, name)
@@ -68,41 +69,42 @@ func checkSealed(path string, files types.VFS, s types.SegmentInfo) error {
 	defer func() { _ = f.Close() }()
 	need := s.IndexStart + 4*(s.MaxIndex-s.BaseIndex+1)
 	if _, err := f.ReadAt(make([]byte, 1), int64(need)-1); errors.Is(err, io.EOF) {
-		return fmt.Errorf("segment %s has fewer than %d bytes: it was cut short", name, need)
+		return fmt.Errorf("segment %s has fewer than %d bytes: it is truncated", name, need)
 	} else if err != nil {
 		return err
 	}
 	return nil
 }
 
-// checkTail reads the segment that is being written. Four things may be left by
-// a crash or a full disk and are mended: no file yet, one that was not given its whole
-// size yet, an append that was cut, and a full segment that the metadata do not know to
-// be full.
+// checkTail checks the last segment. It repairs four states that a crash or a
+// full disk may leave: a missing file, a file that is not fully allocated, a
+// torn append, and a full segment that the metadata does not record as sealed.
 func checkTail(path string, files types.VFS, meta types.MetaStore, state types.PersistentState) (end uint64, err error) {
 	s := state.Segments[len(state.Segments)-1]
 	name := segment.FileName(s)
 	data, err := readSegment(files, path, name, int(s.SizeLimit))
 	if errors.Is(err, os.ErrNotExist) {
-		return 0, nil // made in the metadata first
+		return 0, nil // a segment is added to the metadata before its file is created
 	}
 	if err != nil {
 		return 0, err
 	}
 	if uint64(len(data)) < uint64(s.SizeLimit) {
 		if len(bytes.TrimRight(data, "\x00")) == 0 {
-			// Nothing is written before the file has its size. The library makes a
-			// segment that is not there whole, and would go on in this one.
+			// Nothing is written before the file is fully allocated. Delete it: the
+			// library recreates a missing segment at full size, but would continue in
+			// a short file.
 			return 0, files.Delete(path, name)
 		}
-		return 0, fmt.Errorf("segment %s has %d bytes, not %d: it was cut short", name, len(data), s.SizeLimit)
+		return 0, fmt.Errorf("segment %s has %d bytes, not %d: it is truncated", name, len(data), s.SizeLimit)
 	}
 	tail := scanSegment(data)
 	if tail.damage != 0 {
 		return 0, fmt.Errorf("segment %s is damaged after byte %d: whole entries follow at byte %d", name, tail.end, tail.damage)
 	}
 	if rest := len(bytes.TrimRight(data[tail.end:], "\x00")); rest > 0 {
-		// Stale bytes behind the end must not be taken for entries at the next start.
+		// Zero the stale bytes after the end, so that the next start cannot mistake
+		// them for entries.
 		if err := writeDurably(files, path, name, int64(tail.end), make([]byte, rest)); err != nil {
 			return 0, err
 		}
@@ -110,8 +112,9 @@ func checkTail(path string, files types.VFS, meta types.MetaStore, state types.P
 	if tail.entries == 0 {
 		return 0, nil
 	}
-	// The newest append may never have been synced: its process was killed before, or
-	// the system forgot it over an error. From here on it counts.
+	// Rewrite and sync the newest append, which counts from now on. It may never
+	// have been synced: the process was killed first, or the kernel discarded it
+	// after an error.
 	if err := writeDurably(files, path, name, int64(tail.last), data[tail.last:tail.end]); err != nil {
 		return 0, err
 	}
@@ -119,11 +122,12 @@ func checkTail(path string, files types.VFS, meta types.MetaStore, state types.P
 	if tail.index == 0 {
 		return end, nil
 	}
-	// The library would refuse every append to a full segment for ever.
+	// Seal the full segment, or the library would reject every append forever.
 	return end, meta.CommitState(rotated(state, end, tail.index))
 }
 
-// rotated is the state with its last segment sealed at end, and a new one.
+// rotated returns state with its last segment sealed at end, and a new segment
+// added.
 func rotated(state types.PersistentState, end, index uint64) types.PersistentState {
 	full := &state.Segments[len(state.Segments)-1]
 	full.SealTime, full.MaxIndex, full.IndexStart = time.Now(), end, index
@@ -157,18 +161,19 @@ func readSegment(files types.VFS, path, name string, size int) ([]byte, error) {
 	return buf.Bytes(), err
 }
 
-// segmentTail is what a scan of a segment found.
+// segmentTail is the result of scanning a segment.
 type segmentTail struct {
-	last    int    // where the last whole append begins
-	end     int    // behind it; 0: there is none
-	entries int    // up to there
-	index   uint64 // where the index begins; 0: the segment is not full
-	damage  int    // where a whole append begins behind what makes no sense; 0: none
+	last    int    // offset of the last complete append
+	end     int    // offset after it; 0: there is none
+	entries int    // number of entries before end
+	index   uint64 // offset of the index; 0: the segment is not full
+	damage  int    // offset of a complete append after invalid data; 0: none
 }
 
-// scanSegment reads appends from the beginning. Behind the last whole one there
-// is nothing, or the one append that a crash cut: the next begins only when it is
-// synced. A whole append behind is the proof that something synced was damaged.
+// scanSegment reads appends from the beginning. Only a single torn append may
+// follow the last complete append, because an append starts only after its
+// predecessor is synced. So a complete append after invalid data proves that
+// synced data was damaged.
 func scanSegment(data []byte) segmentTail {
 	var t segmentTail
 	from := walHeaderBytes
@@ -182,9 +187,9 @@ func scanSegment(data []byte) segmentTail {
 		from = t.end
 	}
 	rest := t.end + len(bytes.TrimRight(data[t.end:], "\x00"))
-	// What makes no sense ends at its commit, or where reading it comes to what no
-	// longer looks like one.
-	for at := t.end; at+walFrameHeaderBytes <= rest; at += walFrameHeaderBytes { // frames are aligned, and t.end is
+	// Find where the invalid append ends: first at any commit frame, then by
+	// following its frames, in case its commit frame is the damaged part.
+	for at := t.end; at+walFrameHeaderBytes <= rest; at += walFrameHeaderBytes { // frames and t.end are aligned
 		commit := data[at] == walFrameCommit && data[at+1]|data[at+2]|data[at+3] == 0
 		if commit && t.isDamage(data, at) {
 			return t
@@ -203,7 +208,8 @@ func scanSegment(data []byte) segmentTail {
 	return t
 }
 
-// isDamage notes whether a whole append begins behind the frame header at at.
+// isDamage reports whether a complete append follows the frame header at offset
+// at, and records it in t.damage.
 func (t *segmentTail) isDamage(data []byte, at int) bool {
 	next := at + walFrameHeaderBytes
 	if a, ok := scanAppend(data, next, next); ok && a.entries > 0 {
@@ -212,8 +218,8 @@ func (t *segmentTail) isDamage(data []byte, at int) bool {
 	return t.damage != 0
 }
 
-// scanAppend reads the append whose first frame is at from; its commit's CRC is
-// over all from sumFrom on.
+// scanAppend reads the append whose first frame is at from. Its commit's CRC
+// covers the bytes from sumFrom on.
 func scanAppend(data []byte, sumFrom, from int) (a segmentTail, ok bool) {
 	for at := from; ; {
 		next, ok := nextFrame(data, at)
@@ -233,14 +239,14 @@ func scanAppend(data []byte, sumFrom, from int) (a segmentTail, ok bool) {
 	}
 }
 
-// nextFrame is where the frame at at ends, not ok if none is there. It may be
-// behind the end of data.
+// nextFrame returns the end of the frame at offset at, which may lie beyond
+// data, or false if there is no valid frame.
 func nextFrame(data []byte, at int) (next int, ok bool) {
 	if at+walFrameHeaderBytes > len(data) {
 		return 0, false
 	}
 	head := data[at : at+walFrameHeaderBytes]
-	if head[1]|head[2]|head[3] != 0 { // of a commit, they are in no CRC
+	if head[1]|head[2]|head[3] != 0 { // in a commit frame, no CRC covers these bytes
 		return 0, false
 	}
 	next = at + walFrameHeaderBytes

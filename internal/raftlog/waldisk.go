@@ -21,43 +21,46 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// WALDisk keeps raft's log in segment files, one sync an append, and its vote in
-// a small bbolt file (raft-boltdb) beside them. Every write is synced before it is answered.
+// WALDisk stores raft's log in segment files (raft-wal), with one sync per
+// append, and its vote in a small bbolt file (raft-boltdb) beside them. Every
+// write is synced before it is acknowledged.
 //
-// The library takes what it finds: it checks no record when it reads one, and at
-// the first byte of a segment that makes no sense it takes the log to end there.
-// So this wrapper adds a checksum to each record, and checks the segments before
-// the library sees them (checkWAL).
+// raft-wal does not verify records when it reads them, and treats the first
+// invalid byte of a segment as the end of the log. So this wrapper adds a
+// checksum to each record, and checks the segments before the library opens
+// them (checkWAL).
 type WALDisk struct {
-	// Files holds the segments. It is the seam for faults of single writes and syncs.
-	// The first Sync of a file makes its name durable too. nil: the operating
-	// system's.
+	// Files holds the segments; tests replace it to inject faults into single
+	// writes and syncs. The first Sync of a file also makes its directory entry
+	// durable. nil means the operating system's files.
 	Files types.VFS
-	// Beside holds the rest; nil: the operating system's.
+	// Beside holds the other stores. nil means the operating system's files.
 	Beside       Beside
 	SegmentBytes int // of a segment; 0: walSegmentBytes
 }
 
 const (
 	walDir = "wal"
-	// walSegmentBytes is a segment's size. Old entries are given back to the disk
-	// a segment at a time, and the last one is read whole at the start.
+	// walSegmentBytes is a segment's size. Disk space is freed a segment at a
+	// time, and the last segment is read whole at startup.
 	walSegmentBytes = 32 << 20
-	// walCodecID names our record format in the segments; append-only.
+	// walCodecID identifies our record format in the segments. Never reuse it for
+	// another format.
 	walCodecID = 0x6261_746f_6e01
 	walSumSize = 8
 )
 
-// walMarkKey holds, in the log's metadata, an index that the log reached at least.
+// walMarkKey is the metadata key of the mark: an index that the log is known to
+// have reached.
 var walMarkKey = []byte("baton-log-reached")
 
-// Open implements Disk. Damage is an error that names the directory, never a
-// panic and never a shorter log: but a last append that was cut by a crash, and
-// so never answered, is taken back.
+// Open implements Disk. Damage results in an error that names the directory,
+// never in a panic or a shorter log. Only a last append that a crash has torn,
+// and that was therefore never acknowledged, is discarded.
 func (d WALDisk) Open(dir string) (logs raft.LogStore, stable raft.StableStore, snaps raft.SnapshotStore, closer io.Closer, err error) {
 	path := filepath.Join(dir, walDir)
-	// The library would wait for ever on a lock that it holds itself: what was
-	// opened is closed on every error.
+	// Close everything on every error: a later Open would wait forever for a lock
+	// that this process holds.
 	files, beside := d.Files, d.Beside
 	if files == nil {
 		files = fs.New()
@@ -110,7 +113,7 @@ func (d WALDisk) Open(dir string) (logs raft.LogStore, stable raft.StableStore, 
 	return l, vote, snaps, l, nil
 }
 
-// walLog is the library's log, with what it leaves out.
+// walLog adds integrity checks and deferred syncs to the library's log.
 type walLog struct {
 	*wal.WAL
 	files *deferredFiles
@@ -123,8 +126,8 @@ type walLog struct {
 
 var _ raft.MonotonicLogStore = (*walLog)(nil)
 
-// check compares the log with what the scan found in its last segment (end, 0 for
-// nothing) and with the mark, and reads both ends.
+// check compares the log with the mark, and with end, the last index that
+// checkWAL found (0 for none). It also reads the first and last entries.
 func (l *walLog) check(end uint64) error {
 	first, err := l.FirstIndex()
 	if err != nil {
@@ -161,25 +164,25 @@ func (l *walLog) check(end uint64) error {
 	return nil
 }
 
-// GetLog checks that the entry is the one that was asked for: its checksum says
-// only that it is whole.
+// GetLog also checks the entry's index: the checksum proves only that the
+// record is intact.
 func (l *walLog) GetLog(index uint64, out *raft.Log) error {
 	err := l.WAL.GetLog(index, out)
 	if errors.Is(err, os.ErrClosed) {
-		// A truncation has removed the segment between the library's search for it and
-		// the read. The log as it is now has the entry elsewhere, or not any more.
+		// A truncation has removed the segment between the library's lookup and its
+		// read. Retry: the entry is now elsewhere, or gone.
 		err = l.WAL.GetLog(index, out)
 	}
 	if err != nil {
 		return err
 	}
 	if out.Index != index {
-		return fmt.Errorf("where entry %d should be is entry %d", index, out.Index)
+		return fmt.Errorf("expected entry %d, found entry %d", index, out.Index)
 	}
 	return nil
 }
 
-// DeleteRange lowers the mark before it takes entries off the end.
+// DeleteRange clears the mark before it removes entries from the end.
 func (l *walLog) DeleteRange(lo, hi uint64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -199,8 +202,8 @@ func (l *walLog) setMark(index uint64) error {
 	return nil
 }
 
-// Close notes how far the log reaches: after a clean stop even its last append
-// cannot vanish unnoticed.
+// Close records the last index as the mark, so that after a clean stop even the
+// last append cannot vanish undetected.
 func (l *walLog) Close() error {
 	l.once.Do(func() {
 		l.mu.Lock()
@@ -218,14 +221,14 @@ func (l *walLog) Close() error {
 	return l.err
 }
 
-// walCodec is the library's record with an xxHash64 of it behind.
+// walCodec appends an xxHash64 checksum to the library's record.
 type walCodec struct{ wal.BinaryCodec }
 
 func (walCodec) ID() uint64 { return walCodecID }
 
 func (c walCodec) Encode(l *raft.Log, w io.Writer) error {
 	if b, ok := w.(*bytes.Buffer); ok {
-		b.Grow(len(l.Data) + len(l.Extensions) + 64) // what the record takes besides
+		b.Grow(len(l.Data) + len(l.Extensions) + 64) // room for the record's other fields
 	}
 	sum := xxhash.New()
 	if err := c.BinaryCodec.Encode(l, io.MultiWriter(w, sum)); err != nil {
@@ -246,14 +249,15 @@ func (c walCodec) Decode(raw []byte, l *raft.Log) error {
 	return c.BinaryCodec.Decode(body, l)
 }
 
-// walMeta and walFiler give new segments the number of our codec. The library
-// uses its own number for any codec, and then cannot open the segments again.
+// walMeta and walFiler give new segments our codec's id. The library records
+// its own id for any codec, and then cannot reopen the segments.
 type walMeta struct {
 	types.MetaStore
 	files *deferredFiles
 }
 
-// CommitState also makes a segment full, the last append of which is synced before.
+// CommitState first runs a deferred sync, because it may seal the segment of
+// that append.
 func (m *walMeta) CommitState(s types.PersistentState) error {
 	if err := m.files.sync(); err != nil {
 		return err

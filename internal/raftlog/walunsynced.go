@@ -11,25 +11,26 @@ import (
 
 var _ UnsyncedStore = (*walLog)(nil)
 
-// StoreUnsynced implements UnsyncedStore. (The library's own append is synced when it
-// returns.)
+// StoreUnsynced implements UnsyncedStore. The library always syncs an append,
+// so deferredFiles intercepts that sync.
 func (l *walLog) StoreUnsynced(logs []*raft.Log) (sync func() error, err error) {
-	l.files.deferring(true)
-	defer l.files.deferring(false)
+	l.files.setDeferNext(true)
+	defer l.files.setDeferNext(false)
 	if err := l.StoreLogs(logs); err != nil {
 		return nil, err
 	}
 	return l.files.sync, nil
 }
 
-// deferredFiles can leave out a sync, and make up for it. It removes files in the background.
+// deferredFiles is a VFS that can defer a sync until later. It also removes
+// files in the background.
 type deferredFiles struct {
 	types.VFS
-	mu       sync.Mutex
-	defers   bool // the next sync
-	deferred *deferredSync
-	unused   []string // files that are to be removed
-	removals sync.WaitGroup
+	mu        sync.Mutex
+	deferNext bool // defer the next sync
+	deferred  *deferredSync
+	unused    []string // files that are to be removed
+	removals  sync.WaitGroup
 }
 
 type deferredSync struct {
@@ -43,15 +44,16 @@ func (d *deferredFiles) Create(dir, name string, size uint64) (types.WritableFil
 	f, err := d.VFS.Create(dir, name, size)
 	if err != nil {
 		if !errors.Is(err, os.ErrExist) {
-			_ = d.VFS.Delete(dir, name) // the library leaves a file for which there is no room
+			_ = d.VFS.Delete(dir, name) // the library leaves the file behind if the disk is full
 		}
 		return nil, err
 	}
 	return deferredFile{f, d}, nil
 }
 
-// Delete has a file removed soon. Appends wait while the library deletes segments, and the
-// removal of each takes milliseconds. What a crash leaves, the next start removes.
+// Delete removes a file in the background, because appends wait while the
+// library deletes segments, and each removal takes milliseconds. The next start
+// removes files that a crash left behind.
 func (d *deferredFiles) Delete(dir, name string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -81,15 +83,15 @@ func (d *deferredFiles) OpenWriter(dir, name string) (types.WritableFile, error)
 	return deferredFile{f, d}, nil
 }
 
-// deferring says whether the next sync is left out.
-func (d *deferredFiles) deferring(on bool) {
+// setDeferNext sets whether the next sync is deferred.
+func (d *deferredFiles) setDeferNext(on bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.defers = on
+	d.deferNext = on
 }
 
-// sync returns when what was left out has been synced. It may be called by several at
-// a time, and again.
+// sync runs the deferred sync, if any, and waits for it. It may be called
+// concurrently and repeatedly.
 func (d *deferredFiles) sync() error {
 	d.mu.Lock()
 	s := d.deferred
@@ -116,19 +118,20 @@ type deferredFile struct {
 }
 
 func (f deferredFile) Sync() error {
-	if f.files.takes(f.WritableFile) {
+	if f.files.tryDefer(f.WritableFile) {
 		return nil
 	}
 	return f.WritableFile.Sync()
 }
 
-// takes reports whether the sync of f is left out.
-func (d *deferredFiles) takes(f types.WritableFile) bool {
+// tryDefer defers the sync of f if that was requested, and reports whether it
+// did.
+func (d *deferredFiles) tryDefer(f types.WritableFile) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if !d.defers {
+	if !d.deferNext {
 		return false
 	}
-	d.defers, d.deferred = false, &deferredSync{file: f, done: make(chan struct{}), err: errUnsynced} // also if it panics
+	d.deferNext, d.deferred = false, &deferredSync{file: f, done: make(chan struct{}), err: errUnsynced} // err stays set if Sync panics
 	return true
 }

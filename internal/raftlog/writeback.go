@@ -2,21 +2,23 @@ package raftlog
 
 import "os"
 
-// writebackBytes is how much of a snapshot is written before the disk gets it.
+// writebackBytes is how much of a snapshot is written between flushes.
 const writebackBytes = 4 << 20
 
-// writeback has a file go to the disk while it is written. Raft syncs a snapshot at its end
-// only: then all of it would go at once, and the log's writes would wait behind it, for
-// seconds where the state is large.
+// writeback flushes a file to the disk while it is written. Raft syncs a
+// snapshot only at its end. That would flush it all at once, and delay the
+// log's writes, for seconds if the state is large.
 type writeback struct {
 	file *os.File
-	// flush begins to write a range, and waits until the range before it is written.
+	// flush starts writing a range to the disk, and waits for the ranges before
+	// it.
 	flush          func(file *os.File, from, to int64)
 	written, begun int64
 }
 
-// wrote notes that n bytes more are in the file.
-func (w *writeback) wrote(n int) {
+// addWritten records n more written bytes, and flushes if enough have
+// accumulated.
+func (w *writeback) addWritten(n int) {
 	w.written += int64(n)
 	if w.file != nil && w.written-w.begun >= writebackBytes {
 		w.flush(w.file, w.begun, w.written)
@@ -26,7 +28,7 @@ func (w *writeback) wrote(n int) {
 
 func (w *writeback) close() {
 	if w.file != nil {
-		_ = w.file.Close() // it was only read
+		_ = w.file.Close() // opened read-only
 	}
 	w.file = nil
 }

@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// flushRange implements writeback.flush. An error of the disk is returned when the file is
-// synced.
+// flushRange implements writeback.flush. It ignores errors, which the final
+// sync reports.
 func flushRange(file *os.File, from, to int64) {
 	fd := int(file.Fd())
 	_ = unix.SyncFileRange(fd, from, to-from, unix.SYNC_FILE_RANGE_WRITE)

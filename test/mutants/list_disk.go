@@ -8,7 +8,7 @@ var disk = []Mutant{
 		Name: "unsynced", Fault: "the log is not synced before it is answered", Package: "internal/raftlog", Tests: "TestWALSyncsWhatItAnswers", Storm: "power-cut,power-cut-in-sync",
 		Edits: []Edit{
 			{"internal/raftlog/waldisk.go", "segment.NewFiler(path, deferred)", "segment.NewFiler(path, unsyncedFiles{deferred})"},
-			{"internal/raftlog/waldisk.go", "// walLog is the library's log, with what it leaves out.", `type unsyncedFiles struct{ types.VFS }
+			{"internal/raftlog/waldisk.go", "// walLog adds integrity checks and deferred syncs to the library's log.", `type unsyncedFiles struct{ types.VFS }
 
 func (f unsyncedFiles) Create(dir, name string, size uint64) (types.WritableFile, error) {
 	w, err := f.VFS.Create(dir, name, size)
@@ -24,7 +24,7 @@ type unsyncedFile struct{ types.WritableFile }
 
 func (unsyncedFile) Sync() error { return nil }
 
-// walLog is the library's log, with what it leaves out.`},
+// walLog adds integrity checks and deferred syncs to the library's log.`},
 		},
 	},
 	{
