@@ -19,7 +19,7 @@ const messageHeaderBytes = 4
 // if m exceeds MessageBytesMax.
 func AppendMessage(dst, m []byte) ([]byte, error) {
 	if len(m) > MessageBytesMax {
-		return dst, wire.Errorf(wire.Code_VALUE_TOO_LARGE, "a message has at most %d bytes, this one %d: write it as plain bytes, or in parts", MessageBytesMax, len(m))
+		return dst, wire.Errorf(wire.Code_VALUE_TOO_LARGE, "a message must have at most %d bytes, got %d: write it as plain bytes, or in parts", MessageBytesMax, len(m))
 	}
 	return append(binary.BigEndian.AppendUint32(dst, uint32(len(m))), m...), nil
 }
