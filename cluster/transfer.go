@@ -64,7 +64,7 @@ func (c *Cluster) successor(ctx context.Context, r *leaderTerm, slow float64) (S
 	defer cancel()
 	defer context.AfterFunc(c.ctx, cancel)() // Close waits for those who ask
 	// Until then raft learns of no server that has the newest entries
-	// (internal/raftlog/parallel.go).
+	// (internal/raftlog/deferredsync.go).
 	if err := c.log.WaitForSync(ctx.Done()); err != nil {
 		return Server{}, wire.Errorf(wire.Code_UNAVAILABLE, "leadership was not handed on: %v", err)
 	}

@@ -35,7 +35,7 @@ type Server struct {
 	singles sharedWriter   // flushes the connections that have a single stream
 
 	handshakes atomic.Int64
-	throttled  atomic.Int64 // untrusted connections that are being delayed, see refusals.go
+	throttled  atomic.Int64 // untrusted connections that are being delayed, see throttle.go
 	counts     serverCounts
 
 	mu            sync.Mutex
@@ -149,7 +149,7 @@ func (s *Server) Conns() int {
 }
 
 // serveConn serves one connection. Streams are accepted before the handshake is
-// complete only if the client resumes with 0-RTT; see early.go.
+// complete only if the client resumes with 0-RTT; see zerortt.go.
 func (s *Server) serveConn(qc MuxConn) {
 	if qc.ConnectionState().Used0RTT {
 		// This may be a replay, so it counts as a pending handshake until the

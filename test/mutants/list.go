@@ -52,7 +52,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "sleep-is-the-disks", Fault: "a node that was stopped for long takes its sleep for the disk's", Package: "internal/raftlog", Tests: "TestGuardReportsWhileTheWriteHangs",
-		Edits: []Edit{{"internal/raftlog/awake.go", "awakeSteps = 4", "awakeSteps = 1"}},
+		Edits: []Edit{{"internal/raftlog/awaketimer.go", "awakeSteps = 4", "awakeSteps = 1"}},
 	},
 	{
 		Name: "packed-forgets", Fault: "a session at rest forgets its highest attachment, and a late Attach opens it again", Package: "store",

@@ -29,7 +29,7 @@ func (unsyncedFile) Sync() error { return nil }
 	},
 	{
 		Name: "early-ack", Fault: "an entry is committed before the leader's own copy is synced", Package: "test/sim", Tests: "TestAnswersOutliveTheLeadersDisk",
-		Edits: []Edit{{"internal/raftlog/parallel.go", "if p == nil || index < p.first {", "if p == nil || index < math.MaxUint64 {"}},
+		Edits: []Edit{{"internal/raftlog/deferredsync.go", "if p == nil || index < p.first {", "if p == nil || index < math.MaxUint64 {"}},
 	},
 	{
 		Name: "early-alone", Fault: "a server that commits alone does so before the sync", Package: "cluster", Tests: "TestLeaderSyncsWhileItSends",
@@ -37,11 +37,11 @@ func (unsyncedFile) Sync() error { return nil }
 	},
 	{
 		Name: "early-config", Fault: "a change of the servers is sent before it is synced", Package: "internal/raftlog", Tests: "TestWhatIsSentEarly",
-		Edits: []Edit{{"internal/raftlog/parallel.go", "!onlyCommands(logs) || ", ""}},
+		Edits: []Edit{{"internal/raftlog/deferredsync.go", "!onlyCommands(logs) || ", ""}},
 	},
 	{
 		Name: "two-unsynced", Fault: "an append follows one that is not synced", Package: "internal/raftlog", Tests: "TestSyncGoesBeforeTheNextWrite",
-		Edits: []Edit{{"internal/raftlog/parallel.go", "if err := l.WaitForSync(nil); err != nil {", "if err := error(nil); err != nil {"}},
+		Edits: []Edit{{"internal/raftlog/deferredsync.go", "if err := l.WaitForSync(nil); err != nil {", "if err := error(nil); err != nil {"}},
 	},
 	{
 		Name: "term-before-sync", Fault: "a new term begins before the log of the old one is synced", Package: "internal/raftlog", Tests: "TestSyncGoesBeforeTheNextWrite",

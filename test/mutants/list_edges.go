@@ -35,7 +35,7 @@ var edges = []Mutant{
 	},
 	{
 		Name: "secret-is-early", Fault: "an attach with a secret is acted on when it is replayed", Package: "rpcnet", Tests: "TestOnlyAWarmAttachIsServedEarly",
-		Edits: []Edit{{"rpcnet/early.go", "len(a.GetToken()) > 0 && ", ""}},
+		Edits: []Edit{{"rpcnet/zerortt.go", "len(a.GetToken()) > 0 && ", ""}},
 	},
 	{
 		Name: "hello-of-all", Fault: "clients refuse the list of a large cluster's nodes", Package: "rpcnet", Tests: "TestHelloOfManyNodes",
