@@ -68,7 +68,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "crumbs", Fault: "a snapshot's block may hold any number of parts", Package: "fsm", Tests: "TestCrumbsAllocateLittle",
-		Edits: []Edit{{"fsm/file.go", "blockItemsMax = itemsMax + blockBytes/2", "blockItemsMax = 1 << 40"}},
+		Edits: []Edit{{"fsm/snapshot_file.go", "blockItemsMax = itemsMax + blockBytes/2", "blockItemsMax = 1 << 40"}},
 	},
 	{
 		Name: "snapshots-by-count", Fault: "snapshots are taken however large the state", Package: "cluster", Tests: "TestSnapshotIsDueForHalfAsMuchLogAsState",
@@ -165,7 +165,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "snapshot-unchecked", Fault: "a damaged block of a snapshot is restored", Package: "fsm",
-		Edits: []Edit{{"fsm/file.go", "if xxhash.Sum64(b.comp.Bytes()) != binary.BigEndian.Uint64(header[8:]) {", "if false {"}},
+		Edits: []Edit{{"fsm/snapshot_file.go", "if xxhash.Sum64(b.comp.Bytes()) != binary.BigEndian.Uint64(header[8:]) {", "if false {"}},
 	},
 	{
 		Name: "activation-with-a-gap", Fault: "an activation advances past what it has not seen", Package: "internal/worker",
