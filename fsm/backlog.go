@@ -5,8 +5,8 @@ import (
 	"sync"
 )
 
-// entryCost is what an entry costs besides its bytes, on the disk and to whoever reads
-// and applies it again, as so many more of them.
+// entryCost is the fixed cost of storing and replaying an entry, expressed as extra
+// bytes.
 const entryCost = 256
 
 // Backlog is how much log a restart would apply on top of the newest snapshot.
@@ -17,17 +17,17 @@ type Backlog struct {
 	Snapshot uint64
 }
 
-// Part returns b as if there were n times less log.
+// Part returns b with Entries and Bytes divided by n.
 func (b Backlog) Part(n uint64) Backlog {
 	b.Entries, b.Bytes = b.Entries/n, b.Bytes/n
 	return b
 }
 
-// backlog keeps the Backlog. Its zero value is that of an empty log.
+// backlog tracks the Backlog. The zero value describes an empty log.
 type backlog struct {
 	mu      sync.Mutex
-	applied Backlog // since the process began, on top of what it restored
-	covered Backlog // what of it the newest snapshot holds
+	applied Backlog // total since the process started
+	covered Backlog // the part of applied that the newest snapshot covers
 }
 
 func (b *backlog) add(bytes int) {
@@ -37,23 +37,24 @@ func (b *backlog) add(bytes int) {
 	b.applied.Bytes += uint64(bytes) + entryCost
 }
 
-func (b *backlog) now() Backlog {
+func (b *backlog) total() Backlog {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.applied
 }
 
-// snapshotted notes that a snapshot of size bytes, taken when applied was at, is safe.
-func (b *backlog) snapshotted(at Backlog, size uint64) {
+// recordSnapshot records a persisted or restored snapshot of size bytes. at is the
+// applied total when the snapshot was taken.
+func (b *backlog) recordSnapshot(at Backlog, size uint64) {
 	at.Snapshot = size
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if at.Entries >= b.covered.Entries { // else a later one was restored meanwhile
+	if at.Entries >= b.covered.Entries { // otherwise a newer snapshot was restored meanwhile
 		b.covered = at
 	}
 }
 
-func (b *backlog) since() Backlog {
+func (b *backlog) sinceSnapshot() Backlog {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return Backlog{
@@ -62,22 +63,22 @@ func (b *backlog) since() Backlog {
 }
 
 // Backlog returns how much has been applied since the newest snapshot.
-func (f *FSM) Backlog() Backlog { return f.backlog.since() }
+func (f *FSM) Backlog() Backlog { return f.backlog.sinceSnapshot() }
 
-// meter counts the bytes of a file that is written or read.
-type meter struct {
+// byteCounter counts the bytes that are written to w or read from r.
+type byteCounter struct {
 	w io.Writer
 	r io.Reader
 	n uint64
 }
 
-func (m *meter) Write(p []byte) (int, error) {
+func (m *byteCounter) Write(p []byte) (int, error) {
 	n, err := m.w.Write(p)
 	m.n += uint64(n)
 	return n, err
 }
 
-func (m *meter) Read(p []byte) (int, error) {
+func (m *byteCounter) Read(p []byte) (int, error) {
 	n, err := m.r.Read(p)
 	m.n += uint64(n)
 	return n, err

@@ -1,10 +1,10 @@
-// Package fsm puts the tables (package store) under Raft: it decodes log
-// entries, applies them under a lock, takes snapshots and restores them, and
-// keeps the state hashes by which replicas are compared.
+// Package fsm, which is not a stable API, adapts package store to Raft. It decodes log
+// entries, applies them under a lock, takes and restores snapshots, and keeps the state
+// hashes by which replicas are compared.
 //
-// It holds the two persisted formats: the log entry (entry.go) and the snapshot
-// file (file.go). Both are numbered and checked before anything is believed.
+// It defines two persisted formats: the log entry (entry.go) and the snapshot file
+// (snapshot_file.go). Both are versioned, and validated before use.
 //
-// What it does not do: it makes no rule about sessions (store does), knows no
-// time but the entries', and proposes nothing (cluster does).
+// It has no rules about sessions (see store), uses no time other than the entries' log
+// time, and proposes nothing (see cluster).
 package fsm

@@ -14,15 +14,14 @@ const (
 	// entryVersion is the first byte of every log entry. Version 1: a wire.Entry
 	// in protobuf follows.
 	entryVersion = 1
-	// EntryBytesMax bounds an encoded entry. Entries are gathered up to
-	// wire.EntryBytesMax; one larger command travels alone, and a Write that
-	// replaces a whole state, fills the outbox and carries the largest reply
-	// stays below this.
+	// EntryBytesMax bounds an encoded entry. Commands are batched up to
+	// wire.EntryBytesMax, but a single larger command gets an entry of its own. The
+	// largest Write (a whole state, a full outbox and the largest reply) fits.
 	EntryBytesMax = 4 << 20
 )
 
-// EncodeEntry encodes an entry for the log, and refuses whatever DecodeEntry
-// would refuse, so that no entry which would halt the replicas gets in (S5).
+// EncodeEntry encodes an entry for the log. It rejects every entry that DecodeEntry
+// would reject, because such an entry would stop all replicas (S5).
 func EncodeEntry(e *wire.Entry) ([]byte, error) {
 	if err := checkEntry(e); err != nil {
 		return nil, err
@@ -38,16 +37,16 @@ func EncodeEntry(e *wire.Entry) ([]byte, error) {
 			"the entry has %d bytes, at most %d fit: send a smaller request", len(b), EntryBytesMax)
 	}
 	items := itemsMax
-	if err := entryShape.walk(b[1:], &items); err != nil {
+	if err := entrySchema.validate(b[1:], &items); err != nil {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the entry would not be readable: %v", err)
 	}
 	return b, nil
 }
 
-// DecodeEntry decodes what EncodeEntry made. It refuses another version, fields
-// and commands that this build does not know, and sizes out of bounds, and
-// allocates no more than a bounded multiple of len(b). The entry does not alias
-// b. Errors are *wire.Error with WRONG_VERSION, FRAME_TOO_LARGE or BAD_REQUEST.
+// DecodeEntry decodes a log entry. It rejects other versions, unknown fields and
+// commands, and sizes out of bounds, and allocates at most a bounded multiple of
+// len(b). The entry does not alias b. Errors are *wire.Error with WRONG_VERSION,
+// FRAME_TOO_LARGE or BAD_REQUEST.
 func DecodeEntry(b []byte) (*wire.Entry, error) {
 	switch {
 	case len(b) == 0:
@@ -58,7 +57,7 @@ func DecodeEntry(b []byte) (*wire.Entry, error) {
 		return nil, wire.Errorf(wire.Code_FRAME_TOO_LARGE, "the entry has %d bytes, at most %d are valid", len(b), EntryBytesMax)
 	}
 	items := itemsMax
-	if err := entryShape.walk(b[1:], &items); err != nil {
+	if err := entrySchema.validate(b[1:], &items); err != nil {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the entry is unreadable: %v", err)
 	}
 	e := &wire.Entry{}
@@ -86,7 +85,8 @@ func EntryTime(b []byte) (us uint64, ok bool) {
 	return us, n > 0
 }
 
-// checkEntry checks what a readable entry must be for the store to apply it.
+// checkEntry checks the preconditions of store.Apply: the number of commands, and that
+// each is known.
 func checkEntry(e *wire.Entry) error {
 	if n := len(e.GetCommands()); n > wire.EntryCommandsMax {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "the entry has %d commands, at most %d are valid", n, wire.EntryCommandsMax)

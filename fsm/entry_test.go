@@ -14,8 +14,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// everyCommand has one command of each kind with every field set, so that the
-// walk knows every field that the encoder writes.
+// everyCommand has one command of each kind with every field set, to check that
+// validation accepts every field that the encoder writes.
 func everyCommand() []*wire.Command {
 	var cmds []*wire.Command
 	kinds := (&wire.Command{}).ProtoReflect().Descriptor().Oneofs().ByName("kind").Fields()
@@ -156,7 +156,7 @@ func TestDecodeEntryRefuses(t *testing.T) {
 	}
 }
 
-// What cannot be decoded must not be encoded (S5).
+// An entry that cannot be decoded must not be encoded (S5).
 func TestEncodeEntryRefuses(t *testing.T) {
 	tick := &wire.Command{Kind: &wire.Command_Tick{Tick: &wire.Tick{}}}
 	many := make([]*wire.Command, wire.EntryCommandsMax+1)

@@ -13,15 +13,15 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// FSM implements raft.FSM over a store. Raft calls Apply, Snapshot and Restore
-// from one goroutine, and whoever starts raft may call Restore before; everything
-// else may be called from anywhere.
+// FSM implements raft.FSM over a store. Raft calls Apply, Snapshot and Restore from one
+// goroutine; Restore may also be called before Raft starts. All other methods are safe
+// for concurrent use.
 type FSM struct {
 	log *slog.Logger
 
-	mu    sync.RWMutex // guards store (the pointer and what it points to) and ring
-	store *store.Store
-	ring  ring
+	mu     sync.RWMutex // guards store (the pointer and what it points to) and hashes
+	store  *store.Store
+	hashes hashHistory
 
 	backlog backlog
 
@@ -34,7 +34,7 @@ var (
 	_ raft.ConfigurationStore = (*FSM)(nil)
 )
 
-// New makes an FSM over an empty store. A nil log discards.
+// New returns an FSM over an empty store. A nil log discards all messages.
 func New(log *slog.Logger) *FSM {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
@@ -42,10 +42,10 @@ func New(log *slog.Logger) *FSM {
 	return &FSM{log: log, store: store.New()}
 }
 
-// Apply applies one log entry and returns its []*wire.Result, one a command.
+// Apply applies one log entry and returns a []*wire.Result with one result per command.
 //
-// It panics on an entry that it cannot read or that does not follow the last:
-// to skip it would fork this replica from the others, so the node stops (S5).
+// It panics if the entry is unreadable or out of order. Skipping the entry would make
+// this replica diverge, so the node stops (S5).
 func (f *FSM) Apply(l *raft.Log) any {
 	if l.Type != raft.LogCommand {
 		return []*wire.Result(nil)
@@ -74,26 +74,26 @@ func (f *FSM) apply(index uint64, e *wire.Entry) ([]*wire.Result, []store.Event,
 			"its data directory and let it join again under a new id.", index, last))
 	}
 	results, events := f.store.Apply(index, e)
-	f.ring.add(point{index, f.store.Hash()})
+	f.hashes.add(point{index, f.store.Hash()})
 	return results, events, f.store.TakeKeyEvents()
 }
 
-// StoreConfiguration implements raft.ConfigurationStore. It applies a committed
-// change of the voters at its place in the log, so that the commands behind it
-// are checked against it. Raft does not call it for changes that a snapshot
-// covers: the snapshot's own row has those.
+// StoreConfiguration implements raft.ConfigurationStore. It applies a committed change
+// of voters in log order, so that later commands are checked against it. Raft does not
+// call it for changes that a snapshot covers; the snapshot's cluster row records the
+// voters.
 func (f *FSM) StoreConfiguration(index uint64, c raft.Configuration) {
 	f.mu.Lock()
 	var events []store.Event
 	if index > f.store.Index() {
 		events = f.store.SetVoters(index, VotersOf(c))
-		f.ring.add(point{index, f.store.Hash()})
+		f.hashes.add(point{index, f.store.Hash()})
 	}
 	f.mu.Unlock()
 	f.subs.notify(index, events)
 }
 
-// VotersOf returns the ids of those that vote in c.
+// VotersOf returns the ids of the voters in c.
 func VotersOf(c raft.Configuration) []string {
 	var ids []string
 	for _, s := range c.Servers {
@@ -127,33 +127,34 @@ func (s *subscribers[E]) notify(index uint64, events []E) {
 	}
 }
 
-// Subscribe has fn called after each entry, on the FSM goroutine and outside
-// the lock, so it sees the entry applied and may call View. ev is empty for most
-// entries. fn must not block: it holds up everything that is applied.
+// Subscribe registers fn to be called after each entry is applied. fn runs on the FSM
+// goroutine without the lock, so it may call View. ev is empty for most entries. fn
+// must not block, because that delays all later entries.
 func (f *FSM) Subscribe(fn func(index uint64, ev []store.Event)) { f.subs.add(fn) }
 
-// SubscribeKeys does the same for the events of the key space. fn is called only if there are some.
+// SubscribeKeys is like Subscribe for keyspace events. fn is called only for entries
+// that have such events.
 func (f *FSM) SubscribeKeys(fn func(index uint64, ev []store.KeyEvent)) { f.keys.add(fn) }
 
-// View runs fn under the read lock. fn must be quick, only read, and not keep
-// the store. What the store's reads return may be kept.
+// View runs fn under the read lock. fn must be quick, and must neither modify nor
+// retain the store. It may retain the values that the store's methods return.
 func (f *FSM) View(fn func(*store.Store)) {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	fn(f.store)
 }
 
-// HashAt returns the state hash after the last entry at or before index, and
-// that entry's index; 0 means the newest. Replicas are equal if they return the
-// same pair. Not ok: index is ahead of what was applied here, or so far back
-// that its hash is forgotten; ask for another.
+// HashAt returns the state hash after the last entry at or before index, and that
+// entry's index. Index 0 means the newest entry. Replicas are equal if they return the
+// same pair. ok is false if index has not been applied here yet, or is too old to be
+// remembered.
 func (f *FSM) HashAt(index uint64) (hash uint64, at uint64, ok bool) {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	if index == 0 {
 		return f.store.Hash(), f.store.Index(), true
 	}
-	p, ok := f.ring.find(index)
+	p, ok := f.hashes.find(index)
 	return p.hash, p.index, ok
 }
 
@@ -161,11 +162,11 @@ func (f *FSM) HashAt(index uint64) (hash uint64, at uint64, ok bool) {
 func (f *FSM) Snapshot() (raft.FSMSnapshot, error) {
 	f.mu.Lock() // copying marks the trees as shared
 	defer f.mu.Unlock()
-	return &snapshot{f: f, snap: f.store.Snapshot(), at: f.backlog.now()}, nil
+	return &snapshot{f: f, snap: f.store.Snapshot(), at: f.backlog.total()}, nil
 }
 
-// Backup writes a snapshot file of the state as it is now to w, while the FSM
-// moves on.
+// Backup writes a snapshot file of the current state to w. Entries continue to be
+// applied meanwhile.
 func (f *FSM) Backup(w io.Writer) error {
 	f.mu.Lock() // copying marks the trees as shared
 	s := f.store.Snapshot()
@@ -173,10 +174,10 @@ func (f *FSM) Backup(w io.Writer) error {
 	return WriteSnapshot(w, s)
 }
 
-// Restore replaces everything by a snapshot, once all of it has been verified;
-// on error nothing has changed.
+// Restore replaces the state with a snapshot, after verifying all of it. On error the
+// state is unchanged.
 func (f *FSM) Restore(rc io.ReadCloser) error {
-	file := meter{r: rc}
+	file := byteCounter{r: rc}
 	s, err := ReadSnapshot(&file)
 	if closeErr := rc.Close(); err == nil && closeErr != nil {
 		err = closeErr
@@ -186,10 +187,10 @@ func (f *FSM) Restore(rc io.ReadCloser) error {
 	}
 	f.mu.Lock()
 	f.store = s
-	f.ring.reset()
-	f.ring.add(point{s.Index(), s.Hash()})
+	f.hashes.reset()
+	f.hashes.add(point{s.Index(), s.Hash()})
 	f.mu.Unlock()
-	f.backlog.snapshotted(f.backlog.now(), file.n)
+	f.backlog.recordSnapshot(f.backlog.total(), file.n)
 	f.log.Info("restored a snapshot", "index", s.Index())
 	f.subs.notify(s.Index(), []store.Event{{Kind: store.EventRestored}})
 	f.keys.notify(s.Index(), []store.KeyEvent{{Kind: store.KeysMissed}})
@@ -200,12 +201,12 @@ func (f *FSM) Restore(rc io.ReadCloser) error {
 type snapshot struct {
 	f    *FSM
 	snap *store.Snapshot
-	at   Backlog // what had been applied
+	at   Backlog // the applied total when the snapshot was taken
 }
 
 // Persist writes the file to raft's sink.
 func (p *snapshot) Persist(sink raft.SnapshotSink) error {
-	file := meter{w: sink}
+	file := byteCounter{w: sink}
 	if err := WriteSnapshot(&file, p.snap); err != nil {
 		p.f.log.Error("writing a snapshot failed", "index", p.snap.Index(), "err", err)
 		if cancelErr := sink.Cancel(); cancelErr != nil {
@@ -215,7 +216,7 @@ func (p *snapshot) Persist(sink raft.SnapshotSink) error {
 	}
 	err := sink.Close()
 	if err == nil {
-		p.f.backlog.snapshotted(p.at, file.n)
+		p.f.backlog.recordSnapshot(p.at, file.n)
 	}
 	return err
 }

@@ -200,18 +200,18 @@ func TestHashAt(t *testing.T) {
 }
 
 func TestRingWrapsAround(t *testing.T) {
-	var r ring
+	var r hashHistory
 	if _, ok := r.find(0); ok {
 		t.Fatal("an empty ring has a point")
 	}
-	for i := range uint64(3*ringSize + 5) {
+	for i := range uint64(3*hashHistorySize + 5) {
 		r.add(point{index: 2*i + 2, hash: i})
 		if p, ok := r.find(2*i + 2); !ok || p.hash != i {
 			t.Fatalf("the newest: %v %v", p, ok)
 		}
 	}
-	newest := uint64(3*ringSize + 4)
-	oldest := newest - ringSize + 1
+	newest := uint64(3*hashHistorySize + 4)
+	oldest := newest - hashHistorySize + 1
 	for _, tc := range []struct {
 		index uint64
 		hash  uint64

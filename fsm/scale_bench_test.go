@@ -118,10 +118,10 @@ func percentile(took []time.Duration, p float64) float64 {
 	return float64(took[int(p*float64(len(took)-1))].Microseconds())
 }
 
-// BenchmarkScale is of a tenth of BATON_SCALE sessions (1,000,000) and of all of
-// them, a tenth of those attached: one write's cost, the heap that a session takes,
-// how long an entry of 64 writes takes to apply while a snapshot is written and
-// while none is, and how long a snapshot takes to be read back.
+// BenchmarkScale runs with BATON_SCALE sessions (default 1,000,000) and with a tenth as
+// many; a tenth of the sessions are attached. It measures the cost of a write, the heap
+// per session, the time to apply an entry of 64 writes with and without a concurrent
+// snapshot, and the time to read a snapshot.
 //
 //	BATON_SCALE=1000000 go test ./fsm -run '^$' -bench Scale -benchtime 300000x -timeout 30m
 func BenchmarkScale(b *testing.B) {

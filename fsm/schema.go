@@ -9,60 +9,58 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// itemsMax bounds the length-delimited fields of one entry (and, with blockItemsMax,
-// of a snapshot's record): as many
-// as the largest legitimate one needs (a full state: key, value and message
-// each, twice over), and few enough that decoding two-byte messages by the
-// million costs no memory.
+// itemsMax bounds the length-delimited fields of one entry or snapshot record. It is
+// twice the number in a full session state (a key, a value and a message per entry).
+// The limit keeps millions of two-byte messages from exhausting memory when decoded.
 const itemsMax = 1 << 18
 
-// shape is what a message may look like on the wire, worked out once from its
-// descriptor, so that walking a message costs a few ns a field.
-type shape struct {
+// schema lists the valid fields and wire types of a message. It is computed once from
+// the descriptor, so that validation costs a few ns per field.
+type schema struct {
 	name   string
-	fields []fieldShape // by field number
+	fields []fieldSchema // by field number
 }
 
-type fieldShape struct {
+type fieldSchema struct {
 	known bool
 	typ   protowire.Type
-	child *shape // of a message
+	child *schema // of a message
 }
 
 var (
-	entryShape  = shapeOf((&wire.Entry{}).ProtoReflect().Descriptor(), map[protoreflect.FullName]*shape{})
-	recordShape = shapeOf((&wire.SnapshotRecord{}).ProtoReflect().Descriptor(), map[protoreflect.FullName]*shape{})
+	entrySchema  = schemaOf((&wire.Entry{}).ProtoReflect().Descriptor(), map[protoreflect.FullName]*schema{})
+	recordSchema = schemaOf((&wire.SnapshotRecord{}).ProtoReflect().Descriptor(), map[protoreflect.FullName]*schema{})
 )
 
-func shapeOf(d protoreflect.MessageDescriptor, seen map[protoreflect.FullName]*shape) *shape {
+func schemaOf(d protoreflect.MessageDescriptor, seen map[protoreflect.FullName]*schema) *schema {
 	if s := seen[d.FullName()]; s != nil {
 		return s
 	}
-	s := &shape{name: string(d.Name())}
+	s := &schema{name: string(d.Name())}
 	seen[d.FullName()] = s
 	for i := range d.Fields().Len() {
 		f := d.Fields().Get(i)
 		n := int(f.Number())
 		for len(s.fields) <= n {
-			s.fields = append(s.fields, fieldShape{})
+			s.fields = append(s.fields, fieldSchema{})
 		}
-		fs := fieldShape{known: true, typ: protowire.VarintType}
+		fs := fieldSchema{known: true, typ: protowire.VarintType}
 		switch f.Kind() {
 		case protoreflect.StringKind, protoreflect.BytesKind:
 			fs.typ = protowire.BytesType
 		case protoreflect.MessageKind:
 			fs.typ = protowire.BytesType
-			fs.child = shapeOf(f.Message(), seen)
+			fs.child = schemaOf(f.Message(), seen)
 		}
 		s.fields[n] = fs
 	}
 	return s
 }
 
-// walk checks that b is well formed and holds only fields that this build
-// knows, and at most *items strings, byte strings and messages. It allocates
-// nothing, so it comes before decoding.
-func (s *shape) walk(b []byte, items *int) error {
+// validate checks that b is well formed, has only fields that this build knows, and has
+// at most *items length-delimited fields. It allocates nothing, so it is safe to call
+// before decoding.
+func (s *schema) validate(b []byte, items *int) error {
 	for len(b) > 0 {
 		num, typ, n := protowire.ConsumeTag(b)
 		if n < 0 {
@@ -86,10 +84,10 @@ func (s *shape) walk(b []byte, items *int) error {
 		}
 		b = b[n:]
 		if *items--; *items < 0 {
-			return fmt.Errorf("%s: too many parts", s.name)
+			return fmt.Errorf("%s: too many fields", s.name)
 		}
 		if child := s.fields[num].child; child != nil {
-			if err := child.walk(v, items); err != nil {
+			if err := child.validate(v, items); err != nil {
 				return err
 			}
 		}

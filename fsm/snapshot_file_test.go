@@ -74,7 +74,7 @@ func TestFileGolden(t *testing.T) {
 	}
 }
 
-// refused: the reader refuses the file, with the typed error.
+// refused checks that the reader rejects the file with the typed error.
 func refused(t *testing.T, name string, file []byte) {
 	t.Helper()
 	s, err := ReadSnapshot(bytes.NewReader(file))
@@ -90,8 +90,8 @@ func typed(err error) bool {
 	return code == wire.Code_SNAPSHOT_BAD || code == wire.Code_WRONG_VERSION
 }
 
-// TestNewerFiles: the file of a newer build is not taken for a damaged one, which would have
-// to be removed.
+// A newer build's file must not be reported as damaged, because operators remove
+// damaged files.
 func TestNewerFiles(t *testing.T) {
 	later := New(nil)
 	apply(t, later, 1, &wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("cluster"), FeatureLevel: wire.FeatureLevel + 1}}})
@@ -114,7 +114,7 @@ func fileOf(record []byte) []byte {
 	var b bytes.Buffer
 	b.Write(append([]byte(fileMagic), 0, 0, 0, fileVersion))
 	w := blockWriter{w: &b}
-	_, _ = w.record(record), w.flush()
+	_, _ = w.writeRecord(record), w.flush()
 	return b.Bytes()
 }
 
@@ -150,7 +150,7 @@ func blocks(file []byte) [][]byte {
 	return list
 }
 
-// Blocks that are whole, but not where they belong.
+// Intact blocks in the wrong place are detected.
 func TestMisplacedBlocksAreFound(t *testing.T) {
 	file := snapshotFile(t, populated(t, 3000, 500))
 	list := blocks(file)
@@ -168,7 +168,7 @@ func TestMisplacedBlocksAreFound(t *testing.T) {
 	refused(t, "of another snapshot", join(append([][]byte{other[0]}, list[1:]...)...))
 }
 
-// A length that lies costs next to nothing.
+// A corrupt length does not cause a large allocation.
 func TestLyingLengthsAllocateLittle(t *testing.T) {
 	header := append([]byte(fileMagic), 0, 0, 0, fileVersion)
 	for _, lengths := range [][2]uint32{{rawBytesMax, rawBytesMax}, {1 << 31, 1 << 31}, {1, 1<<32 - 1}, {0, 5}, {5, 0}} {
@@ -188,7 +188,8 @@ func TestLyingLengthsAllocateLittle(t *testing.T) {
 	}
 }
 
-// Nor does the length that a compressed block claims by itself, with a checksum that fits.
+// A false length inside a compressed block with a valid checksum does not cause a large
+// allocation.
 func TestLyingBlockAllocatesLittle(t *testing.T) {
 	body := binary.AppendUvarint(nil, 1<<32-1)
 	file := append([]byte(fileMagic), 0, 0, 0, fileVersion)
@@ -204,7 +205,7 @@ func TestLyingBlockAllocatesLittle(t *testing.T) {
 	}
 }
 
-// A block of nothing but empty records costs no more than its largest honest one.
+// A block of empty records needs no more memory than the largest valid block.
 func TestCrumbsAllocateLittle(t *testing.T) {
 	// The second is records of one part each: a session's row without anything in it.
 	for name, raw := range map[string][]byte{
@@ -300,9 +301,9 @@ func BenchmarkReadSnapshot(b *testing.B) {
 	}
 }
 
-// TestUnacknowledgedAnswers takes snapshots of a state with the answers to writes of
-// the key space. They stay there until their gateway acknowledges them, or permanently if it has
-// ended. If such a state had no snapshot that can be read, no node could start again.
+// TestUnacknowledgedAnswers snapshots a state with many results of keyspace writes.
+// They stay until their gateway acknowledges them, or forever if it has died. If the
+// snapshot of such a state were unreadable, no node could restart.
 func TestUnacknowledgedAnswers(t *testing.T) {
 	op := func(kind wire.KeyOpKind, key string, args ...[]byte) *wire.KeyOp {
 		return &wire.KeyOp{Kind: kind, Key: []byte(key), Args: args}
