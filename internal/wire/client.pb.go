@@ -4,10 +4,11 @@
 // 	protoc        (unknown)
 // source: wire/client.proto
 
-// The user plane: frames on QUIC streams between a client and a node, each
-// preceded by its length as four bytes, big-endian. A client opens one
-// bidirectional stream for Hello, and one for each session; the first frame
-// says which. A relay opens the same streams towards the owner.
+// The user plane: frames on QUIC streams between a client and a node, each preceded by
+// its length as four bytes, big-endian. A client opens one bidirectional stream for
+// Hello and one for each session; the first frame determines the kind of stream. A
+// relay opens the same streams to the owner. A warm stream is a session stream that a
+// client opens to the target of a move before the pivot.
 
 package wire
 
@@ -591,7 +592,7 @@ type ServerFrame_Unfrozen struct {
 }
 
 type ServerFrame_Bounced struct {
-	Bounced *Bounced `protobuf:"bytes,10,opt,name=bounced,proto3,oneof"` // last frame of a warm stream: the move was off
+	Bounced *Bounced `protobuf:"bytes,10,opt,name=bounced,proto3,oneof"` // last frame of a warm stream: the move was aborted
 }
 
 type ServerFrame_Bye struct {
@@ -835,9 +836,9 @@ func (x *HelloOK) GetNodes() []*NodeInfo {
 	return nil
 }
 
-// OpenReq opens a session and attaches to it. The client chose secret (32
-// random bytes), nonce and instance (16 random bytes each), so that a lost
-// answer loses nothing.
+// OpenReq opens a session and attaches to it. The client chooses secret (32 random
+// bytes), nonce and instance (16 random bytes each), so that it can retry after a lost
+// response.
 type OpenReq struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Version   uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
@@ -848,8 +849,8 @@ type OpenReq struct {
 	Instance  []byte                 `protobuf:"bytes,6,opt,name=instance,proto3" json:"instance,omitempty"`
 	TtlUs     uint64                 `protobuf:"varint,7,opt,name=ttl_us,json=ttlUs,proto3" json:"ttl_us,omitempty"`
 	Shared    bool                   `protobuf:"varint,8,opt,name=shared,proto3" json:"shared,omitempty"`
-	// credentials are what the application's authorization asks for, for example a
-	// JSON Web Token.
+	// credentials are passed to the application's authorization, for example a JSON Web
+	// Token.
 	Credentials   []byte `protobuf:"bytes,60,opt,name=credentials,proto3" json:"credentials,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -943,8 +944,8 @@ func (x *OpenReq) GetCredentials() []byte {
 	return nil
 }
 
-// AttachReq attaches an instance with the session's secret, or, where a
-// migration is under way, warms the target with its token.
+// AttachReq attaches a client instance using the session's secret. During a move, an
+// AttachReq with the migration's token opens a warm stream to the target.
 type AttachReq struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Version   uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
@@ -956,21 +957,22 @@ type AttachReq struct {
 	Migration uint64                 `protobuf:"varint,7,opt,name=migration,proto3" json:"migration,omitempty"`             // with token
 	Fresh     bool                   `protobuf:"varint,8,opt,name=fresh,proto3" json:"fresh,omitempty"`                     // the instance has never been attached
 	Epoch     uint64                 `protobuf:"varint,9,opt,name=epoch,proto3" json:"epoch,omitempty"`                     // highest epoch that the client has seen
-	PushAck   uint64                 `protobuf:"varint,10,opt,name=push_ack,json=pushAck,proto3" json:"push_ack,omitempty"` // highest push that it has
-	// Relay: the node that gets this forwards the stream, to relay_to if set,
-	// else to the owner. A forwarded AttachReq has relay cleared.
+	PushAck   uint64                 `protobuf:"varint,10,opt,name=push_ack,json=pushAck,proto3" json:"push_ack,omitempty"` // highest push seq that the client has received
+	// relay makes the receiving node forward the stream: to relay_to if set, otherwise to
+	// the owner. A forwarded AttachReq has relay cleared.
 	Relay   bool   `protobuf:"varint,11,opt,name=relay,proto3" json:"relay,omitempty"`
 	RelayTo string `protobuf:"bytes,12,opt,name=relay_to,json=relayTo,proto3" json:"relay_to,omitempty"` // node id
-	// Listen: the client only reads. It gets pushes and may query, and is no attachment:
-	// the log does not know of it, and it neither displaces a client nor keeps the session.
+	// listen makes the client a listener, which receives pushes and may query. A listener
+	// is not recorded in the log, does not displace a client, and does not keep the
+	// session from expiring.
 	Listen bool `protobuf:"varint,130,opt,name=listen,proto3" json:"listen,omitempty"`
-	// Standby: attach when the session's owner is lost and this node has become its
-	// owner, not before. Until then the stream stands by.
+	// standby delays the attachment until the session's owner is lost and this node has
+	// become the owner. Until then the stream is idle.
 	Standby bool `protobuf:"varint,15,opt,name=standby,proto3" json:"standby,omitempty"`
 	// credentials are as in OpenReq. The client sends them with every AttachReq. A relay
 	// does not forward them.
 	Credentials []byte `protobuf:"bytes,60,opt,name=credentials,proto3" json:"credentials,omitempty"`
-	// pass is that of the latest Attached. It is required with token.
+	// pass is copied from the latest Attached. It is required with token.
 	Pass []byte `protobuf:"bytes,62,opt,name=pass,proto3" json:"pass,omitempty"`
 	// grant is the result of the authorization at a relay. Nodes ignore it from clients.
 	Grant         *Grant `protobuf:"bytes,63,opt,name=grant,proto3" json:"grant,omitempty"`
@@ -1129,10 +1131,11 @@ type Grant struct {
 	Allowed   Permission             `protobuf:"varint,2,opt,name=allowed,proto3,enum=baton.wire.v1.Permission" json:"allowed,omitempty"`     // by the authorization; unspecified: the default
 	Requested Permission             `protobuf:"varint,3,opt,name=requested,proto3,enum=baton.wire.v1.Permission" json:"requested,omitempty"` // by the client's secret, and by AttachReq.listen
 	IssuedUs  int64                  `protobuf:"varint,4,opt,name=issued_us,json=issuedUs,proto3" json:"issued_us,omitempty"`                 // Unix time at which the credentials were issued, 0: unknown
-	ExpiresUs int64                  `protobuf:"varint,5,opt,name=expires_us,json=expiresUs,proto3" json:"expires_us,omitempty"`              // Unix time at which new credentials are due, 0: never
+	ExpiresUs int64                  `protobuf:"varint,5,opt,name=expires_us,json=expiresUs,proto3" json:"expires_us,omitempty"`              // Unix time at which the credentials must be renewed, 0: never
 	ByToken   bool                   `protobuf:"varint,6,opt,name=by_token,json=byToken,proto3" json:"by_token,omitempty"`                    // the credentials were an open token
 	Address   []byte                 `protobuf:"bytes,7,opt,name=address,proto3" json:"address,omitempty"`                                    // of the client, as in OpenSession
-	// Of the session at the client's last attachment, as in SessionRow. 0 before the first.
+	// The session's values at the client's last attachment, as in SessionRow. 0 before
+	// the first attachment.
 	FirstEpoch    uint64 `protobuf:"varint,8,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"`
 	SecretVersion uint64 `protobuf:"varint,9,opt,name=secret_version,json=secretVersion,proto3" json:"secret_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1234,13 +1237,13 @@ type Request struct {
 	Seq           uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
 	Attempt       uint32                 `protobuf:"varint,2,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	Prev          uint64                 `protobuf:"varint,3,opt,name=prev,proto3" json:"prev,omitempty"` // previous write-class seq, 0: none
-	Ack           uint64                 `protobuf:"varint,4,opt,name=ack,proto3" json:"ack,omitempty"`   // lowest seq without an answer
+	Ack           uint64                 `protobuf:"varint,4,opt,name=ack,proto3" json:"ack,omitempty"`   // lowest seq without a response
 	ReadOnly      bool                   `protobuf:"varint,5,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
-	TimeoutUs     uint64                 `protobuf:"varint,6,opt,name=timeout_us,json=timeoutUs,proto3" json:"timeout_us,omitempty"` // the caller's time left, 0: none
+	TimeoutUs     uint64                 `protobuf:"varint,6,opt,name=timeout_us,json=timeoutUs,proto3" json:"timeout_us,omitempty"` // the caller's remaining timeout, 0: none
 	Method        string                 `protobuf:"bytes,7,opt,name=method,proto3" json:"method,omitempty"`
 	Payload       []byte                 `protobuf:"bytes,8,opt,name=payload,proto3" json:"payload,omitempty"`
 	PushAck       uint64                 `protobuf:"varint,9,opt,name=push_ack,json=pushAck,proto3" json:"push_ack,omitempty"`
-	Confirmed     bool                   `protobuf:"varint,10,opt,name=confirmed,proto3" json:"confirmed,omitempty"` // of a query: by a majority of the voters, not by the owner's lease
+	Confirmed     bool                   `protobuf:"varint,10,opt,name=confirmed,proto3" json:"confirmed,omitempty"` // for a query: confirm with a majority of the voters instead of using the lease
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1340,7 +1343,8 @@ func (x *Request) GetConfirmed() bool {
 	return false
 }
 
-// CancelReq settles an abandoned write-class seq (as CANCELLED unless it ran).
+// CancelReq resolves an abandoned write: its outcome is CANCELLED unless it already
+// ran.
 type CancelReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Seq           uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
@@ -1396,12 +1400,13 @@ func (x *CancelReq) GetAck() uint64 {
 	return 0
 }
 
-// PushAck acknowledges pushes and replies without a request to carry it.
+// PushAck acknowledges pushes and replies when there is no request to carry the
+// acknowledgement.
 type PushAck struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Seq           uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
-	Ack           uint64                 `protobuf:"varint,30,opt,name=ack,proto3" json:"ack,omitempty"`     // lowest seq of a request without an answer, 0: says nothing
-	Query         uint64                 `protobuf:"varint,31,opt,name=query,proto3" json:"query,omitempty"` // a query that needs no answer any more, 0: none
+	Ack           uint64                 `protobuf:"varint,30,opt,name=ack,proto3" json:"ack,omitempty"`     // lowest seq of a request without a response, 0: not set
+	Query         uint64                 `protobuf:"varint,31,opt,name=query,proto3" json:"query,omitempty"` // seq of a query that the client has abandoned, 0: none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1452,8 +1457,8 @@ func (x *PushAck) GetQuery() uint64 {
 	return 0
 }
 
-// AckWanted asks the client what it has received, by a PushAck: the session
-// keeps its replies until then, and has no room for more.
+// AckWanted requests a PushAck from the client, because the session's cache of
+// unacknowledged replies is full.
 type AckWanted struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1547,7 +1552,7 @@ func (x *DetachReq) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Confirm tells the target that the client has switched to the epoch.
+// Confirm notifies the target that the client has switched to the new epoch.
 type Confirm struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
@@ -1587,7 +1592,7 @@ func (x *Confirm) GetEpoch() uint64 {
 	return 0
 }
 
-// Attached: the stream serves from now on.
+// Attached reports that the client is attached and the stream accepts requests.
 type Attached struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Session    string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -1595,21 +1600,21 @@ type Attached struct {
 	Number     uint64                 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
 	Node       *NodeInfo              `protobuf:"bytes,4,opt,name=node,proto3" json:"node,omitempty"`                                // the owner
 	Last       uint64                 `protobuf:"varint,5,opt,name=last,proto3" json:"last,omitempty"`                               // last write-class seq on record for the instance
-	PushNext   uint64                 `protobuf:"varint,6,opt,name=push_next,json=pushNext,proto3" json:"push_next,omitempty"`       // seq of the next push to be made
+	PushNext   uint64                 `protobuf:"varint,6,opt,name=push_next,json=pushNext,proto3" json:"push_next,omitempty"`       // seq that the session's next push will have
 	TtlUs      uint64                 `protobuf:"varint,7,opt,name=ttl_us,json=ttlUs,proto3" json:"ttl_us,omitempty"`                // of a session that is not shared
 	Pivoted    bool                   `protobuf:"varint,8,opt,name=pivoted,proto3" json:"pivoted,omitempty"`                         // by a migration, on a warm stream
-	FrameLimit uint64                 `protobuf:"varint,9,opt,name=frame_limit,json=frameLimit,proto3" json:"frame_limit,omitempty"` // largest frame that the node takes, in bytes
+	FrameLimit uint64                 `protobuf:"varint,9,opt,name=frame_limit,json=frameLimit,proto3" json:"frame_limit,omitempty"` // largest frame that the node accepts, in bytes
 	ClusterId  []byte                 `protobuf:"bytes,10,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	// The application's live state of the session was lost since the client was
-	// last attached: what only memory held may be missing (P5).
+	// gap is true if the session's live state was lost since the client was last
+	// attached, so data that was only in memory may be missing (P5).
 	Gap bool `protobuf:"varint,11,opt,name=gap,proto3" json:"gap,omitempty"`
-	// What shows, on streams of their own, that they come from this attachment.
+	// stream_token proves that a byte stream belongs to this attachment.
 	StreamToken []byte `protobuf:"bytes,20,opt,name=stream_token,json=streamToken,proto3" json:"stream_token,omitempty"`
-	// seq of the first push that this client will get. Pushes between the last that
-	// it has and this one are lost to it. 0: the node does not say.
+	// seq of the first push that this client will receive. Earlier pushes that it has not
+	// received are lost. 0: not reported.
 	PushFirst uint64 `protobuf:"varint,21,opt,name=push_first,json=pushFirst,proto3" json:"push_first,omitempty"`
-	// Who is to take the session if the owner is lost, and over how long the clients
-	// of the owner are to spread their connections then. See Successor.
+	// The node that takes over the session if the owner is lost, and the period over
+	// which clients should then spread their reconnects. See Successor.
 	Successor *NodeInfo `protobuf:"bytes,15,opt,name=successor,proto3" json:"successor,omitempty"`
 	SpreadUs  uint64    `protobuf:"varint,16,opt,name=spread_us,json=spreadUs,proto3" json:"spread_us,omitempty"`
 	// pass proves to other nodes that this client instance was admitted. It is opaque.
@@ -1821,10 +1826,10 @@ type Response struct {
 	// True if the outcome is committed under seq (also an error's). False: seq is
 	// not consumed; the request may be sent again or cancelled.
 	Settled bool   `protobuf:"varint,7,opt,name=settled,proto3" json:"settled,omitempty"`
-	Change  uint64 `protobuf:"varint,8,opt,name=change,proto3" json:"change,omitempty"` // the row's change position that the reply saw
-	// Of a query answered under the owner's lease: how long that lasted from when
-	// the answer was made. The client takes the answer only if less has passed
-	// since it sent this attempt, by its own clock. 0: not under a lease.
+	Change  uint64 `protobuf:"varint,8,opt,name=change,proto3" json:"change,omitempty"` // the row's change position when the reply was made
+	// For a query served under the owner's lease: the remaining lease time when the
+	// response was made. The client accepts the response only if less time has passed, on
+	// its own clock, since it sent this attempt. 0: not served under a lease.
 	LeaseLeftUs   uint64 `protobuf:"varint,9,opt,name=lease_left_us,json=leaseLeftUs,proto3" json:"lease_left_us,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1973,7 +1978,8 @@ func (x *PushFrame) GetPayload() []byte {
 	return nil
 }
 
-// Pivot tells the client to warm a stream to the target; the source serves on.
+// Pivot announces a move and invites the client to open a warm stream to the target.
+// The source continues to serve.
 type Pivot struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Migration     uint64                 `protobuf:"varint,1,opt,name=migration,proto3" json:"migration,omitempty"`
@@ -2037,6 +2043,7 @@ func (x *Pivot) GetEpoch() uint64 {
 	return 0
 }
 
+// Warm confirms that the target has accepted a warm stream.
 type Warm struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Migration     uint64                 `protobuf:"varint,1,opt,name=migration,proto3" json:"migration,omitempty"`
@@ -2076,7 +2083,8 @@ func (x *Warm) GetMigration() uint64 {
 	return 0
 }
 
-// Frozen: send everything unanswered, and what follows, on the warm stream.
+// Frozen reports that the source has frozen the session. The client sends its pending
+// and new requests on the warm stream.
 type Frozen struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Migration     uint64                 `protobuf:"varint,1,opt,name=migration,proto3" json:"migration,omitempty"`
@@ -2116,7 +2124,8 @@ func (x *Frozen) GetMigration() uint64 {
 	return 0
 }
 
-// Unfrozen: the move is off; send everything unanswered here again.
+// Unfrozen reports that the move was aborted. The client resends its pending requests
+// on this stream.
 type Unfrozen struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Migration     uint64                 `protobuf:"varint,1,opt,name=migration,proto3" json:"migration,omitempty"`
@@ -2156,6 +2165,7 @@ func (x *Unfrozen) GetMigration() uint64 {
 	return 0
 }
 
+// Bounced ends a warm stream because the move was aborted.
 type Bounced struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Migration     uint64                 `protobuf:"varint,1,opt,name=migration,proto3" json:"migration,omitempty"`
@@ -2203,7 +2213,7 @@ func (x *Bounced) GetCode() Code {
 	return Code_OK
 }
 
-// Bye ends a stream and says why.
+// Bye ends a stream and gives the reason.
 type Bye struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Code          Code                   `protobuf:"varint,1,opt,name=code,proto3,enum=baton.wire.v1.Code" json:"code,omitempty"`
@@ -2275,10 +2285,10 @@ func (x *Bye) GetClusterId() []byte {
 	return nil
 }
 
-// StreamReq begins a QUIC stream that carries a byte stream of an attached client,
-// or a later stretch of one: after a move, or when the former QUIC stream broke.
-// It is answered by StreamOpened, or by Bye. Offsets count bytes from the byte
-// stream's beginning, each way.
+// StreamReq is the first frame of a QUIC stream that carries a byte stream of an
+// attached client. It opens the byte stream, or resumes it after a move or a broken
+// QUIC stream. The response is StreamOpened or Bye. In each direction, offsets count
+// bytes from the start of the byte stream.
 type StreamReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Version       uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
@@ -2286,13 +2296,13 @@ type StreamReq struct {
 	Session       string                 `protobuf:"bytes,3,opt,name=session,proto3" json:"session,omitempty"`
 	Instance      []byte                 `protobuf:"bytes,4,opt,name=instance,proto3" json:"instance,omitempty"`
 	Token         []byte                 `protobuf:"bytes,5,opt,name=token,proto3" json:"token,omitempty"`    // of the latest Attached
-	Stream        uint64                 `protobuf:"varint,6,opt,name=stream,proto3" json:"stream,omitempty"` // chosen by the client, rising from 1 for its instance
+	Stream        uint64                 `protobuf:"varint,6,opt,name=stream,proto3" json:"stream,omitempty"` // chosen by the client instance, counting from 1
 	Method        string                 `protobuf:"bytes,7,opt,name=method,proto3" json:"method,omitempty"`
 	Argument      []byte                 `protobuf:"bytes,8,opt,name=argument,proto3" json:"argument,omitempty"`
 	Opened        bool                   `protobuf:"varint,9,opt,name=opened,proto3" json:"opened,omitempty"`      // StreamOpened was received once
 	Born          uint64                 `protobuf:"varint,10,opt,name=born,proto3" json:"born,omitempty"`         // epoch in which this was first sent
 	Received      uint64                 `protobuf:"varint,11,opt,name=received,proto3" json:"received,omitempty"` // the first byte that the client has not received
-	Read          uint64                 `protobuf:"varint,12,opt,name=read,proto3" json:"read,omitempty"`         // the first that its application has not read
+	Read          uint64                 `protobuf:"varint,12,opt,name=read,proto3" json:"read,omitempty"`         // the first byte that the client's application has not read
 	Relay         bool                   `protobuf:"varint,13,opt,name=relay,proto3" json:"relay,omitempty"`       // as in AttachReq
 	RelayTo       string                 `protobuf:"bytes,14,opt,name=relay_to,json=relayTo,proto3" json:"relay_to,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2422,11 +2432,11 @@ func (x *StreamReq) GetRelayTo() string {
 	return ""
 }
 
-// StreamOpened: the node goes on from here.
+// StreamOpened reports the offsets at which the node continues the byte stream.
 type StreamOpened struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Received      uint64                 `protobuf:"varint,1,opt,name=received,proto3" json:"received,omitempty"` // the first byte that the node has not received, or wants again
-	Acked         uint64                 `protobuf:"varint,2,opt,name=acked,proto3" json:"acked,omitempty"`       // the first that its handler has not acknowledged
+	Received      uint64                 `protobuf:"varint,1,opt,name=received,proto3" json:"received,omitempty"` // the first byte that the node has not received, or needs again
+	Acked         uint64                 `protobuf:"varint,2,opt,name=acked,proto3" json:"acked,omitempty"`       // the first byte that the handler has not acknowledged
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2470,8 +2480,8 @@ func (x *StreamOpened) GetAcked() uint64 {
 	return 0
 }
 
-// StreamData is a chunk at an offset. fin: nothing follows it; from the node, it
-// is the handler's end, and code and message are what it returned.
+// StreamData is a chunk at an offset. fin marks the last chunk. From the node, fin
+// means that the handler has returned, and code and message are its result.
 type StreamData struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Offset        uint64                 `protobuf:"varint,1,opt,name=offset,proto3" json:"offset,omitempty"`
@@ -2543,8 +2553,8 @@ func (x *StreamData) GetMessage() string {
 	return ""
 }
 
-// StreamAck lets the other side forget what is below offset, and send as far as
-// the window beyond it. done: the client has the node's fin.
+// StreamAck lets the other side discard the bytes before offset and send up to one
+// window beyond it. done means that the client has received the node's fin.
 type StreamAck struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Offset        uint64                 `protobuf:"varint,1,opt,name=offset,proto3" json:"offset,omitempty"`
@@ -2592,14 +2602,14 @@ func (x *StreamAck) GetDone() bool {
 	return false
 }
 
-// StreamCommit asks the client to call the commit method with this message as the
-// payload: a handler wants to change the session's state, and what is applied once
-// is what a client has numbered.
+// StreamCommit requests that the client call StreamCommitMethod with this message as
+// the payload. A stream handler changes the session's state this way, because only
+// requests that a client has numbered are applied exactly once.
 type StreamCommit struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Stream        uint64                 `protobuf:"varint,1,opt,name=stream,proto3" json:"stream,omitempty"`
 	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	Number        uint64                 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"` // in the stream, in the epoch
+	Number        uint64                 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"` // counts the stream's commits within the epoch
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2650,7 +2660,7 @@ func (x *StreamCommit) GetNumber() uint64 {
 	return 0
 }
 
-// StreamCancel: the client wants no more of the byte stream.
+// StreamCancel cancels the byte stream from the client's side.
 type StreamCancel struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -2682,9 +2692,9 @@ func (x *StreamCancel) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Standing answers an AttachReq that stands by: the node will speak when the
-// session's owner is lost, by Attached if it has become the owner, by Redirect if
-// another has. Who asked because it has lost the owner may find it here.
+// Standing is the response to a standby AttachReq, and names the current owner. When
+// that owner is lost, the node sends Attached if it has become the owner, or Redirect
+// if another node has.
 type Standing struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Owner         *NodeInfo              `protobuf:"bytes,1,opt,name=owner,proto3" json:"owner,omitempty"`
@@ -2732,10 +2742,10 @@ func (x *Standing) GetEpoch() uint64 {
 	return 0
 }
 
-// Successor tells an attached client that what Attached said has changed.
+// Successor updates the successor and spread_us that Attached announced.
 type Successor struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Node          *NodeInfo              `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"` // without an id: there is none
+	Node          *NodeInfo              `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"` // no id: there is no successor
 	SpreadUs      uint64                 `protobuf:"varint,2,opt,name=spread_us,json=spreadUs,proto3" json:"spread_us,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

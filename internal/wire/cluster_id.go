@@ -1,18 +1,18 @@
 package wire
 
-// lineBytes is how much of a cluster's id the clusters have in common that were made from its
-// state.
-const lineBytes = IDBytes / 2
+// lineageBytes is the length of the id prefix that a cluster shares with the clusters
+// that were restored or recovered from its state.
+const lineageBytes = IDBytes / 2
 
-// SucceedingID turns random, the id of a new cluster, into that of a cluster which is made from the
-// state of another.
+// SucceedingID returns the id of a cluster that is created from the state of cluster
+// former: the random id with former's prefix.
 func SucceedingID(random, former []byte) []byte {
-	return append(append([]byte{}, former[:min(lineBytes, len(former))]...), random[min(lineBytes, len(former)):]...)
+	return append(append([]byte{}, former[:min(lineageBytes, len(former))]...), random[min(lineageBytes, len(former)):]...)
 }
 
-// Succeeds reports whether a cluster was made from the state of the other, by a restore or a
-// recovery, or both were from that of a third.
+// Succeeds reports whether two ids belong to different clusters of one lineage: one was
+// restored or recovered from the other, or both from a third.
 func Succeeds(id, other []byte) bool {
 	return len(id) == IDBytes && len(other) == IDBytes && string(id) != string(other) &&
-		string(id[:lineBytes]) == string(other[:lineBytes])
+		string(id[:lineageBytes]) == string(other[:lineageBytes])
 }

@@ -33,21 +33,21 @@ const (
 	Code_SESSION_CLOSED  Code = 3
 	Code_SESSION_EXPIRED Code = 4
 	Code_BAD_SECRET      Code = 5
-	Code_CLIENT_GONE     Code = 6 // the instance's dedup window is gone: outcomes are unknowable
+	Code_CLIENT_GONE     Code = 6 // the client instance's dedup window was dropped, so outcomes are unknown
 	Code_DISPLACED       Code = 7 // a later client attached
 	Code_NOT_ATTACHED    Code = 8
 	Code_OPEN_TOO_LATE   Code = 9
 	// Ownership.
 	Code_NOT_OWNER         Code = 20 // another node owns the session
-	Code_NO_OWNER          Code = 21 // nobody does just now
+	Code_NO_OWNER          Code = 21 // the session has no valid owner at the moment
 	Code_OWNER_VALID       Code = 22 // Assign refused: the owner is alive
 	Code_STALE_EPOCH       Code = 23
 	Code_STALE_INCARNATION Code = 24
-	Code_FROZEN            Code = 25 // being handed over: ask again in a moment
+	Code_FROZEN            Code = 25 // the session is being moved: retry shortly
 	Code_MOVED             Code = 26
 	// Exactly once.
 	Code_SEQ_MISMATCH     Code = 40 // the previous write-class seq is not the one on record
-	Code_REPLY_GONE       Code = 41 // acknowledged and dropped
+	Code_REPLY_GONE       Code = 41 // the reply was acknowledged and dropped
 	Code_REPLY_CACHE_FULL Code = 42
 	Code_CANCELLED        Code = 43
 	Code_OUTBOX_FULL      Code = 44
@@ -79,7 +79,7 @@ const (
 	Code_TARGET_STALE        Code = 108
 	Code_SAME_NODE           Code = 109
 	Code_TARGET_DRAINING     Code = 110
-	Code_TOKEN_UNKNOWN       Code = 111 // forged, or of nothing that is under way
+	Code_TOKEN_UNKNOWN       Code = 111 // forged, or not of an active migration
 	Code_TOKEN_USED          Code = 112
 	Code_TOKEN_EXPIRED       Code = 113
 	Code_TOKEN_REVOKED       Code = 114
@@ -103,7 +103,7 @@ const (
 	Code_WRONG_VERSION        Code = 147
 	Code_NAME_IN_USE          Code = 148
 	Code_NOT_AUTHORISED       Code = 149
-	// Availability: nothing is known to have happened; ask again.
+	// Availability: the request may be retried.
 	Code_UNAVAILABLE       Code = 160
 	Code_NOT_LEADER        Code = 161
 	Code_RETRY             Code = 162
@@ -111,38 +111,38 @@ const (
 	Code_OVERLOADED        Code = 164
 	Code_DEADLINE_EXCEEDED Code = 165
 	Code_INTERNAL          Code = 166
-	// Jobs, and who may object to a move.
+	// Jobs, and the confirmation of moves.
 	Code_UNKNOWN_JOB   Code = 180
 	Code_JOB_ENDED     Code = 181
 	Code_JOB_PAUSED    Code = 182
 	Code_JOB_ACTIVE    Code = 183 // the node has an open drain
 	Code_JOB_NOT_DONE  Code = 184 // there are sessions left
 	Code_MOVE_REJECTED Code = 185 // by the source, the target or the application
-	Code_MOVE_DEFERRED Code = 186 // likewise: not now
+	Code_MOVE_DEFERRED Code = 186 // by the source, the target or the application; retry later
 	// Byte streams.
 	Code_STREAM_LOST  Code = 200 // its handler's node was lost, or the client was away for too long, or displaced
 	Code_STREAM_MOVED Code = 201 // the session was moved, and the handler cannot be resumed
 	Code_STREAM_ENDED Code = 202 // the other side has ended it: nothing more can be sent
 	// Keys.
 	Code_KEYS_ROTATED    Code = 210 // another rotation came first
-	Code_KEY_UNKNOWN     Code = 211 // of a generation that is not, or no longer, in the ring
-	Code_KEYS_UNREADABLE Code = 212 // the ring was wrapped with another cluster's secret
-	// Leases, and the promises that they rest on.
+	Code_KEY_UNKNOWN     Code = 211 // the key's generation is not, or no longer, in the keyring
+	Code_KEYS_UNREADABLE Code = 212 // the keyring was encrypted with another cluster's secret
+	// Leases and the voters' promises.
 	Code_LEASE_BEHIND       Code = 230 // the server has not applied enough to promise
 	Code_LEASE_OTHER_CONFIG Code = 231 // another configuration of voters is in force
 	Code_LEASE_WITHDRAWN    Code = 232 // the server has agreed to fence the incarnation
-	Code_LEASE_HELD         Code = 233 // not to be fenced: its promises still run
+	Code_LEASE_HELD         Code = 233 // the worker still renews its lease and cannot be fenced
 	Code_UNKNOWN_REQUEST    Code = 222 // the backup that a request continues does not exist
-	Code_CONNECTION_FULL    Code = 223 // it carries as many sessions as it may: use another
-	// Restarts, and the servers that vote.
+	Code_CONNECTION_FULL    Code = 223 // the connection has reached its session limit: use another
+	// Restarts and changes of voters.
 	Code_PREDECESSOR_ALIVE Code = 250 // the former incarnation is not known to be gone: it must be fenced first
 	Code_QUORUM_AT_RISK    Code = 251 // the change would leave too few voters that are alive
-	Code_CHANGE_UNDER_WAY  Code = 252 // another change of the servers is; one at a time
+	Code_CHANGE_UNDER_WAY  Code = 252 // another change of the servers is in progress
 	Code_UNKNOWN_SERVER    Code = 253
-	Code_ID_USED           Code = 254 // a node id whose data is gone
-	Code_SESSIONS_LEFT     Code = 255 // the worker owns sessions still
+	Code_ID_USED           Code = 254 // the node id was used before, and its data is gone
+	Code_SESSIONS_LEFT     Code = 255 // the worker still owns sessions
 	// Joining with a token; see also TOKEN_… above.
-	Code_TOKEN_WRONG_NAME Code = 330 // it is for a node of another name
+	Code_TOKEN_WRONG_NAME Code = 330 // the token is for a node with another name
 	Code_NO_AUTHORITY     Code = 331 // no node can issue certificates
 	Code_QUOTA_EXCEEDED   Code = 340 // of the client's identity, or of its address
 	// Access.

@@ -6,8 +6,8 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// Digest is the digest of a Write's effect: its changes, pushes, alarms and reply. It
-// hashes fields, not marshalled bytes, because protobuf is not canonical.
+// Digest returns the digest of a Write's effect: its changes, pushes, alarms and reply.
+// It hashes fields, not marshalled bytes, because protobuf is not canonical.
 func Digest(w *Write) uint64 {
 	d := xxhash.New()
 	for _, c := range w.GetChanges() {
@@ -24,7 +24,7 @@ func Digest(w *Write) uint64 {
 		writeBytes(d, p)
 	}
 	writeUint(d, uint64(len(w.GetPushes())))
-	for _, a := range w.GetAlarms() { // none: the digest is that of builds without alarms
+	for _, a := range w.GetAlarms() {
 		writeString(d, a.GetName())
 		writeUint(d, a.GetAfterUs())
 		writeBytes(d, a.GetPayload())

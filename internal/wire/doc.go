@@ -1,11 +1,11 @@
-// Package wire holds what crosses a process boundary or is persisted: the log's
-// commands and rows, the client's frames, the peers' calls, and the codes that
-// name every refusal. It holds no behaviour beyond encoding, and imports
-// nothing of the project, so that every other package can share it.
+// Package wire defines the data that crosses a process boundary or is persisted: the
+// log's commands and rows, client frames, peer calls, error codes and limits. It has no
+// behaviour beyond encoding and validation, and imports no other package of the
+// project, so that all packages can use it.
 package wire
 
-// Version is the version of the client and peer protocols. A node refuses
-// another one with WRONG_VERSION.
+// Version is the version of the client and peer protocols. A node refuses other
+// versions with WRONG_VERSION.
 const Version = 1
 
 // FeatureLevel is the newest set of log commands that this build can apply. A cluster uses

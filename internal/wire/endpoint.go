@@ -29,7 +29,8 @@ func (e *Endpoint) RelayAddrs() []string {
 	return []string{e.UserAddr()}
 }
 
-// hostPort is net.JoinHostPort: this package does without the network.
+// hostPort is net.JoinHostPort, which is not used because this package must not import
+// net.
 func hostPort(host string, port uint32) string {
 	if strings.Contains(host, ":") {
 		host = "[" + host + "]"

@@ -6,18 +6,18 @@ import (
 	"strings"
 )
 
-// Error is a typed refusal: a code that never changes meaning, and a message
-// for people that says what to do. Compare codes with errors.Is against a
-// sentinel of the same code, or with CodeOf; never compare the text.
+// Error is a typed error: a code that never changes meaning, and a message for people.
+// Compare codes with CodeOf, or with errors.Is against an Error of the same code; never
+// compare the text.
 type Error struct {
 	Code    Code
 	Message string
-	// Leader is the management address of the leader, where the code is
-	// NOT_LEADER and the answering node knows it.
+	// Leader is the leader's management address, if the code is NOT_LEADER and the
+	// responding node knows it.
 	Leader string
 }
 
-// Errorf makes an Error.
+// Errorf returns an Error with a formatted message.
 func Errorf(code Code, format string, args ...any) *Error {
 	return &Error{Code: code, Message: fmt.Sprintf(format, args...)}
 }
@@ -32,15 +32,15 @@ func (e *Error) Error() string {
 	return e.Code.Label() + ": " + e.Message
 }
 
-// Is reports whether target is an Error of the same code. If target has a code of the
-// application, that must be the same, too.
+// Is reports whether target is an Error with the same code. If target has an
+// application code, that must match too.
 func (e *Error) Is(target error) bool {
 	t, ok := target.(*Error)
 	return ok && t.Code == e.Code && (t.App() == "" || t.App() == e.App())
 }
 
-// App returns the application's own code of an APPLICATION_ERROR, else "". The code is the
-// first word of the message, so that it travels and is kept wherever that is.
+// App returns the application's own code of an APPLICATION_ERROR, or "". The code is
+// the first word of the message, so it is sent and stored with the message.
 func (e *Error) App() string {
 	if e.Code != Code_APPLICATION_ERROR {
 		return ""
@@ -52,7 +52,7 @@ func (e *Error) App() string {
 	return code
 }
 
-// AppError returns an APPLICATION_ERROR with a valid code of the application.
+// AppError returns an APPLICATION_ERROR. code must satisfy ValidAppCode.
 func AppError(code, text string) *Error {
 	if text != "" {
 		code += ": " + text
@@ -87,10 +87,10 @@ func CodeOf(err error) Code {
 	return Code_INTERNAL
 }
 
-// Label is the code's name as the command line and the docs print it.
+// Label returns the code's name as the command line and the docs print it.
 func (c Code) Label() string { return strings.ToLower(c.String()) }
 
-// CodeNamed is the code of a label, INTERNAL if it is none.
+// CodeNamed returns the code with the given label, or INTERNAL and false.
 func CodeNamed(label string) (c Code, ok bool) {
 	n, ok := Code_value[strings.ToUpper(label)]
 	if !ok {
@@ -108,8 +108,8 @@ func (c Code) EndsSession() bool {
 	return false
 }
 
-// RefusesCredentials reports whether a node refuses an attachment with the code because of who the
-// client is. Other nodes would refuse it too, unless it presents other credentials.
+// RefusesCredentials reports whether the code rejects the client's credentials. Other
+// nodes would reject the same credentials too.
 func (c Code) RefusesCredentials() bool {
 	switch c {
 	case Code_NOT_AUTHORISED, Code_PERMISSION_DENIED, Code_APPLICATION_ERROR, Code_QUOTA_EXCEEDED,

@@ -6,22 +6,21 @@ import (
 	"unicode/utf8"
 )
 
-// Limits. Those that the state machine enforces are part of the format: all
+// Limits. The limits that the state machine enforces are part of the log format: all
 // replicas must agree, so they change only with the feature level.
 const (
-	// SessionIDBytesMax: an id is a label for people, not a payload.
+	// SessionIDBytesMax bounds a session id, which is a label and not a payload.
 	SessionIDBytesMax = 128
 	// KeyBytesMax bounds a key of a session's state.
 	KeyBytesMax = 1024
-	// StateBytesMax is the size of one session's keys and values. A row of this
-	// size must fit a frame and an activation comfortably.
+	// StateBytesMax bounds the total size of a session's keys and values. A row of this
+	// size must fit comfortably in a peer frame and in the owner's memory.
 	StateBytesMax = 1 << 20
 	// EntryOverheadBytes is charged for each key besides its bytes, so that
 	// empty values are not free.
 	EntryOverheadBytes = 64
-	// SessionBytesFixed is charged at Open: attachment, history and one
-	// migration are paid beforehand, so that control commands are never refused
-	// for space (S9).
+	// SessionBytesFixed is charged at Open. It prepays attachments, history and one
+	// migration, so that control commands never fail for lack of space (S9).
 	SessionBytesFixed = 2048
 	// FrameBytesMax bounds a frame on the user plane.
 	FrameBytesMax = 1 << 20
@@ -29,12 +28,12 @@ const (
 	CredentialsBytesMax = 8 << 10
 	// IdentityBytesMax bounds the name of a client's identity.
 	IdentityBytesMax = 256
-	// AddressBytesMax bounds a client's address: as much as one customer has of IPv6.
+	// AddressBytesMax bounds a client's address: IPv4, or the /64 prefix of IPv6.
 	AddressBytesMax = 8
-	// ValueBytesMax leaves room in a frame for everything around a value.
+	// ValueBytesMax bounds a value. It leaves room in a frame for the other fields.
 	ValueBytesMax = FrameBytesMax - 16<<10
-	// QueryReplyBytesMax bounds the reply of a query. A value of the largest size fits, and
-	// what a handler adds to it.
+	// QueryReplyBytesMax bounds the reply of a query. It fits the largest value plus
+	// some data added by the handler.
 	QueryReplyBytesMax = FrameBytesMax - 1<<10
 	// PeerFrameBytesMax bounds a frame on the management plane: a live snapshot
 	// (8 MiB), its row and its envelope.
@@ -46,8 +45,8 @@ const (
 	RepliesMax          = 64
 	ReplyBytesMax       = 256 << 10
 	SharedReplyBytesMax = ReplyBytesMax / 2
-	// DetachedReplyBytesMax bounds the replies that a session keeps for clients that are not
-	// attached. Beyond it, the client with the most loses its window.
+	// DetachedReplyBytesMax bounds the replies that a session keeps for detached
+	// clients. Beyond it, the client with the most reply bytes loses its dedup window.
 	DetachedReplyBytesMax = 1 << 20
 	// ClientWindowsMax bounds the dedup windows of one session. Beyond it, the
 	// detached client that attached longest ago loses its window, and its next
@@ -62,35 +61,36 @@ const (
 	HistoryMax = 32
 	// EndedMigrationsMax bounds the remembered ended migrations.
 	EndedMigrationsMax = 4096
-	// JobsOpenMax bounds the drains and rebalances under way, EndedJobsMax the
-	// remembered ended ones.
+	// JobsOpenMax bounds the open drains and rebalances, and EndedJobsMax the ended
+	// jobs that are remembered.
 	JobsOpenMax  = 64
 	EndedJobsMax = 256
-	// JobMovesMax, JobPlanBytesMax and JobTargetsMax bound a rebalance's plan: it
-	// travels in one command and is read back in one snapshot record. A larger
-	// rebalance is done in several.
+	// JobMovesMax, JobPlanBytesMax and JobTargetsMax bound a rebalance's plan, which
+	// must fit in one command and one snapshot record. A larger rebalance needs several
+	// jobs.
 	JobMovesMax     = 1 << 14
 	JobPlanBytesMax = 1 << 20
 	JobTargetsMax   = 1 << 10
-	// PriorityDefault is that of a migration or job without one; 1 is the first
-	// to be served, PriorityMax the last.
+	// PriorityDefault applies to a migration or job without a priority. 1 is the
+	// highest priority and PriorityMax the lowest.
 	PriorityDefault = 3
 	PriorityMax     = 5
 
-	// EntryCommandsMax: the place in an entry has 12 bits in a position.
+	// EntryCommandsMax bounds the commands in an entry, because a position has 12 bits
+	// for a command's index in its entry.
 	EntryCommandsMax = 1 << 12
-	// EntryBytesMax bounds one log entry, so that applying it is bounded in
-	// time (S6). A single larger command travels alone.
+	// EntryBytesMax bounds one log entry, and so the time to apply it (S6). A single
+	// larger command gets an entry of its own.
 	EntryBytesMax = 256 << 10
 
 	// LiveBytesMax bounds the application's live state in a migration.
 	LiveBytesMax = 8 << 20
 
-	// KeyGenerationsMax bounds the key ring: the newest of each kind, and what
-	// they replaced. Beyond it the oldest of those is dropped early.
+	// KeyGenerationsMax bounds the generations in the keyring, current and replaced.
+	// Beyond it the oldest replaced generation is dropped early.
 	KeyGenerationsMax = 8
-	// RootBytes is the size of a generation's root key; WrappedRootBytes that of
-	// its wrapping: nonce, ciphertext and tag.
+	// RootBytes is the size of a generation's root key. WrappedRootBytes is its
+	// encrypted size: nonce, ciphertext and tag.
 	RootBytes        = 32
 	WrappedRootBytes = 12 + RootBytes + 16
 
@@ -106,26 +106,26 @@ const (
 	TTLDefault = time.Hour
 )
 
-// How long a lease may last, in microseconds. LeaseUSMax is compiled in and must
-// never be lowered: a server that restarts waits for it, because it does not
-// know what it promised. Below LeaseUSMin a busy CPU costs leases.
+// Lease lengths, in microseconds. LeaseUSMax must never be lowered: a restarted server
+// with no record of its promises waits that long. Below LeaseUSMin a busy CPU would
+// lose leases.
 const (
 	LeaseUSMin     = 200_000
 	LeaseUSMax     = 5_000_000
 	LeaseUSDefault = 1_000_000
 )
 
-// KeyRetention is how long (in log time) a replaced generation of keys still
-// opens: as long as crypto/tls takes a session ticket at all. What is sealed for
-// a migration, and an address token, is younger.
+// KeyRetention is how long (in log time) a replaced key generation can still decrypt.
+// It equals the maximum age of a session ticket in crypto/tls. Sealed snapshots and
+// address tokens expire sooner.
 const KeyRetention = 7 * 24 * time.Hour
 
 // KeyKindsAll is the set of all kinds of keys.
 const KeyKindsAll = uint32(KeyKind_KEY_KIND_TICKET | KeyKind_KEY_KIND_ADDRESS | KeyKind_KEY_KIND_SEAL)
 
-// Limits of join tokens. JoinTokensMax bounds those on record: an operator makes
-// one for each node. JoinTokenLifeUSMax is a month, in log time; JoinTokenMemoryUS
-// is how long after its end a token is remembered, to say what became of it.
+// Limits of join tokens. JoinTokensMax bounds the recorded tokens; each new node needs
+// one. JoinTokenLifeUSMax is a month of log time. JoinTokenMemoryUS is how long a token
+// is remembered after its expiry, so that its status can be reported.
 const (
 	JoinTokensMax      = 256
 	JoinTokenLifeUSMax = 31 * 24 * 3600 * 1_000_000
@@ -134,18 +134,19 @@ const (
 	HashBytes = 32
 )
 
-// OperatorActsMax bounds the remembered acts of operators on sessions of others. They
-// travel in one record of a snapshot.
+// OperatorActsMax bounds the audit records of operators' actions on sessions. All must
+// fit in one snapshot record.
 const OperatorActsMax = 256
 
 // RevocationsMax bounds the revocation records of a cluster.
 const RevocationsMax = 1 << 18
 
-// ByteBudgetDefault bounds what all sessions of a cluster may hold together.
+// ByteBudgetDefault is the default limit on the total size of a cluster's sessions and
+// Redis keys.
 const ByteBudgetDefault = 4 << 30
 
-// CheckSessionID reports why id cannot name a session: it must be 1 to
-// SessionIDBytesMax bytes of printable UTF-8.
+// CheckSessionID returns BAD_SESSION_ID unless id is 1 to SessionIDBytesMax bytes of
+// printable UTF-8.
 func CheckSessionID(id string) error {
 	switch {
 	case id == "":
@@ -163,36 +164,40 @@ func CheckSessionID(id string) error {
 	return nil
 }
 
-// Limits of byte streams, beside those of package bytestream.
+// Limits of byte streams. Package bytestream has further limits.
 const (
-	// StreamsPerSessionMax bounds a session's byte streams, so what a move has to
-	// carry of them.
+	// StreamsPerSessionMax bounds a session's byte streams, and so the stream data that
+	// a move must transfer.
 	StreamsPerSessionMax = 16
 	// StreamsPerMemberMax bounds the byte streams of one user in a shared session.
 	StreamsPerMemberMax = StreamsPerSessionMax / 4
-	// StreamTokenBytes is the size of what shows that a byte stream is an
-	// attachment's.
+	// StreamTokenBytes is the size of the token that ties a byte stream to an
+	// attachment.
 	StreamTokenBytes = 16
-	// StreamArgumentBytesMax bounds what a byte stream is opened with, and
-	// StreamCookieBytesMax what a handler leaves for its successor: both travel
-	// with each move. More belongs into the stream, or into the session's state.
+	// StreamArgumentBytesMax bounds the argument that opens a byte stream, and
+	// StreamCookieBytesMax the cookie from which its handler resumes after a move.
+	// Every move transfers both, so larger data belongs in the stream or in the
+	// session's state.
 	StreamArgumentBytesMax = 4 << 10
 	StreamCookieBytesMax   = 4 << 10
 	// MethodBytesMax bounds a method's name.
 	MethodBytesMax = 256
 )
 
-// StreamCommitMethod is what a client library calls on a StreamCommit. No
-// application may register it.
+// StreamCommitMethod is the method that a client library calls when it receives a
+// StreamCommit frame. Applications cannot register it.
 const StreamCommitMethod = "baton.stream.commit"
 
-// PushMethod is what a node calls to push a message to a session. No client can call it.
+// PushMethod is the method that a node calls to push a message to a session. Clients
+// cannot call it.
 const PushMethod = "baton.push"
 
-// AckMethod is what a node calls to acknowledge the replies to its earlier calls.
+// AckMethod is the method that a node calls to acknowledge the replies to its earlier
+// calls.
 const AckMethod = "baton.ack"
 
-// OwnMethod reports whether a method is not for applications to register or to call.
+// OwnMethod reports whether a method name is reserved for Baton. Applications can
+// neither register nor call such a method.
 func OwnMethod(name string) bool {
 	return name == StreamCommitMethod || name == PushMethod || name == AckMethod
 }

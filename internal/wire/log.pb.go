@@ -4,8 +4,8 @@
 // 	protoc        (unknown)
 // source: wire/log.proto
 
-// What the Raft log carries, and what applying it answers. Field numbers and
-// enum values are the persisted format: append, never renumber or reuse.
+// The commands in the Raft log, their results, and the rows of the state. Field numbers
+// and enum values are the persisted format: append, never renumber or reuse.
 
 package wire
 
@@ -170,7 +170,8 @@ func (x JobKind) Number() protoreflect.EnumNumber {
 	return protoreflect.EnumNumber(x)
 }
 
-// JobState: running and paused jobs are open, the others have ended for good.
+// JobState is the state of a job. Running and paused jobs are open; the other states
+// are final.
 type JobState int32
 
 const (
@@ -272,7 +273,8 @@ func (x Placement) Number() protoreflect.EnumNumber {
 	return protoreflect.EnumNumber(x)
 }
 
-// KeyKind is what a key is for. Values are bits: a generation has a set of them.
+// KeyKind is the purpose of a key in the keyring. The values are bits, and a generation
+// has a set of them.
 type KeyKind int32
 
 const (
@@ -335,8 +337,8 @@ const (
 	KeyOpKind_KEY_OP_KIND_HGET    KeyOpKind = 6 // args: fields
 	KeyOpKind_KEY_OP_KIND_HGETALL KeyOpKind = 7
 	KeyOpKind_KEY_OP_KIND_TYPE    KeyOpKind = 8
-	// A key's record, as package keyspace packs it, the log time
-	// and revisions.
+	// Returns a key's record as package keyspace packs it, with the log time and
+	// revisions.
 	KeyOpKind_KEY_OP_KIND_RECORD KeyOpKind = 9
 	// A condition for the next skip operations. flags: 1 the key must
 	// exist (otherwise it must not), 2 it must not have changed since the revision in number.
@@ -362,14 +364,14 @@ const (
 	KeyOpKind_KEY_OP_KIND_HINCR     KeyOpKind = 29 // args: a field; number: by how much.
 	KeyOpKind_KEY_OP_KIND_SADD      KeyOpKind = 30 // args: members
 	KeyOpKind_KEY_OP_KIND_SREM      KeyOpKind = 31 // args: members
-	KeyOpKind_KEY_OP_KIND_SPOP      KeyOpKind = 32 // flags: how many members; number: a random one, not negative
-	KeyOpKind_KEY_OP_KIND_LPUSH     KeyOpKind = 33 // args: elements; flags: 1 before the others
+	KeyOpKind_KEY_OP_KIND_SPOP      KeyOpKind = 32 // flags: how many members; number: a non-negative random number
+	KeyOpKind_KEY_OP_KIND_LPUSH     KeyOpKind = 33 // args: elements; flags: 1 insert at the head
 	KeyOpKind_KEY_OP_KIND_LCUT      KeyOpKind = 34 // removes a range
 	KeyOpKind_KEY_OP_KIND_LREM      KeyOpKind = 35 // args: an element; number: how many, negative from the end, 0 all
 	KeyOpKind_KEY_OP_KIND_ZADD      KeyOpKind = 36 // args: scores and members; flags: see package keyspace
 	KeyOpKind_KEY_OP_KIND_ZREM      KeyOpKind = 37 // args: members
 	KeyOpKind_KEY_OP_KIND_ZCUT      KeyOpKind = 38 // removes a range
-	KeyOpKind_KEY_OP_KIND_APPEND    KeyOpKind = 39 // args: what follows the string
+	KeyOpKind_KEY_OP_KIND_APPEND    KeyOpKind = 39 // args: the suffix
 	KeyOpKind_KEY_OP_KIND_PUBLISH   KeyOpKind = 40 // key: a channel; args: the message. It changes no key.
 	KeyOpKind_KEY_OP_KIND_WATCH     KeyOpKind = 41 // returns the revision for a later EXPECT
 )
@@ -542,7 +544,7 @@ type Entry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Log time in microseconds: elapsed time of the cluster, not a date (S4).
 	TimeUs uint64 `protobuf:"varint,1,opt,name=time_us,json=timeUs,proto3" json:"time_us,omitempty"`
-	// The leader's wall clock in Unix microseconds. Only ever shown to people.
+	// The leader's wall clock in Unix microseconds. For display only.
 	WallUs        int64      `protobuf:"varint,2,opt,name=wall_us,json=wallUs,proto3" json:"wall_us,omitempty"`
 	Commands      []*Command `protobuf:"bytes,3,rep,name=commands,proto3" json:"commands,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1258,20 +1260,20 @@ func (*Command_LiftRevocation) isCommand_Kind() {}
 
 func (*Command_ReplaceSecret) isCommand_Kind() {}
 
-// Result answers one command. A refusal is a code; it is the same on every
+// Result is the outcome of one command. A refusal is a code, and is the same on every
 // replica.
 type Result struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Code  Code                   `protobuf:"varint,1,opt,name=code,proto3,enum=baton.wire.v1.Code" json:"code,omitempty"`
-	// Position of the command: log index << 12 | place in its entry.
+	// Position of the command: log index << 12 | the command's index in its entry.
 	Position uint64 `protobuf:"varint,2,opt,name=position,proto3" json:"position,omitempty"`
 	// The row's change position before and after the command (equal: unchanged).
 	Before uint64 `protobuf:"varint,3,opt,name=before,proto3" json:"before,omitempty"`
 	After  uint64 `protobuf:"varint,4,opt,name=after,proto3" json:"after,omitempty"`
-	// Digest of the command whose effect this is: the command's own, or, for a
-	// duplicate, that of the first one.
+	// Digest of the command that took effect: this command, or the original if this is a
+	// duplicate.
 	Digest uint64 `protobuf:"varint,5,opt,name=digest,proto3" json:"digest,omitempty"`
-	// True if the effect was there already.
+	// True if the command had already taken effect.
 	Duplicate bool `protobuf:"varint,6,opt,name=duplicate,proto3" json:"duplicate,omitempty"`
 	// Write, Cancel: the reply on record.
 	Reply *Reply `protobuf:"bytes,7,opt,name=reply,proto3" json:"reply,omitempty"`
@@ -1287,15 +1289,14 @@ type Result struct {
 	// RegisterWorker refused with PREDECESSOR_MISMATCH or PREDECESSOR_ALIVE: the
 	// current incarnation.
 	// RotateKeys refused with KEYS_ROTATED: the newest generation.
-	// NoteRun: how many owners were lost since the run was first noted.
 	Current uint64 `protobuf:"varint,12,opt,name=current,proto3" json:"current,omitempty"`
-	// StartJob, UpdateJob, EndJob: the job, without its plan. StartJob refused
-	// with JOB_ACTIVE: the one that is in the way.
+	// StartJob, UpdateJob, EndJob: the job, without its plan. StartJob refused with
+	// JOB_ACTIVE: the conflicting job.
 	Job *Job `protobuf:"bytes,13,opt,name=job,proto3" json:"job,omitempty"`
 	// Open refused with OPEN_TOO_LATE, and Write that changes alarms: log time, in
 	// microseconds.
 	TimeUs uint64 `protobuf:"varint,105,opt,name=time_us,json=timeUs,proto3" json:"time_us,omitempty"`
-	// KeyWrite: what its operations answered.
+	// KeyWrite: the results of its operations.
 	Keys          *KeyAnswer `protobuf:"bytes,400,opt,name=keys,proto3" json:"keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1431,7 +1432,7 @@ func (x *Result) GetKeys() *KeyAnswer {
 	return nil
 }
 
-// Location is what Locate answers: where a session is, decided by the log.
+// Location is the result of Locate: the session's owner according to the log.
 type Location struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Found      bool                   `protobuf:"varint,1,opt,name=found,proto3" json:"found,omitempty"`
@@ -1722,8 +1723,8 @@ func (x *InitCluster) GetLeaseUs() uint64 {
 	return 0
 }
 
-// SetLease changes how long leases last from now on. What was granted before
-// keeps its own length: whoever counts on it waits for the longest that may be.
+// SetLease changes the length of future leases. Leases that were already granted keep
+// their length.
 type SetLease struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	LeaseUs       uint64                 `protobuf:"varint,1,opt,name=lease_us,json=leaseUs,proto3" json:"lease_us,omitempty"`
@@ -1771,10 +1772,10 @@ func (x *SetLease) GetBy() string {
 	return ""
 }
 
-// RegisterWorker gives a worker a new incarnation. Idempotent by nonce;
-// compare-and-set on the predecessor's incarnation (0: none). A predecessor that
-// is not fenced is succeeded only from its own place; else the command is refused
-// with PREDECESSOR_ALIVE until it is fenced.
+// RegisterWorker gives a worker a new incarnation. It is idempotent by nonce, and a
+// compare-and-set on the predecessor's incarnation (0: none). If the predecessor is not
+// fenced, the new process must have the same Place; otherwise the command is refused
+// with PREDECESSOR_ALIVE.
 type RegisterWorker struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -1878,15 +1879,15 @@ func (x *RegisterWorker) GetPlace() *Place {
 	return nil
 }
 
-// Place is where a process holds its data directory. Two processes with equal,
-// local places hold the same lock of the same kernel, one after the other: the
-// kernel gives it to the second only when the first has ended.
+// Place identifies the lock file of a process's data directory. Two processes with
+// equal local places hold the same lock of the same kernel, so the second proves that
+// the first has ended.
 type Place struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Boot          string                 `protobuf:"bytes,1,opt,name=boot,proto3" json:"boot,omitempty"`      // the kernel's boot id
 	Device        uint64                 `protobuf:"varint,2,opt,name=device,proto3" json:"device,omitempty"` // of the lock file
-	Inode         uint64                 `protobuf:"varint,3,opt,name=inode,proto3" json:"inode,omitempty"`   // likewise
-	Local         bool                   `protobuf:"varint,4,opt,name=local,proto3" json:"local,omitempty"`   // the file system is this machine's own
+	Inode         uint64                 `protobuf:"varint,3,opt,name=inode,proto3" json:"inode,omitempty"`   // of the lock file
+	Local         bool                   `protobuf:"varint,4,opt,name=local,proto3" json:"local,omitempty"`   // the file system is local to the machine
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1944,9 +1945,9 @@ func (x *Place) GetLocal() bool {
 	return false
 }
 
-// FenceWorker makes an incarnation unable to act for ever. voter_config is the
-// configuration of voters in which its withdrawals were counted; refused with
-// LEASE_OTHER_CONFIG if a later one is in force.
+// FenceWorker permanently stops an incarnation from acting. voter_config is the voter
+// configuration in which the withdrawals were counted. The command is refused with
+// LEASE_OTHER_CONFIG if a later configuration is in force.
 type FenceWorker struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -2083,8 +2084,8 @@ func (x *SetWorkerState) GetBy() string {
 	return ""
 }
 
-// RemoveWorker forgets a worker that owns nothing and is fenced or draining: a
-// node that has left for good. Done already if there is none.
+// RemoveWorker removes the row of a node that has left permanently. The worker must own
+// no session, and be fenced or draining. It is a duplicate if there is no row.
 type RemoveWorker struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -2143,8 +2144,7 @@ type OpenSession struct {
 	Owner      *Owner                 `protobuf:"bytes,6,opt,name=owner,proto3" json:"owner,omitempty"`
 	DeadlineUs uint64                 `protobuf:"varint,7,opt,name=deadline_us,json=deadlineUs,proto3" json:"deadline_us,omitempty"` // log time after which this Open is refused
 	By         string                 `protobuf:"bytes,8,opt,name=by,proto3" json:"by,omitempty"`
-	// identity is who opens the session, by the application's authorization. From feature
-	// level 2 on.
+	// identity is the opening client's identity, from the application's authorization.
 	Identity      string `protobuf:"bytes,140,opt,name=identity,proto3" json:"identity,omitempty"`
 	Address       []byte `protobuf:"bytes,141,opt,name=address,proto3" json:"address,omitempty"`                    // of the client: IPv4, or the first 8 bytes of IPv6
 	IssuedUs      int64  `protobuf:"varint,142,opt,name=issued_us,json=issuedUs,proto3" json:"issued_us,omitempty"` // of the client's credentials, as in Grant
@@ -2254,12 +2254,15 @@ func (x *OpenSession) GetIssuedUs() int64 {
 	return 0
 }
 
-// Attach opens attachment number of the session's epoch for a client instance.
-// fresh: the instance has sent no request yet, so its dedup window may be made;
-// otherwise a missing window is refused with CLIENT_GONE.
-// returns: the instance was attached before and comes back by itself. It is refused
-// with DISPLACED if another instance has attached since and the session is not
-// shared. Without it, an Attach displaces whichever instance is attached.
+// Attach attaches a client instance under the given attachment number of the session's
+// epoch.
+//
+// fresh means that the instance has sent no request yet, so its dedup window may be
+// created. Otherwise a missing window is refused with CLIENT_GONE.
+//
+// returns means that the instance is reconnecting automatically. It is then refused
+// with DISPLACED if another instance has since attached to a session that is not
+// shared. Without returns, Attach displaces the attached instance.
 type Attach struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Session string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -2269,11 +2272,12 @@ type Attach struct {
 	Client  []byte                 `protobuf:"bytes,5,opt,name=client,proto3" json:"client,omitempty"`
 	Fresh   bool                   `protobuf:"varint,6,opt,name=fresh,proto3" json:"fresh,omitempty"`
 	Returns bool                   `protobuf:"varint,7,opt,name=returns,proto3" json:"returns,omitempty"`
-	// identity is the client's. It must be that of the instance's window, if there is one, and
-	// that of the session, if the session has one and is not shared: NOT_AUTHORISED otherwise.
+	// identity is the client's identity. It must match the instance's window, if any, and
+	// the session's identity, if the session has one and is not shared. Otherwise the
+	// result is NOT_AUTHORISED.
 	Identity      string `protobuf:"bytes,140,opt,name=identity,proto3" json:"identity,omitempty"`
 	IssuedUs      int64  `protobuf:"varint,141,opt,name=issued_us,json=issuedUs,proto3" json:"issued_us,omitempty"`                // of the client's credentials, as in Grant; see Revoke
-	SecretVersion uint64 `protobuf:"varint,142,opt,name=secret_version,json=secretVersion,proto3" json:"secret_version,omitempty"` // that the client's secret matched; BAD_SECRET after a replacement
+	SecretVersion uint64 `protobuf:"varint,142,opt,name=secret_version,json=secretVersion,proto3" json:"secret_version,omitempty"` // version of the secret that the client presented; BAD_SECRET if replaced since
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2373,7 +2377,7 @@ func (x *Attach) GetSecretVersion() uint64 {
 	return 0
 }
 
-// Detach closes attachment number, if it is (one of) the current.
+// Detach ends the attachment with the given number, if it still exists.
 type Detach struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -2628,12 +2632,13 @@ type Write struct {
 	PushAck uint64                 `protobuf:"varint,11,opt,name=push_ack,json=pushAck,proto3" json:"push_ack,omitempty"` // highest push seq that the client has received
 	Digest  uint64                 `protobuf:"varint,12,opt,name=digest,proto3" json:"digest,omitempty"`                  // of changes, pushes, alarms and reply; see Digest
 	Alarms  []*AlarmChange         `protobuf:"bytes,130,rep,name=alarms,proto3" json:"alarms,omitempty"`
-	// The alarm whose handler this Write is the outcome of, with the name and position
-	// under which it was set. The Write has no client, seq or reply then; it takes effect
-	// while the alarm is there, and removes it.
+	// ran is set if this Write is the outcome of an alarm's handler. It names the alarm
+	// and the position at which it was set. Such a Write has no client, seq or reply. It
+	// takes effect only if the alarm still exists, and removes the alarm.
 	Ran *Alarm `protobuf:"bytes,131,opt,name=ran,proto3" json:"ran,omitempty"`
-	// The node that called the session for its application, instead of a client. seq and ack
-	// are the node's, as a client's, but its calls may come in any order: prev is not used.
+	// caller is set if a node's application called the session, instead of a client. seq
+	// and ack work as for a client, but the calls may arrive in any order, so prev is
+	// unused.
 	Caller        *Owner `protobuf:"bytes,132,opt,name=caller,proto3" json:"caller,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2774,7 +2779,7 @@ func (x *Write) GetCaller() *Owner {
 type AlarmChange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	AfterUs       uint64                 `protobuf:"varint,2,opt,name=after_us,json=afterUs,proto3" json:"after_us,omitempty"` // log time from the entry that sets it to when it is due
+	AfterUs       uint64                 `protobuf:"varint,2,opt,name=after_us,json=afterUs,proto3" json:"after_us,omitempty"` // delay in log time, counted from the entry that sets the alarm
 	Payload       []byte                 `protobuf:"bytes,3,opt,name=payload,proto3" json:"payload,omitempty"`
 	Cancel        bool                   `protobuf:"varint,4,opt,name=cancel,proto3" json:"cancel,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2898,7 +2903,8 @@ func (x *Alarm) GetSet() uint64 {
 	return 0
 }
 
-// Cancel settles a seq as CANCELLED unless it ran. Never refused for space.
+// Cancel records the outcome CANCELLED for a seq, unless the request already ran. It is
+// never refused for lack of space.
 type Cancel struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -3121,9 +3127,9 @@ func (x *CloseSession) GetOwner() *Owner {
 	return nil
 }
 
-// Assign gives a session without a valid owner a new one. If clients were attached,
-// the session expires return_us after its TTL: so long they may need to notice that
-// the owner is lost, and to come back.
+// Assign gives a session without a valid owner a new owner. If clients were attached,
+// its TTL starts only after return_us, the time that they may need to notice the loss
+// and reconnect.
 type Assign struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -3251,7 +3257,7 @@ func (x *Expire) GetEpoch() uint64 {
 	return 0
 }
 
-// BeginMigration is commit 1. Idempotent by nonce.
+// BeginMigration is the first commit of a move. Idempotent by nonce.
 type BeginMigration struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Nonce         []byte                 `protobuf:"bytes,1,opt,name=nonce,proto3" json:"nonce,omitempty"`
@@ -3264,8 +3270,8 @@ type BeginMigration struct {
 	Reason        Reason                 `protobuf:"varint,8,opt,name=reason,proto3,enum=baton.wire.v1.Reason" json:"reason,omitempty"`
 	Priority      uint32                 `protobuf:"varint,9,opt,name=priority,proto3" json:"priority,omitempty"` // 1 (first) to 5
 	By            string                 `protobuf:"bytes,10,opt,name=by,proto3" json:"by,omitempty"`
-	Job           uint64                 `protobuf:"varint,11,opt,name=job,proto3" json:"job,omitempty"`          // 0: of none; else refused unless the job is running
-	Metadata      []*Label               `protobuf:"bytes,13,rep,name=metadata,proto3" json:"metadata,omitempty"` // by rising key; see CheckMetadata
+	Job           uint64                 `protobuf:"varint,11,opt,name=job,proto3" json:"job,omitempty"`          // 0: none; otherwise refused unless the job is running
+	Metadata      []*Label               `protobuf:"bytes,13,rep,name=metadata,proto3" json:"metadata,omitempty"` // sorted by key; see CheckMetadata
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3379,7 +3385,7 @@ func (x *BeginMigration) GetMetadata() []*Label {
 	return nil
 }
 
-// Label is one of the notes that a requester attaches to a migration.
+// Label is one key and value of a migration's metadata.
 type Label struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
@@ -3427,14 +3433,14 @@ func (x *Label) GetValue() string {
 	return ""
 }
 
-// CommitPivot is commit 2, the moment of truth.
+// CommitPivot is the second commit of a move. It makes the target the owner.
 type CommitPivot struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Migration     uint64                 `protobuf:"varint,1,opt,name=migration,proto3" json:"migration,omitempty"`
 	Change        uint64                 `protobuf:"varint,2,opt,name=change,proto3" json:"change,omitempty"`     // the row's change position that the snapshot names
-	Digest        uint64                 `protobuf:"varint,3,opt,name=digest,proto3" json:"digest,omitempty"`     // of the ConnectionStateSnapshot
-	Attested      uint64                 `protobuf:"varint,4,opt,name=attested,proto3" json:"attested,omitempty"` // migration id named by the source's freeze; 0: none
-	Warm          [][]byte               `protobuf:"bytes,5,rep,name=warm,proto3" json:"warm,omitempty"`          // client instances that are warm at the target
+	Digest        uint64                 `protobuf:"varint,3,opt,name=digest,proto3" json:"digest,omitempty"`     // of the ConnectionState
+	Attested      uint64                 `protobuf:"varint,4,opt,name=attested,proto3" json:"attested,omitempty"` // id of the migration for which the source froze the session; 0: none
+	Warm          [][]byte               `protobuf:"bytes,5,rep,name=warm,proto3" json:"warm,omitempty"`          // client instances with a warm stream to the target
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3546,11 +3552,11 @@ func (x *AbortMigration) GetReason() string {
 	return ""
 }
 
-// EndMigration is commit 3.
+// EndMigration is the third and last commit of a move.
 type EndMigration struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Migration     uint64                 `protobuf:"varint,1,opt,name=migration,proto3" json:"migration,omitempty"`
-	PauseUs       uint64                 `protobuf:"varint,2,opt,name=pause_us,json=pauseUs,proto3" json:"pause_us,omitempty"` // freeze to activation as the nodes saw it
+	PauseUs       uint64                 `protobuf:"varint,2,opt,name=pause_us,json=pauseUs,proto3" json:"pause_us,omitempty"` // time from freeze to activation, as measured by the nodes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3704,12 +3710,12 @@ func (x *Tick) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Pace bounds what a job does to clients. 0: no bound of its own.
+// Pace limits a job's impact on clients. A zero field sets no limit.
 type Pace struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	MaxPauseUs    uint64                 `protobuf:"varint,1,opt,name=max_pause_us,json=maxPauseUs,proto3" json:"max_pause_us,omitempty"` // p99 of the pauses is kept at or below it
-	Rate          uint32                 `protobuf:"varint,2,opt,name=rate,proto3" json:"rate,omitempty"`                                 // moves begun in a second
-	Concurrency   uint32                 `protobuf:"varint,3,opt,name=concurrency,proto3" json:"concurrency,omitempty"`                   // moves under way
+	Rate          uint32                 `protobuf:"varint,2,opt,name=rate,proto3" json:"rate,omitempty"`                                 // moves begun per second
+	Concurrency   uint32                 `protobuf:"varint,3,opt,name=concurrency,proto3" json:"concurrency,omitempty"`                   // concurrent moves
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3760,13 +3766,13 @@ func (x *Pace) GetConcurrency() uint32 {
 	return 0
 }
 
-// PlannedMove is one move of a rebalance. It holds only for the epoch that it
-// names: a session that moved otherwise is left alone.
+// PlannedMove is one move of a rebalance. It applies only to the epoch that it names,
+// so a session that has moved since is skipped.
 type PlannedMove struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
 	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	To            uint32                 `protobuf:"varint,3,opt,name=to,proto3" json:"to,omitempty"` // place in PlannedTargets
+	To            uint32                 `protobuf:"varint,3,opt,name=to,proto3" json:"to,omitempty"` // index in the job's targets
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3828,7 +3834,7 @@ type StartJob struct {
 	Incarnation   uint64                 `protobuf:"varint,4,opt,name=incarnation,proto3" json:"incarnation,omitempty"`                          // drain; 0: whichever is current
 	UntilRegister bool                   `protobuf:"varint,5,opt,name=until_register,json=untilRegister,proto3" json:"until_register,omitempty"` // drain: as in SetWorkerState
 	Plan          []*PlannedMove         `protobuf:"bytes,6,rep,name=plan,proto3" json:"plan,omitempty"`                                         // rebalance
-	Targets       []*Owner               `protobuf:"bytes,7,rep,name=targets,proto3" json:"targets,omitempty"`                                   // rebalance: where to
+	Targets       []*Owner               `protobuf:"bytes,7,rep,name=targets,proto3" json:"targets,omitempty"`                                   // rebalance: the targets that plan refers to
 	Priority      uint32                 `protobuf:"varint,8,opt,name=priority,proto3" json:"priority,omitempty"`                                // 1 (first) to 5, 0: 3
 	Pace          *Pace                  `protobuf:"bytes,9,opt,name=pace,proto3" json:"pace,omitempty"`
 	DeadlineUs    uint64                 `protobuf:"varint,10,opt,name=deadline_us,json=deadlineUs,proto3" json:"deadline_us,omitempty"` // log time, 0: none
@@ -3947,7 +3953,7 @@ func (x *StartJob) GetBy() string {
 	return ""
 }
 
-// UpdateJob changes an open job. Without pace or a state they stay.
+// UpdateJob changes an open job. Unset fields keep their values.
 type UpdateJob struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Job           uint64                 `protobuf:"varint,1,opt,name=job,proto3" json:"job,omitempty"`
@@ -4019,13 +4025,13 @@ func (x *UpdateJob) GetBy() string {
 	return ""
 }
 
-// EndJob ends an open job. A drain is refused as DONE, with JOB_NOT_DONE, while
-// its worker owns sessions. undrain: a drain's worker becomes active again.
+// EndJob ends an open job. Ending a drain as DONE is refused with JOB_NOT_DONE while
+// its worker owns sessions. undrain makes a drain's worker active again.
 type EndJob struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Job           uint64                 `protobuf:"varint,1,opt,name=job,proto3" json:"job,omitempty"`
 	State         JobState               `protobuf:"varint,2,opt,name=state,proto3,enum=baton.wire.v1.JobState" json:"state,omitempty"` // CANCELLED, DONE or FAILED
-	Code          Code                   `protobuf:"varint,3,opt,name=code,proto3,enum=baton.wire.v1.Code" json:"code,omitempty"`       // why, where it is FAILED
+	Code          Code                   `protobuf:"varint,3,opt,name=code,proto3,enum=baton.wire.v1.Code" json:"code,omitempty"`       // the error, if state is FAILED
 	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
 	Failed        uint64                 `protobuf:"varint,5,opt,name=failed,proto3" json:"failed,omitempty"` // moves given up
 	Undrain       bool                   `protobuf:"varint,6,opt,name=undrain,proto3" json:"undrain,omitempty"`
@@ -4100,13 +4106,13 @@ func (x *EndJob) GetUndrain() bool {
 	return false
 }
 
-// RotateKeys begins a generation of the key ring. Idempotent by nonce; refused
-// with KEYS_ROTATED unless its generation is the next one.
+// RotateKeys adds a generation to the keyring. Idempotent by nonce; refused with
+// KEYS_ROTATED unless generation is the next number.
 type RotateKeys struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Nonce         []byte                 `protobuf:"bytes,1,opt,name=nonce,proto3" json:"nonce,omitempty"`
 	Generation    uint64                 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
-	Root          []byte                 `protobuf:"bytes,3,opt,name=root,proto3" json:"root,omitempty"`    // wrapped with the nodes' secret for this generation
+	Root          []byte                 `protobuf:"bytes,3,opt,name=root,proto3" json:"root,omitempty"`    // the generation's root key, encrypted with the nodes' secret
 	Kinds         uint32                 `protobuf:"varint,4,opt,name=kinds,proto3" json:"kinds,omitempty"` // set of KeyKind, 0: all
 	By            string                 `protobuf:"bytes,5,opt,name=by,proto3" json:"by,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -4173,8 +4179,9 @@ func (x *RotateKeys) GetBy() string {
 	return ""
 }
 
-// MakeJoinToken lets one node join that has no certificate yet. The log has only a
-// hash of the token's secret. Idempotent by id; TOO_MANY if too many are pending.
+// MakeJoinToken creates a token with which one node without a certificate can join. The
+// log has only a hash of the token's secret. Idempotent by id; TOO_MANY if too many
+// tokens are recorded.
 type MakeJoinToken struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            []byte                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`                                   // 16 random bytes
@@ -4246,13 +4253,13 @@ func (x *MakeJoinToken) GetBy() string {
 	return ""
 }
 
-// UseJoinToken consumes a token for a node's name and public key. Repeated with
-// both, within the token's life, it is the same use. Refusals: TOKEN_UNKNOWN,
+// UseJoinToken consumes a token for a node's name and public key. A repeat with the
+// same name and key before the token expires is a duplicate. Refusals: TOKEN_UNKNOWN,
 // TOKEN_REVOKED, TOKEN_USED, TOKEN_EXPIRED, TOKEN_WRONG_NAME, NAME_IN_USE.
 type UseJoinToken struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            []byte                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	SecretHash    []byte                 `protobuf:"bytes,2,opt,name=secret_hash,json=secretHash,proto3" json:"secret_hash,omitempty"` // of the secret that was shown
+	SecretHash    []byte                 `protobuf:"bytes,2,opt,name=secret_hash,json=secretHash,proto3" json:"secret_hash,omitempty"` // of the secret that the node presented
 	Name          string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	KeyHash       []byte                 `protobuf:"bytes,4,opt,name=key_hash,json=keyHash,proto3" json:"key_hash,omitempty"` // SHA-256 of the node's public key
 	unknownFields protoimpl.UnknownFields
@@ -4312,8 +4319,8 @@ func (x *UseJoinToken) GetKeyHash() []byte {
 	return nil
 }
 
-// RevokeJoinToken makes a token useless. It is done already if it is revoked;
-// TOKEN_USED, TOKEN_UNKNOWN.
+// RevokeJoinToken invalidates a token. It is a duplicate if the token is already
+// revoked. Refusals: TOKEN_USED, TOKEN_UNKNOWN.
 type RevokeJoinToken struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            []byte                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -4353,21 +4360,19 @@ func (x *RevokeJoinToken) GetId() []byte {
 	return nil
 }
 
-// KeyWrite runs operations on the key space that gateways serve, all at one
-// position of the log. writer and seq make it take effect once: a repeated one
-// brings the first answer. ack is the writer's lowest seq without an answer. A
-// write with seq 0 and no operations registers the writer. Where the byte budget has no
-// room for one operation, all are answered with BUDGET_EXCEEDED, and nothing changes. Refusals: CLIENT_GONE (the writer is unknown: the outcome is
-// unknowable), REPLY_GONE, TOO_MANY.
+// KeyWrite runs keyspace operations atomically. writer and seq make it take effect
+// once: a repeat returns the first result. ack is the writer's lowest seq without a
+// result. A write with seq 0 and no operations registers the writer. If any operation
+// exceeds the byte budget, all fail with BUDGET_EXCEEDED and nothing changes. Refusals:
+// CLIENT_GONE (the writer is unknown, and so is the outcome), REPLY_GONE, TOO_MANY.
 type KeyWrite struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Writer uint64                 `protobuf:"varint,1,opt,name=writer,proto3" json:"writer,omitempty"`
 	Seq    uint64                 `protobuf:"varint,2,opt,name=seq,proto3" json:"seq,omitempty"`
 	Ack    uint64                 `protobuf:"varint,3,opt,name=ack,proto3" json:"ack,omitempty"`
 	Ops    []*KeyOp               `protobuf:"bytes,4,rep,name=ops,proto3" json:"ops,omitempty"`
-	Again  bool                   `protobuf:"varint,5,opt,name=again,proto3" json:"again,omitempty"` // it may have been sent before: only the log has its answer
-	// The prefix of the user who writes. With seq 0 the writer belongs to that user. From feature
-	// level 11 on.
+	Again  bool                   `protobuf:"varint,5,opt,name=again,proto3" json:"again,omitempty"` // this may be a retry, so only the log can give its result
+	// The key prefix of the writing user. With seq 0 it binds the writer to that user.
 	User          []byte `protobuf:"bytes,6,opt,name=user,proto3" json:"user,omitempty"`
 	WorkMax       uint64 `protobuf:"varint,7,opt,name=work_max,json=workMax,proto3" json:"work_max,omitempty"` // how much work the operations may take; 0: keyspace.WorkMax
 	unknownFields protoimpl.UnknownFields
@@ -4461,8 +4466,8 @@ type KeyOp struct {
 	Flags  uint32                 `protobuf:"varint,5,opt,name=flags,proto3" json:"flags,omitempty"`
 	Number int64                  `protobuf:"varint,6,opt,name=number,proto3" json:"number,omitempty"`
 	Skip   uint32                 `protobuf:"varint,7,opt,name=skip,proto3" json:"skip,omitempty"` // of EXPECT
-	// Of SET and EXPIRE: the end as the client gave it, in Unix milliseconds. ttl_us is then
-	// the time that is left, and 0 if the end has passed.
+	// For SET and EXPIRE: the expiry time that the client gave, in Unix milliseconds.
+	// ttl_us is then the remaining time, or 0 if the expiry has passed.
 	DeadlineMs    uint64 `protobuf:"varint,8,opt,name=deadline_ms,json=deadlineMs,proto3" json:"deadline_ms,omitempty"`
 	Database      uint32 `protobuf:"varint,9,opt,name=database,proto3" json:"database,omitempty"` // of SCAN, COUNT and FLUSH
 	unknownFields protoimpl.UnknownFields
@@ -4557,10 +4562,11 @@ func (x *KeyOp) GetDatabase() uint32 {
 	return 0
 }
 
-// KeyReply answers one KeyOp. Codes: OK, BAD_REQUEST (the key holds another type, or
-// no number), VALUE_TOO_LARGE, BAD_KEY, BUDGET_EXCEEDED. RETRY: a query named an
-// operation that has to write; it belongs into the log. OVERLOADED, in all replies of an
-// answer: the operations need more work than they were allowed, and nothing has changed.
+// KeyReply is the result of one KeyOp. Codes: OK, BAD_REQUEST (the key holds another
+// type, or not a number), VALUE_TOO_LARGE, BAD_KEY, BUDGET_EXCEEDED. RETRY: a query has
+// an operation that must write, so it must go through the log. OVERLOADED, in all
+// replies of a KeyAnswer: the operations exceed their work limit, and nothing has
+// changed.
 type KeyReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Code          Code                   `protobuf:"varint,1,opt,name=code,proto3,enum=baton.wire.v1.Code" json:"code,omitempty"`
@@ -4635,7 +4641,7 @@ func (x *KeyReply) GetItems() []*KeyReply {
 type KeyAnswer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Replies       []*KeyReply            `protobuf:"bytes,1,rep,name=replies,proto3" json:"replies,omitempty"`
-	Work          uint64                 `protobuf:"varint,2,opt,name=work,proto3" json:"work,omitempty"` // that the operations took; if they were refused, the least that they need
+	Work          uint64                 `protobuf:"varint,2,opt,name=work,proto3" json:"work,omitempty"` // work done; if the operations were refused, the minimum that they need
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4687,7 +4693,7 @@ type KeyRow struct {
 	Value         []byte                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
 	Hash          bool                   `protobuf:"varint,3,opt,name=hash,proto3" json:"hash,omitempty"`
 	ExpiresUs     uint64                 `protobuf:"varint,4,opt,name=expires_us,json=expiresUs,proto3" json:"expires_us,omitempty"` // log time, 0: never
-	TtlUs         uint64                 `protobuf:"varint,5,opt,name=ttl_us,json=ttlUs,proto3" json:"ttl_us,omitempty"`             // as it was asked for last
+	TtlUs         uint64                 `protobuf:"varint,5,opt,name=ttl_us,json=ttlUs,proto3" json:"ttl_us,omitempty"`             // the TTL that was last requested
 	Set           bool                   `protobuf:"varint,6,opt,name=set,proto3" json:"set,omitempty"`
 	List          bool                   `protobuf:"varint,7,opt,name=list,proto3" json:"list,omitempty"`
 	SortedSet     bool                   `protobuf:"varint,8,opt,name=sorted_set,json=sortedSet,proto3" json:"sorted_set,omitempty"`
@@ -4903,13 +4909,13 @@ func (x *KeyRemoval) GetRevision() uint64 {
 	return 0
 }
 
-// KeyWriter is what makes a gateway's writes take effect once.
+// KeyWriter is the dedup state that makes a gateway's writes take effect once.
 type KeyWriter struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	Ack           uint64                 `protobuf:"varint,2,opt,name=ack,proto3" json:"ack,omitempty"`
 	Used          uint64                 `protobuf:"varint,3,opt,name=used,proto3" json:"used,omitempty"`      // position of its last command
-	Answers       []*KeyAnswered         `protobuf:"bytes,4,rep,name=answers,proto3" json:"answers,omitempty"` // by rising seq
+	Answers       []*KeyAnswered         `protobuf:"bytes,4,rep,name=answers,proto3" json:"answers,omitempty"` // sorted by seq
 	User          []byte                 `protobuf:"bytes,5,opt,name=user,proto3" json:"user,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5025,12 +5031,12 @@ func (x *KeyAnswered) GetAnswer() *KeyAnswer {
 // SetLimits changes limits of the whole cluster.
 type SetLimits struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
-	ByteBudget uint64                 `protobuf:"varint,1,opt,name=byte_budget,json=byteBudget,proto3" json:"byte_budget,omitempty"` // what all sessions may hold together; 0: unchanged
+	ByteBudget uint64                 `protobuf:"varint,1,opt,name=byte_budget,json=byteBudget,proto3" json:"byte_budget,omitempty"` // limit on the total size of all sessions; 0: unchanged
 	By         string                 `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
-	// Those of each identity and of each address; absent: unchanged.
+	// The quotas per identity and per address; absent: unchanged.
 	IdentityQuota *Quota    `protobuf:"bytes,141,opt,name=identity_quota,json=identityQuota,proto3" json:"identity_quota,omitempty"`
 	AddressQuota  *Quota    `protobuf:"bytes,142,opt,name=address_quota,json=addressQuota,proto3" json:"address_quota,omitempty"`
-	KeyQuota      *KeyQuota `protobuf:"bytes,143,opt,name=key_quota,json=keyQuota,proto3" json:"key_quota,omitempty"` // changes or adds one.
+	KeyQuota      *KeyQuota `protobuf:"bytes,143,opt,name=key_quota,json=keyQuota,proto3" json:"key_quota,omitempty"` // changes or adds the quota of one prefix
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5095,12 +5101,12 @@ func (x *SetLimits) GetKeyQuota() *KeyQuota {
 	return nil
 }
 
-// Quota bounds what one user may take. 0: no bound.
+// Quota limits one identity or one client address. A zero field sets no limit.
 type Quota struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Sessions      uint64                 `protobuf:"varint,1,opt,name=sessions,proto3" json:"sessions,omitempty"`
-	Bytes         uint64                 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"` // what they hold together
-	Opens         uint64                 `protobuf:"varint,3,opt,name=opens,proto3" json:"opens,omitempty"` // in a second, at each node
+	Bytes         uint64                 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"` // total size of the sessions
+	Opens         uint64                 `protobuf:"varint,3,opt,name=opens,proto3" json:"opens,omitempty"` // per second, at each node
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5151,12 +5157,13 @@ func (x *Quota) GetOpens() uint64 {
 	return 0
 }
 
-// KeyQuota bounds what the keys with a prefix may hold together.
+// KeyQuota limits the total size of the Redis keys with a prefix.
 type KeyQuota struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Prefix string                 `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	Bytes  uint64                 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"` // 0: no bound
-	// In a ClusterRow: the hash from which on keys are not counted yet; 0: all are.
+	// In a ClusterRow: keys with this hash or higher have not been counted yet; 0:
+	// counting is complete.
 	Next          uint64 `protobuf:"varint,3,opt,name=next,proto3" json:"next,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5208,8 +5215,8 @@ func (x *KeyQuota) GetNext() uint64 {
 	return 0
 }
 
-// NoteAct records what an operator is about to do to a session without its secret.
-// Refused where there is no such session.
+// NoteAct adds an audit record before an operator accesses a session without its
+// secret. It is refused if the session does not exist.
 type NoteAct struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -5462,15 +5469,15 @@ func (x *ReplaceSecret) GetSecretHash() []byte {
 	return nil
 }
 
-// NoteRun records which handler a session's owner is about to run again, because owners
-// that ran it before were lost. So the next owner knows whether this one was, too. It leaves
-// the row's change position as it is.
+// NoteRun records that the owner is about to rerun a handler during which earlier
+// owners were lost. The next owner can then tell whether this owner was lost during it
+// too. It does not change the row's change position.
 type NoteRun struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
 	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Owner         *Owner                 `protobuf:"bytes,3,opt,name=owner,proto3" json:"owner,omitempty"`
-	Run           uint64                 `protobuf:"varint,4,opt,name=run,proto3" json:"run,omitempty"` // hash of what identifies the call or the alarm, not 0
+	Run           uint64                 `protobuf:"varint,4,opt,name=run,proto3" json:"run,omitempty"` // hash that identifies the call or the alarm, not 0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5578,16 +5585,16 @@ type ClusterRow struct {
 	TimeUs        uint64                 `protobuf:"varint,5,opt,name=time_us,json=timeUs,proto3" json:"time_us,omitempty"`
 	Epochs        uint64                 `protobuf:"varint,6,opt,name=epochs,proto3" json:"epochs,omitempty"`                                       // the counter behind epochs and incarnations
 	Position      uint64                 `protobuf:"varint,7,opt,name=position,proto3" json:"position,omitempty"`                                   // of the last applied command, or change of servers
-	Keys          []*KeyGeneration       `protobuf:"bytes,8,rep,name=keys,proto3" json:"keys,omitempty"`                                            // by rising generation; none: generation 0 alone
+	Keys          []*KeyGeneration       `protobuf:"bytes,8,rep,name=keys,proto3" json:"keys,omitempty"`                                            // sorted by generation; none: generation 0 alone
 	VoterConfig   uint64                 `protobuf:"varint,10,opt,name=voter_config,json=voterConfig,proto3" json:"voter_config,omitempty"`         // log index of the last change of the voters
 	Voters        []*Voter               `protobuf:"bytes,11,rep,name=voters,proto3" json:"voters,omitempty"`                                       // by id
 	LeaseUs       uint64                 `protobuf:"varint,12,opt,name=lease_us,json=leaseUs,proto3" json:"lease_us,omitempty"`                     // how long a lease lasts
 	AssignAfterUs uint64                 `protobuf:"varint,70,opt,name=assign_after_us,json=assignAfterUs,proto3" json:"assign_after_us,omitempty"` // log time before which no session gets an owner; 0: none
 	JoinTokens    []*JoinToken           `protobuf:"bytes,85,rep,name=join_tokens,json=joinTokens,proto3" json:"join_tokens,omitempty"`             // by id
-	Acts          []*OperatorAct         `protobuf:"bytes,120,rep,name=acts,proto3" json:"acts,omitempty"`                                          // the last of each kind, oldest first, bounded
+	Acts          []*OperatorAct         `protobuf:"bytes,120,rep,name=acts,proto3" json:"acts,omitempty"`                                          // audit records, oldest first, bounded
 	IdentityQuota *Quota                 `protobuf:"bytes,141,opt,name=identity_quota,json=identityQuota,proto3" json:"identity_quota,omitempty"`
 	AddressQuota  *Quota                 `protobuf:"bytes,142,opt,name=address_quota,json=addressQuota,proto3" json:"address_quota,omitempty"`
-	KeyQuotas     []*KeyQuota            `protobuf:"bytes,143,rep,name=key_quotas,json=keyQuotas,proto3" json:"key_quotas,omitempty"` // by rising prefix
+	KeyQuotas     []*KeyQuota            `protobuf:"bytes,143,rep,name=key_quotas,json=keyQuotas,proto3" json:"key_quotas,omitempty"` // sorted by prefix
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5736,14 +5743,15 @@ func (x *ClusterRow) GetKeyQuotas() []*KeyQuota {
 	return nil
 }
 
-// OperatorAct is what an operator did to a session without its secret.
+// OperatorAct is the audit record of an operator's access to a session without its
+// secret. Repeats share one record.
 type OperatorAct struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
 	Act           string                 `protobuf:"bytes,2,opt,name=act,proto3" json:"act,omitempty"`       // read, close, disconnect
 	Detail        string                 `protobuf:"bytes,3,opt,name=detail,proto3" json:"detail,omitempty"` // the key, or the client
 	By            string                 `protobuf:"bytes,4,opt,name=by,proto3" json:"by,omitempty"`
-	WallUs        int64                  `protobuf:"varint,5,opt,name=wall_us,json=wallUs,proto3" json:"wall_us,omitempty"` // the last time, for people
+	WallUs        int64                  `protobuf:"varint,5,opt,name=wall_us,json=wallUs,proto3" json:"wall_us,omitempty"` // the last time, for display
 	Index         uint64                 `protobuf:"varint,6,opt,name=index,proto3" json:"index,omitempty"`                 // log index of the last time
 	Times         uint64                 `protobuf:"varint,7,opt,name=times,proto3" json:"times,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -5824,7 +5832,7 @@ func (x *OperatorAct) GetTimes() uint64 {
 	return 0
 }
 
-// JoinToken is a MakeJoinToken and what became of it.
+// JoinToken is the record of a join token and its use.
 type JoinToken struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            []byte                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -5832,9 +5840,9 @@ type JoinToken struct {
 	ExpiresUs     uint64                 `protobuf:"varint,3,opt,name=expires_us,json=expiresUs,proto3" json:"expires_us,omitempty"` // log time
 	Name          string                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
 	By            string                 `protobuf:"bytes,5,opt,name=by,proto3" json:"by,omitempty"`
-	WallUs        int64                  `protobuf:"varint,6,opt,name=wall_us,json=wallUs,proto3" json:"wall_us,omitempty"` // when it was made, for people
+	WallUs        int64                  `protobuf:"varint,6,opt,name=wall_us,json=wallUs,proto3" json:"wall_us,omitempty"` // when it was made, for display
 	Revoked       bool                   `protobuf:"varint,7,opt,name=revoked,proto3" json:"revoked,omitempty"`
-	UsedUs        uint64                 `protobuf:"varint,8,opt,name=used_us,json=usedUs,proto3" json:"used_us,omitempty"`    // log time; 0: it was not
+	UsedUs        uint64                 `protobuf:"varint,8,opt,name=used_us,json=usedUs,proto3" json:"used_us,omitempty"`    // log time; 0: unused
 	UsedBy        string                 `protobuf:"bytes,9,opt,name=used_by,json=usedBy,proto3" json:"used_by,omitempty"`     // the node's name
 	UsedKey       []byte                 `protobuf:"bytes,10,opt,name=used_key,json=usedKey,proto3" json:"used_key,omitempty"` // hash of its public key
 	unknownFields protoimpl.UnknownFields
@@ -5975,18 +5983,18 @@ func (x *Voter) GetId() string {
 	return ""
 }
 
-// KeyGeneration is a root key, from which its kinds of keys are derived. Of each
-// kind the newest generation seals; all of them open.
+// KeyGeneration is a root key, from which the keys of its kinds are derived. The newest
+// generation of each kind encrypts; all generations decrypt.
 type KeyGeneration struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Generation    uint64                 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
-	Root          []byte                 `protobuf:"bytes,2,opt,name=root,proto3" json:"root,omitempty"` // wrapped; empty for generation 0, which is the nodes' secret
+	Root          []byte                 `protobuf:"bytes,2,opt,name=root,proto3" json:"root,omitempty"` // encrypted; empty for generation 0, which is the nodes' secret
 	Nonce         []byte                 `protobuf:"bytes,3,opt,name=nonce,proto3" json:"nonce,omitempty"`
 	Kinds         uint32                 `protobuf:"varint,4,opt,name=kinds,proto3" json:"kinds,omitempty"`                 // set of KeyKind
 	MadeUs        uint64                 `protobuf:"varint,5,opt,name=made_us,json=madeUs,proto3" json:"made_us,omitempty"` // log time
-	WallUs        int64                  `protobuf:"varint,6,opt,name=wall_us,json=wallUs,proto3" json:"wall_us,omitempty"` // for people
+	WallUs        int64                  `protobuf:"varint,6,opt,name=wall_us,json=wallUs,proto3" json:"wall_us,omitempty"` // for display
 	By            string                 `protobuf:"bytes,7,opt,name=by,proto3" json:"by,omitempty"`
-	ReplacedUs    uint64                 `protobuf:"varint,8,opt,name=replaced_us,json=replacedUs,proto3" json:"replaced_us,omitempty"` // log time since when no kind's newest; 0: it is
+	ReplacedUs    uint64                 `protobuf:"varint,8,opt,name=replaced_us,json=replacedUs,proto3" json:"replaced_us,omitempty"` // log time at which all its kinds had been replaced; 0: still in use
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6085,8 +6093,8 @@ type WorkerRow struct {
 	UntilRegister bool                   `protobuf:"varint,9,opt,name=until_register,json=untilRegister,proto3" json:"until_register,omitempty"`
 	Version       string                 `protobuf:"bytes,10,opt,name=version,proto3" json:"version,omitempty"`
 	Reason        string                 `protobuf:"bytes,11,opt,name=reason,proto3" json:"reason,omitempty"` // why fenced or draining
-	Job           uint64                 `protobuf:"varint,12,opt,name=job,proto3" json:"job,omitempty"`      // the last drain of this draining, 0 while active
-	Place         *Place                 `protobuf:"bytes,17,opt,name=place,proto3" json:"place,omitempty"`   // where the incarnation holds its data directory
+	Job           uint64                 `protobuf:"varint,12,opt,name=job,proto3" json:"job,omitempty"`      // the latest drain job while draining, 0 while active
+	Place         *Place                 `protobuf:"bytes,17,opt,name=place,proto3" json:"place,omitempty"`   // identifies the incarnation's data directory
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6301,13 +6309,14 @@ func (x *CachedReply) GetDigest() uint64 {
 	return 0
 }
 
-// ClientWindow is what makes one client instance's requests exactly-once.
+// ClientWindow is the dedup window that makes one client instance's requests take
+// effect exactly once.
 type ClientWindow struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Client        []byte                 `protobuf:"bytes,1,opt,name=client,proto3" json:"client,omitempty"`
 	Last          uint64                 `protobuf:"varint,2,opt,name=last,proto3" json:"last,omitempty"`      // last write-class seq that was applied
-	Ack           uint64                 `protobuf:"varint,3,opt,name=ack,proto3" json:"ack,omitempty"`        // replies below are gone
-	Replies       []*CachedReply         `protobuf:"bytes,4,rep,name=replies,proto3" json:"replies,omitempty"` // by rising seq
+	Ack           uint64                 `protobuf:"varint,3,opt,name=ack,proto3" json:"ack,omitempty"`        // replies with a lower seq have been dropped
+	Replies       []*CachedReply         `protobuf:"bytes,4,rep,name=replies,proto3" json:"replies,omitempty"` // sorted by seq
 	PushAck       uint64                 `protobuf:"varint,5,opt,name=push_ack,json=pushAck,proto3" json:"push_ack,omitempty"`
 	Attached      uint64                 `protobuf:"varint,6,opt,name=attached,proto3" json:"attached,omitempty"` // position of its last Attach
 	Identity      string                 `protobuf:"bytes,140,opt,name=identity,proto3" json:"identity,omitempty"`
@@ -6549,23 +6558,23 @@ type SessionRow struct {
 	OpenDeadlineUs uint64                 `protobuf:"varint,6,opt,name=open_deadline_us,json=openDeadlineUs,proto3" json:"open_deadline_us,omitempty"`
 	Owner          *Owner                 `protobuf:"bytes,7,opt,name=owner,proto3" json:"owner,omitempty"`
 	Epoch          uint64                 `protobuf:"varint,8,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	Attachments    []*Attachment          `protobuf:"bytes,9,rep,name=attachments,proto3" json:"attachments,omitempty"`                   // by rising number
+	Attachments    []*Attachment          `protobuf:"bytes,9,rep,name=attachments,proto3" json:"attachments,omitempty"`                   // sorted by number
 	AttachHigh     uint64                 `protobuf:"varint,10,opt,name=attach_high,json=attachHigh,proto3" json:"attach_high,omitempty"` // highest number seen in this epoch
 	ExpiresUs      uint64                 `protobuf:"varint,11,opt,name=expires_us,json=expiresUs,proto3" json:"expires_us,omitempty"`    // log time; 0 while attached, or while there is an alarm
-	State          []*Change              `protobuf:"bytes,12,rep,name=state,proto3" json:"state,omitempty"`                              // by rising key, no deletes
+	State          []*Change              `protobuf:"bytes,12,rep,name=state,proto3" json:"state,omitempty"`                              // sorted by key, no deletes
 	Clients        []*ClientWindow        `protobuf:"bytes,13,rep,name=clients,proto3" json:"clients,omitempty"`                          // by client id
-	Outbox         []*Push                `protobuf:"bytes,14,rep,name=outbox,proto3" json:"outbox,omitempty"`                            // by rising seq
+	Outbox         []*Push                `protobuf:"bytes,14,rep,name=outbox,proto3" json:"outbox,omitempty"`                            // sorted by seq
 	PushNext       uint64                 `protobuf:"varint,15,opt,name=push_next,json=pushNext,proto3" json:"push_next,omitempty"`
 	Change         uint64                 `protobuf:"varint,16,opt,name=change,proto3" json:"change,omitempty"`                                     // position of the last command that changed the row
 	History        []*OwnerChange         `protobuf:"bytes,17,rep,name=history,proto3" json:"history,omitempty"`                                    // oldest first, bounded
-	Migration      uint64                 `protobuf:"varint,18,opt,name=migration,proto3" json:"migration,omitempty"`                               // the active one, 0: none
+	Migration      uint64                 `protobuf:"varint,18,opt,name=migration,proto3" json:"migration,omitempty"`                               // the active migration, 0: none
 	Bytes          uint64                 `protobuf:"varint,19,opt,name=bytes,proto3" json:"bytes,omitempty"`                                       // charged against the byte budget
-	Alarms         []*Alarm               `protobuf:"bytes,130,rep,name=alarms,proto3" json:"alarms,omitempty"`                                     // by rising name
+	Alarms         []*Alarm               `protobuf:"bytes,130,rep,name=alarms,proto3" json:"alarms,omitempty"`                                     // sorted by name
 	Identity       string                 `protobuf:"bytes,140,opt,name=identity,proto3" json:"identity,omitempty"`                                 // of the client that opened it
 	Address        []byte                 `protobuf:"bytes,141,opt,name=address,proto3" json:"address,omitempty"`                                   // of the same client
 	Run            uint64                 `protobuf:"varint,150,opt,name=run,proto3" json:"run,omitempty"`                                          // of the last NoteRun, 0: none
 	RunLost        uint64                 `protobuf:"varint,151,opt,name=run_lost,json=runLost,proto3" json:"run_lost,omitempty"`                   // owners that were lost since it was first noted
-	FirstEpoch     uint64                 `protobuf:"varint,160,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"`          // tells the session from former ones of the same id
+	FirstEpoch     uint64                 `protobuf:"varint,160,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"`          // distinguishes the session from earlier sessions with the same id
 	SecretVersion  uint64                 `protobuf:"varint,161,opt,name=secret_version,json=secretVersion,proto3" json:"secret_version,omitempty"` // how often the secret was replaced
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -6793,13 +6802,13 @@ type Migration struct {
 	Reason        Reason                 `protobuf:"varint,11,opt,name=reason,proto3,enum=baton.wire.v1.Reason" json:"reason,omitempty"`
 	Priority      uint32                 `protobuf:"varint,12,opt,name=priority,proto3" json:"priority,omitempty"`
 	By            string                 `protobuf:"bytes,13,opt,name=by,proto3" json:"by,omitempty"`
-	Why           string                 `protobuf:"bytes,14,opt,name=why,proto3" json:"why,omitempty"` // of an abort
+	Why           string                 `protobuf:"bytes,14,opt,name=why,proto3" json:"why,omitempty"` // the reason of an abort
 	Digest        uint64                 `protobuf:"varint,15,opt,name=digest,proto3" json:"digest,omitempty"`
 	BegunUs       uint64                 `protobuf:"varint,16,opt,name=begun_us,json=begunUs,proto3" json:"begun_us,omitempty"`
 	EndedUs       uint64                 `protobuf:"varint,17,opt,name=ended_us,json=endedUs,proto3" json:"ended_us,omitempty"`
 	PauseUs       uint64                 `protobuf:"varint,18,opt,name=pause_us,json=pauseUs,proto3" json:"pause_us,omitempty"`
-	WallUs        int64                  `protobuf:"varint,19,opt,name=wall_us,json=wallUs,proto3" json:"wall_us,omitempty"` // when begun, for people
-	Job           uint64                 `protobuf:"varint,20,opt,name=job,proto3" json:"job,omitempty"`                     // 0: of none
+	WallUs        int64                  `protobuf:"varint,19,opt,name=wall_us,json=wallUs,proto3" json:"wall_us,omitempty"` // when begun, for display
+	Job           uint64                 `protobuf:"varint,20,opt,name=job,proto3" json:"job,omitempty"`                     // 0: none
 	Metadata      []*Label               `protobuf:"bytes,22,rep,name=metadata,proto3" json:"metadata,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6977,8 +6986,8 @@ func (x *Migration) GetMetadata() []*Label {
 	return nil
 }
 
-// Job is a drain or a rebalance. Its counters follow from the migrations that
-// name it, so they are exact whoever directs.
+// Job is a drain or a rebalance. The store derives its counters from its migrations, so
+// they are exact across changes of leader.
 type Job struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // position of its StartJob
@@ -6997,11 +7006,11 @@ type Job struct {
 	Moved         uint64                 `protobuf:"varint,14,opt,name=moved,proto3" json:"moved,omitempty"`                       // pivoted
 	Aborted       uint64                 `protobuf:"varint,15,opt,name=aborted,proto3" json:"aborted,omitempty"`                   // migrations that were rolled back
 	Failed        uint64                 `protobuf:"varint,16,opt,name=failed,proto3" json:"failed,omitempty"`                     // moves given up
-	Pauses        []*PauseBucket         `protobuf:"bytes,17,rep,name=pauses,proto3" json:"pauses,omitempty"`                      // by rising index
+	Pauses        []*PauseBucket         `protobuf:"bytes,17,rep,name=pauses,proto3" json:"pauses,omitempty"`                      // sorted by index
 	PauseMaxUs    uint64                 `protobuf:"varint,18,opt,name=pause_max_us,json=pauseMaxUs,proto3" json:"pause_max_us,omitempty"`
 	BegunUs       uint64                 `protobuf:"varint,19,opt,name=begun_us,json=begunUs,proto3" json:"begun_us,omitempty"` // log time
 	EndedUs       uint64                 `protobuf:"varint,20,opt,name=ended_us,json=endedUs,proto3" json:"ended_us,omitempty"`
-	WallUs        int64                  `protobuf:"varint,21,opt,name=wall_us,json=wallUs,proto3" json:"wall_us,omitempty"` // when begun, for people
+	WallUs        int64                  `protobuf:"varint,21,opt,name=wall_us,json=wallUs,proto3" json:"wall_us,omitempty"` // when begun, for display
 	Plan          []*PlannedMove         `protobuf:"bytes,22,rep,name=plan,proto3" json:"plan,omitempty"`                    // empty once ended
 	Targets       []*Owner               `protobuf:"bytes,23,rep,name=targets,proto3" json:"targets,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -7600,7 +7609,7 @@ func (*SnapshotRecord_Key) isSnapshotRecord_Kind() {}
 
 func (*SnapshotRecord_KeyHistory) isSnapshotRecord_Kind() {}
 
-// SnapshotEnd is the last record: what was before it must agree.
+// SnapshotEnd is the last record. The preceding records must match its count and hash.
 type SnapshotEnd struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Records       uint64                 `protobuf:"varint,1,opt,name=records,proto3" json:"records,omitempty"`

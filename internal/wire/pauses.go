@@ -2,12 +2,12 @@ package wire
 
 import "math/bits"
 
-// Pauses are counted in buckets whose width is an eighth of their length or
-// less, so that a job of a million moves keeps its quantiles in a few dozen
-// numbers. The buckets are part of the log's format.
+// Pauses are counted in a histogram. Each bucket is at most an eighth as wide as its
+// lower bound, so a few dozen counters give the quantiles of a million moves. The
+// buckets are part of the log format.
 const pauseSubBits = 3
 
-// PauseIndex is the bucket of a pause in microseconds.
+// PauseIndex returns the bucket of a pause given in microseconds.
 func PauseIndex(us uint64) uint32 {
 	if us < 2<<pauseSubBits {
 		return uint32(us)
@@ -16,7 +16,7 @@ func PauseIndex(us uint64) uint32 {
 	return uint32(shift<<pauseSubBits) + uint32(us>>shift)
 }
 
-// PauseBound is the longest pause of a bucket, in microseconds.
+// PauseBound returns the longest pause in a bucket, in microseconds.
 func PauseBound(index uint32) uint64 {
 	if index < 2<<pauseSubBits {
 		return uint64(index)
@@ -26,9 +26,8 @@ func PauseBound(index uint32) uint64 {
 	return (top+1)<<shift - 1
 }
 
-// PauseQuantile is the length, in microseconds, that the share q (0 to 1) of a
-// job's counted pauses does not exceed, never below the true one by more than
-// the width of its bucket. 0 where none is counted.
+// PauseQuantile returns the q-quantile (0 to 1) of a job's pauses in microseconds,
+// accurate to the width of a bucket. It returns 0 if no pause was recorded.
 func PauseQuantile(j *Job, q float64) uint64 {
 	var total uint64
 	for _, b := range j.GetPauses() {

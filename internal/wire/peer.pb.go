@@ -4,9 +4,9 @@
 // 	protoc        (unknown)
 // source: wire/peer.proto
 
-// The management plane's RPC: calls multiplexed over one mutual-TLS connection,
-// frames preceded by their length as four bytes, big-endian. The first frame
-// each way is a PeerHello.
+// The management plane's RPC: calls multiplexed over one mutual-TLS connection, frames
+// preceded by their length as four bytes, big-endian. The first frame in each direction
+// is a PeerHello.
 
 package wire
 
@@ -72,8 +72,8 @@ type PeerHello struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Version       uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
 	ClusterId     []byte                 `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`     // empty: not known yet
-	Node          string                 `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`                                // id of the node that speaks; empty: an operator
-	Refused       Code                   `protobuf:"varint,4,opt,name=refused,proto3,enum=baton.wire.v1.Code" json:"refused,omitempty"` // the answering side's verdict
+	Node          string                 `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`                                // id of the sending node; empty: an operator
+	Refused       Code                   `protobuf:"varint,4,opt,name=refused,proto3,enum=baton.wire.v1.Code" json:"refused,omitempty"` // set by the server if it rejects the connection
 	Message       string                 `protobuf:"bytes,5,opt,name=message,proto3" json:"message,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -141,7 +141,7 @@ func (x *PeerHello) GetMessage() string {
 
 type PeerFrame struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // chosen by the caller; an answer repeats it
+	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // chosen by the caller; the response repeats it
 	// Types that are valid to be assigned to Kind:
 	//
 	//	*PeerFrame_Call
@@ -485,7 +485,7 @@ func (x *ProposeResp) GetTimeUs() uint64 {
 	return 0
 }
 
-// FindReq is what a starting node asks the peers it was told of.
+// FindReq is sent by a starting node to its configured peers, to discover the cluster.
 type FindReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -566,12 +566,12 @@ type FindResp struct {
 	Empty         bool                   `protobuf:"varint,5,opt,name=empty,proto3" json:"empty,omitempty"`
 	Expect        uint32                 `protobuf:"varint,6,opt,name=expect,proto3" json:"expect,omitempty"`
 	LeaderAddr    string                 `protobuf:"bytes,7,opt,name=leader_addr,json=leaderAddr,proto3" json:"leader_addr,omitempty"`
-	Pledged       string                 `protobuf:"bytes,8,opt,name=pledged,proto3" json:"pledged,omitempty"`                                  // node id that this empty node lets bootstrap
-	Votes         bool                   `protobuf:"varint,45,opt,name=votes,proto3" json:"votes,omitempty"`                                    // it was started to vote, if it is asked to
+	Pledged       string                 `protobuf:"bytes,8,opt,name=pledged,proto3" json:"pledged,omitempty"`                                  // id of the node that this empty node allows to bootstrap
+	Votes         bool                   `protobuf:"varint,45,opt,name=votes,proto3" json:"votes,omitempty"`                                    // the node is willing to be a voter
 	Last          uint64                 `protobuf:"varint,46,opt,name=last,proto3" json:"last,omitempty"`                                      // index of the newest entry in its log
-	Fresh         bool                   `protobuf:"varint,47,opt,name=fresh,proto3" json:"fresh,omitempty"`                                    // it began without data, and no cluster has been complete with it yet
-	Removed       bool                   `protobuf:"varint,48,opt,name=removed,proto3" json:"removed,omitempty"`                                // it leads, and the node that asks is no server of its cluster
-	DiskSlowness  float32                `protobuf:"fixed32,49,opt,name=disk_slowness,json=diskSlowness,proto3" json:"disk_slowness,omitempty"` // part of the recent past that went into slow writes, 0 to 1
+	Fresh         bool                   `protobuf:"varint,47,opt,name=fresh,proto3" json:"fresh,omitempty"`                                    // the node started without data and has not yet been part of a complete cluster
+	Removed       bool                   `protobuf:"varint,48,opt,name=removed,proto3" json:"removed,omitempty"`                                // the node is the leader, and the requester is not a server of its cluster
+	DiskSlowness  float32                `protobuf:"fixed32,49,opt,name=disk_slowness,json=diskSlowness,proto3" json:"disk_slowness,omitempty"` // fraction of recent time spent in slow writes, 0 to 1
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -692,7 +692,7 @@ func (x *FindResp) GetDiskSlowness() float32 {
 	return 0
 }
 
-// VotesReq asks the leader whether votes are missing.
+// VotesReq queries the leader for missing voters.
 type VotesReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -726,13 +726,14 @@ func (x *VotesReq) ProtoReflect() protoreflect.Message {
 
 type VotesResp struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Votes that a server could take now, and has not got yet.
+	// Votes that an available server could be given now.
 	Pending uint32 `protobuf:"varint,1,opt,name=pending,proto3" json:"pending,omitempty"`
-	// Votes that are missing from the number that the cluster was started with. No server
-	// is there to take them, unless they are pending.
+	// Votes missing from the number that the cluster was started with. Unless they are
+	// pending, no server is available for them.
 	Missing uint32 `protobuf:"varint,2,opt,name=missing,proto3" json:"missing,omitempty"`
-	// Votes below the wanted number, and voters that do not answer. The leader may not have
-	// reached the server that asks, which therefore judges for itself whether it waits.
+	// open counts the votes below the target number, and silent the voters that do not
+	// respond. The leader may not have reached the requester yet, so the requester
+	// decides for itself whether to wait.
 	Open          uint32 `protobuf:"varint,3,opt,name=open,proto3" json:"open,omitempty"`
 	Silent        uint32 `protobuf:"varint,4,opt,name=silent,proto3" json:"silent,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -792,7 +793,8 @@ func (x *VotesResp) GetSilent() uint32 {
 	return 0
 }
 
-// PledgeReq asks an empty node to let the sender bootstrap with these servers.
+// PledgeReq requests an empty node's consent for the sender to bootstrap a cluster with
+// these servers.
 type PledgeReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -843,7 +845,7 @@ func (x *PledgeReq) GetServers() []string {
 type PledgeResp struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Granted       bool                   `protobuf:"varint,1,opt,name=granted,proto3" json:"granted,omitempty"`
-	Pledged       string                 `protobuf:"bytes,2,opt,name=pledged,proto3" json:"pledged,omitempty"` // to whom, if not granted
+	Pledged       string                 `protobuf:"bytes,2,opt,name=pledged,proto3" json:"pledged,omitempty"` // if not granted: the node that holds the pledge
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -887,14 +889,14 @@ func (x *PledgeResp) GetPledged() string {
 	return ""
 }
 
-// JoinReq asks the leader to add the node (or to note its new address).
+// JoinReq requests that the leader add the node, or record its new address.
 type JoinReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Addr          string                 `protobuf:"bytes,3,opt,name=addr,proto3" json:"addr,omitempty"`
 	Voter         bool                   `protobuf:"varint,4,opt,name=voter,proto3" json:"voter,omitempty"`
-	Fresh         bool                   `protobuf:"varint,45,opt,name=fresh,proto3" json:"fresh,omitempty"` // it has no data of its own: it has never been in a cluster
+	Fresh         bool                   `protobuf:"varint,45,opt,name=fresh,proto3" json:"fresh,omitempty"` // the node has no data and has never been in a cluster
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -998,11 +1000,11 @@ func (x *JoinResp) GetClusterId() []byte {
 	return nil
 }
 
-// PrepareReq tells the target of a migration about it, after commit 1.
+// PrepareReq announces a migration to its target, after BeginMigration is committed.
 type PrepareReq struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Migration *Migration             `protobuf:"bytes,1,opt,name=migration,proto3" json:"migration,omitempty"`
-	// True: a client is attached, so a warm stream is to be waited for.
+	// True if a client is attached, so that the target should expect a warm stream.
 	Attached      bool `protobuf:"varint,2,opt,name=attached,proto3" json:"attached,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1078,12 +1080,12 @@ func (x *PrepareResp) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// WarmReq asks the target to answer when the client is warm there (or not,
-// within the call's time).
+// WarmReq waits until the clients have opened warm streams to the target, or until the
+// call times out.
 type WarmReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Migration     uint64                 `protobuf:"varint,1,opt,name=migration,proto3" json:"migration,omitempty"`
-	Clients       [][]byte               `protobuf:"bytes,2,rep,name=clients,proto3" json:"clients,omitempty"` // those that were invited
+	Clients       [][]byte               `protobuf:"bytes,2,rep,name=clients,proto3" json:"clients,omitempty"` // the invited clients
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1166,7 +1168,8 @@ func (x *WarmResp) GetClients() [][]byte {
 	return nil
 }
 
-// InviteReq asks the source to tell the attached clients of target and token.
+// InviteReq makes the source send the target's address and the token to the attached
+// clients.
 type InviteReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Migration     *Migration             `protobuf:"bytes,1,opt,name=migration,proto3" json:"migration,omitempty"`
@@ -1232,7 +1235,7 @@ func (x *InviteReq) GetTargetName() string {
 
 type InviteResp struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Clients       [][]byte               `protobuf:"bytes,1,rep,name=clients,proto3" json:"clients,omitempty"` // the attached ones
+	Clients       [][]byte               `protobuf:"bytes,1,rep,name=clients,proto3" json:"clients,omitempty"` // the attached clients
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1269,8 +1272,8 @@ func (x *InviteResp) GetClients() [][]byte {
 	return nil
 }
 
-// HandoverReq asks the source to freeze, capture and transfer. Answered when
-// the outcome is known to the source, or with why it did not come to that.
+// HandoverReq makes the source freeze, capture and transfer the session. The source
+// responds when it knows the outcome, or with the error that stopped it.
 type HandoverReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Migration     *Migration             `protobuf:"bytes,1,opt,name=migration,proto3" json:"migration,omitempty"`
@@ -1329,11 +1332,11 @@ func (x *HandoverReq) GetWarm() [][]byte {
 type HandoverResp struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Migration     *Migration             `protobuf:"bytes,1,opt,name=migration,proto3" json:"migration,omitempty"`
-	FreezeUs      uint64                 `protobuf:"varint,2,opt,name=freeze_us,json=freezeUs,proto3" json:"freeze_us,omitempty"`       // settling what ran
+	FreezeUs      uint64                 `protobuf:"varint,2,opt,name=freeze_us,json=freezeUs,proto3" json:"freeze_us,omitempty"`       // waiting for running handlers and commands
 	TransferUs    uint64                 `protobuf:"varint,3,opt,name=transfer_us,json=transferUs,proto3" json:"transfer_us,omitempty"` // sealed snapshot to the target and back, commit included
 	PauseUs       uint64                 `protobuf:"varint,4,opt,name=pause_us,json=pauseUs,proto3" json:"pause_us,omitempty"`          // freeze to outcome
-	CommitUs      uint64                 `protobuf:"varint,5,opt,name=commit_us,json=commitUs,proto3" json:"commit_us,omitempty"`       // of transfer_us: CommitPivot at the target, until its result
-	Connections   []*Connection          `protobuf:"bytes,25,rep,name=connections,proto3" json:"connections,omitempty"`                 // those that served the session at the source
+	CommitUs      uint64                 `protobuf:"varint,5,opt,name=commit_us,json=commitUs,proto3" json:"commit_us,omitempty"`       // the part of transfer_us that CommitPivot took at the target
+	Connections   []*Connection          `protobuf:"bytes,25,rep,name=connections,proto3" json:"connections,omitempty"`                 // the session's connections at the source
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1405,17 +1408,17 @@ func (x *HandoverResp) GetConnections() []*Connection {
 	return nil
 }
 
-// TransferReq carries the sealed snapshot, or a chunk of it, from source to
-// target. The one that reaches the snapshot's end when all of it is there is
-// answered with the outcome of CommitPivot, every other with what is there.
+// TransferReq carries the sealed snapshot, or a chunk of it, from source to target. The
+// response to the last chunk of a complete snapshot has the outcome of CommitPivot.
+// Other responses report the bytes received.
 type TransferReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Migration     uint64                 `protobuf:"varint,1,opt,name=migration,proto3" json:"migration,omitempty"`
 	Sealed        []byte                 `protobuf:"bytes,2,opt,name=sealed,proto3" json:"sealed,omitempty"`
 	Warm          [][]byte               `protobuf:"bytes,3,rep,name=warm,proto3" json:"warm,omitempty"`
-	Total         uint64                 `protobuf:"varint,4,opt,name=total,proto3" json:"total,omitempty"`     // bytes of the whole
-	Offset        uint64                 `protobuf:"varint,5,opt,name=offset,proto3" json:"offset,omitempty"`   // of sealed in the whole
-	Sum           uint64                 `protobuf:"varint,6,opt,name=sum,proto3" json:"sum,omitempty"`         // xxhash64 of the whole
+	Total         uint64                 `protobuf:"varint,4,opt,name=total,proto3" json:"total,omitempty"`     // size of the complete snapshot
+	Offset        uint64                 `protobuf:"varint,5,opt,name=offset,proto3" json:"offset,omitempty"`   // offset of sealed in the complete snapshot
+	Sum           uint64                 `protobuf:"varint,6,opt,name=sum,proto3" json:"sum,omitempty"`         // xxhash64 of the complete snapshot
 	Capture       uint32                 `protobuf:"varint,7,opt,name=capture,proto3" json:"capture,omitempty"` // which of the source's captures this is, from 1
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1499,8 +1502,8 @@ type TransferResp struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Migration     *Migration             `protobuf:"bytes,1,opt,name=migration,proto3" json:"migration,omitempty"`
 	Code          Code                   `protobuf:"varint,2,opt,name=code,proto3,enum=baton.wire.v1.Code" json:"code,omitempty"` // of CommitPivot
-	CommitUs      uint64                 `protobuf:"varint,3,opt,name=commit_us,json=commitUs,proto3" json:"commit_us,omitempty"` // proposed until its result was here
-	Received      uint64                 `protobuf:"varint,4,opt,name=received,proto3" json:"received,omitempty"`                 // bytes from the start that are there without a gap
+	CommitUs      uint64                 `protobuf:"varint,3,opt,name=commit_us,json=commitUs,proto3" json:"commit_us,omitempty"` // time from proposing CommitPivot to its result
+	Received      uint64                 `protobuf:"varint,4,opt,name=received,proto3" json:"received,omitempty"`                 // length of the contiguous prefix received
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1558,12 +1561,12 @@ func (x *TransferResp) GetReceived() uint64 {
 	return 0
 }
 
-// OrderReq asks a node in what order its sessions are best moved away: those
-// that share a connection one after the other, as they then share packets.
+// OrderReq requests the order in which to move a node's sessions away. Sessions of one
+// connection are adjacent, so that their moves share packets.
 type OrderReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	After         uint64                 `protobuf:"varint,1,opt,name=after,proto3" json:"after,omitempty"` // the connection to go on behind, 0: from the first
-	Limit         uint32                 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"` // sessions, about: a connection's are not parted
+	After         uint64                 `protobuf:"varint,1,opt,name=after,proto3" json:"after,omitempty"` // start after this connection; 0: at the first
+	Limit         uint32                 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"` // approximate number of sessions; a connection is never split
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1607,12 +1610,12 @@ func (x *OrderReq) GetLimit() uint32 {
 	return 0
 }
 
-// OrderResp lists sessions by connection. It is a hint: they may have gone, and
-// others, of no connection or a later one, are not in it.
+// OrderResp lists sessions by connection. It is a hint: listed sessions may have left,
+// and sessions without a connection or with a newer connection are missing.
 type OrderResp struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Sessions      []string               `protobuf:"bytes,1,rep,name=sessions,proto3" json:"sessions,omitempty"`
-	Last          uint64                 `protobuf:"varint,2,opt,name=last,proto3" json:"last,omitempty"` // the connection to go on behind, 0: there are no more
+	Last          uint64                 `protobuf:"varint,2,opt,name=last,proto3" json:"last,omitempty"` // the value of after for the next page; 0: no more pages
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1656,7 +1659,7 @@ func (x *OrderResp) GetLast() uint64 {
 	return 0
 }
 
-// AssignReq asks the leader for an owner of a session that has none.
+// AssignReq requests that the leader assign an ownerless session.
 type AssignReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -1696,8 +1699,9 @@ func (x *AssignReq) GetSession() string {
 	return ""
 }
 
-// ConnectionState is what a migration carries besides the replicated row. It
-// names the row's change position, so that it cannot be paired with another.
+// ConnectionState is the in-memory state that a move transfers in addition to the
+// replicated row. It includes the row's change position, so that it is valid only with
+// that version of the row.
 type ConnectionState struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Version     uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
@@ -1712,8 +1716,8 @@ type ConnectionState struct {
 	HasLive     bool                   `protobuf:"varint,10,opt,name=has_live,json=hasLive,proto3" json:"has_live,omitempty"`
 	Streams     []*StreamState         `protobuf:"bytes,12,rep,name=streams,proto3" json:"streams,omitempty"`
 	Connections []*Connection          `protobuf:"bytes,15,rep,name=connections,proto3" json:"connections,omitempty"` // by client
-	// Byte streams that began in this epoch, or in a later one, are in streams unless
-	// they have ended to their clients' knowledge; 0: not known of any epoch.
+	// streams has every byte stream that began in this epoch or later, unless its client
+	// knows that it has ended. 0: this holds for no epoch.
 	StreamsSince  uint64 `protobuf:"varint,16,opt,name=streams_since,json=streamsSince,proto3" json:"streams_since,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1835,16 +1839,15 @@ func (x *ConnectionState) GetStreamsSince() uint64 {
 	return 0
 }
 
-// Connection is what served one client instance at the source: what secured it,
-// and what QUIC measured. It is advisory, for those who operate the cluster, and
-// never holds a key.
+// Connection describes the TLS parameters and QUIC statistics of one client instance's
+// connection to the source. It is informational, for operators, and never holds a key.
 type Connection struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Client        []byte                 `protobuf:"bytes,1,opt,name=client,proto3" json:"client,omitempty"`
-	Identity      string                 `protobuf:"bytes,2,opt,name=identity,proto3" json:"identity,omitempty"` // role and name of the far end's certificate, empty: none
+	Identity      string                 `protobuf:"bytes,2,opt,name=identity,proto3" json:"identity,omitempty"` // role and name in the peer's certificate, empty: none
 	Alpn          string                 `protobuf:"bytes,3,opt,name=alpn,proto3" json:"alpn,omitempty"`
-	TlsVersion    uint32                 `protobuf:"varint,4,opt,name=tls_version,json=tlsVersion,proto3" json:"tls_version,omitempty"`    // as TLS numbers it: 0x0304
-	CipherSuite   uint32                 `protobuf:"varint,5,opt,name=cipher_suite,json=cipherSuite,proto3" json:"cipher_suite,omitempty"` // likewise
+	TlsVersion    uint32                 `protobuf:"varint,4,opt,name=tls_version,json=tlsVersion,proto3" json:"tls_version,omitempty"`    // TLS wire value, such as 0x0304
+	CipherSuite   uint32                 `protobuf:"varint,5,opt,name=cipher_suite,json=cipherSuite,proto3" json:"cipher_suite,omitempty"` // TLS wire value
 	Transport     *Transport             `protobuf:"bytes,6,opt,name=transport,proto3" json:"transport,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1917,11 +1920,11 @@ func (x *Connection) GetTransport() *Transport {
 	return nil
 }
 
-// Cursor is how far delivery to one client instance has come.
+// Cursor is the delivery progress of one client instance.
 type Cursor struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Client        []byte                 `protobuf:"bytes,1,opt,name=client,proto3" json:"client,omitempty"`
-	Answered      uint64                 `protobuf:"varint,2,opt,name=answered,proto3" json:"answered,omitempty"` // highest seq answered
+	Answered      uint64                 `protobuf:"varint,2,opt,name=answered,proto3" json:"answered,omitempty"` // highest seq that got a response
 	PushSent      uint64                 `protobuf:"varint,3,opt,name=push_sent,json=pushSent,proto3" json:"push_sent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1973,7 +1976,7 @@ func (x *Cursor) GetPushSent() uint64 {
 	return 0
 }
 
-// StreamState is a byte stream between two handlers of it.
+// StreamState is the state of a byte stream that moves from one handler to the next.
 type StreamState struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Client        []byte                 `protobuf:"bytes,1,opt,name=client,proto3" json:"client,omitempty"`
@@ -1981,7 +1984,7 @@ type StreamState struct {
 	Method        string                 `protobuf:"bytes,3,opt,name=method,proto3" json:"method,omitempty"`
 	Argument      []byte                 `protobuf:"bytes,4,opt,name=argument,proto3" json:"argument,omitempty"`
 	Acked         uint64                 `protobuf:"varint,5,opt,name=acked,proto3" json:"acked,omitempty"`  // the first byte from the client that the handler has not acknowledged
-	Cookie        []byte                 `protobuf:"bytes,6,opt,name=cookie,proto3" json:"cookie,omitempty"` // what it left for its successor
+	Cookie        []byte                 `protobuf:"bytes,6,opt,name=cookie,proto3" json:"cookie,omitempty"` // the handler's data for resuming
 	Sent          uint64                 `protobuf:"varint,7,opt,name=sent,proto3" json:"sent,omitempty"`    // offset of the first byte of unread
 	Unread        []byte                 `protobuf:"bytes,8,opt,name=unread,proto3" json:"unread,omitempty"` // written by the handler, and not known to be read
 	Ended         bool                   `protobuf:"varint,9,opt,name=ended,proto3" json:"ended,omitempty"`  // the handler has returned code and message
@@ -2093,7 +2096,7 @@ func (x *StreamState) GetMessage() string {
 	return ""
 }
 
-// Transport figures are advisory (what QUIC lets a program read).
+// Transport holds a connection's QUIC statistics. They are informational.
 type Transport struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	MinRttUs      uint64                 `protobuf:"varint,1,opt,name=min_rtt_us,json=minRttUs,proto3" json:"min_rtt_us,omitempty"`
@@ -2173,7 +2176,7 @@ func (x *Transport) GetPacketsLost() uint64 {
 	return 0
 }
 
-// StateHashReq asks a node for its state hash at a log position, or the newest.
+// StateHashReq requests a node's state hash at a log index, or the newest hash for 0.
 type StateHashReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
@@ -2260,7 +2263,7 @@ func (x *StateHashResp) GetHash() uint64 {
 	return 0
 }
 
-// MoveOffer is a move that somebody may object to, before commit 1.
+// MoveOffer describes a move for confirmation, before BeginMigration is committed.
 type MoveOffer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -2368,7 +2371,7 @@ type MoveAnswer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Verdict       Verdict                `protobuf:"varint,1,opt,name=verdict,proto3,enum=baton.wire.v1.Verdict" json:"verdict,omitempty"`
 	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
-	AfterUs       uint64                 `protobuf:"varint,3,opt,name=after_us,json=afterUs,proto3" json:"after_us,omitempty"` // DEFER: ask again then, from now
+	AfterUs       uint64                 `protobuf:"varint,3,opt,name=after_us,json=afterUs,proto3" json:"after_us,omitempty"` // with VERDICT_DEFER: the delay before a retry
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2419,7 +2422,7 @@ func (x *MoveAnswer) GetAfterUs() uint64 {
 	return 0
 }
 
-// ConfirmReq asks source or target whether moves suit them.
+// ConfirmReq requests a verdict on each move from its source or target.
 type ConfirmReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Offers        []*MoveOffer           `protobuf:"bytes,1,rep,name=offers,proto3" json:"offers,omitempty"`
@@ -2498,8 +2501,8 @@ func (x *ConfirmResp) GetAnswers() []*MoveAnswer {
 	return nil
 }
 
-// RenewReq asks a server to promise not to agree to a fence of the incarnation
-// for lease_us from its receipt.
+// RenewReq requests a server's promise not to agree to a fence of the incarnation for
+// lease_us after receipt.
 type RenewReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Worker        string                 `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"`
@@ -2576,7 +2579,7 @@ type RenewResp struct {
 	Nonce         uint64                 `protobuf:"varint,1,opt,name=nonce,proto3" json:"nonce,omitempty"`
 	Code          Code                   `protobuf:"varint,2,opt,name=code,proto3,enum=baton.wire.v1.Code" json:"code,omitempty"` // OK: promised; LEASE_BEHIND, LEASE_OTHER_CONFIG, LEASE_WITHDRAWN, WORKER_FENCED
 	LeaseUs       uint64                 `protobuf:"varint,3,opt,name=lease_us,json=leaseUs,proto3" json:"lease_us,omitempty"`
-	Leads         bool                   `protobuf:"varint,4,opt,name=leads,proto3" json:"leads,omitempty"` // the server leads, and has heard a majority of late
+	Leads         bool                   `protobuf:"varint,4,opt,name=leads,proto3" json:"leads,omitempty"` // the server is the leader and had recent contact with a majority
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2634,8 +2637,8 @@ func (x *RenewResp) GetLeads() bool {
 	return false
 }
 
-// PromiseReq asks how long a server's promise still runs; withdraw: asks it to
-// agree, for ever, to a fence.
+// PromiseReq queries the remaining time of a server's promise. With withdraw it
+// requests the server's permanent agreement to a fence.
 type PromiseReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Incarnation   uint64                 `protobuf:"varint,1,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
@@ -2685,7 +2688,7 @@ func (x *PromiseReq) GetWithdraw() bool {
 
 type PromiseResp struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	LeftUs        uint64                 `protobuf:"varint,1,opt,name=left_us,json=leftUs,proto3" json:"left_us,omitempty"` // 0: it has run out, or there is none; rounded up
+	LeftUs        uint64                 `protobuf:"varint,1,opt,name=left_us,json=leftUs,proto3" json:"left_us,omitempty"` // rounded up; 0: expired, or never made
 	Withdrawn     bool                   `protobuf:"varint,2,opt,name=withdrawn,proto3" json:"withdrawn,omitempty"`
 	Quiet         bool                   `protobuf:"varint,3,opt,name=quiet,proto3" json:"quiet,omitempty"` // left_us is a restarted server's wait
 	unknownFields protoimpl.UnknownFields
@@ -2738,11 +2741,12 @@ func (x *PromiseResp) GetQuiet() bool {
 	return false
 }
 
-// WhereReq asks a node what it knows of another, or of itself.
+// WhereReq requests the receiver's information about a node, which may be the receiver
+// itself.
 type WhereReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	Asker         []byte                 `protobuf:"bytes,2,opt,name=asker,proto3" json:"asker,omitempty"` // random for each start of a node: its question may lead back to itself
+	Asker         []byte                 `protobuf:"bytes,2,opt,name=asker,proto3" json:"asker,omitempty"` // random per process, to detect a request that reaches its own sender
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2788,9 +2792,9 @@ func (x *WhereReq) GetAsker() []byte {
 
 type WhereResp struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Self          bool                   `protobuf:"varint,1,opt,name=self,proto3" json:"self,omitempty"`               // it is the node that answers
-	Incarnation   uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"` // self: its worker's, 0 before it registered
-	Alive         bool                   `protobuf:"varint,3,opt,name=alive,proto3" json:"alive,omitempty"`             // by gossip, as are the next two
+	Self          bool                   `protobuf:"varint,1,opt,name=self,proto3" json:"self,omitempty"`               // the responder is the requested node
+	Incarnation   uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"` // with self: the worker's incarnation, 0 before it registered
+	Alive         bool                   `protobuf:"varint,3,opt,name=alive,proto3" json:"alive,omitempty"`             // from gossip, like the next two fields
 	Known         bool                   `protobuf:"varint,4,opt,name=known,proto3" json:"known,omitempty"`
 	Addr          string                 `protobuf:"bytes,5,opt,name=addr,proto3" json:"addr,omitempty"` // management address
 	unknownFields protoimpl.UnknownFields
@@ -2857,13 +2861,13 @@ func (x *WhereResp) GetAddr() string {
 	return ""
 }
 
-// SucceedReq asks the leader to fence a worker's former incarnation, for a new
-// start of the worker that cannot prove that it has ended.
+// SucceedReq requests that the leader fence a worker's former incarnation. A restarted
+// worker sends it if it cannot prove that its former process has ended.
 type SucceedReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Worker        string                 `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"`
-	Incarnation   uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"` // the former one
-	Addr          string                 `protobuf:"bytes,3,opt,name=addr,proto3" json:"addr,omitempty"`                // management address of the new start
+	Incarnation   uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"` // the former incarnation
+	Addr          string                 `protobuf:"bytes,3,opt,name=addr,proto3" json:"addr,omitempty"`                // management address of the restarted worker
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2945,16 +2949,17 @@ func (x *SucceedResp) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// EnrolReq is all that a node without a certificate may say, once, on a connection
-// of its own. It has checked by then that it speaks to the token's cluster.
+// EnrolReq is the only request that a node without a certificate may send, once, on a
+// separate connection. The node has already verified that the peer belongs to the
+// token's cluster.
 type EnrolReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	ClusterId     []byte                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"` // the token's
-	Token         []byte                 `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`                          // its id
+	ClusterId     []byte                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"` // from the token
+	Token         []byte                 `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`                          // the token's id
 	Secret        []byte                 `protobuf:"bytes,3,opt,name=secret,proto3" json:"secret,omitempty"`
 	Name          string                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
-	Host          string                 `protobuf:"bytes,5,opt,name=host,proto3" json:"host,omitempty"`       // that others reach the node at; may be empty
-	Request       []byte                 `protobuf:"bytes,6,opt,name=request,proto3" json:"request,omitempty"` // PKCS #10, DER; only its public key counts
+	Host          string                 `protobuf:"bytes,5,opt,name=host,proto3" json:"host,omitempty"`       // the host at which other nodes reach the node; may be empty
+	Request       []byte                 `protobuf:"bytes,6,opt,name=request,proto3" json:"request,omitempty"` // PKCS #10, DER; only its public key is used
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3089,11 +3094,11 @@ func (x *EnrolResp) GetClusterKey() []byte {
 	return nil
 }
 
-// MarkerReq asks the leader what a read marker would answer, without an entry.
+// MarkerReq requests the result of a ReadMarker from the leader, without a log entry.
 type MarkerReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Marker        *ReadMarker            `protobuf:"bytes,1,opt,name=marker,proto3" json:"marker,omitempty"`
-	Term          uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"` // the asking server's, read after what it asks for
+	Term          uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"` // the sender's term, read after the reads that this request serves arrived
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3139,7 +3144,7 @@ func (x *MarkerReq) GetTerm() uint64 {
 
 type MarkerResp struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Result        *Result                `protobuf:"bytes,1,opt,name=result,proto3" json:"result,omitempty"` // none: only the log can tell
+	Result        *Result                `protobuf:"bytes,1,opt,name=result,proto3" json:"result,omitempty"` // absent: the marker must go through the log
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3176,7 +3181,7 @@ func (x *MarkerResp) GetResult() *Result {
 	return nil
 }
 
-// TermReq asks a server for its term.
+// TermReq requests a server's Raft term.
 type TermReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -3210,7 +3215,7 @@ func (x *TermReq) ProtoReflect() protoreflect.Message {
 
 type TermResp struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"` // id of the server that answers
+	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"` // id of the responding server
 	Term          uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3255,12 +3260,12 @@ func (x *TermResp) GetTerm() uint64 {
 	return 0
 }
 
-// KeyQuery asks the leader for what operations on the key space answer, without an
-// entry. Each query is a list that is answered from one state.
+// KeyQueryReq runs read-only keyspace operations on the leader, without a log entry.
+// All operations of one query see the same state.
 type KeyQueryReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Queries       []*KeyQuery            `protobuf:"bytes,1,rep,name=queries,proto3" json:"queries,omitempty"`
-	Term          uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"` // the asking server's, read after what it asks for
+	Term          uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"` // the sender's term, read after the reads that this request serves arrived
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3355,7 +3360,7 @@ func (x *KeyQuery) GetWorkMax() uint64 {
 type AgentAnswer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Answer        *KeyAnswer             `protobuf:"bytes,1,opt,name=answer,proto3" json:"answer,omitempty"`
-	Paced         bool                   `protobuf:"varint,2,opt,name=paced,proto3" json:"paced,omitempty"` // the agent's user is held to a share, so small batches serve it better
+	Paced         bool                   `protobuf:"varint,2,opt,name=paced,proto3" json:"paced,omitempty"` // the agent's user is limited to a share, so small batches serve it better
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3438,8 +3443,8 @@ func (x *KeyQueryResp) GetAnswers() []*KeyAnswer {
 	return nil
 }
 
-// LevelReq asks a node for the feature level of its build. A node that does not know the
-// method is of level 1.
+// LevelReq requests the feature level of a node's build. A node that does not know the
+// method has level 1.
 type LevelReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -3510,20 +3515,20 @@ func (x *LevelResp) GetLevel() uint32 {
 	return 0
 }
 
-// CallReq calls a session for the application of another node. seq and ack number the
-// calls of the node's incarnation, as those of a client instance; see Write.caller. It is
-// answered by its outcome, also a handler's error. A refusal that consumed nothing is an
-// error of the call between the nodes.
+// CallReq is a call to a session from the application on another node. seq and ack
+// number the calls of that node's incarnation, as for a client instance; see
+// Write.caller. The response carries the outcome, including a handler's error. A
+// refusal that does not consume seq is returned as an error of the peer call.
 type CallReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
-	Incarnation   uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"` // of the node that calls
+	Incarnation   uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"` // of the calling node
 	Seq           uint64                 `protobuf:"varint,3,opt,name=seq,proto3" json:"seq,omitempty"`
 	Ack           uint64                 `protobuf:"varint,4,opt,name=ack,proto3" json:"ack,omitempty"`
 	Method        string                 `protobuf:"bytes,5,opt,name=method,proto3" json:"method,omitempty"`
 	Payload       []byte                 `protobuf:"bytes,6,opt,name=payload,proto3" json:"payload,omitempty"`
-	TimeoutUs     uint64                 `protobuf:"varint,7,opt,name=timeout_us,json=timeoutUs,proto3" json:"timeout_us,omitempty"` // the caller's time left, 0: none
-	Again         bool                   `protobuf:"varint,150,opt,name=again,proto3" json:"again,omitempty"`                        // an owner may have run it
+	TimeoutUs     uint64                 `protobuf:"varint,7,opt,name=timeout_us,json=timeoutUs,proto3" json:"timeout_us,omitempty"` // the caller's remaining timeout, 0: none
+	Again         bool                   `protobuf:"varint,150,opt,name=again,proto3" json:"again,omitempty"`                        // this is a retry, and an owner may already have run the call
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

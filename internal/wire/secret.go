@@ -59,7 +59,8 @@ func GeneratedID(nonce []byte) string {
 	return hex.EncodeToString(sum[:IDBytes])
 }
 
-// RequestedPermission returns the permission that an attach with a secret asks for.
+// RequestedPermission returns the permission that an attach request with a secret
+// requests.
 func (a *AttachReq) RequestedPermission() Permission {
 	if a.GetListen() {
 		return Permission_PERMISSION_LISTEN

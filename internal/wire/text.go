@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// AsError returns the *Error in err's chain, or err as one with the code UNAVAILABLE.
+// AsError returns the *Error in err's chain, or converts err to an UNAVAILABLE Error.
 func AsError(err error) *Error {
 	var e *Error
 	if errors.As(err, &e) {
@@ -14,8 +14,8 @@ func AsError(err error) *Error {
 	return Errorf(Code_UNAVAILABLE, "%v", err)
 }
 
-// Clip returns at most n bytes of s, cut between two characters, without invalid UTF-8:
-// protobuf accepts no other strings.
+// Clip truncates s to at most n bytes at a character boundary. It also removes invalid
+// UTF-8, which protobuf rejects.
 func Clip(s string, n int) string {
 	s = strings.ToValidUTF8(s, "")
 	if len(s) <= n {
@@ -27,6 +27,6 @@ func Clip(s string, n int) string {
 	return s[:n]
 }
 
-// ProcessEnded is the reason of a fence, and within that of a session's change of owner,
-// where the owner's process has ended.
+// ProcessEnded is the reason recorded for a fence, and for the resulting reassignments,
+// when the owner's process has ended.
 const ProcessEnded = "its process has ended"
