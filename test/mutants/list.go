@@ -304,7 +304,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "one-window", Fault: "seqs are counted by session, not by client instance", Package: "test/explore",
-		Edits: []Edit{{"store/caller.go", "		w := r.window(client)\n", "		w := &r.windows[0]\n"}},
+		Edits: []Edit{{"store/node_calls.go", "		w := r.window(client)\n", "		w := &r.windows[0]\n"}},
 	},
 	{
 		Name: "any-place", Fault: "a worker is succeeded at once by a start on another machine", Package: "test/explore",

@@ -80,7 +80,7 @@ var thirdParty = map[string]string{
 }
 
 // excused are single files: store's look-ups borrow memory, and lock nothing.
-var excused = map[string]string{"store/seek.go": "sync"}
+var excused = map[string]string{"store/lookup.go": "sync"}
 
 func TestImportTable(t *testing.T) {
 	t.Chdir(root)
