@@ -74,7 +74,8 @@ func TestReplaceSecret(t *testing.T) {
 	h.ok(with(h.attachCmd("s", "c", 1), func(c *wire.Command) { c.GetAttach().SecretVersion = 2 }))
 }
 
-// P9: one user can neither fill a room, nor push out the windows of members that are away.
+// P9: one user can neither fill a shared session nor evict the windows of detached
+// members.
 func TestOneUserDoesNotFillARoom(t *testing.T) {
 	h := newHarness(t)
 	h.openShared("s", "w1")

@@ -9,8 +9,9 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// alarm is a wire.Alarm. Its name and the position at which it was set make it take effect
-// once: running it removes it, and an alarm that is set again has another position.
+// alarm is a wire.Alarm. Its name and the position at which it was set identify it, so
+// that it takes effect once: running it removes it, and setting it again gives it a new
+// position.
 type alarm struct {
 	name    string
 	dueUS   uint64
@@ -29,8 +30,8 @@ func (r *row) findAlarm(name string) (int, bool) {
 	return slices.BinarySearchFunc(r.alarms, name, func(a alarm, n string) int { return strings.Compare(a.name, n) })
 }
 
-// due returns when the first alarm is due; 0: there is none.
-func (r *row) due() uint64 {
+// nextAlarmUS returns when the first alarm is due, or 0 if there is none.
+func (r *row) nextAlarmUS() uint64 {
 	if len(r.alarms) == 0 {
 		return 0
 	}
@@ -58,7 +59,7 @@ func (r *row) dropAlarm(name string) {
 	r.alarms = slices.Delete(r.alarms, i, i+1)
 }
 
-// setAlarms makes the changes of a Write, and starts or stops the TTL with them.
+// setAlarms applies a Write's alarm changes, and starts or stops the TTL accordingly.
 func (s *Store) setAlarms(r *row, ran *wire.Alarm, changes []*wire.AlarmChange) {
 	if ran != nil {
 		r.dropAlarm(ran.GetName())
@@ -66,11 +67,11 @@ func (s *Store) setAlarms(r *row, ran *wire.Alarm, changes []*wire.AlarmChange) 
 	for _, c := range changes {
 		r.dropAlarm(c.GetName())
 		if !c.GetCancel() {
-			r.addAlarm(&s.h, alarm{name: c.GetName(), dueUS: saturate(max(s.timeUS, 1), c.GetAfterUs()), payload: c.GetPayload(), set: s.position})
+			r.addAlarm(&s.h, alarm{name: c.GetName(), dueUS: saturatingAdd(max(s.timeUS, 1), c.GetAfterUs()), payload: c.GetPayload(), set: s.position})
 		}
 	}
 	if r.awake() == (r.expiresUS != 0) {
-		r.runTTL(s.timeUS)
+		r.startTTL(s.timeUS)
 	}
 }
 
@@ -120,7 +121,7 @@ func checkAlarms(changes []*wire.AlarmChange) wire.Code {
 func (r *row) loadAlarms(h *hasher, list []*wire.Alarm) error {
 	for i, p := range list {
 		if p.GetName() == "" || i > 0 && p.GetName() <= list[i-1].GetName() || len(list) > wire.AlarmsMax {
-			return badf("alarms out of order, or too many")
+			return errContentf("alarms out of order, or too many")
 		}
 		r.addAlarm(h, alarm{name: p.GetName(), dueUS: p.GetDueUs(), payload: p.GetPayload(), set: p.GetSet()})
 	}
@@ -130,7 +131,7 @@ func (r *row) loadAlarms(h *hasher, list []*wire.Alarm) error {
 // DueAlarms returns up to limit sessions of an owner with an alarm that is due at or
 // before a log time, the most urgent first.
 func (s *Store) DueAlarms(o *wire.Owner, untilUS uint64, limit int) (list []Summary) {
-	g := s.groups[ownerOf(o)]
+	g := s.byOwner[ownerOf(o)]
 	if g == nil {
 		return nil
 	}

@@ -27,7 +27,8 @@ func (h *harness) setAlarm(seq uint64, name string, after uint64) *wire.Command 
 	})
 }
 
-// TestAlarmTakesEffectOnce: whatever is repeated, delayed, or from a former owner.
+// An alarm takes effect once, even if its Write is repeated, delayed, or from a former
+// owner.
 func TestAlarmTakesEffectOnce(t *testing.T) {
 	h := newHarness(t).attached()
 	h.ok(h.setAlarm(1, "a", 5*second))
@@ -72,7 +73,8 @@ func TestAlarmKeepsSession(t *testing.T) {
 	h.ok(h.expireCmd("s"))
 }
 
-// TestDueAlarms are found by their owner alone, in the order in which they are due.
+// DueAlarms returns only the given owner's sessions, in the order in which their alarms
+// are due.
 func TestDueAlarms(t *testing.T) {
 	h := newHarness(t)
 	for i, after := range []uint64{30, 10, 20} {
@@ -101,8 +103,8 @@ func TestDueAlarms(t *testing.T) {
 	}
 }
 
-// TestFullOutboxDropsOldest: neither a member that does not receive, nor a client that is
-// away, is in the way of an alarm or of another member.
+// A member that does not receive, or a detached client, blocks neither an alarm nor
+// another member.
 func TestFullOutboxDropsOldest(t *testing.T) {
 	h := newHarness(t)
 	h.openShared("s", "w1")

@@ -8,20 +8,20 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// detachAll ends all attachments when the owner changes: they belong to an epoch
-// (S7). If the session was attached, its TTL starts in returnUS, when its clients can
-// know that they have to come back. If it was not, its TTL runs on (S8).
+// detachAll ends all attachments when the owner changes, because they belong to an
+// epoch (S7). If the session was attached, its TTL starts after returnUS, the time that
+// clients need to reconnect. Otherwise the TTL keeps running (S8).
 func (s *Store) detachAll(r *row, returnUS uint64) {
 	attached := r.attached()
 	r.attachments = nil
 	r.attachHigh = 0
 	if attached {
-		r.runTTL(saturate(s.timeUS, returnUS))
+		r.startTTL(saturatingAdd(s.timeUS, returnUS))
 	}
 }
 
 func (s *Store) applyAttach(c *wire.Attach, res *wire.Result) {
-	r := s.gate(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
+	r := s.ownedRow(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
 	if r == nil {
 		return
 	}
@@ -30,8 +30,8 @@ func (s *Store) applyAttach(c *wire.Attach, res *wire.Result) {
 		res.Code = wire.Code_BAD_REQUEST
 		return
 	}
-	// A delayed or repeated Attach must not undo a later Detach or Attach: only
-	// a number above the highest seen opens anything (S7).
+	// A delayed or repeated Attach must not undo a later Detach or Attach, so only a
+	// number above the highest seen creates an attachment (S7).
 	if c.GetNumber() <= r.attachHigh {
 		i, ok := r.attachmentOf(client)
 		if !ok || r.attachments[i].number != c.GetNumber() {
@@ -67,13 +67,14 @@ func (s *Store) applyAttach(c *wire.Attach, res *wire.Result) {
 		r.addWindow(&s.h, window{client: client, identity: c.GetIdentity()})
 	}
 	s.attach(r, client, c.GetNumber())
-	s.touch(r, res)
+	s.markChanged(r, res)
 	s.commit(r, keys)
 	res.Epoch = r.epoch
 	res.Row = r.proto()
 }
 
-// checkAttach returns why a client has no access to the session (P7).
+// checkAttach returns OK, or the code that denies the client access to the session
+// (P7).
 func (s *Store) checkAttach(r *row, c *wire.Attach) wire.Code {
 	client, identity := string(c.GetClient()), c.GetIdentity()
 	w := r.window(client)
@@ -90,10 +91,9 @@ func (s *Store) checkAttach(r *row, c *wire.Attach) wire.Code {
 	return wire.Code_OK
 }
 
-// displaced reports whether another instance has attached since this one did, to a
-// session that takes one at a time. It holds when the other has left: an instance that
-// was connected all the time would have been displaced, too. An instance without a window
-// attached before all others.
+// displaced reports whether the session is not shared and another instance attached
+// after client did. This stays true after the other instance has left, as it would for
+// a client that had stayed connected. A client without a window counts as the earliest.
 func (r *row) displaced(client string) bool {
 	attached := uint64(0)
 	if w := r.window(client); w != nil {
@@ -102,8 +102,8 @@ func (r *row) displaced(client string) bool {
 	return !r.shared && slices.ContainsFunc(r.windows, func(o window) bool { return o.attached > attached })
 }
 
-// attach opens an attachment for a client that has a window. In a session that is not shared it displaces the
-// attached client. A client instance has at most one attachment.
+// attach attaches a client that has a window, replacing its earlier attachment. In a
+// session that is not shared it displaces any other client.
 func (s *Store) attach(r *row, client string, number uint64) {
 	r.attachments = slices.DeleteFunc(r.attachments, func(a attachment) bool {
 		return !r.shared || a.client == client
@@ -113,18 +113,18 @@ func (s *Store) attach(r *row, client string, number uint64) {
 	r.expiresUS = 0
 	w := r.window(client)
 	w.attached = s.position
-	r.sealWindow(&s.h, w)
-	s.dropPast(r)
+	r.rehashWindow(&s.h, w)
+	s.dropStaleWindows(r)
 }
 
-// dropPast drops the windows that nothing can use any more: those of displaced clients, and those
-// for the calls of nodes whose incarnation is over. A session that lives for months would
-// otherwise keep the last replies to dozens of them.
-func (s *Store) dropPast(r *row) {
+// dropStaleWindows drops the windows of displaced clients and of nodes whose
+// incarnation has ended. A session that lives for months would otherwise keep the last
+// replies to dozens of them.
+func (s *Store) dropStaleWindows(r *row) {
 	var past []string
 	for i := range r.windows {
 		w := &r.windows[i]
-		if forCalls := strings.HasPrefix(w.client, callerPrefix); forCalls && !s.calls(w) || !forCalls && r.displaced(w.client) {
+		if forCalls := strings.HasPrefix(w.client, callerPrefix); forCalls && !s.isLiveCaller(w) || !forCalls && r.displaced(w.client) {
 			past = append(past, w.client)
 		}
 	}
@@ -133,10 +133,11 @@ func (s *Store) dropPast(r *row) {
 	}
 }
 
-// windowToDrop chooses the window that gives way to a new one of identity: none while there is
-// room. The identity with the most windows loses the one that attached longest ago, so one user
-// cannot take the room of the others (P9). An attached client loses its window only if all are
-// attached, and its identity has at least two more than the newcomer's. Otherwise ok is false.
+// windowToDrop chooses the window to evict for a new client with the given identity, or
+// "" if there is room. The identity with the most windows loses its least recently
+// attached window, so that one user cannot crowd out others (P9). An attached client is
+// evicted only if all clients are attached and its identity has at least two more
+// windows than the newcomer's. Otherwise ok is false.
 func (r *row) windowToDrop(identity string) (client string, ok bool) {
 	if len(r.windows) < wire.ClientWindowsMax {
 		return "", true
@@ -169,7 +170,7 @@ func (r *row) windowToDrop(identity string) (client string, ok bool) {
 }
 
 func (s *Store) applyDetach(c *wire.Detach, res *wire.Result) {
-	r := s.gate(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
+	r := s.ownedRow(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
 	if r == nil {
 		return
 	}
@@ -181,9 +182,9 @@ func (s *Store) applyDetach(c *wire.Detach, res *wire.Result) {
 	r, keys := s.edit(r)
 	r.attachments = slices.Delete(r.attachments, i, i+1)
 	if !r.attached() {
-		r.runTTL(s.timeUS)
+		r.startTTL(s.timeUS)
 		r.shrink()
 	}
-	s.touch(r, res)
+	s.markChanged(r, res)
 	s.commit(r, keys)
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// S7: an Attach not above the highest number seen, and a Detach of another than
-// the current, change nothing.
+// S7: an Attach with an old number, and a Detach of an attachment that is not current,
+// change nothing.
 func TestAttachNumbers(t *testing.T) {
 	h := newHarness(t)
 	h.open("s", "w1")
@@ -59,9 +59,9 @@ func TestDisplaced(t *testing.T) {
 	h.refuse(wire.Code_NOT_ATTACHED, write)
 }
 
-// A client that was away while another attached is displaced when it comes back by
-// itself, also if the owner has changed or the other has left. An Attach of an older
-// release, and one that is meant to, takes the session.
+// A client that reconnects automatically is displaced if another client attached
+// meanwhile, even after a change of owner or after the other client left. An Attach
+// without returns takes the session.
 func TestReturningClientDisplacesNobody(t *testing.T) {
 	returns := func(c *wire.Command) { c.GetAttach().Fresh, c.GetAttach().Returns = false, true }
 	h := newHarness(t).attached()
@@ -132,8 +132,8 @@ func TestWindowsAreBounded(t *testing.T) {
 	h.ok(back("c07", n+2))
 }
 
-// TestSessionsDoNotGrowWithTheirVisitors: a session that lives for months sees a page after the
-// other, and the servers that call it restart.
+// A long-lived session does not grow as clients replace each other and calling nodes
+// restart.
 func TestSessionsDoNotGrowWithTheirVisitors(t *testing.T) {
 	h := newHarness(t)
 	h.open("s", "w1")

@@ -6,10 +6,11 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// act is a wire.OperatorAct. They are kept for the cluster and not with each session,
-// so that they outlive a session that an operator closed and their number is bounded.
+// act is the audit record of an operator's access to a session (wire.OperatorAct).
+// Records are kept per cluster, not per session, so that they outlive a closed session
+// and their number is bounded.
 type act struct {
-	session, what, detail, by string
+	session, action, detail, by string
 
 	wallUS int64
 	index  uint64
@@ -18,13 +19,13 @@ type act struct {
 
 // same reports whether two acts differ only in when they happened.
 func (a act) same(b act) bool {
-	return a.session == b.session && a.what == b.what && a.detail == b.detail && a.by == b.by
+	return a.session == b.session && a.action == b.action && a.detail == b.detail && a.by == b.by
 }
 
-// applyNoteAct remembers an act. One that is repeated is counted, so that a program that
-// reads the same key again and again does not push out what others did.
+// applyNoteAct adds an audit record. A repeated action only increments its record's
+// count, so that a program that polls one key does not push out other records.
 func (s *Store) applyNoteAct(c *wire.NoteAct, res *wire.Result) {
-	if !label(c.GetAct()) {
+	if !validLabel(c.GetAct()) {
 		res.Code = wire.Code_BAD_REQUEST
 		return
 	}
@@ -33,7 +34,7 @@ func (s *Store) applyNoteAct(c *wire.NoteAct, res *wire.Result) {
 		return
 	}
 	a := act{
-		session: c.GetSession(), what: c.GetAct(), detail: clip(c.GetDetail()), by: clip(c.GetBy()),
+		session: c.GetSession(), action: c.GetAct(), detail: clip(c.GetDetail()), by: clip(c.GetBy()),
 		wallUS: s.wallUS, index: s.index, times: 1,
 	}
 	acts := slices.Clone(s.acts)
@@ -53,31 +54,31 @@ func (s *Store) setActs(acts []act) {
 	}
 }
 
-// Acts returns what operators did to a session without its secret, oldest first; all
-// acts for the empty id.
+// Acts returns the audit records of a session, oldest first, or all records for the
+// empty id.
 func (s *Store) Acts(session string) []*wire.OperatorAct {
 	var list []*wire.OperatorAct
 	for _, a := range s.acts {
 		if session == "" || a.session == session {
 			list = append(list, &wire.OperatorAct{
-				Session: a.session, Act: a.what, Detail: a.detail, By: a.by, WallUs: a.wallUS, Index: a.index, Times: a.times,
+				Session: a.session, Act: a.action, Detail: a.detail, By: a.by, WallUs: a.wallUS, Index: a.index, Times: a.times,
 			})
 		}
 	}
 	return list
 }
 
-// actsOf rebuilds the acts from a snapshot. It is not ok if no Apply could have made them.
-func actsOf(list []*wire.OperatorAct) (acts []act, ok bool) {
+// loadActs rebuilds the audit records from a snapshot. ok is false if they are invalid.
+func loadActs(list []*wire.OperatorAct) (acts []act, ok bool) {
 	if len(list) > wire.OperatorActsMax {
 		return nil, false
 	}
 	for _, p := range list {
 		a := act{
-			session: p.GetSession(), what: p.GetAct(), detail: p.GetDetail(), by: p.GetBy(),
+			session: p.GetSession(), action: p.GetAct(), detail: p.GetDetail(), by: p.GetBy(),
 			wallUS: p.GetWallUs(), index: p.GetIndex(), times: p.GetTimes(),
 		}
-		if !label(a.what) || a.times == 0 || slices.ContainsFunc(acts, a.same) {
+		if !validLabel(a.action) || a.times == 0 || slices.ContainsFunc(acts, a.same) {
 			return nil, false
 		}
 		acts = append(acts, a)
@@ -89,7 +90,7 @@ func (h *hasher) acts(list []act) uint64 {
 	h.start(tagAct, uint64(len(list)))
 	for _, a := range list {
 		h.str(a.session)
-		h.str(a.what)
+		h.str(a.action)
 		h.str(a.detail)
 		h.str(a.by)
 		h.u64(uint64(a.wallUS))

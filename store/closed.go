@@ -7,13 +7,13 @@ import (
 )
 
 const (
-	// closedMemoryUS is how long at least (log time) a closed or expired session
-	// is remembered, so that its client, and a repeated Close, learn why it is
-	// gone. Its Open's deadline may make it longer, never shorter (S10).
+	// closedMemoryUS is the minimum log time for which a closed or expired session is
+	// remembered, so that its client, and a repeated Close, learn why it is gone. A
+	// later deadline of its Open extends that time (S10).
 	closedMemoryUS = 60_000_000
-	// closedSweepMax bounds how many records one entry forgets, so that applying
-	// it is bounded (S6). More than an entry can add would not be needed; twice
-	// that lets the sweep catch up after a jump of log time.
+	// closedSweepMax bounds the records that one entry removes (S6). It is twice the
+	// number that an entry can add, so that the sweep catches up after a jump of log
+	// time.
 	closedSweepMax = 2 * wire.EntryCommandsMax
 )
 
@@ -33,66 +33,68 @@ func lessClosed(a, b *closed) bool {
 	return a.nonce < b.nonce
 }
 
-func lessForget(a, b *closed) bool {
+func lessClosedExpiry(a, b *closed) bool {
 	if a.untilUS != b.untilUS {
 		return a.untilUS < b.untilUS
 	}
 	return lessClosed(a, b)
 }
 
-// charge: closing frees more than the record takes, so it is never refused, but
-// opening and closing in turns must not grow the tables past the budget (S9).
+// charge returns the bytes that the record counts against the byte budget, so that
+// repeated opens and closes cannot grow the tables without bound (S9). Closing frees
+// more than this, so it is never refused.
 func (c *closed) charge() uint64 {
 	return uint64(len(c.session) + len(c.nonce) + wire.EntryOverheadBytes)
 }
 
-// retire removes a session's row and everything that hangs on it, and remembers
-// why (H5, S10).
-func (s *Store) retire(r *row, why wire.Code, note string) {
+// endSession removes a session's row, aborts its migration, lifts its session-wide
+// revocation, and records why it ended (H5, S10).
+func (s *Store) endSession(r *row, why wire.Code, note string) {
 	r = s.endMigrationOf(r, note)
 	s.remove(r)
 	s.liftRevocation(r.id, "")
-	s.remember(&closed{
+	s.addClosed(&closed{
 		session: r.id,
 		nonce:   string(r.nonce),
-		untilUS: max(r.openDeadlineUS, saturate(s.timeUS, closedMemoryUS)),
+		untilUS: max(r.openDeadlineUS, saturatingAdd(s.timeUS, closedMemoryUS)),
 		why:     why,
 	})
 	s.emit(Event{Kind: EventSession, Session: r.id, Worker: r.owner.worker})
 }
 
-func (s *Store) remember(c *closed) {
+func (s *Store) addClosed(c *closed) {
 	if old, ok := s.closed.Get(c); ok {
-		s.forgetClosed(old)
+		s.removeClosed(old)
 	}
 	c.hash = s.h.closed(c)
 	s.sum ^= c.hash
 	s.used += c.charge()
 	s.closed.Set(c)
-	s.forget.Set(c)
+	s.closedExpiry.Set(c)
 }
 
-func (s *Store) forgetClosed(c *closed) {
+func (s *Store) removeClosed(c *closed) {
 	s.sum ^= c.hash
 	s.used -= c.charge()
 	s.closed.Delete(c)
-	s.forget.Delete(c)
+	s.closedExpiry.Delete(c)
 }
 
-// sweepClosed forgets what log time allows to forget. A record lives while its
-// session's Open could still be accepted: through its deadline, inclusive.
+// sweepClosed removes expired closed records. A record is kept as long as its session's
+// Open could be accepted: up to and including its deadline.
 func (s *Store) sweepClosed() {
 	for range closedSweepMax {
-		c, ok := s.forget.Min()
+		c, ok := s.closedExpiry.Min()
 		if !ok || c.untilUS >= s.timeUS {
 			return
 		}
-		s.forgetClosed(c)
+		s.removeClosed(c)
 	}
 }
 
-// goneCode says why there is no such session, as far as that is remembered. Of
-// several records for the id any will do; this takes the last by nonce.
+// goneCode returns why a session does not exist: closed or expired if that is on
+// record, otherwise UNKNOWN_SESSION. Of several records for the id it uses the last by
+// nonce.
 func (s *Store) goneCode(id string) wire.Code {
 	code := wire.Code_UNKNOWN_SESSION
 	pivot := &closed{session: id + "\x00"} // just above every nonce of id
@@ -105,8 +107,8 @@ func (s *Store) goneCode(id string) wire.Code {
 	return code
 }
 
-// saturate adds a duration to a log time without wrapping around.
-func saturate(us, add uint64) uint64 {
+// saturatingAdd adds a duration to a log time without overflowing.
+func saturatingAdd(us, add uint64) uint64 {
 	if us > math.MaxUint64-add {
 		return math.MaxUint64
 	}

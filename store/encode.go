@@ -6,9 +6,9 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// A snapshot of a million sessions is written while the node serves, so its rows are
-// encoded without a message for each of their parts. What comes out is what
-// proto.Marshal makes of row.proto, field by field; TestPackedRowIsTheRow compares.
+// A snapshot of a million sessions is written while the node serves, so session rows
+// are encoded directly, without allocating protobuf messages. The output equals
+// proto.Marshal of row.proto; TestPackedRowIsTheRow checks that.
 
 // appendSession appends the row as a wire.SessionRow.
 func (r *row) appendSession(b []byte) []byte {
@@ -73,7 +73,7 @@ func (a *alarm) append(b []byte, field protowire.Number) []byte {
 	return closeMessage(b, at)
 }
 
-// Fields of later versions: sessions have all of them, client windows an identity.
+// Field numbers of wire.SessionRow. ClientWindow uses identityField too.
 const (
 	alarmsField   = 130
 	identityField = 140
@@ -139,7 +139,7 @@ func (r *row) sessionRecord(b []byte) []byte {
 	return closeMessage(b, at)
 }
 
-// sessionField is where a record holds a session.
+// sessionField is the field number of SnapshotRecord.session.
 var sessionField = (&wire.SnapshotRecord{}).ProtoReflect().Descriptor().Fields().ByName("session").Number()
 
 func appendUint(b []byte, field protowire.Number, v uint64) []byte {
@@ -167,8 +167,8 @@ func appendRaw(b []byte, field protowire.Number, v []byte) []byte {
 	return protowire.AppendBytes(protowire.AppendTag(b, field, protowire.BytesType), v)
 }
 
-// openMessage begins a message whose length is not known yet: it takes one byte for
-// that, which closeMessage makes more of if it has to.
+// openMessage begins a nested message whose length is not known yet. It reserves one
+// byte for the length, which closeMessage extends if necessary.
 func openMessage(b []byte, field protowire.Number) (with []byte, at int) {
 	b = append(protowire.AppendTag(b, field, protowire.BytesType), 0)
 	return b, len(b)

@@ -7,9 +7,9 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// eachField calls f once for every scalar in every record, with that scalar
-// changed: so a field that is added to a row and forgotten in the hash, or on
-// the way in or out, turns the test red.
+// eachField calls f once for every scalar in every record, with that scalar changed. A
+// new field that is missing from the hash, the encoder or the loader therefore fails
+// the test.
 func eachField(list []*wire.SnapshotRecord, f func(i int, name string, rec *wire.SnapshotRecord)) {
 	for i, rec := range list {
 		for n := 0; ; n++ {

@@ -10,8 +10,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// FuzzLoad feeds arbitrary records past the file's checksums. Whatever loads
-// must be consistent, and must go on working.
+// FuzzLoad loads arbitrary records, bypassing the file's checksums. Any store that
+// loads must be consistent and usable.
 func FuzzLoad(f *testing.F) {
 	var seed []byte
 	for _, rec := range records(f, populated(&testing.T{}).s.Snapshot()) {

@@ -87,7 +87,7 @@ func (h *harness) refuse(code wire.Code, c *wire.Command) *wire.Result {
 	return res
 }
 
-// duplicate applies a command whose effect must be there already.
+// duplicate applies a command that must be reported as a duplicate.
 func (h *harness) duplicate(c *wire.Command) *wire.Result {
 	h.t.Helper()
 	sum, used, epochs := h.s.sum, h.s.used, h.s.epochs
@@ -278,7 +278,7 @@ func (h *harness) begin(id, target string) *wire.Migration {
 	return h.ok(h.beginCmd(id, target, "begin "+id+" "+target)).Migration
 }
 
-// pivotCmd is one that should be accepted.
+// pivotCmd returns a CommitPivot that should be accepted.
 func (h *harness) pivotCmd(m *wire.Migration, warm ...string) *wire.Command {
 	p := &wire.CommitPivot{Migration: m.Id, Digest: 77, Attested: m.Id}
 	if r := h.s.Row(m.Session); r != nil {

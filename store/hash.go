@@ -6,12 +6,12 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// The state hash is the xor of one hash per row of every table, and one of the
-// cluster's own fields. A session's hash is in turn that of its fixed-size
-// fields, mixed with the xor of one hash per state entry, window, cached reply,
-// push and ownership change. So a write costs what it changes, not the size of
-// the session. Every part is seeded with a tag of its kind and the row's id, so
-// that equal parts of different rows, or of different kinds, do not cancel out.
+// The state hash is the xor of one hash per row of every table and one hash of the
+// cluster's own fields. A session's hash covers its fixed-size fields and the xor of
+// one hash per state entry, window, cached reply, push, alarm and ownership change. The
+// cost of a write therefore depends on the size of the change, not of the session.
+// Every part is seeded with a tag for its kind and with the row's id, so that equal
+// parts of different rows or kinds do not cancel out.
 //
 // Fields are hashed one by one: marshalled protobuf is not canonical.
 
@@ -35,8 +35,8 @@ const (
 	tagRevocation
 )
 
-// hasher gathers the fields of one part. Values are hashed first, so that its
-// buffer stays small.
+// hasher collects the fields of one part. Strings and byte slices are hashed separately
+// first, so that its buffer stays small.
 type hasher struct{ buf []byte }
 
 func (h *hasher) start(tag byte, seed uint64) {
@@ -82,7 +82,7 @@ func (s *Store) clusterHash(h *hasher) uint64 {
 	h.u64(s.timeUS)
 	h.u64(s.epochs)
 	h.u64(s.position)
-	// Fields that came later: see worker.
+	// Optional fields are hashed only if set; see hasher.worker.
 	if s.leaseUS != 0 {
 		h.u64(1)
 		h.u64(s.leaseUS)
@@ -112,7 +112,7 @@ func (s *Store) clusterHash(h *hasher) uint64 {
 	}
 	for i, q := range s.quotas {
 		if q != (quota{}) {
-			h.u64(141 + uint64(i)) // numbers for later fields, so that two builds do not take the same
+			h.u64(141 + uint64(i)) // the field numbers in wire.ClusterRow
 			h.u64(q.sessions)
 			h.u64(q.bytes)
 			h.u64(q.opens)
@@ -143,8 +143,8 @@ func (h *hasher) worker(w *worker) uint64 {
 	h.flag(w.untilRegister)
 	h.str(w.version)
 	h.str(w.reason)
-	// Fields that came later are hashed only where they are set, so that the hash
-	// in an older snapshot holds.
+	// Optional fields are hashed only if set, so that adding a field does not change
+	// the hash of an existing snapshot.
 	if w.job != 0 {
 		h.u64(w.job)
 	}
@@ -185,7 +185,7 @@ func (h *hasher) row(r *row) uint64 {
 	h.u64(r.change)
 	h.u64(r.migration)
 	h.u64(r.bytes)
-	if r.identity != "" { // it came later: see worker
+	if r.identity != "" { // optional: see hasher.worker
 		h.u64(1)
 		h.str(r.identity)
 	}
@@ -220,7 +220,7 @@ func (h *hasher) window(r *row, w *window) uint64 {
 	h.u64(w.ack)
 	h.u64(w.pushAck)
 	h.u64(w.attached)
-	if w.identity != "" { // it came later: see worker
+	if w.identity != "" { // optional: see hasher.worker
 		h.str(w.identity)
 	}
 	return h.sum()

@@ -7,9 +7,10 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// A user who closes a tab leaves a session behind, and loses its secret. At the identity's quota
-// the session that has been idle longest therefore expires early, in favor of a new one. A session
-// is idle if it is not shared and has neither a client nor an alarm.
+// A user who closes a browser tab leaves a session behind and loses its secret. When an
+// identity reaches its quota, its longest idle session therefore expires early to make
+// room for a new session. A session is idle if it is not shared and has neither a
+// client nor an alarm.
 
 const (
 	// firstAttachUS is how long a new session waits for its first client before it counts as idle.
@@ -21,7 +22,7 @@ const (
 // idleKey orders idle sessions by identity, and then by age. The zero value stands for a
 // session that is not idle, or has no identity.
 type idleKey struct {
-	holder  uint64 // of the identity; see holders
+	holder  uint64 // of the identity; see usageKeys
 	sinceUS uint64 // log time; in the future while clients may be returning after a failover
 }
 
@@ -40,15 +41,15 @@ func idleKeyOf(r *row) idleKey {
 	}
 	since := r.expiresUS - min(r.expiresUS, r.ttlUS)
 	if len(r.windows) == 0 {
-		since = saturate(since, firstAttachUS)
+		since = saturatingAdd(since, firstAttachUS)
 	}
-	return idleKey{holders(r.identity, nil)[0], since}
+	return idleKey{usageKeys(r.identity, nil)[0], since}
 }
 
 // planOpen checks the quotas of a new session, and returns the idle sessions that must expire
 // to make room for it.
 func (s *Store) planOpen(c *wire.OpenSession) (replaced []*row, code wire.Code) {
-	keys, size := holders(c.GetIdentity(), c.GetAddress()), openBytes(c)
+	keys, size := usageKeys(c.GetIdentity(), c.GetAddress()), openBytes(c)
 	used := [2]usage{s.usage[keys[0]], s.usage[keys[1]]}
 	exceeded := func(i int) bool { return keys[i] != 0 && s.quotas[i].exceeded(used[i], 1, size) }
 	if exceeded(0) {
@@ -57,7 +58,7 @@ func (s *Store) planOpen(c *wire.OpenSession) (replaced []*row, code wire.Code) 
 				return false
 			}
 			r := s.row(e.id)
-			if r.identity != c.GetIdentity() { // two names with one hash
+			if r.identity != c.GetIdentity() { // hash collision
 				return false
 			}
 			replaced = append(replaced, r)

@@ -21,9 +21,9 @@ type fataler interface {
 	Fatalf(format string, args ...any)
 }
 
-// checkInvariants recomputes everything that the store keeps incrementally, and
-// checks what the comments call invariants. It takes no snapshot, so that rows
-// go on being modified in place.
+// checkInvariants recomputes all values that the store maintains incrementally, and
+// checks the documented invariants. It takes no snapshot, so that rows continue to be
+// modified in place.
 func checkInvariants(t fataler, s *Store) {
 	t.Helper()
 	fresh := New()
@@ -37,7 +37,7 @@ func checkInvariants(t fataler, s *Store) {
 		return true
 	})
 	s.sessions.Scan(func(e slot) bool {
-		r := s.unpacked(e)
+		r := s.rowOf(e)
 		if e.live == nil {
 			r.rehashAll(&fresh.h)
 		}
@@ -72,14 +72,14 @@ func checkInvariants(t fataler, s *Store) {
 		return true
 	})
 	s.sessions.Scan(func(e slot) bool {
-		r := s.unpacked(e)
+		r := s.rowOf(e)
 		if active[r.id] != r.migration {
 			t.Fatalf("session %s: migration %d is not active", r.id, r.migration)
 		}
 		return true
 	})
 	s.closed.Scan(func(c *closed) bool {
-		fresh.remember(closedOf(c.proto()))
+		fresh.addClosed(closedOf(c.proto()))
 		return true
 	})
 	s.jobs.Scan(func(j *job) bool {
@@ -95,10 +95,10 @@ func checkInvariants(t fataler, s *Store) {
 		fresh.addRevocation(revocationOf(v.proto()))
 		return true
 	})
-	if keys, ok := ringOf(s.Keys()); !ok || len(keys) != len(s.keys) {
+	if keys, ok := loadKeyring(s.Keys()); !ok || len(keys) != len(s.keys) {
 		t.Fatalf("the key ring could not be loaded: %v", s.Keys())
 	}
-	if tokens, ok := joinTokensOf(s.JoinTokens()); !ok || len(tokens) != len(s.joinTokens) {
+	if tokens, ok := loadJoinTokens(s.JoinTokens()); !ok || len(tokens) != len(s.joinTokens) {
 		t.Fatalf("the join tokens could not be loaded: %v", s.JoinTokens())
 	}
 	if fresh.sum != s.sum || fresh.used != s.used {
@@ -129,8 +129,8 @@ func checkJob(t fataler, s *Store, j *job) {
 	}
 }
 
-// checkSlot: what is at rest and small is packed, all else is not; and the indexes
-// have no memory of their own for the id of what is packed, nor that of a former row.
+// checkSlot checks that exactly the small detached rows are packed, and that the
+// indexes share the id's memory with the current packed row.
 func checkSlot(t fataler, s *Store, e slot, r *row) {
 	t.Helper()
 	small := r.bytes <= wire.SessionBytesFixed+packedMax
@@ -143,9 +143,9 @@ func checkSlot(t fataler, s *Store, e slot, r *row) {
 	if e.live != nil {
 		return
 	}
-	inGroup, _ := s.groups[r.owner].ids.Get(r.id)
+	inGroup, _ := s.byOwner[r.owner].ids.Get(r.id)
 	inExpiry, expires := s.expiry.Get(deadline{r.expiresUS, r.id})
-	inAlarms, alarm := s.groups[r.owner].alarms.Get(deadline{r.due(), r.id})
+	inAlarms, alarm := s.byOwner[r.owner].alarms.Get(deadline{r.nextAlarmUS(), r.id})
 	if !same(inGroup, e.id()) || expires && !same(inExpiry.id, e.id()) || alarm && !same(inAlarms.id, e.id()) {
 		t.Fatalf("session %s: its row and the indexes do not share the id", r.id)
 	}
@@ -189,7 +189,7 @@ func overShare(w window) bool {
 // dumpIndexes writes the indexes as text.
 func dumpIndexes(s *Store) []string {
 	var lines []string
-	for o, g := range s.groups {
+	for o, g := range s.byOwner {
 		lines = append(lines, fmt.Sprintf("group %v %v attached %d awake %v alarms %v", o, g.ids.Items(), g.attached, g.awake.Items(), g.alarms.Items()))
 	}
 	slices.Sort(lines)
@@ -199,7 +199,7 @@ func dumpIndexes(s *Store) []string {
 	lines = append(lines, fmt.Sprintf("usage %v idle %v lapsing %d", s.usage, s.idle.Items(), s.lapsing.Len()))
 	lines = append(lines, fmt.Sprintf("nonces %v", s.nonces))
 	lines = append(lines, fmt.Sprintf("open jobs %v nonces %v", s.openJobs.Items(), s.jobNonces))
-	s.forget.Scan(func(c *closed) bool {
+	s.closedExpiry.Scan(func(c *closed) bool {
 		lines = append(lines, fmt.Sprintf("forget %d %s %s", c.untilUS, c.session, c.nonce))
 		return true
 	})

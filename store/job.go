@@ -9,32 +9,31 @@ import (
 // job is a Job row. Immutable once in the table; copies share plan, targets and
 // pauses, which are replaced, never modified.
 type job struct {
-	id          uint64
-	nonce       []byte
-	kind        wire.JobKind
-	state       wire.JobState
-	worker      string
-	priority    uint32
-	pace        pace
-	deadlineUS  uint64
-	placement   wire.Placement
-	by          string
-	code        wire.Code
-	reason      string
-	planned     uint64
-	moved       uint64
-	aborted     uint64
-	failed      uint64
-	pauses      []pauseBucket
-	pauseMaxUS  uint64
-	begunUS     uint64
-	endedUS     uint64
-	wallUS      int64
-	confirmedBy string
-	plan        []plannedMove
-	targets     []owner
-	// planSum is the hash of plan and targets, worked out once: a plan is long
-	// and each pivot changes the job's row.
+	id         uint64
+	nonce      []byte
+	kind       wire.JobKind
+	state      wire.JobState
+	worker     string
+	priority   uint32
+	pace       pace
+	deadlineUS uint64
+	placement  wire.Placement
+	by         string
+	code       wire.Code
+	reason     string
+	planned    uint64
+	moved      uint64
+	aborted    uint64
+	failed     uint64
+	pauses     []pauseBucket
+	pauseMaxUS uint64
+	begunUS    uint64
+	endedUS    uint64
+	wallUS     int64
+	plan       []plannedMove
+	targets    []owner
+	// planSum is the hash of plan and targets. It is cached because a plan is long and
+	// each pivot changes the job's row.
 	planSum uint64
 	hash    uint64
 }
@@ -51,8 +50,8 @@ type pauseBucket struct {
 	count uint64
 }
 
-// plannedMove names the epoch that it ends: a session that moved, closed or was
-// opened again since is not moved.
+// plannedMove is one move of a rebalance. It names the session's epoch, so that a
+// session that has since moved or been reopened is skipped.
 type plannedMove struct {
 	session string
 	epoch   uint64
@@ -82,8 +81,8 @@ func (s *Store) setJob(j *job) {
 	s.emit(Event{Kind: EventJob, Worker: j.worker})
 }
 
-// forgetJobs drops the oldest ended jobs beyond the limit.
-func (s *Store) forgetJobs() {
+// pruneJobs drops the oldest ended jobs beyond the limit.
+func (s *Store) pruneJobs() {
 	for s.jobs.Len()-s.openJobs.Len() > wire.EndedJobsMax {
 		var oldest *job
 		s.jobs.Scan(func(j *job) bool {
@@ -136,11 +135,11 @@ func (s *Store) applyStartJob(c *wire.StartJob, res *wire.Result) {
 	}
 }
 
-// checkJob is what all kinds of jobs have in common.
+// checkJob validates the fields that all kinds of jobs share.
 func (s *Store) checkJob(j *job) wire.Code {
 	_, placed := wire.Placement_name[int32(j.placement)]
 	switch {
-	case !label(string(j.nonce)), j.priority > wire.PriorityMax, !placed:
+	case !validLabel(string(j.nonce)), j.priority > wire.PriorityMax, !placed:
 		return wire.Code_BAD_REQUEST
 	case j.deadlineUS != 0 && j.deadlineUS <= s.timeUS:
 		return wire.Code_DEADLINE_PASSED
@@ -150,9 +149,9 @@ func (s *Store) checkJob(j *job) wire.Code {
 	return wire.Code_OK
 }
 
-// startDrain makes the worker draining and the job its drain, in one command. A
-// drain without a job, or a job of an active worker, would need a repair by the
-// next leader.
+// startDrain marks the worker as draining and links it to the job, in one command. With
+// two commands, a new leader could find only the first applied and would have to repair
+// that.
 func (s *Store) startDrain(j *job, c *wire.StartJob, res *wire.Result) {
 	w := s.worker(j.worker)
 	switch {
@@ -176,14 +175,14 @@ func (s *Store) startDrain(j *job, c *wire.StartJob, res *wire.Result) {
 		return
 	}
 	if !s.otherActive(w.id) {
-		// Two nodes drained towards each other: the second is refused, before
-		// anything moved.
+		// For example, two nodes are drained towards each other: refuse the second
+		// drain before any session moves.
 		res.Code = wire.Code_NO_TARGET
 		return
 	}
 	next := *w
-	// A shutdown's drain on top of an operator's must not end the latter at the
-	// next start.
+	// If an operator has already drained the worker, a shutdown's drain must not make
+	// it active at the next start.
 	next.untilRegister = c.GetUntilRegister() && (w.untilRegister || w.state == wire.WorkerState_WORKER_STATE_ACTIVE)
 	next.state, next.reason, next.job = wire.WorkerState_WORKER_STATE_DRAINING, j.by, j.id
 	s.setWorker(&next)
@@ -202,7 +201,7 @@ func (s *Store) otherActive(id string) (found bool) {
 
 // ownedBy counts a worker's sessions, whatever the incarnation.
 func (s *Store) ownedBy(id string) (n uint64) {
-	for o, g := range s.groups { // a sum: order does not matter
+	for o, g := range s.byOwner { // a sum: order does not matter
 		if o.worker == id {
 			n += uint64(g.ids.Len())
 		}
@@ -232,14 +231,14 @@ func (s *Store) startRebalance(j *job, c *wire.StartJob, res *wire.Result) {
 	j.planSum = s.h.plan(plan, targets)
 }
 
-// planOf checks and takes over a plan: sessions by rising id, so that none comes
-// twice.
+// planOf validates and converts a plan. The moves must be sorted by session id, which
+// also rules out duplicates.
 func planOf(moves []*wire.PlannedMove, to []*wire.Owner) (plan []plannedMove, targets []owner, ok bool) {
 	if len(moves) > wire.JobMovesMax || len(to) > wire.JobTargetsMax {
 		return nil, nil, false
 	}
 	for _, o := range to {
-		if !label(o.GetWorker()) {
+		if !validLabel(o.GetWorker()) {
 			return nil, nil, false
 		}
 		targets = append(targets, ownerOf(o))
@@ -256,8 +255,7 @@ func planOf(moves []*wire.PlannedMove, to []*wire.Owner) (plan []plannedMove, ta
 	return plan, targets, true
 }
 
-// plannedMoveBytes is what a planned move takes besides its session's id, at
-// most.
+// plannedMoveBytes bounds the encoded size of a planned move, excluding its session id.
 const plannedMoveBytes = 24
 
 func (s *Store) applyUpdateJob(c *wire.UpdateJob, res *wire.Result) {
@@ -293,7 +291,7 @@ func (s *Store) applyUpdateJob(c *wire.UpdateJob, res *wire.Result) {
 	res.Job = j.summary()
 }
 
-// openJob finds a job that has not ended, or says in res why there is none.
+// openJob returns a job that has not ended. Otherwise it returns nil and sets res.Code.
 func (s *Store) openJob(id uint64, res *wire.Result) *job {
 	j := s.job(id)
 	if j == nil {
@@ -328,7 +326,7 @@ func (s *Store) applyEndJob(c *wire.EndJob, res *wire.Result) {
 			return
 		}
 	case wire.JobState_JOB_STATE_DONE:
-		// A director that lags behind must not call a node empty that is not.
+		// A director with stale state must not end a drain that has sessions left.
 		if drain && s.ownedBy(old.worker) > 0 {
 			res.Code = wire.Code_JOB_NOT_DONE
 			return
@@ -344,8 +342,8 @@ func (s *Store) applyEndJob(c *wire.EndJob, res *wire.Result) {
 	res.Job = j.summary()
 }
 
-// undrain makes the worker of a drain active: at once, or if it is fenced when it
-// registers.
+// undrain makes the worker of a drain active: immediately, or at its next registration
+// if it is fenced.
 func (s *Store) undrain(drain *job, reason string) {
 	w := s.worker(drain.worker)
 	next := *w
@@ -367,7 +365,7 @@ func (s *Store) endJob(old *job, state wire.JobState, code wire.Code, reason str
 	j.state, j.code, j.reason, j.failed, j.endedUS = state, code, reason, failed, s.timeUS
 	j.plan, j.targets, j.planSum = nil, nil, 0
 	s.setJob(&j)
-	s.forgetJobs()
+	s.pruneJobs()
 	return &j
 }
 
@@ -381,8 +379,8 @@ func (s *Store) endDrainOf(w *worker, why string) {
 	}
 }
 
-// checkJobBegin refuses a move of a job that is not running: a director that
-// does not know yet must not go on (H7).
+// checkJobBegin refuses a move whose job is not running, because a director with stale
+// state may still propose it (H7).
 func (s *Store) checkJobBegin(id uint64, source owner) wire.Code {
 	j := s.job(id)
 	switch {
@@ -402,16 +400,16 @@ func (s *Store) checkJobBegin(id uint64, source owner) wire.Code {
 	return wire.Code_OK
 }
 
-// countMove, countAbort and countPause keep a job's figures, also after its end:
-// what was under way then still counts.
-func (s *Store) countMove(id uint64)  { s.count(id, func(j *job) { j.moved++ }) }
-func (s *Store) countAbort(id uint64) { s.count(id, func(j *job) { j.aborted++ }) }
+// countMove, countAbort and countPause update a job's counters, even after the job has
+// ended, so that its last moves are counted.
+func (s *Store) countMove(id uint64)  { s.updateJob(id, func(j *job) { j.moved++ }) }
+func (s *Store) countAbort(id uint64) { s.updateJob(id, func(j *job) { j.aborted++ }) }
 
 func (s *Store) countPause(id, us uint64) {
 	if us == 0 { // not known
 		return
 	}
-	s.count(id, func(j *job) {
+	s.updateJob(id, func(j *job) {
 		j.pauseMaxUS = max(j.pauseMaxUS, us)
 		at, found := slices.BinarySearchFunc(j.pauses, wire.PauseIndex(us), func(b pauseBucket, index uint32) int {
 			return int(b.index) - int(index)
@@ -424,7 +422,7 @@ func (s *Store) countPause(id, us uint64) {
 	})
 }
 
-func (s *Store) count(id uint64, change func(*job)) {
+func (s *Store) updateJob(id uint64, change func(*job)) {
 	old := s.job(id)
 	if old == nil {
 		return

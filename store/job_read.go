@@ -2,7 +2,7 @@ package store
 
 import "github.com/baton-cluster/baton/internal/wire"
 
-// summary is the row without its plan: what results and lists show.
+// summary returns the job without its plan, for results and listings.
 func (j *job) summary() *wire.Job {
 	p := &wire.Job{
 		Id: j.id, Nonce: j.nonce, Kind: j.kind, State: j.state, Worker: j.worker, Priority: j.priority,
@@ -28,7 +28,8 @@ func (j *job) proto() *wire.Job {
 	return p
 }
 
-// jobOf rebuilds a row. Not ok: its plan or its pauses are not in order.
+// jobOf rebuilds a job from a snapshot. It returns false if the plan is invalid or the
+// pauses are not sorted.
 func (h *hasher) jobOf(p *wire.Job) (*job, bool) {
 	plan, targets, ok := planOf(p.GetPlan(), p.GetTargets())
 	j := &job{
@@ -87,8 +88,8 @@ type PlanStep struct {
 	To      *wire.Owner
 }
 
-// PlanStep returns the move at place of a job's plan. Not ok: the plan is
-// shorter, or the job has ended.
+// PlanStep returns the move at index place of a job's plan. It returns false if the
+// index is out of range or the job has ended.
 func (s *Store) PlanStep(id uint64, place int) (PlanStep, bool) {
 	j := s.job(id)
 	if j == nil || place < 0 || place >= len(j.plan) {

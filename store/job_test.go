@@ -43,7 +43,7 @@ const (
 	cancelledState = wire.JobState_JOB_STATE_CANCELLED
 )
 
-// A drain and its worker's state are one: neither is without the other.
+// One command both starts a drain job and marks its worker as draining.
 func TestStartDrain(t *testing.T) {
 	h := newHarness(t)
 	h.open("a", "w1")
@@ -96,8 +96,8 @@ func TestDrainWithoutTarget(t *testing.T) {
 	}
 }
 
-// A shutdown's drain ends with the restart; an operator's does not, and is not
-// turned into the former by a shutdown on top of it.
+// A shutdown's drain ends at the restart. An operator's drain does not, even if a
+// shutdown follows it.
 func TestDrainUntilRegister(t *testing.T) {
 	until := func(c *wire.Command) *wire.Command {
 		c.GetStartJob().UntilRegister = true
@@ -208,7 +208,7 @@ func TestBeginOfAJob(t *testing.T) {
 	h.refuse(wire.Code_JOB_ENDED, of(j.Id, "s"))
 }
 
-// The figures follow from the migrations alone, also past the job's end.
+// A job's counters follow from its migrations, even after the job has ended.
 func TestJobFigures(t *testing.T) {
 	h := newHarness(t)
 	j := h.ok(startDrainCmd("w1", "n")).Job

@@ -25,8 +25,8 @@ type joinToken struct {
 	usedKey    []byte
 }
 
-// open reports whether the token may be used at log time nowUS.
-func (t *joinToken) open(nowUS uint64) bool {
+// usable reports whether the token may be used at log time nowUS.
+func (t *joinToken) usable(nowUS uint64) bool {
 	return t.usedUS == 0 && !t.revoked && nowUS < t.expiresUS
 }
 
@@ -49,13 +49,13 @@ func (s *Store) applyMakeJoinToken(c *wire.MakeJoinToken, res *wire.Result) {
 		return
 	}
 	s.joinTokens = slices.Insert(slices.Clone(s.joinTokens), at, joinToken{
-		id: string(c.GetId()), secretHash: c.GetSecretHash(), expiresUS: saturate(s.timeUS, c.GetLifeUs()),
+		id: string(c.GetId()), secretHash: c.GetSecretHash(), expiresUS: saturatingAdd(s.timeUS, c.GetLifeUs()),
 		name: c.GetName(), by: clip(c.GetBy()), wallUS: s.wallUS,
 	})
 }
 
 func (s *Store) applyUseJoinToken(c *wire.UseJoinToken, res *wire.Result) {
-	if !label(c.GetName()) || len(c.GetKeyHash()) != wire.HashBytes {
+	if !validLabel(c.GetName()) || len(c.GetKeyHash()) != wire.HashBytes {
 		res.Code = wire.Code_BAD_REQUEST
 		return
 	}
@@ -103,9 +103,9 @@ func (s *Store) applyRevokeJoinToken(c *wire.RevokeJoinToken, res *wire.Result) 
 	}
 }
 
-// nameTaken reports whether a node of that name lives, or another token was
-// used for one: the holder of a second certificate could act in its name. The
-// name of a fenced worker is free, so that a lost node can be replaced.
+// nameTaken reports whether an unfenced worker has the name, or an unexpired token was
+// used for it. A second certificate for the name could impersonate that node. The name
+// of a fenced worker is free, so that a lost node can be replaced.
 func (s *Store) nameTaken(name string) bool {
 	taken := slices.ContainsFunc(s.joinTokens, func(t joinToken) bool {
 		return t.usedBy == name && s.timeUS < t.expiresUS
@@ -117,7 +117,7 @@ func (s *Store) nameTaken(name string) bool {
 	return taken
 }
 
-// findJoinToken is the token's place, or where it would be.
+// findJoinToken returns the token's index, or the index at which to insert it.
 func (s *Store) findJoinToken(id []byte) (at int, found bool) {
 	return slices.BinarySearchFunc(s.joinTokens, string(id), func(t joinToken, id string) int { return strings.Compare(t.id, id) })
 }
@@ -127,9 +127,9 @@ func (s *Store) setJoinToken(at int, t joinToken) {
 	s.joinTokens[at] = t
 }
 
-// sweepJoinTokens forgets the tokens whose memory is over.
+// sweepJoinTokens removes the tokens that expired more than wire.JoinTokenMemoryUS ago.
 func (s *Store) sweepJoinTokens() {
-	over := func(t joinToken) bool { return s.timeUS >= saturate(t.expiresUS, wire.JoinTokenMemoryUS) }
+	over := func(t joinToken) bool { return s.timeUS >= saturatingAdd(t.expiresUS, wire.JoinTokenMemoryUS) }
 	if slices.ContainsFunc(s.joinTokens, over) {
 		s.joinTokens = slices.DeleteFunc(slices.Clone(s.joinTokens), over)
 	}
@@ -164,9 +164,9 @@ func (h *hasher) joinTokens(list []joinToken) {
 	}
 }
 
-// joinTokensOf rebuilds the tokens from a snapshot; not ok if no Apply could have
-// made them.
-func joinTokensOf(list []*wire.JoinToken) (tokens []joinToken, ok bool) {
+// loadJoinTokens rebuilds the tokens from a snapshot. ok is false if they violate the
+// invariants.
+func loadJoinTokens(list []*wire.JoinToken) (tokens []joinToken, ok bool) {
 	if len(list) > wire.JoinTokensMax {
 		return nil, false
 	}

@@ -29,7 +29,7 @@ func revokeTokenCmd(id byte) *wire.Command {
 	return &wire.Command{Kind: &wire.Command_RevokeJoinToken{RevokeJoinToken: &wire.RevokeJoinToken{Id: id16(id)}}}
 }
 
-// A token is good for one node, which may ask again.
+// A token admits one node, which may repeat its request.
 func TestJoinTokenIsUsedOnce(t *testing.T) {
 	h := newHarness(t)
 	h.ok(makeTokenCmd(1, "", second))
@@ -85,7 +85,7 @@ func TestJoinTokenRefusals(t *testing.T) {
 	}
 }
 
-// In log time a token ends on the instant, and is remembered for a day, to say so.
+// A token expires exactly at its log time, and is reported as expired for another day.
 func TestJoinTokenEnds(t *testing.T) {
 	h := newHarness(t)
 	h.ok(makeTokenCmd(1, "", second))
@@ -112,7 +112,7 @@ func TestJoinTokensAreBounded(t *testing.T) {
 	h.refuse(wire.Code_TOO_MANY, makeTokenCmd(2, "", second))
 }
 
-// A snapshot brings tokens back, and none that no command could have made.
+// A snapshot restores valid tokens and rejects invalid tokens.
 func TestJoinTokensInASnapshot(t *testing.T) {
 	h := newHarness(t)
 	h.ok(makeTokenCmd(1, "n4", second))
@@ -138,11 +138,11 @@ func TestJoinTokensInASnapshot(t *testing.T) {
 	} {
 		row := proto.Clone(h.s.Cluster()).(*wire.ClusterRow)
 		change(row.JoinTokens)
-		if _, ok := joinTokensOf(row.JoinTokens); ok {
+		if _, ok := loadJoinTokens(row.JoinTokens); ok {
 			t.Errorf("%s: loads", name)
 		}
 	}
-	if _, ok := joinTokensOf(make([]*wire.JoinToken, wire.JoinTokensMax+1)); ok {
+	if _, ok := loadJoinTokens(make([]*wire.JoinToken, wire.JoinTokensMax+1)); ok {
 		t.Error("too many load")
 	}
 }

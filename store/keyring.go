@@ -10,13 +10,14 @@ import (
 // keyRetentionUS is wire.KeyRetention in log time.
 const keyRetentionUS = uint64(wire.KeyRetention / time.Microsecond)
 
-// generation is a KeyGeneration. Immutable, but for replacedUS while applying.
+// generation is a wire.KeyGeneration. It is immutable, except that a rotation sets
+// replacedUS in a new copy of the keyring.
 //
-// Invariant: replacedUS is 0 exactly while the generation is the newest of one of
-// its kinds; such a one is never dropped.
+// Invariant: replacedUS is 0 exactly while the generation is the newest for at least
+// one of its kinds. Such a generation is never dropped.
 type generation struct {
 	number     uint64
-	root       []byte // wrapped: the store could not use it if it would
+	root       []byte // encrypted; the store never decrypts it
 	nonce      []byte
 	kinds      uint32
 	madeUS     uint64
@@ -25,14 +26,14 @@ type generation struct {
 	replacedUS uint64
 }
 
-// applyRotateKeys begins a generation. The first one makes generation 0, which
-// was the only one until then and is not on record, a replaced one.
+// applyRotateKeys adds a generation. Until the first rotation the keyring is empty and
+// generation 0 is implicit; that rotation also records generation 0.
 func (s *Store) applyRotateKeys(c *wire.RotateKeys, res *wire.Result) {
 	kinds := c.GetKinds()
 	if kinds == 0 {
 		kinds = wire.KeyKindsAll
 	}
-	if !label(string(c.GetNonce())) || len(c.GetRoot()) != wire.WrappedRootBytes || kinds&^wire.KeyKindsAll != 0 {
+	if !validLabel(string(c.GetNonce())) || len(c.GetRoot()) != wire.WrappedRootBytes || kinds&^wire.KeyKindsAll != 0 {
 		res.Code = wire.Code_BAD_REQUEST
 		return
 	}
@@ -47,8 +48,8 @@ func (s *Store) applyRotateKeys(c *wire.RotateKeys, res *wire.Result) {
 		keys = append(keys, generation{kinds: wire.KeyKindsAll})
 	}
 	newest := keys[len(keys)-1].number
-	// The root was wrapped for this number: what two leaders made at once must
-	// not both get it.
+	// The root key was encrypted for this generation number, so only one of two
+	// concurrent rotations may succeed.
 	if c.GetGeneration() != newest+1 {
 		res.Code, res.Current = wire.Code_KEYS_ROTATED, newest
 		return
@@ -80,30 +81,31 @@ func isNewest(keys []generation, at int) bool {
 	return kinds != 0
 }
 
-// sweepKeys drops the generations whose time is over.
+// sweepKeys drops the replaced generations whose retention has ended.
 func (s *Store) sweepKeys() {
 	until, ok := s.KeysUntil()
 	if !ok || s.timeUS < until {
 		return
 	}
 	s.keys = slices.DeleteFunc(slices.Clone(s.keys), func(g generation) bool {
-		return g.replacedUS != 0 && s.timeUS >= saturate(g.replacedUS, keyRetentionUS)
+		return g.replacedUS != 0 && s.timeUS >= saturatingAdd(g.replacedUS, keyRetentionUS)
 	})
 	s.emit(Event{Kind: EventKeys})
 }
 
-// KeysUntil is the log time at which the next generation of keys is dropped; ok
-// is false if none has been replaced.
+// KeysUntil returns the log time at which the next key generation is dropped. ok is
+// false if no generation has been replaced.
 func (s *Store) KeysUntil() (us uint64, ok bool) {
 	for i := range s.keys {
-		if r := s.keys[i].replacedUS; r != 0 && (!ok || saturate(r, keyRetentionUS) < us) {
-			us, ok = saturate(r, keyRetentionUS), true
+		if r := s.keys[i].replacedUS; r != 0 && (!ok || saturatingAdd(r, keyRetentionUS) < us) {
+			us, ok = saturatingAdd(r, keyRetentionUS), true
 		}
 	}
 	return us, ok
 }
 
-// Keys is the key ring by rising generation; none: generation 0 is all there is.
+// Keys returns the keyring, sorted by generation. An empty result means that only
+// generation 0 exists.
 func (s *Store) Keys() []*wire.KeyGeneration {
 	var list []*wire.KeyGeneration
 	for i := range s.keys {
@@ -130,8 +132,9 @@ func (h *hasher) keys(keys []generation) {
 	}
 }
 
-// ringOf rebuilds the ring from a snapshot; not ok if no Apply could have made it.
-func ringOf(list []*wire.KeyGeneration) (keys []generation, ok bool) {
+// loadKeyring rebuilds the keyring from a snapshot. ok is false if the list violates
+// the keyring's invariants.
+func loadKeyring(list []*wire.KeyGeneration) (keys []generation, ok bool) {
 	if len(list) > wire.KeyGenerationsMax {
 		return nil, false
 	}

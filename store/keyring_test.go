@@ -22,7 +22,7 @@ func rotateCmd(generation uint64, nonce string, kinds uint32) *wire.Command {
 	}}}
 }
 
-// ring is each generation with whether it is in use: "1 2*".
+// ring lists the generations and marks the current generations with a star: "1 2*".
 func (h *harness) ring() (s string) {
 	for _, g := range h.s.Keys() {
 		s += fmt.Sprint(" ", g.Generation)
@@ -40,8 +40,8 @@ func (h *harness) wantRing(want string) {
 	}
 }
 
-// Before the first rotation generation 0 is all there is; afterwards it is as
-// any that was replaced.
+// Before the first rotation only generation 0 exists. Afterwards it is treated like any
+// replaced generation.
 func TestKeysRotate(t *testing.T) {
 	h := newHarness(t)
 	h.wantRing("")
@@ -86,8 +86,8 @@ func TestKeysRotateByKind(t *testing.T) {
 	h.wantRing(" 0 1 2 3 4*")
 }
 
-// What was replaced opens for a week of log time, and not a moment longer; what
-// is in use stays.
+// A replaced generation is kept for exactly a week of log time. A current generation is
+// never dropped.
 func TestKeysAreDropped(t *testing.T) {
 	h := newHarness(t)
 	if _, ok := h.s.KeysUntil(); ok {
@@ -118,7 +118,8 @@ func TestKeysAreDropped(t *testing.T) {
 	h.wantRing(" 3 4*")
 }
 
-// The ring is bounded: the oldest that was replaced goes first, one in use never.
+// The keyring is bounded: it drops the oldest replaced generation, and never a current
+// generation.
 func TestKeysAreBounded(t *testing.T) {
 	h := newHarness(t)
 	h.ok(rotateCmd(1, "one", 0))
@@ -133,7 +134,7 @@ func TestKeysBeforeTheCluster(t *testing.T) {
 	h.refuse(wire.Code_NOT_INITIALISED, rotateCmd(1, "one", 0))
 }
 
-// A snapshot brings the ring back, and no ring that no rotation could have made.
+// A snapshot restores a valid keyring and rejects an invalid keyring.
 func TestKeysInASnapshot(t *testing.T) {
 	h := newHarness(t)
 	h.ok(rotateCmd(1, "one", 0))
@@ -166,7 +167,7 @@ func TestKeysInASnapshot(t *testing.T) {
 	} {
 		row := proto.Clone(h.s.Cluster()).(*wire.ClusterRow)
 		change(row)
-		if _, ok := ringOf(row.Keys); ok {
+		if _, ok := loadKeyring(row.Keys); ok {
 			t.Errorf("%s: loads", name)
 		}
 	}

@@ -16,7 +16,7 @@ func TestWritersHaveUsers(t *testing.T) {
 	}
 }
 
-// A user shares the cluster while another user has written of late.
+// OthersWrote reports recent writes of other users.
 func TestOthersWrote(t *testing.T) {
 	h := newHarness(t)
 	h.ok(&wire.Command{Kind: &wire.Command_KeyWrite{KeyWrite: &wire.KeyWrite{Writer: 7}}})

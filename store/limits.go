@@ -2,8 +2,8 @@ package store
 
 import "github.com/baton-cluster/baton/internal/wire"
 
-// applySetLimits changes limits that hold for the whole cluster. A byte budget or quota below
-// what the sessions hold is allowed: they keep what they have, and may only shrink.
+// applySetLimits changes cluster-wide limits. A byte budget or quota may be set below
+// current usage; the sessions then keep their data but can only shrink.
 func (s *Store) applySetLimits(c *wire.SetLimits, res *wire.Result) {
 	budget, quotas, keys := s.byteBudget, s.quotas, c.GetKeyQuota()
 	if c.GetByteBudget() != 0 {
@@ -27,8 +27,8 @@ func (s *Store) applySetLimits(c *wire.SetLimits, res *wire.Result) {
 	}
 }
 
-// applyRaiseLevel lets the cluster use what came with a feature level. A level never falls:
-// rows may hold what came with it.
+// applyRaiseLevel enables the commands of a feature level. The level never falls,
+// because rows may hold data that depends on it.
 func (s *Store) applyRaiseLevel(c *wire.RaiseLevel, res *wire.Result) {
 	switch {
 	case c.GetLevel() == 0:

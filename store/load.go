@@ -8,10 +8,10 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// errLoad marks every fault of a snapshot's content.
+// errLoad is wrapped by every error about invalid snapshot content.
 var errLoad = errors.New("snapshot content")
 
-func badf(format string, args ...any) error {
+func errContentf(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", errLoad, fmt.Sprintf(format, args...))
 }
 
@@ -20,9 +20,10 @@ func errNewer(format string, args ...any) error {
 	return wire.Errorf(wire.Code_WRONG_VERSION, format, args...)
 }
 
-// Load rebuilds a store from the records of a Snapshot; next ends with io.EOF.
-// The store is complete or not returned at all: order, structure, the number of
-// records and the state hash are verified. WRONG_VERSION: a newer build wrote them.
+// Load rebuilds a store from the records of a Snapshot. next returns io.EOF after the
+// last record. Load verifies order, structure, the number of records and the state
+// hash, and never returns a partial store. WRONG_VERSION means that a newer build wrote
+// the records.
 func Load(next func() (*wire.SnapshotRecord, error)) (*Store, error) {
 	l := loader{s: New()}
 	if err := l.run(next); err != nil {
@@ -35,8 +36,8 @@ type loader struct {
 	s *Store
 
 	records uint64
-	// section and key are of the last record: records come by rising (section,
-	// key), so that none comes twice.
+	// section, key and id identify the last record. Records must be strictly ascending
+	// by them, which also rules out duplicates.
 	section int
 	key     string
 	id      uint64
@@ -71,42 +72,42 @@ func (l *loader) run(next func() (*wire.SnapshotRecord, error)) error {
 			return err
 		}
 		if l.end != nil {
-			return badf("a record after the end record")
+			return errContentf("a record after the end record")
 		}
 		if err := l.record(rec); err != nil {
 			return fmt.Errorf("record %d: %w", l.records, err)
 		}
 		l.records++
 	}
-	l.s.expireAll(l.expiry)
+	l.s.loadExpiries(l.expiry)
 	return l.verify()
 }
 
 func (l *loader) verify() error {
 	switch {
 	case l.end == nil:
-		return badf("it ends without its end record, after %d records: it was cut off", l.records)
+		return errContentf("truncated: no end record after %d records", l.records)
 	case l.end.GetRecords() != l.records-1:
-		return badf("%d records, the end record says %d", l.records-1, l.end.GetRecords())
+		return errContentf("%d records, but the end record has %d", l.records-1, l.end.GetRecords())
 	case l.section == 0:
-		return badf("no cluster record")
+		return errContentf("no cluster record")
 	case l.used != l.s.used:
-		return badf("rows are charged %d bytes, the cluster record says %d", l.used, l.s.used)
+		return errContentf("rows are charged %d bytes, but the cluster record has %d", l.used, l.s.used)
 	}
 	hash := l.sum ^ l.s.space.Sum() ^ l.s.clusterHash(&l.s.h)
 	if hash != l.end.GetStateHash() {
-		return badf("state hash %016x, the end record says %016x", hash, l.end.GetStateHash())
+		return errContentf("state hash %016x, but the end record has %016x", hash, l.end.GetStateHash())
 	}
 	return nil
 }
 
-// step checks the order of records.
-func (l *loader) step(section int, key string, id uint64) error {
+// checkOrder returns an error unless the record follows the previous record.
+func (l *loader) checkOrder(section int, key string, id uint64) error {
 	if section < l.section || (section == l.section && (key < l.key || (key == l.key && id <= l.id))) {
-		return badf("records out of order or repeated")
+		return errContentf("records out of order or repeated")
 	}
 	if section != sectionCluster && l.section == 0 {
-		return badf("the first record is not the cluster's")
+		return errContentf("the first record is not the cluster's")
 	}
 	l.section, l.key, l.id = section, key, id
 	return nil
@@ -129,27 +130,27 @@ func (l *loader) record(rec *wire.SnapshotRecord) error {
 	case *wire.SnapshotRecord_Revocation:
 		return l.revocation(k.Revocation)
 	case *wire.SnapshotRecord_KeyWriter:
-		if err := l.step(sectionKeyWriters, "", k.KeyWriter.GetId()); err != nil {
+		if err := l.checkOrder(sectionKeyWriters, "", k.KeyWriter.GetId()); err != nil {
 			return err
 		}
 		if !l.s.space.LoadWriter(k.KeyWriter) {
-			return badf("writer %x: its answers are inconsistent", k.KeyWriter.GetId())
+			return errContentf("writer %x: its answers are inconsistent", k.KeyWriter.GetId())
 		}
 		return nil
 	case *wire.SnapshotRecord_KeyHistory:
-		if err := l.step(sectionKeyHistory, "", 1); err != nil {
+		if err := l.checkOrder(sectionKeyHistory, "", 1); err != nil {
 			return err
 		}
 		if !l.s.space.LoadHistory(k.KeyHistory) {
-			return badf("the history of the key space is too long")
+			return errContentf("the history of the keyspace is too long")
 		}
 		return nil
 	case *wire.SnapshotRecord_Key:
-		if err := l.step(sectionKeys, "", l.records); err != nil {
+		if err := l.checkOrder(sectionKeys, "", l.records); err != nil {
 			return err
 		}
 		if !l.s.space.Load(k.Key) {
-			return badf("key %q: it is repeated, too large or unreadable", k.Key.GetKey())
+			return errContentf("key %q: it is repeated, too large or unreadable", k.Key.GetKey())
 		}
 		return nil
 	case *wire.SnapshotRecord_End:
@@ -160,7 +161,7 @@ func (l *loader) record(rec *wire.SnapshotRecord) error {
 }
 
 func (l *loader) cluster(p *wire.ClusterRow) error {
-	if err := l.step(sectionCluster, "", 1); err != nil {
+	if err := l.checkOrder(sectionCluster, "", 1); err != nil {
 		return err
 	}
 	s := l.s
@@ -171,22 +172,22 @@ func (l *loader) cluster(p *wire.ClusterRow) error {
 	s.quotas = [2]quota{quotaOf(p.GetIdentityQuota()), quotaOf(p.GetAddressQuota())}
 	for _, q := range p.GetKeyQuotas() {
 		if !s.space.SetQuota(q) {
-			return badf("there are too many quotas of keys")
+			return errContentf("too many key quotas")
 		}
 	}
 	for _, v := range p.GetVoters() {
 		s.voters = append(s.voters, v.GetId())
 	}
 	var ok bool
-	if s.keys, ok = ringOf(p.GetKeys()); !ok {
-		return badf("the key ring is inconsistent")
+	if s.keys, ok = loadKeyring(p.GetKeys()); !ok {
+		return errContentf("the key ring is inconsistent")
 	}
-	if s.joinTokens, ok = joinTokensOf(p.GetJoinTokens()); !ok {
-		return badf("the join tokens are inconsistent")
+	if s.joinTokens, ok = loadJoinTokens(p.GetJoinTokens()); !ok {
+		return errContentf("the join tokens are inconsistent")
 	}
-	acts, ok := actsOf(p.GetActs())
+	acts, ok := loadActs(p.GetActs())
 	if !ok {
-		return badf("the operators' acts are inconsistent")
+		return errContentf("the audit records are inconsistent")
 	}
 	s.setActs(acts)
 	if s.featureLevel > wire.FeatureLevel {
@@ -196,70 +197,70 @@ func (l *loader) cluster(p *wire.ClusterRow) error {
 }
 
 func (l *loader) worker(p *wire.WorkerRow) error {
-	if err := l.step(sectionWorkers, p.GetId(), 1); err != nil {
+	if err := l.checkOrder(sectionWorkers, p.GetId(), 1); err != nil {
 		return err
 	}
 	w := workerOf(p)
 	w.hash = l.s.h.worker(w)
 	l.sum ^= w.hash
 	if w.incarnation > l.s.epochs {
-		return badf("worker %q: incarnation above the epoch counter", w.id)
+		return errContentf("worker %q: incarnation above the epoch counter", w.id)
 	}
 	l.s.setWorker(w)
 	return nil
 }
 
 func (l *loader) migration(p *wire.Migration) error {
-	if err := l.step(sectionMigrations, "", p.GetId()); err != nil {
+	if err := l.checkOrder(sectionMigrations, "", p.GetId()); err != nil {
 		return err
 	}
 	m := migrationOf(p)
 	m.hash = l.s.h.migration(m)
 	l.sum ^= m.hash
 	if _, twice := l.s.nonces[string(m.nonce)]; twice {
-		return badf("migration %d: its nonce is another's", m.id)
+		return errContentf("migration %d: duplicate nonce", m.id)
 	}
 	l.s.setMigration(m)
 	return nil
 }
 
 func (l *loader) job(p *wire.Job) error {
-	if err := l.step(sectionJobs, "", p.GetId()); err != nil {
+	if err := l.checkOrder(sectionJobs, "", p.GetId()); err != nil {
 		return err
 	}
 	j, ok := l.s.h.jobOf(p)
 	if !ok {
-		return badf("job %d: its plan or its pauses are out of order", j.id)
+		return errContentf("job %d: its plan or its pauses are out of order", j.id)
 	}
 	j.hash = l.s.h.job(j)
 	l.sum ^= j.hash
 	if _, twice := l.s.jobNonces[string(j.nonce)]; twice {
-		return badf("job %d: its nonce is another's", j.id)
+		return errContentf("job %d: duplicate nonce", j.id)
 	}
 	l.s.setJob(j)
 	if w := l.s.worker(j.worker); j.open() && j.kind == wire.JobKind_JOB_KIND_DRAIN && (w == nil || w.job != j.id) {
-		return badf("job %d: its worker does not know of it", j.id)
+		return errContentf("job %d: its worker's row does not refer to it", j.id)
 	}
-	l.s.events = nil // loading is no news
+	l.s.events = nil // loading emits no events
 	return nil
 }
 
 func (l *loader) closed(p *wire.Closed) error {
 	// The NUL, which no id contains, keeps (session, nonce) in the table's order.
-	if err := l.step(sectionClosed, p.GetSession()+"\x00"+string(p.GetNonce()), 1); err != nil {
+	if err := l.checkOrder(sectionClosed, p.GetSession()+"\x00"+string(p.GetNonce()), 1); err != nil {
 		return err
 	}
 	c := closedOf(p)
 	l.sum ^= l.s.h.closed(c)
 	l.used += c.charge()
-	used := l.s.used // from the cluster record; remember would count twice
-	l.s.remember(c)
+	used := l.s.used // already loaded from the cluster record; do not count it twice
+	l.s.addClosed(c)
 	l.s.used = used
 	return nil
 }
 
 func (l *loader) revocation(p *wire.Revocation) error {
-	if err := l.step(sectionRevocations, p.GetSession()+"\x00"+p.GetIdentity(), 1); err != nil {
+	if err := l.checkOrder(sectionRevocations, p.GetSession()+"\x00"+p.GetIdentity(), 1); err != nil {
 		return err
 	}
 	v := revocationOf(p)
@@ -269,7 +270,7 @@ func (l *loader) revocation(p *wire.Revocation) error {
 }
 
 func (l *loader) session(p *wire.SessionRow) error {
-	if err := l.step(sectionSessions, p.GetId(), 1); err != nil {
+	if err := l.checkOrder(sectionSessions, p.GetId(), 1); err != nil {
 		return err
 	}
 	r, err := loadRow(&l.s.h, p)
@@ -277,12 +278,12 @@ func (l *loader) session(p *wire.SessionRow) error {
 		return fmt.Errorf("session %q: %w", p.GetId(), err)
 	}
 	if r.epoch > l.s.epochs {
-		return badf("session %q: epoch above the epoch counter", r.id)
+		return errContentf("session %q: epoch above the epoch counter", r.id)
 	}
 	l.sum ^= l.s.h.row(r)
 	l.used += r.bytes
 	used := l.s.used
-	id := l.s.place(r)
+	id := l.s.insertRow(r)
 	l.s.used = used
 	if r.expiresUS != 0 {
 		l.expiry = append(l.expiry, deadline{r.expiresUS, id})
@@ -295,7 +296,7 @@ func (l *loader) session(p *wire.SessionRow) error {
 // relies on.
 func loadRow(h *hasher, p *wire.SessionRow) (*row, error) {
 	if code := checkID(p.GetId()); code != wire.Code_OK {
-		return nil, badf("bad id")
+		return nil, errContentf("bad id")
 	}
 	r := newRow(p.GetId())
 	r.identity, r.address = p.GetIdentity(), p.GetAddress()
@@ -309,13 +310,13 @@ func loadRow(h *hasher, p *wire.SessionRow) (*row, error) {
 	r.firstEpoch, r.secretVersion = p.GetFirstEpoch(), p.GetSecretVersion()
 	for i, c := range p.GetState() {
 		if c.GetDelete() || (i > 0 && c.GetKey() <= p.GetState()[i-1].GetKey()) {
-			return nil, badf("state out of order")
+			return nil, errContentf("state out of order")
 		}
 		r.state = append(r.state, r.newEntry(h, c))
 	}
 	for i, w := range p.GetClients() {
 		if i > 0 && string(w.GetClient()) <= string(p.GetClients()[i-1].GetClient()) {
-			return nil, badf("client windows out of order")
+			return nil, errContentf("client windows out of order")
 		}
 		if err := r.loadWindow(h, w); err != nil {
 			return nil, err
@@ -326,7 +327,7 @@ func loadRow(h *hasher, p *wire.SessionRow) (*row, error) {
 		n := len(r.attachments)
 		if r.window(client) == nil || r.isAttached(client) || a.GetNumber() > r.attachHigh ||
 			(n > 0 && (!r.shared || a.GetNumber() <= r.attachments[n-1].number)) {
-			return nil, badf("attachments are inconsistent")
+			return nil, errContentf("attachments are inconsistent")
 		}
 		r.attachments = append(r.attachments, attachment{a.GetNumber(), client})
 	}
@@ -334,23 +335,23 @@ func loadRow(h *hasher, p *wire.SessionRow) (*row, error) {
 		return nil, err
 	}
 	if r.awake() == (r.expiresUS != 0) {
-		return nil, badf("attachments, alarms and expiry disagree")
+		return nil, errContentf("attachments, alarms and expiry disagree")
 	}
 	for i, q := range p.GetOutbox() {
 		if q.GetSeq() >= p.GetPushNext() || (i > 0 && q.GetSeq() <= p.GetOutbox()[i-1].GetSeq()) {
-			return nil, badf("outbox out of order")
+			return nil, errContentf("outbox out of order")
 		}
 		r.appendPush(h, q.GetSeq(), q.GetPayload())
 	}
 	r.pushNext = p.GetPushNext()
 	if r.pushNext == 0 || len(p.GetHistory()) > wire.HistoryMax {
-		return nil, badf("push counter or history is inconsistent")
+		return nil, errContentf("push counter or history is inconsistent")
 	}
 	for _, c := range p.GetHistory() {
 		r.addHistory(h, ownerChangeOf(c))
 	}
 	if r.bytes != p.GetBytes() {
-		return nil, badf("it holds %d bytes, its row says %d", r.bytes, p.GetBytes())
+		return nil, errContentf("computed %d bytes, but the row has %d", r.bytes, p.GetBytes())
 	}
 	return r, nil
 }
@@ -364,7 +365,7 @@ func (r *row) loadWindow(h *hasher, p *wire.ClientWindow) error {
 	for _, c := range p.GetReplies() {
 		q := c.GetReply()
 		if q.GetSeq() <= before || q.GetSeq() > w.last || q.GetSeq() < w.ack {
-			return badf("cached replies out of order")
+			return errContentf("cached replies out of order")
 		}
 		before = q.GetSeq()
 		r.addReply(h, added, cachedReply{

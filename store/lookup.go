@@ -2,10 +2,9 @@ package store
 
 import "sync"
 
-// A tree is searched with an item that bears the key, and such an item escapes to
-// the heap: at several look-ups a command, and rows of hundreds of bytes, a sixth
-// of all that a node allocated during a drain. Reads go on side by side, so each
-// look-up borrows an item of its own.
+// A B-tree lookup needs an item that holds the key, and that item escapes to the heap.
+// These allocations were a sixth of a node's total during a drain, so the items are
+// pooled. A single shared item would not do, because reads run concurrently.
 var (
 	seekRows       = sync.Pool{New: func() any { return new(row) }}
 	seekWorkers    = sync.Pool{New: func() any { return new(worker) }}
@@ -22,7 +21,7 @@ func (s *Store) row(id string) *row {
 	if !ok {
 		return nil
 	}
-	return s.unpacked(e)
+	return s.rowOf(e)
 }
 
 func (s *Store) worker(id string) *worker {

@@ -38,10 +38,9 @@ type note struct{ key, value string }
 
 func lessMigration(a, b *migration) bool { return a.id < b.id }
 
-// endMigrationOf aborts the row's active migration, if it has one, and returns
-// the row, which may be another copy. Every way in which a session leaves its
-// epoch other than by pivot goes through here: close, expiry, reassignment (H5,
-// S2).
+// endMigrationOf aborts the row's active migration, if any, and returns the current
+// row, which may be a new copy. Close, expiry and reassignment all call it, so that
+// only a pivot ends an epoch without aborting the migration (H5, S2).
 func (s *Store) endMigrationOf(r *row, why string) *row {
 	m := s.migration(r.migration)
 	if m == nil {
@@ -51,7 +50,7 @@ func (s *Store) endMigrationOf(r *row, why string) *row {
 	return s.row(r.id)
 }
 
-// abort ends an active migration and frees its session for another.
+// abort ends an active migration, so that its session can be moved again.
 func (s *Store) abort(old *migration, why string) *migration {
 	m := *old
 	m.phase = wire.Phase_PHASE_ABORTED
@@ -66,7 +65,7 @@ func (s *Store) abort(old *migration, why string) *migration {
 	}
 	s.emit(Event{Kind: EventMigration, Session: m.session, Worker: m.source.worker, Migration: m.id})
 	s.countAbort(m.job)
-	s.forgetMigrations()
+	s.pruneMigrations()
 	return &m
 }
 
@@ -108,8 +107,8 @@ func (s *Store) applyBegin(c *wire.BeginMigration, res *wire.Result) {
 	s.emit(Event{Kind: EventMigration, Session: r.id, Worker: r.owner.worker, Migration: m.id})
 }
 
-// checkBegin is commit 1's condition: owner and epoch, both incarnations, and
-// no other migration.
+// checkBegin checks the preconditions of BeginMigration: owner and epoch match, both
+// incarnations are valid, and the session has no active migration.
 func (s *Store) checkBegin(c *wire.BeginMigration, res *wire.Result) (*row, wire.Code) {
 	source, target := ownerOf(c.GetSource()), ownerOf(c.GetTarget())
 	r := s.row(c.GetSession())
@@ -119,7 +118,7 @@ func (s *Store) checkBegin(c *wire.BeginMigration, res *wire.Result) (*row, wire
 	res.Before, res.After = r.change, r.change
 	w := s.worker(target.worker)
 	switch {
-	case !label(string(c.GetNonce())), len(c.GetTokenHash()) > labelBytesMax, wire.CheckMetadata(c.GetMetadata()) != nil:
+	case !validLabel(string(c.GetNonce())), len(c.GetTokenHash()) > labelBytesMax, wire.CheckMetadata(c.GetMetadata()) != nil:
 		return nil, wire.Code_BAD_REQUEST
 	case r.epoch != c.GetSourceEpoch():
 		return nil, wire.Code_STALE_EPOCH
@@ -144,7 +143,7 @@ func (s *Store) checkBegin(c *wire.BeginMigration, res *wire.Result) (*row, wire
 	return r, wire.Code_OK
 }
 
-// applyPivot is commit 2, the moment of truth.
+// applyPivot makes the migration's target the session's owner.
 func (s *Store) applyPivot(c *wire.CommitPivot, res *wire.Result) {
 	m := s.migration(c.GetMigration())
 	if m == nil {
@@ -177,8 +176,8 @@ func (s *Store) applyPivot(c *wire.CommitPivot, res *wire.Result) {
 	s.pivot(m, r, c, res)
 }
 
-// checkPivot is H2. Never on a time-out alone: what is refused here is either
-// not the migration's to take any more, or not yet safe to take.
+// checkPivot enforces H2. It refuses a pivot if the migration no longer applies to the
+// session, or if the source could still change the session.
 func (s *Store) checkPivot(m *migration, r *row, c *wire.CommitPivot) wire.Code {
 	switch {
 	case s.timeUS > m.deadlineUS:
@@ -189,8 +188,9 @@ func (s *Store) checkPivot(m *migration, r *row, c *wire.CommitPivot) wire.Code 
 		return wire.Code_STALE_EPOCH
 	case r.owner != m.source:
 		return wire.Code_SOURCE_STALE
-	// The freeze is needless only if the source can write no more (S2). It names
-	// the migration: one from an aborted attempt must not pivot this one (H1).
+	// The source must attest its freeze, unless it can no longer write (S2). The
+	// attestation names the migration, so that a freeze from an aborted attempt is not
+	// accepted (H1).
 	case s.valid(m.source) && c.GetAttested() != m.id:
 		return wire.Code_NOT_ATTESTED
 	case !s.valid(m.target):
@@ -214,7 +214,7 @@ func (s *Store) pivot(old *migration, r *row, c *wire.CommitPivot, res *wire.Res
 		s.attach(r, client, uint64(i)+1)
 	}
 	r.migration = 0
-	s.touch(r, res)
+	s.markChanged(r, res)
 	s.commit(r, keys)
 
 	m := *old
@@ -229,9 +229,9 @@ func (s *Store) pivot(old *migration, r *row, c *wire.CommitPivot, res *wire.Res
 	s.emit(Event{Kind: EventMigration, Session: r.id, Worker: r.owner.worker, Migration: m.id})
 }
 
-// warmClients chooses who is attached in the new epoch: those named warm that
-// have a dedup window, in the order named. A session that is not shared takes
-// one, the latest to have attached: a displaced instance stays displaced.
+// warmClients returns the clients to attach in the new epoch: the warm clients that
+// have a dedup window, in the given order. A session that is not shared keeps only the
+// most recently attached client, so that a displaced client stays displaced.
 func (r *row) warmClients(warm [][]byte) []string {
 	var clients []string
 	for _, b := range warm {
@@ -266,18 +266,19 @@ func (s *Store) applyAbort(c *wire.AbortMigration, res *wire.Result) {
 	default:
 		res.Duplicate = true
 	}
-	s.noteChange(m, res)
+	s.setChangePosition(m, res)
 	res.Migration = m.proto()
 }
 
-// noteChange fills in the change position of the migration's session.
-func (s *Store) noteChange(m *migration, res *wire.Result) {
+// setChangePosition sets res.Before and res.After to the change position of the
+// migration's session.
+func (s *Store) setChangePosition(m *migration, res *wire.Result) {
 	if r := s.row(m.session); r != nil {
 		res.Before, res.After = r.change, r.change
 	}
 }
 
-// applyEnd is commit 3. It needs neither client nor session.
+// applyEnd completes a pivoted migration, even if its session no longer exists.
 func (s *Store) applyEnd(c *wire.EndMigration, res *wire.Result) {
 	old := s.migration(c.GetMigration())
 	if old == nil {
@@ -288,12 +289,12 @@ func (s *Store) applyEnd(c *wire.EndMigration, res *wire.Result) {
 	case wire.Phase_PHASE_PIVOTED:
 	case wire.Phase_PHASE_COMPLETED:
 		res.Duplicate = true
-		s.noteChange(old, res)
+		s.setChangePosition(old, res)
 		res.Migration = old.proto()
 		return
 	default:
 		res.Code = wire.Code_MIGRATION_ENDED
-		s.noteChange(old, res)
+		s.setChangePosition(old, res)
 		res.Migration = old.proto()
 		return
 	}
@@ -302,18 +303,18 @@ func (s *Store) applyEnd(c *wire.EndMigration, res *wire.Result) {
 	m.endedUS = s.timeUS
 	m.pauseUS = c.GetPauseUs()
 	s.setMigration(&m)
-	s.notePause(&m)
+	s.recordPause(&m)
 	s.countPause(m.job, m.pauseUS)
-	s.noteChange(&m, res)
+	s.setChangePosition(&m, res)
 	res.Migration = m.proto()
 	s.emit(Event{Kind: EventSession, Session: m.session, Worker: m.target.worker, Migration: m.id})
 	s.emit(Event{Kind: EventMigration, Session: m.session, Worker: m.target.worker, Migration: m.id})
-	s.forgetMigrations()
+	s.pruneMigrations()
 }
 
-// notePause completes the session's history. It is not session data, so the
-// change position stays.
-func (s *Store) notePause(m *migration) {
+// recordPause adds a migration's pause to the session's history. The history is not
+// session data, so the change position stays the same.
+func (s *Store) recordPause(m *migration) {
 	r := s.row(m.session)
 	if r == nil || m.pauseUS == 0 {
 		return
@@ -331,8 +332,8 @@ func (s *Store) notePause(m *migration) {
 	s.commit(r, keys)
 }
 
-// reasonLabel is how a session's history names a migration's reason. It is part
-// of the replicated state, so it does not follow the enum's names.
+// reasonLabel returns the name of a reason in a session's history. The names are part
+// of the replicated state, so they are not derived from the enum's names.
 func reasonLabel(r wire.Reason) string {
 	switch r {
 	case wire.Reason_REASON_PLANNED_MAINTENANCE:

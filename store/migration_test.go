@@ -172,9 +172,8 @@ func TestPivotConditions(t *testing.T) {
 	}
 }
 
-// The last condition of H2 that the tables themselves uphold: should a row ever
-// have left the source epoch or owner with its migration still active, the
-// pivot is refused all the same.
+// The pivot is refused if the row has left the source epoch or owner while its
+// migration is active, although the other rules should prevent that state (H2).
 func TestPivotChecksEpochAndOwner(t *testing.T) {
 	h := newHarness(t).attached()
 	m := h.begin("s", "w2")
@@ -287,7 +286,7 @@ func TestAbortAndEnd(t *testing.T) {
 	}
 }
 
-// Commit 3 needs neither the client nor the session.
+// EndMigration needs neither the client nor the session.
 func TestEndWithoutSession(t *testing.T) {
 	h := newHarness(t).attached()
 	m := h.begin("s", "w2")
@@ -361,8 +360,8 @@ func TestEndedMigrationsAreBounded(t *testing.T) {
 	}
 }
 
-// TestSlowMigrationIsRemembered: the end of a slow move may be asked for once
-// more, because the log's answer may be lost, after many others have ended.
+// A slow migration is remembered after its end, although many later migrations have
+// ended, because EndMigration may be retried.
 func TestSlowMigrationIsRemembered(t *testing.T) {
 	h := newHarness(t)
 	h.open("slow", "w1")

@@ -7,10 +7,10 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// A node that calls a session for its application has a window there, as a client has, but
-// is not attached. Its calls may be applied in any order, so the window has the replies to
-// all of them that the node has not acknowledged. It gives way to others when the node's
-// incarnation is over: no call of that incarnation is taken then.
+// A node that calls a session for its application has a dedup window like a client, but
+// is not attached. Its calls may be applied in any order, so the window keeps every
+// reply that the node has not acknowledged. The window can be dropped once the node's
+// incarnation has ended, because its calls are then refused.
 
 // callerPrefix begins the names of these windows. It is longer than a client instance's id.
 const callerPrefix = "calls of the node "
@@ -20,8 +20,9 @@ func CallerWindow(o *wire.Owner) string {
 	return callerPrefix + o.GetWorker() + " " + strconv.FormatUint(o.GetIncarnation(), 10)
 }
 
-// calls reports whether a window is for the calls of a node that may still call.
-func (s *Store) calls(w *window) bool {
+// isLiveCaller reports whether w is the window of a node whose incarnation is still
+// valid.
+func (s *Store) isLiveCaller(w *window) bool {
 	name, ok := strings.CutPrefix(w.client, callerPrefix)
 	if !ok {
 		return false
@@ -31,22 +32,22 @@ func (s *Store) calls(w *window) bool {
 	return s.valid(owner{name[:max(i, 0)], incarnation})
 }
 
-// writer returns the row that a Write is for, and the window of its client or node. A nil
-// row means that the command has no effect of its own, and res says why.
-func (s *Store) writer(c *wire.Write, res *wire.Result) (*row, *window) {
+// resolveWriter returns the row of a Write and the window of its client or node. If the
+// Write is refused or a duplicate, it fills in res and returns a nil row.
+func (s *Store) resolveWriter(c *wire.Write, res *wire.Result) (*row, *window) {
 	if c.GetCaller() == nil {
 		client := string(c.GetClient())
-		r := s.member(c.GetSession(), c.GetEpoch(), c.GetOwner(), client, res)
+		r := s.attachedRow(c.GetSession(), c.GetEpoch(), c.GetOwner(), client, res)
 		if r == nil {
 			return nil, nil
 		}
 		w := r.window(client)
-		if settled(w, c.GetSeq(), res) || outOfOrder(w, c.GetSeq(), c.GetPrev(), res) {
+		if resolveDuplicate(w, c.GetSeq(), res) || refuseIfOutOfOrder(w, c.GetSeq(), c.GetPrev(), res) {
 			return nil, nil
 		}
 		return r, w
 	}
-	r := s.gate(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
+	r := s.ownedRow(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
 	if r == nil {
 		return nil, nil
 	}
@@ -58,7 +59,7 @@ func (s *Store) writer(c *wire.Write, res *wire.Result) (*row, *window) {
 	case w == nil:
 		w = &window{client: CallerWindow(c.GetCaller())}
 	}
-	if settled(w, c.GetSeq(), res) {
+	if resolveDuplicate(w, c.GetSeq(), res) {
 		return nil, nil
 	}
 	return r, w

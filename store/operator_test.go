@@ -58,8 +58,8 @@ func TestByteBudgetChanges(t *testing.T) {
 	h.open("t", "w1")
 }
 
-// TestActsAreRememberedAndBounded has an act outlive its session, and repeated ones not
-// push out others.
+// An audit record outlives its session, and repeated actions do not push out other
+// records.
 func TestActsAreRememberedAndBounded(t *testing.T) {
 	h := newHarness(t)
 	h.refuse(wire.Code_UNKNOWN_SESSION, actCmd("s", "read"))

@@ -9,23 +9,22 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Most sessions are at rest most of the time: no client is attached. A row of
-// structs and slices takes several times the bytes of its content, in a dozen
-// pieces for the garbage collector. So the table keeps a session at rest
-// packed, as one string, and unpacks it for each reader. Only this file knows
-// the format, and it never leaves the process.
+// Most sessions have no client attached most of the time. A row of structs and slices
+// takes several times the bytes of its content, in a dozen heap objects. So the table
+// keeps a detached session packed into one string, and unpacks it for each reader. Only
+// this file knows the format, and it never leaves the process.
 
 const (
-	// packedMax is how many bytes a session at rest may be charged, besides the
-	// fixed charge, to be packed: a larger one has little to gain, and packing must
-	// not add to what an entry costs (S6).
+	// packedMax is the largest charge, beyond the fixed charge, of a session that is
+	// packed. Packing a larger session gains little and would slow down Apply (S6).
 	packedMax = 4096
-	// genLoose is the generation of a row just unpacked, which only its caller has.
-	genLoose = 0
+	// genUnpacked is the generation of a freshly unpacked row, which is private to the
+	// caller.
+	genUnpacked = 0
 )
 
-// slot is the table's entry of a session: exactly one of the two is set. Its id is
-// either's; a packed one begins with it.
+// slot is a session's entry in the table. Exactly one of its fields is set. A packed
+// row begins with the length of the session id and the id.
 type slot struct {
 	packed string
 	live   *row
@@ -41,16 +40,17 @@ func (e slot) id() string {
 
 func lessSlot(a, b slot) bool { return a.id() < b.id() }
 
-// unpacked is the session of an entry, to be read. To change it, use edit.
-func (s *Store) unpacked(e slot) *row {
+// rowOf returns the row in a slot, unpacking it if necessary. The row is read-only; use
+// edit to change it.
+func (s *Store) rowOf(e slot) *row {
 	if e.live != nil {
 		return e.live
 	}
 	return unpack(e.packed, s.names.list)
 }
 
-// put makes r the table's row of its session, packed if it is at rest. It returns the
-// id by which to index it: a packed row's is part of it, and takes no memory.
+// put stores r in the table, packed if it is detached and small. It returns the id
+// string to use in indexes, which shares the memory of a packed row.
 func (s *Store) put(r *row) string {
 	e := slot{live: r}
 	if !r.attached() && r.bytes <= wire.SessionBytesFixed+packedMax {
@@ -61,9 +61,10 @@ func (s *Store) put(r *row) string {
 	return e.id()
 }
 
-// names numbers the workers that packed rows name. There are few, and each for long.
+// names assigns small numbers to the worker ids in packed rows. Workers are few and
+// long-lived.
 type names struct {
-	list []string // only ever grows, so whoever has it may go on reading
+	list []string // append-only, so that snapshots can share it
 	by   map[string]uint64
 }
 
@@ -80,8 +81,8 @@ func (n *names) number(worker string) uint64 {
 	return i
 }
 
-// Much of a change of owner follows from the row, or from the change before it. What does takes no
-// room: a session that lives for months has many.
+// Flags of a packed ownerChange. Fields that equal the row's or the previous change's
+// are omitted, because a session that lives for months has many changes.
 const (
 	historyOwned   = 1 << iota // the owner is the row's
 	historyOpened              // the reason is reasonOpened
@@ -103,7 +104,7 @@ func (n *names) appendOwner(b []byte, o owner) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(b, n.number(o.worker)), o.incarnation)
 }
 
-// pack appends everything of the row that cannot be worked out from the rest.
+// pack appends the packed form of the row. Derived fields are omitted.
 func (r *row) pack(b []byte, n *names) []byte {
 	b = append(b, byte(len(r.id))) // at most wire.SessionIDBytesMax, which a byte holds
 	b = append(b, r.id...)
@@ -205,12 +206,13 @@ func (c *ownerChange) pack(b []byte, current owner, before *ownerChange, n *name
 	return binary.AppendUvarint(b, c.pauseUS)
 }
 
-// unpacker reads what pack wrote, in its order. Strings share its memory.
+// unpacker reads the fields of a packed row in order. The strings that it returns share
+// the packed row's memory.
 type unpacker struct {
 	b     string
 	names []string
-	// scratch, where set, has the bytes of all that is read. Byte strings share it, and
-	// nothing of the row is to be kept.
+	// scratch, if set, is a copy of the packed row. Returned byte slices then point
+	// into it, so the caller must not retain any part of the row.
 	scratch []byte
 }
 
@@ -263,29 +265,29 @@ func (u *unpacker) worker() string { return u.names[u.uint()] }
 
 func (u *unpacker) owner() owner { return owner{u.worker(), u.uint()} }
 
-// unpack is the inverse of pack, but for the hashes, which readers do not need:
-// see rehashAll.
+// unpack is the inverse of pack. It omits the hashes, which readers do not need; see
+// rehashAll.
 func unpack(packed string, workers []string) *row {
-	r := &row{gen: genLoose}
+	r := &row{gen: genUnpacked}
 	r.unpack(unpacker{b: packed, names: workers})
 	return r
 }
 
-// scanner reads one row after the other without taking memory for each.
+// scanner unpacks rows one after the other into reused memory.
 type scanner struct {
 	names []string
 	r     row
 	bytes []byte
 }
 
-// row is valid until the next.
+// row returns the row in a slot. It is valid until the next call.
 func (c *scanner) row(e slot) *row {
 	if e.live != nil {
 		return e.live
 	}
 	c.bytes = append(c.bytes[:0], e.packed...)
 	r := &c.r
-	*r = row{gen: genLoose, state: r.state, windows: r.windows, outbox: r.outbox, history: r.history, alarms: r.alarms}
+	*r = row{gen: genUnpacked, state: r.state, windows: r.windows, outbox: r.outbox, history: r.history, alarms: r.alarms}
 	r.unpack(unpacker{b: e.packed, names: c.names, scratch: c.bytes})
 	return r
 }
@@ -302,7 +304,7 @@ func (r *row) unpack(u unpacker) {
 	r.bytes = wire.SessionBytesFixed
 	r.id = u.take(int(u.take(1)[0]))
 	if u.scratch == nil {
-		r.id = strings.Clone(r.id) // records and indexes that have it must not keep all of the row
+		r.id = strings.Clone(r.id) // so that holders of the id do not retain the whole packed row
 	}
 	r.charge(len(r.id))
 	r.secretHash = u.bytes()
@@ -402,7 +404,7 @@ func (c *ownerChange) unpack(u *unpacker, current owner, before *ownerChange) {
 	c.pauseUS = u.uint()
 }
 
-// rehashAll works out the hashes of an unpacked row, which is to be changed.
+// rehashAll computes the hashes of an unpacked row before it is changed.
 func (r *row) rehashAll(h *hasher) {
 	r.seed = xxhash.Sum64String(r.id)
 	r.parts = 0

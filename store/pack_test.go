@@ -9,7 +9,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// fullRow has every part that a row can have, at rest.
+// fullRow returns a detached row with every possible part.
 func fullRow() *wire.SessionRow {
 	return &wire.SessionRow{
 		Id: "s", SecretHash: []byte("hash"), TtlUs: 300, Shared: true, OpenNonce: []byte("nonce"), OpenDeadlineUs: 1 << 40,
@@ -33,8 +33,8 @@ func fullRow() *wire.SessionRow {
 	}
 }
 
-// TestPackedRowIsTheRow changes each field of a row in turn, so that one which is
-// added and forgotten in pack turns it red.
+// TestPackedRowIsTheRow changes each field of a row in turn, so that a new field that
+// pack omits fails the test.
 func TestPackedRowIsTheRow(t *testing.T) {
 	var h hasher
 	var workers names
@@ -82,7 +82,7 @@ func TestPackedRowIsTheRow(t *testing.T) {
 	}
 }
 
-// withBytes completes p with what it is charged.
+// withBytes sets the charge of p.
 func withBytes(h *hasher, p *wire.SessionRow) *wire.SessionRow {
 	p = proto.Clone(p).(*wire.SessionRow)
 	n := uint64(wire.SessionBytesFixed + len(p.GetId()) + len(p.GetIdentity()) + len(p.GetAddress()))
@@ -105,8 +105,7 @@ func withBytes(h *hasher, p *wire.SessionRow) *wire.SessionRow {
 	return p
 }
 
-// TestUnpackedRowIsTheReadersOwn: what a reader gets of a session at rest may be
-// kept while the session goes on.
+// A reader may keep an unpacked row while the session changes.
 func TestUnpackedRowIsTheReadersOwn(t *testing.T) {
 	h := newHarness(t).attached()
 	h.ok(h.writeCmd("s", "c", 1, 0, put("k", "v")))
@@ -125,7 +124,7 @@ func TestHistoryTakesLittleRoom(t *testing.T) {
 	h.wall = 1 << 51
 	h.open("s", "w1")
 	packed := func() int {
-		e, _ := h.s.sessions.Get(slot{live: forRow("s")})
+		e, _ := h.s.sessions.Get(slot{live: rowWithID("s")})
 		return len(e.packed)
 	}
 	before := packed()

@@ -7,32 +7,33 @@ import (
 	"github.com/tidwall/btree"
 )
 
-// Page selects sessions by their ids, in rising order. The next page begins After the
-// last id of this one, whatever was opened or closed in between.
+// Page selects sessions in ascending order of id. To get the next page, set After to
+// the last id of this page; sessions opened or closed in between do not disturb it.
 type Page struct {
-	Prefix string // of the ids
-	After  string // only ids above; empty: from the first
+	Prefix string // only ids with this prefix
+	After  string // only greater ids; empty: from the first
 	Limit  int
 }
 
-// take reports whether the page has id, and whether ids above it may follow.
-func (p Page) take(id string, found int) (take, more bool) {
+// match reports whether id belongs on the page, and whether the scan should continue.
+// found is the number of ids on the page so far.
+func (p Page) match(id string, found int) (include, more bool) {
 	if found >= p.Limit || !strings.HasPrefix(id, p.Prefix) {
 		return false, false
 	}
 	return id != p.After || p.After == "", true
 }
 
-// start returns an id at or below the first of the page.
+// start returns the id at which the scan begins.
 func (p Page) start() string { return max(p.Prefix, p.After) }
 
 // Sessions returns a page of all sessions.
 func (s *Store) Sessions(p Page) []Summary {
 	var list []Summary
-	s.sessions.Ascend(slot{live: forRow(p.start())}, func(e slot) bool {
-		take, more := p.take(e.id(), len(list))
-		if take {
-			list = append(list, s.summary(s.unpacked(e)))
+	s.sessions.Ascend(slot{live: rowWithID(p.start())}, func(e slot) bool {
+		include, more := p.match(e.id(), len(list))
+		if include {
+			list = append(list, s.summary(s.rowOf(e)))
 		}
 		return more
 	})
@@ -41,39 +42,40 @@ func (s *Store) Sessions(p Page) []Summary {
 
 // SessionsOf returns a page of the sessions of a worker, whatever the incarnation.
 func (s *Store) SessionsOf(worker string, p Page) []Summary {
-	return s.merge(p, allOf, func(o owner) bool { return o.worker == worker })
+	return s.mergePage(p, allOf, func(o owner) bool { return o.worker == worker })
 }
 
 // Owns reports whether a worker owns any session, whatever the incarnation.
 func (s *Store) Owns(worker string) bool { return len(s.SessionsOf(worker, Page{Limit: 1})) > 0 }
 
-// Ownerless returns a page of the sessions without a valid owner. It costs the number of
-// incarnations that own anything, plus the result: it does not look at sessions that have
-// a valid owner.
+// Ownerless returns a page of the sessions without a valid owner. Its cost grows with
+// the number of owning incarnations and with the page size; it does not visit sessions
+// that have a valid owner.
 func (s *Store) Ownerless(p Page) []Summary {
-	return s.merge(p, allOf, func(o owner) bool { return !s.valid(o) })
+	return s.mergePage(p, allOf, func(o owner) bool { return !s.valid(o) })
 }
 
-// OwnerlessAwake is Ownerless of those that have an alarm, or had a client when they lost
-// their owner, at the same cost.
+// OwnerlessAwake is like Ownerless, but returns only sessions that have an alarm, or
+// had a client when they lost their owner.
 func (s *Store) OwnerlessAwake(p Page) []Summary {
-	awake := func(g *group) *btree.BTreeG[string] { return g.awake }
-	return s.merge(p, awake, func(o owner) bool { return !s.valid(o) })
+	awake := func(g *ownerIndex) *btree.BTreeG[string] { return g.awake }
+	return s.mergePage(p, awake, func(o owner) bool { return !s.valid(o) })
 }
 
-func allOf(g *group) *btree.BTreeG[string] { return g.ids }
+func allOf(g *ownerIndex) *btree.BTreeG[string] { return g.ids }
 
-// merge takes the page's ids of each matching group's part, then the first of those.
-func (s *Store) merge(p Page, part func(*group) *btree.BTreeG[string], match func(owner) bool) []Summary {
+// mergePage returns a page of the sessions of all matching owners. part selects which
+// of an owner's id sets to read.
+func (s *Store) mergePage(p Page, part func(*ownerIndex) *btree.BTreeG[string], match func(owner) bool) []Summary {
 	var ids []string
-	for o, g := range s.groups { // sorted below
+	for o, g := range s.byOwner { // sorted below
 		if !match(o) {
 			continue
 		}
 		n := 0
 		part(g).Ascend(p.start(), func(id string) bool {
-			take, more := p.take(id, n)
-			if take {
+			include, more := p.match(id, n)
+			if include {
 				n++
 				ids = append(ids, id)
 			}

@@ -12,11 +12,10 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// TestStoreEqualsTwin runs random commands, mostly sensible ones with now and
-// then a stale or foreign field, through the store, a replica that is restored
-// from a snapshot at random moments, and the twin. All must give the same
-// results and hold the same rows, and the two stores the same hash. A snapshot
-// taken on the way must stay what it was.
+// TestStoreEqualsTwin applies random commands, a few with stale or wrong fields, to the
+// store, to a replica that is restored from a snapshot at random times, and to the
+// twin. All must return the same results and hold the same rows, and the two stores
+// must have the same hash. Earlier snapshots must not change.
 func TestStoreEqualsTwin(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		g := newGenerator(t)

@@ -18,16 +18,16 @@ func (q quota) proto() *wire.Quota {
 	return &wire.Quota{Sessions: q.sessions, Bytes: q.bytes, Opens: q.opens}
 }
 
-// usage is what the sessions of one identity, or from one address, are together.
+// usage holds the totals of the sessions of one identity or one address.
 type usage struct {
 	sessions, bytes uint64
 	attached        uint64 // sessions with a client
 }
 
-// holders returns under which keys of Store.usage the sessions of an identity and an address
-// are counted; 0: under none. A million users must not cost more than a number each, so the
-// keys are hashes.
-func holders(identity string, address []byte) (keys [2]uint64) {
+// usageKeys returns the keys in Store.usage for an identity and an address; a key is 0
+// if its input is empty. The keys are hashes, to keep the map small with a million
+// users.
+func usageKeys(identity string, address []byte) (keys [2]uint64) {
 	if identity != "" {
 		keys[0] = xxhash.Sum64String(identity) | 1
 	}
@@ -37,10 +37,10 @@ func holders(identity string, address []byte) (keys [2]uint64) {
 	return keys
 }
 
-// tally adds a session, its growth, or its first client to the usage of its holders. Each may be
-// negative.
-func (s *Store) tally(r *row, sessions int, bytes int64, attached int) {
-	for _, key := range holders(r.identity, r.address) {
+// addUsage adds the given deltas, which may be negative, to the usage of the row's
+// identity and address.
+func (s *Store) addUsage(r *row, sessions int, bytes int64, attached int) {
+	for _, key := range usageKeys(r.identity, r.address) {
 		if key == 0 {
 			continue
 		}
@@ -56,15 +56,16 @@ func (s *Store) tally(r *row, sessions int, bytes int64, attached int) {
 	}
 }
 
-// exceeded reports whether u may not grow by that many sessions and bytes.
+// exceeded reports whether adding the given sessions and bytes to u would exceed q.
 func (q quota) exceeded(u usage, sessions, bytes int) bool {
 	return q.sessions > 0 && sessions > 0 && u.sessions+uint64(sessions) > q.sessions ||
 		q.bytes > 0 && bytes > 0 && u.bytes+uint64(bytes) > q.bytes
 }
 
-// overQuota reports whether a holder may not have that many more sessions and bytes.
+// overQuota reports whether the additional sessions and bytes would exceed the quota of
+// the identity or the address.
 func (s *Store) overQuota(identity string, address []byte, sessions, bytes int) bool {
-	for i, key := range holders(identity, address) {
+	for i, key := range usageKeys(identity, address) {
 		if key != 0 && s.quotas[i].exceeded(s.usage[key], sessions, bytes) {
 			return true
 		}
@@ -72,11 +73,12 @@ func (s *Store) overQuota(identity string, address []byte, sessions, bytes int) 
 	return false
 }
 
-// MayListen reports whether the session quotas allow one more listener of an identity and an
-// address, beside their sessions with clients and the given numbers of their listeners.
+// MayListen reports whether the session quotas allow one more listener for an identity
+// and an address. Their attached sessions and their existing listeners, ofIdentity and
+// ofAddress, count against the quotas.
 func (s *Store) MayListen(identity string, address []byte, ofIdentity, ofAddress int) bool {
 	listeners := [2]int{ofIdentity, ofAddress}
-	for i, key := range holders(identity, address) {
+	for i, key := range usageKeys(identity, address) {
 		if key != 0 && s.quotas[i].exceeded(usage{sessions: s.usage[key].attached}, listeners[i]+1, 0) {
 			return false
 		}
@@ -84,11 +86,12 @@ func (s *Store) MayListen(identity string, address []byte, ofIdentity, ofAddress
 	return true
 }
 
-// Quotas returns those of each identity and of each address, nil where there is none.
+// Quotas returns the quota per identity and the quota per address. Each is nil if
+// unset.
 func (s *Store) Quotas() (identity, address *wire.Quota) {
 	return s.quotas[0].proto(), s.quotas[1].proto()
 }
 
-// KeyQuotas returns those of the keys that gateways serve, by rising prefix, and what the keys
-// of each hold.
+// KeyQuotas returns the quotas on Redis keys, sorted by prefix, and the bytes used
+// under each.
 func (s *Store) KeyQuotas() (list []*wire.KeyQuota, used []uint64) { return s.space.Quotas() }

@@ -4,7 +4,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Summary is a session without its state, windows and history: cheap to make.
+// Summary is a session without its state, windows and history. It is cheap to build.
 type Summary struct {
 	ID    string
 	Owner *wire.Owner
@@ -16,15 +16,15 @@ type Summary struct {
 	TTLUS     uint64
 	// Alarm is the log time at which the first alarm is due, 0: there is none.
 	Alarm uint64
-	// Bytes is what the session is charged against the byte budget.
+	// Bytes is the session's charge against the byte budget.
 	Bytes uint64
 	// Change is the position of the last command that changed the row.
 	Change uint64
-	// Migration is the id of the active one, 0 if there is none.
+	// Migration is the id of the active migration, or 0.
 	Migration uint64
-	// Identity is that of the client that opened the session.
+	// Identity is the identity of the client that opened the session.
 	Identity string
-	// Valid: the owner's incarnation is current and not fenced.
+	// Valid is true if the owner's incarnation is current and not fenced.
 	Valid bool
 }
 
@@ -37,9 +37,10 @@ type Counts struct {
 	Migrating int
 	// Ownerless counts sessions whose owner is not valid.
 	Ownerless int
-	// Jobs counts the running and paused ones.
+	// Jobs counts running and paused jobs.
 	Jobs int
-	// Owned and OwnedAttached count by worker id, whatever the incarnation.
+	// Owned counts sessions by worker id, over all incarnations. OwnedAttached counts
+	// only attached sessions.
 	Owned         map[string]int
 	OwnedAttached map[string]int
 }
@@ -68,7 +69,7 @@ func (s *Store) Cluster() *wire.ClusterRow {
 func (s *Store) summary(r *row) Summary {
 	return Summary{
 		ID: r.id, Owner: r.owner.proto(), Epoch: r.epoch, Attached: len(r.attachments),
-		ExpiresUS: r.expiresUS, TTLUS: r.ttlUS, Alarm: r.due(), Bytes: r.bytes, Change: r.change,
+		ExpiresUS: r.expiresUS, TTLUS: r.ttlUS, Alarm: r.nextAlarmUS(), Bytes: r.bytes, Change: r.change,
 		Migration: r.migration, Identity: r.identity, Valid: s.valid(r.owner),
 	}
 }
@@ -91,8 +92,8 @@ func (s *Store) Row(id string) *wire.SessionRow {
 	return r.proto()
 }
 
-// Opened reports whether the Open with this nonce has taken effect, as far as that is
-// remembered. The hash is that of the session's secret, nil if the session has ended.
+// Opened reports whether the Open with this nonce has taken effect, as far as closed
+// sessions are remembered. secretHash is nil if the session has ended.
 func (s *Store) Opened(session string, nonce []byte) (secretHash []byte, opened bool) {
 	if r := s.row(session); r != nil && string(r.nonce) == string(nonce) {
 		return r.secretHash, true
@@ -101,7 +102,8 @@ func (s *Store) Opened(session string, nonce []byte) (secretHash []byte, opened 
 	return nil, opened
 }
 
-// Location says where a session is; never nil.
+// Location returns the owner of a session, or why the session does not exist. It never
+// returns nil.
 func (s *Store) Location(id string) *wire.Location {
 	r := s.row(id)
 	if r == nil {
@@ -117,7 +119,7 @@ func (s *Store) Location(id string) *wire.Location {
 	return l
 }
 
-// ByMigration reports whether a session's owner came into office by a migration.
+// ByMigration reports whether a session's current owner got it through a migration.
 func (s *Store) ByMigration(id string) bool {
 	r := s.row(id)
 	return r != nil && len(r.history) > 0 && r.history[len(r.history)-1].migration != 0
@@ -144,14 +146,14 @@ func (s *Store) Workers() []*wire.WorkerRow {
 // Valid reports whether o's incarnation is current and not fenced (S2).
 func (s *Store) Valid(o *wire.Owner) bool { return s.valid(ownerOf(o)) }
 
-// Counts counts. O(workers).
+// Counts returns the sizes of the tables, in O(workers).
 func (s *Store) Counts() Counts {
 	c := Counts{
 		Sessions: s.sessions.Len(), Attached: s.attached, Migrating: s.begun.Len(),
 		Jobs:  s.openJobs.Len(),
 		Owned: map[string]int{}, OwnedAttached: map[string]int{},
 	}
-	for o, g := range s.groups { // sums: order does not matter
+	for o, g := range s.byOwner { // sums: order does not matter
 		c.Owned[o.worker] += g.ids.Len()
 		c.OwnedAttached[o.worker] += g.attached
 		if !s.valid(o) {
@@ -169,8 +171,8 @@ func (s *Store) Migration(id uint64) *wire.Migration {
 	return nil
 }
 
-// Phase returns that of a migration, PHASE_UNSPECIFIED if it is unknown or long
-// ended.
+// Phase returns the phase of a migration, or PHASE_UNSPECIFIED if it is unknown or
+// ended long ago.
 func (s *Store) Phase(id uint64) wire.Phase {
 	if m := s.migration(id); m != nil {
 		return m.phase
@@ -178,15 +180,14 @@ func (s *Store) Phase(id uint64) wire.Phase {
 	return wire.Phase_PHASE_UNSPECIFIED
 }
 
-// ActiveMigrations returns those begun or pivoted, which someone has to finish,
-// by id.
+// ActiveMigrations returns the begun and pivoted migrations, sorted by id.
 func (s *Store) ActiveMigrations() []*wire.Migration {
-	return s.ActiveBut(func([]byte) bool { return false }, s.open.Len())
+	return s.ActiveExcept(func([]byte) bool { return false }, s.open.Len())
 }
 
-// ActiveBut returns up to limit of the active migrations, but for those whose
-// nonce is known.
-func (s *Store) ActiveBut(known func(nonce []byte) bool, limit int) (list []*wire.Migration) {
+// ActiveExcept returns up to limit begun and pivoted migrations, skipping each
+// migration for whose nonce known returns true.
+func (s *Store) ActiveExcept(known func(nonce []byte) bool, limit int) (list []*wire.Migration) {
 	s.open.Scan(func(id uint64) bool {
 		if m := s.migration(id); len(list) < limit && !known(m.nonce) {
 			list = append(list, m.proto())
@@ -196,7 +197,7 @@ func (s *Store) ActiveBut(known func(nonce []byte) bool, limit int) (list []*wir
 	return list
 }
 
-// Migrations returns up to limit migrations, newest first, ended ones too.
+// Migrations returns up to limit migrations, newest first, including ended migrations.
 func (s *Store) Migrations(limit int) []*wire.Migration {
 	var list []*wire.Migration
 	s.migrations.Reverse(func(m *migration) bool {
@@ -223,15 +224,15 @@ func (s *Store) Expired(limit int) []Summary {
 	return list
 }
 
-// NextDeadline returns the earliest log time at which something falls due: a session's or
-// key's TTL, an alarm, a migration's or job's deadline, the memory of a closed session, a
-// join token that can be used, a revocation. Not ok: nothing is pending.
+// NextDeadline returns the earliest log time at which a timer ends: the TTL of a
+// session or key, an alarm, the deadline of a migration or job, or the expiry of a
+// closed record, an unused join token or a revocation. ok is false if there is none.
 func (s *Store) NextDeadline() (us uint64, ok bool) {
 	if d, found := s.expiry.Min(); found {
 		us, ok = d.us, true
 	}
-	for _, g := range s.groups { // a minimum: order does not matter
-		// One that is due already waits for its owner, not for log time.
+	for _, g := range s.byOwner { // a minimum: order does not matter
+		// An alarm that is already due waits for its owner, not for log time.
 		g.alarms.Ascend(deadline{us: s.timeUS + 1}, func(d deadline) bool {
 			if !ok || d.us < us {
 				us, ok = d.us, true
@@ -245,7 +246,7 @@ func (s *Store) NextDeadline() (us uint64, ok bool) {
 	if n, found := s.begun.Min(); found && (!ok || n.us < us) {
 		us, ok = n.us, true
 	}
-	if c, found := s.forget.Min(); found && (!ok || c.untilUS < us) {
+	if c, found := s.closedExpiry.Min(); found && (!ok || c.untilUS < us) {
 		us, ok = c.untilUS, true
 	}
 	if v, found := s.lapsing.Min(); found && (!ok || v.untilUS < us) {
@@ -258,7 +259,7 @@ func (s *Store) NextDeadline() (us uint64, ok bool) {
 		return true
 	})
 	for i := range s.joinTokens {
-		if t := &s.joinTokens[i]; t.open(s.timeUS) && (!ok || t.expiresUS < us) {
+		if t := &s.joinTokens[i]; t.usable(s.timeUS) && (!ok || t.expiresUS < us) {
 			us, ok = t.expiresUS, true
 		}
 	}

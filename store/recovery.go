@@ -8,37 +8,37 @@ import (
 )
 
 const (
-	// EpochLeap is how far above everything known a new cluster begins to count:
-	// more than a cluster can have drawn since a backup was taken.
+	// EpochLeap is added to the epoch counter of a recovered cluster. It exceeds the
+	// number of epochs that the former cluster can have used since a backup.
 	EpochLeap = 1 << 32
 	// EpochMax bounds the counter, so that epochs are exact in every JSON reader.
 	EpochMax = 1<<53 - 1
-	// restUS is for how long a new cluster assigns nothing: the longest lease there
-	// is, T_MAX, by the slowest clock there may be (lease.VoterWait).
-	restUS = uint64(6 * time.Second / time.Microsecond)
-	// comeBackUS is how long after that the clients have to find the new cluster, in
-	// which they are strangers: no session expires before.
-	comeBackUS = uint64(time.Minute / time.Microsecond)
+	// leaseWaitUS is how long a recovered cluster gives no session an owner: the
+	// longest possible lease on the slowest possible clock (lease.VoterWait).
+	leaseWaitUS = uint64(6 * time.Second / time.Microsecond)
+	// reconnectGraceUS is how long clients have after that to find the recovered
+	// cluster. No session expires earlier.
+	reconnectGraceUS = uint64(time.Minute / time.Microsecond)
 )
 
-// Recovery is what makes a new cluster out of the state of another: one that was
-// backed up, or that has lost its majority (S1).
+// Recovery holds the parameters for creating a new cluster from the state of a cluster
+// that was backed up or has lost its majority (S1).
 type Recovery struct {
 	ClusterID []byte // of the new cluster
 	// Floor is the highest epoch that is known outside of this state; 0: none.
 	Floor uint64
-	// Index is the log index that the state has from then on, above Index().
+	// Index is the log index of the new state. It must be above Store.Index.
 	Index uint64
 	Voter string // id of the only server
-	// Root is the wrapped root of the key ring's next generation, NextKeys().
+	// Root is the wrapped root key of the keyring's next generation; see NextKeys.
 	Root, Nonce []byte
-	WallUS      int64 // for people, as is By
+	WallUS      int64 // for display, like By
 	By          string
-	// ByteBudget is that of the new cluster; 0: as it was.
+	// ByteBudget is the new cluster's byte budget; 0 keeps the former budget.
 	ByteBudget uint64
 }
 
-// NextKeys is the number that the next generation of keys is to have.
+// NextKeys returns the number of the keyring's next generation.
 func (s *Store) NextKeys() uint64 {
 	if len(s.keys) == 0 {
 		return 1
@@ -46,21 +46,22 @@ func (s *Store) NextKeys() uint64 {
 	return s.keys[len(s.keys)-1].number + 1
 }
 
-// Recover changes the state into that of a new cluster, in which nothing of the
-// former one can act: its identity and its keys are others, every incarnation is
-// fenced, migrations and jobs are over, sessions are detached, the epochs leap, and
-// nothing is assigned before every lease of the former cluster has run out.
+// Recover turns the state into the state of a new cluster, in which no node of the
+// former cluster can act. It replaces the cluster id and the keyring, fences every
+// incarnation, ends migrations and jobs, detaches sessions, and adds EpochLeap to the
+// epoch counter. No session gets an owner until every lease of the former cluster has
+// expired.
 //
-// It is no command: it runs before there is a log. BAD_REQUEST: the floor is out
-// of bounds, or a field is missing; then nothing has changed.
+// Recover is not a log command: it runs before the new log exists. It fails with
+// BAD_REQUEST, and changes nothing, if Floor is out of bounds or a field is missing.
 func (s *Store) Recover(b Recovery) error {
 	next := max(s.epochs, b.Floor)
 	switch {
 	case b.Floor > EpochMax || next > EpochMax-EpochLeap:
 		return wire.Errorf(wire.Code_BAD_REQUEST, "the epochs cannot begin above %d: at most %d is possible", next, uint64(EpochMax-EpochLeap))
-	case !label(string(b.ClusterID)) || slices.Equal(b.ClusterID, s.clusterID) || b.Voter == "" || b.Index <= s.index ||
-		len(b.Root) != wire.WrappedRootBytes || !label(string(b.Nonce)):
-		return wire.Errorf(wire.Code_BAD_REQUEST, "a new cluster needs an id, keys, a voter and a place in the log of its own")
+	case !validLabel(string(b.ClusterID)) || slices.Equal(b.ClusterID, s.clusterID) || b.Voter == "" || b.Index <= s.index ||
+		len(b.Root) != wire.WrappedRootBytes || !validLabel(string(b.Nonce)):
+		return wire.Errorf(wire.Code_BAD_REQUEST, "a new cluster needs an id, keys, a voter and a log index of its own")
 	}
 	const why = "another cluster began from this state"
 	s.index, s.position, s.wallUS = b.Index, Position(b.Index, 0), b.WallUS
@@ -76,7 +77,7 @@ func (s *Store) Recover(b Recovery) error {
 		number: s.NextKeys(), root: b.Root, nonce: b.Nonce, kinds: wire.KeyKindsAll, madeUS: s.timeUS, wallUS: b.WallUS, by: clip(b.By),
 	}}
 	s.voterConfig, s.voters = b.Index, []string{b.Voter}
-	s.assignAfterUS = saturate(s.timeUS, restUS)
+	s.assignAfterUS = saturatingAdd(s.timeUS, leaseWaitUS)
 	s.events = nil
 	return nil
 }
@@ -105,7 +106,7 @@ func (s *Store) endAll(why string) {
 	}
 }
 
-// fenceAll ends every incarnation. A worker that comes back is active.
+// fenceAll fences every worker. A worker that registers again becomes active.
 func (s *Store) fenceAll(why string) {
 	for _, p := range s.Workers() {
 		w := *s.worker(p.GetId())
@@ -114,7 +115,8 @@ func (s *Store) fenceAll(why string) {
 	}
 }
 
-// detachSessions ends all attachments, and gives every client the time to come back.
+// detachSessions ends all attachments, and delays expiries so that clients can
+// reconnect.
 func (s *Store) detachSessions() {
 	var ids []string
 	s.sessions.Scan(func(e slot) bool {
@@ -123,7 +125,7 @@ func (s *Store) detachSessions() {
 		}
 		return true
 	})
-	soonest := saturate(s.timeUS, restUS+comeBackUS)
+	soonest := saturatingAdd(s.timeUS, leaseWaitUS+reconnectGraceUS)
 	s.expiry.Scan(func(d deadline) bool {
 		if d.us < soonest {
 			ids = append(ids, d.id)
@@ -132,7 +134,7 @@ func (s *Store) detachSessions() {
 	})
 	for _, id := range ids {
 		r, keys := s.edit(s.row(id))
-		s.detachAll(r, restUS+comeBackUS)
+		s.detachAll(r, leaseWaitUS+reconnectGraceUS)
 		if r.expiresUS != 0 {
 			r.expiresUS = max(r.expiresUS, soonest)
 		}
@@ -141,9 +143,10 @@ func (s *Store) detachSessions() {
 	}
 }
 
-// resting reports that it is too early to assign anything in a new cluster.
-func (s *Store) resting() bool { return s.timeUS < s.assignAfterUS }
+// awaitingLeases reports whether a recovered cluster is still waiting for the former
+// cluster's leases to expire.
+func (s *Store) awaitingLeases() bool { return s.timeUS < s.assignAfterUS }
 
-// AssignAfterUS is the log time before which a new cluster assigns nothing; 0: it
-// always could.
+// AssignAfterUS returns the log time before which a recovered cluster gives no session
+// an owner, or 0.
 func (s *Store) AssignAfterUS() uint64 { return s.assignAfterUS }

@@ -27,8 +27,8 @@ func recovery(s *Store, floor uint64) Recovery {
 	}
 }
 
-// S1: in a new cluster nothing of the former one can act, epochs leap above all
-// that is known, and no acknowledged state is lost.
+// S1: after recovery no former incarnation can act, epochs exceed all known epochs, and
+// no acknowledged state is lost.
 func TestRecover(t *testing.T) {
 	for _, floor := range []uint64{0, 1 << 40} {
 		before, h := recovered(t, floor)
@@ -62,8 +62,8 @@ func TestRecover(t *testing.T) {
 	}
 }
 
-// S1: nothing is assigned or opened before every lease of the former cluster has
-// run out; then all goes on, above the former epochs.
+// S1: no session is assigned or opened until every lease of the former cluster has
+// expired. Afterwards both succeed, with epochs above the former epochs.
 func TestRecoveredClusterRestsBeforeItAssigns(t *testing.T) {
 	before, h := recovered(t, 0)
 	incarnation := h.register("w1", "after", before.s.Worker("w1").Incarnation)

@@ -30,9 +30,10 @@ func replyBytes(replies []cachedReply) (n int) {
 	return n
 }
 
-// windowsToEvict chooses windows of detached clients, the largest first, until the replies of the
-// others fit wire.DetachedReplyBytesMax. The next request of an evicted client fails with
-// CLIENT_GONE. freed is the charge of the chosen windows.
+// windowsToEvict chooses windows of detached clients, the largest first, until the
+// remaining detached clients' replies fit wire.DetachedReplyBytesMax. The next request
+// of an evicted client fails with CLIENT_GONE. freed is the charge of the chosen
+// windows.
 func (s *Store) windowsToEvict(r *row) (clients []string, freed int) {
 	if r.replyBytes <= wire.DetachedReplyBytesMax {
 		return nil, 0
@@ -40,7 +41,7 @@ func (s *Store) windowsToEvict(r *row) (clients []string, freed int) {
 	var detached []*window
 	total := 0
 	for i := range r.windows {
-		if w := &r.windows[i]; !r.isAttached(w.client) && !s.calls(w) {
+		if w := &r.windows[i]; !r.isAttached(w.client) && !s.isLiveCaller(w) {
 			detached = append(detached, w)
 			total += replyBytes(w.replies)
 		}

@@ -9,11 +9,12 @@ import (
 // revocationSweepMax bounds how many lapsed revocations one entry removes (S6).
 const revocationSweepMax = 1024
 
-// revocation is a wire.Revocation. Immutable. Either session or identity may be empty, and
-// then stands for all.
+// revocation is an immutable wire.Revocation. An empty session or identity matches all
+// sessions or identities.
 //
-// A record with an identity outlives its session, because a room may be opened again with the
-// same secret. A record without an identity ends with the session, or with its secret.
+// A record with an identity outlives its session, because a shared session may be
+// opened again with the same secret. A record without an identity is removed when the
+// session ends or its secret is replaced.
 type revocation struct {
 	session, identity string
 	issuedUS          int64
@@ -81,7 +82,7 @@ func (s *Store) RevocationCount() int { return s.revocations.Len() }
 func (s *Store) applyRevoke(c *wire.Revoke, res *wire.Result) {
 	v := &revocation{session: c.GetSession(), identity: c.GetIdentity(), issuedUS: c.GetIssuedUs(), by: clip(c.GetBy())}
 	if c.GetLifeUs() != 0 {
-		v.untilUS = saturate(s.timeUS, c.GetLifeUs())
+		v.untilUS = saturatingAdd(s.timeUS, c.GetLifeUs())
 	}
 	old, exists := s.revocations.Get(v)
 	switch {
@@ -114,14 +115,14 @@ func (s *Store) applyLiftRevocation(c *wire.LiftRevocation, res *wire.Result) {
 	res.Duplicate = !s.liftRevocation(c.GetSession(), c.GetIdentity())
 }
 
-// applyReplaceSecret leaves the row's change position as it is: the owner's activation does not
-// depend on the secret.
+// applyReplaceSecret replaces a session's secret. It leaves the row's change position
+// alone, because the owner's copy of the session does not depend on the secret.
 func (s *Store) applyReplaceSecret(c *wire.ReplaceSecret, res *wire.Result) {
 	r := s.row(c.GetSession())
 	switch {
 	case r == nil:
 		res.Code = s.goneCode(c.GetSession())
-	case !label(string(c.GetSecretHash())):
+	case !validLabel(string(c.GetSecretHash())):
 		res.Code = wire.Code_BAD_REQUEST
 	case r.firstEpoch != c.GetFirstEpoch():
 		res.Code = wire.Code_CHANGE_MISMATCH

@@ -49,8 +49,9 @@ func (p *cachedReply) proto() *wire.Reply {
 
 func (p *cachedReply) size() int { return len(p.message) + len(p.payload) }
 
-// window is what makes one client instance's requests exactly-once. Invariant:
-// replies are by rising seq, all in [ack, last]. Of a node's calls, last is the highest.
+// window is the dedup window that makes one client instance's requests take effect
+// exactly once. Invariant: replies are sorted by seq, all in [ack, last]. For a node's
+// calls, last is the highest seq applied.
 type window struct {
 	client   string
 	last     uint64
@@ -81,9 +82,8 @@ type ownerChange struct {
 	sum       uint64
 }
 
-// row is a session. Slices are modified in place by the generation that owns
-// the row, so that a snapshot's rows are never touched; strings and byte slices
-// are immutable and shared.
+// row is a session. Its slices are modified in place only in the row's own generation,
+// so a snapshot's rows never change. Strings and byte slices are immutable and shared.
 type row struct {
 	gen  uint64
 	seed uint64 // hash of the id, to seed its parts' hashes
@@ -98,29 +98,29 @@ type row struct {
 	openDeadlineUS uint64
 	owner          owner
 	epoch          uint64
-	// attachments are by rising number. Invariant: each one's client has a
-	// window; expiresUS is 0 exactly when there is one, or an alarm (S8).
+	// attachments is sorted by number. Invariant: each attached client has a window,
+	// and expiresUS is 0 exactly when there is an attachment or an alarm (S8).
 	attachments []attachment
 	attachHigh  uint64
 	expiresUS   uint64
-	state       []entry  // by rising key
-	windows     []window // by rising client
-	outbox      []push   // by rising seq
-	alarms      []alarm  // by rising name
+	state       []entry  // sorted by key
+	windows     []window // sorted by client
+	outbox      []push   // sorted by seq
+	alarms      []alarm  // sorted by name
 	pushNext    uint64
 	change      uint64
 	history     []ownerChange // oldest first
-	// migration is the one that is begun and neither pivoted nor ended, or 0 (H3).
+	// migration is the id of the migration in phase BEGUN, or 0 (H3).
 	migration uint64
 	bytes     uint64
-	// run is that of the last NoteRun, and runLost how many owners were lost since it was
-	// first noted.
+	// run is the value of the last NoteRun, and runLost counts the owners lost since
+	// that value was first recorded.
 	run, runLost uint64
 	// firstEpoch is the epoch in which the session was opened, and secretVersion how often its
 	// secret was replaced.
 	firstEpoch, secretVersion uint64
 
-	// Derived from the above; kept so that limits cost nothing to check.
+	// Cached totals of the fields above, for cheap limit checks.
 	stateBytes  int // of state and alarms
 	replyCount  int
 	replyBytes  int
@@ -130,14 +130,14 @@ type row struct {
 	hash  uint64 // of the whole row, as it is in Store.sum
 }
 
-// forRow makes the search key for a session id.
-func forRow(id string) *row { return &row{id: id} }
+// rowWithID returns the search key for a session id.
+func rowWithID(id string) *row { return &row{id: id} }
 
 func newRow(id string) *row {
 	return &row{id: id, seed: xxhash.Sum64String(id), bytes: wire.SessionBytesFixed, pushNext: 1}
 }
 
-// clone copies all that is modified in place.
+// clone copies the row and all slices that are modified in place.
 func (r *row) clone(gen uint64) *row {
 	c := *r
 	c.gen = gen
@@ -153,17 +153,17 @@ func (r *row) clone(gen uint64) *row {
 	return &c
 }
 
-// shrink gives up memory that an attached session uses and one at rest does not.
+// shrink releases spare capacity that a detached session does not need.
 func (r *row) shrink() {
 	r.attachments = nil
 	for i := range r.windows {
-		r.windows[i].replies = fitted(r.windows[i].replies)
+		r.windows[i].replies = trimCapacity(r.windows[i].replies)
 	}
-	r.outbox = fitted(r.outbox)
+	r.outbox = trimCapacity(r.outbox)
 }
 
-// fitted is s in memory of its own size.
-func fitted[T any](s []T) []T {
+// trimCapacity returns s without spare capacity, copying it if necessary.
+func trimCapacity[T any](s []T) []T {
 	if len(s) == cap(s) {
 		return s
 	}
@@ -175,11 +175,12 @@ func (r *row) attached() bool { return len(r.attachments) > 0 }
 // awake reports whether the session has a client or an alarm. Its TTL does not run then.
 func (r *row) awake() bool { return r.attached() || len(r.alarms) > 0 }
 
-// runTTL lets the TTL run from a log time on, unless the session is awake (S8).
-func (r *row) runTTL(fromUS uint64) {
+// startTTL starts the TTL at log time fromUS, or stops it if the session has a client
+// or an alarm (S8).
+func (r *row) startTTL(fromUS uint64) {
 	r.expiresUS = 0
 	if !r.awake() {
-		r.expiresUS = saturate(fromUS, r.ttlUS)
+		r.expiresUS = saturatingAdd(fromUS, r.ttlUS)
 	}
 }
 
@@ -222,11 +223,11 @@ func (w *window) findReply(seq uint64) (int, bool) {
 	return i, i < len(w.replies) && w.replies[i].seq == seq
 }
 
-// What each part of a row is charged against limits and byte budget. The
-// overhead makes small parts pay for their bookkeeping.
+// The charges for the parts of a row, against limits and the byte budget. The overhead
+// covers the bookkeeping of small parts.
 
-// EntryBytes is what a key and its value count towards wire.StateBytesMax and
-// the byte budget.
+// EntryBytes returns the bytes that a key and its value count towards
+// wire.StateBytesMax and the byte budget.
 func EntryBytes(key string, value []byte) int {
 	return len(key) + len(value) + wire.EntryOverheadBytes
 }
@@ -238,11 +239,12 @@ func (r *row) charge(n int)             { r.bytes += uint64(n) }
 func (r *row) discharge(n int)          { r.bytes -= uint64(n) }
 func (r *row) rehash(old, fresh uint64) { r.parts ^= old ^ fresh }
 
-// The methods below modify a row that edit returned, and keep sums and sizes.
+// The methods below modify a row that edit returned, and keep its hashes and sizes up
+// to date.
 
-// setEntries writes changes, which are by rising key, each key once.
+// setEntries applies changes, which must be sorted by key and unique.
 func (r *row) setEntries(h *hasher, changes []*wire.Change) {
-	const mergeFrom = 8 // from here one merge is cheaper than moving the tail each time
+	const mergeFrom = 8 // from this size, one merge is cheaper than shifting the slice for each change
 	if len(changes) < mergeFrom {
 		for _, c := range changes {
 			i, ok := r.findEntry(c.GetKey())
@@ -296,7 +298,7 @@ func (r *row) dropEntry(e *entry) {
 	r.rehash(e.sum, 0)
 }
 
-// addWindow makes the client's window. The caller checked that it has none.
+// addWindow adds a client's window. The client must not have a window yet.
 func (r *row) addWindow(h *hasher, w window) *window {
 	w.sum = h.window(r, &w)
 	r.charge(windowBytes(&w))
@@ -320,8 +322,8 @@ func (r *row) dropWindow(client string) {
 	r.windows = slices.Delete(r.windows, i, i+1)
 }
 
-// sealWindow brings the window's own hash up to date after its fields changed.
-func (r *row) sealWindow(h *hasher, w *window) {
+// rehashWindow updates the window's own hash after its fields changed.
+func (r *row) rehashWindow(h *hasher, w *window) {
 	sum := h.window(r, w)
 	r.rehash(w.sum, sum)
 	w.sum = sum
@@ -385,7 +387,7 @@ func (r *row) outboxBelow(floor uint64) int {
 	return sort.Search(len(r.outbox), func(i int) bool { return r.outbox[i].seq > floor })
 }
 
-// addHistory remembers an ownership change, the oldest giving way.
+// addHistory records a change of owner, dropping the oldest record at the limit.
 func (r *row) addHistory(h *hasher, c ownerChange) {
 	if len(r.history) >= wire.HistoryMax {
 		r.rehash(r.history[0].sum, 0)

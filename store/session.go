@@ -8,18 +8,18 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// gate is the condition of every command from an owner (S2): the session
-// exists, the epoch is its current one, the named owner is the recorded one and
-// its incarnation is current and not fenced. It fills in before and after.
-// A nil row means refused, and res says why.
-func (s *Store) gate(id string, epoch uint64, o *wire.Owner, res *wire.Result) *row {
-	s.seek.id = id
-	e, ok := s.sessions.Get(slot{live: &s.seek})
+// ownedRow returns the row for a command from a session's owner (S2). The session must
+// exist, epoch and owner must match the row, and the owner's incarnation must be
+// current and not fenced. Otherwise it returns nil and sets res.Code. It also sets
+// res.Before and res.After.
+func (s *Store) ownedRow(id string, epoch uint64, o *wire.Owner, res *wire.Result) *row {
+	s.searchKey.id = id
+	e, ok := s.sessions.Get(slot{live: &s.searchKey})
 	if !ok {
 		res.Code = s.goneCode(id)
 		return nil
 	}
-	r := s.unpacked(e)
+	r := s.rowOf(e)
 	res.Before, res.After = r.change, r.change
 	switch {
 	case r.epoch != epoch:
@@ -32,8 +32,8 @@ func (s *Store) gate(id string, epoch uint64, o *wire.Owner, res *wire.Result) *
 	return r
 }
 
-// touch records that this command changed the row.
-func (s *Store) touch(r *row, res *wire.Result) {
+// markChanged records that the current command changed the row.
+func (s *Store) markChanged(r *row, res *wire.Result) {
 	r.change = s.position
 	res.After = r.change
 }
@@ -50,7 +50,7 @@ func (s *Store) assign(r *row, to owner, c ownerChange) {
 	s.emit(Event{Kind: EventSession, Session: r.id, Worker: to.worker})
 }
 
-// reasonOpened is why a session has its first owner.
+// reasonOpened is the reason in the history entry of a session's first owner.
 const reasonOpened = "opened"
 
 func (s *Store) applyOpen(c *wire.OpenSession, res *wire.Result) {
@@ -73,7 +73,7 @@ func (s *Store) applyOpen(c *wire.OpenSession, res *wire.Result) {
 		return
 	}
 	for _, old := range replaced {
-		s.retire(old, wire.Code_SESSION_EXPIRED, "session expired")
+		s.endSession(old, wire.Code_SESSION_EXPIRED, "session expired")
 	}
 	r := newRow(id)
 	r.secretHash = c.GetSecretHash()
@@ -82,18 +82,18 @@ func (s *Store) applyOpen(c *wire.OpenSession, res *wire.Result) {
 	r.identity, r.address = c.GetIdentity(), c.GetAddress()
 	r.nonce = c.GetNonce()
 	r.openDeadlineUS = c.GetDeadlineUs()
-	r.expiresUS = saturate(s.timeUS, r.ttlUS) // a new session counts as detached (S8)
+	r.expiresUS = saturatingAdd(s.timeUS, r.ttlUS) // a new session counts as detached (S8)
 	r.charge(len(id) + len(r.identity) + len(r.address))
 	s.assign(r, ownerOf(c.GetOwner()), ownerChange{reason: reasonOpened, by: clip(c.GetBy())})
 	r.firstEpoch = r.epoch
-	s.touch(r, res)
+	s.markChanged(r, res)
 	s.insert(r)
 	res.Epoch = r.epoch
 	res.Row = r.proto()
 }
 
-// checkOpen returns why a new session is refused. The order matters: a
-// remembered id answers with how it ended, even past the deadline.
+// checkOpen returns OK, or the code that refuses a new session. The order matters: a
+// repeated Open of a closed session reports how it ended, even past the deadline.
 func (s *Store) checkOpen(c *wire.OpenSession) wire.Code {
 	id := c.GetSession()
 	if code := checkID(id); code != wire.Code_OK {
@@ -103,7 +103,7 @@ func (s *Store) checkOpen(c *wire.OpenSession) wire.Code {
 		return old.why
 	}
 	switch {
-	case !label(string(c.GetNonce())), !label(string(c.GetSecretHash())), len(c.GetIdentity()) > wire.IdentityBytesMax, len(c.GetAddress()) > wire.AddressBytesMax:
+	case !validLabel(string(c.GetNonce())), !validLabel(string(c.GetSecretHash())), len(c.GetIdentity()) > wire.IdentityBytesMax, len(c.GetAddress()) > wire.AddressBytesMax:
 		return wire.Code_BAD_REQUEST
 	case c.GetTtlUs() < uint64(wire.TTLMin/time.Microsecond), c.GetTtlUs() > uint64(wire.TTLMax/time.Microsecond):
 		return wire.Code_BAD_REQUEST
@@ -111,7 +111,7 @@ func (s *Store) checkOpen(c *wire.OpenSession) wire.Code {
 		return wire.Code_OPEN_TOO_LATE
 	case s.row(id) != nil:
 		return wire.Code_SESSION_EXISTS
-	case s.resting():
+	case s.awaitingLeases():
 		return wire.Code_RETRY
 	case !s.valid(ownerOf(c.GetOwner())):
 		return wire.Code_STALE_INCARNATION
@@ -133,15 +133,15 @@ func (s *Store) overBudget(n int) bool {
 	return n > 0 && int64(n) > s.budgetLeft()
 }
 
-// budgetLeft is what sessions and keys may grow by; negative: they are past the
-// byte budget.
+// budgetLeft returns the unused part of the byte budget. It is negative if sessions and
+// keys exceed the budget.
 func (s *Store) budgetLeft() int64 {
 	return int64(min(s.byteBudget, math.MaxInt64)) - int64(s.used+s.space.Used())
 }
 
-// checkID is the part of wire.CheckSessionID that replicas of different builds
-// agree on: which runes are printable depends on the Unicode tables of the Go
-// release, and is checked where the id comes in.
+// checkID is the part of wire.CheckSessionID that is the same in all builds. Which
+// runes are printable depends on the Go release's Unicode tables, so that check happens
+// before a command is proposed.
 func checkID(id string) wire.Code {
 	if id == "" || len(id) > wire.SessionIDBytesMax || !utf8.ValidString(id) {
 		return wire.Code_BAD_SESSION_ID
@@ -154,22 +154,24 @@ func checkID(id string) wire.Code {
 	return wire.Code_OK
 }
 
-// applyClaim changes nothing: an owner (re)makes its activation from the row.
+// applyClaim changes nothing. It returns the row, from which the owner builds its
+// in-memory copy of the session.
 func (s *Store) applyClaim(c *wire.Claim, res *wire.Result) {
-	if r := s.gate(c.GetSession(), c.GetEpoch(), c.GetOwner(), res); r != nil {
+	if r := s.ownedRow(c.GetSession(), c.GetEpoch(), c.GetOwner(), res); r != nil {
 		res.Epoch = r.epoch
 		res.Row = r.proto()
 	}
 }
 
 func (s *Store) applyClose(c *wire.CloseSession, res *wire.Result) {
-	if r := s.gate(c.GetSession(), c.GetEpoch(), c.GetOwner(), res); r != nil {
-		s.retire(r, wire.Code_SESSION_CLOSED, "session closed")
+	if r := s.ownedRow(c.GetSession(), c.GetEpoch(), c.GetOwner(), res); r != nil {
+		s.endSession(r, wire.Code_SESSION_CLOSED, "session closed")
 		res.After = s.position
 	}
 }
 
-// applyExpire re-checks what the leader saw: it may have been long ago.
+// applyExpire checks the TTL again, because the session may have changed since the
+// leader proposed the command.
 func (s *Store) applyExpire(c *wire.Expire, res *wire.Result) {
 	r := s.row(c.GetSession())
 	if r == nil {
@@ -183,15 +185,15 @@ func (s *Store) applyExpire(c *wire.Expire, res *wire.Result) {
 	case r.awake() || r.expiresUS > s.timeUS:
 		res.Code = wire.Code_RETRY
 	default:
-		s.retire(r, wire.Code_SESSION_EXPIRED, "session expired")
+		s.endSession(r, wire.Code_SESSION_EXPIRED, "session expired")
 		res.After = s.position
 	}
 }
 
-// applyAssign gives a session without a valid owner a new one (S2). It ends the
-// session's migration in the same command: left active, a late pivot would take
-// the session away from an owner that never agreed. The result has no row: after a crash
-// one entry may assign thousands of sessions.
+// applyAssign gives a session without a valid owner a new owner (S2). It also aborts
+// the session's migration; otherwise a late pivot could take the session from the new
+// owner. The result has no row, because after a crash one entry may assign thousands of
+// sessions.
 func (s *Store) applyAssign(c *wire.Assign, res *wire.Result) {
 	r := s.row(c.GetSession())
 	if r == nil {
@@ -207,7 +209,7 @@ func (s *Store) applyAssign(c *wire.Assign, res *wire.Result) {
 	case s.valid(r.owner):
 		res.Code = wire.Code_OWNER_VALID
 		return
-	case s.resting():
+	case s.awaitingLeases():
 		res.Code = wire.Code_RETRY
 		return
 	case !s.valid(to):
@@ -220,15 +222,16 @@ func (s *Store) applyAssign(c *wire.Assign, res *wire.Result) {
 	if r.run != 0 {
 		r.runLost++
 	}
-	s.touch(r, res)
+	s.markChanged(r, res)
 	s.commit(r, keys)
 	res.Epoch = r.epoch
 }
 
-// applyNoteRun remembers which handler the owner is about to run again. It does not move the
-// row's change position: the owner's activation holds nothing of it.
+// applyNoteRun records which handler the owner is about to run again. It leaves the
+// row's change position alone, because the owner's copy of the session does not depend
+// on it.
 func (s *Store) applyNoteRun(c *wire.NoteRun, res *wire.Result) {
-	r := s.gate(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
+	r := s.ownedRow(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
 	switch {
 	case r == nil:
 	case c.GetRun() == 0:

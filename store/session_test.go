@@ -96,7 +96,7 @@ func TestInitClusterOnce(t *testing.T) {
 	}
 }
 
-// S4: log time only rises, whatever the entries say.
+// S4: log time never decreases, whatever times the entries carry.
 func TestLogTimeRises(t *testing.T) {
 	h := newHarness(t)
 	h.tick(50)
@@ -305,7 +305,7 @@ func TestGoneCodeKeepsIdsApart(t *testing.T) {
 func TestSweepIsBounded(t *testing.T) {
 	h := newHarness(t)
 	for i := range closedSweepMax + 10 {
-		h.s.remember(&closed{session: "s", nonce: string(rune('a' + i)), untilUS: 1})
+		h.s.addClosed(&closed{session: "s", nonce: string(rune('a' + i)), untilUS: 1})
 	}
 	h.time = 2
 	h.index++
@@ -404,7 +404,7 @@ func TestAssignKeepsRunningTTL(t *testing.T) {
 	}
 }
 
-// Clients of a lost owner have the time to notice it, and then the TTL.
+// After an owner is lost, the TTL starts only when its clients have had time to notice.
 func TestAssignGivesTimeToReturn(t *testing.T) {
 	h := newHarness(t).attached()
 	h.ok(fenceCmd(h.owner("w1")))

@@ -8,15 +8,15 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Snapshot is the tables as they were at one index. It may be streamed from
-// another goroutine while the store moves on.
+// Snapshot is an immutable view of the tables at one log index. It may be streamed from
+// another goroutine while the store applies further entries.
 type Snapshot struct {
 	cluster     *wire.ClusterRow
 	hash        uint64
 	index       uint64
 	workers     *btree.BTreeG[*worker]
 	sessions    *btree.BTreeG[slot]
-	names       []string // that the sessions' packed rows go by
+	names       []string // the worker ids that packed rows refer to
 	migrations  *btree.BTreeG[*migration]
 	closed      *btree.BTreeG[*closed]
 	jobs        *btree.BTreeG[*job]
@@ -24,7 +24,7 @@ type Snapshot struct {
 	space       *keyspace.Table
 }
 
-// Snapshot takes a snapshot in O(1): the trees are copied on write, and raising
+// Snapshot takes a snapshot in O(1). The trees are copied on write, and incrementing
 // the generation makes the next edit of every row clone it (S11).
 func (s *Store) Snapshot() *Snapshot {
 	s.gen++
@@ -46,10 +46,10 @@ func (s *Store) Snapshot() *Snapshot {
 // Index is the log index of the last entry that the snapshot contains.
 func (p *Snapshot) Index() uint64 { return p.index }
 
-// Records streams the snapshot as encoded wire.SnapshotRecords: the cluster, then
-// workers, sessions, migrations, closed records, jobs and revocations, each by rising key,
-// then the key space's writers, history and keys, then SnapshotEnd. It stops at write's first error and
-// returns it. A record is valid until write returns.
+// Records streams the snapshot as encoded wire.SnapshotRecords: the cluster; then
+// workers, sessions, migrations, closed records, jobs and revocations, each sorted by
+// key; then the keyspace's writers, history and keys; then SnapshotEnd. It stops at
+// write's first error and returns it. A record is valid until write returns.
 func (p *Snapshot) Records(write func(record []byte) error) error {
 	w := recordWriter{write: write}
 	w.put(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Cluster{Cluster: p.cluster}})
@@ -101,7 +101,7 @@ func (w *recordWriter) put(rec *wire.SnapshotRecord) bool {
 		return false
 	}
 	w.buf, w.err = proto.MarshalOptions{}.MarshalAppend(w.buf[:0], rec)
-	return w.done()
+	return w.flush()
 }
 
 func (w *recordWriter) session(r *row) bool {
@@ -109,10 +109,10 @@ func (w *recordWriter) session(r *row) bool {
 		return false
 	}
 	w.buf = r.sessionRecord(w.buf[:0])
-	return w.done()
+	return w.flush()
 }
 
-func (w *recordWriter) done() bool {
+func (w *recordWriter) flush() bool {
 	if w.err == nil {
 		w.err = w.write(w.buf)
 		w.records++

@@ -134,8 +134,8 @@ func TestSnapshotIsUnaffectedByWrites(t *testing.T) {
 	}
 }
 
-// Each change as the first one after a snapshot: it must clone every part that
-// it modifies in place, and not only happen on an array that was cloned before.
+// Each kind of change is applied as the first change after a snapshot, to check that it
+// clones every part that it modifies in place.
 func TestFirstChangeAfterSnapshotClones(t *testing.T) {
 	for name, change := range map[string]func(h *harness) *wire.Command{
 		"replies trimmed": func(h *harness) *wire.Command { return h.ackCmd("s", "c", 2, 0) },
@@ -215,7 +215,7 @@ func TestRecordsStopsAtTheFirstError(t *testing.T) {
 	}
 }
 
-// Whatever is lost, repeated, swapped or changed is found.
+// Load detects lost, repeated, swapped and changed records.
 func TestLoadRefusesDamage(t *testing.T) {
 	whole := records(t, populated(t).s.Snapshot())
 	fails := func(name string, list []*wire.SnapshotRecord) {

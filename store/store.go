@@ -10,55 +10,55 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// PositionBits is how many low bits of a position hold the command's place in
-// its entry; the log index is above. wire.EntryCommandsMax follows from it.
+// PositionBits is the number of low bits of a position that hold the command's index
+// within its entry. The higher bits hold the log index. wire.EntryCommandsMax follows
+// from it.
 const PositionBits = 12
 
-// Position is the position of the command at place (from 0) of the entry at
-// log index.
+// Position returns the position of a command, given the log index of its entry and its
+// place (from 0) in the entry.
 func Position(index uint64, place int) uint64 { return index<<PositionBits | uint64(place) }
 
-// Store holds the replicated tables. It is single-threaded: the caller (package
-// fsm) locks. Reads may run side by side with each other, but not with Apply or
-// Snapshot.
+// Store holds the replicated tables. It does no locking; the caller (package fsm) does.
+// Reads may run concurrently with each other, but not with Apply or Snapshot.
 type Store struct {
-	// gen is the copy-on-write generation, raised by each Snapshot. Invariant: a
-	// row with a lower gen may be shared with a snapshot and is never modified;
-	// modify only what edit returned. (A write applied in place to a shared row
-	// would tear a snapshot that is being streamed.)
+	// gen is the copy-on-write generation, incremented by each Snapshot. Invariant: a
+	// row with a lower gen may be shared with a snapshot and is never modified. Modify
+	// only rows that edit returned; otherwise a write would corrupt a snapshot that is
+	// being streamed.
 	gen uint64
 
 	clusterID    []byte
 	byteBudget   uint64
 	featureLevel uint32
-	// leaseUS is how long a lease lasts that is granted now.
+	// leaseUS is the length of new leases.
 	leaseUS uint64
-	// voterConfig is the log index of the last change of the voters, and voters
-	// are their ids, rising.
+	// voterConfig is the log index of the last change of voters, and voters are their
+	// sorted ids.
 	voterConfig uint64
 	voters      []string
 	timeUS      uint64
-	// assignAfterUS is when a new cluster, made of the state of another, may assign
-	// sessions; see Recover. In log time; 0: it always could.
+	// assignAfterUS is the log time before which a recovered cluster gives no session
+	// an owner, or 0; see Recover.
 	assignAfterUS uint64
 	// epochs is the counter behind epochs and incarnations. Invariant: it only
 	// rises, and no epoch or incarnation in the tables is above it (S1).
 	epochs   uint64
 	index    uint64
 	position uint64
-	// used is the sum of what all rows and closed records are charged.
+	// used is the total of the bytes charged for session rows and closed records.
 	used uint64
-	// keys is the key ring, by rising generation. Immutable: each change makes a
+	// keys is the keyring, sorted by generation. It is immutable: each change makes a
 	// new slice.
 	keys []generation
-	// joinTokens are by rising id. Immutable, as keys are.
+	// joinTokens is sorted by id, and immutable like keys.
 	joinTokens []joinToken
-	// acts are what operators did to sessions without their secrets, oldest first, and
-	// actsSum is their hash. Immutable, as keys are.
+	// acts holds the audit records of operators' access to sessions, oldest first, and
+	// actsSum their hash. It is immutable like keys.
 	acts    []act
 	actsSum uint64
 
-	// quotas are those of each identity and of each address.
+	// quotas holds the quota per identity, then the quota per address.
 	quotas [2]quota
 
 	workers    *btree.BTreeG[*worker]
@@ -68,8 +68,8 @@ type Store struct {
 	jobs       *btree.BTreeG[*job]
 	// revocations are not charged to the byte budget: a full cluster must be able to revoke.
 	revocations *btree.BTreeG[*revocation]
-	// space has the keys that gateways serve. Its hash and its bytes are its own: they
-	// are in neither sum nor used.
+	// space holds the keys of Redis clients. It keeps its own hash and byte count,
+	// which are not part of sum or used.
 	space    *keyspace.Table
 	activity activity
 
@@ -79,19 +79,19 @@ type Store struct {
 	sum uint64
 	h   hasher
 
-	// seek is the search key of gate, kept to avoid an allocation for every
-	// command. Invariant: used under Apply only; reads run side by side.
-	seek row
-	// scratch is where rows are packed. Under Apply only, too.
+	// searchKey is reused by ownedRow to avoid an allocation per command. Invariant:
+	// only Apply uses it, because reads run concurrently.
+	searchKey row
+	// scratch is the buffer for packing rows. Only Apply uses it.
 	scratch []byte
 	names   names
 
-	// wallUS, events: of the entry that is being applied.
+	// wallUS and events belong to the entry that is being applied.
 	wallUS int64
 	events []Event
 }
 
-// New makes an empty store: no cluster yet, log time 0.
+// New returns an empty store, with no cluster id and log time 0.
 func New() *Store {
 	opts := btree.Options{NoLocks: true}
 	return &Store{
@@ -107,12 +107,12 @@ func New() *Store {
 	}
 }
 
-// EventKind says what an Event is about. The values are not persisted.
+// EventKind is the subject of an Event. The values are not persisted.
 type EventKind uint8
 
 const (
-	// EventSession: a row's owner or epoch changed, it was opened, closed or
-	// expired, or a migration of it began or ended. Not: attachments, writes.
+	// EventSession: a session was opened, closed or expired, its owner or epoch
+	// changed, or its migration began or ended. Attachments and writes cause no event.
 	EventSession EventKind = iota + 1
 	// EventWorker: a worker registered, was fenced, or changed state.
 	EventWorker
@@ -122,33 +122,32 @@ const (
 	EventRestored
 	// EventCluster: the cluster got its identity.
 	EventCluster
-	// EventJob: a job began, changed or ended, or one of its figures did.
+	// EventJob: a job began, changed or ended, or its counters changed.
 	EventJob
 	// EventVoters: the voters changed.
 	EventVoters
-	// EventKeys: a generation of keys began or was dropped.
+	// EventKeys: a generation was added to or dropped from the keyring.
 	EventKeys
 	// EventAccess: access to Session, or of Identity, or both, was revoked.
 	EventAccess
 )
 
-// Event is a hint to watchers that something changed: look again. Fields that
-// do not apply are empty.
+// Event notifies subscribers that part of the state changed and should be read again.
+// Fields that do not apply are empty.
 type Event struct {
 	Kind      EventKind
 	Session   string
-	Worker    string // the owner's, or the worker that changed
+	Worker    string // the session's owner, or the worker that changed
 	Migration uint64
 	Identity  string
 }
 
-// applier applies one kind of command. It completes res, which has code OK and
+// applier applies one kind of command and fills in res, which starts with code OK and
 // its position set.
 type applier func(s *Store, c *wire.Command, res *wire.Result)
 
-// appliers is the whole command set: one named function a command. Kinds are
-// log format: append, never renumber. TestAppliersComplete fails on a kind with
-// no entry.
+// appliers maps each kind of command to its function. Kinds are part of the log format:
+// append, never renumber. TestAppliersComplete fails on a kind with no entry.
 var appliers = map[reflect.Type]applier{
 	kind(&wire.Command_InitCluster{}):    bind((*wire.Command).GetInitCluster, (*Store).applyInitCluster),
 	kind(&wire.Command_RegisterWorker{}): bind((*wire.Command).GetRegisterWorker, (*Store).applyRegisterWorker),
@@ -200,19 +199,20 @@ func bind[M any](get func(*wire.Command) M, apply func(*Store, M, *wire.Result))
 	return func(s *Store, c *wire.Command, res *wire.Result) { apply(s, get(c), res) }
 }
 
-// Known reports whether this build can apply c and what may follow it.
+// Known reports whether this build can apply c. For RaiseLevel, the build must also
+// support the new level.
 func Known(c *wire.Command) bool {
 	_, ok := appliers[reflect.TypeOf(c.GetKind())]
 	return ok && c.GetRaiseLevel().GetLevel() <= wire.FeatureLevel
 }
 
-// Apply applies the entry at log index and returns one result a command, in
-// order, and the events. A refused command is a result like any other and
-// changes nothing. Results share byte slices with the tables: read only.
+// Apply applies the entry at log index, and returns one result per command, in order,
+// and the events. A refused command has a result like any other and changes nothing.
+// Results share byte slices with the tables and must not be modified.
 //
-// It panics if index is not above the last one, if the entry holds more than
-// wire.EntryCommandsMax commands, or one that is not Known: the caller must
-// have halted before (S5).
+// It panics if index is not above the last index, if the entry holds more than
+// wire.EntryCommandsMax commands, or if a command is not Known. The caller must check
+// these and stop the node first (S5).
 func (s *Store) Apply(index uint64, e *wire.Entry) ([]*wire.Result, []Event) {
 	commands := e.GetCommands()
 	if index <= s.index || len(commands) > wire.EntryCommandsMax {
@@ -255,13 +255,12 @@ func (s *Store) applyCommand(c *wire.Command, res *wire.Result) {
 		return
 	}
 	if c.GetWrite() != nil {
-		s.activity.note(actor{sessions: true}, s.timeUS)
+		s.activity.record(actor{sessions: true}, s.timeUS)
 	}
 	apply(s, c, res)
 }
 
-// needsCluster reports whether c makes sense only once the cluster has its
-// identity and budget.
+// needsCluster reports whether c requires a prior InitCluster.
 func needsCluster(c *wire.Command) bool {
 	switch c.GetKind().(type) {
 	case *wire.Command_InitCluster, *wire.Command_Tick:
@@ -272,7 +271,8 @@ func needsCluster(c *wire.Command) bool {
 
 func (s *Store) emit(e Event) { s.events = append(s.events, e) }
 
-// nextEpoch draws from the one counter behind epochs and incarnations (S1).
+// nextEpoch returns the next value of the counter that epochs and incarnations share
+// (S1).
 func (s *Store) nextEpoch() uint64 {
 	s.epochs++
 	return s.epochs
@@ -293,9 +293,9 @@ func (s *Store) applyInitCluster(c *wire.InitCluster, res *wire.Result) {
 		s.byteBudget = wire.ByteBudgetDefault
 	}
 	s.featureLevel = c.GetFeatureLevel()
-	s.leaseUS = leaseOr(c.GetLeaseUs())
+	s.leaseUS = clampLease(c.GetLeaseUs())
 	s.emit(Event{Kind: EventCluster})
 }
 
-// applyTick changes nothing: its entry brought the time.
+// applyTick does nothing: Apply has already advanced log time from the entry.
 func (s *Store) applyTick(*wire.Tick, *wire.Result) {}

@@ -18,7 +18,7 @@ const (
 
 func isOpen(j *wire.Job) bool { return j.GetState() == running || j.GetState() == paused }
 
-// withJob answers with a job as lists show it.
+// withJob returns a result with the job's summary.
 func withJob(c wire.Code, j *wire.Job) *wire.Result {
 	j = proto.Clone(j).(*wire.Job)
 	j.Plan, j.Targets = nil, nil
@@ -186,7 +186,7 @@ func (w *twin) over(j *wire.Job, state wire.JobState, why wire.Code, reason stri
 	j.Plan, j.Targets = nil, nil
 }
 
-// drainOver is for a worker that becomes active.
+// drainOver ends the drain of a worker that becomes active.
 func (w *twin) drainOver(r *wire.WorkerRow, why string) {
 	if j := w.jobs[r.GetJob()]; isOpen(j) {
 		w.over(j, wire.JobState_JOB_STATE_CANCELLED, wire.Code_OK, why, 0)

@@ -13,9 +13,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// twin is the store written as dumbly as possible: plain maps of plain rows,
-// everything copied, everything searched, nothing kept that can be worked out.
-// The property tests hold the store against it.
+// twin is a naive model of the store: plain maps of plain rows, with no indexes,
+// sharing or cached values. The property tests compare the store with it.
 type twin struct {
 	cluster     *wire.ClusterRow
 	index       uint64
@@ -66,7 +65,7 @@ func (w *twin) servers(index uint64, voters []string) {
 	}
 }
 
-// account works out what every row is charged.
+// account computes the charge of every row.
 func (w *twin) account() {
 	w.cluster.BytesUsed = 0
 	for _, r := range w.sessions {
@@ -382,8 +381,8 @@ func (w *twin) setState(c *wire.SetWorkerState) *wire.Result {
 	return code(wire.Code_OK)
 }
 
-// gated is what all commands of an owner have in common. It also notes the
-// change position: f's result is a change unless it says duplicate or refused.
+// gated performs the checks that all commands of an owner share, then runs f. It
+// advances the change position unless f's result is a duplicate or a refusal.
 func (w *twin) gated(c interface {
 	GetSession() string
 	GetEpoch() uint64
@@ -561,8 +560,8 @@ func (w *twin) idle(r *wire.SessionRow, laterUS uint64) {
 	}
 }
 
-// member answers for clients that are not attached, settled for seqs that are
-// settled or out of order; nil means go on.
+// member refuses clients that are not attached, and settled handles duplicate and
+// out-of-order seqs. A nil result means continue.
 func member(r *wire.SessionRow, client []byte) *wire.Result {
 	switch {
 	case (*twinRow)(r).attached(client) != nil:
@@ -721,7 +720,7 @@ func (w *twin) callsNoMore(c *wire.ClientWindow) bool {
 	return n == 2 && !w.valid(&o)
 }
 
-// received notes what the client has, and drops it.
+// received records a client's acknowledgements and drops the acknowledged data.
 func (w *twin) received(r *wire.SessionRow, client []byte, ack, pushAck uint64) {
 	win := (*twinRow)(r).window(client)
 	win.Ack = max(win.Ack, ack)
@@ -811,7 +810,7 @@ func (w *twin) expire(c *wire.Expire) *wire.Result {
 	return res
 }
 
-// leave is a change of owner: everyone is detached, and has returnUS to notice it.
+// leave detaches all clients at a change of owner. They have returnUS to notice it.
 func (w *twin) leave(r *wire.SessionRow, returnUS uint64) {
 	attached := len(r.Attachments) > 0
 	r.Attachments, r.AttachHigh = nil, 0

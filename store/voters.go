@@ -7,10 +7,10 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// SetVoters notes the configuration of servers at log index: the ids of those
-// that vote. It is applied like an entry, in the order of the log. Only a change
-// of who votes makes a new voter configuration: a worker's joining must not
-// stop fences that are being counted. The events are as Apply's.
+// SetVoters applies the Raft configuration at log index, given the ids of its voters.
+// It must be called in log order, like Apply, and returns events like Apply. Only a
+// change of the voters starts a new voter configuration, so that a non-voter's joining
+// does not interrupt a fence.
 //
 // It panics if index is not above the last one.
 func (s *Store) SetVoters(index uint64, voters []string) []Event {
@@ -27,15 +27,15 @@ func (s *Store) SetVoters(index uint64, voters []string) []Event {
 	return []Event{{Kind: EventVoters}}
 }
 
-// Voters returns the index of the voter configuration in force, 0 if there is
-// none yet, and the ids of its voters, rising. Read only.
+// Voters returns the log index of the current voter configuration, or 0, and the sorted
+// ids of its voters. The slice must not be modified.
 func (s *Store) Voters() (config uint64, voters []string) { return s.voterConfig, s.voters }
 
-// Lease is how long a lease lasts that is granted now.
-func (s *Store) Lease() time.Duration { return time.Duration(leaseOr(s.leaseUS)) * time.Microsecond }
+// Lease returns the length of new leases.
+func (s *Store) Lease() time.Duration { return time.Duration(clampLease(s.leaseUS)) * time.Microsecond }
 
-// leaseOr is us, within its bounds, or the default for 0.
-func leaseOr(us uint64) uint64 {
+// clampLease returns us limited to the valid lease lengths, or the default for 0.
+func clampLease(us uint64) uint64 {
 	if us == 0 {
 		us = wire.LeaseUSDefault
 	}

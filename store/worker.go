@@ -7,11 +7,11 @@ import (
 )
 
 const (
-	// labelBytesMax bounds ids, nonces, names and hashes that the tables keep. A
-	// longer one is refused.
+	// labelBytesMax bounds the ids, nonces, names and hashes in the tables. Longer
+	// values are refused.
 	labelBytesMax = 128
-	// noteBytesMax bounds what is kept only for people to read. A longer one is
-	// cut, because an abort or a fence must not fail for its wording.
+	// noteBytesMax bounds text that is stored only for display. Longer text is
+	// truncated, because an abort or a fence must not fail because of its reason.
 	noteBytesMax = 256
 )
 
@@ -30,16 +30,16 @@ type worker struct {
 	capacity    uint64
 	// state is ACTIVE, DRAINING or FENCED.
 	state wire.WorkerState
-	// untilRegister: the next registration makes the worker active. Fencing an
-	// active worker sets it. So a drain, which must survive fence and restart,
-	// can be distinguished from none while the state is FENCED.
+	// untilRegister means that the next registration makes the worker active. Fencing
+	// an active worker sets it. A fenced worker without it was being drained, and the
+	// drain survives the restart.
 	untilRegister bool
 	version       string
 	reason        string
-	// job is the last drain of the present draining, 0 while the worker is
-	// active. Invariant: an open drain is its worker's job.
+	// job is the worker's latest drain while it is draining, and 0 while it is active.
+	// Invariant: an open drain is its worker's job.
 	job uint64
-	// place is where the incarnation holds its data directory.
+	// place identifies the lock file of the incarnation's data directory.
 	place place
 	hash  uint64
 }
@@ -62,11 +62,10 @@ func (p place) proto() *wire.Place {
 	return &wire.Place{Boot: p.boot, Device: p.device, Inode: p.inode, Local: p.local}
 }
 
-// follows reports whether a process at p proves, by being there, that the one
-// that was at old has ended: both hold the same lock file, which one kernel gives
-// to one process at a time. On a network file system the kernel cannot know who
-// else holds it.
-func (p place) follows(old place) bool {
+// provesEndOf reports whether a process at p proves that the process at old has ended.
+// Both must hold the same local lock file, which the kernel grants to one process at a
+// time. A lock on a network file system proves nothing.
+func (p place) provesEndOf(old place) bool {
 	return p == old && p.local && p.boot != "" && p.inode != 0
 }
 
@@ -82,16 +81,16 @@ func (s *Store) setWorker(w *worker) {
 	s.workers.Set(w)
 }
 
-// valid reports whether o may act: its incarnation is the worker's current one
-// and not fenced (S2). A lookup, so that fencing or restarting a worker with a
-// million sessions is one small command.
+// valid reports whether o may act: its incarnation is the worker's current incarnation
+// and not fenced (S2). Validity is looked up rather than stored in each session, so
+// that fencing a worker with a million sessions is one small command.
 func (s *Store) valid(o owner) bool {
 	w := s.worker(o.worker)
 	return w != nil && w.incarnation == o.incarnation && w.state != wire.WorkerState_WORKER_STATE_FENCED
 }
 
 func (s *Store) applyRegisterWorker(c *wire.RegisterWorker, res *wire.Result) {
-	if !label(c.GetId()) || !label(string(c.GetNonce())) || len(c.GetName()) > labelBytesMax ||
+	if !validLabel(c.GetId()) || !validLabel(string(c.GetNonce())) || len(c.GetName()) > labelBytesMax ||
 		len(c.GetZone()) > labelBytesMax || len(c.GetVersion()) > labelBytesMax ||
 		len(c.GetEndpoint().GetHost()) > noteBytesMax || len(c.GetPlace().GetBoot()) > labelBytesMax ||
 		len(c.GetEndpoint().GetMgmtHost()) > noteBytesMax || len(c.GetEndpoint().GetRelayAddr()) > noteBytesMax {
@@ -113,15 +112,15 @@ func (s *Store) applyRegisterWorker(c *wire.RegisterWorker, res *wire.Result) {
 			state, reason, drain = wire.WorkerState_WORKER_STATE_DRAINING, old.reason, old.job
 		}
 	}
-	// Compare-and-set: two processes that both believe to be this worker must
-	// not fence each other in turns.
+	// Compare-and-set, so that two processes with the same worker id do not keep
+	// replacing each other.
 	if c.GetPredecessor() != current {
 		res.Code = wire.Code_PREDECESSOR_MISMATCH
 		res.Current = current
 		return
 	}
 	at := placeOf(c.GetPlace())
-	if old != nil && old.state != wire.WorkerState_WORKER_STATE_FENCED && !at.follows(old.place) {
+	if old != nil && old.state != wire.WorkerState_WORKER_STATE_FENCED && !at.provesEndOf(old.place) {
 		res.Code = wire.Code_PREDECESSOR_ALIVE
 		res.Current = current
 		return
@@ -165,7 +164,7 @@ func (s *Store) applyFenceWorker(c *wire.FenceWorker, res *wire.Result) {
 		res.Duplicate = true
 		return
 	case c.GetVoterConfig() < s.voterConfig:
-		// Its withdrawals were counted among other voters, and do not bind these.
+		// The withdrawals were counted in an earlier voter configuration.
 		res.Code = wire.Code_LEASE_OTHER_CONFIG
 		res.Current = s.voterConfig
 		return
@@ -211,12 +210,12 @@ func (s *Store) applySetWorkerState(c *wire.SetWorkerState, res *wire.Result) {
 	s.emit(Event{Kind: EventWorker, Worker: w.id})
 }
 
-// applyRemoveWorker forgets a worker. Its incarnations stay ended: no other gets
-// their numbers (S1).
+// applyRemoveWorker removes a worker's row. Its incarnations stay invalid, because
+// their numbers are never reused (S1).
 func (s *Store) applyRemoveWorker(c *wire.RemoveWorker, res *wire.Result) {
 	old := s.worker(c.GetId())
 	switch {
-	case !label(c.GetId()):
+	case !validLabel(c.GetId()):
 		res.Code = wire.Code_BAD_REQUEST
 		return
 	case old == nil:
@@ -241,7 +240,7 @@ func (s *Store) applyRemoveWorker(c *wire.RemoveWorker, res *wire.Result) {
 
 // ownsAny reports whether any incarnation of the worker is a session's owner.
 func (s *Store) ownsAny(id string) bool {
-	for o, g := range s.groups {
+	for o, g := range s.byOwner {
 		if o.worker == id && g.ids.Len() > 0 {
 			return true
 		}
@@ -249,16 +248,15 @@ func (s *Store) ownsAny(id string) bool {
 	return false
 }
 
-// applyReadMarker confirms that an incarnation was still current at this place
-// of the log, so that a read of its activation is linearizable.
+// applyReadMarker confirms that an incarnation is still valid at this log position,
+// which makes a read from its memory linearizable.
 func (s *Store) applyReadMarker(c *wire.ReadMarker, res *wire.Result) {
 	if !s.valid(ownerOf(c.GetOwner())) {
 		res.Code = wire.Code_STALE_INCARNATION
 	}
 }
 
-// Confirm is what a read marker would be answered if it came right after what was
-// applied last.
+// Confirm returns the result that a ReadMarker would have if it were applied next.
 func (s *Store) Confirm(m *wire.ReadMarker) *wire.Result {
 	res := &wire.Result{Position: s.position}
 	s.applyReadMarker(m, res)
@@ -269,11 +267,11 @@ func (s *Store) applyLocate(c *wire.Locate, res *wire.Result) {
 	res.Location = s.Location(c.GetSession())
 }
 
-// label reports whether v can be kept as an id or nonce.
-func label(v string) bool { return v != "" && len(v) <= labelBytesMax }
+// validLabel reports whether v is acceptable as an id or nonce.
+func validLabel(v string) bool { return v != "" && len(v) <= labelBytesMax }
 
-// clip cuts a note to noteBytesMax without splitting a rune: a string that is
-// not UTF-8 could not be written to a snapshot.
+// clip truncates text to noteBytesMax without splitting a rune, because invalid UTF-8
+// cannot be written to a snapshot.
 func clip(v string) string {
 	if len(v) <= noteBytesMax {
 		return v

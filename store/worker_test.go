@@ -149,8 +149,8 @@ func TestClipKeepsUTF8(t *testing.T) {
 	}
 }
 
-// TestSuccession: a former incarnation that is not fenced is succeeded only from
-// its own place, on a file system of the machine's own.
+// An incarnation that is not fenced can be succeeded only from the same data directory
+// on a local file system.
 func TestSuccession(t *testing.T) {
 	for name, tc := range map[string]struct {
 		first, second *wire.Place
@@ -189,8 +189,8 @@ func TestSuccession(t *testing.T) {
 	}
 }
 
-// TestRemoveWorker: only a worker that owns nothing and takes nothing is
-// forgotten; its incarnation never comes back.
+// Only a worker that owns no session and is not active can be removed. Its incarnation
+// never becomes valid again.
 func TestRemoveWorker(t *testing.T) {
 	h := newHarness(t)
 	o := h.owner("w1")

@@ -11,16 +11,16 @@ const (
 	// changesMax is the number of changes that one Write may carry: as many as
 	// there can be entries in a state.
 	changesMax = wire.StateBytesMax / wire.EntryOverheadBytes
-	// cancelsMax bounds a client's cached replies where Cancel passes over
-	// wire.RepliesMax: it settles a seq so that its successors are not blocked,
-	// hence has room where a Write has none, but not without end.
+	// cancelsMax bounds a client's cached replies for Cancel. It exceeds
+	// wire.RepliesMax, so that a Cancel can unblock later requests even when a Write
+	// would not fit.
 	cancelsMax = 4 * wire.RepliesMax
 )
 
-// member is the gate of what a client instance commands: it must be attached
-// (S7). A nil row means refused, and res says why.
-func (s *Store) member(id string, epoch uint64, o *wire.Owner, client string, res *wire.Result) *row {
-	r := s.gate(id, epoch, o, res)
+// attachedRow is ownedRow for a client's command: the client must also be attached
+// (S7). It returns nil and sets res.Code if the command is refused.
+func (s *Store) attachedRow(id string, epoch uint64, o *wire.Owner, client string, res *wire.Result) *row {
+	r := s.ownedRow(id, epoch, o, res)
 	if r == nil || r.isAttached(client) {
 		return r
 	}
@@ -31,10 +31,10 @@ func (s *Store) member(id string, epoch uint64, o *wire.Owner, client string, re
 	return nil
 }
 
-// settled is the exactly-once rule (P3). It reports true if the command has no effect of its
-// own: seq is settled already, or 0. It runs before any check of the command's content, so
-// that a retry gets its reply whatever it looks like.
-func settled(w *window, seq uint64, res *wire.Result) bool {
+// resolveDuplicate enforces exactly-once (P3). If seq already has an outcome, or is 0,
+// it fills in res and returns true. It runs before the command's content is checked, so
+// that a retry gets the original reply even if its content differs.
+func resolveDuplicate(w *window, seq uint64, res *wire.Result) bool {
 	if seq == 0 {
 		res.Code = wire.Code_BAD_REQUEST
 		return true
@@ -53,8 +53,9 @@ func settled(w *window, seq uint64, res *wire.Result) bool {
 	return false
 }
 
-// outOfOrder reports whether a client's seq is not the one that follows prev.
-func outOfOrder(w *window, seq, prev uint64, res *wire.Result) bool {
+// refuseIfOutOfOrder sets res.Code and returns true unless seq is new and prev is the
+// client's last applied seq.
+func refuseIfOutOfOrder(w *window, seq, prev uint64, res *wire.Result) bool {
 	switch {
 	case seq <= w.last:
 		res.Code = wire.Code_REPLY_GONE
@@ -66,14 +67,14 @@ func outOfOrder(w *window, seq, prev uint64, res *wire.Result) bool {
 	return false
 }
 
-// plan is what a Write would do, worked out before anything is touched: a
-// refusal consumes nothing.
-type plan struct {
-	changes []*wire.Change // by rising key, the last change of each
-	floor   uint64         // pushes up to here leave the outbox
-	grown   int            // by how many bytes the row becomes larger
+// writePlan is the effect of a Write. It is computed before the row is modified, so
+// that a refusal changes nothing.
+type writePlan struct {
+	changes []*wire.Change // sorted by key, with only the last change of each key
+	floor   uint64         // pushes up to this seq are removed from the outbox
+	grown   int            // growth of the row in bytes
 
-	// Of a client's Write.
+	// The following fields are not set for an alarm's Write.
 	reply cachedReply
 	ack   uint64
 	evict []string // windows of detached clients that are dropped
@@ -81,10 +82,10 @@ type plan struct {
 
 func (s *Store) applyWrite(c *wire.Write, res *wire.Result) {
 	if c.GetRan() != nil {
-		s.applyRan(c, res)
+		s.applyAlarmWrite(c, res)
 		return
 	}
-	r, w := s.writer(c, res)
+	r, w := s.resolveWriter(c, res)
 	if r == nil {
 		return
 	}
@@ -101,9 +102,9 @@ func (s *Store) applyWrite(c *wire.Write, res *wire.Result) {
 	for _, client := range p.evict {
 		r.dropWindow(client)
 	}
-	s.change(r, &p, c)
+	s.applyEffects(r, &p, c)
 	if r.window(client) == nil { // a node's first call
-		s.dropPast(r)
+		s.dropStaleWindows(r)
 		r.addWindow(&s.h, window{client: client})
 	}
 	w = r.window(client)
@@ -113,10 +114,10 @@ func (s *Store) applyWrite(c *wire.Write, res *wire.Result) {
 	s.commit(r, keys)
 }
 
-// applyRan applies the outcome of an alarm's handler. The alarm is there only once: a
-// repeated or delayed command finds it gone, or set again at another position.
-func (s *Store) applyRan(c *wire.Write, res *wire.Result) {
-	r := s.gate(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
+// applyAlarmWrite applies the outcome of an alarm's handler, at most once. A repeated
+// or delayed command finds the alarm removed, or set again at another position.
+func (s *Store) applyAlarmWrite(c *wire.Write, res *wire.Result) {
+	r := s.ownedRow(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
 	if r == nil {
 		return
 	}
@@ -141,14 +142,14 @@ func (s *Store) applyRan(c *wire.Write, res *wire.Result) {
 		return
 	}
 	r, keys := s.edit(r)
-	s.change(r, &p, c)
-	s.touch(r, res)
+	s.applyEffects(r, &p, c)
+	s.markChanged(r, res)
 	res.Digest, res.TimeUs = c.GetDigest(), s.alarmTime(c)
 	s.commit(r, keys)
 }
 
-// alarmTime returns the log time that the owner needs to know when the alarms of a Write
-// are due; 0: it has none.
+// alarmTime returns the current log time if the Write changes alarms, and 0 otherwise.
+// The owner needs it to compute when the alarms are due.
 func (s *Store) alarmTime(c *wire.Write) uint64 {
 	if len(c.GetAlarms()) == 0 {
 		return 0
@@ -156,8 +157,8 @@ func (s *Store) alarmTime(c *wire.Write) uint64 {
 	return s.timeUS
 }
 
-// change makes the planned changes of a Write.
-func (s *Store) change(r *row, p *plan, c *wire.Write) {
+// applyEffects applies a Write's planned changes to state, alarms and outbox.
+func (s *Store) applyEffects(r *row, p *writePlan, c *wire.Write) {
 	r.setEntries(&s.h, p.changes)
 	if c.GetRan() != nil || len(c.GetAlarms()) > 0 {
 		s.setAlarms(r, c.GetRan(), c.GetAlarms())
@@ -174,13 +175,13 @@ func (s *Store) recordResult(r *row, w *window, ack uint64, p cachedReply, res *
 	w.last = max(w.last, p.seq)
 	r.trimReplies(w, w.ack)
 	r.addReply(&s.h, w, p)
-	r.sealWindow(&s.h, w)
-	s.touch(r, res)
+	r.rehashWindow(&s.h, w)
+	s.markChanged(r, res)
 	res.Digest = p.digest
 	res.Reply = p.proto()
 }
 
-// checkWrite checks the command by itself.
+// checkWrite validates a Write without reference to the state.
 func checkWrite(c *wire.Write) wire.Code {
 	if c.GetAck() > c.GetSeq() || c.GetReply() == nil {
 		return wire.Code_BAD_REQUEST
@@ -217,7 +218,7 @@ func checkEffects(c *wire.Write) wire.Code {
 	return checkAlarms(c.GetAlarms())
 }
 
-func (s *Store) planWrite(r *row, w *window, c *wire.Write) (plan, wire.Code) {
+func (s *Store) planWrite(r *row, w *window, c *wire.Write) (writePlan, wire.Code) {
 	floor := r.unattendedFloor()
 	if c.GetCaller() == nil {
 		floor = r.pushFloor(w.client, c.GetPushAck())
@@ -247,7 +248,8 @@ func (s *Store) planWrite(r *row, w *window, c *wire.Write) (plan, wire.Code) {
 	return p, s.checkSpace(r, c, p.grown)
 }
 
-// checkSpace returns why the row may not grow by that much.
+// checkSpace returns an error code if growing the row by grown bytes would exceed the
+// byte budget or a quota.
 func (s *Store) checkSpace(r *row, c *wire.Write, grown int) wire.Code {
 	switch {
 	case deletesOnly(c):
@@ -259,11 +261,11 @@ func (s *Store) checkSpace(r *row, c *wire.Write, grown int) wire.Code {
 	return wire.Code_OK
 }
 
-// planEffects plans what a Write does to state, alarms and outbox. Pushes up to floor have
-// been received.
-func (s *Store) planEffects(r *row, c *wire.Write, floor uint64) (plan, wire.Code) {
-	p := plan{changes: lastOfEach(c.GetChanges()), floor: floor}
-	state := r.growth(p.changes)
+// planEffects plans a Write's changes to state, alarms and outbox. Pushes up to floor
+// have been received.
+func (s *Store) planEffects(r *row, c *wire.Write, floor uint64) (writePlan, wire.Code) {
+	p := writePlan{changes: lastOfEach(c.GetChanges()), floor: floor}
+	state := r.stateGrowth(p.changes)
 	if c.GetRan() != nil || len(c.GetAlarms()) > 0 {
 		alarms, bytes := r.alarmGrowth(c.GetRan(), c.GetAlarms())
 		if alarms > 0 && len(r.alarms)+alarms > wire.AlarmsMax {
@@ -302,15 +304,16 @@ func (s *Store) planEffects(r *row, c *wire.Write, floor uint64) (plan, wire.Cod
 	return p, wire.Code_OK
 }
 
-// mayDropPushes reports whether the oldest pushes give way where a Write's do not fit. The
-// clients that have not received them are notified of a gap. Only the one client of a
-// session that is not shared is held up by its own slowness instead.
+// mayDropPushes reports whether a full outbox drops its oldest pushes to make room for
+// the Write. Clients that missed them are notified of a gap. The exception is a
+// client's Write to a session that is not shared: it fails instead, because only that
+// client is behind.
 func mayDropPushes(r *row, c *wire.Write) bool {
 	return r.shared || c.GetRan() != nil || c.GetCaller() != nil
 }
 
-// deletesOnly reports whether the Write only removes: that is never refused for
-// the byte budget, else a full cluster could not be emptied (S9).
+// deletesOnly reports whether the Write only deletes keys. Such a Write is exempt from
+// the byte budget, so that a full cluster can be emptied (S9).
 func deletesOnly(c *wire.Write) bool {
 	for _, ch := range c.GetChanges() {
 		if !ch.GetDelete() {
@@ -336,8 +339,8 @@ func lastOfEach(changes []*wire.Change) []*wire.Change {
 	return kept
 }
 
-// growth is by how much changes make the state larger.
-func (r *row) growth(changes []*wire.Change) int {
+// stateGrowth returns by how many bytes changes grow the state.
+func (r *row) stateGrowth(changes []*wire.Change) int {
 	n := 0
 	for _, c := range changes {
 		if i, ok := r.findEntry(c.GetKey()); ok {
@@ -350,9 +353,9 @@ func (r *row) growth(changes []*wire.Change) int {
 	return n
 }
 
-// pushFloor is up to where every attached client has received the pushes, if
-// this client has received them up to ack. An ack of what was never sent counts
-// as one of all that was.
+// pushFloor returns the highest push seq that all attached clients have received, given
+// that client has received up to ack. An ack beyond the last push counts as the last
+// push.
 func (r *row) pushFloor(client string, ack uint64) uint64 {
 	floor := r.pushNext - 1
 	for _, a := range r.attachments {
@@ -366,8 +369,8 @@ func (r *row) pushFloor(client string, ack uint64) uint64 {
 	return floor
 }
 
-// unattendedFloor is pushFloor for a Write that comes from no client. Without any client
-// all pushes wait for the next one.
+// unattendedFloor is pushFloor for a Write from an alarm or a node. If no client is
+// attached, it returns 0, which keeps all pushes for the next client.
 func (r *row) unattendedFloor() uint64 {
 	if !r.attached() {
 		return 0
@@ -375,16 +378,16 @@ func (r *row) unattendedFloor() uint64 {
 	return r.pushFloor("", 0)
 }
 
-// applyCancel settles a seq that its caller gave up, unless it ran: then its
-// reply is returned. Its own reply is small and is not refused for space.
+// applyCancel records CANCELLED for a seq that the client abandoned. If the request
+// already ran, it returns that reply instead. It is never refused for the byte budget.
 func (s *Store) applyCancel(c *wire.Cancel, res *wire.Result) {
 	client := string(c.GetClient())
-	r := s.member(c.GetSession(), c.GetEpoch(), c.GetOwner(), client, res)
+	r := s.attachedRow(c.GetSession(), c.GetEpoch(), c.GetOwner(), client, res)
 	if r == nil {
 		return
 	}
 	w := r.window(client)
-	if settled(w, c.GetSeq(), res) || outOfOrder(w, c.GetSeq(), c.GetPrev(), res) {
+	if resolveDuplicate(w, c.GetSeq(), res) || refuseIfOutOfOrder(w, c.GetSeq(), c.GetPrev(), res) {
 		return
 	}
 	switch {
@@ -400,10 +403,10 @@ func (s *Store) applyCancel(c *wire.Cancel, res *wire.Result) {
 	s.commit(r, keys)
 }
 
-// applyAck drops what the client has received.
+// applyAck drops the replies and pushes that the client has acknowledged.
 func (s *Store) applyAck(c *wire.Ack, res *wire.Result) {
 	client := string(c.GetClient())
-	r := s.member(c.GetSession(), c.GetEpoch(), c.GetOwner(), client, res)
+	r := s.attachedRow(c.GetSession(), c.GetEpoch(), c.GetOwner(), client, res)
 	if r == nil {
 		return
 	}
@@ -419,8 +422,8 @@ func (s *Store) applyAck(c *wire.Ack, res *wire.Result) {
 	w.ack = max(w.ack, c.GetAck())
 	w.pushAck = max(w.pushAck, pushAck)
 	r.trimReplies(w, w.ack)
-	r.sealWindow(&s.h, w)
+	r.rehashWindow(&s.h, w)
 	r.trimOutbox(floor)
-	s.touch(r, res)
+	s.markChanged(r, res)
 	s.commit(r, keys)
 }

@@ -380,7 +380,7 @@ func TestByteBudget(t *testing.T) {
 	h.ok(h.expireCmd("t"))
 }
 
-// A write takes back space in the same command that it needs it.
+// A write can reuse the space that it frees in the same command.
 func TestBudgetCountsWhatTheWriteFrees(t *testing.T) {
 	h := newHarness(t).attached()
 	h.ok(h.writeCmd("s", "c", 1, 0, put("k", strings.Repeat("v", 1000))))

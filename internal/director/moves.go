@@ -391,7 +391,7 @@ func (r *run) orphans(s *store.Store) []*wire.Migration {
 		// Match by nonce, because a move has no id while its Begin is pending.
 		ours[string(m.machine.Params().Nonce)] = true
 	}
-	return s.ActiveBut(func(nonce []byte) bool { return ours[string(nonce)] }, r.cfg.AssignBatch)
+	return s.ActiveExcept(func(nonce []byte) bool { return ours[string(nonce)] }, r.cfg.AssignBatch)
 }
 
 // observation is an input for a move, derived from the applied state.

@@ -60,11 +60,11 @@ var All = []Mutant{
 	},
 	{
 		Name: "packed-in-use", Fault: "what is changed in a session at rest is not packed again", Package: "store",
-		Edits: []Edit{{"store/index.go", "id, atRest := r.id, !now.attached", "id, atRest := r.id, false"}},
+		Edits: []Edit{{"store/index.go", "id, detached := r.id, !now.attached", "id, detached := r.id, false"}},
 	},
 	{
 		Name: "index-has-its-own", Fault: "the indexes keep a packed session's former row", Package: "store",
-		Edits: []Edit{{"store/index.go", "if atRest || old.expires != now.expires {", "if old.expires != now.expires {"}},
+		Edits: []Edit{{"store/index.go", "if detached || old.expires != now.expires {", "if old.expires != now.expires {"}},
 	},
 	{
 		Name: "crumbs", Fault: "a snapshot's block may hold any number of parts", Package: "fsm", Tests: "TestCrumbsAllocateLittle",
@@ -308,7 +308,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "any-place", Fault: "a worker is succeeded at once by a start on another machine", Package: "test/explore",
-		Edits: []Edit{{"store/worker.go", " && !at.follows(old.place) {", " && false {"}},
+		Edits: []Edit{{"store/worker.go", " && !at.provesEndOf(old.place) {", " && false {"}},
 	},
 	{
 		Name: "attach-refused-for-space", Fault: "a full cluster refuses control commands", Package: "store",

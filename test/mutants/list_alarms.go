@@ -10,7 +10,7 @@ var alarms = []Mutant{
 	},
 	{
 		Name: "alarm-of-old-owner", Fault: "an alarm's handler takes effect though its node has lost the session", Package: "store",
-		Edits: []Edit{{"store/write.go", `	r := s.gate(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
+		Edits: []Edit{{"store/write.go", `	r := s.ownedRow(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
 	if r == nil {
 		return
 	}

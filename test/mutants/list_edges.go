@@ -52,8 +52,8 @@ var edges = []Mutant{
 	{
 		Name: "forgets-the-slow", Fault: "a move that took long is forgotten with the command that ends it", Package: "store", Tests: "TestSlowMigrationIsRemembered",
 		Edits: []Edit{
-			{"store/index.go", "s.ended.Set(numbered{m.endedUS, m.id})", "s.ended.Set(numbered{0, m.id})"},
-			{"store/index.go", "s.ended.Delete(numbered{m.endedUS, m.id})", "s.ended.Delete(numbered{0, m.id})"},
+			{"store/index.go", "s.ended.Set(migrationTime{m.endedUS, m.id})", "s.ended.Set(migrationTime{0, m.id})"},
+			{"store/index.go", "s.ended.Delete(migrationTime{m.endedUS, m.id})", "s.ended.Delete(migrationTime{0, m.id})"},
 		},
 	},
 	{
