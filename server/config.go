@@ -54,7 +54,8 @@ type Config struct {
 	// RedisLogin decides about clients of the Redis protocol that give a user name. It
 	// returns the prefix that all keys of the user must have, for example "shop:", or an
 	// error for an unknown user. RedisPassword is that of the user "default". See
-	// auth.RedisUsers. nil: there are no other users.
+	// auth.RedisUsers. It is asked again each second about the credentials of open connections,
+	// and any error but a timeout closes them. nil: there are no other users.
 	RedisLogin func(ctx context.Context, user, password string) (prefix string, err error)
 	// AdvertiseHost is the host that others reach this node by. Its default is the host of
 	// MgmtAddr, or, if that stands for all addresses, the address from which this machine

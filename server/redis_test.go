@@ -11,6 +11,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -225,4 +226,27 @@ func TestRedisKeysCount(t *testing.T) {
 		return err == nil && used >= size && strings.Contains(string(page), "\nbaton_keys 1\n") &&
 			strings.Contains(string(page), `baton_key_quota_bytes{prefix="k",what="used"}`)
 	})
+}
+
+// The node itself notices that a user was removed, and closes its connection.
+func TestRedisUserIsRemoved(t *testing.T) {
+	t.Parallel()
+	var removed atomic.Bool
+	c := startClusterWith(t, func(_ int, cfg *server.Config) {
+		cfg.RedisAddr = "127.0.0.1:0"
+		cfg.RedisLogin = func(context.Context, string, string) (string, error) {
+			if removed.Load() {
+				return "", errors.New("unknown user")
+			}
+			return "shop:", nil
+		}
+	})
+	client := dialRedis(t, c.nodes[0].RedisAddr())
+	if got := client.do("AUTH shop pw") + client.do("SET shop:k v"); got != "+OK+OK" {
+		t.Fatal(got)
+	}
+	removed.Store(true)
+	if _, err := client.r.ReadByte(); !errors.Is(err, io.EOF) {
+		t.Errorf("the connection gets %v", err)
+	}
 }

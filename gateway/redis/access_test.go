@@ -200,22 +200,26 @@ func TestRevocation(t *testing.T) {
 			listener.talk("SUBSCRIBE shop:news => >[subscribe shop:news :1]\nAUTH blog pw => +OK")
 			agent := connect(t, node, "shop", true)
 			agent.talk("SET shop:k v => +OK")
+			relayed := connect(t, node, "shop", true)
+			relayed.talk("SUBSCRIBE shop:news => *[subscribe shop:news :1]")
 
 			d.change(func() { d.err = context.DeadlineExceeded }) // that is no refusal
 			s.checkLogins()
-			c.talk("GET shop:k => v")
+			c.talk("AUTH shop pw => -TRYAGAIN the password could not be checked in time\nGET shop:k => v")
 
 			d.change(func() { d.err = nil; change(d.prefixes) })
 			s.checkLogins()
 			if got := c.read() + listener.read(); got != "EOFEOF" {
 				t.Errorf("the connections get %s", got)
 			}
-			awaitTrue(t, "the agent has lost its connections", func() bool {
-				return !slices.ContainsFunc(s.all(), func(open *conn) bool {
-					given := open.credential.Load()
-					return given != nil && given.prefix == "shop:"
-				})
-			})
+			if name == "another prefix" { // the agent logs in again, and has that
+				agent.talk("GET shop:k => -" + string(errNoPerm))
+			} else {
+				agent.talk("GET shop:k => EOF")
+			}
+			if got := relayed.read(); got != "EOF" {
+				t.Errorf("the agent's subscriber gets %s", got)
+			}
 			blog.talk("PING => +PONG")
 		})
 	}

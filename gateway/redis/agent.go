@@ -135,11 +135,14 @@ var errAgentClosed = wire.Errorf(wire.Code_SHUTTING_DOWN, "the agent is closing"
 // run keeps the lane connected until the agent is closed.
 func (l *lane) run() {
 	patience := answerTime
-	for ; l.a.ctx.Err() == nil; l.giveUp() {
+	for ; l.a.ctx.Err() == nil; l.giveUp(callTime) {
 		c, err := l.connect(patience)
 		if err != nil {
 			if slow := net.Error(nil); errors.As(err, &slow) && slow.Timeout() {
 				patience = min(2*patience, answerTimeMax)
+			}
+			if errors.Is(err, errRevoked) {
+				l.giveUp(0)
 			}
 			l.a.warn(err)
 			select {
@@ -182,6 +185,7 @@ func (l *lane) connect(patience time.Duration) (first *link, err error) {
 	defer cancel()
 	nodes, results, from := l.a.nodes, make(chan result), l.at
 	var lead <-chan time.Time // nil: it is over
+	refusals := 0
 	for begun, ended := 0, 0; ended < begun || first == nil && begun < len(nodes); {
 		if first == nil && begun < len(nodes) && (lead == nil || ended == begun) {
 			at := (from + begun) % len(nodes)
@@ -199,7 +203,9 @@ func (l *lane) connect(patience time.Duration) (first *link, err error) {
 		case r := <-results:
 			switch ended++; {
 			case r.err != nil:
-				err = r.err
+				if err = r.err; refusesPassword(err) {
+					refusals++
+				}
 			case first != nil:
 				_ = r.c.Close()
 			default:
@@ -208,11 +214,19 @@ func (l *lane) connect(patience time.Duration) (first *link, err error) {
 			}
 		}
 	}
-	if first != nil {
+	switch {
+	case first != nil:
 		return first, nil
+	case refusals == len(nodes):
+		return nil, errors.Join(errRevoked, err)
 	}
 	return nil, err
 }
+
+// errRevoked ends the commands and subscriptions of an agent's clients: waiting would not help them.
+var errRevoked = errors.New("all nodes refuse the password of the agent")
+
+func refusesPassword(err error) bool { return errors.Is(err, errWrongPass) }
 
 // leadOver returns how long before a node the one in front of it is dialled. A node that is cut off
 // from the majority still lets agents in. If it is the nearest, it must not win each time.
@@ -221,11 +235,11 @@ func (l *lane) leadOver(node int) time.Duration {
 	return dialLead * time.Duration(1+3*l.left[node])
 }
 
-// giveUp ends the calls that have waited for callTime. It is called between connections.
-func (l *lane) giveUp() {
+// giveUp ends the calls that have waited for so long. It is called between connections.
+func (l *lane) giveUp(patience time.Duration) {
 	l.mu.Lock()
 	n := 0
-	for n < len(l.calls) && time.Since(l.calls[n].came) > callTime {
+	for n < len(l.calls) && time.Since(l.calls[n].came) >= patience {
 		n++
 	}
 	late := l.calls[:n]

@@ -32,6 +32,9 @@ func (c *conn) login(user, password []byte) error {
 		c.work += workLogin
 		if prefix, err = cfg.Login(string(user), string(password)); err != nil {
 			cfg.Log.Debug("a login at the Redis port was refused", "client", c.RemoteAddr(), "err", err)
+			if unanswered(err) {
+				return refusal("TRYAGAIN the password could not be checked in time")
+			}
 			return errWrongPass
 		}
 		given = &credential{string(user), string(password), prefix}
@@ -87,9 +90,14 @@ func (s *Server) checkLogins() {
 	}
 }
 
+// unanswered reports whether an error of Config.Login is no decision about the credential.
+func unanswered(err error) bool {
+	return os.IsTimeout(err) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
+}
+
 func (s *Server) revoked(given credential) bool {
 	prefix, err := s.cfg.Login(given.user, given.password)
-	if err == nil && prefix == given.prefix || os.IsTimeout(err) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
+	if err == nil && prefix == given.prefix || unanswered(err) {
 		return false
 	}
 	s.cfg.Log.Info("the credential of a Redis user is no longer valid: its connections are closed", "user", given.user, "err", err)

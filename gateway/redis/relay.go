@@ -98,11 +98,14 @@ func (r *relay) run() {
 	defer r.stop()
 	c := r.s.c
 	nodes := c.s.agent.nodes
-	for i := int(c.id); r.ctx.Err() == nil; i++ {
+	for i, refusals := int(c.id), 0; r.ctx.Err() == nil; i++ {
 		node, began := nodes[i%len(nodes)], time.Now()
 		err := r.use(node)
 		c.s.cfg.Log.Debug("the agent subscribes at another node", "from", node.Addr, "err", err)
-		if r.gaps == len(nodes) {
+		if refusals++; !refusesPassword(err) {
+			refusals = 0
+		}
+		if r.gaps == len(nodes) || refusals == len(nodes) {
 			_ = c.Close() // so the client knows
 			return
 		}

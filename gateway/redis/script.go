@@ -105,7 +105,7 @@ func (s *scriptCall) globals() map[string]lua.Value {
 		"status_reply":       one("status_reply", func(text string) lua.Value { return named("ok", text) }),
 		"error_reply":        one("error_reply", errorReply),
 		"sha1hex":            &lua.Func{Call: s.sha1hex},
-		"log":                &lua.Func{Call: func([]lua.Value) []lua.Value { return nil }},
+		"log":                &lua.Func{Call: discardLog},
 		"replicate_commands": &lua.Func{Call: func([]lua.Value) []lua.Value { return []lua.Value{true} }},
 		"LOG_DEBUG":          0.0, "LOG_VERBOSE": 1.0, "LOG_NOTICE": 2.0, "LOG_WARNING": 3.0,
 	})
@@ -119,6 +119,14 @@ func (s *scriptCall) sha1hex(args []lua.Value) []lua.Value {
 	text, _ := lua.ToString(args[0]) // Redis takes other values for empty
 	s.spend(2 * len(text))
 	return []lua.Value{scriptHash([]byte(text))}
+}
+
+// discardLog is redis.log, which writes nothing.
+func discardLog(args []lua.Value) []lua.Value {
+	if level, ok := lua.At(args, 0).(float64); !ok || level < 0 || level > 3 || len(args) < 2 {
+		lua.Abort("redis.log takes a level and a message")
+	}
+	return nil
 }
 
 // errorReply is redis.error_reply. A text of one word has no code, and gets ERR.

@@ -3,6 +3,7 @@ package lua
 import (
 	"errors"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -175,8 +176,8 @@ func (r *run) pcall(args []Value) (results []Value) {
 				panic(p)
 			}
 			r.depth, results = depth, []Value{false, raised.Value}
-			if raised.IsReply() {
-				results[1] = raised.Error()
+			if t, ok := raised.Value.(*Table); ok && slices.Contains([]string{"string", "number"}, typeOf(t.Get("err"))) {
+				results[1] = t.Get("err")
 			}
 			r.step(100) // the panic
 		}

@@ -130,7 +130,7 @@ func TestDifferencesAreErrors(t *testing.T) {
 		`return limt == nil`, `return math.random == nil`, `math.floor = 1`, `return #{1, nil, 3}`, `return #{[2] = 1}`, `return {1, [1] = 2}`,
 		`for k in pairs({a = 1, b = 2}) do end`, `for k in pairs({[2] = 1, [1] = 2}) do end`, `return tostring({})`, `return 0 / 0 .. ""`,
 		`return string.format("%s", nil)`, `return string.format("%d", 1e30)`, `return string.format("%#x", 1)`, `return tonumber("-1", 16)`,
-		`return 0 * -1`, `return 1 + nil`, `return ("x"):len()`, `repeat until true`, `table.insert({}, 5, 1)`,
+		`return next({1}, 5)`, `return string.format("%+.0d", 0)`, `return 0 * -1`, `return 1 + nil`, `return ("x"):len()`, `repeat until true`, `table.insert({}, 5, 1)`,
 		`local a = 1 local function f() a = 2 return 0 end return a + f()`,
 	} {
 		if got := run1(t, "pcall(function() "+source+" end) return 1"); !strings.HasPrefix(got, "error: ") {

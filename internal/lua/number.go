@@ -136,7 +136,7 @@ func formatValue(flags, width, precision, verb string, args []Value) string {
 		}
 		return fmt.Sprintf("%"+flags+width+cmp.Or(precision, ".6")+verb, n)
 	case "d", "i":
-		if n >= -1<<63 && n < 1<<63 {
+		if n >= -1<<63 && n < 1<<63 && (int64(n) != 0 || precision == "" || !strings.ContainsAny(flags, "+ ")) {
 			return fmt.Sprintf("%"+flags+width+precision+"d", int64(n))
 		}
 	default:

@@ -13,6 +13,7 @@ type Table struct {
 	sparse int // positive integers among the keys of fields
 	// scattered: the list was not built in order, so Lua may not walk it in order.
 	scattered bool
+	shrunk    bool // a key was removed, so next may be given a key that is gone
 	// library is the name of a table that is read-only, and of which Redis may have more fields.
 	library string
 }
@@ -46,6 +47,7 @@ func position(key Value) (float64, bool) {
 // Set sets the value of a key. A nil removes it.
 func (t *Table) Set(key, v Value) {
 	n, positive := position(key)
+	t.shrunk = t.shrunk || v == nil
 	switch {
 	case key == nil || n != n:
 		Abort("a key of a table is nil or no number")
@@ -107,6 +109,9 @@ func (r *run) next(args []Value) []Value {
 		Abort("pairs and next are supported only for lists: the order of other keys is not that of Redis")
 	}
 	from, inList := position(after)
+	if after != nil && t.Get(after) == nil && !t.shrunk {
+		Abort("invalid key to 'next'")
+	}
 	for i := int(min(from, float64(len(t.list)))); (inList || after == nil) && i < len(t.list); i++ {
 		if r.step(1); t.list[i] != nil {
 			return []Value{float64(i + 1), t.list[i]}
