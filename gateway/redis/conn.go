@@ -162,6 +162,7 @@ func (c *conn) handle(args [][]byte) bool {
 	if c.get(args) {
 		return true
 	}
+	c.work += workTask
 	t := c.task(args)
 	t.resp3, t.user = c.resp3, c.user
 	c.in.trusted = c.user != nil
@@ -173,12 +174,13 @@ func (c *conn) handle(args [][]byte) bool {
 
 const (
 	workSyscalls  = 10_000 // reading input and sending its replies
+	workTask      = 2000   // a command that get does not answer
 	workInputByte = 2
 	workArgument  = 50
 	// unpaidMax is how much work a connection does before its user pays for it.
 	unpaidMax = 100_000
 	// strangerWorkMax bounds the work for a client that has not authenticated: some hundred commands.
-	strangerWorkMax = 2_000_000
+	strangerWorkMax = 3_000_000
 )
 
 // pay charges the connection's work to its user, and waits if the user is ahead of its share.
