@@ -131,7 +131,7 @@ func TestSnapshotAndRestore(t *testing.T) {
 	if _, _, ok := b.HashAt(1); ok {
 		t.Fatal("the ring still has hashes from before the restore")
 	}
-	// Both go on alike.
+	// Both apply further entries alike.
 	apply(t, b, 100, writeCommand(1, 2, []byte("later")))
 	ha, _, _ := a.HashAt(100)
 	if hb, _, _ := b.HashAt(100); ha != hb {

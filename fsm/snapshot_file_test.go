@@ -260,7 +260,7 @@ func FuzzReadSnapshot(f *testing.F) {
 	f.Add(snapshotFile(f, New(nil)), true)
 	f.Add([]byte(fileMagic), false)
 	f.Fuzz(func(t *testing.T, b []byte, fix bool) {
-		if fix { // the checksum of the first block, so that what is below it is reached
+		if fix { // repair the first block's checksum, so that its content is parsed
 			b = bytes.Clone(b)
 			if len(b) >= headerBytes+blockHeaderBytes {
 				head, body := b[headerBytes:], b[headerBytes+blockHeaderBytes:]

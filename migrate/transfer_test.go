@@ -86,7 +86,7 @@ func TestTransferArrivesWhateverHappens(t *testing.T) {
 			}
 			from := &flight
 			if len(late) > 0 && rapid.Bool().Draw(rt, "late") {
-				from = &late // sent before a cut: the answer is lost
+				from = &late // sent before a cut: the response is lost
 			}
 			i := rapid.IntRange(0, len(*from)-1).Draw(rt, "which")
 			req := (*from)[i]

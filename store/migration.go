@@ -29,7 +29,7 @@ type migration struct {
 	pauseUS     uint64
 	wallUS      int64
 	job         uint64
-	metadata    []note // by rising key
+	metadata    []note // sorted by key
 	hash        uint64
 }
 

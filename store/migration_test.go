@@ -58,7 +58,7 @@ func TestBeginRefusals(t *testing.T) {
 			h.refuse(tc.code, c)
 		})
 	}
-	// A draining source is what a drain is for.
+	// The source may be draining.
 	h := newHarness(t).attached()
 	h.ok(drainCmd("w1", false))
 	h.begin("s", "w2")

@@ -431,7 +431,7 @@ func (g *generator) clientCommand(kind, id string, epoch uint64, o *wire.Owner, 
 	return &wire.Command{Kind: &wire.Command_Write{Write: w}}
 }
 
-// alarms draws what a handler does to alarms.
+// alarms draws a handler's alarm changes.
 func (g *generator) alarms() (list []*wire.AlarmChange) {
 	for range g.number("alarms", 4) / 2 {
 		list = append(list, &wire.AlarmChange{

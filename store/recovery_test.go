@@ -7,8 +7,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// recovered is populated's state in a new cluster, of which w1 is the only server,
-// and what was there before.
+// recovered returns populated's state as a new cluster with w1 as its only server, and
+// the former state.
 func recovered(t *testing.T, floor uint64) (before, h *harness) {
 	t.Helper()
 	before, h = populated(t), populated(t)
@@ -55,7 +55,7 @@ func TestRecover(t *testing.T) {
 			!bytes.Equal(is.SecretHash, was.SecretHash) || is.Change <= was.Change || is.ExpiresUs == 0 {
 			t.Errorf("the session is %v, it was %v", is, was)
 		}
-		// What the former owner, a former migration and a former token would do.
+		// Commands from the former owner, a former migration and a former token.
 		h.refuse(wire.Code_STALE_INCARNATION, h.writeCmd("s", "c", 3, 2, put("k", "late")))
 		h.refuse(wire.Code_STALE_INCARNATION, h.claimCmd("s"))
 		h.refuse(wire.Code_MIGRATION_ENDED, before.pivotCmd(before.s.Migration(was.Migration)))

@@ -416,7 +416,7 @@ func TestAssignGivesTimeToReturn(t *testing.T) {
 }
 
 // After a crash one entry assigns thousands of sessions, on every node at the same time.
-// Its cost must not grow with what the sessions hold.
+// Its cost must not grow with the size of the sessions.
 func TestAssignCopiesNoState(t *testing.T) {
 	h := newHarness(t).attached()
 	var changes []*wire.Change

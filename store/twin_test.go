@@ -260,7 +260,8 @@ func (w *twin) setLimits(c *wire.SetLimits) *wire.Result {
 	return &wire.Result{Duplicate: proto.Equal(before, w.cluster)}
 }
 
-// overQuota adds up what the holders of a session have, with that much more.
+// overQuota reports whether the given growth exceeds the quota of a session's identity
+// or address.
 func (w *twin) overQuota(identity string, address []byte, sessions, bytes int) bool {
 	over := func(q *wire.Quota, same func(*wire.SessionRow) bool) bool {
 		n, held := sessions, bytes
@@ -624,7 +625,7 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 			return code(wire.Code_BAD_REQUEST)
 		}
 	}
-	// Try it on a copy and look at what came out.
+	// Apply it to a copy and check the result.
 	old, oldUsed := proto.Clone(r).(*wire.SessionRow), w.cluster.BytesUsed
 	state := map[string][]byte{}
 	for _, s := range r.State {

@@ -8,9 +8,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// L4: a fence whose withdrawals were counted among other voters than those in
-// force is refused. A server's joining without a vote makes no new
-// configuration.
+// L4: a fence whose withdrawals were counted in an earlier voter configuration is
+// refused. A non-voter's joining starts no new configuration.
 func TestFenceNamesTheVotersInForce(t *testing.T) {
 	h := newHarness(t)
 	fence := func(worker string, config uint64) *wire.Command {

@@ -85,7 +85,7 @@ func TestDrainSurvives(t *testing.T) {
 	h.refuse(wire.Code_STALE_INCARNATION, with(drainCmd("w1", false), func(c *wire.Command) { c.GetSetWorkerState().Incarnation = 99 }))
 }
 
-// A draining worker goes on serving what it owns.
+// A draining worker continues to serve its sessions.
 func TestDrainingOwnerIsValid(t *testing.T) {
 	h := newHarness(t).attached()
 	h.ok(drainCmd("w1", false))

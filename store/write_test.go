@@ -167,8 +167,8 @@ func TestLimitsRefuseBeforeAnything(t *testing.T) {
 	h.ok(h.writeCmd("s", "c", 2, 1, put("k", big[1:]))) // no growth
 }
 
-// S9: the reply cache refuses when it is full, and never gives up what an
-// attached client has not acknowledged.
+// S9: a full reply cache refuses writes, and never drops a reply that an attached
+// client has not acknowledged.
 func TestReplyCacheFull(t *testing.T) {
 	h := newHarness(t).attached()
 	for i := uint64(1); i <= wire.RepliesMax; i++ {
@@ -217,8 +217,9 @@ func largestReply(c *wire.Command) {
 	c.GetWrite().Reply.Payload = make([]byte, wire.SharedReplyBytesMax)
 }
 
-// The replies of detached clients are bounded. Those with the most lose their windows, the
-// longest absent first, and their next request fails with CLIENT_GONE.
+// The replies of detached clients are bounded. The clients with the most reply bytes
+// lose their windows, the longest absent first, and their next request fails with
+// CLIENT_GONE.
 func TestDetachedClientsGiveWay(t *testing.T) {
 	h := newHarness(t)
 	h.openShared("s", "w1")
@@ -279,7 +280,7 @@ func TestOutbox(t *testing.T) {
 	outbox(1, 2)
 	h.ok(pushing(2, 1, "c"))
 	outbox(2, 3)
-	// An ack of what was never sent does not swallow what comes later.
+	// An ack beyond the last push does not drop later pushes.
 	h.ok(pushing(3, math.MaxUint64, "d"))
 	outbox(4)
 	h.ok(h.ackCmd("s", "c", 0, math.MaxUint64))
@@ -298,7 +299,7 @@ func TestOutbox(t *testing.T) {
 	h.ok(pushing(6, 6, "y"))
 }
 
-// The outbox is trimmed to what every attached client has received.
+// The outbox drops the pushes that every attached client has received.
 func TestOutboxOfSharedSession(t *testing.T) {
 	h := newHarness(t)
 	h.openShared("s", "w1")
@@ -335,7 +336,7 @@ func TestAck(t *testing.T) {
 	}
 }
 
-// S9: past the byte budget what grows the tables is refused; control commands
+// S9: over the byte budget, commands that grow the tables are refused; control commands
 // and deletes never are.
 func TestByteBudget(t *testing.T) {
 	h := newHarness(t)

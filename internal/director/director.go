@@ -40,7 +40,7 @@ type Tunables struct {
 	// Default 64: each move pauses one session, and concurrent moves share log entries.
 	// Twice as many made a drain hardly faster and its pauses longer.
 	DrainConcurrency int
-	// MovesMax bounds all migrations that a director has under way. Default 256.
+	// MovesMax bounds all concurrent migrations of a director. Default 256.
 	MovesMax int
 	// HandoversMax bounds the sessions that are frozen for transfer at the same time.
 	// Other sessions are served while they wait. Default 16: enough to share log

@@ -220,7 +220,7 @@ func TestLogOverloaded(t *testing.T) {
 	}
 }
 
-// A second move of a session under way is refused, and nothing is begun twice.
+// A second move of a session that is already moving is refused.
 func TestOneMoveASession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "n1", "n2", "n3")

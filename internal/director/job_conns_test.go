@@ -61,7 +61,7 @@ func TestDrainGoesByConnections(t *testing.T) {
 			t.Errorf("%d moves were begun", len(got))
 		}
 		for at, id := range got {
-			// Those that begin together are sorted by their targets.
+			// Moves that begin together are sorted by their targets.
 			if named := slices.Index(want, id); max(at-named, named-at) > 2*concurrency {
 				t.Errorf("%s, named in place %d, moved in place %d", id, named, at)
 			}

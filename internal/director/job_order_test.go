@@ -56,7 +56,7 @@ func TestDrainTowardsEachOther(t *testing.T) {
 		}
 		time.Sleep(5 * time.Second)
 		w.must(fenceCommand(w, "n2"))
-		time.Sleep(2 * time.Minute) // what n2 had waits for a worker
+		time.Sleep(2 * time.Minute) // n2's sessions wait for a worker
 		j = w.job(j.GetId())
 		if j.GetState() != jobFailed || j.GetCode() != wire.Code_NO_TARGET || j.GetFailed() == 0 {
 			t.Errorf("job %v", j)

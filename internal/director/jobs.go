@@ -77,7 +77,7 @@ type retry struct {
 // row.
 type JobStatus struct {
 	Job    uint64
-	Active int // moves under way
+	Active int // moves that have not pivoted
 	Window int // concurrent moves that the pause budget currently allows
 	// Wait is the reason why no move can begin (JOB_PAUSED, NO_TARGET, UNAVAILABLE), or
 	// nil.

@@ -90,8 +90,8 @@ func TestDrainJob(t *testing.T) {
 	})
 }
 
-// The leader dies twice in mid-drain: the figures are those of the log, and only
-// the duration changes.
+// The leader dies twice during a drain. The job's counters stay exact, and only the
+// duration changes.
 func TestJobSurvivesDirectors(t *testing.T) {
 	for _, kind := range []string{"drain", "rebalance"} {
 		t.Run(kind, func(t *testing.T) {

@@ -38,7 +38,7 @@ type world struct {
 
 	gossipMu sync.Mutex
 	gossip   map[string]bool // alive; none: unknown to gossip
-	// silent is since when a worker has not renewed; those not in it do.
+	// silent maps each worker that has stopped renewing to the time it stopped.
 	silent    map[string]time.Duration
 	withdrawn map[uint64]bool
 	refuses   map[string]bool   // no process listens at its port
@@ -47,14 +47,14 @@ type world struct {
 
 	// on, by call, runs before (…) and after (…+) the worker does its part.
 	on map[string]func(ctx context.Context) error
-	// say is what workers answer to offers; nil: they accept.
+	// say gives the workers' verdicts on offers; nil accepts all.
 	say func(worker string, o *wire.MoveOffer) Confirmation
-	// order is what a drained worker says of its sessions; nil: none shares a
+	// order gives a draining worker's session order; nil means that no sessions share a
 	// connection.
 	order func(worker string, after uint64) (sessions []string, last uint64)
-	// pause is how long a handover pauses its session; nil: 2.1 ms.
+	// pause gives the length of a transfer's pause; nil means 2.1 ms.
 	pause func(underway int) time.Duration
-	// handing counts the handovers under way.
+	// handing counts the running transfers.
 	handing int
 }
 
@@ -318,7 +318,7 @@ func (w *world) row(id string) (row *wire.SessionRow) {
 	return row
 }
 
-// run has fn done around what a worker does for a call.
+// run wraps a worker's handling of a call in fn.
 func (w *world) hook(ctx context.Context, name string) error {
 	w.mu.Lock()
 	fn := w.on[name]
@@ -499,7 +499,7 @@ func (w *world) director(change ...func(*DirectorConfig)) (d *Director, end func
 	}
 }
 
-// quiet waits until nothing is under way any more, and checks that.
+// quiet waits until no move is running, and checks that.
 func (w *world) quiet() {
 	w.t.Helper()
 	for range 400 {
