@@ -26,12 +26,12 @@ type audience struct {
 
 // patternWeightMax bounds the patterns of one user, as each of its messages is matched with all of
 // them: to 8,192 that have one star at their end.
-const patternWeightMax = 64 << 10
+const patternWeightMax = 8 << 10
 
 // patternWeight is about how often a pattern passes over a channel's name.
 func patternWeight(pattern string) int {
 	_, repeated, _ := strings.Cut(pattern, "*")
-	return 8 + len(repeated)
+	return 1 + len(repeated)
 }
 
 // hasRoom reports whether the user may subscribe to these patterns, too.

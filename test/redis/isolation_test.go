@@ -69,7 +69,7 @@ func attacks() []attack {
 		{name: "patterns", connections: 16, commands: times(1, "KEYS "+slow)},
 		{name: "scripts", connections: 16, commands: [][]string{{"EVAL", "local t = {} for i = 1, 1e9 do t[i] = i .. 'x' end", "0"}}},
 		{name: "subscriptions", connections: 300, commands: times(1, "PUBLISH blog:"+strings.Repeat("a", 1000)+" x"), once: [][]string{
-			words("HELLO 3"), numbered("PSUBSCRIBE", slow+"%d", 100),
+			words("HELLO 3"), numbered("PSUBSCRIBE", slow+"%d", 16),
 		}},
 	}
 }
