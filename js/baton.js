@@ -688,19 +688,20 @@ class Session {
     if (this.#hunting) return
     this.#hunting = true
     if (wait) await sleep(wait)
-    let via, hops = 0
+    let via, crowded, hops = 0
     for (let round = 0; !this.#serving && !this.#error;) {
       const suspected = this.#suspected(to)
       // A node that answers may reach an owner that this client does not reach.
       const relay = via && (this.#far || suspected && (!this.#attached || now() - this.#goneAt > quietTime))
       if (suspected && !relay) to = via = null
       const url = relay ? via : to?.url ?? this.#next(), slow = round % 3
-      const got = await this.#try(url, relay && to.id, this.#attached && !to, (via && !relay || !this.#nodes.has(url) ? this.#pace : answerTime) << slow, answerTime << slow)
+      const got = await this.#try(url, relay && to.id, this.#attached && !to && !crowded, (via && !relay || !this.#nodes.has(url) ? this.#pace : answerTime) << slow, answerTime << slow)
       if (this.#serving || this.#error) break
       if (this.#attached && denied.includes(got.code)) {
         await this.#renew(got.error)
         continue
       }
+      crowded ||= got.code === 67 // too_many: no place to stand by
       if (got.silent || got.code === 163) this.#suspect(url, got.silent)
       if (got.to && hops++ < 4) {
         to = got.to

@@ -177,9 +177,9 @@ func (h *Move) handleResponse(now time.Duration, in Input) {
 		h.warm = in.Clients
 		h.call(now, Action{Kind: ActAwaitWarm, Clients: h.warm})
 	case InWarm:
-		if n := countMissing(h.warm, in.Clients); n > 0 {
-			h.abort(now, wire.Errorf(wire.Code_CLIENT_CANNOT_REACH,
-				"%d of %d attached clients did not reach the target", n, len(h.warm)))
+		// One member cannot hold up a room (P9): it attaches again after the move.
+		if countMissing(h.warm, in.Clients) == len(h.warm) {
+			h.abort(now, wire.Errorf(wire.Code_CLIENT_CANNOT_REACH, "none of %d attached clients reached the target", len(h.warm)))
 			return
 		}
 		h.warm = in.Clients

@@ -19,7 +19,7 @@ func TestNextMatchesDoc(t *testing.T) {
 	documented := map[[2]string]string{}
 	for _, group := range f.Comments {
 		text := group.Text()
-		if !strings.HasPrefix(text, "State is where") {
+		if !strings.Contains(text, "TestNextMatchesDoc") {
 			continue
 		}
 		for line := range strings.SplitSeq(text, "\n") {

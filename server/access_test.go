@@ -397,3 +397,55 @@ func TestMembersShareByteStreams(t *testing.T) {
 	_, err = room.OpenStream(ctx, "wait", nil)
 	must(t, err)
 }
+
+// P7: a revoked client opens no byte stream, also while its Detach waits for a handler.
+func TestRevokedClientOpensNoStream(t *testing.T) {
+	t.Parallel()
+	running, release := make(chan struct{}), make(chan struct{})
+	defer close(release)
+	c := startClusterWith(t, func(_ int, cfg *server.Config) {
+		cfg.Authorize = byName
+		cfg.Mux.HandleStream("download", func(*server.ServerStream) error { return nil })
+		cfg.Mux.Handle("slow", func(*server.Tx, []byte) ([]byte, error) {
+			close(running)
+			<-release
+			return nil, nil
+		})
+	})
+	ctx := testContext(t)
+	room, err := c.clientWith("ada", c.user...).Open(ctx, baton.OpenOptions{Shared: true, Node: "n1"})
+	must(t, err)
+	open, instance := dialQUIC(&accessCluster{testCluster: c, ctx: ctx}, c.user[0]), randomBytes(wire.IDBytes)
+	eve := c.begin(open, &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
+		Version: wire.Version, Session: room.ID(), Instance: instance, Secret: room.Secret(), Fresh: true, Credentials: []byte("eve"),
+	}}})
+	attached := eve.next().GetAttached()
+	eve.send(&wire.ClientFrame{Kind: &wire.ClientFrame_Request{Request: &wire.Request{Seq: 1, Ack: 1, Attempt: 1, Method: "slow"}}})
+	<-running
+	_, err = c.nodes[0].Access().Disconnect(ctx, admin.DisconnectRequest{Identity: "eve"})
+	must(t, err)
+	stream := c.begin(open, &wire.ClientFrame{Kind: &wire.ClientFrame_Stream{Stream: &wire.StreamReq{
+		Version: wire.Version, Session: room.ID(), Instance: instance, Token: attached.GetStreamToken(), Stream: 1, Method: "download", Born: attached.GetEpoch(),
+	}}})
+	if f := stream.next(); f.GetBye().GetCode() != wire.Code_NOT_ATTACHED {
+		t.Errorf("the byte stream gets %v", f)
+	}
+}
+
+// P9: a member that ignores a move does not keep the room at its node.
+func TestRoomMovesWithoutAMember(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, nil)
+	ctx := testContext(t)
+	room, err := c.client().Open(ctx, baton.OpenOptions{ID: "room", Shared: true, Node: "n1"})
+	must(t, err)
+	idle := c.begin(dialQUIC(&accessCluster{testCluster: c, ctx: ctx}, c.user[0]), &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
+		Version: wire.Version, Session: "room", Instance: randomBytes(wire.IDBytes), Secret: room.Secret(), Fresh: true,
+	}}})
+	if f := idle.next(); f.GetAttached() == nil {
+		t.Fatal(f)
+	}
+	c.moveTo(ctx, c.admin(), "room", "n2")
+	_, err = room.Put(ctx, "k", nil)
+	must(t, err)
+}

@@ -95,7 +95,11 @@ func TestOneUserDoesNotFillARoom(t *testing.T) {
 		h.ok(attach("eve", fmt.Sprint("stays", i)))
 	}
 	h.refuse(wire.Code_TOO_MANY, attach("eve", "more"))
+	i, _ := h.s.row("s").attachmentOf("ada")
+	h.ok(h.detachCmd("s", h.s.row("s").attachments[i].number))
+	h.refuse(wire.Code_TOO_MANY, attach("eve", "more"))
 	h.ok(attach("bob", "bob"))
+	h.ok(with(attach("ada", "ada"), func(c *wire.Command) { c.GetAttach().Fresh = false }))
 	if r := h.s.row("s"); !r.isAttached("ada") || r.isAttached("stays0") {
 		t.Errorf("the attachments are %v", r.attachments)
 	}
@@ -119,5 +123,36 @@ func TestIdleSessionGivesWay(t *testing.T) {
 	h.ok(open("next"))
 	if gone := h.s.Location("older").Gone; gone != wire.Code_SESSION_EXPIRED || h.s.Counts().Sessions != 5 {
 		t.Errorf("the older session is %v, and there are %d", gone, h.s.Counts().Sessions)
+	}
+}
+
+// P9: the many replies of one user do not push out another user's window, also if that is the largest.
+func TestOneUserDoesNotEvictReplies(t *testing.T) {
+	h := newHarness(t)
+	h.openShared("s", "w1")
+	visit := func(identity, client string, number uint64, size int) {
+		h.ok(as(identity, 0, h.attachCmd("s", client, number)))
+		h.ok(with(h.writeCmd("s", client, 1, 0), func(c *wire.Command) { c.GetWrite().Reply.Payload = make([]byte, size) }))
+		h.ok(h.detachCmd("s", number))
+	}
+	visit("ada", "ada", 1, 101<<10)
+	for i := range uint64(20) {
+		visit("eve", fmt.Sprint("eve", i), i+2, 100<<10)
+	}
+	if r := h.s.row("s"); r.window("ada") == nil || r.window("eve0") != nil {
+		t.Errorf("%d windows are left, Ada's: %v", len(r.windows), r.window("ada") != nil)
+	}
+}
+
+// P9: the members of a room cannot use up the quota of its opener's private sessions.
+func TestRoomsHaveTheirOwnByteQuota(t *testing.T) {
+	h := newHarness(t)
+	h.ok(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{IdentityQuota: &wire.Quota{Bytes: 10_000}}}})
+	h.ok(with(as("ann", 0, h.openCmd("room", "w1")), func(c *wire.Command) { c.GetOpen().Shared = true }))
+	h.ok(as("ann", 0, h.openCmd("own", "w1")))
+	for _, id := range []string{"room", "own"} {
+		h.ok(as("ann", 0, h.attachCmd(id, "c", 1)))
+		h.ok(h.writeCmd(id, "c", 1, 0, put("a", string(make([]byte, 5000)))))
+		h.refuse(wire.Code_QUOTA_EXCEEDED, h.writeCmd(id, "c", 2, 1, put("b", string(make([]byte, 5000)))))
 	}
 }

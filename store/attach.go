@@ -133,11 +133,12 @@ func (s *Store) dropStaleWindows(r *row) {
 	}
 }
 
-// windowToDrop chooses the window to evict for a new client with the given identity, or
-// "" if there is room. The identity with the most windows loses its least recently
-// attached window, so that one user cannot crowd out others (P9). An attached client is
-// evicted only if all clients are attached and its identity has at least two more
-// windows than the newcomer's. Otherwise ok is false.
+// windowToDrop chooses the window to evict for a new client with the given identity, or "" if
+// there is room. The identity with the most windows loses its least recently attached window, so
+// that one user cannot crowd out others (P9). Detached clients go first, unless another user has
+// more than half of the windows: that user goes first, but anonymous clients are not evicted for a
+// named one. An attached client is evicted only if its identity has at least two more windows than
+// the newcomer's. Otherwise ok is false.
 func (r *row) windowToDrop(identity string) (client string, ok bool) {
 	if len(r.windows) < wire.ClientWindowsMax {
 		return "", true
@@ -163,7 +164,14 @@ func (r *row) windowToDrop(identity string) (client string, ok bool) {
 		return cmp.Or(cmp.Compare(count[b.identity], count[a.identity]), cmp.Compare(a.attached, b.attached))
 	}
 	if len(detached) > 0 {
-		return slices.MinFunc(detached, first).client, true
+		w := slices.MinFunc(detached, first)
+		if w.identity == identity || len(attached) == 0 {
+			return w.client, true
+		}
+		most := slices.MinFunc(attached, first).identity
+		if count[most] <= wire.ClientWindowsMax/2 || most == w.identity || most == "" && identity != "" {
+			return w.client, true
+		}
 	}
 	w := slices.MinFunc(attached, first)
 	return w.client, count[w.identity] >= count[identity]+2

@@ -59,9 +59,9 @@ func TestDisplaced(t *testing.T) {
 	h.refuse(wire.Code_NOT_ATTACHED, write)
 }
 
-// A client that reconnects automatically is displaced if another client attached
-// meanwhile, even after a change of owner or after the other client left. An Attach
-// without returns takes the session.
+// A client that was away while another attached is displaced when it comes back by
+// itself, also if the owner has changed or the other has left. Only a fresh Attach takes the
+// session.
 func TestReturningClientDisplacesNobody(t *testing.T) {
 	returns := func(c *wire.Command) { c.GetAttach().Fresh, c.GetAttach().Returns = false, true }
 	h := newHarness(t).attached()
@@ -74,7 +74,7 @@ func TestReturningClientDisplacesNobody(t *testing.T) {
 	h.ok(with(h.attachCmd("s", "d", 1), returns))
 	h.ok(h.detachCmd("s", 1))
 	h.refuse(wire.Code_DISPLACED, with(h.attachCmd("s", "c", 2), returns))
-	h.ok(with(h.attachCmd("s", "c", 2), func(c *wire.Command) { c.GetAttach().Fresh = false }))
+	h.ok(h.attachCmd("s", "c", 2))
 
 	h = newHarness(t)
 	h.openShared("s", "w1")

@@ -51,7 +51,7 @@ func idleKeyOf(r *row) idleKey {
 func (s *Store) planOpen(c *wire.OpenSession) (replaced []*row, code wire.Code) {
 	keys, size := usageKeys(c.GetIdentity(), c.GetAddress()), openBytes(c)
 	used := [2]usage{s.usage[keys[0]], s.usage[keys[1]]}
-	exceeded := func(i int) bool { return keys[i] != 0 && s.quotas[i].exceeded(used[i], 1, size) }
+	exceeded := func(i int) bool { return keys[i] != 0 && s.quotas[i].exceeded(used[i], 1, size, c.GetShared()) }
 	if exceeded(0) {
 		s.idle.Ascend(idleSession{idleKey: idleKey{holder: keys[0]}}, func(e idleSession) bool {
 			if e.holder != keys[0] || e.sinceUS > s.timeUS {
@@ -65,7 +65,7 @@ func (s *Store) planOpen(c *wire.OpenSession) (replaced []*row, code wire.Code) 
 			for i := range used {
 				if i == 0 || bytes.Equal(r.address, c.GetAddress()) {
 					used[i].sessions--
-					used[i].bytes -= r.bytes
+					used[i].bytes[0] -= r.bytes
 				}
 			}
 			return exceeded(0) && len(replaced) < replacedMax

@@ -20,8 +20,11 @@ func (q quota) proto() *wire.Quota {
 
 // usage holds the totals of the sessions of one identity or one address.
 type usage struct {
-	sessions, bytes uint64
-	attached        uint64 // sessions with a client
+	sessions uint64
+	// bytes are those of private sessions, and of shared ones. Each has the quota for itself, because
+	// the other members of a room must not fill its opener's private quota (P9).
+	bytes    [2]uint64
+	attached uint64 // sessions with a client
 }
 
 // usageKeys returns the keys in Store.usage for an identity and an address; a key is 0
@@ -46,7 +49,7 @@ func (s *Store) addUsage(r *row, sessions int, bytes int64, attached int) {
 		}
 		u := s.usage[key]
 		u.sessions += uint64(sessions)
-		u.bytes += uint64(bytes)
+		u.bytes[asInt(r.shared)] += uint64(bytes)
 		u.attached += uint64(attached)
 		if u.sessions == 0 {
 			delete(s.usage, key)
@@ -57,16 +60,15 @@ func (s *Store) addUsage(r *row, sessions int, bytes int64, attached int) {
 }
 
 // exceeded reports whether adding the given sessions and bytes to u would exceed q.
-func (q quota) exceeded(u usage, sessions, bytes int) bool {
+func (q quota) exceeded(u usage, sessions, bytes int, shared bool) bool {
 	return q.sessions > 0 && sessions > 0 && u.sessions+uint64(sessions) > q.sessions ||
-		q.bytes > 0 && bytes > 0 && u.bytes+uint64(bytes) > q.bytes
+		q.bytes > 0 && bytes > 0 && u.bytes[asInt(shared)]+uint64(bytes) > q.bytes
 }
 
-// overQuota reports whether the additional sessions and bytes would exceed the quota of
-// the identity or the address.
-func (s *Store) overQuota(identity string, address []byte, sessions, bytes int) bool {
-	for i, key := range usageKeys(identity, address) {
-		if key != 0 && s.quotas[i].exceeded(s.usage[key], sessions, bytes) {
+// overQuota reports whether more bytes in a session would exceed the quota of its identity or address.
+func (s *Store) overQuota(r *row, bytes int) bool {
+	for i, key := range usageKeys(r.identity, r.address) {
+		if key != 0 && s.quotas[i].exceeded(s.usage[key], 0, bytes, r.shared) {
 			return true
 		}
 	}
@@ -79,7 +81,7 @@ func (s *Store) overQuota(identity string, address []byte, sessions, bytes int) 
 func (s *Store) MayListen(identity string, address []byte, ofIdentity, ofAddress int) bool {
 	listeners := [2]int{ofIdentity, ofAddress}
 	for i, key := range usageKeys(identity, address) {
-		if key != 0 && s.quotas[i].exceeded(usage{sessions: s.usage[key].attached}, listeners[i]+1, 0) {
+		if key != 0 && s.quotas[i].exceeded(usage{sessions: s.usage[key].attached}, listeners[i]+1, 0, false) {
 			return false
 		}
 	}

@@ -30,31 +30,31 @@ func replyBytes(replies []cachedReply) (n int) {
 	return n
 }
 
-// windowsToEvict chooses windows of detached clients, the largest first, until the
-// remaining detached clients' replies fit wire.DetachedReplyBytesMax. The next request
-// of an evicted client fails with CLIENT_GONE. freed is the charge of the chosen
-// windows.
+// windowsToEvict chooses windows of detached clients, the largest of the user with the most
+// first, until the replies of the others fit wire.DetachedReplyBytesMax. The next request of an
+// evicted client fails with CLIENT_GONE. freed is the charge of the chosen windows.
 func (s *Store) windowsToEvict(r *row) (clients []string, freed int) {
 	if r.replyBytes <= wire.DetachedReplyBytesMax {
 		return nil, 0
 	}
 	var detached []*window
-	total := 0
+	total, ofUser := 0, map[string]int{}
 	for i := range r.windows {
 		if w := &r.windows[i]; !r.isAttached(w.client) && !s.isLiveCaller(w) {
 			detached = append(detached, w)
 			total += replyBytes(w.replies)
+			ofUser[w.identity] += replyBytes(w.replies)
 		}
 	}
-	slices.SortStableFunc(detached, func(a, b *window) int {
-		return cmp.Or(cmp.Compare(replyBytes(b.replies), replyBytes(a.replies)), cmp.Compare(a.attached, b.attached))
-	})
-	for _, w := range detached {
-		if total <= wire.DetachedReplyBytesMax {
-			break
-		}
+	for total > wire.DetachedReplyBytesMax {
+		w := slices.MinFunc(detached, func(a, b *window) int {
+			return cmp.Or(cmp.Compare(ofUser[b.identity], ofUser[a.identity]),
+				cmp.Compare(replyBytes(b.replies), replyBytes(a.replies)), cmp.Compare(a.attached, b.attached))
+		})
+		detached = slices.DeleteFunc(detached, func(other *window) bool { return other == w })
 		n := replyBytes(w.replies)
 		total -= n
+		ofUser[w.identity] -= n
 		freed += windowBytes(w) + n + len(w.replies)*wire.EntryOverheadBytes
 		clients = append(clients, w.client)
 	}

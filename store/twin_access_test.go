@@ -69,12 +69,12 @@ func (w *twin) replaceIdle(c *wire.OpenSession) bool {
 	})
 	size := 2048 + len(c.Session) + len(c.Identity) + len(c.Address)
 	for _, r := range idle {
-		if w.overQuota(c.Identity, nil, 1, size) {
+		if w.overQuota(c.Identity, nil, 1, size, c.Shared) {
 			delete(w.sessions, r.Id)
 			gone = append(gone, r)
 		}
 	}
-	fits := !w.overQuota(c.Identity, c.Address, 1, size)
+	fits := !w.overQuota(c.Identity, c.Address, 1, size, c.Shared)
 	for _, r := range gone {
 		if w.sessions[r.Id] = r; fits {
 			w.retire(r, wire.Code_SESSION_EXPIRED, "session expired")

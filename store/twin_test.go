@@ -260,14 +260,16 @@ func (w *twin) setLimits(c *wire.SetLimits) *wire.Result {
 	return &wire.Result{Duplicate: proto.Equal(before, w.cluster)}
 }
 
-// overQuota reports whether the given growth exceeds the quota of a session's identity
-// or address.
-func (w *twin) overQuota(identity string, address []byte, sessions, bytes int) bool {
+// overQuota adds up what the holders of a session have, with that much more.
+func (w *twin) overQuota(identity string, address []byte, sessions, bytes int, shared bool) bool {
 	over := func(q *wire.Quota, same func(*wire.SessionRow) bool) bool {
 		n, held := sessions, bytes
 		for _, r := range w.sessions {
 			if same(r) {
-				n, held = n+1, held+int(r.Bytes)
+				n++
+			}
+			if same(r) && r.Shared == shared {
+				held += int(r.Bytes)
 			}
 		}
 		return q.GetSessions() > 0 && sessions > 0 && n > int(q.GetSessions()) || q.GetBytes() > 0 && held > int(q.GetBytes())
@@ -682,7 +684,7 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 	if w.cluster.BytesUsed > oldUsed && w.cluster.BytesUsed > w.cluster.ByteBudget && !deletes {
 		return undo(wire.Code_BUDGET_EXCEEDED)
 	}
-	if w.cluster.BytesUsed > oldUsed && !deletes && w.overQuota(r.Identity, r.Address, 0, 0) {
+	if w.cluster.BytesUsed > oldUsed && !deletes && w.overQuota(r.Identity, r.Address, 0, 0, r.Shared) {
 		return undo(wire.Code_QUOTA_EXCEEDED)
 	}
 	if first {

@@ -255,7 +255,7 @@ func (s *Store) checkSpace(r *row, c *wire.Write, grown int) wire.Code {
 	case deletesOnly(c):
 	case s.overBudget(grown):
 		return wire.Code_BUDGET_EXCEEDED
-	case s.overQuota(r.identity, r.address, 0, grown):
+	case s.overQuota(r, grown):
 		return wire.Code_QUOTA_EXCEEDED
 	}
 	return wire.Code_OK

@@ -258,7 +258,9 @@ func (r *run) call(m *move, a migrate.Action) {
 			in.Clients = resp.GetClients()
 		case migrate.ActAwaitWarm:
 			var resp *wire.WarmResp
-			resp, in.Err = r.cfg.Call.AwaitWarm(ctx, target, &wire.WarmReq{Migration: mig.GetId(), Clients: a.Clients})
+			resp, in.Err = r.cfg.Call.AwaitWarm(ctx, target, &wire.WarmReq{
+				Migration: mig.GetId(), Clients: a.Clients, PartialAfterUs: uint64((a.Within / 2).Microseconds()),
+			})
 			in.Clients = resp.GetClients()
 		case migrate.ActHandover:
 			in.Handover, in.Err = r.cfg.Call.Handover(ctx, source, &wire.HandoverReq{

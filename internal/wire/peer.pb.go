@@ -1083,11 +1083,12 @@ func (x *PrepareResp) ProtoReflect() protoreflect.Message {
 // WarmReq waits until the clients have opened warm streams to the target, or until the
 // call times out.
 type WarmReq struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Migration     uint64                 `protobuf:"varint,1,opt,name=migration,proto3" json:"migration,omitempty"`
-	Clients       [][]byte               `protobuf:"bytes,2,rep,name=clients,proto3" json:"clients,omitempty"` // the invited clients
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Migration      uint64                 `protobuf:"varint,1,opt,name=migration,proto3" json:"migration,omitempty"`
+	Clients        [][]byte               `protobuf:"bytes,2,rep,name=clients,proto3" json:"clients,omitempty"`                                        // the invited clients
+	PartialAfterUs uint64                 `protobuf:"varint,3,opt,name=partial_after_us,json=partialAfterUs,proto3" json:"partial_after_us,omitempty"` // after this time one warm client is enough; 0: never
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *WarmReq) Reset() {
@@ -1127,6 +1128,13 @@ func (x *WarmReq) GetClients() [][]byte {
 		return x.Clients
 	}
 	return nil
+}
+
+func (x *WarmReq) GetPartialAfterUs() uint64 {
+	if x != nil {
+		return x.PartialAfterUs
+	}
+	return 0
 }
 
 type WarmResp struct {
@@ -3701,10 +3709,11 @@ const file_wire_peer_proto_rawDesc = "" +
 	"PrepareReq\x126\n" +
 	"\tmigration\x18\x01 \x01(\v2\x18.baton.wire.v1.MigrationR\tmigration\x12\x1a\n" +
 	"\battached\x18\x02 \x01(\bR\battached\"\r\n" +
-	"\vPrepareResp\"A\n" +
+	"\vPrepareResp\"k\n" +
 	"\aWarmReq\x12\x1c\n" +
 	"\tmigration\x18\x01 \x01(\x04R\tmigration\x12\x18\n" +
-	"\aclients\x18\x02 \x03(\fR\aclients\"$\n" +
+	"\aclients\x18\x02 \x03(\fR\aclients\x12(\n" +
+	"\x10partial_after_us\x18\x03 \x01(\x04R\x0epartialAfterUs\"$\n" +
 	"\bWarmResp\x12\x18\n" +
 	"\aclients\x18\x01 \x03(\fR\aclients\"\xaf\x01\n" +
 	"\tInviteReq\x126\n" +

@@ -36,7 +36,9 @@ var (
 func (a *access) add(s *session, att *attachment) {
 	if us := att.grant.GetExpiresUs(); us != 0 {
 		att.expiry = a.w.cfg.Clock.AfterFunc(time.UnixMicro(us).Sub(a.w.cfg.Wall()), func() {
-			att.link.Bye(errGrantExpired.Code, errGrantExpired.Message)
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			s.shutOut(att, errGrantExpired)
 		})
 	}
 	identity := att.grant.GetIdentity()
@@ -175,6 +177,9 @@ func (a *access) visit(id, identity string, f func(*session, []*attachment)) {
 // enforce expels the clients of a session and an identity whose access the local state machine
 // denies. An empty id or identity stands for all.
 func (a *access) enforce(id, identity string) {
+	for _, sb := range a.w.standbys.matching(id, identity) {
+		a.checkStandby(sb)
+	}
 	a.visit(id, identity, func(s *session, clients []*attachment) {
 		denied := make([]*wire.Error, len(clients))
 		a.w.cfg.View(func(st *store.Store) {
@@ -189,6 +194,18 @@ func (a *access) enforce(id, identity string) {
 			}
 		}
 	})
+}
+
+// checkStandby ends a standby whose access the local state machine denies.
+func (a *access) checkStandby(sb *standby) {
+	sb.mu.Lock()
+	defer sb.mu.Unlock()
+	var why *wire.Error
+	id := sb.req.GetSession()
+	a.w.cfg.View(func(st *store.Store) { why = denial(st, id, st.Location(id), sb.att.grant) })
+	if why != nil && !sb.over {
+		sb.end(errCheckAgain.Code, errCheckAgain.Message)
+	}
 }
 
 // Client describes a client that the worker serves.

@@ -20,8 +20,8 @@ func TestGrantExpires(t *testing.T) {
 // The token of a move is the same for all members, so it does not stand for one of them.
 func TestMoveNeedsAPass(t *testing.T) {
 	w := newWorld(t, "a", "b")
-	w.workers["b"].cfg.SignPass = func(string, []byte, *wire.Grant) []byte { return nil }
 	c := w.open("a", "s", true)
+	c.who.Grant = &wire.Grant{}
 	mv := w.begin("s", "a", "b")
 	c.serve("b", &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
 		Session: "s", Instance: c.instance, Token: mv.token[:], Migration: mv.m.GetId(), Epoch: mv.m.GetSourceEpoch(),

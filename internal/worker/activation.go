@@ -18,18 +18,19 @@ type activation struct {
 
 	// Invariant: state, windows and outbox are the row at change position
 	// change; nothing uncommitted is ever in them.
-	change  uint64
-	state   *btree.Map[string, []byte]
-	queried *btree.Map[string, []byte] // a copy of state for queries; nil: none has come since the last change
-	bytes   int                        // of keys and values
-	windows map[string]*window
-	outbox  []*wire.Push
-	next    uint64            // seq of the next push
-	offered uint64            // what next was when all listeners were last sent their pushes
-	sent    *wire.ServerFrame // with the push that was sent last: thousands may listen to it
-	alarms  []*wire.Alarm     // in no order
-	ttlUS   uint64            // 0: the session is shared
-	opener  string            // identity of the client that opened the session
+	change                    uint64
+	state                     *btree.Map[string, []byte]
+	queried                   *btree.Map[string, []byte] // a copy of state for queries; nil: none has come since the last change
+	bytes                     int                        // of keys and values
+	windows                   map[string]*window
+	outbox                    []*wire.Push
+	next                      uint64            // seq of the next push
+	offered                   uint64            // what next was when all listeners were last sent their pushes
+	sent                      *wire.ServerFrame // with the push that was sent last: thousands may listen to it
+	alarms                    []*wire.Alarm     // in no order
+	ttlUS                     uint64            // 0: the session is shared
+	firstEpoch, secretVersion uint64            // as in the row, when the activation began
+	opener                    string            // identity of the client that opened the session
 
 	// numbers are the attachments on record: client instance → number.
 	numbers map[string]uint64
@@ -69,8 +70,10 @@ type window struct {
 
 func newActivation(row *wire.SessionRow, position uint64) *activation {
 	a := &activation{
-		epoch:   row.GetEpoch(),
-		opener:  row.GetIdentity(),
+		epoch:  row.GetEpoch(),
+		opener: row.GetIdentity(),
+
+		firstEpoch: row.GetFirstEpoch(), secretVersion: row.GetSecretVersion(),
 		owner:   row.GetOwner(),
 		change:  row.GetChange(),
 		state:   new(btree.Map[string, []byte]),

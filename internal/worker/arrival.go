@@ -198,7 +198,7 @@ func (w *Worker) pivot(ctx context.Context, in *incoming, a *arrival, whole *mig
 		s.enqueue(op{
 			park: true, // if this node was the source once and has not heard of it
 			build: func(*session) []*wire.Command {
-				if _, all := in.arrived(warm); !all {
+				if len(warm) > 0 && !in.anyWarm(warm) {
 					w.settle(in, a, &wire.TransferResp{Code: wire.Code_CLIENT_CANNOT_REACH}, nil)
 					return nil
 				}

@@ -383,11 +383,21 @@ func (w *Worker) leave(att *attachment, id string) {
 
 // expel ends a client's stream and its byte streams with an error. s.mu is held.
 func (s *session) expel(att *attachment, why *wire.Error) {
-	att.link.Bye(why.Code, why.Message)
 	if !why.Code.Retryable() {
 		s.w.streams.endClient(s.id, att.name, why)
 	}
+	s.shutOut(att, why)
 	s.enqueue(detachOp(att, false))
+}
+
+// shutOut ends a client's stream, and interrupts its byte streams until it attaches again. It acts
+// at once, whereas a Detach waits for the handler that is running. s.mu is held.
+func (s *session) shutOut(att *attachment, why *wire.Error) {
+	att.link.Bye(why.Code, why.Message)
+	att.streamToken = nil
+	if q := s.queues[att.name]; q != nil && q.att == att && !att.listens {
+		s.w.streams.cut(s.id, att.name, wire.Code_RETRY, why.Message)
+	}
 }
 
 // detachOp closes an attachment: what runs is finished, nothing new is served,

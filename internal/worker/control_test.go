@@ -46,7 +46,7 @@ func TestOpenRefusals(t *testing.T) {
 	unknown.bye(wire.Code_UNKNOWN_SESSION)
 	gone := w.newClient("s", c.secret)
 	gone.attach("a", false)
-	gone.bye(wire.Code_CLIENT_GONE)
+	gone.bye(wire.Code_DISPLACED)
 }
 
 // TestRepeatedOpenGoesToTheOwner: the first answer was lost, and the client asks

@@ -426,10 +426,14 @@ func (c *client) serveOn(link *fakeLink, worker string, first *wire.ClientFrame)
 	alias := *c
 	c.w.clients = append(c.w.clients, &alias)
 	c.w.serving.Add(1)
+	who := c.who
+	if len(first.GetAttach().GetToken()) > 0 && who.Grant == nil { // as the client's pass has it
+		who.Grant = &wire.Grant{Requested: wire.Permission_PERMISSION_CLOSE, FirstEpoch: c.w.row(c.session).GetFirstEpoch()}
+	}
 	go func(link *fakeLink, served chan struct{}) {
 		defer c.w.serving.Done()
 		defer close(served)
-		c.w.workers[worker].Serve(processLink{link, c.w.procs[worker]}, first, c.who)
+		c.w.workers[worker].Serve(processLink{link, c.w.procs[worker]}, first, who)
 	}(c.link, c.served)
 }
 

@@ -169,7 +169,7 @@ func TestReopenedSession(t *testing.T) {
 	gone := w.newClient("s", again.secret)
 	gone.instance = c.instance
 	gone.attach("b", false)
-	gone.bye(wire.Code_CLIENT_GONE)
+	gone.bye(wire.Code_DISPLACED)
 	again.ok(again.write("incr", "k"), "1")
 	if delayed.apply(); delayed.res[0].GetCode() == wire.Code_OK {
 		t.Fatal("a delayed Open was taken for the session of today")

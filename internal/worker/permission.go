@@ -28,3 +28,9 @@ func checkMember(g *wire.Grant) error {
 	}
 	return nil
 }
+
+// admits reports whether a grant is that of a member of this session. The member may also hold a
+// pass for an earlier secret, or for an earlier session of the same id.
+func (a *activation) admits(client string, g *wire.Grant) bool {
+	return g.GetIdentity() == a.identity(client) && g.GetFirstEpoch() == a.firstEpoch && g.GetSecretVersion() == a.secretVersion
+}

@@ -35,23 +35,50 @@ func TestSharedSessionMovesWithAllItsClients(t *testing.T) {
 	}
 }
 
-// TestSharedSessionWaitsForAllItsClients: while one client is not warm, none is moved,
-// and the source serves both as before.
-func TestSharedSessionWaitsForAllItsClients(t *testing.T) {
-	w := newWorld(t, "a", "b")
-	c := w.open("a", "s", true)
-	other := w.newClient("s", c.secret)
-	other.attach("a", true)
-	other.attached()
-	mv := w.begin("s", "a", "b")
-	if err := mv.to.Prepare(&wire.PrepareReq{Migration: mv.m, Attached: true}); err != nil {
-		t.Fatal(err)
+// P9: a member that ignores a move, or that has left the target again, does not hold up the
+// others. It attaches at the new owner.
+func TestSharedSessionMovesWithoutAMember(t *testing.T) {
+	for _, wasWarm := range []bool{false, true} {
+		w := newWorld(t, "a", "b")
+		c := w.open("a", "s", true)
+		other := w.newClient("s", c.secret)
+		other.attach("a", true)
+		other.attached()
+		other.ok(other.write("incr", "n"), "1")
+		mv := w.begin("s", "a", "b")
+		if err := mv.to.Prepare(&wire.PrepareReq{Migration: mv.m, Attached: true}); err != nil {
+			t.Fatal(err)
+		}
+		warm := mv.warm(c, mv.token[:])
+		if wasWarm {
+			mv.moved(mv.handover(c, other))
+		} else {
+			mv.moved(mv.handover(c))
+			other.bye(wire.Code_RETRY)
+		}
+		warm.pivoted(mv.m.GetSourceEpoch())
+		warm.ok(warm.write("incr", "n"), "2")
+		other.attach("b", false)
+		other.attached()
+		other.ok(other.write("incr", "n"), "3")
 	}
-	mv.warm(c, mv.token[:])
-	mv.failed(mv.handover(c), wire.Code_CLIENT_CANNOT_REACH)
-	other.ok(other.write("incr", "n"), "1")
-	c.ok(c.write("incr", "n"), "2")
-	if mv.phase() == wire.Phase_PHASE_PIVOTED {
-		t.Fatal("the session was moved")
+}
+
+// P7: a pass for an earlier secret, or for an earlier session of the same id, does not follow a move.
+func TestMoveRefusesAFormerPass(t *testing.T) {
+	for _, age := range []func(*wire.Grant){func(g *wire.Grant) { g.FirstEpoch-- }, func(g *wire.Grant) { g.SecretVersion++ }} {
+		w := newWorld(t, "a", "b")
+		c := w.open("a", "s", true)
+		mv := w.begin("s", "a", "b")
+		if err := mv.to.Prepare(&wire.PrepareReq{Migration: mv.m, Attached: true}); err != nil {
+			t.Fatal(err)
+		}
+		c.who.Grant = &wire.Grant{Requested: wire.Permission_PERMISSION_CLOSE, FirstEpoch: w.row("s").GetFirstEpoch()}
+		age(c.who.Grant)
+		warm := mv.warm(c, mv.token[:])
+		mv.moved(mv.handover(c))
+		if f := warm.next(); f.GetBye() == nil {
+			t.Errorf("the client gets %v", f)
+		}
 	}
 }

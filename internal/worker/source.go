@@ -170,6 +170,10 @@ func (w *Worker) freeze(m *wire.Migration, warm [][]byte) (s *session, f *freeze
 		f = &freeze{migration: m.GetId(), conns: s.connections(), settled: make(chan struct{})}
 		s.freeze = f
 		for client, q := range s.members() {
+			if !isWarm(warm, client) {
+				q.att.link.Bye(wire.Code_RETRY, "the session moves without this client: attach again")
+				continue
+			}
 			f.warm = append(f.warm, []byte(client))
 			_ = q.att.link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Frozen{Frozen: &wire.Frozen{Migration: m.GetId()}}})
 		}
@@ -188,12 +192,18 @@ func (s *session) mayFreeze(m *wire.Migration, warm [][]byte) error {
 	if s.act != nil && s.act.epoch != m.GetSourceEpoch() {
 		return wire.Errorf(wire.Code_STALE_EPOCH, "the session is at epoch %d here", s.act.epoch)
 	}
+	var err error
 	for client := range s.members() {
-		if !slices.ContainsFunc(warm, func(w []byte) bool { return string(w) == client }) {
-			return wire.Errorf(wire.Code_CLIENT_CANNOT_REACH, "a client is attached that is not warm at the target")
+		if isWarm(warm, client) {
+			return nil
 		}
+		err = wire.Errorf(wire.Code_CLIENT_CANNOT_REACH, "no attached client is warm at the target")
 	}
-	return nil
+	return err
+}
+
+func isWarm(warm [][]byte, client string) bool {
+	return slices.ContainsFunc(warm, func(w []byte) bool { return string(w) == client })
 }
 
 // awaitLog waits until what ran has finished and is settled in the log.

@@ -17,23 +17,27 @@ const (
 	// standbysPerSession is how many clients a session can remember. There may be any number of
 	// listeners beside them.
 	standbysPerSession = wire.ClientWindowsMax
+	// standbysPerIdentity is one user's share of standbysMax.
+	standbysPerIdentity = standbysMax / 16
 )
 
 // standbys are the clients that wait here for their sessions' owners to be lost.
 // It is a faster way to the new owner and no more: what it sees is the local state
 // machine, which may lag, and every Attach goes through the log.
 type standbys struct {
-	mu        sync.Mutex
-	count     int
-	bySession map[string][]*standby          // by rising age of registration, without listeners
-	listeners map[string]map[string]*standby // by session and client instance
+	mu         sync.Mutex
+	count      int
+	byIdentity map[string]int
+	bySession  map[string][]*standby          // by rising age of registration, without listeners
+	listeners  map[string]map[string]*standby // by session and client instance
 }
 
 // standby is one of them. Its stream's goroutine reads frames from the beginning,
 // as that of an attachment that is still to be opened.
 type standby struct {
-	att *attachment
-	req *wire.AttachReq
+	att      *attachment
+	req      *wire.AttachReq
+	identity string
 	// renew is Admission.Renew.
 	renew func() (*wire.Grant, error)
 
@@ -45,55 +49,98 @@ type standby struct {
 	renewing bool // renew runs
 }
 
-// add returns the other stream with which the same listener stands by, if there is one. It is
-// not observed any more.
+// add registers a standby. It returns the standby that gave way, if there is one: the former stream
+// of the same listener, or a stream of the user who has the most places in the session (P9).
 func (b *standbys) add(sb *standby) (former *standby, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	id := sb.req.GetSession()
-	if b.count >= standbysMax || !sb.att.listens && len(b.bySession[id]) >= standbysPerSession {
-		return nil, wire.Errorf(wire.Code_TOO_MANY, "too many clients stand by here")
+	full := b.count >= standbysMax || sb.identity != "" && b.byIdentity[sb.identity] >= standbysPerIdentity
+	if sb.att.listens {
+		former = b.listeners[id][sb.att.name]
+	} else if len(b.bySession[id]) >= standbysPerSession {
+		former = overShare(b.bySession[id], sb.identity)
+		full = full || former == nil
+	}
+	if full {
+		return nil, wire.Errorf(wire.Code_TOO_MANY, "too many clients stand by here: attach without standby")
+	}
+	if former != nil {
+		b.removeLocked(former)
 	}
 	if b.bySession == nil {
-		b.bySession, b.listeners = map[string][]*standby{}, map[string]map[string]*standby{}
+		b.bySession, b.listeners, b.byIdentity = map[string][]*standby{}, map[string]map[string]*standby{}, map[string]int{}
 	}
-	if !sb.att.listens {
-		b.count++
+	b.tally(sb, 1)
+	switch {
+	case !sb.att.listens:
 		b.bySession[id] = append(b.bySession[id], sb)
-		return nil, nil
+	case b.listeners[id] == nil:
+		b.listeners[id] = map[string]*standby{sb.att.name: sb}
+	default:
+		b.listeners[id][sb.att.name] = sb
 	}
-	of := b.listeners[id]
-	if of == nil {
-		of = map[string]*standby{}
-		b.listeners[id] = of
-	}
-	if former = of[sb.att.name]; former == nil {
-		b.count++
-	}
-	of[sb.att.name] = sb
 	return former, nil
+}
+
+// overShare returns the oldest standby of the user with the most, if that user has at least two
+// more than identity.
+func overShare(list []*standby, identity string) *standby {
+	count := map[string]int{}
+	for _, sb := range list {
+		count[sb.identity]++
+	}
+	most := slices.MaxFunc(list, func(a, b *standby) int { return count[a.identity] - count[b.identity] })
+	if count[most.identity] < count[identity]+2 {
+		return nil
+	}
+	return most
+}
+
+func (b *standbys) tally(sb *standby, n int) {
+	b.count += n
+	if b.byIdentity[sb.identity] += n; b.byIdentity[sb.identity] == 0 {
+		delete(b.byIdentity, sb.identity)
+	}
 }
 
 func (b *standbys) remove(sb *standby) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	b.removeLocked(sb)
+}
+
+func (b *standbys) removeLocked(sb *standby) {
 	id := sb.req.GetSession()
 	if of := b.listeners[id]; of[sb.att.name] == sb {
-		b.count--
+		b.tally(sb, -1)
 		if delete(of, sb.att.name); len(of) == 0 {
 			delete(b.listeners, id)
 		}
 	}
-	for i, other := range b.bySession[id] {
-		if other == sb {
-			b.count--
-			b.bySession[id] = append(b.bySession[id][:i:i], b.bySession[id][i+1:]...)
-			break
-		}
+	if list, i := b.bySession[id], slices.Index(b.bySession[id], sb); i >= 0 {
+		b.tally(sb, -1)
+		b.bySession[id] = append(list[:i:i], list[i+1:]...) // callers of "of" share the array
 	}
 	if len(b.bySession[id]) == 0 {
 		delete(b.bySession, id)
 	}
+}
+
+// matching returns the standbys of a session and an identity. An empty id or identity stands for all.
+func (b *standbys) matching(id, identity string) []*standby {
+	b.mu.Lock()
+	none := identity != "" && b.byIdentity[identity] == 0
+	b.mu.Unlock()
+	var list []*standby
+	switch {
+	case none:
+	case id != "":
+		list = slices.Clone(b.of(id))
+	default:
+		list = b.all()
+	}
+	return slices.DeleteFunc(list, func(sb *standby) bool { return identity != "" && sb.identity != identity })
 }
 
 // of returns those of a session; they may be over by now.
@@ -148,7 +195,7 @@ func (w *Worker) serveStandby(link Link, f *wire.AttachReq, renew func() (*wire.
 		bye(link, err)
 		return
 	}
-	sb := &standby{att: attachmentOf(link, f), req: f, renew: renew, owner: loc.GetOwner(), epoch: loc.GetEpoch()}
+	sb := &standby{att: attachmentOf(link, f), req: f, identity: f.GetGrant().GetIdentity(), renew: renew, owner: loc.GetOwner(), epoch: loc.GetEpoch()}
 	if f.GetEpoch() > 0 && f.GetEpoch() < loc.GetEpoch() && loc.GetValid() {
 		sb.epoch, sb.owner = f.GetEpoch(), nil // it has missed a change of owner
 	}
@@ -157,8 +204,8 @@ func (w *Worker) serveStandby(link Link, f *wire.AttachReq, renew func() (*wire.
 		bye(link, err)
 		return
 	}
-	if former != nil { // the client may have kept that one, and would wait for its word for ever
-		former.letGo(wire.Code_RETRY, "the client stands by here with another stream")
+	if former != nil { // its client would otherwise wait forever
+		former.letGo(wire.Code_RETRY, "another stream has taken this one's place")
 	}
 	_ = link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Standing{Standing: &wire.Standing{
 		Owner: w.nodeInfo(loc.GetOwner().GetWorker()), Epoch: loc.GetEpoch(),

@@ -316,3 +316,32 @@ func TestManyStandbys(t *testing.T) {
 		sb.ok(sb.write("incr", "n"), "1")
 	}
 }
+
+// P9: a user who has all standby places of a room gives way to another user. P7: a revocation ends
+// the user's standbys.
+func TestStandbysOfOneUser(t *testing.T) {
+	w := newWorld(t, "a", "b")
+	secret := w.open("a", "s", true).secret
+	standBy := func(identity string) *client {
+		c := w.newClient("s", secret)
+		c.who.Grant = &wire.Grant{Identity: identity}
+		c.serve("b", &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
+			Session: "s", Instance: c.instance, Secret: secret, Standby: true,
+		}}})
+		if f := c.next(); f.GetStanding() == nil {
+			t.Fatalf("%s gets %v", identity, f)
+		}
+		return c
+	}
+	var eve []*client
+	for range standbysPerSession {
+		eve = append(eve, standBy("eve"))
+	}
+	standBy("ada")
+	eve[0].bye(wire.Code_RETRY)
+	w.must(&wire.Command{Kind: &wire.Command_Revoke{Revoke: &wire.Revoke{Identity: "eve", IssuedUs: 1}}})
+	w.workers["b"].Enforce("", "eve", nil)
+	for _, c := range eve[1:] {
+		c.bye(wire.Code_RETRY)
+	}
+}

@@ -2,7 +2,10 @@ package worker
 
 import (
 	"context"
+	"slices"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -106,9 +109,6 @@ func (w *Worker) serveWarm(link Link, f *wire.AttachReq) {
 		bye(link, err)
 		return
 	}
-	if w.cfg.SignPass == nil {
-		f.Grant.Requested = wire.Permission_PERMISSION_CLOSE
-	}
 	if checkMember(f.GetGrant()) != nil {
 		// All members get the same token, so it does not prove which of them this is.
 		link.Bye(wire.Code_NOT_AUTHORISED, "a client follows a move with the pass of its latest attachment")
@@ -173,7 +173,13 @@ func (w *Worker) checkToken(f *wire.AttachReq) (*incoming, error) {
 func (in *incoming) admit(c *warmClient) bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	if in.closed || len(in.warm) >= wire.ClientWindowsMax {
+	ofUser := 0 // one user may hold many passes, and gets half of the places
+	for _, other := range in.warm {
+		if other.att.grant.GetIdentity() == c.att.grant.GetIdentity() {
+			ofUser++
+		}
+	}
+	if in.closed || ofUser >= wire.ClientWindowsMax || len(in.warm) >= 2*wire.ClientWindowsMax {
 		return false
 	}
 	if old := in.warm[c.att.name]; old != nil {
@@ -229,22 +235,38 @@ func (in *incoming) arrived(wanted [][]byte) (clients [][]byte, all bool) {
 	return clients, all
 }
 
+// anyWarm reports whether one of these clients is still warm.
+func (in *incoming) anyWarm(clients [][]byte) bool {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return slices.ContainsFunc(clients, func(id []byte) bool { return in.warm[string(id)] != nil })
+}
+
 func (in *incoming) isClosed() bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	return in.closed
 }
 
-// AwaitWarm answers once all invited clients are warm here, or, when ctx ends,
-// with those that are.
+// AwaitWarm returns the warm clients when all invited clients are warm, when the request's
+// partial_after_us has passed and one of them is, or when ctx ends.
 func (w *Worker) AwaitWarm(ctx context.Context, req *wire.WarmReq) (*wire.WarmResp, error) {
 	in := w.expected(req.GetMigration())
 	if in == nil {
 		return nil, wire.Errorf(wire.Code_UNKNOWN_MIGRATION, "this node expects no such migration")
 	}
+	var late atomic.Bool
+	if us := req.GetPartialAfterUs(); us > 0 {
+		defer w.cfg.Clock.AfterFunc(time.Duration(us)*time.Microsecond, func() {
+			late.Store(true)
+			in.mu.Lock()
+			defer in.mu.Unlock()
+			in.changed.wake()
+		}).Stop()
+	}
 	for {
 		changed := in.changed.wait()
-		if clients, all := in.arrived(req.GetClients()); all || in.isClosed() {
+		if clients, all := in.arrived(req.GetClients()); all || in.isClosed() || late.Load() && in.anyWarm(req.GetClients()) {
 			return &wire.WarmResp{Clients: clients}, nil
 		}
 		select {
@@ -339,7 +361,7 @@ func (s *session) install(warm map[string]*warmClient, gap bool) {
 			continue
 		}
 		s.add(c.att)
-		if g := c.att.grant; g.GetIdentity() != s.act.identity(client) || !s.w.access.valid(s.id, g) {
+		if g := c.att.grant; !s.act.admits(client, g) || !s.w.access.valid(s.id, g) {
 			s.remove(client) // its next attach gets the reason
 			continue
 		}

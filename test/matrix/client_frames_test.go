@@ -27,6 +27,7 @@ func (c *client) frame(now time.Duration, l *link, f *wire.ServerFrame) {
 	case nil:
 		c.lost(now, r, "", 0)
 	case *wire.ServerFrame_Attached:
+		c.pass = k.Attached.GetPass()
 		c.attached(now, r, k.Attached)
 	case *wire.ServerFrame_Redirect:
 		if r == c.attempt {
@@ -85,7 +86,7 @@ func (c *client) goWarm(now time.Duration, p *wire.Pivot) {
 	c.warm = &route{node: p.GetTarget().GetId(), migration: p.GetMigration(), link: c.w.dial(p.GetTarget().GetId(), &wire.ClientFrame{
 		Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
 			Version: wire.Version, Session: sessionID, Instance: c.instance, Epoch: c.epoch,
-			Token: p.GetToken(), Migration: p.GetMigration(),
+			Token: p.GetToken(), Migration: p.GetMigration(), Pass: c.pass,
 		}},
 	}, c.take)}
 }

@@ -54,6 +54,7 @@ type client struct {
 	frozen     bool
 	frozenAt   time.Duration
 	heardAt    time.Duration
+	pass       []byte
 	hunting    bool
 	huntAt     time.Duration
 	round      int

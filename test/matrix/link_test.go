@@ -6,6 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 )
@@ -54,7 +56,9 @@ func (w *world) dial(id string, first *wire.ClientFrame, to func(*link, *wire.Se
 		}
 		l.proc.gate()
 		if !l.proc.isDead() {
-			l.proc.wk.Serve(l, first, worker.Admission{})
+			who := worker.Admission{Grant: &wire.Grant{}}
+			_ = proto.Unmarshal(first.GetAttach().GetPass(), who.Grant)
+			l.proc.wk.Serve(l, first, who)
 		}
 	})
 	return l

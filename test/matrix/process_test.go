@@ -63,6 +63,10 @@ func newProcess(w *world, id string) *process {
 		ClusterID: func() []byte { return clusterID }, Log: p, View: p.view, Peers: peers{p},
 		App: app(), Clock: clock{p}, Rand: crand.Reader, Seals: seals{},
 		Lease: p.leaseLeft,
+		SignPass: func(_ string, _ []byte, g *wire.Grant) []byte { // without a signature
+			pass, _ := proto.Marshal(g)
+			return pass
+		},
 		OnFenced: func() {
 			select {
 			case p.fenced <- struct{}{}:

@@ -58,6 +58,14 @@ var access = []Mutant{
 		Edits: []Edit{{"server/userrate.go", "		r.users[name] = u\n", ""}},
 	},
 	{
+		Name: "former-pass-follows", Fault: "a pass for an earlier session of the same id follows a move", Package: "internal/worker", Tests: "TestMoveRefusesAFormerPass",
+		Edits: []Edit{{"internal/worker/permission.go", " && g.GetFirstEpoch() == a.firstEpoch", ""}},
+	},
+	{
+		Name: "revoked-keeps-stream-token", Fault: "a revoked client opens byte streams until its Detach", Package: "server", Tests: "TestRevokedClientOpensNoStream",
+		Edits: []Edit{{"internal/worker/attach.go", "	att.streamToken = nil\n", ""}},
+	},
+	{
 		Name: "replies-shared", Fault: "the replies of one member take the room of the others", Package: "store", Tests: "TestMembersHaveOwnReplyShares",
 		Edits: []Edit{{"store/replies.go", "len(kept) < wire.RepliesMax &&", "r.replyCount-len(dropped) < wire.RepliesMax &&"}},
 	},
