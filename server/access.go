@@ -265,7 +265,7 @@ func newAccess(n *Node) *Access {
 	}
 	a.broadcast = func(ctx context.Context, req clientsRequest) (map[string]clientsResponse, []string) {
 		body, _ := marshal(req) // strings and numbers always encode
-		workers := slices.DeleteFunc(n.workers(), func(w *wire.WorkerRow) bool { return w.GetState() == wire.WorkerState_WORKER_STATE_FENCED })
+		workers := slices.DeleteFunc(n.roster.Workers(), func(w *wire.WorkerRow) bool { return w.GetState() == wire.WorkerState_WORKER_STATE_FENCED })
 		return gatherFrom(ctx, n, workers, callClients, body, func() clientsResponse { return a.serve(ctx, req) })
 	}
 	return a

@@ -71,7 +71,7 @@ func (n *Node) readSession(ctx context.Context, req admin.ReadRequest) (admin.Se
 	}
 	out := admin.SessionContent{ID: req.ID, Epoch: row.GetEpoch(), Index: row.GetChange(), Keys: []admin.KeyValue{}}
 	if sum.Valid {
-		out.Owner = n.workerName(sum.Owner.GetWorker())
+		out.Owner = n.roster.Name(sum.Owner.GetWorker())
 	}
 	for _, c := range row.GetState() {
 		switch {

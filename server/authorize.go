@@ -12,6 +12,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/keyring"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/pki"
@@ -115,7 +116,7 @@ func noAuthorize(_ context.Context, r AuthRequest) (Identity, error) {
 type authorizer struct {
 	authorize func(context.Context, AuthRequest) (Identity, error)
 	identity  *pki.Identity
-	tokens    *openTokens
+	keys      *keyring.Keyring
 	view      func(func(*store.Store))
 	clock     env.Clock
 	wall      func() time.Time
@@ -236,7 +237,7 @@ func (a *authorizer) renewForMove(ctx context.Context, r AuthRequest, last *wire
 // check verifies a client's credentials. All errors are *wire.Error.
 func (a *authorizer) check(ctx context.Context, r AuthRequest) (who worker.Admission, err error) {
 	if pki.IsOpenToken(r.Credentials) {
-		who, err = a.tokens.redeem(r)
+		who, err = a.keys.RedeemOpenToken(r.Credentials, r.Session, r.Resume)
 	} else {
 		who.Grant, err = a.callAuthorize(ctx, r)
 	}

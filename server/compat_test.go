@@ -86,7 +86,7 @@ func TestOpensFormerData(t *testing.T) {
 				t.Errorf("a session that was closed: %v", err)
 			}
 			// The keys were rotated once: both generations open.
-			if g := n.keys.ring.Load().Generation(); g < 2 {
+			if g := n.keys.Ring().Generation(); g < 2 {
 				t.Errorf("the newest keys are of generation %d", g)
 			}
 		})

@@ -102,7 +102,7 @@ func (n *Node) callApp(ctx context.Context, o *wire.MoveOffer) (c Confirmation) 
 		}
 	}()
 	return n.cfg.ConfirmMove(ctx, MoveOffer{
-		Session: o.GetSession(), From: n.workerName(o.GetSource().GetWorker()), To: n.workerName(o.GetTarget().GetWorker()),
+		Session: o.GetSession(), From: n.roster.Name(o.GetSource().GetWorker()), To: n.roster.Name(o.GetTarget().GetWorker()),
 		Leaving: o.GetSource().GetWorker() == n.id, Attached: o.GetAttached(), Reason: reasonName(o.GetReason()),
 		Priority: o.GetPriority(), By: o.GetBy(),
 	})

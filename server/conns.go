@@ -37,7 +37,7 @@ func (n *Node) Connections() []admin.ConnectionInfo {
 func (n *Node) listConnections(ctx context.Context, f admin.ConnectionFilter) ([]admin.ConnectionInfo, error) {
 	only := ""
 	if f.Node != "" {
-		w, err := n.workerByName(f.Node)
+		w, err := n.roster.Find(f.Node)
 		if err != nil {
 			return nil, err
 		}
@@ -47,7 +47,7 @@ func (n *Node) listConnections(ctx context.Context, f admin.ConnectionFilter) ([
 	if err != nil {
 		return nil, err
 	}
-	all, silent := gatherFrom(ctx, n, n.workers(), callConns, body, func() []admin.ConnectionInfo { return selectConnections(n.Connections(), f) })
+	all, silent := gatherFrom(ctx, n, n.roster.Workers(), callConns, body, func() []admin.ConnectionInfo { return selectConnections(n.Connections(), f) })
 	if _, answered := all[only]; only != "" && !answered {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "node %s does not answer: its connections are not known", f.Node)
 	}
@@ -80,7 +80,7 @@ func selectConnections(list []admin.ConnectionInfo, f admin.ConnectionFilter) []
 
 // migrateConnection brings the question to the node that has the connection.
 func (n *Node) migrateConnection(ctx context.Context, req admin.ConnMoveReq) ([]admin.MigrationInfo, error) {
-	w, err := n.workerByName(req.Node)
+	w, err := n.roster.Find(req.Node)
 	if err != nil {
 		return nil, err
 	}

@@ -11,69 +11,6 @@ import (
 	"github.com/baton-cluster/baton/pki"
 )
 
-// serveEnrol answers a node that has no certificate: by itself if it has the
-// authority's key, else a node that has.
-func (n *Node) serveEnrol(ctx context.Context, req *wire.EnrolReq) (*wire.EnrolResp, error) {
-	if !n.serves.Load() {
-		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the node is starting and has not found its cluster yet: ask again")
-	}
-	if pki.CanSign(n.cfg.PKI) {
-		return n.enrol(ctx, req)
-	}
-	var silent []string
-	for _, w := range n.workers() {
-		if w.GetId() == n.id {
-			continue
-		}
-		resp := &wire.EnrolResp{}
-		err := peer.Invoke(ctx, n.peers, mgmtAddr(w), callEnrol, req, resp)
-		switch code := wire.CodeOf(err); {
-		case code == wire.Code_NO_AUTHORITY || code == wire.Code_UNKNOWN_METHOD:
-		case code == wire.Code_UNAVAILABLE || peer.Unsent(err): // something else may be at its address now
-			silent = append(silent, w.GetName())
-		default:
-			return resp, err
-		}
-	}
-	return nil, errNoAuthority(silent)
-}
-
-// enrol consumes the token in the log and then signs. If this node dies in between, the
-// joining node asks again, for the same key: that is the same use. The node that signs
-// checks the token itself, because not every node of the cluster may use the
-// authority's key.
-func (n *Node) enrol(ctx context.Context, req *wire.EnrolReq) (*wire.EnrolResp, error) {
-	if !pki.CanSign(n.cfg.PKI) {
-		return nil, errNoAuthority(nil)
-	}
-	if string(req.GetClusterId()) != string(n.record.ClusterID()) {
-		return nil, wire.Errorf(wire.Code_TOKEN_WRONG_CLUSTER, "the join token is of another cluster of the same authority: make one here with `baton join-token create`")
-	}
-	if err := pki.CheckRequest(req.GetName(), req.GetHost()); err != nil {
-		return nil, err
-	}
-	key, err := pki.RequestKey(req.GetRequest())
-	if err != nil {
-		return nil, err
-	}
-	res, err := n.cluster.ProposeWait(ctx, &wire.Command{Kind: &wire.Command_UseJoinToken{UseJoinToken: &wire.UseJoinToken{
-		Id: req.GetToken(), SecretHash: pki.SecretHash(req.GetSecret()), Name: req.GetName(), KeyHash: key,
-	}}})
-	if err != nil {
-		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the log does not answer, so the token may have been used or not: retry (%v)", err)
-	}
-	if code := res[0].GetCode(); code != wire.Code_OK {
-		n.cfg.Log.Warn("a node was refused to join", "name", req.GetName(), "host", req.GetHost(), "code", code.Label())
-		return nil, tokenError(code)
-	}
-	cert, err := pki.Sign(n.cfg.PKI, req.GetName(), req.GetHost(), req.GetRequest())
-	if err != nil {
-		return nil, err
-	}
-	n.cfg.Log.Info("a node got its certificate by a join token", "name", req.GetName(), "host", req.GetHost(), "again", res[0].GetDuplicate())
-	return &wire.EnrolResp{Certificate: cert, ClusterKey: n.identity.Secret()}, nil
-}
-
 // EnrolConfig says how a node without a certificate comes by one.
 type EnrolConfig struct {
 	Token string   // the text that CreateJoinToken returned

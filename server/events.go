@@ -95,3 +95,26 @@ func (d *liveness) alive(id string) (alive, known bool) {
 	}
 	return false, false
 }
+
+// observe passes on what the state machine applied. Keys come first: the worker looks
+// for them when it is notified.
+func (n *Node) observe(events []store.Event) {
+	if keysChanged(events) {
+		if err := n.keys.Reload(); err != nil {
+			n.fail(err)
+		}
+	}
+	n.worker.Observe(events)
+	n.director.Nudge()
+}
+
+// keysChanged reports whether events call for adoptKeys.
+func keysChanged(events []store.Event) bool {
+	for _, e := range events {
+		switch e.Kind {
+		case store.EventKeys, store.EventRestored:
+			return true
+		}
+	}
+	return false
+}

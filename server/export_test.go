@@ -12,7 +12,7 @@ import (
 func (n *Node) Standbys() int { return n.worker.Standbys() }
 
 // Seal returns the newest key that connection states are sealed with, and its generation.
-func (n *Node) Seal() (generation uint64, key []byte) { return n.keys.ring.Load().Seal() }
+func (n *Node) Seal() (generation uint64, key []byte) { return n.keys.Ring().Seal() }
 
 // HTTPConnsMax bounds the connections of the HTTP port.
 const HTTPConnsMax = httpConnsMax

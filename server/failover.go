@@ -13,7 +13,7 @@ func (n *Node) listFailovers(context.Context, struct{}) ([]admin.Failover, error
 	out := []admin.Failover{}
 	for _, f := range n.director.Failovers() {
 		out = append(out, admin.Failover{
-			Node: n.workerName(f.Worker), Incarnation: f.Incarnation, Why: f.Why,
+			Node: n.roster.Name(f.Worker), Incarnation: f.Incarnation, Why: f.Why,
 			SuspectedAt: f.Suspected, PromisesOutAt: f.PromisesOut, FencedAt: f.Fenced, AssignedAt: f.Assigned, Sessions: f.Sessions,
 		})
 	}
@@ -28,7 +28,7 @@ type killReq struct {
 
 func (n *Node) killByName(ctx context.Context, ref admin.NodeRef) (admin.Killed, error) {
 	none := admin.Killed{}
-	w, err := n.workerByName(ref.Node)
+	w, err := n.roster.Find(ref.Node)
 	if err != nil {
 		return none, err
 	}

@@ -160,3 +160,17 @@ func answerHealth(w http.ResponseWriter, faults []admin.Fault) {
 
 // HTTPAddr is the address of the HTTP port, empty if there is none.
 func (n *Node) HTTPAddr() string { return n.httpAddr }
+
+// certFault says that no connection can be made any more.
+func (n *Node) certFault() []admin.Fault {
+	leaf, authority := n.identity.NotAfter()
+	end := leaf
+	if authority.Before(end) {
+		end = authority
+	}
+	if n.cfg.Clock.Wall().Before(end) {
+		return nil
+	}
+	return []admin.Fault{{Code: "certificate_expired", Message: "the node's certificate ended at " + end.UTC().Format(time.RFC3339) +
+		": run `baton pki renew` where the authority's key is, and copy " + n.cfg.Name + ".crt here"}}
+}

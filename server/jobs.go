@@ -36,7 +36,7 @@ func (n *Node) command(req admin.JobReq) (*wire.StartJob, error) {
 // startDrain starts a drain, or finds the one that is under way, and gives that
 // one the pace and deadline that were asked for.
 func (n *Node) startDrain(ctx context.Context, req admin.JobReq) (admin.JobInfo, error) {
-	w, err := n.workerByName(req.Node)
+	w, err := n.roster.Find(req.Node)
 	if err != nil {
 		return admin.JobInfo{}, err
 	}
@@ -83,7 +83,7 @@ func (n *Node) rebalance(ctx context.Context, req admin.JobReq) (admin.Rebalance
 	out := admin.RebalancePlan{DryRun: req.DryRun, Planned: len(plan.Moves), Left: plan.Left, Before: map[string]int{}, After: map[string]int{}}
 	names := map[string]string{}
 	for id := range plan.Before {
-		names[id] = n.workerName(id)
+		names[id] = n.roster.Name(id)
 		out.Before[names[id]], out.After[names[id]] = plan.Before[id], plan.After[id]
 	}
 	for _, m := range plan.Moves {
@@ -227,7 +227,7 @@ func (n *Node) jobInfo(j *wire.Job) admin.JobInfo {
 	}
 	info.TookUS = int64(end - min(j.GetBegunUs(), end))
 	if j.GetKind() == wire.JobKind_JOB_KIND_DRAIN {
-		info.Kind, info.Node = "drain", n.workerName(j.GetWorker())
+		info.Kind, info.Node = "drain", n.roster.Name(j.GetWorker())
 	}
 	return info
 }

@@ -72,10 +72,10 @@ func (n *Node) allOfLevel(ctx context.Context, level uint32) error {
 		err := peer.Invoke(ctx, n.peers, s.Addr, callLevel, &wire.LevelReq{}, resp)
 		cancel()
 		if err != nil {
-			return fmt.Errorf("%s does not answer: %w", n.workerName(s.ID), err)
+			return fmt.Errorf("%s does not answer: %w", n.roster.Name(s.ID), err)
 		}
 		if resp.GetLevel() < level {
-			return fmt.Errorf("%s is of feature level %d", n.workerName(s.ID), resp.GetLevel())
+			return fmt.Errorf("%s is of feature level %d", n.roster.Name(s.ID), resp.GetLevel())
 		}
 	}
 	return nil

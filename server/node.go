@@ -13,7 +13,9 @@ import (
 	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/gateway/redis"
 	"github.com/baton-cluster/baton/internal/director"
+	"github.com/baton-cluster/baton/internal/keyring"
 	"github.com/baton-cluster/baton/internal/peer"
+	"github.com/baton-cluster/baton/internal/roster"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/membership"
@@ -46,7 +48,8 @@ type Node struct {
 	cluster  *cluster.Cluster
 	worker   *worker.Worker
 	renewer  *renewer
-	keys     nodeKeys
+	roster   *roster.Roster
+	keys     *keyring.Keyring
 	events   *eventQueue
 	backups  backups
 	asked    sync.Map // sessions of which the application owes an answer: see askApp
@@ -94,7 +97,6 @@ type frontends struct {
 	server   *rpcnet.Server
 	rates    *userRates
 	web      webPort
-	tokens   *openTokens
 	access   *Access
 	redis    *redis.Server // nil: none
 	http     *http.Server  // nil: none
@@ -139,13 +141,14 @@ func (n *Node) start(ctx context.Context) error {
 		n.awaitOwnName,   // a pod starts before its name can be looked up
 		n.openMembership, // gossip answers from the first moment on
 		n.openCluster,    // raft, and with it the replicated state
-		n.openWorker,     // the owner's side, not serving yet
-		n.openUserPort,   // bind early: a port that is in use fails at once
-		n.joinCluster,    // find or form the cluster
-		n.serveUserPort,  // with the cluster's keys; before registering, as what is registered is dialled
-		n.applyLimits,    // a setting that cannot hold ends the start before the node counts
-		n.register,       // get an incarnation: from here on sessions are served
-		n.openRedis,      // last: its clients are served at once
+		n.openKeyring,
+		n.openWorker,    // the owner's side, not serving yet
+		n.openUserPort,  // bind early: a port that is in use fails at once
+		n.joinCluster,   // find or form the cluster
+		n.serveUserPort, // with the cluster's keys; before registering, as what is registered is dialled
+		n.applyLimits,   // a setting that cannot hold ends the start before the node counts
+		n.register,      // get an incarnation: from here on sessions are served
+		n.openRedis,     // last: its clients are served at once
 	}
 	for _, step := range steps {
 		if err := step(ctx); err != nil {
@@ -159,7 +162,7 @@ func (n *Node) openIdentity(context.Context) (err error) {
 	if n.identity, err = pki.Load(n.cfg.PKI, n.cfg.Name); err != nil {
 		return err
 	}
-	n.spawn(n.watchCertificate)
+	n.spawn(func() { keyring.WatchCertificate(n.ctx, n.identity, n.cfg.Name, n.cfg.Clock, n.cfg.Log) })
 	if n.lock, err = cluster.LockDir(n.cfg.Data); err != nil {
 		return err
 	}
@@ -193,7 +196,6 @@ func (n *Node) openManagement(context.Context) (err error) {
 	})
 	n.mgmt.Handle(rpcnet.ALPNPeer, n.peers.Serve)
 	n.mgmt.Handle(rpcnet.ALPNAdmin, n.admin.Serve)
-	n.mgmt.Handle(rpcnet.ALPNEnrol, peer.NewEnrolment(n.serveEnrol).Serve)
 	return nil
 }
 
@@ -279,10 +281,16 @@ func (n *Node) openCluster(ctx context.Context) (err error) {
 		TargetVoters: n.cfg.TargetVoters, ReplaceAfter: n.cfg.ReplaceDeadAfter,
 		Voter: !n.cfg.NonVoter, Profile: cluster.Profile(n.profile()), Network: n.cfg.Network, Clock: n.cfg.Clock,
 		Mgmt: n.mgmt, Peers: n.peers, Services: n.services, RaftDial: n.dialRaft, Alive: n.members.Alive, Where: n.members.Where,
-		Disk: n.cfg.Disk, ByteBudget: n.cfg.ByteBudget, Lease: n.cfg.askedLease(), ConfirmedReads: n.cfg.ConfirmedReads, Birth: n.birth, Log: n.cfg.Log, OnFatal: n.fail, OnIsolated: n.isolated,
+		Disk: n.cfg.Disk, ByteBudget: n.cfg.ByteBudget, Lease: n.cfg.askedLease(), ConfirmedReads: n.cfg.ConfirmedReads,
+		Birth: func(id []byte) ([]*wire.Command, error) { return keyring.FirstGeneration(n.identity, id) },
+		Log:   n.cfg.Log, OnFatal: n.fail, OnIsolated: n.isolated,
 	})
+	if err != nil {
+		return err
+	}
+	n.roster = &roster.Roster{Self: n.id, View: n.cluster.FSM().View, Servers: n.cluster.Servers, Peers: n.peers}
 	n.joining.Store(n.cluster)
-	return err
+	return nil
 }
 
 func (n *Node) placement() wire.Placement {
@@ -290,10 +298,21 @@ func (n *Node) placement() wire.Placement {
 	return policy
 }
 
-func (n *Node) openWorker(context.Context) error {
-	if err := n.adoptKeys(); err != nil { // of the snapshot, if there is one
+// openKeyring loads the keys of the snapshot, if there is one.
+func (n *Node) openKeyring(context.Context) (err error) {
+	n.keys, err = keyring.Open(keyring.Config{
+		Identity: n.identity, PKI: n.cfg.PKI, ClusterID: n.record.ClusterID, Log: n.cluster, View: n.cluster.FSM().View,
+		Roster: n.roster, Ready: n.serves.Load, Clock: n.cfg.Clock, Wall: n.wall, Logger: n.cfg.Log,
+	})
+	if err != nil {
 		return err
 	}
+	n.keys.RegisterPeerCalls(n.services)
+	n.mgmt.Handle(rpcnet.ALPNEnrol, peer.NewEnrolment(n.keys.ServeEnrol).Serve)
+	return nil
+}
+
+func (n *Node) openWorker(context.Context) error {
 	timings, err := cluster.Profile(n.profile()).Timings()
 	if err != nil {
 		return err
@@ -301,12 +320,11 @@ func (n *Node) openWorker(context.Context) error {
 	n.cfg.Mux.m.LogTo(n.cfg.Log)
 	n.worker = worker.New(worker.Config{
 		ID: n.id, Self: n.self, ClusterID: n.record.ClusterID, Log: n.cluster, View: n.cluster.FSM().View, Peers: workerCalls{n},
-		App: n.cfg.Mux.m, Clock: n.cfg.Clock, Rand: rand.Reader, Seals: &n.keys,
+		App: n.cfg.Mux.m, Clock: n.cfg.Clock, Rand: rand.Reader, Seals: n.keys,
 		Logger: n.cfg.Log, OnFenced: n.wasFenced, Spread: n.spread, Lease: n.readLease, Alive: n.liveness.alive,
 		CatchUp: n.current, LogTime: n.cluster.LogTimeUS,
 		SignPass: n.identity.SignPass, Wall: n.wall, StallAfter: worker.StallElections * timings.Election,
 	})
-	n.tokens = &openTokens{ring: n.keys.ring.Load, logTime: n.cluster.LogTimeUS, wall: n.wall}
 	n.access = newAccess(n)
 	n.renewer = newRenewer(n)
 	n.servePeers(n.services)
@@ -315,7 +333,7 @@ func (n *Node) openWorker(context.Context) error {
 	n.events.put([]store.Event{{Kind: store.EventKeys}}) // what came in between
 	n.cluster.WhileLeader(n.director.Run)
 	n.cluster.WhileLeader(n.forgetGone)
-	n.cluster.WhileLeader(n.dropFormerKey)
+	n.cluster.WhileLeader(n.keys.DropFormerKey)
 	n.cluster.WhileLeader(func(ctx context.Context) { n.raiseLevel(ctx, wire.FeatureLevel, levelPatience) })
 	n.spawn(func() {
 		if err := n.mgmt.Serve(); err != nil && n.ctx.Err() == nil {
@@ -342,18 +360,18 @@ func (n *Node) serveUserPort(ctx context.Context) (err error) {
 	if err := n.until(ctx, n.catchUp); err != nil {
 		return err
 	}
-	if err := n.adoptKeys(); err != nil {
+	if err := n.keys.Reload(); err != nil {
 		return err
 	}
-	ring := n.keys.ring.Load()
+	ring := n.keys.Ring()
 	user := n.identity.UserServer(ring, rpcnet.ALPNUser, rpcnet.ALPNRelay)
 	token, reset := ring.AddressToken(), n.identity.ResetKey(n.id)
-	n.keys.serve(user)
+	n.keys.SetTicketKeys(user)
 	if err := n.openWeb(); err != nil {
 		return err
 	}
 	auth := &authorizer{
-		authorize: n.cfg.Authorize, identity: n.identity, tokens: n.tokens, view: n.cluster.FSM().View, clock: n.cfg.Clock, wall: n.wall, log: n.cfg.Log,
+		authorize: n.cfg.Authorize, identity: n.identity, keys: n.keys, view: n.cluster.FSM().View, clock: n.cfg.Clock, wall: n.wall, log: n.cfg.Log,
 	}
 	n.rates = &userRates{perSecond: n.cfg.UserRate, clock: n.cfg.Clock, view: auth.view, log: n.cfg.Log, users: map[string]*userRate{}}
 	n.server, err = rpcnet.NewServer(rpcnet.ServerConfig{
@@ -497,4 +515,13 @@ func (n *Node) fail(err error) {
 	if n.serves.Load() { // else Open is under way: it sees the context end and closes
 		go func() { _ = n.Close() }()
 	}
+}
+
+// catchUp returns once all is applied here that was committed when it began.
+func (n *Node) catchUp(ctx context.Context) error {
+	err := n.cluster.Barrier(ctx)
+	if err != nil && ctx.Err() != nil {
+		return wire.Errorf(wire.Code_UNAVAILABLE, "the node has not caught up with the cluster: %v", err)
+	}
+	return err
 }

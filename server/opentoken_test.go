@@ -50,7 +50,7 @@ func TestOpenTokenOpensOneSession(t *testing.T) {
 	gone, err := open("closed", closed)
 	fatal(t, err)
 	fatal(t, gone.Close(ctx))
-	expired, err := n.keys.ring.Load().SignOpenToken(pki.OpenToken{Session: "late", ExpiresUS: 1})
+	expired, err := n.keys.Ring().SignOpenToken(pki.OpenToken{Session: "late", ExpiresUS: 1})
 	fatal(t, err)
 	before := n.cluster.Stats().Applied
 	for what, c := range map[string]struct {

@@ -68,7 +68,7 @@ func (n *Node) serveAdmin(s *peer.Services) {
 		}),
 		"lift-revocation": method(func(ctx context.Context, k admin.RevocationKey) (bool, error) { return n.access.LiftRevocation(ctx, k) }),
 		"limits":          method(n.limits),
-		"keys":            method(func(ctx context.Context, _ struct{}) (admin.KeyRing, error) { return n.keyRing(ctx), nil }),
+		"keys":            method(func(ctx context.Context, _ struct{}) (admin.KeyRing, error) { return n.keys.Describe(ctx), nil }),
 		"web-hashes":      method(func(context.Context, struct{}) (admin.WebHashes, error) { return n.webHashes() }),
 		"undrain":         method(n.setActive),
 		"abort":           method(n.abortMigration),
@@ -106,14 +106,14 @@ func (n *Node) leaderMethods() map[string]adminMethod {
 		"job-update":      method(n.updateJob),
 		"session-close":   method(n.closeSession),
 		"set-limits":      method(n.setLimits),
-		"keys-rotate":     method(n.rotateKeys),
+		"keys-rotate":     method(func(ctx context.Context, r admin.KeyRotation) (admin.KeyRing, error) { return n.keys.Rotate(ctx, r) }),
 
 		"open-token": method(func(ctx context.Context, r admin.OpenTokenRequest) (admin.OpenToken, error) {
-			return n.tokens.create(ctx, r)
+			return n.keys.CreateOpenToken(ctx, r)
 		}),
-		"join-token-create": method(n.createJoinToken),
-		"join-token-revoke": method(n.revokeJoinToken),
-		"join-tokens":       method(func(context.Context, struct{}) ([]admin.JoinTokenInfo, error) { return n.joinTokens(), nil }),
+		"join-token-create": method(n.keys.CreateJoinToken),
+		"join-token-revoke": method(n.keys.RevokeJoinToken),
+		"join-tokens":       method(func(context.Context, struct{}) ([]admin.JoinTokenInfo, error) { return n.keys.JoinTokens(), nil }),
 	}
 }
 
@@ -209,34 +209,6 @@ func (n *Node) atLeader(ctx context.Context, name string, local adminMethod, bod
 	return out, err
 }
 
-// workerByName finds a worker by name or id.
-func (n *Node) workerByName(name string) (*wire.WorkerRow, error) {
-	var found *wire.WorkerRow
-	for _, r := range n.workers() {
-		if r.GetName() != name && r.GetId() != name {
-			continue
-		}
-		// One that was wiped left a fenced worker of its name behind, for a while.
-		if found == nil || found.GetState() == wire.WorkerState_WORKER_STATE_FENCED {
-			found = r
-		}
-	}
-	if found != nil {
-		return found, nil
-	}
-	return nil, wire.Errorf(wire.Code_UNKNOWN_WORKER, "the cluster has no node %q: `baton status` lists them", name)
-}
-
-func (n *Node) workerName(id string) string {
-	name := id
-	n.cluster.FSM().View(func(st *store.Store) {
-		if r := st.Worker(id); r != nil {
-			name = r.GetName()
-		}
-	})
-	return name
-}
-
 // reasonOf parses a migration's reason as the command line spells it.
 func reasonOf(s string) (wire.Reason, error) {
 	if s == "" {
@@ -259,7 +231,7 @@ func (n *Node) migrateByName(ctx context.Context, req admin.MigrateRequest) (adm
 	}
 	target := ""
 	if req.To != "" {
-		w, err := n.workerByName(req.To)
+		w, err := n.roster.Find(req.To)
 		if err != nil {
 			return admin.MigrationInfo{}, err
 		}
@@ -280,7 +252,7 @@ func (n *Node) migrateByName(ctx context.Context, req admin.MigrateRequest) (adm
 
 func (n *Node) reportInfo(r migrate.Report) admin.MigrationInfo {
 	info := admin.MigrationInfo{
-		Migration: r.Migration, Session: r.Session, State: r.State.String(), From: n.workerName(r.From), To: n.workerName(r.To),
+		Migration: r.Migration, Session: r.Session, State: r.State.String(), From: n.roster.Name(r.From), To: n.roster.Name(r.To),
 		Epoch: r.Epoch, Reason: reasonName(r.Reason), By: r.By, Why: r.Why, PauseUS: r.PauseUS,
 		Priority: r.Priority, Metadata: metadataOf(r.Metadata), Steps: []admin.MigrationStep{},
 	}
@@ -332,7 +304,7 @@ func (n *Node) migrationInfo(m *wire.Migration) admin.MigrationInfo {
 	}
 	return admin.MigrationInfo{
 		Migration: m.GetId(), Session: m.GetSession(), State: migrate.StateOf(m.GetPhase()).String(),
-		From: n.workerName(m.GetSource().GetWorker()), To: n.workerName(m.GetTarget().GetWorker()), Epoch: epoch,
+		From: n.roster.Name(m.GetSource().GetWorker()), To: n.roster.Name(m.GetTarget().GetWorker()), Epoch: epoch,
 		Reason: reasonName(m.GetReason()), By: m.GetBy(), Why: m.GetWhy(), PauseUS: m.GetPauseUs(),
 		Priority: m.GetPriority(), Metadata: metadataOf(m.GetMetadata()), Steps: []admin.MigrationStep{},
 	}
@@ -358,7 +330,7 @@ func (n *Node) setActive(ctx context.Context, req admin.NodeRef) (struct{}, erro
 }
 
 func (n *Node) setState(ctx context.Context, req admin.NodeRef, state wire.WorkerState) error {
-	w, err := n.workerByName(req.Node)
+	w, err := n.roster.Find(req.Node)
 	if err != nil {
 		return err
 	}
@@ -368,7 +340,7 @@ func (n *Node) setState(ctx context.Context, req admin.NodeRef, state wire.Worke
 }
 
 func (n *Node) fenceByName(ctx context.Context, req admin.NodeRef) (struct{}, error) {
-	w, err := n.workerByName(req.Node)
+	w, err := n.roster.Find(req.Node)
 	if err != nil {
 		return struct{}{}, err
 	}
@@ -395,7 +367,7 @@ func (n *Node) transferLeader(ctx context.Context, _ admin.NodeRef) (struct{}, e
 
 // gather asks every registered worker, this one directly, all at once.
 func gather[T any](ctx context.Context, n *Node, method string, self func() T) (answers map[string]T, unreachable []string) {
-	return gatherFrom(ctx, n, n.workers(), method, nil, self)
+	return gatherFrom(ctx, n, n.roster.Workers(), method, nil, self)
 }
 
 // gatherFrom asks some of them. body is the request.

@@ -2,10 +2,7 @@ package server
 
 import (
 	"context"
-	"slices"
 	"time"
-
-	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/env"
@@ -36,7 +33,6 @@ const (
 	callLeave     = "node.leave"
 	callWhere     = "node.where"
 	callSucceed   = "node.succeed"
-	callEnrol     = "node.enrol"
 	callRedis     = "node.redis"
 	callAudience  = "node.subscribers"
 	callChannels  = "node.channels"
@@ -47,30 +43,29 @@ const (
 
 // servePeers registers what this node answers to other nodes.
 func (n *Node) servePeers(s *peer.Services) {
-	serve(s, callPrepare, func(_ context.Context, req *wire.PrepareReq) (*wire.PrepareResp, error) {
+	peer.RegisterFunc(s, callPrepare, func(_ context.Context, req *wire.PrepareReq) (*wire.PrepareResp, error) {
 		return &wire.PrepareResp{}, n.worker.Prepare(req)
 	})
-	serve(s, callInvite, func(_ context.Context, req *wire.InviteReq) (*wire.InviteResp, error) {
+	peer.RegisterFunc(s, callInvite, func(_ context.Context, req *wire.InviteReq) (*wire.InviteResp, error) {
 		return n.worker.Invite(req)
 	})
-	serve(s, callWarm, n.worker.AwaitWarm)
-	serve(s, callHandover, n.worker.Handover)
-	serve(s, callConfirm, n.confirmMoves)
-	serve(s, callTransfer, n.worker.Transfer)
-	serve(s, callOrder, n.serveOrder)
-	serve(s, callAssign, func(ctx context.Context, req *wire.AssignReq) (*wire.Location, error) {
+	peer.RegisterFunc(s, callWarm, n.worker.AwaitWarm)
+	peer.RegisterFunc(s, callHandover, n.worker.Handover)
+	peer.RegisterFunc(s, callConfirm, n.confirmMoves)
+	peer.RegisterFunc(s, callTransfer, n.worker.Transfer)
+	peer.RegisterFunc(s, callOrder, n.serveOrder)
+	peer.RegisterFunc(s, callAssign, func(ctx context.Context, req *wire.AssignReq) (*wire.Location, error) {
 		return n.assign(ctx, req.GetSession())
 	})
-	serve(s, callWhere, n.serveWhere)
+	peer.RegisterFunc(s, callWhere, n.serveWhere)
 	peer.Register(s, callSession, func() *wire.CallReq { return &wire.CallReq{} }, func(ctx context.Context, from peer.Caller, req *wire.CallReq) (*wire.Reply, error) {
 		return n.worker.Call(ctx, &wire.Owner{Worker: from.Node, Incarnation: req.GetIncarnation()}, req)
 	})
-	serve(s, callLevel, func(context.Context, *wire.LevelReq) (*wire.LevelResp, error) {
+	peer.RegisterFunc(s, callLevel, func(context.Context, *wire.LevelReq) (*wire.LevelResp, error) {
 		return &wire.LevelResp{Level: wire.FeatureLevel}, nil
 	})
-	serve(s, callSucceed, n.serveSucceed)
-	serve(s, callEnrol, n.enrol)
-	serve(s, callHash, func(_ context.Context, req *wire.StateHashReq) (*wire.StateHashResp, error) {
+	peer.RegisterFunc(s, callSucceed, n.serveSucceed)
+	peer.RegisterFunc(s, callHash, func(_ context.Context, req *wire.StateHashReq) (*wire.StateHashResp, error) {
 		return n.stateHash(req.GetIndex())
 	})
 	peer.RegisterRaw(s, callLocal, func(context.Context, peer.Caller, []byte) ([]byte, error) { return marshal(n.local()) })
@@ -96,16 +91,6 @@ func (n *Node) servePeers(s *peer.Services) {
 			return fn(ctx, body)
 		})
 	}
-}
-
-// serve registers a method whose request type has a usable zero value.
-func serve[Req any, P interface {
-	*Req
-	proto.Message
-}, Resp proto.Message](s *peer.Services, method string, fn func(context.Context, P) (Resp, error)) {
-	peer.Register(s, method, func() P { return P(new(Req)) }, func(ctx context.Context, _ peer.Caller, req P) (Resp, error) {
-		return fn(ctx, req)
-	})
 }
 
 // assign gives a session an owner, if this node leads.
@@ -238,14 +223,6 @@ func (n *Node) stateHash(index uint64) (*wire.StateHashResp, error) {
 // roomRetry is how soon what must be settled is proposed again when the log had no room.
 const roomRetry = 50 * time.Millisecond
 
-// applied waits until what has committed is applied here: another node may have led then.
-func (n *Node) applied(ctx context.Context) error {
-	if err := n.cluster.Barrier(ctx); err != nil {
-		return wire.Errorf(wire.Code_UNAVAILABLE, "the change was made, but this node cannot reach a quorum any more to show it: list the current state (%v)", err)
-	}
-	return nil
-}
-
 // proposeWithRetry is ProposeWait for what must be settled: the log that has no room is asked again
 // until ctx ends.
 func (n *Node) proposeWithRetry(ctx context.Context, cmd *wire.Command) ([]*wire.Result, error) {
@@ -258,24 +235,4 @@ func (n *Node) proposeWithRetry(ctx context.Context, cmd *wire.Command) ([]*wire
 			return nil, err
 		}
 	}
-}
-
-// workers returns the workers of the cluster's nodes.
-func (n *Node) workers() (rows []*wire.WorkerRow) {
-	n.cluster.FSM().View(func(st *store.Store) { rows = n.workersIn(st) })
-	return rows
-}
-
-// workersIn returns the workers on record, except those that own nothing and whose node is
-// no longer in the cluster, because it has left or was replaced. Their records end by
-// themselves. Until then another node may have their name, and answer at their address.
-func (n *Node) workersIn(st *store.Store) []*wire.WorkerRow {
-	servers := map[string]bool{}
-	for _, s := range n.cluster.Servers() {
-		servers[s.ID] = true
-	}
-	return slices.DeleteFunc(st.Workers(), func(w *wire.WorkerRow) bool {
-		// Without this node, the configuration is not available at the moment.
-		return servers[n.id] && !servers[w.GetId()] && !st.Owns(w.GetId())
-	})
 }

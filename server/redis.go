@@ -105,7 +105,7 @@ func askSubscribers[Q, A any](n *Node, call string, question Q, here func(Q) A) 
 	defer cancel()
 	_ = n.cluster.Barrier(ctx) // a node that has just joined may have subscribers; without a majority those in reach count
 	for end := n.cfg.Clock.Now() + 3*gatherTime; ; {
-		there := slices.DeleteFunc(n.workers(), func(w *wire.WorkerRow) bool { return w.GetState() == wire.WorkerState_WORKER_STATE_FENCED })
+		there := slices.DeleteFunc(n.roster.Workers(), func(w *wire.WorkerRow) bool { return w.GetState() == wire.WorkerState_WORKER_STATE_FENCED })
 		answers, silent := gatherFrom(n.ctx, n, there, call, body, func() A { return here(question) })
 		if len(silent) == 0 || n.cfg.Clock.Now() >= end || env.Sleep(n.ctx, n.cfg.Clock, roomRetry) != nil {
 			return answers

@@ -18,7 +18,7 @@ import (
 
 // serverByName finds a server by its node's name or id.
 func (n *Node) serverByName(name string) (string, error) {
-	for _, w := range n.workers() {
+	for _, w := range n.roster.Workers() {
 		if w.GetName() == name {
 			return w.GetId(), nil
 		}
@@ -36,7 +36,7 @@ func (n *Node) promote(ctx context.Context, req admin.NodeRef) (admin.ServerChan
 	if err != nil {
 		return admin.ServerChange{}, err
 	}
-	return admin.ServerChange{Node: n.workerName(id)}, n.cluster.Promote(ctx, id)
+	return admin.ServerChange{Node: n.roster.Name(id)}, n.cluster.Promote(ctx, id)
 }
 
 func (n *Node) replace(ctx context.Context, req admin.ReplaceRequest) (admin.ServerChange, error) {
@@ -51,7 +51,7 @@ func (n *Node) replace(ctx context.Context, req admin.ReplaceRequest) (admin.Ser
 		}
 	}
 	heir, err := n.cluster.Replace(ctx, id, with)
-	return admin.ServerChange{Node: n.workerName(id), Heir: n.workerName(heir)}, err
+	return admin.ServerChange{Node: n.roster.Name(id), Heir: n.roster.Name(heir)}, err
 }
 
 // removeServer takes a server out of raft's configuration and, where nothing is
@@ -71,9 +71,9 @@ func (n *Node) removeServer(ctx context.Context, req admin.RemoveRequest) (admin
 		owned = st.Owns(id)
 	})
 	if req.Leaving && owned {
-		return admin.ServerChange{}, wire.Errorf(wire.Code_SESSIONS_LEFT, "node %s owns sessions still", n.workerName(id))
+		return admin.ServerChange{}, wire.Errorf(wire.Code_SESSIONS_LEFT, "node %s owns sessions still", n.roster.Name(id))
 	}
-	change := admin.ServerChange{Node: n.workerName(id)}
+	change := admin.ServerChange{Node: n.roster.Name(id)}
 	if err := n.cluster.Remove(ctx, id, req.Leaving); err != nil || row == nil {
 		return change, err
 	}
@@ -260,7 +260,7 @@ func (n *Node) Left() bool { return n.left.Load() }
 // leaveByName has a node leave and stop.
 func (n *Node) leaveByName(ctx context.Context, req admin.NodeRef) (admin.ServerChange, error) {
 	if req.Node != "" && req.Node != n.cfg.Name && req.Node != n.id {
-		w, err := n.workerByName(req.Node)
+		w, err := n.roster.Find(req.Node)
 		if err != nil {
 			return admin.ServerChange{}, err
 		}

@@ -14,7 +14,6 @@ import (
 	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
-	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/store"
 )
 
@@ -25,13 +24,11 @@ type localStatus struct {
 	Writes   uint64        `json:"log_writes"`
 	Batch    admin.Batch   `json:"batch"`
 	Faults   []admin.Fault `json:"faults,omitempty"`
-	Keys     uint64        `json:"keys"` // newest generation in use
 	LeaseUS  int64         `json:"lease_left_us"`
 	// Suspects, by worker id, are the director's, where the node leads.
 	Suspects  map[string]string     `json:"suspects,omitempty"`
 	Detection admin.DetectionCounts `json:"detection"`
 	Conns     admin.ConnCounts      `json:"conns"`
-	Signs     bool                  `json:"signs"` // it can issue certificates
 	CertEnd   time.Time             `json:"certificate_end,omitzero"`
 	ClockUS   int64                 `json:"clock_ahead_us,omitempty"`
 }
@@ -39,10 +36,10 @@ type localStatus struct {
 func (n *Node) local() localStatus {
 	st := n.cluster.Stats()
 	l := localStatus{
-		Keys: n.keys.ring.Load().Generation(), Applied: st.Applied, FsyncP99: st.FsyncP99.Microseconds(), Writes: st.LogWrites,
+		Applied: st.Applied, FsyncP99: st.FsyncP99.Microseconds(), Writes: st.LogWrites,
 		Batch: admin.Batch{Entries: st.Entries, Commands: st.Commands},
 	}
-	l.Faults, l.Signs = n.Faults(), pki.CanSign(n.cfg.PKI)
+	l.Faults = n.Faults()
 	l.CertEnd, _ = n.identity.NotAfter()
 	l.ClockUS = n.members.ClockAhead().Microseconds()
 	left, _ := n.leaseLeft(n.worker.Incarnation())
@@ -82,7 +79,7 @@ func (n *Node) status(ctx context.Context) admin.Status {
 		out.Sessions = admin.SessionTotal{Total: counts.Sessions, Attached: counts.Attached, Migrating: counts.Migrating}
 		out.Keys, _ = st.KeyCount()
 		out.ByteBudget = budgetOf(st)
-		for _, w := range n.workersIn(st) {
+		for _, w := range n.roster.WorkersIn(st) {
 			l, asked := locals[w.GetId()]
 			ns := nodeStatus(w, voters[w.GetId()])
 			ns.Sessions, ns.Attached = counts.Owned[w.GetId()], counts.OwnedAttached[w.GetId()]
@@ -217,7 +214,7 @@ func (n *Node) memberList() []admin.Member {
 		contact[m.ID] = now.Sub(m.LastSeen)
 	}
 	out := []admin.Member{}
-	for _, w := range n.workers() {
+	for _, w := range n.roster.Workers() {
 		m := admin.Member{
 			ID: w.GetId(), Name: w.GetName(), Incarnation: w.GetIncarnation(), Zone: w.GetZone(), Voter: voters[w.GetId()],
 			Gossip: "unknown", State: stateName(w.GetState()), Endpoint: endpointOf(w.GetEndpoint()), Version: w.GetVersion(),
@@ -237,7 +234,7 @@ func (n *Node) listSessions(f admin.SessionFilter) ([]admin.SessionInfo, error) 
 	}
 	id := ""
 	if f.Owner != "" {
-		w, err := n.workerByName(f.Owner)
+		w, err := n.roster.Find(f.Owner)
 		if err != nil {
 			return nil, err
 		}
@@ -303,7 +300,7 @@ func (n *Node) info(s store.Summary, now uint64) admin.SessionInfo {
 		TTLS: int64(s.TTLUS / 1e6), ExpiresInS: -1, Bytes: s.Bytes, Migration: s.Migration,
 	}
 	if s.Valid {
-		i.Owner = n.workerName(s.Owner.GetWorker())
+		i.Owner = n.roster.Name(s.Owner.GetWorker())
 	}
 	if s.ExpiresUS != 0 {
 		i.ExpiresInS = max(0, int64(s.ExpiresUS)-int64(now)) / 1e6
@@ -379,8 +376,8 @@ func (n *Node) explain(ctx context.Context, id string) (admin.Explanation, error
 	}
 	for _, h := range row.GetHistory() {
 		e.Changes = append(e.Changes, admin.OwnerChange{
-			Epoch: h.GetEpoch(), Owner: n.workerName(h.GetOwner().GetWorker()), Incarnation: h.GetOwner().GetIncarnation(),
-			From: n.workerName(h.GetFrom()), Index: h.GetIndex(), At: time.UnixMicro(h.GetWallUs()).UTC(),
+			Epoch: h.GetEpoch(), Owner: n.roster.Name(h.GetOwner().GetWorker()), Incarnation: h.GetOwner().GetIncarnation(),
+			From: n.roster.Name(h.GetFrom()), Index: h.GetIndex(), At: time.UnixMicro(h.GetWallUs()).UTC(),
 			Reason: h.GetReason(), By: h.GetBy(), Migration: h.GetMigration(), PauseUS: h.GetPauseUs(),
 		})
 	}

@@ -40,7 +40,7 @@ func (n *Node) gatherIntervals(ctx context.Context) (all []admin.OwnershipInterv
 	all = []admin.OwnershipInterval{}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	for _, w := range n.workers() {
+	for _, w := range n.roster.Workers() {
 		wg.Go(func() {
 			got, err := n.intervalsOf(ctx, w)
 			mu.Lock()
@@ -171,10 +171,10 @@ func (n *Node) checkHistory(v *admin.Verdict, intervals []admin.OwnershipInterva
 			})
 			owners[s.Session] = byEpoch
 		}
-		if o := byEpoch[s.Epoch]; o != nil && (o.GetIncarnation() != s.Incarnation || n.workerName(o.GetWorker()) != s.Worker) {
+		if o := byEpoch[s.Epoch]; o != nil && (o.GetIncarnation() != s.Incarnation || n.roster.Name(o.GetWorker()) != s.Worker) {
 			v.DoubleOwned++
 			v.Violations = append(v.Violations, fmt.Sprintf("session %q: %s served epoch %d, which the log gave to %s",
-				s.Session, s.Worker, s.Epoch, n.workerName(o.GetWorker())))
+				s.Session, s.Worker, s.Epoch, n.roster.Name(o.GetWorker())))
 		}
 	}
 }
@@ -193,7 +193,7 @@ func (n *Node) compareHashes(ctx context.Context, v *admin.Verdict) error {
 		return err
 	}
 	v.Index = own.GetIndex()
-	workers := n.workers()
+	workers := n.roster.Workers()
 	hashes := make([]*wire.StateHashResp, len(workers)) // nil: not had
 	var wg sync.WaitGroup
 	for i, w := range workers {

@@ -73,7 +73,7 @@ func (n *Node) openWeb() (err error) {
 	return nil
 }
 
-func (n *Node) webSecret() []byte { return n.keys.ring.Load().Web() }
+func (n *Node) webSecret() []byte { return n.keys.Ring().Web() }
 
 // WebHashes returns the SHA-256, in base64, of the certificates for development that all
 // nodes of the cluster use this week and the next. See Web.CertFile.

@@ -54,6 +54,16 @@ func Register[Req, Resp proto.Message](s *Services, method string, newReq func()
 	})
 }
 
+// RegisterFunc is Register for a handler that does not need to know its caller.
+func RegisterFunc[Req any, P interface {
+	*Req
+	proto.Message
+}, Resp proto.Message](s *Services, method string, fn func(context.Context, P) (Resp, error)) {
+	Register(s, method, func() P { return P(new(Req)) }, func(ctx context.Context, _ Caller, req P) (Resp, error) {
+		return fn(ctx, req)
+	})
+}
+
 // RegisterRaw adds a method whose bodies are bytes.
 func RegisterRaw(s *Services, method string, fn func(ctx context.Context, from Caller, body []byte) ([]byte, error)) {
 	s.mu.Lock()

@@ -1,4 +1,4 @@
-package server
+package keyring
 
 import (
 	"context"
@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -13,18 +14,8 @@ import (
 	"github.com/baton-cluster/baton/pki"
 )
 
-// openTokens makes and checks open tokens. They let a back end decide who may open a session. A token is signed with the
-// cluster's key ring and names the session, the log time until which it is valid, and the
-// nonce of the Open. The log accepts a nonce once, and remembers it for as long as an Open
-// with it could come. So a token opens one session, and costs nothing until then.
-type openTokens struct {
-	ring    func() *pki.Ring
-	logTime func() uint64
-	wall    func() time.Time
-}
-
 // create runs on the leader, because the leader's log time is exact.
-func (o *openTokens) create(_ context.Context, req admin.OpenTokenRequest) (admin.OpenToken, error) {
+func (k *Keyring) CreateOpenToken(_ context.Context, req admin.OpenTokenRequest) (admin.OpenToken, error) {
 	life := time.Duration(req.LifeUS) * time.Microsecond
 	if req.LifeUS == 0 {
 		life = admin.OpenTokenLife
@@ -37,7 +28,7 @@ func (o *openTokens) create(_ context.Context, req admin.OpenTokenRequest) (admi
 	if err := wire.CheckSessionID(req.Session); err != nil {
 		return admin.OpenToken{}, err
 	}
-	if !validIdentity(req.Identity) {
+	if len(req.Identity) > wire.IdentityBytesMax || !utf8.ValidString(req.Identity) {
 		return admin.OpenToken{}, wire.Errorf(wire.Code_BAD_REQUEST, "an identity has at most %d bytes of UTF-8", wire.IdentityBytesMax)
 	}
 	if life < time.Second || life > admin.OpenTokenLifeMax {
@@ -47,24 +38,24 @@ func (o *openTokens) create(_ context.Context, req admin.OpenTokenRequest) (admi
 	if permission == wire.Permission_PERMISSION_UNSPECIFIED && req.Permission != "" {
 		return admin.OpenToken{}, wire.Errorf(wire.Code_BAD_REQUEST, "invalid permission %q: use listen, call, close or internal", req.Permission)
 	}
-	text, err := o.ring().SignOpenToken(pki.OpenToken{
+	text, err := k.Ring().SignOpenToken(pki.OpenToken{
 		Session: req.Session, Identity: req.Identity, Permission: permission,
-		IssuedUS: o.wall().UnixMicro(), ExpiresUS: o.logTime() + uint64(life.Microseconds()),
+		IssuedUS: k.cfg.Wall().UnixMicro(), ExpiresUS: k.cfg.Log.LogTimeUS() + uint64(life.Microseconds()),
 	})
 	return admin.OpenToken{Token: text, Session: req.Session, Identity: req.Identity, ExpiresInUS: life.Microseconds()}, err
 }
 
 // redeem checks an open token. Whether it was used is for the log to say.
-func (o *openTokens) redeem(r AuthRequest) (worker.Admission, error) {
-	t, err := o.ring().ReadOpenToken(string(r.Credentials))
+func (k *Keyring) RedeemOpenToken(token []byte, session string, resume bool) (worker.Admission, error) {
+	t, err := k.Ring().ReadOpenToken(string(token))
 	switch {
 	case err != nil:
 		return worker.Admission{}, err
-	case t.Session != r.Session:
+	case t.Session != session:
 		return worker.Admission{}, wire.Errorf(wire.Code_TOKEN_WRONG_SESSION, "the open token is for session %q: open that one", t.Session)
-	case t.ExpiresUS <= o.logTime():
+	case t.ExpiresUS <= k.cfg.Log.LogTimeUS():
 		return worker.Admission{}, wire.Errorf(wire.Code_TOKEN_EXPIRED, "the open token has expired: get another one")
-	case !r.Resume && (t.Permission == wire.Permission_PERMISSION_LISTEN || t.Permission == wire.Permission_PERMISSION_CALL):
+	case !resume && (t.Permission == wire.Permission_PERMISSION_LISTEN || t.Permission == wire.Permission_PERMISSION_CALL):
 		return worker.Admission{}, wire.Errorf(wire.Code_PERMISSION_DENIED, "this token has the permission %s: it does not open the session", t.Permission.Label())
 	}
 	grant := &wire.Grant{Identity: t.Identity, Allowed: t.Permission, IssuedUs: t.IssuedUS, ByToken: true}

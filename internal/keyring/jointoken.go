@@ -1,4 +1,4 @@
-package server
+package keyring
 
 import (
 	"context"
@@ -12,27 +12,27 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// createJoinToken is the leader's.
-func (n *Node) createJoinToken(ctx context.Context, req admin.JoinTokenReq) (admin.JoinTokenResp, error) {
+// CreateJoinToken is the leader's.
+func (k *Keyring) CreateJoinToken(ctx context.Context, req admin.JoinTokenReq) (admin.JoinTokenResp, error) {
 	if req.Name != "" {
 		if err := pki.CheckRequest(req.Name, ""); err != nil {
 			return admin.JoinTokenResp{}, err
 		}
-		if w, err := n.workerByName(req.Name); err == nil && w.GetState() != wire.WorkerState_WORKER_STATE_FENCED {
+		if w, err := k.cfg.Roster.Find(req.Name); err == nil && w.GetState() != wire.WorkerState_WORKER_STATE_FENCED {
 			return admin.JoinTokenResp{}, wire.Errorf(wire.Code_NAME_IN_USE, "there is a node %s: choose another name", req.Name)
 		}
 	}
-	if locals, silent := gather(ctx, n, callLocal, n.local); !anySigns(locals) {
+	if locals, silent := k.gatherStates(ctx); !anySigns(locals) {
 		return admin.JoinTokenResp{}, errNoAuthority(silent)
 	}
-	return n.tokenCommand(ctx, req.ID, &wire.Command{Kind: &wire.Command_MakeJoinToken{MakeJoinToken: &wire.MakeJoinToken{
+	return k.tokenCommand(ctx, req.ID, &wire.Command{Kind: &wire.Command_MakeJoinToken{MakeJoinToken: &wire.MakeJoinToken{
 		Id: req.ID, SecretHash: req.SecretHash, LifeUs: req.LifeUS, Name: req.Name, By: req.By,
 	}}})
 }
 
-func anySigns(locals map[string]localStatus) bool {
+func anySigns(locals map[string]keyState) bool {
 	for _, l := range locals {
-		if l.Signs {
+		if l.CanSign {
 			return true
 		}
 	}
@@ -49,37 +49,37 @@ func errNoAuthority(silent []string) error {
 	return wire.Errorf(wire.Code_NO_AUTHORITY, "no node has the authority's key: "+mend)
 }
 
-// revokeJoinToken is the leader's.
-func (n *Node) revokeJoinToken(ctx context.Context, req admin.JoinTokenReq) (admin.JoinTokenResp, error) {
-	return n.tokenCommand(ctx, req.ID, &wire.Command{Kind: &wire.Command_RevokeJoinToken{RevokeJoinToken: &wire.RevokeJoinToken{Id: req.ID}}})
+// RevokeJoinToken is the leader's.
+func (k *Keyring) RevokeJoinToken(ctx context.Context, req admin.JoinTokenReq) (admin.JoinTokenResp, error) {
+	return k.tokenCommand(ctx, req.ID, &wire.Command{Kind: &wire.Command_RevokeJoinToken{RevokeJoinToken: &wire.RevokeJoinToken{Id: req.ID}}})
 }
 
 // tokenCommand commits c and returns the token as it is then.
-func (n *Node) tokenCommand(ctx context.Context, id []byte, c *wire.Command) (admin.JoinTokenResp, error) {
-	res, err := n.cluster.ProposeWait(ctx, c)
+func (k *Keyring) tokenCommand(ctx context.Context, id []byte, c *wire.Command) (admin.JoinTokenResp, error) {
+	res, err := k.cfg.Log.ProposeWait(ctx, c)
 	if err != nil {
 		return admin.JoinTokenResp{}, err
 	}
 	if code := res[0].GetCode(); code != wire.Code_OK {
 		return admin.JoinTokenResp{}, tokenError(code)
 	}
-	if err := n.applied(ctx); err != nil {
+	if err := k.applied(ctx); err != nil {
 		return admin.JoinTokenResp{}, err
 	}
-	for _, t := range n.joinTokens() {
+	for _, t := range k.JoinTokens() {
 		if t.ID == hex.EncodeToString(id) {
-			return admin.JoinTokenResp{Cluster: n.record.ClusterID(), Token: t}, nil
+			return admin.JoinTokenResp{Cluster: k.cfg.ClusterID(), Token: t}, nil
 		}
 	}
 	return admin.JoinTokenResp{}, wire.Errorf(wire.Code_TOKEN_UNKNOWN, "the token has come and gone")
 }
 
-// joinTokens is what is applied here.
-func (n *Node) joinTokens() []admin.JoinTokenInfo {
+// JoinTokens is what is applied here.
+func (k *Keyring) JoinTokens() []admin.JoinTokenInfo {
 	out := []admin.JoinTokenInfo{}
-	now := n.cluster.LogTimeUS()
+	now := k.cfg.Log.LogTimeUS()
 	var rows []*wire.JoinToken
-	n.cluster.FSM().View(func(st *store.Store) { rows = st.JoinTokens() })
+	k.cfg.View(func(st *store.Store) { rows = st.JoinTokens() })
 	for _, t := range rows {
 		info := admin.JoinTokenInfo{
 			ID: hex.EncodeToString(t.GetId()), State: "pending", Name: t.GetName(), Node: t.GetUsedBy(), By: t.GetBy(),

@@ -1,0 +1,113 @@
+// Package roster looks up the nodes of the cluster in the replicated state, and sends a
+// request to several of them at once.
+package roster
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/internal/peer"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+// CallTimeout bounds a request that a node serves from memory.
+const CallTimeout = time.Second
+
+// Roster lists the cluster's nodes as this node has applied them. All fields are required.
+type Roster struct {
+	Self    string // this node's id
+	View    func(func(*store.Store))
+	Servers func() []cluster.Server // Raft's configuration
+	Peers   *peer.Peers
+}
+
+// Workers returns the workers of the cluster's nodes. See WorkersIn.
+func (r *Roster) Workers() (rows []*wire.WorkerRow) {
+	r.View(func(st *store.Store) { rows = r.WorkersIn(st) })
+	return rows
+}
+
+// WorkersIn returns the workers in st, except workers that own nothing and whose node has
+// left or was replaced. The leader deletes their rows later. Until then another node may
+// have their name and their address.
+func (r *Roster) WorkersIn(st *store.Store) []*wire.WorkerRow {
+	servers := map[string]bool{}
+	for _, s := range r.Servers() {
+		servers[s.ID] = true
+	}
+	return slices.DeleteFunc(st.Workers(), func(w *wire.WorkerRow) bool {
+		// A configuration without this node is not available yet, and proves nothing.
+		return servers[r.Self] && !servers[w.GetId()] && !st.Owns(w.GetId())
+	})
+}
+
+// Unfenced returns the workers that are not fenced.
+func (r *Roster) Unfenced() []*wire.WorkerRow {
+	return slices.DeleteFunc(r.Workers(), func(w *wire.WorkerRow) bool { return w.GetState() == wire.WorkerState_WORKER_STATE_FENCED })
+}
+
+// Find returns the worker with the given name or id, or UNKNOWN_WORKER.
+func (r *Roster) Find(name string) (*wire.WorkerRow, error) {
+	var found *wire.WorkerRow
+	for _, w := range r.Workers() {
+		if w.GetName() != name && w.GetId() != name {
+			continue
+		}
+		// A node whose data was wiped leaves a fenced worker of the same name for a while.
+		if found == nil || found.GetState() == wire.WorkerState_WORKER_STATE_FENCED {
+			found = w
+		}
+	}
+	if found != nil {
+		return found, nil
+	}
+	return nil, wire.Errorf(wire.Code_UNKNOWN_WORKER, "the cluster has no node %q: `baton status` lists them", name)
+}
+
+// Name returns the name of the worker with the given id, or the id if there is no such worker.
+func (r *Roster) Name(id string) string {
+	name := id
+	r.View(func(st *store.Store) {
+		if w := st.Worker(id); w != nil {
+			name = w.GetName()
+		}
+	})
+	return name
+}
+
+// Gather sends req to all of workers concurrently; for this node it calls local instead. It
+// returns the responses by worker id, and the names of the workers that failed or did not
+// respond within CallTimeout.
+func Gather[Req, Resp any](ctx context.Context, r *Roster, workers []*wire.WorkerRow, m peer.JSONMethod[Req, Resp], req Req,
+	local func(context.Context, Req) (Resp, error),
+) (responses map[string]Resp, unreachable []string) {
+	remote, cancel := context.WithTimeout(ctx, CallTimeout)
+	defer cancel()
+	responses = make(map[string]Resp)
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	for _, w := range workers {
+		wg.Go(func() {
+			var resp Resp
+			var err error
+			if w.GetId() == r.Self {
+				resp, err = local(ctx, req)
+			} else {
+				resp, err = m.Call(remote, r.Peers, w.GetEndpoint().MgmtAddr(), req)
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				unreachable = append(unreachable, w.GetName())
+				return
+			}
+			responses[w.GetId()] = resp
+		})
+	}
+	wg.Wait()
+	return responses, unreachable
+}
