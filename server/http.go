@@ -41,7 +41,7 @@ func (n *Node) Faults() []admin.Fault {
 	for _, f := range n.cluster.Faults() {
 		out = append(out, admin.Fault(f))
 	}
-	if _, ok := n.leaseLeft(n.worker.Incarnation()); !ok {
+	if _, ok := n.keeper.LeaseLeft(n.worker.Incarnation()); !ok {
 		out = append(out, admin.Fault{Code: "no_lease", Message: "the worker could not renew its lease with a majority of the servers: each of its reads waits for a majority of the voters to confirm it"})
 	}
 	if n.worker.Stalled() {

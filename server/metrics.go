@@ -164,7 +164,7 @@ func (n *Node) collectState(to sink, s *store.Store) {
 }
 
 func (n *Node) collectClients(to sink) {
-	left, _ := n.leaseLeft(n.worker.Incarnation())
+	left, _ := n.keeper.LeaseLeft(n.worker.Incarnation())
 	to.gauge(metricLease, left.Seconds())
 	conns := n.UserConns()
 	to.counter(metricHandshake, conns.Full, "full")

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -13,6 +14,7 @@ import (
 	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/gateway/redis"
 	"github.com/baton-cluster/baton/internal/director"
+	"github.com/baton-cluster/baton/internal/incarnation"
 	"github.com/baton-cluster/baton/internal/keyring"
 	"github.com/baton-cluster/baton/internal/peer"
 	"github.com/baton-cluster/baton/internal/roster"
@@ -47,7 +49,8 @@ type Node struct {
 	director *director.Director
 	cluster  *cluster.Cluster
 	worker   *worker.Worker
-	renewer  *renewer
+	keeper   *incarnation.Keeper
+	locator  *incarnation.Locator
 	roster   *roster.Roster
 	keys     *keyring.Keyring
 	events   *eventQueue
@@ -60,8 +63,7 @@ type lifecycle struct {
 	ctx    context.Context // ends when the node stops
 	cancel context.CancelFunc
 	jobs   sync.WaitGroup
-	fenced chan struct{} // the worker must register again
-	serves atomic.Bool   // registered: all parts are up
+	serves atomic.Bool // registered: all parts are up
 	// joining is the raft part from the moment on that it looks for its cluster.
 	joining atomic.Pointer[cluster.Cluster]
 	// leaving: this node gives up its place; left: it has.
@@ -70,7 +72,6 @@ type lifecycle struct {
 	closing       atomic.Bool
 	stopped       chan struct{}
 	fault         atomic.Pointer[error] // why it stopped by itself
-	will          will                  // what its supervisor reports when the process ends
 }
 
 // addresses are host:port, as others reach them.
@@ -86,9 +87,8 @@ type management struct {
 	services *peer.Services // for nodes
 	admin    *peer.Peers    // for operators
 	peers    *peer.Peers
-	calls    ownCalls // of this node's program to sessions
-	deaths   deaths   // of other nodes' processes
-	asker    []byte   // see wire.WhereReq
+	calls    ownCalls            // of this node's program to sessions
+	deaths   *incarnation.Deaths // of other nodes' processes
 }
 
 // frontends are what clients connect to.
@@ -115,9 +115,8 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	n := &Node{cfg: cfg, lifecycle: lifecycle{fenced: make(chan struct{}, 1), stopped: make(chan struct{})}}
+	n := &Node{cfg: cfg, lifecycle: lifecycle{stopped: make(chan struct{})}}
 	n.services = peer.NewServices()
-	n.asker = []byte(rand.Text())
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.backups.n = n
 	if err := n.start(ctx); err != nil {
@@ -199,6 +198,19 @@ func (n *Node) openManagement(context.Context) (err error) {
 	return nil
 }
 
+// seekOriginal fails if the data directory is a copy whose original still runs.
+func (n *Node) seekOriginal(ctx context.Context) error {
+	n.locator = incarnation.NewLocator(incarnation.LocatorConfig{
+		ID: n.id, Name: n.cfg.Name, Addr: n.mgmtAddr, Data: n.cfg.Data, Join: n.cfg.Join,
+		Peers: n.peers, Network: n.cfg.Network, Clock: n.cfg.Clock, Log: n.cfg.Log,
+	})
+	return n.until(ctx, func(ctx context.Context) error { return n.locator.CheckCopy(ctx, n.lock) })
+}
+
+// view calls fn with the replicated state. Unlike the FSM's own method, it can be passed to
+// parts that are constructed before Raft is opened.
+func (n *Node) view(fn func(*store.Store)) { n.cluster.FSM().View(fn) }
+
 // advertised returns the host:port for others: whole if it is given, or host and the
 // port that was bound.
 func advertised(whole, host string, bound net.Addr) string {
@@ -213,7 +225,7 @@ func advertised(whole, host string, bound net.Addr) string {
 func (n *Node) openDirector(context.Context) error {
 	n.liveness = newLiveness(n.cfg.Clock, func(id string) (bool, bool) { return n.members.Alive(id) })
 	n.director = director.NewDirector(director.DirectorConfig{
-		View:    func(fn func(*store.Store)) { n.cluster.FSM().View(fn) },
+		View:    n.view,
 		Propose: func(cmds []*wire.Command, done func([]*wire.Result, error)) { n.cluster.Propose(cmds, done) },
 		NowUS:   func() uint64 { return n.cluster.LogTimeUS() },
 		Clock:   n.cfg.Clock, Rand: rand.Reader, ClusterID: n.record.ClusterID, Self: n.id,
@@ -232,8 +244,15 @@ func (n *Node) openMembership(context.Context) error {
 	if err != nil {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "the management port %v cannot be had for UDP: %v", n.mgmt.Addr(), err)
 	}
+	n.deaths = incarnation.NewDeaths(incarnation.DeathsConfig{
+		Self: n.id, Ready: n.serves.Load, View: n.view, Log: n.cfg.Log,
+		OnDeath: func(worker string) {
+			n.cluster.ServerEnded(worker)
+			n.director.Nudge()
+		},
+	})
 	n.members, err = membership.New(membership.Config{
-		ID: n.id, Name: n.cfg.Name, Network: n.cfg.Network, Clock: n.cfg.Clock, Packet: noticePort{packet, n.noticed}, Advertise: n.mgmtAddr,
+		ID: n.id, Name: n.cfg.Name, Network: n.cfg.Network, Clock: n.cfg.Clock, Packet: n.deaths.Intercept(packet), Advertise: n.mgmtAddr,
 		Key:  n.identity.FirstKey(purposeGossip),
 		Keys: func() [][]byte { return n.identity.ClusterKeys(purposeGossip) }, Dial: n.dialGossip,
 		ClusterID: n.record.ClusterID, Profile: timings, Log: n.cfg.Log, OnChange: n.director.Nudge,
@@ -321,12 +340,19 @@ func (n *Node) openWorker(context.Context) error {
 	n.worker = worker.New(worker.Config{
 		ID: n.id, Self: n.self, ClusterID: n.record.ClusterID, Log: n.cluster, View: n.cluster.FSM().View, Peers: workerCalls{n},
 		App: n.cfg.Mux.m, Clock: n.cfg.Clock, Rand: rand.Reader, Seals: n.keys,
-		Logger: n.cfg.Log, OnFenced: n.wasFenced, Spread: n.spread, Lease: n.readLease, Alive: n.liveness.alive,
+		Logger: n.cfg.Log, OnFenced: func() { n.keeper.NotifyFenced() }, Spread: n.spread, Lease: n.readLease, Alive: n.liveness.alive,
 		CatchUp: n.current, LogTime: n.cluster.LogTimeUS,
 		SignPass: n.identity.SignPass, Wall: n.wall, StallAfter: worker.StallElections * timings.Election,
 	})
 	n.access = newAccess(n)
-	n.renewer = newRenewer(n)
+	n.keeper = incarnation.NewKeeper(incarnation.Config{
+		ID: n.id, Name: n.cfg.Name, Addr: n.mgmtAddr, Describe: n.registration, Group: n.cluster, View: n.cluster.FSM().View,
+		Propose: n.proposeWithRetry, Worker: n.worker, Locator: n.locator, Peers: n.peers, Suspect: n.director.Suspect,
+		Departing:  func() bool { return n.leaving.Load() || n.stopping.Load() },
+		HoldNotice: n.cfg.HoldNotice, Clock: n.cfg.Clock, Log: n.cfg.Log,
+	})
+	n.keeper.RegisterPeerCalls(n.services)
+	n.locator.RegisterPeerCalls(n.services, n.worker, n.members)
 	n.servePeers(n.services)
 	n.events = newEventQueue(n.observe)
 	n.cluster.FSM().Subscribe(func(_ uint64, events []store.Event) { n.events.put(events) })
@@ -410,6 +436,28 @@ func (n *Node) joinCluster(ctx context.Context) error {
 	return n.until(ctx, n.cluster.WaitReady)
 }
 
+// register obtains the worker's first incarnation. The node serves from then on.
+func (n *Node) register(ctx context.Context) error {
+	if err := n.until(ctx, n.keeper.Register); err != nil {
+		return err
+	}
+	n.spawn(func() { n.fail(n.keeper.Run(n.ctx)) })
+	n.serves.Store(true)
+	if n.ctx.Err() != nil { // fail ran before serves was set, and left closing to Open
+		return cmp.Or(n.Err(), error(wire.Errorf(wire.Code_SHUTTING_DOWN, "the node stops")))
+	}
+	n.spawn(func() { n.fail(n.locator.WatchTwin(n.ctx, n.cluster)) })
+	return nil
+}
+
+// registration describes this node's worker for the log.
+func (n *Node) registration() (*wire.RegisterWorker, error) {
+	place, err := n.lock.Place()
+	return &wire.RegisterWorker{
+		Id: n.id, Name: n.cfg.Name, Endpoint: n.endpoint(), Zone: n.cfg.Zone, Capacity: n.cfg.Capacity, Version: n.cfg.Version, Place: place,
+	}, err
+}
+
 // until runs f with a context that also ends when the node stops by itself.
 func (n *Node) until(ctx context.Context, f func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
@@ -433,16 +481,6 @@ func (n *Node) endpoint() *wire.Endpoint {
 		e.RelayAddr = net.JoinHostPort(bound, port)
 	}
 	return e
-}
-
-func (n *Node) wasFenced() {
-	if n.leaving.Load() || n.stopping.Load() {
-		return
-	}
-	select {
-	case n.fenced <- struct{}{}:
-	default:
-	}
 }
 
 // self returns what clients need to know of this node.

@@ -31,8 +31,6 @@ const (
 	callForward   = "admin.forward"
 	callKill      = "node.kill"
 	callLeave     = "node.leave"
-	callWhere     = "node.where"
-	callSucceed   = "node.succeed"
 	callRedis     = "node.redis"
 	callAudience  = "node.subscribers"
 	callChannels  = "node.channels"
@@ -57,14 +55,12 @@ func (n *Node) servePeers(s *peer.Services) {
 	peer.RegisterFunc(s, callAssign, func(ctx context.Context, req *wire.AssignReq) (*wire.Location, error) {
 		return n.assign(ctx, req.GetSession())
 	})
-	peer.RegisterFunc(s, callWhere, n.serveWhere)
 	peer.Register(s, callSession, func() *wire.CallReq { return &wire.CallReq{} }, func(ctx context.Context, from peer.Caller, req *wire.CallReq) (*wire.Reply, error) {
 		return n.worker.Call(ctx, &wire.Owner{Worker: from.Node, Incarnation: req.GetIncarnation()}, req)
 	})
 	peer.RegisterFunc(s, callLevel, func(context.Context, *wire.LevelReq) (*wire.LevelResp, error) {
 		return &wire.LevelResp{Level: wire.FeatureLevel}, nil
 	})
-	peer.RegisterFunc(s, callSucceed, n.serveSucceed)
 	peer.RegisterFunc(s, callHash, func(_ context.Context, req *wire.StateHashReq) (*wire.StateHashResp, error) {
 		return n.stateHash(req.GetIndex())
 	})

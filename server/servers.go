@@ -212,7 +212,7 @@ func (n *Node) stay() {
 	n.leaving.Store(false)
 	n.cluster.DeclineVotes(false)
 	if n.worker.Incarnation() == 0 {
-		n.wasFenced() // what came meanwhile was passed over
+		n.keeper.NotifyFenced() // what came meanwhile was passed over
 	}
 }
 

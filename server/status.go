@@ -42,7 +42,7 @@ func (n *Node) local() localStatus {
 	l.Faults = n.Faults()
 	l.CertEnd, _ = n.identity.NotAfter()
 	l.ClockUS = n.members.ClockAhead().Microseconds()
-	left, _ := n.leaseLeft(n.worker.Incarnation())
+	left, _ := n.keeper.LeaseLeft(n.worker.Incarnation())
 	l.LeaseUS = left.Microseconds()
 	found := n.director.Detection()
 	l.Suspects, l.Detection = found.Suspects, admin.DetectionCounts{FalseAlarms: found.FalseAlarms, Fences: found.Fences}

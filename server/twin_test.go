@@ -12,7 +12,7 @@ func TestNoTwinOfItself(t *testing.T) {
 	n, _ := openSole(t, KV())
 	_, port, err := net.SplitHostPort(n.mgmtAddr)
 	check(t, err)
-	if _, err := n.seekTwin(t.Context(), []string{"localhost:" + port}); err != nil {
+	if _, err := n.locator.FindTwin(t.Context(), []string{"localhost:" + port}); err != nil {
 		t.Error(err)
 	}
 }

@@ -254,7 +254,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "no-self-fence", Fault: "a worker whose machine has slept goes on", Package: "test/sim", Tests: "TestSuspendedMachine",
-		Edits: []Edit{{"server/lease.go", "return after-before > lease.Margin", "return false && after > before"}},
+		Edits: []Edit{{"internal/incarnation/renewer.go", "return after-before > lease.Margin", "return false && after > before"}},
 	},
 	{
 		Name: "owner-on-a-bad-disk", Fault: "a node that is silent, as its disk hangs, keeps its sessions", Package: "test/sim", Tests: "TestBadDiskOfOneServer",
@@ -336,11 +336,11 @@ var All = []Mutant{
 	},
 	{
 		Name: "proof-of-a-former-life", Fault: "the proof that a process has ended also ends later incarnations of its worker", Package: "server", Tests: "TestNoticeEndsOneIncarnation",
-		Edits: []Edit{{"server/death.go", "d.over[worker] == incarnation", "d.over[worker] != 0"}},
+		Edits: []Edit{{"internal/incarnation/death.go", "d.over[worker] == incarnation", "d.over[worker] != 0"}},
 	},
 	{
 		Name: "any-proof", Fault: "any message ends a node's incarnation that says so", Package: "server", Tests: "TestNoticeEndsOneIncarnation",
-		Edits: []Edit{{"server/death.go", " || !bytes.Equal(row.GetNonce(), d.Hash())", " || bytes.Equal(nil, d.Hash())"}},
+		Edits: []Edit{{"internal/incarnation/death.go", " || !bytes.Equal(row.GetNonce(), notice.Hash())", " || bytes.Equal(nil, notice.Hash())"}},
 	},
 	{
 		Name: "reported-alive", Fault: "a supervisor reports the end of its node before the node has ended", Package: "internal/supervise", Tests: "TestDeathIsReported",
