@@ -23,6 +23,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/httphost"
 	"github.com/baton-cluster/baton/internal/lease"
+	"github.com/baton-cluster/baton/internal/monitor"
 	"github.com/baton-cluster/baton/internal/raftlog"
 	"github.com/baton-cluster/baton/internal/steady"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -109,7 +110,7 @@ type Config struct {
 	// node, on any goroutine, and should answer within a second: no answer puts the
 	// move off. It is not asked in an emergency, nor after a crash.
 	ConfirmMove func(ctx context.Context, m MoveOffer) Confirmation
-	tail        *logTail // of its log
+	tail        *monitor.LogTail // of its log
 	// OnKill, where set, ends the process at once: an operator rehearses a failover
 	// (admin.Client.Kill). It must not return. Without it the node refuses.
 	OnKill func()
@@ -194,8 +195,8 @@ func (c *Config) setDefaults() {
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
-	c.tail = &logTail{}
-	c.Log = slog.New(newTailHandler(steady.Handler(c.Log.Handler()), c.tail)).With("node", c.Name)
+	c.tail = &monitor.LogTail{}
+	c.Log = slog.New(monitor.NewTailHandler(steady.Handler(c.Log.Handler()), c.tail)).With("node", c.Name)
 	if c.Network == nil {
 		c.Network = env.OSNetwork{LocalIP: localIP(c.MgmtAddr)}
 	}

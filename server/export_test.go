@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/monitor"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -15,7 +16,7 @@ func (n *Node) Standbys() int { return n.worker.Standbys() }
 func (n *Node) Seal() (generation uint64, key []byte) { return n.keys.Ring().Seal() }
 
 // HTTPConnsMax bounds the connections of the HTTP port.
-const HTTPConnsMax = httpConnsMax
+const HTTPConnsMax = monitor.ConnsMax
 
 // LagMax is how many entries a healthy node may be behind.
 const LagMax = lagMax

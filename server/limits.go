@@ -31,11 +31,9 @@ func (n *Node) limits(ctx context.Context, _ struct{}) (out admin.Limits, err er
 	return out, nil
 }
 
-// budgetOf returns what sessions and the keys of gateways share.
-func budgetOf(st *store.Store) admin.ByteBudget {
-	c := st.Cluster()
-	_, keys := st.KeyCount()
-	return admin.ByteBudget{Used: c.GetBytesUsed() + keys, Limit: c.GetByteBudget()}
+func budgetOf(st *store.Store) (b admin.ByteBudget) {
+	b.Used, b.Limit = st.ByteBudget()
+	return b
 }
 
 func (n *Node) setLimits(ctx context.Context, c admin.LimitsChange) (admin.Limits, error) {

@@ -6,7 +6,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"net"
-	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,6 +15,7 @@ import (
 	"github.com/baton-cluster/baton/internal/director"
 	"github.com/baton-cluster/baton/internal/incarnation"
 	"github.com/baton-cluster/baton/internal/keyring"
+	"github.com/baton-cluster/baton/internal/monitor"
 	"github.com/baton-cluster/baton/internal/peer"
 	"github.com/baton-cluster/baton/internal/roster"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -34,72 +34,55 @@ const purposeGossip = "gossip"
 // owns sessions.
 type Node struct {
 	cfg      Config
+	id       string
 	identity *pki.Identity
 	lock     *cluster.DirLock
 	record   *cluster.Record
-	id       string
 
-	lifecycle
-	addresses
-	management
-	frontends
+	// The advertised addresses, as host:port.
+	userAddr, mgmtAddr, httpAddr string
+	redisAddr                    atomic.Pointer[string]
 
-	members  *membership.Members
+	// The parts, in the order of the start.
+	monitor  *monitor.Monitor
+	mgmt     *peer.Mgmt
+	services *peer.Services // the calls that other nodes can make
+	peers    *peer.Peers
+	locator  *incarnation.Locator
 	liveness *liveness
 	director *director.Director
+	deaths   *incarnation.Deaths
+	members  *membership.Members
 	cluster  *cluster.Cluster
-	worker   *worker.Worker
-	keeper   *incarnation.Keeper
-	locator  *incarnation.Locator
 	roster   *roster.Roster
 	keys     *keyring.Keyring
-	events   *eventQueue
+	worker   *worker.Worker
+	keeper   *incarnation.Keeper
+	access   *Access
 	backups  backups
 	asked    sync.Map // sessions of which the application owes an answer: see askApp
-}
+	calls    ownCalls // of this node's program to sessions
+	userPort net.PacketConn
+	web      webPort
+	rates    *userRates
+	server   *rpcnet.Server
+	redis    *redis.Server // nil: no Redis port
 
-// lifecycle is how far the node has come from its start to its end.
-type lifecycle struct {
 	ctx    context.Context // ends when the node stops
 	cancel context.CancelFunc
-	jobs   sync.WaitGroup
-	serves atomic.Bool // registered: all parts are up
-	// joining is the raft part from the moment on that it looks for its cluster.
+	jobs   sync.WaitGroup // the goroutines of spawn
+	// Each step of the start adds its closers. onClose stops the parts; afterClose then waits
+	// for goroutines that end only once all parts have stopped.
+	onClose, afterClose closers
+	// joining is cluster, for readers that may run before it is set.
 	joining atomic.Pointer[cluster.Cluster]
+	serves  atomic.Bool // the worker has registered, and all parts but the Redis port are up
 	// leaving: this node gives up its place; left: it has.
 	leaving, left atomic.Bool
-	stopping      atomic.Bool // it shuts down
+	stopping      atomic.Bool // Shutdown was called
 	closing       atomic.Bool
 	stopped       chan struct{}
-	fault         atomic.Pointer[error] // why it stopped by itself
-}
-
-// addresses are host:port, as others reach them.
-type addresses struct {
-	userAddr, mgmtAddr string
-	httpAddr           string
-	redisAddr          atomic.Pointer[string]
-}
-
-// management is what nodes and operators call.
-type management struct {
-	mgmt     *peer.Mgmt
-	services *peer.Services // for nodes
-	admin    *peer.Peers    // for operators
-	peers    *peer.Peers
-	calls    ownCalls            // of this node's program to sessions
-	deaths   *incarnation.Deaths // of other nodes' processes
-}
-
-// frontends are what clients connect to.
-type frontends struct {
-	userPort net.PacketConn // bound; server closes it
-	server   *rpcnet.Server
-	rates    *userRates
-	web      webPort
-	access   *Access
-	redis    *redis.Server // nil: none
-	http     *http.Server  // nil: none
+	fault         atomic.Pointer[error] // why the node stopped by itself
 }
 
 // Open starts a node and returns when it serves: it has found or formed its cluster and
@@ -115,7 +98,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	n := &Node{cfg: cfg, lifecycle: lifecycle{stopped: make(chan struct{})}}
+	n := &Node{cfg: cfg, stopped: make(chan struct{})}
 	n.services = peer.NewServices()
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.backups.n = n
@@ -133,7 +116,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 func (n *Node) start(ctx context.Context) error {
 	steps := []func(context.Context) error{
 		n.openIdentity,   // certificate, key, data directory, id
-		n.openHTTP,       // health can be asked for from here on
+		n.openMonitor,    // health can be asked for from here on
 		n.openManagement, // bind the management port before it is advertised
 		n.seekOriginal,   // a copied data directory must not speak beside its original
 		n.openDirector,
@@ -161,10 +144,15 @@ func (n *Node) openIdentity(context.Context) (err error) {
 	if n.identity, err = pki.Load(n.cfg.PKI, n.cfg.Name); err != nil {
 		return err
 	}
-	n.spawn(func() { keyring.WatchCertificate(n.ctx, n.identity, n.cfg.Name, n.cfg.Clock, n.cfg.Log) })
 	if n.lock, err = cluster.LockDir(n.cfg.Data); err != nil {
 		return err
 	}
+	n.afterClose.add(func() {
+		n.calls.acks.Wait()
+		n.jobs.Wait()
+		_ = n.lock.Close() // last: no other process may open the data before
+	})
+	n.spawn(func() { keyring.WatchCertificate(n.ctx, n.identity, n.cfg.Name, n.cfg.Clock, n.cfg.Log) })
 	who, err := n.lock.Identity(n.cfg.Name)
 	if err != nil {
 		return err
@@ -182,6 +170,8 @@ func (n *Node) openManagement(context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	n.onClose.add(func() { _ = n.mgmt.Close() })
+	n.afterClose.add(n.backups.close)
 	n.mgmtAddr = advertised(n.cfg.AdvertiseMgmt, n.cfg.AdvertiseHost, n.mgmt.Addr())
 	n.peers = peer.New(peer.Config{
 		Self: n.id, ClusterID: n.record.ClusterID, Services: n.services, Network: n.cfg.Network, Clock: n.cfg.Clock,
@@ -189,12 +179,14 @@ func (n *Node) openManagement(context.Context) (err error) {
 	})
 	admin := peer.NewServices()
 	n.serveAdmin(admin)
-	n.admin = peer.New(peer.Config{
+	operators := peer.New(peer.Config{
 		Self: n.id, ClusterID: n.record.ClusterID, Services: admin, Network: n.cfg.Network, Clock: n.cfg.Clock,
 		TLS: n.identity.PeerClient(rpcnet.ALPNAdmin), ALPN: rpcnet.ALPNAdmin, Identify: pki.Identify, Log: n.cfg.Log,
 	})
 	n.mgmt.Handle(rpcnet.ALPNPeer, n.peers.Serve)
-	n.mgmt.Handle(rpcnet.ALPNAdmin, n.admin.Serve)
+	n.mgmt.Handle(rpcnet.ALPNAdmin, operators.Serve)
+	n.onClose.add(operators.Close)
+	n.onClose.add(n.peers.Close)
 	return nil
 }
 
@@ -261,6 +253,7 @@ func (n *Node) openMembership(context.Context) error {
 		_ = packet.Close()
 		return err
 	}
+	n.onClose.add(func() { _ = n.members.Close() })
 	n.mgmt.Handle(rpcnet.ALPNGossip, n.members.Handle)
 	n.spawn(n.watchClock)
 	return nil
@@ -307,6 +300,7 @@ func (n *Node) openCluster(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	n.onClose.add(func() { _ = n.cluster.Close() }) // ends the director, and fails pending proposals
 	n.roster = &roster.Roster{Self: n.id, View: n.cluster.FSM().View, Servers: n.cluster.Servers, Peers: n.peers}
 	n.joining.Store(n.cluster)
 	return nil
@@ -344,6 +338,8 @@ func (n *Node) openWorker(context.Context) error {
 		CatchUp: n.current, LogTime: n.cluster.LogTimeUS,
 		SignPass: n.identity.SignPass, Wall: n.wall, StallAfter: worker.StallElections * timings.Election,
 	})
+	n.onClose.add(n.worker.Close)
+	n.afterClose.add(n.awaitHandlers)
 	n.access = newAccess(n)
 	n.keeper = incarnation.NewKeeper(incarnation.Config{
 		ID: n.id, Name: n.cfg.Name, Addr: n.mgmtAddr, Describe: n.registration, Group: n.cluster, View: n.cluster.FSM().View,
@@ -354,9 +350,10 @@ func (n *Node) openWorker(context.Context) error {
 	n.keeper.RegisterPeerCalls(n.services)
 	n.locator.RegisterPeerCalls(n.services, n.worker, n.members)
 	n.servePeers(n.services)
-	n.events = newEventQueue(n.observe)
-	n.cluster.FSM().Subscribe(func(_ uint64, events []store.Event) { n.events.put(events) })
-	n.events.put([]store.Event{{Kind: store.EventKeys}}) // what came in between
+	queue := newEventQueue(n.observe)
+	n.afterClose.add(queue.close)
+	n.cluster.FSM().Subscribe(func(_ uint64, events []store.Event) { queue.put(events) })
+	queue.put([]store.Event{{Kind: store.EventKeys}}) // what came in between
 	n.cluster.WhileLeader(n.director.Run)
 	n.cluster.WhileLeader(n.forgetGone)
 	n.cluster.WhileLeader(n.keys.DropFormerKey)
@@ -376,6 +373,12 @@ func (n *Node) openUserPort(context.Context) error {
 	}
 	n.userAddr = advertised(n.cfg.AdvertiseUser, n.cfg.AdvertiseHost, packet.LocalAddr())
 	n.userPort = packet
+	n.onClose.add(func() {
+		if n.server == nil { // otherwise the server has closed it
+			_ = packet.Close()
+		}
+		n.web.close()
+	})
 	return nil
 }
 
@@ -413,6 +416,13 @@ func (n *Node) serveUserPort(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	n.onClose.add(func() {
+		n.worker.Close() // before the server: the worker notifies its clients through it
+		n.web.stopAccepting()
+		ctx, cancel := context.WithTimeout(context.Background(), closeTime)
+		defer cancel()
+		_ = n.server.Close(ctx)
+	})
 	if err := n.web.serve(n.server); err != nil {
 		return err
 	}

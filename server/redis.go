@@ -46,6 +46,8 @@ func (n *Node) openRedis(context.Context) error {
 		config.Login = n.redisLogin
 	}
 	n.redis = redis.New(config)
+	n.onClose.add(n.redis.Close)
+	n.afterClose.add(n.redis.Wait)
 	n.cluster.FSM().SubscribeKeys(n.redis.Notify)
 	n.redis.Notify(n.appliedIndex(), []store.KeyEvent{{Kind: store.KeysMissed}})
 	n.redisAddr.Store(&addr)

@@ -2,6 +2,8 @@ package server
 
 import (
 	"context"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
@@ -196,63 +198,44 @@ func (n *Node) soleWorker() bool {
 // return within two seconds: whatever they return is dropped.
 func (n *Node) Close() error {
 	if n.closing.CompareAndSwap(false, true) {
-		n.close()
+		n.cancel()
+		n.onClose.run()
+		n.afterClose.run()
 		close(n.stopped)
 	}
 	<-n.stopped
 	return nil
 }
 
-// close ends the parts, each before what it needs.
-func (n *Node) close() {
-	n.cancel()
-	if n.redis != nil {
-		n.redis.Close()
+// closers is a stack of functions that release the resources of a node.
+type closers struct {
+	mu    sync.Mutex
+	stack []func()
+	ran   bool
+}
+
+// add pushes fn. If the stack has run already it calls fn at once: a fault can close the node
+// during the last step of its start.
+func (c *closers) add(fn func()) {
+	c.mu.Lock()
+	ran := c.ran
+	if !ran {
+		c.stack = append(c.stack, fn)
 	}
-	if n.worker != nil {
-		n.worker.Close() // streams are notified, nothing new is proposed
+	c.mu.Unlock()
+	if ran {
+		fn()
 	}
-	n.web.stopAccepting()
-	if n.server != nil {
-		ctx, cancel := context.WithTimeout(context.Background(), closeTime)
-		_ = n.server.Close(ctx)
-		cancel()
-	} else if n.userPort != nil {
-		_ = n.userPort.Close()
-	}
-	n.web.close()
-	if n.cluster != nil {
-		_ = n.cluster.Close() // ends the director; pending proposals are answered
-	}
-	if n.redis != nil {
-		n.redis.Wait()
-	}
-	if n.members != nil {
-		_ = n.members.Close()
-	}
-	if n.peers != nil {
-		n.peers.Close()
-	}
-	if n.admin != nil {
-		n.admin.Close()
-	}
-	if n.mgmt != nil {
-		_ = n.mgmt.Close()
-	}
-	n.backups.close()
-	if n.events != nil {
-		n.events.close()
-	}
-	if n.worker != nil {
-		n.awaitHandlers()
-	}
-	if n.http != nil {
-		_ = n.http.Close() // late: it says why the node stops
-	}
-	n.calls.acks.Wait()
-	n.jobs.Wait()
-	if n.lock != nil {
-		_ = n.lock.Close() // last: no other process may open the data before
+}
+
+// run calls the functions in reverse order, so that each part stops before its dependencies.
+func (c *closers) run() {
+	c.mu.Lock()
+	stack := c.stack
+	c.stack, c.ran = nil, true
+	c.mu.Unlock()
+	for _, fn := range slices.Backward(stack) {
+		fn()
 	}
 }
 

@@ -1,8 +1,6 @@
 package store
 
-import (
-	"github.com/baton-cluster/baton/internal/wire"
-)
+import "github.com/baton-cluster/baton/internal/wire"
 
 // Summary is a session without its state, windows and history. It is cheap to build.
 type Summary struct {
@@ -264,4 +262,11 @@ func (s *Store) NextDeadline() (us uint64, ok bool) {
 		}
 	}
 	return us, ok
+}
+
+// ByteBudget returns how many bytes sessions and keys hold together, and their shared limit.
+func (s *Store) ByteBudget() (used, limit uint64) {
+	c := s.Cluster()
+	_, keys := s.KeyCount()
+	return c.GetBytesUsed() + keys, c.GetByteBudget()
 }

@@ -1,4 +1,4 @@
-package server
+package monitor
 
 import (
 	"os"
@@ -10,11 +10,11 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// metrics reads a node's figures when it is scraped: nothing is counted twice,
+// collector reads a node's figures when it is scraped: nothing is counted twice,
 // and nothing costs anything in between.
-type metrics struct{ node *Node }
+type collector struct{ m *Monitor }
 
-var _ prometheus.Collector = (*metrics)(nil)
+var _ prometheus.Collector = collector{}
 
 func desc(name, help string, labels ...string) *prometheus.Desc {
 	return prometheus.NewDesc("baton_"+name, help, labels, nil)
@@ -63,7 +63,7 @@ var (
 )
 
 // Describe implements prometheus.Collector.
-func (m *metrics) Describe(ch chan<- *prometheus.Desc) {
+func (c collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		metricReady, metricFault, metricLeader, metricVoters, metricTerm, metricCommit, metricApplied, metricLast, metricContact, metricWrites,
 		metricBytes, metricFsync, metricCommitTime, metricEntries, metricCommands, metricPending, metricSessions, metricOwned, metricKeys, metricBudget, metricKeyQuota,
@@ -75,31 +75,32 @@ func (m *metrics) Describe(ch chan<- *prometheus.Desc) {
 }
 
 // Collect implements prometheus.Collector.
-func (m *metrics) Collect(ch chan<- prometheus.Metric) {
-	n, to := m.node, sink(ch)
-	faults := n.Faults()
+func (c collector) Collect(ch chan<- prometheus.Metric) {
+	m, to := c.m, sink(ch)
+	faults := m.Faults()
 	to.gauge(metricReady, asFloat(len(faults) == 0))
 	for _, f := range faults {
 		to.gauge(metricFault, 1, f.Code)
 	}
-	leaf, authority := n.identity.NotAfter()
+	leaf, authority := m.cfg.CertificateEnds()
 	to.gauge(metricCert, float64(leaf.Unix()), "node")
 	to.gauge(metricCert, float64(authority.Unix()), "authority")
-	if free, err := raftlog.Free(n.cfg.Data); err == nil {
+	if free, err := raftlog.Free(m.cfg.Data); err == nil {
 		to.gauge(metricDisk, float64(free))
 	}
 	if limit := memoryLimit(os.DirFS("/")); limit > 0 {
 		to.gauge(metricMemory, float64(limit))
 	}
-	if !n.serves.Load() {
+	src := m.cfg.Sources()
+	if src == nil {
 		to.gauge(metricLeader, 0) // an alert adds them up
 		return                    // parts are missing
 	}
-	to.gauge(metricClock, n.members.ClockAhead().Seconds())
-	n.collectRaft(to)
-	n.cluster.FSM().View(func(s *store.Store) { n.collectState(to, s) })
-	n.collectClients(to)
-	found := n.director.Detection()
+	to.gauge(metricClock, src.Gossip.ClockAhead().Seconds())
+	src.collectRaft(to)
+	src.View(func(s *store.Store) { collectState(to, s, m.cfg.ID) })
+	src.collectClients(to)
+	found := src.Detection()
 	to.counter(metricAlarms, uint64(found.FalseAlarms))
 	to.counter(metricFences, uint64(found.Fences))
 }
@@ -123,13 +124,13 @@ func (to sink) histogram(d *prometheus.Desc, h raftlog.Distribution) {
 	to <- prometheus.MustNewConstHistogram(d, h.Count, h.Sum.Seconds(), below)
 }
 
-func (n *Node) collectRaft(to sink) {
-	st := n.cluster.Stats()
+func (src *Sources) collectRaft(to sink) {
+	st := src.Group.Stats()
 	to.gauge(metricLeader, asFloat(st.State == "leader"))
-	alive, lost := n.countVoters()
+	alive, lost := src.countVoters()
 	to.gauge(metricVoters, float64(alive), "alive")
 	to.gauge(metricVoters, float64(lost), "lost")
-	to.gauge(metricVoters, float64(n.cluster.VotersMissing()), "missing")
+	to.gauge(metricVoters, float64(src.Group.VotersMissing()), "missing")
 	to.gauge(metricTerm, float64(st.Term))
 	to.gauge(metricCommit, float64(st.Commit))
 	to.gauge(metricApplied, float64(st.Applied))
@@ -146,16 +147,17 @@ func (n *Node) collectRaft(to sink) {
 	to.gauge(metricPending, float64(st.Pending))
 }
 
-func (n *Node) collectState(to sink, s *store.Store) {
-	counts, budget := s.Counts(), budgetOf(s)
+func collectState(to sink, s *store.Store, self string) {
+	counts := s.Counts()
+	bytesUsed, bytesLimit := s.ByteBudget()
 	keys, _ := s.KeyCount()
 	to.gauge(metricSessions, float64(counts.Attached), "attached")
 	to.gauge(metricSessions, float64(counts.Sessions-counts.Attached), "detached")
-	to.gauge(metricOwned, float64(counts.Owned[n.id]))
+	to.gauge(metricOwned, float64(counts.Owned[self]))
 	to.gauge(metricKeys, float64(keys))
 	to.gauge(metricRevoked, float64(s.RevocationCount()))
-	to.gauge(metricBudget, float64(budget.Used), "used")
-	to.gauge(metricBudget, float64(budget.Limit), "limit")
+	to.gauge(metricBudget, float64(bytesUsed), "used")
+	to.gauge(metricBudget, float64(bytesLimit), "limit")
 	quotas, used := s.KeyQuotas()
 	for i, q := range quotas {
 		to.gauge(metricKeyQuota, float64(used[i]), q.GetPrefix(), "used")
@@ -163,39 +165,39 @@ func (n *Node) collectState(to sink, s *store.Store) {
 	}
 }
 
-func (n *Node) collectClients(to sink) {
-	left, _ := n.keeper.LeaseLeft(n.worker.Incarnation())
+func (src *Sources) collectClients(to sink) {
+	left, _ := src.LeaseLeft(src.Worker.Incarnation())
 	to.gauge(metricLease, left.Seconds())
-	conns := n.UserConns()
+	conns := src.UserPort.Stats()
 	to.counter(metricHandshake, conns.Full, "full")
 	to.counter(metricHandshake, conns.Resumed, "resumed")
 	to.counter(metricHandshake, conns.ZeroRTT, "0rtt")
 	to.gauge(metricConns, float64(conns.Open))
 	to.counter(metricRefused, conns.Refused, "limit")
 	to.counter(metricRefused, conns.Overflown, "queue")
-	to.counter(metricUserPaced, n.rates.delayedSeconds())
-	for code, count := range n.server.Denials() {
+	to.counter(metricUserPaced, src.UserDelay())
+	for code, count := range src.UserPort.Denials() {
 		to.counter(metricDenied, count, code.Label())
 	}
-	outcomes := n.worker.Outcomes()
+	outcomes := src.Worker.Outcomes()
 	for _, code := range []wire.Code{wire.Code_OK, wire.Code_HANDLER_PANIC} {
 		outcomes[code] += 0 // Prometheus sees an increase only of what was there before
 	}
 	for code, count := range outcomes {
 		to.counter(metricResponses, count, code.Label())
 	}
-	if n.redis != nil {
-		to.gauge(metricRedisConns, float64(n.redis.Clients()))
-		to.counter(metricRedisMany, n.redis.Refused())
-		to.counter(metricRedisWork, n.redis.Overworked())
-		to.counter(metricRedisPaced, uint64(n.redis.Paced().Seconds()))
+	if src.Redis != nil {
+		to.gauge(metricRedisConns, float64(src.Redis.Clients()))
+		to.counter(metricRedisMany, src.Redis.Refused())
+		to.counter(metricRedisWork, src.Redis.Overworked())
+		to.counter(metricRedisPaced, uint64(src.Redis.Paced().Seconds()))
 	}
 }
 
 // countVoters returns how many voters gossip finds, and how many it does not.
-func (n *Node) countVoters() (alive, lost int) {
-	for _, s := range n.cluster.Servers() {
-		switch seen, _ := n.members.Alive(s.ID); {
+func (src *Sources) countVoters() (alive, lost int) {
+	for _, s := range src.Group.Servers() {
+		switch seen, _ := src.Gossip.Alive(s.ID); {
 		case !s.Voter:
 		case seen:
 			alive++

@@ -1,7 +1,6 @@
-package server
+package monitor
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"io"
@@ -21,41 +20,12 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Faults says what keeps this node from doing its part, as of now; nothing if all
-// is well. It asks no other node.
-func (n *Node) Faults() []admin.Fault {
-	if f := n.Err(); f != nil {
-		return []admin.Fault{{Code: "stopped", Message: f.Error()}}
-	}
-	if n.ctx.Err() != nil {
-		return []admin.Fault{{Code: "stopped", Message: "the node is closing"}}
-	}
-	if !n.serves.Load() {
-		message := "the node opens its data"
-		if c := n.joining.Load(); c != nil {
-			message = "the node has no cluster yet: " + awaited(c)
-		}
-		return []admin.Fault{{Code: "starting", Message: message}}
-	}
-	var out []admin.Fault
-	for _, f := range n.cluster.Faults() {
-		out = append(out, admin.Fault(f))
-	}
-	if _, ok := n.keeper.LeaseLeft(n.worker.Incarnation()); !ok {
-		out = append(out, admin.Fault{Code: "no_lease", Message: "the worker could not renew its lease with a majority of the servers: each of its reads waits for a majority of the voters to confirm it"})
-	}
-	if n.worker.Stalled() {
-		out = append(out, admin.Fault{Code: "stalled", Message: "nothing that the worker proposed comes back: its clients are sent elsewhere"})
-	}
-	return append(out, n.certFault()...)
-}
-
 // Limits of the HTTP port. Its readers are scrapers and probes: few, and near.
 const (
 	httpHeaderTime  = 5 * time.Second
 	httpIdleTime    = time.Minute
 	httpHeaderBytes = 16 << 10
-	httpConnsMax    = 128
+	ConnsMax        = 128
 	// A scrape takes about a millisecond, other requests a twentieth of that.
 	httpRequestsPerSecond = 500
 	httpScrapesPerSecond  = 20
@@ -63,21 +33,18 @@ const (
 
 // openHTTP serves health and figures from the first moment on: a node that does
 // not find its cluster says so there.
-func (n *Node) openHTTP(context.Context) error {
-	if n.cfg.HTTPAddr == "" {
-		return nil
-	}
-	l, err := n.cfg.Network.Listen(n.cfg.HTTPAddr)
+func (m *Monitor) Listen() (addr string, closePort func(), err error) {
+	l, err := m.cfg.Network.Listen(m.cfg.Addr)
 	if err != nil {
-		return wire.Errorf(wire.Code_UNAVAILABLE, "the HTTP port %s cannot be had: %v; stop what holds it or choose another --http", n.cfg.HTTPAddr, err)
+		return "", nil, wire.Errorf(wire.Code_UNAVAILABLE, "the HTTP port %s cannot be had: %v; stop what holds it or choose another --http", m.cfg.Addr, err)
 	}
-	n.httpAddr = l.Addr().String()
-	handler := n.HTTPHandler()
-	if httphost.IsLoopback(n.httpAddr) {
-		handler = httphost.Guard(handler, n.cfg.HTTPAddr)
+	addr = l.Addr().String()
+	handler := m.Handler()
+	if httphost.IsLoopback(addr) {
+		handler = httphost.Guard(handler, m.cfg.Addr)
 	}
-	conns := &connlimit.Set{Max: httpConnsMax}
-	n.http = &http.Server{
+	conns := &connlimit.Set{Max: ConnsMax}
+	srv := &http.Server{
 		ConnState: func(c net.Conn, state http.ConnState) {
 			switch state {
 			case http.StateNew:
@@ -88,26 +55,31 @@ func (n *Node) openHTTP(context.Context) error {
 		},
 		Handler: httppace.Handler(handler, httpRequestsPerSecond), ReadHeaderTimeout: httpHeaderTime, IdleTimeout: httpIdleTime, MaxHeaderBytes: httpHeaderBytes,
 	}
-	n.spawn(func() {
-		if err := n.http.Serve(l); !errors.Is(err, http.ErrServerClosed) && n.ctx.Err() == nil {
-			n.cfg.Log.Warn("the HTTP port stopped", "err", err)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		if err := srv.Serve(l); !errors.Is(err, http.ErrServerClosed) {
+			m.cfg.Log.Warn("the HTTP port stopped", "err", err)
 		}
-	})
-	return nil
+	}()
+	return addr, func() {
+		_ = srv.Close()
+		<-done
+	}, nil
 }
 
-// HTTPHandler serves /livez, /readyz and /metrics, /debug/pprof/ to callers at this
+// Handler serves /livez, /readyz and /metrics, /debug/pprof/ to callers at this
 // machine's loopback address, and a list of them at /. It is what Config.HTTPAddr
 // listens with.
 //
 // /readyz is 200 while the node can do its part, else 503 with the reasons; /livez
 // is 503 only once the process ought to be started again. Both are JSON.
-func (n *Node) HTTPHandler() http.Handler {
+func (m *Monitor) Handler() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) { answerHealth(w, n.Faults()) })
+	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) { answerHealth(w, m.Faults()) })
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) {
 		var dead []admin.Fault
-		for _, f := range n.Faults() {
+		for _, f := range m.Faults() {
 			if f.Code == "stopped" {
 				dead = append(dead, f)
 			}
@@ -118,14 +90,14 @@ func (n *Node) HTTPHandler() http.Handler {
 		_, _ = io.WriteString(w, "/readyz\n/livez\n/metrics\n/debug/pprof/ (on the loopback address only)\n")
 	})
 	registry := prometheus.NewPedanticRegistry()
-	registry.MustRegister(&metrics{node: n}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	registry.MustRegister(collector{m}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	mux.Handle("GET /metrics", httppace.Handler(promhttp.HandlerFor(registry, promhttp.HandlerOpts{}), httpScrapesPerSecond))
 	for path, fn := range map[string]http.HandlerFunc{
 		"/debug/pprof/": pprof.Index, "/debug/pprof/profile": pprof.Profile, "/debug/pprof/symbol": pprof.Symbol,
 		"/debug/pprof/trace": pprof.Trace, "/debug/pprof/cmdline": pprof.Cmdline,
 		"/debug/pprof/block": serveContention("block"), "/debug/pprof/mutex": serveContention("mutex"),
 	} {
-		mux.Handle(path, httphost.Guard(nearby(fn), n.cfg.HTTPAddr))
+		mux.Handle(path, httphost.Guard(nearby(fn), m.cfg.Addr))
 	}
 	return mux
 }
@@ -156,21 +128,4 @@ func answerHealth(w http.ResponseWriter, faults []admin.Fault) {
 		OK      bool          `json:"ok"`
 		Reasons []admin.Fault `json:"reasons"`
 	}{len(faults) == 0, faults}) // a caller that has left is no fault
-}
-
-// HTTPAddr is the address of the HTTP port, empty if there is none.
-func (n *Node) HTTPAddr() string { return n.httpAddr }
-
-// certFault says that no connection can be made any more.
-func (n *Node) certFault() []admin.Fault {
-	leaf, authority := n.identity.NotAfter()
-	end := leaf
-	if authority.Before(end) {
-		end = authority
-	}
-	if n.cfg.Clock.Wall().Before(end) {
-		return nil
-	}
-	return []admin.Fault{{Code: "certificate_expired", Message: "the node's certificate ended at " + end.UTC().Format(time.RFC3339) +
-		": run `baton pki renew` where the authority's key is, and copy " + n.cfg.Name + ".crt here"}}
 }

@@ -1,4 +1,4 @@
-package server
+package monitor
 
 import (
 	"bytes"
@@ -16,15 +16,15 @@ import (
 // whatever its log level is.
 const logTailLines = 2000
 
-// logTail keeps the last lines of a log.
-type logTail struct {
+// LogTail keeps the last lines of a log.
+type LogTail struct {
 	mu    sync.Mutex
 	lines [logTailLines][]byte
 	next  int
 }
 
 // Write takes one line.
-func (t *logTail) Write(line []byte) (int, error) {
+func (t *LogTail) Write(line []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.lines[t.next%logTailLines] = bytes.Clone(line)
@@ -32,7 +32,7 @@ func (t *logTail) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-func (t *logTail) text() []byte {
+func (t *LogTail) text() []byte {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var out []byte
@@ -45,7 +45,7 @@ func (t *logTail) text() []byte {
 // tailHandler prints what next prints, and keeps what text does.
 type tailHandler struct{ next, text slog.Handler }
 
-func newTailHandler(next slog.Handler, tail *logTail) slog.Handler {
+func NewTailHandler(next slog.Handler, tail *LogTail) slog.Handler {
 	return tailHandler{next, slog.NewTextHandler(tail, nil)}
 }
 
@@ -81,16 +81,16 @@ func (p *page) Header() http.Header { return p.head }
 
 func (p *page) WriteHeader(int) {}
 
-func (n *Node) debugInfo(ctx context.Context, _ struct{}) (admin.Debug, error) {
-	out := admin.Debug{Node: n.cfg.Name, Version: n.cfg.Version, Faults: []admin.Fault{}, Log: string(n.cfg.tail.text())}
-	if n.serves.Load() {
-		out.Faults = append(out.Faults, n.Faults()...)
+func (m *Monitor) Debug(ctx context.Context, _ struct{}) (admin.Debug, error) {
+	out := admin.Debug{Node: m.cfg.Name, Version: m.cfg.Version, Faults: []admin.Fault{}, Log: string(m.cfg.Tail.text())}
+	if m.cfg.Sources() != nil {
+		out.Faults = append(out.Faults, m.Faults()...)
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "/metrics", http.NoBody)
 		if err != nil {
 			return out, err
 		}
 		metrics := page{head: http.Header{}}
-		n.HTTPHandler().ServeHTTP(&metrics, req)
+		m.Handler().ServeHTTP(&metrics, req)
 		out.Metrics = metrics.String()
 	}
 	var stacks, heap bytes.Buffer

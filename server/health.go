@@ -1,0 +1,75 @@
+package server
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/monitor"
+)
+
+// Faults returns the reasons why this node cannot do its work at present, none if it is
+// healthy. It contacts no other node.
+func (n *Node) Faults() []admin.Fault { return n.monitor.Faults() }
+
+// HTTPHandler serves /livez, /readyz and /metrics, /debug/pprof/ to callers at this
+// machine's loopback address, and a list of them at /. It is what Config.HTTPAddr
+// listens with.
+//
+// /readyz is 200 while the node can do its part, else 503 with the reasons; /livez
+// is 503 only once the process ought to be started again. Both are JSON.
+func (n *Node) HTTPHandler() http.Handler { return n.monitor.Handler() }
+
+// HTTPAddr is the address of the HTTP port, empty if there is none.
+func (n *Node) HTTPAddr() string { return n.httpAddr }
+
+// openMonitor opens the HTTP port, if there is one. It comes early in the start, so that a
+// node that does not find its cluster can report that.
+func (n *Node) openMonitor(context.Context) error {
+	n.monitor = monitor.New(monitor.Config{
+		ID: n.id, Name: n.cfg.Name, Version: n.cfg.Version, Data: n.cfg.Data, Addr: n.cfg.HTTPAddr,
+		CertificateEnds: n.identity.NotAfter, Lifecycle: n.lifecycleFault, Sources: n.monitorSources,
+		Tail: n.cfg.tail, Network: n.cfg.Network, Clock: n.cfg.Clock, Log: n.cfg.Log,
+	})
+	if n.cfg.HTTPAddr == "" {
+		return nil
+	}
+	addr, closePort, err := n.monitor.Listen()
+	if err != nil {
+		return err
+	}
+	n.httpAddr = addr
+	n.afterClose.add(closePort) // late: it reports why the node stops
+	return nil
+}
+
+// lifecycleFault implements monitor.Config.Lifecycle.
+func (n *Node) lifecycleFault() *admin.Fault {
+	switch err, joining := n.Err(), n.joining.Load(); {
+	case err != nil:
+		return &admin.Fault{Code: "stopped", Message: err.Error()}
+	case n.ctx.Err() != nil:
+		return &admin.Fault{Code: "stopped", Message: "the node is closing"}
+	case n.serves.Load():
+		return nil
+	case joining == nil:
+		return &admin.Fault{Code: "starting", Message: "the node opens its data"}
+	default:
+		return &admin.Fault{Code: "starting", Message: "the node has no cluster yet: " + awaited(joining)}
+	}
+}
+
+// monitorSources implements monitor.Config.Sources.
+func (n *Node) monitorSources() *monitor.Sources {
+	if !n.serves.Load() {
+		return nil
+	}
+	src := &monitor.Sources{
+		Group: n.cluster, View: n.cluster.FSM().View, Gossip: n.members, Worker: n.worker, LeaseLeft: n.keeper.LeaseLeft,
+		Detection: n.director.Detection, UserPort: n.server, UserDelay: n.rates.delayedSeconds,
+	}
+	if n.RedisAddr() != "" { // the Redis port opens after the node has begun to serve
+		src.Redis = n.redis
+	}
+	return src
+}
