@@ -4,8 +4,8 @@
 package admin
 
 import (
+	"bytes"
 	"context"
-	"crypto/tls"
 	"encoding/json"
 	"fmt"
 	"log/slog"
@@ -33,10 +33,10 @@ type Config struct {
 // Client is an operator's view of a cluster. Its methods ask the first node that
 // answers. Errors are *baton.Error; UNAVAILABLE if no node could be reached.
 type Client struct {
-	cfg   Config
-	id    *pki.Identity
-	peers *peer.Peers
-	last  atomic.Value // the address that answered last, a string
+	cfg  Config
+	id   *pki.Identity
+	http *peer.HTTPClient
+	last atomic.Value // the address that answered last, a string
 }
 
 // Dial prepares the connection. It does not fail because nodes are down;
@@ -60,15 +60,12 @@ func Dial(_ context.Context, cfg Config) (*Client, error) {
 	if cfg.Clock == nil {
 		cfg.Clock = env.OSClock{}
 	}
-	return &Client{cfg: cfg, id: id, peers: peer.New(peer.Config{
-		Network: cfg.Network, Clock: cfg.Clock, TLS: id.PeerClient(rpcnet.ALPNAdmin), ALPN: rpcnet.ALPNAdmin,
-		Identify: func(cs tls.ConnectionState) (string, string) { return pki.Identify(cs) }, Log: cfg.Log,
-	})}, nil
+	return &Client{cfg: cfg, id: id, http: peer.NewHTTPClient(cfg.Network, cfg.Clock, id.PeerClient(rpcnet.ALPNAdmin))}, nil
 }
 
 // Close ends the connections.
 func (a *Client) Close() error {
-	a.peers.Close()
+	a.http.Close()
 	return nil
 }
 
@@ -104,7 +101,7 @@ func (a *Client) firstUp(ctx context.Context, addrs []string) int {
 			begun++
 			next = time.After(headStart)
 			go func() {
-				if a.peers.Reach(ctx, addr) != nil {
+				if a.http.Reach(ctx, addr) != nil {
 					i = -1
 				}
 				answers <- i
@@ -133,53 +130,58 @@ func toFront(list []string, i int) {
 	}
 }
 
-// ask calls method, which may run twice, on one node after the other until one answers.
-func ask[Resp any](ctx context.Context, a *Client, method string, req any) (resp Resp, err error) {
-	return askWhile[Resp](ctx, a, method, req, func(error) bool { return true })
-}
-
-// askOnce is ask for what must not run twice: after UNAVAILABLE no other node is asked,
-// unless nothing was sent.
-func askOnce[Resp any](ctx context.Context, a *Client, method string, req any) (resp Resp, err error) {
-	return askWhile[Resp](ctx, a, method, req, peer.Unsent)
-}
-
-func askWhile[Resp any](ctx context.Context, a *Client, method string, req any, harmless func(error) bool) (resp Resp, err error) {
+// call sends req to the nodes as tryNodes does, and decodes the response.
+func call[Req, Resp any](ctx context.Context, a *Client, m Method[Req, Resp], req Req) (resp Resp, err error) {
 	body, err := json.Marshal(req)
 	if err != nil {
 		return resp, err
 	}
-	var said error // by the last node that answered: it may know which of the others is missing
+	var out bytes.Buffer
+	err = a.tryNodes(ctx, func(addr string) (repeatable bool, err error) {
+		out.Reset()
+		return !m.Once, a.http.Post(ctx, addr, m.Path, body, &out)
+	})
+	if err == nil {
+		err = json.Unmarshal(out.Bytes(), &resp)
+	}
+	return resp, err
+}
+
+// tryNodes calls send with one address after the other, until it succeeds or fails in a way
+// that another node cannot help with. send reports whether the request may be repeated although
+// a node may have executed it.
+func (a *Client) tryNodes(ctx context.Context, send func(addr string) (repeatable bool, err error)) (err error) {
+	var nodeErr error // from the last node that was reached; it is the most informative
 	for _, addr := range a.addrs(ctx) {
-		var out []byte
-		if out, err = a.peers.Call(ctx, addr, method, body); err == nil {
-			return resp, json.Unmarshal(out, &resp)
+		var repeatable bool
+		if repeatable, err = send(addr); err == nil {
+			return nil
 		}
 		code := wire.CodeOf(err)
 		if !peer.Unsent(err) || code != wire.Code_UNAVAILABLE {
-			said = err
+			nodeErr = err
 		}
-		// Something else may be at that address, or the node's certificate has ended, or its
-		// clock is wrong: then it refuses all, and others do not.
-		again := code == wire.Code_NOT_LEADER || code == wire.Code_UNAVAILABLE && harmless(err) || peer.Unsent(err)
+		// An unsent request goes to the next node whatever the code: another program may listen
+		// at this address, or this node's certificate or clock may be wrong.
+		again := code == wire.Code_NOT_LEADER || code == wire.Code_UNAVAILABLE && repeatable || peer.Unsent(err)
 		if !again || ctx.Err() != nil {
 			break
 		}
 	}
-	if said == nil {
-		return resp, fmt.Errorf("no answer from %s; --addr and BATON_ADDR name the nodes to ask: %w", strings.Join(a.cfg.Addrs, ", "), err)
+	if nodeErr == nil {
+		return fmt.Errorf("no answer from %s; --addr and BATON_ADDR name the nodes to ask: %w", strings.Join(a.cfg.Addrs, ", "), err)
 	}
-	return resp, NoLeader(said)
+	return NoLeader(nodeErr)
 }
 
 // Status returns the state of the cluster and its nodes.
 func (a *Client) Status(ctx context.Context) (Status, error) {
-	return ask[Status](ctx, a, "status", struct{}{})
+	return call(ctx, a, MethodStatus, struct{}{})
 }
 
 // Members is gossip's view beside Raft's.
 func (a *Client) Members(ctx context.Context) ([]Member, error) {
-	return ask[[]Member](ctx, a, "members", struct{}{})
+	return call(ctx, a, MethodMembers, struct{}{})
 }
 
 // Sessions returns all sessions that f selects, by id. EachSession needs less memory.
@@ -189,17 +191,17 @@ func (a *Client) Sessions(ctx context.Context, f SessionFilter) ([]SessionInfo, 
 
 // Session returns one session's record.
 func (a *Client) Session(ctx context.Context, id string) (SessionInfo, error) {
-	return ask[SessionInfo](ctx, a, "session", SessionRef{id})
+	return call(ctx, a, MethodSession, SessionRef{id})
 }
 
 // Explain returns a session's ownership history.
 func (a *Client) Explain(ctx context.Context, id string) (Explanation, error) {
-	return ask[Explanation](ctx, a, "explain", SessionRef{id})
+	return call(ctx, a, MethodExplain, SessionRef{id})
 }
 
 // Keys describes the cluster's key ring, without any key.
 func (a *Client) Keys(ctx context.Context) (KeyRing, error) {
-	return ask[KeyRing](ctx, a, "keys", struct{}{})
+	return call(ctx, a, MethodKeys, struct{}{})
 }
 
 // RotateKeys begins a new generation of the cluster's keys: from now on the
@@ -216,64 +218,64 @@ func (a *Client) RotateKeys(ctx context.Context, req KeyRotation) (KeyRing, erro
 	if req.By == "" {
 		req.By = "operator"
 	}
-	return ask[KeyRing](ctx, a, "keys-rotate", req)
+	return call(ctx, a, MethodRotateKeys, req)
 }
 
 // Migrate moves a session and blocks until the move has ended. After an error
 // the session is where it was. After DEADLINE_EXCEEDED and UNAVAILABLE the
 // outcome is open: see Migrations.
 func (a *Client) Migrate(ctx context.Context, req MigrateRequest) (MigrationInfo, error) {
-	return askOnce[MigrationInfo](ctx, a, "migrate", req)
+	return call(ctx, a, MethodMigrate, req)
 }
 
 // Migrations lists up to limit migrations, newest first; 0: all that the cluster remembers.
 func (a *Client) Migrations(ctx context.Context, limit int) ([]MigrationInfo, error) {
-	return ask[[]MigrationInfo](ctx, a, "migrations", MigrationsReq{limit})
+	return call(ctx, a, MethodMigrations, MigrationsReq{limit})
 }
 
 // AbortMigration aborts a migration that has not pivoted.
 func (a *Client) AbortMigration(ctx context.Context, id uint64) (MigrationInfo, error) {
-	return ask[MigrationInfo](ctx, a, "abort", AbortReq{id})
+	return call(ctx, a, MethodAbortMigration, AbortReq{id})
 }
 
 // Fence declares a node permanently dead: its sessions go to other nodes once
 // the promises behind its lease have run out. A node that still renews its
 // lease is alive and is not fenced: LEASE_HELD.
 func (a *Client) Fence(ctx context.Context, node string) error {
-	_, err := ask[struct{}](ctx, a, "fence", NodeRef{Node: node})
+	_, err := call(ctx, a, MethodFence, NodeRef{Node: node})
 	return err
 }
 
 // Verify compares state hashes and serving intervals across the live nodes.
 func (a *Client) Verify(ctx context.Context) (Verdict, error) {
-	return ask[Verdict](ctx, a, "verify", struct{}{})
+	return call(ctx, a, MethodVerify, struct{}{})
 }
 
 // OwnershipIntervals lists what the reachable nodes remember of having served.
 func (a *Client) OwnershipIntervals(ctx context.Context) ([]OwnershipInterval, error) {
-	return ask[[]OwnershipInterval](ctx, a, "servings", struct{}{})
+	return call(ctx, a, MethodOwnershipIntervals, struct{}{})
 }
 
 // TransferLeader makes the leader hand leadership to another voter.
 func (a *Client) TransferLeader(ctx context.Context) error {
-	_, err := askOnce[struct{}](ctx, a, "transfer-leader", NodeRef{})
+	_, err := call(ctx, a, MethodTransferLeader, NodeRef{})
 	return err
 }
 
 // Promote gives a node's server a vote, once it has caught up. RETRY: it has not.
 func (a *Client) Promote(ctx context.Context, node string) (ServerChange, error) {
-	return askOnce[ServerChange](ctx, a, "raft-promote", NodeRef{Node: node})
+	return call(ctx, a, MethodPromote, NodeRef{Node: node})
 }
 
 // Replace moves a server's vote to another one. NO_TARGET: there is no spare.
 func (a *Client) Replace(ctx context.Context, req ReplaceRequest) (ServerChange, error) {
-	return askOnce[ServerChange](ctx, a, "raft-replace", req)
+	return call(ctx, a, MethodReplace, req)
 }
 
 // RemoveServer takes a dead node out of the cluster. BAD_REQUEST if it runs: see
 // Leave. QUORUM_AT_RISK if too few voters would be left.
 func (a *Client) RemoveServer(ctx context.Context, node string) (ServerChange, error) {
-	return askOnce[ServerChange](ctx, a, "raft-remove", RemoveRequest{Node: node})
+	return call(ctx, a, MethodRemoveServer, RemoveRequest{Node: node})
 }
 
 // Leave has a node give up its vote and its place permanently, and stop. An
@@ -282,5 +284,5 @@ func (a *Client) Leave(ctx context.Context, node string) (ServerChange, error) {
 	if node == "" && len(a.cfg.Addrs) > 1 {
 		return ServerChange{}, wire.Errorf(wire.Code_BAD_REQUEST, "name the node that is to leave: there are %d addresses, and another might answer", len(a.cfg.Addrs))
 	}
-	return askOnce[ServerChange](ctx, a, "leave", NodeRef{Node: node})
+	return call(ctx, a, MethodLeave, NodeRef{Node: node})
 }

@@ -96,7 +96,7 @@ type ReplacedSecret struct {
 
 // Clients lists the attached clients and listeners that f selects.
 func (a *Client) Clients(ctx context.Context, f ClientFilter) (ClientList, error) {
-	return ask[ClientList](ctx, a, "clients", f)
+	return call(ctx, a, MethodClients, f)
 }
 
 // Disconnect ends the connections of the clients that req selects, and revokes their credentials:
@@ -105,24 +105,24 @@ func (a *Client) Clients(ctx context.Context, f ClientFilter) (ClientList, error
 // Errors: BAD_REQUEST; NOT_ATTACHED if there is no such client; those of a missing session, unless
 // an identity is given; TOO_MANY if the cluster has 262,144 revocations.
 func (a *Client) Disconnect(ctx context.Context, req DisconnectRequest) (Disconnected, error) {
-	return askOnce[Disconnected](ctx, a, "disconnect", req)
+	return call(ctx, a, MethodDisconnect, req)
 }
 
 // ReplaceSecret gives a session a new secret, and returns it. All its clients end with BAD_SECRET,
 // and all tickets and narrowed secrets become useless. Errors: BAD_SECRET, those of a missing
 // session, and CHANGE_MISMATCH if another replacement came first.
 func (a *Client) ReplaceSecret(ctx context.Context, req ReplaceSecretRequest) (ReplacedSecret, error) {
-	return askOnce[ReplacedSecret](ctx, a, "replace-secret", req)
+	return call(ctx, a, MethodReplaceSecret, req)
 }
 
 // Revocations returns up to RevocationsPage revocations that follow after, ordered by session and
 // identity. The zero value of after comes before all.
 func (a *Client) Revocations(ctx context.Context, after RevocationKey) ([]Revocation, error) {
-	return ask[[]Revocation](ctx, a, "revocations", after)
+	return call(ctx, a, MethodRevocations, after)
 }
 
 // LiftRevocation removes a revocation, so that the credentials which it covered are accepted
 // again. It reports whether the revocation existed.
 func (a *Client) LiftRevocation(ctx context.Context, key RevocationKey) (bool, error) {
-	return askOnce[bool](ctx, a, "lift-revocation", key)
+	return call(ctx, a, MethodLiftRevocation, key)
 }

@@ -44,7 +44,7 @@ const ConnectionsListMax = 20_000
 // Connections lists the connections of the nodes that can be reached, by node and
 // age. It fails with TOO_MANY if the list would be longer than ConnectionsListMax.
 func (a *Client) Connections(ctx context.Context, f ConnectionFilter) ([]ConnectionInfo, error) {
-	return ask[[]ConnectionInfo](ctx, a, "conns", f)
+	return call(ctx, a, MethodConnections, f)
 }
 
 // ConnMoveReq asks a node to have one connection's sessions moved.
@@ -58,7 +58,7 @@ type ConnMoveReq struct {
 // and why, and names no session. It returns what became of each, in order, with an
 // error that joins those of the moves that failed.
 func (a *Client) MigrateConnection(ctx context.Context, node string, id uint64, req MigrateRequest) ([]MigrationInfo, error) {
-	out, err := askOnce[[]MigrationInfo](ctx, a, "regroup", ConnMoveReq{Node: node, ID: id, MigrateRequest: req})
+	out, err := call(ctx, a, MethodMigrateConnection, ConnMoveReq{Node: node, ID: id, MigrateRequest: req})
 	if err == nil {
 		err = moveFaults(out)
 	}

@@ -1,8 +1,6 @@
 package admin
 
-import (
-	"context"
-)
+import "context"
 
 // Debug is one node's part of a debug bundle. It has no keys, no secrets and no
 // session's state.
@@ -18,5 +16,5 @@ type Debug struct {
 
 // Debug returns the debug data of the node at the first address that answers.
 func (a *Client) Debug(ctx context.Context) (Debug, error) {
-	return ask[Debug](ctx, a, "debug", struct{}{})
+	return call(ctx, a, MethodDebug, struct{}{})
 }

@@ -40,7 +40,7 @@ func (a *Client) StartDrain(ctx context.Context, node string, opt DrainOptions) 
 		return JobInfo{}, err
 	}
 	return retried(ctx, a, func() (JobInfo, error) {
-		return ask[JobInfo](ctx, a, "drain", JobReq{
+		return call(ctx, a, MethodDrain, JobReq{
 			PaceOptions: opt.packed(), Nonce: nonce, Node: node, DeadlineUS: opt.Deadline.Microseconds(),
 			Priority: opt.Priority, Placement: opt.Placement, By: opt.By,
 		})
@@ -129,7 +129,7 @@ func reportOf(j JobInfo) DrainReport {
 // judgeDrain adds what a finished drain may have broken.
 func (a *Client) judgeDrain(ctx context.Context, r DrainReport) (DrainReport, error) {
 	for try := 1; ; try++ {
-		unowned, err := collect(a.pages(ctx, "unowned", SessionFilter{}))
+		unowned, err := collect(a.pages(ctx, MethodUnownedSessions, SessionFilter{}))
 		if err != nil {
 			return r, err
 		}
@@ -147,7 +147,7 @@ func (a *Client) judgeDrain(ctx context.Context, r DrainReport) (DrainReport, er
 
 // Undrain lets a node take sessions again, and cancels its drain.
 func (a *Client) Undrain(ctx context.Context, node string) error {
-	_, err := ask[struct{}](ctx, a, "undrain", NodeRef{Node: node})
+	_, err := call(ctx, a, MethodUndrain, NodeRef{Node: node})
 	return err
 }
 
@@ -171,7 +171,7 @@ func (a *Client) Rebalance(ctx context.Context, opt RebalanceOptions) (Rebalance
 		return RebalancePlan{}, err
 	}
 	return retried(ctx, a, func() (RebalancePlan, error) {
-		return ask[RebalancePlan](ctx, a, "rebalance", JobReq{
+		return call(ctx, a, MethodRebalance, JobReq{
 			PaceOptions: opt.packed(), Nonce: nonce, DeadlineUS: opt.Deadline.Microseconds(), Priority: opt.Priority,
 			Placement: opt.Placement, MaxMoves: opt.MaxMoves, DryRun: opt.DryRun, By: opt.By,
 		})
@@ -180,12 +180,12 @@ func (a *Client) Rebalance(ctx context.Context, opt RebalanceOptions) (Rebalance
 
 // Jobs lists up to limit drains and rebalances, newest first; 0: all that the cluster remembers.
 func (a *Client) Jobs(ctx context.Context, limit int) ([]JobInfo, error) {
-	return ask[[]JobInfo](ctx, a, "jobs", JobRef{Limit: limit})
+	return call(ctx, a, MethodJobs, JobRef{Limit: limit})
 }
 
 // Job returns one job.
 func (a *Client) Job(ctx context.Context, id uint64) (JobInfo, error) {
-	list, err := ask[[]JobInfo](ctx, a, "jobs", JobRef{Job: id})
+	list, err := call(ctx, a, MethodJobs, JobRef{Job: id})
 	if err != nil || len(list) == 0 {
 		return JobInfo{}, err
 	}
@@ -196,5 +196,5 @@ func (a *Client) Job(ctx context.Context, id uint64) (JobInfo, error) {
 // job's own altogether.
 func (a *Client) UpdateJob(ctx context.Context, u JobUpdate) (JobInfo, error) {
 	u.PaceOptions = u.packed()
-	return ask[JobInfo](ctx, a, "job-update", u)
+	return call(ctx, a, MethodUpdateJob, u)
 }

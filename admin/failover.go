@@ -25,7 +25,7 @@ type Failover struct {
 
 // Failovers returns the latest failovers that the present leader handled.
 func (a *Client) Failovers(ctx context.Context) ([]Failover, error) {
-	return ask[[]Failover](ctx, a, "failovers", struct{}{})
+	return call(ctx, a, MethodFailovers, struct{}{})
 }
 
 // Killed is when a node was made to end, by the clock of the node that was asked.
@@ -40,5 +40,5 @@ type Killed struct {
 // cluster is healthy and can lose a voter (QUORUM_AT_RISK), and where the node's
 // program does not allow it (Config.OnKill: NOT_AUTHORISED).
 func (a *Client) Kill(ctx context.Context, node string) (Killed, error) {
-	return askOnce[Killed](ctx, a, "kill", NodeRef{Node: node})
+	return call(ctx, a, MethodKill, NodeRef{Node: node})
 }

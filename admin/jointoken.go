@@ -66,7 +66,7 @@ func (a *Client) CreateJoinToken(ctx context.Context, req JoinTokenRequest) (tex
 		req.By = "operator"
 	}
 	token := a.id.NewJoinToken()
-	resp, err := ask[JoinTokenResp](ctx, a, "join-token-create", JoinTokenReq{
+	resp, err := call(ctx, a, MethodCreateJoinToken, JoinTokenReq{
 		ID: token.ID[:], SecretHash: token.SecretHash(), LifeUS: uint64(req.Life.Microseconds()), Name: req.Name, By: req.By,
 	})
 	if err != nil {
@@ -79,7 +79,7 @@ func (a *Client) CreateJoinToken(ctx context.Context, req JoinTokenRequest) (tex
 // JoinTokens lists the tokens on record: those that are pending, and for a day the
 // others.
 func (a *Client) JoinTokens(ctx context.Context) ([]JoinTokenInfo, error) {
-	return ask[[]JoinTokenInfo](ctx, a, "join-tokens", struct{}{})
+	return call(ctx, a, MethodJoinTokens, struct{}{})
 }
 
 // RevokeJoinToken makes a token useless. TOKEN_USED: it is too late; TOKEN_UNKNOWN.
@@ -88,6 +88,6 @@ func (a *Client) RevokeJoinToken(ctx context.Context, id string) (JoinTokenInfo,
 	if err != nil {
 		return JoinTokenInfo{}, wire.Errorf(wire.Code_BAD_REQUEST, "%q is no token's id: `baton join-token list` has them", id)
 	}
-	resp, err := ask[JoinTokenResp](ctx, a, "join-token-revoke", JoinTokenReq{ID: raw})
+	resp, err := call(ctx, a, MethodRevokeJoinToken, JoinTokenReq{ID: raw})
 	return resp.Token, err
 }

@@ -1,8 +1,6 @@
 package admin
 
-import (
-	"time"
-)
+import "time"
 
 // KeyRotation asks for a new generation of the cluster's keys.
 type KeyRotation struct {

@@ -43,11 +43,11 @@ type LimitsChange struct {
 
 // Limits returns the cluster's limits.
 func (a *Client) Limits(ctx context.Context) (Limits, error) {
-	return ask[Limits](ctx, a, "limits", struct{}{})
+	return call(ctx, a, MethodLimits, struct{}{})
 }
 
 // SetLimits changes the cluster's limits and returns them all. A byte budget below what
 // the sessions hold is possible: they may then only shrink. BAD_REQUEST: out of range.
 func (a *Client) SetLimits(ctx context.Context, c LimitsChange) (Limits, error) {
-	return ask[Limits](ctx, a, "set-limits", c)
+	return call(ctx, a, MethodSetLimits, c)
 }

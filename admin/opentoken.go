@@ -39,5 +39,5 @@ type OpenToken struct {
 // the client together with the session's id. The cluster stores nothing until the token is
 // used. Errors: BAD_REQUEST, BAD_SESSION_ID.
 func (a *Client) CreateOpenToken(ctx context.Context, req OpenTokenRequest) (OpenToken, error) {
-	return ask[OpenToken](ctx, a, "open-token", req)
+	return call(ctx, a, MethodCreateOpenToken, req)
 }

@@ -61,19 +61,19 @@ type SessionAct struct {
 // ReadSession returns keys of a session, linearizably. It does not attach, so
 // the session's user does not notice.
 func (a *Client) ReadSession(ctx context.Context, req ReadRequest) (SessionContent, error) {
-	return ask[SessionContent](ctx, a, "session-read", req)
+	return call(ctx, a, MethodReadSession, req)
 }
 
 // CloseSession closes a session permanently. Its clients get SESSION_CLOSED.
 func (a *Client) CloseSession(ctx context.Context, req SessionAct) error {
-	_, err := askOnce[struct{}](ctx, a, "session-close", req)
+	_, err := call(ctx, a, MethodCloseSession, req)
 	return err
 }
 
 // EachSession returns all sessions that f selects, by id, and asks for them page by page.
 // Limit is that of the whole listing; 0: none. An error is the last that it yields.
 func (a *Client) EachSession(ctx context.Context, f SessionFilter) iter.Seq2[SessionInfo, error] {
-	return a.pages(ctx, "sessions", f)
+	return a.pages(ctx, MethodSessions, f)
 }
 
 // collect returns all sessions of a listing.
@@ -89,7 +89,7 @@ func collect(listing iter.Seq2[SessionInfo, error]) ([]SessionInfo, error) {
 }
 
 // pages calls a method that lists sessions until its list ends.
-func (a *Client) pages(ctx context.Context, method string, f SessionFilter) iter.Seq2[SessionInfo, error] {
+func (a *Client) pages(ctx context.Context, method Method[SessionFilter, []SessionInfo], f SessionFilter) iter.Seq2[SessionInfo, error] {
 	return func(yield func(SessionInfo, error) bool) {
 		for left := f.Limit; ; {
 			page := f
@@ -97,7 +97,7 @@ func (a *Client) pages(ctx context.Context, method string, f SessionFilter) iter
 			if f.Limit > 0 {
 				page.Limit = min(left, SessionsPageMax)
 			}
-			list, err := ask[[]SessionInfo](ctx, a, method, page)
+			list, err := call(ctx, a, method, page)
 			if err != nil {
 				yield(SessionInfo{}, err)
 				return

@@ -12,5 +12,5 @@ type WebHashes struct {
 // WebHashes returns what a page passes to open as hashes, where the nodes have no public
 // certificate.
 func (a *Client) WebHashes(ctx context.Context) (WebHashes, error) {
-	return ask[WebHashes](ctx, a, "web-hashes", struct{}{})
+	return call(ctx, a, MethodWebHashes, struct{}{})
 }

@@ -33,7 +33,7 @@ const ServerName = "baton"
 // The ALPN protocols that the TLS configurations treat differently. They repeat
 // the constants of rpcnet, because this package must not import it.
 const (
-	alpnAdmin = "baton-admin/1"
+	alpnAdmin = "http/1.1"
 	alpnUser  = "baton/1"
 	alpnRelay = "baton-relay/1"
 	alpnEnrol = "baton-enrol/1"

@@ -11,8 +11,8 @@ const (
 	ALPNGossip = "baton-gossip/1"
 	// ALPNPeer carries node-to-node calls (wire.PeerFrame).
 	ALPNPeer = "baton-peer/1"
-	// ALPNAdmin carries an operator's calls, in the same frames.
-	ALPNAdmin = "baton-admin/1"
+	// ALPNAdmin carries the admin API: HTTP and JSON.
+	ALPNAdmin = "http/1.1"
 	// ALPNEnrol carries one request of a node that has no certificate yet.
 	ALPNEnrol = "baton-enrol/1"
 	// ALPNUser carries clients' sessions, over QUIC.

@@ -10,6 +10,10 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/internal/operator"
+	"github.com/baton-cluster/baton/internal/peer"
+	"github.com/baton-cluster/baton/internal/roster"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/store"
@@ -221,14 +225,14 @@ func (a *Access) gather(ctx context.Context, req clientsRequest) (all clientsRes
 }
 
 // serve answers a clientsRequest for this node's worker.
-func (a *Access) serve(ctx context.Context, req clientsRequest) (resp clientsResponse) {
+func (a *Access) serve(ctx context.Context, req clientsRequest) (resp clientsResponse, _ error) {
 	instance, _ := hex.DecodeString(req.Client) // the sender has checked it
 	if req.Enforce {
 		if a.catchUp(ctx) != nil {
 			resp.Unreachable = []string{a.node}
 		}
 		a.worker.Enforce(req.Session, req.Identity, instance)
-		return resp
+		return resp, nil
 	}
 	for _, c := range a.worker.Clients(req.Session, req.Identity) {
 		if req.Client != "" && string(c.Instance) != string(instance) {
@@ -241,7 +245,7 @@ func (a *Access) serve(ctx context.Context, req clientsRequest) (resp clientsRes
 		})
 	}
 	resp.Total, resp.Clients = len(resp.Clients), firstClients(resp.Clients, req.Limit)
-	return resp
+	return resp, nil
 }
 
 // firstClients sorts list and cuts it to a ClientFilter's limit.
@@ -258,15 +262,14 @@ func firstClients(list []admin.ClientInfo, limit int) []admin.ClientInfo {
 // Access returns the means to list clients and to take their access back.
 func (n *Node) Access() *Access { return n.access }
 
-func newAccess(n *Node) *Access {
-	a := &Access{
-		node: n.cfg.Name, worker: n.worker, view: n.cluster.FSM().View, propose: n.cluster.ProposeWait,
-		catchUp: n.current, note: n.note, wall: n.wall, log: n.cfg.Log,
-	}
+// callClients carries a clientsRequest to another node.
+const callClients peer.JSONMethod[clientsRequest, clientsResponse] = "node.clients"
+
+func newAccess(node string, c *cluster.Cluster, w *worker.Worker, nodes *roster.Roster, catchUp func(context.Context) error, wall func() time.Time, log *slog.Logger) *Access {
+	a := &Access{node: node, worker: w, view: c.FSM().View, propose: c.ProposeWait, catchUp: catchUp, wall: wall, log: log}
+	a.note = func(ctx context.Context, act *wire.NoteAct) error { return operator.RecordAct(ctx, c, act) }
 	a.broadcast = func(ctx context.Context, req clientsRequest) (map[string]clientsResponse, []string) {
-		body, _ := marshal(req) // strings and numbers always encode
-		workers := slices.DeleteFunc(n.roster.Workers(), func(w *wire.WorkerRow) bool { return w.GetState() == wire.WorkerState_WORKER_STATE_FENCED })
-		return gatherFrom(ctx, n, workers, callClients, body, func() clientsResponse { return a.serve(ctx, req) })
+		return roster.Gather(ctx, nodes, nodes.Unfenced(), callClients, req, a.serve)
 	}
 	return a
 }

@@ -2,22 +2,77 @@ package server
 
 import (
 	"context"
-	"encoding/json"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/operator"
+	"github.com/baton-cluster/baton/internal/peer"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/rpcnet"
 )
 
 // Migrate moves a session from a program that runs a node; target is a node's
 // name or id, or empty to let the cluster choose.
 func (n *Node) Migrate(ctx context.Context, session, target string) (admin.MigrationInfo, error) {
-	body, err := marshal(admin.MigrateRequest{Session: session, To: target, By: "node " + n.cfg.Name})
-	if err != nil {
-		return admin.MigrationInfo{}, err
+	info, err := n.operator.Migrate(ctx, admin.MigrateRequest{Session: session, To: target, By: "node " + n.cfg.Name})
+	return info, admin.NoLeader(err)
+}
+
+// Connections lists this node's connections, oldest first.
+func (n *Node) Connections() []admin.ConnectionInfo { return n.operator.Connections() }
+
+// openOperator prepares the admin API on the management port.
+func (n *Node) openOperator(context.Context) error {
+	n.access = newAccess(n.cfg.Name, n.cluster, n.worker, n.roster, n.current, n.wall, n.cfg.Log)
+	callClients.Register(n.services, n.access.serve)
+	n.operator = operator.New(operator.Config{
+		ID: n.id, Name: n.cfg.Name, Data: n.cfg.Data, ClusterID: n.record.ClusterID,
+		Group: n.cluster, State: n.cluster.FSM(), CatchUp: n.current, Director: n.director, Keys: n.keys, Access: n.access,
+		Roster: n.roster, Members: n.members.List, Alive: n.liveness.alive, Services: n.services, Clock: n.cfg.Clock, Log: n.cfg.Log,
+		Local: operator.Local{
+			Ready: n.checkReady, Status: n.localStatus, Debug: n.monitor.Debug, Served: n.worker.OwnershipIntervals,
+			Connections: func() []rpcnet.Conn { return n.server.ConnList() }, // the user port opens later
+			WebHashes:   n.WebHashes, Leave: n.leaveAndClose, Kill: n.cfg.OnKill,
+		},
+	})
+	api := peer.NewHTTPServer(n.operator, n.cfg.Log)
+	n.afterClose.add(api.Close)
+	n.mgmt.Handle(rpcnet.ALPNAdmin, api.Serve)
+	n.cluster.WhileLeader(n.operator.RemoveStaleWorkers)
+	return nil
+}
+
+// checkReady implements operator.Local.Ready.
+func (n *Node) checkReady() error {
+	if n.serves.Load() {
+		return nil
 	}
-	out, err := n.forward("migrate")(ctx, body)
-	if err != nil {
-		return admin.MigrationInfo{}, admin.NoLeader(err)
+	return wire.Errorf(wire.Code_NOT_LEADER, "%s has no cluster yet: %s", n.cfg.Name, awaited(n.cluster))
+}
+
+// localStatus implements operator.Local.Status.
+func (n *Node) localStatus() operator.LocalStatus {
+	left, _ := n.keeper.LeaseLeft(n.worker.Incarnation())
+	l := operator.LocalStatus{Faults: n.Faults(), LeaseUS: left.Microseconds(), ClockUS: n.members.ClockAhead().Microseconds()}
+	l.CertEnd, _ = n.identity.NotAfter()
+	if n.serves.Load() {
+		c := n.server.Stats()
+		l.Conns = admin.ConnCounts{
+			Open: n.server.Conns(), Full: c.Full, Resumed: c.Resumed, ZeroRTT: c.ZeroRTT, Refused: c.Refused, Overflown: c.Overflown,
+			WaitingMost: c.WaitingMost, WaitingMax: c.WaitingMax, SpreadUS: n.spread().Listeners.Microseconds(), Standbys: n.worker.Standbys(),
+		}
 	}
-	var info admin.MigrationInfo
-	return info, json.Unmarshal(out, &info)
+	return l
+}
+
+// leaveAndClose implements operator.Local.Leave.
+func (n *Node) leaveAndClose(ctx context.Context) error {
+	if err := n.Leave(ctx); err != nil {
+		return err
+	}
+	n.spawn(func() {
+		_ = env.Sleep(n.ctx, n.cfg.Clock, leaveAnswer)
+		go func() { _ = n.Close() }()
+	})
+	return nil
 }

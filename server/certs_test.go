@@ -34,7 +34,7 @@ func (c *laterClock) AfterFunc(d time.Duration, f func()) env.Timer {
 // shownCert is the certificate that a management port shows.
 func shownCert(t *testing.T, addr string) []byte {
 	t.Helper()
-	c, err := tls.Dial("tcp", addr, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"baton-admin/1"}})
+	c, err := tls.Dial("tcp", addr, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"http/1.1"}})
 	must(t, err)
 	defer c.Close()
 	return c.ConnectionState().PeerCertificates[0].Raw

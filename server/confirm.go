@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/director"
+	"github.com/baton-cluster/baton/internal/operator"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -103,7 +104,7 @@ func (n *Node) callApp(ctx context.Context, o *wire.MoveOffer) (c Confirmation) 
 	}()
 	return n.cfg.ConfirmMove(ctx, MoveOffer{
 		Session: o.GetSession(), From: n.roster.Name(o.GetSource().GetWorker()), To: n.roster.Name(o.GetTarget().GetWorker()),
-		Leaving: o.GetSource().GetWorker() == n.id, Attached: o.GetAttached(), Reason: reasonName(o.GetReason()),
+		Leaving: o.GetSource().GetWorker() == n.id, Attached: o.GetAttached(), Reason: operator.ReasonName(o.GetReason()),
 		Priority: o.GetPriority(), By: o.GetBy(),
 	})
 }

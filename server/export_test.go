@@ -6,6 +6,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/monitor"
+	"github.com/baton-cluster/baton/internal/operator"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -19,13 +20,13 @@ func (n *Node) Seal() (generation uint64, key []byte) { return n.keys.Ring().Sea
 const HTTPConnsMax = monitor.ConnsMax
 
 // LagMax is how many entries a healthy node may be behind.
-const LagMax = lagMax
+const LagMax = operator.LagMax
 
 // Barrier commits an entry, and waits until this node has applied it.
 func (n *Node) Barrier(ctx context.Context) error { return n.cluster.Barrier(ctx) }
 
 // LocalStatus returns the cluster's status as this node computes it.
-func (n *Node) LocalStatus(ctx context.Context) admin.Status { return n.status(ctx) }
+func (n *Node) LocalStatus(ctx context.Context) admin.Status { return n.operator.Status(ctx) }
 
 // OpenIdle opens sessions that no client is attached to.
 func (n *Node) OpenIdle(ctx context.Context, sessions int) error {

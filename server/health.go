@@ -2,10 +2,13 @@ package server
 
 import (
 	"context"
+	"errors"
 	"net/http"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/internal/monitor"
+	"github.com/baton-cluster/baton/internal/wire"
 )
 
 // Faults returns the reasons why this node cannot do its work at present, none if it is
@@ -72,4 +75,13 @@ func (n *Node) monitorSources() *monitor.Sources {
 		src.Redis = n.redis
 	}
 	return src
+}
+
+// awaited returns what a node waits for before it is ready, without an error's code.
+func awaited(c *cluster.Cluster) string {
+	why := c.Awaits()
+	if e := (*wire.Error)(nil); errors.As(why, &e) {
+		return e.Message
+	}
+	return why.Error()
 }

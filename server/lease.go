@@ -8,6 +8,7 @@ import (
 
 	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/internal/lease"
+	"github.com/baton-cluster/baton/internal/roster"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -71,7 +72,7 @@ func (f fencing) Refused(ctx context.Context, w *wire.WorkerRow) bool {
 		return errors.Is(err, syscall.ECONNREFUSED)
 	}
 	_ = c.Close()
-	there, err := f.n.locator.Locate(ctx, mgmtAddr(w), w.GetId(), gatherTime)
+	there, err := f.n.locator.Locate(ctx, mgmtAddr(w), w.GetId(), roster.CallTimeout)
 	return err == nil && there.GetSelf() && there.GetIncarnation() != w.GetIncarnation()
 }
 

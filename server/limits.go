@@ -5,56 +5,13 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/cluster"
-	"github.com/baton-cluster/baton/internal/lease"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
 
 // The cluster's limits are in its log. A node's configuration may name them, too: see
 // applyLimits for what that means.
-
-func (n *Node) limits(ctx context.Context, _ struct{}) (out admin.Limits, err error) {
-	if err := n.current(ctx); err != nil {
-		return out, err
-	}
-	n.cluster.FSM().View(func(st *store.Store) {
-		out = admin.Limits{ByteBudget: budgetOf(st), LeaseUS: st.Lease().Microseconds(), Keys: []admin.KeyQuota{}}
-		identity, address := st.Quotas()
-		out.Identity, out.Address = quotaOf(identity), quotaOf(address)
-		keys, used := st.KeyQuotas()
-		for i, q := range keys {
-			out.Keys = append(out.Keys, admin.KeyQuota{Prefix: q.GetPrefix(), Used: used[i], Limit: q.GetBytes()})
-		}
-	})
-	return out, nil
-}
-
-func budgetOf(st *store.Store) (b admin.ByteBudget) {
-	b.Used, b.Limit = st.ByteBudget()
-	return b
-}
-
-func (n *Node) setLimits(ctx context.Context, c admin.LimitsChange) (admin.Limits, error) {
-	if c.ByteBudget == 0 && c.LeaseUS == 0 && c.Identity == nil && c.Address == nil && c.Keys == nil {
-		return admin.Limits{}, wire.Errorf(wire.Code_BAD_REQUEST, "no limit to change is given")
-	}
-	for _, l := range clusterLimits(uint64(max(c.LeaseUS, 0)), c.ByteBudget, 0) {
-		if l.asked == 0 {
-			continue
-		}
-		if err := n.proposeOne(ctx, l.command(c.By), l.refusal); err != nil {
-			return admin.Limits{}, err
-		}
-	}
-	if c.Identity != nil || c.Address != nil || c.Keys != nil {
-		if err := n.setQuotas(ctx, c); err != nil {
-			return admin.Limits{}, err
-		}
-	}
-	return n.limits(ctx, struct{}{})
-}
 
 // clusterLimit is a limit of the cluster that a node's configuration may name.
 type clusterLimit struct {
@@ -63,7 +20,6 @@ type clusterLimit struct {
 	initial  uint64 // what a cluster has where no configuration named it
 	inForce  func(*store.Store) uint64
 	command  func(by string) *wire.Command
-	refusal  string
 	readable func(uint64) string
 }
 
@@ -74,7 +30,6 @@ func clusterLimits(leaseUS, byteBudget, initialLeaseUS uint64) []clusterLimit {
 		command: func(by string) *wire.Command {
 			return &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{ByteBudget: byteBudget, By: by}}}
 		},
-		refusal:  "the byte budget must be positive",
 		readable: func(v uint64) string { return fmt.Sprint(v) },
 	}, {
 		name: "lease", asked: leaseUS, initial: initialLeaseUS,
@@ -82,7 +37,6 @@ func clusterLimits(leaseUS, byteBudget, initialLeaseUS uint64) []clusterLimit {
 		command: func(by string) *wire.Command {
 			return &wire.Command{Kind: &wire.Command_SetLease{SetLease: &wire.SetLease{LeaseUs: leaseUS, By: by}}}
 		},
-		refusal:  fmt.Sprintf("a lease lasts %v to %v", lease.TMin, lease.TMax),
 		readable: func(v uint64) string { return (time.Duration(v) * time.Microsecond).String() },
 	}}
 }

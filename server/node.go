@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"net"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,6 +17,7 @@ import (
 	"github.com/baton-cluster/baton/internal/incarnation"
 	"github.com/baton-cluster/baton/internal/keyring"
 	"github.com/baton-cluster/baton/internal/monitor"
+	"github.com/baton-cluster/baton/internal/operator"
 	"github.com/baton-cluster/baton/internal/peer"
 	"github.com/baton-cluster/baton/internal/roster"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -44,29 +46,30 @@ type Node struct {
 	redisAddr                    atomic.Pointer[string]
 
 	// The parts, in the order of the start.
-	monitor  *monitor.Monitor
-	mgmt     *peer.Mgmt
-	services *peer.Services // the calls that other nodes can make
-	peers    *peer.Peers
-	locator  *incarnation.Locator
-	liveness *liveness
-	director *director.Director
-	deaths   *incarnation.Deaths
-	members  *membership.Members
-	cluster  *cluster.Cluster
-	roster   *roster.Roster
-	keys     *keyring.Keyring
-	worker   *worker.Worker
-	keeper   *incarnation.Keeper
-	access   *Access
-	backups  backups
-	asked    sync.Map // sessions of which the application owes an answer: see askApp
-	calls    ownCalls // of this node's program to sessions
-	userPort net.PacketConn
-	web      webPort
-	rates    *userRates
-	server   *rpcnet.Server
-	redis    *redis.Server // nil: no Redis port
+	monitor   *monitor.Monitor
+	mgmt      *peer.Mgmt
+	services  *peer.Services // the calls that other nodes can make
+	peers     *peer.Peers
+	locator   *incarnation.Locator
+	liveness  *liveness
+	director  *director.Director
+	deaths    *incarnation.Deaths
+	members   *membership.Members
+	cluster   *cluster.Cluster
+	roster    *roster.Roster
+	keys      *keyring.Keyring
+	worker    *worker.Worker
+	keeper    *incarnation.Keeper
+	departure *departure
+	access    *Access
+	operator  *operator.Operator
+	asked     sync.Map // sessions of which the application owes an answer: see askApp
+	calls     ownCalls // of this node's program to sessions
+	userPort  net.PacketConn
+	web       webPort
+	rates     *userRates
+	server    *rpcnet.Server
+	redis     *redis.Server // nil: no Redis port
 
 	ctx    context.Context // ends when the node stops
 	cancel context.CancelFunc
@@ -77,12 +80,9 @@ type Node struct {
 	// joining is cluster, for readers that may run before it is set.
 	joining atomic.Pointer[cluster.Cluster]
 	serves  atomic.Bool // the worker has registered, and all parts but the Redis port are up
-	// leaving: this node gives up its place; left: it has.
-	leaving, left atomic.Bool
-	stopping      atomic.Bool // Shutdown was called
-	closing       atomic.Bool
-	stopped       chan struct{}
-	fault         atomic.Pointer[error] // why the node stopped by itself
+	closing atomic.Bool
+	stopped chan struct{}
+	fault   atomic.Pointer[error] // why the node stopped by itself
 }
 
 // Open starts a node and returns when it serves: it has found or formed its cluster and
@@ -101,7 +101,6 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	n := &Node{cfg: cfg, stopped: make(chan struct{})}
 	n.services = peer.NewServices()
 	n.ctx, n.cancel = context.WithCancel(context.Background())
-	n.backups.n = n
 	if err := n.start(ctx); err != nil {
 		_ = n.Close()
 		if f := n.Err(); f != nil {
@@ -124,7 +123,9 @@ func (n *Node) start(ctx context.Context) error {
 		n.openMembership, // gossip answers from the first moment on
 		n.openCluster,    // raft, and with it the replicated state
 		n.openKeyring,
-		n.openWorker,    // the owner's side, not serving yet
+		n.openWorker, // the owner's side, not serving yet
+		n.openOperator,
+		n.serveManagement,
 		n.openUserPort,  // bind early: a port that is in use fails at once
 		n.joinCluster,   // find or form the cluster
 		n.serveUserPort, // with the cluster's keys; before registering, as what is registered is dialled
@@ -171,21 +172,12 @@ func (n *Node) openManagement(context.Context) (err error) {
 		return err
 	}
 	n.onClose.add(func() { _ = n.mgmt.Close() })
-	n.afterClose.add(n.backups.close)
 	n.mgmtAddr = advertised(n.cfg.AdvertiseMgmt, n.cfg.AdvertiseHost, n.mgmt.Addr())
 	n.peers = peer.New(peer.Config{
 		Self: n.id, ClusterID: n.record.ClusterID, Services: n.services, Network: n.cfg.Network, Clock: n.cfg.Clock,
 		TLS: n.identity.PeerClient(rpcnet.ALPNPeer), ALPN: rpcnet.ALPNPeer, Identify: pki.Identify, Log: n.cfg.Log,
 	})
-	admin := peer.NewServices()
-	n.serveAdmin(admin)
-	operators := peer.New(peer.Config{
-		Self: n.id, ClusterID: n.record.ClusterID, Services: admin, Network: n.cfg.Network, Clock: n.cfg.Clock,
-		TLS: n.identity.PeerClient(rpcnet.ALPNAdmin), ALPN: rpcnet.ALPNAdmin, Identify: pki.Identify, Log: n.cfg.Log,
-	})
 	n.mgmt.Handle(rpcnet.ALPNPeer, n.peers.Serve)
-	n.mgmt.Handle(rpcnet.ALPNAdmin, operators.Serve)
-	n.onClose.add(operators.Close)
 	n.onClose.add(n.peers.Close)
 	return nil
 }
@@ -340,13 +332,16 @@ func (n *Node) openWorker(context.Context) error {
 	})
 	n.onClose.add(n.worker.Close)
 	n.afterClose.add(n.awaitHandlers)
-	n.access = newAccess(n)
 	n.keeper = incarnation.NewKeeper(incarnation.Config{
 		ID: n.id, Name: n.cfg.Name, Addr: n.mgmtAddr, Describe: n.registration, Group: n.cluster, View: n.cluster.FSM().View,
 		Propose: n.proposeWithRetry, Worker: n.worker, Locator: n.locator, Peers: n.peers, Suspect: n.director.Suspect,
-		Departing:  func() bool { return n.leaving.Load() || n.stopping.Load() },
+		Departing:  func() bool { return n.departure.underWay() },
 		HoldNotice: n.cfg.HoldNotice, Clock: n.cfg.Clock, Log: n.cfg.Log,
 	})
+	n.departure = &departure{
+		id: n.id, name: n.cfg.Name, ctx: n.ctx, cluster: n.cluster, worker: n.worker, keeper: n.keeper, members: n.members,
+		peers: n.peers, alive: n.liveness.alive, propose: n.proposeWithRetry, clock: n.cfg.Clock, log: n.cfg.Log,
+	}
 	n.keeper.RegisterPeerCalls(n.services)
 	n.locator.RegisterPeerCalls(n.services, n.worker, n.members)
 	n.servePeers(n.services)
@@ -355,9 +350,13 @@ func (n *Node) openWorker(context.Context) error {
 	n.cluster.FSM().Subscribe(func(_ uint64, events []store.Event) { queue.put(events) })
 	queue.put([]store.Event{{Kind: store.EventKeys}}) // what came in between
 	n.cluster.WhileLeader(n.director.Run)
-	n.cluster.WhileLeader(n.forgetGone)
 	n.cluster.WhileLeader(n.keys.DropFormerKey)
 	n.cluster.WhileLeader(func(ctx context.Context) { n.raiseLevel(ctx, wire.FeatureLevel, levelPatience) })
+	return nil
+}
+
+// serveManagement begins to accept connections. All handlers must be registered by now.
+func (n *Node) serveManagement(context.Context) error {
 	n.spawn(func() {
 		if err := n.mgmt.Serve(); err != nil && n.ctx.Err() == nil {
 			n.fail(err)
@@ -572,4 +571,9 @@ func (n *Node) catchUp(ctx context.Context) error {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "the node has not caught up with the cluster: %v", err)
 	}
 	return err
+}
+
+func portOf(s string) int {
+	p, _ := strconv.ParseUint(s, 10, 16)
+	return int(p)
 }

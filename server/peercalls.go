@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/peer"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -15,28 +14,20 @@ import (
 
 // Methods between nodes.
 const (
-	callPrepare   = "migrate.prepare"
-	callInvite    = "migrate.invite"
-	callWarm      = "migrate.warm"
-	callHandover  = "migrate.handover"
-	callConfirm   = "migrate.confirm"
-	callTransfer  = "migrate.transfer"
-	callOrder     = "migrate.order"
-	callAssign    = "assign"
-	callLocal     = "node.local"
-	callHash      = "node.hash"
-	callIntervals = "node.servings"
-	callConns     = "node.conns"
-	callMoveConn  = "node.move-connection"
-	callForward   = "admin.forward"
-	callKill      = "node.kill"
-	callLeave     = "node.leave"
-	callRedis     = "node.redis"
-	callAudience  = "node.subscribers"
-	callChannels  = "node.channels"
-	callClients   = "node.clients"
-	callLevel     = "node.level"
-	callSession   = "session.call"
+	callPrepare  = "migrate.prepare"
+	callInvite   = "migrate.invite"
+	callWarm     = "migrate.warm"
+	callHandover = "migrate.handover"
+	callConfirm  = "migrate.confirm"
+	callTransfer = "migrate.transfer"
+	callOrder    = "migrate.order"
+	callAssign   = "assign"
+	callRedis    = "node.redis"
+	callLevel    = "node.level"
+	callSession  = "session.call"
+
+	callAudience peer.JSONMethod[[]string, []int]  = "node.subscribers"
+	callChannels peer.JSONMethod[string, []string] = "node.channels"
 )
 
 // servePeers registers what this node answers to other nodes.
@@ -61,32 +52,20 @@ func (n *Node) servePeers(s *peer.Services) {
 	peer.RegisterFunc(s, callLevel, func(context.Context, *wire.LevelReq) (*wire.LevelResp, error) {
 		return &wire.LevelResp{Level: wire.FeatureLevel}, nil
 	})
-	peer.RegisterFunc(s, callHash, func(_ context.Context, req *wire.StateHashReq) (*wire.StateHashResp, error) {
-		return n.stateHash(req.GetIndex())
-	})
-	peer.RegisterRaw(s, callLocal, func(context.Context, peer.Caller, []byte) ([]byte, error) { return marshal(n.local()) })
-	registerAdmin(s, callIntervals, method(func(_ context.Context, req intervalsReq) ([]admin.OwnershipInterval, error) {
-		return n.intervals(req), nil
-	}))
-	peer.RegisterRaw(s, callKill, n.serveKill)
 	peer.RegisterRaw(s, callRedis, func(context.Context, peer.Caller, []byte) ([]byte, error) { return []byte(n.redisServes()), nil })
-	// The user port is bound after the first call may come.
-	registerAdmin(s, callAudience, n.whenReady(method(func(_ context.Context, channels []string) ([]int, error) { return n.audience(channels), nil })))
-	registerAdmin(s, callChannels, n.whenReady(method(func(_ context.Context, pattern string) ([]string, error) { return n.channels(pattern), nil })))
-	registerAdmin(s, callConns, n.whenReady(method(func(_ context.Context, f admin.ConnectionFilter) ([]admin.ConnectionInfo, error) {
-		return selectConnections(n.Connections(), f), nil
-	})))
-	registerAdmin(s, callMoveConn, n.whenReady(method(n.moveConnection)))
-	registerAdmin(s, callClients, method(func(ctx context.Context, req clientsRequest) (clientsResponse, error) {
-		return n.access.serve(ctx, req), nil
-	}))
-	leave := method(n.leaveByName)
-	peer.RegisterRaw(s, callLeave, func(ctx context.Context, _ peer.Caller, body []byte) ([]byte, error) { return leave(ctx, body) })
-	for method, fn := range n.leaderMethods() {
-		peer.RegisterRaw(s, callForward+"/"+method, func(ctx context.Context, _ peer.Caller, body []byte) ([]byte, error) {
-			return fn(ctx, body)
-		})
-	}
+	// The Redis port opens after the first call may arrive.
+	callAudience.Register(s, func(_ context.Context, channels []string) ([]int, error) {
+		if err := n.checkReady(); err != nil {
+			return nil, err
+		}
+		return n.audience(channels), nil
+	})
+	callChannels.Register(s, func(_ context.Context, prefix string) ([]string, error) {
+		if err := n.checkReady(); err != nil {
+			return nil, err
+		}
+		return n.channels(prefix), nil
+	})
 }
 
 // assign gives a session an owner, if this node leads.
@@ -207,15 +186,6 @@ func (n *Node) serveOrder(_ context.Context, req *wire.OrderReq) (*wire.OrderRes
 	return &wire.OrderResp{Sessions: sessions, Last: last}, nil
 }
 
-// stateHash is the hash of the replicated state at a log index, 0: the newest.
-func (n *Node) stateHash(index uint64) (*wire.StateHashResp, error) {
-	hash, at, ok := n.cluster.FSM().HashAt(index)
-	if !ok {
-		return nil, wire.Errorf(wire.Code_RETRY, "index %d is not applied here yet, or too long ago", index)
-	}
-	return &wire.StateHashResp{Index: at, Hash: hash}, nil
-}
-
 // roomRetry is how soon what must be settled is proposed again when the log had no room.
 const roomRetry = 50 * time.Millisecond
 
@@ -231,4 +201,18 @@ func (n *Node) proposeWithRetry(ctx context.Context, cmd *wire.Command) ([]*wire
 			return nil, err
 		}
 	}
+}
+
+// leaderTime is how long a request waits for a leader: several elections.
+const leaderTime = 5 * time.Second
+
+// current brings this node's state machine up to the cluster's, so that operators get
+// current answers from any node. During an election it waits.
+func (n *Node) current(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, leaderTime)
+	defer cancel()
+	if err := n.cluster.Barrier(ctx); err != nil {
+		return wire.Errorf(wire.Code_UNAVAILABLE, "this node cannot reach a quorum: ask another node")
+	}
+	return nil
 }

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"crypto/rand"
 	"encoding/hex"
 	"fmt"
 	"io"
@@ -174,4 +175,18 @@ func (c NewCluster) recovery() store.Recovery {
 	}
 	now := env.OSClock{}.Wall().UnixMicro()
 	return store.Recovery{Floor: max(c.EpochFloor, uint64(max(now, 0))), WallUS: now, By: by, ByteBudget: c.ByteBudget}
+}
+
+// newRoot makes the keys of a new cluster; see cluster.Keys.
+func newRoot(id interface {
+	NewRoot(clusterID []byte, generation uint64, rand io.Reader) ([]byte, error)
+}) func([]byte, uint64) ([]byte, error) {
+	return func(clusterID []byte, generation uint64) ([]byte, error) {
+		return id.NewRoot(clusterID, generation, rand.Reader)
+	}
+}
+
+func budgetOf(st *store.Store) (b admin.ByteBudget) {
+	b.Used, b.Limit = st.ByteBudget()
+	return b
 }

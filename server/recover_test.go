@@ -20,7 +20,7 @@ func TestSurvivorsCanBeCompared(t *testing.T) {
 	c := server.NewCluster{Data: t.TempDir(), PKI: filepath.Join(t.TempDir(), "pki"), Name: "n1", MgmtAddr: "127.0.0.1:7401"}
 	must(t, pki.Init(c.PKI))
 	must(t, pki.Issue(c.PKI, c.Name, []string{"127.0.0.1"}))
-	backup, err := os.Open("../fsm/testdata/snapshot-v2")
+	backup, err := os.Open("../fsm/testdata/snapshot-v3")
 	must(t, err)
 	defer func() { _ = backup.Close() }()
 	was, err := server.Restore(c, backup)

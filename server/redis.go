@@ -13,6 +13,8 @@ import (
 
 	"github.com/baton-cluster/baton/gateway/redis"
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/peer"
+	"github.com/baton-cluster/baton/internal/roster"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
@@ -98,17 +100,12 @@ func (n *Node) allChannels(prefix string) []string {
 
 // askSubscribers asks all nodes something about their subscribers. Those of a node that has died go to
 // others. So it waits until all nodes have answered that are not fenced.
-func askSubscribers[Q, A any](n *Node, call string, question Q, here func(Q) A) map[string]A {
-	body, err := marshal(question)
-	if err != nil {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(n.ctx, gatherTime)
+func askSubscribers[Q, A any](n *Node, call peer.JSONMethod[Q, A], question Q, here func(Q) A) map[string]A {
+	ctx, cancel := context.WithTimeout(n.ctx, roster.CallTimeout)
 	defer cancel()
 	_ = n.cluster.Barrier(ctx) // a node that has just joined may have subscribers; without a majority those in reach count
-	for end := n.cfg.Clock.Now() + 3*gatherTime; ; {
-		there := slices.DeleteFunc(n.roster.Workers(), func(w *wire.WorkerRow) bool { return w.GetState() == wire.WorkerState_WORKER_STATE_FENCED })
-		answers, silent := gatherFrom(n.ctx, n, there, call, body, func() A { return here(question) })
+	for end := n.cfg.Clock.Now() + 3*roster.CallTimeout; ; {
+		answers, silent := roster.Gather(n.ctx, n.roster, n.roster.Unfenced(), call, question, func(_ context.Context, q Q) (A, error) { return here(q), nil })
 		if len(silent) == 0 || n.cfg.Clock.Now() >= end || env.Sleep(n.ctx, n.cfg.Clock, roomRetry) != nil {
 			return answers
 		}
@@ -141,7 +138,7 @@ func (n *Node) RedisAddr() string {
 // redisServes returns that address to a node that drains, empty if clients had better
 // not come here.
 func (n *Node) redisServes() string {
-	if !n.serves.Load() || n.stopping.Load() || n.leaving.Load() {
+	if !n.serves.Load() || n.departure.underWay() {
 		return ""
 	}
 	return n.RedisAddr()

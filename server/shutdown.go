@@ -6,10 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
 )
 
 const (
@@ -37,10 +34,10 @@ const (
 // A session cannot move while one of its handlers runs. A handler should therefore call
 // Shutdown on a goroutine of its own.
 func (n *Node) Shutdown(ctx context.Context) error {
-	n.stopping.Store(true) // it registers no more, if it is fenced
+	n.departure.stopping.Store(true) // it registers no more, if it is fenced
 	n.cluster.DeclineVotes(true)
 	redirected := n.redirectRedis(ctx)
-	err := n.drainSelf(ctx)
+	err := n.departure.drainFor(ctx, "shutdown of "+n.cfg.Name, true)
 	<-redirected
 	if wire.CodeOf(err) == wire.Code_JOB_NOT_DONE {
 		n.cfg.Log.Warn("the node stops with sessions", "why", err)
@@ -76,120 +73,6 @@ func (n *Node) awaitHandover(ctx context.Context) {
 	if err := n.until(ctx, n.cluster.AwaitHandover); err != nil {
 		n.cfg.Log.Debug("votes may still be on their way", "err", err)
 	}
-}
-
-func (n *Node) drainSelf(ctx context.Context) error {
-	return n.drainFor(ctx, "shutdown of "+n.cfg.Name, true)
-}
-
-// drainFor moves this node's sessions off. untilRegister: its next start takes
-// sessions again. JOB_NOT_DONE: not all of them.
-func (n *Node) drainFor(ctx context.Context, by string, untilRegister bool) error {
-	if n.soleWorker() || n.worker.Incarnation() == 0 {
-		return nil
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer context.AfterFunc(n.ctx, cancel)()
-	nonce, err := admin.NewNonce()
-	if err != nil {
-		return err
-	}
-	log, cancelLog := context.WithCancel(ctx)
-	defer cancelLog()
-	defer n.cfg.Clock.AfterFunc(drainStall, cancelLog).Stop()
-	res, err := n.proposeWithRetry(log, &wire.Command{Kind: &wire.Command_StartJob{StartJob: &wire.StartJob{
-		Nonce: nonce, Kind: wire.JobKind_JOB_KIND_DRAIN, Worker: n.id, Incarnation: n.worker.Incarnation(),
-		UntilRegister: untilRegister, By: by,
-	}}})
-	switch {
-	case err != nil && ctx.Err() == nil && log.Err() != nil:
-		return n.notDrained("the cluster's log takes nothing")
-	case err != nil:
-		return err
-	}
-	// JOB_ACTIVE: an operator's drain does it. What else is refused leaves the
-	// sessions here: they are reassigned as after a crash.
-	switch code := res[0].GetCode(); code {
-	case wire.Code_OK, wire.Code_JOB_ACTIVE:
-	case wire.Code_STALE_INCARNATION, wire.Code_WORKER_FENCED: // they have no owner any more
-		return nil
-	default:
-		if n.owned() > 0 {
-			return n.notDrained(code.Label())
-		}
-		return nil
-	}
-	j := res[0].GetJob()
-	if j.GetState() == wire.JobState_JOB_STATE_PAUSED {
-		// An operator has paused this drain, and now stops the node: it has to go on.
-		if _, err := n.proposeUpdate(log, &wire.UpdateJob{
-			Job: j.GetId(), State: wire.JobState_JOB_STATE_RUNNING, By: "shutdown of " + n.cfg.Name,
-		}); err != nil {
-			n.cfg.Log.Info("the drain does not go on", "job", j.GetId(), "err", err)
-		}
-	}
-	return n.awaitDrained(ctx, j.GetId())
-}
-
-// notDrained is JOB_NOT_DONE: sessions stay here, and waiting will not change it.
-func (n *Node) notDrained(why string) error {
-	return wire.Errorf(wire.Code_JOB_NOT_DONE, "node %s still owns %d sessions: %s", n.cfg.Name, n.owned(), why)
-}
-
-// awaitDrained waits for the node's sessions to leave, for as long as they do.
-func (n *Node) awaitDrained(ctx context.Context, job uint64) error {
-	left, since := n.owned(), n.cfg.Clock.Now()
-	for left > 0 && !n.soleWorker() {
-		why := n.drainEnded(job)
-		if why == "" && n.cfg.Clock.Now()-since >= drainStall {
-			why = "none could be moved for " + drainStall.String()
-		}
-		if why != "" {
-			return n.notDrained(why)
-		}
-		if err := env.Sleep(ctx, n.cfg.Clock, drainLook); err != nil {
-			return err
-		}
-		if now := n.owned(); now != left {
-			left, since = now, n.cfg.Clock.Now()
-		}
-	}
-	if left > 0 {
-		return n.notDrained("no other node takes them")
-	}
-	return nil
-}
-
-// drainEnded returns why no drain of this node is under way any more, empty if one is.
-func (n *Node) drainEnded(job uint64) (why string) {
-	n.cluster.FSM().View(func(st *store.Store) {
-		switch st.Job(job).GetState() {
-		case wire.JobState_JOB_STATE_CANCELLED, wire.JobState_JOB_STATE_FAILED:
-			why = "its drain was ended"
-		}
-	})
-	return why
-}
-
-// owned counts the sessions that are this node's by its own state machine.
-func (n *Node) owned() (count int) {
-	n.cluster.FSM().View(func(st *store.Store) { count = st.Counts().Owned[n.id] })
-	return count
-}
-
-// soleWorker reports whether no other node could take this node's sessions.
-func (n *Node) soleWorker() bool {
-	sole := true
-	n.cluster.FSM().View(func(st *store.Store) {
-		for _, r := range st.Workers() {
-			if r.GetId() != n.id && r.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE {
-				alive, known := n.liveness.alive(r.GetId())
-				sole = sole && known && !alive
-			}
-		}
-	})
-	return sole
 }
 
 // Close stops the node at once. Its sessions are reassigned as after a crash.
@@ -254,3 +137,14 @@ func (n *Node) awaitHandlers() {
 		n.cfg.Log.Error("a handler runs on although its context has ended: the node stops without it", "after", handlerTime)
 	}
 }
+
+// Leave gives up the node's place permanently: its sessions move to others, then its
+// vote and its place in the cluster go, and its data directory cannot be used again.
+// The node runs on, serving nothing, until it is closed. If ctx ends first the node is
+// draining, and everything else is as before. After another error all is as before.
+// NO_TARGET: there is no other node; QUORUM_AT_RISK: it is needed; JOB_NOT_DONE: its drain
+// was cancelled, or no session could be moved for half a minute.
+func (n *Node) Leave(ctx context.Context) error { return n.departure.leaveCluster(ctx) }
+
+// Left reports that the node has given up its place: see Leave.
+func (n *Node) Left() bool { return n.departure.left.Load() }

@@ -7,7 +7,6 @@ import (
 
 	"github.com/quic-go/quic-go"
 
-	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/gateway/web"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -78,11 +77,6 @@ func (n *Node) webSecret() []byte { return n.keys.Ring().Web() }
 // WebHashes returns the SHA-256, in base64, of the certificates for development that all
 // nodes of the cluster use this week and the next. See Web.CertFile.
 func (n *Node) WebHashes() ([]string, error) { return web.Hashes(n.webSecret(), n.wall()) }
-
-func (n *Node) webHashes() (out admin.WebHashes, err error) {
-	out.Hashes, err = n.WebHashes()
-	return out, err
-}
 
 func (w *webPort) tls(base *tls.Config) *tls.Config {
 	if w.gateway == nil {

@@ -176,12 +176,6 @@ func (p *Peers) Call(ctx context.Context, addr, method string, body []byte) ([]b
 	}
 }
 
-// Reach connects to addr, unless there is a connection already.
-func (p *Peers) Reach(ctx context.Context, addr string) error {
-	_, err := p.getConn(ctx, addr, "hello")
-	return err
-}
-
 // unsentError wraps the error of a call that was never sent.
 type unsentError struct{ error }
 
@@ -302,10 +296,30 @@ func (p *Peers) dial(addr string) (*clientConn, error) {
 	if p.cfg.TLS == nil {
 		return nil, wire.Errorf(wire.Code_NOT_AUTHORISED, "no certificate is configured to call other nodes with")
 	}
-	deadline := env.Deadline(p.cfg.DialTimeout)
-	ctx, cancel := context.WithDeadline(p.ctx, deadline)
+	ctx, cancel := context.WithTimeout(p.ctx, p.cfg.DialTimeout)
 	defer cancel()
-	raw, err := p.cfg.Network.Dial(ctx, addr)
+	var ours, theirs *wire.PeerHello
+	conn, err := dialSecure(ctx, p.cfg.Network, p.cfg.TLS, addr, func(c net.Conn) (err error) {
+		ours = p.hello()
+		if theirs, err = exchangeHellos(c, ours); err != nil {
+			return err
+		}
+		if err = p.checkHello(theirs); err == nil && theirs.Refused != wire.Code_OK {
+			err = &wire.Error{Code: theirs.Refused, Message: addr + " rejected the connection: " + theirs.Message}
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return newClientConn(p, addr, conn, ours.ClusterId, theirs), nil
+}
+
+// dialSecure connects to addr, completes the TLS handshake and calls greet, all before the
+// deadline of ctx. greet must read from the server: in TLS 1.3 a client learns only then that
+// its certificate was rejected.
+func dialSecure(ctx context.Context, network env.Network, conf *tls.Config, addr string, greet func(net.Conn) error) (rpcnet.SecureConn, error) {
+	raw, err := network.Dial(ctx, addr)
 	if err != nil {
 		return nil, unavailableError(err, "cannot reach %s: %v", addr, err)
 	}
@@ -315,30 +329,21 @@ func (p *Peers) dial(addr string) (*clientConn, error) {
 	}
 	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
 	defer stop()
+	deadline, _ := ctx.Deadline()
 	_ = raw.SetDeadline(deadline)
-	t := rpcnet.CarrierOf(p.cfg.Network).SecureClient(raw, p.cfg.TLS)
-	if err := t.HandshakeContext(ctx); err != nil {
-		_ = raw.Close()
-		return nil, handshakeError(addr, err)
+	conn := rpcnet.CarrierOf(network).SecureClient(raw, conf)
+	if err = conn.HandshakeContext(ctx); err == nil {
+		err = greet(conn)
 	}
-	ours := p.hello()
-	theirs, err := exchangeHellos(t, ours)
 	if err != nil {
 		_ = raw.Close()
 		return nil, handshakeError(addr, err)
-	}
-	if err := p.checkHello(theirs); theirs.Refused != wire.Code_OK || err != nil {
-		_ = raw.Close()
-		if err == nil {
-			err = &wire.Error{Code: theirs.Refused, Message: addr + " rejected the connection: " + theirs.Message}
-		}
-		return nil, err
 	}
 	if !stop() {
 		return nil, unavailableError(ctx.Err(), "cannot reach %s: the handshake timed out", addr)
 	}
 	_ = raw.SetDeadline(time.Time{})
-	return newClientConn(p, addr, t, ours.ClusterId, theirs), nil
+	return conn, nil
 }
 
 func (p *Peers) hello() *wire.PeerHello {

@@ -11,7 +11,7 @@ import (
 func TestForgottenConnection(t *testing.T) {
 	p := newPeerPair(t, nil)
 	defer p.close()
-	if err := p.client.Reach(t.Context(), p.addr); err != nil {
+	if _, err := p.client.Call(t.Context(), p.addr, "echo", nil); err != nil {
 		t.Fatal(err)
 	}
 	p.client.mu.Lock()

@@ -45,7 +45,7 @@ func newPeerPair(t testing.TB, edit func(server, client *Config)) *peerPair {
 	}
 	p.server, p.client = New(server), New(client)
 	p.mgmt = startMgmt(t, nil, map[string]func(net.Conn){
-		rpcnet.ALPNPeer: func(c net.Conn) { p.server.Serve(c) }, rpcnet.ALPNAdmin: func(c net.Conn) { p.server.Serve(c) },
+		rpcnet.ALPNPeer: func(c net.Conn) { p.server.Serve(c) },
 	})
 	p.addr = p.mgmt.Addr().String()
 	t.Cleanup(p.server.Close)
@@ -217,24 +217,6 @@ func TestPeerForeignCertificate(t *testing.T) {
 	defer intruder.Close()
 	_, err = intruder.Call(t.Context(), p.addr, "echo", nil)
 	wantCode(t, err, wire.Code_NOT_AUTHORISED) // the server sees a foreign client
-}
-
-// An operator's calls name no node, whatever they claim.
-func TestPeerOperator(t *testing.T) {
-	p := newPeerPair(t, nil)
-	callers := make(chan Caller, 1)
-	RegisterRaw(p.services, "who", func(_ context.Context, from Caller, _ []byte) ([]byte, error) {
-		callers <- from
-		return nil, nil
-	})
-	admin := New(Config{Self: "id1", TLS: pkitest.Admin(t).PeerClient(rpcnet.ALPNAdmin), ALPN: rpcnet.ALPNAdmin})
-	defer admin.Close()
-	if _, err := admin.Call(t.Context(), p.addr, "who", nil); err != nil {
-		t.Fatal(err)
-	}
-	if from := <-callers; from != (Caller{Role: "admin", Name: "admin"}) {
-		t.Errorf("%+v", from)
-	}
 }
 
 func TestPeerWrongCluster(t *testing.T) {

@@ -58,9 +58,6 @@ func (p *Peers) serve(c net.Conn, role, name string) {
 	}
 	_ = c.SetDeadline(time.Time{})
 	from := Caller{Node: theirs.Node, Role: role, Name: name}
-	if role == "admin" {
-		from.Node = "" // ignore the node id in an operator's hello
-	}
 	s := &serverConn{
 		peers: p, conn: c, from: from, theirs: theirs,
 		log:   p.cfg.Log.With("remote", c.RemoteAddr().String(), "name", name),
@@ -219,21 +216,27 @@ func (s *serverConn) invoke(ctx context.Context, fn handlerFunc, call *wire.Peer
 
 // respondError queues an error response.
 func (s *serverConn) respondError(id uint64, err error) error {
-	a := &wire.PeerAnswer{Code: wire.CodeOf(err), Message: err.Error()}
+	e := responseError(err)
+	return s.respond(id, &wire.PeerAnswer{Code: e.Code, Message: e.Message, Leader: e.Leader})
+}
+
+// responseError converts the error of a handler to the error that its caller receives.
+func responseError(err error) *wire.Error {
+	e := &wire.Error{Code: wire.CodeOf(err), Message: err.Error()}
 	var typed *wire.Error
 	switch {
 	case errors.As(err, &typed):
-		a.Message, a.Leader = typed.Message, sanitizeText(typed.Leader)
+		e.Message, e.Leader = typed.Message, sanitizeText(typed.Leader)
 	case errors.Is(err, context.DeadlineExceeded):
-		a.Code = wire.Code_DEADLINE_EXCEEDED
+		e.Code = wire.Code_DEADLINE_EXCEEDED
 	case errors.Is(err, context.Canceled):
-		a.Code = wire.Code_UNAVAILABLE
+		e.Code = wire.Code_UNAVAILABLE
 	}
-	if a.Code == wire.Code_OK {
-		a.Code = wire.Code_INTERNAL
+	if e.Code == wire.Code_OK {
+		e.Code = wire.Code_INTERNAL
 	}
-	a.Message = sanitizeText(a.Message)
-	return s.respond(id, a)
+	e.Message = sanitizeText(e.Message)
+	return e
 }
 
 // respond queues a response. It fails if the connection is closed or the peer

@@ -101,7 +101,7 @@ func (unsyncedFile) Sync() error { return nil }
 	},
 	{
 		Name: "behind-is-healthy", Fault: "a voter that is far behind counts towards failure tolerance", Package: "server", Tests: "TestStatusReportsVoterThatIsBehind",
-		Edits: []Edit{{"server/status.go", "if applied+lagMax >= newest {", "if true {"}},
+		Edits: []Edit{{"internal/operator/status.go", "if applied+LagMax >= newest {", "if true {"}},
 	},
 	{
 		Name: "unfinished-stays", Fault: "a snapshot for which there was no room keeps the room that it took", Package: "internal/raftlog", Tests: "TestUnfinishedSnapshotsAreRemoved",

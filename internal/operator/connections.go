@@ -1,13 +1,13 @@
-package server
+package operator
 
 import (
 	"context"
-	"encoding/json"
 	"slices"
 	"sort"
 	"sync"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/roster"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -16,11 +16,11 @@ import (
 const connMovesMax = 32
 
 // Connections lists this node's connections, by age.
-func (n *Node) Connections() []admin.ConnectionInfo {
+func (o *Operator) Connections() []admin.ConnectionInfo {
 	out := []admin.ConnectionInfo{}
-	for _, c := range n.server.ConnList() {
+	for _, c := range o.cfg.Local.Connections() {
 		info := admin.ConnectionInfo{
-			Node: n.cfg.Name, ID: c.ID, Remote: c.Remote.String(), ALPN: c.ALPN, Relay: c.Relayed, ZeroRTT: c.ZeroRTT, Resumed: c.Resumed,
+			Node: o.cfg.Name, ID: c.ID, Remote: c.Remote.String(), ALPN: c.ALPN, Relay: c.Relayed, ZeroRTT: c.ZeroRTT, Resumed: c.Resumed,
 			AgeUS: c.Age.Microseconds(), Sessions: c.Sessions,
 			RTTUS: c.Stats.GetSmoothedRttUs(), MinRTTUS: c.Stats.GetMinRttUs(),
 			BytesSent: c.Stats.GetBytesSent(), BytesReceived: c.Stats.GetBytesReceived(), PacketsLost: c.Stats.GetPacketsLost(),
@@ -34,25 +34,21 @@ func (n *Node) Connections() []admin.ConnectionInfo {
 	return out
 }
 
-func (n *Node) listConnections(ctx context.Context, f admin.ConnectionFilter) ([]admin.ConnectionInfo, error) {
+func (o *Operator) listConnections(ctx context.Context, f admin.ConnectionFilter) ([]admin.ConnectionInfo, error) {
 	only := ""
 	if f.Node != "" {
-		w, err := n.roster.Find(f.Node)
+		w, err := o.cfg.Roster.Find(f.Node)
 		if err != nil {
 			return nil, err
 		}
 		only = w.GetId()
 	}
-	body, err := marshal(f)
-	if err != nil {
-		return nil, err
-	}
-	all, silent := gatherFrom(ctx, n, n.roster.Workers(), callConns, body, func() []admin.ConnectionInfo { return selectConnections(n.Connections(), f) })
+	all, silent := roster.Gather(ctx, o.cfg.Roster, o.cfg.Roster.Workers(), callConns, f, o.localConnections)
 	if _, answered := all[only]; only != "" && !answered {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "node %s does not answer: its connections are not known", f.Node)
 	}
 	if len(silent) > 0 {
-		n.cfg.Log.Debug("connections of some nodes are not known", "nodes", silent)
+		o.cfg.Log.Debug("connections of some nodes are not known", "nodes", silent)
 	}
 	out := []admin.ConnectionInfo{}
 	for id, list := range all {
@@ -71,51 +67,39 @@ func (n *Node) listConnections(ctx context.Context, f admin.ConnectionFilter) ([
 
 // selectConnections applies a filter to one node's connections. It returns at most one more than
 // a list may have, so that the response fits a frame.
-func selectConnections(list []admin.ConnectionInfo, f admin.ConnectionFilter) []admin.ConnectionInfo {
-	list = slices.DeleteFunc(list, func(c admin.ConnectionInfo) bool {
+func (o *Operator) localConnections(_ context.Context, f admin.ConnectionFilter) ([]admin.ConnectionInfo, error) {
+	list := slices.DeleteFunc(o.Connections(), func(c admin.ConnectionInfo) bool {
 		return f.Session != "" && !slices.Contains(c.Sessions, f.Session)
 	})
-	return list[:min(len(list), orAll(f.Limit), admin.ConnectionsListMax+1)]
+	return list[:min(len(list), orAll(f.Limit), admin.ConnectionsListMax+1)], nil
 }
 
 // migrateConnection brings the question to the node that has the connection.
-func (n *Node) migrateConnection(ctx context.Context, req admin.ConnMoveReq) ([]admin.MigrationInfo, error) {
-	w, err := n.roster.Find(req.Node)
+func (o *Operator) migrateConnection(ctx context.Context, req admin.ConnMoveReq) ([]admin.MigrationInfo, error) {
+	w, err := o.cfg.Roster.Find(req.Node)
 	if err != nil {
 		return nil, err
 	}
-	if w.GetId() == n.id {
-		return n.moveConnection(ctx, req)
+	if w.GetId() == o.cfg.ID {
+		return o.moveConnection(ctx, req)
 	}
-	body, err := marshal(req)
-	if err != nil {
-		return nil, err
-	}
-	if _, bounded := ctx.Deadline(); !bounded {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, forwardTime)
-		defer cancel()
-	}
-	answer, err := n.peers.Call(ctx, mgmtAddr(w), callMoveConn, body)
-	if err != nil {
-		return nil, err
-	}
-	var out []admin.MigrationInfo
-	return out, json.Unmarshal(answer, &out)
+	ctx, cancel := withForwardTimeout(ctx)
+	defer cancel()
+	return callMoveConn.Call(ctx, o.cfg.Roster.Peers, mgmtAddr(w), req)
 }
 
 // moveConnection asks for the move of every session of a connection, each by
 // itself: they may well have different owners and get different targets.
-func (n *Node) moveConnection(ctx context.Context, req admin.ConnMoveReq) ([]admin.MigrationInfo, error) {
+func (o *Operator) moveConnection(ctx context.Context, req admin.ConnMoveReq) ([]admin.MigrationInfo, error) {
 	var sessions []string
 	found := false
-	for _, c := range n.server.ConnList() {
+	for _, c := range o.cfg.Local.Connections() {
 		if c.ID == req.ID {
 			found, sessions = true, c.Sessions
 		}
 	}
 	if !found {
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "node %s has no connection %d, or not any more: `baton connections` lists them", n.cfg.Name, req.ID)
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "node %s has no connection %d, or not any more: `baton connections` lists them", o.cfg.Name, req.ID)
 	}
 	if req.Session != "" {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "name a connection or a session, not both")
@@ -129,7 +113,7 @@ func (n *Node) moveConnection(ctx context.Context, req admin.ConnMoveReq) ([]adm
 			defer func() { <-places }()
 			one := req.MigrateRequest
 			one.Session = id
-			out[i] = n.moveOne(ctx, one)
+			out[i] = o.moveOne(ctx, one)
 		})
 	}
 	wg.Wait()
@@ -137,14 +121,8 @@ func (n *Node) moveConnection(ctx context.Context, req admin.ConnMoveReq) ([]adm
 }
 
 // moveOne moves a session and puts a refusal into its report.
-func (n *Node) moveOne(ctx context.Context, req admin.MigrateRequest) (info admin.MigrationInfo) {
-	body, err := marshal(req)
-	if err == nil {
-		body, err = n.forward("migrate")(ctx, body)
-	}
-	if err == nil {
-		err = json.Unmarshal(body, &info)
-	}
+func (o *Operator) moveOne(ctx context.Context, req admin.MigrateRequest) admin.MigrationInfo {
+	info, err := o.Migrate(ctx, req)
 	code := wire.CodeOf(err)
 	if err = admin.NoLeader(err); err != nil {
 		info = admin.MigrationInfo{Session: req.Session, To: req.To, State: "Failed", Why: err.Error(), Code: wire.CodeOf(err).Label(), Steps: []admin.MigrationStep{}}

@@ -1,4 +1,4 @@
-package server
+package operator
 
 import (
 	"maps"
@@ -30,8 +30,8 @@ func metadataOf(list []*wire.Label) map[string]string {
 
 // noteMigrations completes a session's history with what the records of its
 // migrations say, as long as they are remembered.
-func (n *Node) noteMigrations(e *admin.Explanation) {
-	n.cluster.FSM().View(func(st *store.Store) {
+func (o *Operator) noteMigrations(e *admin.Explanation) {
+	o.cfg.State.View(func(st *store.Store) {
 		for i := range e.Changes {
 			if m := st.Migration(e.Changes[i].Migration); m != nil && e.Changes[i].Migration != 0 {
 				e.Changes[i].Metadata = metadataOf(m.GetMetadata())

@@ -1,9 +1,8 @@
-package server
+package operator
 
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"sync"
@@ -14,35 +13,41 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/peer"
+	"github.com/baton-cluster/baton/internal/roster"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
 
 // verify compares, over all nodes that can be reached, the hashes of the
 // replicated state at one index, and what each remembers of having served.
-func (n *Node) verify(ctx context.Context) (admin.Verdict, error) {
-	if err := n.current(ctx); err != nil {
+func (o *Operator) verify(ctx context.Context, _ struct{}) (admin.Verdict, error) {
+	if err := o.cfg.CatchUp(ctx); err != nil {
 		return admin.Verdict{}, err
 	}
 	v := admin.Verdict{Violations: []string{}, Unreachable: []string{}}
-	intervals, unreachable := n.gatherIntervals(ctx)
+	intervals, unreachable := o.gatherIntervals(ctx)
 	v.Unreachable = append(v.Unreachable, unreachable...)
 	checkIntervals(&v, intervals)
-	n.checkHistory(&v, intervals)
-	if err := n.compareHashes(ctx, &v); err != nil {
+	o.checkHistory(&v, intervals)
+	if err := o.compareHashes(ctx, &v); err != nil {
 		return admin.Verdict{}, err
 	}
 	v.OK = len(v.Violations) == 0
 	return v, nil
 }
 
-func (n *Node) gatherIntervals(ctx context.Context) (all []admin.OwnershipInterval, unreachable []string) {
+func (o *Operator) listIntervals(ctx context.Context, _ struct{}) ([]admin.OwnershipInterval, error) {
+	all, _ := o.gatherIntervals(ctx)
+	return all, nil
+}
+
+func (o *Operator) gatherIntervals(ctx context.Context) (all []admin.OwnershipInterval, unreachable []string) {
 	all = []admin.OwnershipInterval{}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	for _, w := range n.roster.Workers() {
+	for _, w := range o.cfg.Roster.Workers() {
 		wg.Go(func() {
-			got, err := n.intervalsOf(ctx, w)
+			got, err := o.intervalsOf(ctx, w)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
@@ -67,14 +72,14 @@ type intervalsReq struct {
 }
 
 // intervals is what this node's worker remembers of having served.
-func (n *Node) intervals(req intervalsReq) []admin.OwnershipInterval {
+func (o *Operator) intervals(req intervalsReq) []admin.OwnershipInterval {
 	out := []admin.OwnershipInterval{}
-	for _, s := range n.worker.OwnershipIntervals() {
+	for _, s := range o.cfg.Local.Served() {
 		if req.Parts > 1 && xxhash.Sum64String(s.Session)%req.Parts != req.Part {
 			continue
 		}
 		out = append(out, admin.OwnershipInterval{
-			Session: s.Session, Epoch: s.Epoch, Worker: n.cfg.Name, Incarnation: s.Incarnation,
+			Session: s.Session, Epoch: s.Epoch, Worker: o.cfg.Name, Incarnation: s.Incarnation,
 			First: s.First, Last: s.Last, Active: s.Active,
 		})
 	}
@@ -90,34 +95,26 @@ const (
 )
 
 // intervalsOf brings a worker's intervals, in as many parts as are needed.
-func (n *Node) intervalsOf(ctx context.Context, w *wire.WorkerRow) ([]admin.OwnershipInterval, error) {
-	if w.GetId() == n.id {
-		return n.intervals(intervalsReq{}), nil
+func (o *Operator) intervalsOf(ctx context.Context, w *wire.WorkerRow) ([]admin.OwnershipInterval, error) {
+	if w.GetId() == o.cfg.ID {
+		return o.intervals(intervalsReq{}), nil
 	}
 	owned := 0
-	n.cluster.FSM().View(func(st *store.Store) { owned = st.Counts().Owned[w.GetId()] })
+	o.cfg.State.View(func(st *store.Store) { owned = st.Counts().Owned[w.GetId()] })
 	for parts := uint64(1 + owned/intervalsPart); ; parts *= 2 {
-		all, err := n.intervalsIn(ctx, w, parts)
+		all, err := o.intervalsIn(ctx, w, parts)
 		if wire.CodeOf(err) != wire.Code_REPLY_TOO_LARGE || parts >= intervalsPartsMax {
 			return all, err
 		}
 	}
 }
 
-func (n *Node) intervalsIn(ctx context.Context, w *wire.WorkerRow, parts uint64) (all []admin.OwnershipInterval, err error) {
+func (o *Operator) intervalsIn(ctx context.Context, w *wire.WorkerRow, parts uint64) (all []admin.OwnershipInterval, err error) {
 	for part := range parts {
-		body, err := marshal(intervalsReq{Part: part, Parts: parts})
-		if err != nil {
-			return nil, err
-		}
-		call, cancel := context.WithTimeout(ctx, gatherTime)
-		body, err = n.peers.Call(call, mgmtAddr(w), callIntervals, body)
+		call, cancel := context.WithTimeout(ctx, roster.CallTimeout)
+		got, err := callIntervals.Call(call, o.cfg.Roster.Peers, mgmtAddr(w), intervalsReq{Part: part, Parts: parts})
 		cancel()
 		if err != nil {
-			return nil, err
-		}
-		var got []admin.OwnershipInterval
-		if err := json.Unmarshal(body, &got); err != nil {
 			return nil, err
 		}
 		all = append(all, got...)
@@ -158,23 +155,23 @@ func checkIntervals(v *admin.Verdict, intervals []admin.OwnershipInterval) {
 }
 
 // checkHistory holds what the nodes served against who owned it by the log.
-func (n *Node) checkHistory(v *admin.Verdict, intervals []admin.OwnershipInterval) {
+func (o *Operator) checkHistory(v *admin.Verdict, intervals []admin.OwnershipInterval) {
 	owners := map[string]map[uint64]*wire.Owner{}
 	for _, s := range intervals {
 		byEpoch, known := owners[s.Session]
 		if !known {
 			byEpoch = map[uint64]*wire.Owner{}
-			n.cluster.FSM().View(func(st *store.Store) {
+			o.cfg.State.View(func(st *store.Store) {
 				for _, h := range st.Row(s.Session).GetHistory() {
 					byEpoch[h.GetEpoch()] = h.GetOwner()
 				}
 			})
 			owners[s.Session] = byEpoch
 		}
-		if o := byEpoch[s.Epoch]; o != nil && (o.GetIncarnation() != s.Incarnation || n.roster.Name(o.GetWorker()) != s.Worker) {
+		if owner := byEpoch[s.Epoch]; owner != nil && (owner.GetIncarnation() != s.Incarnation || o.cfg.Roster.Name(owner.GetWorker()) != s.Worker) {
 			v.DoubleOwned++
 			v.Violations = append(v.Violations, fmt.Sprintf("session %q: %s served epoch %d, which the log gave to %s",
-				s.Session, s.Worker, s.Epoch, n.roster.Name(o.GetWorker())))
+				s.Session, s.Worker, s.Epoch, o.cfg.Roster.Name(owner.GetWorker())))
 		}
 	}
 }
@@ -187,18 +184,18 @@ const (
 
 // compareHashes asks all reachable nodes for their hash at this node's newest index,
 // all at once: they remember it only for a while.
-func (n *Node) compareHashes(ctx context.Context, v *admin.Verdict) error {
-	own, err := n.stateHash(0)
+func (o *Operator) compareHashes(ctx context.Context, v *admin.Verdict) error {
+	own, err := o.stateHash(0)
 	if err != nil {
 		return err
 	}
 	v.Index = own.GetIndex()
-	workers := n.roster.Workers()
+	workers := o.cfg.Roster.Workers()
 	hashes := make([]*wire.StateHashResp, len(workers)) // nil: not had
 	var wg sync.WaitGroup
 	for i, w := range workers {
 		wg.Go(func() {
-			if resp, err := n.hashOf(ctx, w, own.GetIndex()); err == nil {
+			if resp, err := o.hashOf(ctx, w, own.GetIndex()); err == nil {
 				hashes[i] = resp
 			}
 		})
@@ -220,22 +217,31 @@ func (n *Node) compareHashes(ctx context.Context, v *admin.Verdict) error {
 	return nil
 }
 
-func (n *Node) hashOf(ctx context.Context, w *wire.WorkerRow, index uint64) (*wire.StateHashResp, error) {
-	if w.GetId() == n.id {
-		return n.stateHash(index)
+func (o *Operator) hashOf(ctx context.Context, w *wire.WorkerRow, index uint64) (*wire.StateHashResp, error) {
+	if w.GetId() == o.cfg.ID {
+		return o.stateHash(index)
 	}
 	var err error
 	for range hashRounds {
 		resp := &wire.StateHashResp{}
-		call, cancel := context.WithTimeout(ctx, gatherTime)
-		err = peer.Invoke(call, n.peers, mgmtAddr(w), callHash, &wire.StateHashReq{Index: index}, resp)
+		call, cancel := context.WithTimeout(ctx, roster.CallTimeout)
+		err = peer.Invoke(call, o.cfg.Roster.Peers, mgmtAddr(w), callHash, &wire.StateHashReq{Index: index}, resp)
 		cancel()
 		if wire.CodeOf(err) != wire.Code_RETRY {
 			return resp, err
 		}
-		if err := env.Sleep(ctx, n.cfg.Clock, hashWait); err != nil {
+		if err := env.Sleep(ctx, o.cfg.Clock, hashWait); err != nil {
 			return nil, err
 		}
 	}
 	return nil, err
+}
+
+// stateHash is the hash of the replicated state at a log index, 0: the newest.
+func (o *Operator) stateHash(index uint64) (*wire.StateHashResp, error) {
+	hash, at, ok := o.cfg.State.HashAt(index)
+	if !ok {
+		return nil, wire.Errorf(wire.Code_RETRY, "index %d is not applied here yet, or too long ago", index)
+	}
+	return &wire.StateHashResp{Index: at, Hash: hash}, nil
 }

@@ -1,4 +1,4 @@
-package server
+package operator
 
 import (
 	"context"
@@ -19,14 +19,14 @@ import (
 const actRetry = 50 * time.Millisecond
 
 // note records an act. The error is why there is no such session.
-func (n *Node) note(ctx context.Context, a *wire.NoteAct) error {
+func RecordAct(ctx context.Context, log Proposer, a *wire.NoteAct) error {
 	if a.By == "" {
 		a.By = "operator"
 	}
 	if err := wire.CheckSessionID(a.GetSession()); err != nil {
 		return err
 	}
-	res, err := n.cluster.ProposeWait(ctx, &wire.Command{Kind: &wire.Command_NoteAct{NoteAct: a}})
+	res, err := log.ProposeWait(ctx, &wire.Command{Kind: &wire.Command_NoteAct{NoteAct: a}})
 	if err != nil {
 		return err
 	}
@@ -37,9 +37,9 @@ func (n *Node) note(ctx context.Context, a *wire.NoteAct) error {
 }
 
 // acts returns what operators did to a session.
-func (n *Node) acts(session string) []admin.OperatorAct {
+func (o *Operator) acts(session string) []admin.OperatorAct {
 	out := []admin.OperatorAct{}
-	n.cluster.FSM().View(func(st *store.Store) {
+	o.cfg.State.View(func(st *store.Store) {
 		for _, a := range st.Acts(session) {
 			out = append(out, admin.OperatorAct{
 				Act: a.GetAct(), Detail: a.GetDetail(), By: a.GetBy(), At: time.UnixMicro(a.GetWallUs()).UTC(),
@@ -52,17 +52,17 @@ func (n *Node) acts(session string) []admin.OperatorAct {
 
 // readSession returns keys of a session from the replicated state, which the barrier in
 // row makes as new as the cluster's. The owner is not asked.
-func (n *Node) readSession(ctx context.Context, req admin.ReadRequest) (admin.SessionContent, error) {
+func (o *Operator) readSession(ctx context.Context, req admin.ReadRequest) (admin.SessionContent, error) {
 	if len(req.SecretHash) == 0 {
 		detail := req.Key
 		if detail == "" {
 			detail = req.Prefix + "*"
 		}
-		if err := n.note(ctx, &wire.NoteAct{Session: req.ID, Act: "read", Detail: detail, By: req.By}); err != nil {
+		if err := RecordAct(ctx, o.cfg.Group, &wire.NoteAct{Session: req.ID, Act: "read", Detail: detail, By: req.By}); err != nil {
 			return admin.SessionContent{}, err
 		}
 	}
-	row, sum, _, err := n.row(ctx, req.ID)
+	row, sum, _, err := o.row(ctx, req.ID)
 	if err != nil {
 		return admin.SessionContent{}, err
 	}
@@ -71,7 +71,7 @@ func (n *Node) readSession(ctx context.Context, req admin.ReadRequest) (admin.Se
 	}
 	out := admin.SessionContent{ID: req.ID, Epoch: row.GetEpoch(), Index: row.GetChange(), Keys: []admin.KeyValue{}}
 	if sum.Valid {
-		out.Owner = n.roster.Name(sum.Owner.GetWorker())
+		out.Owner = o.cfg.Roster.Name(sum.Owner.GetWorker())
 	}
 	for _, c := range row.GetState() {
 		switch {
@@ -86,17 +86,17 @@ func (n *Node) readSession(ctx context.Context, req admin.ReadRequest) (admin.Se
 
 // closeSession is the leader's: a session without an owner gets one first, as only a
 // valid owner's epoch can end a session. The owner notices by the log.
-func (n *Node) closeSession(ctx context.Context, req admin.SessionAct) (struct{}, error) {
-	if err := n.note(ctx, &wire.NoteAct{Session: req.ID, Act: "close", By: req.By}); err != nil {
+func (o *Operator) closeSession(ctx context.Context, req admin.SessionAct) (struct{}, error) {
+	if err := RecordAct(ctx, o.cfg.Group, &wire.NoteAct{Session: req.ID, Act: "close", By: req.By}); err != nil {
 		return struct{}{}, err
 	}
-	n.cfg.Log.Info("an operator closes a session", "session", req.ID, "by", req.By)
+	o.cfg.Log.Info("an operator closes a session", "session", req.ID, "by", req.By)
 	for {
-		loc, err := n.director.AssignNow(ctx, req.ID)
+		loc, err := o.cfg.Director.AssignNow(ctx, req.ID)
 		code := wire.CodeOf(err)
 		if err == nil {
 			var res []*wire.Result
-			if res, err = n.cluster.ProposeWait(ctx, &wire.Command{Kind: &wire.Command_Close{Close: &wire.CloseSession{
+			if res, err = o.cfg.Group.ProposeWait(ctx, &wire.Command{Kind: &wire.Command_Close{Close: &wire.CloseSession{
 				Session: req.ID, Epoch: loc.GetEpoch(), Owner: loc.GetOwner(),
 			}}}); err != nil {
 				return struct{}{}, err
@@ -110,7 +110,7 @@ func (n *Node) closeSession(ctx context.Context, req admin.SessionAct) (struct{}
 		default:
 			return struct{}{}, err
 		}
-		if env.Sleep(ctx, n.cfg.Clock, actRetry) != nil {
+		if env.Sleep(ctx, o.cfg.Clock, actRetry) != nil {
 			return struct{}{}, wire.Errorf(wire.Code_UNAVAILABLE, "session %q has no owner that could close it (%s): ask again", req.ID, code.Label())
 		}
 	}

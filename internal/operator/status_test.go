@@ -1,4 +1,4 @@
-package server
+package operator
 
 import (
 	"testing"
@@ -17,7 +17,7 @@ func TestExpiryOfASession(t *testing.T) {
 		{store.Summary{TTLUS: 60e6, Alarm: 100e6}, -1},
 		{store.Summary{TTLUS: 60e6, Attached: 1}, -1},
 	} {
-		if got := (&Node{}).info(c.s, 70e6).ExpiresInS; got != c.want {
+		if got := (&Operator{}).info(c.s, 70e6).ExpiresInS; got != c.want {
 			t.Errorf("%+v: expires in %d s, want %d", c.s, got, c.want)
 		}
 	}

@@ -1,4 +1,4 @@
-package server
+package operator
 
 import (
 	"context"
@@ -12,7 +12,7 @@ import (
 )
 
 // command is the StartJob that req amounts to, without drain or plan.
-func (n *Node) command(req admin.JobReq) (*wire.StartJob, error) {
+func (o *Operator) command(req admin.JobReq) (*wire.StartJob, error) {
 	policy, err := director.PolicyOf(req.Placement)
 	if err != nil {
 		return nil, err
@@ -26,39 +26,44 @@ func (n *Node) command(req admin.JobReq) (*wire.StartJob, error) {
 	if req.By == "" {
 		req.By = "operator"
 	}
+	if len(req.Nonce) == 0 { // the caller does not intend to repeat the request
+		if req.Nonce, err = admin.NewNonce(); err != nil {
+			return nil, err
+		}
+	}
 	c := &wire.StartJob{Nonce: req.Nonce, Priority: req.Priority, Pace: req.Proto(), Placement: policy, By: req.By}
 	if req.DeadlineUS > 0 {
-		c.DeadlineUs = n.cluster.LogTimeUS() + uint64(req.DeadlineUS)
+		c.DeadlineUs = o.cfg.Group.LogTimeUS() + uint64(req.DeadlineUS)
 	}
 	return c, nil
 }
 
 // startDrain starts a drain, or finds the one that is under way, and gives that
 // one the pace and deadline that were asked for.
-func (n *Node) startDrain(ctx context.Context, req admin.JobReq) (admin.JobInfo, error) {
-	w, err := n.roster.Find(req.Node)
+func (o *Operator) startDrain(ctx context.Context, req admin.JobReq) (admin.JobInfo, error) {
+	w, err := o.cfg.Roster.Find(req.Node)
 	if err != nil {
 		return admin.JobInfo{}, err
 	}
-	c, err := n.command(req)
+	c, err := o.command(req)
 	if err != nil {
 		return admin.JobInfo{}, err
 	}
 	c.Kind, c.Worker = wire.JobKind_JOB_KIND_DRAIN, w.GetId()
-	res, err := n.cluster.ProposeWait(ctx, &wire.Command{Kind: &wire.Command_StartJob{StartJob: c}})
+	res, err := o.cfg.Group.ProposeWait(ctx, &wire.Command{Kind: &wire.Command_StartJob{StartJob: c}})
 	if err != nil {
 		return admin.JobInfo{}, err
 	}
 	switch code := res[0].GetCode(); code {
 	case wire.Code_OK:
-		return n.jobInfo(res[0].GetJob()), nil
+		return o.jobInfo(res[0].GetJob()), nil
 	case wire.Code_JOB_ACTIVE:
 		if c.Pace == nil && c.DeadlineUs == 0 {
-			return n.jobInfo(res[0].GetJob()), nil
+			return o.jobInfo(res[0].GetJob()), nil
 		}
-		j, err := n.proposeUpdate(ctx, &wire.UpdateJob{Job: res[0].GetJob().GetId(), Pace: c.Pace, DeadlineUs: c.DeadlineUs, By: c.By})
+		j, err := o.proposeUpdate(ctx, &wire.UpdateJob{Job: res[0].GetJob().GetId(), Pace: c.Pace, DeadlineUs: c.DeadlineUs, By: c.By})
 		if wire.CodeOf(err) == wire.Code_JOB_ENDED { // since it was found
-			return n.startDrain(ctx, req)
+			return o.startDrain(ctx, req)
 		}
 		return j, err
 	case wire.Code_NO_TARGET:
@@ -71,19 +76,19 @@ func (n *Node) startDrain(ctx context.Context, req admin.JobReq) (admin.JobInfo,
 }
 
 // rebalance plans, and unless it is a dry run starts the plan as a job.
-func (n *Node) rebalance(ctx context.Context, req admin.JobReq) (admin.RebalancePlan, error) {
-	c, err := n.command(req)
+func (o *Operator) rebalance(ctx context.Context, req admin.JobReq) (admin.RebalancePlan, error) {
+	c, err := o.command(req)
 	if err != nil {
 		return admin.RebalancePlan{}, err
 	}
-	if err := n.current(ctx); err != nil {
+	if err := o.cfg.CatchUp(ctx); err != nil {
 		return admin.RebalancePlan{}, err
 	}
-	plan := n.director.PlanRebalance(director.RebalanceOptions{Policy: c.Placement, MovesMax: req.MaxMoves})
+	plan := o.cfg.Director.PlanRebalance(director.RebalanceOptions{Policy: c.Placement, MovesMax: req.MaxMoves})
 	out := admin.RebalancePlan{DryRun: req.DryRun, Planned: len(plan.Moves), Left: plan.Left, Before: map[string]int{}, After: map[string]int{}}
 	names := map[string]string{}
 	for id := range plan.Before {
-		names[id] = n.roster.Name(id)
+		names[id] = o.cfg.Roster.Name(id)
 		out.Before[names[id]], out.After[names[id]] = plan.Before[id], plan.After[id]
 	}
 	for _, m := range plan.Moves {
@@ -92,7 +97,7 @@ func (n *Node) rebalance(ctx context.Context, req admin.JobReq) (admin.Rebalance
 	if req.DryRun {
 		return out, nil
 	}
-	res, err := n.cluster.ProposeWait(ctx, plan.Start(c))
+	res, err := o.cfg.Group.ProposeWait(ctx, plan.Start(c))
 	if err != nil {
 		return admin.RebalancePlan{}, err
 	}
@@ -109,7 +114,7 @@ func (n *Node) rebalance(ctx context.Context, req admin.JobReq) (admin.Rebalance
 	return out, nil
 }
 
-func (n *Node) updateJob(ctx context.Context, req admin.JobUpdate) (admin.JobInfo, error) {
+func (o *Operator) updateJob(ctx context.Context, req admin.JobUpdate) (admin.JobInfo, error) {
 	if req.By == "" {
 		req.By = "operator"
 	}
@@ -117,7 +122,7 @@ func (n *Node) updateJob(ctx context.Context, req admin.JobUpdate) (admin.JobInf
 	switch req.Action {
 	case "cancel":
 		// Undrain a node without a drain: it takes sessions again.
-		return n.proposeJob(ctx, &wire.Command{Kind: &wire.Command_EndJob{EndJob: &wire.EndJob{
+		return o.proposeJob(ctx, &wire.Command{Kind: &wire.Command_EndJob{EndJob: &wire.EndJob{
 			Job: req.Job, State: wire.JobState_JOB_STATE_CANCELLED, Reason: "cancelled by " + req.By, Undrain: true,
 		}}}, req.Job)
 	case "pause":
@@ -127,26 +132,26 @@ func (n *Node) updateJob(ctx context.Context, req admin.JobUpdate) (admin.JobInf
 	case "pace":
 		u.Pace = &wire.Pace{MaxPauseUs: uint64(max(req.MaxPauseUS, 0)), Rate: req.Rate, Concurrency: req.Concurrency}
 		if req.DeadlineUS > 0 {
-			u.DeadlineUs = n.cluster.LogTimeUS() + uint64(req.DeadlineUS)
+			u.DeadlineUs = o.cfg.Group.LogTimeUS() + uint64(req.DeadlineUS)
 		}
 	default:
 		return admin.JobInfo{}, wire.Errorf(wire.Code_BAD_REQUEST, "%q is nothing to do with a job: use pause, resume, cancel or pace", req.Action)
 	}
-	return n.proposeUpdate(ctx, u)
+	return o.proposeUpdate(ctx, u)
 }
 
-func (n *Node) proposeUpdate(ctx context.Context, u *wire.UpdateJob) (admin.JobInfo, error) {
-	return n.proposeJob(ctx, &wire.Command{Kind: &wire.Command_UpdateJob{UpdateJob: u}}, u.GetJob())
+func (o *Operator) proposeUpdate(ctx context.Context, u *wire.UpdateJob) (admin.JobInfo, error) {
+	return o.proposeJob(ctx, &wire.Command{Kind: &wire.Command_UpdateJob{UpdateJob: u}}, u.GetJob())
 }
 
-func (n *Node) proposeJob(ctx context.Context, cmd *wire.Command, id uint64) (admin.JobInfo, error) {
-	res, err := n.cluster.ProposeWait(ctx, cmd)
+func (o *Operator) proposeJob(ctx context.Context, cmd *wire.Command, id uint64) (admin.JobInfo, error) {
+	res, err := o.cfg.Group.ProposeWait(ctx, cmd)
 	if err != nil {
 		return admin.JobInfo{}, err
 	}
 	switch code := res[0].GetCode(); code {
 	case wire.Code_OK:
-		return n.jobInfo(res[0].GetJob()), nil
+		return o.jobInfo(res[0].GetJob()), nil
 	case wire.Code_JOB_ENDED:
 		return admin.JobInfo{}, wire.Errorf(code, "job %d is %s already", id, jobState(res[0].GetJob().GetState()))
 	case wire.Code_UNKNOWN_JOB:
@@ -161,24 +166,24 @@ func noJob(id uint64) *wire.Error {
 }
 
 // listJobs returns one job, or the last ones, newest first.
-func (n *Node) listJobs(ctx context.Context, req admin.JobRef) ([]admin.JobInfo, error) {
-	rows := n.jobRows(req)
+func (o *Operator) listJobs(ctx context.Context, req admin.JobRef) ([]admin.JobInfo, error) {
+	rows := o.jobRows(req)
 	if len(rows) == 0 && req.Job != 0 {
 		// A new leader may not have applied what the last one answered.
-		if err := n.current(ctx); err != nil {
+		if err := o.cfg.CatchUp(ctx); err != nil {
 			return nil, err
 		}
-		if rows = n.jobRows(req); len(rows) == 0 {
+		if rows = o.jobRows(req); len(rows) == 0 {
 			return nil, noJob(req.Job)
 		}
 	}
 	live := map[uint64]director.JobStatus{}
-	for _, s := range n.director.Jobs() {
+	for _, s := range o.cfg.Director.Jobs() {
 		live[s.Job] = s
 	}
 	out := make([]admin.JobInfo, 0, len(rows))
 	for _, row := range rows {
-		info := n.jobInfo(row)
+		info := o.jobInfo(row)
 		if s, ok := live[row.GetId()]; ok {
 			info.Active, info.Window, info.Trouble = s.Active, s.Window, s.Trouble
 			if s.Wait != nil {
@@ -190,8 +195,8 @@ func (n *Node) listJobs(ctx context.Context, req admin.JobRef) ([]admin.JobInfo,
 	return out, nil
 }
 
-func (n *Node) jobRows(req admin.JobRef) (rows []*wire.Job) {
-	n.cluster.FSM().View(func(st *store.Store) {
+func (o *Operator) jobRows(req admin.JobRef) (rows []*wire.Job) {
+	o.cfg.State.View(func(st *store.Store) {
 		switch {
 		case req.Job == 0:
 			rows = st.Jobs(orAll(req.Limit))
@@ -202,7 +207,7 @@ func (n *Node) jobRows(req admin.JobRef) (rows []*wire.Job) {
 	return rows
 }
 
-func (n *Node) jobInfo(j *wire.Job) admin.JobInfo {
+func (o *Operator) jobInfo(j *wire.Job) admin.JobInfo {
 	info := admin.JobInfo{
 		Job: j.GetId(), Kind: "rebalance", State: jobState(j.GetState()), Priority: j.GetPriority(), By: j.GetBy(),
 		Placement:  director.PolicyName(j.GetPlacement()),
@@ -217,17 +222,17 @@ func (n *Node) jobInfo(j *wire.Job) admin.JobInfo {
 		info.Code = j.GetCode().Label()
 	}
 	var now uint64
-	n.cluster.FSM().View(func(st *store.Store) {
+	o.cfg.State.View(func(st *store.Store) {
 		now = st.TimeUS()
 		info.Remaining = jobLeft(j, st.Counts().Owned[j.GetWorker()])
 	})
 	end := j.GetEndedUs()
 	if end == 0 {
-		end = max(now, n.cluster.LogTimeUS())
+		end = max(now, o.cfg.Group.LogTimeUS())
 	}
 	info.TookUS = int64(end - min(j.GetBegunUs(), end))
 	if j.GetKind() == wire.JobKind_JOB_KIND_DRAIN {
-		info.Kind, info.Node = "drain", n.roster.Name(j.GetWorker())
+		info.Kind, info.Node = "drain", o.cfg.Roster.Name(j.GetWorker())
 	}
 	return info
 }

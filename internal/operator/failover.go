@@ -1,19 +1,18 @@
-package server
+package operator
 
 import (
 	"context"
-	"encoding/json"
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/peer"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-func (n *Node) listFailovers(context.Context, struct{}) ([]admin.Failover, error) {
+func (o *Operator) listFailovers(context.Context, struct{}) ([]admin.Failover, error) {
 	out := []admin.Failover{}
-	for _, f := range n.director.Failovers() {
+	for _, f := range o.cfg.Director.Failovers() {
 		out = append(out, admin.Failover{
-			Node: n.roster.Name(f.Worker), Incarnation: f.Incarnation, Why: f.Why,
+			Node: o.cfg.Roster.Name(f.Worker), Incarnation: f.Incarnation, Why: f.Why,
 			SuspectedAt: f.Suspected, PromisesOutAt: f.PromisesOut, FencedAt: f.Fenced, AssignedAt: f.Assigned, Sessions: f.Sessions,
 		})
 	}
@@ -26,46 +25,40 @@ type killReq struct {
 	Now bool `json:"now"`
 }
 
-func (n *Node) killByName(ctx context.Context, ref admin.NodeRef) (admin.Killed, error) {
+func (o *Operator) killByName(ctx context.Context, ref admin.NodeRef) (admin.Killed, error) {
 	none := admin.Killed{}
-	w, err := n.roster.Find(ref.Node)
+	w, err := o.cfg.Roster.Find(ref.Node)
 	if err != nil {
 		return none, err
 	}
-	if w.GetId() == n.id {
+	if w.GetId() == o.cfg.ID {
 		return none, wire.Errorf(wire.Code_BAD_REQUEST, "node %s cannot report its own end: ask another node", ref.Node)
 	}
-	st := n.status(ctx)
+	st := o.Status(ctx)
 	if !st.Healthy || st.FailureTolerance < 1 {
 		return none, wire.Errorf(wire.Code_QUORUM_AT_RISK, "the cluster is not healthy, or cannot lose a voter: see `baton status`, and rehearse when it can")
 	}
-	ready, _ := marshal(killReq{})
-	if _, err := n.peers.Call(ctx, mgmtAddr(w), callKill, ready); err != nil {
+	if _, err := callKill.Call(ctx, o.cfg.Roster.Peers, mgmtAddr(w), killReq{}); err != nil {
 		return none, err
 	}
-	now, _ := marshal(killReq{Now: true})
-	_, err = n.peers.Call(ctx, mgmtAddr(w), callKill, now)
+	_, err = callKill.Call(ctx, o.cfg.Roster.Peers, mgmtAddr(w), killReq{Now: true})
 	if err == nil {
 		return none, wire.Errorf(wire.Code_INTERNAL, "node %s was asked to end and did not", ref.Node)
 	}
 	if wire.CodeOf(err) != wire.Code_UNAVAILABLE || peer.Unsent(err) { // it did not break off
 		return none, err
 	}
-	return admin.Killed{Node: w.GetName(), Leader: st.Leader == w.GetName(), At: n.cfg.Clock.Wall()}, nil
+	return admin.Killed{Node: w.GetName(), Leader: st.Leader == w.GetName(), At: o.cfg.Clock.Wall()}, nil
 }
 
 // serveKill ends this node, if its program allows that.
-func (n *Node) serveKill(_ context.Context, _ peer.Caller, body []byte) ([]byte, error) {
-	var req killReq
-	if err := json.Unmarshal(body, &req); err != nil {
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the request cannot be read: %v", err)
-	}
-	if n.cfg.OnKill == nil {
-		return nil, wire.Errorf(wire.Code_NOT_AUTHORISED, "the program of node %s does not allow drills", n.cfg.Name)
+func (o *Operator) serveKill(_ context.Context, req killReq) (struct{}, error) {
+	if o.cfg.Local.Kill == nil {
+		return struct{}{}, wire.Errorf(wire.Code_NOT_AUTHORISED, "the program of node %s does not allow drills", o.cfg.Name)
 	}
 	if req.Now {
-		n.cfg.Log.Warn("this node ends now: a drill")
-		n.cfg.OnKill()
+		o.cfg.Log.Warn("this node ends now: a drill")
+		o.cfg.Local.Kill()
 	}
-	return nil, nil
+	return struct{}{}, nil
 }

@@ -1,0 +1,85 @@
+package operator
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/lease"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+func (o *Operator) limits(ctx context.Context, _ struct{}) (out admin.Limits, err error) {
+	if err := o.cfg.CatchUp(ctx); err != nil {
+		return out, err
+	}
+	o.cfg.State.View(func(st *store.Store) {
+		out = admin.Limits{LeaseUS: st.Lease().Microseconds(), Keys: []admin.KeyQuota{}}
+		out.ByteBudget.Used, out.ByteBudget.Limit = st.ByteBudget()
+		identity, address := st.Quotas()
+		out.Identity, out.Address = quotaOf(identity), quotaOf(address)
+		keys, used := st.KeyQuotas()
+		for i, q := range keys {
+			out.Keys = append(out.Keys, admin.KeyQuota{Prefix: q.GetPrefix(), Used: used[i], Limit: q.GetBytes()})
+		}
+	})
+	return out, nil
+}
+
+func (o *Operator) setLimits(ctx context.Context, c admin.LimitsChange) (admin.Limits, error) {
+	if c.ByteBudget == 0 && c.LeaseUS == 0 && c.Identity == nil && c.Address == nil && c.Keys == nil {
+		return admin.Limits{}, wire.Errorf(wire.Code_BAD_REQUEST, "no limit to change is given")
+	}
+	if c.ByteBudget != 0 {
+		set := &wire.SetLimits{ByteBudget: c.ByteBudget, By: c.By}
+		if err := o.proposeOne(ctx, &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: set}}, "the byte budget must be positive"); err != nil {
+			return admin.Limits{}, err
+		}
+	}
+	if c.LeaseUS > 0 {
+		set := &wire.SetLease{LeaseUs: uint64(c.LeaseUS), By: c.By}
+		if err := o.proposeOne(ctx, &wire.Command{Kind: &wire.Command_SetLease{SetLease: set}}, fmt.Sprintf("a lease lasts %v to %v", lease.TMin, lease.TMax)); err != nil {
+			return admin.Limits{}, err
+		}
+	}
+	if c.Identity != nil || c.Address != nil || c.Keys != nil {
+		if err := o.setQuotas(ctx, c); err != nil {
+			return admin.Limits{}, err
+		}
+	}
+	return o.limits(ctx, struct{}{})
+}
+
+func quotaOf(q *wire.Quota) admin.Quota {
+	return admin.Quota{Sessions: q.GetSessions(), Bytes: q.GetBytes(), Opens: q.GetOpens()}
+}
+
+func quotaRow(q *admin.Quota) *wire.Quota {
+	if q == nil {
+		return nil
+	}
+	return &wire.Quota{Sessions: q.Sessions, Bytes: q.Bytes, Opens: q.Opens}
+}
+
+func (o *Operator) setQuotas(ctx context.Context, c admin.LimitsChange) error {
+	set := &wire.SetLimits{IdentityQuota: quotaRow(c.Identity), AddressQuota: quotaRow(c.Address), By: c.By}
+	if c.Keys != nil {
+		set.KeyQuota = &wire.KeyQuota{Prefix: c.Keys.Prefix, Bytes: c.Keys.Limit}
+	}
+	err := o.proposeOne(ctx, &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: set}}, "the quotas were refused: at most 100 patterns of keys have one, of 1 KiB each")
+	for err == nil && o.countsKeys() { // some with each entry of the log
+		err = o.proposeOne(ctx, &wire.Command{Kind: &wire.Command_Tick{Tick: &wire.Tick{}}}, "")
+	}
+	return err
+}
+
+// countsKeys reports whether the keys of a new quota are still being counted.
+func (o *Operator) countsKeys() (counts bool) {
+	o.cfg.State.View(func(st *store.Store) {
+		list, _ := st.KeyQuotas()
+		counts = slices.ContainsFunc(list, func(q *wire.KeyQuota) bool { return q.GetNext() != 0 })
+	})
+	return counts
+}

@@ -1,0 +1,136 @@
+package operator
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/hex"
+	"strings"
+	"time"
+
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/migrate"
+	"github.com/baton-cluster/baton/store"
+)
+
+// reasonOf parses a migration's reason as the command line spells it.
+func reasonOf(s string) (wire.Reason, error) {
+	if s == "" {
+		return wire.Reason_REASON_ADMIN_REQUEST, nil
+	}
+	if r, ok := wire.Reason_value["REASON_"+strings.ToUpper(s)]; ok && r != 0 {
+		return wire.Reason(r), nil
+	}
+	return 0, wire.Errorf(wire.Code_BAD_REQUEST, "%q is no reason: use planned_maintenance, load_balancing, health_degradation, admin_request, user_requested or emergency", s)
+}
+
+func ReasonName(r wire.Reason) string {
+	return strings.ToLower(strings.TrimPrefix(r.String(), "REASON_"))
+}
+
+// Migrate moves a session through the leader, and returns when the move has ended. It returns
+// NOT_LEADER if there is no leader.
+func (o *Operator) Migrate(ctx context.Context, req admin.MigrateRequest) (admin.MigrationInfo, error) {
+	return viaLeader(o, admin.MethodMigrate, o.migrateByName)(ctx, req)
+}
+
+func (o *Operator) migrateByName(ctx context.Context, req admin.MigrateRequest) (admin.MigrationInfo, error) {
+	reason, err := reasonOf(req.Reason)
+	if err != nil {
+		return admin.MigrationInfo{}, err
+	}
+	target := ""
+	if req.To != "" {
+		w, err := o.cfg.Roster.Find(req.To)
+		if err != nil {
+			return admin.MigrationInfo{}, err
+		}
+		target = w.GetId()
+	}
+	if req.By == "" {
+		req.By = "operator"
+	}
+	rep, err := o.cfg.Director.Migrate(ctx, migrate.Request{
+		Session: req.Session, Target: target, Reason: reason, Priority: req.Priority,
+		Deadline: time.Duration(req.DeadlineUS) * time.Microsecond, By: req.By, Metadata: labelsOf(req.Metadata),
+	})
+	if err != nil {
+		return admin.MigrationInfo{}, err
+	}
+	return o.reportInfo(rep), nil
+}
+
+func (o *Operator) reportInfo(r migrate.Report) admin.MigrationInfo {
+	info := admin.MigrationInfo{
+		Migration: r.Migration, Session: r.Session, State: r.State.String(), From: o.cfg.Roster.Name(r.From), To: o.cfg.Roster.Name(r.To),
+		Epoch: r.Epoch, Reason: ReasonName(r.Reason), By: r.By, Why: r.Why, PauseUS: r.PauseUS,
+		Priority: r.Priority, Metadata: metadataOf(r.Metadata), Steps: []admin.MigrationStep{},
+	}
+	for _, c := range r.Connections {
+		info.Connections = append(info.Connections, admin.MovedConnection{
+			Client: hex.EncodeToString(c.GetClient()), Identity: c.GetIdentity(), ALPN: c.GetAlpn(),
+			TLS: tls.VersionName(uint16(c.GetTlsVersion())), CipherSuite: tls.CipherSuiteName(uint16(c.GetCipherSuite())),
+			RTTUS: c.GetTransport().GetSmoothedRttUs(), BytesSent: c.GetTransport().GetBytesSent(),
+			BytesReceived: c.GetTransport().GetBytesReceived(), PacketsLost: c.GetTransport().GetPacketsLost(),
+		})
+	}
+	if r.Parts != (migrate.Parts{}) {
+		parts := admin.PauseParts(r.Parts)
+		info.Parts = &parts
+	}
+	for _, s := range r.Steps {
+		at, _ := time.Parse(time.RFC3339Nano, s.At)
+		info.Steps = append(info.Steps, admin.MigrationStep{State: s.State.String(), At: at, TookUS: s.TookUS})
+	}
+	return info
+}
+
+// listMigrations returns those under way as the director sees them, and all others as
+// they are in the log, newest first.
+func (o *Operator) listMigrations(_ context.Context, req admin.MigrationsReq) ([]admin.MigrationInfo, error) {
+	req.Limit = orAll(req.Limit)
+	active := map[uint64]migrate.Report{}
+	running := o.cfg.Director.Active()
+	for _, r := range running {
+		active[r.Migration] = r
+	}
+	var rows []*wire.Migration
+	o.cfg.State.View(func(st *store.Store) { rows = st.Migrations(req.Limit) })
+	out := make([]admin.MigrationInfo, 0, len(rows))
+	for _, m := range rows {
+		if r, ok := active[m.GetId()]; ok {
+			out = append(out, o.reportInfo(r))
+			continue
+		}
+		out = append(out, o.migrationInfo(m))
+	}
+	return out, nil
+}
+
+func (o *Operator) migrationInfo(m *wire.Migration) admin.MigrationInfo {
+	epoch := m.GetTargetEpoch()
+	if epoch == 0 {
+		epoch = m.GetSourceEpoch()
+	}
+	return admin.MigrationInfo{
+		Migration: m.GetId(), Session: m.GetSession(), State: migrate.StateOf(m.GetPhase()).String(),
+		From: o.cfg.Roster.Name(m.GetSource().GetWorker()), To: o.cfg.Roster.Name(m.GetTarget().GetWorker()), Epoch: epoch,
+		Reason: ReasonName(m.GetReason()), By: m.GetBy(), Why: m.GetWhy(), PauseUS: m.GetPauseUs(),
+		Priority: m.GetPriority(), Metadata: metadataOf(m.GetMetadata()), Steps: []admin.MigrationStep{},
+	}
+}
+
+func (o *Operator) abortMigration(ctx context.Context, req admin.AbortReq) (admin.MigrationInfo, error) {
+	res, err := o.cfg.Group.ProposeWait(ctx, &wire.Command{Kind: &wire.Command_Abort{Abort: &wire.AbortMigration{Migration: req.Migration, Reason: "aborted by an operator"}}})
+	if err != nil {
+		return admin.MigrationInfo{}, err
+	}
+	switch code := res[0].GetCode(); code {
+	case wire.Code_OK:
+		return o.migrationInfo(res[0].GetMigration()), nil
+	case wire.Code_MIGRATION_PIVOTED:
+		return admin.MigrationInfo{}, wire.Errorf(code, "migration %d has pivoted already: the session is at its target", req.Migration)
+	default:
+		return admin.MigrationInfo{}, wire.Errorf(code, "there is no migration %d", req.Migration)
+	}
+}

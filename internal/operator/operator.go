@@ -1,0 +1,153 @@
+// Package operator is the server side of the admin API, whose methods package admin declares.
+// routes.go binds each method to its handler. Any node accepts any request, and forwards it to
+// the leader if the method requires that.
+//
+// It does not authenticate: the management port admits only the certificates of operators and
+// nodes, and both may call every method.
+package operator
+
+import (
+	"context"
+	"io"
+	"log/slog"
+
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/internal/director"
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/peer"
+	"github.com/baton-cluster/baton/internal/roster"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/membership"
+	"github.com/baton-cluster/baton/migrate"
+	"github.com/baton-cluster/baton/rpcnet"
+	"github.com/baton-cluster/baton/store"
+)
+
+// Proposer commits commands to the replicated log.
+type Proposer interface {
+	ProposeWait(ctx context.Context, cmds ...*wire.Command) ([]*wire.Result, error)
+}
+
+// Group is the Raft group.
+type Group interface {
+	Proposer
+	LogTimeUS() uint64
+	IsLeader() bool
+	Leader() (id, addr string)
+	Stats() cluster.Stats
+	Servers() []cluster.Server
+	Votes(ctx context.Context) (cluster.Votes, error)
+	Promote(ctx context.Context, id string) error
+	Replace(ctx context.Context, id, with string) (heir string, err error)
+	Remove(ctx context.Context, id string, leaving bool) error
+	TransferLeadership(ctx context.Context) error
+}
+
+// State is this node's copy of the replicated state.
+type State interface {
+	View(func(*store.Store))
+	HashAt(index uint64) (hash, at uint64, ok bool)
+	Backup(w io.Writer) error
+}
+
+// Director is this node's director. It is active only on the leader.
+type Director interface {
+	Migrate(ctx context.Context, req migrate.Request) (migrate.Report, error)
+	Active() []migrate.Report
+	AssignNow(ctx context.Context, session string) (*wire.Location, error)
+	Fence(ctx context.Context, worker string, incarnation uint64) error
+	PlanRebalance(director.RebalanceOptions) director.Rebalance
+	Jobs() []director.JobStatus
+	Failovers() []director.Failover
+	Detection() director.Detection
+}
+
+// Keys serves the methods for keys and tokens. *keyring.Keyring implements it.
+type Keys interface {
+	Describe(context.Context) admin.KeyRing
+	Rotate(context.Context, admin.KeyRotation) (admin.KeyRing, error)
+	CreateOpenToken(context.Context, admin.OpenTokenRequest) (admin.OpenToken, error)
+	JoinTokens() []admin.JoinTokenInfo
+	CreateJoinToken(context.Context, admin.JoinTokenReq) (admin.JoinTokenResp, error)
+	RevokeJoinToken(context.Context, admin.JoinTokenReq) (admin.JoinTokenResp, error)
+}
+
+// Access serves the methods for clients and revocations. *server.Access implements it.
+type Access interface {
+	Clients(context.Context, admin.ClientFilter) (admin.ClientList, error)
+	Disconnect(context.Context, admin.DisconnectRequest) (admin.Disconnected, error)
+	ReplaceSecret(context.Context, admin.ReplaceSecretRequest) (admin.ReplacedSecret, error)
+	Revocations(context.Context, admin.RevocationKey) ([]admin.Revocation, error)
+	LiftRevocation(context.Context, admin.RevocationKey) (bool, error)
+}
+
+// Local holds the operations that concern only this node.
+type Local struct {
+	// Ready returns NOT_LEADER, with the reason, until the node has finished starting.
+	// Connections, WebHashes and Leave are not called before that.
+	Ready       func() error
+	Status      func() LocalStatus
+	Debug       func(context.Context, struct{}) (admin.Debug, error)
+	Served      func() []worker.Served
+	Connections func() []rpcnet.Conn
+	WebHashes   func() ([]string, error)
+	// Leave takes the node out of the cluster, and closes it shortly after it has returned nil.
+	Leave func(context.Context) error
+	// Kill ends the process at once. It is nil if the program does not allow that.
+	Kill func()
+}
+
+// Config holds the dependencies of an Operator. All fields are required.
+type Config struct {
+	ID, Name  string // of this node
+	Data      string // its data directory, for temporary files
+	ClusterID func() []byte
+	Group     Group
+	State     State
+	// CatchUp returns when State has all entries that were committed before. It fails with
+	// UNAVAILABLE if no quorum is reached within a few seconds.
+	CatchUp  func(context.Context) error
+	Director Director
+	Keys     Keys
+	Access   Access
+	Local    Local
+	Roster   *roster.Roster
+	// Members and Alive return the opinion of gossip.
+	Members func() []membership.Member
+	Alive   func(id string) (alive, known bool)
+	// Services receives the handlers for the Operators of other nodes.
+	Services *peer.Services
+	Clock    env.Clock
+	Log      *slog.Logger
+}
+
+// Operator is the http.Handler of the admin API on one node. It is safe for concurrent use.
+type Operator struct {
+	cfg     Config
+	routes  map[string]route // by path
+	backups chan struct{}    // semaphore
+}
+
+// New returns an Operator, and registers its calls in cfg.Services. It starts no goroutine.
+func New(cfg Config) *Operator {
+	o := &Operator{cfg: cfg, routes: map[string]route{}, backups: make(chan struct{}, backupsMax)}
+	o.addRoutes()
+	o.registerPeerCalls()
+	return o
+}
+
+func mgmtAddr(w *wire.WorkerRow) string { return w.GetEndpoint().MgmtAddr() }
+
+// proposeOne proposes a single command and turns a refusal into an error.
+func (o *Operator) proposeOne(ctx context.Context, cmd *wire.Command, refused string) error {
+	res, err := o.cfg.Group.ProposeWait(ctx, cmd)
+	if err != nil {
+		return err
+	}
+	if code := res[0].GetCode(); code != wire.Code_OK {
+		return wire.Errorf(code, "%s", refused)
+	}
+	return nil
+}

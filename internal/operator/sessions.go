@@ -1,0 +1,164 @@
+package operator
+
+import (
+	"context"
+	"encoding/hex"
+	"fmt"
+	"math"
+	"sort"
+	"time"
+
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/store"
+)
+
+func (o *Operator) listSessions(_ context.Context, f admin.SessionFilter) ([]admin.SessionInfo, error) {
+	page, err := pageOf(f)
+	if err != nil {
+		return nil, err
+	}
+	id := ""
+	if f.Owner != "" {
+		w, err := o.cfg.Roster.Find(f.Owner)
+		if err != nil {
+			return nil, err
+		}
+		id = w.GetId()
+	}
+	var rows []store.Summary
+	var now uint64
+	o.cfg.State.View(func(st *store.Store) {
+		now = st.TimeUS()
+		if id != "" {
+			rows = st.SessionsOf(id, page)
+		} else {
+			rows = st.Sessions(page)
+		}
+	})
+	return o.infos(rows, now), nil
+}
+
+func pageOf(f admin.SessionFilter) (store.Page, error) {
+	if f.Limit < 1 || f.Limit > admin.SessionsPageMax {
+		return store.Page{}, wire.Errorf(wire.Code_BAD_REQUEST, "a page has 1 to %d sessions: request longer lists page by page", admin.SessionsPageMax)
+	}
+	return store.Page{Prefix: f.Prefix, After: f.After, Limit: f.Limit}, nil
+}
+
+// orAll returns the limit of a list, where 0 stands for all.
+func orAll(limit int) int {
+	if limit <= 0 {
+		return math.MaxInt
+	}
+	return limit
+}
+
+// listUnowned lists sessions without a valid owner.
+func (o *Operator) listUnowned(ctx context.Context, f admin.SessionFilter) ([]admin.SessionInfo, error) {
+	page, err := pageOf(f)
+	if err != nil {
+		return nil, err
+	}
+	if err := o.cfg.CatchUp(ctx); err != nil {
+		return nil, err
+	}
+	var rows []store.Summary
+	var now uint64
+	o.cfg.State.View(func(st *store.Store) {
+		now = st.TimeUS()
+		rows = st.Ownerless(page)
+	})
+	return o.infos(rows, now), nil
+}
+
+func (o *Operator) infos(rows []store.Summary, now uint64) []admin.SessionInfo {
+	out := make([]admin.SessionInfo, 0, len(rows))
+	for _, r := range rows {
+		out = append(out, o.info(r, now))
+	}
+	return out
+}
+
+func (o *Operator) info(s store.Summary, now uint64) admin.SessionInfo {
+	i := admin.SessionInfo{
+		ID: s.ID, Incarnation: s.Owner.GetIncarnation(), Epoch: s.Epoch, Identity: s.Identity, Attached: s.Attached,
+		TTLS: int64(s.TTLUS / 1e6), ExpiresInS: -1, Bytes: s.Bytes, Migration: s.Migration,
+	}
+	if s.Valid {
+		i.Owner = o.cfg.Roster.Name(s.Owner.GetWorker())
+	}
+	if s.ExpiresUS != 0 {
+		i.ExpiresInS = max(0, int64(s.ExpiresUS)-int64(now)) / 1e6
+	}
+	return i
+}
+
+func (o *Operator) row(ctx context.Context, id string) (row *wire.SessionRow, sum store.Summary, now uint64, err error) {
+	if err := wire.CheckSessionID(id); err != nil {
+		return nil, sum, 0, err
+	}
+	if err := o.cfg.CatchUp(ctx); err != nil {
+		return nil, sum, 0, err
+	}
+	var gone wire.Code
+	o.cfg.State.View(func(st *store.Store) {
+		row = st.Row(id)
+		sum, _ = st.Session(id)
+		now = st.TimeUS()
+		gone = st.Location(id).GetGone()
+	})
+	if row == nil {
+		return nil, sum, 0, wire.Errorf(gone, "there is no session %q", id)
+	}
+	return row, sum, now, nil
+}
+
+func (o *Operator) showSession(ctx context.Context, ref admin.SessionRef) (admin.SessionInfo, error) {
+	row, sum, now, err := o.row(ctx, ref.ID)
+	if err != nil {
+		return admin.SessionInfo{}, err
+	}
+	i := o.info(sum, now)
+	var last *wire.ClientWindow
+	for _, c := range row.GetClients() {
+		if last == nil || c.GetAttached() > last.GetAttached() {
+			last = c
+		}
+	}
+	i.NextSeq, i.AckedSeq = last.GetLast()+1, last.GetAck()
+	i.StateHash = fmt.Sprintf("%016x", stateDigest(row))
+	for _, a := range row.GetAttachments() {
+		i.Clients = append(i.Clients, hex.EncodeToString(a.GetClient()))
+		i.ClientIdentities = append(i.ClientIdentities, worker.IdentityOf(row, string(a.GetClient())))
+	}
+	return i, nil
+}
+
+// stateDigest hashes a session's keys and values.
+func stateDigest(row *wire.SessionRow) uint64 {
+	return wire.Digest(&wire.Write{Changes: row.GetState()})
+}
+
+func (o *Operator) explain(ctx context.Context, ref admin.SessionRef) (admin.Explanation, error) {
+	id := ref.ID
+	row, _, _, err := o.row(ctx, id)
+	e := admin.Explanation{ID: id, Changes: []admin.OwnerChange{}, Acts: o.acts(id)}
+	if wire.CodeOf(err) == wire.Code_UNAVAILABLE || err != nil && len(e.Acts) == 0 {
+		return admin.Explanation{}, err
+	}
+	if err != nil {
+		e.Gone = wire.CodeOf(err).Label()
+	}
+	for _, h := range row.GetHistory() {
+		e.Changes = append(e.Changes, admin.OwnerChange{
+			Epoch: h.GetEpoch(), Owner: o.cfg.Roster.Name(h.GetOwner().GetWorker()), Incarnation: h.GetOwner().GetIncarnation(),
+			From: o.cfg.Roster.Name(h.GetFrom()), Index: h.GetIndex(), At: time.UnixMicro(h.GetWallUs()).UTC(),
+			Reason: h.GetReason(), By: h.GetBy(), Migration: h.GetMigration(), PauseUS: h.GetPauseUs(),
+		})
+	}
+	o.noteMigrations(&e)
+	sort.SliceStable(e.Changes, func(i, j int) bool { return e.Changes[i].Epoch < e.Changes[j].Epoch })
+	return e, nil
+}

@@ -1,0 +1,230 @@
+package operator
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"fmt"
+	"maps"
+	"time"
+
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/internal/roster"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+// LocalStatus holds the figures of a node that come neither from Raft nor from the director.
+type LocalStatus struct {
+	Faults  []admin.Fault    `json:"faults,omitempty"`
+	LeaseUS int64            `json:"lease_left_us"`
+	Conns   admin.ConnCounts `json:"conns"`
+	CertEnd time.Time        `json:"certificate_end,omitzero"`
+	ClockUS int64            `json:"clock_ahead_us,omitempty"`
+}
+
+// nodeReport is one node's contribution to a Status.
+type nodeReport struct {
+	LocalStatus
+	Applied  uint64      `json:"applied"`
+	FsyncP99 int64       `json:"fsync_p99_us"`
+	Writes   uint64      `json:"log_writes"`
+	Batch    admin.Batch `json:"batch"`
+	// Suspects holds the director's reasons for suspecting workers, by id. Only a leader has any.
+	Suspects  map[string]string     `json:"suspects,omitempty"`
+	Detection admin.DetectionCounts `json:"detection"`
+}
+
+func (o *Operator) localReport(context.Context, struct{}) (nodeReport, error) {
+	st, found := o.cfg.Group.Stats(), o.cfg.Director.Detection()
+	r := nodeReport{
+		LocalStatus: o.cfg.Local.Status(), Applied: st.Applied, FsyncP99: st.FsyncP99.Microseconds(), Writes: st.LogWrites,
+		Batch:    admin.Batch{Entries: st.Entries, Commands: st.Commands},
+		Suspects: found.Suspects, Detection: admin.DetectionCounts{FalseAlarms: found.FalseAlarms, Fences: found.Fences},
+	}
+	for _, b := range st.BatchSizes {
+		r.Batch.Histogram = append(r.Batch.Histogram, admin.BatchBucket{Max: b.Max, Entries: b.Count})
+	}
+	return r, nil
+}
+
+func (o *Operator) Status(ctx context.Context) admin.Status {
+	locals, _ := roster.Gather(ctx, o.cfg.Roster, o.cfg.Roster.Workers(), callReport, struct{}{}, o.localReport)
+	votes := o.votes(ctx)
+	leaderID, leaderAddr := o.cfg.Group.Leader()
+	stats := o.cfg.Group.Stats()
+	servers := o.cfg.Group.Servers()
+	voters, reachable := map[string]bool{}, 0
+	for _, s := range servers {
+		voters[s.ID] = s.Voter
+	}
+	out := admin.Status{
+		ClusterID: hex.EncodeToString(o.cfg.ClusterID()), LeaderAddr: leaderAddr, Term: stats.Term, AppliedIndex: stats.Applied,
+	}
+	o.cfg.State.View(func(st *store.Store) {
+		counts, c := st.Counts(), st.Cluster()
+		out.FeatureLevel, out.Epoch = c.GetFeatureLevel(), c.GetEpochs()
+		out.Sessions = admin.SessionTotal{Total: counts.Sessions, Attached: counts.Attached, Migrating: counts.Migrating}
+		out.Keys, _ = st.KeyCount()
+		out.ByteBudget.Used, out.ByteBudget.Limit = st.ByteBudget()
+		for _, w := range o.cfg.Roster.WorkersIn(st) {
+			l, asked := locals[w.GetId()]
+			ns := nodeStatus(w, voters[w.GetId()])
+			ns.Sessions, ns.Attached = counts.Owned[w.GetId()], counts.OwnedAttached[w.GetId()]
+			ns.Reachable, ns.AppliedIndex, ns.FsyncP99US, ns.LogWrites, ns.Batch = asked, l.Applied, l.FsyncP99, l.Writes, l.Batch
+			ns.LeaseLeftUS = l.LeaseUS
+			ns.Conns, ns.CertificateEnd, ns.ClockAheadUS = l.Conns, l.CertEnd, l.ClockUS
+			out.Nodes = append(out.Nodes, ns)
+		}
+	})
+	out.Nodes = append(out.Nodes, o.unregistered(servers)...)
+	suspects, newest := map[string]string{}, uint64(0)
+	for _, l := range locals {
+		newest = max(newest, l.Applied)
+		maps.Copy(suspects, l.Suspects)
+		out.Detection.FalseAlarms += l.Detection.FalseAlarms
+		out.Detection.Fences += l.Detection.Fences
+	}
+	out.VotesPending, out.VotesMissing = votes.Pending, votes.Missing
+	out.Healthy = leaderID != "" && votes == cluster.Votes{}
+	for i := range out.Nodes {
+		ns := &out.Nodes[i]
+		if ns.ID == leaderID {
+			out.Leader = ns.Name
+		}
+		why, suspected := suspects[ns.ID]
+		if alive, known := o.cfg.Alive(ns.ID); known && !alive {
+			why, suspected = cmp.Or(why, "dead by gossip"), true
+		}
+		if suspected && ns.State != "fenced" {
+			ns.State, ns.Suspicion = "suspect", why
+		}
+		ns.Faults = nonNil(locals[ns.ID].Faults)
+		if ns.Reachable {
+			ns.Faults = append(ns.Faults, lagFaults(ns.AppliedIndex, newest)...)
+		}
+		if ns.Voter && ns.Reachable && len(ns.Faults) == 0 {
+			reachable++
+		}
+		out.Healthy = out.Healthy && ns.Reachable && (ns.State == "active" || ns.State == "draining") && len(ns.Faults) == 0
+	}
+	// Raft counts all that are configured, whether they ever registered or not.
+	out.Quorum = len(voterIDs(voters))/2 + 1
+	out.FailureTolerance = tolerance(reachable, out.Quorum, out.Leader != "")
+	return out
+}
+
+// LagMax is how many entries a node may have applied fewer than the most advanced node. A busy
+// cluster commits as many in about half a second, so it covers the time between the nodes' answers.
+const LagMax = 1024
+
+// lagFaults returns the fault of a node that is far behind. The node cannot report that fault
+// itself: it may receive heartbeats only.
+func lagFaults(applied, newest uint64) []admin.Fault {
+	if applied+LagMax >= newest {
+		return nil
+	}
+	return []admin.Fault{{Code: "behind", Message: fmt.Sprintf(
+		"it has applied %d of %d log entries: wait until it has caught up before you stop another node", applied, newest)}}
+}
+
+// tolerance returns how many voters more may be lost, negative if nothing can be written.
+// Voters with a fault do not count among the sound ones. Where there is a leader, enough
+// of them vote nevertheless.
+func tolerance(sound, quorum int, led bool) int {
+	if led {
+		return max(sound-quorum, 0)
+	}
+	return sound - quorum
+}
+
+// votes asks the leader how the votes stand. While there is no leader, none is counted.
+func (o *Operator) votes(ctx context.Context) cluster.Votes {
+	ctx, cancel := context.WithTimeout(ctx, 2*roster.CallTimeout)
+	defer cancel()
+	v, err := o.cfg.Group.Votes(ctx)
+	if err != nil {
+		o.cfg.Log.Debug("the votes cannot be counted", "err", err)
+	}
+	return v
+}
+
+func voterIDs(voters map[string]bool) (ids []string) {
+	for id, v := range voters {
+		if v {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+func nodeStatus(w *wire.WorkerRow, voter bool) admin.NodeStatus {
+	roles := []string{"worker"}
+	if voter {
+		roles = []string{"server", "worker"}
+	}
+	ns := admin.NodeStatus{
+		Name: w.GetName(), ID: w.GetId(), Incarnation: w.GetIncarnation(), Roles: roles, Voter: voter,
+		State: stateName(w.GetState()), Endpoint: endpointOf(w.GetEndpoint()), Version: w.GetVersion(),
+	}
+	if w.GetState() == wire.WorkerState_WORKER_STATE_DRAINING && !w.GetUntilRegister() {
+		ns.DrainedBy = cmp.Or(w.GetReason(), "an operator")
+	}
+	return ns
+}
+
+func stateName(s wire.WorkerState) string {
+	switch s {
+	case wire.WorkerState_WORKER_STATE_ACTIVE:
+		return "active"
+	case wire.WorkerState_WORKER_STATE_DRAINING:
+		return "draining"
+	case wire.WorkerState_WORKER_STATE_FENCED:
+		return "fenced"
+	}
+	return "unknown"
+}
+
+func endpointOf(e *wire.Endpoint) admin.Endpoint {
+	return admin.Endpoint{Host: e.GetHost(), UserPort: int(e.GetUserPort()), MgmtHost: e.ManagementHost(), MgmtPort: int(e.GetMgmtPort())}
+}
+
+func (o *Operator) memberList() []admin.Member {
+	voters := map[string]bool{}
+	for _, s := range o.cfg.Group.Servers() {
+		voters[s.ID] = s.Voter
+	}
+	seen := map[string]string{}
+	contact := map[string]time.Duration{}
+	now := o.cfg.Clock.Wall()
+	for _, m := range o.cfg.Members() {
+		seen[m.ID] = string(m.State)
+		contact[m.ID] = now.Sub(m.LastSeen)
+	}
+	out := []admin.Member{}
+	for _, w := range o.cfg.Roster.Workers() {
+		m := admin.Member{
+			ID: w.GetId(), Name: w.GetName(), Incarnation: w.GetIncarnation(), Zone: w.GetZone(), Voter: voters[w.GetId()],
+			Gossip: "unknown", State: stateName(w.GetState()), Endpoint: endpointOf(w.GetEndpoint()), Version: w.GetVersion(),
+		}
+		if g, ok := seen[w.GetId()]; ok {
+			m.Gossip, m.LastContactUS = g, contact[w.GetId()].Microseconds()
+		}
+		out = append(out, m)
+	}
+	return out
+}
+
+// nonNil makes an empty list print as one.
+func nonNil[T any](list []T) []T {
+	if list == nil {
+		return []T{}
+	}
+	return list
+}
+
+func (o *Operator) webHashes(context.Context, struct{}) (admin.WebHashes, error) {
+	hashes, err := o.cfg.Local.WebHashes()
+	return admin.WebHashes{Hashes: hashes}, err
+}
