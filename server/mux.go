@@ -1,13 +1,33 @@
 package server
 
 import (
+	"fmt"
+
+	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 )
 
 // Mux maps methods to handlers, and holds the application's hooks. Register
 // everything before the node opens, and the same on all nodes. Methods panic when a
 // method or hook is registered twice.
-type Mux struct{ m *worker.Mux }
+type Mux struct {
+	methods    map[string]*method
+	middleware []Middleware
+	invoke     Invoker // dispatch, wrapped in the middleware
+
+	onAlarm  func(*Tx, string, []byte) error
+	onFreeze func(string, Fence) ([]byte, error)
+	onResume func(string, uint64, []byte, bool)
+	onEnd    func(string, EndReason)
+}
+
+// method is a registered method. One of its handlers is set.
+type method struct {
+	worker.Method
+	write  Handler
+	read   ReadHandler
+	stream StreamHandler
+}
 
 // Handler runs one call. What it writes through tx commits together with the reply,
 // once, or not at all. After an error nothing is written, and the error is the reply:
@@ -33,46 +53,61 @@ type ReadHandler func(v *View, payload []byte) ([]byte, error)
 type StreamHandler func(st *ServerStream) error
 
 // NewMux returns an empty Mux.
-func NewMux() *Mux { return &Mux{worker.NewMux()} }
+func NewMux() *Mux {
+	m := &Mux{methods: map[string]*method{}}
+	m.invoke = m.dispatch
+	return m
+}
+
+func (m *Mux) register(name string, entry *method) {
+	mustBeNew(fmt.Sprintf("method %q", name), wire.OwnMethod(name) || m.methods[name] != nil)
+	m.methods[name] = entry
+}
+
+func mustBeNew(name string, exists bool) {
+	if exists {
+		panic("baton: " + name + " is registered twice")
+	}
+}
 
 // Handle registers a method that may write.
-func (m *Mux) Handle(method string, h Handler) {
-	m.m.Handle(method, func(tx *worker.Tx, payload []byte) ([]byte, error) { return h(&Tx{tx}, payload) })
+func (m *Mux) Handle(name string, h Handler) {
+	m.register(name, &method{Method: worker.Method{Kind: worker.MethodWrite}, write: h})
 }
 
 // HandleInternal registers a method for the back end. [Node.Call] reaches it, from a program, an
 // alarm or another session. Clients get PERMISSION_DENIED, unless Config.Authorize has granted
 // them [baton.PermitInternal].
-func (m *Mux) HandleInternal(method string, h Handler) {
-	m.m.HandleInternal(method, func(tx *worker.Tx, payload []byte) ([]byte, error) { return h(&Tx{tx}, payload) })
+func (m *Mux) HandleInternal(name string, h Handler) {
+	m.register(name, &method{Method: worker.Method{Kind: worker.MethodWrite, Internal: true}, write: h})
 }
 
 // HandleRead registers a read-only method. Clients query it, and may call it.
-func (m *Mux) HandleRead(method string, h ReadHandler) { m.m.HandleRead(method, h.inner()) }
+func (m *Mux) HandleRead(name string, h ReadHandler) {
+	m.register(name, &method{Method: worker.Method{Kind: worker.MethodRead}, read: h})
+}
 
 // handleQuickRead is HandleRead for a handler that never blocks.
-func (m *Mux) handleQuickRead(method string, h ReadHandler) { m.m.HandleQuickRead(method, h.inner()) }
-
-func (h ReadHandler) inner() worker.ReadHandler {
-	return func(v *worker.View, payload []byte) ([]byte, error) { return h(&View{v}, payload) }
+func (m *Mux) handleQuickRead(name string, h ReadHandler) {
+	m.register(name, &method{Method: worker.Method{Kind: worker.MethodRead, Quick: true}, read: h})
 }
 
 // HandleStream registers a method that clients open byte streams to.
-func (m *Mux) HandleStream(method string, h StreamHandler, options ...StreamOption) {
-	inner := make([]worker.StreamOption, len(options))
-	for i, o := range options {
-		inner[i] = o.option
+func (m *Mux) HandleStream(name string, h StreamHandler, options ...StreamOption) {
+	entry := &method{Method: worker.Method{Kind: worker.MethodStream}, stream: h}
+	for _, o := range options {
+		entry.Resumable = entry.Resumable || o.resumable
 	}
-	m.m.HandleStream(method, func(st *worker.ServerStream) error { return h(&ServerStream{st}) }, inner...)
+	m.register(name, entry)
 }
 
 // StreamOption changes how [Mux.HandleStream] serves a method: see [Resumable].
-type StreamOption struct{ option worker.StreamOption }
+type StreamOption struct{ resumable bool }
 
 // Resumable lets the streams of a method continue after planned moves. The handler must
 // acknowledge what it has processed with [ServerStream.Ack]: the next handler reads on
 // from there. Without this option a move ends the stream with STREAM_MOVED.
-func Resumable() StreamOption { return StreamOption{worker.Resumable()} }
+func Resumable() StreamOption { return StreamOption{resumable: true} }
 
 // OnFreeze registers the hook that returns what the application holds in memory for a
 // session, so that a planned move can bring it to the next owner. No handler of the
@@ -82,7 +117,8 @@ func Resumable() StreamOption { return StreamOption{worker.Resumable()} }
 // The session stays where it is if the hook returns an error, panics, or takes longer
 // than five seconds.
 func (m *Mux) OnFreeze(hook func(session string, fence Fence) ([]byte, error)) {
-	m.m.OnFreeze(func(session string, fence worker.Fence) ([]byte, error) { return hook(session, Fence(fence)) })
+	mustBeNew("OnFreeze", m.onFreeze != nil)
+	m.onFreeze = hook
 }
 
 // OnResume registers the hook that takes what OnFreeze returned. It runs before any
@@ -91,7 +127,8 @@ func (m *Mux) OnFreeze(hook func(session string, fence Fence) ([]byte, error)) {
 // still hold for the session is out of date. The hook does not run for a session that was
 // opened here, nor where node after node ended while it ran. It must return within five seconds.
 func (m *Mux) OnResume(hook func(session string, epoch uint64, live []byte, ok bool)) {
-	m.m.OnResume(hook)
+	mustBeNew("OnResume", m.onResume != nil)
+	m.onResume = hook
 }
 
 // OnAlarm registers the handler of alarms, which [Tx.SetAlarm] sets. It runs at the session's
@@ -100,7 +137,8 @@ func (m *Mux) OnResume(hook func(session string, epoch uint64, live []byte, ok b
 // nothing is written, the alarm is over, and the error is in the node's log: to try again,
 // set the alarm again and return nil.
 func (m *Mux) OnAlarm(h func(tx *Tx, name string, payload []byte) error) {
-	m.m.OnAlarm(func(tx *worker.Tx, name string, payload []byte) error { return h(&Tx{tx}, name, payload) })
+	mustBeNew("OnAlarm", m.onAlarm != nil)
+	m.onAlarm = h
 }
 
 // OnEnd registers the hook that runs when this node does not own a session any more, so
@@ -117,7 +155,8 @@ func (m *Mux) OnAlarm(h func(tx *Tx, name string, payload []byte) error) {
 // killed. It runs soon after the node has learned of the end. If the same node becomes the
 // owner again, the hook returns before the session is served, or after five seconds.
 func (m *Mux) OnEnd(hook func(session string, why EndReason)) {
-	m.m.OnEnd(func(session string, why worker.EndReason) { hook(session, EndReason(why)) })
+	mustBeNew("OnEnd", m.onEnd != nil)
+	m.onEnd = hook
 }
 
 // EndReason says why a node does not own a session any more; see [Mux.OnEnd].

@@ -322,10 +322,9 @@ func (n *Node) openWorker(context.Context) error {
 	if err != nil {
 		return err
 	}
-	n.cfg.Mux.m.LogTo(n.cfg.Log)
 	n.worker = worker.New(worker.Config{
 		ID: n.id, Self: n.self, ClusterID: n.record.ClusterID, Log: n.cluster, View: n.cluster.FSM().View, Peers: workerCalls{n},
-		App: n.cfg.Mux.m, Clock: n.cfg.Clock, Rand: rand.Reader, Seals: n.keys,
+		App: application{n.cfg.Mux}, Clock: n.cfg.Clock, Rand: rand.Reader, Seals: n.keys,
 		Logger: n.cfg.Log, OnFenced: func() { n.keeper.NotifyFenced() }, Spread: n.spread, Lease: n.readLease, Alive: n.liveness.alive,
 		CatchUp: n.current, LogTime: n.cluster.LogTimeUS,
 		SignPass: n.identity.SignPass, Wall: n.wall, StallAfter: worker.StallElections * timings.Election,

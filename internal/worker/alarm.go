@@ -35,18 +35,6 @@ const (
 	alarmRetryMax = time.Minute
 )
 
-// AlarmHandler runs when an alarm is due. What it writes through tx commits together with
-// the end of the alarm. An error drops the writes, and the alarm is over nevertheless.
-type AlarmHandler func(tx *Tx, name string, payload []byte) error
-
-// OnAlarm registers the handler of all alarms. It panics if there is one already.
-func (m *Mux) OnAlarm(h AlarmHandler) {
-	if m.onAlarm != nil {
-		panic("baton: OnAlarm is registered twice")
-	}
-	m.onAlarm = h
-}
-
 // SetAlarm makes the alarm handler run after some time, with name and payload, once. It
 // replaces the session's alarm of the same name. It fails with BAD_KEY, VALUE_TOO_LARGE or
 // BAD_REQUEST.
@@ -58,7 +46,7 @@ func (tx *Tx) SetAlarm(name string, after time.Duration, payload []byte) error {
 		return wire.Errorf(wire.Code_VALUE_TOO_LARGE, "%s", refusal(wire.Code_VALUE_TOO_LARGE))
 	case after > wire.TTLMax:
 		return wire.Errorf(wire.Code_BAD_REQUEST, "an alarm is at most %v away, not %v", wire.TTLMax, after)
-	case tx.w.cfg.App.onAlarm == nil:
+	case !tx.w.app.Hooks().Alarm:
 		return wire.Errorf(wire.Code_BAD_REQUEST, "no handler runs alarms: register one with Mux.OnAlarm")
 	}
 	return tx.changeAlarm(&wire.AlarmChange{Name: name, AfterUs: uint64(max(after, 0).Microseconds()), Payload: bytes.Clone(payload)})
@@ -158,13 +146,13 @@ func (s *session) unattended() {
 		s.drop(wire.Code_NOT_ATTACHED, why)
 		return
 	}
-	if s.w.cfg.App.onAlarm != nil {
+	if s.w.app.Hooks().Alarm {
 		s.w.alarms.add(s.id)
 	}
 }
 
 func (s *session) alarmSoon() bool {
-	if s.w.cfg.App.onAlarm == nil {
+	if !s.w.app.Hooks().Alarm {
 		return false
 	}
 	soon := s.w.cfg.LogTime() + uint64(alarmAhead.Microseconds())
@@ -244,7 +232,7 @@ func (s *session) nextTurn() *group {
 
 // nextAlarm returns the first alarm if it is due. If not, it sets the timer.
 func (s *session) nextAlarm() *group {
-	if s.act == nil || s.w.cfg.App.onAlarm == nil {
+	if s.act == nil || !s.w.app.Hooks().Alarm {
 		return nil
 	}
 	a, left := s.soonestAlarm()
@@ -262,7 +250,7 @@ func (s *session) nextAlarm() *group {
 		})
 		return nil
 	}
-	r := &request{method: "OnAlarm", payload: a.GetPayload(), again: a.GetDueUs() < s.act.since}
+	r := &request{origin: FromAlarm, method: a.GetName(), seq: a.GetSet(), payload: a.GetPayload(), again: a.GetDueUs() < s.act.since}
 	t := s.ringer.of(a)
 	t.again = s.w.cfg.Clock.Now() + max(t.pause, alarmRetry)
 	s.ringer.note(a, t)
@@ -304,29 +292,16 @@ func (r *ringer) note(a *wire.Alarm, t tried) {
 // runAlarm runs the handler and makes its command. There is none if this node stops serving
 // the session: the next owner runs the alarm.
 func (g *group) runAlarm() {
-	a, r, app := g.alarm, g.reqs[0], g.s.w.cfg.App
-	tx := &Tx{w: g.s.w, over: newOverlay(g.act, 1), caller: &r.caller, fence: Fence{
-		Session: g.s.id, Epoch: g.act.epoch, Client: "alarm " + a.GetName(), Seq: a.GetSet(), Identity: g.act.opener,
-	}}
-	reply := g.outcome
-	if reply == nil {
-		reply = g.endsNodes(tx, r)
-	}
-	if reply == nil {
-		reply = app.run(tx, r, func(tx *Tx, payload []byte) ([]byte, error) { return nil, app.onAlarm(tx, a.GetName(), payload) })
-	}
-	if reply == nil {
+	a := g.alarm
+	w := g.invoke(g.reqs[0], newOverlay(g.act, 1), "alarm "+a.GetName(), g.act.opener)
+	if w == nil {
 		return
 	}
-	if reply.GetCode() != wire.Code_OK {
+	if reply := w.GetReply(); reply.GetCode() != wire.Code_OK {
 		g.s.w.cfg.Logger.Error("the handler of an alarm failed", "session", g.s.id, "alarm", a.GetName(), "code", reply.GetCode(), "err", reply.GetMessage())
 	}
-	w := &wire.Write{
-		Session: g.s.id, Epoch: g.act.epoch, Owner: g.act.owner, Changes: tx.changes(), Pushes: tx.pushes, Alarms: tx.alarms,
-		Ran: &wire.Alarm{Name: a.GetName(), Set: a.GetSet()},
-	}
-	w.Digest = wire.Digest(w)
-	g.cmds = []*wire.Command{{Kind: &wire.Command_Write{Write: w}}}
+	w.Reply, w.Ran = nil, &wire.Alarm{Name: a.GetName(), Set: a.GetSet()}
+	g.addWrite(w)
 }
 
 // resolveAlarm takes the log's answer. s.mu is held.
@@ -343,18 +318,15 @@ func (g *group) resolveAlarm(res []*wire.Result, err error) {
 		}
 		return
 	}
+	if !g.record(g.cmds[0], res[0]) {
+		return
+	}
 	switch code := res[0].GetCode(); code {
 	case wire.Code_OK:
 		delete(s.ringer.tried, g.alarm.GetName())
-		if res[0].GetDuplicate() || res[0].GetBefore() != s.act.change {
-			s.stale = true
-			return
+		if !s.stale {
+			s.sendAllPushes()
 		}
-		s.act.advance(g.cmds[0], res[0])
-		s.sendAllPushes()
-	case wire.Code_STALE_EPOCH, wire.Code_STALE_INCARNATION, wire.Code_UNKNOWN_SESSION,
-		wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED:
-		s.lost(code)
 	case wire.Code_RETRY: // not due yet by the log's time
 		t := s.ringer.of(g.alarm)
 		t.again = s.w.cfg.Clock.Now() + time.Duration(g.alarm.GetDueUs()-res[0].GetTimeUs())*time.Microsecond

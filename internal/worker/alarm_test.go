@@ -25,7 +25,7 @@ type alarmWorld struct {
 
 func newAlarmWorld(t *testing.T, names ...string) *alarmWorld {
 	a := &alarmWorld{}
-	a.world = newWorldWith(t, func(m *Mux) {
+	a.world = newWorldWith(t, func(m *testApp) {
 		m.Handle("alarm", func(tx *Tx, p []byte) ([]byte, error) {
 			name, in, _ := strings.Cut(string(p), " ")
 			after, err := time.ParseDuration(in)

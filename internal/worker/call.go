@@ -33,7 +33,7 @@ var errAskAgain = wire.Errorf(wire.Code_RETRY, "the session was not served here:
 // to have happened, and the call may be repeated with the same seq.
 func (w *Worker) Call(ctx context.Context, caller *wire.Owner, f *wire.CallReq) (*wire.Reply, error) {
 	c := &call{caller: caller, answer: make(chan callAnswer, 1), req: &request{
-		seq: f.GetSeq(), ack: f.GetAck(), again: f.GetAgain(), method: f.GetMethod(), payload: f.GetPayload(), internal: true,
+		seq: f.GetSeq(), ack: f.GetAck(), again: f.GetAgain(), method: f.GetMethod(), payload: f.GetPayload(), internal: true, origin: FromNode,
 	}}
 	if us := f.GetTimeoutUs(); us > 0 && us < timeoutUSMax {
 		c.req.caller.expires = w.cfg.Clock.Now() + time.Duration(us)*time.Microsecond
@@ -115,30 +115,13 @@ func (s *session) nextCall() *group {
 // runCall runs the handler and makes its command.
 func (g *group) runCall() {
 	c, r := g.call, g.reqs[0]
-	tx := &Tx{w: g.s.w, over: newOverlay(g.act, 1), caller: &r.caller, fence: Fence{
-		Session: g.s.id, Epoch: g.act.epoch, Client: store.CallerWindow(c.caller), Seq: r.seq, Identity: g.act.opener,
-	}}
-	var own Handler
-	switch r.method {
-	case wire.PushMethod:
-		own = func(tx *Tx, payload []byte) ([]byte, error) { return nil, tx.Push(payload) }
-	case wire.AckMethod:
-		own = func(*Tx, []byte) ([]byte, error) { return nil, nil }
-	}
-	reply := g.endsNodes(tx, r)
-	if reply == nil {
-		reply = g.s.w.cfg.App.run(tx, r, own)
-	}
-	if reply == nil {
+	w := g.invoke(r, newOverlay(g.act, 1), store.CallerWindow(c.caller), g.act.opener)
+	if w == nil {
 		c.fail(errAskAgain)
 		return
 	}
-	w := &wire.Write{
-		Session: g.s.id, Epoch: g.act.epoch, Owner: g.act.owner, Caller: c.caller, Seq: r.seq, Ack: r.ack,
-		Changes: tx.changes(), Pushes: tx.pushes, Alarms: tx.alarms, Reply: reply,
-	}
-	w.Digest = wire.Digest(w)
-	g.cmds = []*wire.Command{{Kind: &wire.Command_Write{Write: w}}}
+	w.Caller, w.Seq, w.Ack = c.caller, r.seq, r.ack
+	g.addWrite(w)
 }
 
 // resolveCall takes the log's answer. s.mu is held.
@@ -151,27 +134,17 @@ func (g *group) resolveCall(res []*wire.Result, err error) {
 		}
 		return
 	}
-	switch code := res[0].GetCode(); code {
-	case wire.Code_OK:
+	served := g.record(g.cmds[0], res[0])
+	switch code := res[0].GetCode(); {
+	case code == wire.Code_OK:
 		c.answer <- callAnswer{reply: res[0].GetReply()}
-		switch {
-		case s.act != g.act:
-		case res[0].GetDuplicate() || res[0].GetBefore() != s.act.change:
-			s.stale = true
-		default:
-			s.act.advance(g.cmds[0], res[0])
+		if served && !s.stale {
 			s.sendAllPushes()
 		}
-	case wire.Code_STALE_EPOCH, wire.Code_STALE_INCARNATION, wire.Code_UNKNOWN_SESSION,
-		wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED:
+	case endsOwnership(code), code == wire.Code_REPLY_CACHE_FULL:
 		c.fail(errAskAgain)
-		if s.act == g.act {
-			s.lost(code)
-		}
-	case wire.Code_REPLY_CACHE_FULL:
-		c.fail(errAskAgain)
-	case wire.Code_CLIENT_GONE, wire.Code_REPLY_GONE:
-		c.fail(wire.Errorf(wire.Code_CLIENT_GONE, "the node that calls was taken for dead: it is not known whether the call took effect"))
+	case code == wire.Code_CLIENT_GONE, code == wire.Code_REPLY_GONE:
+		c.fail(wire.Errorf(wire.Code_CLIENT_GONE, "the calling node was considered dead: it is not known whether the call took effect"))
 	default:
 		c.fail(wire.Errorf(code, "%s", refusal(code)))
 	}

@@ -83,7 +83,7 @@ func TestHandlerEndsAtItsDeadline(t *testing.T) {
 		defer wk.Wait()
 		defer wk.Close()
 		tx := &Tx{w: wk, over: newOverlay(&activation{}, 1), caller: &r.caller}
-		if reply := w.mux.run(tx, r, nil); reply.GetCode() != wire.Code_DEADLINE_EXCEEDED {
+		if reply := tx.run(r); reply.GetCode() != wire.Code_DEADLINE_EXCEEDED {
 			t.Errorf("%v", reply)
 		}
 	})

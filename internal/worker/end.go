@@ -1,8 +1,6 @@
 package worker
 
 import (
-	"runtime/debug"
-
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
@@ -10,7 +8,7 @@ import (
 // EndReason says why a node does not own a session any more.
 type EndReason string
 
-// The reasons that an EndHook is called with.
+// The reasons that Application.End is called with.
 const (
 	EndClosed  EndReason = "closed"  // a client or an operator closed the session
 	EndExpired EndReason = "expired" // no client was attached for the session's TTL
@@ -21,28 +19,7 @@ const (
 	EndStopped EndReason = "stopped" // this node stops, and still owned the session
 )
 
-// EndHook drops what the application holds in memory for a session.
-type EndHook func(session string, why EndReason)
-
-// OnEnd registers the hook that is called when this node does not own a session any
-// more. It panics if there is one already.
-func (m *Mux) OnEnd(h EndHook) {
-	if m.onEnd != nil {
-		panic("baton: OnEnd is registered twice")
-	}
-	m.onEnd = h
-}
-
-func (m *Mux) ended(session string, why EndReason) {
-	defer func() {
-		if p := recover(); p != nil {
-			m.panicked("OnEnd", p, debug.Stack())
-		}
-	}()
-	m.onEnd(session, why)
-}
-
-// endHolding calls the EndHook for a holding, once, in the turn of the session's
+// endHolding calls Application.End for a holding, once, in the turn of the session's
 // hooks. It does not wait for the hook; over is closed when that has returned.
 func (w *Worker) endHolding(session string, h *holding, why EndReason) {
 	w.live.mu.Lock()
@@ -51,13 +28,13 @@ func (w *Worker) endHolding(session string, h *holding, why EndReason) {
 		return
 	}
 	h.ending = true
-	if w.cfg.App.onEnd == nil {
+	if !w.app.Hooks().End {
 		w.live.remove(session, h)
 		return
 	}
 	w.spawn(func() {
 		h.turn <- struct{}{}
-		w.cfg.App.ended(session, why)
+		w.app.end(session, why)
 		<-h.turn
 		w.live.mu.Lock()
 		defer w.live.mu.Unlock()
@@ -74,7 +51,7 @@ func (l *holdings) remove(session string, h *holding) {
 }
 
 // awaitEnd ends what the application held of a session under a former epoch, before
-// the next one begins here. It waits for the EndHook no longer than for any other.
+// the next one begins here. It waits for Application.End no longer than for any other.
 func (w *Worker) awaitEnd(session string, h *holding) {
 	w.endHolding(session, h, EndLost)
 	late := make(chan struct{})

@@ -1,11 +1,7 @@
 package worker
 
 import (
-	"bytes"
-	"errors"
 	"fmt"
-	"runtime/debug"
-	"strings"
 
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -91,117 +87,13 @@ func (g *group) execute() {
 			}}})
 			continue
 		}
-		tx := &Tx{w: g.s.w, over: over, caller: &r.caller, fence: Fence{Session: g.s.id, Epoch: g.act.epoch, Client: string(r.client), Seq: r.seq, Identity: identity}}
-		var own Handler
-		if r.method == wire.StreamCommitMethod {
-			own = g.s.w.streams.runCommit
-		}
-		reply := g.endsNodes(tx, r)
-		if reply == nil {
-			reply = g.s.w.cfg.App.run(tx, r, own)
-		}
-		if reply == nil {
+		w := g.invoke(r, over, string(r.client), identity)
+		if w == nil {
 			return
 		}
-		w := &wire.Write{
-			Session: g.s.id, Epoch: g.act.epoch, Owner: g.act.owner,
-			Client: r.client, Seq: r.seq, Prev: r.prev, Ack: r.ack, PushAck: r.pushAck,
-			Changes: tx.changes(), Pushes: tx.pushes, Alarms: tx.alarms, Reply: reply,
-		}
-		w.Digest = wire.Digest(w)
-		g.cmds = append(g.cmds, &wire.Command{Kind: &wire.Command_Write{Write: w}})
+		w.Client, w.Seq, w.Prev, w.Ack, w.PushAck = r.client, r.seq, r.prev, r.ack, r.pushAck
+		g.addWrite(w)
 	}
-}
-
-// run calls the method's handler, or own if that is set, and returns the reply to
-// be committed. A failed handler leaves no writes, and so does one whose caller
-// gave up first. It returns nil if this node stopped serving the session before the
-// handler began, or before it failed: that is not an outcome.
-func (m *Mux) run(tx *Tx, r *request, own Handler) *wire.Reply {
-	reply := &wire.Reply{Seq: r.seq}
-	payload, err := m.callAwaited(tx, r, own)
-	if err == errNotServed {
-		return nil
-	}
-	if err == nil && len(payload) > wire.SharedReplyBytesMax {
-		err = wire.Errorf(wire.Code_REPLY_TOO_LARGE, "the reply has %d bytes, at most %d fit the reply cache: read it with a query instead", len(payload), wire.SharedReplyBytesMax)
-	}
-	if err == nil {
-		reply.Payload = bytes.Clone(payload) // the handler may use its memory again
-		tx.keep()
-		return reply
-	}
-	tx.discard()
-	reply.Code, reply.Message = outcome(err)
-	return reply
-}
-
-// errorBytesMax bounds the text of a handler's error: it is committed and
-// cached like a reply.
-const errorBytesMax = 4 << 10
-
-// outcome is how a handler's error travels: a typed one as itself, any other as
-// HANDLER_ERROR. The text is cut and made UTF-8, which the log's format demands.
-func outcome(err error) (wire.Code, string) {
-	code, text := wire.Code_HANDLER_ERROR, err.Error()
-	var typed *wire.Error
-	if errors.As(err, &typed) && typed.Code != wire.Code_OK {
-		code, text = typed.Code, typed.Message
-		if app := typed.App(); app != "" { // keep what was wrapped around it
-			text = wire.AppError(app, strings.TrimPrefix(strings.TrimPrefix(err.Error(), app), ": ")).Message
-		}
-	}
-	return code, clip(text)
-}
-
-// clip makes a text fit for a message, whatever the application put into it.
-func clip(text string) string {
-	return strings.ToValidUTF8(text[:min(len(text), errorBytesMax)], "")
-}
-
-// callAwaited is call for as long as the caller waits. It returns errNotServed for
-// an attempt that is no outcome.
-func (m *Mux) callAwaited(tx *Tx, r *request, own Handler) ([]byte, error) {
-	clock := tx.w.cfg.Clock
-	if why := r.caller.left(clock.Now()); why != nil {
-		return nil, why
-	}
-	if tx.w.ctx.Err() != nil {
-		return nil, errNotServed
-	}
-	payload, err := m.call(tx, r, own)
-	why := r.caller.finish(clock.Now())
-	switch {
-	case why != nil && why != errNotServed:
-		return nil, why
-	case err != nil && (why != nil || tx.w.ctx.Err() != nil):
-		return nil, errNotServed
-	}
-	return payload, err
-}
-
-func (m *Mux) call(tx *Tx, r *request, own Handler) (payload []byte, err error) {
-	defer tx.end()
-	defer func() {
-		if p := recover(); p != nil {
-			payload, err = nil, wire.Errorf(wire.Code_HANDLER_PANIC, "the handler of %q panicked: %v", r.method, p)
-			m.panicked(r.method, p, debug.Stack())
-		}
-	}()
-	payload = bytes.Clone(r.payload) // the handler may write into it, and may run again
-	if own != nil {
-		return own(tx, payload)
-	}
-	if err := m.checkCaller(r); err != nil {
-		return nil, err
-	}
-	if h := m.handlers[r.method]; h != nil {
-		return h(tx, payload)
-	}
-	if h := m.readers[r.method].handler; h != nil {
-		return h(&View{tx: tx, fence: tx.fence, w: tx.w, caller: tx.caller}, payload)
-	}
-	return nil, wire.Errorf(wire.Code_UNKNOWN_METHOD, "this server has no method %q", r.method)
 }
 
 // commitGroup is commit for a group of requests, by way of the executor of answers.
@@ -270,14 +162,11 @@ func (g *group) resolve(s *session, res []*wire.Result, err error) {
 // resolveOne reports whether the session is still this owner's.
 func (g *group) resolveOne(q *queue, r *request, cmd *wire.Command, res *wire.Result) bool {
 	s := g.s
+	if !g.record(cmd, res) {
+		return false
+	}
 	switch code := res.GetCode(); code {
 	case wire.Code_OK:
-		follows := !s.stale && !res.GetDuplicate() && res.GetBefore() == s.act.change && res.GetDigest() == cmd.GetWrite().GetDigest()
-		if follows {
-			s.act.advance(cmd, res)
-		} else {
-			s.stale = true
-		}
 		s.answer(q, r, res)
 	case wire.Code_SEQ_MISMATCH, wire.Code_REPLY_GONE:
 		// One before it was refused, or the row is ahead of the activation: look
@@ -291,10 +180,6 @@ func (g *group) resolveOne(q *queue, r *request, cmd *wire.Command, res *wire.Re
 		if q != nil {
 			s.displace(q.att.name, q)
 		}
-	case wire.Code_STALE_EPOCH, wire.Code_STALE_INCARNATION, wire.Code_UNKNOWN_SESSION,
-		wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED:
-		s.lost(code)
-		return false
 	default:
 		if q != nil && (code == wire.Code_REPLY_CACHE_FULL || code == wire.Code_OUTBOX_FULL) {
 			s.requestAck(q)

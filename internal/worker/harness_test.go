@@ -119,7 +119,7 @@ type world struct {
 	t       testing.TB
 	log     *memLog
 	clock   *fakeClock
-	mux     *Mux
+	mux     *testApp
 	workers map[string]*Worker
 	procs   map[string]*process
 	seals   map[string]*seals
@@ -196,10 +196,12 @@ func sealKeyOf(generation uint64) migrate.SealKey {
 	return migrate.SealKey{Generation: generation, Key: bytes.Repeat([]byte{byte(generation + 1)}, migrate.SealKeyBytes)}
 }
 
-func newWorld(t testing.TB, names ...string) *world { return newWorldWith(t, func(*Mux) {}, names...) }
+func newWorld(t testing.TB, names ...string) *world {
+	return newWorldWith(t, func(*testApp) {}, names...)
+}
 
 // newWorldWith is newWorld with more handlers.
-func newWorldWith(t testing.TB, register func(*Mux), names ...string) *world {
+func newWorldWith(t testing.TB, register func(*testApp), names ...string) *world {
 	w := &world{t: t, log: newMemLog(), clock: newFakeClock(), workers: map[string]*Worker{}, procs: map[string]*process{}, block: make(chan struct{}), running: make(chan struct{}, 64)}
 	w.mux = testMux(w)
 	register(w.mux)
@@ -335,8 +337,8 @@ func (p peers) Relay(link Link, first *wire.ClientFrame, to *wire.NodeInfo) erro
 }
 
 // testMux: put "k=v", get "k", push "text", fail, panic, big, block, count.
-func testMux(w *world) *Mux {
-	m := NewMux()
+func testMux(w *world) *testApp {
+	m := newTestApp()
 	m.Handle("put", func(tx *Tx, p []byte) ([]byte, error) {
 		k, v, _ := strings.Cut(string(p), "=")
 		return []byte(k), tx.Put(k, []byte(v))

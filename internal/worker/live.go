@@ -1,8 +1,6 @@
 package worker
 
 import (
-	"fmt"
-	"runtime/debug"
 	"sync"
 	"sync/atomic"
 
@@ -13,73 +11,6 @@ import (
 // The application's live state: what it holds in memory for a session beside
 // the replicated state (rule H4). A planned move carries it, sealed
 // and bound to CommitPivot by its digest; a crash loses it, and says so.
-
-// FreezeHook is asked for a session's live state when the session is frozen for
-// a move: no handler of it runs, and none will until a ResumeHook was called,
-// at the target or, if the move is off, here. Queries may still run; they are
-// not answered. Afterwards the state is not the caller's any more, nor is the
-// slice. An error or a panic calls the move off and leaves the state with the
-// application; so does a hook that takes longer than five seconds.
-type FreezeHook func(session string, fence Fence) ([]byte, error)
-
-// ResumeHook receives what became of the session's live state, before any handler or
-// query of epoch runs on this node. ok: live is what the FreezeHook returned, at the
-// former owner or, if a move was cancelled, here. Not ok: the live state was lost with
-// a node that crashed or could not hand it over, and anything that this node still
-// holds of it is out of date. The hook is not called for a session that was opened
-// here. It must not block: after five seconds the session is served without it, as if
-// the state were lost.
-type ResumeHook func(session string, epoch uint64, live []byte, ok bool)
-
-// OnFreeze registers the hook that gives up live state. Register hooks before
-// the node opens, and the same on all nodes. It panics if there is one already.
-func (m *Mux) OnFreeze(h FreezeHook) {
-	if m.onFreeze != nil {
-		panic("baton: OnFreeze is registered twice")
-	}
-	m.onFreeze = h
-}
-
-// OnResume registers the hook that takes live state. It panics if there is one
-// already.
-func (m *Mux) OnResume(h ResumeHook) {
-	if m.onResume != nil {
-		panic("baton: OnResume is registered twice")
-	}
-	m.onResume = h
-}
-
-// keepsLive reports whether the application has live state to lose.
-func (m *Mux) keepsLive() bool { return m.onFreeze != nil || m.onResume != nil }
-
-func (m *Mux) freeze(session string, fence Fence) (live []byte, err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			live, err = nil, wire.Errorf(wire.Code_HANDLER_PANIC, "the application's freeze hook panicked: %s", clip(fmt.Sprint(p)))
-			m.panicked("OnFreeze", p, debug.Stack())
-		}
-	}()
-	if live, err = m.onFreeze(session, fence); err != nil {
-		code, text := outcome(err)
-		return nil, wire.Errorf(code, "the application's freeze hook refused: %s", text)
-	}
-	return live, nil
-}
-
-// resume runs the ResumeHook and reports whether it returned in time.
-func (m *Mux) resume(session string, epoch uint64, live []byte, ok bool) (took bool) {
-	if m.onResume == nil {
-		return false
-	}
-	defer func() {
-		if p := recover(); p != nil {
-			took = false
-			m.panicked("OnResume", p, debug.Stack())
-		}
-	}()
-	m.onResume(session, epoch, live, ok)
-	return true
-}
 
 // holding is what the application knows of a session that this worker owns. It outlives
 // activations: a session whose clients left and came back keeps its live state.
@@ -92,7 +23,7 @@ type holding struct {
 	// turn holds one token while a hook of the session runs. A later holding of
 	// the session inherits it: the application sees one hook at a time.
 	turn chan struct{}
-	// ending: the EndHook was called, or is about to be; over is closed when it has
+	// ending: Application.End was called, or is about to be; over is closed when it has
 	// returned.
 	ending bool
 	over   chan struct{}
@@ -181,8 +112,8 @@ func (l *holdings) ids() []string {
 // session's goroutine calls it, without any mutex.
 func (w *Worker) beginEpoch(res *wire.Result, live []byte, has bool) (lost bool) {
 	row := res.GetRow()
-	app := w.cfg.App
-	if !app.keepsLive() && app.onEnd == nil || row.GetOwner().GetIncarnation() != w.Incarnation() {
+	app := w.app.Hooks()
+	if !app.keepsLive() && !app.End || row.GetOwner().GetIncarnation() != w.Incarnation() {
 		return false
 	}
 	h, former := w.live.enter(row, res.GetPosition())
@@ -216,7 +147,7 @@ func opened(row *wire.SessionRow) bool {
 // gap reports whether live state was lost since the client was last attached, in the
 // epoch seen.
 func (w *Worker) gap(row *wire.SessionRow, seen uint64) bool {
-	if seen == 0 || seen >= row.GetEpoch() || !w.cfg.App.keepsLive() {
+	if seen == 0 || seen >= row.GetEpoch() || !w.app.Hooks().keepsLive() {
 		return false
 	}
 	history := row.GetHistory()
@@ -236,16 +167,16 @@ func (w *Worker) gap(row *wire.SessionRow, seen uint64) bool {
 // is frozen, and none of its commands are with the log.
 func (w *Worker) freezeLive(f *freeze, m *wire.Migration) error {
 	h := w.live.at(m.GetSession(), m.GetSourceEpoch())
-	if w.cfg.App.onFreeze == nil || h == nil {
+	if !w.app.Hooks().Freeze || h == nil {
 		return nil
 	}
 	var live []byte
 	var refused error
 	ok := w.runHook(h, func() {
-		live, refused = w.cfg.App.freeze(m.GetSession(), Fence{Session: m.GetSession(), Epoch: m.GetSourceEpoch(), Identity: h.identity})
+		live, refused = w.app.freeze(m.GetSession(), Fence{Session: m.GetSession(), Epoch: m.GetSourceEpoch(), Identity: h.identity})
 	}, func() {
 		if refused == nil && w.live.at(m.GetSession(), m.GetSourceEpoch()) != nil {
-			w.cfg.App.resume(m.GetSession(), m.GetSourceEpoch(), live, true)
+			w.app.resume(m.GetSession(), m.GetSourceEpoch(), live, true)
 		}
 	})
 	switch {
@@ -276,7 +207,7 @@ func (w *Worker) giveBack(f *freeze, m *wire.Migration) {
 // resumeLive reports whether the application took it in time.
 func (w *Worker) resumeLive(h *holding, session string, live []byte, ok bool) bool {
 	var took bool
-	return w.runHook(h, func() { took = w.cfg.App.resume(session, h.epoch, live, ok) }, func() {}) && took
+	return w.runHook(h, func() { took = w.app.resume(session, h.epoch, live, ok) }, func() {}) && took
 }
 
 // runHook runs a hook in the session's turn, on a goroutine of its own, and

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 	"sync"
 	"testing"
@@ -308,9 +309,9 @@ func TestLiveStateOfAnotherSnapshot(t *testing.T) {
 
 // TestPanicOfAHookIsCommittable, whatever the application panics with.
 func TestPanicOfAHookIsCommittable(t *testing.T) {
-	m := NewMux()
+	m := newTestApp()
 	m.OnFreeze(func(string, Fence) ([]byte, error) { panic("\xff" + strings.Repeat("x", 1<<20)) })
-	_, err := m.freeze("s", Fence{})
+	_, err := guard{m, slog.New(slog.DiscardHandler)}.freeze("s", Fence{})
 	if err == nil || !utf8.ValidString(err.Error()) || len(err.Error()) > 2*errorBytesMax {
 		t.Fatalf("%.80q of %d bytes", err, len(err.Error()))
 	}

@@ -15,7 +15,7 @@ import (
 func TestGuessersWaitTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began, done, gate := 0, atomic.Int32{}, make(chan struct{})
-		w := New(Config{App: NewMux(), Clock: env.OSClock{}, CatchUp: func(context.Context) error {
+		w := New(Config{App: newTestApp(), Clock: env.OSClock{}, CatchUp: func(context.Context) error {
 			began++
 			<-gate
 			return nil

@@ -70,7 +70,7 @@ func (s *session) newRead(att *attachment, r *request) *read {
 	}
 	rd.resp.Seq, rd.resp.Attempt, rd.resp.Epoch = r.seq, r.attempt, s.act.epoch
 	rd.resp.Change, rd.resp.Settled = s.act.change, true
-	if !s.w.cfg.App.readers[r.method].quick {
+	if !s.w.app.Method(r.method).Quick {
 		if att.queries == nil {
 			att.queries = make(map[uint64]*request)
 		}
@@ -126,8 +126,8 @@ func (rd *read) run() {
 
 // query runs the handler, unless owners were lost in it.
 func (rd *read) query() ([]byte, error) {
-	app, r := rd.s.w.cfg.App, rd.req
-	if r.again && rd.act.lostTwice && !app.readers[r.method].quick {
+	app, r := rd.s.w.app, rd.req
+	if r.again && rd.act.lostTwice && !app.Method(r.method).Quick {
 		if err := rd.s.w.noteRun(rd.view.Context(), rd.act, r.method, rd.view.fence); err != nil {
 			return nil, err
 		}

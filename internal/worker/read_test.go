@@ -27,7 +27,7 @@ func TestQueryWaitsForItsClientsEarlierWrite(t *testing.T) {
 // TestLargestValueCanBeRead: a handler may return it together with a few bytes of its own.
 func TestLargestValueCanBeRead(t *testing.T) {
 	size := wire.ValueBytesMax + 1000
-	w := newWorldWith(t, func(m *Mux) {
+	w := newWorldWith(t, func(m *testApp) {
 		m.HandleRead("large", func(*View, []byte) ([]byte, error) { return make([]byte, size), nil })
 	}, "a")
 	c := w.open("a", "s", false)

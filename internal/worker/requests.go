@@ -40,7 +40,7 @@ func (s *session) frame(att *attachment, f *wire.ClientFrame) bool {
 	s.mu.Unlock()
 	switch {
 	case rd == nil:
-	case s.w.cfg.App.readers[rd.req.method].quick:
+	case s.w.app.Method(rd.req.method).Quick:
 		rd.run()
 	default:
 		s.w.spawn(rd.run)

@@ -66,11 +66,11 @@ func (w *Worker) noteRun(ctx context.Context, act *activation, method string, f 
 	return wire.Errorf(wire.Code_HANDLER_PANIC, "node after node was lost while the handler of %q ran: it does not run again", method)
 }
 
-// resumeRun is noted for the ResumeHook. What an owner notes that leaves the hook out has this
+// resumeRun is noted for Application.Resume. What an owner notes that leaves the hook out has this
 // bit, too: otherwise the hook and a handler could end nodes in turns.
 const resumeRun = 2
 
-// mayResume reports whether the ResumeHook runs where a session's live state was lost.
+// mayResume reports whether Application.Resume runs where a session's live state was lost.
 func (w *Worker) mayResume(row *wire.SessionRow) bool {
 	switch {
 	case !lostTwice(row.GetHistory()):

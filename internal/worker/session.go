@@ -108,6 +108,7 @@ type queue struct {
 
 // request is a Request or CancelReq of a client.
 type request struct {
+	origin  Origin
 	client  []byte
 	seq     uint64
 	prev    uint64

@@ -8,42 +8,6 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// StreamHandler serves one byte stream, beside the session's calls and other streams,
-// until it returns. Its result ends the stream: nil becomes the client's io.EOF, and an
-// error the client's error, both behind the last byte written. The handler must not use
-// st afterwards.
-//
-// When the stream's Context ends the handler must return soon. If the context's cause
-// is STREAM_MOVED the session is about to move. A resumable handler that returns that
-// error (as its Read and Write do) is started again at the target or, if the move is
-// cancelled, here.
-type StreamHandler func(st *ServerStream) error
-
-// StreamOption is an option of HandleStream.
-type StreamOption func(*streamMethod)
-
-// Resumable makes a method's streams go on across planned moves. Its handler must
-// acknowledge what it has dealt with (Ack), for its successor reads on from there,
-// with the cookie that went with it. Without this option what is read counts as
-// acknowledged, and a move ends the stream with STREAM_MOVED.
-func Resumable() StreamOption { return func(m *streamMethod) { m.resumable = true } }
-
-type streamMethod struct {
-	handler   StreamHandler
-	resumable bool
-}
-
-// HandleStream registers a method that clients open byte streams to. It panics if
-// the method is taken.
-func (m *Mux) HandleStream(method string, h StreamHandler, opts ...StreamOption) {
-	m.free(method)
-	sm := &streamMethod{handler: h}
-	for _, o := range opts {
-		o(sm)
-	}
-	m.streams[method] = sm
-}
-
 // ServerStream is one run of a handler on a byte stream. Read is for one goroutine
 // at a time, and so is Write.
 type ServerStream struct {

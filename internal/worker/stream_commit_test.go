@@ -9,7 +9,7 @@ import (
 // committing is a stream method whose handler commits once and says what came of
 // it. Its cookie keeps it from committing a second time.
 func committing(w *world, fn func(*Tx) error) {
-	w.mux.HandleStream("commit", func(st *ServerStream) error {
+	w.mux.HandleResumable("commit", func(st *ServerStream) error {
 		if cookie, _ := st.Resumed(); len(cookie) == 0 {
 			if err := st.Commit(fn); err != nil {
 				return err
@@ -20,7 +20,7 @@ func committing(w *world, fn func(*Tx) error) {
 		}
 		_, err := st.Write([]byte("done"))
 		return err
-	}, Resumable())
+	})
 }
 
 // wantsCommit waits until the handler has the client asked, and returns the payload.

@@ -23,24 +23,24 @@ import (
 //	stubborn resumable: does not return until w.block is closed
 //	done     returns an error at once
 func withStreams(w *world) {
-	w.mux.HandleStream("mirror", func(st *ServerStream) error {
+	w.mux.HandleResumable("mirror", func(st *ServerStream) error {
 		w.runs.Store(st.Fence().Epoch, true)
 		return mirror(st)
-	}, Resumable())
-	w.mux.HandleStream("blocks", blocks, Resumable())
-	w.mux.HandleStream("hoard", func(st *ServerStream) error {
+	})
+	w.mux.HandleResumable("blocks", blocks)
+	w.mux.HandleResumable("hoard", func(st *ServerStream) error {
 		_, err := io.Copy(io.Discard, st)
 		return err
-	}, Resumable())
+	})
 	w.mux.HandleStream("fragile", func(st *ServerStream) error {
 		_, err := io.Copy(st, st)
 		return err
 	})
-	w.mux.HandleStream("stubborn", func(st *ServerStream) error {
+	w.mux.HandleResumable("stubborn", func(st *ServerStream) error {
 		w.running <- struct{}{}
 		<-w.block
 		return st.cause()
-	}, Resumable())
+	})
 	w.mux.HandleStream("done", func(*ServerStream) error { return wire.Errorf(wire.Code_HANDLER_ERROR, "done") })
 	w.mux.HandleStream("spanic", func(*ServerStream) error { panic("on purpose") })
 }

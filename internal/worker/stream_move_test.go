@@ -324,7 +324,7 @@ func TestStreamsEndWithTheirSession(t *testing.T) {
 func TestStreamMessagesAreNotTorn(t *testing.T) {
 	const size, count = 60_000, 12 // four fit the window, and some of a fifth would
 	w := streamWorld(t, "a", "b")
-	w.mux.HandleStream("talk", func(st *ServerStream) error {
+	w.mux.HandleResumable("talk", func(st *ServerStream) error {
 		cookie, _ := st.Resumed()
 		for n := len(cookie); n < count; n++ {
 			m := bytes.Repeat([]byte{byte(n)}, size)
@@ -336,7 +336,7 @@ func TestStreamMessagesAreNotTorn(t *testing.T) {
 			}
 		}
 		return nil
-	}, Resumable())
+	})
 	c := w.open("a", "s", false)
 	f := c.flow("a", "talk")
 	f.opened()

@@ -3,7 +3,6 @@ package worker
 import (
 	"context"
 	"errors"
-	"runtime/debug"
 	"sync"
 	"time"
 
@@ -53,30 +52,20 @@ type stream struct {
 
 // start runs the handler. st.mu is held.
 func (st *stream) start() {
-	m := st.t.w.cfg.App.streams[st.method]
-	if m == nil {
+	m := st.t.w.app.Method(st.method)
+	if m.Kind != MethodStream {
 		// Another release of the application handed it over.
 		st.end(wire.Errorf(wire.Code_UNKNOWN_METHOD, "this server has no stream method %q", st.method))
 		return
 	}
 	r := &ServerStream{st: st, done: make(chan struct{}), cookie: st.cookie, again: st.again}
 	r.ctx, r.cancel = context.WithCancelCause(context.Background())
-	st.run, st.again, st.resumable = r, true, m.resumable
+	st.run, st.again, st.resumable = r, true, m.Resumable
 	st.t.running.Add(1)
 	st.t.w.spawn(func() {
-		err := st.t.w.cfg.App.serveStream(m, r)
+		err := st.t.w.app.serveStream(r)
 		st.returned(r, err)
 	})
-}
-
-func (m *Mux) serveStream(sm *streamMethod, r *ServerStream) (err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			err = wire.Errorf(wire.Code_HANDLER_PANIC, "the handler of %q panicked: %v", r.st.method, p)
-			m.panicked(r.st.method, p, debug.Stack())
-		}
-	}()
-	return sm.handler(r)
 }
 
 // returned takes the end of a run.

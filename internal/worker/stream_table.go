@@ -170,7 +170,7 @@ func (t *streams) mayBegin(e *sessionStreams, act *activation, f *wire.StreamReq
 	switch {
 	case f.GetOpened() || f.GetBorn() < act.streamsSince || f.GetBorn() > e.epoch || f.GetStream() <= e.lost[client]:
 		return wire.Errorf(wire.Code_STREAM_LOST, "the stream has ended, or its node has failed and the progress of its handler is unknown: open another stream")
-	case t.w.cfg.App.streams[f.GetMethod()] == nil:
+	case t.w.app.Method(f.GetMethod()).Kind != MethodStream:
 		return wire.Errorf(wire.Code_UNKNOWN_METHOD, "this server has no stream method %q", f.GetMethod())
 	case len(e.byKey) >= wire.StreamsPerSessionMax:
 		return wire.Errorf(wire.Code_TOO_MANY, "a session has at most %d byte streams at once: end some first", wire.StreamsPerSessionMax)

@@ -341,6 +341,9 @@ type View struct {
 	caller *caller
 }
 
+// View returns a read-only view of the transaction, for a query that a client sends as a call.
+func (tx *Tx) View() *View { return &View{tx: tx, fence: tx.fence, w: tx.w, caller: tx.caller} }
+
 // Session is the session's id.
 func (v *View) Session() string { return v.fence.Session }
 

@@ -117,7 +117,7 @@ func TestKeptTx(t *testing.T) {
 	for _, method := range []string{"keep", "look", "next"} {
 		r := &request{method: method}
 		tx := &Tx{w: wk, over: over, caller: &r.caller}
-		reply = w.mux.run(tx, r, nil)
+		reply = tx.run(r)
 		if method == "next" && len(tx.changes()) > 0 {
 			t.Errorf("committed with the next call: %v", tx.changes())
 		}
@@ -157,7 +157,7 @@ func TestHandlersReuseMemory(t *testing.T) {
 	var replies []*wire.Reply
 	for _, r := range []*request{one, one, two} {
 		r.caller.again()
-		replies = append(replies, w.mux.run(&Tx{w: w.workers["a"], over: over, caller: &r.caller}, r, nil))
+		replies = append(replies, (&Tx{w: w.workers["a"], over: over, caller: &r.caller}).run(r))
 	}
 	for i, want := range []string{"1", "1", "2"} {
 		if got := string(replies[i].GetPayload()); got != want {

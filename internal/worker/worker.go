@@ -81,7 +81,7 @@ type Config struct {
 	Log       Log
 	View      func(func(*store.Store))
 	Peers     Peers
-	App       *Mux
+	App       Application
 	Clock     env.Clock
 	Rand      io.Reader
 	Seals     Seals
@@ -130,6 +130,7 @@ const attachmentFirst = 1 << 10
 
 // Worker serves the sessions that its node owns.
 type Worker struct {
+	app    guard
 	cfg    Config
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -182,6 +183,7 @@ func New(cfg Config) *Worker {
 	}
 	w := &Worker{
 		cfg:      cfg,
+		app:      guard{cfg.App, cfg.Logger},
 		sessions: make(map[string]*session),
 		incoming: make(map[uint64]*incoming),
 		changed:  newBroadcast(),
@@ -191,7 +193,7 @@ func New(cfg Config) *Worker {
 	w.markers.w, w.access.w = w, w
 	w.streams = streams{w: w, of: make(map[string]*sessionStreams)}
 	w.spawn(w.watchProgress)
-	if cfg.App.onAlarm != nil {
+	if cfg.App.Hooks().Alarm {
 		w.spawn(w.watchAlarms)
 	}
 	return w

@@ -61,7 +61,7 @@ func newProcess(w *world, id string) *process {
 	p.wk = worker.New(worker.Config{
 		ID: id, Self: func() *wire.NodeInfo { return &wire.NodeInfo{Id: id, Name: id} },
 		ClusterID: func() []byte { return clusterID }, Log: p, View: p.view, Peers: peers{p},
-		App: app(), Clock: clock{p}, Rand: crand.Reader, Seals: seals{},
+		App: counterApp{}, Clock: clock{p}, Rand: crand.Reader, Seals: seals{},
 		Lease: p.leaseLeft,
 		SignPass: func(_ string, _ []byte, g *wire.Grant) []byte { // without a signature
 			pass, _ := proto.Marshal(g)
@@ -83,18 +83,23 @@ func newProcess(w *world, id string) *process {
 	return p
 }
 
-// app counts: "incr" adds one and answers the sum.
-func app() *worker.Mux {
-	m := worker.NewMux()
-	m.Handle("incr", func(tx *worker.Tx, key []byte) ([]byte, error) {
-		n, err := tx.Incr(string(key), 1)
-		return fmt.Append(nil, n), err
-	})
-	m.HandleQuickRead("get", func(v *worker.View, key []byte) ([]byte, error) {
-		val, _ := v.Get(string(key))
-		return val, nil
-	})
-	return m
+// counterApp is an application without streams and hooks: "incr" adds one to a key, "get" reads it.
+type counterApp struct{ worker.Application }
+
+func (counterApp) Hooks() worker.Hooks { return worker.Hooks{} }
+
+func (counterApp) Method(name string) worker.Method {
+	return map[string]worker.Method{"incr": {Kind: worker.MethodWrite}, "get": {Kind: worker.MethodRead, Quick: true}}[name]
+}
+
+func (counterApp) Invoke(tx *worker.Tx, c worker.Call) ([]byte, error) {
+	n, err := tx.Incr(string(c.Payload), 1)
+	return fmt.Append(nil, n), err
+}
+
+func (counterApp) Query(v *worker.View, _ string, key []byte) ([]byte, error) {
+	val, _ := v.Get(string(key))
+	return val, nil
 }
 
 // gate returns once the process runs; a dead one passes too, for it must end.

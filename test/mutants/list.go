@@ -169,7 +169,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "activation-with-a-gap", Fault: "an activation advances past what it has not seen", Package: "internal/worker",
-		Edits: []Edit{{"internal/worker/execute.go", "follows := !s.stale && !res.GetDuplicate() && res.GetBefore() == s.act.change && res.GetDigest() == cmd.GetWrite().GetDigest()", "follows := true"}},
+		Edits: []Edit{{"internal/worker/invoke.go", "follows := !s.stale && !res.GetDuplicate() && res.GetBefore() == s.act.change && res.GetDigest() == cmd.GetWrite().GetDigest()", "follows := true"}},
 	},
 	{
 		Name: "unfreeze-unasked", Fault: "a source goes on serving before the log has decided", Package: "internal/worker",

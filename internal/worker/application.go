@@ -1,0 +1,168 @@
+package worker
+
+import (
+	"fmt"
+	"log/slog"
+	"runtime/debug"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// Application runs calls, queries, alarms, byte streams and hooks; package server's Mux provides
+// one. The worker checks a request against Method and Hooks before it passes the request on, and
+// recovers from panics.
+type Application interface {
+	// Method describes a method. The zero value stands for an unknown name.
+	Method(name string) Method
+	// Hooks reports which of the optional handlers the application has.
+	Hooks() Hooks
+
+	// Invoke runs a call or an alarm. Its changes to tx commit together with the reply; after an
+	// error they are dropped, and the error is the reply. Calls of one session never overlap.
+	Invoke(tx *Tx, call Call) ([]byte, error)
+	// Query runs a read-only method. It may overlap with other handlers of the session.
+	Query(v *View, method string, payload []byte) ([]byte, error)
+	// ServeStream serves a byte stream until it returns.
+	ServeStream(st *ServerStream, method string) error
+
+	// Freeze gives up a session's live state for a move. No handler runs until Resume is called:
+	// at the target or, if the move aborts, here. After an error the move aborts, and the
+	// application keeps the state.
+	Freeze(session string, fence Fence) ([]byte, error)
+	// Resume passes the result of Freeze, before any handler of epoch runs. If ok is false, the
+	// live state was lost. It is not called for a session that was opened here.
+	Resume(session string, epoch uint64, live []byte, ok bool)
+	// End reports that this node does not own a session any more.
+	End(session string, why EndReason)
+}
+
+// Method describes a method of an Application.
+type Method struct {
+	Kind MethodKind
+	// Internal methods are for nodes, and for clients with PERMISSION_INTERNAL.
+	Internal bool
+	// Quick queries never block, so they run on the goroutine that reads the client's stream.
+	Quick bool
+	// Resumable byte streams continue after a planned move.
+	Resumable bool
+}
+
+// MethodKind is the kind of handler that a method has.
+type MethodKind uint8
+
+// The kinds of methods.
+const (
+	MethodWrite MethodKind = iota + 1
+	MethodRead
+	MethodStream
+)
+
+// Hooks lists the optional handlers of an Application.
+type Hooks struct{ Alarm, Freeze, Resume, End bool }
+
+// keepsLive reports whether the application has live state to lose.
+func (h Hooks) keepsLive() bool { return h.Freeze || h.Resume }
+
+// Call is the request that Application.Invoke runs.
+type Call struct {
+	Origin  Origin
+	Method  string // or the name of the alarm
+	Payload []byte // a copy, which the application may change
+}
+
+// Origin is the source of a call.
+type Origin uint8
+
+// The sources of calls.
+const (
+	FromClient Origin = iota
+	FromNode
+	FromAlarm
+)
+
+// guard is the worker's only way into the Application. It checks methods and callers, and turns
+// panics into errors.
+type guard struct {
+	Application
+	log *slog.Logger
+}
+
+// catch, when deferred, logs a panic of the named handler or hook and stores it in err.
+func (g guard) catch(name string, err *error) {
+	if p := recover(); p != nil {
+		g.log.Error("a handler panicked", "method", name, "panic", p, "stack", string(debug.Stack()))
+		*err = wire.Errorf(wire.Code_HANDLER_PANIC, "the handler of %q panicked: %s", name, clip(fmt.Sprint(p)))
+	}
+}
+
+// check returns a request's method, or an error if the caller cannot call it.
+func (g guard) check(r *request) (Method, error) {
+	m := g.Method(r.method)
+	switch {
+	case m.Kind != MethodWrite && m.Kind != MethodRead:
+		return m, wire.Errorf(wire.Code_UNKNOWN_METHOD, "this server has no method %q", r.method)
+	case m.Internal && !r.internal:
+		return m, wire.Errorf(wire.Code_PERMISSION_DENIED, "method %q is internal: only the back end may call it", r.method)
+	}
+	return m, nil
+}
+
+// invoke runs a call. The worker's own methods do not reach the application.
+func (g guard) invoke(tx *Tx, r *request, payload []byte) (_ []byte, err error) {
+	defer g.catch(r.method, &err)
+	switch {
+	case r.origin == FromAlarm:
+	case r.origin == FromClient && r.method == wire.StreamCommitMethod:
+		return tx.w.streams.runCommit(tx, payload)
+	case r.origin == FromNode && r.method == wire.PushMethod:
+		return nil, tx.Push(payload)
+	case r.origin == FromNode && r.method == wire.AckMethod:
+		return nil, nil
+	default:
+		if _, err := g.check(r); err != nil {
+			return nil, err
+		}
+	}
+	return g.Invoke(tx, Call{Origin: r.origin, Method: r.method, Payload: payload})
+}
+
+func (g guard) query(v *View, r *request) (_ []byte, err error) {
+	defer g.catch(r.method, &err)
+	m, err := g.check(r)
+	switch {
+	case err != nil:
+		return nil, err
+	case m.Kind != MethodRead:
+		return nil, wire.Errorf(wire.Code_NOT_READ_ONLY, "method %q may write: call it instead of querying it", r.method)
+	}
+	return g.Query(v, r.method, r.payload)
+}
+
+func (g guard) serveStream(st *ServerStream) (err error) {
+	defer g.catch(st.st.method, &err)
+	return g.ServeStream(st, st.st.method)
+}
+
+func (g guard) freeze(session string, fence Fence) (live []byte, err error) {
+	defer g.catch("OnFreeze", &err)
+	if live, err = g.Freeze(session, fence); err != nil {
+		code, text := outcome(err)
+		return nil, wire.Errorf(code, "the application's freeze hook refused: %s", text)
+	}
+	return live, nil
+}
+
+// resume reports whether the application has accepted the live state.
+func (g guard) resume(session string, epoch uint64, live []byte, ok bool) bool {
+	if !g.Hooks().Resume {
+		return false
+	}
+	defer g.catch("OnResume", new(error))
+	g.Resume(session, epoch, live, ok)
+	return true
+}
+
+func (g guard) end(session string, why EndReason) {
+	defer g.catch("OnEnd", new(error))
+	g.End(session, why)
+}

@@ -1,0 +1,136 @@
+package worker
+
+import (
+	"bytes"
+	"errors"
+	"strings"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// Calls of clients, calls of nodes and alarms share one path: invoke runs the handler and builds
+// the Write, and record applies the log's result to the activation.
+
+// errorBytesMax bounds the text of a handler's error, which is committed and cached like a reply.
+const errorBytesMax = 4 << 10
+
+// invoke runs a request's handler on top of the changes in over. It returns the Write, to which the
+// caller adds the request's origin. It returns nil if this node has stopped serving the session:
+// the next owner runs the request.
+func (g *group) invoke(r *request, over *overlay, client, identity string) *wire.Write {
+	tx := &Tx{w: g.s.w, over: over, caller: &r.caller, fence: Fence{
+		Session: g.s.id, Epoch: g.act.epoch, Client: client, Seq: r.seq, Identity: identity,
+	}}
+	reply := g.outcome
+	if reply == nil {
+		reply = g.endsNodes(tx, r)
+	}
+	if reply == nil {
+		reply = tx.run(r)
+	}
+	if reply == nil {
+		return nil
+	}
+	return &wire.Write{
+		Session: g.s.id, Epoch: g.act.epoch, Owner: g.act.owner, Changes: tx.changes(), Pushes: tx.pushes, Alarms: tx.alarms, Reply: reply,
+	}
+}
+
+// addWrite appends a complete Write to the commands.
+func (g *group) addWrite(w *wire.Write) {
+	w.Digest = wire.Digest(w)
+	g.cmds = append(g.cmds, &wire.Command{Kind: &wire.Command_Write{Write: w}})
+}
+
+// run runs a request's handler and returns the reply to commit. A handler that fails, or whose
+// caller gives up first, leaves no changes. run returns nil if this node stopped serving the session
+// before the handler began, or before it failed.
+func (tx *Tx) run(r *request) *wire.Reply {
+	payload, err := tx.runWhileAwaited(r)
+	if err == errNotServed {
+		return nil
+	}
+	if err == nil && len(payload) > wire.SharedReplyBytesMax {
+		err = wire.Errorf(wire.Code_REPLY_TOO_LARGE, "the reply has %d bytes, at most %d fit the reply cache: read it with a query instead", len(payload), wire.SharedReplyBytesMax)
+	}
+	reply := &wire.Reply{Seq: r.seq}
+	if err != nil {
+		tx.discard()
+		reply.Code, reply.Message = outcome(err)
+		return reply
+	}
+	tx.keep()
+	reply.Payload = bytes.Clone(payload) // the handler may reuse its memory
+	return reply
+}
+
+// runWhileAwaited runs the handler unless its caller has given up. It returns errNotServed for an
+// attempt that has no outcome.
+func (tx *Tx) runWhileAwaited(r *request) ([]byte, error) {
+	clock := tx.w.cfg.Clock
+	if why := r.caller.left(clock.Now()); why != nil {
+		return nil, why
+	}
+	if tx.w.ctx.Err() != nil {
+		return nil, errNotServed
+	}
+	payload, err := tx.w.app.invoke(tx, r, bytes.Clone(r.payload)) // the handler may change it, and may run again
+	tx.end()
+	why := r.caller.finish(clock.Now())
+	switch {
+	case why != nil && why != errNotServed:
+		return nil, why
+	case err != nil && (why != nil || tx.w.ctx.Err() != nil):
+		return nil, errNotServed
+	}
+	return payload, err
+}
+
+// outcome returns the code and text of a handler's error. An untyped error is HANDLER_ERROR.
+func outcome(err error) (wire.Code, string) {
+	code, text := wire.Code_HANDLER_ERROR, err.Error()
+	var typed *wire.Error
+	if errors.As(err, &typed) && typed.Code != wire.Code_OK {
+		code, text = typed.Code, typed.Message
+		if app := typed.App(); app != "" { // keep the text of the wrapping errors
+			text = wire.AppError(app, strings.TrimPrefix(strings.TrimPrefix(err.Error(), app), ": ")).Message
+		}
+	}
+	return code, clip(text)
+}
+
+// clip shortens an application's text and makes it valid UTF-8, as the log's format requires.
+func clip(text string) string {
+	return strings.ToValidUTF8(text[:min(len(text), errorBytesMax)], "")
+}
+
+// record applies the log's result of a command to the activation, or marks the activation as stale
+// if the row has changed in another way. It reports whether this worker still serves the session.
+// s.mu is held.
+func (g *group) record(cmd *wire.Command, res *wire.Result) bool {
+	s := g.s
+	switch code := res.GetCode(); {
+	case s.act != g.act:
+		return false
+	case endsOwnership(code):
+		s.lost(code)
+		return false
+	case code == wire.Code_OK:
+		follows := !s.stale && !res.GetDuplicate() && res.GetBefore() == s.act.change && res.GetDigest() == cmd.GetWrite().GetDigest()
+		if follows {
+			s.act.advance(cmd, res)
+		} else {
+			s.stale = true
+		}
+	}
+	return true
+}
+
+// endsOwnership reports whether the log refused a command because its epoch is over.
+func endsOwnership(code wire.Code) bool {
+	switch code {
+	case wire.Code_STALE_EPOCH, wire.Code_STALE_INCARNATION, wire.Code_UNKNOWN_SESSION, wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED:
+		return true
+	}
+	return false
+}

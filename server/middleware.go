@@ -1,0 +1,128 @@
+package server
+
+import (
+	"context"
+	"errors"
+
+	"github.com/baton-cluster/baton/internal/worker"
+)
+
+// Request is one run of a handler, as middleware sees it.
+type Request struct {
+	// Kind is the source of the request, and the kind of its handler.
+	Kind RequestKind
+	// Method is the method's name, or the alarm's.
+	Method string
+	// Payload is the handler's argument. Middleware may replace it. It is nil for a byte stream.
+	Payload []byte
+	// Fence names the session, the caller and its identity.
+	Fence Fence
+	// Tx is the handler's transaction: changes of the middleware commit with those of the handler,
+	// or are dropped with them. It is nil for a query and for a byte stream.
+	Tx *Tx
+
+	view   *View
+	stream *ServerStream
+	method *method // nil for an alarm
+}
+
+// Context returns the handler's context.
+func (r Request) Context() context.Context {
+	switch {
+	case r.Tx != nil:
+		return r.Tx.Context()
+	case r.view != nil:
+		return r.view.Context()
+	}
+	return r.stream.Context()
+}
+
+// RequestKind is the source of a [Request].
+type RequestKind string
+
+// The kinds of requests.
+const (
+	KindCall     RequestKind = "call"      // a client's Session.Call
+	KindNodeCall RequestKind = "node_call" // Node.Call
+	KindAlarm    RequestKind = "alarm"
+	KindQuery    RequestKind = "query"  // a client's Session.Query
+	KindStream   RequestKind = "stream" // a client's Session.OpenStream
+)
+
+// Invoker runs a request and returns its reply. Alarms and byte streams have no reply.
+type Invoker func(r Request) ([]byte, error)
+
+// Middleware wraps all handlers. To refuse a request, it returns an error without calling next.
+type Middleware func(next Invoker) Invoker
+
+// Use adds middleware around the handlers of calls, alarms, queries and byte streams, including
+// handlers that are registered later. The middleware that was added first runs first.
+//
+// Like a handler, middleware may run again for a request whose node died, and does not run for a
+// repeated request whose reply is cached. It does not see unknown methods, calls that lack the
+// permission, or [Node.Push].
+func (m *Mux) Use(middleware ...Middleware) {
+	m.middleware = append(m.middleware, middleware...)
+	m.invoke = m.dispatch
+	for i := range m.middleware {
+		m.invoke = m.middleware[len(m.middleware)-1-i](m.invoke)
+	}
+}
+
+// dispatch is the innermost Invoker: it runs the handler.
+func (m *Mux) dispatch(r Request) ([]byte, error) {
+	switch {
+	case r.Kind == KindAlarm:
+		return nil, m.onAlarm(r.Tx, r.Method, r.Payload)
+	case r.method == nil:
+		return nil, errors.New("middleware must pass on the request that it got")
+	case r.stream != nil:
+		return nil, r.method.stream(r.stream)
+	case r.view != nil:
+		return r.method.read(r.view, r.Payload)
+	case r.method.read != nil:
+		return r.method.read(&View{r.Tx.tx.View()}, r.Payload)
+	}
+	return r.method.write(r.Tx, r.Payload)
+}
+
+// application is a Mux as the worker sees it. It keeps these methods out of the public API.
+type application struct{ *Mux }
+
+func (a application) Method(name string) worker.Method {
+	m := a.methods[name]
+	if m == nil {
+		return worker.Method{}
+	}
+	info := m.Method
+	info.Quick = info.Quick && len(a.middleware) == 0 // middleware may block
+	return info
+}
+
+func (a application) Hooks() worker.Hooks {
+	return worker.Hooks{Alarm: a.onAlarm != nil, Freeze: a.onFreeze != nil, Resume: a.onResume != nil, End: a.onEnd != nil}
+}
+
+func (a application) Invoke(tx *worker.Tx, c worker.Call) ([]byte, error) {
+	kind := [...]RequestKind{worker.FromClient: KindCall, worker.FromNode: KindNodeCall, worker.FromAlarm: KindAlarm}[c.Origin]
+	return a.invoke(Request{Kind: kind, Method: c.Method, Payload: c.Payload, Fence: Fence(tx.Fence()), Tx: &Tx{tx}, method: a.methods[c.Method]})
+}
+
+func (a application) Query(v *worker.View, name string, payload []byte) ([]byte, error) {
+	return a.invoke(Request{Kind: KindQuery, Method: name, Payload: payload, Fence: Fence(v.Fence()), view: &View{v}, method: a.methods[name]})
+}
+
+func (a application) ServeStream(st *worker.ServerStream, name string) error {
+	_, err := a.invoke(Request{Kind: KindStream, Method: name, Fence: Fence(st.Fence()), stream: &ServerStream{st}, method: a.methods[name]})
+	return err
+}
+
+func (a application) Freeze(session string, fence worker.Fence) ([]byte, error) {
+	return a.onFreeze(session, Fence(fence))
+}
+
+func (a application) Resume(session string, epoch uint64, live []byte, ok bool) {
+	a.onResume(session, epoch, live, ok)
+}
+
+func (a application) End(session string, why worker.EndReason) { a.onEnd(session, EndReason(why)) }
