@@ -5,10 +5,10 @@ import (
 	"io"
 )
 
-// SaveSnapshot writes a backup of the whole cluster's state to w: everything
-// that was acknowledged before the call. It has the sessions' state; its keys
-// and secrets are unusable without the cluster's PKI files. The backup is
-// checksummed: see InspectSnapshot. After an error w has a part of it.
+// SaveSnapshot writes a backup of the cluster's state to w, with all writes that were
+// acknowledged before the call. The backup contains the sessions' state; its keys and secrets
+// are unusable without the cluster's PKI files. It has a checksum: see server.InspectSnapshot.
+// After an error w may hold a part of it.
 func (a *Client) SaveSnapshot(ctx context.Context, w io.Writer) (bytes int64, err error) {
 	out := &countingWriter{w: w}
 	err = a.tryNodes(ctx, func(addr string) (repeatable bool, err error) {

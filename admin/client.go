@@ -1,6 +1,8 @@
 // Package admin operates a cluster from a program, as the command line does: status,
 // moves, drains, voters, backups, limits and tokens. It needs the operator's certificate.
-// Its types are the JSON that operators and nodes exchange.
+//
+// The API is HTTP and JSON on the management port of every node. [Method] describes the
+// protocol, and the variables of that type declare its requests and responses.
 package admin
 
 import (
@@ -21,26 +23,27 @@ import (
 	"github.com/baton-cluster/baton/rpcnet"
 )
 
-// Config says how an operator's program reaches a cluster.
+// Config configures a Client.
 type Config struct {
-	Addrs   []string // management addresses; any node will do, and a name may stand for all
+	Addrs   []string // management addresses; any node will do, and a name may resolve to several
 	PKI     string   // directory with ca.crt, admin.crt and admin.key
 	Log     *slog.Logger
 	Network env.Network
 	Clock   env.Clock
 }
 
-// Client is an operator's view of a cluster. Its methods ask the first node that
-// answers. Errors are *baton.Error; UNAVAILABLE if no node could be reached.
+// Client operates a cluster. Its methods use the first node that responds, and are safe for
+// concurrent use. Errors are *baton.Error; the code is UNAVAILABLE if no node could be
+// reached.
 type Client struct {
 	cfg  Config
 	id   *pki.Identity
 	http *peer.HTTPClient
-	last atomic.Value // the address that answered last, a string
+	last atomic.Value // the address that responded last, a string
 }
 
-// Dial prepares the connection. It does not fail because nodes are down;
-// the calls do.
+// Dial loads the operator's certificate and returns a Client. It connects to no node, so it
+// succeeds while the cluster is down.
 func Dial(_ context.Context, cfg Config) (*Client, error) {
 	if len(cfg.Addrs) == 0 {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "no management address is given: use --addr HOST:PORT")
@@ -63,19 +66,18 @@ func Dial(_ context.Context, cfg Config) (*Client, error) {
 	return &Client{cfg: cfg, id: id, http: peer.NewHTTPClient(cfg.Network, cfg.Clock, id.PeerClient(rpcnet.ALPNAdmin))}, nil
 }
 
-// Close ends the connections.
+// Close closes the connections, and fails pending calls.
 func (a *Client) Close() error {
 	a.http.Close()
 	return nil
 }
 
-// headStart is how long an address has to answer before the next one is tried as well.
+// headStart is how long an address has to respond before the next is tried as well.
 const headStart = 250 * time.Millisecond
 
-// addrs returns all addresses that the nodes' names stand for: if one node is starting, the
-// next is asked. The first is one that answers, if any does, because a call to a machine that
-// is lost fails only after seconds.
-func (a *Client) addrs(ctx context.Context) (out []string) {
+// resolveAddrs returns all addresses that the configured names resolve to. It puts a
+// responding address first, because a request to a lost machine fails only after seconds.
+func (a *Client) resolveAddrs(ctx context.Context) (out []string) {
 	for _, addr := range a.cfg.Addrs {
 		out = append(out, env.Lookup(ctx, a.cfg.Network, addr)...)
 	}
@@ -83,32 +85,32 @@ func (a *Client) addrs(ctx context.Context) (out []string) {
 		return out
 	}
 	last, _ := a.last.Load().(string)
-	toFront(out, slices.Index(out, last))
-	if i := a.firstUp(ctx, out); i >= 0 {
+	moveToFront(out, slices.Index(out, last))
+	if i := a.firstReachable(ctx, out); i >= 0 {
 		a.last.Store(out[i])
-		toFront(out, i)
+		moveToFront(out, i)
 	}
 	return out
 }
 
-// firstUp returns the index of an address that answers, -1 if none does.
-func (a *Client) firstUp(ctx context.Context, addrs []string) int {
-	answers := make(chan int, len(addrs))
-	for begun, failed := 0, 0; failed < len(addrs); {
+// firstReachable returns the index of an address that responds, or -1.
+func (a *Client) firstReachable(ctx context.Context, addrs []string) int {
+	results := make(chan int, len(addrs))
+	for started, failed := 0, 0; failed < len(addrs); {
 		var next <-chan time.Time
-		if begun < len(addrs) {
-			i, addr := begun, addrs[begun]
-			begun++
+		if started < len(addrs) {
+			i, addr := started, addrs[started]
+			started++
 			next = time.After(headStart)
 			go func() {
 				if a.http.Reach(ctx, addr) != nil {
 					i = -1
 				}
-				answers <- i
+				results <- i
 			}()
 		}
 		select {
-		case i := <-answers:
+		case i := <-results:
 			if i >= 0 {
 				return i
 			}
@@ -121,8 +123,8 @@ func (a *Client) firstUp(ctx context.Context, addrs []string) int {
 	return -1
 }
 
-// toFront moves the element i of list, if there is one, to its front.
-func toFront(list []string, i int) {
+// moveToFront moves list[i] to the front. It does nothing if i is negative.
+func moveToFront(list []string, i int) {
 	if i > 0 {
 		first := list[i]
 		copy(list[1:], list[:i])
@@ -152,7 +154,7 @@ func call[Req, Resp any](ctx context.Context, a *Client, m Method[Req, Resp], re
 // a node may have executed it.
 func (a *Client) tryNodes(ctx context.Context, send func(addr string) (repeatable bool, err error)) (err error) {
 	var nodeErr error // from the last node that was reached; it is the most informative
-	for _, addr := range a.addrs(ctx) {
+	for _, addr := range a.resolveAddrs(ctx) {
 		var repeatable bool
 		if repeatable, err = send(addr); err == nil {
 			return nil
@@ -179,7 +181,7 @@ func (a *Client) Status(ctx context.Context) (Status, error) {
 	return call(ctx, a, MethodStatus, struct{}{})
 }
 
-// Members is gossip's view beside Raft's.
+// Members lists the nodes with their states in gossip and in the log.
 func (a *Client) Members(ctx context.Context) ([]Member, error) {
 	return call(ctx, a, MethodMembers, struct{}{})
 }
@@ -199,15 +201,15 @@ func (a *Client) Explain(ctx context.Context, id string) (Explanation, error) {
 	return call(ctx, a, MethodExplain, SessionRef{id})
 }
 
-// Keys describes the cluster's key ring, without any key.
+// Keys describes the cluster's key ring. It returns no key material.
 func (a *Client) Keys(ctx context.Context) (KeyRing, error) {
 	return call(ctx, a, MethodKeys, struct{}{})
 }
 
-// RotateKeys begins a new generation of the cluster's keys: from now on the
-// nodes seal with it, each as soon as it has heard of it, and still open what
-// the former ones sealed, for a week. Address tokens follow as nodes restart.
-// Repeated with the same Nonce it is the same rotation. Refusals: BAD_REQUEST.
+// RotateKeys begins a new generation of the cluster's keys. Each node seals with it as soon as
+// it has applied the rotation, and accepts former generations for a week. The key for address
+// tokens changes when a node restarts. A request with the same Nonce is the same rotation.
+// Errors: BAD_REQUEST.
 func (a *Client) RotateKeys(ctx context.Context, req KeyRotation) (KeyRing, error) {
 	if len(req.Nonce) == 0 {
 		var err error
@@ -221,14 +223,15 @@ func (a *Client) RotateKeys(ctx context.Context, req KeyRotation) (KeyRing, erro
 	return call(ctx, a, MethodRotateKeys, req)
 }
 
-// Migrate moves a session and blocks until the move has ended. After an error
-// the session is where it was. After DEADLINE_EXCEEDED and UNAVAILABLE the
-// outcome is open: see Migrations.
+// Migrate moves a session, and returns when the move has ended. After DEADLINE_EXCEEDED and
+// UNAVAILABLE the outcome is unknown; see Migrations. After any other error the session has
+// not moved.
 func (a *Client) Migrate(ctx context.Context, req MigrateRequest) (MigrationInfo, error) {
 	return call(ctx, a, MethodMigrate, req)
 }
 
-// Migrations lists up to limit migrations, newest first; 0: all that the cluster remembers.
+// Migrations lists up to limit migrations, newest first. With 0 it lists all that are on
+// record.
 func (a *Client) Migrations(ctx context.Context, limit int) ([]MigrationInfo, error) {
 	return call(ctx, a, MethodMigrations, MigrationsReq{limit})
 }
@@ -238,51 +241,50 @@ func (a *Client) AbortMigration(ctx context.Context, id uint64) (MigrationInfo, 
 	return call(ctx, a, MethodAbortMigration, AbortReq{id})
 }
 
-// Fence declares a node permanently dead: its sessions go to other nodes once
-// the promises behind its lease have run out. A node that still renews its
-// lease is alive and is not fenced: LEASE_HELD.
+// Fence declares a node's current incarnation dead. Its sessions go to other nodes when its
+// lease has expired. It returns LEASE_HELD if the node still renews its lease.
 func (a *Client) Fence(ctx context.Context, node string) error {
 	_, err := call(ctx, a, MethodFence, NodeRef{Node: node})
 	return err
 }
 
-// Verify compares state hashes and serving intervals across the live nodes.
+// Verify compares the state hashes and ownership intervals of all reachable nodes.
 func (a *Client) Verify(ctx context.Context) (Verdict, error) {
 	return call(ctx, a, MethodVerify, struct{}{})
 }
 
-// OwnershipIntervals lists what the reachable nodes remember of having served.
+// OwnershipIntervals lists the intervals in which the reachable nodes have served sessions.
 func (a *Client) OwnershipIntervals(ctx context.Context) ([]OwnershipInterval, error) {
 	return call(ctx, a, MethodOwnershipIntervals, struct{}{})
 }
 
-// TransferLeader makes the leader hand leadership to another voter.
+// TransferLeader transfers Raft leadership to another voter.
 func (a *Client) TransferLeader(ctx context.Context) error {
 	_, err := call(ctx, a, MethodTransferLeader, NodeRef{})
 	return err
 }
 
-// Promote gives a node's server a vote, once it has caught up. RETRY: it has not.
+// Promote makes a node a voter. It returns RETRY if the node has not caught up with the log.
 func (a *Client) Promote(ctx context.Context, node string) (ServerChange, error) {
 	return call(ctx, a, MethodPromote, NodeRef{Node: node})
 }
 
-// Replace moves a server's vote to another one. NO_TARGET: there is no spare.
+// Replace moves a server's vote to another server. It returns NO_TARGET if there is no spare.
 func (a *Client) Replace(ctx context.Context, req ReplaceRequest) (ServerChange, error) {
 	return call(ctx, a, MethodReplace, req)
 }
 
-// RemoveServer takes a dead node out of the cluster. BAD_REQUEST if it runs: see
-// Leave. QUORUM_AT_RISK if too few voters would be left.
+// RemoveServer removes a dead node from the cluster. It returns BAD_REQUEST if the node runs
+// (use Leave), and QUORUM_AT_RISK if too few voters would remain.
 func (a *Client) RemoveServer(ctx context.Context, node string) (ServerChange, error) {
 	return call(ctx, a, MethodRemoveServer, RemoveRequest{Node: node})
 }
 
-// Leave has a node give up its vote and its place permanently, and stop. An
-// empty node means the one at the only address. See Node.Leave.
+// Leave makes a node leave the cluster permanently, and stop. If node is empty, the Client
+// must have a single address, and the node there leaves. See server.Node.Leave.
 func (a *Client) Leave(ctx context.Context, node string) (ServerChange, error) {
 	if node == "" && len(a.cfg.Addrs) > 1 {
-		return ServerChange{}, wire.Errorf(wire.Code_BAD_REQUEST, "name the node that is to leave: there are %d addresses, and another might answer", len(a.cfg.Addrs))
+		return ServerChange{}, wire.Errorf(wire.Code_BAD_REQUEST, "name the node that is to leave: there are %d addresses, and another node might receive the request", len(a.cfg.Addrs))
 	}
 	return call(ctx, a, MethodLeave, NodeRef{Node: node})
 }

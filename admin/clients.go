@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// ClientFilter selects clients. Fields that are empty select all.
+// ClientFilter selects clients. An empty field matches all.
 type ClientFilter struct {
 	Session  string `json:"session,omitempty"`
 	Identity string `json:"identity,omitempty"`
@@ -30,13 +30,13 @@ type ClientInfo struct {
 // ClientList is a list of clients, ordered by session, identity and client.
 type ClientList struct {
 	Clients []ClientInfo `json:"clients"`
-	// Total counts the selected clients, including those beyond the limit.
+	// Total counts the selected clients, including clients beyond the limit.
 	Total int `json:"total"`
 	// Unreachable names the nodes whose clients are missing.
 	Unreachable []string `json:"unreachable,omitempty"`
 }
 
-// DisconnectRequest selects the clients whose access is taken back:
+// DisconnectRequest selects the clients whose access is revoked:
 //
 //	Identity           all its clients, in all sessions
 //	Identity, Session  its clients in that session, and in later sessions of that id
@@ -81,7 +81,7 @@ type Revocation struct {
 // RevocationsPage is the most revocations that one call of Revocations returns.
 const RevocationsPage = 1000
 
-// ReplaceSecretRequest asks for a new secret of a session.
+// ReplaceSecretRequest is the request of ReplaceSecret.
 type ReplaceSecretRequest struct {
 	Session string `json:"session"`
 	Secret  []byte `json:"secret,omitempty"` // 32 bytes; empty: a random one
@@ -102,7 +102,7 @@ func (a *Client) Clients(ctx context.Context, f ClientFilter) (ClientList, error
 // Disconnect ends the connections of the clients that req selects, and revokes their credentials:
 // from then on the cluster refuses credentials that were issued earlier, with REVOKED.
 //
-// Errors: BAD_REQUEST; NOT_ATTACHED if there is no such client; those of a missing session, unless
+// Errors: BAD_REQUEST; NOT_ATTACHED if there is no such client; the errors of a missing session, unless
 // an identity is given; TOO_MANY if the cluster has 262,144 revocations.
 func (a *Client) Disconnect(ctx context.Context, req DisconnectRequest) (Disconnected, error) {
 	return call(ctx, a, MethodDisconnect, req)

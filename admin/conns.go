@@ -7,8 +7,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// ConnectionInfo is a client's connection to a node, or a node's that relays for
-// clients.
+// ConnectionInfo describes a connection to a node's user port, from a client or from a
+// relaying node.
 type ConnectionInfo struct {
 	Node    string `json:"node"`
 	ID      uint64 `json:"id"` // unique on its node, since the node's start
@@ -18,10 +18,11 @@ type ConnectionInfo struct {
 	ZeroRTT bool   `json:"zero_rtt"`
 	Resumed bool   `json:"resumed"`
 	AgeUS   int64  `json:"age_us"`
-	// Sessions are those that it carries, also those that another node owns and
-	// this one relays.
+	// Sessions lists the sessions on the connection, including sessions that the node relays to
+	// another owner.
 	Sessions []string `json:"sessions"`
-	// Identities are those of its clients, sorted. Clients without one are left out.
+	// Identities lists the identities of the connection's clients, sorted. Anonymous clients are
+	// omitted.
 	Identities []string `json:"identities"`
 
 	RTTUS         uint64 `json:"rtt_us"` // smoothed
@@ -47,26 +48,26 @@ func (a *Client) Connections(ctx context.Context, f ConnectionFilter) ([]Connect
 	return call(ctx, a, MethodConnections, f)
 }
 
-// ConnMoveReq asks a node to have one connection's sessions moved.
+// ConnMoveReq is the request of MigrateConnection.
 type ConnMoveReq struct {
 	Node string `json:"node"`
 	ID   uint64 `json:"id"`
 	MigrateRequest
 }
 
-// MigrateConnection moves all sessions of a node's connection; req says where to
-// and why, and names no session. It returns what became of each, in order, with an
-// error that joins those of the moves that failed.
+// MigrateConnection moves all sessions of a node's connection. req gives the target and the
+// reason, and must not name a session. It returns the outcome for each session, and the joined
+// errors of the failed moves.
 func (a *Client) MigrateConnection(ctx context.Context, node string, id uint64, req MigrateRequest) ([]MigrationInfo, error) {
 	out, err := call(ctx, a, MethodMigrateConnection, ConnMoveReq{Node: node, ID: id, MigrateRequest: req})
 	if err == nil {
-		err = moveFaults(out)
+		err = joinMoveErrors(out)
 	}
 	return out, err
 }
 
-// moveFaults joins what kept moves from completing.
-func moveFaults(list []MigrationInfo) error {
+// joinMoveErrors joins the errors of the failed moves in list.
+func joinMoveErrors(list []MigrationInfo) error {
 	var faults []error
 	for _, m := range list {
 		if m.Code != "" {

@@ -2,19 +2,18 @@ package admin
 
 import "context"
 
-// Debug is one node's part of a debug bundle. It has no keys, no secrets and no
-// session's state.
+// Debug is one node's part of a debug bundle. It contains no keys, secrets or session state.
 type Debug struct {
 	Node       string  `json:"node"`
 	Version    string  `json:"version"`
 	Faults     []Fault `json:"faults"`
 	Log        string  `json:"log"`        // its last lines, from level info on
-	Metrics    string  `json:"metrics"`    // as Prometheus reads them
-	Goroutines string  `json:"goroutines"` // stacks, and how many have each
-	Heap       []byte  `json:"heap"`       // a profile, as go tool pprof reads it
+	Metrics    string  `json:"metrics"`    // in Prometheus's text format
+	Goroutines string  `json:"goroutines"` // stacks, with the number of goroutines for each
+	Heap       []byte  `json:"heap"`       // a profile, for go tool pprof
 }
 
-// Debug returns the debug data of the node at the first address that answers.
+// Debug returns the debug data of the first node that responds.
 func (a *Client) Debug(ctx context.Context) (Debug, error) {
 	return call(ctx, a, MethodDebug, struct{}{})
 }

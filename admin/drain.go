@@ -9,61 +9,60 @@ import (
 )
 
 const (
-	// jobPoll is how often a job's progress is asked for.
+	// jobPoll is the pause between requests for a job's progress.
 	jobPoll = 200 * time.Millisecond
-	// startTries bounds how often a job's start is asked for: an election is over
-	// by then.
-	startTries = 25
-	// unownedTries bounds how often a report looks for sessions without an owner
-	// before it calls them lost: after a crash they have none for a moment.
-	unownedTries = 25
+	// startAttempts bounds the attempts to start a job. Together they outlast an election.
+	startAttempts = 25
+	// unownedAttempts bounds how often auditDrain lists the sessions without an owner before it
+	// counts them as lost. After a crash sessions have no owner for a moment.
+	unownedAttempts = 25
 )
 
-// DrainOptions shape a drain.
+// DrainOptions are the options of a drain.
 type DrainOptions struct {
 	PaceOptions
-	// Deadline is how long the drain may take; then it fails, and what is left
-	// stays on the node, which still takes no sessions. 0: as long as it takes.
+	// Deadline is how long the drain may take; 0 means no limit. After that it fails: the
+	// remaining sessions stay, and the node still accepts no new sessions.
 	Deadline  time.Duration
 	Priority  uint32 // 1 (first) to 5; 0: 3
 	Placement string // bounded_load, least_loaded, zone_spread; empty: the cluster's
 	By        string
 }
 
-// StartDrain starts moving all sessions off a node, and keeps new ones away
-// until Undrain. It returns when that is in the log; the job then runs whoever
-// leads. A drain under way is returned, with the pace and deadline given here.
-// NO_TARGET: no other node takes sessions.
+// StartDrain starts moving all sessions off a node, which accepts no new sessions until
+// Undrain. It returns when the job is committed; the job continues across changes of leader.
+// If the node is being drained already, that job is returned, with the pace and deadline of
+// opt. It returns NO_TARGET if no other node accepts sessions.
 func (a *Client) StartDrain(ctx context.Context, node string, opt DrainOptions) (JobInfo, error) {
 	nonce, err := NewNonce()
 	if err != nil {
 		return JobInfo{}, err
 	}
-	return retried(ctx, a, func() (JobInfo, error) {
+	return retryWithoutLeader(ctx, a, func() (JobInfo, error) {
 		return call(ctx, a, MethodDrain, JobReq{
-			PaceOptions: opt.packed(), Nonce: nonce, Node: node, DeadlineUS: opt.Deadline.Microseconds(),
+			PaceOptions: opt.withMicroseconds(), Nonce: nonce, Node: node, DeadlineUS: opt.Deadline.Microseconds(),
 			Priority: opt.Priority, Placement: opt.Placement, By: opt.By,
 		})
 	})
 }
 
-// retried asks again while there is no leader to answer.
-func retried[T any](ctx context.Context, a *Client, fn func() (T, error)) (T, error) {
+// retryWithoutLeader calls fn, and retries while the cluster has no leader.
+func retryWithoutLeader[T any](ctx context.Context, a *Client, fn func() (T, error)) (T, error) {
 	for try := 1; ; try++ {
 		v, err := fn()
 		if code := wire.CodeOf(err); code != wire.Code_UNAVAILABLE && code != wire.Code_NOT_LEADER && code != wire.Code_RETRY {
 			return v, err
 		}
-		if try >= startTries || env.Sleep(ctx, a.cfg.Clock, jobPoll) != nil {
+		if try >= startAttempts || env.Sleep(ctx, a.cfg.Clock, jobPoll) != nil {
 			return v, err
 		}
 	}
 }
 
-// Drain starts a drain and follows it, calling progress, until it has ended.
-// When ctx ends first, the drain goes on, and the report so far comes with
-// DEADLINE_EXCEEDED. A drain that failed or was cancelled is an error with its
-// code (DEADLINE_PASSED, NO_TARGET, CANCELLED), and the report.
+// Drain starts a drain and waits for its end, calling progress after each poll. If ctx ends
+// first, the drain continues, and Drain returns the latest report with DEADLINE_EXCEEDED. If
+// the drain fails or is canceled, Drain returns the report with DEADLINE_PASSED, NO_TARGET or
+// CANCELLED.
 func (a *Client) Drain(ctx context.Context, node string, opt DrainOptions, progress func(DrainReport)) (DrainReport, error) {
 	j, err := a.StartDrain(ctx, node, opt)
 	if err != nil {
@@ -72,9 +71,8 @@ func (a *Client) Drain(ctx context.Context, node string, opt DrainOptions, progr
 	return a.FollowJob(ctx, j.Job, progress)
 }
 
-// FollowJob waits for a job's end, as Drain does. When ctx ends after the job has, but
-// before it is known whether anything was lost, the report says how the job ended, and the
-// error is DEADLINE_EXCEEDED.
+// FollowJob waits for the end of a job, as Drain does. If ctx ends after the job but before
+// the check for lost sessions, it returns the job's final state with DEADLINE_EXCEEDED.
 func (a *Client) FollowJob(ctx context.Context, job uint64, progress func(DrainReport)) (DrainReport, error) {
 	var r DrainReport
 	for {
@@ -84,7 +82,7 @@ func (a *Client) FollowJob(ctx context.Context, job uint64, progress func(DrainR
 				progress(r)
 			}
 			if r.Ended() {
-				if r, err = a.judgeDrain(ctx, r); err == nil {
+				if r, err = a.auditDrain(ctx, r); err == nil {
 					return r, jobError(j)
 				}
 			}
@@ -101,7 +99,7 @@ func (a *Client) FollowJob(ctx context.Context, job uint64, progress func(DrainR
 	}
 }
 
-// jobError is how a job ended, nil for one that is done.
+// jobError returns the error of an ended job, nil if it is done.
 func jobError(j JobInfo) error {
 	switch j.State {
 	case "done":
@@ -126,14 +124,14 @@ func reportOf(j JobInfo) DrainReport {
 	}
 }
 
-// judgeDrain adds what a finished drain may have broken.
-func (a *Client) judgeDrain(ctx context.Context, r DrainReport) (DrainReport, error) {
+// auditDrain adds the numbers of lost and duplicated sessions to the report of an ended job.
+func (a *Client) auditDrain(ctx context.Context, r DrainReport) (DrainReport, error) {
 	for try := 1; ; try++ {
-		unowned, err := collect(a.pages(ctx, MethodUnownedSessions, SessionFilter{}))
+		unowned, err := collect(a.sessionPages(ctx, MethodUnownedSessions, SessionFilter{}))
 		if err != nil {
 			return r, err
 		}
-		if r.Lost = len(unowned); r.Lost == 0 || try >= unownedTries || env.Sleep(ctx, a.cfg.Clock, jobPoll) != nil {
+		if r.Lost = len(unowned); r.Lost == 0 || try >= unownedAttempts || env.Sleep(ctx, a.cfg.Clock, jobPoll) != nil {
 			break
 		}
 	}
@@ -145,13 +143,13 @@ func (a *Client) judgeDrain(ctx context.Context, r DrainReport) (DrainReport, er
 	return r, nil
 }
 
-// Undrain lets a node take sessions again, and cancels its drain.
+// Undrain lets a node accept sessions again, and cancels its drain.
 func (a *Client) Undrain(ctx context.Context, node string) error {
 	_, err := call(ctx, a, MethodUndrain, NodeRef{Node: node})
 	return err
 }
 
-// RebalanceOptions shape a rebalance.
+// RebalanceOptions are the options of a rebalance.
 type RebalanceOptions struct {
 	PaceOptions
 	DryRun    bool // plan only
@@ -162,23 +160,24 @@ type RebalanceOptions struct {
 	By        string
 }
 
-// Rebalance plans moves after which no node has more than its share, and unless
-// it is a dry run starts them as a job, to be followed with FollowJob. A plan
-// without moves starts none. JOB_ACTIVE: another rebalance is under way.
+// Rebalance plans moves after which no node has more than its share. Unless it is a dry run or
+// the plan is empty, it starts them as a job; see FollowJob. It returns JOB_ACTIVE if another
+// rebalance is running.
 func (a *Client) Rebalance(ctx context.Context, opt RebalanceOptions) (RebalancePlan, error) {
 	nonce, err := NewNonce()
 	if err != nil {
 		return RebalancePlan{}, err
 	}
-	return retried(ctx, a, func() (RebalancePlan, error) {
+	return retryWithoutLeader(ctx, a, func() (RebalancePlan, error) {
 		return call(ctx, a, MethodRebalance, JobReq{
-			PaceOptions: opt.packed(), Nonce: nonce, DeadlineUS: opt.Deadline.Microseconds(), Priority: opt.Priority,
+			PaceOptions: opt.withMicroseconds(), Nonce: nonce, DeadlineUS: opt.Deadline.Microseconds(), Priority: opt.Priority,
 			Placement: opt.Placement, MaxMoves: opt.MaxMoves, DryRun: opt.DryRun, By: opt.By,
 		})
 	})
 }
 
-// Jobs lists up to limit drains and rebalances, newest first; 0: all that the cluster remembers.
+// Jobs lists up to limit drains and rebalances, newest first. With 0 it lists all that are on
+// record.
 func (a *Client) Jobs(ctx context.Context, limit int) ([]JobInfo, error) {
 	return call(ctx, a, MethodJobs, JobRef{Limit: limit})
 }
@@ -192,9 +191,9 @@ func (a *Client) Job(ctx context.Context, id uint64) (JobInfo, error) {
 	return list[0], nil
 }
 
-// UpdateJob pauses, resumes, cancels or paces an open job. A pace replaces the
-// job's own altogether.
+// UpdateJob pauses, resumes, cancels or paces a job that has not ended. A new pace replaces
+// all fields of the old pace.
 func (a *Client) UpdateJob(ctx context.Context, u JobUpdate) (JobInfo, error) {
-	u.PaceOptions = u.packed()
+	u.PaceOptions = u.withMicroseconds()
 	return call(ctx, a, MethodUpdateJob, u)
 }

@@ -5,20 +5,19 @@ import (
 	"time"
 )
 
-// Failover is how the sessions of a node that was lost got new owners, by the
-// leader that saw to it. Times are of its clock; zero: not, or not yet.
+// Failover records how the leader reassigned the sessions of a lost node. Times are by the
+// leader's clock, and zero for a step that has not happened.
 type Failover struct {
 	Node        string `json:"node"`
 	Incarnation uint64 `json:"incarnation"`
 	Why         string `json:"why"`
-	// SuspectedAt is when the node was first taken for dead, PromisesOutAt when
-	// nothing stood in the way of a fence any more, FencedAt when that had
-	// committed.
+	// SuspectedAt is when the node was first suspected, PromisesOutAt when the promises behind its
+	// lease had expired, and FencedAt when the fence was committed.
 	SuspectedAt   time.Time `json:"suspected_at,omitzero"`
 	PromisesOutAt time.Time `json:"promises_out_at,omitzero"`
 	FencedAt      time.Time `json:"fenced_at,omitzero"`
-	// AssignedAt is when the last of Sessions, those that had clients, had a new
-	// owner.
+	// AssignedAt is when the last session with clients had a new owner. Sessions counts these
+	// sessions.
 	AssignedAt time.Time `json:"assigned_at,omitzero"`
 	Sessions   int       `json:"sessions"`
 }
@@ -28,17 +27,16 @@ func (a *Client) Failovers(ctx context.Context) ([]Failover, error) {
 	return call(ctx, a, MethodFailovers, struct{}{})
 }
 
-// Killed is when a node was made to end, by the clock of the node that was asked.
+// Killed is the result of Kill. At is by the clock of the node that received the request.
 type Killed struct {
 	Node   string    `json:"node"`
-	Leader bool      `json:"leader"` // it led
+	Leader bool      `json:"leader"` // it was the leader
 	At     time.Time `json:"at"`
 }
 
-// Kill makes a node end at once, without a drain and without a word to anybody, to
-// rehearse a failover. The node asked must be another one. Refused unless the
-// cluster is healthy and can lose a voter (QUORUM_AT_RISK), and where the node's
-// program does not allow it (Config.OnKill: NOT_AUTHORISED).
+// Kill ends a node's process at once, without a drain, to rehearse a failover. The request
+// must go to another node. It returns QUORUM_AT_RISK unless the cluster is healthy and can
+// lose a voter, and NOT_AUTHORISED if the node has no server.Config.OnKill.
 func (a *Client) Kill(ctx context.Context, node string) (Killed, error) {
 	return call(ctx, a, MethodKill, NodeRef{Node: node})
 }

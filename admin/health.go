@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// WhyUnhealthy names what keeps the cluster from being healthy, or from having as many
-// nodes as are expected.
+// WhyUnhealthy describes why the cluster is not healthy, or has fewer than the expected number
+// of nodes.
 func (st *Status) WhyUnhealthy(nodes int) string {
 	var why []string
 	if st.Leader == "" {
@@ -21,7 +21,7 @@ func (st *Status) WhyUnhealthy(nodes int) string {
 	if len(st.Nodes) < nodes {
 		why = append(why, fmt.Sprintf("%d of %d nodes", len(st.Nodes), nodes))
 	}
-	for _, n := range st.Nodes { // the cause of what the others report
+	for _, n := range st.Nodes { // first, because they cause faults on other nodes
 		switch {
 		case n.Reachable:
 		case st.Leader == "":

@@ -8,14 +8,13 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// JoinTokenLife is how long a join token is good for where nothing is said, and
-// JoinTokenLifeMax at most.
+// How long a join token is valid by default, and at most.
 const (
 	JoinTokenLife    = time.Hour
 	JoinTokenLifeMax = wire.JoinTokenLifeUSMax * time.Microsecond
 )
 
-// JoinTokenRequest asks for a token.
+// JoinTokenRequest is the request of CreateJoinToken.
 type JoinTokenRequest struct {
 	Life time.Duration // 0: JoinTokenLife
 	Name string        // of the only node that may use it; empty: any
@@ -30,14 +29,14 @@ type JoinTokenInfo struct {
 	Name  string `json:"name"`    // of the only node that may use it; empty: any
 	Node  string `json:"used_by"` // name of the node that used it
 	By    string `json:"by"`
-	// At is when it was made.
+	// At is when the token was created.
 	At time.Time `json:"at"`
 	// ExpiresInUS is in log time, which stands still while there is no leader.
 	ExpiresInUS int64 `json:"expires_in_us"`
 }
 
-// JoinTokenReq is CreateJoinToken's and RevokeJoinToken's on the wire: the secret
-// stays with the operator.
+// JoinTokenReq is the request of MethodCreateJoinToken and MethodRevokeJoinToken. The token's
+// secret is never sent, only its hash.
 type JoinTokenReq struct {
 	ID         []byte `json:"id"`
 	SecretHash []byte `json:"secret_hash"`
@@ -46,15 +45,16 @@ type JoinTokenReq struct {
 	By         string `json:"by"`
 }
 
+// JoinTokenResp is the response to a JoinTokenReq.
 type JoinTokenResp struct {
 	Cluster []byte        `json:"cluster"`
 	Token   JoinTokenInfo `json:"token"`
 }
 
-// CreateJoinToken makes a token with which one node gets its certificate when it
-// joins (see Enrol), and returns its text: a secret. Errors: BAD_REQUEST,
-// NAME_IN_USE, TOO_MANY, NO_AUTHORITY (no node could issue the certificate), UNAVAILABLE
-// (nor can a node that answers).
+// CreateJoinToken creates a token with which one new node obtains its certificate (see
+// server.Enrol), and returns its text, which is a secret. Errors: BAD_REQUEST, NAME_IN_USE,
+// TOO_MANY, NO_AUTHORITY if no node can issue certificates, and UNAVAILABLE if no reachable
+// node can.
 func (a *Client) CreateJoinToken(ctx context.Context, req JoinTokenRequest) (text string, info JoinTokenInfo, err error) {
 	if req.Life == 0 {
 		req.Life = JoinTokenLife
@@ -76,17 +76,16 @@ func (a *Client) CreateJoinToken(ctx context.Context, req JoinTokenRequest) (tex
 	return token.Text(), resp.Token, nil
 }
 
-// JoinTokens lists the tokens on record: those that are pending, and for a day the
-// others.
+// JoinTokens lists the pending tokens, and tokens that ended within the last day.
 func (a *Client) JoinTokens(ctx context.Context) ([]JoinTokenInfo, error) {
 	return call(ctx, a, MethodJoinTokens, struct{}{})
 }
 
-// RevokeJoinToken makes a token useless. TOKEN_USED: it is too late; TOKEN_UNKNOWN.
+// RevokeJoinToken invalidates a token. Errors: TOKEN_USED, TOKEN_UNKNOWN.
 func (a *Client) RevokeJoinToken(ctx context.Context, id string) (JoinTokenInfo, error) {
 	raw, err := hex.DecodeString(id)
 	if err != nil {
-		return JoinTokenInfo{}, wire.Errorf(wire.Code_BAD_REQUEST, "%q is no token's id: `baton join-token list` has them", id)
+		return JoinTokenInfo{}, wire.Errorf(wire.Code_BAD_REQUEST, "invalid token id %q: `baton join-token list` lists them", id)
 	}
 	resp, err := call(ctx, a, MethodRevokeJoinToken, JoinTokenReq{ID: raw})
 	return resp.Token, err

@@ -2,15 +2,15 @@ package admin
 
 import "time"
 
-// KeyRotation asks for a new generation of the cluster's keys.
+// KeyRotation is the request of RotateKeys.
 type KeyRotation struct {
 	Kinds []string `json:"kinds"` // ticket, address, seal; none, or "all": all
 	By    string   `json:"by"`
-	// Nonce makes a repeated request the same one; empty: RotateKeys draws it.
+	// Nonce makes the request idempotent. If it is empty, RotateKeys generates one.
 	Nonce []byte `json:"nonce"`
 }
 
-// KeyRing is the cluster's key ring, without any key.
+// KeyRing describes the cluster's key ring. It contains no key material.
 type KeyRing struct {
 	Generations []KeyGeneration `json:"generations"` // by rising number
 	Nodes       []KeysInUse     `json:"nodes"`
@@ -20,12 +20,11 @@ type KeyRing struct {
 type KeyGeneration struct {
 	Generation uint64    `json:"generation"`
 	Kinds      []string  `json:"kinds"`
-	InUse      []string  `json:"in_use"` // the kinds that it is the newest of
+	InUse      []string  `json:"in_use"` // the kinds for which it is the newest generation
 	At         time.Time `json:"at"`
 	AgeUS      int64     `json:"age_us"` // in log time
 	By         string    `json:"by"`
-	// DropsInUS is the log time left until what it sealed opens no more; -1: it is
-	// in use.
+	// DropsInUS is the log time until the generation is no longer accepted, -1 while it is in use.
 	DropsInUS int64 `json:"drops_in_us"`
 }
 

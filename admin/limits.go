@@ -2,8 +2,8 @@ package admin
 
 import "context"
 
-// Limits are those that hold for the whole cluster. They are in its log, and can be
-// changed while it runs.
+// Limits apply to the whole cluster. They are stored in its log, and can be changed while it
+// runs.
 type Limits struct {
 	ByteBudget ByteBudget `json:"byte_budget"`
 	LeaseUS    int64      `json:"lease_us"` // how long a lease lasts
@@ -11,18 +11,19 @@ type Limits struct {
 	// client address: an IPv4 address, or the first 64 bits of an IPv6 address.
 	Identity Quota `json:"identity"`
 	Address  Quota `json:"address"`
-	// Keys bound what users of the Redis port may store, each by the prefix of its keys.
+	// Keys bounds the data that users of the Redis port may store, by key prefix.
 	Keys []KeyQuota `json:"keys"`
 }
 
-// Quota bounds what one user may take. 0: no bound.
+// Quota bounds the resources of one user or address. 0 means no bound.
 type Quota struct {
-	Sessions uint64 `json:"sessions"`         // that it may have opened
-	Bytes    uint64 `json:"bytes"`            // that these may hold together
-	Opens    uint64 `json:"opens_per_second"` // and resumes, at each node
+	Sessions uint64 `json:"sessions"`         // open sessions
+	Bytes    uint64 `json:"bytes"`            // total size of these sessions
+	Opens    uint64 `json:"opens_per_second"` // opens and resumes, at each node
 }
 
-// KeyQuota bounds what all keys with a prefix may hold together, in bytes, of any user.
+// KeyQuota bounds the total size in bytes of all keys with a prefix, whichever user wrote
+// them.
 type KeyQuota struct {
 	Prefix string `json:"prefix"`
 	Used   uint64 `json:"used"`
@@ -46,8 +47,9 @@ func (a *Client) Limits(ctx context.Context) (Limits, error) {
 	return call(ctx, a, MethodLimits, struct{}{})
 }
 
-// SetLimits changes the cluster's limits and returns them all. A byte budget below what
-// the sessions hold is possible: they may then only shrink. BAD_REQUEST: out of range.
+// SetLimits changes the cluster's limits, and returns all of them. The byte budget may be set
+// below the current usage; sessions can then only shrink. It returns BAD_REQUEST if a value is
+// out of range.
 func (a *Client) SetLimits(ctx context.Context, c LimitsChange) (Limits, error) {
 	return call(ctx, a, MethodSetLimits, c)
 }

@@ -13,7 +13,7 @@ const (
 	OpenTokenLifeMax = pki.OpenTokenLifeMax
 )
 
-// OpenTokenRequest asks for an open token.
+// OpenTokenRequest is the request of CreateOpenToken.
 type OpenTokenRequest struct {
 	// Session is the id of the session that the token opens. Empty: a random one.
 	Session string `json:"session,omitempty"`

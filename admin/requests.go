@@ -8,27 +8,22 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// The leader's side of drains and rebalances. All of it but the plan is the
-// log's: a leader that dies in any of these calls leaves a job that is there or
-// is not, and the nonce makes asking again harmless.
-
-// PaceOptions bound what a job does to clients. Zero: no bound of its own.
+// PaceOptions bound the effect of a job on clients. A zero field sets no bound.
 type PaceOptions struct {
-	// MaxPause: p99 of the measured pauses is kept at or below it, by slowing
-	// down.
+	// MaxPause is the target for the 99th percentile of the pauses. The job slows down to meet it.
 	MaxPause time.Duration `json:"-"`
-	// Rate is moves begun in a second, Concurrency moves under way.
+	// Rate bounds the moves that begin each second, and Concurrency the moves that run at once.
 	Rate        uint32 `json:"rate,omitempty"`
 	Concurrency uint32 `json:"concurrency,omitempty"`
-	MaxPauseUS  int64  `json:"max_pause_us,omitempty"` // MaxPause as it travels
+	MaxPauseUS  int64  `json:"max_pause_us,omitempty"` // MaxPause in JSON; Client sets it
 }
 
-func (p PaceOptions) packed() PaceOptions {
+func (p PaceOptions) withMicroseconds() PaceOptions {
 	p.MaxPauseUS = p.MaxPause.Microseconds()
 	return p
 }
 
-// Proto is nil where nothing is asked for.
+// Proto returns the pace in the format of the log, nil if no bound is set.
 func (p PaceOptions) Proto() *wire.Pace {
 	if p.MaxPauseUS <= 0 && p.Rate == 0 && p.Concurrency == 0 {
 		return nil
@@ -36,7 +31,9 @@ func (p PaceOptions) Proto() *wire.Pace {
 	return &wire.Pace{MaxPauseUs: uint64(max(p.MaxPauseUS, 0)), Rate: p.Rate, Concurrency: p.Concurrency}
 }
 
-// JobReq asks for a drain (with Node) or a rebalance.
+// JobReq starts a drain of Node, or a rebalance. A request with the Nonce of an earlier
+// request returns the same job, so it can be retried after a change of leader. Nonce is
+// optional.
 type JobReq struct {
 	PaceOptions
 	Nonce      []byte `json:"nonce"`
@@ -49,7 +46,7 @@ type JobReq struct {
 	By         string `json:"by,omitempty"`
 }
 
-// JobUpdate pauses, resumes, cancels or paces an open job.
+// JobUpdate pauses, resumes, cancels or paces a job that has not ended.
 type JobUpdate struct {
 	PaceOptions
 	Job        uint64 `json:"job"`
@@ -58,19 +55,21 @@ type JobUpdate struct {
 	By         string `json:"by,omitempty"`
 }
 
+// JobRef selects one job, or the latest Limit jobs.
 type JobRef struct {
 	Job   uint64 `json:"job,omitempty"` // 0: all
 	Limit int    `json:"limit,omitempty"`
 }
 
+// NewNonce returns a random nonce for a JobReq or a KeyRotation.
 func NewNonce() ([]byte, error) {
 	nonce := make([]byte, wire.IDBytes)
 	_, err := rand.Read(nonce)
 	return nonce, err
 }
 
-// NoLeader returns the error for a caller after NOT_LEADER, by which nodes
-// report that nothing was done.
+// NoLeader converts NOT_LEADER, with which nodes report that a request was not executed, to
+// UNAVAILABLE. It returns other errors unchanged.
 func NoLeader(err error) error {
 	if e := (*wire.Error)(nil); errors.As(err, &e) && e.Code == wire.Code_NOT_LEADER {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "%s", e.Message)
@@ -78,16 +77,18 @@ func NoLeader(err error) error {
 	return err
 }
 
+// SessionRef names a session.
 type SessionRef struct {
 	ID string `json:"id"`
 }
 
+// NodeRef names a node, by name or id.
 type NodeRef struct {
 	Node string `json:"node"`
 	By   string `json:"by,omitempty"`
 }
 
-// MigrateRequest asks for one session to be moved.
+// MigrateRequest is the request to move one session.
 type MigrateRequest struct {
 	Session    string `json:"session"`
 	To         string `json:"to"`     // node name or id; empty: the cluster chooses
@@ -100,16 +101,18 @@ type MigrateRequest struct {
 	Metadata map[string]string `json:"metadata,omitempty"`
 }
 
+// MigrationsReq is the request of Migrations.
 type MigrationsReq struct {
 	Limit int `json:"limit"`
 }
 
+// AbortReq is the request of AbortMigration.
 type AbortReq struct {
 	Migration uint64 `json:"migration"`
 }
 
-// SessionFilter selects sessions. A listing is by id: the next page begins After the last
-// id of the one before.
+// SessionFilter selects sessions. Listings are sorted by id; to get the next page, set After
+// to the last id of the previous page.
 type SessionFilter struct {
 	Owner  string `json:"owner,omitempty"`  // node name or id; empty: all
 	Prefix string `json:"prefix,omitempty"` // of the ids
@@ -117,5 +120,6 @@ type SessionFilter struct {
 	Limit  int    `json:"limit,omitempty"`  // 0: all
 }
 
-// SessionsPageMax bounds one response, which must fit a frame. Client requests longer lists page by page.
+// SessionsPageMax bounds the sessions in one response. Client fetches longer lists page by
+// page.
 const SessionsPageMax = 5000

@@ -1,22 +1,20 @@
 package admin
 
-// Changes of the servers, as an operator asks for them.
-
-// ReplaceRequest moves a server's vote to another.
+// ReplaceRequest moves the vote of Node to another server.
 type ReplaceRequest struct {
 	Node string `json:"node"`
 	With string `json:"with,omitempty"` // empty: any spare
 }
 
-// RemoveRequest takes a server out. Leaving: it asks for itself, and stops then.
+// RemoveRequest removes a server. Leaving is set by a node that requests its own removal.
 type RemoveRequest struct {
 	Node    string `json:"node"`
 	Leaving bool   `json:"leaving,omitempty"`
 }
 
-// ServerChange is the result of a change of the servers.
+// ServerChange is the result of a change to Raft's configuration.
 type ServerChange struct {
 	Node string `json:"node"`
-	// Heir is the node that has the vote now, where it moved.
+	// Heir is the node that received the vote, if it moved.
 	Heir string `json:"heir,omitempty"`
 }

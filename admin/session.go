@@ -8,17 +8,18 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// What operators do to sessions without their secrets. Each act is recorded before it is
-// done, and Explain returns it.
+// An operator can act on a session without its secret. Each act is recorded before it is
+// executed, and Explain returns the records.
 
-// ReadRequest selects what ReadSession returns.
+// ReadRequest selects the keys that ReadSession returns.
 type ReadRequest struct {
 	ID string `json:"id"`
-	// Key is the only one to read; without it the keys with Prefix are listed.
+	// Key selects a single key. If it is empty, the keys with Prefix are listed without their
+	// values.
 	Key    string `json:"key,omitempty"`
 	Prefix string `json:"prefix,omitempty"`
-	// SecretHash is the HashSecret of the session's secret. With it the reader is the user,
-	// and nothing is recorded; BAD_SECRET if it is not that of the session.
+	// SecretHash is HashSecret of the session's secret, and is optional. A read with it is not
+	// recorded as an operator's act. A wrong hash fails with BAD_SECRET.
 	SecretHash []byte `json:"secret_hash,omitempty"`
 	By         string `json:"by,omitempty"`
 }
@@ -26,7 +27,7 @@ type ReadRequest struct {
 // HashSecret returns the SecretHash of a session's secret.
 func HashSecret(secret []byte) []byte { return wire.HashSecret(secret) }
 
-// SessionContent is what a session holds, as committed.
+// SessionContent is the committed state of a session.
 type SessionContent struct {
 	ID    string     `json:"id"`
 	Epoch uint64     `json:"epoch"`
@@ -35,14 +36,14 @@ type SessionContent struct {
 	Keys  []KeyValue `json:"keys"`  // by key
 }
 
-// KeyValue is a key of a session. Value is there where one key was asked for.
+// KeyValue is a key of a session. Value is set only if ReadRequest.Key was.
 type KeyValue struct {
 	Key   string `json:"key"`
 	Bytes int    `json:"bytes"` // of the value
 	Value []byte `json:"value,omitempty"`
 }
 
-// OperatorAct is what an operator did to a session without its secret.
+// OperatorAct records an operator's access to a session without its secret.
 type OperatorAct struct {
 	Act    string    `json:"act"` // read, close, disconnect, replace secret
 	Detail string    `json:"detail,omitempty"`
@@ -70,10 +71,10 @@ func (a *Client) CloseSession(ctx context.Context, req SessionAct) error {
 	return err
 }
 
-// EachSession returns all sessions that f selects, by id, and asks for them page by page.
-// Limit is that of the whole listing; 0: none. An error is the last that it yields.
+// EachSession yields all sessions that f selects, by id, and fetches them page by page.
+// f.Limit bounds the whole listing; 0 means no bound. The iteration ends after an error.
 func (a *Client) EachSession(ctx context.Context, f SessionFilter) iter.Seq2[SessionInfo, error] {
-	return a.pages(ctx, MethodSessions, f)
+	return a.sessionPages(ctx, MethodSessions, f)
 }
 
 // collect returns all sessions of a listing.
@@ -88,8 +89,8 @@ func collect(listing iter.Seq2[SessionInfo, error]) ([]SessionInfo, error) {
 	return all, nil
 }
 
-// pages calls a method that lists sessions until its list ends.
-func (a *Client) pages(ctx context.Context, method Method[SessionFilter, []SessionInfo], f SessionFilter) iter.Seq2[SessionInfo, error] {
+// sessionPages calls a method that lists sessions, page by page, until the list ends.
+func (a *Client) sessionPages(ctx context.Context, method Method[SessionFilter, []SessionInfo], f SessionFilter) iter.Seq2[SessionInfo, error] {
 	return func(yield func(SessionInfo, error) bool) {
 		for left := f.Limit; ; {
 			page := f

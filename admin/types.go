@@ -7,10 +7,10 @@ import (
 	"time"
 )
 
-// The admin API's answers. Their JSON is what the command line prints with
-// --json: names are stable, durations are integer microseconds, sizes bytes.
+// The responses of the admin API. The command line prints the same JSON with
+// --json. Names are stable, durations are integer microseconds, sizes bytes.
 
-// Status is one node's view of the cluster, completed by asking the others.
+// Status is one node's view of the cluster, combined with a report from each node.
 type Status struct {
 	ClusterID        string `json:"cluster_id"`
 	Leader           string `json:"leader"` // name, empty while there is none
@@ -18,12 +18,12 @@ type Status struct {
 	Term             uint64 `json:"term"`
 	AppliedIndex     uint64 `json:"applied_index"`
 	FeatureLevel     uint32 `json:"feature_level"`
-	Epoch            uint64 `json:"epoch"` // the highest that was given out
+	Epoch            uint64 `json:"epoch"` // the highest so far
 	Healthy          bool   `json:"healthy"`
 	Quorum           int    `json:"quorum"`
 	FailureTolerance int    `json:"failure_tolerance"`
-	// VotesPending are about to be given to a server, and VotesMissing have no server
-	// that could take them. The cluster is not healthy while there are any.
+	// VotesPending counts votes that are about to be given to a server, and VotesMissing votes for
+	// which no server is available. The cluster is healthy only if both are zero.
 	VotesPending int `json:"votes_pending"`
 	VotesMissing int `json:"votes_missing"`
 
@@ -31,11 +31,11 @@ type Status struct {
 	Keys       int          `json:"keys"` // of the Redis protocol
 	ByteBudget ByteBudget   `json:"byte_budget"`
 	Nodes      []NodeStatus `json:"nodes"`
-	// Detection counts what nodes noticed while they led, since their start.
+	// Detection sums the counts of all nodes since their start. A node counts only while it leads.
 	Detection DetectionCounts `json:"detection"`
 }
 
-// DetectionCounts: suspicions that turned out to be unfounded, and fences.
+// DetectionCounts counts suspicions that proved wrong, and fences.
 type DetectionCounts struct {
 	FalseAlarms uint64 `json:"false_alarms"`
 	Fences      uint64 `json:"fences"`
@@ -48,13 +48,13 @@ type SessionTotal struct {
 	Migrating int `json:"migrating"`
 }
 
-// ByteBudget is what all sessions and keys may hold together, and what they do, in bytes.
+// ByteBudget holds the total size of all sessions and keys, and its limit, in bytes.
 type ByteBudget struct {
 	Used  uint64 `json:"used"`
 	Limit uint64 `json:"limit"`
 }
 
-// Endpoint says where clients reach a node, and where nodes and operators do.
+// Endpoint holds the addresses of a node's user port and management port.
 type Endpoint struct {
 	Host     string `json:"host"` // of the user port
 	UserPort int    `json:"user_port"`
@@ -70,8 +70,8 @@ func (e Endpoint) MgmtAddr() string {
 	return net.JoinHostPort(cmp.Or(e.MgmtHost, e.Host), strconv.Itoa(e.MgmtPort))
 }
 
-// NodeStatus is one node in Status. Figures that only the node itself knows
-// (FsyncP99US, LogWrites, Batch, Conns) are zero where it could not be asked.
+// NodeStatus is one node in a Status. The fields that the node reports itself, such as
+// FsyncP99US, LogWrites, Batch and Conns, are zero if it is unreachable.
 type NodeStatus struct {
 	Name        string   `json:"name"`
 	ID          string   `json:"id"`
@@ -80,13 +80,13 @@ type NodeStatus struct {
 	Voter       bool     `json:"voter"`
 	State       string   `json:"state"`               // active, draining, suspect, fenced, joining
 	Suspicion   string   `json:"suspicion,omitempty"` // why suspect
-	// DrainedBy is who had the node drained, if it takes no sessions until Undrain.
+	// DrainedBy names the requester of a drain, if the node accepts no sessions until Undrain.
 	DrainedBy string `json:"drained_by,omitempty"`
-	// LeaseLeftUS is for how long the node may still serve reads under its
-	// lease; 0: it has none at present, and confirms every read.
+	// LeaseLeftUS is how long the node may still serve reads under its lease. At 0 it confirms
+	// every read with the voters.
 	LeaseLeftUS  int64      `json:"lease_left_us"`
 	Reachable    bool       `json:"reachable"`
-	Faults       []Fault    `json:"faults"` // why it cannot do its part, though it answers
+	Faults       []Fault    `json:"faults"` // why it cannot do its work although it responds
 	Endpoint     Endpoint   `json:"endpoint"`
 	Sessions     int        `json:"sessions"`
 	Attached     int        `json:"attached"`
@@ -96,18 +96,17 @@ type NodeStatus struct {
 	Version      string     `json:"version"`
 	Batch        Batch      `json:"batch"`
 	Conns        ConnCounts `json:"conns"`
-	// CertificateEnd is when the certificate that the node uses ends; zero: it did
-	// not answer.
+	// CertificateEnd is when the node's certificate expires, zero if the node is unreachable.
 	CertificateEnd time.Time `json:"certificate_end,omitzero"`
-	// ClockAheadUS is how far the node's wall clock is ahead of those of most nodes;
-	// negative: behind. 0: by less than two seconds.
+	// ClockAheadUS is how far the node's wall clock is ahead of the clocks of most nodes, negative
+	// if it is behind. Differences under two seconds are reported as 0.
 	ClockAheadUS int64 `json:"clock_ahead_us,omitempty"`
 }
 
-// ConnCounts are a node's connections from clients: those open now, and since its
-// start those that completed their handshake (with a certificate, with a ticket,
-// with 0-RTT), those that a limit turned away, and those that QUIC did because too
-// many waited to be accepted. A client that is turned away comes again by itself.
+// ConnCounts counts a node's client connections. Open is the current number. The other
+// counters are totals since the node's start: completed handshakes (Full, Resumed, ZeroRTT),
+// connections that a limit refused (Refused), and connections that QUIC refused because its
+// accept queue was full (Overflown). A refused client retries by itself.
 type ConnCounts struct {
 	Open      int    `json:"open"`
 	Full      uint64 `json:"full"`
@@ -115,19 +114,19 @@ type ConnCounts struct {
 	ZeroRTT   uint64 `json:"zero_rtt"`
 	Refused   uint64 `json:"refused"`
 	Overflown uint64 `json:"overflown"`
-	// WaitingMost handshakes have waited for a processor at once, of WaitingMax that
-	// may; SpreadUS is over how long the node's clients would come to the others if it
-	// died now, in microseconds.
+	// WaitingMost is the largest number of handshakes that have waited for a processor at once,
+	// and WaitingMax is its limit. SpreadUS is the period, in microseconds, over which the node's
+	// clients would reconnect to other nodes if it died now.
 	WaitingMost int   `json:"waiting_most"`
 	WaitingMax  int   `json:"waiting_max"`
 	SpreadUS    int64 `json:"spread_us"`
-	// Standbys are the clients that stand by here now, should the owner of their
-	// session be lost.
+	// Standbys counts the clients that keep a connection to this node in case their session's
+	// owner fails.
 	Standbys int `json:"standbys"`
 }
 
-// Batch says how many commands travelled in one log entry since the node's
-// start, while it led.
+// Batch describes the number of commands per log entry, for the entries that the node has
+// proposed as leader since its start.
 type Batch struct {
 	Entries  uint64 `json:"entries"`
 	Commands uint64 `json:"commands"`
@@ -135,14 +134,14 @@ type Batch struct {
 	Histogram []BatchBucket `json:"histogram"`
 }
 
-// BatchBucket counts the entries of at most Max commands, and of more than the
-// bucket before.
+// BatchBucket counts the entries with at most Max commands, and more than the previous
+// bucket's Max.
 type BatchBucket struct {
 	Max     uint64 `json:"max"`
 	Entries uint64 `json:"entries"`
 }
 
-// Member is gossip's view of a node beside Raft's.
+// Member is a node's state in gossip and in the log.
 type Member struct {
 	ID            string   `json:"id"`
 	Name          string   `json:"name"`
@@ -156,7 +155,7 @@ type Member struct {
 	Version       string   `json:"version"`
 }
 
-// SessionInfo is what `session show` and `session list` print.
+// SessionInfo describes a session, as `session show` and `session list` print it.
 type SessionInfo struct {
 	ID          string `json:"id"`
 	Owner       string `json:"owner"` // node name, empty: none that is valid
@@ -171,20 +170,20 @@ type SessionInfo struct {
 	AckedSeq    uint64 `json:"acked_seq"` // the highest acknowledged one
 	Migration   uint64 `json:"migration"` // 0: none
 	StateHash   string `json:"state_hash,omitempty"`
-	// Clients are the attached client instances, in the answer to Session.
+	// Clients lists the attached client instances. Only Client.Session sets it.
 	Clients []string `json:"clients,omitempty"`
-	// ClientIdentities are those of Clients, in their order.
+	// ClientIdentities holds the identity of each element of Clients.
 	ClientIdentities []string `json:"client_identities,omitempty"`
 }
 
-// Explanation is a session's whole known ownership history, oldest first, and what
-// operators did to it without its secret.
+// Explanation is the known ownership history of a session, oldest first, and the operators'
+// acts on it.
 type Explanation struct {
 	ID      string        `json:"id"`
 	Changes []OwnerChange `json:"changes"`
 	Acts    []OperatorAct `json:"acts"`
-	// Gone says why there is no such session any more: session_closed, session_expired or
-	// unknown_session. Then only Acts are known.
+	// Gone is set if the session no longer exists: session_closed, session_expired or
+	// unknown_session. Only Acts are known then.
 	Gone string `json:"gone,omitempty"`
 }
 
@@ -217,28 +216,25 @@ type MigrationInfo struct {
 	Why       string `json:"why,omitempty"`  // of an abort
 	Code      string `json:"code,omitempty"` // of a failure, where several moves are reported at once
 	PauseUS   uint64 `json:"pause_us"`
-	// Parts are known of migrations that ended under the present leader, as the
-	// answer to Migrate.
+	// Parts is set in the response to Migrate.
 	Parts *PauseParts `json:"parts,omitempty"`
-	// Connections are those that the clients had at the source, known as long
-	// as Parts are.
+	// Connections lists the clients' connections at the source. It is set together with Parts.
 	Connections []MovedConnection `json:"connections,omitempty"`
-	// Steps are known while it is under way, and in the answer to Migrate.
+	// Steps is filled while the migration runs, and in the response to Migrate.
 	Steps    []MigrationStep   `json:"steps"`
 	Priority uint32            `json:"priority,omitempty"`
 	Metadata map[string]string `json:"metadata,omitempty"` // the requester's
 }
 
-// PauseParts are what a migration's pause consists of, as the nodes saw it.
+// PauseParts divides the pause of a move into its phases, as the nodes measured them.
 type PauseParts struct {
-	FreezeUS   uint64 `json:"freeze_us"`   // what ran was settled, live state given up
-	TransferUS uint64 `json:"transfer_us"` // seal, call to the target, answer
+	FreezeUS   uint64 `json:"freeze_us"`   // finishing running handlers, capturing live state
+	TransferUS uint64 `json:"transfer_us"` // sealing the state and sending it to the target
 	CommitUS   uint64 `json:"commit_us"`   // the pivot in the log
 }
 
-// MovedConnection is a connection that served a session where it was moved from.
-// Identity is who the far end's certificate says it is: a node that relays; a
-// client has none.
+// MovedConnection is a connection that served a session at the source of a move. Identity is
+// the name in the certificate of a relaying node, and empty for a client.
 type MovedConnection struct {
 	Client        string `json:"client"` // instance id
 	Identity      string `json:"identity"`
@@ -265,7 +261,7 @@ type Quantiles struct {
 	Max int64 `json:"max"`
 }
 
-// DrainReport is what a drain or a rebalance ends with.
+// DrainReport is the progress or the result of a drain or a rebalance.
 type DrainReport struct {
 	Node   string `json:"node,omitempty"` // of a drain
 	Job    uint64 `json:"job"`
@@ -274,16 +270,16 @@ type DrainReport struct {
 	Reason string `json:"reason,omitempty"` // why it is paused or ended
 	// Waiting is why no move begins at present.
 	Waiting string `json:"waiting,omitempty"`
-	// Trouble is why the last move failed that did.
+	// Trouble is the error of the last failed move.
 	Trouble string `json:"trouble,omitempty"`
 	Moved   int    `json:"moved"`
-	// Failed moves that were not made good by a later one.
+	// Failed counts the moves that failed and did not succeed on a later attempt.
 	Failed int `json:"failed"`
 	// Lost sessions existed before and are missing now, although they were not
 	// closed and did not expire.
 	Lost int `json:"lost"`
-	// Duplicated sessions are active on more than one node under one epoch. Unreachable
-	// nodes could not be asked.
+	// Duplicated counts the sessions that are active on more than one node in one epoch.
+	// Unreachable names the nodes that could not be checked.
 	Duplicated  int       `json:"duplicated"`
 	Unreachable []string  `json:"unreachable,omitempty"`
 	PauseUS     Quantiles `json:"pause_us"`
@@ -291,7 +287,7 @@ type DrainReport struct {
 	Remaining   int       `json:"remaining"`
 }
 
-// Ended reports whether the job is over, well or not.
+// Ended reports whether the job is over, successfully or not.
 func (r DrainReport) Ended() bool {
 	return r.State == "done" || r.State == "cancelled" || r.State == "failed"
 }
@@ -315,7 +311,7 @@ type JobInfo struct {
 	Failed      uint64    `json:"failed"`  // moves given up
 	Remaining   int       `json:"remaining"`
 	Active      int       `json:"active"` // moves under way
-	Window      int       `json:"window"` // how many the pause budget allows at present
+	Window      int       `json:"window"` // how many concurrent moves MaxPause allows at present
 	Waiting     string    `json:"waiting,omitempty"`
 	Trouble     string    `json:"trouble,omitempty"` // of the last move that failed
 	Code        string    `json:"code,omitempty"`
@@ -324,14 +320,15 @@ type JobInfo struct {
 	TookUS      int64     `json:"took_us"`
 }
 
-// RebalancePlan is what a rebalance does, or in a dry run would do: its moves,
-// and the sessions of each node before and after.
+// RebalancePlan holds the moves of a rebalance, and the number of sessions on each node before
+// and after it.
 type RebalancePlan struct {
 	DryRun  bool   `json:"dry_run"`
 	Job     uint64 `json:"job"` // 0: none was started
 	Planned int    `json:"planned"`
 	Left    int    `json:"left"` // moves beyond the limit
-	// Moves, Before and After are empty where the answer to an earlier try was lost.
+	// Moves, Before and After are empty if the job was started by an earlier attempt whose
+	// response was lost.
 	Moves  []PlannedMove  `json:"moves"`
 	Before map[string]int `json:"before"`
 	After  map[string]int `json:"after"`
@@ -344,7 +341,7 @@ type PlannedMove struct {
 	To      string `json:"to"`
 }
 
-// Verdict is what `verify` finds.
+// Verdict is the result of Verify.
 type Verdict struct {
 	OK          bool        `json:"ok"`
 	Checked     int         `json:"checked"` // serving intervals compared
@@ -353,7 +350,7 @@ type Verdict struct {
 	DoubleOwned int         `json:"double_owned"`
 	Overlaps    int         `json:"overlaps"`
 	Violations  []string    `json:"violations"`
-	Unreachable []string    `json:"unreachable"` // nodes that could not be asked
+	Unreachable []string    `json:"unreachable"` // nodes that did not respond
 }
 
 // StateHash is a node's hash of the replicated state at a log index.
@@ -363,9 +360,9 @@ type StateHash struct {
 	Hash  string `json:"hash"`
 }
 
-// OwnershipInterval is one node's record of having served a session under one epoch:
-// the log positions of the first and the last command or read marker that it
-// saw committed for it.
+// OwnershipInterval is one node's record of serving a session in one epoch. First and Last are
+// the log positions of the first and last command or read marker that the node saw committed
+// for it.
 type OwnershipInterval struct {
 	Session     string `json:"session"`
 	Epoch       uint64 `json:"epoch"`

@@ -25,30 +25,32 @@ type DeathsConfig struct {
 
 // Deaths verifies the death notices of other nodes and remembers them.
 type Deaths struct {
-	cfg  DeathsConfig
-	mu   sync.Mutex
-	over map[string]uint64 // the last incarnation whose process has ended, by worker id
+	cfg   DeathsConfig
+	mu    sync.Mutex
+	ended map[string]uint64 // the last incarnation whose process has ended, by worker id
 }
 
 // NewDeaths returns a Deaths that has seen no notice.
-func NewDeaths(cfg DeathsConfig) *Deaths { return &Deaths{cfg: cfg, over: map[string]uint64{}} }
+func NewDeaths(cfg DeathsConfig) *Deaths { return &Deaths{cfg: cfg, ended: map[string]uint64{}} }
 
 // Intercept returns the UDP side of the management port without death notices, for gossip.
 // The notices are handled while the caller reads.
-func (d *Deaths) Intercept(port net.PacketConn) net.PacketConn { return noticePort{port, d.noticed} }
+func (d *Deaths) Intercept(port net.PacketConn) net.PacketConn {
+	return noticePort{port, d.handleNotice}
+}
 
-// Ended implements director.Fencing.
+// Ended reports whether the process of a worker's incarnation is proven to have ended (L7).
 func (d *Deaths) Ended(worker string, incarnation uint64) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return incarnation != 0 && d.over[worker] == incarnation
+	return incarnation != 0 && d.ended[worker] == incarnation
 }
 
-// noticed takes a proof, and reports whether it is one. It needs no certificate,
-// because only the secret counts.
-func (d *Deaths) noticed(notice lease.Death) bool {
+// handleNotice records a valid notice, and reports whether it was valid. The sender needs no
+// certificate: the secret in the notice is the proof.
+func (d *Deaths) handleNotice(notice lease.Death) bool {
 	if !d.cfg.Ready() {
-		return false // it is repeated
+		return false // the supervisor sends it again
 	}
 	var row *wire.WorkerRow
 	d.cfg.View(func(st *store.Store) { row = st.Worker(notice.Worker) })
@@ -56,8 +58,8 @@ func (d *Deaths) noticed(notice lease.Death) bool {
 		return false
 	}
 	d.mu.Lock()
-	known := d.over[notice.Worker] == row.GetIncarnation()
-	d.over[notice.Worker] = row.GetIncarnation()
+	known := d.ended[notice.Worker] == row.GetIncarnation()
+	d.ended[notice.Worker] = row.GetIncarnation()
 	d.mu.Unlock()
 	if !known {
 		d.cfg.Log.Info("a node's process has ended", "name", row.GetName(), "incarnation", row.GetIncarnation())
@@ -66,11 +68,11 @@ func (d *Deaths) noticed(notice lease.Death) bool {
 	return true
 }
 
-// noticePort is the management port for packets. It is gossip's, but for notices of
-// death.
+// noticePort is the UDP side of the management port. It handles and acknowledges death
+// notices, and returns all other packets to its reader.
 type noticePort struct {
 	net.PacketConn
-	noticed func(lease.Death) bool
+	handle func(lease.Death) bool
 }
 
 func (p noticePort) ReadFrom(b []byte) (int, net.Addr, error) {
@@ -83,7 +85,7 @@ func (p noticePort) ReadFrom(b []byte) (int, net.Addr, error) {
 		if !ok {
 			return size, from, nil
 		}
-		if p.noticed(d) {
+		if p.handle(d) {
 			_, _ = p.PacketConn.WriteTo([]byte{1}, from)
 		}
 	}

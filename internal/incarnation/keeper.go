@@ -23,11 +23,8 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-const (
-	// claimEvery is how often a start that cannot prove its predecessor's end asks
-	// for its fence.
-	claimEvery = 200 * time.Millisecond
-)
+// claimInterval is the pause between attempts to register while the predecessor is not fenced.
+const claimInterval = 200 * time.Millisecond
 
 // Group is the Raft group.
 type Group interface {
@@ -77,7 +74,7 @@ type Config struct {
 type Keeper struct {
 	cfg     Config
 	renewer *renewer
-	will    will
+	own     ownNotice
 	fenced  chan struct{} // signals that the worker must register again
 	last    uint64        // the newest incarnation; only Register and Run use it
 }
@@ -86,8 +83,8 @@ type Keeper struct {
 func NewKeeper(cfg Config) *Keeper {
 	k := &Keeper{cfg: cfg, fenced: make(chan struct{}, 1)}
 	k.renewer = &renewer{
-		id: cfg.ID, clock: cfg.Clock, cluster: cfg.Group, view: cfg.View, worker: cfg.Worker,
-		over: k.NotifyFenced, kick: make(chan struct{}, 1),
+		id: cfg.ID, clock: cfg.Clock, group: cfg.Group, view: cfg.View, worker: cfg.Worker,
+		onEnded: k.NotifyFenced, wakeup: make(chan struct{}, 1),
 	}
 	return k
 }
@@ -96,7 +93,7 @@ const callSucceed = "node.succeed"
 
 // RegisterPeerCalls adds the handler for the Keepers of other nodes to s.
 func (k *Keeper) RegisterPeerCalls(s *peer.Services) {
-	peer.RegisterFunc(s, callSucceed, k.serveSucceed)
+	peer.RegisterFunc(s, callSucceed, k.serveFenceRequest)
 }
 
 // Register obtains the first incarnation of this process.
@@ -104,7 +101,7 @@ func (k *Keeper) Register(ctx context.Context) (err error) {
 	k.cfg.View(func(st *store.Store) { k.last = st.Worker(k.cfg.ID).GetIncarnation() })
 	// The local state machine may lag behind, so any current incarnation is accepted as the
 	// predecessor.
-	k.last, err = k.follow(ctx, k.last, true)
+	k.last, err = k.registerAfter(ctx, k.last, true)
 	return err
 }
 
@@ -116,7 +113,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	wg.Go(func() { k.renewer.run(ctx) })
-	wg.Go(func() { k.keepNotice(ctx) })
+	wg.Go(func() { k.updateRecipients(ctx) })
 	for {
 		select {
 		case <-k.fenced:
@@ -127,12 +124,12 @@ func (k *Keeper) Run(ctx context.Context) error {
 			return nil
 		}
 		for k.cfg.Group.Isolated() { // it could register, but not serve
-			if env.Sleep(ctx, k.cfg.Clock, claimEvery) != nil {
+			if env.Sleep(ctx, k.cfg.Clock, claimInterval) != nil {
 				return nil
 			}
 		}
 		var err error
-		if k.last, err = k.follow(ctx, k.last, false); err != nil && ctx.Err() == nil {
+		if k.last, err = k.registerAfter(ctx, k.last, false); err != nil && ctx.Err() == nil {
 			return err
 		}
 	}
@@ -157,15 +154,14 @@ func (k *Keeper) LeaseLeft(incarnation uint64) (time.Duration, bool) {
 // EndIncarnation makes the worker drop its sessions and register again, as after a fence.
 func (k *Keeper) EndIncarnation() { k.renewer.fenceSelf(k.cfg.Worker.Incarnation()) }
 
-// follow registers a new incarnation after predecessor. That one is known to have
-// ended if it is fenced, or if it held the lock that this process holds (the
-// cluster's state machine compares their places); else its fence is asked for,
-// and waited for.
+// registerAfter registers a new incarnation as the successor of predecessor. The log accepts
+// it if the predecessor is fenced, or held the directory lock that this process now holds.
+// Otherwise registerAfter requests the predecessor's fence and waits for it.
 //
-// Unless any incarnation will do, another one than predecessor is another process
-// that has registered as this worker: the two must not fence each other in turns,
-// so this one gives up.
-func (k *Keeper) follow(ctx context.Context, predecessor uint64, any bool) (uint64, error) {
+// If the current incarnation is not predecessor, another process has registered as this
+// worker. Unless anyPredecessor is set, registerAfter then fails, so that the two processes do
+// not fence each other in turn.
+func (k *Keeper) registerAfter(ctx context.Context, predecessor uint64, anyPredecessor bool) (uint64, error) {
 	waiting := false
 	for {
 		res, err := k.proposeRegister(ctx, predecessor)
@@ -175,17 +171,17 @@ func (k *Keeper) follow(ctx context.Context, predecessor uint64, any bool) (uint
 		switch code := res.GetCode(); {
 		case code == wire.Code_OK:
 			return res.GetEpoch(), nil
-		case code == wire.Code_PREDECESSOR_MISMATCH && any:
+		case code == wire.Code_PREDECESSOR_MISMATCH && anyPredecessor:
 			predecessor = res.GetCurrent()
 		case code == wire.Code_PREDECESSOR_ALIVE:
 			if !waiting {
 				k.cfg.Log.Warn("nothing proves that the former incarnation has ended: waiting until it is fenced", "incarnation", predecessor)
 				waiting = true
 			}
-			if err := k.claim(ctx, predecessor); err != nil {
+			if err := k.requestFence(ctx, predecessor); err != nil {
 				return 0, err
 			}
-			if err := env.Sleep(ctx, k.cfg.Clock, claimEvery); err != nil {
+			if err := env.Sleep(ctx, k.cfg.Clock, claimInterval); err != nil {
 				return 0, err
 			}
 		default:
@@ -194,13 +190,13 @@ func (k *Keeper) follow(ctx context.Context, predecessor uint64, any bool) (uint
 	}
 }
 
-// claim asks the leader to fence the former incarnation. A leader that cannot be
-// reached is no fault: it is asked again. PREDECESSOR_ALIVE: the former
-// incarnation answers, so this process is a second one.
-func (k *Keeper) claim(ctx context.Context, predecessor uint64) error {
+// requestFence sends the leader a request to fence the predecessor. An unreachable leader is
+// not an error, because the caller retries. It returns PREDECESSOR_ALIVE if the predecessor
+// still responds, which makes this process a twin.
+func (k *Keeper) requestFence(ctx context.Context, predecessor uint64) error {
 	req := &wire.SucceedReq{Worker: k.cfg.ID, Incarnation: predecessor, Addr: k.cfg.Addr}
 	if k.cfg.Group.IsLeader() {
-		_, err := k.serveSucceed(ctx, req)
+		_, err := k.serveFenceRequest(ctx, req)
 		return err
 	}
 	_, addr := k.cfg.Group.Leader()
@@ -216,17 +212,17 @@ func (k *Keeper) claim(ctx context.Context, predecessor uint64) error {
 	return nil
 }
 
-// serveSucceed has the director fence a worker's incarnation for its successor,
-// unless it answers at its address.
-func (k *Keeper) serveSucceed(ctx context.Context, req *wire.SucceedReq) (*wire.SucceedResp, error) {
+// serveFenceRequest runs on the leader. It makes the director fence a worker's previous
+// incarnation, unless that incarnation still responds at its address.
+func (k *Keeper) serveFenceRequest(ctx context.Context, req *wire.SucceedReq) (*wire.SucceedResp, error) {
 	if !k.cfg.Group.IsLeader() {
 		_, addr := k.cfg.Group.Leader()
-		return nil, &wire.Error{Code: wire.Code_NOT_LEADER, Message: "ask the leader", Leader: addr}
+		return nil, &wire.Error{Code: wire.Code_NOT_LEADER, Message: "this node is not the leader", Leader: addr}
 	}
 	var row *wire.WorkerRow
 	k.cfg.View(func(st *store.Store) { row = st.Worker(req.GetWorker()) })
 	if row.GetIncarnation() != req.GetIncarnation() || row.GetState() == wire.WorkerState_WORKER_STATE_FENCED {
-		return &wire.SucceedResp{}, nil // the log will say so
+		return &wire.SucceedResp{}, nil // the registration will fail or succeed accordingly
 	}
 	if at := row.GetEndpoint().MgmtAddr(); at != req.GetAddr() && row.GetId() != k.cfg.ID {
 		there, err := k.cfg.Locator.Locate(ctx, at, row.GetId(), roster.CallTimeout)
@@ -240,14 +236,15 @@ func (k *Keeper) serveSucceed(ctx context.Context, req *wire.SucceedReq) (*wire.
 	return &wire.SucceedResp{}, nil
 }
 
-// proposeRegister is idempotent by its nonce and compare-and-set on the
-// predecessor. Its result is OK, PREDECESSOR_MISMATCH or PREDECESSOR_ALIVE.
+// proposeRegister proposes one registration. The command is idempotent by its nonce, and is a
+// compare-and-set on the predecessor. The result is OK, PREDECESSOR_MISMATCH or
+// PREDECESSOR_ALIVE.
 func (k *Keeper) proposeRegister(ctx context.Context, predecessor uint64) (*wire.Result, error) {
 	c, err := k.cfg.Describe()
 	if err != nil {
 		return nil, err
 	}
-	c.Nonce, c.Predecessor = k.newDeath(), predecessor
+	c.Nonce, c.Predecessor = k.newNotice(), predecessor
 	res, err := k.cfg.Propose(ctx, &wire.Command{Kind: &wire.Command_RegisterWorker{RegisterWorker: c}})
 	if err != nil {
 		return nil, fmt.Errorf("registering the worker: %w", err)

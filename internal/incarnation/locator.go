@@ -29,13 +29,13 @@ type LocatorConfig struct {
 // second process that was started on a copy of this node's data directory. It works before
 // Raft and gossip have started.
 type Locator struct {
-	cfg   LocatorConfig
-	asker []byte // marks the requests of this process; see wire.WhereReq
+	cfg       LocatorConfig
+	requester []byte // marks the requests of this process; see wire.WhereReq
 }
 
 // NewLocator returns a Locator. It sends nothing yet.
 func NewLocator(cfg LocatorConfig) *Locator {
-	return &Locator{cfg: cfg, asker: []byte(rand.Text())}
+	return &Locator{cfg: cfg, requester: []byte(rand.Text())}
 }
 
 // DataDir is the locked data directory.
@@ -61,23 +61,22 @@ func (l *Locator) RegisterPeerCalls(s *peer.Services, w Worker, gossip Gossip) {
 }
 
 const (
-	// seekEvery is how often a copied directory's node looks whether the original
-	// still runs.
-	seekEvery = 200 * time.Millisecond
-	// seekTime bounds one such question: a connection, with a lost packet or two, and a
-	// call, at the longest distances. A node that does not answer counts as one that
-	// knows no other copy.
-	seekTime = 5 * time.Second
-	// lonelyAfter is how long a node hears no leader before it looks for a twin:
-	// well above an election.
-	lonelyAfter = 3 * time.Second
+	// twinPollInterval is how often a node on a copied directory checks whether the original still
+	// runs.
+	twinPollInterval = 200 * time.Millisecond
+	// locateTimeout bounds one request of FindTwin. It allows for a new connection with some
+	// packet loss over a long distance. A node that does not respond counts as knowing no twin.
+	locateTimeout = 5 * time.Second
+	// leaderlessAfter is how long a node hears from no leader before it searches for a twin. It is
+	// well above the duration of an election.
+	leaderlessAfter = 3 * time.Second
 )
 
-// CheckCopy keeps two copies of one data directory from speaking with one
-// voice: in raft, a server that votes twice. If the directory is not where it was
-// last used, it asks the others, before anything here has spoken to them, whether
-// they hold this node for alive, and whoever they name whether it is this node.
-// If it is, this one stops; if gossip alone says so, it waits until that is over.
+// CheckCopy prevents two copies of one data directory from running at once, which would let a
+// Raft server vote twice. Call it before Raft and gossip start.
+//
+// If dir was copied or moved, CheckCopy queries the nodes to join. It fails if the original
+// responds, and waits while only gossip reports the original as alive.
 func (l *Locator) CheckCopy(ctx context.Context, dir DataDir) error {
 	copied, err := dir.Copied()
 	if err != nil {
@@ -85,34 +84,33 @@ func (l *Locator) CheckCopy(ctx context.Context, dir DataDir) error {
 	}
 	if copied {
 		l.cfg.Log.Warn("the data directory was copied or moved since it was last used; looking for its original", "data", l.cfg.Data)
-		if err := l.originalGone(ctx); err != nil {
+		if err := l.awaitOriginalGone(ctx); err != nil {
 			return err
 		}
 		if err := ctx.Err(); err != nil {
-			return err // and nothing is decided: the nodes may have had no time to answer
+			return err // the other nodes may have had no time to respond
 		}
 	}
 	return dir.Settle()
 }
 
-// originalGone returns once none of the nodes to join that answer holds this node
-// for alive.
-func (l *Locator) originalGone(ctx context.Context) error {
+// awaitOriginalGone returns when no reachable node of Join reports this node as alive.
+func (l *Locator) awaitOriginalGone(ctx context.Context) error {
 	for {
 		alive, err := l.FindTwin(ctx, l.cfg.Join)
 		if err != nil || !alive {
 			return err
 		}
-		if err := env.Sleep(ctx, l.cfg.Clock, seekEvery); err != nil {
+		if err := env.Sleep(ctx, l.cfg.Clock, twinPollInterval); err != nil {
 			return wire.Errorf(wire.Code_PREDECESSOR_ALIVE,
-				"the data directory %s is a copy, and gossip still holds node %s for alive: stop the original, and start this one again", l.cfg.Data, l.cfg.Name)
+				"the data directory %s is a copy, and gossip still reports node %s as alive: stop the original, and start this one again", l.cfg.Data, l.cfg.Name)
 		}
 	}
 }
 
-// FindTwin asks the nodes at addrs once where this node is. It reports whether
-// any believes it alive at another address; its error is the twin that was found.
-// A name may stand for all nodes, this one among them.
+// FindTwin queries the nodes at addrs once for this node's address. It reports whether any of
+// them believes this node to be alive elsewhere, and returns PREDECESSOR_ALIVE if a twin
+// responds. A host name may resolve to several nodes, including this one.
 func (l *Locator) FindTwin(ctx context.Context, addrs []string) (alive bool, err error) {
 	var all []string
 	for _, addr := range addrs {
@@ -121,33 +119,34 @@ func (l *Locator) FindTwin(ctx context.Context, addrs []string) (alive bool, err
 		}
 	}
 	for _, addr := range all {
-		resp, err := l.Locate(ctx, addr, l.cfg.ID, seekTime)
+		resp, err := l.Locate(ctx, addr, l.cfg.ID, locateTimeout)
 		if err == nil && !resp.GetSelf() && resp.GetAlive() && resp.GetAddr() != l.cfg.Addr {
 			alive, addr = true, resp.GetAddr()
-			resp, err = l.Locate(ctx, addr, l.cfg.ID, seekTime)
+			resp, err = l.Locate(ctx, addr, l.cfg.ID, locateTimeout)
 		}
 		if err == nil && resp.GetSelf() {
-			return true, l.twin(resp, addr)
+			return true, l.twinError(resp, addr)
 		}
 	}
 	return alive, nil
 }
 
-// WatchTwin looks for a twin whenever this node has heard no leader for a while.
-// One that was paused while a copy took its place, and its address in raft's
-// configuration, hears of nothing by itself.
+// WatchTwin searches for a twin whenever this node has heard from no leader for a while. A
+// node that was paused while a copy replaced its address in Raft's configuration receives no
+// messages, and would not notice otherwise. WatchTwin returns the error of FindTwin, or nil
+// when ctx ends.
 func (l *Locator) WatchTwin(ctx context.Context, group Group) error {
-	var lonely time.Duration // since when, on the clock; 0: not
-	for env.Sleep(ctx, l.cfg.Clock, lonelyAfter/3) == nil {
+	var leaderless time.Duration // since when no leader was heard; 0: there is one
+	for env.Sleep(ctx, l.cfg.Clock, leaderlessAfter/3) == nil {
 		st, now := group.Stats(), l.cfg.Clock.Now()
-		if st.State == "leader" || st.State == "follower" && st.LastContact >= 0 && st.LastContact < lonelyAfter {
-			lonely = 0
+		if st.State == "leader" || st.State == "follower" && st.LastContact >= 0 && st.LastContact < leaderlessAfter {
+			leaderless = 0
 			continue
 		}
-		if lonely == 0 {
-			lonely = now
+		if leaderless == 0 {
+			leaderless = now
 		}
-		if now-lonely < lonelyAfter {
+		if now-leaderless < leaderlessAfter {
 			continue
 		}
 		addrs := append([]string(nil), l.cfg.Join...)
@@ -157,29 +156,29 @@ func (l *Locator) WatchTwin(ctx context.Context, group Group) error {
 		if _, err := l.FindTwin(ctx, addrs); err != nil {
 			return err
 		}
-		lonely = now // not more often than that
+		leaderless = now // search at most once per leaderlessAfter
 	}
 	return nil
 }
 
-// twin is the fault of a second process of one node.
-func (l *Locator) twin(there *wire.WhereResp, addr string) error {
+// twinError is the error for a twin that responded at addr.
+func (l *Locator) twinError(there *wire.WhereResp, addr string) error {
 	return wire.Errorf(wire.Code_PREDECESSOR_ALIVE,
 		"node %s runs at %s already, as incarnation %d: the data directory %s is a copy; stop one of the two, and wipe its directory: it then joins as a new node",
 		l.cfg.Name, addr, there.GetIncarnation(), l.cfg.Data)
 }
 
-// Locate asks the node at addr of node id.
+// Locate returns the information that the node at addr has about the node id.
 func (l *Locator) Locate(ctx context.Context, addr, id string, within time.Duration) (*wire.WhereResp, error) {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
 	resp := &wire.WhereResp{}
-	return resp, peer.Invoke(ctx, l.cfg.Peers, addr, callWhere, &wire.WhereReq{Node: id, Asker: l.asker}, resp)
+	return resp, peer.Invoke(ctx, l.cfg.Peers, addr, callWhere, &wire.WhereReq{Node: id, Asker: l.requester}, resp)
 }
 
 func (l *Locator) serveWhere(req *wire.WhereReq, incarnation uint64, gossip Gossip) *wire.WhereResp {
-	if bytes.Equal(req.GetAsker(), l.asker) {
-		return &wire.WhereResp{} // an address of another node, or of all, led back here
+	if bytes.Equal(req.GetAsker(), l.requester) {
+		return &wire.WhereResp{} // this process reached itself under another address
 	}
 	if req.GetNode() == l.cfg.ID {
 		return &wire.WhereResp{Self: true, Incarnation: incarnation, Addr: l.cfg.Addr}

@@ -11,41 +11,40 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// eagerness: without a lease a worker renews so many times as often. A worker
-// that has just registered is known to the followers a moment later.
-const eagerness = 8
+// eagerFactor is how many times as often a worker renews while it has no lease. The followers
+// learn of a new incarnation only a moment after its registration.
+const eagerFactor = 8
 
-// renewer keeps the worker's lease: it asks every voter, this node's own server
-// like the others, for promises. All of it is in memory: no log entry, no sync.
+// renewer renews the worker's lease by requesting promises from all voters, including this
+// node. A renewal involves no log entry and no disk write.
 type renewer struct {
-	id      string
-	clock   env.Clock
-	cluster Group
-	view    func(func(*store.Store))
-	worker  Worker
-	// over is called when the worker's incarnation has ended here.
-	over func()
+	id     string
+	clock  env.Clock
+	group  Group
+	view   func(func(*store.Store))
+	worker Worker
+	// onEnded is called when the renewer has ended the worker's incarnation.
+	onEnded func()
 
 	mu     sync.Mutex
 	holder lease.Holder
 
-	// held is what the holder's arithmetic came to: reads take no lock for it.
-	held atomic.Pointer[held]
-	kick chan struct{}
-	asks sync.WaitGroup
+	// held is the holder's current lease, published so that reads need no lock.
+	held    atomic.Pointer[heldLease]
+	wakeup  chan struct{}
+	pending sync.WaitGroup
 }
 
-// held is a lease in boot time.
-type held struct {
+// heldLease is a lease in boot time.
+type heldLease struct {
 	lease.Lease
-	// slept is how far the boot clock had run ahead of the timers' when the
-	// incarnation began: what it has slept since is a jump.
+	// slept is the result of sleptTime when the lease was published. An increase means that the
+	// machine has been suspended since.
 	slept time.Duration
 }
 
-// left implements worker.Config.Lease. It reads both clocks in the call: a machine that
-// slept has been away longer than its timers show, and earlier results may be out of
-// date.
+// left implements Keeper.LeaseLeft. It reads both clocks on every call, because timers do not
+// advance while the machine is suspended.
 func (r *renewer) left(incarnation uint64) (time.Duration, bool) {
 	h := r.held.Load()
 	if h == nil {
@@ -59,9 +58,9 @@ func (r *renewer) left(incarnation uint64) (time.Duration, bool) {
 	return h.Left(incarnation, now)
 }
 
-// slept is how much longer the machine has been up, by its boot clock, than its
-// timers ran. A reading that was interrupted is taken again.
-func (r *renewer) slept() time.Duration {
+// sleptTime returns how far the boot clock is ahead of the timers' clock, which is how long
+// the machine has been suspended. It repeats a reading that was interrupted.
+func (r *renewer) sleptTime() time.Duration {
 	for {
 		before := r.clock.Now()
 		boot := env.Boot(r.clock)
@@ -71,22 +70,23 @@ func (r *renewer) slept() time.Duration {
 	}
 }
 
+// jumped reports whether the machine was suspended between two results of sleptTime.
 func jumped(before, after time.Duration) bool { return after-before > lease.Margin }
 
 // run renews until ctx ends.
 func (r *renewer) run(ctx context.Context) {
-	defer r.asks.Wait()
-	slept := r.slept()
+	defer r.pending.Wait()
+	slept := r.sleptTime()
 	for ctx.Err() == nil {
-		now := r.slept()
+		now := r.sleptTime()
 		if jumped(slept, now) {
 			r.fenceSelf(r.worker.Incarnation()) // before anything else is sent
 		}
 		slept = now
-		wait := r.round(ctx, slept)
+		wait := r.sendRenewals(ctx, slept)
 		timer := r.clock.AfterFunc(wait, r.wake)
 		select {
-		case <-r.kick:
+		case <-r.wakeup:
 		case <-ctx.Done():
 		}
 		timer.Stop()
@@ -95,13 +95,13 @@ func (r *renewer) run(ctx context.Context) {
 
 func (r *renewer) wake() {
 	select {
-	case r.kick <- struct{}{}:
+	case r.wakeup <- struct{}{}:
 	default:
 	}
 }
 
-// round sends one renewal to each voter, and returns when the next is due.
-func (r *renewer) round(ctx context.Context, slept time.Duration) time.Duration {
+// sendRenewals sends one renewal to each voter, and returns the delay until the next round.
+func (r *renewer) sendRenewals(ctx context.Context, slept time.Duration) time.Duration {
 	var t time.Duration
 	var index uint64
 	var voters []string
@@ -121,41 +121,42 @@ func (r *renewer) round(ctx context.Context, slept time.Duration) time.Duration 
 	r.mu.Unlock()
 	for _, renewal := range renewals {
 		if renewal.Server == r.id {
-			r.ask(ctx, renewal, t, slept)
+			r.sendRenewal(ctx, renewal, t, slept)
 			continue
 		}
-		r.asks.Go(func() { r.ask(ctx, renewal, t, slept) })
+		r.pending.Go(func() { r.sendRenewal(ctx, renewal, t, slept) })
 	}
 	if holds {
 		return t / lease.RenewalsPerLease
 	}
-	return t / lease.RenewalsPerLease / eagerness
+	return t / lease.RenewalsPerLease / eagerFactor
 }
 
-// ask brings one renewal to its server, and the answer to the holder.
-func (r *renewer) ask(ctx context.Context, renewal lease.Renewal, t, slept time.Duration) {
-	ctx, cancel := context.WithTimeout(ctx, t) // later, a promise is worth nothing
+// sendRenewal sends a renewal to its voter, and passes the response to the holder.
+func (r *renewer) sendRenewal(ctx context.Context, renewal lease.Renewal, t, slept time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, t) // a later promise would have expired already
 	defer cancel()
-	grant, err := r.cluster.AskRenew(ctx, r.id, renewal)
+	grant, err := r.group.AskRenew(ctx, r.id, renewal)
 	if err != nil {
 		return
 	}
 	r.mu.Lock()
-	over := r.holder.Receive(grant)
+	ended := r.holder.Receive(grant)
 	r.publish(slept)
 	r.mu.Unlock()
-	if over {
+	if ended {
 		r.fenceSelf(renewal.Incarnation)
 	}
 }
 
-// publish is called under mu, after every change of the holder.
+// publish copies the holder's lease to held. It is called with mu held, after every change of
+// the holder.
 func (r *renewer) publish(slept time.Duration) {
 	l := r.holder.Lease()
 	if l == (lease.Lease{}) {
 		r.held.Store(nil)
 	} else if h := r.held.Load(); h == nil || h.Lease != l {
-		r.held.Store(&held{l, slept})
+		r.held.Store(&heldLease{l, slept})
 	}
 }
 
@@ -165,6 +166,6 @@ func (r *renewer) publish(slept time.Duration) {
 func (r *renewer) fenceSelf(incarnation uint64) {
 	if incarnation != 0 && r.worker.Fenced(incarnation) {
 		r.held.Store(nil)
-		r.over()
+		r.onEnded()
 	}
 }

@@ -12,30 +12,31 @@ import (
 	"github.com/baton-cluster/baton/internal/supervise"
 )
 
-// noticeEvery is how often a node looks whether other nodes are to get its notice of
-// death: the voters change rarely.
-const noticeEvery = 2 * time.Second
+// noticeInterval is how often the recipients of the death notice are updated. The voters
+// change rarely.
+const noticeInterval = 2 * time.Second
 
-// will is this node's own notice of death.
-type will struct {
+// ownNotice is the death notice that the supervisor sends when this process ends.
+type ownNotice struct {
 	mu     sync.Mutex
 	notice supervise.Notice
 }
 
-// newDeath draws the proof for the next incarnation, gives it to the supervisor, and
-// returns its hash.
-func (k *Keeper) newDeath() (hash []byte) {
+// newNotice draws a secret for the next incarnation, gives the supervisor a notice with it,
+// and returns its hash. The hash is registered in the log, so that other nodes can verify the
+// notice.
+func (k *Keeper) newNotice() (hash []byte) {
 	d := lease.Death{Worker: k.cfg.ID}
 	_, _ = rand.Read(d.Secret[:]) // it never fails
-	k.will.mu.Lock()
-	defer k.will.mu.Unlock()
-	k.will.notice = supervise.Notice{Datagram: d.Encode(), To: k.noticeTo()}
-	k.hold()
+	k.own.mu.Lock()
+	defer k.own.mu.Unlock()
+	k.own.notice = supervise.Notice{Datagram: d.Encode(), To: k.noticeRecipients()}
+	k.publishNotice()
 	return d.Hash()
 }
 
-// hold gives the notice to the supervisor. k.will.mu is held.
-func (k *Keeper) hold() {
+// publishNotice gives the notice to the supervisor. k.own.mu is held.
+func (k *Keeper) publishNotice() {
 	hold := k.cfg.HoldNotice
 	if hold == nil {
 		hold = func(w supervise.Notice) {
@@ -44,12 +45,12 @@ func (k *Keeper) hold() {
 			}
 		}
 	}
-	hold(k.will.notice)
+	hold(k.own.notice)
 }
 
-// noticeTo returns the addresses of the other voters: one of them leads, and the others
-// elect if that was this node.
-func (k *Keeper) noticeTo() (to []string) {
+// noticeRecipients returns the addresses of the other voters. One of them is the leader, or
+// they elect a leader if this node was it.
+func (k *Keeper) noticeRecipients() (to []string) {
 	for _, s := range k.cfg.Group.Servers() {
 		if s.Voter && s.ID != k.cfg.ID {
 			to = append(to, s.Addr)
@@ -58,15 +59,15 @@ func (k *Keeper) noticeTo() (to []string) {
 	return to
 }
 
-// keepNotice follows the changes of the voters.
-func (k *Keeper) keepNotice(ctx context.Context) {
-	for env.Sleep(ctx, k.cfg.Clock, noticeEvery) == nil {
-		to := k.noticeTo()
-		k.will.mu.Lock()
-		if !slices.Equal(to, k.will.notice.To) {
-			k.will.notice.To = to
-			k.hold()
+// updateRecipients keeps the recipients equal to the other voters until ctx ends.
+func (k *Keeper) updateRecipients(ctx context.Context) {
+	for env.Sleep(ctx, k.cfg.Clock, noticeInterval) == nil {
+		to := k.noticeRecipients()
+		k.own.mu.Lock()
+		if !slices.Equal(to, k.own.notice.To) {
+			k.own.notice.To = to
+			k.publishNotice()
 		}
-		k.will.mu.Unlock()
+		k.own.mu.Unlock()
 	}
 }

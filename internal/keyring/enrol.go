@@ -8,16 +8,16 @@ import (
 	"github.com/baton-cluster/baton/pki"
 )
 
-// ServeEnrol answers a node that has no certificate: by itself if it has the
-// authority's key, else a node that has.
+// ServeEnrol issues a certificate to a new node that presents a join token. If this node lacks
+// the authority's key, it forwards the request to a node that has it.
 func (k *Keyring) ServeEnrol(ctx context.Context, req *wire.EnrolReq) (*wire.EnrolResp, error) {
 	if !k.cfg.Ready() {
-		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the node is starting and has not found its cluster yet: ask again")
+		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the node is starting and has not found its cluster yet: retry")
 	}
 	if pki.CanSign(k.cfg.PKI) {
 		return k.enrol(ctx, req)
 	}
-	var silent []string
+	var unreachable []string
 	for _, w := range k.cfg.Roster.Workers() {
 		if w.GetId() == k.cfg.Roster.Self {
 			continue
@@ -26,19 +26,18 @@ func (k *Keyring) ServeEnrol(ctx context.Context, req *wire.EnrolReq) (*wire.Enr
 		err := peer.Invoke(ctx, k.cfg.Roster.Peers, w.GetEndpoint().MgmtAddr(), callEnrol, req, resp)
 		switch code := wire.CodeOf(err); {
 		case code == wire.Code_NO_AUTHORITY || code == wire.Code_UNKNOWN_METHOD:
-		case code == wire.Code_UNAVAILABLE || peer.Unsent(err): // something else may be at its address now
-			silent = append(silent, w.GetName())
+		case code == wire.Code_UNAVAILABLE || peer.Unsent(err): // another program may have its address now
+			unreachable = append(unreachable, w.GetName())
 		default:
 			return resp, err
 		}
 	}
-	return nil, errNoAuthority(silent)
+	return nil, errNoAuthority(unreachable)
 }
 
-// enrol consumes the token in the log and then signs. If this node dies in between, the
-// joining node asks again, for the same key: that is the same use. The node that signs
-// checks the token itself, because not every node of the cluster may use the
-// authority's key.
+// enrol consumes the token in the log, and then signs the certificate. If this node dies in
+// between, the new node retries with the same key, which counts as the same use. The signing
+// node checks the token itself, because not every node is trusted with the authority's key.
 func (k *Keyring) enrol(ctx context.Context, req *wire.EnrolReq) (*wire.EnrolResp, error) {
 	if !pki.CanSign(k.cfg.PKI) {
 		return nil, errNoAuthority(nil)
@@ -57,7 +56,7 @@ func (k *Keyring) enrol(ctx context.Context, req *wire.EnrolReq) (*wire.EnrolRes
 		Id: req.GetToken(), SecretHash: pki.SecretHash(req.GetSecret()), Name: req.GetName(), KeyHash: key,
 	}}})
 	if err != nil {
-		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the log does not answer, so the token may have been used or not: retry (%v)", err)
+		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the log is unavailable, so the token may or may not have been used: retry (%v)", err)
 	}
 	if code := res[0].GetCode(); code != wire.Code_OK {
 		k.cfg.Logger.Warn("a node was refused to join", "name", req.GetName(), "host", req.GetHost(), "code", code.Label())

@@ -12,7 +12,8 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// CreateJoinToken is the leader's.
+// CreateJoinToken records a join token by the hash of its secret. It fails unless some node
+// can issue certificates. It runs on the leader.
 func (k *Keyring) CreateJoinToken(ctx context.Context, req admin.JoinTokenReq) (admin.JoinTokenResp, error) {
 	if req.Name != "" {
 		if err := pki.CheckRequest(req.Name, ""); err != nil {
@@ -22,16 +23,16 @@ func (k *Keyring) CreateJoinToken(ctx context.Context, req admin.JoinTokenReq) (
 			return admin.JoinTokenResp{}, wire.Errorf(wire.Code_NAME_IN_USE, "there is a node %s: choose another name", req.Name)
 		}
 	}
-	if locals, silent := k.gatherStates(ctx); !anySigns(locals) {
-		return admin.JoinTokenResp{}, errNoAuthority(silent)
+	if states, unreachable := k.gatherStates(ctx); !anyCanSign(states) {
+		return admin.JoinTokenResp{}, errNoAuthority(unreachable)
 	}
-	return k.tokenCommand(ctx, req.ID, &wire.Command{Kind: &wire.Command_MakeJoinToken{MakeJoinToken: &wire.MakeJoinToken{
+	return k.commitToken(ctx, req.ID, &wire.Command{Kind: &wire.Command_MakeJoinToken{MakeJoinToken: &wire.MakeJoinToken{
 		Id: req.ID, SecretHash: req.SecretHash, LifeUs: req.LifeUS, Name: req.Name, By: req.By,
 	}}})
 }
 
-func anySigns(locals map[string]keyState) bool {
-	for _, l := range locals {
+func anyCanSign(states map[string]keyState) bool {
+	for _, l := range states {
 		if l.CanSign {
 			return true
 		}
@@ -39,23 +40,23 @@ func anySigns(locals map[string]keyState) bool {
 	return false
 }
 
-// errNoAuthority: none of the nodes that answer can issue a certificate. One of the silent
-// ones may be able to, so the last word is spoken when there are none.
-func errNoAuthority(silent []string) error {
-	const mend = "put ca.key into the --pki directory of one node, finish `baton pki replace` if it has begun, or issue the certificate with `baton pki issue`"
-	if len(silent) > 0 {
-		return wire.Errorf(wire.Code_UNAVAILABLE, "no node that answers has the authority's key, and %s do not answer: ask again when they do, or "+mend, strings.Join(silent, ", "))
+// errNoAuthority is the error when no reachable node can issue a certificate. It is retryable
+// if some nodes are unreachable, because one of them may have the authority's key.
+func errNoAuthority(unreachable []string) error {
+	const remedy = "put ca.key into the --pki directory of one node, finish `baton pki replace` if it has begun, or issue the certificate with `baton pki issue`"
+	if len(unreachable) > 0 {
+		return wire.Errorf(wire.Code_UNAVAILABLE, "no reachable node has the authority's key, and %s cannot be reached: retry later, or "+remedy, strings.Join(unreachable, ", "))
 	}
-	return wire.Errorf(wire.Code_NO_AUTHORITY, "no node has the authority's key: "+mend)
+	return wire.Errorf(wire.Code_NO_AUTHORITY, "no node has the authority's key: "+remedy)
 }
 
-// RevokeJoinToken is the leader's.
+// RevokeJoinToken invalidates a join token. It runs on the leader.
 func (k *Keyring) RevokeJoinToken(ctx context.Context, req admin.JoinTokenReq) (admin.JoinTokenResp, error) {
-	return k.tokenCommand(ctx, req.ID, &wire.Command{Kind: &wire.Command_RevokeJoinToken{RevokeJoinToken: &wire.RevokeJoinToken{Id: req.ID}}})
+	return k.commitToken(ctx, req.ID, &wire.Command{Kind: &wire.Command_RevokeJoinToken{RevokeJoinToken: &wire.RevokeJoinToken{Id: req.ID}}})
 }
 
-// tokenCommand commits c and returns the token as it is then.
-func (k *Keyring) tokenCommand(ctx context.Context, id []byte, c *wire.Command) (admin.JoinTokenResp, error) {
+// commitToken commits c, and returns the resulting state of the token with the given id.
+func (k *Keyring) commitToken(ctx context.Context, id []byte, c *wire.Command) (admin.JoinTokenResp, error) {
 	res, err := k.cfg.Log.ProposeWait(ctx, c)
 	if err != nil {
 		return admin.JoinTokenResp{}, err
@@ -63,7 +64,7 @@ func (k *Keyring) tokenCommand(ctx context.Context, id []byte, c *wire.Command) 
 	if code := res[0].GetCode(); code != wire.Code_OK {
 		return admin.JoinTokenResp{}, tokenError(code)
 	}
-	if err := k.applied(ctx); err != nil {
+	if err := k.awaitApplied(ctx); err != nil {
 		return admin.JoinTokenResp{}, err
 	}
 	for _, t := range k.JoinTokens() {
@@ -71,10 +72,10 @@ func (k *Keyring) tokenCommand(ctx context.Context, id []byte, c *wire.Command) 
 			return admin.JoinTokenResp{Cluster: k.cfg.ClusterID(), Token: t}, nil
 		}
 	}
-	return admin.JoinTokenResp{}, wire.Errorf(wire.Code_TOKEN_UNKNOWN, "the token has come and gone")
+	return admin.JoinTokenResp{}, wire.Errorf(wire.Code_TOKEN_UNKNOWN, "the token is no longer on record")
 }
 
-// JoinTokens is what is applied here.
+// JoinTokens lists the join tokens that this node has applied.
 func (k *Keyring) JoinTokens() []admin.JoinTokenInfo {
 	out := []admin.JoinTokenInfo{}
 	now := k.cfg.Log.LogTimeUS()
@@ -98,17 +99,17 @@ func (k *Keyring) JoinTokens() []admin.JoinTokenInfo {
 	return out
 }
 
-// tokenError says what to do about a refusal by the log.
+// tokenError adds advice for the operator to the code with which the log rejected a token.
 func tokenError(code wire.Code) error {
-	what := map[wire.Code]string{
+	advice := map[wire.Code]string{
 		wire.Code_TOKEN_UNKNOWN:    "the cluster knows no such join token: it was forged, or ended more than a day ago; make another with `baton join-token create`",
 		wire.Code_TOKEN_USED:       "the join token was used already, and is good for one node: make another with `baton join-token create`",
-		wire.Code_TOKEN_EXPIRED:    "the join token's time is over: make another with `baton join-token create`",
+		wire.Code_TOKEN_EXPIRED:    "the join token has expired: make another with `baton join-token create`",
 		wire.Code_TOKEN_REVOKED:    "the join token was revoked: make another with `baton join-token create`",
 		wire.Code_TOKEN_WRONG_NAME: "the join token is for a node of another name: give the node that name, or make another token",
 		wire.Code_NAME_IN_USE:      "a node of that name exists, or has just joined with a token: choose another --name",
 		wire.Code_TOO_MANY:         "too many join tokens are on record: they are forgotten a day after their end",
-		wire.Code_BAD_REQUEST:      "the request cannot be used",
+		wire.Code_BAD_REQUEST:      "invalid request",
 	}
-	return wire.Errorf(code, "%s", what[code])
+	return wire.Errorf(code, "%s", advice[code])
 }

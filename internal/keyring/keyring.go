@@ -93,18 +93,19 @@ func (k *Keyring) gatherStates(ctx context.Context) (states map[string]keyState,
 // rotateRetry is the pause before a failed rotation is tried again.
 const rotateRetry = 2 * time.Second
 
-// Newest and Of are the seal keys for the worker.
+// Newest returns the key with which the worker seals live state for a move.
 func (k *Keyring) Newest() migrate.SealKey {
 	generation, key := k.ring.Load().Seal()
 	return migrate.SealKey{Generation: generation, Key: key}
 }
 
+// Of returns the seal key of a generation, and false if it has been dropped.
 func (k *Keyring) Of(generation uint64) (migrate.SealKey, bool) {
 	key, ok := k.ring.Load().SealOf(generation)
 	return migrate.SealKey{Generation: generation, Key: key}, ok
 }
 
-// serve keeps the ticket keys of u those of the ring.
+// SetTicketKeys gives u the ticket keys of the ring, now and after each Reload.
 func (k *Keyring) SetTicketKeys(u *pki.UserTLS) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -112,8 +113,8 @@ func (k *Keyring) SetTicketKeys(u *pki.UserTLS) {
 	u.SetRing(k.ring.Load())
 }
 
-// Reload opens the ring that is applied here, and uses it from now on.
-// KEYS_UNREADABLE: this node is not of the cluster whose data it has.
+// Reload unwraps the keys that this node has applied, and uses them from now on. It returns
+// KEYS_UNREADABLE if the node's PKI files and its data belong to different clusters.
 func (k *Keyring) Reload() error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -133,18 +134,18 @@ func (k *Keyring) Reload() error {
 	return nil
 }
 
-// birth is the cluster's first generation of keys, made by its first leader.
+// FirstGeneration returns the commands with which a cluster's first leader creates its keys.
 func FirstGeneration(id *pki.Identity, clusterID []byte) ([]*wire.Command, error) {
 	nonce, err := admin.NewNonce()
 	if err != nil {
 		return nil, err
 	}
-	c, err := rotation(id, clusterID, nonce, 1, wire.KeyKindsAll, "the cluster's first leader")
+	c, err := rotateCommand(id, clusterID, nonce, 1, wire.KeyKindsAll, "the cluster's first leader")
 	return []*wire.Command{c}, err
 }
 
-// rotation is the command that begins a generation, with a root key made here.
-func rotation(id *pki.Identity, clusterID, nonce []byte, generation uint64, kinds uint32, by string) (*wire.Command, error) {
+// rotateCommand returns the command that begins a generation, with a new random root key.
+func rotateCommand(id *pki.Identity, clusterID, nonce []byte, generation uint64, kinds uint32, by string) (*wire.Command, error) {
 	root, err := id.NewRoot(clusterID, generation, rand.Reader)
 	if err != nil {
 		return nil, err
@@ -154,7 +155,7 @@ func rotation(id *pki.Identity, clusterID, nonce []byte, generation uint64, kind
 	}}}, nil
 }
 
-// keyKinds are the kinds of keys by name.
+// keyKinds maps the names in the admin API to kinds of keys.
 var keyKinds = []struct {
 	name string
 	kind wire.KeyKind
@@ -164,8 +165,8 @@ var keyKinds = []struct {
 	{"seal", wire.KeyKind_KEY_KIND_SEAL},
 }
 
-// kindsOf parses names; none, or "all": all.
-func kindsOf(names []string) (set uint32, err error) {
+// parseKinds returns the named kinds as a bit set. An empty list and "all" select all kinds.
+func parseKinds(names []string) (set uint32, err error) {
 	for _, name := range names {
 		kind := uint32(0)
 		if name == "all" {
@@ -177,7 +178,7 @@ func kindsOf(names []string) (set uint32, err error) {
 			}
 		}
 		if kind == 0 {
-			return 0, wire.Errorf(wire.Code_BAD_REQUEST, "%q is no kind of key: use all, ticket, address or seal", name)
+			return 0, wire.Errorf(wire.Code_BAD_REQUEST, "invalid kind of key %q: use all, ticket, address or seal", name)
 		}
 		set |= kind
 	}
@@ -197,9 +198,9 @@ func kindNames(set uint32) []string {
 	return names
 }
 
-// Rotate is the leader's: it makes the root key.
+// Rotate begins a new generation of keys, and returns the ring. It runs on the leader.
 func (k *Keyring) Rotate(ctx context.Context, req admin.KeyRotation) (admin.KeyRing, error) {
-	kinds, err := kindsOf(req.Kinds)
+	kinds, err := parseKinds(req.Kinds)
 	if err == nil && len(req.Nonce) == 0 {
 		req.Nonce, err = admin.NewNonce()
 	}
@@ -213,7 +214,7 @@ func (k *Keyring) Rotate(ctx context.Context, req admin.KeyRotation) (admin.KeyR
 		}
 	})
 	for {
-		cmd, err := rotation(k.cfg.Identity, k.cfg.ClusterID(), req.Nonce, next, kinds, req.By)
+		cmd, err := rotateCommand(k.cfg.Identity, k.cfg.ClusterID(), req.Nonce, next, kinds, req.By)
 		if err != nil {
 			return admin.KeyRing{}, err
 		}
@@ -223,11 +224,11 @@ func (k *Keyring) Rotate(ctx context.Context, req admin.KeyRotation) (admin.KeyR
 		}
 		switch code := res[0].GetCode(); code {
 		case wire.Code_OK:
-			if err := k.applied(ctx); err != nil {
+			if err := k.awaitApplied(ctx); err != nil {
 				return admin.KeyRing{}, err
 			}
 			return k.Describe(ctx), nil
-		case wire.Code_KEYS_ROTATED: // by someone else at the same time: this one comes after it
+		case wire.Code_KEYS_ROTATED: // a concurrent rotation came first: use the next generation
 			next = res[0].GetCurrent() + 1
 		default:
 			return admin.KeyRing{}, wire.Errorf(code, "the cluster refused the new keys")
@@ -236,10 +237,10 @@ func (k *Keyring) Rotate(ctx context.Context, req admin.KeyRotation) (admin.KeyR
 }
 
 // DropFormerKey runs while this node leads. It begins a new generation of keys if the newest is
-// wrapped with a key that `baton pki replace --finish` has ended.
+// wrapped with a cluster key that `baton pki replace --finish` has retired.
 func (k *Keyring) DropFormerKey(ctx context.Context) {
 	for {
-		err := k.Reload() // the ring of all that was committed before this node led
+		err := k.Reload() // include the rotations of earlier leaders
 		if err == nil && k.ring.Load().Former() {
 			_, err = k.Rotate(ctx, admin.KeyRotation{By: "a new cluster.key"})
 		}
@@ -253,17 +254,18 @@ func (k *Keyring) DropFormerKey(ctx context.Context) {
 	}
 }
 
-// keyRing describes the ring as it is applied here, and who uses it.
+// Describe returns the generations that this node has applied, and the generation that each
+// node uses. It returns no key material.
 func (k *Keyring) Describe(ctx context.Context) admin.KeyRing {
-	locals, _ := k.gatherStates(ctx)
+	states, _ := k.gatherStates(ctx)
 	now := k.cfg.Log.LogTimeUS()
 	var keys []*wire.KeyGeneration
 	out := admin.KeyRing{Generations: []admin.KeyGeneration{}, Nodes: []admin.KeysInUse{}}
 	k.cfg.View(func(st *store.Store) {
 		keys, now = st.Keys(), max(now, st.TimeUS())
 		for _, w := range k.cfg.Roster.WorkersIn(st) {
-			l, asked := locals[w.GetId()]
-			out.Nodes = append(out.Nodes, admin.KeysInUse{Node: w.GetName(), Generation: l.Generation, Reachable: asked})
+			l, reachable := states[w.GetId()]
+			out.Nodes = append(out.Nodes, admin.KeysInUse{Node: w.GetName(), Generation: l.Generation, Reachable: reachable})
 		}
 	})
 	if len(keys) == 0 {
@@ -288,8 +290,9 @@ func (k *Keyring) Describe(ctx context.Context) admin.KeyRing {
 	return out
 }
 
-// applied waits until what has committed is applied here: another node may have led then.
-func (k *Keyring) applied(ctx context.Context) error {
+// awaitApplied waits until this node has applied a change that was just committed. It may have
+// lost leadership in between.
+func (k *Keyring) awaitApplied(ctx context.Context) error {
 	if err := k.cfg.Log.Barrier(ctx); err != nil {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "the change was made, but this node cannot reach a quorum any more to show it: list the current state (%v)", err)
 	}

@@ -14,7 +14,12 @@ import (
 	"github.com/baton-cluster/baton/pki"
 )
 
-// create runs on the leader, because the leader's log time is exact.
+// CreateOpenToken returns a token with which a back end lets a client open one session. It
+// runs on the leader, because only the leader's log time is exact.
+//
+// The token is signed with the key ring. It names the session, the log time at which it
+// expires, and the nonce of the Open command. The log accepts each nonce once, so the token
+// opens one session and needs no storage until then.
 func (k *Keyring) CreateOpenToken(_ context.Context, req admin.OpenTokenRequest) (admin.OpenToken, error) {
 	life := time.Duration(req.LifeUS) * time.Microsecond
 	if req.LifeUS == 0 {
@@ -45,7 +50,8 @@ func (k *Keyring) CreateOpenToken(_ context.Context, req admin.OpenTokenRequest)
 	return admin.OpenToken{Token: text, Session: req.Session, Identity: req.Identity, ExpiresInUS: life.Microseconds()}, err
 }
 
-// redeem checks an open token. Whether it was used is for the log to say.
+// RedeemOpenToken checks an open token for a session, and returns the admission that it
+// grants. The log checks later whether the token has been used.
 func (k *Keyring) RedeemOpenToken(token []byte, session string, resume bool) (worker.Admission, error) {
 	t, err := k.Ring().ReadOpenToken(string(token))
 	switch {

@@ -7,28 +7,28 @@ import (
 	"sync"
 )
 
-// How closely waits are measured while a caller asks for them.
+// Sampling rates while a block or mutex profile is being recorded.
 const (
-	// blockRateNS: a wait as long as this is recorded, of shorter ones a share.
+	// blockRateNS is the argument of runtime.SetBlockProfileRate.
 	blockRateNS = 10_000
-	// mutexShare: one in so many waits for mutexes is recorded.
+	// mutexShare is the argument of runtime.SetMutexProfileFraction.
 	mutexShare = 10
 )
 
-// contention counts the requests for profiles of waits. Waits are recorded only
-// while there is one, as every wait then costs more; the settings are the
-// process's.
+// contention counts the running requests for block and mutex profiles. Sampling is on only
+// while there is a request, because it slows down the whole process.
 var contention struct {
 	mu       sync.Mutex
 	requests int
-	before   int // the share of mutexes that whoever embeds the node has set
+	before   int // the mutex fraction that the embedding program had set
 }
 
-// serveContention serves the profile "block" or "mutex" of the seconds asked for.
+// serveContention serves the profile "block" or "mutex" for the duration in the parameter
+// seconds.
 func serveContention(profile string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if r.FormValue("seconds") == "" {
-			http.Error(w, "say for how long, as waits are recorded only meanwhile: ?seconds=5", http.StatusBadRequest)
+			http.Error(w, "give a duration, such as ?seconds=5: contention is recorded only during the request", http.StatusBadRequest)
 			return
 		}
 		recordContention(1)
@@ -37,12 +37,13 @@ func serveContention(profile string) http.HandlerFunc {
 	}
 }
 
-func recordContention(more int) {
+// recordContention adds delta to the running requests, and turns sampling on or off.
+func recordContention(delta int) {
 	c := &contention
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	was := c.requests
-	c.requests += more
+	c.requests += delta
 	switch {
 	case was == 0:
 		c.before = runtime.SetMutexProfileFraction(mutexShare)

@@ -12,8 +12,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// logTailLines is how much of its log a node keeps for a bundle, from level info on,
-// whatever its log level is.
+// logTailLines is how many lines of its log a node keeps for a debug bundle. It keeps level
+// info and above, whatever the configured level is.
 const logTailLines = 2000
 
 // LogTail keeps the last lines of a log.
@@ -23,7 +23,7 @@ type LogTail struct {
 	next  int
 }
 
-// Write takes one line.
+// Write stores one line.
 func (t *LogTail) Write(line []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -42,9 +42,11 @@ func (t *LogTail) text() []byte {
 	return out
 }
 
-// tailHandler prints what next prints, and keeps what text does.
+// tailHandler passes each record to the configured handler, next, and to text, which writes to
+// a LogTail.
 type tailHandler struct{ next, text slog.Handler }
 
+// NewTailHandler returns a handler that logs to next, and also stores the records in tail.
 func NewTailHandler(next slog.Handler, tail *LogTail) slog.Handler {
 	return tailHandler{next, slog.NewTextHandler(tail, nil)}
 }
@@ -71,16 +73,17 @@ func (h tailHandler) WithGroup(name string) slog.Handler {
 	return tailHandler{h.next.WithGroup(name), h.text.WithGroup(name)}
 }
 
-// page collects what a handler answers.
-type page struct {
+// responseBuffer is an http.ResponseWriter that keeps the body in memory.
+type responseBuffer struct {
 	bytes.Buffer
 	head http.Header
 }
 
-func (p *page) Header() http.Header { return p.head }
+func (p *responseBuffer) Header() http.Header { return p.head }
 
-func (p *page) WriteHeader(int) {}
+func (p *responseBuffer) WriteHeader(int) {}
 
+// Debug returns this node's part of a debug bundle.
 func (m *Monitor) Debug(ctx context.Context, _ struct{}) (admin.Debug, error) {
 	out := admin.Debug{Node: m.cfg.Name, Version: m.cfg.Version, Faults: []admin.Fault{}, Log: string(m.cfg.Tail.text())}
 	if m.cfg.Sources() != nil {
@@ -89,7 +92,7 @@ func (m *Monitor) Debug(ctx context.Context, _ struct{}) (admin.Debug, error) {
 		if err != nil {
 			return out, err
 		}
-		metrics := page{head: http.Header{}}
+		metrics := responseBuffer{head: http.Header{}}
 		m.Handler().ServeHTTP(&metrics, req)
 		out.Metrics = metrics.String()
 	}
@@ -99,7 +102,7 @@ func (m *Monitor) Debug(ctx context.Context, _ struct{}) (admin.Debug, error) {
 		err = pprof.Lookup("heap").WriteTo(&heap, 0)
 	}
 	if err != nil {
-		return out, wire.Errorf(wire.Code_INTERNAL, "the profiles cannot be taken: %v", err)
+		return out, wire.Errorf(wire.Code_INTERNAL, "cannot write the profiles: %v", err)
 	}
 	out.Goroutines, out.Heap = stacks.String(), heap.Bytes()
 	return out, nil

@@ -20,23 +20,23 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Limits of the HTTP port. Its readers are scrapers and probes: few, and near.
+// Limits of the HTTP port. Its clients are a few scrapers and probes on the local network.
 const (
-	httpHeaderTime  = 5 * time.Second
-	httpIdleTime    = time.Minute
-	httpHeaderBytes = 16 << 10
-	ConnsMax        = 128
+	headerTimeout  = 5 * time.Second
+	idleTimeout    = time.Minute
+	headerBytesMax = 16 << 10
+	ConnsMax       = 128
 	// A scrape takes about a millisecond, other requests a twentieth of that.
-	httpRequestsPerSecond = 500
-	httpScrapesPerSecond  = 20
+	requestsPerSecond = 500
+	scrapesPerSecond  = 20
 )
 
-// openHTTP serves health and figures from the first moment on: a node that does
-// not find its cluster says so there.
+// Listen serves Handler on Config.Addr. It returns the bound address, and a function that
+// closes the port.
 func (m *Monitor) Listen() (addr string, closePort func(), err error) {
 	l, err := m.cfg.Network.Listen(m.cfg.Addr)
 	if err != nil {
-		return "", nil, wire.Errorf(wire.Code_UNAVAILABLE, "the HTTP port %s cannot be had: %v; stop what holds it or choose another --http", m.cfg.Addr, err)
+		return "", nil, wire.Errorf(wire.Code_UNAVAILABLE, "cannot listen on the HTTP port %s: %v; stop the process that uses it or choose another --http", m.cfg.Addr, err)
 	}
 	addr = l.Addr().String()
 	handler := m.Handler()
@@ -53,7 +53,7 @@ func (m *Monitor) Listen() (addr string, closePort func(), err error) {
 				conns.Remove(c)
 			}
 		},
-		Handler: httppace.Handler(handler, httpRequestsPerSecond), ReadHeaderTimeout: httpHeaderTime, IdleTimeout: httpIdleTime, MaxHeaderBytes: httpHeaderBytes,
+		Handler: httppace.Handler(handler, requestsPerSecond), ReadHeaderTimeout: headerTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: headerBytesMax,
 	}
 	done := make(chan struct{})
 	go func() {
@@ -68,15 +68,14 @@ func (m *Monitor) Listen() (addr string, closePort func(), err error) {
 	}, nil
 }
 
-// Handler serves /livez, /readyz and /metrics, /debug/pprof/ to callers at this
-// machine's loopback address, and a list of them at /. It is what Config.HTTPAddr
-// listens with.
+// Handler serves /livez, /readyz, /metrics, and a list of them at /. It serves /debug/pprof/
+// only on the loopback address.
 //
-// /readyz is 200 while the node can do its part, else 503 with the reasons; /livez
-// is 503 only once the process ought to be started again. Both are JSON.
+// /readyz returns 503 with the faults if there are any. /livez returns 503 only if the process
+// should be restarted.
 func (m *Monitor) Handler() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) { answerHealth(w, m.Faults()) })
+	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) { writeHealth(w, m.Faults()) })
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) {
 		var dead []admin.Fault
 		for _, f := range m.Faults() {
@@ -84,27 +83,27 @@ func (m *Monitor) Handler() http.Handler {
 				dead = append(dead, f)
 			}
 		}
-		answerHealth(w, dead)
+		writeHealth(w, dead)
 	})
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, "/readyz\n/livez\n/metrics\n/debug/pprof/ (on the loopback address only)\n")
 	})
 	registry := prometheus.NewPedanticRegistry()
 	registry.MustRegister(collector{m}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	mux.Handle("GET /metrics", httppace.Handler(promhttp.HandlerFor(registry, promhttp.HandlerOpts{}), httpScrapesPerSecond))
+	mux.Handle("GET /metrics", httppace.Handler(promhttp.HandlerFor(registry, promhttp.HandlerOpts{}), scrapesPerSecond))
 	for path, fn := range map[string]http.HandlerFunc{
 		"/debug/pprof/": pprof.Index, "/debug/pprof/profile": pprof.Profile, "/debug/pprof/symbol": pprof.Symbol,
 		"/debug/pprof/trace": pprof.Trace, "/debug/pprof/cmdline": pprof.Cmdline,
 		"/debug/pprof/block": serveContention("block"), "/debug/pprof/mutex": serveContention("mutex"),
 	} {
-		mux.Handle(path, httphost.Guard(nearby(fn), m.cfg.Addr))
+		mux.Handle(path, httphost.Guard(loopbackOnly(fn), m.cfg.Addr))
 	}
 	return mux
 }
 
-// nearby refuses who does not call from a loopback address, to one: profiles show
-// what clients sent.
-func nearby(fn http.HandlerFunc) http.HandlerFunc {
+// loopbackOnly rejects a request unless both ends of its connection are loopback addresses.
+// Profiles can contain data of clients.
+func loopbackOnly(fn http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		local, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 		if local == nil || !httphost.IsLoopback(local.String()) || !httphost.IsLoopback(r.RemoteAddr) {
@@ -115,7 +114,7 @@ func nearby(fn http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-func answerHealth(w http.ResponseWriter, faults []admin.Fault) {
+func writeHealth(w http.ResponseWriter, faults []admin.Fault) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
 	if len(faults) > 0 {
@@ -127,5 +126,5 @@ func answerHealth(w http.ResponseWriter, faults []admin.Fault) {
 	_ = json.NewEncoder(w).Encode(struct {
 		OK      bool          `json:"ok"`
 		Reasons []admin.Fault `json:"reasons"`
-	}{len(faults) == 0, faults}) // a caller that has left is no fault
+	}{len(faults) == 0, faults}) // it fails only if the client is gone
 }

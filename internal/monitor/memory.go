@@ -7,9 +7,8 @@ import (
 	"strings"
 )
 
-// memoryLimit returns how many bytes of memory this process may take: those of the machine, or of
-// its container or service (cgroup v2), whichever is less. 0: that is not known. root is the file
-// system "/".
+// memoryLimit returns the memory of the machine in bytes, or the limit of the process's cgroup
+// (v2) if that is less, or 0 if neither is known. root is the file system "/".
 func memoryLimit(root fs.FS) (limit uint64) {
 	read := func(file, format string) {
 		var n uint64

@@ -10,8 +10,8 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// collector reads a node's figures when it is scraped: nothing is counted twice,
-// and nothing costs anything in between.
+// collector reads the node's own counters when it is scraped, so metrics cost nothing in
+// between.
 type collector struct{ m *Monitor }
 
 var _ prometheus.Collector = collector{}
@@ -21,45 +21,45 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 }
 
 var (
-	metricReady      = desc("ready", "1 while the node can do its part, else 0.")
-	metricFault      = desc("fault", "1 for each reason why it cannot.", "code")
+	metricReady      = desc("ready", "1 while the node is ready, else 0.")
+	metricFault      = desc("fault", "1 for each reason why the node is not ready.", "code")
 	metricLeader     = desc("raft_leader", "1 while this node leads.")
-	metricVoters     = desc("raft_voters", "Servers that vote, by whether gossip finds them: alive or lost. And missing: votes that no server has.", "state")
+	metricVoters     = desc("raft_voters", "Voters by state: alive or lost according to gossip, or missing if no server has the vote.", "state")
 	metricTerm       = desc("raft_term", "Raft's term.")
 	metricCommit     = desc("raft_commit_index", "Index of the last entry that is known to be committed.")
 	metricApplied    = desc("raft_applied_index", "Index of the last entry that was applied.")
 	metricLast       = desc("raft_last_index", "Index of the last entry in the log.")
-	metricContact    = desc("raft_last_contact_seconds", "Since the leader was heard; 0 on the leader.")
+	metricContact    = desc("raft_last_contact_seconds", "Time since the last contact with the leader; 0 on the leader.")
 	metricWrites     = desc("log_writes_total", "Synced writes to the log.")
 	metricBytes      = desc("log_bytes_total", "Bytes appended to the log.")
 	metricFsync      = desc("log_write_seconds", "How long synced writes to the log took.")
 	metricCommitTime = desc("commit_seconds", "How long this node's commands took to be on the disks of a majority, their wait in the queue included.")
 	metricEntries    = desc("log_entries_total", "Entries that this node put into the log as leader.")
-	metricCommands   = desc("log_commands_total", "Commands in those entries.")
-	metricPending    = desc("commands_pending", "Commands that wait for the log, or for its answer.")
+	metricCommands   = desc("log_commands_total", "Commands in the entries that this node put into the log as leader.")
+	metricPending    = desc("commands_pending", "Commands that are queued for the log or wait for their result.")
 	metricSessions   = desc("sessions", "Sessions in the cluster, as this node has applied it.", "state")
 	metricOwned      = desc("sessions_owned", "Sessions that this node owns.")
 	metricKeys       = desc("keys", "Keys of the Redis protocol in the cluster, as this node has applied it.")
-	metricBudget     = desc("byte_budget_bytes", "What all sessions and keys may hold together, and what they do.", "what")
-	metricDisk       = desc("disk_free_bytes", "What the file system of the data directory has room for.")
-	metricMemory     = desc("memory_limit_bytes", "What the machine has of memory, or the container or service if that is less.")
-	metricResponses  = desc("responses_total", "Answers of this node to calls and queries, by error code.", "code")
+	metricBudget     = desc("byte_budget_bytes", "Bytes that all sessions and keys hold together, and their limit.", "what")
+	metricDisk       = desc("disk_free_bytes", "Free space on the file system of the data directory.")
+	metricMemory     = desc("memory_limit_bytes", "Memory of the machine, or of the container or service if that is less.")
+	metricResponses  = desc("responses_total", "Responses of this node to calls and queries, by error code.", "code")
 	metricRedisConns = desc("redis_connections", "Connections of clients of the Redis protocol now.")
-	metricRedisMany  = desc("redis_refused_total", "Connections of these clients that were turned away because there were too many.")
-	metricRedisWork  = desc("redis_overworked_total", "Commands of these clients that were refused because they needed too much work at one time.")
-	metricRedisPaced = desc("redis_paced_seconds_total", "How long requests of these clients were delayed, because their user was ahead of its share while others wrote.")
-	metricKeyQuota   = desc("key_quota_bytes", "What the keys of the Redis protocol with a prefix may hold together, and what they do. Only prefixes with a limit have it.", "prefix", "what")
+	metricRedisMany  = desc("redis_refused_total", "Redis connections that were refused because there were too many.")
+	metricRedisWork  = desc("redis_overworked_total", "Redis commands that were refused because they needed too much work at one time.")
+	metricRedisPaced = desc("redis_paced_seconds_total", "How long Redis requests were delayed, because their user was ahead of its share while others wrote.")
+	metricKeyQuota   = desc("key_quota_bytes", "Bytes that the Redis keys with a prefix hold together, and their limit. Only prefixes with a limit have it.", "prefix", "what")
 	metricLease      = desc("lease_left_seconds", "How long the worker's lease still lasts, 0 without one.")
 	metricHandshake  = desc("user_handshakes_total", "Connections of clients, by kind of handshake.", "kind")
 	metricConns      = desc("user_connections", "Connections of clients now.")
-	metricRefused    = desc("user_refused_total", "Connections of clients that a limit turned away.", "by")
+	metricRefused    = desc("user_refused_total", "Connections of clients that were refused by a limit.", "by")
 	metricDenied     = desc("access_denied_total", "Streams of clients that this node refused or ended for their credentials, secret, permission or quota, by error code.", "code")
 	metricUserPaced  = desc("user_paced_seconds_total", "How long requests of clients were delayed because their user was over the rate limit.")
 	metricRevoked    = desc("revocations", "Revocations in the cluster, as this node has applied it.")
 	metricAlarms     = desc("false_alarms_total", "Suspicions of this node's director that proved wrong.")
 	metricFences     = desc("fences_total", "Fences of this node's director.")
 	metricClock      = desc("clock_ahead_seconds", "How far this node's clock is ahead of those of most nodes; negative: behind. 0 for less than two seconds.")
-	metricCert       = desc("certificate_end_timestamp_seconds", "When the certificate in use ends, and its authority's.", "of")
+	metricCert       = desc("certificate_end_timestamp_seconds", "Expiry of the node's certificate and of its authority's.", "of")
 )
 
 // Describe implements prometheus.Collector.
@@ -93,8 +93,8 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	}
 	src := m.cfg.Sources()
 	if src == nil {
-		to.gauge(metricLeader, 0) // an alert adds them up
-		return                    // parts are missing
+		to.gauge(metricLeader, 0) // an alert sums this metric over all nodes
+		return                    // the node is starting
 	}
 	to.gauge(metricClock, src.Gossip.ClockAhead().Seconds())
 	src.collectRaft(to)
@@ -105,7 +105,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	to.counter(metricFences, uint64(found.Fences))
 }
 
-// sink takes what a node measures.
+// sink receives the metrics of one scrape.
 type sink chan<- prometheus.Metric
 
 func (to sink) gauge(d *prometheus.Desc, v float64, labels ...string) {
@@ -181,7 +181,7 @@ func (src *Sources) collectClients(to sink) {
 	}
 	outcomes := src.Worker.Outcomes()
 	for _, code := range []wire.Code{wire.Code_OK, wire.Code_HANDLER_PANIC} {
-		outcomes[code] += 0 // Prometheus sees an increase only of what was there before
+		outcomes[code] += 0 // Prometheus detects an increase only in a series that existed before
 	}
 	for code, count := range outcomes {
 		to.counter(metricResponses, count, code.Label())
@@ -194,7 +194,7 @@ func (src *Sources) collectClients(to sink) {
 	}
 }
 
-// countVoters returns how many voters gossip finds, and how many it does not.
+// countVoters returns how many voters gossip reports as alive, and how many it does not.
 func (src *Sources) countVoters() (alive, lost int) {
 	for _, s := range src.Group.Servers() {
 		switch seen, _ := src.Gossip.Alive(s.ID); {

@@ -75,8 +75,8 @@ type Monitor struct{ cfg Config }
 // New returns a Monitor. It opens no port: see Listen.
 func New(cfg Config) *Monitor { return &Monitor{cfg} }
 
-// Faults says what keeps this node from doing its part, as of now; nothing if all
-// is well. It asks no other node.
+// Faults returns the reasons why the node cannot do its work at present, none if it is
+// healthy.
 func (m *Monitor) Faults() []admin.Fault {
 	if f := m.cfg.Lifecycle(); f != nil {
 		return []admin.Fault{*f}
@@ -90,12 +90,13 @@ func (m *Monitor) Faults() []admin.Fault {
 		out = append(out, admin.Fault{Code: "no_lease", Message: "the worker could not renew its lease with a majority of the servers: each of its reads waits for a majority of the voters to confirm it"})
 	}
 	if src.Worker.Stalled() {
-		out = append(out, admin.Fault{Code: "stalled", Message: "nothing that the worker proposed comes back: its clients are sent elsewhere"})
+		out = append(out, admin.Fault{Code: "stalled", Message: "the worker's proposals get no results: its clients are sent to other nodes"})
 	}
 	return append(out, m.certFault()...)
 }
 
-// certFault says that no connection can be made any more.
+// certFault returns a fault if the node's certificate or its authority has expired. No new
+// connection succeeds then.
 func (m *Monitor) certFault() []admin.Fault {
 	leaf, authority := m.cfg.CertificateEnds()
 	end := leaf

@@ -12,13 +12,13 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// Operators may read, close and disconnect sessions of others: their certificate stands
-// for the secret. Each act is in the log before it is done, so that none goes unrecorded.
+// An operator may read, close and disconnect any session without its secret. Each such act is
+// committed to the log before it is executed, so that the audit trail is complete.
 
-// actRetry is how soon an act is tried again that met a session in the middle of a move.
+// actRetry is the pause before an act is retried on a session that is changing owners.
 const actRetry = 50 * time.Millisecond
 
-// note records an act. The error is why there is no such session.
+// RecordAct commits the audit record of an act. It fails if the session does not exist.
 func RecordAct(ctx context.Context, log Proposer, a *wire.NoteAct) error {
 	if a.By == "" {
 		a.By = "operator"
@@ -36,8 +36,8 @@ func RecordAct(ctx context.Context, log Proposer, a *wire.NoteAct) error {
 	return nil
 }
 
-// acts returns what operators did to a session.
-func (o *Operator) acts(session string) []admin.OperatorAct {
+// listActs returns the recorded acts on a session.
+func (o *Operator) listActs(session string) []admin.OperatorAct {
 	out := []admin.OperatorAct{}
 	o.cfg.State.View(func(st *store.Store) {
 		for _, a := range st.Acts(session) {
@@ -50,8 +50,8 @@ func (o *Operator) acts(session string) []admin.OperatorAct {
 	return out
 }
 
-// readSession returns keys of a session from the replicated state, which the barrier in
-// row makes as new as the cluster's. The owner is not asked.
+// readSession returns keys of a session from the replicated state, without involving the
+// owner. The read is linearizable because loadSession catches up with the log.
 func (o *Operator) readSession(ctx context.Context, req admin.ReadRequest) (admin.SessionContent, error) {
 	if len(req.SecretHash) == 0 {
 		detail := req.Key
@@ -62,7 +62,7 @@ func (o *Operator) readSession(ctx context.Context, req admin.ReadRequest) (admi
 			return admin.SessionContent{}, err
 		}
 	}
-	row, sum, _, err := o.row(ctx, req.ID)
+	row, sum, _, err := o.loadSession(ctx, req.ID)
 	if err != nil {
 		return admin.SessionContent{}, err
 	}
@@ -84,8 +84,8 @@ func (o *Operator) readSession(ctx context.Context, req admin.ReadRequest) (admi
 	return out, nil
 }
 
-// closeSession is the leader's: a session without an owner gets one first, as only a
-// valid owner's epoch can end a session. The owner notices by the log.
+// closeSession runs on the leader. A close needs the epoch of a valid owner, so a session
+// without an owner is assigned first. The owner learns of the close from the log.
 func (o *Operator) closeSession(ctx context.Context, req admin.SessionAct) (struct{}, error) {
 	if err := RecordAct(ctx, o.cfg.Group, &wire.NoteAct{Session: req.ID, Act: "close", By: req.By}); err != nil {
 		return struct{}{}, err
@@ -111,7 +111,7 @@ func (o *Operator) closeSession(ctx context.Context, req admin.SessionAct) (stru
 			return struct{}{}, err
 		}
 		if env.Sleep(ctx, o.cfg.Clock, actRetry) != nil {
-			return struct{}{}, wire.Errorf(wire.Code_UNAVAILABLE, "session %q has no owner that could close it (%s): ask again", req.ID, code.Label())
+			return struct{}{}, wire.Errorf(wire.Code_UNAVAILABLE, "session %q has no owner that could close it (%s): retry", req.ID, code.Label())
 		}
 	}
 }

@@ -16,10 +16,10 @@ import (
 const (
 	// backupsMax bounds the backups that a node serves at once. Each is a copy of the whole state.
 	backupsMax = 2
-	// backupLeaves is the least that a backup leaves free on the disk, which has the log,
-	// too. That is looked at after each backupStep bytes.
-	backupLeaves = 128 << 20
-	backupStep   = 8 << 20
+	// backupFreeMin is the least free space that a backup leaves on the disk, which also holds the
+	// log. The free space is checked after every backupStep bytes.
+	backupFreeMin = 128 << 20
+	backupStep    = 8 << 20
 )
 
 // serveBackup sends a backup with all writes that were acknowledged before the request.
@@ -72,28 +72,28 @@ func (o *Operator) writeBackup(ctx context.Context) (f *os.File, size int64, err
 	return f, size, nil
 }
 
-// errNoRoom has the caller ask another node.
+// errNoRoom is UNAVAILABLE, so that the client tries another node.
 var errNoRoom = wire.Errorf(wire.Code_UNAVAILABLE, "a backup would fill the disk that has the node's log: make room there")
 
-// backupWriter takes nothing more once its caller has gone, or once the disk gets full: a node
-// stops when its log cannot grow. The backup leaves at least as much room as it takes, because
-// the node's next snapshot is as large.
+// backupWriter fails once ctx has ended or the disk is nearly full, because a node stops when
+// its log cannot grow. It leaves at least as much space free as it has written, because the
+// node's next snapshot is as large as the backup.
 type backupWriter struct {
-	ctx    context.Context
-	file   io.Writer
-	free   func() (uint64, error)
-	size   uint64
-	looked uint64 // the size at which the disk was looked at last
+	ctx     context.Context
+	file    io.Writer
+	free    func() (uint64, error)
+	size    uint64
+	checked uint64 // size at the last check of the free space
 }
 
 func (w *backupWriter) Write(p []byte) (int, error) {
 	if err := w.ctx.Err(); err != nil {
 		return 0, err
 	}
-	if w.size-w.looked >= backupStep {
-		w.looked = w.size
+	if w.size-w.checked >= backupStep {
+		w.checked = w.size
 		free, err := w.free()
-		if err == nil && free < max(w.size, backupLeaves) {
+		if err == nil && free < max(w.size, backupFreeMin) {
 			err = errNoRoom
 		}
 		if err != nil {

@@ -11,11 +11,11 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// connMovesMax bounds the moves of one connection's sessions that are asked for
-// at once: each of them warms a stream of the same client.
+// connMovesMax bounds the concurrent moves of one connection's sessions. Each move makes the
+// same client open a stream to its target.
 const connMovesMax = 32
 
-// Connections lists this node's connections, by age.
+// Connections lists this node's connections, oldest first.
 func (o *Operator) Connections() []admin.ConnectionInfo {
 	out := []admin.ConnectionInfo{}
 	for _, c := range o.cfg.Local.Connections() {
@@ -43,12 +43,12 @@ func (o *Operator) listConnections(ctx context.Context, f admin.ConnectionFilter
 		}
 		only = w.GetId()
 	}
-	all, silent := roster.Gather(ctx, o.cfg.Roster, o.cfg.Roster.Workers(), callConns, f, o.localConnections)
+	all, unreachable := roster.Gather(ctx, o.cfg.Roster, o.cfg.Roster.Workers(), callConns, f, o.localConnections)
 	if _, answered := all[only]; only != "" && !answered {
-		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "node %s does not answer: its connections are not known", f.Node)
+		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "node %s is unreachable: its connections are not known", f.Node)
 	}
-	if len(silent) > 0 {
-		o.cfg.Log.Debug("connections of some nodes are not known", "nodes", silent)
+	if len(unreachable) > 0 {
+		o.cfg.Log.Debug("connections of some nodes are not known", "nodes", unreachable)
 	}
 	out := []admin.ConnectionInfo{}
 	for id, list := range all {
@@ -59,22 +59,22 @@ func (o *Operator) listConnections(ctx context.Context, f admin.ConnectionFilter
 	sort.Slice(out, func(i, j int) bool {
 		return out[i].Node < out[j].Node || out[i].Node == out[j].Node && out[i].ID < out[j].ID
 	})
-	if out = out[:min(len(out), orAll(f.Limit))]; len(out) > admin.ConnectionsListMax {
+	if out = out[:min(len(out), limitOrAll(f.Limit))]; len(out) > admin.ConnectionsListMax {
 		return nil, wire.Errorf(wire.Code_TOO_MANY, "more than %d connections match: name a node or a session, or set a limit", admin.ConnectionsListMax)
 	}
 	return out, nil
 }
 
-// selectConnections applies a filter to one node's connections. It returns at most one more than
-// a list may have, so that the response fits a frame.
+// localConnections returns this node's connections that f selects. It returns at most one more
+// than admin.ConnectionsListMax, so that the response fits a frame.
 func (o *Operator) localConnections(_ context.Context, f admin.ConnectionFilter) ([]admin.ConnectionInfo, error) {
 	list := slices.DeleteFunc(o.Connections(), func(c admin.ConnectionInfo) bool {
 		return f.Session != "" && !slices.Contains(c.Sessions, f.Session)
 	})
-	return list[:min(len(list), orAll(f.Limit), admin.ConnectionsListMax+1)], nil
+	return list[:min(len(list), limitOrAll(f.Limit), admin.ConnectionsListMax+1)], nil
 }
 
-// migrateConnection brings the question to the node that has the connection.
+// migrateConnection forwards the request to the node that has the connection.
 func (o *Operator) migrateConnection(ctx context.Context, req admin.ConnMoveReq) ([]admin.MigrationInfo, error) {
 	w, err := o.cfg.Roster.Find(req.Node)
 	if err != nil {
@@ -88,8 +88,8 @@ func (o *Operator) migrateConnection(ctx context.Context, req admin.ConnMoveReq)
 	return callMoveConn.Call(ctx, o.cfg.Roster.Peers, mgmtAddr(w), req)
 }
 
-// moveConnection asks for the move of every session of a connection, each by
-// itself: they may well have different owners and get different targets.
+// moveConnection moves all sessions of one of this node's connections. Each is a separate
+// move, because the sessions may have different owners and targets.
 func (o *Operator) moveConnection(ctx context.Context, req admin.ConnMoveReq) ([]admin.MigrationInfo, error) {
 	var sessions []string
 	found := false
@@ -105,29 +105,29 @@ func (o *Operator) moveConnection(ctx context.Context, req admin.ConnMoveReq) ([
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "name a connection or a session, not both")
 	}
 	out := make([]admin.MigrationInfo, len(sessions))
-	places := make(chan struct{}, connMovesMax)
+	slots := make(chan struct{}, connMovesMax)
 	var wg sync.WaitGroup
 	for i, id := range sessions {
 		wg.Go(func() {
-			places <- struct{}{}
-			defer func() { <-places }()
+			slots <- struct{}{}
+			defer func() { <-slots }()
 			one := req.MigrateRequest
 			one.Session = id
-			out[i] = o.moveOne(ctx, one)
+			out[i] = o.moveAndReport(ctx, one)
 		})
 	}
 	wg.Wait()
 	return out, nil
 }
 
-// moveOne moves a session and puts a refusal into its report.
-func (o *Operator) moveOne(ctx context.Context, req admin.MigrateRequest) admin.MigrationInfo {
+// moveAndReport moves a session, and returns a failure inside the MigrationInfo.
+func (o *Operator) moveAndReport(ctx context.Context, req admin.MigrateRequest) admin.MigrationInfo {
 	info, err := o.Migrate(ctx, req)
 	code := wire.CodeOf(err)
 	if err = admin.NoLeader(err); err != nil {
 		info = admin.MigrationInfo{Session: req.Session, To: req.To, State: "Failed", Why: err.Error(), Code: wire.CodeOf(err).Label(), Steps: []admin.MigrationStep{}}
 		if code == wire.Code_UNAVAILABLE || code == wire.Code_DEADLINE_EXCEEDED {
-			info.State = "Unknown" // the leader may have moved it before it fell silent
+			info.State = "Unknown" // the leader may have moved it before the connection failed
 		}
 	}
 	return info

@@ -19,20 +19,21 @@ func (o *Operator) listFailovers(context.Context, struct{}) ([]admin.Failover, e
 	return out, nil
 }
 
-// killReq is the call from node to node. Without Now it only asks whether it may
-// be made.
+// killReq makes a node end its process. Without Now it only checks that the node allows that.
 type killReq struct {
 	Now bool `json:"now"`
 }
 
-func (o *Operator) killByName(ctx context.Context, ref admin.NodeRef) (admin.Killed, error) {
+// kill ends another node's process to rehearse a failover. The only sign of success is that
+// the connection to the node breaks.
+func (o *Operator) kill(ctx context.Context, ref admin.NodeRef) (admin.Killed, error) {
 	none := admin.Killed{}
 	w, err := o.cfg.Roster.Find(ref.Node)
 	if err != nil {
 		return none, err
 	}
 	if w.GetId() == o.cfg.ID {
-		return none, wire.Errorf(wire.Code_BAD_REQUEST, "node %s cannot report its own end: ask another node", ref.Node)
+		return none, wire.Errorf(wire.Code_BAD_REQUEST, "node %s cannot report its own end: send the request to another node", ref.Node)
 	}
 	st := o.Status(ctx)
 	if !st.Healthy || st.FailureTolerance < 1 {
@@ -43,15 +44,15 @@ func (o *Operator) killByName(ctx context.Context, ref admin.NodeRef) (admin.Kil
 	}
 	_, err = callKill.Call(ctx, o.cfg.Roster.Peers, mgmtAddr(w), killReq{Now: true})
 	if err == nil {
-		return none, wire.Errorf(wire.Code_INTERNAL, "node %s was asked to end and did not", ref.Node)
+		return none, wire.Errorf(wire.Code_INTERNAL, "node %s did not end", ref.Node)
 	}
-	if wire.CodeOf(err) != wire.Code_UNAVAILABLE || peer.Unsent(err) { // it did not break off
+	if wire.CodeOf(err) != wire.Code_UNAVAILABLE || peer.Unsent(err) { // the connection did not break
 		return none, err
 	}
 	return admin.Killed{Node: w.GetName(), Leader: st.Leader == w.GetName(), At: o.cfg.Clock.Wall()}, nil
 }
 
-// serveKill ends this node, if its program allows that.
+// serveKill ends this process, if the program allows that.
 func (o *Operator) serveKill(_ context.Context, req killReq) (struct{}, error) {
 	if o.cfg.Local.Kill == nil {
 		return struct{}{}, wire.Errorf(wire.Code_NOT_AUTHORISED, "the program of node %s does not allow drills", o.cfg.Name)

@@ -11,14 +11,14 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// command is the StartJob that req amounts to, without drain or plan.
-func (o *Operator) command(req admin.JobReq) (*wire.StartJob, error) {
+// startJobCommand returns the fields of StartJob that drains and rebalances share.
+func (o *Operator) startJobCommand(req admin.JobReq) (*wire.StartJob, error) {
 	policy, err := director.PolicyOf(req.Placement)
 	if err != nil {
 		return nil, err
 	}
 	if req.Placement == "" {
-		policy = wire.Placement_PLACEMENT_UNSPECIFIED // the director's own
+		policy = wire.Placement_PLACEMENT_UNSPECIFIED // use the director's policy
 	}
 	if req.Priority > migrate.PriorityMax || req.DeadlineUS < 0 || req.MaxPauseUS < 0 || req.MaxMoves < 0 {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the priority must be 1 to %d, and deadline, pause and moves not negative", migrate.PriorityMax)
@@ -38,14 +38,14 @@ func (o *Operator) command(req admin.JobReq) (*wire.StartJob, error) {
 	return c, nil
 }
 
-// startDrain starts a drain, or finds the one that is under way, and gives that
-// one the pace and deadline that were asked for.
+// startDrain starts a drain. If the node is being drained already, it updates that job with
+// the requested pace and deadline.
 func (o *Operator) startDrain(ctx context.Context, req admin.JobReq) (admin.JobInfo, error) {
 	w, err := o.cfg.Roster.Find(req.Node)
 	if err != nil {
 		return admin.JobInfo{}, err
 	}
-	c, err := o.command(req)
+	c, err := o.startJobCommand(req)
 	if err != nil {
 		return admin.JobInfo{}, err
 	}
@@ -62,7 +62,7 @@ func (o *Operator) startDrain(ctx context.Context, req admin.JobReq) (admin.JobI
 			return o.jobInfo(res[0].GetJob()), nil
 		}
 		j, err := o.proposeUpdate(ctx, &wire.UpdateJob{Job: res[0].GetJob().GetId(), Pace: c.Pace, DeadlineUs: c.DeadlineUs, By: c.By})
-		if wire.CodeOf(err) == wire.Code_JOB_ENDED { // since it was found
+		if wire.CodeOf(err) == wire.Code_JOB_ENDED { // it ended in the meantime
 			return o.startDrain(ctx, req)
 		}
 		return j, err
@@ -75,9 +75,9 @@ func (o *Operator) startDrain(ctx context.Context, req admin.JobReq) (admin.JobI
 	}
 }
 
-// rebalance plans, and unless it is a dry run starts the plan as a job.
+// rebalance plans a rebalance and, unless it is a dry run, starts the plan as a job.
 func (o *Operator) rebalance(ctx context.Context, req admin.JobReq) (admin.RebalancePlan, error) {
-	c, err := o.command(req)
+	c, err := o.startJobCommand(req)
 	if err != nil {
 		return admin.RebalancePlan{}, err
 	}
@@ -103,10 +103,10 @@ func (o *Operator) rebalance(ctx context.Context, req admin.JobReq) (admin.Rebal
 	}
 	switch code := res[0].GetCode(); {
 	case code == wire.Code_OK && res[0].GetDuplicate():
-		// The answer to an earlier try was lost: what it planned is under way, or done.
+		// The response to an earlier attempt was lost. Its job is running or done.
 		return admin.RebalancePlan{Job: res[0].GetJob().GetId(), Planned: int(res[0].GetJob().GetPlanned()), Before: map[string]int{}, After: map[string]int{}}, nil
 	case code != wire.Code_OK && len(plan.Moves) == 0:
-		return out, nil // it was proposed for the sake of an earlier try only
+		return out, nil // the empty plan was proposed only to detect an earlier attempt
 	case code != wire.Code_OK:
 		return admin.RebalancePlan{}, wire.Errorf(code, "the rebalance was not started: job %d is under way, see `baton jobs`", res[0].GetJob().GetId())
 	}
@@ -121,7 +121,7 @@ func (o *Operator) updateJob(ctx context.Context, req admin.JobUpdate) (admin.Jo
 	u := &wire.UpdateJob{Job: req.Job, By: req.By}
 	switch req.Action {
 	case "cancel":
-		// Undrain a node without a drain: it takes sessions again.
+		// A node whose drain is canceled accepts sessions again.
 		return o.proposeJob(ctx, &wire.Command{Kind: &wire.Command_EndJob{EndJob: &wire.EndJob{
 			Job: req.Job, State: wire.JobState_JOB_STATE_CANCELLED, Reason: "cancelled by " + req.By, Undrain: true,
 		}}}, req.Job)
@@ -135,7 +135,7 @@ func (o *Operator) updateJob(ctx context.Context, req admin.JobUpdate) (admin.Jo
 			u.DeadlineUs = o.cfg.Group.LogTimeUS() + uint64(req.DeadlineUS)
 		}
 	default:
-		return admin.JobInfo{}, wire.Errorf(wire.Code_BAD_REQUEST, "%q is nothing to do with a job: use pause, resume, cancel or pace", req.Action)
+		return admin.JobInfo{}, wire.Errorf(wire.Code_BAD_REQUEST, "invalid action %q: use pause, resume, cancel or pace", req.Action)
 	}
 	return o.proposeUpdate(ctx, u)
 }
@@ -155,26 +155,26 @@ func (o *Operator) proposeJob(ctx context.Context, cmd *wire.Command, id uint64)
 	case wire.Code_JOB_ENDED:
 		return admin.JobInfo{}, wire.Errorf(code, "job %d is %s already", id, jobState(res[0].GetJob().GetState()))
 	case wire.Code_UNKNOWN_JOB:
-		return admin.JobInfo{}, noJob(id)
+		return admin.JobInfo{}, unknownJobError(id)
 	default:
 		return admin.JobInfo{}, wire.Errorf(code, "the cluster refused to change job %d", id)
 	}
 }
 
-func noJob(id uint64) *wire.Error {
+func unknownJobError(id uint64) *wire.Error {
 	return wire.Errorf(wire.Code_UNKNOWN_JOB, "there is no job %d, or it ended long ago: `baton jobs` lists them", id)
 }
 
-// listJobs returns one job, or the last ones, newest first.
+// listJobs returns the job that req names, or the latest jobs, newest first.
 func (o *Operator) listJobs(ctx context.Context, req admin.JobRef) ([]admin.JobInfo, error) {
 	rows := o.jobRows(req)
 	if len(rows) == 0 && req.Job != 0 {
-		// A new leader may not have applied what the last one answered.
+		// A new leader may not have applied a job that its predecessor started.
 		if err := o.cfg.CatchUp(ctx); err != nil {
 			return nil, err
 		}
 		if rows = o.jobRows(req); len(rows) == 0 {
-			return nil, noJob(req.Job)
+			return nil, unknownJobError(req.Job)
 		}
 	}
 	live := map[uint64]director.JobStatus{}
@@ -199,7 +199,7 @@ func (o *Operator) jobRows(req admin.JobRef) (rows []*wire.Job) {
 	o.cfg.State.View(func(st *store.Store) {
 		switch {
 		case req.Job == 0:
-			rows = st.Jobs(orAll(req.Limit))
+			rows = st.Jobs(limitOrAll(req.Limit))
 		case st.Job(req.Job) != nil:
 			rows = []*wire.Job{st.Job(req.Job)}
 		}
@@ -224,7 +224,7 @@ func (o *Operator) jobInfo(j *wire.Job) admin.JobInfo {
 	var now uint64
 	o.cfg.State.View(func(st *store.Store) {
 		now = st.TimeUS()
-		info.Remaining = jobLeft(j, st.Counts().Owned[j.GetWorker()])
+		info.Remaining = remainingSessions(j, st.Counts().Owned[j.GetWorker()])
 	})
 	end := j.GetEndedUs()
 	if end == 0 {
@@ -237,9 +237,10 @@ func (o *Operator) jobInfo(j *wire.Job) admin.JobInfo {
 	return info
 }
 
-// jobLeft returns how many sessions a job has still to move, or had when it ended.
-// owned is how many the drained node owns now: some may be new since the drain ended.
-func jobLeft(j *wire.Job, owned int) int {
+// remainingSessions returns how many sessions a job still has to move, or had to when it
+// ended. owned is how many the drained node owns now, which may include sessions opened after
+// the drain.
+func remainingSessions(j *wire.Job, owned int) int {
 	switch {
 	case j.GetState() == wire.JobState_JOB_STATE_DONE:
 		return 0

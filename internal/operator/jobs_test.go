@@ -24,7 +24,7 @@ func TestJobLeft(t *testing.T) {
 		{rebalance, wire.JobState_JOB_STATE_FAILED, 1, 30},
 	} {
 		j := &wire.Job{Kind: c.kind, State: c.state, EndedUs: c.ended, Planned: 40, Moved: 10}
-		if got := jobLeft(j, 7); got != c.want {
+		if got := remainingSessions(j, 7); got != c.want {
 			t.Errorf("%v, %v: %d left, want %d", c.kind, c.state, got, c.want)
 		}
 	}

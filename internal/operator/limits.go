@@ -11,7 +11,7 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-func (o *Operator) limits(ctx context.Context, _ struct{}) (out admin.Limits, err error) {
+func (o *Operator) getLimits(ctx context.Context, _ struct{}) (out admin.Limits, err error) {
 	if err := o.cfg.CatchUp(ctx); err != nil {
 		return out, err
 	}
@@ -49,7 +49,7 @@ func (o *Operator) setLimits(ctx context.Context, c admin.LimitsChange) (admin.L
 			return admin.Limits{}, err
 		}
 	}
-	return o.limits(ctx, struct{}{})
+	return o.getLimits(ctx, struct{}{})
 }
 
 func quotaOf(q *wire.Quota) admin.Quota {
@@ -69,14 +69,14 @@ func (o *Operator) setQuotas(ctx context.Context, c admin.LimitsChange) error {
 		set.KeyQuota = &wire.KeyQuota{Prefix: c.Keys.Prefix, Bytes: c.Keys.Limit}
 	}
 	err := o.proposeOne(ctx, &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: set}}, "the quotas were refused: at most 100 patterns of keys have one, of 1 KiB each")
-	for err == nil && o.countsKeys() { // some with each entry of the log
+	for err == nil && o.isCountingKeys() { // each log entry advances the count
 		err = o.proposeOne(ctx, &wire.Command{Kind: &wire.Command_Tick{Tick: &wire.Tick{}}}, "")
 	}
 	return err
 }
 
-// countsKeys reports whether the keys of a new quota are still being counted.
-func (o *Operator) countsKeys() (counts bool) {
+// isCountingKeys reports whether the existing keys of a new quota are still being counted.
+func (o *Operator) isCountingKeys() (counts bool) {
 	o.cfg.State.View(func(st *store.Store) {
 		list, _ := st.KeyQuotas()
 		counts = slices.ContainsFunc(list, func(q *wire.KeyQuota) bool { return q.GetNext() != 0 })

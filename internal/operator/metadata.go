@@ -9,7 +9,7 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// metadata as it travels, by rising key, and as people are shown it.
+// labelsOf converts metadata to its form in the log, sorted by key.
 func labelsOf(m map[string]string) (list []*wire.Label) {
 	for _, k := range slices.Sorted(maps.Keys(m)) {
 		list = append(list, &wire.Label{Key: k, Value: m[k]})
@@ -28,9 +28,9 @@ func metadataOf(list []*wire.Label) map[string]string {
 	return m
 }
 
-// noteMigrations completes a session's history with what the records of its
-// migrations say, as long as they are remembered.
-func (o *Operator) noteMigrations(e *admin.Explanation) {
+// addMigrationMetadata adds to a session's history the metadata of its migrations, as far as
+// their records still exist.
+func (o *Operator) addMigrationMetadata(e *admin.Explanation) {
 	o.cfg.State.View(func(st *store.Store) {
 		for i := range e.Changes {
 			if m := st.Migration(e.Changes[i].Migration); m != nil && e.Changes[i].Migration != 0 {

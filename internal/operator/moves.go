@@ -13,17 +13,18 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// reasonOf parses a migration's reason as the command line spells it.
-func reasonOf(s string) (wire.Reason, error) {
+// parseReason parses the reason of a move, as the admin API spells it.
+func parseReason(s string) (wire.Reason, error) {
 	if s == "" {
 		return wire.Reason_REASON_ADMIN_REQUEST, nil
 	}
 	if r, ok := wire.Reason_value["REASON_"+strings.ToUpper(s)]; ok && r != 0 {
 		return wire.Reason(r), nil
 	}
-	return 0, wire.Errorf(wire.Code_BAD_REQUEST, "%q is no reason: use planned_maintenance, load_balancing, health_degradation, admin_request, user_requested or emergency", s)
+	return 0, wire.Errorf(wire.Code_BAD_REQUEST, "invalid reason %q: use planned_maintenance, load_balancing, health_degradation, admin_request, user_requested or emergency", s)
 }
 
+// ReasonName returns the name of a reason in the admin API.
 func ReasonName(r wire.Reason) string {
 	return strings.ToLower(strings.TrimPrefix(r.String(), "REASON_"))
 }
@@ -31,11 +32,11 @@ func ReasonName(r wire.Reason) string {
 // Migrate moves a session through the leader, and returns when the move has ended. It returns
 // NOT_LEADER if there is no leader.
 func (o *Operator) Migrate(ctx context.Context, req admin.MigrateRequest) (admin.MigrationInfo, error) {
-	return viaLeader(o, admin.MethodMigrate, o.migrateByName)(ctx, req)
+	return viaLeader(o, admin.MethodMigrate, o.migrateSession)(ctx, req)
 }
 
-func (o *Operator) migrateByName(ctx context.Context, req admin.MigrateRequest) (admin.MigrationInfo, error) {
-	reason, err := reasonOf(req.Reason)
+func (o *Operator) migrateSession(ctx context.Context, req admin.MigrateRequest) (admin.MigrationInfo, error) {
+	reason, err := parseReason(req.Reason)
 	if err != nil {
 		return admin.MigrationInfo{}, err
 	}
@@ -85,10 +86,10 @@ func (o *Operator) reportInfo(r migrate.Report) admin.MigrationInfo {
 	return info
 }
 
-// listMigrations returns those under way as the director sees them, and all others as
-// they are in the log, newest first.
+// listMigrations returns the migrations in the log, newest first. For a running migration it
+// returns the director's more detailed report.
 func (o *Operator) listMigrations(_ context.Context, req admin.MigrationsReq) ([]admin.MigrationInfo, error) {
-	req.Limit = orAll(req.Limit)
+	req.Limit = limitOrAll(req.Limit)
 	active := map[uint64]migrate.Report{}
 	running := o.cfg.Director.Active()
 	for _, r := range running {

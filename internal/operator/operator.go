@@ -140,7 +140,7 @@ func New(cfg Config) *Operator {
 
 func mgmtAddr(w *wire.WorkerRow) string { return w.GetEndpoint().MgmtAddr() }
 
-// proposeOne proposes a single command and turns a refusal into an error.
+// proposeOne commits one command. If the log rejects it, the error has the message refused.
 func (o *Operator) proposeOne(ctx context.Context, cmd *wire.Command, refused string) error {
 	res, err := o.cfg.Group.ProposeWait(ctx, cmd)
 	if err != nil {

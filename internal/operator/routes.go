@@ -14,11 +14,11 @@ func (o *Operator) addRoutes() {
 	keys, access := o.cfg.Keys, o.cfg.Access
 
 	bind(o, admin.MethodStatus, infallible(o.Status))
-	bind(o, admin.MethodMembers, infallible(func(context.Context) []admin.Member { return o.memberList() }))
+	bind(o, admin.MethodMembers, infallible(func(context.Context) []admin.Member { return o.listMembers() }))
 	bind(o, admin.MethodVerify, o.verify)
 	bind(o, admin.MethodOwnershipIntervals, o.listIntervals)
 	bind(o, admin.MethodFailovers, o.listFailovers)
-	bind(o, admin.MethodLimits, o.limits)
+	bind(o, admin.MethodLimits, o.getLimits)
 	bind(o, admin.MethodSetLimits, o.setLimits)
 	o.routes[admin.MethodDebug.Path] = jsonRoute(o.cfg.Local.Debug) // also while the node is starting
 	o.routes[admin.MethodBackup.Path] = o.serveBackup
@@ -38,18 +38,18 @@ func (o *Operator) addRoutes() {
 	bind(o, admin.MethodConnections, o.listConnections)
 	bind(o, admin.MethodMigrateConnection, o.migrateConnection)
 
-	bind(o, admin.MethodMigrate, o.migrateByName)
+	bind(o, admin.MethodMigrate, o.migrateSession)
 	bind(o, admin.MethodMigrations, o.listMigrations)
 	bind(o, admin.MethodAbortMigration, o.abortMigration)
 	bind(o, admin.MethodDrain, o.startDrain)
-	bind(o, admin.MethodUndrain, o.setActive)
+	bind(o, admin.MethodUndrain, o.undrain)
 	bind(o, admin.MethodRebalance, o.rebalance)
 	bind(o, admin.MethodJobs, o.listJobs)
 	bind(o, admin.MethodUpdateJob, o.updateJob)
 
-	bind(o, admin.MethodFence, o.fenceByName)
-	bind(o, admin.MethodKill, o.killByName)
-	bind(o, admin.MethodLeave, o.leaveByName)
+	bind(o, admin.MethodFence, o.fence)
+	bind(o, admin.MethodKill, o.kill)
+	bind(o, admin.MethodLeave, o.leave)
 	bind(o, admin.MethodTransferLeader, o.transferLeader)
 	bind(o, admin.MethodPromote, o.promote)
 	bind(o, admin.MethodReplace, o.replace)
@@ -80,12 +80,12 @@ func (o *Operator) registerPeerCalls() {
 	s := o.cfg.Services
 	callReport.Register(s, o.localReport)
 	callIntervals.Register(s, func(_ context.Context, req intervalsReq) ([]admin.OwnershipInterval, error) {
-		return o.intervals(req), nil
+		return o.localIntervals(req), nil
 	})
 	callConns.Register(s, whenReady(o, o.localConnections))
 	callMoveConn.Register(s, whenReady(o, o.moveConnection))
 	callKill.Register(s, o.serveKill)
-	callLeave.Register(s, whenReady(o, o.leaveByName))
+	callLeave.Register(s, whenReady(o, o.leave))
 	peer.RegisterFunc(s, callHash, func(_ context.Context, req *wire.StateHashReq) (*wire.StateHashResp, error) {
 		return o.stateHash(req.GetIndex())
 	})

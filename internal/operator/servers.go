@@ -15,8 +15,8 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// serverByName finds a server by its node's name or id.
-func (o *Operator) serverByName(name string) (string, error) {
+// findServer returns the id of the Raft server with the given node name or id.
+func (o *Operator) findServer(name string) (string, error) {
 	for _, w := range o.cfg.Roster.Workers() {
 		if w.GetName() == name {
 			return w.GetId(), nil
@@ -31,7 +31,7 @@ func (o *Operator) serverByName(name string) (string, error) {
 }
 
 func (o *Operator) promote(ctx context.Context, req admin.NodeRef) (admin.ServerChange, error) {
-	id, err := o.serverByName(req.Node)
+	id, err := o.findServer(req.Node)
 	if err != nil {
 		return admin.ServerChange{}, err
 	}
@@ -39,13 +39,13 @@ func (o *Operator) promote(ctx context.Context, req admin.NodeRef) (admin.Server
 }
 
 func (o *Operator) replace(ctx context.Context, req admin.ReplaceRequest) (admin.ServerChange, error) {
-	id, err := o.serverByName(req.Node)
+	id, err := o.findServer(req.Node)
 	if err != nil {
 		return admin.ServerChange{}, err
 	}
 	with := ""
 	if req.With != "" {
-		if with, err = o.serverByName(req.With); err != nil {
+		if with, err = o.findServer(req.With); err != nil {
 			return admin.ServerChange{}, err
 		}
 	}
@@ -53,14 +53,14 @@ func (o *Operator) replace(ctx context.Context, req admin.ReplaceRequest) (admin
 	return admin.ServerChange{Node: o.cfg.Roster.Name(id), Heir: o.cfg.Roster.Name(heir)}, err
 }
 
-// removeServer takes a server out of raft's configuration and, where nothing is
-// left of it, its worker out of the table.
+// removeServer removes a server from Raft's configuration, and deletes its worker if that owns
+// no session.
 func (o *Operator) removeServer(ctx context.Context, req admin.RemoveRequest) (admin.ServerChange, error) {
 	var row *wire.WorkerRow
-	id := req.Node // of a leaving node, which may ask again after it was removed
+	id := req.Node // a leaving node sends its id, because it may retry after its removal
 	if !req.Leaving {
 		var err error
-		if id, err = o.serverByName(req.Node); err != nil {
+		if id, err = o.findServer(req.Node); err != nil {
 			return admin.ServerChange{}, err
 		}
 	}
@@ -70,7 +70,7 @@ func (o *Operator) removeServer(ctx context.Context, req admin.RemoveRequest) (a
 		owned = st.Owns(id)
 	})
 	if req.Leaving && owned {
-		return admin.ServerChange{}, wire.Errorf(wire.Code_SESSIONS_LEFT, "node %s owns sessions still", o.cfg.Roster.Name(id))
+		return admin.ServerChange{}, wire.Errorf(wire.Code_SESSIONS_LEFT, "node %s still owns sessions", o.cfg.Roster.Name(id))
 	}
 	change := admin.ServerChange{Node: o.cfg.Roster.Name(id)}
 	if err := o.cfg.Group.Remove(ctx, id, req.Leaving); err != nil || row == nil {
@@ -79,27 +79,27 @@ func (o *Operator) removeServer(ctx context.Context, req admin.RemoveRequest) (a
 	res, err := o.cfg.Group.ProposeWait(ctx, &wire.Command{Kind: &wire.Command_RemoveWorker{RemoveWorker: &wire.RemoveWorker{
 		Id: id, Incarnation: row.GetIncarnation(),
 	}}})
-	// The server is out, whatever becomes of its worker: that is fenced, its sessions find
-	// other owners, and RemoveStaleWorkers takes it off the table.
+	// The server is removed in any case. If its worker remains, it will be fenced, lose its
+	// sessions, and be deleted by RemoveStaleWorkers.
 	if err != nil || res[0].GetCode() != wire.Code_OK {
 		o.cfg.Log.Info("a removed server's worker stays in the table until it owns nothing", "id", id, "err", err, "results", res)
 	}
 	return change, nil
 }
 
-// fenceTime bounds an operator's fence. It exceeds the longest lease plus the longest wait
+// fenceTimeout bounds an operator's fence. It exceeds the longest lease plus the longest wait
 // after a change of the voters.
-const fenceTime = 15 * time.Second
+const fenceTimeout = 15 * time.Second
 
-// forgetEvery is how often a leader looks for workers that were replaced.
-const forgetEvery = 2 * time.Second
+// staleWorkerInterval is how often the leader runs the search of RemoveStaleWorkers.
+const staleWorkerInterval = 2 * time.Second
 
-// RemoveStaleWorkers runs while this node leads. It removes workers from the table that are
-// fenced, own nothing and are no servers any more, such as that of a node whose data
-// directory was wiped. (A removed server that comes back joins again.) Counting them
-// would make a healthy cluster look degraded.
+// RemoveStaleWorkers runs while this node leads. It deletes workers that are fenced, own
+// nothing and are not in Raft's configuration, such as the worker of a node whose data was
+// wiped. They would make a healthy cluster appear degraded. A removed server that returns
+// joins again.
 func (o *Operator) RemoveStaleWorkers(ctx context.Context) {
-	for env.Sleep(ctx, o.cfg.Clock, forgetEvery) == nil {
+	for env.Sleep(ctx, o.cfg.Clock, staleWorkerInterval) == nil {
 		servers := map[string]bool{}
 		for _, s := range o.cfg.Group.Servers() {
 			servers[s.ID] = true
@@ -122,21 +122,21 @@ func (o *Operator) RemoveStaleWorkers(ctx context.Context) {
 			continue
 		}
 		if _, err := o.cfg.Group.ProposeWait(ctx, gone...); err != nil {
-			o.cfg.Log.Debug("workers that were replaced stay in the table", "err", err) // until the next look
+			o.cfg.Log.Debug("workers that were replaced stay in the table", "err", err) // the next round retries
 		}
 	}
 }
 
-// leaveByName has a node leave and stop.
-func (o *Operator) leaveByName(ctx context.Context, req admin.NodeRef) (admin.ServerChange, error) {
+// leave makes the named node leave the cluster and stop. An empty name means this node.
+func (o *Operator) leave(ctx context.Context, req admin.NodeRef) (admin.ServerChange, error) {
 	if req.Node != "" && req.Node != o.cfg.Name && req.Node != o.cfg.ID {
 		w, err := o.cfg.Roster.Find(req.Node)
 		if err != nil {
 			return admin.ServerChange{}, err
 		}
 		out, err := callLeave.Call(ctx, o.cfg.Roster.Peers, mgmtAddr(w), admin.NodeRef{Node: w.GetId()})
-		if silent := (*wire.Error)(nil); errors.As(err, &silent) && silent.Code == wire.Code_UNAVAILABLE {
-			err = wire.Errorf(silent.Code, "%s; if the node is dead, take it out with `baton raft remove %s`", silent.Message, w.GetName())
+		if e := (*wire.Error)(nil); errors.As(err, &e) && e.Code == wire.Code_UNAVAILABLE {
+			err = wire.Errorf(e.Code, "%s; if the node is dead, take it out with `baton raft remove %s`", e.Message, w.GetName())
 		}
 		return out, err
 	}
@@ -146,8 +146,8 @@ func (o *Operator) leaveByName(ctx context.Context, req admin.NodeRef) (admin.Se
 	return admin.ServerChange{Node: o.cfg.Name}, nil
 }
 
-// unregistered lists servers that have not registered a worker.
-func (o *Operator) unregistered(servers []cluster.Server) (out []admin.NodeStatus) {
+// unregisteredNodes returns the status of the servers that have not registered a worker.
+func (o *Operator) unregisteredNodes(servers []cluster.Server) (out []admin.NodeStatus) {
 	for _, s := range servers {
 		var row *wire.WorkerRow
 		o.cfg.State.View(func(st *store.Store) { row = st.Worker(s.ID) })
@@ -165,26 +165,23 @@ func (o *Operator) unregistered(servers []cluster.Server) (out []admin.NodeStatu
 	return out
 }
 
-func (o *Operator) setActive(ctx context.Context, req admin.NodeRef) (struct{}, error) {
-	return struct{}{}, o.setState(ctx, req, wire.WorkerState_WORKER_STATE_ACTIVE)
-}
-
-func (o *Operator) setState(ctx context.Context, req admin.NodeRef, state wire.WorkerState) error {
-	w, err := o.cfg.Roster.Find(req.Node)
-	if err != nil {
-		return err
-	}
-	return o.proposeOne(ctx, &wire.Command{Kind: &wire.Command_SetWorkerState{SetWorkerState: &wire.SetWorkerState{
-		Id: w.GetId(), State: state, By: req.By,
-	}}}, fmt.Sprintf("node %s is fenced: it must register again first", req.Node))
-}
-
-func (o *Operator) fenceByName(ctx context.Context, req admin.NodeRef) (struct{}, error) {
+// undrain lets a node accept sessions again.
+func (o *Operator) undrain(ctx context.Context, req admin.NodeRef) (struct{}, error) {
 	w, err := o.cfg.Roster.Find(req.Node)
 	if err != nil {
 		return struct{}{}, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, fenceTime)
+	return struct{}{}, o.proposeOne(ctx, &wire.Command{Kind: &wire.Command_SetWorkerState{SetWorkerState: &wire.SetWorkerState{
+		Id: w.GetId(), State: wire.WorkerState_WORKER_STATE_ACTIVE, By: req.By,
+	}}}, fmt.Sprintf("node %s is fenced: it must register again first", req.Node))
+}
+
+func (o *Operator) fence(ctx context.Context, req admin.NodeRef) (struct{}, error) {
+	w, err := o.cfg.Roster.Find(req.Node)
+	if err != nil {
+		return struct{}{}, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, fenceTimeout)
 	defer cancel()
 	return struct{}{}, o.cfg.Director.Fence(ctx, w.GetId(), w.GetIncarnation())
 }

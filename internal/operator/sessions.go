@@ -15,7 +15,7 @@ import (
 )
 
 func (o *Operator) listSessions(_ context.Context, f admin.SessionFilter) ([]admin.SessionInfo, error) {
-	page, err := pageOf(f)
+	page, err := parsePage(f)
 	if err != nil {
 		return nil, err
 	}
@@ -37,18 +37,18 @@ func (o *Operator) listSessions(_ context.Context, f admin.SessionFilter) ([]adm
 			rows = st.Sessions(page)
 		}
 	})
-	return o.infos(rows, now), nil
+	return o.sessionInfos(rows, now), nil
 }
 
-func pageOf(f admin.SessionFilter) (store.Page, error) {
+func parsePage(f admin.SessionFilter) (store.Page, error) {
 	if f.Limit < 1 || f.Limit > admin.SessionsPageMax {
 		return store.Page{}, wire.Errorf(wire.Code_BAD_REQUEST, "a page has 1 to %d sessions: request longer lists page by page", admin.SessionsPageMax)
 	}
 	return store.Page{Prefix: f.Prefix, After: f.After, Limit: f.Limit}, nil
 }
 
-// orAll returns the limit of a list, where 0 stands for all.
-func orAll(limit int) int {
+// limitOrAll returns limit, or the largest int if limit is not positive.
+func limitOrAll(limit int) int {
 	if limit <= 0 {
 		return math.MaxInt
 	}
@@ -57,7 +57,7 @@ func orAll(limit int) int {
 
 // listUnowned lists sessions without a valid owner.
 func (o *Operator) listUnowned(ctx context.Context, f admin.SessionFilter) ([]admin.SessionInfo, error) {
-	page, err := pageOf(f)
+	page, err := parsePage(f)
 	if err != nil {
 		return nil, err
 	}
@@ -70,18 +70,18 @@ func (o *Operator) listUnowned(ctx context.Context, f admin.SessionFilter) ([]ad
 		now = st.TimeUS()
 		rows = st.Ownerless(page)
 	})
-	return o.infos(rows, now), nil
+	return o.sessionInfos(rows, now), nil
 }
 
-func (o *Operator) infos(rows []store.Summary, now uint64) []admin.SessionInfo {
+func (o *Operator) sessionInfos(rows []store.Summary, now uint64) []admin.SessionInfo {
 	out := make([]admin.SessionInfo, 0, len(rows))
 	for _, r := range rows {
-		out = append(out, o.info(r, now))
+		out = append(out, o.sessionInfo(r, now))
 	}
 	return out
 }
 
-func (o *Operator) info(s store.Summary, now uint64) admin.SessionInfo {
+func (o *Operator) sessionInfo(s store.Summary, now uint64) admin.SessionInfo {
 	i := admin.SessionInfo{
 		ID: s.ID, Incarnation: s.Owner.GetIncarnation(), Epoch: s.Epoch, Identity: s.Identity, Attached: s.Attached,
 		TTLS: int64(s.TTLUS / 1e6), ExpiresInS: -1, Bytes: s.Bytes, Migration: s.Migration,
@@ -95,7 +95,8 @@ func (o *Operator) info(s store.Summary, now uint64) admin.SessionInfo {
 	return i
 }
 
-func (o *Operator) row(ctx context.Context, id string) (row *wire.SessionRow, sum store.Summary, now uint64, err error) {
+// loadSession catches up with the log, and returns a session and the current log time.
+func (o *Operator) loadSession(ctx context.Context, id string) (row *wire.SessionRow, sum store.Summary, now uint64, err error) {
 	if err := wire.CheckSessionID(id); err != nil {
 		return nil, sum, 0, err
 	}
@@ -116,11 +117,11 @@ func (o *Operator) row(ctx context.Context, id string) (row *wire.SessionRow, su
 }
 
 func (o *Operator) showSession(ctx context.Context, ref admin.SessionRef) (admin.SessionInfo, error) {
-	row, sum, now, err := o.row(ctx, ref.ID)
+	row, sum, now, err := o.loadSession(ctx, ref.ID)
 	if err != nil {
 		return admin.SessionInfo{}, err
 	}
-	i := o.info(sum, now)
+	i := o.sessionInfo(sum, now)
 	var last *wire.ClientWindow
 	for _, c := range row.GetClients() {
 		if last == nil || c.GetAttached() > last.GetAttached() {
@@ -143,8 +144,8 @@ func stateDigest(row *wire.SessionRow) uint64 {
 
 func (o *Operator) explain(ctx context.Context, ref admin.SessionRef) (admin.Explanation, error) {
 	id := ref.ID
-	row, _, _, err := o.row(ctx, id)
-	e := admin.Explanation{ID: id, Changes: []admin.OwnerChange{}, Acts: o.acts(id)}
+	row, _, _, err := o.loadSession(ctx, id)
+	e := admin.Explanation{ID: id, Changes: []admin.OwnerChange{}, Acts: o.listActs(id)}
 	if wire.CodeOf(err) == wire.Code_UNAVAILABLE || err != nil && len(e.Acts) == 0 {
 		return admin.Explanation{}, err
 	}
@@ -158,7 +159,7 @@ func (o *Operator) explain(ctx context.Context, ref admin.SessionRef) (admin.Exp
 			Reason: h.GetReason(), By: h.GetBy(), Migration: h.GetMigration(), PauseUS: h.GetPauseUs(),
 		})
 	}
-	o.noteMigrations(&e)
+	o.addMigrationMetadata(&e)
 	sort.SliceStable(e.Changes, func(i, j int) bool { return e.Changes[i].Epoch < e.Changes[j].Epoch })
 	return e, nil
 }

@@ -49,9 +49,10 @@ func (o *Operator) localReport(context.Context, struct{}) (nodeReport, error) {
 	return r, nil
 }
 
+// Status combines the replicated state with a report from each node.
 func (o *Operator) Status(ctx context.Context) admin.Status {
-	locals, _ := roster.Gather(ctx, o.cfg.Roster, o.cfg.Roster.Workers(), callReport, struct{}{}, o.localReport)
-	votes := o.votes(ctx)
+	reports, _ := roster.Gather(ctx, o.cfg.Roster, o.cfg.Roster.Workers(), callReport, struct{}{}, o.localReport)
+	votes := o.countVotes(ctx)
 	leaderID, leaderAddr := o.cfg.Group.Leader()
 	stats := o.cfg.Group.Stats()
 	servers := o.cfg.Group.Servers()
@@ -69,7 +70,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 		out.Keys, _ = st.KeyCount()
 		out.ByteBudget.Used, out.ByteBudget.Limit = st.ByteBudget()
 		for _, w := range o.cfg.Roster.WorkersIn(st) {
-			l, asked := locals[w.GetId()]
+			l, asked := reports[w.GetId()]
 			ns := nodeStatus(w, voters[w.GetId()])
 			ns.Sessions, ns.Attached = counts.Owned[w.GetId()], counts.OwnedAttached[w.GetId()]
 			ns.Reachable, ns.AppliedIndex, ns.FsyncP99US, ns.LogWrites, ns.Batch = asked, l.Applied, l.FsyncP99, l.Writes, l.Batch
@@ -78,9 +79,9 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 			out.Nodes = append(out.Nodes, ns)
 		}
 	})
-	out.Nodes = append(out.Nodes, o.unregistered(servers)...)
+	out.Nodes = append(out.Nodes, o.unregisteredNodes(servers)...)
 	suspects, newest := map[string]string{}, uint64(0)
-	for _, l := range locals {
+	for _, l := range reports {
 		newest = max(newest, l.Applied)
 		maps.Copy(suspects, l.Suspects)
 		out.Detection.FalseAlarms += l.Detection.FalseAlarms
@@ -100,7 +101,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 		if suspected && ns.State != "fenced" {
 			ns.State, ns.Suspicion = "suspect", why
 		}
-		ns.Faults = nonNil(locals[ns.ID].Faults)
+		ns.Faults = nonNil(reports[ns.ID].Faults)
 		if ns.Reachable {
 			ns.Faults = append(ns.Faults, lagFaults(ns.AppliedIndex, newest)...)
 		}
@@ -109,18 +110,19 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 		}
 		out.Healthy = out.Healthy && ns.Reachable && (ns.State == "active" || ns.State == "draining") && len(ns.Faults) == 0
 	}
-	// Raft counts all that are configured, whether they ever registered or not.
+	// Raft counts all configured voters, registered or not.
 	out.Quorum = len(voterIDs(voters))/2 + 1
-	out.FailureTolerance = tolerance(reachable, out.Quorum, out.Leader != "")
+	out.FailureTolerance = failureTolerance(reachable, out.Quorum, out.Leader != "")
 	return out
 }
 
-// LagMax is how many entries a node may have applied fewer than the most advanced node. A busy
-// cluster commits as many in about half a second, so it covers the time between the nodes' answers.
+// LagMax is how many entries a healthy node may be behind the most advanced node. A busy
+// cluster commits that many in about half a second, which covers the time between the nodes'
+// reports.
 const LagMax = 1024
 
-// lagFaults returns the fault of a node that is far behind. The node cannot report that fault
-// itself: it may receive heartbeats only.
+// lagFaults returns the fault of a node that is far behind. The node cannot detect that
+// itself, because it may be receiving only heartbeats.
 func lagFaults(applied, newest uint64) []admin.Fault {
 	if applied+LagMax >= newest {
 		return nil
@@ -129,18 +131,19 @@ func lagFaults(applied, newest uint64) []admin.Fault {
 		"it has applied %d of %d log entries: wait until it has caught up before you stop another node", applied, newest)}}
 }
 
-// tolerance returns how many voters more may be lost, negative if nothing can be written.
-// Voters with a fault do not count among the sound ones. Where there is a leader, enough
-// of them vote nevertheless.
-func tolerance(sound, quorum int, led bool) int {
+// failureTolerance returns how many more voters may fail, negative if the cluster cannot
+// write. sound counts the reachable voters without a fault. If there is a leader, a quorum
+// evidently votes despite any faults.
+func failureTolerance(sound, quorum int, led bool) int {
 	if led {
 		return max(sound-quorum, 0)
 	}
 	return sound - quorum
 }
 
-// votes asks the leader how the votes stand. While there is no leader, none is counted.
-func (o *Operator) votes(ctx context.Context) cluster.Votes {
+// countVotes gets the pending and missing votes from the leader. Without a leader both are
+// zero.
+func (o *Operator) countVotes(ctx context.Context) cluster.Votes {
 	ctx, cancel := context.WithTimeout(ctx, 2*roster.CallTimeout)
 	defer cancel()
 	v, err := o.cfg.Group.Votes(ctx)
@@ -190,7 +193,7 @@ func endpointOf(e *wire.Endpoint) admin.Endpoint {
 	return admin.Endpoint{Host: e.GetHost(), UserPort: int(e.GetUserPort()), MgmtHost: e.ManagementHost(), MgmtPort: int(e.GetMgmtPort())}
 }
 
-func (o *Operator) memberList() []admin.Member {
+func (o *Operator) listMembers() []admin.Member {
 	voters := map[string]bool{}
 	for _, s := range o.cfg.Group.Servers() {
 		voters[s.ID] = s.Voter
@@ -216,7 +219,7 @@ func (o *Operator) memberList() []admin.Member {
 	return out
 }
 
-// nonNil makes an empty list print as one.
+// nonNil returns an empty list for nil, so that it is encoded as [] and not as null.
 func nonNil[T any](list []T) []T {
 	if list == nil {
 		return []T{}

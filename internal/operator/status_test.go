@@ -17,7 +17,7 @@ func TestExpiryOfASession(t *testing.T) {
 		{store.Summary{TTLUS: 60e6, Alarm: 100e6}, -1},
 		{store.Summary{TTLUS: 60e6, Attached: 1}, -1},
 	} {
-		if got := (&Operator{}).info(c.s, 70e6).ExpiresInS; got != c.want {
+		if got := (&Operator{}).sessionInfo(c.s, 70e6).ExpiresInS; got != c.want {
 			t.Errorf("%+v: expires in %d s, want %d", c.s, got, c.want)
 		}
 	}
@@ -31,7 +31,7 @@ func TestTolerance(t *testing.T) {
 		led           bool
 		want          int
 	}{{3, 2, true, 1}, {0, 2, true, 0}, {1, 2, false, -1}, {2, 2, false, 0}} {
-		if got := tolerance(c.sound, c.quorum, c.led); got != c.want {
+		if got := failureTolerance(c.sound, c.quorum, c.led); got != c.want {
 			t.Errorf("%+v: %d", c, got)
 		}
 	}

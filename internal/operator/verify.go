@@ -18,8 +18,8 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// verify compares, over all nodes that can be reached, the hashes of the
-// replicated state at one index, and what each remembers of having served.
+// verify compares, across all reachable nodes, the hashes of the replicated state at one
+// index, and the intervals in which each node has served sessions.
 func (o *Operator) verify(ctx context.Context, _ struct{}) (admin.Verdict, error) {
 	if err := o.cfg.CatchUp(ctx); err != nil {
 		return admin.Verdict{}, err
@@ -47,7 +47,7 @@ func (o *Operator) gatherIntervals(ctx context.Context) (all []admin.OwnershipIn
 	var wg sync.WaitGroup
 	for _, w := range o.cfg.Roster.Workers() {
 		wg.Go(func() {
-			got, err := o.intervalsOf(ctx, w)
+			got, err := o.fetchIntervals(ctx, w)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
@@ -64,15 +64,15 @@ func (o *Operator) gatherIntervals(ctx context.Context) (all []admin.OwnershipIn
 	return all, unreachable
 }
 
-// intervalsReq asks a node for its intervals of those sessions whose hash falls to Part
-// of Parts: all of a large node's do not fit one answer.
+// intervalsReq selects a node's intervals of the sessions whose hash modulo Parts is Part. All
+// intervals of a large node do not fit into one response.
 type intervalsReq struct {
 	Part  uint64 `json:"part"`
 	Parts uint64 `json:"parts"` // 0 and 1: one part
 }
 
-// intervals is what this node's worker remembers of having served.
-func (o *Operator) intervals(req intervalsReq) []admin.OwnershipInterval {
+// localIntervals returns the ownership intervals that this node's worker has recorded.
+func (o *Operator) localIntervals(req intervalsReq) []admin.OwnershipInterval {
 	out := []admin.OwnershipInterval{}
 	for _, s := range o.cfg.Local.Served() {
 		if req.Parts > 1 && xxhash.Sum64String(s.Session)%req.Parts != req.Part {
@@ -87,29 +87,30 @@ func (o *Operator) intervals(req intervalsReq) []admin.OwnershipInterval {
 }
 
 const (
-	// intervalsPart is about how many of a node's sessions one part is of.
+	// intervalsPart is the approximate number of sessions in one part.
 	intervalsPart = 1 << 14
-	// intervalsPartsMax bounds how finely a node's intervals are parted: no session's
-	// fill an answer.
+	// intervalsPartsMax bounds the number of parts. The intervals of a single session always fit
+	// into a response.
 	intervalsPartsMax = 1 << 12
 )
 
-// intervalsOf brings a worker's intervals, in as many parts as are needed.
-func (o *Operator) intervalsOf(ctx context.Context, w *wire.WorkerRow) ([]admin.OwnershipInterval, error) {
+// fetchIntervals returns a worker's intervals. It doubles the number of parts until each fits
+// into a response.
+func (o *Operator) fetchIntervals(ctx context.Context, w *wire.WorkerRow) ([]admin.OwnershipInterval, error) {
 	if w.GetId() == o.cfg.ID {
-		return o.intervals(intervalsReq{}), nil
+		return o.localIntervals(intervalsReq{}), nil
 	}
 	owned := 0
 	o.cfg.State.View(func(st *store.Store) { owned = st.Counts().Owned[w.GetId()] })
 	for parts := uint64(1 + owned/intervalsPart); ; parts *= 2 {
-		all, err := o.intervalsIn(ctx, w, parts)
+		all, err := o.fetchIntervalParts(ctx, w, parts)
 		if wire.CodeOf(err) != wire.Code_REPLY_TOO_LARGE || parts >= intervalsPartsMax {
 			return all, err
 		}
 	}
 }
 
-func (o *Operator) intervalsIn(ctx context.Context, w *wire.WorkerRow, parts uint64) (all []admin.OwnershipInterval, err error) {
+func (o *Operator) fetchIntervalParts(ctx context.Context, w *wire.WorkerRow, parts uint64) (all []admin.OwnershipInterval, err error) {
 	for part := range parts {
 		call, cancel := context.WithTimeout(ctx, roster.CallTimeout)
 		got, err := callIntervals.Call(call, o.cfg.Roster.Peers, mgmtAddr(w), intervalsReq{Part: part, Parts: parts})
@@ -122,13 +123,13 @@ func (o *Operator) intervalsIn(ctx context.Context, w *wire.WorkerRow, parts uin
 	return all, nil
 }
 
-// checkIntervals looks for two owners of one epoch, and for an epoch that served
-// after the next one began. Positions in the log are the clock. intervals are
-// sorted by session, epoch and first position.
+// checkIntervals detects two owners of one epoch, and an epoch that served after the next had
+// begun. It uses log positions as time. intervals must be sorted by session, epoch and first
+// position.
 func checkIntervals(v *admin.Verdict, intervals []admin.OwnershipInterval) {
 	v.Checked = len(intervals)
-	var latest admin.OwnershipInterval // of the session's earlier epochs, the one that served last
-	var epoch admin.OwnershipInterval  // of the epoch at hand
+	var latest admin.OwnershipInterval // the last interval of the session's earlier epochs
+	var epoch admin.OwnershipInterval  // the last interval of the current epoch
 	for _, s := range intervals {
 		switch {
 		case s.Session != epoch.Session:
@@ -154,7 +155,7 @@ func checkIntervals(v *admin.Verdict, intervals []admin.OwnershipInterval) {
 	}
 }
 
-// checkHistory holds what the nodes served against who owned it by the log.
+// checkHistory compares the intervals with the owners that the log records.
 func (o *Operator) checkHistory(v *admin.Verdict, intervals []admin.OwnershipInterval) {
 	owners := map[string]map[uint64]*wire.Owner{}
 	for _, s := range intervals {
@@ -176,14 +177,14 @@ func (o *Operator) checkHistory(v *admin.Verdict, intervals []admin.OwnershipInt
 	}
 }
 
-// hashRounds bounds how often a node that is behind the index chosen is asked.
+// A node that has not applied the chosen index is queried up to hashAttempts times.
 const (
-	hashRounds = 50
-	hashWait   = 20 * time.Millisecond
+	hashAttempts = 50
+	hashWait     = 20 * time.Millisecond
 )
 
-// compareHashes asks all reachable nodes for their hash at this node's newest index,
-// all at once: they remember it only for a while.
+// compareHashes compares the state hashes of all reachable nodes at this node's newest index.
+// It queries them concurrently, because they keep only recent hashes.
 func (o *Operator) compareHashes(ctx context.Context, v *admin.Verdict) error {
 	own, err := o.stateHash(0)
 	if err != nil {
@@ -191,11 +192,11 @@ func (o *Operator) compareHashes(ctx context.Context, v *admin.Verdict) error {
 	}
 	v.Index = own.GetIndex()
 	workers := o.cfg.Roster.Workers()
-	hashes := make([]*wire.StateHashResp, len(workers)) // nil: not had
+	hashes := make([]*wire.StateHashResp, len(workers)) // nil: unreachable
 	var wg sync.WaitGroup
 	for i, w := range workers {
 		wg.Go(func() {
-			if resp, err := o.hashOf(ctx, w, own.GetIndex()); err == nil {
+			if resp, err := o.fetchHash(ctx, w, own.GetIndex()); err == nil {
 				hashes[i] = resp
 			}
 		})
@@ -217,12 +218,12 @@ func (o *Operator) compareHashes(ctx context.Context, v *admin.Verdict) error {
 	return nil
 }
 
-func (o *Operator) hashOf(ctx context.Context, w *wire.WorkerRow, index uint64) (*wire.StateHashResp, error) {
+func (o *Operator) fetchHash(ctx context.Context, w *wire.WorkerRow, index uint64) (*wire.StateHashResp, error) {
 	if w.GetId() == o.cfg.ID {
 		return o.stateHash(index)
 	}
 	var err error
-	for range hashRounds {
+	for range hashAttempts {
 		resp := &wire.StateHashResp{}
 		call, cancel := context.WithTimeout(ctx, roster.CallTimeout)
 		err = peer.Invoke(call, o.cfg.Roster.Peers, mgmtAddr(w), callHash, &wire.StateHashReq{Index: index}, resp)
@@ -237,7 +238,7 @@ func (o *Operator) hashOf(ctx context.Context, w *wire.WorkerRow, index uint64) 
 	return nil, err
 }
 
-// stateHash is the hash of the replicated state at a log index, 0: the newest.
+// stateHash returns the hash of the replicated state at a log index, or at the newest for 0.
 func (o *Operator) stateHash(index uint64) (*wire.StateHashResp, error) {
 	hash, at, ok := o.cfg.State.HashAt(index)
 	if !ok {

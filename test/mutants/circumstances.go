@@ -22,7 +22,7 @@ var (
 				"\tif _, ok := w.lease(w.Incarnation()); !ok && w.Incarnation() != 0 {\n\t\ttime.AfterFunc(time.Second, func() { w.hear(events) })\n\t\treturn\n\t}\n\tw.hear(events)\n}\n\n" +
 				"func (w *Worker) hear(events []store.Event) {\n",
 		},
-		{"internal/incarnation/renewer.go", "\tif over {\n\t\tr.fenceSelf(renewal.Incarnation)", "\tif over {\n\t\ttime.AfterFunc(time.Second, func() { r.fenceSelf(renewal.Incarnation) })"},
+		{"internal/incarnation/renewer.go", "\tif ended {\n\t\tr.fenceSelf(renewal.Incarnation)", "\tif ended {\n\t\ttime.AfterFunc(time.Second, func() { r.fenceSelf(renewal.Incarnation) })"},
 	}
 )
 

@@ -336,7 +336,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "proof-of-a-former-life", Fault: "the proof that a process has ended also ends later incarnations of its worker", Package: "server", Tests: "TestNoticeEndsOneIncarnation",
-		Edits: []Edit{{"internal/incarnation/death.go", "d.over[worker] == incarnation", "d.over[worker] != 0"}},
+		Edits: []Edit{{"internal/incarnation/death.go", "d.ended[worker] == incarnation", "d.ended[worker] != 0"}},
 	},
 	{
 		Name: "any-proof", Fault: "any message ends a node's incarnation that says so", Package: "server", Tests: "TestNoticeEndsOneIncarnation",

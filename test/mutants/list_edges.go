@@ -110,6 +110,6 @@ var edges = []Mutant{
 	},
 	{
 		Name: "silence-is-refusal", Fault: "a node that joins is refused permanently while the node with the authority's key does not answer", Package: "server", Tests: "TestAuthorityIsSilent",
-		Edits: []Edit{{"internal/keyring/jointoken.go", "if len(silent) > 0 {", "if false {"}},
+		Edits: []Edit{{"internal/keyring/jointoken.go", "if len(unreachable) > 0 {", "if false {"}},
 	},
 }
