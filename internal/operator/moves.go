@@ -4,6 +4,8 @@ import (
 	"context"
 	"crypto/tls"
 	"encoding/hex"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -134,4 +136,23 @@ func (o *Operator) abortMigration(ctx context.Context, req admin.AbortReq) (admi
 	default:
 		return admin.MigrationInfo{}, wire.Errorf(code, "there is no migration %d", req.Migration)
 	}
+}
+
+// labelsOf converts metadata to its form in the log, sorted by key.
+func labelsOf(m map[string]string) (list []*wire.Label) {
+	for _, k := range slices.Sorted(maps.Keys(m)) {
+		list = append(list, &wire.Label{Key: k, Value: m[k]})
+	}
+	return list
+}
+
+func metadataOf(list []*wire.Label) map[string]string {
+	if len(list) == 0 {
+		return nil
+	}
+	m := make(map[string]string, len(list))
+	for _, l := range list {
+		m[l.GetKey()] = l.GetValue()
+	}
+	return m
 }

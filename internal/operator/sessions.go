@@ -163,3 +163,15 @@ func (o *Operator) explain(ctx context.Context, ref admin.SessionRef) (admin.Exp
 	sort.SliceStable(e.Changes, func(i, j int) bool { return e.Changes[i].Epoch < e.Changes[j].Epoch })
 	return e, nil
 }
+
+// addMigrationMetadata adds to a session's history the metadata of its migrations, as far as
+// their records still exist.
+func (o *Operator) addMigrationMetadata(e *admin.Explanation) {
+	o.cfg.State.View(func(st *store.Store) {
+		for i := range e.Changes {
+			if m := st.Migration(e.Changes[i].Migration); m != nil && e.Changes[i].Migration != 0 {
+				e.Changes[i].Metadata = metadataOf(m.GetMetadata())
+			}
+		}
+	})
+}
