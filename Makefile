@@ -38,7 +38,7 @@ GOTEST = $(GO) test -timeout 20m
 LONGEST = ./server ./cluster ./test/sim
 
 # Packages with goroutines of their own. The others are pure, or run these.
-CONCURRENT = ./cluster/... ./gateway/... ./internal/director ./internal/gopool ./internal/peer ./internal/raftlog ./internal/transport ./internal/worker ./membership ./rpcnet/...
+CONCURRENT = ./cluster/... ./internal/gateway/... ./internal/director ./internal/gopool ./internal/peer ./internal/raftlog ./internal/transport ./internal/worker ./membership ./rpcnet/...
 
 # Random tests draw the same in each run here, and something new in make test-long.
 test race: export RAPID_SEED = 1
@@ -162,7 +162,7 @@ test-redis: build ## Express, Django, PHP, scs, ioredis and go-redis against thr
 mutants: ## the tests on the product with one rule taken out at a time: some layer must notice
 	BATON_MUTANTS=1 $(GO) test -count=1 -timeout 3h -run TestCaught -v ./test/mutants
 	BATON_MUTANTS=1 $(GO) test -count=1 -timeout 1h -run TestLedgerMutants -v ./test/explore
-	BATON_MUTANTS=1 $(GO) test -count=1 -timeout 1h -run TestDemoFindsMutants -v ./cmd/node
+	BATON_MUTANTS=1 $(GO) test -count=1 -timeout 1h -run TestDemoFindsMutants -v ./cli
 	cd test/jepsen-lite && BATON_MUTANTS=1 $(GO) test -count=1 -timeout 1h -run TestMutants -v .
 
 .PHONY: fuzz-smoke

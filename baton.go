@@ -3,7 +3,7 @@
 // effect once. It links nothing of the server.
 //
 // Package server runs a node inside a program of your own, package admin is the
-// operator's API, and cmd/node is the command line.
+// operator's API, and cli is the command line.
 package baton
 
 import (

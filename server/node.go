@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/cluster"
-	"github.com/baton-cluster/baton/gateway/redis"
 	"github.com/baton-cluster/baton/internal/director"
+	"github.com/baton-cluster/baton/internal/gateway/redis"
 	"github.com/baton-cluster/baton/internal/incarnation"
 	"github.com/baton-cluster/baton/internal/keyring"
 	"github.com/baton-cluster/baton/internal/monitor"

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/baton-cluster/baton/gateway/redis"
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/gateway/redis"
 	"github.com/baton-cluster/baton/internal/peer"
 	"github.com/baton-cluster/baton/internal/roster"
 	"github.com/baton-cluster/baton/internal/wire"

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-cluster/baton/gateway/redis"
+	"github.com/baton-cluster/baton/internal/gateway/redis"
 	"github.com/baton-cluster/baton/test/resp"
 )
 

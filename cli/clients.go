@@ -1,0 +1,215 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/admin"
+)
+
+func (p *program) clientsCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "clients",
+		Short:   "List clients, and take their access back",
+		Example: "  baton clients list --identity ada\n  baton clients disconnect ada",
+		Args:    cobra.ArbitraryArgs,
+		RunE:    needSubcommand,
+	}
+	cmd.AddCommand(p.clientsListCmd(), p.clientsDisconnectCmd(), p.revocationsCmd(), p.clientsAllowCmd())
+	return cmd
+}
+
+func (p *program) clientsListCmd() *cobra.Command {
+	var f admin.ClientFilter
+	cmd := asks(p, &cobra.Command{
+		Use:     "list",
+		Short:   "List attached clients and listeners",
+		Example: "  baton clients list --session room-1\n  baton clients list --identity ada --json",
+		Args:    cobra.NoArgs,
+	}, func(ctx context.Context, a *admin.Client, _ []string) (admin.ClientList, error) {
+		return a.Clients(ctx, f)
+	}, func(list admin.ClientList) {
+		p.print(list, func(w io.Writer) {
+			var rows [][]string
+			for _, c := range list.Clients {
+				rows = append(rows, []string{c.Session, cmp.Or(c.Identity, "-"), c.Client, c.Permission, c.Node})
+			}
+			table(w, "SESSION IDENTITY CLIENT PERMISSION NODE", rows)
+		})
+		if list.Total > len(list.Clients) {
+			p.note("these are %d of %d clients: raise --limit, or select by --session or --identity", len(list.Clients), list.Total)
+		}
+		p.noteUnreachable(list.Unreachable, "their clients are missing")
+	})
+	cmd.Flags().StringVar(&f.Session, "session", "", "only clients of this session")
+	cmd.Flags().StringVar(&f.Identity, "identity", "", "only clients of this user")
+	cmd.Flags().IntVar(&f.Limit, "limit", 1000, "list at most this many, up to 20000")
+	return cmd
+}
+
+const revocationLong = "Their programs get `revoked`. Credentials that were issued before now stay refused, also after moves and\n" +
+	"crashes, until `baton clients allow`."
+
+func (p *program) clientsDisconnectCmd() *cobra.Command {
+	var session string
+	cmd := p.disconnectCmd(&cobra.Command{
+		Use:     "disconnect IDENTITY",
+		Short:   "Disconnect all clients of a user, and revoke their credentials",
+		Long:    "Disconnects the clients and listeners of a user, in all sessions or in one.\n" + revocationLong,
+		Example: "  baton clients disconnect ada\n  baton clients disconnect ada --session room-1 --for 24h",
+		Args:    cobra.ExactArgs(1),
+	}, func(args []string) admin.DisconnectRequest {
+		return admin.DisconnectRequest{Identity: args[0], Session: session}
+	})
+	cmd.Flags().StringVar(&session, "session", "", "only in this session")
+	return cmd
+}
+
+func (p *program) sessionDisconnectCmd() *cobra.Command {
+	return p.disconnectCmd(&cobra.Command{
+		Use:   "disconnect ID [CLIENT]",
+		Short: "Disconnect all clients of a session, or one user, and revoke their credentials",
+		Long: "Disconnects all clients and listeners of a session, or those with the identity of CLIENT, which\n`baton clients list` shows. The session lives on for its TTL.\n" +
+			revocationLong + " Without CLIENT, anonymous clients are refused too, until\n`baton session replace-secret`. An anonymous CLIENT is only disconnected: it can return with the secret.",
+		Example: "  baton session disconnect cart-7",
+		Args:    cobra.RangeArgs(1, 2),
+	}, func(args []string) admin.DisconnectRequest {
+		req := admin.DisconnectRequest{Session: args[0]}
+		if len(args) > 1 {
+			req.Client = args[1]
+		}
+		return req
+	})
+}
+
+// disconnectCmd completes a command that disconnects the clients which its arguments select.
+func (p *program) disconnectCmd(cmd *cobra.Command, selected func(args []string) admin.DisconnectRequest) *cobra.Command {
+	var life time.Duration
+	cmd.Flags().DurationVar(&life, "for", 0, "keep the revocation only this long (default: until baton clients allow)")
+	return asks(p, cmd, func(ctx context.Context, a *admin.Client, args []string) (admin.Disconnected, error) {
+		if args[0] == "" || args[len(args)-1] == "" {
+			return admin.Disconnected{}, usageError{errors.New("an argument is empty"), cmd.CommandPath()}
+		}
+		req := selected(args)
+		req.LifeUS = life.Microseconds()
+		return a.Disconnect(ctx, req)
+	}, func(out admin.Disconnected) {
+		p.print(out, func(w io.Writer) { fmt.Fprintf(w, "disconnected %d\n", out.Clients) })
+		if !out.Revoked {
+			p.note("the client is anonymous, and can return with the session's secret: `baton session replace-secret` prevents that")
+		}
+		p.noteUnreachable(out.Unreachable, "they disconnect their clients when they catch up")
+	})
+}
+
+func (p *program) noteUnreachable(nodes []string, consequence string) {
+	if len(nodes) > 0 {
+		p.note("no answer from %s: %s", strings.Join(nodes, ", "), consequence)
+	}
+}
+
+func (p *program) revocationsCmd() *cobra.Command {
+	return asks(p, &cobra.Command{
+		Use:     "revocations",
+		Short:   "List revocations",
+		Example: "  baton clients revocations",
+		Args:    cobra.NoArgs,
+	}, func(ctx context.Context, a *admin.Client, _ []string) (all []admin.Revocation, err error) {
+		for after := (admin.RevocationKey{}); ; after = all[len(all)-1].RevocationKey {
+			page, err := a.Revocations(ctx, after)
+			if all = append(all, page...); err != nil || len(page) < admin.RevocationsPage {
+				return all, err
+			}
+		}
+	}, func(list []admin.Revocation) {
+		p.print(map[string]any{"revocations": append([]admin.Revocation{}, list...)}, func(w io.Writer) {
+			var rows [][]string
+			for _, r := range list {
+				ends := "never"
+				if r.EndsInUS > 0 {
+					ends = "in " + (time.Duration(r.EndsInUS) * time.Microsecond).Round(time.Second).String()
+				}
+				rows = append(rows, []string{cmp.Or(r.Session, "(all)"), cmp.Or(r.Identity, "(all)"), r.At.Format(time.RFC3339), ends, r.By})
+			}
+			table(w, "SESSION IDENTITY AT ENDS BY", rows)
+		})
+	})
+}
+
+func (p *program) clientsAllowCmd() *cobra.Command {
+	var session string
+	cmd := asks(p, &cobra.Command{
+		Use:     "allow [IDENTITY]",
+		Short:   "Lift a revocation",
+		Long:    "Lifts one of the revocations that `baton clients revocations` lists. The credentials that it covered are\naccepted again.",
+		Example: "  baton clients allow ada\n  baton clients allow ada --session room-1\n  baton clients allow --session cart-7",
+		Args:    cobra.MaximumNArgs(1),
+	}, func(ctx context.Context, a *admin.Client, args []string) (bool, error) {
+		key := admin.RevocationKey{Session: session, Identity: strings.Join(args, "")}
+		if key == (admin.RevocationKey{}) {
+			return false, usageError{errors.New("give an identity, --session, or both"), "baton clients allow"}
+		}
+		return a.LiftRevocation(ctx, key)
+	}, func(lifted bool) {
+		p.print(map[string]bool{"lifted": lifted}, func(w io.Writer) {
+			if lifted {
+				fmt.Fprintln(w, "lifted")
+			} else {
+				fmt.Fprintln(w, "there is no such revocation: `baton clients revocations` lists them")
+			}
+		})
+	})
+	cmd.Flags().StringVar(&session, "session", "", "the session of the revocation")
+	return cmd
+}
+
+func (p *program) replaceSecretCmd() *cobra.Command {
+	return asks(p, &cobra.Command{
+		Use:   "replace-secret ID",
+		Short: "Give a session a new secret, and print it",
+		Long: "All clients of the session end with `bad_secret`, and all its tickets become useless. The state stays. It\n" +
+			"takes the operator's certificate and no secret, and `baton session explain` shows it.",
+		Example: "  baton session replace-secret room-1",
+		Args:    cobra.ExactArgs(1),
+	}, func(ctx context.Context, a *admin.Client, args []string) (admin.ReplacedSecret, error) {
+		return a.ReplaceSecret(ctx, admin.ReplaceSecretRequest{Session: args[0]})
+	}, func(out admin.ReplacedSecret) {
+		p.printSecret(out.Secret)
+		p.noteUnreachable(out.Unreachable, "they disconnect their clients when they catch up")
+	})
+}
+
+func (p *program) printSecret(secret []byte) {
+	text := hex.EncodeToString(secret)
+	p.print(map[string]string{"secret": text}, func(w io.Writer) { fmt.Fprintln(w, text) })
+}
+
+func (p *program) narrowSecretCmd() *cobra.Command {
+	var u user
+	cmd := &cobra.Command{
+		Use:       "narrow-secret listen|call",
+		Short:     "Print a secret that gives a lower permission",
+		Long:      "Reads a session's secret, and prints one that only lets its holder listen, or listen and call. It needs no cluster.",
+		Example:   "  BATON_SECRET=… baton session narrow-secret listen",
+		ValidArgs: []string{"listen", "call"},
+		Args:      cobra.MatchAll(cobra.ExactArgs(1), cobra.OnlyValidArgs),
+	}
+	u.secretFlag(cmd)
+	cmd.RunE = p.run(func(ctx context.Context, args []string) error {
+		secret, err := p.secret(ctx, u.secretFile)
+		if err == nil {
+			p.printSecret(baton.NarrowSecret(secret, map[string]baton.Permission{"listen": baton.PermitListen, "call": baton.PermitCall}[args[0]]))
+		}
+		return err
+	})
+	return cmd
+}

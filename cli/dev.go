@@ -1,0 +1,157 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-cluster/baton/internal/gateway/redis"
+	"github.com/baton-cluster/baton/internal/lab/localcluster"
+)
+
+type devNodeJSON struct {
+	Name     string `json:"name"`
+	UserAddr string `json:"user_addr"`
+	MgmtAddr string `json:"mgmt_addr"`
+	PID      int    `json:"pid"`
+}
+
+type devJSON struct {
+	Dir   string        `json:"dir"`
+	PKI   string        `json:"pki"`
+	Nodes []devNodeJSON `json:"nodes"`
+	Page  string        `json:"page,omitempty"`
+	Redis string        `json:"redis,omitempty"`
+}
+
+// devPort is the first node's user port, if it is free.
+const devPort = 7400
+
+func (p *program) devCmd() *cobra.Command {
+	var dir, addr, redisAddr string
+	cmd := &cobra.Command{
+		Use:     "dev",
+		Short:   "Run three nodes on this machine until Ctrl-C",
+		Long:    "Runs three real nodes on loopback, on ports 7400 to 7421 if they are free, and prints how to reach\nthem. Without --dir all data is removed afterwards.",
+		Example: "  baton dev\n  baton dev --http 127.0.0.1:7402\n  baton dev --redis 127.0.0.1:6379\n  baton dev --dir ./dev --json",
+		Args:    cobra.NoArgs,
+	}
+	cmd.Flags().StringVar(&dir, "dir", "", "keep data and certificates here (default: a temporary directory)")
+	cmd.Flags().StringVar(&addr, "http", "", "serve a page here that shows the nodes and their sessions, and the first node's /livez, /readyz and /metrics,\nfor example 127.0.0.1:7402 (default: none)")
+	cmd.Flags().StringVar(&redisAddr, "redis", "", "serve Redis clients here through an agent, for example 127.0.0.1:6379 (default: none)")
+	cmd.RunE = p.run(func(ctx context.Context, _ []string) error {
+		for flag, a := range map[string]string{"--http": addr, "--redis": redisAddr} {
+			if a == "" {
+				continue
+			}
+			if err := checkAddrs(flag, []string{a}); err != nil {
+				return err
+			}
+		}
+		return p.dev(ctx, dir, addr, redisAddr)
+	})
+	return cmd
+}
+
+func (p *program) dev(ctx context.Context, dir, addr, redisAddr string) error {
+	f, err := localcluster.New("", dir, devPort)
+	if err != nil {
+		f, err = localcluster.New("", dir, 0)
+	}
+	if err != nil {
+		return localError{err}
+	}
+	defer f.Close()
+	if addr == "" {
+		f.Web()
+	}
+	view, err := f.Page(addr, true)
+	if err != nil {
+		return localError{err}
+	}
+	defer view.Close()
+	agent, err := p.devAgent(f, redisAddr)
+	if err != nil {
+		return localError{err}
+	}
+	if err := f.Run(ctx); err != nil {
+		if ctx.Err() != nil {
+			return nil
+		}
+		return localError{err}
+	}
+	failed := make(chan error, 1)
+	go func() { failed <- agent(ctx) }()
+	p.printDev(f, view, redisAddr)
+	ended := f.FirstEnd(ctx)
+	if view != nil {
+		ended = nil // a visitor may end nodes
+	}
+	select {
+	case err := <-failed:
+		if ctx.Err() == nil {
+			return err
+		}
+	case <-ctx.Done():
+		<-failed
+	case n := <-ended:
+		return localError{fmt.Errorf("node %s ended: %s", n.Name, n.LastWords())}
+	}
+	view.Close()
+	f.Halt(true)
+	return nil
+}
+
+// devAgent has the nodes serve Redis clients, and returns what runs an agent for them at
+// addr until its context ends. An empty addr means none.
+func (p *program) devAgent(f *localcluster.Cluster, addr string) (run func(context.Context) error, err error) {
+	if addr == "" {
+		return func(ctx context.Context) error { <-ctx.Done(); return nil }, nil
+	}
+	if err := guarded(addr, ""); err != nil {
+		return nil, errors.New("--redis: only loopback addresses are allowed")
+	}
+	addrs, err := f.Redis()
+	if err != nil {
+		return nil, err
+	}
+	var nodes []redis.Remote
+	for _, a := range addrs {
+		nodes = append(nodes, redis.Remote{Addr: a, User: "default"})
+	}
+	l, err := net.Listen("tcp", addr)
+	if err != nil {
+		return nil, fmt.Errorf("--redis: %w", err)
+	}
+	return func(ctx context.Context) error {
+		return p.serveAgent(ctx, l, agentFlags{user: "default"}, nodes, "", slog.LevelWarn)
+	}, nil
+}
+
+func (p *program) printDev(f *localcluster.Cluster, view *localcluster.Page, redisAddr string) {
+	out := devJSON{Dir: f.Dir, PKI: f.PKI, Page: view.URL(), Redis: redisAddr}
+	for _, n := range f.Nodes {
+		out.Nodes = append(out.Nodes, devNodeJSON{n.Name, n.User, n.Mgmt, n.Process.PID()})
+	}
+	p.print(out, func(w io.Writer) {
+		for _, n := range out.Nodes {
+			fmt.Fprintf(w, "%s  clients %s  management %s  pid %d\n", n.Name, n.UserAddr, n.MgmtAddr, n.PID)
+		}
+		if out.Page != "" {
+			fmt.Fprintf(w, "\nOpen %s in a browser\n", out.Page)
+		}
+		if out.Redis != "" {
+			fmt.Fprintf(w, "\nRedis clients connect to %s\n", out.Redis)
+		}
+		fmt.Fprintf(w, "\nIn another terminal:\n  export BATON_ADDR=%s BATON_PKI=%s\n", strings.Join(f.MgmtAddrs(), ","), f.PKI)
+		fmt.Fprintf(w, "  %[1]s status\n  %[1]s session open --id demo\n\n", os.Args[0])
+		fmt.Fprintf(w, "Any client on this machine may open sessions here; `baton start` asks for credentials.\nCtrl-C ends all three.\n")
+	})
+}

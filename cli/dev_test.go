@@ -1,0 +1,101 @@
+package cli
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton/admin"
+)
+
+// TestDev: it says where its nodes are, serves what was asked for, and ends them.
+func TestDev(t *testing.T) {
+	t.Setenv(runAsBaton, "1")
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	redis := l.Addr().String()
+	_ = l.Close()
+	out, in := io.Pipe()
+	signals, code := make(chan os.Signal, 1), make(chan int, 1)
+	p := &program{Stdout: in, Stderr: t.Output(), Env: func(string) (string, bool) { return "", false }, Signals: signals}
+	go func() {
+		code <- p.Run(context.Background(), []string{"dev", "--json", "--dir", t.TempDir(), "--redis", redis})
+		_ = in.Close()
+	}()
+	var said devJSON
+	if err := json.NewDecoder(out).Decode(&said); err != nil {
+		t.Fatalf("exit code %d: %v", <-code, err)
+	}
+	if len(said.Nodes) != 3 || said.Redis != redis {
+		t.Errorf("it says %+v", said)
+	}
+	c, err := net.Dial("tcp", redis)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	fmt.Fprint(c, "SET cart apples\r\nGET cart\r\n")
+	replies := bufio.NewReader(c)
+	for _, want := range []string{"+OK\r\n", "$6\r\n", "apples\r\n"} {
+		if got, err := replies.ReadString('\n'); got != want {
+			t.Fatalf("Redis clients get %q, %v, want %q", got, err, want)
+		}
+	}
+	a, err := admin.Dial(t.Context(), admin.Config{Addrs: []string{said.Nodes[0].MgmtAddr}, PKI: said.PKI})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer a.Close()
+	if seen := lookAt(t, a); len(seen.Status.Nodes) != 3 || seen.Status.Healthy != (seen.Trouble == "") {
+		t.Errorf("the dashboard shows %+v", seen)
+	}
+	signals <- os.Interrupt
+	if got := <-code; got != exitOK {
+		t.Errorf("exit code %d after Ctrl-C", got)
+	}
+	for _, n := range said.Nodes {
+		if c, err := net.Dial("tcp", n.MgmtAddr); err == nil {
+			_ = c.Close()
+			t.Errorf("%s still runs", n.Name)
+		}
+	}
+}
+
+// TestNodesEndWithDev: also if it is killed, and they restarted themselves before.
+func TestNodesEndWithDev(t *testing.T) {
+	cmd := exec.Command(os.Args[0], "dev", "--json", "--dir", t.TempDir())
+	cmd.Env = append(os.Environ(), runAsBaton+"=1")
+	out, err := cmd.StdoutPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	var said devJSON
+	err = json.NewDecoder(out).Decode(&said)
+	_ = cmd.Process.Kill()
+	_ = cmd.Wait()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, n := range said.Nodes {
+		for tries := 0; syscall.Kill(n.PID, 0) == nil; tries++ {
+			if tries == 500 {
+				_ = syscall.Kill(n.PID, syscall.SIGKILL)
+				t.Errorf("%s runs on", n.Name)
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
+	}
+}

@@ -1,0 +1,212 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-cluster/baton/admin"
+)
+
+func (p *program) limitsCmd() *cobra.Command {
+	cmd := asks(p, &cobra.Command{
+		Use:     "limits",
+		Short:   "Show and change the limits of the whole cluster",
+		Example: "  baton limits\n  baton limits set byte-budget 8GiB",
+		Args:    cobra.NoArgs,
+	}, func(ctx context.Context, a *admin.Client, _ []string) (admin.Limits, error) { return a.Limits(ctx) }, p.printLimits)
+	cmd.AddCommand(p.limitsSetCmd())
+	return cmd
+}
+
+func (p *program) printLimits(l admin.Limits) {
+	p.print(l, func(w io.Writer) {
+		fmt.Fprintf(w, "%-18s %s, %s used\n%-18s %s\n", "byte-budget", size(l.ByteBudget.Limit), size(l.ByteBudget.Used), "lease", micros(l.LeaseUS))
+		for _, q := range quotas {
+			fmt.Fprintf(w, "%-18s %s\n", q.name, q.show(*q.of(&l)))
+		}
+		for _, q := range l.Keys {
+			fmt.Fprintf(w, "%-18s %s, %s used\n", "~"+q.Prefix+"*", size(q.Limit), size(q.Used))
+		}
+	})
+}
+
+// limitsSetCmd takes the limit as arguments: a flag would also be taken from the settings
+// of a node, as BATON_BYTE_BUDGET.
+func (p *program) limitsSetCmd() *cobra.Command {
+	var r reach
+	cmd := &cobra.Command{
+		Use:   "set NAME VALUE",
+		Short: "Change a limit while the cluster runs",
+		Long: "byte-budget is what all sessions may hold together, in bytes or with a unit (MB, GiB). Below what they\n" +
+			"hold already, they may only shrink. lease is how long leases last, 200ms to 5s: a shorter one makes\n" +
+			"failover faster, and bears shorter pauses and elections.\n\n" +
+			"identity-sessions, identity-bytes and identity-opens bound each user, by the name that the\n" +
+			"authorization returned: the sessions that it has opened, the bytes in them, and how many it may open or\n" +
+			"resume within a second at each node. address-sessions, address-bytes and address-opens do so for each\n" +
+			"client address. none removes a bound.\n\n" +
+			"A pattern of keys, as a user of --redis-users has it, bounds the bytes of these keys together. At the\n" +
+			"bound, writes that need more room get Redis's OOM error.",
+		Example: "  baton limits set byte-budget 8GiB\n  baton limits set identity-sessions 20\n  baton limits set address-opens none\n  baton limits set '~shop:*' 1GiB",
+		Args:    cobra.ExactArgs(2),
+	}
+	r.flags(cmd)
+	cmd.RunE = p.run(func(ctx context.Context, args []string) error {
+		if _, err := limitsChange(args[0], args[1], admin.Limits{}); err != nil {
+			return usageError{err, "baton limits set"}
+		}
+		return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
+			l, err := a.Limits(ctx)
+			if err != nil {
+				return err
+			}
+			change, err := limitsChange(args[0], args[1], l)
+			if err == nil {
+				l, err = a.SetLimits(ctx, change)
+			}
+			if err == nil {
+				p.printLimits(l)
+			}
+			return err
+		})
+	})
+	return cmd
+}
+
+// quota is a limit of each user or address.
+type quota struct {
+	name string
+	of   func(*admin.Limits) *uint64
+	size bool // in bytes
+}
+
+var quotas = []quota{
+	{"identity-sessions", func(l *admin.Limits) *uint64 { return &l.Identity.Sessions }, false},
+	{"identity-bytes", func(l *admin.Limits) *uint64 { return &l.Identity.Bytes }, true},
+	{"identity-opens", func(l *admin.Limits) *uint64 { return &l.Identity.Opens }, false},
+	{"address-sessions", func(l *admin.Limits) *uint64 { return &l.Address.Sessions }, false},
+	{"address-bytes", func(l *admin.Limits) *uint64 { return &l.Address.Bytes }, true},
+	{"address-opens", func(l *admin.Limits) *uint64 { return &l.Address.Opens }, false},
+}
+
+func (q quota) show(v uint64) string {
+	switch {
+	case v == 0:
+		return "none"
+	case q.size:
+		return size(v)
+	}
+	return num(v)
+}
+
+func (q quota) parse(text string) (v uint64, err error) {
+	switch {
+	case text == "none":
+		return 0, nil
+	case q.size:
+		return parseSize(text)
+	}
+	if v, err = strconv.ParseUint(text, 10, 64); err != nil || v == 0 {
+		return 0, fmt.Errorf("%q is no quota: want a number from 1 on, or none", text)
+	}
+	return v, nil
+}
+
+// limitsChange returns the change of a limit from what it is now.
+func limitsChange(name, value string, now admin.Limits) (c admin.LimitsChange, err error) {
+	switch name {
+	case "byte-budget":
+		c.ByteBudget, err = parseSize(value)
+	case "lease":
+		var d time.Duration
+		if d, err = time.ParseDuration(value); err != nil || d < time.Microsecond {
+			err = fmt.Errorf("%q is no duration: for example 500ms", value)
+		}
+		c.LeaseUS = d.Microseconds()
+	default:
+		if strings.HasPrefix(name, "~") {
+			c.Keys, err = keyQuota(name, value)
+			return c, err
+		}
+		i := slices.IndexFunc(quotas, func(q quota) bool { return q.name == name })
+		if i < 0 {
+			return c, fmt.Errorf("there is no limit %q: `baton limits` lists them", name)
+		}
+		if *quotas[i].of(&now), err = quotas[i].parse(value); err != nil {
+			return c, err
+		}
+		c.Identity, c.Address = &now.Identity, &now.Address
+	}
+	return c, err
+}
+
+// keyQuota returns the quota of the keys that match a pattern, which is written as in an ACL file.
+func keyQuota(pattern, value string) (*admin.KeyQuota, error) {
+	prefix, star := strings.CutSuffix(pattern[1:], "*")
+	if !star || strings.ContainsAny(prefix, `*?[]\`) {
+		return nil, fmt.Errorf("%s is no prefix: want, for example, '~shop:*'", pattern)
+	}
+	limit, err := quota{size: true}.parse(value)
+	return &admin.KeyQuota{Prefix: prefix, Limit: limit}, err
+}
+
+// units of sizes, by their names in lower case.
+var units = map[string]float64{
+	"": 1, "b": 1, "kb": 1e3, "mb": 1e6, "gb": 1e9, "tb": 1e12, "kib": 1 << 10, "mib": 1 << 20, "gib": 1 << 30, "tib": 1 << 40,
+}
+
+// parseSize reads a positive number of bytes, as size prints it.
+func parseSize(text string) (uint64, error) {
+	digits := strings.TrimRight(text, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ ")
+	if n, err := strconv.ParseUint(text, 10, 64); err == nil && n > 0 {
+		return n, nil
+	}
+	n, err := strconv.ParseFloat(digits, 64)
+	unit, known := units[strings.ToLower(strings.TrimSpace(text[len(digits):]))]
+	if bytes := n * unit; err == nil && known && bytes >= 1 && bytes < math.MaxInt64 {
+		return uint64(bytes), nil
+	}
+	return 0, fmt.Errorf("%q is no size: for example 8GiB, or a number of bytes", text)
+}
+
+// sizeFlag is a flag's number of bytes. It may have a unit; 0 stands for a default.
+type sizeFlag uint64
+
+func (f *sizeFlag) String() string { return strconv.FormatUint(uint64(*f), 10) }
+
+func (f *sizeFlag) Type() string { return "size" }
+
+func (f *sizeFlag) Set(text string) error {
+	if text == "0" {
+		*f = 0
+		return nil
+	}
+	n, err := parseSize(text)
+	*f = sizeFlag(n)
+	return err
+}
+
+// rateFlag is a flag's number of bytes a second. 0 stands for a default, and -1 for none.
+type rateFlag int64
+
+func (f *rateFlag) String() string { return strconv.FormatInt(int64(*f), 10) }
+
+func (f *rateFlag) Type() string { return "size" }
+
+func (f *rateFlag) Set(text string) error {
+	if text == "none" {
+		*f = -1
+		return nil
+	}
+	var n sizeFlag
+	err := n.Set(text)
+	*f = rateFlag(n)
+	return err
+}

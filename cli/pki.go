@@ -1,0 +1,170 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-cluster/baton/pki"
+)
+
+func (p *program) pkiCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "pki",
+		Short:   "The cluster's own CA and node certificates",
+		Example: "  baton pki init ./pki && baton pki issue ./pki --name n1 --host 127.0.0.1",
+		Args:    cobra.ArbitraryArgs,
+		RunE:    needSubcommand,
+	}
+	cmd.AddCommand(p.pkiInitCmd(), p.pkiIssueCmd(), p.pkiRenewCmd(), p.pkiReplaceCmd(), p.pkiShowCmd())
+	return cmd
+}
+
+func (p *program) pkiInitCmd() *cobra.Command {
+	return &cobra.Command{
+		Use:     "init DIR",
+		Short:   "Make the CA, the cluster key and the operator's certificate; never overwrites",
+		Example: "  baton pki init ./pki",
+		Args:    cobra.ExactArgs(1),
+		RunE: p.run(func(_ context.Context, args []string) error {
+			if err := pki.Init(args[0]); err != nil {
+				return localError{err}
+			}
+			return p.printCerts(args[0])
+		}),
+	}
+}
+
+func (p *program) pkiIssueCmd() *cobra.Command {
+	var name string
+	var hosts []string
+	cmd := &cobra.Command{
+		Use:     "issue DIR --name NODE --host H[,…]",
+		Short:   "Issue a node's certificate",
+		Example: "  baton pki issue ./pki --name n1 --host 10.0.0.1,n1.example.com",
+		Args:    cobra.ExactArgs(1),
+		RunE: p.run(func(_ context.Context, args []string) error {
+			if name == "" {
+				return usageError{fmt.Errorf("--name is needed"), "baton pki issue"}
+			}
+			if err := pki.Issue(args[0], name, hosts); err != nil {
+				return localError{err}
+			}
+			return p.printCerts(args[0])
+		}),
+	}
+	cmd.Flags().StringVar(&name, "name", "", "the node's name; admin, without --host, for the operator's certificate")
+	cmd.Flags().StringSliceVar(&hosts, "host", nil, "host names and IP addresses that the node is reached at")
+	return cmd
+}
+
+func (p *program) pkiRenewCmd() *cobra.Command {
+	var names []string
+	cmd := &cobra.Command{
+		Use:   "renew DIR",
+		Short: "Renew certificates before they end",
+		Long: "Issues new certificates for the same keys, names and hosts, where the authority's key is. Only the\n" +
+			".crt files change. Copy a node's over the old one on its host: the node starts to use it within a minute,\n" +
+			"without a restart. The operator's, admin.crt, is renewed too.",
+		Example: "  baton pki renew ./pki\n  baton pki renew ./pki --name n1,admin",
+		Args:    cobra.ExactArgs(1),
+		RunE: p.run(func(_ context.Context, args []string) error {
+			if err := pki.Renew(args[0], names...); err != nil {
+				return localError{err}
+			}
+			return p.printCerts(args[0])
+		}),
+	}
+	cmd.Flags().StringSliceVar(&names, "name", nil, "only these, admin among them (default: all)")
+	return cmd
+}
+
+func (p *program) pkiReplaceCmd() *cobra.Command {
+	var finish bool
+	cmd := &cobra.Command{
+		Use:   "replace DIR",
+		Short: "Replace the CA and the cluster key of a running cluster",
+		Long: "Makes a new CA, which signs from now on, and a new cluster key. Until --finish, nodes that were started with\n" +
+			"the new ca.crt and cluster.key accept the former ones, too. The order, in which no session is interrupted:\n" +
+			"  1. baton pki replace DIR; copy ca.crt to all nodes, clients and operators, and cluster.key to the nodes;\n" +
+			"     restart them in turn\n" +
+			"  2. baton pki renew DIR; copy each node's .crt file to its host, and admin.crt to the operators\n" +
+			"  3. baton pki replace DIR --finish; copy ca.crt to all of them again, and restart them as before\n" +
+			"To exclude a stolen key, remove its .crt and .key from DIR before step 2, and issue new ones.",
+		Example: "  baton pki replace ./pki\n  baton pki replace ./pki --finish",
+		Args:    cobra.ExactArgs(1),
+		RunE: p.run(func(_ context.Context, args []string) error {
+			step := pki.Replace
+			if finish {
+				step = pki.Finish
+			}
+			if err := step(args[0]); err != nil {
+				return localError{err}
+			}
+			return p.printCerts(args[0])
+		}),
+	}
+	cmd.Flags().BoolVar(&finish, "finish", false, "drop the former CA and cluster key")
+	return cmd
+}
+
+func (p *program) pkiShowCmd() *cobra.Command {
+	var dir string
+	cmd := &cobra.Command{
+		Use:     "show [DIR]",
+		Short:   "List the certificates of a directory",
+		Example: "  baton pki show ./pki --json",
+		Args:    cobra.MaximumNArgs(1),
+		RunE: p.run(func(_ context.Context, args []string) error {
+			if len(args) == 1 {
+				dir = args[0]
+			}
+			return p.printCerts(dir)
+		}),
+	}
+	cmd.Flags().StringVar(&dir, "pki", defaultPKI, "the directory, where no DIR is given")
+	return cmd
+}
+
+type certsJSON struct {
+	Dir          string         `json:"dir"`
+	Certificates []pki.CertInfo `json:"certificates"`
+}
+
+func (p *program) printCerts(dir string) error {
+	certs, err := pki.Show(dir)
+	if err != nil {
+		return localError{err}
+	}
+	p.print(certsJSON{dir, nonNil(certs)}, func(w io.Writer) {
+		var rows [][]string
+		for _, c := range certs {
+			rows = append(rows, []string{c.Name, string(c.Role), strings.Join(c.Hosts, ","), c.NotAfter.Format(time.DateOnly), c.Fingerprint})
+		}
+		table(w, "NAME ROLE HOSTS NOT_AFTER FINGERPRINT", rows)
+		for _, c := range certs {
+			if c.Problem != "" {
+				fmt.Fprintf(w, "%s cannot be used: %s\n", c.Name, c.Problem)
+			}
+			switch {
+			case c.Former && c.Role == pki.RoleCA:
+				fmt.Fprintf(w, "the CA is being replaced: nodes accept the former one, too, until `baton pki replace %s --finish`\n", dir)
+			case c.Former:
+				fmt.Fprintf(w, "%s is of the former CA: renew it\n", c.Name)
+			}
+		}
+	})
+	return nil
+}
+
+// nonNil makes an absent list an empty one, so that JSON has [] and not null.
+func nonNil[T any](s []T) []T {
+	if s == nil {
+		return []T{}
+	}
+	return s
+}

@@ -1,0 +1,157 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-cluster/baton/admin"
+)
+
+func (p *program) raftCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "raft",
+		Short:   "The voters",
+		Example: "  baton raft peers\n  baton raft replace n3",
+		Args:    cobra.ArbitraryArgs,
+		RunE:    needSubcommand,
+	}
+	cmd.AddCommand(p.raftPeersCmd(), p.transferLeaderCmd(), p.raftPromoteCmd(), p.raftReplaceCmd(), p.raftRemoveCmd())
+	return cmd
+}
+
+type peerJSON struct {
+	ID       string         `json:"id"`
+	Name     string         `json:"name"`
+	Voter    bool           `json:"voter"`
+	Leader   bool           `json:"leader"`
+	Endpoint admin.Endpoint `json:"endpoint"`
+}
+
+func (p *program) raftPeersCmd() *cobra.Command {
+	return asks(p, &cobra.Command{
+		Use:     "peers",
+		Short:   "List the servers of the Raft group",
+		Example: "  baton raft peers --json",
+		Args:    cobra.NoArgs,
+	}, func(ctx context.Context, a *admin.Client, _ []string) (admin.Status, error) { return a.Status(ctx) }, func(st admin.Status) {
+		peers := []peerJSON{}
+		var rows [][]string
+		for _, n := range st.Nodes {
+			leads := n.Name == st.Leader
+			peers = append(peers, peerJSON{n.ID, n.Name, n.Voter, leads, n.Endpoint})
+			rows = append(rows, []string{n.Name, n.ID, strconv.FormatBool(n.Voter), strconv.FormatBool(leads), endpoint(n.Endpoint)})
+		}
+		p.print(peers, func(w io.Writer) { table(w, "NAME ID VOTER LEADER ENDPOINT", rows) })
+	})
+}
+
+func (p *program) transferLeaderCmd() *cobra.Command {
+	return asks(p, &cobra.Command{
+		Use:     "transfer-leader",
+		Short:   "Hand leadership to the voter that is best prepared",
+		Example: "  baton raft transfer-leader",
+		Args:    cobra.NoArgs,
+	}, func(ctx context.Context, a *admin.Client, _ []string) (string, error) {
+		return "leadership handed on", a.TransferLeader(ctx)
+	}, p.printDone)
+}
+
+// serverChange is a command that changes the servers, with what it says when it
+// is done.
+func (p *program) serverChange(r *reach, cmd *cobra.Command, text func(admin.ServerChange) string,
+	fn func(ctx context.Context, a *admin.Client, args []string) (admin.ServerChange, error)) *cobra.Command {
+	r.flags(cmd)
+	cmd.RunE = p.run(func(ctx context.Context, args []string) error {
+		return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
+			c, err := fn(ctx, a, args)
+			if err != nil {
+				return err
+			}
+			p.print(c, func(w io.Writer) { fmt.Fprintln(w, text(c)) })
+			return nil
+		})
+	})
+	return cmd
+}
+
+func (p *program) raftPromoteCmd() *cobra.Command {
+	return p.serverChange(&reach{}, &cobra.Command{
+		Use:     "promote NODE",
+		Short:   "Give a node that follows a vote",
+		Long:    "Its log must have caught up. A node beyond --target-voters joins without a vote;\nwhere a vote is missing, or its voter is dead for long, it gets it by itself.",
+		Example: "  baton raft promote n4",
+		Args:    cobra.ExactArgs(1),
+	}, func(c admin.ServerChange) string { return c.Node + " votes" },
+		func(ctx context.Context, a *admin.Client, args []string) (admin.ServerChange, error) {
+			return a.Promote(ctx, args[0])
+		})
+}
+
+func (p *program) raftReplaceCmd() *cobra.Command {
+	var with string
+	cmd := p.serverChange(&reach{}, &cobra.Command{
+		Use:     "replace NODE",
+		Short:   "Move a node's vote to a spare",
+		Long:    "The node follows from then on. It need not be alive. One change at a time: while the\nvoters change, and for some seconds after, no dead node can be fenced.",
+		Example: "  baton raft replace n3\n  baton raft replace n3 --with n5",
+		Args:    cobra.ExactArgs(1),
+	}, func(c admin.ServerChange) string {
+		if c.Heir == "" { // an earlier call has given the vote
+			return c.Node + " votes no more"
+		}
+		return c.Heir + " votes, " + c.Node + " does not"
+	},
+		func(ctx context.Context, a *admin.Client, args []string) (admin.ServerChange, error) {
+			return a.Replace(ctx, admin.ReplaceRequest{Node: args[0], With: with})
+		})
+	cmd.Flags().StringVar(&with, "with", "", "the node that gets the vote (default: any that follows and has caught up)")
+	return cmd
+}
+
+func (p *program) raftRemoveCmd() *cobra.Command {
+	return p.serverChange(&reach{}, &cobra.Command{
+		Use:     "remove NODE",
+		Short:   "Take a dead node out of the cluster",
+		Long:    "Refused if too few voters would be left, and if the node runs: that one is to leave\n(baton leave). A node that was removed must be wiped before it is started again.",
+		Example: "  baton raft remove n3",
+		Args:    cobra.ExactArgs(1),
+	}, func(c admin.ServerChange) string { return c.Node + " is no longer of the cluster" },
+		func(ctx context.Context, a *admin.Client, args []string) (admin.ServerChange, error) {
+			return a.RemoveServer(ctx, args[0])
+		})
+}
+
+// leaveTimeout bounds a leave: its sessions have to move first.
+const leaveTimeout = 10 * time.Minute
+
+func (p *program) leaveCmd() *cobra.Command {
+	r := &reach{}
+	cmd := p.serverChange(r, &cobra.Command{
+		Use:   "leave [NODE]",
+		Short: "Have a node give up its vote and its place permanently",
+		Long: "Its sessions move to other nodes, its vote goes, and it stops; its data directory cannot be\n" +
+			"used again. Without NODE it is the node at --addr, if that names one. To stop a node that\n" +
+			"shall come back, send it SIGTERM instead: it stays a voter.",
+		Example: "  baton leave n4\n  baton leave --addr 127.0.0.1:7431",
+		Args:    cobra.MaximumNArgs(1),
+	}, func(c admin.ServerChange) string { return c.Node + " has left" },
+		func(ctx context.Context, a *admin.Client, args []string) (admin.ServerChange, error) {
+			node := ""
+			if len(args) > 0 {
+				node = args[0]
+			} else if len(r.addrs) > 1 {
+				return admin.ServerChange{}, usageError{errors.New("name the node that is to leave: --addr names several"), "baton leave"}
+			}
+			return a.Leave(ctx, node)
+		})
+	if f := cmd.Flags().Lookup("timeout"); f != nil {
+		r.timeout, f.DefValue = leaveTimeout, leaveTimeout.String()
+	}
+	return cmd
+}

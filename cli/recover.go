@@ -1,0 +1,74 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/server"
+)
+
+func (p *program) recoverCmd() *cobra.Command {
+	var c server.NewCluster
+	var yes bool
+	cmd := &cobra.Command{
+		Use:   "recover",
+		Short: "Make a new quorum out of one survivor, when a majority is permanently lost",
+		Long: "Offline: works on the data directory of a node that is stopped, and makes of it a new cluster of one,\n" +
+			"with an identity and keys of its own. Without --yes it only prints what the directory holds.\n\n" +
+			"What may be lost: writes that the lost servers acknowledged without this one. Choose the survivor whose\n" +
+			"log ends in the highest term, and of several the one with the highest index. Never recover while a\n" +
+			"majority might come back: the two would be two clusters, and each would serve the same sessions. Wipe\n" +
+			"the data directories of all other nodes before they are started again: they then join as new ones.\n" +
+			"Epochs and fencing tokens are above all former ones; sessions are detached, migrations and jobs are over,\n" +
+			"and nothing has an owner for six seconds after the start.",
+		Example: "  baton recover --data ./n1 --pki ./pki\n  baton recover --data ./n1 --pki ./pki --yes",
+		Args:    cobra.NoArgs,
+	}
+	newClusterFlags(cmd, &c)
+	cmd.Flags().BoolVar(&yes, "yes", false, "the majority is permanently lost: do it")
+	cmd.RunE = p.run(func(_ context.Context, _ []string) error {
+		out, err := server.Recover(c, !yes)
+		if err != nil {
+			return offline(err)
+		}
+		if yes || p.global.json {
+			p.print(out, func(w io.Writer) {
+				fmt.Fprintf(w, "node %s is a cluster of one; start it, then wipe and start the others\n", out.Node)
+				describeSnapshot(w, out.After)
+			})
+		} else {
+			fmt.Fprintf(p.Stdout, "node %s holds:\n", out.Node)
+			describeSnapshot(p.Stdout, out.Before)
+			fmt.Fprintf(p.Stdout, "its log ends in term %d at index %d\nits cluster's other servers: %s\n", out.Log.Term, out.Log.Index, strings.Join(out.Lost, ", "))
+		}
+		if !yes {
+			return silentIf(p.global.json, localError{errors.New(
+				"nothing was changed: if a majority of these servers is permanently lost, and the log of none of the others ends in a higher term, or in this one at a higher index, run it again with --yes")})
+		}
+		return nil
+	})
+	return cmd
+}
+
+// offline returns the error of a command that asks no cluster: what is UNAVAILABLE is the
+// data directory.
+func offline(err error) error {
+	if baton.CodeOf(err).Label() == "unavailable" {
+		return localError{err}
+	}
+	return err
+}
+
+// silentIf keeps --json to one object.
+func silentIf(json bool, err error) error {
+	if json {
+		return silent{err}
+	}
+	return err
+}

@@ -1,0 +1,81 @@
+package cli
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/baton-cluster/baton/internal/livefile"
+	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/server/auth"
+)
+
+// redisFlags are the settings of a port for clients of the Redis protocol.
+type redisFlags struct {
+	addr, advertise, passwordFile, users string
+	tlsCert, tlsKey                      string
+}
+
+func (r *redisFlags) add(f *pflag.FlagSet) {
+	f.StringVar(&r.addr, "redis", "", "where clients of the Redis protocol connect (TCP), for example 127.0.0.1:6379 (default: none)")
+	f.StringVar(&r.advertise, "advertise-redis-addr", "", "whole address that these clients reach the node at (default: the advertised host, and the port)")
+	f.StringVar(&r.passwordFile, "redis-password-file", "", "file with the password that these clients give (default: BATON_REDIS_PASSWORD; without one only loopback addresses are allowed)")
+	f.StringVar(&r.users, "redis-users", "", "file with further users, each with a prefix of keys, in the format of Redis's ACL files; read again when it changes")
+	f.StringVar(&r.tlsCert, "redis-tls-cert", "", "certificate for these clients, in PEM, loaded again when it changes; with --redis-tls-key the port speaks TLS")
+	f.StringVar(&r.tlsKey, "redis-tls-key", "", "its key")
+}
+
+// password returns what clients must give, empty if there is none.
+func (r *redisFlags) password(p *program) (string, error) {
+	if r.passwordFile == "" {
+		password, _ := p.Env("BATON_REDIS_PASSWORD")
+		return password, nil
+	}
+	b, err := os.ReadFile(r.passwordFile)
+	if err != nil {
+		return "", localError{fmt.Errorf("--redis-password-file: %w", err)}
+	}
+	password := strings.TrimRight(string(b), "\r\n")
+	if password == "" {
+		return "", localError{fmt.Errorf("--redis-password-file: %s is empty", r.passwordFile)}
+	}
+	return password, nil
+}
+
+// tls returns what the port's listener needs, nil for a port without TLS. A renewed
+// certificate is loaded without a restart.
+func (r *redisFlags) tls(log *slog.Logger) (*tls.Config, error) {
+	switch {
+	case r.tlsCert == "" && r.tlsKey == "":
+		return nil, nil
+	case r.tlsCert == "" || r.tlsKey == "":
+		return nil, usageError{errors.New("--redis-tls-cert and --redis-tls-key go together"), "baton start"}
+	}
+	cert, err := livefile.OpenCertificate(r.tlsCert, r.tlsKey, log)
+	if err != nil {
+		return nil, localError{fmt.Errorf("--redis-tls-cert: %w", err)}
+	}
+	return &tls.Config{GetCertificate: cert, MinVersion: tls.VersionTLS12}, nil
+}
+
+func (r *redisFlags) configure(p *program, c *server.Config) (err error) {
+	if r.addr == "" {
+		return nil
+	}
+	c.RedisAddr, c.AdvertiseRedis = r.addr, r.advertise
+	if c.RedisPassword, err = r.password(p); err != nil {
+		return err
+	}
+	if r.users != "" {
+		if c.RedisLogin, err = auth.RedisUsers(r.users, c.Log); err != nil {
+			return localError{fmt.Errorf("--redis-users: %w", err)}
+		}
+	}
+	c.RedisTLS, err = r.tls(c.Log)
+	return err
+}

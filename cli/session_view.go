@@ -1,0 +1,239 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/admin"
+)
+
+// eventJSON is one line of `session attach --json`.
+type eventJSON struct {
+	Event   string    `json:"event"` // attached, push, move
+	At      time.Time `json:"at"`
+	Epoch   uint64    `json:"epoch"`
+	Owner   string    `json:"owner,omitempty"`
+	From    string    `json:"from,omitempty"`
+	Planned *bool     `json:"planned,omitempty"`
+	PauseUS *int64    `json:"pause_us,omitempty"`
+	Seq     uint64    `json:"seq,omitempty"`
+	Payload string    `json:"payload,omitempty"`
+	Base64  string    `json:"payload_base64,omitempty"`
+}
+
+func (p *program) sessionAttachCmd() *cobra.Command {
+	var u user
+	cmd := &cobra.Command{
+		Use:     "attach ID",
+		Short:   "Follow a session's pushes and moves until Ctrl-C",
+		Example: "  BATON_SECRET=… baton session attach cart-7 --json",
+		Args:    cobra.ExactArgs(1),
+	}
+	u.flags(cmd)
+	u.secretFlag(cmd)
+	cmd.RunE = p.run(func(ctx context.Context, args []string) error {
+		secret, err := p.secret(ctx, u.secretFile)
+		if err != nil {
+			return err
+		}
+		c, err := u.dial(ctx, "")
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		dial, cancel := context.WithTimeout(ctx, u.timeout)
+		s, err := c.Resume(dial, args[0], secret)
+		cancel()
+		if err != nil {
+			return err
+		}
+		if err := p.follow(ctx, s); err != nil {
+			return err
+		}
+		leave, cancel := context.WithTimeout(context.Background(), shutdownGrace)
+		defer cancel()
+		_ = s.Detach(leave)
+		return nil
+	})
+	return cmd
+}
+
+// follow prints a session's events until ctx or the session ends; the latter is an error.
+func (p *program) follow(ctx context.Context, s *baton.Session) error {
+	var mu sync.Mutex // handlers of pushes and moves may run at once
+	show := func(e eventJSON, text string) {
+		mu.Lock()
+		defer mu.Unlock()
+		e.At = time.Now()
+		p.print(e, func(w io.Writer) { fmt.Fprintln(w, text) })
+	}
+	s.OnPush(func(m baton.Push) {
+		e := eventJSON{Event: "push", Epoch: m.Epoch, Seq: m.Seq}
+		if utf8.Valid(m.Payload) {
+			e.Payload = string(m.Payload)
+		} else {
+			e.Base64 = base64.StdEncoding.EncodeToString(m.Payload)
+		}
+		show(e, fmt.Sprintf("push %d: %q", m.Seq, m.Payload))
+	})
+	s.OnMove(func(m baton.Move) {
+		pause := m.Pause.Microseconds()
+		how := "failed over"
+		if m.Planned {
+			how = "moved"
+		}
+		show(eventJSON{Event: "move", Epoch: m.Epoch, From: m.From.Name, Owner: m.To.Name, Planned: &m.Planned, PauseUS: &pause},
+			fmt.Sprintf("%s from %s to %s, epoch %d, paused %s", how, m.From.Name, m.To.Name, m.Epoch, micros(pause)))
+	})
+	show(eventJSON{Event: "attached", Epoch: s.Epoch(), Owner: s.Owner().Name},
+		fmt.Sprintf("attached to %s, owner %s, epoch %d", s.ID(), s.Owner().Name, s.Epoch()))
+	select {
+	case <-ctx.Done():
+		return nil
+	case <-s.Done():
+		return s.Err()
+	}
+}
+
+func (p *program) sessionListCmd() *cobra.Command {
+	var (
+		r reach
+		f admin.SessionFilter
+	)
+	cmd := &cobra.Command{
+		Use:     "list",
+		Short:   "List sessions by id",
+		Example: "  baton session list --owner n1 --limit 20 --json\n  baton session list --prefix cart- --limit 0",
+		Args:    cobra.NoArgs,
+	}
+	r.flags(cmd)
+	cmd.Flags().StringVar(&f.Owner, "owner", "", "only those that this node owns")
+	cmd.Flags().StringVar(&f.Prefix, "prefix", "", "only ids that begin with this")
+	cmd.Flags().StringVar(&f.After, "after", "", "only ids above this one: the last of a former listing")
+	cmd.Flags().IntVar(&f.Limit, "limit", sessionsListed, "at most this many (0: all)")
+	cmd.RunE = p.run(func(ctx context.Context, _ []string) error {
+		if f.Limit < 0 {
+			return usageError{errors.New("--limit must not be negative"), "baton session list"}
+		}
+		a, err := r.admin(ctx)
+		if err != nil {
+			return err
+		}
+		defer a.Close()
+		return p.listSessions(ctx, a, r.timeout, f)
+	})
+	return cmd
+}
+
+// sessionsListed is how many sessions are listed where nothing else is asked for.
+const sessionsListed = 100
+
+// listSessions prints sessions as they come, and says where the rest begins.
+func (p *program) listSessions(ctx context.Context, a *admin.Client, patience time.Duration, f admin.SessionFilter) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	// The time limit is for each answer, not for the whole listing.
+	late := time.AfterFunc(patience, func() { cancel(context.DeadlineExceeded) })
+	defer late.Stop()
+	limit := f.Limit
+	if limit > 0 {
+		f.Limit++ // to know whether there are more
+	}
+	var rows [][]string
+	n, last, more := 0, "", false
+	for s, err := range a.EachSession(ctx, f) {
+		if err != nil {
+			return err
+		}
+		late.Reset(patience)
+		if more = limit > 0 && n == limit; more {
+			break
+		}
+		n, last = n+1, s.ID
+		if p.global.json {
+			p.printJSON(s)
+		} else {
+			rows = append(rows, []string{s.ID, s.Owner, num(s.Epoch), num(s.Attached), expiry(s), size(s.Bytes)})
+		}
+	}
+	if !p.global.json {
+		table(p.Stdout, "ID OWNER EPOCH ATTACHED EXPIRES_IN BYTES", rows)
+	}
+	if more {
+		p.note("there are more sessions: go on with --after %q, or list all with --limit 0", last)
+	}
+	return nil
+}
+
+func expiry(s admin.SessionInfo) string {
+	if s.ExpiresInS < 0 {
+		return "never"
+	}
+	return (time.Duration(s.ExpiresInS) * time.Second).String()
+}
+
+func (p *program) sessionShowCmd() *cobra.Command {
+	return asks(p, &cobra.Command{
+		Use:     "show ID",
+		Short:   "Show a session's row",
+		Example: "  baton session show cart-7 --json",
+		Args:    cobra.ExactArgs(1),
+	}, func(ctx context.Context, a *admin.Client, args []string) (admin.SessionInfo, error) {
+		return a.Session(ctx, args[0])
+	}, func(s admin.SessionInfo) {
+		p.print(s, func(w io.Writer) { describeSession(w, s) })
+	})
+}
+
+func describeSession(w io.Writer, s admin.SessionInfo) {
+	fmt.Fprintf(w, "session %s\nowner %s (incarnation %d), epoch %d\nattached %d, ttl %s, expires in %s\n",
+		s.ID, cmp.Or(s.Owner, "none"), s.Incarnation, s.Epoch, s.Attached, time.Duration(s.TTLS)*time.Second, expiry(s))
+	fmt.Fprintf(w, "%s, next seq %d, acknowledged %d, migration %d, state %s\n", size(s.Bytes), s.NextSeq, s.AckedSeq, s.Migration, s.StateHash)
+	if s.Identity != "" {
+		fmt.Fprintf(w, "opened by %s\n", s.Identity)
+	}
+	for i, c := range s.Clients {
+		if i < len(s.ClientIdentities) && s.ClientIdentities[i] != "" {
+			c += ", " + s.ClientIdentities[i]
+		}
+		fmt.Fprintf(w, "client %s\n", c)
+	}
+}
+
+func (p *program) sessionExplainCmd() *cobra.Command {
+	return asks(p, &cobra.Command{
+		Use:     "explain ID",
+		Short:   "Show every owner a session had, and what operators did to it",
+		Example: "  baton session explain cart-7",
+		Args:    cobra.ExactArgs(1),
+	}, func(ctx context.Context, a *admin.Client, args []string) (admin.Explanation, error) {
+		return a.Explain(ctx, args[0])
+	}, func(e admin.Explanation) {
+		e.Changes = nonNil(e.Changes)
+		p.print(e, func(w io.Writer) { describeExplanation(w, e) })
+	})
+}
+
+func describeExplanation(w io.Writer, e admin.Explanation) {
+	var rows [][]string
+	for _, c := range e.Changes {
+		rows = append(rows, []string{num(c.Epoch), c.From, c.Owner, num(c.Incarnation), num(c.Index), c.At.Format("15:04:05.000"), c.Reason, c.By, num(c.Migration), micros(c.PauseUS)})
+	}
+	table(w, "EPOCH FROM OWNER INCARNATION INDEX AT REASON BY MIGRATION PAUSE", rows)
+	if e.Gone != "" {
+		fmt.Fprintf(w, "the session is no more: %s\n", e.Gone)
+	}
+	for _, c := range e.Acts {
+		fmt.Fprintf(w, "%s: %s by %s, %d times, without the secret; last at %s\n", c.Act, cmp.Or(c.Detail, e.ID), c.By, c.Times, c.At.Format(time.RFC3339))
+	}
+}

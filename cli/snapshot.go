@@ -1,0 +1,145 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/server"
+)
+
+// snapshotTimeout bounds a backup: its size is the cluster's state.
+const snapshotTimeout = 10 * time.Minute
+
+func (p *program) snapshotCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "snapshot",
+		Short: "Back up the whole cluster's state, and make a new cluster of a backup",
+		Example: "  baton snapshot save sessions.snap\n  baton snapshot inspect sessions.snap\n" +
+			"  baton snapshot restore sessions.snap --name n1 --data ./n1 --mgmt-addr 127.0.0.1:7401",
+		Args: cobra.ArbitraryArgs,
+		RunE: needSubcommand,
+	}
+	cmd.AddCommand(p.snapshotSaveCmd(), p.snapshotInspectCmd(), p.snapshotRestoreCmd())
+	return cmd
+}
+
+func (p *program) printSnapshot(info server.SnapshotInfo) {
+	p.print(info, func(w io.Writer) { describeSnapshot(w, info) })
+}
+
+func describeSnapshot(w io.Writer, i server.SnapshotInfo) {
+	fmt.Fprintf(w, "cluster      %s\nindex        %d\nepoch        %d\nsessions     %d, %d attached, %d migrating\nRedis keys   %d\nstate        %s of %s\nworkers      %s\nhash         %s\n",
+		i.ClusterID, i.Index, i.Epoch, i.Sessions, i.Attached, i.Migrations, i.Keys, size(i.ByteBudget.Used), size(i.ByteBudget.Limit), strings.Join(i.Workers, ", "), i.StateHash)
+	if i.Bytes > 0 {
+		fmt.Fprintf(w, "file         %s\n", size(uint64(i.Bytes)))
+	}
+}
+
+func (p *program) snapshotSaveCmd() *cobra.Command {
+	var r reach
+	cmd := &cobra.Command{
+		Use:   "save FILE",
+		Short: "Write a backup of the whole cluster's state",
+		Long: "Everything that was acknowledged before is in it. It is written beside FILE, verified, and then\n" +
+			"takes its name; a link is followed. If FILE is a pipe, a device, or - for standard output, the backup\n" +
+			"is verified in TMPDIR first.",
+		Example: "  baton snapshot save sessions.snap\n  baton snapshot save - | gzip > sessions.snap.gz",
+		Args:    cobra.ExactArgs(1),
+	}
+	r.flags(cmd)
+	if f := cmd.Flags().Lookup("timeout"); f != nil {
+		r.timeout, f.DefValue = snapshotTimeout, snapshotTimeout.String()
+	}
+	cmd.RunE = p.run(func(ctx context.Context, args []string) error {
+		return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
+			return p.saveSnapshot(ctx, a, args[0])
+		})
+	})
+	return cmd
+}
+
+// openSnapshot opens a backup for fn. The size of a stream is 0.
+func (p *program) openSnapshot(path string, fn func(r io.Reader, bytes int64) error) error {
+	if path == standardStream {
+		return fn(p.Stdin, 0)
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return localError{err}
+	}
+	defer func() { _ = f.Close() }()
+	st, err := f.Stat()
+	if err != nil {
+		return localError{err}
+	}
+	return fn(f, st.Size())
+}
+
+func (p *program) snapshotInspectCmd() *cobra.Command {
+	return &cobra.Command{
+		Use:     "inspect FILE",
+		Short:   "Verify a backup and print what it holds",
+		Example: "  baton snapshot inspect sessions.snap --json",
+		Args:    cobra.ExactArgs(1),
+		RunE: p.run(func(_ context.Context, args []string) error {
+			return p.openSnapshot(args[0], func(r io.Reader, bytes int64) error {
+				info, err := server.InspectSnapshot(r)
+				if err != nil {
+					return err
+				}
+				info.Bytes = bytes
+				p.printSnapshot(info)
+				return nil
+			})
+		}),
+	}
+}
+
+// newClusterFlags are those of both ways to a new cluster.
+func newClusterFlags(cmd *cobra.Command, c *server.NewCluster) {
+	f := cmd.Flags()
+	f.StringVar(&c.Data, "data", "", "data directory of the new cluster's first node; no node may run on it")
+	f.StringVar(&c.PKI, "pki", defaultPKI, "directory with the cluster's certificates")
+	f.Uint64Var(&c.EpochFloor, "epoch-floor", 0, "the highest epoch that anything outside has seen, if this machine's clock may be behind: without it the new cluster's epochs begin above the time in microseconds")
+	_ = cmd.MarkFlagRequired("data")
+}
+
+func (p *program) snapshotRestoreCmd() *cobra.Command {
+	var c server.NewCluster
+	cmd := &cobra.Command{
+		Use:   "restore FILE",
+		Short: "Make a new cluster of a backup",
+		Long: "Prepares the data directory of a new cluster's first node; start it with --join of its own address,\n" +
+			"and further nodes with empty directories and --join of its address. The new cluster has an identity\n" +
+			"and keys of its own: the former one, should it live, is a stranger to it, and clients of the two must\n" +
+			"not be mixed. What was acknowledged after the backup is lost. Sessions are detached and get owners\n" +
+			"six seconds after the start, when nothing of the former cluster can serve them any more.",
+		Example: "  baton snapshot restore sessions.snap --name n1 --data ./n1 --mgmt-addr 127.0.0.1:7401",
+		Args:    cobra.ExactArgs(1),
+	}
+	newClusterFlags(cmd, &c)
+	f := cmd.Flags()
+	f.StringVar(&c.Name, "name", "", "the first node's name; PKI holds NAME.crt and NAME.key")
+	f.StringVar(&c.MgmtAddr, "mgmt-addr", "", "HOST:PORT at which other nodes will reach its management port")
+	f.Var((*sizeFlag)(&c.ByteBudget), "byte-budget", "what all sessions of the new cluster may hold together, for example 8GiB (0: as in the backup)")
+	for _, name := range []string{"name", "mgmt-addr"} {
+		_ = cmd.MarkFlagRequired(name)
+	}
+	cmd.RunE = p.run(func(_ context.Context, args []string) error {
+		return p.openSnapshot(args[0], func(r io.Reader, _ int64) error {
+			info, err := server.Restore(c, r)
+			if err == nil {
+				p.printSnapshot(info)
+			}
+			return offline(err)
+		})
+	})
+	return cmd
+}

@@ -1,0 +1,160 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/server"
+)
+
+// standardStream is the file name of standard input or output.
+const standardStream = "-"
+
+// saveSnapshot writes a backup to a file, to the target of a link, or into a pipe or device, and
+// prints its summary.
+func (p *program) saveSnapshot(ctx context.Context, a *admin.Client, path string) error {
+	target, err := os.Stat(path)
+	var info server.SnapshotInfo
+	switch {
+	case path == standardStream || err == nil && isSameFile(p.Stdout, target):
+		out := p.Stdout
+		if o, ok := out.(*output); ok {
+			out = o.Writer // a reader that has left is an error here
+		}
+		p.Stdout = p.Stderr // for the summary, or the error
+		info, err = streamSnapshot(ctx, a, func(r io.Reader) error {
+			_, err := io.Copy(out, r)
+			return err
+		})
+	case errors.Is(err, fs.ErrNotExist):
+		if to, err := os.Readlink(path); err == nil {
+			return localError{fmt.Errorf("%s is a link to %s, which does not exist: name that file instead", path, to)}
+		}
+		info, err = replaceWithSnapshot(ctx, a, path)
+	case err != nil:
+		return localError{err}
+	case target.IsDir():
+		return localError{fmt.Errorf("%s is a directory: name a file", path)}
+	case target.Mode().IsRegular():
+		if path, err = filepath.EvalSymlinks(path); err != nil {
+			return localError{err}
+		}
+		info, err = replaceWithSnapshot(ctx, a, path)
+	default:
+		info, err = streamSnapshot(ctx, a, func(r io.Reader) error { return copyInto(path, r) })
+	}
+	if err == nil {
+		p.printSnapshot(info)
+	}
+	return err
+}
+
+// isSameFile reports whether w writes to the file.
+func isSameFile(w io.Writer, file fs.FileInfo) bool {
+	if o, ok := w.(*output); ok {
+		w = o.Writer
+	}
+	f, ok := w.(*os.File)
+	if !ok {
+		return false
+	}
+	own, err := f.Stat()
+	return err == nil && os.SameFile(own, file)
+}
+
+// copyInto writes to a pipe or device that exists.
+func copyInto(path string, r io.Reader) error {
+	f, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(f, r)
+	return errors.Join(err, f.Close())
+}
+
+// downloadSnapshot writes a backup to f and verifies it.
+func downloadSnapshot(ctx context.Context, a *admin.Client, f *os.File) (info server.SnapshotInfo, err error) {
+	n, err := a.SaveSnapshot(ctx, f)
+	if err != nil {
+		return info, err
+	}
+	info, err = server.InspectSnapshot(io.NewSectionReader(f, 0, n))
+	info.Bytes = n
+	return info, err
+}
+
+// streamSnapshot passes a backup to write once it is verified, which takes a temporary file.
+func streamSnapshot(ctx context.Context, a *admin.Client, write func(io.Reader) error) (info server.SnapshotInfo, err error) {
+	f, err := os.CreateTemp("", "baton-snapshot-*")
+	if err != nil {
+		return info, localError{fmt.Errorf("%w; set TMPDIR to a directory with room for the backup", err)}
+	}
+	defer f.Close()
+	if err := os.Remove(f.Name()); err != nil {
+		return info, localError{err}
+	}
+	if info, err = downloadSnapshot(ctx, a, f); err != nil {
+		return info, err
+	}
+	written := make(chan error, 1)
+	go func() { written <- write(io.NewSectionReader(f, 0, info.Bytes)) }() // a pipe blocks until it is read
+	select {
+	case err = <-written:
+	case <-ctx.Done():
+		err = ctx.Err()
+	}
+	if err != nil {
+		return info, localError{fmt.Errorf("the backup was not written in full: %w", err)}
+	}
+	return info, nil
+}
+
+// replaceWithSnapshot leaves a whole, synced and verified file at path, or changes nothing.
+func replaceWithSnapshot(ctx context.Context, a *admin.Client, path string) (info server.SnapshotInfo, err error) {
+	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".part-*")
+	if err != nil {
+		return info, localError{err}
+	}
+	defer func() {
+		_ = f.Close()
+		if err != nil {
+			_ = os.Remove(f.Name())
+		}
+	}()
+	if info, err = downloadSnapshot(ctx, a, f); err != nil {
+		return info, err
+	}
+	if err = f.Sync(); err == nil {
+		err = os.Rename(f.Name(), path)
+	}
+	if err == nil {
+		err = syncNames(filepath.Dir(path))
+	}
+	if err != nil {
+		return info, localError{err}
+	}
+	return info, nil
+}
+
+// syncNames makes the names in a directory durable.
+func syncNames(dir string) error {
+	d, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	return errors.Join(d.Sync(), d.Close())
+}
+
+// refuseStandardOutput is for commands that write files only.
+func refuseStandardOutput(path, command string) error {
+	if path != standardStream {
+		return nil
+	}
+	return usageError{errors.New("this command cannot write to standard output: name a file"), command}
+}

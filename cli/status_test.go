@@ -1,0 +1,20 @@
+package cli
+
+import (
+	"testing"
+
+	"github.com/baton-cluster/baton/admin"
+)
+
+// TestAdviceOnDrainedNodes says that they take sessions when no other node does.
+func TestAdviceOnDrainedNodes(t *testing.T) {
+	for other, want := range map[string]string{
+		"active": "n1 takes no sessions, because it was drained by ann: baton undrain n1",
+		"fenced": "n1 takes sessions only while no other node does, because it was drained by ann: baton undrain n1",
+	} {
+		got := advice(admin.Status{Nodes: []admin.NodeStatus{{Name: "n1", State: "draining", DrainedBy: "ann"}, {Name: "n2", State: other}}})
+		if len(got) != 1 || got[0] != want {
+			t.Errorf("beside one that is %s: %q", other, got)
+		}
+	}
+}

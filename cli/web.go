@@ -1,0 +1,40 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-cluster/baton/admin"
+)
+
+func (p *program) webCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "web",
+		Short:   "What pages need to connect to the cluster",
+		Example: "  baton web hashes",
+		Args:    cobra.ArbitraryArgs,
+		RunE:    needSubcommand,
+	}
+	cmd.AddCommand(p.webHashesCmd())
+	return cmd
+}
+
+func (p *program) webHashesCmd() *cobra.Command {
+	return asks(p, &cobra.Command{
+		Use:   "hashes",
+		Short: "List the hashes of the cluster's web certificates for development",
+		Long: "Nodes without --web-cert show browsers a certificate that all of them derive from the cluster's key ring.\n" +
+			"A page names it by its hash: open(nodes, {hashes}). The list has this week's and the next week's.\n" +
+			"A page that connects to http:// addresses asks the node for them by itself.",
+		Example: "  baton web hashes --json",
+		Args:    cobra.NoArgs,
+	}, func(ctx context.Context, a *admin.Client, _ []string) (admin.WebHashes, error) {
+		return a.WebHashes(ctx)
+	}, func(web admin.WebHashes) {
+		p.print(web, func(w io.Writer) { fmt.Fprintln(w, strings.Join(web.Hashes, "\n")) })
+	})
+}

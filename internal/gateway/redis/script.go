@@ -1,0 +1,338 @@
+package redis
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"math"
+	"runtime/debug"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/baton-cluster/baton/internal/gateway/redis/lua"
+	"github.com/baton-cluster/baton/internal/keyspace"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// scriptCall is one run of a script, or of a transaction with scripts.
+type scriptCall struct {
+	user        *user
+	script      *script
+	transaction func(*keyspace.Draft) (work int, err error) // in place of script
+	db          database
+	resp3       bool
+	keys, args  [][]byte
+	placed      [][]byte // keys, as the cluster has them
+	reply       []byte   // of the last attempt
+
+	// Of the attempt that is running:
+	draft *keyspace.Draft
+	work  int // of the commands that the script has called, without their operations
+}
+
+// write is the reply of the call's task.
+func (s *scriptCall) write(w *writer, _ []*wire.KeyReply) { w.b = append(w.b, s.reply...) }
+
+// replyBytes returns the size of the reply; s may be nil.
+func (s *scriptCall) replyBytes() int {
+	if s == nil {
+		return 0
+	}
+	return len(s.reply)
+}
+
+// workScript is the work of preparing a run, and workStep that of a step of the interpreter.
+const workScript, workStep = 20_000, 50
+
+// try runs the script on a draft, sets the reply and returns the work. As in Redis, a script that
+// fails keeps what it did until then.
+func (s *scriptCall) try(d *keyspace.Draft) (work int) {
+	w := &writer{resp3: s.resp3}
+	defer func() {
+		if p := recover(); p != nil {
+			s.user.s.cfg.Log.Error("a script panicked", "panic", p, "stack", string(debug.Stack()))
+			w.b = []byte("-ERR the script failed in an unexpected way\r\n")
+		}
+		s.draft, s.reply = nil, w.b // the reply may have to wait for its client
+	}()
+	s.draft, s.work = d, 0
+	v, used, err := s.script.Run(s.globals())
+	if err == nil {
+		err = w.lua(v, 0)
+	}
+	if err != nil {
+		text := err.Error()
+		if raised := (*lua.Error)(nil); !errors.As(err, &raised) || !raised.IsReply() {
+			text = "ERR " + strings.TrimPrefix(text, "ERR ")
+		}
+		w.b = nil
+		w.err(clean([]byte(text)))
+	}
+	return workScript + used.Steps*workStep + used.Bytes + s.work + len(s.args)*workArgument + len(w.b)*workResultByte
+}
+
+// workResultByte is the work of a byte of a script's result, which may be a quarter of a value.
+const workResultByte = 8
+
+func (s *scriptCall) globals() map[string]lua.Value {
+	list := func(args [][]byte) *lua.Table {
+		values := make([]lua.Value, len(args))
+		for i, a := range args {
+			values[i] = string(a)
+		}
+		return lua.List(values...)
+	}
+	one := func(name string, f func(string) lua.Value) *lua.Func {
+		return &lua.Func{Call: func(args []lua.Value) []lua.Value {
+			text, ok := lua.At(args, 0).(string)
+			if !ok || len(args) != 1 {
+				lua.Abort("redis.%s takes one string", name)
+			}
+			s.spend(2 * len(text))
+			return []lua.Value{f(text)}
+		}}
+	}
+	redis := lua.Library("redis", map[string]lua.Value{
+		"call": &lua.Func{Call: func(args []lua.Value) []lua.Value {
+			v := s.call(args)
+			if t, ok := v.(*lua.Table); ok && t.Get("err") != nil {
+				lua.Raise(t)
+			}
+			return []lua.Value{v}
+		}},
+		"pcall":              &lua.Func{Call: func(args []lua.Value) []lua.Value { return []lua.Value{s.call(args)} }},
+		"status_reply":       one("status_reply", func(text string) lua.Value { return named("ok", text) }),
+		"error_reply":        one("error_reply", errorReply),
+		"sha1hex":            &lua.Func{Call: s.sha1hex},
+		"log":                &lua.Func{Call: discardLog},
+		"replicate_commands": &lua.Func{Call: func([]lua.Value) []lua.Value { return []lua.Value{true} }},
+		"LOG_DEBUG":          0.0, "LOG_VERBOSE": 1.0, "LOG_NOTICE": 2.0, "LOG_WARNING": 3.0,
+	})
+	return map[string]lua.Value{"redis": redis, "KEYS": list(s.keys), "ARGV": list(s.args)}
+}
+
+func (s *scriptCall) sha1hex(args []lua.Value) []lua.Value {
+	if len(args) != 1 {
+		lua.Abort("redis.sha1hex takes one argument")
+	}
+	text, _ := lua.ToString(args[0]) // Redis takes other values for empty
+	s.spend(2 * len(text))
+	return []lua.Value{scriptHash([]byte(text))}
+}
+
+// discardLog is redis.log, which writes nothing.
+func discardLog(args []lua.Value) []lua.Value {
+	if level, ok := lua.At(args, 0).(float64); !ok || level < 0 || level > 3 || len(args) < 2 {
+		lua.Abort("redis.log takes a level and a message")
+	}
+	return nil
+}
+
+// errorReply is redis.error_reply. A text of one word has no code, and gets ERR.
+func errorReply(text string) lua.Value {
+	if strings.Contains(text, "\x00") {
+		lua.Abort("redis.error_reply takes no zero bytes")
+	}
+	code, rest, ok := strings.Cut(strings.TrimPrefix(text, "-"), " ")
+	if !ok {
+		code, rest = "ERR", code
+	}
+	return named("err", code+" "+strings.Trim(rest, "\r\n"))
+}
+
+func named(field, text string) *lua.Table {
+	t := &lua.Table{}
+	t.Set(field, text)
+	return t
+}
+
+// spend counts work of the commands that the script calls.
+func (s *scriptCall) spend(work int) {
+	if s.work += work; s.work > keyspace.WorkMax {
+		lua.Abort("the commands of the script read or write too much")
+	}
+}
+
+// keylessInScripts are the commands without a key that a script may call.
+var keylessInScripts = []string{"ping", "echo", "time", "publish", "spublish"}
+
+// call runs a command that a script calls. An error is a table with the field err. An error that
+// Redis would not have ends the script.
+func (s *scriptCall) call(values []lua.Value) lua.Value {
+	s.spend(4*workCommand + len(s.placed)*10)
+	t, err := s.parse(values)
+	if errors.As(err, new(refusal)) {
+		return named("err", err.Error())
+	}
+	var replies []*wire.KeyReply
+	if err == nil {
+		replies = s.draft.Do(s.user.s.timed(t.ops))
+	}
+	for _, r := range replies {
+		if r.GetCode() != wire.Code_OK && r.GetCode() != wire.Code_BAD_REQUEST {
+			err = errorOf(r)
+		}
+	}
+	if err != nil {
+		lua.Abort("%s", err)
+	}
+	w := &writer{}
+	t.reply(w, replies)
+	r, err := (&link{r: bufio.NewReaderSize(bytes.NewReader(w.b), 1<<10)}).read(0)
+	if err != nil {
+		lua.Abort("%s", err)
+	}
+	return s.value(&r)
+}
+
+// parse makes the task of a command that a script calls.
+func (s *scriptCall) parse(values []lua.Value) (*task, error) {
+	args := make([][]byte, len(values))
+	for i, v := range values {
+		switch v := v.(type) {
+		case string:
+			args[i] = []byte(v)
+		case float64:
+			args[i] = []byte(formatArgument(v))
+		default:
+			return nil, refusal("ERR Lua redis lib command arguments must be strings or integers")
+		}
+		s.spend(workArgument + 2*len(args[i]))
+	}
+	if len(args) == 0 {
+		return nil, refusal("ERR Please specify at least one argument for this redis lib call")
+	}
+	switch cmd := lookup(args[0]); {
+	case cmd == nil:
+		return nil, unsupported(unknown(args).Error())
+	case !cmd.accepts(len(args)):
+		return nil, refusal("ERR Wrong number of args calling Redis command from script")
+	case cmd.name == "watch" || cmd.keys == none && !slices.Contains(keylessInScripts, cmd.name):
+		return nil, unsupported("ERR This Redis command is not allowed from script")
+	default:
+		t, err := (&conn{s: s.user.s, user: s.user, atomic: true, settings: settings{db: s.db}}).parse(cmd, args)
+		if err != nil {
+			return nil, err
+		}
+		return t, s.permit(t)
+	}
+}
+
+// formatArgument returns a number as Redis passes it to a command.
+func formatArgument(n float64) string {
+	if n != n {
+		lua.Abort("the argument of a command is not a number (NaN)")
+	}
+	return formatScore(n)
+}
+
+// permit returns why the script may not run a task.
+func (s *scriptCall) permit(t *task) error {
+	for _, op := range t.ops {
+		if publishes(op) {
+			if t.err != nil {
+				return errNoChannel
+			}
+			continue
+		}
+		s.spend(len(s.placed) * 10)
+		for _, key := range keysOf(op) {
+			if t.err != nil || !slices.ContainsFunc(s.placed, func(k []byte) bool { return bytes.Equal(k, key) }) {
+				return unsupported("ERR Script attempted to access a key that is not in KEYS")
+			}
+		}
+	}
+	return nil
+}
+
+// value returns a reply as scripts see it.
+func (s *scriptCall) value(r *reply) lua.Value {
+	s.spend(200 + len(r.text))
+	switch {
+	case r.null:
+		return false
+	case r.kind == '+':
+		return named("ok", string(r.text))
+	case r.kind == '-':
+		return named("err", string(r.text))
+	case r.kind == ':':
+		n, _ := strconv.ParseFloat(string(r.text), 64)
+		return n
+	case r.kind == '*':
+		values := make([]lua.Value, len(r.items))
+		for i := range r.items {
+			values[i] = s.value(&r.items[i])
+		}
+		return lua.List(values...)
+	}
+	return string(r.text)
+}
+
+const (
+	// scriptReplyMax bounds what a script returns, scriptDepthMax how deeply it is nested.
+	scriptReplyMax = 4 << 20
+	scriptDepthMax = 8
+)
+
+var errResultSize = unsupported("ERR the script's result is too large")
+
+// lua writes the result of a script.
+func (w *writer) lua(v lua.Value, depth int) error {
+	switch v := v.(type) {
+	case string:
+		w.text(v)
+	case float64:
+		n := int64(math.MinInt64) // what Redis makes of numbers that are out of range
+		if -1<<63 <= v && v < 1<<63 {
+			n = int64(v)
+		}
+		w.number(n)
+	case *lua.Table:
+		if err := w.luaTable(v, depth); err != nil {
+			return err
+		}
+	default:
+		if v == true {
+			w.number(1)
+			break
+		}
+		w.null()
+	}
+	if len(w.b) > scriptReplyMax {
+		return errResultSize
+	}
+	return nil
+}
+
+func (w *writer) luaTable(t *lua.Table, depth int) error {
+	for _, line := range []struct {
+		field string
+		kind  byte
+	}{{"err", '-'}, {"ok", '+'}} {
+		if text, ok := t.Get(line.field).(string); ok {
+			text, _, _ = strings.Cut(text, "\x00")
+			w.line(line.kind, clean([]byte(text)))
+			return nil
+		}
+	}
+	for _, field := range []string{"double", "big_number", "verbatim_string", "map", "set"} {
+		if t.Get(field) != nil {
+			return unsupported("ERR a result with the field " + field + " is not supported")
+		}
+	}
+	count := 0
+	for t.Get(float64(count+1)) != nil {
+		count++
+	}
+	w.array(count)
+	for i := range count {
+		if depth == scriptDepthMax {
+			return errResultSize
+		}
+		if err := w.lua(t.Get(float64(i+1)), depth+1); err != nil {
+			return err
+		}
+	}
+	return nil
+}

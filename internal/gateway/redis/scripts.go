@@ -1,0 +1,144 @@
+package redis
+
+import (
+	"crypto/sha1" //nolint:gosec // it names scripts, as Redis has it
+	"encoding/hex"
+	"regexp"
+	"strings"
+	"sync"
+
+	"github.com/baton-cluster/baton/internal/gateway/redis/lua"
+	"github.com/baton-cluster/baton/internal/keyspace"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// scripts are those that one user sent. They are named by the hashes of their texts.
+type scripts struct {
+	mu     sync.Mutex
+	byHash map[string]*script
+	bytes  int
+	lanes  [16]scriptLane
+}
+
+// scriptsBytesMax bounds the remembered texts, with scriptBytes for each besides. When they are more,
+// all are forgotten: clients then get NOSCRIPT, as after a restart of Redis, and send the text again.
+const scriptsBytesMax, scriptBytes = 1 << 20, 64
+
+type script struct {
+	*lua.Script
+	deleteIf bool // it is deleteIfScript
+}
+
+func scriptHash(text []byte) string {
+	h := sha1.Sum(text) //nolint:gosec // see the import
+	return hex.EncodeToString(h[:])
+}
+
+func (s *scripts) find(hash []byte) *script {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.byHash[strings.ToLower(string(hash))]
+}
+
+// add returns the script with a text, and its hash.
+func (s *scripts) add(text []byte) (*script, string, error) {
+	hash := scriptHash(text)
+	if known := s.find([]byte(hash)); known != nil {
+		return known, hash, nil
+	}
+	parsed, err := lua.Parse(string(text))
+	if err != nil {
+		return nil, "", refusal("ERR Error compiling script (new function): " + clean([]byte(err.Error())))
+	}
+	added := &script{Script: parsed, deleteIf: deleteIfPattern.Match(text)}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.bytes += scriptBytes + len(text); s.bytes > scriptsBytesMax || s.byHash == nil {
+		s.byHash, s.bytes = map[string]*script{}, scriptBytes+len(text)
+	}
+	s.byHash[hash] = added
+	return added, hash, nil
+}
+
+// workCompile is the work of compiling a script, for each byte.
+const workCompile = 200
+
+// compile adds a script to those of the connection's user, who pays for it.
+func (c *conn) compile(text []byte) (s *script, hash string, err error) {
+	hash = scriptHash(text)
+	if s = c.user.scripts.find([]byte(hash)); s != nil {
+		return s, hash, nil
+	}
+	work := workSyscalls + min(len(text), lua.SourceBytesMax)*workCompile
+	if c.atomic { // EXEC counts the work of all its commands
+		c.work += work
+		work = 0
+	}
+	c.user.compute(func() int {
+		s, hash, err = c.user.scripts.add(text)
+		return work
+	})
+	return s, hash, err
+}
+
+// deleteIfScript is how most clients release a lock. The cluster has an operation that does the same
+// in one step. deleteIfPattern matches it with any blanks and quotes.
+const deleteIfScript = `if redis.call("get",KEYS[1]) == ARGV[1] then return redis.call("del",KEYS[1]) else return 0 end`
+
+var deleteIfPattern = regexp.MustCompile(strings.NewReplacer(" ", `\s*`, "_", `\s+`).Replace(
+	`^ if_redis\.call\( (?i:"get"|'get') , KEYS\[1\] \) == ARGV\[1\] then_return_redis\.call\( (?i:"del"|'del') , KEYS\[1\] \) ;? else_return_0(?:_| ; )end ;? $`))
+
+// scriptCommand is SCRIPT LOAD text, SCRIPT EXISTS hash… or SCRIPT FLUSH.
+func scriptCommand(c *conn, a [][]byte) (*task, error) {
+	s := &c.user.scripts
+	switch sub := strings.ToLower(string(a[1])); {
+	case sub == "load" && len(a) == 3:
+		_, hash, err := c.compile(a[2])
+		if err != nil {
+			return nil, err
+		}
+		return say(func(w *writer) { w.text(hash) })
+	case sub == "exists" && len(a) > 2:
+		var known writer
+		known.array(len(a) - 2)
+		for _, hash := range a[2:] {
+			present(&known, &wire.KeyReply{None: s.find(hash) == nil})
+		}
+		return say(func(w *writer) { w.b = append(w.b, known.b...) })
+	case sub == "flush" && checkFlushMode(a[1:]) == nil:
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.byHash, s.bytes = nil, 0
+		return sayOK()
+	}
+	return nil, refusef("ERR unknown subcommand or wrong number of arguments for '%s'. Try SCRIPT HELP.", clean(a[1]))
+}
+
+// eval is EVAL text keys key… argument…, or EVALSHA with the text's hash.
+func eval(c *conn, a [][]byte) (*task, error) {
+	count, err := integer(a[2])
+	switch {
+	case err != nil:
+		return nil, err
+	case count < 0:
+		return nil, refusal("ERR Number of keys can't be negative")
+	case count > int64(len(a)-3):
+		return nil, refusal("ERR Number of keys can't be greater than number of args")
+	case count > queuedMax || commandBytes(a) > opsBytesMax:
+		return nil, errCommandSize
+	}
+	var s *script
+	if strings.EqualFold(string(a[0]), "evalsha") {
+		if s = c.user.scripts.find(a[1]); s == nil {
+			return nil, refusal("NOSCRIPT No matching script. Please use EVAL.")
+		}
+	} else if s, _, err = c.compile(a[1]); err != nil {
+		return nil, err
+	}
+	keys, args := a[3:3+count], a[3+count:]
+	if s.deleteIf && len(keys) == 1 && len(args) > 0 {
+		return ask(&wire.KeyOp{Kind: opDeleteIf, Key: keys[0], Args: args[:1]}, number)
+	}
+	call := &scriptCall{user: c.user, script: s, db: c.db, resp3: c.resp3, keys: keys, placed: c.db.names(keys), args: args}
+	return &task{ops: keyspace.Records(keys), script: call, reply: call.write}, nil
+}
