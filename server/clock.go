@@ -1,9 +1,12 @@
 package server
 
 import (
+	"context"
+	"log/slog"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/membership"
 )
 
 // clockEvery is how often a node compares its clock with those of the others.
@@ -14,14 +17,14 @@ const clockEvery = 10 * time.Second
 func (n *Node) wall() time.Time { return n.cfg.Clock.Wall().Add(-n.members.ClockAhead()) }
 
 // watchClock logs that this node's clock is wrong, and that it is right again.
-func (n *Node) watchClock() {
-	for wrong := false; env.Sleep(n.ctx, n.cfg.Clock, clockEvery) == nil; {
-		ahead := n.members.ClockAhead()
+func watchClock(ctx context.Context, members *membership.Members, clock env.Clock, log *slog.Logger) {
+	for wrong := false; env.Sleep(ctx, clock, clockEvery) == nil; {
+		ahead := members.ClockAhead()
 		switch {
 		case ahead != 0 && !wrong:
-			n.cfg.Log.Warn("this machine's clock differs from those of most nodes: set it right, for example with NTP", "ahead", ahead.Round(time.Second))
+			log.Warn("this machine's clock differs from those of most nodes: set it right, for example with NTP", "ahead", ahead.Round(time.Second))
 		case ahead == 0 && wrong:
-			n.cfg.Log.Info("this machine's clock is right again")
+			log.Info("this machine's clock is right again")
 		}
 		wrong = ahead != 0
 	}

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"log/slog"
 	"runtime/debug"
 	"sync"
 	"time"
@@ -45,17 +46,27 @@ func RejectMove(reason string) Confirmation { return director.Reject(reason) }
 // asked for again.
 func DeferMove(reason string, after time.Duration) Confirmation { return director.Defer(reason, after) }
 
+// moveConfirmer decides whether this node agrees to a move, as its source or target.
+type moveConfirmer struct {
+	self    string                                        // this node's id
+	app     func(context.Context, MoveOffer) Confirmation // Config.ConfirmMove; may be nil
+	stalled func() bool                                   // the worker's proposals get no results
+	nameOf  func(id string) string
+	log     *slog.Logger
+	asked   sync.Map // the sessions for which a call of app is still running
+}
+
 // confirmMoves answers the director about moves off or onto this node.
-func (n *Node) confirmMoves(ctx context.Context, req *wire.ConfirmReq) (*wire.ConfirmResp, error) {
+func (m *moveConfirmer) confirmMoves(ctx context.Context, req *wire.ConfirmReq) (*wire.ConfirmResp, error) {
 	resp := &wire.ConfirmResp{Answers: make([]*wire.MoveAnswer, len(req.GetOffers()))}
 	var wg sync.WaitGroup
 	for i, o := range req.GetOffers() {
-		c := n.fit(o)
-		if c.Verdict != wire.Verdict_VERDICT_ACCEPT || n.cfg.ConfirmMove == nil {
+		c := m.fit(o)
+		if c.Verdict != wire.Verdict_VERDICT_ACCEPT || m.app == nil {
 			resp.Answers[i] = c.Proto()
 			continue
 		}
-		wg.Go(func() { resp.Answers[i] = n.askApp(ctx, o).Proto() })
+		wg.Go(func() { resp.Answers[i] = m.askApp(ctx, o).Proto() })
 	}
 	wg.Wait()
 	return resp, nil
@@ -63,8 +74,8 @@ func (n *Node) confirmMoves(ctx context.Context, req *wire.ConfirmReq) (*wire.Co
 
 // fit is the node's own answer: a target whose commands do not come back would
 // only make its new sessions wait.
-func (n *Node) fit(o *wire.MoveOffer) Confirmation {
-	if o.GetTarget().GetWorker() == n.id && n.worker.Stalled() {
+func (m *moveConfirmer) fit(o *wire.MoveOffer) Confirmation {
+	if o.GetTarget().GetWorker() == m.self && m.stalled() {
 		return director.Defer("the target cannot reach the log at the moment", overloadedFor)
 	}
 	return director.Accept()
@@ -72,9 +83,9 @@ func (n *Node) fit(o *wire.MoveOffer) Confirmation {
 
 // askApp waits for the application no longer than it said it would, and asks it nothing
 // of a session of which it owes an answer still.
-func (n *Node) askApp(ctx context.Context, o *wire.MoveOffer) Confirmation {
+func (m *moveConfirmer) askApp(ctx context.Context, o *wire.MoveOffer) Confirmation {
 	late := director.Defer("the application did not answer in time", confirmTime)
-	if _, owed := n.asked.LoadOrStore(o.GetSession(), true); owed {
+	if _, owed := m.asked.LoadOrStore(o.GetSession(), true); owed {
 		return late
 	}
 	ctx, cancel := context.WithTimeout(ctx, confirmTime)
@@ -82,8 +93,8 @@ func (n *Node) askApp(ctx context.Context, o *wire.MoveOffer) Confirmation {
 	go func() { // for as long as the application likes: Go cannot end it
 		defer cancel()
 		answer <- func() Confirmation {
-			defer n.asked.Delete(o.GetSession()) // first: the next question may come at once
-			return n.callApp(ctx, o)
+			defer m.asked.Delete(o.GetSession()) // first: the next question may come at once
+			return m.callApp(ctx, o)
 		}()
 	}()
 	select {
@@ -95,16 +106,16 @@ func (n *Node) askApp(ctx context.Context, o *wire.MoveOffer) Confirmation {
 }
 
 // callApp has a panic of the application keep the session where it is.
-func (n *Node) callApp(ctx context.Context, o *wire.MoveOffer) (c Confirmation) {
+func (m *moveConfirmer) callApp(ctx context.Context, o *wire.MoveOffer) (c Confirmation) {
 	defer func() {
 		if p := recover(); p != nil {
-			n.cfg.Log.Error("ConfirmMove panicked", "session", o.GetSession(), "panic", p, "stack", string(debug.Stack()))
+			m.log.Error("ConfirmMove panicked", "session", o.GetSession(), "panic", p, "stack", string(debug.Stack()))
 			c = director.Reject("the application failed when it was asked")
 		}
 	}()
-	return n.cfg.ConfirmMove(ctx, MoveOffer{
-		Session: o.GetSession(), From: n.roster.Name(o.GetSource().GetWorker()), To: n.roster.Name(o.GetTarget().GetWorker()),
-		Leaving: o.GetSource().GetWorker() == n.id, Attached: o.GetAttached(), Reason: operator.ReasonName(o.GetReason()),
+	return m.app(ctx, MoveOffer{
+		Session: o.GetSession(), From: m.nameOf(o.GetSource().GetWorker()), To: m.nameOf(o.GetTarget().GetWorker()),
+		Leaving: o.GetSource().GetWorker() == m.self, Attached: o.GetAttached(), Reason: operator.ReasonName(o.GetReason()),
 		Priority: o.GetPriority(), By: o.GetBy(),
 	})
 }

@@ -2,6 +2,7 @@ package server
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
@@ -66,14 +67,25 @@ const unknownAfter = 5 * time.Second
 
 // liveness completes gossip's opinion for workers that gossip never met.
 type liveness struct {
-	clock  env.Clock
-	gossip func(id string) (alive, known bool)
-	mu     sync.Mutex
-	since  map[string]time.Duration
+	clock   env.Clock
+	gossip  func(id string) (alive, known bool)
+	mu      sync.Mutex
+	since   map[string]time.Duration
+	changed atomic.Pointer[func()] // see onChange
 }
 
 func newLiveness(clock env.Clock, gossip func(string) (bool, bool)) *liveness {
 	return &liveness{clock: clock, gossip: gossip, since: make(map[string]time.Duration)}
+}
+
+// onChange sets the function that notify calls. Gossip starts before its subscriber exists.
+func (d *liveness) onChange(fn func()) { d.changed.Store(&fn) }
+
+// notify reports that gossip has changed its opinion of a node.
+func (d *liveness) notify() {
+	if fn := d.changed.Load(); fn != nil {
+		(*fn)()
+	}
 }
 
 func (d *liveness) alive(id string) (alive, known bool) {

@@ -1,12 +1,15 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"syscall"
 	"time"
 
 	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/incarnation"
 	"github.com/baton-cluster/baton/internal/lease"
 	"github.com/baton-cluster/baton/internal/roster"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -48,35 +51,44 @@ func (c Config) askedLease() time.Duration {
 const leaseWAN = 3 * time.Second
 
 // fencing is what the director needs to fence a worker.
-type fencing struct{ n *Node }
+type fencing struct {
+	self    string // this node's id
+	cluster *cluster.Cluster
+	deaths  *incarnation.Deaths
+	locator *incarnation.Locator
+	network env.Network
+}
 
-func (f fencing) Electorate() lease.Electorate { return f.n.cluster.Electorate() }
+func (f fencing) Electorate() lease.Electorate { return f.cluster.Electorate() }
 
 func (f fencing) Ask(ctx context.Context, a lease.Request) (lease.Promise, error) {
-	return f.n.cluster.AskPromise(ctx, a)
+	return f.cluster.AskPromise(ctx, a)
 }
 
 func (f fencing) Own(incarnation uint64) lease.Promise {
-	return f.n.cluster.OwnPromise(incarnation)
+	return f.cluster.OwnPromise(incarnation)
 }
 
 // Refused reports whether the worker's management port refuses connections (its
 // machine is there, and the process is not), or the process there says itself that
 // the incarnation is over.
 func (f fencing) Refused(ctx context.Context, w *wire.WorkerRow) bool {
-	if w.GetId() == f.n.id {
+	if w.GetId() == f.self {
 		return false
 	}
-	c, err := f.n.cfg.Network.Dial(ctx, mgmtAddr(w))
+	c, err := f.network.Dial(ctx, mgmtAddr(w))
 	if err != nil {
 		return errors.Is(err, syscall.ECONNREFUSED)
 	}
 	_ = c.Close()
-	there, err := f.n.locator.Locate(ctx, mgmtAddr(w), w.GetId(), roster.CallTimeout)
+	there, err := f.locator.Locate(ctx, mgmtAddr(w), w.GetId(), roster.CallTimeout)
 	return err == nil && there.GetSelf() && there.GetIncarnation() != w.GetIncarnation()
 }
 
 // Ended implements director.Fencing.
 func (f fencing) Ended(worker string, incarnation uint64) bool {
-	return f.n.deaths.Ended(worker, incarnation)
+	return f.deaths.Ended(worker, incarnation)
 }
+
+// profile returns the name of the timing profile.
+func (c Config) profile() string { return cmp.Or(c.Profile, string(cluster.ProfileLAN)) }

@@ -4,10 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"time"
 
+	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/peer"
+	"github.com/baton-cluster/baton/internal/roster"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
@@ -21,61 +24,64 @@ const (
 	levelPatience = 10 * time.Minute
 )
 
+// levelRaiser raises the cluster's feature level after an upgrade of all nodes.
+type levelRaiser struct {
+	cluster *cluster.Cluster
+	roster  *roster.Roster
+	clock   env.Clock
+	log     *slog.Logger
+}
+
 // raiseLevel runs while this node leads. When every node of the cluster runs a build of the
 // feature level to, it lets the cluster use the commands of that level. An older node that
 // joins later stops with a message, instead of applying commands that it does not know. After
 // patience it warns, once, of a server that holds the cluster back.
-func (n *Node) raiseLevel(ctx context.Context, to uint32, patience time.Duration) {
-	late, warned := n.cfg.Clock.Now()+patience, false
+func (r levelRaiser) raiseLevel(ctx context.Context, to uint32, patience time.Duration) {
+	late, warned := r.clock.Now()+patience, false
 	for {
-		level := n.featureLevel()
+		var level uint32
+		r.cluster.FSM().View(func(st *store.Store) { level = st.FeatureLevel() })
 		if level >= to {
 			return
 		}
-		err := n.allOfLevel(ctx, to)
+		err := r.allOfLevel(ctx, to)
 		switch {
 		case err == nil:
 			raise := &wire.Command{Kind: &wire.Command_RaiseLevel{RaiseLevel: &wire.RaiseLevel{Level: to}}}
-			if _, err := n.cluster.ProposeWait(ctx, raise); err != nil {
-				n.cfg.Log.Debug("the feature level could not be raised: trying again", "err", err)
+			if _, err := r.cluster.ProposeWait(ctx, raise); err != nil {
+				r.log.Debug("the feature level could not be raised: trying again", "err", err)
 			}
-		case !warned && n.cfg.Clock.Now() >= late && ctx.Err() == nil:
+		case !warned && r.clock.Now() >= late && ctx.Err() == nil:
 			warned = true
-			n.cfg.Log.Warn("newer features stay off, because a server may be of an older version: upgrade it, or take it out with `baton raft remove` if it is dead",
+			r.log.Warn("newer features stay off, because a server may be of an older version: upgrade it, or take it out with `baton raft remove` if it is dead",
 				"why", err, "feature_level", level, "possible", to)
 		}
-		if env.Sleep(ctx, n.cfg.Clock, levelEvery) != nil {
+		if env.Sleep(ctx, r.clock, levelEvery) != nil {
 			return
 		}
 	}
-}
-
-// featureLevel returns the level of commands that the cluster uses.
-func (n *Node) featureLevel() (level uint32) {
-	n.cluster.FSM().View(func(st *store.Store) { level = st.FeatureLevel() })
-	return level
 }
 
 // allOfLevel returns nil if all servers answer, and are of a level at least. A server that
 // is down may come back as it was.
-func (n *Node) allOfLevel(ctx context.Context, level uint32) error {
-	servers := n.cluster.Servers()
+func (r levelRaiser) allOfLevel(ctx context.Context, level uint32) error {
+	servers := r.cluster.Servers()
 	if len(servers) == 0 {
 		return errors.New("the servers are not known at the moment")
 	}
 	for _, s := range servers {
-		if s.ID == n.id {
+		if s.ID == r.roster.Self {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(ctx, levelTime)
 		resp := &wire.LevelResp{}
-		err := peer.Invoke(ctx, n.peers, s.Addr, callLevel, &wire.LevelReq{}, resp)
+		err := peer.Invoke(ctx, r.roster.Peers, s.Addr, callLevel, &wire.LevelReq{}, resp)
 		cancel()
 		if err != nil {
-			return fmt.Errorf("%s does not answer: %w", n.roster.Name(s.ID), err)
+			return fmt.Errorf("%s does not answer: %w", r.roster.Name(s.ID), err)
 		}
 		if resp.GetLevel() < level {
-			return fmt.Errorf("%s is of feature level %d", n.roster.Name(s.ID), resp.GetLevel())
+			return fmt.Errorf("%s is of feature level %d", r.roster.Name(s.ID), resp.GetLevel())
 		}
 	}
 	return nil

@@ -54,7 +54,7 @@ func TestLevelWaitsForADeadServer(t *testing.T) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		n.raiseLevel(upgrade, wire.FeatureLevel+1, 0)
+		levelRaiser{n.cluster, n.roster, n.cfg.Clock, n.cfg.Log}.raiseLevel(upgrade, wire.FeatureLevel+1, 0)
 	}()
 	defer func() { stop(); <-ended }()
 	for {

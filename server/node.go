@@ -13,6 +13,7 @@ import (
 
 	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/internal/director"
+	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/gateway/redis"
 	"github.com/baton-cluster/baton/internal/incarnation"
 	"github.com/baton-cluster/baton/internal/keyring"
@@ -52,18 +53,18 @@ type Node struct {
 	peers     *peer.Peers
 	locator   *incarnation.Locator
 	liveness  *liveness
-	director  *director.Director
 	deaths    *incarnation.Deaths
 	members   *membership.Members
 	cluster   *cluster.Cluster
 	roster    *roster.Roster
 	keys      *keyring.Keyring
 	worker    *worker.Worker
+	confirmer *moveConfirmer
+	director  *director.Director
 	keeper    *incarnation.Keeper
 	departure *departure
 	access    *Access
 	operator  *operator.Operator
-	asked     sync.Map // sessions of which the application owes an answer: see askApp
 	calls     ownCalls // of this node's program to sessions
 	userPort  net.PacketConn
 	web       webPort
@@ -114,24 +115,26 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 // start brings the parts up, each after what it needs.
 func (n *Node) start(ctx context.Context) error {
 	steps := []func(context.Context) error{
-		n.openIdentity,   // certificate, key, data directory, id
-		n.openMonitor,    // health can be asked for from here on
-		n.openManagement, // bind the management port before it is advertised
-		n.seekOriginal,   // a copied data directory must not speak beside its original
-		n.openDirector,
-		n.awaitOwnName,   // a pod starts before its name can be looked up
-		n.openMembership, // gossip answers from the first moment on
-		n.openCluster,    // raft, and with it the replicated state
-		n.openKeyring,
-		n.openWorker, // the owner's side, not serving yet
-		n.openOperator,
-		n.serveManagement,
-		n.openUserPort,  // bind early: a port that is in use fails at once
-		n.joinCluster,   // find or form the cluster
-		n.serveUserPort, // with the cluster's keys; before registering, as what is registered is dialled
-		n.applyLimits,   // a setting that cannot hold ends the start before the node counts
-		n.register,      // get an incarnation: from here on sessions are served
-		n.openRedis,     // last: its clients are served at once
+		n.openIdentity,    // certificate, key, data directory, id
+		n.openMonitor,     // health checks work from here on
+		n.openManagement,  // bind the management port before it is advertised
+		n.seekOriginal,    // before a copied data directory can gossip or vote beside its original
+		n.awaitOwnName,    // a pod starts before its name can be looked up
+		n.openMembership,  // gossip, which Raft uses to find the other servers
+		n.openCluster,     // Raft, and with it the replicated state
+		n.openKeyring,     // the keys in that state
+		n.openWorker,      // it serves no session before it has registered
+		n.openDirector,    // it calls the worker
+		n.openKeeper,      // it registers the worker, and reports to the director
+		n.followLog,       // after all parts that receive events
+		n.openOperator,    // the admin API uses all of the above
+		n.serveManagement, // after all handlers are registered
+		n.openUserPort,    // bind early, so that a port in use fails at once
+		n.joinCluster,     // find or form the cluster
+		n.serveUserPort,   // needs the cluster's keys; clients dial it as soon as the worker registers
+		n.applyLimits,     // a conflicting limit ends the start before the worker registers
+		n.register,        // obtain an incarnation: sessions are served from here on
+		n.openRedis,       // last, because its clients are served at once
 	}
 	for _, step := range steps {
 		if err := step(ctx); err != nil {
@@ -191,10 +194,6 @@ func (n *Node) seekOriginal(ctx context.Context) error {
 	return n.until(ctx, func(ctx context.Context) error { return n.locator.CheckCopy(ctx, n.lock) })
 }
 
-// view calls fn with the replicated state. Unlike the FSM's own method, it can be passed to
-// parts that are constructed before Raft is opened.
-func (n *Node) view(fn func(*store.Store)) { n.cluster.FSM().View(fn) }
-
 // advertised returns the host:port for others: whole if it is given, or host and the
 // port that was bound.
 func advertised(whole, host string, bound net.Addr) string {
@@ -205,22 +204,8 @@ func advertised(whole, host string, bound net.Addr) string {
 	return net.JoinHostPort(host, port)
 }
 
-// openDirector prepares what runs while this node leads. It asks the other parts only then.
-func (n *Node) openDirector(context.Context) error {
-	n.liveness = newLiveness(n.cfg.Clock, func(id string) (bool, bool) { return n.members.Alive(id) })
-	n.director = director.NewDirector(director.DirectorConfig{
-		View:    n.view,
-		Propose: func(cmds []*wire.Command, done func([]*wire.Result, error)) { n.cluster.Propose(cmds, done) },
-		NowUS:   func() uint64 { return n.cluster.LogTimeUS() },
-		Clock:   n.cfg.Clock, Rand: rand.Reader, ClusterID: n.record.ClusterID, Self: n.id,
-		Alive: n.liveness.alive, Call: directorCalls{n}, Fencing: fencing{n}, Log: n.cfg.Log,
-		Tunables: director.Tunables{Placement: n.placement()},
-	})
-	return nil
-}
-
 func (n *Node) openMembership(context.Context) error {
-	timings, err := membership.ProfileNamed(n.profile())
+	timings, err := membership.ProfileNamed(n.cfg.profile())
 	if err != nil {
 		return err
 	}
@@ -229,17 +214,19 @@ func (n *Node) openMembership(context.Context) error {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "the management port %v cannot be had for UDP: %v", n.mgmt.Addr(), err)
 	}
 	n.deaths = incarnation.NewDeaths(incarnation.DeathsConfig{
-		Self: n.id, Ready: n.serves.Load, View: n.view, Log: n.cfg.Log,
+		Self: n.id, Ready: n.serves.Load, Log: n.cfg.Log,
+		View: func(fn func(*store.Store)) { n.cluster.FSM().View(fn) },
 		OnDeath: func(worker string) {
 			n.cluster.ServerEnded(worker)
 			n.director.Nudge()
 		},
 	})
+	n.liveness = newLiveness(n.cfg.Clock, func(id string) (bool, bool) { return n.members.Alive(id) })
 	n.members, err = membership.New(membership.Config{
 		ID: n.id, Name: n.cfg.Name, Network: n.cfg.Network, Clock: n.cfg.Clock, Packet: n.deaths.Intercept(packet), Advertise: n.mgmtAddr,
 		Key:  n.identity.FirstKey(purposeGossip),
-		Keys: func() [][]byte { return n.identity.ClusterKeys(purposeGossip) }, Dial: n.dialGossip,
-		ClusterID: n.record.ClusterID, Profile: timings, Log: n.cfg.Log, OnChange: n.director.Nudge,
+		Keys: func() [][]byte { return n.identity.ClusterKeys(purposeGossip) }, Dial: tlsDialer(n.cfg.Network, n.identity, rpcnet.ALPNGossip),
+		ClusterID: n.record.ClusterID, Profile: timings, Log: n.cfg.Log, OnChange: n.liveness.notify,
 	})
 	if err != nil {
 		_ = packet.Close()
@@ -247,44 +234,33 @@ func (n *Node) openMembership(context.Context) error {
 	}
 	n.onClose.add(func() { _ = n.members.Close() })
 	n.mgmt.Handle(rpcnet.ALPNGossip, n.members.Handle)
-	n.spawn(n.watchClock)
+	n.spawn(func() { watchClock(n.ctx, n.members, n.cfg.Clock, n.cfg.Log) })
 	return nil
 }
 
-func (n *Node) profile() string {
-	if n.cfg.Profile == "" {
-		return string(cluster.ProfileLAN)
+// tlsDialer returns a function that connects to the management port of a node, for one protocol.
+func tlsDialer(network env.Network, id *pki.Identity, alpn string) func(ctx context.Context, addr string) (net.Conn, error) {
+	return func(ctx context.Context, addr string) (net.Conn, error) {
+		raw, err := network.Dial(ctx, addr)
+		if err != nil {
+			return nil, err
+		}
+		c := rpcnet.CarrierOf(network).SecureClient(raw, id.PeerClient(alpn))
+		if err := c.HandshakeContext(ctx); err != nil {
+			_ = raw.Close()
+			return nil, err
+		}
+		return c, nil
 	}
-	return n.cfg.Profile
-}
-
-func (n *Node) dialGossip(ctx context.Context, addr string) (net.Conn, error) {
-	return n.dialTLS(ctx, addr, rpcnet.ALPNGossip)
-}
-
-func (n *Node) dialRaft(ctx context.Context, addr string) (net.Conn, error) {
-	return n.dialTLS(ctx, addr, rpcnet.ALPNRaft)
-}
-
-func (n *Node) dialTLS(ctx context.Context, addr, alpn string) (net.Conn, error) {
-	raw, err := n.cfg.Network.Dial(ctx, addr)
-	if err != nil {
-		return nil, err
-	}
-	c := rpcnet.CarrierOf(n.cfg.Network).SecureClient(raw, n.identity.PeerClient(alpn))
-	if err := c.HandshakeContext(ctx); err != nil {
-		_ = raw.Close()
-		return nil, err
-	}
-	return c, nil
 }
 
 func (n *Node) openCluster(ctx context.Context) (err error) {
 	n.cluster, err = cluster.Open(ctx, cluster.Config{
 		ID: n.id, Name: n.cfg.Name, Dir: n.cfg.Data, Record: n.record, Advertise: n.mgmtAddr, Expect: n.cfg.Expect, Join: n.cfg.Join,
 		TargetVoters: n.cfg.TargetVoters, ReplaceAfter: n.cfg.ReplaceDeadAfter,
-		Voter: !n.cfg.NonVoter, Profile: cluster.Profile(n.profile()), Network: n.cfg.Network, Clock: n.cfg.Clock,
-		Mgmt: n.mgmt, Peers: n.peers, Services: n.services, RaftDial: n.dialRaft, Alive: n.members.Alive, Where: n.members.Where,
+		Voter: !n.cfg.NonVoter, Profile: cluster.Profile(n.cfg.profile()), Network: n.cfg.Network, Clock: n.cfg.Clock,
+		Mgmt: n.mgmt, Peers: n.peers, Services: n.services, RaftDial: tlsDialer(n.cfg.Network, n.identity, rpcnet.ALPNRaft),
+		Alive: n.members.Alive, Where: n.members.Where,
 		Disk: n.cfg.Disk, ByteBudget: n.cfg.ByteBudget, Lease: n.cfg.askedLease(), ConfirmedReads: n.cfg.ConfirmedReads,
 		Birth: func(id []byte) ([]*wire.Command, error) { return keyring.FirstGeneration(n.identity, id) },
 		Log:   n.cfg.Log, OnFatal: n.fail, OnIsolated: n.isolated,
@@ -296,11 +272,6 @@ func (n *Node) openCluster(ctx context.Context) (err error) {
 	n.roster = &roster.Roster{Self: n.id, View: n.cluster.FSM().View, Servers: n.cluster.Servers, Peers: n.peers}
 	n.joining.Store(n.cluster)
 	return nil
-}
-
-func (n *Node) placement() wire.Placement {
-	policy, _ := director.PolicyOf(n.cfg.Placement) // checked with the configuration
-	return policy
 }
 
 // openKeyring loads the keys of the snapshot, if there is one.
@@ -318,19 +289,44 @@ func (n *Node) openKeyring(context.Context) (err error) {
 }
 
 func (n *Node) openWorker(context.Context) error {
-	timings, err := cluster.Profile(n.profile()).Timings()
+	calls := workerCalls{
+		cluster: n.cluster, peers: n.peers, identity: n.identity,
+		director: func() *director.Director { return n.director }, server: func() *rpcnet.Server { return n.server },
+	}
+	timings, err := cluster.Profile(n.cfg.profile()).Timings()
 	if err != nil {
 		return err
 	}
 	n.worker = worker.New(worker.Config{
-		ID: n.id, Self: n.self, ClusterID: n.record.ClusterID, Log: n.cluster, View: n.cluster.FSM().View, Peers: workerCalls{n},
+		ID: n.id, Self: n.self, ClusterID: n.record.ClusterID, Log: n.cluster, View: n.cluster.FSM().View, Peers: calls,
 		App: application{n.cfg.Mux}, Clock: n.cfg.Clock, Rand: rand.Reader, Seals: n.keys,
 		Logger: n.cfg.Log, OnFenced: func() { n.keeper.NotifyFenced() }, Spread: n.spread, Lease: n.readLease, Alive: n.liveness.alive,
 		CatchUp: n.current, LogTime: n.cluster.LogTimeUS,
 		SignPass: n.identity.SignPass, Wall: n.wall, StallAfter: worker.StallElections * timings.Election,
 	})
 	n.onClose.add(n.worker.Close)
-	n.afterClose.add(n.awaitHandlers)
+	n.afterClose.add(func() { awaitHandlers(n.worker, n.cfg.Clock, n.cfg.Log) })
+	return nil
+}
+
+// openDirector constructs the director, which runs while this node leads.
+func (n *Node) openDirector(context.Context) error {
+	placement, _ := director.PolicyOf(n.cfg.Placement) // Config.check has validated it
+	n.confirmer = &moveConfirmer{self: n.id, app: n.cfg.ConfirmMove, stalled: n.worker.Stalled, nameOf: n.roster.Name, log: n.cfg.Log}
+	n.director = director.NewDirector(director.DirectorConfig{
+		View: n.cluster.FSM().View, Propose: n.cluster.Propose, NowUS: n.cluster.LogTimeUS,
+		Clock: n.cfg.Clock, Rand: rand.Reader, ClusterID: n.record.ClusterID, Self: n.id, Alive: n.liveness.alive, Log: n.cfg.Log,
+		Call:     directorCalls{self: n.id, peers: n.peers, worker: n.worker, confirmer: n.confirmer, order: n.serveOrder},
+		Fencing:  fencing{self: n.id, cluster: n.cluster, deaths: n.deaths, locator: n.locator, network: n.cfg.Network},
+		Tunables: director.Tunables{Placement: placement},
+	})
+	n.liveness.onChange(n.director.Nudge)
+	n.cluster.WhileLeader(n.director.Run)
+	return nil
+}
+
+// openKeeper prepares the registration of the worker, and the end of its service.
+func (n *Node) openKeeper(context.Context) error {
 	n.keeper = incarnation.NewKeeper(incarnation.Config{
 		ID: n.id, Name: n.cfg.Name, Addr: n.mgmtAddr, Describe: n.registration, Group: n.cluster, View: n.cluster.FSM().View,
 		Propose: n.proposeWithRetry, Worker: n.worker, Locator: n.locator, Peers: n.peers, Suspect: n.director.Suspect,
@@ -343,19 +339,25 @@ func (n *Node) openWorker(context.Context) error {
 	}
 	n.keeper.RegisterPeerCalls(n.services)
 	n.locator.RegisterPeerCalls(n.services, n.worker, n.members)
-	n.servePeers(n.services)
+	return nil
+}
+
+// followLog passes the events of the replicated state to the parts, and starts the leader's
+// upgrades of keys and feature level.
+func (n *Node) followLog(context.Context) error {
 	queue := newEventQueue(n.observe)
 	n.afterClose.add(queue.close)
 	n.cluster.FSM().Subscribe(func(_ uint64, events []store.Event) { queue.put(events) })
 	queue.put([]store.Event{{Kind: store.EventKeys}}) // what came in between
-	n.cluster.WhileLeader(n.director.Run)
 	n.cluster.WhileLeader(n.keys.DropFormerKey)
-	n.cluster.WhileLeader(func(ctx context.Context) { n.raiseLevel(ctx, wire.FeatureLevel, levelPatience) })
+	levels := levelRaiser{cluster: n.cluster, roster: n.roster, clock: n.cfg.Clock, log: n.cfg.Log}
+	n.cluster.WhileLeader(func(ctx context.Context) { levels.raiseLevel(ctx, wire.FeatureLevel, levelPatience) })
 	return nil
 }
 
-// serveManagement begins to accept connections. All handlers must be registered by now.
+// serveManagement begins to accept connections.
 func (n *Node) serveManagement(context.Context) error {
+	n.servePeers(n.services)
 	n.spawn(func() {
 		if err := n.mgmt.Serve(); err != nil && n.ctx.Err() == nil {
 			n.fail(err)
@@ -365,7 +367,7 @@ func (n *Node) serveManagement(context.Context) error {
 }
 
 func (n *Node) openUserPort(context.Context) error {
-	packet, err := n.bindUserPort()
+	packet, err := n.web.bind(n.cfg.Network, n.cfg.UserAddr, n.cfg.Web != nil)
 	if err != nil {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "the user port %s cannot be had: %v; stop what holds it or choose another --user-addr", n.cfg.UserAddr, err)
 	}

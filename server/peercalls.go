@@ -4,10 +4,13 @@ import (
 	"context"
 	"time"
 
+	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/internal/director"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/peer"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/store"
 )
@@ -40,11 +43,15 @@ func (n *Node) servePeers(s *peer.Services) {
 	})
 	peer.RegisterFunc(s, callWarm, n.worker.AwaitWarm)
 	peer.RegisterFunc(s, callHandover, n.worker.Handover)
-	peer.RegisterFunc(s, callConfirm, n.confirmMoves)
+	peer.RegisterFunc(s, callConfirm, n.confirmer.confirmMoves)
 	peer.RegisterFunc(s, callTransfer, n.worker.Transfer)
 	peer.RegisterFunc(s, callOrder, n.serveOrder)
 	peer.RegisterFunc(s, callAssign, func(ctx context.Context, req *wire.AssignReq) (*wire.Location, error) {
-		return n.assign(ctx, req.GetSession())
+		if !n.cluster.IsLeader() {
+			_, addr := n.cluster.Leader()
+			return nil, &wire.Error{Code: wire.Code_NOT_LEADER, Message: "this node is not the leader", Leader: addr}
+		}
+		return n.director.AssignNow(ctx, req.GetSession())
 	})
 	peer.Register(s, callSession, func() *wire.CallReq { return &wire.CallReq{} }, func(ctx context.Context, from peer.Caller, req *wire.CallReq) (*wire.Reply, error) {
 		return n.worker.Call(ctx, &wire.Owner{Worker: from.Node, Incarnation: req.GetIncarnation()}, req)
@@ -68,87 +75,91 @@ func (n *Node) servePeers(s *peer.Services) {
 	})
 }
 
-// assign gives a session an owner, if this node leads.
-func (n *Node) assign(ctx context.Context, session string) (*wire.Location, error) {
-	if !n.cluster.IsLeader() {
-		_, addr := n.cluster.Leader()
-		return nil, &wire.Error{Code: wire.Code_NOT_LEADER, Message: "ask the leader", Leader: addr}
-	}
-	return n.director.AssignNow(ctx, session)
-}
-
 func mgmtAddr(w *wire.WorkerRow) string {
 	return w.GetEndpoint().MgmtAddr()
 }
 
 // directorCalls are the director's calls to workers; to its own, directly.
-type directorCalls struct{ n *Node }
+type directorCalls struct {
+	self      string // this node's id
+	peers     *peer.Peers
+	worker    *worker.Worker
+	confirmer *moveConfirmer
+	order     func(context.Context, *wire.OrderReq) (*wire.OrderResp, error)
+}
 
 func (c directorCalls) Prepare(ctx context.Context, w *wire.WorkerRow, req *wire.PrepareReq) error {
-	if w.GetId() == c.n.id {
-		return c.n.worker.Prepare(req)
+	if w.GetId() == c.self {
+		return c.worker.Prepare(req)
 	}
-	return peer.Invoke(ctx, c.n.peers, mgmtAddr(w), callPrepare, req, &wire.PrepareResp{})
+	return peer.Invoke(ctx, c.peers, mgmtAddr(w), callPrepare, req, &wire.PrepareResp{})
 }
 
 func (c directorCalls) Invite(ctx context.Context, w *wire.WorkerRow, req *wire.InviteReq) (*wire.InviteResp, error) {
-	if w.GetId() == c.n.id {
-		return c.n.worker.Invite(req)
+	if w.GetId() == c.self {
+		return c.worker.Invite(req)
 	}
 	resp := &wire.InviteResp{}
-	return resp, peer.Invoke(ctx, c.n.peers, mgmtAddr(w), callInvite, req, resp)
+	return resp, peer.Invoke(ctx, c.peers, mgmtAddr(w), callInvite, req, resp)
 }
 
 func (c directorCalls) AwaitWarm(ctx context.Context, w *wire.WorkerRow, req *wire.WarmReq) (*wire.WarmResp, error) {
-	if w.GetId() == c.n.id {
-		return c.n.worker.AwaitWarm(ctx, req)
+	if w.GetId() == c.self {
+		return c.worker.AwaitWarm(ctx, req)
 	}
 	resp := &wire.WarmResp{}
-	return resp, peer.Invoke(ctx, c.n.peers, mgmtAddr(w), callWarm, req, resp)
+	return resp, peer.Invoke(ctx, c.peers, mgmtAddr(w), callWarm, req, resp)
 }
 
 func (c directorCalls) Handover(ctx context.Context, w *wire.WorkerRow, req *wire.HandoverReq) (*wire.HandoverResp, error) {
-	if w.GetId() == c.n.id {
-		return c.n.worker.Handover(ctx, req)
+	if w.GetId() == c.self {
+		return c.worker.Handover(ctx, req)
 	}
 	resp := &wire.HandoverResp{}
-	return resp, peer.Invoke(ctx, c.n.peers, mgmtAddr(w), callHandover, req, resp)
+	return resp, peer.Invoke(ctx, c.peers, mgmtAddr(w), callHandover, req, resp)
 }
 
 func (c directorCalls) Confirm(ctx context.Context, w *wire.WorkerRow, req *wire.ConfirmReq) (*wire.ConfirmResp, error) {
-	if w.GetId() == c.n.id {
-		return c.n.confirmMoves(ctx, req)
+	if w.GetId() == c.self {
+		return c.confirmer.confirmMoves(ctx, req)
 	}
 	resp := &wire.ConfirmResp{}
-	return resp, peer.Invoke(ctx, c.n.peers, mgmtAddr(w), callConfirm, req, resp)
+	return resp, peer.Invoke(ctx, c.peers, mgmtAddr(w), callConfirm, req, resp)
 }
 
 func (c directorCalls) Order(ctx context.Context, w *wire.WorkerRow, req *wire.OrderReq) (*wire.OrderResp, error) {
-	if w.GetId() == c.n.id {
-		return c.n.serveOrder(ctx, req)
+	if w.GetId() == c.self {
+		return c.order(ctx, req)
 	}
 	resp := &wire.OrderResp{}
-	return resp, peer.Invoke(ctx, c.n.peers, mgmtAddr(w), callOrder, req, resp)
+	return resp, peer.Invoke(ctx, c.peers, mgmtAddr(w), callOrder, req, resp)
 }
 
 // workerCalls are the worker's calls to the leader and to other workers.
-type workerCalls struct{ n *Node }
+type workerCalls struct {
+	cluster  *cluster.Cluster
+	peers    *peer.Peers
+	identity *pki.Identity
+	// The director and the user port are constructed after the worker, and before its first call.
+	director func() *director.Director
+	server   func() *rpcnet.Server
+}
 
 func (c workerCalls) Assign(ctx context.Context, session string) (*wire.Location, error) {
-	if c.n.cluster.IsLeader() {
-		return c.n.director.AssignNow(ctx, session)
+	if c.cluster.IsLeader() {
+		return c.director().AssignNow(ctx, session)
 	}
-	_, addr := c.n.cluster.Leader()
+	_, addr := c.cluster.Leader()
 	if addr == "" {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the cluster has no leader at the moment")
 	}
 	loc := &wire.Location{}
-	return loc, peer.Invoke(ctx, c.n.peers, addr, callAssign, &wire.AssignReq{Session: session}, loc)
+	return loc, peer.Invoke(ctx, c.peers, addr, callAssign, &wire.AssignReq{Session: session}, loc)
 }
 
 func (c workerCalls) Transfer(ctx context.Context, addr string, req *wire.TransferReq) (*wire.TransferResp, error) {
 	resp := &wire.TransferResp{}
-	return resp, peer.Invoke(ctx, c.n.peers, addr, callTransfer, req, resp)
+	return resp, peer.Invoke(ctx, c.peers, addr, callTransfer, req, resp)
 }
 
 func (c workerCalls) Relay(link worker.Link, first *wire.ClientFrame, to *wire.NodeInfo) error {
@@ -159,13 +170,13 @@ func (c workerCalls) Relay(link worker.Link, first *wire.ClientFrame, to *wire.N
 	if !ok {
 		return wire.Errorf(wire.Code_INTERNAL, "only streams can be relayed")
 	}
-	return c.n.server.Relay(st.Context(), st, first, c.n.relayAddrs(to), c.n.identity.RelayClient())
+	return c.server().Relay(st.Context(), st, first, c.relayAddrs(to), c.identity.RelayClient())
 }
 
 // relayAddrs returns where this node reaches the user port of another.
-func (n *Node) relayAddrs(to *wire.NodeInfo) []string {
+func (c workerCalls) relayAddrs(to *wire.NodeInfo) []string {
 	at := &wire.Endpoint{Host: to.GetHost(), UserPort: to.GetUserPort()}
-	n.cluster.FSM().View(func(st *store.Store) {
+	c.cluster.FSM().View(func(st *store.Store) {
 		if e := st.Worker(to.GetId()).GetEndpoint(); e.UserAddr() == at.UserAddr() {
 			at = e
 		}

@@ -2,11 +2,14 @@ package server
 
 import (
 	"context"
+	"log/slog"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker"
 )
 
 const (
@@ -124,17 +127,17 @@ func (c *closers) run() {
 
 // awaitHandlers waits until the worker has stopped, but not for a handler that ignores
 // the end of its context, or that has called Close itself.
-func (n *Node) awaitHandlers() {
+func awaitHandlers(w *worker.Worker, clock env.Clock, log *slog.Logger) {
 	stopped, late := make(chan struct{}), make(chan struct{})
 	go func() {
-		n.worker.Wait()
+		w.Wait()
 		close(stopped)
 	}()
-	defer n.cfg.Clock.AfterFunc(handlerTime, func() { close(late) }).Stop()
+	defer clock.AfterFunc(handlerTime, func() { close(late) }).Stop()
 	select {
 	case <-stopped:
 	case <-late:
-		n.cfg.Log.Error("a handler runs on although its context has ended: the node stops without it", "after", handlerTime)
+		log.Error("a handler runs on although its context has ended: the node stops without it", "after", handlerTime)
 	}
 }
 

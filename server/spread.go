@@ -39,7 +39,7 @@ func (n *Node) spread() (s worker.Spread) {
 	members, listeners := n.server.Attached()
 	if members > stormMin {
 		arrivals := min(arrivalsMax, arrivalsPerProcessor*processors) // the others are taken to be alike
-		s.Members = min(time.Duration(members)*time.Second/time.Duration(arrivals*max(1, n.otherWorkers())), spreadMax)
+		s.Members = min(time.Duration(members)*time.Second/time.Duration(arrivals*max(1, otherWorkers(n.cluster.FSM().View, n.id))), spreadMax)
 	}
 	if s.Listeners = s.Members; listeners > stormMin {
 		arrivals := min(arrivalsMax, listenersPerProcessor*processors)
@@ -49,10 +49,10 @@ func (n *Node) spread() (s worker.Spread) {
 }
 
 // otherWorkers returns how many other nodes take sessions.
-func (n *Node) otherWorkers() (others int) {
-	n.cluster.FSM().View(func(st *store.Store) {
+func otherWorkers(view func(func(*store.Store)), self string) (others int) {
+	view(func(st *store.Store) {
 		for _, r := range st.Workers() {
-			if r.GetId() != n.id && r.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE {
+			if r.GetId() != self && r.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE {
 				others++
 			}
 		}

@@ -26,8 +26,8 @@ type Web struct {
 	Origins []string
 }
 
-// webPort is the browsers' side of the user port. All its methods do nothing on a node
-// without Config.Web.
+// webPort is the browsers' side of the user port. Its methods, except bind, do nothing on a
+// node without Config.Web.
 type webPort struct {
 	tcp     net.Listener // until gateway serves it
 	gateway *web.Gateway
@@ -36,20 +36,20 @@ type webPort struct {
 // bindTries is how often a free port is chosen, until one is free for UDP and for TCP.
 const bindTries = 10
 
-// bindUserPort binds the UDP port, and where browsers are served the TCP port of the
+// bind binds the UDP port, and where browsers are served the TCP port of the
 // same number. The latter refuses connections until the node serves: a page or a proxy
 // then asks another node at once.
-func (n *Node) bindUserPort() (packet net.PacketConn, err error) {
+func (w *webPort) bind(network env.Network, addr string, browsers bool) (packet net.PacketConn, err error) {
 	for range bindTries {
-		if packet, err = n.cfg.Network.ListenPacket(n.cfg.UserAddr); err != nil || n.cfg.Web == nil {
+		if packet, err = network.ListenPacket(addr); err != nil || !browsers {
 			return packet, err
 		}
-		if n.web.tcp, err = n.cfg.Network.Listen(packet.LocalAddr().String()); err == nil {
-			env.Refuse(n.web.tcp)
+		if w.tcp, err = network.Listen(packet.LocalAddr().String()); err == nil {
+			env.Refuse(w.tcp)
 			return packet, nil
 		}
 		_ = packet.Close()
-		if _, port, _ := net.SplitHostPort(n.cfg.UserAddr); port != "0" {
+		if _, port, _ := net.SplitHostPort(addr); port != "0" {
 			break
 		}
 	}
