@@ -23,11 +23,11 @@ func (n *Node) Connections() []admin.ConnectionInfo { return n.operator.Connecti
 
 // openOperator prepares the admin API on the management port.
 func (n *Node) openOperator(context.Context) error {
-	n.access = newAccess(n.cfg.Name, n.cluster, n.worker, n.roster, n.current, n.wall, n.cfg.Log)
+	n.access = newAccess(n.cfg.Name, n.cluster, n.worker, n.roster, n.catchUpBriefly, n.wall, n.cfg.Log)
 	callClients.Register(n.services, n.access.serve)
 	n.operator = operator.New(operator.Config{
 		ID: n.id, Name: n.cfg.Name, Data: n.cfg.Data, ClusterID: n.record.ClusterID,
-		Group: n.cluster, State: n.cluster.FSM(), CatchUp: n.current, Director: n.director, Keys: n.keys, Access: n.access,
+		Group: n.cluster, State: n.cluster.FSM(), CatchUp: n.catchUpBriefly, Director: n.director, Keys: n.keys, Access: n.access,
 		Roster: n.roster, Members: n.members.List, Alive: n.liveness.alive, Services: n.services, Clock: n.cfg.Clock, Log: n.cfg.Log,
 		Local: operator.Local{
 			Ready: n.checkReady, Status: n.localStatus, Debug: n.monitor.Debug, Served: n.worker.OwnershipIntervals,
@@ -47,7 +47,7 @@ func (n *Node) checkReady() error {
 	if n.serves.Load() {
 		return nil
 	}
-	return wire.Errorf(wire.Code_NOT_LEADER, "%s has no cluster yet: %s", n.cfg.Name, awaited(n.cluster))
+	return wire.Errorf(wire.Code_NOT_LEADER, "%s has no cluster yet: %s", n.cfg.Name, awaitedReason(n.cluster))
 }
 
 // localStatus implements operator.Local.Status.
@@ -71,7 +71,7 @@ func (n *Node) leaveAndClose(ctx context.Context) error {
 		return err
 	}
 	n.spawn(func() {
-		_ = env.Sleep(n.ctx, n.cfg.Clock, leaveAnswer)
+		_ = env.Sleep(n.ctx, n.cfg.Clock, leaveGrace)
 		go func() { _ = n.Close() }()
 	})
 	return nil

@@ -9,16 +9,16 @@ import (
 	"github.com/baton-cluster/baton/membership"
 )
 
-// clockEvery is how often a node compares its clock with those of the others.
-const clockEvery = 10 * time.Second
+// clockCheckInterval is how often a node compares its clock with those of the others.
+const clockCheckInterval = 10 * time.Second
 
-// wall returns the time of day by the clocks of most nodes. Where clients name a point in
-// time, a node whose clock is wrong must not take it for past.
+// wall returns the time of day by the clocks of most nodes. A node with a wrong clock must not
+// misjudge a point in time that a client has sent.
 func (n *Node) wall() time.Time { return n.cfg.Clock.Wall().Add(-n.members.ClockAhead()) }
 
-// watchClock logs that this node's clock is wrong, and that it is right again.
+// watchClock logs when this node's clock deviates from the others, and when it agrees again.
 func watchClock(ctx context.Context, members *membership.Members, clock env.Clock, log *slog.Logger) {
-	for wrong := false; env.Sleep(ctx, clock, clockEvery) == nil; {
+	for wrong := false; env.Sleep(ctx, clock, clockCheckInterval) == nil; {
 		ahead := members.ClockAhead()
 		switch {
 		case ahead != 0 && !wrong:

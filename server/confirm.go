@@ -13,10 +13,10 @@ import (
 )
 
 const (
-	// confirmTime is what the application has to answer; none is a deferral.
-	confirmTime = time.Second
-	// overloadedFor is how long a target that cannot keep up asks to be left
-	// alone.
+	// confirmTimeout is how long the application has to confirm a move. After that the move is
+	// deferred.
+	confirmTimeout = time.Second
+	// overloadedFor is for how long a stalled target defers moves.
 	overloadedFor = 5 * time.Second
 )
 
@@ -32,8 +32,8 @@ type MoveOffer struct {
 	By       string
 }
 
-// Confirmation is the answer to a MoveOffer: AcceptMove, RejectMove or DeferMove. The
-// zero value accepts.
+// Confirmation is the response to a MoveOffer: AcceptMove, RejectMove or DeferMove. The zero
+// value accepts.
 type Confirmation = director.Confirmation
 
 // AcceptMove lets a session move.
@@ -42,8 +42,8 @@ func AcceptMove() Confirmation { return director.Accept() }
 // RejectMove keeps a session where it is.
 func RejectMove(reason string) Confirmation { return director.Reject(reason) }
 
-// DeferMove keeps a session where it is until after has passed; then the move is
-// asked for again.
+// DeferMove keeps a session where it is until after has passed. Then the move is offered
+// again.
 func DeferMove(reason string, after time.Duration) Confirmation { return director.Defer(reason, after) }
 
 // moveConfirmer decides whether this node agrees to a move, as its source or target.
@@ -53,59 +53,59 @@ type moveConfirmer struct {
 	stalled func() bool                                   // the worker's proposals get no results
 	nameOf  func(id string) string
 	log     *slog.Logger
-	asked   sync.Map // the sessions for which a call of app is still running
+	pending sync.Map // the sessions for which a call of app is still running
 }
 
-// confirmMoves answers the director about moves off or onto this node.
+// confirmMoves responds to the director's offers of moves off or onto this node.
 func (m *moveConfirmer) confirmMoves(ctx context.Context, req *wire.ConfirmReq) (*wire.ConfirmResp, error) {
 	resp := &wire.ConfirmResp{Answers: make([]*wire.MoveAnswer, len(req.GetOffers()))}
 	var wg sync.WaitGroup
 	for i, o := range req.GetOffers() {
-		c := m.fit(o)
+		c := m.checkFit(o)
 		if c.Verdict != wire.Verdict_VERDICT_ACCEPT || m.app == nil {
 			resp.Answers[i] = c.Proto()
 			continue
 		}
-		wg.Go(func() { resp.Answers[i] = m.askApp(ctx, o).Proto() })
+		wg.Go(func() { resp.Answers[i] = m.confirmWithApp(ctx, o).Proto() })
 	}
 	wg.Wait()
 	return resp, nil
 }
 
-// fit is the node's own answer: a target whose commands do not come back would
-// only make its new sessions wait.
-func (m *moveConfirmer) fit(o *wire.MoveOffer) Confirmation {
+// checkFit defers a move to this node while its worker is stalled, because the session would
+// only wait here.
+func (m *moveConfirmer) checkFit(o *wire.MoveOffer) Confirmation {
 	if o.GetTarget().GetWorker() == m.self && m.stalled() {
 		return director.Defer("the target cannot reach the log at the moment", overloadedFor)
 	}
 	return director.Accept()
 }
 
-// askApp waits for the application no longer than it said it would, and asks it nothing
-// of a session of which it owes an answer still.
-func (m *moveConfirmer) askApp(ctx context.Context, o *wire.MoveOffer) Confirmation {
-	late := director.Defer("the application did not answer in time", confirmTime)
-	if _, owed := m.asked.LoadOrStore(o.GetSession(), true); owed {
+// confirmWithApp calls the application, and defers the move after confirmTimeout. It also
+// defers it while an earlier call for the same session is still running.
+func (m *moveConfirmer) confirmWithApp(ctx context.Context, o *wire.MoveOffer) Confirmation {
+	late := director.Defer("the application did not answer in time", confirmTimeout)
+	if _, running := m.pending.LoadOrStore(o.GetSession(), true); running {
 		return late
 	}
-	ctx, cancel := context.WithTimeout(ctx, confirmTime)
-	answer := make(chan Confirmation, 1)
-	go func() { // for as long as the application likes: Go cannot end it
+	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
+	result := make(chan Confirmation, 1)
+	go func() { // it runs until the application returns, however late
 		defer cancel()
-		answer <- func() Confirmation {
-			defer m.asked.Delete(o.GetSession()) // first: the next question may come at once
+		result <- func() Confirmation {
+			defer m.pending.Delete(o.GetSession()) // before the result: the next offer may follow at once
 			return m.callApp(ctx, o)
 		}()
 	}()
 	select {
-	case c := <-answer:
+	case c := <-result:
 		return c
 	case <-ctx.Done():
 		return late
 	}
 }
 
-// callApp has a panic of the application keep the session where it is.
+// callApp calls the application. A panic rejects the move.
 func (m *moveConfirmer) callApp(ctx context.Context, o *wire.MoveOffer) (c Confirmation) {
 	defer func() {
 		if p := recover(); p != nil {

@@ -42,16 +42,16 @@ type departure struct {
 func (d *departure) underWay() bool { return d.stopping.Load() || d.leaving.Load() }
 
 const (
-	// leaveEvery is how often a leaving node asks again.
-	leaveEvery = 200 * time.Millisecond
-	// leaveAnswer is how long the answer to an operator has to go out before the
-	// node closes. If it is lost, the operator asks again, and there is no such node.
-	leaveAnswer = 200 * time.Millisecond
+	// leaveRetry is the pause before a leaving node repeats its request for removal.
+	leaveRetry = 200 * time.Millisecond
+	// leaveGrace is the time for the response to reach the operator before the node closes. If the
+	// response is lost, a retry finds no such node.
+	leaveGrace = 200 * time.Millisecond
 )
 
 // leaveCluster implements Node.Leave.
 func (d *departure) leaveCluster(ctx context.Context) error {
-	if d.soleWorker() || len(d.cluster.Servers()) < 2 {
+	if d.isSoleWorker() || len(d.cluster.Servers()) < 2 {
 		return wire.Errorf(wire.Code_NO_TARGET, "node %s is the last of its cluster: stop it instead", d.name)
 	}
 	drained := d.isDrained()
@@ -62,16 +62,16 @@ func (d *departure) leaveCluster(ctx context.Context) error {
 	return err
 }
 
-// isDrained reports whether this node takes no sessions.
+// isDrained reports whether this node is closed to new sessions.
 func (d *departure) isDrained() (yes bool) {
 	d.cluster.FSM().View(func(st *store.Store) { yes = st.Worker(d.id).GetState() == wire.WorkerState_WORKER_STATE_DRAINING })
 	return yes
 }
 
-// undrain ends the drain of a leave that was refused: an operator who reads that the node
-// stays does not expect that it takes no sessions.
+// undrain ends the drain after a failed leave, because an operator expects a node that stays
+// to accept sessions.
 func (d *departure) undrain(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, handOnTime)
+	ctx, cancel := context.WithTimeout(ctx, farewellTimeout)
 	defer cancel()
 	set := &wire.SetWorkerState{Id: d.id, State: wire.WorkerState_WORKER_STATE_ACTIVE, By: d.name + ", which may not leave"}
 	if err := d.apply(ctx, &wire.Command{Kind: &wire.Command_SetWorkerState{SetWorkerState: set}}); err != nil {
@@ -79,11 +79,11 @@ func (d *departure) undrain(ctx context.Context) {
 	}
 }
 
-// leave returns when the node is no longer in the cluster.
+// leave drains the node, and returns when it has been removed from the cluster.
 func (d *departure) leave(ctx context.Context, by string) error {
-	// One that was removed, and has not heard of it, asks again: it has no sessions, and no
-	// log that would take its drain.
-	undrained := d.drainFor(ctx, by, false)
+	// A node that has been removed without learning of it cannot commit a drain. It has no
+	// sessions, so it continues and repeats its request for removal.
+	undrained := d.drain(ctx, by, false)
 	if undrained != nil && (wire.CodeOf(undrained) != wire.Code_JOB_NOT_DONE || d.owned() > 0) {
 		return undrained
 	}
@@ -92,13 +92,13 @@ func (d *departure) leave(ctx context.Context, by string) error {
 	d.cluster.DeclineVotes(true)
 	addrs := d.serverAddrs()
 	for {
-		err := d.askLeader(ctx, addrs)
+		err := d.requestRemoval(ctx, addrs)
 		switch code := wire.CodeOf(err); {
 		case code == wire.Code_OK:
 			if err := d.cluster.SetLeft(); err != nil {
 				return err
 			}
-			leave, cancel := context.WithTimeout(context.WithoutCancel(ctx), handOnTime)
+			leave, cancel := context.WithTimeout(context.WithoutCancel(ctx), farewellTimeout)
 			defer cancel()
 			if err := d.members.Leave(leave); err != nil {
 				d.log.Debug("gossip was not notified", "err", err)
@@ -106,26 +106,26 @@ func (d *departure) leave(ctx context.Context, by string) error {
 			d.left.Store(true)
 			return nil
 		case undrained != nil && (code == wire.Code_SESSIONS_LEFT || d.clock.Now()-since >= drainStall):
-			d.stay()
-			return undrained // it is still in the cluster, or that does not answer
+			d.abortLeave()
+			return undrained // the node still owns sessions, or the cluster does not respond
 		case !code.Retryable() && code != wire.Code_SESSIONS_LEFT, d.ctx.Err() != nil,
-			env.Sleep(ctx, d.clock, leaveEvery) != nil:
-			d.stay()
+			env.Sleep(ctx, d.clock, leaveRetry) != nil:
+			d.abortLeave()
 			return err
 		}
 	}
 }
 
-// stay ends a leave that led to nothing.
-func (d *departure) stay() {
+// abortLeave undoes the local effects of a failed leave.
+func (d *departure) abortLeave() {
 	d.leaving.Store(false)
 	d.cluster.DeclineVotes(false)
 	if d.worker.Incarnation() == 0 {
-		d.keeper.NotifyFenced() // what came meanwhile was passed over
+		d.keeper.NotifyFenced() // a fence during the leave was ignored
 	}
 }
 
-// serverAddrs are the other servers' addresses.
+// serverAddrs returns the addresses of the other servers.
 func (d *departure) serverAddrs() (addrs []string) {
 	for _, s := range d.cluster.Servers() {
 		if s.ID != d.id {
@@ -135,22 +135,22 @@ func (d *departure) serverAddrs() (addrs []string) {
 	return addrs
 }
 
-// askLeader brings an admin call to a leader that is not this node: leadership is
-// handed on first. It asks all that might know one, as a node that is no longer
-// in the configuration hears of none.
-func (d *departure) askLeader(ctx context.Context, addrs []string) (err error) {
+// requestRemoval sends the leader a request to remove this node, after a leadership transfer
+// if this node leads. It tries all of addrs, because a node that has been removed no longer
+// learns of leaders.
+func (d *departure) requestRemoval(ctx context.Context, addrs []string) (err error) {
 	if d.cluster.IsLeader() {
 		if err := d.cluster.TransferLeadership(ctx); err != nil {
 			return err
 		}
 	}
-	err = wire.Errorf(wire.Code_UNAVAILABLE, "no other server answers")
+	err = wire.Errorf(wire.Code_UNAVAILABLE, "no other server responds")
 	for _, addr := range addrs {
-		call, cancel := context.WithTimeout(ctx, removeTime)
+		call, cancel := context.WithTimeout(ctx, removeTimeout)
 		_, answer := operator.Forwarded(admin.MethodRemoveServer).Call(call, d.peers, addr, admin.RemoveRequest{Node: d.id, Leaving: true})
 		cancel()
 		if peer.Unsent(answer) {
-			continue // it is away, and something else may be at its address
+			continue // the server is down, and another program may have its address
 		}
 		err = answer
 		if code := wire.CodeOf(err); !code.Retryable() || code == wire.Code_CHANGE_UNDER_WAY {
@@ -160,13 +160,13 @@ func (d *departure) askLeader(ctx context.Context, addrs []string) (err error) {
 	return err
 }
 
-// removeTime bounds one request to be removed.
-const removeTime = 10 * time.Second
+// removeTimeout bounds one request for removal.
+const removeTimeout = 10 * time.Second
 
-// drainFor moves this node's sessions off. untilRegister: its next start takes
-// sessions again. JOB_NOT_DONE: not all of them.
-func (d *departure) drainFor(ctx context.Context, by string, untilRegister bool) error {
-	if d.soleWorker() || d.worker.Incarnation() == 0 {
+// drain moves this node's sessions to other nodes. With untilRegister the node accepts
+// sessions again after its next start. It returns JOB_NOT_DONE if sessions remain.
+func (d *departure) drain(ctx context.Context, by string, untilRegister bool) error {
+	if d.isSoleWorker() || d.worker.Incarnation() == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -176,59 +176,59 @@ func (d *departure) drainFor(ctx context.Context, by string, untilRegister bool)
 	if err != nil {
 		return err
 	}
-	log, cancelLog := context.WithCancel(ctx)
-	defer cancelLog()
-	defer d.clock.AfterFunc(drainStall, cancelLog).Stop()
-	res, err := d.propose(log, &wire.Command{Kind: &wire.Command_StartJob{StartJob: &wire.StartJob{
+	commit, cancelCommit := context.WithCancel(ctx)
+	defer cancelCommit()
+	defer d.clock.AfterFunc(drainStall, cancelCommit).Stop()
+	res, err := d.propose(commit, &wire.Command{Kind: &wire.Command_StartJob{StartJob: &wire.StartJob{
 		Nonce: nonce, Kind: wire.JobKind_JOB_KIND_DRAIN, Worker: d.id, Incarnation: d.worker.Incarnation(),
 		UntilRegister: untilRegister, By: by,
 	}}})
 	switch {
-	case err != nil && ctx.Err() == nil && log.Err() != nil:
-		return d.notDrained("the cluster's log takes nothing")
+	case err != nil && ctx.Err() == nil && commit.Err() != nil:
+		return d.notDrainedError("the cluster's log accepts no commands")
 	case err != nil:
 		return err
 	}
-	// JOB_ACTIVE: an operator's drain does it. What else is refused leaves the
-	// sessions here: they are reassigned as after a crash.
+	// With JOB_ACTIVE an operator's drain moves the sessions. After any other rejection they
+	// stay here, and are reassigned as after a crash.
 	switch code := res[0].GetCode(); code {
 	case wire.Code_OK, wire.Code_JOB_ACTIVE:
 	case wire.Code_STALE_INCARNATION, wire.Code_WORKER_FENCED: // they have no owner any more
 		return nil
 	default:
 		if d.owned() > 0 {
-			return d.notDrained(code.Label())
+			return d.notDrainedError(code.Label())
 		}
 		return nil
 	}
 	j := res[0].GetJob()
 	if j.GetState() == wire.JobState_JOB_STATE_PAUSED {
-		// An operator has paused this drain, and now stops the node: it has to go on.
+		// An operator has paused this drain, and now stops the node: it must continue.
 		resume := &wire.UpdateJob{Job: j.GetId(), State: wire.JobState_JOB_STATE_RUNNING, By: "shutdown of " + d.name}
-		if err := d.apply(log, &wire.Command{Kind: &wire.Command_UpdateJob{UpdateJob: resume}}); err != nil {
-			d.log.Info("the drain does not go on", "job", j.GetId(), "err", err)
+		if err := d.apply(commit, &wire.Command{Kind: &wire.Command_UpdateJob{UpdateJob: resume}}); err != nil {
+			d.log.Info("cannot resume the drain", "job", j.GetId(), "err", err)
 		}
 	}
 	return d.awaitDrained(ctx, j.GetId())
 }
 
-// notDrained is JOB_NOT_DONE: sessions stay here, and waiting will not change it.
-func (d *departure) notDrained(why string) error {
+// notDrainedError returns JOB_NOT_DONE: sessions remain, and waiting will not change that.
+func (d *departure) notDrainedError(why string) error {
 	return wire.Errorf(wire.Code_JOB_NOT_DONE, "node %s still owns %d sessions: %s", d.name, d.owned(), why)
 }
 
-// awaitDrained waits for the node's sessions to leave, for as long as they do.
+// awaitDrained waits until the node owns no session, or the drain stops making progress.
 func (d *departure) awaitDrained(ctx context.Context, job uint64) error {
 	left, since := d.owned(), d.clock.Now()
-	for left > 0 && !d.soleWorker() {
-		why := d.drainEnded(job)
+	for left > 0 && !d.isSoleWorker() {
+		why := d.drainEndReason(job)
 		if why == "" && d.clock.Now()-since >= drainStall {
 			why = "none could be moved for " + drainStall.String()
 		}
 		if why != "" {
-			return d.notDrained(why)
+			return d.notDrainedError(why)
 		}
-		if err := env.Sleep(ctx, d.clock, drainLook); err != nil {
+		if err := env.Sleep(ctx, d.clock, drainPoll); err != nil {
 			return err
 		}
 		if now := d.owned(); now != left {
@@ -236,13 +236,13 @@ func (d *departure) awaitDrained(ctx context.Context, job uint64) error {
 		}
 	}
 	if left > 0 {
-		return d.notDrained("no other node takes them")
+		return d.notDrainedError("no other node takes them")
 	}
 	return nil
 }
 
-// drainEnded returns why no drain of this node is under way any more, empty if one is.
-func (d *departure) drainEnded(job uint64) (why string) {
+// drainEndReason returns why a drain was ended early, or "" if it was not.
+func (d *departure) drainEndReason(job uint64) (why string) {
 	d.cluster.FSM().View(func(st *store.Store) {
 		switch st.Job(job).GetState() {
 		case wire.JobState_JOB_STATE_CANCELLED, wire.JobState_JOB_STATE_FAILED:
@@ -252,14 +252,14 @@ func (d *departure) drainEnded(job uint64) (why string) {
 	return why
 }
 
-// owned counts the sessions that are this node's by its own state machine.
+// owned counts this node's sessions in its own copy of the state.
 func (d *departure) owned() (count int) {
 	d.cluster.FSM().View(func(st *store.Store) { count = st.Counts().Owned[d.id] })
 	return count
 }
 
-// soleWorker reports whether no other node could take this node's sessions.
-func (d *departure) soleWorker() bool {
+// isSoleWorker reports whether no other node could take over this node's sessions.
+func (d *departure) isSoleWorker() bool {
 	sole := true
 	d.cluster.FSM().View(func(st *store.Store) {
 		for _, r := range st.Workers() {

@@ -9,8 +9,8 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// eventQueue takes the state machine's events off its goroutine, which must
-// never wait, and hands them on in order.
+// eventQueue passes the events of the state machine to handle, in order, on a goroutine of its
+// own. The state machine must never wait.
 type eventQueue struct {
 	handle func([]store.Event)
 	mu     sync.Mutex
@@ -60,12 +60,13 @@ func (q *eventQueue) close() {
 	<-q.done
 }
 
-// unknownAfter is how long gossip may know nothing at all of a registered
-// worker before it counts as dead: a worker that died before this node's gossip
-// ever met it would otherwise own its sessions for ever.
+// unknownAfter is how long gossip may know nothing of a registered worker before it counts as
+// dead. Otherwise a worker that died before this node's gossip met it would own its sessions
+// for ever.
 const unknownAfter = 5 * time.Second
 
-// liveness completes gossip's opinion for workers that gossip never met.
+// liveness is gossip's opinion of nodes, extended by unknownAfter to nodes that gossip has
+// never met.
 type liveness struct {
 	clock   env.Clock
 	gossip  func(id string) (alive, known bool)
@@ -108,8 +109,8 @@ func (d *liveness) alive(id string) (alive, known bool) {
 	return false, false
 }
 
-// observe passes on what the state machine applied. Keys come first: the worker looks
-// for them when it is notified.
+// observe passes applied events to the parts. It reloads the keys first, because the worker
+// may need them for these events.
 func (n *Node) observe(events []store.Event) {
 	if keysChanged(events) {
 		if err := n.keys.Reload(); err != nil {
@@ -120,7 +121,7 @@ func (n *Node) observe(events []store.Event) {
 	n.director.Nudge()
 }
 
-// keysChanged reports whether events call for adoptKeys.
+// keysChanged reports whether the key ring must be reloaded after events.
 func keysChanged(events []store.Event) bool {
 	for _, e := range events {
 		switch e.Kind {

@@ -58,7 +58,7 @@ func (n *Node) lifecycleFault() *admin.Fault {
 	case joining == nil:
 		return &admin.Fault{Code: "starting", Message: "the node opens its data"}
 	default:
-		return &admin.Fault{Code: "starting", Message: "the node has no cluster yet: " + awaited(joining)}
+		return &admin.Fault{Code: "starting", Message: "the node has no cluster yet: " + awaitedReason(joining)}
 	}
 }
 
@@ -77,8 +77,8 @@ func (n *Node) monitorSources() *monitor.Sources {
 	return src
 }
 
-// awaited returns what a node waits for before it is ready, without an error's code.
-func awaited(c *cluster.Cluster) string {
+// awaitedReason describes why c is not ready, without an error code.
+func awaitedReason(c *cluster.Cluster) string {
 	why := c.Awaits()
 	if e := (*wire.Error)(nil); errors.As(why, &e) {
 		return e.Message

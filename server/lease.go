@@ -15,8 +15,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// readLease returns how long reads may be answered under the lease: never, where each
-// is to be confirmed. The lease itself is renewed there, too, or the worker is fenced.
+// readLease returns how long the worker may serve reads under its lease. With ConfirmedReads
+// it may not; the lease is still renewed, or the worker would be fenced.
 func (n *Node) readLease(incarnation uint64) (time.Duration, bool) {
 	if n.cfg.ConfirmedReads || n.keeper == nil { // the worker is constructed first
 		return 0, false
@@ -24,19 +24,18 @@ func (n *Node) readLease(incarnation uint64) (time.Duration, bool) {
 	return n.keeper.LeaseLeft(incarnation)
 }
 
-// isolated ends the incarnation of a worker whose server is silent, because its disk
-// hangs: what its sessions write may not come back before the disk does, and their
-// owner would be valid all the while. The leader hears from this node that the
-// incarnation is over, and fences it as soon as its promises have run out.
-func (n *Node) isolated() {
+// onIsolated ends the worker's incarnation when this node's disk hangs. Otherwise its sessions
+// would keep a valid owner whose writes may not complete until the disk recovers. The leader
+// learns from this node that the incarnation has ended, and fences it when its promises
+// expire.
+func (n *Node) onIsolated() {
 	if n.serves.Load() {
 		n.keeper.EndIncarnation()
 	}
 }
 
-// askedLease is how long leases shall last by the node's configuration; 0: as
-// its profile says.
-func (c Config) askedLease() time.Duration {
+// leaseDuration returns the configured length of a lease, or the default of the profile.
+func (c Config) leaseDuration() time.Duration {
 	if c.Lease > 0 {
 		return c.Lease
 	}
@@ -46,11 +45,11 @@ func (c Config) askedLease() time.Duration {
 	return lease.TDefault
 }
 
-// leaseWAN is for nodes far apart: elections there take three times as long, and
-// leases shall ride through them.
+// leaseWAN is the default lease for distant nodes. Their elections take three times as long,
+// and a lease should outlast an election.
 const leaseWAN = 3 * time.Second
 
-// fencing is what the director needs to fence a worker.
+// fencing implements director.Fencing.
 type fencing struct {
 	self    string // this node's id
 	cluster *cluster.Cluster
@@ -69,9 +68,9 @@ func (f fencing) Own(incarnation uint64) lease.Promise {
 	return f.cluster.OwnPromise(incarnation)
 }
 
-// Refused reports whether the worker's management port refuses connections (its
-// machine is there, and the process is not), or the process there says itself that
-// the incarnation is over.
+// Refused reports whether the worker's management port refuses connections, which means that
+// its machine runs but its process does not, or whether the process there reports another
+// incarnation.
 func (f fencing) Refused(ctx context.Context, w *wire.WorkerRow) bool {
 	if w.GetId() == f.self {
 		return false

@@ -16,11 +16,12 @@ import (
 )
 
 const (
-	// levelEvery is how often a leader looks whether all nodes have been upgraded.
-	levelEvery = 2 * time.Second
-	// levelTime bounds the question to one node.
-	levelTime = 2 * time.Second
-	// levelPatience is how long an upgrade may take before the log says what it waits for.
+	// levelInterval is how often the leader checks whether all nodes have been upgraded.
+	levelInterval = 2 * time.Second
+	// levelTimeout bounds the request to one node.
+	levelTimeout = 2 * time.Second
+	// levelPatience is how long an upgrade may take before the leader logs the node that delays
+	// it.
 	levelPatience = 10 * time.Minute
 )
 
@@ -32,10 +33,10 @@ type levelRaiser struct {
 	log     *slog.Logger
 }
 
-// raiseLevel runs while this node leads. When every node of the cluster runs a build of the
-// feature level to, it lets the cluster use the commands of that level. An older node that
-// joins later stops with a message, instead of applying commands that it does not know. After
-// patience it warns, once, of a server that holds the cluster back.
+// raiseLevel runs while this node leads. When every server supports the feature level to, it
+// enables the commands of that level. An older node that joins later stops with an error
+// instead of applying unknown commands. After patience it logs one warning that names the
+// server in the way.
 func (r levelRaiser) raiseLevel(ctx context.Context, to uint32, patience time.Duration) {
 	late, warned := r.clock.Now()+patience, false
 	for {
@@ -44,7 +45,7 @@ func (r levelRaiser) raiseLevel(ctx context.Context, to uint32, patience time.Du
 		if level >= to {
 			return
 		}
-		err := r.allOfLevel(ctx, to)
+		err := r.checkAllLevels(ctx, to)
 		switch {
 		case err == nil:
 			raise := &wire.Command{Kind: &wire.Command_RaiseLevel{RaiseLevel: &wire.RaiseLevel{Level: to}}}
@@ -56,15 +57,15 @@ func (r levelRaiser) raiseLevel(ctx context.Context, to uint32, patience time.Du
 			r.log.Warn("newer features stay off, because a server may be of an older version: upgrade it, or take it out with `baton raft remove` if it is dead",
 				"why", err, "feature_level", level, "possible", to)
 		}
-		if env.Sleep(ctx, r.clock, levelEvery) != nil {
+		if env.Sleep(ctx, r.clock, levelInterval) != nil {
 			return
 		}
 	}
 }
 
-// allOfLevel returns nil if all servers answer, and are of a level at least. A server that
-// is down may come back as it was.
-func (r levelRaiser) allOfLevel(ctx context.Context, level uint32) error {
+// checkAllLevels returns nil if every server responds and supports level. A server that is
+// down might return with its old version.
+func (r levelRaiser) checkAllLevels(ctx context.Context, level uint32) error {
 	servers := r.cluster.Servers()
 	if len(servers) == 0 {
 		return errors.New("the servers are not known at the moment")
@@ -73,7 +74,7 @@ func (r levelRaiser) allOfLevel(ctx context.Context, level uint32) error {
 		if s.ID == r.roster.Self {
 			continue
 		}
-		ctx, cancel := context.WithTimeout(ctx, levelTime)
+		ctx, cancel := context.WithTimeout(ctx, levelTimeout)
 		resp := &wire.LevelResp{}
 		err := peer.Invoke(ctx, r.roster.Peers, s.Addr, callLevel, &wire.LevelReq{}, resp)
 		cancel()

@@ -9,7 +9,7 @@ func TestLimitInConfiguration(t *testing.T) {
 	for name, c := range map[string]struct {
 		asked, last, inForce uint64
 		remembered, isNew    bool
-		want                 verdict
+		want                 limitAction
 	}{
 		"no flag":                                       {0, other, inForce, true, false, limitHolds},
 		"the cluster's own value":                       {inForce, 0, inForce, false, true, limitHolds},
@@ -21,7 +21,7 @@ func TestLimitInConfiguration(t *testing.T) {
 		"a new node contradicts":                        {other, 0, inForce, false, true, limitClashes},
 		"the first node of a restored cluster":          {other, inForce, inForce, true, true, limitChanges},
 	} {
-		if got := judge(c.asked, c.last, c.inForce, initial, c.remembered, c.isNew); got != c.want {
+		if got := resolveLimit(c.asked, c.last, c.inForce, initial, c.remembered, c.isNew); got != c.want {
 			t.Errorf("%s: %d, want %d", name, got, c.want)
 		}
 	}

@@ -29,8 +29,8 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// purposeGossip is that of the one key that is not of the ring: gossip comes
-// before everything else.
+// purposeGossip derives the gossip key. It is the only key that is not in the key ring,
+// because gossip starts before the log.
 const purposeGossip = "gossip"
 
 // Node is one process of the cluster: a server that votes and a worker that
@@ -105,20 +105,20 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if err := n.start(ctx); err != nil {
 		_ = n.Close()
 		if f := n.Err(); f != nil {
-			err = f // the fault that stopped it says more than what it broke
+			err = f // the cause is more informative than the step that it interrupted
 		}
 		return nil, err
 	}
 	return n, nil
 }
 
-// start brings the parts up, each after what it needs.
+// start runs the steps of the start, each after its dependencies.
 func (n *Node) start(ctx context.Context) error {
 	steps := []func(context.Context) error{
 		n.openIdentity,    // certificate, key, data directory, id
 		n.openMonitor,     // health checks work from here on
 		n.openManagement,  // bind the management port before it is advertised
-		n.seekOriginal,    // before a copied data directory can gossip or vote beside its original
+		n.checkCopiedData, // before a copied data directory can gossip or vote beside its original
 		n.awaitOwnName,    // a pod starts before its name can be looked up
 		n.openMembership,  // gossip, which Raft uses to find the other servers
 		n.openCluster,     // Raft, and with it the replicated state
@@ -185,17 +185,17 @@ func (n *Node) openManagement(context.Context) (err error) {
 	return nil
 }
 
-// seekOriginal fails if the data directory is a copy whose original still runs.
-func (n *Node) seekOriginal(ctx context.Context) error {
+// checkCopiedData fails if the data directory is a copy whose original still runs.
+func (n *Node) checkCopiedData(ctx context.Context) error {
 	n.locator = incarnation.NewLocator(incarnation.LocatorConfig{
 		ID: n.id, Name: n.cfg.Name, Addr: n.mgmtAddr, Data: n.cfg.Data, Join: n.cfg.Join,
 		Peers: n.peers, Network: n.cfg.Network, Clock: n.cfg.Clock, Log: n.cfg.Log,
 	})
-	return n.until(ctx, func(ctx context.Context) error { return n.locator.CheckCopy(ctx, n.lock) })
+	return n.untilStopped(ctx, func(ctx context.Context) error { return n.locator.CheckCopy(ctx, n.lock) })
 }
 
-// advertised returns the host:port for others: whole if it is given, or host and the
-// port that was bound.
+// advertised returns the address that others use: whole if it is set, otherwise host with the
+// bound port.
 func advertised(whole, host string, bound net.Addr) string {
 	if whole != "" {
 		return whole
@@ -211,7 +211,7 @@ func (n *Node) openMembership(context.Context) error {
 	}
 	packet, err := n.cfg.Network.ListenPacket(n.mgmt.Addr().String())
 	if err != nil {
-		return wire.Errorf(wire.Code_UNAVAILABLE, "the management port %v cannot be had for UDP: %v", n.mgmt.Addr(), err)
+		return wire.Errorf(wire.Code_UNAVAILABLE, "cannot listen on the management port %v for UDP: %v", n.mgmt.Addr(), err)
 	}
 	n.deaths = incarnation.NewDeaths(incarnation.DeathsConfig{
 		Self: n.id, Ready: n.serves.Load, Log: n.cfg.Log,
@@ -261,9 +261,9 @@ func (n *Node) openCluster(ctx context.Context) (err error) {
 		Voter: !n.cfg.NonVoter, Profile: cluster.Profile(n.cfg.profile()), Network: n.cfg.Network, Clock: n.cfg.Clock,
 		Mgmt: n.mgmt, Peers: n.peers, Services: n.services, RaftDial: tlsDialer(n.cfg.Network, n.identity, rpcnet.ALPNRaft),
 		Alive: n.members.Alive, Where: n.members.Where,
-		Disk: n.cfg.Disk, ByteBudget: n.cfg.ByteBudget, Lease: n.cfg.askedLease(), ConfirmedReads: n.cfg.ConfirmedReads,
+		Disk: n.cfg.Disk, ByteBudget: n.cfg.ByteBudget, Lease: n.cfg.leaseDuration(), ConfirmedReads: n.cfg.ConfirmedReads,
 		Birth: func(id []byte) ([]*wire.Command, error) { return keyring.FirstGeneration(n.identity, id) },
-		Log:   n.cfg.Log, OnFatal: n.fail, OnIsolated: n.isolated,
+		Log:   n.cfg.Log, OnFatal: n.fail, OnIsolated: n.onIsolated,
 	})
 	if err != nil {
 		return err
@@ -301,7 +301,7 @@ func (n *Node) openWorker(context.Context) error {
 		ID: n.id, Self: n.self, ClusterID: n.record.ClusterID, Log: n.cluster, View: n.cluster.FSM().View, Peers: calls,
 		App: application{n.cfg.Mux}, Clock: n.cfg.Clock, Rand: rand.Reader, Seals: n.keys,
 		Logger: n.cfg.Log, OnFenced: func() { n.keeper.NotifyFenced() }, Spread: n.spread, Lease: n.readLease, Alive: n.liveness.alive,
-		CatchUp: n.current, LogTime: n.cluster.LogTimeUS,
+		CatchUp: n.catchUpBriefly, LogTime: n.cluster.LogTimeUS,
 		SignPass: n.identity.SignPass, Wall: n.wall, StallAfter: worker.StallElections * timings.Election,
 	})
 	n.onClose.add(n.worker.Close)
@@ -348,7 +348,7 @@ func (n *Node) followLog(context.Context) error {
 	queue := newEventQueue(n.observe)
 	n.afterClose.add(queue.close)
 	n.cluster.FSM().Subscribe(func(_ uint64, events []store.Event) { queue.put(events) })
-	queue.put([]store.Event{{Kind: store.EventKeys}}) // what came in between
+	queue.put([]store.Event{{Kind: store.EventKeys}}) // the keys may have changed since openKeyring
 	n.cluster.WhileLeader(n.keys.DropFormerKey)
 	levels := levelRaiser{cluster: n.cluster, roster: n.roster, clock: n.cfg.Clock, log: n.cfg.Log}
 	n.cluster.WhileLeader(func(ctx context.Context) { levels.raiseLevel(ctx, wire.FeatureLevel, levelPatience) })
@@ -369,7 +369,7 @@ func (n *Node) serveManagement(context.Context) error {
 func (n *Node) openUserPort(context.Context) error {
 	packet, err := n.web.bind(n.cfg.Network, n.cfg.UserAddr, n.cfg.Web != nil)
 	if err != nil {
-		return wire.Errorf(wire.Code_UNAVAILABLE, "the user port %s cannot be had: %v; stop what holds it or choose another --user-addr", n.cfg.UserAddr, err)
+		return wire.Errorf(wire.Code_UNAVAILABLE, "cannot listen on the user port %s: %v; stop the process that uses it or choose another --user-addr", n.cfg.UserAddr, err)
 	}
 	n.userAddr = advertised(n.cfg.AdvertiseUser, n.cfg.AdvertiseHost, packet.LocalAddr())
 	n.userPort = packet
@@ -382,11 +382,11 @@ func (n *Node) openUserPort(context.Context) error {
 	return nil
 }
 
-// serveUserPort answers clients. QUIC takes the key of address tokens only once,
-// so it is that of the newest generation at this moment, hence catchUp first: a
-// rotation of it takes hold as nodes restart.
+// serveUserPort begins to serve clients. It first catches up with the log, because QUIC
+// accepts the key for address tokens only once. A rotation of that key takes effect when a
+// node restarts.
 func (n *Node) serveUserPort(ctx context.Context) (err error) {
-	if err := n.until(ctx, n.catchUp); err != nil {
+	if err := n.untilStopped(ctx, n.catchUp); err != nil {
 		return err
 	}
 	if err := n.keys.Reload(); err != nil {
@@ -419,7 +419,7 @@ func (n *Node) serveUserPort(ctx context.Context) (err error) {
 	n.onClose.add(func() {
 		n.worker.Close() // before the server: the worker notifies its clients through it
 		n.web.stopAccepting()
-		ctx, cancel := context.WithTimeout(context.Background(), closeTime)
+		ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 		defer cancel()
 		_ = n.server.Close(ctx)
 	})
@@ -434,7 +434,8 @@ func (n *Node) serveUserPort(ctx context.Context) (err error) {
 	return nil
 }
 
-// joinCluster waits for the raft part, while gossip looks for the others.
+// joinCluster waits until Raft has found or formed the cluster, and gives gossip the addresses
+// to contact.
 func (n *Node) joinCluster(ctx context.Context) error {
 	n.members.SetPeers(func() []string {
 		addrs := append([]string(nil), n.cfg.Join...)
@@ -443,12 +444,12 @@ func (n *Node) joinCluster(ctx context.Context) error {
 		}
 		return addrs
 	})
-	return n.until(ctx, n.cluster.WaitReady)
+	return n.untilStopped(ctx, n.cluster.WaitReady)
 }
 
 // register obtains the worker's first incarnation. The node serves from then on.
 func (n *Node) register(ctx context.Context) error {
-	if err := n.until(ctx, n.keeper.Register); err != nil {
+	if err := n.untilStopped(ctx, n.keeper.Register); err != nil {
 		return err
 	}
 	n.spawn(func() { n.fail(n.keeper.Run(n.ctx)) })
@@ -468,16 +469,16 @@ func (n *Node) registration() (*wire.RegisterWorker, error) {
 	}, err
 }
 
-// until runs f with a context that also ends when the node stops by itself.
-func (n *Node) until(ctx context.Context, f func(context.Context) error) error {
+// untilStopped runs f with a context that also ends when the node stops.
+func (n *Node) untilStopped(ctx context.Context, f func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(n.ctx, cancel)()
 	return f(ctx)
 }
 
-// endpoint returns the node's addresses. Nodes that reach each other by another host
-// than clients do relay to each other's user port by that host, too.
+// endpoint returns the node's addresses. If nodes reach it by another host than clients do,
+// they use that host to relay to its user port, too.
 func (n *Node) endpoint() *wire.Endpoint {
 	host, user, _ := net.SplitHostPort(n.userAddr)
 	mgmtHost, mgmt, _ := net.SplitHostPort(n.mgmtAddr)
@@ -493,7 +494,7 @@ func (n *Node) endpoint() *wire.Endpoint {
 	return e
 }
 
-// self returns what clients need to know of this node.
+// self describes this node to clients.
 func (n *Node) self() *wire.NodeInfo {
 	e := n.endpoint()
 	return &wire.NodeInfo{Id: n.id, Name: n.cfg.Name, Host: e.GetHost(), UserPort: e.GetUserPort()}
@@ -519,13 +520,13 @@ func (n *Node) spawn(f func()) {
 	}()
 }
 
-// ID is the node's id, drawn when its data directory was made.
+// ID returns the node's id, which was generated with its data directory.
 func (n *Node) ID() string { return n.id }
 
-// Name is the node's name.
+// Name returns the node's name.
 func (n *Node) Name() string { return n.cfg.Name }
 
-// UserAddr is the address that clients reach the node by.
+// UserAddr returns the address at which clients reach the node.
 func (n *Node) UserAddr() string { return n.userAddr }
 
 // DiskWrites returns the number of synced writes to the node's log since it was opened,
@@ -538,13 +539,13 @@ func (n *Node) DiskWrites() (count uint64, took time.Duration) {
 // UserConns counts the clients' connections since the node was opened.
 func (n *Node) UserConns() UserConns { return n.server.Stats() }
 
-// MgmtAddr is the address that nodes and operators reach the node by.
+// MgmtAddr returns the address at which nodes and operators reach the node.
 func (n *Node) MgmtAddr() string { return n.mgmtAddr }
 
 // Done is closed when the node has stopped.
 func (n *Node) Done() <-chan struct{} { return n.stopped }
 
-// Err is the fault that made the node stop by itself, nil if it was asked to.
+// Err returns the fault that made the node stop by itself, or nil.
 func (n *Node) Err() error {
 	if f := n.fault.Load(); f != nil {
 		return *f
@@ -552,7 +553,8 @@ func (n *Node) Err() error {
 	return nil
 }
 
-// fail stops the node because it cannot keep its promises any more.
+// fail stops the node after a fault from which it cannot recover. It ignores nil and
+// context.Canceled.
 func (n *Node) fail(err error) {
 	if err == nil || errors.Is(err, context.Canceled) {
 		return
@@ -560,12 +562,12 @@ func (n *Node) fail(err error) {
 	n.fault.CompareAndSwap(nil, &err)
 	n.cfg.Log.Error("the node stops", "err", err)
 	n.cancel()
-	if n.serves.Load() { // else Open is under way: it sees the context end and closes
+	if n.serves.Load() { // otherwise Open sees the context end, and closes the node
 		go func() { _ = n.Close() }()
 	}
 }
 
-// catchUp returns once all is applied here that was committed when it began.
+// catchUp returns when this node has applied all entries that were committed before the call.
 func (n *Node) catchUp(ctx context.Context) error {
 	err := n.cluster.Barrier(ctx)
 	if err != nil && ctx.Err() != nil {

@@ -33,7 +33,7 @@ const (
 	callChannels peer.JSONMethod[string, []string] = "node.channels"
 )
 
-// servePeers registers what this node answers to other nodes.
+// servePeers registers the calls between nodes that no part registers itself.
 func (n *Node) servePeers(s *peer.Services) {
 	peer.RegisterFunc(s, callPrepare, func(_ context.Context, req *wire.PrepareReq) (*wire.PrepareResp, error) {
 		return &wire.PrepareResp{}, n.worker.Prepare(req)
@@ -79,7 +79,7 @@ func mgmtAddr(w *wire.WorkerRow) string {
 	return w.GetEndpoint().MgmtAddr()
 }
 
-// directorCalls are the director's calls to workers; to its own, directly.
+// directorCalls sends the director's calls to workers. It calls this node's worker directly.
 type directorCalls struct {
 	self      string // this node's id
 	peers     *peer.Peers
@@ -135,7 +135,7 @@ func (c directorCalls) Order(ctx context.Context, w *wire.WorkerRow, req *wire.O
 	return resp, peer.Invoke(ctx, c.peers, mgmtAddr(w), callOrder, req, resp)
 }
 
-// workerCalls are the worker's calls to the leader and to other workers.
+// workerCalls sends the worker's calls to the leader and to other workers.
 type workerCalls struct {
 	cluster  *cluster.Cluster
 	peers    *peer.Peers
@@ -173,7 +173,7 @@ func (c workerCalls) Relay(link worker.Link, first *wire.ClientFrame, to *wire.N
 	return c.server().Relay(st.Context(), st, first, c.relayAddrs(to), c.identity.RelayClient())
 }
 
-// relayAddrs returns where this node reaches the user port of another.
+// relayAddrs returns the addresses at which this node reaches the user port of another node.
 func (c workerCalls) relayAddrs(to *wire.NodeInfo) []string {
 	at := &wire.Endpoint{Host: to.GetHost(), UserPort: to.GetUserPort()}
 	c.cluster.FSM().View(func(st *store.Store) {
@@ -184,11 +184,11 @@ func (c workerCalls) relayAddrs(to *wire.NodeInfo) []string {
 	return at.RelayAddrs()
 }
 
-// orderMax bounds what one OrderReq may ask for.
+// orderMax bounds the sessions in one OrderResp.
 const orderMax = 4096
 
-// serveOrder lists the sessions that clients are connected here for, by
-// connection. Before the user port is bound there are none.
+// serveOrder lists the sessions of the connected clients, ordered by connection. The list is
+// empty while the node is starting.
 func (n *Node) serveOrder(_ context.Context, req *wire.OrderReq) (*wire.OrderResp, error) {
 	if !n.serves.Load() {
 		return &wire.OrderResp{}, nil
@@ -197,11 +197,10 @@ func (n *Node) serveOrder(_ context.Context, req *wire.OrderReq) (*wire.OrderRes
 	return &wire.OrderResp{Sessions: sessions, Last: last}, nil
 }
 
-// roomRetry is how soon what must be settled is proposed again when the log had no room.
+// roomRetry is the pause before a command is proposed again to an overloaded log.
 const roomRetry = 50 * time.Millisecond
 
-// proposeWithRetry is ProposeWait for what must be settled: the log that has no room is asked again
-// until ctx ends.
+// proposeWithRetry is ProposeWait that retries after OVERLOADED until ctx ends.
 func (n *Node) proposeWithRetry(ctx context.Context, cmd *wire.Command) ([]*wire.Result, error) {
 	for {
 		res, err := n.cluster.ProposeWait(ctx, cmd)
@@ -217,13 +216,13 @@ func (n *Node) proposeWithRetry(ctx context.Context, cmd *wire.Command) ([]*wire
 // leaderTime is how long a request waits for a leader: several elections.
 const leaderTime = 5 * time.Second
 
-// current brings this node's state machine up to the cluster's, so that operators get
-// current answers from any node. During an election it waits.
-func (n *Node) current(ctx context.Context) error {
+// catchUpBriefly is catchUp for the requests of clients and operators. It waits through an
+// election, and returns UNAVAILABLE after leaderTime.
+func (n *Node) catchUpBriefly(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, leaderTime)
 	defer cancel()
 	if err := n.cluster.Barrier(ctx); err != nil {
-		return wire.Errorf(wire.Code_UNAVAILABLE, "this node cannot reach a quorum: ask another node")
+		return wire.Errorf(wire.Code_UNAVAILABLE, "this node cannot reach a quorum: try another node")
 	}
 	return nil
 }

@@ -13,21 +13,21 @@ import (
 )
 
 const (
-	// drainLook is how often a shutdown looks whether its sessions have moved, and
-	// drainStall how long it waits while none does.
-	drainLook  = 20 * time.Millisecond
+	// drainPoll is how often a drain checks whether the node's sessions have moved, and drainStall
+	// how long it waits while none moves.
+	drainPoll  = 20 * time.Millisecond
 	drainStall = 30 * time.Second
-	// closeTime bounds how long clients may take to receive that the node stops.
-	closeTime = 2 * time.Second
-	// handOnTime bounds the hand-over of leadership and the farewell in gossip.
-	handOnTime = 5 * time.Second
-	// votesTime bounds how long a shutdown waits for votes that are being moved.
-	votesTime = 10 * time.Second
-	// handlerTime is how long handlers may go on after their contexts have ended.
-	handlerTime = 2 * time.Second
+	// closeTimeout bounds how long the node tries to notify its clients that it stops.
+	closeTimeout = 2 * time.Second
+	// farewellTimeout bounds each of the leadership transfer and the leave message in gossip.
+	farewellTimeout = 5 * time.Second
+	// votesTimeout bounds how long a shutdown waits for changes of the voters.
+	votesTimeout = 10 * time.Second
+	// handlerGrace is how long handlers may run after their contexts have ended.
+	handlerGrace = 2 * time.Second
 )
 
-// Shutdown moves the node's sessions to others, hands leadership on and stops, as
+// Shutdown moves the node's sessions to others, transfers leadership and stops, as
 // Close does. The node stays a voter: started again on the same data, it is the same
 // node. If ctx ends first, Shutdown stops the node all the same and returns ctx's error.
 // It also stops the node with the sessions that are left if no other node can take them,
@@ -37,24 +37,24 @@ const (
 // A session cannot move while one of its handlers runs. A handler should therefore call
 // Shutdown on a goroutine of its own.
 func (n *Node) Shutdown(ctx context.Context) error {
-	n.departure.stopping.Store(true) // it registers no more, if it is fenced
+	n.departure.stopping.Store(true) // do not register again after a fence
 	n.cluster.DeclineVotes(true)
 	redirected := n.redirectRedis(ctx)
-	err := n.departure.drainFor(ctx, "shutdown of "+n.cfg.Name, true)
+	err := n.departure.drain(ctx, "shutdown of "+n.cfg.Name, true)
 	<-redirected
 	if wire.CodeOf(err) == wire.Code_JOB_NOT_DONE {
 		n.cfg.Log.Warn("the node stops with sessions", "why", err)
 		err = nil
 	}
-	n.awaitHandover(ctx)
+	n.awaitVoteChanges(ctx)
 	if n.cluster.IsLeader() {
-		hand, cancel := context.WithTimeout(context.WithoutCancel(ctx), handOnTime)
-		if err := n.cluster.TransferLeadership(hand); err != nil {
-			n.cfg.Log.Warn("leadership was not handed on", "err", err)
+		transfer, cancel := context.WithTimeout(context.WithoutCancel(ctx), farewellTimeout)
+		if err := n.cluster.TransferLeadership(transfer); err != nil {
+			n.cfg.Log.Warn("the leadership transfer failed", "err", err)
 		}
 		cancel()
 	}
-	leave, cancel := context.WithTimeout(context.WithoutCancel(ctx), handOnTime)
+	leave, cancel := context.WithTimeout(context.WithoutCancel(ctx), farewellTimeout)
 	defer cancel()
 	if err := n.members.Leave(leave); err != nil {
 		n.cfg.Log.Debug("gossip was not notified", "err", err)
@@ -68,12 +68,12 @@ func (n *Node) Shutdown(ctx context.Context) error {
 	return err
 }
 
-// awaitHandover waits for votes that are being moved: if this node stopped meanwhile, the
-// cluster might lose its quorum.
-func (n *Node) awaitHandover(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, votesTime)
+// awaitVoteChanges waits while votes are being moved between servers. If this node stopped
+// during such a change, the cluster might lose its quorum.
+func (n *Node) awaitVoteChanges(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, votesTimeout)
 	defer cancel()
-	if err := n.until(ctx, n.cluster.AwaitHandover); err != nil {
+	if err := n.untilStopped(ctx, n.cluster.AwaitHandover); err != nil {
 		n.cfg.Log.Debug("votes may still be on their way", "err", err)
 	}
 }
@@ -133,21 +133,22 @@ func awaitHandlers(w *worker.Worker, clock env.Clock, log *slog.Logger) {
 		w.Wait()
 		close(stopped)
 	}()
-	defer clock.AfterFunc(handlerTime, func() { close(late) }).Stop()
+	defer clock.AfterFunc(handlerGrace, func() { close(late) }).Stop()
 	select {
 	case <-stopped:
 	case <-late:
-		log.Error("a handler runs on although its context has ended: the node stops without it", "after", handlerTime)
+		log.Error("a handler runs on although its context has ended: the node stops without it", "after", handlerGrace)
 	}
 }
 
-// Leave gives up the node's place permanently: its sessions move to others, then its
-// vote and its place in the cluster go, and its data directory cannot be used again.
-// The node runs on, serving nothing, until it is closed. If ctx ends first the node is
-// draining, and everything else is as before. After another error all is as before.
-// NO_TARGET: there is no other node; QUORUM_AT_RISK: it is needed; JOB_NOT_DONE: its drain
-// was cancelled, or no session could be moved for half a minute.
+// Leave removes the node from the cluster permanently. Its sessions move to other nodes, it
+// gives up its vote, and its data directory cannot be used again. The node keeps running,
+// without serving, until it is closed.
+//
+// If ctx ends first, the node remains in the cluster and is draining. After any other error
+// nothing has changed. Errors: NO_TARGET if there is no other node, QUORUM_AT_RISK if its vote
+// is needed, and JOB_NOT_DONE if its drain was canceled or no session moved for half a minute.
 func (n *Node) Leave(ctx context.Context) error { return n.departure.leaveCluster(ctx) }
 
-// Left reports that the node has given up its place: see Leave.
+// Left reports whether the node has left the cluster: see Leave.
 func (n *Node) Left() bool { return n.departure.left.Load() }

@@ -258,7 +258,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "owner-on-a-bad-disk", Fault: "a node that is silent, as its disk hangs, keeps its sessions", Package: "test/sim", Tests: "TestBadDiskOfOneServer",
-		Edits: []Edit{{"server/node.go", ", OnIsolated: n.isolated", ""}},
+		Edits: []Edit{{"server/node.go", ", OnIsolated: n.onIsolated", ""}},
 	},
 	{
 		Name: "withdrawal-of-one-round", Fault: "a withdrawal counts only in the round in which it came", Package: "internal/lease", Tests: "TestPollWithAServerThatFallsSilent",
