@@ -90,6 +90,10 @@ jepsen-long: ## make jepsen for five minutes, and for one with a network for eac
 vet: ## go vet in all modules
 	@set -e; for m in $(MODULES); do (cd $$m && $(GO) vet ./...); done
 
+.PHONY: lint-workflow
+lint-workflow: ## actionlint on the GitHub Actions workflow; not part of make check
+	$(GO) run github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
+
 .PHONY: fmt-check
 fmt-check: ## fail if a file is not formatted
 	@out=$$(gofmt -l .); if [ -n "$$out" ]; then echo "run gofmt -w on:"; echo "$$out"; exit 1; fi
