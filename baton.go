@@ -13,42 +13,43 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Error is every typed refusal. Compare codes: errors.Is with one of the Err
-// values, or CodeOf. Never compare the text.
+// Error is the type of all errors that a cluster returns. Compare it with errors.Is and one of the
+// Err values, or with [CodeOf], and never by its text. Its fields are:
+//
+//	Code    Code
+//	Message string // for people
+//	Leader  string // the leader's management address, if a node that does not lead knows it
 type Error = wire.Error
-
-// Code names an outcome and never changes meaning.
-type Code = wire.Code
 
 // Errors that programs branch on.
 var (
-	ErrUnknownSession = &Error{Code: wire.Code_UNKNOWN_SESSION}
-	ErrSessionExists  = &Error{Code: wire.Code_SESSION_EXISTS}
-	ErrSessionClosed  = &Error{Code: wire.Code_SESSION_CLOSED}
-	ErrSessionExpired = &Error{Code: wire.Code_SESSION_EXPIRED}
-	ErrBadSecret      = &Error{Code: wire.Code_BAD_SECRET}
+	ErrUnknownSession = &Error{Code: CodeUnknownSession}
+	ErrSessionExists  = &Error{Code: CodeSessionExists}
+	ErrSessionClosed  = &Error{Code: CodeSessionClosed}
+	ErrSessionExpired = &Error{Code: CodeSessionExpired}
+	ErrBadSecret      = &Error{Code: CodeBadSecret}
 	// ErrNotAuthorised refuses, for example, a client that may not open sessions.
-	ErrNotAuthorised = &Error{Code: wire.Code_NOT_AUTHORISED}
+	ErrNotAuthorised = &Error{Code: CodeNotAuthorised}
 	// ErrPermissionDenied refuses a request that the client's Permission does not include.
-	ErrPermissionDenied = &Error{Code: wire.Code_PERMISSION_DENIED}
+	ErrPermissionDenied = &Error{Code: CodePermissionDenied}
 	// ErrRevoked ends the session of a client that was disconnected, and refuses its credentials.
-	ErrRevoked = &Error{Code: wire.Code_REVOKED}
+	ErrRevoked = &Error{Code: CodeRevoked}
 	// ErrTokenExpired refuses credentials that have expired.
-	ErrTokenExpired = &Error{Code: wire.Code_TOKEN_EXPIRED}
-	ErrDisplaced    = &Error{Code: wire.Code_DISPLACED}
+	ErrTokenExpired = &Error{Code: CodeTokenExpired}
+	ErrDisplaced    = &Error{Code: CodeDisplaced}
 	// ErrWrongCluster ends a session whose cluster was restored from a backup: the latest writes
-	// may be missing. Client.Resume goes on with what is left.
-	ErrWrongCluster = &Error{Code: wire.Code_WRONG_CLUSTER}
+	// may be missing. Client.Resume continues with the restored state.
+	ErrWrongCluster = &Error{Code: CodeWrongCluster}
 	// ErrTooMany refuses, for example, one more client of a shared session.
-	ErrTooMany          = &Error{Code: wire.Code_TOO_MANY}
-	ErrDeadlineExceeded = &Error{Code: wire.Code_DEADLINE_EXCEEDED}
-	ErrUnavailable      = &Error{Code: wire.Code_UNAVAILABLE}
-	ErrStateTooLarge    = &Error{Code: wire.Code_STATE_TOO_LARGE}
-	ErrValueTooLarge    = &Error{Code: wire.Code_VALUE_TOO_LARGE}
-	// ErrStreamLost and ErrStreamMoved end byte streams that could not go along
-	// with their session.
-	ErrStreamLost  = &Error{Code: wire.Code_STREAM_LOST}
-	ErrStreamMoved = &Error{Code: wire.Code_STREAM_MOVED}
+	ErrTooMany          = &Error{Code: CodeTooMany}
+	ErrDeadlineExceeded = &Error{Code: CodeDeadlineExceeded}
+	ErrUnavailable      = &Error{Code: CodeUnavailable}
+	ErrStateTooLarge    = &Error{Code: CodeStateTooLarge}
+	ErrValueTooLarge    = &Error{Code: CodeValueTooLarge}
+	// ErrStreamLost and ErrStreamMoved end byte streams that could not follow
+	// their session.
+	ErrStreamLost  = &Error{Code: CodeStreamLost}
+	ErrStreamMoved = &Error{Code: CodeStreamMoved}
 )
 
 // AppError returns an error with a code of your application's own, for example
@@ -65,7 +66,7 @@ var (
 // A code has 1 to 64 letters, digits, and any of "_.-"; AppError panics otherwise.
 func AppError(code, text string) *Error {
 	if !wire.ValidAppCode(code) {
-		panic(fmt.Sprintf("baton: AppError: %q is no code: use 1 to %d letters, digits, or any of _.-", code, wire.AppCodeBytesMax))
+		panic(fmt.Sprintf("baton: AppError: invalid code %q: use 1 to %d letters, digits, or any of _.-", code, wire.AppCodeBytesMax))
 	}
 	return wire.AppError(code, text)
 }
@@ -79,6 +80,6 @@ func AppCode(err error) string {
 	return ""
 }
 
-// CodeOf returns the code of the first Error in err's chain, OK for nil and
-// INTERNAL for a chain without one.
+// CodeOf returns the code of the first Error in err's chain, [CodeOK] for nil and
+// [CodeInternal] for a chain without one.
 func CodeOf(err error) Code { return wire.CodeOf(err) }

@@ -6,6 +6,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"log/slog"
+	"slices"
 	"strconv"
 	"time"
 
@@ -33,14 +34,14 @@ type ClientConfig struct {
 	ConfirmedReads bool
 	// RequestTimeout bounds calls whose context has no deadline; default 10 s.
 	RequestTimeout time.Duration
-	// ResponseTimeout is how long the client waits for a node's answer before it asks
+	// ResponseTimeout is how long the client waits for a node's response before it tries
 	// another node; default 1 s.
 	ResponseTimeout time.Duration
 	// NoStandby saves the second connection that a client keeps, to the node that takes
-	// its sessions over if their owner crashes. That node speaks first, so a client that
+	// its sessions over if their owner crashes. That node reports the takeover, so a client that
 	// only listens learns of the crash at once. Without it that takes several seconds.
 	NoStandby bool
-	// Credentials, if set, returns what the cluster's authorization asks for, for example
+	// Credentials, if set, returns the input of the cluster's authorization, for example
 	// a JSON Web Token. It is called for each Open, Resume and Listen, and again when a node
 	// refuses the credentials of a session that returns after a move, a crash or an expiry. The
 	// session ends if that call fails, or if its result is refused too. See also [Token].
@@ -58,51 +59,8 @@ func Token(token string) func(context.Context, string) ([]byte, error) {
 	return func(context.Context, string) ([]byte, error) { return []byte(token), nil }
 }
 
-// Results of calls, and arguments of callbacks.
-type (
-	// Reply is a call's or a query's outcome: Payload, the Node that served it in which
-	// Epoch, and whether a query was answered under a lease.
-	Reply = rpcnet.Reply
-	// Push is a message from the session's handlers: its Payload, and how many before
-	// it were Missed.
-	Push = rpcnet.Push
-	// Gap counts pushes that this client should have received and will not get.
-	Gap = rpcnet.Gap
-	// Attempt is one attempt to attach to a session's owner; see ClientConfig.OnAttempt.
-	Attempt = rpcnet.Attempt
-	// QueryOption changes one query: Confirmed.
-	QueryOption = rpcnet.QueryOption
-	// Stream is a client's end of a byte stream; see Session.OpenStream.
-	Stream = rpcnet.ByteStream
-	// ClientStats counts a client's connections.
-	ClientStats = rpcnet.ClientStats
-)
-
-// OpenOptions of a new session; the zero value is good.
-type OpenOptions = rpcnet.OpenOptions
-
-// Confirmed is the option of a query that a majority of the voters must confirm.
-const Confirmed = rpcnet.Confirmed
-
-// NodeInfo names a node.
-type NodeInfo struct {
-	ID, Name, Host string
-	UserPort       int
-}
-
 func nodeInfo(i *wire.NodeInfo) NodeInfo {
 	return NodeInfo{ID: i.GetId(), Name: i.GetName(), Host: i.GetHost(), UserPort: int(i.GetUserPort())}
-}
-
-// Move reports that a session has another owner.
-type Move struct {
-	From, To NodeInfo
-	Epoch    uint64
-	Planned  bool          // by a migration, not after a loss
-	Pause    time.Duration // how long this client was not served, as far as it knows
-	// Gap: state that the application held only in memory was lost, for example in a
-	// crash of the owner. Committed state is never lost.
-	Gap bool
 }
 
 // Client reaches a cluster. It is safe for concurrent use.
@@ -124,9 +82,13 @@ func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
 			return nil, err
 		}
 	}
+	var hooks rpcnet.Hooks
+	if cfg.OnAttempt != nil {
+		hooks.OnAttempt = func(a rpcnet.Attempt) { cfg.OnAttempt(Attempt(a)) }
+	}
 	c, err := rpcnet.Dial(ctx, rpcnet.ClientConfig{
 		Addrs: cfg.Addrs, TLS: conf, Network: cfg.Network, Clock: cfg.Clock, Log: cfg.Log, Relay: cfg.RelayOnly, Standby: !cfg.NoStandby, ConfirmedReads: cfg.ConfirmedReads,
-		Credentials: cfg.Credentials, RequestTimeout: cfg.RequestTimeout, ResponseTimeout: cfg.ResponseTimeout, Hooks: rpcnet.Hooks{OnAttempt: cfg.OnAttempt},
+		Credentials: cfg.Credentials, RequestTimeout: cfg.RequestTimeout, ResponseTimeout: cfg.ResponseTimeout, Hooks: hooks,
 	})
 	if err != nil {
 		return nil, err
@@ -136,7 +98,7 @@ func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
 
 // Open opens a session and attaches to it. Keep its ID and Secret to resume it.
 func (c *Client) Open(ctx context.Context, o OpenOptions) (*Session, error) {
-	s, err := c.c.Open(ctx, o)
+	s, err := c.c.Open(ctx, rpcnet.OpenOptions(o))
 	if err != nil {
 		return nil, err
 	}
@@ -166,11 +128,11 @@ func (c *Client) Listen(ctx context.Context, id string, secret []byte) (*Session
 
 // Stats counts the client's connections so far, and how many of those to the targets of
 // moves were resumed without a round trip (QUIC 0-RTT).
-func (c *Client) Stats() ClientStats { return c.c.Stats() }
+func (c *Client) Stats() ClientStats { return ClientStats(c.c.Stats()) }
 
 // Close detaches from all sessions and closes the connections. The sessions continue to
-// exist for their TTL. A program that resumes one does not get again what OnPush has returned
-// for, unless the session's node did not answer at the end. Close may be called from a callback,
+// exist for their TTL. A program that resumes one does not get the pushes again for which OnPush has
+// returned, unless the session's node did not answer at the end. Close may be called from a callback,
 // and more than once. No callback begins after it; one that is running may return later.
 func (c *Client) Close() error { return c.c.Close() }
 
@@ -182,10 +144,10 @@ type Session struct{ s *rpcnet.Session }
 // ID returns the session's id.
 func (s *Session) ID() string { return s.s.ID() }
 
-// Secret returns what Resume needs beside the id. Its holder has the session.
+// Secret returns the secret that Resume needs beside the id. It is a bearer token.
 func (s *Session) Secret() []byte { return s.s.Secret() }
 
-// Permission returns what this client may do in the session.
+// Permission returns this client's permission in the session.
 func (s *Session) Permission() Permission { return Permission(s.s.Permission()) }
 
 // Epoch returns the highest epoch that the client has seen.
@@ -199,14 +161,20 @@ func (s *Session) Owner() NodeInfo { return nodeInfo(s.s.Owner()) }
 // never. The same holds for a call that is under way when the session ends: it fails with the
 // code of Err.
 func (s *Session) Call(ctx context.Context, method string, payload []byte) (Reply, error) {
-	return s.s.Call(ctx, method, payload)
+	r, err := s.s.Call(ctx, method, payload)
+	return Reply(r), err
 }
 
 // Query runs a read-only method. It sees every write that was acknowledged to any client
 // before it began. The owner answers from memory while it holds a lease.
 // Otherwise, or with the option Confirmed, a majority of the voters confirms the answer.
 func (s *Session) Query(ctx context.Context, method string, payload []byte, options ...QueryOption) (Reply, error) {
-	return s.s.Query(ctx, method, payload, options...)
+	var inner []rpcnet.QueryOption
+	if slices.Contains(options, Confirmed) {
+		inner = []rpcnet.QueryOption{rpcnet.Confirmed}
+	}
+	r, err := s.s.Query(ctx, method, payload, inner...)
+	return Reply(r), err
 }
 
 // OpenStream opens a byte stream to a method that the nodes registered with
@@ -216,20 +184,36 @@ func (s *Session) Query(ctx context.Context, method string, payload []byte, opti
 // STREAM_MOVED. If the owner crashes, a stream ends with STREAM_LOST. The stream also ends
 // with ctx.
 func (s *Session) OpenStream(ctx context.Context, method string, argument []byte) (*Stream, error) {
-	return s.s.OpenStream(ctx, method, argument)
+	b, err := s.s.OpenStream(ctx, method, argument)
+	if err != nil {
+		return nil, err
+	}
+	return &Stream{b}, nil
 }
 
 // OnPush sets the function that is called with each push, in order. OnPush(nil) drops them.
 // Until it is set pushes wait, and when the session keeps as many as it can, calls of this
 // client that push fail with OUTBOX_FULL. Pushes of alarms, of nodes, and of a shared
 // session's other clients take the place of the oldest ones instead: see OnGap.
-func (s *Session) OnPush(f func(Push)) { s.s.OnPush(f) }
+func (s *Session) OnPush(f func(Push)) {
+	if f == nil {
+		s.s.OnPush(nil)
+		return
+	}
+	s.s.OnPush(func(v rpcnet.Push) { f(Push(v)) })
+}
 
 // OnGap sets the function that is called when this client has missed pushes, in order
 // with the pushes. Without it a warning is logged. The session continues. A client misses
 // pushes if it was away, or took none, while more were made than the session keeps.
 // (Move.Gap is about state that an application holds in memory.)
-func (s *Session) OnGap(f func(Gap)) { s.s.OnGap(f) }
+func (s *Session) OnGap(f func(Gap)) {
+	if f == nil {
+		s.s.OnGap(nil)
+		return
+	}
+	s.s.OnGap(func(v rpcnet.Gap) { f(Gap(v)) })
+}
 
 // OnMove sets the function that is called when the session has another owner.
 func (s *Session) OnMove(f func(Move)) {
@@ -265,7 +249,7 @@ type Value struct {
 	Owner string // node name
 	Index uint64 // change position of the session that the value was read at
 	// Leased: the owner answered from memory, under its lease; At is when this
-	// client took the answer, on its clock.
+	// client received the response, on its clock.
 	Leased bool
 	At     time.Duration
 }
@@ -316,7 +300,7 @@ func (s *Session) Push(ctx context.Context, payload []byte) (Reply, error) {
 	return s.Call(ctx, kv.MethodPush, payload)
 }
 
-// Ticket returns what lets a page, or a program in Node.js, resume a session: it passes the
+// Ticket returns a string that lets a page, or a program in Node.js, resume a session: it passes the
 // ticket to resume or listen of the JavaScript client. nodes are addresses for pages, such as
 // https://node-1.example.com:7400; they may be left out if the page knows some. The ticket
 // gives the same access as the secret: see [NarrowSecret].

@@ -1,0 +1,87 @@
+package baton
+
+import "time"
+
+// OpenOptions describe a new session. The zero value is valid.
+type OpenOptions struct {
+	// ID is up to 128 bytes of printable UTF-8. By default the client generates an id.
+	ID string
+	// Secret is 32 bytes. By default it is random.
+	Secret []byte
+	// TTL is how long the session lives without a client: a second to 90 days, by default an hour.
+	TTL time.Duration
+	// Shared lets several clients attach at once.
+	Shared bool
+	// Node is the id or name of the preferred owner. It is ignored if the node cannot be reached.
+	Node string
+}
+
+// Reply is the result of a call or a query.
+type Reply struct {
+	Payload  []byte        // as the handler returned it
+	Epoch    uint64        // of the owner that responded
+	Seq      uint64        // the request's number within this client instance
+	Change   uint64        // log position of the latest change that the handler saw
+	Node     string        // name of the owner
+	Attempts int           // how often the request was sent
+	Leased   bool          // the owner answered a query from memory, under its lease
+	At       time.Duration // when the response arrived, by the client's monotonic clock
+}
+
+// Push is a message from a session to its clients. Pushes arrive in the order of Seq, and at most once.
+type Push struct {
+	Seq     uint64
+	Epoch   uint64 // of the owner that sent the push
+	Payload []byte
+	Missed  uint64 // number of lost pushes directly before this one; see Gap
+}
+
+// Gap is a range of pushes that a client has missed, because the session keeps only a limited
+// number. After a gap the client should query the session's state, which is complete.
+type Gap struct {
+	From, To uint64 // sequence numbers of the first and the last missed push
+	Epoch    uint64 // in which the client learned of the gap
+}
+
+// QueryOption changes one query.
+type QueryOption uint8
+
+// Confirmed makes a majority of the voters confirm a query, also if the owner holds a lease.
+const Confirmed QueryOption = 1
+
+// NodeInfo identifies a node, and has the address of its user port.
+type NodeInfo struct {
+	ID, Name, Host string
+	UserPort       int
+}
+
+// Move reports that a session has a new owner.
+type Move struct {
+	From, To NodeInfo
+	Epoch    uint64        // of the new owner
+	Planned  bool          // the session was moved, and its owner was not lost
+	Pause    time.Duration // how long this client was not served, as far as it knows
+	// Gap reports that state which the application held only in memory was lost, for example
+	// in a crash of the owner. Committed state is never lost.
+	Gap bool
+}
+
+// Attempt is one attempt to attach to a session's owner; see [ClientConfig].OnAttempt.
+type Attempt struct {
+	Session string
+	Addr    string // of the node that got the request
+	Relay   bool   // the node was to relay the stream to the owner
+	Err     error  // nil if the client is attached
+}
+
+// ClientStats counts a client's connections. ZeroRTT, Fallback and Full are disjoint. A warm
+// connection or stream is one that the client opens to the target of a move, before the pivot.
+type ClientStats struct {
+	ZeroRTT    uint64 // warm connections whose first frame was accepted in QUIC 0-RTT
+	Fallback   uint64 // warm connections for which the node refused 0-RTT
+	Full       uint64 // connections without 0-RTT
+	WarmFull   uint64 // the warm connections among Full: the client had no TLS session ticket
+	WarmReused uint64 // warm streams on an existing connection
+	// Failed counts failed dials, and Refused the subset that an overloaded node refused.
+	Failed, Refused uint64
+}
