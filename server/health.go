@@ -71,8 +71,8 @@ func (n *Node) monitorSources() *monitor.Sources {
 		Group: n.cluster, View: n.cluster.FSM().View, Gossip: n.members, Worker: n.worker, LeaseLeft: n.keeper.LeaseLeft,
 		Detection: n.director.Detection, UserPort: n.server, UserDelay: n.rates.delayedSeconds,
 	}
-	if n.RedisAddr() != "" { // the Redis port opens after the node has begun to serve
-		src.Redis = n.redis
+	if server := n.redis.server(); server != nil { // the Redis port opens after the node has begun to serve
+		src.Redis = server
 	}
 	return src
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/internal/director"
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/gateway/redis"
 	"github.com/baton-cluster/baton/internal/incarnation"
 	"github.com/baton-cluster/baton/internal/keyring"
 	"github.com/baton-cluster/baton/internal/monitor"
@@ -44,7 +43,6 @@ type Node struct {
 
 	// The advertised addresses, as host:port.
 	userAddr, mgmtAddr, httpAddr string
-	redisAddr                    atomic.Pointer[string]
 
 	// The parts, in the order of the start.
 	monitor   *monitor.Monitor
@@ -64,13 +62,13 @@ type Node struct {
 	keeper    *incarnation.Keeper
 	departure *departure
 	access    *Access
+	redis     *redisPort
 	operator  *operator.Operator
 	calls     ownCalls // of this node's program to sessions
 	userPort  net.PacketConn
 	web       webPort
 	rates     *userRates
 	server    *rpcnet.Server
-	redis     *redis.Server // nil: no Redis port
 
 	ctx    context.Context // ends when the node stops
 	cancel context.CancelFunc
@@ -355,8 +353,12 @@ func (n *Node) followLog(context.Context) error {
 	return nil
 }
 
-// serveManagement begins to accept connections.
+// serveManagement registers the remaining calls between nodes, and begins to accept connections.
 func (n *Node) serveManagement(context.Context) error {
+	n.redis = &redisPort{
+		ctx: n.ctx, roster: n.roster, barrier: n.cluster.Barrier, ready: n.checkReady, departing: n.departure.underWay,
+		tls: n.cfg.RedisTLS, network: n.cfg.Network, clock: n.cfg.Clock, log: n.cfg.Log,
+	}
 	n.servePeers(n.services)
 	n.spawn(func() {
 		if err := n.mgmt.Serve(); err != nil && n.ctx.Err() == nil {

@@ -25,12 +25,8 @@ const (
 	callTransfer = "migrate.transfer"
 	callOrder    = "migrate.order"
 	callAssign   = "assign"
-	callRedis    = "node.redis"
 	callLevel    = "node.level"
 	callSession  = "session.call"
-
-	callAudience peer.JSONMethod[[]string, []int]  = "node.subscribers"
-	callChannels peer.JSONMethod[string, []string] = "node.channels"
 )
 
 // servePeers registers the calls between nodes that no part registers itself.
@@ -59,20 +55,7 @@ func (n *Node) servePeers(s *peer.Services) {
 	peer.RegisterFunc(s, callLevel, func(context.Context, *wire.LevelReq) (*wire.LevelResp, error) {
 		return &wire.LevelResp{Level: wire.FeatureLevel}, nil
 	})
-	peer.RegisterRaw(s, callRedis, func(context.Context, peer.Caller, []byte) ([]byte, error) { return []byte(n.redisServes()), nil })
-	// The Redis port opens after the first call may arrive.
-	callAudience.Register(s, func(_ context.Context, channels []string) ([]int, error) {
-		if err := n.checkReady(); err != nil {
-			return nil, err
-		}
-		return n.audience(channels), nil
-	})
-	callChannels.Register(s, func(_ context.Context, prefix string) ([]string, error) {
-		if err := n.checkReady(); err != nil {
-			return nil, err
-		}
-		return n.channels(prefix), nil
-	})
+	n.redis.registerPeerCalls(s)
 }
 
 func mgmtAddr(w *wire.WorkerRow) string {

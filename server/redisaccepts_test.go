@@ -38,15 +38,15 @@ func TestRedisClientsAreSentToNamesInCertificates(t *testing.T) {
 			_ = c.Close()
 		}
 	}()
-	n := &Node{cfg: Config{Network: env.OSNetwork{}, Log: slog.New(slog.DiscardHandler), RedisTLS: config}}
+	p := &redisPort{network: env.OSNetwork{}, log: slog.New(slog.DiscardHandler), tls: config}
 	byIP := l.Addr().String()
-	if byName := strings.Replace(byIP, "127.0.0.1", "localhost", 1); !n.redisAccepts(t.Context(), byName) {
+	if byName := strings.Replace(byIP, "127.0.0.1", "localhost", 1); !p.acceptsClients(t.Context(), byName) {
 		t.Errorf("no client is sent to %s, which the certificate names", byName)
 	}
-	if n.redisAccepts(t.Context(), byIP) {
+	if p.acceptsClients(t.Context(), byIP) {
 		t.Errorf("clients are sent to %s, which the certificate does not name", byIP)
 	}
-	if n.cfg.RedisTLS = nil; !n.redisAccepts(t.Context(), byIP) {
+	if p.tls = nil; !p.acceptsClients(t.Context(), byIP) {
 		t.Errorf("no client is sent to %s, though they use no TLS", byIP)
 	}
 }

@@ -39,7 +39,7 @@ const (
 func (n *Node) Shutdown(ctx context.Context) error {
 	n.departure.stopping.Store(true) // do not register again after a fence
 	n.cluster.DeclineVotes(true)
-	redirected := n.redirectRedis(ctx)
+	redirected := n.redis.redirectClients(ctx)
 	err := n.departure.drain(ctx, "shutdown of "+n.cfg.Name, true)
 	<-redirected
 	if wire.CodeOf(err) == wire.Code_JOB_NOT_DONE {
@@ -59,8 +59,8 @@ func (n *Node) Shutdown(ctx context.Context) error {
 	if err := n.members.Leave(leave); err != nil {
 		n.cfg.Log.Debug("gossip was not notified", "err", err)
 	}
-	if n.redis != nil { // last: some clients know no other node
-		n.redis.Drain(ctx.Done())
+	if server := n.redis.server(); server != nil { // last: some clients know no other node
+		server.Drain(ctx.Done())
 	}
 	if cerr := n.Close(); err == nil {
 		err = cerr

@@ -1,0 +1,200 @@
+package server
+
+import (
+	"context"
+	"crypto/tls"
+	"log/slog"
+	"maps"
+	"math/rand/v2"
+	"net"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/gateway/redis"
+	"github.com/baton-cluster/baton/internal/peer"
+	"github.com/baton-cluster/baton/internal/roster"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+const (
+	// redisDrainTime is how long redirected clients have to finish their commands and connect to
+	// another node.
+	redisDrainTime = 3 * time.Second
+	// redisProbeTimeout bounds the check of one node as a target for them.
+	redisProbeTimeout = time.Second
+)
+
+// redisPort is the part of the Redis port that involves other nodes: it counts the subscribers
+// of the whole cluster, and redirects clients at a shutdown. Every node has one, because a node
+// without a Redis port still responds to the others.
+type redisPort struct {
+	ctx       context.Context // ends when the node stops
+	roster    *roster.Roster
+	barrier   func(context.Context) error
+	ready     func() error // see Node.checkReady
+	departing func() bool
+	tls       *tls.Config // Config.RedisTLS
+	network   env.Network
+	clock     env.Clock
+	log       *slog.Logger
+
+	open atomic.Pointer[openRedisPort] // nil until the port is open
+}
+
+// openRedisPort is a Redis port that serves clients.
+type openRedisPort struct {
+	server *redis.Server
+	addr   string // advertised
+}
+
+// server returns the port's server, nil if the port is not open.
+func (p *redisPort) server() *redis.Server {
+	if open := p.open.Load(); open != nil {
+		return open.server
+	}
+	return nil
+}
+
+// addr returns the port's advertised address, empty if the port is not open.
+func (p *redisPort) addr() string {
+	if open := p.open.Load(); open != nil {
+		return open.addr
+	}
+	return ""
+}
+
+// Calls between the Redis ports of different nodes.
+const (
+	callSubscribers peer.JSONMethod[[]string, []int]  = "node.subscribers"
+	callChannels    peer.JSONMethod[string, []string] = "node.channels"
+	callRedis       peer.JSONMethod[struct{}, string] = "node.redis"
+)
+
+func (p *redisPort) registerPeerCalls(s *peer.Services) {
+	callSubscribers.Register(s, func(_ context.Context, channels []string) ([]int, error) {
+		return p.localSubscribers(channels), p.ready()
+	})
+	callChannels.Register(s, func(_ context.Context, prefix string) ([]string, error) { return p.localChannels(prefix), p.ready() })
+	callRedis.Register(s, func(context.Context, struct{}) (string, error) {
+		if p.departing() {
+			return "", nil // do not redirect clients here
+		}
+		return p.addr(), nil
+	})
+}
+
+// localSubscribers returns how many clients of the Redis protocol at this node have subscribed to each
+// channel.
+func (p *redisPort) localSubscribers(channels []string) []int {
+	if p.server() == nil {
+		return make([]int, len(channels))
+	}
+	return p.server().Subscribers(channels)
+}
+
+// localChannels returns the channels that begin with prefix and have subscribers at this node.
+func (p *redisPort) localChannels(prefix string) []string {
+	if p.server() == nil {
+		return nil
+	}
+	return p.server().Channels(prefix)
+}
+
+// subscribers returns how many clients of all nodes have subscribed to each channel.
+func (p *redisPort) subscribers(channels []string) []int {
+	counts := make([]int, len(channels))
+	for _, counted := range gatherSubscribers(p, callSubscribers, channels, p.localSubscribers) {
+		for i := range min(len(counted), len(counts)) {
+			counts[i] += counted[i]
+		}
+	}
+	return counts
+}
+
+// allChannels returns the channels that begin with prefix and have subscribers at any node.
+func (p *redisPort) allChannels(prefix string) []string {
+	names := slices.Concat(slices.Collect(maps.Values(gatherSubscribers(p, callChannels, prefix, p.localChannels)))...)
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// gatherSubscribers sends a request about subscribers to all nodes that are not fenced. The
+// subscribers of a dead node reconnect to other nodes, so it retries for a few seconds until
+// all nodes respond.
+func gatherSubscribers[Q, A any](p *redisPort, call peer.JSONMethod[Q, A], req Q, local func(Q) A) map[string]A {
+	ctx, cancel := context.WithTimeout(p.ctx, roster.CallTimeout)
+	defer cancel()
+	_ = p.barrier(ctx) // a node that has just joined may have subscribers; without a majority, count the reachable nodes
+	for end := p.clock.Now() + 3*roster.CallTimeout; ; {
+		responses, unreachable := roster.Gather(p.ctx, p.roster, p.roster.Unfenced(), call, req, func(_ context.Context, q Q) (A, error) { return local(q), nil })
+		if len(unreachable) == 0 || p.clock.Now() >= end || env.Sleep(p.ctx, p.clock, roomRetry) != nil {
+			return responses
+		}
+	}
+}
+
+// redirectClients sends the clients of the Redis protocol to another node. The channel is
+// closed when that is done.
+func (p *redisPort) redirectClients(ctx context.Context) <-chan struct{} {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		if p.server() == nil || !p.server().Notified() {
+			return
+		}
+		if to := p.findTarget(ctx); to != "" {
+			p.server().Redirect(to, redisDrainTime, ctx.Done())
+		}
+	}()
+	return done
+}
+
+// findTarget returns the Redis address of another node that accepts clients now, or "". Some
+// clients wait ten seconds for each command if they are redirected to a node that does not.
+func (p *redisPort) findTarget(ctx context.Context) string {
+	var others []*wire.WorkerRow
+	p.roster.View(func(st *store.Store) {
+		for _, w := range st.Workers() {
+			if w.GetId() != p.roster.Self && w.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE {
+				others = append(others, w)
+			}
+		}
+	})
+	rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
+	for _, w := range others {
+		probe, cancel := context.WithTimeout(ctx, redisProbeTimeout)
+		addr, err := callRedis.Call(probe, p.roster.Peers, mgmtAddr(w), struct{}{})
+		if err == nil && addr != "" && p.acceptsClients(probe, addr) {
+			cancel()
+			return addr
+		}
+		cancel()
+	}
+	return ""
+}
+
+// acceptsClients reports whether clients can go to addr: something accepts connections there, and
+// where clients use TLS its certificate is valid for that host. Otherwise they would refuse it.
+func (p *redisPort) acceptsClients(ctx context.Context, addr string) bool {
+	c, err := p.network.Dial(ctx, addr)
+	if err != nil {
+		return false
+	}
+	defer c.Close()
+	if p.tls == nil {
+		return true
+	}
+	host, _, _ := net.SplitHostPort(addr)
+	err = tls.Client(c, &tls.Config{
+		ServerName:         host,
+		InsecureSkipVerify: true, //nolint:gosec // which authorities clients trust is not known here
+		VerifyConnection:   func(s tls.ConnectionState) error { return s.PeerCertificates[0].VerifyHostname(host) },
+	}).HandshakeContext(ctx)
+	if err != nil {
+		p.log.Warn("Redis clients cannot go to a node whose address is not in its certificate: set --advertise-redis-addr", "addr", addr, "err", err)
+	}
+	return err == nil
+}
