@@ -53,11 +53,10 @@ const (
 	methodEcho = "echo"
 )
 
-// What can be measured: load, moves under load, and parts of a move by themselves.
+// The operations measure load, and moves and crashes under load.
 var (
 	loadOps  = []string{"put", "get", "mixed", "echo"}
-	partOps  = []string{"initiate", "token", "snapshot"}
-	benchOps = slices.Concat(loadOps, []string{"pivot", "drain", "failover", "herd"}, partOps)
+	benchOps = slices.Concat(loadOps, []string{"pivot", "drain", "failover", "herd"})
 )
 
 const benchHelp = `Each client has a session of its own and one operation outstanding. The clients share --conns
@@ -69,8 +68,7 @@ connections, and call as fast as answers come, or at the rate of --target. The o
   pivot      moves all sessions at once, again and again, while they are called; one client by default
   drain      moves --sessions off a node while they are called
   failover   kills nodes of its own, one after the other, and reports when their sessions were served again
-  herd       has --clients, each with a connection of its own, lose their node at once
-  initiate, token, snapshot   parts of a migration by themselves, without a cluster`
+  herd       has --clients, each with a connection of its own, lose their node at once`
 
 func (p *program) benchCmd() *cobra.Command {
 	var b benchFlags
@@ -114,9 +112,6 @@ func (p *program) benchCmd() *cobra.Command {
 		if err := b.check(); err != nil {
 			return err
 		}
-		if slices.Contains(partOps, b.op) {
-			return p.benchPart(ctx, b)
-		}
 		switch b.op {
 		case "failover":
 			return p.benchFailover(ctx, b)
@@ -144,7 +139,6 @@ func (b *benchFlags) check() error {
 	need(b.value >= 0 && b.value <= benchValueMax, "--value-bytes must be 0 to %d", benchValueMax)
 	need(b.duration > 0, "--duration must be positive")
 	need(b.target >= 0 && b.target <= targetMax, "--target must be 0 to %d", targetMax)
-	need(b.target == 0 || !slices.Contains(partOps, b.op), "--target does not go with %s", strings.Join(partOps, ", "))
 	b.checkHerd(need)
 	b.drain.check(b, need)
 	b.failover.check(b, need)

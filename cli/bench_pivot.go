@@ -8,13 +8,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/HdrHistogram/hdrhistogram-go"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/lab/checker"
-	"github.com/baton-cluster/baton/internal/rehearsal"
 )
 
 // pivotJSON is what `bench --op pivot` finds. PauseUS is what a caller without a
@@ -208,30 +206,4 @@ func printPivots(w io.Writer, out pivotJSON) {
 	line("client", out.Parts.ClientUS)
 	line("ordinary", out.OrdinaryUS)
 	line("whole", out.TookUS)
-}
-
-// benchPart measures one part of a migration, one after the other, on this
-// machine alone.
-func (p *program) benchPart(ctx context.Context, flags benchFlags) error {
-	do, err := rehearsal.Part(flags.op)
-	if err != nil {
-		return localError{err}
-	}
-	before := selfCPU()
-	hist := hdrhistogram.New(latencyMinUS, latencyMaxUS, latencyDigits)
-	begun := time.Now()
-	for time.Since(begun) < flags.duration && ctx.Err() == nil {
-		start := time.Now()
-		if err := do(); err != nil {
-			return localError{err}
-		}
-		_ = hist.RecordValue(max(latencyMinUS, time.Since(start).Microseconds()))
-	}
-	b := &bencher{benchFlags: flags, hist: hist}
-	b.benchFlags.clients, b.conns, b.benchFlags.value = 1, 0, 0
-	out := b.result(time.Since(begun))
-	out.CPUS = (selfCPU() - before).Seconds()
-	out.Batch.Histogram = nonNil(out.Batch.Histogram)
-	p.print(out, func(w io.Writer) { printBench(w, out) })
-	return nil
 }

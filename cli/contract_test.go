@@ -173,17 +173,9 @@ func TestContract(t *testing.T) {
 	}
 	check("ok:b lost:i duplicated:i", "verify", "--ledger", ledger)
 	check(pause, "bench", "--op", "pivot", "--duration", "300ms", "--target", "200")
-	for _, op := range partOps {
-		check(load, "bench", "--op", op, "--duration", "20ms")
-	}
 
 	refused := runBaton(env, "", "session", "show", "nobody", "--json")
 	if err := shape(map[string]any(refused.fields(t)), "error(code:s message:s retryable:b leader:s)"); err != nil || refused.code != exitRefused {
 		t.Errorf("an error: exit code %d, %v", refused.code, err)
-	}
-	for _, op := range partOps {
-		if r := runBaton(env, "", "bench", "--self", "--op", op, "--target", "5"); r.code != exitUsage {
-			t.Errorf("bench --op %s --target 5: exit code %d", op, r.code)
-		}
 	}
 }

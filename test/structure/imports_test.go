@@ -31,7 +31,6 @@ var importTable = map[string]string{
 	"internal/bytestream":        "internal/wire",
 	"internal/kv":                "internal/wire",
 	"internal/worker":            "internal/bytestream internal/env internal/gopool internal/wire migrate store",
-	"internal/rehearsal":         "internal/wire migrate store",
 	"internal/keyspace":          "internal/wire",
 	"internal/gateway/redis/lua": "",
 	"internal/livefile":          "",
@@ -67,7 +66,8 @@ var importTable = map[string]string{
 	"internal/lab/pages":         "",
 	"internal/lab/workload":      "internal/lab/checker internal/lab/localcluster",
 	"cmd/node":                   "cli",
-	"cli":                        "admin server/auth internal/lab/checker internal/lab/localcluster internal/lab/pages internal/lab/workload internal/gateway/redis internal/httphost internal/livefile internal/rehearsal internal/steady internal/supervise pki server",
+	"cli":                        "admin server/auth internal/lab/checker internal/lab/localcluster internal/lab/pages internal/lab/workload internal/gateway/redis internal/httphost internal/livefile internal/steady internal/supervise pki server",
+	"examples/tour":              "admin cli internal/lab/checker internal/lab/localcluster internal/wire migrate store",
 	"examples":                   "js pki server",
 }
 
@@ -104,7 +104,7 @@ func TestImportTable(t *testing.T) {
 		switch {
 		case pkg == ".":
 			pkg = ""
-		case strings.HasPrefix(pkg, "examples/"):
+		case strings.HasPrefix(pkg, "examples/") && pkg != "examples/tour":
 			pkg = "examples"
 		}
 		seen[pkg] = true

@@ -1,4 +1,4 @@
-package cli
+package main
 
 import (
 	"context"
@@ -6,6 +6,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/wire"
 )
 
 // The tours on a cluster that are about what a client, and what an operator sees.
@@ -49,7 +50,7 @@ func (t *tour) session(ctx context.Context) {
 		return fmt.Sprintf("to %s, epoch %d", m.To, m.Epoch), err
 	})
 	t.refused("resume it with a wrong secret", "bad_secret", func() error {
-		_, err := t.c.Resume(ctx, id, make([]byte, secretBytes))
+		_, err := t.c.Resume(ctx, id, make([]byte, wire.SecretBytes))
 		return err
 	})
 	t.step("resume it", func() (_ string, err error) {

@@ -1,6 +1,4 @@
-// Package rehearsal runs the parts of a migration by themselves, on a replicated state that
-// is in memory only: to show them, and to measure them.
-package rehearsal
+package main
 
 import (
 	"bytes"
@@ -21,8 +19,8 @@ type Step struct {
 	Detail string `json:"detail,omitempty"` // what was seen; of a step that failed: why
 }
 
-// Run runs a step and returns its result. do returns what it observed.
-func Run(name string, do func() (string, error)) Step {
+// runStep runs a step and returns its result. do returns what it observed.
+func runStep(name string, do func() (string, error)) Step {
 	begun := time.Now()
 	detail, err := do()
 	s := Step{Name: name, OK: err == nil, TookUS: time.Since(begun).Microseconds(), Detail: detail}
@@ -156,46 +154,6 @@ func (g *stage) pivot(digest uint64) error {
 		Migration: g.m.GetId(), Change: g.st.Row(stageSession).GetChange(), Digest: digest, Attested: g.m.GetId(),
 	}}})
 	return err
-}
-
-// Part returns a function that does one part of a migration once, to be
-// called again and again: "initiate" is a request from its validation to the
-// command that begins it, "token" minting a token and checking it as the target
-// does, "snapshot" creating and sealing the connection state with 64 KiB of live
-// state. It needs no cluster.
-func Part(part string) (func() error, error) {
-	g, err := newStage()
-	if err == nil {
-		err = g.mint()
-	}
-	if err == nil {
-		err = g.begin()
-	}
-	if err != nil {
-		return nil, err
-	}
-	plan := &migrate.Plan{Source: g.m.GetSource(), Target: g.m.GetTarget(), SourceEpoch: g.m.GetSourceEpoch()}
-	switch part {
-	case "initiate":
-		p := migrate.Params{
-			Request: migrate.Request{Session: stageSession, Reason: wire.Reason_REASON_ADMIN_REQUEST}, Nonce: g.tok[:wire.IDBytes],
-			Token: g.tok, ClusterID: g.clusterID, Timeout: stageTimeoutUS * time.Microsecond,
-		}
-		return func() error { _, err := initiate(p, plan, 1); return err }, nil
-	case "token":
-		m := g.st.Migration(g.m.GetId())
-		return func() error {
-			tok, err := migrate.Mint(rand.Reader)
-			if err != nil {
-				return err
-			}
-			m.TokenHash = migrate.Hash(tok, g.clusterID, stageSession, m.GetSourceEpoch(), m.GetSource(), m.GetTarget())
-			return migrate.Check(tok, g.binding(), m, 1)
-		}, nil
-	case "snapshot":
-		return func() error { _, _, err := g.snapshot(stageLiveBytes); return err }, nil
-	}
-	return nil, wire.Errorf(wire.Code_BAD_REQUEST, "%q is no part that can be measured: initiate, token or snapshot", part)
 }
 
 // refusedAs is nil if err is the refusal that is wanted.

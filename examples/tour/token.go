@@ -1,4 +1,4 @@
-package rehearsal
+package main
 
 import (
 	"fmt"
@@ -7,10 +7,10 @@ import (
 	"github.com/baton-cluster/baton/migrate"
 )
 
-// Token shows the life of migration tokens and of sealed snapshots, with
+// tourTokens shows the life of migration tokens and of sealed snapshots, with
 // the code and the rules that a cluster uses: minted, active, used, revoked,
 // expired, and every way in which they are refused.
-func Token() []Step {
+func tourTokens() []Step {
 	r := &tokenRehearsal{}
 	r.step("a session on the first of two workers", func() (_ string, err error) {
 		r.stage, err = newStage()
@@ -32,7 +32,7 @@ type tokenRehearsal struct {
 }
 
 func (r *tokenRehearsal) step(name string, do func() (string, error)) {
-	r.steps = append(r.steps, Run(name, do))
+	r.steps = append(r.steps, runStep(name, do))
 }
 
 // refused presents the token for another use.

@@ -1,31 +1,19 @@
-package cli
+package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"time"
-
-	"github.com/spf13/cobra"
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/lab/checker"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
-	"github.com/baton-cluster/baton/internal/rehearsal"
 )
 
 // tourMax bounds a tour, whatever happens to its cluster.
 const tourMax = time.Minute
-
-// tourJSON is what a guided tour prints.
-type tourJSON struct {
-	Tour  string           `json:"tour"`
-	OK    bool             `json:"ok"`
-	Steps []rehearsal.Step `json:"steps"`
-}
 
 // tour walks through one part of the migration machinery on three real nodes.
 // The first step that fails ends it.
@@ -34,52 +22,18 @@ type tour struct {
 	admin *admin.Client
 	c     *baton.Client
 	s     *baton.Session
-	steps []rehearsal.Step
+	steps []Step
 }
 
-// tours are the parts that have a tour on a cluster.
-var tours = []struct {
-	name, short string
-	walk        func(*tour, context.Context)
-}{
-	{"lifecycle", "One move through all its states, and what ends without one", (*tour).lifecycle},
-	{"session", "A session and its client, moved attached and detached", (*tour).session},
-	{"service", "What an operator may ask of moves, and what is refused", (*tour).service},
-}
+// walks are the tours that run on a cluster.
+var walks = map[string]func(*tour, context.Context){"lifecycle": (*tour).lifecycle, "session": (*tour).session, "service": (*tour).service}
 
-// tourCmds are the demo's subcommands.
-func (p *program) tourCmds() []*cobra.Command {
-	var cmds []*cobra.Command
-	for _, t := range tours {
-		cmd := &cobra.Command{
-			Use: t.name, Short: t.short, Args: cobra.NoArgs,
-			Long:    t.short + ", step by step, on three\nreal nodes of its own. Exit 5 if a step fails.",
-			Example: "  baton demo " + t.name + "\n  baton demo " + t.name + " --json",
-		}
-		cmd.RunE = p.run(func(ctx context.Context, _ []string) error {
-			steps, err := p.tourOnCluster(ctx, t.walk)
-			if err != nil {
-				return err
-			}
-			return p.printTour(t.name, steps)
-		})
-		cmds = append(cmds, cmd)
-	}
-	token := &cobra.Command{
-		Use: "token", Short: "Migration tokens and sealed snapshots, and every way to be refused", Args: cobra.NoArgs,
-		Long:    "Mints, uses, forges, replays, revokes and outlives migration tokens, and seals and opens snapshots, with\nthe code and the rules of a cluster on a state in memory. Exit 5 if a step fails.",
-		Example: "  baton demo token\n  baton demo token --json",
-	}
-	token.RunE = p.run(func(context.Context, []string) error { return p.printTour("token", rehearsal.Token()) })
-	return append(cmds, token)
-}
-
-func (p *program) tourOnCluster(ctx context.Context, walk func(*tour, context.Context)) ([]rehearsal.Step, error) {
+func tourCluster(ctx context.Context, walk func(*tour, context.Context)) []Step {
 	ctx, cancel := context.WithTimeout(ctx, tourMax)
 	defer cancel()
 	f, err := localcluster.New("", "", 0)
 	if err != nil {
-		return nil, localError{err}
+		return []Step{{Name: "certificates and ports are prepared", Detail: err.Error()}}
 	}
 	defer f.Close()
 	t := &tour{f: f}
@@ -93,7 +47,7 @@ func (p *program) tourOnCluster(ctx context.Context, walk func(*tour, context.Co
 		return "", err
 	})
 	walk(t, ctx)
-	return t.steps, nil
+	return t.steps
 }
 
 func (t *tour) close() {
@@ -108,7 +62,7 @@ func (t *tour) close() {
 // step runs unless one before it failed.
 func (t *tour) step(name string, do func() (string, error)) {
 	if n := len(t.steps); n == 0 || t.steps[n-1].OK {
-		t.steps = append(t.steps, rehearsal.Run(name, do))
+		t.steps = append(t.steps, runStep(name, do))
 	}
 }
 
@@ -195,7 +149,7 @@ func (t *tour) lifecycle(ctx context.Context) {
 	})
 	if len(t.steps) > 0 && t.steps[len(t.steps)-1].OK {
 		for _, s := range m.Steps { // printed, not run: they were part of the previous step
-			t.steps = append(t.steps, rehearsal.Step{Name: "state " + s.State, OK: true, TookUS: s.TookUS})
+			t.steps = append(t.steps, Step{Name: "state " + s.State, OK: true, TookUS: s.TookUS})
 		}
 	}
 	t.incr(ctx, "the next call at the next owner", 2)
@@ -234,29 +188,4 @@ func (t *tour) verify(ctx context.Context) {
 		}
 		return fmt.Sprintf("%d serving intervals compared", v.Checked), err
 	})
-}
-
-// printTour prints the steps. One that failed is a violation.
-func (p *program) printTour(name string, steps []rehearsal.Step) error {
-	out := tourJSON{Tour: name, OK: true, Steps: nonNil(steps)}
-	for _, s := range steps {
-		out.OK = out.OK && s.OK
-	}
-	p.print(out, func(w io.Writer) {
-		for _, s := range steps {
-			word := p.paint(w, ansiGreen, "ok  ")
-			if !s.OK {
-				word = p.paint(w, ansiRed, "FAIL")
-			}
-			fmt.Fprintf(w, "%s %9s  %s", word, micros(s.TookUS), s.Name)
-			if s.Detail != "" {
-				fmt.Fprintf(w, " %s", p.paint(w, ansiDim, "("+s.Detail+")"))
-			}
-			fmt.Fprintln(w)
-		}
-	})
-	if !out.OK {
-		return violation{fmt.Sprintf("the tour %s is not ok: %v", name, errors.New(steps[len(steps)-1].Name))}
-	}
-	return nil
 }
