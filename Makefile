@@ -54,7 +54,7 @@ race: ## the tests of concurrent packages under the race detector
 	$(GOTEST) -short -race $(CONCURRENT)
 
 .PHONY: check
-check: build fmt-check vet generate-check test check-web race ## what CI runs: also short searches, simulations and fault tests with fixed seeds
+check: build fmt-check vet lint generate-check test check-web race ## what CI runs: also short searches, simulations and fault tests with fixed seeds
 	$(MAKE) explore
 	$(MAKE) sim GRADE=light SEEDS=1,2 HOURS=0.5
 	$(MAKE) sim GRADE=whole SEEDS=1,2 HOURS=0.05
@@ -89,6 +89,11 @@ jepsen-long: ## make jepsen for five minutes, and for one with a network for eac
 .PHONY: vet
 vet: ## go vet in all modules
 	@set -e; for m in $(MODULES); do (cd $$m && $(GO) vet ./...); done
+
+.PHONY: lint
+lint: ## staticcheck in all modules, in the version that tools/go.mod pins
+	cd tools && $(GO) build -o ../bin/staticcheck honnef.co/go/tools/cmd/staticcheck
+	@set -e; for m in $(MODULES); do (cd $$m && "$(CURDIR)/bin/staticcheck" ./...); done
 
 .PHONY: lint-workflow
 lint-workflow: ## actionlint on the GitHub Actions workflow; not part of make check
