@@ -441,8 +441,7 @@ func TestSecretSources(t *testing.T) {
 // TestEveryCommandHasAnExample: part of the command line's contract.
 func TestEveryCommandHasAnExample(t *testing.T) {
 	p := &program{Env: os.LookupEnv}
-	var walk func(path string, args []string)
-	walk = func(path string, args []string) {
+	walk := func(path string, args []string) {
 		r := runBaton(nil, "", append(args, "--help")...)
 		if r.code != exitOK || !strings.Contains(r.stdout, "Examples:") {
 			t.Errorf("%s --help: exit code %d, no example", path, r.code)

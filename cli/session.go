@@ -312,6 +312,7 @@ func (p *program) sessionIncrCmd() *cobra.Command {
 			}
 			if len(args) == 3 {
 				if _, err := strconv.ParseInt(args[2], 10, 64); err != nil {
+					//lint:ignore ST1005 N is the argument's name in the usage line.
 					return fmt.Errorf("N must be an integer, not %q", args[2])
 				}
 			}

@@ -169,10 +169,7 @@ func (c *Cluster) readdress(ctx context.Context) error {
 // peers returns the addresses to ask: those given and those of the servers that
 // this node knows, without its own.
 func (c *Cluster) peers() []string {
-	var out []string
-	for _, a := range c.cfg.Join {
-		out = append(out, a)
-	}
+	out := slices.Clone(c.cfg.Join)
 	for _, s := range c.Servers() {
 		out = append(out, s.Addr)
 	}

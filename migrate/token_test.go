@@ -125,7 +125,7 @@ func TestMintNeedsRandomness(t *testing.T) {
 	if _, err := Mint(bytes.NewReader(make([]byte, TokenBytes-1))); wire.CodeOf(err) != wire.Code_INTERNAL {
 		t.Errorf("got %v", err)
 	}
-	if mustMint(t) == mustMint(t) {
+	if a, b := mustMint(t), mustMint(t); a == b {
 		t.Error("two tokens are the same")
 	}
 }

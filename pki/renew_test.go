@@ -89,7 +89,7 @@ func TestRefresh(t *testing.T) {
 		var shown []byte
 		client = client.Clone()
 		client.VerifyPeerCertificate = func(raw [][]byte, _ [][]*x509.Certificate) error { shown = raw[0]; return nil }
-		serverErr, clientErr, cs := shake(t, server, client)
+		cs, serverErr, clientErr := shake(t, server, client)
 		must(t, serverErr)
 		must(t, clientErr)
 		if len(cs.PeerCertificates) > 0 {

@@ -16,13 +16,13 @@ func TestReplace(t *testing.T) {
 	connect := func(step string, want bool, a, b *Identity) {
 		t.Helper()
 		for _, pair := range [][2]*Identity{{a, b}, {b, a}} {
-			serverErr, clientErr, _ := shake(t, pair[0].PeerServer(peer), pair[1].PeerClient(peer))
+			_, serverErr, clientErr := shake(t, pair[0].PeerServer(peer), pair[1].PeerClient(peer))
 			if ok := serverErr == nil && clientErr == nil; ok != want {
 				t.Errorf("%s: connected: %v (%v, %v), want %v", step, ok, serverErr, clientErr, want)
 			}
 		}
 	}
-	n1, n2, thief := start("n1"), start("n2"), start("n2")
+	n2, thief := start("n2"), start("n2")
 	stolen := must1(LoadAdmin(dir))
 
 	must(t, Replace(dir))
@@ -31,7 +31,7 @@ func TestReplace(t *testing.T) {
 	if CanSign(dir) {
 		t.Error("a node could join that trusts one authority only")
 	}
-	n1 = start("n1")
+	n1 := start("n1")
 	connect("n1 was restarted", true, n1, n2)
 	n2 = start("n2")
 
@@ -55,13 +55,13 @@ func TestReplace(t *testing.T) {
 	connect("the former authority is dropped", true, n1, n2)
 	connect("a stolen key", false, n1, thief)
 	for admin, want := range map[*Identity]bool{must1(LoadAdmin(dir)): true, stolen: false} {
-		if serverErr, _, _ := shake(t, n1.PeerServer(alpnAdmin), admin.PeerClient(alpnAdmin)); (serverErr == nil) != want {
+		if _, serverErr, _ := shake(t, n1.PeerServer(alpnAdmin), admin.PeerClient(alpnAdmin)); (serverErr == nil) != want {
 			t.Errorf("an operator is accepted: %v (%v), want %v", !want, serverErr, want)
 		}
 	}
 	ring, err := n1.OpenRing(nil, nil)
 	must(t, err)
-	if serverErr, clientErr, _ := shake(t, n1.UserServer(ring, alpnUser).Config(), client); serverErr != nil || clientErr != nil {
+	if _, serverErr, clientErr := shake(t, n1.UserServer(ring, alpnUser).Config(), client); serverErr != nil || clientErr != nil {
 		t.Errorf("a client that was started with both authorities: %v, %v", serverErr, clientErr)
 	}
 	if !CanSign(dir) {

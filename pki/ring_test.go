@@ -156,7 +156,7 @@ func TestTicketsAcrossRotations(t *testing.T) {
 		client.ClientSessionCache = tls.NewLRUClientSessionCache(8)
 		resumes := func(u *UserTLS) bool {
 			t.Helper()
-			serverErr, clientErr, cs := shake(t, u.Config(), client)
+			cs, serverErr, clientErr := shake(t, u.Config(), client)
 			must(t, serverErr)
 			must(t, clientErr)
 			return cs.DidResume

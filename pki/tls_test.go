@@ -8,7 +8,7 @@ import (
 
 // shake runs one handshake over loopback and returns each side's error after a
 // byte went each way (in TLS 1.3 a client learns of a refusal only then).
-func shake(t *testing.T, server, client *tls.Config) (serverErr, clientErr error, cs tls.ConnectionState) {
+func shake(t *testing.T, server, client *tls.Config) (cs tls.ConnectionState, serverErr, clientErr error) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
@@ -36,7 +36,7 @@ func shake(t *testing.T, server, client *tls.Config) (serverErr, clientErr error
 	}
 	c.Close()
 	<-done
-	return serverErr, clientErr, cs
+	return cs, serverErr, clientErr
 }
 
 func TestHandshakes(t *testing.T) {
@@ -95,7 +95,7 @@ func TestHandshakes(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			serverErr, clientErr, cs := shake(t, tt.server, tt.client)
+			cs, serverErr, clientErr := shake(t, tt.server, tt.client)
 			if tt.ok != (serverErr == nil && clientErr == nil) {
 				t.Fatalf("server: %v; client: %v; want success %v", serverErr, clientErr, tt.ok)
 			}
@@ -126,7 +126,7 @@ func TestRoleOfNeedsVerification(t *testing.T) {
 	client := foreign.PeerClient("p")
 	client.InsecureSkipVerify = true
 	client.VerifyConnection = nil
-	_, _, cs := shake(t, server, client)
+	cs, _, _ := shake(t, server, client)
 	if role, name := RoleOf(cs); role != RoleNone || len(cs.PeerCertificates) == 0 {
 		t.Fatalf("an unverified certificate was believed: %q %q", role, name)
 	}

@@ -102,7 +102,7 @@ func TestEnrolHandshakes(t *testing.T) {
 		{"an operator poses as a node", admin.MgmtServer(peer), token.EnrolClient(), false},
 		{"a server that does not enrol", n1.PeerServer(peer), token.EnrolClient(), false},
 	} {
-		serverErr, clientErr, cs := shake(t, tt.server, tt.client)
+		cs, serverErr, clientErr := shake(t, tt.server, tt.client)
 		if tt.ok != (serverErr == nil && clientErr == nil) {
 			t.Errorf("%s: server: %v; client: %v; want success %v", tt.name, serverErr, clientErr, tt.ok)
 		}
@@ -111,10 +111,10 @@ func TestEnrolHandshakes(t *testing.T) {
 		}
 	}
 	// Offered beside another, the protocol is that of strangers.
-	if _, err, cs := shake(t, n1.MgmtServer(peer), offers(peer, alpnEnrol)); err != nil || cs.NegotiatedProtocol != alpnEnrol {
+	if cs, _, err := shake(t, n1.MgmtServer(peer), offers(peer, alpnEnrol)); err != nil || cs.NegotiatedProtocol != alpnEnrol {
 		t.Errorf("a stranger speaks %q: %v", cs.NegotiatedProtocol, err)
 	}
-	if _, err, _ := shake(t, foreign.MgmtServer(peer), token.EnrolClient()); wire.CodeOf(err) != wire.Code_WRONG_CLUSTER {
+	if _, _, err := shake(t, foreign.MgmtServer(peer), token.EnrolClient()); wire.CodeOf(err) != wire.Code_WRONG_CLUSTER {
 		t.Errorf("of another cluster: %v", err)
 	}
 }
@@ -129,7 +129,7 @@ func enrolled(t *testing.T, cluster, dir, name string) error {
 	client := token.EnrolClient()
 	var cs tls.ConnectionState
 	client.VerifyConnection = func(c tls.ConnectionState) error { cs = c; return nil }
-	if _, err, _ := shake(t, server, client); err != nil {
+	if _, _, err := shake(t, server, client); err != nil {
 		t.Fatal(err)
 	}
 	request, err := Request(dir, name)
@@ -155,7 +155,7 @@ func TestEnrolMakesANode(t *testing.T) {
 	must(t, err)
 	n1, err := Load(cluster, "n1")
 	must(t, err)
-	if _, err, cs := shake(t, n1.MgmtServer("p"), n4.PeerClient("p")); err != nil {
+	if cs, _, err := shake(t, n1.MgmtServer("p"), n4.PeerClient("p")); err != nil {
 		t.Error(err)
 	} else if role, name := RoleOf(cs); role != RoleNode || name != "n4" {
 		t.Errorf("the node is %s %s", role, name)

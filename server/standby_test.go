@@ -113,11 +113,11 @@ func TestStandbyNodeDiesWithTheOwner(t *testing.T) {
 	// The standby's node fails first, and the client finds another one. Then both come
 	// back, which restores the quorum, and the owner fails.
 	must(t, c.nodes[second].Close())
-	sum, _, err := s.Incr(ctx, "n", 1)
+	_, _, err = s.Incr(ctx, "n", 1)
 	must(t, err)
 	must(t, c.open(second))
 	must(t, c.nodes[0].Close())
-	sum, _, err = s.Incr(ctx, "n", 1)
+	sum, _, err := s.Incr(ctx, "n", 1)
 	must(t, err)
 	if sum != 3 {
 		t.Errorf("the sum is %d after 3 increments", sum)

@@ -234,7 +234,6 @@ func ledger(st *server.ServerStream) error {
 	if err := st.SendMessage(strconv.AppendInt(nil, applied, 10)); err != nil {
 		return err // said once a run: the client sends from there
 	}
-	at, _ := strconv.ParseInt(string(first(st.Resumed())), 10, 64)
 	for {
 		m, err := st.RecvMessage()
 		if err == io.EOF {
@@ -258,14 +257,11 @@ func ledger(st *server.ServerStream) error {
 			}
 			applied = n
 		}
-		at = n
-		if err := st.Ack(st.ReadOffset(), strconv.AppendInt(nil, at, 10)); err != nil {
+		if err := st.Ack(st.ReadOffset(), strconv.AppendInt(nil, n, 10)); err != nil {
 			return err
 		}
 	}
 }
-
-func first(b []byte, _ bool) []byte { return b }
 
 // TestStreamsCommitOnce: what a stream brings is applied once, across moves and the
 // crash of its owner.

@@ -64,7 +64,7 @@ func (k *Keyring) Ring() *pki.Ring { return k.ring.Load() }
 // Calls between nodes.
 const (
 	callKeyState peer.JSONMethod[struct{}, keyState] = "node.keys"
-	callEnrol                                        = "node.enrol"
+	callEnrol    string                              = "node.enrol"
 )
 
 // RegisterPeerCalls adds the handlers for the keyrings of other nodes to s.

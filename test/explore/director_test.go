@@ -133,11 +133,11 @@ func (o *office) step(n uint32, in tell) stepped {
 			ins = append(ins, h.in)
 			at = h.parent
 		}
-		h, now, w := o.birth(o.at(at).start)
+		h, now, _ := o.birth(o.at(at).start)
 		for i := len(ins) - 1; i >= 0; i-- {
 			now, _ = o.tell(h, now, ins[i])
 		}
-		_, w = o.tell(h, now, in)
+		_, w := o.tell(h, now, in)
 		return stepped{o.enter(h, handoff{parent: n, in: in}), w}
 	})
 }

@@ -110,29 +110,25 @@ type node struct {
 
 // client is one client instance.
 type client struct {
-	at     uint8 // place in its plan
-	epoch  uint8 // the highest seen
-	asked  uint8 // the request has been sent
-	floor  uint8 // what an answer must not be below
-	last   uint8 // seq of its last write that was answered
-	push   uint8 // the last push received
-	sent   uint8 // anything ever
-	over   uint8 // it has left, or was displaced
-	token  uint8 // the migration that it has a token of
-	who    uint8
-	warmed uint8
+	at    uint8 // place in its plan
+	epoch uint8 // the highest seen
+	asked uint8 // the request has been sent
+	floor uint8 // what an answer must not be below
+	last  uint8 // seq of its last write that was answered
+	push  uint8 // the last push received
+	over  uint8 // it has left, or was displaced
+	token uint8 // the migration that it has a token of
+	who   uint8
 }
 
 // director is one handoff and what it waits for.
 type director struct {
-	h      uint16
-	slot   slot
-	call   uint8 // migrate.ActionKind
-	callTo uint8
-	look   uint8
-	mig    pos
-	warm   uint8
-	spare  uint8
+	h    uint16
+	slot slot
+	call uint8 // migrate.ActionKind
+	look uint8
+	mig  pos
+	warm uint8
 }
 
 // letter is a call that is under way, for as long as it is not taken.

@@ -33,6 +33,7 @@ func starve(f control.Faults) {
 	go func() {
 		var all [][]byte
 		for {
+			//lint:ignore SA4010 all only keeps the blocks from being collected.
 			all = append(all, bytes.Repeat([]byte{1}, block))
 		}
 	}()
