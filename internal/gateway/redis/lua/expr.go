@@ -10,11 +10,11 @@ func (r *run) expr(e ast.Expr, s *scope) Value {
 	r.step(1)
 	r.enter()
 	defer r.leave()
-	return r.weigh(r.eval(e, s))
+	return r.chargeString(r.eval(e, s))
 }
 
-// weigh accounts for the time that it takes to compare, convert or hash a long string.
-func (r *run) weigh(v Value) Value {
+// chargeString counts the steps that comparing, converting or hashing a long string takes.
+func (r *run) chargeString(v Value) Value {
 	if text, ok := v.(string); ok {
 		r.step(len(text) / 256)
 	}
@@ -56,12 +56,12 @@ func (r *run) eval(e ast.Expr, s *scope) Value {
 		return r.closure(e, s)
 	case *ast.LogicalOpExpr:
 		left := r.expr(e.Lhs, s)
-		if truth(left) == (e.Operator == "or") {
+		if isTruthy(left) == (e.Operator == "or") {
 			return left
 		}
 		return r.expr(e.Rhs, s)
 	case *ast.UnaryNotOpExpr:
-		return !truth(r.expr(e.Expr, s))
+		return !isTruthy(r.expr(e.Expr, s))
 	case *ast.UnaryMinusOpExpr:
 		return checkZero(e, -r.number(e.Expr, s))
 	case *ast.UnaryLenOpExpr:
@@ -89,7 +89,7 @@ func (r *run) index(e *ast.AttrGetExpr, s *scope) Value {
 	object, key := r.operands(e.Object, e.Key, s)
 	t, ok := object.(*Table)
 	if !ok {
-		Abort("line %d: attempt to index %s, which is no table", e.Line(), describe(e.Object))
+		Abort("line %d: attempt to index %s, which is not a table", e.Line(), describe(e.Object))
 	}
 	v := t.Get(key)
 	if v == nil && t.library != "" {
@@ -137,7 +137,7 @@ func isConstant(e ast.Expr) bool {
 }
 
 func (r *run) table(e *ast.TableExpr, s *scope) *Table {
-	r.take(64)
+	r.chargeMemory(64)
 	t := &Table{}
 	var list []Value
 	for i, field := range e.Fields {
@@ -167,7 +167,7 @@ func (r *run) number(e ast.Expr, s *scope) float64 { return operand(e, r.expr(e,
 func operand(e ast.Expr, v Value) float64 {
 	n, ok := toNumber(v)
 	if !ok {
-		Abort("line %d: attempt to perform arithmetic on %s, which is no number", e.Line(), describe(e))
+		Abort("line %d: attempt to perform arithmetic on %s, which is not a number", e.Line(), describe(e))
 	}
 	return n
 }
@@ -178,7 +178,7 @@ func (r *run) join(a, b Value) string {
 	if !ok1 || !ok2 {
 		Abort("attempt to concatenate a value that is neither a string nor a number")
 	}
-	r.take(len(left) + len(right))
+	r.chargeMemory(len(left) + len(right))
 	return left + right
 }
 

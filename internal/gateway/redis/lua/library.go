@@ -20,8 +20,8 @@ func (r *run) library() map[string]Value {
 		"pcall":    &Func{r.pcall},
 		"unpack":   &Func{r.unpack},
 		"next":     next,
-		"pairs":    &Func{func(a []Value) []Value { return []Value{next, table(a), nil} }},
-		"ipairs":   &Func{func(a []Value) []Value { return []Value{nextInList, table(a), 0.0} }},
+		"pairs":    &Func{func(a []Value) []Value { return []Value{next, tableArg(a), nil} }},
+		"ipairs":   &Func{func(a []Value) []Value { return []Value{nextInList, tableArg(a), 0.0} }},
 		"math":     r.mathLibrary(),
 		"string":   r.stringLibrary(),
 		"table":    r.tableLibrary(),
@@ -29,15 +29,15 @@ func (r *run) library() map[string]Value {
 }
 
 var nextInList = &Func{func(a []Value) []Value {
-	i := float64(index(a, 1, 0) + 1)
-	if v := table(a).Get(i); v != nil {
+	i := float64(indexArg(a, 1, 0) + 1)
+	if v := tableArg(a).Get(i); v != nil {
 		return []Value{i, v}
 	}
 	return nil
 }}
 
 func tonumber(a []Value) Value {
-	base := index(a, 1, 10)
+	base := indexArg(a, 1, 10)
 	if base == 10 {
 		if n, ok := toNumber(anyArg(a)); ok {
 			return n
@@ -55,36 +55,36 @@ func tonumber(a []Value) Value {
 	return float64(n)
 }
 
-// raise is Lua's function error.
+// raise implements Lua's error function.
 func (r *run) raise(a []Value) []Value {
 	message, ok := ToString(first(a))
-	switch level := index(a, 1, 1); {
+	switch level := indexArg(a, 1, 1); {
 	case !ok || level == 0:
 		Raise(first(a))
 	case level != 1:
 		Abort("%s", message)
 	}
-	Raise(r.locate(message))
+	Raise(r.addLocation(message))
 	return nil
 }
 
-// locate puts the line of the current call before a message.
-func (r *run) locate(message string) string {
-	if r.take(len(message)); r.line == 0 {
+// addLocation prefixes a message with the line of the current call.
+func (r *run) addLocation(message string) string {
+	if r.chargeMemory(len(message)); r.line == 0 {
 		return message
 	}
 	return "user_script:" + strconv.Itoa(r.line) + ": " + message
 }
 
 func (r *run) assert(a []Value) []Value {
-	if truth(anyArg(a)) {
+	if isTruthy(anyArg(a)) {
 		return a
 	}
 	message := "assertion failed!"
 	if At(a, 1) != nil {
 		message, _, _ = strings.Cut(stringArg(a, 1), "\x00")
 	}
-	Raise(r.locate(message))
+	Raise(r.addLocation(message))
 	return nil
 }
 
@@ -96,7 +96,7 @@ func anyArg(args []Value) Value {
 	return args[0]
 }
 
-// fn makes a function with one result.
+// fn wraps f as a Lua function with one result.
 func fn(f func(args []Value) Value) *Func {
 	return &Func{func(a []Value) []Value { return []Value{f(a)} }}
 }
@@ -130,7 +130,7 @@ func text(v Value) string {
 	return "nil"
 }
 
-func table(args []Value) *Table {
+func tableArg(args []Value) *Table {
 	t, ok := first(args).(*Table)
 	if !ok {
 		Abort("table expected, got %s", typeOf(first(args)))
@@ -154,8 +154,8 @@ func stringArg(args []Value, i int) string {
 	return s
 }
 
-// index returns an argument that is a place, or def if it is missing.
-func index(args []Value, i, def int) int {
+// indexArg returns argument i as an integer index, or def if it is missing.
+func indexArg(args []Value, i, def int) int {
 	if At(args, i) == nil {
 		return def
 	}
@@ -166,7 +166,7 @@ func index(args []Value, i, def int) int {
 	return int(n)
 }
 
-// pcall returns an error reply as its text, as Redis does.
+// pcall implements Lua's pcall. It returns an error reply as a string, as Redis does.
 func (r *run) pcall(args []Value) (results []Value) {
 	depth := r.depth
 	defer func() {
@@ -179,7 +179,7 @@ func (r *run) pcall(args []Value) (results []Value) {
 			if t, ok := raised.Value.(*Table); ok && slices.Contains([]string{"string", "number"}, typeOf(t.Get("err"))) {
 				results[1] = t.Get("err")
 			}
-			r.step(100) // the panic
+			r.step(100) // the cost of the panic
 		}
 	}()
 	r.enter()
@@ -197,12 +197,12 @@ func lastIndex(t *Table, args []Value, i int) int {
 	if At(args, i) == nil {
 		return t.length()
 	}
-	return index(args, i, 0)
+	return indexArg(args, i, 0)
 }
 
 func (r *run) unpack(args []Value) []Value {
-	t := table(args)
-	from := index(args, 1, 1)
+	t := tableArg(args)
+	from := indexArg(args, 1, 1)
 	to := lastIndex(t, args, 2)
 	if from > to {
 		return nil
@@ -252,12 +252,12 @@ func (r *run) mathLibrary() *Table {
 func (r *run) stringLibrary() *Table {
 	return Library("string", map[string]Value{
 		"len":   fn(func(a []Value) Value { return float64(len(stringArg(a, 0))) }),
-		"lower": fn(func(a []Value) Value { return r.new(letters(stringArg(a, 0), 'A', 'Z')) }),
-		"upper": fn(func(a []Value) Value { return r.new(letters(stringArg(a, 0), 'a', 'z')) }),
+		"lower": fn(func(a []Value) Value { return r.chargeCopy(flipCase(stringArg(a, 0), 'A', 'Z')) }),
+		"upper": fn(func(a []Value) Value { return r.chargeCopy(flipCase(stringArg(a, 0), 'a', 'z')) }),
 		"sub": fn(func(a []Value) Value {
 			s := stringArg(a, 0)
 			numberArg(a, 1)
-			from, to := index(a, 1, 1), index(a, 2, -1)
+			from, to := indexArg(a, 1, 1), indexArg(a, 2, -1)
 			if from < 0 {
 				from = max(len(s)+from+1, 1)
 			}
@@ -274,9 +274,9 @@ func (r *run) stringLibrary() *Table {
 	})
 }
 
-// letters returns s with the other case of the letters between two of ASCII. All other bytes
-// stay: s may be of any encoding, or of none.
-func letters(s string, from, to byte) string {
+// flipCase flips the case of the ASCII letters in the range [from, to]. Other bytes are unchanged,
+// because s may have any encoding.
+func flipCase(s string, from, to byte) string {
 	b := []byte(s)
 	for i, c := range b {
 		if from <= c && c <= to {
@@ -286,17 +286,18 @@ func letters(s string, from, to byte) string {
 	return string(b)
 }
 
-// new accounts for a string that is no longer than one that is accounted for.
-func (r *run) new(s string) string {
-	r.take(len(s))
+// chargeCopy counts the memory of s after its allocation. s must be no longer than a string that is
+// already counted.
+func (r *run) chargeCopy(s string) string {
+	r.chargeMemory(len(s))
 	return s
 }
 
 func (r *run) tableLibrary() *Table {
 	return Library("table", map[string]Value{
-		"getn": fn(func(a []Value) Value { return float64(table(a).length()) }),
+		"getn": fn(func(a []Value) Value { return float64(tableArg(a).length()) }),
 		"maxn": fn(func(a []Value) Value {
-			t := table(a)
+			t := tableArg(a)
 			n := float64(len(t.list))
 			r.step(100 + len(t.fields))
 			for key := range t.fields {
@@ -309,20 +310,20 @@ func (r *run) tableLibrary() *Table {
 		"insert": &Func{r.insert},
 		"remove": &Func{r.remove},
 		"concat": fn(func(a []Value) Value {
-			t := table(a)
+			t := tableArg(a)
 			between := ""
 			if At(a, 1) != nil {
 				between = stringArg(a, 1)
 			}
 			var b strings.Builder
-			from, to := index(a, 2, 1), lastIndex(t, a, 3)
+			from, to := indexArg(a, 2, 1), lastIndex(t, a, 3)
 			for i := from; i <= to; i++ {
 				r.step(1)
 				s, ok := ToString(t.Get(float64(i)))
 				if !ok {
 					Abort("invalid value at index %d in table for 'concat'", i)
 				}
-				r.take(len(s) + len(between))
+				r.chargeMemory(len(s) + len(between))
 				if i > from {
 					b.WriteString(between)
 				}
@@ -334,11 +335,11 @@ func (r *run) tableLibrary() *Table {
 }
 
 func (r *run) insert(a []Value) []Value {
-	t := table(a)
+	t := tableArg(a)
 	n := t.length()
 	place := n + 1
 	if len(a) == 3 {
-		place = index(a, 1, 0)
+		place = indexArg(a, 1, 0)
 	}
 	if len(a) < 2 || len(a) > 3 || place < 1 || place > n+1 {
 		Abort("wrong arguments to 'insert'")
@@ -352,9 +353,9 @@ func (r *run) insert(a []Value) []Value {
 }
 
 func (r *run) remove(a []Value) []Value {
-	t := table(a)
+	t := tableArg(a)
 	n := t.length()
-	place := index(a, 1, n)
+	place := indexArg(a, 1, n)
 	if place < 1 || place > n {
 		return nil
 	}

@@ -1,7 +1,7 @@
-// Package lua runs the short Lua scripts that clients of the Redis protocol send. The time
-// and the memory that a script takes are bounded, as a client may send anything. It has the
-// part of Lua 5.1 that such scripts use: no metatables, methods, varargs or coroutines. Where it
-// would behave otherwise than the Lua of Redis, it aborts the script, and pcall does not catch that.
+// Package lua runs the short Lua scripts that Redis clients send. Scripts are untrusted, so their
+// time and memory are bounded. The package implements the subset of Lua 5.1 that such scripts use:
+// no metatables, methods, varargs or coroutines. Where its behaviour would differ from Redis's Lua,
+// it aborts the script with an error that pcall does not catch.
 //
 // Complete interpreters for Go bound neither the memory of a script nor the time of one call of
 // their libraries.
@@ -18,30 +18,29 @@ import (
 )
 
 const (
-	// SourceBytesMax bounds the text of a script.
+	// SourceBytesMax bounds the length of a script's source.
 	SourceBytesMax = 64 << 10
-	// stepsMax bounds the statements and expressions that a script evaluates: some
-	// milliseconds.
+	// stepsMax bounds the statements and expressions that a script evaluates, and so limits its run
+	// time to milliseconds.
 	stepsMax = 200_000
-	// memoryMax bounds the bytes that a script allocates, also for what it drops again.
+	// memoryMax bounds the total bytes that a script allocates, including garbage.
 	memoryMax = 16 << 20
 	// depthMax bounds nested expressions, blocks and calls, and with them the stack.
 	depthMax = 1000
-	// localsMax bounds the local variables that a statement sees, as each use of a name looks
-	// for it.
+	// localsMax bounds the local variables in scope, because name lookup is a linear search.
 	localsMax = 200
 )
 
 // Value is nil, a bool, a float64, a string, a *Table or a *Func.
 type Value any
 
-// Func is a function. It returns no error but panics with a *Error; see Raise and Abort.
+// Func is a Lua function. It fails by panicking with an *Error; see Raise and Abort.
 type Func struct{ Call func(args []Value) []Value }
 
-// Error ends a script. Its value is mostly a string.
+// Error is a Lua error that ends a script. Its value is usually a string.
 type Error struct {
 	Value Value
-	// catchable: the script or a command raised it, with the value that it has in Redis.
+	// catchable is set if the script or a command raised the error, with the same value as in Redis.
 	catchable bool
 }
 
@@ -71,10 +70,10 @@ func Raise(v Value) { panic(&Error{v, true}) }
 // Abort ends the script that is running with an error that pcall does not catch.
 func Abort(format string, args ...any) { panic(&Error{Value: fmt.Sprintf(format, args...)}) }
 
-// Script is a script that was parsed. It may run several times at once.
+// Script is a parsed script. It may run concurrently.
 type Script struct{ stmts []ast.Stmt }
 
-// Parse returns the script with the text src.
+// Parse parses the source of a script.
 func Parse(src string) (*Script, error) {
 	if len(src) > SourceBytesMax {
 		return nil, fmt.Errorf("the script has more than %d bytes", SourceBytesMax)
@@ -86,10 +85,10 @@ func Parse(src string) (*Script, error) {
 	return &Script{stmts}, nil
 }
 
-// Usage is what a run took.
+// Usage is the number of steps and allocated bytes of one run.
 type Usage struct{ Steps, Bytes int }
 
-// Run runs the script with globals besides the library, and returns its first result. The
+// Run runs the script with the library and the given globals, and returns its first result. The
 // error is an *Error.
 func (s *Script) Run(globals map[string]Value) (v Value, used Usage, err error) {
 	r := &run{}
@@ -119,12 +118,12 @@ func (r *run) body(stmts []ast.Stmt, s *scope) []Value {
 	return results
 }
 
-// run is one run of a script.
+// run is the interpreter's state during one run of a script.
 type run struct {
 	globals       map[string]Value
 	steps, memory int
 	depth         int
-	line          int // of the call that is running; 0: pcall made it
+	line          int // source line of the current call; 0 if pcall made the call
 }
 
 func (r *run) step(n int) {
@@ -133,14 +132,14 @@ func (r *run) step(n int) {
 	}
 }
 
-// take accounts for n bytes, before they are allocated.
-func (r *run) take(n int) {
+// chargeMemory counts n bytes before they are allocated, and aborts the script beyond memoryMax.
+func (r *run) chargeMemory(n int) {
 	if r.memory += n; n < 0 || r.memory > memoryMax {
 		Abort("the script needs too much memory")
 	}
 }
 
-// scope is a local variable, and those that were declared before it.
+// scope is a linked list of local variables, the most recently declared first.
 type scope struct {
 	name  string
 	value Value
@@ -156,7 +155,7 @@ func (s *scope) find(name string) *scope {
 }
 
 func (r *run) declare(name string, v Value, up *scope) *scope {
-	r.take(64)
+	r.chargeMemory(64)
 	count := 1
 	if up != nil {
 		count += up.count
@@ -167,11 +166,11 @@ func (r *run) declare(name string, v Value, up *scope) *scope {
 	return &scope{name, v, up, count}
 }
 
-// flow is how a statement ended.
+// flow is the way in which a statement ended: normally, by break or by return.
 type flow int
 
 const (
-	goOn flow = iota
+	normal flow = iota
 	broke
 	returned
 )
@@ -185,11 +184,11 @@ func (r *run) block(stmts []ast.Stmt, s *scope) (flow, []Value) {
 			s = r.local(local, s)
 			continue
 		}
-		if f, results := r.stmt(stmt, s); f != goOn {
+		if f, results := r.stmt(stmt, s); f != normal {
 			return f, results
 		}
 	}
-	return goOn, nil
+	return normal, nil
 }
 
 func (r *run) enter() {
@@ -222,7 +221,7 @@ func (r *run) stmt(stmt ast.Stmt, s *scope) (flow, []Value) {
 	case *ast.DoBlockStmt:
 		return r.block(stmt.Stmts, s)
 	case *ast.IfStmt:
-		if truth(r.expr(stmt.Condition, s)) {
+		if isTruthy(r.expr(stmt.Condition, s)) {
 			return r.block(stmt.Then, s)
 		}
 		return r.block(stmt.Else, s)
@@ -232,20 +231,20 @@ func (r *run) stmt(stmt ast.Stmt, s *scope) (flow, []Value) {
 		return broke, nil
 	case *ast.WhileStmt:
 		return r.loop(func() (bool, flow, []Value) {
-			if !truth(r.expr(stmt.Condition, s)) {
-				return false, goOn, nil
+			if !isTruthy(r.expr(stmt.Condition, s)) {
+				return false, normal, nil
 			}
 			f, results := r.block(stmt.Stmts, s)
 			return true, f, results
 		})
 	case *ast.NumberForStmt:
-		return r.count(stmt, s)
+		return r.numericFor(stmt, s)
 	case *ast.GenericForStmt:
-		return r.each(stmt, s)
+		return r.genericFor(stmt, s)
 	default:
 		Abort("line %d: this statement is not supported", stmt.Line())
 	}
-	return goOn, nil
+	return normal, nil
 }
 
 // loop runs a body until it reports that the loop is over.
@@ -256,12 +255,12 @@ func (r *run) loop(body func() (more bool, f flow, results []Value)) (flow, []Va
 		case f == returned:
 			return f, results
 		case !more || f == broke:
-			return goOn, nil
+			return normal, nil
 		}
 	}
 }
 
-func (r *run) count(stmt *ast.NumberForStmt, s *scope) (flow, []Value) {
+func (r *run) numericFor(stmt *ast.NumberForStmt, s *scope) (flow, []Value) {
 	i, limit, by := r.number(stmt.Init, s), r.number(stmt.Limit, s), 1.0
 	if stmt.Step != nil {
 		by = r.number(stmt.Step, s)
@@ -269,21 +268,21 @@ func (r *run) count(stmt *ast.NumberForStmt, s *scope) (flow, []Value) {
 	i -= by // as Lua does, with its rounding
 	return r.loop(func() (bool, flow, []Value) {
 		if i += by; !(by > 0 && i <= limit || !(by > 0) && limit <= i) {
-			return false, goOn, nil
+			return false, normal, nil
 		}
 		f, results := r.block(stmt.Stmts, r.declare(stmt.Name, i, s))
 		return true, f, results
 	})
 }
 
-// each runs a loop over an iterator, as pairs and ipairs return it.
-func (r *run) each(stmt *ast.GenericForStmt, s *scope) (flow, []Value) {
+// genericFor runs a for loop over an iterator, such as the result of pairs or ipairs.
+func (r *run) genericFor(stmt *ast.GenericForStmt, s *scope) (flow, []Value) {
 	iterator := r.exprs(stmt.Exprs, s)
 	next, state, key := function(At(iterator, 0)), At(iterator, 1), At(iterator, 2)
 	return r.loop(func() (bool, flow, []Value) {
 		values := next.Call([]Value{state, key})
 		if key = At(values, 0); key == nil {
-			return false, goOn, nil
+			return false, normal, nil
 		}
 		inner := s
 		for i, name := range stmt.Names {
@@ -310,10 +309,10 @@ func (r *run) assign(stmt *ast.AssignStmt, s *scope) {
 			object, key := r.operands(target.Object, target.Key, s)
 			t, ok := object.(*Table)
 			if !ok {
-				Abort("line %d: attempt to index a value that is no table", target.Line())
+				Abort("line %d: attempt to index a value that is not a table", target.Line())
 			}
 			setters[i] = func(v Value) {
-				if len(setters) == 1 { // otherwise an assignment before this one may have changed them
+				if len(setters) == 1 { // with several targets, an earlier assignment may have changed the variables
 					r.checkUnchanged(target.Object, object, s)
 					r.checkUnchanged(target.Key, key, s)
 				}
@@ -330,7 +329,7 @@ func (r *run) assign(stmt *ast.AssignStmt, s *scope) {
 }
 
 func (r *run) set(t *Table, key, v Value) {
-	r.take(64)
+	r.chargeMemory(64)
 	t.Set(key, v)
 }
 
@@ -346,7 +345,7 @@ func (r *run) exprs(list []ast.Expr, s *scope) []Value {
 	return values
 }
 
-// At returns an argument, nil if it is missing.
+// At returns list[i], or nil if the list is too short.
 func At(list []Value, i int) Value {
 	if i < len(list) {
 		return list[i]
@@ -356,12 +355,12 @@ func At(list []Value, i int) Value {
 
 func first(list []Value) Value { return At(list, 0) }
 
-func truth(v Value) bool { return v != nil && v != false }
+func isTruthy(v Value) bool { return v != nil && v != false }
 
 func function(v Value) *Func {
 	f, ok := v.(*Func)
 	if !ok {
-		Abort("attempt to call a value that is no function")
+		Abort("attempt to call a value that is not a function")
 	}
 	return f
 }
@@ -372,7 +371,7 @@ func (r *run) call(e *ast.FuncCallExpr, s *scope) []Value {
 	}
 	f, ok := r.expr(e.Func, s).(*Func)
 	if !ok {
-		Abort("line %d: attempt to call %s, which is no function", e.Line(), describe(e.Func))
+		Abort("line %d: attempt to call %s, which is not a function", e.Line(), describe(e.Func))
 	}
 	args := r.exprs(e.Args, s)
 	r.step(1 + len(args))
@@ -382,12 +381,12 @@ func (r *run) call(e *ast.FuncCallExpr, s *scope) []Value {
 	results := f.Call(args)
 	r.step(len(results))
 	for _, v := range results {
-		r.weigh(v)
+		r.chargeString(v)
 	}
 	return results
 }
 
-// describe returns an expression as the script has it, where it is a name.
+// describe returns the name of a variable or field for an error message, or "a value".
 func describe(e ast.Expr) string {
 	switch e := e.(type) {
 	case *ast.IdentExpr:

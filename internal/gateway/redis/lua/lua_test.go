@@ -86,7 +86,7 @@ func TestScripts(t *testing.T) {
 
 		// Errors, and what follows, have texts of their own.
 		`local ok, e = pcall(function() error("bad") end) return {ok, e}`: "{false user_script:1: bad}",
-		`return 1 + nil`:              "error: line 1: attempt to perform arithmetic on a value, which is no number",
+		`return 1 + nil`:              "error: line 1: attempt to perform arithmetic on a value, which is not a number",
 		`return {} < 1`:               "error: attempt to compare table with number",
 		`x = 1`:                       "error: Script attempted to create global variable 'x'",
 		`return cjson.encode({})`:     "error: line 1: Script attempted to access nonexistent or unsupported global variable 'cjson'",

@@ -16,7 +16,7 @@ const blanks = " \t\n\v\f\r"
 // numberBytesMax bounds the text of a number.
 const numberBytesMax = 400
 
-// toNumber returns a number, or that of a string that is one.
+// toNumber converts a number or a numeric string to a number.
 func toNumber(v Value) (float64, bool) {
 	switch v := v.(type) {
 	case float64:
@@ -27,7 +27,7 @@ func toNumber(v Value) (float64, bool) {
 	return 0, false
 }
 
-// parseNumber does what C's strtod does for a whole text.
+// parseNumber parses all of text like C's strtod.
 func parseNumber(text string) (float64, bool) {
 	digits := strings.TrimLeft(text, "+-")
 	if digits == "" || len(text)-len(digits) > 1 || !strings.Contains("0123456789.iInN", digits[:1]) {
@@ -47,7 +47,7 @@ func parseNumber(text string) (float64, bool) {
 	return n, (err == nil || math.IsInf(n, 0)) && !strings.Contains(text, "_")
 }
 
-// ToString returns a string, or the text of a number.
+// ToString converts a string or a number to a string.
 func ToString(v Value) (string, bool) {
 	switch v := v.(type) {
 	case string:
@@ -91,7 +91,7 @@ func (r *run) format(layout string, args []Value) string {
 	var b strings.Builder
 	for layout != "" {
 		plain, rest, found := strings.Cut(layout, "%")
-		r.take(len(plain))
+		r.chargeMemory(len(plain))
 		b.WriteString(plain)
 		if !found {
 			break
@@ -105,9 +105,9 @@ func (r *run) format(layout string, args []Value) string {
 		if option == nil {
 			Abort("invalid or unsupported option in 'format'")
 		}
-		r.take(formatBytesMax)
+		r.chargeMemory(formatBytesMax)
 		piece := formatValue(option[1], option[2], option[3], option[4], args)
-		r.take(len(piece))
+		r.chargeMemory(len(piece))
 		b.WriteString(piece)
 		layout, args = rest[len(option[0]):], args[1:]
 	}
@@ -116,7 +116,7 @@ func (r *run) format(layout string, args []Value) string {
 
 var formatOption = regexp.MustCompile(`^([-+ 0]{0,5})(\d{0,2})(\.\d{0,2})?([diusfgexX])`)
 
-// formatBytesMax bounds what a number takes: 1e308 has 309 digits before its point.
+// formatBytesMax bounds the length of a formatted number: 1e308 has 309 digits before its point.
 const formatBytesMax = 512
 
 // formatValue formats the first of args as C's printf does.
@@ -148,7 +148,7 @@ func formatValue(flags, width, precision, verb string, args []Value) string {
 	return ""
 }
 
-// formatString cuts and pads by bytes.
+// formatString truncates and pads s, counting bytes.
 func formatString(flags, width, precision, s string) string {
 	const copiedFrom = 100 // Lua copies a string of this length, and passes shorter ones to C
 	if precision == "" && len(s) >= copiedFrom {

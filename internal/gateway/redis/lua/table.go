@@ -2,7 +2,7 @@ package lua
 
 import "math"
 
-// Table is a table of Lua. The values of 1, 2, 3, … are in list, whose last value is not nil.
+// Table is a Lua table. The values for the keys 1, 2, 3, … are in list, whose last value is not nil.
 //
 // In Lua the length of a list with gaps, and the order of all other keys, depend on how the table
 // was built. Such uses abort a script.
@@ -11,14 +11,14 @@ type Table struct {
 	fields map[Value]Value
 	gaps   int // nil values in list
 	sparse int // positive integers among the keys of fields
-	// scattered: the list was not built in order, so Lua may not walk it in order.
+	// scattered is set if the list was not built in order, so Lua may not iterate it in order.
 	scattered bool
 	shrunk    bool // a key was removed, so next may be given a key that is gone
-	// library is the name of a table that is read-only, and of which Redis may have more fields.
+	// library is the name of a read-only library table, which may have more fields in Redis.
 	library string
 }
 
-// List returns a table with the values of 1, 2, 3, …, of which none may be nil.
+// List returns a table with the values at the keys 1, 2, 3, …. No value may be nil.
 func List(values ...Value) *Table { return &Table{list: values} }
 
 // Library returns a read-only table. A script that reads another field is aborted.
@@ -38,7 +38,7 @@ func (t *Table) Get(key Value) Value {
 	return t.fields[key]
 }
 
-// position returns a key that is a positive integer.
+// position returns key as a number, and reports whether it is a positive integer.
 func position(key Value) (float64, bool) {
 	n, ok := key.(float64)
 	return n, ok && n >= 1 && n == math.Trunc(n)
@@ -50,7 +50,7 @@ func (t *Table) Set(key, v Value) {
 	t.shrunk = t.shrunk || v == nil
 	switch {
 	case key == nil || n != n:
-		Abort("a key of a table is nil or no number")
+		Abort("a key of a table is nil or NaN")
 	case t.library != "":
 		Abort("Attempt to modify a readonly table")
 	case positive && n <= float64(len(t.list)):
@@ -94,7 +94,7 @@ func (t *Table) setField(key, v Value) {
 	}
 }
 
-// length returns what # does.
+// length implements Lua's # operator.
 func (t *Table) length() int {
 	if t.gaps+t.sparse > 0 {
 		Abort("the length of a list with gaps is not supported")
@@ -102,9 +102,9 @@ func (t *Table) length() int {
 	return len(t.list)
 }
 
-// next is Lua's function of that name, for a list and for a table with one key.
+// next implements Lua's next function, for lists and for tables with one key.
 func (r *run) next(args []Value) []Value {
-	t, after := table(args), At(args, 1)
+	t, after := tableArg(args), At(args, 1)
 	if size := len(t.list) - t.gaps + len(t.fields); size > 1 && (len(t.fields) > 0 || t.scattered) {
 		Abort("pairs and next are supported only for lists: the order of other keys is not that of Redis")
 	}
