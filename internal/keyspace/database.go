@@ -7,8 +7,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Databases is the number of databases, as in Redis. They share the table: the keys of all but
-// database 0 begin with a mark.
+// Databases is the number of databases, as in Redis. They share the table: keys outside database 0
+// have a prefix with the database's number.
 const Databases = 16
 
 // Flags of COUNT and FLUSH; see wire.KeyOp.
@@ -44,8 +44,8 @@ func Split(placed string) (db int, key string) {
 // census counts the keys of a database, and how many of them have a TTL.
 type census struct{ keys, expiring int64 }
 
-// tally adds a row to its database's census, or with sign -1 removes it.
-func (t *Table) tally(r row, sign int64) {
+// updateCensus adds a row to its database's census, or removes it if sign is -1.
+func (t *Table) updateCensus(r row, sign int64) {
 	db, _ := Split(keyOf(r.rec))
 	if t.census[db].keys += sign; uint64At(r.rec, atExpires) != 0 {
 		t.census[db].expiring += sign
@@ -97,5 +97,5 @@ func (e *eval) flush(op *wire.KeyOp) *wire.KeyReply {
 	return number(0)
 }
 
-// flushWork is the work of replacing the trees and summing the writers.
+// flushWork is the work of replacing the trees and hashing the writers.
 const flushWork = writersMax * 100

@@ -7,8 +7,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// record returns a key's record and the log time from which on it may be read. Its items are the
-// current revision and the revision of the key's last change.
+// record returns a key's record, with the current log time as the reply's number. The reply's items
+// are the current revision and the revision of the key's last change.
 func (e *eval) record(op *wire.KeyOp) *wire.KeyReply {
 	f := e.find(op.GetKey())
 	reply := none()
@@ -20,16 +20,16 @@ func (e *eval) record(op *wire.KeyOp) *wire.KeyReply {
 	return reply
 }
 
-// Draft is a copy of some keys. A gateway tries operations on it one by one, each depending
-// on the answers to those before it, and then writes them all at once. That write takes
-// effect only if the keys are as they were.
+// Draft is a private copy of some keys, for an optimistic transaction. A gateway runs operations on
+// it, each of which may depend on earlier replies, and then commits them in one write. That write
+// takes effect only if the keys have not changed meanwhile.
 type Draft struct {
 	eval    eval
 	expects []*wire.KeyOp
 	writes  []*wire.KeyOp
 }
 
-// Records returns the operations that read what a draft needs.
+// Records returns the operations that read the keys' records for NewDraft.
 func Records(keys [][]byte) []*wire.KeyOp {
 	ops := make([]*wire.KeyOp, len(keys))
 	for i, key := range keys {
@@ -38,13 +38,13 @@ func Records(keys [][]byte) []*wire.KeyOp {
 	return ops
 }
 
-// NewDraft makes a draft of the answers to Records. It reports false if they are no records.
+// NewDraft builds a draft from the replies to Records. It reports false if they are malformed.
 func NewDraft(keys [][]byte, records []*wire.KeyReply) (d *Draft, ok bool) {
 	if len(records) != len(keys) {
 		return nil, false
 	}
 	t := New()
-	// The room grows when a value gets shorter.
+	// Half the maximum, because room grows when a value shrinks.
 	d = &Draft{eval: eval{t: t, room: math.MaxInt64 / 2, meter: newMeter(WorkMax), draft: true}}
 	for i, r := range records {
 		if len(r.GetItems()) != 2 || !r.GetNone() && !t.loadRecord(string(keys[i]), string(r.GetValue())) {
@@ -59,7 +59,7 @@ func NewDraft(keys [][]byte, records []*wire.KeyReply) (d *Draft, ok bool) {
 	return d, true
 }
 
-// loadRecord adds the record of a key. A key may come twice.
+// loadRecord adds or replaces the record of a key. It reports false if the record is malformed.
 func (t *Table) loadRecord(key, rec string) bool {
 	if len(rec) < atKey+len(key) || keyLength(rec) != len(key) || keyOf(rec) != key {
 		return false
@@ -73,8 +73,9 @@ func (t *Table) loadRecord(key, rec string) bool {
 	return true
 }
 
-// Do answers operations as the cluster would. Once all operations of the draft together need more
-// than WorkMax, it refuses them, and the draft must not be written; see Overworked.
+// Do runs operations on the draft and returns the replies that the cluster would. Once the draft's
+// total work exceeds WorkMax, Do refuses operations, and the draft must not be written; see
+// Overworked.
 func (d *Draft) Do(ops []*wire.KeyOp) []*wire.KeyReply {
 	e := &d.eval
 	e.write, e.returned = false, 0
@@ -100,8 +101,8 @@ func (d *Draft) Overworked() bool { return d.eval.used > WorkMax }
 // Len returns the number of operations so far that changed something.
 func (d *Draft) Len() int { return len(d.writes) }
 
-// Write returns the operations that repeat the draft's changes and then run more, if the keys are
-// as they were; see Held. It returns nothing if there is nothing to do.
+// Write returns the operations that apply the draft's changes and then run more, on condition that
+// the keys are unchanged; see Held. It returns nil if there is nothing to write.
 func (d *Draft) Write(more []*wire.KeyOp) []*wire.KeyOp {
 	if len(d.writes)+len(more) == 0 {
 		return nil
@@ -109,8 +110,8 @@ func (d *Draft) Write(more []*wire.KeyOp) []*wire.KeyOp {
 	return Guard(d.expects, slices.Concat(d.writes, more))
 }
 
-// Held returns the answers to Write without those to its conditions. Not ok: a key was not as
-// the draft had it. Then nothing has changed, and there has to be another draft.
+// Held strips the conditions' replies from the replies to Write. If ok is false, a key had changed:
+// the write had no effect, and the caller must retry with a new draft.
 func (d *Draft) Held(replies []*wire.KeyReply) (changes []*wire.KeyReply, ok bool) {
 	return replies[len(d.expects):], Held(replies[:len(d.expects)])
 }

@@ -6,23 +6,23 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// edit holds what a write has changed of a key so far, if it holds no string. The table gets it
-// when the write ends, or when an operation of another kind needs the key. If each change made a
-// new record, a transaction with a thousand changes of a large set would hold up the log for seconds.
+// edit buffers a write's changes to one hash, set, list or sorted set. They are stored when the
+// write ends or another lookup needs the table; see pack. Repacking the record for each change would
+// let a transaction with a thousand changes to a large set stall the log for seconds.
 type edit struct {
-	found                     // as it is in the table
-	*finder                   // of the fields there
-	former  map[string]string // those of them that have changed, packed; empty: gone
-	fresh   []field           // the other fields
-	places  map[string]int    // of those in fresh that are not gone
-	size    int               // of all fields, packed
-	fields  int               // how many there are
-	// charged is what the byte budget counts for the key.
+	found                     // the key as stored in the table
+	*finder                   // finds the stored fields
+	former  map[string]string // stored fields that have changed, packed; empty if removed
+	fresh   []field           // added fields
+	places  map[string]int    // index in fresh of each field that is not gone
+	size    int               // packed size of all fields
+	fields  int               // number of fields
+	// charged is the bytes that the byte budget counts for the key.
 	charged uint64
 	changed bool
 }
 
-// edit returns the edit of a key, and begins one if none is open. Not ok: the key holds another
+// edit returns the open edit of a key, or starts a new edit. ok is false if the key holds another
 // type.
 func (e *eval) edit(key []byte, kind byte) (d *edit, ok bool) {
 	if d = e.open; d != nil && d.key == string(key) && d.size > 0 {
@@ -73,13 +73,13 @@ func (d *edit) get(name string) (value string, ok bool) {
 	return d.finder.get(name)
 }
 
-// set sets a field. there says whether the field had a value before.
-func (d *edit) set(f field, there bool) {
+// set sets a field. exists must be true if the field already has a value.
+func (d *edit) set(f field, exists bool) {
 	i, ok := d.places[f.name]
 	switch {
 	case ok:
 		d.fresh[i] = f
-	case there:
+	case exists:
 		d.former[f.name] = joinFields([]field{f})
 	default:
 		d.places[f.name] = len(d.fresh)
@@ -88,7 +88,7 @@ func (d *edit) set(f field, there bool) {
 	}
 }
 
-// remove removes a field, which must be there with this value.
+// remove removes a field, which must exist with this value.
 func (d *edit) remove(f field) {
 	if i, ok := d.places[f.name]; ok {
 		d.fresh[i].gone = true
@@ -102,14 +102,14 @@ func (d *edit) remove(f field) {
 	d.changed = true
 }
 
-// grow takes room for n more bytes of fields from the budget, or returns why there is none.
+// grow charges n more bytes of fields to the budget, or returns the code of the exceeded limit.
 func (e *eval) grow(d *edit, n int) wire.Code {
 	if code := checkSize([]byte(d.key), d.size+n); code != wire.Code_OK {
 		return code
 	}
 	needs := uint64(atKey + len(d.key) + d.size + n + overhead)
 	grown := int64(needs - d.charged)
-	former := uint64(0) // what the table counts until the edit ends
+	former := uint64(0) // the bytes that the table counts until the edit ends
 	if d.replaces {
 		former = charge(d.row.rec)
 	}
@@ -130,7 +130,7 @@ func (d *edit) replace() string {
 	d.meter.spend(len(packed) + d.packedFields*workIndex/4)
 	var b strings.Builder
 	b.Grow(len(packed))
-	done := 0 // how much of packed is in b, or replaced
+	done := 0 // bytes of packed that are copied or replaced
 	for at := 0; at < len(packed); {
 		f, rest, _ := cutField(packed[at:])
 		end := len(packed) - len(rest)

@@ -10,19 +10,19 @@ import (
 
 // Flags of SET and EXPIRE; see wire.KeyOp.
 const (
-	SetAbsent  = 1 // only if there is no such key
-	SetPresent = 2 // only if there is one
+	SetAbsent  = 1 // only if the key does not exist
+	SetPresent = 2 // only if it exists
 	SetKeepTTL = 4
 	SetReturn  = 8 // return the former value
 
 	ExpireNone    = 1  // only if the key has no TTL
 	ExpireSome    = 2  // only if it has one
-	ExpireLater   = 4  // only if the new end is later
+	ExpireLater   = 4  // only if the new expiry is later
 	ExpireEarlier = 8  // only if it is earlier
 	ExpireString  = 16 // only if the key holds a string
 )
 
-// What a KeyReply's number says where its code is BAD_REQUEST.
+// Reasons in the number of a KeyReply whose code is BAD_REQUEST.
 const (
 	WrongType = iota
 	NotInteger
@@ -37,12 +37,12 @@ type eval struct {
 	// now is the log time that decides whether a key has expired: that of the last
 	// applied entry, on which all replicas agree.
 	now uint64
-	// clock is log time as the leader would stamp an entry at this moment, from which
-	// what is left of a TTL is computed.
+	// clock is the log time that the leader would give an entry at this moment. Remaining TTLs are
+	// computed from it.
 	clock uint64
 	write bool
 	room  int64
-	// ended: a key whose TTL has ended by clock, but not by now, was looked at.
+	// ended is set if an operation read a key that has expired at clock but not at now.
 	ended bool
 	meter
 	// removed has the hashes of the keys that the write has removed, and flushed is set once it has
@@ -51,13 +51,13 @@ type eval struct {
 	flushed bool
 	draft   bool  // the table is a Draft's
 	open    *edit // nil: none
-	// finders are those of the last few hashes and sets that were looked into, by key.
+	// finders caches the finders of the last few collections that were read, by key.
 	finders map[string]*finder
 }
 
-// Query answers operations from the table as it is. clock is the current log time,
-// now that of the last applied entry. Query returns nil if the TTL of a key ended between
-// the two: only another entry removes the key, on all replicas at once.
+// Query runs read-only operations. clock is the current log time, and now is the time of the last
+// applied entry. Query returns nil if a key that it read expired between the two, because only a new
+// log entry can remove the key on all replicas.
 func (t *Table) Query(q *wire.KeyQuery, now, clock uint64) *wire.KeyAnswer {
 	e := eval{t: t, now: now, clock: max(now, clock), meter: newMeter(q.GetWorkMax())}
 	a := e.answer(q.GetOps())
@@ -67,8 +67,8 @@ func (t *Table) Query(q *wire.KeyQuery, now, clock uint64) *wire.KeyAnswer {
 	return a
 }
 
-// Get returns the string that a key holds, as Query does, but copies nothing. It reports false
-// if only Query has the answer.
+// Get returns the value of a string key without copying it. If it reports false, the caller must use
+// Query.
 func (t *Table) Get(key []byte, now, clock uint64) (value string, ok bool) {
 	e := eval{t: t, now: now, clock: max(now, clock)}
 	f := e.find(key)
@@ -95,7 +95,7 @@ func (e *eval) answer(ops []*wire.KeyOp) *wire.KeyAnswer {
 	return &wire.KeyAnswer{Replies: replies, Work: e.used}
 }
 
-// skips returns how many operations behind op are left out and share its reply.
+// skips returns how many operations after op are skipped and share its reply.
 func skips(op *wire.KeyOp, r *wire.KeyReply) int {
 	switch {
 	case r.GetCode() == wire.Code_RETRY: // the log will run all of them
@@ -160,13 +160,15 @@ func (e *eval) do(op *wire.KeyOp) *wire.KeyReply {
 func refuse(c wire.Code) *wire.KeyReply { return &wire.KeyReply{Code: c} }
 func number(n int64) *wire.KeyReply     { return &wire.KeyReply{Number: n} }
 func none() *wire.KeyReply              { return &wire.KeyReply{None: true} }
-func wrong(why int64) *wire.KeyReply    { return &wire.KeyReply{Code: wire.Code_BAD_REQUEST, Number: why} }
+func badRequest(why int64) *wire.KeyReply {
+	return &wire.KeyReply{Code: wire.Code_BAD_REQUEST, Number: why}
+}
 
-// mustWrite answers an operation of a query that would change something.
+// mustWrite returns the reply to an operation in a query that would change the table.
 func mustWrite() *wire.KeyReply { return refuse(wire.Code_RETRY) }
 
-// found is a key's row, if it is there and has not expired. replaces: there is a
-// row, expired or not, which put replaces.
+// found is the result of a key lookup. ok is set if the key exists and has not expired. replaces is
+// set if the key has a row, expired or not, that put must replace.
 type found struct {
 	item
 	row      row
@@ -188,7 +190,7 @@ func (e *eval) find(key []byte) found {
 	return f
 }
 
-// put writes i in place of f, or says why it cannot.
+// put replaces f with i, or returns the code of the exceeded limit.
 func (e *eval) put(i item, f found) wire.Code {
 	if code := checkSize([]byte(i.key), len(i.value)); code != wire.Code_OK {
 		return code
@@ -233,7 +235,7 @@ func (e *eval) get(op *wire.KeyOp) *wire.KeyReply {
 	case !f.ok:
 		return none()
 	case f.kind != kindString:
-		return wrong(WrongType)
+		return badRequest(WrongType)
 	}
 	return e.value(f.value)
 }
@@ -245,7 +247,7 @@ func (e *eval) exists(op *wire.KeyOp) *wire.KeyReply {
 	return number(0)
 }
 
-// kind returns the type's name as Redis calls it.
+// kind returns Redis's name for the key's type.
 func (e *eval) kind(op *wire.KeyOp) *wire.KeyReply {
 	if f := e.find(op.GetKey()); f.ok {
 		return e.value(kindNames[f.kind])
@@ -260,7 +262,7 @@ func (e *eval) length(op *wire.KeyOp) *wire.KeyReply {
 	}
 	switch f := e.find(op.GetKey()); {
 	case f.ok && kindNames[f.kind] != string(arg(op)):
-		return wrong(WrongType)
+		return badRequest(WrongType)
 	case f.kind == kindString:
 		return number(int64(len(f.value)))
 	default:
@@ -282,7 +284,7 @@ func (e *eval) set(op *wire.KeyOp) *wire.KeyReply {
 	if op.GetFlags()&SetReturn != 0 {
 		reply = none()
 		if f.ok && f.kind != kindString {
-			return wrong(WrongType)
+			return badRequest(WrongType)
 		}
 		if f.ok {
 			reply = e.value(f.value)
@@ -295,19 +297,19 @@ func (e *eval) set(op *wire.KeyOp) *wire.KeyReply {
 		return none()
 	}
 	same := f.ok && f.kind == kindString && f.value == string(arg(op))
-	keepsEnd := op.GetFlags()&SetKeepTTL != 0 || f.expires == 0 && op.GetTtlUs() == 0 && !passed(op)
+	keepsExpiry := op.GetFlags()&SetKeepTTL != 0 || f.expires == 0 && op.GetTtlUs() == 0 && !deadlinePassed(op)
 	switch {
-	case same && (keepsEnd && e.omits(&f.item) || e.merges(&f.item, op)):
+	case same && (keepsExpiry && e.omits(&f.item) || e.merges(&f.item, op)):
 		return reply
 	case !e.write:
 		return mustWrite()
-	case passed(op):
+	case deadlinePassed(op):
 		e.del(op)
 		return reply
 	}
 	i := item{kind: kindString, key: string(op.GetKey()), value: string(arg(op)), expires: f.expires, ttl: f.ttl, flags: f.flags}
 	if op.GetFlags()&SetKeepTTL == 0 {
-		e.setEnd(&i, op, same && f.refreshes(op))
+		e.setExpiry(&i, op, same && f.refreshes(op))
 	}
 	if code := e.put(i, f); code != wire.Code_OK {
 		return refuse(code)
@@ -332,19 +334,19 @@ func (e *eval) deleteIf(op *wire.KeyOp) *wire.KeyReply {
 	f := e.find(op.GetKey())
 	switch {
 	case f.ok && f.kind != kindString:
-		return wrong(WrongType)
+		return badRequest(WrongType)
 	case !f.ok || f.value != string(arg(op)):
 		return number(0)
 	}
 	return e.del(op)
 }
 
-// append returns the length of the string.
+// append appends to a string and returns its new length.
 func (e *eval) append(op *wire.KeyOp) *wire.KeyReply {
 	f := e.find(op.GetKey())
 	switch {
 	case f.ok && f.kind != kindString:
-		return wrong(WrongType)
+		return badRequest(WrongType)
 	case !e.write:
 		return mustWrite()
 	}
@@ -362,7 +364,7 @@ func (e *eval) incr(op *wire.KeyOp) *wire.KeyReply {
 	i := f.item
 	switch {
 	case f.ok && f.kind != kindString:
-		return wrong(WrongType)
+		return badRequest(WrongType)
 	case !f.ok:
 		i = item{kind: kindString, key: string(op.GetKey()), value: "0"}
 	}
@@ -380,14 +382,14 @@ func (e *eval) incr(op *wire.KeyOp) *wire.KeyReply {
 	return number(sum)
 }
 
-// add returns the sum of a value and a number, or why there is none.
+// add parses value as an integer and adds by, or returns an error reply.
 func add(value string, by int64) (sum int64, refused *wire.KeyReply) {
 	n, err := strconv.ParseInt(value[:min(len(value), 32)], 10, 64) // an error would copy all of it
 	if err != nil || strconv.FormatInt(n, 10) != value {
-		return 0, wrong(NotInteger)
+		return 0, badRequest(NotInteger)
 	}
 	if sum = n + by; (sum > n) != (by > 0) && by != 0 {
-		return 0, wrong(Overflow)
+		return 0, badRequest(Overflow)
 	}
 	return sum, nil
 }

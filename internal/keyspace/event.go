@@ -2,20 +2,20 @@ package keyspace
 
 import "github.com/baton-cluster/baton/internal/wire"
 
-// Event is what subscribers of channels are notified of. It is no part of the state.
+// Event is a notification for subscribers of channels. It is not part of the replicated state.
 type Event struct {
 	Kind EventKind
-	Key  string // of Published: the channel
-	Text string // of Published: the message
+	Key  string // for Published, the channel
+	Text string // for Published, the message
 }
 
-// EventKind says what has happened.
+// EventKind is the type of an Event.
 type EventKind uint8
 
-// Keys that a write replaces, renames or flushes bring no event.
+// Replacing, renaming or flushing keys emits no event.
 const (
 	Expired   EventKind = iota + 1 // the TTL of a key has ended
-	Deleted                        // a key was deleted, or its last member was
+	Deleted                        // a key or its last member was deleted
 	Published                      // a client has published a message
 	// Missed: a snapshot has replaced the state, so events before it may be missing.
 	Missed
@@ -30,7 +30,7 @@ func (t *Table) TakeEvents() []Event {
 	return events
 }
 
-// publish changes no key. Its place in the log is that of the message.
+// publish emits a message and changes no key. It runs as a write so that the log orders messages.
 func (e *eval) publish(op *wire.KeyOp) *wire.KeyReply {
 	if !e.write {
 		return mustWrite()

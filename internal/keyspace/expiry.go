@@ -6,9 +6,9 @@ import (
 	"github.com/tidwall/btree"
 )
 
-// deadline is a key's place in time: when its TTL ends, in log time, and the hash of its row.
-// It has no pointer to the record. With a million keys, following those took the garbage
-// collector a fifth of a node's processor time.
+// deadline is an entry in the expiry index: the log time at which a key expires, and the hash of its
+// row. It has no pointer to the record: with a million keys, the garbage collector spent a fifth of
+// a node's CPU time on such pointers.
 type deadline struct{ us, hash uint64 }
 
 func lessDeadline(a, b deadline) bool { return a.us < b.us || a.us == b.us && a.hash < b.hash }
@@ -16,7 +16,7 @@ func lessDeadline(a, b deadline) bool { return a.us < b.us || a.us == b.us && a.
 // deadlines has a deadline for each key with a TTL.
 type deadlines struct {
 	tree *btree.BTreeG[deadline]
-	// more counts the further keys of a deadline that several have, because their hashes are equal.
+	// more counts the additional keys that share a deadline because their hashes collide.
 	more map[deadline]int
 }
 
@@ -73,7 +73,7 @@ func (t *Table) Sweep(now uint64) {
 	}
 }
 
-// rowOf returns the first row that has a deadline.
+// rowOf returns the first row with the deadline d.
 func (t *Table) rowOf(d deadline) (due row) {
 	t.rows.Ascend(row{hash: d.hash, rec: emptyKey}, func(r row) bool {
 		due = r

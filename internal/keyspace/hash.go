@@ -9,11 +9,11 @@ import (
 
 func (e *eval) hget(op *wire.KeyOp) *wire.KeyReply { return e.values(op, kindHash) }
 
-// values returns what the named fields hold.
+// values returns the values of the fields that op names.
 func (e *eval) values(op *wire.KeyOp, kind byte) *wire.KeyReply {
 	find, ok := e.lookup(op.GetKey(), kind, len(op.GetArgs()))
 	if !ok {
-		return wrong(WrongType)
+		return badRequest(WrongType)
 	}
 	reply := &wire.KeyReply{Items: make([]*wire.KeyReply, len(op.GetArgs()))}
 	for i, name := range op.GetArgs() {
@@ -26,8 +26,8 @@ func (e *eval) values(op *wire.KeyOp, kind byte) *wire.KeyReply {
 	return reply
 }
 
-// items returns a reply with count empty items, and a copy of the packed fields that their values
-// are cut from. So a long list takes three allocations.
+// items returns a reply with count empty items, and a copy of packed from which the caller slices
+// their values. This avoids an allocation per item.
 func (e *eval) items(count int, packed string) (reply *wire.KeyReply, values []byte) {
 	e.spendReply(count, len(packed))
 	slab := make([]wire.KeyReply, count)
@@ -38,7 +38,7 @@ func (e *eval) items(count int, packed string) (reply *wire.KeyReply, values []b
 	return reply, []byte(packed)
 }
 
-// cutBytes returns the first name or value of packed fields, which must be readable.
+// cutBytes splits the first name or value from packed fields, which must be well-formed.
 func cutBytes(packed []byte) (part, rest []byte) {
 	end := 4 + binary.BigEndian.Uint32(packed)
 	return packed[4:end:end], packed[end:]
@@ -47,7 +47,7 @@ func cutBytes(packed []byte) (part, rest []byte) {
 func (e *eval) hgetall(op *wire.KeyOp) *wire.KeyReply {
 	f := e.find(op.GetKey())
 	if f.ok && f.kind != kindHash {
-		return wrong(WrongType)
+		return badRequest(WrongType)
 	}
 	reply, packed := e.items(2*f.count, f.value)
 	for _, item := range reply.GetItems() {
@@ -56,7 +56,8 @@ func (e *eval) hgetall(op *wire.KeyOp) *wire.KeyReply {
 	return reply
 }
 
-// lookup returns a function that finds the value of a field. Not ok: the key holds another type.
+// lookup returns a function that finds the value of a field. ok is false if the key holds another
+// type.
 func (e *eval) lookup(key []byte, kind byte, lookups int) (find func(name string) (value string, ok bool), ok bool) {
 	if e.write {
 		d, ok := e.edit(key, kind)
@@ -86,11 +87,12 @@ func (e *eval) current(key []byte) *item {
 // comparedPerWork is how many bytes are compared for a unit of work.
 const comparedPerWork = 32
 
-// findersMax bounds the finders of one answer: an index takes several times what it is of.
+// findersMax bounds the cached finders of one query or write, because an index is several times as
+// large as its fields.
 const findersMax = 8
 
-// finder returns the finder of a key's packed fields. Operations of one answer share it: if each
-// made its own, a transaction with a thousand reads of a large hash would hold up the cluster.
+// finder returns the finder for a key's packed fields. The operations of one query or write share
+// it; otherwise a transaction with a thousand reads of a large hash would stall the cluster.
 func (e *eval) finder(key []byte, of found) *finder {
 	e.spend(len(of.value) / comparedPerWork)
 	if f := e.finders[string(key)]; f != nil && f.packed == of.value {
@@ -104,13 +106,13 @@ func (e *eval) finder(key []byte, of found) *finder {
 	return f
 }
 
-// finder finds the values of packed fields. For many look-ups it makes an index first, so that a
-// large command costs no more than its size.
+// finder finds values in packed fields. For many lookups it builds an index first, so that the cost
+// of a large command is linear in its size.
 type finder struct {
 	meter        *meter
 	packed       string
 	packedFields int
-	lookups      int // those to come as well
+	lookups      int // number of lookups, including announced future lookups
 	index        map[string]string
 	begins       []int32 // see starts
 }
@@ -171,12 +173,12 @@ func (e *eval) hset(op *wire.KeyOp) *wire.KeyReply {
 func (e *eval) setFields(op *wire.KeyOp, kind byte, given []field) *wire.KeyReply {
 	find, ok := e.lookup(op.GetKey(), kind, len(given))
 	if !ok {
-		return wrong(WrongType)
+		return badRequest(WrongType)
 	}
 	omit := kind != kindHash || e.omits(e.current(op.GetKey())) // Redis, too, ignores a repeated SADD or ZADD
 	fresh, grown := 0, 0
 	var changed []field
-	var there []bool // whether each of these has a value already
+	var there []bool // whether each changed field already has a value
 	for _, g := range given {
 		old, ok := find(g.name)
 		switch {
@@ -210,7 +212,7 @@ func (e *eval) setFields(op *wire.KeyOp, kind byte, given []field) *wire.KeyRepl
 func (e *eval) hincr(op *wire.KeyOp) *wire.KeyReply {
 	find, ok := e.lookup(op.GetKey(), kindHash, 1)
 	if !ok {
-		return wrong(WrongType)
+		return badRequest(WrongType)
 	}
 	name := string(arg(op))
 	value, ok := find(name)
@@ -234,7 +236,7 @@ func (e *eval) hdel(op *wire.KeyOp) *wire.KeyReply { return e.deleteFields(op, k
 func (e *eval) deleteFields(op *wire.KeyOp, kind byte) *wire.KeyReply {
 	find, ok := e.lookup(op.GetKey(), kind, len(op.GetArgs()))
 	if !ok {
-		return wrong(WrongType)
+		return badRequest(WrongType)
 	}
 	removed := int64(0)
 	for _, name := range op.GetArgs() {

@@ -18,8 +18,8 @@ const (
 // removalsMax bounds the remembered removals.
 const removalsMax = 1 << 15
 
-// history tells whether a key has changed since a revision. A key that exists has the revision of
-// its last change in its record. For the other keys history remembers the latest removals.
+// history determines whether a key has changed since a revision. An existing key has the revision of
+// its last change in its record. For missing keys, history keeps the latest removals.
 type history struct {
 	revision uint64 // rises with each write and each sweep that changes a key
 	horizon  uint64 // removals up to this revision may be forgotten
@@ -71,7 +71,7 @@ func (t *Table) History() *wire.KeyHistory {
 	return p
 }
 
-// LoadHistory restores the history of a snapshot. It reports false if that is too long.
+// LoadHistory restores the history from a snapshot. It reports false if there are too many removals.
 func (t *Table) LoadHistory(p *wire.KeyHistory) bool {
 	if len(p.GetRemovals()) > removalsMax {
 		return false
@@ -83,7 +83,7 @@ func (t *Table) LoadHistory(p *wire.KeyHistory) bool {
 	return true
 }
 
-// changed returns the revision of a key's last change, or a later one if that is forgotten.
+// changed returns the revision of a key's last change, or an upper bound if that is forgotten.
 func (e *eval) changed(key []byte, f found) uint64 {
 	if f.replaces {
 		return uint64At(f.row.rec, atRevision)
@@ -95,9 +95,9 @@ func (e *eval) changed(key []byte, f found) uint64 {
 	return max(e.t.history.latest[hash], e.t.history.horizon)
 }
 
-// watch returns the current revision, and None for a missing key. A merged refresh, and a write of
-// the bytes that are there, change no record. Redis counts them as changes, so watch marks the key:
-// its next write is not left out.
+// watch returns the current revision, with None set for a missing key. A merged refresh and a write
+// of an identical value normally change no record. Redis counts them as changes, so watch flags the
+// key, and its next write is not skipped.
 func (e *eval) watch(op *wire.KeyOp) *wire.KeyReply {
 	f := e.find(op.GetKey())
 	if f.ok && (f.kind == kindString || f.kind == kindHash || f.hasSlack(e.now)) && f.flags&flagWatched == 0 {
@@ -111,11 +111,11 @@ func (e *eval) watch(op *wire.KeyOp) *wire.KeyReply {
 	return &wire.KeyReply{None: !f.ok, Number: int64(e.t.history.revision)}
 }
 
-// omits reports whether a write that would leave the key as it is may be left out. The writes of a
-// draft run later, when the key may be watched.
+// omits reports whether a write that would not change the key may be skipped. A draft skips no
+// writes, because they run later, when the key may be watched.
 func (e *eval) omits(i *item) bool { return !e.draft && i.flags&flagWatched == 0 }
 
-// Unchanged returns the condition that a key is as it was when WATCH brought a reply.
+// Unchanged returns the condition that a key has not changed since WATCH returned watched.
 func Unchanged(key []byte, watched *wire.KeyReply) *wire.KeyOp {
 	op := &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_EXPECT, Key: key, Flags: ExpectUnchanged, Number: watched.GetNumber()}
 	if !watched.GetNone() {
@@ -138,7 +138,7 @@ func Held(replies []*wire.KeyReply) bool {
 	return !slices.ContainsFunc(replies, (*wire.KeyReply).GetNone)
 }
 
-// expect returns None unless a condition holds. The operations behind it may have been computed at
+// expect returns None unless a condition holds. The operations after it may have been computed at
 // another log time, so it goes through the log even if they seem to change nothing.
 func (e *eval) expect(op *wire.KeyOp) *wire.KeyReply {
 	if !e.write {

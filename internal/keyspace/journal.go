@@ -8,7 +8,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// change is an entry in the journal of a write: a row that it inserted or removed, or all that a
+// change is an entry in the journal of a write: an inserted or removed row, or the contents that a
 // flush replaced.
 type change struct {
 	row      row
@@ -22,13 +22,13 @@ type contents struct {
 	expiry deadlines
 	census [Databases]census
 	used   uint64
-	// sum is the xor of the hashes of all rows and of all that writers hold.
+	// sum is the xor of the hashes of all rows and writers.
 	sum uint64
-	// quotas are by rising prefix.
+	// quotas are sorted by prefix.
 	quotas []quota
 }
 
-func (t *Table) note(c change) {
+func (t *Table) addToJournal(c change) {
 	if t.journaling {
 		t.journal = append(t.journal, c)
 	}
@@ -48,8 +48,8 @@ func (t *Table) undo() {
 	}
 }
 
-// run runs the operations of a write. If they need too much work, or the budget has no room for one
-// of them, all are refused and nothing has changed: a client that replaces a key by another would
+// run runs the operations of a write. If they need too much work, or any of them exceeds the budget,
+// all are refused and their changes undone: a client that replaces a key with another would
 // otherwise lose both.
 func (t *Table) run(c *wire.KeyWrite, now uint64, room int64) *wire.KeyAnswer {
 	e := eval{t: t, now: now, clock: now, write: true, room: room, meter: newMeter(c.GetWorkMax())}
@@ -73,7 +73,7 @@ func (t *Table) run(c *wire.KeyWrite, now uint64, room int64) *wire.KeyAnswer {
 	return a
 }
 
-// commit makes the revision of a write's changes the current one.
+// commit advances the table's revision and records the write's removals.
 func (e *eval) commit() {
 	h := &e.t.history
 	if h.revision++; e.flushed {

@@ -10,31 +10,31 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// A list has fields without values, of which several may be equal. A sorted set is a hash of scores.
-// Its fields are in order: by their scores, and those with equal scores by their names.
+// A list is stored as fields without values, whose names may repeat. A sorted set is stored as a
+// hash of scores, ordered by score and then by name.
 
 // Flags of operations on lists and sorted sets; see wire.KeyOp.
 const (
-	RangeCount   = 1 // return only how many there are
+	RangeCount   = 1 // return only the number of elements
 	RangeKeep    = 2 // remove all but the range
 	rangeReverse = 4
 
 	PushFirst   = 1 // before the other elements
 	RankReverse = 1 // count from the highest score on
 
-	ScoreAbsent  = 1  // only if there is no such member
-	ScorePresent = 2  // only if there is one
-	ScoreGreater = 4  // only if its score gets greater
-	ScoreLess    = 8  // only if it gets less
+	ScoreAbsent  = 1  // only if the member does not exist
+	ScorePresent = 2  // only if it exists
+	ScoreGreater = 4  // only if its score increases
+	ScoreLess    = 8  // only if its score decreases
 	ScoreChanged = 16 // return how many members are new or changed, not only how many are new
 	ScoreAdd     = 32 // add to the score, and return the sum
 )
 
-// Range names elements of a list or members of a sorted set: those with a packed score from Min to
-// Max, and of these the First to the Last, from 0 on. Negative places count from the end.
+// Range selects elements of a list or a sorted set. Min and Max filter by packed score; First and
+// Last are inclusive, zero-based indexes into the result. Negative indexes count from the end.
 type Range struct {
 	First, Last int64
-	Reverse     bool   // places count from the end, and the last one comes first
+	Reverse     bool   // indexes count from the end, and the order is reversed
 	Min, Max    []byte // empty: no bound
 }
 
@@ -54,7 +54,8 @@ func rangeOf(op *wire.KeyOp) Range {
 	return r
 }
 
-// ordered returns the fields of a key's list or sorted set. Not ok: it holds another type.
+// ordered returns the fields of a key's list or sorted set. ok is false if the key holds another
+// type.
 func (e *eval) ordered(op *wire.KeyOp, kind byte) (d *finder, ok bool) {
 	if !e.write {
 		f := e.find(op.GetKey())
@@ -68,7 +69,7 @@ func (e *eval) ordered(op *wire.KeyOp, kind byte) (d *finder, ok bool) {
 	return open.finder, true
 }
 
-// rewrite replaces the fields that ordered returned, or says why it cannot.
+// rewrite replaces the fields that ordered returned, or returns the code of the exceeded limit.
 func (e *eval) rewrite(by *finder) wire.Code {
 	if code := e.grow(e.open, len(by.packed)-e.open.size); code != wire.Code_OK {
 		return code
@@ -77,7 +78,7 @@ func (e *eval) rewrite(by *finder) wire.Code {
 	return wire.Code_OK
 }
 
-// sort puts the changed members of a sorted set into their places.
+// sort moves the changed members of a sorted set to their sorted positions.
 func (d *edit) sort() {
 	if d.kind != kindSorted || len(d.former)+len(d.fresh) == 0 {
 		return
@@ -105,7 +106,7 @@ func compare(a, b field) int {
 	return strings.Compare(a.name, b.name)
 }
 
-// insert adds fields to packed ones. Both are in order.
+// insert merges added into packed. Both must be sorted.
 func insert(packed string, added []field) string {
 	var b strings.Builder
 	for _, f := range added {
@@ -125,9 +126,8 @@ func insert(packed string, added []field) string {
 	return b.String()
 }
 
-// starts returns where each field begins, and at last where they end. Operations of one answer
-// share it: if each went through a large list to count it, a thousand of them would hold up the
-// cluster.
+// starts returns the offset of each field, followed by the end offset. The result is cached;
+// otherwise a thousand operations on a large list would stall the cluster.
 func (d *finder) starts() []int32 {
 	if d.begins == nil {
 		d.meter.spend(d.packedFields * workField)
@@ -142,7 +142,7 @@ func (d *finder) starts() []int32 {
 	return d.begins
 }
 
-// splice returns the fields with others in place of those from one place up to another.
+// splice returns a finder in which added replaces the fields in [from, to).
 func (d *finder) splice(from, to int, added []field) *finder {
 	old := d.starts()
 	d.meter.spend(len(d.packed)/2 + 2*len(old))
@@ -159,8 +159,8 @@ func (d *finder) splice(from, to int, added []field) *finder {
 	return s
 }
 
-// search returns the place of the first field for which reached is true. It is true for all behind
-// that one as well.
+// search returns the index of the first field for which reached is true. reached must also be true
+// for all later fields.
 func (d *finder) search(reached func(field) bool) int {
 	places := d.starts()
 	return sort.Search(len(places)-1, func(i int) bool {
@@ -169,7 +169,7 @@ func (d *finder) search(reached func(field) bool) int {
 	})
 }
 
-// within returns the place of the first field that r names, and that behind the last one.
+// within returns the half-open interval of indexes that r selects.
 func (d *finder) within(r Range) (from, to int) {
 	to = len(d.starts()) - 1
 	if len(r.Min) > 0 {
@@ -195,19 +195,19 @@ func (d *finder) within(r Range) (from, to int) {
 	return from + int(first), from + int(last) + 1
 }
 
-func (e *eval) lrange(op *wire.KeyOp) *wire.KeyReply { return e.part(op, kindList) }
-func (e *eval) zrange(op *wire.KeyOp) *wire.KeyReply { return e.part(op, kindSorted) }
+func (e *eval) lrange(op *wire.KeyOp) *wire.KeyReply { return e.readRange(op, kindList) }
+func (e *eval) zrange(op *wire.KeyOp) *wire.KeyReply { return e.readRange(op, kindSorted) }
 
-func (e *eval) part(op *wire.KeyOp, kind byte) *wire.KeyReply {
+func (e *eval) readRange(op *wire.KeyOp, kind byte) *wire.KeyReply {
 	d, ok := e.ordered(op, kind)
 	if !ok {
-		return wrong(WrongType)
+		return badRequest(WrongType)
 	}
 	from, to := d.within(rangeOf(op))
 	return e.list(op, d.packed[d.starts()[from]:d.starts()[to]], to-from)
 }
 
-// list returns count fields, or only how many there are.
+// list returns the count packed fields as a reply, or only their number if op has RangeCount.
 func (e *eval) list(op *wire.KeyOp, packed string, count int) *wire.KeyReply {
 	if op.GetFlags()&RangeCount != 0 {
 		return number(int64(count))
@@ -222,12 +222,12 @@ func (e *eval) list(op *wire.KeyOp, packed string, count int) *wire.KeyReply {
 func (e *eval) lcut(op *wire.KeyOp) *wire.KeyReply { return e.cut(op, kindList) }
 func (e *eval) zcut(op *wire.KeyOp) *wire.KeyReply { return e.cut(op, kindSorted) }
 
-// cut removes a range, or all but the range, and returns what it removed.
+// cut removes a range, or all but the range, and returns the removed elements.
 func (e *eval) cut(op *wire.KeyOp, kind byte) *wire.KeyReply {
 	d, ok := e.ordered(op, kind)
 	switch {
 	case !ok:
-		return wrong(WrongType)
+		return badRequest(WrongType)
 	case d.packed == "":
 		return none()
 	}
@@ -253,12 +253,12 @@ func (e *eval) cut(op *wire.KeyOp, kind byte) *wire.KeyReply {
 	return reply
 }
 
-// lpush adds elements and returns how many there are.
+// lpush adds elements and returns the list's new length.
 func (e *eval) lpush(op *wire.KeyOp) *wire.KeyReply {
 	d, ok := e.ordered(op, kindList)
 	switch {
 	case !ok:
-		return wrong(WrongType)
+		return badRequest(WrongType)
 	case !e.write:
 		return mustWrite()
 	}
@@ -282,11 +282,11 @@ func (e *eval) lpush(op *wire.KeyOp) *wire.KeyReply {
 func (e *eval) lrem(op *wire.KeyOp) *wire.KeyReply {
 	d, ok := e.ordered(op, kindList)
 	if !ok {
-		return wrong(WrongType)
+		return badRequest(WrongType)
 	}
 	packed := d.packed
 	e.spend(2*d.packedFields*workField + len(packed))
-	var places []int // of those that are equal, and behind each the place where it ends
+	var places []int // start and end offsets of the matching elements
 	for rest := packed; rest != ""; {
 		f, behind, _ := cutField(rest)
 		if f.name == string(arg(op)) {
@@ -319,7 +319,7 @@ func (e *eval) lrem(op *wire.KeyOp) *wire.KeyReply {
 
 func (e *eval) zrem(op *wire.KeyOp) *wire.KeyReply { return e.deleteFields(op, kindSorted) }
 
-// zadd sets scores. It returns how many members are new, or what its flags say.
+// zadd sets scores. It returns the number of new members, unless ScoreChanged or ScoreAdd is set.
 func (e *eval) zadd(op *wire.KeyOp) *wire.KeyReply {
 	args, flags := op.GetArgs(), op.GetFlags()
 	if len(args) == 0 || len(args)%2 != 0 {
@@ -327,10 +327,10 @@ func (e *eval) zadd(op *wire.KeyOp) *wire.KeyReply {
 	}
 	find, ok := e.lookup(op.GetKey(), kindSorted, len(args)/2)
 	if !ok {
-		return wrong(WrongType)
+		return badRequest(WrongType)
 	}
 	var given []field
-	places := map[string]int{} // in given: a member may be named twice
+	places := map[string]int{} // index in given, because a member may be named twice
 	fresh, changed, last := int64(0), int64(0), none()
 	for i := 0; i < len(args); i += 2 {
 		f := field{name: string(args[i+1]), value: string(args[i])}
@@ -348,7 +348,7 @@ func (e *eval) zadd(op *wire.KeyOp) *wire.KeyReply {
 		if there && flags&ScoreAdd != 0 {
 			sum := unpackScore(old) + unpackScore(f.value)
 			if math.IsNaN(sum) {
-				return wrong(NotANumber)
+				return badRequest(NotANumber)
 			}
 			f.value = string(PackScore(sum))
 		}
@@ -384,7 +384,7 @@ func (e *eval) zadd(op *wire.KeyOp) *wire.KeyReply {
 func (e *eval) zscore(op *wire.KeyOp) *wire.KeyReply {
 	find, ok := e.lookup(op.GetKey(), kindSorted, 1)
 	if !ok {
-		return wrong(WrongType)
+		return badRequest(WrongType)
 	}
 	if score, ok := find(string(arg(op))); ok {
 		return number(scoreNumber(score))
@@ -392,11 +392,11 @@ func (e *eval) zscore(op *wire.KeyOp) *wire.KeyReply {
 	return none()
 }
 
-// zrank returns how many members come before one.
+// zrank returns the number of members that precede the given member.
 func (e *eval) zrank(op *wire.KeyOp) *wire.KeyReply {
 	d, ok := e.ordered(op, kindSorted)
 	if !ok {
-		return wrong(WrongType)
+		return badRequest(WrongType)
 	}
 	d.lookups++
 	member := field{name: string(arg(op))}
@@ -412,7 +412,7 @@ func (e *eval) zrank(op *wire.KeyOp) *wire.KeyReply {
 
 const scoreBytes = 8
 
-// PackScore returns a score as sorted sets hold it: packed scores have the order of the numbers.
+// PackScore encodes a score so that the byte order of encoded scores is their numeric order.
 func PackScore(score float64) []byte {
 	if score == 0 {
 		score = 0 // not -0, which is equal

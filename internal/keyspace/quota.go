@@ -10,24 +10,24 @@ import (
 )
 
 const (
-	// quotasMax bounds the quotas, as each write looks at all of them.
+	// quotasMax bounds the number of quotas, because each write checks all of them.
 	quotasMax = 100
-	// countMax bounds how many keys are counted for a new quota in one entry of the log: to count
-	// millions at once would hold up the cluster.
+	// countMax bounds how many keys are counted for a new quota per log entry, because counting
+	// millions at once would stall the cluster.
 	countMax = 1 << 14
 )
 
-// quota bounds what the keys with a prefix may hold together. A key counts towards each quota
-// whose prefix it has.
+// quota bounds the total bytes of the keys with a prefix. A key counts towards every quota whose
+// prefix it has.
 type quota struct {
 	prefix string
 	bytes  uint64
-	used   uint64 // by the keys that are counted
-	next   uint64 // the hash from which on they are not; 0: all are
+	used   uint64 // bytes of the keys counted so far
+	next   uint64 // hash of the first uncounted key; 0 if all are counted
 }
 
-// SetQuota changes the quota of a prefix; without bytes it removes the quota. It reports false if
-// there are too many. Keys that are above the quota already stay, and may only shrink.
+// SetQuota sets the quota of a prefix, or removes it if the bytes are 0. It reports false if there
+// are too many quotas. Keys that already exceed the quota stay, but cannot grow.
 func (t *Table) SetQuota(p *wire.KeyQuota) bool {
 	i, found := slices.BinarySearchFunc(t.quotas, p.GetPrefix(), func(q quota, prefix string) int { return cmp.Compare(q.prefix, prefix) })
 	switch {
@@ -40,7 +40,7 @@ func (t *Table) SetQuota(p *wire.KeyQuota) bool {
 		return false
 	default:
 		q := quota{prefix: p.GetPrefix(), bytes: p.GetBytes(), next: p.GetNext()}
-		if q.next == 0 { // else it is that of a snapshot, whose keys follow
+		if q.next == 0 { // otherwise the quota is from a snapshot, whose keys are loaded later
 			q.countFrom(t, 0)
 		}
 		t.quotas = slices.Insert(t.quotas, i, q)
@@ -48,7 +48,7 @@ func (t *Table) SetQuota(p *wire.KeyQuota) bool {
 	return true
 }
 
-// Quotas returns the quotas by rising prefix, and what the keys of each hold.
+// Quotas returns the quotas, sorted by prefix, and the bytes used under each.
 func (t *Table) Quotas() (list []*wire.KeyQuota, used []uint64) {
 	for _, q := range t.quotas {
 		list, used = append(list, &wire.KeyQuota{Prefix: q.prefix, Bytes: q.bytes, Next: q.next}), append(used, q.used)
@@ -56,7 +56,7 @@ func (t *Table) Quotas() (list []*wire.KeyQuota, used []uint64) {
 	return list, used
 }
 
-// countFrom counts the next keys, beginning with a hash.
+// countFrom counts the next batch of keys, starting at hash.
 func (q *quota) countFrom(t *Table, hash uint64) {
 	q.next = 0
 	counted, last := 0, hash
@@ -80,14 +80,15 @@ func (t *Table) countMore() {
 	}
 }
 
-// count adds bytes to what is used if the quota has counted the key. To subtract n, add -n.
+// count adds bytes to q.used if the key has the prefix and is in the counted range. To subtract n,
+// add -n.
 func (q *quota) count(r row, bytes uint64) {
 	if (q.next == 0 || r.hash < q.next) && strings.HasPrefix(keyOf(r.rec), q.prefix) {
 		q.used += bytes
 	}
 }
 
-// count adds what a row is charged.
+// count adds bytes to the usage of the table and of the row's quotas.
 func (t *Table) count(r row, bytes uint64) {
 	t.used += bytes
 	for i := range t.quotas {
@@ -95,10 +96,10 @@ func (t *Table) count(r row, bytes uint64) {
 	}
 }
 
-// left returns how many bytes the quota has left; negative: its keys hold more than they may.
+// left returns the remaining bytes of the quota, which are negative if it is exceeded.
 func (q *quota) left() int64 { return int64(min(q.bytes, math.MaxInt64)) - int64(q.used) }
 
-// overQuota reports whether a key may not grow by so many bytes.
+// overQuota reports whether growing a key by grown bytes would exceed a quota.
 func (t *Table) overQuota(key string, grown int64) bool {
 	return slices.ContainsFunc(t.quotas, func(q quota) bool { return strings.HasPrefix(key, q.prefix) && grown > q.left() })
 }

@@ -16,9 +16,9 @@ const (
 	PatternBytesMax = 2 * wire.KeyBytesMax
 )
 
-// scan examines keys from the cursor on and returns those that match, and in number
-// the next cursor, 0 at the end. A key that is there all the while is returned once:
-// its place depends on the key alone.
+// scan returns the matching keys from the cursor on. The reply's number is the next cursor, or 0 at
+// the end. A key that exists during the whole scan is returned once, because its position depends
+// only on the key.
 //
 // Cursors and the lengths of pages reveal which other keys exist. So a scan with a prefix counts
 // only the keys that it returns, and its cursor follows the last of them. If it has to stop
@@ -36,7 +36,8 @@ func (e *eval) scan(op *wire.KeyOp) *wire.KeyReply {
 		if s.prefix != "" {
 			counted = len(reply.GetItems())
 		}
-		// Keys whose hashes begin alike share a cursor, so they go together.
+		// Keys with the same leading hash bits share a cursor, so they are returned in the same
+		// page.
 		if s.count > 0 && r.hash>>cursorShift != last && (counted >= s.count || e.used-began >= ScanWork) {
 			reply.Number, reply.None = int64(last+1), s.prefix != "" && counted < s.count
 			return false
@@ -83,7 +84,7 @@ func (s *scanner) match(e *eval, r row) (key string, ok bool) {
 	return key, Match(s.pattern, key)
 }
 
-// MatchWork bounds the work of Match. Only the part of a pattern behind its first star is matched
+// MatchWork bounds the work of Match. Only the part of a pattern after its first star is matched
 // more than once.
 func MatchWork(pattern, s string) int {
 	_, repeated, _ := strings.Cut(pattern, "*")
@@ -93,9 +94,8 @@ func MatchWork(pattern, s string) int {
 // emptyKey is the record that comes before all others of its hash.
 var emptyKey = string(make([]byte, atKey))
 
-// Match reports whether s matches a pattern of Redis: * ? [a-z] [^a] and \ before a
-// character that stands for itself. It goes back to the last * only, so it takes no
-// more than len(pattern) times len(s) steps.
+// Match reports whether s matches a Redis glob pattern: * ? [a-z] [^a], and \ to escape a character.
+// It backtracks only to the last *, so it takes at most len(pattern) times len(s) steps.
 func Match(pattern, s string) bool {
 	p, i := 0, 0
 	star, from := -1, 0

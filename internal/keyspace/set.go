@@ -2,7 +2,7 @@ package keyspace
 
 import "github.com/baton-cluster/baton/internal/wire"
 
-// sismember returns an empty value for each member that is there.
+// sismember returns an empty value for each member that exists.
 func (e *eval) sismember(op *wire.KeyOp) *wire.KeyReply { return e.values(op, kindSet) }
 
 func (e *eval) srem(op *wire.KeyOp) *wire.KeyReply { return e.deleteFields(op, kindSet) }
@@ -23,12 +23,12 @@ func (e *eval) sadd(op *wire.KeyOp) *wire.KeyReply {
 func (e *eval) smembers(op *wire.KeyOp) *wire.KeyReply {
 	f := e.find(op.GetKey())
 	if f.ok && f.kind != kindSet {
-		return wrong(WrongType)
+		return badRequest(WrongType)
 	}
 	return e.members(f.value, f.count)
 }
 
-// members returns the names of count packed fields. The number of a member is its score.
+// members returns the names of count packed fields. Each item's number is the member's score.
 func (e *eval) members(packed string, count int) *wire.KeyReply {
 	reply, rest := e.items(count, packed)
 	for _, item := range reply.GetItems() {
@@ -40,7 +40,7 @@ func (e *eval) members(packed string, count int) *wire.KeyReply {
 	return reply
 }
 
-// skipFields returns the packed fields behind the first n.
+// skipFields returns the packed fields after the first n.
 func skipFields(packed string, n int) string {
 	for range n {
 		_, packed, _ = cutField(packed)
@@ -48,13 +48,13 @@ func skipFields(packed string, n int) string {
 	return packed
 }
 
-// spop removes members and returns them. All replicas must remove the same, so the gateway
-// brings the chance: the place of the first one. The others follow it.
+// spop removes consecutive members and returns them. All replicas must remove the same members, so
+// the gateway chooses the random start position.
 func (e *eval) spop(op *wire.KeyOp) *wire.KeyReply {
 	f := e.find(op.GetKey())
 	switch {
 	case f.ok && f.kind != kindSet:
-		return wrong(WrongType)
+		return badRequest(WrongType)
 	case f.value == "" || op.GetFlags() == 0 || op.GetNumber() < 0:
 		return &wire.KeyReply{}
 	case !e.write:

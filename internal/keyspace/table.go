@@ -1,8 +1,6 @@
-// Package keyspace holds the keys that gateways serve, for example those of
-// clients that speak the Redis protocol. A Table is part of the replicated state:
-// it has no clock, no randomness and no map order, so every replica computes the
-// same. Sessions of package store have an owner; a key has none. Each write is
-// decided by its place in the log, and each read by the leader's state.
+// Package keyspace holds the keys of Redis clients. A Table is part of the replicated state: it uses
+// no clock, randomness or map order, so every replica computes the same result. Unlike a session, a
+// key has no owner. Writes are ordered by the log, and reads use the leader's state.
 package keyspace
 
 import (
@@ -17,28 +15,28 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// overhead is what a key is charged besides its record: its places in the trees.
+// overhead is the bytes charged to a key in addition to its record, for its entries in the trees.
 const overhead = wire.EntryOverheadBytes
 
-// Table is the key space. It is single-threaded like the store that holds it:
-// queries may run beside each other, but not beside Apply or Copy.
+// Table holds all keys. It has no lock: queries may run concurrently with each other, but not with
+// Apply or Copy.
 type Table struct {
 	contents
 	history history
 	writers map[uint64]*writer
-	// userBytes is what the answers take that are kept for writers of users.
+	// userBytes is the size of the answers that are kept for the writers of Redis users.
 	userBytes int
-	// events are those that TakeEvents has not returned yet.
+	// events are the events that TakeEvents has not returned yet.
 	events []Event
-	// scratch is where records are packed. Under Apply only.
+	// scratch is the buffer in which records are packed. Queries do not use it.
 	scratch []byte
 	// journal holds the changes of the write that is running, while journaling is set.
 	journal    []change
 	journaling bool
 }
 
-// row is a key. hash is that of the key and orders the table, so that a number can
-// say how far a scan has come. rec is the packed record; see item.
+// row is the table's entry for one key. Rows are ordered by the hash of the key, so that a scan's
+// cursor can be a number. rec is the packed record; see item.
 type row struct {
 	hash uint64
 	rec  string
@@ -67,7 +65,8 @@ func lessRow(a, b row) bool {
 	return keyOf(a.rec) < keyOf(b.rec)
 }
 
-// A record is: kind, flags, expiry, TTL, revision, number of fields, length of the key, key, value.
+// The layout of a record is: kind, flags, expiry, TTL, revision, number of fields, length of the
+// key, key, value.
 const (
 	kindString = 's'
 	kindHash   = 'h'
@@ -86,16 +85,16 @@ const (
 	atKey      = atLength + 2
 )
 
-// kindNames are the names that Redis has for the kinds.
+// kindNames are Redis's type names for the kinds.
 var kindNames = [256]string{kindString: "string", kindHash: "hash", kindSet: "set", kindList: "list", kindSorted: "zset"}
 
-// item is a record, unpacked. Its strings share the record's memory.
+// item is an unpacked record. Its strings share the record's memory.
 type item struct {
 	kind, flags byte
 	count       int    // of fields
 	revision    uint64 // of the last change
 	expires     uint64 // log time, 0: never
-	ttl         uint64 // as it was asked for last
+	ttl         uint64 // the TTL that was last requested
 	key, value  string
 }
 
@@ -141,7 +140,7 @@ func (t *Table) find(key []byte) (row, bool) {
 	return t.rows.Get(row{hash: hashKey(key), rec: string(append(seek, key...))})
 }
 
-// put makes i the row of its key, in place of old, if there is one.
+// put stores i as the row of its key. If replaces is set, it removes old first.
 func (t *Table) put(i item, old row, replaces bool) {
 	if replaces {
 		t.remove(old)
@@ -157,8 +156,8 @@ func (t *Table) insert(r row) {
 	}
 	t.sum ^= xxhash.Sum64String(r.rec)
 	t.count(r, charge(r.rec))
-	t.tally(r, 1)
-	t.note(change{row: r, inserted: true})
+	t.updateCensus(r, 1)
+	t.addToJournal(change{row: r, inserted: true})
 }
 
 func (t *Table) remove(r row) {
@@ -168,8 +167,8 @@ func (t *Table) remove(r row) {
 	}
 	t.sum ^= xxhash.Sum64String(r.rec)
 	t.count(r, -charge(r.rec))
-	t.tally(r, -1)
-	t.note(change{row: r})
+	t.updateCensus(r, -1)
+	t.addToJournal(change{row: r})
 }
 
 func charge(rec string) uint64 { return uint64(len(rec) + overhead) }
@@ -177,9 +176,9 @@ func charge(rec string) uint64 { return uint64(len(rec) + overhead) }
 // flush removes all keys.
 func (t *Table) flush() {
 	former := t.contents
-	t.note(change{flushed: &former})
+	t.addToJournal(change{flushed: &former})
 	t.contents = newContents()
-	for _, w := range t.writers { // a sum: order does not matter
+	for _, w := range t.writers { // xor is commutative, so map order does not matter
 		t.sum ^= w.hash()
 	}
 	t.quotas = slices.Clone(former.quotas)
@@ -194,11 +193,11 @@ func (t *Table) Len() int { return t.rows.Len() }
 // Sum returns the table's part of the state hash.
 func (t *Table) Sum() uint64 { return t.sum ^ t.history.hash() }
 
-// Used returns what the keys are charged against the byte budget.
+// Used returns the bytes that all keys are charged against the byte budget.
 func (t *Table) Used() uint64 { return t.used }
 
-// Copy returns the table as it is now. It costs what writers have under way, not
-// what the table holds. The copy is to be read only.
+// Copy returns a read-only snapshot of the table. Its cost depends on the writers' unacknowledged
+// answers, not on the number of keys.
 func (t *Table) Copy() *Table {
 	c := &Table{contents: contents{rows: t.rows.Copy(), sum: t.sum, used: t.used}, history: t.history, writers: make(map[uint64]*writer, len(t.writers))}
 	c.history.latest = nil
@@ -208,8 +207,8 @@ func (t *Table) Copy() *Table {
 	return c
 }
 
-// Rows calls fn with each key in the table's order until it returns false. A row is valid
-// until fn returns: a snapshot of a million keys would leave as many to the collector.
+// Rows calls fn with each key in the table's order until fn returns false. The row is reused, to
+// avoid an allocation per key, and is valid only until fn returns.
 func (t *Table) Rows(fn func(*wire.KeyRow) bool) {
 	k := &wire.KeyRow{}
 	t.rows.Scan(func(r row) bool {
@@ -222,8 +221,8 @@ func (t *Table) Rows(fn func(*wire.KeyRow) bool) {
 	})
 }
 
-// Load adds a key of a snapshot. It reports false if the key is there already, is
-// out of bounds, or holds fields that cannot be read.
+// Load adds a key from a snapshot. It reports false if the key exists already, exceeds the size
+// limits, or has malformed fields.
 func (t *Table) Load(p *wire.KeyRow) bool {
 	i := item{kind: kindString, expires: p.GetExpiresUs(), ttl: p.GetTtlUs(), revision: p.GetRevision(), key: string(p.GetKey()), value: string(p.GetValue())}
 	if p.GetAbsolute() {
@@ -266,16 +265,16 @@ func checkSize(key []byte, value int) wire.Code {
 	return wire.Code_OK
 }
 
-// field is one of a hash's.
+// field is a field of a hash, or an element of a set, list or sorted set.
 type field struct {
 	name, value string
 	gone        bool // see edit
 }
 
-// size returns how many bytes the packed field has.
+// size returns the length of the packed field.
 func (f field) size() int { return 8 + len(f.name) + len(f.value) }
 
-// countFields sets i.count. It reports false if the fields cannot be read.
+// countFields sets i.count. It reports false if the fields are malformed.
 func (i *item) countFields() bool {
 	i.count = 0
 	for rest := i.value; rest != "" && i.kind != kindString; i.count++ {
@@ -288,7 +287,7 @@ func (i *item) countFields() bool {
 	return true
 }
 
-// cutField returns the first field. Not ok: there is none that can be read, and rest is empty.
+// cutField splits the first field from s. If s is empty or malformed, ok is false and rest is empty.
 func cutField(s string) (f field, rest string, ok bool) {
 	if f.name, rest, ok = cut(s); ok {
 		f.value, rest, ok = cut(rest)

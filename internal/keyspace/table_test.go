@@ -496,7 +496,7 @@ func TestHashes(t *testing.T) {
 		t.Fatalf("%d new fields", n)
 	}
 	w.want(op(hget, "h", "a", "c", "b"), &wire.KeyReply{Items: []*wire.KeyReply{value("3"), none(), value("2")}})
-	w.want(op(get, "h"), wrong(WrongType))
+	w.want(op(get, "h"), badRequest(WrongType))
 	w.reload()
 	var many []string
 	for i := range 1000 {
@@ -529,7 +529,7 @@ func TestSets(t *testing.T) {
 	w.want(op(sadd, "s", "b", "a"), number(0))
 	w.want(op(sadd, "s", "b", "c"), mustWrite())
 	for _, o := range []*wire.KeyOp{op(get, "s"), op(hset, "s", "a", "1"), op(hget, "s", "a"), op(hdel, "s", "a"), op(incr, "s"), op(deleteIf, "s", "")} {
-		w.want(o, wrong(WrongType))
+		w.want(o, badRequest(WrongType))
 	}
 	w.reload()
 	w.want(op(smembers, "s"), members("a", "b", ""))

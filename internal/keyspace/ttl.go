@@ -16,22 +16,22 @@ const (
 	slackMaxUS  = 600_000_000 // the slack is a tenth of the TTL, up to this
 )
 
-// left returns the time until the key ends, with its slack.
+// left returns the time until the key expires, including its slack.
 func (i *item) left(clock uint64) uint64 { return i.expires - min(i.expires, clock) }
 
 // hasSlack reports whether the key has more time left than its last TTL.
 func (i *item) hasSlack(clock uint64) bool { return i.flags&flagAbsolute == 0 && i.left(clock) > i.ttl }
 
-// shown returns the time that TTL reports, which leaves out the slack.
-func (i *item) shown(clock uint64) uint64 {
+// reportedTTL returns the remaining time that the TTL command reports, which excludes the slack.
+func (i *item) reportedTTL(clock uint64) uint64 {
 	if i.hasSlack(clock) {
 		return i.ttl
 	}
 	return i.left(clock)
 }
 
-// refreshes reports whether op repeats the key's relative TTL. An empty string exists only for its
-// end, which other keys may have to outlive, so it is never refreshed in this sense.
+// refreshes reports whether op repeats the key's relative TTL. An empty string never counts as
+// refreshed: it exists only for its expiry, which other keys may have to outlive.
 func (i *item) refreshes(op *wire.KeyOp) bool {
 	return op.GetDeadlineMs() == 0 && i.flags&flagAbsolute == 0 && op.GetTtlUs() == i.ttl && i.ttl >= slackFromUS &&
 		(i.kind != kindString || i.value != "")
@@ -42,26 +42,26 @@ func (e *eval) merges(i *item, op *wire.KeyOp) bool {
 	return e.omits(i) && i.refreshes(op) && i.hasSlack(e.clock)
 }
 
-// passed reports whether op sets a deadline that is over.
-func passed(op *wire.KeyOp) bool { return op.GetDeadlineMs() != 0 && op.GetTtlUs() == 0 }
+// deadlinePassed reports whether op sets a deadline in the past.
+func deadlinePassed(op *wire.KeyOp) bool { return op.GetDeadlineMs() != 0 && op.GetTtlUs() == 0 }
 
-// setEnd gives a key the TTL of op, or none. With refresh it adds the slack.
-func (e *eval) setEnd(i *item, op *wire.KeyOp, refresh bool) {
+// setExpiry sets or clears a key's TTL according to op. If refresh is set, it adds the slack.
+func (e *eval) setExpiry(i *item, op *wire.KeyOp, refresh bool) {
 	ttl := op.GetTtlUs()
 	refresh = refresh && i.left(e.now) != ttl // otherwise the TTL was set at this very time
 	i.ttl, i.expires, i.flags = ttl, 0, 0
 	if ttl == 0 {
 		return
 	}
-	if i.expires = later(e.now, ttl); refresh {
-		i.expires = later(i.expires, min(ttl/10, slackMaxUS))
+	if i.expires = addSaturating(e.now, ttl); refresh {
+		i.expires = addSaturating(i.expires, min(ttl/10, slackMaxUS))
 	}
 	if op.GetDeadlineMs() != 0 {
 		i.ttl, i.flags = op.GetDeadlineMs(), flagAbsolute
 	}
 }
 
-func later(now, ttl uint64) uint64 { return now + min(ttl, math.MaxUint64-now) }
+func addSaturating(now, ttl uint64) uint64 { return now + min(ttl, math.MaxUint64-now) }
 
 // ttl returns the time that is left, in milliseconds; -1 for a key without a TTL.
 func (e *eval) ttl(op *wire.KeyOp) *wire.KeyReply {
@@ -72,18 +72,18 @@ func (e *eval) ttl(op *wire.KeyOp) *wire.KeyReply {
 	case f.expires == 0:
 		return number(-1)
 	}
-	return number(int64(later(f.shown(e.clock), 999) / 1000))
+	return number(int64(addSaturating(f.reportedTTL(e.clock), 999) / 1000))
 }
 
-// expire sets a key's TTL, or removes the TTL if op has none. A deadline that is over deletes the
+// expire sets a key's TTL, or removes the TTL if op has none. A deadline in the past deletes the
 // key.
 func (e *eval) expire(op *wire.KeyOp) *wire.KeyReply {
 	f := e.find(op.GetKey())
 	exact := op.GetFlags()&(ExpireLater|ExpireEarlier) != 0
 	switch {
-	case !f.ok, op.GetTtlUs() == 0 && !passed(op) && f.expires == 0, !e.allowed(op, f):
+	case !f.ok, op.GetTtlUs() == 0 && !deadlinePassed(op) && f.expires == 0, !e.allowed(op, f):
 		return number(0)
-	case passed(op):
+	case deadlinePassed(op):
 		return e.del(op)
 	case !exact && e.merges(&f.item, op):
 		return number(1)
@@ -91,14 +91,14 @@ func (e *eval) expire(op *wire.KeyOp) *wire.KeyReply {
 		return mustWrite()
 	}
 	i := f.item
-	e.setEnd(&i, op, !exact && i.refreshes(op))
+	e.setExpiry(&i, op, !exact && i.refreshes(op))
 	e.store(i, f)
 	return number(1)
 }
 
-// allowed checks the conditions of an EXPIRE. A key without a TTL lives for ever.
+// allowed checks the conditions of an EXPIRE. A missing TTL counts as infinite.
 func (e *eval) allowed(op *wire.KeyOp, f found) bool {
-	order := cmp.Compare(op.GetTtlUs(), f.shown(e.clock))
+	order := cmp.Compare(op.GetTtlUs(), f.reportedTTL(e.clock))
 	switch {
 	case f.expires == 0:
 		order = -1

@@ -19,7 +19,7 @@ const (
 	workItem     = 150 // an item of a reply
 	workIndex    = 80  // a field that enters an index
 	workKey      = 100 // a key that a scan examines
-	workField    = 8   // a field that is passed over
+	workField    = 8   // a field that is skipped
 	workReturned = 2   // a byte of a reply; a byte that is stored costs 1
 )
 
@@ -43,7 +43,7 @@ func (m *meter) spend(work int) {
 	}
 }
 
-// spendReply counts items of a reply whose values have so many bytes together.
+// spendReply counts the work of reply items whose values have the given total size.
 func (m *meter) spendReply(items, bytes int) {
 	if m.returned += bytes; m.returned > answerBytes {
 		m.spend(WorkMax)
@@ -62,13 +62,13 @@ func (e *eval) try(fn func()) (ok bool) {
 	return true
 }
 
-// refuseAll returns the answer to operations of which none has taken effect.
+// refuseAll returns an answer that refuses every operation with code.
 func (e *eval) refuseAll(ops []*wire.KeyOp, code wire.Code) *wire.KeyAnswer {
 	return &wire.KeyAnswer{Replies: slices.Repeat([]*wire.KeyReply{refuse(code)}, len(ops)), Work: e.used}
 }
 
-// Overworked reports whether the operations were refused because they need more work than they
-// were allowed. Nothing has changed then.
+// Overworked reports whether the operations were refused, without effect, because they exceeded
+// their work limit.
 func Overworked(replies []*wire.KeyReply) bool {
 	return len(replies) > 0 && replies[0].GetCode() == wire.Code_OVERLOADED
 }

@@ -14,8 +14,7 @@ import (
 )
 
 const (
-	// writersMax bounds the remembered writers: nodes, and agents beside
-	// applications; see evict.
+	// writersMax bounds the number of remembered writers, which are nodes and agents; see evict.
 	writersMax = 1024
 	// userBytesMax bounds the answers that are kept for the writers of all users.
 	userBytesMax = 256 << 20
@@ -25,11 +24,11 @@ const (
 	answerBytesMax = 16 << 20
 )
 
-// writer makes the writes of one gateway take effect once, however often they are
-// proposed. Answers from ack on are kept.
+// writer deduplicates the writes of one gateway, so that each takes effect once however often it is
+// proposed. It keeps the answers with sequence numbers from ack on.
 type writer struct {
 	id      uint64
-	user    string // the prefix of the user that it belongs to; empty: a node, or a user without one
+	user    string // key prefix of its Redis user; empty for a node or a user without a prefix
 	ack     uint64
 	used    uint64 // position of its last command
 	answers map[uint64]answered
@@ -38,21 +37,22 @@ type writer struct {
 }
 
 type answered struct {
-	packed []byte // the wire.KeyAnswer: with many small values it takes 50 times as much
+	packed []byte // the marshalled wire.KeyAnswer; unmarshalled, it can be 50 times as large
 	sum    uint64
-	// ops and work are the least that its write had of operations and of allowance.
+	// ops and work are lower bounds for the operation count and the work limit of the original
+	// write.
 	ops  int
 	work uint64
 }
 
 func (a *answered) answer() *wire.KeyAnswer {
 	answer := &wire.KeyAnswer{}
-	_ = proto.Unmarshal(a.packed, answer) // keep has packed it
+	_ = proto.Unmarshal(a.packed, answer) // keepAnswer marshalled it
 	return answer
 }
 
-// exceeds reports whether c is smaller than the write that it claims to repeat. A cheap write must not
-// have a large answer unpacked.
+// exceeds reports whether c is smaller than the write that it claims to repeat. A cheap write must
+// not cause a large answer to be unmarshalled.
 func (a answered) exceeds(c *wire.KeyWrite) bool {
 	return a.ops > len(c.GetOps()) || a.work > newMeter(c.GetWorkMax()).limit
 }
@@ -70,14 +70,14 @@ func (w *writer) hash() uint64 {
 	return xxhash.Sum64(append(b, w.user...)) ^ w.sum
 }
 
-// held returns what the writer's answers count towards userBytesMax. Each has a fixed part, as a
-// snapshot copies their index under the lock of the state machine.
-func (w *writer) held() int { return w.bytes + len(w.answers)<<10 }
+// chargedBytes returns the bytes that the writer's answers count towards userBytesMax. Each answer
+// has a fixed overhead, because a snapshot copies their index under the state machine's lock.
+func (w *writer) chargedBytes() int { return w.bytes + len(w.answers)<<10 }
 
 func (w *writer) full() bool { return len(w.answers) >= answersMax || w.bytes >= answerBytesMax }
 
-func (w *writer) keep(seq uint64, a *wire.KeyAnswer) {
-	packed, _ := proto.Marshal(a) // it holds only numbers and bytes, and they always can be
+func (w *writer) keepAnswer(seq uint64, a *wire.KeyAnswer) {
+	packed, _ := proto.Marshal(a) // numbers and bytes always marshal
 	kept := answered{packed: packed, sum: sumAnswer(w.id, seq, a), ops: len(a.GetReplies())}
 	if !Overworked(a.GetReplies()) {
 		kept.work = a.GetWork()
@@ -103,7 +103,7 @@ func (w *writer) forget(ack uint64) {
 			drop(seq)
 		}
 	} else {
-		for seq := range w.answers { // each by itself: order does not matter
+		for seq := range w.answers { // deletions are independent, so map order does not matter
 			if seq < ack {
 				drop(seq)
 			}
@@ -137,8 +137,7 @@ func appendReplies(b []byte, list []*wire.KeyReply) []byte {
 	return b
 }
 
-// Apply runs a write at position and log time now. room is how many bytes the
-// budget has left.
+// Apply runs a write at the given log position and log time. room is the remaining byte budget.
 func (t *Table) Apply(c *wire.KeyWrite, position, now uint64, room int64) (*wire.KeyAnswer, wire.Code) {
 	if c.GetWriter() == 0 || len(c.GetOps()) > wire.EntryCommandsMax {
 		return nil, wire.Code_BAD_REQUEST
@@ -166,20 +165,20 @@ func (t *Table) Apply(c *wire.KeyWrite, position, now uint64, room int64) (*wire
 		return a.answer(), wire.Code_OK
 	}
 	t.sum ^= w.hash()
-	t.hold(w, -1)
-	defer t.hold(w, 1)
+	t.chargeAnswers(w, -1)
+	defer t.chargeAnswers(w, 1)
 	w.forget(min(c.GetAck(), c.GetSeq()))
 	w.used = position
 	t.sum ^= w.hash()
-	// The oldest write under way always has room: until it is answered, no answer behind it is
-	// acknowledged.
+	// The oldest pending write is always admitted, because no later answer is acknowledged until it
+	// is answered.
 	if w.full() && c.GetSeq() > w.ack {
 		return nil, wire.Code_TOO_MANY
 	}
-	// The operations may flush the table, which works out its sum from the writers.
+	// The operations may flush the table, which recomputes its sum from the writers.
 	a := t.run(c, now, room)
 	t.sum ^= w.hash()
-	w.keep(c.GetSeq(), a)
+	w.keepAnswer(c.GetSeq(), a)
 	t.sum ^= w.hash()
 	return a, wire.Code_OK
 }
@@ -190,40 +189,40 @@ func (t *Table) register(w *writer) {
 	}
 	t.writers[w.id] = w
 	t.sum ^= w.hash()
-	t.hold(w, 1)
+	t.chargeAnswers(w, 1)
 }
 
-// hold adds the answers that are kept for a user's writer to those of all users, or takes them
-// away (sign -1).
-func (t *Table) hold(w *writer, sign int) {
+// chargeAnswers adds the kept answers of a user's writer to userBytes, or subtracts them if sign is
+// -1. It evicts writers while userBytes exceeds its limit.
+func (t *Table) chargeAnswers(w *writer, sign int) {
 	if w.user == "" {
 		return
 	}
-	t.userBytes += sign * w.held()
+	t.userBytes += sign * w.chargedBytes()
 	for t.userBytes > userBytesMax {
-		t.evict(func(w *writer) int { return min(len(w.user), 1) * w.held() })
+		t.evict(func(w *writer) int { return min(len(w.user), 1) * w.chargedBytes() })
 	}
 }
 
-// evict forgets a writer: of the user whose writers take the most, the one that wrote longest ago.
-// So no application can make the cluster forget what others have written.
-func (t *Table) evict(takes func(*writer) int) {
+// evict forgets the least recently used writer of the user whose writers have the highest total
+// cost, so that one application cannot evict the writers of others.
+func (t *Table) evict(cost func(*writer) int) {
 	byUser := map[string]int{}
 	for _, w := range t.writers {
-		byUser[w.user] += takes(w)
+		byUser[w.user] += cost(w)
 	}
 	w := slices.MinFunc(slices.Collect(maps.Values(t.writers)), func(a, b *writer) int {
 		return cmp.Or(cmp.Compare(byUser[b.user], byUser[a.user]), cmp.Compare(a.user, b.user), cmp.Compare(a.used, b.used), cmp.Compare(a.id, b.id))
 	})
 	delete(t.writers, w.id)
 	t.sum ^= w.hash()
-	t.hold(w, -1)
+	t.chargeAnswers(w, -1)
 }
 
 // HasWriters reports whether any writer is known.
 func (t *Table) HasWriters() bool { return len(t.writers) > 0 }
 
-// Writers returns the writers by rising id, for a snapshot.
+// Writers returns the writers sorted by id, for a snapshot.
 func (t *Table) Writers() iter.Seq[*wire.KeyWriter] {
 	return func(yield func(*wire.KeyWriter) bool) {
 		for _, id := range slices.Sorted(maps.Keys(t.writers)) {
@@ -240,7 +239,7 @@ func (t *Table) Writers() iter.Seq[*wire.KeyWriter] {
 	}
 }
 
-// LoadWriter adds a writer of a snapshot. It reports false for one that cannot be.
+// LoadWriter adds a writer from a snapshot. It reports false if the writer is invalid.
 func (t *Table) LoadWriter(p *wire.KeyWriter) bool {
 	if p.GetId() == 0 || t.writers[p.GetId()] != nil || len(t.writers) >= writersMax || len(p.GetAnswers()) > answersMax+1 {
 		return false
@@ -256,7 +255,7 @@ func (t *Table) LoadWriter(p *wire.KeyWriter) bool {
 		if answer == nil {
 			answer = &wire.KeyAnswer{}
 		}
-		w.keep(a.GetSeq(), answer)
+		w.keepAnswer(a.GetSeq(), answer)
 	}
 	t.register(w)
 	return true
