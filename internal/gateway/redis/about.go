@@ -13,8 +13,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// config is CONFIG GET pattern…, for the few settings that the cluster has in common with a
-// Redis.
+// config handles CONFIG GET pattern… for the few settings that the cluster shares with Redis, and
+// CONFIG SET for key events.
 func config(c *conn, args [][]byte) (*task, error) {
 	c.work += commandBytes(args) * 100 // each pattern is matched several times
 	if commandBytes(args) > inlineBytesMax {
@@ -24,7 +24,7 @@ func config(c *conn, args [][]byte) (*task, error) {
 		if len(bytes.Trim(args[3], keyEventFlags)) > 0 {
 			return nil, refusal("ERR the only events of keys are E, g and x: that a key has expired or was deleted")
 		}
-		return sayOK() // subscribers get them in any case
+		return okTask() // these events are always sent
 	}
 	if !bytes.EqualFold(args[1], []byte("get")) || len(args) == 2 {
 		return nil, refusef("ERR unknown subcommand or wrong number of arguments for '%s'. Try CONFIG HELP.", clean(args[1]))
@@ -38,7 +38,7 @@ func config(c *conn, args [][]byte) (*task, error) {
 			found = append(found, setting[:]...)
 		}
 	}
-	return say(func(w *writer) {
+	return localTask(func(w *writer) {
 		w.pairs(len(found) / 2)
 		for _, text := range found {
 			w.text(text)
@@ -46,7 +46,7 @@ func config(c *conn, args [][]byte) (*task, error) {
 	})
 }
 
-// settingEvents says which events of keys subscribers get, by the letters that Redis has for them.
+// settingEvents is the Redis setting that selects key events, and keyEventFlags is its fixed value.
 const (
 	settingEvents = "notify-keyspace-events"
 	keyEventFlags = "gxE"
@@ -55,7 +55,7 @@ const (
 // clock is TIME, in seconds and microseconds.
 func clock(c *conn, _ [][]byte) (*task, error) {
 	now := c.s.cfg.Now().UnixMicro()
-	return say(func(w *writer) {
+	return localTask(func(w *writer) {
 		w.array(2)
 		w.text(strconv.FormatInt(now/1_000_000, 10))
 		w.text(strconv.FormatInt(now%1_000_000, 10))
@@ -65,7 +65,7 @@ func clock(c *conn, _ [][]byte) (*task, error) {
 func listCommands(c *conn, args [][]byte) (*task, error) {
 	if len(args) == 1 {
 		c.work += len(commands) * workCommand / 4
-		return say(func(w *writer) {
+		return localTask(func(w *writer) {
 			w.array(len(commands))
 			for name, cmd := range commands {
 				w.array(6)
@@ -80,9 +80,9 @@ func listCommands(c *conn, args [][]byte) (*task, error) {
 	}
 	switch strings.ToLower(string(args[1])) {
 	case "count":
-		return say(func(w *writer) { w.number(int64(len(commands))) })
+		return localTask(func(w *writer) { w.number(int64(len(commands))) })
 	case "docs":
-		return say(func(w *writer) { w.pairs(0) })
+		return localTask(func(w *writer) { w.pairs(0) })
 	}
 	return nil, refusef("ERR unknown subcommand '%s'. Try COMMAND HELP.", clean(args[1]))
 }
@@ -92,16 +92,16 @@ func client(c *conn, args [][]byte) (*task, error) {
 	var err error
 	switch sub, rest := strings.ToLower(string(args[1])), args[2:]; {
 	case sub == "id" && len(rest) == 0:
-		return say(func(w *writer) { w.number(c.id) })
+		return localTask(func(w *writer) { w.number(c.id) })
 	case sub == "getname" && len(rest) == 0:
 		name := &wire.KeyReply{Value: []byte(c.name), None: c.name == ""}
-		return say(func(w *writer) { value(w, name) })
+		return localTask(func(w *writer) { value(w, name) })
 	case sub == "setname" && len(rest) == 1:
-		err = c.describe(&c.name, rest[0], "Client names")
+		err = c.setName(&c.name, rest[0], "Client names")
 	case sub == "setinfo" && len(rest) == 2 && bytes.EqualFold(rest[0], []byte("lib-name")):
-		err = c.describe(&c.library, rest[1], "lib-name")
+		err = c.setName(&c.library, rest[1], "lib-name")
 	case sub == "setinfo" && len(rest) == 2 && bytes.EqualFold(rest[0], []byte("lib-ver")):
-		err = c.describe(&c.libVer, rest[1], "lib-ver")
+		err = c.setName(&c.libVer, rest[1], "lib-ver")
 	case sub == "list" && c.user.prefix != "":
 		err = errNoPerm
 	case sub == "list" && len(rest) == 0:
@@ -115,25 +115,25 @@ func client(c *conn, args [][]byte) (*task, error) {
 	case sub == "caching":
 		return clientCaching(c, rest)
 	case (sub == "no-evict" || sub == "no-touch") && len(rest) == 1: // no key is ever evicted
-	default: // an OK would promise what does not happen
+	default: // replying OK would hide that the subcommand has no effect
 		err = refusef("ERR unknown subcommand '%s'. Try CLIENT HELP.", clean(args[1]))
 	}
 	if err != nil {
 		return nil, err
 	}
-	return sayOK()
+	return okTask()
 }
 
 // nameBytesMax bounds the name of a client, and that of its library.
 const nameBytesMax = 256
 
-// describe sets a name that CLIENT LIST shows to others. what names it in an error.
-func (c *conn) describe(name *string, b []byte, what string) error {
+// setName validates and sets a name that CLIENT LIST shows. label identifies it in errors.
+func (c *conn) setName(name *string, b []byte, label string) error {
 	switch {
 	case len(b) > nameBytesMax:
-		return refusef("ERR %s cannot have more than %d bytes.", what, nameBytesMax)
+		return refusef("ERR %s cannot have more than %d bytes.", label, nameBytesMax)
 	case slices.ContainsFunc(b, func(c byte) bool { return c < '!' || c > '~' }):
-		return refusef("ERR %s cannot contain spaces, newlines or special characters.", what)
+		return refusef("ERR %s cannot contain spaces, newlines or special characters.", label)
 	}
 	c.self.Lock()
 	defer c.self.Unlock()
@@ -141,7 +141,7 @@ func (c *conn) describe(name *string, b []byte, what string) error {
 	return nil
 }
 
-// list has a line for each connection, as CLIENT LIST returns it.
+// list returns the reply to CLIENT LIST: one line per connection.
 func (s *Server) list() string {
 	var b strings.Builder
 	for _, c := range s.all() {
@@ -153,15 +153,15 @@ func (s *Server) list() string {
 	return b.String()
 }
 
-// maintenance takes a request to be notified of planned restarts. Clients that such a
-// notification harms get the error that Redis gives to all.
+// maintenance handles CLIENT MAINT_NOTIFICATIONS, which requests notice of planned restarts. Clients
+// that mishandle the notification get Redis's error for an unknown subcommand.
 func maintenance(c *conn, args [][]byte) (*task, error) {
 	on := len(args) > 2 && bytes.EqualFold(args[2], []byte("on"))
-	if on && (!c.movesWell() || !c.resp3) {
+	if on && (!c.supportsMoving() || !c.resp3) {
 		return nil, refusef("ERR unknown subcommand '%s'. Try CLIENT HELP.", clean(args[1]))
 	}
 	// c is busy, so no notification comes before the reply.
 	c.noAddr = len(args) > 4 && bytes.EqualFold(args[4], []byte("none"))
 	c.notify.Store(on)
-	return sayOK()
+	return okTask()
 }

@@ -15,55 +15,54 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Agent is a Backend on another machine: it sends operations to the Redis ports of the
-// cluster's nodes. Where a node dies or does not answer, it sends them to another one.
-// Writes are numbered, so that they take effect once. A Server on an Agent, beside an
-// application, hides the death of any node from it.
+// Agent is a remote Backend: it sends operations to the Redis ports of the cluster's nodes, and
+// retries at another node if a node dies or times out. Writes are numbered, so they take effect
+// once. A Server on an Agent, run next to an application, hides node failures from it.
 type Agent struct {
-	nodes []Remote
-	log   *slog.Logger
-	ctx   context.Context
-	stop  context.CancelFunc
-	wg    sync.WaitGroup
-	next  sync.Mutex // guards turn
-	turn  int
-	lanes [lanes]*lane
-	asks  atomic.Int32 // which node has answered last how many clients have subscribed
-	// cutOff: no node answers, which has been logged.
+	nodes      []Remote
+	log        *slog.Logger
+	ctx        context.Context
+	stop       context.CancelFunc
+	wg         sync.WaitGroup
+	next       sync.Mutex // guards turn
+	turn       int
+	lanes      [lanes]*lane
+	pubsubNode atomic.Int32 // index of the node that gets the next PUBSUB command
+	// cutOff is set once it has been logged that no node responds.
 	cutOff atomic.Bool
-	// paced: the node that answered last holds the agent's user to a share.
+	// paced is set if the node that responded last throttles the agent's user.
 	paced atomic.Bool
 }
 
 const (
 	// lanes is how many connections an agent keeps.
 	lanes = 4
-	// answerTime is how long a node may take to let the agent in, or leave a request without an
-	// answer, before the request is sent to another one: the least patient clients wait for three
-	// seconds. It grows while no node answers, as during an election.
-	answerTime    = time.Second
-	answerTimeMax = 8 * time.Second
-	// callTime is how long a request waits for any node. No client waits as long, and what
-	// they asked for must not pile up while no node answers.
-	callTime = 70 * time.Second
-	// dialLead is how long a node has to let the agent in before the next one is dialled, too.
+	// responseTimeout is the initial timeout for a login or a response, after which the request is
+	// retried at another node. The shortest client timeouts are three seconds. The timeout doubles
+	// while no node responds, as during an election.
+	responseTimeout    = time.Second
+	responseTimeoutMax = 8 * time.Second
+	// callTimeout bounds a request's wait over all nodes. It exceeds the clients' timeouts, and
+	// keeps abandoned requests from piling up while no node responds.
+	callTimeout = 70 * time.Second
+	// dialLead is the head start of one dial before the next node is dialled too.
 	dialLead = 100 * time.Millisecond
 	// redialPause follows a round in which no node could be reached.
 	redialPause = 50 * time.Millisecond
 )
 
-// lane is one connection at a time, and what is to be answered on it, in order.
+// lane is one of an agent's connections, with its queue of pending calls.
 type lane struct {
 	a    *Agent
-	at   int         // of nodes
-	left map[int]int // how often it has left each of them since its last answer
+	at   int         // index of the current node
+	left map[int]int // failures per node since the last response
 	wake chan struct{}
 
-	mu    sync.Mutex
-	calls []*call
-	sent  int       // how many of them were sent on this connection
-	heard time.Time // when the last answer came
-	ended bool
+	mu           sync.Mutex
+	calls        []*call
+	sent         int       // number of calls sent on this connection
+	lastResponse time.Time // time of the last response
+	ended        bool
 }
 
 type call struct {
@@ -71,7 +70,7 @@ type call struct {
 	write *wire.KeyWrite
 	done  func(*wire.KeyAnswer, error)
 	came  time.Time
-	since time.Time // when it was sent last
+	since time.Time // time of the last transmission
 }
 
 // NewAgent returns an Agent for a cluster whose nodes serve the Redis protocol at nodes.
@@ -86,13 +85,13 @@ func NewAgent(nodes []Remote, log *slog.Logger) *Agent {
 	return a
 }
 
-// Close ends the connections. What has no answer gets SHUTTING_DOWN.
+// Close closes the connections. Pending calls fail with SHUTTING_DOWN.
 func (a *Agent) Close() {
 	a.stop()
 	a.wg.Wait()
 }
 
-// Read implements Backend: an agent always has to ask.
+// Read implements Backend. It returns nil, because an agent has no local state.
 func (a *Agent) Read(*wire.KeyQuery) *wire.KeyAnswer { return nil }
 
 // Get implements Backend, as Read does.
@@ -134,15 +133,15 @@ var errAgentClosed = wire.Errorf(wire.Code_SHUTTING_DOWN, "the agent is closing"
 
 // run keeps the lane connected until the agent is closed.
 func (l *lane) run() {
-	patience := answerTime
-	for ; l.a.ctx.Err() == nil; l.giveUp(callTime) {
-		c, err := l.connect(patience)
+	timeout := responseTimeout
+	for ; l.a.ctx.Err() == nil; l.expireCalls(callTimeout) {
+		c, err := l.connect(timeout)
 		if err != nil {
 			if slow := net.Error(nil); errors.As(err, &slow) && slow.Timeout() {
-				patience = min(2*patience, answerTimeMax)
+				timeout = min(2*timeout, responseTimeoutMax)
 			}
 			if errors.Is(err, errRevoked) {
-				l.giveUp(0)
+				l.expireCalls(0)
 			}
 			l.a.warn(err)
 			select {
@@ -151,15 +150,15 @@ func (l *lane) run() {
 			}
 			continue
 		}
-		answered, err := l.use(c, patience)
+		answered, err := l.serveLink(c, timeout)
 		if answered {
-			patience = answerTime
+			timeout = responseTimeout
 			l.a.cutOff.Store(false)
 			clear(l.left)
-		} else if patience = min(2*patience, answerTimeMax); patience == answerTimeMax {
+		} else if timeout = min(2*timeout, responseTimeoutMax); timeout == responseTimeoutMax {
 			l.a.warn(err)
 		}
-		l.a.log.Debug("the agent goes to another node", "from", l.a.nodes[l.at].Addr, "err", err)
+		l.a.log.Debug("the agent switches to another node", "from", l.a.nodes[l.at].Addr, "err", err)
 		l.left[l.at]++
 		l.at = (l.at + 1) % len(l.a.nodes)
 	}
@@ -172,10 +171,10 @@ func (l *lane) run() {
 	}
 }
 
-// connect returns a connection to the first node that lets the agent in, and sets l.at to that node.
-// It begins at l.at, and dials the next node as well after a lead, or once all before it have failed
-// (as in RFC 8305): a lost machine would otherwise keep the calls waiting for the whole of patience.
-func (l *lane) connect(patience time.Duration) (first *link, err error) {
+// connect returns a connection to the first node that accepts the login, and sets l.at to that node.
+// It starts at l.at, and dials the next node after a delay, or once all earlier dials have failed
+// (as in RFC 8305). Otherwise a lost machine would delay the calls for the whole timeout.
+func (l *lane) connect(timeout time.Duration) (first *link, err error) {
 	type result struct {
 		c   *link
 		at  int
@@ -184,18 +183,18 @@ func (l *lane) connect(patience time.Duration) (first *link, err error) {
 	ctx, cancel := context.WithCancel(l.a.ctx)
 	defer cancel()
 	nodes, results, from := l.a.nodes, make(chan result), l.at
-	var lead <-chan time.Time // nil: it is over
+	var lead <-chan time.Time // nil once the head start has elapsed
 	refusals := 0
 	for begun, ended := 0, 0; ended < begun || first == nil && begun < len(nodes); {
 		if first == nil && begun < len(nodes) && (lead == nil || ended == begun) {
 			at := (from + begun) % len(nodes)
 			go func() {
-				ctx, cancel := context.WithTimeout(ctx, patience)
+				ctx, cancel := context.WithTimeout(ctx, timeout)
 				defer cancel()
 				c, err := nodes[at].dial(ctx)
 				results <- result{c, at, err}
 			}()
-			begun, lead = begun+1, time.After(l.leadOver((at+1)%len(nodes)))
+			begun, lead = begun+1, time.After(l.dialDelay((at+1)%len(nodes)))
 		}
 		select {
 		case <-lead:
@@ -228,18 +227,19 @@ var errRevoked = errors.New("all nodes refuse the password of the agent")
 
 func refusesPassword(err error) bool { return errors.Is(err, errWrongPass) }
 
-// leadOver returns how long before a node the one in front of it is dialled. A node that is cut off
-// from the majority still lets agents in. If it is the nearest, it must not win each time.
-// The lead grows slowly, as nodes that hold an election are left, too.
-func (l *lane) leadOver(node int) time.Duration {
+// dialDelay returns how long a node is dialled after its predecessor. The delay grows with the
+// node's failures: a node that is cut off from the majority still accepts logins, and must not win
+// each time because it is nearest. It grows slowly, because nodes also fail during an election.
+func (l *lane) dialDelay(node int) time.Duration {
 	return dialLead * time.Duration(1+3*l.left[node])
 }
 
-// giveUp ends the calls that have waited for so long. It is called between connections.
-func (l *lane) giveUp(patience time.Duration) {
+// expireCalls fails the calls that have waited for at least timeout. It is called between
+// connections.
+func (l *lane) expireCalls(timeout time.Duration) {
 	l.mu.Lock()
 	n := 0
-	for n < len(l.calls) && time.Since(l.calls[n].came) >= patience {
+	for n < len(l.calls) && time.Since(l.calls[n].came) >= timeout {
 		n++
 	}
 	late := l.calls[:n]
@@ -250,16 +250,16 @@ func (l *lane) giveUp(patience time.Duration) {
 	}
 }
 
-// warn notes once that no node answers.
+// warn logs once that no node responds.
 func (a *Agent) warn(err error) {
 	if a.ctx.Err() == nil && !a.cutOff.Swap(true) {
 		a.log.Warn("no majority of the nodes answers: commands wait", "err", err)
 	}
 }
 
-// use sends calls and takes answers until the connection fails, or an answer is overdue.
-// It reports whether there was any answer.
-func (l *lane) use(c *link, patience time.Duration) (answered bool, err error) {
+// serveLink sends calls and receives responses until the connection fails or a response is overdue.
+// It reports whether any response arrived.
+func (l *lane) serveLink(c *link, timeout time.Duration) (answered bool, err error) {
 	l.mu.Lock()
 	for _, each := range l.calls[:l.sent] {
 		if each.write != nil {
@@ -270,8 +270,8 @@ func (l *lane) use(c *link, patience time.Duration) (answered bool, err error) {
 	l.mu.Unlock()
 	over := make(chan error, 1)
 	go func() { over <- l.receive(c, &answered) }()
-	look := time.NewTicker(answerTime / 8)
-	defer look.Stop()
+	ticker := time.NewTicker(responseTimeout / 8)
+	defer ticker.Stop()
 	for {
 		if err = l.transmit(c); err != nil {
 			break
@@ -279,8 +279,8 @@ func (l *lane) use(c *link, patience time.Duration) (answered bool, err error) {
 		select {
 		case <-l.wake:
 			continue
-		case <-look.C:
-			if l.overdue(patience) {
+		case <-ticker.C:
+			if l.overdue(timeout) {
 				err = errors.New("the node does not answer in time")
 				break
 			}
@@ -298,15 +298,15 @@ func (l *lane) use(c *link, patience time.Duration) (answered bool, err error) {
 	return answered, err
 }
 
-// overdue reports whether the node has left calls without any answer for so long. While it
-// answers others first, they would only take longer if they were sent again.
-func (l *lane) overdue(patience time.Duration) bool {
+// overdue reports whether a call is older than timeout and the node has sent no response within
+// timeout. While the node responds to earlier calls, a retry would only be slower.
+func (l *lane) overdue(timeout time.Duration) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.sent > 0 && time.Since(l.calls[0].since) > patience && time.Since(l.heard) > patience
+	return l.sent > 0 && time.Since(l.calls[0].since) > timeout && time.Since(l.lastResponse) > timeout
 }
 
-// transmit sends what was not sent yet.
+// transmit sends the calls that are not yet sent on this connection.
 func (l *lane) transmit(c *link) error {
 	l.mu.Lock()
 	calls := append([]*call(nil), l.calls[l.sent:]...)
@@ -314,13 +314,13 @@ func (l *lane) transmit(c *link) error {
 	for _, each := range calls {
 		each.since = now
 	}
-	// They count as sent before they are, as their answers may come at once.
+	// Mark the calls as sent first, because their responses may arrive immediately.
 	l.sent = len(l.calls)
 	l.mu.Unlock()
 	if len(calls) == 0 {
 		return nil
 	}
-	_ = c.SetWriteDeadline(now.Add(answerTimeMax))
+	_ = c.SetWriteDeadline(now.Add(responseTimeoutMax))
 	for _, each := range calls {
 		name, m := "BATON.QUERY", proto.Message(each.query)
 		if each.write != nil {
@@ -335,7 +335,7 @@ func (l *lane) transmit(c *link) error {
 	return c.w.Flush()
 }
 
-// receive takes answers in the order of the calls.
+// receive reads responses, which arrive in the order of the calls, and runs their callbacks.
 func (l *lane) receive(c *link, answered *bool) error {
 	for {
 		r, err := c.read(0)
@@ -365,7 +365,7 @@ func (l *lane) receive(c *link, answered *bool) error {
 		l.calls[0] = nil
 		l.calls = l.calls[1:]
 		l.sent--
-		l.heard = time.Now()
+		l.lastResponse = time.Now()
 		*answered = true
 		l.mu.Unlock()
 		first.done(answer.GetAnswer(), refused)

@@ -9,9 +9,9 @@ import (
 	"github.com/baton-cluster/baton/internal/keyspace"
 )
 
-// Names of sharded channels begin with shardMark, but for those that clients send and get. Messages
-// of SPUBLISH reach the subscriptions of SSUBSCRIBE only, whatever the name. patternMark does the same
-// for patterns in the lists of Server.Channels.
+// shardMark prefixes the internal names of sharded channels, so that SPUBLISH reaches only
+// subscriptions of SSUBSCRIBE. patternMark likewise prefixes patterns in the results of
+// Server.Channels.
 const (
 	shardMark   = "\x00shard\x00"
 	patternMark = "\x00pattern\x00"
@@ -24,11 +24,11 @@ type audience struct {
 	weight             int // of patterns
 }
 
-// patternWeightMax bounds the patterns of one user, as each of its messages is matched with all of
-// them: to 8,192 that have one star at their end.
+// patternWeightMax bounds the total weight of one user's patterns, because each message is matched
+// against all of them. It allows 8,192 patterns whose only star is at the end.
 const patternWeightMax = 8 << 10
 
-// patternWeight is about how often a pattern passes over a channel's name.
+// patternWeight estimates how many passes over a channel's name a match takes.
 func patternWeight(pattern string) int {
 	_, repeated, _ := strings.Cut(pattern, "*")
 	return 1 + len(repeated)
@@ -54,7 +54,7 @@ type audiences struct {
 	users atomic.Pointer[[]*user]
 }
 
-// add adds n to how often a user has subscribed to a name by a kind of command.
+// add adds n to a user's count of subscriptions to a name. kind is the subscribing command.
 func (all *audiences) add(u *user, kind, name string, n int) {
 	a := &u.audience
 	a.mu.Lock()
@@ -99,8 +99,8 @@ func (all *audiences) list() []*user {
 	return nil
 }
 
-// each calls fn, under its lock, with the audience of each user who may use a channel. With partial,
-// name is only the beginning of channels.
+// each calls fn, under the audience's lock, for each user who may use the channel. If partial is
+// set, name is a prefix of channel names.
 func (all *audiences) each(name string, partial bool, fn func(*audience)) {
 	name = strings.TrimPrefix(strings.TrimPrefix(name, shardMark), patternMark)
 	for _, u := range all.list() {
@@ -112,11 +112,11 @@ func (all *audiences) each(name string, partial bool, fn func(*audience)) {
 	}
 }
 
-// cheapWork is how much work of matching is done without waiting for the user's other matches.
+// cheapWork is the most matching work that runs without taking a slot of user.matchers.
 const cheapWork = 20_000
 
-// receivers returns how many subscriptions a message of the publisher meets. Patterns may take long,
-// so they are matched without a lock.
+// receivers returns how many subscriptions match a message on channel. Patterns can be slow, so they
+// are matched without a lock.
 func (all *audiences) receivers(publisher *user, channel string) (n int) {
 	var patterns []string
 	var counts []int
@@ -129,7 +129,7 @@ func (all *audiences) receivers(publisher *user, channel string) (n int) {
 	})
 	publisher.match(&publisher.commands, work, func() {
 		for i, pattern := range patterns {
-			if meets(pattern, channel) {
+			if patternMatches(pattern, channel) {
 				n += counts[i]
 			}
 		}
@@ -137,7 +137,7 @@ func (all *audiences) receivers(publisher *user, channel string) (n int) {
 	return n
 }
 
-// match runs fn, which matches patterns with so much work.
+// match runs fn, which matches patterns, and charges its work to p.
 func (u *user) match(p *pacer, work int, fn func()) {
 	if work > cheapWork {
 		u.matchers <- struct{}{}
@@ -151,8 +151,8 @@ func matchWork(pattern, channel string) int {
 	return workArgument + keyspace.MatchWork(pattern, channel)
 }
 
-// meets reports whether a message on the channel meets the pattern. Sharded channels know none.
-func meets(pattern, channel string) bool {
+// patternMatches reports whether the channel matches the pattern. Sharded channels match no pattern.
+func patternMatches(pattern, channel string) bool {
 	return !strings.HasPrefix(channel, shardMark) && keyspace.Match(pattern, channel)
 }
 

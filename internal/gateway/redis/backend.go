@@ -9,26 +9,24 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Backend is the cluster's key space as the gateway uses it. No method blocks,
-// and done is called once, on any goroutine, which it must not hold up. While the
-// cluster elects a leader Query and Write wait: an error never means "ask again".
+// Backend is the gateway's interface to the cluster's keyspace. No method blocks. done is called
+// once, on any goroutine, and must not block. Query and Write wait during an election, so an error
+// is never a request to retry.
 type Backend interface {
-	// Read answers as Query does, if it can do so at once. Otherwise it returns nil.
+	// Read returns the result of Query if it is available immediately, and nil otherwise.
 	Read(q *wire.KeyQuery) *wire.KeyAnswer
-	// Get returns the string that a key holds. It reports false if only Read or Query has the
-	// answer.
+	// Get returns the value of a string key. If it reports false, the caller must use Read or Query.
 	Get(key []byte) (value string, ok bool)
-	// Query answers from a state that holds all that was acknowledged before the call.
+	// Query reads a state that includes all writes acknowledged before the call.
 	Query(q *wire.KeyQuery, done func(*wire.KeyAnswer, error))
-	// Write takes effect once, however often it is sent with the same writer and number.
-	// Errors: CLIENT_GONE and REPLY_GONE (it may have taken effect), SHUTTING_DOWN (so may
-	// it), TOO_MANY (it has not: the writer has to acknowledge answers first), others (it has
-	// not).
+	// Write takes effect once, however often it is sent with the same writer and sequence number.
+	// After CLIENT_GONE, REPLY_GONE or SHUTTING_DOWN the outcome is unknown. After other errors the
+	// write had no effect; TOO_MANY means that the writer must first acknowledge answers.
 	Write(w *wire.KeyWrite, done func(*wire.KeyAnswer, error))
 }
 
-// numbered gives writes their writer and number.
-type numbered struct {
+// sequencer assigns a writer id and a sequence number to each write.
+type sequencer struct {
 	backend Backend
 
 	mu     sync.Mutex
@@ -36,13 +34,13 @@ type numbered struct {
 	next   uint64
 	ack    uint64          // lowest number without an answer
 	beyond map[uint64]bool // answered numbers above ack
-	// waiting are the writes that came while the writer was being registered; nil: it
-	// is not.
+	// waiting holds the writes that wait for the writer's registration. It is nil unless a
+	// registration is in progress.
 	waiting []func(error)
 }
 
 // write numbers a write and sends it.
-func (n *numbered) write(w *wire.KeyWrite, done func(*wire.KeyAnswer, error)) {
+func (n *sequencer) write(w *wire.KeyWrite, done func(*wire.KeyAnswer, error)) {
 	n.mu.Lock()
 	if n.id == 0 {
 		first := n.waiting == nil
@@ -66,17 +64,18 @@ func (n *numbered) write(w *wire.KeyWrite, done func(*wire.KeyAnswer, error)) {
 }
 
 const (
-	// roomPause is how soon a write is sent again that the cluster had no room for, as it
-	// keeps all answers since the oldest write under way. After roomTime no client waits.
+	// roomPause is the delay before a write is retried after TOO_MANY, which means that the cluster
+	// holds too many of this writer's answers. Retries end after roomTime, when clients have given
+	// up.
 	roomPause = 10 * time.Millisecond
 	roomTime  = 70 * time.Second
 )
 
-func (n *numbered) send(w *wire.KeyWrite, since time.Time, done func(*wire.KeyAnswer, error)) {
+func (n *sequencer) send(w *wire.KeyWrite, since time.Time, done func(*wire.KeyAnswer, error)) {
 	n.backend.Write(w, func(a *wire.KeyAnswer, err error) {
 		code := wire.CodeOf(err)
 		if code == wire.Code_TOO_MANY && time.Since(since) < roomTime {
-			time.AfterFunc(roomPause, func() { n.send(n.renewed(w), since, done) })
+			time.AfterFunc(roomPause, func() { n.send(n.withCurrentAck(w), since, done) })
 			return
 		}
 		n.settle(w.GetWriter(), w.GetSeq(), code)
@@ -84,8 +83,8 @@ func (n *numbered) send(w *wire.KeyWrite, since time.Time, done func(*wire.KeyAn
 	})
 }
 
-// renewed returns a write with what has been acknowledged since.
-func (n *numbered) renewed(w *wire.KeyWrite) *wire.KeyWrite {
+// withCurrentAck returns a copy of w for a retry, with the writer's current ack.
+func (n *sequencer) withCurrentAck(w *wire.KeyWrite) *wire.KeyWrite {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	ack := w.GetAck()
@@ -95,8 +94,8 @@ func (n *numbered) renewed(w *wire.KeyWrite) *wire.KeyWrite {
 	return &wire.KeyWrite{Writer: w.GetWriter(), Seq: w.GetSeq(), Ack: ack, Ops: w.GetOps(), Again: true, User: w.GetUser(), WorkMax: w.GetWorkMax()}
 }
 
-// register makes the writer known. Writes wait for it.
-func (n *numbered) register() {
+// register registers a new writer id with the cluster, and then resumes the waiting writes.
+func (n *sequencer) register() {
 	var b [8]byte
 	_, _ = rand.Read(b[:]) // it never fails
 	id := binary.BigEndian.Uint64(b[:]) | 1
@@ -114,9 +113,9 @@ func (n *numbered) register() {
 	})
 }
 
-// settle notes an answer. A writer that the cluster has forgotten is followed by
-// another.
-func (n *numbered) settle(id, seq uint64, code wire.Code) {
+// settle records that a write was answered. If the cluster has forgotten the writer, the next write
+// registers a new id.
+func (n *sequencer) settle(id, seq uint64, code wire.Code) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.id != id {

@@ -26,8 +26,8 @@ type Remote struct {
 // dialTime bounds connecting and authenticating.
 const dialTime = 5 * time.Second
 
-// reply is what a server answered. Of an array the items are set, of the others the
-// text. A null has neither.
+// reply is a parsed server reply. An array has items, a null has no content, and other kinds have
+// text.
 type reply struct {
 	kind  byte
 	text  []byte
@@ -43,8 +43,8 @@ func (r *reply) err() error {
 	return nil
 }
 
-// Check reports why nodes cannot be used: with an error if one refuses the password, and
-// none lets the client in. Nodes that do not answer may come later.
+// Check returns an error if a node refuses the login and no node accepts it. Unreachable nodes are
+// not an error, because they may start later.
 func Check(ctx context.Context, nodes []Remote) error {
 	results := make(chan error, len(nodes))
 	for _, n := range nodes {
@@ -92,9 +92,9 @@ func (m Remote) dial(ctx context.Context) (*link, error) {
 		c = tls.Client(c, m.TLS)
 	}
 	l := &link{Conn: c, r: bufio.NewReaderSize(c, 64<<10), w: bufio.NewWriterSize(c, 64<<10)}
-	// The deadline is also that of TLS's handshake, which begins with the first command.
+	// The deadline also covers the TLS handshake, which starts with the first command.
 	stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
-	if err = l.enter(m); !stop() && err == nil {
+	if err = l.logIn(m); !stop() && err == nil {
 		err = ctx.Err()
 	}
 	if err != nil {
@@ -107,9 +107,9 @@ func (m Remote) dial(ctx context.Context) (*link, error) {
 	return l, nil
 }
 
-// enter authenticates. Its last command shows whether that was enough, and whether a server
-// answers at all.
-func (l *link) enter(m Remote) error {
+// logIn authenticates and selects the database. A final PING verifies that the server responds and
+// needs no further authentication.
+func (l *link) logIn(m Remote) error {
 	var commands [][]string
 	switch {
 	case m.Password != "" && m.User != "":
@@ -157,11 +157,11 @@ func (l *link) send(args ...[]byte) {
 }
 
 const (
-	replyBytesMax = 512 << 20 // as much as a value of Redis may have
+	replyBytesMax = 512 << 20 // Redis's limit for a value
 	replyDepthMax = 8
 )
 
-var errReply = errors.New("the server's answer is not of the Redis protocol")
+var errReply = errors.New("invalid reply: not the Redis protocol")
 
 func (l *link) read(depth int) (reply, error) {
 	line, err := l.r.ReadSlice('\n')

@@ -10,13 +10,13 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// refusal is an error as the client reads it.
+// refusal is an error reply for the client.
 type refusal string
 
 func (r refusal) Error() string { return string(r) }
 
-// unsupported is a refusal that Redis does not have. Scripts cannot catch it, as they would go on
-// in another way than in Redis.
+// unsupported is an error reply that Redis would not send. Scripts cannot catch it, because they
+// would then continue differently than in Redis.
 type unsupported string
 
 func (u unsupported) Error() string { return string(u) }
@@ -38,19 +38,19 @@ var (
 	errCommandSize = unsupported("ERR the command is too large")
 )
 
-// say makes a task whose reply depends on nothing in the key space.
-func say(reply func(*writer)) (*task, error) {
+// localTask returns a task whose reply does not depend on the keyspace.
+func localTask(reply func(*writer)) (*task, error) {
 	return &task{reply: func(w *writer, _ []*wire.KeyReply) { reply(w) }}, nil
 }
 
-func sayOK() (*task, error) { return say((*writer).ok) }
+func okTask() (*task, error) { return localTask((*writer).ok) }
 
 func failed(err error) *task {
-	t, _ := say(func(w *writer) { w.err(err.Error()) })
+	t, _ := localTask(func(w *writer) { w.err(err.Error()) })
 	return t
 }
 
-// task makes a command's task. What concerns the connection itself takes effect here.
+// task returns a command's task. Changes to the connection's own state take effect immediately.
 func (c *conn) task(args [][]byte) *task {
 	cmd := lookup(args[0])
 	var err error
@@ -79,8 +79,8 @@ func (c *conn) task(args [][]byte) *task {
 	return failed(err)
 }
 
-// parse makes the task of a command with the right number of arguments. Its operations have the
-// names that keys have in the cluster. If the user may not run them, the task has an error.
+// parse returns the task of a command whose argument count is valid. Its operations use the keys'
+// names in the cluster. If the user may not run them, the task has an error.
 func (c *conn) parse(cmd *command, args [][]byte) (*task, error) {
 	t, err := cmd.parse(c, args)
 	if err != nil {
@@ -106,7 +106,7 @@ func wrongCount(args [][]byte) error {
 	return refusef("ERR wrong number of arguments for '%s' command", strings.ToLower(string(args[0])))
 }
 
-// unknown says what Redis says.
+// unknown returns Redis's error for an unknown command.
 func unknown(args [][]byte) error {
 	var b strings.Builder
 	for _, a := range args[1:] {
@@ -118,10 +118,10 @@ func unknown(args [][]byte) error {
 	return refusef("ERR unknown command '%s', with args beginning with: %s", clean(args[0][:min(len(args[0]), 128)]), b.String())
 }
 
-// cleanBytesMax bounds a line with text of a client.
+// cleanBytesMax bounds the client-supplied text in a reply line.
 const cleanBytesMax = 64 << 10
 
-// clean makes bytes fit for a line of the protocol.
+// clean truncates b and replaces its line breaks, so that it fits a line of the protocol.
 func clean(b []byte) string {
 	line := bytes.Clone(b[:min(len(b), cleanBytesMax)])
 	for i, c := range line {
@@ -136,7 +136,7 @@ func clean(b []byte) string {
 const redisVersion = "7.2.0"
 
 func quit(*conn, [][]byte) (*task, error) {
-	t, err := sayOK()
+	t, err := okTask()
 	t.after = func(c *conn) { c.closing = true }
 	return t, err
 }
@@ -147,11 +147,11 @@ func ping(c *conn, args [][]byte) (*task, error) {
 	}
 	switch len(args) {
 	case 1:
-		return say(func(w *writer) { w.simple("PONG") })
+		return localTask(func(w *writer) { w.simple("PONG") })
 	case 2:
-		return say(func(w *writer) { w.bulk(args[1]) })
+		return localTask(func(w *writer) { w.bulk(args[1]) })
 	}
 	return nil, refusal("ERR wrong number of arguments for 'ping' command")
 }
 
-func echo(_ *conn, a [][]byte) (*task, error) { return say(func(w *writer) { w.bulk(a[1]) }) }
+func echo(_ *conn, a [][]byte) (*task, error) { return localTask(func(w *writer) { w.bulk(a[1]) }) }

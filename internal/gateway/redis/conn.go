@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// conn is one client.
+// conn is the connection of one client.
 type conn struct {
 	s  *Server
 	id int64
@@ -21,8 +21,8 @@ type conn struct {
 
 	in       parser
 	pending  []*task   // parsed and not answered
-	batchMax int       // how many of them the next batch may have
-	work     int       // that the user has not paid for yet
+	batchMax int       // most tasks in the next batch
+	work     int       // work not yet charged to the user
 	lost     bool      // the cluster did not answer in time
 	since    time.Time // when it connected
 
@@ -30,10 +30,11 @@ type conn struct {
 	// it, and c.mu guards output.
 	held          atomic.Int64
 	input, output int
-	awaits        atomic.Bool // it waits for the cluster
+	awaits        atomic.Bool // set while waiting for the cluster
 
-	// user is nil until the client has authenticated; others read it under s.mu. credential is that
-	// of its login, and subscribedAs that of its last subscription; nil: Config.Login was not asked.
+	// user is nil until the client has authenticated; other goroutines read it under s.mu.
+	// credential is the current login, and subscribedAs the login of the last subscription. Both are
+	// nil if Config.Login was not used.
 	user                     *user
 	credential, subscribedAs atomic.Pointer[credential]
 
@@ -44,29 +45,29 @@ type conn struct {
 	// several steps.
 	atomic bool
 
-	// self guards settings where others read them.
+	// self guards settings against readers on other goroutines.
 	self sync.Mutex
 	settings
 
-	// mu keeps replies and pushes apart.
+	// mu keeps replies and pushes from interleaving.
 	mu      sync.Mutex
 	out     writer
-	busy    bool // replies are owed, or it transacts
+	busy    bool // replies are pending, or a transaction is open
 	closing bool
-	notify  atomic.Bool // it asked for notifications of maintenance
-	noAddr  bool        // and wants no address with it
+	notify  atomic.Bool // the client requested maintenance notifications
+	noAddr  bool        // the notifications must have no address
 	sub     *subscriber // nil: it has never subscribed
 	moved   int64
 	writeBy time.Time // the deadline of writes
 }
 
-// settings are what CLIENT LIST shows of a client.
+// settings are the client's properties that CLIENT LIST shows.
 type settings struct {
 	db                    database
 	name, library, libVer string
 }
 
-// serve runs until the client leaves or errs.
+// serve handles the connection until it closes or fails.
 func (c *conn) serve() {
 	defer c.s.leave(c)
 	defer func() {
@@ -77,7 +78,7 @@ func (c *conn) serve() {
 	read := make([]byte, readBytes)
 	for {
 		if c.user == nil {
-			_ = c.SetReadDeadline(c.since.Add(strangerTime))
+			_ = c.SetReadDeadline(c.since.Add(authTimeout))
 		}
 		n, err := c.wait(read)
 		if n > 0 && !c.handleInput(read[:n]) || err != nil {
@@ -86,8 +87,7 @@ func (c *conn) serve() {
 	}
 }
 
-// wait returns the next input. At the end of a drain it returns an error at a moment
-// without a command.
+// wait reads the next input. During a drain it returns an error once the connection is idle.
 func (c *conn) wait(read []byte) (n int, err error) {
 	for quiet := false; ; quiet = true {
 		if idle := c.s.quiet(); idle > 0 {
@@ -105,13 +105,13 @@ func (c *conn) wait(read []byte) (n int, err error) {
 
 const (
 	readBytes = 16 << 10
-	// strangerTime is how long a client may take to authenticate.
-	strangerTime = 30 * time.Second
+	// authTimeout is how long a client may take to authenticate.
+	authTimeout = 30 * time.Second
 )
 
 const errHeld = "OOM clients hold too much memory: try again"
 
-// handleInput runs the commands that b completes. It reports false if the connection is over.
+// handleInput runs the commands that b completes. It reports false if the connection must close.
 func (c *conn) handleInput(b []byte) bool {
 	c.mu.Lock()
 	if c.closing {
@@ -126,7 +126,7 @@ func (c *conn) handleInput(b []byte) bool {
 		c.refuse(errHeld)
 		return false
 	}
-	if c.work += workSyscalls + len(b)*workInputByte; c.user == nil && c.work > strangerWorkMax {
+	if c.work += workSyscalls + len(b)*workInputByte; c.user == nil && c.work > preAuthWorkMax {
 		c.refuse(string(errNoAuth))
 		return false
 	}
@@ -142,15 +142,15 @@ func (c *conn) handleInput(b []byte) bool {
 			c.refuse(err.Error())
 			return false
 		case !ok:
-			return c.flush() && c.holdInput() && c.rest()
+			return c.flush() && c.holdInput() && c.finishInput()
 		case len(args) > 0 && !c.handle(args):
 			return false
 		}
 	}
 }
 
-// handle answers a command, or adds it to the pending ones. It reports false if the connection is
-// over.
+// handle answers a command or appends it to c.pending. It reports false if the connection must
+// close.
 func (c *conn) handle(args [][]byte) bool {
 	if c.work += workCommand + len(args)*workArgument; c.work > unpaidMax {
 		c.pay()
@@ -177,10 +177,10 @@ const (
 	workTask      = 2000   // a command that get does not answer
 	workInputByte = 2
 	workArgument  = 50
-	// unpaidMax is how much work a connection does before its user pays for it.
+	// unpaidMax is the most work that a connection accumulates before its user is charged.
 	unpaidMax = 100_000
-	// strangerWorkMax bounds the work for a client that has not authenticated: some hundred commands.
-	strangerWorkMax = 3_000_000
+	// preAuthWorkMax bounds the work for an unauthenticated client to a few hundred commands.
+	preAuthWorkMax = 3_000_000
 )
 
 // pay charges the connection's work to its user, and waits if the user is ahead of its share.
@@ -191,11 +191,11 @@ func (c *conn) pay() {
 	}
 }
 
-// getBytesMax bounds the values that get answers. Larger ones pass the user's gates.
+// getBytesMax bounds the values that get returns. Larger values go through the user's gates.
 const getBytesMax = 32 << 10
 
-// get answers a GET from memory. Most commands of session stores are GETs, and a task costs more
-// than the answer. It reports false if the command needs one.
+// get is the fast path for GET, the most common command of session stores: it replies from memory
+// without a task. It reports false if the command needs a task.
 func (c *conn) get(args [][]byte) bool {
 	if len(args) != 2 || !bytes.EqualFold(args[0], []byte("get")) || c.user == nil || c.tx.open || c.tracking.caching ||
 		len(c.pending) > 0 || c.sub.only(c.resp3) || !bytes.HasPrefix(args[1], []byte(c.user.prefix)) || c.db.reserves(args[1]) {
@@ -215,7 +215,7 @@ func (c *conn) get(args [][]byte) bool {
 	return true
 }
 
-// refuse sends a last error.
+// refuse sends an error before the connection is closed.
 func (c *conn) refuse(text string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -223,14 +223,14 @@ func (c *conn) refuse(text string) {
 	c.send()
 }
 
-// sendBytes is how much is written before it is sent, though more follows.
+// sendBytes is the buffered size above which replies are sent although more follow.
 const sendBytes = 256 << 10
 
-// writeTime is how long a client may take to read its replies: at least half of it, as a
-// deadline serves several.
+// writeTime is the write timeout. A deadline is reused for several writes, so each write gets at
+// least half of it.
 const writeTime = time.Minute
 
-// send sends what is written. c.mu is held.
+// send flushes the buffered replies. c.mu is held.
 func (c *conn) send() bool {
 	if len(c.out.b) == 0 {
 		return true
@@ -250,8 +250,8 @@ func (c *conn) send() bool {
 	return err == nil
 }
 
-// sendText writes a text that many connections share, and sends all but its end. It goes in pieces, so
-// that there is no copy of it for each connection. c.mu is held.
+// sendText writes a string that many connections share, and flushes all but its last piece, so that
+// no connection holds a whole copy. c.mu is held.
 func (c *conn) sendText(text string) bool {
 	const pieceBytes = bufferKeepBytes / 2
 	c.out.head('$', int64(len(text)))
@@ -266,9 +266,9 @@ func (c *conn) sendText(text string) bool {
 	return true
 }
 
-// rest sends what get has written and notes that nothing is owed. It notifies the client of a
-// drain that came meanwhile.
-func (c *conn) rest() bool {
+// finishInput flushes the replies of get, marks the connection idle unless a transaction is open,
+// and announces a drain that began meanwhile.
+func (c *conn) finishInput() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.send() {
@@ -281,7 +281,7 @@ func (c *conn) rest() bool {
 	return !c.closing
 }
 
-// announce sends the client to another node, once for each drain. c.mu is held.
+// announce sends the client a MOVING notification, once per drain. c.mu is held.
 func (c *conn) announce() {
 	d := c.s.draining.Load()
 	if d == nil || !c.notify.Load() || c.busy || c.moved == d.number {
@@ -297,9 +297,9 @@ func (c *conn) announce() {
 	c.send()
 }
 
-// movesWell reports whether the client follows a MOVING notification without harm.
-// node-redis up to 6.4 loses its subscriptions and its database by it.
-func (c *conn) movesWell() bool {
+// supportsMoving reports whether the client handles a MOVING notification correctly. node-redis up
+// to 6.4 loses its subscriptions and its selected database.
+func (c *conn) supportsMoving() bool {
 	if c.library != "node-redis" {
 		return true
 	}

@@ -9,19 +9,19 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Copied counts what Copy did.
+// Copied counts the keys that Copy examined, by outcome.
 type Copied struct {
 	Copied  int `json:"copied"`
 	Present int `json:"present"` // keys that the target had already; they stay
-	Expired int `json:"expired"` // keys that ended meanwhile
+	Expired int `json:"expired"` // keys that expired during the copy
 	Other   int `json:"other"`   // keys of another type, for example streams
-	Refused int `json:"refused"` // keys that the target did not take, for example as they are too large
-	// Reason is why the last of them was refused.
+	Refused int `json:"refused"` // keys that the target refused, for example as too large
+	// Reason is the error for the last refused key.
 	Reason string `json:"reason,omitempty"`
 }
 
-// Copy copies keys that match pattern with what is left of their TTLs. A key that the target has
-// is newer, and stays. progress may be nil.
+// Copy copies the keys that match pattern, with their remaining TTLs. Keys that exist in the target
+// are assumed to be newer and are kept. progress may be nil.
 func Copy(ctx context.Context, from, to Remote, pattern string, progress func(Copied)) (Copied, error) {
 	var n Copied
 	source, err := from.dial(ctx)
@@ -106,7 +106,7 @@ func (n *Copied) page(source, target *link, keys []reply) error {
 	return nil
 }
 
-// copying has for each type but strings the command that reads a key, and that which writes it.
+// copying maps each collection type to the commands that read and write a whole key.
 var copying = map[string][2]string{
 	"hash": {"HGETALL", "HSET"},
 	"set":  {"SMEMBERS", "SADD"},
@@ -114,7 +114,7 @@ var copying = map[string][2]string{
 	"zset": {"ZRANGE 0 -1 WITHSCORES", "ZADD"},
 }
 
-// fields copies a key that holds no string.
+// fields copies a key that is not a string.
 func (n *Copied) fields(source, target *link, key, ttl []byte) error {
 	kind, err := source.do([]byte("TYPE"), key)
 	if err != nil {
@@ -196,7 +196,7 @@ func (n *Copied) note(r *reply) {
 	}
 }
 
-// replies flushes what was sent and reads so many answers.
+// replies flushes the buffered commands and reads count replies.
 func (l *link) replies(count int) ([]reply, error) {
 	if err := l.w.Flush(); err != nil {
 		return nil, err

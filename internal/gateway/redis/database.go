@@ -14,7 +14,7 @@ type database int
 
 var errReserved = unsupported("ERR the key is reserved for another database")
 
-// place returns the operations on the cluster's keys that stand for ops on those of d.
+// place returns ops with the keys of database d translated to their names in the cluster.
 func (d database) place(ops []*wire.KeyOp) ([]*wire.KeyOp, error) {
 	if d == 0 {
 		if slices.ContainsFunc(ops, func(op *wire.KeyOp) bool { return !publishes(op) && slices.ContainsFunc(keysOf(op), d.reserves) }) {
@@ -39,7 +39,8 @@ func (d database) place(ops []*wire.KeyOp) ([]*wire.KeyOp, error) {
 	return placed, nil
 }
 
-// reserves reports whether the key's name in the cluster would be that of another database's key.
+// reserves reports whether the key's name in the cluster would collide with a key of another
+// database.
 func (d database) reserves(key []byte) bool {
 	if d != 0 || len(key) == 0 || key[0] != 0 {
 		return false
@@ -69,7 +70,7 @@ func selectDB(c *conn, args [][]byte) (*task, error) {
 		return nil, refusal("ERR a user with a prefix has only database 0")
 	}
 	c.use(database(n))
-	return sayOK()
+	return okTask()
 }
 
 func (c *conn) use(d database) {
@@ -86,7 +87,7 @@ func (c *conn) restore(s settings) {
 }
 
 func dbsize(*conn, [][]byte) (*task, error) {
-	return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_COUNT}, number)
+	return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_COUNT}, number)
 }
 
 func checkFlushMode(a [][]byte) error {
@@ -100,7 +101,7 @@ func flushAll(_ *conn, a [][]byte) (*task, error) {
 	if err := checkFlushMode(a); err != nil {
 		return nil, err
 	}
-	return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_FLUSH}, okOrNull)
+	return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_FLUSH}, okOrNull)
 }
 
 // flushDB deletes the keys of one database, in several steps.
@@ -109,7 +110,7 @@ func flushDB(c *conn, a [][]byte) (*task, error) {
 		return nil, err
 	}
 	if c.atomic {
-		return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_FLUSH, Flags: keyspace.FlushDatabase}, okOrNull)
+		return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_FLUSH, Flags: keyspace.FlushDatabase}, okOrNull)
 	}
 	return &task{run: func(c *conn, w *writer) error {
 		err := c.scanAll(&wire.KeyOp{Kind: opScan, Flags: math.MaxInt32}, func(keys []*wire.KeyReply) error {

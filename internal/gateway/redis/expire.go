@@ -17,8 +17,8 @@ type lifetime struct {
 	value  []byte
 }
 
-// apply gives op the lifetime. A deadline becomes a TTL when op is sent; see Server.timed. With
-// positive, a number below 1 is an error.
+// apply sets the lifetime in op. A deadline becomes a TTL when op is sent; see Server.timed. If
+// positive is set, a number below 1 is an error.
 func (l lifetime) apply(op *wire.KeyOp, command []byte, positive bool) error {
 	n, err := integer(l.value)
 	if err != nil {
@@ -44,10 +44,10 @@ func (l lifetime) apply(op *wire.KeyOp, command []byte, positive bool) error {
 	return nil
 }
 
-// ttl answers in a unit of so many milliseconds, rounded to the nearest.
+// ttl returns the handler of TTL or PTTL, which rounds to the nearest multiple of unit milliseconds.
 func ttl(unit int64) func(*conn, [][]byte) (*task, error) {
 	return func(_ *conn, a [][]byte) (*task, error) {
-		return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_TTL, Key: a[1]}, func(w *writer, r *wire.KeyReply) {
+		return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_TTL, Key: a[1]}, func(w *writer, r *wire.KeyReply) {
 			switch {
 			case r.GetNone():
 				w.number(-2)
@@ -62,7 +62,8 @@ func ttl(unit int64) func(*conn, [][]byte) (*task, error) {
 
 var expireFlags = map[string]uint32{"nx": keyspace.ExpireNone, "xx": keyspace.ExpireSome, "gt": keyspace.ExpireLater, "lt": keyspace.ExpireEarlier}
 
-// expire is EXPIRE key time [NX | XX | GT | LT] and its like. option says what the time is.
+// expire handles EXPIRE key time [NX | XX | GT | LT] and its variants. option is the kind of time:
+// ex, px, exat or pxat.
 func expire(option string) func(*conn, [][]byte) (*task, error) {
 	return func(_ *conn, a [][]byte) (*task, error) {
 		op := &wire.KeyOp{Kind: opExpire, Key: a[1]}
@@ -82,10 +83,10 @@ func expire(option string) func(*conn, [][]byte) (*task, error) {
 		if err := (lifetime{option, a[2]}).apply(op, a[0], false); err != nil {
 			return nil, err
 		}
-		return ask(op, number)
+		return opTask(op, number)
 	}
 }
 
 func persist(_ *conn, a [][]byte) (*task, error) {
-	return ask(&wire.KeyOp{Kind: opExpire, Key: a[1]}, number)
+	return opTask(&wire.KeyOp{Kind: opExpire, Key: a[1]}, number)
 }

@@ -8,20 +8,20 @@ import (
 	"github.com/baton-cluster/baton/internal/keyspace"
 )
 
-// feed holds the latest messages of all channels in the order of the log, which is the same on all
-// nodes. Each subscriber reads them at its own pace, so a slow one delays no other, and an agent
-// can go on at another node.
+// feed holds the latest messages of all channels in log order, which is the same on all nodes. Each
+// subscriber reads at its own pace, so a slow subscriber delays no other, and an agent can resume at
+// another node.
 type feed struct {
 	mu       sync.Mutex
 	messages []message
-	first    int // which message messages[0] is, counted since the node started
+	first    int // sequence number of messages[0], counted since the node started
 	bytes    int
-	missed   uint64        // the place up to which messages may be missing
-	grown    chan struct{} // closed when there are more
+	missed   uint64        // log position up to which messages may be missing
+	grown    chan struct{} // closed when messages are added
 }
 
 type message struct {
-	at            uint64 // its place in the log
+	at            uint64 // log position; see placeBits
 	channel, text string
 	ofKey         bool // text is a key
 }
@@ -42,11 +42,12 @@ const (
 	messageBytes = 64
 	// feedAtOnce is how many messages a subscriber takes at one time.
 	feedAtOnce = 256
-	// placeBits are those of a message's place within an entry of the log.
+	// placeBits is the number of low bits of a log position that number the messages within a log
+	// entry.
 	placeBits = 20
 )
 
-// add takes the events of the log's entry at index. Apart from its lock it does not wait.
+// add appends the events of the log entry at index. It blocks only on f.mu.
 func (f *feed) add(index uint64, events []keyspace.Event) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -86,7 +87,7 @@ func (f *feed) drop(n int) {
 	f.messages, f.first = f.messages[n:], f.first+n
 }
 
-// ofKey returns the message that Redis sends of a key, on the channel of its database.
+// ofKey returns the key event message that Redis sends on the channel of the key's database.
 func ofKey(at uint64, e keyspace.Event) message {
 	db, key := keyspace.Split(e.Key)
 	kind := "del"
@@ -96,11 +97,11 @@ func ofKey(at uint64, e keyspace.Event) message {
 	return message{at: at, channel: keyEvents + strconv.Itoa(db) + "__:" + kind, text: key, ofKey: true}
 }
 
-// keyEvents begins the channels for events of keys; a database follows.
+// keyEvents is the prefix of key event channels. The database number follows it.
 const keyEvents = "__keyevent@"
 
-// next returns messages from number n on, or a channel that is closed when there are some. Not ok:
-// they were dropped.
+// next returns messages from number n on, or else a channel that is closed when more arrive. ok is
+// false if message n was dropped.
 func (f *feed) next(n int) (list []message, grown <-chan struct{}, ok bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -134,8 +135,8 @@ func (f *feed) end() int {
 	return f.first + len(f.messages)
 }
 
-// before returns the place in the log up to which all messages come before number n, 0 if that was
-// dropped. No message is missing here up to the place applied.
+// before returns the log position up to which all messages precede number n, or 0 if message n was
+// dropped. The feed must have all messages up to the position applied.
 func (f *feed) before(n int, applied uint64) uint64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -150,8 +151,8 @@ func (f *feed) before(n int, applied uint64) uint64 {
 	return max(applied, f.missed)
 }
 
-// after returns the number of the first message behind a place in the log. Not ok: messages
-// behind it were dropped.
+// after returns the number of the first message after a log position. ok is false if later messages
+// were dropped.
 func (f *feed) after(at uint64) (n int, ok bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

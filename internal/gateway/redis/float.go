@@ -10,8 +10,8 @@ import (
 	"sync"
 )
 
-// parseFloat parses a number as C does: "inf" and "0x10" are numbers, and "1_000" is none. A number that
-// is too large is infinite, and comes with strconv.ErrRange.
+// parseFloat parses a number as C does: "inf" and "0x10" are valid, and "1_000" is not. On overflow
+// it returns an infinity and strconv.ErrRange.
 func parseFloat(text string) (float64, error) {
 	const bytesMax = 1024
 	if len(text) > bytesMax || strings.Contains(text, "_") {
@@ -63,7 +63,7 @@ func (a extended) times(b extended) extended {
 	return extended{high + low>>63, a.e + b.e + 64}
 }
 
-// powersOfTen has 10^powerFirst, and each powerStep-th power behind it.
+// powersOfTen holds every powerStep-th power of ten from 10^powerFirst on.
 var powersOfTen = sync.OnceValue(func() (powers []extended) {
 	for n := powerFirst; n < -powerFirst; n += powerStep {
 		exact, _ := new(big.Rat).SetString(fmt.Sprint("1e", n))

@@ -12,8 +12,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// forwarded is what an agent sends: operations as they are, and writes with their numbers, so that
-// it may send them again to another node. The node trusts an agent no more than any client.
+// forwarded is an agent's query or write. Writes keep their sequence numbers, so the agent can retry
+// them at another node. The node trusts an agent no more than any other client.
 type forwarded struct {
 	write     *wire.KeyWrite // nil: it is a query
 	allowance uint64
@@ -21,7 +21,7 @@ type forwarded struct {
 	paced     bool
 }
 
-// agentError begins an error that an agent reads; the code's label follows.
+// agentError is the prefix of error replies for agents. The code's label follows it.
 const agentError = "BATON "
 
 var errForwardedSize = refusal(agentError + wire.Code_FRAME_TOO_LARGE.Label())
@@ -43,7 +43,8 @@ func unmarshalBounded(b []byte, m proto.Message) error {
 		}
 		rest = rest[n:]
 	}
-	// The log refuses fields that are unknown, and all commands that come with them go one by one.
+	// Discard unknown fields: the log would refuse them, and the rest of their batch would be
+	// proposed one by one.
 	if (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(b, m) != nil {
 		return errSyntax
 	}
@@ -97,7 +98,8 @@ func forwardedLength(tasks []*task) int {
 	return len(tasks)
 }
 
-// forward gives an agent's tasks their answers. It has no timeout, as the agent has its own.
+// forward runs an agent's tasks and stores their results. It waits for them without a timeout,
+// because the agent has its own.
 func (c *conn) forward(tasks []*task) {
 	var pending sync.WaitGroup
 	deadline := time.Now().Add(c.s.cfg.Patience)

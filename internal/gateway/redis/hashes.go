@@ -6,11 +6,11 @@ import (
 )
 
 func hget(_ *conn, a [][]byte) (*task, error) {
-	return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_HGET, Key: a[1], Args: a[2:3]}, func(w *writer, r *wire.KeyReply) { value(w, r.GetItems()[0]) })
+	return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_HGET, Key: a[1], Args: a[2:3]}, func(w *writer, r *wire.KeyReply) { value(w, r.GetItems()[0]) })
 }
 
 func hmget(_ *conn, a [][]byte) (*task, error) {
-	return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_HGET, Key: a[1], Args: a[2:]}, values)
+	return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_HGET, Key: a[1], Args: a[2:]}, values)
 }
 
 func values(w *writer, r *wire.KeyReply) {
@@ -21,7 +21,7 @@ func values(w *writer, r *wire.KeyReply) {
 }
 
 func hgetall(_ *conn, a [][]byte) (*task, error) {
-	return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_HGETALL, Key: a[1]}, func(w *writer, r *wire.KeyReply) {
+	return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_HGETALL, Key: a[1]}, func(w *writer, r *wire.KeyReply) {
 		w.pairs(len(r.GetItems()) / 2)
 		for _, item := range r.GetItems() {
 			w.bulk(item.GetValue())
@@ -29,10 +29,10 @@ func hgetall(_ *conn, a [][]byte) (*task, error) {
 	})
 }
 
-// hlist lists the fields, or with from 1 their values.
+// hlist returns the handler of HKEYS if from is 0, and of HVALS if from is 1.
 func hlist(from int) func(*conn, [][]byte) (*task, error) {
 	return func(_ *conn, a [][]byte) (*task, error) {
-		return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_HGETALL, Key: a[1]}, func(w *writer, r *wire.KeyReply) {
+		return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_HGETALL, Key: a[1]}, func(w *writer, r *wire.KeyReply) {
 			w.array(len(r.GetItems()) / 2)
 			for i := from; i < len(r.GetItems()); i += 2 {
 				w.bulk(r.GetItems()[i].GetValue())
@@ -42,7 +42,7 @@ func hlist(from int) func(*conn, [][]byte) (*task, error) {
 }
 
 func hexists(_ *conn, a [][]byte) (*task, error) {
-	return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_HGET, Key: a[1], Args: a[2:3]}, isMember)
+	return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_HGET, Key: a[1], Args: a[2:3]}, isMember)
 }
 
 func hincrby(_ *conn, a [][]byte) (*task, error) {
@@ -69,14 +69,14 @@ func hset(hmset bool) func(*conn, [][]byte) (*task, error) {
 		if hmset {
 			reply = okOrNull
 		}
-		return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_HSET, Key: a[1], Args: a[2:]}, reply)
+		return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_HSET, Key: a[1], Args: a[2:]}, reply)
 	}
 }
 
 func hsetnx(_ *conn, a [][]byte) (*task, error) {
-	return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_HSET, Key: a[1], Args: a[2:], Flags: keyspace.SetAbsent}, number)
+	return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_HSET, Key: a[1], Args: a[2:], Flags: keyspace.SetAbsent}, number)
 }
 
 func hdel(_ *conn, a [][]byte) (*task, error) {
-	return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_HDEL, Key: a[1], Args: a[2:]}, number)
+	return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_HDEL, Key: a[1], Args: a[2:]}, number)
 }

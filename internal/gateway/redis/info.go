@@ -12,9 +12,9 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// infoPatience is how long INFO waits for the numbers of keys. Some clients send it whenever they
-// connect, and monitoring has to work without a leader.
-const infoPatience = 500 * time.Millisecond
+// infoTimeout is how long INFO waits for the key counts. Some clients send INFO whenever they
+// connect, and monitoring must work without a leader.
+const infoTimeout = 500 * time.Millisecond
 
 // report is the content of a reply to INFO.
 type report struct {
@@ -43,7 +43,7 @@ func info(c *conn, args [][]byte) (*task, error) {
 	}
 	t.start = func(done func(*wire.KeyAnswer, error)) {
 		count := &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_COUNT, Flags: keyspace.CountAll}
-		if replies, err := u.do(request{ops: []*wire.KeyOp{count}, deadline: time.Now().Add(infoPatience)}); err == nil {
+		if replies, err := u.do(request{ops: []*wire.KeyOp{count}, deadline: time.Now().Add(infoTimeout)}); err == nil {
 			r.census = replies[0]
 		}
 		done(nil, nil)

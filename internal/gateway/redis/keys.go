@@ -12,10 +12,10 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// noDeadline ends a deadline of a connection.
+// noDeadline clears a connection's deadline.
 var noDeadline time.Time
 
-// Names for the kinds of operations, as they are used here.
+// Short names for the kinds of operations.
 const (
 	opGet      = wire.KeyOpKind_KEY_OP_KIND_GET
 	opSet      = wire.KeyOpKind_KEY_OP_KIND_SET
@@ -36,12 +36,12 @@ func integer(b []byte) (int64, error) {
 	return n, nil
 }
 
-// ask makes a task of one operation.
-func ask(op *wire.KeyOp, reply func(*writer, *wire.KeyReply)) (*task, error) {
+// opTask returns a task with one operation.
+func opTask(op *wire.KeyOp, reply func(*writer, *wire.KeyReply)) (*task, error) {
 	return &task{ops: []*wire.KeyOp{op}, reply: func(w *writer, r []*wire.KeyReply) { w.result(r[0], reply) }}, nil
 }
 
-// result writes an answer, or why there is none.
+// result writes r with reply, or its error.
 func (w *writer) result(r *wire.KeyReply, reply func(*writer, *wire.KeyReply)) {
 	if err := errorOf(r); err != nil {
 		w.err(err.Error())
@@ -50,7 +50,7 @@ func (w *writer) result(r *wire.KeyReply, reply func(*writer, *wire.KeyReply)) {
 	reply(w, r)
 }
 
-// errorOf returns the error of a reply as the client reads it, nil if there is none.
+// errorOf returns the error reply for r, or nil if the operation succeeded.
 func errorOf(r *wire.KeyReply) error {
 	switch r.GetCode() {
 	case wire.Code_OK:
@@ -92,21 +92,24 @@ func okOrNull(w *writer, r *wire.KeyReply) {
 	w.ok()
 }
 
-func get(_ *conn, a [][]byte) (*task, error) { return ask(&wire.KeyOp{Kind: opGet, Key: a[1]}, value) }
+func get(_ *conn, a [][]byte) (*task, error) {
+	return opTask(&wire.KeyOp{Kind: opGet, Key: a[1]}, value)
+}
 
 // length makes the command that returns the length of a value of one type.
 func length(kind string) func(*conn, [][]byte) (*task, error) {
 	args := [][]byte{[]byte(kind)}
 	return func(_ *conn, a [][]byte) (*task, error) {
-		return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_LENGTH, Key: a[1], Args: args}, number)
+		return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_LENGTH, Key: a[1], Args: args}, number)
 	}
 }
 
 func appendTo(_ *conn, a [][]byte) (*task, error) {
-	return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_APPEND, Key: a[1], Args: a[2:3]}, number)
+	return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_APPEND, Key: a[1], Args: a[2:3]}, number)
 }
 
-// getrange is GETRANGE key start end. Both places count, and negative ones count from the end.
+// getrange is GETRANGE key start end. Both offsets are inclusive, and negative offsets count from
+// the end.
 func getrange(_ *conn, a [][]byte) (*task, error) {
 	start, err := integer(a[2])
 	if err != nil {
@@ -116,7 +119,7 @@ func getrange(_ *conn, a [][]byte) (*task, error) {
 	if err != nil {
 		return nil, err
 	}
-	return ask(&wire.KeyOp{Kind: opGet, Key: a[1]}, func(w *writer, r *wire.KeyReply) {
+	return opTask(&wire.KeyOp{Kind: opGet, Key: a[1]}, func(w *writer, r *wire.KeyReply) {
 		v := r.GetValue()
 		place := func(n int64) int64 {
 			if n < 0 {
@@ -152,8 +155,8 @@ func mget(c *conn, a [][]byte) (*task, error) {
 	})
 }
 
-// each runs one operation on each key and adds up the answers.
-func each(kind wire.KeyOpKind) func(*conn, [][]byte) (*task, error) {
+// sumPerKey returns a handler that runs an operation on each key and sums the replies.
+func sumPerKey(kind wire.KeyOpKind) func(*conn, [][]byte) (*task, error) {
 	return func(c *conn, a [][]byte) (*task, error) {
 		return c.perKey(kind, a[1:], func(w *writer, answers iter.Seq[*wire.KeyReply]) {
 			sum := int64(0)
@@ -165,8 +168,8 @@ func each(kind wire.KeyOpKind) func(*conn, [][]byte) (*task, error) {
 	}
 }
 
-// keysAtOnceMax is how many keys one command reads or deletes at one time. More, as when
-// a session store lists or clears all sessions, go in several steps.
+// keysAtOnceMax is how many keys a command reads or deletes in one step. Larger commands, as when a
+// session store lists or clears all sessions, take several steps.
 const keysAtOnceMax = 512
 
 // perKey returns a task with one operation for each key. The answers of one step at a time are in
@@ -202,7 +205,7 @@ func (c *conn) perKey(kind wire.KeyOpKind, keys [][]byte, reply func(*writer, it
 }
 
 func typeOf(_ *conn, a [][]byte) (*task, error) {
-	return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_TYPE, Key: a[1]}, func(w *writer, r *wire.KeyReply) {
+	return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_TYPE, Key: a[1]}, func(w *writer, r *wire.KeyReply) {
 		if r.GetNone() {
 			w.simple("none")
 			return
@@ -213,8 +216,8 @@ func typeOf(_ *conn, a [][]byte) (*task, error) {
 
 var setFlags = map[string]uint32{"nx": keyspace.SetAbsent, "xx": keyspace.SetPresent, "get": keyspace.SetReturn, "keepttl": keyspace.SetKeepTTL}
 
-// parseLifetime returns the lifetime that options begin with. Not ok: they begin with none, or it
-// contradicts the one before.
+// parseLifetime parses a lifetime at the start of options. ok is false if there is none, or if it
+// conflicts with before.
 func parseLifetime(options [][]byte, before lifetime) (l lifetime, ok bool) {
 	option := strings.ToLower(string(options[0]))
 	if len(options) < 2 || !slices.Contains([]string{"ex", "px", "exat", "pxat"}, option) || before.option != "" && before.option != option {
@@ -248,13 +251,13 @@ func set(_ *conn, a [][]byte) (*task, error) {
 		}
 	}
 	if op.Flags&keyspace.SetReturn != 0 {
-		return ask(op, value)
+		return opTask(op, value)
 	}
-	return ask(op, okOrNull)
+	return opTask(op, okOrNull)
 }
 
 func setnx(_ *conn, a [][]byte) (*task, error) {
-	return ask(&wire.KeyOp{Kind: opSet, Key: a[1], Args: a[2:3], Flags: keyspace.SetAbsent}, present)
+	return opTask(&wire.KeyOp{Kind: opSet, Key: a[1], Args: a[2:3], Flags: keyspace.SetAbsent}, present)
 }
 
 func setex(option string) func(*conn, [][]byte) (*task, error) {
@@ -263,7 +266,7 @@ func setex(option string) func(*conn, [][]byte) (*task, error) {
 		if err := (lifetime{option, a[2]}).apply(op, a[0], true); err != nil {
 			return nil, err
 		}
-		return ask(op, okOrNull)
+		return opTask(op, okOrNull)
 	}
 }
 
@@ -284,7 +287,7 @@ func setAll(a [][]byte) (ops []*wire.KeyOp, err error) {
 	return ops, nil
 }
 
-// mset sets all keys at one time.
+// mset sets all keys atomically.
 func mset(_ *conn, a [][]byte) (*task, error) {
 	ops, err := setAll(a)
 	return &task{ops: ops, reply: func(w *writer, r []*wire.KeyReply) { w.result(r[0], okOrNull) }}, err
@@ -302,18 +305,18 @@ func msetnx(_ *conn, a [][]byte) (*task, error) {
 }
 
 func getset(_ *conn, a [][]byte) (*task, error) {
-	return ask(&wire.KeyOp{Kind: opSet, Key: a[1], Args: a[2:3], Flags: keyspace.SetReturn}, value)
+	return opTask(&wire.KeyOp{Kind: opSet, Key: a[1], Args: a[2:3], Flags: keyspace.SetReturn}, value)
 }
 
-// two makes a task of two operations, of which the first has the reply.
-func two(first, second *wire.KeyOp) (*task, error) {
+// twoOpTask returns a task with two operations that replies with the value of the first.
+func twoOpTask(first, second *wire.KeyOp) (*task, error) {
 	return &task{ops: []*wire.KeyOp{first, second}, reply: func(w *writer, r []*wire.KeyReply) { w.result(r[0], value) }}, nil
 }
 
-// getdel empties a string and deletes what is empty: a hash, for which the reply is an
-// error, stays.
+// getdel sets a string to empty and then deletes the key if it is empty. A key of another type fails
+// the first step and is kept.
 func getdel(_ *conn, a [][]byte) (*task, error) {
-	return two(
+	return twoOpTask(
 		&wire.KeyOp{Kind: opSet, Key: a[1], Args: [][]byte{{}}, Flags: keyspace.SetPresent | keyspace.SetReturn},
 		&wire.KeyOp{Kind: opDeleteIf, Key: a[1], Args: [][]byte{{}}},
 	)
@@ -324,9 +327,9 @@ func getex(_ *conn, a [][]byte) (*task, error) {
 	get, expire := &wire.KeyOp{Kind: opGet, Key: a[1]}, &wire.KeyOp{Kind: opExpire, Key: a[1], Flags: keyspace.ExpireString}
 	switch {
 	case len(a) == 2:
-		return ask(get, value)
+		return opTask(get, value)
 	case len(a) == 3 && strings.EqualFold(string(a[2]), "persist"):
-		return two(get, expire)
+		return twoOpTask(get, expire)
 	case len(a) != 4:
 		return nil, errSyntax
 	}
@@ -337,7 +340,7 @@ func getex(_ *conn, a [][]byte) (*task, error) {
 	if err := life.apply(expire, a[0], true); err != nil {
 		return nil, err
 	}
-	return two(get, expire)
+	return twoOpTask(get, expire)
 }
 
 func incr(sign int64, given bool) func(*conn, [][]byte) (*task, error) {
@@ -352,12 +355,12 @@ func incr(sign int64, given bool) func(*conn, [][]byte) (*task, error) {
 				return nil, refusal("ERR decrement would overflow")
 			}
 		}
-		return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_INCR, Key: a[1], Number: sign * by}, number)
+		return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_INCR, Key: a[1], Number: sign * by}, number)
 	}
 }
 
 func rename(_ *conn, a [][]byte) (*task, error) {
-	return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_RENAME, Key: a[1], Args: a[2:3]}, func(w *writer, r *wire.KeyReply) {
+	return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_RENAME, Key: a[1], Args: a[2:3]}, func(w *writer, r *wire.KeyReply) {
 		if r.GetNone() {
 			w.err("ERR no such key")
 			return

@@ -11,10 +11,10 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// scriptLane runs the scripts of one user whose first keys are in one part of the key space. Those that
-// wait run together, one after the other on the same copies of their keys, and have one write
-// in common. So an attack on a login, which a throttle counts under one key, does not hold up
-// the other commands of the connection. Few lanes also bound what scripts take at one time.
+// scriptLane runs the scripts of one user whose first keys hash to this lane. Waiting scripts run as
+// a batch, in order, on one draft, and share one write. So an attack on a login, which a throttle
+// counts under one key, does not delay the connection's other commands. The small number of lanes
+// also bounds the scripts that run concurrently.
 //
 // A script may use keys of other lanes as well: the write takes effect only if all keys are as
 // they were. Otherwise the scripts run again.
@@ -23,24 +23,25 @@ type scriptLane struct {
 	waiting []*scriptJob
 	running bool
 
-	// Of the goroutine that runs: how many writes in a row took effect at the first attempt,
-	// when the last of them was answered, and how long it took.
+	// Owned by the lane's goroutine: the number of consecutive writes that succeeded at the first
+	// attempt, and the end and duration of the last write.
 	wins  int
 	ended time.Time
 	took  time.Duration
 }
 
 const (
-	// winsMax is how many writes in a row may take effect at the first attempt. On the node that
-	// leads all do, as it is the fastest. Then it leaves a turn to others with scripts for the
-	// same keys.
+	// winsMax is the number of consecutive first-attempt successes after which a lane pauses. The
+	// leader's lane is the fastest and would otherwise starve scripts for the same keys on other
+	// nodes.
 	winsMax = 8
-	// turnWrites is how long a turn is, as a multiple of what a write takes, and turnMax bounds it.
+	// turnWrites is the length of the pause as a multiple of a write's duration, and turnMax bounds
+	// it.
 	turnWrites = 3
 	turnMax    = 100 * time.Millisecond
 )
 
-// yield leaves the scripts of other nodes a turn, if it is time.
+// yield pauses after winsMax successes, so that scripts on other nodes can commit.
 func (l *scriptLane) yield() {
 	if l.wins >= winsMax {
 		l.wins = 0
@@ -48,7 +49,7 @@ func (l *scriptLane) yield() {
 	}
 }
 
-// scriptsAtOnceMax bounds the jobs that have a write in common.
+// scriptsAtOnceMax bounds the jobs that share one write.
 const scriptsAtOnceMax = 128
 
 func (s *scripts) lane(keys [][]byte) *scriptLane {
@@ -66,7 +67,7 @@ type scriptJob struct {
 	result chan outcome // its answer has the replies to the other commands
 }
 
-// startScripts runs scripts and then other operations, all at one time.
+// startScripts queues scripts and then other operations to run atomically.
 func (u *user) startScripts(calls []*scriptCall, others request) <-chan outcome {
 	job := &scriptJob{calls, others, make(chan outcome, 1)}
 	l := u.scripts.lane(calls[0].placed)
@@ -91,9 +92,9 @@ func (l *scriptLane) run() {
 	}
 }
 
-// next returns the jobs that run next. It drops those whose clients have given up: without a leader
-// clients call again and again, and what they called before must not pile up. A job with other
-// commands runs alone, as these may name the keys of another job's scripts.
+// next returns the next batch of jobs. It drops jobs past their deadline, so that retries do not
+// pile up while there is no leader. A job with other commands runs alone, because they may use the
+// keys of another job's scripts.
 func (l *scriptLane) next() []*scriptJob {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -112,7 +113,8 @@ func (l *scriptLane) next() []*scriptJob {
 	return jobs
 }
 
-// finish gives jobs their results. If they are refused together, each runs by itself.
+// finish runs jobs and delivers their results. If the batch is refused as a whole, each job runs
+// alone.
 func (l *scriptLane) finish(jobs []*scriptJob) {
 	var calls []*scriptCall
 	for _, j := range jobs {
@@ -128,8 +130,8 @@ func (l *scriptLane) finish(jobs []*scriptJob) {
 	}
 }
 
-// commit runs scripts until their write takes effect. It sets their replies, and returns those to the
-// other operations.
+// commit runs scripts until their write takes effect. It sets their replies, and returns the replies
+// to the other operations.
 func (l *scriptLane) commit(calls []*scriptCall, others request) ([]*wire.KeyReply, error) {
 	u := calls[0].user
 	for r := (request{deadline: others.deadline, patient: true}); ; l.wins = 0 {
@@ -185,7 +187,7 @@ func runOnDraft(calls []*scriptCall, r request) (*keyspace.Draft, error) {
 	}
 	d, ok := keyspace.NewDraft(keys, records)
 	if !ok {
-		return nil, wire.Errorf(wire.Code_INTERNAL, "the answer of the cluster holds no records")
+		return nil, wire.Errorf(wire.Code_INTERNAL, "the cluster returned malformed records")
 	}
 	bytes := 0
 	for _, c := range calls {

@@ -12,10 +12,10 @@ const (
 	opLCut   = wire.KeyOpKind_KEY_OP_KIND_LCUT
 )
 
-// every names all elements of a list, or members of a sorted set.
+// every selects all elements of a list or sorted set.
 var every = keyspace.Range{Last: -1}
 
-// places parses the first and the last place.
+// places parses the first and last index of a range.
 func places(first, last []byte) (r keyspace.Range, err error) {
 	if r.First, err = integer(first); err == nil {
 		r.Last, err = integer(last)
@@ -23,7 +23,8 @@ func places(first, last []byte) (r keyspace.Range, err error) {
 	return r, err
 }
 
-// window returns the range of so many places from first on. A negative count stands for all.
+// window returns the range of count elements from index first. A negative count selects all the
+// rest.
 func window(first, count int64) keyspace.Range {
 	switch {
 	case first < 0 || count == 0:
@@ -36,7 +37,7 @@ func window(first, count int64) keyspace.Range {
 
 func push(flags uint32) func(*conn, [][]byte) (*task, error) {
 	return func(_ *conn, a [][]byte) (*task, error) {
-		return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_LPUSH, Key: a[1], Args: a[2:], Flags: flags}, number)
+		return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_LPUSH, Key: a[1], Args: a[2:], Flags: flags}, number)
 	}
 }
 
@@ -52,7 +53,7 @@ func pop(fromEnd bool) func(*conn, [][]byte) (*task, error) {
 		}
 		r := window(0, int64(count))
 		r.Reverse = fromEnd
-		return ask(r.Op(opLCut, a[1], 0), func(w *writer, r *wire.KeyReply) {
+		return opTask(r.Op(opLCut, a[1], 0), func(w *writer, r *wire.KeyReply) {
 			switch {
 			case one:
 				firstMember(w, r)
@@ -70,7 +71,7 @@ func lrange(_ *conn, a [][]byte) (*task, error) {
 	if err != nil {
 		return nil, err
 	}
-	return ask(r.Op(opLRange, a[1], 0), values)
+	return opTask(r.Op(opLRange, a[1], 0), values)
 }
 
 func lindex(_ *conn, a [][]byte) (*task, error) {
@@ -78,7 +79,7 @@ func lindex(_ *conn, a [][]byte) (*task, error) {
 	if err != nil {
 		return nil, err
 	}
-	return ask(r.Op(opLRange, a[1], 0), firstMember)
+	return opTask(r.Op(opLRange, a[1], 0), firstMember)
 }
 
 func ltrim(_ *conn, a [][]byte) (*task, error) {
@@ -86,7 +87,7 @@ func ltrim(_ *conn, a [][]byte) (*task, error) {
 	if err != nil {
 		return nil, err
 	}
-	return ask(r.Op(opLCut, a[1], keyspace.RangeCount|keyspace.RangeKeep), func(w *writer, _ *wire.KeyReply) { w.ok() })
+	return opTask(r.Op(opLCut, a[1], keyspace.RangeCount|keyspace.RangeKeep), func(w *writer, _ *wire.KeyReply) { w.ok() })
 }
 
 func lrem(_ *conn, a [][]byte) (*task, error) {
@@ -97,5 +98,5 @@ func lrem(_ *conn, a [][]byte) (*task, error) {
 	if n == math.MinInt64 {
 		return nil, refusal("ERR value is out of range")
 	}
-	return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_LREM, Key: a[1], Args: a[3:], Number: n}, number)
+	return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_LREM, Key: a[1], Args: a[3:], Number: n}, number)
 }

@@ -25,14 +25,14 @@ func (c *conn) login(user, password []byte) error {
 		if cfg.Password == "" || subtle.ConstantTimeCompare(password, []byte(cfg.Password)) != 1 {
 			return errWrongPass
 		}
-	case cfg.Login == nil, len(user)+len(password) > strangerBytesMax:
+	case cfg.Login == nil, len(user)+len(password) > preAuthBytesMax:
 		return errWrongPass
 	default:
 		var err error
 		c.work += workLogin
 		if prefix, err = cfg.Login(string(user), string(password)); err != nil {
 			cfg.Log.Debug("a login at the Redis port was refused", "client", c.RemoteAddr(), "err", err)
-			if unanswered(err) {
+			if isTimeout(err) {
 				return refusal("TRYAGAIN the password could not be checked in time")
 			}
 			return errWrongPass
@@ -90,14 +90,15 @@ func (s *Server) checkLogins() {
 	}
 }
 
-// unanswered reports whether an error of Config.Login is no decision about the credential.
-func unanswered(err error) bool {
+// isTimeout reports whether an error of Config.Login is a timeout or cancellation, not a refusal of
+// the credential.
+func isTimeout(err error) bool {
 	return os.IsTimeout(err) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
 }
 
 func (s *Server) revoked(given credential) bool {
 	prefix, err := s.cfg.Login(given.user, given.password)
-	if err == nil && prefix == given.prefix || unanswered(err) {
+	if err == nil && prefix == given.prefix || isTimeout(err) {
 		return false
 	}
 	s.cfg.Log.Info("the credential of a Redis user is no longer valid: its connections are closed", "user", given.user, "err", err)
@@ -117,7 +118,7 @@ func auth(c *conn, args [][]byte) (*task, error) {
 	if err := c.login(user, args[len(args)-1]); err != nil {
 		return nil, err
 	}
-	return sayOK()
+	return okTask()
 }
 
 func hello(c *conn, args [][]byte) (*task, error) {
@@ -135,7 +136,7 @@ func hello(c *conn, args [][]byte) (*task, error) {
 			}
 			i += 2
 		case option == "setname" && i+1 < len(args):
-			if err := c.describe(&c.name, args[i+1], "Client names"); err != nil {
+			if err := c.setName(&c.name, args[i+1], "Client names"); err != nil {
 				return nil, err
 			}
 			i++
@@ -149,7 +150,7 @@ func hello(c *conn, args [][]byte) (*task, error) {
 	if proto != "" {
 		c.resp3 = proto == "3"
 	}
-	return say(c.greeting(c.resp3))
+	return localTask(c.greeting(c.resp3))
 }
 
 func (c *conn) greeting(resp3 bool) func(*writer) {

@@ -92,11 +92,11 @@ func TestAgentGivesUp(t *testing.T) {
 // have as much to do then.
 func TestABusyNodeIsNotOverdue(t *testing.T) {
 	long := time.Now().Add(-time.Minute)
-	l := &lane{calls: []*call{{since: long}}, sent: 1, heard: time.Now()}
+	l := &lane{calls: []*call{{since: long}}, sent: 1, lastResponse: time.Now()}
 	if l.overdue(30 * time.Second) {
 		t.Error("the node has just answered")
 	}
-	if l.heard = long; !l.overdue(30 * time.Second) {
+	if l.lastResponse = long; !l.overdue(30 * time.Second) {
 		t.Error("the node is silent")
 	}
 }

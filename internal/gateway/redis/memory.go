@@ -7,24 +7,25 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Each connection counts the memory that it holds: input, commands, answers, replies that its client
-// has not read, and subscriptions. If all of them hold more than Config.HeldBytesMax, the user with the
-// most loses its largest connection, rather than the client that needs memory next. Before that, pipelines get their answers
-// in smaller parts.
+// Each connection counts the memory that it holds: input, commands, answers, unread replies and
+// subscriptions. If the total exceeds Config.HeldBytesMax, the user with the most memory loses its
+// largest connection, rather than the client that allocates next. Before that point, pipelines run
+// in smaller batches.
 
 const (
-	// freeBytes is what a connection may hold without counting towards the limit.
+	// freeBytes is the memory that a connection may hold without counting towards the limit.
 	freeBytes = 64 << 10
-	// evictedMark is added to the count of a connection that is over. It stays negative from then on.
+	// evictedMark is added to the count of an evicted or closed connection, which then stays
+	// negative.
 	evictedMark = math.MinInt64 / 4
-	// Bytes that each of these takes, about, besides its text.
+	// Approximate sizes of these objects, excluding their text.
 	spanBytes, keyReplyBytes, subscriptionBytes = 16, 128, 128
 )
 
 var errEvicted = wire.Errorf(wire.Code_OVERLOADED, "the connection held too much memory")
 
-// count adds n bytes to what c holds. It returns what counts of all connections if that has changed,
-// and 0 otherwise. Any goroutine may call it.
+// count adds n bytes to c.held. It returns the server's new total if that changed, and 0 otherwise.
+// Any goroutine may call it.
 func (c *conn) count(n int64) (total int64) {
 	now := c.held.Add(n)
 	if more := max(now, freeBytes) - max(now-n, freeBytes); more != 0 {
@@ -42,7 +43,7 @@ func (c *conn) charge(n int) bool {
 	return !c.evicted()
 }
 
-// recharge changes a part of what c holds to now bytes.
+// recharge sets *part, a component of c.held, to now bytes, and charges the difference.
 func (c *conn) recharge(part *int, now int) bool {
 	n := now - *part
 	*part = now
@@ -51,8 +52,8 @@ func (c *conn) recharge(part *int, now int) bool {
 
 func (c *conn) evicted() bool { return c.held.Load() < 0 }
 
-// evict ends the connections that hold the most, until the rest is within the limit. It leaves it to the
-// caller to close its own.
+// evict closes the connections that hold the most memory until the total is within the limit. If it
+// evicts caller, the caller must close that connection.
 func (s *Server) evict(caller *conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -90,7 +91,7 @@ func (s *Server) largest(caller *conn) (largest *conn, bytes int64) {
 	return largest, bytes
 }
 
-// holdInput counts what c has received and keeps for later.
+// holdInput counts the memory of c's buffered input and transaction.
 func (c *conn) holdInput() bool {
 	n := large(cap(c.in.buf)) + large(spanBytes*cap(c.in.spans)) + c.tx.watchedBytes + c.tx.queuedBytes
 	return c.recharge(&c.input, n)
@@ -99,7 +100,7 @@ func (c *conn) holdInput() bool {
 // holdOutput counts the replies that are not sent yet. c.mu is held.
 func (c *conn) holdOutput() bool { return c.recharge(&c.output, large(cap(c.out.b))) }
 
-// large returns n for a buffer that is larger than those that all connections keep, and 0 otherwise.
+// large returns n if it exceeds bufferKeepBytes, and 0 otherwise.
 func large(n int) int {
 	if n <= bufferKeepBytes {
 		return 0

@@ -147,7 +147,7 @@ func TestLargeRepliesOfATransaction(t *testing.T) {
 // TestStrangersHoldLittle: the whole command of a client without the password is bounded.
 func TestStrangersHoldLittle(t *testing.T) {
 	_, addr := start(t, Config{Backend: newMemory(), Password: "pw"})
-	half := strings.Repeat("v", strangerBytesMax/2)
+	half := strings.Repeat("v", preAuthBytesMax/2)
 	dial(t, addr).talk("AUTH " + half + " " + half + " => -ERR Protocol error: unauthenticated bulk length")
 }
 

@@ -21,7 +21,7 @@ const (
 	// users write: their requests wait behind that much at most.
 	wideWindow   = 16_000_000
 	narrowWindow = 160_000
-	// heavyWork is the work from which on a request counts as expensive.
+	// heavyWork is the work above which a request counts as expensive.
 	heavyWork = 400_000
 
 	// pauseCredit is how much pause a user who was idle may skip.
@@ -41,7 +41,7 @@ func localFactor() uint64 { return uint64(max(24/runtime.GOMAXPROCS(0), 1)) }
 // pacer spreads work over time.
 type pacer struct {
 	mu   sync.Mutex
-	next time.Time // when more work may begin
+	next time.Time // earliest start of further work
 }
 
 // postpone delays later work by a pause.
@@ -80,14 +80,14 @@ func (p *pacer) wait(ctx context.Context) {
 type gate struct {
 	pacer
 	window *semaphore.Weighted
-	// excess is by which factor recent requests took more work than expected, in sixteenths. It rises
-	// at once and sinks slowly.
+	// excess is the ratio of actual to expected work in recent requests, in sixteenths. It rises
+	// immediately and decays slowly.
 	excess atomic.Uint64
 }
 
 func newGate() *gate { return &gate{window: semaphore.NewWeighted(wideWindow)} }
 
-// permit is the place of one request in a gate's window.
+// permit is one request's share of a gate's window.
 type permit struct {
 	gate      *gate
 	expected  uint64 // work
@@ -95,7 +95,8 @@ type permit struct {
 	contended bool
 }
 
-// enter waits until a request with so much work may be sent. It gives up at the deadline.
+// enter waits until a request with the given work may be sent. It fails if the window has no room by
+// the deadline.
 func (g *gate) enter(ctx context.Context, work uint64, contended bool, deadline time.Time) (permit, error) {
 	weight := max(work, work*g.excess.Load()/16)
 	if contended {
@@ -115,7 +116,7 @@ func (g *gate) enter(ctx context.Context, work uint64, contended bool, deadline 
 	return p, nil
 }
 
-// leave ends a request that took so much work.
+// leave releases the permit and accounts for the request's actual work.
 func (p permit) leave(work uint64) {
 	if p.contended {
 		factor := max(pauseFactor(), min(work/stallStep, stallFactorMax))

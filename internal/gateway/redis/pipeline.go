@@ -22,8 +22,8 @@ const (
 	batchWorkMax  = 8_000_000
 )
 
-// flush runs the pending commands and sends their replies. It reports false if the connection is
-// over: an answer that is not certain is none.
+// flush runs the pending commands and sends their replies. It reports false if the connection must
+// close, as when a command's outcome is unknown.
 func (c *conn) flush() bool {
 	tasks := c.pending
 	if len(tasks) == 0 {
@@ -77,9 +77,9 @@ func batchLength(tasks []*task) int {
 	return n
 }
 
-// scriptBatchLength shortens a batch with scripts. Its other commands run behind all its scripts, in
-// the same write. No client can tell, as long as they name other keys than the scripts, and no
-// script follows a message.
+// scriptBatchLength shortens a batch with scripts. Its other commands run after all its scripts, in
+// the same write. The reordering is invisible as long as they use other keys than the scripts, and
+// no script follows a PUBLISH.
 func scriptBatchLength(tasks []*task) int {
 	byScript, published := map[string]bool{}, false
 	for i, t := range tasks {
@@ -99,8 +99,8 @@ func scriptBatchLength(tasks []*task) int {
 	return len(tasks)
 }
 
-// execute gives the tasks of a batch their answers. It reports false if the cluster refused several
-// commands together: then none has taken effect, and they have to run in smaller batches.
+// execute runs a batch and stores the results in its tasks. It reports false if the cluster refused
+// several commands as a whole: none took effect, and they must run in smaller batches.
 func (c *conn) execute(batch []*task) bool {
 	waiting := slices.DeleteFunc(slices.Clone(batch), func(t *task) bool { return !t.waits() })
 	if len(waiting) == 0 {
@@ -127,7 +127,7 @@ func (c *conn) execute(batch []*task) bool {
 	return true
 }
 
-// request runs tasks, and returns the replies to the operations of all that are no scripts.
+// request runs tasks, and returns the replies to the operations of the tasks that are not scripts.
 func (c *conn) request(tasks []*task) ([]*wire.KeyReply, error) {
 	r := request{deadline: time.Now().Add(c.s.cfg.Patience)}
 	if start := tasks[0].start; start != nil {
@@ -148,7 +148,7 @@ func (c *conn) request(tasks []*task) ([]*wire.KeyReply, error) {
 	case len(tasks) == 1:
 	case c.s.held.Load() > c.s.cfg.HeldBytesMax/2:
 		r.workMax = 2 * freeBytes
-	case tasks[0].user.paced(): // several short pauses are less than one behind all of the work
+	case tasks[0].user.paced(): // several short pauses total less than one pause after all the work
 		r.workMax = heavyWork
 	default:
 		r.workMax = batchWorkMax
@@ -160,7 +160,7 @@ func (c *conn) request(tasks []*task) ([]*wire.KeyReply, error) {
 	return a.GetReplies(), err
 }
 
-// respond writes the replies of a batch, and sends them once they are many.
+// respond writes the replies of a batch, and flushes them whenever they exceed sendBytes.
 func (c *conn) respond(batch []*task) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -203,7 +203,7 @@ func (c *conn) answer(t *task) bool {
 	return true
 }
 
-// refusal returns the task's error as the client reads it, nil if the outcome is unknown.
+// refusal returns the task's error reply, or nil if the outcome is unknown.
 func (t *task) refusal() error {
 	code := wire.CodeOf(t.err)
 	switch {
@@ -229,8 +229,8 @@ func (t *task) refusal() error {
 // stepsBytesMax bounds the reply to a command that takes several steps.
 const stepsBytesMax = 128 << 20
 
-// do runs one step of a command that takes several. The command keeps what it needs of earlier
-// steps in its reply. c.mu is held.
+// do runs one step of a multi-step command, which accumulates its results in the reply buffer. c.mu
+// is held.
 func (c *conn) do(ops []*wire.KeyOp) ([]*wire.KeyReply, error) {
 	switch {
 	case len(c.out.b) > stepsBytesMax:

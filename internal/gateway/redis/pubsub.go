@@ -63,8 +63,8 @@ func pubsub(c *conn, a [][]byte) (*task, error) {
 
 func integerReply(n int) reply { return reply{kind: ':', text: strconv.AppendInt(nil, int64(n), 10)} }
 
-// channels lists the names with a mark that match a pattern. The other nodes look only at the
-// beginning of the pattern, so that the user pays for the matching here.
+// channels lists the channel names that have the mark and match the pattern. Other nodes filter only
+// by the pattern's literal prefix, so that the user is charged for the matching here.
 func (u *user) channels(mark, pattern string) reply {
 	list := reply{kind: '*'}
 	start := pattern[:strings.IndexAny(pattern+"*", `*?[\`)]

@@ -14,8 +14,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// relay subscribes at a node for a client of an agent. Where the node dies, it goes on at another
-// one, behind the last message that the client has had.
+// relay subscribes at a node on behalf of an agent's client. If the node dies, it resumes at another
+// node after the last message that the client received.
 type relay struct {
 	s    *subscriber
 	ctx  context.Context
@@ -24,18 +24,19 @@ type relay struct {
 	mu     sync.Mutex
 	link   *link                 // nil: none
 	wanted map[subscription]bool // true: a node has confirmed it
-	open   int                   // how many of them are not confirmed on this connection
-	// done answers the client's SUBSCRIBE; nil: there is none. replied is closed behind the reply.
+	open   int                   // subscriptions not yet confirmed on this connection
+	// done completes the client's pending SUBSCRIBE, if any. replied is closed after the reply is
+	// written.
 	done    func(*wire.KeyAnswer, error)
 	replied <-chan struct{}
 
-	at   uint64 // the place in the log up to which the client has all messages
-	gaps int    // how often a node did not have all since then
+	at   uint64 // log position up to which the client has all messages
+	gaps int    // consecutive attempts in which a node lacked messages after at
 }
 
 type subscription struct{ kind, name string }
 
-// relay returns that of the client, which it makes at first.
+// relay returns the connection's relay, and starts it on first use.
 func (c *conn) relay() *relay {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -49,8 +50,8 @@ func (c *conn) relay() *relay {
 	return s.relay
 }
 
-// subscribe calls done when a node has confirmed all names. replied is closed behind the reply to the
-// client.
+// subscribe calls done when a node has confirmed all names. The caller closes replied after its
+// reply to the client.
 func (r *relay) subscribe(kind string, names [][]byte, done func(*wire.KeyAnswer, error), replied <-chan struct{}) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -85,7 +86,7 @@ func (r *relay) send(kind string, names [][]byte) {
 	if slices.Contains(subscriptionKinds, kind) {
 		r.open += len(names)
 	}
-	_ = r.link.SetWriteDeadline(time.Now().Add(answerTime))
+	_ = r.link.SetWriteDeadline(time.Now().Add(responseTimeout))
 	r.link.send(append([][]byte{[]byte(kind)}, names...)...)
 	if r.link.w.Flush() != nil {
 		_ = r.link.Close()
@@ -100,13 +101,13 @@ func (r *relay) run() {
 	nodes := c.s.agent.nodes
 	for i, refusals := int(c.id), 0; r.ctx.Err() == nil; i++ {
 		node, began := nodes[i%len(nodes)], time.Now()
-		err := r.use(node)
+		err := r.serveNode(node)
 		c.s.cfg.Log.Debug("the agent subscribes at another node", "from", node.Addr, "err", err)
 		if refusals++; !refusesPassword(err) {
 			refusals = 0
 		}
 		if r.gaps == len(nodes) || refusals == len(nodes) {
-			_ = c.Close() // so the client knows
+			_ = c.Close() // the client must notice the lost subscription
 			return
 		}
 		select {
@@ -118,15 +119,15 @@ func (r *relay) run() {
 
 var errGap = errors.New("the node does not have all messages since the last one")
 
-// use passes on the messages of a node until it fails.
-func (r *relay) use(node Remote) error {
+// serveNode forwards a node's messages until the connection fails.
+func (r *relay) serveNode(node Remote) error {
 	l, err := node.dialSoon(r.ctx)
 	if err != nil {
 		return err
 	}
 	defer l.Close()
 	defer context.AfterFunc(r.ctx, func() { _ = l.Close() })()
-	_ = l.SetDeadline(time.Now().Add(answerTime))
+	_ = l.SetDeadline(time.Now().Add(responseTimeout))
 	from, err := l.do([]byte("BATON.FOLLOW"), strconv.AppendUint(nil, r.at, 10))
 	if err != nil {
 		return err
@@ -139,25 +140,25 @@ func (r *relay) use(node Remote) error {
 		return err
 	}
 	r.gaps = 0
-	r.reach(from.text)
+	r.advancePosition(from.text)
 	r.connect(l)
 	defer r.connect(nil)
 	ctx, stop := context.WithCancel(r.ctx)
 	defer stop()
-	go r.beat(ctx)
+	go r.sendPings(ctx)
 	for {
-		_ = l.SetReadDeadline(time.Now().Add(2 * answerTime))
+		_ = l.SetReadDeadline(time.Now().Add(2 * responseTimeout))
 		f, err := l.read(0)
 		if err != nil {
 			return err
 		}
-		if err := r.take(&f); err != nil {
+		if err := r.handleReply(&f); err != nil {
 			return err
 		}
 	}
 }
 
-// connect has l carry the commands, and sends what the client has subscribed to.
+// connect makes l the current link, and resends the client's subscriptions.
 func (r *relay) connect(l *link) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -176,9 +177,9 @@ func (r *relay) connect(l *link) {
 	r.send("ping", nil) // from here on the node sends messages
 }
 
-// beat has the node answer now and then, which it can only while it reaches the cluster.
-func (r *relay) beat(ctx context.Context) {
-	tick := time.NewTicker(answerTime / 2)
+// sendPings pings the node periodically. The node responds only while it can reach the cluster.
+func (r *relay) sendPings(ctx context.Context) {
+	tick := time.NewTicker(responseTimeout / 2)
 	defer tick.Stop()
 	for {
 		select {
@@ -192,8 +193,8 @@ func (r *relay) beat(ctx context.Context) {
 	}
 }
 
-// take handles what the node sent.
-func (r *relay) take(f *reply) error {
+// handleReply handles one reply or message from the node.
+func (r *relay) handleReply(f *reply) error {
 	if f.kind == '-' {
 		if !r.refused() {
 			_ = r.s.c.Close()
@@ -211,25 +212,25 @@ func (r *relay) take(f *reply) error {
 		if len(f.items) != 4 {
 			return errReply
 		}
-		if !r.pass(f.items) {
+		if !r.forwardMessage(f.items) {
 			_ = r.s.c.Close()
 			return net.ErrClosed
 		}
-		r.reach(last)
+		r.advancePosition(last)
 	case "pong":
-		r.reach(last)
+		r.advancePosition(last)
 	}
 	return nil
 }
 
-// reach notes up to which place of the log the client has all messages.
-func (r *relay) reach(place []byte) {
+// advancePosition records the log position up to which the client has all messages.
+func (r *relay) advancePosition(place []byte) {
 	at, _ := strconv.ParseUint(string(place), 10, 64)
 	r.at = max(r.at, at)
 }
 
-// pass sends a message to the client. It reports false if that failed.
-func (r *relay) pass(parts []reply) bool {
+// forwardMessage sends a message to the client. It reports false if that failed.
+func (r *relay) forwardMessage(parts []reply) bool {
 	n := len(parts[2].text) // no other client shares this copy
 	defer r.s.c.charge(-n)
 	if !r.s.c.charge(n) {
@@ -240,8 +241,8 @@ func (r *relay) pass(parts []reply) bool {
 	return r.s.write(&message{channel: string(parts[1].text), text: string(parts[2].text)}) && r.s.c.send()
 }
 
-// confirmed answers the client once the node has confirmed all. It returns behind the reply, so that the
-// client gets all messages that follow.
+// confirmed records a confirmation. After the last confirmation it completes the client's SUBSCRIBE
+// and waits for the reply to be written, so that the client gets all later messages.
 func (r *relay) confirmed(s subscription) {
 	r.mu.Lock()
 	if _, ok := r.wanted[s]; ok {
@@ -260,9 +261,9 @@ func (r *relay) confirmed(s subscription) {
 	}
 }
 
-// refused gives up what no node has confirmed: the user may not subscribe to it. What the node has
-// refused together with it follows on another connection. It reports false if there is nothing to give
-// up: the user may not hear any more what the client waits for.
+// refused drops the unconfirmed subscriptions after a node's refusal; confirmed subscriptions are
+// resent on the next connection. It reports false if all were confirmed, which means that the user
+// has lost access to an existing subscription.
 func (r *relay) refused() bool {
 	r.mu.Lock()
 	before := len(r.wanted)
@@ -286,17 +287,17 @@ func (r *relay) settle(err error) {
 
 // pubsub sends a PUBSUB command to one node after the other, until one answers.
 func (a *Agent) pubsub(args [][]byte) (reply, error) {
-	for end := time.Now().Add(callTime); a.ctx.Err() == nil && time.Now().Before(end); {
+	for end := time.Now().Add(callTimeout); a.ctx.Err() == nil && time.Now().Before(end); {
 		for range a.nodes {
-			at := a.asks.Load()
-			r, err := a.ask(a.nodes[at], args)
+			at := a.pubsubNode.Load()
+			r, err := a.sendCommand(a.nodes[at], args)
 			if r.kind == '-' && strings.HasPrefix(string(r.text), "NOPERM") {
 				return reply{}, wire.Errorf(wire.Code_NOT_AUTHORISED, "the user may not use these channels")
 			}
 			if err == nil && r.kind != '-' {
 				return r, nil
 			}
-			a.asks.CompareAndSwap(at, (at+1)%int32(len(a.nodes)))
+			a.pubsubNode.CompareAndSwap(at, (at+1)%int32(len(a.nodes)))
 		}
 		select {
 		case <-time.After(redialPause):
@@ -306,21 +307,21 @@ func (a *Agent) pubsub(args [][]byte) (reply, error) {
 	return reply{}, wire.Errorf(wire.Code_UNAVAILABLE, "no node has answered in time")
 }
 
-// ask sends a node one command, on a connection of its own.
-func (a *Agent) ask(node Remote, args [][]byte) (reply, error) {
+// sendCommand sends a node one command on a new connection.
+func (a *Agent) sendCommand(node Remote, args [][]byte) (reply, error) {
 	l, err := node.dialSoon(a.ctx)
 	if err != nil {
 		return reply{}, err
 	}
 	defer l.Close()
 	defer context.AfterFunc(a.ctx, func() { _ = l.Close() })()
-	_ = l.SetDeadline(time.Now().Add(answerTimeMax)) // it waits for the other nodes
+	_ = l.SetDeadline(time.Now().Add(responseTimeoutMax)) // it waits for the other nodes
 	return l.do(args...)
 }
 
-// dialSoon leaves a node that does not answer to others.
+// dialSoon dials with a short timeout, so that the caller can try another node.
 func (m Remote) dialSoon(ctx context.Context) (*link, error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*answerTime)
+	ctx, cancel := context.WithTimeout(ctx, 2*responseTimeout)
 	defer cancel()
 	return m.dial(ctx)
 }

@@ -9,13 +9,13 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// request is a list of operations that the cluster runs at one time.
+// request is a list of operations that the cluster runs atomically.
 type request struct {
 	ops []*wire.KeyOp
 	// workMax bounds its work; 0: keyspace.WorkMax.
 	workMax uint64
-	// deadline is when its client gets an error. With patient, a request that was sent waits for its
-	// answer beyond that.
+	// deadline is when the client gets a timeout error. If patient is set, a request that was sent
+	// waits for its answer beyond the deadline.
 	deadline time.Time
 	patient  bool
 }
@@ -36,9 +36,9 @@ func refusedWhole(err error) bool {
 	return errors.As(err, new(refusal)) || errors.As(err, new(unsupported))
 }
 
-// do returns the replies to a request. The work that it needs is not known beforehand. So it is
-// sent with a small allowance, and again with a larger one if the cluster refuses it: then it
-// waits for a larger part of the user's share.
+// do runs a request and returns its replies. Its work is unknown beforehand, so it is sent with a
+// small allowance, and retried with a larger allowance if the cluster refuses it. A retry waits for
+// a larger part of the user's share.
 func (u *user) do(r request) ([]*wire.KeyReply, error) {
 	if u.prefix != "" && len(r.ops) == 1 && r.ops[0].GetKind() == opScan && len(r.ops[0].GetKey()) == 0 {
 		return u.scanOwn(r)
@@ -52,7 +52,7 @@ func (u *user) do(r request) ([]*wire.KeyReply, error) {
 		case err != nil:
 			return nil, err
 		case len(replies) != len(r.ops):
-			return nil, wire.Errorf(wire.Code_INTERNAL, "%d operations brought %d replies", len(r.ops), len(replies))
+			return nil, wire.Errorf(wire.Code_INTERNAL, "%d operations returned %d replies", len(r.ops), len(replies))
 		case len(replies) > 0 && replies[0].GetCode() == wire.Code_BUDGET_EXCEEDED:
 			return nil, errMemory
 		case !keyspace.Overworked(replies):
@@ -152,7 +152,7 @@ func transportWork(ops []*wire.KeyOp) uint64 {
 	return uint64(len(ops)*perOp + opsBytes(ops)*perByte)
 }
 
-// timed returns operations whose deadlines are turned into the time that is left now.
+// timed returns ops with their deadlines converted to remaining TTLs.
 func (s *Server) timed(ops []*wire.KeyOp) []*wire.KeyOp {
 	if !slices.ContainsFunc(ops, func(op *wire.KeyOp) bool { return op.GetDeadlineMs() != 0 }) {
 		return ops

@@ -7,24 +7,23 @@ import (
 	"strconv"
 )
 
-// Limits of what a client may send.
+// Limits on a client's input.
 const (
 	argumentsMax    = 1 << 20
 	commandBytesMax = 16 << 20 // a list of all keys, for example
 	inlineBytesMax  = 64 << 10
 	// Before a client has authenticated. Redis allows as many bytes for each argument.
-	strangerArgumentsMax = 10
-	strangerBytesMax     = 16 << 10
+	preAuthArgumentsMax = 10
+	preAuthBytesMax     = 16 << 10
 )
 
-// parser cuts commands out of what a client sent. It never reads a byte twice, so
-// input that comes in small pieces costs no more than input that comes at once, and it
-// takes no memory for what a client only announces.
+// parser splits a client's input into commands. It resumes after the last complete argument, and
+// allocates no memory for lengths that a client only announces.
 type parser struct {
 	buf []byte
-	// from is where the command under way begins, and at how far it was parsed.
+	// from is the start of the current command, and at is the parse position.
 	from, at int
-	left     int // arguments of it that are missing; 0: it has not begun
+	left     int // missing arguments of the current command; 0 between commands
 	spans    []span
 	trusted  bool // the client may send large commands
 }
@@ -44,7 +43,7 @@ func (p *parser) feed(b []byte) {
 	p.buf = append(p.buf, b...)
 }
 
-// trim gives up the memory of large commands that are over.
+// trim frees a large buffer once all its commands are parsed.
 func (p *parser) trim() {
 	if p.from == len(p.buf) && cap(p.buf) > bufferKeepBytes {
 		p.buf, p.from, p.at = nil, 0, 0
@@ -56,9 +55,9 @@ const bufferKeepBytes = 64 << 10
 
 func protocolError(text string) error { return errors.New("ERR Protocol error: " + text) }
 
-// next returns the next command, which shares no memory with the input. Not ok: it
-// is not complete yet. An empty line is a command without arguments. After an error the
-// connection cannot go on.
+// next returns the next command, which shares no memory with the input. ok is false if the command
+// is incomplete. An empty line is a command without arguments. After an error the connection must
+// close.
 func (p *parser) next() (args [][]byte, ok bool, err error) {
 	if p.left == 0 {
 		if p.at == len(p.buf) {
@@ -74,7 +73,7 @@ func (p *parser) next() (args [][]byte, ok bool, err error) {
 		switch {
 		case n > argumentsMax:
 			return nil, false, protocolError("invalid multibulk length")
-		case n > strangerArgumentsMax && !p.trusted:
+		case n > preAuthArgumentsMax && !p.trusted:
 			return nil, false, protocolError("unauthenticated multibulk length")
 		case n <= 0:
 			p.from = p.at
@@ -87,11 +86,11 @@ func (p *parser) next() (args [][]byte, ok bool, err error) {
 			return nil, false, err
 		}
 	}
-	args = p.take()
+	args = p.copyArgs()
 	return args, true, refuseHTTP(args[:1])
 }
 
-// argument parses one. Not ok: it is not complete.
+// argument parses one argument. ok is false if it is incomplete.
 func (p *parser) argument() (ok bool, err error) {
 	if p.at == len(p.buf) {
 		return false, nil
@@ -107,7 +106,7 @@ func (p *parser) argument() (ok bool, err error) {
 	switch {
 	case n < 0 || n > commandBytesMax-(p.at-p.from):
 		return false, protocolError("invalid bulk length")
-	case n > strangerBytesMax-(p.at-p.from) && !p.trusted:
+	case n > preAuthBytesMax-(p.at-p.from) && !p.trusted:
 		return false, protocolError("unauthenticated bulk length")
 	case len(p.buf) < p.at+n+2:
 		p.at = start // its length is a few bytes to read again
@@ -126,7 +125,7 @@ func printable(c byte) byte {
 	return c
 }
 
-// number parses a line that is kind and a number.
+// number parses a line that consists of the byte kind and a number.
 func (p *parser) number(kind byte, fault string) (n int, ok bool, err error) {
 	const lineMax = 32
 	line := p.buf[p.at:]
@@ -145,12 +144,12 @@ func (p *parser) number(kind byte, fault string) (n int, ok bool, err error) {
 	return n, true, nil
 }
 
-// inline parses a line as people type it: words apart by blanks.
+// inline parses an inline command: a line of words separated by white space.
 func (p *parser) inline() ([][]byte, bool, error) {
 	end := bytes.IndexByte(p.buf[p.at:], '\n')
 	limit := inlineBytesMax
 	if !p.trusted {
-		limit = strangerBytesMax
+		limit = preAuthBytesMax
 	}
 	if end > limit || end < 0 && len(p.buf)-p.at > limit {
 		return nil, false, protocolError("too big inline request")
@@ -187,8 +186,9 @@ func refuseHTTP(words [][]byte) error {
 	return nil
 }
 
-// take copies the arguments out of the buffer: they go into the log as they are.
-func (p *parser) take() [][]byte {
+// copyArgs copies the arguments out of the buffer, because they go into the log without another
+// copy.
+func (p *parser) copyArgs() [][]byte {
 	own := bytes.Clone(p.buf[p.spans[0].from:p.at])
 	args := make([][]byte, len(p.spans))
 	for i, s := range p.spans {
@@ -201,7 +201,7 @@ func (p *parser) take() [][]byte {
 	return args
 }
 
-// writer builds replies in the protocol that the client asked for.
+// writer builds replies in RESP2 or RESP3.
 type writer struct {
 	b     []byte
 	resp3 bool
@@ -281,8 +281,8 @@ func (w *writer) set(n int) {
 	w.array(n)
 }
 
-// moving asks the client to connect elsewhere within some seconds. addr is empty where
-// it asked for no address: then it uses its own again.
+// moving writes a notification to reconnect to addr within seconds. If addr is empty, the client
+// reconnects to its configured address.
 func (w *writer) moving(seq int64, seconds int, addr string) {
 	w.head('>', 4)
 	w.text("MOVING")

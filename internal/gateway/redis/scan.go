@@ -17,7 +17,7 @@ func scan(_ *conn, a [][]byte) (*task, error) {
 	if err != nil {
 		return nil, err
 	}
-	return ask(op, func(w *writer, r *wire.KeyReply) {
+	return opTask(op, func(w *writer, r *wire.KeyReply) {
 		w.array(2)
 		w.text(strconv.FormatInt(r.GetNumber(), 10))
 		values(w, r)
@@ -99,13 +99,14 @@ func (c *conn) scanAll(op *wire.KeyOp, fn func(keys []*wire.KeyReply) error) err
 	}
 }
 
-// keys scans in steps, so that it holds up nothing else.
+// keys handles KEYS. Outside a transaction it scans in steps, so that it does not stall other
+// commands.
 func keys(c *conn, a [][]byte) (*task, error) {
 	switch {
 	case len(a[1]) > keyspace.PatternBytesMax:
 		return nil, errPatternSize
 	case c.atomic:
-		return ask(&wire.KeyOp{Kind: opScan, Args: a[1:2]}, values)
+		return opTask(&wire.KeyOp{Kind: opScan, Args: a[1:2]}, values)
 	}
 	return &task{run: func(c *conn, w *writer) error {
 		before, count := len(w.b), 0

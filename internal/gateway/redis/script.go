@@ -23,7 +23,7 @@ type scriptCall struct {
 	db          database
 	resp3       bool
 	keys, args  [][]byte
-	placed      [][]byte // keys, as the cluster has them
+	placed      [][]byte // the keys' names in the cluster
 	reply       []byte   // of the last attempt
 
 	// Of the attempt that is running:
@@ -45,8 +45,8 @@ func (s *scriptCall) replyBytes() int {
 // workScript is the work of preparing a run, and workStep that of a step of the interpreter.
 const workScript, workStep = 20_000, 50
 
-// try runs the script on a draft, sets the reply and returns the work. As in Redis, a script that
-// fails keeps what it did until then.
+// try runs the script on a draft, sets the reply and returns the work. As in Redis, a failed script
+// keeps its earlier changes.
 func (s *scriptCall) try(d *keyspace.Draft) (work int) {
 	w := &writer{resp3: s.resp3}
 	defer func() {
@@ -227,7 +227,7 @@ func formatArgument(n float64) string {
 	return formatScore(n)
 }
 
-// permit returns why the script may not run a task.
+// permit returns an error if the script may not run a task.
 func (s *scriptCall) permit(t *task) error {
 	for _, op := range t.ops {
 		if publishes(op) {
@@ -283,7 +283,7 @@ func (w *writer) lua(v lua.Value, depth int) error {
 	case string:
 		w.text(v)
 	case float64:
-		n := int64(math.MinInt64) // what Redis makes of numbers that are out of range
+		n := int64(math.MinInt64) // Redis's result for numbers out of range
 		if -1<<63 <= v && v < 1<<63 {
 			n = int64(v)
 		}

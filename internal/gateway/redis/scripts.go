@@ -12,7 +12,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// scripts are those that one user sent. They are named by the hashes of their texts.
+// scripts is one user's script cache, keyed by the hash of the source.
 type scripts struct {
 	mu     sync.Mutex
 	byHash map[string]*script
@@ -20,8 +20,8 @@ type scripts struct {
 	lanes  [16]scriptLane
 }
 
-// scriptsBytesMax bounds the remembered texts, with scriptBytes for each besides. When they are more,
-// all are forgotten: clients then get NOSCRIPT, as after a restart of Redis, and send the text again.
+// scriptsBytesMax bounds the cached source, with an overhead of scriptBytes per script. Beyond it
+// the cache is cleared: clients get NOSCRIPT, as after a restart of Redis, and resend the source.
 const scriptsBytesMax, scriptBytes = 1 << 20, 64
 
 type script struct {
@@ -63,7 +63,7 @@ func (s *scripts) add(text []byte) (*script, string, error) {
 // workCompile is the work of compiling a script, for each byte.
 const workCompile = 200
 
-// compile adds a script to those of the connection's user, who pays for it.
+// compile adds a script to the user's cache and charges the user for the work.
 func (c *conn) compile(text []byte) (s *script, hash string, err error) {
 	hash = scriptHash(text)
 	if s = c.user.scripts.find([]byte(hash)); s != nil {
@@ -97,19 +97,19 @@ func scriptCommand(c *conn, a [][]byte) (*task, error) {
 		if err != nil {
 			return nil, err
 		}
-		return say(func(w *writer) { w.text(hash) })
+		return localTask(func(w *writer) { w.text(hash) })
 	case sub == "exists" && len(a) > 2:
 		var known writer
 		known.array(len(a) - 2)
 		for _, hash := range a[2:] {
 			present(&known, &wire.KeyReply{None: s.find(hash) == nil})
 		}
-		return say(func(w *writer) { w.b = append(w.b, known.b...) })
+		return localTask(func(w *writer) { w.b = append(w.b, known.b...) })
 	case sub == "flush" && checkFlushMode(a[1:]) == nil:
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.byHash, s.bytes = nil, 0
-		return sayOK()
+		return okTask()
 	}
 	return nil, refusef("ERR unknown subcommand or wrong number of arguments for '%s'. Try SCRIPT HELP.", clean(a[1]))
 }
@@ -137,7 +137,7 @@ func eval(c *conn, a [][]byte) (*task, error) {
 	}
 	keys, args := a[3:3+count], a[3+count:]
 	if s.deleteIf && len(keys) == 1 && len(args) > 0 {
-		return ask(&wire.KeyOp{Kind: opDeleteIf, Key: keys[0], Args: args[:1]}, number)
+		return opTask(&wire.KeyOp{Kind: opDeleteIf, Key: keys[0], Args: args[:1]}, number)
 	}
 	call := &scriptCall{user: c.user, script: s, db: c.db, resp3: c.resp3, keys: keys, placed: c.db.names(keys), args: args}
 	return &task{ops: keyspace.Records(keys), script: call, reply: call.write}, nil

@@ -20,10 +20,10 @@ import (
 // Config of a Server. Backend is required.
 type Config struct {
 	Backend Backend
-	// Password is that of the user "default", which is also the user of clients that give no
-	// name. Login decides about other users: it returns the prefix that their keys must have.
-	// Without either, clients need no password. Login is asked again each second about the
-	// credentials of open connections, and its refusal closes them, unless it is a timeout.
+	// Password is the password of the user "default", which clients without a user name log in as.
+	// Login authenticates other users and returns the prefix that their keys must have. Without
+	// either, clients need no password. Login is called again each second for open connections; an
+	// error other than a timeout closes them.
 	Password string
 	Login    func(user, password string) (prefix string, err error)
 	// ClientsMax bounds the connections; default 10,000. One user with a prefix has three
@@ -33,21 +33,20 @@ type Config struct {
 	// subscriptions, beyond 64 KiB each; default 256 MiB. Past it the user with the most loses
 	// its largest connection.
 	HeldBytesMax int64
-	// Patience is how long a command waits for the cluster before its client gets an error;
-	// default one minute. An error makes Django log its user out, and other applications fail
-	// the request. So it comes when web servers and proxies have given the request up.
+	// Patience is how long a command waits for the cluster before its client gets an error; default
+	// one minute. An error makes Django log its user out, so the default is long enough for web
+	// servers and proxies to abandon the request first.
 	Patience time.Duration
-	// Contended reports whether others than the user with a prefix write to the cluster. Then that
-	// user is held to a share of the node's time; nil: never.
+	// Contended reports whether anyone but the user with this prefix writes to the cluster. If so,
+	// that user is limited to a share of the node's time. If nil, no user is limited.
 	Contended func(prefix string) bool
-	// Applied returns the index of the last entry of the log that the state has. Subscribers returns
-	// how many clients of all nodes have subscribed to each channel, and Channels which channels
-	// with a prefix have some. An Agent needs none of these.
+	// Applied returns the index of the last applied log entry. Subscribers returns each channel's
+	// number of subscribers on all nodes, and Channels the subscribed channels with a prefix. An
+	// Agent needs none of these.
 	Applied     func() uint64
 	Subscribers func(channels []string) []int
 	Channels    func(prefix string) []string
-	// Now returns the time that points in time are compared with, as in EXPIREAT; default
-	// time.Now.
+	// Now is the clock for absolute deadlines, as in EXPIREAT; default time.Now.
 	Now func() time.Time
 	Log *slog.Logger
 }
@@ -58,25 +57,25 @@ func (c *Config) open() bool { return c.Password == "" && c.Login == nil }
 // Server answers clients of the Redis protocol.
 type Server struct {
 	cfg    Config
-	writer numbered
+	writer sequencer
 	held   atomic.Int64 // see memory.go
 	ids    atomic.Int64
-	// refused counts the clients that were too many.
+	// refused counts the connections refused because of ClientsMax.
 	refused atomic.Uint64
-	// commandCount counts commands, overworked those that needed too much work, and paced the nanoseconds
-	// that requests were delayed.
+	// commandCount counts all commands, overworked the commands that needed too much work, and paced
+	// the nanoseconds that requests were delayed.
 	commandCount, overworked, paced atomic.Int64
 	warnedHTTP                      rate.Sometimes
 	started                         time.Time
 	ctx                             context.Context // ends at Close
 	stop                            context.CancelFunc
-	// draining is set while clients are to go elsewhere.
+	// draining is set once clients are redirected to another node.
 	draining atomic.Pointer[drain]
-	// closeBy is set while connections are closed at quiet moments: to when that ends.
+	// closeBy is the end of a drain, during which idle connections are closed; nil before a drain.
 	closeBy atomic.Pointer[time.Time]
-	// runID is a new one at each start. StackExchange.Redis sends its scripts again when it changes.
+	// runID changes at each start. StackExchange.Redis resends its scripts when it changes.
 	runID string
-	// feed and audiences serve subscribers. agent is the backend, if that is one.
+	// feed and audiences serve subscribers. agent is the backend if that is an *Agent.
 	feed      feed
 	audiences audiences
 	agent     *Agent
@@ -85,12 +84,12 @@ type Server struct {
 	listeners map[net.Listener]bool
 	conns     map[*conn]bool
 	users     map[string]*user // by prefix
-	idle      []*user          // those without a connection, the longest idle first
+	idle      []*user          // users without a connection, the longest idle first
 	closed    bool
 	wg        sync.WaitGroup
 }
 
-// drain is one request to the clients to go elsewhere.
+// drain is one redirection of all clients to another node.
 type drain struct {
 	number int64
 	to     string // host:port
@@ -224,24 +223,24 @@ func (s *Server) all() []*conn {
 }
 
 const (
-	// drainLook is how often a drain looks for clients that it can notify or close.
-	drainLook = 20 * time.Millisecond
+	// drainInterval is how often a drain checks for clients to notify or close.
+	drainInterval = 20 * time.Millisecond
 	// quietTime is how long a connection must have been idle to be closed, at first: it
-	// shrinks to quietTimeMin within quietPatience, so that busy connections are closed at
+	// shrinks to quietTimeMin within drainTimeout, so that busy connections are closed at
 	// one of their longer pauses.
-	quietTime     = 40 * time.Millisecond
-	quietTimeMin  = time.Millisecond
-	quietPatience = 3 * time.Second
+	quietTime    = 40 * time.Millisecond
+	quietTimeMin = time.Millisecond
+	drainTimeout = 3 * time.Second
 )
 
-// Redirect asks the clients to connect to another node, where they can be asked: such a
-// client finishes its commands, connects to the address to, and loses none. Clients that come
-// later are asked as well. It returns after window, or early when stop is closed.
+// Redirect sends a MOVING notification with the address to, to current and new clients that have
+// enabled notifications. Such a client finishes its commands and reconnects without losing any.
+// Redirect returns after window, or when stop is closed.
 func (s *Server) Redirect(to string, window time.Duration, stop <-chan struct{}) {
 	s.draining.Store(&drain{number: s.ids.Add(1), to: to, until: time.Now().Add(window)})
 	s.every(window, stop, func() bool {
 		for _, c := range s.all() {
-			if c.mu.TryLock() { // else it is busy, or about to look by itself
+			if c.mu.TryLock() { // otherwise the connection is busy and will announce the drain itself
 				c.announce()
 				c.mu.Unlock()
 			}
@@ -254,21 +253,21 @@ func (s *Server) Redirect(to string, window time.Duration, stop <-chan struct{})
 // returns early when stop is closed.
 func (s *Server) Drain(stop <-chan struct{}) {
 	s.stopAccepting()
-	end := time.Now().Add(quietPatience)
+	end := time.Now().Add(drainTimeout)
 	s.closeBy.Store(&end)
 	for _, c := range s.all() {
 		_ = c.SetReadDeadline(time.Now().Add(quietTime)) // it may wait for input already
 	}
-	s.every(quietPatience, stop, func() bool { return s.Clients() > 0 })
+	s.every(drainTimeout, stop, func() bool { return s.Clients() > 0 })
 }
 
-// quiet returns how long a connection must be idle now to be closed; 0: it is not.
+// quiet returns the idle time after which a connection is now closed, or 0 outside a drain.
 func (s *Server) quiet() time.Duration {
 	end := s.closeBy.Load()
 	if end == nil {
 		return 0
 	}
-	return max(quietTimeMin, time.Until(*end)*quietTime/quietPatience)
+	return max(quietTimeMin, time.Until(*end)*quietTime/drainTimeout)
 }
 
 // Notified reports whether any client asked for notifications of maintenance.
@@ -278,11 +277,11 @@ func (s *Server) Notified() bool {
 
 // every calls fn until it returns false, for at most d.
 func (s *Server) every(d time.Duration, stop <-chan struct{}, fn func() bool) {
-	end, look := time.After(d), time.NewTicker(drainLook)
-	defer look.Stop()
+	end, ticker := time.After(d), time.NewTicker(drainInterval)
+	defer ticker.Stop()
 	for fn() {
 		select {
-		case <-look.C:
+		case <-ticker.C:
 		case <-end:
 			return
 		case <-stop:
@@ -300,8 +299,8 @@ func (s *Server) stopAccepting() {
 	}
 }
 
-// Close stops accepting and closes all connections. Commands under way end with the
-// backend's answers; see Wait.
+// Close stops accepting and closes all connections. Pending commands end when the backend answers;
+// see Wait.
 func (s *Server) Close() {
 	s.mu.Lock()
 	s.closed = true
@@ -313,6 +312,6 @@ func (s *Server) Close() {
 	}
 }
 
-// Wait returns when all connections have ended. Call it after Close, and after the
-// backend has answered what was under way.
+// Wait returns when all connections have ended. Call it after Close, and after the backend has
+// answered all pending commands.
 func (s *Server) Wait() { s.wg.Wait() }

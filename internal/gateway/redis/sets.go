@@ -9,10 +9,10 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// members makes a command of an operation on the set a[1] and the members behind it.
+// members returns a handler that runs an operation on the key a[1] and the members a[2:].
 func members(kind wire.KeyOpKind, reply func(*writer, *wire.KeyReply)) func(*conn, [][]byte) (*task, error) {
 	return func(_ *conn, a [][]byte) (*task, error) {
-		return ask(&wire.KeyOp{Kind: kind, Key: a[1], Args: a[2:]}, reply)
+		return opTask(&wire.KeyOp{Kind: kind, Key: a[1], Args: a[2:]}, reply)
 	}
 }
 
@@ -72,7 +72,7 @@ func spop(_ *conn, a [][]byte) (*task, error) {
 	if one {
 		reply = firstMember
 	}
-	return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_SPOP, Key: a[1], Flags: count, Number: rand.Int64()}, reply)
+	return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_SPOP, Key: a[1], Flags: count, Number: rand.Int64()}, reply)
 }
 
 func srandmember(_ *conn, a [][]byte) (*task, error) {
@@ -83,7 +83,7 @@ func srandmember(_ *conn, a [][]byte) (*task, error) {
 	if err != nil {
 		return nil, err
 	}
-	return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_SMEMBERS, Key: a[1]}, func(w *writer, r *wire.KeyReply) {
+	return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_SMEMBERS, Key: a[1]}, func(w *writer, r *wire.KeyReply) {
 		all := r.GetItems()
 		chosen := &wire.KeyReply{}
 		for _, i := range rand.Perm(len(all))[:min(int64(count), int64(len(all)))] {
@@ -97,8 +97,8 @@ func srandmember(_ *conn, a [][]byte) (*task, error) {
 	})
 }
 
-// scanMembers returns all members at one time, as Redis does for small sets. Each takes items of the
-// answer: a field of a hash takes two.
+// scanMembers returns a handler that replies with all members in one page, as Redis does for small
+// sets. items is the number of reply items per member: 2 for a hash.
 func scanMembers(list wire.KeyOpKind, items int, reply func(*writer, *wire.KeyReply)) func(*conn, [][]byte) (*task, error) {
 	return func(_ *conn, a [][]byte) (*task, error) {
 		op, err := parseScan(a[2:])
@@ -108,7 +108,7 @@ func scanMembers(list wire.KeyOpKind, items int, reply func(*writer, *wire.KeyRe
 		case len(op.GetArgs()) > 1:
 			return nil, errSyntax
 		}
-		return ask(every.Op(list, a[1], 0), func(w *writer, r *wire.KeyReply) {
+		return opTask(every.Op(list, a[1], 0), func(w *writer, r *wire.KeyReply) {
 			found, ok := matching(string(op.GetArgs()[0]), r.GetItems(), items)
 			if !ok {
 				w.err("ERR the pattern is too long for a value of this size")
@@ -125,7 +125,7 @@ func scanMembers(list wire.KeyOpKind, items int, reply func(*writer, *wire.KeyRe
 // user has paid for.
 const matchWorkMin, matchWorkPerByte = 100_000, 32
 
-// matching returns the members that match a pattern. Not ok: that would take too long.
+// matching returns the members that match a pattern. ok is false if that needs too much work.
 func matching(pattern string, members []*wire.KeyReply, items int) (found []*wire.KeyReply, ok bool) {
 	left := matchWorkMin + 2*repliesBytes(members)
 	for m := range slices.Chunk(members, items) {

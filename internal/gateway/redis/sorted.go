@@ -130,9 +130,9 @@ func zadd(_ *conn, a [][]byte) (*task, error) {
 		op.Args = append(op.Args, keyspace.PackScore(f), pairs[i+1])
 	}
 	if op.GetFlags()&keyspace.ScoreAdd != 0 {
-		return ask(op, score)
+		return opTask(op, score)
 	}
-	return ask(op, number)
+	return opTask(op, number)
 }
 
 func zincrby(c *conn, a [][]byte) (*task, error) {
@@ -188,7 +188,7 @@ func zrange(byScore, reverse bool) func(*conn, [][]byte) (*task, error) {
 			r.First, r.Last = limit.First, limit.Last
 		}
 		r.Reverse = reverse
-		return ask(r.Op(opZRange, a[1], 0), reply)
+		return opTask(r.Op(opZRange, a[1], 0), reply)
 	}
 }
 
@@ -199,7 +199,7 @@ func ranged(kind wire.KeyOpKind, parse func(from, to []byte) (keyspace.Range, er
 		if err != nil {
 			return nil, err
 		}
-		return ask(r.Op(kind, a[1], keyspace.RangeCount), number)
+		return opTask(r.Op(kind, a[1], keyspace.RangeCount), number)
 	}
 }
 
@@ -209,7 +209,7 @@ func zrank(flags uint32) func(*conn, [][]byte) (*task, error) {
 		op := &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_ZRANK, Key: a[1], Args: a[2:3], Flags: flags}
 		switch {
 		case len(a) == 3:
-			return ask(op, rank)
+			return opTask(op, rank)
 		case len(a) > 4:
 			return nil, wrongCount(a)
 		case !strings.EqualFold(string(a[3]), "withscore"):

@@ -9,10 +9,11 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// subscriptionsMax bounds those of a connection.
+// subscriptionsMax bounds the subscriptions of a connection.
 const subscriptionsMax = 1 << 14
 
-// Notify takes the events of the log's entry at index, in the order of the log. It does not block.
+// Notify delivers the events of the log entry at index. Calls must be in log order. It does not
+// block.
 func (s *Server) Notify(index uint64, events []keyspace.Event) { s.feed.add(index, events) }
 
 // publish is PUBLISH channel message, or SPUBLISH. As in a cluster of Redis, the reply counts the
@@ -23,7 +24,7 @@ func publish(c *conn, a [][]byte) (*task, error) {
 		channel = append([]byte(shardMark), channel...)
 	}
 	u := c.user
-	return ask(&wire.KeyOp{Kind: opPublish, Key: channel, Args: a[2:3]}, func(w *writer, _ *wire.KeyReply) {
+	return opTask(&wire.KeyOp{Kind: opPublish, Key: channel, Args: a[2:3]}, func(w *writer, _ *wire.KeyReply) {
 		w.number(int64(c.s.audiences.receivers(u, string(channel))))
 	})
 }
@@ -41,19 +42,19 @@ func subscribe(c *conn, a [][]byte) (*task, error) {
 		switch {
 		case len(name) > wire.KeyBytesMax:
 			return nil, errKeySize
-		case !c.mayHear(string(name)):
+		case !c.maySubscribe(string(name)):
 			return nil, errNoChannel
 		}
 	}
 	c.work += len(names) * workName
 	replied := make(chan struct{})
-	t := &task{after: func(*conn) { close(replied) }} // what follows is parsed for a subscriber
+	t := &task{after: func(*conn) { close(replied) }} // later commands are parsed in subscriber mode
 	t.reply = func(w *writer, _ []*wire.KeyReply) {
 		s := c.subscriber()
 		s.resp3, s.user = w.resp3, c.user
 		c.subscribedAs.Store(c.credential.Load())
 		if s.agent {
-			w.pong(strconv.AppendUint(nil, s.place(), 10)) // where they begin, also at another node
+			w.pong(strconv.AppendUint(nil, s.place(), 10)) // the position from which the agent can resume at another node
 		}
 		for _, name := range names {
 			if set := s.sets[kind]; set[string(name)] == nil {
@@ -75,9 +76,9 @@ func subscribe(c *conn, a [][]byte) (*task, error) {
 
 var errNoChannel = refusal("NOPERM No permissions to access a channel")
 
-// mayHear reports whether the user may subscribe to a channel or pattern. Of events of keys users
-// with a prefix get those of their own; see hears.
-func (c *conn) mayHear(name string) bool {
+// maySubscribe reports whether the user may subscribe to a channel or pattern. Any user may
+// subscribe to key events; see mayReceive.
+func (c *conn) maySubscribe(name string) bool {
 	return strings.HasPrefix(strings.TrimPrefix(name, shardMark), c.user.prefix) || strings.HasPrefix(name, keyEvents)
 }
 
@@ -112,14 +113,14 @@ func unsubscribe(c *conn, a [][]byte) (*task, error) {
 	}}, nil
 }
 
-// only reports whether the client may send nothing but what concerns its subscriptions: in RESP2
-// other replies look like messages.
+// only reports whether the client is restricted to subscriberCommands, because in RESP2 other
+// replies look like messages.
 func (s *subscriber) only(resp3 bool) bool { return !resp3 && s.count() > 0 }
 
-// subscriberCommands are those that it may send.
+// subscriberCommands are the commands that a subscribed RESP2 client may send.
 var subscriberCommands = []string{"subscribe", "unsubscribe", "psubscribe", "punsubscribe", "ssubscribe", "sunsubscribe", "ping", "quit"}
 
-// push begins n parts that no command asked for: in RESP2 they look like a reply.
+// push begins a push of n elements, which in RESP2 is an array.
 func (w *writer) push(n int) {
 	if w.resp3 {
 		w.head('>', int64(n))
@@ -128,7 +129,7 @@ func (w *writer) push(n int) {
 	w.array(n)
 }
 
-// changed confirms a change of one subscription, and says how many there are now.
+// changed confirms a subscribe or unsubscribe, with the resulting number of subscriptions.
 func (w *writer) changed(kind string, name []byte, count int) {
 	w.push(3)
 	w.text(kind)
@@ -140,8 +141,8 @@ func (w *writer) changed(kind string, name []byte, count int) {
 	w.number(int64(count))
 }
 
-// batonFollow is what an agent sends before it subscribes for a client: the place in the log of the
-// last message that the client has had, or 0.
+// batonFollow handles BATON.FOLLOW, which an agent sends before it subscribes for a client. The
+// argument is the log position of the client's last message, or 0.
 func batonFollow(c *conn, a [][]byte) (*task, error) {
 	at, err := strconv.ParseUint(string(a[1]), 10, 64)
 	if err != nil || c.sub != nil {
@@ -164,14 +165,14 @@ func batonFollow(c *conn, a [][]byte) (*task, error) {
 	}}, nil
 }
 
-// subscriberPing is the PING of a client that has subscribed. An agent's reaches the leader: it has
-// to know whether this node has news. It is also what messages begin after, as the agent may have
-// had to subscribe in several steps.
+// subscriberPing handles the PING of a subscribed client. An agent's PING runs a query, which
+// verifies that this node reaches the leader. It also starts the delivery of messages, because the
+// agent may have subscribed in several steps.
 func subscriberPing(c *conn, text []byte) (*task, error) {
 	if !c.sub.agent {
-		return say(func(w *writer) { w.pong(text) })
+		return localTask(func(w *writer) { w.pong(text) })
 	}
-	return ask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_EXISTS, Key: []byte(c.user.prefix + "x")}, func(w *writer, _ *wire.KeyReply) {
+	return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_EXISTS, Key: []byte(c.user.prefix + "x")}, func(w *writer, _ *wire.KeyReply) {
 		w.pong(strconv.AppendUint(nil, c.sub.place(), 10))
 		c.sub.begin()
 	})
@@ -183,5 +184,5 @@ func (w *writer) pong(text []byte) {
 	w.bulk(text)
 }
 
-// errMissed is what an agent reads where a node does not have all messages that it needs.
+// errMissed is the error reply to an agent when the node lacks messages that the agent needs.
 const errMissed = agentError + "missed"

@@ -6,8 +6,7 @@ import (
 	"time"
 )
 
-// subscriber is a connection that has subscribed to channels. Its connection's mu guards what
-// changes; only the connection's own goroutine changes it.
+// subscriber is the subscription state of a connection. c.mu guards its mutable fields.
 type subscriber struct {
 	c     *conn
 	sets  map[string]map[string]*user // the names and who subscribed, by the kind of command
@@ -18,13 +17,13 @@ type subscriber struct {
 	// On a node:
 	begun bool
 	next  int    // number of the next message of the feed
-	after uint64 // the place of the last message that an agent has had
-	agent bool   // an agent reads: it also gets the place of each message
+	after uint64 // log position of the last message that the agent received
+	agent bool   // the client is an agent, which also gets each message's log position
 	// On an agent:
 	relay *relay
 }
 
-// subscriber returns c.sub, which it makes at first. c.mu is held.
+// subscriber returns c.sub, and creates it on first use. c.mu is held.
 func (c *conn) subscriber() *subscriber {
 	if c.sub == nil {
 		c.sub = &subscriber{c: c, user: c.user, sets: map[string]map[string]*user{}, over: make(chan struct{}), next: c.s.feed.end()}
@@ -40,7 +39,8 @@ var subscriptionKinds = []string{"subscribe", "psubscribe", "ssubscribe"}
 
 func (s *subscriber) count() int { return s.countOf("subscribe") + s.countOf("ssubscribe") }
 
-// countOf returns the number that confirms a change: Redis counts sharded channels by themselves.
+// countOf returns the subscription count for a confirmation. Redis counts sharded channels
+// separately.
 func (s *subscriber) countOf(kind string) int {
 	switch {
 	case s == nil:
@@ -59,8 +59,8 @@ func (s *subscriber) begin() {
 	}
 }
 
-// send sends messages until the connection is over. A client that has fallen behind is
-// disconnected: so it knows that it has missed some.
+// send sends messages until the connection closes. A client that falls behind is disconnected, so
+// that it notices the gap.
 func (s *subscriber) send() {
 	c := s.c
 	for {
@@ -95,7 +95,7 @@ func (s *subscriber) deliver(list []message) bool {
 	defer s.c.mu.Unlock()
 	s.user.pay(&s.user.deliveries, workWake+len(list)*workArgument)
 	for _, m := range list {
-		if m.at <= s.after || !s.hears(&m) {
+		if m.at <= s.after || !s.mayReceive(&m) {
 			continue
 		}
 		if !s.write(&m) {
@@ -109,11 +109,11 @@ func (s *subscriber) deliver(list []message) bool {
 // closeIfBehind disconnects the client if the feed drops message number next before sent is closed.
 // Clients that do not read would otherwise keep large messages in memory, each its own.
 func (s *subscriber) closeIfBehind(next int, sent <-chan struct{}) {
-	look := time.NewTicker(time.Second)
-	defer look.Stop()
+	ticker := time.NewTicker(time.Second)
+	defer ticker.Stop()
 	for !s.c.s.feed.dropped(next) {
 		select {
-		case <-look.C:
+		case <-ticker.C:
 		case <-sent:
 			return
 		}
@@ -121,24 +121,24 @@ func (s *subscriber) closeIfBehind(next int, sent <-chan struct{}) {
 	_ = s.c.Close()
 }
 
-// place returns the place in the log up to which the client has had all messages, 0 if it has fallen
+// place returns the log position up to which the client has all messages, or 0 if it has fallen
 // behind. c.mu is held.
 func (s *subscriber) place() uint64 {
 	applied := s.c.s.cfg.Applied() // the messages of all entries before it are in the feed
 	return s.c.s.feed.before(s.next, max(applied, 1)<<placeBits-1)
 }
 
-// hears reports whether the message is meant for the client's user.
-func (s *subscriber) hears(m *message) bool {
+// mayReceive reports whether the client's user may receive the message.
+func (s *subscriber) mayReceive(m *message) bool {
 	if !m.ofKey || s.user.prefix == "" {
 		return strings.HasPrefix(strings.TrimPrefix(m.channel, shardMark), s.user.prefix)
 	}
 	return strings.HasPrefix(m.text, s.user.prefix) && strings.HasPrefix(m.channel, keyEvents+"0__")
 }
 
-// write writes a message, once for each subscription that it meets. An agent gets it once, with its
-// place, and does the same for its client: if the agent had a part of it, it could not go on. It reports
-// false if the connection is over.
+// write writes a message once for each matching subscription. An agent gets a single copy with its
+// log position and expands it for its client, because it could not resume between copies. write
+// reports false if the connection must close.
 func (s *subscriber) write(m *message) bool {
 	var copies [][]string
 	if s.sets["subscribe"][m.channel] != nil {
@@ -153,7 +153,7 @@ func (s *subscriber) write(m *message) bool {
 	}
 	s.user.match(&s.user.deliveries, work, func() {
 		for pattern := range s.sets["psubscribe"] {
-			if meets(pattern, m.channel) {
+			if patternMatches(pattern, m.channel) {
 				copies = append(copies, []string{"pmessage", pattern, m.channel, m.text})
 			}
 		}

@@ -10,11 +10,12 @@ import (
 // command is a row of the command table.
 type command struct {
 	name string
-	// arity is as Redis counts it, with the command's name; negative: at least so many arguments.
+	// arity is the argument count as in Redis, including the command's name. A negative arity is a
+	// minimum.
 	arity int
-	// keys are the places of its first and last key, as COMMAND lists them.
+	// keys are the positions of the first and last key, as COMMAND lists them.
 	keys [2]int
-	// parse makes the task. Its error is what the client reads.
+	// parse returns the command's task, or an error reply.
 	parse func(c *conn, args [][]byte) (*task, error)
 	// differs says how the command differs from Redis, for docs/redis/commands.md.
 	differs string
@@ -91,10 +92,10 @@ func stringCommands() []command {
 func keyCommands() []command {
 	const withPrefix = "A user with a prefix needs a pattern that begins with it, and cannot use the command within `MULTI`."
 	return []command{
-		{"exists", -2, many, each(wire.KeyOpKind_KEY_OP_KIND_EXISTS), inSteps},
-		{"touch", -2, many, each(wire.KeyOpKind_KEY_OP_KIND_EXISTS), inSteps},
-		{"del", -2, many, each(opDelete), inSteps},
-		{"unlink", -2, many, each(opDelete), inSteps},
+		{"exists", -2, many, sumPerKey(wire.KeyOpKind_KEY_OP_KIND_EXISTS), inSteps},
+		{"touch", -2, many, sumPerKey(wire.KeyOpKind_KEY_OP_KIND_EXISTS), inSteps},
+		{"del", -2, many, sumPerKey(opDelete), inSteps},
+		{"unlink", -2, many, sumPerKey(opDelete), inSteps},
 		{"type", 2, one, typeOf, ""},
 		{"rename", 3, [2]int{1, 2}, rename, ""},
 		{"ttl", 2, one, ttl(1000), ""},

@@ -9,7 +9,7 @@ import (
 
 // task is one command of a client, from its arrival to its reply.
 type task struct {
-	// ops run all at one time. reply makes what the client reads of their answers.
+	// ops run atomically. reply writes the client's reply from their results.
 	ops   []*wire.KeyOp
 	reply func(*writer, []*wire.KeyReply)
 	// forward, where set, is a query or write of an agent.
@@ -18,7 +18,7 @@ type task struct {
 	run func(*conn, *writer) error
 	// script, where set, is run with the keys of ops.
 	script *scriptCall
-	// start, where set, brings the answer otherwise.
+	// start, if set, produces the result instead of ops.
 	start func(done func(*wire.KeyAnswer, error))
 	// after runs once the reply is written. Later commands are parsed only then.
 	after func(*conn)
@@ -26,10 +26,10 @@ type task struct {
 	alone bool
 	// transaction: the task is an EXEC.
 	transaction bool
-	// invalidate, if not nil, names the keys that the client must not cache; see tracking.
+	// invalidate, if not nil, lists the keys that the client must not cache; see tracking.
 	invalidate [][]byte
 
-	size    int // of the command, and of what else its reply is made of
+	size    int // bytes of the command and of other data that its reply needs
 	held    int // see conn.keep
 	resp3   bool
 	user    *user
@@ -51,8 +51,8 @@ func publishes(op *wire.KeyOp) bool { return op.GetKind() == opPublish }
 
 var errNotPermitted error = wire.Errorf(wire.Code_NOT_AUTHORISED, "the user may not use these keys")
 
-// permits reports whether all keys of ops have the user's prefix. Operations on all keys are
-// refused to a user with a prefix, but for a lone SCAN whose pattern begins with it; see scanOwn.
+// permits reports whether all keys of ops have the user's prefix. A user with a prefix may not run
+// operations on all keys, except a single SCAN whose pattern begins with the prefix; see scanOwn.
 func (u *user) permits(ops []*wire.KeyOp) bool {
 	foreign := func(name []byte) bool { return !bytes.HasPrefix(name, []byte(u.prefix)) }
 	return u.prefix == "" || !slices.ContainsFunc(ops, func(op *wire.KeyOp) bool {
@@ -72,8 +72,7 @@ func namesAll(op *wire.KeyOp) bool {
 	return false
 }
 
-// keysOf returns the keys that an operation names. A channel is none, but counts as one for the
-// permissions of users.
+// keysOf returns the keys that an operation names. A channel counts as a key, for permission checks.
 func keysOf(op *wire.KeyOp) [][]byte {
 	switch {
 	case op.GetKind() == wire.KeyOpKind_KEY_OP_KIND_RENAME && len(op.GetArgs()) > 0:

@@ -28,7 +28,7 @@ func clientTracking(c *conn, options [][]byte) (*task, error) {
 	default:
 		return nil, errTracking
 	}
-	return sayOK()
+	return okTask()
 }
 
 // clientCaching is CLIENT CACHING YES.
@@ -37,10 +37,10 @@ func clientCaching(c *conn, options [][]byte) (*task, error) {
 		return nil, errTracking
 	}
 	c.tracking.caching = true
-	return sayOK()
+	return okTask()
 }
 
-// track has the reply of t invalidated, if the client is about to cache it.
+// track adds an invalidation to the reply of t, if the client is about to cache it.
 func (c *conn) track(cmd *command, args [][]byte, t *task) {
 	if c.tracking.caching && cmd.name != "client" && !c.tx.open {
 		c.tracking.caching = false

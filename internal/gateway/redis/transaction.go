@@ -26,8 +26,7 @@ type queuedCommand struct {
 	args [][]byte
 }
 
-// underWay reports whether the client is within a transaction, which another connection could
-// not go on with.
+// underWay reports whether the client has sent WATCH or MULTI, whose state a reconnect would lose.
 func (tx *transaction) underWay() bool { return tx.open || tx.watched != nil }
 
 // transactionCommands run at once after MULTI, and unqueuedCommands are refused there.
@@ -82,7 +81,7 @@ func watch(c *conn, a [][]byte) (*task, error) {
 
 func unwatch(c *conn, _ [][]byte) (*task, error) {
 	c.tx = transaction{}
-	return sayOK()
+	return okTask()
 }
 
 func multi(c *conn, _ [][]byte) (*task, error) {
@@ -90,7 +89,7 @@ func multi(c *conn, _ [][]byte) (*task, error) {
 		return nil, refusal("ERR MULTI calls can not be nested")
 	}
 	c.tx.open = true
-	return sayOK()
+	return okTask()
 }
 
 func discard(c *conn, _ [][]byte) (*task, error) {
@@ -100,7 +99,7 @@ func discard(c *conn, _ [][]byte) (*task, error) {
 	return unwatch(c, nil)
 }
 
-// exec makes one task of all queued commands: their operations run at one place of the log.
+// exec returns one task for all queued commands, whose operations run atomically.
 func exec(c *conn, _ [][]byte) (*task, error) {
 	tx := c.tx
 	if !tx.open {
@@ -170,8 +169,7 @@ func (c *conn) parseQueued(commands []queuedCommand, t *task) []*task {
 	return queued
 }
 
-// onDraft makes the transaction t run on copies of its keys, as a script does: the log has no
-// scripts.
+// onDraft makes the transaction t run on a keyspace.Draft, because the log cannot run scripts.
 func (c *conn) onDraft(t *task, watched []*wire.KeyOp, queued []*task) {
 	if slices.ContainsFunc(t.ops, namesAll) {
 		t.err = unsupported("ERR a command for all keys beside a script")

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// user holds all that the connections of one user share at this gateway, and that other users can
-// neither see nor use up. Users with the same prefix have the same rights and count as one.
+// user holds the state that one user's connections share at this gateway, isolated from other users.
+// Users with the same prefix have the same rights and count as one.
 type user struct {
 	s      *Server
 	prefix string // of its keys and channels; empty: it may use all
@@ -17,15 +17,15 @@ type user struct {
 	// light and heavy admit its requests to the cluster. They are separate, so that ordinary
 	// requests do not wait for the pause behind an expensive request.
 	light, heavy *gate
-	// commands paces the gateway's own work for its commands, and deliveries the work for its
-	// subscribers. processors bounds how many of its scripts run at once, and matchers how
-	// many long matches of patterns, which scripts may wait for.
+	// commands paces the gateway's own work for the user's commands, and deliveries the work for its
+	// subscribers. processors bounds its concurrent scripts, and matchers its concurrent long
+	// pattern matches, which scripts may wait for.
 	commands, deliveries pacer
 	processors, matchers chan struct{}
 
 	scripts  scripts
 	audience audience
-	listing  sync.Mutex // lets it list the channels of all nodes once at a time
+	listing  sync.Mutex // serializes its listings of the channels of all nodes
 
 	// checkedAt and wasContended cache the result of Config.Contended.
 	checkedAt    atomic.Int64
@@ -70,8 +70,8 @@ func (u *user) pay(p *pacer, work int) {
 	}
 }
 
-// stretch returns the work to pay for an uninterrupted computation. One that takes milliseconds delays
-// the goroutines of other users, so it has to be rare.
+// stretch returns the work to charge for an uninterrupted computation. Computations of milliseconds
+// delay other users' goroutines, so they cost up to 16 times more.
 func stretch(work int) int { return work * min(max(work/1_000_000, 1), 16) }
 
 // compute runs fn, which may take milliseconds and returns its work, on one of the user's
@@ -110,7 +110,7 @@ func (s *Server) admit(c *conn, prefix string) bool {
 	return true
 }
 
-// release counts a connection less for u, which may be nil. s.mu is held.
+// release decrements the connection count of u, which may be nil. s.mu is held.
 func (s *Server) release(u *user) {
 	if u == nil {
 		return
