@@ -20,14 +20,14 @@ import (
 type access struct {
 	w *Worker
 
-	mu         sync.Mutex // is taken after a session's
+	mu         sync.Mutex // lock order: session.mu, then this
 	byIdentity map[string]map[*attachment]*session
 	listeners  [2]map[string]int // by identity, and by address
 }
 
 var (
-	// errCheckAgain refuses a client because of the local state machine, which may lag. The
-	// client's next attach gets the final answer.
+	// errCheckAgain refuses a client because of the local state machine, which
+	// may lag. The client's next attach gets the final result.
 	errCheckAgain   = wire.Errorf(wire.Code_RETRY, "the client's access may have ended: attach again")
 	errGrantExpired = wire.Errorf(wire.Code_TOKEN_EXPIRED, "the client's credentials have expired: attach with new ones")
 )
@@ -125,7 +125,8 @@ func (a *access) confirm(ctx context.Context, session string, g *wire.Grant) err
 	return wire.Errorf(wire.Code_REVOKED, "%s", refusal(wire.Code_REVOKED))
 }
 
-// checkListener returns why a listener that was just added may not stay.
+// checkListener returns an error if a listener that was just added lacks access
+// or exceeds a quota.
 func (a *access) checkListener(session string, g *wire.Grant) *wire.Error {
 	if !a.valid(session, g) {
 		return errCheckAgain
@@ -159,7 +160,7 @@ func (a *access) visit(id, identity string, f func(*session, []*attachment)) {
 		a.mu.Unlock()
 		sessions = slices.Collect(maps.Keys(set))
 	default:
-		sessions = a.w.all()
+		sessions = a.w.allSessions()
 	}
 	for _, s := range sessions {
 		s.mu.Lock()

@@ -45,7 +45,7 @@ func TestListenerOfAFormerSession(t *testing.T) {
 	row.Epoch++
 	row.FirstEpoch = row.GetEpoch()
 	s.mu.Lock()
-	s.remake(&wire.Result{Row: row, Position: s.act.last + 1})
+	s.rebuild(&wire.Result{Row: row, Position: s.act.last + 1})
 	s.mu.Unlock()
 	listener.bye(wire.Code_MOVED)
 }

@@ -2,14 +2,16 @@ package worker
 
 import "github.com/baton-cluster/baton/internal/wire"
 
-// A client acknowledges replies and pushes with its next request, or with a frame for
-// that alone. The last replies of an idle client therefore stay in its share of the reply cache.
+// A client acknowledges replies and pushes with its next request, or with a
+// PushAck frame. The last replies of an idle client therefore stay in its share
+// of the reply cache.
 
-// roomFor reports whether the client's share of the reply cache has room for the reply to r,
-// beside the replies to the group that r joins and without those that r acknowledges. s.mu is held.
-func (s *session) roomFor(q *queue, g *group, r *request) bool {
+// hasReplyRoom reports whether the client's share of the reply cache has room
+// for the reply to r. It counts the replies to batch b, which r joins, but not
+// the replies that r acknowledges. s.mu is held.
+func (s *session) hasReplyRoom(q *queue, b *batch, r *request) bool {
 	replies := s.act.windows[q.att.name].replies
-	kept := len(g.reqs) + len(replies)
+	kept := len(b.reqs) + len(replies)
 	if kept < wire.RepliesMax || r.cancel {
 		return true
 	}
@@ -18,7 +20,7 @@ func (s *session) roomFor(q *queue, g *group, r *request) bool {
 			kept--
 		}
 	}
-	for _, before := range g.reqs {
+	for _, before := range b.reqs {
 		if before.seq < r.ack {
 			kept--
 		}
@@ -26,16 +28,17 @@ func (s *session) roomFor(q *queue, g *group, r *request) bool {
 	return kept < wire.RepliesMax
 }
 
-// noRoom refuses a request whose reply could not be kept, before anything of it
-// has run, and asks the client for an acknowledgement. s.mu is held.
-func (s *session) noRoom(q *queue, r *request) {
+// refuseCacheFull refuses a request, before it runs, because its reply could
+// not be cached, and requests an acknowledgement from the client. s.mu is held.
+func (s *session) refuseCacheFull(q *queue, r *request) {
 	delete(q.bySeq, r.seq)
 	s.reply(q, r, &wire.Response{Code: wire.Code_REPLY_CACHE_FULL, Message: refusal(wire.Code_REPLY_CACHE_FULL)})
 	s.requestAck(q)
 	s.runReads(q)
 }
 
-// requestAck asks a client which replies and pushes it has received. s.mu is held.
+// requestAck requests an acknowledgement of replies and pushes from a client.
+// s.mu is held.
 func (s *session) requestAck(q *queue) {
 	if !q.ackWanted {
 		q.ackWanted = true
@@ -62,23 +65,24 @@ func (s *session) requestAckOfLargeReplies(q *queue) {
 	}
 }
 
-// acknowledged notes how far the client has received pushes and replies, and
-// proposes it when no write waits that will carry it. s.mu is held.
-func (s *session) acknowledged(q *queue, f *wire.PushAck) {
-	s.hasReceived(q, f.GetSeq())
+// handleAck records which pushes and replies the client has received, and
+// proposes an Ack unless a queued write will carry the acknowledgement. s.mu is
+// held.
+func (s *session) handleAck(q *queue, f *wire.PushAck) {
+	s.notePushAck(q, f.GetSeq())
 	q.acked = max(q.acked, f.GetAck())
 	if q.att.listens {
 		return
 	}
-	if len(s.act.numbers) > roomFrom && !q.ackWanted {
-		s.acknowledgedByAll()
+	if len(s.act.numbers) > ownAcksMax && !q.ackWanted {
+		s.proposeJointAck()
 		return
 	}
 	if q.acking {
 		return
 	}
 	if !s.owesAck(q) || len(q.waiting) > 0 {
-		q.ackWanted = false // it has said; if that leads to nothing, the next refusal asks again
+		q.ackWanted = false // the client has responded; if that frees nothing, the next refusal requests again
 		return
 	}
 	q.acking = true
@@ -103,7 +107,7 @@ func (s *session) acknowledged(q *queue, f *wire.PushAck) {
 				s.stale = true
 				return
 			}
-			s.act.received(ack.GetClient(), ack.GetPushAck())
+			s.act.ackPushes(ack.GetClient(), ack.GetPushAck())
 			if win := s.act.windows[q.att.name]; win != nil {
 				s.act.acknowledge(win, ack.GetAck())
 			}
@@ -112,17 +116,17 @@ func (s *session) acknowledged(q *queue, f *wire.PushAck) {
 	})
 }
 
-// hasReceived notes how far the client has received the pushes, and sends it those that
-// waited for that. s.mu is held.
-func (s *session) hasReceived(q *queue, seq uint64) {
+// notePushAck records that the client has received the pushes up to seq, and
+// sends the pushes that flow control held back. s.mu is held.
+func (s *session) notePushAck(q *queue, seq uint64) {
 	q.received = max(q.received, seq)
-	if q.att.heard = max(q.att.heard, seq); q.att.sent+1 < s.act.next && !s.stale && s.freeze == nil {
+	if q.att.pushAcked = max(q.att.pushAcked, seq); q.att.sent+1 < s.act.next && !s.stale && s.freeze == nil {
 		s.sendPushes(q.att)
 	}
 }
 
-// owesAck reports whether the log should hear of what the client has received:
-// there are pushes that wait for it, or it was asked to acknowledge its replies.
+// owesAck reports whether the client's acknowledgements are worth committing:
+// they cover pushes in the outbox, or the worker requested them for replies.
 func (s *session) owesAck(q *queue) bool {
 	win := s.act.windows[q.att.name]
 	if win == nil {
@@ -132,27 +136,27 @@ func (s *session) owesAck(q *queue) bool {
 }
 
 const (
-	// roomFrom is how many clients may each have their acknowledgements committed. With more,
-	// there would be more acknowledgements than messages.
-	roomFrom = 4
-	// roomAcksFrom is how many pushes a room of more clients keeps before it is worth a
-	// command that all have received them.
-	roomAcksFrom = wire.OutboxMax / 4
+	// ownAcksMax is the most members for which each acknowledgement is committed
+	// separately. With more, there would be more acknowledgements than messages.
+	ownAcksMax = 4
+	// jointAckPushesMin is how many pushes all members of a larger session must
+	// have received before their acknowledgements are committed.
+	jointAckPushesMin = wire.OutboxMax / 4
 )
 
-// acknowledgedByAll proposes what the members of a room have received, once that
-// frees a good part of the outbox. A member that receives nothing does not matter: the
-// oldest pushes give way when the outbox is full. s.mu is held.
-func (s *session) acknowledgedByAll() {
-	if s.roomAcking || len(s.act.outbox) < roomAcksFrom || s.receivedByAll() < s.act.outbox[roomAcksFrom-1].GetSeq() {
+// proposeJointAck proposes the acknowledgements of all members together, once
+// that frees jointAckPushesMin pushes. A member that receives nothing does no
+// harm: a full outbox drops its oldest pushes. s.mu is held.
+func (s *session) proposeJointAck() {
+	if s.jointAckQueued || len(s.act.outbox) < jointAckPushesMin || s.receivedByAll() < s.act.outbox[jointAckPushesMin-1].GetSeq() {
 		return
 	}
-	s.roomAcking = true
+	s.jointAckQueued = true
 	var cmds []*wire.Command
 	s.enqueue(op{
 		park: true,
 		build: func(s *session) []*wire.Command {
-			s.roomAcking = false
+			s.jointAckQueued = false
 			if s.act == nil {
 				return nil
 			}
@@ -175,15 +179,15 @@ func (s *session) acknowledgedByAll() {
 					s.stale = true
 					return
 				}
-				s.act.received(cmds[i].GetAck().GetClient(), cmds[i].GetAck().GetPushAck())
+				s.act.ackPushes(cmds[i].GetAck().GetClient(), cmds[i].GetAck().GetPushAck())
 				s.act.change, s.act.last = r.GetAfter(), r.GetPosition()
 			}
 		},
 	})
 }
 
-// receivedByAll returns up to where all attached clients say that they have received the
-// pushes.
+// receivedByAll returns the highest push that all attached clients have
+// acknowledged.
 func (s *session) receivedByAll() uint64 {
 	low := s.act.next - 1
 	for name := range s.act.numbers {

@@ -9,9 +9,9 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// activation is the row of a session that this worker serves. It is made from
-// the result of a committed command and advanced only by results that follow
-// it without a gap.
+// activation is the in-memory copy of the row of a session that this worker
+// serves. It is built from the result of a committed command, and advanced only
+// by results that follow it without a gap.
 type activation struct {
 	epoch uint64
 	owner *wire.Owner // this worker, as the incarnation that serves
@@ -20,31 +20,31 @@ type activation struct {
 	// change; nothing uncommitted is ever in them.
 	change                    uint64
 	state                     *btree.Map[string, []byte]
-	queried                   *btree.Map[string, []byte] // a copy of state for queries; nil: none has come since the last change
+	queried                   *btree.Map[string, []byte] // a copy of state for queries; nil until the first query after a change
 	bytes                     int                        // of keys and values
 	windows                   map[string]*window
 	outbox                    []*wire.Push
 	next                      uint64            // seq of the next push
-	offered                   uint64            // what next was when all listeners were last sent their pushes
-	sent                      *wire.ServerFrame // with the push that was sent last: thousands may listen to it
+	offered                   uint64            // the value of next when pushes were last sent to all listeners
+	sent                      *wire.ServerFrame // the frame of the last push, shared by all its recipients
 	alarms                    []*wire.Alarm     // in no order
 	ttlUS                     uint64            // 0: the session is shared
 	firstEpoch, secretVersion uint64            // as in the row, when the activation began
 	opener                    string            // identity of the client that opened the session
 
-	// numbers are the attachments on record: client instance → number.
+	// numbers holds the attachments in the row: client instance → number.
 	numbers map[string]uint64
 
 	first, last uint64 // positions of the first and last command seen committed
 
-	// streamsSince is an epoch since which every change of owner was a move that
-	// brought all byte streams along, at most this one.
+	// streamsSince is the earliest epoch since which every change of owner was a
+	// move that carried all byte streams. It is at most epoch.
 	streamsSince uint64
 
-	// lostTwice: the owners before this one were lost soon after each other. since is the
-	// log time at which the activation was made. See rerun.go.
+	// lostTwice is set if the two previous owners crashed soon after each other.
+	// since is the log time at which the activation was built. See rerun.go.
 	lostTwice bool
-	lostRun   uint64 // the handler that the owner before this one noted last, if it was lost then
+	lostRun   uint64 // the handler that the previous owner had recorded when it crashed
 	since     uint64
 }
 
@@ -64,7 +64,7 @@ type window struct {
 	ack     uint64
 	pushAck uint64
 	replies map[uint64]*wire.Reply
-	// identity is who the client is, by the application's authorization.
+	// identity is the client's identity, from the application's authorization.
 	identity string
 }
 
@@ -140,7 +140,7 @@ func (a *activation) advance(cmd *wire.Command, res *wire.Result) {
 		}
 	}
 	a.record(client, w.GetSeq(), w.GetAck(), w.GetReply())
-	a.received(w.GetClient(), w.GetPushAck())
+	a.ackPushes(w.GetClient(), w.GetPushAck())
 	for _, p := range w.GetPushes() {
 		a.outbox = append(a.outbox, &wire.Push{Seq: a.next, Payload: p})
 		a.next++
@@ -148,7 +148,8 @@ func (a *activation) advance(cmd *wire.Command, res *wire.Result) {
 	a.trimOutbox()
 }
 
-// trimOutbox drops the oldest pushes beyond what the log keeps.
+// trimOutbox drops the oldest pushes beyond the outbox's limits, as the store
+// does.
 func (a *activation) trimOutbox() {
 	kept, bytes := len(a.outbox), 0
 	for ; kept > 0 && len(a.outbox)-kept < wire.OutboxMax; kept-- {
@@ -159,7 +160,7 @@ func (a *activation) trimOutbox() {
 	a.outbox = a.outbox[kept:]
 }
 
-// identity returns who a client is, by the application's authorization.
+// identity returns a client's identity, from the application's authorization.
 func (a *activation) identity(client string) string {
 	if win := a.windows[client]; win != nil {
 		return win.identity
@@ -167,8 +168,8 @@ func (a *activation) identity(client string) string {
 	return ""
 }
 
-// version is the state as of now. It never changes, and all queries between two
-// writes share it. The session's mutex is held.
+// version returns an immutable copy of the current state. All queries between
+// two writes share it. The session's mutex is held.
 func (a *activation) version() *btree.Map[string, []byte] {
 	if a.queried == nil {
 		a.queried = a.state.Copy()
@@ -192,8 +193,8 @@ func (a *activation) put(c *wire.Change) {
 	}
 }
 
-// firstPush returns the seq of the first push that a client gets which has been sent
-// those up to sent.
+// firstPush returns the seq of the next push for a client that has been sent
+// all pushes up to sent.
 func (a *activation) firstPush(sent uint64) uint64 {
 	for _, p := range a.outbox {
 		if p.GetSeq() > sent {
@@ -203,7 +204,8 @@ func (a *activation) firstPush(sent uint64) uint64 {
 	return a.next
 }
 
-// record notes a settled seq in the client's window.
+// record stores the reply to seq in the client's window, and drops the replies
+// below ack.
 func (a *activation) record(client []byte, seq, ack uint64, reply *wire.Reply) {
 	win := a.windows[string(client)]
 	if win == nil {
@@ -226,10 +228,11 @@ func (a *activation) acknowledge(win *window, ack uint64) {
 	}
 }
 
-// received drops pushes that every attached client has.
-func (a *activation) received(client []byte, pushAck uint64) {
+// ackPushes records a client's acknowledgement of pushes, and drops the pushes
+// that every attached client has received.
+func (a *activation) ackPushes(client []byte, pushAck uint64) {
 	win := a.windows[string(client)]
-	pushAck = min(pushAck, a.next-1) // what was not sent cannot be acknowledged
+	pushAck = min(pushAck, a.next-1) // a push that was not sent cannot be acknowledged
 	if win == nil || pushAck <= win.pushAck {
 		return
 	}

@@ -13,24 +13,26 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// Alarms run a handler at the session's owner at a log time. They are part of the session's
-// row, so they move with it and survive its owner. The outcome of the handler and the end
-// of the alarm are one command: that is why an alarm takes effect once.
+// Alarms run a handler at the session's owner at a log time. They are part of
+// the session's row, so they move with it and survive its owner. One command
+// commits the handler's outcome and removes the alarm, so an alarm takes effect
+// once.
 //
-// A session that is served here has a timer for its first alarm. One that no client is
-// attached to is activated a moment before its alarm is due.
+// An active session has a timer for its first alarm. A session without clients
+// is activated shortly before its alarm is due.
 
 const (
-	// alarmsEvery is how often the local state machine is asked which alarms are due soon.
+	// alarmsEvery is how often the local state machine is polled for alarms that
+	// are due soon.
 	alarmsEvery = 100 * time.Millisecond
-	// alarmAhead is how long before its alarm is due a session is activated, and how long
-	// before it stays so without a client.
+	// alarmAhead is how long before an alarm is due its session is activated, or
+	// kept active, without a client.
 	alarmAhead = time.Second
-	// alarmsAtOnce bounds the sessions that are looked at each time.
+	// alarmsAtOnce bounds the sessions that one poll returns.
 	alarmsAtOnce = 4096
-	// alarmRetry is how soon a handler runs again whose outcome did not get into the log.
-	// While the byte budget or a quota refuses it, the pauses double, up to alarmRetryMax: each run
-	// costs an entry of the log.
+	// alarmRetry is the delay before a handler runs again if its outcome was not
+	// committed. While the byte budget or a quota refuses it, the pauses double,
+	// up to alarmRetryMax: each run costs an entry of the log.
 	alarmRetry    = time.Second
 	alarmRetryMax = time.Minute
 )
@@ -69,10 +71,11 @@ func (tx *Tx) CancelAlarm(name string) {
 	}
 }
 
-// alarms is what a worker keeps of sessions that are served for their alarms alone.
+// alarms tracks the sessions that are active without an attached client, so
+// that watchAlarms can deactivate them.
 type alarms struct {
 	mu sync.Mutex
-	// alone are the sessions that are active without a client.
+	// alone holds their ids.
 	alone map[string]bool
 }
 
@@ -85,7 +88,7 @@ func (a *alarms) add(session string) {
 	a.alone[session] = true
 }
 
-func (a *alarms) take() []string {
+func (a *alarms) drain() []string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	ids := make([]string, 0, len(a.alone))
@@ -96,17 +99,17 @@ func (a *alarms) take() []string {
 	return ids
 }
 
-// watchAlarms activates the sessions whose alarms are due soon, and lets go of those that
-// nothing needs any more.
+// watchAlarms activates the sessions whose alarms are due soon, and deactivates
+// idle sessions.
 func (w *Worker) watchAlarms() {
 	for env.Sleep(w.ctx, w.cfg.Clock, alarmsEvery) == nil {
-		for _, id := range w.alarms.take() {
+		for _, id := range w.alarms.drain() {
 			if s := w.lookup(id); s != nil {
 				s.mu.Lock()
 				if s.busy || s.freeze != nil {
 					w.alarms.add(id)
 				} else {
-					s.unattended()
+					s.dropIfIdle()
 				}
 				s.mu.Unlock()
 			}
@@ -119,7 +122,7 @@ func (w *Worker) watchAlarms() {
 		w.cfg.View(func(st *store.Store) { due = st.DueAlarms(w.owner(), until, alarmsAtOnce) })
 		for _, sum := range due {
 			if s := w.lookup(sum.ID); s == nil || !s.active() {
-				w.with(sum.ID, func(s *session) { s.enqueue(wakeOp(sum)) })
+				w.withSession(sum.ID, func(s *session) { s.enqueue(wakeOp(sum)) })
 			}
 		}
 	}
@@ -131,9 +134,10 @@ func (s *session) active() bool {
 	return s.act != nil || s.busy || s.freeze != nil
 }
 
-// unattended drops the activation if no client is attached, unless one listens, a call waits,
-// an alarm is due soon, or the local state machine does not know yet that none is. s.mu is held.
-func (s *session) unattended() {
+// dropIfIdle drops the activation if no client is attached. It keeps it if
+// there is a listener, a queued call or an alarm that is due soon, also by the
+// local state machine, which may lag. s.mu is held.
+func (s *session) dropIfIdle() {
 	if s.act == nil || len(s.act.numbers) > 0 {
 		return
 	}
@@ -167,7 +171,7 @@ func (s *session) alarmSoon() bool {
 	return behind
 }
 
-// wakeOp activates a session of this worker that no client is attached to.
+// wakeOp activates a session of this worker that has no attached client.
 func wakeOp(sum store.Summary) op {
 	return op{
 		build: func(s *session) []*wire.Command {
@@ -182,56 +186,57 @@ func wakeOp(sum store.Summary) op {
 			}
 		},
 		done: func(s *session, res []*wire.Result, err error) {
-			// Refused: the session has another owner, or is no more, as the local state
-			// machine is about to learn.
+			// On a refusal the session has another owner or has ended; the local
+			// state machine will soon show that.
 			if err != nil || res[0].GetCode() != wire.Code_OK || s.freeze != nil || sum.Owner.GetIncarnation() != s.w.Incarnation() {
 				return
 			}
-			s.remake(res[0])
+			s.rebuild(res[0])
 			s.detachOrphans()
 		},
 	}
 }
 
-// ringer starts the handler of a session's next alarm in time.
-type ringer struct {
+// alarmTimer schedules the handler of a session's next alarm.
+type alarmTimer struct {
 	timer env.Timer
-	// tried are the alarms whose handlers have run, and whose outcome is not in the log, by
-	// name.
-	tried map[string]tried
+	// tried holds, by name, the alarms whose handlers have run but whose outcome
+	// is not committed.
+	tried map[string]alarmAttempt
 }
 
-type tried struct {
-	set   uint64        // as in wire.Alarm
-	again time.Duration // when the alarm may run again, by the worker's clock
-	pause time.Duration // between runs; 0: no budget or quota has refused it
-	// outcome is set where the log will never take what the handler wrote. The handler does
-	// not run again.
+type alarmAttempt struct {
+	set     uint64        // as in wire.Alarm
+	retryAt time.Duration // when the alarm may run again, by the worker's clock
+	pause   time.Duration // between runs; 0: no budget or quota has refused it
+	// outcome is set if the log will never accept the handler's writes. The
+	// handler does not run again.
 	outcome *wire.Reply
 }
 
-func (r *ringer) stop() {
+func (r *alarmTimer) stop() {
 	if r.timer != nil {
 		r.timer.Stop()
 	}
-	*r = ringer{}
+	*r = alarmTimer{}
 }
 
-// nextTurn returns the handlers that are to run next. Clients, alarms and other nodes take
-// turns. s.mu is held.
-func (s *session) nextTurn() *group {
-	next := [...]func() *group{s.nextGroup, s.nextAlarm, s.nextCall}
+// nextBatch returns the next batch to run. Clients, alarms and calls of nodes
+// take turns. s.mu is held.
+func (s *session) nextBatch() *batch {
+	next := [...]func() *batch{s.nextClientBatch, s.nextAlarm, s.nextCall}
 	for range next {
 		s.turn = (s.turn + 1) % len(next)
-		if g := next[s.turn](); g != nil {
-			return g
+		if b := next[s.turn](); b != nil {
+			return b
 		}
 	}
 	return nil
 }
 
-// nextAlarm returns the first alarm if it is due. If not, it sets the timer.
-func (s *session) nextAlarm() *group {
+// nextAlarm returns a batch for the first alarm if it is due. Otherwise it sets
+// the timer.
+func (s *session) nextAlarm() *batch {
 	if s.act == nil || !s.w.app.Hooks().Alarm {
 		return nil
 	}
@@ -239,11 +244,11 @@ func (s *session) nextAlarm() *group {
 	if a == nil {
 		return nil
 	}
-	if s.ringer.timer != nil {
-		s.ringer.timer.Stop()
+	if s.alarmTimer.timer != nil {
+		s.alarmTimer.timer.Stop()
 	}
 	if left > 0 {
-		s.ringer.timer = s.w.cfg.Clock.AfterFunc(left, func() {
+		s.alarmTimer.timer = s.w.cfg.Clock.AfterFunc(left, func() {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			s.kick()
@@ -251,20 +256,21 @@ func (s *session) nextAlarm() *group {
 		return nil
 	}
 	r := &request{origin: FromAlarm, method: a.GetName(), seq: a.GetSet(), payload: a.GetPayload(), again: a.GetDueUs() < s.act.since}
-	t := s.ringer.of(a)
-	t.again = s.w.cfg.Clock.Now() + max(t.pause, alarmRetry)
-	s.ringer.note(a, t)
-	return &group{s: s, act: s.act, reqs: []*request{r}, alarm: a, outcome: t.outcome}
+	t := s.alarmTimer.lastAttempt(a)
+	t.retryAt = s.w.cfg.Clock.Now() + max(t.pause, alarmRetry)
+	s.alarmTimer.recordAttempt(a, t)
+	return &batch{s: s, act: s.act, reqs: []*request{r}, alarm: a, outcome: t.outcome}
 }
 
-// soonestAlarm returns the alarm that may run first, and in how long: an alarm whose changes were
-// refused does not hold up others, which may make room. s.mu is held.
+// soonestAlarm returns the alarm that may run first, and the time until then.
+// An alarm whose changes were refused does not delay other alarms, which may
+// free space. s.mu is held.
 func (s *session) soonestAlarm() (first *wire.Alarm, left time.Duration) {
 	now, at := s.w.cfg.Clock.Now(), s.w.cfg.LogTime()
 	for _, a := range s.act.alarms {
 		in := time.Duration(int64(a.GetDueUs()-at)) * time.Microsecond
-		if t := s.ringer.of(a); t.again > now {
-			in = max(in, t.again-now)
+		if t := s.alarmTimer.lastAttempt(a); t.retryAt > now {
+			in = max(in, t.retryAt-now)
 		}
 		if first == nil || in < left {
 			first, left = a, in
@@ -273,88 +279,89 @@ func (s *session) soonestAlarm() (first *wire.Alarm, left time.Duration) {
 	return first, left
 }
 
-// of returns what is known of an alarm's last run, if it is still set as it was then.
-func (r *ringer) of(a *wire.Alarm) tried {
+// lastAttempt returns the record of an alarm's last run, or the zero value if
+// the alarm has been set again since.
+func (r *alarmTimer) lastAttempt(a *wire.Alarm) alarmAttempt {
 	if t := r.tried[a.GetName()]; t.set == a.GetSet() {
 		return t
 	}
-	return tried{}
+	return alarmAttempt{}
 }
 
-func (r *ringer) note(a *wire.Alarm, t tried) {
+func (r *alarmTimer) recordAttempt(a *wire.Alarm, t alarmAttempt) {
 	if r.tried == nil {
-		r.tried = map[string]tried{}
+		r.tried = map[string]alarmAttempt{}
 	}
 	t.set = a.GetSet()
 	r.tried[a.GetName()] = t
 }
 
-// runAlarm runs the handler and makes its command. There is none if this node stops serving
-// the session: the next owner runs the alarm.
-func (g *group) runAlarm() {
-	a := g.alarm
-	w := g.invoke(g.reqs[0], newOverlay(g.act, 1), "alarm "+a.GetName(), g.act.opener)
+// runAlarm runs the handler and builds its command. It builds no command if
+// this node stops serving the session: the next owner runs the alarm.
+func (b *batch) runAlarm() {
+	a := b.alarm
+	w := b.invoke(b.reqs[0], newOverlay(b.act, 1), "alarm "+a.GetName(), b.act.opener)
 	if w == nil {
 		return
 	}
 	if reply := w.GetReply(); reply.GetCode() != wire.Code_OK {
-		g.s.w.cfg.Logger.Error("the handler of an alarm failed", "session", g.s.id, "alarm", a.GetName(), "code", reply.GetCode(), "err", reply.GetMessage())
+		b.s.w.cfg.Logger.Error("the handler of an alarm failed", "session", b.s.id, "alarm", a.GetName(), "code", reply.GetCode(), "err", reply.GetMessage())
 	}
 	w.Reply, w.Ran = nil, &wire.Alarm{Name: a.GetName(), Set: a.GetSet()}
-	g.addWrite(w)
+	b.addWrite(w)
 }
 
-// resolveAlarm takes the log's answer. s.mu is held.
-func (g *group) resolveAlarm(res []*wire.Result, err error) {
-	s := g.s
-	if s.act != g.act {
+// resolveAlarm handles the log's result for an alarm. s.mu is held.
+func (b *batch) resolveAlarm(res []*wire.Result, err error) {
+	s := b.s
+	if s.act != b.act {
 		return
 	}
 	if err != nil {
 		if code := wire.CodeOf(err); code == wire.Code_SHUTTING_DOWN {
-			s.drop(code, "the node stops: ask another one")
+			s.drop(code, "the node is shutting down: try another node")
 		} else {
-			g.alarmRefused(code, message(err))
+			b.alarmRefused(code, message(err))
 		}
 		return
 	}
-	if !g.record(g.cmds[0], res[0]) {
+	if !b.record(b.cmds[0], res[0]) {
 		return
 	}
 	switch code := res[0].GetCode(); code {
 	case wire.Code_OK:
-		delete(s.ringer.tried, g.alarm.GetName())
+		delete(s.alarmTimer.tried, b.alarm.GetName())
 		if !s.stale {
 			s.sendAllPushes()
 		}
 	case wire.Code_RETRY: // not due yet by the log's time
-		t := s.ringer.of(g.alarm)
-		t.again = s.w.cfg.Clock.Now() + time.Duration(g.alarm.GetDueUs()-res[0].GetTimeUs())*time.Microsecond
-		s.ringer.note(g.alarm, t)
+		t := s.alarmTimer.lastAttempt(b.alarm)
+		t.retryAt = s.w.cfg.Clock.Now() + time.Duration(b.alarm.GetDueUs()-res[0].GetTimeUs())*time.Microsecond
+		s.alarmTimer.recordAttempt(b.alarm, t)
 	default:
-		g.alarmRefused(code, refusal(code))
+		b.alarmRefused(code, refusal(code))
 	}
 }
 
-// alarmRefused has the handler run again where the log may take what it writes later. Otherwise
-// the refusal is the handler's outcome. s.mu is held.
-func (g *group) alarmRefused(code wire.Code, why string) {
-	s := g.s
+// alarmRefused schedules a retry of the handler if the refusal is temporary.
+// Otherwise the refusal becomes the handler's outcome. s.mu is held.
+func (b *batch) alarmRefused(code wire.Code, why string) {
+	s := b.s
 	switch code {
 	case wire.Code_OVERLOADED: // the log had no room
 	case wire.Code_BUDGET_EXCEEDED, wire.Code_QUOTA_EXCEEDED:
-		t := s.ringer.of(g.alarm)
+		t := s.alarmTimer.lastAttempt(b.alarm)
 		if t.pause == 0 {
-			s.w.cfg.Logger.Error("what the handler of an alarm wrote was refused; it runs again until there is room", "session", s.id, "alarm", g.alarm.GetName(), "why", why)
+			s.w.cfg.Logger.Error("the writes of an alarm handler were refused; it runs again until there is room", "session", s.id, "alarm", b.alarm.GetName(), "why", why)
 		}
 		t.pause = min(max(2*t.pause, alarmRetry), alarmRetryMax)
-		s.ringer.note(g.alarm, t)
+		s.alarmTimer.recordAttempt(b.alarm, t)
 	default:
-		s.ringer.note(g.alarm, tried{outcome: &wire.Reply{Code: code, Message: why}})
+		s.alarmTimer.recordAttempt(b.alarm, alarmAttempt{outcome: &wire.Reply{Code: code, Message: why}})
 	}
 }
 
-// firstAlarm returns the alarm that is due first, nil if there is none.
+// firstAlarm returns the alarm that is due first, or nil.
 func (a *activation) firstAlarm() *wire.Alarm {
 	if len(a.alarms) == 0 {
 		return nil
@@ -371,7 +378,7 @@ func (a *activation) dropAlarm(name string) {
 	}
 }
 
-// setAlarm makes a change whose command had the result res.
+// setAlarm applies an alarm change; res is the result of its command.
 func (a *activation) setAlarm(c *wire.AlarmChange, res *wire.Result) {
 	a.dropAlarm(c.GetName())
 	if !c.GetCancel() {

@@ -60,7 +60,7 @@ const (
 // Hooks lists the optional handlers of an Application.
 type Hooks struct{ Alarm, Freeze, Resume, End bool }
 
-// keepsLive reports whether the application has live state to lose.
+// keepsLive reports whether the application keeps live state.
 func (h Hooks) keepsLive() bool { return h.Freeze || h.Resume }
 
 // Call is the request that Application.Invoke runs.

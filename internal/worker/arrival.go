@@ -12,18 +12,18 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// The target's side of a transfer ("Life of a move", steps 6 and 7): it gathers
-// the snapshot, opens it and commits the pivot.
+// The target's side of a transfer ("Life of a move", steps 6 and 7): it
+// collects the snapshot's chunks, unseals it and commits the pivot.
 
-// arrivingBytesMax bounds the snapshots that arrive at a node at one time: eight
-// of the largest, thousands of the usual. Opening one needs its size again for a
-// moment.
+// arrivingBytesMax bounds the bytes of all snapshots that a node is receiving:
+// eight of the largest size, thousands of the usual size. Unsealing a snapshot
+// briefly doubles its memory.
 const arrivingBytesMax = 8 * migrate.SealedBytesMax
 
-// room is what is left of arrivingBytesMax.
-type room struct{ used atomic.Int64 }
+// arrivalBudget counts the bytes reserved of arrivingBytesMax.
+type arrivalBudget struct{ used atomic.Int64 }
 
-func (r *room) take(n int64) bool {
+func (r *arrivalBudget) reserve(n int64) bool {
 	if r.used.Add(n) <= arrivingBytesMax {
 		return true
 	}
@@ -31,14 +31,15 @@ func (r *room) take(n int64) bool {
 	return false
 }
 
-func (r *room) give(n int64) { r.used.Add(-n) }
+func (r *arrivalBudget) release(n int64) { r.used.Add(-n) }
 
-// arrival is one snapshot of a migration, and what the pivot with it came to.
-// incoming.mu guards all but resp and err, which done publishes.
+// arrival is a snapshot that the target receives, and the outcome of its pivot.
+// incoming.mu guards all fields but resp and err, which may be read once done
+// is closed.
 type arrival struct {
 	capture uint32
-	bytes   int64             // taken of the node's room
-	in      *migrate.Incoming // nil once it is opened
+	bytes   int64             // reserved in the node's arrivalBudget
+	in      *migrate.Incoming // nil once the snapshot is complete
 	done    chan struct{}     // closed with resp and err set
 	resp    *wire.TransferResp
 	err     error
@@ -53,19 +54,19 @@ func (a *arrival) settled() bool {
 	}
 }
 
-// Transfer takes a sealed snapshot, or a chunk of it. The one that completes it
-// commits the pivot and activates the session, and is answered with the outcome,
-// as is each that asks for it again. That goes on when ctx ends: the log has
-// decided, or will.
+// Transfer receives a sealed snapshot, or a chunk of it. The request that
+// completes the snapshot commits the pivot, activates the session and returns
+// the outcome; so does a retry of it. The pivot continues when ctx ends,
+// because the log decides it.
 func (w *Worker) Transfer(ctx context.Context, req *wire.TransferReq) (*wire.TransferResp, error) {
 	in := w.expected(req.GetMigration())
 	if in == nil {
-		return w.outcome(req.GetMigration())
+		return w.unexpectedTransfer(req.GetMigration())
 	}
 	a, received, whole, err := w.receive(in, req)
 	switch {
-	case err == errOver:
-		return w.outcome(req.GetMigration())
+	case err == errMoveEnded:
+		return w.unexpectedTransfer(req.GetMigration())
 	case err != nil:
 		return nil, err
 	case a == nil:
@@ -77,18 +78,19 @@ func (w *Worker) Transfer(ctx context.Context, req *wire.TransferReq) (*wire.Tra
 	case <-a.done:
 		return a.resp, a.err
 	case <-ctx.Done():
-		return nil, wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the pivot is with the log")
+		return nil, wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the pivot is not committed yet")
 	case <-w.ctx.Done():
-		return nil, wire.Errorf(wire.Code_SHUTTING_DOWN, "the node stops")
+		return nil, wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is shutting down")
 	}
 }
 
-// errOver: the move has come to its end here, one way or another.
-var errOver = wire.Errorf(wire.Code_MIGRATION_ENDED, "the move is off at the target")
+// errMoveEnded is returned when the move has ended at this target, with any
+// outcome.
+var errMoveEnded = wire.Errorf(wire.Code_MIGRATION_ENDED, "the move has ended at the target")
 
-// outcome answers for a migration that this incarnation does not expect, or not
-// any more: it is decided, or it was meant for another.
-func (w *Worker) outcome(id uint64) (*wire.TransferResp, error) {
+// unexpectedTransfer returns the response for a migration that this incarnation
+// does not expect: it has been decided, or it names another target.
+func (w *Worker) unexpectedTransfer(id uint64) (*wire.TransferResp, error) {
 	var m *wire.Migration
 	w.cfg.View(func(st *store.Store) { m = st.Migration(id) })
 	switch m.GetPhase() {
@@ -98,25 +100,26 @@ func (w *Worker) outcome(id uint64) (*wire.TransferResp, error) {
 		return nil, wire.Errorf(wire.Code_MIGRATION_ENDED, "the migration is over: %s", m.GetWhy())
 	case wire.Phase_PHASE_BEGUN:
 		if proto.Equal(m.GetTarget(), w.owner()) {
-			return nil, errOver
+			return nil, errMoveEnded
 		}
 		return nil, wire.Errorf(wire.Code_TARGET_STALE, "this is not the incarnation that the migration names: the target has restarted")
 	}
 	return nil, wire.Errorf(wire.Code_UNKNOWN_MIGRATION, "this node expects no such migration")
 }
 
-// receive keeps a chunk. It returns the arrival if req asks for the outcome, and
-// the whole snapshot to whom it falls to pivot with it.
+// receive stores a chunk. It returns the arrival if the caller must wait for
+// the outcome. It returns the whole snapshot to the one caller that must
+// propose the pivot.
 func (w *Worker) receive(in *incoming, req *wire.TransferReq) (a *arrival, received uint64, whole *migrate.Incoming, err error) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if in.closed {
-		return nil, 0, nil, errOver
+		return nil, 0, nil, errMoveEnded
 	}
 	if a, err = w.arrivalOf(in, req); err != nil {
 		return nil, 0, nil, err
 	}
-	if a.in == nil { // opened: what comes again waits for the outcome
+	if a.in == nil { // already complete: a retry waits for the outcome
 		return a, req.GetTotal(), nil, nil
 	}
 	received, complete, err := a.in.Add(req)
@@ -128,8 +131,8 @@ func (w *Worker) receive(in *incoming, req *wire.TransferReq) (a *arrival, recei
 	return a, received, whole, nil
 }
 
-// arrivalOf is the arrival that req is of, made if it is the first of it. in.mu
-// is held.
+// arrivalOf returns the arrival that req belongs to, and creates it for the
+// first chunk. in.mu is held.
 func (w *Worker) arrivalOf(in *incoming, req *wire.TransferReq) (*arrival, error) {
 	old := in.arrival
 	switch {
@@ -140,63 +143,64 @@ func (w *Worker) arrivalOf(in *incoming, req *wire.TransferReq) (*arrival, error
 	}
 	w.release(in)
 	size := int64(min(req.GetTotal(), migrate.SealedBytesMax))
-	if !w.arriving.take(size) {
+	if !w.arriving.reserve(size) {
 		return nil, wire.Errorf(wire.Code_OVERLOADED, "%d bytes of snapshots arrive at this node already: send it again in a moment", arrivingBytesMax)
 	}
 	arriving, err := migrate.NewIncoming(req)
 	if err != nil {
-		w.arriving.give(size)
+		w.arriving.release(size)
 		return nil, err
 	}
 	in.arrival = &arrival{capture: req.GetCapture(), bytes: size, in: arriving, done: make(chan struct{})}
 	return in.arrival, nil
 }
 
-// release gives an arrival's room back, unless its pivot is under way. in.mu is
-// held.
+// release returns an arrival's bytes to the budget, unless its pivot is in
+// flight. in.mu is held.
 func (w *Worker) release(in *incoming) {
 	if a := in.arrival; a != nil && (a.in != nil || a.settled()) {
-		w.arriving.give(a.bytes)
+		w.arriving.release(a.bytes)
 		a.bytes, a.in = 0, nil
 	}
 }
 
-// settle publishes what an arrival came to. The log may have ended the migration
-// while its pivot was under way, which was then for this to notice.
+// settle publishes an arrival's outcome. It then checks whether the log has
+// ended the migration, because observeMigration may skip that while a pivot is
+// in flight.
 func (w *Worker) settle(in *incoming, a *arrival, resp *wire.TransferResp, err error) {
 	in.mu.Lock()
 	a.resp, a.err = resp, err
 	close(a.done)
 	in.pivots--
-	w.arriving.give(a.bytes)
+	w.arriving.release(a.bytes)
 	a.bytes = 0
 	in.mu.Unlock()
 	w.observeMigration(in.m.GetId())
 }
 
-// pivotsUnderWay reports whether a transfer has yet to act on the log's answer.
+// pivotsUnderWay reports whether the result of a pivot has yet to be handled.
 func (in *incoming) pivotsUnderWay() bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	return in.pivots > 0
 }
 
-// pivot opens the snapshot, proposes CommitPivot and settles the arrival.
+// pivot unseals the snapshot, proposes CommitPivot and settles the arrival.
 //
-// The pivot takes the session's turn like any command of its own: nothing else
-// of the session is with the log beside it, so that its row is the newest there
-// is when it becomes the activation, and a freeze for the next move waits for it.
+// The pivot is queued like any other operation of the session, so no other
+// command of the session is in flight with it. Its row is therefore the newest
+// when it becomes the activation, and a freeze for the next move waits for it.
 func (w *Worker) pivot(ctx context.Context, in *incoming, a *arrival, whole *migrate.Incoming, warm [][]byte) {
-	state, digest, err := w.open(ctx, in, whole)
+	state, digest, err := w.unseal(ctx, in, whole)
 	if err != nil {
 		w.settle(in, a, nil, err)
 		return
 	}
-	var with brought
+	var with carried
 	var proposed, settled time.Duration
-	w.with(in.m.GetSession(), func(s *session) {
+	w.withSession(in.m.GetSession(), func(s *session) {
 		s.enqueue(op{
-			park: true, // if this node was the source once and has not heard of it
+			park: true, // this node may still be frozen as the source of an earlier move
 			build: func(*session) []*wire.Command {
 				if len(warm) > 0 && !in.anyWarm(warm) {
 					w.settle(in, a, &wire.TransferResp{Code: wire.Code_CLIENT_CANNOT_REACH}, nil)
@@ -229,8 +233,8 @@ func (w *Worker) pivot(ctx context.Context, in *incoming, a *arrival, whole *mig
 	})
 }
 
-// open verifies and opens a snapshot that is there as a whole.
-func (w *Worker) open(ctx context.Context, in *incoming, whole *migrate.Incoming) (*wire.ConnectionState, uint64, error) {
+// unseal verifies and decrypts a complete snapshot.
+func (w *Worker) unseal(ctx context.Context, in *incoming, whole *migrate.Incoming) (*wire.ConnectionState, uint64, error) {
 	sealed, err := whole.Sealed()
 	if err != nil {
 		return nil, 0, err
@@ -251,8 +255,9 @@ func (w *Worker) open(ctx context.Context, in *incoming, whole *migrate.Incoming
 	return state, digest, err
 }
 
-// sealKey is the key of a generation. One that the source has heard of first is
-// about to be heard of here, within ctx; one that is older than all was dropped.
+// sealKey returns the key of a generation. It waits, until ctx ends, for a
+// generation that is newer than this node knows. A missing older generation has
+// been dropped.
 func (w *Worker) sealKey(ctx context.Context, generation uint64) (migrate.SealKey, error) {
 	for {
 		changed := w.changed.wait()
@@ -268,9 +273,9 @@ func (w *Worker) sealKey(ctx context.Context, generation uint64) (migrate.SealKe
 		case <-changed:
 		case <-ctx.Done():
 			return migrate.SealKey{}, wire.Errorf(wire.Code_KEY_UNKNOWN,
-				"the snapshot was sealed with generation %d of the key ring, of which the target has not heard in time", generation)
+				"the snapshot was sealed with generation %d of the key ring, which the target has not received in time", generation)
 		case <-w.ctx.Done():
-			return migrate.SealKey{}, wire.Errorf(wire.Code_SHUTTING_DOWN, "the node stops")
+			return migrate.SealKey{}, wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is shutting down")
 		}
 	}
 }

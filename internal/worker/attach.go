@@ -15,9 +15,9 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// askTime bounds how long a stream waits for a barrier, or for the leader's choice of
-// an owner, before its client must ask again.
-const askTime = 2 * time.Second
+// attachTimeout bounds how long a stream waits for the log, or for the leader
+// to assign an owner, before its client must retry.
+const attachTimeout = 2 * time.Second
 
 func checkIDs(session string, instance []byte) error {
 	if err := wire.CheckSessionID(session); err != nil {
@@ -40,23 +40,23 @@ func message(err error) string {
 	return err.Error()
 }
 
-// unavailable reports whether this node cannot serve now, and sends the client away if
-// so.
-func (w *Worker) unavailable(link Link) bool {
+// refuseIfUnavailable ends the stream, and reports true, if this node cannot
+// serve now.
+func (w *Worker) refuseIfUnavailable(link Link) bool {
 	switch {
 	case w.closed.Load():
-		link.Bye(wire.Code_SHUTTING_DOWN, "the node stops: ask another one")
+		link.Bye(wire.Code_SHUTTING_DOWN, "the node is shutting down: try another node")
 	case w.Stalled():
-		link.Bye(wire.Code_UNAVAILABLE, "this node cannot reach a quorum: ask another node")
+		link.Bye(wire.Code_UNAVAILABLE, "this node cannot reach a quorum: try another node")
 	case w.Incarnation() == 0:
-		link.Bye(wire.Code_UNAVAILABLE, "this node is not registered yet: ask another node")
+		link.Bye(wire.Code_UNAVAILABLE, "this node is not registered yet: try another node")
 	default:
 		return false
 	}
 	return true
 }
 
-// NodeInfo returns what clients need to know of a worker.
+// NodeInfo returns a worker's name and address for clients.
 func NodeInfo(r *wire.WorkerRow) *wire.NodeInfo {
 	return &wire.NodeInfo{Id: r.GetId(), Name: r.GetName(), Host: r.GetEndpoint().GetHost(), UserPort: r.GetEndpoint().GetUserPort()}
 }
@@ -65,9 +65,9 @@ func redirect(to *wire.NodeInfo, epoch uint64) *wire.ServerFrame {
 	return &wire.ServerFrame{Kind: &wire.ServerFrame_Redirect{Redirect: &wire.Redirect{Owner: to, Epoch: epoch}}}
 }
 
-// takeAttach attaches a client here, or redirects or relays it to the owner. It returns nil if it has
+// handleAttach attaches a client here, or redirects or relays it to the owner. It returns nil if it has
 // ended the stream.
-func (w *Worker) takeAttach(link Link, f *wire.AttachReq) (att *attachment) {
+func (w *Worker) handleAttach(link Link, f *wire.AttachReq) (att *attachment) {
 	if err := checkIDs(f.GetSession(), f.GetInstance()); err != nil {
 		bye(link, err)
 		return
@@ -76,7 +76,7 @@ func (w *Worker) takeAttach(link Link, f *wire.AttachReq) (att *attachment) {
 		w.relay(link, f, w.nodeInfo(f.GetRelayTo()))
 		return
 	}
-	if w.unavailable(link) {
+	if w.refuseIfUnavailable(link) {
 		return
 	}
 	loc, err := w.locate(f)
@@ -89,7 +89,7 @@ func (w *Worker) takeAttach(link Link, f *wire.AttachReq) (att *attachment) {
 	}
 	to := w.nodeInfo(loc.GetOwner().GetWorker())
 	if to == nil {
-		link.Bye(wire.Code_RETRY, "the owner is not known here yet: ask again")
+		link.Bye(wire.Code_RETRY, "the owner is not known here yet: retry")
 		return
 	}
 	if f.GetRelay() {
@@ -112,7 +112,7 @@ func (w *Worker) nodeInfo(id string) (info *wire.NodeInfo) {
 
 // locate finds a valid owner of a client's session. The leader assigns one if there is none.
 func (w *Worker) locate(f *wire.AttachReq) (*wire.Location, error) {
-	ctx, cancel := context.WithTimeout(w.ctx, askTime)
+	ctx, cancel := context.WithTimeout(w.ctx, attachTimeout)
 	defer cancel()
 	loc, err := w.locateChecked(ctx, f)
 	if err != nil {
@@ -124,9 +124,10 @@ func (w *Worker) locate(f *wire.AttachReq) (*wire.Location, error) {
 	return loc, err
 }
 
-// locateChecked returns the location of a session to which the client has access, and binds the
-// client's grant to that session. It reads the local state machine, which may lag, and so asks
-// the log before it returns a final error.
+// locateChecked returns the location of a session to which the client has
+// access, and binds the client's grant to that session. It reads the local
+// state machine, which may lag, and so consults the log before it returns a
+// final error.
 func (w *Worker) locateChecked(ctx context.Context, f *wire.AttachReq) (*wire.Location, error) {
 	loc := w.location(f.GetSession())
 	if !loc.GetFound() || !secretMatches(f.GetSecret(), loc) || f.GetEpoch() > loc.GetEpoch() {
@@ -155,27 +156,28 @@ func (w *Worker) locateChecked(ctx context.Context, f *wire.AttachReq) (*wire.Lo
 	return loc, w.access.confirm(ctx, f.GetSession(), g)
 }
 
-// withOwner returns a location with a valid owner: loc, or what the leader makes of it.
+// withOwner returns loc if its owner is valid. Otherwise it has the leader
+// assign an owner.
 func (w *Worker) withOwner(ctx context.Context, session string, loc *wire.Location) (*wire.Location, error) {
 	if loc.GetValid() {
 		return loc, nil
 	}
 	assigned, err := w.cfg.Peers.Assign(ctx, session)
 	if err != nil {
-		return nil, wire.Errorf(wire.Code_RETRY, "the session has no owner at the moment: ask again (%s)", message(err))
+		return nil, wire.Errorf(wire.Code_RETRY, "the session has no owner at the moment: retry (%s)", message(err))
 	}
 	return assigned, nil
 }
 
-// checkCluster refuses a client of another cluster. The server has done so before, but
-// a node may have got its own cluster's identity since: what another cluster knows of a
-// session must not end it.
+// checkCluster refuses a client of another cluster, so that the client does not
+// take this cluster's error for the end of its session. The server checks this
+// too, but the node may have learned its cluster id only since.
 func (w *Worker) checkCluster(theirs []byte) error {
 	switch ours := w.cfg.ClusterID(); {
 	case len(theirs) == 0 || bytes.Equal(ours, theirs):
 		return nil
 	case len(ours) == 0:
-		return wire.Errorf(wire.Code_RETRY, "this node does not know its cluster yet: ask again")
+		return wire.Errorf(wire.Code_RETRY, "this node does not know its cluster yet: retry")
 	}
 	return wire.Errorf(wire.Code_WRONG_CLUSTER, "this node belongs to another cluster; check the addresses")
 }
@@ -184,8 +186,8 @@ func secretMatches(secret []byte, loc *wire.Location) bool {
 	return wire.CheckSecret(secret) == nil && subtle.ConstantTimeCompare(wire.HashSecret(secret), loc.GetSecretHash()) == 1
 }
 
-// attachAt attaches a client whose secret was checked to a session that is this
-// worker's by loc. It returns nil if it has ended the stream.
+// attachAt attaches a client, whose secret has been checked, to a session that
+// this worker owns according to loc. It returns nil if it has ended the stream.
 func (w *Worker) attachAt(link Link, f *wire.AttachReq, loc *wire.Location) *attachment {
 	if loc.GetOwner().GetIncarnation() != w.Incarnation() {
 		link.Bye(wire.Code_RETRY, "the node has registered again in the meantime: retry")
@@ -196,45 +198,46 @@ func (w *Worker) attachAt(link Link, f *wire.AttachReq, loc *wire.Location) *att
 	if att.listens {
 		open = listenOp
 	}
-	w.attachesItself(f.GetSession(), att)
+	w.dismissStandbysOf(f.GetSession(), att)
 	attached := make(chan bool, 1)
 	o := open(att, f, loc, attached)
 	o.att = att
-	w.with(f.GetSession(), func(s *session) { s.enqueue(o) })
-	if !w.awaitTurn(att, f.GetSession(), attached) {
+	w.withSession(f.GetSession(), func(s *session) { s.enqueue(o) })
+	if !w.awaitAttached(att, f.GetSession(), attached) {
 		return nil
 	}
 	return att
 }
 
-// turnTime is how long a client waits for a handler that holds up its attachment. It is
-// longer than clients wait by themselves: those that have left must not pile up behind a
-// handler that never returns.
-const turnTime = 10 * time.Second
+// attachQueueTimeout is how long an attach waits behind a running handler. It
+// is longer than the clients' own timeout: it keeps clients that have left from
+// piling up behind a handler that never returns.
+const attachQueueTimeout = 10 * time.Second
 
-// awaitTurn returns whether the session serves att, which attached receives.
-func (w *Worker) awaitTurn(att *attachment, id string, attached <-chan bool) bool {
+// awaitAttached waits for the result of att's operation on attached, and
+// reports whether the session serves att.
+func (w *Worker) awaitAttached(att *attachment, id string, attached <-chan bool) bool {
 	late := make(chan struct{})
-	defer w.cfg.Clock.AfterFunc(turnTime, func() { close(late) }).Stop()
+	defer w.cfg.Clock.AfterFunc(attachQueueTimeout, func() { close(late) }).Stop()
 	for {
 		select {
 		case ok := <-attached:
 			return ok
 		case <-w.ctx.Done():
-			att.link.Bye(wire.Code_SHUTTING_DOWN, "the node stops: ask another one")
+			att.link.Bye(wire.Code_SHUTTING_DOWN, "the node is shutting down: try another node")
 			return false
 		case <-late:
 			late = nil
 		}
 		if s := w.lookup(id); s != nil && s.withdraw(att) {
-			att.link.Bye(wire.Code_RETRY, "a handler of the session takes long: ask again")
+			att.link.Bye(wire.Code_RETRY, "a handler of the session takes long: retry")
 			return false
 		}
 	}
 }
 
-// withdraw reports whether the operation that is to bring att had not begun. Then it never
-// will.
+// withdraw removes the queued operation that would attach att. It reports false
+// if the operation has already begun.
 func (s *session) withdraw(att *attachment) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -243,7 +246,8 @@ func (s *session) withdraw(att *attachment) bool {
 	return len(s.ops) < n
 }
 
-// attachOp opens an attachment. attached receives whether the stream serves.
+// attachOp returns the operation that commits an Attach. attached receives
+// whether it succeeded.
 func attachOp(att *attachment, f *wire.AttachReq, loc *wire.Location, attached chan<- bool) op {
 	no := func(code wire.Code, msg string) {
 		att.link.Bye(code, msg)
@@ -251,13 +255,13 @@ func attachOp(att *attachment, f *wire.AttachReq, loc *wire.Location, attached c
 	}
 	var gap bool
 	return op{
-		refuse: func() { no(wire.Code_FROZEN, "the session is being handed over: ask again") },
+		refuse: func() { no(wire.Code_FROZEN, "the session is moving: retry") },
 		build: func(s *session) []*wire.Command {
 			if s.w.Stalled() {
-				no(wire.Code_UNAVAILABLE, "this node cannot reach a quorum: ask another node")
+				no(wire.Code_UNAVAILABLE, "this node cannot reach a quorum: try another node")
 				return nil
 			}
-			att.opened(loc.GetEpoch(), s.w.numbers.Add(1))
+			att.setNumber(loc.GetEpoch(), s.w.numbers.Add(1))
 			return []*wire.Command{{Kind: &wire.Command_Attach{Attach: &wire.Attach{
 				Session: s.id, Epoch: loc.GetEpoch(), Owner: loc.GetOwner(), Number: att.number,
 				Client: att.client, Fresh: f.GetFresh(), Returns: !f.GetFresh(),
@@ -279,20 +283,20 @@ func attachOp(att *attachment, f *wire.AttachReq, loc *wire.Location, attached c
 			case code != wire.Code_OK:
 				s.attachRefused(no, code, loc)
 			case loc.GetOwner().GetIncarnation() != s.w.Incarnation():
-				no(wire.Code_RETRY, "the node was fenced: ask again")
+				no(wire.Code_RETRY, "the node was fenced: retry")
 			case s.freeze != nil:
-				// Nothing is activated under a freeze (H1). The row has changed:
-				// the capture has to claim it. The client's stream that serves stands
-				// for what is on record of it now.
+				// Nothing is activated under a freeze (H1). The row has changed, so the
+				// capture must claim it again. The client's existing stream takes over
+				// the new attachment number.
 				s.freeze.last = max(s.freeze.last, res[0].GetPosition())
 				if q := s.queues[att.name]; q != nil {
-					q.att.opened(att.epoch, att.number)
-					att.opened(0, 0)
+					q.att.setNumber(att.epoch, att.number)
+					att.setNumber(0, 0)
 				}
 				s.stale = s.act != nil
-				no(wire.Code_FROZEN, "the session is being handed over: ask again")
+				no(wire.Code_FROZEN, "the session is moving: retry")
 			default:
-				attached <- s.attached(att, res[0], gap)
+				attached <- s.completeAttach(att, res[0], gap)
 			}
 		},
 	}
@@ -303,9 +307,9 @@ func (s *session) attachRefused(no func(wire.Code, string), code wire.Code, loc 
 	case wire.Code_STALE_INCARNATION:
 		inc := loc.GetOwner().GetIncarnation()
 		s.w.spawn(func() { s.w.checkIncarnation(inc) })
-		no(wire.Code_RETRY, "the session has another owner: ask again")
+		no(wire.Code_RETRY, "the session has another owner: retry")
 	case wire.Code_STALE_EPOCH:
-		no(wire.Code_RETRY, "the session has another owner: ask again")
+		no(wire.Code_RETRY, "the session has another owner: retry")
 	case wire.Code_DISPLACED:
 		no(code, "another client attached to the session while this one was away; resume the session to take it back")
 	case wire.Code_NOT_AUTHORISED:
@@ -313,7 +317,7 @@ func (s *session) attachRefused(no func(wire.Code, string), code wire.Code, loc 
 	case wire.Code_BAD_SECRET, wire.Code_REVOKED:
 		no(code, refusal(code))
 	case wire.Code_TOO_MANY:
-		no(code, fmt.Sprintf("%d clients are attached to this session, which is the most: detach one, then ask again", wire.ClientWindowsMax))
+		no(code, fmt.Sprintf("%d clients are attached to this session, which is the most: detach one, then retry", wire.ClientWindowsMax))
 	case wire.Code_CLIENT_GONE:
 		no(code, "too many other clients attached since: the outcome of unanswered requests is not known any more")
 	default:
@@ -321,36 +325,36 @@ func (s *session) attachRefused(no func(wire.Code, string), code wire.Code, loc 
 	}
 }
 
-// attached makes the attachment the current one, notifies the client, and sends what it
-// has not received. It reports false if the client's access was revoked since the Attach was
-// applied. s.mu is held.
-func (s *session) attached(att *attachment, res *wire.Result, gap bool) bool {
+// completeAttach makes att the client's current attachment, notifies the
+// client, and sends it the pending replies and pushes. It reports false if the
+// client's access was revoked since the Attach was applied. s.mu is held.
+func (s *session) completeAttach(att *attachment, res *wire.Result, gap bool) bool {
 	old := s.queues[att.name]
 	if old != nil {
 		old.att.link.Bye(wire.Code_RETRY, "the client attached again")
 		s.w.streams.cut(s.id, string(att.client), wire.Code_RETRY, "the client attached again")
 	}
 	s.add(att)
-	s.remake(res)
+	s.rebuild(res)
 	valid := s.w.access.valid(s.id, att.grant)
 	if valid {
-		s.announce(att, false, gap)
+		s.sendAttached(att, false, gap)
 	} else {
 		s.expel(att, errCheckAgain)
 	}
 	s.releaseHeld()
-	s.reexamine()
+	s.recheckQueues()
 	return valid
 }
 
-// announce sends the client the frame that its stream serves. gap: live state was lost
+// sendAttached sends the Attached frame. gap is set if live state was lost
 // since the client was last attached.
-func (s *session) announce(att *attachment, pivoted, gap bool) {
+func (s *session) sendAttached(att *attachment, pivoted, gap bool) {
 	win := s.act.windows[att.name]
 	if win == nil { // of a listener
 		win = &window{}
 	}
-	successor, spreadUS := s.foretell(att)
+	successor, spreadUS := s.successorFor(att)
 	att.permission = permissionOf(att.grant, s.act.opener)
 	var pass []byte
 	if sign := s.w.cfg.SignPass; sign != nil {
@@ -375,8 +379,8 @@ func (w *Worker) leave(att *attachment, id string) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, r := range att.queries { // their answers have no way to the client
-		r.caller.leave(errGaveUp)
+	for _, r := range att.queries { // their responses cannot be delivered
+		r.caller.abandon(errGaveUp)
 	}
 	s.enqueue(detachOp(att, false))
 }
@@ -400,12 +404,13 @@ func (s *session) shutOut(att *attachment, why *wire.Error) {
 	}
 }
 
-// detachOp closes an attachment: what runs is finished, nothing new is served,
-// and the Detach is repeated until it is settled (S7). say: the client asked for
-// it and waits for a Bye.
-func detachOp(att *attachment, say bool) op {
+// detachOp returns the operation that closes an attachment: running requests
+// finish, no new request is served, and the Detach is retried until it has a
+// result (S7). requested is set if the client sent a Detach and waits for a
+// Bye.
+func detachOp(att *attachment, requested bool) op {
 	bye := func(code wire.Code, msg string) {
-		if say {
+		if requested {
 			att.link.Bye(code, msg)
 		}
 	}
@@ -415,7 +420,7 @@ func detachOp(att *attachment, say bool) op {
 		build: func(s *session) []*wire.Command {
 			if q := s.queues[att.name]; q != nil && q.att == att {
 				s.remove(att.name)
-				if say {
+				if requested {
 					s.w.streams.endClient(s.id, att.name, wire.Errorf(wire.Code_NOT_ATTACHED, "the client has left the session"))
 				} else {
 					s.w.streams.cut(s.id, att.name, wire.Code_RETRY, "the client's connection was lost")
@@ -435,9 +440,9 @@ func detachOp(att *attachment, say bool) op {
 				bye(wire.CodeOf(err), message(err))
 				return
 			case res[0].GetCode() != wire.Code_OK:
-				bye(wire.Code_RETRY, "the session has another owner: ask again")
+				bye(wire.Code_RETRY, "the session has another owner: retry")
 				if s.act != nil {
-					s.lost(res[0].GetCode())
+					s.dropRefused(res[0].GetCode())
 				}
 				return
 			}
@@ -451,21 +456,21 @@ func detachOp(att *attachment, say bool) op {
 			s.act.change, s.act.last = res[0].GetAfter(), res[0].GetPosition()
 			delete(s.act.numbers, att.name)
 			if len(s.act.numbers) == 0 {
-				s.unattended()
+				s.dropIfIdle()
 			}
 		},
 	}
 }
 
-// closeOp removes the session for good, if the client is still attached when its turn
-// comes.
+// closeOp returns the operation that deletes the session, if the client is
+// still attached when it runs.
 func closeOp(att *attachment) op {
 	link := att.link
 	return op{
 		park: true,
 		build: func(s *session) []*wire.Command {
 			if q := s.queues[att.name]; s.act == nil || q == nil || q.att != att {
-				link.Bye(wire.Code_RETRY, "ask again")
+				link.Bye(wire.Code_RETRY, "retry")
 				return nil
 			}
 			return []*wire.Command{{Kind: &wire.Command_Close{Close: &wire.CloseSession{
@@ -488,7 +493,7 @@ func closeOp(att *attachment) op {
 				s.drop(code, "the session has expired")
 			default:
 				if s.act != nil {
-					s.lost(code)
+					s.dropRefused(code)
 				}
 			}
 		},

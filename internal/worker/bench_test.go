@@ -16,7 +16,7 @@ func BenchmarkStageHandler(b *testing.B) {
 	}
 }
 
-// BenchmarkWritePipelined keeps 32 writes outstanding: they travel in groups.
+// BenchmarkWritePipelined keeps 32 writes outstanding: they travel in batches.
 func BenchmarkWritePipelined(b *testing.B) {
 	w := newWorld(b, "a")
 	c := w.open("a", "s", false)
@@ -24,7 +24,7 @@ func BenchmarkWritePipelined(b *testing.B) {
 	out := 0
 	for b.Loop() {
 		c.ackedSend()
-		if out++; out == groupRequestsMax {
+		if out++; out == batchRequestsMax {
 			for ; out > 0; out-- {
 				c.mustAnswer()
 			}

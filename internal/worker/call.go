@@ -8,15 +8,15 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// callsMax bounds the calls of other nodes that wait for one session.
+// callsMax bounds the queued calls of nodes for one session.
 const callsMax = 1024
 
-// call is a call that the application of a node has made. It takes effect once, as a
-// client's request does: the node has a window in the session's row.
+// call is a call from the application on a node. It takes effect once, like a
+// client's request: the node has a dedup window in the session's row.
 type call struct {
 	caller *wire.Owner
 	req    *request
-	answer chan callAnswer // has room for one
+	answer chan callAnswer // capacity 1
 }
 
 type callAnswer struct {
@@ -26,7 +26,7 @@ type callAnswer struct {
 
 func (c *call) fail(err error) { c.answer <- callAnswer{err: err} }
 
-var errAskAgain = wire.Errorf(wire.Code_RETRY, "the session was not served here: ask its owner")
+var errNotOwner = wire.Errorf(wire.Code_RETRY, "the session was not served here: retry at its owner")
 
 // Call runs a method on a session that this worker owns, for the application of a node. The
 // reply is the outcome, also if that is a handler's error. After an error nothing is known
@@ -42,10 +42,10 @@ func (w *Worker) Call(ctx context.Context, caller *wire.Owner, f *wire.CallReq) 
 	var found bool
 	w.cfg.View(func(st *store.Store) { sum, found = st.Session(f.GetSession()) })
 	if !found || sum.Owner.GetWorker() != w.cfg.ID || sum.Owner.GetIncarnation() != w.Incarnation() || w.Stalled() {
-		return nil, errAskAgain
+		return nil, errNotOwner
 	}
 	var err error
-	w.with(sum.ID, func(s *session) {
+	w.withSession(sum.ID, func(s *session) {
 		if len(s.calls) >= callsMax {
 			err = wire.Errorf(wire.Code_OVERLOADED, "too many calls wait for the session")
 			return
@@ -63,14 +63,15 @@ func (w *Worker) Call(ctx context.Context, caller *wire.Owner, f *wire.CallReq) 
 	case a := <-c.answer:
 		return a.reply, a.err
 	case <-ctx.Done():
-		return nil, wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the call goes on: ask again for its outcome")
+		return nil, wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the call is still running: retry to get its outcome")
 	case <-w.ctx.Done():
-		return nil, wire.Errorf(wire.Code_SHUTTING_DOWN, "the node stops: ask the next owner")
+		return nil, wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is shutting down: retry at the next owner")
 	}
 }
 
-// Find returns where a session is served, for a call of this node. The local state machine
-// may not know a new session yet, so only the log shows that there is none.
+// Find returns where a session is served, for a call of this node. The local
+// state machine may not know a new session yet, so a missing session is looked
+// up in the log.
 func (w *Worker) Find(ctx context.Context, session string) (*wire.Location, error) {
 	loc := w.location(session)
 	if !loc.GetFound() {
@@ -85,16 +86,18 @@ func (w *Worker) Find(ctx context.Context, session string) (*wire.Location, erro
 	return w.withOwner(ctx, session, loc)
 }
 
-// refuseCalls sends the calls that wait to the session's next owner. s.mu is held.
+// refuseCalls fails the queued calls, so that their callers retry at the
+// session's next owner. s.mu is held.
 func (s *session) refuseCalls() {
 	for _, c := range s.calls {
-		c.fail(errAskAgain)
+		c.fail(errNotOwner)
 	}
 	s.calls = nil
 }
 
-// nextCall returns the next call whose outcome is not on record. s.mu is held.
-func (s *session) nextCall() *group {
+// nextCall returns a batch for the next queued call. It answers repeated calls
+// from the reply cache. s.mu is held.
+func (s *session) nextCall() *batch {
 	if s.act == nil {
 		s.refuseCalls()
 		return nil
@@ -106,35 +109,35 @@ func (s *session) nextCall() *group {
 			c.answer <- callAnswer{reply: win.replies[c.req.seq]}
 			continue
 		}
-		return &group{s: s, act: s.act, reqs: []*request{c.req}, call: c}
+		return &batch{s: s, act: s.act, reqs: []*request{c.req}, call: c}
 	}
-	s.unattended()
+	s.dropIfIdle()
 	return nil
 }
 
-// runCall runs the handler and makes its command.
-func (g *group) runCall() {
-	c, r := g.call, g.reqs[0]
-	w := g.invoke(r, newOverlay(g.act, 1), store.CallerWindow(c.caller), g.act.opener)
+// runCall runs the handler and builds its command.
+func (b *batch) runCall() {
+	c, r := b.call, b.reqs[0]
+	w := b.invoke(r, newOverlay(b.act, 1), store.CallerWindow(c.caller), b.act.opener)
 	if w == nil {
-		c.fail(errAskAgain)
+		c.fail(errNotOwner)
 		return
 	}
 	w.Caller, w.Seq, w.Ack = c.caller, r.seq, r.ack
-	g.addWrite(w)
+	b.addWrite(w)
 }
 
-// resolveCall takes the log's answer. s.mu is held.
-func (g *group) resolveCall(res []*wire.Result, err error) {
-	s, c := g.s, g.call
+// resolveCall handles the log's result for a node's call. s.mu is held.
+func (b *batch) resolveCall(res []*wire.Result, err error) {
+	s, c := b.s, b.call
 	if err != nil {
 		c.fail(err)
-		if code := wire.CodeOf(err); code == wire.Code_SHUTTING_DOWN && s.act == g.act {
-			s.drop(code, "the node stops: ask another one")
+		if code := wire.CodeOf(err); code == wire.Code_SHUTTING_DOWN && s.act == b.act {
+			s.drop(code, "the node is shutting down: try another node")
 		}
 		return
 	}
-	served := g.record(g.cmds[0], res[0])
+	served := b.record(b.cmds[0], res[0])
 	switch code := res[0].GetCode(); {
 	case code == wire.Code_OK:
 		c.answer <- callAnswer{reply: res[0].GetReply()}
@@ -142,7 +145,7 @@ func (g *group) resolveCall(res []*wire.Result, err error) {
 			s.sendAllPushes()
 		}
 	case endsOwnership(code), code == wire.Code_REPLY_CACHE_FULL:
-		c.fail(errAskAgain)
+		c.fail(errNotOwner)
 	case code == wire.Code_CLIENT_GONE, code == wire.Code_REPLY_GONE:
 		c.fail(wire.Errorf(wire.Code_CLIENT_GONE, "the calling node was considered dead: it is not known whether the call took effect"))
 	default:

@@ -8,32 +8,32 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// caller is the client's side of a request that a handler runs: how long the
-// client waits, and whether it still does. The handler's context ends with it.
+// caller tracks whether, and until when, a request's client waits for the
+// response. The handler's context ends when it stops waiting.
 //
-// The first of two events decides: the handler returns, or the caller stops waiting.
-// An outcome that comes second is dropped: a call that was given up changes nothing
-// later.
+// If the caller stops waiting before the handler returns, the handler's outcome
+// is dropped: a cancelled call changes nothing later.
 type caller struct {
 	expires time.Duration // on the worker's clock; 0: never
 
 	mu       sync.Mutex
-	ctx      context.Context // nil until the handler asks for it
+	ctx      context.Context // nil until the handler requests it
 	end      context.CancelCauseFunc
-	gone     error // why nothing waits for the outcome
+	gone     error // why the caller stopped waiting
 	returned bool
 }
 
 var (
 	errGaveUp  error = wire.Errorf(wire.Code_CANCELLED, "the caller gave up before the handler had returned; nothing was changed")
 	errTooLate error = wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the call's deadline passed before the handler had returned; nothing was changed")
-	// errNotServed ends handlers whose session this node serves no more. Their
-	// failures are not outcomes: the client asks the next owner.
+	// errNotServed cancels the handlers of a session that this node no longer
+	// serves. Their failures are not committed: the client retries at the next
+	// owner.
 	errNotServed error = wire.Errorf(wire.Code_MOVED, "this node does not serve the session any more")
 )
 
-// context returns the handler's context. Most handlers never ask for it, so it is
-// made on demand.
+// context returns the handler's context. Most handlers never use it, so it is
+// created on demand.
 func (c *caller) context(w *Worker) context.Context {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -55,9 +55,9 @@ func (c *caller) context(w *Worker) context.Context {
 	return c.ctx
 }
 
-// leave notes that nothing waits for the outcome any more, and ends the context.
-// It reports whether that came first; otherwise the handler has returned.
-func (c *caller) leave(why error) bool {
+// abandon records that the caller has stopped waiting, and cancels the context.
+// It reports false if the handler has already returned.
+func (c *caller) abandon(why error) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.returned {
@@ -72,15 +72,15 @@ func (c *caller) leave(why error) bool {
 	return true
 }
 
-// left returns why the outcome is not waited for, nil while it is.
-func (c *caller) left(now time.Duration) error {
+// err returns why the caller has stopped waiting, or nil.
+func (c *caller) err(now time.Duration) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.whyGone(now)
 }
 
-// finish notes that the handler has returned. It returns why its outcome does not
-// count, nil if it does.
+// finish records that the handler has returned. It returns an error if the
+// caller had stopped waiting by then.
 func (c *caller) finish(now time.Duration) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -92,9 +92,9 @@ func (c *caller) finish(now time.Duration) error {
 	return why
 }
 
-// again prepares for another run of the handler: the log refused what the last run had
-// written, because an earlier request was refused.
-func (c *caller) again() {
+// reset prepares for another run of the handler: the log refused the last run's
+// writes because an earlier request was refused.
+func (c *caller) reset() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.returned, c.ctx, c.end = false, nil, nil

@@ -154,7 +154,7 @@ func TestClientsDoNotPileUpBehindAHandler(t *testing.T) {
 		<-w.running
 		reloaded := w.newClient("s", c.secret)
 		reloaded.attach("a", true)
-		w.clock.waitFor(t, turnTime/4, func() bool { return len(reloaded.link.out) > 0 })
+		w.clock.waitFor(t, attachQueueTimeout/4, func() bool { return len(reloaded.link.out) > 0 })
 		reloaded.bye(wire.Code_RETRY)
 		<-reloaded.served
 		s := w.workers["a"].lookup("s")

@@ -2,7 +2,8 @@ package worker
 
 import "iter"
 
-// add gives an attachment a queue, in place of any that its client has. s.mu is held.
+// add creates a queue for an attachment, and removes its client's former queue.
+// s.mu is held.
 func (s *session) add(att *attachment) {
 	s.remove(att.name)
 	q := &queue{att: att, waiting: make(map[uint64]*request), bySeq: make(map[uint64]*request)}
@@ -24,11 +25,12 @@ func (s *session) remove(client string) {
 	}
 }
 
-// clients returns the members, and then the listeners in the order in which they came. The
-// caller may remove the client that it was given. s.mu is held.
+// clients yields the queues of the members, then of the listeners in order of
+// arrival. The caller may remove the current queue. s.mu is held.
 //
-// What connected at the same time lies close together in memory, here and in the kernel. A push
-// to thousands takes a quarter less time in this order than in that of a map.
+// Clients that connected at the same time lie close together in memory, here
+// and in the kernel. A push to thousands takes a quarter less time in this
+// order than in map order.
 func (s *session) clients() iter.Seq[*queue] {
 	return func(yield func(*queue) bool) {
 		for e := s.order.Front(); e != nil; {

@@ -145,7 +145,7 @@ func TestDisplacedClientGetsNoReplyOfItsSuccessor(t *testing.T) {
 	c.silent()
 }
 
-// TestDisplacedInTheLog: the group of a client that was displaced behind its
+// TestDisplacedInTheLog: the batch of a client that was displaced behind its
 // owner's back is refused, and nothing of it is answered.
 func TestDisplacedInTheLog(t *testing.T) {
 	w := newWorld(t, "a")
@@ -182,7 +182,7 @@ func TestDetachServesNothing(t *testing.T) {
 		c.silent()
 		p.fail(wire.Code_OVERLOADED)
 		var again *proposal
-		w.clock.waitFor(t, roomRetry, func() bool {
+		w.clock.waitFor(t, overloadRetry, func() bool {
 			select {
 			case again = <-detach.ch:
 				return true
@@ -373,7 +373,7 @@ func TestClaimInsists(t *testing.T) {
 		writes.next(t).apply().apply().answer()
 		claims.next(t).fail(wire.Code_OVERLOADED)
 		var again *proposal
-		w.clock.waitFor(t, roomRetry, func() bool {
+		w.clock.waitFor(t, overloadRetry, func() bool {
 			select {
 			case again = <-claims.ch:
 				return true

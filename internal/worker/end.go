@@ -5,7 +5,7 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// EndReason says why a node does not own a session any more.
+// EndReason is the reason why a node no longer owns a session.
 type EndReason string
 
 // The reasons that Application.End is called with.
@@ -19,8 +19,8 @@ const (
 	EndStopped EndReason = "stopped" // this node stops, and still owned the session
 )
 
-// endHolding calls Application.End for a holding, once, in the turn of the session's
-// hooks. It does not wait for the hook; over is closed when that has returned.
+// endHolding calls Application.End for a holding, once, after any running hook
+// of the session. It does not wait; h.over is closed when End has returned.
 func (w *Worker) endHolding(session string, h *holding, why EndReason) {
 	w.live.mu.Lock()
 	defer w.live.mu.Unlock()
@@ -50,8 +50,8 @@ func (l *holdings) remove(session string, h *holding) {
 	close(h.over)
 }
 
-// awaitEnd ends what the application held of a session under a former epoch, before
-// the next one begins here. It waits for Application.End no longer than for any other.
+// awaitEnd ends the holding of a former epoch before the next epoch begins
+// here. It waits for Application.End for at most freezeGrace.
 func (w *Worker) awaitEnd(session string, h *holding) {
 	w.endHolding(session, h, EndLost)
 	late := make(chan struct{})
@@ -64,8 +64,8 @@ func (w *Worker) awaitEnd(session string, h *holding) {
 	}
 }
 
-// observeLive ends the holding of a session that the log has moved past (see
-// observeSession).
+// observeLive ends a holding whose epoch is over in the local state machine
+// (see observeSession).
 func (w *Worker) observeLive(session string) {
 	if h := w.live.of(session); h != nil {
 		if why := w.whyEnded(session, h); why != "" {
@@ -77,7 +77,7 @@ func (w *Worker) observeLive(session string) {
 // endLive ends all holdings: the incarnation that they belong to is over.
 func (w *Worker) endLive(why EndReason) {
 	for _, id := range w.live.ids() {
-		w.observeLive(id) // if the log has a better reason
+		w.observeLive(id) // prefer the reason in the log
 		if h := w.live.of(id); h != nil {
 			w.endHolding(id, h, why)
 		}

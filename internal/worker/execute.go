@@ -6,104 +6,106 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// groupRequestsMax bounds a group: one client's requests that are executed on
-// top of each other and go to the log together. Larger groups amortise more and
-// throw more away when one is refused.
-const groupRequestsMax = 32
+// batchRequestsMax bounds the requests in a batch. Larger batches amortize
+// more, and waste more work when a request is refused.
+const batchRequestsMax = 32
 
-// group is the requests of one client instance that travel together. They are
-// of one instance only, so that when one is refused, all that could have seen
-// its writes are refused with it: their previous seq is not on record.
-type group struct {
+// batch holds requests that run in order, each on top of the writes of the
+// earlier requests, and are proposed together. They all come from one client
+// instance. So if the log refuses a request, it also refuses all that may have
+// seen its writes: their previous seq is not in the row.
+type batch struct {
 	s    *session
 	act  *activation
 	att  *attachment
 	reqs []*request
 	cmds []*wire.Command
-	// alarm or call is set where the group is the handler of an alarm, or of another node's
-	// call. There is one request then, of no client.
+	// alarm or call is set if the batch runs an alarm or a node's call. It then
+	// has a single request and no attachment.
 	alarm *wire.Alarm
 	call  *call
-	// outcome, where set, is that of the alarm: the handler does not run.
+	// outcome, if set, is the alarm's final outcome: the handler does not run.
 	outcome *wire.Reply
 }
 
-// nextGroup picks a client whose next write in order is here. s.mu is held.
-func (s *session) nextGroup() *group {
+// nextClientBatch returns a batch of a client whose next write in sequence has
+// arrived, or nil. s.mu is held.
+func (s *session) nextClientBatch() *batch {
 	if s.act == nil {
 		return nil
 	}
-	for client := range s.act.numbers { // there may be thousands of listeners beside them
+	for client := range s.act.numbers { // not s.queues, which may hold thousands of listeners
 		q, win := s.queues[client], s.act.windows[client]
 		if q == nil || win == nil {
 			continue
 		}
-		g := &group{s: s, act: s.act, att: q.att}
-		for prev := win.last; len(g.reqs) < groupRequestsMax; {
+		b := &batch{s: s, act: s.act, att: q.att}
+		for prev := win.last; len(b.reqs) < batchRequestsMax; {
 			r := q.waiting[prev]
 			if r == nil {
 				break
 			}
-			room := s.roomFor(q, g, r)
-			if !room && len(g.reqs) > 0 {
-				break // it is looked at again when these have been answered
+			room := s.hasReplyRoom(q, b, r)
+			if !room && len(b.reqs) > 0 {
+				break // checked again when this batch has been answered
 			}
 			delete(q.waiting, prev)
 			if !room {
-				s.noRoom(q, r)
+				s.refuseCacheFull(q, r)
 				break
 			}
 			r.running = true
 			r.pushAck = max(r.pushAck, q.received)
-			g.reqs = append(g.reqs, r)
+			b.reqs = append(b.reqs, r)
 			prev = r.seq
 		}
-		if len(g.reqs) > 0 {
-			return g
+		if len(b.reqs) > 0 {
+			return b
 		}
 	}
 	return nil
 }
 
 // execute runs the handlers in order, each on top of the buffered writes of the
-// ones before, and makes their commands. It ends early when the node stops serving the
-// session: the client asks the next owner for the rest.
-func (g *group) execute() {
+// earlier handlers, and builds their commands. It ends early if the node stops
+// serving the session: the client resends the rest to the next owner.
+func (b *batch) execute() {
 	switch {
-	case g.alarm != nil:
-		g.runAlarm()
+	case b.alarm != nil:
+		b.runAlarm()
 		return
-	case g.call != nil:
-		g.runCall()
+	case b.call != nil:
+		b.runCall()
 		return
 	}
-	over := newOverlay(g.act, len(g.reqs))
-	identity := g.act.identity(g.att.name)
-	for _, r := range g.reqs {
+	over := newOverlay(b.act, len(b.reqs))
+	identity := b.act.identity(b.att.name)
+	for _, r := range b.reqs {
 		if r.cancel {
-			g.cmds = append(g.cmds, &wire.Command{Kind: &wire.Command_Cancel{Cancel: &wire.Cancel{
-				Session: g.s.id, Epoch: g.act.epoch, Owner: g.act.owner,
+			b.cmds = append(b.cmds, &wire.Command{Kind: &wire.Command_Cancel{Cancel: &wire.Cancel{
+				Session: b.s.id, Epoch: b.act.epoch, Owner: b.act.owner,
 				Client: r.client, Seq: r.seq, Prev: r.prev, Ack: r.ack,
 			}}})
 			continue
 		}
-		w := g.invoke(r, over, string(r.client), identity)
+		w := b.invoke(r, over, string(r.client), identity)
 		if w == nil {
 			return
 		}
 		w.Client, w.Seq, w.Prev, w.Ack, w.PushAck = r.client, r.seq, r.prev, r.ack, r.pushAck
-		g.addWrite(w)
+		b.addWrite(w)
 	}
 }
 
-// commitGroup is commit for a group of requests, by way of the executor of answers.
-func (s *session) commitGroup(g *group) {
-	s.w.propose(g.cmds, func(res []*wire.Result, err error) {
-		s.w.answers.add(s.w.spawn, func() {
+// commitBatch proposes a batch's commands, and handles the results on the
+// worker's reply executor.
+func (s *session) commitBatch(b *batch) {
+	s.w.propose(b.cmds, func(res []*wire.Result, err error) {
+		s.w.replies.add(s.w.spawn, func() {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			g.resolve(s, res, err)
-			if !s.quiet() {
+			b.resolve(s, res, err)
+			if !s.idle() {
 				s.w.spawn(s.run)
 				return
 			}
@@ -113,7 +115,7 @@ func (s *session) commitGroup(g *group) {
 	})
 }
 
-// propose gives commands to the log and keeps the stall detector informed.
+// propose submits commands to the log and updates the stall detector.
 func (w *Worker) propose(cmds []*wire.Command, done func([]*wire.Result, error)) {
 	w.progress.begin(w.cfg.Clock.Now())
 	w.cfg.Log.Propose(cmds, func(res []*wire.Result, err error) {
@@ -122,30 +124,30 @@ func (w *Worker) propose(cmds []*wire.Command, done func([]*wire.Result, error))
 	})
 }
 
-// resolve takes the log's answers to the group. s.mu is held.
-func (g *group) resolve(s *session, res []*wire.Result, err error) {
+// resolve handles the log's results for the batch. s.mu is held.
+func (b *batch) resolve(s *session, res []*wire.Result, err error) {
 	switch {
-	case g.alarm != nil:
-		g.resolveAlarm(res, err)
+	case b.alarm != nil:
+		b.resolveAlarm(res, err)
 		return
-	case g.call != nil:
-		g.resolveCall(res, err)
+	case b.call != nil:
+		b.resolveCall(res, err)
 		return
 	}
-	g.tellCommits(res)
-	if s.act != g.act {
+	b.reportCommits(res)
+	if s.act != b.act {
 		return // the activation is over, and its streams were notified
 	}
 	if err != nil {
-		g.unproposed(err)
+		b.failUnproposed(err)
 		return
 	}
-	q := s.queues[g.att.name]
-	for i, r := range g.reqs {
+	q := s.queues[b.att.name]
+	for i, r := range b.reqs {
 		if q != nil {
 			delete(q.bySeq, r.seq)
 		}
-		if !g.resolveOne(q, r, g.cmds[i], res[i]) {
+		if !b.resolveOne(q, r, b.cmds[i], res[i]) {
 			return
 		}
 	}
@@ -159,18 +161,19 @@ func (g *group) resolve(s *session, res []*wire.Result, err error) {
 	}
 }
 
-// resolveOne reports whether the session is still this owner's.
-func (g *group) resolveOne(q *queue, r *request, cmd *wire.Command, res *wire.Result) bool {
-	s := g.s
-	if !g.record(cmd, res) {
+// resolveOne handles the result of one request. It reports whether this worker
+// still serves the session.
+func (b *batch) resolveOne(q *queue, r *request, cmd *wire.Command, res *wire.Result) bool {
+	s := b.s
+	if !b.record(cmd, res) {
 		return false
 	}
 	switch code := res.GetCode(); code {
 	case wire.Code_OK:
 		s.answer(q, r, res)
 	case wire.Code_SEQ_MISMATCH, wire.Code_REPLY_GONE:
-		// One before it was refused, or the row is ahead of the activation: look
-		// again once that is remade.
+		// An earlier request was refused, or the row is ahead of the activation:
+		// retry once the activation is rebuilt.
 		s.stale = true
 		if q != nil {
 			s.requeue(q, r)
@@ -189,18 +192,18 @@ func (g *group) resolveOne(q *queue, r *request, cmd *wire.Command, res *wire.Re
 	return true
 }
 
-// requeue puts a request that had no effect back in its place.
+// requeue puts a request that had no effect back in its queue.
 func (s *session) requeue(q *queue, r *request) {
 	if q.waiting[r.prev] != nil {
 		s.reply(q, r, &wire.Response{Code: wire.Code_BAD_REQUEST, Message: "another request has the same previous write"})
 		return
 	}
 	r.running, r.cancel = false, r.cancel || r.giveUp
-	r.caller.again()
+	r.caller.reset()
 	q.bySeq[r.seq], q.waiting[r.prev] = r, r
 }
 
-// answer sends a committed reply, or holds it until the activation is good.
+// answer sends a committed reply, or holds it while the activation is stale.
 func (s *session) answer(q *queue, r *request, res *wire.Result) {
 	if q == nil {
 		return
@@ -220,7 +223,8 @@ func resultFrame(epoch uint64, attempt uint32, rep *wire.Reply, change uint64) *
 	}}}
 }
 
-// reply sends an answer that consumed nothing, unless it says otherwise.
+// reply sends a response that does not come from a committed command. Unless
+// resp.Settled is set, the request's seq remains unused.
 func (s *session) reply(q *queue, r *request, resp *wire.Response) {
 	if q == nil {
 		return
@@ -232,15 +236,15 @@ func (s *session) reply(q *queue, r *request, resp *wire.Response) {
 	s.w.respond(q.att, &wire.ServerFrame{Kind: &wire.ServerFrame_Response{Response: resp}})
 }
 
-// unproposed answers a group that did not get into the log.
-func (g *group) unproposed(err error) {
-	s, code := g.s, wire.CodeOf(err)
+// failUnproposed fails the requests of a batch that could not be proposed.
+func (b *batch) failUnproposed(err error) {
+	s, code := b.s, wire.CodeOf(err)
 	if code == wire.Code_SHUTTING_DOWN {
-		s.drop(code, "the node stops: ask another one")
+		s.drop(code, "the node is shutting down: try another node")
 		return
 	}
-	q := s.queues[g.att.name]
-	for _, r := range g.reqs {
+	q := s.queues[b.att.name]
+	for _, r := range b.reqs {
 		if q != nil {
 			delete(q.bySeq, r.seq)
 		}
@@ -251,7 +255,8 @@ func (g *group) unproposed(err error) {
 	}
 }
 
-// refusal says what to do about a command that the state machine refused.
+// refusal returns the error message for a code with which the state machine
+// refused a command.
 func refusal(code wire.Code) string {
 	switch code {
 	case wire.Code_STATE_TOO_LARGE:
@@ -263,9 +268,9 @@ func refusal(code wire.Code) string {
 	case wire.Code_BUDGET_EXCEEDED:
 		return "the cluster's byte budget is used up: close sessions or raise it"
 	case wire.Code_REPLY_CACHE_FULL:
-		return "too many replies are not acknowledged: read them, then ask again"
+		return "too many replies are not acknowledged: read them, then retry"
 	case wire.Code_OUTBOX_FULL:
-		return "too many pushes are not received: let the client catch up, then ask again"
+		return "too many pushes are not received: let the client catch up, then retry"
 	case wire.Code_QUOTA_EXCEEDED:
 		return "this user, or this address, has as many sessions or bytes as it may: close sessions or delete keys first"
 	case wire.Code_BAD_SECRET:

@@ -2,17 +2,17 @@ package worker
 
 import "sync"
 
-// executor runs functions one after the other, on one goroutine that exists while there is
-// something to run. It sends the replies of one log entry: replies that share a
-// connection then leave in a few packets, where a goroutine for each reply sent a
-// packet for each. The functions must not block, or run a handler.
+// executor runs functions one after the other, on a goroutine that exists only
+// while functions are queued. It sends the replies of one log entry, so that
+// replies on the same connection share packets. The functions must not block,
+// or run a handler.
 type executor struct {
 	mu      sync.Mutex
 	waiting []func()
 	running bool
 }
 
-// add queues f and starts the goroutine, by spawn, if it is not running.
+// add queues f, and starts the goroutine with spawn if it is not running.
 func (e *executor) add(spawn func(func()), f func()) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

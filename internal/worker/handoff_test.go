@@ -177,7 +177,7 @@ func TestTransferAnswerLost(t *testing.T) {
 		seq := c.write("incr", "n")
 		aborts.next(t).fail(wire.Code_OVERLOADED) // the freeze stays until the log has spoken
 		var p *proposal
-		w.clock.waitFor(t, roomRetry, func() bool {
+		w.clock.waitFor(t, overloadRetry, func() bool {
 			select {
 			case p = <-aborts.ch:
 				return true

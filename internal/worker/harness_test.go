@@ -609,8 +609,8 @@ func (w *world) state(session, key string) string {
 func (c *client) ackedSend() {
 	c.seq++
 	ack := uint64(1)
-	if c.seq > groupRequestsMax {
-		ack = c.seq - groupRequestsMax
+	if c.seq > batchRequestsMax {
+		ack = c.seq - batchRequestsMax
 	}
 	c.send(&wire.ClientFrame{Kind: &wire.ClientFrame_Request{Request: &wire.Request{
 		Seq: c.seq, Prev: c.last, Ack: ack, Method: "put", Payload: []byte("key=value"),

@@ -17,13 +17,13 @@ const errorBytesMax = 4 << 10
 // invoke runs a request's handler on top of the changes in over. It returns the Write, to which the
 // caller adds the request's origin. It returns nil if this node has stopped serving the session:
 // the next owner runs the request.
-func (g *group) invoke(r *request, over *overlay, client, identity string) *wire.Write {
-	tx := &Tx{w: g.s.w, over: over, caller: &r.caller, fence: Fence{
-		Session: g.s.id, Epoch: g.act.epoch, Client: client, Seq: r.seq, Identity: identity,
+func (b *batch) invoke(r *request, over *overlay, client, identity string) *wire.Write {
+	tx := &Tx{w: b.s.w, over: over, caller: &r.caller, fence: Fence{
+		Session: b.s.id, Epoch: b.act.epoch, Client: client, Seq: r.seq, Identity: identity,
 	}}
-	reply := g.outcome
+	reply := b.outcome
 	if reply == nil {
-		reply = g.endsNodes(tx, r)
+		reply = b.checkRerun(tx, r)
 	}
 	if reply == nil {
 		reply = tx.run(r)
@@ -32,14 +32,14 @@ func (g *group) invoke(r *request, over *overlay, client, identity string) *wire
 		return nil
 	}
 	return &wire.Write{
-		Session: g.s.id, Epoch: g.act.epoch, Owner: g.act.owner, Changes: tx.changes(), Pushes: tx.pushes, Alarms: tx.alarms, Reply: reply,
+		Session: b.s.id, Epoch: b.act.epoch, Owner: b.act.owner, Changes: tx.changes(), Pushes: tx.pushes, Alarms: tx.alarms, Reply: reply,
 	}
 }
 
 // addWrite appends a complete Write to the commands.
-func (g *group) addWrite(w *wire.Write) {
+func (b *batch) addWrite(w *wire.Write) {
 	w.Digest = wire.Digest(w)
-	g.cmds = append(g.cmds, &wire.Command{Kind: &wire.Command_Write{Write: w}})
+	b.cmds = append(b.cmds, &wire.Command{Kind: &wire.Command_Write{Write: w}})
 }
 
 // run runs a request's handler and returns the reply to commit. A handler that fails, or whose
@@ -68,7 +68,7 @@ func (tx *Tx) run(r *request) *wire.Reply {
 // attempt that has no outcome.
 func (tx *Tx) runWhileAwaited(r *request) ([]byte, error) {
 	clock := tx.w.cfg.Clock
-	if why := r.caller.left(clock.Now()); why != nil {
+	if why := r.caller.err(clock.Now()); why != nil {
 		return nil, why
 	}
 	if tx.w.ctx.Err() != nil {
@@ -107,13 +107,13 @@ func clip(text string) string {
 // record applies the log's result of a command to the activation, or marks the activation as stale
 // if the row has changed in another way. It reports whether this worker still serves the session.
 // s.mu is held.
-func (g *group) record(cmd *wire.Command, res *wire.Result) bool {
-	s := g.s
+func (b *batch) record(cmd *wire.Command, res *wire.Result) bool {
+	s := b.s
 	switch code := res.GetCode(); {
-	case s.act != g.act:
+	case s.act != b.act:
 		return false
 	case endsOwnership(code):
-		s.lost(code)
+		s.dropRefused(code)
 		return false
 	case code == wire.Code_OK:
 		follows := !s.stale && !res.GetDuplicate() && res.GetBefore() == s.act.change && res.GetDigest() == cmd.GetWrite().GetDigest()

@@ -23,7 +23,7 @@ func BenchmarkLeaseRead(b *testing.B) {
 	}}}
 	b.ReportAllocs()
 	for b.Loop() {
-		s.frame(att, f)
+		s.handleFrame(att, f)
 	}
 }
 

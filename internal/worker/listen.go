@@ -8,13 +8,13 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// Listeners are clients that only read: they get pushes and may query. The log does not
-// know of them, so that a session can have thousands. When the session moves, or its owner
-// is lost, they attach to the next owner, and get what the session still keeps of the pushes
-// that they have missed.
+// Listeners are clients that only read: they get pushes and may query. The log
+// has no record of them, so a session can have thousands. When the session
+// moves, or its owner is lost, they attach to the next owner, and get the
+// missed pushes that are still in the outbox.
 
-// listenOp serves a listener from the activation, which it makes if there is none. joined
-// receives whether the stream serves.
+// listenOp returns the operation that adds a listener, and activates the
+// session if necessary. joined receives whether it succeeded.
 func listenOp(att *attachment, f *wire.AttachReq, loc *wire.Location, joined chan<- bool) op {
 	refuse := func(code wire.Code, message string) {
 		att.link.Bye(code, message)
@@ -22,7 +22,7 @@ func listenOp(att *attachment, f *wire.AttachReq, loc *wire.Location, joined cha
 	}
 	join := func(s *session) {
 		if s.act.epoch != loc.GetEpoch() { // it may be another session of the same id
-			refuse(wire.Code_RETRY, "the session has another owner: ask again")
+			refuse(wire.Code_RETRY, "the session has another owner: retry")
 			return
 		}
 		if old := s.queues[att.name]; old != nil {
@@ -31,18 +31,18 @@ func listenOp(att *attachment, f *wire.AttachReq, loc *wire.Location, joined cha
 		s.add(att)
 		if err := s.w.access.checkListener(s.id, att.grant); err != nil {
 			s.remove(att.name)
-			s.unattended()
+			s.dropIfIdle()
 			refuse(err.Code, err.Message)
 			return
 		}
 		lost := f.GetEpoch() != 0 && f.GetEpoch() < s.act.epoch && s.w.live.lostAt(s.id, s.act.epoch)
-		s.announce(att, false, lost)
+		s.sendAttached(att, false, lost)
 		s.sendPushes(att)
 		joined <- true
 	}
 	wake := wakeOp(store.Summary{ID: f.GetSession(), Epoch: loc.GetEpoch(), Owner: loc.GetOwner()})
 	return op{
-		refuse: func() { refuse(wire.Code_FROZEN, "the session is being handed over: ask again") },
+		refuse: func() { refuse(wire.Code_FROZEN, "the session is moving: retry") },
 		build: func(s *session) []*wire.Command {
 			if s.act == nil {
 				return wake.build(s)
@@ -53,7 +53,7 @@ func listenOp(att *attachment, f *wire.AttachReq, loc *wire.Location, joined cha
 		before: wake.before,
 		done: func(s *session, res []*wire.Result, err error) {
 			if wake.done(s, res, err); s.act == nil {
-				refuse(wire.Code_RETRY, "the session has another owner: ask again")
+				refuse(wire.Code_RETRY, "the session has another owner: retry")
 				return
 			}
 			join(s)
@@ -67,26 +67,28 @@ func (s *session) dismissListeners() {
 	for q := range s.clients() {
 		if q.att.listens {
 			s.remove(q.att.name)
-			s.w.sendAfter(q.att, "the session has another owner now")
+			s.w.redirectListener(q.att, "the session has another owner now")
 		}
 	}
 }
 
 const (
-	// listenersAtOnce is how many listeners follow their sessions to other nodes without delay. Further
-	// ones follow listenerEvery after each other: half of what a node can take.
+	// listenersAtOnce is how many listeners may reconnect to other nodes without
+	// delay. Further listeners are spaced listenerEvery apart: half the rate that
+	// a node can accept.
 	listenersAtOnce = 256
 	listenerEvery   = time.Millisecond
 )
 
-// departures paces the listeners that a node sends to others, of all its sessions.
+// departures paces the reconnects of listeners to other nodes, across all
+// sessions.
 type departures struct {
 	mu   sync.Mutex
-	last time.Duration // the latest turn; a listener goes listenersAtOnce turns before its own
+	last time.Duration // the latest slot; a listener leaves listenersAtOnce slots before its own
 }
 
-// next returns how long one more listener is to wait. It is never 0, which pages take for the loss of
-// the node.
+// next returns the delay for the next listener. It is never 0, which browser
+// clients interpret as the loss of the node.
 func (d *departures) next(now time.Duration) time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -94,8 +96,9 @@ func (d *departures) next(now time.Duration) time.Duration {
 	return max(d.last-now-listenersAtOnce*listenerEvery, time.Microsecond)
 }
 
-// sendAfter sends a listener after its session, which has moved.
-func (w *Worker) sendAfter(att *attachment, message string) {
+// redirectListener ends the stream of a listener whose session has moved, with
+// a delay for its reconnect.
+func (w *Worker) redirectListener(att *attachment, message string) {
 	wait := w.departures.next(w.cfg.Clock.Now())
 	_ = att.link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Bye{Bye: &wire.Bye{
 		Code: wire.Code_MOVED, Message: message, RetryAfterUs: uint64(wait / time.Microsecond),

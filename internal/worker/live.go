@@ -8,28 +8,29 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// The application's live state: what it holds in memory for a session beside
-// the replicated state (rule H4). A planned move carries it, sealed
-// and bound to CommitPivot by its digest; a crash loses it, and says so.
+// Live state is the data that the application holds in memory for a session,
+// beside the replicated state (H4). A planned move carries it, sealed and bound
+// to CommitPivot by its digest. A crash loses it, and the loss is reported.
 
-// holding is what the application knows of a session that this worker owns. It outlives
-// activations: a session whose clients left and came back keeps its live state.
+// holding records that the application may hold live state for one epoch of a
+// session. It outlives activations: a session whose clients left and came back
+// keeps its live state.
 type holding struct {
 	epoch uint64
-	first uint64 // position of the command that brought it
-	// identity is that of the client that opened the session.
+	first uint64 // log position of the command that first activated the epoch here
+	// identity belongs to the client that opened the session.
 	identity string
-	lost     bool // the epoch began without the live state of the one before
+	lost     bool // the epoch began without the previous epoch's live state
 	// turn holds one token while a hook of the session runs. A later holding of
 	// the session inherits it: the application sees one hook at a time.
 	turn chan struct{}
-	// ending: Application.End was called, or is about to be; over is closed when it has
+	// ending is set once Application.End is scheduled; over is closed when it has
 	// returned.
 	ending bool
 	over   chan struct{}
 }
 
-// holdings are the sessions whose live state is the application's to hold here.
+// holdings is the table of this worker's holdings, by session.
 type holdings struct {
 	mu   sync.Mutex
 	held map[string]*holding
@@ -44,15 +45,16 @@ func (l *holdings) at(session string, epoch uint64) *holding {
 	return nil
 }
 
-// of returns what is held of a session, whatever the epoch.
+// of returns a session's holding of any epoch, or nil.
 func (l *holdings) of(session string) *holding {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.held[session]
 }
 
-// Identity returns who opened a session that the application holds something of, also while
-// its EndHook runs, or that is known here.
+// Identity returns the identity that opened a session. It is taken from the
+// holding, which lasts until Application.End has returned, or else from the
+// local state machine.
 func (w *Worker) Identity(session string) (identity string) {
 	if h := w.live.of(session); h != nil {
 		return h.identity
@@ -64,8 +66,8 @@ func (w *Worker) Identity(session string) (identity string) {
 	return identity
 }
 
-// enter notes a new epoch of a session, and returns what is held of the former one.
-// It returns no holding if the epoch is not new.
+// enter creates the holding for a new epoch of a session, and returns it with
+// the former holding. Both are nil if the epoch is not new.
 func (l *holdings) enter(row *wire.SessionRow, position uint64) (h, former *holding) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -123,7 +125,7 @@ func (w *Worker) beginEpoch(res *wire.Result, live []byte, has bool) (lost bool)
 	if !app.keepsLive() {
 		return false
 	}
-	if h == nil || opened(row) {
+	if h == nil || isFirstEpoch(row) {
 		return w.live.lostAt(row.GetId(), row.GetEpoch())
 	}
 	if !has {
@@ -138,33 +140,33 @@ func (w *Worker) beginEpoch(res *wire.Result, live []byte, has bool) (lost bool)
 	return w.live.lostAt(row.GetId(), row.GetEpoch())
 }
 
-// opened reports whether the row's epoch is its first.
-func opened(row *wire.SessionRow) bool {
+// isFirstEpoch reports whether the row is in the session's first epoch.
+func isFirstEpoch(row *wire.SessionRow) bool {
 	n := len(row.GetHistory())
 	return n > 0 && row.GetHistory()[n-1].GetFrom() == ""
 }
 
-// gap reports whether live state was lost since the client was last attached, in the
-// epoch seen.
+// gap reports whether live state was lost after epoch seen, in which the client
+// was last attached.
 func (w *Worker) gap(row *wire.SessionRow, seen uint64) bool {
 	if seen == 0 || seen >= row.GetEpoch() || !w.app.Hooks().keepsLive() {
 		return false
 	}
 	history := row.GetHistory()
 	if len(history) >= wire.HistoryMax && history[0].GetEpoch() > seen {
-		return true // what was before is not on record
+		return true // the history does not reach back that far
 	}
 	for _, c := range history {
 		if c.GetEpoch() > seen && c.GetFrom() != "" && c.GetMigration() == 0 {
-			return true // taken from one who could not hand it over
+			return true // the owner changed without a move
 		}
 	}
 	return w.live.lostAt(row.GetId(), row.GetEpoch())
 }
 
-// freezeLive takes the session's live state from the application. The application must
-// have been notified of the epoch: otherwise what it holds is out of date. The session
-// is frozen, and none of its commands are with the log.
+// freezeLive takes the session's live state from the application. The
+// application must have been notified of the epoch: otherwise its state is out
+// of date. The session is frozen, and none of its commands are in flight.
 func (w *Worker) freezeLive(f *freeze, m *wire.Migration) error {
 	h := w.live.at(m.GetSession(), m.GetSourceEpoch())
 	if !w.app.Hooks().Freeze || h == nil {
@@ -193,8 +195,8 @@ func (w *Worker) freezeLive(f *freeze, m *wire.Migration) error {
 	return nil
 }
 
-// giveBack returns what freezeLive took, as the move is off.
-func (w *Worker) giveBack(f *freeze, m *wire.Migration) {
+// restoreLive returns the live state to the application after an aborted move.
+func (w *Worker) restoreLive(f *freeze, m *wire.Migration) {
 	h := w.live.at(m.GetSession(), m.GetSourceEpoch())
 	if !f.hasLive || h == nil {
 		return
@@ -204,15 +206,16 @@ func (w *Worker) giveBack(f *freeze, m *wire.Migration) {
 	}
 }
 
-// resumeLive reports whether the application took it in time.
+// resumeLive calls Application.Resume, and reports whether it returned in time
+// and without a panic.
 func (w *Worker) resumeLive(h *holding, session string, live []byte, ok bool) bool {
 	var took bool
 	return w.runHook(h, func() { took = w.app.resume(session, h.epoch, live, ok) }, func() {}) && took
 }
 
-// runHook runs a hook in the session's turn, on a goroutine of its own, and
-// waits for it no longer than the freeze's grace. late runs after a hook that
-// was given up on, in the same turn.
+// runHook runs a hook on its own goroutine, after any running hook of the
+// session, and reports whether it returned within freezeGrace. If it returns
+// later, late runs before the session's next hook.
 func (w *Worker) runHook(h *holding, hook, late func()) bool {
 	over := make(chan struct{})
 	t := w.cfg.Clock.AfterFunc(freezeGrace, func() { close(over) })
@@ -224,7 +227,7 @@ func (w *Worker) runHook(h *holding, hook, late func()) bool {
 	case <-w.ctx.Done():
 		return false
 	}
-	// The first to come decides: the hook that returns, or the end of its time.
+	// The hook's return races with the timeout; the first to set decided wins.
 	var decided atomic.Bool
 	done := make(chan struct{})
 	w.spawn(func() {

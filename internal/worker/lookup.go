@@ -11,19 +11,20 @@ import (
 // lookupsMax bounds the sessions that a node looks up in the log within a second.
 const lookupsMax = 100
 
-// lookups finds sessions that the local state machine does not know, or not with this secret.
-// It may lag, so the log has the last word. That takes a command for each, which is quick, and
-// too much where clients guess: beyond lookupsMax they wait together until the state machine
-// has caught up.
+// lookups finds sessions that the local state machine, which may lag, does not
+// know, or knows with another secret. Each lookup costs a log command, which is
+// too much if clients guess ids or secrets. Beyond lookupsMax, lookups instead
+// wait together until the state machine has caught up.
 type lookups struct {
 	mu     sync.Mutex
 	second time.Duration
 	count  int
-	next   *catchUp // that has not begun
+	next   *catchUp // the next catch-up, not yet started
 	busy   bool
 }
 
-// catchUp is done when the state machine has all that was committed when it began.
+// catchUp is done when the state machine has applied all entries that were
+// committed when it began.
 type catchUp struct {
 	done chan struct{}
 	err  error
@@ -43,10 +44,10 @@ func (w *Worker) lookUp(ctx context.Context, session string) (*wire.Location, er
 	if loc := res[0].GetLocation(); loc != nil {
 		return loc, nil
 	}
-	return nil, wire.Errorf(wire.Code_RETRY, "the cluster does not serve yet: ask again")
+	return nil, wire.Errorf(wire.Code_RETRY, "the cluster does not serve yet: retry")
 }
 
-// tooMany counts a lookup.
+// tooMany counts a lookup, and reports whether it exceeds lookupsMax.
 func (l *lookups) tooMany(now time.Duration) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -67,19 +68,19 @@ func (w *Worker) awaitCatchUp(ctx context.Context) error {
 	c := l.next
 	if !l.busy {
 		l.busy = true
-		w.spawn(w.catchUps)
+		w.spawn(w.runCatchUps)
 	}
 	l.mu.Unlock()
 	select {
 	case <-c.done:
 		return c.err
 	case <-ctx.Done():
-		return wire.Errorf(wire.Code_UNAVAILABLE, "no quorum answered in time: ask again or another node")
+		return wire.Errorf(wire.Code_UNAVAILABLE, "no quorum answered in time: retry, or try another node")
 	}
 }
 
-// catchUps runs one after the other while any are waited for.
-func (w *Worker) catchUps() {
+// runCatchUps runs catch-ups one after the other while callers wait.
+func (w *Worker) runCatchUps() {
 	l := &w.lookups
 	for {
 		l.mu.Lock()
@@ -89,7 +90,7 @@ func (w *Worker) catchUps() {
 		if c == nil {
 			return
 		}
-		ctx, cancel := context.WithTimeout(w.ctx, askTime)
+		ctx, cancel := context.WithTimeout(w.ctx, attachTimeout)
 		c.err = w.cfg.CatchUp(ctx)
 		cancel()
 		close(c.done)

@@ -11,25 +11,26 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// openGrace is how long, in log time, an Open may wander before the log refuses
-// it. Closed sessions are remembered that long (S10).
+// openGrace is how long, in log time, an Open may be delayed before the log
+// refuses it. Closed sessions are remembered that long (S10).
 const openGrace = 60 * time.Second
 
-// Admission is what the node's authorization found out about a client.
+// Admission is the result of the node's authorization of a client.
 type Admission struct {
-	// Grant is the client's. nil: that of a client without an identity.
+	// Grant is the client's grant. nil stands for a client without an identity.
 	Grant *wire.Grant
-	// Renew, if set, authorizes a client that stands by once more, before it is attached.
+	// Renew, if set, authorizes a standby client again before it is attached.
 	Renew func() (*wire.Grant, error)
-	// Nonce, where set, is that of the client's open token, and takes the place of the
-	// client's own: so the token opens one session. DeadlineUS is its end in log time.
+	// Nonce, if set, comes from the client's open token and replaces the client's
+	// own nonce, so that the token opens only one session. DeadlineUS is the
+	// token's expiry in log time.
 	Nonce      []byte
 	DeadlineUS uint64
 }
 
-// takeOpen opens a session owned by this worker and attaches the client. It returns nil if it has
+// handleOpen opens a session owned by this worker and attaches the client. It returns nil if it has
 // ended the stream.
-func (w *Worker) takeOpen(link Link, f *wire.OpenReq, who Admission) (att *attachment) {
+func (w *Worker) handleOpen(link Link, f *wire.OpenReq, who Admission) (att *attachment) {
 	if err := w.checkOpen(f); err != nil {
 		bye(link, err)
 		return
@@ -40,7 +41,7 @@ func (w *Worker) takeOpen(link Link, f *wire.OpenReq, who Admission) (att *attac
 		bye(link, err)
 		return
 	}
-	if w.unavailable(link) {
+	if w.refuseIfUnavailable(link) {
 		return
 	}
 	ttl := f.GetTtlUs()
@@ -69,16 +70,16 @@ func (w *Worker) takeOpen(link Link, f *wire.OpenReq, who Admission) (att *attac
 		code = wire.Code_BAD_SECRET
 	}
 	if who.Nonce != nil {
-		code = ofToken(code)
+		code = tokenCode(code)
 	}
 	switch code {
 	case wire.Code_OK:
 		req := &wire.AttachReq{Session: f.GetSession(), Instance: f.GetInstance(), Secret: f.GetSecret(), Fresh: true, Grant: grant}
 		grant.FirstEpoch, grant.SecretVersion = row.GetFirstEpoch(), row.GetSecretVersion()
 		if row.GetOwner().GetIncarnation() != w.Incarnation() {
-			// This node drains; or this is a repeated Open whose first answer was lost,
-			// and the session has or had an owner.
-			return w.takeAttach(link, req)
+			// This node drains; or this is a repeated Open whose first response was
+			// lost, and the session has or had an owner.
+			return w.handleAttach(link, req)
 		}
 		return w.attachAt(link, req, &wire.Location{Found: true, SecretHash: row.GetSecretHash(), Owner: row.GetOwner(), Epoch: row.GetEpoch(), Valid: true})
 	case wire.Code_STALE_INCARNATION:
@@ -92,11 +93,11 @@ func (w *Worker) takeOpen(link Link, f *wire.OpenReq, who Admission) (att *attac
 func openError(code wire.Code) error {
 	switch code {
 	case wire.Code_STALE_INCARNATION:
-		return wire.Errorf(wire.Code_RETRY, "the node that was to own it was fenced: ask again")
+		return wire.Errorf(wire.Code_RETRY, "the node that was to own it was fenced: retry")
 	case wire.Code_BAD_SECRET:
 		return wire.Errorf(code, "the session was opened with another secret")
 	case wire.Code_OPEN_TOO_LATE: // the deadline was this node's own choice
-		return wire.Errorf(wire.Code_RETRY, "the log took too long: ask again")
+		return wire.Errorf(wire.Code_RETRY, "the log took too long: retry")
 	case wire.Code_SESSION_EXISTS:
 		return wire.Errorf(code, "a session of this id is there already: resume it, or choose another id")
 	case wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED:
@@ -105,8 +106,9 @@ func openError(code wire.Code) error {
 	return wire.Errorf(code, "%s", refusal(code))
 }
 
-// ofToken returns what the outcome of an Open means for the open token whose nonce it had.
-func ofToken(code wire.Code) wire.Code {
+// tokenCode translates the result of an Open with an open token into the
+// token's error code.
+func tokenCode(code wire.Code) wire.Code {
 	switch code {
 	case wire.Code_BAD_SECRET, wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED:
 		return wire.Code_TOKEN_USED
@@ -116,8 +118,9 @@ func ofToken(code wire.Code) wire.Code {
 	return code
 }
 
-// usedByOther reports whether this node knows that a session was opened with the nonce by a
-// client with another secret. The log would say so, too, at the price of an entry.
+// usedByOther reports whether this node knows that a session was opened with
+// the nonce by a client with another secret. This saves the log entry that
+// would return the same refusal.
 func (w *Worker) usedByOther(session string, nonce, secret []byte) (used bool) {
 	w.cfg.View(func(st *store.Store) {
 		hash, opened := st.Opened(session, nonce)
@@ -142,12 +145,12 @@ func (w *Worker) checkOpen(f *wire.OpenReq) error {
 	return nil
 }
 
-// proposeOpen gives an Open a deadline, if it has none, and proposes it. The log time that
-// this node knows may be old: in an idle cluster only the next entry advances it. An Open
-// that the log refuses as too late is therefore proposed once more, with the time that the
-// refusal brought.
+// proposeOpen gives an Open a deadline, if it has none, and proposes it. The
+// log time that this node knows may be old: in an idle cluster only the next
+// entry advances it. An Open that the log refuses as too late is therefore
+// proposed once more, with the time that the refusal carries.
 func (w *Worker) proposeOpen(o *wire.OpenSession) (*wire.Result, error) {
-	ctx, cancel := context.WithTimeout(w.ctx, askTime)
+	ctx, cancel := context.WithTimeout(w.ctx, attachTimeout)
 	defer cancel()
 	if o.GetDeadlineUs() != 0 {
 		res, err := w.proposeWait(ctx, &wire.Command{Kind: &wire.Command_Open{Open: o}})
@@ -159,7 +162,7 @@ func (w *Worker) proposeOpen(o *wire.OpenSession) (*wire.Result, error) {
 	var known uint64
 	w.cfg.View(func(st *store.Store) { known = st.TimeUS() })
 	for again := false; ; again = true {
-		o := proto.CloneOf(o) // the log may still hold the one before
+		o := proto.CloneOf(o) // the log may still reference the previous command
 		o.DeadlineUs = known + uint64(openGrace/time.Microsecond)
 		res, err := w.proposeWait(ctx, &wire.Command{Kind: &wire.Command_Open{Open: o}})
 		if err != nil {
@@ -172,9 +175,9 @@ func (w *Worker) proposeOpen(o *wire.OpenSession) (*wire.Result, error) {
 	}
 }
 
-// ownerOfNew returns the owner of a new session: this worker, or another one that seems
-// alive while this one drains. (A relay can then bring a client there that could not
-// open the session there.)
+// ownerOfNew returns the owner of a new session: this worker, or another one
+// that seems alive while this one drains. (A client that cannot reach that
+// worker can use a relay.)
 func (w *Worker) ownerOfNew(session string) *wire.Owner {
 	owner := w.owner()
 	w.cfg.View(func(st *store.Store) {
@@ -196,8 +199,8 @@ func (w *Worker) ownerOfNew(session string) *wire.Owner {
 	return owner
 }
 
-// seemsDead reports whether a node is known not to be alive. The log says so only
-// some seconds later.
+// seemsDead reports whether Config.Alive considers a node dead. The log records
+// that only some seconds later.
 func (w *Worker) seemsDead(id string) bool {
 	if w.cfg.Alive == nil {
 		return false

@@ -6,10 +6,10 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// outcomes counts the answers to requests and queries by their code.
+// outcomes counts the responses to requests and queries by their code.
 type outcomes [512]atomic.Uint64 // above any code; see code.proto
 
-// respond answers a request or a query.
+// respond sends the response to a request or a query, and counts its code.
 func (w *Worker) respond(to *attachment, f *wire.ServerFrame) {
 	if code := int(f.GetResponse().GetCode()); code < len(w.outcomes) {
 		w.outcomes[code].Add(1)

@@ -2,9 +2,11 @@ package worker
 
 import "github.com/baton-cluster/baton/internal/wire"
 
-// permissionOf returns a client's permission in a session that opener has opened: the lower of
-// those that its secret and the authorization give. By default only the opener may close a
-// session that has an identity. PERMISSION_INTERNAL takes the whole secret and an explicit grant.
+// permissionOf returns a client's permission in a session that opener has
+// opened: the lower of the permissions from its secret and from the
+// authorization. By default only the opener may close a session that has an
+// identity. PERMISSION_INTERNAL requires the whole secret and an explicit
+// grant.
 func permissionOf(g *wire.Grant, opener string) wire.Permission {
 	requested, allowed := g.GetRequested(), g.GetAllowed()
 	switch {
@@ -29,8 +31,9 @@ func checkMember(g *wire.Grant) error {
 	return nil
 }
 
-// admits reports whether a grant is that of a member of this session. The member may also hold a
-// pass for an earlier secret, or for an earlier session of the same id.
+// admits reports whether a grant matches the member's identity, this session
+// and its current secret. The member may also hold a pass for an earlier
+// secret, or for an earlier session of the same id.
 func (a *activation) admits(client string, g *wire.Grant) bool {
 	return g.GetIdentity() == a.identity(client) && g.GetFirstEpoch() == a.firstEpoch && g.GetSecretVersion() == a.secretVersion
 }

@@ -7,21 +7,23 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// A query runs on one version of the activation, taken after the query arrived and after
-// its client's earlier writes (ARCHITECTURE.md, "Life of a read"). What shows that the
-// version was still the session's latest then is either the lease or, without one and
-// where the client asks for it, a marker; see marker.go.
+// A query runs on one version of the activation, taken after the query arrived
+// and after its client's earlier writes (ARCHITECTURE.md, "Life of a read").
+// The lease proves that the version was the session's latest at that time.
+// Without a lease, or at the client's request, a marker proves it; see
+// marker.go.
 
-// readsMax bounds the unanswered queries of one stream. The client library keeps 512
-// outstanding, and may send them again while the former ones are still on their way.
+// readsMax bounds the unanswered queries of one stream. The client library
+// keeps 512 outstanding, and may send them again while the earlier attempts are
+// still in flight.
 const readsMax = 1024
 
-// leaseLeftMin is the least that must be left of a lease to answer under it:
-// with less the answer would reach hardly any client in time. A client counts from
-// when it sent the query, so after a slow handler more must be left.
+// leaseLeftMin is the least remaining lease time under which a query is
+// answered: with less, the response would rarely arrive in time. A client
+// counts from when it sent the query, so a slow handler needs more.
 const leaseLeftMin = time.Millisecond
 
-// read is a query on its way. Its fields do not change once it has run.
+// read is a query in progress. Its fields do not change once it has run.
 type read struct {
 	s    *session
 	act  *activation
@@ -29,22 +31,23 @@ type read struct {
 	req  *request
 	view View
 	resp wire.Response
-	// What resp travels in: all of a query is one piece of memory.
+	// The frame around resp, stored here to save allocations.
 	kind  wire.ServerFrame_Response
 	frame wire.ServerFrame
 }
 
-// admitQuery returns the query, ready to run, if nothing of its own client comes
-// before it. s.mu is held.
+// admitQuery returns the query if it can run now. It queues a query that must
+// wait for its client's earlier writes, or for a stale activation. s.mu is
+// held.
 func (s *session) admitQuery(q *queue, r *request) *read {
 	if s.freeze != nil {
 		return nil // the client sends it to the target, or again after the freeze
 	}
-	if q.att.asked >= readsMax {
+	if q.att.pendingQueries >= readsMax {
 		s.reply(q, r, &wire.Response{Code: wire.Code_TOO_MANY, Message: "too many queries without an answer"})
 		return nil
 	}
-	q.att.asked++
+	q.att.pendingQueries++
 	if s.behindWrite(q, r) || s.stale {
 		q.reads = append(q.reads, r)
 		return nil
@@ -61,7 +64,7 @@ func (s *session) behindWrite(q *queue, r *request) bool {
 	return false
 }
 
-// newRead takes the version that the query runs on. s.mu is held.
+// newRead binds a query to the current version of the state. s.mu is held.
 func (s *session) newRead(att *attachment, r *request) *read {
 	rd := &read{s: s, act: s.act, att: att, req: r}
 	rd.view = View{
@@ -79,9 +82,10 @@ func (s *session) newRead(att *attachment, r *request) *read {
 	return rd
 }
 
-// over notes that the query needs no answer any more. s.mu is held.
-func (rd *read) over() {
-	rd.att.asked--
+// release removes the query from its attachment's pending queries. s.mu is
+// held.
+func (rd *read) release() {
+	rd.att.pendingQueries--
 	if rd.att.queries[rd.req.seq] == rd.req {
 		delete(rd.att.queries, rd.req.seq)
 	}
@@ -115,16 +119,17 @@ func (rd *read) run() {
 		rd.resp.Code, rd.resp.Message = outcome(err)
 	case len(payload) > wire.QueryReplyBytesMax:
 		rd.resp.Code = wire.Code_REPLY_TOO_LARGE
-		rd.resp.Message = fmt.Sprintf("the reply has %d bytes, at most %d fit a frame: ask for less at a time", len(payload), wire.QueryReplyBytesMax)
+		rd.resp.Message = fmt.Sprintf("the reply has %d bytes, at most %d fit a frame: request less at a time", len(payload), wire.QueryReplyBytesMax)
 	default:
 		rd.resp.Payload = payload
 	}
-	if !rd.underLease(clock.Now() - began) {
+	if !rd.answerUnderLease(clock.Now() - began) {
 		rd.s.w.markers.add(rd)
 	}
 }
 
-// query runs the handler, unless owners were lost in it.
+// query runs the handler, unless it is suspected of crashing earlier owners
+// (see rerun.go).
 func (rd *read) query() ([]byte, error) {
 	app, r := rd.s.w.app, rd.req
 	if r.again && rd.act.lostTwice && !app.Method(r.method).Quick {
@@ -135,33 +140,34 @@ func (rd *read) query() ([]byte, error) {
 	return app.query(&rd.view, r)
 }
 
-// underLease answers the query if the lease holds after a handler that ran for ran, or
-// if the version cannot be used any more. It reports false if the query takes a marker.
-func (rd *read) underLease(ran time.Duration) bool {
+// answerUnderLease answers the query if enough of the lease is left; ran is the
+// handler's duration. It also disposes of a query whose version is no longer
+// current. It reports false if the query needs a marker.
+func (rd *read) answerUnderLease(ran time.Duration) bool {
 	s := rd.s
 	if rd.req.confirmed || s.w.cfg.Lease == nil {
 		return false
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !rd.current() {
+	if !rd.checkCurrent() {
 		return true
 	}
 	// The clock is read here, in Lease: after the query arrived and after its
-	// version was taken. A lease that holds now held then, for an incarnation is
-	// fenced once and for ever; so the version was the latest when it was taken.
+	// version was taken. A lease that holds now held then, because a fence is
+	// permanent; so the version was the latest when it was taken.
 	left, ok := s.w.lease(rd.act.owner.GetIncarnation())
 	if !ok || left < max(leaseLeftMin, 2*ran) {
 		return false
 	}
-	rd.over()
+	rd.release()
 	rd.resp.LeaseLeftUs = uint64(left.Microseconds())
 	rd.send()
 	return true
 }
 
-// lease is how much is left of the lease of an incarnation, if queries may be
-// answered under it.
+// lease returns the remaining time of an incarnation's lease, and whether
+// queries may be answered under it.
 func (w *Worker) lease(incarnation uint64) (left time.Duration, ok bool) {
 	if w.cfg.Lease == nil || w.Incarnation() != incarnation || incarnation == 0 {
 		return 0, false
@@ -169,32 +175,32 @@ func (w *Worker) lease(incarnation uint64) (left time.Duration, ok bool) {
 	return w.cfg.Lease(incarnation)
 }
 
-// current reports whether the version belongs to the activation that serves, attached
-// and not frozen. If not, the query needs no answer: its client asks again or is gone.
-// s.mu is held.
-func (rd *read) current() bool {
+// checkCurrent reports whether the query's activation still serves, its client
+// is attached and the session is not frozen. If not, it releases the query, and
+// sends RETRY if the client is still attached. s.mu is held.
+func (rd *read) checkCurrent() bool {
 	s := rd.s
 	q := s.queues[rd.att.name]
 	if q != nil && q.att == rd.att && s.act == rd.act && s.freeze == nil {
 		return true
 	}
-	rd.over()
+	rd.release()
 	if q != nil && q.att == rd.att {
-		rd.askAgain()
+		rd.sendRetry()
 	}
 	return false
 }
 
-// askAgain refuses a query whose version was overtaken; nothing was consumed. It
-// names the epoch that serves now: a client that has seen a later one than the
-// version's passes over the answer, and would wait for ever. s.mu is held.
-func (rd *read) askAgain() {
+// sendRetry refuses a query with RETRY. The response names the current epoch,
+// because a client ignores responses from epochs older than it has seen, and
+// would wait forever. s.mu is held.
+func (rd *read) sendRetry() {
 	epoch := rd.act.epoch
 	if rd.s.act != nil {
 		epoch = rd.s.act.epoch
 	}
 	rd.s.w.respond(rd.att, &wire.ServerFrame{Kind: &wire.ServerFrame_Response{Response: &wire.Response{
-		Seq: rd.req.seq, Attempt: rd.req.attempt, Epoch: epoch, Code: wire.Code_RETRY, Message: "ask again",
+		Seq: rd.req.seq, Attempt: rd.req.attempt, Epoch: epoch, Code: wire.Code_RETRY, Message: "retry",
 	}}})
 }
 

@@ -9,12 +9,13 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// relays are the streams that this node passes on to other workers, by worker. One that
-// dies ends none of them, and the connection to it is lost only seconds later: the local
-// state machine knows before.
+// relays holds the streams that this node forwards to other workers, by worker.
+// A worker that dies does not end them, and its connection times out only
+// seconds later, so they are ended when the local state machine shows the
+// fence.
 type relays struct {
 	mu sync.Mutex
-	to map[string]map[Link]uint64 // incarnations of the worker
+	to map[string]map[Link]uint64 // the worker's incarnation when the relay began
 }
 
 func (r *relays) add(id string, link Link, incarnation uint64) {
@@ -54,8 +55,8 @@ func (w *Worker) relay(link Link, f *wire.AttachReq, to *wire.NodeInfo) {
 	w.relayTo(link, &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: f}}, to)
 }
 
-// relayTo passes a stream on that began with first, until either side ends or the worker
-// at the other end is fenced.
+// relayTo forwards a stream, starting with the frame first, until either side
+// ends it or the other worker is fenced.
 func (w *Worker) relayTo(link Link, first *wire.ClientFrame, to *wire.NodeInfo) {
 	if to == nil {
 		link.Bye(wire.Code_RETRY, "the node to relay to is not known here")
@@ -65,16 +66,16 @@ func (w *Worker) relayTo(link Link, first *wire.ClientFrame, to *wire.NodeInfo) 
 	incarnation := w.validIncarnation(id)
 	w.relays.add(id, link, incarnation)
 	defer w.relays.remove(id, link)
-	if incarnation == 0 || w.validIncarnation(id) != incarnation { // fenced before the stream was noted
+	if incarnation == 0 || w.validIncarnation(id) != incarnation { // fenced before the stream was registered
 		link.Bye(wire.Code_RETRY, ownerLost)
 		return
 	}
 	if err := w.cfg.Peers.Relay(link, first, to); err != nil {
-		link.Bye(wire.Code_RETRY, "the owner cannot be reached from here: ask again")
+		link.Bye(wire.Code_RETRY, "the owner cannot be reached from here: retry")
 	}
 }
 
-const ownerLost = "the owner was lost: ask again"
+const ownerLost = "the owner was lost: retry"
 
 // validIncarnation returns the incarnation of a worker that may act, 0 if there is none.
 func (w *Worker) validIncarnation(id string) (n uint64) {

@@ -21,15 +21,15 @@ func (w *Worker) serveFrames(att *attachment, id string) {
 		if s == nil {
 			return
 		}
-		if !s.frame(att, f) {
+		if !s.handleFrame(att, f) {
 			return
 		}
 	}
 }
 
-// frame takes one frame of an attached client. It reports whether the stream
-// goes on.
-func (s *session) frame(att *attachment, f *wire.ClientFrame) bool {
+// handleFrame handles one frame of an attached client. It reports whether the
+// stream continues.
+func (s *session) handleFrame(att *attachment, f *wire.ClientFrame) bool {
 	s.mu.Lock()
 	q := s.queues[att.name]
 	if q == nil || q.att != att || s.act == nil {
@@ -48,25 +48,25 @@ func (s *session) frame(att *attachment, f *wire.ClientFrame) bool {
 	return true
 }
 
-// heldMax bounds the replies that wait for a Claim. What is over is not lost: it
-// is in the window, and the client asks again.
+// heldMax bounds the replies that wait for a Claim. Further replies are not
+// lost: they are in the window, and the client retries.
 const heldMax = 1024
 
-// dispatch takes one frame. It returns a query that may run at once, for the
+// dispatch handles one frame. It returns a query that may run at once, for the
 // caller to run without the mutex. s.mu is held.
 func (s *session) dispatch(q *queue, f *wire.ClientFrame) *read {
 	switch f := f.GetKind().(type) {
 	case *wire.ClientFrame_Request:
-		return s.request(q, f.Request)
+		return s.handleRequest(q, f.Request)
 	case *wire.ClientFrame_Cancel:
 		if !q.att.listens {
 			s.cancel(q, f.Cancel)
 		}
 	case *wire.ClientFrame_PushAck:
 		if r := q.att.queries[f.PushAck.GetQuery()]; r != nil {
-			r.caller.leave(errGaveUp)
+			r.caller.abandon(errGaveUp)
 		}
-		s.acknowledged(q, f.PushAck)
+		s.handleAck(q, f.PushAck)
 	case *wire.ClientFrame_Close:
 		if q.att.listens {
 			q.att.link.Bye(wire.Code_NOT_READ_ONLY, "a listener cannot close the session")
@@ -86,31 +86,31 @@ func (s *session) dispatch(q *queue, f *wire.ClientFrame) *read {
 	return nil
 }
 
-// leave takes a client's Close or Detach, once.
+// leave queues the operation for a client's first Close or Detach.
 func (s *session) leave(q *queue, o op) {
 	if q.leaving {
 		return
 	}
 	q.leaving = true
-	for _, r := range q.bySeq { // the client has failed them
+	for _, r := range q.bySeq { // the client has already failed these calls
 		s.giveUp(q, r)
 	}
 	s.enqueue(o)
 }
 
-// giveUp ends the handler of a request that its caller does not wait for. If the
-// handler has not returned, the client's queries need not wait for it: nothing of
-// the request will be committed. s.mu is held.
+// giveUp cancels the handler of a request whose caller has stopped waiting. If
+// the handler has not returned, the client's queries need not wait for it: none
+// of its writes will be committed. s.mu is held.
 func (s *session) giveUp(q *queue, r *request) {
-	if r.running && r.method != wire.StreamCommitMethod && r.caller.leave(errGaveUp) {
+	if r.running && r.method != wire.StreamCommitMethod && r.caller.abandon(errGaveUp) {
 		r.abandoned = true
 		s.runReads(q)
 	}
 }
 
-// request takes a Request. It returns a query that may run at once, for the
-// caller to run without the mutex.
-func (s *session) request(q *queue, f *wire.Request) *read {
+// handleRequest handles a Request. It returns a query that may run at once, for
+// the caller to run without the mutex.
+func (s *session) handleRequest(q *queue, f *wire.Request) *read {
 	r := &request{
 		client: q.att.client, seq: f.GetSeq(), prev: f.GetPrev(), ack: f.GetAck(), pushAck: f.GetPushAck(),
 		attempt: f.GetAttempt(), again: f.GetAttempt() > 1, confirmed: f.GetConfirmed(), method: f.GetMethod(), payload: f.GetPayload(),
@@ -124,7 +124,7 @@ func (s *session) request(q *queue, f *wire.Request) *read {
 		return nil
 	}
 	if f.GetPushAck() > q.received {
-		s.hasReceived(q, f.GetPushAck())
+		s.notePushAck(q, f.GetPushAck())
 	}
 	if f.GetReadOnly() {
 		return s.admitQuery(q, r)
@@ -137,7 +137,7 @@ func (s *session) request(q *queue, f *wire.Request) *read {
 	return nil
 }
 
-// timeoutUSMax is where a timeout counts as none: a century.
+// timeoutUSMax is a century. Longer timeouts count as no timeout.
 const timeoutUSMax = 100 * 365 * 24 * 3600 * 1_000_000
 
 func (s *session) cancel(q *queue, f *wire.CancelReq) {
@@ -149,8 +149,8 @@ func (s *session) cancel(q *queue, f *wire.CancelReq) {
 	s.admitWrite(q, r)
 }
 
-// admitWrite queues a write-class request, joins the attempt that is under way,
-// or answers from the window.
+// admitWrite queues a write or a cancel, merges it with a pending attempt of
+// the same seq, or answers it from the window.
 func (s *session) admitWrite(q *queue, r *request) {
 	if old := q.bySeq[r.seq]; old != nil {
 		old.attempt = r.attempt
@@ -159,7 +159,7 @@ func (s *session) admitWrite(q *queue, r *request) {
 			old.giveUp = true
 			s.giveUp(q, old)
 		case r.cancel:
-			old.cancel = true // it has not begun: settle it instead
+			old.cancel = true // not started yet: commit a Cancel instead
 		}
 		return
 	}
@@ -178,7 +178,8 @@ func (s *session) admitWrite(q *queue, r *request) {
 	s.kick()
 }
 
-// answerFromWindow answers a request whose seq is settled.
+// answerFromWindow answers a request whose seq the client's window already
+// covers, and reports whether it did.
 func (s *session) answerFromWindow(q *queue, r *request) bool {
 	win := s.act.windows[string(r.client)]
 	if win == nil {
@@ -198,15 +199,17 @@ func (s *session) answerFromWindow(q *queue, r *request) bool {
 		return true
 	}
 	if r.prev < win.last {
-		// Its turn is over: a write that it does not know of came between.
+		// A write that this request does not know of was committed after its
+		// predecessor.
 		s.reply(q, r, &wire.Response{Code: wire.Code_SEQ_MISMATCH, Message: "the previous write is not the last on record"})
 		return true
 	}
 	return false
 }
 
-// reexamine looks again at what waits, after the activation was remade.
-func (s *session) reexamine() {
+// recheckQueues answers queued requests from the window and starts queries,
+// after the activation was rebuilt.
+func (s *session) recheckQueues() {
 	for _, q := range s.queues {
 		for prev, r := range q.waiting {
 			if s.answerFromWindow(q, r) {

@@ -11,15 +11,17 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// A handler can end its process: by a panic in a goroutine that it started, or because
-// memory runs out. Its call is repeated at the next owner, and would end that one, too, and
-// so on. So where two owners of a session were lost soon after each other, the next one
-// notes in the log which handler it runs again before it does. If that owner is lost as
-// well, the one after it knows what ran, and fails the call.
+// A handler can crash its process: by a panic in a goroutine that it started,
+// or by running out of memory. Its call is retried at the next owner and would
+// crash that too, and so on. So after two owners of a session have crashed soon
+// after each other, the next owner records each retried handler in the log
+// before it runs it. If that owner crashes as well, its successor finds the
+// record and fails the call.
 //
-// Only what is repeated costs this entry, and only in such a session.
+// Only retried requests of such a session cost this extra entry.
 
-// lostTogether is the longest time between two losses that may have one cause.
+// lostTogether is the longest time between two crashes that may have the same
+// cause.
 const lostTogether = 30 * time.Second
 
 // lostTwice reports whether the processes of the session's last two owners ended soon after
@@ -35,7 +37,8 @@ func lostTwice(history []*wire.OwnerChange) bool {
 	return lost(before) && lost(last) && last.GetWallUs()-before.GetWallUs() < lostTogether.Microseconds()
 }
 
-// lostRun returns which handler the last owner noted, if it was lost then, else 0.
+// lostRun returns the handler that the previous owner had recorded when it was
+// lost, or 0.
 func lostRun(row *wire.SessionRow) uint64 {
 	if row.GetRunLost() == 0 {
 		return 0
@@ -43,19 +46,20 @@ func lostRun(row *wire.SessionRow) uint64 {
 	return row.GetRun()
 }
 
-// endsNodes returns the outcome of a request whose handler does not run again, else nil.
-func (g *group) endsNodes(tx *Tx, r *request) *wire.Reply {
-	if r.again && g.act.lostTwice {
-		if err := g.s.w.noteRun(tx.Context(), g.act, r.method, tx.fence); err != nil {
+// checkRerun returns an error reply for a request whose handler must not run
+// again, or nil.
+func (b *batch) checkRerun(tx *Tx, r *request) *wire.Reply {
+	if r.again && b.act.lostTwice {
+		if err := b.s.w.noteRun(tx.Context(), b.act, r.method, tx.fence); err != nil {
 			return &wire.Reply{Seq: r.seq, Code: err.Code, Message: err.Message}
 		}
 	}
 	return nil
 }
 
-// noteRun notes that a handler is about to run again. It returns an error if the owner before
-// this one was lost after it had noted the same. What this owner notes meanwhile, of other
-// calls, changes nothing about that.
+// noteRun records in the log that a handler is about to run again. It returns
+// an error if the previous owner was lost after recording the same handler.
+// Records that this owner has made for other calls do not affect that.
 func (w *Worker) noteRun(ctx context.Context, act *activation, method string, f Fence) *wire.Error {
 	run := xxhash.Sum64(binary.BigEndian.AppendUint64([]byte(f.Client), f.Seq))&^resumeRun | 1
 	if run != act.lostRun&^resumeRun {
@@ -66,11 +70,13 @@ func (w *Worker) noteRun(ctx context.Context, act *activation, method string, f 
 	return wire.Errorf(wire.Code_HANDLER_PANIC, "node after node was lost while the handler of %q ran: it does not run again", method)
 }
 
-// resumeRun is noted for Application.Resume. What an owner notes that leaves the hook out has this
-// bit, too: otherwise the hook and a handler could end nodes in turns.
+// resumeRun is the bit that records a run of Application.Resume. An owner that
+// skips the hook keeps the bit in its records: otherwise the hook and a handler
+// could crash nodes alternately.
 const resumeRun = 2
 
-// mayResume reports whether Application.Resume runs where a session's live state was lost.
+// mayResume reports whether Application.Resume may run for a session whose live
+// state was lost.
 func (w *Worker) mayResume(row *wire.SessionRow) bool {
 	switch {
 	case !lostTwice(row.GetHistory()):

@@ -77,10 +77,10 @@ func TestRoomAcknowledges(t *testing.T) {
 		}
 	}
 	w.idle("w1", "room")
-	if left := len(w.row("room").GetOutbox()); left >= roomAcksFrom {
+	if left := len(w.row("room").GetOutbox()); left >= jointAckPushesMin {
 		t.Errorf("%d pushes are left that all members have received", left)
 	}
-	if entries := w.entries() - before - messages; entries > 2*messages/roomAcksFrom {
+	if entries := w.entries() - before - messages; entries > 2*messages/jointAckPushesMin {
 		t.Errorf("%d messages took %d entries for acknowledgements", messages, entries)
 	}
 }

@@ -18,7 +18,7 @@ type Served struct {
 	Active      bool
 }
 
-// servedMax bounds the remembered ended intervals of a node.
+// servedMax bounds the ended intervals that a node remembers.
 const servedMax = 1 << 16
 
 type servedRing struct {
@@ -69,7 +69,7 @@ func (a *activation) served(id string) Served {
 	return Served{Session: id, Epoch: a.epoch, Incarnation: a.owner.GetIncarnation(), First: a.first, Last: a.last}
 }
 
-// location reads the session's place from the local state machine, which may
+// location reads the session's location from the local state machine, which may
 // lag.
 func (w *Worker) location(id string) (loc *wire.Location) {
 	w.cfg.View(func(st *store.Store) { loc = st.Location(id) })

@@ -17,12 +17,12 @@ type session struct {
 	mu   sync.Mutex
 	dead bool // no longer in the worker's table
 
-	// Invariant: while busy, exactly one goroutine runs the session, or exactly one
-	// group of its commands is with the log. Nothing else is proposed for it.
+	// Invariant: while busy, exactly one goroutine runs the session, or exactly
+	// one batch of its commands is in flight. Nothing else is proposed for it.
 	busy bool
 	act  *activation
-	// stale: a result did not follow the activation, which is remade by a Claim
-	// before any reply leaves.
+	// stale is set when a result did not follow the activation. A Claim then
+	// rebuilds the activation before any reply is sent.
 	stale bool
 	held  []held // replies that wait for that Claim
 	ops   []op
@@ -31,79 +31,83 @@ type session struct {
 	queues map[string]*queue
 	order  list.List
 	freeze *freeze
-	// running is the group whose handlers run, nil if none do.
-	running    *group
-	roomAcking bool // an acknowledgement of all clients is among the operations
-	turn       int  // which handlers ran last; see nextTurn
-	ringer     ringer
-	calls      []*call // of other nodes, in the order in which they came
+	// running is the batch whose handlers are running, or nil.
+	running        *batch
+	jointAckQueued bool // a joint acknowledgement is queued in ops
+	turn           int  // the kind of batch that ran last; see nextBatch
+	alarmTimer     alarmTimer
+	calls          []*call // calls of nodes, in order of arrival
 }
 
-// held is an answer that must not leave before the activation is known good.
+// held is a response that must not be sent while the activation is stale.
 type held struct {
 	att   *attachment
 	frame *wire.ServerFrame
 }
 
-// op is a control operation in its turn. build returns the commands, or none if
-// there is nothing to do any more; done gets their results. Both run under the
-// session's mutex.
+// op is a queued control operation, such as an attach. build returns the
+// commands, or none if nothing is left to do; done gets their results. Both run
+// under the session's mutex.
 type op struct {
 	build func(*session) []*wire.Command
-	// before, where set, sees the results first, without the mutex, while it is
-	// still the session's turn: for what must come before the session is served.
+	// before, if set, gets the results before done does, without the mutex but
+	// while the session is still busy. It does work that must precede serving the
+	// session.
 	before func(*session, []*wire.Result)
 	done   func(*session, []*wire.Result, error)
-	// park: wait out a freeze instead of being refused under it.
+	// park makes the operation wait for the end of a freeze instead of being
+	// refused.
 	park bool
-	// retry: propose again while the log has no room.
+	// retry proposes the commands again while the log is overloaded.
 	retry  bool
 	refuse func()
-	// att is the attachment that the operation is to bring, if it does.
+	// att is the attachment that the operation opens, if any.
 	att *attachment
 }
 
 // attachment is a client instance's stream to this session. Its session's mutex
-// guards what changes.
+// guards the mutable fields.
 type attachment struct {
-	link   Link
-	client []byte
-	name   string // the key of maps: client, or for a listener a string that no instance equals
-	epoch  uint64 // in which it has number
-	number uint64 // 0: none was ever opened for it
-	sent   uint64 // highest push sent
-	heard  uint64 // highest push that the client is known to have, or will not get
-	asked  int    // queries without an answer
-	// queries are those among them whose handlers may take long, by seq.
+	link           Link
+	client         []byte
+	name           string // the key of maps: client, or for a listener a string that no instance equals
+	epoch          uint64 // the epoch of number
+	number         uint64 // 0: the log has no Attach for it
+	sent           uint64 // highest push sent
+	pushAcked      uint64 // highest push that the client is known to have, or will not get
+	pendingQueries int    // number of unanswered queries
+	// queries holds the unanswered queries that are not Quick, by seq.
 	queries map[uint64]*request
-	// listens: the client only reads, and the log does not know of it; see listen.go.
+	// listens is set for a listener, which only reads and has no record in the
+	// log; see listen.go.
 	listens bool
-	// grant is the result of the client's authorization, and permission what follows from it
-	// for this session. Both are constant once the client is served.
+	// grant is the result of the client's authorization, and permission is
+	// derived from it for this session. Both are constant once the client is
+	// served.
 	grant      *wire.Grant
 	permission wire.Permission
 	expiry     env.Timer // ends the stream when the grant expires; nil: it does not
-	// streamToken shows that a byte stream is this attachment's.
+	// streamToken proves that a byte stream belongs to this attachment.
 	streamToken []byte
-	// The successor that the client knows, and how it is reached.
+	// The successor and the reconnect window that were last sent to the client.
 	successor endpoint
 	spread    time.Duration
 }
 
-// queue is what one client instance has asked for and has no answer to.
+// queue holds the unanswered requests of one client instance.
 type queue struct {
 	att     *attachment
-	place   *list.Element       // in the order of its session
-	waiting map[uint64]*request // writes, by the seq that must come before
-	bySeq   map[uint64]*request // the same and those in flight, by seq
+	place   *list.Element       // in session.order
+	waiting map[uint64]*request // queued writes, by the seq of their predecessor
+	bySeq   map[uint64]*request // queued and in-flight writes, by seq
 	reads   []*request          // queries behind a write of their own client
 
-	received uint64 // highest push that the client says it has
-	acked    uint64 // lowest seq without an answer, as it says
-	acking   bool   // an Ack is among the operations
-	// ackWanted: the client was asked for acked, and has not said.
+	received uint64 // highest push that the client has acknowledged
+	acked    uint64 // lowest unanswered seq, as reported by the client
+	acking   bool   // an Ack is queued in ops
+	// ackWanted is set while an acknowledgement was requested and is outstanding.
 	ackWanted bool
-	leaving   bool // a Close or Detach of the client is among the operations
+	leaving   bool // the client's Close or Detach is queued in ops
 }
 
 // request is a Request or CancelReq of a client.
@@ -117,12 +121,12 @@ type request struct {
 	attempt uint32
 	again   bool // another owner may have run it
 	cancel  bool
-	running bool // in the group that is executed or with the log
-	giveUp  bool // cancelled while it ran: if it is refused, settle it instead
-	// abandoned: the cancel came before the handler had returned, so nothing of
-	// the request will ever be committed.
+	running bool // in the batch that is executing or in flight
+	giveUp  bool // cancelled while running: if it is refused, commit a Cancel instead
+	// abandoned is set if the cancel arrived before the handler returned, so none
+	// of its writes will be committed.
 	abandoned bool
-	// confirmed: a query to be answered by way of the log.
+	// confirmed is set for a query that needs a marker even under a lease.
 	confirmed bool
 	// internal: the caller may call internal methods.
 	internal bool
@@ -132,11 +136,12 @@ type request struct {
 }
 
 func newAttachment(link Link, client []byte, sent uint64) *attachment {
-	return &attachment{link: link, client: client, name: string(client), sent: sent, heard: sent}
+	return &attachment{link: link, client: client, name: string(client), sent: sent, pushAcked: sent}
 }
 
-// attachmentOf returns the attachment that an AttachReq asks for. The log does not check the
-// instances of listeners, so their names collide neither with members nor with other users.
+// attachmentOf returns the attachment for an AttachReq. The log does not check
+// the instances of listeners, so their names are made to collide neither with
+// members nor with other users.
 func attachmentOf(link Link, f *wire.AttachReq) *attachment {
 	att := newAttachment(link, f.GetInstance(), f.GetPushAck())
 	if att.grant, att.listens = f.GetGrant(), f.GetListen(); att.listens {
@@ -145,8 +150,8 @@ func attachmentOf(link Link, f *wire.AttachReq) *attachment {
 	return att
 }
 
-// opened records the attachment's place in the log. Each epoch starts from one.
-func (a *attachment) opened(epoch, number uint64) *attachment {
+// setNumber records the attachment's epoch and number in the log.
+func (a *attachment) setNumber(epoch, number uint64) *attachment {
 	a.epoch, a.number = epoch, number
 	return a
 }
@@ -164,8 +169,8 @@ func (s *session) kick() {
 	s.w.spawn(s.run)
 }
 
-// run does the session's work until there is none or some of it is with the
-// log. It is entered with busy set and not holding the mutex.
+// run does the session's work until none is left or commands are in flight. It
+// is called with busy set and without the mutex.
 func (s *session) run() {
 	s.mu.Lock()
 	for {
@@ -196,30 +201,31 @@ func (s *session) run() {
 			}
 			continue
 		}
-		g := s.nextTurn()
-		if g == nil {
+		b := s.nextBatch()
+		if b == nil {
 			s.busy = false
 			s.retire()
 			s.mu.Unlock()
 			return
 		}
-		s.running = g
+		s.running = b
 		s.mu.Unlock()
-		g.execute() // handlers run without the mutex; busy keeps the state still
+		b.execute() // handlers run without the mutex; busy keeps the state unchanged
 		s.mu.Lock()
 		s.running = nil
-		if g.reqs = g.reqs[:len(g.cmds)]; len(g.reqs) == 0 {
+		if b.reqs = b.reqs[:len(b.cmds)]; len(b.reqs) == 0 {
 			continue
 		}
-		s.commitGroup(g)
+		s.commitBatch(b)
 		s.mu.Unlock()
 		return
 	}
 }
 
-// commit hands commands to the log. before, if set, runs without the mutex,
-// settled under it; then the actor goes on. Commands with a before activate the session. It may
-// have ended since they were applied: nothing was there then that observeSession could have ended.
+// commit proposes commands. With the results it calls before, if set, without
+// the mutex, then settled under it, and then continues the actor. Commands with
+// a before activate the session, so commit checks afterwards whether the
+// session has ended: an earlier observeSession found no activation to drop.
 func (s *session) commit(cmds []*wire.Command, before func(*session, []*wire.Result), settled func([]*wire.Result, error)) {
 	s.w.propose(cmds, func(res []*wire.Result, err error) {
 		s.w.spawn(func() {
@@ -237,8 +243,8 @@ func (s *session) commit(cmds []*wire.Command, before func(*session, []*wire.Res
 	})
 }
 
-// quiet reports whether run would find nothing to do. s.mu is held.
-func (s *session) quiet() bool {
+// idle reports whether run would find nothing to do. s.mu is held.
+func (s *session) idle() bool {
 	if s.freeze != nil || s.stale || len(s.ops) > 0 || len(s.calls) > 0 {
 		return false
 	}
@@ -250,19 +256,19 @@ func (s *session) quiet() bool {
 			return false
 		}
 	}
-	return len(s.act.alarms) == 0 && len(s.act.numbers) > 0 // else see unattended
+	return len(s.act.alarms) == 0 && len(s.act.numbers) > 0 // else see dropIfIdle
 }
 
-// roomRetry is how soon commands that must be settled are proposed again when
-// the log had no room for them.
-const roomRetry = 50 * time.Millisecond
+// overloadRetry is the delay before commands that must reach the log are
+// proposed again after OVERLOADED.
+const overloadRetry = 50 * time.Millisecond
 
-// commitWithRetry is commit for commands that must reach the log: while
-// the log has no room for them the session stays busy and proposes them again.
+// commitWithRetry is commit for commands that must reach the log: while the log
+// is overloaded, the session stays busy and proposes them again.
 func (s *session) commitWithRetry(cmds []*wire.Command, settled func([]*wire.Result, error)) {
 	s.w.propose(cmds, func(res []*wire.Result, err error) {
 		s.w.spawn(func() {
-			if wire.CodeOf(err) == wire.Code_OVERLOADED && env.Sleep(s.w.ctx, s.w.cfg.Clock, roomRetry) == nil {
+			if wire.CodeOf(err) == wire.Code_OVERLOADED && env.Sleep(s.w.ctx, s.w.cfg.Clock, overloadRetry) == nil {
 				s.commitWithRetry(cmds, settled)
 				return
 			}
@@ -274,7 +280,8 @@ func (s *session) commitWithRetry(cmds []*wire.Command, settled func([]*wire.Res
 	})
 }
 
-// retire forgets a session that holds nothing. s.mu is held.
+// retire removes the session from the worker's table if it has no state and no
+// work. s.mu is held.
 func (s *session) retire() {
 	if s.act == nil && s.freeze == nil && len(s.ops) == 0 && len(s.queues) == 0 && len(s.calls) == 0 && !s.busy && !s.dead {
 		s.w.forget(s)
@@ -291,7 +298,7 @@ func (s *session) enqueue(o op) {
 	s.kick()
 }
 
-// refuseUnderFreeze answers operations that a freeze does not park.
+// refuseUnderFreeze refuses the queued operations that do not have park set.
 func (s *session) refuseUnderFreeze() {
 	kept := s.ops[:0]
 	for _, o := range s.ops {
@@ -304,38 +311,39 @@ func (s *session) refuseUnderFreeze() {
 	s.ops = kept
 }
 
-// claim remakes the activation from the log's answer, then lets held replies go.
+// claim rebuilds a stale activation from the result of a Claim, then sends the
+// held replies.
 func (s *session) claim() {
 	cmd := &wire.Command{Kind: &wire.Command_Claim{Claim: &wire.Claim{Session: s.id, Epoch: s.act.epoch, Owner: s.act.owner}}}
 	s.commitWithRetry([]*wire.Command{cmd}, func(res []*wire.Result, err error) {
 		if err != nil || s.act == nil {
-			s.drop(wire.Code_RETRY, "ask again")
+			s.drop(wire.Code_RETRY, "retry")
 			return
 		}
 		if code := res[0].GetCode(); code != wire.Code_OK {
-			s.lost(code)
+			s.dropRefused(code)
 			return
 		}
-		s.remake(res[0])
+		s.rebuild(res[0])
 		s.detachOrphans()
 		s.releaseHeld()
-		s.reexamine()
+		s.recheckQueues()
 	})
 }
 
-// detachOrphans closes attachments on record that no stream here stands for.
-// Left open, they would keep the session from ever expiring.
+// detachOrphans detaches the clients that are attached in the row but have no
+// stream here. Otherwise the session would never expire.
 func (s *session) detachOrphans() {
 	for client, number := range s.act.numbers {
 		if s.queues[client] == nil {
-			s.ops = append(s.ops, detachOp(newAttachment(nil, []byte(client), 0).opened(s.act.epoch, number), false))
+			s.ops = append(s.ops, detachOp(newAttachment(nil, []byte(client), 0).setNumber(s.act.epoch, number), false))
 		}
 	}
 }
 
-// remake replaces the activation by the row of a committed command. Streams of
-// clients that are attached no more are ended.
-func (s *session) remake(res *wire.Result) {
+// rebuild replaces the activation with the row of a committed command, and ends
+// the streams of clients that are no longer attached.
+func (s *session) rebuild(res *wire.Result) {
 	first, since := res.GetPosition(), res.GetRow().GetEpoch()
 	act := newActivation(res.GetRow(), res.GetPosition())
 	if s.act != nil && s.act.epoch == act.epoch {
@@ -355,7 +363,7 @@ func (s *session) remake(res *wire.Result) {
 	}
 }
 
-// displace ends what serves a client that is attached no more.
+// displace ends the streams of a client that another client has replaced.
 func (s *session) displace(client string, q *queue) {
 	q.att.link.Bye(wire.Code_DISPLACED, "another client attached to the session")
 	s.w.cfg.Logger.Info("a client lost its session to another one", "session", s.id)
@@ -372,8 +380,8 @@ func (s *session) releaseHeld() {
 	s.sendAllPushes()
 }
 
-// lost ends the activation because the log refused a command of its owner.
-func (s *session) lost(code wire.Code) {
+// dropRefused ends the activation because the log refused a command of its owner.
+func (s *session) dropRefused(code wire.Code) {
 	switch code {
 	case wire.Code_STALE_INCARNATION:
 		inc := s.act.owner.GetIncarnation()
@@ -382,7 +390,7 @@ func (s *session) lost(code wire.Code) {
 		// state machine knows.
 		s.w.spawn(func() { s.w.checkIncarnation(inc) })
 	case wire.Code_UNKNOWN_SESSION, wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED:
-		s.drop(code, "the session is no more")
+		s.drop(code, "the session has ended")
 	default:
 		s.drop(wire.Code_MOVED, "the session has another owner now")
 	}
@@ -391,14 +399,14 @@ func (s *session) lost(code wire.Code) {
 // drop ends the activation and all its streams. s.mu is held.
 func (s *session) drop(code wire.Code, message string) {
 	s.dropLinks(code, message)
-	s.w.streams.dropped(s.id, code, message)
+	s.w.streams.deactivated(s.id, code, message)
 	s.retireActivation()
 	s.act, s.stale, s.held = nil, false, nil
-	s.ringer.stop()
+	s.alarmTimer.stop()
 	s.refuseCalls()
 	if s.running != nil {
 		for _, r := range s.running.reqs {
-			r.caller.leave(errNotServed)
+			r.caller.abandon(errNotServed)
 		}
 	}
 	if !s.busy {
@@ -406,20 +414,20 @@ func (s *session) drop(code wire.Code, message string) {
 	}
 }
 
-// retireActivation keeps the record of what the activation served.
+// retireActivation records the activation's interval for OwnershipIntervals.
 func (s *session) retireActivation() {
 	if s.act != nil {
 		s.w.served.add(s.act.served(s.id))
 	}
 }
 
-// dropLinks ends all streams. Their detachment is the log's business: the
-// attachments stay on record until a Detach, an Attach or a change of owner.
+// dropLinks ends all streams without detaching their clients: the attachments
+// stay in the row until a Detach, an Attach or a change of owner.
 func (s *session) dropLinks(code wire.Code, message string) {
 	for q := range s.clients() {
 		s.remove(q.att.name)
 		if q.att.listens && code == wire.Code_MOVED {
-			s.w.sendAfter(q.att, message)
+			s.w.redirectListener(q.att, message)
 			continue
 		}
 		q.att.link.Bye(code, message)
@@ -428,8 +436,8 @@ func (s *session) dropLinks(code wire.Code, message string) {
 	s.held = nil
 }
 
-// sendAllPushes sends each client what it has not been sent: pushes are the session's, not
-// those of the client whose call made them. s.mu is held.
+// sendAllPushes sends each client its unsent pushes. A push goes to all clients
+// of the session, not only to the caller. s.mu is held.
 func (s *session) sendAllPushes() {
 	for q := range s.clients() {
 		if q.att.listens && s.act.offered == s.act.next {
@@ -440,8 +448,8 @@ func (s *session) sendAllPushes() {
 	s.act.offered = s.act.next
 }
 
-// sendPushes sends what the attachment has not been sent. A client that does not keep up gets
-// nothing more until it has acknowledged what is on its way. By then the outbox may have
+// sendPushes sends an attachment's unsent pushes. A slow client gets no more
+// until it has acknowledged the pushes in flight. By then the outbox may have
 // dropped pushes, and the client notices the gap. s.mu is held.
 func (s *session) sendPushes(att *attachment) {
 	out := s.act.outbox
@@ -450,10 +458,10 @@ func (s *session) sendPushes(att *attachment) {
 	}
 	for _, p := range out {
 		if p.GetSeq() > att.sent {
-			if att.heard >= att.sent { // nothing is on its way
-				att.heard = p.GetSeq() - 1
+			if att.pushAcked >= att.sent { // no push is in flight
+				att.pushAcked = p.GetSeq() - 1
 			}
-			if p.GetSeq() > att.heard+wire.OutboxMax {
+			if p.GetSeq() > att.pushAcked+wire.OutboxMax {
 				return
 			}
 			att.sent = p.GetSeq()

@@ -12,29 +12,30 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// The source's side of a handoff (ARCHITECTURE.md, "Life of a move", steps 4 to 7, and rules H1 to H3).
+// The source's side of a move (ARCHITECTURE.md, "Life of a move", steps 4 to 7,
+// and rules H1 to H3).
 
 const (
-	// freezeGrace is how long a handler that runs may hold up a freeze before
-	// the migration is given up (H6).
+	// freezeGrace is how long a running handler may delay a freeze before the
+	// move is aborted (H6).
 	freezeGrace = 5 * time.Second
-	// captures bounds how often the state is captured again because the row changed
-	// behind the snapshot.
-	captures = 2
+	// capturesMax bounds the captures of one move. The state is captured again if
+	// the row changed after the snapshot.
+	capturesMax = 2
 )
 
-// freeze is the record that this worker serves nothing of a session because a
-// migration is under way. It names the migration, so that what was attested for
-// one cannot be used by another (H1).
+// freeze records that this worker has stopped serving a session for a move. It
+// names the migration, so that another migration cannot use its attestation
+// (H1).
 type freeze struct {
 	migration uint64
 	warm      [][]byte // the attached clients, all of them warm at the target
 	conns     []*wire.Connection
-	live      []byte // the application's, once it has given it up
+	live      []byte // the live state from Application.Freeze
 	hasLive   bool
-	last      uint64 // position of an Attach that fell into the freeze, 0: none
+	last      uint64 // position of an Attach committed during the freeze; 0: none
 	once      sync.Once
-	settled   chan struct{} // closed once nothing of the session is with the log
+	settled   chan struct{} // closed once no command of the session is in flight
 }
 
 func (f *freeze) settle() { f.once.Do(func() { close(f.settled) }) }
@@ -66,9 +67,9 @@ func (w *Worker) Invite(req *wire.InviteReq) (*wire.InviteResp, error) {
 	return resp, nil
 }
 
-// Handover freezes the session, brings its connection state to the target and
-// returns once the outcome is known here (steps 5 to 7). It goes on when ctx
-// ends: a freeze is only ever lifted by an outcome.
+// Handover freezes the session, sends its connection state to the target and
+// returns once the outcome is known here (steps 5 to 7). It continues when ctx
+// ends: only an outcome lifts a freeze.
 func (w *Worker) Handover(ctx context.Context, req *wire.HandoverReq) (*wire.HandoverResp, error) {
 	type answer struct {
 		resp *wire.HandoverResp
@@ -76,18 +77,18 @@ func (w *Worker) Handover(ctx context.Context, req *wire.HandoverReq) (*wire.Han
 	}
 	ch := make(chan answer, 1)
 	w.spawn(func() {
-		resp, err := w.handover(ctx, req)
+		resp, err := w.runMove(ctx, req)
 		ch <- answer{resp, err}
 	})
 	select {
 	case a := <-ch:
 		return a.resp, a.err
 	case <-ctx.Done():
-		return nil, wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the handover goes on; its outcome will be in the log")
+		return nil, wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the move continues; its outcome will be in the log")
 	}
 }
 
-func (w *Worker) handover(ctx context.Context, req *wire.HandoverReq) (*wire.HandoverResp, error) {
+func (w *Worker) runMove(ctx context.Context, req *wire.HandoverReq) (*wire.HandoverResp, error) {
 	m := req.GetMigration()
 	if err := w.awaitBegun(ctx, m); err != nil {
 		return nil, err
@@ -97,17 +98,17 @@ func (w *Worker) handover(ctx context.Context, req *wire.HandoverReq) (*wire.Han
 	}
 	s, f, err := w.freeze(m, req.GetWarm())
 	if err != nil {
-		w.streams.goOn(m)
+		w.streams.restart(m)
 		return nil, err
 	}
 	began := w.cfg.Clock.Now()
 	resp := &wire.HandoverResp{Connections: f.conns}
 	out, err := w.awaitLogAndTransfer(s, f, req, func() { resp.FreezeUs = uint64((w.cfg.Clock.Now() - began).Microseconds()) })
 	if err == nil && out.GetCode() == wire.Code_OK {
-		s.moved()
+		s.finishMove()
 		resp.Migration, resp.CommitUs = out.GetMigration(), out.GetCommitUs()
 	} else {
-		resp.Migration = w.resolve(s, f, m, giveUpWhy(out, err))
+		resp.Migration = w.abortMove(s, f, m, abortReason(out, err))
 	}
 	resp.PauseUs = uint64((w.cfg.Clock.Now() - began).Microseconds())
 	resp.TransferUs = resp.PauseUs - resp.FreezeUs
@@ -148,9 +149,9 @@ func (w *Worker) awaitBegun(ctx context.Context, m *wire.Migration) error {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "this node has not heard of the migration in time")
+			return wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "this node has not applied the migration in time")
 		case <-w.ctx.Done():
-			return wire.Errorf(wire.Code_SHUTTING_DOWN, "the node stops")
+			return wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is shutting down")
 		}
 	}
 }
@@ -161,7 +162,7 @@ func (w *Worker) freeze(m *wire.Migration, warm [][]byte) (s *session, f *freeze
 	if m.GetSource().GetWorker() != w.cfg.ID || m.GetSource().GetIncarnation() != w.Incarnation() {
 		return nil, nil, wire.Errorf(wire.Code_SOURCE_STALE, "this is not the incarnation that the migration names")
 	}
-	w.with(m.GetSession(), func(found *session) {
+	w.withSession(m.GetSession(), func(found *session) {
 		s = found
 		if err = s.mayFreeze(m, warm); err != nil {
 			s.retire()
@@ -206,7 +207,8 @@ func isWarm(warm [][]byte, client string) bool {
 	return slices.ContainsFunc(warm, func(w []byte) bool { return string(w) == client })
 }
 
-// awaitLog waits until what ran has finished and is settled in the log.
+// awaitLog waits until the running handlers have returned and their commands
+// have results.
 func (w *Worker) awaitLog(s *session, f *freeze) error {
 	late := make(chan struct{})
 	t := w.cfg.Clock.AfterFunc(freezeGrace, func() { close(late) })
@@ -222,12 +224,12 @@ func (w *Worker) awaitLog(s *session, f *freeze) error {
 		}
 		return wire.Errorf(wire.Code_OVERLOADED, "the log has not answered for %v", freezeGrace)
 	case <-w.ctx.Done():
-		return wire.Errorf(wire.Code_SHUTTING_DOWN, "the node stops")
+		return wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is shutting down")
 	}
 }
 
-// transfer captures, seals and sends the session, again if the row changed behind the
-// snapshot. It returns the outcome of CommitPivot.
+// transfer captures, seals and sends the session, again if the row changed
+// after the snapshot. It returns the outcome of CommitPivot.
 func (w *Worker) transfer(s *session, f *freeze, req *wire.HandoverReq) (*wire.TransferResp, error) {
 	m := req.GetMigration()
 	for n := 1; ; n++ {
@@ -242,15 +244,15 @@ func (w *Worker) transfer(s *session, f *freeze, req *wire.HandoverReq) (*wire.T
 			return nil, err
 		}
 		resp, err := w.send(m, req.GetTargetAddr(), migrate.NewOutgoing(m.GetId(), uint32(n), f.warm, sealed))
-		if err != nil || resp.GetCode() != wire.Code_CHANGE_MISMATCH || n == captures {
+		if err != nil || resp.GetCode() != wire.Code_CHANGE_MISMATCH || n == capturesMax {
 			return resp, err
 		}
 	}
 }
 
-// capture takes the connection state of a frozen session. The row's change
-// position comes from the activation, or, where there is none that is good,
-// from a Claim; no activation is made of it (H1).
+// capture returns the connection state of a frozen session. The row's change
+// position comes from the activation. If that is missing or stale, or anew is
+// set, it comes from a Claim, which builds no activation (H1).
 func (w *Worker) capture(s *session, f *freeze, m *wire.Migration, anew bool) (*wire.ConnectionState, error) {
 	cs := &wire.ConnectionState{
 		Version: migrate.SnapshotVersion, ClusterId: w.cfg.ClusterID(), Migration: m.GetId(),
@@ -287,7 +289,7 @@ func (w *Worker) capture(s *session, f *freeze, m *wire.Migration, anew bool) (*
 	return cs, nil
 }
 
-// connections are those that serve the session, by client. s.mu is held.
+// connections returns the members' connections, sorted by client. s.mu is held.
 func (s *session) connections() []*wire.Connection {
 	list := make([]*wire.Connection, 0, len(s.queues))
 	for client, q := range s.members() {
@@ -299,10 +301,10 @@ func (s *session) connections() []*wire.Connection {
 	return list
 }
 
-// resolve makes the log decide: it asks for an abort, and goes by what the
-// results say (H3). Until they come the session stays frozen. nil: the node
-// stops.
-func (w *Worker) resolve(s *session, f *freeze, m *wire.Migration, why string) *wire.Migration {
+// abortMove proposes an abort and acts on the results, which may show that the
+// pivot won (H3). Until then the session stays frozen. It returns the
+// migration, or nil if the node is stopping.
+func (w *Worker) abortMove(s *session, f *freeze, m *wire.Migration, why string) *wire.Migration {
 	ask := func() ([]*wire.Result, error) {
 		return w.proposeWait(w.ctx,
 			&wire.Command{Kind: &wire.Command_Abort{Abort: &wire.AbortMigration{Migration: m.GetId(), Reason: why}}},
@@ -311,47 +313,47 @@ func (w *Worker) resolve(s *session, f *freeze, m *wire.Migration, why string) *
 	}
 	for {
 		res, err := ask()
-		for wire.CodeOf(err) == wire.Code_OVERLOADED && env.Sleep(w.ctx, w.cfg.Clock, roomRetry) == nil {
+		for wire.CodeOf(err) == wire.Code_OVERLOADED && env.Sleep(w.ctx, w.cfg.Clock, overloadRetry) == nil {
 			res, err = ask()
 		}
 		if err != nil {
-			s.moved()
+			s.finishMove()
 			return nil
 		}
 		if res[1].GetCode() != wire.Code_OK {
-			s.moved()
+			s.finishMove()
 			return res[0].GetMigration()
 		}
-		w.giveBack(f, m)
-		w.streams.goOn(m)
+		w.restoreLive(f, m)
+		w.streams.restart(m)
 		if s.unfreeze(m, f, res[1]) {
-			w.observeSession(s.id) // while it was frozen, what the log said of it was passed over
+			w.observeSession(s.id) // events were ignored during the freeze
 			return res[0].GetMigration()
 		}
 	}
 }
 
-// giveUpWhy is what the log keeps of why the source asks for an abort.
-func giveUpWhy(out *wire.TransferResp, err error) string {
+// abortReason returns the reason that the source records in its abort.
+func abortReason(out *wire.TransferResp, err error) string {
 	if err == nil {
 		return "the target could not take the session: " + out.GetCode().Label()
 	}
 	return "the source gave up: " + clip(err.Error())
 }
 
-// moved ends the source's part after the pivot: it forgets the session.
-func (s *session) moved() {
+// finishMove drops the session at the source after the pivot.
+func (s *session) finishMove() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.freeze = nil
 	s.w.streams.forget(s.id)
 	s.drop(wire.Code_MOVED, "the session has moved")
-	s.goOn()
+	s.resumeWork()
 }
 
-// unfreeze ends the source's part after an abort: it goes on where it was. It reports
-// false, and does nothing, if an Attach fell into the freeze that the claim does not
-// know of: then the claim is to be repeated.
+// unfreeze resumes serving at the source after an abort. It reports false, and
+// does nothing, if an Attach was committed after the claim: the caller must
+// then claim again.
 func (s *session) unfreeze(m *wire.Migration, f *freeze, claim *wire.Result) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -360,28 +362,27 @@ func (s *session) unfreeze(m *wire.Migration, f *freeze, claim *wire.Result) boo
 	}
 	s.freeze = nil
 	for _, q := range s.queues {
-		q.ackWanted = q.ackWanted && q.acking // what the client said went to the target, or nowhere
+		q.ackWanted = q.ackWanted && q.acking // the client's acknowledgement went to the target, or was lost
 		_ = q.att.link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Unfrozen{Unfrozen: &wire.Unfrozen{Migration: m.GetId()}}})
 	}
 	switch {
 	case s.busy && f.last == 0, s.act != nil && claim.GetPosition() < s.act.last:
-		// The freeze was given up because a handler, or the log, still had some
-		// of the session in hand. Its outcome belongs to the present activation,
-		// which this claim may be older than, though its answer comes last: claim
-		// again after it.
+		// The freeze was aborted while a handler was running or a command was in
+		// flight. Its result belongs to the present activation, and this claim may
+		// be older even if its result arrives later: claim again afterwards.
 		s.stale = s.act != nil
 	case s.act != nil || len(claim.GetRow().GetAttachments()) > 0:
-		s.remake(claim)
+		s.rebuild(claim)
 		s.detachOrphans()
 		s.releaseHeld()
-		s.reexamine()
+		s.recheckQueues()
 	}
-	s.goOn()
+	s.resumeWork()
 	return true
 }
 
-// goOn runs what a freeze held up. s.mu is held.
-func (s *session) goOn() {
+// resumeWork runs the work that a freeze delayed. s.mu is held.
+func (s *session) resumeWork() {
 	if len(s.ops) > 0 || len(s.calls) > 0 || s.act != nil {
 		s.kick()
 	} else if !s.busy {

@@ -8,12 +8,12 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// progress knows whether the log answers at all. It looks at all proposals of the
-// worker together: without a quorum none returns.
+// progress detects a stalled log. It tracks all proposals of the worker
+// together, because without a quorum none of them completes.
 type progress struct {
 	mu          sync.Mutex
 	outstanding int
-	since       time.Duration // of the last answer, or of the first proposal after a lull
+	since       time.Duration // time of the last result, or of the first proposal after an idle period
 	stalled     bool
 }
 
@@ -33,7 +33,8 @@ func (p *progress) end(now time.Duration, answered bool) {
 	if answered {
 		p.since = now
 	}
-	// With nothing under way there is nothing to judge by: let clients in again.
+	// With no proposal in flight there is no evidence of a stall: admit clients
+	// again.
 	if answered || p.outstanding == 0 {
 		p.stalled = false
 	}
@@ -50,8 +51,7 @@ func (p *progress) check(now, limit time.Duration) (began bool) {
 	return true
 }
 
-// left is how long the log cannot be found to have stalled: until then there is
-// nothing to look for.
+// left returns the earliest time from now at which check can detect a stall.
 func (p *progress) left(now, limit time.Duration) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -67,8 +67,8 @@ func (p *progress) isStalled() bool {
 	return p.stalled
 }
 
-// stallChecks is how often within its limit a stall is looked for that is due: a
-// lease may hide it for longer.
+// stallChecks is the number of checks per StallAfter once a stall is possible:
+// a valid lease postpones its detection.
 const stallChecks = 8
 
 // watchProgress sends the clients to other nodes when the log does not answer. Requests
@@ -83,14 +83,14 @@ func (w *Worker) watchProgress() {
 		}
 		if w.progress.check(w.cfg.Clock.Now(), limit) {
 			w.cfg.Logger.Warn("the log does not answer: sending clients to other nodes", "limit", limit)
-			w.markers.fail()
-			w.dropLinks(wire.Code_UNAVAILABLE, "this node cannot reach a quorum: ask another node")
+			w.markers.dropPending()
+			w.dropLinks(wire.Code_UNAVAILABLE, "this node cannot reach a quorum: try another node")
 		}
 	}
 }
 
-// dropLinks ends all streams but keeps the activations: what they know was
-// committed, and the log will say whether it still holds.
+// dropLinks ends all streams but keeps the activations: their state was
+// committed, and the log refuses their commands if it is out of date.
 func (w *Worker) dropLinks(code wire.Code, message string) {
 	w.mu.RLock()
 	all := make([]*session, 0, len(w.sessions))
@@ -108,7 +108,7 @@ func (w *Worker) dropLinks(code wire.Code, message string) {
 // Stalled reports whether the log does not answer this node's proposals.
 func (w *Worker) Stalled() bool { return w.progress.isStalled() }
 
-// broadcast wakes everyone who waits.
+// broadcast wakes all waiting goroutines.
 type broadcast struct {
 	mu sync.Mutex
 	ch chan struct{}

@@ -12,28 +12,28 @@ import (
 
 const (
 	// standbysMax bounds the clients that stand by at a worker: two for each
-	// connection that a node takes by default.
+	// connection that a node accepts by default.
 	standbysMax = 200_000
-	// standbysPerSession is how many clients a session can remember. There may be any number of
-	// listeners beside them.
+	// standbysPerSession equals the number of clients that a session's row can
+	// hold. Listeners do not count.
 	standbysPerSession = wire.ClientWindowsMax
 	// standbysPerIdentity is one user's share of standbysMax.
 	standbysPerIdentity = standbysMax / 16
 )
 
-// standbys are the clients that wait here for their sessions' owners to be lost.
-// It is a faster way to the new owner and no more: what it sees is the local state
-// machine, which may lag, and every Attach goes through the log.
+// standbys holds the clients that wait here in case their session's owner is
+// lost. It only speeds up failover: it reads the local state machine, which may
+// lag, and every Attach still goes through the log.
 type standbys struct {
 	mu         sync.Mutex
 	count      int
 	byIdentity map[string]int
-	bySession  map[string][]*standby          // by rising age of registration, without listeners
+	bySession  map[string][]*standby          // oldest first, without listeners
 	listeners  map[string]map[string]*standby // by session and client instance
 }
 
-// standby is one of them. Its stream's goroutine reads frames from the beginning,
-// as that of an attachment that is still to be opened.
+// standby is a client that waits in standbys. Its stream's goroutine already
+// reads frames, as for an attachment that is not open yet.
 type standby struct {
 	att      *attachment
 	req      *wire.AttachReq
@@ -45,12 +45,13 @@ type standby struct {
 	// owner and epoch are the last that were seen valid.
 	owner    *wire.Owner
 	epoch    uint64
-	over     bool // attaches, was sent elsewhere, or has left
-	renewing bool // renew runs
+	over     bool // is attaching, was redirected, or has left
+	renewing bool // renew is running
 }
 
-// add registers a standby. It returns the standby that gave way, if there is one: the former stream
-// of the same listener, or a stream of the user who has the most places in the session (P9).
+// add registers a standby. It returns the standby that it evicted, if any: the
+// former stream of the same listener, or a stream of the user who has the most
+// places in the session (P9).
 func (b *standbys) add(sb *standby) (former *standby, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -143,14 +144,14 @@ func (b *standbys) matching(id, identity string) []*standby {
 	return slices.DeleteFunc(list, func(sb *standby) bool { return identity != "" && sb.identity != identity })
 }
 
-// of returns those of a session; they may be over by now.
+// of returns the standbys of a session; some may have ended.
 func (b *standbys) of(session string) []*standby {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return slices.AppendSeq(slices.Clip(b.bySession[session]), maps.Values(b.listeners[session]))
 }
 
-// ofClient returns those of the client that an attachment is of.
+// ofClient returns the standbys of att's client.
 func (b *standbys) ofClient(session string, att *attachment) (list []*standby) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -185,10 +186,10 @@ func (w *Worker) serveStandby(link Link, f *wire.AttachReq, renew func() (*wire.
 		bye(link, err)
 		return
 	}
-	if w.unavailable(link) {
+	if w.refuseIfUnavailable(link) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(w.ctx, askTime)
+	ctx, cancel := context.WithTimeout(w.ctx, attachTimeout)
 	loc, err := w.locateChecked(ctx, f)
 	cancel()
 	if err != nil {
@@ -205,14 +206,14 @@ func (w *Worker) serveStandby(link Link, f *wire.AttachReq, renew func() (*wire.
 		return
 	}
 	if former != nil { // its client would otherwise wait forever
-		former.letGo(wire.Code_RETRY, "another stream has taken this one's place")
+		former.dismiss(wire.Code_RETRY, "another stream has taken this one's place")
 	}
 	_ = link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Standing{Standing: &wire.Standing{
 		Owner: w.nodeInfo(loc.GetOwner().GetWorker()), Epoch: loc.GetEpoch(),
 	}}})
-	w.look(sb)
+	w.checkOwner(sb)
 	if w.closed.Load() {
-		link.Bye(wire.Code_SHUTTING_DOWN, "the node stops")
+		link.Bye(wire.Code_SHUTTING_DOWN, "the node is shutting down")
 	}
 	w.serveFrames(sb.att, f.GetSession())
 	w.standbys.remove(sb)
@@ -222,10 +223,11 @@ func (w *Worker) serveStandby(link Link, f *wire.AttachReq, renew func() (*wire.
 	w.leave(sb.att, f.GetSession())
 }
 
-// look compares what a standby waits for with the local state machine. A move away from
-// an incarnation that is still valid was planned, and the client knows. Any other change
-// of owner is what the client waits for; it may be the second that this sees at once.
-func (w *Worker) look(sb *standby) {
+// checkOwner attaches or redirects a standby if the local state machine shows
+// that its session has failed over. A move away from an incarnation that is
+// still valid was planned, and the client follows it by itself. Any other
+// change of owner counts, also if several changes are seen at once.
+func (w *Worker) checkOwner(sb *standby) {
 	sb.mu.Lock()
 	defer sb.mu.Unlock()
 	if sb.over || sb.renewing {
@@ -240,7 +242,7 @@ func (w *Worker) look(sb *standby) {
 	here := loc.GetOwner().GetWorker() == w.cfg.ID
 	switch {
 	case !loc.GetFound() || loc.GetFirstEpoch() > sb.att.grant.GetFirstEpoch():
-		sb.end(wire.Code_RETRY, "the session is no more")
+		sb.end(wire.Code_RETRY, "the session has ended")
 	case loc.GetEpoch() <= sb.epoch || !loc.GetValid():
 	case planned && here:
 		sb.end(wire.Code_RETRY, "the session has moved here: it has another successor")
@@ -259,14 +261,14 @@ func (w *Worker) look(sb *standby) {
 	}
 }
 
-// end lets the client go. sb.mu is held.
+// end ends the standby's stream. sb.mu is held.
 func (sb *standby) end(code wire.Code, message string) {
 	sb.over = true
 	sb.att.link.Bye(code, message)
 }
 
-// letGo is end, unless the stream is over.
-func (sb *standby) letGo(code wire.Code, message string) {
+// dismiss locks sb.mu and calls end, unless the standby is over.
+func (sb *standby) dismiss(code wire.Code, message string) {
 	sb.mu.Lock()
 	defer sb.mu.Unlock()
 	if !sb.over {
@@ -307,28 +309,29 @@ func (w *Worker) takeOver(sb *standby, loc *wire.Location) {
 		open = listenOp
 	}
 	attached := make(chan bool, 1)
-	w.with(sb.req.GetSession(), func(s *session) { s.enqueue(open(sb.att, sb.req, loc, attached)) })
+	w.withSession(sb.req.GetSession(), func(s *session) { s.enqueue(open(sb.att, sb.req, loc, attached)) })
 }
 
-// observeStandbys looks for those who have waited for a change of this session.
+// observeStandbys calls checkOwner for the standbys of a session that has
+// changed.
 func (w *Worker) observeStandbys(session string) {
 	for _, sb := range w.standbys.of(session) {
-		w.look(sb)
+		w.checkOwner(sb)
 	}
 }
 
-// attachesItself ends what an instance waits for here, as it attaches by itself:
-// two attachments of one instance would displace each other.
-func (w *Worker) attachesItself(session string, att *attachment) {
+// dismissStandbysOf ends the standbys of a client that is attaching here
+// directly: two attachments of one instance would displace each other.
+func (w *Worker) dismissStandbysOf(session string, att *attachment) {
 	for _, sb := range w.standbys.ofClient(session, att) {
-		sb.letGo(wire.Code_RETRY, "the client attaches here by itself")
+		sb.dismiss(wire.Code_RETRY, "the client attaches here by itself")
 	}
 }
 
-// endStandbys lets all clients go that stand by.
+// endStandbys ends the streams of all standbys.
 func (w *Worker) endStandbys(code wire.Code, message string) {
 	for _, sb := range w.standbys.all() {
-		sb.letGo(code, message)
+		sb.dismiss(code, message)
 	}
 }
 

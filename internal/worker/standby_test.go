@@ -281,8 +281,8 @@ func TestClientsAreToldOfTheirSuccessor(t *testing.T) {
 		w.open("a", fmt.Sprint("with ", d), false)
 		u := &w.workers["a"].successors
 		u.mu.Lock()
-		if u.told.Members != time.Second {
-			t.Errorf("all are notified of %v because one client has come", u.told.Members)
+		if u.announced.Members != time.Second {
+			t.Errorf("all are notified of %v because one client has come", u.announced.Members)
 		}
 		u.mu.Unlock()
 	}

@@ -19,16 +19,16 @@ type ServerStream struct {
 	again  bool
 }
 
-// Context ends when the handler must return. Its cause (context.Cause) is a typed
-// error: STREAM_MOVED, STREAM_LOST, CANCELLED by the client, SHUTTING_DOWN,
-// DISPLACED, or what ended the session.
+// Context ends when the handler must return. Its cause (context.Cause) is a
+// typed error: STREAM_MOVED, STREAM_LOST, CANCELLED by the client,
+// SHUTTING_DOWN, DISPLACED, or the error that ended the session.
 func (r *ServerStream) Context() context.Context { return r.ctx }
 
 // Session is the session's id.
 func (r *ServerStream) Session() string { return r.st.session }
 
-// Fence names the stream for other systems: the epoch rises with each owner, and
-// Seq is the stream's number, which is its client's own.
+// Fence names the stream for other systems: the epoch rises with each owner,
+// and Seq is the stream's number, which is unique per client.
 func (r *ServerStream) Fence() Fence {
 	return Fence{Session: r.st.session, Epoch: r.st.epoch, Client: r.st.key.client, Seq: r.st.key.id, Identity: r.st.identity}
 }
@@ -36,7 +36,7 @@ func (r *ServerStream) Fence() Fence {
 // Method is the method that the stream was opened with.
 func (r *ServerStream) Method() string { return r.st.method }
 
-// Argument is what the client opened the stream with.
+// Argument returns the argument that the client opened the stream with.
 func (r *ServerStream) Argument() []byte { return bytes.Clone(r.st.argument) }
 
 // Resumed reports whether another run came before this one, here or on another
@@ -44,16 +44,16 @@ func (r *ServerStream) Argument() []byte { return bytes.Clone(r.st.argument) }
 func (r *ServerStream) Resumed() (cookie []byte, again bool) { return bytes.Clone(r.cookie), r.again }
 
 // ReadOffset is how many bytes from the client have been read since the stream
-// began: a resumed run begins at what was acknowledged.
+// began: a resumed run begins at the acknowledged offset.
 func (r *ServerStream) ReadOffset() uint64 {
 	r.st.mu.Lock()
 	defer r.st.mu.Unlock()
 	return r.st.in.ReadTo()
 }
 
-// WriteOffset is how many bytes have been written to the client since the stream
-// began. A resumed run goes on behind the last byte that the one before it wrote:
-// those on their way are delivered.
+// WriteOffset is how many bytes have been written to the client since the
+// stream began. A resumed run continues after the last byte that the previous
+// run wrote; bytes in flight are delivered.
 func (r *ServerStream) WriteOffset() uint64 {
 	r.st.mu.Lock()
 	defer r.st.mu.Unlock()
@@ -77,8 +77,9 @@ func (r *ServerStream) Read(p []byte) (n int, err error) {
 	return n, err
 }
 
-// Write writes to the client, and blocks while the client is a whole window behind.
-// It returns how much of p was taken: that will be delivered, also across a move.
+// Write writes to the client, and blocks while the client is a whole window
+// behind. It returns how many bytes it accepted; these will be delivered, also
+// across a move.
 func (r *ServerStream) Write(p []byte) (n int, err error) {
 	err = r.await(func(st *stream) (bool, error) {
 		n += st.out.Write(p[n:])
@@ -106,16 +107,17 @@ func (r *ServerStream) SendMessage(m []byte) error {
 	})
 }
 
-// RecvMessage reads one message that the client sent with SendMessage. It is Ack
-// that says that it was dealt with.
+// RecvMessage reads one message that the client sent with SendMessage. Call Ack
+// once the message is processed.
 func (r *ServerStream) RecvMessage() ([]byte, error) { return bytestream.ReadMessage(r) }
 
-// Ack says that no byte below the offset to is needed again, and leaves cookie, of
-// at most wire.StreamCookieBytesMax bytes, for whoever reads on from there after a
-// move. The client may not be more than bytestream.WindowBytes ahead of it: acknowledge
-// at least as often. Errors: BAD_REQUEST beyond ReadOffset, VALUE_TOO_LARGE, or the
-// Context's cause if the stream has ended. While the session is about to move
-// (STREAM_MOVED) a last Ack still counts: it is what the successor goes by.
+// Ack acknowledges the bytes below offset to, and stores cookie, of at most
+// wire.StreamCookieBytesMax bytes, for the run that continues from there after
+// a move. The client can be at most bytestream.WindowBytes ahead, so
+// acknowledge at least that often. Errors: BAD_REQUEST beyond ReadOffset,
+// VALUE_TOO_LARGE, or the Context's cause if the stream has ended. While the
+// session is about to move (STREAM_MOVED) a last Ack still counts: the next run
+// starts from it.
 func (r *ServerStream) Ack(to uint64, cookie []byte) error {
 	if len(cookie) > wire.StreamCookieBytesMax {
 		return wire.Errorf(wire.Code_VALUE_TOO_LARGE, "a cookie has at most %d bytes, this one %d", wire.StreamCookieBytesMax, len(cookie))

@@ -8,10 +8,10 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// A stream's handler changes the session's state like any other: by a write that a
-// client has numbered, so that it is applied once, under this epoch or not at all. The
-// owner asks the client to make that call, and the call runs the function that Commit
-// was given.
+// A stream's handler changes the session's state through a write that the
+// client has numbered, so that it is applied once, in this epoch or not at all.
+// The owner sends the client a StreamCommit frame, the client makes the call,
+// and the call runs the function that was passed to Commit.
 
 // streamCommit is a change that a stream's handler waits for.
 type streamCommit struct {
@@ -22,18 +22,18 @@ type streamCommit struct {
 	err     error
 }
 
-// Commit runs fn on the session's state and commits what it writes, once, and only
-// while this owner's epoch lasts. fn runs in the session's order, among its calls;
-// it must be quick, must not keep tx, and may run several times, of which the last
-// counts. nil: it is committed. An error of fn's is returned as calls return it,
-// and nothing was changed; so is a refusal as that of a full state.
+// Commit runs fn on the session's state and commits its writes, once, and only
+// during this owner's epoch. fn runs in order with the session's calls. It must
+// be quick, must not keep tx, and may run several times; the last run counts.
+// Commit returns nil if the writes are committed. If fn fails, or the log
+// refuses the writes, nothing is changed and Commit returns the error as a call
+// would.
 //
-// If the Context ends before the outcome is known its cause is returned, and the
-// change was made, or will never be. While the session is about to move a Commit
-// that has begun is waited for, as long as the client is there. To go on after a
-// crash, or after an outcome that is not known, write how far the stream has come
-// with what it has brought, and have the next handler, or the next stream, look
-// that up with Commit first.
+// If the Context ends before the outcome is known, Commit returns its cause,
+// and the change either was made or never will be. A move waits for a Commit
+// that has begun, as long as the client is connected. To continue after a crash
+// or an unknown outcome, commit the stream's offset together with its data, and
+// have the next handler read that offset with Commit first.
 func (r *ServerStream) Commit(fn func(*Tx) error) error {
 	st := r.st
 	st.mu.Lock()
@@ -45,7 +45,7 @@ func (r *ServerStream) Commit(fn func(*Tx) error) error {
 	c := &streamCommit{number: st.commits, fn: fn}
 	st.commit = c
 	defer func() { st.commit = nil }()
-	st.askCommit()
+	st.requestCommit()
 	over := r.ctx.Done()
 	for {
 		moving := errors.Is(r.cause(), errStreamMoved) && st.link != nil
@@ -66,9 +66,9 @@ func (r *ServerStream) Commit(fn func(*Tx) error) error {
 	}
 }
 
-// askCommit asks the client to call for the commit that is waited for. st.mu is
-// held.
-func (st *stream) askCommit() {
+// requestCommit sends the client the StreamCommit frame for the pending commit.
+// st.mu is held.
+func (st *stream) requestCommit() {
 	if st.commit == nil || st.commit.done || st.link == nil {
 		return
 	}
@@ -116,12 +116,12 @@ func (t *streams) runCommit(tx *Tx, payload []byte) ([]byte, error) {
 	return nil, c.fn(tx)
 }
 
-// tellCommits returns the outcomes of their commits to the handlers of byte streams,
-// whatever became of the activation. A handler that missed the outcome of an attempt
-// would make the client try again.
-func (g *group) tellCommits(res []*wire.Result) {
-	for i, r := range g.reqs {
-		if r.method != wire.StreamCommitMethod || i >= len(res) || g.cmds[i].GetWrite() == nil {
+// reportCommits passes the results of stream commits to their handlers, even if
+// the activation has ended. A handler that missed the outcome of an attempt
+// would make the client retry.
+func (b *batch) reportCommits(res []*wire.Result) {
+	for i, r := range b.reqs {
+		if r.method != wire.StreamCommitMethod || i >= len(res) || b.cmds[i].GetWrite() == nil {
 			continue
 		}
 		code, text := res[i].GetReply().GetCode(), res[i].GetReply().GetMessage()
@@ -134,7 +134,7 @@ func (g *group) tellCommits(res []*wire.Result) {
 		default:
 			code, text = c, refusal(c)
 		}
-		g.s.w.streams.committed(g.s.id, string(r.client), r.payload, code, text)
+		b.s.w.streams.committed(b.s.id, string(r.client), r.payload, code, text)
 	}
 }
 

@@ -276,7 +276,7 @@ func (w *world) noStreams(worker string) bool {
 func (w *world) lost(worker, session string) {
 	w.t.Helper()
 	t := &w.workers[worker].streams
-	w.clock.waitFor(w.t, streamAloneTime/4, func() bool {
+	w.clock.waitFor(w.t, streamReconnectTimeout/4, func() bool {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		e := t.of[session]

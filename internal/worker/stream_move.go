@@ -8,11 +8,12 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// A planned move and a session's byte streams. Before the session is frozen its stream
-// handlers are asked to stop: they may write and acknowledge a last time, and leave a
-// cookie. The remaining bytes of each stream travel with the connection state. The
-// handlers are started again at the target, or here if the move is cancelled. Clients
-// return to them, and each side says which bytes it has.
+// A planned move and a session's byte streams. Before the session is frozen its
+// stream handlers are cancelled: they may write and acknowledge a last time,
+// and leave a cookie. The remaining bytes of each stream travel with the
+// connection state. The handlers are started again at the target, or here if
+// the move is cancelled. Clients reconnect, and both sides exchange their
+// offsets.
 
 // stop stops the handlers of the migration's session. After an error the handlers
 // continue, or another migration has stopped them.
@@ -36,15 +37,15 @@ func (t *streams) stop(m *wire.Migration) error {
 	}
 	t.mu.Unlock()
 	if err := t.w.awaitEnds(ends); err != nil {
-		t.goOn(m)
+		t.restart(m)
 		return err
 	}
-	t.cut(m.GetSession(), "", wire.Code_FROZEN, "the session is being handed over: ask again")
+	t.cut(m.GetSession(), "", wire.Code_FROZEN, "the session is moving: retry")
 	return nil
 }
 
-// stop asks the handler to return. It returns a channel that is closed when the handler
-// has returned, nil if none runs.
+// stop cancels the handler's context. It returns a channel that is closed when
+// the handler has returned, nil if none runs.
 func (st *stream) stop() chan struct{} {
 	st.mu.Lock()
 	defer st.mu.Unlock()
@@ -69,15 +70,15 @@ func (w *Worker) awaitEnds(ends []chan struct{}) error {
 		case <-late:
 			return wire.Errorf(wire.Code_OVERLOADED, "a byte stream's handler held up the move for more than %v", freezeGrace)
 		case <-w.ctx.Done():
-			return wire.Errorf(wire.Code_SHUTTING_DOWN, "the node stops")
+			return wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is shutting down")
 		}
 	}
 	return nil
 }
 
-// goOn starts handlers again: the move is off. What the log has said of the session
-// since they were stopped is looked up.
-func (t *streams) goOn(m *wire.Migration) {
+// restart starts the handlers again after an aborted move. It then checks
+// whether the session's epoch ended while they were stopped.
+func (t *streams) restart(m *wire.Migration) {
 	defer t.observe(m.GetSession(), t.w.cfg.View)
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -94,7 +95,7 @@ func (t *streams) goOn(m *wire.Migration) {
 		}
 		st.mu.Unlock()
 	}
-	t.tidy(m.GetSession(), e)
+	t.removeIfEmpty(m.GetSession(), e)
 }
 
 // forget ends this worker's part: another worker owns the session and its streams.
@@ -107,8 +108,8 @@ func (t *streams) forget(session string) {
 	}
 }
 
-// capture adds what travels to the connection state. All handlers have been stopped
-// for the migration.
+// capture adds the streams' state to the connection state. All handlers have
+// been stopped for the migration.
 func (t *streams) capture(m *wire.Migration, cs *wire.ConnectionState) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -118,7 +119,7 @@ func (t *streams) capture(m *wire.Migration, cs *wire.ConnectionState) {
 		return
 	}
 	if len(e.lost) > 0 {
-		cs.StreamsSince = 0 // the target does not know which
+		cs.StreamsSince = 0 // the target would not know which streams were lost
 	}
 	var states []*wire.StreamState
 	for _, st := range e.byKey {
@@ -136,7 +137,7 @@ func (t *streams) capture(m *wire.Migration, cs *wire.ConnectionState) {
 	cs.Streams = states
 }
 
-// IdentityOf returns who a client of the session is.
+// IdentityOf returns the identity of a client of the session.
 func IdentityOf(row *wire.SessionRow, client string) string {
 	for _, c := range row.GetClients() {
 		if string(c.GetClient()) == client {
@@ -146,8 +147,8 @@ func IdentityOf(row *wire.SessionRow, client string) string {
 	return ""
 }
 
-// install takes over the streams that the pivot has brought, before the session is
-// served. If the next move is under way already, they wait for it.
+// install takes over the streams that came with the snapshot, before the
+// session is served. If the next move is under way already, they wait for it.
 func (t *streams) install(res *wire.Result, states []*wire.StreamState) {
 	row := res.GetRow()
 	inc := row.GetOwner().GetIncarnation()
@@ -163,7 +164,7 @@ func (t *streams) install(res *wire.Result, states []*wire.StreamState) {
 	for _, s := range states {
 		key := streamKey{string(s.GetClient()), s.GetStream()}
 		if e.byKey[key] != nil {
-			continue // the answer came twice
+			continue // a duplicate result
 		}
 		st := t.newStream(row.GetId(), e, key, IdentityOf(row, key.client))
 		e.byKey[key] = st
@@ -173,13 +174,13 @@ func (t *streams) install(res *wire.Result, states []*wire.StreamState) {
 		st.in = bytestream.NewReceiver(s.GetAcked())
 		st.out = bytestream.NewSender(s.GetSent(), s.GetUnread(), s.GetEnded())
 		st.resumable, st.again, st.stopping = true, true, e.migration != 0
-		st.waitAlone()
+		st.awaitReconnect()
 		if !st.ended && !st.stopping {
 			st.start()
 		}
 		st.mu.Unlock()
 	}
-	if t.tidy(row.GetId(), e); inc != t.w.Incarnation() || t.w.closed.Load() {
+	if t.removeIfEmpty(row.GetId(), e); inc != t.w.Incarnation() || t.w.closed.Load() {
 		t.endAll(row.GetId(), e, errStreamLost)
 	}
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// streamAloneTime is how long a byte stream waits for its client to come back on
-// another connection. The client library gives an opening up well before.
-const streamAloneTime = 30 * time.Second
+// streamReconnectTimeout is how long a byte stream waits for its client to
+// reconnect. The client library gives up opening a stream well before that.
+const streamReconnectTimeout = 30 * time.Second
 
 // errStreamMoved is the cause when a handler is stopped for a move.
 var errStreamMoved = wire.Errorf(wire.Code_STREAM_MOVED, "the session is moved to another node, and the stream's handler does not go along")
@@ -30,21 +30,21 @@ type stream struct {
 	argument  []byte
 	resumable bool
 
-	mu      sync.Mutex
-	changed *broadcast
-	in      bytestream.Receiver
-	out     bytestream.Sender
-	cookie  []byte        // of the last Ack
-	run     *ServerStream // the handler's present run
-	again   bool          // there was a run before
-	link    Link          // where the client is; nil: nowhere
-	alone   env.Timer     // set while it is nowhere
-	commit  *streamCommit // that the handler waits for
-	commits uint64        // so far
+	mu             sync.Mutex
+	changed        *broadcast
+	in             bytestream.Receiver
+	out            bytestream.Sender
+	cookie         []byte        // of the last Ack
+	run            *ServerStream // the handler's present run
+	again          bool          // there was a run before
+	link           Link          // the link to the client; nil while disconnected
+	reconnectTimer env.Timer     // set while disconnected
+	commit         *streamCommit // the pending commit
+	commits        uint64        // number of commits so far
 
-	// stopping: a move is under way, and no run begins. gone: no client can come back
-	// to the stream. ended: the handler has returned code and message, which follow
-	// what it wrote.
+	// stopping: a move is in progress, so no run starts. gone: no client can
+	// reconnect to the stream. ended: the handler has returned; code and message
+	// are sent after its data.
 	stopping, gone, ended bool
 	code                  wire.Code
 	message               string
@@ -54,7 +54,7 @@ type stream struct {
 func (st *stream) start() {
 	m := st.t.w.app.Method(st.method)
 	if m.Kind != MethodStream {
-		// Another release of the application handed it over.
+		// The stream came from a node with another release of the application.
 		st.end(wire.Errorf(wire.Code_UNKNOWN_METHOD, "this server has no stream method %q", st.method))
 		return
 	}
@@ -64,17 +64,17 @@ func (st *stream) start() {
 	st.t.running.Add(1)
 	st.t.w.spawn(func() {
 		err := st.t.w.app.serveStream(r)
-		st.returned(r, err)
+		st.finishRun(r, err)
 	})
 }
 
-// returned takes the end of a run.
-func (st *stream) returned(r *ServerStream, err error) {
+// finishRun handles the return of the handler.
+func (st *stream) finishRun(r *ServerStream, err error) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	defer close(r.done)
 	st.t.running.Add(-1)
-	// A handler that goes by its context's error means the cause of it.
+	// Replace context.Canceled with the context's cause.
 	if cause := context.Cause(r.ctx); cause != nil && errors.Is(err, context.Canceled) {
 		err = cause
 	}
@@ -90,15 +90,16 @@ func (st *stream) returned(r *ServerStream, err error) {
 	}
 }
 
-// resume begins a new run at what the last one acknowledged. The client sends
-// again from there, on a new link. st.mu is held.
+// resume begins a new run at the acknowledged offset. The client sends again
+// from there, on a new link. st.mu is held.
 func (st *stream) resume() {
 	st.cut(wire.Code_FROZEN, "the stream's handler starts again: retry")
 	st.in = bytestream.NewReceiver(st.in.Acked())
 	st.start()
 }
 
-// end is the handler's end: what it returned follows what it wrote. st.mu is held.
+// end finishes the stream with the handler's result, which is sent after its
+// data. st.mu is held.
 func (st *stream) end(err error) {
 	st.ended = true
 	if err != nil {
@@ -108,8 +109,8 @@ func (st *stream) end(err error) {
 	st.pump()
 }
 
-// pump sends what the window lets through. Nothing blocks: the link's backlog is
-// no longer than the window. st.mu is held.
+// pump sends as much data as the window allows. Nothing blocks: the link's
+// backlog is no longer than the window. st.mu is held.
 func (st *stream) pump() {
 	if st.link == nil {
 		return
@@ -138,8 +139,8 @@ func (st *stream) sendAck() {
 	}
 }
 
-// attach makes link the way to the client, which goes on where f says. st.mu is
-// held.
+// attach connects the stream to link, and continues at the offsets in f. st.mu
+// is held.
 func (st *stream) attach(link Link, f *wire.StreamReq) error {
 	if err := st.out.Ack(f.GetRead()); err != nil {
 		return err
@@ -147,14 +148,14 @@ func (st *stream) attach(link Link, f *wire.StreamReq) error {
 	if err := st.out.Rewind(f.GetReceived()); err != nil {
 		return err
 	}
-	st.cut(wire.Code_RETRY, "the client goes on over another connection")
+	st.cut(wire.Code_RETRY, "the client continues on another connection")
 	st.stopWaiting()
 	st.link = link
 	_ = link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_StreamOpened{StreamOpened: &wire.StreamOpened{
 		Received: st.in.Next(), Acked: st.in.AckNow(),
 	}}})
 	st.pump()
-	st.askCommit()
+	st.requestCommit()
 	st.changed.wake()
 	return nil
 }
@@ -164,36 +165,38 @@ func (st *stream) cut(code wire.Code, message string) {
 	if st.link != nil {
 		st.link.Bye(code, message)
 		st.link = nil
-		st.waitAlone()
+		st.awaitReconnect()
 		st.changed.wake()
 	}
 }
 
-// waitAlone gives the client some time to come back. st.mu is held.
-func (st *stream) waitAlone() {
+// awaitReconnect starts the timer that removes the stream unless the client
+// reconnects. st.mu is held.
+func (st *stream) awaitReconnect() {
 	st.stopWaiting()
 	var t env.Timer
-	t = st.t.w.cfg.Clock.AfterFunc(streamAloneTime, func() {
+	t = st.t.w.cfg.Clock.AfterFunc(streamReconnectTimeout, func() {
 		st.mu.Lock()
-		late := st.alone == t && st.link == nil
+		late := st.reconnectTimer == t && st.link == nil
 		st.mu.Unlock()
 		if late {
-			st.t.remove(st, wire.Errorf(wire.Code_STREAM_LOST, "the client was away for more than %v", streamAloneTime))
+			st.t.remove(st, wire.Errorf(wire.Code_STREAM_LOST, "the client was away for more than %v", streamReconnectTimeout))
 		}
 	})
-	st.alone = t
+	st.reconnectTimer = t
 }
 
 func (st *stream) stopWaiting() {
-	if st.alone != nil {
-		st.alone.Stop()
-		st.alone = nil
+	if st.reconnectTimer != nil {
+		st.reconnectTimer.Stop()
+		st.reconnectTimer = nil
 	}
 }
 
-// take takes a frame that came on link. on: the link goes on. over: the stream is
-// to be removed, for the reason given, or because the client has all of it.
-func (st *stream) take(link Link, f *wire.ClientFrame) (on, over bool, why error) {
+// handleFrame handles a frame from link. on reports whether the link continues.
+// over reports that the stream must be removed: because of why, or because the
+// client has received all of it.
+func (st *stream) handleFrame(link Link, f *wire.ClientFrame) (on, over bool, why error) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	if st.link != link {
@@ -201,7 +204,7 @@ func (st *stream) take(link Link, f *wire.ClientFrame) (on, over bool, why error
 	}
 	switch k := f.GetKind().(type) {
 	case *wire.ClientFrame_StreamData:
-		if !st.ended { // it has no reader any more
+		if !st.ended { // else no handler reads the data
 			d := k.StreamData
 			why = st.in.Receive(bytestream.Chunk{Offset: d.GetOffset(), Data: d.GetPayload(), Fin: d.GetFin()})
 		}
@@ -209,7 +212,7 @@ func (st *stream) take(link Link, f *wire.ClientFrame) (on, over bool, why error
 		why = st.out.Ack(k.StreamAck.GetOffset())
 		over = k.StreamAck.GetDone() && st.ended && st.out.Acked() == st.out.End()
 	case *wire.ClientFrame_StreamCancel:
-		why = wire.Errorf(wire.Code_CANCELLED, "the client wants no more of the stream")
+		why = wire.Errorf(wire.Code_CANCELLED, "the client cancelled the stream")
 	default:
 		why = wire.Errorf(wire.Code_BAD_REQUEST, "a byte stream carries data, acknowledgements and cancel")
 	}
@@ -225,7 +228,7 @@ func (st *stream) unlink(link Link) {
 	if st.link == link {
 		st.link = nil
 		if !st.gone {
-			st.waitAlone()
+			st.awaitReconnect()
 		}
 		st.changed.wake()
 	}

@@ -10,13 +10,14 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// streamsMax bounds the handlers of byte streams that a node runs at once. With a
-// window each way, and one on its way out, that is 3 GiB at the very worst.
+// streamsMax bounds the handlers of byte streams that a node runs at once. With
+// a window each way, and another in the send queue, that is 3 GiB at the very
+// worst.
 const streamsMax = 4096
 
 // streams are the byte streams of the sessions that this worker owns. Like live
-// state they outlive activations, and they follow ownership: those of an epoch
-// that is over are lost, unless a move carries them on.
+// state they outlive activations, and they follow ownership: they are lost when
+// their epoch ends, unless a move carries them.
 //
 // Lock order: session.mu, streams.mu, stream.mu.
 type streams struct {
@@ -28,12 +29,13 @@ type streams struct {
 }
 
 type sessionStreams struct {
-	epoch, first uint64 // first: position of the command that brought the epoch
+	epoch, first uint64 // first: log position at which the epoch was first seen here
 	// migration, while not 0, has stopped all handlers; none may start.
 	migration uint64
 	byKey     map[streamKey]*stream
-	// lost is, by client, the highest number of a stream that has ended without the
-	// client's doing: it may ask for it still, not having heard that it had begun.
+	// lost holds, by client, the highest number of a stream that the server
+	// ended. The client may still try to open that stream, if it never received
+	// the confirmation.
 	lost map[string]uint64
 }
 
@@ -71,7 +73,7 @@ func (w *Worker) serveStream(link Link, f *wire.StreamReq) {
 		w.relayTo(link, &wire.ClientFrame{Kind: &wire.ClientFrame_Stream{Stream: f}}, w.nodeInfo(f.GetRelayTo()))
 		return
 	}
-	if w.unavailable(link) {
+	if w.refuseIfUnavailable(link) {
 		return
 	}
 	st, err := w.bindStream(link, f)
@@ -84,7 +86,7 @@ func (w *Worker) serveStream(link Link, f *wire.StreamReq) {
 		if err != nil {
 			break
 		}
-		on, over, why := st.take(link, frame)
+		on, over, why := st.handleFrame(link, frame)
 		if over {
 			w.streams.remove(st, why)
 		}
@@ -116,7 +118,7 @@ func (w *Worker) bindStream(link Link, f *wire.StreamReq) (*stream, error) {
 	return w.streams.bind(s, link, f)
 }
 
-var errStreamFrozen = wire.Errorf(wire.Code_FROZEN, "the session is being handed over: ask again")
+var errStreamFrozen = wire.Errorf(wire.Code_FROZEN, "the session is moving: retry")
 
 // newStreamToken is nil, and no stream can be opened, if there is no randomness.
 func (w *Worker) newStreamToken() []byte {
@@ -127,14 +129,15 @@ func (w *Worker) newStreamToken() []byte {
 	return b
 }
 
-// bind links a client to its stream. The session's mutex is held.
+// bind connects a client's link to its stream, and starts a new stream. The
+// session's mutex is held.
 func (t *streams) bind(s *session, link Link, f *wire.StreamReq) (*stream, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e := t.enter(s.id, s.act.epoch, s.act.first)
 	switch {
 	case e == nil:
-		return nil, wire.Errorf(wire.Code_RETRY, "the session begins a later epoch here: ask again")
+		return nil, wire.Errorf(wire.Code_RETRY, "the session begins a later epoch here: retry")
 	case e.migration != 0:
 		return nil, errStreamFrozen
 	}
@@ -143,7 +146,7 @@ func (t *streams) bind(s *session, link Link, f *wire.StreamReq) (*stream, error
 	fresh := st == nil
 	if fresh {
 		if err := t.mayBegin(e, s.act, f); err != nil {
-			t.tidy(s.id, e)
+			t.removeIfEmpty(s.id, e)
 			return nil, err
 		}
 		st = t.newStream(s.id, e, key, s.act.identity(key.client))
@@ -152,7 +155,7 @@ func (t *streams) bind(s *session, link Link, f *wire.StreamReq) (*stream, error
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	if err := st.attach(link, f); err != nil {
-		t.tidy(s.id, e)
+		t.removeIfEmpty(s.id, e)
 		return nil, err
 	}
 	if fresh {
@@ -162,9 +165,10 @@ func (t *streams) bind(s *session, link Link, f *wire.StreamReq) (*stream, error
 	return st, nil
 }
 
-// mayBegin decides about a stream that is not known here. One that the client has
-// seen begun, or that may have begun in an earlier epoch, must not begin twice. In
-// one of the epochs from streamsSince on it has not: it would have come along.
+// mayBegin returns an error if an unknown stream must not start. A stream must
+// not start twice, so it is refused if the client saw it start, or if it may
+// have started in an earlier epoch. Epochs from streamsSince on are safe: a
+// move would have carried the stream here.
 func (t *streams) mayBegin(e *sessionStreams, act *activation, f *wire.StreamReq) error {
 	client := string(f.GetInstance())
 	switch {
@@ -196,8 +200,8 @@ func (t *streams) newStream(session string, e *sessionStreams, key streamKey, id
 	return &stream{t: t, session: session, key: key, identity: identity, epoch: e.epoch, changed: newBroadcast()}
 }
 
-// enter returns the session's streams of an epoch, and ends those of former ones.
-// nil: the epoch is over. t.mu is held.
+// enter returns the session's streams of an epoch, and ends the streams of
+// earlier epochs. It returns nil if the epoch is over. t.mu is held.
 func (t *streams) enter(session string, epoch, first uint64) *sessionStreams {
 	e := t.of[session]
 	switch {
@@ -213,9 +217,9 @@ func (t *streams) enter(session string, epoch, first uint64) *sessionStreams {
 	return e
 }
 
-// tidy forgets the record of a session that has, and has lost, no streams. t.mu is
-// held.
-func (t *streams) tidy(session string, e *sessionStreams) {
+// removeIfEmpty deletes a session's record if it has no streams, no lost
+// streams and no move. t.mu is held.
+func (t *streams) removeIfEmpty(session string, e *sessionStreams) {
 	if t.of[session] == e && len(e.byKey) == 0 && len(e.lost) == 0 && e.migration == 0 {
 		delete(t.of, session)
 	}
@@ -229,13 +233,13 @@ func (t *streams) remove(st *stream, why error) {
 		if delete(e.byKey, st.key); wire.CodeOf(why) == wire.Code_STREAM_LOST {
 			e.lose(st.key)
 		}
-		t.tidy(st.session, e)
+		t.removeIfEmpty(st.session, e)
 	}
-	st.vanish(why)
+	st.terminate(why)
 }
 
-// vanish notifies handler and client that the stream is over.
-func (st *stream) vanish(why error) {
+// terminate notifies handler and client that the stream is over.
+func (st *stream) terminate(why error) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	st.gone = true
@@ -262,7 +266,7 @@ func (t *streams) endAll(session string, e *sessionStreams, why error) {
 		delete(t.of, session)
 	}
 	for _, st := range e.byKey {
-		st.vanish(why)
+		st.terminate(why)
 	}
 }
 
@@ -306,15 +310,16 @@ func (t *streams) endClient(session, client string, why error) {
 			if delete(e.byKey, key); wire.CodeOf(why) == wire.Code_DISPLACED {
 				e.lose(key)
 			}
-			st.vanish(why)
+			st.terminate(why)
 		}
 	}
-	t.tidy(session, e)
+	t.removeIfEmpty(session, e)
 }
 
-// dropped follows the end of an activation. A client that lost its connection may
-// come back to an epoch that still is this worker's.
-func (t *streams) dropped(session string, code wire.Code, message string) {
+// deactivated ends a session's streams when its activation ends. After
+// NOT_ATTACHED they stay: the epoch is still this worker's, and the client may
+// reconnect.
+func (t *streams) deactivated(session string, code wire.Code, message string) {
 	if code == wire.Code_NOT_ATTACHED {
 		return
 	}
@@ -353,8 +358,8 @@ func (t *streams) ids() []string {
 	return ids
 }
 
-// observe ends the streams of a session that the log has moved past, unless a move
-// is under way, which sees to that itself (see observeSession).
+// observe ends a session's streams if their epoch is over in the local state
+// machine (see observeSession). During a move it leaves that to the move.
 func (t *streams) observe(id string, view func(func(*store.Store))) {
 	t.mu.Lock()
 	e := t.of[id]
@@ -369,7 +374,7 @@ func (t *streams) observe(id string, view func(func(*store.Store))) {
 		case found && sum.Epoch > e.epoch:
 			why = errStreamLost
 		case !found && e.first>>store.PositionBits <= st.Index():
-			why = streamEnd(st.Location(id).GetGone(), "the session is no more")
+			why = streamEnd(st.Location(id).GetGone(), "the session has ended")
 		}
 	})
 	t.mu.Lock()

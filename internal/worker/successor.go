@@ -9,22 +9,23 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// successors is what clients know beforehand for a crash of this node: the worker that
-// takes their session, and over how much time they spread their reconnects. It is a
-// hint: the director decides, by the same rule, among the workers that it knows to be
-// alive.
+// successors holds the hints that clients get in advance for a crash of this
+// node: the worker that will take their session, and the window over which to
+// spread their reconnects. The director decides, by the same rule, among the
+// workers that it knows to be alive.
 type successors struct {
-	mu      sync.Mutex
-	known   bool // workers and infos are as the local state machine has them
-	workers []migrate.Candidate
-	infos   []*wire.NodeInfo
-	told    Spread // the one that all clients know
-	reviews bool   // a timer looks whether it has shrunk
-	telling bool   // a goroutine notifies all clients
-	again   bool   // and must start again
+	mu         sync.Mutex
+	known      bool // workers and infos match the local state machine
+	workers    []migrate.Candidate
+	infos      []*wire.NodeInfo
+	announced  Spread // the spread last announced to all clients
+	reviews    bool   // a timer will check whether it has shrunk
+	announcing bool   // a goroutine notifies all clients
+	again      bool   // that goroutine must make another pass
 }
 
-// Spread is over how long the clients of a node are to come elsewhere if it dies.
+// Spread is the window over which a node's clients spread their reconnects if
+// it dies.
 type Spread struct{ Members, Listeners time.Duration }
 
 func (s Spread) of(att *attachment) time.Duration {
@@ -34,14 +35,15 @@ func (s Spread) of(att *attachment) time.Duration {
 	return s.Members
 }
 
-// outgrows reports whether a spread has become twice what a client knows, or more.
+// outgrows reports whether a spread has grown to at least twice the announced
+// value.
 func outgrows(now, known time.Duration) bool { return now > known && now >= 2*known }
 
-// differs reports whether it has become twice or half that.
+// differs reports whether a spread has at least doubled or halved.
 func differs(now, known time.Duration) bool { return outgrows(now, known) || outgrows(known, now) }
 
-// forget makes the next look read the workers again.
-func (u *successors) forget() {
+// invalidate makes the next call of successor read the workers again.
+func (u *successors) invalidate() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.known = false
@@ -77,70 +79,72 @@ func (w *Worker) spread() Spread {
 	return w.cfg.Spread()
 }
 
-// reviewEvery is how often a node with a spread looks whether it has lost many clients.
+// reviewEvery is how often a node with a nonzero spread checks whether it has
+// lost many clients.
 const reviewEvery = 2 * time.Second
 
-// review notifies the clients if the spread is news to them. For as long as there is one, it looks
-// again every reviewEvery: a few clients are not to wait as if the crowd were still there.
-func (w *Worker) review(spread Spread, news func(now, known time.Duration) bool) {
+// reviewSpread notifies the clients if the spread has changed according to
+// news. While the spread is nonzero it checks again every reviewEvery, so that
+// a few remaining clients do not keep a crowd's long window.
+func (w *Worker) reviewSpread(spread Spread, news func(now, known time.Duration) bool) {
 	u := &w.successors
 	u.mu.Lock()
-	changed := news(spread.Members, u.told.Members) || news(spread.Listeners, u.told.Listeners)
+	changed := news(spread.Members, u.announced.Members) || news(spread.Listeners, u.announced.Listeners)
 	if changed {
-		u.told = spread
+		u.announced = spread
 	}
-	if u.told != (Spread{}) && !u.reviews && !w.closed.Load() {
+	if u.announced != (Spread{}) && !u.reviews && !w.closed.Load() {
 		u.reviews = true
 		w.cfg.Clock.AfterFunc(reviewEvery, func() {
 			u.mu.Lock()
 			u.reviews = false
 			u.mu.Unlock()
 			if !w.closed.Load() {
-				w.review(w.spread(), differs)
+				w.reviewSpread(w.spread(), differs)
 			}
 		})
 	}
 	u.mu.Unlock()
 	if changed && !w.closed.Load() {
-		w.tellSuccessors()
+		w.announceSuccessors()
 	}
 }
 
-// foretell returns the successor and the spread for an attachment, and remembers them
-// as known to the client. s.mu is held.
-func (s *session) foretell(att *attachment) (*wire.NodeInfo, uint64) {
+// successorFor returns the successor and the spread for an attachment, and
+// records them as sent. s.mu is held.
+func (s *session) successorFor(att *attachment) (*wire.NodeInfo, uint64) {
 	to, spread := s.w.successor(s.id), s.w.spread()
 	att.successor, att.spread = endpointOf(to), spread.of(att)
-	s.w.review(spread, outgrows) // it may rise and fall with each client
+	s.w.reviewSpread(spread, outgrows) // not differs: it may rise and fall with each client
 	return to, uint64(att.spread / time.Microsecond)
 }
 
-// tellSuccessors sends all attached clients what has changed for them, on a goroutine
-// of its own.
-func (w *Worker) tellSuccessors() {
+// announceSuccessors sends each attached client its successor and spread if
+// they have changed, on a goroutine of its own.
+func (w *Worker) announceSuccessors() {
 	u := &w.successors
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.telling {
+	if u.announcing {
 		u.again = true
 		return
 	}
-	u.telling = true
+	u.announcing = true
 	w.spawn(func() {
 		for again := true; again; {
-			for _, s := range w.all() {
-				s.tellSuccessor()
+			for _, s := range w.allSessions() {
+				s.announceSuccessor()
 			}
 			u.mu.Lock()
 			again, u.again = u.again && !w.closed.Load(), false
-			u.telling = again
+			u.announcing = again
 			u.mu.Unlock()
 		}
 	})
 }
 
-// all lists the sessions that this worker holds anything of.
-func (w *Worker) all() []*session {
+// allSessions returns the sessions in the worker's table.
+func (w *Worker) allSessions() []*session {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
 	all := make([]*session, 0, len(w.sessions))
@@ -150,7 +154,7 @@ func (w *Worker) all() []*session {
 	return all
 }
 
-// endpoint is a node where clients find it.
+// endpoint is a node's id and its address for clients.
 type endpoint struct {
 	node, host string
 	port       uint32
@@ -160,14 +164,14 @@ func endpointOf(n *wire.NodeInfo) endpoint {
 	return endpoint{n.GetId(), n.GetHost(), n.GetUserPort()}
 }
 
-func (s *session) tellSuccessor() {
+func (s *session) announceSuccessor() {
 	to, spread := s.w.successor(s.id), s.w.spread()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, q := range s.queues {
 		att := q.att
 		if s.act == nil || s.act.numbers[att.name] != att.number {
-			continue // its Attached will say
+			continue // its Attached frame will carry them
 		}
 		if att.successor == endpointOf(to) && !differs(spread.of(att), att.spread) {
 			continue

@@ -14,12 +14,13 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// The target's side of a handoff (ARCHITECTURE.md, "Life of a move", steps 3, 4 and 6 to 8).
+// The target's side of a move (ARCHITECTURE.md, "Life of a move", steps 3, 4
+// and 6 to 8).
 
 const (
-	// parkedMax and parkedBytesMax bound what a warm client may send before the
-	// pivot: what its library keeps outstanding (32 writes, 512 queries), and
-	// then some.
+	// parkedMax and parkedBytesMax bound the frames that a warm client may send
+	// before the pivot: the library's outstanding requests (32 writes, 512
+	// queries), plus a margin.
 	parkedMax      = 1024
 	parkedBytesMax = 4 << 20
 )
@@ -29,15 +30,15 @@ type incoming struct {
 	m *wire.Migration
 
 	mu sync.Mutex
-	// Invariant: once closed, nothing is parked any more: session is the one
-	// that the pivot brought here, or nil if the move was off.
+	// Invariant: once closed, nothing is parked any more: session is the session
+	// that the pivot activated, or nil if the move was aborted.
 	closed  bool
 	session *session
 	warm    map[string]*warmClient
 	changed *broadcast
 	arrival *arrival
-	// pivots counts the pivots that are under way here: while there is one, what
-	// the log says of it is for it to act on.
+	// pivots counts the pivots in flight here. While it is nonzero,
+	// observeMigration leaves a pivoted migration to them.
 	pivots int
 }
 
@@ -71,13 +72,14 @@ func (w *Worker) expect(m *wire.Migration) *incoming {
 		w.incoming[m.GetId()] = in
 	}
 	w.mu.Unlock()
-	// Its end may have been observed before: then nothing else would end this.
+	// The migration's end may have been applied already, and then no event would
+	// remove it.
 	w.observeMigration(m.GetId())
 	return in
 }
 
-// expected finds a migration to this incarnation that is under way, known from the
-// director or from the log.
+// expected returns an undecided migration to this incarnation, known from the
+// director or from the log, or nil.
 func (w *Worker) expected(id uint64) *incoming {
 	w.mu.RLock()
 	in := w.incoming[id]
@@ -93,8 +95,8 @@ func (w *Worker) expected(id uint64) *incoming {
 	return w.expect(m)
 }
 
-// serveWarm takes a client that proves itself with the migration's token. The
-// token is not consumed: the pivot does that. What the client sends is parked.
+// serveWarm serves a client that authenticates with the migration's token, and
+// parks its frames until the pivot. Only the pivot consumes the token.
 func (w *Worker) serveWarm(link Link, f *wire.AttachReq) {
 	if err := checkIDs(f.GetSession(), f.GetInstance()); err != nil {
 		bye(link, err)
@@ -130,7 +132,7 @@ func (w *Worker) serveWarm(link Link, f *wire.AttachReq) {
 		if err != nil {
 			break
 		}
-		if !in.take(c, frame) {
+		if !in.handleFrame(c, frame) {
 			break
 		}
 	}
@@ -191,8 +193,9 @@ func (in *incoming) admit(c *warmClient) bool {
 	return true
 }
 
-// take parks a frame, or hands it to the session once that is active here.
-func (in *incoming) take(c *warmClient, f *wire.ClientFrame) bool {
+// handleFrame parks a frame, or passes it to the session once that is active
+// here.
+func (in *incoming) handleFrame(c *warmClient, f *wire.ClientFrame) bool {
 	in.mu.Lock()
 	if !in.closed {
 		defer in.mu.Unlock()
@@ -207,10 +210,11 @@ func (in *incoming) take(c *warmClient, f *wire.ClientFrame) bool {
 	}
 	s := in.session
 	in.mu.Unlock()
-	return s != nil && s.frame(c.att, f)
+	return s != nil && s.handleFrame(c.att, f)
 }
 
-// leave reports whether the stream that ended was attached to the session.
+// leave removes a client whose stream has ended. It reports whether the pivot
+// has activated the session, so that the client must be detached.
 func (in *incoming) leave(c *warmClient) bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -275,19 +279,19 @@ func (w *Worker) AwaitWarm(ctx context.Context, req *wire.WarmReq) (*wire.WarmRe
 			clients, _ := in.arrived(nil)
 			return &wire.WarmResp{Clients: clients}, nil
 		case <-w.ctx.Done():
-			return nil, wire.Errorf(wire.Code_SHUTTING_DOWN, "the node stops")
+			return nil, wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is shutting down")
 		}
 	}
 }
 
-// brought is what a pivot brings beside the row.
-type brought struct {
+// carried describes the state that a pivot carried in addition to the row.
+type carried struct {
 	gap          bool   // the session's live state did not come with it
 	streamsSince uint64 // as in activation; 0: byte streams did not come with it
 }
 
-// pivotSettled takes the log's answer to CommitPivot. s.mu is held.
-func (in *incoming) pivotSettled(s *session, res []*wire.Result, err error, with brought) *wire.TransferResp {
+// pivotSettled handles the result of CommitPivot. s.mu is held.
+func (in *incoming) pivotSettled(s *session, res []*wire.Result, err error, with carried) *wire.TransferResp {
 	if err != nil {
 		return &wire.TransferResp{Code: wire.CodeOf(err)}
 	}
@@ -302,7 +306,7 @@ func (in *incoming) pivotSettled(s *session, res []*wire.Result, err error, with
 		// incarnation that is over.
 		s.w.bounce(in, wire.Code_RETRY)
 	default:
-		in.open(s, r, with)
+		in.activate(s, r, with)
 		s.w.unexpect(in)
 	}
 	return &wire.TransferResp{Code: r.GetCode(), Migration: r.GetMigration()}
@@ -316,9 +320,9 @@ func (w *Worker) unexpect(in *incoming) {
 	}
 }
 
-// open makes the row of the pivot's result the session's activation and answers
-// what was parked (step 8). s.mu is held, and it is the session's turn.
-func (in *incoming) open(s *session, res *wire.Result, with brought) {
+// activate builds the session's activation from the pivot's result and handles
+// the parked requests (step 8). s.mu is held, and the session is busy.
+func (in *incoming) activate(s *session, res *wire.Result, with carried) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if in.closed {
@@ -329,7 +333,7 @@ func (in *incoming) open(s *session, res *wire.Result, with brought) {
 	epoch := res.GetRow().GetEpoch()
 	if s.act == nil || s.act.epoch < epoch {
 		s.dropLinks(wire.Code_RETRY, "the session was moved here again")
-		s.remake(res)
+		s.rebuild(res)
 		if with.streamsSince != 0 {
 			s.act.streamsSince = with.streamsSince
 		}
@@ -348,12 +352,12 @@ func (in *incoming) open(s *session, res *wire.Result, with brought) {
 		}
 	}
 	if len(s.act.numbers) == 0 {
-		s.unattended()
+		s.dropIfIdle()
 	}
 }
 
-// install makes the streams of warm clients that the pivot attached serve. A client
-// that attached by itself in the meantime keeps that stream.
+// install starts serving the warm clients that the pivot attached. A client
+// that has attached directly in the meantime keeps that stream.
 func (s *session) install(warm map[string]*warmClient, gap bool) {
 	for client, number := range s.act.numbers {
 		c := warm[client]
@@ -365,14 +369,14 @@ func (s *session) install(warm map[string]*warmClient, gap bool) {
 			s.remove(client) // its next attach gets the reason
 			continue
 		}
-		c.att.opened(s.act.epoch, number)
-		s.announce(c.att, true, gap)
+		c.att.setNumber(s.act.epoch, number)
+		s.sendAttached(c.att, true, gap)
 		s.sendPushes(c.att)
 	}
 }
 
-// unpark feeds what the client sent before the pivot to the session, in order.
-// It returns the queries among it, to be run without the mutex.
+// unpark dispatches, in order, the frames that the client sent before the
+// pivot. It returns the queries among them, to be run without the mutex.
 func (s *session) unpark(q *queue, c *warmClient) (queries []func()) {
 	for _, f := range c.parked {
 		if rd := s.dispatch(q, f); rd != nil {
@@ -383,8 +387,8 @@ func (s *session) unpark(q *queue, c *warmClient) (queries []func()) {
 	return queries
 }
 
-// bounce ends an incoming migration that was off: its clients go on at the
-// source.
+// bounce ends an incoming migration without activating the session, and sends
+// its warm clients back to the source.
 func (w *Worker) bounce(in *incoming, code wire.Code) {
 	in.mu.Lock()
 	if !in.closed {
@@ -392,7 +396,7 @@ func (w *Worker) bounce(in *incoming, code wire.Code) {
 		w.release(in)
 		for _, c := range in.warm {
 			_ = c.att.link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Bounced{Bounced: &wire.Bounced{Migration: in.m.GetId(), Code: code}}})
-			c.att.link.Bye(wire.Code_MIGRATION_ENDED, "the move is off: go on at the source")
+			c.att.link.Bye(wire.Code_MIGRATION_ENDED, "the move was aborted: continue at the source")
 		}
 		in.changed.wake()
 	}
@@ -416,10 +420,10 @@ func (w *Worker) allIncoming() []*incoming {
 	return all
 }
 
-// observeMigration bounces the clients of a migration to this node that the
-// log has ended without a pivot. One that has pivoted is over, too, unless the
-// transfer that pivoted it is still to open it: a call that came twice, or late,
-// must not leave this node expecting for ever what it has had already.
+// observeMigration bounces the clients of a migration to this node that the log
+// has ended. That includes a pivoted migration, unless its pivot has yet to
+// activate the session here: a duplicate or late call must not leave this node
+// expecting a finished migration forever.
 func (w *Worker) observeMigration(id uint64) {
 	w.mu.RLock()
 	in := w.incoming[id]

@@ -14,52 +14,53 @@ import (
 // when to give up.
 
 const (
-	// transferTime bounds each call to the target, that with the commit included,
-	// and how long a transfer may stand still while clients wait. Past it the
-	// source asks the log what became of the migration.
-	transferTime = 5 * time.Second
-	// resumePause is between a cut and the next attempt: the connection to the peer is
-	// dialled again within it.
+	// transferTimeout bounds each call to the target, including the call that
+	// commits the pivot, and the time that a transfer may make no progress. After
+	// it the source gets the migration's outcome from the log.
+	transferTimeout = 5 * time.Second
+	// resumePause is the delay between a failed call and the next attempt. The
+	// connection to the peer is redialled within it.
 	resumePause = 50 * time.Millisecond
-	// listenAfter is how long nearly all transfers do not take. Past it the source
-	// listens to the log beside waiting for the target.
-	listenAfter = 100 * time.Millisecond
+	// watchLogAfter is longer than nearly all transfers. After it the source also
+	// watches the log for the outcome.
+	watchLogAfter = 100 * time.Millisecond
 )
 
-// sending is one transfer under way. Only its own goroutine touches it.
-type sending struct {
-	w        *Worker
-	ctx      context.Context
-	m        *wire.Migration
-	addr     string
-	out      *migrate.Outgoing
-	answers  chan sent // has room for all answers under way, so that sending to it never blocks
-	underway int
-	moved    time.Duration // when the target was last known to have more
-	cut      error         // a call was lost: nothing is sent until all are back
-	// late is closed when the log is to be listened to, and changed then when it has
-	// moved on.
+// outgoingTransfer is a transfer in progress. Only its own goroutine uses it.
+type outgoingTransfer struct {
+	w          *Worker
+	ctx        context.Context
+	m          *wire.Migration
+	addr       string
+	out        *migrate.Outgoing
+	answers    chan transferResult // buffers all calls in flight, so that sending never blocks
+	underway   int
+	progressAt time.Duration // when the target last acknowledged new bytes
+	cut        error         // a call failed: nothing is sent until all calls have returned
+	// late is closed after watchLogAfter. From then on, changed is closed when
+	// the local state machine advances.
 	late, changed <-chan struct{}
 }
 
-type sent struct {
+type transferResult struct {
 	resp *wire.TransferResp
 	err  error
 }
 
-// send brings a sealed snapshot to the target, and returns the outcome of CommitPivot.
-// A chunk that was cut off is sent again until the target has received nothing more for
-// transferTime, the migration's deadline has passed, or the log has ended it. A
-// snapshot of one message is not resumed: its outcome is in the log.
+// send delivers a sealed snapshot to the target, and returns the outcome of
+// CommitPivot. A chunk that was cut off is sent again until the target has
+// received nothing more for transferTime, the migration's deadline has passed,
+// or the log has ended it. A snapshot of one message is not resumed: its
+// outcome is in the log.
 func (w *Worker) send(m *wire.Migration, addr string, out *migrate.Outgoing) (*wire.TransferResp, error) {
 	ctx, cancel := context.WithCancel(w.ctx)
 	defer cancel()
-	t := &sending{
+	t := &outgoingTransfer{
 		w: w, ctx: ctx, m: m, addr: addr, out: out,
-		answers: make(chan sent, migrate.TransferWindow), moved: w.cfg.Clock.Now(),
+		answers: make(chan transferResult, migrate.TransferWindow), progressAt: w.cfg.Clock.Now(),
 	}
 	late := make(chan struct{})
-	defer w.cfg.Clock.AfterFunc(listenAfter, func() { close(late) }).Stop()
+	defer w.cfg.Clock.AfterFunc(watchLogAfter, func() { close(late) }).Stop()
 	t.late = late
 	for {
 		t.fill()
@@ -79,7 +80,7 @@ func (w *Worker) send(m *wire.Migration, addr string, out *migrate.Outgoing) (*w
 			return a.resp, nil
 		case a.err == nil:
 			if out.Ack(a.resp.GetReceived()) {
-				t.moved = w.cfg.Clock.Now()
+				t.progressAt = w.cfg.Clock.Now()
 			}
 		case !t.resumable(a.err):
 			return nil, a.err
@@ -89,9 +90,10 @@ func (w *Worker) send(m *wire.Migration, addr string, out *migrate.Outgoing) (*w
 	}
 }
 
-// next returns the next answer, or the log's outcome if that comes first, because a
-// target may fall silent. It fails if the log has cancelled the migration.
-func (t *sending) next() (sent, error) {
+// next returns the next response, or the log's outcome if that comes first,
+// because a target may stop responding. It fails if the log has cancelled the
+// migration.
+func (t *outgoingTransfer) next() (transferResult, error) {
 	for {
 		select {
 		case a := <-t.answers:
@@ -101,12 +103,12 @@ func (t *sending) next() (sent, error) {
 		case <-t.changed:
 		}
 		t.changed = t.w.changed.wait()
-		m, err := t.w.wanted(t.m.GetId())
+		m, err := t.w.checkMigration(t.m.GetId())
 		switch {
 		case pivoted(m):
-			return sent{resp: &wire.TransferResp{Migration: m}}, nil
+			return transferResult{resp: &wire.TransferResp{Migration: m}}, nil
 		case err != nil:
-			return sent{}, err
+			return transferResult{}, err
 		}
 	}
 }
@@ -115,8 +117,8 @@ func pivoted(m *wire.Migration) bool {
 	return m.GetPhase() == wire.Phase_PHASE_PIVOTED || m.GetPhase() == wire.Phase_PHASE_COMPLETED
 }
 
-// fill sends what the window allows.
-func (t *sending) fill() {
+// fill sends as many chunks as the window allows.
+func (t *outgoingTransfer) fill() {
 	for t.cut == nil && t.underway < migrate.TransferWindow {
 		req := t.out.Next()
 		if req == nil {
@@ -124,22 +126,22 @@ func (t *sending) fill() {
 		}
 		t.underway++
 		t.w.spawn(func() {
-			ctx, cancel := context.WithTimeout(t.ctx, transferTime)
+			ctx, cancel := context.WithTimeout(t.ctx, transferTimeout)
 			defer cancel()
 			resp, err := t.w.cfg.Peers.Transfer(ctx, t.addr, req)
-			t.answers <- sent{resp, err}
+			t.answers <- transferResult{resp, err}
 		})
 	}
 }
 
-// decided reports whether an answer holds the pivot's outcome.
+// decided reports whether a response holds the pivot's outcome.
 func decided(r *wire.TransferResp) bool {
 	return r.GetCode() != wire.Code_OK || r.GetMigration() != nil
 }
 
 // resumable reports whether the transfer can continue after err. OVERLOADED: the target
 // has no room for it at the moment, and has kept nothing.
-func (t *sending) resumable(err error) bool {
+func (t *outgoingTransfer) resumable(err error) bool {
 	switch wire.CodeOf(err) {
 	case wire.Code_OVERLOADED:
 		return true
@@ -149,28 +151,29 @@ func (t *sending) resumable(err error) bool {
 	return false
 }
 
-// resume waits a moment after a cut, and fails if the transfer cannot continue.
-func (t *sending) resume() error {
+// resume waits a moment after a failed call, and fails if the transfer cannot
+// continue.
+func (t *outgoingTransfer) resume() error {
 	if t.cut == nil {
 		t.cut = wire.Errorf(wire.Code_UNAVAILABLE, "the target does not keep what it is sent")
 	}
-	if t.w.cfg.Clock.Now()-t.moved >= transferTime {
+	if t.w.cfg.Clock.Now()-t.progressAt >= transferTimeout {
 		return t.cut
 	}
-	if _, err := t.w.wanted(t.m.GetId()); err != nil {
+	if _, err := t.w.checkMigration(t.m.GetId()); err != nil {
 		return err
 	}
 	if env.Sleep(t.ctx, t.w.cfg.Clock, resumePause) != nil {
-		return wire.Errorf(wire.Code_SHUTTING_DOWN, "the node stops")
+		return wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is shutting down")
 	}
 	t.cut = nil
 	t.out.Resume()
 	return nil
 }
 
-// wanted returns the migration as the log has it. It fails once that has ended it, or
-// its time is over as far as this node has heard.
-func (w *Worker) wanted(id uint64) (m *wire.Migration, err error) {
+// checkMigration returns the migration from the local state machine. It fails
+// if the migration has been decided or its deadline has passed.
+func (w *Worker) checkMigration(id uint64) (m *wire.Migration, err error) {
 	var now uint64
 	w.cfg.View(func(st *store.Store) { m, now = st.Migration(id), st.TimeUS() })
 	switch {

@@ -305,7 +305,7 @@ func TestTransferWaitsForRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, app, _, warm, mv, live := large(t)
 		const others = arrivingBytesMax - largeLive/2
-		if !mv.to.arriving.take(others) {
+		if !mv.to.arriving.reserve(others) {
 			t.Fatal("no room at all")
 		}
 		var refused atomic.Int32
@@ -313,7 +313,7 @@ func TestTransferWaitsForRoom(t *testing.T) {
 			resp, err := next()
 			if wire.CodeOf(err) == wire.Code_OVERLOADED {
 				if refused.Add(1) == migrate.TransferWindow {
-					mv.to.arriving.give(others)
+					mv.to.arriving.release(others)
 				}
 			}
 			return resp, err

@@ -23,17 +23,16 @@ type Fence struct {
 	Epoch   uint64
 	Client  string // the client instance, 16 bytes
 	Seq     uint64
-	// Identity is the client's, by the application's authorization; that of the client
-	// that opened the session where no client acts.
+	// Identity is the client's identity, from the application's authorization. If
+	// no client is calling, it is the identity that opened the session.
 	Identity string
 }
 
-// overlay is what a group of requests has buffered on top of the committed
-// state: the writes of the requests so far, and of the one that runs.
+// overlay buffers a batch's writes on top of the committed state.
 type overlay struct {
 	base  *btree.Map[string, []byte]
-	kept  map[string]buffered // by finished requests of the group; nil if there is but one
-	own   map[string]buffered // by the one that runs
+	kept  map[string]buffered // writes of the batch's finished requests; nil for a single request
+	own   map[string]buffered // writes of the running request
 	bytes int                 // of the state, with kept and own
 	next  int                 // bytes before own
 }
@@ -43,7 +42,7 @@ type buffered struct {
 	delete bool
 }
 
-// newOverlay is for a group of so many requests.
+// newOverlay returns an overlay for a batch with the given number of requests.
 func newOverlay(a *activation, requests int) *overlay {
 	o := &overlay{base: a.state, own: map[string]buffered{}, bytes: a.bytes, next: a.bytes}
 	if requests > 1 {
@@ -115,15 +114,15 @@ func scan(base *btree.Map[string, []byte], written []string, get func(string) ([
 }
 
 // Tx is a write-class handler's view of its session: the committed state with
-// the writes of this client's earlier requests on top. What it writes commits
-// with the reply or not at all.
+// the writes of this client's earlier requests on top. Its writes commit with
+// the reply or not at all.
 //
 // After the handler has returned, reads find nothing and writes fail with BAD_REQUEST. So a
 // goroutine that still has the Tx by mistake cannot change later calls.
 type Tx struct {
 	mu sync.Mutex
-	// ended: the handler has returned. What over holds belongs to the group's next
-	// requests by now.
+	// ended is set when the handler has returned. over then belongs to the
+	// batch's next requests.
 	ended bool
 
 	w      *Worker
@@ -132,7 +131,7 @@ type Tx struct {
 	fence  Fence
 	pushes [][]byte
 	pushed int            // bytes of pushes
-	delta  []*wire.Change // once kept
+	delta  []*wire.Change // set by keep
 	alarms []*wire.AlarmChange
 }
 
@@ -148,12 +147,12 @@ func (tx *Tx) end() {
 // Session is the session's id.
 func (tx *Tx) Session() string { return tx.fence.Session }
 
-// Fence is what to hand to other systems.
+// Fence identifies the request to other systems.
 func (tx *Tx) Fence() Fence { return tx.fence }
 
-// Context ends when the caller gives up, when its deadline passes, when this node
-// stops or loses the session, and when the handler has returned. What the handler
-// returns after that is dropped, and its writes with it.
+// Context ends when the caller gives up, when its deadline passes, when this
+// node stops or loses the session, and when the handler has returned. If it
+// ends first, the handler's result and writes are dropped.
 func (tx *Tx) Context() context.Context { return tx.caller.context(tx.w) }
 
 // Get returns a copy of the value at key, and whether there is one.
@@ -241,7 +240,7 @@ func (tx *Tx) delete(key string) bool {
 }
 
 // Incr adds n to the decimal integer at key (absent counts as 0) and returns
-// the sum. It fails with BAD_REQUEST if the value is no integer or would
+// the sum. It fails with BAD_REQUEST if the value is not an integer or would
 // overflow.
 func (tx *Tx) Incr(key string, n int64) (int64, error) {
 	tx.mu.Lock()
@@ -304,7 +303,7 @@ func (tx *Tx) Push(payload []byte) error {
 	return nil
 }
 
-// keep makes the writes visible to the group's later requests.
+// keep makes the writes visible to the batch's later requests.
 func (tx *Tx) keep() {
 	keys := make([]string, 0, len(tx.over.own))
 	for k := range tx.over.own {
@@ -336,7 +335,7 @@ type View struct {
 	state *btree.Map[string, []byte]
 	tx    *Tx // instead of state, when the query runs among calls of its client
 	fence Fence
-	// What the context is made of.
+	// For Context.
 	w      *Worker
 	caller *caller
 }
@@ -363,7 +362,7 @@ func (v *View) Get(key string) ([]byte, bool) {
 	return copyOf(val, ok), ok
 }
 
-// Scan is as that of Tx.
+// Scan is like Tx.Scan.
 func (v *View) Scan(prefix, after string) iter.Seq2[string, []byte] {
 	if v.tx != nil {
 		return v.tx.Scan(prefix, after)

@@ -13,7 +13,7 @@ import (
 )
 
 // TestScan compares pages of a Scan with the sorted keys of a map, whatever of the state is
-// committed, written by earlier calls of the group, or by this one.
+// committed, written by earlier calls of the batch, or by this one.
 func TestScan(t *testing.T) {
 	key := rapid.StringMatching(`[ab]{1,4}`)
 	rapid.Check(t, func(t *rapid.T) {
@@ -156,7 +156,7 @@ func TestHandlersReuseMemory(t *testing.T) {
 	one, two := &request{method: "swap", payload: []byte("1")}, &request{method: "swap", payload: []byte("2")}
 	var replies []*wire.Reply
 	for _, r := range []*request{one, one, two} {
-		r.caller.again()
+		r.caller.reset()
 		replies = append(replies, (&Tx{w: w.workers["a"], over: over, caller: &r.caller}).run(r))
 	}
 	for i, want := range []string{"1", "1", "2"} {

@@ -1,6 +1,6 @@
 // Package worker is the owner's side of sessions: it holds an activation of
 // each session that this node serves, runs handlers, turns their effects into
-// log commands, answers when the log has answered, and hands sessions over.
+// log commands, replies once they are committed, and moves sessions.
 //
 // It decides nothing about ownership. Every effect is a command that the state
 // machine checks against (session, epoch, incarnation), and an activation only
@@ -9,9 +9,9 @@
 // small interfaces.
 //
 // Threading: each session is an actor. Its mutex guards its fields; at most one
-// goroutine runs it, and at most one group of its commands is in the log's
-// hands at a time (busy). That is what makes "all own proposals are settled"
-// (H1) the same as "not busy".
+// goroutine runs it, and at most one batch of its commands is in flight at a
+// time (busy). That makes "all own proposals are settled" (H1) the same as "not
+// busy".
 package worker
 
 import (
@@ -36,25 +36,26 @@ type Link interface {
 	Send(*wire.ServerFrame) error
 	// Bye sends the last frame; the stream ends once it is delivered.
 	Bye(code wire.Code, message string)
-	// Connection is what secures the stream, and what was measured of it.
+	// Connection describes the security and the measurements of the stream's
+	// connection.
 	Connection() *wire.Connection
-	// Confirmed waits until what came first on the stream is known to be no
-	// replay. It fails if the stream ends before.
+	// Confirmed waits until the stream's first frame is known not to be a 0-RTT
+	// replay. It fails if the stream ends first.
 	Confirmed() error
 }
 
-// Log is where commands become facts. done is called once, with one result for
-// each command; an error means that nothing will be known here any more
-// (SHUTTING_DOWN) or that nothing was proposed (OVERLOADED).
+// Log commits commands. done is called once, with one result for each command,
+// or with an error: SHUTTING_DOWN if the outcome is unknown, OVERLOADED if
+// nothing was proposed.
 type Log interface {
 	Propose(cmds []*wire.Command, done func([]*wire.Result, error))
 }
 
 // Peers are the calls to other nodes that a worker makes.
 type Peers interface {
-	// Assign asks the leader for an owner of a session that has none.
+	// Assign has the leader assign an owner to a session that has none.
 	Assign(ctx context.Context, session string) (*wire.Location, error)
-	// Transfer brings a sealed snapshot, or a chunk of it, to the target of a
+	// Transfer sends a sealed snapshot, or a chunk of it, to the target of a
 	// migration.
 	Transfer(ctx context.Context, addr string, req *wire.TransferReq) (*wire.TransferResp, error)
 	// Relay pipes a stream to another node until either side ends.
@@ -66,7 +67,7 @@ type Peers interface {
 type Seals interface {
 	// Newest is the key to seal with.
 	Newest() migrate.SealKey
-	// Of is the key of a generation, to open with, if the node has it.
+	// Of returns the key of a generation, for unsealing, if the node has it.
 	Of(generation uint64) (migrate.SealKey, bool)
 }
 
@@ -74,8 +75,8 @@ type Seals interface {
 // Spread, LogTime, SignPass, Wall and Alive.
 type Config struct {
 	ID string // the node's id
-	// Self returns what clients need to know of this node. It is not read from the
-	// local state machine, which may not have applied the registration yet.
+	// Self returns this node's name and address for clients. It is not read from
+	// the local state machine, which may not have applied the registration yet.
 	Self      func() *wire.NodeInfo
 	ClusterID func() []byte
 	Log       Log
@@ -86,8 +87,8 @@ type Config struct {
 	Rand      io.Reader
 	Seals     Seals
 	Logger    *slog.Logger
-	// StallAfter is how long proposals may wait without any progress before clients get
-	// UNAVAILABLE and ask elsewhere.
+	// StallAfter is how long proposals may wait without any progress before
+	// clients get UNAVAILABLE and try another node.
 	StallAfter time.Duration
 	// Lease returns how long the worker's lease for incarnation still lasts. While ok,
 	// reads of the incarnation's activations need no confirmation by the log. It reads
@@ -98,8 +99,8 @@ type Config struct {
 	// OnFenced is called at once when the incarnation is over: register again. It must
 	// not block.
 	OnFenced func()
-	// Spread, if set, is over how long the clients of this node are to spread their
-	// connections when it dies. It must be quick.
+	// Spread, if set, returns the window over which this node's clients spread
+	// their reconnects if it dies. It must be quick.
 	Spread func() Spread
 	// CatchUp, if set, returns when View shows all that was committed when it was called.
 	CatchUp func(context.Context) error
@@ -116,16 +117,16 @@ type Config struct {
 	Alive func(id string) (alive, known bool)
 }
 
-// StallElections is for how many election timeouts proposals may wait: shorter
-// and an election would scatter the clients, longer and a cut-off owner would
-// keep them waiting.
+// StallElections is the number of election timeouts that proposals may wait.
+// With fewer, an election would scatter the clients; with more, a cut-off owner
+// would keep them waiting.
 const StallElections = 3
 
-// StallAfterDefault is that by the default profile.
+// StallAfterDefault is StallAfter for the default timing profile.
 const StallAfterDefault = StallElections * 500 * time.Millisecond
 
-// attachmentFirst is the first attachment number that a worker hands out.
-// Numbers below are a pivot's (one for each warm client).
+// attachmentFirst is the first attachment number that a worker hands out. A
+// pivot gives the lower numbers to warm clients.
 const attachmentFirst = 1 << 10
 
 // Worker serves the sessions that its node owns.
@@ -152,15 +153,15 @@ type Worker struct {
 	access     access
 
 	markers  markers
-	answers  executor // to groups of requests
+	replies  executor // handles the results of batches
 	outcomes outcomes
 	progress progress
 	served   servedRing
 	live     holdings
-	arriving room
+	arriving arrivalBudget
 	streams  streams
 	alarms   alarms
-	changed  *broadcast // wakes those who wait for the local state machine
+	changed  *broadcast // wakes goroutines that wait for the local state machine
 	closed   atomic.Bool
 }
 
@@ -202,12 +203,12 @@ func New(cfg Config) *Worker {
 // SetIncarnation lets the worker serve as the incarnation that the log gave it.
 // Activations made under another one are dropped first.
 func (w *Worker) SetIncarnation(n uint64) {
-	w.incarnation.Store(0) // what the log still answers to the former one activates nothing
+	w.incarnation.Store(0) // late results of the former incarnation must activate nothing
 	w.dropAll(wire.Code_RETRY, "the node registered again: attach again")
 	w.incarnation.Store(n)
 }
 
-// Incarnation is the one that the worker serves as; 0: none.
+// Incarnation returns the worker's current incarnation, or 0.
 func (w *Worker) Incarnation() uint64 { return w.incarnation.Load() }
 
 // Fenced ends the incarnation n: nothing is served until SetIncarnation. It
@@ -221,7 +222,7 @@ func (w *Worker) Fenced(n uint64) bool {
 	return true
 }
 
-// owner is how commands name this worker.
+// owner returns this worker's name in commands.
 func (w *Worker) owner() *wire.Owner {
 	return &wire.Owner{Worker: w.cfg.ID, Incarnation: w.incarnation.Load()}
 }
@@ -235,7 +236,7 @@ func (w *Worker) Serve(link Link, first *wire.ClientFrame, who Admission) {
 	}
 	switch f := first.GetKind().(type) {
 	case *wire.ClientFrame_Open:
-		att, session = w.takeOpen(link, f.Open, who), f.Open.GetSession()
+		att, session = w.handleOpen(link, f.Open, who), f.Open.GetSession()
 	case *wire.ClientFrame_Attach:
 		att, session = w.serveAttach(link, f.Attach, who), f.Attach.GetSession()
 	case *wire.ClientFrame_Stream:
@@ -243,7 +244,7 @@ func (w *Worker) Serve(link Link, first *wire.ClientFrame, who Admission) {
 	default:
 		link.Bye(wire.Code_BAD_REQUEST, "a stream begins with open, attach or stream")
 	}
-	if att != nil { // nothing else is on the stack while a client is attached: there may be many
+	if att != nil { // called here to keep the stack small: there may be many clients
 		w.serveFrames(att, session)
 		w.leave(att, session)
 	}
@@ -251,7 +252,7 @@ func (w *Worker) Serve(link Link, first *wire.ClientFrame, who Admission) {
 
 // serveAttach serves a stream that begins with an AttachReq. It returns nil if the stream has ended.
 func (w *Worker) serveAttach(link Link, f *wire.AttachReq, who Admission) *attachment {
-	f.Grant = who.Grant // whatever the client has written there
+	f.Grant = who.Grant // overwrite any grant that the client sent
 	if len(f.GetToken()) > 0 {
 		w.serveWarm(link, f)
 		return nil
@@ -265,11 +266,11 @@ func (w *Worker) serveAttach(link Link, f *wire.AttachReq, who Admission) *attac
 		w.serveStandby(link, f, who.Renew)
 		return nil
 	}
-	return w.takeAttach(link, f)
+	return w.handleAttach(link, f)
 }
 
-// Observe takes what the local state machine applied. It must not block: it is
-// called in the order of the log, and only notes and wakes.
+// Observe handles the events that the local state machine has applied. It is
+// called in log order and must not block.
 func (w *Worker) Observe(events []store.Event) {
 	for _, e := range events {
 		switch e.Kind {
@@ -279,8 +280,8 @@ func (w *Worker) Observe(events []store.Event) {
 		case store.EventMigration:
 			w.observeMigration(e.Migration)
 		case store.EventWorker:
-			w.successors.forget()
-			w.tellSuccessors()
+			w.successors.invalidate()
+			w.announceSuccessors()
 			w.observeRelays(e.Worker)
 			if e.Worker == w.cfg.ID {
 				w.checkIncarnation(w.Incarnation())
@@ -309,13 +310,13 @@ func (w *Worker) observeAll() {
 		w.streams.observe(id, w.cfg.View)
 	}
 	for _, sb := range w.standbys.all() {
-		w.look(sb)
+		w.checkOwner(sb)
 	}
 	for _, id := range w.relays.ids() {
 		w.observeRelays(id)
 	}
-	w.successors.forget()
-	w.tellSuccessors()
+	w.successors.invalidate()
+	w.announceSuccessors()
 	for _, id := range w.live.ids() {
 		w.observeLive(id)
 	}
@@ -341,9 +342,10 @@ func (w *Worker) checkIncarnation(n uint64) {
 	}
 }
 
-// observeSession drops an activation that the log has moved past. The local
-// state machine may lag behind the activation (results come from the leader),
-// so only a higher epoch counts, or an absence that is newer than the row.
+// observeSession drops an activation whose epoch is over in the local state
+// machine. The local state machine may lag behind the activation (results come
+// from the leader), so only a higher epoch counts, or an absence that is newer
+// than the row.
 func (w *Worker) observeSession(id string) {
 	w.observeLive(id)
 	w.streams.observe(id, w.cfg.View)
@@ -373,13 +375,13 @@ func (w *Worker) observeSession(id string) {
 	if found && sum.Epoch > s.act.epoch {
 		s.drop(wire.Code_MOVED, "the session has another owner now")
 	} else if !found && s.act.first>>store.PositionBits <= index && s.act.change>>store.PositionBits <= index {
-		s.drop(gone, "the session is no more")
+		s.drop(gone, "the session has ended")
 	}
 }
 
 // dropAll ends every activation.
 func (w *Worker) dropAll(code wire.Code, message string) {
-	for _, s := range w.all() {
+	for _, s := range w.allSessions() {
 		s.mu.Lock()
 		s.drop(code, message)
 		s.mu.Unlock()
@@ -393,18 +395,18 @@ func (w *Worker) dropAll(code wire.Code, message string) {
 	}
 }
 
-// Close stops serving. Results of commands that are with the log are dropped.
+// Close stops serving. Results of commands that are in flight are dropped.
 func (w *Worker) Close() {
 	if w.closed.Swap(true) {
 		return
 	}
 	w.cancel()
-	w.dropAll(wire.Code_SHUTTING_DOWN, "the node stops: ask another one")
-	w.endStandbys(wire.Code_SHUTTING_DOWN, "the node stops")
+	w.dropAll(wire.Code_SHUTTING_DOWN, "the node is shutting down: try another node")
+	w.endStandbys(wire.Code_SHUTTING_DOWN, "the node is shutting down")
 }
 
 // Wait returns when all goroutines of a closed worker have ended. The log must
-// be closed before, so that no answer is pending, and so must the streams.
+// be closed before, so that no result is pending, and so must the streams.
 func (w *Worker) Wait() { w.jobs.Wait() }
 
 // Sessions reports how many activations there are.
@@ -414,15 +416,16 @@ func (w *Worker) Sessions() int {
 	return len(w.sessions)
 }
 
-// lookup returns the session if this worker holds anything of it.
+// lookup returns a session from the worker's table, or nil.
 func (w *Worker) lookup(id string) *session {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
 	return w.sessions[id]
 }
 
-// with runs fn on the session, made if need be, under its mutex.
-func (w *Worker) with(id string, fn func(*session)) {
+// withSession runs fn under the session's mutex, and creates the session if
+// necessary.
+func (w *Worker) withSession(id string, fn func(*session)) {
 	for {
 		w.mu.Lock()
 		s := w.sessions[id]
@@ -442,7 +445,7 @@ func (w *Worker) with(id string, fn func(*session)) {
 	}
 }
 
-// forget removes a session that holds nothing any more. s.mu is held.
+// forget removes a session from the worker's table. s.mu is held.
 func (w *Worker) forget(s *session) {
 	s.dead = true
 	w.mu.Lock()
@@ -452,7 +455,7 @@ func (w *Worker) forget(s *session) {
 	w.mu.Unlock()
 }
 
-// proposeWait is propose for those who may block.
+// proposeWait proposes commands and waits for their results.
 func (w *Worker) proposeWait(ctx context.Context, cmds ...*wire.Command) ([]*wire.Result, error) {
 	type answer struct {
 		res []*wire.Result
@@ -464,7 +467,7 @@ func (w *Worker) proposeWait(ctx context.Context, cmds ...*wire.Command) ([]*wir
 	case a := <-ch:
 		return a.res, a.err
 	case <-ctx.Done():
-		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "no quorum answered in time: ask again or another node")
+		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "no quorum answered in time: retry, or try another node")
 	}
 }
 

@@ -130,7 +130,7 @@ func TestResultThatDoesNotFollowLeadsToClaim(t *testing.T) {
 	}
 }
 
-// TestRefusedMemberDiscardsWhatBuiltOnIt: the first of a pipelined group is
+// TestRefusedMemberDiscardsWhatBuiltOnIt: the first of a pipelined batch is
 // refused for its size; what read its write is run again, not answered.
 func TestRefusedMemberDiscardsWhatBuiltOnIt(t *testing.T) {
 	w := newWorld(t, "a")
@@ -145,7 +145,7 @@ func TestRefusedMemberDiscardsWhatBuiltOnIt(t *testing.T) {
 	writes := w.log.hold(isWrite)
 	c.write("put", "x=0")
 	first := writes.next(t)
-	c.write("incr", "n") // these two make one group
+	c.write("incr", "n") // these two make one batch
 	c.write("incr.live", "n")
 	c.taken()
 	first.apply().answer()
@@ -180,7 +180,7 @@ func TestRefusedMemberDiscardsWhatBuiltOnIt(t *testing.T) {
 	}
 }
 
-// TestStateLimit: a group whose members each fit, but not together.
+// TestStateLimit: a batch whose members each fit, but not together.
 func TestStateLimit(t *testing.T) {
 	w := newWorld(t, "a")
 	c := w.open("a", "s", false)

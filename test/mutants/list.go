@@ -174,7 +174,7 @@ var All = []Mutant{
 	{
 		Name: "unfreeze-unasked", Fault: "a source goes on serving before the log has decided", Package: "internal/worker",
 		Edits: []Edit{{"internal/worker/source.go", `		if res[1].GetCode() != wire.Code_OK {
-			s.moved()
+			s.finishMove()
 			return res[0].GetMigration()
 		}
 `, ""}},
@@ -198,8 +198,8 @@ var All = []Mutant{
 		f, err := att.link.Recv()
 `},
 			{"internal/worker/read.go", `	left, ok := s.w.lease(rd.act.owner.GetIncarnation())`, `	left, ok := rd.att.left, rd.att.holds`},
-			{"internal/worker/session.go", `	link   Link
-`, `	link   Link
+			{"internal/worker/session.go", `	link           Link
+`, `	link           Link
 	left   time.Duration
 	holds  bool
 `},
@@ -372,7 +372,8 @@ var All = []Mutant{
 	},
 	{
 		Name: "expects-what-is-over", Fault: "a target waits forever for a move that ended while it learned of it", Package: "internal/worker", Tests: "TestExpectedAsItEnds",
-		Edits: []Edit{{"internal/worker/target.go", "	// Its end may have been observed before: then nothing else would end this.\n	w.observeMigration(m.GetId())\n", ""}},
+		Edits: []Edit{{"internal/worker/target.go", "	// The migration's end may have been applied already, and then no event would
+	// remove it.\n	w.observeMigration(m.GetId())\n", ""}},
 	},
 	{
 		Name: "open-by-a-stale-clock", Fault: "the first session of a cluster that was idle is refused as too late", Package: "internal/worker", Tests: "TestOpenByAStaleClock",

@@ -38,7 +38,7 @@ var client = []Mutant{
 	},
 	{
 		Name: "own-attach-displaces", Fault: "a client's own attach that falls into a freeze ends its session", Package: "internal/worker", Tests: "TestOwnAttachUnderAFreezeDisplacesNobody",
-		Edits: []Edit{{"internal/worker/attach.go", "					q.att.opened(att.epoch, att.number)\n					att.opened(0, 0)\n", "					_ = q\n"}},
+		Edits: []Edit{{"internal/worker/attach.go", "					q.att.setNumber(att.epoch, att.number)\n					att.setNumber(0, 0)\n", "					_ = q\n"}},
 	},
 	{
 		Name: "attach-behind-the-claim", Fault: "an attachment that the end of a freeze does not know of stays for ever", Package: "internal/worker", Tests: "TestAttachBehindTheClaimIsClosed",
@@ -46,7 +46,7 @@ var client = []Mutant{
 	},
 	{
 		Name: "asked-once", Fault: "a client whose answer led to nothing is never asked again what it has received", Package: "internal/worker", Tests: "TestClientIsAskedAgain",
-		Edits: []Edit{{"internal/worker/ack.go", "		q.ackWanted = false // it has said;", "		// it has said;"}},
+		Edits: []Edit{{"internal/worker/ack.go", "		q.ackWanted = false // the client has responded;", "		// the client has responded;"}},
 	},
 	{
 		Name: "full-outbox-asks-nobody", Fault: "an acknowledgement of pushes that was lost keeps the outbox full", Package: "internal/worker", Tests: "TestFullOutboxAsks",
