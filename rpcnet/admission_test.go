@@ -102,14 +102,14 @@ func newHerd(t *testing.T, n int, spread time.Duration) *herd {
 		s := newScript(t, func(c *coreConfig) {
 			c.slot = rng.Float64()
 			c.jitter = func(d time.Duration) time.Duration { return time.Duration(rng.Int64N(int64(max(1, d)))) }
-			c.hears = func(route int) bool { return cl.routes[route] != nil && cl.routes[route].addr != "a:1" }
+			c.gotPackets = func(route int) bool { return cl.routes[route] != nil && cl.routes[route].addr != "a:1" }
 			c.book.next = 1
 		})
 		cl.c = s.c
 		cl.c.start(h.now)
-		cl.c.opened(h.now, 1)
-		cl.c.frame(h.now, 1, foretoldFrame("a", 5, "b", spread))
-		cl.c.take()
+		cl.c.handleOpened(h.now, 1)
+		cl.c.handleFrame(h.now, 1, foretoldFrame("a", 5, "b", spread))
+		cl.c.takeActions()
 		cl.routes[1] = &herdRoute{addr: "a:1"}
 		h.clients = append(h.clients, cl)
 	}
@@ -121,14 +121,14 @@ func newHerd(t *testing.T, n int, spread time.Duration) *herd {
 func (h *herd) run(within time.Duration) {
 	killed := h.now
 	for _, cl := range h.clients {
-		cl.c.ask(h.now, &call{method: "w"})
+		cl.c.submit(h.now, &call{method: "w"})
 		h.carryOut(cl)
 	}
 	for h.served < len(h.clients) && h.now < killed+within {
 		h.now += herdStep
 		h.process()
 		for _, cl := range h.clients {
-			if cl.c.wake() > 0 && cl.c.wake() <= h.now {
+			if cl.c.nextTick() > 0 && cl.c.nextTick() <= h.now {
 				cl.c.tick(h.now)
 				h.carryOut(cl)
 			}
@@ -166,7 +166,7 @@ func (h *herd) add(cost time.Duration, done func()) {
 }
 
 func (h *herd) carryOut(cl *herdClient) {
-	for _, a := range slices.Clone(cl.c.take()) {
+	for _, a := range slices.Clone(cl.c.takeActions()) {
 		switch a.kind {
 		case actDial:
 			h.dial(cl, a.route, a.addr, a.storm)
@@ -190,7 +190,7 @@ func (h *herd) dial(cl *herdClient, id int, addr string, storm time.Duration) {
 		return // no node there serves the session
 	}
 	if cl.connected {
-		cl.c.opened(h.now, id)
+		cl.c.handleOpened(h.now, id)
 		h.add(herdAttach, func() { h.attach(cl, id) })
 		h.carryOut(cl)
 		return
@@ -198,7 +198,7 @@ func (h *herd) dial(cl *herdClient, id int, addr string, storm time.Duration) {
 	place, ok := h.places.acquire(h.now)
 	if !ok {
 		h.refused++
-		cl.c.lost(h.now, id, wire.Errorf(wire.Code_OVERLOADED, "refused"), false)
+		cl.c.handleLost(h.now, id, wire.Errorf(wire.Code_OVERLOADED, "refused"), false)
 		h.carryOut(cl)
 		return
 	}
@@ -206,10 +206,10 @@ func (h *herd) dial(cl *herdClient, id int, addr string, storm time.Duration) {
 	pool := newConnPool(poolConfig{quic: quicClientConfig(IdleTimeoutDefault), dialTimeout: DialTimeoutDefault})
 	defer pool.close()
 	h.work = append(h.work, &herdWork{
-		left: herdHandshake, until: h.now + pool.patience(addr, storm > 0),
+		left: herdHandshake, until: h.now + pool.dialLimit(addr, storm > 0),
 		gone: func() {
 			h.vain++
-			cl.c.lost(h.now, id, wire.Errorf(wire.Code_UNAVAILABLE, "no answer in time"), false)
+			cl.c.handleLost(h.now, id, wire.Errorf(wire.Code_UNAVAILABLE, "no answer in time"), false)
 			h.carryOut(cl)
 		},
 		done: func() {
@@ -219,7 +219,7 @@ func (h *herd) dial(cl *herdClient, id int, addr string, storm time.Duration) {
 				return
 			}
 			cl.connected = true
-			cl.c.opened(h.now, id)
+			cl.c.handleOpened(h.now, id)
 			h.carryOut(cl)
 			h.add(herdAttach, func() { h.attach(cl, id) })
 		},
@@ -229,9 +229,9 @@ func (h *herd) dial(cl *herdClient, id int, addr string, storm time.Duration) {
 func (h *herd) attach(cl *herdClient, id int) {
 	if h.now < time.Minute+herdFenced {
 		cl.routes[id].stands = true
-		cl.c.frame(h.now, id, standingFrame())
+		cl.c.handleFrame(h.now, id, standingFrame())
 	} else {
-		cl.c.frame(h.now, id, foretoldFrame("b", 6, "c", 0))
+		cl.c.handleFrame(h.now, id, foretoldFrame("b", 6, "c", 0))
 	}
 	h.carryOut(cl)
 }
@@ -248,7 +248,7 @@ func (h *herd) fenced() {
 }
 
 func (h *herd) answer(cl *herdClient, id int, seq uint64) {
-	cl.c.frame(h.now, id, replyFrame(seq, 6, "done"))
+	cl.c.handleFrame(h.now, id, replyFrame(seq, 6, "done"))
 	if h.carryOut(cl); cl.served == 0 {
 		cl.served = h.now
 		h.served++

@@ -8,17 +8,18 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// response takes an answer, from whichever of the session's streams: the first
-// one for a seq counts. One from an epoch that is over does not: its sender may
-// have been paused since (a committed answer comes again in the new epoch).
-func (c *core) response(now time.Duration, resp *wire.Response) {
+// handleResponse handles a response from any of the session's streams; the
+// first response for a seq counts. A response from an earlier epoch is ignored,
+// because its sender may have been paused. A committed reply is sent again in
+// the new epoch.
+func (c *core) handleResponse(now time.Duration, resp *wire.Response) {
 	if resp.GetEpoch() < c.epoch {
 		return
 	}
 	c.epoch = resp.GetEpoch()
-	c.heard(now)
+	c.noteActivity(now)
 	c.quiet = 0
-	c.answered()
+	c.endSilence()
 	p := c.bySeq[resp.GetSeq()]
 	if p == nil || !c.inTime(now, p, resp) {
 		return
@@ -26,7 +27,7 @@ func (c *core) response(now time.Duration, resp *wire.Response) {
 	switch {
 	case resp.GetSettled() || resp.GetCode() == wire.Code_OK:
 		c.resolve(p)
-		c.readyBehind(p)
+		c.retryMismatched(p)
 		if resp.GetCode() != wire.Code_OK {
 			c.release(p, Reply{}, outcomeOf(resp))
 			break
@@ -39,9 +40,9 @@ func (c *core) response(now time.Duration, resp *wire.Response) {
 		c.end(c.endErr(errorOf(resp)))
 		return
 	default:
-		c.refused(now, p, errorOf(resp))
+		c.handleRefusal(now, p, errorOf(resp))
 	}
-	c.seat(now)
+	c.admitCalls(now)
 }
 
 func errorOf(resp *wire.Response) *wire.Error {
@@ -70,36 +71,37 @@ func (c *core) inTime(now time.Duration, p *call, resp *wire.Response) bool {
 		return true
 	}
 	if resp.GetAttempt() != p.attempt {
-		return false // of a former attempt: the latest one gets an answer too
+		return false // for an earlier attempt: the latest attempt gets a response too
 	}
 	if c.readBoot(now)-p.bootAt < left {
 		return true
 	}
 	c.late++
 	p.confirmed = true
-	c.ready(p)
+	c.markUnsent(p)
 	c.flush(now)
 	return false
 }
 
-// refused handles an answer that left seq unconsumed.
-func (c *core) refused(now time.Duration, p *call, err *wire.Error) {
+// handleRefusal handles a response that left the request's seq unused.
+func (c *core) handleRefusal(now time.Duration, p *call, err *wire.Error) {
 	p.refusals++
 	p.lastErr = err
 	switch err.Code {
 	case wire.Code_SEQ_MISMATCH:
-		// An earlier write is on its way, or was itself refused.
+		// An earlier write is in flight, or was itself refused.
 		if p.mismatches++; p.mismatches > mismatchesMax && c.order[0] == p {
 			c.end(wire.Errorf(wire.Code_SEQ_MISMATCH, "the session's record of this client's writes is not what this client wrote: %s; resume the session", err.Message))
 			return
 		}
 	case wire.Code_REPLY_GONE:
-		// The seq is past; nothing will ever settle it further.
+		// The owner is past this seq, so no other outcome will come.
 		c.resolve(p)
 		c.release(p, Reply{}, err)
 		return
 	case wire.Code_BUDGET_EXCEEDED, wire.Code_OUTBOX_FULL, wire.Code_TOO_MANY:
-		// May pass soon, but a caller who could make room should hear of it.
+		// These may be temporary, but a caller that can free space should get the
+		// error.
 		if p.refusals >= refusalsMax && !p.cancel {
 			c.abandon(now, p, err)
 			return
@@ -120,10 +122,10 @@ func (c *core) refused(now time.Duration, p *call, err *wire.Error) {
 	c.due = minDue(c.due, p.retryAt)
 }
 
-// abandon answers p's caller with why. A read, and a write that never left, are
-// forgotten. Any other write has to be settled, or its successors could never
-// run: a cancel takes its place until the server has committed the one or the
-// other outcome.
+// abandon fails p with why. A query, or a write that was never sent, is
+// forgotten. Any other write must be settled, or later writes could never run:
+// a cancel is sent in its place until the server has committed either the write
+// or the cancel.
 func (c *core) abandon(now time.Duration, p *call, why error) {
 	if c.ended != nil || p.settled || p.cancel {
 		return
@@ -136,7 +138,7 @@ func (c *core) abandon(now time.Duration, p *call, why error) {
 		return
 	case p.readOnly:
 		// The owner stops the handler by itself when the deadline passes.
-		if r := c.outlet(); r != nil && p.route == r.id && p.deadline > now && errors.Is(why, context.Canceled) {
+		if r := c.requestRoute(); r != nil && p.route == r.id && p.deadline > now && errors.Is(why, context.Canceled) {
 			c.act(action{kind: actSend, route: r.id, frame: &wire.ClientFrame{Kind: &wire.ClientFrame_PushAck{
 				PushAck: &wire.PushAck{Seq: c.delivered, Query: p.seq}}}})
 		}
@@ -147,7 +149,7 @@ func (c *core) abandon(now time.Duration, p *call, why error) {
 		p.cancel = true
 		p.payload = nil
 		p.deadline = 0
-		c.ready(p)
+		c.markUnsent(p)
 	}
-	c.seat(now)
+	c.admitCalls(now)
 }

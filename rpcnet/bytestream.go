@@ -10,22 +10,23 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// streamOpenTime bounds the opening of a byte stream. It is well below the 30 s that
-// an owner keeps a stream whose client is away: one that has begun unheard is found.
+// streamOpenTime bounds the opening of a byte stream. It is well below the 30 s
+// that an owner keeps a stream whose client is away: a retry still finds a
+// stream whose confirmation was lost.
 const streamOpenTime = 10 * time.Second
 
 // ByteStream is a client's end of a byte stream to a handler at the session's
 // owner. It follows the session from node to node: no byte is lost, none comes
-// twice. Where that cannot be, it ends with a typed error that says why. Read is
-// for one goroutine at a time, and so is Write; everything else may be called from
+// twice. If that is impossible, it ends with a typed error. Read is for one
+// goroutine at a time, and so is Write; everything else may be called from
 // anywhere.
 type ByteStream struct {
 	r        *runner
-	release  func() bool // of the application's context
+	release  func() bool // stops watching the application's context
 	id       uint64
 	method   string
 	argument []byte
-	ctx      context.Context // ends with the stream's use to the application
+	ctx      context.Context // ends when the stream ends on this side
 	cancel   context.CancelFunc
 	opened   chan struct{} // closed when it has been opened
 
@@ -33,22 +34,23 @@ type ByteStream struct {
 	changed chan struct{} // closed and replaced with every change
 	in      bytestream.Receiver
 	out     bytestream.Sender
-	begun   bool   // a node has said that it is open
+	begun   bool   // a node has confirmed that it is open
 	born    uint64 // epoch in which the handler may have begun; 0: it has not
-	doubt   bool   // a node did not say what became of the opening
+	doubt   bool   // an attempt to open it had an unknown outcome
 	link    *byteLink
-	commit  *wire.StreamCommit // the latest that a handler has asked for
-	outcome error              // the handler's, behind the last byte; io.EOF: it went well
-	ended   error              // why nothing goes any more on this side
+	commit  *wire.StreamCommit // the handler's latest commit request
+	outcome error              // the handler's result, after the last byte; io.EOF: success
+	ended   error              // why the stream has ended on this side
 }
 
-// OpenStream opens a byte stream to a stream method, with an argument of at most
-// wire.StreamArgumentBytesMax bytes, and returns when its handler has begun. ctx is
-// the stream's for as long as it lives: when it ends the stream is cancelled.
+// OpenStream opens a byte stream to a stream method, with an argument of at
+// most wire.StreamArgumentBytesMax bytes, and returns when its handler has
+// begun. ctx covers the stream's whole life: when it ends the stream is
+// cancelled.
 //
-// Errors: UNKNOWN_METHOD, TOO_MANY, STREAM_LOST (whether the handler began is not
-// known), BAD_REQUEST, DEADLINE_EXCEEDED, which is the context's error too, and
-// what ended the session.
+// Errors: UNKNOWN_METHOD, TOO_MANY, STREAM_LOST (whether the handler began is
+// not known), BAD_REQUEST, DEADLINE_EXCEEDED, which is the context's error too,
+// and the error that ended the session.
 func (s *Session) OpenStream(ctx context.Context, method string, argument []byte) (*ByteStream, error) {
 	switch {
 	case s.listens:
@@ -83,7 +85,7 @@ func streamExpired(cause error) error {
 	return &causedError{refusal: wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the stream's context has ended"), cause: cause}
 }
 
-// endUnopened gives the opening up.
+// endUnopened ends the stream with a timeout unless it has been opened.
 func (b *ByteStream) endUnopened() {
 	b.mu.Lock()
 	begun := b.begun
@@ -99,9 +101,10 @@ func (b *ByteStream) endUnopened() {
 // ID is the stream's number in this client instance.
 func (b *ByteStream) ID() uint64 { return b.id }
 
-// Read reads what the handler wrote. Behind the last byte comes io.EOF, if the
-// handler returned nil, or its error. STREAM_LOST and STREAM_MOVED mean that the
-// session has another owner and the handler could not go along.
+// Read reads the handler's data. After the last byte it returns io.EOF, if the
+// handler returned nil, or the handler's error. STREAM_LOST and STREAM_MOVED
+// mean that the session has another owner and the handler could not move with
+// it.
 func (b *ByteStream) Read(p []byte) (n int, err error) {
 	for {
 		b.mu.Lock()
@@ -109,7 +112,7 @@ func (b *ByteStream) Read(p []byte) (n int, err error) {
 		n, err = b.in.Read(p)
 		if n > 0 {
 			_ = b.in.Ack(b.in.ReadTo())
-			b.wantsAck()
+			b.scheduleAck()
 			b.mu.Unlock()
 			return n, nil
 		}
@@ -127,8 +130,8 @@ func (b *ByteStream) Read(p []byte) (n int, err error) {
 	}
 }
 
-// wantsAck has an acknowledgement sent if it is time for one. b.mu is held.
-func (b *ByteStream) wantsAck() {
+// scheduleAck schedules an acknowledgement if one is due. b.mu is held.
+func (b *ByteStream) scheduleAck() {
 	if b.link == nil {
 		return
 	}
@@ -138,10 +141,10 @@ func (b *ByteStream) wantsAck() {
 	}
 }
 
-// Write writes to the handler. It blocks while the handler is bytestream.WindowBytes
-// behind with acknowledging, and returns when p is taken: it will be delivered,
-// for as long as the stream lives. STREAM_ENDED: the handler has returned, and Read
-// says with what.
+// Write writes to the handler. It blocks while the handler is
+// bytestream.WindowBytes behind with acknowledging, and returns when p is
+// buffered: it will be delivered, for as long as the stream lives.
+// STREAM_ENDED: the handler has returned, and Read returns its result.
 func (b *ByteStream) Write(p []byte) (n int, err error) {
 	for {
 		b.mu.Lock()
@@ -174,7 +177,7 @@ func (b *ByteStream) mayWrite() error {
 	return nil
 }
 
-var errStreamEnded = wire.Errorf(wire.Code_STREAM_ENDED, "the handler has returned: read what it said")
+var errStreamEnded = wire.Errorf(wire.Code_STREAM_ENDED, "the handler has returned: read its result")
 
 // SendMessage writes one message, of at most bytestream.MessageBytesMax bytes, for the
 // handler's RecvMessage.
@@ -190,7 +193,7 @@ func (b *ByteStream) SendMessage(m []byte) error {
 // are Read's, and io.ErrUnexpectedEOF within a message.
 func (b *ByteStream) RecvMessage() ([]byte, error) { return bytestream.ReadMessage(b) }
 
-// CloseWrite says that nothing more will be written: the handler reads io.EOF.
+// CloseWrite ends the client's data: the handler reads io.EOF.
 func (b *ByteStream) CloseWrite() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -6,8 +6,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// gotCommit makes the call that a handler has asked for, once; the owner asks
-// again when the stream has a new link.
+// gotCommit makes the call that a handler's Commit has requested, once. The
+// owner repeats the request when the stream has a new link.
 func (b *ByteStream) gotCommit(m *wire.StreamCommit) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -22,7 +22,7 @@ func (b *ByteStream) gotCommit(m *wire.StreamCommit) {
 // A repeated call is harmless: it gets the outcome of the first.
 func (b *ByteStream) callCommit(m *wire.StreamCommit) {
 	payload, err := proto.Marshal(m)
-	for err == nil && b.ctx.Err() == nil && b.wants(m) {
+	for err == nil && b.ctx.Err() == nil && b.isLatestCommit(m) {
 		if _, err = b.r.self.Call(b.ctx, wire.StreamCommitMethod, payload); wire.CodeOf(err) == wire.Code_DEADLINE_EXCEEDED {
 			err = nil
 			continue
@@ -31,8 +31,8 @@ func (b *ByteStream) callCommit(m *wire.StreamCommit) {
 	}
 }
 
-// wants reports whether no later commit was asked for.
-func (b *ByteStream) wants(m *wire.StreamCommit) bool {
+// isLatestCommit reports whether m is the handler's latest commit request.
+func (b *ByteStream) isLatestCommit(m *wire.StreamCommit) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.commit == m

@@ -11,13 +11,13 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// byteLink is one QUIC stream under a byte stream: for as long as the session stays
-// where it is, and the connection holds. The byte stream's mutex guards what
-// changes.
+// byteLink is one QUIC stream that carries a byte stream. It lasts until the
+// session moves or the connection breaks. The byte stream's mutex guards the
+// mutable fields.
 type byteLink struct {
 	site   site
 	qs     MuxStream
-	opened bool // the node has said where to go on
+	opened bool // the node has sent the offsets to continue from
 	over   bool
 	ack    uint64 // to be sent, if ackDue
 	ackDue bool
@@ -29,13 +29,14 @@ func (l *byteLink) reset(code wire.Code) {
 	l.qs.CancelWrite(quic.StreamErrorCode(code))
 }
 
-// byeError is what a node ended a link with.
+// byeError is the error in the Bye with which a node ended a link.
 type byeError struct{ why *wire.Error }
 
 func (e byeError) Error() string { return e.why.Error() }
 func (e byeError) Unwrap() error { return e.why }
 
-// run connects the stream wherever the session goes, until it has come to its end.
+// run connects the stream to each new owner of the session, until the stream
+// ends.
 func (b *ByteStream) run() {
 	defer b.release()
 	var last site
@@ -51,7 +52,7 @@ func (b *ByteStream) run() {
 			return
 		}
 		opened, err := b.connect(s, failures)
-		if b.isOver(opened, err) {
+		if b.handleLinkEnd(opened, err) {
 			return
 		}
 		if failures++; opened {
@@ -61,8 +62,9 @@ func (b *ByteStream) run() {
 	}
 }
 
-// isOver takes the end of a link, and reports whether it is the stream's.
-func (b *ByteStream) isOver(opened bool, err error) bool {
+// handleLinkEnd handles the end of a link, and reports whether the byte stream
+// has ended too.
+func (b *ByteStream) handleLinkEnd(opened bool, err error) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.ended != nil {
@@ -70,13 +72,14 @@ func (b *ByteStream) isOver(opened bool, err error) bool {
 	}
 	bye, refused := err.(byeError)
 	code := wire.CodeOf(err)
-	// A node of another cluster at the owner's address, or at a relay's, says nothing
-	// of the session, which may live elsewhere: its end is the end of the stream.
+	// A node of another cluster at the owner's or a relay's address proves
+	// nothing: the session may live elsewhere. If it does not, its end also ends
+	// the stream.
 	stranger := code == wire.Code_WRONG_CLUSTER
 	final := refused && !stranger && (!code.Retryable() && code != wire.Code_OK || code == wire.Code_TOO_MANY) || code == wire.Code_BAD_REQUEST
 	if b.in.Finished() {
-		// The stream has its place until its owner has heard of that, which may be
-		// another one by now.
+		// The stream counts against the session's limit until the owner, which may
+		// have changed, has received the final acknowledgement.
 		return final || refused && code == wire.Code_OK
 	}
 	if final {
@@ -100,8 +103,8 @@ func (b *ByteStream) isOver(opened bool, err error) bool {
 	return false
 }
 
-// connect brings the stream to where the session is served, and returns when that
-// link has ended. opened: the node took the stream up.
+// connect opens a link to s, and returns when that link has ended. opened
+// reports whether the node accepted the stream.
 func (b *ByteStream) connect(s site, failures int) (opened bool, err error) {
 	pool := b.r.client.pool
 	qs, pc, err := pool.open(b.ctx, s.addr, b.r.cfg.TLS)
@@ -116,7 +119,7 @@ func (b *ByteStream) connect(s site, failures int) (opened bool, err error) {
 		link.reset(wire.Code_CANCELLED)
 		return false, err
 	}
-	silent := b.r.cfg.Clock.AfterFunc(b.r.cfg.ResponseTimeout<<min(failures, quietMax), func() { link.reset(wire.Code_DEADLINE_EXCEEDED) })
+	silent := b.r.cfg.Clock.AfterFunc(b.r.cfg.ResponseTimeout<<min(failures, silenceDoublingsMax), func() { link.reset(wire.Code_DEADLINE_EXCEEDED) })
 	written := make(chan struct{})
 	b.r.client.wg.Go(func() {
 		defer close(written)
@@ -139,7 +142,8 @@ func (b *ByteStream) connect(s site, failures int) (opened bool, err error) {
 	return opened, err
 }
 
-// begin makes link the stream's, and returns its first frame, encoded.
+// begin makes link the stream's current link, and returns its first frame,
+// encoded.
 func (b *ByteStream) begin(link *byteLink) ([]byte, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -150,7 +154,7 @@ func (b *ByteStream) begin(link *byteLink) ([]byte, error) {
 		b.born = link.site.epoch
 	}
 	b.link = link
-	c := &b.r.core.cfg // what is read of it never changes
+	c := &b.r.core.cfg // the fields read here never change
 	return AppendFrame(nil, &wire.ClientFrame{Kind: &wire.ClientFrame_Stream{Stream: &wire.StreamReq{
 		Version: wire.Version, ClusterId: []byte(link.site.cluster), Session: c.session, Instance: c.instance, Token: []byte(link.site.token),
 		Stream: b.id, Method: b.method, Argument: b.argument, Opened: b.begun, Born: b.born,
@@ -158,7 +162,7 @@ func (b *ByteStream) begin(link *byteLink) ([]byte, error) {
 	}}}, wire.FrameBytesMax)
 }
 
-// read takes the node's frames until the link ends, and returns why it did.
+// read handles the node's frames until the link ends, and returns the reason.
 func (b *ByteStream) read(link *byteLink, opened func()) error {
 	br := bufio.NewReaderSize(link.qs, streamReadBytes)
 	var buf []byte
@@ -184,7 +188,7 @@ func (b *ByteStream) read(link *byteLink, opened func()) error {
 			b.gotCommit(k.StreamCommit)
 		case *wire.ServerFrame_Bye:
 			return byeError{why: wire.Errorf(k.Bye.GetCode(), "%s", k.Bye.GetMessage())}
-		case nil: // of a newer node
+		case nil: // a frame of a newer release
 		default:
 			err = badRequest("a node sent a frame that has no place on a byte stream")
 		}
@@ -241,7 +245,7 @@ func (b *ByteStream) gotAck(link *byteLink, to uint64) error {
 	return err
 }
 
-// movedTo cuts the link if it leads elsewhere.
+// movedTo resets the link unless it leads to now.
 func (b *ByteStream) movedTo(now site) {
 	b.mu.Lock()
 	link := b.link
@@ -251,8 +255,8 @@ func (b *ByteStream) movedTo(now site) {
 	}
 }
 
-// write sends what there is to send on a link, first of all frame, until the link
-// ends or has had its last frame.
+// write sends frame and then the stream's further frames, until the link ends
+// or its last frame is sent.
 func (b *ByteStream) write(link *byteLink, frame []byte) {
 	last := false
 	for {
@@ -287,8 +291,8 @@ func (b *ByteStream) write(link *byteLink, frame []byte) {
 	}
 }
 
-// nextFrame is what to send next, nil if there is nothing; last: nothing follows.
-// b.mu is held.
+// nextFrame returns the next frame to send, or nil. last reports that no frame
+// follows. b.mu is held.
 func (b *ByteStream) nextFrame(link *byteLink) (f *wire.ClientFrame, last bool) {
 	ack := func(to uint64, done bool) *wire.ClientFrame {
 		return &wire.ClientFrame{Kind: &wire.ClientFrame_StreamAck{StreamAck: &wire.StreamAck{Offset: to, Done: done}}}

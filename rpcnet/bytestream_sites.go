@@ -2,7 +2,8 @@ package rpcnet
 
 import "time"
 
-// site is where a session's byte streams go, and what they show there.
+// site is the address and the token with which a session's byte streams
+// connect.
 type site struct {
 	addr  string // the node to connect to
 	relay bool   // it forwards to the node with id to
@@ -39,8 +40,8 @@ func newByteStreams() byteStreams {
 	return byteStreams{all: map[*ByteStream]struct{}{}, changed: make(chan struct{})}
 }
 
-// update takes where the session is now. What a stream has to another place is cut:
-// a former owner may not know yet that it is one.
+// update records the session's current site, and resets links to other sites: a
+// former owner may not know yet that it was replaced.
 func (t *byteStreams) update(now site) {
 	if now == t.site {
 		return
@@ -49,7 +50,7 @@ func (t *byteStreams) update(now site) {
 	close(t.changed)
 	t.changed = make(chan struct{})
 	if now.addr == "" {
-		return // frozen, or lost: the owner ends what it has to
+		return // frozen, or lost: the owner ends the links itself
 	}
 	for b := range t.all {
 		b.movedTo(now)
@@ -82,8 +83,8 @@ func (s *Session) addStream(b *ByteStream) error {
 	return nil
 }
 
-// awaitSite returns where to connect: at once if the session is elsewhere than
-// last, else after wait. ok is false when the stream has ended.
+// awaitSite returns where to connect: at once if the site differs from last,
+// else after wait. ok is false when the stream has ended.
 func (b *ByteStream) awaitSite(last site, wait time.Duration) (s site, ok bool) {
 	waited := make(chan struct{})
 	t := b.r.cfg.Clock.AfterFunc(wait, func() { close(waited) })
@@ -95,7 +96,7 @@ func (b *ByteStream) awaitSite(last site, wait time.Duration) (s site, ok bool) 
 		again := waited
 		switch {
 		case s.addr == "":
-			again = nil // wherever it will be, waiting is not what is missing
+			again = nil // no site: wait for a change, not for the timer
 		case s != last:
 			return s, b.ctx.Err() == nil
 		}

@@ -26,11 +26,12 @@ import (
 const (
 	// RequestTimeoutDefault bounds calls whose context has no deadline.
 	RequestTimeoutDefault = 10 * time.Second
-	// ResponseTimeoutDefault is how long requests may wait without any answer before the
-	// client looks for another way to the session.
+	// ResponseTimeoutDefault is how long requests may go without any response
+	// before the client looks for another route to the session.
 	ResponseTimeoutDefault = time.Second
-	// helloHaste is how long Dial waits for one node before it greets another, too.
-	helloHaste = 200 * time.Millisecond
+	// helloHedgeDelay is how long Dial waits for one node before it also tries
+	// the next.
+	helloHedgeDelay = 200 * time.Millisecond
 )
 
 // ClientConfig configures a Client. Addrs and TLS are required.
@@ -44,8 +45,8 @@ type ClientConfig struct {
 
 	RequestTimeout  time.Duration // for calls without a deadline
 	DialTimeout     time.Duration // for a connection to one node
-	ResponseTimeout time.Duration // without an answer; see ResponseTimeoutDefault
-	IdleTimeout     time.Duration // without a sign of life on a connection
+	ResponseTimeout time.Duration // see ResponseTimeoutDefault
+	IdleTimeout     time.Duration // without a packet on a connection
 	// ConfirmedReads has every query confirmed by a majority of the voters; see
 	// Confirmed.
 	ConfirmedReads bool
@@ -58,14 +59,15 @@ type ClientConfig struct {
 	// cluster a second connection for each client and a stream for each
 	// session.
 	Standby bool
-	// Credentials, if set, returns what the cluster's authorization asks for. It is
-	// called once for each Open and Resume.
+	// Credentials, if set, returns the credentials for the cluster's
+	// authorization. It is called for each Open, Resume and Listen, and when a
+	// node refuses the credentials of a client that was attached.
 	Credentials func(ctx context.Context, session string) ([]byte, error)
 	Hooks       Hooks
 }
 
-// Hooks notify an application of what its client does. They are called in
-// order, from one goroutine for each session, and may call the client.
+// Hooks notify an application of its client's events. They are called in order,
+// from one goroutine for each session, and may call the client.
 type Hooks struct {
 	// OnAttempt is called after each attempt to attach.
 	OnAttempt func(Attempt)
@@ -74,12 +76,12 @@ type Hooks struct {
 // Attempt is one attempt to attach to a session's owner.
 type Attempt struct {
 	Session string
-	Addr    string // the node asked
-	Relay   bool   // it was asked to relay
+	Addr    string // the node that was contacted
+	Relay   bool   // that node was to relay
 	Err     error  // nil: attached
 }
 
-// withDefaults returns a copy with every field set, or all faults at once.
+// withDefaults returns a copy with every field set, or all errors at once.
 func (c ClientConfig) withDefaults() (ClientConfig, error) {
 	var faults []error
 	if len(c.Addrs) == 0 {
@@ -96,7 +98,8 @@ func (c ClientConfig) withDefaults() (ClientConfig, error) {
 		c.TLS = c.TLS.Clone()
 		c.TLS.NextProtos = []string{ALPNUser}
 		if c.TLS.ClientSessionCache == nil {
-			// All nodes bear one name: a ticket of one resumes at any other.
+			// All nodes share one server name, so a TLS session ticket resumes at any
+			// node.
 			c.TLS.ClientSessionCache = newTicketCache(ticketsMax)
 		}
 	}
@@ -121,8 +124,8 @@ func (c ClientConfig) withDefaults() (ClientConfig, error) {
 	return c, errors.Join(faults...)
 }
 
-// Client reaches a cluster. One UDP socket and one connection a node serve all
-// its sessions. It is safe for concurrent use.
+// Client reaches a cluster. One UDP socket and one connection per node serve
+// all its sessions. It is safe for concurrent use.
 type Client struct {
 	cfg    ClientConfig
 	log    *slog.Logger
@@ -135,7 +138,7 @@ type Client struct {
 
 	mu       sync.Mutex
 	rng      *mrand.Rand
-	slot     float64 // place in [0, 1) among the clients that lose a node together
+	slot     float64 // position in [0, 1) within a reconnect window
 	cluster  []byte
 	closed   bool
 	sessions map[*Session]struct{}
@@ -169,7 +172,7 @@ func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
 	c.pool = newConnPool(poolConfig{
 		transport: c.socket, clock: cfg.Clock, dialTimeout: cfg.DialTimeout,
 		quic: qconf, storm: storm, workers: &c.wg,
-		onConn: c.greet,
+		onConn: c.refreshNodes,
 	})
 	if err := c.firstHello(ctx); err != nil {
 		_ = c.Close()
@@ -178,7 +181,7 @@ func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
 	return c, nil
 }
 
-// firstHello greets the configured nodes until one answers.
+// firstHello sends Hello to the configured nodes until one responds.
 func (c *Client) firstHello(ctx context.Context) error {
 	given := ctx
 	ctx, cancel := context.WithCancel(ctx)
@@ -202,10 +205,10 @@ func (c *Client) firstHello(ctx context.Context) error {
 	}
 }
 
-// helloAny greets each configured node once, until one answers. It greets the next
-// when one has failed or has not answered for a moment, as a dead one does not.
-// last is the latest error, nil if a node answered; final reports that each refused
-// the client, and will again.
+// helloAny sends Hello to each configured node once, until one responds. It
+// tries the next node after a failure or after helloHedgeDelay. last is the
+// latest error, nil if a node responded; final reports that all nodes refused
+// the client permanently.
 func (c *Client) helloAny(ctx context.Context) (last error, final bool) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -218,7 +221,7 @@ func (c *Client) helloAny(ctx context.Context) (last error, final bool) {
 			begun++
 			c.wg.Go(func() { answers <- c.hello(ctx, addr) })
 			if begun < len(c.cfg.Addrs) {
-				defer c.cfg.Clock.AfterFunc(helloHaste, func() { close(late) }).Stop()
+				defer c.cfg.Clock.AfterFunc(helloHedgeDelay, func() { close(late) }).Stop()
 			}
 		}
 		select {
@@ -234,26 +237,26 @@ func (c *Client) helloAny(ctx context.Context) (last error, final bool) {
 	return last, final
 }
 
-// look greets the node at addr beside the sessions: to see whether it answers again,
-// or for a new list of nodes.
-func (c *Client) look(addr string) {
+// probeNode sends Hello to addr, to check whether the node responds again or to
+// refresh the list of nodes.
+func (c *Client) probeNode(addr string) {
 	if err := c.hello(c.pool.ctx, addr); err != nil {
 		c.log.Debug("a node does not answer", "addr", addr, "err", err)
 		c.book.suspect(addr, c.cfg.Clock.Now()+2*c.cfg.ResponseTimeout)
 	}
 }
 
-// haste is coreConfig.haste.
-func (c *Client) haste(addr string) time.Duration {
+// hedgeDelay implements coreConfig.hedgeDelay.
+func (c *Client) hedgeDelay(addr string) time.Duration {
 	if c.pool.has(addr) {
 		return 0
 	}
-	return max(hasteMin, hasteRTTs*c.book.roundTrip())
+	return max(hedgeMin, hedgeRTTs*c.book.roundTrip())
 }
 
-// greet learns the nodes from a node just connected to: when the storm is over,
-// if it came in one.
-func (c *Client) greet(ctx context.Context, addr string, f dialFor) {
+// refreshNodes fetches the list of nodes over a new connection. In a reconnect
+// storm it first waits for the storm to pass.
+func (c *Client) refreshNodes(ctx context.Context, addr string, f dialOptions) {
 	if f.hello || f.storm > 0 && env.Sleep(ctx, c.cfg.Clock, f.storm+c.jitter(f.storm)) != nil || !c.pool.has(addr) {
 		return
 	}
@@ -262,11 +265,11 @@ func (c *Client) greet(ctx context.Context, addr string, f dialFor) {
 	}
 }
 
-// hello asks the node at addr who it is and which nodes it knows.
+// hello sends Hello to addr, and records the nodes in the response.
 func (c *Client) hello(ctx context.Context, addr string) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	qs, pc, _, err := c.pool.openFor(ctx, addr, c.cfg.TLS, dialFor{hello: true})
+	qs, pc, _, err := c.pool.openWith(ctx, addr, c.cfg.TLS, dialOptions{hello: true})
 	if err != nil {
 		return err
 	}
@@ -291,7 +294,7 @@ func (c *Client) hello(ctx context.Context, addr string) error {
 		return err
 	}
 	if bye := f.GetBye(); wire.Succeeds(bye.GetClusterId(), c.clusterID()) {
-		c.book.trust(addr) // the session that asks it next will learn more
+		c.book.trust(addr) // the next session that attaches there handles the new cluster
 		return nil
 	} else if bye != nil {
 		return wire.Errorf(bye.GetCode(), "%s: %s", addr, bye.GetMessage())
@@ -303,7 +306,7 @@ func (c *Client) hello(ctx context.Context, addr string) error {
 	return c.learn(addr, h, pc.qc.ConnectionStats().SmoothedRTT)
 }
 
-// learn takes what a node said of itself and its cluster.
+// learn checks the cluster id in a response to Hello, and records its nodes.
 func (c *Client) learn(addr string, h *wire.HelloOK, rtt time.Duration) error {
 	c.mu.Lock()
 	if len(c.cluster) == 0 {
@@ -314,13 +317,14 @@ func (c *Client) learn(addr string, h *wire.HelloOK, rtt time.Duration) error {
 	if !same {
 		return wire.Errorf(wire.Code_WRONG_CLUSTER, "%s belongs to another cluster than the first node that answered; check the addresses", addr)
 	}
-	c.book.list(c.cfg.Clock.Now(), rtt, h.GetSelf(), h.GetNodes())
+	c.book.setNodes(c.cfg.Clock.Now(), rtt, h.GetSelf(), h.GetNodes())
 	c.book.trust(addr)
 	return nil
 }
 
-// succeeded has new sessions go to the cluster that has taken the place of the client's.
-func (c *Client) succeeded(cluster []byte) {
+// adoptCluster makes new sessions use the cluster that has replaced the
+// client's.
+func (c *Client) adoptCluster(cluster []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.cluster = slices.Clone(cluster)
@@ -350,13 +354,13 @@ func (c *Client) random(n int) ([]byte, error) {
 type OpenOptions struct {
 	ID     string        // default: random
 	Secret []byte        // 32 bytes; default: random
-	TTL    time.Duration // detached for so long, it expires; a second to 90 days, default an hour
+	TTL    time.Duration // it expires after this long without a client; 1 s to 90 days, default 1 h
 	Shared bool          // several clients may be attached at once
 	Node   string        // open it at this node (id or name), if it can be reached
 }
 
 // Open opens a session and attaches to it. Errors: those of the context
-// (DEADLINE_EXCEEDED, with the last obstacle), SESSION_EXISTS, BAD_SESSION_ID,
+// (DEADLINE_EXCEEDED, with the last error), SESSION_EXISTS, BAD_SESSION_ID,
 // BAD_REQUEST, WRONG_CLUSTER, WRONG_VERSION, SHUTTING_DOWN after Close. After a
 // DEADLINE_EXCEEDED the session may exist; Resume with the secret given.
 func (c *Client) Open(ctx context.Context, o OpenOptions) (*Session, error) {
@@ -417,8 +421,8 @@ func (c *Client) Listen(ctx context.Context, id string, secret []byte) (*Session
 // that it acknowledges the pushes that have arrived, and waits for ResponseTimeout
 // at most until the sessions' owners have read it.
 //
-// Close may be called from a callback, such as that of OnPush, and more than once.
-// No callback begins after it; one that runs may return later.
+// Close may be called from a callback, such as that of OnPush, and more than
+// once. No callback begins after it; a running callback may return later.
 func (c *Client) Close() error {
 	c.mu.Lock()
 	if c.closed {
@@ -434,7 +438,7 @@ func (c *Client) Close() error {
 	c.mu.Unlock()
 	waits := make([]<-chan struct{}, len(sessions))
 	for i, s := range sessions {
-		waits[i] = s.taken()
+		waits[i] = s.pushDone()
 	}
 	c.await(c.onPushGrace, waits...)
 	for i, s := range sessions {
@@ -446,7 +450,7 @@ func (c *Client) Close() error {
 	return c.socket.Close()
 }
 
-// await waits until each channel that is not nil is closed, or limit is over.
+// await waits until every non-nil channel is closed, or limit has passed.
 func (c *Client) await(limit time.Duration, all ...<-chan struct{}) {
 	late := make(chan struct{})
 	defer c.cfg.Clock.AfterFunc(limit, func() { close(late) }).Stop()

@@ -16,20 +16,21 @@ import (
 )
 
 const (
-	// connIdleDefault keeps a connection for the next session that needs it.
+	// connIdleDefault is how long an unused connection stays open for the next
+	// session.
 	connIdleDefault = 10 * time.Second
 	// connsPerAddrMax bounds the connections that a pool opens to one node when
 	// each is full of streams.
 	connsPerAddrMax = 64
-	// dialPatienceMax bounds how often the time for a dial to an address doubles while
-	// none succeeds: where many come at once the handshakes themselves take long, and
-	// one that is given up has been work for nothing.
-	dialPatienceMax = 3
+	// dialDoublingsMax bounds how often the dial timeout for an address doubles
+	// while dials time out. When many clients connect at once handshakes are
+	// slow, and an abandoned handshake is wasted work.
+	dialDoublingsMax = 3
 )
 
 // connPool shares dialled QUIC connections: many streams on each, a further
-// connection only where one is full. A client has one for its sessions, a server
-// one for what it relays.
+// connection only when they are full. A client has a pool for its sessions, a
+// server for the streams that it relays.
 type connPool struct {
 	cfg    poolConfig
 	ctx    context.Context
@@ -40,13 +41,13 @@ type connPool struct {
 	closed bool
 	conns  map[string][]*pooledConn
 	dials  map[string]*dialing
-	names  map[string]*lookUp
+	names  map[string]*nameLookup
 	turns  map[string]int // by name: which of its addresses is dialled
 	stats  ClientStats
-	slow   map[string]int // by address: dials that timed out since the last that did not
+	slow   map[string]int // by address: consecutive dials that timed out
 }
 
-// dialer is what of a Muxer a pool uses.
+// dialer is the subset of Muxer that a pool uses.
 type dialer interface {
 	Dial(ctx context.Context, to net.Addr, conf *tls.Config, q *quic.Config) (MuxConn, error)
 	DialEarly(ctx context.Context, to net.Addr, conf *tls.Config, q *quic.Config) (MuxConn, error)
@@ -57,22 +58,22 @@ type poolConfig struct {
 	resolve     func(ctx context.Context, addr string) ([]net.Addr, error) // nil: resolveUDP
 	clock       env.Clock
 	quic        *quic.Config
-	storm       *quic.Config // where many dial the same node; nil: quic
+	storm       *quic.Config // for reconnect storms; nil: use quic
 	dialTimeout time.Duration
-	workers     *sync.WaitGroup // counts connections' writers, beside those who send
-	// onConn, if set, runs on the pool's goroutines for each new connection, with what
-	// it was dialled for.
-	onConn func(ctx context.Context, addr string, f dialFor)
+	workers     *sync.WaitGroup // tracks the connections' writer goroutines
+	// onConn, if set, runs on the pool's goroutines for each new connection, with
+	// the options of its dial.
+	onConn func(ctx context.Context, addr string, f dialOptions)
 }
 
-// dialFor is what a connection is wanted for, where it is none yet.
-type dialFor struct {
+// dialOptions apply if opening a stream needs a new connection.
+type dialOptions struct {
 	early []byte        // a first frame that may travel in 0-RTT
-	storm time.Duration // so long are many clients dialling the same node; 0: they are not
-	hello bool          // to greet the node
+	storm time.Duration // the reconnect window of a storm; 0: no storm
+	hello bool          // the connection is for a Hello
 }
 
-// received counts the packets that have come on it.
+// received returns the number of packets received on the connection.
 func (pc *pooledConn) received() uint64 { return pc.qc.ConnectionStats().PacketsReceived }
 
 // pooledConn is one connection of a pool. The pool's mutex guards it.
@@ -81,8 +82,8 @@ type pooledConn struct {
 	writer  connWriter
 	addr    string
 	streams int
-	retired bool // no further streams: it fell silent
-	full    int  // as many streams as the node took on it; 0: it has refused none
+	retired bool // no further streams: the node stopped responding
+	full    int  // the node's stream limit on it; 0: it has refused no stream
 	reaper  env.Timer
 }
 
@@ -90,10 +91,10 @@ type pooledConn struct {
 type dialing struct {
 	done chan struct{}
 	err  error // after done
-	// Of the caller that began the dial and may have a frame to send in 0-RTT:
-	// the frame; whether that caller has given up (guarded by the pool's
-	// mutex); and, after done, the stream on which the node received it.
-	dialFor
+	// For the caller that began the dial: its options, which may hold a frame for
+	// 0-RTT; whether that caller has given up (guarded by the pool's mutex); and,
+	// after done, the stream on which the node received the frame.
+	dialOptions
 	left bool
 	qs   MuxStream
 	pc   *pooledConn
@@ -103,23 +104,22 @@ func newConnPool(cfg poolConfig) *connPool {
 	if cfg.resolve == nil {
 		cfg.resolve = resolveUDP
 	}
-	p := &connPool{cfg: cfg, conns: map[string][]*pooledConn{}, dials: map[string]*dialing{}, names: map[string]*lookUp{}, slow: map[string]int{}, turns: map[string]int{}}
+	p := &connPool{cfg: cfg, conns: map[string][]*pooledConn{}, dials: map[string]*dialing{}, names: map[string]*nameLookup{}, slow: map[string]int{}, turns: map[string]int{}}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	return p
 }
 
-// open opens a stream to addr (host:port), dialling if it must. Each stream is
-// given back with release. Errors are *wire.Error: UNAVAILABLE, NOT_AUTHORISED,
-// or what the node closed the connection with.
+// open opens a stream to addr (host:port), dialling if it must. Call release
+// for each stream. Errors are *wire.Error: UNAVAILABLE, NOT_AUTHORISED, or the
+// error that the node closed the connection with.
 func (p *connPool) open(ctx context.Context, addr string, conf *tls.Config) (MuxStream, *pooledConn, error) {
-	qs, pc, _, err := p.openFor(ctx, addr, conf, dialFor{})
+	qs, pc, _, err := p.openWith(ctx, addr, conf, dialOptions{})
 	return qs, pc, err
 }
 
-// openFor is open for who has something to say of the connection. sent reports
-// that the early frame travelled in 0-RTT and was taken; otherwise it is still to
-// be sent.
-func (p *connPool) openFor(ctx context.Context, addr string, conf *tls.Config, f dialFor) (qs MuxStream, pc *pooledConn, sent bool, err error) {
+// openWith is open with dial options. sent reports that the node accepted the
+// early frame in 0-RTT; otherwise the caller must still send it.
+func (p *connPool) openWith(ctx context.Context, addr string, conf *tls.Config, f dialOptions) (qs MuxStream, pc *pooledConn, sent bool, err error) {
 	for {
 		p.mu.Lock()
 		if p.closed {
@@ -140,7 +140,7 @@ func (p *connPool) openFor(ctx context.Context, addr string, conf *tls.Config, f
 				p.mu.Unlock()
 				return nil, nil, false, wire.Errorf(wire.Code_TOO_MANY, "all %d connections to %s are full of streams", connsPerAddrMax, addr)
 			}
-			d = &dialing{done: make(chan struct{}), dialFor: f}
+			d = &dialing{done: make(chan struct{}), dialOptions: f}
 			p.dials[addr] = d
 			p.wg.Go(func() { p.dial(addr, conf, d) })
 		}
@@ -171,7 +171,8 @@ func (p *connPool) has(addr string) bool {
 	return slices.ContainsFunc(p.conns[addr], func(pc *pooledConn) bool { return !pc.retired && pc.qc.Context().Err() == nil })
 }
 
-// leave gives up what a dial may have brought, or will bring, its caller.
+// leave is called when the caller that began a dial gives up. It resets the
+// dial's 0-RTT stream, now or when the dial completes.
 func (p *connPool) leave(d *dialing) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -188,7 +189,7 @@ func abandon(qs MuxStream) {
 	qs.CancelWrite(quic.StreamErrorCode(wire.Code_CANCELLED))
 }
 
-// openLocked opens a stream on a living connection that has room.
+// openLocked opens a stream on a live connection that has room.
 func (p *connPool) openLocked(addr string) (MuxStream, *pooledConn) {
 	alive := p.conns[addr][:0]
 	for _, pc := range p.conns[addr] {
@@ -216,9 +217,9 @@ func (p *connPool) openLocked(addr string) (MuxStream, *pooledConn) {
 	return nil, nil
 }
 
-// dial makes one connection, for all who wait for it.
+// dial makes one connection for all callers that wait for d.
 func (p *connPool) dial(addr string, conf *tls.Config, d *dialing) {
-	qc, qs, err := p.connect(addr, conf, d.dialFor)
+	qc, qs, err := p.connect(addr, conf, d.dialOptions)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.dials, addr)
@@ -249,14 +250,14 @@ func (p *connPool) dial(addr string, conf *tls.Config, d *dialing) {
 	}
 	p.reapLater(pc)
 	if p.cfg.onConn != nil {
-		p.wg.Go(func() { p.cfg.onConn(p.ctx, addr, d.dialFor) })
+		p.wg.Go(func() { p.cfg.onConn(p.ctx, addr, d.dialOptions) })
 	}
 }
 
-func (p *connPool) connect(addr string, conf *tls.Config, f dialFor) (MuxConn, MuxStream, error) {
+func (p *connPool) connect(addr string, conf *tls.Config, f dialOptions) (MuxConn, MuxStream, error) {
 	ctx, cancel := context.WithCancel(p.ctx)
 	defer cancel()
-	limit := p.patience(addr, f.storm > 0)
+	limit := p.dialLimit(addr, f.storm > 0)
 	to, err := p.resolve(ctx, addr, limit)
 	if err != nil {
 		return nil, nil, wire.Errorf(wire.Code_UNAVAILABLE, "cannot resolve %s: %v", addr, err)
@@ -283,7 +284,7 @@ func (p *connPool) connect(addr string, conf *tls.Config, f dialFor) (MuxConn, M
 	return qc, qs, nil
 }
 
-// config is what a connection is dialled with.
+// config returns the QUIC configuration for a dial.
 func (p *connPool) config(storm bool) *quic.Config {
 	if storm && p.cfg.storm != nil {
 		return p.cfg.storm
@@ -291,19 +292,19 @@ func (p *connPool) config(storm bool) *quic.Config {
 	return p.cfg.quic
 }
 
-// patience returns how long a dial may take at present. In a reconnect storm it
-// ends only when no packet arrives any more (HandshakeIdleTimeout): a node that
-// refuses clients says so, and giving up a slow dial would only repeat the
-// work.
-func (p *connPool) patience(addr string, storm bool) time.Duration {
+// dialLimit returns the current timeout for a dial to addr. In a reconnect
+// storm a dial ends only when packets stop arriving (HandshakeIdleTimeout): an
+// overloaded node refuses explicitly, and abandoning a slow dial would only
+// repeat the work.
+func (p *connPool) dialLimit(addr string, storm bool) time.Duration {
 	if storm {
 		return 2 * p.config(true).HandshakeIdleTimeout
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	limit, most := p.cfg.dialTimeout<<min(p.slow[addr], dialPatienceMax), p.cfg.dialTimeout<<dialPatienceMax
+	limit, most := p.cfg.dialTimeout<<min(p.slow[addr], dialDoublingsMax), p.cfg.dialTimeout<<dialDoublingsMax
 	for _, pcs := range p.conns {
-		for _, pc := range pcs { // it is as far to this node as to others, by and large
+		for _, pc := range pcs { // assume a similar round trip to all nodes
 			limit = max(limit, min(most, rttsSilence*pc.qc.ConnectionStats().SmoothedRTT))
 		}
 	}
@@ -320,7 +321,8 @@ func (p *connPool) dialErr(addr string, err error, limit time.Duration) error {
 	return streamErr(err)
 }
 
-// release gives a stream back. An unused connection closes after a while.
+// release returns a stream to the pool. An unused connection closes after a
+// while.
 func (p *connPool) release(pc *pooledConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -328,20 +330,20 @@ func (p *connPool) release(pc *pooledConn) {
 	p.reapLater(pc)
 }
 
-// refused notes that the node takes no more streams on a connection than there are,
-// without the one that it refuses.
-func (p *connPool) refused(pc *pooledConn) {
+// markFull records that the node refused a stream, and limits the connection to
+// its other streams.
+func (p *connPool) markFull(pc *pooledConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	n := pc.streams
 	if pc.full > 0 {
-		n = min(n, pc.full) // others that it refuses are counted still
+		n = min(n, pc.full) // pc.streams may still count other refused streams
 	}
 	pc.full = max(1, n-1)
 }
 
-// retire takes a silent connection out of use; the next stream to its node
-// dials again. Streams that it still carries continue.
+// retire takes an unresponsive connection out of use; the next stream to its
+// node dials again. Streams that it still carries continue.
 func (p *connPool) retire(pc *pooledConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -349,7 +351,7 @@ func (p *connPool) retire(pc *pooledConn) {
 	p.reapLater(pc)
 }
 
-// reapLater needs p.mu.
+// reapLater closes an unused connection after connIdleDefault. p.mu is held.
 func (p *connPool) reapLater(pc *pooledConn) {
 	if pc.streams > 0 || pc.reaper != nil || p.closed {
 		return

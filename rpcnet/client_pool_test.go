@@ -34,7 +34,7 @@ func TestFullConnectionIsUsedAgain(t *testing.T) {
 		_, pc := p.openLocked("a:1")
 		return pc
 	}
-	p.refused(pc) // the fifth
+	p.markFull(pc) // the fifth
 	p.release(pc)
 	if open() != nil {
 		t.Error("a further stream on a full connection")
@@ -47,7 +47,7 @@ func TestFullConnectionIsUsedAgain(t *testing.T) {
 	pc.full, pc.streams = 0, 6
 	p.mu.Unlock()
 	for range 2 { // at once, before either is counted off
-		p.refused(pc)
+		p.markFull(pc)
 	}
 	p.release(pc)
 	p.release(pc)
@@ -91,7 +91,7 @@ func TestNamesHaveTimeOfTheirOwn(t *testing.T) {
 			},
 		})
 		for range 2 {
-			for i, f := range []dialFor{{}, {early: []byte("frame")}, {}, {}, {}, {}} {
+			for i, f := range []dialOptions{{}, {early: []byte("frame")}, {}, {}, {}, {}} {
 				if _, _, err := p.connect("name:1", nil, f); err == nil {
 					t.Error("no node was reached")
 				}

@@ -11,22 +11,22 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 )
 
-// resolveTime bounds the look-up of a name, and how long its result is valid.
+// resolveTime bounds a DNS lookup, and how long its result is valid.
 const resolveTime = 20 * time.Second
 
-// lookUp is the look-up of a name, for all that dial it.
-type lookUp struct {
+// nameLookup is a DNS lookup, shared by all dials of the name.
+type nameLookup struct {
 	done chan struct{}
 	to   []net.Addr // once done
 	err  error
 	at   time.Duration // when it was done
 }
 
-// resolve waits for a look-up no longer than for the dial that it is for, and leaves it
-// going on: where one name server does not answer, the resolver asks the next after
-// some seconds, and would begin again with each dial. What came too late serves the next.
-// Of several addresses it returns the next one after each dial that failed: a name may
-// stand for all nodes, and one of them may be dead.
+// resolve returns the address to dial for addr. It waits at most limit, but
+// leaves a slow lookup running for the next dial: if one name server is down,
+// the resolver needs some seconds to try the next, and would otherwise start
+// over with each dial. If a name has several addresses, each failed dial
+// advances to the next, because one of the nodes may be dead.
 func (p *connPool) resolve(ctx context.Context, addr string, limit time.Duration) (net.Addr, error) {
 	if ap, err := netip.ParseAddrPort(addr); err == nil {
 		return net.UDPAddrFromAddrPort(ap), nil
@@ -34,7 +34,7 @@ func (p *connPool) resolve(ctx context.Context, addr string, limit time.Duration
 	p.mu.Lock()
 	l := p.names[addr]
 	if l == nil || l.at > 0 && p.cfg.clock.Now()-l.at > resolveTime {
-		l = &lookUp{done: make(chan struct{})}
+		l = &nameLookup{done: make(chan struct{})}
 		p.names[addr] = l
 		p.wg.Go(func() { p.lookUp(addr, l) })
 	}
@@ -52,7 +52,7 @@ func (p *connPool) resolve(ctx context.Context, addr string, limit time.Duration
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.names[addr] == l {
-		delete(p.names, addr) // it is used
+		delete(p.names, addr) // a result is used once
 	}
 	if l.err != nil {
 		return nil, l.err
@@ -60,7 +60,7 @@ func (p *connPool) resolve(ctx context.Context, addr string, limit time.Duration
 	return l.to[p.turns[addr]%len(l.to)], nil
 }
 
-func (p *connPool) lookUp(addr string, l *lookUp) {
+func (p *connPool) lookUp(addr string, l *nameLookup) {
 	ctx, cancel := context.WithCancel(p.ctx)
 	defer cancel()
 	t := p.cfg.clock.AfterFunc(resolveTime, cancel)
@@ -70,13 +70,13 @@ func (p *connPool) lookUp(addr string, l *lookUp) {
 	defer p.mu.Unlock()
 	l.to, l.err, l.at = to, err, p.cfg.clock.Now()
 	if err != nil && p.names[addr] == l {
-		delete(p.names, addr) // the next dial asks again
+		delete(p.names, addr) // the next dial retries
 	}
 	close(l.done)
 }
 
-// resolveUDP turns host:port into the addresses that it stands for, those of IPv4
-// first. It returns at least one, or an error.
+// resolveUDP returns the addresses of host:port, IPv4 first. It returns at
+// least one address, or an error.
 func resolveUDP(ctx context.Context, addr string) ([]net.Addr, error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {

@@ -13,9 +13,10 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 )
 
-// socket is a client's packet socket, with the QUIC connections on it. A system may take
-// the socket from a program: a phone does when the program sleeps or a VPN starts. QUIC
-// then ends all connections and dials no more, so the next dial makes a new socket.
+// socket is a client's packet socket, with the QUIC connections on it. The
+// operating system may close the socket: a phone does so when the program
+// sleeps or a VPN starts. QUIC then ends all connections and dials no more, so
+// the next dial makes a new socket.
 type socket struct {
 	network env.Network
 
@@ -27,11 +28,11 @@ type socket struct {
 
 func newSocket(network env.Network) (*socket, error) {
 	s := &socket{network: network}
-	return s, s.make()
+	return s, s.open()
 }
 
-// make needs s.mu, except in newSocket.
-func (s *socket) make() error {
+// open creates the packet socket. s.mu is held, except in newSocket.
+func (s *socket) open() error {
 	packet, err := s.network.ListenPacket(":0")
 	if err != nil {
 		return fmt.Errorf("rpcnet: no packet socket: %w", err)
@@ -64,15 +65,16 @@ func (s *socket) dial(with func(Muxer) (MuxConn, error)) (MuxConn, error) {
 	return with(tr)
 }
 
-// renew returns what to dial with instead of lost.
+// renew replaces the socket under the Muxer lost, unless that has been done,
+// and returns the current Muxer.
 func (s *socket) renew(lost Muxer) (Muxer, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed || s.tr != lost {
 		return s.tr, nil
 	}
-	_ = s.end()
-	err := s.make()
+	_ = s.closeLocked()
+	err := s.open()
 	return s.tr, err
 }
 
@@ -81,11 +83,12 @@ func (s *socket) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closed = true
-	return s.end()
+	return s.closeLocked()
 }
 
-// end needs s.mu. A socket that is closed already is no error.
-func (s *socket) end() error {
+// closeLocked closes the Muxer and the socket, which may be closed already.
+// s.mu is held.
+func (s *socket) closeLocked() error {
 	err := s.tr.Close()
 	if gone := s.packet.Close(); !errors.Is(gone, net.ErrClosed) {
 		err = errors.Join(err, gone)

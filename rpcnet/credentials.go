@@ -12,14 +12,15 @@ const renewalLife = 30 * time.Second
 
 // renewal is the state of a request to the application for new credentials.
 type renewal struct {
-	pending bool          // the application has not answered; no attach is attempted
-	refusal *wire.Error   // that caused the request
+	pending bool          // the application has not returned; no attach is attempted
+	refusal *wire.Error   // the refusal that caused the request
 	until   time.Duration // a refusal before this time ends the session
 }
 
-// renewCredentials handles a node's refusal of the client's credentials. A client that was attached
-// before asks the application for new ones, once. Otherwise the session ends with the refusal, and
-// the result is false.
+// renewCredentials handles a node's refusal of the client's credentials. A
+// client that was attached before requests new credentials from the
+// application, once. Otherwise the session ends with the refusal, and the
+// result is false.
 func (c *core) renewCredentials(now time.Duration, refusal *wire.Error) bool {
 	switch {
 	case c.renewal.pending:
@@ -33,7 +34,8 @@ func (c *core) renewCredentials(now time.Duration, refusal *wire.Error) bool {
 	return true
 }
 
-// setCredentials takes the application's answer to actRenew, and continues the owner lookup.
+// setCredentials handles the application's result for actRenew, and continues
+// the owner lookup.
 func (c *core) setCredentials(now time.Duration, credentials []byte, err error) {
 	refusal := c.renewal.refusal
 	c.renewal = renewal{until: now + renewalLife}

@@ -97,11 +97,11 @@ func TestFullSessionIsFinal(t *testing.T) {
 // hasty sets how long attempts wait for a connection to a node that has none yet.
 func hasty(connected ...string) func(*coreConfig) {
 	return func(c *coreConfig) {
-		c.haste = func(addr string) time.Duration {
+		c.hedgeDelay = func(addr string) time.Duration {
 			if slices.Contains(connected, addr) {
 				return 0
 			}
-			return max(hasteMin, hasteRTTs*c.book.roundTrip()) // as Client.haste does
+			return max(hedgeMin, hedgeRTTs*c.book.roundTrip()) // as Client.hedgeDelay does
 		}
 	}
 }
@@ -112,7 +112,7 @@ func hasty(connected ...string) func(*coreConfig) {
 func TestSessionsDoNotWaitForADeadNode(t *testing.T) {
 	s := newScript(t, hasty("c:1"))
 	s.want(s.start(), "dial 1 a:1 attach fresh")
-	s.want(s.pass(hasteMin-ms), "")
+	s.want(s.pass(hedgeMin-ms), "")
 	s.want(s.pass(ms), lines("attempt a:1 unavailable", "drop 1", "dial 2 c:1 attach fresh"))
 	s.opened(2)
 	s.want(s.frame(2, attachedFrame("c", 5)), "attempt c:1 ok\nready")
@@ -151,27 +151,27 @@ func TestDeadOwnerIsReachedThroughARelay(t *testing.T) {
 	s.start()
 	s.opened(1)
 	s.want(s.frame(1, redirectFrame("b", 5)), "drop 1\ndial 2 b:1 attach fresh")
-	s.want(s.pass(hasteMin), lines("attempt b:1 unavailable", "drop 2", "dial 3 a:1 attach fresh relay=id-b"))
+	s.want(s.pass(hedgeMin), lines("attempt b:1 unavailable", "drop 2", "dial 3 a:1 attach fresh relay=id-b"))
 }
 
 // TestReplacedNodesAreForgotten, and what replaced them is learnt, while the
 // connections of a client stay as they are.
 func TestReplacedNodesAreForgotten(t *testing.T) {
 	b := newBook([]string{"a:1"}, 0)
-	b.list(1, 0, testNode("a"), []*wire.NodeInfo{testNode("a"), testNode("b")})
+	b.setNodes(1, 0, testNode("a"), []*wire.NodeInfo{testNode("a"), testNode("b")})
 	b.suspect("b:1", 10)
-	if got := b.toGreet(5, "a:1"); got != "" {
+	if got := b.nextToGreet(5, "a:1"); got != "" {
 		t.Errorf("%q is greeted", got)
 	}
 	b.trust("b:1")
-	if got := b.toGreet(1+listAge, "b:1"); got != "b:1" {
+	if got := b.nextToGreet(1+listAge, "b:1"); got != "b:1" {
 		t.Errorf("%q is greeted for a new list", got)
 	}
-	if got := b.toGreet(1+listAge, "b:1"); got != "" {
+	if got := b.nextToGreet(1+listAge, "b:1"); got != "" {
 		t.Errorf("%q is greeted as well", got)
 	}
 	b.suspect("a:1", listAge)
-	b.list(2+listAge, 0, testNode("c"), []*wire.NodeInfo{testNode("c"), testNode("d")})
+	b.setNodes(2+listAge, 0, testNode("c"), []*wire.NodeInfo{testNode("c"), testNode("d")})
 	for range 8 {
 		if a, fresh := b.pick(listAge); !fresh || a != "c:1" && a != "d:1" {
 			t.Errorf("picked %s, fresh %v", a, fresh)

@@ -27,8 +27,8 @@ func missed(t *testing.T, frames ...*wire.ServerFrame) (out []uint64) {
 	s.start()
 	s.opened(1)
 	for _, f := range frames {
-		s.c.frame(s.now, 1, f)
-		for _, a := range s.c.take() {
+		s.c.handleFrame(s.now, 1, f)
+		for _, a := range s.c.takeActions() {
 			if a.kind == actPush {
 				out = append(out, a.push.Missed)
 			}

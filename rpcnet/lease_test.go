@@ -89,7 +89,7 @@ func TestLateLeaseAnswerOnTheMove(t *testing.T) {
 func TestConfirmedQueries(t *testing.T) {
 	s := attached(t)
 	p := &call{method: "r", readOnly: true, confirmed: true}
-	s.c.ask(s.now, p)
+	s.c.submit(s.now, p)
 	s.want(s.trace(), "send 1 read r seq=1 try=1 prev=0 ack=1 confirmed")
 }
 

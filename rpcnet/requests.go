@@ -16,20 +16,20 @@ const (
 	WritesInFlightMax = wire.RepliesMax / 2
 	// ReadsInFlightMax bounds the owner's parked work for one client.
 	ReadsInFlightMax = 512
-	// callsWaitingMax bounds those that wait for a place among the above.
+	// callsWaitingMax bounds the calls that are queued behind these two limits.
 	callsWaitingMax = 1 << 16
-	// refusalsMax is after how many refusals for lack of space a caller gets
-	// the error.
+	// refusalsMax is the number of refusals for lack of space after which the
+	// caller gets the error.
 	refusalsMax = 4
-	// mismatchesMax is after how many refusals of the oldest write as out of
-	// order the session is given up: nothing it could send would be taken.
+	// mismatchesMax is how often the oldest write may be refused as out of order
+	// before the session ends: no later write could be accepted.
 	mismatchesMax = 64
-	// requestOverheadBytes is what a request's frame needs beside method and
-	// payload.
+	// requestOverheadBytes is the space that a request's frame needs beside
+	// method and payload.
 	requestOverheadBytes = 512
-	// bootAge is how old a reading of the boot clock may be that stands for when an
-	// attempt was sent: little beside a lease, much beside the pause between an
-	// answer and the next question.
+	// bootAge is the maximum age of a boot clock reading that is used as an
+	// attempt's send time: short compared with a lease, long compared with the
+	// time between two queries.
 	bootAge = 5 * time.Millisecond
 	// pushAckDelay lets one acknowledgement stand for many pushes.
 	pushAckDelay = 50 * time.Millisecond
@@ -37,31 +37,32 @@ const (
 	// they send one for listenerAcksAt pushes, or after listenerAckDelay.
 	listenerAcksAt   = wire.OutboxMax / 4
 	listenerAckDelay = 5 * time.Second
-	// retryMin and retryMax bound the wait before a refused request goes again.
+	// retryMin and retryMax bound the wait before a refused request is retried.
 	retryMin = 10 * time.Millisecond
 	retryMax = 500 * time.Millisecond
 )
 
-// call is one request of the table. Invariant: a write is in the table until its
-// outcome is committed (or it never left), because its successors name it; the
-// caller may be long gone (released), as after a deadline.
+// call is one request in the request table. Invariant: a write that was sent
+// stays in the table until its outcome is committed, because later writes name
+// it as their predecessor. Its caller may be long gone (released), as after a
+// deadline.
 type call struct {
 	seq, prev uint64
 	readOnly  bool
-	confirmed bool // a query that the log is to confirm
+	confirmed bool // a query that must not be answered under a lease
 	method    string
 	payload   []byte
 	deadline  time.Duration // on the session's clock, 0: none
 
 	attempt    uint32
-	route      int           // the latest attempt went there, 0: to be sent
-	sentAt     time.Duration // when
-	bootAt     time.Duration // of a query: not after that, on the boot clock
-	retryAt    time.Duration // refused; to be sent again then. 0: not refused
+	route      int           // route of the latest attempt; 0: to be sent
+	sentAt     time.Duration // time of the latest attempt
+	bootAt     time.Duration // for a query: at most sentAt, on the boot clock
+	retryAt    time.Duration // when to retry after a refusal; 0: not refused
 	refusals   int
 	mismatches int
 	lastErr    error
-	cancel     bool // abandoned: CancelReq stands for it
+	cancel     bool // abandoned: a CancelReq is sent instead
 	released   bool // the caller has its answer
 	settled    bool // out of the table
 
@@ -70,31 +71,32 @@ type call struct {
 	done  chan struct{} // closed by the runner at release
 }
 
-// actionKind says what the runner is to do.
+// actionKind is the kind of an action, which the runner carries out for the
+// core.
 type actionKind uint8
 
 const (
 	actDial    actionKind = iota + 1 // open a stream to addr for route, send frame
 	actSend                          // send frame on route
-	actListen                        // see coreConfig.hears
+	actProbe                         // see coreConfig.gotPackets
 	actDrop                          // finish route's stream and forget it
-	actRelease                       // answer call
+	actRelease                       // wake call's caller
 	actPush                          // hand push to the application
 	actGap                           // report gap to the application
 	actMove                          // notify the application of a move
 	actAttempt                       // report attempt
-	actGreet                         // greet addr beside the session; see book
+	actGreet                         // send addr a background Hello; see book
 	actRenew                         // fetch new credentials for core.setCredentials
 	actReady                         // the session is attached for the first time
-	actEnd                           // the session has ended; core.ended says why
+	actEnd                           // the session has ended; core.ended is the reason
 )
 
 type action struct {
 	kind    actionKind
 	route   int
 	addr    string
-	storm   time.Duration // actDial: so long are many clients dialling the same node
-	silent  bool          // actDrop: nothing came back, do not use the connection again
+	storm   time.Duration // actDial: the reconnect window of a storm
+	silent  bool          // actDrop: no response arrived, do not reuse the connection
 	frame   *wire.ClientFrame
 	call    *call
 	push    Push
@@ -103,8 +105,8 @@ type action struct {
 	attempt Attempt
 }
 
-// requests is the table of what a client instance has asked and not been
-// answered. It is part of core; see there for the rules of routing.
+// requests is the table of a client instance's unanswered requests. It is part
+// of core; see there for the rules of routing.
 type requests struct {
 	nextSeq    uint64  // last seq given out
 	lastWrite  uint64  // last write-class seq given out
@@ -113,18 +115,18 @@ type requests struct {
 	writes     int // in the table
 	reads      int
 	backingOff int     // writes with retryAt set: later writes wait behind them
-	dirty      bool    // something in order is to be sent
+	dirty      bool    // order holds calls that must be sent
 	entered    []*call // new in order since the last flush
 	waitWrite  []*call // for a place in the table
 	waitRead   []*call
-	late       int // answers under a lease that came too late
+	late       int // leased responses that arrived too late
 
 	boot   time.Duration // the last reading of the boot clock; 0: none
-	bootOn time.Duration // the session's clock before it
+	bootOn time.Duration // the session's clock at that reading
 }
 
-// ask takes a new call.
-func (c *core) ask(now time.Duration, p *call) {
+// submit queues a new call.
+func (c *core) submit(now time.Duration, p *call) {
 	switch {
 	case c.ended != nil:
 		c.release(p, Reply{}, c.ended)
@@ -147,12 +149,13 @@ func (c *core) ask(now time.Duration, p *call) {
 	} else {
 		c.waitWrite = append(c.waitWrite, p)
 	}
-	c.lookNow(now)
-	c.seat(now)
+	c.expediteLookup(now)
+	c.admitCalls(now)
 }
 
-// seat moves waiting calls into the table, as far as there is room.
-func (c *core) seat(now time.Duration) {
+// admitCalls moves queued calls into the table while it has room, and sends
+// them.
+func (c *core) admitCalls(now time.Duration) {
 	for len(c.waitWrite) > 0 && c.writes < WritesInFlightMax {
 		p := pop(&c.waitWrite)
 		p.prev = c.lastWrite
@@ -168,8 +171,8 @@ func (c *core) seat(now time.Duration) {
 	c.flush(now)
 }
 
-// enter numbers p and puts it into the table. A lone new call on a healthy route
-// is the common case; flush then has only that one to look at.
+// enter numbers p and puts it into the table. A lone new call on a healthy
+// route is the common case; flush then has only that call to check.
 func (c *core) enter(p *call) {
 	c.nextSeq++
 	p.seq = c.nextSeq
@@ -178,13 +181,13 @@ func (c *core) enter(p *call) {
 	c.entered = append(c.entered, p)
 }
 
-// flush sends what is to be sent, in the order of seqs: on a new route
-// everything unanswered. A write behind one that was refused waits until that
-// one goes again, because it would be refused too.
+// flush sends the unsent calls in seq order; on a new route that is all
+// unanswered calls. A write behind a refused write waits for that write's
+// retry, because it would be refused too.
 func (c *core) flush(now time.Duration) {
 	entered := c.entered
 	c.entered = c.entered[:0]
-	r := c.outlet()
+	r := c.requestRoute()
 	if r == nil {
 		c.dirty = c.dirty || len(entered) > 0
 		return
@@ -214,7 +217,7 @@ func (c *core) flush(now time.Duration) {
 	}
 }
 
-// send puts one attempt of p on r.
+// send sends one attempt of p on r.
 func (c *core) send(now time.Duration, r *route, p *call) {
 	p.attempt++
 	p.route = r.id
@@ -233,18 +236,18 @@ func (c *core) send(now time.Duration, r *route, p *call) {
 		if p.deadline > 0 {
 			req.TimeoutUs = uint64(max(1, (p.deadline - now).Microseconds()))
 		}
-		if !p.readOnly { // of a query the owner looks at nothing else
+		if !p.readOnly { // only a write commits the push acknowledgement
 			c.pushAcked, c.pushAckAt = c.delivered, 0
 		}
 		f.kind.Request, f.frame.Kind = req, &f.kind
 		c.act(action{kind: actSend, route: r.id, frame: &f.frame})
 	}
-	c.due = minDue(c.due, now+c.quietAfter())
+	c.due = minDue(c.due, now+c.firstCheckDelay())
 }
 
-// bootBefore is a time on the boot clock that is not after this call. It is not
-// read for that if the last reading is young: the attempt then counts as sent
-// earlier than it was, and its answer as older, which is the safe side.
+// bootBefore returns a time on the boot clock that is not after now. It reuses
+// a recent reading: the attempt then counts as sent earlier, and its response
+// as older, which is safe.
 func (c *core) bootBefore(now time.Duration) time.Duration {
 	if c.boot == 0 || now-c.bootOn > bootAge {
 		c.readBoot(now)
@@ -266,8 +269,8 @@ func (c *core) ack() uint64 {
 	return c.nextSeq + 1
 }
 
-// ready makes p go (again) with the next flush.
-func (c *core) ready(p *call) {
+// markUnsent makes the next flush send p.
+func (c *core) markUnsent(p *call) {
 	if p.retryAt > 0 {
 		p.retryAt = 0
 		if !p.readOnly {
@@ -278,30 +281,30 @@ func (c *core) ready(p *call) {
 	c.dirty = true
 }
 
-// readyBehind makes those writes go at once that were refused only because p was
-// not settled yet.
-func (c *core) readyBehind(p *call) {
+// retryMismatched retries at once the writes that were refused as out of order,
+// now that p is settled.
+func (c *core) retryMismatched(p *call) {
 	if p.readOnly || c.backingOff == 0 {
 		return
 	}
 	for _, q := range c.order {
 		if !q.settled && !q.readOnly && q.retryAt > 0 && wire.CodeOf(q.lastErr) == wire.Code_SEQ_MISMATCH {
-			c.ready(q)
+			c.markUnsent(q)
 		}
 	}
 }
 
-// resend makes everything unanswered go (again) with the next flush.
+// resend makes the next flush send all unanswered calls.
 func (c *core) resend() {
 	for _, p := range c.order {
 		if !p.settled {
-			c.ready(p)
+			c.markUnsent(p)
 		}
 	}
 	c.dirty = true
 }
 
-// unlink takes a write that never left out of the chain of writes.
+// unlink removes a write that was never sent from the chain of writes.
 func (c *core) unlink(p *call) {
 	c.resolve(p)
 	if c.lastWrite == p.seq {
@@ -333,12 +336,12 @@ func (c *core) resolve(p *call) {
 	for len(c.order) > 0 && c.order[0].settled {
 		pop(&c.order)
 	}
-	if len(c.order) > 2*(c.writes+c.reads)+64 { // one old call must not keep all since
+	if len(c.order) > 2*(c.writes+c.reads)+64 { // one old call must not retain all later calls
 		c.order = slices.DeleteFunc(c.order, func(q *call) bool { return q.settled })
 	}
 }
 
-// release answers p's caller, once.
+// release returns the result to p's caller, once.
 func (c *core) release(p *call, reply Reply, err error) {
 	if p.released {
 		return
@@ -357,7 +360,7 @@ func (c *core) tickCalls(now time.Duration) (due time.Duration) {
 			case !p.released && p.deadline > 0 && p.deadline <= now:
 				c.abandon(now, p, expired(p, context.DeadlineExceeded))
 			case p.retryAt > 0 && p.retryAt <= now:
-				c.ready(p)
+				c.markUnsent(p)
 			}
 			if p.settled {
 				continue
@@ -377,12 +380,12 @@ func (c *core) tickCalls(now time.Duration) (due time.Duration) {
 // expired returns the error of a call whose time is up: DEADLINE_EXCEEDED, with
 // cause.
 func expired(p *call, cause error) error {
-	what := "no answer came in time"
+	what := "no response arrived in time"
 	switch {
 	case p.attempt == 0:
-		what = "the request never left: no node that serves the session was reached in time"
+		what = "the request was never sent: no node that serves the session was reached in time"
 	case !p.readOnly:
-		what = fmt.Sprintf("no answer came in time, after %d attempts; whether the write took effect is not known", p.attempt)
+		what = fmt.Sprintf("no response arrived in time, after %d attempts; whether the write took effect is not known", p.attempt)
 	}
 	if p.lastErr != nil {
 		what += "; the last refusal was: " + p.lastErr.Error()
@@ -390,7 +393,7 @@ func expired(p *call, cause error) error {
 	return &causedError{refusal: wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "%s", what), cause: cause}
 }
 
-// causedError is a typed refusal and the error behind it in one: the context's, say.
+// causedError combines a typed error with its cause, such as a context's error.
 type causedError struct {
 	refusal *wire.Error
 	cause   error
@@ -399,8 +402,8 @@ type causedError struct {
 func (e *causedError) Error() string   { return e.refusal.Error() }
 func (e *causedError) Unwrap() []error { return []error{e.refusal, e.cause} }
 
-// pop takes the first of a list. An emptied list keeps its memory: most lists
-// hold one call at a time.
+// pop removes and returns the first call of a list. An emptied list keeps its
+// memory: most lists hold one call at a time.
 func pop(list *[]*call) *call {
 	l := *list
 	p := l[0]

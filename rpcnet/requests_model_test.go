@@ -112,7 +112,7 @@ func nodeIndex(addr string) int { return int(addr[0] - 'a') }
 
 // carryOut does what the core asked for.
 func (w *world) carryOut() {
-	for _, a := range w.s.c.take() {
+	for _, a := range w.s.c.takeActions() {
 		switch a.kind {
 		case actDial:
 			w.count["dial"]++
@@ -159,12 +159,12 @@ func (w *world) dial(id, node int, first *wire.ClientFrame) {
 			return
 		}
 		if !w.up[node] || w.cut[node] || st.near != st.node && !w.up[st.node] {
-			w.event(func() { w.s.c.lost(w.now, id, wire.Errorf(wire.Code_UNAVAILABLE, "no answer"), false) })
+			w.event(func() { w.s.c.handleLost(w.now, id, wire.Errorf(wire.Code_UNAVAILABLE, "no answer"), false) })
 			return
 		}
 		st.open = true
 		w.inOrder(&st.up, func() { w.first(st, first) })
-		w.event(func() { w.s.c.opened(w.now, id) })
+		w.event(func() { w.s.c.handleOpened(w.now, id) })
 	})
 }
 
@@ -181,7 +181,7 @@ func (w *world) send(st *worldStream, f *wire.ServerFrame) {
 	}
 	w.inOrder(&st.down, func() {
 		if !st.clientDropped {
-			w.event(func() { w.s.c.frame(w.now, st.id, f) })
+			w.event(func() { w.s.c.handleFrame(w.now, st.id, f) })
 		}
 	})
 }
@@ -191,7 +191,7 @@ func (w *world) breakStream(st *worldStream) {
 	w.after(w.latency(), func() {
 		if !st.clientDropped {
 			st.clientDropped = true
-			w.event(func() { w.s.c.lost(w.now, st.id, wire.Errorf(wire.Code_UNAVAILABLE, "lost"), true) })
+			w.event(func() { w.s.c.handleLost(w.now, st.id, wire.Errorf(wire.Code_UNAVAILABLE, "lost"), true) })
 		}
 	})
 }
@@ -475,7 +475,7 @@ func (w *world) released(p *call) {
 
 func (w *world) run(until time.Duration) {
 	for {
-		at, wake := until, w.s.c.wake()
+		at, wake := until, w.s.c.nextTick()
 		if wake > 0 {
 			at = min(at, max(wake, w.now))
 		}
@@ -521,7 +521,7 @@ func runWorld(t *testing.T, seed uint64, total map[string]int) {
 			p.deadline = w.now + time.Duration(1+rng.IntN(800))*ms
 		}
 		calls = append(calls, p)
-		w.event(func() { w.s.c.ask(w.now, p) })
+		w.event(func() { w.s.c.submit(w.now, p) })
 		if rng.IntN(10) == 0 {
 			q := calls[rng.IntN(len(calls))]
 			w.event(func() { w.s.c.abandon(w.now, q, expired(q, context.Canceled)) })

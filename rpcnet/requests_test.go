@@ -60,33 +60,33 @@ func attached(t *testing.T) *script {
 
 func (s *script) start() string { s.c.start(s.now); return s.trace() }
 
-func (s *script) opened(id int) string { s.c.opened(s.now, id); return s.trace() }
+func (s *script) opened(id int) string { s.c.handleOpened(s.now, id); return s.trace() }
 
 func (s *script) frame(id int, f *wire.ServerFrame) string {
-	s.c.frame(s.now, id, f)
+	s.c.handleFrame(s.now, id, f)
 	return s.trace()
 }
 
 func (s *script) lost(id int) string {
-	s.c.lost(s.now, id, wire.Errorf(wire.Code_UNAVAILABLE, "lost"), true)
+	s.c.handleLost(s.now, id, wire.Errorf(wire.Code_UNAVAILABLE, "lost"), true)
 	return s.trace()
 }
 
 func (s *script) undialled(id int) string {
-	s.c.lost(s.now, id, wire.Errorf(wire.Code_UNAVAILABLE, "no answer"), false)
+	s.c.handleLost(s.now, id, wire.Errorf(wire.Code_UNAVAILABLE, "no answer"), false)
 	return s.trace()
 }
 
 // pass lets time pass, ticking whenever the core wants it.
 func (s *script) pass(d time.Duration) string {
 	end := s.now + d
-	for s.c.wake() > 0 && s.c.wake() <= end {
-		at := s.c.wake()
+	for s.c.nextTick() > 0 && s.c.nextTick() <= end {
+		at := s.c.nextTick()
 		if at > s.now {
 			s.now = at
 		}
 		s.c.tick(s.now)
-		if s.c.wake() == at {
+		if s.c.nextTick() == at {
 			s.t.Fatalf("the core wants to be woken at %v for ever", at)
 		}
 	}
@@ -100,7 +100,7 @@ func (s *script) read(name string) string  { return s.ask(name, true, 0) }
 func (s *script) ask(name string, readOnly bool, deadline time.Duration) string {
 	p := &call{method: name, readOnly: readOnly, deadline: deadline}
 	s.call[name] = p
-	s.c.ask(s.now, p)
+	s.c.submit(s.now, p)
 	return s.trace()
 }
 
@@ -121,7 +121,7 @@ func indent(s string) string { return "\t" + strings.ReplaceAll(s, "\n", "\n\t")
 
 func (s *script) trace() string {
 	var out []string
-	for _, a := range s.c.take() {
+	for _, a := range s.c.takeActions() {
 		out = append(out, describe(&a))
 	}
 	return strings.Join(out, "\n")
@@ -133,7 +133,7 @@ func describe(a *action) string {
 		return fmt.Sprintf("dial %d %s %s", a.route, a.addr, describeFrame(a.frame))
 	case actSend:
 		return fmt.Sprintf("send %d %s", a.route, describeFrame(a.frame))
-	case actListen:
+	case actProbe:
 		return fmt.Sprintf("listen %d", a.route)
 	case actDrop:
 		if a.silent {
@@ -404,7 +404,7 @@ func TestWritesInFlightAreBounded(t *testing.T) {
 func TestFrameLimitIsCheckedBeforeASeqIsUsed(t *testing.T) {
 	s := attached(t)
 	p := &call{method: "big", payload: make([]byte, wire.FrameBytesMax)}
-	s.c.ask(s.now, p)
+	s.c.submit(s.now, p)
 	s.want(s.trace(), "answer big frame_too_large")
 	s.want(s.write("w"), "send 1 write w seq=1 try=1 prev=0 ack=1")
 }

@@ -7,80 +7,81 @@ import (
 )
 
 const (
-	// hopsMax bounds the redirects followed in one go; two nodes may each think
-	// that the other owns the session for a moment.
+	// hopsMax bounds the redirects followed without a pause; two nodes may each
+	// think that the other owns the session for a moment.
 	hopsMax = 4
 	// lookupMin and lookupMax bound the wait between attempts to attach.
 	lookupMin = 10 * time.Millisecond
 	lookupMax = 400 * time.Millisecond
-	// stormMin and stormMax bound it after a refusal because others came at once.
+	// stormMin and stormMax bound that wait after a node refused the client as
+	// overloaded.
 	stormMin = 100 * time.Millisecond
 	stormMax = 2 * time.Second
-	// quietMax bounds how often the silence limit doubles while the cluster keeps
-	// saying that the owner is the one we wait for: its handler is slow.
-	quietMax = 3
+	// silenceDoublingsMax bounds how often the response timeout doubles while the
+	// cluster confirms the same owner, whose handler is then probably slow.
+	silenceDoublingsMax = 3
 )
 
 // core is the client's side of one session without any IO: events and the time
-// go in through its methods, actions come out of take. It decides which requests
-// are out, on which stream, and where to attach. It is not safe for concurrent
-// use; Session is its runner.
+// go in through its methods, actions come out of takeActions. It decides which
+// requests are in flight, on which stream, and where to attach. It is not safe
+// for concurrent use; Session is its runner.
 //
-// A session has up to four streams, here called routes. serving is where the
-// owner answers. attempt is where the core is trying to attach, because nothing
-// serves or because what serves has fallen silent. warm leads to the target of a
-// migration that the owner announced. stand.route waits at the node that takes the
+// A session has up to four streams, here called routes. serving leads to the
+// owner. lookup.attempt is an attempt to attach, made because no route serves
+// or the serving route has stopped responding. warm leads to the target of a
+// move that the owner announced. standby.route waits at the node that takes the
 // session if the owner is lost.
 //
-//	lost, silent       attempt      Attached: becomes serving
-//	Pivot              warm         Attached: becomes serving
-//	foretold           stand.route  Attached: becomes serving
+//	lost, silent       attempt        Attached: becomes serving
+//	Pivot              warm           Attached: becomes serving
+//	Successor          standby.route  Attached: becomes serving
 //	Frozen             requests go to warm instead of serving
 //	Bounced            warm is dropped; requests wait
 //	Unfrozen           requests go to serving again
 //
-// Whenever another stream becomes the one that requests go to, everything
-// unanswered is sent on it again, in order: the owner's dedup window makes that
-// harmless. Epochs only rise: what comes from a lower one is ignored.
+// Whenever requests switch to another stream, all unanswered requests are sent
+// on it again, in order: the owner's dedup window makes that harmless. Epochs
+// only rise: frames from a lower epoch are ignored.
 type core struct {
 	requests
 	cfg  coreConfig
 	book *book
 
 	epoch         uint64          // highest seen
-	trusted       uint64          // the last for which a suspicion was ended
+	trusted       uint64          // the last epoch for which trustNewOwner cleared a suspicion
 	owner         *wire.NodeInfo  // as of the latest Attached
-	token         string          // also of the attachment: what byte streams present
+	token         string          // of the latest Attached; byte streams present it
 	pass          []byte          // of the latest Attached
 	permission    wire.Permission // likewise
 	renewal       renewal
 	attached      bool     // an Attached was received once
-	cluster       []byte   // that the session is of, once it is attached
+	cluster       []byte   // id of the session's cluster, once attached
 	incompatibles []string // addresses that refused the client before it was attached
 	strangers     strangers
 	ttl           time.Duration // of the session, 0: not known
-	ended         error         // why nothing goes any more
+	ended         error         // why the session has ended for this client
 	leaving       leaving
 	frameLimit    int
 
-	nextRoute int
-	serving   *route
-	warm      *route
-	stand     standby
-	frozen    bool // the owner takes no more requests, from frozenAt
-	frozenAt  time.Duration
-	lookup    lookup
-	goneAt    time.Duration // when service was lost, 0: it was not
-	lastHeard time.Duration
-	// listenedAt is when the core last began to listen on the serving route, to go by
-	// what it hears.
-	listenedAt time.Duration
-	quiet      int // consecutive silences
+	nextRoute    int
+	serving      *route
+	warm         *route
+	standby      standby
+	frozen       bool // the owner has accepted no requests since frozenAt
+	frozenAt     time.Duration
+	lookup       lookup
+	goneAt       time.Duration // when service was lost, 0: it was not
+	lastActivity time.Duration
+	// probedAt is when the core last began to watch for packets on the serving
+	// route; see coreConfig.gotPackets.
+	probedAt time.Duration
+	quiet    int // consecutive response timeouts
 
-	received  uint64 // highest push taken from the wire
-	pushNext  uint64 // by the first Attached: the first push that this client must get
-	gapTo     uint64 // the last push that the application knows it has missed
-	delivered uint64 // highest push that the application has had
+	received  uint64 // highest push received
+	pushNext  uint64 // from the first Attached: the first push that this client must get
+	gapTo     uint64 // the last push reported to the application as missed
+	delivered uint64 // highest push delivered to the application
 	pushAcked uint64
 	pushAckAt time.Duration
 
@@ -88,7 +89,7 @@ type core struct {
 	actions []action
 }
 
-// leaving is what the application wants of the session's end.
+// leaving is how the application has requested to leave the session, if at all.
 type leaving uint8
 
 const (
@@ -107,49 +108,51 @@ type coreConfig struct {
 	open        *wire.OpenReq // set: the session is to be opened first
 	listen      bool          // the client only reads
 	prefer      string        // open it at this node (id or name), if known
-	cluster     func() []byte // of the client
-	// succeeded is called with the id of a cluster that has taken the place of the client's.
-	succeeded func(cluster []byte)
-	relay     bool          // reach the owner through relays only
-	silence   time.Duration // how long requests wait before the owner counts as silent
-	suspect   time.Duration // how long a node that did not answer is avoided
-	book      *book
-	standby   bool                              // keep a stream to the successor
-	slot      float64                           // this client's place in [0, 1) among those that lose their owner
-	jitter    func(time.Duration) time.Duration // uniform in [0, d)
-	boot      func() time.Duration              // the clock that goes on while the machine sleeps
-	// hears reports whether a packet has arrived from a route's node since
-	// actListen, or since its stream began. nil: unknown, and a silent node
-	// counts as lost.
-	hears func(route int) bool
-	// rtt is the round trip to a route's node, as it was lately; nil: not known.
+	cluster     func() []byte // returns the client's cluster id
+	// adoptCluster is called with the id of a cluster that has replaced the
+	// client's.
+	adoptCluster func(cluster []byte)
+	relay        bool          // reach the owner through relays only
+	silence      time.Duration // the response timeout: after it the owner counts as silent
+	suspect      time.Duration // how long a node that did not answer is avoided
+	book         *book
+	standby      bool                              // keep a stream to the successor
+	slot         float64                           // this client's position in [0, 1) within a reconnect window
+	jitter       func(time.Duration) time.Duration // uniform in [0, d)
+	boot         func() time.Duration              // a clock that keeps running while the machine sleeps
+	// gotPackets reports whether a packet has arrived from a route's node since
+	// actProbe, or since its stream began. If it is nil, a silent node counts as
+	// lost.
+	gotPackets func(route int) bool
+	// rtt returns the recent round-trip time to a route's node; nil: not known.
 	rtt func(route int) time.Duration
-	// haste is how long an attempt waits for a connection to addr before another
-	// address is tried, 0 if there is a connection; nil: until the dial has failed.
-	haste func(addr string) time.Duration
+	// hedgeDelay returns how long an attempt waits for a connection to addr
+	// before it tries another address, or 0 if there is a connection. If it is
+	// nil, an attempt waits until the dial fails.
+	hedgeDelay func(addr string) time.Duration
 }
 
 // route is one stream, dialled or being dialled.
 type route struct {
-	id       int
-	addr     string // the node at its near end
-	relay    bool   // that node forwards it
-	opened   bool   // its first frame is on its way
-	asOpen   bool   // its first frame was an OpenReq
-	serving  bool
-	silent   bool          // nothing came back
-	stands   bool          // an attempt that may stand by instead of being redirected
-	deadline time.Duration // for the answer to its first frame
-	let      int           // how often that was deferred because its node lives
-	free     bool          // another node would do as well
-	hasteBy  time.Duration // when to try another address unless it is opened, 0: never
-	// Of a warm route.
+	id         int
+	addr       string // the node that the stream connects to
+	relay      bool   // that node forwards it
+	opened     bool   // its first frame was sent
+	asOpen     bool   // its first frame was an OpenReq
+	serving    bool
+	silent     bool          // no response arrived
+	mayStandBy bool          // the attempt may become the standby instead of being redirected
+	deadline   time.Duration // for the response to its first frame
+	extensions int           // how often deadline was extended
+	anyNode    bool          // another node would do as well
+	hedgeAt    time.Duration // when to try another address unless it is opened, 0: never
+	// For a warm route.
 	migration uint64
 	target    *wire.NodeInfo
 	token     []byte
 	epoch     uint64 // the source's
-	warmed    bool   // the target has answered
-	again     bool   // the way was tried before
+	warmed    bool   // the target has responded
+	again     bool   // this is the retry of a warm route
 }
 
 // lookup is the search for a node to attach at.
@@ -157,16 +160,16 @@ type lookup struct {
 	on      bool
 	attempt *route
 	nextAt  time.Duration
-	callAt  time.Duration  // nextAt if a call waits; see lookAgain
+	callAt  time.Duration  // replaces nextAt when a call arrives; see scheduleLookup
 	round   int            // failures so far
 	hops    int            // redirects followed since the last failure
 	hint    *wire.NodeInfo // the owner, by the last redirect
-	via     string         // the node that said so
-	avoid   string         // where requests fell silent
-	instead string         // what to try next, as the node before did not answer at once
-	busy    bool           // the last node is alive but refuses clients at present: ask it again
+	via     string         // the node that sent that redirect
+	avoid   string         // the node that stopped responding to requests
+	instead string         // the address to try next, after a hedged attempt
+	busy    bool           // the last node is alive but overloaded: retry it
 	lastErr error
-	// A relay to relayAddr failed; not again before relayAgain.
+	// A relay to relayAddr failed, and is not retried before relayAgain.
 	relayAddr  string
 	relayAgain time.Duration
 }
@@ -179,14 +182,15 @@ func newCore(cfg coreConfig) *core {
 
 func (c *core) act(a action) { c.actions = append(c.actions, a) }
 
-// take returns what is to be done, in order. It is valid until the next event.
-func (c *core) take() []action {
+// takeActions returns the pending actions, in order. The slice is valid until
+// the next event.
+func (c *core) takeActions() []action {
 	a := c.actions
 	c.actions = c.actions[:0]
 	return a
 }
 
-// ownerName is what replies call the owner: its name, or its id if it has none.
+// ownerName returns the owner's name for replies, or its id if it has no name.
 func (c *core) ownerName() string {
 	if n := c.owner.GetName(); n != "" {
 		return n
@@ -194,8 +198,8 @@ func (c *core) ownerName() string {
 	return c.owner.GetId()
 }
 
-// backoff is a wait after n failures: doubling, and random in its upper half, so
-// that clients who failed together do not come back together.
+// backoff returns the delay after n failures. It doubles, and its upper half is
+// random, so that clients that failed together do not retry together.
 func (c *core) backoff(n int, least, most time.Duration) time.Duration {
 	d := most
 	if n < 16 {
@@ -204,8 +208,9 @@ func (c *core) backoff(n int, least, most time.Duration) time.Duration {
 	return d/2 + c.cfg.jitter(d/2+1)
 }
 
-// outlet is the route that requests go to now, nil if they have to wait.
-func (c *core) outlet() *route {
+// requestRoute returns the route on which requests are sent now, or nil if they
+// must wait.
+func (c *core) requestRoute() *route {
 	if c.ended != nil {
 		return nil
 	}
@@ -221,8 +226,8 @@ func (c *core) outlet() *route {
 // start begins the first lookup.
 func (c *core) start(now time.Duration) { c.startLookup(now, nil, 0, "") }
 
-// startLookup looks for the owner, in wait from now. hint says who it may be, avoid
-// which node to ask last.
+// startLookup begins to search for the owner after wait. hint is the probable
+// owner; avoid is the node to try last.
 func (c *core) startLookup(now time.Duration, hint *wire.NodeInfo, wait time.Duration, avoid string) {
 	if c.ended != nil || c.lookup.on {
 		return
@@ -235,7 +240,8 @@ func (c *core) startLookup(now time.Duration, hint *wire.NodeInfo, wait time.Dur
 	c.stepLookup(now)
 }
 
-// reroute looks elsewhere because the owner says that it is none.
+// reroute starts a lookup because the serving node has refused a request as not
+// the owner, or as unavailable.
 func (c *core) reroute(now time.Duration) {
 	if c.serving != nil {
 		c.startLookup(now, nil, 0, "")
@@ -252,16 +258,16 @@ func (c *core) stepLookup(now time.Duration) {
 		c.due = minDue(c.due, h.nextAt)
 		return
 	}
-	if c.crowded(now) {
+	if c.awaitsSuccessor(now) {
 		h.nextAt = now + c.cfg.silence/2
 		c.due = minDue(c.due, h.nextAt)
 		return
 	}
-	addr, relay, relayTo := c.choose(now)
+	addr, relay, relayTo := c.chooseNode(now)
 	h.busy = false
 	r := c.newRoute(addr, relay)
 	h.attempt = r
-	c.hasten(now, r)
+	c.planHedge(now, r)
 	f := &wire.ClientFrame{}
 	if o := c.cfg.open; o != nil && !c.attached && !relay {
 		r.asOpen = true
@@ -269,11 +275,11 @@ func (c *core) stepLookup(now time.Duration) {
 		f.Kind = &wire.ClientFrame_Open{Open: o}
 	} else {
 		a := c.attachReq(relay, relayTo)
-		r.stands = c.attached && !relay && c.stand.route == nil && addr == nodeAddr(c.stand.next)
-		a.Standby = r.stands
+		r.mayStandBy = c.attached && !relay && c.standby.route == nil && addr == nodeAddr(c.standby.next)
+		a.Standby = r.mayStandBy
 		f.Kind = &wire.ClientFrame_Attach{Attach: a}
 	}
-	c.act(action{kind: actDial, route: r.id, addr: addr, frame: f, storm: c.inStorm(now)})
+	c.act(action{kind: actDial, route: r.id, addr: addr, frame: f, storm: c.stormWindow(now)})
 }
 
 func (c *core) newRoute(addr string, relay bool) *route {
@@ -289,9 +295,10 @@ func (c *core) attachReq(relay bool, relayTo string) *wire.AttachReq {
 	}
 }
 
-// choose says whom to ask next: the owner, if one was named; through the node
-// that named it, if the owner does not answer us; else the next known node.
-func (c *core) choose(now time.Duration) (addr string, relay bool, relayTo string) {
+// chooseNode returns the node for the next attempt: the owner, if a redirect
+// named it; a relay through the redirecting node, if the owner does not
+// respond; otherwise the successor or the next known node.
+func (c *core) chooseNode(now time.Duration) (addr string, relay bool, relayTo string) {
 	h := &c.lookup
 	owner := nodeAddr(h.hint)
 	if c.cfg.relay {
@@ -300,7 +307,7 @@ func (c *core) choose(now time.Duration) (addr string, relay bool, relayTo strin
 		} else if owner == "" || h.via == "" {
 			h.via = c.book.pickSeed(now, h.avoid)
 		}
-		// Opening is the one thing that a relay cannot forward.
+		// An OpenReq cannot be relayed.
 		return h.via, c.cfg.open == nil || c.attached || owner != "", h.hint.GetId()
 	}
 	if h.instead != "" {
@@ -327,20 +334,21 @@ func (c *core) choose(now time.Duration) (addr string, relay bool, relayTo strin
 		}
 	}
 	waits := ""
-	if c.stand.standing {
-		waits = nodeAddr(c.stand.next)
+	if c.standby.standing {
+		waits = nodeAddr(c.standby.next)
 	}
 	addr, fresh := c.book.pick(now, h.avoid, waits)
 	if !fresh && waits != "" {
-		addr, _ = c.book.pick(now, h.avoid) // it lives, and the others may not
+		addr, _ = c.book.pick(now, h.avoid) // the standby's node is alive, and the others may not be
 	}
 	return addr, false, ""
 }
 
-// mayRelay reports whether to reach owner, which does not answer us, through the
-// node that named it. At a first attachment that is at once: something stands
-// between us and the owner. Later the owner has probably crashed, and a relay to
-// it would only delay us until its successor is known; so a while must pass.
+// mayRelay reports whether to reach an unresponsive owner through the node that
+// named it. Before the first attachment it does so at once, because the network
+// probably blocks the direct path. Later the owner has probably crashed, and a
+// relay would only delay finding its successor, so one response timeout must
+// pass first.
 func (c *core) mayRelay(now time.Duration, owner string) bool {
 	h := &c.lookup
 	if h.via == "" || h.via == owner || h.relayAddr == owner && now < h.relayAgain {
@@ -349,8 +357,8 @@ func (c *core) mayRelay(now time.Duration, owner string) bool {
 	return !c.attached || now-c.goneAt >= c.cfg.silence
 }
 
-// failAttempt ends the current attempt. In wait from now, or after a backoff
-// that grows, comes the next one.
+// failAttempt ends the current attempt. The next attempt begins after wait;
+// unless atOnce is set, it waits at least for a growing backoff.
 func (c *core) failAttempt(now time.Duration, err error, wait time.Duration, atOnce bool) {
 	h := &c.lookup
 	r := h.attempt
@@ -360,21 +368,21 @@ func (c *core) failAttempt(now time.Duration, err error, wait time.Duration, atO
 	h.hops = 0
 	c.act(action{kind: actAttempt, attempt: Attempt{Addr: r.addr, Relay: r.relay, Err: err}})
 	c.act(action{kind: actDrop, route: r.id, silent: r.silent})
-	if c.serving != nil && c.lastHeard > c.goneAt && !c.waitingLong(now) {
-		c.lookup = lookup{} // the silence was broken meanwhile
+	if c.serving != nil && c.lastActivity > c.goneAt && !c.waitingLong(now) {
+		c.lookup = lookup{} // the serving route has responded meanwhile
 		c.goneAt = 0
 		c.due = minDue(c.due, now+c.silenceLimit())
 		return
 	}
 	if h.nextAt = now + wait; !atOnce {
-		c.lookAgain(now, max(wait, c.backoff(h.round, lookupMin, lookupMax)))
+		c.scheduleLookup(now, max(wait, c.backoff(h.round, lookupMin, lookupMax)))
 	}
 	c.stepLookup(now)
 }
 
-// unanswered ends an attempt that got no answer: the node is avoided for a
-// while, and others are asked at once as long as there are any.
-func (c *core) unanswered(now time.Duration, err error) {
+// failUnanswered ends an attempt that got no response. The node is avoided for
+// a while, and other nodes, if there are any, are tried at once.
+func (c *core) failUnanswered(now time.Duration, err error) {
 	h := &c.lookup
 	r := h.attempt
 	direct := nodeAddr(h.hint) == r.addr
@@ -388,9 +396,9 @@ func (c *core) unanswered(now time.Duration, err error) {
 		return
 	}
 	if h.busy = wire.CodeOf(err) == wire.Code_OVERLOADED; h.busy {
-		// It is well, and many come at once: so they come again, spread, and over the
-		// longer the more they are.
-		c.failAttempt(now, err, c.backoff(h.round+1, stormMin, max(stormMax, c.inStorm(now)/2)), false)
+		// The node is alive but overloaded: retry with a backoff that grows with
+		// the size of the storm.
+		c.failAttempt(now, err, c.backoff(h.round+1, stormMin, max(stormMax, c.stormWindow(now)/2)), false)
 		return
 	}
 	c.book.suspect(r.addr, now+c.cfg.suspect)
@@ -402,7 +410,7 @@ func (c *core) unanswered(now time.Duration, err error) {
 	c.failAttempt(now, err, 0, others && h.round < 8)
 }
 
-// end ends the session: every call is answered with why.
+// end ends the session: every call fails with why.
 func (c *core) end(why error) {
 	if c.ended != nil {
 		return
@@ -410,22 +418,23 @@ func (c *core) end(why error) {
 	c.ended = why
 	for _, list := range [][]*call{c.waitWrite, c.waitRead, c.order} {
 		for _, p := range list {
-			c.release(p, Reply{}, cutOff(p, why))
+			c.release(p, Reply{}, interruptedErr(p, why))
 		}
 	}
 	c.requests = requests{nextSeq: c.nextSeq, lastWrite: c.lastWrite, bySeq: map[uint64]*call{}}
-	for _, r := range []*route{c.serving, c.warm, c.lookup.attempt, c.stand.route} {
+	for _, r := range []*route{c.serving, c.warm, c.lookup.attempt, c.standby.route} {
 		if r != nil {
 			c.act(action{kind: actDrop, route: r.id})
 		}
 	}
-	c.serving, c.warm, c.lookup, c.stand = nil, nil, lookup{}, standby{}
+	c.serving, c.warm, c.lookup, c.standby = nil, nil, lookup{}, standby{}
 	c.due = 0
 	c.act(action{kind: actEnd})
 }
 
-// cutOff returns the error of a call that the session's end, for why, leaves without an answer.
-func cutOff(p *call, why error) error {
+// interruptedErr returns the error for a call that is pending when the session
+// ends with why.
+func interruptedErr(p *call, why error) error {
 	if p.readOnly || p.attempt == 0 {
 		return why
 	}
@@ -433,22 +442,22 @@ func cutOff(p *call, why error) error {
 	return &causedError{refusal: wire.Errorf(e.Code, "%s; whether the write took effect is not known", e.Message), cause: why}
 }
 
-// leave ends the session as the application wants it: with what is sent on the
-// route that serves, or on the next one that does.
+// leave detaches from the session or closes it. The frame is sent on the
+// serving route, or on the next route that serves.
 func (c *core) leave(how leaving) {
 	if c.ended != nil {
 		return
 	}
 	c.leaving = max(c.leaving, how)
 	if c.leaving == detaching && c.serving == nil {
-		c.end(errDetached) // no stream is attached: the cluster knows, or will
+		c.end(errDetached) // no stream is attached: the cluster notices by itself
 		return
 	}
 	c.sendLeave()
 }
 
 func (c *core) sendLeave() {
-	r := c.outlet()
+	r := c.requestRoute()
 	if r == nil {
 		return
 	}
@@ -461,7 +470,8 @@ func (c *core) sendLeave() {
 	}
 }
 
-// tick is due when wake says so; earlier or later does no harm.
+// tick handles timeouts. It is due at nextTick; calling it earlier or later is
+// harmless.
 func (c *core) tick(now time.Duration) {
 	c.due = 0
 	if c.ended != nil {
@@ -471,8 +481,8 @@ func (c *core) tick(now time.Duration) {
 	if c.ended != nil {
 		return
 	}
-	due = minDue(due, c.tickHaste(now))
-	due = minDue(due, c.tickHaste(now)) // of the attempt that the first call may have begun
+	due = minDue(due, c.tickHedge(now))
+	due = minDue(due, c.tickHedge(now)) // again, for an attempt that the line above may have begun
 	due = minDue(due, c.tickAttempt(now))
 	due = minDue(due, c.tickStandby(now))
 	c.stepLookup(now)
@@ -487,11 +497,12 @@ func (c *core) tick(now time.Duration) {
 	c.due = minDue(c.due, due)
 }
 
-// wake is when tick is next needed; 0 means never.
-func (c *core) wake() time.Duration { return c.due }
+// nextTick returns when tick is next needed; 0 means never.
+func (c *core) nextTick() time.Duration { return c.due }
 
-// gotPushed notes that the application has received the push seq.
-func (c *core) gotPushed(now time.Duration, seq uint64) {
+// pushDelivered records that the application has received the push seq, and
+// schedules the acknowledgement.
+func (c *core) pushDelivered(now time.Duration, seq uint64) {
 	c.delivered = max(c.delivered, seq)
 	if c.delivered <= c.pushAcked {
 		return
@@ -506,12 +517,12 @@ func (c *core) gotPushed(now time.Duration, seq uint64) {
 	}
 }
 
-// tellPushes is called when another stream, or a new attachment, receives what
-// is sent: earlier acknowledgements of pushes may not have reached the log. If
-// they have, the owner proposes nothing.
-func (c *core) tellPushes(now time.Duration) {
+// repeatPushAck acknowledges the delivered pushes again after a change of
+// stream or attachment, because earlier acknowledgements may not have reached
+// the log. If they have, the owner proposes nothing.
+func (c *core) repeatPushAck(now time.Duration) {
 	c.pushAcked = 0
-	c.gotPushed(now, c.delivered)
+	c.pushDelivered(now, c.delivered)
 }
 
 func (c *core) sendPushAck() {
@@ -521,9 +532,9 @@ func (c *core) sendPushAck() {
 	}
 }
 
-// sendAck acknowledges to the owner what has been received.
+// sendAck acknowledges the received pushes and replies to the owner.
 func (c *core) sendAck() {
-	r := c.outlet()
+	r := c.requestRoute()
 	if r == nil {
 		return
 	}

@@ -10,22 +10,22 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// bookNodesMax bounds what a client remembers of a cluster.
+// bookNodesMax bounds the nodes that a client remembers.
 const bookNodesMax = 4096
 
 const (
-	// listAge is how old the list of nodes gets before a client in use asks for
-	// another. Nodes come and go while its connections stay.
+	// listAge is the age at which a client in use refreshes its list of nodes.
+	// Nodes come and go while its connections stay open.
 	listAge = 30 * time.Second
-	// greetMin and greetMax bound the wait between two greetings of an address that
-	// does not answer.
+	// greetMin and greetMax bound the wait between two Hellos to an unresponsive
+	// address.
 	greetMin = 2 * time.Second
 	greetMax = 30 * time.Second
 )
 
-// book is what a client knows of a cluster's nodes: their addresses, and which of
-// these did not answer. All sessions of a client share it. It does no IO and
-// reads no clock.
+// book is a client's address book: the addresses of the cluster's nodes, and
+// which of them did not respond. All sessions of a client share it. It does no
+// IO and reads no clock.
 type book struct {
 	mu     sync.Mutex
 	seeds  []string // as configured; never forgotten
@@ -36,19 +36,20 @@ type book struct {
 	next   int                    // where the next pick starts
 }
 
-// silentNode is about an address that did not answer. It lasts until the address
-// answers, so no session waits for a dead node that another session has met.
+// silentNode records an address that did not respond. It lasts until the
+// address responds, so that no session waits for a dead node that another
+// session has already tried.
 type silentNode struct {
 	until  time.Duration // before that the address is the last choice
-	greet  time.Duration // when the client looks again whether it answers
-	greets int           // greetings so far
+	greet  time.Duration // when to send it the next Hello
+	greets int           // Hellos so far
 }
 
 func newBook(seeds []string, start int) *book {
 	return &book{seeds: slices.Clone(seeds), silent: map[string]*silentNode{}, next: start}
 }
 
-// nodeAddr is where a node takes clients, "" if it does not say.
+// nodeAddr returns a node's address for clients, or "" if it has none.
 func nodeAddr(n *wire.NodeInfo) string {
 	if n.GetHost() == "" || n.GetUserPort() == 0 {
 		return ""
@@ -56,8 +57,9 @@ func nodeAddr(n *wire.NodeInfo) string {
 	return net.JoinHostPort(n.GetHost(), strconv.Itoa(int(n.GetUserPort())))
 }
 
-// list replaces the nodes by those that self knows of, which has just answered.
-func (b *book) list(now, rtt time.Duration, self *wire.NodeInfo, nodes []*wire.NodeInfo) {
+// setNodes replaces the nodes with the list from the node self, which has just
+// responded.
+func (b *book) setNodes(now, rtt time.Duration, self *wire.NodeInfo, nodes []*wire.NodeInfo) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.rtt = rtt
@@ -114,8 +116,8 @@ func (b *book) roundTrip() time.Duration {
 	return b.rtt
 }
 
-// suspect makes addr the last choice until then, and a later one than others for as
-// long as it has not answered.
+// suspect makes addr the last choice before until. Afterwards it still ranks
+// below other addresses until it responds.
 func (b *book) suspect(addr string, until time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -141,17 +143,17 @@ func (b *book) suspected(addr string, now time.Duration) bool {
 	return d != nil && d.until > now
 }
 
-// isSilent reports whether addr did not answer the last time.
+// isSilent reports whether addr failed to respond the last time.
 func (b *book) isSilent(addr string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.silent[addr] != nil
 }
 
-// toGreet returns an address that the client is to greet beside its sessions, "" if
-// there is none: one that did not answer, when its time has come, or the one that
-// was picked, when the list of nodes is old.
-func (b *book) toGreet(now time.Duration, picked string) string {
+// nextToGreet returns an address to send a background Hello to, or "". That is
+// an unresponsive address whose retry is due, or picked if the list of nodes is
+// old.
+func (b *book) nextToGreet(now time.Duration, picked string) string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	due := ""
@@ -172,8 +174,8 @@ func (b *book) toGreet(now time.Duration, picked string) string {
 	return ""
 }
 
-// hasOthers reports whether there are addresses that are not in some. seeds: only those
-// that are configured count.
+// hasOthers reports whether there are addresses that are not in some. If seeds
+// is set, only configured addresses count.
 func (b *book) hasOthers(some []string, seeds bool) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -182,10 +184,10 @@ func (b *book) hasOthers(some []string, seeds bool) bool {
 		!seeds && slices.ContainsFunc(b.nodes, func(n *wire.NodeInfo) bool { return other(nodeAddr(n)) })
 }
 
-// pick returns the next address to try, in turn: a node that is well; else a
-// configured address that is well, which may be a load balancer's; else one that is
-// not suspected any more. fresh reports these cases. Otherwise it returns any
-// address, one that is not in avoid if there is one.
+// pick returns the next address to try, round robin. It prefers a responsive
+// node, then a responsive configured address, which may be a load balancer's,
+// then an address that is no longer suspected; fresh is true in these cases.
+// Otherwise it returns any address, if possible not from avoid.
 func (b *book) pick(now time.Duration, avoid ...string) (addr string, fresh bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -208,8 +210,8 @@ func (b *book) pickSeed(now time.Duration, avoid string) string {
 	return addr
 }
 
-// others returns the addresses that are well, in turn, without addr. seeds: only the
-// configured ones.
+// others returns the responsive addresses other than addr, in round-robin
+// order. If seeds is set, it returns only configured addresses.
 func (b *book) others(addr string, seeds bool) (others []string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -236,7 +238,8 @@ func (b *book) addrs() []string {
 	return all
 }
 
-// pickOf needs b.mu.
+// pickOf is pick with the given candidates, of which first are preferred. b.mu
+// is held.
 func (b *book) pickOf(first, all []string, now time.Duration, avoid ...string) (addr string, fresh bool) {
 	if len(all) == 0 {
 		return "", false

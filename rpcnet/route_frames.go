@@ -9,7 +9,7 @@ import (
 
 // route returns the route of that id, nil if it was dropped.
 func (c *core) route(id int) *route {
-	for _, r := range []*route{c.serving, c.warm, c.lookup.attempt, c.stand.route} {
+	for _, r := range []*route{c.serving, c.warm, c.lookup.attempt, c.standby.route} {
 		if r != nil && r.id == id {
 			return r
 		}
@@ -17,44 +17,46 @@ func (c *core) route(id int) *route {
 	return nil
 }
 
-// opened: the stream of a route stands, and its first frame is on its way.
-func (c *core) opened(now time.Duration, id int) {
+// handleOpened is called when a route's stream is open and its first frame has
+// been sent.
+func (c *core) handleOpened(now time.Duration, id int) {
 	r := c.route(id)
 	if r == nil {
 		return
 	}
 	r.opened = true
-	if r == c.stand.route {
-		r.deadline = now + c.cfg.silence<<quietMax
+	if r == c.standby.route {
+		r.deadline = now + c.cfg.silence<<silenceDoublingsMax
 		c.due = minDue(c.due, r.deadline)
 		return
 	}
 	if r == c.lookup.attempt {
-		r.deadline = now + c.answerLimit(now, r)
+		r.deadline = now + c.attemptTimeout(now, r)
 		c.due = minDue(c.due, r.deadline)
 	}
 	c.flush(now)
 }
 
-// lost: a route's stream broke, or (not dialled) never came to stand.
-func (c *core) lost(now time.Duration, id int, err error, dialled bool) {
+// handleLost is called when a route's stream broke or, if dialled is false,
+// could not be opened.
+func (c *core) handleLost(now time.Duration, id int, err error, dialled bool) {
 	r := c.route(id)
 	switch {
 	case r == nil || c.ended != nil:
 	case r == c.lookup.attempt:
-		if c.refusedForGood(r, err) {
+		if c.isFinalRefusal(r, err) {
 			c.end(err)
 			return
 		}
-		if why := c.replaced(now, r, err); why != nil {
+		if why := c.checkReplaced(now, r, err); why != nil {
 			c.end(why)
 			return
 		}
-		c.unanswered(now, err)
-	case r == c.warm && dialled && c.warmAgain():
+		c.failUnanswered(now, err)
+	case r == c.warm && dialled && c.retryWarm():
 	case r == c.warm:
 		c.lostWarm(now, dialled, !dialled)
-	case r == c.stand.route:
+	case r == c.standby.route:
 		c.lostStandby(now, err)
 	case r == c.serving:
 		c.book.suspect(r.addr, now+c.cfg.suspect)
@@ -62,8 +64,9 @@ func (c *core) lost(now time.Duration, id int, err error, dialled bool) {
 	}
 }
 
-// incompatible reports that a node and the client do not belong together: the node's
-// certificate may have run out, or its address be another cluster's by now.
+// incompatible reports whether err shows that a node cannot serve this client:
+// for example its certificate has expired, or its address now belongs to
+// another cluster.
 func incompatible(err error) bool {
 	switch wire.CodeOf(err) {
 	case wire.Code_WRONG_CLUSTER, wire.Code_WRONG_VERSION, wire.Code_NOT_AUTHORISED:
@@ -72,15 +75,15 @@ func incompatible(err error) bool {
 	return false
 }
 
-// refusedForGood reports whether err, at a first attachment, leaves no hope: what is
-// asked for is refused, or no node is left that the client would fit.
-func (c *core) refusedForGood(r *route, err error) bool {
+// isFinalRefusal reports whether err ends the first attachment: the request
+// itself is refused, or all known nodes are incompatible.
+func (c *core) isFinalRefusal(r *route, err error) bool {
 	if c.attached {
 		return false
 	}
 	if incompatible(err) {
 		if r.relay && !c.cfg.relay {
-			return false // it may be the node behind the relay
+			return false // the error may come from the node behind the relay
 		}
 		if !slices.Contains(c.incompatibles, r.addr) {
 			c.incompatibles = append(c.incompatibles, r.addr)
@@ -94,8 +97,9 @@ func (c *core) refusedForGood(r *route, err error) bool {
 	return false
 }
 
-// lostServing: nothing serves any more. With a warm route at hand the owner may
-// just have handed over: then its successor gets a while to speak first.
+// lostServing handles the loss of the serving route, and starts a lookup.
+// During a freeze the pivot may just have happened, so the target first gets
+// one response timeout to send Attached.
 func (c *core) lostServing(now time.Duration, err error, hint *wire.NodeInfo, wait time.Duration) {
 	r := c.serving
 	c.serving = nil
@@ -114,7 +118,7 @@ func (c *core) lostServing(now time.Duration, err error, hint *wire.NodeInfo, wa
 	}
 	if c.lookup.on {
 		c.lookup.lastErr = err
-		c.lookup.avoid = "" // it is no longer the silent owner, but a node like the others
+		c.lookup.avoid = "" // the former owner need not be avoided any more
 		return
 	}
 	c.startLookup(now, hint, wait, "")
@@ -123,15 +127,15 @@ func (c *core) lostServing(now time.Duration, err error, hint *wire.NodeInfo, wa
 	}
 }
 
-// frame takes a frame from a node.
-func (c *core) frame(now time.Duration, id int, f *wire.ServerFrame) {
+// handleFrame handles a frame from a node.
+func (c *core) handleFrame(now time.Duration, id int, f *wire.ServerFrame) {
 	r := c.route(id)
 	if r == nil || c.ended != nil {
 		return
 	}
-	c.heardCluster(f)
-	if r == c.stand.route {
-		c.standbyFrame(now, r, f)
+	c.resetStrangers(f)
+	if r == c.standby.route {
+		c.handleStandbyFrame(now, r, f)
 		return
 	}
 	switch k := f.Kind.(type) {
@@ -140,7 +144,7 @@ func (c *core) frame(now time.Duration, id int, f *wire.ServerFrame) {
 	case *wire.ServerFrame_Redirect:
 		c.gotRedirect(now, r, k.Redirect)
 	case *wire.ServerFrame_Response:
-		c.response(now, k.Response)
+		c.handleResponse(now, k.Response)
 	case *wire.ServerFrame_Push:
 		c.gotPush(now, r, k.Push)
 	case *wire.ServerFrame_Pivot:
@@ -148,37 +152,37 @@ func (c *core) frame(now time.Duration, id int, f *wire.ServerFrame) {
 	case *wire.ServerFrame_Warm:
 		if r == c.warm {
 			r.warmed = true
-			c.heard(now)
+			c.noteActivity(now)
 		}
 	case *wire.ServerFrame_Frozen:
 		c.gotFrozen(now, r, k.Frozen)
 	case *wire.ServerFrame_Unfrozen:
 		if r == c.serving {
-			c.heard(now)
+			c.noteActivity(now)
 			c.dropWarm()
 			c.thaw(now)
 		}
 	case *wire.ServerFrame_Bounced:
 		if r == c.warm {
-			c.dropWarm() // the owner says when it goes on: until then it passes over queries
+			c.dropWarm() // requests wait for Unfrozen: until then the owner ignores queries
 		}
 	case *wire.ServerFrame_AckWanted:
-		c.heard(now)
+		c.noteActivity(now)
 		c.sendAck()
 	case *wire.ServerFrame_Standing:
-		if r == c.lookup.attempt && r.stands {
-			c.stands(now, r, k.Standing)
+		if r == c.lookup.attempt && r.mayStandBy {
+			c.gotStanding(now, r, k.Standing)
 		}
 	case *wire.ServerFrame_Successor:
 		if r == c.serving {
-			c.foretold(now, k.Successor.GetNode(), k.Successor.GetSpreadUs())
+			c.setSuccessor(now, k.Successor.GetNode(), k.Successor.GetSpreadUs())
 		}
 	case *wire.ServerFrame_Bye:
 		c.gotBye(now, r, k.Bye)
 	}
 }
 
-// gotAttached: r serves from now on.
+// gotAttached makes r the serving route.
 func (c *core) gotAttached(now time.Duration, r *route, a *wire.Attached) {
 	if a.GetEpoch() < c.epoch || a.GetSession() != c.cfg.session {
 		if r == c.lookup.attempt {
@@ -187,7 +191,7 @@ func (c *core) gotAttached(now time.Duration, r *route, a *wire.Attached) {
 		return
 	}
 	c.book.trust(r.addr)
-	c.moved(now, a)
+	c.reportMove(now, a)
 	first := !c.attached
 	c.attached = true
 	if first {
@@ -213,31 +217,31 @@ func (c *core) gotAttached(now time.Duration, r *route, a *wire.Attached) {
 	} else if c.warm != nil && c.warm.epoch < c.epoch {
 		c.dropWarm()
 	}
-	// What has gone to the target while frozen is parked there: it is not sent
-	// twice. Everything else is.
+	// Requests sent to the target during the freeze are parked there, and need no
+	// resend.
 	if !(c.frozen && r.migration != 0) {
 		c.resend()
 	}
 	c.serving, c.lookup, c.goneAt = r, lookup{}, 0
 	c.frozen, c.frozenAt = false, 0
 	r.serving, r.migration = true, 0
-	c.heard(now)
-	c.foretold(now, a.GetSuccessor(), a.GetSpreadUs())
+	c.noteActivity(now)
+	c.setSuccessor(now, a.GetSuccessor(), a.GetSpreadUs())
 	if a.GetPivoted() {
 		c.act(action{kind: actSend, route: r.id, frame: &wire.ClientFrame{Kind: &wire.ClientFrame_Confirm{Confirm: &wire.Confirm{Epoch: c.epoch}}}})
 	}
 	if first {
 		c.act(action{kind: actReady})
 	}
-	c.missedAway(a)
-	c.seat(now)
-	c.tellPushes(now)
+	c.reportGapOnAttach(a)
+	c.admitCalls(now)
+	c.repeatPushAck(now)
 	c.sendLeave()
 }
 
-// moved reports a change of owner or epoch to the application, before the core
-// changes over.
-func (c *core) moved(now time.Duration, a *wire.Attached) {
+// reportMove reports a change of owner or epoch to the application. It must be
+// called before the core records the new owner.
+func (c *core) reportMove(now time.Duration, a *wire.Attached) {
 	if !c.attached || a.GetEpoch() == c.epoch && a.GetNode().GetId() == c.owner.GetId() {
 		return
 	}
@@ -256,7 +260,7 @@ func (c *core) moved(now time.Duration, a *wire.Attached) {
 func (c *core) gotRedirect(now time.Duration, r *route, d *wire.Redirect) {
 	owner := d.GetOwner()
 	c.book.learn(owner)
-	err := wire.Errorf(wire.Code_NOT_OWNER, "%s says that %s owns the session", r.addr, nodeAddr(owner))
+	err := wire.Errorf(wire.Code_NOT_OWNER, "%s redirected to the owner at %s", r.addr, nodeAddr(owner))
 	switch {
 	case r == c.warm:
 		c.lostWarm(now, true, false)
@@ -273,41 +277,41 @@ func (c *core) gotRedirect(now time.Duration, r *route, d *wire.Redirect) {
 		return
 	}
 	c.book.trust(r.addr)
-	if c.staysWithSlow(now, owner, d.GetEpoch()) {
+	if c.keepSlowOwner(now, owner, d.GetEpoch()) {
 		return
 	}
-	c.trustAnew(owner, d.GetEpoch())
+	c.trustNewOwner(owner, d.GetEpoch())
 	h.attempt = nil
 	h.lastErr = err
 	h.hops++
 	h.hint, h.via = owner, r.addr
 	c.act(action{kind: actDrop, route: r.id})
-	if c.stand.standing && nodeAddr(owner) == c.stand.route.addr {
-		c.waitStanding(now) // it is about to speak
+	if c.standby.standing && nodeAddr(owner) == c.standby.route.addr {
+		c.waitStanding(now) // the standby is about to receive Attached
 		return
 	}
-	// An owner who lately did not answer us, and may not be relayed to (yet), is
-	// asked for again after a pause: by then there may be another.
+	// If the owner is suspected and a relay is not allowed yet, look it up again
+	// after a pause: it may have been replaced by then.
 	if !c.cfg.relay && c.book.suspected(nodeAddr(owner), now) && !c.mayRelay(now, nodeAddr(owner)) {
 		h.hint = nil
 		h.hops = 0
 		h.round++
-		c.lookAgain(now, c.backoff(h.round, lookupMin, lookupMax))
+		c.scheduleLookup(now, c.backoff(h.round, lookupMin, lookupMax))
 	}
 	c.stepLookup(now)
 }
 
-// trustAnew ends the suspicion of a node that has become the owner since: what did not
-// answer was a former process of it. It does so once for an epoch, as the node may
-// be out of this client's reach.
-func (c *core) trustAnew(owner *wire.NodeInfo, epoch uint64) {
+// trustNewOwner clears the suspicion of a node that has become the owner since,
+// because it was a former process of the node that did not respond. It does so
+// once per epoch, as the node may be out of this client's reach.
+func (c *core) trustNewOwner(owner *wire.NodeInfo, epoch uint64) {
 	if c.attached && epoch > max(c.epoch, c.trusted) {
 		c.trusted = epoch
 		c.book.trust(nodeAddr(owner))
 	}
 }
 
-// gotBye: a node ends a stream, and says why.
+// gotBye handles a Bye, with which a node ends a stream.
 func (c *core) gotBye(now time.Duration, r *route, b *wire.Bye) {
 	err := wire.Errorf(b.GetCode(), "%s", b.GetMessage())
 	wait := time.Duration(min(b.GetRetryAfterUs(), uint64(time.Minute/time.Microsecond))) * time.Microsecond
@@ -317,21 +321,21 @@ func (c *core) gotBye(now time.Duration, r *route, b *wire.Bye) {
 	case r == c.serving:
 		c.byeServing(now, r, b, err, wait)
 	case wire.Succeeds(b.GetClusterId(), c.clusterID()):
-		c.refusedBySuccessor(now, r, b.GetClusterId(), err)
-	case b.GetCode().EndsSession() && c.takesAsEnd(r, b.GetCode()):
+		c.handleRestoredCluster(now, r, b.GetClusterId(), err)
+	case b.GetCode().EndsSession() && c.endsSession(r, b.GetCode()):
 		c.end(c.endErr(err))
 	case b.GetCode().RefusesCredentials():
 		if c.renewCredentials(now, err) {
 			c.failAttempt(now, err, 0, true)
 		}
-	case c.refusedForGood(r, err), !c.attached && b.GetCode() == wire.Code_TOO_MANY:
-		c.end(err) // TOO_MANY: as many clients as may be are attached
+	case c.isFinalRefusal(r, err), !c.attached && b.GetCode() == wire.Code_TOO_MANY:
+		c.end(err) // TOO_MANY: the session has its maximum of clients
 	case incompatible(err):
-		if why := c.replaced(now, r, err); why != nil {
+		if why := c.checkReplaced(now, r, err); why != nil {
 			c.end(why)
 			return
 		}
-		c.unanswered(now, err)
+		c.failUnanswered(now, err)
 	default:
 		if b.GetCode() == wire.Code_SHUTTING_DOWN {
 			c.book.suspect(r.addr, now+c.cfg.suspect)
@@ -344,15 +348,15 @@ func (c *core) gotBye(now time.Duration, r *route, b *wire.Bye) {
 	}
 }
 
-// takesAsEnd reports whether a final answer to an attempt is final here.
-func (c *core) takesAsEnd(r *route, code wire.Code) bool {
+// endsSession reports whether an attempt's refusal with a session-ending code
+// really ends this session.
+func (c *core) endsSession(r *route, code wire.Code) bool {
 	switch code {
 	case wire.Code_UNKNOWN_SESSION:
 		// While it is being opened, an Attach may come before the Open.
 		return c.attached || c.cfg.open == nil
 	case wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED:
-		// The same holds here; it is then a former session of that id that has
-		// ended.
+		// Likewise; the refusal is then about a former session with the same id.
 		return c.attached || c.cfg.open == nil || r.asOpen
 	}
 	return true
@@ -377,7 +381,7 @@ func (c *core) byeServing(now time.Duration, r *route, b *wire.Bye, err error, w
 }
 
 var (
-	errDetached = wire.Errorf(wire.Code_NOT_ATTACHED, "this client has left the session; resume it to go on")
+	errDetached = wire.Errorf(wire.Code_NOT_ATTACHED, "this client has left the session; resume it to continue")
 	errClosed   = wire.Errorf(wire.Code_SESSION_CLOSED, "the session was closed")
 )
 

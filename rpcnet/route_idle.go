@@ -2,20 +2,21 @@ package rpcnet
 
 import "time"
 
-// A session may be out of reach for hours: a phone is in a tunnel, or a cluster has no
-// majority. If nothing waits for it, its client asks less and less often. That spares the
-// phone's battery, and the nodes that are left.
+// A session may be out of reach for hours: a phone is in a tunnel, or a cluster
+// has no majority. While no call is pending, its client retries less and less
+// often. That spares the phone's battery, and the nodes that are left.
 const (
-	// idlePart is which part of its absence a session waits between two attempts, and
-	// idleMax the most that it does.
+	// An idle session waits 1/idlePart of its time without an owner between two
+	// attempts, and at most idleMax.
 	idlePart = 16
 	idleMax  = 5 * time.Second
-	// ttlPart is which part of its TTL it waits at most.
+	// It also waits at most 1/ttlPart of its TTL.
 	ttlPart = 8
 )
 
-// lookAgain has the next attempt come in wait, or later if no call waits.
-func (c *core) lookAgain(now, wait time.Duration) {
+// scheduleLookup schedules the next attempt after wait, or later if no call is
+// pending.
+func (c *core) scheduleLookup(now, wait time.Duration) {
 	h := &c.lookup
 	h.nextAt, h.callAt = now+wait, now+wait
 	if !c.attached || c.callWaits() {
@@ -28,8 +29,9 @@ func (c *core) lookAgain(now, wait time.Duration) {
 	h.nextAt = max(h.nextAt, now+idle/2+c.cfg.jitter(idle/2+1))
 }
 
-// lookNow is called when a call comes, which does not wait for longer than others would.
-func (c *core) lookNow(now time.Duration) {
+// expediteLookup cancels the extra delay of an idle session, because a call has
+// arrived.
+func (c *core) expediteLookup(now time.Duration) {
 	if h := &c.lookup; h.on && h.attempt == nil && 0 < h.callAt && h.callAt < h.nextAt {
 		h.nextAt = h.callAt
 		c.stepLookup(now)

@@ -14,7 +14,7 @@ func TestIdleSessionAsksLessOften(t *testing.T) {
 	attempts := 0
 	for end := s.now + time.Hour; s.now < end; {
 		for s.c.lookup.attempt == nil {
-			s.pass(max(s.c.wake()-s.now, ms))
+			s.pass(max(s.c.nextTick()-s.now, ms))
 		}
 		attempts++
 		s.undialled(s.c.lookup.attempt.id)

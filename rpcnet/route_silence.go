@@ -6,24 +6,24 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// A slow node is not a dead one. If clients left a busy node, another node
-// would get the same requests and more handshakes, and load would create load.
-// QUIC makes the difference: it acknowledges packets however long the answer
-// takes. So the client sends something and listens. A node that returns nothing
-// counts as lost after the usual time; one that acknowledges gets longer. (A
-// node that lives but cannot serve says so itself.) The client may also have
-// slept: its timers then fire before it has read what arrived. So a node is not
-// declared silent before the client has listened for a while.
+// The client distinguishes a slow node from a dead one. If clients left a busy
+// node, another node would get the same requests and more handshakes, and load
+// would create load. QUIC acknowledges packets however long the response takes,
+// so the client probes: it sends a frame and watches for packets. A node that
+// returns none counts as lost after the response timeout; a node that
+// acknowledges gets longer. (A live node that cannot serve sends an error.) If
+// the client has slept, its timers fire before it has read its socket, so a
+// node is never declared silent before a probe has had some time.
 const (
-	// listenPart of what counts as silence passes before the client listens, and
-	// again before it goes by what it heard.
-	listenPart = 4
-	// slowMax is how often a node that lives is let off, while the limit doubles.
+	// The client probes after 1/probePart of the response timeout, and waits as
+	// long again for packets.
+	probePart = 4
+	// slowMax is how often the timeout is extended for a node that is alive.
 	slowMax = 2
-	// slowSilences is how many silences an attempt is given longer, as often, and in a
-	// storm from the beginning.
+	// slowSilences is the length of an attempt's extension, in response timeouts.
+	// In a storm it is also the minimum first timeout.
 	slowSilences = 4
-	// rttsSilence round trips, as long as they were lately, are no silence.
+	// rttsSilence is the minimum timeout, in recent round trips.
 	rttsSilence = 4
 )
 
@@ -32,23 +32,24 @@ func (c *core) silenceLimit() time.Duration {
 	return max(c.cfg.silence<<c.quiet, rttsSilence*c.rtt(c.serving))
 }
 
-// quietAfter is when to look first whether the serving route is quiet. It is asked
-// with each request, and so goes without the round trip.
-func (c *core) quietAfter() time.Duration {
+// firstCheckDelay returns how soon after a request the serving route is first
+// checked for silence. It runs for each request, so it does not read the
+// round-trip time.
+func (c *core) firstCheckDelay() time.Duration {
 	limit := c.cfg.silence << c.quiet
 	switch {
-	case c.cfg.hears != nil:
-		return limit / listenPart
-	case c.stand.next != nil && c.stand.route == nil:
+	case c.cfg.gotPackets != nil:
+		return limit / probePart
+	case c.standby.next != nil && c.standby.route == nil:
 		return limit / 2
 	}
 	return limit
 }
 
-// answerLimit is how long an attempt may be without an answer.
-func (c *core) answerLimit(now time.Duration, r *route) time.Duration {
-	limit := c.cfg.silence << min(c.lookup.round, quietMax)
-	if c.inStorm(now) > 0 {
+// attemptTimeout returns how long an attempt waits for a response.
+func (c *core) attemptTimeout(now time.Duration, r *route) time.Duration {
+	limit := c.cfg.silence << min(c.lookup.round, silenceDoublingsMax)
+	if c.stormWindow(now) > 0 {
 		limit = max(limit, slowSilences*c.cfg.silence)
 	}
 	return max(limit, rttsSilence*c.rtt(r))
@@ -62,16 +63,16 @@ func (c *core) rtt(r *route) time.Duration {
 	return c.cfg.rtt(r.id)
 }
 
-func (c *core) heard(now time.Duration) { c.lastHeard = now }
+func (c *core) noteActivity(now time.Duration) { c.lastActivity = now }
 
-// quietSince is since when nothing was heard on the serving route that should have
-// been: since the oldest request that is out, or since the freeze.
+// quietSince returns since when the serving route has owed a response and sent
+// nothing: since the oldest request in flight, the freeze or the last frame.
 func (c *core) quietSince() (since time.Duration, ok bool) {
 	if c.serving == nil || c.lookup.on {
 		return 0, false
 	}
 	since, ok = c.waitingSince()
-	return max(since, c.lastHeard), ok
+	return max(since, c.lastActivity), ok
 }
 
 func (c *core) waitingSince() (since time.Duration, ok bool) {
@@ -86,76 +87,77 @@ func (c *core) waitingSince() (since time.Duration, ok bool) {
 	return since, ok
 }
 
-// waitingLong reports whether a request is still out that was sent before the
-// lookup began.
+// waitingLong reports whether the serving route has owed a response, and sent
+// nothing, for silenceLimit.
 func (c *core) waitingLong(now time.Duration) bool {
 	since, ok := c.waitingSince()
-	return ok && max(since, c.lastHeard)+c.silenceLimit() <= now
+	return ok && max(since, c.lastActivity)+c.silenceLimit() <= now
 }
 
-// tickSilence looks whether the serving route has fallen silent, and returns when
-// to look again.
+// tickSilence starts a lookup if the serving route has timed out. It returns
+// when it is next due.
 func (c *core) tickSilence(now time.Duration) (due time.Duration) {
 	since, ok := c.quietSince()
 	if !ok {
 		return 0
 	}
-	due = c.tickListen(now, since)
-	if at := max(since+c.silenceLimit(), c.heardBy(since)); at > now {
+	due = c.tickProbe(now, since)
+	if at := max(since+c.silenceLimit(), c.probeDeadline(since)); at > now {
 		return minDue(due, at)
 	}
-	slow := c.slow(since) && c.quiet < slowMax
-	c.quiet = min(c.quiet+1, quietMax)
-	c.lastHeard = now
+	slow := c.isSlow(since) && c.quiet < slowMax
+	c.quiet = min(c.quiet+1, silenceDoublingsMax)
+	c.lastActivity = now
 	if slow {
-		return now + c.silenceLimit()/listenPart
+		return now + c.silenceLimit()/probePart
 	}
 	avoid := c.serving.addr
 	if c.serving.relay {
-		avoid = "" // it is the owner behind it that is silent
+		avoid = "" // the silent node is the owner behind the relay
 	}
-	wait := max(0, c.slot()-c.cfg.silence/2) // when the successor's turn comes
-	if c.stand.route != nil {
-		wait = 0 // it is past
+	wait := max(0, c.slot()-c.cfg.silence/2) // this client's slot in the reconnect window
+	if c.standby.route != nil {
+		wait = 0 // the slot has passed
 	}
 	c.startLookup(now, nil, wait, avoid)
 	return 0
 }
 
-// listens reports whether what is heard on the serving route is the owner. Through
-// a relay it is not, and while frozen it is another that has to answer.
-func (c *core) listens() bool { return c.cfg.hears != nil && !c.serving.relay && !c.frozen }
+// canProbe reports whether packets on the serving route show that the awaited
+// node is alive. They do not through a relay, or during a freeze, when the
+// target must respond.
+func (c *core) canProbe() bool { return c.cfg.gotPackets != nil && !c.serving.relay && !c.frozen }
 
-// tickListen listens once on the serving route, which has been quiet.
-func (c *core) tickListen(now, since time.Duration) (due time.Duration) {
-	if !c.listens() || c.listenedAt > since {
+// tickProbe probes the serving route, once per period of silence.
+func (c *core) tickProbe(now, since time.Duration) (due time.Duration) {
+	if !c.canProbe() || c.probedAt > since {
 		return 0
 	}
-	if at := since + c.silenceLimit()/listenPart; at > now {
+	if at := since + c.silenceLimit()/probePart; at > now {
 		return at
 	}
-	c.listenedAt = now
-	c.act(action{kind: actListen, route: c.serving.id})
+	c.probedAt = now
+	c.act(action{kind: actProbe, route: c.serving.id})
 	c.sendAck()
 	return 0
 }
 
-// heardBy is when to go by what is heard, 0: at any time.
-func (c *core) heardBy(since time.Duration) time.Duration {
-	if !c.listens() || c.listenedAt <= since {
+// probeDeadline returns when the probe's result may be used; 0: at any time.
+func (c *core) probeDeadline(since time.Duration) time.Duration {
+	if !c.canProbe() || c.probedAt <= since {
 		return 0
 	}
-	return c.listenedAt + c.silenceLimit()/listenPart
+	return c.probedAt + c.silenceLimit()/probePart
 }
 
-// slow reports whether the serving route leads to a node that lives, though it has
-// been quiet.
-func (c *core) slow(since time.Duration) bool {
-	return c.listens() && c.listenedAt > since && c.cfg.hears(c.serving.id)
+// isSlow reports whether the probe has shown that the silent node on the
+// serving route is alive.
+func (c *core) isSlow(since time.Duration) bool {
+	return c.canProbe() && c.probedAt > since && c.cfg.gotPackets(c.serving.id)
 }
 
-// tickAttempt ends an attempt that had no answer, unless the node lives, and
-// returns when to look again.
+// tickAttempt ends an attempt that has timed out, unless its node is alive. It
+// returns when it is next due.
 func (c *core) tickAttempt(now time.Duration) (due time.Duration) {
 	r := c.lookup.attempt
 	switch {
@@ -163,26 +165,25 @@ func (c *core) tickAttempt(now time.Duration) (due time.Duration) {
 		return 0
 	case r.deadline > now:
 		return r.deadline
-	case r.let < slowMax && (now-r.deadline > c.cfg.silence/listenPart || !r.relay && c.cfg.hears != nil && c.cfg.hears(r.id)):
-		r.let++
+	case r.extensions < slowMax && (now-r.deadline > c.cfg.silence/probePart || !r.relay && c.cfg.gotPackets != nil && c.cfg.gotPackets(r.id)):
+		r.extensions++
 		r.deadline = now + slowSilences*c.cfg.silence
-		c.act(action{kind: actListen, route: r.id})
+		c.act(action{kind: actProbe, route: r.id})
 		return r.deadline
 	}
 	r.silent = true
-	c.unanswered(now, wire.Errorf(wire.Code_UNAVAILABLE, "%s did not answer in time", r.addr))
+	c.failUnanswered(now, wire.Errorf(wire.Code_UNAVAILABLE, "%s did not answer in time", r.addr))
 	return 0
 }
 
-// staysWithSlow ends a lookup that has found the owner to be the node which has the
-// requests already, and lives: its handlers are slow. It reports whether it did. The
-// owner would run a query from its beginning for a client that attaches again, so
-// one that takes longer than the client's patience would never be answered. It does
-// not run a write twice, so where one waits the client attaches again, in case the
-// owner has lost it.
-func (c *core) staysWithSlow(now time.Duration, owner *wire.NodeInfo, epoch uint64) bool {
+// keepSlowOwner ends the lookup, and reports true, if it has found that the
+// owner is the live node on the serving route: its handlers are just slow.
+// Attaching again would restart queries, so a query that takes longer than the
+// timeout would never complete. Writes never run twice, so with a pending write
+// the client does attach again, in case the owner has lost it.
+func (c *core) keepSlowOwner(now time.Duration, owner *wire.NodeInfo, epoch uint64) bool {
 	r := c.serving
-	if r == nil || nodeAddr(owner) != r.addr || epoch != c.epoch || !c.listens() || !c.cfg.hears(r.id) {
+	if r == nil || nodeAddr(owner) != r.addr || epoch != c.epoch || !c.canProbe() || !c.cfg.gotPackets(r.id) {
 		return false
 	}
 	for _, p := range c.order {
@@ -191,8 +192,8 @@ func (c *core) staysWithSlow(now time.Duration, owner *wire.NodeInfo, epoch uint
 		}
 	}
 	c.act(action{kind: actDrop, route: c.lookup.attempt.id})
-	c.lookup, c.goneAt, c.lastHeard = lookup{}, 0, now
+	c.lookup, c.goneAt, c.lastActivity = lookup{}, 0, now
 	c.planStandby(now, standbyWithin)
-	c.due = minDue(c.due, now+c.silenceLimit()/listenPart)
+	c.due = minDue(c.due, now+c.silenceLimit()/probePart)
 	return true
 }

@@ -9,11 +9,11 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// listening is foretold with a client that listens; lives says which of the nodes
+// listening is withSuccessor with a client that listens; lives says which of the nodes
 // at the ends of routes live.
 func listening(t *testing.T, spread time.Duration, lives map[int]bool) *script {
 	t.Helper()
-	return foretold(t, spread, func(c *coreConfig) { c.hears = func(route int) bool { return lives[route] } })
+	return withSuccessor(t, spread, func(c *coreConfig) { c.gotPackets = func(route int) bool { return lives[route] } })
 }
 
 // A node that is dead is left as soon as it is silent.
@@ -83,7 +83,7 @@ func TestSlowAttemptGoesOn(t *testing.T) {
 
 // Long round trips are no silence.
 func TestSilenceIsLongerThanRoundTrips(t *testing.T) {
-	s := foretold(t, 0, func(c *coreConfig) { c.rtt = func(int) time.Duration { return 600 * ms } })
+	s := withSuccessor(t, 0, func(c *coreConfig) { c.rtt = func(int) time.Duration { return 600 * ms } })
 	s.write("w1")
 	s.want(s.pass(1199*ms), "")
 	s.want(s.pass(ms), "dial 2 b:1 attach standby")
@@ -98,15 +98,15 @@ func TestSilenceIsLongerThanRoundTrips(t *testing.T) {
 // A storm is turned away again and again by a node that is well, and goes nowhere
 // else: over the longer, the more they are.
 func TestStormComesAgainToTheSuccessor(t *testing.T) {
-	s := foretold(t, 20*time.Second, nil)
+	s := withSuccessor(t, 20*time.Second, nil)
 	s.want(s.lost(1), "drop 1\ndial 2 b:1 attach standby")
 	waits := []time.Duration{}
 	for route := 2; route < 12; route++ {
 		at := s.now
-		s.c.lost(s.now, route, wire.Errorf(wire.Code_OVERLOADED, "refused"), false)
+		s.c.handleLost(s.now, route, wire.Errorf(wire.Code_OVERLOADED, "refused"), false)
 		s.want(s.trace(), lines("attempt b:1 overloaded", "drop "+strconv.Itoa(route)))
 		for s.trace() == "" {
-			s.now = s.c.wake()
+			s.now = s.c.nextTick()
 			s.c.tick(s.now)
 			if len(s.c.actions) > 0 {
 				s.want(s.trace(), "dial "+strconv.Itoa(route+1)+" b:1 attach standby")

@@ -10,18 +10,19 @@ const (
 	// standbyWithin spreads the streams to a new successor over time: it is new
 	// for all sessions of a node, and no request waits for them.
 	standbyWithin = 500 * time.Millisecond
-	// standbyAgainMin and standbyAgainMax bound the wait before a stream that the
-	// successor did not take, or lost, is made again.
+	// standbyAgainMin and standbyAgainMax bound the wait before a refused or
+	// broken standby stream is opened again.
 	standbyAgainMin = 500 * time.Millisecond
 	standbyAgainMax = 30 * time.Second
-	// stormSilences is how many silences a storm is given after it has spread.
+	// stormSilences is how many response timeouts a storm may last after its
+	// reconnect window.
 	stormSilences = 4
-	// busyTries is how often a successor that refuses clients is asked before
-	// another node is. In a reconnect storm refusals are frequent, and continue
-	// for stormBusy and twice as long as the return was to be spread.
+	// busyTries is how often an overloaded successor is tried before another
+	// node. In a reconnect storm refusals are frequent, so it is tried for
+	// stormBusy plus twice the reconnect window.
 	busyTries = 6
 	stormBusy = 20 * time.Second
-	// spreadMax bounds what a node may ask for.
+	// spreadMax bounds the reconnect window that a node may announce.
 	spreadMax = time.Minute
 )
 
@@ -36,61 +37,64 @@ const (
 // Nothing depends on it. The owner lookup runs beside it.
 type standby struct {
 	next     *wire.NodeInfo // the successor, nil: none is known
-	spread   time.Duration  // over how long the owner's clients are to come there
-	storm    time.Duration  // over how long the storm comes that this client is one of
-	stormEnd time.Duration  // when it is over
+	spread   time.Duration  // the reconnect window that the owner announced
+	storm    time.Duration  // the reconnect window of the current storm
+	stormEnd time.Duration  // when that storm ends
 	route    *route
-	standing bool          // its node has taken us in
-	late     bool          // it was made because of a silence, and goes with it
-	at       time.Duration // when to make it, 0: it is there, or not wanted
+	standing bool          // the successor has accepted the stream
+	late     bool          // opened because of a silence, and closed when that ends
+	at       time.Duration // when to open it; 0: it is open, or not wanted
 	fails    int
 }
 
-// slot is this client's place among all that lose the owner together.
+// slot returns this client's delay within the reconnect window.
 func (c *core) slot() time.Duration {
-	return time.Duration(c.cfg.slot * float64(c.stand.spread))
+	return time.Duration(c.cfg.slot * float64(c.standby.spread))
 }
 
-// slotUnlessStanding is slot, or nothing for who has a connection already.
+// slotUnlessStanding is slot, or 0 if the standby stream is already
+// established.
 func (c *core) slotUnlessStanding() time.Duration {
-	if c.stand.route != nil && c.stand.standing {
+	if c.standby.route != nil && c.standby.standing {
 		return 0
 	}
 	return c.slot()
 }
 
-// inStorm returns over how long this client's return is spread in a reconnect
-// storm, or would be if it lost its owner now; 0: there is none. The storm does
-// not end with the first successor, which has few clients yet: a client that
-// loses the connection to the successor meets the same nodes as the others.
-func (c *core) inStorm(now time.Duration) time.Duration {
-	if s := &c.stand; now < s.stormEnd {
+// stormWindow returns the reconnect window of the current storm, or the window
+// that would apply if the owner were lost now; 0 means none. A storm's window
+// still applies after attaching to the successor, which has few clients yet: a
+// client that loses the successor competes with the same crowd.
+func (c *core) stormWindow(now time.Duration) time.Duration {
+	if s := &c.standby; now < s.stormEnd {
 		return max(s.spread, s.storm)
 	}
-	return c.stand.spread
+	return c.standby.spread
 }
 
-// joinStorm notes that the owner was lost, with all its clients.
+// joinStorm records that a reconnect storm has begun: all clients of the owner
+// have lost it.
 func (c *core) joinStorm(now time.Duration) {
-	if s := &c.stand; s.spread > 0 {
-		s.storm = c.inStorm(now)
+	if s := &c.standby; s.spread > 0 {
+		s.storm = c.stormWindow(now)
 		s.stormEnd = now + 2*s.storm + stormBusy
 	}
 }
 
-// crowded reports whether no other node may be asked at present: many clients
-// have lost the owner together, and this one is on its way to the successor. A
-// connection to a third node would double the load.
-func (c *core) crowded(now time.Duration) bool {
-	s := &c.stand
-	spread := c.inStorm(now)
+// awaitsSuccessor reports whether attempts at other nodes must wait, because
+// this client is connecting to the successor during a storm. A connection to a
+// third node would double the load.
+func (c *core) awaitsSuccessor(now time.Duration) bool {
+	s := &c.standby
+	spread := c.stormWindow(now)
 	return spread > 0 && s.route != nil && (!s.standing || c.lookup.round > 0) &&
 		now < c.goneAt+spread+stormSilences*c.cfg.silence
 }
 
-// foretold takes what the owner says of its end.
-func (c *core) foretold(now time.Duration, next *wire.NodeInfo, spreadUS uint64) {
-	s := &c.stand
+// setSuccessor records the successor and reconnect window that the owner
+// announced.
+func (c *core) setSuccessor(now time.Duration, next *wire.NodeInfo, spreadUS uint64) {
+	s := &c.standby
 	s.spread = time.Duration(min(spreadUS, uint64(spreadMax/time.Microsecond))) * time.Microsecond
 	s.next = nil
 	if nodeAddr(next) != "" && !c.cfg.relay {
@@ -104,9 +108,10 @@ func (c *core) foretold(now time.Duration, next *wire.NodeInfo, spreadUS uint64)
 	c.planStandby(now, standbyWithin)
 }
 
-// planStandby has the stream made within a while, if it is wanted and not there.
+// planStandby schedules the standby stream for a random time up to within from
+// now, if it is wanted and missing.
 func (c *core) planStandby(now, within time.Duration) {
-	s := &c.stand
+	s := &c.standby
 	if !c.cfg.standby || s.next == nil || s.route != nil {
 		s.at = 0
 		return
@@ -115,9 +120,10 @@ func (c *core) planStandby(now, within time.Duration) {
 	c.due = minDue(c.due, s.at)
 }
 
-// tickStandby makes the stream when its time has come, and returns when that is.
+// tickStandby opens the standby stream when it is due, or when the owner is
+// silent. It returns when it is next due.
 func (c *core) tickStandby(now time.Duration) (due time.Duration) {
-	s := &c.stand
+	s := &c.standby
 	if r := s.route; r != nil && !s.standing && r.deadline > 0 {
 		if r.deadline > now {
 			return r.deadline
@@ -126,47 +132,48 @@ func (c *core) tickStandby(now time.Duration) (due time.Duration) {
 	}
 	if s.route == nil && s.at == 0 && s.next != nil && s.fails == 0 && c.serving != nil && !c.lookup.on {
 		if since, ok := c.waitingSince(); ok {
-			since = max(since, c.lastHeard)
-			c.tickListen(now, since)
-			if at := max(since+c.silenceLimit()/2+c.slot(), c.heardBy(since)); at > now {
+			since = max(since, c.lastActivity)
+			c.tickProbe(now, since)
+			if at := max(since+c.silenceLimit()/2+c.slot(), c.probeDeadline(since)); at > now {
 				return at
 			}
-			if c.slow(since) {
+			if c.isSlow(since) {
 				return 0
 			}
 			s.late = true
 			c.joinStorm(now)
-			c.goStandby(now)
+			c.openStandby(now)
 			return 0
 		}
 	}
 	if s.at > 0 && s.at <= now {
-		c.goStandby(now)
+		c.openStandby(now)
 	}
 	return s.at
 }
 
-// goStandby opens the stream.
-func (c *core) goStandby(now time.Duration) {
-	s := &c.stand
+// openStandby opens the standby stream.
+func (c *core) openStandby(now time.Duration) {
+	s := &c.standby
 	s.at, s.standing = 0, false
 	s.route = c.newRoute(nodeAddr(s.next), false)
 	a := c.attachReq(false, "")
 	a.Standby = true
-	c.act(action{kind: actDial, route: s.route.id, addr: s.route.addr, storm: c.inStorm(now), frame: &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: a}}})
+	c.act(action{kind: actDial, route: s.route.id, addr: s.route.addr, storm: c.stormWindow(now), frame: &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: a}}})
 }
 
 func (c *core) dropStandby() {
-	s := &c.stand
+	s := &c.standby
 	if s.route != nil {
 		c.act(action{kind: actDrop, route: s.route.id})
 	}
 	s.route, s.standing, s.late = nil, false, false
 }
 
-// answered ends a stream that was made because of a silence: it was none.
-func (c *core) answered() {
-	s := &c.stand
+// endSilence closes a standby stream that was opened because of a silence, now
+// that a response has arrived.
+func (c *core) endSilence() {
+	s := &c.standby
 	if c.lookup.on || !s.late && s.fails == 0 {
 		return
 	}
@@ -178,22 +185,22 @@ func (c *core) answered() {
 	}
 }
 
-// stands makes an attempt at the successor, which has found an owner in office,
-// the stream that waits there. The owner is tried, unless it is the one that does
-// not answer.
-func (c *core) stands(now time.Duration, r *route, f *wire.Standing) {
-	s, h := &c.stand, &c.lookup
+// gotStanding turns an attempt at the successor, which reports a valid owner,
+// into the standby stream. The lookup then tries that owner, unless it is
+// unresponsive.
+func (c *core) gotStanding(now time.Duration, r *route, f *wire.Standing) {
+	s, h := &c.standby, &c.lookup
 	c.book.trust(r.addr)
 	c.book.learn(f.GetOwner())
-	if c.staysWithSlow(now, f.GetOwner(), f.GetEpoch()) {
+	if c.keepSlowOwner(now, f.GetOwner(), f.GetEpoch()) {
 		return
 	}
-	c.dropStandby() // one that was dialled beside the attempt
+	c.dropStandby() // a standby stream dialled in parallel with the attempt
 	s.route, s.standing, s.late, s.at, s.fails = r, true, !c.cfg.standby, 0, 0
 	h.attempt = nil
-	c.trustAnew(f.GetOwner(), f.GetEpoch())
+	c.trustNewOwner(f.GetOwner(), f.GetEpoch())
 	addr := nodeAddr(f.GetOwner())
-	speaks := addr == r.addr && f.GetEpoch() > c.epoch // it is the owner now, and is taking us in
+	speaks := addr == r.addr && f.GetEpoch() > c.epoch // the successor is the owner now, and will send Attached
 	if speaks || addr == "" || addr == h.avoid || f.GetEpoch() < c.epoch || c.book.suspected(addr, now) {
 		c.waitStanding(now)
 		return
@@ -203,18 +210,19 @@ func (c *core) stands(now time.Duration, r *route, f *wire.Standing) {
 	c.stepLookup(now)
 }
 
-// waitStanding has the lookup wait for the successor's word, and go on after a while.
+// waitStanding pauses the lookup to give the successor time to respond on the
+// standby stream.
 func (c *core) waitStanding(now time.Duration) {
 	h := &c.lookup
 	h.hint, h.hops = nil, 0
 	h.round++
-	c.lookAgain(now, c.backoff(h.round, c.cfg.silence/2, c.cfg.silence))
+	c.scheduleLookup(now, c.backoff(h.round, c.cfg.silence/2, c.cfg.silence))
 	c.stepLookup(now)
 }
 
-// lostStandby is for a stream that broke, or was not taken.
+// lostStandby handles a standby stream that broke or was refused.
 func (c *core) lostStandby(now time.Duration, err error) {
-	s := &c.stand
+	s := &c.standby
 	c.act(action{kind: actAttempt, attempt: Attempt{Addr: s.route.addr, Err: err}})
 	c.dropStandby()
 	s.fails++
@@ -225,9 +233,9 @@ func (c *core) lostStandby(now time.Duration, err error) {
 	}
 }
 
-// standbyFrame takes a frame from the successor.
-func (c *core) standbyFrame(now time.Duration, r *route, f *wire.ServerFrame) {
-	s := &c.stand
+// handleStandbyFrame handles a frame from the successor.
+func (c *core) handleStandbyFrame(now time.Duration, r *route, f *wire.ServerFrame) {
+	s := &c.standby
 	switch k := f.Kind.(type) {
 	case *wire.ServerFrame_Standing:
 		s.standing, s.fails = true, 0
@@ -250,7 +258,7 @@ func (c *core) standbyFrame(now time.Duration, r *route, f *wire.ServerFrame) {
 // the session: the owner may be dead, and so never report it. A refusal of the credentials means
 // that the successor has become the owner.
 func (c *core) standbyBye(now time.Duration, err *wire.Error) {
-	successor := c.stand.next
+	successor := c.standby.next
 	c.lostStandby(now, err)
 	switch {
 	case err.Code.EndsSession():
@@ -260,16 +268,16 @@ func (c *core) standbyBye(now time.Duration, err *wire.Error) {
 	}
 }
 
-// standbyRedirect: the owner was lost, and another than the successor took its
-// place. While a move is under way the client knows better.
+// standbyRedirect handles a redirect from the successor: the owner was lost,
+// and a third node has replaced it. It is ignored during a move.
 func (c *core) standbyRedirect(now time.Duration, r *route, d *wire.Redirect) {
 	owner := d.GetOwner()
 	c.book.learn(owner)
-	c.lostStandby(now, wire.Errorf(wire.Code_NOT_OWNER, "%s says that %s owns the session", r.addr, nodeAddr(owner)))
+	c.lostStandby(now, wire.Errorf(wire.Code_NOT_OWNER, "%s redirected to the owner at %s", r.addr, nodeAddr(owner)))
 	if d.GetEpoch() <= c.epoch || c.warm != nil {
 		return
 	}
-	c.trustAnew(owner, d.GetEpoch())
+	c.trustNewOwner(owner, d.GetEpoch())
 	if !c.lookup.on {
 		c.startLookup(now, owner, 0, "")
 		return
@@ -277,7 +285,7 @@ func (c *core) standbyRedirect(now time.Duration, r *route, d *wire.Redirect) {
 	h := &c.lookup
 	if h.attempt != nil {
 		if h.attempt.addr == nodeAddr(owner) && !h.attempt.relay {
-			return // it is being asked
+			return // already being tried
 		}
 		c.act(action{kind: actDrop, route: h.attempt.id})
 		h.attempt = nil
@@ -286,18 +294,18 @@ func (c *core) standbyRedirect(now time.Duration, r *route, d *wire.Redirect) {
 	c.stepLookup(now)
 }
 
-// chooseSuccessor returns the node to ask first, or "": the successor, which
+// chooseSuccessor returns the node to try first, or "": the successor, which
 // also relays to the owner in case only this client has lost it. If a stream to
 // the successor stands by, nothing else is sent to it: two attachments of one
 // client would displace each other.
 func (c *core) chooseSuccessor(now time.Duration) (addr string, relay bool, relayTo string) {
-	s, h := &c.stand, &c.lookup
+	s, h := &c.standby, &c.lookup
 	addr = nodeAddr(s.next)
 	switch {
 	case addr == "" || c.book.suspected(addr, now) || s.route != nil && !s.standing:
 		return "", false, ""
-	case h.busy && !s.standing && (h.round < busyTries || now < c.goneAt+2*c.inStorm(now)+stormBusy):
-		return addr, false, "" // it takes the session, so other nodes would send us there
+	case h.busy && !s.standing && (h.round < busyTries || now < c.goneAt+2*c.stormWindow(now)+stormBusy):
+		return addr, false, "" // other nodes would only redirect to it
 	case s.standing && h.round == 0:
 		return addr, true, c.owner.GetId()
 	case !s.standing && h.round == 0:

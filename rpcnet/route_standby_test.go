@@ -26,9 +26,9 @@ func foretoldFrame(node string, epoch uint64, successor string, spread time.Dura
 	return f
 }
 
-// foretold is a script whose core is attached at a, epoch 5, on route 1, and
+// withSuccessor is a script whose core is attached at a, epoch 5, on route 1, and
 // knows b as the successor.
-func foretold(t *testing.T, spread time.Duration, edit func(*coreConfig)) *script {
+func withSuccessor(t *testing.T, spread time.Duration, edit func(*coreConfig)) *script {
 	t.Helper()
 	s := newScript(t, edit)
 	s.want(s.start(), "dial 1 a:1 attach fresh")
@@ -37,10 +37,10 @@ func foretold(t *testing.T, spread time.Duration, edit func(*coreConfig)) *scrip
 	return s
 }
 
-// standingBy is foretold with a stream that stands by at b, route 2.
+// standingBy is withSuccessor with a stream that stands by at b, route 2.
 func standingBy(t *testing.T) *script {
 	t.Helper()
-	s := foretold(t, 0, func(c *coreConfig) { c.standby = true })
+	s := withSuccessor(t, 0, func(c *coreConfig) { c.standby = true })
 	s.want(s.pass(ms), "dial 2 b:1 attach standby")
 	s.opened(2)
 	s.want(s.frame(2, standingFrame()), "")
@@ -135,7 +135,7 @@ func TestStandbyFollowsTheSuccessor(t *testing.T) {
 }
 
 func TestStandbyStaysAcrossAMove(t *testing.T) {
-	s := foretold(t, 0, func(c *coreConfig) { c.standby = true })
+	s := withSuccessor(t, 0, func(c *coreConfig) { c.standby = true })
 	s.frame(1, successorFrame("c", 0))
 	s.want(s.pass(ms), "dial 2 c:1 attach standby")
 	s.frame(2, standingFrame())
@@ -151,7 +151,7 @@ func TestStandbyStaysAcrossAMove(t *testing.T) {
 // Without standby the successor is asked after half a silence, while the owner
 // may still answer; if it does, that was all.
 func TestSecondNodeIsAskedAfterAShortSilence(t *testing.T) {
-	s := foretold(t, 0, nil)
+	s := withSuccessor(t, 0, nil)
 	s.want(s.pass(time.Minute), "")
 	s.write("w1")
 	s.want(s.pass(499*ms), "")
@@ -170,7 +170,7 @@ func TestSecondNodeIsAskedAfterAShortSilence(t *testing.T) {
 
 // A successor that does not answer is asked once, and the lookup looks elsewhere.
 func TestSecondNodeThatIsDownIsNotAskedAgainAndAgain(t *testing.T) {
-	s := foretold(t, 0, nil)
+	s := withSuccessor(t, 0, nil)
 	s.write("w1")
 	s.want(s.pass(500*ms), "dial 2 b:1 attach standby")
 	s.want(s.undialled(2), "attempt b:1 unavailable\ndrop 2")
@@ -184,25 +184,25 @@ func TestSecondNodeThatIsDownIsNotAskedAgainAndAgain(t *testing.T) {
 func TestSlots(t *testing.T) {
 	slotted := func(c *coreConfig) { c.slot = 0.5 }
 	t.Run("silence", func(t *testing.T) {
-		s := foretold(t, 4*time.Second, slotted)
+		s := withSuccessor(t, 4*time.Second, slotted)
 		s.write("w1")
 		s.want(s.pass(2499*ms), "")
 		s.want(s.pass(ms), "dial 2 b:1 attach standby")
 	})
 	t.Run("lost", func(t *testing.T) {
-		s := foretold(t, 4*time.Second, slotted)
+		s := withSuccessor(t, 4*time.Second, slotted)
 		s.want(s.lost(1), "drop 1")
 		s.want(s.pass(1999*ms), "")
 		s.want(s.pass(ms), "dial 2 b:1 attach standby")
 	})
 	t.Run("shutting down", func(t *testing.T) {
-		s := foretold(t, 4*time.Second, slotted)
+		s := withSuccessor(t, 4*time.Second, slotted)
 		s.want(s.frame(1, byeFrame(wire.Code_SHUTTING_DOWN)), "drop 1")
 		s.want(s.pass(1999*ms), "")
 		s.want(s.pass(ms), "dial 2 b:1 attach standby")
 	})
 	t.Run("one session only", func(t *testing.T) { // others of the node live
-		s := foretold(t, 4*time.Second, slotted)
+		s := withSuccessor(t, 4*time.Second, slotted)
 		s.want(s.frame(1, byeFrame(wire.Code_RETRY)), "drop 1\ndial 2 b:1 attach standby")
 	})
 }
@@ -210,7 +210,7 @@ func TestSlots(t *testing.T) {
 // In a reconnect storm no client asks a second node while the first may still
 // answer: that would double the load. The rule ends after a while.
 func TestStormAsksOneNodeOnly(t *testing.T) {
-	s := foretold(t, 2*time.Second, func(c *coreConfig) { c.slot = 0.25 })
+	s := withSuccessor(t, 2*time.Second, func(c *coreConfig) { c.slot = 0.25 })
 	s.write("w1")
 	s.want(s.pass(time.Second), "dial 2 b:1 attach standby")
 	s.want(s.pass(2*time.Second), "") // the dial takes long
@@ -225,7 +225,7 @@ func TestStormAsksOneNodeOnly(t *testing.T) {
 // The storm of an owner that was lost is not over because its successor, which has
 // few clients yet, foretells none.
 func TestStormOutlastsTheSuccessorsWord(t *testing.T) {
-	s := foretold(t, 4*time.Second, nil)
+	s := withSuccessor(t, 4*time.Second, nil)
 	s.write("w1")
 	s.want(s.lost(1), "drop 1\ndial 2 b:1 attach standby")
 	s.opened(2)
@@ -235,14 +235,14 @@ func TestStormOutlastsTheSuccessorsWord(t *testing.T) {
 	s.want(s.pass(3999*ms), "") // c may take longer than alone
 	s.want(s.pass(ms), "attempt c:1 unavailable\ndrop 3 silent\ndial 4 a:1 attach")
 	s.pass(8*time.Second + stormBusy)
-	if d := s.c.inStorm(s.now); d != 0 {
+	if d := s.c.stormWindow(s.now); d != 0 {
 		t.Errorf("it is a storm of %v after all", d)
 	}
 }
 
 // An attempt at the successor while the owner is still in office waits there.
 func TestAttemptStandsBy(t *testing.T) {
-	s := foretold(t, 0, nil)
+	s := withSuccessor(t, 0, nil)
 	s.write("w1")
 	s.want(s.lost(1), "drop 1\ndial 2 b:1 attach standby")
 	s.opened(2)
@@ -258,7 +258,7 @@ func TestAttemptStandsBy(t *testing.T) {
 
 // One that lost the owner for another reason than its end finds it there.
 func TestAttemptFindsTheOwnerInOffice(t *testing.T) {
-	s := foretold(t, 0, nil)
+	s := withSuccessor(t, 0, nil)
 	s.write("w1")
 	s.want(s.frame(1, byeFrame(wire.Code_RETRY)), "drop 1\ndial 2 b:1 attach standby")
 	s.opened(2)
@@ -274,7 +274,7 @@ func TestAttemptFindsTheOwnerInOffice(t *testing.T) {
 // A successor that owns the session already says so, and speaks next: a second
 // attachment there would displace the one that it is making.
 func TestAttemptFindsTheSuccessorInOffice(t *testing.T) {
-	s := foretold(t, 0, nil)
+	s := withSuccessor(t, 0, nil)
 	s.write("w1")
 	s.want(s.lost(1), "drop 1\ndial 2 b:1 attach standby")
 	s.opened(2)
@@ -315,9 +315,9 @@ func TestLookupDoesNotStickToTheDead(t *testing.T) {
 // A refusal because many come at once is no sign of death: the node is asked
 // again, later.
 func TestCrowdedNodeIsAskedAgain(t *testing.T) {
-	s := foretold(t, 0, func(c *coreConfig) { c.book = newBook([]string{"a:1"}, 1); c.book.learn(testNode("b")) })
+	s := withSuccessor(t, 0, func(c *coreConfig) { c.book = newBook([]string{"a:1"}, 1); c.book.learn(testNode("b")) })
 	s.want(s.lost(1), "drop 1\ndial 2 b:1 attach standby")
-	s.c.lost(s.now, 2, wire.Errorf(wire.Code_OVERLOADED, "refused"), false)
+	s.c.handleLost(s.now, 2, wire.Errorf(wire.Code_OVERLOADED, "refused"), false)
 	s.want(s.trace(), "attempt b:1 overloaded\ndrop 2")
 	if s.c.book.suspected("b:1", s.now) {
 		t.Error("a node that is crowded is taken for dead")

@@ -10,27 +10,28 @@ import (
 )
 
 const (
-	// strangerSilences is for how many silences all known nodes must have answered for
-	// another cluster before an attached session ends. An address may be given back.
+	// strangerSilences is for how many response timeouts all known nodes must
+	// have responded for another cluster before an attached session ends. An
+	// address may return to the session's cluster.
 	strangerSilences = 3
-	// balancerSilences is the same where the client reaches nodes through a load
-	// balancer only: it may lead to one wrong node for a while.
+	// balancerSilences replaces strangerSilences if the client reaches nodes only
+	// through a load balancer, which may pick a wrong node for a while.
 	balancerSilences = 30
 	// expiredAfter is how long after its TTL a session that no client could attach to
 	// has certainly expired.
 	expiredAfter = 5 * time.Minute
 )
 
-// strangers are the addresses that answered for another cluster since a node of the
-// session's own cluster was last heard: the cluster may have been restored from a
-// backup, or replaced by an empty one. One such node, or several, prove nothing, as
-// the others may be out of this client's reach.
+// strangers are the addresses that answered for another cluster since a node of
+// the session's own cluster last responded: the cluster may have been restored
+// from a backup, or replaced by an empty one. One such node, or several, prove
+// nothing, as the others may be out of this client's reach.
 type strangers struct {
 	addrs []string
 	since time.Duration
 }
 
-// isStranger reports whether err says that a node belongs to another cluster.
+// isStranger reports whether err shows that a node belongs to another cluster.
 func isStranger(err error) bool {
 	var authority x509.UnknownAuthorityError
 	return wire.CodeOf(err) == wire.Code_WRONG_CLUSTER || errors.As(err, &authority)
@@ -44,27 +45,28 @@ func (c *core) clusterID() []byte {
 	return c.cfg.cluster()
 }
 
-// refusedBySuccessor takes the refusal of an attempt by a node of a cluster that was made from the
-// state of the session's, by a restore or a recovery. If no other node takes the client for a while,
-// the former cluster is over. Then a session that was attached ends: writes that it saw may be lost.
-// One that is being opened or resumed goes on at the new cluster.
-func (c *core) refusedBySuccessor(now time.Duration, r *route, cluster []byte, err error) {
+// handleRestoredCluster handles a refusal by a node of a cluster that was
+// restored or recovered from the session's cluster. If no other node accepts
+// the client for a while, the former cluster is gone. A session that was
+// attached then ends, because writes that it saw may be lost. A session that is
+// being opened or resumed continues at the new cluster.
+func (c *core) handleRestoredCluster(now time.Duration, r *route, cluster []byte, err error) {
 	if c.serving != nil || r.relay && !c.cfg.relay || now-c.goneAt < strangerSilences*c.cfg.silence {
-		c.unanswered(now, err)
+		c.failUnanswered(now, err)
 		return
 	}
-	c.cfg.succeeded(cluster)
+	c.cfg.adoptCluster(cluster)
 	c.act(action{kind: actGreet, addr: r.addr}) // for its list of nodes
 	if c.attached {
-		c.end(wire.Errorf(wire.Code_WRONG_CLUSTER, "the cluster was restored from a backup, or recovered after a loss, and the latest writes may be missing: resume the session to go on with what is left of it, or open a new one"))
+		c.end(wire.Errorf(wire.Code_WRONG_CLUSTER, "the cluster was restored from a backup, or recovered after a loss, and the latest writes may be missing: resume the session to continue with its restored state, or open a new one"))
 		return
 	}
 	c.lookup.instead = r.addr
 	c.failAttempt(now, err, 0, true)
 }
 
-// heardCluster forgets the strangers if f can only come from the session's cluster.
-func (c *core) heardCluster(f *wire.ServerFrame) {
+// resetStrangers forgets the strangers if f can only come from the session's cluster.
+func (c *core) resetStrangers(f *wire.ServerFrame) {
 	if len(c.strangers.addrs) == 0 {
 		return
 	}
@@ -75,11 +77,11 @@ func (c *core) heardCluster(f *wire.ServerFrame) {
 	}
 }
 
-// replaced takes the refusal of an attempt by a node of another cluster. It returns
-// why the session has ended for this client, nil if its cluster may live.
-func (c *core) replaced(now time.Duration, r *route, err error) error {
+// checkReplaced handles a refusal by a node of another cluster. It returns the
+// error that ends the session, or nil if the session's cluster may still exist.
+func (c *core) checkReplaced(now time.Duration, r *route, err error) error {
 	if !isStranger(err) || r.relay && !c.cfg.relay {
-		return nil // through a relay, it may be the node behind it
+		return nil // through a relay, the error may come from the node behind it
 	}
 	s := &c.strangers
 	if len(s.addrs) == 0 {

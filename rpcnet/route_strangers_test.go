@@ -21,7 +21,7 @@ func outage(t *testing.T, s *script, answer func(addr string) error) (out string
 		case s.c.ended != nil:
 			return out
 		case r == nil:
-			out = s.pass(max(s.c.wake()-s.now, ms))
+			out = s.pass(max(s.c.nextTick()-s.now, ms))
 			continue
 		}
 		err := answer(r.addr)
@@ -34,7 +34,7 @@ func outage(t *testing.T, s *script, answer func(addr string) error) (out string
 			out = s.frame(r.id, f)
 			continue
 		}
-		s.c.lost(s.now, r.id, err, false)
+		s.c.handleLost(s.now, r.id, err, false)
 		out = s.trace()
 	}
 	return out
@@ -84,7 +84,7 @@ func TestRestoredCluster(t *testing.T) {
 	script := func() *script {
 		client = formerID
 		return newScript(t, func(cfg *coreConfig) {
-			cfg.cluster, cfg.succeeded = func() []byte { return client }, func(id []byte) { client = id }
+			cfg.cluster, cfg.adoptCluster = func() []byte { return client }, func(id []byte) { client = id }
 		})
 	}
 	answer := func(addr string) error {
@@ -184,7 +184,7 @@ func TestSessionEndsWithItsTTLAmongStrangers(t *testing.T) {
 	s.now += time.Minute + expiredAfter
 	for range 20 {
 		if r := s.c.lookup.attempt; r != nil && s.c.ended == nil {
-			s.c.lost(s.now, r.id, map[bool]error{true: errStranger.why, false: errSilent}[r.addr == "b:1"], false)
+			s.c.handleLost(s.now, r.id, map[bool]error{true: errStranger.why, false: errSilent}[r.addr == "b:1"], false)
 		}
 		s.pass(time.Second)
 	}
@@ -229,10 +229,10 @@ func TestGapIsReportedWhenAttachedAgain(t *testing.T) {
 func TestRestoredNodeIsWell(t *testing.T) {
 	cl := newFakeCluster(t, 1, func(c *ServerConfig) { c.ClusterID = func() []byte { return successorID } })
 	c := dialFake(t, untimed, cl.nodes[0])
-	c.succeeded(formerID) // as if it had been dialled before
+	c.adoptCluster(formerID) // as if it had been dialled before
 	addr := cl.nodes[0].addr()
 	c.book.suspect(addr, time.Hour)
-	c.look(addr)
+	c.probeNode(addr)
 	if c.book.isSilent(addr) {
 		t.Error("the client takes the node for dead")
 	}

@@ -224,12 +224,12 @@ func TestPushesComeOnceAndInOrder(t *testing.T) {
 	s.want(s.frame(1, pushFrame(2, 5)), "push 2")
 	s.want(s.frame(1, pushFrame(2, 5)), "")
 	s.want(s.frame(1, pushFrame(1, 5)), "")
-	s.c.gotPushed(s.now, 1)
-	s.c.gotPushed(s.now, 2)
+	s.c.pushDelivered(s.now, 1)
+	s.c.pushDelivered(s.now, 2)
 	// One acknowledgement stands for both, unless a request carries it sooner.
 	s.want(s.pass(pushAckDelay), "send 1 pushes<=2 ack=1")
 	s.frame(1, pushFrame(3, 5))
-	s.c.gotPushed(s.now, 3)
+	s.c.pushDelivered(s.now, 3)
 	s.want(s.write("w"), "send 1 write w seq=1 try=1 prev=0 ack=1 pushes<=3")
 	s.want(s.pass(pushAckDelay), "")
 	// A push that the application has not had yet is not acknowledged, nor is it
@@ -543,16 +543,16 @@ func TestOneIncompatibleNodeIsPassedOver(t *testing.T) {
 	foreign := wire.Errorf(wire.Code_NOT_AUTHORISED, "its certificate has run out")
 	s := newScript(t, nil)
 	s.want(s.start(), "dial 1 a:1 attach fresh")
-	s.c.lost(s.now, 1, foreign, false)
+	s.c.handleLost(s.now, 1, foreign, false)
 	s.want(s.trace(), lines("attempt a:1 not_authorised", "drop 1", "dial 2 c:1 attach fresh"))
 	s.opened(2)
 	s.want(s.frame(2, byeFrame(wire.Code_WRONG_CLUSTER)), lines("attempt c:1 wrong_cluster", "drop 2", "dial 3 b:1 attach fresh"))
-	s.c.lost(s.now, 3, foreign, false)
+	s.c.handleLost(s.now, 3, foreign, false)
 	s.want(s.trace(), lines("drop 3", "end"))
 
 	// If the client uses only the given address, that counts.
 	s = newScript(t, func(c *coreConfig) { c.relay = true })
 	s.start()
-	s.c.lost(s.now, 1, foreign, false)
+	s.c.handleLost(s.now, 1, foreign, false)
 	s.want(s.trace(), lines("drop 1", "end"))
 }

@@ -6,16 +6,16 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// This file is the client's way to a migration's target, and what is sent over it while
-// the owner is frozen.
+// The warm route is the client's stream to a move's target. Requests are sent
+// on it while the owner is frozen.
 
-// gotPivot: the owner wants to hand the session over to a target. The owner goes
-// on serving while the stream to the target is made.
+// gotPivot handles the owner's announcement of a move, and opens the warm
+// route. The owner continues to serve meanwhile.
 func (c *core) gotPivot(now time.Duration, r *route, p *wire.Pivot) {
 	if r != c.serving || p.GetEpoch() < c.epoch {
 		return
 	}
-	c.heard(now)
+	c.noteActivity(now)
 	if c.warm != nil {
 		if c.warm.migration == p.GetMigration() {
 			return
@@ -28,11 +28,11 @@ func (c *core) gotPivot(now time.Duration, r *route, p *wire.Pivot) {
 	if relay {
 		addr = r.addr
 	}
-	c.goWarm(&route{addr: addr, relay: relay, migration: p.GetMigration(), target: p.GetTarget(), token: p.GetToken(), epoch: p.GetEpoch()})
+	c.openWarm(&route{addr: addr, relay: relay, migration: p.GetMigration(), target: p.GetTarget(), token: p.GetToken(), epoch: p.GetEpoch()})
 }
 
-// goWarm opens a stream to a migration's target.
-func (c *core) goWarm(r *route) {
+// openWarm opens a stream to a migration's target.
+func (c *core) openWarm(r *route) {
 	c.nextRoute++
 	r.id = c.nextRoute
 	c.warm = r
@@ -45,23 +45,23 @@ func (c *core) goWarm(r *route) {
 	c.act(action{kind: actDial, route: r.id, addr: r.addr, frame: &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: a}}})
 }
 
-// warmAgain tries the way to the target once more, if it broke before the target had
-// answered: a connection that was at hand may be to a node that has been restarted
-// since, which shows when it is used.
-func (c *core) warmAgain() bool {
+// retryWarm reopens the warm route once if it broke before the target
+// responded: a pooled connection may lead to a process that has since
+// restarted.
+func (c *core) retryWarm() bool {
 	w := c.warm
 	if w.warmed || w.again {
 		return false
 	}
 	c.dropWarm()
-	c.goWarm(&route{addr: w.addr, relay: w.relay, migration: w.migration, target: w.target, token: w.token, epoch: w.epoch, again: true})
+	c.openWarm(&route{addr: w.addr, relay: w.relay, migration: w.migration, target: w.target, token: w.token, epoch: w.epoch, again: true})
 	return true
 }
 
-// lostWarm: unless that is final, a target that cannot be reached directly is tried
-// through a relay: through another node first, as the owner is going, and then through
-// the owner, which is the one node that is known to be in reach. suspect: the node
-// that was asked did not answer.
+// lostWarm handles a failed warm route. Unless final is set, it retries through
+// a relay: first through another node, because the owner may be shutting down,
+// then through the owner, which is known to be reachable. suspect is set if the
+// route's node did not respond.
 func (c *core) lostWarm(now time.Duration, final, suspect bool) {
 	w := c.warm
 	c.dropWarm()
@@ -82,11 +82,11 @@ func (c *core) lostWarm(now time.Duration, final, suspect bool) {
 	if via == "" {
 		return
 	}
-	c.goWarm(&route{addr: via, relay: true, migration: w.migration, target: w.target, token: w.token, epoch: w.epoch})
+	c.openWarm(&route{addr: via, relay: true, migration: w.migration, target: w.target, token: w.token, epoch: w.epoch})
 }
 
-// dropWarm gives up the way to the target. What was sent there while frozen is parked
-// for that stream alone, and goes again over whatever comes after it.
+// dropWarm closes the warm route. Requests sent on it during a freeze were
+// parked for that stream only, so they are resent on the next route.
 func (c *core) dropWarm() {
 	if c.warm == nil {
 		return
@@ -98,12 +98,12 @@ func (c *core) dropWarm() {
 	}
 }
 
-// gotFrozen: the owner takes no more requests; they go to the target.
+// gotFrozen handles the owner's freeze: from now on requests go to the target.
 func (c *core) gotFrozen(now time.Duration, r *route, f *wire.Frozen) {
 	if r != c.serving {
 		return
 	}
-	c.heard(now)
+	c.noteActivity(now)
 	if c.warm != nil && c.warm.migration != f.GetMigration() {
 		c.dropWarm()
 	}
@@ -115,7 +115,7 @@ func (c *core) gotFrozen(now time.Duration, r *route, f *wire.Frozen) {
 	c.flush(now)
 }
 
-// thaw sends everything to the owner again: the move is off.
+// thaw resends all requests to the owner after an aborted move.
 func (c *core) thaw(now time.Duration) {
 	if !c.frozen {
 		return
@@ -123,14 +123,15 @@ func (c *core) thaw(now time.Duration) {
 	c.frozen, c.frozenAt = false, 0
 	c.resend()
 	c.flush(now)
-	c.tellPushes(now)
+	c.repeatPushAck(now)
 	c.sendLeave()
 }
 
-// byeWarm: RETRY is what a relay says whose own connection was to a former process.
+// byeWarm handles a Bye on the warm route. A relay sends RETRY if its own
+// connection led to a former process.
 func (c *core) byeWarm(now time.Duration, r *route, code wire.Code) {
 	// After CONNECTION_FULL the next stream is on another connection.
-	if (code == wire.Code_RETRY || code == wire.Code_CONNECTION_FULL) && c.warmAgain() {
+	if (code == wire.Code_RETRY || code == wire.Code_CONNECTION_FULL) && c.retryWarm() {
 		return
 	}
 	c.lostWarm(now, code != wire.Code_UNAVAILABLE, !r.relay)

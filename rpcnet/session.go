@@ -18,7 +18,7 @@ type Reply struct {
 	Attempts int    // how often the request was sent
 	// Leased: a query that its owner answered from memory, under its lease.
 	Leased bool
-	At     time.Duration // when the client took the answer, on its clock
+	At     time.Duration // when the client received the reply, on its clock
 }
 
 // Push is a message from the session to its client. Each arrives once, in the
@@ -34,11 +34,11 @@ type Push struct {
 
 // Gap is a range of pushes that a client should have received and will not:
 // those numbered From to To. Pushes are durable, so neither a move nor a crash
-// causes a gap. A session keeps a limited number, and the oldest give way where
-// other clients, alarms or nodes push. In a shared session pushes are also dropped
-// when all attached clients have received them, and this client may have lost its
-// owner just then. After a gap the client should read the session's state, which
-// is complete.
+// causes a gap. A session keeps a limited number, and the oldest are dropped
+// when other clients, alarms or nodes push. In a shared session pushes are also
+// dropped when all attached clients have received them, and this client may
+// have lost its owner just then. After a gap the client should read the
+// session's state, which is complete.
 type Gap struct {
 	From, To uint64
 	Epoch    uint64 // in which the client learned of it
@@ -51,16 +51,17 @@ type Move struct {
 	Epoch    uint64        // the new one
 	Planned  bool          // by a migration, not after a loss
 	Pause    time.Duration // for how long this client was not served, as far as it knows
-	// Gap: what the former owner held of the session in memory only was lost.
+	// Gap is set if the session's live state, which the former owner held only in
+	// memory, was lost.
 	Gap bool
 }
 
 // Session is one client's attachment to one session. It follows the session from
 // node to node by itself. It is safe for concurrent use.
 //
-// Calls run in the session's order, each exactly once, however often the request
-// had to be sent. A call that ends with DEADLINE_EXCEEDED takes effect or does not:
-// which of the two is settled before what the session asks next.
+// Calls run in the session's order, each exactly once, however often the
+// request had to be sent. A call that ends with DEADLINE_EXCEEDED may or may
+// not take effect, but that is decided before the session's next call runs.
 type Session struct {
 	id     string
 	secret []byte
@@ -72,7 +73,7 @@ type Session struct {
 // ID is the session's id.
 func (s *Session) ID() string { return s.id }
 
-// Secret is what it takes to Resume the session. Keep it safe.
+// Secret returns the secret that Resume needs. Keep it safe.
 func (s *Session) Secret() []byte { return bytes.Clone(s.secret) }
 
 // Epoch is the highest epoch seen.
@@ -98,7 +99,7 @@ func (s *Session) Permission() wire.Permission {
 }
 
 // Done is closed when the session has ended for this client: closed, left,
-// expired, displaced. Err then says why.
+// expired, displaced. Err then returns the reason.
 func (s *Session) Done() <-chan struct{} { return s.done }
 
 // Err is nil until Done.
@@ -109,15 +110,16 @@ func (s *Session) Err() error {
 }
 
 // Call runs a method that may write, exactly once. Without a deadline in ctx it
-// takes ClientConfig.RequestTimeout at most. Errors are *wire.Error: what the
-// handler or the cluster refused it with; what ended the session (SESSION_CLOSED,
-// SESSION_EXPIRED, DISPLACED, CLIENT_GONE, …); or DEADLINE_EXCEEDED, which is
-// also the context's error, and leaves open whether the write took effect.
+// takes ClientConfig.RequestTimeout at most. Errors are *wire.Error: the
+// refusal of the handler or the cluster; the error that ended the session
+// (SESSION_CLOSED, SESSION_EXPIRED, DISPLACED, CLIENT_GONE, …); or
+// DEADLINE_EXCEEDED, which is also the context's error, and leaves open whether
+// the write took effect.
 func (s *Session) Call(ctx context.Context, method string, payload []byte) (Reply, error) {
 	if s.listens {
 		return Reply{}, errListens
 	}
-	return s.ask(ctx, &call{method: method, payload: payload})
+	return s.roundTrip(ctx, &call{method: method, payload: payload})
 }
 
 // Query runs a read-only method. The errors are those of Call, and NOT_READ_ONLY
@@ -128,7 +130,7 @@ func (s *Session) Query(ctx context.Context, method string, payload []byte, opti
 	for _, o := range options {
 		p.confirmed = p.confirmed || o == Confirmed
 	}
-	return s.ask(ctx, p)
+	return s.roundTrip(ctx, p)
 }
 
 // QueryOption changes one query.
@@ -139,7 +141,7 @@ type QueryOption uint8
 // owner's lease: for when clocks cannot be trusted.
 const Confirmed QueryOption = 1
 
-func (s *Session) ask(ctx context.Context, p *call) (Reply, error) {
+func (s *Session) roundTrip(ctx context.Context, p *call) (Reply, error) {
 	p.done = make(chan struct{})
 	if err := ctx.Err(); err != nil {
 		return Reply{}, expired(p, err)
@@ -150,20 +152,20 @@ func (s *Session) ask(ctx context.Context, p *call) (Reply, error) {
 	}
 	s.do(func(now time.Duration) {
 		p.deadline = now + max(limit, time.Millisecond)
-		s.core.ask(now, p)
+		s.core.submit(now, p)
 	})
 	select {
 	case <-p.done:
 	case <-ctx.Done():
 		s.do(func(now time.Duration) { s.core.abandon(now, p, expired(p, ctx.Err())) })
-		<-p.done // by now at the latest; an answer that came first counts
+		<-p.done // closed by now; a reply that arrived first counts
 	}
 	return p.reply, p.err
 }
 
-// OnPush sets what is called with each push, in order, from one goroutine. It may
-// call the session. A push is acknowledged to the cluster when fn has returned.
-// Until OnPush is called, pushes wait; nil discards them.
+// OnPush sets the function that is called with each push, in order, from one
+// goroutine. It may call the session. A push is acknowledged to the cluster
+// when fn has returned. Until OnPush is called, pushes wait; nil discards them.
 func (s *Session) OnPush(fn func(Push)) {
 	if fn == nil {
 		fn = func(Push) {}
@@ -171,10 +173,11 @@ func (s *Session) OnPush(fn func(Push)) {
 	s.setHandlers(func() { s.onPush = fn })
 }
 
-// OnGap sets what is called when pushes are missing: as soon as the client is attached
-// again, and in order with the pushes. Without it the client logs a warning. The next
-// push says so, too. The session goes on: what is missing will not come, and calls are
-// not affected.
+// OnGap sets the function that is called when pushes are missing: as soon as
+// the client is attached again, and in order with the pushes. Without it the
+// client logs a warning. The next push also reports the gap, in Missed. The
+// session continues: the missing pushes will not arrive, and calls are not
+// affected.
 func (s *Session) OnGap(fn func(Gap)) {
 	s.setHandlers(func() { s.onGap = fn })
 }
@@ -190,7 +193,7 @@ func (s *Session) OnMove(fn func(Move)) {
 
 // Detach leaves the session, which lives on until its TTL runs out. Calls in
 // progress fail with NOT_ATTACHED. When ctx ends first, the client has left all
-// the same; the cluster learns of it as of a lost connection.
+// the same; the cluster treats it as a lost connection.
 func (s *Session) Detach(ctx context.Context) error { return s.leave(ctx, detaching, errDetached) }
 
 // Close closes the session permanently and drops its state. Calls in progress
@@ -209,19 +212,20 @@ func (s *Session) Close(ctx context.Context) error {
 
 var errListens = wire.Errorf(wire.Code_NOT_READ_ONLY, "a listener may only query: resume the session to call or close it")
 
-// leave ends the session in the way given, and returns nil if that was its end.
+// leave detaches from the session or closes it, and waits for its end. It
+// returns nil if the session ended as requested.
 func (s *Session) leave(ctx context.Context, how leaving, want *wire.Error) error {
 	if how == detaching {
-		s.client.await(s.client.onPushGrace, s.taken())
+		s.client.await(s.client.onPushGrace, s.pushDone())
 	}
 	s.do(func(time.Duration) { s.core.leave(how) })
 	if _, ok := ctx.Deadline(); !ok {
-		defer s.cfg.Clock.AfterFunc(s.cfg.RequestTimeout, func() { s.stop(leftAlone(context.DeadlineExceeded)) }).Stop()
+		defer s.cfg.Clock.AfterFunc(s.cfg.RequestTimeout, func() { s.stop(unconfirmedLeaveErr(context.DeadlineExceeded)) }).Stop()
 	}
 	select {
 	case <-s.done:
 	case <-ctx.Done():
-		s.stop(leftAlone(ctx.Err()))
+		s.stop(unconfirmedLeaveErr(ctx.Err()))
 	}
 	<-s.done
 	err := s.Err()
@@ -233,8 +237,9 @@ func (s *Session) leave(ctx context.Context, how leaving, want *wire.Error) erro
 	return err
 }
 
-// leftAlone ends a session whose owner did not confirm that the client leaves.
-func leftAlone(cause error) error {
+// unconfirmedLeaveErr returns the error for a Detach or Close that the owner
+// did not confirm in time.
+func unconfirmedLeaveErr(cause error) error {
 	return &causedError{
 		refusal: wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the session's owner did not answer in time; the session may live on until its TTL runs out"),
 		cause:   cause,

@@ -14,13 +14,14 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// pushesMax bounds the pushes that wait for the application: what the server may keep
-// unacknowledged, and as much again. Past it the oldest one becomes a gap.
+// pushesMax bounds the pushes that wait for the application: twice the server's
+// outbox. Beyond it the oldest push becomes a gap.
 const pushesMax = 2 * wire.OutboxMax
 
-// onPushGrace is how long whoever leaves a session waits for an OnPush that runs, so that
-// its push counts as received: a program may leave as soon as OnPush has handed it one.
-// It may also leave within OnPush, which then cannot return before.
+// onPushGrace is how long leaving a session waits for a running OnPush
+// callback, so that its push counts as received: a program may leave as soon as
+// the callback has passed it a push. The wait is bounded because the callback
+// itself may be leaving.
 const onPushGrace = 100 * time.Millisecond
 
 // runner gives a session's core its IO: streams, a timer, callbacks. Every event
@@ -28,9 +29,10 @@ const onPushGrace = 100 * time.Millisecond
 // so that frames go out in the order that the core decided. Nothing under mu
 // blocks: frames are queued, streams are dialled on goroutines of their own.
 //
-// Client.Close waits for these goroutines: one for each stream, which dials and then
-// reads it, and two for each byte stream, see bytestream.go. It does not wait for the one
-// that runs the application's callbacks, since a callback may call Close.
+// Client.Close waits for these goroutines: one for each stream, which dials and
+// then reads it, and two for each byte stream, see bytestream.go. It does not
+// wait for the goroutine that runs the application's callbacks, since a
+// callback may call Close.
 type runner struct {
 	self   *Session
 	client *Client
@@ -46,10 +48,10 @@ type runner struct {
 	timer   env.Timer
 	timerAt time.Duration
 	events  []action      // for the callbacks
-	pushes  int           // of events
-	calling bool          // a goroutine is at them
-	inPush  bool          // OnPush runs
-	pushed  chan struct{} // closed when it has returned, if anything waits for that
+	pushes  int           // number of pushes in events
+	calling bool          // a goroutine is running callbacks
+	inPush  bool          // the OnPush callback is running
+	pushed  chan struct{} // closed when it returns; nil unless a goroutine waits
 	onPush  func(Push)
 	onMove  func(Move)
 	onGap   func(Gap)
@@ -57,18 +59,18 @@ type runner struct {
 }
 
 // clientStream is the client's end of one session stream. Its fields other than
-// cancel are set once it stands.
+// cancel are set once it is open.
 type clientStream struct {
 	cancel context.CancelFunc // ends the dialling
 	pc     *pooledConn
 	out    *sendQueue
-	before uint64        // packets received on the connection when the stream began, or at actListen
+	before uint64        // packets received on the connection when the stream began, or at actProbe
 	done   chan struct{} // closed when the stream has ended, if depart waits for that
 }
 
-// hears reports whether the node at the other end has sent anything since: its
-// connection is a good one, whatever the silence is about.
-func (cs *clientStream) hears() bool { return cs.pc != nil && cs.pc.received() > cs.before }
+// gotPackets reports whether the connection has received packets since
+// cs.before, and so is alive.
+func (cs *clientStream) gotPackets() bool { return cs.pc != nil && cs.pc.received() > cs.before }
 
 // newSession makes a session and waits until it is attached.
 func (c *Client) newSession(ctx context.Context, id string, secret []byte, node string, open *wire.OpenReq, listen bool) (*Session, error) {
@@ -93,13 +95,13 @@ func (c *Client) newSession(ctx context.Context, id string, secret []byte, node 
 	s.ready, s.done = make(chan struct{}), make(chan struct{})
 	s.streams, s.bytes = map[int]*clientStream{}, newByteStreams()
 	s.core = newCore(coreConfig{
-		session: id, secret: secret, credentials: credentials, renews: c.cfg.Credentials != nil, instance: instance, open: open, listen: listen, prefer: node, cluster: c.clusterID, succeeded: c.succeeded,
+		session: id, secret: secret, credentials: credentials, renews: c.cfg.Credentials != nil, instance: instance, open: open, listen: listen, prefer: node, cluster: c.clusterID, adoptCluster: c.adoptCluster,
 		relay: c.cfg.Relay, silence: c.cfg.ResponseTimeout, suspect: 2 * c.cfg.ResponseTimeout, book: c.book, jitter: c.jitter,
 		boot:    func() time.Duration { return env.Boot(c.cfg.Clock) },
 		standby: c.cfg.Standby, slot: c.slot,
-		hears: func(route int) bool {
+		gotPackets: func(route int) bool {
 			cs := s.streams[route]
-			return cs != nil && cs.hears()
+			return cs != nil && cs.gotPackets()
 		},
 		rtt: func(route int) time.Duration {
 			if cs := s.streams[route]; cs != nil && cs.pc != nil {
@@ -107,7 +109,7 @@ func (c *Client) newSession(ctx context.Context, id string, secret []byte, node 
 			}
 			return 0
 		},
-		haste: c.haste,
+		hedgeDelay: c.hedgeDelay,
 	})
 	c.mu.Lock()
 	if c.closed {
@@ -157,7 +159,7 @@ func (s *Session) awaitReady(ctx context.Context) error {
 	e := wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the session's owner was not reached in time")
 	s.mu.Lock()
 	if last := s.core.lookup.lastErr; last != nil {
-		e.Message += "; the last obstacle: " + last.Error()
+		e.Message += "; the last error: " + last.Error()
 	}
 	s.mu.Unlock()
 	err := &causedError{refusal: e, cause: cause}
@@ -170,9 +172,9 @@ func (r *runner) stop(why error) {
 	r.do(func(time.Duration) { r.core.end(why) })
 }
 
-// taken returns a channel that is closed when the OnPush that runs has returned, nil if
-// none runs.
-func (r *runner) taken() <-chan struct{} {
+// pushDone returns a channel that is closed when the running OnPush callback
+// returns, or nil if none is running.
+func (r *runner) pushDone() <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.inPush && r.pushed == nil {
@@ -181,13 +183,13 @@ func (r *runner) taken() <-chan struct{} {
 	return r.pushed
 }
 
-// depart ends the session because its client closes. If pushes have arrived, their
-// acknowledgement is the last that the owner reads: it then ends the stream, and the
-// channel returned is closed.
+// depart ends the session because its client closes. If pushes have arrived,
+// their acknowledgement is the last frame that the owner reads: it then ends
+// the stream, and the channel returned is closed.
 func (r *runner) depart() (done <-chan struct{}) {
 	r.do(func(time.Duration) {
 		c := r.core
-		if out := c.outlet(); out != nil && c.delivered > 0 && !c.cfg.listen {
+		if out := c.requestRoute(); out != nil && c.delivered > 0 && !c.cfg.listen {
 			if cs := r.streams[out.id]; cs != nil && cs.out != nil {
 				c.sendPushAck()
 				cs.done = make(chan struct{})
@@ -208,7 +210,7 @@ func (r *runner) do(event func(now time.Duration)) {
 
 func (r *runner) doLocked(event func(now time.Duration)) {
 	event(r.cfg.Clock.Now())
-	actions := r.core.take()
+	actions := r.core.takeActions()
 	for i := range actions {
 		r.run(&actions[i])
 		actions[i] = action{} // keep no payloads
@@ -229,7 +231,7 @@ func (r *runner) run(a *action) {
 				r.client.log.Debug("a frame was not sent", slog.Any("err", err))
 			}
 		}
-	case actListen:
+	case actProbe:
 		if cs := r.streams[a.route]; cs != nil && cs.pc != nil {
 			cs.before = cs.pc.received()
 		}
@@ -239,21 +241,21 @@ func (r *runner) run(a *action) {
 		close(a.call.done)
 	case actPush:
 		r.pushes++
-		r.event(*a)
+		r.queueEvent(*a)
 		if r.pushes > pushesMax {
 			r.dropPush()
 		}
 	case actGap, actMove, actAttempt:
-		r.event(*a)
+		r.queueEvent(*a)
 	case actGreet:
 		addr := a.addr
-		r.client.wg.Go(func() { r.client.look(addr) })
+		r.client.wg.Go(func() { r.client.probeNode(addr) })
 	case actRenew:
 		go r.renewCredentials() // as with callbacks, Close does not wait for the application
 	case actReady:
 		close(r.ready)
 	case actEnd:
-		r.ended()
+		r.finish()
 	}
 }
 
@@ -268,7 +270,7 @@ func (r *runner) renewCredentials() {
 // arm sets the timer if it has to fire earlier than it is set for. A timer that
 // fires too early finds nothing to do and is set again.
 func (r *runner) arm() {
-	at := r.core.wake()
+	at := r.core.nextTick()
 	if at == 0 || r.timer != nil && r.timerAt <= at {
 		return
 	}
@@ -291,11 +293,11 @@ func (r *runner) dial(id int, addr string, first *wire.ClientFrame, storm time.D
 	r.streams[id] = cs
 	r.client.wg.Go(func() {
 		defer cancel()
-		qs, pc, sent, err := r.client.pool.openFor(ctx, addr, r.cfg.TLS, dialFor{early: earlyFrame(first), storm: storm})
+		qs, pc, sent, err := r.client.pool.openWith(ctx, addr, r.cfg.TLS, dialOptions{early: earlyFrame(first), storm: storm})
 		if err != nil {
 			r.do(func(now time.Duration) {
 				delete(r.streams, id)
-				r.core.lost(now, id, err, false)
+				r.core.handleLost(now, id, err, false)
 			})
 			return
 		}
@@ -313,7 +315,7 @@ func (r *runner) dial(id int, addr string, first *wire.ClientFrame, storm time.D
 					r.client.log.Debug("a first frame was not sent", slog.Any("err", err))
 				}
 			}
-			r.core.opened(now, id)
+			r.core.handleOpened(now, id)
 		})
 		if dropped {
 			out.reset(wire.Code_CANCELLED)
@@ -326,7 +328,7 @@ func (r *runner) dial(id int, addr string, first *wire.ClientFrame, storm time.D
 			}
 			if r.streams[id] == cs {
 				r.drop(id, false)
-				r.core.lost(now, id, err, true)
+				r.core.handleLost(now, id, err, true)
 			}
 		})
 	})
@@ -340,13 +342,13 @@ func earlyFrame(first *wire.ClientFrame) []byte {
 	}
 	b, err := AppendFrame(nil, first, wire.FrameBytesMax)
 	if err != nil {
-		return nil // then sending it says why
+		return nil // the ordinary send reports the error
 	}
 	return b
 }
 
-// callsBytesMax bounds what waits to be sent on one stream: all calls that may be
-// out at once, twice over.
+// callsBytesMax bounds the send queue of one stream: twice all calls that may
+// be in flight.
 const callsBytesMax = 2 * (WritesInFlightMax + ReadsInFlightMax) * wire.FrameBytesMax
 
 // read feeds a stream's frames to the core until it breaks.
@@ -366,15 +368,15 @@ func (r *runner) read(id int, br *bufio.Reader) error {
 		}
 		r.do(func(now time.Duration) {
 			if cs := r.streams[id]; cs != nil && cs.pc != nil && f.GetBye().GetCode() == wire.Code_CONNECTION_FULL {
-				r.client.pool.refused(cs.pc) // the next stream gets another connection
+				r.client.pool.markFull(cs.pc) // the next stream gets another connection
 			}
-			r.core.frame(now, id, f)
+			r.core.handleFrame(now, id, f)
 		})
 	}
 }
 
-// drop finishes a stream. What flow control has let through still arrives; a
-// backlog does not, because it is being sent elsewhere.
+// drop closes a stream. Data that flow control has let through still arrives; a
+// backlog is discarded, because it is resent on another stream.
 func (r *runner) drop(id int, silent bool) {
 	cs := r.streams[id]
 	if cs == nil {
@@ -385,7 +387,7 @@ func (r *runner) drop(id int, silent bool) {
 	if cs.out == nil {
 		return
 	}
-	if silent && !cs.hears() {
+	if silent && !cs.gotPackets() {
 		r.client.pool.retire(cs.pc)
 	}
 	if cs.out.emptied() != nil {
@@ -398,8 +400,8 @@ func (r *runner) drop(id int, silent bool) {
 	}
 }
 
-// ended runs once, when the core has ended.
-func (r *runner) ended() {
+// finish releases the session's resources, once, when the core has ended.
+func (r *runner) finish() {
 	if r.timer != nil {
 		r.timer.Stop()
 		r.timer = nil
@@ -416,44 +418,44 @@ func (r *runner) ended() {
 	delete(c.sessions, r.self)
 }
 
-// event queues something for the application.
-func (r *runner) event(a action) {
+// queueEvent queues an event for the application's callbacks.
+func (r *runner) queueEvent(a action) {
 	r.events = append(r.events, a)
-	r.callBack()
+	r.startCallbacks()
 }
 
 func (r *runner) setHandlers(set func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	set()
-	r.callBack()
+	r.startCallbacks()
 }
 
-// callBack starts the goroutine that runs the callbacks, if it is needed. r.mu is
+// startCallbacks starts the goroutine that runs the callbacks, if it is needed. r.mu is
 // held.
-func (r *runner) callBack() {
-	if r.calling || r.core.ended != nil || r.next() < 0 {
+func (r *runner) startCallbacks() {
+	if r.calling || r.core.ended != nil || r.nextEvent() < 0 {
 		return
 	}
 	r.calling = true
 	go func() {
 		r.mu.Lock() // and no defer: a callback that panics does so without the mutex
-		for i := r.next(); i >= 0 && r.core.ended != error(errClientClosed); i = r.next() {
+		for i := r.nextEvent(); i >= 0 && r.core.ended != error(errClientClosed); i = r.nextEvent() {
 			a := r.events[i]
 			copy(r.events[1:], r.events[:i])
 			r.events[0] = action{}
 			r.events = r.events[1:]
-			r.callOne(a)
+			r.runCallback(a)
 		}
 		r.calling = false
 		r.mu.Unlock()
 	}()
 }
 
-// next returns the index of the event that the application gets next, -1 if there is none.
-// Pushes wait until the application takes them, and gaps in them keep their place. Moves do
-// not wait for that. r.mu is held.
-func (r *runner) next() int {
+// nextEvent returns the index of the next event for the application, or -1.
+// Pushes wait until OnPush is set, and gaps keep their place among them. Other
+// events do not wait. r.mu is held.
+func (r *runner) nextEvent() int {
 	waits := false
 	for i := range r.events {
 		switch r.events[i].kind {
@@ -471,8 +473,8 @@ func (r *runner) next() int {
 	return -1
 }
 
-// dropPush makes a gap of the oldest push that waits. The application takes none, or is slow,
-// and the session has to go on. r.mu is held.
+// dropPush turns the oldest queued push into a gap, so that the session
+// continues when the application is slow or has no OnPush. r.mu is held.
 func (r *runner) dropPush() {
 	isPush := func(a action) bool { return a.kind == actPush }
 	i := slices.IndexFunc(r.events, isPush)
@@ -487,8 +489,8 @@ func (r *runner) dropPush() {
 	r.events[i].push.Missed += old.Missed + 1
 }
 
-// callOne calls the application with a, without mu.
-func (r *runner) callOne(a action) {
+// runCallback runs the callback for a. It releases r.mu meanwhile.
+func (r *runner) runCallback(a action) {
 	onPush, onMove, onGap := r.onPush, r.onMove, r.onGap
 	r.inPush = a.kind == actPush
 	r.mu.Unlock()
@@ -515,7 +517,7 @@ func (r *runner) callOne(a action) {
 	r.inPush = false
 	if a.kind == actPush && r.core.ended == nil {
 		r.pushes--
-		r.doLocked(func(now time.Duration) { r.core.gotPushed(now, a.push.Seq) })
+		r.doLocked(func(now time.Duration) { r.core.pushDelivered(now, a.push.Seq) })
 	}
 	if r.pushed != nil {
 		close(r.pushed)

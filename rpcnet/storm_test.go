@@ -66,7 +66,7 @@ func stormPool(t *testing.T, server, client *tls.Config) (network *pausing, open
 		}
 	})
 	return network, func(storm time.Duration) (MuxStream, *pooledConn, error) {
-		qs, pc, _, err := pool.openFor(context.Background(), at.String(), client, dialFor{storm: storm})
+		qs, pc, _, err := pool.openWith(context.Background(), at.String(), client, dialOptions{storm: storm})
 		return qs, pc, err
 	}
 }

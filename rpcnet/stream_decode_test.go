@@ -221,7 +221,7 @@ func fuzzCore(t *testing.T, events []byte) {
 	answered := map[*call]bool{}
 	calls := []*call{}
 	check := func() {
-		for _, a := range s.c.take() {
+		for _, a := range s.c.takeActions() {
 			if a.kind == actRelease {
 				if answered[a.call] {
 					t.Fatal("a call was answered twice")
@@ -239,7 +239,7 @@ func fuzzCore(t *testing.T, events []byte) {
 		case 0:
 			p := &call{method: "m", readOnly: e&16 != 0, deadline: s.now + time.Duration(1+e)*10*ms}
 			calls = append(calls, p)
-			s.c.ask(s.now, p)
+			s.c.submit(s.now, p)
 		case 13:
 			if len(calls) > 0 {
 				p := calls[int(e>>4)%len(calls)]
@@ -274,31 +274,31 @@ func fuzzNode(s *script, i int, e byte) {
 	seq := uint64(1 + i%7)
 	switch e % 16 {
 	case 1:
-		s.c.opened(s.now, id)
+		s.c.handleOpened(s.now, id)
 	case 2:
-		s.c.frame(s.now, id, attachedFrame(node, epoch))
+		s.c.handleFrame(s.now, id, attachedFrame(node, epoch))
 	case 3:
-		s.c.frame(s.now, id, replyFrame(seq, epoch, ""))
+		s.c.handleFrame(s.now, id, replyFrame(seq, epoch, ""))
 	case 4:
-		s.c.frame(s.now, id, refusalFrame(seq, epoch, wire.Code_RETRY, false))
+		s.c.handleFrame(s.now, id, refusalFrame(seq, epoch, wire.Code_RETRY, false))
 	case 5:
-		s.c.frame(s.now, id, refusalFrame(seq, epoch, wire.Code_STALE_EPOCH, false))
+		s.c.handleFrame(s.now, id, refusalFrame(seq, epoch, wire.Code_STALE_EPOCH, false))
 	case 6:
-		s.c.frame(s.now, id, pivotFrame(uint64(i), node, epoch))
+		s.c.handleFrame(s.now, id, pivotFrame(uint64(i), node, epoch))
 	case 7:
-		s.c.frame(s.now, id, frozenFrame(uint64(i-1)))
+		s.c.handleFrame(s.now, id, frozenFrame(uint64(i-1)))
 	case 8:
-		s.c.frame(s.now, id, unfrozenFrame(0))
+		s.c.handleFrame(s.now, id, unfrozenFrame(0))
 	case 9:
-		s.c.frame(s.now, id, bouncedFrame(0))
+		s.c.handleFrame(s.now, id, bouncedFrame(0))
 	case 10:
-		s.c.frame(s.now, id, redirectFrame(node, epoch))
+		s.c.handleFrame(s.now, id, redirectFrame(node, epoch))
 	case 11:
-		s.c.frame(s.now, id, byeFrame([]wire.Code{wire.Code_MOVED, wire.Code_RETRY, wire.Code_UNAVAILABLE}[i%3]))
+		s.c.handleFrame(s.now, id, byeFrame([]wire.Code{wire.Code_MOVED, wire.Code_RETRY, wire.Code_UNAVAILABLE}[i%3]))
 	case 12:
-		s.c.lost(s.now, id, wire.Errorf(wire.Code_UNAVAILABLE, "lost"), e&16 != 0)
+		s.c.handleLost(s.now, id, wire.Errorf(wire.Code_UNAVAILABLE, "lost"), e&16 != 0)
 	case 14:
-		s.c.frame(s.now, id, pushFrame(seq, epoch))
-		s.c.gotPushed(s.now, s.c.received)
+		s.c.handleFrame(s.now, id, pushFrame(seq, epoch))
+		s.c.pushDelivered(s.now, s.c.received)
 	}
 }

@@ -162,7 +162,7 @@ func TestReplayedAttachIsNoAttach(t *testing.T) {
 	defer cancel()
 	given := make(chan error, 1)
 	go func() {
-		_, _, _, err := c.pool.openFor(ctx, cl.nodes[1].addr(), c.cfg.TLS, dialFor{early: earlyFrame(first)})
+		_, _, _, err := c.pool.openWith(ctx, cl.nodes[1].addr(), c.cfg.TLS, dialOptions{early: earlyFrame(first)})
 		given <- err
 	}()
 	<-hints // it was decrypted, and reached the node as a hint

@@ -408,7 +408,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "crowd-forgets", Fault: "a crowd is over for who has reached the successor", Package: "rpcnet", Tests: "TestStormOutlastsTheSuccessorsWord",
-		Edits: []Edit{{"rpcnet/route_standby.go", "if s := &c.stand; now < s.stormEnd {", "if s := &c.stand; false {"}},
+		Edits: []Edit{{"rpcnet/route_standby.go", "if s := &c.standby; now < s.stormEnd {", "if s := &c.standby; false {"}},
 	},
 	{
 		Name: "crowd-hangs-up", Fault: "connections end in a crowd after as short a silence as elsewhere", Package: "rpcnet", Tests: "TestStormOutlastsAPause",
@@ -432,11 +432,11 @@ var All = []Mutant{
 	},
 	{
 		Name: "slow-is-gone", Fault: "a node that lives and is slow is left like a dead one", Package: "rpcnet", Tests: "TestSlowOwnerIsNotLeft",
-		Edits: []Edit{{"rpcnet/route_silence.go", "slow := c.slow(since) && c.quiet < slowMax", "slow := false"}},
+		Edits: []Edit{{"rpcnet/route_silence.go", "slow := c.isSlow(since) && c.quiet < slowMax", "slow := false"}},
 	},
 	{
 		Name: "sleeper-judges", Fault: "a client that slept takes its node for dead before it has listened", Package: "rpcnet", Tests: "TestClientThatSleptListensFirst",
-		Edits: []Edit{{"rpcnet/route_silence.go", "return c.listenedAt + c.silenceLimit()/listenPart", "return 0"}},
+		Edits: []Edit{{"rpcnet/route_silence.go", "return c.probedAt + c.silenceLimit()/probePart", "return 0"}},
 	},
 	{
 		Name: "join-token-twice", Fault: "a join token is good for any number of nodes", Package: "store",

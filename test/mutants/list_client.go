@@ -10,15 +10,15 @@ var client = []Mutant{
 	},
 	{
 		Name: "bounced-thaws", Fault: "queries go to an owner that is frozen still, which passes over them", Package: "rpcnet", Tests: "TestBouncedGoesBack",
-		Edits: []Edit{{"rpcnet/route_frames.go", "c.dropWarm() // the owner says when it goes on: until then it passes over queries", "c.dropWarm()\n			c.thaw(now)"}},
+		Edits: []Edit{{"rpcnet/route_frames.go", "c.dropWarm() // requests wait for Unfrozen: until then the owner ignores queries", "c.dropWarm()\n			c.thaw(now)"}},
 	},
 	{
 		Name: "queries-acknowledge", Fault: "pushes count as acknowledged by a query, of which the owner takes nothing", Package: "rpcnet", Tests: "TestQueriesAcknowledgeNoPushes",
-		Edits: []Edit{{"rpcnet/requests.go", "if !p.readOnly { // of a query the owner looks at nothing else", "if true {"}},
+		Edits: []Edit{{"rpcnet/requests.go", "if !p.readOnly { // only a write commits the push acknowledgement", "if true {"}},
 	},
 	{
 		Name: "pushes-told-once", Fault: "what was said of pushes on a stream that broke is not said again", Package: "rpcnet", Tests: "TestQueriesAcknowledgeNoPushes",
-		Edits: []Edit{{"rpcnet/route.go", "	c.pushAcked = 0\n	c.gotPushed(now, c.delivered)\n", ""}},
+		Edits: []Edit{{"rpcnet/route.go", "	c.pushAcked = 0\n	c.pushDelivered(now, c.delivered)\n", ""}},
 	},
 	{
 		Name: "cancel-gives-up", Fault: "a cancel that is refused for space is not sent again, and holds up all later writes", Package: "rpcnet", Tests: "TestCancelRefusedForSpaceGoesAgain",
@@ -26,11 +26,11 @@ var client = []Mutant{
 	},
 	{
 		Name: "two-stand-by", Fault: "a client has two streams at its successor, and displaces itself", Package: "rpcnet", Tests: "TestOneStreamStandsBy",
-		Edits: []Edit{{"rpcnet/route_standby.go", "	c.dropStandby() // one that was dialled beside the attempt\n", ""}},
+		Edits: []Edit{{"rpcnet/route_standby.go", "	c.dropStandby() // a standby stream dialled in parallel with the attempt\n", ""}},
 	},
 	{
 		Name: "full-is-final", Fault: "a full connection to the target keeps the client from coming over another", Package: "rpcnet", Tests: "TestWarmIsTriedAgain",
-		Edits: []Edit{{"rpcnet/route_warm.go", "if (code == wire.Code_RETRY || code == wire.Code_CONNECTION_FULL) && c.warmAgain() {", "if code == wire.Code_RETRY && c.warmAgain() {"}},
+		Edits: []Edit{{"rpcnet/route_warm.go", "if (code == wire.Code_RETRY || code == wire.Code_CONNECTION_FULL) && c.retryWarm() {", "if code == wire.Code_RETRY && c.retryWarm() {"}},
 	},
 	{
 		Name: "former-detaches", Fault: "the late end of a stream of a former stay detaches the client", Package: "internal/worker", Tests: "TestFormerStreamDetachesNobody",

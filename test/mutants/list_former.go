@@ -6,7 +6,7 @@ func init() { All = append(All, former...) }
 var former = []Mutant{
 	{
 		Name: "warm-once", Fault: "a client that is called to a node over a connection to its former process does not come", Package: "rpcnet", Tests: "TestWarmIsTriedAgain",
-		Edits: []Edit{{"rpcnet/route_frames.go", "case r == c.warm && dialled && c.warmAgain():", "case r == c.warm && false:"}},
+		Edits: []Edit{{"rpcnet/route_frames.go", "case r == c.warm && dialled && c.retryWarm():", "case r == c.warm && false:"}},
 	},
 	{
 		Name: "suspicion-outlives", Fault: "a client shuns a node for what its former process did not answer", Package: "rpcnet", Tests: "TestRestartedOwnerIsTrusted",
