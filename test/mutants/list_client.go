@@ -22,7 +22,7 @@ var client = []Mutant{
 	},
 	{
 		Name: "cancel-gives-up", Fault: "a cancel that is refused for space is not sent again, and holds up all later writes", Package: "rpcnet", Tests: "TestCancelRefusedForSpaceGoesAgain",
-		Edits: []Edit{{"rpcnet/answers.go", "if p.refusals >= refusalsMax && !p.cancel {", "if p.refusals >= refusalsMax {"}},
+		Edits: []Edit{{"rpcnet/responses.go", "if p.refusals >= refusalsMax && !p.cancel {", "if p.refusals >= refusalsMax {"}},
 	},
 	{
 		Name: "two-stand-by", Fault: "a client has two streams at its successor, and displaces itself", Package: "rpcnet", Tests: "TestOneStreamStandsBy",
