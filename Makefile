@@ -38,7 +38,7 @@ GOTEST = $(GO) test -timeout 20m
 LONGEST = ./server ./cluster ./test/sim
 
 # Packages with goroutines of their own. The others are pure, or run these.
-CONCURRENT = ./cluster/... ./internal/gateway/... ./internal/director ./internal/gopool ./internal/peer ./internal/raftlog ./internal/transport ./internal/worker ./membership ./rpcnet/...
+CONCURRENT = ./cluster/... ./internal/gateway/... ./internal/director ./internal/gopool ./internal/keyspace/service ./internal/peer ./internal/raftlog ./internal/transport ./internal/worker ./membership ./rpcnet/...
 
 # Random tests draw the same in each run here, and something new in make test-long.
 test race: export RAPID_SEED = 1
@@ -189,7 +189,7 @@ bench: build ## a simple bench on three nodes of its own
 
 .PHONY: bench-smoke
 bench-smoke: ## every stage of a write runs a few times and counts right; no figure is judged
-	$(GO) test -run '^$$' -bench Stage -benchtime 20x ./rpcnet ./internal/worker ./cluster ./fsm
+	$(GO) test -run '^$$' -bench Stage -benchtime 20x ./rpcnet ./internal/worker ./cluster/... ./fsm
 	BATON_SCALE=2000 $(GO) test -run '^$$' -bench Scale -benchtime 256x ./fsm
 
 .PHONY: bench-scale

@@ -5,9 +5,6 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/hashicorp/raft"
-
-	"github.com/baton-cluster/baton/internal/transport"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -60,41 +57,9 @@ func (c *Cluster) addressesOf(s Server) []string {
 	return addrs
 }
 
-// ServerAddr implements raft.ServerAddressProvider.
-func (c *Cluster) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
-	if string(id) == c.cfg.ID {
-		return raft.ServerAddress(c.cfg.Advertise), nil // the address that this node states
-	}
-	return transport.Address(id), nil
-}
-
-// relocate notes the new address of a server. Raft refuses two servers at one address, so
-// another server that is on record there loses its address. It has moved, too, and gets a
-// new one when it joins.
-func (c *Cluster) relocate(ctx context.Context, id, addr string) error {
-	for _, s := range c.Servers() {
-		if s.ID != id && s.Addr == addr {
-			if err := c.setAddr(ctx, s.ID, nowhere+s.ID); err != nil {
-				return err
-			}
-		}
-	}
-	return c.setAddr(ctx, id, addr)
-}
-
-// nowhere marks the address of a server that has none. It cannot be dialled.
-const nowhere = "moved/"
-
-// setAddr changes a server's address. A voter keeps its vote.
-func (c *Cluster) setAddr(ctx context.Context, id, addr string) error {
-	return c.change(ctx, func() raft.Future {
-		return c.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(addr), 0, c.cfg.Timings.Call)
-	})
-}
-
 // movedFrom reports whether a server that is on record at addr is alive at another address.
 func (c *Cluster) movedFrom(s Server, addr string) bool {
-	return c.alive(s.ID) && slices.ContainsFunc(c.heardAt(s.ID), func(a string) bool { return a != addr })
+	return c.group.Alive(s.ID) && slices.ContainsFunc(c.heardAt(s.ID), func(a string) bool { return a != addr })
 }
 
 // present checks that a node that joins answers where it says that it is: a voter that

@@ -2,11 +2,10 @@ package cluster
 
 import (
 	"context"
-	"sync"
 
+	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/peer"
-	"github.com/baton-cluster/baton/internal/transport"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -31,7 +30,7 @@ func (c *Cluster) Votes(ctx context.Context) (Votes, error) {
 
 // VotersMissing returns how many votes no server has, as this node knows. Some of them may be
 // on their way to one. It asks no other node.
-func (c *Cluster) VotersMissing() int { return c.lacking(c.voters()) }
+func (c *Cluster) VotersMissing() int { return c.lacking(c.group.Voters().Count()) }
 
 // lacking returns how many votes a cluster with so many voters has lost.
 func (c *Cluster) lacking(voters int) int {
@@ -40,12 +39,12 @@ func (c *Cluster) lacking(voters int) int {
 }
 
 func (c *Cluster) askVotes(ctx context.Context) (*wire.VotesResp, error) {
-	if c.current() != nil {
-		return c.countVotes(ctx), nil
+	if c.group.Current() != nil {
+		return c.group.Voters().CountVotes(ctx, c.lacking), nil
 	}
 	_, addr := c.Leader()
 	if addr == "" || addr == c.cfg.Advertise {
-		return nil, errNotLeader("")
+		return nil, group.ErrNotLeader("")
 	}
 	resp := &wire.VotesResp{}
 	err := peer.Invoke(ctx, c.cfg.Peers, addr, methodVotes, &wire.VotesReq{}, resp)
@@ -56,86 +55,21 @@ func (c *Cluster) askVotes(ctx context.Context) (*wire.VotesResp, error) {
 }
 
 func (c *Cluster) serveVotes(ctx context.Context, _ peer.Caller, _ *wire.VotesReq) (*wire.VotesResp, error) {
-	if c.current() == nil {
+	if c.group.Current() == nil {
 		_, leader := c.Leader()
-		return nil, errNotLeader(leader)
+		return nil, group.ErrNotLeader(leader)
 	}
-	return c.countVotes(ctx), nil
-}
-
-// countVotes asks the other servers. A change that is under way counts as a pending vote.
-func (c *Cluster) countVotes(ctx context.Context) *wire.VotesResp {
-	if c.shifting.Load() {
-		return &wire.VotesResp{Pending: 1}
-	}
-	answers := c.askServers(ctx)
-	voters, silent, able, fresh := 0, 0, 0, 0
-	for _, a := range answers {
-		switch {
-		case a.Voter:
-			voters++
-			if a.err != nil {
-				silent++
-			}
-		case a.err != nil && c.alive(a.ID): // it is slow
-			able++
-		case a.err == nil && a.willing:
-			able++
-			if a.fresh {
-				fresh++
-			}
-		}
-	}
-	if c.cfg.ReplaceAfter < 0 {
-		silent = 0
-	}
-	open := max(c.wantedVoters()-voters, 0)
-	pending := max(min(open, able), min(silent, fresh))
-	return &wire.VotesResp{
-		Pending: uint32(pending), Missing: uint32(max(c.lacking(voters)-pending, 0)),
-		Open: uint32(open), Silent: uint32(silent),
-	}
+	return c.group.Voters().CountVotes(ctx, c.lacking), nil
 }
 
 // expectsVote reports whether this node should get one of the votes that v says are to be
 // given. A new node takes over from a voter that does not answer.
 func (c *Cluster) expectsVote(v *wire.VotesResp) bool {
-	s, err := c.server(c.cfg.ID)
+	s, err := c.group.Server(c.cfg.ID)
 	if err != nil || s.Voter || !c.cfg.Voter || c.declines.Load() {
 		return false
 	}
 	return v.GetOpen() > 0 || v.GetSilent() > 0 && !c.hadState
-}
-
-// serverAnswer is what a server said when it was asked, or why it did not.
-type serverAnswer struct {
-	Server
-	wouldVote
-	err error
-}
-
-// askServers asks all servers at once, except those that gossip holds for dead. A server
-// has the time of two heartbeats to answer. This node's own answer is that it votes.
-func (c *Cluster) askServers(ctx context.Context) []serverAnswer {
-	ctx, cancel := context.WithTimeout(ctx, 2*c.cfg.Timings.Heartbeat)
-	defer cancel()
-	var out []serverAnswer
-	for _, s := range c.Servers() {
-		out = append(out, serverAnswer{Server: s})
-	}
-	var wg sync.WaitGroup
-	for i := range out {
-		a := &out[i]
-		switch {
-		case a.ID == c.cfg.ID:
-		case c.dead(a.ID):
-			a.err = transport.ErrAway
-		default:
-			wg.Go(func() { a.wouldVote, a.err = c.askServer(ctx, a.Server) })
-		}
-	}
-	wg.Wait()
-	return out
 }
 
 // awaitVotes blocks until no vote is pending, and this node has all that was committed
@@ -183,3 +117,7 @@ func (c *Cluster) hasSpares() (spares bool) {
 	}
 	return votes && spares
 }
+
+// SetLeft makes this node's data directory unusable: a start on it fails with
+// the reason. Call it once the node is out of the configuration.
+func (c *Cluster) SetLeft() error { return c.record.setLeft() }

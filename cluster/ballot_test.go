@@ -93,13 +93,13 @@ func TestStopWaitsForVotes(t *testing.T) {
 	var r rumour
 	nodes, spare := withSpare(t, &r, func(c *Config) { steady(c); quiet(c) })
 	leader, others := leaderOf(t, nodes)
-	leader.c.shifting.Store(true)
+	release := holdChange(t, leader)
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	if err := others[0].c.AwaitHandover(ctx); err == nil {
 		t.Error("it stops in the middle of a change")
 	}
-	leader.c.shifting.Store(false)
+	release()
 	if err := others[0].c.AwaitHandover(testCtx(t)); err != nil {
 		t.Error(err)
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
@@ -100,7 +101,7 @@ func TestRefusedProposals(t *testing.T) {
 	if _, err := nodes[0].c.ProposeWait(ctx, &wire.Command{}); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
 		t.Errorf("no kind: %v", err)
 	}
-	big := &wire.Command{Kind: &wire.Command_Write{Write: &wire.Write{Session: "s", Changes: []*wire.Change{{Key: "k", Value: make([]byte, CommandBytesMax)}}}}}
+	big := &wire.Command{Kind: &wire.Command_Write{Write: &wire.Write{Session: "s", Changes: []*wire.Change{{Key: "k", Value: make([]byte, group.CommandBytesMax)}}}}}
 	if _, err := nodes[0].c.ProposeWait(ctx, big); wire.CodeOf(err) != wire.Code_FRAME_TOO_LARGE {
 		t.Errorf("too large: %v", err)
 	}
@@ -551,13 +552,13 @@ func TestFollowersLearnOfWhatTheyAwait(t *testing.T) {
 		}
 	}
 	// A change of the voters.
-	if err := leader.c.change(testCtx(t), func() raft.Future {
-		return leader.c.raft.DemoteVoter(raft.ServerID(others[0].id.ID), 0, 0)
+	if err := leader.c.group.Voters().Change(testCtx(t), func() raft.Future {
+		return leader.c.group.Raft().DemoteVoter(raft.ServerID(others[0].id.ID), 0, 0)
 	}); err != nil {
 		t.Fatal(err)
 	}
 	for _, n := range others {
-		eventually(t, "the follower counts two voters", func() bool { return len(n.c.VoterConfigs().Applied.Voters) == 2 })
+		eventually(t, "the follower counts two voters", func() bool { return len(n.c.group.VoterConfigs().Applied.Voters) == 2 })
 	}
 }
 

@@ -5,51 +5,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/baton-cluster/baton/fsm"
+	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-const snapshotEntries, snapshotBytes = 8192, 64 << 20
-
-func TestSnapshotIsDueForHalfAsMuchLogAsState(t *testing.T) {
-	t.Parallel()
-	for _, c := range []struct {
-		b    fsm.Backlog
-		due  bool
-		last bool // also on the node whose turn is last
-	}{
-		{fsm.Backlog{}, false, false},
-		{fsm.Backlog{Entries: snapshotEntries - 1, Bytes: snapshotBytes - 1}, false, false},
-		{fsm.Backlog{Entries: snapshotEntries, Bytes: 1}, true, true},
-		{fsm.Backlog{Entries: 1, Bytes: snapshotBytes}, true, true},
-		{fsm.Backlog{Entries: 10 * snapshotEntries, Bytes: 1 << 20, Snapshot: 2<<20 + 2}, false, false},
-		{fsm.Backlog{Entries: 10 * snapshotEntries, Bytes: 1 << 20, Snapshot: 2 << 20}, true, false},
-		{fsm.Backlog{Entries: 10 * snapshotEntries, Bytes: 5 << 18, Snapshot: 2 << 20}, true, true},
-		{fsm.Backlog{Entries: 100, Bytes: snapshotBytes, Snapshot: 4 * snapshotBytes}, false, false},
-	} {
-		if due, last := defaultLogLimits.due(c.b, 0), defaultLogLimits.due(c.b, snapshotTurns-1); due != c.due || last != c.last {
-			t.Errorf("%+v: due is %v, %v", c.b, due, last)
-		}
-	}
-}
-
-// TestLargeEntriesDoNotStay: where entries have megabytes, the disk must not hold thousands of
-// them.
-func TestLargeEntriesDoNotStay(t *testing.T) {
-	for _, c := range []struct {
-		backlog fsm.Backlog
-		want    uint64
-	}{
-		{fsm.Backlog{}, 4096},
-		{fsm.Backlog{Entries: 8192, Bytes: 8192 << 10}, 4096},
-		{fsm.Backlog{Entries: 100, Bytes: 100 << 20}, 256},
-		{fsm.Backlog{Entries: 100, Bytes: 100 << 20, Snapshot: 1 << 30}, 512},
-	} {
-		if got := defaultLogLimits.kept(c.backlog); got != c.want {
-			t.Errorf("%d entries stay after %+v, want %d", got, c.backlog, c.want)
-		}
-	}
-}
+const snapshotBytes = 64 << 20
 
 // TestLogIsCompacted: a node takes a snapshot by itself once its log has grown, and
 // counts from there, also after a restart.
@@ -126,13 +86,13 @@ func TestLogStaysForServersThatAreBehind(t *testing.T) {
 	nodes := newCluster(t, 3, func(c *Config) {
 		steady(c)
 		c.Timings.Compact = 10 * time.Millisecond
-		c.log = logLimits{entries: 8192, bytes: 1 << 20, trailing: 4, trailingBytes: 1 << 20}
+		c.log = group.LogLimits{Entries: 8192, Bytes: 1 << 20, Trailing: 4, TrailingBytes: 1 << 20}
 	})
 	leader, others := leaderOf(t, nodes)
 	w := register(t, leader, "worker")
 	epoch := w.session(t, leader, "s")
 	late := others[0]
-	late.c.trans.Isolate(true)
+	late.c.group.Transport().Isolate(true)
 	for seq := range uint64(10) { // twice as much as is worth a snapshot
 		w.writeMuch(t, leader, epoch, seq+1)
 	}
@@ -142,9 +102,9 @@ func TestLogStaysForServersThatAreBehind(t *testing.T) {
 		must(t, err)
 		return i
 	}
-	if has := late.c.lastIndex(); first() > has {
+	if has := late.c.group.LastIndex(); first() > has {
 		t.Errorf("the log begins at %d, and a server has the entries up to %d", first(), has)
 	}
-	late.c.trans.Isolate(false)
+	late.c.group.Transport().Isolate(false)
 	eventually(t, "a shorter log", func() bool { return first() > 1 })
 }

@@ -6,10 +6,19 @@ import (
 	"net"
 	"time"
 
+	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/peer"
 	"github.com/baton-cluster/baton/internal/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
+)
+
+const (
+	// VotersMin is the default number of voters, unless the nodes expect more.
+	VotersMin = 3
+	// ReplaceAfterDefault is how long a voter must be dead before another server gets
+	// its vote: longer than a machine takes to restart.
+	ReplaceAfterDefault = 5 * time.Minute
 )
 
 // Config is what Open needs.
@@ -76,7 +85,7 @@ type Config struct {
 	OnFatal func(error)
 
 	targetGiven bool // TargetVoters is not a default
-	log         logLimits
+	log         group.LogLimits
 }
 
 // check copies the config, fills defaults and reports all faults at once.
@@ -101,7 +110,7 @@ func (c Config) check() (Config, error) {
 	need(c.RaftDial != nil, "RaftDial is missing")
 	t, err := c.Profile.Timings()
 	need(err == nil, wire.CodeOf(err).Label()+" profile: use local, lan or wan")
-	c.Timings = c.Timings.or(t)
+	c.Timings = c.Timings.Or(t)
 	need(c.Timings.Lease <= c.Timings.Heartbeat, "Timings.Lease must be at most Heartbeat")
 	need(c.Timings.Election >= c.Timings.Heartbeat, "Timings.Election must be at least Heartbeat")
 	if len(faults) > 0 {
@@ -113,9 +122,6 @@ func (c Config) check() (Config, error) {
 	}
 	if c.targetGiven = c.TargetVoters > 0; !c.targetGiven {
 		c.TargetVoters = max(VotersMin, c.Expect)
-	}
-	if c.log == (logLimits{}) {
-		c.log = defaultLogLimits
 	}
 	if c.ReplaceAfter == 0 {
 		c.ReplaceAfter = ReplaceAfterDefault

@@ -6,6 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
@@ -17,7 +18,7 @@ func (w *testWorker) marker() *wire.Command {
 
 func (w *testWorker) fence(n *testNode) *wire.Command {
 	return &wire.Command{Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{
-		Id: w.owner.GetWorker(), Incarnation: w.owner.GetIncarnation(), Reason: "dead", VoterConfig: n.c.VoterConfigs().Logged.Index,
+		Id: w.owner.GetWorker(), Incarnation: w.owner.GetIncarnation(), Reason: "dead", VoterConfig: n.c.group.VoterConfigs().Logged.Index,
 	}}}
 }
 
@@ -73,19 +74,19 @@ func TestDeposedLeaderConfirmsNothing(t *testing.T) {
 	w := register(t, nodes[0], "w")
 	var old *testNode
 	var others []*testNode
-	var leaderTerm *leaderTerm
+	var term *group.Term
 	eventually(t, "a leader confirms", func() bool {
 		old, others = leaderOf(t, nodes)
-		leaderTerm = old.c.current()
-		return old.c.judge(testCtx(t), leaderTerm, w.marker().GetReadMarker(), "", 0).GetCode() == wire.Code_OK && leaderTerm != nil
+		term = old.c.group.Current()
+		return old.c.judge(testCtx(t), term, w.marker().GetReadMarker(), "", 0).GetCode() == wire.Code_OK && term != nil
 	})
-	old.c.trans.Isolate(true)
-	defer old.c.trans.Isolate(false)
+	old.c.group.Transport().Isolate(true)
+	defer old.c.group.Transport().Isolate(false)
 	if res := mustPropose(t, others[0], w.fence(others[0])); res.GetCode() != wire.Code_OK {
 		t.Fatal(res)
 	}
 	for _, asker := range []*testNode{old, others[0], others[1]} {
-		res := old.c.judge(testCtx(t), leaderTerm, w.marker().GetReadMarker(), asker.id.ID, asker.c.raft.CurrentTerm())
+		res := old.c.judge(testCtx(t), term, w.marker().GetReadMarker(), asker.id.ID, asker.c.group.Raft().CurrentTerm())
 		if res != nil {
 			t.Errorf("for %s the old leader says %v", asker.name, res)
 		}
@@ -113,7 +114,7 @@ func TestLaggingStateConfirmsNothing(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		future := leader.c.raft.Apply(data, 0)
+		future := leader.c.group.Raft().Apply(data, 0)
 		go func() {
 			if future.Error() != nil {
 				answers <- nil
@@ -127,7 +128,7 @@ func TestLaggingStateConfirmsNothing(t *testing.T) {
 	eventually(t, "the state machine is held", func() bool { return len(held) == 1 })
 	fence := propose(w.fence(leader))
 	eventually(t, "the fence is committed", func() bool {
-		for i := leader.c.raft.CommitIndex(); i > 0; i-- {
+		for i := leader.c.group.Raft().CommitIndex(); i > 0; i-- {
 			var e raft.Log
 			if leader.c.log.GetLog(i, &e) == nil && bytes.Equal(e.Data, fence) {
 				return true
@@ -135,7 +136,7 @@ func TestLaggingStateConfirmsNothing(t *testing.T) {
 		}
 		return false
 	})
-	if res := leader.c.judge(testCtx(t), leader.c.current(), w.marker().GetReadMarker(), "", 0); res != nil {
+	if res := leader.c.judge(testCtx(t), leader.c.group.Current(), w.marker().GetReadMarker(), "", 0); res != nil {
 		t.Errorf("a state machine that lacks the fence says %v", res)
 	}
 	close(release)
@@ -153,8 +154,8 @@ func TestMajorityIsOfVoters(t *testing.T) {
 		n.kill() // no other node answers
 	}
 	ask := func(asker string, ahead uint64) bool {
-		term := leader.c.raft.CurrentTerm()
-		return leader.c.undisputed(testCtx(t), term, asker, term+ahead)
+		term := leader.c.group.Raft().CurrentTerm()
+		return leader.c.group.Undisputed(testCtx(t), term, asker, term+ahead)
 	}
 	if !ask(voter, 0) {
 		t.Error("a voter in the same term does not count")

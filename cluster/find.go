@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/peer"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -23,6 +24,9 @@ const (
 	findWarn   = 2 * time.Second
 	findRemind = 10 * time.Second
 )
+
+// readyPoll is the polling interval of WaitReady.
+const readyPoll = 5 * time.Millisecond
 
 // search is how far this node has come in finding its cluster.
 type search struct {
@@ -53,7 +57,7 @@ func (c *Cluster) findCluster(ctx context.Context) {
 	for ctx.Err() == nil {
 		if c.placed() {
 			if err := c.record.setMember(); err != nil {
-				c.fail(err)
+				c.group.Fail(err)
 			}
 			if id, _ := c.Leader(); id != "" || !c.hadState {
 				c.settled.set(nil)
@@ -81,7 +85,7 @@ func (c *Cluster) findCluster(ctx context.Context) {
 // connections to servers that were removed.
 func (c *Cluster) watchPlace(ctx context.Context) {
 	for env.Sleep(ctx, c.cfg.Clock, c.cfg.Timings.RPC) == nil {
-		c.trans.Tidy()
+		c.group.Transport().Tidy()
 		if id, _ := c.Leader(); id != "" {
 			c.settled.set(nil)
 			continue
@@ -134,7 +138,7 @@ func (c *Cluster) findClusterOnce(ctx context.Context) error {
 		}
 	}
 	switch {
-	case c.current() != nil && !c.placed():
+	case c.group.Current() != nil && !c.placed():
 		return c.readdress(ctx)
 	case c.placed() && removed:
 		return wire.Errorf(wire.Code_UNAVAILABLE, "this node was taken out of the cluster that %s leads: remove its data directory; it then joins as a new node", live.GetLeaderAddr())
@@ -163,7 +167,7 @@ func leaderless(silent []string) error {
 
 // readdress notes this node's new address, while it leads.
 func (c *Cluster) readdress(ctx context.Context) error {
-	return c.changing(func() error { return c.relocate(ctx, c.cfg.ID, c.cfg.Advertise) })
+	return c.group.Voters().Changing(func() error { return c.group.Voters().Relocate(ctx, c.cfg.ID, c.cfg.Advertise) })
 }
 
 // peers returns the addresses to ask: those given and those of the servers that
@@ -348,7 +352,7 @@ func (c *Cluster) bootstrap(ctx context.Context, servers []raft.Server) error {
 	if !c.empty() {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "a cluster has come up meanwhile")
 	}
-	err = c.raft.BootstrapCluster(raft.Configuration{Servers: servers[:c.cfg.Expect]}).Error()
+	err = c.group.Raft().BootstrapCluster(raft.Configuration{Servers: servers[:c.cfg.Expect]}).Error()
 	if err != nil && !errors.Is(err, raft.ErrCantBootstrap) {
 		return err
 	}
@@ -364,7 +368,7 @@ func (c *Cluster) withdraw(ctx context.Context, asked []raft.Server) {
 		_ = peer.Invoke(ctx, c.cfg.Peers, string(s.Address), methodBootstrapVote, &wire.PledgeReq{Node: c.cfg.ID}, &wire.PledgeResp{})
 	}
 	if err := c.record.release(c.cfg.ID); err != nil {
-		c.fail(err)
+		c.group.Fail(err)
 	}
 }
 
@@ -396,7 +400,7 @@ func (c *Cluster) join(ctx context.Context, found *wire.FindResp) error {
 func (c *Cluster) WaitReady(ctx context.Context) error {
 	for {
 		if c.ctx.Err() != nil {
-			return errClosing()
+			return group.ErrClosing()
 		}
 		id, _ := c.Leader()
 		// (member: from then on a lost log differs from a new one.)

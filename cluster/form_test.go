@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/peer"
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -122,6 +123,7 @@ func TestFirstNodeFormsItsClusterItself(t *testing.T) {
 		record, err := OpenRecord(t.TempDir())
 		must(t, err)
 		c := &Cluster{cfg: Config{ID: "0000000000000002", Advertise: "h:1", Expect: 1, Join: join}, record: record}
+		c.group = group.New(group.Config{}, machine{})
 		resp, err := c.serveBootstrapVote(t.Context(), peer.Caller{}, &wire.PledgeReq{Node: other, Servers: []string{other, c.cfg.ID}})
 		if err != nil || resp.GetGranted() != (len(join) > 0) {
 			t.Errorf("with %v to join: %v, %v", join, resp, err)
@@ -184,7 +186,7 @@ func TestConfigReportsAllFaults(t *testing.T) {
 		t.Error(err)
 	}
 	for _, p := range []Profile{"", ProfileLocal, ProfileLAN, ProfileWAN} {
-		if d, err := p.Timings(); err != nil || d.Lease > d.Heartbeat || d.Election < d.Heartbeat || (Timings{}).or(d) != d {
+		if d, err := p.Timings(); err != nil || d.Lease > d.Heartbeat || d.Election < d.Heartbeat || (Timings{}).Or(d) != d {
 			t.Errorf("%q: %+v %v", p, d, err)
 		}
 	}

@@ -221,7 +221,7 @@ func (n *testNode) close() {
 
 // kill takes the node off the network first, in the middle of what it does.
 func (n *testNode) kill() {
-	_ = n.c.trans.Close()
+	_ = n.c.group.Transport().Close()
 	n.stopNetwork()
 	_ = n.c.Close()
 	_ = n.lock.Close()
@@ -330,7 +330,7 @@ func sameState(t testing.TB, nodes []*testNode) {
 			}
 			hash, index, _ = n.c.FSM().HashAt(0)
 		}
-		if err := n.c.waitApplied(ctx, index); err != nil {
+		if err := n.c.group.WaitApplied(ctx, index); err != nil {
 			t.Fatal(err)
 		}
 		h, at, ok := n.c.FSM().HashAt(index)
@@ -422,4 +422,33 @@ func must(t testing.TB, err error) {
 	if err != nil {
 		t.Fatal(err)
 	}
+}
+
+// holdChange keeps a change of the servers in progress at the leader until release is called.
+func holdChange(t testing.TB, leader *testNode) (release func()) {
+	t.Helper()
+	held, end, ended := make(chan struct{}), make(chan struct{}), make(chan error, 1)
+	eventually(t, "a change of the servers begins", func() bool {
+		go func() {
+			ended <- leader.c.group.Voters().Changing(func() error {
+				close(held)
+				<-end
+				return nil
+			})
+		}()
+		select {
+		case <-held:
+			return true
+		case <-ended:
+			return false
+		}
+	})
+	return func() {
+		close(end)
+		<-ended
+	}
+}
+
+func locate(session string) *wire.Command {
+	return &wire.Command{Kind: &wire.Command_Locate{Locate: &wire.Locate{Session: session}}}
 }

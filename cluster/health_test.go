@@ -3,8 +3,6 @@ package cluster
 import (
 	"errors"
 	"io"
-	"log/slog"
-	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -12,7 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -193,7 +191,7 @@ func TestDiskOfOneServer(t *testing.T) {
 					if wire.CodeOf(why) != wire.Code_INTERNAL {
 						t.Errorf("it stopped because: %v", why)
 					}
-					if !hasFault(ill, faultStopped) {
+					if !hasFault(ill, group.FaultStopped) {
 						t.Errorf("it does not say so: %v", ill.c.Faults())
 					}
 					for range 3 {
@@ -223,7 +221,7 @@ func TestSilentWhileItsDiskHangs(t *testing.T) {
 	t.Cleanup(release)
 	disks[ill].catch("log", illness{hang: gate})
 	ill.c.Propose([]*wire.Command{tick()}, func([]*wire.Result, error) {})
-	eventually(t, "it says that its disk hangs", func() bool { return hasFault(ill, faultStalled) })
+	eventually(t, "it says that its disk hangs", func() bool { return hasFault(ill, group.FaultStalled) })
 	res, err := others[0].c.ProposeWait(testCtx(t), tick())
 	if err != nil || res[0].GetCode() != wire.Code_OK {
 		t.Fatalf("the others: %v %v", res, err)
@@ -246,12 +244,12 @@ func TestCutOffNodeIsNotWell(t *testing.T) {
 			if who == "follower" {
 				lost, others = others[0], []*testNode{lost, others[1]}
 			}
-			lost.c.trans.Isolate(true)
-			eventually(t, "it has no leader", func() bool { return hasFault(lost, faultLeader) })
+			lost.c.group.Transport().Isolate(true)
+			eventually(t, "it has no leader", func() bool { return hasFault(lost, group.FaultLeader) })
 			for _, n := range others {
 				eventually(t, n.name+" is well", func() bool { return len(n.c.Faults()) == 0 })
 			}
-			lost.c.trans.Isolate(false)
+			lost.c.group.Transport().Isolate(false)
 			eventually(t, "it is well again", func() bool { return len(lost.c.Faults()) == 0 })
 		})
 	}
@@ -270,7 +268,7 @@ func TestFailedSnapshotIsTold(t *testing.T) {
 	if err := ill.c.Snapshot(); err == nil {
 		t.Error("a snapshot without room")
 	}
-	if !hasFault(ill, faultSnapshot) {
+	if !hasFault(ill, group.FaultSnapshot) {
 		t.Errorf("it is not reported: %v", ill.c.Faults())
 	}
 	if res, err := ill.c.ProposeWait(testCtx(t), tick()); err != nil || res[0].GetCode() != wire.Code_OK {
@@ -280,42 +278,7 @@ func TestFailedSnapshotIsTold(t *testing.T) {
 	if err := ill.c.Snapshot(); err != nil {
 		t.Error(err)
 	}
-	if hasFault(ill, faultSnapshot) {
+	if hasFault(ill, group.FaultSnapshot) {
 		t.Errorf("it is still reported: %v", ill.c.Faults())
-	}
-}
-
-// TestFirstWriteAfterALull: a commit index that stood still because there was nothing to
-// commit is no fault.
-func TestFirstWriteAfterALull(t *testing.T) {
-	t.Parallel()
-	var h health
-	h.stuck(7, 7, time.Minute)
-	if d := h.stuck(7, 8, 2*time.Minute); d != 0 {
-		t.Errorf("an entry that was just written has waited for %v", d)
-	}
-	if d := h.stuck(7, 8, 3*time.Minute); d != time.Minute {
-		t.Errorf("an entry that is there for a minute has waited for %v", d)
-	}
-}
-
-// pausedClock is that of a process that is paused for a minute in each sleep.
-type pausedClock struct {
-	env.OSClock
-	now time.Duration
-}
-
-func (c *pausedClock) Boot() time.Duration { return c.now }
-
-func (c *pausedClock) AfterFunc(d time.Duration, f func()) env.Timer {
-	c.now += d + time.Minute
-	return c.OSClock.AfterFunc(0, f)
-}
-
-func TestPausedProcessSaysSo(t *testing.T) {
-	var log strings.Builder
-	c := &Cluster{cfg: Config{Clock: &pausedClock{}, Timings: Timings{IsolateAfter: time.Second}, Log: slog.New(slog.NewTextHandler(&log, nil))}}
-	if err := c.rest(t.Context(), time.Second); err != nil || !strings.Contains(log.String(), "for=1m0s") {
-		t.Errorf("%v, and the log has %q", err, log.String())
 	}
 }

@@ -5,8 +5,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
+	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
@@ -24,11 +24,11 @@ func TestNewLeaderAwaitsKeyLease(t *testing.T) {
 	get := keyOp(wire.KeyOpKind_KEY_OP_KIND_GET)
 	for range 3 {
 		var old *testNode
-		var former *leaderTerm
+		var former *group.Term
 		eventually(t, "a leader answers from memory", func() bool {
 			old, _ = leaderOf(t, nodes)
 			old.queryKeys(get)
-			former = old.c.current()
+			former = old.c.group.Current()
 			return old.readKeys(get) != nil && former != nil
 		})
 		if err := old.c.TransferLeadership(testCtx(t)); err != nil {
@@ -36,8 +36,8 @@ func TestNewLeaderAwaitsKeyLease(t *testing.T) {
 		}
 		eventually(t, "another node leads", func() bool {
 			for _, n := range nodes {
-				if r := n.c.current(); r != nil && r != former {
-					if left := time.Duration(former.keys.until.Load()) - env.Boot(old.c.cfg.Clock); left > 0 {
+				if r := n.c.group.Current(); r != nil && r != former {
+					if left := former.LeaseEnd() - env.Boot(old.c.cfg.Clock); left > 0 {
 						t.Errorf("%s leads while %s may answer for %v", n.name, old.name, left)
 					}
 					return true
@@ -53,13 +53,13 @@ func keyOp(kind wire.KeyOpKind) []*wire.KeyOp {
 }
 
 func (n *testNode) readKeys(ops []*wire.KeyOp) (a *wire.KeyAnswer) {
-	n.c.ReadKeys(func(s *store.Store, clock uint64) { a = s.QueryKeys(&wire.KeyQuery{Ops: ops}, clock) })
+	n.c.keyspace.ReadKeys(func(s *store.Store, clock uint64) { a = s.QueryKeys(&wire.KeyQuery{Ops: ops}, clock) })
 	return a
 }
 
 func (n *testNode) queryKeys(ops []*wire.KeyOp) *wire.KeyAnswer {
 	answer := make(chan *wire.KeyAnswer, 1)
-	n.c.QueryKeys(&wire.KeyQuery{Ops: ops}, func(a *wire.KeyAnswer, _ error) { answer <- a })
+	n.c.keyspace.QueryKeys(&wire.KeyQuery{Ops: ops}, func(a *wire.KeyAnswer, _ error) { answer <- a })
 	return <-answer
 }
 
@@ -129,39 +129,4 @@ func TestKeyReadsHaveAcknowledgedWrites(t *testing.T) {
 	stop.Store(true)
 	wg.Wait()
 	t.Logf("%d reads were answered from memory", fromMemory.Load())
-}
-
-// bootClock is the system's clock with a boot-time clock that a test sets.
-type bootClock struct {
-	env.OSClock
-	boot atomic.Int64
-}
-
-func (c *bootClock) Boot() time.Duration { return time.Duration(c.boot.Load()) }
-
-// TestKeyLeaseEnds: a leader that is cut off answers from memory until its lease ends, and cannot
-// renew the lease.
-func TestKeyLeaseEnds(t *testing.T) {
-	t.Parallel()
-	clock := &bootClock{}
-	leader, _ := leaderOf(t, newCluster(t, 3, func(c *Config) {
-		steady(c)
-		c.Clock = clock
-	}))
-	mustPropose(t, leader, &wire.Command{Kind: &wire.Command_KeyWrite{KeyWrite: &wire.KeyWrite{Writer: 1}}})
-	c, term := leader.c, leader.c.current()
-	if !c.confirmedKeys(testCtx(t), term, "", 0) {
-		t.Fatal("the leader is not confirmed")
-	}
-	c.trans.Isolate(true)
-	leader.peers.Close()
-	clock.boot.Add(int64(keyLeaseTime * 3 / 4))
-	if !c.leased(term) {
-		t.Error("the lease has ended early")
-	}
-	eventually(t, "the end of the renewal", func() bool { return !term.keys.renewed.Load() })
-	clock.boot.Add(int64(keyLeaseTime / 4))
-	if c.leased(term) {
-		t.Error("the lease holds after its time")
-	}
 }

@@ -3,30 +3,11 @@ package cluster
 import (
 	"slices"
 	"testing"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
 )
-
-// Without a leader clients ask again and again. What they asked for before is dropped.
-func TestKeyQueriesDoNotPileUp(t *testing.T) {
-	r := &keyReader{}
-	var dropped []int
-	for i := range 4 {
-		done := func(_ *wire.KeyAnswer, err error) {
-			if wire.CodeOf(err) == wire.Code_UNAVAILABLE {
-				dropped = append(dropped, i)
-			}
-		}
-		r.pending = append(r.pending, keyQuery{since: time.Duration(i) * time.Second, done: done})
-	}
-	r.giveUp(2 * time.Second)
-	if len(dropped) != 2 || dropped[1] != 1 || len(r.pending) != 2 {
-		t.Errorf("queries %v were dropped, %d are left", dropped, len(r.pending))
-	}
-}
 
 // writeKey writes to the key space as the first write of a gateway.
 func writeKey(t *testing.T, n *testNode, op *wire.KeyOp) {
@@ -50,7 +31,7 @@ func TestAnswersShareAFrame(t *testing.T) {
 	queries := []*wire.KeyQuery{{Ops: slices.Repeat(get, 8)}, {Ops: slices.Repeat(get, 9)}}
 	var answers []*wire.KeyAnswer
 	eventually(t, "an answer", func() bool {
-		answers = n.c.answerKeys(testCtx(t), queries, "", 0)
+		answers = n.c.keyspace.AnswerKeys(testCtx(t), queries, "", 0)
 		return len(answers) > 0
 	})
 	if size := proto.Size(&wire.KeyQueryResp{Answers: answers}); size > wire.PeerFrameBytesMax {
@@ -74,7 +55,7 @@ func TestAnswerThatFitsNoFrame(t *testing.T) {
 	small := hash(wire.KeyOpKind_KEY_OP_KIND_EXISTS)
 	codes := make(chan wire.Code, 2)
 	for _, ops := range [][]*wire.KeyOp{{large, large}, {small}} {
-		n.c.QueryKeys(&wire.KeyQuery{Ops: ops}, func(a *wire.KeyAnswer, err error) {
+		n.c.keyspace.QueryKeys(&wire.KeyQuery{Ops: ops}, func(a *wire.KeyAnswer, err error) {
 			if err != nil {
 				t.Error(err)
 			}

@@ -9,48 +9,6 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// setClock is a clock that a test sets.
-type setClock struct {
-	env.Clock
-	now time.Duration
-}
-
-func (c *setClock) Now() time.Duration { return c.now }
-
-// TestLogClock: the estimate follows the fastest sample of the newest term, never falls within
-// a term, and stands still without samples.
-func TestLogClock(t *testing.T) {
-	t.Parallel()
-	clock := &setClock{}
-	l := logClock{clock: clock}
-	const s, ms = time.Second, time.Millisecond
-	for _, st := range []struct {
-		name      string
-		term      uint64 // of a sample that arrives now; 0: none does
-		sample    time.Duration
-		now, want time.Duration
-	}{
-		{"no sample", 0, 0, 100 * s, 0},
-		{"a sample that took 80 ms", 1, 10 * s, 100*s + 80*ms, 10 * s},
-		{"between samples", 0, 0, 101*s + 80*ms, 11 * s},
-		{"a faster sample", 1, 12 * s, 102*s + 5*ms, 12 * s},
-		{"a slower sample", 1, 13 * s, 103*s + 90*ms, 13*s + 85*ms},
-		{"an old entry is read again", 1, 12 * s, 110*s + 5*ms, 20 * s},
-		{"a slow sample replaces an old one", 1, 19 * s, 110*s + 5*ms, 20 * s},
-		{"the next leader is 200 ms behind", 2, 20*s + 800*ms, 111*s + 5*ms, 20*s + 800*ms},
-		{"a sample of the former term", 1, 21 * s, 111*s + 5*ms, 20*s + 800*ms},
-		{"no leader", 0, 0, 200 * s, 20*s + 800*ms + logTimeAhead},
-		{"a leader that was restarted", 3, 21 * s, 201 * s, 21 * s},
-	} {
-		if clock.now = st.now; st.term != 0 {
-			l.observe(st.term, uint64(st.sample.Microseconds()))
-		}
-		if _, got := l.estimate(); got != uint64(st.want.Microseconds()) {
-			t.Errorf("%s: log time %d µs, want %v", st.name, got, st.want)
-		}
-	}
-}
-
 // TestLogTimeAcrossTransfers: a new leader does not lose the time that it took the followers to
 // learn of the last commit.
 func TestLogTimeAcrossTransfers(t *testing.T) {
@@ -66,7 +24,7 @@ func TestLogTimeAcrossTransfers(t *testing.T) {
 		_, err := leader.c.ProposeWait(ctx, tick())
 		must(t, err)
 		for _, n := range others {
-			eventually(t, "the entry arrives", func() bool { return n.c.raft.LastIndex() == leader.c.raft.LastIndex() })
+			eventually(t, "the entry arrives", func() bool { return n.c.group.Raft().LastIndex() == leader.c.group.Raft().LastIndex() })
 		}
 		clock.ahead.Add(int64(offsetKept + time.Second)) // before the followers apply it
 		before := leader.c.LogTimeUS()
@@ -85,22 +43,6 @@ type jumpClock struct {
 }
 
 func (c *jumpClock) Now() time.Duration { return c.OSClock.Now() + time.Duration(c.ahead.Load()) }
-
-// TestResultsBringLogTime: a follower that lacks the entry of its proposal has the entry's log time.
-func TestResultsBringLogTime(t *testing.T) {
-	leader, others := leaderOf(t, newCluster(t, 3, steady))
-	follower := others[0].c
-	follower.trans.Isolate(true)
-	defer follower.trans.Isolate(false)
-	follower.logTime.mu.Lock()
-	follower.logTime.term, follower.logTime.offset = 0, follower.logTime.offset+time.Hour // of an earlier leader
-	follower.logTime.mu.Unlock()
-	_, err := follower.forwardBatch(testCtx(t), leader.addr, &batch{units: []*unit{{g: &group{cmds: []*wire.Command{tick()}}, to: 1}}})
-	must(t, err)
-	if estimate, exact := follower.LogTimeUS(), leader.c.LogTimeUS(); estimate > exact {
-		t.Errorf("the follower is %d µs ahead of the leader", estimate-exact)
-	}
-}
 
 // TestElectionsTakeLogTime: log time goes on while there is no leader for a moment.
 func TestElectionsTakeLogTime(t *testing.T) {
@@ -126,3 +68,6 @@ func TestElectionsTakeLogTime(t *testing.T) {
 		t.Errorf("%v of log time have passed in %v", logged, took)
 	}
 }
+
+// offsetKept is the value of the constant in package group.
+const offsetKept = 5 * time.Second

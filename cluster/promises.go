@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/lease"
@@ -106,7 +105,7 @@ func (c *Cluster) keepBounds(now, t time.Duration) {
 		return
 	}
 	p.server.SetBound(bound, false)
-	p.binding = c.spawn(func() {
+	p.binding = c.group.Spawn(func() {
 		err := p.writeBounds(bound, over)
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -149,14 +148,16 @@ func (c *Cluster) facts(worker string, incarnation uint64) (f lease.Facts) {
 		f.Current = row.GetIncarnation() == incarnation && !fenced
 		f.Past = row.GetIncarnation() > incarnation || row.GetIncarnation() == incarnation && fenced
 	})
-	f.Applied, f.Logged = in.Index, c.logged.latest(in, applied).Index
+	f.Applied, f.Logged = in.Index, c.group.LoggedVoters(in, applied).Index
 	f.CaughtUp = applied >= c.log.Former()
 	return f
 }
 
 // inTouch reports whether this node leads and has heard a majority of late: raft
 // steps down without one within its own lease, which is shorter than any T.
-func (c *Cluster) inTouch() bool { return c.current() != nil && c.raft.State() == raft.Leader }
+func (c *Cluster) inTouch() bool {
+	return c.group.Current() != nil && c.group.Raft().State() == raft.Leader
+}
 
 // forgetPast drops what concerns incarnations that are over, once the state is known to be
 // as new as that of this server's former process.
@@ -198,7 +199,7 @@ func (c *Cluster) Promise(incarnation uint64, withdraw bool) (lease.Promise, err
 		return got, nil
 	}
 	// Not on this goroutine: the disk may hang, and this node must be able to stop.
-	return got, c.await(c.ctx, func() error { return p.sync(incarnation) })
+	return got, c.group.Await(c.ctx, func() error { return p.sync(incarnation) })
 }
 
 // sync returns once the disk holds the withdrawal of incarnation.
@@ -232,7 +233,7 @@ func (c *Cluster) OwnPromise(incarnation uint64) lease.Promise {
 
 // Electorate returns the servers that must agree to a fence (L4).
 func (c *Cluster) Electorate() lease.Electorate {
-	v := c.VoterConfigs()
+	v := c.group.VoterConfigs()
 	earlier, complete := c.formerVoters.earlier(env.Boot(c.cfg.Clock), v.Applied.Index)
 	return lease.Electorate{Config: v.Applied.Index, Voters: v.Applied.Voters, Earlier: earlier, MayFence: v.Settled() && complete}
 }
@@ -260,7 +261,7 @@ func (c *Cluster) AskRenew(ctx context.Context, worker string, r lease.Renewal) 
 		return c.Renew(worker, r), nil
 	}
 	resp := &wire.RenewResp{}
-	err := c.invoke(ctx, r.Server, methodRenew, &wire.RenewReq{
+	err := c.group.Invoke(ctx, r.Server, methodRenew, &wire.RenewReq{
 		Worker: worker, Incarnation: r.Incarnation, Nonce: r.Nonce, LeaseUs: uint64(r.T / time.Microsecond), VoterConfig: r.Config,
 	}, resp)
 	return lease.Grant{Server: r.Server, Nonce: resp.GetNonce(), T: micros(resp.GetLeaseUs()), Code: resp.GetCode(), Leads: resp.GetLeads()}, err
@@ -272,22 +273,45 @@ func (c *Cluster) AskPromise(ctx context.Context, a lease.Request) (lease.Promis
 		return c.Promise(a.Incarnation, a.Withdraw)
 	}
 	resp := &wire.PromiseResp{}
-	err := c.invoke(ctx, a.Server, methodPromise, &wire.PromiseReq{Incarnation: a.Incarnation, Withdraw: a.Withdraw}, resp)
+	err := c.group.Invoke(ctx, a.Server, methodPromise, &wire.PromiseReq{Incarnation: a.Incarnation, Withdraw: a.Withdraw}, resp)
 	return lease.Promise{Left: micros(resp.GetLeftUs()), Withdrawn: resp.GetWithdrawn(), Quiet: resp.GetQuiet()}, err
-}
-
-// invoke calls a server by its id.
-func (c *Cluster) invoke(ctx context.Context, server, method string, req, resp proto.Message) error {
-	for _, s := range c.Servers() {
-		if s.ID == server {
-			return peer.Invoke(ctx, c.cfg.Peers, s.Addr, method, req, resp)
-		}
-	}
-	return wire.Errorf(wire.Code_UNAVAILABLE, "server %s is not in this node's configuration", server)
 }
 
 // micros returns us as a duration, at most a very long one.
 func micros(us uint64) time.Duration {
 	const most = time.Duration(1) << 61
 	return time.Duration(min(us, uint64(most/time.Microsecond))) * time.Microsecond
+}
+
+// formerVoters is lease.Voters behind a lock.
+type formerVoters struct {
+	mu  sync.Mutex
+	set lease.Voters
+}
+
+func (f *formerVoters) apply(now time.Duration, config uint64, voters []string, jump bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.set.Apply(now, config, voters, jump)
+}
+
+// earlier returns the sets of voters before config that may still support a lease, and
+// whether they are all. They are not if config is only now being applied.
+func (f *formerVoters) earlier(now time.Duration, config uint64) (sets [][]string, complete bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	sets, complete = f.set.Earlier(now)
+	return sets, complete && f.set.Config() == config
+}
+
+func (f *formerVoters) over(now time.Duration) uint64 {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.set.Over(now)
+}
+
+func (f *formerVoters) setOver(config uint64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.set.SetOver(config)
 }

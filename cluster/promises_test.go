@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/lease"
@@ -18,7 +19,7 @@ import (
 func promisesOn(t *testing.T, stable raft.StableStore, clock env.Clock, hadState bool) *Cluster {
 	t.Helper()
 	c := &Cluster{hadState: hadState, ctx: t.Context(), fsm: fsm.New(nil), log: &raftlog.Log{}}
-	t.Cleanup(c.jobs.Wait)
+	c.group = group.New(group.Config{Clock: clock}, machine{c.fsm})
 	c.cfg.Clock = clock
 	if err := c.openPromises(stable); err != nil {
 		t.Fatal(err)

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -128,7 +129,7 @@ func (r *Record) voters() int {
 func (r *Record) noteVoters(n int) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if n = min(oddVoters(n), VotersMin); n <= max(r.d.Voters, 1) {
+	if n = min(group.OddVoters(n), VotersMin); n <= max(r.d.Voters, 1) {
 		return nil
 	}
 	return r.change(func(d *recordData) { d.Voters = n })

@@ -82,7 +82,7 @@ func awaitLooks(t *testing.T, nodes []*testNode) {
 	looks := func() (sum uint64) {
 		for _, n := range nodes {
 			if n.c != nil {
-				sum += n.c.pilotLooks.Load()
+				sum += n.c.group.Voters().Rounds()
 			}
 		}
 		return sum
@@ -111,7 +111,7 @@ func TestJoinersLearnBeforeTheyVote(t *testing.T) {
 	sameState(t, nodes) // the others have heard of it
 	for _, n := range nodes[1:] {
 		var first []string
-		for i := uint64(1); i <= nodes[0].c.raft.LastIndex() && first == nil; i++ {
+		for i := uint64(1); i <= nodes[0].c.group.Raft().LastIndex() && first == nil; i++ {
 			first = configurationWith(t, n.c.log, i, n.id.ID)
 		}
 		if len(first) == 0 || slices.Contains(first, n.id.ID) {
@@ -166,7 +166,7 @@ func TestReplaceVoter(t *testing.T) {
 
 // demote takes a server's vote.
 func demote(ctx context.Context, leader *testNode, id string) error {
-	return leader.c.changing(func() error { return leader.c.demote(ctx, id) })
+	return leader.c.group.Voters().Changing(func() error { return leader.c.group.Voters().Demote(ctx, id) })
 }
 
 // TestInterruptedReplace: the leader of a replacement was lost after it had given the new
@@ -285,9 +285,9 @@ func TestChangesThatAreRefused(t *testing.T) {
 	_, err = leader.c.Replace(ctx, others[0].id.ID, others[1].id.ID)
 	check("replace by a voter", err, wire.Code_BAD_REQUEST)
 
-	leader.c.joining.Lock()
+	release := holdChange(t, leader)
 	check("beside another change", demote(ctx, leader, others[0].id.ID), wire.Code_CHANGE_UNDER_WAY)
-	leader.c.joining.Unlock()
+	release()
 
 	// One of three is dead, so the other may not go.
 	r.set(others[0].id.ID, true)
@@ -376,7 +376,7 @@ func TestIDsAreNotUsedAgain(t *testing.T) {
 	if err := victim.c.WaitReady(testCtx(t)); wire.CodeOf(err) != wire.Code_ID_USED {
 		t.Errorf("without its log and its memory of it: %v", err)
 	}
-	if last := victim.c.raft.LastIndex(); last != 0 {
+	if last := victim.c.group.Raft().LastIndex(); last != 0 {
 		t.Errorf("it took part: its log has %d entries", last)
 	}
 	if err := victim.c.SetLeft(); err != nil {
@@ -395,9 +395,9 @@ func TestRemovedWhileCutOff(t *testing.T) {
 	nodes := newCluster(t, 3, nil)
 	leader, others := leaderOf(t, nodes)
 	lost := others[0].c
-	lost.trans.Isolate(true)
+	lost.group.Transport().Isolate(true)
 	err := leader.c.Remove(testCtx(t), others[0].id.ID, true)
-	lost.trans.Isolate(false)
+	lost.group.Transport().Isolate(false)
 	must(t, err)
 	eventually(t, "it says that it was removed", func() bool {
 		return slices.ContainsFunc(lost.Faults(), func(f Fault) bool { return strings.Contains(f.Message, "was taken out") })

@@ -6,6 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/peer"
 	"github.com/baton-cluster/baton/internal/transport"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -24,14 +25,11 @@ const serversMax = 64
 
 // serve registers what this node answers.
 func (c *Cluster) serve() {
-	peer.Register(c.cfg.Services, methodPropose, func() *wire.ProposeReq { return &wire.ProposeReq{} }, c.servePropose)
 	peer.Register(c.cfg.Services, methodFind, func() *wire.FindReq { return &wire.FindReq{} }, c.serveFind)
 	peer.Register(c.cfg.Services, methodBootstrapVote, func() *wire.PledgeReq { return &wire.PledgeReq{} }, c.serveBootstrapVote)
 	peer.Register(c.cfg.Services, methodRenew, func() *wire.RenewReq { return &wire.RenewReq{} }, c.serveRenew)
 	peer.Register(c.cfg.Services, methodPromise, func() *wire.PromiseReq { return &wire.PromiseReq{} }, c.servePromise)
 	peer.Register(c.cfg.Services, methodMarker, func() *wire.MarkerReq { return &wire.MarkerReq{} }, c.serveMarker)
-	peer.Register(c.cfg.Services, methodKeys, func() *wire.KeyQueryReq { return &wire.KeyQueryReq{} }, c.serveKeys)
-	peer.Register(c.cfg.Services, methodTerm, func() *wire.TermReq { return &wire.TermReq{} }, c.serveTerm)
 	peer.Register(c.cfg.Services, methodVotes, func() *wire.VotesReq { return &wire.VotesReq{} }, c.serveVotes)
 	peer.Register(c.cfg.Services, methodJoin, func() *wire.JoinReq { return &wire.JoinReq{} }, c.serveJoin)
 }
@@ -46,15 +44,15 @@ func (c *Cluster) serveFind(_ context.Context, from peer.Caller, req *wire.FindR
 	return &wire.FindResp{
 		Node: c.cfg.ID, Name: c.cfg.Name, Addr: c.cfg.Advertise, ClusterId: c.record.ClusterID(),
 		Empty: c.empty(), Expect: uint32(c.cfg.Expect), LeaderAddr: leader, Pledged: to,
-		Votes: c.cfg.Voter && !c.declines.Load(), Last: c.lastIndex(), Fresh: !c.hadState && !c.complete.Load(),
-		Removed: c.current() != nil && c.removed(req.GetNode()), DiskSlowness: float32(c.guard.Slowness()),
+		Votes: c.cfg.Voter && !c.declines.Load(), Last: c.group.LastIndex(), Fresh: !c.hadState && !c.complete.Load(),
+		Removed: c.group.Current() != nil && c.removed(req.GetNode()), DiskSlowness: float32(c.group.DiskSlowness()),
 	}, nil
 }
 
 // removed reports whether this node's configuration, which holds itself, lacks a server.
 func (c *Cluster) removed(id string) bool {
-	_, self := c.server(c.cfg.ID)
-	_, other := c.server(id)
+	_, self := c.group.Server(c.cfg.ID)
+	_, other := c.group.Server(id)
 	return self == nil && other != nil
 }
 
@@ -122,15 +120,15 @@ func (c *Cluster) serveJoin(ctx context.Context, _ peer.Caller, req *wire.JoinRe
 	if !idPattern.MatchString(req.GetNode()) || req.GetName() == "" || req.GetAddr() == "" {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a node that joins names its id, name and address")
 	}
-	if c.current() == nil {
+	if c.group.Current() == nil {
 		_, leader := c.Leader()
-		return nil, errNotLeader(leader)
+		return nil, group.ErrNotLeader(leader)
 	}
 	if err := c.forgotten(req); err != nil {
 		return nil, err
 	}
 	done := &wire.JoinResp{ClusterId: c.record.ClusterID()}
-	if s, err := c.server(req.GetNode()); err == nil && s.Addr == req.GetAddr() {
+	if s, err := c.group.Server(req.GetNode()); err == nil && s.Addr == req.GetAddr() {
 		return done, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timings.Call)
@@ -139,21 +137,21 @@ func (c *Cluster) serveJoin(ctx context.Context, _ peer.Caller, req *wire.JoinRe
 	if err := c.present(ctx, req); err != nil {
 		return nil, err
 	}
-	err := c.changing(func() error {
-		if _, err := c.server(req.GetNode()); err != nil {
+	err := c.group.Voters().Changing(func() error {
+		if _, err := c.group.Server(req.GetNode()); err != nil {
 			if err := c.makeRoom(ctx, req); err != nil {
 				return err
 			}
 		}
 		// A new server learns first. Where a vote is missing it gets that once it has
 		// caught up: see autopilot.
-		return c.relocate(ctx, req.GetNode(), req.GetAddr())
+		return c.group.Voters().Relocate(ctx, req.GetNode(), req.GetAddr())
 	})
 	if err != nil {
 		return nil, err
 	}
 	c.cfg.Log.Info("a node joined", "id", req.GetNode(), "name", req.GetName(), "addr", req.GetAddr())
-	c.wakePilot()
+	c.group.Voters().WakePilot()
 	return done, nil
 }
 
@@ -169,23 +167,6 @@ func (c *Cluster) forgotten(req *wire.JoinReq) error {
 		"remove the data directory whole, its %s too: the node then joins as a new one", req.GetNode(), nodeFile)
 }
 
-// lastIndex is the index of the newest entry in this node's log.
-func (c *Cluster) lastIndex() uint64 {
-	if r := c.opened.Load(); r != nil {
-		return r.LastIndex()
-	}
-	return 0
-}
-
-// change makes one change of the servers and waits until it is committed.
-func (c *Cluster) change(ctx context.Context, fn func() raft.Future) error {
-	if err := c.await(ctx, func() error { return fn().Error() }); err != nil {
-		return wire.Errorf(wire.Code_UNAVAILABLE, "the servers could not be changed: %v", err)
-	}
-	c.prop.publish() // until they have heard, servers promise workers nothing
-	return nil
-}
-
 // makeRoom removes a server that a new node replaces (a node whose disk was wiped has a new
 // id), and refuses a name that another live node has.
 func (c *Cluster) makeRoom(ctx context.Context, req *wire.JoinReq) error {
@@ -199,7 +180,7 @@ func (c *Cluster) makeRoom(ctx context.Context, req *wire.JoinReq) error {
 			if name != req.GetName() {
 				continue
 			}
-			if answers || c.alive(s.ID) {
+			if answers || c.group.Alive(s.ID) {
 				return wire.Errorf(wire.Code_NAME_IN_USE, "the name %q belongs to node %s at %s, which is not known to be dead: choose another name, or wait",
 					req.GetName(), s.ID, s.Addr)
 			}
@@ -207,7 +188,7 @@ func (c *Cluster) makeRoom(ctx context.Context, req *wire.JoinReq) error {
 		}
 		if gone {
 			c.cfg.Log.Warn("removing a server that another node replaces", "id", s.ID, "addr", s.Addr, "by", req.GetNode())
-			if err := c.change(ctx, func() raft.Future { return c.raft.RemoveServer(raft.ServerID(s.ID), 0, c.cfg.Timings.Call) }); err != nil {
+			if err := c.group.Voters().Change(ctx, func() raft.Future { return c.group.Raft().RemoveServer(raft.ServerID(s.ID), 0, c.cfg.Timings.Call) }); err != nil {
 				return err
 			}
 		}
@@ -224,22 +205,13 @@ func (c *Cluster) nameOf(ctx context.Context, s Server, wanted string) (name str
 	}
 	var row *wire.WorkerRow
 	c.fsm.View(func(st *store.Store) { row = st.Worker(s.ID) })
-	if row != nil && (c.dead(s.ID) || row.GetName() != wanted) {
+	if row != nil && (c.group.Dead(s.ID) || row.GetName() != wanted) {
 		return row.GetName(), false
 	}
 	if resp, err := c.find(ctx, s.Addr); err == nil && resp.GetNode() == s.ID {
 		return resp.GetName(), true
 	}
 	return row.GetName(), false
-}
-
-// dead reports whether gossip knows a node to be dead.
-func (c *Cluster) dead(id string) bool {
-	if c.cfg.Alive == nil {
-		return false
-	}
-	alive, known := c.cfg.Alive(id)
-	return known && !alive
 }
 
 // members returns what this node knows of its cluster.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/transport"
 )
 
@@ -13,7 +14,7 @@ import (
 // last entry, skips a snapshot that is older than its state, and goes on applying entries.
 func TestFollowerKeepsUpAfterSnapshot(t *testing.T) {
 	limit := func(c *Config) {
-		c.log = logLimits{entries: 8192, bytes: 1 << 20, trailing: 4, trailingBytes: 1 << 20}
+		c.log = group.LogLimits{Entries: 8192, Bytes: 1 << 20, Trailing: 4, TrailingBytes: 1 << 20}
 	}
 	leader := newCluster(t, 1, limit)[0]
 	follower, ctx := newTestNode(t, "follower"), testCtx(t)
@@ -26,7 +27,7 @@ func TestFollowerKeepsUpAfterSnapshot(t *testing.T) {
 	}
 	write()
 	must(t, leader.c.Snapshot())
-	end := leader.c.boundary.Position()
+	end := leader.c.group.SnapshotEnd()
 	follower.mustOpen(0, leader.addr)
 	defer follower.close()
 	waitReady(t, follower)
@@ -44,15 +45,15 @@ func TestFollowerKeepsUpAfterSnapshot(t *testing.T) {
 	// The data is no snapshot, so raft would report an error if it tried to restore it.
 	const data = "unused"
 	id := raft.ServerID(follower.id.ID)
-	self := leader.c.trans.EncodePeer(raft.ServerID(leader.id.ID), raft.ServerAddress(leader.addr))
+	self := leader.c.group.Transport().EncodePeer(raft.ServerID(leader.id.ID), raft.ServerAddress(leader.addr))
 	req := &raft.InstallSnapshotRequest{
 		RPCHeader:       raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(leader.id.ID), Addr: self},
-		SnapshotVersion: raft.SnapshotVersionMax, Term: leader.c.raft.CurrentTerm(), Size: int64(len(data)),
-		Configuration: raft.EncodeConfiguration(leader.c.raft.GetConfiguration().Configuration()),
+		SnapshotVersion: raft.SnapshotVersionMax, Term: leader.c.group.Raft().CurrentTerm(), Size: int64(len(data)),
+		Configuration: raft.EncodeConfiguration(leader.c.group.Raft().GetConfiguration().Configuration()),
 		LastLogIndex:  end.Index - 5, LastLogTerm: end.Term,
 	}
 	var resp raft.InstallSnapshotResponse
-	if err := leader.c.trans.InstallSnapshot(id, transport.Address(id), req, &resp, strings.NewReader(data)); err != nil || !resp.Success {
+	if err := leader.c.group.Transport().InstallSnapshot(id, transport.Address(id), req, &resp, strings.NewReader(data)); err != nil || !resp.Success {
 		t.Errorf("an old snapshot: response %+v, error %v", resp, err)
 	}
 	write()

@@ -11,9 +11,9 @@ func TestElectionWhenTheLeaderEnds(t *testing.T) {
 	nodes := newCluster(t, 3, steady)
 	leader, others := leaderOf(t, nodes)
 	for _, n := range others {
-		conf := n.c.raft.ReloadableConfig()
+		conf := n.c.group.Raft().ReloadableConfig()
 		conf.HeartbeatTimeout, conf.ElectionTimeout = time.Hour, time.Hour
-		if err := n.c.raft.ReloadConfig(conf); err != nil {
+		if err := n.c.group.Raft().ReloadConfig(conf); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -23,7 +23,7 @@ func TestElectionWhenTheLeaderEnds(t *testing.T) {
 		b, _ := others[1].c.Leader()
 		return leader.c.IsLeader() && a == ended && b == ended
 	})
-	if others[0].c.waits(others[1].id.ID) {
+	if others[0].c.group.NeedsElection(others[1].id.ID) {
 		t.Fatal("the end of a server that does not lead makes this one stand")
 	}
 	leader.kill()

@@ -1,13 +1,10 @@
 package cluster
 
 import (
-	"errors"
 	"strings"
 	"sync"
 	"testing"
 	"time"
-
-	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -41,26 +38,4 @@ func TestLeadershipIsOfferedOnceToTheSlow(t *testing.T) {
 		leader, _ := leaderOf(t, nodes)
 		return leader.c.TransferLeadership(testCtx(t)) == nil
 	})
-}
-
-// TestTrappedLeaderStops: a node whose raft refuses its writes for longer than a
-// former leadership can take to be handed on stops.
-func TestTrappedLeaderStops(t *testing.T) {
-	t.Parallel()
-	clock := &offsetClock{}
-	c := &Cluster{cfg: Config{Clock: clock, Timings: Timings{RPC: time.Second, Election: time.Second}}}
-	r := &leaderTerm{}
-	for _, err := range []error{raft.ErrLeadershipTransferInProgress, raft.ErrLeadershipLost, raft.ErrLeadershipTransferInProgress} {
-		if got := c.untrapped(r, err); !errors.Is(got, err) {
-			t.Errorf("%v, want %v", got, err)
-		}
-	}
-	if err := c.fatal.Load(); err != nil {
-		t.Fatalf("it has stopped at once: %v", *err)
-	}
-	clock.by = time.Hour
-	_ = c.untrapped(r, raft.ErrLeadershipTransferInProgress)
-	if err := c.fatal.Load(); err == nil || wire.CodeOf(*err) != wire.Code_INTERNAL {
-		t.Error("it goes on")
-	}
 }

@@ -3,7 +3,7 @@ package server
 import (
 	"time"
 
-	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/internal/keyspace/service"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
@@ -15,26 +15,26 @@ type keySpace struct{ n *Node }
 // Read answers from memory, if this node leads and no write of the keys is under way.
 func (k keySpace) Read(q *wire.KeyQuery) (a *wire.KeyAnswer) {
 	for _, op := range q.GetOps() {
-		if k.n.cluster.WritesKey(op.GetKey()) {
+		if k.n.cluster.Keyspace().WritesKey(op.GetKey()) {
 			return nil
 		}
 	}
-	k.n.cluster.ReadKeys(func(s *store.Store, clock uint64) { a = s.QueryKeys(q, clock) })
+	k.n.cluster.Keyspace().ReadKeys(func(s *store.Store, clock uint64) { a = s.QueryKeys(q, clock) })
 	return a
 }
 
 // Get does the same for one string.
 func (k keySpace) Get(key []byte) (value string, ok bool) {
-	if k.n.cluster.WritesKey(key) {
+	if k.n.cluster.Keyspace().WritesKey(key) {
 		return "", false
 	}
-	k.n.cluster.ReadKeys(func(s *store.Store, clock uint64) { value, ok = s.GetKey(key, clock) })
+	k.n.cluster.Keyspace().ReadKeys(func(s *store.Store, clock uint64) { value, ok = s.GetKey(key, clock) })
 	return value, ok
 }
 
 // Query answers from the leader's state.
 func (k keySpace) Query(q *wire.KeyQuery, done func(*wire.KeyAnswer, error)) {
-	k.n.cluster.QueryKeys(q, done)
+	k.n.cluster.Keyspace().QueryKeys(q, done)
 }
 
 // Write brings operations into the log, unless they change nothing. About half of the
@@ -42,13 +42,13 @@ func (k keySpace) Query(q *wire.KeyQuery, done func(*wire.KeyAnswer, error)) {
 // change nothing. This node's own state, which may lag behind, shows which writes are
 // worth the question; the leader's state decides.
 func (k keySpace) Write(w *wire.KeyWrite, done func(*wire.KeyAnswer, error)) {
-	until := k.n.cfg.Clock.Now() + cluster.KeyPatience
+	until := k.n.cfg.Clock.Now() + service.KeyPatience
 	q := &wire.KeyQuery{Ops: w.GetOps(), WorkMax: w.GetWorkMax()}
 	if w.GetAgain() || len(w.GetOps()) == 0 || !k.changesNothing(q) {
 		k.propose(w, until, done)
 		return
 	}
-	k.n.cluster.QueryKeys(q, func(a *wire.KeyAnswer, err error) {
+	k.n.cluster.Keyspace().QueryKeys(q, func(a *wire.KeyAnswer, err error) {
 		if err == nil && mustWrite(a) {
 			k.propose(w, until, done)
 			return

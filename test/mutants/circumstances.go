@@ -7,9 +7,9 @@ var (
 	// LostAnswers: one in so many batches gets no answer from the log, though it is
 	// in it, and is proposed again.
 	LostAnswers = []Edit{
-		{"cluster/proposer.go", "func newProposer(", "var answers atomic.Uint64\n\nfunc newProposer("},
+		{"cluster/group/proposer.go", "func newProposer(", "var answers atomic.Uint64\n\nfunc newProposer("},
 		{
-			"cluster/proposer.go", "\tif err == nil && len(results) != b.commands {",
+			"cluster/group/proposer.go", "\tif err == nil && len(results) != b.commands {",
 			"\tif err == nil && answers.Add(1)%50 == 0 {\n\t\tresults, err = nil, wire.Errorf(wire.Code_UNAVAILABLE, \"the answer is lost\")\n\t}\n\tif err == nil && len(results) != b.commands {",
 		},
 	}

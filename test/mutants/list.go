@@ -71,12 +71,12 @@ var All = []Mutant{
 		Edits: []Edit{{"fsm/snapshot_file.go", "blockItemsMax = itemsMax + blockBytes/2", "blockItemsMax = 1 << 40"}},
 	},
 	{
-		Name: "snapshots-by-count", Fault: "snapshots are taken however large the state", Package: "cluster", Tests: "TestSnapshotIsDueForHalfAsMuchLogAsState",
-		Edits: []Edit{{"cluster/compact.go", " && b.Bytes >= half+half*turn/(4*snapshotTurns)", " && half >= 0"}},
+		Name: "snapshots-by-count", Fault: "snapshots are taken however large the state", Package: "cluster/group", Tests: "TestSnapshotIsDueForHalfAsMuchLogAsState",
+		Edits: []Edit{{"cluster/group/compact.go", " && b.Bytes >= half+half*turn/(4*snapshotTurns)", " && half >= 0"}},
 	},
 	{
 		Name: "leads-while-it-closes", Fault: "a leader that closes leads until its snapshot is written", Package: "cluster", Tests: "TestCloseDuringSnapshot",
-		Edits: []Edit{{"cluster/cluster.go", "c.compacts.Go(func() { c.compact(c.ctx) })", "c.wg.Go(func() { c.compact(c.ctx) })"}},
+		Edits: []Edit{{"cluster/group/group.go", "g.compacts.Go(func() { g.compact(g.ctx) })", "g.wg.Go(func() { g.compact(g.ctx) })"}},
 	},
 	{
 		Name: "not-attested", Fault: "a pivot is taken without the source's freeze", Package: "store",
@@ -157,7 +157,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "wall-clock", Fault: "log time comes from the leader's wall clock", Package: "test/sim", Tests: "TestWallClockSteps",
-		Edits: []Edit{{"cluster/lead.go", "TimeUs:   r.stampUS(c.cfg.Clock),", "TimeUs:   uint64(c.cfg.Clock.Wall().UnixMicro()),"}},
+		Edits: []Edit{{"cluster/group/lead.go", "TimeUs:   r.StampUS(g.cfg.Clock),", "TimeUs:   uint64(g.cfg.Clock.Wall().UnixMicro()),"}},
 	},
 	{
 		Name: "unknown-skipped", Fault: "an unknown command passes as readable", Package: "fsm",
@@ -456,19 +456,19 @@ var All = []Mutant{
 	},
 	{
 		Name: "deposed-confirms", Fault: "a leader confirms reads though the voters may be in a later term", Package: "cluster", Tests: "TestDeposedLeaderConfirmsNothing",
-		Edits: []Edit{{"cluster/confirm.go", "if agree > len(voters)/2 {\n		return true", "if true {\n		return true"}},
+		Edits: []Edit{{"cluster/group/read.go", "if agree > len(voters)/2 {\n		return true", "if true {\n		return true"}},
 	},
 	{
 		Name: "asker-of-any-term", Fault: "a node that requests the confirmation of a read counts for it in any term", Package: "cluster", Tests: "TestMajorityIsOfVoters",
-		Edits: []Edit{{"cluster/confirm.go", "id == asker && theirs == term:", "id == asker:"}},
+		Edits: []Edit{{"cluster/group/read.go", "id == asker && theirs == term:", "id == asker:"}},
 	},
 	{
 		Name: "confirms-behind-commit", Fault: "a leader confirms reads by a state that lacks what is committed", Package: "cluster", Tests: "TestLaggingStateConfirmsNothing",
 		Edits: []Edit{{"cluster/confirm.go", "if s.Index() >= committed {", "if committed > 0 {"}},
 	},
 	{
-		Name: "barriers-wait", Fault: "a barrier at a follower is heard of there when raft next speaks to it", Package: "cluster", Tests: "TestWhatIsAwaitedIsAnnounced",
-		Edits: []Edit{{"cluster/queue.go", "				if u.g.forwarded { // a barrier", "				if false { // a barrier"}},
+		Name: "barriers-wait", Fault: "a barrier at a follower is heard of there when raft next speaks to it", Package: "cluster", Tests: "TestAwaitedCommands",
+		Edits: []Edit{{"cluster/machine.go", "return forwarded //", "return false //"}},
 	},
 	{
 		Name: "no-patience", Fault: "a server that is back after a while gets no entry for ten seconds", Package: "internal/transport", Tests: "TestPatientTransport",
@@ -479,23 +479,23 @@ var All = []Mutant{
 		Edits: []Edit{{"internal/transport/sizelimit.go", "			req.Entries = req.Entries[:i]\n", ""}},
 	},
 	{
-		Name: "never-halved", Fault: "a batch whose results are more than an answer holds is proposed for ever", Package: "cluster", Tests: "TestResultsThatFitNoAnswer",
-		Edits: []Edit{{"cluster/proposer.go", "		p.queue.halve(b)\n", "		p.queue.requeue(b)\n"}},
+		Name: "never-halved", Fault: "a batch whose results are more than an answer holds is proposed for ever", Package: "cluster/group", Tests: "TestResultsThatFitNoAnswer",
+		Edits: []Edit{{"cluster/group/proposer.go", "		p.queue.halve(b)\n", "		p.queue.requeue(b)\n"}},
 	},
 	{
 		Name: "voters-heard-late", Fault: "servers hear of a change of the voters when raft next speaks to them, and promise nothing until then", Package: "cluster",
-		Edits: []Edit{{"cluster/services.go", "	c.prop.publish() // until they have heard, servers promise workers nothing\n", ""}},
+		Edits: []Edit{{"cluster/group/servers.go", "	v.g.prop.publish() // until they have heard, servers promise workers nothing\n", ""}},
 	},
 	{
 		Name: "markers-take-entries", Fault: "every read marker goes through the log", Package: "cluster", Tests: "TestMarkersTakeNoEntry",
-		Edits: []Edit{{"cluster/propose.go", "if len(cmds) == 1 && cmds[0].GetReadMarker() != nil", "if len(cmds) == 0 && cmds[0].GetReadMarker() != nil"}},
+		Edits: []Edit{{"cluster/confirm.go", "if len(cmds) == 1 && cmds[0].GetReadMarker() != nil", "if len(cmds) == 0 && cmds[0].GetReadMarker() != nil"}},
 	},
 	{
 		Name: "offered-again", Fault: "leadership is offered again to a server that has not taken notice of the first offer", Package: "cluster", Tests: "TestLeadershipIsOfferedOnceToTheSlow",
-		Edits: []Edit{{"cluster/transfer.go", "!w.caughtUp() || w.last < r.lastOffered(s.ID):", "!w.caughtUp():"}},
+		Edits: []Edit{{"cluster/group/transfer.go", "!w.caughtUp() || w.last < r.lastOffered(s.ID):", "!w.caughtUp():"}},
 	},
 	{
-		Name: "trapped-for-ever", Fault: "a leader whose raft refuses every write goes on", Package: "cluster", Tests: "TestTrappedLeaderStops",
-		Edits: []Edit{{"cluster/transfer.go", "now-r.trapped > limit", "now < 0"}},
+		Name: "trapped-for-ever", Fault: "a leader whose raft refuses every write goes on", Package: "cluster/group", Tests: "TestTrappedLeaderStops",
+		Edits: []Edit{{"cluster/group/transfer.go", "now-r.trapped > limit", "now < 0"}},
 	},
 }

@@ -37,16 +37,16 @@ var alarms = []Mutant{
 		Edits: []Edit{{"store/write.go", "if r.alarms[i].dueUS > s.timeUS {", "if false {"}},
 	},
 	{
-		Name: "log-time-of-former-term", Fault: "a node keeps the higher log time of a former leader", Package: "cluster", Tests: "TestLogClock",
-		Edits: []Edit{{"cluster/logtime.go", "case !l.known || term > l.term:", "case !l.known:"}},
+		Name: "log-time-of-former-term", Fault: "a node keeps the higher log time of a former leader", Package: "cluster/group", Tests: "TestLogClock",
+		Edits: []Edit{{"cluster/group/logtime.go", "case !l.known || term > l.term:", "case !l.known:"}},
 	},
 	{
-		Name: "log-time-not-in-results", Fault: "a follower measures a new leader's deadlines by a former leader's log time", Package: "cluster", Tests: "TestResultsBringLogTime",
-		Edits: []Edit{{"cluster/propose.go", "	c.logTime.observe(resp.GetTerm(), resp.GetTimeUs())\n", ""}},
+		Name: "log-time-not-in-results", Fault: "a follower measures a new leader's deadlines by a former leader's log time", Package: "cluster/group", Tests: "TestResultsBringLogTime",
+		Edits: []Edit{{"cluster/group/propose.go", "	g.logTime.observe(resp.GetTerm(), resp.GetTimeUs())\n", ""}},
 	},
 	{
 		Name: "log-time-steps-back", Fault: "a new leader continues from the time of the last entry", Package: "cluster", Tests: "TestLogTimeAcrossTransfers",
-		Edits: []Edit{{"cluster/lead.go", "_, r.baseUS = c.logTime.estimate()", "c.fsm.View(func(s *store.Store) { r.baseUS = s.TimeUS() })"}},
+		Edits: []Edit{{"cluster/group/lead.go", "_, r.baseUS = g.logTime.estimate()", "r.baseUS = uint64(g.logTime.newest.Microseconds())"}},
 	},
 	{
 		Name: "alarm-expires", Fault: "a session expires before its alarm", Package: "store",

@@ -33,7 +33,7 @@ func (unsyncedFile) Sync() error { return nil }
 	},
 	{
 		Name: "early-alone", Fault: "a server that commits alone does so before the sync", Package: "cluster", Tests: "TestLeaderSyncsWhileItSends",
-		Edits: []Edit{{"cluster/voters.go", "r.GetConfiguration().Configuration())) > 1", "r.GetConfiguration().Configuration())) > 0"}},
+		Edits: []Edit{{"cluster/group/voters.go", "r.GetConfiguration().Configuration())) > 1", "r.GetConfiguration().Configuration())) > 0"}},
 	},
 	{
 		Name: "early-config", Fault: "a change of the servers is sent before it is synced", Package: "internal/raftlog", Tests: "TestWhatIsSentEarly",

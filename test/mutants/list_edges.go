@@ -7,7 +7,7 @@ func init() { All = append(All, edges...) }
 var edges = []Mutant{
 	{
 		Name: "leads-at-once", Fault: "a new leader answers while a former one still reads keys from memory", Package: "cluster", Tests: "TestNewLeaderAwaitsKeyLease",
-		Edits: []Edit{{"cluster/lead.go", "err != nil || c.awaitKeyLease(r) != nil", "err != nil"}},
+		Edits: []Edit{{"cluster/group/lead.go", "err != nil || g.awaitReadLease(r) != nil", "err != nil"}},
 	},
 	{
 		Name: "relay-waits", Fault: "a relayed client that does not read holds up all others", Package: "rpcnet", Tests: "TestRelayedClientThatDoesNotReadHoldsUpNobody",

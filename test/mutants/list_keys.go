@@ -5,16 +5,16 @@ func init() { All = append(All, keys...) }
 // keys takes out the rules that make Redis keys linearizable, and their writes take effect once.
 var keys = []Mutant{
 	{
-		Name: "key-lease-for-ever", Fault: "a leader reads keys from memory after its lease has ended", Package: "cluster", Tests: "TestKeyLeaseEnds", Nemesis: "pause,oversleep",
-		Edits: []Edit{{"cluster/keylease.go", "if left <= 0 {", "if r.keys.until.Load() == 0 {"}},
+		Name: "key-lease-for-ever", Fault: "a leader reads keys from memory after its lease has ended", Package: "cluster/group", Tests: "TestReadLeaseEnds", Nemesis: "pause,oversleep",
+		Edits: []Edit{{"cluster/group/read.go", "if left <= 0 {", "if r.lease.until.Load() == 0 {"}},
 	},
 	{
-		Name: "key-lease-alone", Fault: "a leader renews its key lease without a majority", Package: "cluster", Tests: "TestKeyLeaseEnds",
-		Edits: []Edit{{"cluster/keylease.go", `c.undisputed(r.ctx, r.term, "", 0) {`, "true {"}},
+		Name: "key-lease-alone", Fault: "a leader renews its key lease without a majority", Package: "cluster/group", Tests: "TestReadLeaseEnds",
+		Edits: []Edit{{"cluster/group/read.go", `g.Undisputed(r.ctx, r.term, "", 0) {`, "true {"}},
 	},
 	{
 		Name: "key-read-at-follower", Fault: "a node reads keys from its own state, which may be behind", Storm: "cut-pair,slow", Nemesis: "slow,isolate",
-		Edits: []Edit{{"cluster/keylease.go", "if r == nil || !c.leased(r) {\n", "if r == nil || !c.leased(r) {\n\t\tc.fsm.View(func(s *store.Store) { fn(s, 0) })\n"}},
+		Edits: []Edit{{"internal/keyspace/service/keys.go", "if r == nil || !s.group.Leased(r) {\n", "if r == nil || !s.group.Leased(r) {\n\t\ts.cfg.View(func(st *store.Store) { fn(st, 0) })\n"}},
 	},
 	{
 		Name: "key-write-twice", Fault: "a repeated write of keys is applied again", Package: "internal/keyspace", Tests: "TestARepeatedWriteTakesEffectOnce",

@@ -27,6 +27,21 @@ func TestClientLinksNoServer(t *testing.T) {
 	}
 }
 
+// TestGroupLinksNoStateMachine: the Raft group depends on neither sessions nor Redis keys,
+// not even indirectly.
+func TestGroupLinksNoStateMachine(t *testing.T) {
+	t.Chdir(root)
+	out, err := exec.Command("go", "list", "-deps", "./cluster/group").Output()
+	must(t, err)
+	for dep := range strings.FieldsSeq(string(out)) {
+		for _, banned := range []string{"/store", "/fsm", "/internal/keyspace"} {
+			if strings.HasPrefix(dep, module+banned) {
+				t.Errorf("cluster/group links %s", dep)
+			}
+		}
+	}
+}
+
 func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {

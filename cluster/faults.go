@@ -1,0 +1,30 @@
+package cluster
+
+import "github.com/baton-cluster/baton/internal/wire"
+
+const (
+	faultJoined = "not_joined"
+	faultVotes  = "votes_pending"
+)
+
+// Faults returns the reasons why this node cannot do its work at present. It sends no
+// request and writes nothing.
+func (c *Cluster) Faults() []Fault {
+	out := c.group.LocalFaults()
+	if !c.placed() {
+		out = append(out, Fault{Code: faultJoined, Message: "this node is not in its cluster's configuration"})
+	}
+	if !c.complete.Load() {
+		out = append(out, Fault{Code: faultVotes, Message: "this node is new here, and votes are still being handed over: wait before you stop another node"})
+	}
+	return append(out, c.group.LeaderFaults(c.whyAlone())...)
+}
+
+// whyAlone returns the rest of a sentence on a node without a leader: the reason, once it is
+// known.
+func (c *Cluster) whyAlone() string {
+	if why := c.settled.last(); why != nil {
+		return ": " + wire.AsError(why).Message
+	}
+	return ""
+}

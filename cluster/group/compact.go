@@ -1,0 +1,84 @@
+package group
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/cespare/xxhash/v2"
+	"github.com/hashicorp/raft"
+
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/raftlog"
+	"github.com/baton-cluster/baton/internal/transport"
+)
+
+// compact takes snapshots, which let the log be cut, until ctx ends.
+func (g *Group) compact(ctx context.Context) {
+	turn := xxhash.Sum64String(g.cfg.ID) % snapshotTurns
+	wait := g.cfg.Timings.Compact
+	for env.Sleep(ctx, g.cfg.Clock, wait) == nil {
+		wait = g.cfg.Timings.Compact
+		if b := g.fsm.Backlog(); !g.cfg.LogLimits.due(b, turn) || !g.cfg.LogLimits.due(b.part(snapshotPatience), turn) && g.needed(ctx, b) {
+			continue
+		}
+		if err := g.Snapshot(); err != nil && ctx.Err() == nil {
+			g.cfg.Log.Warn("no snapshot could be taken; the log grows on", "err", err, "again_after", snapshotRetry)
+			wait = snapshotRetry
+		}
+	}
+}
+
+// needed reports whether this node leads, and another server lacks entries that would leave
+// the log with the next snapshot. A server that gets a snapshot of a large state is behind
+// by what was written meanwhile. Without that it would need the next snapshot too, and in
+// a busy cluster so on for ever. To go on from the log it takes the entry before the first
+// that is lacking, too.
+func (g *Group) needed(ctx context.Context, b Backlog) bool {
+	return g.Current() != nil && slices.ContainsFunc(g.askServers(ctx), func(a serverAnswer) bool {
+		return a.behind >= g.cfg.LogLimits.kept(b) || a.err != nil && !errors.Is(a.err, transport.ErrAway) // it is slow
+	})
+}
+
+// due reports whether the log has grown long enough to be worth a snapshot.
+// Each holds the whole state, so it waits for half as much log as it will write itself:
+// then what snapshots cost is in proportion to what is written, however large the
+// state is, and a restart, to which a byte of log is several times the work of one of
+// state, takes about as long for either. All nodes have the same log: by its turn,
+// below snapshotTurns, each waits for up to a quarter more, so that not all take theirs
+// at once. (Raft's own rule counts entries: with a million sessions a third of what
+// nodes did was snapshots.)
+func (l LogLimits) due(b Backlog, turn uint64) bool {
+	half := b.Snapshot / 2
+	return (b.Entries >= l.Entries || b.Bytes >= l.Bytes) && b.Bytes >= half+half*turn/(4*snapshotTurns)
+}
+
+// kept returns how many entries stay in the log after a snapshot: fewer where entries are
+// large, but not fewer than a follower gets faster than a snapshot of the state.
+func (l LogLimits) kept(b Backlog) uint64 {
+	if b.Entries == 0 {
+		return l.Trailing
+	}
+	return min(l.Trailing, max(l.TrailingBytes, b.Snapshot/2)/(b.Bytes/b.Entries))
+}
+
+// Snapshot takes a snapshot now, and waits for it. Having nothing new to put
+// into one is no error.
+func (g *Group) Snapshot() error {
+	conf := g.raft.ReloadableConfig()
+	conf.TrailingLogs = g.cfg.LogLimits.kept(g.fsm.Backlog())
+	if err := g.raft.ReloadConfig(conf); err != nil {
+		return err
+	}
+	err := g.raft.Snapshot().Error()
+	if errors.Is(err, raft.ErrNothingNewToSnapshot) {
+		return nil
+	}
+	if errors.Is(err, raft.ErrRaftShutdown) {
+		return ErrClosing()
+	}
+	return err
+}
+
+// SnapshotEnd returns the position of the last entry that the newest snapshot covers.
+func (g *Group) SnapshotEnd() raftlog.Position { return g.boundary.Position() }

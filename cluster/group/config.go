@@ -1,0 +1,82 @@
+package group
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/peer"
+	"github.com/baton-cluster/baton/internal/raftlog"
+	"github.com/baton-cluster/baton/internal/transport"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// Config configures a Group. All fields are required unless a default is given.
+type Config struct {
+	ID        string // of this server
+	Advertise string // the host:port at which other servers reach this server
+	Dir       string
+	Disk      raftlog.Disk
+	// WasMember reports that this server has been in the group before. Open then fails
+	// if the log is empty: the server may have voted.
+	WasMember bool
+	Timings   Timings
+	LogLimits LogLimits // zero: the defaults
+
+	// TargetVoters is the number of voters to maintain while this server leads. Unless
+	// TargetFixed is set, a group that has had more voters keeps their number.
+	TargetVoters int
+	TargetFixed  bool
+	// ReplaceAfter is how long a voter must be dead before another server gets its vote.
+	// Negative: never.
+	ReplaceAfter time.Duration
+	// ConfirmedReads disables the read lease: a majority confirms each leader read.
+	ConfirmedReads bool
+
+	Peers    *peer.Peers    // sends requests to other servers
+	Services *peer.Services // receives their requests
+	RaftDial func(ctx context.Context, addr string) (net.Conn, error)
+	// Members returns the servers that the transport may connect to or accept.
+	Members func() transport.Members
+	// Find requests the id, last log index and willingness to vote of the server at addr.
+	Find func(ctx context.Context, addr string) (*wire.FindResp, error)
+	// Alive returns gossip's view of a server. nil: there is no gossip.
+	Alive func(id string) (alive, known bool)
+
+	// Track, if set, is called for each local or forwarded proposal before it is queued.
+	// It returns the callback to use in place of done.
+	Track func(cmds []*wire.Command, done func([]*wire.Result, error)) func([]*wire.Result, error)
+	// OnDiskOpen, if set, is called before Raft starts. An error is reported as a damaged disk.
+	OnDiskOpen func(log *raftlog.Log, stable raft.StableStore, hadState bool) error
+	// OnElected, if set, is called when a new leader has applied all earlier entries, and
+	// before it accepts proposals. It may commit entries. It is retried until it succeeds.
+	OnElected func(commit func([]*wire.Command) ([]*wire.Result, error)) error
+	// OnIsolated, if set, is called when this server cuts its connections because its disk
+	// hangs. It must not block.
+	OnIsolated func()
+	// OnFatal is called at most once, on its own goroutine, when this server must stop.
+	OnFatal func(error)
+
+	Clock env.Clock
+	Log   *slog.Logger
+}
+
+func (cfg Config) withDefaults() Config {
+	if cfg.LogLimits == (LogLimits{}) {
+		cfg.LogLimits = defaultLogLimits
+	}
+	if cfg.Track == nil {
+		cfg.Track = func(_ []*wire.Command, done func([]*wire.Result, error)) func([]*wire.Result, error) { return done }
+	}
+	if cfg.OnDiskOpen == nil {
+		cfg.OnDiskOpen = func(*raftlog.Log, raft.StableStore, bool) error { return nil }
+	}
+	if cfg.OnElected == nil {
+		cfg.OnElected = func(func([]*wire.Command) ([]*wire.Result, error)) error { return nil }
+	}
+	return cfg
+}

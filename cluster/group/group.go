@@ -1,0 +1,379 @@
+package group
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"math"
+	"sync"
+	"sync/atomic"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/baton-cluster/baton/internal/gopool"
+	"github.com/baton-cluster/baton/internal/peer"
+	"github.com/baton-cluster/baton/internal/raftlog"
+	"github.com/baton-cluster/baton/internal/transport"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// Group is this node's server in a Raft group. Once Open has returned, all methods are
+// safe for concurrent use. After Close they fail.
+type Group struct {
+	cfg    Config
+	fsm    StateMachine
+	guard  *raftlog.Guard
+	log    *raftlog.Log
+	logged loggedVoters
+	trans  *transport.Transport
+	raft   *raft.Raft
+	closer io.Closer // the disk
+	// opened is set once Raft runs. Connections may arrive before that.
+	opened   atomic.Pointer[raft.Raft]
+	hadState bool // the log was not empty when this process started
+	boundary raftlog.Boundary
+
+	prop    *proposer
+	lead    leadership
+	wait    applied
+	logTime logClock
+	voters  *Voters
+	health  health
+
+	ctx      context.Context // ends at Close
+	cancel   context.CancelFunc
+	wg       sync.WaitGroup
+	compacts sync.WaitGroup        // a snapshot in progress, which Raft does not wait for
+	jobs     gopool.Pool           // see Spawn
+	fatal    atomic.Pointer[error] // the reason why this node stops
+	closing  sync.Once
+	closeErr error
+}
+
+// New returns a group that does not run yet. It is separate from Open because the state
+// machine and the callbacks of cfg use the group while Open runs.
+func New(cfg Config, sm StateMachine) *Group {
+	g := &Group{cfg: cfg.withDefaults(), fsm: sm}
+	g.ctx, g.cancel = context.WithCancel(context.Background())
+	g.logTime.clock, g.logTime.machine, g.boundary.Applied = g.cfg.Clock, sm, g.appliedIndex
+	g.prop = newProposer(g.cfg.Clock, cfg.Timings, sm)
+	g.prop.apply = func(b *batch) ([]*wire.Result, error) { return g.commit(g.Current(), b.list()) }
+	g.prop.forward, g.prop.retry = g.forwardBatch, g.reroute
+	g.voters = &Voters{g: g, pilotWake: make(chan struct{}, 1)}
+	g.lead.fns = append(g.lead.fns, g.voters.pilot)
+	return g
+}
+
+// Open opens and checks the disk, starts Raft, and registers the group's peer calls. The
+// caller passes inbound Raft connections to Transport. After an error nothing is left
+// running, and Close must not be called.
+func (g *Group) Open() error {
+	snaps, stable, err := g.openDisk()
+	if err != nil {
+		return err
+	}
+	if err := g.startRaft(stable, snaps); err != nil {
+		_ = g.closer.Close()
+		return err
+	}
+	peer.Register(g.cfg.Services, methodPropose, func() *wire.ProposeReq { return &wire.ProposeReq{} }, g.servePropose)
+	peer.Register(g.cfg.Services, methodTerm, func() *wire.TermReq { return &wire.TermReq{} }, g.serveTerm)
+	g.compacts.Go(func() { g.compact(g.ctx) })
+	return nil
+}
+
+// openDisk opens the stores, restores the newest snapshot, checks what raft would
+// trust, and wraps them.
+func (g *Group) openDisk() (raft.SnapshotStore, raft.StableStore, error) {
+	logs, stable, snaps, closer, err := g.cfg.Disk.Open(g.cfg.Dir)
+	if err != nil {
+		return nil, nil, err
+	}
+	newest, err := g.restore(snaps)
+	if err == nil {
+		err = g.checkDisk(logs, stable, snaps, newest)
+	}
+	if err == nil {
+		err = raftlog.BridgeGap(logs, newest)
+	}
+	if err != nil {
+		_ = closer.Close()
+		return nil, nil, err
+	}
+	g.closer = closer
+	g.guard = &raftlog.Guard{Clock: g.cfg.Clock, Limit: g.cfg.Timings.Stall, Fail: g.Fail, Isolate: g.isolate, IsolateAfter: g.cfg.Timings.IsolateAfter, Dir: g.cfg.Dir}
+	if g.log, err = raftlog.NewLog(logs, g.guard, &g.boundary, g.parallel, &g.logged, &g.logTime); err == nil {
+		stable = g.log.Stable(stable, g.ctx.Done())
+		err = g.cfg.OnDiskOpen(g.log, stable, g.hadState)
+	}
+	if err != nil {
+		_ = closer.Close()
+		return nil, nil, raftlog.Damaged(g.cfg.Dir, err)
+	}
+	return &guardedSnapshots{snaps, &g.health, g.guard, &g.boundary}, stable, nil
+}
+
+// restore loads the newest snapshot into the state machine and returns its
+// index. We restore here because raft silently falls back to an older snapshot
+// when the newest is damaged.
+func (g *Group) restore(snaps raft.SnapshotStore) (uint64, error) {
+	listed, err := snaps.List()
+	if err != nil {
+		return 0, raftlog.BadSnapshot(g.cfg.Dir, err)
+	}
+	if len(listed) == 0 {
+		return 0, nil
+	}
+	meta, r, err := snaps.Open(listed[0].ID)
+	if err == nil {
+		g.boundary.SetWritten(raftlog.Position{Index: meta.Index, Term: meta.Term})
+		err = g.fsm.Restore(r)
+	}
+	if err != nil {
+		return 0, raftlog.BadSnapshot(listed[0].ID, err)
+	}
+	return meta.Index, nil
+}
+
+// checkDisk verifies that the log reaches back to the newest snapshot, which ends at
+// upTo, and that a node that was a member has not lost its log.
+func (g *Group) checkDisk(logs raft.LogStore, stable raft.StableStore, snaps raft.SnapshotStore, upTo uint64) error {
+	first, err := logs.FirstIndex()
+	if err != nil {
+		return raftlog.Damaged(g.cfg.Dir, err)
+	}
+	if first > upTo+1 {
+		return raftlog.BadSnapshot(g.cfg.Dir, fmt.Errorf("the log begins at %d, but the newest snapshot ends at %d", first, upTo))
+	}
+	g.hadState, err = raft.HasExistingState(logs, stable, snaps)
+	if err != nil {
+		return raftlog.Damaged(g.cfg.Dir, err)
+	}
+	if !g.hadState && g.cfg.WasMember {
+		return wire.Errorf(wire.Code_INTERNAL,
+			"node %s has been a server of its cluster, but its raft log in %s is missing: it may have voted, so its id must not be used again; "+
+				"restore the directory, or remove it whole: the node then joins as a new one", g.cfg.ID, g.cfg.Dir)
+	}
+	return nil
+}
+
+// startRaft makes the transport and raft, and what reads from them.
+func (g *Group) startRaft(stable raft.StableStore, snaps raft.SnapshotStore) error {
+	t := g.cfg.Timings
+	logger := newLogger(g.cfg.Log)
+	g.trans = transport.New(g.ctx, transport.Config{
+		Self: g.cfg.Advertise, Addresses: g, Dial: g.cfg.RaftDial, Members: g.cfg.Members,
+		Refused: func(err error) { g.cfg.Log.Debug("raft connection refused", "err", err) },
+		Synced:  g.log.Synced, Leads: g.replicates,
+		Applied: g.appliedIndex, Compacted: func() uint64 { return g.boundary.Position().Index },
+		Clock: g.cfg.Clock, RPC: t.RPC, Heartbeat: t.Heartbeat, Log: logger,
+	})
+	// Raft's main loop waits for this channel's reader; the buffer only saves a
+	// switch.
+	notices := make(chan bool, 8)
+	conf := raft.DefaultConfig()
+	conf.LocalID = raft.ServerID(g.cfg.ID)
+	conf.HeartbeatTimeout, conf.ElectionTimeout = t.Heartbeat, t.Election
+	conf.LeaderLeaseTimeout, conf.CommitTimeout = t.Lease, t.Commit
+	conf.MaxAppendEntries = transport.MaxAppendEntries
+	conf.ShutdownOnRemove = false
+	conf.SnapshotThreshold, conf.TrailingLogs = math.MaxUint64, g.cfg.LogLimits.Trailing // compact decides
+	conf.NoSnapshotRestoreOnStart = true                                                 // restore has done it
+	conf.NotifyCh = notices
+	conf.Logger = logger
+	conf.NoLegacyTelemetry = true
+	r, err := newRaft(conf, g.fsm, g.log, stable, snaps, g.trans)
+	if err != nil {
+		_ = g.trans.Close()
+		return err
+	}
+	g.raft = r
+	g.opened.Store(r)
+	if err := g.fatal.Load(); err != nil {
+		_ = r.Shutdown().Error() // it closes the transport
+		return *err
+	}
+
+	events := make(chan raft.Observation, 64)
+	observer := raft.NewObserver(events, false, func(o *raft.Observation) bool {
+		_, ok := o.Data.(raft.LeaderObservation)
+		return ok
+	})
+	r.RegisterObserver(observer)
+	g.wg.Add(3)
+	go func() {
+		defer g.wg.Done()
+		g.watchLeadership(g.ctx, notices)
+	}()
+	go func() {
+		defer g.wg.Done()
+		g.probe(g.ctx, stable)
+	}()
+	go func() {
+		defer g.wg.Done()
+		defer r.DeregisterObserver(observer)
+		for {
+			select {
+			case <-events:
+				g.reroute()
+			case <-g.ctx.Done():
+				return
+			}
+		}
+	}()
+	return nil
+}
+
+// appliedIndex returns raft's applied index, and 0 until raft runs.
+func (g *Group) appliedIndex() uint64 {
+	if r := g.opened.Load(); r != nil {
+		return r.AppliedIndex()
+	}
+	return 0
+}
+
+// newRaft turns raft's panics over a damaged log into an error.
+func newRaft(conf *raft.Config, f raft.FSM, logs raft.LogStore, stable raft.StableStore,
+	snaps raft.SnapshotStore, trans raft.Transport) (r *raft.Raft, err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = wire.Errorf(wire.Code_INTERNAL, "raft cannot start on this log: %v; remove this node's data directory: it then joins as a new node", p)
+		}
+	}()
+	r, err = raft.NewRaft(conf, f, logs, stable, snaps, trans)
+	if err != nil {
+		return nil, wire.Errorf(wire.Code_INTERNAL, "raft cannot start: %v", err)
+	}
+	return r, nil
+}
+
+// Isolated reports that this node is silent, because a write to its disk hangs.
+func (g *Group) Isolated() bool {
+	return g.guard.Hanging() >= g.cfg.Timings.IsolateAfter
+}
+
+// isolate cuts this node off while its disk hangs, or lets it back.
+func (g *Group) isolate(on bool) {
+	if on {
+		g.cfg.Log.Warn("a write to the disk hangs: this node is silent until it ends, so that the others can elect", "after", g.cfg.Timings.IsolateAfter)
+	}
+	g.trans.Isolate(on)
+	if on && g.cfg.OnIsolated != nil {
+		g.cfg.OnIsolated()
+	}
+}
+
+// Fail stops this node's part in the cluster at once and notifies the owner. It
+// cuts the connections first: a leader that cannot write must not go on sending
+// heartbeats.
+func (g *Group) Fail(err error) {
+	if !g.fatal.CompareAndSwap(nil, &err) {
+		return
+	}
+	if g.opened.Load() == nil {
+		return // Open returns the error
+	}
+	g.health.stop(err)
+	g.cfg.Log.Error("this node stops", "err", err)
+	go func() {
+		g.prop.stop()
+		_ = g.trans.Close()
+		g.cfg.OnFatal(err)
+	}()
+}
+
+// Close stops this node's part and waits for what it started. Proposals that
+// wait, or whose outcome is open, get SHUTTING_DOWN. It does not hand leadership
+// on: see TransferLeadership. It may be called more than once.
+func (g *Group) Close() error {
+	g.closing.Do(func() { g.closeErr = g.close() })
+	return g.closeErr
+}
+
+func (g *Group) close() error {
+	g.prop.stop()
+	done := make(chan error, 1)
+	go func() { done <- g.closeAll() }()
+	late := make(chan struct{})
+	timer := g.cfg.Clock.AfterFunc(g.cfg.Timings.Stall, func() { close(late) })
+	defer timer.Stop()
+	select {
+	case err := <-done:
+		return err
+	case <-late:
+	}
+	// The disk hangs. Cut the connections, so that the others can elect; what
+	// waits for the disk ends with it, or with the process.
+	g.cancel()
+	_ = g.trans.Close()
+	g.raft.Shutdown()
+	return wire.Errorf(wire.Code_INTERNAL, "the disk hangs: this node was stopped, but not closed cleanly")
+}
+
+// closeAll closes in the order in which things depend on each other.
+func (g *Group) closeAll() error {
+	// Batches in the log first: raft answers them only while it runs. They are
+	// decided, or given up with the leadership, within the leader's lease.
+	g.prop.wait()
+	// Then what else calls raft, and what runs while this node leads.
+	g.cancel()
+	g.wg.Wait()
+	g.jobs.Wait()
+	// Then raft, which closes its transport, and with it every connection. It stops
+	// leading at once, and then waits for a snapshot that is being written.
+	err := g.raft.Shutdown().Error()
+	g.compacts.Wait()
+	if terr := g.trans.Close(); err == nil {
+		err = terr
+	}
+	g.log.Wait()
+	// The disk last, when no other part writes any more.
+	if derr := g.closer.Close(); err == nil {
+		err = derr
+	}
+	return err
+}
+
+// Await runs a call of raft's, which takes no context, until it returns or ctx
+// ends. Close waits for it.
+func (g *Group) Await(ctx context.Context, fn func() error) error {
+	done := make(chan error, 1)
+	if !g.Spawn(func() { done <- fn() }) {
+		return ErrClosing()
+	}
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// Spawn runs fn on a goroutine that Close waits for, unless this node is closing.
+func (g *Group) Spawn(fn func()) bool {
+	return g.ctx.Err() == nil && g.jobs.Go(fn)
+}
+
+// Go runs a long-lived fn on a goroutine that Close waits for. Call it before Close, or
+// from another such function.
+func (g *Group) Go(fn func()) { g.wg.Go(fn) }
+
+// Context returns a context that ends at Close.
+func (g *Group) Context() context.Context { return g.ctx }
+
+// Raft returns the underlying Raft instance, to bootstrap it and to read its state.
+func (g *Group) Raft() *raft.Raft { return g.raft }
+
+// Transport returns Raft's transport.
+func (g *Group) Transport() *transport.Transport { return g.trans }
+
+// Voters returns the part that changes the group's servers and their votes.
+func (g *Group) Voters() *Voters { return g.voters }
+
+// Applied wakes the callers that wait for index. The state machine calls it after each
+// entry, configuration or snapshot that it applies.
+func (g *Group) Applied(index uint64) { g.wait.reached(index) }
+
+// Restored records the log time of a snapshot. The state machine calls it after it has
+// restored the snapshot, before Applied.
+func (g *Group) Restored(logTimeUS uint64) { g.logTime.observe(g.boundary.Written().Term, logTimeUS) }

@@ -1,0 +1,189 @@
+package group
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/raftlog"
+)
+
+// Fault is one reason why this node cannot do its part, though it runs.
+type Fault struct {
+	// Code names the kind: stopped, disk_stalled, snapshot_failed, no_leader,
+	// not_committing, not_joined, votes_pending.
+	Code    string `json:"code"`
+	Message string `json:"message"`
+}
+
+// The codes of the faults that a group reports.
+const (
+	FaultStopped  = "stopped"
+	FaultStalled  = "disk_stalled"
+	FaultSnapshot = "snapshot_failed"
+	FaultLeader   = "no_leader"
+	FaultCommit   = "not_committing"
+)
+
+// health is what Faults needs to remember.
+type health struct {
+	mu       sync.Mutex
+	stopped  error // why this node stopped
+	snapshot error // of the last snapshot, nil if it was good
+
+	// commit is raft's commit index as it was seen first at since; while more is in
+	// the log, it has to move.
+	commit  uint64
+	pending bool // there was more in the log
+	since   time.Duration
+}
+
+func (h *health) stop(err error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.stopped == nil {
+		h.stopped = err
+	}
+}
+
+func (h *health) snapshotEnded(err error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.snapshot = err
+}
+
+// stuck is how long commit has stood still although last is beyond it.
+func (h *health) stuck(commit, last uint64, now time.Duration) time.Duration {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if commit != h.commit || !h.pending || last <= commit {
+		h.commit, h.since = commit, now
+	}
+	h.pending = last > commit
+	return now - h.since
+}
+
+// LocalFaults reports that this node has stopped, or that its disk hangs or fails. It
+// writes nothing: a hanging disk shows in the write in progress, and idle disks are probed.
+func (g *Group) LocalFaults() (out []Fault) {
+	add := func(code, format string, args ...any) {
+		out = append(out, Fault{code, fmt.Sprintf(format, args...)})
+	}
+	g.health.mu.Lock()
+	stopped, snapshot := g.health.stopped, g.health.snapshot
+	g.health.mu.Unlock()
+	if stopped != nil {
+		add(FaultStopped, "%v", stopped)
+	}
+	if d := g.guard.Hanging(); d > g.cfg.Timings.IsolateAfter/2 {
+		add(FaultStalled, "a write to the disk has not ended for %v", d.Round(time.Millisecond))
+	}
+	if snapshot != nil {
+		add(FaultSnapshot, "the last snapshot could not be written: %v", snapshot)
+	}
+	return out
+}
+
+// LeaderFaults reports a leader that does not commit, or a node without a leader. whyAlone
+// is appended to the message of the latter. A leader without a majority steps down by itself.
+func (g *Group) LeaderFaults(whyAlone string) (out []Fault) {
+	add := func(code, format string, args ...any) {
+		out = append(out, Fault{code, fmt.Sprintf(format, args...)})
+	}
+	now, t := g.cfg.Clock.Now(), g.cfg.Timings
+	switch g.raft.State() {
+	case raft.Leader:
+		if d := g.health.stuck(g.raft.CommitIndex(), g.raft.LastIndex(), now); d > t.IsolateAfter {
+			add(FaultCommit, "this node leads, and has committed nothing for %v of what is in its log", d.Round(time.Millisecond))
+		}
+	case raft.Follower:
+		if at := g.raft.LastContact(); at.IsZero() {
+			add(FaultLeader, "no leader was heard yet")
+		} else if d := time.Since(at); d > 3*t.Heartbeat {
+			add(FaultLeader, "no leader was heard for %v%s", d.Round(time.Millisecond), whyAlone)
+		}
+	default:
+		add(FaultLeader, "this node has no leader%s", whyAlone)
+	}
+	return out
+}
+
+// probeKey is where a node writes to its stable store to see whether it can.
+var probeKey = []byte("baton-probe")
+
+// probe writes to the stable store now and then, through the guard that watches
+// all writes, also where the log is busy: the vote may be kept elsewhere, and is
+// needed when it is too late to find out.
+func (g *Group) probe(ctx context.Context, stable raft.StableStore) {
+	for n := uint64(1); ; n++ {
+		if g.rest(ctx, g.cfg.Timings.Probe) != nil {
+			return
+		}
+		if stable.SetUint64(probeKey, n) != nil {
+			return // the guard has failed the node
+		}
+	}
+}
+
+// rest sleeps for d. If that took much longer, the process did not run, which explains what its
+// log, and those of the other nodes, say next.
+func (g *Group) rest(ctx context.Context, d time.Duration) error {
+	begun := env.Boot(g.cfg.Clock)
+	err := env.Sleep(ctx, g.cfg.Clock, d)
+	if late := env.Boot(g.cfg.Clock) - begun - d; late > g.cfg.Timings.IsolateAfter {
+		g.cfg.Log.Warn("this process did not run: was it or its machine paused, or were the processors taken?", "for", late.Round(time.Millisecond))
+	}
+	return err
+}
+
+// guardedSnapshots notes whether the last snapshot was written. A failed one ends
+// nothing: the log has what it would hold, and grows.
+type guardedSnapshots struct {
+	raft.SnapshotStore
+	health   *health
+	guard    *raftlog.Guard
+	boundary *raftlog.Boundary
+}
+
+func (s *guardedSnapshots) Create(version raft.SnapshotVersion, index, term uint64, configuration raft.Configuration,
+	configurationIndex uint64, trans raft.Transport) (raft.SnapshotSink, error) {
+	sink, err := s.SnapshotStore.Create(version, index, term, configuration, configurationIndex, trans)
+	if err != nil {
+		s.health.snapshotEnded(err)
+		return nil, err
+	}
+	return &guardedSink{sink, s.health, s.guard, s.boundary, raftlog.Position{Index: index, Term: term}}, nil
+}
+
+type guardedSink struct {
+	raft.SnapshotSink
+	health   *health
+	guard    *raftlog.Guard
+	boundary *raftlog.Boundary
+	end      raftlog.Position
+}
+
+func (s *guardedSink) Write(p []byte) (int, error) {
+	n := 0
+	err := s.guard.Timed(func() (err error) {
+		n, err = s.SnapshotSink.Write(p)
+		return err
+	})
+	if err != nil {
+		s.health.snapshotEnded(err)
+	}
+	return n, err
+}
+
+func (s *guardedSink) Close() error {
+	err := s.guard.Timed(s.SnapshotSink.Close)
+	s.health.snapshotEnded(err)
+	if err == nil {
+		s.boundary.SetWritten(s.end)
+	}
+	return err
+}

@@ -1,0 +1,57 @@
+package group
+
+import (
+	"github.com/hashicorp/raft"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// StateMachine is the state that a Group replicates. Its Apply returns a []*wire.Result
+// with one result for each command. It reports its progress with Group.Applied and
+// Group.Restored.
+type StateMachine interface {
+	raft.ConfigurationStore
+	Commands
+
+	// Encode returns the entry as Apply reads it.
+	Encode(e *wire.Entry) ([]byte, error)
+	// EntryTime returns the log time of an encoded entry.
+	EntryTime(data []byte) (us uint64, ok bool)
+	// IndexOf returns the index of the entry that produced a result.
+	IndexOf(r *wire.Result) uint64
+
+	// Index returns the index of the last applied entry.
+	Index() uint64
+	// Voters returns the applied voters, and Index as of the same moment.
+	Voters() (voters VoterConfig, index uint64)
+	// Backlog returns the amount of log applied since the last snapshot.
+	Backlog() Backlog
+	// LeasedReads reports whether the state has readers that use the leader's read lease.
+	// While it is false a new leader waits for no lease.
+	LeasedReads() bool
+}
+
+// Commands classifies commands, which are opaque to the group. All commands must be
+// idempotent: the group proposes a command again if its outcome is unknown.
+type Commands interface {
+	// Valid reports whether cmd may be proposed.
+	Valid(cmd *wire.Command) bool
+	// Noop returns a new command that only advances the log.
+	Noop() *wire.Command
+	// Awaited reports whether followers wait to apply cmd, so that they should learn of its
+	// commit at once. forwarded is true if a follower proposed it.
+	Awaited(cmd *wire.Command, forwarded bool) bool
+}
+
+// Backlog is the amount of log that a restart would apply on top of the newest snapshot.
+type Backlog struct {
+	Entries  uint64
+	Bytes    uint64
+	Snapshot uint64 // the size of that snapshot in bytes; 0 if there is none
+}
+
+// part returns b with Entries and Bytes divided by n.
+func (b Backlog) part(n uint64) Backlog {
+	b.Entries, b.Bytes = b.Entries/n, b.Bytes/n
+	return b
+}

@@ -1,0 +1,193 @@
+package group
+
+import (
+	"context"
+	"sync"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton/internal/peer"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// methodPropose brings a follower's batch to the leader.
+const methodPropose = "propose"
+
+// Propose brings commands into the log and calls done with their results, one
+// for each, in order: once, on a goroutine that done should not hold up. It
+// never blocks. The results are those of the leader's apply; this node's own FSM
+// may learn of them later. The commands of one call apply in their order, each
+// run of up to EntryBytesMax and EntryCommandsMax of them in one entry. Commands
+// must not be changed afterwards.
+//
+// A refusal by a rule is a Result with a code. An error means: OVERLOADED,
+// FRAME_TOO_LARGE, BAD_REQUEST (nothing was proposed), SHUTTING_DOWN at Close
+// (the outcome may be open), or REPLY_TOO_LARGE (the command took effect, and its result is
+// too large for the leader to send). While there is no leader a proposal waits.
+func (g *Group) Propose(cmds []*wire.Command, done func([]*wire.Result, error)) {
+	g.prop.propose(cmds, g.cfg.Track(cmds, done), false)
+}
+
+// ProposeWait is Propose for a caller that waits. If ctx ends first, its error
+// is returned and the outcome is open.
+func (g *Group) ProposeWait(ctx context.Context, cmds ...*wire.Command) ([]*wire.Result, error) {
+	return AwaitResults(ctx, func(done func([]*wire.Result, error)) { g.Propose(cmds, done) })
+}
+
+// AwaitResults returns what propose calls its argument with, or the error of ctx if that
+// ends first.
+func AwaitResults(ctx context.Context, propose func(done func([]*wire.Result, error))) ([]*wire.Result, error) {
+	type outcome struct {
+		results []*wire.Result
+		err     error
+	}
+	got := make(chan outcome, 1)
+	propose(func(results []*wire.Result, err error) { got <- outcome{results, err} })
+	select {
+	case o := <-got:
+		return o.results, o.err
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// forwardBatch brings a batch to the leader at addr.
+func (g *Group) forwardBatch(ctx context.Context, addr string, b *batch) ([]*wire.Result, error) {
+	resp := &wire.ProposeResp{}
+	if err := peer.Invoke(ctx, g.cfg.Peers, addr, methodPropose, &wire.ProposeReq{Commands: b.list()}, resp); err != nil {
+		return nil, err
+	}
+	g.logTime.observe(resp.GetTerm(), resp.GetTimeUs())
+	return resp.GetResults(), nil
+}
+
+// servePropose answers a follower's batch with the results of its commands, or
+// with NOT_LEADER: then the follower finds out by proposing it again.
+func (g *Group) servePropose(ctx context.Context, _ peer.Caller, req *wire.ProposeReq) (*wire.ProposeResp, error) {
+	results, err := AwaitResults(ctx, func(done func([]*wire.Result, error)) {
+		g.prop.propose(req.GetCommands(), g.cfg.Track(req.GetCommands(), done), true)
+	})
+	if err != nil {
+		return nil, err
+	}
+	term, now := g.logTime.estimate()
+	return &wire.ProposeResp{Results: results, Term: term, TimeUs: now}, nil
+}
+
+// reroute looks where batches have to go now.
+func (g *Group) reroute() {
+	g.lead.mu.Lock()
+	ready := g.lead.now != nil && g.lead.now.ready
+	g.lead.mu.Unlock()
+	if ready {
+		g.prop.setRoute(true, "")
+		return
+	}
+	id, addr := g.Leader()
+	if id == g.cfg.ID {
+		addr = "" // elected, but not ready yet
+	}
+	g.prop.setRoute(false, addr)
+}
+
+// Leader returns id and management address of the leader as this node knows it;
+// empty if it knows none.
+func (g *Group) Leader() (id, addr string) {
+	r := g.opened.Load()
+	if r == nil {
+		return "", ""
+	}
+	a, i := r.LeaderWithID()
+	return string(i), string(a)
+}
+
+// IsLeader reports whether this node leads and takes proposals into its log. It
+// is a hint: another may lead already.
+func (g *Group) IsLeader() bool { return g.Current() != nil }
+
+// LogTimeUS is the cluster's log time in microseconds: on the leader as it would stamp an
+// entry now, elsewhere an estimate; see logClock.
+func (g *Group) LogTimeUS() uint64 {
+	if r := g.Current(); r != nil {
+		return r.StampUS(g.cfg.Clock)
+	}
+	_, us := g.logTime.estimate()
+	return us
+}
+
+// Barrier returns once this node's FSM holds everything that was committed when
+// Barrier was called, anywhere in the cluster.
+func (g *Group) Barrier(ctx context.Context) error {
+	results, err := g.ProposeWait(ctx, g.fsm.Noop())
+	if err != nil {
+		return err
+	}
+	return g.WaitApplied(ctx, g.fsm.IndexOf(results[0]))
+}
+
+// WaitApplied waits until this node's FSM has applied index.
+func (g *Group) WaitApplied(ctx context.Context, index uint64) error {
+	// The waiter registers before it looks, so that no entry falls between.
+	w := g.wait.add(index)
+	defer g.wait.remove(w)
+	if g.fsm.Index() >= index {
+		return nil
+	}
+	select {
+	case <-w.done:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-g.ctx.Done():
+		return ErrClosing()
+	}
+}
+
+// applied wakes those who wait for an index.
+type applied struct {
+	mu      sync.Mutex
+	waiters map[*appliedWaiter]struct{}
+}
+
+type appliedWaiter struct {
+	index uint64
+	done  chan struct{}
+}
+
+func (a *applied) add(index uint64) *appliedWaiter {
+	w := &appliedWaiter{index: index, done: make(chan struct{})}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.waiters == nil {
+		a.waiters = map[*appliedWaiter]struct{}{}
+	}
+	a.waiters[w] = struct{}{}
+	return w
+}
+
+func (a *applied) remove(w *appliedWaiter) {
+	a.mu.Lock()
+	delete(a.waiters, w)
+	a.mu.Unlock()
+}
+
+func (a *applied) reached(index uint64) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for w := range a.waiters {
+		if index >= w.index {
+			close(w.done)
+			delete(a.waiters, w)
+		}
+	}
+}
+
+// Invoke calls a server by its id.
+func (g *Group) Invoke(ctx context.Context, server, method string, req, resp proto.Message) error {
+	for _, s := range g.Servers() {
+		if s.ID == server {
+			return peer.Invoke(ctx, g.cfg.Peers, s.Addr, method, req, resp)
+		}
+	}
+	return wire.Errorf(wire.Code_UNAVAILABLE, "server %s is not in this node's configuration", server)
+}

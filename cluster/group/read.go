@@ -1,0 +1,170 @@
+package group
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/lease"
+	"github.com/baton-cluster/baton/internal/peer"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// methodTerm requests a voter's current term.
+const methodTerm = "term"
+
+// catchUpWait is how long a read waits for the state machine before it proposes a barrier.
+const catchUpWait = 10 * time.Millisecond
+
+// readLeaseTime is how long a leader answers reads from memory after a
+// majority was in its term. Each new leader waits that long before it answers anything, so
+// it is short.
+const readLeaseTime = 25 * time.Millisecond
+
+// readLease is the right of a leader to answer reads without a question
+// to the other voters.
+//
+// When it began, a majority was in the leader's term. So a later leader was elected after
+// that, and answers nothing before awaitReadLease returns: by then the lease has ended, by
+// any two clocks whose rates differ as much as package lease allows.
+type readLease struct {
+	until   atomic.Int64 // of the boot-time clock; 0: there was none
+	renewed atomic.Bool  // a question is under way
+}
+
+// extend notes that a majority was in the term at a time after begun. There is no lease unless
+// the state machine has leased reads, so that other groups never wait for a lease to end.
+func (g *Group) extend(r *Term, begun time.Duration) {
+	if !g.cfg.ConfirmedReads && g.fsm.LeasedReads() {
+		r.lease.until.Store(int64(begun + readLeaseTime))
+	}
+}
+
+// Leased reports whether the lease of r holds. It renews one that has passed its half.
+func (g *Group) Leased(r *Term) bool {
+	left := r.LeaseEnd() - env.Boot(g.cfg.Clock)
+	if left <= 0 {
+		return false
+	}
+	if left < readLeaseTime/2 && r.lease.renewed.CompareAndSwap(false, true) {
+		renew := func() {
+			defer r.lease.renewed.Store(false)
+			if begun := env.Boot(g.cfg.Clock); g.Undisputed(r.ctx, r.term, "", 0) {
+				g.extend(r, begun)
+			}
+		}
+		if !g.Spawn(renew) {
+			r.lease.renewed.Store(false)
+		}
+	}
+	return true
+}
+
+// awaitReadLease returns when no former leader answers from memory any more.
+func (g *Group) awaitReadLease(r *Term) error {
+	if !g.fsm.LeasedReads() {
+		return nil
+	}
+	return env.Sleep(r.ctx, g.cfg.Clock, lease.Stretch(readLeaseTime)+lease.Margin)
+}
+
+// caughtUp waits until this node's state machine has all entries up to committed. Raft
+// keeps some entries to itself, for example the first of a term. Where one of them is the
+// last, an entry behind it shows that all before it are applied.
+func (g *Group) caughtUp(ctx context.Context, committed uint64) bool {
+	soon, cancel := context.WithTimeout(ctx, catchUpWait)
+	defer cancel()
+	if g.WaitApplied(soon, committed) == nil {
+		return true
+	}
+	return g.Barrier(ctx) == nil
+}
+
+// ConfirmRead reports whether this node's state has all that was acknowledged before the
+// call. The server asker was in term theirs after the read had arrived.
+//
+// All acknowledged entries are at or below the commit index: this term commits before it
+// responds, it began with the entries of earlier terms applied, and no later term had begun.
+func (g *Group) ConfirmRead(ctx context.Context, r *Term, asker string, theirs uint64) bool {
+	committed, begun := g.raft.CommitIndex(), env.Boot(g.cfg.Clock)
+	if !g.Undisputed(ctx, r.term, asker, theirs) || !g.caughtUp(ctx, committed) {
+		return false
+	}
+	if asker == "" { // what another server said of its term may be older than begun
+		g.extend(r, begun)
+	}
+	return true
+}
+
+func (g *Group) serveTerm(context.Context, peer.Caller, *wire.TermReq) (*wire.TermResp, error) {
+	return &wire.TermResp{Node: g.cfg.ID, Term: g.raft.CurrentTerm()}, nil
+}
+
+// Undisputed reports whether a majority of the voters is still in term. Then no
+// leader of a later term had been elected before they were asked: a majority
+// would have been in that term. (Raft's own VerifyLeader may accept answers to
+// earlier requests.) Voters change one at a time, so this holds for either set
+// of voters.
+func (g *Group) Undisputed(ctx context.Context, term uint64, asker string, theirs uint64) bool {
+	if g.raft.CurrentTerm() != term {
+		return false
+	}
+	voters := g.VoterConfigs().Logged.Voters
+	var agree int
+	var ask []string
+	for _, id := range voters {
+		switch {
+		case id == g.cfg.ID || id == asker && theirs == term:
+			agree++
+		default:
+			ask = append(ask, id)
+		}
+	}
+	if agree > len(voters)/2 {
+		return true
+	}
+	answers := make(chan bool, len(ask))
+	for _, id := range ask {
+		runs := g.Spawn(func() { answers <- g.isInTerm(id, term) })
+		if !runs {
+			return false
+		}
+	}
+	for range ask {
+		select {
+		case yes := <-answers:
+			if yes {
+				agree++
+			}
+		case <-ctx.Done():
+			return false
+		}
+		if agree > len(voters)/2 {
+			return true
+		}
+	}
+	return false
+}
+
+// isInTerm asks a server. Its answer may not be waited for.
+func (g *Group) isInTerm(server string, term uint64) bool {
+	ctx, cancel := context.WithTimeout(g.ctx, g.cfg.Timings.Call)
+	defer cancel()
+	resp := &wire.TermResp{}
+	err := g.Invoke(ctx, server, methodTerm, &wire.TermReq{}, resp)
+	return err == nil && resp.GetNode() == server && resp.GetTerm() == term
+}
+
+// LeaderRoute returns where a leader read has to go: to this node if local, otherwise to
+// addr, which is empty if there is no leader. ctx ends when the route changes.
+func (g *Group) LeaderRoute() (ctx context.Context, local bool, addr string) {
+	to := g.prop.to()
+	return to.ctx, to.local, to.addr
+}
+
+// Number returns the Raft term.
+func (r *Term) Number() uint64 { return r.term }
+
+// LeaseEnd returns when the term's read lease ends, by the boot-time clock; 0 if it has had no lease.
+func (r *Term) LeaseEnd() time.Duration { return time.Duration(r.lease.until.Load()) }

@@ -1,0 +1,148 @@
+package group
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/baton-cluster/baton/internal/transport"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// Raft's transfer of leadership has a trap (v1.8.0, Raft.leadershipTransfer). It
+// refuses writes until the server that is offered leadership has the whole log. An
+// offer to one that has not taken notice of the offer before waits for that; for
+// ever if this leadership ends meanwhile. From then on raft refuses every write
+// whenever this node leads. So a server is offered leadership that answers and has
+// the log, and offered it again only when it has got what it lacked the last time.
+// A node that is trapped all the same stops (untrapped).
+
+// TransferLeadership hands leadership to a voter that answers and has the log.
+// Errors: NOT_LEADER if this node does not lead, NO_TARGET if no other voter
+// can lead, UNAVAILABLE if the transfer failed.
+func (g *Group) TransferLeadership(ctx context.Context) error {
+	return g.transfer(ctx, 1)
+}
+
+// transfer is TransferLeadership to a voter whose disk is no slower than slow.
+func (g *Group) transfer(ctx context.Context, slow float64) error {
+	g.lead.mu.Lock()
+	r := g.lead.now
+	g.lead.mu.Unlock()
+	if r == nil || g.raft.State() != raft.Leader {
+		_, addr := g.Leader()
+		return ErrNotLeader(addr)
+	}
+	heir, err := g.successor(ctx, r, slow)
+	if err != nil {
+		return err
+	}
+	err = g.Await(ctx, func() error {
+		err := g.raft.LeadershipTransferToServer(raft.ServerID(heir.ID), raft.ServerAddress(heir.Addr)).Error()
+		if err != nil {
+			r.noteOffered(heir.ID, g.raft.LastIndex())
+		}
+		return err
+	})
+	if err != nil && !errors.Is(err, ctx.Err()) {
+		return wire.Errorf(wire.Code_UNAVAILABLE, "leadership was not handed on: %v", err)
+	}
+	return err
+}
+
+// successor is the first voter to answer that may be offered leadership, and whose disk
+// is no slower than slow.
+func (g *Group) successor(ctx context.Context, r *Term, slow float64) (Server, error) {
+	type answer struct {
+		s   Server
+		err error // why it may not
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(g.ctx, cancel)() // Close waits for those who ask
+	// Until then raft learns of no server that has the newest entries
+	// (internal/raftlog/deferredsync.go).
+	if err := g.log.WaitForSync(ctx.Done()); err != nil {
+		return Server{}, wire.Errorf(wire.Code_UNAVAILABLE, "leadership was not handed on: %v", err)
+	}
+	answers, asked := make(chan answer), 0
+	for _, s := range g.Servers() {
+		if !s.Voter || s.ID == g.cfg.ID {
+			continue
+		}
+		ask := func() {
+			w, err := g.askServer(ctx, s)
+			switch {
+			case err != nil:
+			case !w.caughtUp() || w.last < r.lastOffered(s.ID):
+				err = errors.New("it has not the whole log yet")
+			case w.slow > slow:
+				err = errors.New("its disk is slow, too")
+			case g.trans.Away(raft.ServerID(s.ID), g.raft.CurrentTerm()):
+				err = transport.ErrAway // raft would wait for what is held
+			}
+			select {
+			case answers <- answer{s, err}:
+			case <-ctx.Done():
+			}
+		}
+		if !g.Spawn(ask) {
+			return Server{}, ErrClosing()
+		}
+		asked++
+	}
+	if asked == 0 {
+		return Server{}, wire.Errorf(wire.Code_NO_TARGET, "there is no other voter to lead")
+	}
+	var whys []string
+	for range asked {
+		select {
+		case a := <-answers:
+			if a.err == nil {
+				return a.s, nil
+			}
+			whys = append(whys, fmt.Sprintf("server %s: %v", a.s.ID, a.err))
+		case <-ctx.Done():
+			return Server{}, ctx.Err()
+		}
+	}
+	return Server{}, wire.Errorf(wire.Code_UNAVAILABLE, "leadership was not handed on: %s", strings.Join(whys, "; "))
+}
+
+// noteOffered notes that a server did not take the leadership it was offered, when
+// the log ended at last.
+func (r *Term) noteOffered(id string, last uint64) {
+	r.offers.Lock()
+	defer r.offers.Unlock()
+	if r.offered == nil {
+		r.offered = map[string]uint64{}
+	}
+	r.offered[id] = last
+}
+
+// lastOffered is where the log ended then, 0 if the server has not been asked.
+func (r *Term) lastOffered(id string) uint64 {
+	r.offers.Lock()
+	defer r.offers.Unlock()
+	return r.offered[id]
+}
+
+// untrapped checks the result of the first entry of a leadership. It stops a
+// node if raft goes on transferring a former leadership for longer than a
+// transfer can take.
+func (g *Group) untrapped(r *Term, err error) error {
+	if !errors.Is(err, raft.ErrLeadershipTransferInProgress) {
+		return err
+	}
+	now := g.cfg.Clock.Now()
+	if r.trapped == 0 {
+		r.trapped = now
+	}
+	if limit := g.cfg.Timings.RPC + g.cfg.Timings.Election; now-r.trapped > limit {
+		g.Fail(wire.Errorf(wire.Code_INTERNAL, "raft has refused writes for %v, as if leadership were being handed on: this node stops; start it again", limit))
+	}
+	return err
+}

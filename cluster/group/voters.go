@@ -1,0 +1,118 @@
+package group
+
+import (
+	"cmp"
+	"slices"
+	"sync"
+
+	"github.com/hashicorp/raft"
+)
+
+// VoterConfig is a set of voters, named by the log index of the entry that made
+// it one. (Raft's own GetConfiguration().Index() is always 0 in 1.8, and counts
+// what does not change the voters, too.)
+type VoterConfig struct {
+	Index  uint64
+	Voters []string // ids, rising
+}
+
+// VoterConfigs is what this node knows of the voters. The two differ while a
+// change is under way: it is in this node's log, and not yet applied here.
+type VoterConfigs struct {
+	// Logged is the latest in this node's log, Applied the latest that its state
+	// machine has applied.
+	Logged, Applied VoterConfig
+}
+
+// Settled reports that no change is under way here.
+func (v VoterConfigs) Settled() bool { return v.Logged.Index == v.Applied.Index }
+
+// VoterConfigs returns both, as of one moment: Logged is not older than Applied.
+func (g *Group) VoterConfigs() (v VoterConfigs) {
+	var applied uint64
+	v.Applied, applied = g.fsm.Voters()
+	// After the state machine: what it has applied was in the log before.
+	v.Logged = g.logged.latest(v.Applied, applied)
+	return v
+}
+
+// loggedVoters follows the configurations in raft's log: entries that are
+// appended, those that raft reads when it starts, and those that are truncated.
+// What the state machine has applied is covered by its own row, which a snapshot
+// carries; only what lies above that counts here.
+type loggedVoters struct {
+	mu      sync.Mutex
+	entries []VoterConfig // of configuration entries, by rising index
+}
+
+// Noted implements raftlog.Observer.
+func (l *loggedVoters) Noted(e *raft.Log) {
+	if e.Type != raft.LogConfiguration {
+		return
+	}
+	voters := votersOf(raft.DecodeConfiguration(e.Data))
+	slices.Sort(voters)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	at, found := slices.BinarySearchFunc(l.entries, e.Index, func(v VoterConfig, i uint64) int {
+		return cmp.Compare(v.Index, i)
+	})
+	if found {
+		l.entries[at].Voters = voters
+		return
+	}
+	l.entries = slices.Insert(l.entries, at, VoterConfig{e.Index, voters})
+}
+
+// Dropped implements raftlog.Observer. It forgets what was removed from the log, or lies at or below trim: it was
+// applied long ago.
+func (l *loggedVoters) Dropped(lo, hi uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.entries = slices.DeleteFunc(l.entries, func(v VoterConfig) bool { return v.Index >= lo && v.Index <= hi })
+}
+
+// latest is the configuration in force at the log's end: that of the state
+// machine, changed by what the log holds above index applied.
+func (l *loggedVoters) latest(config VoterConfig, applied uint64) VoterConfig {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, v := range l.entries {
+		if v.Index > applied && !slices.Equal(v.Voters, config.Voters) {
+			config = v
+		}
+	}
+	return config
+}
+
+// parallel reports whether this node leads, and takes another server to commit.
+func (g *Group) parallel() bool {
+	r := g.opened.Load()
+	return r != nil && r.State() == raft.Leader && len(votersOf(r.GetConfiguration().Configuration())) > 1
+}
+
+// replicates reports whether this node leads in term and to is one of the servers.
+func (g *Group) replicates(to raft.ServerID, term uint64) bool {
+	r := g.opened.Load()
+	if r == nil || r.State() != raft.Leader || r.CurrentTerm() != term {
+		return false
+	}
+	servers := r.GetConfiguration().Configuration().Servers
+	return slices.ContainsFunc(servers, func(s raft.Server) bool { return s.ID == to })
+}
+
+// LoggedVoters returns the newest voters in this node's log, given the voters that the
+// state machine had at index.
+func (g *Group) LoggedVoters(applied VoterConfig, index uint64) VoterConfig {
+	return g.logged.latest(applied, index)
+}
+
+// votersOf returns the ids of the voters in config.
+func votersOf(config raft.Configuration) (ids []string) {
+	for _, s := range config.Servers {
+		if s.Suffrage == raft.Voter {
+			ids = append(ids, string(s.ID))
+		}
+	}
+	return ids
+}

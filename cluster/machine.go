@@ -1,0 +1,62 @@
+package cluster
+
+import (
+	"slices"
+
+	"github.com/baton-cluster/baton/cluster/group"
+	"github.com/baton-cluster/baton/fsm"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+// The largest entry of the group must fit the entry format.
+const _ = uint(fsm.EntryBytesMax - group.EntryBytesMax)
+
+// machine adapts the store's FSM to group.StateMachine.
+type machine struct{ *fsm.FSM }
+
+func (machine) Encode(e *wire.Entry) ([]byte, error) { return fsm.EncodeEntry(e) }
+func (machine) EntryTime(data []byte) (uint64, bool) { return fsm.EntryTime(data) }
+func (machine) IndexOf(r *wire.Result) uint64        { return r.GetPosition() >> store.PositionBits }
+func (machine) Valid(cmd *wire.Command) bool         { return cmd.GetKind() != nil }
+func (m machine) Backlog() group.Backlog             { return group.Backlog(m.FSM.Backlog()) }
+
+func (machine) Noop() *wire.Command {
+	return &wire.Command{Kind: &wire.Command_Tick{Tick: &wire.Tick{}}}
+}
+
+func (m machine) Index() (index uint64) {
+	m.View(func(s *store.Store) { index = s.Index() })
+	return index
+}
+
+func (m machine) Voters() (voters group.VoterConfig, index uint64) {
+	m.View(func(s *store.Store) {
+		voters.Index, voters.Voters = s.Voters()
+		index = s.Index()
+	})
+	return voters, index
+}
+
+// LeasedReads reports whether the keyspace is in use.
+func (m machine) LeasedReads() (used bool) {
+	m.View(func(s *store.Store) { used = s.HasKeyWriters() })
+	return used
+}
+
+// Awaited reports whether other nodes act on cmd when they apply it. All other commands
+// matter only to their proposer, which receives the leader's result.
+func (machine) Awaited(cmd *wire.Command, forwarded bool) bool {
+	switch cmd := cmd.GetKind().(type) {
+	case *wire.Command_Begin, *wire.Command_Abort, *wire.Command_Assign, *wire.Command_FenceWorker,
+		*wire.Command_RegisterWorker, *wire.Command_SetWorkerState, *wire.Command_RotateKeys:
+		return true
+	case *wire.Command_Tick:
+		return forwarded // a follower's barrier
+	case *wire.Command_KeyWrite:
+		return slices.ContainsFunc(cmd.KeyWrite.GetOps(), publishes) // every node may have subscribers
+	}
+	return false
+}
+
+func publishes(op *wire.KeyOp) bool { return op.GetKind() == wire.KeyOpKind_KEY_OP_KIND_PUBLISH }

@@ -1,0 +1,214 @@
+package service
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton/cluster/group"
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/peer"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+// methodKeys asks the leader for answers from the key space.
+const methodKeys = "keys"
+
+const (
+	// keyQueriesMax and keyQueryBytesMax bound what goes to the leader in one call,
+	// keyAnswerBytesMax what comes back: less than a frame. At least one query is
+	// answered, whatever its size.
+	keyQueriesMax     = 4096
+	keyQueryBytesMax  = 4 << 20
+	keyAnswerBytesMax = 8 << 20
+	// keyRetry is how soon queries are asked again where no leader answered.
+	keyRetry = 10 * time.Millisecond
+	// KeyPatience is how long queries and writes of the key space wait for a leader. No
+	// client waits as long; what they asked for must not pile up while there is none.
+	KeyPatience = 70 * time.Second
+)
+
+// keyReader brings queries of the key space to the leader: one call at a time, with
+// all that came in while the one before was under way. A second call beside it would
+// only make both smaller.
+type keyReader struct {
+	s       *Service
+	mu      sync.Mutex
+	pending []keyQuery
+	flying  bool
+}
+
+type keyQuery struct {
+	query *wire.KeyQuery
+	done  func(*wire.KeyAnswer, error)
+	since time.Duration
+}
+
+// QueryKeys calls done once, with what the query answers from a state that holds all
+// that was acknowledged to anyone before this call, and also the writes of its keys that
+// this node or the leader has. It never blocks. While there is
+// no leader the query waits. Errors: SHUTTING_DOWN, at Close, and UNAVAILABLE after
+// KeyPatience.
+func (s *Service) QueryKeys(q *wire.KeyQuery, done func(*wire.KeyAnswer, error)) {
+	now := s.cfg.Clock.Now()
+	s.keyWrites.after([]*wire.KeyQuery{q}, func() { s.keys.add(keyQuery{q, done, now}) })
+}
+
+func (r *keyReader) add(q keyQuery) {
+	r.mu.Lock()
+	r.pending = append(r.pending, q)
+	start := !r.flying
+	r.flying = true
+	r.mu.Unlock()
+	if start && !r.s.group.Spawn(r.run) {
+		r.fail()
+	}
+}
+
+// run asks until nothing is pending.
+func (r *keyReader) run() {
+	for {
+		batch := r.next()
+		if len(batch) == 0 {
+			return
+		}
+		answers := r.ask(batch)
+		for i, a := range answers {
+			batch[i].done(a, nil)
+		}
+		if len(answers) == len(batch) {
+			continue
+		}
+		r.mu.Lock()
+		r.pending = append(batch[len(answers):], r.pending...)
+		r.mu.Unlock()
+		if len(answers) > 0 {
+			continue
+		}
+		r.giveUp(r.s.cfg.Clock.Now() - KeyPatience)
+		if env.Sleep(r.s.group.Context(), r.s.cfg.Clock, keyRetry) != nil {
+			r.fail()
+			return
+		}
+	}
+}
+
+// giveUp ends the queries that came before a time. They are in the order in which they came.
+func (r *keyReader) giveUp(before time.Duration) {
+	r.mu.Lock()
+	n := 0
+	for n < len(r.pending) && r.pending[n].since < before {
+		n++
+	}
+	late := r.pending[:n]
+	r.pending = r.pending[n:]
+	r.mu.Unlock()
+	for _, q := range late {
+		q.done(nil, wire.Errorf(wire.Code_UNAVAILABLE, "no leader has answered in time"))
+	}
+}
+
+// next cuts a batch off the front. If there is none, the reader is idle.
+func (r *keyReader) next() []keyQuery {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	n, bytes := 0, 0
+	for n < len(r.pending) && n < keyQueriesMax && bytes < keyQueryBytesMax {
+		bytes += proto.Size(r.pending[n].query)
+		n++
+	}
+	batch := r.pending[:n:n]
+	r.pending = r.pending[n:]
+	r.flying = n > 0
+	return batch
+}
+
+func (r *keyReader) fail() {
+	r.mu.Lock()
+	left := r.pending
+	r.pending, r.flying = nil, false
+	r.mu.Unlock()
+	for _, q := range left {
+		q.done(nil, group.ErrClosing())
+	}
+}
+
+// ask returns answers to the first queries of the batch, none if no leader could be
+// asked.
+func (r *keyReader) ask(batch []keyQuery) []*wire.KeyAnswer {
+	s := r.s
+	queries := make([]*wire.KeyQuery, len(batch))
+	for i := range batch {
+		queries[i] = batch[i].query
+	}
+	route, local, addr := s.group.LeaderRoute()
+	ctx, cancel := context.WithTimeout(route, s.cfg.CallTimeout)
+	defer cancel()
+	defer context.AfterFunc(s.group.Context(), cancel)()
+	if local {
+		return s.AnswerKeys(ctx, queries, "", 0)
+	}
+	if addr == "" {
+		return nil
+	}
+	resp := &wire.KeyQueryResp{}
+	req := &wire.KeyQueryReq{Queries: queries, Term: s.group.Raft().CurrentTerm()}
+	if err := peer.Invoke(ctx, s.cfg.Peers, addr, methodKeys, req, resp); err != nil || len(resp.GetAnswers()) > len(batch) {
+		return nil
+	}
+	return resp.GetAnswers()
+}
+
+func (s *Service) serveKeys(ctx context.Context, from peer.Caller, req *wire.KeyQueryReq) (*wire.KeyQueryResp, error) {
+	answers := s.AnswerKeys(ctx, req.GetQueries(), from.Node, req.GetTerm())
+	if answers == nil {
+		_, leader := s.group.Leader()
+		return nil, group.ErrNotLeader(leader)
+	}
+	return &wire.KeyQueryResp{Answers: answers}, nil
+}
+
+// AnswerKeys answers from this node's state, if it leads.
+func (s *Service) AnswerKeys(ctx context.Context, queries []*wire.KeyQuery, asker string, theirs uint64) []*wire.KeyAnswer {
+	r := s.group.Current()
+	if r == nil || s.keyWrites.wait(ctx, queries) != nil {
+		return nil
+	}
+	if !s.group.Leased(r) && !s.group.ConfirmRead(ctx, r, asker, theirs) {
+		return nil
+	}
+	answers := make([]*wire.KeyAnswer, 0, len(queries))
+	clock, bytes := r.StampUS(s.cfg.Clock), 0
+	for _, q := range queries {
+		var a *wire.KeyAnswer
+		// One at a time: a scan must not hold up the log for all of them.
+		ask := func(st *store.Store) { a = st.QueryKeys(q, clock) }
+		if s.cfg.View(ask); a == nil && s.group.Barrier(ctx) == nil { // a TTL has ended
+			s.cfg.View(ask)
+		}
+		if a == nil {
+			break
+		}
+		if bytes += proto.Size(a); bytes > keyAnswerBytesMax && len(answers) > 0 {
+			break
+		}
+		answers = append(answers, a)
+	}
+	return answers
+}
+
+// ReadKeys runs fn at once, on a state that has all that was acknowledged before the call, and
+// with the log time for its reads. If it cannot, it does nothing: then ask QueryKeys.
+func (s *Service) ReadKeys(fn func(s *store.Store, clockUS uint64)) {
+	r := s.group.Current()
+	if r == nil || !s.group.Leased(r) {
+		return
+	}
+	// The leader applies an entry before anyone gets its answer. So the state has all
+	// that was acknowledged before the lease was looked at.
+	clock := r.StampUS(s.cfg.Clock)
+	s.cfg.View(func(st *store.Store) { fn(st, clock) })
+}

@@ -1,0 +1,145 @@
+package service
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// writePatience is how long a read waits for a write. It is longer than an election. While there is
+// no leader writes do not end, and reads give up after KeyPatience.
+const writePatience = 10 * time.Second
+
+// keyWrites are the writes of the key space that this node has and that are not answered yet.
+// Reads of their keys wait for them. They need not, but Redis executes a write when it comes, and
+// web frameworks rely on it: they send a redirect while the session is on its way to the store,
+// and the next page reads the session.
+type keyWrites struct {
+	clock env.Clock
+	count atomic.Int64 // writes under way
+	mu    sync.Mutex
+	last  map[uint64]*keyWrite // by the hash of each of its keys
+}
+
+// keyWrite is what was proposed at one time. What came before to its keys takes effect before it.
+type keyWrite struct {
+	waiting []func()
+	late    env.Timer // ends their waiting after writePatience
+}
+
+// follow notes the writes among cmds until the result, which is to be called in place of done, is
+// called.
+func (k *keyWrites) follow(cmds []*wire.Command, done func([]*wire.Result, error)) func([]*wire.Result, error) {
+	var keys []uint64
+	for _, cmd := range cmds {
+		for _, op := range cmd.GetKeyWrite().GetOps() {
+			keys = append(keys, xxhash.Sum64(op.GetKey()))
+			if op.GetKind() == wire.KeyOpKind_KEY_OP_KIND_RENAME && len(op.GetArgs()) > 0 {
+				keys = append(keys, xxhash.Sum64(op.GetArgs()[0]))
+			}
+		}
+	}
+	if len(keys) == 0 {
+		return done
+	}
+	w := &keyWrite{}
+	k.count.Add(1)
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.last == nil {
+		k.last = map[uint64]*keyWrite{}
+	}
+	for _, key := range keys {
+		k.last[key] = w
+	}
+	return func(results []*wire.Result, err error) {
+		k.end(w, keys)
+		done(results, err)
+	}
+}
+
+func (k *keyWrites) end(w *keyWrite, keys []uint64) {
+	k.mu.Lock()
+	for _, key := range keys {
+		if k.last[key] == w {
+			delete(k.last, key)
+		}
+	}
+	k.mu.Unlock()
+	k.count.Add(-1)
+	k.release(w)
+}
+
+// release lets the reads go that wait for w.
+func (k *keyWrites) release(w *keyWrite) {
+	k.mu.Lock()
+	waiting := w.waiting
+	if w.waiting = nil; waiting != nil {
+		w.late.Stop()
+	}
+	k.mu.Unlock()
+	for _, f := range waiting {
+		f()
+	}
+}
+
+// has reports whether a write of the key is under way.
+func (k *keyWrites) has(key []byte) bool {
+	if k.count.Load() == 0 {
+		return false
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.last[xxhash.Sum64(key)] != nil
+}
+
+// after calls f once the writes of the queries' keys that are under way now are answered, or
+// after writePatience. f must not block.
+func (k *keyWrites) after(queries []*wire.KeyQuery, f func()) {
+	if k.count.Load() == 0 {
+		f()
+		return
+	}
+	open := atomic.Int64{} // writes, and this call
+	open.Store(1)
+	one := func() {
+		if open.Add(-1) == 0 {
+			f()
+		}
+	}
+	k.mu.Lock()
+	for _, q := range queries {
+		for _, op := range q.GetOps() {
+			if w := k.last[xxhash.Sum64(op.GetKey())]; w != nil {
+				open.Add(1)
+				if w.waiting == nil {
+					w.late = k.clock.AfterFunc(writePatience, func() { k.release(w) })
+				}
+				w.waiting = append(w.waiting, one)
+			}
+		}
+	}
+	k.mu.Unlock()
+	one()
+}
+
+// wait is after for a caller that may block.
+func (k *keyWrites) wait(ctx context.Context, queries []*wire.KeyQuery) error {
+	done := make(chan struct{})
+	k.after(queries, func() { close(done) })
+	select {
+	case <-done:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// WritesKey reports whether this node knows of a write of the key that is not answered yet.
+func (s *Service) WritesKey(key []byte) bool { return s.keyWrites.has(key) }
