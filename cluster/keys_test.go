@@ -39,7 +39,7 @@ func TestAnswersShareAFrame(t *testing.T) {
 	}
 }
 
-// TestAnswerThatFitsNoFrame: a query with too large an answer is refused, and does not hold up
+// TestAnswerThatFitsNoFrame: a query with too large an answer exceeds the work limit, and does not hold up
 // those behind it.
 func TestAnswerThatFitsNoFrame(t *testing.T) {
 	t.Parallel()
@@ -62,7 +62,7 @@ func TestAnswerThatFitsNoFrame(t *testing.T) {
 			codes <- a.GetReplies()[0].GetCode()
 		})
 	}
-	if first, second := <-codes, <-codes; first != wire.Code_REPLY_TOO_LARGE || second != wire.Code_OK {
+	if first, second := <-codes, <-codes; first != wire.Code_OVERLOADED || second != wire.Code_OK {
 		t.Errorf("answers %v and %v", first, second)
 	}
 }

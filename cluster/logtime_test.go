@@ -16,6 +16,7 @@ func TestLogTimeAcrossTransfers(t *testing.T) {
 	nodes := newCluster(t, 3, func(c *Config) {
 		steady(c)
 		c.Clock, c.Timings.Commit = clock, time.Hour
+		c.Timings.Pilot = time.Hour // a jump during a sync looks like a slow disk, and the autopilot would transfer leadership
 	})
 	leader, others := leaderOf(t, nodes)
 	ctx := testCtx(t)
@@ -29,6 +30,7 @@ func TestLogTimeAcrossTransfers(t *testing.T) {
 		clock.ahead.Add(int64(offsetKept + time.Second)) // before the followers apply it
 		before := leader.c.LogTimeUS()
 		must(t, leader.c.TransferLeadership(ctx))
+		eventually(t, "the former leader follows", func() bool { return !leader.c.IsLeader() })
 		leader, others = leaderOf(t, nodes)
 		if after := leader.c.LogTimeUS(); after+uint64(offsetKept.Microseconds()) < before {
 			t.Errorf("log time fell by %d µs", before-after)

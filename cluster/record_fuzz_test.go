@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
@@ -18,6 +19,7 @@ import (
 // refused with a typed error, and what is read is of the form that it must have.
 func FuzzSmallFiles(f *testing.F) {
 	f.Add([]byte(`{"id":"0123456789abcdef","name":"n1"}`))
+	f.Add(fmt.Appendf(nil, `{"id":"0123456789abcdef","name":"n1","format":%d}`, dirFormat))
 	f.Add([]byte(`{"cluster_id":"00112233445566778899aabbccddeeff","member":true,"left":true}`))
 	f.Add([]byte(`{"boot":"b","device":1,"inode":2}`))
 	f.Add([]byte(`{"pledged_to":"x","pledged_servers":["a","b"]}`))
@@ -32,6 +34,9 @@ func FuzzSmallFiles(f *testing.F) {
 			}
 		}
 		l, err := LockDir(dir)
+		if wire.CodeOf(err) == wire.Code_WRONG_VERSION {
+			return
+		}
 		must(t, err)
 		defer func() { _ = l.Close() }()
 		id, err := l.Identity("n1")
