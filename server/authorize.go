@@ -186,11 +186,11 @@ func (a *authorizer) admitNew(ctx context.Context, r AuthRequest) (who worker.Ad
 	var ofIdentity, ofAddress *wire.Quota
 	a.view(func(st *store.Store) { ofIdentity, ofAddress = st.Quotas() })
 	if a.opens.exceeds(a.clock.Now(), "address "+string(addressOf(r.Remote)), ofAddress.GetOpens()) {
-		return who, wire.Errorf(wire.Code_QUOTA_EXCEEDED, "too many sessions were opened or resumed from this address within a second: ask again later")
+		return who, wire.Errorf(wire.Code_QUOTA_EXCEEDED, "too many sessions were opened or resumed from this address within a second: retry later")
 	}
 	who, err = a.check(ctx, r)
 	if name := who.Grant.GetIdentity(); err == nil && name != "" && a.opens.exceeds(a.clock.Now(), "identity "+name, ofIdentity.GetOpens()) {
-		err = wire.Errorf(wire.Code_QUOTA_EXCEEDED, "this user opened or resumed too many sessions within a second: ask again later")
+		err = wire.Errorf(wire.Code_QUOTA_EXCEEDED, "this user opened or resumed too many sessions within a second: retry later")
 	}
 	return who, err
 }
@@ -266,7 +266,7 @@ func (a *authorizer) callAuthorize(ctx context.Context, r AuthRequest) (_ *wire.
 	case isTyped && (typed.Code.Retryable() || typed.Code.RefusesCredentials() || typed.Code.EndsSession()):
 		return nil, typed
 	case err != nil && ctx.Err() != nil:
-		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the authorization took too long: ask again")
+		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the authorization took too long: retry")
 	case err != nil:
 		return nil, wire.Errorf(wire.Code_NOT_AUTHORISED, "%v", err)
 	case !validIdentity(id.Name) || id.Permission > baton.PermitInternal:

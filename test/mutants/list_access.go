@@ -35,7 +35,7 @@ var access = []Mutant{
 	},
 	{
 		Name: "instance-gives-identity", Fault: "another user attaches under a member's instance id", Package: "store", Tests: "TestIdentityIsNotInherited",
-		Edits: []Edit{{"store/attach.go", "case w != nil && w.identity != identity, ", "case "}},
+		Edits: []Edit{{"store/attach.go", "case w != nil && w.identity != identity, ", "case w != nil && false, "}},
 	},
 	{
 		Name: "move-without-pass", Fault: "a member follows a move under another's instance id", Package: "internal/worker", Tests: "TestMoveNeedsAPass",
