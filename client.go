@@ -238,7 +238,7 @@ func (s *Session) Err() error { return s.s.Err() }
 func (s *Session) Detach(ctx context.Context) error { return s.s.Detach(ctx) }
 
 // Close ends the session permanently, for all clients. Without [PermitClose] it fails with
-// PERMISSION_DENIED, and the client stays attached.
+// [CodePermissionDenied], or [CodeNotReadOnly] for a listener, and the client stays attached.
 func (s *Session) Close(ctx context.Context) error { return s.s.Close(ctx) }
 
 // Value is the result of Get.

@@ -104,6 +104,9 @@ func (p *program) disconnectCmd(cmd *cobra.Command, selected func(args []string)
 		return a.Disconnect(ctx, req)
 	}, func(out admin.Disconnected) {
 		p.print(out, func(w io.Writer) { fmt.Fprintf(w, "disconnected %d\n", out.Clients) })
+		if out.Revoked && out.Clients == 0 {
+			p.note("no such client is attached, but the revocation is in force: `baton clients revocations` lists it")
+		}
 		if !out.Revoked {
 			p.note("the client is anonymous, and can return with the session's secret: `baton session replace-secret` prevents that")
 		}
@@ -164,7 +167,7 @@ func (p *program) clientsAllowCmd() *cobra.Command {
 			if lifted {
 				fmt.Fprintln(w, "lifted")
 			} else {
-				fmt.Fprintln(w, "there is no such revocation: `baton clients revocations` lists them")
+				fmt.Fprintln(w, "there is no revocation of exactly this user and session: `baton clients revocations` lists them")
 			}
 		})
 	})

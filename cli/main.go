@@ -21,6 +21,9 @@ type Options struct {
 	// Configure, if set, may change a node's configuration after the flags have been applied:
 	// it sets Mux and Authorize, for example. An error ends "start" with exit code 1.
 	Configure func(*server.Config) error
+	// Started, if set, gets the node once it serves clients, for [server.Node.Call] and
+	// [server.Node.Access]. It must return; "start" stops the node.
+	Started func(*server.Node)
 }
 
 // A parent-death signal belongs to the main thread, and an exec on another thread loses it. So

@@ -3,6 +3,7 @@ package cli
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -13,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/server"
 )
@@ -106,5 +108,25 @@ func TestConfigure(t *testing.T) {
 	code := p.Run(t.Context(), []string{"start", "--name", "n1", "--data", t.TempDir(), "--pki", dir, "--bootstrap-expect", "1"})
 	if code != exitFailed || !strings.Contains(stderr.String(), "refused n1 of version 7") {
 		t.Errorf("exit code %d: %s", code, &stderr)
+	}
+}
+
+// Started gets a node that serves, and the end of the context stops it.
+func TestStarted(t *testing.T) {
+	dir := t.TempDir()
+	runBaton(nil, "", "pki", "init", dir)
+	runBaton(nil, "", "pki", "issue", dir, "--name", "n1", "--host", "127.0.0.1")
+	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+	defer stop()
+	var called error
+	p := &program{Stdout: io.Discard, Stderr: io.Discard, Env: func(string) (string, bool) { return "", false }}
+	p.Started = func(n *server.Node) {
+		_, called = n.Call(ctx, "none", "m", nil)
+		stop()
+	}
+	code := p.Run(ctx, []string{"start", "--name", "n1", "--data", t.TempDir(), "--pki", dir, "--bootstrap-expect", "1",
+		"--profile", "local", "--user-addr", "127.0.0.1:0", "--mgmt-addr", "127.0.0.1:0"})
+	if code != exitOK || !errors.Is(called, baton.ErrUnknownSession) {
+		t.Errorf("exit code %d; the call: %v", code, called)
 	}
 }

@@ -250,6 +250,9 @@ func (p *program) start(ctx context.Context, s startFlags) error {
 	p.print(startedJSON{node.Name(), node.ID(), node.UserAddr(), node.MgmtAddr()}, func(w io.Writer) {
 		fmt.Fprintf(w, "node %s (%s) serves clients on %s, management on %s\n", node.Name(), node.ID(), node.UserAddr(), node.MgmtAddr())
 	})
+	if p.Started != nil {
+		p.Started(node)
+	}
 	if p.Fit != nil {
 		go p.Fit(ctx, node.DiskWrites)
 	}

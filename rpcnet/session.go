@@ -205,12 +205,12 @@ func (s *Session) Close(ctx context.Context) error {
 		return errListens
 	}
 	if s.Permission() == wire.Permission_PERMISSION_CALL {
-		return wire.Errorf(wire.Code_PERMISSION_DENIED, "this client may call the session, but not close it: detach to leave")
+		return wire.Errorf(wire.Code_PERMISSION_DENIED, "this client may call the session, but not close it: detach to leave, or present the opener's identity and the whole secret")
 	}
 	return s.leave(ctx, closing, errClosed)
 }
 
-var errListens = wire.Errorf(wire.Code_NOT_READ_ONLY, "a listener may only query: resume the session to call or close it")
+var errListens = wire.Errorf(wire.Code_NOT_READ_ONLY, "a listener may only query: to call or close the session, resume it with a secret that permits that")
 
 // leave detaches from the session or closes it, and waits for its end. It
 // returns nil if the session ended as requested.

@@ -102,7 +102,7 @@ func (g guard) check(r *request) (Method, error) {
 	case m.Kind != MethodWrite && m.Kind != MethodRead:
 		return m, wire.Errorf(wire.Code_UNKNOWN_METHOD, "this server has no method %q", r.method)
 	case m.Internal && !r.internal:
-		return m, wire.Errorf(wire.Code_PERMISSION_DENIED, "method %q is internal: only the back end may call it", r.method)
+		return m, wire.Errorf(wire.Code_PERMISSION_DENIED, "method %q is internal: it needs the permission internal and the whole secret, or Node.Call", r.method)
 	}
 	return m, nil
 }

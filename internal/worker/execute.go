@@ -276,7 +276,7 @@ func refusal(code wire.Code) string {
 	case wire.Code_BAD_SECRET:
 		return "the session's secret was replaced: get a new ticket"
 	case wire.Code_REVOKED:
-		return "this client's access was revoked: its credentials are not accepted any more"
+		return "this client's access was revoked: log in again to get new credentials"
 	case wire.Code_TOKEN_USED:
 		return "the open token was used already, and is valid for one session: get another one"
 	case wire.Code_TOKEN_EXPIRED:
