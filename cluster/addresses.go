@@ -14,14 +14,14 @@ import (
 // when they look for their cluster, and from gossip. Raft dials ids, and its
 // transport tries all addresses of an id at once.
 
-// addressBook has the address that each server stated last.
+// addressBook holds the address that each server last reported.
 type addressBook struct {
 	mu     sync.Mutex
 	stated map[string]string // by id
 }
 
-// learn notes where a server says that it is. Other nodes are of no interest.
-func (c *Cluster) learn(id, addr string) {
+// recordAddress records the address that a server reported. It ignores nodes that are not servers.
+func (c *Cluster) recordAddress(id, addr string) {
 	if addr == "" || !slices.ContainsFunc(c.Servers(), func(s Server) bool { return s.ID == id }) {
 		return
 	}
@@ -33,8 +33,8 @@ func (c *Cluster) learn(id, addr string) {
 	c.book.stated[id] = addr
 }
 
-// heardAt returns the addresses at which a server may be besides the configured one.
-func (c *Cluster) heardAt(id string) (addrs []string) {
+// knownAddresses returns the addresses at which a server may be besides the configured one.
+func (c *Cluster) knownAddresses(id string) (addrs []string) {
 	c.book.mu.Lock()
 	if a := c.book.stated[id]; a != "" {
 		addrs = append(addrs, a)
@@ -50,7 +50,7 @@ func (c *Cluster) heardAt(id string) (addrs []string) {
 
 // addressesOf returns all addresses at which a server may be.
 func (c *Cluster) addressesOf(s Server) []string {
-	addrs := c.heardAt(s.ID)
+	addrs := c.knownAddresses(s.ID)
 	if !slices.Contains(addrs, s.Addr) {
 		addrs = append(addrs, s.Addr)
 	}
@@ -59,12 +59,12 @@ func (c *Cluster) addressesOf(s Server) []string {
 
 // movedFrom reports whether a server that is on record at addr is alive at another address.
 func (c *Cluster) movedFrom(s Server, addr string) bool {
-	return c.group.Alive(s.ID) && slices.ContainsFunc(c.heardAt(s.ID), func(a string) bool { return a != addr })
+	return c.group.Alive(s.ID) && slices.ContainsFunc(c.knownAddresses(s.ID), func(a string) bool { return a != addr })
 }
 
-// present checks that a node that joins answers where it says that it is: a voter that
-// cannot be reached could cost the cluster its majority.
-func (c *Cluster) present(ctx context.Context, req *wire.JoinReq) error {
+// checkReachable checks that a joining node responds at the address that it reported: an
+// unreachable voter could cost the cluster its majority.
+func (c *Cluster) checkReachable(ctx context.Context, req *wire.JoinReq) error {
 	there, err := c.find(ctx, req.GetAddr())
 	if err != nil {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "node %s cannot be reached at %s: %v", req.GetName(), req.GetAddr(), err)

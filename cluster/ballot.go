@@ -9,10 +9,10 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// methodVotes asks the leader how the cluster's votes stand.
+// methodVotes requests the state of the votes from the leader.
 const methodVotes = "votes"
 
-// Votes is how the votes of a cluster stand.
+// Votes counts the votes that no server holds.
 type Votes struct {
 	// Pending votes have a server that can take them, and have not been given to it yet.
 	// The cluster may lose its quorum with the next server that stops.
@@ -22,25 +22,25 @@ type Votes struct {
 	Missing int
 }
 
-// Votes asks the leader how the votes stand. NOT_LEADER: there is no leader.
+// Votes requests the count from the leader. NOT_LEADER: there is no leader.
 func (c *Cluster) Votes(ctx context.Context) (Votes, error) {
-	resp, err := c.askVotes(ctx)
+	resp, err := c.requestVotes(ctx)
 	return Votes{int(resp.GetPending()), int(resp.GetMissing())}, err
 }
 
-// VotersMissing returns how many votes no server has, as this node knows. Some of them may be
-// on their way to one. It asks no other node.
-func (c *Cluster) VotersMissing() int { return c.lacking(c.group.Voters().Count()) }
+// VotersMissing returns how many votes no server holds, by this node's configuration. Some
+// may be pending. It sends no request.
+func (c *Cluster) VotersMissing() int { return c.missingVotes(c.group.Voters().Count()) }
 
-// lacking returns how many votes a cluster with so many voters has lost.
-func (c *Cluster) lacking(voters int) int {
+// missingVotes returns how many votes a cluster with so many voters has lost.
+func (c *Cluster) missingVotes(voters int) int {
 	had := max(c.cfg.Expect, c.record.voters())
 	return max(min(had, VotersMin)-voters, 0)
 }
 
-func (c *Cluster) askVotes(ctx context.Context) (*wire.VotesResp, error) {
+func (c *Cluster) requestVotes(ctx context.Context) (*wire.VotesResp, error) {
 	if c.group.Current() != nil {
-		return c.group.Voters().CountVotes(ctx, c.lacking), nil
+		return c.group.Voters().CountVotes(ctx, c.missingVotes), nil
 	}
 	_, addr := c.Leader()
 	if addr == "" || addr == c.cfg.Advertise {
@@ -59,11 +59,11 @@ func (c *Cluster) serveVotes(ctx context.Context, _ peer.Caller, _ *wire.VotesRe
 		_, leader := c.Leader()
 		return nil, group.ErrNotLeader(leader)
 	}
-	return c.group.Voters().CountVotes(ctx, c.lacking), nil
+	return c.group.Voters().CountVotes(ctx, c.missingVotes), nil
 }
 
-// expectsVote reports whether this node should get one of the votes that v says are to be
-// given. A new node takes over from a voter that does not answer.
+// expectsVote reports whether this node should get one of the votes that v lists as open. A
+// new node takes over from an unresponsive voter.
 func (c *Cluster) expectsVote(v *wire.VotesResp) bool {
 	s, err := c.group.Server(c.cfg.ID)
 	if err != nil || s.Voter || !c.cfg.Voter || c.declines.Load() {
@@ -72,13 +72,13 @@ func (c *Cluster) expectsVote(v *wire.VotesResp) bool {
 	return v.GetOpen() > 0 || v.GetSilent() > 0 && !c.hadState
 }
 
-// awaitVotes blocks until no vote is pending, and this node has all that was committed
-// until then: from then on another server may be stopped. Faults reports that this is
-// not so yet.
+// awaitVotes blocks until no vote is pending and this node has applied all entries committed
+// until then. From then on another server may be stopped; before, Faults reports
+// votes_pending.
 func (c *Cluster) awaitVotes(ctx context.Context) {
 	for {
-		v, err := c.askVotes(ctx)
-		if err == nil && v.GetPending() == 0 && !c.expectsVote(v) && c.placed() && c.Barrier(ctx) == nil {
+		v, err := c.requestVotes(ctx)
+		if err == nil && v.GetPending() == 0 && !c.expectsVote(v) && c.inConfiguration() && c.Barrier(ctx) == nil {
 			c.complete.Store(true)
 			return
 		}
@@ -88,14 +88,14 @@ func (c *Cluster) awaitVotes(ctx context.Context) {
 	}
 }
 
-// DeclineVotes has this node take no vote from now on, because it is about to stop, or
-// again take one.
+// DeclineVotes sets whether this node refuses to become a voter, because it is about to
+// stop.
 func (c *Cluster) DeclineVotes(decline bool) { c.declines.Store(decline) }
 
-// AwaitHandover blocks while a vote is pending, so that this node does not stop in the
+// AwaitVoterChange blocks while a vote is pending, so that this node does not stop in the
 // middle of a change of the voters: it might be needed for a quorum. It returns when there
 // is no leader, too.
-func (c *Cluster) AwaitHandover(ctx context.Context) error {
+func (c *Cluster) AwaitVoterChange(ctx context.Context) error {
 	for c.hasSpares() {
 		if v, err := c.Votes(ctx); err != nil || v.Pending == 0 {
 			return err

@@ -96,11 +96,11 @@ func TestStopWaitsForVotes(t *testing.T) {
 	release := holdChange(t, leader)
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if err := others[0].c.AwaitHandover(ctx); err == nil {
+	if err := others[0].c.AwaitVoterChange(ctx); err == nil {
 		t.Error("it stops in the middle of a change")
 	}
 	release()
-	if err := others[0].c.AwaitHandover(testCtx(t)); err != nil {
+	if err := others[0].c.AwaitVoterChange(testCtx(t)); err != nil {
 		t.Error(err)
 	}
 	spare.c.DeclineVotes(true)

@@ -19,8 +19,8 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// Cluster is this node's part in the Raft group. All methods may be called from
-// anywhere, at any time; after Close they refuse.
+// Cluster is this node's membership in its cluster. All methods are safe for concurrent use.
+// After Close they fail.
 type Cluster struct {
 	cfg      Config
 	fsm      *fsm.FSM
@@ -79,7 +79,7 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 		return nil, err
 	}
 	c.keyspace.Start(c.group, cfg.Services)
-	if err := c.noteCluster(); err != nil {
+	if err := c.recordClusterID(); err != nil {
 		_ = c.Close()
 		return nil, err
 	}
@@ -88,7 +88,7 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 	c.group.Go(func() {
 		c.findCluster(c.ctx)
 		c.group.Go(func() { c.awaitVotes(c.ctx) })
-		c.watchPlace(c.ctx)
+		c.watchMembership(c.ctx)
 	})
 	return c, nil
 }
@@ -100,7 +100,7 @@ func (c *Cluster) groupConfig() group.Config {
 		Timings: cfg.Timings, LogLimits: cfg.log, ConfirmedReads: cfg.ConfirmedReads,
 		TargetVoters: cfg.TargetVoters, TargetFixed: cfg.targetGiven, ReplaceAfter: cfg.ReplaceAfter,
 		Peers: cfg.Peers, Services: cfg.Services, RaftDial: cfg.RaftDial, Members: c.members, Find: c.find, Alive: cfg.Alive,
-		Track: c.keyspace.Track, OnElected: c.nameCluster, OnIsolated: cfg.OnIsolated, OnFatal: cfg.OnFatal,
+		Track: c.keyspace.Track, OnElected: c.initCluster, OnIsolated: cfg.OnIsolated, OnFatal: cfg.OnFatal,
 		Clock: cfg.Clock, Log: cfg.Log,
 		OnDiskOpen: func(log *raftlog.Log, stable raft.StableStore, hadState bool) error {
 			c.log, c.hadState = log, hadState
@@ -121,11 +121,11 @@ func (c *Cluster) onApplied(index uint64, events []store.Event) {
 		c.fsm.View(func(s *store.Store) { c.group.Restored(s.TimeUS()) })
 	}
 	c.group.Applied(index)
-	c.noteVoters(events)
+	c.recordVoters(events)
 	for _, e := range events {
 		if e.Kind == store.EventCluster || e.Kind == store.EventRestored {
 			// Once in a cluster's life, or after a restore: a sync is affordable.
-			if err := c.noteCluster(); err != nil {
+			if err := c.recordClusterID(); err != nil {
 				c.group.Fail(err)
 			}
 			return
@@ -133,8 +133,8 @@ func (c *Cluster) onApplied(index uint64, events []store.Event) {
 	}
 }
 
-// noteVoters notes the voters that are in force from now on.
-func (c *Cluster) noteVoters(events []store.Event) {
+// recordVoters records the voters that are in force from now on.
+func (c *Cluster) recordVoters(events []store.Event) {
 	for _, e := range events {
 		if e.Kind != store.EventVoters && e.Kind != store.EventRestored {
 			continue
@@ -146,14 +146,14 @@ func (c *Cluster) noteVoters(events []store.Event) {
 			config, voters = s.Voters()
 			c.formerVoters.apply(now, config, voters, e.Kind == store.EventRestored)
 		})
-		if err := c.record.noteVoters(len(voters)); err != nil { // syncs once in a node's life
+		if err := c.record.recordVoters(len(voters)); err != nil { // syncs once in a node's life
 			c.group.Fail(err)
 		}
 	}
 }
 
-// noteCluster puts the id that the state names into the record.
-func (c *Cluster) noteCluster() error {
+// recordClusterID copies the cluster id from the replicated state into the record.
+func (c *Cluster) recordClusterID() error {
 	var row *wire.ClusterRow
 	c.fsm.View(func(s *store.Store) { row = s.Cluster() })
 	if len(row.GetClusterId()) == 0 {
@@ -162,8 +162,8 @@ func (c *Cluster) noteCluster() error {
 	return c.record.setCluster(row.GetClusterId())
 }
 
-// nameCluster commits InitCluster if the log has none.
-func (c *Cluster) nameCluster(commit func([]*wire.Command) ([]*wire.Result, error)) error {
+// initCluster commits InitCluster if the log has none.
+func (c *Cluster) initCluster(commit func([]*wire.Command) ([]*wire.Result, error)) error {
 	var row *wire.ClusterRow
 	c.fsm.View(func(s *store.Store) { row = s.Cluster() })
 	if len(row.GetClusterId()) > 0 {

@@ -21,7 +21,7 @@ const (
 	ReplaceAfterDefault = 5 * time.Minute
 )
 
-// Config is what Open needs.
+// Config configures Open.
 type Config struct {
 	// ID, Name and Dir come from the locked data directory (LockDir, Identity).
 	ID, Name, Dir string
@@ -56,7 +56,7 @@ type Config struct {
 	Services *peer.Services
 	// RaftDial makes a TLS connection to a management address, with ALPNRaft.
 	RaftDial func(ctx context.Context, addr string) (net.Conn, error)
-	// Alive is gossip's opinion of a node id; nil: no opinion.
+	// Alive is gossip's view of a node id; nil: there is no gossip.
 	Alive func(id string) (alive, known bool)
 	// Where is the address at which gossip finds a node id alive, empty if it does not;
 	// nil: no gossip.
@@ -72,7 +72,7 @@ type Config struct {
 	// record. 0: the default.
 	Lease time.Duration
 	// ConfirmedReads has this node, while it leads, ask a majority for each batch of reads
-	// of the key space, instead of answering under a lease.
+	// of the keyspace, instead of answering under a lease.
 	ConfirmedReads bool
 	// OnIsolated is called when this node falls silent because its disk hangs: what is
 	// proposed here may not come back until the disk does. It must not block. nil:

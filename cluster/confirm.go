@@ -16,7 +16,7 @@ const methodMarker = "marker"
 // a log entry where possible.
 func (c *Cluster) Propose(cmds []*wire.Command, done func([]*wire.Result, error)) {
 	if len(cmds) == 1 && cmds[0].GetReadMarker() != nil && cmds[0].GetGroup() == 0 {
-		c.confirm(cmds, done)
+		c.proposeMarker(cmds, done)
 		return
 	}
 	c.group.Propose(cmds, done)
@@ -28,14 +28,14 @@ func (c *Cluster) ProposeWait(ctx context.Context, cmds ...*wire.Command) ([]*wi
 	return group.AwaitResults(ctx, func(done func([]*wire.Result, error)) { c.Propose(cmds, done) })
 }
 
-// confirm answers a read marker: whether an incarnation is valid, in a state
+// proposeMarker answers a read marker: whether an incarnation is valid, in a state
 // that contains everything acknowledged before the marker arrived. That takes
 // no log entry if the leader learns afterwards that it still leads, and its
 // state machine has applied all that it has committed. Otherwise the marker
 // goes through the log, which is right in any case.
-func (c *Cluster) confirm(cmds []*wire.Command, done func([]*wire.Result, error)) {
+func (c *Cluster) proposeMarker(cmds []*wire.Command, done func([]*wire.Result, error)) {
 	runs := c.group.Spawn(func() {
-		if res := c.confirmed(cmds[0].GetReadMarker()); res != nil {
+		if res := c.requestMarkerResult(cmds[0].GetReadMarker()); res != nil {
 			done([]*wire.Result{res}, nil)
 			return
 		}
@@ -46,14 +46,14 @@ func (c *Cluster) confirm(cmds []*wire.Command, done func([]*wire.Result, error)
 	}
 }
 
-// confirmed returns nil if only the log can answer. A change of leader ends its
-// calls.
-func (c *Cluster) confirmed(m *wire.ReadMarker) *wire.Result {
+// requestMarkerResult requests the marker's result from the leader. It returns nil if the marker has
+// to go through the log. A change of leader cancels the request.
+func (c *Cluster) requestMarkerResult(m *wire.ReadMarker) *wire.Result {
 	route, local, addr := c.group.LeaderRoute()
 	ctx, cancel := context.WithTimeout(route, c.cfg.Timings.Call)
 	defer cancel()
 	if local {
-		return c.judge(ctx, c.group.Current(), m, "", 0)
+		return c.answerMarker(ctx, c.group.Current(), m, "", 0)
 	}
 	if addr == "" {
 		return nil
@@ -67,10 +67,10 @@ func (c *Cluster) confirmed(m *wire.ReadMarker) *wire.Result {
 }
 
 func (c *Cluster) serveMarker(ctx context.Context, from peer.Caller, req *wire.MarkerReq) (*wire.MarkerResp, error) {
-	return &wire.MarkerResp{Result: c.judge(ctx, c.group.Current(), req.GetMarker(), from.Node, req.GetTerm())}, nil
+	return &wire.MarkerResp{Result: c.answerMarker(ctx, c.group.Current(), req.GetMarker(), from.Node, req.GetTerm())}, nil
 }
 
-// judge answers as the leader of term r, or returns nil if this node does not
+// answerMarker answers as the leader of term r, or returns nil if this node does not
 // lead or cannot answer. The server asker was in term theirs after the marker
 // had arrived.
 //
@@ -78,12 +78,12 @@ func (c *Cluster) serveMarker(ctx context.Context, from peer.Caller, req *wire.M
 // by this term, because a leader commits before it answers; by earlier ones,
 // because a term begins with their entries applied; by later ones nothing,
 // because none had begun.
-func (c *Cluster) judge(ctx context.Context, r *group.Term, m *wire.ReadMarker, asker string, theirs uint64) (res *wire.Result) {
+func (c *Cluster) answerMarker(ctx context.Context, r *group.Term, m *wire.ReadMarker, asker string, theirs uint64) (res *wire.Result) {
 	if r == nil {
 		return nil
 	}
 	committed := c.group.Raft().CommitIndex()
-	if !c.group.Undisputed(ctx, r.Number(), asker, theirs) {
+	if !c.group.QuorumInTerm(ctx, r.Number(), asker, theirs) {
 		return nil
 	}
 	c.fsm.View(func(s *store.Store) {

@@ -78,7 +78,7 @@ func TestDeposedLeaderConfirmsNothing(t *testing.T) {
 	eventually(t, "a leader confirms", func() bool {
 		old, others = leaderOf(t, nodes)
 		term = old.c.group.Current()
-		return old.c.judge(testCtx(t), term, w.marker().GetReadMarker(), "", 0).GetCode() == wire.Code_OK && term != nil
+		return old.c.answerMarker(testCtx(t), term, w.marker().GetReadMarker(), "", 0).GetCode() == wire.Code_OK && term != nil
 	})
 	old.c.group.Transport().Isolate(true)
 	defer old.c.group.Transport().Isolate(false)
@@ -86,7 +86,7 @@ func TestDeposedLeaderConfirmsNothing(t *testing.T) {
 		t.Fatal(res)
 	}
 	for _, asker := range []*testNode{old, others[0], others[1]} {
-		res := old.c.judge(testCtx(t), term, w.marker().GetReadMarker(), asker.id.ID, asker.c.group.Raft().CurrentTerm())
+		res := old.c.answerMarker(testCtx(t), term, w.marker().GetReadMarker(), asker.id.ID, asker.c.group.Raft().CurrentTerm())
 		if res != nil {
 			t.Errorf("for %s the old leader says %v", asker.name, res)
 		}
@@ -136,7 +136,7 @@ func TestLaggingStateConfirmsNothing(t *testing.T) {
 		}
 		return false
 	})
-	if res := leader.c.judge(testCtx(t), leader.c.group.Current(), w.marker().GetReadMarker(), "", 0); res != nil {
+	if res := leader.c.answerMarker(testCtx(t), leader.c.group.Current(), w.marker().GetReadMarker(), "", 0); res != nil {
 		t.Errorf("a state machine that lacks the fence says %v", res)
 	}
 	close(release)
@@ -155,7 +155,7 @@ func TestMajorityIsOfVoters(t *testing.T) {
 	}
 	ask := func(asker string, ahead uint64) bool {
 		term := leader.c.group.Raft().CurrentTerm()
-		return leader.c.group.Undisputed(testCtx(t), term, asker, term+ahead)
+		return leader.c.group.QuorumInTerm(testCtx(t), term, asker, term+ahead)
 	}
 	if !ask(voter, 0) {
 		t.Error("a voter in the same term does not count")

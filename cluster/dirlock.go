@@ -22,7 +22,7 @@ const (
 	dirFormat = 1
 )
 
-// Identity is who a data directory belongs to. The id is drawn once, when the
+// Identity names the node that owns a data directory. The id is drawn once, when the
 // directory is made, so that a node whose disk was wiped is another node: raft
 // must never meet an id that has forgotten its vote.
 type Identity struct {

@@ -11,17 +11,17 @@ const (
 // request and writes nothing.
 func (c *Cluster) Faults() []Fault {
 	out := c.group.LocalFaults()
-	if !c.placed() {
+	if !c.inConfiguration() {
 		out = append(out, Fault{Code: faultJoined, Message: "this node is not in its cluster's configuration"})
 	}
 	if !c.complete.Load() {
-		out = append(out, Fault{Code: faultVotes, Message: "this node is new here, and votes are still being handed over: wait before you stop another node"})
+		out = append(out, Fault{Code: faultVotes, Message: "this node is new here, and votes are still pending: wait before you stop another node"})
 	}
 	return append(out, c.group.LeaderFaults(c.whyAlone())...)
 }
 
-// whyAlone returns the rest of a sentence on a node without a leader: the reason, once it is
-// known.
+// whyAlone returns the reason why this node has no leader, as the end of a message; empty if
+// it is unknown.
 func (c *Cluster) whyAlone() string {
 	if why := c.settled.last(); why != nil {
 		return ": " + wire.AsError(why).Message

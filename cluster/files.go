@@ -64,7 +64,7 @@ func readJSON(dir, name string, v any) (bool, error) {
 		return false, fmt.Errorf("%s is larger than %d bytes", f.Name(), stateFileBytesMax)
 	}
 	if err := json.Unmarshal(data, v); err != nil {
-		return false, fmt.Errorf("%s does not read: %w", f.Name(), err)
+		return false, fmt.Errorf("cannot parse %s: %w", f.Name(), err)
 	}
 	return true, nil
 }

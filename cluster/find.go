@@ -28,7 +28,7 @@ const (
 // readyPoll is the polling interval of WaitReady.
 const readyPoll = 5 * time.Millisecond
 
-// search is how far this node has come in finding its cluster.
+// search holds the outcome of the last round of discovery.
 type search struct {
 	mu  sync.Mutex
 	why error // of the last round that led nowhere
@@ -48,14 +48,14 @@ func (s *search) last() error {
 	return s.why
 }
 
-// findCluster retries until this node is in its cluster's raft configuration, at its
-// address: by finding itself there, by joining, or by forming the cluster. One that
-// finds itself there when it starts goes on until it hears a leader: while it was
-// away, a new cluster may have been made of the others.
+// findCluster retries until this node is in its cluster's Raft configuration at its address:
+// because it already was, by joining, or by forming the cluster. A node that is in the
+// configuration at start continues until a leader contacts it: while it was down, the other
+// nodes may have been recovered into a new cluster.
 func (c *Cluster) findCluster(ctx context.Context) {
 	next, warned := c.cfg.Clock.Now()+findWarn, ""
 	for ctx.Err() == nil {
-		if c.placed() {
+		if c.inConfiguration() {
 			if err := c.record.setMember(); err != nil {
 				c.group.Fail(err)
 			}
@@ -80,10 +80,9 @@ func (c *Cluster) findCluster(ctx context.Context) {
 	}
 }
 
-// watchPlace asks the other nodes for the reason whenever this one hears no leader for a
-// while: an operator may have removed it from the cluster while it was cut off. It also ends
-// connections to servers that were removed.
-func (c *Cluster) watchPlace(ctx context.Context) {
+// watchMembership queries the other nodes whenever this node has no leader: an operator may have
+// removed it while it was cut off. It also closes connections to removed servers.
+func (c *Cluster) watchMembership(ctx context.Context) {
 	for env.Sleep(ctx, c.cfg.Clock, c.cfg.Timings.RPC) == nil {
 		c.group.Transport().Tidy()
 		if id, _ := c.Leader(); id != "" {
@@ -96,20 +95,21 @@ func (c *Cluster) watchPlace(ctx context.Context) {
 	}
 }
 
-// placed reports whether the raft configuration has this node at its address.
-func (c *Cluster) placed() bool {
+// inConfiguration reports whether the raft configuration has this node at its address.
+func (c *Cluster) inConfiguration() bool {
 	return slices.ContainsFunc(c.Servers(), func(s Server) bool {
 		return s.ID == c.cfg.ID && s.Addr == c.cfg.Advertise
 	})
 }
 
-// empty reports whether this node knows of no cluster: neither on its disk, nor
-// from what has come since it started.
+// empty reports whether this node knows of no cluster, either from its disk or from another
+// node.
 func (c *Cluster) empty() bool {
 	return !c.hadState && len(c.Servers()) == 0 && c.record.ClusterID() == nil
 }
 
-// findClusterOnce asks the peers once, and joins or forms if the answers allow it.
+// findClusterOnce queries the peers once, and joins or forms the cluster if their responses
+// allow it.
 func (c *Cluster) findClusterOnce(ctx context.Context) error {
 	answers, silent, refused := c.ask(ctx)
 	if len(answers) == 0 && refused != nil {
@@ -138,13 +138,13 @@ func (c *Cluster) findClusterOnce(ctx context.Context) error {
 		}
 	}
 	switch {
-	case c.group.Current() != nil && !c.placed():
+	case c.group.Current() != nil && !c.inConfiguration():
 		return c.readdress(ctx)
-	case c.placed() && removed:
+	case c.inConfiguration() && removed:
 		return wire.Errorf(wire.Code_UNAVAILABLE, "this node was taken out of the cluster that %s leads: remove its data directory; it then joins as a new node", live.GetLeaderAddr())
-	case c.placed() && live.GetLeaderAddr() != "":
+	case c.inConfiguration() && live.GetLeaderAddr() != "":
 		return wire.Errorf(wire.Code_UNAVAILABLE, "the leader at %s has not reached this node yet", live.GetLeaderAddr())
-	case c.placed():
+	case c.inConfiguration():
 		return leaderless(silent)
 	case live != nil:
 		return c.join(ctx, live)
@@ -156,8 +156,8 @@ func (c *Cluster) findClusterOnce(ctx context.Context) error {
 	return c.form(ctx, answers, silent)
 }
 
-// leaderless returns why a node hears no leader, as far as it knows: from the other nodes that
-// do not answer.
+// leaderless returns the error for a node without a leader, given the addresses that do not
+// respond.
 func leaderless(silent []string) error {
 	if len(silent) > 0 {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "no leader was heard; without an answer: %s", strings.Join(silent, ", "))
@@ -165,13 +165,13 @@ func leaderless(silent []string) error {
 	return wire.Errorf(wire.Code_UNAVAILABLE, "no leader was heard, although all nodes answer: are disks or processors slow? See FSYNC_P99 in `baton status`")
 }
 
-// readdress notes this node's new address, while it leads.
+// readdress commits this node's new address while it leads.
 func (c *Cluster) readdress(ctx context.Context) error {
-	return c.group.Voters().Changing(func() error { return c.group.Voters().Relocate(ctx, c.cfg.ID, c.cfg.Advertise) })
+	return c.group.Voters().WithChangeLock(func() error { return c.group.Voters().Relocate(ctx, c.cfg.ID, c.cfg.Advertise) })
 }
 
-// peers returns the addresses to ask: those given and those of the servers that
-// this node knows, without its own.
+// peers returns the configured addresses and the addresses of known servers, without this
+// node's address.
 func (c *Cluster) peers() []string {
 	out := slices.Clone(c.cfg.Join)
 	for _, s := range c.Servers() {
@@ -182,9 +182,8 @@ func (c *Cluster) peers() []string {
 	return slices.DeleteFunc(out, func(a string) bool { return a == c.cfg.Advertise || a == "" })
 }
 
-// ask sends a FindReq to all peers at once. It returns what other nodes answer,
-// one for each node, the addresses that did not, each with the reason, and why one of
-// those will not talk to this node at all.
+// ask sends a FindReq to all peers in parallel. It returns one response for each node, the
+// unresponsive addresses with their errors, and a permanent refusal if there was any.
 func (c *Cluster) ask(ctx context.Context) (answers []*wire.FindResp, silent []string, refused error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timings.Call)
 	defer cancel()
@@ -209,8 +208,8 @@ func (c *Cluster) ask(ctx context.Context) (answers []*wire.FindResp, silent []s
 			if unusedFamily(i, addrs, names, got) {
 				continue
 			}
-			silent = append(silent, fmt.Sprintf("%s (%s)", addrs[i], briefly(errs[i])))
-			if hopeless(errs[i]) {
+			silent = append(silent, fmt.Sprintf("%s (%s)", addrs[i], shortCause(errs[i])))
+			if isPermanentRefusal(errs[i]) {
 				refused = fmt.Errorf("%s cannot be joined: %w", addrs[i], errs[i])
 			}
 			continue
@@ -223,8 +222,8 @@ func (c *Cluster) ask(ctx context.Context) (answers []*wire.FindResp, silent []s
 	return answers, silent, refused
 }
 
-// briefly returns the cause of a call that failed, without its address.
-func briefly(err error) string {
+// shortCause returns the cause of a call that failed, without its address.
+func shortCause(err error) string {
 	var sys *os.SyscallError
 	switch {
 	case errors.As(err, &sys):
@@ -235,9 +234,9 @@ func briefly(err error) string {
 	return err.Error()
 }
 
-// hopeless reports a refusal that asking again will not change: the two nodes
-// do not belong together.
-func hopeless(err error) bool {
+// isPermanentRefusal reports whether err is a refusal that no retry will change: the two nodes do not
+// belong together.
+func isPermanentRefusal(err error) bool {
 	switch wire.CodeOf(err) {
 	case wire.Code_NOT_AUTHORISED, wire.Code_WRONG_CLUSTER, wire.Code_WRONG_VERSION, wire.Code_ID_USED:
 		return true
@@ -253,12 +252,12 @@ func (c *Cluster) find(ctx context.Context, addr string) (*wire.FindResp, error)
 	if err != nil {
 		return nil, err
 	}
-	c.learn(resp.GetNode(), resp.GetAddr())
+	c.recordAddress(resp.GetNode(), resp.GetAddr())
 	return resp, nil
 }
 
-// form bootstraps the cluster if this node is the one to do it: the lowest id of at
-// least the expected number of empty nodes, with a bootstrap vote from each.
+// form bootstraps the cluster if this node has the lowest id among at least the expected
+// number of empty nodes, and gets a bootstrap vote from each.
 func (c *Cluster) form(ctx context.Context, answers []*wire.FindResp, silent []string) error {
 	servers, err := formation(c.cfg, answers, silent)
 	if err != nil {
@@ -270,8 +269,8 @@ func (c *Cluster) form(ctx context.Context, answers []*wire.FindResp, silent []s
 	return c.bootstrap(ctx, servers)
 }
 
-// formation decides, from what empty nodes say, which of them form the cluster, lowest id
-// first. The expected number become its servers, and any others join it. It is pure.
+// formation returns the empty nodes that form the cluster, lowest id first. The expected
+// number become its servers, and the rest join later. It is pure.
 func formation(cfg Config, answers []*wire.FindResp, silent []string) ([]raft.Server, error) {
 	if cfg.Expect == 0 {
 		if len(silent) > 0 {
@@ -297,7 +296,7 @@ func formation(cfg Config, answers []*wire.FindResp, silent []string) ([]raft.Se
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "%d of %d expected nodes are here; missing: %s",
 			len(servers), cfg.Expect, missing(silent))
 	}
-	// Those who are silent could be a live cluster, unless we are the majority of
+	// Unresponsive addresses could be a live cluster, unless we are the majority of
 	// all that were named.
 	if known := len(servers) + len(silent); 2*len(servers) <= known {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "a live cluster might be at the addresses that do not answer: %s", missing(silent))
@@ -306,7 +305,7 @@ func formation(cfg Config, answers []*wire.FindResp, silent []string) ([]raft.Se
 	return servers, nil
 }
 
-// missing says which addresses do not answer, and what to do.
+// missing lists the unresponsive addresses, with advice for the operator.
 func missing(silent []string) string {
 	if len(silent) == 0 {
 		return "name the addresses of the other nodes to join, or start further ones"
@@ -360,8 +359,8 @@ func (c *Cluster) bootstrap(ctx context.Context, servers []raft.Server) error {
 	return nil
 }
 
-// withdraw gives votes back after a round that failed: this node's own last,
-// for a node that asks us meanwhile takes ours as proof that we still try.
+// withdraw returns the bootstrap votes after a failed round. This node's vote is released
+// last, because other nodes take it as proof that the round continues.
 func (c *Cluster) withdraw(ctx context.Context, asked []raft.Server) {
 	for _, s := range asked {
 		// One that is lost is found out when its holder is asked (see voteLapsed).
@@ -372,7 +371,7 @@ func (c *Cluster) withdraw(ctx context.Context, asked []raft.Server) {
 	}
 }
 
-// join asks the leader of the cluster that found describes to add this node.
+// join requests that the leader of the found cluster add this node.
 func (c *Cluster) join(ctx context.Context, found *wire.FindResp) error {
 	addr := found.GetLeaderAddr()
 	if addr == "" {
@@ -393,10 +392,9 @@ func (c *Cluster) join(ctx context.Context, found *wire.FindResp) error {
 	return c.record.setCluster(resp.GetClusterId())
 }
 
-// WaitReady blocks until the cluster has an id, this node is in it, and a
-// leader was heard. It returns an error if ctx ends first, with what is
-// missing, or if the nodes to join refuse this one permanently (NOT_AUTHORISED,
-// WRONG_CLUSTER, WRONG_VERSION).
+// WaitReady blocks until the cluster has an id, this node is in it, and it knows a leader.
+// If ctx ends first, the error names the missing condition. It also fails if the cluster
+// refuses this node permanently (NOT_AUTHORISED, WRONG_CLUSTER, WRONG_VERSION).
 func (c *Cluster) WaitReady(ctx context.Context) error {
 	for {
 		if c.ctx.Err() != nil {
@@ -404,10 +402,10 @@ func (c *Cluster) WaitReady(ctx context.Context) error {
 		}
 		id, _ := c.Leader()
 		// (member: from then on a lost log differs from a new one.)
-		if c.record.named() && c.record.member() && id != "" && c.placed() && (id != c.cfg.ID || c.IsLeader()) {
+		if c.record.named() && c.record.member() && id != "" && c.inConfiguration() && (id != c.cfg.ID || c.IsLeader()) {
 			return nil
 		}
-		if why := c.settled.last(); hopeless(why) {
+		if why := c.settled.last(); isPermanentRefusal(why) {
 			return why
 		}
 		if err := env.Sleep(ctx, c.cfg.Clock, readyPoll); err != nil {
@@ -416,8 +414,7 @@ func (c *Cluster) WaitReady(ctx context.Context) error {
 	}
 }
 
-// Awaits returns what this node waits for before it is ready, for example nodes that are
-// missing.
+// Awaits returns the reason why this node is not ready yet, for example missing nodes.
 func (c *Cluster) Awaits() error {
 	if why := c.settled.last(); why != nil {
 		return why

@@ -146,7 +146,7 @@ func TestNodesThatComeOneByOne(t *testing.T) {
 	t.Cleanup(func() { closeAll(nodes) })
 	for _, n := range nodes {
 		n.mustOpen(3, addrs...)
-		eventually(t, "it has looked around", func() bool { return n.c.settled.last() != nil || n.c.placed() })
+		eventually(t, "it has looked around", func() bool { return n.c.settled.last() != nil || n.c.inConfiguration() })
 		// One restart before the cluster is there must not matter.
 		n.close()
 		n.mustOpen(3, addrs...)

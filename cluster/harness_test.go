@@ -430,7 +430,7 @@ func holdChange(t testing.TB, leader *testNode) (release func()) {
 	held, end, ended := make(chan struct{}), make(chan struct{}), make(chan error, 1)
 	eventually(t, "a change of the servers begins", func() bool {
 		go func() {
-			ended <- leader.c.group.Voters().Changing(func() error {
+			ended <- leader.c.group.Voters().WithChangeLock(func() error {
 				close(held)
 				<-end
 				return nil

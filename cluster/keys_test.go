@@ -9,7 +9,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// writeKey writes to the key space as the first write of a gateway.
+// writeKey writes to the keyspace as the first write of a gateway.
 func writeKey(t *testing.T, n *testNode, op *wire.KeyOp) {
 	t.Helper()
 	for _, w := range []*wire.KeyWrite{{Writer: 1}, {Writer: 1, Seq: 1, Ops: []*wire.KeyOp{op}}} {

@@ -21,7 +21,7 @@ func TestReadsWaitForWrites(t *testing.T) {
 	writeKey(t, leader, op(wire.KeyOpKind_KEY_OP_KIND_SET, "written", []byte("old"))[0])
 
 	n := others[0]
-	answered := n.c.keyspace.Track(cmds, func([]*wire.Result, error) {}) // it is under way
+	answered := n.c.keyspace.Track(cmds, func([]*wire.Result, error) {}) // it is in progress
 	got := make(chan string, 2)
 	for _, key := range []string{"written", "other"} {
 		n.c.keyspace.QueryKeys(&wire.KeyQuery{Ops: op(wire.KeyOpKind_KEY_OP_KIND_GET, key)}, func(a *wire.KeyAnswer, err error) {

@@ -11,14 +11,14 @@ import (
 // placeFile remembers where the directory was last used.
 const placeFile = "place.json"
 
-// placeData is what placeFile holds of a wire.Place.
+// placeData is the part of a wire.Place that placeFile stores.
 type placeData struct {
 	Boot   string `json:"boot"`
 	Device uint64 `json:"device"`
 	Inode  uint64 `json:"inode"`
 }
 
-// Place says where this process holds its directory. It is what a restart proves
+// Place describes where this process holds its directory. It is what a restart proves
 // its predecessor's end with: the kernel gives the lock on one file to one
 // process at a time, so whoever holds the same file (device and inode), on a file
 // system of this machine's own, under the same boot of the kernel, came after the

@@ -23,10 +23,8 @@ const (
 	methodPromise = "lease.promise"
 )
 
-// withdrawnKey is where the withdrawals stand in the stable store: beside the
-// term and the vote, which they resemble. Both are words that a server gave and
-// must stand by after a restart; both are synced before they are spoken; both are
-// few and small.
+// withdrawnKey is the key of the withdrawals in the stable store. Like the term and the
+// vote, they must survive a restart, are synced before they are sent, and are small.
 var withdrawnKey = []byte("lease-withdrawn")
 
 // boundKey is where the stable store holds how long this server's promises may be, in
@@ -45,13 +43,13 @@ type promises struct {
 	// mutex.
 	writing chan struct{}
 	stable  raft.StableStore
-	synced  []uint64 // what the disk holds, rising
+	synced  []uint64 // the withdrawals on the disk, ascending
 
 	over    uint64 // on the disk; guarded by mu
 	binding bool   // the bounds are being written; guarded by mu
 }
 
-// openPromises reads back what this server withdrew.
+// openPromises reads this server's withdrawals and bounds from the disk.
 func (c *Cluster) openPromises(stable raft.StableStore) error {
 	data, err := stable.Get(withdrawnKey)
 	if err != nil && err.Error() != "not found" { // raft's own convention; it exports no error for it
@@ -76,7 +74,7 @@ func (c *Cluster) openPromises(stable raft.StableStore) error {
 	return nil
 }
 
-// readBounds returns what boundKey holds.
+// readBounds decodes the value of boundKey.
 func (c *Cluster) readBounds(stable raft.StableStore) (bound time.Duration, over uint64, err error) {
 	data, err := stable.Get(boundKey)
 	switch {
@@ -92,10 +90,9 @@ func (c *Cluster) readBounds(stable raft.StableStore) (bound time.Duration, over
 	return min(micros(binary.BigEndian.Uint64(data)), lease.TMax), binary.BigEndian.Uint64(data[8:]), nil
 }
 
-// keepBounds writes boundKey if a renewal of length t came at now and the disk should
-// hold something else. It does not wait for the disk: until that holds a longer bound,
-// longer promises are refused.
-func (c *Cluster) keepBounds(now, t time.Duration) {
+// updateBounds updates boundKey, if necessary, after a renewal of length t arrived at now. It
+// does not wait for the disk: longer promises are refused until the longer bound is synced.
+func (c *Cluster) updateBounds(now, t time.Duration) {
 	p := &c.promises
 	over := c.formerVoters.over(now)
 	p.mu.Lock()
@@ -132,8 +129,8 @@ func (c *Cluster) Renew(worker string, r lease.Renewal) lease.Grant {
 	facts := c.facts(worker, r.Incarnation)
 	code := p.server.Grant(now, r, facts)
 	p.mu.Unlock()
-	c.keepBounds(now, r.T)
-	return lease.Grant{Server: c.cfg.ID, Nonce: r.Nonce, T: r.T, Code: code, Leads: c.inTouch()}
+	c.updateBounds(now, r.T)
+	return lease.Grant{Server: c.cfg.ID, Nonce: r.Nonce, T: r.T, Code: code, Leads: c.hasQuorum()}
 }
 
 // facts are read after the clock, under the lock of the promises.
@@ -153,15 +150,15 @@ func (c *Cluster) facts(worker string, incarnation uint64) (f lease.Facts) {
 	return f
 }
 
-// inTouch reports whether this node leads and has heard a majority of late: raft
-// steps down without one within its own lease, which is shorter than any T.
-func (c *Cluster) inTouch() bool {
+// hasQuorum reports whether this node leads and has recently reached a majority: otherwise
+// Raft steps down within its own lease, which is shorter than any T.
+func (c *Cluster) hasQuorum() bool {
 	return c.group.Current() != nil && c.group.Raft().State() == raft.Leader
 }
 
-// forgetPast drops what concerns incarnations that are over, once the state is known to be
-// as new as that of this server's former process.
-func (c *Cluster) forgetPast() {
+// forgetEndedIncarnations drops the promises and withdrawals of ended incarnations, once the state is at
+// least as new as that of this server's former process.
+func (c *Cluster) forgetEndedIncarnations() {
 	var applied, epochs uint64
 	current := map[uint64]bool{}
 	c.fsm.View(func(s *store.Store) {
@@ -185,7 +182,7 @@ func (c *Cluster) forgetPast() {
 // withdrawal is on disk when Promise returns it.
 func (c *Cluster) Promise(incarnation uint64, withdraw bool) (lease.Promise, error) {
 	if withdraw {
-		c.forgetPast() // the list on the disk then has no more than the workers' current ones
+		c.forgetEndedIncarnations() // the list on the disk then has no more than the workers' current ones
 	}
 	p := &c.promises
 	p.mu.Lock()
@@ -223,8 +220,8 @@ func (p *promises) sync(incarnation uint64) error {
 	return nil
 }
 
-// OwnPromise is what this server would say of an incarnation, for this process
-// alone: a withdrawal may not be on the disk yet. It never waits for the disk.
+// OwnPromise returns this server's promise to an incarnation, for use in this process only:
+// a withdrawal may not be on the disk yet. It never waits for the disk.
 func (c *Cluster) OwnPromise(incarnation uint64) lease.Promise {
 	c.promises.mu.Lock()
 	defer c.promises.mu.Unlock()
@@ -254,8 +251,7 @@ func (c *Cluster) servePromise(_ context.Context, _ peer.Caller, req *wire.Promi
 	return &wire.PromiseResp{LeftUs: left, Withdrawn: p.Withdrawn, Quiet: p.Quiet}, nil
 }
 
-// AskRenew brings a renewal to its server: this node's own answers like any
-// other.
+// AskRenew sends a renewal to its server, which may be this node.
 func (c *Cluster) AskRenew(ctx context.Context, worker string, r lease.Renewal) (lease.Grant, error) {
 	if r.Server == c.cfg.ID {
 		return c.Renew(worker, r), nil
@@ -267,7 +263,7 @@ func (c *Cluster) AskRenew(ctx context.Context, worker string, r lease.Renewal) 
 	return lease.Grant{Server: r.Server, Nonce: resp.GetNonce(), T: micros(resp.GetLeaseUs()), Code: resp.GetCode(), Leads: resp.GetLeads()}, err
 }
 
-// AskPromise brings a poll's question to its server.
+// AskPromise sends a request for a promise to its server, which may be this node.
 func (c *Cluster) AskPromise(ctx context.Context, a lease.Request) (lease.Promise, error) {
 	if a.Server == c.cfg.ID {
 		return c.Promise(a.Incarnation, a.Withdraw)

@@ -63,9 +63,9 @@ type stoppedClock struct {
 func (c *stoppedClock) Now() time.Duration  { return c.now }
 func (c *stoppedClock) Boot() time.Duration { return c.now }
 
-// keepBounds returns once what a renewal of length t calls for is written.
-func keepBounds(c *Cluster, t time.Duration) {
-	c.keepBounds(env.Boot(c.cfg.Clock), t)
+// updateBounds returns once what a renewal of length t calls for is written.
+func updateBounds(c *Cluster, t time.Duration) {
+	c.updateBounds(env.Boot(c.cfg.Clock), t)
 	for writing := true; writing; runtime.Gosched() {
 		c.promises.mu.Lock()
 		writing = c.promises.binding
@@ -85,7 +85,7 @@ func renew(t *testing.T, c *Cluster, incarnation uint64, length time.Duration) {
 		if code == wire.Code_OK {
 			return
 		}
-		keepBounds(c, length)
+		updateBounds(c, length)
 	}
 	t.Fatalf("no promise of %v", length)
 }
@@ -108,12 +108,12 @@ func TestRestartWaitsForWhatItPromised(t *testing.T) {
 	if d := quiet(); d != 3*time.Second {
 		t.Fatalf("after promises of 3 s it waits for %v", d)
 	}
-	keepBounds(c, time.Second)
+	updateBounds(c, time.Second)
 	if d := quiet(); d != 3*time.Second {
 		t.Fatalf("a promise of 3 s runs, and it waits for %v", d)
 	}
 	clock.now += 3 * time.Second
-	keepBounds(c, time.Second)
+	updateBounds(c, time.Second)
 	if d := quiet(); d != time.Second {
 		t.Fatalf("the promises of 3 s have run out, and it waits for %v", d)
 	}
@@ -129,7 +129,7 @@ func TestBoundIsWrittenFirst(t *testing.T) {
 		if code != wire.Code_LEASE_BEHIND {
 			t.Fatalf("a renewal is answered %v", code)
 		}
-		keepBounds(c, time.Second)
+		updateBounds(c, time.Second)
 	}
 }
 

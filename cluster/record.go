@@ -11,7 +11,7 @@ import (
 
 const recordFile = "cluster.json"
 
-// recordData is what a node remembers of its cluster besides raft's own files.
+// recordData is the content of the record file.
 type recordData struct {
 	// ClusterID in hexadecimal, once known.
 	ClusterID string `json:"cluster_id,omitempty"`
@@ -32,8 +32,8 @@ type recordData struct {
 	VoteServers []string `json:"pledged_servers,omitempty"`
 }
 
-// Record is what a node remembers of its cluster besides raft's own files. Each change is
-// synced before it is used.
+// Record is a node's persistent knowledge of its cluster, besides Raft's own files. Each
+// change is synced before it is used.
 type Record struct {
 	dir string
 	mu  sync.Mutex
@@ -83,8 +83,8 @@ func (r *Record) named() bool {
 	return r.id != nil
 }
 
-// setCluster notes the id. Another one than before is refused: two clusters
-// must never share a data directory.
+// setCluster records the cluster id. It refuses a different id: two clusters must never
+// share a data directory.
 func (r *Record) setCluster(id []byte) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -125,8 +125,8 @@ func (r *Record) voters() int {
 	return r.d.Voters
 }
 
-// noteVoters records that the cluster has n voters.
-func (r *Record) noteVoters(n int) error {
+// recordVoters records that the cluster has n voters.
+func (r *Record) recordVoters(n int) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if n = min(group.OddVoters(n), VotersMin); n <= max(r.d.Voters, 1) {

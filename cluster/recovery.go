@@ -36,7 +36,7 @@ func OpenOffline(lock *DirLock, disk raftlog.Disk) (*Offline, error) {
 	return &Offline{lock, disk, rec}, nil
 }
 
-// Survivor is what a directory holds of a server.
+// Survivor is a server's state as read from its data directory.
 type Survivor struct {
 	Name  string // its node's
 	State *store.Store
@@ -77,7 +77,7 @@ func (o *Offline) Read() (s *Survivor, err error) {
 		s.Servers = append(s.Servers, Server{ID: string(srv.ID), Addr: string(srv.Address), Voter: srv.Suffrage == raft.Voter})
 	}
 	if s.addr == "" || len(s.State.Cluster().GetClusterId()) == 0 {
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "node %s in %s has never been of a cluster: there is nothing to recover", s.Name, o.lock.Dir())
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "node %s in %s has never been in a cluster: there is nothing to recover", s.Name, o.lock.Dir())
 	}
 	return s, nil
 }
@@ -164,7 +164,8 @@ func (o *Offline) Recover(s *Survivor, b store.Recovery, keys Keys) error {
 // restoredTerm is the term of a state that was restored into a new cluster.
 const restoredTerm = 1
 
-// newDiskDir is what the root of a new file system holds. A container's volume is one.
+// newDiskDir is the directory that a new file system contains, for example a container's
+// volume.
 const newDiskDir = "lost+found"
 
 // Restore makes a cluster of one, at addr, out of a backup, in a directory that
@@ -192,7 +193,7 @@ func (o *Offline) Restore(st *store.Store, name, addr string, b store.Recovery, 
 	return o.finish(st, b.Index, restoredTerm, id, addr, true)
 }
 
-// recoverState changes the state, in memory, and notes what is about to be done.
+// recoverState changes the state in memory, and records that a recovery is in progress.
 func (o *Offline) recoverState(st *store.Store, b *store.Recovery, keys Keys) (err error) {
 	b.Nonce = b.ClusterID
 	if b.Root, err = keys(b.ClusterID, st.NextKeys()); err != nil {
@@ -240,7 +241,7 @@ func plant(snaps raft.SnapshotStore, index, term uint64, server raft.Server, st 
 	return sink.Close()
 }
 
-// emptyLog removes every entry, and sees to it that no term is used again.
+// emptyLog removes every entry, and ensures that no term is used again.
 func emptyLog(logs raft.LogStore, stable raft.StableStore, term uint64) error {
 	first, err := logs.FirstIndex()
 	if err != nil {

@@ -166,7 +166,7 @@ func TestReplaceVoter(t *testing.T) {
 
 // demote takes a server's vote.
 func demote(ctx context.Context, leader *testNode, id string) error {
-	return leader.c.group.Voters().Changing(func() error { return leader.c.group.Voters().Demote(ctx, id) })
+	return leader.c.group.Voters().WithChangeLock(func() error { return leader.c.group.Voters().Demote(ctx, id) })
 }
 
 // TestInterruptedReplace: the leader of a replacement was lost after it had given the new

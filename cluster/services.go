@@ -23,7 +23,7 @@ const (
 // serversMax bounds the servers that a bootstrap vote may name.
 const serversMax = 64
 
-// serve registers what this node answers.
+// serve registers the handlers of this package's peer calls.
 func (c *Cluster) serve() {
 	peer.Register(c.cfg.Services, methodFind, func() *wire.FindReq { return &wire.FindReq{} }, c.serveFind)
 	peer.Register(c.cfg.Services, methodBootstrapVote, func() *wire.PledgeReq { return &wire.PledgeReq{} }, c.serveBootstrapVote)
@@ -34,10 +34,10 @@ func (c *Cluster) serve() {
 	peer.Register(c.cfg.Services, methodJoin, func() *wire.JoinReq { return &wire.JoinReq{} }, c.serveJoin)
 }
 
-// serveFind says who this node is and what it knows of a cluster.
+// serveFind returns this node's identity and its view of the cluster.
 func (c *Cluster) serveFind(_ context.Context, from peer.Caller, req *wire.FindReq) (*wire.FindResp, error) {
 	if from.Node == req.GetNode() {
-		c.learn(req.GetNode(), req.GetAddr())
+		c.recordAddress(req.GetNode(), req.GetAddr())
 	}
 	_, leader := c.Leader()
 	to, _ := c.record.bootstrapVote()
@@ -99,9 +99,9 @@ func (c *Cluster) serveBootstrapVote(ctx context.Context, _ peer.Caller, req *wi
 	return &wire.PledgeResp{Granted: granted, Pledged: holder}, nil
 }
 
-// voteLapsed asks the node that has our bootstrap vote whether it can still use it. A
-// holder needs its own vote throughout its round; an empty one that has not,
-// or has given it to another, would have to ask us again.
+// voteLapsed reports whether the holder of this node's bootstrap vote can no longer use it.
+// A holder needs its own vote throughout its round; an empty holder without that vote would
+// have to start a new round.
 func (c *Cluster) voteLapsed(ctx context.Context, holder string) bool {
 	if holder == c.cfg.ID {
 		return true // and no round of ours runs: we hold the lock
@@ -124,7 +124,7 @@ func (c *Cluster) serveJoin(ctx context.Context, _ peer.Caller, req *wire.JoinRe
 		_, leader := c.Leader()
 		return nil, group.ErrNotLeader(leader)
 	}
-	if err := c.forgotten(req); err != nil {
+	if err := c.checkIDReuse(req); err != nil {
 		return nil, err
 	}
 	done := &wire.JoinResp{ClusterId: c.record.ClusterID()}
@@ -134,12 +134,12 @@ func (c *Cluster) serveJoin(ctx context.Context, _ peer.Caller, req *wire.JoinRe
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timings.Call)
 	defer cancel()
 	// This may take long, so it must not keep others from changing the servers.
-	if err := c.present(ctx, req); err != nil {
+	if err := c.checkReachable(ctx, req); err != nil {
 		return nil, err
 	}
-	err := c.group.Voters().Changing(func() error {
+	err := c.group.Voters().WithChangeLock(func() error {
 		if _, err := c.group.Server(req.GetNode()); err != nil {
-			if err := c.makeRoom(ctx, req); err != nil {
+			if err := c.removeReplacedServer(ctx, req); err != nil {
 				return err
 			}
 		}
@@ -151,13 +151,13 @@ func (c *Cluster) serveJoin(ctx context.Context, _ peer.Caller, req *wire.JoinRe
 		return nil, err
 	}
 	c.cfg.Log.Info("a node joined", "id", req.GetNode(), "name", req.GetName(), "addr", req.GetAddr())
-	c.group.Voters().WakePilot()
+	c.group.Voters().WakeAutopilot()
 	return done, nil
 }
 
-// forgotten refuses a node that has the id of one that was here, and nothing of
-// what that one knew: it may have voted, and must not vote again.
-func (c *Cluster) forgotten(req *wire.JoinReq) error {
+// checkIDReuse refuses a node that has a former member's id but none of its data: it may have
+// voted, and must not vote again.
+func (c *Cluster) checkIDReuse(req *wire.JoinReq) error {
 	var row *wire.WorkerRow
 	c.fsm.View(func(st *store.Store) { row = st.Worker(req.GetNode()) })
 	if !req.GetFresh() || row == nil {
@@ -167,9 +167,9 @@ func (c *Cluster) forgotten(req *wire.JoinReq) error {
 		"remove the data directory whole, its %s too: the node then joins as a new one", req.GetNode(), nodeFile)
 }
 
-// makeRoom removes a server that a new node replaces (a node whose disk was wiped has a new
+// removeReplacedServer removes a server that a new node replaces (a node whose disk was wiped has a new
 // id), and refuses a name that another live node has.
-func (c *Cluster) makeRoom(ctx context.Context, req *wire.JoinReq) error {
+func (c *Cluster) removeReplacedServer(ctx context.Context, req *wire.JoinReq) error {
 	for _, s := range c.Servers() {
 		if s.ID == req.GetNode() {
 			continue
@@ -214,7 +214,7 @@ func (c *Cluster) nameOf(ctx context.Context, s Server, wanted string) (name str
 	return row.GetName(), false
 }
 
-// members returns what this node knows of its cluster.
+// members returns this node's view of its cluster, for Raft's transport.
 func (c *Cluster) members() transport.Members {
 	m := transport.Members{Self: c.cfg.ID, ClusterID: c.record.ClusterID(), Servers: map[string][]string{}}
 	for _, s := range c.Servers() {

@@ -27,7 +27,7 @@ func TestLeadershipIsOfferedOnceToTheSlow(t *testing.T) {
 	others[1].kill()
 	leader.c.Propose([]*wire.Command{tick()}, func([]*wire.Result, error) {})
 	eventually(t, "the other one lacks an entry", func() bool { return disks[others[0]].held.Load() > 0 })
-	for i, why := range []string{"transfer timeout", "not the whole log"} {
+	for i, why := range []string{"transfer timeout", "not have the whole log"} {
 		err := leader.c.TransferLeadership(testCtx(t))
 		if wire.CodeOf(err) != wire.Code_UNAVAILABLE || !strings.Contains(err.Error(), why) {
 			t.Fatalf("offer %d: %v", i+1, err)

@@ -73,7 +73,7 @@ func (n *Node) Shutdown(ctx context.Context) error {
 func (n *Node) awaitVoteChanges(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, votesTimeout)
 	defer cancel()
-	if err := n.untilStopped(ctx, n.cluster.AwaitHandover); err != nil {
+	if err := n.untilStopped(ctx, n.cluster.AwaitVoterChange); err != nil {
 		n.cfg.Log.Debug("votes may still be on their way", "err", err)
 	}
 }

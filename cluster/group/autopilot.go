@@ -30,15 +30,15 @@ const (
 	yieldTimes = 4
 )
 
-func (v *Voters) pilot(ctx context.Context) {
+func (v *Voters) runAutopilot(ctx context.Context) {
 	// A new leader knows of no deaths, and waits for the full time.
 	a := &autopilot{dead: map[string]time.Duration{}, next: v.g.cfg.Clock.Now()}
 	v.votersSeen.Store(0)
 	pause := v.g.cfg.Timings.Pilot
 	for v.pilotPause(ctx, pause) == nil {
-		v.pilotLooks.Add(1)
-		a.note(v)
-		a.yield(ctx, v)
+		v.pilotRounds.Add(1)
+		a.observeVoters(v)
+		a.transferIfSlow(ctx, v)
 		pending, err := a.step(ctx, v)
 		if pause = v.g.cfg.Timings.Pilot; pending {
 			pause = min(pause, v.g.cfg.Timings.Find)
@@ -59,8 +59,8 @@ func (v *Voters) pilotPause(ctx context.Context, d time.Duration) error {
 	return ctx.Err()
 }
 
-// WakePilot has the autopilot look at once.
-func (v *Voters) WakePilot() {
+// WakeAutopilot starts a round of the autopilot at once.
+func (v *Voters) WakeAutopilot() {
 	select {
 	case v.pilotWake <- struct{}{}:
 	default:
@@ -76,8 +76,8 @@ func (v *Voters) wantedVoters() int {
 	return max(v.g.cfg.TargetVoters, int(v.votersSeen.Load()))
 }
 
-// note counts the voters, and notes since when each of them is dead.
-func (a *autopilot) note(v *Voters) {
+// observeVoters counts the voters, and records since when each dead voter has been dead.
+func (a *autopilot) observeVoters(v *Voters) {
 	now, voters := v.g.cfg.Clock.Now(), 0
 	gone := map[string]time.Duration{}
 	for _, s := range v.g.Servers() {
@@ -114,7 +114,7 @@ func (a *autopilot) step(ctx context.Context, v *Voters) (pending bool, err erro
 	case spares.ready == "" && !surplus:
 		return spares.late != "" && missing, nil
 	case missing:
-		return true, v.Changing(func() error {
+		return true, v.WithChangeLock(func() error {
 			if v.Count() >= v.wantedVoters() { // another change gave the vote meanwhile
 				return nil
 			}
@@ -128,14 +128,14 @@ func (a *autopilot) step(ctx context.Context, v *Voters) (pending bool, err erro
 	// Gossip alone is not believed: a voter that answers is alive.
 	if s, err := v.g.Server(lost); err != nil {
 		return false, err
-	} else if _, err := v.g.askServer(ctx, s); err == nil {
+	} else if _, err := v.g.requestStatus(ctx, s); err == nil {
 		delete(a.dead, lost)
 		return false, nil
 	}
 	// The dead one's vote goes first. The spare gets it in the next step, which is due as
 	// long as voters are missing, whichever server leads then.
 	v.g.cfg.Log.Warn("a voter is dead, and loses its vote", "dead", lost, "heir", spares.ready, "surplus", surplus)
-	if err := v.Changing(func() error { return v.Demote(ctx, lost) }); err != nil {
+	if err := v.WithChangeLock(func() error { return v.Demote(ctx, lost) }); err != nil {
 		return false, err
 	}
 	a.next = v.g.cfg.Clock.Now() + v.g.cfg.Timings.VoterPace
@@ -160,9 +160,9 @@ func (a *autopilot) lost(v *Voters, fresh bool) (id string) {
 	return id
 }
 
-// yield hands leadership on if this node's disk is slow and another voter's is not. Every
-// write of the cluster waits for the leader's disk, but for that of no other server alone.
-func (a *autopilot) yield(ctx context.Context, v *Voters) {
+// transferIfSlow transfers leadership if this node's disk is slow and another voter's is not. Every
+// write waits for the leader's disk, but never for a single follower's.
+func (a *autopilot) transferIfSlow(ctx context.Context, v *Voters) {
 	slow, now := v.g.guard.Slowness(), v.g.cfg.Clock.Now()
 	if slow < yieldFrom || now < a.yields {
 		return
@@ -183,10 +183,10 @@ func (a *autopilot) report(v *Voters, err error) {
 		why = err.Error()
 	}
 	if why != a.last && err != nil && wire.CodeOf(err) != wire.Code_CHANGE_UNDER_WAY {
-		v.g.cfg.Log.Warn("the voters cannot be brought to their number yet", "why", err)
+		v.g.cfg.Log.Warn("cannot reach the target number of voters yet", "why", err)
 	}
 	a.last = why
 }
 
 // Rounds returns how many rounds the autopilot has begun on this node.
-func (v *Voters) Rounds() uint64 { return v.pilotLooks.Load() }
+func (v *Voters) Rounds() uint64 { return v.pilotRounds.Load() }

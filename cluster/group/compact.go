@@ -19,7 +19,7 @@ func (g *Group) compact(ctx context.Context) {
 	wait := g.cfg.Timings.Compact
 	for env.Sleep(ctx, g.cfg.Clock, wait) == nil {
 		wait = g.cfg.Timings.Compact
-		if b := g.fsm.Backlog(); !g.cfg.LogLimits.due(b, turn) || !g.cfg.LogLimits.due(b.part(snapshotPatience), turn) && g.needed(ctx, b) {
+		if b := g.fsm.Backlog(); !g.cfg.LogLimits.due(b, turn) || !g.cfg.LogLimits.due(b.part(snapshotPatience), turn) && g.followerNeedsLog(ctx, b) {
 			continue
 		}
 		if err := g.Snapshot(); err != nil && ctx.Err() == nil {
@@ -29,25 +29,22 @@ func (g *Group) compact(ctx context.Context) {
 	}
 }
 
-// needed reports whether this node leads, and another server lacks entries that would leave
-// the log with the next snapshot. A server that gets a snapshot of a large state is behind
-// by what was written meanwhile. Without that it would need the next snapshot too, and in
-// a busy cluster so on for ever. To go on from the log it takes the entry before the first
-// that is lacking, too.
-func (g *Group) needed(ctx context.Context, b Backlog) bool {
-	return g.Current() != nil && slices.ContainsFunc(g.askServers(ctx), func(a serverAnswer) bool {
+// followerNeedsLog reports whether this node leads and another server lacks entries that the next
+// snapshot would trim, or the entry before them. A server that installs a large snapshot is
+// behind by the entries written meanwhile. Without them it would need the next snapshot too,
+// and in a busy cluster would never catch up.
+func (g *Group) followerNeedsLog(ctx context.Context, b Backlog) bool {
+	return g.Current() != nil && slices.ContainsFunc(g.requestStatuses(ctx), func(a statusResponse) bool {
 		return a.behind >= g.cfg.LogLimits.kept(b) || a.err != nil && !errors.Is(a.err, transport.ErrAway) // it is slow
 	})
 }
 
-// due reports whether the log has grown long enough to be worth a snapshot.
-// Each holds the whole state, so it waits for half as much log as it will write itself:
-// then what snapshots cost is in proportion to what is written, however large the
-// state is, and a restart, to which a byte of log is several times the work of one of
-// state, takes about as long for either. All nodes have the same log: by its turn,
-// below snapshotTurns, each waits for up to a quarter more, so that not all take theirs
-// at once. (Raft's own rule counts entries: with a million sessions a third of what
-// nodes did was snapshots.)
+// due reports whether the log has grown enough for a snapshot. A snapshot holds the whole
+// state, so it waits for half as much log as it will write. Its cost is then proportional to
+// the writes, and a restart spends about as long on the log as on the snapshot. All nodes
+// have the same log, so each waits up to a quarter longer, by its turn (below
+// snapshotTurns). Raft's own rule counts entries; with a million sessions, snapshots were a
+// third of a node's work.
 func (l LogLimits) due(b Backlog, turn uint64) bool {
 	half := b.Snapshot / 2
 	return (b.Entries >= l.Entries || b.Bytes >= l.Bytes) && b.Bytes >= half+half*turn/(4*snapshotTurns)

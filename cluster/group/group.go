@@ -60,7 +60,7 @@ func New(cfg Config, sm StateMachine) *Group {
 	g.prop.apply = func(b *batch) ([]*wire.Result, error) { return g.commit(g.Current(), b.list()) }
 	g.prop.forward, g.prop.retry = g.forwardBatch, g.reroute
 	g.voters = &Voters{g: g, pilotWake: make(chan struct{}, 1)}
-	g.lead.fns = append(g.lead.fns, g.voters.pilot)
+	g.lead.fns = append(g.lead.fns, g.voters.runAutopilot)
 	return g
 }
 
@@ -82,8 +82,8 @@ func (g *Group) Open() error {
 	return nil
 }
 
-// openDisk opens the stores, restores the newest snapshot, checks what raft would
-// trust, and wraps them.
+// openDisk opens the stores, restores the newest snapshot, checks that log and snapshot are
+// consistent, and wraps the stores.
 func (g *Group) openDisk() (raft.SnapshotStore, raft.StableStore, error) {
 	logs, stable, snaps, closer, err := g.cfg.Disk.Open(g.cfg.Dir)
 	if err != nil {
@@ -157,7 +157,7 @@ func (g *Group) checkDisk(logs raft.LogStore, stable raft.StableStore, snaps raf
 	return nil
 }
 
-// startRaft makes the transport and raft, and what reads from them.
+// startRaft starts the transport, Raft, and the goroutines that follow Raft's notifications.
 func (g *Group) startRaft(stable raft.StableStore, snaps raft.SnapshotStore) error {
 	t := g.cfg.Timings
 	logger := newLogger(g.cfg.Log)
@@ -247,12 +247,13 @@ func newRaft(conf *raft.Config, f raft.FSM, logs raft.LogStore, stable raft.Stab
 	return r, nil
 }
 
-// Isolated reports that this node is silent, because a write to its disk hangs.
+// Isolated reports whether this node has cut its connections because a write to its disk
+// hangs.
 func (g *Group) Isolated() bool {
 	return g.guard.Hanging() >= g.cfg.Timings.IsolateAfter
 }
 
-// isolate cuts this node off while its disk hangs, or lets it back.
+// isolate cuts this node's connections while its disk hangs, or restores them.
 func (g *Group) isolate(on bool) {
 	if on {
 		g.cfg.Log.Warn("a write to the disk hangs: this node is silent until it ends, so that the others can elect", "after", g.cfg.Timings.IsolateAfter)
@@ -282,9 +283,9 @@ func (g *Group) Fail(err error) {
 	}()
 }
 
-// Close stops this node's part and waits for what it started. Proposals that
-// wait, or whose outcome is open, get SHUTTING_DOWN. It does not hand leadership
-// on: see TransferLeadership. It may be called more than once.
+// Close stops the server and waits for its goroutines. Queued proposals, and proposals of
+// unknown outcome, fail with SHUTTING_DOWN. It does not transfer leadership. It may be
+// called more than once.
 func (g *Group) Close() error {
 	g.closing.Do(func() { g.closeErr = g.close() })
 	return g.closeErr
@@ -302,8 +303,8 @@ func (g *Group) close() error {
 		return err
 	case <-late:
 	}
-	// The disk hangs. Cut the connections, so that the others can elect; what
-	// waits for the disk ends with it, or with the process.
+	// The disk hangs. Cut the connections, so that the others can elect; goroutines
+	// that wait for the disk end when it responds, or with the process.
 	g.cancel()
 	_ = g.trans.Close()
 	g.raft.Shutdown()
@@ -315,7 +316,7 @@ func (g *Group) closeAll() error {
 	// Batches in the log first: raft answers them only while it runs. They are
 	// decided, or given up with the leadership, within the leader's lease.
 	g.prop.wait()
-	// Then what else calls raft, and what runs while this node leads.
+	// Then the other callers of Raft, and the functions of WhileLeader.
 	g.cancel()
 	g.wg.Wait()
 	g.jobs.Wait()

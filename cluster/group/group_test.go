@@ -49,7 +49,7 @@ func TestNewServerGetsMissingVote(t *testing.T) {
 	first, second := servers[0], servers[1]
 	first.add(t, "early")
 	voters := first.Voters()
-	must(t, voters.Changing(func() error { return voters.Relocate(testCtx(t), second.cfg.ID, second.cfg.Advertise) }))
+	must(t, voters.WithChangeLock(func() error { return voters.Relocate(testCtx(t), second.cfg.ID, second.cfg.Advertise) }))
 	eventually(t, "two voters", func() bool { return len(second.VoterConfigs().Applied.Voters) == 2 })
 	if got := second.toy.list(); !slices.Equal(got, []string{"early"}) {
 		t.Errorf("the new server has %q", got)

@@ -29,7 +29,7 @@ const (
 	FaultCommit   = "not_committing"
 )
 
-// health is what Faults needs to remember.
+// health holds the state from which faults are derived.
 type health struct {
 	mu       sync.Mutex
 	stopped  error // why this node stopped
@@ -129,8 +129,8 @@ func (g *Group) probe(ctx context.Context, stable raft.StableStore) {
 	}
 }
 
-// rest sleeps for d. If that took much longer, the process did not run, which explains what its
-// log, and those of the other nodes, say next.
+// rest sleeps for d, and logs a warning if that took much longer: the process was paused,
+// which explains the timeouts that follow.
 func (g *Group) rest(ctx context.Context, d time.Duration) error {
 	begun := env.Boot(g.cfg.Clock)
 	err := env.Sleep(ctx, g.cfg.Clock, d)

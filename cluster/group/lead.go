@@ -20,7 +20,7 @@ type Term struct {
 	done   chan struct{} // all of it has ended
 	wg     sync.WaitGroup
 
-	// Log time (S4): what this node knew of it at the start, plus what has passed since
+	// Log time (S4): this node's estimate at the start, plus the time elapsed since
 	// by its monotonic clock. Never a date: a leader whose clock is a day off expires
 	// nothing. An election costs hardly any log time, and in a longer time without a
 	// leader it stands still (see logClock).
@@ -35,11 +35,11 @@ type Term struct {
 
 	trapped time.Duration // since when raft has refused to begin it; 0: it has not
 	offers  sync.Mutex
-	offered map[string]uint64 // guarded by offers; see noteOffered
+	offered map[string]uint64 // guarded by offers; see recordFailedTransfer
 }
 
-// leadership follows raft's notices. It must read every one, and at once:
-// raft's main loop waits for its reader.
+// leadership follows Raft's leadership notifications. It must read each at once, because
+// Raft's main loop waits for the reader.
 type leadership struct {
 	mu   sync.Mutex
 	now  *Term         // nil: not leading
@@ -93,14 +93,14 @@ func (g *Group) stopLeading() {
 	}
 }
 
-// becomeLeader makes a new leader fit to propose: every earlier entry is applied
-// here, log time is set, OnElected has succeeded, and the read leases of former leaders have
-// ended. Then it runs what runs while this node leads.
+// becomeLeader prepares a new leader: every earlier entry is applied, log time is set,
+// OnElected has succeeded, and the read leases of former leaders have ended. Then it starts
+// the functions of WhileLeader.
 func (g *Group) becomeLeader(r *Term) {
-	err := g.untilDone(r.ctx, "become leader", func() error {
+	err := g.retryUntilDone(r.ctx, "become leader", func() error {
 		r.term = g.raft.CurrentTerm()
 		if err := g.raft.Barrier(0).Error(); err != nil {
-			return g.untrapped(r, err)
+			return g.checkStuckTransfer(r, err)
 		}
 		if g.raft.CurrentTerm() != r.term {
 			return ErrNotLeader("") // the barrier may be of another leadership
@@ -147,7 +147,7 @@ func (g *Group) WhileLeader(fn func(ctx context.Context)) {
 	}
 }
 
-// StampUS is log time now, by this term.
+// StampUS returns the current log time in this term.
 func (r *Term) StampUS(clock env.Clock) uint64 {
 	return r.baseUS + uint64(max(clock.Now()-r.start, 0).Microseconds())
 }
@@ -191,8 +191,8 @@ func (g *Group) commit(r *Term, cmds []*wire.Command) ([]*wire.Result, error) {
 	return nil, wire.Errorf(wire.Code_INTERNAL, "the state machine returned no results")
 }
 
-// untilDone repeats fn, with a growing pause, until it succeeds or ctx ends.
-func (g *Group) untilDone(ctx context.Context, what string, fn func() error) error {
+// retryUntilDone repeats fn, with a growing pause, until it succeeds or ctx ends.
+func (g *Group) retryUntilDone(ctx context.Context, what string, fn func() error) error {
 	pause := retryMin
 	for {
 		err := ctx.Err()

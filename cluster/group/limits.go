@@ -9,14 +9,14 @@ import (
 const (
 	// EntryBytesMax is the size of the largest entry that a state machine must encode.
 	EntryBytesMax = 4 << 20
-	// CommandBytesMax bounds one command: what fits an entry alone.
+	// CommandBytesMax bounds one command: it must fit into an entry alone.
 	CommandBytesMax = EntryBytesMax - 1024
-	// PendingCommandsMax and PendingBytesMax bound what waits for a batch. At
+	// PendingCommandsMax and PendingBytesMax bound the queue. At
 	// 30,000 commands a second the first is two seconds' worth; beyond it
 	// Propose answers OVERLOADED.
 	PendingCommandsMax = 1 << 16
 	PendingBytesMax    = 64 << 20
-	// commandOverheadBytes is what a command costs in an entry besides itself.
+	// commandOverheadBytes is the framing of a command in an entry.
 	commandOverheadBytes = 8
 
 	// retryMin and retryMax bound the pause before a batch of unknown outcome is
@@ -25,13 +25,13 @@ const (
 	retryMin = 2 * time.Millisecond
 	retryMax = 100 * time.Millisecond
 
-	// forwardsMax bounds the batches that a node has under way to the leader. They
+	// forwardsMax bounds the batches that a node has in progress to the leader. They
 	// cost little and share its entries: one that waited here for the one before
 	// would miss an entry.
 	forwardsMax = 4
 
 	// promoteBehindMax is how many entries a server may lack and still get a vote:
-	// what is on its way under load, a few requests' worth.
+	// the entries in flight under load, a few requests' worth.
 	promoteBehindMax = 4 * transport.MaxAppendEntries
 
 	snapshotTurns = 256
@@ -41,7 +41,7 @@ const (
 	snapshotPatience = 4
 )
 
-// LogLimits say how long the log becomes.
+// LogLimits bounds the length of the log.
 type LogLimits struct {
 	// A snapshot is due when this many entries, or this many bytes of them, have
 	// come since the last, and half as many bytes as that has.

@@ -59,7 +59,7 @@ func TestResultsBringLogTime(t *testing.T) {
 	follower.logTime.mu.Lock()
 	follower.logTime.term, follower.logTime.offset = 0, follower.logTime.offset+time.Hour // of an earlier leader
 	follower.logTime.mu.Unlock()
-	_, err := follower.forwardBatch(testCtx(t), leader.cfg.Advertise, &batch{units: []*unit{{g: &group{cmds: []*wire.Command{toyCommand("")}}, to: 1}}})
+	_, err := follower.forwardBatch(testCtx(t), leader.cfg.Advertise, &batch{units: []*unit{{g: &proposal{cmds: []*wire.Command{toyCommand("")}}, to: 1}}})
 	must(t, err)
 	if estimate, exact := follower.LogTimeUS(), leader.LogTimeUS(); estimate > exact {
 		t.Errorf("the follower is %d µs ahead of the leader", estimate-exact)

@@ -11,8 +11,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// wouldVote is what a server must be asked before it is given a vote, or leadership.
-type wouldVote struct {
+// serverStatus is the status of a server that is a candidate for a vote or for leadership.
+type serverStatus struct {
 	willing bool
 	fresh   bool    // it began without data, and no cluster has been complete with it
 	behind  uint64  // entries that its log lacks
@@ -20,23 +20,24 @@ type wouldVote struct {
 	slow    float64 // see raftlog.Guard.Slowness
 }
 
-// caughtUp: a voter that lags holds up every commit that needs it.
-func (w wouldVote) caughtUp() bool { return w.behind <= promoteBehindMax }
+// caughtUp reports whether the server's log is recent enough: a lagging voter delays every
+// commit that needs it.
+func (w serverStatus) caughtUp() bool { return w.behind <= promoteBehindMax }
 
-// askServer asks a server itself. An error says that it does not answer, or that
-// another node answers where it was.
-func (g *Group) askServer(ctx context.Context, s Server) (wouldVote, error) {
+// requestStatus requests a server's status. It fails if the server does not respond, or another
+// node responds at its address.
+func (g *Group) requestStatus(ctx context.Context, s Server) (serverStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, g.cfg.Timings.Call)
 	defer cancel()
 	commit := g.raft.CommitIndex() // before the call: what is committed later it need not have
 	resp, err := g.cfg.Find(ctx, s.Addr)
 	if err != nil {
-		return wouldVote{}, err
+		return serverStatus{}, err
 	}
 	if resp.GetNode() != s.ID {
-		return wouldVote{}, wire.Errorf(wire.Code_UNAVAILABLE, "node %s answers where server %s was", resp.GetNode(), s.ID)
+		return serverStatus{}, wire.Errorf(wire.Code_UNAVAILABLE, "node %s answers where server %s was", resp.GetNode(), s.ID)
 	}
-	return wouldVote{willing: resp.GetVotes(), fresh: resp.GetFresh(), behind: commit - min(commit, resp.GetLast()), last: resp.GetLast(), slow: float64(resp.GetDiskSlowness())}, nil
+	return serverStatus{willing: resp.GetVotes(), fresh: resp.GetFresh(), behind: commit - min(commit, resp.GetLast()), last: resp.GetLast(), slow: float64(resp.GetDiskSlowness())}, nil
 }
 
 // Server returns the server with the given id, or UNKNOWN_SERVER.
@@ -48,7 +49,7 @@ func (g *Group) Server(id string) (Server, error) {
 	return Server{}, wire.Errorf(wire.Code_UNKNOWN_SERVER, "there is no server %s: `baton raft peers` lists them", id)
 }
 
-// Alive is gossip's opinion, where there is gossip.
+// Alive reports whether gossip knows a server to be alive. Without gossip it returns true.
 func (g *Group) Alive(id string) bool {
 	if g.cfg.Alive == nil {
 		return true
@@ -57,21 +58,21 @@ func (g *Group) Alive(id string) bool {
 	return known && alive
 }
 
-// serverAnswer is what a server said when it was asked, or why it did not.
-type serverAnswer struct {
+// statusResponse is a server's status, or the error of the request for it.
+type statusResponse struct {
 	Server
-	wouldVote
+	serverStatus
 	err error
 }
 
-// askServers asks all servers at once, except those that gossip holds for dead. A server
-// has the time of two heartbeats to answer. This node's own answer is that it votes.
-func (g *Group) askServers(ctx context.Context) []serverAnswer {
+// requestStatuses requests the status of all servers in parallel, with a timeout of two
+// heartbeats. It skips this node, and servers that gossip reports as dead.
+func (g *Group) requestStatuses(ctx context.Context) []statusResponse {
 	ctx, cancel := context.WithTimeout(ctx, 2*g.cfg.Timings.Heartbeat)
 	defer cancel()
-	var out []serverAnswer
+	var out []statusResponse
 	for _, s := range g.Servers() {
-		out = append(out, serverAnswer{Server: s})
+		out = append(out, statusResponse{Server: s})
 	}
 	var wg sync.WaitGroup
 	for i := range out {
@@ -81,7 +82,7 @@ func (g *Group) askServers(ctx context.Context) []serverAnswer {
 		case g.Dead(a.ID):
 			a.err = transport.ErrAway
 		default:
-			wg.Go(func() { a.wouldVote, a.err = g.askServer(ctx, a.Server) })
+			wg.Go(func() { a.serverStatus, a.err = g.requestStatus(ctx, a.Server) })
 		}
 	}
 	wg.Wait()

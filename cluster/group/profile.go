@@ -25,7 +25,7 @@ type Timings struct {
 	// votes; Election how long a candidate waits for them. Raft draws each wait
 	// from [t, 2t). Election is at least Heartbeat.
 	Heartbeat, Election time.Duration
-	// Lease is how long a leader goes on without hearing a majority. At most
+	// Lease is how long a leader goes on without contact to a majority. At most
 	// Heartbeat.
 	Lease time.Duration
 	// Commit is how soon followers learn of a commit that no further entry
@@ -37,7 +37,7 @@ type Timings struct {
 	Commit time.Duration
 	// RPC bounds one raft call, and a connection's set-up.
 	RPC time.Duration
-	// Call bounds one question to a peer.
+	// Call bounds one request to a peer.
 	Call time.Duration
 	// Forward bounds one forwarded batch. It is long, because a slow leader must
 	// not be given the same work again: a change of leader, or a connection that
@@ -49,7 +49,7 @@ type Timings struct {
 	// how far apart it makes changes by itself: no worker can be fenced while
 	// the voters change, and for seconds after.
 	Pilot, VoterPace time.Duration
-	// Batches is how many batches a leader has under way to its log; the next
+	// Batches is how many batches a leader has in progress to its log; the next
 	// gathers meanwhile. Where the disk sets the pace one is best: two cut the
 	// same load into smaller entries, each of which pays for every disk. Where
 	// distance sets it, a second one fills the wait.
@@ -65,7 +65,7 @@ type Timings struct {
 	// Probe is how often a node writes to its stable store, so that one that hangs
 	// or fails is noticed before it is needed.
 	Probe time.Duration
-	// Compact is how often a node looks whether its log has grown enough for a snapshot.
+	// Compact is how often a node checks whether its log has grown enough for a snapshot.
 	Compact time.Duration
 }
 

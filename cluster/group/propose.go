@@ -34,8 +34,8 @@ func (g *Group) ProposeWait(ctx context.Context, cmds ...*wire.Command) ([]*wire
 	return AwaitResults(ctx, func(done func([]*wire.Result, error)) { g.Propose(cmds, done) })
 }
 
-// AwaitResults returns what propose calls its argument with, or the error of ctx if that
-// ends first.
+// AwaitResults calls propose and returns the values passed to done, or the error of ctx if
+// that ends first.
 func AwaitResults(ctx context.Context, propose func(done func([]*wire.Result, error))) ([]*wire.Result, error) {
 	type outcome struct {
 		results []*wire.Result
@@ -51,7 +51,7 @@ func AwaitResults(ctx context.Context, propose func(done func([]*wire.Result, er
 	}
 }
 
-// forwardBatch brings a batch to the leader at addr.
+// forwardBatch sends a batch to the leader at addr.
 func (g *Group) forwardBatch(ctx context.Context, addr string, b *batch) ([]*wire.Result, error) {
 	resp := &wire.ProposeResp{}
 	if err := peer.Invoke(ctx, g.cfg.Peers, addr, methodPropose, &wire.ProposeReq{Commands: b.list()}, resp); err != nil {
@@ -61,8 +61,8 @@ func (g *Group) forwardBatch(ctx context.Context, addr string, b *batch) ([]*wir
 	return resp.GetResults(), nil
 }
 
-// servePropose answers a follower's batch with the results of its commands, or
-// with NOT_LEADER: then the follower finds out by proposing it again.
+// servePropose returns the results of a follower's batch, or NOT_LEADER, in which case the
+// follower proposes it again.
 func (g *Group) servePropose(ctx context.Context, _ peer.Caller, req *wire.ProposeReq) (*wire.ProposeResp, error) {
 	results, err := AwaitResults(ctx, func(done func([]*wire.Result, error)) {
 		g.prop.propose(req.GetCommands(), g.cfg.Track(req.GetCommands(), done), true)
@@ -74,7 +74,7 @@ func (g *Group) servePropose(ctx context.Context, _ peer.Caller, req *wire.Propo
 	return &wire.ProposeResp{Results: results, Term: term, TimeUs: now}, nil
 }
 
-// reroute looks where batches have to go now.
+// reroute updates the destination of batches.
 func (g *Group) reroute() {
 	g.lead.mu.Lock()
 	ready := g.lead.now != nil && g.lead.now.ready
@@ -143,7 +143,7 @@ func (g *Group) WaitApplied(ctx context.Context, index uint64) error {
 	}
 }
 
-// applied wakes those who wait for an index.
+// applied holds the callers that wait for an index to be applied.
 type applied struct {
 	mu      sync.Mutex
 	waiters map[*appliedWaiter]struct{}

@@ -32,7 +32,7 @@ type proposer struct {
 	classifier Commands
 	clock      env.Clock
 	call       time.Duration // bound of one forwarded batch
-	// batches is how many may be under way to this node's own log.
+	// batches is how many may be in progress to this node's own log.
 	batches int
 	// apply puts a batch into the log (this node leads) and returns its results.
 	apply func(b *batch) ([]*wire.Result, error)
@@ -53,10 +53,10 @@ type proposer struct {
 	pause  time.Duration // before the next attempt; 0 after a success
 	paused env.Timer     // nil: not pausing
 	closed bool
-	jobs   gopool.Pool // batches under way
+	jobs   gopool.Pool // batches in progress
 	timers sync.WaitGroup
 
-	times      raftlog.Latencies // of this node's groups that have results
+	times      raftlog.Latencies // of this node's proposals that have results
 	batchSizes histogram         // commands in each entry of this node's making
 	entries    atomic.Uint64
 	commands   atomic.Uint64
@@ -74,17 +74,17 @@ func newRoute(local bool, addr string) *route {
 	return r
 }
 
-// ErrClosing says that a proposal may or may not take effect.
+// ErrClosing returns SHUTTING_DOWN. A proposal that fails with it may still take effect.
 func ErrClosing() *wire.Error {
-	return wire.Errorf(wire.Code_SHUTTING_DOWN, "this node is closing; ask another whether the command took effect")
+	return wire.Errorf(wire.Code_SHUTTING_DOWN, "this node is closing; the command may still take effect")
 }
 
-// ErrNotLeader is answered to a node that forwarded a batch here.
+// ErrNotLeader returns NOT_LEADER with the leader's address, which may be empty.
 func ErrNotLeader(leader string) *wire.Error {
 	return &wire.Error{Code: wire.Code_NOT_LEADER, Message: "this node is not the leader", Leader: leader}
 }
 
-// propose queues a group. done is called once, never from within propose.
+// propose queues a proposal. done is called once, never from within propose.
 func (p *proposer) propose(cmds []*wire.Command, done func([]*wire.Result, error), forwarded bool) {
 	if err := p.add(cmds, done, forwarded); err != nil {
 		tell := func() { done(nil, err) }
@@ -95,7 +95,7 @@ func (p *proposer) propose(cmds []*wire.Command, done func([]*wire.Result, error
 }
 
 func (p *proposer) add(cmds []*wire.Command, done func([]*wire.Result, error), forwarded bool) error {
-	g, err := newGroup(p.classifier, cmds, done)
+	g, err := newProposal(p.classifier, cmds, done)
 	if err != nil {
 		return err
 	}
@@ -115,14 +115,13 @@ func (p *proposer) add(cmds []*wire.Command, done func([]*wire.Result, error), f
 	return nil
 }
 
-// pump starts a batch if it may. The caller holds the lock.
+// pump starts a batch if the limits allow it. The caller holds the lock.
 //
-// An entry beside another must be worth its own trip to the disk: half of what
-// batches were of late. Otherwise the first few commands that follow a batch's
-// answers would go alone, and all others wait for them. Without another nothing
-// waits, so what is held back here waits for one batch at most.
+// A batch that runs beside another must be worth its own sync: at least half the recent
+// batch size. Otherwise the first few commands after a batch would get an entry of their
+// own, and all others would wait for it. Held commands wait for at most one batch.
 func (p *proposer) pump() {
-	if p.closed || p.paused != nil || !p.route.open() || p.gathering || p.inflight >= p.most() || p.queue.empty() {
+	if p.closed || p.paused != nil || !p.route.open() || p.gathering || p.inflight >= p.maxInFlight() || p.queue.empty() {
 		return
 	}
 	if p.inflight > 0 && p.route.local && p.queue.waiting < p.recent/2 && p.queue.waitingBytes < wire.EntryBytesMax {
@@ -134,20 +133,18 @@ func (p *proposer) pump() {
 	p.jobs.Go(func() { p.run(r) })
 }
 
-// most is how many batches may be under way. The caller holds the lock.
-func (p *proposer) most() int {
+// maxInFlight returns how many batches may be in flight. The caller holds the lock.
+func (p *proposer) maxInFlight() int {
 	if p.route.local {
 		return p.batches
 	}
 	return forwardsMax
 }
 
-// gather cuts a batch for r, after goroutines that are about to propose have
-// done so. Clients that were answered together send their next requests
-// together, and the first of them would travel alone while the others wait. So
-// this goroutine yields for as long as that brings more: for microseconds, and
-// not at all if no other goroutine can run. nil: there is nothing to send, or
-// not on r.
+// gather cuts a batch for r, after runnable goroutines have proposed. Clients that were
+// answered together send their next requests together, and the first request would otherwise
+// travel alone. So gather yields for as long as the queue grows, typically microseconds. It
+// returns nil if there is nothing to send on r.
 func (p *proposer) gather(r *route) *batch {
 	for had := 0; ; {
 		runtime.Gosched()
@@ -188,10 +185,10 @@ func (p *proposer) run(r *route) {
 		cancel()
 	}
 	if err == nil && len(results) != b.commands {
-		err = wire.Errorf(wire.Code_INTERNAL, "%d commands brought %d results", b.commands, len(results))
+		err = wire.Errorf(wire.Code_INTERNAL, "%d commands returned %d results", b.commands, len(results))
 	}
 	p.mu.Lock()
-	var answered, failed []*group
+	var answered, failed []*proposal
 	verdict := err
 	switch {
 	case err == nil:
@@ -204,7 +201,7 @@ func (p *proposer) run(r *route) {
 		}
 	case wire.CodeOf(err) == wire.Code_REPLY_TOO_LARGE && b.commands > 1:
 		p.queue.halve(b)
-	case refusedForGood(err):
+	case isPermanentError(err):
 		failed = p.queue.refuse(b)
 	default:
 		failed, verdict = p.queue.requeue(b), ErrNotLeader(p.route.addr)
@@ -212,7 +209,7 @@ func (p *proposer) run(r *route) {
 			p.rest()
 		}
 	}
-	var left []*group
+	var left []*proposal
 	if p.closed {
 		left = p.queue.takeAll()
 	}
@@ -222,8 +219,8 @@ func (p *proposer) run(r *route) {
 			p.times.Add(p.clock.Now() - g.since)
 		}
 	}
-	// The batch's slot is released only after its groups were answered: what
-	// they propose next then shares an entry.
+	// The batch's slot is released only after its proposals were answered: their
+	// next commands then share an entry.
 	finish(answered, nil)
 	finish(failed, verdict)
 	finish(left, ErrClosing())
@@ -236,7 +233,7 @@ func (p *proposer) run(r *route) {
 	p.mu.Unlock()
 }
 
-// publish lets the followers learn at once what is committed.
+// publish lets the followers learn the commit index at once.
 func (p *proposer) publish() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -246,21 +243,19 @@ func (p *proposer) publish() {
 	}
 }
 
-// announce puts an empty command into the log, because nothing else waits to
-// go: with it the followers learn that the entry before is committed, which is
-// at once and not when raft next speaks to them. The caller holds the lock.
+// announce queues a no-op, whose entry carries the commit index to the followers without
+// waiting for Raft's commit timeout. The caller holds the lock.
 func (p *proposer) announce() {
-	g, err := newGroup(p.classifier, []*wire.Command{p.classifier.Noop()}, func([]*wire.Result, error) {})
+	g, err := newProposal(p.classifier, []*wire.Command{p.classifier.Noop()}, func([]*wire.Result, error) {})
 	if err == nil && !p.closed {
 		g.since = p.clock.Now()
 		_ = p.queue.add(g) // empty: it is always taken
 	}
 }
 
-// refusedForGood reports an answer that will not change: the leader cannot read
-// the commands, or cannot send the result of a lone one. Anything else is worth another
-// attempt.
-func refusedForGood(err error) bool {
+// isPermanentError reports whether a retry would fail too: the leader cannot read the
+// commands, or cannot send the result of a single command.
+func isPermanentError(err error) bool {
 	switch wire.CodeOf(err) {
 	case wire.Code_BAD_REQUEST, wire.Code_FRAME_TOO_LARGE, wire.Code_REPLY_TOO_LARGE:
 		return true
@@ -291,8 +286,8 @@ func (p *proposer) rest() {
 	})
 }
 
-// setRoute changes where batches go. Forwarded groups that wait here while this
-// node no longer leads go back to where they came from.
+// setRoute changes the destination of batches. If this node no longer leads, queued
+// proposals of other nodes fail with NOT_LEADER.
 func (p *proposer) setRoute(local bool, addr string) {
 	p.mu.Lock()
 	if p.closed || (p.route.local == local && p.route.addr == addr) {
@@ -306,7 +301,7 @@ func (p *proposer) setRoute(local bool, addr string) {
 		p.timers.Done()
 		p.paused = nil
 	}
-	var told []*group
+	var told []*proposal
 	if !local {
 		told = p.queue.takeForwarded()
 	}
@@ -315,15 +310,15 @@ func (p *proposer) setRoute(local bool, addr string) {
 	finish(told, ErrNotLeader(addr))
 }
 
-// to is where batches go.
+// to returns the current route.
 func (p *proposer) to() *route {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.route
 }
 
-// stop refuses further groups, ends the forwarded calls and answers every
-// waiting group. Batches in the log end by themselves: wait waits for them.
+// stop refuses further proposals, ends the forwarded calls and answers every
+// waiting proposal. Batches in the log end by themselves: wait waits for them.
 func (p *proposer) stop() {
 	p.mu.Lock()
 	if p.closed {
@@ -346,9 +341,9 @@ func (p *proposer) wait() {
 	p.jobs.Wait()
 }
 
-// finish calls each group's done: with its results, or with err.
-func finish(groups []*group, err error) {
-	for _, g := range groups {
+// finish calls each proposal's done: with its results, or with err.
+func finish(proposals []*proposal, err error) {
+	for _, g := range proposals {
 		if err != nil {
 			g.done(nil, err)
 		} else {

@@ -128,7 +128,7 @@ func TestWhatIsAwaitedIsAnnounced(t *testing.T) {
 		l.expect(t, "a barrier of another node's", 1, 1)
 		both := &batch{}
 		for _, forwarded := range []bool{false, true} {
-			g, err := newGroup(&toy{}, []*wire.Command{toyCommand("")}, nil)
+			g, err := newProposal(&toy{}, []*wire.Command{toyCommand("")}, nil)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -169,7 +169,7 @@ func TestResultsThatFitNoAnswer(t *testing.T) {
 		}
 		var cmds []*wire.Command
 		for i := range 500 * fit {
-			cmds = append(cmds, locate(fmt.Sprint("of one group ", i)))
+			cmds = append(cmds, locate(fmt.Sprint("of one proposal ", i)))
 		}
 		var results []*wire.Result
 		l.prop.propose(cmds, func(rs []*wire.Result, err error) {

@@ -8,23 +8,22 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// queue is the batcher's core: what waits to be proposed, cut into batches. It
-// does no IO and locks nothing; the proposer does both.
+// queue holds pending proposals and cuts them into batches. It does no IO and no locking;
+// the proposer does both.
 //
-// Invariant: of one group at most one unit is queued or in a batch at a time.
-// Two could be swapped by a failed call between them, and the group's commands
-// would apply out of order.
+// Invariant: at most one unit of a proposal is queued or in a batch at a time. A failed call
+// could swap two units, and the commands would apply out of order.
 type queue struct {
 	units    []*unit
-	commands int // all that its groups have left: waiting and in batches
+	commands int // remaining in all proposals, queued or in flight
 	bytes    int
 	// waiting is the commands, and waitingBytes the bytes, of units.
 	waiting, waitingBytes int
 	fewer                 int // see halve; 0: batches are as large as entries may be
 }
 
-// group is one Propose call.
-type group struct {
+// proposal is one Propose call.
+type proposal struct {
 	cmds    []*wire.Command
 	sizes   []int
 	results []*wire.Result
@@ -34,15 +33,15 @@ type group struct {
 	forwarded bool
 	since     time.Duration // when it was queued
 
-	// Most groups are one command: all that belongs to it is made at once.
+	// Most proposals are one command: all that belongs to it is made at once.
 	first     unit
 	oneSize   [1]int
 	oneResult [1]*wire.Result
 }
 
-// unit is a run of a group's commands that goes into one entry.
+// unit is a run of a proposal's commands that goes into one entry.
 type unit struct {
-	g        *group
+	g        *proposal
 	from, to int
 	bytes    int
 	// alone: it is sent in a batch of its own, because a batch with it was
@@ -68,9 +67,7 @@ func (b *batch) list() []*wire.Command {
 	return cmds
 }
 
-// awaited reports whether the batch holds what other nodes act upon when their
-// own state machines have it. Everything else reaches who waits for it as a
-// result.
+// awaited reports whether followers wait to apply a command of the batch.
 func (b *batch) awaited(classifier Commands) bool {
 	for _, u := range b.units {
 		for _, c := range u.g.cmds[u.from:u.to] {
@@ -82,10 +79,10 @@ func (b *batch) awaited(classifier Commands) bool {
 	return false
 }
 
-// newGroup checks and measures cmds: BAD_REQUEST for a command that no node
+// newProposal checks and measures cmds: BAD_REQUEST for a command that no node
 // could apply, FRAME_TOO_LARGE for one over CommandBytesMax.
-func newGroup(classifier Commands, cmds []*wire.Command, done func([]*wire.Result, error)) (*group, error) {
-	g := &group{cmds: cmds, done: done}
+func newProposal(classifier Commands, cmds []*wire.Command, done func([]*wire.Result, error)) (*proposal, error) {
+	g := &proposal{cmds: cmds, done: done}
 	if len(cmds) == 1 {
 		g.sizes, g.results = g.oneSize[:], g.oneResult[:0]
 	} else {
@@ -93,7 +90,7 @@ func newGroup(classifier Commands, cmds []*wire.Command, done func([]*wire.Resul
 	}
 	for i, c := range cmds {
 		if !classifier.Valid(c) {
-			return nil, wire.Errorf(wire.Code_BAD_REQUEST, "command %d of %d is of no kind", i+1, len(cmds))
+			return nil, wire.Errorf(wire.Code_BAD_REQUEST, "command %d of %d is invalid", i+1, len(cmds))
 		}
 		n := proto.Size(c)
 		if n > CommandBytesMax {
@@ -104,14 +101,14 @@ func newGroup(classifier Commands, cmds []*wire.Command, done func([]*wire.Resul
 	return g, nil
 }
 
-// add queues a group, or refuses it with OVERLOADED: then nothing of it is
+// add queues a proposal, or refuses it with OVERLOADED: then nothing of it is
 // proposed.
-func (q *queue) add(g *group) error {
+func (q *queue) add(g *proposal) error {
 	bytes := 0
 	for _, n := range g.sizes {
 		bytes += n
 	}
-	// A group that finds the queue empty is always taken, whatever its size.
+	// A proposal that finds the queue empty is always taken, whatever its size.
 	if q.commands > 0 && (q.commands+len(g.cmds) > PendingCommandsMax || q.bytes+bytes > PendingBytesMax) {
 		return wire.Errorf(wire.Code_OVERLOADED, "%d commands are waiting for the log: slow down and try again", q.commands)
 	}
@@ -121,9 +118,9 @@ func (q *queue) add(g *group) error {
 	return nil
 }
 
-// push queues the group's next unit: as many commands from place from on as one
+// push queues the proposal's next unit: as many commands from place from on as one
 // entry takes.
-func (q *queue) push(g *group, from int) {
+func (q *queue) push(g *proposal, from int) {
 	u := &g.first
 	if from > 0 {
 		u = new(unit)
@@ -140,7 +137,7 @@ func (q *queue) push(g *group, from int) {
 	q.count(u, 1)
 }
 
-// count adds a unit to what waits (sign 1), or takes it away (-1).
+// count adds a unit to the waiting totals (sign 1) or subtracts it (-1).
 func (q *queue) count(u *unit, sign int) {
 	q.waiting += sign * u.commands()
 	q.waitingBytes += sign * u.bytes
@@ -181,14 +178,14 @@ func (q *queue) next() *batch {
 	return b
 }
 
-// resolve gives a batch's results to its groups and returns those that are
-// finished. A group with commands left goes to the back of the queue with them.
+// resolve gives a batch's results to its proposals and returns those that are
+// finished. A proposal with commands left goes to the back of the queue with them.
 // results has one for each command of the batch.
-func (q *queue) resolve(b *batch, results []*wire.Result) []*group {
+func (q *queue) resolve(b *batch, results []*wire.Result) []*proposal {
 	if q.fewer *= 2; q.fewer >= wire.EntryCommandsMax {
 		q.fewer = 0
 	}
-	finished := make([]*group, 0, len(b.units))
+	finished := make([]*proposal, 0, len(b.units))
 	for _, u := range b.units {
 		u.g.results = append(u.g.results, results[:u.commands()]...)
 		results = results[u.commands():]
@@ -202,10 +199,10 @@ func (q *queue) resolve(b *batch, results []*wire.Result) []*group {
 	return finished
 }
 
-// requeue puts a batch of unknown outcome back in front. It returns the groups
+// requeue puts a batch of unknown outcome back in front. It returns the proposals
 // that came from other nodes, which get the error instead.
-func (q *queue) requeue(b *batch) []*group {
-	var told []*group
+func (q *queue) requeue(b *batch) []*proposal {
+	var told []*proposal
 	var kept []*unit
 	for _, u := range b.units {
 		if u.g.forwarded {
@@ -219,13 +216,13 @@ func (q *queue) requeue(b *batch) []*group {
 	return told
 }
 
-// refuse handles a batch that was refused as a whole: a single unit's group
+// refuse handles a batch that was refused as a whole: a single unit's proposal
 // has failed and is returned; of several, each goes alone next time, so that
 // one bad command does not fail its neighbours.
-func (q *queue) refuse(b *batch) []*group {
+func (q *queue) refuse(b *batch) []*proposal {
 	if len(b.units) == 1 {
 		q.drop(b.units[0])
-		return []*group{b.units[0].g}
+		return []*proposal{b.units[0].g}
 	}
 	for _, u := range b.units {
 		u.alone = true
@@ -234,14 +231,13 @@ func (q *queue) refuse(b *batch) []*group {
 	return nil
 }
 
-// halve puts a batch back in front whose results were more than the leader's answer
-// holds: rows of sessions may have a megabyte. It took effect, and its commands bring
-// the same results again; half of them go next time, and twice as many after each
-// success.
+// halve requeues a batch whose results did not fit into the leader's response. The batch
+// took effect, and its commands return the same results again. The next batch has half as
+// many commands, and each success doubles the limit.
 func (q *queue) halve(b *batch) {
 	q.fewer = max(1, min(b.commands, q.commandsMax())/2)
 	if u := b.units[0]; len(b.units) == 1 && u.commands() > 1 {
-		u.to = u.from + min(q.fewer, u.commands()/2) // the rest of its group follows it, as after any unit
+		u.to = u.from + min(q.fewer, u.commands()/2) // the rest of its proposal follows it, as after any unit
 		u.bytes = 0
 		for _, n := range u.g.sizes[u.from:u.to] {
 			u.bytes += n
@@ -258,9 +254,9 @@ func (q *queue) putBack(units []*unit) {
 	q.units = append(units, q.units...)
 }
 
-// takeForwarded removes the waiting groups that came from other nodes.
-func (q *queue) takeForwarded() []*group {
-	var told []*group
+// takeForwarded removes the waiting proposals that came from other nodes.
+func (q *queue) takeForwarded() []*proposal {
+	var told []*proposal
 	kept := q.units[:0]
 	for _, u := range q.units {
 		if u.g.forwarded {
@@ -277,8 +273,8 @@ func (q *queue) takeForwarded() []*group {
 }
 
 // takeAll empties the queue.
-func (q *queue) takeAll() []*group {
-	var all []*group
+func (q *queue) takeAll() []*proposal {
+	var all []*proposal
 	for _, u := range q.units {
 		all = append(all, u.g)
 		q.count(u, -1)
@@ -294,7 +290,7 @@ func (q *queue) forget(u *unit) {
 	q.bytes -= u.bytes
 }
 
-// drop uncharges a unit and all that its group had left after it.
+// drop uncharges a unit and the rest of its proposal.
 func (q *queue) drop(u *unit) {
 	q.forget(u)
 	for _, n := range u.g.sizes[u.to:] {

@@ -14,15 +14,15 @@ func locate(session string) *wire.Command {
 }
 
 // TestQueueKeepsItsPromises throws random outcomes at the queue and checks, for
-// each group: its commands are answered once, in order, by their own results;
+// each proposal: its commands are answered once, in order, by their own results;
 // batches keep to the limits; and what is charged is given back.
 func TestQueueKeepsItsPromises(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		var q queue
-		groups := rapid.IntRange(1, 12).Draw(t, "groups")
-		finished := map[string]string{} // group → how it ended
-		for i := range groups {
+		proposals := rapid.IntRange(1, 12).Draw(t, "proposals")
+		finished := map[string]string{} // proposal → how it ended
+		for i := range proposals {
 			name := fmt.Sprint(i)
 			var cmds []*wire.Command
 			for j := range rapid.IntRange(1, 40).Draw(t, "commands") {
@@ -35,20 +35,20 @@ func TestQueueKeepsItsPromises(t *testing.T) {
 				}
 				cmds = append(cmds, c)
 			}
-			g, err := newGroup(&toy{}, cmds, func(res []*wire.Result, err error) {
+			g, err := newProposal(&toy{}, cmds, func(res []*wire.Result, err error) {
 				if finished[name] != "" {
-					t.Fatalf("group %s ends twice", name)
+					t.Fatalf("proposal %s ends twice", name)
 				}
 				finished[name] = "failed"
 				if err == nil {
 					finished[name] = "answered"
 					for j, r := range res {
 						if string(r.GetReply().GetPayload()) != fmt.Sprintf("%s/%d", name, j) {
-							t.Fatalf("group %s, command %d got the result of %s", name, j, r.GetReply().GetPayload())
+							t.Fatalf("proposal %s, command %d got the result of %s", name, j, r.GetReply().GetPayload())
 						}
 					}
 					if len(res) != len(cmds) {
-						t.Fatalf("group %s: %d results", name, len(res))
+						t.Fatalf("proposal %s: %d results", name, len(res))
 					}
 				}
 			})
@@ -84,8 +84,8 @@ func TestQueueKeepsItsPromises(t *testing.T) {
 				finish(q.resolve(b, echo(b)), nil)
 			}
 		}
-		if len(finished) != groups || q.commands != 0 || q.bytes != 0 || q.waiting != 0 || q.waitingBytes != 0 {
-			t.Fatalf("%d of %d groups ended; %d commands, %d bytes are still charged", len(finished), groups, q.commands, q.bytes)
+		if len(finished) != proposals || q.commands != 0 || q.bytes != 0 || q.waiting != 0 || q.waitingBytes != 0 {
+			t.Fatalf("%d of %d proposals ended; %d commands, %d bytes are still charged", len(finished), proposals, q.commands, q.bytes)
 		}
 	})
 }
@@ -94,10 +94,10 @@ func checkBatch(t *rapid.T, b *batch) {
 	if b.commands > wire.EntryCommandsMax || (b.bytes > wire.EntryBytesMax && b.commands > 1) || b.commands != len(b.list()) {
 		t.Fatalf("a batch of %d commands (%d listed) and %d bytes", b.commands, len(b.list()), b.bytes)
 	}
-	seen := map[*group]bool{}
+	seen := map[*proposal]bool{}
 	for _, u := range b.units {
 		if seen[u.g] {
-			t.Fatal("two units of one group in a batch")
+			t.Fatal("two units of one proposal in a batch")
 		}
 		seen[u.g] = true
 	}
@@ -116,7 +116,7 @@ func TestQueueIsBounded(t *testing.T) {
 	t.Parallel()
 	var q queue
 	one := func() error {
-		g, err := newGroup(&toy{}, []*wire.Command{locate("s")}, func([]*wire.Result, error) {})
+		g, err := newProposal(&toy{}, []*wire.Command{locate("s")}, func([]*wire.Result, error) {})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -141,13 +141,13 @@ func TestQueueIsBounded(t *testing.T) {
 }
 
 // TestRefusedBatchSparesItsNeighbours: one command that the leader cannot read
-// fails its own group only.
+// fails its own proposal only.
 func TestRefusedBatchSparesItsNeighbours(t *testing.T) {
 	t.Parallel()
 	var q queue
 	ended := map[string]error{}
 	for _, name := range []string{"a", "bad", "c"} {
-		g, err := newGroup(&toy{}, []*wire.Command{locate(name)}, func(_ []*wire.Result, err error) { ended[name] = err })
+		g, err := newProposal(&toy{}, []*wire.Command{locate(name)}, func(_ []*wire.Result, err error) { ended[name] = err })
 		if err != nil {
 			t.Fatal(err)
 		}

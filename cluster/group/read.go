@@ -22,20 +22,19 @@ const catchUpWait = 10 * time.Millisecond
 // it is short.
 const readLeaseTime = 25 * time.Millisecond
 
-// readLease is the right of a leader to answer reads without a question
-// to the other voters.
+// readLease lets a leader answer reads without contacting the other voters.
 //
-// When it began, a majority was in the leader's term. So a later leader was elected after
-// that, and answers nothing before awaitReadLease returns: by then the lease has ended, by
-// any two clocks whose rates differ as much as package lease allows.
+// When the lease began, a majority was in the leader's term. A later leader was therefore
+// elected after that, and answers nothing before awaitReadLease returns. By then the lease
+// has ended, for any two clocks whose rates differ as much as package lease allows.
 type readLease struct {
 	until   atomic.Int64 // of the boot-time clock; 0: there was none
-	renewed atomic.Bool  // a question is under way
+	renewed atomic.Bool  // a renewal is in flight
 }
 
-// extend notes that a majority was in the term at a time after begun. There is no lease unless
+// extendLease notes that a majority was in the term at a time after begun. There is no lease unless
 // the state machine has leased reads, so that other groups never wait for a lease to end.
-func (g *Group) extend(r *Term, begun time.Duration) {
+func (g *Group) extendLease(r *Term, begun time.Duration) {
 	if !g.cfg.ConfirmedReads && g.fsm.LeasedReads() {
 		r.lease.until.Store(int64(begun + readLeaseTime))
 	}
@@ -50,8 +49,8 @@ func (g *Group) Leased(r *Term) bool {
 	if left < readLeaseTime/2 && r.lease.renewed.CompareAndSwap(false, true) {
 		renew := func() {
 			defer r.lease.renewed.Store(false)
-			if begun := env.Boot(g.cfg.Clock); g.Undisputed(r.ctx, r.term, "", 0) {
-				g.extend(r, begun)
+			if begun := env.Boot(g.cfg.Clock); g.QuorumInTerm(r.ctx, r.term, "", 0) {
+				g.extendLease(r, begun)
 			}
 		}
 		if !g.Spawn(renew) {
@@ -88,11 +87,11 @@ func (g *Group) caughtUp(ctx context.Context, committed uint64) bool {
 // responds, it began with the entries of earlier terms applied, and no later term had begun.
 func (g *Group) ConfirmRead(ctx context.Context, r *Term, asker string, theirs uint64) bool {
 	committed, begun := g.raft.CommitIndex(), env.Boot(g.cfg.Clock)
-	if !g.Undisputed(ctx, r.term, asker, theirs) || !g.caughtUp(ctx, committed) {
+	if !g.QuorumInTerm(ctx, r.term, asker, theirs) || !g.caughtUp(ctx, committed) {
 		return false
 	}
-	if asker == "" { // what another server said of its term may be older than begun
-		g.extend(r, begun)
+	if asker == "" { // the term that another server reported may be older than begun
+		g.extendLease(r, begun)
 	}
 	return true
 }
@@ -101,12 +100,11 @@ func (g *Group) serveTerm(context.Context, peer.Caller, *wire.TermReq) (*wire.Te
 	return &wire.TermResp{Node: g.cfg.ID, Term: g.raft.CurrentTerm()}, nil
 }
 
-// Undisputed reports whether a majority of the voters is still in term. Then no
-// leader of a later term had been elected before they were asked: a majority
-// would have been in that term. (Raft's own VerifyLeader may accept answers to
-// earlier requests.) Voters change one at a time, so this holds for either set
-// of voters.
-func (g *Group) Undisputed(ctx context.Context, term uint64, asker string, theirs uint64) bool {
+// QuorumInTerm reports whether a majority of the voters is still in term. If so, no leader of
+// a later term was elected before the call. The server asker is known to have been in term
+// theirs, and gets no request if that is term. (Raft's own VerifyLeader may accept responses
+// to earlier requests.) Voters change one at a time, so this holds for either set of voters.
+func (g *Group) QuorumInTerm(ctx context.Context, term uint64, asker string, theirs uint64) bool {
 	if g.raft.CurrentTerm() != term {
 		return false
 	}
@@ -147,7 +145,8 @@ func (g *Group) Undisputed(ctx context.Context, term uint64, asker string, their
 	return false
 }
 
-// isInTerm asks a server. Its answer may not be waited for.
+// isInTerm requests a server's term and compares it. It may outlive the read that started
+// it.
 func (g *Group) isInTerm(server string, term uint64) bool {
 	ctx, cancel := context.WithTimeout(g.ctx, g.cfg.Timings.Call)
 	defer cancel()

@@ -10,9 +10,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// raftLogger writes raft's log to slog, one level quieter than raft thinks: what
-// is news to raft (elections, snapshots) is detail to an operator, and its
-// errors are mostly peers that are away.
+// raftLogger writes Raft's log to slog, one level lower: elections and snapshots are details
+// to an operator, and most of Raft's errors are unreachable peers.
 type raftLogger struct {
 	log  *slog.Logger
 	name string

@@ -17,12 +17,12 @@ import (
 type Voters struct {
 	g *Group
 
-	joining  sync.Mutex  // serializes changes of the servers
-	shifting atomic.Bool // a change is in progress
+	changeMu sync.Mutex  // serializes changes of the servers
+	changing atomic.Bool // a change is in progress
 
-	pilotLooks atomic.Uint64 // counts the autopilot's rounds
-	pilotWake  chan struct{} // starts a round at once
-	votersSeen atomic.Int64  // the highest odd number of voters that the autopilot has seen
+	pilotRounds atomic.Uint64 // counts the autopilot's rounds
+	pilotWake   chan struct{} // starts a round at once
+	votersSeen  atomic.Int64  // the highest odd number of voters that the autopilot has seen
 }
 
 // Promote gives a server that follows a vote, once its log has caught up. It is
@@ -30,7 +30,7 @@ type Voters struct {
 // UNKNOWN_SERVER, BAD_REQUEST (it was started not to vote), RETRY (it has not
 // caught up), UNAVAILABLE (it does not answer), QUORUM_AT_RISK.
 func (v *Voters) Promote(ctx context.Context, id string) error {
-	return v.Changing(func() error { return v.promote(ctx, id) })
+	return v.WithChangeLock(func() error { return v.promote(ctx, id) })
 }
 
 func (v *Voters) promote(ctx context.Context, id string) error {
@@ -38,16 +38,16 @@ func (v *Voters) promote(ctx context.Context, id string) error {
 	if err != nil || s.Voter {
 		return err
 	}
-	w, err := v.g.askServer(ctx, s)
+	w, err := v.g.requestStatus(ctx, s)
 	switch {
 	case err != nil:
 		return wire.Errorf(wire.Code_UNAVAILABLE, "server %s does not answer at %s, so it gets no vote: %v", id, s.Addr, err)
 	case !w.willing:
 		return wire.Errorf(wire.Code_BAD_REQUEST, "server %s was started not to vote: start it again with --role server,worker", id)
 	case !w.caughtUp():
-		return wire.Errorf(wire.Code_RETRY, "server %s is %d log entries behind: ask again when it has caught up", id, w.behind)
+		return wire.Errorf(wire.Code_RETRY, "server %s is %d log entries behind: retry when it has caught up", id, w.behind)
 	}
-	if err := v.safe(ctx, func(ids map[string]bool) { ids[id] = true }); err != nil {
+	if err := v.checkQuorum(ctx, func(ids map[string]bool) { ids[id] = true }); err != nil {
 		return err
 	}
 	if err := v.Change(ctx, func() raft.Future {
@@ -55,19 +55,19 @@ func (v *Voters) promote(ctx context.Context, id string) error {
 	}); err != nil {
 		return err
 	}
-	v.g.cfg.Log.Info("a server votes from now on", "id", id, "addr", s.Addr)
+	v.g.cfg.Log.Info("promoted a server to voter", "id", id, "addr", s.Addr)
 	return nil
 }
 
-// Demote takes a server's vote: it follows from then on, ready to vote again. It
-// is done already if the server does not vote. Errors: UNKNOWN_SERVER, QUORUM_AT_RISK,
-// BAD_REQUEST (it leads).
+// Demote takes a server's vote; the server remains a follower. It does nothing if the server
+// has no vote. Call it within WithChangeLock. Errors: UNKNOWN_SERVER, QUORUM_AT_RISK, BAD_REQUEST
+// (the server leads).
 func (v *Voters) Demote(ctx context.Context, id string) error {
 	s, err := v.g.Server(id)
 	if err != nil || !s.Voter {
 		return err
 	}
-	if err := v.mayGo(ctx, id); err != nil {
+	if err := v.checkDemotion(ctx, id); err != nil {
 		return err
 	}
 	if err := v.Change(ctx, func() raft.Future {
@@ -75,7 +75,7 @@ func (v *Voters) Demote(ctx context.Context, id string) error {
 	}); err != nil {
 		return err
 	}
-	v.g.cfg.Log.Info("a server votes no more", "id", id, "addr", s.Addr)
+	v.g.cfg.Log.Info("demoted a voter", "id", id, "addr", s.Addr)
 	return nil
 }
 
@@ -87,7 +87,7 @@ func (v *Voters) Demote(ctx context.Context, id string) error {
 // its vote, Replace removes the server's, and returns with. Errors: as Promote's;
 // NO_TARGET (there is no spare).
 func (v *Voters) Replace(ctx context.Context, id, with string) (heir string, err error) {
-	err = v.Changing(func() error {
+	err = v.WithChangeLock(func() error {
 		s, err := v.g.Server(id)
 		if err != nil {
 			return err
@@ -119,7 +119,7 @@ func (v *Voters) Replace(ctx context.Context, id, with string) (heir string, err
 	return heir, err
 }
 
-// heir is the server that is named, or the first spare.
+// heir returns the server with, or the first ready spare if with is empty.
 func (v *Voters) heir(ctx context.Context, with string) (string, error) {
 	if with != "" {
 		s, err := v.g.Server(with)
@@ -131,7 +131,7 @@ func (v *Voters) heir(ctx context.Context, with string) (string, error) {
 	if spare := v.spares(ctx).ready; spare != "" {
 		return spare, nil
 	}
-	return "", wire.Errorf(wire.Code_NO_TARGET, "no server is there that could vote instead: start one more node, and ask again when it has caught up")
+	return "", wire.Errorf(wire.Code_NO_TARGET, "no spare server can take the vote: start one more node, and retry when it has caught up")
 }
 
 // spares are the servers without a vote that are alive and willing to vote.
@@ -142,7 +142,7 @@ type spares struct {
 }
 
 func (v *Voters) spares(ctx context.Context) (found spares) {
-	for _, a := range v.g.askServers(ctx) {
+	for _, a := range v.g.requestStatuses(ctx) {
 		switch {
 		case a.Voter || a.err != nil || !a.willing:
 			continue
@@ -156,29 +156,29 @@ func (v *Voters) spares(ctx context.Context) (found spares) {
 	return found
 }
 
-// Remove takes a server out of the configuration: one that is dead, or, leaving,
-// one that asks for it itself and stops then. It is done already if there is none
-// such. Errors: NOT_LEADER, CHANGE_UNDER_WAY, QUORUM_AT_RISK, BAD_REQUEST (it
-// leads, or is alive and not leaving).
+// Remove removes a server from the configuration. The server must be dead, unless leaving is
+// set because it requested its own removal. Removing an unknown server succeeds. Errors:
+// NOT_LEADER, CHANGE_UNDER_WAY, QUORUM_AT_RISK, BAD_REQUEST (it leads, or is alive and not
+// leaving).
 func (v *Voters) Remove(ctx context.Context, id string, leaving bool) error {
-	return v.Changing(func() error {
+	return v.WithChangeLock(func() error {
 		s, err := v.g.Server(id)
 		if wire.CodeOf(err) == wire.Code_UNKNOWN_SERVER {
 			return nil
 		}
 		if !leaving {
 			// It would go on, ask to join when it is started next, and be back.
-			if _, err := v.g.askServer(ctx, s); err == nil {
+			if _, err := v.g.requestStatus(ctx, s); err == nil {
 				return wire.Errorf(wire.Code_BAD_REQUEST, "server %s runs at %s: have it leave (baton leave), or stop it first", id, s.Addr)
 			}
 		}
 		if s.Voter && leaving && id != v.g.cfg.ID {
-			if err := v.bequeath(ctx); err != nil {
+			if err := v.promoteSpare(ctx); err != nil {
 				return err
 			}
 		}
 		if s.Voter {
-			if err := v.mayGo(ctx, id); err != nil {
+			if err := v.checkDemotion(ctx, id); err != nil {
 				return err
 			}
 		}
@@ -192,10 +192,10 @@ func (v *Voters) Remove(ctx context.Context, id string, leaving bool) error {
 	})
 }
 
-// bequeath gives a vote to a spare, so that a voter that leaves is not missed. RETRY: the
+// promoteSpare gives a vote to a spare, so that a voter that leaves is not missed. RETRY: the
 // spares have not caught up yet. Nothing happens where there are none, or where the
 // cluster has voters to spare.
-func (v *Voters) bequeath(ctx context.Context) error {
+func (v *Voters) promoteSpare(ctx context.Context) error {
 	if v.Count() > v.wantedVoters() {
 		return nil
 	}
@@ -203,19 +203,19 @@ func (v *Voters) bequeath(ctx context.Context) error {
 	case heirs.ready != "":
 		return v.promote(ctx, heirs.ready)
 	case heirs.late != "":
-		return wire.Errorf(wire.Code_RETRY, "server %s is to take over the vote, and has not caught up yet: ask again in a moment", heirs.late)
+		return wire.Errorf(wire.Code_RETRY, "server %s is to take over the vote, and has not caught up yet: retry in a moment", heirs.late)
 	}
 	return nil
 }
 
-// Changing runs fn on a leader while no other change of the servers runs.
-func (v *Voters) Changing(fn func() error) error {
-	if !v.joining.TryLock() {
+// WithChangeLock runs fn on a leader while no other change of the servers runs.
+func (v *Voters) WithChangeLock(fn func() error) error {
+	if !v.changeMu.TryLock() {
 		return wire.Errorf(wire.Code_CHANGE_UNDER_WAY, "another change of the servers is in progress: try again in a moment")
 	}
-	defer v.joining.Unlock()
-	v.shifting.Store(true)
-	defer v.shifting.Store(false)
+	defer v.changeMu.Unlock()
+	v.changing.Store(true)
+	defer v.changing.Store(false)
 	if v.g.Current() == nil {
 		_, leader := v.g.Leader()
 		return ErrNotLeader(leader)
@@ -233,22 +233,22 @@ func (v *Voters) Count() (n int) {
 	return n
 }
 
-// mayGo checks that a voter other than this leader may lose its vote.
-func (v *Voters) mayGo(ctx context.Context, id string) error {
+// checkDemotion checks that a voter other than this leader may lose its vote.
+func (v *Voters) checkDemotion(ctx context.Context, id string) error {
 	if id == v.g.cfg.ID {
 		return v.leads(id)
 	}
-	return v.safe(ctx, func(ids map[string]bool) { delete(ids, id) })
+	return v.checkQuorum(ctx, func(ids map[string]bool) { delete(ids, id) })
 }
 
 func (v *Voters) leads(id string) error {
-	return wire.Errorf(wire.Code_BAD_REQUEST, "server %s leads: hand leadership on first (baton raft transfer-leader)", id)
+	return wire.Errorf(wire.Code_BAD_REQUEST, "server %s leads: transfer leadership first (baton raft transfer-leader)", id)
 }
 
-// safe checks that after a change of the voters, which are there by id, as many are
-// alive as a majority takes. Otherwise the change would never commit, nor would anything else:
-// raft goes by the new voters from the moment on that they are in the log.
-func (v *Voters) safe(ctx context.Context, change func(voters map[string]bool)) error {
+// checkQuorum checks that a majority of the voters is alive after change. Otherwise neither the
+// change nor any later entry could commit: Raft uses the new voters as soon as they are in
+// the log.
+func (v *Voters) checkQuorum(ctx context.Context, change func(voters map[string]bool)) error {
 	voters := map[string]bool{}
 	for _, s := range v.g.Servers() {
 		if s.Voter {
@@ -257,16 +257,16 @@ func (v *Voters) safe(ctx context.Context, change func(voters map[string]bool)) 
 	}
 	change(voters)
 	quorum := len(voters)/2 + 1
-	if alive := v.answering(ctx, voters, quorum); alive < quorum {
+	if alive := v.countResponsive(ctx, voters, quorum); alive < quorum {
 		return wire.Errorf(wire.Code_QUORUM_AT_RISK, "of the %d voters that would be left, %d are alive and %d are needed: start what is down, or add a server, first",
 			len(voters), alive, quorum)
 	}
 	return nil
 }
 
-// answering returns how many of the voters answer. It asks them, because gossip notices a
-// death only after a second or more, and does not wait for others than the first enough.
-func (v *Voters) answering(ctx context.Context, voters map[string]bool, enough int) int {
+// countResponsive returns how many of the voters respond, and stops waiting at enough. It sends
+// requests, because gossip notices a death only after a second or more.
+func (v *Voters) countResponsive(ctx context.Context, voters map[string]bool, enough int) int {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var alive atomic.Int64
@@ -277,7 +277,7 @@ func (v *Voters) answering(ctx context.Context, voters map[string]bool, enough i
 		}
 		wg.Go(func() {
 			if s.ID != v.g.cfg.ID {
-				if _, err := v.g.askServer(ctx, s); err != nil {
+				if _, err := v.g.requestStatus(ctx, s); err != nil {
 					return
 				}
 			}
@@ -290,18 +290,19 @@ func (v *Voters) answering(ctx context.Context, voters map[string]bool, enough i
 	return int(alive.Load())
 }
 
-// Change makes one change of the servers and waits until it is committed.
+// Change makes one change of the servers and waits until it is committed. Call it within
+// WithChangeLock.
 func (v *Voters) Change(ctx context.Context, fn func() raft.Future) error {
 	if err := v.g.Await(ctx, func() error { return fn().Error() }); err != nil {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "the servers could not be changed: %v", err)
 	}
-	v.g.prop.publish() // until they have heard, servers promise workers nothing
+	v.g.prop.publish() // servers grant no leases until they have applied the change
 	return nil
 }
 
-// Relocate notes the new address of a server. Raft refuses two servers at one address, so
-// another server that is on record there loses its address. It has moved, too, and gets a
-// new one when it joins.
+// Relocate adds a server without a vote, or changes its address. Raft refuses two servers at
+// one address, so another server at addr loses its address until it joins again. Call it
+// within WithChangeLock.
 func (v *Voters) Relocate(ctx context.Context, id, addr string) error {
 	for _, s := range v.g.Servers() {
 		if s.ID != id && s.Addr == addr {
@@ -323,13 +324,13 @@ func (v *Voters) setAddr(ctx context.Context, id, addr string) error {
 	})
 }
 
-// CountVotes asks the other servers. A change that is under way counts as a pending vote.
-// lacking returns how many votes the group has lost if it has the given number of voters.
-func (v *Voters) CountVotes(ctx context.Context, lacking func(voters int) int) *wire.VotesResp {
-	if v.shifting.Load() {
+// CountVotes requests the status of the other servers. A change that is in progress counts as a pending vote.
+// missingVotes returns how many votes the group has lost if it has the given number of voters.
+func (v *Voters) CountVotes(ctx context.Context, missingVotes func(voters int) int) *wire.VotesResp {
+	if v.changing.Load() {
 		return &wire.VotesResp{Pending: 1}
 	}
-	answers := v.g.askServers(ctx)
+	answers := v.g.requestStatuses(ctx)
 	voters, silent, able, fresh := 0, 0, 0, 0
 	for _, a := range answers {
 		switch {
@@ -353,7 +354,7 @@ func (v *Voters) CountVotes(ctx context.Context, lacking func(voters int) int) *
 	open := max(v.wantedVoters()-voters, 0)
 	pending := max(min(open, able), min(silent, fresh))
 	return &wire.VotesResp{
-		Pending: uint32(pending), Missing: uint32(max(lacking(voters)-pending, 0)),
+		Pending: uint32(pending), Missing: uint32(max(missingVotes(voters)-pending, 0)),
 		Open: uint32(open), Silent: uint32(silent),
 	}
 }

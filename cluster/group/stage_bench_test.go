@@ -25,7 +25,7 @@ func BenchmarkStageBatch(b *testing.B) {
 	for b.Loop() {
 		answered = 0
 		for _, c := range cmds {
-			g, err := newGroup(&toy{}, c, func(r []*wire.Result, err error) { answered += len(r) })
+			g, err := newProposal(&toy{}, c, func(r []*wire.Result, err error) { answered += len(r) })
 			if err == nil {
 				err = q.add(g)
 			}

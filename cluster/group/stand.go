@@ -17,12 +17,12 @@ import (
 // one: that with the longest log, which all others can vote for, and of several the one
 // with the lowest id. The others stand only if it has not been elected after a while.
 
-// standParts: a voter has a heartbeat timeout divided by this to say how long its log
-// is, and the same to be elected before the next in turn stands.
-const standParts = 4
+// electionStepDivisor divides the heartbeat timeout. A voter has that long to report its last index,
+// and as long to be elected before the next voter starts an election.
+const electionStepDivisor = 4
 
-// ServerEnded has this node stand for election, or wait for another voter that does, if
-// the process of the leader has ended. It does not block.
+// ServerEnded reports that the process of server id has ended. If it was the leader, this
+// node starts an election or waits for a better candidate. It does not block.
 func (g *Group) ServerEnded(id string) {
 	g.Spawn(func() {
 		if leader, _ := g.Leader(); leader != id {
@@ -32,26 +32,27 @@ func (g *Group) ServerEnded(id string) {
 		// candidate. Then there is no leader, and it is the next one's turn.
 		for turn := g.turn(id); g.NeedsElection(id); turn-- {
 			if turn <= 0 {
-				g.stand()
+				g.startElection()
 				return
 			}
-			if env.Sleep(g.ctx, g.cfg.Clock, g.cfg.Timings.Heartbeat/standParts) != nil {
+			if env.Sleep(g.ctx, g.cfg.Clock, g.cfg.Timings.Heartbeat/electionStepDivisor) != nil {
 				return
 			}
 		}
 	})
 }
 
-// NeedsElection reports whether this node votes, and knows no leader but the server ended.
+// NeedsElection reports whether this node is a voting follower that knows no leader other
+// than the server ended.
 func (g *Group) NeedsElection(ended string) bool {
 	leader, _ := g.Leader()
 	s, err := g.Server(g.cfg.ID)
 	return (leader == "" || leader == ended) && err == nil && s.Voter && g.raft.State() == raft.Follower
 }
 
-// turn returns how many voters are to stand before this one, now that ended has.
+// turn returns how many voters should start an election before this node.
 func (g *Group) turn(ended string) (before int) {
-	ctx, cancel := context.WithTimeout(g.ctx, g.cfg.Timings.Heartbeat/standParts)
+	ctx, cancel := context.WithTimeout(g.ctx, g.cfg.Timings.Heartbeat/electionStepDivisor)
 	defer cancel()
 	var others []Server
 	for _, s := range g.Servers() {
@@ -79,8 +80,8 @@ func (g *Group) turn(ended string) (before int) {
 	return before
 }
 
-// stand starts an election with this node as candidate.
-func (g *Group) stand() {
+// startElection starts an election with this node as candidate.
+func (g *Group) startElection() {
 	g.cfg.Log.Info("the leader's process has ended: standing for election")
 	self, addr := raft.ServerID(g.cfg.ID), raft.ServerAddress(g.cfg.Advertise)
 	req := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(self), Addr: []byte(addr)}}

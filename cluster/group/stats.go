@@ -33,7 +33,7 @@ func (g *Group) Servers() []Server {
 	return out
 }
 
-// Stats are figures for people and dashboards.
+// Stats are metrics for operators.
 type Stats struct {
 	State   string `json:"state"` // leader, follower, candidate, shutdown
 	Term    uint64 `json:"term"`
@@ -64,7 +64,7 @@ type Stats struct {
 }
 
 // DiskTime is how long the writes of the log and of snapshots have taken since the
-// start, one to the log that is under way included. It is quick.
+// start, one to the log that is in progress included. It is quick.
 func (g *Group) DiskTime() time.Duration { return g.guard.Time() }
 
 // LogWrites is how many synced writes to the log there were since the start.

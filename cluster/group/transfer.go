@@ -18,9 +18,9 @@ import (
 // ever if this leadership ends meanwhile. From then on raft refuses every write
 // whenever this node leads. So a server is offered leadership that answers and has
 // the log, and offered it again only when it has got what it lacked the last time.
-// A node that is trapped all the same stops (untrapped).
+// A node that is trapped all the same stops (checkStuckTransfer).
 
-// TransferLeadership hands leadership to a voter that answers and has the log.
+// TransferLeadership transfers leadership to a voter that answers and has the log.
 // Errors: NOT_LEADER if this node does not lead, NO_TARGET if no other voter
 // can lead, UNAVAILABLE if the transfer failed.
 func (g *Group) TransferLeadership(ctx context.Context) error {
@@ -43,18 +43,18 @@ func (g *Group) transfer(ctx context.Context, slow float64) error {
 	err = g.Await(ctx, func() error {
 		err := g.raft.LeadershipTransferToServer(raft.ServerID(heir.ID), raft.ServerAddress(heir.Addr)).Error()
 		if err != nil {
-			r.noteOffered(heir.ID, g.raft.LastIndex())
+			r.recordFailedTransfer(heir.ID, g.raft.LastIndex())
 		}
 		return err
 	})
 	if err != nil && !errors.Is(err, ctx.Err()) {
-		return wire.Errorf(wire.Code_UNAVAILABLE, "leadership was not handed on: %v", err)
+		return wire.Errorf(wire.Code_UNAVAILABLE, "leadership transfer failed: %v", err)
 	}
 	return err
 }
 
-// successor is the first voter to answer that may be offered leadership, and whose disk
-// is no slower than slow.
+// successor returns the first responding voter that may be offered leadership, and whose
+// disk is no slower than slow.
 func (g *Group) successor(ctx context.Context, r *Term, slow float64) (Server, error) {
 	type answer struct {
 		s   Server
@@ -62,11 +62,11 @@ func (g *Group) successor(ctx context.Context, r *Term, slow float64) (Server, e
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(g.ctx, cancel)() // Close waits for those who ask
+	defer context.AfterFunc(g.ctx, cancel)() // Close waits for the requests
 	// Until then raft learns of no server that has the newest entries
 	// (internal/raftlog/deferredsync.go).
 	if err := g.log.WaitForSync(ctx.Done()); err != nil {
-		return Server{}, wire.Errorf(wire.Code_UNAVAILABLE, "leadership was not handed on: %v", err)
+		return Server{}, wire.Errorf(wire.Code_UNAVAILABLE, "leadership transfer failed: %v", err)
 	}
 	answers, asked := make(chan answer), 0
 	for _, s := range g.Servers() {
@@ -74,11 +74,11 @@ func (g *Group) successor(ctx context.Context, r *Term, slow float64) (Server, e
 			continue
 		}
 		ask := func() {
-			w, err := g.askServer(ctx, s)
+			w, err := g.requestStatus(ctx, s)
 			switch {
 			case err != nil:
-			case !w.caughtUp() || w.last < r.lastOffered(s.ID):
-				err = errors.New("it has not the whole log yet")
+			case !w.caughtUp() || w.last < r.lastFailedTransfer(s.ID):
+				err = errors.New("it does not have the whole log yet")
 			case w.slow > slow:
 				err = errors.New("its disk is slow, too")
 			case g.trans.Away(raft.ServerID(s.ID), g.raft.CurrentTerm()):
@@ -109,12 +109,12 @@ func (g *Group) successor(ctx context.Context, r *Term, slow float64) (Server, e
 			return Server{}, ctx.Err()
 		}
 	}
-	return Server{}, wire.Errorf(wire.Code_UNAVAILABLE, "leadership was not handed on: %s", strings.Join(whys, "; "))
+	return Server{}, wire.Errorf(wire.Code_UNAVAILABLE, "leadership transfer failed: %s", strings.Join(whys, "; "))
 }
 
-// noteOffered notes that a server did not take the leadership it was offered, when
-// the log ended at last.
-func (r *Term) noteOffered(id string, last uint64) {
+// recordFailedTransfer records a failed leadership transfer to a server, and the last log index at
+// that time.
+func (r *Term) recordFailedTransfer(id string, last uint64) {
 	r.offers.Lock()
 	defer r.offers.Unlock()
 	if r.offered == nil {
@@ -123,17 +123,17 @@ func (r *Term) noteOffered(id string, last uint64) {
 	r.offered[id] = last
 }
 
-// lastOffered is where the log ended then, 0 if the server has not been asked.
-func (r *Term) lastOffered(id string) uint64 {
+// lastFailedTransfer returns the last log index at the failed transfer to a server, or 0 if there
+// was none.
+func (r *Term) lastFailedTransfer(id string) uint64 {
 	r.offers.Lock()
 	defer r.offers.Unlock()
 	return r.offered[id]
 }
 
-// untrapped checks the result of the first entry of a leadership. It stops a
-// node if raft goes on transferring a former leadership for longer than a
-// transfer can take.
-func (g *Group) untrapped(r *Term, err error) error {
+// checkStuckTransfer checks the result of a term's first entry. It stops the node if Raft reports a
+// leadership transfer in progress for longer than a transfer can take.
+func (g *Group) checkStuckTransfer(r *Term, err error) error {
 	if !errors.Is(err, raft.ErrLeadershipTransferInProgress) {
 		return err
 	}
@@ -142,7 +142,7 @@ func (g *Group) untrapped(r *Term, err error) error {
 		r.trapped = now
 	}
 	if limit := g.cfg.Timings.RPC + g.cfg.Timings.Election; now-r.trapped > limit {
-		g.Fail(wire.Errorf(wire.Code_INTERNAL, "raft has refused writes for %v, as if leadership were being handed on: this node stops; start it again", limit))
+		g.Fail(wire.Errorf(wire.Code_INTERNAL, "raft has refused writes for %v, as if a leadership transfer were in progress: this node stops; start it again", limit))
 	}
 	return err
 }

@@ -18,7 +18,7 @@ func TestTrappedLeaderStops(t *testing.T) {
 	g := &Group{cfg: Config{Clock: clock, Timings: Timings{RPC: time.Second, Election: time.Second}}}
 	r := &Term{}
 	for _, err := range []error{raft.ErrLeadershipTransferInProgress, raft.ErrLeadershipLost, raft.ErrLeadershipTransferInProgress} {
-		if got := g.untrapped(r, err); !errors.Is(got, err) {
+		if got := g.checkStuckTransfer(r, err); !errors.Is(got, err) {
 			t.Errorf("%v, want %v", got, err)
 		}
 	}
@@ -26,7 +26,7 @@ func TestTrappedLeaderStops(t *testing.T) {
 		t.Fatalf("it has stopped at once: %v", *err)
 	}
 	clock.now = time.Hour
-	_ = g.untrapped(r, raft.ErrLeadershipTransferInProgress)
+	_ = g.checkStuckTransfer(r, raft.ErrLeadershipTransferInProgress)
 	if err := g.fatal.Load(); err == nil || wire.CodeOf(*err) != wire.Code_INTERNAL {
 		t.Error("it goes on")
 	}

@@ -16,15 +16,15 @@ type VoterConfig struct {
 	Voters []string // ids, rising
 }
 
-// VoterConfigs is what this node knows of the voters. The two differ while a
-// change is under way: it is in this node's log, and not yet applied here.
+// VoterConfigs holds the logged and the applied voters. The two differ while a
+// change is in progress: it is in this node's log, and not yet applied here.
 type VoterConfigs struct {
 	// Logged is the latest in this node's log, Applied the latest that its state
 	// machine has applied.
 	Logged, Applied VoterConfig
 }
 
-// Settled reports that no change is under way here.
+// Settled reports that no change is in progress here.
 func (v VoterConfigs) Settled() bool { return v.Logged.Index == v.Applied.Index }
 
 // VoterConfigs returns both, as of one moment: Logged is not older than Applied.
@@ -36,10 +36,9 @@ func (g *Group) VoterConfigs() (v VoterConfigs) {
 	return v
 }
 
-// loggedVoters follows the configurations in raft's log: entries that are
-// appended, those that raft reads when it starts, and those that are truncated.
-// What the state machine has applied is covered by its own row, which a snapshot
-// carries; only what lies above that counts here.
+// loggedVoters follows the configuration entries of Raft's log as they are appended, read at
+// start, or truncated. Only entries above the applied index count; the state machine knows
+// the voters up to there.
 type loggedVoters struct {
 	mu      sync.Mutex
 	entries []VoterConfig // of configuration entries, by rising index
@@ -64,8 +63,8 @@ func (l *loggedVoters) Noted(e *raft.Log) {
 	l.entries = slices.Insert(l.entries, at, VoterConfig{e.Index, voters})
 }
 
-// Dropped implements raftlog.Observer. It forgets what was removed from the log, or lies at or below trim: it was
-// applied long ago.
+// Dropped implements raftlog.Observer. It forgets the configurations that were removed from
+// the log.
 func (l *loggedVoters) Dropped(lo, hi uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -85,7 +84,7 @@ func (l *loggedVoters) latest(config VoterConfig, applied uint64) VoterConfig {
 	return config
 }
 
-// parallel reports whether this node leads, and takes another server to commit.
+// parallel reports whether this node leads and needs another server to commit.
 func (g *Group) parallel() bool {
 	r := g.opened.Load()
 	return r != nil && r.State() == raft.Leader && len(votersOf(r.GetConfiguration().Configuration())) > 1

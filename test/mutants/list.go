@@ -484,7 +484,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "voters-heard-late", Fault: "servers hear of a change of the voters when raft next speaks to them, and promise nothing until then", Package: "cluster",
-		Edits: []Edit{{"cluster/group/servers.go", "	v.g.prop.publish() // until they have heard, servers promise workers nothing\n", ""}},
+		Edits: []Edit{{"cluster/group/servers.go", "	v.g.prop.publish() // servers grant no leases until they have applied the change\n", ""}},
 	},
 	{
 		Name: "markers-take-entries", Fault: "every read marker goes through the log", Package: "cluster", Tests: "TestMarkersTakeNoEntry",
@@ -492,7 +492,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "offered-again", Fault: "leadership is offered again to a server that has not taken notice of the first offer", Package: "cluster", Tests: "TestLeadershipIsOfferedOnceToTheSlow",
-		Edits: []Edit{{"cluster/group/transfer.go", "!w.caughtUp() || w.last < r.lastOffered(s.ID):", "!w.caughtUp():"}},
+		Edits: []Edit{{"cluster/group/transfer.go", "!w.caughtUp() || w.last < r.lastFailedTransfer(s.ID):", "!w.caughtUp():"}},
 	},
 	{
 		Name: "trapped-for-ever", Fault: "a leader whose raft refuses every write goes on", Package: "cluster/group", Tests: "TestTrappedLeaderStops",

@@ -10,7 +10,7 @@ var keys = []Mutant{
 	},
 	{
 		Name: "key-lease-alone", Fault: "a leader renews its key lease without a majority", Package: "cluster/group", Tests: "TestReadLeaseEnds",
-		Edits: []Edit{{"cluster/group/read.go", `g.Undisputed(r.ctx, r.term, "", 0) {`, "true {"}},
+		Edits: []Edit{{"cluster/group/read.go", `g.QuorumInTerm(r.ctx, r.term, "", 0) {`, "true {"}},
 	},
 	{
 		Name: "key-read-at-follower", Fault: "a node reads keys from its own state, which may be behind", Storm: "cut-pair,slow", Nemesis: "slow,isolate",

@@ -14,26 +14,25 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// methodKeys asks the leader for answers from the key space.
+// methodKeys sends keyspace queries to the leader.
 const methodKeys = "keys"
 
 const (
-	// keyQueriesMax and keyQueryBytesMax bound what goes to the leader in one call,
-	// keyAnswerBytesMax what comes back: less than a frame. At least one query is
+	// keyQueriesMax and keyQueryBytesMax bound one request to the leader,
+	// keyAnswerBytesMax its response: less than a frame. At least one query is
 	// answered, whatever its size.
 	keyQueriesMax     = 4096
 	keyQueryBytesMax  = 4 << 20
 	keyAnswerBytesMax = 8 << 20
-	// keyRetry is how soon queries are asked again where no leader answered.
+	// keyRetry is how soon queries are retried if no leader responded.
 	keyRetry = 10 * time.Millisecond
-	// KeyPatience is how long queries and writes of the key space wait for a leader. No
-	// client waits as long; what they asked for must not pile up while there is none.
+	// KeyPatience is how long queries and writes of the keyspace wait for a leader. No
+	// client waits as long; their requests must not pile up.
 	KeyPatience = 70 * time.Second
 )
 
-// keyReader brings queries of the key space to the leader: one call at a time, with
-// all that came in while the one before was under way. A second call beside it would
-// only make both smaller.
+// keyReader sends keyspace queries to the leader, one request at a time. Each request
+// carries the queries that arrived during the previous request.
 type keyReader struct {
 	s       *Service
 	mu      sync.Mutex
@@ -47,11 +46,10 @@ type keyQuery struct {
 	since time.Duration
 }
 
-// QueryKeys calls done once, with what the query answers from a state that holds all
-// that was acknowledged to anyone before this call, and also the writes of its keys that
-// this node or the leader has. It never blocks. While there is
-// no leader the query waits. Errors: SHUTTING_DOWN, at Close, and UNAVAILABLE after
-// KeyPatience.
+// QueryKeys calls done once with the query's answer. The answer reflects all writes
+// acknowledged before the call, and the pending writes of its keys on this node or the
+// leader. It never blocks. While there is no leader the query waits. Errors: SHUTTING_DOWN,
+// and UNAVAILABLE after KeyPatience.
 func (s *Service) QueryKeys(q *wire.KeyQuery, done func(*wire.KeyAnswer, error)) {
 	now := s.cfg.Clock.Now()
 	s.keyWrites.after([]*wire.KeyQuery{q}, func() { s.keys.add(keyQuery{q, done, now}) })
@@ -68,7 +66,7 @@ func (r *keyReader) add(q keyQuery) {
 	}
 }
 
-// run asks until nothing is pending.
+// run sends batches until no query is pending.
 func (r *keyReader) run() {
 	for {
 		batch := r.next()
@@ -88,7 +86,7 @@ func (r *keyReader) run() {
 		if len(answers) > 0 {
 			continue
 		}
-		r.giveUp(r.s.cfg.Clock.Now() - KeyPatience)
+		r.expire(r.s.cfg.Clock.Now() - KeyPatience)
 		if env.Sleep(r.s.group.Context(), r.s.cfg.Clock, keyRetry) != nil {
 			r.fail()
 			return
@@ -96,8 +94,9 @@ func (r *keyReader) run() {
 	}
 }
 
-// giveUp ends the queries that came before a time. They are in the order in which they came.
-func (r *keyReader) giveUp(before time.Duration) {
+// expire fails the queries that arrived before the given time. The pending queries are in
+// order of arrival.
+func (r *keyReader) expire(before time.Duration) {
 	r.mu.Lock()
 	n := 0
 	for n < len(r.pending) && r.pending[n].since < before {
@@ -136,8 +135,7 @@ func (r *keyReader) fail() {
 	}
 }
 
-// ask returns answers to the first queries of the batch, none if no leader could be
-// asked.
+// ask returns the answers to the first queries of the batch, or none if no leader responded.
 func (r *keyReader) ask(batch []keyQuery) []*wire.KeyAnswer {
 	s := r.s
 	queries := make([]*wire.KeyQuery, len(batch))
@@ -200,8 +198,9 @@ func (s *Service) AnswerKeys(ctx context.Context, queries []*wire.KeyQuery, aske
 	return answers
 }
 
-// ReadKeys runs fn at once, on a state that has all that was acknowledged before the call, and
-// with the log time for its reads. If it cannot, it does nothing: then ask QueryKeys.
+// ReadKeys runs fn at once on a state with all writes acknowledged before the call, and
+// passes it the log time. Unless this node leads and holds the read lease it does nothing;
+// use QueryKeys then.
 func (s *Service) ReadKeys(fn func(s *store.Store, clockUS uint64)) {
 	r := s.group.Current()
 	if r == nil || !s.group.Leased(r) {

@@ -16,25 +16,26 @@ import (
 // no leader writes do not end, and reads give up after KeyPatience.
 const writePatience = 10 * time.Second
 
-// keyWrites are the writes of the key space that this node has and that are not answered yet.
+// keyWrites are the writes of the keyspace that this node has and that are not answered yet.
 // Reads of their keys wait for them. They need not, but Redis executes a write when it comes, and
 // web frameworks rely on it: they send a redirect while the session is on its way to the store,
 // and the next page reads the session.
 type keyWrites struct {
 	clock env.Clock
-	count atomic.Int64 // writes under way
+	count atomic.Int64 // writes in progress
 	mu    sync.Mutex
 	last  map[uint64]*keyWrite // by the hash of each of its keys
 }
 
-// keyWrite is what was proposed at one time. What came before to its keys takes effect before it.
+// keyWrite is one proposal with keyspace writes. Earlier writes of its keys take effect
+// before it.
 type keyWrite struct {
 	waiting []func()
 	late    env.Timer // ends their waiting after writePatience
 }
 
-// follow notes the writes among cmds until the result, which is to be called in place of done, is
-// called.
+// follow records the writes among cmds as pending until the returned callback, which
+// replaces done, is called.
 func (k *keyWrites) follow(cmds []*wire.Command, done func([]*wire.Result, error)) func([]*wire.Result, error) {
 	var keys []uint64
 	for _, cmd := range cmds {
@@ -89,7 +90,7 @@ func (k *keyWrites) release(w *keyWrite) {
 	}
 }
 
-// has reports whether a write of the key is under way.
+// has reports whether a write of the key is in progress.
 func (k *keyWrites) has(key []byte) bool {
 	if k.count.Load() == 0 {
 		return false
@@ -99,7 +100,7 @@ func (k *keyWrites) has(key []byte) bool {
 	return k.last[xxhash.Sum64(key)] != nil
 }
 
-// after calls f once the writes of the queries' keys that are under way now are answered, or
+// after calls f once the writes of the queries' keys that are in progress now are answered, or
 // after writePatience. f must not block.
 func (k *keyWrites) after(queries []*wire.KeyQuery, f func()) {
 	if k.count.Load() == 0 {
