@@ -9,7 +9,7 @@ import (
 // markers confirms queries that are not answered under a lease. A marker is a
 // command that names the incarnation on which a query ran. It is refused once
 // that incarnation is over, in the log or in an up-to-date leader's state
-// (cluster/confirm.go). At most one marker is in flight; the next one covers
+// (cluster/marker.go). At most one marker is in flight; the next one covers
 // all queries that arrived meanwhile.
 type markers struct {
 	w        *Worker

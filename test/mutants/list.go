@@ -464,7 +464,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "confirms-behind-commit", Fault: "a leader confirms reads by a state that lacks what is committed", Package: "cluster", Tests: "TestLaggingStateConfirmsNothing",
-		Edits: []Edit{{"cluster/confirm.go", "if s.Index() >= committed {", "if committed > 0 {"}},
+		Edits: []Edit{{"cluster/marker.go", "if s.Index() >= committed {", "if committed > 0 {"}},
 	},
 	{
 		Name: "barriers-wait", Fault: "a barrier at a follower is heard of there when raft next speaks to it", Package: "cluster", Tests: "TestAwaitedCommands",
@@ -488,7 +488,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "markers-take-entries", Fault: "every read marker goes through the log", Package: "cluster", Tests: "TestMarkersTakeNoEntry",
-		Edits: []Edit{{"cluster/confirm.go", "if len(cmds) == 1 && cmds[0].GetReadMarker() != nil", "if len(cmds) == 0 && cmds[0].GetReadMarker() != nil"}},
+		Edits: []Edit{{"cluster/marker.go", "if len(cmds) == 1 && cmds[0].GetReadMarker() != nil", "if len(cmds) == 0 && cmds[0].GetReadMarker() != nil"}},
 	},
 	{
 		Name: "offered-again", Fault: "leadership is offered again to a server that has not taken notice of the first offer", Package: "cluster", Tests: "TestLeadershipIsOfferedOnceToTheSlow",
