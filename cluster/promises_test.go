@@ -20,6 +20,7 @@ func promisesOn(t *testing.T, stable raft.StableStore, clock env.Clock, hadState
 	t.Helper()
 	c := &Cluster{hadState: hadState, ctx: t.Context(), fsm: fsm.New(nil), log: &raftlog.Log{}}
 	c.group = group.New(group.Config{Clock: clock}, machine{c.fsm})
+	t.Cleanup(func() { must(t, c.Close()) })
 	c.cfg.Clock = clock
 	if err := c.openPromises(stable); err != nil {
 		t.Fatal(err)

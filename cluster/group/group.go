@@ -293,6 +293,11 @@ func (g *Group) Close() error {
 
 func (g *Group) close() error {
 	g.prop.stop()
+	if g.raft == nil { // never opened
+		g.cancel()
+		g.jobs.Wait()
+		return nil
+	}
 	done := make(chan error, 1)
 	go func() { done <- g.closeAll() }()
 	late := make(chan struct{})
