@@ -55,7 +55,7 @@ export class BatonError extends Error {
   }
 }
 
-// Returns a copy of a payload's bytes. Tags also recognize the buffers of other frames and workers.
+// Copies a payload. Tags also match buffers of other realms.
 function bytesOf(p = '') {
   if (typeof p === 'string') return utf8.encode(p)
   if (ArrayBuffer.isView(p)) return new Uint8Array(p.buffer, p.byteOffset, p.byteLength).slice()
@@ -245,7 +245,7 @@ class Route {
 // So many calls are on their way at most: half of the replies that a node keeps.
 const inFlight = 32
 const frameMax = (1 << 20) - 512
-// Calls, detach and close give up after so many ms: longer than it takes to notice a lost network.
+// The default timeout in ms, above the time to notice a lost network.
 const defaultTimeout = 15000
 // A node has so many ms to answer the first frame, and up to four times as many when it is
 // asked again: the network may be slow.
@@ -269,7 +269,7 @@ const endsSession = code => code > 0 && code < 8 || code === 342
 const denied = [84, 111, 112, 113, 115, 149, 340, 341]
 // Refusals of a first attachment: final ones, and those that another node may not share.
 const hopeless = [9, 60, 61, 64, ...denied], misfit = [145, 147]
-// For so many ms a refusal of new credentials is final.
+// For so many ms a second refusal is final.
 const renewalTime = 30000
 const permissions = [, 'listen', 'call', 'close', 'internal']
 // Refusals of a call that pass: perhaps, at another node, and with time.
@@ -292,7 +292,7 @@ class Session {
   #epoch = 0; #attached = false; #frozenAt = 0; #goneAt = 0; #hunting = false; #again; #leaving = 0; #error
   #pace = quietTime; #looked = now(); #woke = -quietTime; #checking = false; #quiet = 0
   #seq = 0; #lastWrite = 0; #calls = new Map(); #queue = []; #retry
-  // The promises of calls without an outcome, and the error of calls that come after detach or close
+  // Pending calls, and the error of calls after detach or close
   #pending = new Set(); #left
   #pushes = []; #pushNext = 0; #received = 0; #delivered = 0; #reading = 0; #acking; #news; #wake
   #ready; #failed; #over; #ended
@@ -343,14 +343,14 @@ class Session {
     })
   }
 
-  // Derives the session's id from the nonce, unless one is given, and fetches the credentials.
+  // Generates a missing id, and fetches the credentials.
   async #prepare() {
     // Only pages of secure origins have SHA-256.
     this.#id ??= [...(crypto.subtle ? await sha256('baton id', this.#nonce) : random(16)).slice(0, 16)].map(b => b.toString(16).padStart(2, 0)).join('')
     if (typeof this.#opt.credentials === 'function') this.#credentials = bytesOf(await this.#opt.credentials(this.#id))
   }
 
-  // Fetches new credentials after a refusal, once. Otherwise the session ends with the refusal.
+  // Fetches new credentials after a refusal, once.
   async #renew(error) {
     if (typeof this.#opt.credentials !== 'function' || now() - this.#renewed < renewalTime) return this.#end(error)
     await this.#prepare().catch(cause => this.#end(Object.assign(error, { cause })))
@@ -544,7 +544,7 @@ class Session {
     if (r === this.#trying) {
       if (kind === REDIRECT) r.done({ to: this.#learn(f[1], f[2]) })
       if (kind === STANDING) {
-        // The node speaks when it, or another, becomes the owner. One that seems to live is asked.
+        // The node reports a new owner. A live owner is tried directly.
         const to = this.#learn(f[1], f[2]), lives = to?.url === r.url ? f[2] <= this.#epoch : to && !this.#suspected(to)
         sleep(lives ? 0 : suspectTime, true).then(() => r.done({ to }))
       }
@@ -701,7 +701,7 @@ class Session {
         await this.#renew(got.error)
         continue
       }
-      crowded ||= got.code === 67 // too_many: no place to stand by
+      crowded ||= got.code === 67 // too_many
       if (got.silent || got.code === 163) this.#suspect(url, got.silent)
       if (got.to && hops++ < 4) {
         to = got.to

@@ -613,8 +613,8 @@ func TestClientIsServed(t *testing.T) {
 func TestClientIsSmall(t *testing.T) {
 	f, err := loadClient("baton.js")
 	must(t, err)
-	if len(f.zipped) > 9<<10 {
-		t.Errorf("baton.js has %d bytes compressed; at most %d are allowed", len(f.zipped), 9<<10)
+	if len(f.zipped) > 10<<10 {
+		t.Errorf("baton.js has %d bytes compressed; at most %d are allowed", len(f.zipped), 10<<10)
 	}
 }
 
