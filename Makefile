@@ -10,6 +10,7 @@ JEPSEN   ?=
 MODULES  := . test/jepsen-lite tools
 PROTOS   := wire/code.proto wire/log.proto wire/client.proto wire/peer.proto
 VERSION  ?= dev
+LINT     ?= lint
 
 .PHONY: help
 help: ## show this list
@@ -54,7 +55,7 @@ race: ## the tests of concurrent packages under the race detector
 	$(GOTEST) -short -race $(CONCURRENT)
 
 .PHONY: check
-check: build fmt-check vet lint generate-check test check-web race ## what CI runs: also short searches, simulations and fault tests with fixed seeds
+check: build fmt-check vet $(LINT) generate-check test check-web race ## what CI runs: also short searches, simulations and fault tests with fixed seeds
 	$(MAKE) explore
 	$(MAKE) sim GRADE=light SEEDS=1,2 HOURS=0.5
 	$(MAKE) sim GRADE=whole SEEDS=1,2 HOURS=0.05

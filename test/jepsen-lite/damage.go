@@ -168,14 +168,14 @@ func flip(path string, from, to int64, rng *rand.Rand) (string, bool, error) {
 }
 
 // cut leaves at least a byte: an empty file is what a crash leaves of a new
-// one. The metadata file may end in unused pages.
+// one. The bbolt files of metadata and vote may end in unused pages, whose loss is harmless.
 func cut(path string, rng *rand.Rand) (string, bool, error) {
 	size := fileSize(path)
 	if size < 2 {
 		return "", false, fmt.Errorf("%s is not there", path)
 	}
 	to := 1 + rng.Int64N(size-1)
-	return fmt.Sprintf("%s of %d bytes is cut to %d", filepath.Base(path), size, to), filepath.Base(path) != walMeta, os.Truncate(path, to)
+	return fmt.Sprintf("%s of %d bytes is cut to %d", filepath.Base(path), size, to), filepath.Ext(path) != ".db", os.Truncate(path, to)
 }
 
 // Refuses starts node i and waits until it ends, as it must if sure, or serves. To
