@@ -61,6 +61,12 @@ func TestResultsBringLogTime(t *testing.T) {
 	follower.logTime.mu.Unlock()
 	_, err := follower.forwardBatch(testCtx(t), leader.cfg.Advertise, &batch{units: []*unit{{g: &proposal{cmds: []*wire.Command{toyCommand("")}}, to: 1}}})
 	must(t, err)
+	follower.logTime.mu.Lock()
+	term := follower.logTime.term // the estimate alone would not show it: logTimeAhead caps its error
+	follower.logTime.mu.Unlock()
+	if term == 0 {
+		t.Error("the follower has not taken the log time of the response")
+	}
 	if estimate, exact := follower.LogTimeUS(), leader.LogTimeUS(); estimate > exact {
 		t.Errorf("the follower is %d µs ahead of the leader", estimate-exact)
 	}
