@@ -19,24 +19,27 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// Access lists the clients of the whole cluster and takes their access back. [Node.Access] returns
-// it; [admin.Client] has the same methods for programs that run no node. It is safe for concurrent
-// use. All methods fail with UNAVAILABLE if the node cannot reach a quorum.
+// Access lists the clients of the whole cluster, disconnects them and revokes
+// their credentials. [Node.Access] returns it; [admin.Client] has the same
+// methods for programs that run no node. It is safe for concurrent use. All
+// methods fail with UNAVAILABLE if the node cannot reach a quorum.
 type Access struct {
-	node    string // this node's name
-	worker  *worker.Worker
-	view    func(func(*store.Store))
-	propose func(context.Context, ...*wire.Command) ([]*wire.Result, error)
-	catchUp func(context.Context) error
-	note    func(context.Context, *wire.NoteAct) error
-	// broadcast runs serve on all workers that are not fenced, and names those that fail.
+	node      string // this node's name
+	worker    *worker.Worker
+	view      func(func(*store.Store))
+	propose   func(context.Context, ...*wire.Command) ([]*wire.Result, error)
+	catchUp   func(context.Context) error
+	recordAct func(context.Context, *wire.NoteAct) error
+	// broadcast runs Access.serve on all workers that are not fenced. It returns
+	// their responses, and the names of the workers that failed.
 	broadcast func(context.Context, clientsRequest) (map[string]clientsResponse, []string)
 	wall      func() time.Time
 	log       *slog.Logger
 }
 
-// clientsRequest asks a worker for the clients that it serves. With Enforce the worker instead
-// catches up with the log, and then ends the streams of revoked clients and of ClientFilter.Client.
+// clientsRequest requests the list of clients that a worker serves. With
+// Enforce the worker instead catches up with the log, and then ends the streams
+// of revoked clients and of ClientFilter.Client.
 type clientsRequest struct {
 	admin.ClientFilter
 	Enforce bool
@@ -49,7 +52,7 @@ type clientsResponse struct {
 
 // Clients lists the attached clients and listeners that f selects.
 func (a *Access) Clients(ctx context.Context, f admin.ClientFilter) (admin.ClientList, error) {
-	all, err := a.gather(ctx, clientsRequest{ClientFilter: f})
+	all, err := a.gatherClients(ctx, clientsRequest{ClientFilter: f})
 	return all.ClientList, err
 }
 
@@ -57,15 +60,16 @@ func (a *Access) Clients(ctx context.Context, f admin.ClientFilter) (admin.Clien
 // from then on the cluster refuses credentials that were issued earlier, with REVOKED. When it
 // returns without unreachable nodes, none of these clients is served any more.
 //
-// Errors: BAD_REQUEST; NOT_ATTACHED if there is no such client; those of a missing session, unless
-// an identity is given; TOO_MANY if the cluster has 262,144 revocations.
+// Errors: BAD_REQUEST; NOT_ATTACHED if there is no such client; the errors for
+// a missing session, unless an identity is given; TOO_MANY if the cluster has
+// 262,144 revocations.
 func (a *Access) Disconnect(ctx context.Context, req admin.DisconnectRequest) (admin.Disconnected, error) {
 	if err := checkDisconnect(req); err != nil {
 		return admin.Disconnected{}, err
 	}
 	req.By = cmp.Or(req.By, "operator")
 	if req.Session != "" {
-		err := a.note(ctx, &wire.NoteAct{Session: req.Session, Act: "disconnect", Detail: cmp.Or(req.Client, req.Identity), By: req.By})
+		err := a.recordAct(ctx, &wire.NoteAct{Session: req.Session, Act: "disconnect", Detail: cmp.Or(req.Client, req.Identity), By: req.By})
 		if err != nil && (req.Identity == "" || !wire.CodeOf(err).EndsSession()) {
 			return admin.Disconnected{}, err
 		}
@@ -74,13 +78,14 @@ func (a *Access) Disconnect(ctx context.Context, req admin.DisconnectRequest) (a
 	if err != nil {
 		return admin.Disconnected{}, err
 	}
-	before, err := a.gather(ctx, clientsRequest{ClientFilter: f})
+	before, err := a.gatherClients(ctx, clientsRequest{ClientFilter: f})
 	if err != nil {
 		return admin.Disconnected{}, err
 	}
 	out := admin.Disconnected{Clients: before.Total, Revoked: f.Client == ""}
 	if out.Revoked {
-		// The clock of an issuer may be ahead of this node's.
+		// Also cover the credentials in use: their issuer's clock may be ahead of
+		// this node's.
 		revoke := &wire.Revoke{Session: f.Session, Identity: f.Identity, IssuedUs: max(a.wall().UnixMicro(), before.NewestUS), LifeUs: uint64(req.LifeUS), By: req.By}
 		if _, err := a.apply(ctx, &wire.Command{Kind: &wire.Command_Revoke{Revoke: revoke}}); err != nil {
 			return admin.Disconnected{}, err
@@ -103,8 +108,9 @@ func checkDisconnect(req admin.DisconnectRequest) error {
 	return nil
 }
 
-// resolveClient replaces the client in f by its identity: a revocation applies to credentials,
-// and not to one instance. An anonymous client stays in f.
+// resolveClient replaces the client id in f by that client's identity, because
+// a revocation applies to a user's credentials and not to one client instance.
+// The id of an anonymous client stays in f.
 func (a *Access) resolveClient(ctx context.Context, f admin.ClientFilter) (admin.ClientFilter, error) {
 	if f.Client == "" {
 		return f, nil
@@ -126,10 +132,12 @@ func (a *Access) resolveClient(ctx context.Context, f admin.ClientFilter) (admin
 	return f, nil
 }
 
-// ReplaceSecret gives a session a new secret, and returns it. All its clients end with BAD_SECRET,
-// and all tickets and narrowed secrets become useless. It lifts a revocation of all the session's
-// clients. Errors: BAD_SECRET if req.Secret is neither empty nor 32 bytes long, those of a missing
-// session, and CHANGE_MISMATCH if another replacement came first.
+// ReplaceSecret gives a session a new secret, and returns it. All the session's
+// clients are disconnected with BAD_SECRET, and all tickets and narrowed
+// secrets become invalid. It lifts a revocation of all the session's clients.
+// Errors: BAD_SECRET if req.Secret is neither empty nor 32 bytes long, the
+// errors for a missing session, and CHANGE_MISMATCH if another replacement came
+// first.
 func (a *Access) ReplaceSecret(ctx context.Context, req admin.ReplaceSecretRequest) (admin.ReplacedSecret, error) {
 	if len(req.Secret) == 0 {
 		req.Secret = make([]byte, wire.SecretBytes)
@@ -138,7 +146,7 @@ func (a *Access) ReplaceSecret(ctx context.Context, req admin.ReplaceSecretReque
 	if len(req.Secret) != wire.SecretBytes {
 		return admin.ReplacedSecret{}, wire.Errorf(wire.Code_BAD_SECRET, "a session's secret has %d bytes, this one %d", wire.SecretBytes, len(req.Secret))
 	}
-	if err := a.note(ctx, &wire.NoteAct{Session: req.Session, Act: "replace secret", By: req.By}); err != nil {
+	if err := a.recordAct(ctx, &wire.NoteAct{Session: req.Session, Act: "replace secret", By: req.By}); err != nil {
 		return admin.ReplacedSecret{}, err
 	}
 	res, err := a.apply(ctx, &wire.Command{Kind: &wire.Command_Locate{Locate: &wire.Locate{Session: req.Session}}})
@@ -154,8 +162,8 @@ func (a *Access) ReplaceSecret(ctx context.Context, req admin.ReplaceSecretReque
 	return admin.ReplacedSecret{Secret: req.Secret, Unreachable: a.enforce(ctx, admin.ClientFilter{Session: req.Session})}, nil
 }
 
-// Revocations returns up to 1,000 revocations that follow after, ordered by session and identity.
-// The zero value of after comes before all.
+// Revocations returns a page of up to 1,000 revocations, ordered by session and
+// identity, starting after the given key. The zero key selects the first page.
 func (a *Access) Revocations(ctx context.Context, after admin.RevocationKey) ([]admin.Revocation, error) {
 	if err := a.catchUp(ctx); err != nil {
 		return nil, err
@@ -202,13 +210,14 @@ func (a *Access) apply(ctx context.Context, cmd *wire.Command) (*wire.Result, er
 	}
 }
 
-// enforce waits until all workers have acted on the log, and names those that have not.
+// enforce makes all workers disconnect the revoked clients that f selects. It
+// returns the names of the workers that could not be reached.
 func (a *Access) enforce(ctx context.Context, f admin.ClientFilter) []string {
-	all, _ := a.gather(ctx, clientsRequest{ClientFilter: f, Enforce: true}) // f was checked
+	all, _ := a.gatherClients(ctx, clientsRequest{ClientFilter: f, Enforce: true}) // f is known to be valid
 	return all.Unreachable
 }
 
-func (a *Access) gather(ctx context.Context, req clientsRequest) (all clientsResponse, err error) {
+func (a *Access) gatherClients(ctx context.Context, req clientsRequest) (all clientsResponse, err error) {
 	if _, err := hex.DecodeString(req.Client); err != nil {
 		return all, wire.Errorf(wire.Code_BAD_REQUEST, "invalid client id %q: `baton clients list` lists them", req.Client)
 	}
@@ -259,7 +268,8 @@ func firstClients(list []admin.ClientInfo, limit int) []admin.ClientInfo {
 	return list[:min(len(list), limit, admin.ClientsListMax)]
 }
 
-// Access returns the means to list clients and to take their access back.
+// Access returns the API that lists and disconnects clients and revokes their
+// credentials.
 func (n *Node) Access() *Access { return n.access }
 
 // callClients carries a clientsRequest to another node.
@@ -267,7 +277,7 @@ const callClients peer.JSONMethod[clientsRequest, clientsResponse] = "node.clien
 
 func newAccess(node string, c *cluster.Cluster, w *worker.Worker, nodes *roster.Roster, catchUp func(context.Context) error, wall func() time.Time, log *slog.Logger) *Access {
 	a := &Access{node: node, worker: w, view: c.FSM().View, propose: c.ProposeWait, catchUp: catchUp, wall: wall, log: log}
-	a.note = func(ctx context.Context, act *wire.NoteAct) error { return operator.RecordAct(ctx, c, act) }
+	a.recordAct = func(ctx context.Context, act *wire.NoteAct) error { return operator.RecordAct(ctx, c, act) }
 	a.broadcast = func(ctx context.Context, req clientsRequest) (map[string]clientsResponse, []string) {
 		return roster.Gather(ctx, nodes, nodes.Unfenced(), callClients, req, a.serve)
 	}

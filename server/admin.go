@@ -11,8 +11,8 @@ import (
 	"github.com/baton-cluster/baton/rpcnet"
 )
 
-// Migrate moves a session from a program that runs a node; target is a node's
-// name or id, or empty to let the cluster choose.
+// Migrate moves a session to another node. target is that node's name or id, or
+// empty to let the cluster choose.
 func (n *Node) Migrate(ctx context.Context, session, target string) (admin.MigrationInfo, error) {
 	info, err := n.operator.Migrate(ctx, admin.MigrateRequest{Session: session, To: target, By: "node " + n.cfg.Name})
 	return info, admin.NoLeader(err)
@@ -47,7 +47,7 @@ func (n *Node) checkReady() error {
 	if n.serves.Load() {
 		return nil
 	}
-	return wire.Errorf(wire.Code_NOT_LEADER, "%s has no cluster yet: %s", n.cfg.Name, awaitedReason(n.cluster))
+	return wire.Errorf(wire.Code_NOT_LEADER, "%s has no cluster yet: %s", n.cfg.Name, notReadyReason(n.cluster))
 }
 
 // localStatus implements operator.Local.Status.
@@ -59,7 +59,7 @@ func (n *Node) localStatus() operator.LocalStatus {
 		c := n.server.Stats()
 		l.Conns = admin.ConnCounts{
 			Open: n.server.Conns(), Full: c.Full, Resumed: c.Resumed, ZeroRTT: c.ZeroRTT, Refused: c.Refused, Overflown: c.Overflown,
-			WaitingMost: c.WaitingMost, WaitingMax: c.WaitingMax, SpreadUS: n.spread().Listeners.Microseconds(), Standbys: n.worker.Standbys(),
+			WaitingMost: c.WaitingMost, WaitingMax: c.WaitingMax, SpreadUS: n.reconnectSpread().Listeners.Microseconds(), Standbys: n.worker.Standbys(),
 		}
 	}
 	return l

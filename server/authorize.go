@@ -23,14 +23,15 @@ import (
 const (
 	// authorizeTime bounds a call of Config.Authorize.
 	authorizeTime = 5 * time.Second
-	// moveAuthorizeTime bounds it for a client that follows a move, which waits for the client.
+	// moveAuthorizeTime bounds Config.Authorize for a client whose session is
+	// moving. It is short because the move waits for the client.
 	moveAuthorizeTime = 250 * time.Millisecond
 )
 
 // AuthRequest describes a client that wants to open a session or to attach to one; see
 // Config.Authorize.
 type AuthRequest struct {
-	// Credentials are the client's own (baton.ClientConfig.Credentials), up to 8 KiB.
+	// Credentials are the bytes from baton.ClientConfig.Credentials, up to 8 KiB.
 	Credentials []byte
 	// Remote is the client's address, and Transport its protocol: baton/1 (QUIC),
 	// webtransport or websocket.
@@ -40,42 +41,49 @@ type AuthRequest struct {
 	// Resume is false if the client opens the session. Otherwise it claims to have a secret of
 	// the session, which is checked later.
 	Resume bool
-	// Permission is what the client requests: PermitListen for a listener, PermitClose for a
-	// client that opens the session, and otherwise the permission of its secret.
+	// Permission is the permission that the client requests: PermitListen for a
+	// listener, PermitClose for a client that opens the session, and otherwise
+	// the permission of its secret.
 	Permission baton.Permission
-	// Previous is set if the client was admitted before, and returns by itself after a move, a
-	// crash or a lost connection. It is the result of its last authorization. The client sends
-	// the same credentials again; if they are refused, it fetches new ones once.
+	// Previous is the result of the client's last authorization. It is set if the
+	// client reconnects automatically after a move, a crash or a lost connection.
+	// The client sends the same credentials again; if they are refused, it
+	// fetches new credentials once.
 	Previous *Identity
 	// TTL and Shared are the options of a session to be opened. A TTL of 0 is the default.
 	TTL    time.Duration
 	Shared bool
-	// GeneratedID reports that the client library chose the id of a session to be opened. Such
-	// an id cannot be one that another user or the back end relies on.
+	// GeneratedID reports that the client library chose the id of a session to be
+	// opened. Such an id cannot collide with an id that another user or the back
+	// end relies on.
 	GeneratedID bool
-	// Now is the time by the clocks of most nodes, for credentials that expire.
+	// Now is the current time according to most nodes' clocks. Use it to check
+	// expiry.
 	Now time.Time
 }
 
-// Identity is what Config.Authorize knows of a client. Handlers get its Name: see [Tx.Identity].
+// Identity describes an authorized client. Config.Authorize returns it, and
+// handlers get its Name: see [Tx.Identity].
 type Identity struct {
 	// Name is, for example, a user's id: up to 256 bytes of UTF-8. Empty: the client is anonymous.
 	// A session that was opened with a name, and is not shared, can be resumed only with that name.
 	Name string
-	// Permission is the most that the client may do. The default, 0, is the permission of its
-	// secret, except that a session opened with a name can be closed only with that name.
+	// Permission is the client's highest permission. The default, 0, is the
+	// permission of its secret, except that a session opened with a name can be
+	// closed only with that name.
 	Permission baton.Permission
-	// IssuedAt is when the credentials were issued, for example at a login. After a revocation
-	// ([Access.Disconnect]) only later credentials are accepted. Zero: it is not known, and the
-	// user is refused until the revocation is lifted.
+	// IssuedAt is when the credentials were issued, for example at a login. After
+	// a revocation ([Access.Disconnect]) only credentials issued later are
+	// accepted. If IssuedAt is zero, a revoked user is refused until the
+	// revocation is lifted.
 	IssuedAt time.Time
 	// Expires is when the client must present credentials again. Zero: never. The node ends the
 	// client's connection then, and the client attaches again without losing a call.
 	Expires time.Time
 }
 
-// Identity returns who opened a session, for hooks like [Mux.OnResume] and [Mux.OnEnd], which
-// run without a client.
+// Identity returns the identity of the client that opened a session, for hooks
+// like [Mux.OnResume] and [Mux.OnEnd], which run without a client.
 func (n *Node) Identity(session string) Identity { return Identity{Name: n.worker.Identity(session)} }
 
 func validIdentity(name string) bool {
@@ -86,7 +94,8 @@ func identityOf(g *wire.Grant) *Identity {
 	return &Identity{Name: g.GetIdentity(), Permission: baton.Permission(g.GetAllowed()), IssuedAt: timeOf(g.GetIssuedUs()), Expires: timeOf(g.GetExpiresUs())}
 }
 
-// timeOf and unixMicro convert between times and Unix microseconds. The zero values correspond.
+// timeOf converts Unix microseconds to a time, and 0 to the zero time.
+// unixMicro is its inverse.
 func timeOf(us int64) time.Time {
 	if us == 0 {
 		return time.Time{}
@@ -104,7 +113,8 @@ func unixMicro(t time.Time) int64 {
 // Anyone is a Config.Authorize that lets every client open sessions.
 func Anyone(context.Context, AuthRequest) (Identity, error) { return Identity{}, nil }
 
-// noAuthorize is the Config.Authorize of a node without one.
+// noAuthorize is the default Config.Authorize: clients may resume sessions, but
+// not open them.
 func noAuthorize(_ context.Context, r AuthRequest) (Identity, error) {
 	if r.Resume {
 		return Identity{}, nil
@@ -112,7 +122,8 @@ func noAuthorize(_ context.Context, r AuthRequest) (Identity, error) {
 	return Identity{}, wire.Errorf(wire.Code_NOT_AUTHORISED, "an open token is needed to open a session here: the back end gets one for you with `baton open-token` or the admin API")
 }
 
-// authorizer turns the first frame of a client's stream into a grant.
+// authorizer checks the credentials in the first frame of a client's stream,
+// and produces a grant: the client's identity, permission and expiry.
 type authorizer struct {
 	authorize func(context.Context, AuthRequest) (Identity, error)
 	identity  *pki.Identity
@@ -121,7 +132,7 @@ type authorizer struct {
 	clock     env.Clock
 	wall      func() time.Time
 	log       *slog.Logger
-	opens     opens
+	opens     openCounter
 }
 
 // admit authorizes the client whose stream begins with first. If ok is false, it has ended the stream.
@@ -136,13 +147,13 @@ func (a *authorizer) admit(st *rpcnet.Stream, first *wire.ClientFrame) (who work
 		r.Credentials, r.Session, r.Permission = open.GetCredentials(), open.GetSession(), baton.PermitClose
 		r.Shared, r.GeneratedID = open.GetShared(), r.Session == wire.GeneratedID(open.GetNonce())
 		r.TTL = time.Duration(min(open.GetTtlUs(), uint64(wire.TTLMax/time.Microsecond))) * time.Microsecond
-		open.Credentials = nil // the frame is kept for as long as the stream
+		open.Credentials = nil // the frame stays in memory as long as the stream
 		who, err = a.admitNew(st.Context(), r)
 	case attach != nil:
 		r.Credentials, r.Session, r.Resume = attach.GetCredentials(), attach.GetSession(), true
 		who, err = a.admitAttach(st.Context(), r, attach)
 		attach.Credentials, attach.Pass = nil, nil
-	default: // a byte stream has the token of an attachment
+	default: // a byte stream is authorized by its attachment's token
 		return who, true
 	}
 	if err != nil {
@@ -151,7 +162,7 @@ func (a *authorizer) admit(st *rpcnet.Stream, first *wire.ClientFrame) (who work
 		return who, false
 	}
 	st.SetIdentity(who.Grant.GetIdentity())
-	if !r.Resume || who.Grant.GetIdentity() != "" { // by default all may try a secret
+	if !r.Resume || who.Grant.GetIdentity() != "" { // an anonymous resume proves nothing yet: by default anyone may try a secret
 		st.Trust()
 	}
 	return who, true
@@ -170,7 +181,7 @@ func (a *authorizer) admitAttach(ctx context.Context, r AuthRequest, f *wire.Att
 		who, err = a.admitNew(ctx, r)
 		pass = who.Grant
 	case f.GetStandby():
-		who.Grant = pass // the check comes when the client is attached
+		who.Grant = pass // a standby is authorized when it becomes attached
 	default:
 		who.Grant, err = a.renew(ctx, r, pass)
 	}
@@ -181,27 +192,29 @@ func (a *authorizer) admitAttach(ctx context.Context, r AuthRequest, f *wire.Att
 	return who, err
 }
 
-// admitNew authorizes a client without a pass, within the quotas of its address and its identity.
+// admitNew authorizes a client that has no pass (the signed grant of an earlier
+// attachment), and enforces the rate quotas of its address and its identity.
 func (a *authorizer) admitNew(ctx context.Context, r AuthRequest) (who worker.Admission, err error) {
 	var ofIdentity, ofAddress *wire.Quota
 	a.view(func(st *store.Store) { ofIdentity, ofAddress = st.Quotas() })
-	if a.opens.exceeds(a.clock.Now(), "address "+string(addressOf(r.Remote)), ofAddress.GetOpens()) {
+	if a.opens.exceeds(a.clock.Now(), "address "+string(quotaAddress(r.Remote)), ofAddress.GetOpens()) {
 		return who, wire.Errorf(wire.Code_QUOTA_EXCEEDED, "too many sessions were opened or resumed from this address within a second: retry later")
 	}
-	who, err = a.check(ctx, r)
+	who, err = a.checkCredentials(ctx, r)
 	if name := who.Grant.GetIdentity(); err == nil && name != "" && a.opens.exceeds(a.clock.Now(), "identity "+name, ofIdentity.GetOpens()) {
 		err = wire.Errorf(wire.Code_QUOTA_EXCEEDED, "this user opened or resumed too many sessions within a second: retry later")
 	}
 	return who, err
 }
 
-// renew authorizes a client that returns with the grant of its last attachment. An open token
-// was the back end's decision and is not checked again: only a revocation takes it back.
+// renew authorizes a reconnecting client again, given the grant of its last
+// attachment. An open token is not checked again: it was the back end's
+// decision, and only a revocation invalidates it.
 func (a *authorizer) renew(ctx context.Context, r AuthRequest, last *wire.Grant) (*wire.Grant, error) {
 	g := proto.CloneOf(last)
 	if !last.GetByToken() {
 		r.Previous = identityOf(last)
-		who, err := a.check(ctx, r)
+		who, err := a.checkCredentials(ctx, r)
 		if err != nil {
 			return nil, err
 		}
@@ -209,14 +222,15 @@ func (a *authorizer) renew(ctx context.Context, r AuthRequest, last *wire.Grant)
 			return nil, wire.Errorf(wire.Code_NOT_AUTHORISED, "the credentials are of another user than before: resume the session as a new client")
 		}
 	}
-	g.Requested, g.Address = wire.Permission(r.Permission), addressOf(r.Remote)
+	g.Requested, g.Address = wire.Permission(r.Permission), quotaAddress(r.Remote)
 	g.FirstEpoch, g.SecretVersion = last.GetFirstEpoch(), last.GetSecretVersion()
 	return g, nil
 }
 
-// renewForMove returns the grant of a client that follows a move, nil without a pass. No outcome
-// of the authorization stops the move: a refused client gets an expired grant, and learns the
-// reason when it attaches again. If the authorization is unavailable, the last grant stands.
+// renewForMove returns the grant of a client whose session is moving here, or
+// nil if last is nil. The authorization never stops the move: a refused client
+// gets an expired grant, and receives the error when it attaches again. If the
+// authorization is unavailable, the client keeps its last grant.
 func (a *authorizer) renewForMove(ctx context.Context, r AuthRequest, last *wire.Grant) *wire.Grant {
 	if last == nil {
 		return nil
@@ -234,22 +248,23 @@ func (a *authorizer) renewForMove(ctx context.Context, r AuthRequest, last *wire
 	return last
 }
 
-// check verifies a client's credentials. All errors are *wire.Error.
-func (a *authorizer) check(ctx context.Context, r AuthRequest) (who worker.Admission, err error) {
+// checkCredentials verifies a client's credentials. All errors are *wire.Error.
+func (a *authorizer) checkCredentials(ctx context.Context, r AuthRequest) (who worker.Admission, err error) {
 	if pki.IsOpenToken(r.Credentials) {
 		who, err = a.keys.RedeemOpenToken(r.Credentials, r.Session, r.Resume)
 	} else {
 		who.Grant, err = a.callAuthorize(ctx, r)
 	}
 	if err == nil {
-		who.Grant.Address = addressOf(r.Remote)
+		who.Grant.Address = quotaAddress(r.Remote)
 	}
 	return who, err
 }
 
 var errAuthorizeFailed = wire.Errorf(wire.Code_NOT_AUTHORISED, "the authorization failed; the node's log has the reason")
 
-// callAuthorize calls Config.Authorize. Clients choose its input, so its panic is a refusal.
+// callAuthorize calls Config.Authorize. A panic only refuses the client,
+// because clients control the input.
 func (a *authorizer) callAuthorize(ctx context.Context, r AuthRequest) (_ *wire.Grant, err error) {
 	ctx, cancel := context.WithTimeout(ctx, authorizeTime)
 	defer cancel()

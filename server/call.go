@@ -12,44 +12,49 @@ import (
 )
 
 const (
-	// callPauseMin and callPauseMax bound the pauses before a call is repeated.
+	// callPauseMin and callPauseMax bound the backoff between retries of a call.
 	callPauseMin = 2 * time.Millisecond
 	callPauseMax = 100 * time.Millisecond
-	// callAttempt bounds one attempt: an owner that does not answer may be dead.
-	callAttempt = 5 * time.Second
-	// callBytesKeptMax is how large a reply may be that a session keeps for a node that does not
-	// call it any more. Such replies count towards wire.DetachedReplyBytesMax.
+	// callAttemptTimeout bounds one attempt, because an owner that does not
+	// respond may be dead.
+	callAttemptTimeout = 5 * time.Second
+	// callBytesKeptMax is the largest reply that this node leaves unacknowledged
+	// after its last call to a session. The session stores unacknowledged
+	// replies, and they count towards wire.DetachedReplyBytesMax.
 	callBytesKeptMax = 4 << 10
-	// ackTime bounds how long a node tries to acknowledge replies: longer than a failover.
+	// ackTime bounds how long a node tries to acknowledge replies. It is longer
+	// than a failover.
 	ackTime = 30 * time.Second
 )
 
-// ownCalls numbers the calls that this node makes for its application. Those to one session take
-// turns. The session runs them one after the other in any case, and each acknowledges the replies
-// to the former ones. If several were under way, the replies to later ones could take all the room
-// that an earlier one needs, for ever.
-type ownCalls struct {
+// callSequencer numbers the calls of Node.Call, and allows only one call per
+// session in flight. The session runs calls serially anyway, and each call
+// acknowledges the replies to earlier calls. With several in flight, the stored
+// replies to later calls could permanently use up the space that an earlier
+// call needs.
+type callSequencer struct {
 	mu   sync.Mutex
 	last uint64
-	open map[string]*openCalls // by session
-	acks gopool.Pool           // see acknowledge
+	open map[string]*sessionCalls // by session
+	acks gopool.Pool              // see acknowledge
 }
 
-// openCalls are the calls to one session that have not ended.
-type openCalls struct {
+// sessionCalls tracks the running and waiting calls to one session.
+type sessionCalls struct {
 	count int
-	turn  chan struct{} // full while one has its turn
+	turn  chan struct{} // a semaphore, held by the running call
 }
 
-// begin waits for a call's turn and returns its number. An error is that of ctx.
-func (c *ownCalls) begin(ctx context.Context, session string) (seq uint64, err error) {
+// begin waits until no other call to the session is in flight, and returns the
+// new call's sequence number. It fails only if ctx ends.
+func (c *callSequencer) begin(ctx context.Context, session string) (seq uint64, err error) {
 	c.mu.Lock()
 	o := c.open[session]
 	if o == nil {
 		if c.open == nil {
-			c.open = map[string]*openCalls{}
+			c.open = map[string]*sessionCalls{}
 		}
-		o = &openCalls{turn: make(chan struct{}, 1)}
+		o = &sessionCalls{turn: make(chan struct{}, 1)}
 		c.open[session] = o
 	}
 	o.count++
@@ -66,15 +71,16 @@ func (c *ownCalls) begin(ctx context.Context, session string) (seq uint64, err e
 	return c.last, nil
 }
 
-// end passes the turn on. It reports whether there is no other call.
-func (c *ownCalls) end(session string) (last bool) {
+// end lets the next call to the session begin. It reports whether no call was
+// waiting.
+func (c *callSequencer) end(session string) (last bool) {
 	c.mu.Lock()
 	<-c.open[session].turn
 	c.mu.Unlock()
 	return c.leave(session)
 }
 
-func (c *ownCalls) leave(session string) (last bool) {
+func (c *callSequencer) leave(session string) (last bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	o := c.open[session]
@@ -85,7 +91,8 @@ func (c *ownCalls) leave(session string) (last bool) {
 	return true
 }
 
-// acknowledge calls a session for nothing but to let it drop its replies to this node.
+// acknowledge sends a session an empty call in the background, so that the
+// session can drop the replies that it stores for this node.
 func (n *Node) acknowledge(session string) {
 	n.calls.acks.Go(func() {
 		ctx, cancel := context.WithTimeout(n.ctx, ackTime)
@@ -96,18 +103,19 @@ func (n *Node) acknowledge(session string) {
 	})
 }
 
-// Call runs a method of the application on a session, from any node, and returns the reply:
-// for HTTP handlers, workers and other sessions. The session needs no client, and a call does
-// not keep it from expiring. The call takes effect once, whatever is repeated, crashes or moves
-// meanwhile, and the handler's error is returned as it is to a client.
+// Call runs a method of the application on a session, from any node, and
+// returns the reply. It is meant for HTTP handlers, background jobs and other
+// sessions. The session needs no client, and a call does not keep it from
+// expiring. The call takes effect once, despite retries, crashes and moves. The
+// handler's error is returned as it would be to a client.
 //
-// Call repeats the call until the context ends, and then returns DEADLINE_EXCEEDED, or until
-// this node has stopped, and then returns SHUTTING_DOWN. The call may still take effect. Call
-// returns CLIENT_GONE if the cluster took this node for dead meanwhile: then it is not known
-// whether the call took effect.
+// Call retries until the context ends (DEADLINE_EXCEEDED) or this node stops
+// (SHUTTING_DOWN); the call may still take effect afterwards. Call returns
+// CLIENT_GONE if the cluster declared this node dead meanwhile; then it is
+// unknown whether the call took effect.
 //
-// Calls of this node to one session take turns. A handler that calls its own session waits for
-// itself, until the context ends.
+// A node's calls to one session run one at a time. A handler that calls its own
+// session deadlocks until the context ends.
 func (n *Node) Call(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
 	if method == "" || len(method) > wire.MethodBytesMax || wire.OwnMethod(method) {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a method's name has 1 to %d bytes, and is not one of Baton's own", wire.MethodBytesMax)
@@ -131,7 +139,7 @@ func (n *Node) callSession(ctx context.Context, session, method string, payload 
 	defer context.AfterFunc(n.ctx, cancel)()
 	seq, err := n.calls.begin(ctx, session)
 	if err != nil {
-		return nil, n.unanswered(session, wire.Errorf(wire.Code_RETRY, "others of this node come first"))
+		return nil, n.unfinishedCallError(session, wire.Errorf(wire.Code_RETRY, "others of this node come first"))
 	}
 	defer func() {
 		if n.calls.end(session) && len(answer) > callBytesKeptMax {
@@ -149,25 +157,27 @@ func (n *Node) callSession(ctx context.Context, session, method string, payload 
 			return nil, &wire.Error{Code: reply.GetCode(), Message: reply.GetMessage()}
 		case err == nil:
 			return reply.GetPayload(), nil
-		case !mayCallAgain(wire.CodeOf(err)):
+		case !isRetryableCall(wire.CodeOf(err)):
 			return nil, err
 		}
 		req.Again = true
 		if env.Sleep(ctx, n.cfg.Clock, pause) != nil {
-			return nil, n.unanswered(session, err)
+			return nil, n.unfinishedCallError(session, err)
 		}
 	}
 }
 
-// unanswered is the error of a call whose time is over. why is that of its last attempt.
-func (n *Node) unanswered(session string, why error) error {
+// unfinishedCallError returns the error for a call that ended without a reply,
+// because its context ended or the node stopped. why is the error of the last
+// attempt.
+func (n *Node) unfinishedCallError(session string, why error) error {
 	if n.ctx.Err() != nil {
 		return wire.Errorf(wire.Code_SHUTTING_DOWN, "this node has stopped; the call may still take effect (%v)", why)
 	}
 	return wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "session %q did not answer in time; the call may still take effect (%v)", session, why)
 }
 
-// callOnce brings the call to the session's owner.
+// callOnce looks up the session's owner and sends it the call, without retries.
 func (n *Node) callOnce(ctx context.Context, req *wire.CallReq) (*wire.Reply, error) {
 	loc, err := n.worker.Find(ctx, req.GetSession())
 	if err != nil {
@@ -176,7 +186,7 @@ func (n *Node) callOnce(ctx context.Context, req *wire.CallReq) (*wire.Reply, er
 	if at, ok := ctx.Deadline(); ok {
 		req.TimeoutUs = uint64(max(time.Until(at).Microseconds(), 1))
 	}
-	ctx, cancel := context.WithTimeout(ctx, callAttempt)
+	ctx, cancel := context.WithTimeout(ctx, callAttemptTimeout)
 	defer cancel()
 	if loc.GetOwner().GetWorker() == n.id {
 		return n.worker.Call(ctx, &wire.Owner{Worker: n.id, Incarnation: req.GetIncarnation()}, req)
@@ -185,12 +195,13 @@ func (n *Node) callOnce(ctx context.Context, req *wire.CallReq) (*wire.Reply, er
 	return reply, peer.Invoke(ctx, n.peers, loc.GetEndpoint().MgmtAddr(), callSession, req, reply)
 }
 
-// mayCallAgain reports whether a refusal is over soon.
-func mayCallAgain(code wire.Code) bool {
+// isRetryableCall reports whether a call that failed with code should be
+// retried.
+func isRetryableCall(code wire.Code) bool {
 	switch code {
 	case wire.Code_RETRY, wire.Code_UNAVAILABLE, wire.Code_OVERLOADED, wire.Code_SHUTTING_DOWN, wire.Code_DEADLINE_EXCEEDED,
 		wire.Code_NOT_LEADER, wire.Code_NO_OWNER, wire.Code_INTERNAL,
-		wire.Code_UNKNOWN_METHOD: // of a node that starts: a handler's is an outcome
+		wire.Code_UNKNOWN_METHOD: // from a node that is starting; an application's unknown method arrives in the reply
 		return true
 	}
 	return false

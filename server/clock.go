@@ -9,11 +9,12 @@ import (
 	"github.com/baton-cluster/baton/membership"
 )
 
-// clockCheckInterval is how often a node compares its clock with those of the others.
+// clockCheckInterval is how often a node compares its clock with the other
+// nodes' clocks.
 const clockCheckInterval = 10 * time.Second
 
-// wall returns the time of day by the clocks of most nodes. A node with a wrong clock must not
-// misjudge a point in time that a client has sent.
+// wall returns the wall-clock time, corrected to agree with most nodes, so that
+// a node with a wrong clock does not misjudge timestamps from clients.
 func (n *Node) wall() time.Time { return n.cfg.Clock.Wall().Add(-n.members.ClockAhead()) }
 
 // watchClock logs when this node's clock deviates from the others, and when it agrees again.

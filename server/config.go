@@ -1,6 +1,6 @@
-// Package server runs a node of a Baton cluster inside your program. A Mux has your
-// handlers. [Run] opens a node with it and serves until the process is asked to stop;
-// [Open] returns the [Node] itself:
+// Package server runs a node of a Baton cluster inside your program. A Mux
+// holds your handlers. [Run] opens a node with it and serves until the process
+// receives a signal to stop; [Open] returns the [Node] itself:
 //
 //	mux := server.NewMux()
 //	mux.Handle("add", func(tx *server.Tx, item []byte) ([]byte, error) { … })
@@ -29,110 +29,122 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Config of a Node. Name, Data, PKI, UserAddr and MgmtAddr are required, and
-// Join or, for a cluster of one, an Expect of 1.
+// Config configures a Node. Name, Data, PKI, UserAddr and MgmtAddr are
+// required. So is Join, except for a single-node cluster, which sets Expect to
+// 1.
 type Config struct {
 	// Name is the node's name, unique in the cluster; its certificate in PKI is for
 	// that name. pki.Issue lists the valid names.
 	Name string
-	// Data is the node's own directory; it is made if need be.
+	// Data is the node's data directory. It is created if it does not exist.
 	Data string
-	// PKI is the directory that `baton pki` makes.
+	// PKI is the directory of certificates and keys that `baton pki` creates.
 	PKI string
 	// UserAddr (UDP) and MgmtAddr (TCP and UDP) are host:port to listen on. Port
 	// 0 picks a free one.
 	UserAddr, MgmtAddr string
-	// HTTPAddr is host:port of the HTTP port, with health, metrics and profiles; empty:
-	// none. Its callers are not authenticated, so use a loopback address, or one that
-	// only operators reach.
+	// HTTPAddr is the host:port that serves health checks, metrics and profiles;
+	// empty disables it. Its callers are not authenticated, so use a loopback
+	// address, or an address that only operators reach.
 	HTTPAddr string
-	// RedisAddr is host:port to serve clients of the Redis protocol on; empty: none. Give
-	// it a password unless it is a loopback address. RedisTLS, where set, secures it.
-	// AdvertiseRedis is the whole address that clients reach it by; default: the host
-	// that others reach this node by, and the port.
+	// RedisAddr is the host:port that serves Redis clients; empty disables it. It
+	// needs a password unless it is a loopback address. RedisTLS, if set, enables
+	// TLS on it. AdvertiseRedis is the host:port at which clients reach it; the
+	// default is AdvertiseHost with the port of RedisAddr.
 	RedisAddr, RedisPassword, AdvertiseRedis string
 	RedisTLS                                 *tls.Config
-	// RedisLogin decides about clients of the Redis protocol that give a user name. It
-	// returns the prefix that all keys of the user must have, for example "shop:", or an
-	// error for an unknown user. RedisPassword is that of the user "default". See
-	// auth.RedisUsers. It is asked again each second about the credentials of open connections,
-	// and any error but a timeout closes them. nil: there are no other users.
+	// RedisLogin authenticates Redis clients that send a user name. It returns
+	// the prefix that all the user's keys must have, for example "shop:", or an
+	// error for an unknown user; see auth.RedisUsers. It is called again every
+	// second with the credentials of open connections, and any error except a
+	// timeout closes them. If it is nil, the only user is "default", whose
+	// password is RedisPassword.
 	RedisLogin func(ctx context.Context, user, password string) (prefix string, err error)
-	// AdvertiseHost is the host that others reach this node by. Its default is the host of
-	// MgmtAddr, or, if that stands for all addresses, the address from which this machine
-	// reaches the nodes in Join. AdvertiseUser and AdvertiseMgmt are whole host:port
-	// addresses, for nodes behind a forwarder.
+	// AdvertiseHost is the host at which clients and other nodes reach this node.
+	// The default is the host of MgmtAddr or, if that is a wildcard address, the
+	// address from which this machine reaches the nodes in Join. AdvertiseUser
+	// and AdvertiseMgmt are complete host:port addresses, for nodes behind a port
+	// forwarder.
 	AdvertiseHost, AdvertiseUser, AdvertiseMgmt string
-	// Authorize decides which clients may open sessions; [Anyone] lets all of them. nil:
-	// none may, and sessions that exist can be resumed.
+	// Authorize decides which clients may open sessions; [Anyone] allows all. If
+	// it is nil, clients can resume existing sessions, but need an open token to
+	// open a session.
 	//
-	// It is called before a session is opened and whenever a client attaches to one, at the
-	// node that the client is connected to, maybe more than once. That includes clients that
-	// return by themselves after a move or a crash (see [AuthRequest].Previous), but not
-	// clients with an open token. An error refuses the client with NOT_AUTHORISED and the
-	// error's text, or with the code of an [Error] in it. Return [baton.ErrUnavailable] while
-	// the answer cannot be determined: the client then tries again. ctx ends after a few
-	// seconds, and when the client is lost.
+	// It is called before a session is opened and whenever a client attaches to a
+	// session, at the node that the client is connected to, possibly more than
+	// once. That includes clients that reconnect automatically after a move or a
+	// crash (see [AuthRequest].Previous), but not clients with an open token. An
+	// error refuses the client with NOT_AUTHORISED and the error's text, or with
+	// the code of a wrapped [Error]. Return [baton.ErrUnavailable] for a
+	// temporary failure: the client then retries. ctx ends after a few seconds,
+	// or when the client disconnects.
 	Authorize func(ctx context.Context, r AuthRequest) (Identity, error)
 	// UserRate limits the work that each user with an identity causes at this node, in bytes a
 	// second. A call counts as its payload and 2 KiB; docs/security.md has the other amounts.
 	// Requests beyond the rate are delayed. Users with [baton.PermitInternal] are exempt.
 	// 0: [UserRateDefault]; negative: no limit.
 	UserRate int64
-	// Web, where set, lets browsers hold sessions.
+	// Web, if set, lets browsers connect to sessions.
 	Web *Web
 	// Join holds management addresses of other nodes.
 	Join []string
-	// Expect is how many empty nodes form a new cluster together; above 1 they find
-	// each other by Join. 0: this node only joins one.
+	// Expect is the number of empty nodes that form a new cluster together; if it
+	// is above 1, they find each other through Join. With 0 this node only joins
+	// an existing cluster.
 	Expect int
-	// NonVoter: this node works but does not vote.
+	// NonVoter makes this node own sessions without voting in Raft.
 	NonVoter bool
-	// TargetVoters is how many servers vote while this node leads; further ones
-	// follow, as spares. 0: three, or Expect if that is more.
+	// TargetVoters is the number of voters that this node maintains while it
+	// leads; further servers replicate the log as spares. The default is three,
+	// or Expect if that is larger.
 	TargetVoters int
 	// ReplaceDeadAfter is how long a voter must be dead before a spare gets its
 	// vote, while this node leads. 0: five minutes; negative: never.
 	ReplaceDeadAfter time.Duration
-	// ConfirmedReads has this node ask a majority of the voters to confirm every
-	// query, instead of answering under its lease. Leases rest on clocks whose rates
-	// differ by a bounded part, and on a boot-time clock that does not stop. Where a
-	// hypervisor suspends, migrates or clones machines without their noticing, set
-	// it on every node.
+	// ConfirmedReads makes this node confirm every query with a majority of the
+	// voters, instead of answering under its lease. Leases assume that clock
+	// drift is bounded and that the boot-time clock never stops. Set it on every
+	// node if a hypervisor may suspend, migrate or clone machines without their
+	// noticing.
 	ConfirmedReads bool
 	// Zone and Capacity (relative weight, 0 counts as 1) guide placement.
 	Zone     string
 	Capacity uint64
-	// Placement is how this node, while it leads, chooses targets: bounded_load
-	// (default), least_loaded or zone_spread.
+	// Placement is the policy by which this node, while it leads, chooses owners
+	// for sessions: bounded_load (default), least_loaded or zone_spread.
 	Placement string
-	// ConfirmMove, where set, is asked before a session moves off or onto this
-	// node, on any goroutine, and should answer within a second: no answer puts the
-	// move off. It is not asked in an emergency, nor after a crash.
+	// ConfirmMove, if set, is called before a session moves off or onto this
+	// node, on any goroutine. If it does not return within a second, the move is
+	// deferred. It is not called for an emergency move or after a crash.
 	ConfirmMove func(ctx context.Context, m MoveOffer) Confirmation
-	tail        *monitor.LogTail // of its log
-	// OnKill, where set, ends the process at once: an operator rehearses a failover
-	// (admin.Client.Kill). It must not return. Without it the node refuses.
+	tail        *monitor.LogTail // the latest log records
+	// OnKill, if set, must end the process at once and never return. It is called
+	// when an operator rehearses a failover (admin.Client.Kill). If it is nil,
+	// the node refuses that request.
 	OnKill func()
-	// HoldNotice, where set, gets the notice of this node's death and whom to send it to,
-	// whenever either changes. It is to be sent when the node's process has ended, and
-	// never before. Default: the process's supervisor has it; see Supervise.
+	// HoldNotice, if set, receives this node's death notice, with its recipients,
+	// whenever either changes. The notice must be sent when the node's process
+	// has ended, and never before. By default the process's supervisor holds it;
+	// see Supervise.
 	HoldNotice func(DeathNotice)
-	// Profile is local, lan (default) or wan.
+	// Profile selects the timeouts of Raft and gossip: local, lan (default) or
+	// wan.
 	Profile string
-	// Lease is how long a worker may serve reads on the word of a majority: a
-	// failover waits for it to run out. 200 ms to 5 s; 0: 1 s, and 3 s in profile
-	// wan. It holds for the whole cluster: a node that restarts with another value
-	// changes it, as admin.Client.SetLimits does.
+	// Lease is how long a worker may serve reads from memory after a majority has
+	// renewed its lease. A failover waits for the lease to expire. The range is
+	// 200 ms to 5 s; the default is 1 s, or 3 s in profile wan. It applies to the
+	// whole cluster: a node that restarts with another value changes it, as
+	// admin.Client.SetLimits does.
 	Lease time.Duration
-	// ByteBudget bounds what all sessions hold together, in bytes. Like Lease, it
-	// holds for the whole cluster.
+	// ByteBudget bounds the total size of all sessions, in bytes. Like Lease, it
+	// applies to the whole cluster.
 	ByteBudget uint64
-	// Mux holds the application; nil: KV().
+	// Mux holds the application's handlers. The default is KV().
 	Mux *Mux
-	// Version is shown in status.
+	// Version is the program's version, which `baton status` shows.
 	Version string
-	// Log is quiet unless set. While its handler hangs, records are lost, and the node goes on.
+	// Log receives the node's log; nil discards it. If its handler blocks, the
+	// node drops records instead of waiting.
 	Log *slog.Logger
 	// Network and Clock default to the operating system's.
 	Network env.Network
@@ -144,7 +156,8 @@ type Config struct {
 // nameBytesMax bounds a node's name, as pki and membership do.
 const nameBytesMax = 63
 
-// check returns a copy with defaults filled in, or all faults at once.
+// check returns a copy of c with defaults filled in, or an error that lists all
+// invalid fields.
 func (c Config) check() (Config, error) {
 	var faults []string
 	need := func(ok bool, fault string) {
@@ -209,7 +222,7 @@ func (c *Config) setDefaults() {
 	if c.AdvertiseHost == "" {
 		c.AdvertiseHost, _, _ = net.SplitHostPort(c.MgmtAddr)
 		if listensOnAll(c.MgmtAddr) {
-			c.AdvertiseHost = ownHost(c.Join)
+			c.AdvertiseHost = detectOwnHost(c.Join)
 		}
 	}
 	if c.Version == "" {
@@ -217,8 +230,9 @@ func (c *Config) setDefaults() {
 	}
 }
 
-// localIP is the address to dial from: that of a node that listens on a
-// specific one, so that peers see where a connection comes from.
+// localIP returns the IP address in the listen address addr, or nil for a name
+// or a wildcard. The node dials from it, so that peers can tell which node
+// connects.
 func localIP(addr string) net.IP {
 	host, _, _ := net.SplitHostPort(addr)
 	ip := net.ParseIP(host)

@@ -16,15 +16,18 @@ const (
 	// confirmTimeout is how long the application has to confirm a move. After that the move is
 	// deferred.
 	confirmTimeout = time.Second
-	// overloadedFor is for how long a stalled target defers moves.
+	// overloadedFor is how long a move is deferred when its target's worker is
+	// stalled.
 	overloadedFor = 5 * time.Second
 )
 
-// MoveOffer is a move of a session that a node's application may object to.
+// MoveOffer describes a planned move of a session, which Config.ConfirmMove may
+// reject or defer.
 type MoveOffer struct {
 	Session  string
 	From, To string // node names
-	// Leaving: this node is the source, else the target.
+	// Leaving is true if this node is the source of the move, and false if it is
+	// the target.
 	Leaving  bool
 	Attached bool   // a client is connected
 	Reason   string // as in MigrateRequest
@@ -61,7 +64,7 @@ func (m *moveConfirmer) confirmMoves(ctx context.Context, req *wire.ConfirmReq) 
 	resp := &wire.ConfirmResp{Answers: make([]*wire.MoveAnswer, len(req.GetOffers()))}
 	var wg sync.WaitGroup
 	for i, o := range req.GetOffers() {
-		c := m.checkFit(o)
+		c := m.checkStalled(o)
 		if c.Verdict != wire.Verdict_VERDICT_ACCEPT || m.app == nil {
 			resp.Answers[i] = c.Proto()
 			continue
@@ -72,9 +75,9 @@ func (m *moveConfirmer) confirmMoves(ctx context.Context, req *wire.ConfirmReq) 
 	return resp, nil
 }
 
-// checkFit defers a move to this node while its worker is stalled, because the session would
-// only wait here.
-func (m *moveConfirmer) checkFit(o *wire.MoveOffer) Confirmation {
+// checkStalled defers a move to this node while its worker is stalled, because
+// the session could not be served here.
+func (m *moveConfirmer) checkStalled(o *wire.MoveOffer) Confirmation {
 	if o.GetTarget().GetWorker() == m.self && m.stalled() {
 		return director.Defer("the target cannot reach the log at the moment", overloadedFor)
 	}
@@ -93,7 +96,7 @@ func (m *moveConfirmer) confirmWithApp(ctx context.Context, o *wire.MoveOffer) C
 	go func() { // it runs until the application returns, however late
 		defer cancel()
 		result <- func() Confirmation {
-			defer m.pending.Delete(o.GetSession()) // before the result: the next offer may follow at once
+			defer m.pending.Delete(o.GetSession()) // before sending the result: the next offer may follow at once
 			return m.callApp(ctx, o)
 		}()
 	}()

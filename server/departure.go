@@ -18,8 +18,8 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// departure takes a node out of service: it moves the node's sessions away for a shutdown, and
-// also gives up the node's place in the cluster for a leave.
+// departure takes a node out of service. For Node.Shutdown it moves the node's
+// sessions away; for Node.Leave it also removes the node from the cluster.
 type departure struct {
 	id, name string
 	ctx      context.Context // ends when the node stops
@@ -34,8 +34,8 @@ type departure struct {
 	log      *slog.Logger
 
 	stopping atomic.Bool // Shutdown was called
-	leaving  atomic.Bool // the node is giving up its place
-	left     atomic.Bool // it has done so
+	leaving  atomic.Bool // the node has requested its removal from the cluster
+	left     atomic.Bool // the node has been removed
 }
 
 // underWay reports whether the node is shutting down or leaving.
@@ -81,10 +81,11 @@ func (d *departure) undrain(ctx context.Context) {
 
 // leave drains the node, and returns when it has been removed from the cluster.
 func (d *departure) leave(ctx context.Context, by string) error {
-	// A node that has been removed without learning of it cannot commit a drain. It has no
-	// sessions, so it continues and repeats its request for removal.
+	// A node that has been removed without learning of it cannot commit a drain.
+	// It has no sessions, so it ignores that failure and repeats its request for
+	// removal.
 	undrained := d.drain(ctx, by, false)
-	if undrained != nil && (wire.CodeOf(undrained) != wire.Code_JOB_NOT_DONE || d.owned() > 0) {
+	if undrained != nil && (wire.CodeOf(undrained) != wire.Code_JOB_NOT_DONE || d.countOwned() > 0) {
 		return undrained
 	}
 	since := d.clock.Now()
@@ -121,7 +122,7 @@ func (d *departure) abortLeave() {
 	d.leaving.Store(false)
 	d.cluster.DeclineVotes(false)
 	if d.worker.Incarnation() == 0 {
-		d.keeper.NotifyFenced() // a fence during the leave was ignored
+		d.keeper.NotifyFenced() // register again: a fence during the leave was ignored
 	}
 }
 
@@ -193,17 +194,18 @@ func (d *departure) drain(ctx context.Context, by string, untilRegister bool) er
 	// stay here, and are reassigned as after a crash.
 	switch code := res[0].GetCode(); code {
 	case wire.Code_OK, wire.Code_JOB_ACTIVE:
-	case wire.Code_STALE_INCARNATION, wire.Code_WORKER_FENCED: // they have no owner any more
+	case wire.Code_STALE_INCARNATION, wire.Code_WORKER_FENCED: // the sessions have no valid owner any more
 		return nil
 	default:
-		if d.owned() > 0 {
+		if d.countOwned() > 0 {
 			return d.notDrainedError(code.Label())
 		}
 		return nil
 	}
 	j := res[0].GetJob()
 	if j.GetState() == wire.JobState_JOB_STATE_PAUSED {
-		// An operator has paused this drain, and now stops the node: it must continue.
+		// An operator has paused this drain and now stops the node, so resume the
+		// drain.
 		resume := &wire.UpdateJob{Job: j.GetId(), State: wire.JobState_JOB_STATE_RUNNING, By: "shutdown of " + d.name}
 		if err := d.apply(commit, &wire.Command{Kind: &wire.Command_UpdateJob{UpdateJob: resume}}); err != nil {
 			d.log.Info("cannot resume the drain", "job", j.GetId(), "err", err)
@@ -212,14 +214,15 @@ func (d *departure) drain(ctx context.Context, by string, untilRegister bool) er
 	return d.awaitDrained(ctx, j.GetId())
 }
 
-// notDrainedError returns JOB_NOT_DONE: sessions remain, and waiting will not change that.
+// notDrainedError returns a JOB_NOT_DONE error for a drain that has given up
+// with sessions left.
 func (d *departure) notDrainedError(why string) error {
-	return wire.Errorf(wire.Code_JOB_NOT_DONE, "node %s still owns %d sessions: %s", d.name, d.owned(), why)
+	return wire.Errorf(wire.Code_JOB_NOT_DONE, "node %s still owns %d sessions: %s", d.name, d.countOwned(), why)
 }
 
 // awaitDrained waits until the node owns no session, or the drain stops making progress.
 func (d *departure) awaitDrained(ctx context.Context, job uint64) error {
-	left, since := d.owned(), d.clock.Now()
+	left, since := d.countOwned(), d.clock.Now()
 	for left > 0 && !d.isSoleWorker() {
 		why := d.drainEndReason(job)
 		if why == "" && d.clock.Now()-since >= drainStall {
@@ -231,7 +234,7 @@ func (d *departure) awaitDrained(ctx context.Context, job uint64) error {
 		if err := env.Sleep(ctx, d.clock, drainPoll); err != nil {
 			return err
 		}
-		if now := d.owned(); now != left {
+		if now := d.countOwned(); now != left {
 			left, since = now, d.clock.Now()
 		}
 	}
@@ -252,8 +255,8 @@ func (d *departure) drainEndReason(job uint64) (why string) {
 	return why
 }
 
-// owned counts this node's sessions in its own copy of the state.
-func (d *departure) owned() (count int) {
+// countOwned counts this node's sessions in the local replica of the state.
+func (d *departure) countOwned() (count int) {
 	d.cluster.FSM().View(func(st *store.Store) { count = st.Counts().Owned[d.id] })
 	return count
 }

@@ -11,13 +11,13 @@ import (
 	"github.com/baton-cluster/baton/pki"
 )
 
-// EnrolConfig says how a node without a certificate comes by one.
+// EnrolConfig configures [Enrol], which obtains a certificate for a new node.
 type EnrolConfig struct {
-	Token string   // the text that CreateJoinToken returned
+	Token string   // the join token that CreateJoinToken returned
 	Addrs []string // management addresses of the cluster's nodes
-	Name  string   // of the node
-	Host  string   // that others reach it at; may be empty
-	PKI   string   // directory for its files; it is made if need be
+	Name  string   // the new node's name
+	Host  string   // the host at which the new node is reached; may be empty
+	PKI   string   // the directory for certificates and keys; created if missing
 	Log   *slog.Logger
 	// Network and Clock default to the operating system's.
 	Network env.Network
@@ -27,12 +27,13 @@ type EnrolConfig struct {
 // Enrolled reports whether the directory holds a certificate for the node already.
 func Enrolled(dir, name string) bool { return pki.Enrolled(dir, name) }
 
-// enrolPause is between rounds of asking while no node answers.
+// enrolPause is the pause before Enrol tries all addresses again.
 const enrolPause = time.Second
 
-// Enrol gets a node the files that Open needs: ca.crt, cluster.key, and a certificate
-// for a key that is created here and never leaves. It does nothing if Name's
-// certificate exists already. It retries until a node answers or ctx ends.
+// Enrol obtains the files that Open needs: ca.crt, cluster.key, and a
+// certificate for a private key that is generated locally and never sent. It
+// does nothing if Name's certificate exists already. It retries until a node
+// responds or ctx ends.
 //
 // Errors: BAD_REQUEST, WRONG_CLUSTER (before the secret is sent), TOKEN_UNKNOWN,
 // TOKEN_USED, TOKEN_EXPIRED, TOKEN_REVOKED, TOKEN_WRONG_NAME, TOKEN_WRONG_CLUSTER,
@@ -67,14 +68,14 @@ func Enrol(ctx context.Context, cfg EnrolConfig) error {
 	req := &wire.EnrolReq{ClusterId: token.Cluster[:], Token: token.ID[:], Secret: token.Secret[:], Name: cfg.Name, Host: cfg.Host, Request: request}
 	for {
 		for _, addr := range cfg.Addrs {
-			resp, cs, askErr := peer.Enrol(ctx, cfg.Network, token.EnrolClient(), addr, req)
-			if askErr == nil {
+			resp, cs, callErr := peer.Enrol(ctx, cfg.Network, token.EnrolClient(), addr, req)
+			if callErr == nil {
 				return token.Enrol(cfg.PKI, cfg.Name, cs, resp.GetCertificate(), resp.GetClusterKey())
 			}
-			if err = askErr; !wire.CodeOf(err).Retryable() {
+			if err = callErr; !wire.CodeOf(err).Retryable() {
 				return err
 			}
-			cfg.Log.Warn("could not ask for a certificate, and asks again", "addr", addr, "err", err)
+			cfg.Log.Warn("the certificate request failed: retrying", "addr", addr, "err", err)
 		}
 		if env.Sleep(ctx, cfg.Clock, enrolPause) != nil {
 			return err

@@ -6,9 +6,9 @@ import (
 	"github.com/baton-cluster/baton/rpcnet"
 )
 
-// Errorf returns an error with one of Baton's codes, for handlers that refuse: the client
-// gets code and message. An error without a code becomes HANDLER_ERROR. For codes of your
-// own see [baton.AppError].
+// Errorf returns an error with one of Baton's codes. If a handler returns it,
+// the client gets the code and the message. An error without a code becomes
+// HANDLER_ERROR. For codes of your own see [baton.AppError].
 func Errorf(code baton.Code, format string, args ...any) error {
 	return wire.Errorf(code, format, args...)
 }

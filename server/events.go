@@ -9,8 +9,8 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// eventQueue passes the events of the state machine to handle, in order, on a goroutine of its
-// own. The state machine must never wait.
+// eventQueue passes the state machine's events to handle, in order, on a
+// separate goroutine, so that the state machine never blocks.
 type eventQueue struct {
 	handle func([]store.Event)
 	mu     sync.Mutex
@@ -60,13 +60,13 @@ func (q *eventQueue) close() {
 	<-q.done
 }
 
-// unknownAfter is how long gossip may know nothing of a registered worker before it counts as
-// dead. Otherwise a worker that died before this node's gossip met it would own its sessions
-// for ever.
+// unknownAfter is how long a registered worker may be unknown to gossip before
+// it counts as dead. Otherwise a worker that died before this node's gossip saw
+// it would own its sessions forever.
 const unknownAfter = 5 * time.Second
 
-// liveness is gossip's opinion of nodes, extended by unknownAfter to nodes that gossip has
-// never met.
+// liveness reports whether nodes are alive according to gossip. A node that
+// gossip has never seen counts as dead after unknownAfter.
 type liveness struct {
 	clock   env.Clock
 	gossip  func(id string) (alive, known bool)
@@ -82,7 +82,8 @@ func newLiveness(clock env.Clock, gossip func(string) (bool, bool)) *liveness {
 // onChange sets the function that notify calls. Gossip starts before its subscriber exists.
 func (d *liveness) onChange(fn func()) { d.changed.Store(&fn) }
 
-// notify reports that gossip has changed its opinion of a node.
+// notify calls the onChange callback. Gossip calls it when a node's state
+// changes.
 func (d *liveness) notify() {
 	if fn := d.changed.Load(); fn != nil {
 		(*fn)()
@@ -109,9 +110,10 @@ func (d *liveness) alive(id string) (alive, known bool) {
 	return false, false
 }
 
-// observe passes applied events to the parts. It reloads the keys first, because the worker
-// may need them for these events.
-func (n *Node) observe(events []store.Event) {
+// handleEvents passes the state machine's events to the worker and wakes the
+// director. It reloads the key ring first, because the worker may need new keys
+// for these events.
+func (n *Node) handleEvents(events []store.Event) {
 	if keysChanged(events) {
 		if err := n.keys.Reload(); err != nil {
 			n.fail(err)

@@ -15,12 +15,13 @@ import (
 // healthy. It contacts no other node.
 func (n *Node) Faults() []admin.Fault { return n.monitor.Faults() }
 
-// HTTPHandler serves /livez, /readyz and /metrics, /debug/pprof/ to callers at this
-// machine's loopback address, and a list of them at /. It is what Config.HTTPAddr
-// listens with.
+// HTTPHandler returns the handler that is served on Config.HTTPAddr. It serves
+// /livez, /readyz, /metrics, an index at /, and, to loopback callers only,
+// /debug/pprof/.
 //
-// /readyz is 200 while the node can do its part, else 503 with the reasons; /livez
-// is 503 only once the process ought to be started again. Both are JSON.
+// /readyz returns 200 while the node is healthy, and otherwise 503 with the
+// reasons. /livez returns 503 only if the process should be restarted. Both
+// return JSON.
 func (n *Node) HTTPHandler() http.Handler { return n.monitor.Handler() }
 
 // HTTPAddr is the address of the HTTP port, empty if there is none.
@@ -42,7 +43,7 @@ func (n *Node) openMonitor(context.Context) error {
 		return err
 	}
 	n.httpAddr = addr
-	n.afterClose.add(closePort) // late: it reports why the node stops
+	n.afterClose.add(closePort) // close late, so that the port can report why the node stops
 	return nil
 }
 
@@ -58,7 +59,7 @@ func (n *Node) lifecycleFault() *admin.Fault {
 	case joining == nil:
 		return &admin.Fault{Code: "starting", Message: "the node opens its data"}
 	default:
-		return &admin.Fault{Code: "starting", Message: "the node has no cluster yet: " + awaitedReason(joining)}
+		return &admin.Fault{Code: "starting", Message: "the node has no cluster yet: " + notReadyReason(joining)}
 	}
 }
 
@@ -77,8 +78,8 @@ func (n *Node) monitorSources() *monitor.Sources {
 	return src
 }
 
-// awaitedReason describes why c is not ready, without an error code.
-func awaitedReason(c *cluster.Cluster) string {
+// notReadyReason describes why c is not ready, without an error code.
+func notReadyReason(c *cluster.Cluster) string {
 	why := c.Awaits()
 	if e := (*wire.Error)(nil); errors.As(why, &e) {
 		return e.Message

@@ -8,11 +8,12 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// keySpace is the cluster's key space for this node's gateways. It implements
-// redis.Backend.
+// keySpace gives this node's Redis gateway access to the replicated keys. It
+// implements redis.Backend.
 type keySpace struct{ n *Node }
 
-// Read answers from memory, if this node leads and no write of the keys is under way.
+// Read answers q from memory if this node leads and no write to its keys is
+// pending. Otherwise it returns nil.
 func (k keySpace) Read(q *wire.KeyQuery) (a *wire.KeyAnswer) {
 	for _, op := range q.GetOps() {
 		if k.n.cluster.Keyspace().WritesKey(op.GetKey()) {
@@ -23,7 +24,7 @@ func (k keySpace) Read(q *wire.KeyQuery) (a *wire.KeyAnswer) {
 	return a
 }
 
-// Get does the same for one string.
+// Get is like Read, for the string value of one key.
 func (k keySpace) Get(key []byte) (value string, ok bool) {
 	if k.n.cluster.Keyspace().WritesKey(key) {
 		return "", false
@@ -37,10 +38,11 @@ func (k keySpace) Query(q *wire.KeyQuery, done func(*wire.KeyAnswer, error)) {
 	k.n.cluster.Keyspace().QueryKeys(q, done)
 }
 
-// Write brings operations into the log, unless they change nothing. About half of the
-// session middleware refreshes a TTL on each page view, and most of these refreshes
-// change nothing. This node's own state, which may lag behind, shows which writes are
-// worth the question; the leader's state decides.
+// Write proposes w to the log, unless it would change nothing. About half of
+// all session middleware refreshes a TTL on each page view, and most of these
+// refreshes change nothing. If w changes nothing in this node's state, which
+// may lag, it is first sent to the leader as a query, and the leader's state
+// decides.
 func (k keySpace) Write(w *wire.KeyWrite, done func(*wire.KeyAnswer, error)) {
 	until := k.n.cfg.Clock.Now() + service.KeyPatience
 	q := &wire.KeyQuery{Ops: w.GetOps(), WorkMax: w.GetWorkMax()}
@@ -61,7 +63,7 @@ func (k keySpace) changesNothing(q *wire.KeyQuery) bool {
 	var a *wire.KeyAnswer
 	clock := k.n.cluster.LogTimeUS()
 	k.n.cluster.FSM().View(func(s *store.Store) { a = s.QueryKeys(q, clock) })
-	return a != nil && !mustWrite(a) // nil: a TTL has ended, which the write itself completes
+	return a != nil && !mustWrite(a) // nil: a key has expired, and the write must delete it
 }
 
 func mustWrite(a *wire.KeyAnswer) bool {
@@ -73,7 +75,7 @@ func mustWrite(a *wire.KeyAnswer) bool {
 	return false
 }
 
-// keyRetry is how soon a write is proposed again that the log had no room for.
+// keyRetry is the pause before a write is proposed again to an overloaded log.
 const keyRetry = 10 * time.Millisecond
 
 func (k keySpace) propose(w *wire.KeyWrite, until time.Duration, done func(*wire.KeyAnswer, error)) {
@@ -86,7 +88,7 @@ func (k keySpace) propose(w *wire.KeyWrite, until time.Duration, done func(*wire
 		switch code {
 		case wire.Code_OK:
 			done(res[0].GetKeys(), nil)
-		case wire.Code_OVERLOADED, wire.Code_NOT_INITIALISED: // nothing has happened
+		case wire.Code_OVERLOADED, wire.Code_NOT_INITIALISED: // the write was not applied
 			if k.n.cfg.Clock.Now() > until {
 				done(nil, wire.Errorf(wire.Code_UNAVAILABLE, "the log had no room in time"))
 				return
@@ -98,8 +100,8 @@ func (k keySpace) propose(w *wire.KeyWrite, until time.Duration, done func(*wire
 	})
 }
 
-// contendedUS is how long after a write of another user, or of a session, a user counts as sharing
-// the cluster.
+// contendedUS is how long, in microseconds, the cluster counts as contended for
+// a Redis user after a write by another user or by a session.
 const contendedUS = 5_000_000
 
 // contended implements redis.Config.Contended.

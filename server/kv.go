@@ -7,8 +7,9 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// KV makes a Mux with the key→value application. More methods may be added. Every client may
-// then read and write all keys of its session, also those that your handlers keep.
+// KV returns a Mux with the built-in key-value methods. More methods may be
+// added to it. Every client can read and write all keys of its session,
+// including the keys that your handlers use.
 func KV() *Mux {
 	m := NewMux()
 	m.handleQuickRead(kv.MethodGet, kvGet)

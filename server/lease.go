@@ -15,19 +15,20 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// readLease returns how long the worker may serve reads under its lease. With ConfirmedReads
-// it may not; the lease is still renewed, or the worker would be fenced.
+// readLease returns how long the worker may still serve reads under its lease.
+// With ConfirmedReads it returns false; the lease is still renewed, or the
+// worker would be fenced.
 func (n *Node) readLease(incarnation uint64) (time.Duration, bool) {
-	if n.cfg.ConfirmedReads || n.keeper == nil { // the worker is constructed first
+	if n.cfg.ConfirmedReads || n.keeper == nil { // the worker is constructed before the keeper
 		return 0, false
 	}
 	return n.keeper.LeaseLeft(incarnation)
 }
 
-// onIsolated ends the worker's incarnation when this node's disk hangs. Otherwise its sessions
-// would keep a valid owner whose writes may not complete until the disk recovers. The leader
-// learns from this node that the incarnation has ended, and fences it when its promises
-// expire.
+// onIsolated ends the worker's incarnation when this node's disk hangs.
+// Otherwise its sessions would keep a valid owner whose writes may not complete
+// until the disk recovers. The leader learns from this node that the
+// incarnation has ended, and fences it when its lease expires.
 func (n *Node) onIsolated() {
 	if n.serves.Load() {
 		n.keeper.EndIncarnation()
@@ -45,8 +46,8 @@ func (c Config) leaseDuration() time.Duration {
 	return lease.TDefault
 }
 
-// leaseWAN is the default lease for distant nodes. Their elections take three times as long,
-// and a lease should outlast an election.
+// leaseWAN is the default lease in the wan profile, where elections take three
+// times as long. A lease should outlast an election.
 const leaseWAN = 3 * time.Second
 
 // fencing implements director.Fencing.
@@ -68,9 +69,9 @@ func (f fencing) Own(incarnation uint64) lease.Promise {
 	return f.cluster.OwnPromise(incarnation)
 }
 
-// Refused reports whether the worker's management port refuses connections, which means that
-// its machine runs but its process does not, or whether the process there reports another
-// incarnation.
+// Refused reports whether the worker's process seems to have ended: its
+// management port refuses connections, or the process at that port reports
+// another incarnation.
 func (f fencing) Refused(ctx context.Context, w *wire.WorkerRow) bool {
 	if w.GetId() == f.self {
 		return false

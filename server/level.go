@@ -20,8 +20,8 @@ const (
 	levelInterval = 2 * time.Second
 	// levelTimeout bounds the request to one node.
 	levelTimeout = 2 * time.Second
-	// levelPatience is how long an upgrade may take before the leader logs the node that delays
-	// it.
+	// levelPatience is how long an upgrade may take before the leader logs which
+	// node delays it.
 	levelPatience = 10 * time.Minute
 )
 
@@ -33,10 +33,11 @@ type levelRaiser struct {
 	log     *slog.Logger
 }
 
-// raiseLevel runs while this node leads. When every server supports the feature level to, it
-// enables the commands of that level. An older node that joins later stops with an error
-// instead of applying unknown commands. After patience it logs one warning that names the
-// server in the way.
+// raiseLevel runs while this node leads. It raises the cluster's feature level
+// to the given level once every server supports it, which enables that level's
+// commands. An older node that joins later stops with an error instead of
+// applying unknown commands. After patience it logs one warning that names the
+// server that delays the upgrade.
 func (r levelRaiser) raiseLevel(ctx context.Context, to uint32, patience time.Duration) {
 	late, warned := r.clock.Now()+patience, false
 	for {

@@ -10,12 +10,12 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// The cluster's limits are in its log. A node's configuration may set them, too: see
-// resolveLimit.
+// The cluster's limits are stored in the replicated state. A node's
+// configuration can change them too: see resolveLimit.
 
-// clusterLimit is a limit of the cluster that a node's configuration may name.
+// clusterLimit is a cluster-wide limit that a node's configuration can set.
 type clusterLimit struct {
-	name       string // of the flag
+	name       string // the name of its command-line flag
 	configured uint64 // 0: not set
 	initial    uint64 // the default of a new cluster
 	inForce    func(*store.Store) uint64
@@ -41,8 +41,8 @@ func clusterLimits(leaseUS, byteBudget, initialLeaseUS uint64) []clusterLimit {
 	}}
 }
 
-// limitsFile is the file in the data directory that holds the configured limits of the node's
-// last start, by flag.
+// limitsFile is the file in the data directory that records the limits with
+// which the node last started, keyed by flag name.
 const limitsFile = "limits.json"
 
 // rememberLimits records the limits of a restored cluster as if its first node had been
@@ -55,14 +55,14 @@ func rememberLimits(lock *cluster.DirLock, st *store.Store) error {
 	return lock.WriteFile(limitsFile, configured)
 }
 
-// limitAction is the effect of a configured limit on the start.
+// limitAction is how a starting node handles a limit in its configuration.
 type limitAction int
 
 const (
-	limitHolds   limitAction = iota // nothing is to be done
-	limitChanges                    // the cluster takes it
-	limitIsOlder                    // the cluster's was changed since, and stays
-	limitClashes                    // the node must not start
+	limitHolds   limitAction = iota // the limit is not configured, or is in force already
+	limitChanges                    // the cluster adopts the configured value
+	limitIsOlder                    // the cluster's value was changed later, and stays
+	limitClashes                    // the values conflict: the node must not start
 )
 
 // resolveLimit compares a configured limit with the limit in force. A flag that changed since

@@ -9,16 +9,18 @@ import (
 
 // Request is one run of a handler, as middleware sees it.
 type Request struct {
-	// Kind is the source of the request, and the kind of its handler.
+	// Kind is the source of the request, which also determines the type of its
+	// handler.
 	Kind RequestKind
-	// Method is the method's name, or the alarm's.
+	// Method is the name of the method or of the alarm.
 	Method string
 	// Payload is the handler's argument. Middleware may replace it. It is nil for a byte stream.
 	Payload []byte
 	// Fence names the session, the caller and its identity.
 	Fence Fence
-	// Tx is the handler's transaction: changes of the middleware commit with those of the handler,
-	// or are dropped with them. It is nil for a query and for a byte stream.
+	// Tx is the handler's transaction: the middleware's changes commit or are
+	// dropped together with the handler's. It is nil for a query and for a byte
+	// stream.
 	Tx *Tx
 
 	view   *View
@@ -86,7 +88,8 @@ func (m *Mux) dispatch(r Request) ([]byte, error) {
 	return r.method.write(r.Tx, r.Payload)
 }
 
-// application is a Mux as the worker sees it. It keeps these methods out of the public API.
+// application adapts a Mux to worker.Application, and keeps that interface's
+// methods out of the public API.
 type application struct{ *Mux }
 
 func (a application) Method(name string) worker.Method {

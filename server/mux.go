@@ -29,23 +29,25 @@ type method struct {
 	stream StreamHandler
 }
 
-// Handler runs one call. What it writes through tx commits together with the reply,
-// once, or not at all. After an error nothing is written, and the error is the reply:
-// see [baton.AppError] for errors that clients can compare. A handler must not keep tx: after
-// it has returned, reads find nothing and writes fail with BAD_REQUEST. It may change payload,
-// and use the memory of its reply again.
+// Handler runs one call. Its writes through tx commit together with the reply,
+// once, or not at all. After an error nothing is written, and the error is the
+// reply: see [baton.AppError] for errors that clients can compare. A handler
+// must not keep tx: after it has returned, reads find nothing and writes fail
+// with BAD_REQUEST. It may modify payload, and may reuse the memory of its
+// reply.
 //
-// Handlers of a session run one after the other. A handler that waits for something
-// should therefore return when the Context of tx ends.
+// A session's handlers run one at a time. A handler that blocks should
+// therefore return when the Context of tx ends.
 type Handler func(tx *Tx, payload []byte) ([]byte, error)
 
-// ReadHandler runs one query. It cannot write, and may run beside other handlers of
-// the session. It must not keep v, nor change what it has returned.
+// ReadHandler runs one query. It cannot write, and may run concurrently with
+// other handlers of the session. It must not keep v, or modify its reply after
+// returning.
 type ReadHandler func(v *View, payload []byte) ([]byte, error)
 
-// StreamHandler serves one byte stream, beside the session's calls and other streams,
-// until it returns. The client then reads what was written, and after it io.EOF or the
-// error. A handler must not keep st.
+// StreamHandler serves one byte stream, concurrently with the session's calls
+// and other streams. After it returns, the client reads the remaining bytes and
+// then io.EOF or the handler's error. A handler must not keep st.
 //
 // A handler must return soon when the Context of st ends. If the cause is STREAM_MOVED,
 // the session is about to move. A resumable handler that returns that error, as Read and
@@ -75,14 +77,16 @@ func (m *Mux) Handle(name string, h Handler) {
 	m.register(name, &method{Method: worker.Method{Kind: worker.MethodWrite}, write: h})
 }
 
-// HandleInternal registers a method for the back end. [Node.Call] reaches it, from a program, an
-// alarm or another session. Clients get PERMISSION_DENIED, unless Config.Authorize has granted
-// them [baton.PermitInternal].
+// HandleInternal registers a method for the back end, which calls it with
+// [Node.Call] from a program, an alarm or another session. Clients get
+// PERMISSION_DENIED, unless Config.Authorize has granted them
+// [baton.PermitInternal].
 func (m *Mux) HandleInternal(name string, h Handler) {
 	m.register(name, &method{Method: worker.Method{Kind: worker.MethodWrite, Internal: true}, write: h})
 }
 
-// HandleRead registers a read-only method. Clients query it, and may call it.
+// HandleRead registers a read-only method. Clients can use it with both Query
+// and Call.
 func (m *Mux) HandleRead(name string, h ReadHandler) {
 	m.register(name, &method{Method: worker.Method{Kind: worker.MethodRead}, read: h})
 }
@@ -104,15 +108,17 @@ func (m *Mux) HandleStream(name string, h StreamHandler, options ...StreamOption
 // StreamOption changes how [Mux.HandleStream] serves a method: see [Resumable].
 type StreamOption struct{ resumable bool }
 
-// Resumable lets the streams of a method continue after planned moves. The handler must
-// acknowledge what it has processed with [ServerStream.Ack]: the next handler reads on
-// from there. Without this option a move ends the stream with STREAM_MOVED.
+// Resumable lets the streams of a method continue after planned moves. The
+// handler must acknowledge the bytes that it has processed with
+// [ServerStream.Ack]; the next handler starts reading at that offset. Without
+// this option a move ends the stream with STREAM_MOVED.
 func Resumable() StreamOption { return StreamOption{resumable: true} }
 
-// OnFreeze registers the hook that returns what the application holds in memory for a
-// session, so that a planned move can bring it to the next owner. No handler of the
-// session runs from then until OnResume is called: at the next owner, or here if the move
-// fails. Queries may still run, but are not answered.
+// OnFreeze registers the hook that returns the application's in-memory state of
+// a session, so that a planned move can transfer it to the next owner. No
+// handler of the session runs from then until OnResume is called: at the next
+// owner, or here if the move fails. Queries may still run, but are not
+// answered.
 //
 // The session stays where it is if the hook returns an error, panics, or takes longer
 // than five seconds.
@@ -121,29 +127,33 @@ func (m *Mux) OnFreeze(hook func(session string, fence Fence) ([]byte, error)) {
 	m.onFreeze = hook
 }
 
-// OnResume registers the hook that takes what OnFreeze returned. It runs before any
-// handler or query of the new epoch runs on this node. If ok is false, there is nothing
-// to take: the former owner crashed, or could not hand it over, and what this node may
-// still hold for the session is out of date. The hook does not run for a session that was
-// opened here, nor where node after node ended while it ran. It must return within five seconds.
+// OnResume registers the hook that restores the state that OnFreeze returned.
+// It runs before any handler or query of the new epoch runs on this node. If ok
+// is false there is no such state, because the former owner crashed or could
+// not transfer it, and any state that this node still holds for the session is
+// stale. The hook does not run for a session that was opened here, or for a
+// session during whose hook several nodes in a row have crashed. It must return
+// within five seconds.
 func (m *Mux) OnResume(hook func(session string, epoch uint64, live []byte, ok bool)) {
 	mustBeNew("OnResume", m.onResume != nil)
 	m.onResume = hook
 }
 
-// OnAlarm registers the handler of alarms, which [Tx.SetAlarm] sets. It runs at the session's
-// owner, whether or not a client is attached, and takes effect once: also after crashes and
-// moves. What it writes commits together with the end of the alarm. After an error or a panic
-// nothing is written, the alarm is over, and the error is in the node's log: to try again,
-// set the alarm again and return nil.
+// OnAlarm registers the handler of alarms, which [Tx.SetAlarm] sets. It runs at
+// the session's owner, whether or not a client is attached, and takes effect
+// once, even across crashes and moves. Its writes commit together with the
+// removal of the alarm. After an error or a panic nothing is written, the alarm
+// is removed, and the node logs the error. To retry, set the alarm again and
+// return nil.
 func (m *Mux) OnAlarm(h func(tx *Tx, name string, payload []byte) error) {
 	mustBeNew("OnAlarm", m.onAlarm != nil)
 	m.onAlarm = h
 }
 
-// OnEnd registers the hook that runs when this node does not own a session any more, so
-// that the application can drop what it holds in memory for it. The hook runs once for
-// each session that had a client here, with one of these reasons:
+// OnEnd registers the hook that runs when this node no longer owns a session,
+// so that the application can drop its in-memory state of that session. The
+// hook runs once for each session that had a client here, with one of these
+// reasons:
 //
 //   - [EndClosed] and [EndExpired]: the session is over.
 //   - [EndMoved]: the session moved to another node as planned, after OnFreeze.
@@ -159,7 +169,7 @@ func (m *Mux) OnEnd(hook func(session string, why EndReason)) {
 	m.onEnd = hook
 }
 
-// EndReason says why a node does not own a session any more; see [Mux.OnEnd].
+// EndReason is the reason why a node no longer owns a session; see [Mux.OnEnd].
 type EndReason string
 
 // The reasons that the hook of [Mux.OnEnd] gets.

@@ -28,8 +28,8 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// purposeGossip derives the gossip key. It is the only key that is not in the key ring,
-// because gossip starts before the log.
+// purposeGossip is the label from which the gossip key is derived. That is the
+// only key outside the key ring, because gossip starts before the log.
 const purposeGossip = "gossip"
 
 // Node is one process of the cluster: a server that votes and a worker that
@@ -64,7 +64,7 @@ type Node struct {
 	access    *Access
 	redis     *redisPort
 	operator  *operator.Operator
-	calls     ownCalls // of this node's program to sessions
+	calls     callSequencer // orders the calls of Node.Call
 	userPort  net.PacketConn
 	web       webPort
 	rates     *userRates
@@ -72,11 +72,12 @@ type Node struct {
 
 	ctx    context.Context // ends when the node stops
 	cancel context.CancelFunc
-	jobs   sync.WaitGroup // the goroutines of spawn
+	jobs   sync.WaitGroup // the goroutines that spawn has started
 	// Each step of the start adds its closers. onClose stops the parts; afterClose then waits
 	// for goroutines that end only once all parts have stopped.
 	onClose, afterClose closers
-	// joining is cluster, for readers that may run before it is set.
+	// joining holds the same pointer as cluster, for goroutines that may run
+	// before cluster is set.
 	joining atomic.Pointer[cluster.Cluster]
 	serves  atomic.Bool // the worker has registered, and all parts but the Redis port are up
 	closing atomic.Bool
@@ -110,7 +111,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	return n, nil
 }
 
-// start runs the steps of the start, each after its dependencies.
+// start starts the node's parts, each after its dependencies.
 func (n *Node) start(ctx context.Context) error {
 	steps := []func(context.Context) error{
 		n.openIdentity,    // certificate, key, data directory, id
@@ -152,7 +153,7 @@ func (n *Node) openIdentity(context.Context) (err error) {
 	n.afterClose.add(func() {
 		n.calls.acks.Wait()
 		n.jobs.Wait()
-		_ = n.lock.Close() // last: no other process may open the data before
+		_ = n.lock.Close() // last: no other process may open the data until all goroutines have ended
 	})
 	n.spawn(func() { keyring.WatchCertificate(n.ctx, n.identity, n.cfg.Name, n.cfg.Clock, n.cfg.Log) })
 	who, err := n.lock.Identity(n.cfg.Name)
@@ -173,7 +174,7 @@ func (n *Node) openManagement(context.Context) (err error) {
 		return err
 	}
 	n.onClose.add(func() { _ = n.mgmt.Close() })
-	n.mgmtAddr = advertised(n.cfg.AdvertiseMgmt, n.cfg.AdvertiseHost, n.mgmt.Addr())
+	n.mgmtAddr = advertisedAddr(n.cfg.AdvertiseMgmt, n.cfg.AdvertiseHost, n.mgmt.Addr())
 	n.peers = peer.New(peer.Config{
 		Self: n.id, ClusterID: n.record.ClusterID, Services: n.services, Network: n.cfg.Network, Clock: n.cfg.Clock,
 		TLS: n.identity.PeerClient(rpcnet.ALPNPeer), ALPN: rpcnet.ALPNPeer, Identify: pki.Identify, Log: n.cfg.Log,
@@ -192,11 +193,11 @@ func (n *Node) checkCopiedData(ctx context.Context) error {
 	return n.untilStopped(ctx, func(ctx context.Context) error { return n.locator.CheckCopy(ctx, n.lock) })
 }
 
-// advertised returns the address that others use: whole if it is set, otherwise host with the
-// bound port.
-func advertised(whole, host string, bound net.Addr) string {
-	if whole != "" {
-		return whole
+// advertisedAddr returns the address at which a port is reached from outside:
+// override if it is set, otherwise host with the bound port.
+func advertisedAddr(override, host string, bound net.Addr) string {
+	if override != "" {
+		return override
 	}
 	_, port, _ := net.SplitHostPort(bound.String())
 	return net.JoinHostPort(host, port)
@@ -296,9 +297,9 @@ func (n *Node) openWorker(context.Context) error {
 		return err
 	}
 	n.worker = worker.New(worker.Config{
-		ID: n.id, Self: n.self, ClusterID: n.record.ClusterID, Log: n.cluster, View: n.cluster.FSM().View, Peers: calls,
+		ID: n.id, Self: n.nodeInfo, ClusterID: n.record.ClusterID, Log: n.cluster, View: n.cluster.FSM().View, Peers: calls,
 		App: application{n.cfg.Mux}, Clock: n.cfg.Clock, Rand: rand.Reader, Seals: n.keys,
-		Logger: n.cfg.Log, OnFenced: func() { n.keeper.NotifyFenced() }, Spread: n.spread, Lease: n.readLease, Alive: n.liveness.alive,
+		Logger: n.cfg.Log, OnFenced: func() { n.keeper.NotifyFenced() }, Spread: n.reconnectSpread, Lease: n.readLease, Alive: n.liveness.alive,
 		CatchUp: n.catchUpBriefly, LogTime: n.cluster.LogTimeUS,
 		SignPass: n.identity.SignPass, Wall: n.wall, StallAfter: worker.StallElections * timings.Election,
 	})
@@ -323,7 +324,8 @@ func (n *Node) openDirector(context.Context) error {
 	return nil
 }
 
-// openKeeper prepares the registration of the worker, and the end of its service.
+// openKeeper constructs the keeper, which registers the worker and renews its
+// lease, and the departure, which takes the node out of service.
 func (n *Node) openKeeper(context.Context) error {
 	n.keeper = incarnation.NewKeeper(incarnation.Config{
 		ID: n.id, Name: n.cfg.Name, Addr: n.mgmtAddr, Describe: n.registration, Group: n.cluster, View: n.cluster.FSM().View,
@@ -340,10 +342,11 @@ func (n *Node) openKeeper(context.Context) error {
 	return nil
 }
 
-// followLog passes the events of the replicated state to the parts, and starts the leader's
-// upgrades of keys and feature level.
+// followLog passes the events of the replicated state to the node's parts, and
+// starts the leader's tasks that drop the former cluster key and raise the
+// feature level.
 func (n *Node) followLog(context.Context) error {
-	queue := newEventQueue(n.observe)
+	queue := newEventQueue(n.handleEvents)
 	n.afterClose.add(queue.close)
 	n.cluster.FSM().Subscribe(func(_ uint64, events []store.Event) { queue.put(events) })
 	queue.put([]store.Event{{Kind: store.EventKeys}}) // the keys may have changed since openKeyring
@@ -373,7 +376,7 @@ func (n *Node) openUserPort(context.Context) error {
 	if err != nil {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "cannot listen on the user port %s: %v; stop the process that uses it or choose another --user-addr", n.cfg.UserAddr, err)
 	}
-	n.userAddr = advertised(n.cfg.AdvertiseUser, n.cfg.AdvertiseHost, packet.LocalAddr())
+	n.userAddr = advertisedAddr(n.cfg.AdvertiseUser, n.cfg.AdvertiseHost, packet.LocalAddr())
 	n.userPort = packet
 	n.onClose.add(func() {
 		if n.server == nil { // otherwise the server has closed it
@@ -456,14 +459,14 @@ func (n *Node) register(ctx context.Context) error {
 	}
 	n.spawn(func() { n.fail(n.keeper.Run(n.ctx)) })
 	n.serves.Store(true)
-	if n.ctx.Err() != nil { // fail ran before serves was set, and left closing to Open
+	if n.ctx.Err() != nil { // fail was called before serves was set, so Open must close the node
 		return cmp.Or(n.Err(), error(wire.Errorf(wire.Code_SHUTTING_DOWN, "the node stops")))
 	}
 	n.spawn(func() { n.fail(n.locator.WatchTwin(n.ctx, n.cluster)) })
 	return nil
 }
 
-// registration describes this node's worker for the log.
+// registration returns the command that registers this node's worker.
 func (n *Node) registration() (*wire.RegisterWorker, error) {
 	place, err := n.lock.Place()
 	return &wire.RegisterWorker{
@@ -479,8 +482,9 @@ func (n *Node) untilStopped(ctx context.Context, f func(context.Context) error) 
 	return f(ctx)
 }
 
-// endpoint returns the node's addresses. If nodes reach it by another host than clients do,
-// they use that host to relay to its user port, too.
+// endpoint returns the node's addresses. If nodes and clients reach this node
+// at different hosts, other nodes also use the management host to relay to its
+// user port.
 func (n *Node) endpoint() *wire.Endpoint {
 	host, user, _ := net.SplitHostPort(n.userAddr)
 	mgmtHost, mgmt, _ := net.SplitHostPort(n.mgmtAddr)
@@ -496,14 +500,14 @@ func (n *Node) endpoint() *wire.Endpoint {
 	return e
 }
 
-// self describes this node to clients.
-func (n *Node) self() *wire.NodeInfo {
+// nodeInfo describes this node to clients.
+func (n *Node) nodeInfo() *wire.NodeInfo {
 	e := n.endpoint()
 	return &wire.NodeInfo{Id: n.id, Name: n.cfg.Name, Host: e.GetHost(), UserPort: e.GetUserPort()}
 }
 
 func (n *Node) hello() *wire.HelloOK {
-	h := &wire.HelloOK{Version: wire.Version, ClusterId: n.record.ClusterID(), Self: n.self()}
+	h := &wire.HelloOK{Version: wire.Version, ClusterId: n.record.ClusterID(), Self: n.nodeInfo()}
 	n.cluster.FSM().View(func(st *store.Store) {
 		for _, r := range st.Workers() {
 			if r.GetState() != wire.WorkerState_WORKER_STATE_FENCED {
@@ -531,9 +535,10 @@ func (n *Node) Name() string { return n.cfg.Name }
 // UserAddr returns the address at which clients reach the node.
 func (n *Node) UserAddr() string { return n.userAddr }
 
-// DiskWrites returns the number of synced writes to the node's log since it was opened,
-// and how long they and the writing of snapshots have taken, including one under way.
-// For that long a call to the disk kept one of Go's processors. It is quick.
+// DiskWrites returns the number of synced writes to the node's log since it was
+// opened, and the total time spent on them and on writing snapshots, including
+// a write in progress. During that time a system call occupied one of Go's
+// processors. DiskWrites is cheap.
 func (n *Node) DiskWrites() (count uint64, took time.Duration) {
 	return n.cluster.LogWrites(), n.cluster.DiskTime()
 }

@@ -10,16 +10,16 @@ import (
 )
 
 const (
-	// ownHostTime bounds how long ownHost looks up names.
-	ownHostTime = 2 * time.Second
-	// ownNameTime is how long a start waits for the node's own name: name servers remember
-	// for half a minute that there was none.
-	ownNameTime  = time.Minute
-	ownNameEvery = 500 * time.Millisecond
+	// hostLookupTimeout bounds DNS lookups at the start.
+	hostLookupTimeout = 2 * time.Second
+	// ownNameTimeout is how long a starting node waits for its own name to
+	// resolve. DNS servers cache a negative answer for half a minute.
+	ownNameTimeout = time.Minute
+	ownNamePoll    = 500 * time.Millisecond
 )
 
-// awaitOwnName blocks until the host that others reach this node by can be looked up. After
-// a minute it returns all the same: gossip reports what is wrong.
+// awaitOwnName blocks until this node's advertised host name resolves. After a
+// minute it returns nil anyway, and gossip reports the problem.
 func (n *Node) awaitOwnName(ctx context.Context) error {
 	host, _, _ := net.SplitHostPort(n.mgmtAddr)
 	resolver, ok := n.cfg.Network.(env.Resolver)
@@ -27,8 +27,8 @@ func (n *Node) awaitOwnName(ctx context.Context) error {
 		return nil
 	}
 	start, warned := n.cfg.Clock.Now(), false
-	for n.cfg.Clock.Now()-start < ownNameTime {
-		look, cancel := context.WithTimeout(ctx, ownHostTime)
+	for n.cfg.Clock.Now()-start < ownNameTimeout {
+		look, cancel := context.WithTimeout(ctx, hostLookupTimeout)
 		_, err := resolver.LookupHost(look, host)
 		cancel()
 		if err == nil {
@@ -38,25 +38,26 @@ func (n *Node) awaitOwnName(ctx context.Context) error {
 			n.cfg.Log.Warn("waiting until this node's own host name can be looked up: others reach it by that", "host", host, "err", err)
 			warned = true
 		}
-		if env.Sleep(ctx, n.cfg.Clock, ownNameEvery) != nil {
+		if env.Sleep(ctx, n.cfg.Clock, ownNamePoll) != nil {
 			return wire.Errorf(wire.Code_UNAVAILABLE, "the host %q, by which others reach this node, cannot be found (%v)", host, err)
 		}
 	}
 	return nil
 }
 
-// ownHost returns the address from which this machine reaches the nodes to join: those
-// nodes reach it there, too, unless a forwarder stands in between. Without such nodes it
-// returns the address that the machine uses for the rest of the world, or, without a route
-// there, any address of its own. It returns a loopback address if nothing else is left, or
-// if the nodes to join have loopback addresses, too.
-func ownHost(join []string) string {
-	ctx, cancel := context.WithTimeout(context.Background(), ownHostTime)
+// detectOwnHost returns the local address from which this machine reaches the
+// nodes in join. They can reach it at the same address, unless there is a
+// forwarder in between. If there is no route to them, it returns the source
+// address of the default route, or else the address of any interface. It
+// returns a loopback address as a last resort, or if the nodes in join have
+// loopback addresses too.
+func detectOwnHost(join []string) string {
+	ctx, cancel := context.WithTimeout(context.Background(), hostLookupTimeout)
 	defer cancel()
 	loopback := ""
 	for _, addr := range join {
 		switch ip := sourceAddress(ctx, addr); {
-		case ip == nil: // no such name yet, or no route
+		case ip == nil: // the name does not resolve yet, or there is no route
 		case !ip.IsLoopback():
 			return ip.String()
 		default:
@@ -66,7 +67,8 @@ func ownHost(join []string) string {
 	if loopback != "" {
 		return loopback
 	}
-	// This address is reserved for examples: only the default route leads there.
+	// This address is reserved for documentation, so only the default route
+	// matches it.
 	if ip := sourceAddress(context.Background(), "192.0.2.1:9"); ip != nil {
 		return ip.String()
 	}
@@ -79,8 +81,8 @@ func ownHost(join []string) string {
 	return "127.0.0.1"
 }
 
-// sourceAddress returns the address from which this machine sends to addr, nil if there is
-// no way. It sends nothing.
+// sourceAddress returns the address from which this machine sends to addr, or
+// nil if there is no route. It sends nothing.
 func sourceAddress(ctx context.Context, addr string) net.IP {
 	c, err := new(net.Dialer).DialContext(ctx, "udp", addr)
 	if err != nil {

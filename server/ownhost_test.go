@@ -14,7 +14,7 @@ import (
 // TestListeningOnAllAddresses needs no host to advertise: the machine's own is found.
 func TestListeningOnAllAddresses(t *testing.T) {
 	t.Parallel()
-	if got := ownHost([]string{"127.0.0.1:7401"}); got != "127.0.0.1" {
+	if got := detectOwnHost([]string{"127.0.0.1:7401"}); got != "127.0.0.1" {
 		t.Errorf("beside another node on this machine: %s", got)
 	}
 	for _, join := range [][]string{nil, {"no-such-host.invalid:7401"}} {

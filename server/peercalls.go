@@ -15,7 +15,7 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// Methods between nodes.
+// The names of the calls between nodes.
 const (
 	callPrepare  = "migrate.prepare"
 	callInvite   = "migrate.invite"
@@ -146,7 +146,7 @@ func (c workerCalls) Transfer(ctx context.Context, addr string, req *wire.Transf
 }
 
 func (c workerCalls) Relay(link worker.Link, first *wire.ClientFrame, to *wire.NodeInfo) error {
-	if limited, ok := link.(*limitedLink); ok { // the owner limits the requests
+	if limited, ok := link.(*limitedLink); ok { // the owner applies the rate limit, not the relay
 		link = limited.Stream
 	}
 	st, ok := link.(*rpcnet.Stream)
@@ -180,8 +180,9 @@ func (n *Node) serveOrder(_ context.Context, req *wire.OrderReq) (*wire.OrderRes
 	return &wire.OrderResp{Sessions: sessions, Last: last}, nil
 }
 
-// roomRetry is the pause before a command is proposed again to an overloaded log.
-const roomRetry = 50 * time.Millisecond
+// overloadedRetry is the pause before a command is proposed again to an
+// overloaded log.
+const overloadedRetry = 50 * time.Millisecond
 
 // proposeWithRetry is ProposeWait that retries after OVERLOADED until ctx ends.
 func (n *Node) proposeWithRetry(ctx context.Context, cmd *wire.Command) ([]*wire.Result, error) {
@@ -190,13 +191,14 @@ func (n *Node) proposeWithRetry(ctx context.Context, cmd *wire.Command) ([]*wire
 		if wire.CodeOf(err) != wire.Code_OVERLOADED {
 			return res, err
 		}
-		if err := env.Sleep(ctx, n.cfg.Clock, roomRetry); err != nil {
+		if err := env.Sleep(ctx, n.cfg.Clock, overloadedRetry); err != nil {
 			return nil, err
 		}
 	}
 }
 
-// leaderTime is how long a request waits for a leader: several elections.
+// leaderTime is how long a request waits for a leader. It allows for several
+// elections.
 const leaderTime = 5 * time.Second
 
 // catchUpBriefly is catchUp for the requests of clients and operators. It waits through an

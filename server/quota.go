@@ -8,12 +8,14 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// The log counts the sessions and bytes of each identity and each address. How often they
-// come is counted here, by each node for itself, so that a refusal costs no log entry.
+// The replicated state counts the sessions and bytes of each identity and each
+// address. Each node counts the rate of opens locally, so that a refusal costs
+// no log entry.
 
-// addressOf returns what a client's address counts as: IPv4, or the first half of IPv6, as a
-// customer usually has all addresses that begin with it.
-func addressOf(remote string) []byte {
+// quotaAddress returns the key under which a client's address counts for
+// quotas: the IPv4 address, or the /64 prefix of an IPv6 address, because one
+// customer usually has the whole prefix.
+func quotaAddress(remote string) []byte {
 	addr, err := netip.ParseAddrPort(remote)
 	if err != nil {
 		return nil
@@ -22,16 +24,17 @@ func addressOf(remote string) []byte {
 	return b[:min(len(b), wire.AddressBytesMax)]
 }
 
-// opens counts who has come within the present second.
-type opens struct {
+// openCounter counts the opens and resumes of sessions in the current second,
+// by address and by identity.
+type openCounter struct {
 	mu     sync.Mutex
 	second int64
 	counts map[string]uint64
 }
 
-// exceeds counts one more for a key, and reports whether that is above max. 0: there is no
-// maximum, and nothing is counted.
-func (o *opens) exceeds(now time.Duration, key string, max uint64) bool {
+// exceeds increments the count for key, and reports whether it is above max. If
+// max is 0 there is no limit, and nothing is counted.
+func (o *openCounter) exceeds(now time.Duration, key string, max uint64) bool {
 	if max == 0 {
 		return false
 	}

@@ -73,7 +73,7 @@ func TestQuotas(t *testing.T) {
 // TestOpensInASecond: those of one key do not count for another, nor in the next second.
 func TestOpensInASecond(t *testing.T) {
 	t.Parallel()
-	var o opens
+	var o openCounter
 	var got []bool
 	for _, c := range []struct {
 		at  time.Duration

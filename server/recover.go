@@ -16,22 +16,22 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// SnapshotInfo describes the state of a cluster: of a backup, of a surviving server, or
-// of the new cluster that was made from it.
+// SnapshotInfo summarizes the replicated state in a backup, on a surviving
+// server, or in a new cluster created from either.
 type SnapshotInfo struct {
 	ClusterID    string           `json:"cluster_id"`
 	Index        uint64           `json:"index"`
 	LogTimeUS    uint64           `json:"log_time_us"`
-	Epoch        uint64           `json:"epoch"` // the highest that was given out: the floor for whatever follows
+	Epoch        uint64           `json:"epoch"` // the highest epoch issued; later epochs are above it
 	FeatureLevel uint32           `json:"feature_level"`
 	StateHash    string           `json:"state_hash"`
 	Sessions     int              `json:"sessions"`
 	Attached     int              `json:"attached"`
-	Migrations   int              `json:"migrations"` // under way
-	Keys         int              `json:"keys"`       // of the Redis protocol
+	Migrations   int              `json:"migrations"` // moves in progress
+	Keys         int              `json:"keys"`       // Redis keys
 	Workers      []string         `json:"workers"`
 	ByteBudget   admin.ByteBudget `json:"byte_budget"`
-	Bytes        int64            `json:"bytes,omitempty"` // of the file
+	Bytes        int64            `json:"bytes,omitempty"` // the size of the backup file
 }
 
 func snapshotInfo(s *store.Store) SnapshotInfo {
@@ -48,8 +48,8 @@ func snapshotInfo(s *store.Store) SnapshotInfo {
 	return info
 }
 
-// InspectSnapshot verifies a whole backup and returns what it holds. SNAPSHOT_BAD: it
-// cannot be used.
+// InspectSnapshot verifies a whole backup and summarizes its contents. It
+// returns SNAPSHOT_BAD if the backup cannot be used.
 func InspectSnapshot(r io.Reader) (SnapshotInfo, error) {
 	s, err := fsm.ReadSnapshot(r)
 	if err != nil {
@@ -58,52 +58,55 @@ func InspectSnapshot(r io.Reader) (SnapshotInfo, error) {
 	return snapshotInfo(s), nil
 }
 
-// NewCluster says how a new cluster is made of the state of a former one, on a
-// data directory that no node runs on.
+// NewCluster configures [Recover] and [Restore], which create a new cluster
+// from the state of a former cluster. No node may be running on the data
+// directory.
 type NewCluster struct {
 	Data string
 	PKI  string // the PKI files that the new cluster's nodes will have
-	// EpochFloor is the highest epoch that anything outside knows of: epochs and
-	// fencing tokens of the new cluster are above it, above the state's own, and above
-	// the time in microseconds. No cluster draws a million epochs a second, so that is
-	// above those of every cluster before, if the clocks are right.
+	// EpochFloor is the highest epoch that any external system has seen. The new
+	// cluster's epochs and fencing tokens are above it, above the epochs in the
+	// state, and above the Unix time in microseconds. No cluster issues a million
+	// epochs a second, so the time exceeds the epochs of all earlier clusters if
+	// the clocks are right.
 	EpochFloor uint64
-	// Name and MgmtAddr are of the first node, for Restore: its name, and the
-	// management address at which others will reach it. Recover takes them
-	// from the directory.
+	// Name and MgmtAddr are the first node's name and advertised management
+	// address, for Restore. Recover reads them from the data directory.
 	Name, MgmtAddr string
-	By             string // the person who asked, for the record
-	// ByteBudget is that of the new cluster, in bytes; 0: as it was.
+	By             string // the operator's name, which is recorded
+	// ByteBudget is the new cluster's byte budget; 0 keeps the former value.
 	ByteBudget uint64
 }
 
-// LogEnd is the place of the last entry of a server's log.
+// LogEnd is the position of the last entry in a server's log.
 type LogEnd struct {
 	Term  uint64 `json:"term"`
 	Index uint64 `json:"index"`
 }
 
-// Recovery describes what Recover did, or would do.
+// Recovery describes the result of [Recover], or of its dry run.
 type Recovery struct {
 	Node string   `json:"node"`
 	Lost []string `json:"lost"` // management addresses of the other servers
-	// Log is where the survivor's log ends. Of several survivors, the one with the highest
-	// term has all that any of them knows to be acknowledged. Of those with the same term it
-	// is the one with the highest index. A log of a lower term may be longer, and lack it.
+	// Log is the end of the survivor's log. Among several survivors, choose the
+	// highest term, and then the highest index: that log has every acknowledged
+	// write that any survivor has. A log with a lower term may be longer and
+	// still lack such writes.
 	Log    LogEnd       `json:"log"`
-	Before SnapshotInfo `json:"before"` // what the survivor holds
+	Before SnapshotInfo `json:"before"` // the survivor's state
 	After  SnapshotInfo `json:"after"`  // the new cluster; empty if nothing was done
 }
 
-// Recover turns the data directory of one server into a cluster of one, where the
-// majority of a cluster is lost permanently. The new cluster has an identity of its
-// own, so that no node of the former one can join it or be mistaken for a part of it:
-// wipe the data of those that remain. Writes that the lost servers acknowledged after
-// this server's last entry are lost. Entries in its log that were never acknowledged
-// are kept. With dry, Recover only looks.
+// Recover turns the data directory of one server into a single-node cluster,
+// after a majority of the voters is lost permanently. The new cluster has a new
+// id, so that no node of the former cluster can join it or be mistaken for a
+// member: wipe the data of the remaining nodes. Writes that the lost servers
+// acknowledged after this server's last entry are lost. Entries in its log that
+// were never acknowledged are kept. With dry, Recover changes nothing.
 //
-// Errors: UNAVAILABLE (a node runs on the directory), BAD_REQUEST (it is no data
-// directory), SNAPSHOT_BAD, INTERNAL (damaged). Call it again if it was interrupted.
+// Errors: UNAVAILABLE (a node runs on the directory), BAD_REQUEST (it is not a
+// data directory), SNAPSHOT_BAD, INTERNAL (the data is damaged). Call it again
+// if it was interrupted.
 func Recover(c NewCluster, dry bool) (Recovery, error) {
 	var out Recovery
 	lock, err := cluster.LockDir(c.Data)
@@ -134,12 +137,13 @@ func Recover(c NewCluster, dry bool) (Recovery, error) {
 	return out, nil
 }
 
-// RestoreSnapshot makes a cluster of one out of a backup, in an empty data
-// directory. It is a new cluster, as with RecoverCluster: the former one, should it
-// live, and others restored from the same backup are strangers to it.
+// Restore creates a single-node cluster from a backup, in an empty data
+// directory. As with [Recover], the cluster has a new id, so it rejects the
+// nodes of the former cluster and of other clusters restored from the same
+// backup.
 //
-// Errors: SNAPSHOT_BAD, BAD_REQUEST (the directory is not empty, the address is
-// none), UNAVAILABLE.
+// Errors: SNAPSHOT_BAD, BAD_REQUEST (the directory is not empty, or the address
+// is invalid), UNAVAILABLE.
 func Restore(c NewCluster, r io.Reader) (SnapshotInfo, error) {
 	if host, port, err := net.SplitHostPort(c.MgmtAddr); err != nil || host == "" || port == "" || port == "0" {
 		return SnapshotInfo{}, wire.Errorf(wire.Code_BAD_REQUEST, "the management address %q must be HOST:PORT as others reach it", c.MgmtAddr)
@@ -177,7 +181,8 @@ func (c NewCluster) recovery() store.Recovery {
 	return store.Recovery{Floor: max(c.EpochFloor, uint64(max(now, 0))), WallUS: now, By: by, ByteBudget: c.ByteBudget}
 }
 
-// newRoot makes the keys of a new cluster; see cluster.Keys.
+// newRoot returns the function that generates the root key of a new cluster;
+// see cluster.Keys.
 func newRoot(id interface {
 	NewRoot(clusterID []byte, generation uint64, rand io.Reader) ([]byte, error)
 }) func([]byte, uint64) ([]byte, error) {

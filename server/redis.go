@@ -18,9 +18,9 @@ func (n *Node) openRedis(context.Context) error {
 	}
 	l, err := n.cfg.Network.Listen(n.cfg.RedisAddr)
 	if err != nil {
-		return wire.Errorf(wire.Code_UNAVAILABLE, "the Redis port %s cannot be had: %v; stop what holds it or choose another --redis", n.cfg.RedisAddr, err)
+		return wire.Errorf(wire.Code_UNAVAILABLE, "cannot listen on the Redis port %s: %v; stop the process that uses it or choose another --redis", n.cfg.RedisAddr, err)
 	}
-	addr := advertised(n.cfg.AdvertiseRedis, n.cfg.AdvertiseHost, l.Addr())
+	addr := advertisedAddr(n.cfg.AdvertiseRedis, n.cfg.AdvertiseHost, l.Addr())
 	if n.cfg.RedisTLS != nil {
 		l = tls.NewListener(l, n.cfg.RedisTLS)
 	}
@@ -41,13 +41,15 @@ func (n *Node) openRedis(context.Context) error {
 	return nil
 }
 
-// appliedIndex returns that of the last entry that the state has.
+// appliedIndex returns the index of the last log entry that this node has
+// applied.
 func (n *Node) appliedIndex() (index uint64) {
 	n.cluster.FSM().View(func(st *store.Store) { index = st.Index() })
 	return index
 }
 
-// redisLogin asks Config.RedisLogin.
+// redisLogin calls Config.RedisLogin, and rejects a prefix that contains glob
+// characters.
 func (n *Node) redisLogin(user, password string) (prefix string, err error) {
 	ctx, cancel := context.WithTimeout(n.ctx, authorizeTime)
 	defer cancel()

@@ -23,7 +23,8 @@ const (
 	// redisDrainTime is how long redirected clients have to finish their commands and connect to
 	// another node.
 	redisDrainTime = 3 * time.Second
-	// redisProbeTimeout bounds the check of one node as a target for them.
+	// redisProbeTimeout bounds the check whether another node can accept
+	// redirected clients.
 	redisProbeTimeout = time.Second
 )
 
@@ -130,7 +131,7 @@ func gatherSubscribers[Q, A any](p *redisPort, call peer.JSONMethod[Q, A], req Q
 	_ = p.barrier(ctx) // a node that has just joined may have subscribers; without a majority, count the reachable nodes
 	for end := p.clock.Now() + 3*roster.CallTimeout; ; {
 		responses, unreachable := roster.Gather(p.ctx, p.roster, p.roster.Unfenced(), call, req, func(_ context.Context, q Q) (A, error) { return local(q), nil })
-		if len(unreachable) == 0 || p.clock.Now() >= end || env.Sleep(p.ctx, p.clock, roomRetry) != nil {
+		if len(unreachable) == 0 || p.clock.Now() >= end || env.Sleep(p.ctx, p.clock, overloadedRetry) != nil {
 			return responses
 		}
 	}
@@ -145,16 +146,17 @@ func (p *redisPort) redirectClients(ctx context.Context) <-chan struct{} {
 		if p.server() == nil || !p.server().Notified() {
 			return
 		}
-		if to := p.findTarget(ctx); to != "" {
+		if to := p.findRedirectTarget(ctx); to != "" {
 			p.server().Redirect(to, redisDrainTime, ctx.Done())
 		}
 	}()
 	return done
 }
 
-// findTarget returns the Redis address of another node that accepts clients now, or "". Some
-// clients wait ten seconds for each command if they are redirected to a node that does not.
-func (p *redisPort) findTarget(ctx context.Context) string {
+// findRedirectTarget returns the Redis address of another node that accepts
+// clients now, or "". Some clients wait ten seconds for each command if they
+// are redirected to an unreachable node.
+func (p *redisPort) findRedirectTarget(ctx context.Context) string {
 	var others []*wire.WorkerRow
 	p.roster.View(func(st *store.Store) {
 		for _, w := range st.Workers() {
@@ -176,8 +178,8 @@ func (p *redisPort) findTarget(ctx context.Context) string {
 	return ""
 }
 
-// acceptsClients reports whether clients can go to addr: something accepts connections there, and
-// where clients use TLS its certificate is valid for that host. Otherwise they would refuse it.
+// acceptsClients reports whether addr accepts connections and, if clients use
+// TLS, presents a certificate for its host, which clients require.
 func (p *redisPort) acceptsClients(ctx context.Context, addr string) bool {
 	c, err := p.network.Dial(ctx, addr)
 	if err != nil {
@@ -190,7 +192,7 @@ func (p *redisPort) acceptsClients(ctx context.Context, addr string) bool {
 	host, _, _ := net.SplitHostPort(addr)
 	err = tls.Client(c, &tls.Config{
 		ServerName:         host,
-		InsecureSkipVerify: true, //nolint:gosec // which authorities clients trust is not known here
+		InsecureSkipVerify: true, //nolint:gosec // only the host name is checked: the clients' CAs are unknown
 		VerifyConnection:   func(s tls.ConnectionState) error { return s.PeerCertificates[0].VerifyHostname(host) },
 	}).HandshakeContext(ctx)
 	if err != nil {

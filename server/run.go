@@ -8,9 +8,10 @@ import (
 )
 
 // Run opens a node and serves until ctx ends, or the process receives SIGINT or
-// SIGTERM; then it calls [Node.Shutdown], which moves the node's sessions to other
-// nodes. A second signal ends the process at once. Run also returns when the node
-// stops by itself, with [Node.Err]. Errors of the start are those of [Open].
+// SIGTERM; then it calls [Node.Shutdown], which moves the node's sessions to
+// other nodes. A second signal ends the process at once. If the node stops by
+// itself, Run returns [Node.Err]. If it cannot start, Run returns the error of
+// [Open].
 func Run(ctx context.Context, cfg Config) error {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()

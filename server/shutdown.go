@@ -19,7 +19,8 @@ const (
 	drainStall = 30 * time.Second
 	// closeTimeout bounds how long the node tries to notify its clients that it stops.
 	closeTimeout = 2 * time.Second
-	// farewellTimeout bounds each of the leadership transfer and the leave message in gossip.
+	// farewellTimeout bounds the leadership transfer and, separately, gossip's
+	// leave message.
 	farewellTimeout = 5 * time.Second
 	// votesTimeout bounds how long a shutdown waits for changes of the voters.
 	votesTimeout = 10 * time.Second
@@ -27,12 +28,13 @@ const (
 	handlerGrace = 2 * time.Second
 )
 
-// Shutdown moves the node's sessions to others, transfers leadership and stops, as
-// Close does. The node stays a voter: started again on the same data, it is the same
-// node. If ctx ends first, Shutdown stops the node all the same and returns ctx's error.
-// It also stops the node with the sessions that are left if no other node can take them,
-// if an operator cancels the drain, or if no session leaves for half a minute. Those
-// sessions are reassigned, as after a crash, and nothing is lost.
+// Shutdown moves the node's sessions to other nodes, transfers leadership and
+// stops, as Close does. The node stays a voter: restarted on the same data, it
+// is the same node. If ctx ends first, Shutdown stops the node anyway and
+// returns ctx's error. It also stops the node with sessions remaining if no
+// other node can take them, if an operator cancels the drain, or if no session
+// leaves for half a minute. The remaining sessions are reassigned, as after a
+// crash, and nothing is lost.
 //
 // A session cannot move while one of its handlers runs. A handler should therefore call
 // Shutdown on a goroutine of its own.
@@ -68,8 +70,8 @@ func (n *Node) Shutdown(ctx context.Context) error {
 	return err
 }
 
-// awaitVoteChanges waits while votes are being moved between servers. If this node stopped
-// during such a change, the cluster might lose its quorum.
+// awaitVoteChanges waits until a change of the set of voters has finished. If
+// this node stopped during such a change, the cluster might lose its quorum.
 func (n *Node) awaitVoteChanges(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, votesTimeout)
 	defer cancel()
@@ -79,9 +81,9 @@ func (n *Node) awaitVoteChanges(ctx context.Context) {
 }
 
 // Close stops the node at once. Its sessions are reassigned as after a crash.
-// It may be called more than once, also by a handler, and returns when everything has
-// stopped. It ends the contexts of handlers, and leaves behind those that do not
-// return within two seconds: whatever they return is dropped.
+// It may be called more than once, also by a handler, and returns when
+// everything has stopped. It cancels the contexts of handlers. It abandons
+// handlers that do not return within two seconds, and drops their results.
 func (n *Node) Close() error {
 	if n.closing.CompareAndSwap(false, true) {
 		n.cancel()
@@ -125,8 +127,8 @@ func (c *closers) run() {
 	}
 }
 
-// awaitHandlers waits until the worker has stopped, but not for a handler that ignores
-// the end of its context, or that has called Close itself.
+// awaitHandlers waits until the worker has stopped, for at most handlerGrace: a
+// handler may ignore the end of its context, or may itself have called Close.
 func awaitHandlers(w *worker.Worker, clock env.Clock, log *slog.Logger) {
 	stopped, late := make(chan struct{}), make(chan struct{})
 	go func() {

@@ -11,35 +11,39 @@ import (
 )
 
 const (
-	// stormMin is how many connections may come to the other nodes at once.
+	// stormMin is the number of clients up to which all may reconnect at once
+	// after this node dies.
 	stormMin = 256
-	// arrivalsPerProcessor is how many returning clients a node gets each second for
-	// each of its processors. With their first requests they cost it about a tenth of
-	// its time: it has its own clients to serve, and may share its processors. Clients
-	// that time out retry, so admitting too many costs more than admitting too few. The
-	// upper bound is arrivalsMax, half of what a node can take.
+	// arrivalsPerProcessor is how many reconnecting clients a node should receive
+	// per second and processor. With their first requests they cost about a tenth
+	// of its CPU time; it has its own clients to serve, and may share its
+	// processors. Clients that time out retry, so admitting too many costs more
+	// than admitting too few. The upper bound is arrivalsMax, half of a node's
+	// limit on handshakes.
 	arrivalsPerProcessor = 60
 	arrivalsMax          = rpcnet.HandshakesPerSecondMaxDefault / 2
-	// listenersPerProcessor is the same for listeners. Their return takes no log entry.
+	// listenersPerProcessor is arrivalsPerProcessor for listeners, whose
+	// reconnect needs no log entry.
 	listenersPerProcessor = 500
-	// spreadMax bounds how long clients stay away.
+	// spreadMax bounds how long clients delay their reconnect.
 	spreadMax = time.Minute
 )
 
-// processors is how many the program had when it started: it may use fewer while there is
-// little to do.
+// processors is GOMAXPROCS at the start of the program, which may lower the
+// setting while idle.
 var processors = runtime.GOMAXPROCS(0)
 
-// spread returns over how much time this node's clients should spread their reconnects to
-// the others when it dies. Members do not wait for listeners, which may all go to one node.
-func (n *Node) spread() (s worker.Spread) {
+// reconnectSpread returns the time over which this node's clients should spread
+// their reconnects to other nodes if it dies. Attached clients go first;
+// listeners, which may all reconnect to one node, get a longer window.
+func (n *Node) reconnectSpread() (s worker.Spread) {
 	if !n.serves.Load() {
 		return s
 	}
 	members, listeners := n.server.Attached()
 	if members > stormMin {
-		arrivals := min(arrivalsMax, arrivalsPerProcessor*processors) // the others are taken to be alike
-		s.Members = min(time.Duration(members)*time.Second/time.Duration(arrivals*max(1, otherWorkers(n.cluster.FSM().View, n.id))), spreadMax)
+		arrivals := min(arrivalsMax, arrivalsPerProcessor*processors) // assume that the other nodes have as many processors
+		s.Members = min(time.Duration(members)*time.Second/time.Duration(arrivals*max(1, countOtherWorkers(n.cluster.FSM().View, n.id))), spreadMax)
 	}
 	if s.Listeners = s.Members; listeners > stormMin {
 		arrivals := min(arrivalsMax, listenersPerProcessor*processors)
@@ -48,8 +52,8 @@ func (n *Node) spread() (s worker.Spread) {
 	return s
 }
 
-// otherWorkers returns how many other nodes take sessions.
-func otherWorkers(view func(func(*store.Store)), self string) (others int) {
+// countOtherWorkers returns how many other nodes accept sessions.
+func countOtherWorkers(view func(func(*store.Store)), self string) (others int) {
 	view(func(st *store.Store) {
 		for _, r := range st.Workers() {
 			if r.GetId() != self && r.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE {

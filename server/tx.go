@@ -8,22 +8,23 @@ import (
 	"github.com/baton-cluster/baton/internal/worker"
 )
 
-// Fence names a request for other systems: Session and Epoch are a fencing token, since
-// the epoch rises with each change of owner. Session, Client and Seq are an idempotency
-// key.
+// Fence identifies a request to external systems. Session and Epoch are a
+// fencing token, since the epoch rises with each change of owner. Session,
+// Client and Seq are an idempotency key.
 type Fence struct {
 	Session string
 	Epoch   uint64
-	Client  string // the client instance, 16 bytes; a longer name of an alarm or a calling node
+	Client  string // the client instance's id, 16 bytes; longer for an alarm or a calling node
 	Seq     uint64
-	// Identity is the name of the client's [Identity], or of the client that opened the
-	// session where no client acts, as in [Mux.OnFreeze].
+	// Identity is the Name of the client's [Identity]. If there is no calling
+	// client, as in [Mux.OnFreeze], it is the name of the client that opened the
+	// session.
 	Identity string
 }
 
-// Tx is a [Handler]'s view of its session: the committed state, with the writes of the
-// same client's earlier calls. What the handler writes commits together with its reply, or
-// not at all.
+// Tx is a [Handler]'s view of its session: the committed state, with the writes
+// of the same client's earlier calls. The handler's writes commit together with
+// its reply, or not at all.
 type Tx struct{ tx *worker.Tx }
 
 // Session returns the session's id.
@@ -33,21 +34,23 @@ func (tx *Tx) Session() string { return tx.tx.Session() }
 // fields are zero. For alarms and calls from nodes it is the name that opened the session.
 func (tx *Tx) Identity() Identity { return Identity{Name: tx.tx.Fence().Identity} }
 
-// Fence returns the call's names for other systems.
+// Fence returns the call's fencing token and idempotency key.
 func (tx *Tx) Fence() Fence { return Fence(tx.tx.Fence()) }
 
-// Context returns a context that ends when the caller gives up, when its deadline passes,
-// when this node stops or loses the session, and when the handler has returned. What the
-// handler returns after the first two is dropped, and its writes with it.
+// Context returns a context that ends when the caller cancels, when the
+// caller's deadline passes, when this node stops or loses the session, and when
+// the handler has returned. In the first two cases the handler's reply and
+// writes are dropped.
 func (tx *Tx) Context() context.Context { return tx.tx.Context() }
 
-// Get returns a copy of the value at key, and whether there is one.
+// Get returns a copy of the value at key, and whether the key exists.
 func (tx *Tx) Get(key string) ([]byte, bool) { return tx.tx.Get(key) }
 
-// Scan returns the keys that begin with prefix, in order, with copies of their values. It
-// starts behind the key after, so that a later call can return the next page; an empty
-// after returns all. The loop may write: it passes over deleted keys and shows new values
-// of the others, but not keys that were added since it began.
+// Scan returns the keys that begin with prefix, in order, with copies of their
+// values. It returns only keys greater than after, so that a later call can
+// return the next page; an empty after returns all. The loop may write: it
+// skips deleted keys and sees the new values of changed keys, but does not see
+// keys that were added since it began.
 func (tx *Tx) Scan(prefix, after string) iter.Seq2[string, []byte] { return tx.tx.Scan(prefix, after) }
 
 // Put sets key to value. It fails with BAD_KEY unless key has 1 to 1024 bytes of UTF-8, and
@@ -61,8 +64,8 @@ func (tx *Tx) Delete(key string) bool { return tx.tx.Delete(key) }
 // Incr fails with BAD_REQUEST if the value is not an integer, or if the sum would overflow.
 func (tx *Tx) Incr(key string, n int64) (int64, error) { return tx.tx.Incr(key, n) }
 
-// CompareAndSet sets key to value if its value is old, and reports whether it did. nil
-// stands for a missing key, on both sides.
+// CompareAndSet sets key to value if its value is old, and reports whether it
+// did. In both old and value, nil stands for a missing key.
 func (tx *Tx) CompareAndSet(key string, old, value []byte) (bool, error) {
 	return tx.tx.CompareAndSet(key, old, value)
 }
@@ -72,11 +75,11 @@ func (tx *Tx) CompareAndSet(key string, old, value []byte) (bool, error) {
 // with OUTBOX_FULL if the pushes of this call alone are more than the session can hold.
 func (tx *Tx) Push(payload []byte) error { return tx.tx.Push(payload) }
 
-// SetAlarm makes the handler of [Mux.OnAlarm] run at a time, with name and payload. It
-// replaces the session's alarm of the same name, if there is one. The alarm is set when the
-// changes of this call are committed, and runs after as much time as is left until at now: a
-// difference between the clocks of nodes does not matter. Only a date that the application
-// has kept is compared with the clock of the node that runs the call.
+// SetAlarm schedules the handler of [Mux.OnAlarm] to run at the given time,
+// with name and payload. It replaces any alarm of the session with the same
+// name. The alarm is set when this call's changes are committed. It is stored
+// as a delay, time.Until(at), so clock differences between nodes do not matter,
+// unless at is a date that the application stored earlier on another node.
 //
 // A session with an alarm does not expire. Its TTL starts when its last alarm has run.
 //
@@ -100,16 +103,16 @@ func (v *View) Session() string { return v.v.Session() }
 // Identity returns the name that Config.Authorize returned for the client or listener that queries.
 func (v *View) Identity() Identity { return Identity{Name: v.v.Fence().Identity} }
 
-// Fence returns the query's names for other systems.
+// Fence returns the query's fencing token and idempotency key.
 func (v *View) Fence() Fence { return Fence(v.v.Fence()) }
 
 // Context returns a context that ends when the caller gives up or is disconnected, when its
 // deadline passes, when this node stops, and when the handler has returned.
 func (v *View) Context() context.Context { return v.v.Context() }
 
-// Get returns a copy of the value at key, and whether there is one.
+// Get returns a copy of the value at key, and whether the key exists.
 func (v *View) Get(key string) ([]byte, bool) { return v.v.Get(key) }
 
-// Scan returns the keys that begin with prefix, in order, with copies of their values. It
-// starts behind the key after; an empty after returns all.
+// Scan returns the keys that begin with prefix, in order, with copies of their
+// values. It returns only keys greater than after; an empty after returns all.
 func (v *View) Scan(prefix, after string) iter.Seq2[string, []byte] { return v.v.Scan(prefix, after) }

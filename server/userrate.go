@@ -20,13 +20,14 @@ import (
 // UserRateDefault is the default of Config.UserRate, in bytes a second.
 const UserRateDefault = 2 << 20
 
-// Work is counted in bytes of a call's payload, which all nodes receive and sync. A frame counts
-// as its payload and one of these amounts.
+// A user's work is measured in bytes, because all nodes must receive and sync a
+// call's payload. A frame costs the size of its payload plus one of these fixed
+// amounts.
 const (
 	workCall   = 2 << 10
 	workFrame  = 256 // a query or an acknowledgement
 	workListen = 2 << 10
-	workAttach = 8 << 10 // also of an open
+	workAttach = 8 << 10 // an attach or an open
 	// readDivisor discounts bytes that are sent but not logged: responses, and the state that
 	// an owner loads for a client that attaches.
 	readDivisor = 4
@@ -34,8 +35,9 @@ const (
 	userBurst = 2
 )
 
-// userRates limits the work that each user causes at this node. A user who is over the rate gets
-// no error: the node takes the user's next frames later, and flow control slows the client down.
+// userRates limits the work that each user causes at this node. A user who is
+// over the rate gets no error: the node delays reading the user's next frames,
+// and flow control slows the client down.
 type userRates struct {
 	perSecond int64 // not positive: no limit
 	clock     env.Clock
@@ -45,7 +47,7 @@ type userRates struct {
 
 	mu      sync.Mutex
 	users   map[string]*userRate
-	sweepAt int // the size of users at which idle ones are removed
+	sweepAt int // idle users are removed when the map reaches this size
 }
 
 type userRate struct {
@@ -64,13 +66,13 @@ func (r *userRates) serve(st *rpcnet.Stream, first *wire.ClientFrame, g *wire.Gr
 	}
 	u := r.acquire(g.GetIdentity())
 	defer r.release(u)
-	follows := len(first.GetAttach().GetToken()) > 0 // a move, which waits for the client
+	follows := len(first.GetAttach().GetToken()) > 0 // do not delay a move, which waits for the client
 	if follows || r.wait(st.Context(), u, r.attachWork(first.GetAttach())) == nil {
 		next(&limitedLink{st, r, u})
 	}
 }
 
-// attachWork returns the work of an attach, or of an open if f is nil.
+// attachWork returns the cost of an attach, or of an open if f is nil.
 func (r *userRates) attachWork(f *wire.AttachReq) int {
 	var s store.Summary
 	r.view(func(st *store.Store) { s, _ = st.Session(f.GetSession()) })
@@ -117,7 +119,8 @@ func (r *userRates) charge(u *userRate, work int) *rate.Reservation {
 	return u.limiter.ReserveN(r.now(), min(work, u.limiter.Burst()))
 }
 
-// wait charges work to a user, and blocks until it may be done or ctx ends.
+// wait charges work to a user, and blocks until the user's rate allows it or
+// ctx ends.
 func (r *userRates) wait(ctx context.Context, u *userRate, work int) error {
 	reservation := r.charge(u, work)
 	delay := reservation.DelayFrom(r.now())
@@ -154,7 +157,8 @@ func (l *limitedLink) Recv() (*wire.ClientFrame, error) {
 	return f, l.rates.wait(l.Context(), l.user, work+len(f.GetRequest().GetPayload()))
 }
 
-// Send charges responses. Pushes are free, because other users cause them.
+// Send sends f, and charges a response's payload to the user. Pushes are free,
+// because other users cause them.
 func (l *limitedLink) Send(f *wire.ServerFrame) error {
 	if n := len(f.GetResponse().GetPayload()) / readDivisor; n > 0 {
 		l.rates.charge(l.user, n)

@@ -13,32 +13,35 @@ import (
 	"github.com/baton-cluster/baton/rpcnet"
 )
 
-// Web is how a node serves browsers: WebTransport on the user port, and WebSockets on
-// the TCP port of the same number.
+// Web configures how a node serves browsers: WebTransport on the user port, and
+// WebSockets on the TCP port of the same number.
 type Web struct {
-	// CertFile and KeyFile hold a public certificate for the name that pages reach this
-	// node by, which is the advertised one. They are loaded again when they change.
-	// Without them the node is for development: it speaks plain HTTP on the TCP port, and
-	// WebTransport with a certificate that pages name by its hash (Node.WebHashes).
+	// CertFile and KeyFile hold a publicly trusted certificate for the node's
+	// advertised host name. They are reloaded when they change. Without them the
+	// node is in development mode: it serves plain HTTP on the TCP port, and
+	// WebTransport with a certificate that pages pin by its hash
+	// (Node.WebHashes).
 	CertFile, KeyFile string
-	// Origins are the pages that may connect, beside those from the node's own host, for
-	// example https://app.example.com, https://*.example.com, or * for all.
+	// Origins lists the web origins that may connect, in addition to the node's
+	// own host, for example https://app.example.com, https://*.example.com, or *
+	// for all.
 	Origins []string
 }
 
 // webPort is the browsers' side of the user port. Its methods, except bind, do nothing on a
 // node without Config.Web.
 type webPort struct {
-	tcp     net.Listener // until gateway serves it
+	tcp     net.Listener // refuses connections until gateway serves it
 	gateway *web.Gateway
 }
 
-// bindTries is how often a free port is chosen, until one is free for UDP and for TCP.
+// bindTries is how many random ports bind tries, to find a port that is free
+// for both UDP and TCP.
 const bindTries = 10
 
-// bind binds the UDP port, and where browsers are served the TCP port of the
-// same number. The latter refuses connections until the node serves: a page or a proxy
-// then asks another node at once.
+// bind binds the UDP port and, if browsers is true, the TCP port of the same
+// number. The TCP port refuses connections until the node serves, so that a
+// page or a proxy tries another node at once.
 func (w *webPort) bind(network env.Network, addr string, browsers bool) (packet net.PacketConn, err error) {
 	for range bindTries {
 		if packet, err = network.ListenPacket(addr); err != nil || !browsers {
@@ -56,7 +59,7 @@ func (w *webPort) bind(network env.Network, addr string, browsers bool) (packet 
 	return nil, err
 }
 
-// openWeb makes the gateway.
+// openWeb creates the gateway for browsers, if Config.Web is set.
 func (n *Node) openWeb() (err error) {
 	w := n.cfg.Web
 	if w == nil {
@@ -74,8 +77,8 @@ func (n *Node) openWeb() (err error) {
 
 func (n *Node) webSecret() []byte { return n.keys.Ring().Web() }
 
-// WebHashes returns the SHA-256, in base64, of the certificates for development that all
-// nodes of the cluster use this week and the next. See Web.CertFile.
+// WebHashes returns the base64 SHA-256 hashes of the development certificates
+// that all nodes of the cluster use this week and next week. See Web.CertFile.
 func (n *Node) WebHashes() ([]string, error) { return web.Hashes(n.webSecret(), n.wall()) }
 
 func (w *webPort) tls(base *tls.Config) *tls.Config {
@@ -97,7 +100,7 @@ func (w *webPort) serve(s *rpcnet.Server) error {
 		return nil
 	}
 	if err := env.Admit(w.tcp); err != nil {
-		return wire.Errorf(wire.Code_UNAVAILABLE, "the TCP port %s for browsers cannot be had: %v; stop what holds it or choose another --user-addr", w.tcp.Addr(), err)
+		return wire.Errorf(wire.Code_UNAVAILABLE, "cannot listen on the TCP port %s for browsers: %v; stop the process that uses it or choose another --user-addr", w.tcp.Addr(), err)
 	}
 	w.gateway.Serve(s, w.tcp)
 	return nil
@@ -109,7 +112,8 @@ func (w *webPort) stopAccepting() {
 	}
 }
 
-// close ends what is left once the server is closed.
+// close releases the gateway and the TCP port. It is called after the rpcnet
+// server has closed.
 func (w *webPort) close() {
 	if w.gateway != nil {
 		w.gateway.Close()

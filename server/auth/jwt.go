@@ -1,4 +1,5 @@
-// Package auth has ready-made values for server.Config.Authorize.
+// Package auth provides implementations of server.Config.Authorize and
+// server.Config.RedisLogin.
 package auth
 
 import (
@@ -133,7 +134,8 @@ func (j JWT) mayOpen(c *claims, id string) bool {
 	})
 }
 
-// requestClock returns a clock for one request.
+// requestClock returns a function that returns r.Now, or the current time if
+// r.Now is not set.
 func requestClock(r server.AuthRequest) func() time.Time {
 	if r.Now.IsZero() {
 		return time.Now
@@ -145,7 +147,8 @@ func notAuthorised(format string, args ...any) error {
 	return wire.Errorf(wire.Code_NOT_AUTHORISED, format, args...)
 }
 
-// keys returns the source of the keys that a request's token is checked with.
+// keys returns a function that looks up the verification keys for a request's
+// token, in the file or at the URL that j.Keys names.
 func (j JWT) keys(ctx context.Context) (func(context.Context, server.AuthRequest) jwt.Keyfunc, error) {
 	log := j.Log
 	if log == nil {

@@ -76,7 +76,7 @@ func (s *keySet) keyfunc(ctx context.Context, r server.AuthRequest) jwt.Keyfunc 
 		switch {
 		case s.failed.Load() || empty:
 			return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the token verification keys cannot be fetched: retry")
-		case !current, r.Previous == nil && s.mayAppear(id, requestClock(r)()): // a returning client's key was retired
+		case !current, r.Previous == nil && s.mayAppear(id, requestClock(r)()): // a returning client's unknown key is retired, not new
 			return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the issuer's key set does not have the token's key yet: retry")
 		}
 		return nil, errors.New("its key is not in the issuer's key set")

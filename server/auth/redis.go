@@ -18,7 +18,7 @@ import (
 // redisUser is an account for the Redis port.
 type redisUser struct {
 	on        bool
-	passwords [][]byte // their SHA-256
+	passwords [][]byte // SHA-256 hashes
 	keys      int      // number of key patterns
 	prefix    string
 	commands  bool
