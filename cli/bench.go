@@ -264,7 +264,7 @@ func (p *program) bench(ctx context.Context, flags benchFlags, u *user) error {
 	}
 	cpu := selfCPU() - before
 	if f != nil {
-		f.Halt(false)
+		f.Stop(false)
 		cpu += f.CPU()
 	}
 	out.CPUS = cpu.Seconds()
@@ -304,7 +304,7 @@ func (b *bencher) openSessions(ctx context.Context) error {
 				b.ledger.AddKey(checker.SessionKey{Session: s.ID(), Secret: hex.EncodeToString(s.Secret())})
 			}
 			if b.op == "get" {
-				_, err = s.Put(ctx, checker.KeyRegister, append(workload.VersionBytes(0, 0), b.value...))
+				_, err = s.Put(ctx, checker.KeyRegister, append(workload.EncodeVersion(0, 0), b.value...))
 			}
 			return err
 		})
@@ -363,7 +363,7 @@ func (b *bencher) client(ctx context.Context, s *baton.Session, begun, end time.
 		_ = hist.RecordValue(min(latencyMaxUS, max(latencyMinUS, time.Since(start).Microseconds())))
 		if err != nil {
 			failed++
-			if workload.IsOver(err) {
+			if workload.IsPermanent(err) {
 				break
 			}
 		}
@@ -382,7 +382,7 @@ func (b *bencher) one(ctx context.Context, s *baton.Session, op string, version 
 	case "put":
 		kind = checker.KindPut
 		call = func() (int64, baton.Reply, error) {
-			r, err := s.Put(ctx, checker.KeyRegister, append(workload.VersionBytes(version, 0), b.value...))
+			r, err := s.Put(ctx, checker.KeyRegister, append(workload.EncodeVersion(version, 0), b.value...))
 			return version, r, err
 		}
 	case "get":

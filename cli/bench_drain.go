@@ -158,7 +158,7 @@ func (d *drainBench) prepare(ctx context.Context) error {
 	g.SetLimit(4 * workload.OpenersMax)
 	for i, s := range d.sessions {
 		s.OnMove(func(m baton.Move) {
-			d.ledger.AddMove(checker.SeenMove(s.ID(), m))
+			d.ledger.AddMove(checker.NewObservedMove(s.ID(), m))
 			if m.Planned {
 				d.mu.Lock()
 				d.moves[s.ID()] = d.ledger.Now()
@@ -173,7 +173,7 @@ func (d *drainBench) prepare(ctx context.Context) error {
 				return err
 			}
 			return d.ledger.Do(s.ID(), checker.KindPut, func() (int64, baton.Reply, error) {
-				r, err := s.Put(ctx, checker.KeyRegister, append(workload.VersionBytes(1, 0), d.value...))
+				r, err := s.Put(ctx, checker.KeyRegister, append(workload.EncodeVersion(1, 0), d.value...))
 				return 1, r, err
 			})
 		})
@@ -274,13 +274,13 @@ func (d *drainBench) killLeaders(ctx context.Context, job uint64) error {
 			return nil
 		}
 		d.p.note("kill -9 %s, the leader, after %d moves", n.Name, d.moved.Load())
-		d.cluster.SetAway(n.Name, true)
+		d.cluster.SetUnreachable(n.Name, true)
 		n.Process.Kill()
 		d.kills++
 		if err := d.cluster.StartNode(n); err != nil {
 			return localError{err}
 		}
-		d.cluster.SetAway(n.Name, false)
+		d.cluster.SetUnreachable(n.Name, false)
 		if err := d.hold(ctx, job); err != nil && ctx.Err() == nil {
 			return localError{err}
 		}
@@ -313,7 +313,7 @@ func (d *drainBench) hold(ctx context.Context, job uint64) error {
 		next := d.kills < d.drain.killLeader && d.awaitMoved(healthy, d.share(d.kills+1))
 		held <- next && d.update(ctx, job, "pause")
 	}()
-	err := d.cluster.WaitHealthy(ctx, localcluster.FormWithin)
+	err := d.cluster.WaitHealthy(ctx, localcluster.FormTimeout)
 	whole()
 	if <-held {
 		d.update(ctx, job, "resume")
@@ -325,11 +325,11 @@ func (d *drainBench) hold(ctx context.Context, job uint64) error {
 // there to be updated.
 func (d *drainBench) update(ctx context.Context, job uint64, action string) bool {
 	for {
-		err := d.cluster.Ask(ctx, func(ctx context.Context, a *admin.Client) error {
+		err := d.cluster.WithAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 			_, err := a.UpdateJob(ctx, admin.JobUpdate{Job: job, Action: action, By: "bench"})
 			return err
 		})
-		if err == nil || workload.IsOver(err) || !rested(ctx, drainPoll) {
+		if err == nil || workload.IsPermanent(err) || !rested(ctx, drainPoll) {
 			return err == nil
 		}
 	}
@@ -344,7 +344,7 @@ func (d *drainBench) leader(ctx context.Context) *localcluster.Node {
 		case st.Leader != d.drain.node:
 			return d.cluster.Node(st.Leader)
 		default:
-			_ = d.cluster.Ask(ctx, func(ctx context.Context, a *admin.Client) error { return a.TransferLeader(ctx) })
+			_ = d.cluster.WithAdmin(ctx, func(ctx context.Context, a *admin.Client) error { return a.TransferLeader(ctx) })
 		}
 	}
 	return nil
@@ -386,7 +386,7 @@ func (d *drainBench) judge(ctx context.Context, r admin.DrainReport) (drainBench
 	found := checker.Check(&h)
 	for _, f := range h.Finals {
 		if f.Err != "" {
-			found.Found(&found.Lost, 1, "session %s cannot be read: %s", f.Session, f.Err)
+			found.Report(&found.Lost, 1, "session %s cannot be read: %s", f.Session, f.Err)
 		}
 	}
 	var v admin.Verdict

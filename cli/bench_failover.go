@@ -149,7 +149,7 @@ func (p *program) benchFailover(ctx context.Context, flags benchFlags) error {
 		return localError{err}
 	}
 	defer f.Close()
-	f.Profile(o.profile)
+	f.SetProfile(o.profile)
 	p.note("starting three nodes")
 	if err := f.Run(ctx); err != nil {
 		return localError{err}
@@ -174,7 +174,7 @@ func (p *program) benchFailover(ctx context.Context, flags benchFlags) error {
 		p.note("%s", k.describe(len(out.Kills)))
 	}
 	stop()
-	tidy, cancel := context.WithTimeout(context.WithoutCancel(ctx), workload.AnsweredWithin)
+	tidy, cancel := context.WithTimeout(context.WithoutCancel(ctx), workload.CallTimeout)
 	defer cancel()
 	b.v.Finish(tidy)
 	out.DurationUS = time.Since(begun).Microseconds()
@@ -191,7 +191,7 @@ func (p *program) benchFailover(ctx context.Context, flags benchFlags) error {
 
 func (b *failoverBench) open(ctx context.Context) error {
 	for i := range b.conns {
-		c, err := baton.Dial(ctx, baton.ClientConfig{Addrs: b.cluster.UserAddrs(i % localcluster.Size), PKI: b.cluster.PKI, NoStandby: !b.failover.standby, RequestTimeout: workload.AnsweredWithin})
+		c, err := baton.Dial(ctx, baton.ClientConfig{Addrs: b.cluster.UserAddrs(i % localcluster.Size), PKI: b.cluster.PKI, NoStandby: !b.failover.standby, RequestTimeout: workload.CallTimeout})
 		if err != nil {
 			return err
 		}
@@ -213,7 +213,7 @@ func (b *failoverBench) kill(ctx context.Context, machine bool) (killJSON, error
 		return killJSON{}, err
 	}
 	n := b.cluster.Nodes[b.rng.IntN(localcluster.Size)]
-	b.cluster.SetAway(n.Name, true)
+	b.cluster.SetUnreachable(n.Name, true)
 	owned, listeners := b.v.OwnedBy(n.Name)
 	k := killJSON{Node: n.Name, Leader: st.Leader == n.Name, Machine: machine, Sessions: len(owned) + len(listeners)}
 	if machine {
@@ -221,15 +221,15 @@ func (b *failoverBench) kill(ctx context.Context, machine bool) (killJSON, error
 	}
 	at := time.Now()
 	n.Process.Kill()
-	b.v.Hurry(owned)
+	b.v.CallNow(owned)
 	wait, cancel := context.WithTimeout(ctx, servedWithin)
-	took, missing := b.v.Served(wait, owned, at)
-	heard, deaf := b.v.Served(wait, listeners, at)
+	took, missing := b.v.WaitServed(wait, owned, at)
+	heard, deaf := b.v.WaitServed(wait, listeners, at)
 	cancel()
 	k.ServedUS, k.HeardUS, k.Unserved = checker.QuantilesOf(took), checker.QuantilesOf(heard), missing+deaf
-	ask, cancel := context.WithTimeout(ctx, localcluster.AskWithin)
+	ask, cancel := context.WithTimeout(ctx, localcluster.AdminTimeout)
 	defer cancel()
-	_ = b.cluster.Ask(ask, func(ctx context.Context, a *admin.Client) error {
+	_ = b.cluster.WithAdmin(ask, func(ctx context.Context, a *admin.Client) error {
 		all, err := a.Failovers(ctx)
 		k.Timeline = timelineOf(all, n.Name, at)
 		return err
@@ -238,7 +238,7 @@ func (b *failoverBench) kill(ctx context.Context, machine bool) (killJSON, error
 	if err := b.cluster.StartNode(n); err != nil {
 		return k, err
 	}
-	b.cluster.SetAway(n.Name, false)
+	b.cluster.SetUnreachable(n.Name, false)
 	return k, nil
 }
 
@@ -250,7 +250,7 @@ func (b *failoverBench) whole(ctx context.Context) error {
 	}
 	spread, cancel := context.WithTimeout(ctx, healthyWithin)
 	defer cancel()
-	if err := b.cluster.Ask(spread, func(ctx context.Context, a *admin.Client) error {
+	if err := b.cluster.WithAdmin(spread, func(ctx context.Context, a *admin.Client) error {
 		plan, err := a.Rebalance(ctx, admin.RebalanceOptions{})
 		if err == nil && plan.Job != 0 {
 			_, err = a.FollowJob(ctx, plan.Job, func(admin.DrainReport) {})
@@ -281,7 +281,7 @@ func (out *failoverJSON) unserved() (n int) {
 
 func (out *failoverJSON) sum(v *workload.Survivors) {
 	out.Calls, out.Lost, out.Duplicated, out.Refused = v.Calls.Load(), v.Lost.Load(), v.Duplicated.Load(), v.Refused.Load()
-	out.Why = v.Reason()
+	out.Why = v.LastFailure()
 	if len(out.Kills) == 0 {
 		return
 	}

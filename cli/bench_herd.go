@@ -125,7 +125,7 @@ func (p *program) benchHerd(ctx context.Context, flags benchFlags) error {
 	defer cancel()
 	b.v.Finish(tidy)
 	out := &b.out
-	out.Calls, out.Refused, out.Lost, out.Duplicated, out.Why = b.v.Calls.Load(), b.v.Refused.Load(), b.v.Lost.Load(), b.v.Duplicated.Load(), b.v.Reason()
+	out.Calls, out.Refused, out.Lost, out.Duplicated, out.Why = b.v.Calls.Load(), b.v.Refused.Load(), b.v.Lost.Load(), b.v.Duplicated.Load(), b.v.LastFailure()
 	out.DurationUS = time.Since(begun).Microseconds()
 	p.print(b.out, func(w io.Writer) { printHerd(w, b.out) })
 	switch {
@@ -140,7 +140,7 @@ func (p *program) benchHerd(ctx context.Context, flags benchFlags) error {
 // start runs the nodes, chooses the one that dies, gives way to it and the others,
 // and connects the clients.
 func (b *herdBench) start(ctx context.Context) error {
-	b.f.Profile(b.failover.profile)
+	b.f.SetProfile(b.failover.profile)
 	b.p.note("starting three nodes")
 	if err := b.f.Run(ctx); err != nil {
 		return err
@@ -177,7 +177,7 @@ func (b *herdBench) connect(ctx context.Context, i int) error {
 		g.Go(func() error {
 			c, err := baton.Dial(dial, baton.ClientConfig{
 				Addrs: b.f.UserAddrs(i), PKI: b.f.PKI, NoStandby: !b.failover.standby,
-				RequestTimeout: workload.AnsweredWithin,
+				RequestTimeout: workload.CallTimeout,
 			})
 			if err != nil {
 				return err
@@ -202,23 +202,23 @@ func (b *herdBench) stampede(ctx context.Context) {
 	if st, err := f.Status(ctx); err == nil {
 		out.Leader = st.Leader == b.victim.Name
 	}
-	f.SetAway(b.victim.Name, true)
+	f.SetUnreachable(b.victim.Name, true)
 	owned, _ := v.OwnedBy(b.victim.Name)
-	at, cpu, nodes := time.Now(), selfCPU(), f.CPUBut(b.victim)
+	at, cpu, nodes := time.Now(), selfCPU(), f.CPUExcept(b.victim)
 	stalls := watchStalls()
 	wait, cancel := context.WithTimeout(ctx, herdWithin)
 	defer cancel()
 	b.victim.Process.Kill()
-	v.Hurry(owned)
-	took, missing := v.Served(wait, owned, at)
+	v.CallNow(owned)
+	took, missing := v.WaitServed(wait, owned, at)
 	cancel()
 	out.ServedUS, out.Unserved, out.StalledUS = checker.QuantilesOf(took), missing, stalls().Microseconds()
-	out.ClientCPUUS, out.NodeCPUUS = (selfCPU() - cpu).Microseconds(), (f.CPUBut(b.victim) - nodes).Microseconds()
+	out.ClientCPUUS, out.NodeCPUUS = (selfCPU() - cpu).Microseconds(), (f.CPUExcept(b.victim) - nodes).Microseconds()
 	since := dialsOf(v)
 	out.DialsFailed, out.DialsRefused = since.Failed-dials.Failed, since.Refused-dials.Refused
 	out.SpreadUS = before[b.victim.Name].SpreadUS
 	out.Arrivals = arrivals(before, connsOf(ctx, f, localcluster.Size-1), b.victim.Name)
-	_ = f.Ask(ctx, func(ctx context.Context, a *admin.Client) error {
+	_ = f.WithAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 		all, err := a.Failovers(ctx)
 		out.Timeline = timelineOf(all, b.victim.Name, at)
 		return err

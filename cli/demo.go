@@ -170,11 +170,11 @@ func (p *program) demo(ctx context.Context, flags demoFlags) error {
 		return localError{err}
 	}
 	if flags.keep {
-		f.Keep()
+		f.KeepDir()
 	}
-	f.LogLevel(flags.logLevel)
+	f.SetLogLevel(flags.logLevel)
 	defer f.Close()
-	view, err := f.Page(flags.http, false)
+	view, err := f.ServePage(flags.http, false)
 	if err != nil {
 		return localError{err}
 	}
@@ -235,7 +235,7 @@ func (d *demo) driveAndJudge(ctx context.Context) demoJSON {
 	if len(d.faults) > 0 {
 		limit = settleFailed
 	}
-	if !d.load.Settle(limit) {
+	if !d.load.Stop(limit) {
 		d.fault("calls were still unanswered %s after the load had ended", limit)
 	}
 	d.show.line("settle", "all calls answered: %d acknowledged", d.ledger.AckedOps())

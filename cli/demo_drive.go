@@ -105,7 +105,7 @@ func (d *demo) drain(ctx context.Context) {
 	var report admin.DrainReport
 	ctx, cancel := context.WithTimeout(ctx, healthyWithin)
 	defer cancel()
-	err := d.cluster.Ask(ctx, func(ctx context.Context, a *admin.Client) (err error) {
+	err := d.cluster.WithAdmin(ctx, func(ctx context.Context, a *admin.Client) (err error) {
 		report, err = a.Drain(ctx, n.Name, admin.DrainOptions{}, func(admin.DrainReport) {})
 		return err
 	})
@@ -127,8 +127,8 @@ func (d *demo) drain(ctx context.Context) {
 // moment.
 func (d *demo) retry(ctx context.Context, fn func(context.Context, *admin.Client) error) error {
 	for {
-		try, cancel := context.WithTimeout(ctx, localcluster.AskWithin)
-		err := d.cluster.Ask(try, fn)
+		try, cancel := context.WithTimeout(ctx, localcluster.AdminTimeout)
+		err := d.cluster.WithAdmin(try, fn)
 		cancel()
 		if err == nil || ctx.Err() != nil || exitCode(err) != exitNoCluster {
 			return err
@@ -185,9 +185,9 @@ func (d *demo) outage(n *localcluster.Node) checker.Outage {
 func (d *demo) served(ctx context.Context, o checker.Outage) bool {
 	ctx, cancel := context.WithTimeout(ctx, serveWithin)
 	defer cancel()
-	for d.ledger.MovedOn(o.Owned) < len(o.Owned) {
+	for d.ledger.CountMoved(o.Owned) < len(o.Owned) {
 		if ctx.Err() != nil {
-			d.fault("%d of the %d sessions of %s were not served again within %s", len(o.Owned)-d.ledger.MovedOn(o.Owned), len(o.Owned), o.Node, serveWithin)
+			d.fault("%d of the %d sessions of %s were not served again within %s", len(o.Owned)-d.ledger.CountMoved(o.Owned), len(o.Owned), o.Node, serveWithin)
 			return false
 		}
 		rested(ctx, pollEvery)
@@ -213,12 +213,12 @@ func (d *demo) killNode(ctx context.Context, leader bool) {
 	d.recorder.now(ctx)
 	d.mover.avoid(n.Name, true)
 	defer d.mover.avoid(n.Name, false)
-	d.load.Pace.Store(workload.Hurry)
+	d.load.Pace.Store(workload.PaceBurst)
 	rested(ctx, paceFor)
-	d.cluster.SetAway(n.Name, true)
+	d.cluster.SetUnreachable(n.Name, true)
 	o := d.outage(n)
 	n.Process.Kill()
-	d.load.Pace.Store(workload.Steady)
+	d.load.Pace.Store(workload.PaceSteady)
 	d.kills++
 	d.show.line("kill -9", "%s, %s and owner of %d sessions", n.Name, what, len(o.Owned))
 	if d.served(ctx, o) {
@@ -229,7 +229,7 @@ func (d *demo) killNode(ctx context.Context, leader bool) {
 
 // restart starts a node's process again and waits until the cluster is whole.
 func (d *demo) restart(ctx context.Context, n *localcluster.Node) bool {
-	defer d.cluster.SetAway(n.Name, false)
+	defer d.cluster.SetUnreachable(n.Name, false)
 	if err := d.cluster.StartNode(n); err != nil {
 		d.fault("%v", err)
 		return false
@@ -262,17 +262,17 @@ func (d *demo) stall(ctx context.Context) {
 	watch := d.observe(ctx, n)
 	defer watch.close()
 	d.recorder.now(ctx)
-	pace := workload.Hush
+	pace := workload.PaceIdle
 	if d.stalls%2 == 1 {
-		pace = workload.Hurry
+		pace = workload.PaceBurst
 	}
 	d.load.Pace.Store(pace)
 	rested(ctx, paceFor)
-	d.cluster.SetAway(n.Name, true)
-	defer d.cluster.SetAway(n.Name, false)
+	d.cluster.SetUnreachable(n.Name, true)
+	defer d.cluster.SetUnreachable(n.Name, false)
 	o := d.outage(n)
 	err = n.Process.Signal(syscall.SIGSTOP)
-	d.load.Pace.Store(workload.Steady)
+	d.load.Pace.Store(workload.PaceSteady)
 	if err != nil {
 		d.fault("stopping %s: %v", n.Name, err)
 		return
@@ -319,12 +319,12 @@ func (d *demo) pauseLeader(ctx context.Context) {
 		d.fault("no leader to pause: %v", err)
 		return
 	}
-	d.load.Pace.Store(workload.Hurry)
+	d.load.Pace.Store(workload.PaceBurst)
 	rested(ctx, paceFor)
-	d.cluster.SetAway(n.Name, true)
-	defer d.cluster.SetAway(n.Name, false)
+	d.cluster.SetUnreachable(n.Name, true)
+	defer d.cluster.SetUnreachable(n.Name, false)
 	err = n.Process.Signal(syscall.SIGSTOP)
-	d.load.Pace.Store(workload.Steady)
+	d.load.Pace.Store(workload.PaceSteady)
 	if err != nil {
 		d.fault("pausing %s: %v", n.Name, err)
 		return
@@ -354,9 +354,9 @@ func (d *demo) rollAll(ctx context.Context) {
 		d.recorder.now(ctx)
 		d.mover.avoid(n.Name, true)
 		d.show.line("roll", "SIGTERM to %s, with %d sessions", n.Name, len(d.ledger.Owned(n.Name)))
-		d.cluster.SetAway(n.Name, true)
+		d.cluster.SetUnreachable(n.Name, true)
 		began := time.Now()
-		err := n.Process.Terminate(localcluster.TerminateWithin)
+		err := n.Process.Terminate(localcluster.TerminateTimeout)
 		if err != nil {
 			d.fault("%s did not stop in order: %v: %s", n.Name, err, n.Process.Tail(2))
 		}

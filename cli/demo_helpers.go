@@ -69,8 +69,8 @@ func (m *mover) run(ctx context.Context, rng *rand.Rand) {
 		if to == "" {
 			continue
 		}
-		err := m.cluster.Ask(ctx, func(ctx context.Context, a *admin.Client) error {
-			ctx, cancel := context.WithTimeout(ctx, moveDeadline+localcluster.AskWithin)
+		err := m.cluster.WithAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
+			ctx, cancel := context.WithTimeout(ctx, moveDeadline+localcluster.AdminTimeout)
 			defer cancel()
 			_, err := a.Migrate(ctx, admin.MigrateRequest{Session: id, To: to, Reason: "load_balancing", DeadlineUS: moveDeadline.Microseconds(), Priority: 3, By: "demo"})
 			return err
@@ -146,10 +146,10 @@ func newRecorder(f *localcluster.Cluster) *recorder {
 
 // now collects once. A node that does not answer is asked again later.
 func (r *recorder) now(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, localcluster.AskWithin)
+	ctx, cancel := context.WithTimeout(ctx, localcluster.AdminTimeout)
 	defer cancel()
 	var more []admin.OwnershipInterval
-	err := r.cluster.Ask(ctx, func(ctx context.Context, a *admin.Client) (err error) {
+	err := r.cluster.WithAdmin(ctx, func(ctx context.Context, a *admin.Client) (err error) {
 		more, err = a.OwnershipIntervals(ctx)
 		return err
 	})
@@ -190,7 +190,7 @@ const observerSilence = time.Minute
 // none, is no fault: they only sharpen the demo.
 func (d *demo) observe(ctx context.Context, n *localcluster.Node) *observers {
 	o := &observers{ledger: d.ledger}
-	ctx, cancel := context.WithTimeout(ctx, localcluster.AskWithin)
+	ctx, cancel := context.WithTimeout(ctx, localcluster.AdminTimeout)
 	defer cancel()
 	c, err := baton.Dial(ctx, baton.ClientConfig{Addrs: []string{n.User}, PKI: d.cluster.PKI, ResponseTimeout: observerSilence, RequestTimeout: demoMax})
 	if err != nil {

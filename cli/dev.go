@@ -70,9 +70,9 @@ func (p *program) dev(ctx context.Context, dir, addr, redisAddr string) error {
 	}
 	defer f.Close()
 	if addr == "" {
-		f.Web()
+		f.EnableWeb()
 	}
-	view, err := f.Page(addr, true)
+	view, err := f.ServePage(addr, true)
 	if err != nil {
 		return localError{err}
 	}
@@ -90,7 +90,7 @@ func (p *program) dev(ctx context.Context, dir, addr, redisAddr string) error {
 	failed := make(chan error, 1)
 	go func() { failed <- agent(ctx) }()
 	p.printDev(f, view, redisAddr)
-	ended := f.FirstEnd(ctx)
+	ended := f.FirstExit(ctx)
 	if view != nil {
 		ended = nil // a visitor may end nodes
 	}
@@ -102,10 +102,10 @@ func (p *program) dev(ctx context.Context, dir, addr, redisAddr string) error {
 	case <-ctx.Done():
 		<-failed
 	case n := <-ended:
-		return localError{fmt.Errorf("node %s ended: %s", n.Name, n.LastWords())}
+		return localError{fmt.Errorf("node %s ended: %s", n.Name, n.ExitReason())}
 	}
 	view.Close()
-	f.Halt(true)
+	f.Stop(true)
 	return nil
 }
 
@@ -118,7 +118,7 @@ func (p *program) devAgent(f *localcluster.Cluster, addr string) (run func(conte
 	if err := guarded(addr, ""); err != nil {
 		return nil, errors.New("--redis: only loopback addresses are allowed")
 	}
-	addrs, err := f.Redis()
+	addrs, err := f.EnableRedis()
 	if err != nil {
 		return nil, err
 	}

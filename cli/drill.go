@@ -112,7 +112,7 @@ func (p *program) drillKill(ctx context.Context, d drillFlags, u *user, name str
 	}
 	v := workload.NewSurvivors(drillThink)
 	defer v.Close()
-	c, err := baton.Dial(ctx, baton.ClientConfig{Addrs: users, PKI: u.reach.pki, NoStandby: !d.standby, RequestTimeout: workload.AnsweredWithin, Credentials: u.credentials})
+	c, err := baton.Dial(ctx, baton.ClientConfig{Addrs: users, PKI: u.reach.pki, NoStandby: !d.standby, RequestTimeout: workload.CallTimeout, Credentials: u.credentials})
 	if err != nil {
 		return err
 	}
@@ -131,14 +131,14 @@ func (p *program) drillKill(ctx context.Context, d drillFlags, u *user, name str
 	}
 	out, err := p.rehearse(ctx, v, u, name)
 	stop()
-	tidy, cancel := context.WithTimeout(context.WithoutCancel(ctx), workload.AnsweredWithin)
+	tidy, cancel := context.WithTimeout(context.WithoutCancel(ctx), workload.CallTimeout)
 	defer cancel()
 	v.Finish(tidy)
 	if err != nil {
 		return err
 	}
 	out.Sessions = d.sessions
-	out.Lost, out.Duplicated, out.Refused, out.Why = v.Lost.Load(), v.Duplicated.Load(), v.Refused.Load(), v.Reason()
+	out.Lost, out.Duplicated, out.Refused, out.Why = v.Lost.Load(), v.Duplicated.Load(), v.Refused.Load(), v.LastFailure()
 	p.print(out, func(w io.Writer) { printDrill(w, out) })
 	switch {
 	case out.Lost+out.Duplicated > 0 || !out.Verify.OK:
@@ -164,10 +164,10 @@ func (p *program) rehearse(ctx context.Context, v *workload.Survivors, u *user, 
 	if err != nil {
 		return out, err
 	}
-	v.Hurry(owned)
+	v.CallNow(owned)
 	p.note("%s was killed", name)
 	wait, cancel := context.WithTimeout(ctx, servedWithin)
-	took, missing := v.Served(wait, owned, asked)
+	took, missing := v.WaitServed(wait, owned, asked)
 	cancel()
 	out = drillJSON{Node: killed.Node, Leader: killed.Leader, ServedUS: checker.QuantilesOf(took), Unserved: missing}
 	ask, cancel = context.WithTimeout(ctx, u.reach.timeout)

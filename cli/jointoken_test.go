@@ -35,7 +35,7 @@ func TestJoinTokenCommands(t *testing.T) {
 	if err := os.WriteFile(file, []byte(created["token"].(string)+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	ports, err := localcluster.TakePorts(0)
+	ports, err := localcluster.FindPorts(0)
 	if err != nil {
 		t.Fatal(err)
 	}

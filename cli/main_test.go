@@ -138,7 +138,7 @@ func testCluster(t *testing.T, args ...string) *localcluster.Cluster {
 	for _, n := range f.Nodes {
 		n.Args = append(n.Args, args...)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 2*localcluster.FormWithin)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*localcluster.FormTimeout)
 	defer cancel()
 	if err := f.Run(ctx); err != nil {
 		t.Fatal(err)

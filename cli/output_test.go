@@ -27,7 +27,7 @@ func soleNode(t *testing.T) *exec.Cmd {
 			t.Fatal(err)
 		}
 	}
-	ports, err := localcluster.TakePorts(0)
+	ports, err := localcluster.FindPorts(0)
 	if err != nil {
 		t.Fatal(err)
 	}

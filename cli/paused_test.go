@@ -82,12 +82,12 @@ func pauseOwner(t *testing.T, f *localcluster.Cluster, n *localcluster.Node) {
 	if err := n.Process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	f.SetAway(n.Name, true)
+	f.SetUnreachable(n.Name, true)
 	eventually(t, "another node serves the session", func() bool { return told.epoch.Load() > was && s.Owner().Name != n.Name })
 	if err := n.Process.Signal(syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}
-	f.SetAway(n.Name, false)
+	f.SetUnreachable(n.Name, false)
 	awaitNode(t, f, n.Name, "it is back as a new incarnation", func(s admin.NodeStatus) bool {
 		return s.Reachable && s.State == "active" && s.Incarnation > before
 	})

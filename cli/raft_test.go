@@ -18,7 +18,7 @@ func further(t *testing.T, f *localcluster.Cluster, name string, flags ...string
 	if err := pki.Issue(f.PKI, name, []string{localcluster.Host}); err != nil {
 		t.Fatal(err)
 	}
-	ports, err := localcluster.TakePorts(0)
+	ports, err := localcluster.FindPorts(0)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -72,7 +72,7 @@ func (d *disaster) checkSaveTargets(backup string) {
 func (d *disaster) alone(n *localcluster.Node) admin.NodeStatus {
 	d.t.Helper()
 	for _, o := range d.Nodes {
-		d.SetAway(o.Name, o != n)
+		d.SetUnreachable(o.Name, o != n)
 	}
 	d.env["BATON_ADDR"] = n.Mgmt
 	if err := d.StartNode(n); err != nil {
@@ -185,7 +185,7 @@ func (d *disaster) rejoin(survivor *localcluster.Node) {
 	if err := d.StartNode(other); err != nil {
 		d.t.Fatal(err)
 	}
-	d.SetAway(other.Name, false)
+	d.SetUnreachable(other.Name, false)
 	awaitNode(d.t, d.Cluster, other.Name, "it votes", func(s admin.NodeStatus) bool { return s.Reachable && s.Voter && s.State == "active" })
 	d.run(exitOK, "verify")
 }

@@ -53,7 +53,7 @@ func copyOf(t *testing.T, f *localcluster.Cluster, n *localcluster.Node) *localc
 	if out, err := exec.Command("cp", "-a", data, to).CombinedOutput(); err != nil {
 		t.Fatalf("copying: %v: %s", err, out)
 	}
-	ports, err := localcluster.TakePorts(0)
+	ports, err := localcluster.FindPorts(0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -131,7 +131,7 @@ func TestCopyAfterItsOriginal(t *testing.T) {
 	if err := n.Process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	f.SetAway(n.Name, true)
+	f.SetUnreachable(n.Name, true)
 	c := copyOf(t, f, n)
 	if err := f.StartNode(c); err != nil {
 		t.Fatal(err)

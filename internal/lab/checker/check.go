@@ -13,11 +13,11 @@ type History struct {
 	Keys       []SessionKey
 	Ops        []Op
 	Deliveries []Delivery
-	Moves      []MoveSeen
+	Moves      []ObservedMove
 
 	// Finals are reads made after the load, through nodes other than the owner.
 	Finals []Final
-	// Rows are the sessions as the cluster shows them after the load, before the
+	// Rows are the cluster's records of the sessions after the load, before the
 	// final reads.
 	Rows map[string]admin.SessionInfo
 	// Owners is each session's ownership history.
@@ -34,7 +34,8 @@ type History struct {
 	Interrupted bool
 }
 
-// Final is a session's counter and register, read through a node.
+// Final is the value of a session's counter and register after the load, read
+// through the node Through.
 type Final struct {
 	Session string
 	Through string
@@ -44,7 +45,8 @@ type Final struct {
 	Cause   error
 }
 
-// Findings are a checker's counts. All are zero where every promise was kept.
+// Findings counts the violations that Check found. All counts are zero for a
+// correct history.
 type Findings struct {
 	// Lost counts acknowledged effects that are missing from the final state, or
 	// were overwritten by an owner that did not have them.
@@ -55,8 +57,8 @@ type Findings struct {
 	// DoubleOwned counts epochs with two owners, and serving intervals of
 	// different epochs that overlap.
 	DoubleOwned int
-	// StaleReads counts reads that returned less than was acknowledged, or read,
-	// before they began.
+	// StaleReads counts reads that returned an older value than had been
+	// acknowledged or read before they began.
 	StaleReads int
 	// Refused counts calls that failed, although they had unlimited time.
 	Refused int
@@ -67,16 +69,18 @@ type Findings struct {
 	Violations []string
 }
 
-// violationsMax bounds the descriptions; the counts are complete.
+// violationsMax bounds the length of Findings.Violations. The counts are not
+// bounded.
 const violationsMax = 20
 
-// Clean reports whether nothing was lost, doubled or stale.
+// Clean reports whether all counts are zero.
 func (f *Findings) Clean() bool {
 	return f.Lost == 0 && f.Duplicated == 0 && f.DoubleOwned == 0 && f.StaleReads == 0 && f.Refused == 0 && f.Contradictions == 0
 }
 
-// Found adds n to a count and describes it.
-func (f *Findings) Found(count *int, n int, format string, args ...any) {
+// Report adds n to count, which is a field of f, and records a description of
+// the violation. It does nothing if n is not positive.
+func (f *Findings) Report(count *int, n int, format string, args ...any) {
 	if n <= 0 {
 		return
 	}
@@ -150,9 +154,9 @@ func (f *Findings) checkErrors(id string, ops []Op, interrupted bool) {
 		}
 	}
 	if gone != "" {
-		f.Found(&f.Lost, 1, "session %s: lost (%s)", id, gone)
+		f.Report(&f.Lost, 1, "session %s: lost (%s)", id, gone)
 	}
-	f.Found(&f.Refused, refused, "session %s: %d calls failed, the last with %s", id, refused, code)
+	f.Report(&f.Refused, refused, "session %s: %d calls failed, the last with %s", id, refused, code)
 }
 
 // checkCounter checks the increments. Each acknowledged increment returned the
@@ -182,7 +186,7 @@ func (f *Findings) checkCounter(id string, ops []Op, finals []Final) {
 		values[o.Value] = true
 		top = max(top, o.Value)
 	}
-	overwritten = max(overwritten, regressions(acked))
+	overwritten = max(overwritten, countRegressions(acked))
 	missing := top - int64(len(values)) - unacked
 	lost, doubled := int64(overwritten), max(0, missing)
 	for _, r := range finals {
@@ -192,8 +196,8 @@ func (f *Findings) checkCounter(id string, ops []Op, finals []Final) {
 		lost = max(lost, max(n, top)-r.Counter)
 		doubled = max(doubled, r.Counter-n-unacked)
 	}
-	f.Found(&f.Lost, int(lost), "session %s: %d acknowledged increments lost (%d acknowledged, highest value %d, final %s)", id, lost, n, top, finalCounters(finals))
-	f.Found(&f.Duplicated, int(doubled), "session %s: %d increments too many (%d acknowledged, %d unknown, highest value %d, final %s)", id, doubled, n, unacked, top, finalCounters(finals))
+	f.Report(&f.Lost, int(lost), "session %s: %d acknowledged increments lost (%d acknowledged, highest value %d, final %s)", id, lost, n, top, finalCounters(finals))
+	f.Report(&f.Duplicated, int(doubled), "session %s: %d increments too many (%d acknowledged, %d unknown, highest value %d, final %s)", id, doubled, n, unacked, top, finalCounters(finals))
 }
 
 func finalCounters(finals []Final) string {
@@ -207,9 +211,9 @@ func finalCounters(finals []Final) string {
 	return out[:len(out)-1]
 }
 
-// regressions counts the increments whose result does not exceed a result that
+// countRegressions counts the increments whose result does not exceed a result that
 // was acknowledged before they began.
-func regressions(incrs []Op) int {
+func countRegressions(incrs []Op) int {
 	n := 0
 	sweep(incrs, func(before int64, o Op) {
 		if o.Value <= before {
@@ -254,7 +258,7 @@ func (f *Findings) checkRegister(id string, ops []Op, finals []Final) {
 	lost := 0
 	for _, r := range finals {
 		if r.Err != "" {
-			f.Found(&f.Lost, 1, "session %s: final read through %s failed: %s", id, r.Through, r.Err)
+			f.Report(&f.Lost, 1, "session %s: final read through %s failed: %s", id, r.Through, r.Err)
 			continue
 		}
 		newer := 0
@@ -265,10 +269,10 @@ func (f *Findings) checkRegister(id string, ops []Op, finals []Final) {
 		}
 		lost = max(lost, newer)
 		if r.Version > issued {
-			f.Found(&f.Contradictions, 1, "session %s: version %d was never written", id, r.Version)
+			f.Report(&f.Contradictions, 1, "session %s: version %d was never written", id, r.Version)
 		}
 	}
-	f.Found(&f.Lost, lost, "session %s: %d acknowledged puts are newer than the final version", id, lost)
+	f.Report(&f.Lost, lost, "session %s: %d acknowledged puts are newer than the final version", id, lost)
 }
 
 // checkReads checks that no read returned less than a value that was
@@ -303,8 +307,8 @@ func (f *Findings) checkReads(id string, ops []Op) {
 				future++
 			}
 		}, func(o Op) int64 { return o.Value })
-		f.Found(&f.StaleReads, stale, "session %s: %d stale reads, the last a %s of %d from %s under epoch %d", id, stale, worst.Kind, worst.Value, worst.Owner, worst.Epoch)
-		f.Found(&f.Contradictions, future, "session %s: %d reads returned values that were never written", id, future)
+		f.Report(&f.StaleReads, stale, "session %s: %d stale reads, the last a %s of %d from %s under epoch %d", id, stale, worst.Kind, worst.Value, worst.Owner, worst.Epoch)
+		f.Report(&f.Contradictions, future, "session %s: %d reads returned values that were never written", id, future)
 	}
 }
 
@@ -320,7 +324,7 @@ func maxReadable(kind string, begun []int64, top map[int64]int64, end int64) int
 	if n == 0 {
 		return 0
 	}
-	return top[begun[n-1]] // versions rise with time: one writer
+	return top[begun[n-1]] // the register has one writer, so the last version begun is the greatest
 }
 
 // checkPushes checks that pushes arrived in order and only once, and that every
@@ -335,14 +339,14 @@ func (f *Findings) checkPushes(id string, ops []Op, got []Delivery) {
 		}
 		last = max(last, d.Seq)
 	}
-	f.Found(&f.Duplicated, twice, "session %s: %d pushes received twice or out of order", id, twice)
+	f.Report(&f.Duplicated, twice, "session %s: %d pushes received twice or out of order", id, twice)
 	missing := 0
 	for _, o := range ops {
 		if o.Kind == KindPush && o.Acked && seen[o.Value] == 0 {
 			missing++
 		}
 	}
-	f.Found(&f.Lost, missing, "session %s: %d acknowledged pushes never arrived", id, missing)
+	f.Report(&f.Lost, missing, "session %s: %d acknowledged pushes never arrived", id, missing)
 }
 
 // checkEpochs checks that after a reply of an epoch has arrived, no later call
@@ -362,7 +366,7 @@ func (f *Findings) checkEpochs(id string, ops []Op) {
 			worst = o
 		}
 	}, func(o Op) int64 { return int64(o.Epoch) })
-	f.Found(&f.DoubleOwned, late, "session %s: %d calls served under an epoch that was over, the last by %s under %d", id, late, worst.Owner, worst.Epoch)
+	f.Report(&f.DoubleOwned, late, "session %s: %d calls served under an epoch that was over, the last by %s under %d", id, late, worst.Owner, worst.Epoch)
 }
 
 // checkRow compares the session's row in the cluster with the replies that the
@@ -383,13 +387,13 @@ func (f *Findings) checkRow(id string, h *History, ops []Op) {
 		}
 	}
 	if row.Epoch < epoch {
-		f.Found(&f.Contradictions, 1, "session %s: a reply came under epoch %d, the row has %d", id, epoch, row.Epoch)
+		f.Report(&f.Contradictions, 1, "session %s: a reply came under epoch %d, the row has %d", id, epoch, row.Epoch)
 	}
 	for _, k := range h.Keys {
-		// The row is about the client that attached last: the only one, unless
-		// the session is shared.
+		// The row's NextSeq belongs to the client that attached last, so it can be
+		// checked only for a session that is not shared.
 		if k.Session == id && !k.Shared && row.NextSeq <= seq {
-			f.Found(&f.Lost, 1, "session %s: seq %d was acknowledged, the row expects %d", id, seq, row.NextSeq)
+			f.Report(&f.Lost, 1, "session %s: seq %d was acknowledged, the row expects %d", id, seq, row.NextSeq)
 		}
 	}
 }

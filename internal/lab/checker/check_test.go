@@ -249,7 +249,7 @@ func TestFailovers(t *testing.T) {
 	for id, planned := range map[string]bool{"forgotten": false, "forgotten-migration": true} {
 		add(id, 0, 7, 1800)
 		s.h.Owners[id] = []admin.OwnerChange{{Epoch: 90, Owner: "a", Migration: 80}}
-		s.h.Moves = append(s.h.Moves, MoveSeen{Session: id, Epoch: 7, Planned: planned})
+		s.h.Moves = append(s.h.Moves, ObservedMove{Session: id, Epoch: 7, Planned: planned})
 	}
 	took := s.h.Failovers([]Outage{{Node: "a", AtUS: 1000, Owned: map[string]uint64{
 		"failed-over": 1, "migrated": 1, "never-again": 1, "forgotten": 1, "forgotten-migration": 1,
@@ -293,7 +293,7 @@ func TestLedgerFile(t *testing.T) {
 		return 7, baton.Reply{Epoch: 3, Seq: 4, Change: 5, Node: "a", Attempts: 2}, nil
 	})
 	l.AddDelivery(Delivery{"s", 1, 3, 9})
-	l.AddMove(MoveSeen{"s", 3, "b", "a", true, 12})
+	l.AddMove(ObservedMove{"s", 3, "b", "a", true, 12})
 	path := filepath.Join(t.TempDir(), "ledger")
 	if err := l.Save(path); err != nil {
 		t.Fatal(err)

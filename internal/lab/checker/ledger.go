@@ -18,8 +18,8 @@ import (
 // register. Both only grow, which lets the checker verify a long History in one
 // pass.
 const (
-	KindIncr  = "incr"  // counter + 1; Value is the counter after it
-	KindPut   = "put"   // register := Value, one writer, rising
+	KindIncr  = "incr"  // increments the counter; Value is the result
+	KindPut   = "put"   // sets the register to Value, which rises with each put
 	KindCount = "count" // reads the counter
 	KindGet   = "get"   // reads the register
 	KindPush  = "push"  // requests a durable push that carries Value
@@ -57,8 +57,8 @@ type Delivery struct {
 	Value   int64  `json:"value"`
 }
 
-// MoveSeen is a change of owner that a client observed.
-type MoveSeen struct {
+// ObservedMove is a change of owner that a client observed.
+type ObservedMove struct {
 	Session string `json:"session"`
 	Epoch   uint64 `json:"epoch"`
 	From    string `json:"from"`
@@ -67,9 +67,9 @@ type MoveSeen struct {
 	PauseUS int64  `json:"pause_us"`
 }
 
-// SeenMove converts a client's move event to a ledger record.
-func SeenMove(session string, m baton.Move) MoveSeen {
-	return MoveSeen{session, m.Epoch, m.From.Name, m.To.Name, m.Planned, m.Pause.Microseconds()}
+// NewObservedMove converts a client's move event to a ledger record.
+func NewObservedMove(session string, m baton.Move) ObservedMove {
+	return ObservedMove{session, m.Epoch, m.From.Name, m.To.Name, m.Planned, m.Pause.Microseconds()}
 }
 
 // SessionKey holds the secret with which a checker reads a session. A file that
@@ -89,10 +89,11 @@ type Ledger struct {
 	keys       []SessionKey
 	ops        []Op
 	deliveries []Delivery
-	moves      []MoveSeen
+	moves      []ObservedMove
 	acked      int
 	failed     int
-	// latest is the newest epoch in a reply, and its node, by session.
+	// latest holds, for each session, the newest epoch in a reply and the node
+	// that sent the reply.
 	latest map[string]seenOwner
 }
 
@@ -101,7 +102,7 @@ type seenOwner struct {
 	owner string
 }
 
-// NewLedger returns an empty ledger. Its time begins now.
+// NewLedger returns an empty ledger whose clock starts now.
 func NewLedger() *Ledger {
 	return &Ledger{begun: time.Now(), latest: map[string]seenOwner{}}
 }
@@ -139,7 +140,7 @@ func (l *Ledger) AddDelivery(d Delivery) {
 }
 
 // AddMove records a change of owner.
-func (l *Ledger) AddMove(m MoveSeen) {
+func (l *Ledger) AddMove(m ObservedMove) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.moves = append(l.moves, m)
@@ -173,9 +174,9 @@ func (l *Ledger) Owned(node string) map[string]uint64 {
 	return out
 }
 
-// MovedOn returns how many of the sessions have replied under a later epoch
-// than the given one.
-func (l *Ledger) MovedOn(sessions map[string]uint64) int {
+// CountMoved returns how many of the sessions have replied under a later epoch
+// than the map gives for them.
+func (l *Ledger) CountMoved(sessions map[string]uint64) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	n := 0
@@ -215,7 +216,7 @@ func (l *Ledger) History() History {
 		Keys:       append([]SessionKey(nil), l.keys...),
 		Ops:        append([]Op(nil), l.ops...),
 		Deliveries: append([]Delivery(nil), l.deliveries...),
-		Moves:      append([]MoveSeen(nil), l.moves...),
+		Moves:      append([]ObservedMove(nil), l.moves...),
 	}
 }
 
@@ -240,10 +241,10 @@ func (l *Ledger) Do(session, kind string, call func() (value int64, r baton.Repl
 
 // ledgerLine is one line of a ledger file: exactly one field is set.
 type ledgerLine struct {
-	Key      *SessionKey `json:"key,omitempty"`
-	Op       *Op         `json:"op,omitempty"`
-	Delivery *Delivery   `json:"delivery,omitempty"`
-	Move     *MoveSeen   `json:"move,omitempty"`
+	Key      *SessionKey   `json:"key,omitempty"`
+	Op       *Op           `json:"op,omitempty"`
+	Delivery *Delivery     `json:"delivery,omitempty"`
+	Move     *ObservedMove `json:"move,omitempty"`
 }
 
 // Save writes the ledger to a file that only its owner may read.

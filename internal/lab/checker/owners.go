@@ -47,7 +47,7 @@ func (f *Findings) checkOwners(h *History) {
 	}
 	for _, k := range sortedEpochs(who) {
 		if len(who[k]) > 1 || len(incarnations[k]) > 1 {
-			f.Found(&f.DoubleOwned, 1, "session %s: epoch %d had the owners %s", k.session, k.epoch, ownerList(who[k], incarnations[k]))
+			f.Report(&f.DoubleOwned, 1, "session %s: epoch %d had the owners %s", k.session, k.epoch, ownerList(who[k], incarnations[k]))
 		}
 	}
 	f.checkEpochsRecorded(h)
@@ -78,7 +78,7 @@ func (f *Findings) checkEpochsRecorded(h *History) {
 		}
 	}
 	for _, k := range sortedEpochs(missing) {
-		f.Found(&f.DoubleOwned, 1, "session %s: %s served under epoch %d, which the cluster never gave", k.session, ownerList(missing[k], nil), k.epoch)
+		f.Report(&f.DoubleOwned, 1, "session %s: %s served under epoch %d, which the cluster never gave", k.session, ownerList(missing[k], nil), k.epoch)
 	}
 }
 
@@ -120,7 +120,8 @@ func sortedEpochs(m map[sessionEpoch]map[string]bool) []sessionEpoch {
 	return out
 }
 
-// span is the log positions between which a session was served under an epoch.
+// span is the range of log positions in which a session was served under one
+// epoch.
 type span struct {
 	epoch       uint64
 	first, last uint64
@@ -164,7 +165,7 @@ func (f *Findings) checkIntervals(h *History) {
 		var latest *span
 		for _, s := range list {
 			if latest != nil && s.first <= latest.last {
-				f.Found(&f.DoubleOwned, 1, "session %s: %s served under epoch %d until %d, %s under epoch %d from %d", id, latest.owner, latest.epoch, latest.last, s.owner, s.epoch, s.first)
+				f.Report(&f.DoubleOwned, 1, "session %s: %s served under epoch %d until %d, %s under epoch %d from %d", id, latest.owner, latest.epoch, latest.last, s.owner, s.epoch, s.first)
 			}
 			if latest == nil || s.last > latest.last {
 				latest = s
@@ -200,7 +201,7 @@ func (f *Findings) checkMigrations(h *History) {
 			ok = ok || c.Epoch == m.Epoch && c.Migration == m.Migration && h.nodeName(c.Owner) == h.nodeName(m.To)
 		}
 		if !ok {
-			f.Found(&f.Contradictions, 1, "session %s: migration %d to %s is done, but epoch %d in the session's history does not match it", m.Session, m.Migration, m.To, m.Epoch)
+			f.Report(&f.Contradictions, 1, "session %s: migration %d to %s is done, but epoch %d in the session's history does not match it", m.Session, m.Migration, m.To, m.Epoch)
 		}
 	}
 }
@@ -217,7 +218,7 @@ func (h *History) Pivots() int {
 	return len(done)
 }
 
-// Outage is a node that was killed or paused.
+// Outage records that a node was killed or paused.
 type Outage struct {
 	Node  string
 	AtUS  int64             // ledger time
@@ -262,7 +263,7 @@ func (h *History) reassigned(session string, from, to uint64) bool {
 			return true
 		}
 	}
-	return len(changes) > 0 && changes[0].Epoch > from && slices.ContainsFunc(h.Moves, func(m MoveSeen) bool {
+	return len(changes) > 0 && changes[0].Epoch > from && slices.ContainsFunc(h.Moves, func(m ObservedMove) bool {
 		return m.Session == session && m.Epoch > from && m.Epoch <= to && !m.Planned
 	})
 }

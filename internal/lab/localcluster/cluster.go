@@ -27,10 +27,10 @@ import (
 const (
 	// Size is how many nodes a Cluster has.
 	Size = 3
-	// FormWithin is how long a fresh cluster may take to form, on a busy machine.
-	FormWithin = 30 * time.Second
-	// TerminateWithin is how long a node may take to exit after SIGTERM.
-	TerminateWithin = 20 * time.Second
+	// FormTimeout is how long a new cluster may take to form, on a busy machine.
+	FormTimeout = 30 * time.Second
+	// TerminateTimeout is how long a node may take to exit after SIGTERM.
+	TerminateTimeout = 20 * time.Second
 	// Host is the address that the nodes listen on.
 	Host = "127.0.0.1"
 )
@@ -44,9 +44,9 @@ type Cluster struct {
 	Nodes   []*Node
 	tempDir bool // Dir is temporary, and Close removes it
 
-	mu    sync.Mutex
-	admin *admin.Client
-	away  map[string]bool // nodes that admin calls skip: killed, stopped or restarting
+	mu          sync.Mutex
+	admin       *admin.Client
+	unreachable map[string]bool // nodes that admin calls skip: killed, stopped or restarting
 }
 
 // Node holds a node's settings, which outlive its processes.
@@ -61,7 +61,7 @@ type Node struct {
 // a temporary directory. If basePort is 0, free ports are chosen; otherwise
 // node i gets user port basePort+10i and the management port after it.
 func New(bin, dir string, basePort int) (*Cluster, error) {
-	f := &Cluster{bin: bin, Dir: dir, spawn: newSpawner(), away: map[string]bool{}}
+	f := &Cluster{bin: bin, Dir: dir, spawn: newSpawner(), unreachable: map[string]bool{}}
 	if err := f.prepare(basePort); err != nil {
 		f.Close()
 		return nil, err
@@ -70,7 +70,7 @@ func New(bin, dir string, basePort int) (*Cluster, error) {
 }
 
 func (f *Cluster) prepare(basePort int) (err error) {
-	ports, err := TakePorts(basePort) // first, because New may be retried with other ports
+	ports, err := FindPorts(basePort) // first, because New may be retried with other ports
 	if err != nil {
 		return err
 	}
@@ -122,8 +122,8 @@ func (f *Cluster) prepare(basePort int) (err error) {
 	return nil
 }
 
-// LogLevel sets the nodes' log level. Call it before Run.
-func (f *Cluster) LogLevel(level string) {
+// SetLogLevel sets the nodes' log level. Call it before Run.
+func (f *Cluster) SetLogLevel(level string) {
 	for _, n := range f.Nodes {
 		n.Args = append(n.Args, "--log-level", level)
 	}
@@ -137,16 +137,16 @@ func (f *Cluster) enableHTTP(addr string) {
 	}
 }
 
-// Web lets browsers connect to the nodes. Call it before Run.
-func (f *Cluster) Web() {
+// EnableWeb lets browsers connect to the nodes. Call it before Run.
+func (f *Cluster) EnableWeb() {
 	for _, n := range f.Nodes {
 		n.Args = append(n.Args, "--web")
 	}
 }
 
-// Redis gives each node a Redis port that is free now, and returns the
+// EnableRedis gives each node a Redis port that is free now, and returns the
 // addresses. Call it before Run.
-func (f *Cluster) Redis() (addrs []string, err error) {
+func (f *Cluster) EnableRedis() (addrs []string, err error) {
 	for _, n := range f.Nodes {
 		l, err := net.Listen("tcp", HostPort(0))
 		if err != nil {
@@ -161,9 +161,9 @@ func (f *Cluster) Redis() (addrs []string, err error) {
 
 func HostPort(port int) string { return net.JoinHostPort(Host, strconv.Itoa(port)) }
 
-// Profile sets the nodes' timing profile, instead of "local". Call it before
+// SetProfile sets the nodes' timing profile, instead of "local". Call it before
 // Run.
-func (f *Cluster) Profile(name string) {
+func (f *Cluster) SetProfile(name string) {
 	for _, n := range f.Nodes {
 		n.Args = append(n.Args, "--profile", name)
 	}
@@ -177,16 +177,16 @@ var (
 )
 
 // sparePort returns a different port at each call. The ports lie above Linux's
-// ephemeral range, in which any socket could take them while a node is not
-// running.
+// ephemeral range, so that no outgoing connection takes one while its node is
+// down.
 func sparePort() int {
 	const first, count = 61_000, 4096
 	return first + int((spareFrom+spareCount.Add(1))%count)
 }
 
-// TakePorts finds ports for all nodes. It holds each port until all are found,
+// FindPorts finds ports for all nodes. It holds each port until all are found,
 // so that no two nodes get the same port.
-func TakePorts(base int) ([]portPair, error) {
+func FindPorts(base int) ([]portPair, error) {
 	var held []interface{ Close() error }
 	defer func() {
 		for _, h := range held {
@@ -246,7 +246,7 @@ func (f *Cluster) Run(ctx context.Context) error {
 			return err
 		}
 	}
-	return f.WaitHealthy(ctx, FormWithin)
+	return f.WaitHealthy(ctx, FormTimeout)
 }
 
 func (f *Cluster) StartNode(n *Node) (err error) {
@@ -263,7 +263,7 @@ func (f *Cluster) WaitHealthy(ctx context.Context, limit time.Duration) error {
 	for {
 		for _, n := range f.Nodes {
 			if n.Process == nil || n.Process.Ended() {
-				return fmt.Errorf("node %s ended: %s", n.Name, n.LastWords())
+				return fmt.Errorf("node %s ended: %s", n.Name, n.ExitReason())
 			}
 		}
 		st, err := f.Status(ctx)
@@ -293,8 +293,8 @@ func countVoters(st admin.Status) int {
 	return n
 }
 
-// LastWords returns the end of the node's log, or its exit error.
-func (n *Node) LastWords() string {
+// ExitReason returns the end of the node's log, or its exit error.
+func (n *Node) ExitReason() string {
 	if n.Process == nil {
 		return "never started"
 	}
@@ -305,8 +305,8 @@ func (n *Node) LastWords() string {
 }
 
 const (
-	// AskWithin is the timeout of one admin request.
-	AskWithin = 5 * time.Second
+	// AdminTimeout is the timeout of one admin request.
+	AdminTimeout = 5 * time.Second
 	// healthPollEvery is how often WaitHealthy polls the cluster's status.
 	healthPollEvery = 100 * time.Millisecond
 )
@@ -320,8 +320,8 @@ func isUnreachable(err error) bool {
 	return errors.Is(err, context.DeadlineExceeded)
 }
 
-// Ask calls fn with an admin client, which is reused until it fails.
-func (f *Cluster) Ask(ctx context.Context, fn func(context.Context, *admin.Client) error) error {
+// WithAdmin calls fn with an admin client, which is reused until it fails.
+func (f *Cluster) WithAdmin(ctx context.Context, fn func(context.Context, *admin.Client) error) error {
 	a, err := f.dialAdmin(ctx)
 	if err != nil {
 		return err
@@ -345,14 +345,14 @@ func (f *Cluster) dropAdmin(a *admin.Client) {
 	}
 }
 
-// SetAway sets whether admin requests skip a node. A stopped process would
+// SetUnreachable sets whether admin requests skip a node. A stopped process would
 // accept a request and never respond.
-func (f *Cluster) SetAway(name string, away bool) {
+func (f *Cluster) SetUnreachable(name string, unreachable bool) {
 	f.mu.Lock()
-	f.away[name] = away
+	f.unreachable[name] = unreachable
 	a := f.admin
 	f.mu.Unlock()
-	if away {
+	if unreachable {
 		f.dropAdmin(a)
 	}
 }
@@ -365,7 +365,7 @@ func (f *Cluster) dialAdmin(ctx context.Context) (*admin.Client, error) {
 	}
 	var addrs []string
 	for _, n := range f.Nodes {
-		if !f.away[n.Name] {
+		if !f.unreachable[n.Name] {
 			addrs = append(addrs, n.Mgmt)
 		}
 	}
@@ -378,9 +378,9 @@ func (f *Cluster) dialAdmin(ctx context.Context) (*admin.Client, error) {
 
 // Status returns the cluster's status from any node.
 func (f *Cluster) Status(ctx context.Context) (st admin.Status, err error) {
-	ctx, cancel := context.WithTimeout(ctx, AskWithin)
+	ctx, cancel := context.WithTimeout(ctx, AdminTimeout)
 	defer cancel()
-	err = f.Ask(ctx, func(ctx context.Context, a *admin.Client) (err error) {
+	err = f.WithAdmin(ctx, func(ctx context.Context, a *admin.Client) (err error) {
 		st, err = a.Status(ctx)
 		return err
 	})
@@ -414,17 +414,18 @@ func (f *Cluster) MgmtAddrs() []string {
 	return out
 }
 
-// Halt stops all nodes: with SIGTERM if polite is set, otherwise with SIGKILL.
-func (f *Cluster) Halt(polite bool) {
+// Stop stops all nodes: with SIGTERM if graceful is set, otherwise with
+// SIGKILL.
+func (f *Cluster) Stop(graceful bool) {
 	var g errgroup.Group
 	for _, n := range f.Nodes {
 		if n.Process == nil {
 			continue
 		}
 		g.Go(func() error {
-			if polite {
+			if graceful {
 				_ = n.Process.Signal(syscall.SIGCONT)
-				_ = n.Process.Terminate(TerminateWithin)
+				_ = n.Process.Terminate(TerminateTimeout)
 				return nil
 			}
 			n.Process.Kill()
@@ -434,9 +435,9 @@ func (f *Cluster) Halt(polite bool) {
 	_ = g.Wait()
 }
 
-// FirstEnd returns a channel that delivers the first node whose process exits
+// FirstExit returns a channel that delivers the first node whose process exits
 // before ctx ends.
-func (f *Cluster) FirstEnd(ctx context.Context) <-chan *Node {
+func (f *Cluster) FirstExit(ctx context.Context) <-chan *Node {
 	first := make(chan *Node, len(f.Nodes))
 	for _, n := range f.Nodes {
 		go func() {
@@ -450,11 +451,11 @@ func (f *Cluster) FirstEnd(ctx context.Context) <-chan *Node {
 	return first
 }
 
-// CPUBut returns the processor time used so far by all running nodes except
-// but.
-func (f *Cluster) CPUBut(but *Node) (sum time.Duration) {
+// CPUExcept returns the processor time used so far by all running nodes except
+// skip.
+func (f *Cluster) CPUExcept(skip *Node) (sum time.Duration) {
 	for _, n := range f.Nodes {
-		if n != but && n.Process != nil && !n.Process.Ended() {
+		if n != skip && n.Process != nil && !n.Process.Ended() {
 			sum += n.Process.CPU()
 		}
 	}
@@ -472,8 +473,8 @@ func (f *Cluster) CPU() time.Duration {
 	return sum
 }
 
-// Keep prevents Close from removing the directory with data and logs.
-func (f *Cluster) Keep() { f.tempDir = false }
+// KeepDir prevents Close from removing the directory with data and logs.
+func (f *Cluster) KeepDir() { f.tempDir = false }
 
 // Close kills the running nodes and removes the directory if New created a
 // temporary one. It may be called repeatedly.
@@ -484,7 +485,7 @@ func (f *Cluster) Close() {
 		f.admin = nil
 	}
 	f.mu.Unlock()
-	f.Halt(false)
+	f.Stop(false)
 	f.spawn.close()
 	if f.tempDir {
 		_ = os.RemoveAll(f.Dir)

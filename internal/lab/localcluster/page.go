@@ -37,9 +37,9 @@ type Page struct {
 	closed bool
 }
 
-// Page serves the cluster's page at addr. It returns nil if addr is empty. Call
+// ServePage serves the cluster's page at addr. It returns nil if addr is empty. Call
 // it before Run.
-func (f *Cluster) Page(addr string, controls bool) (*Page, error) {
+func (f *Cluster) ServePage(addr string, controls bool) (*Page, error) {
 	if addr == "" {
 		return nil, nil
 	}
@@ -54,7 +54,7 @@ func (f *Cluster) Page(addr string, controls bool) (*Page, error) {
 		return nil, fmt.Errorf("--http: %w", err)
 	}
 	f.enableHTTP(p.metrics)
-	f.Web()
+	f.EnableWeb()
 	p.addr = l.Addr()
 	p.http = http.Server{Handler: p.handler(addr), ReadHeaderTimeout: 5 * time.Second, ErrorLog: log.New(io.Discard, "", 0)}
 	p.jobs.Go(func() { _ = p.http.Serve(l) })
@@ -95,7 +95,7 @@ func (p *Page) handler(addr string) http.Handler {
 	mux.Handle("GET /baton.js", client)
 	mux.Handle("GET /kv.js", client)
 	// A phone can reach this address, but not the nodes on loopback, so proxy to
-	// a node, which relays.
+	// any node, which relays to the session's owner.
 	mux.Handle("GET /baton", p.forward(p.dialNode))
 	for _, path := range []string{"/livez", "/readyz", "/metrics"} {
 		mux.Handle("GET "+path, p.forward(func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -110,8 +110,8 @@ func (p *Page) forward(dial func(ctx context.Context, network, addr string) (net
 	return &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
 			r.SetURL(&url.URL{Scheme: "http", Host: "baton"})
-			// Nodes do not know this page's host name. So its own origin is checked
-			// here, and other origins by the node.
+			// Nodes do not know this page's host name, so accept its own origin here.
+			// The node checks all other origins.
 			r.Out.Host = Host
 			if r.In.Header.Get("Origin") == "http://"+r.In.Host {
 				r.Out.Header.Del("Origin")
@@ -144,12 +144,12 @@ type pageNode struct {
 
 type pageCluster struct {
 	Nodes    []pageNode        `json:"nodes"`
-	Sessions map[string]string `json:"sessions"` // session to its owner's name
+	Sessions map[string]string `json:"sessions"` // maps a session's id to its owner's name
 	Controls bool              `json:"controls"`
 	Error    string            `json:"error,omitempty"` // why the cluster's status is unavailable
 }
 
-// shownMax bounds the sessions that the page shows one by one.
+// shownMax bounds how many sessions the page lists individually.
 const shownMax = 300
 
 func (p *Page) showCluster(w http.ResponseWriter, r *http.Request) {
@@ -157,7 +157,7 @@ func (p *Page) showCluster(w http.ResponseWriter, r *http.Request) {
 	var st admin.Status
 	ctx, cancel := context.WithTimeout(r.Context(), time.Second)
 	defer cancel()
-	err := p.cluster.Ask(ctx, func(ctx context.Context, a *admin.Client) (err error) {
+	err := p.cluster.WithAdmin(ctx, func(ctx context.Context, a *admin.Client) (err error) {
 		if st, err = a.Status(ctx); err != nil {
 			return err
 		}
@@ -204,7 +204,7 @@ func (p *Page) handleNodeAction(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "there is no such node", http.StatusNotFound)
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), AskWithin)
+	ctx, cancel := context.WithTimeout(r.Context(), AdminTimeout)
 	defer cancel()
 	var err error
 	switch r.PathValue("act") {
@@ -213,12 +213,12 @@ func (p *Page) handleNodeAction(w http.ResponseWriter, r *http.Request) {
 	case "restart":
 		err = p.stopNode(n, true)
 	case "drain":
-		err = p.cluster.Ask(ctx, func(ctx context.Context, a *admin.Client) error {
+		err = p.cluster.WithAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 			_, err := a.StartDrain(ctx, n.Name, admin.DrainOptions{By: "the page"})
 			return err
 		})
 	case "undrain":
-		err = p.cluster.Ask(ctx, func(ctx context.Context, a *admin.Client) error { return a.Undrain(ctx, n.Name) })
+		err = p.cluster.WithAdmin(ctx, func(ctx context.Context, a *admin.Client) error { return a.Undrain(ctx, n.Name) })
 	default:
 		err = errors.New("a node can be killed, restarted, drained and undrained")
 	}
@@ -243,26 +243,26 @@ func (p *Page) stopNode(n *Node, restart bool) error {
 	}
 	was := n.Process
 	if !restart {
-		p.cluster.SetAway(n.Name, true)
+		p.cluster.SetUnreachable(n.Name, true)
 		was.Kill()
 		return nil
 	}
 	p.jobs.Go(func() {
-		_ = was.Terminate(TerminateWithin)
+		_ = was.Terminate(TerminateTimeout)
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if n.Process == was && !p.closed {
 			_ = p.cluster.StartNode(n) // the page shows whether it runs
-			p.cluster.SetAway(n.Name, false)
+			p.cluster.SetUnreachable(n.Name, false)
 		}
 	})
 	return nil
 }
 
 func (p *Page) moveSession(w http.ResponseWriter, r *http.Request) {
-	ctx, cancel := context.WithTimeout(r.Context(), AskWithin)
+	ctx, cancel := context.WithTimeout(r.Context(), AdminTimeout)
 	defer cancel()
-	writeActionResult(w, p.cluster.Ask(ctx, func(ctx context.Context, a *admin.Client) error {
+	writeActionResult(w, p.cluster.WithAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 		_, err := a.Migrate(ctx, admin.MigrateRequest{Session: r.PathValue("id"), To: r.PathValue("node"), Reason: "user_requested", By: "the page"})
 		return err
 	}))

@@ -12,7 +12,7 @@ import (
 // TestPage: it shows nodes that do not run, takes orders from its own buttons only, and
 // has none while a demo drives the nodes.
 func TestPage(t *testing.T) {
-	f := &Cluster{PKI: t.TempDir(), away: map[string]bool{}, Nodes: []*Node{{Name: "n1", User: "127.0.0.1:1", Mgmt: "127.0.0.1:2"}}}
+	f := &Cluster{PKI: t.TempDir(), unreachable: map[string]bool{}, Nodes: []*Node{{Name: "n1", User: "127.0.0.1:1", Mgmt: "127.0.0.1:2"}}}
 	for _, controls := range []bool{true, false} {
 		srv := httptest.NewServer((&Page{cluster: f, controls: controls}).handler(""))
 		defer srv.Close()

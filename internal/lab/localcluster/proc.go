@@ -14,9 +14,9 @@ import (
 	"time"
 )
 
-// spawner starts child processes from one thread that lives as long as the
-// spawner: a child that is to die with its parent (on Linux) is bound to the
-// thread that started it.
+// spawner starts child processes from one OS thread that lives as long as the
+// spawner. On Linux a child's parent-death signal fires when the thread that
+// started it exits, not the process.
 type spawner struct {
 	jobs chan func()
 	done chan struct{}
@@ -164,8 +164,8 @@ func (p *Process) CPU() time.Duration {
 	if err != nil {
 		return 0
 	}
-	// The name, in parentheses, may hold anything; user and system time are the 12th
-	// and 13th field after it.
+	// The command name, in parentheses, may contain any character. User and
+	// system time are the 12th and 13th fields after it.
 	f := bytes.Fields(b[bytes.LastIndexByte(b, ')')+1:])
 	if len(f) < 13 {
 		return 0

@@ -10,5 +10,5 @@ import (
 // only this process.
 func childAttr() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
 
-// KillChildren has nothing to do here: nodes start no process.
+// KillChildren does nothing: nodes have child processes only on Linux.
 func KillChildren(int) {}

@@ -24,18 +24,19 @@ import (
 const (
 	// clientsPerNode is the number of clients per node, which the sessions share.
 	clientsPerNode = 2
-	// incrLanes is the number of lanes (goroutines that call in a loop) that
-	// increment a session's counter, so that several writes of one session are
-	// outstanding when something breaks.
-	incrLanes = 2
-	// thinkTime is the mean pause between two calls of a lane. It leaves a
-	// two-core machine room for the cluster itself.
+	// incrLoops is the number of goroutines that increment each session's
+	// counter, so that several writes of one session are outstanding when a node
+	// fails.
+	incrLoops = 2
+	// thinkTime is the mean pause between two calls of a goroutine. It leaves
+	// enough CPU for the cluster on a two-core machine.
 	thinkTime = 60 * time.Millisecond
 	// Every sharedEvery-th session is open to several clients.
 	sharedEvery = 3
 	// fillerMax bounds the padding of a put's value, in bytes.
 	fillerMax = 200
-	// requestTimeout outlasts a demo, because each call must eventually succeed.
+	// requestTimeout is longer than a demo, because each call must eventually
+	// succeed.
 	requestTimeout = 2 * time.Minute
 	// OpenersMax bounds how many sessions are opened at once.
 	OpenersMax = 16
@@ -49,22 +50,23 @@ type Load struct {
 	All     []*loadSession
 
 	Pace atomic.Int32
-	// stop ends the lanes after their current call; cancel also cancels the
-	// calls.
+	// Closing stop ends the loops after their current call; cancel also cancels
+	// the calls.
 	stop   chan struct{}
 	cancel context.CancelFunc
-	lanes  sync.WaitGroup
+	loops  sync.WaitGroup
 }
 
 // Values of Load.Pace.
 const (
-	Steady int32 = iota
-	// Hurry calls without pauses, mostly pushes, so that as much as possible is
-	// outstanding when a node dies.
-	Hurry
-	// Hush makes no calls, so that nothing is outstanding when a node is stopped.
-	// When the node resumes, no failed proposal reveals that time has passed.
-	Hush
+	PaceSteady int32 = iota
+	// PaceBurst calls without pauses, mostly pushes, so that as many calls as
+	// possible are outstanding when a node dies.
+	PaceBurst
+	// PaceIdle makes no calls, so that nothing is outstanding when a node's
+	// process is paused. When the node resumes, no failed proposal reveals to it
+	// that time has passed.
+	PaceIdle
 )
 
 // loadSession is one session and the client that holds it.
@@ -114,25 +116,25 @@ func (l *Load) recordEvents(ls *loadSession) {
 		l.Ledger.AddDelivery(checker.Delivery{Session: ls.ID, Seq: m.Seq, Epoch: m.Epoch, Value: v})
 	})
 	ls.s.OnMove(func(m baton.Move) {
-		l.Ledger.AddMove(checker.SeenMove(ls.ID, m))
+		l.Ledger.AddMove(checker.NewObservedMove(ls.ID, m))
 	})
 }
 
-// Run starts the lanes. Calls have no deadline of their own: each must
+// Run starts the loops. Calls have no deadline of their own: each must
 // eventually succeed, however long a node is down.
 func (l *Load) Run(seed uint64) {
 	ctx, cancel := context.WithCancel(context.Background())
 	l.cancel = cancel
 	for i, ls := range l.All {
-		for lane := range incrLanes + 1 {
-			rng := rand.New(rand.NewPCG(seed, uint64(i*(incrLanes+1)+lane)))
-			l.lanes.Add(1)
+		for loop := range incrLoops + 1 {
+			rng := rand.New(rand.NewPCG(seed, uint64(i*(incrLoops+1)+loop)))
+			l.loops.Add(1)
 			go func() {
-				defer l.lanes.Done()
-				if lane < incrLanes {
-					l.incrLane(ctx, ls, rng)
+				defer l.loops.Done()
+				if loop < incrLoops {
+					l.runIncrLoop(ctx, ls, rng)
 				} else {
-					l.mixedLane(ctx, ls, rng)
+					l.runMixedLoop(ctx, ls, rng)
 				}
 			}()
 		}
@@ -143,7 +145,7 @@ func (l *Load) Run(seed uint64) {
 func (l *Load) pause(rng *rand.Rand) bool {
 	for {
 		d := time.Duration(rng.Int64N(int64(2 * thinkTime)))
-		if l.Pace.Load() == Hurry {
+		if l.Pace.Load() == PaceBurst {
 			d = 0
 		}
 		t := time.NewTimer(d)
@@ -152,16 +154,16 @@ func (l *Load) pause(rng *rand.Rand) bool {
 			t.Stop()
 			return false
 		case <-t.C:
-			if l.Pace.Load() != Hush {
+			if l.Pace.Load() != PaceIdle {
 				return true
 			}
 		}
 	}
 }
 
-// IsOver reports whether err is permanent, so that further calls on the session
+// IsPermanent reports whether err is permanent, so that further calls on the session
 // would only repeat it.
-func IsOver(err error) bool {
+func IsPermanent(err error) bool {
 	if err == nil {
 		return false
 	}
@@ -169,10 +171,10 @@ func IsOver(err error) bool {
 	return errors.Is(err, context.Canceled) || errors.As(err, &typed) && !typed.Code.Retryable()
 }
 
-func (l *Load) incrLane(ctx context.Context, ls *loadSession, rng *rand.Rand) {
+func (l *Load) runIncrLoop(ctx context.Context, ls *loadSession, rng *rand.Rand) {
 	for l.pause(rng) {
 		var err error
-		if l.Pace.Load() == Hurry && rng.IntN(4) > 0 {
+		if l.Pace.Load() == PaceBurst && rng.IntN(4) > 0 {
 			// A duplicated push is visible at once. A counter may hide a duplicate,
 			// because the command commits the sum.
 			err = l.push(ctx, ls)
@@ -181,7 +183,7 @@ func (l *Load) incrLane(ctx context.Context, ls *loadSession, rng *rand.Rand) {
 				return ls.s.Incr(ctx, checker.KeyCounter, 1)
 			})
 		}
-		if IsOver(err) {
+		if IsPermanent(err) {
 			return
 		}
 	}
@@ -191,25 +193,25 @@ func (l *Load) incrLane(ctx context.Context, ls *loadSession, rng *rand.Rand) {
 func (l *Load) push(ctx context.Context, ls *loadSession) error {
 	n := ls.pushes.Add(1)
 	return l.Ledger.Do(ls.ID, checker.KindPush, func() (int64, baton.Reply, error) {
-		r, err := ls.s.Push(ctx, VersionBytes(n, 0))
+		r, err := ls.s.Push(ctx, EncodeVersion(n, 0))
 		return n, r, err
 	})
 }
 
-// mixedLane writes the register, reads register and counter, and requests
+// runMixedLoop writes the register, reads register and counter, and requests
 // pushes.
-func (l *Load) mixedLane(ctx context.Context, ls *loadSession, rng *rand.Rand) {
+func (l *Load) runMixedLoop(ctx context.Context, ls *loadSession, rng *rand.Rand) {
 	version := int64(0)
 	for l.pause(rng) {
 		var err error
-		what := rng.IntN(8)
-		if l.Pace.Load() == Hurry && what < 6 {
-			what = 7
+		choice := rng.IntN(8)
+		if l.Pace.Load() == PaceBurst && choice < 6 {
+			choice = 7
 		}
-		switch what {
+		switch choice {
 		case 0, 1, 2:
 			version++
-			value := VersionBytes(version, rng.IntN(fillerMax))
+			value := EncodeVersion(version, rng.IntN(fillerMax))
 			err = l.Ledger.Do(ls.ID, checker.KindPut, func() (int64, baton.Reply, error) {
 				r, err := ls.s.Put(ctx, checker.KeyRegister, value)
 				return version, r, err
@@ -225,19 +227,19 @@ func (l *Load) mixedLane(ctx context.Context, ls *loadSession, rng *rand.Rand) {
 		default:
 			err = l.push(ctx, ls)
 		}
-		if IsOver(err) {
+		if IsPermanent(err) {
 			return
 		}
 	}
 }
 
-// Settle ends the load and waits until every call has returned. It reports
+// Stop ends the load and waits until every call has returned. It reports
 // false if that took longer than limit; the remaining calls are cancelled and
 // recorded as unacknowledged.
-func (l *Load) Settle(limit time.Duration) bool {
+func (l *Load) Stop(limit time.Duration) bool {
 	close(l.stop)
 	done := make(chan struct{})
-	go func() { l.lanes.Wait(); close(done) }()
+	go func() { l.loops.Wait(); close(done) }()
 	t := time.NewTimer(limit)
 	defer t.Stop()
 	select {
@@ -263,7 +265,7 @@ func (l *Load) Detach(ctx context.Context) {
 	_ = g.Wait()
 }
 
-// Close ends the lanes, if they still run, and the clients.
+// Close ends the loops, if they still run, and the clients.
 func (l *Load) Close() {
 	if l.cancel != nil {
 		l.cancel()
@@ -272,15 +274,15 @@ func (l *Load) Close() {
 		default:
 			close(l.stop)
 		}
-		l.lanes.Wait()
+		l.loops.Wait()
 	}
 	for _, c := range l.Clients {
 		_ = c.Close()
 	}
 }
 
-// VersionBytes encodes a number, followed by filler bytes of padding.
-func VersionBytes(v int64, filler int) []byte {
+// EncodeVersion encodes a number, followed by filler bytes of padding.
+func EncodeVersion(v int64, filler int) []byte {
 	out := strconv.AppendInt(nil, v, 10)
 	out = append(out, ' ')
 	return append(out, bytes.Repeat([]byte{'x'}, filler)...)

@@ -14,11 +14,11 @@ import (
 	"github.com/baton-cluster/baton/internal/lab/checker"
 )
 
-// AnsweredWithin is the timeout of a call. Each call must succeed despite a
-// failover; a call that does not is reported.
-const AnsweredWithin = time.Minute
+// CallTimeout is the timeout of a call. Each call must succeed despite a
+// failover; a call that times out is reported.
+const CallTimeout = time.Minute
 
-// servedPollEvery is how often Served checks whether sessions are served again.
+// servedPollEvery is how often WaitServed checks whether sessions are served again.
 const servedPollEvery = 20 * time.Millisecond
 
 // Survivors is a set of sessions that are called while their nodes die. Each
@@ -36,10 +36,11 @@ type Survivors struct {
 	mu               sync.Mutex
 	Unread           int    // sessions whose final counter could not be read
 	lastFailure      string // describes the last failed call or wrong sum
-	lanes            sync.WaitGroup
+	loops            sync.WaitGroup
 }
 
-// Survivor is one session of Survivors, whose mu guards the mutable fields.
+// Survivor is one session of a Survivors. Survivors.mu guards its mutable
+// fields.
 type Survivor struct {
 	id        string
 	s         *baton.Session
@@ -52,7 +53,7 @@ type Survivor struct {
 	wake      chan struct{}
 }
 
-// One in listenersPart sessions only listens.
+// One in listenersPart sessions only listens, if Survivors.Listeners is set.
 const listenersPart = 10
 
 func NewSurvivors(think time.Duration) *Survivors {
@@ -89,7 +90,7 @@ func (v *Survivors) Run(ctx context.Context) {
 			continue
 		}
 		rng := rand.New(rand.NewPCG(uint64(i), 0))
-		v.lanes.Go(func() {
+		v.loops.Go(func() {
 			for v.pause(ctx, rng, sv) {
 				v.call(context.WithoutCancel(ctx), sv)
 			}
@@ -97,7 +98,8 @@ func (v *Survivors) Run(ctx context.Context) {
 	}
 }
 
-// pause waits a while, or until the session's node was killed.
+// pause waits for a random think time, or until CallNow wakes the session. It
+// reports false if ctx has ended.
 func (v *Survivors) pause(ctx context.Context, rng *rand.Rand, sv *Survivor) bool {
 	t := time.NewTimer(time.Duration(rng.Int64N(int64(2 * v.think))))
 	defer t.Stop()
@@ -111,7 +113,7 @@ func (v *Survivors) pause(ctx context.Context, rng *rand.Rand, sv *Survivor) boo
 }
 
 func (v *Survivors) call(ctx context.Context, sv *Survivor) {
-	ctx, cancel := context.WithTimeout(ctx, AnsweredWithin)
+	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()
 	sum, r, err := sv.s.Incr(ctx, checker.KeyCounter, 1)
 	v.Calls.Add(1)
@@ -124,7 +126,7 @@ func (v *Survivors) call(ctx context.Context, sv *Survivor) {
 		return
 	}
 	sv.want++
-	v.compare(sv, sum)
+	v.checkSum(sv, sum)
 	if r.Epoch > sv.epoch {
 		sv.epoch, sv.servedAt = r.Epoch, time.Now()
 	}
@@ -140,8 +142,8 @@ func (v *Survivors) recordMove(sv *Survivor, m baton.Move) {
 	}
 }
 
-// compare checks a session's counter against the expected value. v.mu is held.
-func (v *Survivors) compare(sv *Survivor, sum int64) {
+// checkSum checks a session's counter against the expected value. v.mu is held.
+func (v *Survivors) checkSum(sv *Survivor, sum int64) {
 	if counted := min(sum-sv.want, sv.uncertain); counted > 0 {
 		sv.want += counted
 		sv.uncertain -= counted
@@ -173,9 +175,9 @@ func (v *Survivors) OwnedBy(node string) (callers, listeners map[*Survivor]uint6
 	return callers, listeners
 }
 
-// Hurry makes the sessions of a killed node call now. Other sessions keep their
-// pace, so that they do not add to the new owners' load.
-func (v *Survivors) Hurry(owned map[*Survivor]uint64) {
+// CallNow makes the given sessions, whose node was killed, call at once. Other
+// sessions keep their pace, so that they do not add to the new owners' load.
+func (v *Survivors) CallNow(owned map[*Survivor]uint64) {
 	for sv := range owned {
 		select {
 		case sv.wake <- struct{}{}:
@@ -184,10 +186,10 @@ func (v *Survivors) Hurry(owned map[*Survivor]uint64) {
 	}
 }
 
-// Served waits until all sessions in owned have replied under a later epoch, or
+// WaitServed waits until all sessions in owned have replied under a later epoch, or
 // ctx ends. It returns each session's delay after since, in microseconds, and
 // the number that have not replied.
-func (v *Survivors) Served(ctx context.Context, owned map[*Survivor]uint64, since time.Time) (took []int64, missing int) {
+func (v *Survivors) WaitServed(ctx context.Context, owned map[*Survivor]uint64, since time.Time) (took []int64, missing int) {
 	for {
 		took, missing = took[:0], 0
 		v.mu.Lock()
@@ -213,7 +215,7 @@ func (v *Survivors) Served(ctx context.Context, owned map[*Survivor]uint64, sinc
 // Finish waits for the last calls, and compares each session's stored counter
 // with the replies that its client got.
 func (v *Survivors) Finish(ctx context.Context) {
-	v.lanes.Wait()
+	v.loops.Wait()
 	var g errgroup.Group
 	g.SetLimit(4 * OpenersMax)
 	for _, sv := range v.all {
@@ -226,7 +228,7 @@ func (v *Survivors) Finish(ctx context.Context) {
 				v.lastFailure = fmt.Sprintf("%s could not be read in the end: %v", sv.id, err)
 				return nil
 			}
-			v.compare(sv, sum)
+			v.checkSum(sv, sum)
 			return nil
 		})
 	}
@@ -243,8 +245,8 @@ func (v *Survivors) Close() {
 	}
 }
 
-// Reason describes the last failure, or returns "" if there was none.
-func (v *Survivors) Reason() string {
+// LastFailure describes the last failure, or returns "" if there was none.
+func (v *Survivors) LastFailure() string {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.lastFailure

@@ -18,11 +18,11 @@ func TestSurvivorsCompare(t *testing.T) {
 	} {
 		v := NewSurvivors(1)
 		sv := &Survivor{id: "s", want: tc.want, uncertain: tc.maybe}
-		v.compare(sv, tc.sum)
+		v.checkSum(sv, tc.sum)
 		if v.Lost.Load() != tc.lost || v.Duplicated.Load() != tc.twice {
 			t.Errorf("%s: %d lost, %d twice; want %d, %d", tc.name, v.Lost.Load(), v.Duplicated.Load(), tc.lost, tc.twice)
 		}
-		if v.compare(sv, tc.sum); v.Lost.Load() != tc.lost || v.Duplicated.Load() != tc.twice {
+		if v.checkSum(sv, tc.sum); v.Lost.Load() != tc.lost || v.Duplicated.Load() != tc.twice {
 			t.Errorf("%s: counted again", tc.name)
 		}
 	}
