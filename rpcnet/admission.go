@@ -25,8 +25,6 @@ const (
 	// handshakesPerProcessor handshakes keep a processor busy for about 50 ms:
 	// longer than the node's own pauses, shorter than any client's timeout.
 	handshakesPerProcessor = 64
-	// slotTimeout is the time after which a slot expires.
-	slotTimeout = time.Second
 	// acceptors is the number of goroutines that call Accept. quic-go queues only
 	// 32 connections, and refuses more after their handshake work has been done.
 	// The acceptors and that queue together hold more connections than there are
@@ -38,42 +36,6 @@ const (
 // for a processor.
 func HandshakesWaitingMaxDefault() int {
 	return min(acceptors, handshakesPerProcessor*runtime.GOMAXPROCS(0))
-}
-
-// handshakeSlots is a semaphore with expiring slots, for the handshakes that
-// wait for a processor. It does no IO and reads no clock.
-type handshakeSlots struct {
-	max  int
-	held []time.Duration // when each slot was acquired, oldest first; 0: released out of order
-	base uint64          // the number of held[0]
-	busy int             // number of unreleased slots in held
-	peak int             // highest value of busy so far
-}
-
-// acquire returns a slot's number, or false if no slot is free.
-func (p *handshakeSlots) acquire(now time.Duration) (slot uint64, ok bool) {
-	for len(p.held) > 0 && (p.held[0] == 0 || now-p.held[0] >= slotTimeout) {
-		if p.held[0] != 0 {
-			p.busy--
-		}
-		p.held, p.base = p.held[1:], p.base+1
-	}
-	if p.busy >= p.max {
-		return 0, false
-	}
-	p.held = append(p.held, max(now, 1))
-	p.busy++
-	p.peak = max(p.peak, p.busy)
-	return p.base + uint64(len(p.held)) - 1, true
-}
-
-// release frees a slot. It does nothing if the slot was released or has
-// expired.
-func (p *handshakeSlots) release(slot uint64) {
-	if slot >= p.base && p.held[slot-p.base] != 0 {
-		p.held[slot-p.base] = 0
-		p.busy--
-	}
 }
 
 // tokenBucket allows perSecond events per second, with a burst of the same
@@ -117,7 +79,7 @@ func (s *Server) admit(ctx context.Context, info *quic.ClientInfo) (context.Cont
 		s.counts.refused.Add(1)
 		return nil, errors.New("too many connections")
 	}
-	slot, ok := s.slots.acquire(now)
+	slot, ok := s.slots.Acquire(now)
 	if !ok {
 		s.counts.refused.Add(1)
 		return nil, errors.New("too many handshakes at once")
@@ -152,7 +114,7 @@ func handshakeOf(qc MuxConn) *handshake {
 // releaseSlot releases the handshake's slot, once. s.mu is held.
 func (s *Server) releaseSlot(h *handshake) {
 	if h != nil && h.waiting.CompareAndSwap(true, false) {
-		s.slots.release(h.slot)
+		s.slots.Release(h.slot)
 	}
 }
 

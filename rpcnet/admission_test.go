@@ -10,49 +10,19 @@ import (
 
 	"github.com/quic-go/quic-go"
 
+	"github.com/baton-cluster/baton/internal/connlimit"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/pkitest"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
 )
 
-func TestPlaces(t *testing.T) {
-	p := handshakeSlots{max: 2}
-	take := func(now time.Duration, want bool) uint64 {
-		t.Helper()
-		n, ok := p.acquire(now)
-		if ok != want {
-			t.Fatalf("at %v a place was given: %v", now, ok)
-		}
-		return n
-	}
-	a := take(ms, true)
-	b := take(100*ms, true)
-	take(200*ms, false)
-	p.release(b)
-	p.release(b) // twice is once
-	c := take(300*ms, true)
-	take(1000*ms, false)
-	d := take(1001*ms, true) // the first was held for too long
-	p.release(a)             // and is given back late
-	take(1002*ms, false)
-	p.release(d)
-	p.release(c)
-	take(1003*ms, true)
-	take(1004*ms, true)
-	take(1005*ms, false)
-	take(2003*ms, true)
-	if p.peak != 2 || p.busy != 2 || len(p.held) > 3 {
-		t.Errorf("%+v", p)
-	}
-}
-
 // herd is a model of many clients' cores and of the one processor that their
 // session's next owner has. Everything that arrives there is worked on at the same
 // time, in equal shares, as goroutines are; so the more begins, the later all ends.
 type herd struct {
 	now     time.Duration
-	places  handshakeSlots
+	places  connlimit.HandshakeSlots
 	clients []*herdClient
 	work    []*herdWork
 	dials   int // handshakes that the owner began
@@ -95,7 +65,7 @@ const (
 // newHerd returns n clients that are attached at a and know b as the successor,
 // and spread.
 func newHerd(t *testing.T, n int, spread time.Duration) *herd {
-	h := &herd{now: time.Minute, places: handshakeSlots{max: 128}}
+	h := &herd{now: time.Minute, places: connlimit.HandshakeSlots{Max: 128}}
 	for i := range n {
 		rng := rand.New(rand.NewPCG(uint64(i), 1))
 		cl := &herdClient{routes: map[int]*herdRoute{}}
@@ -195,7 +165,7 @@ func (h *herd) dial(cl *herdClient, id int, addr string, storm time.Duration) {
 		h.carryOut(cl)
 		return
 	}
-	place, ok := h.places.acquire(h.now)
+	place, ok := h.places.Acquire(h.now)
 	if !ok {
 		h.refused++
 		cl.c.handleLost(h.now, id, wire.Errorf(wire.Code_OVERLOADED, "refused"), false)
@@ -203,17 +173,17 @@ func (h *herd) dial(cl *herdClient, id int, addr string, storm time.Duration) {
 		return
 	}
 	h.dials++
-	pool := newConnPool(poolConfig{quic: quicClientConfig(IdleTimeoutDefault), dialTimeout: DialTimeoutDefault})
-	defer pool.close()
+	pool := NewConnPool(PoolConfig{QUIC: QUICClientConfig(IdleTimeoutDefault), DialTimeout: DialTimeoutDefault})
+	defer pool.Close()
 	h.work = append(h.work, &herdWork{
-		left: herdHandshake, until: h.now + pool.dialLimit(addr, storm > 0),
+		left: herdHandshake, until: h.now + pool.DialLimit(addr, storm > 0),
 		gone: func() {
 			h.vain++
 			cl.c.handleLost(h.now, id, wire.Errorf(wire.Code_UNAVAILABLE, "no answer in time"), false)
 			h.carryOut(cl)
 		},
 		done: func() {
-			h.places.release(place)
+			h.places.Release(place)
 			if r.dropped {
 				h.vain++
 				return
@@ -265,12 +235,12 @@ func TestHerd(t *testing.T) {
 		h := newHerd(t, clients, spread)
 		h.run(2*work + 2*spread)
 		t.Logf("spread %v: %d of %d clients served within %v (%v of work) by %d handshakes, %d in vain, %d turned away, %d dials to others, %d waited at most",
-			spread, h.served, clients, h.now-time.Minute, work, h.dials, h.vain, h.refused, h.others, h.places.peak)
+			spread, h.served, clients, h.now-time.Minute, work, h.dials, h.vain, h.refused, h.others, h.places.Peak)
 		if h.served != clients || h.vain > 0 || h.others > 0 || h.dials > clients {
 			t.Error("the storm is not served, or makes work")
 		}
-		if h.places.peak > h.places.max {
-			t.Errorf("%d handshakes waited at once, %d may", h.places.peak, h.places.max)
+		if h.places.Peak > h.places.Max {
+			t.Errorf("%d handshakes waited at once, %d may", h.places.Peak, h.places.Max)
 		}
 	}
 }
@@ -309,7 +279,7 @@ func TestHandshakesThatWaitAreBounded(t *testing.T) {
 	}
 	conf.NextProtos = []string{ALPNUser}
 	dial := func() error {
-		qc, err := quic.DialAddr(context.Background(), pc.LocalAddr().String(), conf, quicClientConfig(20*time.Second))
+		qc, err := quic.DialAddr(context.Background(), pc.LocalAddr().String(), conf, QUICClientConfig(20*time.Second))
 		if err == nil {
 			t.Cleanup(func() { _ = qc.CloseWithError(0, "") })
 		}
@@ -320,7 +290,7 @@ func TestHandshakesThatWaitAreBounded(t *testing.T) {
 			t.Fatal(err) // it is not accepted, but there is a slot
 		}
 	}
-	if err := dial(); wire.CodeOf(streamErr(err)) != wire.Code_OVERLOADED {
+	if err := dial(); wire.CodeOf(StreamError(err)) != wire.Code_OVERLOADED {
 		t.Fatalf("a third handshake found a place: %v", err)
 	}
 	if st := srv.Stats(); st.Refused == 0 || st.WaitingMost != 2 || st.WaitingMax != 2 {

@@ -55,8 +55,8 @@ func (s *Session) OpenStream(ctx context.Context, method string, argument []byte
 	switch {
 	case s.listens:
 		return nil, errListens
-	case checkMethod(method) != nil:
-		return nil, checkMethod(method)
+	case CheckMethod(method) != nil:
+		return nil, CheckMethod(method)
 	case len(argument) > wire.StreamArgumentBytesMax:
 		return nil, badRequest("a stream's argument has at most %d bytes, this one %d: write it into the stream", wire.StreamArgumentBytesMax, len(argument))
 	}
@@ -82,7 +82,7 @@ func (s *Session) OpenStream(ctx context.Context, method string, argument []byte
 }
 
 func streamExpired(cause error) error {
-	return &causedError{refusal: wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the stream's context has ended"), cause: cause}
+	return &wire.CausedError{Err: wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the stream's context has ended"), Cause: cause}
 }
 
 // endUnopened ends the stream with a timeout unless it has been opened.
@@ -91,9 +91,9 @@ func (b *ByteStream) endUnopened() {
 	begun := b.begun
 	b.mu.Unlock()
 	if !begun {
-		b.end(&causedError{
-			refusal: wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the session's owner did not open the stream within %v", streamOpenTime),
-			cause:   context.DeadlineExceeded,
+		b.end(&wire.CausedError{
+			Err:   wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the session's owner did not open the stream within %v", streamOpenTime),
+			Cause: context.DeadlineExceeded,
 		})
 	}
 }

@@ -107,12 +107,12 @@ func (b *ByteStream) handleLinkEnd(opened bool, err error) bool {
 // reports whether the node accepted the stream.
 func (b *ByteStream) connect(s site, failures int) (opened bool, err error) {
 	pool := b.r.client.pool
-	qs, pc, err := pool.open(b.ctx, s.addr, b.r.cfg.TLS)
+	qs, pc, err := pool.Open(b.ctx, s.addr, b.r.cfg.TLS)
 	if err != nil {
 		return false, wire.Errorf(wire.Code_UNAVAILABLE, "%v", err)
 	}
-	defer pool.release(pc)
-	before := pc.qc.ConnectionStats().PacketsReceived
+	defer pool.Release(pc)
+	before := pc.Stats().PacketsReceived
 	link := &byteLink{site: s, qs: qs}
 	frame, err := b.begin(link)
 	if err != nil {
@@ -126,8 +126,8 @@ func (b *ByteStream) connect(s site, failures int) (opened bool, err error) {
 		b.write(link, frame)
 	})
 	err = b.read(link, func() { silent.Stop() })
-	if silent.Stop(); pc.qc.ConnectionStats().PacketsReceived == before {
-		pool.retire(pc) // the node is lost or out of reach
+	if silent.Stop(); pc.Stats().PacketsReceived == before {
+		pool.Retire(pc) // the node is lost or out of reach
 	}
 	b.mu.Lock()
 	link.over = true
@@ -164,15 +164,15 @@ func (b *ByteStream) begin(link *byteLink) ([]byte, error) {
 
 // read handles the node's frames until the link ends, and returns the reason.
 func (b *ByteStream) read(link *byteLink, opened func()) error {
-	br := bufio.NewReaderSize(link.qs, streamReadBytes)
+	br := bufio.NewReaderSize(link.qs, StreamReadBytes)
 	var buf []byte
 	for {
 		body, err := ReadFrame(br, wire.FrameBytesMax, buf)
 		if err != nil {
-			return streamErr(err)
+			return StreamError(err)
 		}
 		buf = body
-		f, err := decodeServerFrame(body)
+		f, err := DecodeServerFrame(body)
 		if err != nil {
 			return err
 		}

@@ -130,7 +130,7 @@ type Client struct {
 	cfg    ClientConfig
 	log    *slog.Logger
 	socket *socket
-	pool   *connPool
+	pool   *ConnPool
 	book   *book
 	wg     sync.WaitGroup // sessions' goroutines
 
@@ -165,14 +165,14 @@ func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
 		onPushGrace: onPushGrace,
 	}
 	c.slot = c.rng.Float64()
-	qconf := quicClientConfig(cfg.IdleTimeout)
+	qconf := QUICClientConfig(cfg.IdleTimeout)
 	qconf.TokenStore = quic.NewLRUTokenStore(tokenOriginsMax, tokensMax)
-	storm := quicStormConfig(qconf)
+	storm := QUICStormConfig(qconf)
 	c.book = newBook(cfg.Addrs, int(binary.BigEndian.Uint16(seed[:])))
-	c.pool = newConnPool(poolConfig{
-		transport: c.socket, clock: cfg.Clock, dialTimeout: cfg.DialTimeout,
-		quic: qconf, storm: storm, workers: &c.wg,
-		onConn: c.refreshNodes,
+	c.pool = NewConnPool(PoolConfig{
+		Transport: c.socket, Clock: cfg.Clock, DialTimeout: cfg.DialTimeout,
+		QUIC: qconf, StormQUIC: storm, Workers: &c.wg,
+		OnConn: c.refreshNodes,
 	})
 	if err := c.firstHello(ctx); err != nil {
 		_ = c.Close()
@@ -200,7 +200,7 @@ func (c *Client) firstHello(ctx context.Context) error {
 		}
 		if ctx.Err() != nil {
 			e := wire.Errorf(wire.Code_UNAVAILABLE, "none of %v answered: %v; check that the addresses are user ports of a running cluster", c.cfg.Addrs, last)
-			return &causedError{refusal: e, cause: cmp.Or(given.Err(), context.DeadlineExceeded)}
+			return &wire.CausedError{Err: e, Cause: cmp.Or(given.Err(), context.DeadlineExceeded)}
 		}
 	}
 }
@@ -240,7 +240,7 @@ func (c *Client) helloAny(ctx context.Context) (last error, final bool) {
 // probeNode sends Hello to addr, to check whether the node responds again or to
 // refresh the list of nodes.
 func (c *Client) probeNode(addr string) {
-	if err := c.hello(c.pool.ctx, addr); err != nil {
+	if err := c.hello(c.pool.Context(), addr); err != nil {
 		c.log.Debug("a node does not answer", "addr", addr, "err", err)
 		c.book.suspect(addr, c.cfg.Clock.Now()+2*c.cfg.ResponseTimeout)
 	}
@@ -248,7 +248,7 @@ func (c *Client) probeNode(addr string) {
 
 // hedgeDelay implements coreConfig.hedgeDelay.
 func (c *Client) hedgeDelay(addr string) time.Duration {
-	if c.pool.has(addr) {
+	if c.pool.Has(addr) {
 		return 0
 	}
 	return max(hedgeMin, hedgeRTTs*c.book.roundTrip())
@@ -256,8 +256,8 @@ func (c *Client) hedgeDelay(addr string) time.Duration {
 
 // refreshNodes fetches the list of nodes over a new connection. In a reconnect
 // storm it first waits for the storm to pass.
-func (c *Client) refreshNodes(ctx context.Context, addr string, f dialOptions) {
-	if f.hello || f.storm > 0 && env.Sleep(ctx, c.cfg.Clock, f.storm+c.jitter(f.storm)) != nil || !c.pool.has(addr) {
+func (c *Client) refreshNodes(ctx context.Context, addr string, f DialOptions) {
+	if f.Hello || f.Storm > 0 && env.Sleep(ctx, c.cfg.Clock, f.Storm+c.jitter(f.Storm)) != nil || !c.pool.Has(addr) {
 		return
 	}
 	if err := c.hello(ctx, addr); err != nil {
@@ -269,27 +269,27 @@ func (c *Client) refreshNodes(ctx context.Context, addr string, f dialOptions) {
 func (c *Client) hello(ctx context.Context, addr string) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	qs, pc, _, err := c.pool.openWith(ctx, addr, c.cfg.TLS, dialOptions{hello: true})
+	qs, pc, _, err := c.pool.OpenWith(ctx, addr, c.cfg.TLS, DialOptions{Hello: true})
 	if err != nil {
 		return err
 	}
-	defer c.pool.release(pc)
-	limit := max(c.cfg.DialTimeout+c.cfg.ResponseTimeout, rttsSilence*pc.qc.ConnectionStats().SmoothedRTT)
+	defer c.pool.Release(pc)
+	limit := max(c.cfg.DialTimeout+c.cfg.ResponseTimeout, rttsSilence*pc.Stats().SmoothedRTT)
 	defer c.cfg.Clock.AfterFunc(limit, cancel).Stop()
 	defer context.AfterFunc(ctx, func() { qs.CancelRead(quic.StreamErrorCode(wire.Code_DEADLINE_EXCEEDED)) })()
 	b, err := AppendFrame(nil, &wire.ClientFrame{Kind: &wire.ClientFrame_Hello{
-		Hello: &wire.Hello{Version: wire.Version, ClusterId: c.clusterID()}}}, helloBytesMax)
+		Hello: &wire.Hello{Version: wire.Version, ClusterId: c.clusterID()}}}, HelloBytesMax)
 	if err != nil {
 		return err
 	}
 	if err := qs.TryWriteAll(b); err != nil {
-		return streamErr(err)
+		return StreamError(err)
 	}
 	defer func() { _ = qs.Close() }()
-	if b, err = ReadFrame(bufio.NewReaderSize(qs, streamReadBytes), helloBytesMax, nil); err != nil {
-		return streamErr(err)
+	if b, err = ReadFrame(bufio.NewReaderSize(qs, StreamReadBytes), HelloBytesMax, nil); err != nil {
+		return StreamError(err)
 	}
-	f, err := decodeServerFrame(b)
+	f, err := DecodeServerFrame(b)
 	if err != nil {
 		return err
 	}
@@ -303,7 +303,7 @@ func (c *Client) hello(ctx context.Context, addr string) error {
 	if h == nil {
 		return badRequest("%s answered a hello with something else", addr)
 	}
-	return c.learn(addr, h, pc.qc.ConnectionStats().SmoothedRTT)
+	return c.learn(addr, h, pc.Stats().SmoothedRTT)
 }
 
 // learn checks the cluster id in a response to Hello, and records its nodes.
@@ -445,7 +445,7 @@ func (c *Client) Close() error {
 		waits[i] = s.depart()
 	}
 	c.await(c.cfg.ResponseTimeout, waits...)
-	c.pool.close()
+	c.pool.Close()
 	c.wg.Wait()
 	return c.socket.Close()
 }
@@ -467,3 +467,6 @@ func (c *Client) await(limit time.Duration, all ...<-chan struct{}) {
 }
 
 var errClientClosed = wire.Errorf(wire.Code_SHUTTING_DOWN, "the client was closed")
+
+// Stats counts the client's connections since Dial.
+func (c *Client) Stats() PoolStats { return c.pool.Stats() }

@@ -26,58 +26,67 @@ const (
 	// while dials time out. When many clients connect at once handshakes are
 	// slow, and an abandoned handshake is wasted work.
 	dialDoublingsMax = 3
+	// dialRTTs is the minimum dial timeout, in recent round trips.
+	dialRTTs = 4
 )
 
-// connPool shares dialled QUIC connections: many streams on each, a further
+// ConnPool shares dialled QUIC connections: many streams on each, a further
 // connection only when they are full. A client has a pool for its sessions, a
 // server for the streams that it relays.
-type connPool struct {
-	cfg    poolConfig
+type ConnPool struct {
+	cfg    PoolConfig
 	ctx    context.Context
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
 	mu     sync.Mutex
 	closed bool
-	conns  map[string][]*pooledConn
+	conns  map[string][]*PooledConn
 	dials  map[string]*dialing
 	names  map[string]*nameLookup
 	turns  map[string]int // by name: which of its addresses is dialled
-	stats  ClientStats
+	stats  PoolStats
 	slow   map[string]int // by address: consecutive dials that timed out
 }
 
-// dialer is the subset of Muxer that a pool uses.
-type dialer interface {
+// Dialer is the subset of Muxer that a pool uses.
+type Dialer interface {
 	Dial(ctx context.Context, to net.Addr, conf *tls.Config, q *quic.Config) (MuxConn, error)
 	DialEarly(ctx context.Context, to net.Addr, conf *tls.Config, q *quic.Config) (MuxConn, error)
 }
 
-type poolConfig struct {
-	transport   dialer
+// PoolConfig configures a ConnPool.
+type PoolConfig struct {
+	Transport   Dialer
 	resolve     func(ctx context.Context, addr string) ([]net.Addr, error) // nil: resolveUDP
-	clock       env.Clock
-	quic        *quic.Config
-	storm       *quic.Config // for reconnect storms; nil: use quic
-	dialTimeout time.Duration
-	workers     *sync.WaitGroup // tracks the connections' writer goroutines
-	// onConn, if set, runs on the pool's goroutines for each new connection, with
+	Clock       env.Clock
+	QUIC        *quic.Config
+	StormQUIC   *quic.Config // for reconnect storms; nil: use QUIC
+	DialTimeout time.Duration
+	Workers     *sync.WaitGroup // tracks the connections' writer goroutines
+	// OnConn, if set, runs on the pool's goroutines for each new connection, with
 	// the options of its dial.
-	onConn func(ctx context.Context, addr string, f dialOptions)
+	OnConn func(ctx context.Context, addr string, f DialOptions)
 }
 
-// dialOptions apply if opening a stream needs a new connection.
-type dialOptions struct {
-	early []byte        // a first frame that may travel in 0-RTT
-	storm time.Duration // the reconnect window of a storm; 0: no storm
-	hello bool          // the connection is for a Hello
+// DialOptions apply if opening a stream needs a new connection.
+type DialOptions struct {
+	Early []byte        // a first frame that may travel in 0-RTT
+	Storm time.Duration // the reconnect window of a storm; 0: no storm
+	Hello bool          // the connection is for a Hello
 }
 
-// received returns the number of packets received on the connection.
-func (pc *pooledConn) received() uint64 { return pc.qc.ConnectionStats().PacketsReceived }
+// Stats returns QUIC's counters and round-trip estimates for the connection.
+func (pc *PooledConn) Stats() quic.ConnectionStats { return pc.qc.ConnectionStats() }
 
-// pooledConn is one connection of a pool. The pool's mutex guards it.
-type pooledConn struct {
+// NewSendQueue returns a queue that writes to qs, a stream of this connection.
+// The stream is reset if more than limit bytes wait for the peer to read.
+func (pc *PooledConn) NewSendQueue(qs MuxStream, limit int) *SendQueue {
+	return &SendQueue{qs: qs, writer: &pc.writer, limit: limit, workers: pc.writer.workers}
+}
+
+// PooledConn is one connection of a pool. The pool's mutex guards it.
+type PooledConn struct {
 	qc      MuxConn
 	writer  connWriter
 	addr    string
@@ -94,32 +103,33 @@ type dialing struct {
 	// For the caller that began the dial: its options, which may hold a frame for
 	// 0-RTT; whether that caller has given up (guarded by the pool's mutex); and,
 	// after done, the stream on which the node received the frame.
-	dialOptions
+	DialOptions
 	left bool
 	qs   MuxStream
-	pc   *pooledConn
+	pc   *PooledConn
 }
 
-func newConnPool(cfg poolConfig) *connPool {
+// NewConnPool returns an empty pool. Close releases it.
+func NewConnPool(cfg PoolConfig) *ConnPool {
 	if cfg.resolve == nil {
 		cfg.resolve = resolveUDP
 	}
-	p := &connPool{cfg: cfg, conns: map[string][]*pooledConn{}, dials: map[string]*dialing{}, names: map[string]*nameLookup{}, slow: map[string]int{}, turns: map[string]int{}}
+	p := &ConnPool{cfg: cfg, conns: map[string][]*PooledConn{}, dials: map[string]*dialing{}, names: map[string]*nameLookup{}, slow: map[string]int{}, turns: map[string]int{}}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	return p
 }
 
-// open opens a stream to addr (host:port), dialling if it must. Call release
+// Open opens a stream to addr (host:port), dialling if it must. Call Release
 // for each stream. Errors are *wire.Error: UNAVAILABLE, NOT_AUTHORISED, or the
 // error that the node closed the connection with.
-func (p *connPool) open(ctx context.Context, addr string, conf *tls.Config) (MuxStream, *pooledConn, error) {
-	qs, pc, _, err := p.openWith(ctx, addr, conf, dialOptions{})
+func (p *ConnPool) Open(ctx context.Context, addr string, conf *tls.Config) (MuxStream, *PooledConn, error) {
+	qs, pc, _, err := p.OpenWith(ctx, addr, conf, DialOptions{})
 	return qs, pc, err
 }
 
-// openWith is open with dial options. sent reports that the node accepted the
+// OpenWith is Open with dial options. sent reports that the node accepted the
 // early frame in 0-RTT; otherwise the caller must still send it.
-func (p *connPool) openWith(ctx context.Context, addr string, conf *tls.Config, f dialOptions) (qs MuxStream, pc *pooledConn, sent bool, err error) {
+func (p *ConnPool) OpenWith(ctx context.Context, addr string, conf *tls.Config, f DialOptions) (qs MuxStream, pc *PooledConn, sent bool, err error) {
 	for {
 		p.mu.Lock()
 		if p.closed {
@@ -127,7 +137,7 @@ func (p *connPool) openWith(ctx context.Context, addr string, conf *tls.Config, 
 			return nil, nil, false, wire.Errorf(wire.Code_SHUTTING_DOWN, "this end is closing")
 		}
 		if qs, pc := p.openLocked(addr); qs != nil {
-			if f.early != nil {
+			if f.Early != nil {
 				p.stats.WarmReused++
 			}
 			p.mu.Unlock()
@@ -140,7 +150,7 @@ func (p *connPool) openWith(ctx context.Context, addr string, conf *tls.Config, 
 				p.mu.Unlock()
 				return nil, nil, false, wire.Errorf(wire.Code_TOO_MANY, "all %d connections to %s are full of streams", connsPerAddrMax, addr)
 			}
-			d = &dialing{done: make(chan struct{}), dialOptions: f}
+			d = &dialing{done: make(chan struct{}), DialOptions: f}
 			p.dials[addr] = d
 			p.wg.Go(func() { p.dial(addr, conf, d) })
 		}
@@ -159,21 +169,21 @@ func (p *connPool) openWith(ctx context.Context, addr string, conf *tls.Config, 
 		case mine && d.qs != nil:
 			return d.qs, d.pc, true, nil
 		case mine:
-			f.early = nil // this connection was counted when it was made
+			f.Early = nil // this connection was counted when it was made
 		}
 	}
 }
 
-// has reports whether there is a connection to addr.
-func (p *connPool) has(addr string) bool {
+// Has reports whether there is a connection to addr.
+func (p *ConnPool) Has(addr string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return slices.ContainsFunc(p.conns[addr], func(pc *pooledConn) bool { return !pc.retired && pc.qc.Context().Err() == nil })
+	return slices.ContainsFunc(p.conns[addr], func(pc *PooledConn) bool { return !pc.retired && pc.qc.Context().Err() == nil })
 }
 
 // leave is called when the caller that began a dial gives up. It resets the
 // dial's 0-RTT stream, now or when the dial completes.
-func (p *connPool) leave(d *dialing) {
+func (p *ConnPool) leave(d *dialing) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	d.left = true
@@ -190,7 +200,7 @@ func abandon(qs MuxStream) {
 }
 
 // openLocked opens a stream on a live connection that has room.
-func (p *connPool) openLocked(addr string) (MuxStream, *pooledConn) {
+func (p *ConnPool) openLocked(addr string) (MuxStream, *PooledConn) {
 	alive := p.conns[addr][:0]
 	for _, pc := range p.conns[addr] {
 		if pc.qc.Context().Err() == nil {
@@ -218,8 +228,8 @@ func (p *connPool) openLocked(addr string) (MuxStream, *pooledConn) {
 }
 
 // dial makes one connection for all callers that wait for d.
-func (p *connPool) dial(addr string, conf *tls.Config, d *dialing) {
-	qc, qs, err := p.connect(addr, conf, d.dialOptions)
+func (p *ConnPool) dial(addr string, conf *tls.Config, d *dialing) {
+	qc, qs, err := p.connect(addr, conf, d.DialOptions)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.dials, addr)
@@ -239,7 +249,7 @@ func (p *connPool) dial(addr string, conf *tls.Config, d *dialing) {
 		return
 	}
 	delete(p.slow, addr)
-	pc := &pooledConn{qc: qc, addr: addr, writer: connWriter{workers: p.cfg.workers}}
+	pc := &PooledConn{qc: qc, addr: addr, writer: connWriter{workers: p.cfg.Workers}}
 	p.conns[addr] = append(p.conns[addr], pc)
 	switch {
 	case qs != nil && d.left:
@@ -249,34 +259,34 @@ func (p *connPool) dial(addr string, conf *tls.Config, d *dialing) {
 		d.qs, d.pc = qs, pc
 	}
 	p.reapLater(pc)
-	if p.cfg.onConn != nil {
-		p.wg.Go(func() { p.cfg.onConn(p.ctx, addr, d.dialOptions) })
+	if p.cfg.OnConn != nil {
+		p.wg.Go(func() { p.cfg.OnConn(p.ctx, addr, d.DialOptions) })
 	}
 }
 
-func (p *connPool) connect(addr string, conf *tls.Config, f dialOptions) (MuxConn, MuxStream, error) {
+func (p *ConnPool) connect(addr string, conf *tls.Config, f DialOptions) (MuxConn, MuxStream, error) {
 	ctx, cancel := context.WithCancel(p.ctx)
 	defer cancel()
-	limit := p.dialLimit(addr, f.storm > 0)
+	limit := p.DialLimit(addr, f.Storm > 0)
 	to, err := p.resolve(ctx, addr, limit)
 	if err != nil {
 		return nil, nil, wire.Errorf(wire.Code_UNAVAILABLE, "cannot resolve %s: %v", addr, err)
 	}
-	t := p.cfg.clock.AfterFunc(limit, cancel)
+	t := p.cfg.Clock.AfterFunc(limit, cancel)
 	defer t.Stop()
 	conf, tickets := withDialTickets(conf)
 	var qc MuxConn
 	var qs MuxStream
-	if f.early != nil {
-		qc, qs, err = p.connectEarly(ctx, to, conf, f.early)
+	if f.Early != nil {
+		qc, qs, err = p.connectEarly(ctx, to, conf, f.Early)
 	} else {
-		qc, err = p.cfg.transport.Dial(ctx, to, conf, p.config(f.storm > 0))
+		qc, err = p.cfg.Transport.Dial(ctx, to, conf, p.config(f.Storm > 0))
 	}
 	if err != nil {
 		tickets.failed(err)
 		return nil, nil, p.dialErr(addr, err, limit)
 	}
-	if f.early == nil {
+	if f.Early == nil {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		p.stats.Full++
@@ -285,54 +295,54 @@ func (p *connPool) connect(addr string, conf *tls.Config, f dialOptions) (MuxCon
 }
 
 // config returns the QUIC configuration for a dial.
-func (p *connPool) config(storm bool) *quic.Config {
-	if storm && p.cfg.storm != nil {
-		return p.cfg.storm
+func (p *ConnPool) config(storm bool) *quic.Config {
+	if storm && p.cfg.StormQUIC != nil {
+		return p.cfg.StormQUIC
 	}
-	return p.cfg.quic
+	return p.cfg.QUIC
 }
 
-// dialLimit returns the current timeout for a dial to addr. In a reconnect
+// DialLimit returns the current timeout for a dial to addr. In a reconnect
 // storm a dial ends only when packets stop arriving (HandshakeIdleTimeout): an
 // overloaded node refuses explicitly, and abandoning a slow dial would only
 // repeat the work.
-func (p *connPool) dialLimit(addr string, storm bool) time.Duration {
+func (p *ConnPool) DialLimit(addr string, storm bool) time.Duration {
 	if storm {
 		return 2 * p.config(true).HandshakeIdleTimeout
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	limit, most := p.cfg.dialTimeout<<min(p.slow[addr], dialDoublingsMax), p.cfg.dialTimeout<<dialDoublingsMax
+	limit, most := p.cfg.DialTimeout<<min(p.slow[addr], dialDoublingsMax), p.cfg.DialTimeout<<dialDoublingsMax
 	for _, pcs := range p.conns {
 		for _, pc := range pcs { // assume a similar round trip to all nodes
-			limit = max(limit, min(most, rttsSilence*pc.qc.ConnectionStats().SmoothedRTT))
+			limit = max(limit, min(most, dialRTTs*pc.qc.ConnectionStats().SmoothedRTT))
 		}
 	}
 	return limit
 }
 
-func (p *connPool) dialErr(addr string, err error, limit time.Duration) error {
+func (p *ConnPool) dialErr(addr string, err error, limit time.Duration) error {
 	if errors.Is(err, context.Canceled) {
 		p.mu.Lock()
 		p.slow[addr]++
 		p.mu.Unlock()
 		return wire.Errorf(wire.Code_UNAVAILABLE, "%s did not answer within %v", addr, limit)
 	}
-	return streamErr(err)
+	return StreamError(err)
 }
 
-// release returns a stream to the pool. An unused connection closes after a
+// Release returns a stream to the pool. An unused connection closes after a
 // while.
-func (p *connPool) release(pc *pooledConn) {
+func (p *ConnPool) Release(pc *PooledConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	pc.streams--
 	p.reapLater(pc)
 }
 
-// markFull records that the node refused a stream, and limits the connection to
+// MarkFull records that the node refused a stream, and limits the connection to
 // its other streams.
-func (p *connPool) markFull(pc *pooledConn) {
+func (p *ConnPool) MarkFull(pc *PooledConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	n := pc.streams
@@ -342,9 +352,9 @@ func (p *connPool) markFull(pc *pooledConn) {
 	pc.full = max(1, n-1)
 }
 
-// retire takes an unresponsive connection out of use; the next stream to its
+// Retire takes an unresponsive connection out of use; the next stream to its
 // node dials again. Streams that it still carries continue.
-func (p *connPool) retire(pc *pooledConn) {
+func (p *ConnPool) Retire(pc *PooledConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	pc.retired = true
@@ -352,12 +362,12 @@ func (p *connPool) retire(pc *pooledConn) {
 }
 
 // reapLater closes an unused connection after connIdleDefault. p.mu is held.
-func (p *connPool) reapLater(pc *pooledConn) {
+func (p *ConnPool) reapLater(pc *PooledConn) {
 	if pc.streams > 0 || pc.reaper != nil || p.closed {
 		return
 	}
 	pc.full = 0
-	pc.reaper = p.cfg.clock.AfterFunc(connIdleDefault, func() {
+	pc.reaper = p.cfg.Clock.AfterFunc(connIdleDefault, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if pc.reaper == nil || pc.streams > 0 || p.closed {
@@ -377,11 +387,11 @@ func (p *connPool) reapLater(pc *pooledConn) {
 	})
 }
 
-// close closes every connection and waits for the pool's goroutines.
-func (p *connPool) close() {
+// Close closes every connection and waits for the pool's goroutines.
+func (p *ConnPool) Close() {
 	p.mu.Lock()
 	p.closed = true
-	var all []*pooledConn
+	var all []*PooledConn
 	for _, pcs := range p.conns {
 		for _, pc := range pcs {
 			if pc.reaper != nil {
@@ -390,11 +400,21 @@ func (p *connPool) close() {
 			all = append(all, pc)
 		}
 	}
-	p.conns = map[string][]*pooledConn{}
+	p.conns = map[string][]*PooledConn{}
 	p.mu.Unlock()
 	p.cancel()
 	for _, pc := range all {
 		_ = pc.qc.CloseWithError(0, "")
 	}
 	p.wg.Wait()
+}
+
+// Context returns a context that ends when the pool is closed.
+func (p *ConnPool) Context() context.Context { return p.ctx }
+
+// Stats counts the pool's connections since its creation.
+func (p *ConnPool) Stats() PoolStats {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.stats
 }

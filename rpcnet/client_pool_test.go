@@ -25,21 +25,21 @@ func (openConn) HandshakeComplete() <-chan struct{} { return nil }
 // TestFullConnectionIsUsedAgain: a connection on which the node took no more sessions
 // carries others once some have ended.
 func TestFullConnectionIsUsedAgain(t *testing.T) {
-	p := newConnPool(poolConfig{clock: env.OSClock{}})
-	pc := &pooledConn{qc: openConn{}, addr: "a:1", streams: 5}
-	p.conns["a:1"] = []*pooledConn{pc}
-	open := func() *pooledConn {
+	p := NewConnPool(PoolConfig{Clock: env.OSClock{}})
+	pc := &PooledConn{qc: openConn{}, addr: "a:1", streams: 5}
+	p.conns["a:1"] = []*PooledConn{pc}
+	open := func() *PooledConn {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		_, pc := p.openLocked("a:1")
 		return pc
 	}
-	p.markFull(pc) // the fifth
-	p.release(pc)
+	p.MarkFull(pc) // the fifth
+	p.Release(pc)
 	if open() != nil {
 		t.Error("a further stream on a full connection")
 	}
-	p.release(pc)
+	p.Release(pc)
 	if open() != pc {
 		t.Error("a connection that was full once is not used again")
 	}
@@ -47,10 +47,10 @@ func TestFullConnectionIsUsedAgain(t *testing.T) {
 	pc.full, pc.streams = 0, 6
 	p.mu.Unlock()
 	for range 2 { // at once, before either is counted off
-		p.markFull(pc)
+		p.MarkFull(pc)
 	}
-	p.release(pc)
-	p.release(pc)
+	p.Release(pc)
+	p.Release(pc)
 	if open() != nil {
 		t.Error("a further stream on a connection that refused two")
 	}
@@ -78,8 +78,8 @@ func (m *noMuxer) DialEarly(ctx context.Context, to net.Addr, conf *tls.Config, 
 func TestNamesHaveTimeOfTheirOwn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, lookUps := &noMuxer{}, 0
-		p := newConnPool(poolConfig{
-			clock: env.OSClock{}, dialTimeout: time.Second, quic: &quic.Config{}, transport: m,
+		p := NewConnPool(PoolConfig{
+			Clock: env.OSClock{}, DialTimeout: time.Second, QUIC: &quic.Config{}, Transport: m,
 			resolve: func(ctx context.Context, _ string) ([]net.Addr, error) {
 				lookUps++
 				select {
@@ -91,7 +91,7 @@ func TestNamesHaveTimeOfTheirOwn(t *testing.T) {
 			},
 		})
 		for range 2 {
-			for i, f := range []dialOptions{{}, {early: []byte("frame")}, {}, {}, {}, {}} {
+			for i, f := range []DialOptions{{}, {Early: []byte("frame")}, {}, {}, {}, {}} {
 				if _, _, err := p.connect("name:1", nil, f); err == nil {
 					t.Error("no node was reached")
 				}
@@ -110,15 +110,15 @@ func TestNamesHaveTimeOfTheirOwn(t *testing.T) {
 // all nodes does not keep a client from the others.
 func TestEachAddressOfANameIsDialled(t *testing.T) {
 	m := &noMuxer{}
-	p := newConnPool(poolConfig{
-		clock: env.OSClock{}, dialTimeout: time.Minute, quic: &quic.Config{}, transport: m,
+	p := NewConnPool(PoolConfig{
+		Clock: env.OSClock{}, DialTimeout: time.Minute, QUIC: &quic.Config{}, Transport: m,
 		resolve: func(context.Context, string) ([]net.Addr, error) {
 			return []net.Addr{&net.UDPAddr{Port: 1}, &net.UDPAddr{Port: 2}}, nil
 		},
 	})
-	defer p.close()
+	defer p.Close()
 	for range 3 {
-		if _, _, err := p.open(context.Background(), "nodes:1", nil); err == nil {
+		if _, _, err := p.Open(context.Background(), "nodes:1", nil); err == nil {
 			t.Error("no node answers, and one was reached")
 		}
 	}

@@ -27,20 +27,20 @@ type nameLookup struct {
 // the resolver needs some seconds to try the next, and would otherwise start
 // over with each dial. If a name has several addresses, each failed dial
 // advances to the next, because one of the nodes may be dead.
-func (p *connPool) resolve(ctx context.Context, addr string, limit time.Duration) (net.Addr, error) {
+func (p *ConnPool) resolve(ctx context.Context, addr string, limit time.Duration) (net.Addr, error) {
 	if ap, err := netip.ParseAddrPort(addr); err == nil {
 		return net.UDPAddrFromAddrPort(ap), nil
 	}
 	p.mu.Lock()
 	l := p.names[addr]
-	if l == nil || l.at > 0 && p.cfg.clock.Now()-l.at > resolveTime {
+	if l == nil || l.at > 0 && p.cfg.Clock.Now()-l.at > resolveTime {
 		l = &nameLookup{done: make(chan struct{})}
 		p.names[addr] = l
 		p.wg.Go(func() { p.lookUp(addr, l) })
 	}
 	p.mu.Unlock()
 	late := make(chan struct{})
-	t := p.cfg.clock.AfterFunc(limit, func() { close(late) })
+	t := p.cfg.Clock.AfterFunc(limit, func() { close(late) })
 	defer t.Stop()
 	select {
 	case <-l.done:
@@ -60,15 +60,15 @@ func (p *connPool) resolve(ctx context.Context, addr string, limit time.Duration
 	return l.to[p.turns[addr]%len(l.to)], nil
 }
 
-func (p *connPool) lookUp(addr string, l *nameLookup) {
+func (p *ConnPool) lookUp(addr string, l *nameLookup) {
 	ctx, cancel := context.WithCancel(p.ctx)
 	defer cancel()
-	t := p.cfg.clock.AfterFunc(resolveTime, cancel)
+	t := p.cfg.Clock.AfterFunc(resolveTime, cancel)
 	defer t.Stop()
 	to, err := p.cfg.resolve(ctx, addr)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	l.to, l.err, l.at = to, err, p.cfg.clock.Now()
+	l.to, l.err, l.at = to, err, p.cfg.Clock.Now()
 	if err != nil && p.names[addr] == l {
 		delete(p.names, addr) // the next dial retries
 	}

@@ -9,7 +9,7 @@ import (
 // queue has batched by then.
 type writer interface {
 	// add schedules a flush of q, which has none scheduled. q.mu is held.
-	add(q *sendQueue)
+	add(q *SendQueue)
 }
 
 // connWriter batches the frames of one connection's streams into few packets.
@@ -21,11 +21,11 @@ type connWriter struct {
 	workers *sync.WaitGroup // counts the goroutine that writes
 
 	mu      sync.Mutex
-	waiting []*sendQueue
+	waiting []*SendQueue
 	running bool
 }
 
-func (w *connWriter) add(q *sendQueue) {
+func (w *connWriter) add(q *SendQueue) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.waiting = append(w.waiting, q)
@@ -37,7 +37,7 @@ func (w *connWriter) add(q *sendQueue) {
 
 // run flushes queues until none is waiting.
 func (w *connWriter) run() {
-	var batch []*sendQueue
+	var batch []*SendQueue
 	for {
 		runtime.Gosched()
 		w.mu.Lock()
@@ -61,11 +61,11 @@ type sharedWriter struct {
 	workers *sync.WaitGroup // counts the goroutines that write
 
 	mu          sync.Mutex
-	first, last *sendQueue // list of the queues that wait for a flush
+	first, last *SendQueue // list of the queues that wait for a flush
 	running     int
 }
 
-func (w *sharedWriter) add(q *sendQueue) {
+func (w *sharedWriter) add(q *SendQueue) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.first == nil {
@@ -89,7 +89,7 @@ func (w *sharedWriter) run() {
 
 // dequeue returns the queue that has waited longest. If it returns nil, the
 // calling goroutine must exit.
-func (w *sharedWriter) dequeue() *sendQueue {
+func (w *sharedWriter) dequeue() *SendQueue {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	q := w.first

@@ -42,7 +42,7 @@ func (c *core) setCredentials(now time.Duration, credentials []byte, err error) 
 	switch {
 	case c.ended != nil:
 	case err != nil:
-		c.end(&causedError{refusal: wire.Errorf(refusal.Code, "%s; %v", refusal.Message, err), cause: err})
+		c.end(&wire.CausedError{Err: wire.Errorf(refusal.Code, "%s; %v", refusal.Message, err), Cause: err})
 	default:
 		c.cfg.credentials = credentials
 		c.dropStandby() // it carries the former credentials

@@ -26,7 +26,7 @@ func deadAddr(t *testing.T) string {
 func (c *Client) setDialTimeout(d time.Duration) {
 	c.pool.mu.Lock()
 	defer c.pool.mu.Unlock()
-	c.pool.cfg.dialTimeout = d
+	c.pool.cfg.DialTimeout = d
 }
 
 // TestTicketOutlivesADeadNode checks that a client which dialled a dead node still
@@ -46,7 +46,7 @@ func TestTicketOutlivesADeadNode(t *testing.T) {
 		}
 	})
 	wantOnce(t, cl, 20)
-	if got, want := c.Stats(), (ClientStats{ZeroRTT: 1, Full: 1, Failed: 1}); got != want {
+	if got, want := c.Stats(), (PoolStats{ZeroRTT: 1, Full: 1, Failed: 1}); got != want {
 		t.Errorf("the client counts %+v, want %+v", got, want)
 	}
 }

@@ -13,10 +13,10 @@ import (
 const (
 	// frameHeaderBytes precede each frame: its length, big-endian.
 	frameHeaderBytes = 4
-	// frameStepBytes bounds how far a reader allocates ahead of the bytes that
+	// FrameStepBytes bounds how far a reader allocates ahead of the bytes that
 	// have arrived, so a peer that announces a large frame and sends nothing
 	// costs little.
-	frameStepBytes = 64 << 10
+	FrameStepBytes = 64 << 10
 )
 
 // ReadFrame reads one frame: a four-byte big-endian length, which may be zero,
@@ -40,7 +40,7 @@ func ReadFrame(r io.Reader, max int, buf []byte) ([]byte, error) {
 	size := int(announced)
 	buf = buf[:0]
 	for len(buf) < size {
-		step := min(size-len(buf), frameStepBytes)
+		step := min(size-len(buf), FrameStepBytes)
 		at := len(buf)
 		buf = slices.Grow(buf, step)[:at+step]
 		if _, err := io.ReadFull(r, buf[at:]); err != nil {

@@ -52,7 +52,7 @@ func (st *Stream) startHeartbeat() (stop func()) {
 		case stopped || st.isEnded():
 			return
 		case missed >= heartbeatsMissed:
-			st.out.reset(wire.Code_DEADLINE_EXCEEDED)
+			st.Reset(wire.Code_DEADLINE_EXCEEDED)
 			st.cancel()
 			return
 		}

@@ -54,13 +54,13 @@ func BenchmarkReads(b *testing.B) {
 
 // packets is how many travelled on the sessions' connections, in both directions.
 func packets(sessions []*Session) (n uint64) {
-	seen := map[*pooledConn]bool{}
+	seen := map[*PooledConn]bool{}
 	for _, s := range sessions {
 		s.mu.Lock()
 		for _, cs := range s.streams {
 			if cs.pc != nil && !seen[cs.pc] {
 				seen[cs.pc] = true
-				st := cs.pc.qc.ConnectionStats()
+				st := cs.pc.Stats()
 				n += st.PacketsSent + st.PacketsReceived
 			}
 		}

@@ -38,10 +38,10 @@ func (s *Server) Relay(ctx context.Context, st *Stream, first *wire.ClientFrame,
 	defer cancel()
 	defer context.AfterFunc(st.Context(), cancel)()
 	var qs MuxStream
-	var pc *pooledConn
+	var pc *PooledConn
 	err := error(errNoAddress)
 	for _, addr := range to {
-		if qs, pc, err = s.relays.open(ctx, addr, conf); err == nil || ctx.Err() != nil {
+		if qs, pc, err = s.relays.Open(ctx, addr, conf); err == nil || ctx.Err() != nil {
 			break
 		}
 	}
@@ -50,17 +50,17 @@ func (s *Server) Relay(ctx context.Context, st *Stream, first *wire.ClientFrame,
 		st.Bye(wire.Code_UNAVAILABLE, wire.AsError(err).Message)
 		return err
 	}
-	defer s.relays.release(pc)
+	defer s.relays.Release(pc)
 
-	up := &sendQueue{qs: qs, writer: &pc.writer, limit: s.cfg.QueueBytesMax, workers: &s.workers}
+	up := pc.NewSendQueue(qs, s.cfg.QueueBytesMax)
 	defer qs.CancelRead(quic.StreamErrorCode(wire.Code_MOVED)) // a no-op once it was read to its end
-	if err := up.send(forwardedFrame(first), false); err != nil {
+	if err := up.Send(forwardedFrame(first), false); err != nil {
 		st.Bye(wire.Code_UNAVAILABLE, wire.AsError(err).Message)
 		return err
 	}
 	// If the client's stream ends for any reason, reset the stream to the owner
 	// too.
-	stop := context.AfterFunc(ctx, func() { up.reset(wire.Code_MOVED) })
+	stop := context.AfterFunc(ctx, func() { up.Reset(wire.Code_MOVED) })
 
 	var clientDone atomic.Bool
 	var wg sync.WaitGroup
@@ -77,7 +77,7 @@ func (s *Server) Relay(ctx context.Context, st *Stream, first *wire.ClientFrame,
 	}
 	if err != nil {
 		st.Bye(wire.CodeOf(err), wire.AsError(err).Message)
-		up.reset(wire.Code_UNAVAILABLE)
+		up.Reset(wire.Code_UNAVAILABLE)
 	} else {
 		st.finish()
 	}
@@ -101,27 +101,27 @@ func forwardedFrame(first *wire.ClientFrame) *wire.ClientFrame {
 }
 
 // relayUp forwards the client's frames to the owner until the stream ends.
-func relayUp(st *Stream, up *sendQueue) {
+func relayUp(st *Stream, up *SendQueue) {
 	var frame []byte
 	for {
 		b, err := st.recvRaw()
 		if err == io.EOF {
-			up.finish()
+			up.Finish()
 			return
 		}
 		if err != nil {
-			up.reset(wire.Code_UNAVAILABLE)
+			up.Reset(wire.Code_UNAVAILABLE)
 			return
 		}
 		frame = binary.BigEndian.AppendUint32(frame[:0], uint32(len(b)))
 		frame = append(frame, b...)
-		if room := up.emptied(); room != nil {
+		if room := up.Emptied(); room != nil {
 			<-room
 		}
 		if up.sendRaw(frame, false) != nil {
 			return
 		}
-		if cap(frame) > frameStepBytes {
+		if cap(frame) > FrameStepBytes {
 			frame = nil
 		}
 	}
@@ -130,7 +130,7 @@ func relayUp(st *Stream, up *sendQueue) {
 // relayDown forwards the owner's frames to the client, up to the last frame. If
 // retry is set, a failure before the first frame has the code RETRY.
 func relayDown(ctx context.Context, qs MuxStream, st *Stream, retry bool) error {
-	r := bufio.NewReaderSize(qs, streamReadBytes)
+	r := bufio.NewReaderSize(qs, StreamReadBytes)
 	var buf, frame []byte
 	for ; ; retry = false {
 		b, err := ReadFrame(r, wire.FrameBytesMax, buf)
@@ -160,7 +160,7 @@ func relayDown(ctx context.Context, qs MuxStream, st *Stream, retry bool) error 
 		if st.sendRaw(frame, last) != nil || last {
 			return nil
 		}
-		if cap(buf) > frameStepBytes {
+		if cap(buf) > FrameStepBytes {
 			buf, frame = nil, nil
 		}
 	}

@@ -134,8 +134,8 @@ func (c *core) submit(now time.Duration, p *call) {
 	case len(c.waitWrite)+len(c.waitRead) >= callsWaitingMax:
 		c.release(p, Reply{}, wire.Errorf(wire.Code_TOO_MANY, "%d calls of this session wait already; wait for some of them", callsWaitingMax))
 		return
-	case checkMethod(p.method) != nil:
-		c.release(p, Reply{}, checkMethod(p.method))
+	case CheckMethod(p.method) != nil:
+		c.release(p, Reply{}, CheckMethod(p.method))
 		return
 	case len(p.payload)+len(p.method)+requestOverheadBytes > c.frameLimit:
 		c.release(p, Reply{}, wire.Errorf(wire.Code_FRAME_TOO_LARGE, "a payload of %d bytes does not fit a frame of at most %d; send less at a time", len(p.payload), c.frameLimit))
@@ -390,17 +390,8 @@ func expired(p *call, cause error) error {
 	if p.lastErr != nil {
 		what += "; the last refusal was: " + p.lastErr.Error()
 	}
-	return &causedError{refusal: wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "%s", what), cause: cause}
+	return &wire.CausedError{Err: wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "%s", what), Cause: cause}
 }
-
-// causedError combines a typed error with its cause, such as a context's error.
-type causedError struct {
-	refusal *wire.Error
-	cause   error
-}
-
-func (e *causedError) Error() string   { return e.refusal.Error() }
-func (e *causedError) Unwrap() []error { return []error{e.refusal, e.cause} }
 
 // pop removes and returns the first call of a list. An emptied list keeps its
 // memory: most lists hold one call at a time.

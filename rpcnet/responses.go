@@ -53,7 +53,7 @@ func errorOf(resp *wire.Response) *wire.Error {
 // first looks to the caller like one that passed here.
 func outcomeOf(resp *wire.Response) error {
 	if resp.GetCode() == wire.Code_DEADLINE_EXCEEDED {
-		return &causedError{refusal: errorOf(resp), cause: context.DeadlineExceeded}
+		return &wire.CausedError{Err: errorOf(resp), Cause: context.DeadlineExceeded}
 	}
 	return errorOf(resp)
 }

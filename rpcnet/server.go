@@ -15,6 +15,7 @@ import (
 	"github.com/quic-go/quic-go"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/baton-cluster/baton/internal/connlimit"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -26,7 +27,7 @@ type Server struct {
 	log      *slog.Logger
 	tr       Muxer
 	listener MuxListener
-	relays   *connPool
+	relays   *ConnPool
 
 	// ctx ends when the server stops waiting for its streams.
 	ctx     context.Context
@@ -46,7 +47,7 @@ type Server struct {
 	handshakeRate tokenBucket
 	refusalRate   tokenBucket
 	denials       map[wire.Code]uint64
-	slots         handshakeSlots
+	slots         connlimit.HandshakeSlots
 	streams       map[*Stream]struct{}
 	conns         map[uint64]*serverConn
 	connsByLevel  [attachedMembers + 1]int // number of conns by attachLevel
@@ -64,7 +65,7 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 	s := &Server{
 		cfg: cfg, log: cfg.Log,
 		addresses: map[string]int{}, streams: map[*Stream]struct{}{}, conns: map[uint64]*serverConn{},
-		idle: make(chan struct{}), handshakeRate: tokenBucket{perSecond: float64(cfg.HandshakesPerSecondMax)}, slots: handshakeSlots{max: cfg.HandshakesWaitingMax},
+		idle: make(chan struct{}), handshakeRate: tokenBucket{perSecond: float64(cfg.HandshakesPerSecondMax)}, slots: connlimit.HandshakeSlots{Max: cfg.HandshakesWaitingMax},
 	}
 	s.refusalRate.perSecond = refusalsPerSecondMax
 	s.singles.workers = &s.workers
@@ -79,9 +80,9 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 		s.cancel()
 		return nil, fmt.Errorf("rpcnet: cannot listen on %s: %w", cfg.Packet.LocalAddr(), err)
 	}
-	s.relays = newConnPool(poolConfig{
-		transport: s.tr, clock: cfg.Clock, dialTimeout: cfg.RelayDialTimeout,
-		quic: quicClientConfig(cfg.IdleTimeout), workers: &s.workers,
+	s.relays = NewConnPool(PoolConfig{
+		Transport: s.tr, Clock: cfg.Clock, DialTimeout: cfg.RelayDialTimeout,
+		QUIC: QUICClientConfig(cfg.IdleTimeout), Workers: &s.workers,
 	})
 	return s, nil
 }
@@ -237,7 +238,7 @@ func (s *Server) serveStream(st *Stream) {
 	switch k := f.Kind.(type) {
 	case *wire.ClientFrame_Hello:
 		if s.checkPeer(st, k.Hello.GetVersion(), k.Hello.GetClusterId(), wire.Code_WRONG_CLUSTER) {
-			_ = st.out.send(helloFrame(s.cfg.Hello()), true)
+			_ = st.out.Send(helloFrame(s.cfg.Hello()), true)
 		}
 	case *wire.ClientFrame_Open:
 		if s.checkPeer(st, k.Open.GetVersion(), k.Open.GetClusterId(), wire.Code_WRONG_CLUSTER) && s.addSession(st, k.Open.GetSession()) {
@@ -261,13 +262,13 @@ func (s *Server) serveStream(st *Stream) {
 	}
 }
 
-// helloFrame returns the response to a hello. If it would exceed helloBytesMax,
+// helloFrame returns the response to a hello. If it would exceed HelloBytesMax,
 // it lists only a random subset of the nodes.
 func helloFrame(ok *wire.HelloOK) *wire.ServerFrame {
 	f := &wire.ServerFrame{Kind: &wire.ServerFrame_Hello{Hello: ok}}
-	for size := proto.Size(f); size > helloBytesMax && len(ok.Nodes) > 0; size = proto.Size(f) {
+	for size := proto.Size(f); size > HelloBytesMax && len(ok.Nodes) > 0; size = proto.Size(f) {
 		rand.Shuffle(len(ok.Nodes), func(i, j int) { ok.Nodes[i], ok.Nodes[j] = ok.Nodes[j], ok.Nodes[i] })
-		ok.Nodes = ok.Nodes[:len(ok.Nodes)*helloBytesMax/size*9/10]
+		ok.Nodes = ok.Nodes[:len(ok.Nodes)*HelloBytesMax/size*9/10]
 	}
 	return f
 }
@@ -333,7 +334,7 @@ func (s *Server) close(ctx context.Context) error {
 	case <-ctx.Done():
 	}
 	s.cancel() // every serveConn closes its connection
-	s.relays.close()
+	s.relays.Close()
 	s.workers.Wait()
 	_ = s.listener.Close()
 	return errors.Join(s.tr.Close(), s.cfg.Packet.Close())

@@ -212,9 +212,9 @@ const (
 	stormHandshakeIdles = 2
 )
 
-// quicStormConfig returns base with the extended timeouts, for dialling during
+// QUICStormConfig returns base with the extended timeouts, for dialling during
 // a reconnect storm.
-func quicStormConfig(base *quic.Config) *quic.Config {
+func QUICStormConfig(base *quic.Config) *quic.Config {
 	c := base.Clone()
 	c.MaxIdleTimeout *= stormIdles
 	c.KeepAlivePeriod *= stormIdles
@@ -231,11 +231,11 @@ const (
 	ticketsMax      = 16
 )
 
-// quicClientConfig returns the QUIC configuration for dialling user and relay
+// QUICClientConfig returns the QUIC configuration for dialling user and relay
 // connections. Only the dialling side sends keepalives. One per half idle
 // timeout is enough, because QUIC retransmits it; more would dominate the cost
 // of idle clients.
-func quicClientConfig(idle time.Duration) *quic.Config {
+func QUICClientConfig(idle time.Duration) *quic.Config {
 	return &quic.Config{
 		InitialPacketSize:              packetBytes,
 		DisablePathMTUDiscovery:        true,

@@ -329,7 +329,7 @@ func (n *fakeNode) write(st *Stream, w *fakeWindow, seq, prev uint64, do func() 
 		resp.Seq, resp.Settled = seq, true
 		w.last, w.replies[seq] = seq, resp
 		if n.lossy.CompareAndSwap(true, false) {
-			st.out.reset(wire.Code_UNAVAILABLE)
+			st.Reset(wire.Code_UNAVAILABLE)
 			return
 		}
 	}

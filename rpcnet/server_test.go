@@ -45,7 +45,7 @@ func rawConn(t *testing.T, n *fakeNode) *quic.Conn {
 		t.Fatal(err)
 	}
 	conf.NextProtos = []string{ALPNUser}
-	qc, err := quic.DialAddr(context.Background(), n.addr(), conf, quicClientConfig(20*time.Second))
+	qc, err := quic.DialAddr(context.Background(), n.addr(), conf, QUICClientConfig(20*time.Second))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -74,7 +74,7 @@ func rawStream(t *testing.T, qc *quic.Conn, send []byte) (frames []*wire.ServerF
 		if err != nil {
 			t.Fatal(err)
 		}
-		f, err := decodeServerFrame(b)
+		f, err := DecodeServerFrame(b)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -152,7 +152,7 @@ func TestOnlyNodesMayRelay(t *testing.T) {
 		t.Fatal(err)
 	}
 	conf.NextProtos = []string{ALPNRelay}
-	qc, err := quic.DialAddr(context.Background(), cl.nodes[0].addr(), conf, quicClientConfig(20*time.Second))
+	qc, err := quic.DialAddr(context.Background(), cl.nodes[0].addr(), conf, QUICClientConfig(20*time.Second))
 	if err != nil {
 		return // refused in the handshake
 	}
@@ -216,7 +216,7 @@ func TestClientThatDoesNotReadIsDropped(t *testing.T) {
 	}
 	wantCode(t, <-result, wire.Code_OVERLOADED)
 	_, err = io.Copy(io.Discard, qs)
-	wantCode(t, streamErr(err), wire.Code_OVERLOADED)
+	wantCode(t, StreamError(err), wire.Code_OVERLOADED)
 	_ = qs.Close()
 }
 
@@ -431,7 +431,7 @@ func TestRelayToAFormerProcess(t *testing.T) {
 		{"another", false, nil, wire.Code_UNAVAILABLE},
 	} {
 		var workers sync.WaitGroup
-		st := &Stream{out: sendQueue{qs: discard{}, writer: &connWriter{workers: &workers}, limit: 1 << 20, workers: &workers}}
+		st := &Stream{out: SendQueue{qs: discard{}, writer: &connWriter{workers: &workers}, limit: 1 << 20, workers: &workers}}
 		if err := relayDown(t.Context(), brokenStream{frames: bytes.NewReader(c.frames)}, st, c.retry); wire.CodeOf(err) != c.want {
 			t.Errorf("%s: %v, want %v", c.name, err, c.want)
 		}

@@ -62,15 +62,17 @@ type runner struct {
 // cancel are set once it is open.
 type clientStream struct {
 	cancel context.CancelFunc // ends the dialling
-	pc     *pooledConn
-	out    *sendQueue
+	pc     *PooledConn
+	out    *SendQueue
 	before uint64        // packets received on the connection when the stream began, or at actProbe
 	done   chan struct{} // closed when the stream has ended, if depart waits for that
 }
 
 // gotPackets reports whether the connection has received packets since
 // cs.before, and so is alive.
-func (cs *clientStream) gotPackets() bool { return cs.pc != nil && cs.pc.received() > cs.before }
+func (cs *clientStream) gotPackets() bool {
+	return cs.pc != nil && cs.pc.Stats().PacketsReceived > cs.before
+}
 
 // newSession makes a session and waits until it is attached.
 func (c *Client) newSession(ctx context.Context, id string, secret []byte, node string, open *wire.OpenReq, listen bool) (*Session, error) {
@@ -105,7 +107,7 @@ func (c *Client) newSession(ctx context.Context, id string, secret []byte, node 
 		},
 		rtt: func(route int) time.Duration {
 			if cs := s.streams[route]; cs != nil && cs.pc != nil {
-				return cs.pc.qc.ConnectionStats().SmoothedRTT
+				return cs.pc.Stats().SmoothedRTT
 			}
 			return 0
 		},
@@ -162,7 +164,7 @@ func (s *Session) awaitReady(ctx context.Context) error {
 		e.Message += "; the last error: " + last.Error()
 	}
 	s.mu.Unlock()
-	err := &causedError{refusal: e, cause: cause}
+	err := &wire.CausedError{Err: e, Cause: cause}
 	s.stop(err)
 	return err
 }
@@ -227,13 +229,13 @@ func (r *runner) run(a *action) {
 		r.dial(a.route, a.addr, a.frame, a.storm)
 	case actSend:
 		if cs := r.streams[a.route]; cs != nil && cs.out != nil {
-			if err := cs.out.send(a.frame, false); err != nil {
+			if err := cs.out.Send(a.frame, false); err != nil {
 				r.client.log.Debug("a frame was not sent", slog.Any("err", err))
 			}
 		}
 	case actProbe:
 		if cs := r.streams[a.route]; cs != nil && cs.pc != nil {
-			cs.before = cs.pc.received()
+			cs.before = cs.pc.Stats().PacketsReceived
 		}
 	case actDrop:
 		r.drop(a.route, a.silent)
@@ -293,7 +295,7 @@ func (r *runner) dial(id int, addr string, first *wire.ClientFrame, storm time.D
 	r.streams[id] = cs
 	r.client.wg.Go(func() {
 		defer cancel()
-		qs, pc, sent, err := r.client.pool.openWith(ctx, addr, r.cfg.TLS, dialOptions{early: earlyFrame(first), storm: storm})
+		qs, pc, sent, err := r.client.pool.OpenWith(ctx, addr, r.cfg.TLS, DialOptions{Early: earlyFrame(first), Storm: storm})
 		if err != nil {
 			r.do(func(now time.Duration) {
 				delete(r.streams, id)
@@ -301,27 +303,27 @@ func (r *runner) dial(id int, addr string, first *wire.ClientFrame, storm time.D
 			})
 			return
 		}
-		defer r.client.pool.release(pc)
-		out := &sendQueue{qs: qs, writer: &pc.writer, limit: callsBytesMax, workers: &r.client.wg}
+		defer r.client.pool.Release(pc)
+		out := pc.NewSendQueue(qs, callsBytesMax)
 		dropped := true
 		r.do(func(now time.Duration) {
 			if r.streams[id] != cs {
 				return
 			}
 			dropped = false
-			cs.pc, cs.out, cs.before = pc, out, pc.received()
+			cs.pc, cs.out, cs.before = pc, out, pc.Stats().PacketsReceived
 			if !sent {
-				if err := out.send(first, false); err != nil {
+				if err := out.Send(first, false); err != nil {
 					r.client.log.Debug("a first frame was not sent", slog.Any("err", err))
 				}
 			}
 			r.core.handleOpened(now, id)
 		})
 		if dropped {
-			out.reset(wire.Code_CANCELLED)
+			out.Reset(wire.Code_CANCELLED)
 			return
 		}
-		err = r.read(id, bufio.NewReaderSize(qs, streamReadBytes))
+		err = r.read(id, bufio.NewReaderSize(qs, StreamReadBytes))
 		r.do(func(now time.Duration) {
 			if cs.done != nil {
 				close(cs.done)
@@ -357,18 +359,18 @@ func (r *runner) read(id int, br *bufio.Reader) error {
 	for {
 		b, err := ReadFrame(br, wire.FrameBytesMax, buf)
 		if err != nil {
-			return streamErr(err)
+			return StreamError(err)
 		}
-		if buf = b; cap(b) > frameStepBytes {
+		if buf = b; cap(b) > FrameStepBytes {
 			buf = nil
 		}
-		f, err := decodeServerFrame(b)
+		f, err := DecodeServerFrame(b)
 		if err != nil {
 			return err
 		}
 		r.do(func(now time.Duration) {
 			if cs := r.streams[id]; cs != nil && cs.pc != nil && f.GetBye().GetCode() == wire.Code_CONNECTION_FULL {
-				r.client.pool.markFull(cs.pc) // the next stream gets another connection
+				r.client.pool.MarkFull(cs.pc) // the next stream gets another connection
 			}
 			r.core.handleFrame(now, id, f)
 		})
@@ -388,15 +390,15 @@ func (r *runner) drop(id int, silent bool) {
 		return
 	}
 	if silent && !cs.gotPackets() {
-		r.client.pool.retire(cs.pc)
+		r.client.pool.Retire(cs.pc)
 	}
-	if cs.out.emptied() != nil {
-		cs.out.reset(wire.Code_MOVED)
+	if cs.out.Emptied() != nil {
+		cs.out.Reset(wire.Code_MOVED)
 		return
 	}
-	cs.out.finish()
+	cs.out.Finish()
 	if cs.done == nil {
-		cs.out.qs.CancelRead(0)
+		cs.out.CancelRead()
 	}
 }
 

@@ -26,7 +26,7 @@ func TestSecretIsKept(t *testing.T) {
 		}
 		clear(secret)
 		cl.mu.Lock()
-		cl.at.out.reset(wire.Code_UNAVAILABLE)
+		cl.at.Reset(wire.Code_UNAVAILABLE)
 		cl.mu.Unlock()
 		if _, err := s.Call(context.Background(), "w", nil); err != nil {
 			t.Error(err)

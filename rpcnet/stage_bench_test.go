@@ -51,7 +51,7 @@ func BenchmarkStageReply(b *testing.B) {
 		if in, err = ReadFrame(bytes.NewReader(out), wire.FrameBytesMax, in); err != nil {
 			b.Fatal(err)
 		}
-		f, err := decodeServerFrame(in)
+		f, err := DecodeServerFrame(in)
 		if err != nil || f.GetResponse().GetSeq() != seq || len(f.GetResponse().GetPayload()) != len(payload) {
 			b.Fatalf("%v %v", f, err)
 		}

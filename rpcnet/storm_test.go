@@ -36,7 +36,7 @@ func (p *pausing) SendPacket(b simnet.Packet) error {
 }
 
 // stormPool is a pool and a server that it may dial, in virtual time.
-func stormPool(t *testing.T, server, client *tls.Config) (network *pausing, open func(storm time.Duration) (MuxStream, *pooledConn, error)) {
+func stormPool(t *testing.T, server, client *tls.Config) (network *pausing, open func(storm time.Duration) (MuxStream, *PooledConn, error)) {
 	network = &pausing{}
 	at := &net.UDPAddr{IP: net.IPv4(1, 0, 0, 1).To4(), Port: 1}
 	srv, err := NewServer(ServerConfig{
@@ -49,15 +49,15 @@ func stormPool(t *testing.T, server, client *tls.Config) (network *pausing, open
 	served := make(chan error, 1)
 	go func() { served <- srv.Serve() }()
 	mine := simnet.NewSimConn(stormClient, network)
-	base := quicClientConfig(IdleTimeoutDefault)
+	base := QUICClientConfig(IdleTimeoutDefault)
 	tr := CarrierOf(nil).Muxer(mine, MuxerOptions{})
-	pool := newConnPool(poolConfig{
-		transport: tr, clock: env.OSClock{}, quic: base, storm: quicStormConfig(base),
-		dialTimeout: time.Minute, workers: new(sync.WaitGroup),
+	pool := NewConnPool(PoolConfig{
+		Transport: tr, Clock: env.OSClock{}, QUIC: base, StormQUIC: QUICStormConfig(base),
+		DialTimeout: time.Minute, Workers: new(sync.WaitGroup),
 	})
 	t.Cleanup(func() {
 		network.paused.Store(false)
-		pool.close()
+		pool.Close()
 		_ = tr.Close()
 		_ = mine.Close()
 		_ = srv.Close(context.Background())
@@ -65,8 +65,8 @@ func stormPool(t *testing.T, server, client *tls.Config) (network *pausing, open
 			t.Error(err)
 		}
 	})
-	return network, func(storm time.Duration) (MuxStream, *pooledConn, error) {
-		qs, pc, _, err := pool.openWith(context.Background(), at.String(), client, dialOptions{storm: storm})
+	return network, func(storm time.Duration) (MuxStream, *PooledConn, error) {
+		qs, pc, _, err := pool.OpenWith(context.Background(), at.String(), client, DialOptions{Storm: storm})
 		return qs, pc, err
 	}
 }
@@ -137,7 +137,7 @@ func TestLastWordWaitsForTheClient(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		network.deaf.Store(true)
-		b, err := AppendFrame(nil, &wire.ClientFrame{Kind: &wire.ClientFrame_Hello{Hello: &wire.Hello{Version: wire.Version}}}, helloBytesMax)
+		b, err := AppendFrame(nil, &wire.ClientFrame{Kind: &wire.ClientFrame_Hello{Hello: &wire.Hello{Version: wire.Version}}}, HelloBytesMax)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -146,7 +146,7 @@ func TestLastWordWaitsForTheClient(t *testing.T) {
 		}
 		time.Sleep(3 * ByeTimeoutDefault)
 		network.deaf.Store(false)
-		if _, err := ReadFrame(bufio.NewReader(qs), helloBytesMax, nil); err != nil {
+		if _, err := ReadFrame(bufio.NewReader(qs), HelloBytesMax, nil); err != nil {
 			t.Errorf("the node's answer: %v", err)
 		}
 		_ = qs.Close()

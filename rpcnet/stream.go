@@ -15,9 +15,9 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// streamReadBytes is each stream's read buffer: enough for small frames to cost
+// StreamReadBytes is each stream's read buffer: enough for small frames to cost
 // one read each, small enough for a hundred thousand streams.
-const streamReadBytes = 1 << 10
+const StreamReadBytes = 1 << 10
 
 // longAgo as a read deadline interrupts a read.
 var longAgo = time.Unix(1, 0)
@@ -29,7 +29,7 @@ type Stream struct {
 	srv  *Server
 	conn *serverConn
 	qs   MuxStream
-	out  sendQueue
+	out  SendQueue
 	r    io.Reader
 	buf  []byte
 	// begun is set once the first frame was received. Only Recv uses it.
@@ -50,9 +50,9 @@ type Stream struct {
 func newStream(s *Server, c *serverConn, qs MuxStream, w writer) *Stream {
 	st := &Stream{srv: s, conn: c, qs: qs, r: qs}
 	if _, ok := qs.(io.ByteReader); !ok { // an io.ByteReader has its own buffer
-		st.r = bufio.NewReaderSize(qs, streamReadBytes)
+		st.r = bufio.NewReaderSize(qs, StreamReadBytes)
 	}
-	st.out = sendQueue{qs: qs, writer: w, limit: s.cfg.QueueBytesMax, workers: &s.workers}
+	st.out = SendQueue{qs: qs, writer: w, limit: s.cfg.QueueBytesMax, workers: &s.workers}
 	st.ctx, st.cancel = context.WithCancel(c.qc.Context())
 	return st
 }
@@ -78,7 +78,7 @@ func (st *Stream) recvRaw() ([]byte, error) {
 	if st.isEnded() {
 		return nil, io.EOF
 	}
-	if cap(st.buf) > frameStepBytes { // one large frame must not pin its memory
+	if cap(st.buf) > FrameStepBytes { // one large frame must not pin its memory
 		st.buf = nil
 	}
 	b, err := ReadFrame((*activityReader)(st), wire.FrameBytesMax, st.buf)
@@ -99,7 +99,7 @@ func (st *Stream) recvRaw() ([]byte, error) {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return nil, wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the client sent no whole frame in time")
 	}
-	return nil, streamErr(err)
+	return nil, StreamError(err)
 }
 
 // Send queues a frame. It never blocks, and does not retain f. Redirect,
@@ -118,7 +118,7 @@ func (st *Stream) Send(f *wire.ServerFrame) error {
 			return errFinished
 		}
 	}
-	err := st.out.send(f, last)
+	err := st.out.Send(f, last)
 	if err != nil && wire.CodeOf(err) == wire.Code_OVERLOADED {
 		st.cancel()
 	}
@@ -162,7 +162,7 @@ func (st *Stream) finish() {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	if !st.ended {
-		st.out.finish()
+		st.out.Finish()
 		st.endLocked()
 	}
 }
@@ -190,7 +190,7 @@ func (st *Stream) linger() {
 	st.lingering = true
 	if !st.ended {
 		st.ended = true
-		st.out.finish()
+		st.out.Finish()
 	}
 	_ = st.qs.SetReadDeadline(time.Time{})
 	st.mu.Unlock()
@@ -219,7 +219,7 @@ func (st *Stream) startLingerTimer() (stop func()) {
 			case waited < byeTimeouts && !st.srv.isClosing():
 				arm()
 			default:
-				st.out.reset(wire.Code_DEADLINE_EXCEEDED)
+				st.Reset(wire.Code_DEADLINE_EXCEEDED)
 			}
 		})
 	}
@@ -256,3 +256,6 @@ func (st *Stream) Connection() *wire.Connection {
 		Alpn: c.alpn, TlsVersion: c.version, CipherSuite: c.suite, Identity: c.identity, Transport: transportOf(st.conn.qc),
 	}
 }
+
+// Reset aborts the stream with a code and drops the frames that are queued.
+func (st *Stream) Reset(code wire.Code) { st.out.Reset(code) }

@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	// helloBytesMax bounds the response to a hello. A list of nodes takes more
+	// HelloBytesMax bounds the response to a hello. A list of nodes takes more
 	// memory decoded than encoded, so its limit is lower than a payload's.
-	helloBytesMax = 64 << 10
+	HelloBytesMax = 64 << 10
 	// firstBytesMax bounds a stream's first frame, which is kept for as long as
 	// the stream, unknown fields included.
 	firstBytesMax = 16 << 10
@@ -137,7 +137,8 @@ func checkCredentials(b []byte) *wire.Error {
 	return nil
 }
 
-func checkMethod(name string) *wire.Error {
+// CheckMethod returns BAD_REQUEST if name is not a valid method name.
+func CheckMethod(name string) *wire.Error {
 	switch {
 	case name == "" || len(name) > methodBytesMax:
 		return badRequest("a method must have 1 to %d bytes, got %d", methodBytesMax, len(name))
@@ -151,7 +152,7 @@ func checkStream(r *wire.StreamReq) *wire.Error {
 	if err := checkID(r.GetSession(), r.GetInstance(), r.GetClusterId()); err != nil {
 		return err
 	}
-	if err := checkMethod(r.GetMethod()); err != nil {
+	if err := CheckMethod(r.GetMethod()); err != nil {
 		return err
 	}
 	switch {
@@ -185,7 +186,7 @@ func checkID(session string, instance, cluster []byte) *wire.Error {
 }
 
 func checkRequest(r *wire.Request) *wire.Error {
-	if err := checkMethod(r.GetMethod()); err != nil {
+	if err := CheckMethod(r.GetMethod()); err != nil {
 		return err
 	}
 	return checkSeq(r.GetSeq(), r.GetPrev(), r.GetAck())
@@ -198,15 +199,15 @@ func checkSeq(seq, prev, ack uint64) *wire.Error {
 	return nil
 }
 
-// decodeServerFrame decodes and checks a frame from a node. Every error is a
+// DecodeServerFrame decodes and checks a frame from a node. Every error is a
 // *wire.Error. A frame without a kind comes from a newer node, and the caller
 // must ignore it.
-func decodeServerFrame(b []byte) (*wire.ServerFrame, error) {
+func DecodeServerFrame(b []byte) (*wire.ServerFrame, error) {
 	if f := decodeResponseFast(b); f != nil {
 		return f, nil
 	}
-	if field := frameField(b); field == serverFieldHello && len(b) > helloBytesMax {
-		return nil, badRequest("a hello has at most %d bytes", helloBytesMax)
+	if field := frameField(b); field == serverFieldHello && len(b) > HelloBytesMax {
+		return nil, badRequest("a hello has at most %d bytes", HelloBytesMax)
 	}
 	f := new(wire.ServerFrame)
 	if err := proto.Unmarshal(b, f); err != nil {

@@ -78,7 +78,7 @@ func TestEveryKindIsDecoded(t *testing.T) {
 	servers := map[string]bool{}
 	for _, f := range serverFrames() {
 		b := marshal(t, f)
-		got, err := decodeServerFrame(b)
+		got, err := DecodeServerFrame(b)
 		if err != nil || !proto.Equal(got, f) {
 			t.Errorf("%v: %v, %v", f, got, err)
 		}
@@ -129,7 +129,7 @@ func TestHelloOfManyNodes(t *testing.T) {
 	for i := range 5000 {
 		h.Nodes = append(h.Nodes, testNode(fmt.Sprintf("node-of-a-large-cluster-%d", i)))
 	}
-	f, err := decodeServerFrame(marshal(t, helloFrame(h)))
+	f, err := DecodeServerFrame(marshal(t, helloFrame(h)))
 	if err != nil || len(f.GetHello().GetNodes()) < 500 || f.GetHello().GetSelf().GetName() != "a" {
 		t.Errorf("%v, %d nodes", err, len(f.GetHello().GetNodes()))
 	}
@@ -138,7 +138,7 @@ func TestHelloOfManyNodes(t *testing.T) {
 func TestLongHelloIsNotDecoded(t *testing.T) {
 	// A thousand bytes of empty NodeInfos take much more memory decoded; so many
 	// that a frame holds them would take a hundred megabytes.
-	h := &wire.HelloOK{Nodes: make([]*wire.NodeInfo, helloBytesMax)}
+	h := &wire.HelloOK{Nodes: make([]*wire.NodeInfo, HelloBytesMax)}
 	for i := range h.Nodes {
 		h.Nodes[i] = &wire.NodeInfo{}
 	}
@@ -147,7 +147,7 @@ func TestLongHelloIsNotDecoded(t *testing.T) {
 	hidden := append(bytes.Clone(b), marshal(t, warmFrame(1))...)
 	for _, b := range [][]byte{b, hidden} {
 		if n := testing.AllocsPerRun(1, func() {
-			if _, err := decodeServerFrame(b); err == nil {
+			if _, err := DecodeServerFrame(b); err == nil {
 				t.Error("taken")
 			}
 		}); n > 10 {
@@ -193,7 +193,7 @@ func FuzzServerFrame(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		last := endsStream(b)
-		m, err := decodeServerFrame(b)
+		m, err := DecodeServerFrame(b)
 		if err != nil {
 			return
 		}

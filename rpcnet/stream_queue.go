@@ -14,15 +14,15 @@ import (
 // errFinished is returned for a frame that is sent after the last frame.
 var errFinished = wire.Errorf(wire.Code_UNAVAILABLE, "the stream has ended")
 
-// sendQueue writes frames to one QUIC stream, in order, without blocking the
+// SendQueue writes frames to one QUIC stream, in order, without blocking the
 // sender. Frames are batched until the connection's writer flushes them. A
 // flush writes directly into the stream's buffer if flow control allows,
 // because waking a goroutine costs more than copying. Otherwise it appends to a
 // backlog, which one goroutine drains.
-type sendQueue struct {
+type SendQueue struct {
 	qs      MuxStream
 	writer  writer          // flushes it
-	next    *sendQueue      // next in a sharedWriter's list; guarded by that writer's mutex
+	next    *SendQueue      // next in a sharedWriter's list; guarded by that writer's mutex
 	limit   int             // bytes of backlog beyond which the stream is reset
 	workers *sync.WaitGroup // counts the goroutine that drains the backlog
 
@@ -40,11 +40,11 @@ type sendQueue struct {
 // batchBytesMax is the batch size beyond which a stream is flushed at once.
 const batchBytesMax = 16 << 10
 
-// send encodes m and queues it. If last is set, the stream ends after it. It
+// Send encodes m and queues it. If last is set, the stream ends after it. It
 // fails with FRAME_TOO_LARGE (nothing was sent), with OVERLOADED (the peer does
 // not read; the stream has been reset), or because the stream is finished or
 // broken.
-func (q *sendQueue) send(m proto.Message, last bool) error {
+func (q *SendQueue) Send(m proto.Message, last bool) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	b, err := encodeFrame(q.batch, m, wire.FrameBytesMax)
@@ -55,7 +55,7 @@ func (q *sendQueue) send(m proto.Message, last bool) error {
 }
 
 // sendRaw queues b, a whole frame with its header.
-func (q *sendQueue) sendRaw(b []byte, last bool) error {
+func (q *SendQueue) sendRaw(b []byte, last bool) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.setBatch(append(q.batch, b...), last)
@@ -63,7 +63,7 @@ func (q *sendQueue) sendRaw(b []byte, last bool) error {
 
 // setBatch stores b, the current batch plus one frame, and flushes it or
 // schedules a flush. q.mu is held.
-func (q *sendQueue) setBatch(b []byte, last bool) error {
+func (q *SendQueue) setBatch(b []byte, last bool) error {
 	switch {
 	case q.err != nil:
 		return q.err
@@ -82,7 +82,7 @@ func (q *sendQueue) setBatch(b []byte, last bool) error {
 }
 
 // flush writes the batch to the stream. The writer calls it once for each add.
-func (q *sendQueue) flush() {
+func (q *SendQueue) flush() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.scheduled = false
@@ -91,17 +91,17 @@ func (q *sendQueue) flush() {
 	}
 }
 
-func (q *sendQueue) flushLocked(last bool) error {
+func (q *SendQueue) flushLocked(last bool) error {
 	b := q.batch
 	q.batch = b[:0]
-	if cap(b) > frameStepBytes { // one large frame must not pin its memory
+	if cap(b) > FrameStepBytes { // one large frame must not pin its memory
 		q.batch = nil
 	}
 	return q.writeOrQueue(b, last)
 }
 
-// finish queues the stream's end.
-func (q *sendQueue) finish() {
+// Finish queues the stream's end.
+func (q *SendQueue) Finish() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	_ = q.flushLocked(true)
@@ -109,7 +109,7 @@ func (q *sendQueue) finish() {
 
 // writeOrQueue writes b to the stream if that does not block, and otherwise
 // copies it to the backlog. q.mu is held.
-func (q *sendQueue) writeOrQueue(b []byte, last bool) error {
+func (q *SendQueue) writeOrQueue(b []byte, last bool) error {
 	switch {
 	case q.err != nil:
 		return q.err
@@ -126,7 +126,7 @@ func (q *sendQueue) writeOrQueue(b []byte, last bool) error {
 			return nil
 		}
 		if !errors.Is(err, quic.ErrWouldBlock) {
-			q.err = streamErr(err)
+			q.err = StreamError(err)
 			return q.err
 		}
 	}
@@ -146,7 +146,7 @@ func (q *sendQueue) writeOrQueue(b []byte, last bool) error {
 	return nil
 }
 
-func (q *sendQueue) drainBacklog() {
+func (q *SendQueue) drainBacklog() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for q.err == nil && len(q.backlog) > 0 {
@@ -156,11 +156,11 @@ func (q *sendQueue) drainBacklog() {
 		_, err := q.qs.Write(b)
 		q.mu.Lock()
 		q.inWrite = 0
-		if q.batch == nil && cap(b) <= frameStepBytes {
+		if q.batch == nil && cap(b) <= FrameStepBytes {
 			q.batch = b[:0]
 		}
 		if err != nil && q.err == nil {
-			q.err = streamErr(err)
+			q.err = StreamError(err)
 		}
 	}
 	q.writing = false
@@ -171,16 +171,16 @@ func (q *sendQueue) drainBacklog() {
 }
 
 // signalDrained wakes the goroutines that wait on emptied. q.mu is held.
-func (q *sendQueue) signalDrained() {
+func (q *SendQueue) signalDrained() {
 	if q.drained != nil {
 		close(q.drained)
 		q.drained = nil
 	}
 }
 
-// emptied returns a channel that is closed once no backlog is left, or nil if
+// Emptied returns a channel that is closed once no backlog is left, or nil if
 // there is none now.
-func (q *sendQueue) emptied() <-chan struct{} {
+func (q *SendQueue) Emptied() <-chan struct{} {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if !q.writing || q.err != nil {
@@ -192,8 +192,8 @@ func (q *sendQueue) emptied() <-chan struct{} {
 	return q.drained
 }
 
-// reset drops the queue and resets the stream with a code.
-func (q *sendQueue) reset(code wire.Code) {
+// Reset drops the queue and resets the stream with a code.
+func (q *SendQueue) Reset(code wire.Code) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.err == nil {
@@ -205,9 +205,9 @@ func (q *sendQueue) reset(code wire.Code) {
 	q.signalDrained()
 }
 
-// streamErr converts a quic-go error to a typed error. It keeps the code of the
+// StreamError converts a quic-go error to a typed error. It keeps the code of the
 // peer's reset or close if that is a wire.Code.
-func streamErr(err error) error {
+func StreamError(err error) error {
 	if err == nil {
 		return nil
 	}
@@ -225,7 +225,7 @@ func streamErr(err error) error {
 	if t, ok := errors.AsType[*quic.TransportError](err); ok && !t.Remote && t.ErrorCode.IsCryptoError() {
 		refusal := wire.Errorf(wire.Code_NOT_AUTHORISED, "the other end could not be authenticated (%v); check that both sides use the same CA and that its certificate has not expired", t)
 		if stranger, ok := errors.AsType[x509.UnknownAuthorityError](t); ok {
-			return &causedError{refusal: refusal, cause: stranger}
+			return &wire.CausedError{Err: refusal, Cause: stranger}
 		}
 		return refusal
 	}
@@ -245,3 +245,6 @@ func knownCode(n uint64) wire.Code {
 	}
 	return wire.Code_UNAVAILABLE
 }
+
+// CancelRead stops reading from the stream. Queued frames are still sent.
+func (q *SendQueue) CancelRead() { q.qs.CancelRead(0) }

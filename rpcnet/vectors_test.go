@@ -48,7 +48,7 @@ func TestProtocolVectors(t *testing.T) {
 		if v.From == "client" {
 			f, err = decodeClientFrame(b)
 		} else {
-			f, err = decodeServerFrame(b)
+			f, err = DecodeServerFrame(b)
 		}
 		if err != nil {
 			t.Errorf("%s, %s: %v", v.Kind, v.About, err)

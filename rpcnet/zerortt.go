@@ -114,17 +114,17 @@ func (s *Server) Stats() ServerStats {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	st.Open, st.WaitingMost, st.WaitingMax = len(s.conns), s.slots.peak, s.slots.max
+	st.Open, st.WaitingMost, st.WaitingMax = len(s.conns), s.slots.Peak, s.slots.Max
 	for _, c := range s.conns {
 		st.Sessions += len(c.sessions)
 	}
 	return st
 }
 
-// ClientStats counts a client's connections by kind. The first three are
+// PoolStats counts a pool's connections by kind. The first three are
 // disjoint. A warm connection or stream is opened to a move's target, before
 // the pivot.
-type ClientStats struct {
+type PoolStats struct {
 	ZeroRTT  uint64 // warm: the first frame was accepted in 0-RTT
 	Fallback uint64 // warm: 0-RTT was offered and refused; the node's keys or limits differ
 	Full     uint64 // no 0-RTT was offered: there was no ticket, or the connection is not warm
@@ -137,18 +137,11 @@ type ClientStats struct {
 	Failed, Refused uint64
 }
 
-// Stats counts the client's connections since Dial.
-func (c *Client) Stats() ClientStats {
-	c.pool.mu.Lock()
-	defer c.pool.mu.Unlock()
-	return c.pool.stats
-}
-
 // connectEarly is like connect, but may send a first frame in 0-RTT. It returns
 // when the handshake is complete. The stream is nil unless the node accepted
 // the frame in 0-RTT.
-func (p *connPool) connectEarly(ctx context.Context, to net.Addr, conf *tls.Config, early []byte) (MuxConn, MuxStream, error) {
-	qc, err := p.cfg.transport.DialEarly(ctx, to, conf, p.cfg.quic)
+func (p *ConnPool) connectEarly(ctx context.Context, to net.Addr, conf *tls.Config, early []byte) (MuxConn, MuxStream, error) {
+	qc, err := p.cfg.Transport.DialEarly(ctx, to, conf, p.cfg.QUIC)
 	if err != nil {
 		return nil, nil, err
 	}

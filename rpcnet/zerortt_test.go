@@ -37,7 +37,7 @@ func TestTicketOfOneNodeResumesAtAnother(t *testing.T) {
 		}
 	})
 	wantOnce(t, cl, 60)
-	if got, want := c.Stats(), (ClientStats{ZeroRTT: 2, Full: 1}); got != want {
+	if got, want := c.Stats(), (PoolStats{ZeroRTT: 2, Full: 1}); got != want {
 		t.Errorf("the client counts %+v, want %+v", got, want)
 	}
 	for _, n := range cl.nodes[1:] {
@@ -60,10 +60,10 @@ func TestFallbackIsCounted(t *testing.T) {
 }
 
 // slowDialler comes back from a dial when the handshake is over.
-type slowDialler struct{ dialer }
+type slowDialler struct{ Dialer }
 
 func (d slowDialler) DialEarly(ctx context.Context, to net.Addr, conf *tls.Config, qconf *quic.Config) (MuxConn, error) {
-	qc, err := d.dialer.DialEarly(ctx, to, conf, qconf)
+	qc, err := d.Dialer.DialEarly(ctx, to, conf, qconf)
 	if err == nil {
 		<-qc.HandshakeComplete()
 	}
@@ -77,7 +77,7 @@ func testFallbackIsCounted(t *testing.T, slow bool) {
 	})
 	c := dialFake(t, untimed, cl.nodes[0])
 	if slow {
-		c.pool.cfg.transport = slowDialler{c.pool.cfg.transport}
+		c.pool.cfg.Transport = slowDialler{c.pool.cfg.Transport}
 	}
 	s := openFake(t, c, "a")
 	awaitTicket(t, c.cfg.TLS.ClientSessionCache)
@@ -87,7 +87,7 @@ func testFallbackIsCounted(t *testing.T, slow bool) {
 		}
 	})
 	wantOnce(t, cl, 40)
-	if got, want := c.Stats(), (ClientStats{Fallback: 1, Full: 1}); got != want {
+	if got, want := c.Stats(), (PoolStats{Fallback: 1, Full: 1}); got != want {
 		t.Errorf("the client counts %+v, want %+v", got, want)
 	}
 	eventually(t, "the node counts a connection", func() bool { return handshakes(cl.nodes[1].srv.Stats()) > 0 })
@@ -162,7 +162,7 @@ func TestReplayedAttachIsNoAttach(t *testing.T) {
 	defer cancel()
 	given := make(chan error, 1)
 	go func() {
-		_, _, _, err := c.pool.openWith(ctx, cl.nodes[1].addr(), c.cfg.TLS, dialOptions{early: earlyFrame(first)})
+		_, _, _, err := c.pool.OpenWith(ctx, cl.nodes[1].addr(), c.cfg.TLS, DialOptions{Early: earlyFrame(first)})
 		given <- err
 	}()
 	<-hints // it was decrypted, and reached the node as a hint
@@ -252,7 +252,7 @@ func TestTicketDoesNotMakeARelay(t *testing.T) {
 	dial := func(alpn ...string) (*quic.Conn, error) {
 		conf := conf.Clone()
 		conf.NextProtos = alpn
-		return quic.DialAddrEarly(context.Background(), addr, conf, quicClientConfig(20*time.Second))
+		return quic.DialAddrEarly(context.Background(), addr, conf, QUICClientConfig(20*time.Second))
 	}
 	user, err := dial(ALPNUser)
 	if err != nil {
@@ -280,7 +280,7 @@ func TestTicketDoesNotMakeARelay(t *testing.T) {
 	// Nor do nodes get tickets for relaying: each connection shows a certificate.
 	node := pkitest.Node(t, "n1").RelayClient()
 	node.ClientSessionCache = tls.NewLRUClientSessionCache(1)
-	qc, err := quic.DialAddr(context.Background(), addr, node, quicClientConfig(20*time.Second))
+	qc, err := quic.DialAddr(context.Background(), addr, node, QUICClientConfig(20*time.Second))
 	if err != nil {
 		t.Fatal(err)
 	}

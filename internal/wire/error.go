@@ -133,3 +133,13 @@ func (c Code) Retryable() bool {
 	}
 	return false
 }
+
+// CausedError combines an Error with its cause, such as a context's error.
+// errors.Is and errors.As find both.
+type CausedError struct {
+	Err   *Error
+	Cause error
+}
+
+func (e *CausedError) Error() string   { return e.Err.Error() }
+func (e *CausedError) Unwrap() []error { return []error{e.Err, e.Cause} }

@@ -400,7 +400,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "handshakes-without-end", Fault: "any number of handshakes are worked on at once", Package: "rpcnet", Tests: "TestHerd",
-		Edits: []Edit{{"rpcnet/admission.go", "if p.busy >= p.max {", "if false {"}},
+		Edits: []Edit{{"internal/connlimit/slots.go", "if p.busy >= p.Max {", "if false {"}},
 	},
 	{
 		Name: "crowd-is-impatient", Fault: "a handshake that waits in a crowd is given up as soon as another", Package: "rpcnet", Tests: "TestHerd",
@@ -412,7 +412,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "crowd-hangs-up", Fault: "connections end in a crowd after as short a silence as elsewhere", Package: "rpcnet", Tests: "TestStormOutlastsAPause",
-		Edits: []Edit{{"rpcnet/client_pool.go", "if storm && p.cfg.storm != nil {", "if false {"}},
+		Edits: []Edit{{"rpcnet/client_pool.go", "if storm && p.cfg.StormQUIC != nil {", "if false {"}},
 	},
 	{
 		Name: "last-word-taken-back", Fault: "a node resets a stream before a late client has read its end", Package: "rpcnet", Tests: "TestLastWordWaitsForTheClient",

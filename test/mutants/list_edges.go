@@ -11,7 +11,7 @@ var edges = []Mutant{
 	},
 	{
 		Name: "relay-waits", Fault: "a relayed client that does not read holds up all others", Package: "rpcnet", Tests: "TestRelayedClientThatDoesNotReadHoldsUpNobody",
-		Edits: []Edit{{"rpcnet/relay.go", "		last := endsStream(b)\n", "		if room := st.out.emptied(); room != nil {\n			select {\n			case <-room:\n			case <-ctx.Done():\n				return nil\n			}\n		}\n		last := endsStream(b)\n"}},
+		Edits: []Edit{{"rpcnet/relay.go", "		last := endsStream(b)\n", "		if room := st.out.Emptied(); room != nil {\n			select {\n			case <-room:\n			case <-ctx.Done():\n				return nil\n			}\n		}\n		last := endsStream(b)\n"}},
 	},
 	{
 		Name: "full-for-good", Fault: "a connection that was full once is never used again", Package: "rpcnet", Tests: "TestFullConnectionIsUsedAgain",
@@ -19,7 +19,7 @@ var edges = []Mutant{
 	},
 	{
 		Name: "names-in-dial-time", Fault: "a name that is looked up slowly is never dialled", Package: "rpcnet", Tests: "TestNamesHaveTimeOfTheirOwn",
-		Edits: []Edit{{"rpcnet/client_resolve.go", "p.cfg.clock.AfterFunc(resolveTime, cancel)", "p.cfg.clock.AfterFunc(p.cfg.dialTimeout, cancel)"}},
+		Edits: []Edit{{"rpcnet/client_resolve.go", "p.cfg.Clock.AfterFunc(resolveTime, cancel)", "p.cfg.Clock.AfterFunc(p.cfg.DialTimeout, cancel)"}},
 	},
 	{
 		Name: "one-incompatible-node-ends", Fault: "one node whose certificate has run out ends what others would serve", Package: "rpcnet", Tests: "TestOneIncompatibleNodeIsPassedOver",
@@ -39,7 +39,7 @@ var edges = []Mutant{
 	},
 	{
 		Name: "hello-of-all", Fault: "clients refuse the list of a large cluster's nodes", Package: "rpcnet", Tests: "TestHelloOfManyNodes",
-		Edits: []Edit{{"rpcnet/server.go", "size > helloBytesMax && len", "size < 0 && len"}},
+		Edits: []Edit{{"rpcnet/server.go", "size > HelloBytesMax && len", "size < 0 && len"}},
 	},
 	{
 		Name: "opens-here", Fault: "a node that drains gets new sessions", Package: "internal/worker", Tests: "TestOpenAtADrainingNode",

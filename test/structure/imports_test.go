@@ -41,7 +41,7 @@ var importTable = map[string]string{
 	"store":                      "internal/keyspace internal/wire",
 	"fsm":                        "internal/wire store",
 	"membership":                 "internal/env internal/wire",
-	"rpcnet":                     "internal/bytestream internal/env internal/wire",
+	"rpcnet":                     "internal/bytestream internal/connlimit internal/env internal/wire",
 	"internal/peer":              "internal/connlimit internal/env internal/gopool internal/wire rpcnet",
 	"internal/pkitest":           "pki",
 	"migrate":                    "internal/bytestream internal/wire",
