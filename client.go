@@ -10,11 +10,11 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/client"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/kv"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
-	"github.com/baton-cluster/baton/rpcnet"
 )
 
 // ClientConfig configures a Client. Addrs is required, and either PKI or TLS.
@@ -64,7 +64,7 @@ func nodeInfo(i *wire.NodeInfo) NodeInfo {
 }
 
 // Client reaches a cluster. It is safe for concurrent use.
-type Client struct{ c *rpcnet.Client }
+type Client struct{ c *client.Client }
 
 // Dial connects to the first node of Addrs that answers, and learns the others
 // from it.
@@ -82,11 +82,11 @@ func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
 			return nil, err
 		}
 	}
-	var hooks rpcnet.Hooks
+	var hooks client.Hooks
 	if cfg.OnAttempt != nil {
-		hooks.OnAttempt = func(a rpcnet.Attempt) { cfg.OnAttempt(Attempt(a)) }
+		hooks.OnAttempt = func(a client.Attempt) { cfg.OnAttempt(Attempt(a)) }
 	}
-	c, err := rpcnet.Dial(ctx, rpcnet.ClientConfig{
+	c, err := client.Dial(ctx, client.ClientConfig{
 		Addrs: cfg.Addrs, TLS: conf, Network: cfg.Network, Clock: cfg.Clock, Log: cfg.Log, Relay: cfg.RelayOnly, Standby: !cfg.NoStandby, ConfirmedReads: cfg.ConfirmedReads,
 		Credentials: cfg.Credentials, RequestTimeout: cfg.RequestTimeout, ResponseTimeout: cfg.ResponseTimeout, Hooks: hooks,
 	})
@@ -98,7 +98,7 @@ func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
 
 // Open opens a session and attaches to it. Keep its ID and Secret to resume it.
 func (c *Client) Open(ctx context.Context, o OpenOptions) (*Session, error) {
-	s, err := c.c.Open(ctx, rpcnet.OpenOptions(o))
+	s, err := c.c.Open(ctx, client.OpenOptions(o))
 	if err != nil {
 		return nil, err
 	}
@@ -139,7 +139,7 @@ func (c *Client) Close() error { return c.c.Close() }
 // Session is a client's end of a session. Its calls take effect in order and exactly
 // once, on whichever node the session is: each call is retried until its outcome is known
 // or its context ends. It is safe for concurrent use.
-type Session struct{ s *rpcnet.Session }
+type Session struct{ s *client.Session }
 
 // ID returns the session's id.
 func (s *Session) ID() string { return s.s.ID() }
@@ -169,9 +169,9 @@ func (s *Session) Call(ctx context.Context, method string, payload []byte) (Repl
 // before it began. The owner answers from memory while it holds a lease.
 // Otherwise, or with the option Confirmed, a majority of the voters confirms the answer.
 func (s *Session) Query(ctx context.Context, method string, payload []byte, options ...QueryOption) (Reply, error) {
-	var inner []rpcnet.QueryOption
+	var inner []client.QueryOption
 	if slices.Contains(options, Confirmed) {
-		inner = []rpcnet.QueryOption{rpcnet.Confirmed}
+		inner = []client.QueryOption{client.Confirmed}
 	}
 	r, err := s.s.Query(ctx, method, payload, inner...)
 	return Reply(r), err
@@ -200,7 +200,7 @@ func (s *Session) OnPush(f func(Push)) {
 		s.s.OnPush(nil)
 		return
 	}
-	s.s.OnPush(func(v rpcnet.Push) { f(Push(v)) })
+	s.s.OnPush(func(v client.Push) { f(Push(v)) })
 }
 
 // OnGap sets the function that is called when this client has missed pushes, in order
@@ -212,7 +212,7 @@ func (s *Session) OnGap(f func(Gap)) {
 		s.s.OnGap(nil)
 		return
 	}
-	s.s.OnGap(func(v rpcnet.Gap) { f(Gap(v)) })
+	s.s.OnGap(func(v client.Gap) { f(Gap(v)) })
 }
 
 // OnMove sets the function that is called when the session has another owner.
@@ -221,7 +221,7 @@ func (s *Session) OnMove(f func(Move)) {
 		s.s.OnMove(nil)
 		return
 	}
-	s.s.OnMove(func(m rpcnet.Move) {
+	s.s.OnMove(func(m client.Move) {
 		f(Move{From: nodeInfo(m.From), To: nodeInfo(m.To), Epoch: m.Epoch, Planned: m.Planned, Pause: m.Pause, Gap: m.Gap})
 	})
 }

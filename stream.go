@@ -1,10 +1,10 @@
 package baton
 
-import "github.com/baton-cluster/baton/rpcnet"
+import "github.com/baton-cluster/baton/internal/client"
 
 // Stream is a client's end of a byte stream; see [Session.OpenStream]. One goroutine may read while
 // another writes. Close and ID may be called from any goroutine.
-type Stream struct{ b *rpcnet.ByteStream }
+type Stream struct{ b *client.ByteStream }
 
 // ID returns the stream's number within this client instance.
 func (s *Stream) ID() uint64 { return s.b.ID() }

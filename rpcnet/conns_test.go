@@ -26,51 +26,6 @@ func hostOfAll(c *ServerConfig) {
 	}
 }
 
-func sessionsOn(conns []Conn) (all []string) {
-	for _, c := range conns {
-		all = append(all, c.Sessions...)
-	}
-	slices.Sort(all)
-	return all
-}
-
-// A connection's entry lists its sessions and is removed with the connection.
-func TestConnectionsAndTheirSessions(t *testing.T) {
-	cl := newFakeCluster(t, 1, hostOfAll)
-	srv := cl.nodes[0].srv
-	c := dialFake(t, untimed, cl.nodes[0])
-	var open []*Session
-	for i := range 3 {
-		s, err := c.Resume(context.Background(), fmt.Sprint("s", i), make([]byte, wire.SecretBytes))
-		if err != nil {
-			t.Fatal(err)
-		}
-		open = append(open, s)
-	}
-	conns := srv.ConnList()
-	if len(conns) != 1 || !slices.Equal(conns[0].Sessions, []string{"s0", "s1", "s2"}) {
-		t.Fatalf("%+v", conns)
-	}
-	got := conns[0]
-	if got.ID == 0 || got.ALPN != ALPNUser || got.Relayed || got.Remote == nil || got.Age <= 0 || got.Stats.GetBytesReceived() == 0 {
-		t.Errorf("%+v", got)
-	}
-	if st := srv.Stats(); st.Open != 1 || st.Sessions != 3 || st.Crowded != 0 {
-		t.Errorf("%+v", st)
-	}
-	_ = open[1].Detach(context.Background())
-	eventually(t, "a session that left is off its connection", func() bool {
-		return slices.Equal(sessionsOn(srv.ConnList()), []string{"s0", "s2"})
-	})
-	if err := c.Close(); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "the connection ends with its client", func() bool {
-		st := srv.Stats()
-		return st.Open == 0 && st.Sessions == 0
-	})
-}
-
 // Sessions are listed by connection, in pages that part none, each once although
 // it may have had two streams.
 func TestSessionsByConnection(t *testing.T) {
@@ -102,28 +57,13 @@ func TestSessionsByConnection(t *testing.T) {
 }
 
 // A connection that carries as many sessions as it may refuses the next, with a
-// code of its own; the client library goes on over another one.
+// code of its own.
 func TestConnectionIsFull(t *testing.T) {
 	cl := newFakeCluster(t, 1, func(c *ServerConfig) {
 		c.SessionsPerConnMax = 2
 		hostOfAll(c)
 	})
 	srv := cl.nodes[0].srv
-	c := dialFake(t, untimed, cl.nodes[0])
-	for i := range 5 {
-		if _, err := c.Resume(context.Background(), fmt.Sprint("s", i), make([]byte, wire.SecretBytes)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	conns := srv.ConnList()
-	for _, conn := range conns {
-		if len(conn.Sessions) > 2 {
-			t.Errorf("more than it may carry: %+v", conn)
-		}
-	}
-	if st := srv.Stats(); st.Crowded < 2 || st.Sessions != 5 || len(conns) < 3 {
-		t.Errorf("%+v on %d connections", st, len(conns))
-	}
 	attach := func(id string) []byte {
 		return clientBytes(t, &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
 			Version: wire.Version, Session: id, Secret: make([]byte, wire.SecretBytes), Instance: make([]byte, wire.IDBytes),
@@ -139,7 +79,7 @@ func TestConnectionIsFull(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	eventually(t, "two sessions on the raw connection", func() bool { return srv.Stats().Sessions == 7 })
+	eventually(t, "two sessions on the raw connection", func() bool { return srv.Stats().Sessions == 2 })
 	frames := rawStream(t, raw, attach("r2"))
 	if len(frames) != 1 || frames[0].GetBye().GetCode() != wire.Code_CONNECTION_FULL {
 		t.Errorf("one too many was answered %v", frames)

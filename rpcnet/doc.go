@@ -2,10 +2,8 @@
 // QUIC.
 //
 // Server accepts clients and passes each session stream to a callback.
-// Server.Relay forwards a stream to another node. Client and Session are the
-// other end: they find a session's owner, follow it from node to node, and make
-// each request take effect once. Their decisions are made in core (requests.go,
-// route.go), which does no IO.
+// Server.Relay forwards a stream to another node. ConnPool holds the dialled
+// connections of a relay or of a client (package internal/client).
 //
 // The server does not interpret session frames; the worker does. Calls between
 // nodes are in package peer.

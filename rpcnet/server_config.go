@@ -13,7 +13,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Defaults of ServerConfig and ClientConfig.
+// Defaults of ServerConfig and of the client.
 const (
 	// ConnsMaxDefault bounds a node's user connections.
 	ConnsMaxDefault = 100_000
@@ -221,15 +221,6 @@ func QUICStormConfig(base *quic.Config) *quic.Config {
 	c.HandshakeIdleTimeout *= stormHandshakeIdles
 	return c
 }
-
-// Limits of a client's caches of address tokens and session tickets. Each
-// connection uses up one token and receives new tokens. All nodes count as one
-// origin, because they share a DNS name.
-const (
-	tokensMax       = 8
-	tokenOriginsMax = 16
-	ticketsMax      = 16
-)
 
 // QUICClientConfig returns the QUIC configuration for dialling user and relay
 // connections. Only the dialling side sends keepalives. One per half idle

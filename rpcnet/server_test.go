@@ -1,95 +1,22 @@
 package rpcnet
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"net"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/quic-go/quic-go"
 
-	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/pkitest"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
 )
-
-// eventually polls for what another goroutine brings about.
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	deadline := time.After(20 * time.Second)
-	tick := time.NewTicker(2 * ms)
-	defer tick.Stop()
-	for !ok() {
-		select {
-		case <-tick.C:
-		case <-deadline:
-			t.Fatalf("never: %s", what)
-		}
-	}
-}
-
-// rawConn is a bare QUIC connection to a node.
-func rawConn(t *testing.T, n *fakeNode) *quic.Conn {
-	t.Helper()
-	conf, err := pki.LoadClient(pkitest.Dir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	conf.NextProtos = []string{ALPNUser}
-	qc, err := quic.DialAddr(context.Background(), n.addr(), conf, QUICClientConfig(20*time.Second))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = qc.CloseWithError(0, "") })
-	return qc
-}
-
-// rawStream sends bytes on a new stream and returns the node's frames.
-func rawStream(t *testing.T, qc *quic.Conn, send []byte) (frames []*wire.ServerFrame) {
-	t.Helper()
-	qs, err := qc.OpenStreamSync(context.Background())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer qs.Close()
-	_ = qs.SetReadDeadline(time.Now().Add(20 * time.Second))
-	if _, err := qs.Write(send); err != nil {
-		t.Fatal(err)
-	}
-	r := bufio.NewReader(qs)
-	for {
-		b, err := ReadFrame(r, wire.FrameBytesMax, nil)
-		if err == io.EOF {
-			return frames
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		f, err := DecodeServerFrame(b)
-		if err != nil {
-			t.Fatal(err)
-		}
-		frames = append(frames, f)
-	}
-}
-
-func clientBytes(t *testing.T, f *wire.ClientFrame) []byte {
-	t.Helper()
-	b, err := AppendFrame(nil, f, 2*wire.FrameBytesMax)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return b
-}
 
 func TestServerRefusesWhatItCannotServe(t *testing.T) {
 	nodes := 0
@@ -223,6 +150,7 @@ func TestClientThatDoesNotReadIsDropped(t *testing.T) {
 func TestManyClientsAtOnce(t *testing.T) {
 	// More at once than QUIC's accept queue holds: the server must drain it.
 	cl := newFakeCluster(t, 1, func(c *ServerConfig) {
+		c.HandshakesWaitingMax = acceptors
 		c.Serve = func(st *Stream, _ *wire.ClientFrame) { st.Bye(wire.Code_UNKNOWN_SESSION, "none here") }
 	})
 	const n = 100
@@ -230,15 +158,15 @@ func TestManyClientsAtOnce(t *testing.T) {
 	for range n {
 		wg.Go(func() {
 			conf, _ := pki.LoadClient(pkitest.Dir())
-			c, err := Dial(context.Background(), ClientConfig{
-				Addrs: []string{cl.nodes[0].addr()}, TLS: conf, Network: &blockNet{}, DialTimeout: 30 * time.Second, ResponseTimeout: 30 * time.Second, IdleTimeout: 30 * time.Second, RequestTimeout: time.Minute})
+			conf.NextProtos = []string{ALPNUser}
+			qc, err := quic.DialAddr(t.Context(), cl.nodes[0].addr(), conf, QUICClientConfig(30*time.Second))
 			if err != nil {
 				t.Error(err)
 				return
 			}
-			defer c.Close()
-			if _, err = c.Resume(context.Background(), "s", make([]byte, wire.SecretBytes)); wire.CodeOf(err) != wire.Code_UNKNOWN_SESSION {
-				t.Error(err)
+			defer qc.CloseWithError(0, "")
+			if f := rawStream(t, qc, openBytes(t, "s")); len(f) != 1 || f[0].GetBye().GetCode() != wire.Code_UNKNOWN_SESSION {
+				t.Errorf("got %v", f)
 			}
 		})
 	}
@@ -273,47 +201,6 @@ func TestConnectionsAreCapped(t *testing.T) {
 		return err == nil
 	})
 	_ = two
-}
-
-// heldClock stands still until it is let go.
-type heldClock struct {
-	env.OSClock
-	goes atomic.Bool
-}
-
-func (c *heldClock) Now() time.Duration {
-	if !c.goes.Load() {
-		return 0
-	}
-	return c.OSClock.Now()
-}
-
-// More clients than handshakes a second: those that are turned away come again,
-// and no caller hears of it.
-func TestHandshakesPerSecondAreBounded(t *testing.T) {
-	clock := &heldClock{} // else clients that are slow to come all find a place
-	cl := newFakeCluster(t, 1, func(c *ServerConfig) {
-		c.HandshakesPerSecondMax, c.Clock = 10, clock
-		c.Serve = func(st *Stream, _ *wire.ClientFrame) { st.Bye(wire.Code_UNKNOWN_SESSION, "none here") }
-	})
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	for range 25 {
-		wg.Go(func() {
-			conf, _ := pki.LoadClient(pkitest.Dir())
-			c, err := Dial(context.Background(), ClientConfig{Addrs: []string{cl.nodes[0].addr()}, TLS: conf, RequestTimeout: time.Minute})
-			if err != nil {
-				t.Error(err)
-				return
-			}
-			defer c.Close()
-			if _, err = c.Resume(context.Background(), "s", make([]byte, wire.SecretBytes)); wire.CodeOf(err) != wire.Code_UNKNOWN_SESSION {
-				t.Error(err)
-			}
-		})
-	}
-	eventually(t, "a client is turned away", func() bool { return cl.nodes[0].srv.Stats().Refused > 0 })
-	clock.goes.Store(true)
 }
 
 func TestBucket(t *testing.T) {
@@ -366,26 +253,6 @@ func TestHandshakeFloodHasToProveItsAddress(t *testing.T) {
 	frames := rawStream(t, rawConn(t, cl.nodes[0]), clientBytes(t, &wire.ClientFrame{Kind: &wire.ClientFrame_Hello{Hello: &wire.Hello{Version: wire.Version}}}))
 	if len(frames) != 1 || frames[0].GetHello() == nil {
 		t.Errorf("hello answered %v", frames)
-	}
-}
-
-func TestPoolOpensAnotherConnectionWhenOneIsFull(t *testing.T) {
-	cl := newFakeCluster(t, 1, func(c *ServerConfig) {
-		c.StreamsPerConnMax = 4
-		c.Serve = func(st *Stream, first *wire.ClientFrame) {
-			_ = st.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Attached{Attached: &wire.Attached{Session: first.GetAttach().GetSession(), Epoch: 1, Node: testNode("a")}}})
-			for {
-				if _, err := st.Recv(); err != nil {
-					return
-				}
-			}
-		}
-	})
-	c := dialFake(t, nil, cl.nodes[0])
-	for i := range 10 {
-		if _, err := c.Resume(context.Background(), fmt.Sprint("s", i), make([]byte, wire.SecretBytes)); err != nil {
-			t.Fatal(err)
-		}
 	}
 }
 
@@ -444,9 +311,36 @@ type discard struct{ MuxStream }
 
 func (discard) TryWriteAll([]byte) error { return nil }
 
-func wantCode(t testing.TB, err error, want wire.Code) {
-	t.Helper()
-	if wire.CodeOf(err) != want {
-		t.Fatalf("%v (%v), want %v", wire.CodeOf(err), err, want)
+// TestClosingNodeRefusesNewClients checks that a node which still waits for its
+// clients refuses new ones, instead of leaving them without an answer.
+func TestClosingNodeRefusesNewClients(t *testing.T) {
+	served, release := make(chan struct{}), make(chan struct{})
+	cl := newFakeCluster(t, 1, func(c *ServerConfig) {
+		c.Serve = func(*Stream, *wire.ClientFrame) { close(served); <-release }
+	})
+	node := cl.nodes[0].srv
+	qs, err := rawConn(t, cl.nodes[0]).OpenStreamSync(context.Background())
+	if err != nil {
+		t.Fatal(err)
 	}
+	if _, err := qs.Write(clientBytes(t, &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
+		Version: wire.Version, Session: "s", Secret: make([]byte, wire.SecretBytes), Instance: make([]byte, wire.IDBytes)}}})); err != nil {
+		t.Fatal(err)
+	}
+	<-served
+	closing, cancel := context.WithCancel(context.Background())
+	closed := make(chan struct{})
+	defer func() {
+		close(release)
+		cancel()
+		<-closed
+	}()
+	go func() {
+		defer close(closed)
+		_ = node.Close(closing)
+	}()
+	eventually(t, "the node closes", node.isClosing)
+	_, client := certified(t)
+	_, err = quic.DialAddr(t.Context(), cl.nodes[0].addr(), client, QUICClientConfig(20*time.Second))
+	wantCode(t, StreamError(err), wire.Code_OVERLOADED)
 }

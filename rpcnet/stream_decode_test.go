@@ -2,7 +2,6 @@ package rpcnet
 
 import (
 	"bytes"
-	"context"
 	"fmt"
 	"testing"
 	"time"
@@ -47,13 +46,16 @@ func clientFrames() []*wire.ClientFrame {
 func serverFrames() []*wire.ServerFrame {
 	return []*wire.ServerFrame{
 		{Kind: &wire.ServerFrame_Hello{Hello: &wire.HelloOK{Version: wire.Version, Self: testNode("a"), Nodes: []*wire.NodeInfo{testNode("a"), testNode("b")}}}},
-		attachedFrame("a", 5),
-		redirectFrame("a", 5),
-		replyFrame(1, 5, "payload"),
-		pushFrame(1, 5),
-		pivotFrame(7, "b", 5),
-		warmFrame(7), frozenFrame(7), unfrozenFrame(7), bouncedFrame(7),
-		byeFrame(wire.Code_MOVED),
+		{Kind: &wire.ServerFrame_Attached{Attached: &wire.Attached{Session: "s", Epoch: 5, Node: testNode("a"), FrameLimit: wire.FrameBytesMax}}},
+		{Kind: &wire.ServerFrame_Redirect{Redirect: &wire.Redirect{Owner: testNode("a"), Epoch: 5}}},
+		{Kind: &wire.ServerFrame_Response{Response: &wire.Response{Seq: 1, Epoch: 5, Payload: []byte("payload"), Settled: true}}},
+		{Kind: &wire.ServerFrame_Push{Push: &wire.PushFrame{Seq: 1, Epoch: 5, Payload: []byte("p")}}},
+		{Kind: &wire.ServerFrame_Pivot{Pivot: &wire.Pivot{Migration: 7, Target: testNode("b"), Token: []byte("token"), Epoch: 5}}},
+		{Kind: &wire.ServerFrame_Warm{Warm: &wire.Warm{Migration: 7}}},
+		{Kind: &wire.ServerFrame_Frozen{Frozen: &wire.Frozen{Migration: 7}}},
+		{Kind: &wire.ServerFrame_Unfrozen{Unfrozen: &wire.Unfrozen{Migration: 7}}},
+		{Kind: &wire.ServerFrame_Bounced{Bounced: &wire.Bounced{Migration: 7}}},
+		{Kind: &wire.ServerFrame_Bye{Bye: &wire.Bye{Code: wire.Code_MOVED}}},
 		{Kind: &wire.ServerFrame_AckWanted{AckWanted: &wire.AckWanted{}}},
 		{Kind: &wire.ServerFrame_StreamOpened{StreamOpened: &wire.StreamOpened{Received: 9, Acked: 8}}},
 		{Kind: &wire.ServerFrame_StreamData{StreamData: &wire.StreamData{Offset: 7, Payload: []byte("p"), Fin: true, Code: wire.Code_HANDLER_ERROR, Message: "m"}}},
@@ -144,7 +146,7 @@ func TestLongHelloIsNotDecoded(t *testing.T) {
 	}
 	b := marshal(t, &wire.ServerFrame{Kind: &wire.ServerFrame_Hello{Hello: h}})
 	// Hidden behind a harmless last kind, too.
-	hidden := append(bytes.Clone(b), marshal(t, warmFrame(1))...)
+	hidden := append(bytes.Clone(b), marshal(t, standingFrame())...)
 	for _, b := range [][]byte{b, hidden} {
 		if n := testing.AllocsPerRun(1, func() {
 			if _, err := DecodeServerFrame(b); err == nil {
@@ -201,104 +203,4 @@ func FuzzServerFrame(f *testing.F) {
 			t.Fatalf("endsStream %v, decoded %v", last, m)
 		}
 	})
-}
-
-// FuzzCore: whatever a node sends, in whatever order, the core neither panics nor
-// answers a call twice, nor wants to be woken in a loop.
-func FuzzCore(f *testing.F) {
-	f.Add([]byte{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13})
-	f.Add([]byte{0, 20, 33, 14, 15, 2, 14, 6, 7, 8, 3, 9, 200, 11, 13, 12})
-	f.Fuzz(func(t *testing.T, events []byte) {
-		if len(events) > 512 {
-			return
-		}
-		fuzzCore(t, events)
-	})
-}
-
-func fuzzCore(t *testing.T, events []byte) {
-	s := newScript(t, nil)
-	answered := map[*call]bool{}
-	calls := []*call{}
-	check := func() {
-		for _, a := range s.c.takeActions() {
-			if a.kind == actRelease {
-				if answered[a.call] {
-					t.Fatal("a call was answered twice")
-				}
-				answered[a.call] = true
-			}
-		}
-		if s.c.writes > WritesInFlightMax || s.c.writes < 0 || s.c.reads < 0 || s.c.backingOff < 0 {
-			t.Fatalf("writes %d, reads %d, backing off %d", s.c.writes, s.c.reads, s.c.backingOff)
-		}
-	}
-	s.c.start(s.now)
-	for i, e := range events {
-		switch e % 16 {
-		case 0:
-			p := &call{method: "m", readOnly: e&16 != 0, deadline: s.now + time.Duration(1+e)*10*ms}
-			calls = append(calls, p)
-			s.c.submit(s.now, p)
-		case 13:
-			if len(calls) > 0 {
-				p := calls[int(e>>4)%len(calls)]
-				s.c.abandon(s.now, p, expired(p, context.Canceled))
-			}
-		case 15:
-			check()
-			s.pass(time.Duration(e) * 5 * ms)
-			// pass has taken the actions; what it answered shows in released.
-			for _, p := range calls {
-				answered[p] = answered[p] || p.released
-			}
-		default:
-			fuzzNode(s, i, e)
-		}
-		check()
-	}
-	s.c.end(errClosed)
-	check()
-	for _, p := range calls {
-		if !p.released {
-			t.Fatal("a call was never answered")
-		}
-	}
-}
-
-// fuzzNode is one event that a node causes.
-func fuzzNode(s *script, i int, e byte) {
-	id := 1 + int(e>>4)%max(1, s.c.nextRoute)
-	epoch := uint64(5 + e>>6)
-	node := []string{"a", "b", "c"}[i%3]
-	seq := uint64(1 + i%7)
-	switch e % 16 {
-	case 1:
-		s.c.handleOpened(s.now, id)
-	case 2:
-		s.c.handleFrame(s.now, id, attachedFrame(node, epoch))
-	case 3:
-		s.c.handleFrame(s.now, id, replyFrame(seq, epoch, ""))
-	case 4:
-		s.c.handleFrame(s.now, id, refusalFrame(seq, epoch, wire.Code_RETRY, false))
-	case 5:
-		s.c.handleFrame(s.now, id, refusalFrame(seq, epoch, wire.Code_STALE_EPOCH, false))
-	case 6:
-		s.c.handleFrame(s.now, id, pivotFrame(uint64(i), node, epoch))
-	case 7:
-		s.c.handleFrame(s.now, id, frozenFrame(uint64(i-1)))
-	case 8:
-		s.c.handleFrame(s.now, id, unfrozenFrame(0))
-	case 9:
-		s.c.handleFrame(s.now, id, bouncedFrame(0))
-	case 10:
-		s.c.handleFrame(s.now, id, redirectFrame(node, epoch))
-	case 11:
-		s.c.handleFrame(s.now, id, byeFrame([]wire.Code{wire.Code_MOVED, wire.Code_RETRY, wire.Code_UNAVAILABLE}[i%3]))
-	case 12:
-		s.c.handleLost(s.now, id, wire.Errorf(wire.Code_UNAVAILABLE, "lost"), e&16 != 0)
-	case 14:
-		s.c.handleFrame(s.now, id, pushFrame(seq, epoch))
-		s.c.pushDelivered(s.now, s.c.received)
-	}
 }

@@ -8,52 +8,6 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// ticketCache is a TLS session cache that stores and returns copies. quic-go
-// writes to the state of a session that it resumes, and several connections may
-// resume from one ticket at the same time.
-type ticketCache struct{ kept tls.ClientSessionCache }
-
-func newTicketCache(max int) tls.ClientSessionCache {
-	return ticketCache{kept: tls.NewLRUClientSessionCache(max)}
-}
-
-func (t ticketCache) Get(key string) (*tls.ClientSessionState, bool) {
-	kept, ok := t.kept.Get(key)
-	if !ok {
-		return nil, false
-	}
-	s := copyOfTicket(kept)
-	return s, s != nil
-}
-
-func (t ticketCache) Put(key string, s *tls.ClientSessionState) {
-	t.kept.Put(key, copyOfTicket(s))
-}
-
-// copyOfTicket returns a deep copy of s, or nil if s is nil or invalid. Putting
-// nil in a cache removes the entry.
-func copyOfTicket(s *tls.ClientSessionState) *tls.ClientSessionState {
-	if s == nil {
-		return nil
-	}
-	ticket, state, err := s.ResumptionState()
-	if err != nil || state == nil {
-		return nil
-	}
-	b, err := state.Bytes()
-	if err != nil {
-		return nil
-	}
-	if state, err = tls.ParseSessionState(b); err != nil {
-		return nil
-	}
-	c, err := tls.NewResumptionState(ticket, state)
-	if err != nil {
-		return nil
-	}
-	return c
-}
-
 // dialTickets is the ticket cache of one dial. crypto/tls removes the ticket
 // that it used whenever the handshake fails, because the ticket may be the
 // reason. All nodes share one ticket, so a dead node would cost the client its

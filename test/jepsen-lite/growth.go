@@ -47,7 +47,7 @@ func clientGoroutines() (n int) {
 	buf := make([]byte, 16<<20)
 	buf = buf[:runtime.Stack(buf, true)]
 	for stack := range bytes.SplitSeq(buf, []byte("\n\n")) {
-		if bytes.Contains(stack, []byte("baton/rpcnet.")) || bytes.Contains(stack, []byte("quic-go")) {
+		if bytes.Contains(stack, []byte("baton/rpcnet.")) || bytes.Contains(stack, []byte("baton/internal/client.")) || bytes.Contains(stack, []byte("quic-go")) {
 			n++
 		}
 	}

@@ -209,16 +209,16 @@ var All = []Mutant{
 		// An answer is under way for longer than the lease lasts that it was given
 		// under.
 		Name: "no-receiver-check", Fault: "the client takes answers under leases whenever they come",
-		Package: "rpcnet", Tests: "TestModel", Nemesis: "late-answers", Client: true,
-		Edits: []Edit{{"rpcnet/responses.go", `	if c.readBoot(now)-p.bootAt < left {`, `	if left > 0 {`}},
+		Package: "internal/client", Tests: "TestModel", Nemesis: "late-answers", Client: true,
+		Edits: []Edit{{"internal/client/responses.go", `	if c.readBoot(now)-p.bootAt < left {`, `	if left > 0 {`}},
 	},
 	{
-		Name: "receiver-clock-kept", Fault: "the client holds an answer under a lease against a former reading of its clock", Package: "rpcnet", Tests: "TestLeaseAnswerAfterASleep",
-		Edits: []Edit{{"rpcnet/responses.go", "c.readBoot(now)-p.bootAt", "c.bootBefore(now)-p.bootAt"}},
+		Name: "receiver-clock-kept", Fault: "the client holds an answer under a lease against a former reading of its clock", Package: "internal/client", Tests: "TestLeaseAnswerAfterASleep",
+		Edits: []Edit{{"internal/client/responses.go", "c.readBoot(now)-p.bootAt", "c.bootBefore(now)-p.bootAt"}},
 	},
 	{
-		Name: "lower-epoch", Fault: "a client takes answers of an epoch that is over", Package: "rpcnet",
-		Edits: []Edit{{"rpcnet/responses.go", "if resp.GetEpoch() < c.epoch {", "if false {"}},
+		Name: "lower-epoch", Fault: "a client takes answers of an epoch that is over", Package: "internal/client",
+		Edits: []Edit{{"internal/client/responses.go", "if resp.GetEpoch() < c.epoch {", "if false {"}},
 	},
 	{
 		Name: "all-paused-at-once", Fault: "any number of sessions is handed over at once", Package: "internal/director", Tests: "TestFewHandoversAtOnce",
@@ -241,7 +241,7 @@ var All = []Mutant{
 		Edits: []Edit{{"internal/worker/standby.go", " && st.ByMigration(sb.req.GetSession())", ""}},
 	},
 	{
-		Name: "connection-remembers", Fault: "a connection counts sessions that have left it", Package: "rpcnet", Tests: "TestConnectionsAndTheirSessions",
+		Name: "connection-remembers", Fault: "a connection counts sessions that have left it", Package: "internal/client", Tests: "TestConnectionsAndTheirSessions",
 		Edits: []Edit{{"rpcnet/server.go", "	delete(st.conn.sessions, st)\n", ""}},
 	},
 	{
@@ -399,20 +399,20 @@ var All = []Mutant{
 		Edits: []Edit{{"internal/worker/attach.go", "s.act == nil || q == nil || q.att != att {\n				link.Bye(", "s.act == nil || q != q {\n				link.Bye("}},
 	},
 	{
-		Name: "handshakes-without-end", Fault: "any number of handshakes are worked on at once", Package: "rpcnet", Tests: "TestHerd",
+		Name: "handshakes-without-end", Fault: "any number of handshakes are worked on at once", Package: "internal/client", Tests: "TestHerd",
 		Edits: []Edit{{"internal/connlimit/slots.go", "if p.busy >= p.Max {", "if false {"}},
 	},
 	{
-		Name: "crowd-is-impatient", Fault: "a handshake that waits in a crowd is given up as soon as another", Package: "rpcnet", Tests: "TestHerd",
-		Edits: []Edit{{"rpcnet/client_pool.go", "if storm {", "if storm && p.closed {"}},
+		Name: "crowd-is-impatient", Fault: "a handshake that waits in a crowd is given up as soon as another", Package: "internal/client", Tests: "TestHerd",
+		Edits: []Edit{{"rpcnet/pool.go", "if storm {", "if storm && p.closed {"}},
 	},
 	{
-		Name: "crowd-forgets", Fault: "a crowd is over for who has reached the successor", Package: "rpcnet", Tests: "TestStormOutlastsTheSuccessorsWord",
-		Edits: []Edit{{"rpcnet/route_standby.go", "if s := &c.standby; now < s.stormEnd {", "if s := &c.standby; false {"}},
+		Name: "crowd-forgets", Fault: "a crowd is over for who has reached the successor", Package: "internal/client", Tests: "TestStormOutlastsTheSuccessorsWord",
+		Edits: []Edit{{"internal/client/route_standby.go", "if s := &c.standby; now < s.stormEnd {", "if s := &c.standby; false {"}},
 	},
 	{
 		Name: "crowd-hangs-up", Fault: "connections end in a crowd after as short a silence as elsewhere", Package: "rpcnet", Tests: "TestStormOutlastsAPause",
-		Edits: []Edit{{"rpcnet/client_pool.go", "if storm && p.cfg.StormQUIC != nil {", "if false {"}},
+		Edits: []Edit{{"rpcnet/pool.go", "if storm && p.cfg.StormQUIC != nil {", "if false {"}},
 	},
 	{
 		Name: "last-word-taken-back", Fault: "a node resets a stream before a late client has read its end", Package: "rpcnet", Tests: "TestLastWordWaitsForTheClient",
@@ -423,20 +423,20 @@ var All = []Mutant{
 		Edits: []Edit{{"rpcnet/server_config.go", "MaxIdleTimeout:                 stormIdles * c.IdleTimeout", "MaxIdleTimeout:                 c.IdleTimeout"}},
 	},
 	{
-		Name: "crowd-scatters", Fault: "a client that is refused in a reconnect storm asks a node that does not take the session", Package: "rpcnet", Tests: "TestStormComesAgainToTheSuccessor",
-		Edits: []Edit{{"rpcnet/route_standby.go", "case h.busy && !s.standing &&", "case false &&"}},
+		Name: "crowd-scatters", Fault: "a client that is refused in a reconnect storm asks a node that does not take the session", Package: "internal/client", Tests: "TestStormComesAgainToTheSuccessor",
+		Edits: []Edit{{"internal/client/route_standby.go", "case h.busy && !s.standing &&", "case false &&"}},
 	},
 	{
-		Name: "attaches-twice", Fault: "a client attaches again at a successor that is taking it in", Package: "rpcnet", Tests: "TestAttemptFindsTheSuccessorInOffice",
-		Edits: []Edit{{"rpcnet/route_standby.go", "speaks := addr == r.addr &&", "speaks := false &&"}},
+		Name: "attaches-twice", Fault: "a client attaches again at a successor that is taking it in", Package: "internal/client", Tests: "TestAttemptFindsTheSuccessorInOffice",
+		Edits: []Edit{{"internal/client/route_standby.go", "speaks := addr == r.addr &&", "speaks := false &&"}},
 	},
 	{
-		Name: "slow-is-gone", Fault: "a node that lives and is slow is left like a dead one", Package: "rpcnet", Tests: "TestSlowOwnerIsNotLeft",
-		Edits: []Edit{{"rpcnet/route_silence.go", "slow := c.isSlow(since) && c.quiet < slowMax", "slow := false"}},
+		Name: "slow-is-gone", Fault: "a node that lives and is slow is left like a dead one", Package: "internal/client", Tests: "TestSlowOwnerIsNotLeft",
+		Edits: []Edit{{"internal/client/route_silence.go", "slow := c.isSlow(since) && c.quiet < slowMax", "slow := false"}},
 	},
 	{
-		Name: "sleeper-judges", Fault: "a client that slept takes its node for dead before it has listened", Package: "rpcnet", Tests: "TestClientThatSleptListensFirst",
-		Edits: []Edit{{"rpcnet/route_silence.go", "return c.probedAt + c.silenceLimit()/probePart", "return 0"}},
+		Name: "sleeper-judges", Fault: "a client that slept takes its node for dead before it has listened", Package: "internal/client", Tests: "TestClientThatSleptListensFirst",
+		Edits: []Edit{{"internal/client/route_silence.go", "return c.probedAt + c.silenceLimit()/probePart", "return 0"}},
 	},
 	{
 		Name: "join-token-twice", Fault: "a join token is good for any number of nodes", Package: "store",

@@ -50,8 +50,8 @@ var access = []Mutant{
 		Edits: []Edit{{"internal/worker/session.go", "		s.dismissListeners()\n", ""}},
 	},
 	{
-		Name: "successor-unheard", Fault: "a client ignores that the successor reports the end of its session", Package: "rpcnet", Tests: "TestStandbyReportsTheEnd",
-		Edits: []Edit{{"rpcnet/route_standby.go", "case err.Code.EndsSession():", "case false:"}},
+		Name: "successor-unheard", Fault: "a client ignores that the successor reports the end of its session", Package: "internal/client", Tests: "TestStandbyReportsTheEnd",
+		Edits: []Edit{{"internal/client/route_standby.go", "case err.Code.EndsSession():", "case false:"}},
 	},
 	{
 		Name: "rate-of-each-stream", Fault: "each stream of a user has a rate of its own", Package: "server", Tests: "TestUserRate",

@@ -15,18 +15,18 @@ var edges = []Mutant{
 	},
 	{
 		Name: "full-for-good", Fault: "a connection that was full once is never used again", Package: "rpcnet", Tests: "TestFullConnectionIsUsedAgain",
-		Edits: []Edit{{"rpcnet/client_pool.go", "pc.full > 0 && pc.streams >= pc.full", "pc.full > 0"}},
+		Edits: []Edit{{"rpcnet/pool.go", "pc.full > 0 && pc.streams >= pc.full", "pc.full > 0"}},
 	},
 	{
 		Name: "names-in-dial-time", Fault: "a name that is looked up slowly is never dialled", Package: "rpcnet", Tests: "TestNamesHaveTimeOfTheirOwn",
-		Edits: []Edit{{"rpcnet/client_resolve.go", "p.cfg.Clock.AfterFunc(resolveTime, cancel)", "p.cfg.Clock.AfterFunc(p.cfg.DialTimeout, cancel)"}},
+		Edits: []Edit{{"rpcnet/pool_resolve.go", "p.cfg.Clock.AfterFunc(resolveTime, cancel)", "p.cfg.Clock.AfterFunc(p.cfg.DialTimeout, cancel)"}},
 	},
 	{
-		Name: "one-incompatible-node-ends", Fault: "one node whose certificate has run out ends what others would serve", Package: "rpcnet", Tests: "TestOneIncompatibleNodeIsPassedOver",
-		Edits: []Edit{{"rpcnet/route_frames.go", "return !c.book.hasOthers(c.incompatibles, c.cfg.relay)", "return true"}},
+		Name: "one-incompatible-node-ends", Fault: "one node whose certificate has run out ends what others would serve", Package: "internal/client", Tests: "TestOneIncompatibleNodeIsPassedOver",
+		Edits: []Edit{{"internal/client/route_frames.go", "return !c.book.hasOthers(c.incompatibles, c.cfg.relay)", "return true"}},
 	},
 	{
-		Name: "methods-are-bytes", Fault: "a call that no frame can carry is waited for", Package: "rpcnet", Tests: "TestMethodsAreText",
+		Name: "methods-are-bytes", Fault: "a call that no frame can carry is waited for", Package: "internal/client", Tests: "TestMethodsAreText",
 		Edits: []Edit{{"rpcnet/stream_decode.go", "case !utf8.ValidString(name):", "case false && !utf8.ValidString(name):"}},
 	},
 	{
@@ -74,7 +74,7 @@ var edges = []Mutant{
 	},
 	{
 		Name: "ended-keeps-its-place", Fault: "a stream that a move has ended keeps its place for half a minute", Package: "server", Tests: "TestStreamsThatCannotMoveLeaveTheirPlaces",
-		Edits: []Edit{{"rpcnet/bytestream_link.go", "return final || refused && code == wire.Code_OK", "return true"}},
+		Edits: []Edit{{"internal/client/bytestream_link.go", "return final || refused && code == wire.Code_OK", "return true"}},
 	},
 	{
 		Name: "doubt-is-loss", Fault: "a stream that is opened while its session moves is lost", Package: "internal/worker", Tests: "TestStreamInDoubt",

@@ -1,0 +1,489 @@
+package client
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	mrand "math/rand/v2"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/quic-go/quic-go"
+
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/rpcnet"
+)
+
+const (
+	// RequestTimeoutDefault bounds calls whose context has no deadline.
+	RequestTimeoutDefault = 10 * time.Second
+	// ResponseTimeoutDefault is how long requests may go without any response
+	// before the client looks for another route to the session.
+	ResponseTimeoutDefault = time.Second
+	// helloHedgeDelay is how long Dial waits for one node before it also tries
+	// the next.
+	helloHedgeDelay = 200 * time.Millisecond
+)
+
+// ClientConfig configures a Client. Addrs and TLS are required.
+type ClientConfig struct {
+	Addrs   []string    // user addresses (host:port) of any nodes, or of a load balancer before them
+	TLS     *tls.Config // verifies the nodes' certificates; NextProtos is set by Dial
+	Network env.Network
+	Clock   env.Clock
+	Rand    io.Reader // secrets, ids, jitter; default crypto/rand
+	Log     *slog.Logger
+
+	RequestTimeout  time.Duration // for calls without a deadline
+	DialTimeout     time.Duration // for a connection to one node
+	ResponseTimeout time.Duration // see ResponseTimeoutDefault
+	IdleTimeout     time.Duration // without a packet on a connection
+	// ConfirmedReads has every query confirmed by a majority of the voters; see
+	// Confirmed.
+	ConfirmedReads bool
+	// Relay reaches owners only through other nodes: for clients that can reach
+	// nothing but a load balancer.
+	Relay bool
+	// Standby keeps a connection to the node that takes each session if its
+	// owner crashes; all sessions with the same successor share it. After a
+	// crash that node sends first, and the client need not dial. It costs the
+	// cluster a second connection for each client and a stream for each
+	// session.
+	Standby bool
+	// Credentials, if set, returns the credentials for the cluster's
+	// authorization. It is called for each Open, Resume and Listen, and when a
+	// node refuses the credentials of a client that was attached.
+	Credentials func(ctx context.Context, session string) ([]byte, error)
+	Hooks       Hooks
+}
+
+// Hooks notify an application of its client's events. They are called in order,
+// from one goroutine for each session, and may call the client.
+type Hooks struct {
+	// OnAttempt is called after each attempt to attach.
+	OnAttempt func(Attempt)
+}
+
+// Attempt is one attempt to attach to a session's owner.
+type Attempt struct {
+	Session string
+	Addr    string // the node that was contacted
+	Relay   bool   // that node was to relay
+	Err     error  // nil: attached
+}
+
+// withDefaults returns a copy with every field set, or all errors at once.
+func (c ClientConfig) withDefaults() (ClientConfig, error) {
+	var faults []error
+	if len(c.Addrs) == 0 {
+		faults = append(faults, errors.New("client: ClientConfig.Addrs needs at least one address"))
+	}
+	for _, a := range c.Addrs {
+		if _, _, err := net.SplitHostPort(a); err != nil {
+			faults = append(faults, fmt.Errorf("client: ClientConfig.Addrs: %q is not host:port: %w", a, err))
+		}
+	}
+	if c.TLS == nil {
+		faults = append(faults, errors.New("client: ClientConfig.TLS is required"))
+	} else {
+		c.TLS = c.TLS.Clone()
+		c.TLS.NextProtos = []string{rpcnet.ALPNUser}
+		if c.TLS.ClientSessionCache == nil {
+			// All nodes share one server name, so a TLS session ticket resumes at any
+			// node.
+			c.TLS.ClientSessionCache = newTicketCache(ticketsMax)
+		}
+	}
+	if c.Network == nil {
+		c.Network = env.OSNetwork{}
+	}
+	if c.Clock == nil {
+		c.Clock = env.OSClock{}
+	}
+	if c.Rand == nil {
+		c.Rand = rand.Reader
+	}
+	if c.Log == nil {
+		c.Log = slog.New(slog.DiscardHandler)
+	}
+	faults = append(faults,
+		defaultTo("RequestTimeout", &c.RequestTimeout, RequestTimeoutDefault),
+		defaultTo("DialTimeout", &c.DialTimeout, rpcnet.DialTimeoutDefault),
+		defaultTo("ResponseTimeout", &c.ResponseTimeout, ResponseTimeoutDefault),
+		defaultTo("IdleTimeout", &c.IdleTimeout, rpcnet.IdleTimeoutDefault),
+	)
+	return c, errors.Join(faults...)
+}
+
+// Client reaches a cluster. One UDP socket and one connection per node serve
+// all its sessions. It is safe for concurrent use.
+type Client struct {
+	cfg    ClientConfig
+	log    *slog.Logger
+	socket *socket
+	pool   *rpcnet.ConnPool
+	book   *book
+	wg     sync.WaitGroup // sessions' goroutines
+
+	onPushGrace time.Duration
+
+	mu       sync.Mutex
+	rng      *mrand.Rand
+	slot     float64 // position in [0, 1) within a reconnect window
+	cluster  []byte
+	closed   bool
+	sessions map[*Session]struct{}
+}
+
+// Dial connects to the first of the configured nodes that answers, and tries them
+// in turn until one does or ctx ends, which without a deadline is after RequestTimeout.
+// Errors: UNAVAILABLE, or the refusal of all of them: WRONG_VERSION, NOT_AUTHORISED.
+func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
+	cfg, err := cfg.withDefaults()
+	if err != nil {
+		return nil, err
+	}
+	var seed [32]byte
+	if _, err := io.ReadFull(cfg.Rand, seed[:]); err != nil {
+		return nil, fmt.Errorf("client: no randomness: %w", err)
+	}
+	socket, err := newSocket(cfg.Network)
+	if err != nil {
+		return nil, err
+	}
+	c := &Client{
+		cfg: cfg, log: cfg.Log, socket: socket, rng: mrand.New(mrand.NewChaCha8(seed)), sessions: map[*Session]struct{}{},
+		onPushGrace: onPushGrace,
+	}
+	c.slot = c.rng.Float64()
+	qconf := rpcnet.QUICClientConfig(cfg.IdleTimeout)
+	qconf.TokenStore = quic.NewLRUTokenStore(tokenOriginsMax, tokensMax)
+	storm := rpcnet.QUICStormConfig(qconf)
+	c.book = newBook(cfg.Addrs, int(binary.BigEndian.Uint16(seed[:])))
+	c.pool = rpcnet.NewConnPool(rpcnet.PoolConfig{
+		Transport: c.socket, Clock: cfg.Clock, DialTimeout: cfg.DialTimeout,
+		QUIC: qconf, StormQUIC: storm, Workers: &c.wg,
+		OnConn: c.refreshNodes,
+	})
+	if err := c.firstHello(ctx); err != nil {
+		_ = c.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+// firstHello sends Hello to the configured nodes until one responds.
+func (c *Client) firstHello(ctx context.Context) error {
+	given := ctx
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if _, ok := given.Deadline(); !ok {
+		defer c.cfg.Clock.AfterFunc(c.cfg.RequestTimeout, cancel).Stop()
+	}
+	for round := 1; ; round++ {
+		last, final := c.helloAny(ctx)
+		if last == nil || final {
+			return last
+		}
+		d := min(lookupMax, lookupMin<<min(round, 8))
+		if ctx.Err() == nil {
+			_ = env.Sleep(ctx, c.cfg.Clock, d/2+c.jitter(d/2))
+		}
+		if ctx.Err() != nil {
+			e := wire.Errorf(wire.Code_UNAVAILABLE, "none of %v answered: %v; check that the addresses are user ports of a running cluster", c.cfg.Addrs, last)
+			return &wire.CausedError{Err: e, Cause: cmp.Or(given.Err(), context.DeadlineExceeded)}
+		}
+	}
+}
+
+// helloAny sends Hello to each configured node once, until one responds. It
+// tries the next node after a failure or after helloHedgeDelay. last is the
+// latest error, nil if a node responded; final reports that all nodes refused
+// the client permanently.
+func (c *Client) helloAny(ctx context.Context) (last error, final bool) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	answers := make(chan error, len(c.cfg.Addrs))
+	final = true
+	for begun, ended := 0, 0; ended < len(c.cfg.Addrs); {
+		late := make(chan struct{})
+		if begun < len(c.cfg.Addrs) {
+			addr := c.cfg.Addrs[begun]
+			begun++
+			c.wg.Go(func() { answers <- c.hello(ctx, addr) })
+			if begun < len(c.cfg.Addrs) {
+				defer c.cfg.Clock.AfterFunc(helloHedgeDelay, func() { close(late) }).Stop()
+			}
+		}
+		select {
+		case last = <-answers:
+			if last == nil {
+				return nil, false
+			}
+			ended++
+			final = final && incompatible(last)
+		case <-late:
+		}
+	}
+	return last, final
+}
+
+// probeNode sends Hello to addr, to check whether the node responds again or to
+// refresh the list of nodes.
+func (c *Client) probeNode(addr string) {
+	if err := c.hello(c.pool.Context(), addr); err != nil {
+		c.log.Debug("a node does not answer", "addr", addr, "err", err)
+		c.book.suspect(addr, c.cfg.Clock.Now()+2*c.cfg.ResponseTimeout)
+	}
+}
+
+// hedgeDelay implements coreConfig.hedgeDelay.
+func (c *Client) hedgeDelay(addr string) time.Duration {
+	if c.pool.Has(addr) {
+		return 0
+	}
+	return max(hedgeMin, hedgeRTTs*c.book.roundTrip())
+}
+
+// refreshNodes fetches the list of nodes over a new connection. In a reconnect
+// storm it first waits for the storm to pass.
+func (c *Client) refreshNodes(ctx context.Context, addr string, f rpcnet.DialOptions) {
+	if f.Hello || f.Storm > 0 && env.Sleep(ctx, c.cfg.Clock, f.Storm+c.jitter(f.Storm)) != nil || !c.pool.Has(addr) {
+		return
+	}
+	if err := c.hello(ctx, addr); err != nil {
+		c.log.Debug("hello failed", "addr", addr, "err", err)
+	}
+}
+
+// hello sends Hello to addr, and records the nodes in the response.
+func (c *Client) hello(ctx context.Context, addr string) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	qs, pc, _, err := c.pool.OpenWith(ctx, addr, c.cfg.TLS, rpcnet.DialOptions{Hello: true})
+	if err != nil {
+		return err
+	}
+	defer c.pool.Release(pc)
+	limit := max(c.cfg.DialTimeout+c.cfg.ResponseTimeout, rttsSilence*pc.Stats().SmoothedRTT)
+	defer c.cfg.Clock.AfterFunc(limit, cancel).Stop()
+	defer context.AfterFunc(ctx, func() { qs.CancelRead(quic.StreamErrorCode(wire.Code_DEADLINE_EXCEEDED)) })()
+	b, err := rpcnet.AppendFrame(nil, &wire.ClientFrame{Kind: &wire.ClientFrame_Hello{
+		Hello: &wire.Hello{Version: wire.Version, ClusterId: c.clusterID()}}}, rpcnet.HelloBytesMax)
+	if err != nil {
+		return err
+	}
+	if err := qs.TryWriteAll(b); err != nil {
+		return rpcnet.StreamError(err)
+	}
+	defer func() { _ = qs.Close() }()
+	if b, err = rpcnet.ReadFrame(bufio.NewReaderSize(qs, rpcnet.StreamReadBytes), rpcnet.HelloBytesMax, nil); err != nil {
+		return rpcnet.StreamError(err)
+	}
+	f, err := rpcnet.DecodeServerFrame(b)
+	if err != nil {
+		return err
+	}
+	if bye := f.GetBye(); wire.Succeeds(bye.GetClusterId(), c.clusterID()) {
+		c.book.trust(addr) // the next session that attaches there handles the new cluster
+		return nil
+	} else if bye != nil {
+		return wire.Errorf(bye.GetCode(), "%s: %s", addr, bye.GetMessage())
+	}
+	h := f.GetHello()
+	if h == nil {
+		return badRequest("%s answered a hello with something else", addr)
+	}
+	return c.learn(addr, h, pc.Stats().SmoothedRTT)
+}
+
+// learn checks the cluster id in a response to Hello, and records its nodes.
+func (c *Client) learn(addr string, h *wire.HelloOK, rtt time.Duration) error {
+	c.mu.Lock()
+	if len(c.cluster) == 0 {
+		c.cluster = slices.Clone(h.GetClusterId())
+	}
+	same := len(h.GetClusterId()) == 0 || string(c.cluster) == string(h.GetClusterId())
+	c.mu.Unlock()
+	if !same {
+		return wire.Errorf(wire.Code_WRONG_CLUSTER, "%s belongs to another cluster than the first node that answered; check the addresses", addr)
+	}
+	c.book.setNodes(c.cfg.Clock.Now(), rtt, h.GetSelf(), h.GetNodes())
+	c.book.trust(addr)
+	return nil
+}
+
+// adoptCluster makes new sessions use the cluster that has replaced the
+// client's.
+func (c *Client) adoptCluster(cluster []byte) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.cluster = slices.Clone(cluster)
+}
+
+func (c *Client) clusterID() []byte {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.cluster
+}
+
+func (c *Client) jitter(d time.Duration) time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return time.Duration(c.rng.Int64N(int64(max(1, d))))
+}
+
+func (c *Client) random(n int) ([]byte, error) {
+	b := make([]byte, n)
+	if _, err := io.ReadFull(c.cfg.Rand, b); err != nil {
+		return nil, fmt.Errorf("client: no randomness: %w", err)
+	}
+	return b, nil
+}
+
+// OpenOptions describe a session to be opened.
+type OpenOptions struct {
+	ID     string        // default: random
+	Secret []byte        // 32 bytes; default: random
+	TTL    time.Duration // it expires after this long without a client; 1 s to 90 days, default 1 h
+	Shared bool          // several clients may be attached at once
+	Node   string        // open it at this node (id or name), if it can be reached
+}
+
+// Open opens a session and attaches to it. Errors: those of the context
+// (DEADLINE_EXCEEDED, with the last error), SESSION_EXISTS, BAD_SESSION_ID,
+// BAD_REQUEST, WRONG_CLUSTER, WRONG_VERSION, SHUTTING_DOWN after Close. After a
+// DEADLINE_EXCEEDED the session may exist; Resume with the secret given.
+func (c *Client) Open(ctx context.Context, o OpenOptions) (*Session, error) {
+	nonce, err := c.random(wire.IDBytes)
+	if err != nil {
+		return nil, err
+	}
+	if o.ID == "" {
+		o.ID = wire.GeneratedID(nonce)
+	}
+	if err := wire.CheckSessionID(o.ID); err != nil {
+		return nil, err
+	}
+	if o.TTL == 0 {
+		o.TTL = wire.TTLDefault
+	}
+	if o.TTL < wire.TTLMin || o.TTL > wire.TTLMax {
+		return nil, badRequest("a TTL is %v to %v, not %v", wire.TTLMin, wire.TTLMax, o.TTL)
+	}
+	if o.Secret == nil {
+		if o.Secret, err = c.random(wire.SecretBytes); err != nil {
+			return nil, err
+		}
+	}
+	if len(o.Secret) != wire.SecretBytes {
+		return nil, wire.Errorf(wire.Code_BAD_SECRET, "a new session's secret has %d bytes, this one %d", wire.SecretBytes, len(o.Secret))
+	}
+	return c.newSession(ctx, o.ID, o.Secret, o.Node, &wire.OpenReq{
+		Version: wire.Version, Session: o.ID, Nonce: nonce,
+		TtlUs: uint64(o.TTL.Microseconds()), Shared: o.Shared,
+	}, false)
+}
+
+// Resume attaches to a session that exists, as a new client instance. It
+// displaces the client that is attached, unless the session is shared. Errors:
+// those of the context, UNKNOWN_SESSION, SESSION_CLOSED, SESSION_EXPIRED,
+// BAD_SECRET, TOO_MANY (a shared session has as many clients as it may),
+// WRONG_CLUSTER, WRONG_VERSION, SHUTTING_DOWN after Close.
+func (c *Client) Resume(ctx context.Context, id string, secret []byte) (*Session, error) {
+	if err := wire.CheckSessionID(id); err != nil {
+		return nil, err
+	}
+	return c.newSession(ctx, id, secret, "", nil, false)
+}
+
+// Listen is Resume for a client that only reads: it gets pushes and may query. It neither
+// displaces another client nor keeps the session from expiring, and a session can have
+// thousands of listeners.
+func (c *Client) Listen(ctx context.Context, id string, secret []byte) (*Session, error) {
+	if err := wire.CheckSessionID(id); err != nil {
+		return nil, err
+	}
+	return c.newSession(ctx, id, secret, "", nil, true)
+}
+
+// Close leaves every session, which lives on in the cluster until its TTL runs
+// out, and closes all connections. Calls in progress fail with SHUTTING_DOWN. Before
+// that it acknowledges the pushes that have arrived, and waits for ResponseTimeout
+// at most until the sessions' owners have read it.
+//
+// Close may be called from a callback, such as that of OnPush, and more than
+// once. No callback begins after it; a running callback may return later.
+func (c *Client) Close() error {
+	c.mu.Lock()
+	if c.closed {
+		c.mu.Unlock()
+		c.wg.Wait()
+		return nil
+	}
+	c.closed = true
+	sessions := make([]*Session, 0, len(c.sessions))
+	for s := range c.sessions {
+		sessions = append(sessions, s)
+	}
+	c.mu.Unlock()
+	waits := make([]<-chan struct{}, len(sessions))
+	for i, s := range sessions {
+		waits[i] = s.pushDone()
+	}
+	c.await(c.onPushGrace, waits...)
+	for i, s := range sessions {
+		waits[i] = s.depart()
+	}
+	c.await(c.cfg.ResponseTimeout, waits...)
+	c.pool.Close()
+	c.wg.Wait()
+	return c.socket.Close()
+}
+
+// await waits until every non-nil channel is closed, or limit has passed.
+func (c *Client) await(limit time.Duration, all ...<-chan struct{}) {
+	late := make(chan struct{})
+	defer c.cfg.Clock.AfterFunc(limit, func() { close(late) }).Stop()
+	for _, one := range all {
+		if one == nil {
+			continue
+		}
+		select {
+		case <-one:
+		case <-late:
+			return
+		}
+	}
+}
+
+var errClientClosed = wire.Errorf(wire.Code_SHUTTING_DOWN, "the client was closed")
+
+// Stats counts the client's connections since Dial.
+func (c *Client) Stats() rpcnet.PoolStats { return c.pool.Stats() }
+
+// defaultTo sets *v to def if it is zero, and returns an error if it is
+// negative.
+func defaultTo[T int | time.Duration](name string, v *T, def T) error {
+	if *v < 0 {
+		return errors.New("client: " + name + " must not be negative")
+	}
+	if *v == 0 {
+		*v = def
+	}
+	return nil
+}
+
+func badRequest(format string, args ...any) *wire.Error {
+	return wire.Errorf(wire.Code_BAD_REQUEST, format, args...)
+}

@@ -1,0 +1,529 @@
+package client
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/rpcnet"
+)
+
+// pushesMax bounds the pushes that wait for the application: twice the server's
+// outbox. Beyond it the oldest push becomes a gap.
+const pushesMax = 2 * wire.OutboxMax
+
+// onPushGrace is how long leaving a session waits for a running OnPush
+// callback, so that its push counts as received: a program may leave as soon as
+// the callback has passed it a push. The wait is bounded because the callback
+// itself may be leaving.
+const onPushGrace = 100 * time.Millisecond
+
+// runner gives a session's core its IO: streams, a timer, callbacks. Every event
+// takes mu, changes the core, and carries out its actions before mu is released,
+// so that frames go out in the order that the core decided. Nothing under mu
+// blocks: frames are queued, streams are dialled on goroutines of their own.
+//
+// Client.Close waits for these goroutines: one for each stream, which dials and
+// then reads it, and two for each byte stream, see bytestream.go. It does not
+// wait for the goroutine that runs the application's callbacks, since a
+// callback may call Close.
+type runner struct {
+	self   *Session
+	client *Client
+	cfg    *ClientConfig
+	ctx    context.Context // ends with the session
+	cancel context.CancelFunc
+	ready  chan struct{} // closed when attached for the first time
+	done   chan struct{} // closed when the session has ended
+
+	mu      sync.Mutex
+	core    *core
+	streams map[int]*clientStream
+	timer   env.Timer
+	timerAt time.Duration
+	events  []action      // for the callbacks
+	pushes  int           // number of pushes in events
+	calling bool          // a goroutine is running callbacks
+	inPush  bool          // the OnPush callback is running
+	pushed  chan struct{} // closed when it returns; nil unless a goroutine waits
+	onPush  func(Push)
+	onMove  func(Move)
+	onGap   func(Gap)
+	bytes   byteStreams
+}
+
+// clientStream is the client's end of one session stream. Its fields other than
+// cancel are set once it is open.
+type clientStream struct {
+	cancel context.CancelFunc // ends the dialling
+	pc     *rpcnet.PooledConn
+	out    *rpcnet.SendQueue
+	before uint64        // packets received on the connection when the stream began, or at actProbe
+	done   chan struct{} // closed when the stream has ended, if depart waits for that
+}
+
+// gotPackets reports whether the connection has received packets since
+// cs.before, and so is alive.
+func (cs *clientStream) gotPackets() bool {
+	return cs.pc != nil && cs.pc.Stats().PacketsReceived > cs.before
+}
+
+// newSession makes a session and waits until it is attached.
+func (c *Client) newSession(ctx context.Context, id string, secret []byte, node string, open *wire.OpenReq, listen bool) (*Session, error) {
+	if err := wire.CheckSecret(secret); err != nil {
+		return nil, err
+	}
+	instance, err := c.random(wire.IDBytes)
+	if err != nil {
+		return nil, err
+	}
+	credentials, err := c.credentials(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	secret = bytes.Clone(secret) // the caller may reuse its memory
+	if open != nil {
+		open.Instance, open.Secret, open.Credentials = instance, secret, credentials
+	}
+	s := &Session{id: id, secret: secret, listens: listen}
+	s.self, s.client, s.cfg = s, c, &c.cfg
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.ready, s.done = make(chan struct{}), make(chan struct{})
+	s.streams, s.bytes = map[int]*clientStream{}, newByteStreams()
+	s.core = newCore(coreConfig{
+		session: id, secret: secret, credentials: credentials, renews: c.cfg.Credentials != nil, instance: instance, open: open, listen: listen, prefer: node, cluster: c.clusterID, adoptCluster: c.adoptCluster,
+		relay: c.cfg.Relay, silence: c.cfg.ResponseTimeout, suspect: 2 * c.cfg.ResponseTimeout, book: c.book, jitter: c.jitter,
+		boot:    func() time.Duration { return env.Boot(c.cfg.Clock) },
+		standby: c.cfg.Standby, slot: c.slot,
+		gotPackets: func(route int) bool {
+			cs := s.streams[route]
+			return cs != nil && cs.gotPackets()
+		},
+		rtt: func(route int) time.Duration {
+			if cs := s.streams[route]; cs != nil && cs.pc != nil {
+				return cs.pc.Stats().SmoothedRTT
+			}
+			return 0
+		},
+		hedgeDelay: c.hedgeDelay,
+	})
+	c.mu.Lock()
+	if c.closed {
+		c.mu.Unlock()
+		s.cancel()
+		return nil, errClientClosed
+	}
+	c.sessions[s] = struct{}{}
+	c.mu.Unlock()
+	s.do(s.core.start)
+	if err := s.awaitReady(ctx); err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+func (c *Client) credentials(ctx context.Context, session string) ([]byte, error) {
+	if c.cfg.Credentials == nil {
+		return nil, nil
+	}
+	b, err := c.cfg.Credentials(ctx, session)
+	if err != nil {
+		return nil, fmt.Errorf("cannot get the client's credentials: %w", err)
+	}
+	if len(b) > wire.CredentialsBytesMax {
+		return nil, badRequest("credentials have at most %d bytes, these %d", wire.CredentialsBytesMax, len(b))
+	}
+	return bytes.Clone(b), nil
+}
+
+// awaitReady waits for the first attachment; without it there is no session.
+func (s *Session) awaitReady(ctx context.Context) error {
+	late := make(chan struct{})
+	if _, ok := ctx.Deadline(); !ok {
+		defer s.cfg.Clock.AfterFunc(s.cfg.RequestTimeout, func() { close(late) }).Stop()
+	}
+	cause := context.DeadlineExceeded
+	select {
+	case <-s.ready:
+		return nil
+	case <-s.done:
+		return s.Err()
+	case <-ctx.Done():
+		cause = ctx.Err()
+	case <-late:
+	}
+	e := wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the session's owner was not reached in time")
+	s.mu.Lock()
+	if last := s.core.lookup.lastErr; last != nil {
+		e.Message += "; the last error: " + last.Error()
+	}
+	s.mu.Unlock()
+	err := &wire.CausedError{Err: e, Cause: cause}
+	s.stop(err)
+	return err
+}
+
+// stop ends the session on this side only.
+func (r *runner) stop(why error) {
+	r.do(func(time.Duration) { r.core.end(why) })
+}
+
+// pushDone returns a channel that is closed when the running OnPush callback
+// returns, or nil if none is running.
+func (r *runner) pushDone() <-chan struct{} {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.inPush && r.pushed == nil {
+		r.pushed = make(chan struct{})
+	}
+	return r.pushed
+}
+
+// depart ends the session because its client closes. If pushes have arrived,
+// their acknowledgement is the last frame that the owner reads: it then ends
+// the stream, and the channel returned is closed.
+func (r *runner) depart() (done <-chan struct{}) {
+	r.do(func(time.Duration) {
+		c := r.core
+		if out := c.requestRoute(); out != nil && c.delivered > 0 && !c.cfg.listen {
+			if cs := r.streams[out.id]; cs != nil && cs.out != nil {
+				c.sendPushAck()
+				cs.done = make(chan struct{})
+				done = cs.done
+			}
+		}
+		c.end(errClientClosed)
+	})
+	return done
+}
+
+// do runs one event.
+func (r *runner) do(event func(now time.Duration)) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.doLocked(event)
+}
+
+func (r *runner) doLocked(event func(now time.Duration)) {
+	event(r.cfg.Clock.Now())
+	actions := r.core.takeActions()
+	for i := range actions {
+		r.run(&actions[i])
+		actions[i] = action{} // keep no payloads
+	}
+	r.bytes.update(r.core.site())
+	r.arm()
+}
+
+// run carries out one action. A frame that cannot be sent is not an event: the
+// stream's reader sees the stream break.
+func (r *runner) run(a *action) {
+	switch a.kind {
+	case actDial:
+		r.dial(a.route, a.addr, a.frame, a.storm)
+	case actSend:
+		if cs := r.streams[a.route]; cs != nil && cs.out != nil {
+			if err := cs.out.Send(a.frame, false); err != nil {
+				r.client.log.Debug("a frame was not sent", slog.Any("err", err))
+			}
+		}
+	case actProbe:
+		if cs := r.streams[a.route]; cs != nil && cs.pc != nil {
+			cs.before = cs.pc.Stats().PacketsReceived
+		}
+	case actDrop:
+		r.drop(a.route, a.silent)
+	case actRelease:
+		close(a.call.done)
+	case actPush:
+		r.pushes++
+		r.queueEvent(*a)
+		if r.pushes > pushesMax {
+			r.dropPush()
+		}
+	case actGap, actMove, actAttempt:
+		r.queueEvent(*a)
+	case actGreet:
+		addr := a.addr
+		r.client.wg.Go(func() { r.client.probeNode(addr) })
+	case actRenew:
+		go r.renewCredentials() // as with callbacks, Close does not wait for the application
+	case actReady:
+		close(r.ready)
+	case actEnd:
+		r.finish()
+	}
+}
+
+// renewCredentials fetches new credentials from the application, and hands them to the core.
+func (r *runner) renewCredentials() {
+	ctx, cancel := context.WithTimeout(r.ctx, r.cfg.RequestTimeout)
+	defer cancel()
+	b, err := r.client.credentials(ctx, r.self.id)
+	r.do(func(now time.Duration) { r.core.setCredentials(now, b, err) })
+}
+
+// arm sets the timer if it has to fire earlier than it is set for. A timer that
+// fires too early finds nothing to do and is set again.
+func (r *runner) arm() {
+	at := r.core.nextTick()
+	if at == 0 || r.timer != nil && r.timerAt <= at {
+		return
+	}
+	if r.timer != nil {
+		r.timer.Stop()
+	}
+	r.timerAt = at
+	r.timer = r.cfg.Clock.AfterFunc(max(0, at-r.cfg.Clock.Now()), func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.timer = nil
+		r.doLocked(r.core.tick)
+	})
+}
+
+// dial opens a stream on a goroutine of its own, which then reads it.
+func (r *runner) dial(id int, addr string, first *wire.ClientFrame, storm time.Duration) {
+	ctx, cancel := context.WithCancel(r.ctx)
+	cs := &clientStream{cancel: cancel}
+	r.streams[id] = cs
+	r.client.wg.Go(func() {
+		defer cancel()
+		qs, pc, sent, err := r.client.pool.OpenWith(ctx, addr, r.cfg.TLS, rpcnet.DialOptions{Early: earlyFrame(first), Storm: storm})
+		if err != nil {
+			r.do(func(now time.Duration) {
+				delete(r.streams, id)
+				r.core.handleLost(now, id, err, false)
+			})
+			return
+		}
+		defer r.client.pool.Release(pc)
+		out := pc.NewSendQueue(qs, callsBytesMax)
+		dropped := true
+		r.do(func(now time.Duration) {
+			if r.streams[id] != cs {
+				return
+			}
+			dropped = false
+			cs.pc, cs.out, cs.before = pc, out, pc.Stats().PacketsReceived
+			if !sent {
+				if err := out.Send(first, false); err != nil {
+					r.client.log.Debug("a first frame was not sent", slog.Any("err", err))
+				}
+			}
+			r.core.handleOpened(now, id)
+		})
+		if dropped {
+			out.Reset(wire.Code_CANCELLED)
+			return
+		}
+		err = r.read(id, bufio.NewReaderSize(qs, rpcnet.StreamReadBytes))
+		r.do(func(now time.Duration) {
+			if cs.done != nil {
+				close(cs.done)
+			}
+			if r.streams[id] == cs {
+				r.drop(id, false)
+				r.core.handleLost(now, id, err, true)
+			}
+		})
+	})
+}
+
+// earlyFrame is first, encoded, if it may travel in 0-RTT: it is idempotent, and
+// lacks the session's secret. A replay gains nothing from its token, pass and credentials.
+func earlyFrame(first *wire.ClientFrame) []byte {
+	if a := first.GetAttach(); a.GetMigration() == 0 || len(a.GetSecret()) > 0 {
+		return nil
+	}
+	b, err := rpcnet.AppendFrame(nil, first, wire.FrameBytesMax)
+	if err != nil {
+		return nil // the ordinary send reports the error
+	}
+	return b
+}
+
+// callsBytesMax bounds the send queue of one stream: twice all calls that may
+// be in flight.
+const callsBytesMax = 2 * (WritesInFlightMax + ReadsInFlightMax) * wire.FrameBytesMax
+
+// read feeds a stream's frames to the core until it breaks.
+func (r *runner) read(id int, br *bufio.Reader) error {
+	var buf []byte
+	for {
+		b, err := rpcnet.ReadFrame(br, wire.FrameBytesMax, buf)
+		if err != nil {
+			return rpcnet.StreamError(err)
+		}
+		if buf = b; cap(b) > rpcnet.FrameStepBytes {
+			buf = nil
+		}
+		f, err := rpcnet.DecodeServerFrame(b)
+		if err != nil {
+			return err
+		}
+		r.do(func(now time.Duration) {
+			if cs := r.streams[id]; cs != nil && cs.pc != nil && f.GetBye().GetCode() == wire.Code_CONNECTION_FULL {
+				r.client.pool.MarkFull(cs.pc) // the next stream gets another connection
+			}
+			r.core.handleFrame(now, id, f)
+		})
+	}
+}
+
+// drop closes a stream. Data that flow control has let through still arrives; a
+// backlog is discarded, because it is resent on another stream.
+func (r *runner) drop(id int, silent bool) {
+	cs := r.streams[id]
+	if cs == nil {
+		return
+	}
+	delete(r.streams, id)
+	cs.cancel()
+	if cs.out == nil {
+		return
+	}
+	if silent && !cs.gotPackets() {
+		r.client.pool.Retire(cs.pc)
+	}
+	if cs.out.Emptied() != nil {
+		cs.out.Reset(wire.Code_MOVED)
+		return
+	}
+	cs.out.Finish()
+	if cs.done == nil {
+		cs.out.CancelRead()
+	}
+}
+
+// finish releases the session's resources, once, when the core has ended.
+func (r *runner) finish() {
+	if r.timer != nil {
+		r.timer.Stop()
+		r.timer = nil
+	}
+	for id := range r.streams {
+		r.drop(id, false)
+	}
+	r.bytes.end(r.core.ended)
+	r.cancel()
+	close(r.done)
+	c := r.client
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.sessions, r.self)
+}
+
+// queueEvent queues an event for the application's callbacks.
+func (r *runner) queueEvent(a action) {
+	r.events = append(r.events, a)
+	r.startCallbacks()
+}
+
+func (r *runner) setHandlers(set func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	set()
+	r.startCallbacks()
+}
+
+// startCallbacks starts the goroutine that runs the callbacks, if it is needed. r.mu is
+// held.
+func (r *runner) startCallbacks() {
+	if r.calling || r.core.ended != nil || r.nextEvent() < 0 {
+		return
+	}
+	r.calling = true
+	go func() {
+		r.mu.Lock() // and no defer: a callback that panics does so without the mutex
+		for i := r.nextEvent(); i >= 0 && r.core.ended != error(errClientClosed); i = r.nextEvent() {
+			a := r.events[i]
+			copy(r.events[1:], r.events[:i])
+			r.events[0] = action{}
+			r.events = r.events[1:]
+			r.runCallback(a)
+		}
+		r.calling = false
+		r.mu.Unlock()
+	}()
+}
+
+// nextEvent returns the index of the next event for the application, or -1.
+// Pushes wait until OnPush is set, and gaps keep their place among them. Other
+// events do not wait. r.mu is held.
+func (r *runner) nextEvent() int {
+	waits := false
+	for i := range r.events {
+		switch r.events[i].kind {
+		case actPush:
+			waits = waits || r.onPush == nil
+		case actGap:
+			waits = waits || r.onPush == nil && r.onGap == nil
+		default:
+			return i
+		}
+		if !waits {
+			return i
+		}
+	}
+	return -1
+}
+
+// dropPush turns the oldest queued push into a gap, so that the session
+// continues when the application is slow or has no OnPush. r.mu is held.
+func (r *runner) dropPush() {
+	isPush := func(a action) bool { return a.kind == actPush }
+	i := slices.IndexFunc(r.events, isPush)
+	old := r.events[i].push
+	r.events[i] = action{kind: actGap, gap: Gap{From: old.Seq, To: old.Seq, Epoch: old.Epoch}}
+	if i > 0 && r.events[i-1].kind == actGap && r.events[i-1].gap.To+1 == old.Seq {
+		r.events[i-1].gap.To = old.Seq
+		r.events = slices.Delete(r.events, i, i+1)
+	}
+	r.pushes--
+	i = slices.IndexFunc(r.events, isPush)
+	r.events[i].push.Missed += old.Missed + 1
+}
+
+// runCallback runs the callback for a. It releases r.mu meanwhile.
+func (r *runner) runCallback(a action) {
+	onPush, onMove, onGap := r.onPush, r.onMove, r.onGap
+	r.inPush = a.kind == actPush
+	r.mu.Unlock()
+	switch a.kind {
+	case actPush:
+		onPush(a.push)
+	case actGap:
+		if onGap == nil {
+			r.client.log.Warn("pushes are missing", "session", r.core.cfg.session, "from", a.gap.From, "to", a.gap.To)
+			break
+		}
+		onGap(a.gap)
+	case actMove:
+		if onMove != nil {
+			onMove(a.move)
+		}
+	case actAttempt:
+		if r.cfg.Hooks.OnAttempt != nil {
+			a.attempt.Session = r.core.cfg.session
+			r.cfg.Hooks.OnAttempt(a.attempt)
+		}
+	}
+	r.mu.Lock()
+	r.inPush = false
+	if a.kind == actPush && r.core.ended == nil {
+		r.pushes--
+		r.doLocked(func(now time.Duration) { r.core.pushDelivered(now, a.push.Seq) })
+	}
+	if r.pushed != nil {
+		close(r.pushed)
+		r.pushed = nil
+	}
+}
