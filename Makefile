@@ -172,7 +172,7 @@ test-redis: build ## Express, Django, PHP, scs, ioredis and go-redis against thr
 mutants: ## the tests on the product with one rule taken out at a time: some layer must notice
 	BATON_MUTANTS=1 $(GO) test -count=1 -timeout 3h -run TestCaught -v ./test/mutants
 	BATON_MUTANTS=1 $(GO) test -count=1 -timeout 1h -run TestLedgerMutants -v ./test/explore
-	BATON_MUTANTS=1 $(GO) test -count=1 -timeout 1h -run TestDemoFindsMutants -v ./cli
+	BATON_MUTANTS=1 $(GO) test -count=1 -timeout 1h -run TestDemoFindsMutants -v ./internal/demo
 	cd test/jepsen-lite && BATON_MUTANTS=1 $(GO) test -count=1 -timeout 1h -run TestMutants -v .
 
 .PHONY: fuzz-smoke

@@ -164,7 +164,7 @@ func TestContract(t *testing.T) {
 	check("", "snapshot", "save", filepath.Join(dir, "snap"))
 	check("", "snapshot", "inspect", filepath.Join(dir, "snap"))
 	ledger := filepath.Join(dir, "ledger")
-	for _, op := range loadOps {
+	for _, op := range benchOps {
 		paced := check(load+" target:i seed:i", "bench", "--op", op, "--clients", "2", "--duration", "1s", "--target", "20", "--seed", "7", "--ledger", ledger)
 		// A count, not a time: at most what was due in that second.
 		if ops := paced["ops"].(float64); ops < 1 || ops > 20 || paced["target"] != 20.0 || paced["seed"] != 7.0 {
@@ -172,7 +172,6 @@ func TestContract(t *testing.T) {
 		}
 	}
 	check("ok:b lost:i duplicated:i", "verify", "--ledger", ledger)
-	check(pause, "bench", "--op", "pivot", "--duration", "300ms", "--target", "200")
 
 	refused := runBaton(env, "", "session", "show", "nobody", "--json")
 	if err := shape(map[string]any(refused.fields(t)), "error(code:s message:s retryable:b leader:s)"); err != nil || refused.code != exitRefused {

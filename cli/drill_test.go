@@ -3,6 +3,7 @@ package cli
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/baton-cluster/baton/admin"
 )
@@ -25,7 +26,7 @@ func TestDrillKill(t *testing.T) {
 	var before admin.Status
 	var r result
 	eventually(t, "the cluster is healthy when it comes to the kill", func() bool {
-		err := f.WaitHealthy(t.Context(), healthyWithin)
+		err := f.WaitHealthy(t.Context(), 20*time.Second)
 		if err == nil {
 			before, err = f.Status(t.Context())
 		}

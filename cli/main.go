@@ -48,7 +48,6 @@ func Main(o Options) {
 		Signals: signals,
 		Prepare: prepare,
 		Fit:     fitProcessors,
-		GiveWay: giveWay,
 	}
 	os.Exit(p.Run(context.Background(), os.Args[1:]))
 }

@@ -5,6 +5,7 @@ import (
 	"os"
 	"runtime"
 	"runtime/metrics"
+	"syscall"
 	"time"
 )
 
@@ -116,4 +117,13 @@ func useProcessors(one bool) {
 	if runtime.GOMAXPROCS(0) == 1 && calmed() {
 		runtime.GOMAXPROCS(2)
 	}
+}
+
+// selfCPU is the processor time that this process has used.
+func selfCPU() time.Duration {
+	var r syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &r); err != nil {
+		return 0
+	}
+	return time.Duration(r.Utime.Nano() + r.Stime.Nano())
 }

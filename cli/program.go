@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/internal/demo"
 )
 
 // program is the command line with its surroundings, so that tests run it in
@@ -32,8 +33,6 @@ type program struct {
 	// Fit, if set, gives this process as many processors as its work needs until ctx
 	// ends; see fitProcessors.
 	Fit func(ctx context.Context, disk func() (writes uint64, took time.Duration))
-	// GiveWay, if set, has this process yield its processors to others.
-	GiveWay func(nice int) error
 
 	global globals
 	again  chan struct{} // closed by the second signal
@@ -237,6 +236,7 @@ func exitCode(err error) int {
 	var (
 		usage usageError
 		local localError
+		lab   demo.LocalError
 		found violation
 		typed *baton.Error
 	)
@@ -247,7 +247,7 @@ func exitCode(err error) int {
 		return exitUsage
 	case errors.As(err, &found):
 		return exitViolation
-	case errors.As(err, &local):
+	case errors.As(err, &local), errors.As(err, &lab):
 		return exitFailed
 	case errors.As(err, &typed):
 		switch typed.Code.Label() {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/demo"
 )
 
 const (
@@ -228,4 +229,19 @@ func (p *program) readSecret(ctx context.Context, file, what string) (string, er
 	case <-ctx.Done():
 		return "", ctx.Err()
 	}
+}
+
+// checkAddrs validates --addr and --user-addr.
+func (u *user) checkAddrs() error {
+	if len(u.userAddrs) > 0 {
+		if err := checkAddrs("--user-addr", u.userAddrs); err != nil {
+			return err
+		}
+	}
+	return checkAddrs("--addr", u.addrs)
+}
+
+// target converts the flags for package demo.
+func (u *user) target() demo.Target {
+	return demo.Target{MgmtAddrs: u.addrs, UserAddrs: u.userAddrs, PKI: u.pki, Timeout: u.timeout, Identity: u.identity}
 }

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"encoding/hex"
 	"fmt"
 	"io"
 	"time"
@@ -10,7 +9,6 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/lab/checker"
 	"github.com/baton-cluster/baton/internal/lab/workload"
@@ -138,7 +136,7 @@ func (u *user) compare(ctx context.Context, h checker.History) (found checker.Fi
 	g.SetLimit(workload.OpenersMax)
 	for i, k := range h.Keys {
 		g.Go(func() error {
-			finals[i] = finalRead(ctx, c, k, "any", u.timeout)
+			finals[i] = workload.ReadFinal(ctx, c, k, "any", u.timeout)
 			return nil
 		})
 	}
@@ -154,32 +152,4 @@ func (u *user) compare(ctx context.Context, h checker.History) (found checker.Fi
 		h.Finals = append(h.Finals, f)
 	}
 	return checker.Check(&h), unread, nil
-}
-
-// finalRead reads a session's counter and register through c.
-func finalRead(ctx context.Context, c *baton.Client, k checker.SessionKey, through string, limit time.Duration) checker.Final {
-	out := checker.Final{Session: k.Session, Through: through}
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	err := func() error {
-		secret, err := hex.DecodeString(k.Secret)
-		if err != nil {
-			return err
-		}
-		s, err := c.Resume(ctx, k.Session, secret)
-		if err != nil {
-			return err
-		}
-		if out.Counter, _, err = workload.ReadVersion(ctx, s, checker.KeyCounter); err != nil {
-			return err
-		}
-		if out.Version, _, err = workload.ReadVersion(ctx, s, checker.KeyRegister); err != nil {
-			return err
-		}
-		return s.Detach(ctx)
-	}()
-	if err != nil {
-		out.Err, out.Cause = err.Error(), err
-	}
-	return out
 }

@@ -69,7 +69,8 @@ var importTable = map[string]string{
 	"internal/lab/pages":         "",
 	"internal/lab/workload":      "internal/lab/checker internal/lab/localcluster",
 	"cmd/node":                   "cli",
-	"cli":                        "admin server/auth internal/lab/checker internal/lab/localcluster internal/lab/pages internal/lab/workload internal/gateway/redis internal/httphost internal/livefile internal/steady internal/supervise pki server",
+	"internal/demo":              "admin internal/lab/checker internal/lab/localcluster internal/lab/workload",
+	"cli":                        "admin internal/demo server/auth internal/lab/checker internal/lab/localcluster internal/lab/pages internal/lab/workload internal/gateway/redis internal/httphost internal/livefile internal/steady internal/supervise pki server",
 	"examples/tour":              "admin cli internal/lab/checker internal/lab/localcluster internal/wire migrate store",
 	"examples":                   "js pki server",
 }

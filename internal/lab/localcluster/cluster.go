@@ -311,8 +311,8 @@ const (
 	healthPollEvery = 100 * time.Millisecond
 )
 
-// isUnreachable reports whether err means that no node could serve the request.
-func isUnreachable(err error) bool {
+// IsUnreachable reports whether err means that no node could serve the request.
+func IsUnreachable(err error) bool {
 	switch baton.CodeOf(err).Label() {
 	case "unavailable", "not_leader", "deadline_exceeded":
 		return true
@@ -326,7 +326,7 @@ func (f *Cluster) WithAdmin(ctx context.Context, fn func(context.Context, *admin
 	if err != nil {
 		return err
 	}
-	if err = fn(ctx, a); err != nil && isUnreachable(err) {
+	if err = fn(ctx, a); err != nil && IsUnreachable(err) {
 		f.dropAdmin(a)
 	}
 	return err

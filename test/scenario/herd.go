@@ -1,4 +1,4 @@
-package cli
+package main
 
 import (
 	"context"
@@ -6,15 +6,15 @@ import (
 	"fmt"
 	"io"
 	"runtime/debug"
-	"slices"
 	"sync"
+	"syscall"
 	"time"
 
-	"github.com/spf13/pflag"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/demo"
 	"github.com/baton-cluster/baton/internal/lab/checker"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
 	"github.com/baton-cluster/baton/internal/lab/workload"
@@ -38,7 +38,7 @@ const (
 	filesKept = 512
 )
 
-// herdJSON is what `bench --op herd` finds: all clients lose their node at once,
+// herdJSON is what `scenario herd` finds: all clients lose their node at once,
 // each with a connection of its own, and all call at once.
 type herdJSON struct {
 	Op       string          `json:"op"`
@@ -48,7 +48,7 @@ type herdJSON struct {
 	Leader   bool            `json:"leader"` // the node that was lost led
 	ServedUS admin.Quantiles `json:"served_us"`
 	Unserved int             `json:"unserved"`
-	Timeline timelineJSON    `json:"timeline"`
+	Timeline demo.Timeline   `json:"timeline"`
 	// Arrivals at the nodes that were left, because of it; absent where the nodes could
 	// not be asked.
 	Arrivals *arrivalsJSON `json:"arrivals,omitempty"`
@@ -74,50 +74,40 @@ type herdJSON struct {
 	DurationUS int64  `json:"duration_us"`
 }
 
-func (b *benchFlags) herdFlags(f *pflag.FlagSet) {
-	f.StringVar(&b.victims, "victim", "any", "herd: the node that dies: leader, follower, any")
-	f.IntVar(&b.nice, "nice", herdNice, "herd: by how much the clients give way to the nodes where they share processors; 0: not at all")
-}
-
-func (b *benchFlags) checkHerd(need func(ok bool, format string, args ...any)) {
-	need(slices.Contains([]string{"any", "leader", "follower"}, b.victims), "--victim must be leader, follower or any")
-	need(b.nice >= 0 && b.nice <= niceMax, "--nice must be 0 to %d", niceMax)
-}
-
 // herdBench runs one.
 type herdBench struct {
-	benchFlags
-	p      *program
+	*options
 	f      *localcluster.Cluster
 	v      *workload.Survivors
 	victim *localcluster.Node
 	out    herdJSON
 }
 
-func (p *program) benchHerd(ctx context.Context, flags benchFlags) error {
+// benchHerd connects all clients to one node, kills the node, and measures when they are served again.
+func benchHerd(ctx context.Context, o *options) error {
 	begun := time.Now()
 	// What this process collects is taken from the processors that the nodes share.
 	defer debug.SetGCPercent(debug.SetGCPercent(herdGCPercent))
-	if most := filesMax() - filesKept; flags.clients > most {
-		p.note("%d clients instead of %d: each needs a file descriptor (ulimit -n)", most, flags.clients)
-		flags.clients = most
+	if most := filesMax() - filesKept; o.clients > most {
+		o.logf("%d clients instead of %d: each needs a file descriptor (ulimit -n)", most, o.clients)
+		o.clients = most
 	}
-	f, err := localcluster.New("", "", 0)
+	f, err := o.startCluster(ctx, o.profile)
 	if err != nil {
-		return localError{err}
+		return err
 	}
 	defer f.Close()
-	b := &herdBench{benchFlags: flags, p: p, f: f, v: workload.NewSurvivors(flags.thinkOf(flags.clients, herdThink))}
-	b.out = herdJSON{Op: flags.op, Clients: flags.clients, Standby: flags.failover.standby, Profile: flags.failover.profile}
+	b := &herdBench{options: o, f: f, v: workload.NewSurvivors(o.thinkTime(o.clients, herdThink))}
+	b.out = herdJSON{Op: o.op, Clients: o.clients, Standby: o.standby, Profile: o.profile}
 	defer b.v.Close()
 	if err := b.start(ctx); err != nil {
-		return localError{err}
+		return err
 	}
 	load, stop := context.WithCancel(ctx)
 	defer stop()
 	b.v.Run(load)
 	if err := b.f.WaitHealthy(ctx, healthyWithin); err != nil {
-		return localError{err}
+		return err
 	}
 	b.stampede(ctx)
 	stop()
@@ -127,12 +117,12 @@ func (p *program) benchHerd(ctx context.Context, flags benchFlags) error {
 	out := &b.out
 	out.Calls, out.Refused, out.Lost, out.Duplicated, out.Why = b.v.Calls.Load(), b.v.Refused.Load(), b.v.Lost.Load(), b.v.Duplicated.Load(), b.v.LastFailure()
 	out.DurationUS = time.Since(begun).Microseconds()
-	p.print(b.out, func(w io.Writer) { printHerd(w, b.out) })
+	o.print(b.out, func(w io.Writer) { printHerd(w, b.out) })
 	switch {
 	case out.Lost+out.Duplicated+out.Refused > 0:
-		return violation{"calls were lost, counted twice or refused: " + out.Why}
+		return &exitError{exitViolation, errors.New("calls were lost, counted twice or refused: " + out.Why)}
 	case out.Unserved > 0 || b.v.Unread > 0:
-		return silent{errors.New("clients were not served again in time, or could not be read in the end")}
+		return errors.New("clients were not served again in time, or could not be read in the end")
 	}
 	return nil
 }
@@ -140,30 +130,25 @@ func (p *program) benchHerd(ctx context.Context, flags benchFlags) error {
 // start runs the nodes, chooses the one that dies, gives way to it and the others,
 // and connects the clients.
 func (b *herdBench) start(ctx context.Context) error {
-	b.f.SetProfile(b.failover.profile)
-	b.p.note("starting three nodes")
-	if err := b.f.Run(ctx); err != nil {
-		return err
-	}
 	st, err := b.f.Status(ctx)
 	if err != nil {
 		return err
 	}
 	i := 0
-	for b.victims != "any" && (b.f.Nodes[i].Name == st.Leader) != (b.victims == "leader") {
+	for b.victimRole != "any" && (b.f.Nodes[i].Name == st.Leader) != (b.victimRole == "leader") {
 		if i++; i == localcluster.Size {
 			return errors.New("the cluster has no leader: try again")
 		}
 	}
 	b.victim = b.f.Nodes[i]
-	if b.p.GiveWay != nil && b.nice > 0 {
+	if b.setNice != nil && b.nice > 0 {
 		b.out.ClientsNice = b.nice
-		if err := b.p.GiveWay(b.nice); err != nil {
-			b.p.note("the clients do not give way to the nodes: %v", err)
+		if err := b.setNice(b.nice); err != nil {
+			b.logf("the clients do not give way to the nodes: %v", err)
 			b.out.ClientsNice = 0
 		}
 	}
-	b.p.note("%d clients connect to %s", b.clients, b.victim.Name)
+	b.logf("%d clients connect to %s", b.clients, b.victim.Name)
 	return b.connect(ctx, i)
 }
 
@@ -176,7 +161,7 @@ func (b *herdBench) connect(ctx context.Context, i int) error {
 	for range b.clients {
 		g.Go(func() error {
 			c, err := baton.Dial(dial, baton.ClientConfig{
-				Addrs: b.f.UserAddrs(i), PKI: b.f.PKI, NoStandby: !b.failover.standby,
+				Addrs: b.f.UserAddrs(i), PKI: b.f.PKI, NoStandby: !b.standby,
 				RequestTimeout: workload.CallTimeout,
 			})
 			if err != nil {
@@ -204,7 +189,7 @@ func (b *herdBench) stampede(ctx context.Context) {
 	}
 	f.SetUnreachable(b.victim.Name, true)
 	owned, _ := v.OwnedBy(b.victim.Name)
-	at, cpu, nodes := time.Now(), selfCPU(), f.CPUExcept(b.victim)
+	at, cpu, nodes := time.Now(), demo.ProcessCPU(), f.CPUExcept(b.victim)
 	stalls := watchStalls()
 	wait, cancel := context.WithTimeout(ctx, herdWithin)
 	defer cancel()
@@ -213,14 +198,14 @@ func (b *herdBench) stampede(ctx context.Context) {
 	took, missing := v.WaitServed(wait, owned, at)
 	cancel()
 	out.ServedUS, out.Unserved, out.StalledUS = checker.QuantilesOf(took), missing, stalls().Microseconds()
-	out.ClientCPUUS, out.NodeCPUUS = (selfCPU() - cpu).Microseconds(), (f.CPUExcept(b.victim) - nodes).Microseconds()
+	out.ClientCPUUS, out.NodeCPUUS = (demo.ProcessCPU() - cpu).Microseconds(), (f.CPUExcept(b.victim) - nodes).Microseconds()
 	since := dialsOf(v)
 	out.DialsFailed, out.DialsRefused = since.Failed-dials.Failed, since.Refused-dials.Refused
 	out.SpreadUS = before[b.victim.Name].SpreadUS
 	out.Arrivals = arrivals(before, connsOf(ctx, f, localcluster.Size-1), b.victim.Name)
 	_ = f.WithAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 		all, err := a.Failovers(ctx)
-		out.Timeline = timelineOf(all, b.victim.Name, at)
+		out.Timeline = demo.FindTimeline(all, b.victim.Name, at)
 		return err
 	})
 	out.Timeline.ServedUS = out.ServedUS.Max
@@ -327,15 +312,24 @@ func printHerd(w io.Writer, out herdJSON) {
 		role = "the leader"
 	}
 	fmt.Fprintf(w, "%d clients lost their node, %s, at once, standby %v, profile %s: served again after %s p50, %s p99, %s at most; %d were not\n",
-		out.Clients, role, out.Standby, out.Profile, micros(out.ServedUS.P50), micros(out.ServedUS.P99), micros(out.ServedUS.Max), out.Unserved)
-	printTimeline(w, out.Timeline)
-	fmt.Fprintf(w, "they were to come over %s", micros(out.SpreadUS))
+		out.Clients, role, out.Standby, out.Profile, demo.FormatMicros(out.ServedUS.P50), demo.FormatMicros(out.ServedUS.P99), demo.FormatMicros(out.ServedUS.Max), out.Unserved)
+	fmt.Fprintln(w, out.Timeline)
+	fmt.Fprintf(w, "they were to come over %s", demo.FormatMicros(out.SpreadUS))
 	if a := out.Arrivals; a != nil {
 		n := a.Full + a.Resumed + a.ZeroRTT
 		fmt.Fprintf(w, ": %d handshakes at the others (%.2f a client), %d full, %d resumed, %d with 0-RTT; %d more turned away, %d by the accept queue; %d waited for a processor at most, of %d that may",
 			n, float64(n)/float64(out.Clients), a.Full, a.Resumed, a.ZeroRTT, a.Refused, a.Overflown, a.WaitingMost, a.WaitingMax)
 	}
 	fmt.Fprintf(w, "\n%d of their dials failed, %d of them turned away; processor time: clients %s (niceness %d), nodes %s; this process was late by %s at worst\n",
-		out.DialsFailed, out.DialsRefused, micros(out.ClientCPUUS), out.ClientsNice, micros(out.NodeCPUUS), micros(out.StalledUS))
+		out.DialsFailed, out.DialsRefused, demo.FormatMicros(out.ClientCPUUS), out.ClientsNice, demo.FormatMicros(out.NodeCPUUS), demo.FormatMicros(out.StalledUS))
 	fmt.Fprintf(w, "%d calls: %d lost, %d counted twice, %d refused\n", out.Calls, out.Lost, out.Duplicated, out.Refused)
+}
+
+// filesMax is how many file descriptors this process may have open.
+func filesMax() int {
+	var r syscall.Rlimit
+	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &r); err != nil {
+		return 1024
+	}
+	return int(min(r.Cur, 1<<20))
 }

@@ -1,4 +1,4 @@
-package cli
+package main
 
 import (
 	"context"
@@ -9,24 +9,15 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/spf13/pflag"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/demo"
 	"github.com/baton-cluster/baton/internal/lab/checker"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
 	"github.com/baton-cluster/baton/internal/lab/workload"
 )
-
-// drainFlags are the settings of `bench --op drain`.
-type drainFlags struct {
-	sessions   int
-	node       string
-	maxPause   time.Duration
-	rate       uint32
-	killLeader int
-}
 
 const (
 	// drainPoll is how often the killer looks how far the drain has come.
@@ -37,46 +28,28 @@ const (
 	killsMax      = 10
 )
 
-func (d *drainFlags) flags(f *pflag.FlagSet) {
-	f.IntVar(&d.sessions, "sessions", 1000, "drain: attached sessions, all on one node; failover: on all nodes")
-	f.StringVar(&d.node, "node", "", "drain: the node to drain (default: one that does not lead)")
-	f.DurationVar(&d.maxPause, "max-pause", 0, "drain: as in baton drain")
-	f.Uint32Var(&d.rate, "rate", 0, "drain: as in baton drain")
-	f.IntVar(&d.killLeader, "kill-leader", 0, "drain: kill -9 the leader so many times while it runs; with --self")
-}
-
-func (d *drainFlags) check(b *benchFlags, need func(ok bool, format string, args ...any)) {
-	if b.op != "drain" {
-		return
+// chooseDrainNode checks that the node of --node exists. Without that flag it selects an active
+// node other than the leader.
+func (o *options) chooseDrainNode(ctx context.Context) error {
+	st, err := o.remote.FetchStatus(ctx)
+	if err != nil {
+		return err
 	}
-	need(d.sessions >= 1 && d.sessions <= 100_000, "--sessions must be 1 to 100000")
-	need(d.maxPause >= 0, "--max-pause must not be negative")
-	need(d.killLeader >= 0 && d.killLeader <= killsMax, "--kill-leader must be 0 to %d", killsMax)
-	need(d.killLeader == 0 || b.self, "--kill-leader needs --self: it kills only what it started")
+	for _, n := range st.Nodes {
+		if o.node == "" && n.Name != st.Leader && n.State == "active" {
+			o.node = n.Name
+		}
+		if o.node == n.Name || o.node == n.ID {
+			return nil
+		}
+	}
+	if o.node != "" {
+		return &exitError{exitUsage, fmt.Errorf("unknown node %q", o.node)}
+	}
+	return errors.New("only the leader is active: a drain needs two nodes")
 }
 
-// choose settles which node is drained.
-func (d *drainFlags) choose(ctx context.Context, u *user) error {
-	return u.ask(ctx, func(ctx context.Context, a *admin.Client) error {
-		st, err := a.Status(ctx)
-		if err != nil {
-			return err
-		}
-		if d.node != "" {
-			_, err := addrsOf(st, d.node)
-			return err
-		}
-		for _, n := range st.Nodes {
-			if n.Name != st.Leader && n.State == "active" {
-				d.node = n.Name
-				return nil
-			}
-		}
-		return localError{errors.New("no active node but the leader: a drain needs two")}
-	})
-}
-
-// drainBenchJSON is the result of `bench --op drain`. PauseUS is what clients
+// drainBenchJSON is the result of `scenario drain`. PauseUS is what clients
 // measured at each planned move: for how long they were not served. JobPauseUS
 // is the same as the nodes saw it.
 type drainBenchJSON struct {
@@ -110,13 +83,14 @@ type drainBenchJSON struct {
 
 // drainBench is one drain under load.
 type drainBench struct {
-	*bencher
-	p       *program
-	u       *user
-	cluster *localcluster.Cluster // nil: a cluster that others run
-	begun   int64                 // in the ledger's time
-	kills   int
-	moved   atomic.Int64 // sessions moved so far
+	*options
+	sessions []*baton.Session
+	ledger   *checker.Ledger
+	value    []byte
+	cluster  *localcluster.Cluster // nil: a cluster that others run
+	begun    int64                 // in the ledger's time
+	kills    int
+	moved    atomic.Int64 // sessions moved so far
 
 	mu    sync.Mutex
 	moves map[string]int64 // session → when its client saw it move as planned, in the ledger's time
@@ -124,8 +98,25 @@ type drainBench struct {
 
 // benchDrain drains a node with attached sessions under load, and compares the
 // replies that clients got with the state in the end.
-func (p *program) benchDrain(ctx context.Context, b *bencher, f *localcluster.Cluster, u *user) error {
-	d := &drainBench{bencher: b, p: p, u: u, cluster: f, moves: map[string]int64{}}
+func benchDrain(ctx context.Context, o *options) error {
+	d := &drainBench{options: o, ledger: checker.NewLedger(), value: o.makeValue(), moves: map[string]int64{}}
+	if o.self {
+		var err error
+		if d.cluster, err = o.startCluster(ctx, "local"); err != nil {
+			return err
+		}
+		defer d.cluster.Close()
+	}
+	if err := o.chooseDrainNode(ctx); err != nil {
+		return err
+	}
+	o.logf("opening %d sessions", o.sessionCount)
+	pool, err := demo.OpenPool(ctx, o.remote, demo.PoolOptions{Sessions: o.sessionCount, Conns: o.conns, Node: o.node, Ledger: d.ledger})
+	if err != nil {
+		return err
+	}
+	defer pool.Close()
+	d.sessions = pool.Sessions
 	if err := d.prepare(ctx); err != nil {
 		return err
 	}
@@ -139,15 +130,14 @@ func (p *program) benchDrain(ctx context.Context, b *bencher, f *localcluster.Cl
 	if err != nil {
 		return err
 	}
-	b.leave()
-	p.print(out, func(w io.Writer) { printDrainBench(w, out) })
+	o.print(out, func(w io.Writer) { printDrainBench(w, out) })
 	switch {
 	case out.Lost > 0 || out.Duplicated > 0 || out.Refused > 0:
-		return violation{fmt.Sprintf("%d lost, %d duplicated, %d calls refused", out.Lost, out.Duplicated, out.Refused)}
+		return &exitError{exitViolation, fmt.Errorf("%d lost, %d duplicated, %d calls refused", out.Lost, out.Duplicated, out.Refused)}
 	case out.State != "done" || out.Failed > 0:
-		return silent{fmt.Errorf("the drain is %s, %d moves failed", out.State, out.Failed)}
-	case out.LeaderKills < b.drain.killLeader:
-		return silent{fmt.Errorf("the drain was over after %d of %d kills; slow it down with --rate", out.LeaderKills, b.drain.killLeader)}
+		return fmt.Errorf("the drain is %s, %d moves failed", out.State, out.Failed)
+	case out.LeaderKills < o.killLeader:
+		return fmt.Errorf("the drain was over after %d of %d kills; slow it down with --rate", out.LeaderKills, o.killLeader)
 	}
 	return nil
 }
@@ -186,11 +176,11 @@ func (d *drainBench) prepare(ctx context.Context) error {
 // bring moves a session to the node that is to be drained. It was opened there, but on a
 // busy machine that node may have lost it since.
 func (d *drainBench) bring(ctx context.Context, s *baton.Session) error {
-	if s.Owner().Name == d.drain.node {
+	if s.Owner().Name == d.node {
 		return nil
 	}
-	return d.u.ask(ctx, func(ctx context.Context, a *admin.Client) error {
-		_, err := a.Migrate(ctx, admin.MigrateRequest{Session: s.ID(), To: d.drain.node, By: "bench"})
+	return d.remote.CallAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
+		_, err := a.Migrate(ctx, admin.MigrateRequest{Session: s.ID(), To: d.node, By: "bench"})
 		return err
 	})
 }
@@ -240,14 +230,14 @@ func (d *drainBench) load(ctx context.Context) (stop func()) {
 
 // run drains, and kills leaders meanwhile.
 func (d *drainBench) run(ctx context.Context) (admin.DrainReport, error) {
-	a, err := d.u.admin(ctx)
+	a, err := d.remote.DialAdmin(ctx)
 	if err != nil {
 		return admin.DrainReport{}, err
 	}
 	defer a.Close()
-	d.p.note("draining %s", d.drain.node)
-	job, err := a.StartDrain(ctx, d.drain.node, admin.DrainOptions{
-		PaceOptions: admin.PaceOptions{MaxPause: d.drain.maxPause, Rate: d.drain.rate}, By: "bench",
+	d.logf("draining %s", d.node)
+	job, err := a.StartDrain(ctx, d.node, admin.DrainOptions{
+		PaceOptions: admin.PaceOptions{MaxPause: d.maxPause, Rate: d.rate}, By: "bench",
 	})
 	if err != nil {
 		return admin.DrainReport{}, err
@@ -268,21 +258,21 @@ func (d *drainBench) run(ctx context.Context) (admin.DrainReport, error) {
 // cluster is whole again. A leader that is itself being drained hands over first:
 // its death would take the drain's work away.
 func (d *drainBench) killLeaders(ctx context.Context, job uint64) error {
-	for d.kills < d.drain.killLeader && d.awaitMoved(ctx, d.share(d.kills+1)) {
+	for d.kills < d.killLeader && d.awaitMoved(ctx, d.share(d.kills+1)) {
 		n := d.leader(ctx)
 		if n == nil {
 			return nil
 		}
-		d.p.note("kill -9 %s, the leader, after %d moves", n.Name, d.moved.Load())
+		d.logf("kill -9 %s, the leader, after %d moves", n.Name, d.moved.Load())
 		d.cluster.SetUnreachable(n.Name, true)
 		n.Process.Kill()
 		d.kills++
 		if err := d.cluster.StartNode(n); err != nil {
-			return localError{err}
+			return err
 		}
 		d.cluster.SetUnreachable(n.Name, false)
 		if err := d.hold(ctx, job); err != nil && ctx.Err() == nil {
-			return localError{err}
+			return err
 		}
 	}
 	return nil
@@ -290,13 +280,13 @@ func (d *drainBench) killLeaders(ctx context.Context, job uint64) error {
 
 // share is how many moves come before the nth kill.
 func (d *drainBench) share(n int) int64 {
-	return int64(d.drain.sessions) * int64(n) / int64(d.drain.killLeader+1)
+	return int64(d.sessionCount) * int64(n) / int64(d.killLeader+1)
 }
 
 // awaitMoved reports false if ctx ended before.
 func (d *drainBench) awaitMoved(ctx context.Context, n int64) bool {
 	for d.moved.Load() < n {
-		if !rested(ctx, drainPoll) {
+		if !workload.Sleep(ctx, drainPoll) {
 			return false
 		}
 	}
@@ -310,7 +300,7 @@ func (d *drainBench) hold(ctx context.Context, job uint64) error {
 	defer whole()
 	held := make(chan bool, 1)
 	go func() {
-		next := d.kills < d.drain.killLeader && d.awaitMoved(healthy, d.share(d.kills+1))
+		next := d.kills < d.killLeader && d.awaitMoved(healthy, d.share(d.kills+1))
 		held <- next && d.update(ctx, job, "pause")
 	}()
 	err := d.cluster.WaitHealthy(ctx, localcluster.FormTimeout)
@@ -329,7 +319,7 @@ func (d *drainBench) update(ctx context.Context, job uint64, action string) bool
 			_, err := a.UpdateJob(ctx, admin.JobUpdate{Job: job, Action: action, By: "bench"})
 			return err
 		})
-		if err == nil || workload.IsPermanent(err) || !rested(ctx, drainPoll) {
+		if err == nil || workload.IsPermanent(err) || !workload.Sleep(ctx, drainPoll) {
 			return err == nil
 		}
 	}
@@ -337,29 +327,17 @@ func (d *drainBench) update(ctx context.Context, job uint64, action string) bool
 
 // leader finds a leader that is not being drained. nil: ctx ended.
 func (d *drainBench) leader(ctx context.Context) *localcluster.Node {
-	for rested(ctx, drainPoll) {
+	for workload.Sleep(ctx, drainPoll) {
 		st, err := d.cluster.Status(ctx)
 		switch {
 		case err != nil || st.Leader == "":
-		case st.Leader != d.drain.node:
+		case st.Leader != d.node:
 			return d.cluster.Node(st.Leader)
 		default:
 			_ = d.cluster.WithAdmin(ctx, func(ctx context.Context, a *admin.Client) error { return a.TransferLeader(ctx) })
 		}
 	}
 	return nil
-}
-
-// rested waits, and reports false if ctx ended before.
-func rested(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-t.C:
-		return true
-	}
 }
 
 // judge reads every session once more and compares.
@@ -390,7 +368,7 @@ func (d *drainBench) judge(ctx context.Context, r admin.DrainReport) (drainBench
 		}
 	}
 	var v admin.Verdict
-	if err := d.u.ask(ctx, func(ctx context.Context, a *admin.Client) (err error) {
+	if err := d.remote.CallAdmin(ctx, func(ctx context.Context, a *admin.Client) (err error) {
 		v, err = a.Verify(ctx)
 		return err
 	}); err != nil {
@@ -401,8 +379,8 @@ func (d *drainBench) judge(ctx context.Context, r admin.DrainReport) (drainBench
 
 func (d *drainBench) sum(h *checker.History, r admin.DrainReport, found checker.Findings, v admin.Verdict) drainBenchJSON {
 	out := drainBenchJSON{
-		Op: d.op, Node: d.drain.node, Sessions: len(d.sessions), Conns: d.conns, ValueBytes: d.benchFlags.value,
-		MaxPauseUS: d.drain.maxPause.Microseconds(), Moved: r.Moved, Failed: r.Failed, Remaining: r.Remaining, State: r.State,
+		Op: d.op, Node: d.node, Sessions: len(d.sessions), Conns: d.conns, ValueBytes: d.valueBytes,
+		MaxPauseUS: d.maxPause.Microseconds(), Moved: r.Moved, Failed: r.Failed, Remaining: r.Remaining, State: r.State,
 		Lost: r.Lost + found.Lost, Duplicated: r.Duplicated + found.Duplicated + v.DoubleOwned + v.Overlaps, Refused: found.Refused,
 		JobPauseUS: r.PauseUS, LeaderKills: d.kills, TookUS: r.TookUS,
 		Violations: append(found.Violations, v.Violations...),
@@ -434,9 +412,9 @@ func (d *drainBench) sum(h *checker.History, r admin.DrainReport, found checker.
 
 func printDrainBench(w io.Writer, out drainBenchJSON) {
 	fmt.Fprintf(w, "%s drained: %s, %d of %d sessions on %d connections moved in %s, %.0f/s; failed %d, lost %d, duplicated %d, %d leaders killed\n",
-		out.Node, out.State, out.Moved, out.Sessions, out.Conns, micros(out.TookUS), out.SessionsPS, out.Failed, out.Lost, out.Duplicated, out.LeaderKills)
+		out.Node, out.State, out.Moved, out.Sessions, out.Conns, demo.FormatMicros(out.TookUS), out.SessionsPS, out.Failed, out.Lost, out.Duplicated, out.LeaderKills)
 	line := func(name string, q admin.Quantiles, n int) {
-		fmt.Fprintf(w, "  %-16s p50 %s, p99 %s, max %s, of %d\n", name, micros(q.P50), micros(q.P99), micros(q.Max), n)
+		fmt.Fprintf(w, "  %-16s p50 %s, p99 %s, max %s, of %d\n", name, demo.FormatMicros(q.P50), demo.FormatMicros(q.P99), demo.FormatMicros(q.Max), n)
 	}
 	line("clients' pauses", out.PauseUS, out.Moves)
 	line("nodes' pauses", out.JobPauseUS, out.Moved)

@@ -1,4 +1,4 @@
-package cli
+package demo
 
 import (
 	"context"
@@ -9,10 +9,10 @@ import (
 // On a slow machine a demo may not get to all of its phases. It is judged by those that
 // it got to, and by what it found.
 func TestDemoThatRunsOutOfTime(t *testing.T) {
-	out := demoJSON{Sessions: 6, FinalReads: 12, Acked: 100, Pivots: 5, Drains: 1, Kills: 1}
-	all := demoFlags{kill: true, rolling: true, minAcked: 1, minPivots: 1}
+	out := Result{Sessions: 6, FinalReads: 12, Acked: 100, Pivots: 5, Drains: 1, Kills: 1}
+	all := Options{Kill: true, RollingRestart: true, MinAcked: 1, MinPivots: 1}
 	for _, short := range []bool{true, false} {
-		d := &demo{demoFlags: all}
+		d := &demo{Options: all}
 		d.demands(&out, short)
 		if (len(d.faults) == 0) != short {
 			t.Errorf("short: %v, faults: %q", short, d.faults)
@@ -25,8 +25,8 @@ func TestDemoThatRunsOutOfTime(t *testing.T) {
 	if len(d.faults) > 0 {
 		t.Errorf("faults: %q", d.faults)
 	}
-	d = &demo{demoFlags: all}
-	d.demands(&demoJSON{Sessions: 6, Acked: 100, Pivots: 5}, true)
+	d = &demo{Options: all}
+	d.demands(&Result{Sessions: 6, Acked: 100, Pivots: 5}, true)
 	if len(d.faults) == 0 {
 		t.Error("without final reads it is ok")
 	}

@@ -1,4 +1,4 @@
-package cli
+package demo
 
 import (
 	"context"
@@ -16,9 +16,9 @@ func TestPacerKeepsTheRate(t *testing.T) {
 		end := begun.Add(2 * time.Second)
 		calls := map[time.Duration]int{}
 		for i := range clients {
-			p := newPacer(begun, target, clients, i)
+			p := NewPacer(begun, target, clients, i)
 			for k := 0; ; k++ {
-				due, ok := p.next(t.Context(), end)
+				due, ok := p.Next(t.Context(), end)
 				if !ok {
 					break
 				}
@@ -41,15 +41,15 @@ func TestPacerKeepsTheRate(t *testing.T) {
 
 func TestPacerWithoutRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newPacer(time.Now(), 0, 1, 0)
-		if due, ok := p.next(t.Context(), time.Now().Add(1)); !ok || !due.Equal(time.Now()) {
+		p := NewPacer(time.Now(), 0, 1, 0)
+		if due, ok := p.Next(t.Context(), time.Now().Add(1)); !ok || !due.Equal(time.Now()) {
 			t.Error("it waits for something")
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		paced := newPacer(time.Now(), 1, 9, 5)
-		for _, p := range []*pacer{&p, &paced} {
-			if _, ok := p.next(ctx, time.Now().Add(time.Hour)); ok {
+		paced := NewPacer(time.Now(), 1, 9, 5)
+		for _, p := range []*Pacer{&p, &paced} {
+			if _, ok := p.Next(ctx, time.Now().Add(time.Hour)); ok {
 				t.Error("it goes on after the context's end")
 			}
 		}

@@ -1,4 +1,4 @@
-package cli
+package demo
 
 import (
 	"context"
@@ -24,7 +24,9 @@ const (
 	serveWithin = 15 * time.Second
 	// healthyWithin is how long a restarted node may take to be whole again.
 	healthyWithin = 20 * time.Second
-	pollEvery     = 20 * time.Millisecond
+	// retryEvery is the pause before an admin request is retried.
+	retryEvery = 100 * time.Millisecond
+	pollEvery  = 20 * time.Millisecond
 	// paceFor is how long lanes hurry, or hush, before a fault.
 	paceFor = 300 * time.Millisecond
 	// pauseLeaderFor is long enough for the others to elect a leader, and too
@@ -43,14 +45,14 @@ const (
 // drive is the demo's story.
 func (d *demo) drive(ctx context.Context) {
 	begun := time.Now()
-	rested(ctx, min(6*time.Second, d.duration/6))
+	workload.Sleep(ctx, min(6*time.Second, d.Duration/6))
 	killFollower := func(ctx context.Context) { d.killNode(ctx, false) }
 	killLeader := func(ctx context.Context) { d.killNode(ctx, true) }
 	story := []func(context.Context){d.drain}
-	if d.kill {
+	if d.Kill {
 		story = append(story, killFollower, killLeader, d.pauseLeaders, d.stall)
 	}
-	if d.rolling {
+	if d.RollingRestart {
 		story = append(story, d.rollAll)
 	}
 	for _, phase := range story {
@@ -58,12 +60,12 @@ func (d *demo) drive(ctx context.Context) {
 			break
 		}
 		phase(ctx)
-		rested(ctx, time.Second)
+		workload.Sleep(ctx, time.Second)
 	}
 	again := []func(context.Context){killLeader, d.pauseLeaders, d.stall}
-	for i := 0; d.kill && !d.over(ctx) && time.Since(begun)+againWithin < d.duration; i++ {
+	for i := 0; d.Kill && !d.over(ctx) && time.Since(begun)+againWithin < d.Duration; i++ {
 		again[i%len(again)](ctx)
-		rested(ctx, time.Second)
+		workload.Sleep(ctx, time.Second)
 	}
 	d.topUp(ctx, begun)
 }
@@ -81,15 +83,15 @@ func (d *demo) over(ctx context.Context) bool {
 func (d *demo) topUp(ctx context.Context, begun time.Time) {
 	said := false
 	for !d.over(ctx) {
-		enough := d.mover.done() >= d.minPivots+d.minPivots/10 && d.ledger.AckedOps() >= d.minAcked+d.minAcked/10
-		if enough && time.Since(begun) >= d.duration {
+		enough := d.mover.done() >= d.MinPivots+d.MinPivots/10 && d.ledger.AckedOps() >= d.MinAcked+d.MinAcked/10
+		if enough && time.Since(begun) >= d.Duration {
 			return
 		}
 		if !said {
 			d.show.line("load", "healed; more moves under load")
 			said = true
 		}
-		rested(ctx, 10*pollEvery)
+		workload.Sleep(ctx, 10*pollEvery)
 	}
 }
 
@@ -116,7 +118,7 @@ func (d *demo) drain(ctx context.Context) {
 	if report.Lost != 0 || report.Duplicated != 0 || report.Remaining != 0 {
 		d.fault("drain of %s: %d lost, %d duplicated, %d remaining", n.Name, report.Lost, report.Duplicated, report.Remaining)
 	}
-	d.show.line("drain", "%s is empty: %d moved, pause %s p50, %s at most", n.Name, report.Moved, micros(report.PauseUS.P50), micros(report.PauseUS.Max))
+	d.show.line("drain", "%s is empty: %d moved, pause %s p50, %s at most", n.Name, report.Moved, FormatMicros(report.PauseUS.P50), FormatMicros(report.PauseUS.Max))
 	d.drains++
 	if err := d.retry(ctx, func(ctx context.Context, a *admin.Client) error { return a.Undrain(ctx, n.Name) }); err != nil {
 		d.fault("undrain of %s: %v", n.Name, err)
@@ -130,17 +132,17 @@ func (d *demo) retry(ctx context.Context, fn func(context.Context, *admin.Client
 		try, cancel := context.WithTimeout(ctx, localcluster.AdminTimeout)
 		err := d.cluster.WithAdmin(try, fn)
 		cancel()
-		if err == nil || ctx.Err() != nil || exitCode(err) != exitNoCluster {
+		if err == nil || ctx.Err() != nil || !localcluster.IsUnreachable(err) {
 			return err
 		}
-		rested(ctx, healthEvery)
+		workload.Sleep(ctx, retryEvery)
 	}
 }
 
 // victim picks a node that owns sessions: the leader, or one that is not.
 func (d *demo) victim(ctx context.Context, leader bool) (*localcluster.Node, error) {
 	var last error
-	for wait := time.NewTimer(serveWithin); ; rested(ctx, pollEvery) {
+	for wait := time.NewTimer(serveWithin); ; workload.Sleep(ctx, pollEvery) {
 		st, err := d.cluster.Status(ctx)
 		if err == nil {
 			if n := d.pick(st, leader); n != nil {
@@ -190,7 +192,7 @@ func (d *demo) served(ctx context.Context, o checker.Outage) bool {
 			d.fault("%d of the %d sessions of %s were not served again within %s", len(o.Owned)-d.ledger.CountMoved(o.Owned), len(o.Owned), o.Node, serveWithin)
 			return false
 		}
-		rested(ctx, pollEvery)
+		workload.Sleep(ctx, pollEvery)
 	}
 	return true
 }
@@ -214,7 +216,7 @@ func (d *demo) killNode(ctx context.Context, leader bool) {
 	d.mover.avoid(n.Name, true)
 	defer d.mover.avoid(n.Name, false)
 	d.load.Pace.Store(workload.PaceBurst)
-	rested(ctx, paceFor)
+	workload.Sleep(ctx, paceFor)
 	d.cluster.SetUnreachable(n.Name, true)
 	o := d.outage(n)
 	n.Process.Kill()
@@ -222,7 +224,7 @@ func (d *demo) killNode(ctx context.Context, leader bool) {
 	d.kills++
 	d.show.line("kill -9", "%s, %s and owner of %d sessions", n.Name, what, len(o.Owned))
 	if d.served(ctx, o) {
-		d.show.line("kill -9", "all %d sessions answer again after %s", len(o.Owned), micros(d.ledger.Now()-o.AtUS))
+		d.show.line("kill -9", "all %d sessions answer again after %s", len(o.Owned), FormatMicros(d.ledger.Now()-o.AtUS))
 	}
 	d.restart(ctx, n)
 }
@@ -267,7 +269,7 @@ func (d *demo) stall(ctx context.Context) {
 		pace = workload.PaceBurst
 	}
 	d.load.Pace.Store(pace)
-	rested(ctx, paceFor)
+	workload.Sleep(ctx, paceFor)
 	d.cluster.SetUnreachable(n.Name, true)
 	defer d.cluster.SetUnreachable(n.Name, false)
 	o := d.outage(n)
@@ -286,7 +288,7 @@ func (d *demo) stall(ctx context.Context) {
 	}
 	if served {
 		d.stalls++
-		d.show.line("continue", "%s woke up %s later; its sessions are others' by now", n.Name, micros(d.ledger.Now()-o.AtUS))
+		d.show.line("continue", "%s woke up %s later; its sessions are others' by now", n.Name, FormatMicros(d.ledger.Now()-o.AtUS))
 	}
 	if !watch.wait(serveWithin) {
 		d.fault("reads that waited at %s got no answer within %s of its waking up", n.Name, serveWithin)
@@ -320,7 +322,7 @@ func (d *demo) pauseLeader(ctx context.Context) {
 		return
 	}
 	d.load.Pace.Store(workload.PaceBurst)
-	rested(ctx, paceFor)
+	workload.Sleep(ctx, paceFor)
 	d.cluster.SetUnreachable(n.Name, true)
 	defer d.cluster.SetUnreachable(n.Name, false)
 	err = n.Process.Signal(syscall.SIGSTOP)
@@ -329,7 +331,7 @@ func (d *demo) pauseLeader(ctx context.Context) {
 		d.fault("pausing %s: %v", n.Name, err)
 		return
 	}
-	rested(ctx, pauseLeaderFor)
+	workload.Sleep(ctx, pauseLeaderFor)
 	if err := n.Process.Signal(syscall.SIGCONT); err != nil {
 		d.fault("waking %s: %v", n.Name, err)
 		return

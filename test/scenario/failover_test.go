@@ -1,24 +1,17 @@
-package cli
+package main
 
-import (
-	"testing"
-	"time"
+import "testing"
 
-	"github.com/baton-cluster/baton/admin"
-)
-
-// TestFailoverLosesNothing is the promise of a failover in small (`bench --self
-// --op failover`): nodes die by SIGKILL one after the other, every session is
+// TestFailoverLosesNothing is the promise of a failover in small (`scenario failover`): nodes die by SIGKILL one after the other, every session is
 // served again, each call counts once, and none is refused.
 func TestFailoverLosesNothing(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts three nodes")
 	}
-	t.Setenv(runAsBaton, "1")
 	told := 0
 	for _, standby := range []string{"true", "false"} {
 		t.Run("standby "+standby, func(t *testing.T) {
-			r := runBaton(nil, "", "bench", "--self", "--op", "failover", "--sessions", "60", "--conns", "6", "--kills", "2", "--machines", "1",
+			r := runScenario(t, "failover", "--sessions", "60", "--conns", "6", "--kills", "2", "--machines", "1",
 				"--standby="+standby, "--profile", "local", "--think", "50ms", "--json")
 			if r.code != exitOK {
 				t.Fatalf("exit %d: %s%s", r.code, r.stdout, r.stderr)
@@ -54,14 +47,13 @@ func TestFailoverLosesNothing(t *testing.T) {
 	}
 }
 
-// TestHerdIsServed is `bench --self --op herd` in small: so many clients lose
+// TestHerdIsServed is `scenario herd` in small: so many clients lose
 // their node at once that their return is spread, and all are served again.
 func TestHerdIsServed(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts three nodes")
 	}
-	t.Setenv(runAsBaton, "1")
-	r := runBaton(nil, "", "bench", "--self", "--op", "herd", "--clients", "300", "--profile", "local", "--json")
+	r := runScenario(t, "herd", "--clients", "300", "--profile", "local", "--json")
 	if r.code != exitOK {
 		t.Fatalf("exit %d: %s%s", r.code, r.stdout, r.stderr)
 	}
@@ -74,19 +66,5 @@ func TestHerdIsServed(t *testing.T) {
 	a := out["arrivals"].(map[string]any)
 	if a["overflown"] != 0.0 || a["waiting_most"].(float64) > a["waiting_max"].(float64) || out["spread_us"] == 0.0 {
 		t.Errorf("it was not paced: %s", r.stdout)
-	}
-}
-
-func TestTimelineOf(t *testing.T) {
-	killed := time.Unix(100, 0)
-	at := func(ms int) time.Time { return killed.Add(time.Duration(ms) * time.Millisecond) }
-	all := []admin.Failover{
-		{Node: "n1", FencedAt: at(-5000), SuspectedAt: at(-6000)}, // an earlier one
-		{Node: "n2", FencedAt: at(900)},
-		{Node: "n1", SuspectedAt: at(-1), PromisesOutAt: at(980), FencedAt: at(990), AssignedAt: at(1000), Why: "w"},
-	}
-	want := timelineJSON{PromisesOutUS: 980_000, FencedUS: 990_000, AssignedUS: 1_000_000, Why: "w"}
-	if got := timelineOf(all, "n1", killed); got != want {
-		t.Errorf("got %+v, want %+v", got, want)
 	}
 }

@@ -1,4 +1,4 @@
-package cli
+package demo
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/lab/checker"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/internal/lab/workload"
 )
 
 const (
@@ -26,7 +27,7 @@ const (
 
 // judge collects the nodes' records and compares.
 // short: there was no time for all phases.
-func (d *demo) judge(ctx context.Context, short bool) demoJSON {
+func (d *demo) judge(ctx context.Context, short bool) Result {
 	if err := d.cluster.WaitHealthy(ctx, healthyWithin); err != nil {
 		d.fault("in the end: %v", err)
 	}
@@ -49,7 +50,7 @@ func (d *demo) delivered(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, deliverWithin)
 	defer cancel()
 	for d.ledger.Undelivered() > 0 && ctx.Err() == nil {
-		rested(ctx, pollEvery)
+		workload.Sleep(ctx, pollEvery)
 	}
 }
 
@@ -112,7 +113,7 @@ func (d *demo) finalReads(ctx context.Context, h *checker.History) []checker.Fin
 				continue
 			}
 			g.Go(func() error {
-				r := finalRead(ctx, c, k, n.Name, finalWithin)
+				r := workload.ReadFinal(ctx, c, k, n.Name, finalWithin)
 				mu.Lock()
 				defer mu.Unlock()
 				out = append(out, r)
@@ -149,17 +150,17 @@ func (d *demo) verdict(ctx context.Context) admin.Verdict {
 }
 
 // sum makes the verdict of the whole.
-func (d *demo) sum(h *checker.History, v admin.Verdict, short bool) demoJSON {
+func (d *demo) sum(h *checker.History, v admin.Verdict, short bool) Result {
 	found := checker.Check(h)
 	took := h.Failovers(d.outages)
-	out := demoJSON{
+	out := Result{
 		Lost: found.Lost, Duplicated: found.Duplicated, DoubleOwned: found.DoubleOwned, StaleReads: found.StaleReads,
 		Refused: found.Refused, Contradictions: found.Contradictions,
 		Pivots: h.Pivots(), Failovers: len(took),
 		PivotPauseUS: checker.QuantilesOf(h.Pauses()), FailoverUS: checker.QuantilesOf(took),
 		Sessions: len(h.Keys), AbortedMoves: int(d.mover.aborted.Load()),
 		Drains: d.drains, Kills: d.kills, Stalls: d.stalls, LeaderPauses: d.pauses, Rolled: d.rolled,
-		FinalReads: len(h.Finals), Verify: v, Seed: d.seed,
+		FinalReads: len(h.Finals), Verify: v, Seed: d.Seed,
 	}
 	out.DoubleOwned += max(0, v.DoubleOwned+v.Overlaps)
 	out.AbortedWhy = map[string]int{}
@@ -187,22 +188,22 @@ func (d *demo) sum(h *checker.History, v admin.Verdict, short bool) demoJSON {
 
 // demands adds as faults what the run did not reach: a demo that did too little
 // proves nothing. short: the time was up before all phases, which are not demanded then.
-func (d *demo) demands(out *demoJSON, short bool) {
+func (d *demo) demands(out *Result, short bool) {
 	need := func(ok bool, format string, args ...any) {
 		if !ok {
 			d.faults = append(d.faults, fmt.Sprintf(format, args...))
 		}
 	}
-	need(out.Acked >= d.minAcked, "only %d operations were acknowledged, of %d", out.Acked, d.minAcked)
-	need(out.Pivots >= d.minPivots, "only %d pivots, of %d", out.Pivots, d.minPivots)
+	need(out.Acked >= d.MinAcked, "only %d operations were acknowledged, of %d", out.Acked, d.MinAcked)
+	need(out.Pivots >= d.MinPivots, "only %d pivots, of %d", out.Pivots, d.MinPivots)
 	others := (localcluster.Size - 1) * out.Sessions
 	need(out.FinalReads >= others, "only %d final reads, of %d", out.FinalReads, others)
 	if short {
 		return
 	}
 	need(out.Drains == 1, "no drain was completed")
-	need(!d.kill || out.Kills >= 2 && out.Stalls >= 1, "%d of 2 nodes were killed, %d of 1 stalled past failover", out.Kills, out.Stalls)
-	need(!d.kill || out.LeaderPauses >= pausesEach, "%d of %d leaders were paused", out.LeaderPauses, pausesEach)
-	need(!d.kill || out.Failovers >= 1, "no session failed over")
-	need(!d.rolling || out.Rolled == localcluster.Size, "only %d of %d nodes were restarted in order", out.Rolled, localcluster.Size)
+	need(!d.Kill || out.Kills >= 2 && out.Stalls >= 1, "%d of 2 nodes were killed, %d of 1 stalled past failover", out.Kills, out.Stalls)
+	need(!d.Kill || out.LeaderPauses >= pausesEach, "%d of %d leaders were paused", out.LeaderPauses, pausesEach)
+	need(!d.Kill || out.Failovers >= 1, "no session failed over")
+	need(!d.RollingRestart || out.Rolled == localcluster.Size, "only %d of %d nodes were restarted in order", out.Rolled, localcluster.Size)
 }

@@ -1,4 +1,4 @@
-package cli
+package main
 
 import (
 	"cmp"
@@ -10,52 +10,25 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spf13/pflag"
-
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/demo"
 	"github.com/baton-cluster/baton/internal/lab/checker"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
 	"github.com/baton-cluster/baton/internal/lab/workload"
 )
 
-// failoverFlags are the settings of `bench --op failover`.
-type failoverFlags struct {
-	kills   int
-	lost    int // machines
-	standby bool
-	think   time.Duration
-	profile string
-}
-
 const (
 	// wholeFor is how long the cluster has to be healthy before the next kill: more
 	// than the longest lease, of 5 s, with the clocks' drift.
 	wholeFor = 5500 * time.Millisecond
-	// servedWithin is when a session counts as not served again.
-	servedWithin = 30 * time.Second
+	// healthyWithin is how long a restarted node may take to become healthy.
+	healthyWithin = 20 * time.Second
+	// healthEvery is how often the cluster's status is polled.
+	healthEvery = 100 * time.Millisecond
 )
 
-func (o *failoverFlags) flags(f *pflag.FlagSet) {
-	f.IntVar(&o.kills, "kills", 20, "failover: how many nodes to kill -9, one after the other")
-	f.IntVar(&o.lost, "machines", 4, "failover: how many nodes more to kill together with their supervisors, as if their machines were lost")
-	f.BoolVar(&o.standby, "standby", true, "failover: clients keep a connection to their session's successor; herd: only if given")
-	f.DurationVar(&o.think, "think", 500*time.Millisecond, "failover: mean pause between two calls of a session; after a kill those of the node call at once")
-	f.StringVar(&o.profile, "profile", "lan", "failover, herd: the nodes' timing")
-}
-
-func (o *failoverFlags) check(b *benchFlags, need func(ok bool, format string, args ...any)) {
-	if b.op != "failover" && b.op != "herd" {
-		return
-	}
-	need(b.self, "--op %s needs --self: it is about nodes that it started", b.op)
-	need(b.drain.sessions >= 1 && b.drain.sessions <= 100_000, "--sessions must be 1 to 100000")
-	need(o.kills >= 1 && o.kills <= 1000, "--kills must be 1 to 1000")
-	need(o.lost >= 0 && o.lost <= 1000, "--machines must be 0 to 1000")
-	need(o.think >= time.Millisecond, "--think must be at least 1ms")
-}
-
-// failoverJSON is what `bench --op failover` finds. A session is served again when
+// failoverJSON is what `scenario failover` finds. A session is served again when
 // a call of it is answered under a later epoch, or, if it only listens, when its client
 // learns of the new owner. The statistics are over the kills, of each kill's p99
 // over the sessions that call.
@@ -97,81 +70,43 @@ type killJSON struct {
 	Unserved int             `json:"unserved"` // not served again in time
 	ServedUS admin.Quantiles `json:"served_us"`
 	HeardUS  admin.Quantiles `json:"heard_us"` // by the sessions that only listen
-	Timeline timelineJSON    `json:"timeline"`
-}
-
-// timelineJSON is since the kill, in microseconds; 0: not known.
-type timelineJSON struct {
-	SuspectedUS   int64  `json:"suspected_us"`
-	PromisesOutUS int64  `json:"promises_out_us"`
-	FencedUS      int64  `json:"fenced_us"`
-	AssignedUS    int64  `json:"assigned_us"`
-	ServedUS      int64  `json:"served_us"`
-	Why           string `json:"why,omitempty"`
-}
-
-// timelineOf finds a node's failover among those that the leader saw to.
-func timelineOf(all []admin.Failover, node string, killed time.Time) (t timelineJSON) {
-	since := func(at time.Time) int64 {
-		if at.Before(killed) {
-			return 0
-		}
-		return at.Sub(killed).Microseconds()
-	}
-	for _, f := range all {
-		if f.Node == node && f.FencedAt.After(killed) {
-			t = timelineJSON{
-				SuspectedUS: since(f.SuspectedAt), PromisesOutUS: since(f.PromisesOutAt),
-				FencedUS: since(f.FencedAt), AssignedUS: since(f.AssignedAt), Why: f.Why,
-			}
-		}
-	}
-	return t
+	Timeline demo.Timeline   `json:"timeline"`
 }
 
 // failoverBench runs one.
 type failoverBench struct {
-	benchFlags
-	p       *program
+	*options
 	cluster *localcluster.Cluster
 	v       *workload.Survivors
 	rng     *rand.Rand
 }
 
-func (p *program) benchFailover(ctx context.Context, flags benchFlags) error {
+// benchFailover kills nodes one at a time under load, and measures when their sessions are served again.
+func benchFailover(ctx context.Context, o *options) error {
 	begun := time.Now()
-	o := &flags.failover
-	if flags.seed == 0 {
-		flags.seed = rand.Uint64N(1<<32) + 1
-	}
-	f, err := localcluster.New("", "", 0)
+	f, err := o.startCluster(ctx, o.profile)
 	if err != nil {
-		return localError{err}
+		return err
 	}
 	defer f.Close()
-	f.SetProfile(o.profile)
-	p.note("starting three nodes")
-	if err := f.Run(ctx); err != nil {
-		return localError{err}
-	}
-	b := &failoverBench{benchFlags: flags, p: p, cluster: f, v: workload.NewSurvivors(o.think), rng: rand.New(rand.NewPCG(flags.seed, 0))}
+	b := &failoverBench{options: o, cluster: f, v: workload.NewSurvivors(o.think), rng: rand.New(rand.NewPCG(o.seed, 0))}
 	b.v.Listeners = true
 	defer b.v.Close()
 	if err := b.open(ctx); err != nil {
-		return localError{err}
+		return err
 	}
 	load, stop := context.WithCancel(ctx)
 	defer stop()
 	b.v.Run(load)
-	out := failoverJSON{Op: flags.op, Sessions: flags.drain.sessions, Standby: o.standby, Profile: o.profile, Seed: flags.seed}
-	for all := o.kills + o.lost; len(out.Kills) < all && ctx.Err() == nil; {
+	out := failoverJSON{Op: o.op, Sessions: o.sessionCount, Standby: o.standby, Profile: o.profile, Seed: o.seed}
+	for all := o.kills + o.machines; len(out.Kills) < all && ctx.Err() == nil; {
 		n := len(out.Kills)
-		k, err := b.kill(ctx, o.lost*(n+1)/all > o.lost*n/all)
+		k, err := b.kill(ctx, o.machines*(n+1)/all > o.machines*n/all)
 		if err != nil {
-			return localError{err}
+			return err
 		}
 		out.Kills = append(out.Kills, k)
-		p.note("%s", k.describe(len(out.Kills)))
+		o.logf("%s", k.describe(len(out.Kills)))
 	}
 	stop()
 	tidy, cancel := context.WithTimeout(context.WithoutCancel(ctx), workload.CallTimeout)
@@ -179,26 +114,26 @@ func (p *program) benchFailover(ctx context.Context, flags benchFlags) error {
 	b.v.Finish(tidy)
 	out.DurationUS = time.Since(begun).Microseconds()
 	out.sum(b.v)
-	p.print(out, func(w io.Writer) { printFailover(w, out) })
+	o.print(out, func(w io.Writer) { printFailover(w, out) })
 	if out.Lost+out.Duplicated+out.Refused > 0 {
-		return violation{"calls were lost, counted twice or refused: " + out.Why}
+		return &exitError{exitViolation, errors.New("calls were lost, counted twice or refused: " + out.Why)}
 	}
 	if out.unserved() > 0 || b.v.Unread > 0 {
-		return silent{errors.New("sessions were not served again in time, or could not be read in the end")}
+		return errors.New("sessions were not served again in time, or could not be read in the end")
 	}
 	return nil
 }
 
 func (b *failoverBench) open(ctx context.Context) error {
 	for i := range b.conns {
-		c, err := baton.Dial(ctx, baton.ClientConfig{Addrs: b.cluster.UserAddrs(i % localcluster.Size), PKI: b.cluster.PKI, NoStandby: !b.failover.standby, RequestTimeout: workload.CallTimeout})
+		c, err := baton.Dial(ctx, baton.ClientConfig{Addrs: b.cluster.UserAddrs(i % localcluster.Size), PKI: b.cluster.PKI, NoStandby: !b.standby, RequestTimeout: workload.CallTimeout})
 		if err != nil {
 			return err
 		}
 		b.v.Clients = append(b.v.Clients, c)
 	}
-	b.p.note("opening %d sessions", b.drain.sessions)
-	return b.v.Open(ctx, b.drain.sessions, func(i int) string { return b.cluster.Nodes[i%localcluster.Size].Name })
+	b.logf("opening %d sessions", b.sessionCount)
+	return b.v.Open(ctx, b.sessionCount, func(i int) string { return b.cluster.Nodes[i%localcluster.Size].Name })
 }
 
 // kill waits until the cluster has been healthy for long enough, kills a node
@@ -222,7 +157,7 @@ func (b *failoverBench) kill(ctx context.Context, machine bool) (killJSON, error
 	at := time.Now()
 	n.Process.Kill()
 	b.v.CallNow(owned)
-	wait, cancel := context.WithTimeout(ctx, servedWithin)
+	wait, cancel := context.WithTimeout(ctx, demo.FailoverTimeout)
 	took, missing := b.v.WaitServed(wait, owned, at)
 	heard, deaf := b.v.WaitServed(wait, listeners, at)
 	cancel()
@@ -231,7 +166,7 @@ func (b *failoverBench) kill(ctx context.Context, machine bool) (killJSON, error
 	defer cancel()
 	_ = b.cluster.WithAdmin(ask, func(ctx context.Context, a *admin.Client) error {
 		all, err := a.Failovers(ctx)
-		k.Timeline = timelineOf(all, n.Name, at)
+		k.Timeline = demo.FindTimeline(all, n.Name, at)
 		return err
 	})
 	k.Timeline.ServedUS = k.ServedUS.Max
@@ -257,7 +192,7 @@ func (b *failoverBench) whole(ctx context.Context) error {
 		}
 		return err
 	}); err != nil {
-		b.p.note("the sessions were not spread: %v", err)
+		b.logf("the sessions were not spread: %v", err)
 	}
 	for since := time.Now(); time.Since(since) < wholeFor; {
 		if st, err := b.cluster.Status(ctx); err != nil || !st.Healthy {
@@ -320,7 +255,7 @@ func (k *killJSON) describe(number int) string {
 		what += ", machine lost"
 	}
 	return fmt.Sprintf("%2d %s%s, %d sessions: served again after %s p50, %s p99, %s at most; listeners %s p99",
-		number, k.Node, what, k.Sessions, micros(k.ServedUS.P50), micros(k.ServedUS.P99), micros(k.ServedUS.Max), micros(k.HeardUS.P99))
+		number, k.Node, what, k.Sessions, demo.FormatMicros(k.ServedUS.P50), demo.FormatMicros(k.ServedUS.P99), demo.FormatMicros(k.ServedUS.Max), demo.FormatMicros(k.HeardUS.P99))
 }
 
 func printFailover(w io.Writer, out failoverJSON) {
@@ -334,17 +269,12 @@ func printFailover(w io.Writer, out failoverJSON) {
 		killsJSON
 	}{{"process", out.Others}, {"process, leader", out.Leaders}, {"machine", out.Machines}} {
 		if row.WorstUS > 0 {
-			fmt.Fprintf(w, "%-40s %8s %13s %7s %20s\n", row.what, micros(row.MedianUS), micros(row.P90US), micros(row.WorstUS), micros(row.ListenersUS))
+			fmt.Fprintf(w, "%-40s %8s %13s %7s %20s\n", row.what, demo.FormatMicros(row.MedianUS), demo.FormatMicros(row.P90US), demo.FormatMicros(row.WorstUS), demo.FormatMicros(row.ListenersUS))
 		}
 	}
 	if k := out.Worst; k != nil {
 		fmt.Fprintf(w, "the worst, of %s: ", k.Node)
-		printTimeline(w, k.Timeline)
+		fmt.Fprintln(w, k.Timeline)
 	}
 	fmt.Fprintf(w, "%d calls: %d lost, %d counted twice, %d refused; seed %d\n", out.Calls, out.Lost, out.Duplicated, out.Refused, out.Seed)
-}
-
-func printTimeline(w io.Writer, t timelineJSON) {
-	fmt.Fprintf(w, "killed 0, suspected %s (%s), promises out %s, fenced %s, assigned %s, served %s\n",
-		micros(t.SuspectedUS), t.Why, micros(t.PromisesOutUS), micros(t.FencedUS), micros(t.AssignedUS), micros(t.ServedUS))
 }

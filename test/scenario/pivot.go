@@ -1,4 +1,4 @@
-package cli
+package main
 
 import (
 	"context"
@@ -12,10 +12,11 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/demo"
 	"github.com/baton-cluster/baton/internal/lab/checker"
 )
 
-// pivotJSON is what `bench --op pivot` finds. PauseUS is what a caller without a
+// pivotJSON is what `scenario pivot` finds. PauseUS is what a caller without a
 // break waited for the call that the move came across. While a session freezes
 // the call before it is answered; then come the transfer, the commit of the
 // pivot, and the client's part: its switch to the target, and the commit of the
@@ -51,10 +52,10 @@ type pivotCaller struct {
 }
 
 // call runs until ctx ends or the session is beyond use.
-func (c *pivotCaller) call(ctx context.Context, value []byte, pace pacer) error {
+func (c *pivotCaller) call(ctx context.Context, value []byte, pace demo.Pacer) error {
 	epoch := c.s.Epoch()
 	for {
-		begun, ok := pace.next(ctx, time.Now().Add(time.Hour)) // until ctx ends
+		begun, ok := pace.Next(ctx, time.Now().Add(time.Hour)) // until ctx ends
 		if !ok {
 			return nil
 		}
@@ -86,36 +87,62 @@ type pivotSample struct {
 	took  int64
 }
 
-// pivots moves every session in rounds, all of a round at once, while each is
-// called without a break.
-func (b *bencher) pivots(ctx context.Context, u *user) (pivotJSON, error) {
-	var st admin.Status
-	if err := u.ask(ctx, func(ctx context.Context, a *admin.Client) (err error) {
-		st, err = a.Status(ctx)
+// benchPivot moves sessions repeatedly under load, and measures the pauses that their callers see.
+func benchPivot(ctx context.Context, o *options) error {
+	if o.self {
+		cluster, err := o.startCluster(ctx, "local")
+		if err != nil {
+			return err
+		}
+		defer cluster.Close()
+	}
+	o.logf("opening %d sessions", o.clients)
+	pool, err := demo.OpenPool(ctx, o.remote, demo.PoolOptions{Sessions: o.clients, Conns: o.conns})
+	if err != nil {
 		return err
-	}); err != nil {
+	}
+	defer pool.Close()
+	o.logf("%s for %s", o.op, o.duration)
+	out, err := measurePivots(ctx, o, pool.Sessions)
+	if err != nil {
+		return err
+	}
+	o.print(out, func(w io.Writer) { printPivots(w, out) })
+	if out.Pivots == 0 {
+		return fmt.Errorf("no session was moved: %s", out.Why)
+	}
+	return nil
+}
+
+// measurePivots moves the sessions in rounds, all at once in each round, while each session is
+// called continuously.
+func measurePivots(ctx context.Context, o *options, sessions []*baton.Session) (pivotJSON, error) {
+	st, err := o.remote.FetchStatus(ctx)
+	if err != nil {
 		return pivotJSON{}, err
 	}
 	if len(st.Nodes) < 2 {
-		return pivotJSON{}, localError{errors.New("a session needs two nodes to move between")}
+		return pivotJSON{}, errors.New("a session needs two nodes to move between")
 	}
-	a, err := u.admin(ctx)
+	a, err := o.remote.DialAdmin(ctx)
 	if err != nil {
 		return pivotJSON{}, err
 	}
 	defer a.Close()
 	calls, stop := context.WithCancel(ctx)
 	defer stop()
-	callers := make([]*pivotCaller, len(b.sessions))
+	callers := make([]*pivotCaller, len(sessions))
 	begun := time.Now()
 	var lanes errgroup.Group
-	for i, s := range b.sessions {
+	for i, s := range sessions {
 		callers[i] = &pivotCaller{s: s, crossed: make(chan time.Duration, 1)}
-		lanes.Go(func() error { return callers[i].call(calls, b.value, newPacer(begun, b.target, len(callers), i)) })
+		lanes.Go(func() error {
+			return callers[i].call(calls, o.makeValue(), demo.NewPacer(begun, o.target, len(callers), i))
+		})
 	}
 	var all []pivotSample
-	out := pivotJSON{Op: b.op, Clients: len(callers)}
-	for time.Since(begun) < b.duration && ctx.Err() == nil {
+	out := pivotJSON{Op: o.op, Clients: len(callers)}
+	for time.Since(begun) < o.duration && ctx.Err() == nil {
 		samples, faults := pivotRound(ctx, a, callers)
 		all = append(all, samples...)
 		for _, f := range faults {
@@ -197,7 +224,7 @@ func (out *pivotJSON) summarise(all []pivotSample, callers []*pivotCaller) {
 func printPivots(w io.Writer, out pivotJSON) {
 	fmt.Fprintf(w, "%d pivots of %d sessions, %d at once, %d failed\n", out.Pivots, out.Clients, out.Clients, out.Failed)
 	line := func(name string, q admin.Quantiles) {
-		fmt.Fprintf(w, "  %-9s p50 %s, p99 %s, max %s\n", name, micros(q.P50), micros(q.P99), micros(q.Max))
+		fmt.Fprintf(w, "  %-9s p50 %s, p99 %s, max %s\n", name, demo.FormatMicros(q.P50), demo.FormatMicros(q.P99), demo.FormatMicros(q.Max))
 	}
 	line("pause", out.PauseUS)
 	line("freeze", out.Parts.FreezeUS)

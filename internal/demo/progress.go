@@ -1,7 +1,8 @@
-package cli
+package demo
 
 import (
 	"fmt"
+	"io"
 	"strings"
 	"sync"
 	"time"
@@ -19,19 +20,20 @@ const (
 // progress shows how a demo or bench goes: lines on stderr, and on a terminal a
 // last line that is rewritten.
 type progress struct {
-	p      *program
-	ledger *checker.Ledger
-	begun  time.Time
-	quit   chan struct{}
-	done   chan struct{}
-	once   sync.Once
+	w        io.Writer // nil disables all output
+	terminal bool
+	ledger   *checker.Ledger
+	begun    time.Time
+	quit     chan struct{}
+	done     chan struct{}
+	once     sync.Once
 
 	mu  sync.Mutex
 	bar bool // the last line is a bar
 }
 
-func newProgress(p *program, l *checker.Ledger) *progress {
-	s := &progress{p: p, ledger: l, begun: time.Now(), quit: make(chan struct{}), done: make(chan struct{})}
+func newProgress(w io.Writer, terminal bool, l *checker.Ledger) *progress {
+	s := &progress{w: w, terminal: terminal, ledger: l, begun: time.Now(), quit: make(chan struct{}), done: make(chan struct{})}
 	go s.run()
 	return s
 }
@@ -40,12 +42,11 @@ func (s *progress) since() time.Duration { return time.Since(s.begun) }
 
 func (s *progress) run() {
 	defer close(s.done)
-	if s.p.global.quiet {
+	if s.w == nil {
 		return
 	}
-	terminal := isTerminal(s.p.Stderr)
 	every := lineEvery
-	if terminal {
+	if s.terminal {
 		every = barEvery
 	}
 	t := time.NewTicker(every)
@@ -60,7 +61,7 @@ func (s *progress) run() {
 		acked := s.ledger.AckedOps()
 		rate := float64(acked-last) / time.Since(at).Seconds()
 		last, at = acked, time.Now()
-		if terminal {
+		if s.terminal {
 			s.show(acked, rate)
 		} else if acked > 0 {
 			s.line("", "%d acknowledged, %.0f/s", acked, rate)
@@ -75,25 +76,25 @@ func (s *progress) show(acked int, rate float64) {
 	full := int(part * width)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	fmt.Fprintf(s.p.Stderr, "\r\x1b[K%6.1fs  [%s%s]  %d acknowledged, %.0f/s", s.since().Seconds(), strings.Repeat("=", full), strings.Repeat(" ", width-full), acked, rate)
+	fmt.Fprintf(s.w, "\r\x1b[K%6.1fs  [%s%s]  %d acknowledged, %.0f/s", s.since().Seconds(), strings.Repeat("=", full), strings.Repeat(" ", width-full), acked, rate)
 	s.bar = true
 }
 
 // line prints a line that stays.
 func (s *progress) line(what, format string, args ...any) {
-	if s.p.global.quiet {
+	if s.w == nil {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.wipe()
-	fmt.Fprintf(s.p.Stderr, "%6.1fs  %-9s %s\n", s.since().Seconds(), what, fmt.Sprintf(format, args...))
+	fmt.Fprintf(s.w, "%6.1fs  %-9s %s\n", s.since().Seconds(), what, fmt.Sprintf(format, args...))
 }
 
 // wipe removes the bar. The caller holds mu.
 func (s *progress) wipe() {
 	if s.bar {
-		fmt.Fprint(s.p.Stderr, "\r\x1b[K")
+		fmt.Fprint(s.w, "\r\x1b[K")
 		s.bar = false
 	}
 }

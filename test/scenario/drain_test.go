@@ -1,16 +1,15 @@
-package cli
+package main
 
 import "testing"
 
 // TestDrainKeepsEverythingWhileLeadersDie is the drain of ten thousand sessions
-// in small (`bench --op drain --sessions 10000 --conns 200 --kill-leader 2`): the
+// in small (`scenario drain --sessions 10000 --conns 200 --kill-leader 2`): the
 // leader is killed twice in its middle, and nothing is lost, doubled or refused.
 func TestDrainKeepsEverythingWhileLeadersDie(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts three nodes")
 	}
-	t.Setenv(runAsBaton, "1")
-	r := runBaton(nil, "", "bench", "--self", "--op", "drain", "--sessions", "300", "--conns", "6",
+	r := runScenario(t, "drain", "--self", "--sessions", "300", "--conns", "6",
 		"--kill-leader", "2", "--rate", "100", "--max-pause", "50ms", "--target", "100", "--json")
 	if r.code != exitOK {
 		t.Fatalf("exit code %d\n%s%s", r.code, r.stdout, r.stderr)

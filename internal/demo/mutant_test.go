@@ -1,6 +1,7 @@
-package cli
+package demo
 
 import (
+	"bytes"
 	"encoding/json"
 	"os"
 	"os/exec"
@@ -14,7 +15,7 @@ import (
 // the source itself, and so the product, knows nothing of it.
 func buildWith(t *testing.T, m mutants.Mutant) string {
 	t.Helper()
-	root, err := filepath.Abs("..")
+	root, err := filepath.Abs("../..")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,15 +33,20 @@ func buildWith(t *testing.T, m mutants.Mutant) string {
 	return bin
 }
 
-func runDemo(t *testing.T, bin string) demoJSON {
+func runDemo(t *testing.T, bin string) Result {
 	t.Helper()
-	r := runBaton(nil, "", "demo", "--json", "-q", "--baton", bin, "--duration", "30s", "--rolling-restart=false", "--min-acked", "1000", "--min-pivots", "20")
-	var d demoJSON
-	if err := json.Unmarshal([]byte(r.stdout), &d); err != nil {
-		t.Fatalf("exit code %d: %v: %s%s", r.code, err, r.stdout, r.stderr)
+	// The command line of the mutant itself runs the demo, so the test sees its exit code.
+	var stderr bytes.Buffer
+	cmd := exec.Command(bin, "demo", "--json", "-q", "--duration", "30s", "--rolling-restart=false", "--min-acked", "1000", "--min-pivots", "20")
+	cmd.Stderr = &stderr
+	stdout, runErr := cmd.Output()
+	var d Result
+	if err := json.Unmarshal(stdout, &d); err != nil {
+		t.Fatalf("%v: %v: %s%s", runErr, err, stdout, &stderr)
 	}
-	if d.OK != (r.code == exitOK) || !d.OK && r.code != exitViolation {
-		t.Fatalf("exit code %d, ok is %v", r.code, d.OK)
+	const exitViolation = 5
+	if code := cmd.ProcessState.ExitCode(); d.OK != (code == 0) || !d.OK && code != exitViolation {
+		t.Fatalf("exit code %d, ok is %v", code, d.OK)
 	}
 	t.Logf("lost %d, duplicated %d, double owned %d, stale reads %d, refused %d: %v", d.Lost, d.Duplicated, d.DoubleOwned, d.StaleReads, d.Refused, d.Violations)
 	return d

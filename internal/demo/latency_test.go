@@ -1,4 +1,4 @@
-package cli
+package demo
 
 import (
 	"testing"
@@ -9,7 +9,7 @@ import (
 
 // TestMinutesAreKeptApart: what one minute was like is not hidden by the others.
 func TestMinutesAreKeptApart(t *testing.T) {
-	b := newBencher(benchFlags{})
+	b := newBencher(BenchOptions{})
 	for minute, us := range []int64{1000, 0, 3000} {
 		h := hdrhistogram.New(latencyMinUS, latencyMaxUS, latencyDigits)
 		if us > 0 {

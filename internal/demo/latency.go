@@ -1,11 +1,6 @@
-package cli
+package demo
 
-import (
-	"fmt"
-	"io"
-
-	"github.com/HdrHistogram/hdrhistogram-go"
-)
+import "github.com/HdrHistogram/hdrhistogram-go"
 
 // merge adds what one client measured in one minute of the run, from 0.
 func (b *bencher) merge(minute int, hist *hdrhistogram.Histogram) {
@@ -28,15 +23,4 @@ func (b *bencher) minutesP99() []int64 {
 		return p99[:0]
 	}
 	return p99
-}
-
-func printMinutes(w io.Writer, p99 []int64) {
-	if len(p99) == 0 {
-		return
-	}
-	fmt.Fprint(w, "p99 minute by minute:")
-	for _, us := range p99 {
-		fmt.Fprintf(w, " %s", micros(us))
-	}
-	fmt.Fprintln(w)
 }

@@ -1,0 +1,110 @@
+package demo
+
+import (
+	"context"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/internal/lab/workload"
+)
+
+const (
+	// moversMax migrations are asked for at once.
+	moversMax = 2
+	// moveEvery is the mean pause of a mover between two migrations.
+	moveEvery = 150 * time.Millisecond
+	// moveDeadline of one migration.
+	moveDeadline = 5 * time.Second
+)
+
+// mover moves sessions between nodes, one after the other, until it is closed.
+type mover struct {
+	cluster *localcluster.Cluster
+	load    *workload.Load
+	cancel  context.CancelFunc
+	wg      sync.WaitGroup
+
+	moved   atomic.Int64
+	aborted atomic.Int64
+
+	mu      sync.Mutex
+	avoided map[string]bool
+}
+
+func newMover(f *localcluster.Cluster, l *workload.Load, seed uint64) *mover {
+	ctx, cancel := context.WithCancel(context.Background())
+	m := &mover{cluster: f, load: l, cancel: cancel, avoided: map[string]bool{}}
+	for i := range moversMax {
+		rng := rand.New(rand.NewPCG(seed, uint64(1_000_000+i)))
+		m.wg.Add(1)
+		go func() {
+			defer m.wg.Done()
+			m.run(ctx, rng)
+		}()
+	}
+	return m
+}
+
+func (m *mover) run(ctx context.Context, rng *rand.Rand) {
+	for {
+		t := time.NewTimer(time.Duration(rng.Int64N(int64(2 * moveEvery))))
+		select {
+		case <-ctx.Done():
+			t.Stop()
+			return
+		case <-t.C:
+		}
+		id := m.load.All[rng.IntN(len(m.load.All))].ID
+		to := m.target(rng, id)
+		if to == "" {
+			continue
+		}
+		err := m.cluster.WithAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
+			ctx, cancel := context.WithTimeout(ctx, moveDeadline+localcluster.AdminTimeout)
+			defer cancel()
+			_, err := a.Migrate(ctx, admin.MigrateRequest{Session: id, To: to, Reason: "load_balancing", DeadlineUS: moveDeadline.Microseconds(), Priority: 3, By: "demo"})
+			return err
+		})
+		if err == nil {
+			m.moved.Add(1)
+		} else if ctx.Err() == nil {
+			m.aborted.Add(1)
+		}
+	}
+}
+
+// target picks a node that does not own the session now.
+func (m *mover) target(rng *rand.Rand, id string) string {
+	owner := m.load.Ledger.Owner(id)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var names []string
+	for _, n := range m.cluster.Nodes {
+		if n.Name != owner && !m.avoided[n.Name] {
+			names = append(names, n.Name)
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	return names[rng.IntN(len(names))]
+}
+
+// avoid keeps the mover from choosing a node as a target, or no longer.
+func (m *mover) avoid(node string, yes bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.avoided[node] = yes
+}
+
+// done is how many migrations were answered as done.
+func (m *mover) done() int { return int(m.moved.Load()) }
+
+func (m *mover) close() {
+	m.cancel()
+	m.wg.Wait()
+}
