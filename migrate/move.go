@@ -47,16 +47,16 @@ type Params struct {
 type InputKind uint8
 
 const (
-	InStart      InputKind = iota // the first input
-	InChecked                     // Plan, or Err
-	InConfirmed                   // TimeUS, or Err and Defer or Blame
-	InProposed                    // Result of the one command in flight, or Err
-	InPrepared                    // Err
-	InInvited                     // Clients, or Err
-	InWarm                        // Clients, or Err
-	InHandedOver                  // Handover, or Err
-	InObserved                    // Migration from the applied state; nil if it has no record
-	InTime                        // time has passed
+	InStart       InputKind = iota // the first input
+	InChecked                      // Plan, or Err
+	InConfirmed                    // TimeUS, or Err and Defer or Blame
+	InProposed                     // Result of the one command in flight, or Err
+	InPrepared                     // Err
+	InInvited                      // Clients, or Err
+	InWarm                         // Clients, or Err
+	InSessionSent                  // Sent, or Err
+	InObserved                     // Migration from the applied state; nil if it has no record
+	InTime                         // time has passed
 )
 
 // Input is an event for Move.Step. Kind determines which fields are set.
@@ -73,7 +73,7 @@ type Input struct {
 	// With InProposed, Command is the command that Result or Err belongs to.
 	Command   *wire.Command
 	Clients   [][]byte
-	Handover  *wire.HandoverResp
+	Sent      *wire.SendSessionResp
 	Migration *wire.Migration
 	// With InObserved, Gone is the reason why the session no longer exists, or OK.
 	Gone wire.Code
@@ -84,15 +84,15 @@ type Input struct {
 type ActionKind uint8
 
 const (
-	ActCheck     ActionKind = iota // check the request against the store; InChecked
-	ActConfirm                     // request confirmation from source and target; InConfirmed
-	ActPropose                     // propose Command; InProposed
-	ActPrepare                     // call the target; InPrepared
-	ActInvite                      // call the source; InInvited
-	ActAwaitWarm                   // call the target; InWarm
-	ActHandover                    // call the source to freeze and transfer; InHandedOver
-	ActObserve                     // read the migration from the applied state; InObserved
-	ActFinish                      // the move has ended: cancel its pending calls
+	ActCheck       ActionKind = iota // check the request against the store; InChecked
+	ActConfirm                       // request confirmation from source and target; InConfirmed
+	ActPropose                       // propose Command; InProposed
+	ActPrepare                       // call the target; InPrepared
+	ActInvite                        // call the source; InInvited
+	ActAwaitWarm                     // call the target; InWarm
+	ActSendSession                   // call the source to freeze and transfer; InSessionSent
+	ActObserve                       // read the migration from the applied state; InObserved
+	ActFinish                        // the move has ended: cancel its pending calls
 )
 
 // ResponseKind returns the kind of input that reports the result of a call to a
@@ -106,7 +106,7 @@ func ResponseKind(call ActionKind) InputKind {
 	case ActAwaitWarm:
 		return InWarm
 	}
-	return InHandedOver
+	return InSessionSent
 }
 
 // Action is an operation that the caller of Move.Step must perform. Within is the
@@ -115,7 +115,7 @@ type Action struct {
 	Kind    ActionKind
 	Command *wire.Command
 	Within  time.Duration
-	Clients [][]byte // the clients to wait for (ActAwaitWarm) or that reached the target (ActHandover)
+	Clients [][]byte // the clients to wait for (ActAwaitWarm) or that reached the target (ActSendSession)
 }
 
 // stateEntry records when a state was entered, in the caller's elapsed time.
@@ -257,7 +257,7 @@ func (h *Move) Step(now time.Duration, in Input) []Action {
 		h.handleConfirmed(now, in)
 	case InProposed:
 		h.handleResult(now, in)
-	case InPrepared, InInvited, InWarm, InHandedOver:
+	case InPrepared, InInvited, InWarm, InSessionSent:
 		h.handleResponse(now, in)
 	case InObserved:
 		h.handleObserved(now, in)

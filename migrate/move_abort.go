@@ -20,7 +20,7 @@ func (h *Move) handleCallError(now time.Duration, call ActionKind, err error) {
 		if e.Code == wire.Code_DEADLINE_EXCEEDED {
 			e = wire.Errorf(wire.Code_CLIENT_CANNOT_REACH, "%s", e.Message)
 		}
-	case ActHandover:
+	case ActSendSession:
 		worker, action = h.plan.Source.GetWorker(), "transfer the session"
 	}
 	if e.Code == wire.Code_UNAVAILABLE || e.Code == wire.Code_DEADLINE_EXCEEDED {

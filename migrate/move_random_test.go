@@ -62,7 +62,7 @@ func (r *randomRun) step(in Input) {
 			if a.Command.GetAbort() != nil && (r.h.State() == Verifying || r.h.State() == Completing) {
 				r.t.Fatalf("an abort after the pivot: %v", r.trace)
 			}
-		case ActPrepare, ActInvite, ActAwaitWarm, ActHandover:
+		case ActPrepare, ActInvite, ActAwaitWarm, ActSendSession:
 			if r.inCall {
 				r.t.Fatalf("two calls at once: %v", r.trace)
 			}
@@ -103,14 +103,14 @@ func (r *randomRun) random() {
 			r.resolve(rapid.IntRange(0, len(r.pending)-1).Draw(r.t, "command"), rapid.IntRange(0, 3).Draw(r.t, "refuse") == 0)
 		}
 	case 3, 4:
-		in := Input{Kind: InputKind(rapid.IntRange(int(InPrepared), int(InHandedOver)).Draw(r.t, "stray"))}
+		in := Input{Kind: InputKind(rapid.IntRange(int(InPrepared), int(InSessionSent)).Draw(r.t, "stray"))}
 		if r.inCall && rapid.IntRange(0, 3).Draw(r.t, "right") > 0 {
 			in.Kind = r.call
 		}
 		r.inCall = r.inCall && in.Kind != r.call
 		if in.Err = fail(); in.Err == nil {
 			in.Clients = oneClient[:rapid.IntRange(0, 1).Draw(r.t, "clients")]
-			in.Handover = &wire.HandoverResp{Migration: r.log.copy(), PauseUs: 1, TransferUs: 1}
+			in.Sent = &wire.SendSessionResp{Migration: r.log.copy(), PauseUs: 1, TransferUs: 1}
 		}
 		r.step(in)
 	case 5:
@@ -138,10 +138,10 @@ func (r *randomRun) advance() {
 		r.resolve(0, false)
 	case r.inCall:
 		r.inCall = false
-		if r.call == InHandedOver {
+		if r.call == InSessionSent {
 			r.log.pivot()
 		}
-		r.step(Input{Kind: r.call, Clients: oneClient, Handover: &wire.HandoverResp{Migration: r.log.copy(), PauseUs: 1, TransferUs: 1}})
+		r.step(Input{Kind: r.call, Clients: oneClient, Sent: &wire.SendSessionResp{Migration: r.log.copy(), PauseUs: 1, TransferUs: 1}})
 	}
 }
 

@@ -149,13 +149,13 @@ func (h *Move) handleAbortResult(now time.Duration, res *wire.Result) {
 // are ignored.
 func (h *Move) handleResponse(now time.Duration, in Input) {
 	want := map[InputKind]ActionKind{
-		InPrepared: ActPrepare, InInvited: ActInvite, InWarm: ActAwaitWarm, InHandedOver: ActHandover,
+		InPrepared: ActPrepare, InInvited: ActInvite, InWarm: ActAwaitWarm, InSessionSent: ActSendSession,
 	}[in.Kind]
 	if !h.inCall || h.calling != want {
 		return
 	}
 	h.inCall = false
-	if in.Kind == InHandedOver {
+	if in.Kind == InSessionSent {
 		h.handleSourceReport(now, in)
 		return
 	}
@@ -190,19 +190,19 @@ func (h *Move) handleResponse(now time.Duration, in Input) {
 func (h *Move) startTransfer(now time.Duration) {
 	h.transition(now, Prepared)
 	h.deadline = h.totalDeadline
-	h.call(now, Action{Kind: ActHandover, Clients: h.warm})
+	h.call(now, Action{Kind: ActSendSession, Clients: h.warm})
 }
 
-// handleSourceReport handles the source's response to ActHandover, which has the
+// handleSourceReport handles the source's response to ActSendSession, which has the
 // timings of the transfer. Only the log decides whether the session moved.
 func (h *Move) handleSourceReport(now time.Duration, in Input) {
 	if in.Err == nil {
-		h.pauseUS = in.Handover.GetPauseUs()
-		h.conns = in.Handover.GetConnections()
+		h.pauseUS = in.Sent.GetPauseUs()
+		h.conns = in.Sent.GetConnections()
 		h.parts = Parts{
-			FreezeUS:   in.Handover.GetFreezeUs(),
-			TransferUS: in.Handover.GetTransferUs() - min(in.Handover.GetCommitUs(), in.Handover.GetTransferUs()),
-			CommitUS:   in.Handover.GetCommitUs(),
+			FreezeUS:   in.Sent.GetFreezeUs(),
+			TransferUS: in.Sent.GetTransferUs() - min(in.Sent.GetCommitUs(), in.Sent.GetTransferUs()),
+			CommitUS:   in.Sent.GetCommitUs(),
 		}
 	}
 	switch {
@@ -212,8 +212,8 @@ func (h *Move) handleSourceReport(now time.Duration, in Input) {
 	case h.cause != nil:
 		// An abort is pending, and its result decides.
 	case in.Err != nil:
-		h.handleCallError(now, ActHandover, in.Err)
-	case hasPivoted(in.Handover.GetMigration()):
+		h.handleCallError(now, ActSendSession, in.Err)
+	case hasPivoted(in.Sent.GetMigration()):
 		h.recordSourceStates(now, in)
 		h.emit(Action{Kind: ActObserve})
 	default:
@@ -228,7 +228,7 @@ func (h *Move) recordSourceStates(now time.Duration, in Input) {
 		return
 	}
 	entered := h.history[len(h.history)-1].At
-	transfer := time.Duration(in.Handover.GetTransferUs()) * time.Microsecond
+	transfer := time.Duration(in.Sent.GetTransferUs()) * time.Microsecond
 	h.transition(max(entered, now-max(transfer, 0)), Captured)
 	h.transition(now, Transferred)
 }
@@ -255,7 +255,7 @@ func (h *Move) handleOutcome(now time.Duration, m *wire.Migration, gone wire.Cod
 	}
 	h.epoch = m.GetTargetEpoch()
 	h.cause = nil
-	if h.inCall && h.calling == ActHandover {
+	if h.inCall && h.calling == ActSendSession {
 		// Wait briefly for the source's response, which reports the pause.
 		if !h.pivotSeen {
 			h.pivotSeen = true

@@ -129,7 +129,7 @@ func (c *coreScript) begun() *coreScript {
 
 var oneClient = [][]byte{[]byte("c1")}
 
-func (c *coreScript) handingOver() *coreScript {
+func (c *coreScript) sendingSession() *coreScript {
 	c.t.Helper()
 	return c.begun().in(Input{Kind: InPrepared}).in(Input{Kind: InInvited, Clients: oneClient}).
 		in(Input{Kind: InWarm, Clients: oneClient})
@@ -166,8 +166,8 @@ func actionName(a Action) string {
 		return "invite"
 	case ActAwaitWarm:
 		return "warm"
-	case ActHandover:
-		return "handover"
+	case ActSendSession:
+		return "send"
 	case ActObserve:
 		return "look"
 	case ActFinish:
@@ -177,13 +177,13 @@ func actionName(a Action) string {
 }
 
 const (
-	toBegin    = "check confirm begin"
-	toHandover = "check confirm begin prepare invite warm handover"
+	toBegin       = "check confirm begin"
+	toSendSession = "check confirm begin prepare invite warm send"
 )
 
-func (c *coreScript) handedOver() *coreScript {
+func (c *coreScript) sessionSent() *coreScript {
 	c.log.pivot()
-	return c.in(Input{Kind: InHandedOver, Handover: &wire.HandoverResp{Migration: c.log.copy(), TransferUs: 20, PauseUs: 30}})
+	return c.in(Input{Kind: InSessionSent, Sent: &wire.SendSessionResp{Migration: c.log.copy(), TransferUs: 20, PauseUs: 30}})
 }
 
 func (c *coreScript) seen() *coreScript {
@@ -191,8 +191,8 @@ func (c *coreScript) seen() *coreScript {
 }
 
 func TestMoveHappyPath(t *testing.T) {
-	c := newScript(t).handingOver().handedOver().seen().committed()
-	c.expect(Completed, wire.Code_OK, toHandover+" look end finish")
+	c := newScript(t).sendingSession().sessionSent().seen().committed()
+	c.expect(Completed, wire.Code_OK, toSendSession+" look end finish")
 	var states []State
 	for _, p := range c.h.Report(c.now, time.Unix(0, 0)).Steps {
 		states = append(states, p.State)
@@ -207,27 +207,27 @@ func TestMoveHappyPath(t *testing.T) {
 }
 
 func TestMoveDetachedNeedsNoWarmClient(t *testing.T) {
-	newScript(t).begun().in(Input{Kind: InPrepared}).in(Input{Kind: InInvited}).handedOver().seen().committed().
-		expect(Completed, wire.Code_OK, toBegin+" prepare invite handover look end finish")
+	newScript(t).begun().in(Input{Kind: InPrepared}).in(Input{Kind: InInvited}).sessionSent().seen().committed().
+		expect(Completed, wire.Code_OK, toBegin+" prepare invite send look end finish")
 }
 
 // If the pivot appears in the store before the source responds, the move waits briefly
 // for the response, which reports the pause.
 func TestMovePivotSeenFirst(t *testing.T) {
-	c := newScript(t).handingOver()
+	c := newScript(t).sendingSession()
 	c.log.pivot()
 	c.seen()
-	c.handedOver().committed().expect(Completed, wire.Code_OK, toHandover+" end finish")
+	c.sessionSent().committed().expect(Completed, wire.Code_OK, toSendSession+" end finish")
 	if c.h.pauseUS != 30 {
 		t.Error("the pause was lost")
 	}
 
-	c = newScript(t).handingOver()
+	c = newScript(t).sendingSession()
 	c.log.pivot()
 	c.seen().seen().late()
 	// The response arrives after the wait has ended, and is ignored.
-	c.in(Input{Kind: InHandedOver, Err: errors.New("lost")})
-	c.committed().expect(Completed, wire.Code_OK, toHandover+" end finish")
+	c.in(Input{Kind: InSessionSent, Err: errors.New("lost")})
+	c.committed().expect(Completed, wire.Code_OK, toSendSession+" end finish")
 }
 
 func TestMoveRefusedBeforeBegin(t *testing.T) {
@@ -261,12 +261,12 @@ func TestMoveDeadlines(t *testing.T) {
 		expect(Aborted, wire.Code_DEADLINE_EXCEEDED, toBegin+" prepare invite abort finish")
 	newScript(t).begun().in(Input{Kind: InPrepared}).in(Input{Kind: InInvited, Clients: oneClient}).late().committed().
 		expect(Aborted, wire.Code_CLIENT_CANNOT_REACH, toBegin+" prepare invite warm abort finish")
-	newScript(t).handingOver().late().committed().
-		expect(Aborted, wire.Code_DEADLINE_EXCEEDED, toHandover+" abort finish")
+	newScript(t).sendingSession().late().committed().
+		expect(Aborted, wire.Code_DEADLINE_EXCEEDED, toSendSession+" abort finish")
 	// The source reports a pivot that the log never shows.
-	c := newScript(t).handingOver()
-	c.in(Input{Kind: InHandedOver, Handover: &wire.HandoverResp{Migration: &wire.Migration{Phase: wire.Phase_PHASE_PIVOTED}}})
-	c.seen().late().committed().expect(Aborted, wire.Code_DEADLINE_PASSED, toHandover+" look abort finish")
+	c := newScript(t).sendingSession()
+	c.in(Input{Kind: InSessionSent, Sent: &wire.SendSessionResp{Migration: &wire.Migration{Phase: wire.Phase_PHASE_PIVOTED}}})
+	c.seen().late().committed().expect(Aborted, wire.Code_DEADLINE_PASSED, toSendSession+" look abort finish")
 }
 
 func TestMoveCallFails(t *testing.T) {
@@ -288,25 +288,25 @@ func TestMoveCallFails(t *testing.T) {
 	}
 	newScript(t).begun().in(Input{Kind: InPrepared}).in(Input{Kind: InInvited, Clients: oneClient}).in(Input{Kind: InWarm}).committed().
 		expect(Aborted, wire.Code_CLIENT_CANNOT_REACH, toBegin+" prepare invite warm abort finish")
-	newScript(t).handingOver().in(Input{Kind: InHandedOver, Handover: &wire.HandoverResp{Migration: &wire.Migration{Phase: wire.Phase_PHASE_BEGUN}}}).
-		committed().expect(Aborted, wire.Code_RETRY, toHandover+" abort finish")
+	newScript(t).sendingSession().in(Input{Kind: InSessionSent, Sent: &wire.SendSessionResp{Migration: &wire.Migration{Phase: wire.Phase_PHASE_BEGUN}}}).
+		committed().expect(Aborted, wire.Code_RETRY, toSendSession+" abort finish")
 }
 
 // The source's response is lost. The director proposes an abort, and learns from its
 // result that the pivot came first.
 func TestMoveLostAnswer(t *testing.T) {
-	lost := Input{Kind: InHandedOver, Err: errors.New("connection lost")}
-	newScript(t).handingOver().in(lost).committed().
-		expect(Aborted, wire.Code_UNAVAILABLE, toHandover+" abort finish")
-	c := newScript(t).handingOver().in(lost)
+	lost := Input{Kind: InSessionSent, Err: errors.New("connection lost")}
+	newScript(t).sendingSession().in(lost).committed().
+		expect(Aborted, wire.Code_UNAVAILABLE, toSendSession+" abort finish")
+	c := newScript(t).sendingSession().in(lost)
 	c.log.pivot()
-	c.committed().committed().expect(Completed, wire.Code_OK, toHandover+" abort end finish")
+	c.committed().committed().expect(Completed, wire.Code_OK, toSendSession+" abort end finish")
 }
 
 // The pivot is observed while an abort is pending. The abort's late result must not be
 // mistaken for the result of EndMigration.
 func TestMoveEndOvertakesAbort(t *testing.T) {
-	c := newScript(t).handingOver().in(Input{Kind: InHandedOver, Err: errors.New("lost")})
+	c := newScript(t).sendingSession().in(Input{Kind: InSessionSent, Err: errors.New("lost")})
 	abort := c.last
 	c.log.pivot()
 	c.seen()
@@ -314,7 +314,7 @@ func TestMoveEndOvertakesAbort(t *testing.T) {
 	if c.h.State() != Completing {
 		t.Fatalf("state %v", c.h.State())
 	}
-	c.committed().expect(Completed, wire.Code_OK, toHandover+" abort end finish")
+	c.committed().expect(Completed, wire.Code_OK, toSendSession+" abort end finish")
 }
 
 // Commits that could not be proposed are proposed again.
@@ -323,9 +323,9 @@ func TestMoveRetriesCommits(t *testing.T) {
 	c := newScript(t).begun().in(Input{Kind: InPrepared, Err: errors.New("x")})
 	c.in(Input{Kind: InProposed, Command: c.last, Err: over}).late().committed().
 		expect(Aborted, wire.Code_UNAVAILABLE, toBegin+" prepare abort abort finish")
-	c = newScript(t).handingOver().handedOver().seen()
+	c = newScript(t).sendingSession().sessionSent().seen()
 	c.in(Input{Kind: InProposed, Command: c.last, Err: over}).late().late().committed().
-		expect(Completed, wire.Code_OK, toHandover+" look end end finish")
+		expect(Completed, wire.Code_OK, toSendSession+" look end end finish")
 }
 
 // Others end the migration: another director, close, expiry, reassignment.
@@ -343,10 +343,10 @@ func TestMoveEndedByOthers(t *testing.T) {
 	c.in(Input{Kind: InProposed, Command: c.last, Result: &wire.Result{Code: wire.Code_UNKNOWN_MIGRATION}}).
 		expect(Failed, wire.Code_UNKNOWN_MIGRATION, toBegin+" prepare abort finish")
 	// Completed by another director already.
-	c = newScript(t).handingOver()
+	c = newScript(t).sendingSession()
 	c.log.pivot()
 	c.log.apply(&wire.Command{Kind: &wire.Command_End{End: &wire.EndMigration{}}})
-	c.handedOver().seen().expect(Completed, wire.Code_OK, toHandover+" look finish")
+	c.sessionSent().seen().expect(Completed, wire.Code_OK, toSendSession+" look finish")
 }
 
 func abortCommand(why string) *wire.Command {

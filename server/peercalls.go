@@ -17,16 +17,16 @@ import (
 
 // The names of the calls between nodes.
 const (
-	callPrepare  = "migrate.prepare"
-	callInvite   = "migrate.invite"
-	callWarm     = "migrate.warm"
-	callHandover = "migrate.handover"
-	callConfirm  = "migrate.confirm"
-	callTransfer = "migrate.transfer"
-	callOrder    = "migrate.order"
-	callAssign   = "assign"
-	callLevel    = "node.level"
-	callSession  = "session.call"
+	callPrepare     = "migrate.prepare"
+	callInvite      = "migrate.invite"
+	callWarm        = "migrate.warm"
+	callSendSession = "migrate.send_session"
+	callConfirm     = "migrate.confirm"
+	callTransfer    = "migrate.transfer"
+	callOrder       = "migrate.order"
+	callAssign      = "assign"
+	callLevel       = "node.level"
+	callSession     = "session.call"
 )
 
 // servePeers registers the calls between nodes that no part registers itself.
@@ -38,7 +38,7 @@ func (n *Node) servePeers(s *peer.Services) {
 		return n.worker.Invite(req)
 	})
 	peer.RegisterFunc(s, callWarm, n.worker.AwaitWarm)
-	peer.RegisterFunc(s, callHandover, n.worker.Handover)
+	peer.RegisterFunc(s, callSendSession, n.worker.SendSession)
 	peer.RegisterFunc(s, callConfirm, n.confirmer.confirmMoves)
 	peer.RegisterFunc(s, callTransfer, n.worker.Transfer)
 	peer.RegisterFunc(s, callOrder, n.serveOrder)
@@ -94,12 +94,12 @@ func (c directorCalls) AwaitWarm(ctx context.Context, w *wire.WorkerRow, req *wi
 	return resp, peer.Invoke(ctx, c.peers, mgmtAddr(w), callWarm, req, resp)
 }
 
-func (c directorCalls) Handover(ctx context.Context, w *wire.WorkerRow, req *wire.HandoverReq) (*wire.HandoverResp, error) {
+func (c directorCalls) SendSession(ctx context.Context, w *wire.WorkerRow, req *wire.SendSessionReq) (*wire.SendSessionResp, error) {
 	if w.GetId() == c.self {
-		return c.worker.Handover(ctx, req)
+		return c.worker.SendSession(ctx, req)
 	}
-	resp := &wire.HandoverResp{}
-	return resp, peer.Invoke(ctx, c.peers, mgmtAddr(w), callHandover, req, resp)
+	resp := &wire.SendSessionResp{}
+	return resp, peer.Invoke(ctx, c.peers, mgmtAddr(w), callSendSession, req, resp)
 }
 
 func (c directorCalls) Confirm(ctx context.Context, w *wire.WorkerRow, req *wire.ConfirmReq) (*wire.ConfirmResp, error) {

@@ -91,7 +91,7 @@ func (g *stage) mint() (err error) {
 	return err
 }
 
-// begin is commit 1, as the handoff proposes it.
+// begin is commit 1, as the move proposes it.
 func (g *stage) begin() error {
 	row := g.st.Row(stageSession)
 	p := migrate.Params{
@@ -114,7 +114,7 @@ func (g *stage) begin() error {
 	return err
 }
 
-// initiate is a handoff from its request to the command that begins it.
+// initiate is a move from its request to the command that begins it.
 func initiate(p migrate.Params, plan *migrate.Plan, nowUS uint64) (*wire.Command, error) {
 	if err := p.Request.Validate(); err != nil {
 		return nil, err
@@ -124,7 +124,7 @@ func initiate(p migrate.Params, plan *migrate.Plan, nowUS uint64) (*wire.Command
 	h.Step(0, migrate.Input{Kind: migrate.InChecked, Plan: plan})
 	actions := h.Step(0, migrate.Input{Kind: migrate.InConfirmed, TimeUS: nowUS})
 	if len(actions) != 1 || actions[0].Command.GetBegin() == nil {
-		return nil, wire.Errorf(wire.Code_INTERNAL, "the handoff did not begin")
+		return nil, wire.Errorf(wire.Code_INTERNAL, "the move did not begin")
 	}
 	return actions[0].Command, nil
 }

@@ -26,8 +26,8 @@ type Caller interface {
 	// AwaitWarm waits for the invited clients to connect to the target, and returns the
 	// clients that did.
 	AwaitWarm(ctx context.Context, worker *wire.WorkerRow, req *wire.WarmReq) (*wire.WarmResp, error)
-	// Handover makes the source freeze, capture and transfer.
-	Handover(ctx context.Context, worker *wire.WorkerRow, req *wire.HandoverReq) (*wire.HandoverResp, error)
+	// SendSession makes the source freeze the session and transfer it to the target.
+	SendSession(ctx context.Context, worker *wire.WorkerRow, req *wire.SendSessionReq) (*wire.SendSessionResp, error)
 	// Order returns the order in which a worker's sessions are best moved away.
 	Order(ctx context.Context, worker *wire.WorkerRow, req *wire.OrderReq) (*wire.OrderResp, error)
 	// Confirm offers moves to their source or target, which returns a verdict for each.
@@ -42,10 +42,10 @@ type Tunables struct {
 	DrainConcurrency int
 	// MovesMax bounds all concurrent migrations of a director. Default 256.
 	MovesMax int
-	// HandoversMax bounds the sessions that are frozen for transfer at the same time.
+	// TransfersMax bounds the sessions that are frozen for transfer at the same time.
 	// Other sessions are served while they wait. Default 16: enough to share log
 	// entries, and few enough not to compete for the CPU.
-	HandoversMax int
+	TransfersMax int
 	// QueueMax bounds the priority queue of move requests. Further requests fail with
 	// OVERLOADED. Default 1024.
 	QueueMax int
@@ -74,7 +74,7 @@ type Tunables struct {
 func (t *Tunables) setDefaults() {
 	setDefault(&t.DrainConcurrency, 64)
 	setDefault(&t.MovesMax, 256)
-	setDefault(&t.HandoversMax, 16)
+	setDefault(&t.TransfersMax, 16)
 	setDefault(&t.QueueMax, 1024)
 	setDefault(&t.NoTargetAfter, time.Minute)
 	setDefault(&t.AttachedBatch, wire.EntryCommandsMax)

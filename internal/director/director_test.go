@@ -14,7 +14,7 @@ import (
 	"github.com/baton-cluster/baton/migrate"
 )
 
-var calls = []string{"prepare", "invite", "warm", "handover"}
+var calls = []string{"prepare", "invite", "warm", "send"}
 
 func TestMoveHappyPath(t *testing.T) {
 	for _, attached := range []bool{true, false} {
@@ -143,7 +143,7 @@ func TestMoveCallFails(t *testing.T) {
 					d, end := w.director()
 					defer end()
 					rep, err := d.Migrate(t.Context(), request("s", "n2"))
-					moved := at == "handover+"
+					moved := at == "send+"
 					owner, state, code := "n1", migrate.Aborted, wire.Code_UNAVAILABLE
 					switch {
 					case moved:
@@ -340,7 +340,7 @@ func TestTunableDefaults(t *testing.T) {
 	var tu Tunables
 	tu.setDefaults()
 	if want := (Tunables{
-		DrainConcurrency: 64, MovesMax: 256, HandoversMax: 16, QueueMax: 1024, NoTargetAfter: time.Minute, AttachedBatch: wire.EntryCommandsMax, AssignBatch: 256, ExpireBatch: 256,
+		DrainConcurrency: 64, MovesMax: 256, TransfersMax: 16, QueueMax: 1024, NoTargetAfter: time.Minute, AttachedBatch: wire.EntryCommandsMax, AssignBatch: 256, ExpireBatch: 256,
 		TickEvery: 10 * time.Second, MigrationTimeout: 15 * time.Second, ScanEvery: 100 * time.Millisecond,
 	}); tu != want {
 		t.Errorf("got %+v", tu)
@@ -350,7 +350,7 @@ func TestTunableDefaults(t *testing.T) {
 	if tu.AttachedBatch != wire.EntryCommandsMax || tu.AssignBatch != wire.EntryCommandsMax || tu.ExpireBatch != wire.EntryCommandsMax || tu.MigrationTimeout != migrate.DeadlineMax {
 		t.Errorf("got %+v", tu)
 	}
-	if !slices.Equal(calls, []string{"prepare", "invite", "warm", "handover"}) {
+	if !slices.Equal(calls, []string{"prepare", "invite", "warm", "send"}) {
 		t.Error("the matrix lost a call")
 	}
 }

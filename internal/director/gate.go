@@ -10,7 +10,7 @@ import (
 // waiting for something other than the CPU, such as a handler.
 const slowTransfer = 100 * time.Millisecond
 
-// gate bounds the number of concurrent transfers (Handover calls), during which a
+// gate bounds the number of concurrent transfers (SendSession calls), during which a
 // session is frozen. If many run at once they share the CPU, and every session is
 // paused until all have finished. With few at a time, each is paused only for its own
 // transfer. Only the loop accesses the gate.
@@ -25,7 +25,7 @@ type queuedTransfer struct {
 	at time.Duration
 }
 
-// queueTransfer makes the Handover call of a move as soon as a slot is free.
+// queueTransfer makes the SendSession call of a move as soon as a slot is free.
 func (r *run) queueTransfer(m *move, a migrate.Action) {
 	r.gate.queue = append(r.gate.queue, queuedTransfer{m, a, r.cfg.Clock.Now()})
 	r.startTransfers()
@@ -34,7 +34,7 @@ func (r *run) queueTransfer(m *move, a migrate.Action) {
 // startTransfers starts queued transfers while there are free slots.
 func (r *run) startTransfers() {
 	g := &r.gate
-	for len(g.queue) > 0 && len(g.running) < r.cfg.HandoversMax {
+	for len(g.queue) > 0 && len(g.running) < r.cfg.TransfersMax {
 		q := g.queue[0]
 		g.queue = g.queue[1:]
 		if _, ok := r.moves[q.m]; !ok {

@@ -36,7 +36,7 @@ func gateWorld(t *testing.T, sessions int) (w *world, ids []string) {
 
 // With many concurrent moves, only a few sessions are paused at a time, and all are
 // moved.
-func TestFewHandoversAtOnce(t *testing.T) {
+func TestFewTransfersAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, ids := gateWorld(t, 64)
 		var mu sync.Mutex
@@ -47,7 +47,7 @@ func TestFewHandoversAtOnce(t *testing.T) {
 			most = max(most, underway)
 			return 20 * time.Millisecond
 		}
-		d, end := w.director(func(c *DirectorConfig) { c.HandoversMax = 5 })
+		d, end := w.director(func(c *DirectorConfig) { c.TransfersMax = 5 })
 		defer end()
 		for _, r := range moveAll(d, ids) {
 			if r.State != migrate.Completed {
@@ -61,12 +61,12 @@ func TestFewHandoversAtOnce(t *testing.T) {
 }
 
 // Slow transfers do not block other transfers, and still complete.
-func TestSlowHandoversHoldUpNobody(t *testing.T) {
+func TestSlowTransfersHoldUpNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, ids := gateWorld(t, 12)
 		slow := make(chan struct{})
 		begun := 0
-		w.set("handover", func(ctx context.Context) error {
+		w.set("send", func(ctx context.Context) error {
 			w.mu.Lock()
 			begun++
 			first := begun <= 3
@@ -81,7 +81,7 @@ func TestSlowHandoversHoldUpNobody(t *testing.T) {
 				return ctx.Err()
 			}
 		})
-		d, end := w.director(func(c *DirectorConfig) { c.HandoversMax = 3 })
+		d, end := w.director(func(c *DirectorConfig) { c.TransfersMax = 3 })
 		defer end()
 		var reports []migrate.Report
 		all := make(chan struct{})
@@ -104,18 +104,18 @@ func TestSlowHandoversHoldUpNobody(t *testing.T) {
 }
 
 // A move that ends while its transfer is queued is not transferred and takes no slot.
-func TestMoveEndsBeforeItsHandover(t *testing.T) {
+func TestMoveEndsBeforeItsTransfer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, ids := gateWorld(t, 4)
 		w.pause = func(int) time.Duration { return 50 * time.Millisecond }
 		called := 0
-		w.set("handover", func(context.Context) error {
+		w.set("send", func(context.Context) error {
 			w.mu.Lock()
 			called++
 			w.mu.Unlock()
 			return nil
 		})
-		d, end := w.director(func(c *DirectorConfig) { c.HandoversMax = 1 })
+		d, end := w.director(func(c *DirectorConfig) { c.TransfersMax = 1 })
 		defer end()
 		all := make(chan struct{})
 		go func() {
@@ -125,20 +125,20 @@ func TestMoveEndsBeforeItsHandover(t *testing.T) {
 		time.Sleep(30 * time.Millisecond) // one is inside, three wait
 		var ended *wire.Migration
 		for _, m := range w.active() {
-			if ended = m; w.waitsForHandover(d, m.GetId()) {
+			if ended = m; w.waitsForTransfer(d, m.GetId()) {
 				break
 			}
 		}
 		w.must(&wire.Command{Kind: &wire.Command_Abort{Abort: &wire.AbortMigration{Migration: ended.GetId(), Reason: "test"}}})
 		<-all
 		if n := w.owned()["n2"]; n != 3 || called != 3 {
-			t.Errorf("%d sessions have moved, after %d handovers", n, called)
+			t.Errorf("%d sessions have moved, after %d transfers", n, called)
 		}
 	})
 }
 
-// waitsForHandover reports whether a migration is in the director's queue.
-func (w *world) waitsForHandover(d *Director, id uint64) bool {
+// waitsForTransfer reports whether a migration is in the director's queue.
+func (w *world) waitsForTransfer(d *Director, id uint64) bool {
 	r := d.cur.Load()
 	r.mu.Lock()
 	defer r.mu.Unlock()

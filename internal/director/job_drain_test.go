@@ -22,7 +22,7 @@ func drainWorld(t *testing.T, sessions int) *world {
 	return w
 }
 
-// watchMoves counts the moves between their Prepare and Handover calls.
+// watchMoves counts the moves between their Prepare and SendSession calls.
 func (w *world) watchMoves() (most func() int) {
 	var mu sync.Mutex
 	now, hi := 0, 0
@@ -33,7 +33,7 @@ func (w *world) watchMoves() (most func() int) {
 		hi = max(hi, now)
 		return nil
 	})
-	w.set("handover+", func(context.Context) error {
+	w.set("send+", func(context.Context) error {
 		mu.Lock()
 		defer mu.Unlock()
 		now--

@@ -52,7 +52,7 @@ func TestDirectorDiesAtEachStep(t *testing.T) {
 				defer end2()
 				w.quiet()
 				phase, owner := wire.Phase_PHASE_ABORTED, "n1"
-				if at == "handover+" {
+				if at == "send+" {
 					phase, owner = wire.Phase_PHASE_COMPLETED, "n2"
 				}
 				if m := w.history(1)[0]; m.GetPhase() != phase || w.row("s").GetOwner().GetWorker() != owner {
@@ -179,7 +179,7 @@ func TestWorkerLostAtEachStep(t *testing.T) {
 							if !rep.State.Terminal() || (err == nil) != (rep.State == migrate.Completed) {
 								t.Errorf("ended %v with %v", rep.State, err)
 							}
-							if at == "handover+" && rep.State != migrate.Completed {
+							if at == "send+" && rep.State != migrate.Completed {
 								t.Errorf("pivoted, and ended %v", rep.State)
 							}
 							w.quiet()
@@ -198,7 +198,7 @@ func TestWorkerLostAtEachStep(t *testing.T) {
 // The session is closed or reassigned during its move, without the director's
 // involvement.
 func TestSessionEndsMidMove(t *testing.T) {
-	for _, at := range []string{"prepare", "invite", "warm", "handover"} {
+	for _, at := range []string{"prepare", "invite", "warm", "send"} {
 		t.Run("close at "+at, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, "n1", "n2")

@@ -147,7 +147,7 @@ func (r *run) runAction(m *move, a migrate.Action) {
 		}})
 	case migrate.ActPrepare, migrate.ActInvite, migrate.ActAwaitWarm:
 		r.call(m, a)
-	case migrate.ActHandover:
+	case migrate.ActSendSession:
 		r.queueTransfer(m, a)
 	case migrate.ActObserve:
 		var in migrate.Input
@@ -262,8 +262,8 @@ func (r *run) call(m *move, a migrate.Action) {
 				Migration: mig.GetId(), Clients: a.Clients, PartialAfterUs: uint64((a.Within / 2).Microseconds()),
 			})
 			in.Clients = resp.GetClients()
-		case migrate.ActHandover:
-			in.Handover, in.Err = r.cfg.Call.Handover(ctx, source, &wire.HandoverReq{
+		case migrate.ActSendSession:
+			in.Sent, in.Err = r.cfg.Call.SendSession(ctx, source, &wire.SendSessionReq{
 				Migration: mig, TargetAddr: target.GetEndpoint().MgmtAddr(), Warm: a.Clients,
 			})
 		}
@@ -273,7 +273,7 @@ func (r *run) call(m *move, a migrate.Action) {
 
 // handleResponse passes a worker's response to the move.
 func (r *run) handleResponse(m *move, in migrate.Input) {
-	if in.Kind == migrate.InHandedOver {
+	if in.Kind == migrate.InSessionSent {
 		r.releaseTransfer(m)
 	}
 	r.step(m, in)

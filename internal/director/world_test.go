@@ -417,22 +417,22 @@ func (w *world) AwaitWarm(ctx context.Context, to *wire.WorkerRow, req *wire.War
 	return resp, err
 }
 
-func (w *world) Handover(ctx context.Context, to *wire.WorkerRow, req *wire.HandoverReq) (resp *wire.HandoverResp, err error) {
+func (w *world) SendSession(ctx context.Context, to *wire.WorkerRow, req *wire.SendSessionReq) (resp *wire.SendSessionResp, err error) {
 	type answer struct {
-		resp *wire.HandoverResp
+		resp *wire.SendSessionResp
 		err  error
 	}
 	ch := make(chan answer, 1)
 	w.wg.Go(func() {
 		var a answer
-		a.err = w.call(ctx, "handover", func() error {
+		a.err = w.call(ctx, "send", func() error {
 			id := req.GetMigration().GetId()
 			us := w.pausing()
 			row := w.row(req.GetMigration().GetSession())
 			res := w.proposeWait(&wire.Command{Kind: &wire.Command_Pivot{Pivot: &wire.CommitPivot{
 				Migration: id, Change: row.GetChange(), Digest: 1, Attested: id, Warm: req.GetWarm(),
 			}}})
-			a.resp = &wire.HandoverResp{Migration: res.GetMigration(), FreezeUs: 100, TransferUs: us - 100, PauseUs: us}
+			a.resp = &wire.SendSessionResp{Migration: res.GetMigration(), FreezeUs: 100, TransferUs: us - 100, PauseUs: us}
 			return nil
 		})
 		if a.err != nil {

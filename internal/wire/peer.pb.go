@@ -1280,9 +1280,9 @@ func (x *InviteResp) GetClients() [][]byte {
 	return nil
 }
 
-// HandoverReq makes the source freeze, capture and transfer the session. The source
+// SendSessionReq makes the source freeze, capture and transfer the session. The source
 // responds when it knows the outcome, or with the error that stopped it.
-type HandoverReq struct {
+type SendSessionReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Migration     *Migration             `protobuf:"bytes,1,opt,name=migration,proto3" json:"migration,omitempty"`
 	TargetAddr    string                 `protobuf:"bytes,2,opt,name=target_addr,json=targetAddr,proto3" json:"target_addr,omitempty"` // management address
@@ -1291,20 +1291,20 @@ type HandoverReq struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *HandoverReq) Reset() {
-	*x = HandoverReq{}
+func (x *SendSessionReq) Reset() {
+	*x = SendSessionReq{}
 	mi := &file_wire_peer_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *HandoverReq) String() string {
+func (x *SendSessionReq) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*HandoverReq) ProtoMessage() {}
+func (*SendSessionReq) ProtoMessage() {}
 
-func (x *HandoverReq) ProtoReflect() protoreflect.Message {
+func (x *SendSessionReq) ProtoReflect() protoreflect.Message {
 	mi := &file_wire_peer_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1316,28 +1316,28 @@ func (x *HandoverReq) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-func (x *HandoverReq) GetMigration() *Migration {
+func (x *SendSessionReq) GetMigration() *Migration {
 	if x != nil {
 		return x.Migration
 	}
 	return nil
 }
 
-func (x *HandoverReq) GetTargetAddr() string {
+func (x *SendSessionReq) GetTargetAddr() string {
 	if x != nil {
 		return x.TargetAddr
 	}
 	return ""
 }
 
-func (x *HandoverReq) GetWarm() [][]byte {
+func (x *SendSessionReq) GetWarm() [][]byte {
 	if x != nil {
 		return x.Warm
 	}
 	return nil
 }
 
-type HandoverResp struct {
+type SendSessionResp struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Migration     *Migration             `protobuf:"bytes,1,opt,name=migration,proto3" json:"migration,omitempty"`
 	FreezeUs      uint64                 `protobuf:"varint,2,opt,name=freeze_us,json=freezeUs,proto3" json:"freeze_us,omitempty"`       // waiting for running handlers and commands
@@ -1349,20 +1349,20 @@ type HandoverResp struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *HandoverResp) Reset() {
-	*x = HandoverResp{}
+func (x *SendSessionResp) Reset() {
+	*x = SendSessionResp{}
 	mi := &file_wire_peer_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *HandoverResp) String() string {
+func (x *SendSessionResp) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*HandoverResp) ProtoMessage() {}
+func (*SendSessionResp) ProtoMessage() {}
 
-func (x *HandoverResp) ProtoReflect() protoreflect.Message {
+func (x *SendSessionResp) ProtoReflect() protoreflect.Message {
 	mi := &file_wire_peer_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1374,42 +1374,42 @@ func (x *HandoverResp) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-func (x *HandoverResp) GetMigration() *Migration {
+func (x *SendSessionResp) GetMigration() *Migration {
 	if x != nil {
 		return x.Migration
 	}
 	return nil
 }
 
-func (x *HandoverResp) GetFreezeUs() uint64 {
+func (x *SendSessionResp) GetFreezeUs() uint64 {
 	if x != nil {
 		return x.FreezeUs
 	}
 	return 0
 }
 
-func (x *HandoverResp) GetTransferUs() uint64 {
+func (x *SendSessionResp) GetTransferUs() uint64 {
 	if x != nil {
 		return x.TransferUs
 	}
 	return 0
 }
 
-func (x *HandoverResp) GetPauseUs() uint64 {
+func (x *SendSessionResp) GetPauseUs() uint64 {
 	if x != nil {
 		return x.PauseUs
 	}
 	return 0
 }
 
-func (x *HandoverResp) GetCommitUs() uint64 {
+func (x *SendSessionResp) GetCommitUs() uint64 {
 	if x != nil {
 		return x.CommitUs
 	}
 	return 0
 }
 
-func (x *HandoverResp) GetConnections() []*Connection {
+func (x *SendSessionResp) GetConnections() []*Connection {
 	if x != nil {
 		return x.Connections
 	}
@@ -3724,13 +3724,13 @@ const file_wire_peer_proto_rawDesc = "" +
 	"targetName\"&\n" +
 	"\n" +
 	"InviteResp\x12\x18\n" +
-	"\aclients\x18\x01 \x03(\fR\aclients\"z\n" +
-	"\vHandoverReq\x126\n" +
+	"\aclients\x18\x01 \x03(\fR\aclients\"}\n" +
+	"\x0eSendSessionReq\x126\n" +
 	"\tmigration\x18\x01 \x01(\v2\x18.baton.wire.v1.MigrationR\tmigration\x12\x1f\n" +
 	"\vtarget_addr\x18\x02 \x01(\tR\n" +
 	"targetAddr\x12\x12\n" +
-	"\x04warm\x18\x03 \x03(\fR\x04warm\"\xf9\x01\n" +
-	"\fHandoverResp\x126\n" +
+	"\x04warm\x18\x03 \x03(\fR\x04warm\"\xfc\x01\n" +
+	"\x0fSendSessionResp\x126\n" +
 	"\tmigration\x18\x01 \x01(\v2\x18.baton.wire.v1.MigrationR\tmigration\x12\x1b\n" +
 	"\tfreeze_us\x18\x02 \x01(\x04R\bfreezeUs\x12\x1f\n" +
 	"\vtransfer_us\x18\x03 \x01(\x04R\n" +
@@ -3948,8 +3948,8 @@ var file_wire_peer_proto_goTypes = []any{
 	(*WarmResp)(nil),        // 19: baton.wire.v1.WarmResp
 	(*InviteReq)(nil),       // 20: baton.wire.v1.InviteReq
 	(*InviteResp)(nil),      // 21: baton.wire.v1.InviteResp
-	(*HandoverReq)(nil),     // 22: baton.wire.v1.HandoverReq
-	(*HandoverResp)(nil),    // 23: baton.wire.v1.HandoverResp
+	(*SendSessionReq)(nil),  // 22: baton.wire.v1.SendSessionReq
+	(*SendSessionResp)(nil), // 23: baton.wire.v1.SendSessionResp
 	(*TransferReq)(nil),     // 24: baton.wire.v1.TransferReq
 	(*TransferResp)(nil),    // 25: baton.wire.v1.TransferResp
 	(*OrderReq)(nil),        // 26: baton.wire.v1.OrderReq
@@ -4009,9 +4009,9 @@ var file_wire_peer_proto_depIdxs = []int32{
 	64, // 7: baton.wire.v1.PrepareReq.migration:type_name -> baton.wire.v1.Migration
 	64, // 8: baton.wire.v1.InviteReq.migration:type_name -> baton.wire.v1.Migration
 	65, // 9: baton.wire.v1.InviteReq.endpoint:type_name -> baton.wire.v1.Endpoint
-	64, // 10: baton.wire.v1.HandoverReq.migration:type_name -> baton.wire.v1.Migration
-	64, // 11: baton.wire.v1.HandoverResp.migration:type_name -> baton.wire.v1.Migration
-	30, // 12: baton.wire.v1.HandoverResp.connections:type_name -> baton.wire.v1.Connection
+	64, // 10: baton.wire.v1.SendSessionReq.migration:type_name -> baton.wire.v1.Migration
+	64, // 11: baton.wire.v1.SendSessionResp.migration:type_name -> baton.wire.v1.Migration
+	30, // 12: baton.wire.v1.SendSessionResp.connections:type_name -> baton.wire.v1.Connection
 	64, // 13: baton.wire.v1.TransferResp.migration:type_name -> baton.wire.v1.Migration
 	61, // 14: baton.wire.v1.TransferResp.code:type_name -> baton.wire.v1.Code
 	31, // 15: baton.wire.v1.ConnectionState.cursors:type_name -> baton.wire.v1.Cursor

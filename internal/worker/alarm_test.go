@@ -197,7 +197,7 @@ func TestAlarms(t *testing.T) {
 		w.run(9500 * time.Millisecond) // active again, for its alarm
 		mv := w.begin("s", "w1", "w2")
 		pivots := w.log.hold(isPivot)
-		ch := mv.handover()
+		ch := mv.sendSession()
 		w.run(time.Second)
 		w.want() // frozen
 		pivots.next(t).apply().answer()

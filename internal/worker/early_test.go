@@ -51,7 +51,7 @@ func TestWarmAttachCountsOnceItIsConfirmed(t *testing.T) {
 	}
 	again := early() // a replay of what has counted
 	real.silent()
-	ch := mv.handover(c)
+	ch := mv.sendSession(c)
 	mv.moved(ch)
 	real.pivoted(mv.m.GetSourceEpoch())
 	real.ok(real.write("incr", "n"), "1")

@@ -124,7 +124,7 @@ func TestOvertakenLeaseRead(t *testing.T) {
 		warm := mv.invite(c)
 		seq := c.query("blockread", "k")
 		<-w.running
-		ch := mv.handover(c)
+		ch := mv.sendSession(c)
 		c.frozen()
 		mv.moved(ch)
 		warm.pivoted(mv.m.GetSourceEpoch())

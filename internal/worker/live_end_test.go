@@ -46,7 +46,7 @@ func TestOnEnd(t *testing.T) {
 		w, c, ended := begin(t)
 		mv := w.begin("s", "a", "b")
 		warm := mv.invite(c)
-		mv.moved(mv.handover(c))
+		mv.moved(mv.sendSession(c))
 		warm.pivoted(mv.m.GetSourceEpoch())
 		ended("s", EndMoved)
 	})

@@ -84,7 +84,7 @@ func TestLiveStateMoves(t *testing.T) {
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
 	pivot := w.log.hold(isPivot)
-	ch := mv.handover(c)
+	ch := mv.sendSession(c)
 	p := pivot.next(t)
 	seq := warm.write("live", "")
 	warm.taken()
@@ -100,7 +100,7 @@ func TestLiveStateMoves(t *testing.T) {
 	pivot.lift()
 	back := w.begin("s", "b", "a")
 	home := back.invite(warm)
-	back.moved(back.handover(warm))
+	back.moved(back.sendSession(warm))
 	home.pivoted(back.m.GetSourceEpoch())
 	app.told(t, "freeze one", "resume one true")
 }
@@ -128,7 +128,7 @@ func TestLiveStateRefused(t *testing.T) {
 			tc.set(app)
 			mv := w.begin("s", "a", "b")
 			warm := mv.invite(c)
-			mv.failed(mv.handover(c), tc.code)
+			mv.failed(mv.sendSession(c), tc.code)
 			c.unfrozen()
 			app.told(t, tc.calls...)
 			c.ok(c.write("incr", "n"), "1")
@@ -148,7 +148,7 @@ func TestLiveStateAtTheCapMoves(t *testing.T) {
 	app.size = wire.LiveBytesMax
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
-	mv.moved(mv.handover(c))
+	mv.moved(mv.sendSession(c))
 	warm.pivoted(mv.m.GetSourceEpoch())
 	if n := len(app.live["s"]); n != wire.LiveBytesMax {
 		t.Fatalf("%d bytes arrived", n)
@@ -167,7 +167,7 @@ func TestFreezeHookHangs(t *testing.T) {
 		app.freeze = func() error { close(begun); <-hang; return nil }
 		mv := w.begin("s", "a", "b")
 		warm := mv.invite(c)
-		ch := mv.handover(c)
+		ch := mv.sendSession(c)
 		<-begun
 		s := w.workers["a"].lookup("s")
 		w.clock.waitFor(t, freezeGrace/4, func() bool {
@@ -186,7 +186,7 @@ func TestFreezeHookHangs(t *testing.T) {
 		close(hang)
 		again := w.begin("s", "a", "b")
 		warm = again.invite(c)
-		again.moved(again.handover(c)) // its hook waits its turn
+		again.moved(again.sendSession(c)) // its hook waits its turn
 		warm.pivoted(again.m.GetSourceEpoch())
 		app.told(t, "freeze one", "resume one true", "freeze one", "resume one true")
 	})
@@ -204,7 +204,7 @@ func TestResumeHookHangs(t *testing.T) {
 		c := w.open("a", "s", false)
 		mv := w.begin("s", "a", "b")
 		warm := mv.invite(c)
-		ch := mv.handover(c)
+		ch := mv.sendSession(c)
 		<-begun
 		warm.silent()
 		var at *wire.Attached
@@ -235,7 +235,7 @@ func TestLiveStateIsGivenBack(t *testing.T) {
 	app.set("s", "one")
 	mv := w.begin("s", "a", "b")
 	mv.invite(c)
-	mv.failed(mv.handover(c), wire.Code_UNAVAILABLE)
+	mv.failed(mv.sendSession(c), wire.Code_UNAVAILABLE)
 	c.unfrozen()
 	app.told(t, "freeze one", "resume one true")
 }
@@ -284,7 +284,7 @@ func TestLiveStateOfAnotherSnapshot(t *testing.T) {
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
 	pivot := w.log.hold(isPivot)
-	ch := mv.handover(c)
+	ch := mv.sendSession(c)
 	p := pivot.next(t)
 	w.must(&wire.Command{Kind: &wire.Command_Pivot{Pivot: &wire.CommitPivot{
 		Migration: mv.m.GetId(), Change: w.row("s").GetChange(), Digest: 1, Attested: mv.m.GetId(), Warm: [][]byte{c.instance},

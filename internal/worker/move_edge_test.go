@@ -21,7 +21,7 @@ func TestSessionClosedMidMove(t *testing.T) {
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
 	pivot := w.log.hold(isPivot)
-	ch := mv.handover(c)
+	ch := mv.sendSession(c)
 	c.frozen()
 	p := pivot.next(t)
 	w.must(&wire.Command{Kind: &wire.Command_Close{Close: &wire.CloseSession{Session: "s", Epoch: mv.m.GetSourceEpoch(), Owner: mv.m.GetSource()}}})
@@ -44,7 +44,7 @@ func TestSourceFencedMidMove(t *testing.T) {
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
 	pivot := w.log.hold(isPivot)
-	ch := mv.handover(c)
+	ch := mv.sendSession(c)
 	c.frozen()
 	p := pivot.next(t)
 	w.fence("a")
@@ -67,7 +67,7 @@ func TestTargetFencedAtThePivot(t *testing.T) {
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
 	pivot := w.log.hold(isPivot)
-	ch := mv.handover(c)
+	ch := mv.sendSession(c)
 	p := pivot.next(t).apply()
 	b := w.workers["b"]
 	n := b.Incarnation()
@@ -90,7 +90,7 @@ func TestChangeBehindTheSnapshot(t *testing.T) {
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
 	pivot := w.log.hold(isPivot)
-	ch := mv.handover(c)
+	ch := mv.sendSession(c)
 	p := pivot.next(t)
 	w.must(&wire.Command{Kind: &wire.Command_Cancel{Cancel: &wire.Cancel{
 		Session: "s", Epoch: mv.m.GetSourceEpoch(), Owner: mv.m.GetSource(), Client: c.instance, Seq: 1,
@@ -131,7 +131,7 @@ func attachesInAMove(t *testing.T) (*world, *client, *move, *proposal) {
 func TestAttachAnsweredUnderFreeze(t *testing.T) {
 	w, c, mv, p := attachesInAMove(t)
 	pivot := w.log.hold(isPivot)
-	ch := mv.handover()
+	ch := mv.sendSession()
 	s := w.workers["a"].lookup("s")
 	eventually(t, "frozen", func() bool { s.mu.Lock(); defer s.mu.Unlock(); return s.freeze != nil })
 	pivot.none(t) // not attested while the Attach is under way
@@ -159,13 +159,13 @@ func TestFreezeWaitsForThePivotThatBringsTheSession(t *testing.T) {
 	first := w.begin("s", "a", "b")
 	warm := first.invite(cl)
 	pivot := w.log.hold(isPivot)
-	ch := first.handover(cl)
+	ch := first.sendSession(cl)
 	p := pivot.next(t).apply() // the log knows, the target does not
 	second := w.begin("s", "b", "c")
 	if err := second.to.Prepare(&wire.PrepareReq{Migration: second.m}); err != nil {
 		t.Fatal(err)
 	}
-	ch2 := second.handover()
+	ch2 := second.sendSession()
 	s := w.workers["b"].lookup("s")
 	eventually(t, "frozen", func() bool { s.mu.Lock(); defer s.mu.Unlock(); return s.freeze != nil })
 	w.log.flush()
@@ -197,13 +197,13 @@ func TestMoveBackBeforeTheSourceKnows(t *testing.T) {
 		}
 		return resp, err
 	}
-	ch := first.handover(c)
+	ch := first.sendSession(c)
 	warm.pivoted(first.m.GetSourceEpoch())
 	warm.ok(warm.write("incr", "n"), "1")
 	second := w.begin("s", "b", "a")
 	home := second.invite(warm)
 	pivot := w.log.hold(isPivot)
-	ch2 := second.handover(warm)
+	ch2 := second.sendSession(warm)
 	warm.frozen()
 	w.log.flush()
 	pivot.none(t) // parked: the source of the first move is frozen for it
@@ -225,7 +225,7 @@ func TestAttachWaitsForThePivotUnderWay(t *testing.T) {
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
 	pivot, attach := w.log.hold(isPivot), w.log.hold(isAttach)
-	ch := mv.handover(c)
+	ch := mv.sendSession(c)
 	p := pivot.next(t).apply()
 	other := w.newClient("s", c.secret)
 	other.attach("b", true)
@@ -254,7 +254,7 @@ func TestWarmButNotAttachedIsTold(t *testing.T) {
 	warmOther := mv.warm(other, mv.token[:])
 	other.send(&wire.ClientFrame{Kind: &wire.ClientFrame_Detach{Detach: &wire.DetachReq{}}})
 	other.bye(wire.Code_OK)
-	mv.moved(mv.handover(c, other))
+	mv.moved(mv.sendSession(c, other))
 	warm.pivoted(mv.m.GetSourceEpoch())
 	warmOther.bye(wire.Code_RETRY)
 	w.idle("b", "s")
@@ -292,7 +292,7 @@ func TestWarmRefusals(t *testing.T) {
 		warm.query("get", "n")
 	}
 	warm.bye(wire.Code_OVERLOADED)
-	mv.failed(mv.handover(c), wire.Code_CLIENT_CANNOT_REACH)
+	mv.failed(mv.sendSession(c), wire.Code_CLIENT_CANNOT_REACH)
 	x := w.newClient("s", c.secret) // the token is not good any more
 	x.serve("b", &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
 		Session: "s", Instance: x.instance, Token: mv.token[:], Migration: mv.m.GetId(),
@@ -313,7 +313,7 @@ func TestPrepareAfterTheEnd(t *testing.T) {
 		t.Fatalf("%v", err)
 	}
 	w.forgotten("b")
-	if _, err := mv.from.Handover(context.Background(), &wire.HandoverReq{Migration: mv.m, TargetAddr: "b"}); wire.CodeOf(err) != wire.Code_MIGRATION_ENDED {
+	if _, err := mv.from.SendSession(context.Background(), &wire.SendSessionReq{Migration: mv.m, TargetAddr: "b"}); wire.CodeOf(err) != wire.Code_MIGRATION_ENDED {
 		t.Fatalf("%v", err)
 	}
 }
@@ -360,7 +360,7 @@ func TestCallsAfterThePivot(t *testing.T) {
 		twice = req
 		return next(context.Background())
 	}
-	ch := mv.handover(c)
+	ch := mv.sendSession(c)
 	mv.moved(ch)
 	warm.pivoted(mv.m.GetSourceEpoch())
 	w.log.flush()
@@ -376,20 +376,20 @@ func TestCallsAfterThePivot(t *testing.T) {
 	warm.ok(warm.write("incr", "n"), "1")
 }
 
-// TestHandoverTwice: two directors. One freeze, one pivot.
-func TestHandoverTwice(t *testing.T) {
+// TestSendSessionTwice: two directors. One freeze, one pivot.
+func TestSendSessionTwice(t *testing.T) {
 	w := newWorld(t, "a", "b")
 	c := w.open("a", "s", false)
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
 	pivot := w.log.hold(isPivot)
-	ch := mv.handover(c)
+	ch := mv.sendSession(c)
 	p := pivot.next(t)
-	mv.failed(mv.handover(c), wire.Code_FROZEN)
+	mv.failed(mv.sendSession(c), wire.Code_FROZEN)
 	p.apply().answer()
 	mv.moved(ch)
 	warm.pivoted(mv.m.GetSourceEpoch())
-	mv.failed(mv.handover(c), wire.Code_MIGRATION_ENDED)
+	mv.failed(mv.sendSession(c), wire.Code_MIGRATION_ENDED)
 	warm.ok(warm.write("incr", "n"), "1")
 }
 
@@ -400,7 +400,7 @@ func TestCloseOfANodeMidMove(t *testing.T) {
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
 	pivot := w.log.hold(isPivot)
-	ch := mv.handover(c)
+	ch := mv.sendSession(c)
 	pivot.next(t)
 	w.workers["a"].Close()
 	w.workers["b"].Close()
@@ -430,7 +430,7 @@ func TestFormerStreamDetachesNobody(t *testing.T) {
 	move := func(from, to string) {
 		mv := w.begin("s", from, to)
 		warm := mv.invite(c)
-		mv.moved(mv.handover(c))
+		mv.moved(mv.sendSession(c))
 		warm.pivoted(mv.m.GetSourceEpoch())
 		c = warm
 	}
@@ -461,7 +461,7 @@ func TestOwnAttachUnderAFreezeDisplacesNobody(t *testing.T) {
 	second.attach("a", false)
 	p := attach.next(t)
 	pivot := w.log.hold(isPivot)
-	ch := mv.handover(c)
+	ch := mv.sendSession(c)
 	s := w.workers["a"].lookup("s")
 	eventually(t, "frozen", func() bool { s.mu.Lock(); defer s.mu.Unlock(); return s.freeze != nil })
 	p.apply().answer()
@@ -482,7 +482,7 @@ func TestAttachBehindTheClaimIsClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c, mv, p := attachesInAMove(t)
 		abort := w.log.hold(isAbort)
-		ch := mv.handover()
+		ch := mv.sendSession()
 		var a *proposal
 		w.clock.waitFor(t, freezeGrace/4, func() bool {
 			select {

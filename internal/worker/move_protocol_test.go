@@ -9,9 +9,9 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// TestHandoff moves a session under load: what was sent to the target is parked
+// TestMoveProtocol moves a session under load: what was sent to the target is parked
 // and answered there, in order, once.
-func TestHandoff(t *testing.T) {
+func TestMoveProtocol(t *testing.T) {
 	w := newWorld(t, "a", "b")
 	c := w.open("a", "s", false)
 	c.ok(c.write("incr", "n"), "1")
@@ -19,7 +19,7 @@ func TestHandoff(t *testing.T) {
 	warm := mv.invite(c)
 	c.ok(c.write("incr", "n"), "2") // the source serves on
 	pivot := w.log.hold(isPivot)
-	ch := mv.handover(c)
+	ch := mv.sendSession(c)
 	c.frozen()
 	p := pivot.next(t)
 	warm.seq, warm.last = c.seq, c.last
@@ -51,7 +51,7 @@ func TestHandoff(t *testing.T) {
 	pivot.lift() // and back
 	back := w.begin("s", "b", "a")
 	home := back.invite(warm)
-	ch = back.handover(warm)
+	ch = back.sendSession(warm)
 	back.moved(ch)
 	home.pivoted(back.m.GetSourceEpoch())
 	warm.bye(wire.Code_MOVED)
@@ -59,9 +59,9 @@ func TestHandoff(t *testing.T) {
 	w.forgotten("b")
 }
 
-// TestHandoffWaitsForWhatRuns: a handler, its commit, and a Detach under way are
+// TestMoveProtocolWaitsForWhatRuns: a handler, its commit, and a Detach under way are
 // settled before the state is captured (H1).
-func TestHandoffWaitsForWhatRuns(t *testing.T) {
+func TestMoveProtocolWaitsForWhatRuns(t *testing.T) {
 	w := newWorld(t, "a", "b")
 	c := w.open("a", "s", false)
 	mv := w.begin("s", "a", "b")
@@ -71,7 +71,7 @@ func TestHandoffWaitsForWhatRuns(t *testing.T) {
 	<-w.running
 	c.write("incr", "n") // behind it: not begun
 	c.taken()
-	ch := mv.handover(c)
+	ch := mv.sendSession(c)
 	c.frozen()
 	w.log.flush()
 	pivot.none(t)
@@ -102,7 +102,7 @@ func TestReadDuringFreezeIsNotAnswered(t *testing.T) {
 	markers, pivot := w.log.hold(isMarker), w.log.hold(isPivot)
 	before := c.query("get", "n")
 	m := markers.next(t)
-	ch := mv.handover(c)
+	ch := mv.sendSession(c)
 	c.frozen()
 	c.query("get", "n")
 	c.taken()
@@ -125,7 +125,7 @@ func TestAbortUnfreezesAndGoesOn(t *testing.T) {
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
 	pivot := w.log.hold(isPivot)
-	ch := mv.handover(c)
+	ch := mv.sendSession(c)
 	c.frozen()
 	p := pivot.next(t)
 	warm.write("incr", "n")
@@ -157,7 +157,7 @@ func TestTransferAnswerLost(t *testing.T) {
 		c := w.open("a", "s", false)
 		mv := w.begin("s", "a", "b")
 		warm := mv.invite(c)
-		mv.moved(mv.handover(c))
+		mv.moved(mv.sendSession(c))
 		c.bye(wire.Code_MOVED)
 		warm.pivoted(mv.m.GetSourceEpoch())
 		warm.ok(warm.write("incr", "n"), "1")
@@ -172,7 +172,7 @@ func TestTransferAnswerLost(t *testing.T) {
 		mv := w.begin("s", "a", "b")
 		warm := mv.invite(c)
 		aborts := w.log.hold(isAbort)
-		ch := mv.handover(c)
+		ch := mv.sendSession(c)
 		c.frozen()
 		seq := c.write("incr", "n")
 		aborts.next(t).fail(wire.Code_OVERLOADED) // the freeze stays until the log has spoken
@@ -205,7 +205,7 @@ func TestTransferAnswerLost(t *testing.T) {
 		c := w.open("a", "s", false)
 		mv := w.begin("s", "a", "b")
 		warm := mv.invite(c)
-		ch := mv.handover(c)
+		ch := mv.sendSession(c)
 		p := pivot.next(t).apply()
 		close(over)
 		mv.moved(ch)
@@ -225,7 +225,7 @@ func TestWarmClientGoneBeforeThePivot(t *testing.T) {
 	warm.hangUp()
 	in := w.workers["b"].expected(mv.m.GetId())
 	eventually(t, "the target has noticed", func() bool { clients, _ := in.arrived(nil); return len(clients) == 0 })
-	mv.failed(mv.handover(c), wire.Code_CLIENT_CANNOT_REACH)
+	mv.failed(mv.sendSession(c), wire.Code_CLIENT_CANNOT_REACH)
 	c.unfrozen()
 	c.ok(c.write("incr", "n"), "1")
 	w.forgotten("b")
@@ -239,7 +239,7 @@ func TestWarmClientGoneAtThePivot(t *testing.T) {
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
 	pivot := w.log.hold(isPivot)
-	ch := mv.handover(c)
+	ch := mv.sendSession(c)
 	p := pivot.next(t)
 	in := w.workers["b"].expected(mv.m.GetId())
 	warm.hangUp()
@@ -263,7 +263,7 @@ func TestClientNotWarmIsNotForced(t *testing.T) {
 	other := w.newClient("s", c.secret)
 	other.attach("a", true)
 	other.attached()
-	mv.failed(mv.handover(c), wire.Code_CLIENT_CANNOT_REACH)
+	mv.failed(mv.sendSession(c), wire.Code_CLIENT_CANNOT_REACH)
 	other.silent() // it was not even frozen
 	other.ok(other.write("incr", "n"), "1")
 	mv.abort()
@@ -281,7 +281,7 @@ func TestDetachedSessionMoves(t *testing.T) {
 	if err := mv.to.Prepare(&wire.PrepareReq{Migration: mv.m}); err != nil {
 		t.Fatal(err)
 	}
-	mv.moved(mv.handover())
+	mv.moved(mv.sendSession())
 	w.forgotten("a")
 	w.forgotten("b")
 	c.attach("a", false)
@@ -304,7 +304,7 @@ func TestCloseIsParkedUnderFreeze(t *testing.T) {
 			mv := w.begin("s", "a", "b")
 			warm := mv.invite(c)
 			pivot := w.log.hold(isPivot)
-			ch := mv.handover(c)
+			ch := mv.sendSession(c)
 			c.frozen()
 			p := pivot.next(t)
 			end := &wire.ClientFrame{Kind: &wire.ClientFrame_Close{Close: &wire.CloseReq{}}}
@@ -354,7 +354,7 @@ func TestHandlerHoldsUpTheFreeze(t *testing.T) {
 		mv.invite(c)
 		c.write("block", "x")
 		<-w.running
-		ch := mv.handover(c)
+		ch := mv.sendSession(c)
 		c.frozen()
 		s := w.workers["a"].lookup("s")
 		w.clock.waitFor(t, freezeGrace/4, func() bool {
@@ -387,7 +387,7 @@ func TestWriteOvertakesTheAbort(t *testing.T) {
 		block := c.write("block", "x")
 		<-w.running
 		aborts := w.log.hold(isAbort)
-		ch := mv.handover(c)
+		ch := mv.sendSession(c)
 		c.frozen()
 		var abort *proposal
 		w.clock.waitFor(t, freezeGrace/4, func() bool {

@@ -20,7 +20,7 @@ type move struct {
 }
 
 type handed struct {
-	resp *wire.HandoverResp
+	resp *wire.SendSessionResp
 	err  error
 }
 
@@ -68,15 +68,15 @@ func (mv *move) warm(c *client, token []byte) *client {
 	return &warm
 }
 
-// handover runs step 5 to 7 for the clients that are warm.
-func (mv *move) handover(warm ...*client) chan handed {
-	req := &wire.HandoverReq{Migration: mv.m, TargetAddr: mv.to.cfg.ID}
+// sendSession runs step 5 to 7 for the clients that are warm.
+func (mv *move) sendSession(warm ...*client) chan handed {
+	req := &wire.SendSessionReq{Migration: mv.m, TargetAddr: mv.to.cfg.ID}
 	for _, c := range warm {
 		req.Warm = append(req.Warm, c.instance)
 	}
 	ch := make(chan handed, 1)
 	go func() {
-		resp, err := mv.from.Handover(context.Background(), req)
+		resp, err := mv.from.SendSession(context.Background(), req)
 		ch <- handed{resp, err}
 	}()
 	return ch
@@ -88,12 +88,12 @@ func (mv *move) wait(ch chan handed) handed {
 	case h := <-ch:
 		return h
 	case <-time.After(patience):
-		mv.t.Fatal("the handover never ended")
+		mv.t.Fatal("the transfer never ended")
 		return handed{}
 	}
 }
 
-// moved waits for a handover that comes to its good end.
+// moved waits for a transfer that comes to its good end.
 func (mv *move) moved(ch chan handed) {
 	mv.t.Helper()
 	h := mv.wait(ch)

@@ -39,7 +39,7 @@ func TestClosedBeforeItIsServed(t *testing.T) {
 		mv := w.begin("s", "a", "b")
 		mv.invite(c)
 		held := w.log.hold(isAbort)
-		ch := mv.handover(c)
+		ch := mv.sendSession(c)
 		w.closeHeld(held.next(t), "s")
 		mv.failed(ch, wire.Code_OVERLOADED)
 		c.bye(wire.Code_SESSION_CLOSED)

@@ -20,7 +20,7 @@ func TestSharedSessionMovesWithAllItsClients(t *testing.T) {
 		t.Fatal(err)
 	}
 	warm, warmOther := mv.warm(c, mv.token[:]), mv.warm(other, mv.token[:])
-	mv.moved(mv.handover(c, other))
+	mv.moved(mv.sendSession(c, other))
 	warm.pivoted(mv.m.GetSourceEpoch())
 	warmOther.pivoted(mv.m.GetSourceEpoch())
 	warmOther.ok(warmOther.write("incr", "n"), "2")
@@ -51,9 +51,9 @@ func TestSharedSessionMovesWithoutAMember(t *testing.T) {
 		}
 		warm := mv.warm(c, mv.token[:])
 		if wasWarm {
-			mv.moved(mv.handover(c, other))
+			mv.moved(mv.sendSession(c, other))
 		} else {
-			mv.moved(mv.handover(c))
+			mv.moved(mv.sendSession(c))
 			other.bye(wire.Code_RETRY)
 		}
 		warm.pivoted(mv.m.GetSourceEpoch())
@@ -76,7 +76,7 @@ func TestMoveRefusesAFormerPass(t *testing.T) {
 		c.who.Grant = &wire.Grant{Requested: wire.Permission_PERMISSION_CLOSE, FirstEpoch: w.row("s").GetFirstEpoch()}
 		age(c.who.Grant)
 		warm := mv.warm(c, mv.token[:])
-		mv.moved(mv.handover(c))
+		mv.moved(mv.sendSession(c))
 		if f := warm.next(); f.GetBye() == nil {
 			t.Errorf("the client gets %v", f)
 		}

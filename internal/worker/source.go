@@ -67,12 +67,12 @@ func (w *Worker) Invite(req *wire.InviteReq) (*wire.InviteResp, error) {
 	return resp, nil
 }
 
-// Handover freezes the session, sends its connection state to the target and
+// SendSession freezes the session, sends its connection state to the target and
 // returns once the outcome is known here (steps 5 to 7). It continues when ctx
 // ends: only an outcome lifts a freeze.
-func (w *Worker) Handover(ctx context.Context, req *wire.HandoverReq) (*wire.HandoverResp, error) {
+func (w *Worker) SendSession(ctx context.Context, req *wire.SendSessionReq) (*wire.SendSessionResp, error) {
 	type answer struct {
-		resp *wire.HandoverResp
+		resp *wire.SendSessionResp
 		err  error
 	}
 	ch := make(chan answer, 1)
@@ -88,7 +88,7 @@ func (w *Worker) Handover(ctx context.Context, req *wire.HandoverReq) (*wire.Han
 	}
 }
 
-func (w *Worker) runMove(ctx context.Context, req *wire.HandoverReq) (*wire.HandoverResp, error) {
+func (w *Worker) runMove(ctx context.Context, req *wire.SendSessionReq) (*wire.SendSessionResp, error) {
 	m := req.GetMigration()
 	if err := w.awaitBegun(ctx, m); err != nil {
 		return nil, err
@@ -102,7 +102,7 @@ func (w *Worker) runMove(ctx context.Context, req *wire.HandoverReq) (*wire.Hand
 		return nil, err
 	}
 	began := w.cfg.Clock.Now()
-	resp := &wire.HandoverResp{Connections: f.conns}
+	resp := &wire.SendSessionResp{Connections: f.conns}
 	out, err := w.awaitLogAndTransfer(s, f, req, func() { resp.FreezeUs = uint64((w.cfg.Clock.Now() - began).Microseconds()) })
 	if err == nil && out.GetCode() == wire.Code_OK {
 		s.finishMove()
@@ -121,7 +121,7 @@ func (w *Worker) runMove(ctx context.Context, req *wire.HandoverReq) (*wire.Hand
 	return nil, err
 }
 
-func (w *Worker) awaitLogAndTransfer(s *session, f *freeze, req *wire.HandoverReq, settled func()) (*wire.TransferResp, error) {
+func (w *Worker) awaitLogAndTransfer(s *session, f *freeze, req *wire.SendSessionReq, settled func()) (*wire.TransferResp, error) {
 	if err := w.awaitLog(s, f); err != nil {
 		return nil, err
 	}
@@ -230,7 +230,7 @@ func (w *Worker) awaitLog(s *session, f *freeze) error {
 
 // transfer captures, seals and sends the session, again if the row changed
 // after the snapshot. It returns the outcome of CommitPivot.
-func (w *Worker) transfer(s *session, f *freeze, req *wire.HandoverReq) (*wire.TransferResp, error) {
+func (w *Worker) transfer(s *session, f *freeze, req *wire.SendSessionReq) (*wire.TransferResp, error) {
 	m := req.GetMigration()
 	for n := 1; ; n++ {
 		state, err := w.capture(s, f, m, n > 1)

@@ -142,7 +142,7 @@ func TestStreamCommitAndMove(t *testing.T) {
 		if calls {
 			c.write(wire.StreamCommitMethod, payload)
 			p := writes.next(t)
-			ch := mv.handover(c)
+			ch := mv.sendSession(c)
 			w.stopping("a", "s")
 			writes.lift()
 			p.apply().answer()
@@ -150,7 +150,7 @@ func TestStreamCommitAndMove(t *testing.T) {
 		} else {
 			writes.lift()
 			f.c.hangUp()
-			mv.moved(mv.handover(c))
+			mv.moved(mv.sendSession(c))
 		}
 		warm.seq, warm.last = c.seq, c.last
 		warm.pivoted(mv.m.GetSourceEpoch())

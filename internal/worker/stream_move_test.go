@@ -29,7 +29,7 @@ func TestStreamMoves(t *testing.T) {
 			mv := w.begin("s", "a", "b")
 			warm := mv.invite(c)
 			pivot := w.log.hold(isPivot)
-			ch := mv.handover(c)
+			ch := mv.sendSession(c)
 			p := pivot.next(t)
 			f.write(50_000)
 			f.bye(wire.Code_FROZEN)
@@ -81,7 +81,7 @@ func TestStreamThatCannotMove(t *testing.T) {
 	g.c.hangUp()
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
-	mv.moved(mv.handover(c))
+	mv.moved(mv.sendSession(c))
 	warm.pivoted(mv.m.GetSourceEpoch())
 	f.connect(warm, "b")
 	f.opened()
@@ -104,7 +104,7 @@ func TestStreamHoldsUpTheMove(t *testing.T) {
 		<-w.running
 		mv := w.begin("s", "a", "b")
 		mv.invite(c)
-		ch := mv.handover(c)
+		ch := mv.sendSession(c)
 		w.stopping("a", "s")
 		late := c.flow("a", "mirror")
 		late.bye(wire.Code_FROZEN) // nothing begins any more, though the session serves
@@ -147,10 +147,10 @@ func TestStreamMovesOnBeforeItIsServed(t *testing.T) {
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
 	pivot := w.log.hold(isPivot)
-	ch := mv.handover(c)
+	ch := mv.sendSession(c)
 	p := pivot.next(t).apply() // committed, and b has not heard
 	back := w.begin("s", "b", "a")
-	ch2 := back.handover()
+	ch2 := back.sendSession()
 	eventually(t, "b is frozen for the next move", func() bool {
 		s := w.workers["b"].lookup("s")
 		s.mu.Lock()
@@ -184,7 +184,7 @@ func TestStreamOfAnotherSnapshot(t *testing.T) {
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
 	pivot := w.log.hold(isPivot)
-	ch := mv.handover(c)
+	ch := mv.sendSession(c)
 	p := pivot.next(t)
 	w.must(&wire.Command{Kind: &wire.Command_Pivot{Pivot: &wire.CommitPivot{
 		Migration: mv.m.GetId(), Change: w.row("s").GetChange(), Digest: 1, Attested: mv.m.GetId(), Warm: [][]byte{c.instance},
@@ -230,7 +230,7 @@ func TestStreamInDoubt(t *testing.T) {
 			move := func(from, to string) {
 				mv := w.begin("s", from, to)
 				warm := mv.invite(at)
-				mv.moved(mv.handover(at))
+				mv.moved(mv.sendSession(at))
 				warm.pivoted(mv.m.GetSourceEpoch())
 				at = warm
 			}
@@ -272,7 +272,7 @@ func TestStreamsEndWithTheirEpoch(t *testing.T) {
 		t.Fatal("the stream has ended with the connection")
 	}
 	mv := w.begin("s", "a", "b") // detached, it moves all the same, and takes the stream along
-	mv.moved(mv.handover())
+	mv.moved(mv.sendSession())
 	w.streamsGone("a")
 	c.attach("b", false)
 	c.attached()
@@ -299,7 +299,7 @@ func TestStreamsEndWithTheirSession(t *testing.T) {
 			c.hangsUp("a")
 			pivot := w.log.hold(isPivot)
 			mv := w.begin("s", "a", "b")
-			ch := mv.handover()
+			ch := mv.sendSession()
 			if pivoted {
 				p := pivot.next(t).apply()
 				w.expire("s")
@@ -351,7 +351,7 @@ func TestStreamMessagesAreNotTorn(t *testing.T) {
 	})
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
-	mv.moved(mv.handover(c))
+	mv.moved(mv.sendSession(c))
 	warm.pivoted(mv.m.GetSourceEpoch())
 	f.connect(warm, "b")
 	f.opened()

@@ -162,7 +162,7 @@ func TestLostStreamBeginsOnce(t *testing.T) {
 				if moved {
 					mv := w.begin("s", "a", "b")
 					warm := mv.invite(c)
-					mv.moved(mv.handover(c))
+					mv.moved(mv.sendSession(c))
 					warm.pivoted(mv.m.GetSourceEpoch())
 					owner, c = "b", warm
 					code = wire.Code_STREAM_LOST // which of them had begun is known at a only

@@ -57,7 +57,7 @@ func large(t *testing.T) (w *world, app *liveApp, c, warm *client, mv *move, liv
 	return w, app, c, mv.invite(c), mv, live
 }
 
-// settle lets time pass until the handover has come to an end.
+// settle lets time pass until the transfer has come to an end.
 func (mv *move) settle(ch chan handed) chan handed {
 	mv.t.Helper()
 	out := make(chan handed, 1)
@@ -124,7 +124,7 @@ func TestTransferGoesOnAfterACut(t *testing.T) {
 					}
 					return next()
 				})
-				mv.moved(mv.settle(mv.handover(warm)))
+				mv.moved(mv.settle(mv.sendSession(warm)))
 				mv.arrivedWhole(t, app, warm, live)
 				if most := largeLive + migrate.StateEnvelopeBytesMax + migrate.TransferWindow*migrate.ChunkBytes; l.bytes > most {
 					t.Errorf("%d bytes were sent, %d are enough", l.bytes, most)
@@ -145,7 +145,7 @@ func TestTransferCutForGood(t *testing.T) {
 				}
 				return next()
 			})
-			mv.failed(mv.settle(mv.handover(c)), wire.Code_UNAVAILABLE)
+			mv.failed(mv.settle(mv.sendSession(c)), wire.Code_UNAVAILABLE)
 			mv.stayed(t, app, c, warm, live, "the connection broke")
 		}))
 	}
@@ -161,7 +161,7 @@ func TestTransferOfOneMessage(t *testing.T) {
 	c := w.open("a", "s", false)
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
-	h := mv.wait(mv.handover(c))
+	h := mv.wait(mv.sendSession(c))
 	warm.pivoted(mv.m.GetSourceEpoch())
 	if l.calls != 1 {
 		t.Errorf("%d messages", l.calls)
@@ -190,7 +190,7 @@ func TestTransferDisordered(t *testing.T) {
 			}
 			return resp, err
 		})
-		mv.moved(mv.settle(mv.handover(warm)))
+		mv.moved(mv.settle(mv.sendSession(warm)))
 		mv.arrivedWhole(t, app, warm, live)
 	})
 }
@@ -208,7 +208,7 @@ func TestTransferDamaged(t *testing.T) {
 				}
 				return next()
 			})
-			mv.failed(mv.settle(mv.handover(c)), wire.Code_SNAPSHOT_BAD)
+			mv.failed(mv.settle(mv.sendSession(c)), wire.Code_SNAPSHOT_BAD)
 			mv.stayed(t, app, c, warm, live, "damaged in transit")
 		}))
 	}
@@ -223,7 +223,7 @@ func TestTransferOverTheCap(t *testing.T) {
 	})
 	over := live + strings.Repeat("x", wire.LiveBytesMax)
 	app.set("s", over)
-	mv.failed(mv.handover(c), wire.Code_SNAPSHOT_TOO_LARGE)
+	mv.failed(mv.sendSession(c), wire.Code_SNAPSHOT_TOO_LARGE)
 	mv.stayed(t, app, c, warm, over, "snapshot_too_large")
 }
 
@@ -240,7 +240,7 @@ func TestTargetStartsAnewMidTransfer(t *testing.T) {
 			}
 			return next()
 		})
-		mv.failed(mv.settle(mv.handover(c)), wire.Code_TARGET_STALE)
+		mv.failed(mv.settle(mv.sendSession(c)), wire.Code_TARGET_STALE)
 		mv.stayed(t, app, c, warm, live, "target_stale")
 	})
 }
@@ -270,7 +270,7 @@ func TestTransferStopsWithItsMigration(t *testing.T) {
 				}
 				return next()
 			})
-			mv.failed(mv.settle(mv.handover(c)), want)
+			mv.failed(mv.settle(mv.sendSession(c)), want)
 			mv.stayed(t, app, c, warm, live, why)
 		}))
 	}
@@ -290,7 +290,7 @@ func TestTransferToASilentTarget(t *testing.T) {
 		c := w.open("a", "s", false)
 		mv := w.begin("s", "a", "b")
 		warm := mv.invite(c)
-		ch := mv.handover(c)
+		ch := mv.sendSession(c)
 		<-called
 		mv.abort()
 		mv.failed(mv.settle(ch), wire.Code_MIGRATION_ENDED)
@@ -318,7 +318,7 @@ func TestTransferWaitsForRoom(t *testing.T) {
 			}
 			return resp, err
 		})
-		mv.moved(mv.settle(mv.handover(warm)))
+		mv.moved(mv.settle(mv.sendSession(warm)))
 		mv.arrivedWhole(t, app, warm, live)
 		if refused.Load() == 0 {
 			t.Error("more came than there is room for")
@@ -342,7 +342,7 @@ func TestTransferOfAnotherCapture(t *testing.T) {
 			}
 			return next()
 		})
-		ch := mv.handover(c)
+		ch := mv.sendSession(c)
 		p := pivot.next(t)
 		w.must(&wire.Command{Kind: &wire.Command_Cancel{Cancel: &wire.Cancel{
 			Session: "s", Epoch: mv.m.GetSourceEpoch(), Owner: mv.m.GetSource(), Client: c.instance, Seq: 1,
@@ -378,7 +378,7 @@ func TestSealRotatedInMidTransfer(t *testing.T) {
 			}
 			return next()
 		})
-		mv.moved(mv.settle(mv.handover(warm)))
+		mv.moved(mv.settle(mv.sendSession(warm)))
 		mv.arrivedWhole(t, app, warm, live)
 	}))
 	t.Run("the source is ahead", inBubble(func(t *testing.T) {
@@ -387,7 +387,7 @@ func TestSealRotatedInMidTransfer(t *testing.T) {
 		w.play(func(_ int, next func() (*wire.TransferResp, error), _ *wire.TransferReq) (*wire.TransferResp, error) {
 			return next()
 		})
-		ch := mv.handover(warm)
+		ch := mv.sendSession(warm)
 		eventually(t, "the whole has arrived", func() bool {
 			in := mv.to.expected(mv.m.GetId())
 			in.mu.Lock()
@@ -407,7 +407,7 @@ func TestSealRotatedInMidTransfer(t *testing.T) {
 			}
 			return next()
 		})
-		mv.failed(mv.settle(mv.handover(c)), wire.Code_KEY_UNKNOWN)
+		mv.failed(mv.settle(mv.sendSession(c)), wire.Code_KEY_UNKNOWN)
 		mv.stayed(t, app, c, warm, live, "key_unknown")
 	}))
 	t.Run("the target never hears of it", inBubble(func(t *testing.T) {
@@ -421,7 +421,7 @@ func TestSealRotatedInMidTransfer(t *testing.T) {
 			defer cancel()
 			return mv.to.Transfer(ctx, req)
 		}
-		h := mv.wait(mv.settle(mv.handover(c)))
+		h := mv.wait(mv.settle(mv.sendSession(c)))
 		if h.err == nil {
 			t.Fatalf("%v", h.resp)
 		}

@@ -9,8 +9,8 @@ import (
 	"github.com/baton-cluster/baton/migrate"
 )
 
-// A director's handoff, as package migrate drives it. Like a state of the tables
-// a state of a handoff is a number, and a step is taken by migrate.Move itself
+// A director's move, as package migrate drives it. Like a state of the tables
+// a state of a move is a number, and a step is taken by migrate.Move itself
 // the first time. Time passes for it only by its own deadlines, so no state
 // depends on how late it is.
 
@@ -23,7 +23,7 @@ type tell struct {
 	warm  uint8
 }
 
-// wants is what a step of a handoff asks for.
+// wants is what a step of a move asks for.
 type wants struct {
 	propose kind
 	call    migrate.ActionKind // 0: none (ActCheck is answered at once)
@@ -32,20 +32,20 @@ type wants struct {
 	over    bool
 }
 
-type handoff struct {
+type moveState struct {
 	parent uint32
 	in     tell
-	start  handoffStart
+	start  moveStart
 }
 
-// stepped is a handoff after a step, and what it asks for.
+// stepped is a move after a step, and what it asks for.
 type stepped struct {
 	to    uint32
 	wants wants
 }
 
-// handoffStart is what a handoff is born with.
-type handoffStart struct {
+// moveStart is what a move is born with.
+type moveStart struct {
 	adopted            bool
 	m                  move // adopted
 	source, sinc       uint8
@@ -53,32 +53,32 @@ type handoffStart struct {
 	epoch, nonce, time uint8
 }
 
-type handoffKey struct {
+type moveKey struct {
 	at uint32
 	in tell
 }
 
-// office has all states of handoffs that were met.
+// office has all states of moves that were met.
 type office struct {
 	b     *book
-	steps memo[handoffKey, stepped]
-	begun memo[handoffStart, stepped]
+	steps memo[moveKey, stepped]
+	begun memo[moveStart, stepped]
 	list  table[string]
-	all   memo[uint32, handoff]
+	all   memo[uint32, moveState]
 }
 
 const timeout = 9 * time.Second
 
-// begin makes a handoff and starts it, up to the point where it proposes its
+// begin makes a move and starts it, up to the point where it proposes its
 // first command.
-func (o *office) begin(s handoffStart) stepped {
+func (o *office) begin(s moveStart) stepped {
 	return o.begun.get(s, func() stepped {
 		h, _, w := o.birth(s)
-		return stepped{o.enter(h, handoff{start: s}), w}
+		return stepped{o.enter(h, moveState{start: s}), w}
 	})
 }
 
-func (o *office) birth(s handoffStart) (h *migrate.Move, now time.Duration, w wants) {
+func (o *office) birth(s moveStart) (h *migrate.Move, now time.Duration, w wants) {
 	if s.adopted {
 		h = migrate.AdoptMove(o.b.migration(s.m), 0)
 		return h, 0, o.wants(h.Step(0, migrate.Input{Kind: migrate.InStart}))
@@ -106,7 +106,7 @@ func (o *office) wants(acts []migrate.Action) (w wants) {
 			case *wire.Command_End:
 				w.propose = kEnd
 			}
-		case migrate.ActPrepare, migrate.ActInvite, migrate.ActAwaitWarm, migrate.ActHandover:
+		case migrate.ActPrepare, migrate.ActInvite, migrate.ActAwaitWarm, migrate.ActSendSession:
 			w.call = a.Kind
 			for _, c := range a.Clients {
 				w.warm |= 1 << (c[1] - 'a')
@@ -120,9 +120,9 @@ func (o *office) wants(acts []migrate.Action) (w wants) {
 	return w
 }
 
-// step gives an input to the handoff at number n.
+// step gives an input to the move at number n.
 func (o *office) step(n uint32, in tell) stepped {
-	return o.steps.get(handoffKey{n, in}, func() stepped {
+	return o.steps.get(moveKey{n, in}, func() stepped {
 		var ins []tell
 		at := n
 		for {
@@ -138,7 +138,7 @@ func (o *office) step(n uint32, in tell) stepped {
 			now, _ = o.tell(h, now, ins[i])
 		}
 		_, w := o.tell(h, now, in)
-		return stepped{o.enter(h, handoff{parent: n, in: in}), w}
+		return stepped{o.enter(h, moveState{parent: n, in: in}), w}
 	})
 }
 
@@ -160,8 +160,8 @@ func (o *office) tell(h *migrate.Move, now time.Duration, in tell) (time.Duratio
 				v.Clients = append(v.Clients, clientOf(c))
 			}
 		}
-	case migrate.InHandedOver:
-		v.Handover = &wire.HandoverResp{Migration: m}
+	case migrate.InSessionSent:
+		v.Sent = &wire.SendSessionResp{Migration: m}
 	case migrate.InObserved:
 		v.Migration = m
 	case migrate.InTime:
@@ -172,7 +172,7 @@ func (o *office) tell(h *migrate.Move, now time.Duration, in tell) (time.Duratio
 	return now, o.wants(h.Step(now, v))
 }
 
-// inFlight is the command that the handoff waits for.
+// inFlight is the command that the move waits for.
 func inFlight(h *migrate.Move) *wire.Command {
 	f := reflect.ValueOf(h).Elem().FieldByName("inFlight")
 	return (*wire.Command)(f.UnsafePointer())
@@ -189,7 +189,7 @@ func (b *book) migration(m move) *wire.Migration {
 }
 
 // enter numbers the state that h is in.
-func (o *office) enter(h *migrate.Move, at handoff) uint32 {
+func (o *office) enter(h *migrate.Move, at moveState) uint32 {
 	v := reflect.ValueOf(h).Elem()
 	warm := v.FieldByName("warm")
 	flight := ""
@@ -202,19 +202,19 @@ func (o *office) enter(h *migrate.Move, at handoff) uint32 {
 		warm.Len(), " ", flight, " ", o.origin(at),
 	)
 	n := o.list.number(key)
-	o.all.get(n, func() handoff { return at })
+	o.all.get(n, func() moveState { return at })
 	return n
 }
 
-// origin is what the handoff was born with.
-func (o *office) origin(at handoff) handoffStart {
+// origin is what the move was born with.
+func (o *office) origin(at moveState) moveStart {
 	for at.parent != 0 {
 		at = o.at(at.parent)
 	}
 	return at.start
 }
 
-func (o *office) at(n uint32) handoff {
+func (o *office) at(n uint32) moveState {
 	o.all.mu.RLock()
 	defer o.all.mu.RUnlock()
 	return o.all.by[n]

@@ -16,17 +16,17 @@ const (
 
 func open(m *move) bool { return m.id != 0 && (m.phase == begun || m.phase == pivoted) }
 
-// handOver goes on once the applied state shows the migration (H3).
-func (w *world) handOver(s *state, i uint8) {
+// sendSession goes on once the applied state shows the migration (H3).
+func (w *world) sendSession(s *state, i uint8) {
 	n := &s.n[i]
 	m := w.b.facts(n.view).move(n.hoMig)
 	switch {
 	case m == nil:
 		n.ho = hoWaits
 	case m.phase != begun:
-		w.handedOver(s, i, result{}, false)
+		w.sessionSent(s, i, result{}, false)
 	case m.source != i || m.sinc != n.inc || n.frozen != 0 || n.act != 0 && w.row(n).epoch != m.epoch || !n.onlyServes(n.hoWarm):
-		w.handedOver(s, i, result{}, false)
+		w.sessionSent(s, i, result{}, false)
 	default:
 		n.frozen, n.ho, n.hoWarm = n.hoMig, hoSettles, 0
 		for c := range n.link {
@@ -111,7 +111,7 @@ func (w *world) resolve(s *state, i uint8) {
 	if w.drops("unfreezes unasked") {
 		n.rsv = slot{}
 		w.unfreeze(s, i, n.act)
-		w.handedOver(s, i, result{}, false)
+		w.sessionSent(s, i, result{}, false)
 		return
 	}
 	n.rsv = w.propose(cmd{kind: kAbort, mig: n.hoMig}, c)
@@ -136,7 +136,7 @@ func (w *world) reserved(s *state, i uint8) {
 	} else {
 		w.unfreeze(s, i, a.b.row)
 	}
-	w.handedOver(s, i, a.a, a.a.phase == pivoted || a.a.phase == completed)
+	w.sessionSent(s, i, a.a, a.a.phase == pivoted || a.a.phase == completed)
 }
 
 // moved ends the source's part after the pivot.
@@ -166,14 +166,14 @@ func (w *world) unfreeze(s *state, i uint8, claimed uint16) {
 	w.run(s, i)
 }
 
-// handedOver answers the director, if it still waits.
-func (w *world) handedOver(s *state, i uint8, res result, good bool) {
+// sessionSent answers the director, if it still waits.
+func (w *world) sessionSent(s *state, i uint8, res result, good bool) {
 	n := &s.n[i]
 	mig := n.hoMig
 	n.ho, n.hoMig, n.hoWarm, n.hoTries = hoNone, 0, 0, 0
 	for d := range s.d {
-		if s.d[d].call == uint8(migrate.ActHandover) && s.d[d].mig == mig {
-			w.tell(s, d, tell{kind: migrate.InHandedOver, bad: !good, res: result{mig: res.mig, phase: res.phase, epoch: res.epoch}})
+		if s.d[d].call == uint8(migrate.ActSendSession) && s.d[d].mig == mig {
+			w.tell(s, d, tell{kind: migrate.InSessionSent, bad: !good, res: result{mig: res.mig, phase: res.phase, epoch: res.epoch}})
 		}
 	}
 }
@@ -284,7 +284,7 @@ func (w *world) toSource(s *state, mig pos, code wire.Code, res result) {
 		switch {
 		case code == wire.Code_OK:
 			w.moved(s, i)
-			w.handedOver(s, i, res, true)
+			w.sessionSent(s, i, res, true)
 		case code == wire.Code_CHANGE_MISMATCH && n.hoTries < 2:
 			w.capture(s, i)
 		default:
@@ -296,7 +296,7 @@ func (w *world) toSource(s *state, mig pos, code wire.Code, res result) {
 // tell gives an input to a director and does what it wants.
 func (w *world) tell(s *state, d int, in tell) {
 	x := &s.d[d]
-	if in.kind == migrate.InPrepared || in.kind == migrate.InInvited || in.kind == migrate.InWarm || in.kind == migrate.InHandedOver {
+	if in.kind == migrate.InPrepared || in.kind == migrate.InInvited || in.kind == migrate.InWarm || in.kind == migrate.InSessionSent {
 		x.call, x.warm = 0, 0
 	}
 	got := w.o.step(uint32(x.h), in)
@@ -307,7 +307,7 @@ func (w *world) obey(s *state, d int, got stepped) {
 	x := &s.d[d]
 	x.h = uint16(got.to)
 	if got.to > 1<<16-1 {
-		panic("explore: too many handoffs")
+		panic("explore: too many moves")
 	}
 	if k := got.wants.propose; k != kNone {
 		s.astray(x.slot)
@@ -315,8 +315,8 @@ func (w *world) obey(s *state, d int, got stepped) {
 	}
 	if got.wants.call != 0 {
 		x.call, x.warm = uint8(got.wants.call), got.wants.warm
-		if got.wants.call == migrate.ActHandover {
-			s.post(letter{kind: toHandOver, mig: x.mig, warm: x.warm})
+		if got.wants.call == migrate.ActSendSession {
+			s.post(letter{kind: toSendSession, mig: x.mig, warm: x.warm})
 		}
 	}
 	if got.wants.look {

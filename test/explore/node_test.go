@@ -433,7 +433,7 @@ func (w *world) observe(s *state, i uint8) {
 	}
 	w.checkIncarnation(s, i)
 	if n.ho == hoWaits {
-		w.handOver(s, i)
+		w.sendSession(s, i)
 	}
 	w.run(s, i)
 }
@@ -522,7 +522,7 @@ func (w *world) idle(s *state, l letter) bool {
 	if m == nil || m.phase == begun {
 		return false
 	}
-	if l.kind == toHandOver {
+	if l.kind == toSendSession {
 		v := w.b.facts(s.n[m.source].view).move(l.mig)
 		return v != nil && v.phase != begun && s.d[0].mig != l.mig && s.d[1].mig != l.mig
 	}

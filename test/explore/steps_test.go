@@ -30,7 +30,7 @@ const (
 	stMarker
 	stClose
 	stAskMove
-	stTakeHandover
+	stTakeSendSession
 	stTakeTransfer
 	stGiveUp
 	stPrepare
@@ -108,7 +108,7 @@ func (w *world) Steps(s *state, out []step) []step {
 		}
 		x.node(i)
 		if s.n[i].up == 1 {
-			x.handover(i)
+			x.moveSteps(i)
 			for c := range w.clients {
 				x.client(i, c)
 			}
@@ -302,7 +302,7 @@ func (x *stepper) askMoves(r *row, f *facts) {
 			t.left[moves]--
 			t.nonces++
 			t.d[d] = director{}
-			start := handoffStart{source: r.owner, sinc: r.inc, to: to, toInc: f.inc[to], epoch: r.epoch, nonce: t.nonces, time: t.now}
+			start := moveStart{source: r.owner, sinc: r.inc, to: to, toInc: f.inc[to], epoch: r.epoch, nonce: t.nonces, time: t.now}
 			w.obey(t, d, w.o.begin(start))
 			t.d[d].slot = w.propose(cmd{
 				kind: kBegin, node: r.owner, inc: r.inc, epoch: r.epoch, to: to, toInc: f.inc[to], num: t.nonces, value: t.now,
@@ -335,13 +335,13 @@ func (x *stepper) adopt(f *facts) {
 				t.left[directors]--
 			}
 			t.d[free] = director{mig: m.id}
-			w.obey(t, free, w.o.begin(handoffStart{adopted: true, m: m}))
+			w.obey(t, free, w.o.begin(moveStart{adopted: true, m: m}))
 		})
 	}
 }
 
-// handover is what a source or a target can do on its own.
-func (x *stepper) handover(i uint8) {
+// moveSteps adds the steps that a source or a target can take on its own.
+func (x *stepper) moveSteps(i uint8) {
 	w, n := x.w, &x.s.n[i]
 	f := w.b.facts(x.s.head)
 	for j := range x.s.mail {
@@ -349,11 +349,11 @@ func (x *stepper) handover(i uint8) {
 		m := f.move(l.mig)
 		switch {
 		case l.kind == 0 || m == nil:
-		case l.kind == toHandOver && m.source == i && n.ho == hoNone:
-			x.add(fairLetter, stTakeHandover, i, 0, 0, func(t *state) {
+		case l.kind == toSendSession && m.source == i && n.ho == hoNone:
+			x.add(fairLetter, stTakeSendSession, i, 0, 0, func(t *state) {
 				l := t.take(j)
 				t.n[i].ho, t.n[i].hoMig, t.n[i].hoWarm, t.n[i].hoTries = hoWaits, l.mig, l.warm, 0
-				w.handOver(t, i)
+				w.sendSession(t, i)
 			})
 		case l.kind == toTransfer && m.to == i:
 			x.add(fairLetter, stTakeTransfer, i, 0, 0, func(t *state) { w.takeTransfer(t, i, t.take(j)) })
@@ -406,8 +406,8 @@ func (x *stepper) director(d uint8) {
 			})
 		}
 		fail(migrate.InWarm)
-	case migrate.ActHandover:
-		fail(migrate.InHandedOver)
+	case migrate.ActSendSession:
+		fail(migrate.InSessionSent)
 	}
 	if dir.look == 1 {
 		x.add(fairCall, stLook, d, 0, 0, func(t *state) { t.d[d].look = 0; w.tell(t, int(d), seen(m)) })

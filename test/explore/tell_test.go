@@ -72,8 +72,8 @@ func (w *world) tellMove(s *state, st *step) string {
 	switch st.Kind {
 	case stAskMove:
 		return fmt.Sprintf("a move to node %d is asked for", n)
-	case stTakeHandover:
-		return fmt.Sprintf("node %d gets the order to hand over", n)
+	case stTakeSendSession:
+		return fmt.Sprintf("node %d gets the order to send the session", n)
 	case stTakeTransfer, stLetterAgain:
 		return fmt.Sprintf("the snapshot arrives at node %d", n) + [...]string{stTakeTransfer: "", stLetterAgain: ", and a copy of it is still on its way"}[st.Kind]
 	case stGiveUp:

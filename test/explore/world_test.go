@@ -69,7 +69,7 @@ type op struct{ kind, client, num, epoch uint8 }
 // slot is what is with the log: a proposal, and its answer once that is back.
 type slot struct{ prop, ans uint16 }
 
-// Phases of a handover at its source.
+// Phases of a move at its source.
 const (
 	hoNone     = iota
 	hoWaits    // for the applied state to show the migration
@@ -93,7 +93,7 @@ type node struct {
 	view uint32 // its own copy of the tables
 	act  uint16 // row that it serves by, 0: none
 	grp  slot   // the session's turn
-	rsv  slot   // of a handover, or a capture
+	rsv  slot   // of a move, or a capture
 	mrk  slot   // a marker
 	up, inc,
 	stale,
@@ -121,7 +121,7 @@ type client struct {
 	who   uint8
 }
 
-// director is one handoff and what it waits for.
+// director is one move and what it waits for.
 type director struct {
 	h    uint16
 	slot slot
@@ -136,7 +136,7 @@ type letter struct{ kind, mig, warm, change, tries, from uint8 }
 
 // Kinds of letters.
 const (
-	toHandOver = iota + 1
+	toSendSession = iota + 1
 	toTransfer
 )
 

@@ -364,10 +364,10 @@ func (c calls) AwaitWarm(ctx context.Context, to *wire.WorkerRow, req *wire.Warm
 	})
 }
 
-func (c calls) Handover(ctx context.Context, to *wire.WorkerRow, req *wire.HandoverReq) (*wire.HandoverResp, error) {
-	return answered(func(got *answerOf[*wire.HandoverResp]) error {
+func (c calls) SendSession(ctx context.Context, to *wire.WorkerRow, req *wire.SendSessionReq) (*wire.SendSessionResp, error) {
+	return answered(func(got *answerOf[*wire.SendSessionResp]) error {
 		return c.p.call(ctx, to.GetId(), "5", "", func(ctx context.Context, q *process) error {
-			resp, err := q.wk.Handover(ctx, clone(req))
+			resp, err := q.wk.SendSession(ctx, clone(req))
 			return got.set(resp, err)
 		})
 	})

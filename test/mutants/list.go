@@ -221,15 +221,15 @@ var All = []Mutant{
 		Edits: []Edit{{"internal/client/responses.go", "if resp.GetEpoch() < c.epoch {", "if false {"}},
 	},
 	{
-		Name: "all-paused-at-once", Fault: "any number of sessions is handed over at once", Package: "internal/director", Tests: "TestFewHandoversAtOnce",
-		Edits: []Edit{{"internal/director/gate.go", " && len(g.running) < r.cfg.HandoversMax", ""}},
+		Name: "all-paused-at-once", Fault: "any number of sessions is transferred at once", Package: "internal/director", Tests: "TestFewTransfersAtOnce",
+		Edits: []Edit{{"internal/director/gate.go", " && len(g.running) < r.cfg.TransfersMax", ""}},
 	},
 	{
-		Name: "slow-handovers-block", Fault: "handovers that take long keep others waiting", Package: "internal/director", Tests: "TestSlowHandoversHoldUpNobody",
+		Name: "slow-transfers-block", Fault: "transfers that take long keep others waiting", Package: "internal/director", Tests: "TestSlowTransfersHoldUpNobody",
 		Edits: []Edit{{"internal/director/gate.go", "const slowTransfer = 100 * time.Millisecond", "const slowTransfer = time.Hour"}},
 	},
 	{
-		Name: "handover-of-an-ended-move", Fault: "a move that ended while it waited is handed over", Package: "internal/director", Tests: "TestMoveEndsBeforeItsHandover",
+		Name: "transfer-of-an-ended-move", Fault: "a move that ended while it waited is transferred", Package: "internal/director", Tests: "TestMoveEndsBeforeItsTransfer",
 		Edits: []Edit{{"internal/director/gate.go", "if _, ok := r.moves[q.m]; !ok {", "if false {"}},
 	},
 	{
