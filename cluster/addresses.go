@@ -8,11 +8,12 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Addresses belong to ids. Raft's configuration has an address for each server, and only a
-// leader can change it. When all servers come back at new addresses, as containers do,
-// there is no leader: so each node also learns addresses from the calls that servers make
-// when they look for their cluster, and from gossip. Raft dials ids, and its
-// transport tries all addresses of an id at once.
+// Servers are identified by id, and their addresses may change. Raft's
+// configuration has an address for each server, but only a leader can change
+// it. When all servers restart at new addresses, as containers do, there is no
+// leader. So each node also learns addresses from other servers' discovery
+// requests, and from gossip. Raft dials ids, and its transport tries all
+// addresses of an id at once.
 
 // addressBook holds the address that each server last reported.
 type addressBook struct {

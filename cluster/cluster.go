@@ -31,24 +31,24 @@ type Cluster struct {
 	log      *raftlog.Log
 	hadState bool // the log was not empty when this process started
 
-	// formerVoters are the sets of voters on which leases may rest still.
+	// formerVoters are the earlier sets of voters that may still support a lease.
 	formerVoters formerVoters
 	promises     promises
 
 	complete atomic.Bool // see awaitVotes
 	declines atomic.Bool // see DeclineVotes
-	forming  sync.Mutex  // one bootstrap vote at a time
+	forming  sync.Mutex  // allows one bootstrap vote at a time
 	settled  search
 	book     addressBook
 }
 
-// Open starts this node's part: it opens and checks the disk, starts raft, and
-// goes on to find, form or join the cluster by itself. It returns once the local
-// parts run; WaitReady waits for the rest. ctx bounds Open alone.
+// Open opens and checks the disk, starts Raft, and then finds, forms or joins
+// the cluster in the background. It returns once the local parts run; WaitReady
+// waits for the cluster. ctx bounds only Open.
 //
 // Errors: BAD_REQUEST (configuration), SNAPSHOT_BAD, WRONG_CLUSTER, UNAVAILABLE
-// (the log file is held), INTERNAL (the log is damaged or gone). On an error
-// nothing is left running.
+// (the log file is locked), INTERNAL (the log is damaged or missing). On an
+// error nothing is left running.
 func Open(ctx context.Context, config Config) (*Cluster, error) {
 	cfg, err := config.check()
 	if err != nil {
@@ -83,7 +83,7 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 		_ = c.Close()
 		return nil, err
 	}
-	c.serve()
+	c.registerPeerCalls()
 	cfg.Mgmt.Handle(rpcnet.ALPNRaft, c.group.Transport().Handle)
 	c.group.Go(func() {
 		c.findCluster(c.ctx)
@@ -124,7 +124,8 @@ func (c *Cluster) onApplied(index uint64, events []store.Event) {
 	c.recordVoters(events)
 	for _, e := range events {
 		if e.Kind == store.EventCluster || e.Kind == store.EventRestored {
-			// Once in a cluster's life, or after a restore: a sync is affordable.
+			// This happens once per cluster, or after a restore, so a disk sync is
+			// affordable.
 			if err := c.recordClusterID(); err != nil {
 				c.group.Fail(err)
 			}
@@ -146,7 +147,7 @@ func (c *Cluster) recordVoters(events []store.Event) {
 			config, voters = s.Voters()
 			c.formerVoters.apply(now, config, voters, e.Kind == store.EventRestored)
 		})
-		if err := c.record.recordVoters(len(voters)); err != nil { // syncs once in a node's life
+		if err := c.record.recordVoters(len(voters)); err != nil { // syncs only when the cluster reaches a new size
 			c.group.Fail(err)
 		}
 	}

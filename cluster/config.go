@@ -25,32 +25,35 @@ const (
 type Config struct {
 	// ID, Name and Dir come from the locked data directory (LockDir, Identity).
 	ID, Name, Dir string
-	// Record is that of Dir; nil: Open reads it.
+	// Record is the record of Dir. If it is nil, Open reads it.
 	Record *Record
 	// Advertise is the management host:port at which other nodes reach this one.
 	Advertise string
-	// Expect is how many empty nodes form a new cluster together; 0: this node
-	// only ever joins. A single node (1, with no Join) forms one by itself.
+	// Expect is the number of empty nodes that form a new cluster together. With
+	// 0 this node only joins; with 1 and no Join it forms a cluster alone.
 	Expect int
-	// Join holds management addresses of other nodes; its own is ignored.
+	// Join holds management addresses of other nodes. This node's own address is
+	// ignored.
 	Join []string
-	// Voter: this node may vote. Beyond the cluster's need it follows anyway.
+	// Voter allows this node to vote. It stays a non-voter while the cluster has
+	// enough voters.
 	Voter bool
-	// TargetVoters is how many servers vote while this node leads: further ones
-	// follow, and get a vote when one is missing. 0: VotersMin, or Expect if that is
-	// more.
+	// TargetVoters is the number of voters that this node maintains while it
+	// leads. Further servers are non-voters, and are promoted when a voter is
+	// missing. The default is VotersMin, or Expect if that is larger.
 	TargetVoters int
 	// ReplaceAfter is how long a voter must be dead before another server gets its
 	// vote. 0: ReplaceAfterDefault; negative: never.
 	ReplaceAfter time.Duration
-	// Profile picks the timings; Timings overrides single ones.
+	// Profile selects the timings; the non-zero fields of Timings override them.
 	Profile Profile
 	Timings Timings
 
-	Network env.Network // looks up the names in Join; RaftDial and Peers dial
+	Network env.Network // only resolves the names in Join; RaftDial and Peers make connections
 	Clock   env.Clock   // nil: the operating system's
-	// Mgmt hands over inbound raft connections, Peers makes calls and Services
-	// answers them. Open registers its handlers: serve afterwards.
+	// Mgmt accepts inbound Raft connections, Peers sends peer calls, and Services
+	// receives them. Open registers handlers with them, so start serving only
+	// after Open.
 	Mgmt     *peer.Mgmt
 	Peers    *peer.Peers
 	Services *peer.Services
@@ -58,37 +61,39 @@ type Config struct {
 	RaftDial func(ctx context.Context, addr string) (net.Conn, error)
 	// Alive is gossip's view of a node id; nil: there is no gossip.
 	Alive func(id string) (alive, known bool)
-	// Where is the address at which gossip finds a node id alive, empty if it does not;
-	// nil: no gossip.
+	// Where returns the address at which gossip sees a node alive, or "". It is
+	// nil without gossip.
 	Where func(id string) string
 	Disk  raftlog.Disk // nil: raftlog.WALDisk{}
-	// ByteBudget bounds what all sessions hold together; the first leader puts
-	// it into the cluster's record. 0: wire.ByteBudgetDefault.
+	// ByteBudget bounds the total size of all sessions. The first leader commits
+	// it to the replicated state. The default is wire.ByteBudgetDefault.
 	ByteBudget uint64
-	// Birth returns the commands that go into the log with the cluster's name; nil:
-	// none.
+	// Birth, if set, returns further commands to commit together with a new
+	// cluster's id.
 	Birth func(clusterID []byte) ([]*wire.Command, error)
-	// Lease is how long leases last; the first leader puts it into the cluster's
-	// record. 0: the default.
+	// Lease is the duration of workers' leases. The first leader commits it to
+	// the replicated state. 0 selects the default.
 	Lease time.Duration
-	// ConfirmedReads has this node, while it leads, ask a majority for each batch of reads
-	// of the keyspace, instead of answering under a lease.
+	// ConfirmedReads makes this node, while it leads, confirm each batch of
+	// keyspace reads with a majority, instead of answering under a lease.
 	ConfirmedReads bool
-	// OnIsolated is called when this node falls silent because its disk hangs: what is
-	// proposed here may not come back until the disk does. It must not block. nil:
-	// nothing.
+	// OnIsolated, if set, is called when this node cuts its connections because
+	// its disk hangs. Local proposals may get no result until the disk recovers.
+	// It must not block.
 	OnIsolated func()
-	// Log is quiet (nil: discard). OnFatal is called at most once, on a
-	// goroutine of its own, when this node must stop: its disk hangs or fails, or
-	// its state belongs to another cluster. The process should exit. nil: panic.
+	// Log may be nil. OnFatal is called at most once, on its own goroutine, when
+	// this node must stop: its disk hangs or fails, or its state belongs to
+	// another cluster. The process should then exit. If OnFatal is nil, the node
+	// panics instead.
 	Log     *slog.Logger
 	OnFatal func(error)
 
-	targetGiven bool // TargetVoters is not a default
+	targetGiven bool // TargetVoters was set explicitly
 	log         group.LogLimits
 }
 
-// check copies the config, fills defaults and reports all faults at once.
+// check returns a copy of c with defaults filled in, or an error that lists all
+// invalid fields.
 func (c Config) check() (Config, error) {
 	var faults []string
 	need := func(ok bool, fault string) {

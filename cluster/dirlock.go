@@ -18,30 +18,31 @@ import (
 const (
 	lockFile = "lock"
 	nodeFile = "node.json"
-	// dirFormat is the format of the data directory. Builds before release 0.1 wrote none.
+	// dirFormat is the format version of the data directory. Builds before
+	// release 0.1 wrote no version.
 	dirFormat = 1
 )
 
-// Identity names the node that owns a data directory. The id is drawn once, when the
-// directory is made, so that a node whose disk was wiped is another node: raft
-// must never meet an id that has forgotten its vote.
+// Identity names the node that owns a data directory. The id is generated when
+// the directory is created, so a node whose disk was wiped gets a new id. Raft
+// is unsafe if a server forgets its vote and keeps its id.
 type Identity struct {
 	ID     string `json:"id"` // 16 hexadecimal digits
 	Name   string `json:"name"`
 	Format int    `json:"format"`
 }
 
-// DirLock holds a data directory for one process. The kernel gives the lock
-// back when the process ends, however it ends.
+// DirLock is one process's exclusive lock on a data directory. The kernel
+// releases it when the process ends for any reason.
 type DirLock struct {
 	dir  string
 	mu   sync.Mutex
 	file *os.File // nil once closed
 }
 
-// LockDir makes dir if need be (mode 0700) and locks it. A directory that
-// another process holds is refused with UNAVAILABLE, and a directory of another format with
-// WRONG_VERSION.
+// LockDir creates dir if necessary (mode 0700) and locks it. It fails with
+// UNAVAILABLE if another process holds the lock, and with WRONG_VERSION if the
+// directory has another format.
 func LockDir(dir string) (*DirLock, error) {
 	if dir == "" {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a node needs a data directory")
@@ -89,9 +90,9 @@ func (l *DirLock) Dir() string { return l.dir }
 
 var idPattern = regexp.MustCompile(`^[0-9a-f]{16}$`)
 
-// Identity returns the directory's identity, and makes it if the directory is
-// new. A directory of a node with another name is refused with NAME_IN_USE, an
-// unreadable identity with INTERNAL.
+// Identity returns the directory's identity, and creates it if the directory is
+// new. It fails with NAME_IN_USE if the directory belongs to a node with
+// another name, and with INTERNAL if the identity is unreadable.
 func (l *DirLock) Identity(name string) (Identity, error) {
 	var id Identity
 	found, err := readJSON(l.dir, nodeFile, &id)
@@ -129,7 +130,7 @@ func (l *DirLock) ReadFile(name string, v any) (bool, error) { return readJSON(l
 // WriteFile replaces a file in the directory by v as JSON, and syncs it.
 func (l *DirLock) WriteFile(name string, v any) error { return writeJSON(l.dir, name, v) }
 
-// Close gives the directory back. It may be called more than once.
+// Close releases the lock. It may be called more than once.
 func (l *DirLock) Close() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -31,7 +31,7 @@ const readyPoll = 5 * time.Millisecond
 // search holds the outcome of the last round of discovery.
 type search struct {
 	mu  sync.Mutex
-	why error // of the last round that led nowhere
+	why error // the error of the last failed round
 }
 
 func (s *search) set(err error) (changed bool) {
@@ -69,7 +69,7 @@ func (c *Cluster) findCluster(ctx context.Context) {
 		switch {
 		case err == nil:
 		case now >= next && err.Error() != warned, changed && !wire.CodeOf(err).Retryable():
-			next, warned = now+findRemind, err.Error() // waiting alone may not help
+			next, warned = now+findRemind, err.Error() // repeat the warning: the operator may have to act
 			c.cfg.Log.Warn("no cluster yet", "why", err)
 		case changed:
 			c.cfg.Log.Info("no cluster yet", "why", err)
@@ -111,12 +111,12 @@ func (c *Cluster) empty() bool {
 // findClusterOnce queries the peers once, and joins or forms the cluster if their responses
 // allow it.
 func (c *Cluster) findClusterOnce(ctx context.Context) error {
-	answers, silent, refused := c.ask(ctx)
+	answers, silent, refused := c.queryPeers(ctx)
 	if len(answers) == 0 && refused != nil {
 		return refused
 	}
 	var live *wire.FindResp
-	others := false // another node has a cluster, named or not
+	others := false // another node is in a cluster, which may not have an id yet
 	removed := false
 	for _, a := range answers {
 		if a.GetEmpty() {
@@ -139,13 +139,13 @@ func (c *Cluster) findClusterOnce(ctx context.Context) error {
 	}
 	switch {
 	case c.group.Current() != nil && !c.inConfiguration():
-		return c.readdress(ctx)
+		return c.commitOwnAddress(ctx)
 	case c.inConfiguration() && removed:
 		return wire.Errorf(wire.Code_UNAVAILABLE, "this node was taken out of the cluster that %s leads: remove its data directory; it then joins as a new node", live.GetLeaderAddr())
 	case c.inConfiguration() && live.GetLeaderAddr() != "":
 		return wire.Errorf(wire.Code_UNAVAILABLE, "the leader at %s has not reached this node yet", live.GetLeaderAddr())
 	case c.inConfiguration():
-		return leaderless(silent)
+		return leaderlessError(silent)
 	case live != nil:
 		return c.join(ctx, live)
 	case others:
@@ -153,20 +153,20 @@ func (c *Cluster) findClusterOnce(ctx context.Context) error {
 	case !c.empty():
 		return wire.Errorf(wire.Code_UNAVAILABLE, "this node's cluster does not answer: none of %s", strings.Join(c.peers(), ", "))
 	}
-	return c.form(ctx, answers, silent)
+	return c.formCluster(ctx, answers, silent)
 }
 
-// leaderless returns the error for a node without a leader, given the addresses that do not
+// leaderlessError returns the error for a node without a leader, given the addresses that do not
 // respond.
-func leaderless(silent []string) error {
+func leaderlessError(silent []string) error {
 	if len(silent) > 0 {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "no leader was heard; without an answer: %s", strings.Join(silent, ", "))
 	}
 	return wire.Errorf(wire.Code_UNAVAILABLE, "no leader was heard, although all nodes answer: are disks or processors slow? See FSYNC_P99 in `baton status`")
 }
 
-// readdress commits this node's new address while it leads.
-func (c *Cluster) readdress(ctx context.Context) error {
+// commitOwnAddress commits this node's new address while it leads.
+func (c *Cluster) commitOwnAddress(ctx context.Context) error {
 	return c.group.Voters().WithChangeLock(func() error { return c.group.Voters().Relocate(ctx, c.cfg.ID, c.cfg.Advertise) })
 }
 
@@ -182,14 +182,15 @@ func (c *Cluster) peers() []string {
 	return slices.DeleteFunc(out, func(a string) bool { return a == c.cfg.Advertise || a == "" })
 }
 
-// ask sends a FindReq to all peers in parallel. It returns one response for each node, the
+// queryPeers sends a FindReq to all peers in parallel. It returns one response for each node, the
 // unresponsive addresses with their errors, and a permanent refusal if there was any.
-func (c *Cluster) ask(ctx context.Context) (answers []*wire.FindResp, silent []string, refused error) {
+func (c *Cluster) queryPeers(ctx context.Context) (answers []*wire.FindResp, silent []string, refused error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timings.Call)
 	defer cancel()
-	// While name servers are silent, time is left for the nodes whose addresses are known.
+	// Limit DNS lookups to half the timeout, to leave time for the nodes whose
+	// addresses are known.
 	look, stop := context.WithTimeout(ctx, c.cfg.Timings.Call/2)
-	addrs, names := c.lookUp(look, c.peers())
+	addrs, names := c.resolvePeers(look, c.peers())
 	stop()
 	got, errs := make([]*wire.FindResp, len(addrs)), make([]error, len(addrs))
 	var wg sync.WaitGroup
@@ -201,11 +202,11 @@ func (c *Cluster) ask(ctx context.Context) (answers []*wire.FindResp, silent []s
 		}()
 	}
 	wg.Wait()
-	seen := map[string]bool{c.cfg.ID: true} // an address may well lead back here
+	seen := map[string]bool{c.cfg.ID: true} // an address may be this node's own
 	for i, resp := range got {
 		if resp == nil {
 			c.cfg.Log.Debug("a peer does not answer", "addr", addrs[i], "err", errs[i])
-			if unusedFamily(i, addrs, names, got) {
+			if isUnusedFamily(i, addrs, names, got) {
 				continue
 			}
 			silent = append(silent, fmt.Sprintf("%s (%s)", addrs[i], shortCause(errs[i])))
@@ -256,10 +257,10 @@ func (c *Cluster) find(ctx context.Context, addr string) (*wire.FindResp, error)
 	return resp, nil
 }
 
-// form bootstraps the cluster if this node has the lowest id among at least the expected
+// formCluster bootstraps the cluster if this node has the lowest id among at least the expected
 // number of empty nodes, and gets a bootstrap vote from each.
-func (c *Cluster) form(ctx context.Context, answers []*wire.FindResp, silent []string) error {
-	servers, err := formation(c.cfg, answers, silent)
+func (c *Cluster) formCluster(ctx context.Context, answers []*wire.FindResp, silent []string) error {
+	servers, err := selectFounders(c.cfg, answers, silent)
 	if err != nil {
 		return err
 	}
@@ -269,12 +270,12 @@ func (c *Cluster) form(ctx context.Context, answers []*wire.FindResp, silent []s
 	return c.bootstrap(ctx, servers)
 }
 
-// formation returns the empty nodes that form the cluster, lowest id first. The expected
+// selectFounders returns the empty nodes that form the cluster, lowest id first. The expected
 // number become its servers, and the rest join later. It is pure.
-func formation(cfg Config, answers []*wire.FindResp, silent []string) ([]raft.Server, error) {
+func selectFounders(cfg Config, answers []*wire.FindResp, silent []string) ([]raft.Server, error) {
 	if cfg.Expect == 0 {
 		if len(silent) > 0 {
-			return nil, wire.Errorf(wire.Code_UNAVAILABLE, "no cluster was found; no answer from %s", missing(silent))
+			return nil, wire.Errorf(wire.Code_UNAVAILABLE, "no cluster was found; no answer from %s", describeMissing(silent))
 		}
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "no node to join has a cluster yet")
 	}
@@ -294,28 +295,29 @@ func formation(cfg Config, answers []*wire.FindResp, silent []string) ([]raft.Se
 	}
 	if len(servers) < cfg.Expect {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "%d of %d expected nodes are here; missing: %s",
-			len(servers), cfg.Expect, missing(silent))
+			len(servers), cfg.Expect, describeMissing(silent))
 	}
-	// Unresponsive addresses could be a live cluster, unless we are the majority of
-	// all that were named.
+	// The unresponsive addresses could be a live cluster, unless the responding
+	// nodes are a majority of all known nodes.
 	if known := len(servers) + len(silent); 2*len(servers) <= known {
-		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "a live cluster might be at the addresses that do not answer: %s", missing(silent))
+		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "a live cluster might be at the addresses that do not answer: %s", describeMissing(silent))
 	}
 	slices.SortFunc(servers, func(a, b raft.Server) int { return strings.Compare(string(a.ID), string(b.ID)) })
 	return servers, nil
 }
 
-// missing lists the unresponsive addresses, with advice for the operator.
-func missing(silent []string) string {
+// describeMissing lists the unresponsive addresses, with advice for the operator.
+func describeMissing(silent []string) string {
 	if len(silent) == 0 {
 		return "name the addresses of the other nodes to join, or start further ones"
 	}
 	return strings.Join(silent, ", ") + ": start these nodes, or correct the addresses to join"
 }
 
-// bootstrap collects the votes of one round and bootstraps if it got all. A
-// round that fails gives its votes back. Nodes beyond the expected number vote, too: if
-// they were cut off from the new cluster, they could otherwise form another.
+// bootstrap collects a bootstrap vote from each of the servers, and bootstraps
+// Raft if all grant it. Otherwise it releases the votes. Nodes beyond the
+// expected number vote too: if they were cut off from the new cluster, they
+// could otherwise form a second cluster.
 func (c *Cluster) bootstrap(ctx context.Context, servers []raft.Server) error {
 	var ids []string
 	for _, s := range servers {
@@ -323,7 +325,7 @@ func (c *Cluster) bootstrap(ctx context.Context, servers []raft.Server) error {
 	}
 	c.forming.Lock()
 	defer c.forming.Unlock()
-	granted, holder, err := c.record.grant(c.cfg.ID, ids)
+	granted, holder, err := c.record.grantBootstrapVote(c.cfg.ID, ids)
 	if err != nil {
 		return err
 	}
@@ -344,7 +346,7 @@ func (c *Cluster) bootstrap(ctx context.Context, servers []raft.Server) error {
 			err = wire.Errorf(wire.Code_UNAVAILABLE, "node %s has given its bootstrap vote to node %s", s.ID, resp.GetPledged())
 		}
 		if err != nil {
-			c.withdraw(ctx, asked)
+			c.releaseBootstrapVotes(ctx, asked)
 			return err
 		}
 	}
@@ -359,11 +361,13 @@ func (c *Cluster) bootstrap(ctx context.Context, servers []raft.Server) error {
 	return nil
 }
 
-// withdraw returns the bootstrap votes after a failed round. This node's vote is released
-// last, because other nodes take it as proof that the round continues.
-func (c *Cluster) withdraw(ctx context.Context, asked []raft.Server) {
+// releaseBootstrapVotes releases the bootstrap votes after a failed round. This node's vote
+// is released last, because other nodes take it as proof that the round
+// continues.
+func (c *Cluster) releaseBootstrapVotes(ctx context.Context, asked []raft.Server) {
 	for _, s := range asked {
-		// One that is lost is found out when its holder is asked (see voteLapsed).
+		// If this request is lost, the voter finds out by querying this node (see
+		// voteLapsed).
 		_ = peer.Invoke(ctx, c.cfg.Peers, string(s.Address), methodBootstrapVote, &wire.PledgeReq{Node: c.cfg.ID}, &wire.PledgeResp{})
 	}
 	if err := c.record.release(c.cfg.ID); err != nil {
@@ -401,8 +405,9 @@ func (c *Cluster) WaitReady(ctx context.Context) error {
 			return group.ErrClosing()
 		}
 		id, _ := c.Leader()
-		// (member: from then on a lost log differs from a new one.)
-		if c.record.named() && c.record.member() && id != "" && c.inConfiguration() && (id != c.cfg.ID || c.IsLeader()) {
+		// Wait until membership is recorded, so that a later start can distinguish
+		// a lost log from a new node.
+		if c.record.hasFinalID() && c.record.member() && id != "" && c.inConfiguration() && (id != c.cfg.ID || c.IsLeader()) {
 			return nil
 		}
 		if why := c.settled.last(); isPermanentRefusal(why) {

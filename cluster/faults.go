@@ -17,12 +17,12 @@ func (c *Cluster) Faults() []Fault {
 	if !c.complete.Load() {
 		out = append(out, Fault{Code: faultVotes, Message: "this node is new here, and votes are still pending: wait before you stop another node"})
 	}
-	return append(out, c.group.LeaderFaults(c.whyAlone())...)
+	return append(out, c.group.LeaderFaults(c.noLeaderReason())...)
 }
 
-// whyAlone returns the reason why this node has no leader, as the end of a message; empty if
-// it is unknown.
-func (c *Cluster) whyAlone() string {
+// noLeaderReason returns the reason why this node has no leader, as a suffix for a
+// fault's message, or "" if it is unknown.
+func (c *Cluster) noLeaderReason() string {
 	if why := c.settled.last(); why != nil {
 		return ": " + wire.AsError(why).Message
 	}

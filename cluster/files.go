@@ -11,11 +11,12 @@ import (
 	"github.com/baton-cluster/baton/internal/raftlog"
 )
 
-// stateFileBytesMax bounds a state file that is read: they hold ids.
+// stateFileBytesMax bounds the size of a state file that is read. These files
+// hold little more than ids.
 const stateFileBytesMax = 64 << 10
 
-// writeFileSync replaces dir/name so that after a power cut either the old or
-// the new content is there, and after it returns the new one.
+// writeFileSync replaces dir/name atomically and durably: after a power cut the
+// file has either the old or the new content.
 func writeFileSync(dir, name string, data []byte) error {
 	tmp := filepath.Join(dir, name+".tmp")
 	f, err := os.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)

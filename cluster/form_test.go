@@ -45,7 +45,7 @@ func TestFormation(t *testing.T) {
 		{"only ever joins, at a wrong address", joiner, nil, []string{"h:9"}, wire.Code_UNAVAILABLE},
 		{"one name twice", self, []*wire.FindResp{{Node: "x", Name: "n2", Empty: true, Expect: 3}}, nil, wire.Code_NAME_IN_USE},
 	} {
-		servers, err := formation(c.cfg, c.answers, c.silent)
+		servers, err := selectFounders(c.cfg, c.answers, c.silent)
 		if wire.CodeOf(err) != c.want {
 			t.Errorf("%s: %v, want %v", c.name, err, c.want)
 		}
@@ -82,7 +82,7 @@ func TestBootstrapVote(t *testing.T) {
 	}
 	all := []string{a.id.ID, b.id.ID, c.id.ID}
 	// a holds its own vote, as in a round of its own.
-	if ok, _, err := a.c.record.grant(a.id.ID, all); !ok || err != nil {
+	if ok, _, err := a.c.record.grantBootstrapVote(a.id.ID, all); !ok || err != nil {
 		t.Fatal(ok, err)
 	}
 	if got := ask(a, all...); !got.GetGranted() {

@@ -9,9 +9,9 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// lookUp returns every address that the peers' names stand for, each once, and beside it
-// the name that it is of.
-func (c *Cluster) lookUp(ctx context.Context, peers []string) (addrs, names []string) {
+// resolvePeers resolves the peers' names. It returns the distinct addresses and, at
+// the same indices, the names that they came from.
+func (c *Cluster) resolvePeers(ctx context.Context, peers []string) (addrs, names []string) {
 	found := make([][]string, len(peers))
 	var wg sync.WaitGroup
 	for i, peer := range peers {
@@ -30,10 +30,10 @@ func (c *Cluster) lookUp(ctx context.Context, peers []string) (addrs, names []st
 	return addrs, names
 }
 
-// unusedFamily reports whether address i, which does not answer, is no sign of another
-// node: none of its name's addresses of that family answers, and one of the other does.
-// For example, localhost is ::1 too, where nothing listens.
-func unusedFamily(i int, addrs, names []string, got []*wire.FindResp) bool {
+// isUnusedFamily reports whether the unresponsive address i can be ignored,
+// because its name responds only in the other IP family. For example, localhost
+// also resolves to ::1, where nothing may listen.
+func isUnusedFamily(i int, addrs, names []string, got []*wire.FindResp) bool {
 	other := false
 	for j := range addrs {
 		if names[j] != names[i] || got[j] == nil {

@@ -28,11 +28,11 @@ func (c *Cluster) ProposeWait(ctx context.Context, cmds ...*wire.Command) ([]*wi
 	return group.AwaitResults(ctx, func(done func([]*wire.Result, error)) { c.Propose(cmds, done) })
 }
 
-// proposeMarker answers a read marker: whether an incarnation is valid, in a state
-// that contains everything acknowledged before the marker arrived. That takes
-// no log entry if the leader learns afterwards that it still leads, and its
-// state machine has applied all that it has committed. Otherwise the marker
-// goes through the log, which is right in any case.
+// proposeMarker answers a read marker, which checks that an incarnation is
+// valid in a state that contains all writes acknowledged before the marker
+// arrived. That needs no log entry if the leader then confirms that it still
+// leads, and has applied all committed entries. Otherwise the marker goes
+// through the log, which is always correct.
 func (c *Cluster) proposeMarker(cmds []*wire.Command, done func([]*wire.Result, error)) {
 	runs := c.group.Spawn(func() {
 		if res := c.requestMarkerResult(cmds[0].GetReadMarker()); res != nil {
@@ -42,7 +42,7 @@ func (c *Cluster) proposeMarker(cmds []*wire.Command, done func([]*wire.Result, 
 		c.group.Propose(cmds, done)
 	})
 	if !runs {
-		c.group.Propose(cmds, done) // which returns that this node is closing
+		c.group.Propose(cmds, done) // fails, because this node is closing
 	}
 }
 
@@ -70,14 +70,13 @@ func (c *Cluster) serveMarker(ctx context.Context, from peer.Caller, req *wire.M
 	return &wire.MarkerResp{Result: c.answerMarker(ctx, c.group.Current(), req.GetMarker(), from.Node, req.GetTerm())}, nil
 }
 
-// answerMarker answers as the leader of term r, or returns nil if this node does not
-// lead or cannot answer. The server asker was in term theirs after the marker
-// had arrived.
+// answerMarker returns the marker's result as the leader of term r, or nil if
+// this node does not lead or cannot answer. The requesting server, asker, was
+// in term theirs after the marker had arrived.
 //
-// All that was acknowledged before the marker arrived is at or below committed:
-// by this term, because a leader commits before it answers; by earlier ones,
-// because a term begins with their entries applied; by later ones nothing,
-// because none had begun.
+// All writes acknowledged before the marker arrived are at or below the commit
+// index: this term commits before it responds, it began with the entries of
+// earlier terms applied, and no later term had begun.
 func (c *Cluster) answerMarker(ctx context.Context, r *group.Term, m *wire.ReadMarker, asker string, theirs uint64) (res *wire.Result) {
 	if r == nil {
 		return nil

@@ -18,12 +18,12 @@ type placeData struct {
 	Inode  uint64 `json:"inode"`
 }
 
-// Place describes where this process holds its directory. It is what a restart proves
-// its predecessor's end with: the kernel gives the lock on one file to one
-// process at a time, so whoever holds the same file (device and inode), on a file
-// system of this machine's own, under the same boot of the kernel, came after the
-// former holder. Where the file system is not known to be local, or the boot has
-// no name, Local is false: nothing is proven. UNAVAILABLE if the lock was closed.
+// Place identifies the lock file that this process holds: its device, its inode
+// and the kernel's boot id. A restarted node uses it to prove that its previous
+// process has ended, because the kernel lets only one process at a time lock a
+// file. Local is false, and nothing is proven, if the file system is not known
+// to be local or the boot id is unknown. Place returns UNAVAILABLE if the lock
+// was closed.
 func (l *DirLock) Place() (*wire.Place, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -44,10 +44,10 @@ func placeOf(f *os.File) (*wire.Place, error) {
 	}, nil
 }
 
-// Copied reports whether the directory was used before, and by another lock file
-// than this: it is a copy, or was moved or restored from one. The original may be
-// in use elsewhere. A device's number may change when the machine starts again,
-// an inode's may not.
+// Copied reports whether the directory was last used with a different lock
+// file, which means that it was copied, moved or restored. The original may be
+// in use elsewhere. A device number may change at a reboot; an inode number may
+// not.
 func (l *DirLock) Copied() (bool, error) {
 	now, err := l.Place()
 	if err != nil {
@@ -64,7 +64,8 @@ func (l *DirLock) Copied() (bool, error) {
 	return last.Inode != now.GetInode() || last.Boot == now.GetBoot() && last.Device != now.GetDevice(), nil
 }
 
-// Settle remembers the directory's present place.
+// Settle records the directory's current place, after which Copied reports
+// false.
 func (l *DirLock) Settle() error {
 	now, err := l.Place()
 	if err != nil {

@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// bootID names this start of the kernel; empty if it cannot be read.
+// bootID returns the kernel's boot id, or "" if it cannot be read.
 func bootID() string {
 	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {
@@ -16,8 +16,8 @@ func bootID() string {
 	return strings.TrimSpace(string(b))
 }
 
-// localTypes are file systems on which this kernel alone gives locks. What is not
-// here might be shared with another machine.
+// localTypes lists the file systems whose locks only this kernel grants. Any
+// other file system might be shared with another machine.
 var localTypes = map[int64]bool{
 	unix.EXT4_SUPER_MAGIC:      true, // ext2 and ext3 too
 	unix.XFS_SUPER_MAGIC:       true,

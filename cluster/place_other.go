@@ -2,8 +2,8 @@
 
 package cluster
 
-// bootID: no name of the boot is known here, so a restart proves nothing and
-// waits until its predecessor is fenced.
+// bootID returns "": this system has no known boot id, so a restarted node
+// waits until its previous incarnation is fenced.
 func bootID() string { return "" }
 
 func localFileSystem(int) bool { return false }

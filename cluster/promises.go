@@ -17,35 +17,36 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// The calls by which leases are renewed and fences agreed.
+// The peer calls that renew leases and agree on fences.
 const (
 	methodRenew   = "lease.renew"
 	methodPromise = "lease.promise"
 )
 
-// withdrawnKey is the key of the withdrawals in the stable store. Like the term and the
-// vote, they must survive a restart, are synced before they are sent, and are small.
+// withdrawnKey is the stable store's key for the withdrawn promises. Like
+// Raft's term and vote, they are small, must survive a restart, and are synced
+// before they are reported.
 var withdrawnKey = []byte("lease-withdrawn")
 
-// boundKey is where the stable store holds how long this server's promises may be, in
-// microseconds, and the voter configuration before which no set of voters supports a
-// lease any more: eight bytes each.
+// boundKey is the stable store's key for two values of eight bytes each: the
+// maximum length of this server's promises, in microseconds, and the oldest
+// voter configuration that may still support a lease.
 var boundKey = []byte("lease-bound")
 
-// promises is this server's side of leases: lease.Server behind its lock, and
-// its withdrawals and bounds on the disk.
+// promises is the voter's side of leases: a lease.Server with its lock, and
+// with the withdrawals and bounds that it keeps on disk.
 type promises struct {
-	mu     sync.Mutex // one for grants and withdrawals; the clock is read inside
+	mu     sync.Mutex // orders grants and withdrawals; read the clock while holding it
 	server *lease.Server
 
-	// writing holds a token while the disk is written, once at a time; taken
-	// before mu. A disk may hang, and waiting goroutines must not hang on a
-	// mutex.
+	// writing is a semaphore that serializes disk writes; acquire it before mu.
+	// It is not a mutex, because the disk may hang and waiters must be able to
+	// give up.
 	writing chan struct{}
 	stable  raft.StableStore
 	synced  []uint64 // the withdrawals on the disk, ascending
 
-	over    uint64 // on the disk; guarded by mu
+	over    uint64 // the second value of boundKey, as synced; guarded by mu
 	binding bool   // the bounds are being written; guarded by mu
 }
 
@@ -87,7 +88,7 @@ func (c *Cluster) readBounds(stable raft.StableStore) (bound time.Duration, over
 	case len(data) != 16:
 		return 0, 0, raftlog.Damaged(c.cfg.Dir, "the bounds of leases are cut off")
 	}
-	return min(micros(binary.BigEndian.Uint64(data)), lease.TMax), binary.BigEndian.Uint64(data[8:]), nil
+	return min(durationOf(binary.BigEndian.Uint64(data)), lease.TMax), binary.BigEndian.Uint64(data[8:]), nil
 }
 
 // updateBounds updates boundKey, if necessary, after a renewal of length t arrived at now. It
@@ -121,20 +122,21 @@ func (p *promises) writeBounds(bound time.Duration, over uint64) error {
 	return p.stable.Set(boundKey, binary.BigEndian.AppendUint64(data, over))
 }
 
-// Renew answers a renewal of a worker's lease, as one server among others.
+// Renew returns this voter's response to a worker's request to renew its lease.
 func (c *Cluster) Renew(worker string, r lease.Renewal) lease.Grant {
 	p := &c.promises
 	p.mu.Lock()
 	now := env.Boot(c.cfg.Clock)
-	facts := c.facts(worker, r.Incarnation)
+	facts := c.leaseFacts(worker, r.Incarnation)
 	code := p.server.Grant(now, r, facts)
 	p.mu.Unlock()
 	c.updateBounds(now, r.T)
 	return lease.Grant{Server: c.cfg.ID, Nonce: r.Nonce, T: r.T, Code: code, Leads: c.hasQuorum()}
 }
 
-// facts are read after the clock, under the lock of the promises.
-func (c *Cluster) facts(worker string, incarnation uint64) (f lease.Facts) {
+// leaseFacts returns the parts of this node's state that decide a renewal. Call it
+// with promises.mu held, after reading the clock.
+func (c *Cluster) leaseFacts(worker string, incarnation uint64) (f lease.Facts) {
 	var applied uint64
 	var in VoterConfig
 	c.fsm.View(func(s *store.Store) {
@@ -150,8 +152,9 @@ func (c *Cluster) facts(worker string, incarnation uint64) (f lease.Facts) {
 	return f
 }
 
-// hasQuorum reports whether this node leads and has recently reached a majority: otherwise
-// Raft steps down within its own lease, which is shorter than any T.
+// hasQuorum reports whether this node leads and has recently reached a
+// majority. Without a majority Raft steps down within its leader lease, which
+// is shorter than any worker's lease.
 func (c *Cluster) hasQuorum() bool {
 	return c.group.Current() != nil && c.group.Raft().State() == raft.Leader
 }
@@ -182,7 +185,7 @@ func (c *Cluster) forgetEndedIncarnations() {
 // withdrawal is on disk when Promise returns it.
 func (c *Cluster) Promise(incarnation uint64, withdraw bool) (lease.Promise, error) {
 	if withdraw {
-		c.forgetEndedIncarnations() // the list on the disk then has no more than the workers' current ones
+		c.forgetEndedIncarnations() // keeps the list on disk to current incarnations
 	}
 	p := &c.promises
 	p.mu.Lock()
@@ -195,7 +198,8 @@ func (c *Cluster) Promise(incarnation uint64, withdraw bool) (lease.Promise, err
 	if !got.Withdrawn {
 		return got, nil
 	}
-	// Not on this goroutine: the disk may hang, and this node must be able to stop.
+	// Sync on another goroutine: the disk may hang, and this node must be able to
+	// stop.
 	return got, c.group.Await(c.ctx, func() error { return p.sync(incarnation) })
 }
 
@@ -231,13 +235,13 @@ func (c *Cluster) OwnPromise(incarnation uint64) lease.Promise {
 // Electorate returns the servers that must agree to a fence (L4).
 func (c *Cluster) Electorate() lease.Electorate {
 	v := c.group.VoterConfigs()
-	earlier, complete := c.formerVoters.earlier(env.Boot(c.cfg.Clock), v.Applied.Index)
+	earlier, complete := c.formerVoters.setsBefore(env.Boot(c.cfg.Clock), v.Applied.Index)
 	return lease.Electorate{Config: v.Applied.Index, Voters: v.Applied.Voters, Earlier: earlier, MayFence: v.Settled() && complete}
 }
 
 func (c *Cluster) serveRenew(_ context.Context, _ peer.Caller, req *wire.RenewReq) (*wire.RenewResp, error) {
 	g := c.Renew(req.GetWorker(), lease.Renewal{
-		Server: c.cfg.ID, Incarnation: req.GetIncarnation(), Nonce: req.GetNonce(), T: micros(req.GetLeaseUs()), Config: req.GetVoterConfig(),
+		Server: c.cfg.ID, Incarnation: req.GetIncarnation(), Nonce: req.GetNonce(), T: durationOf(req.GetLeaseUs()), Config: req.GetVoterConfig(),
 	})
 	return &wire.RenewResp{Nonce: g.Nonce, Code: g.Code, LeaseUs: req.GetLeaseUs(), Leads: g.Leads}, nil
 }
@@ -260,7 +264,7 @@ func (c *Cluster) AskRenew(ctx context.Context, worker string, r lease.Renewal) 
 	err := c.group.Invoke(ctx, r.Server, methodRenew, &wire.RenewReq{
 		Worker: worker, Incarnation: r.Incarnation, Nonce: r.Nonce, LeaseUs: uint64(r.T / time.Microsecond), VoterConfig: r.Config,
 	}, resp)
-	return lease.Grant{Server: r.Server, Nonce: resp.GetNonce(), T: micros(resp.GetLeaseUs()), Code: resp.GetCode(), Leads: resp.GetLeads()}, err
+	return lease.Grant{Server: r.Server, Nonce: resp.GetNonce(), T: durationOf(resp.GetLeaseUs()), Code: resp.GetCode(), Leads: resp.GetLeads()}, err
 }
 
 // AskPromise sends a request for a promise to its server, which may be this node.
@@ -270,11 +274,11 @@ func (c *Cluster) AskPromise(ctx context.Context, a lease.Request) (lease.Promis
 	}
 	resp := &wire.PromiseResp{}
 	err := c.group.Invoke(ctx, a.Server, methodPromise, &wire.PromiseReq{Incarnation: a.Incarnation, Withdraw: a.Withdraw}, resp)
-	return lease.Promise{Left: micros(resp.GetLeftUs()), Withdrawn: resp.GetWithdrawn(), Quiet: resp.GetQuiet()}, err
+	return lease.Promise{Left: durationOf(resp.GetLeftUs()), Withdrawn: resp.GetWithdrawn(), Quiet: resp.GetQuiet()}, err
 }
 
-// micros returns us as a duration, at most a very long one.
-func micros(us uint64) time.Duration {
+// durationOf converts microseconds to a duration, capped to prevent overflow.
+func durationOf(us uint64) time.Duration {
 	const most = time.Duration(1) << 61
 	return time.Duration(min(us, uint64(most/time.Microsecond))) * time.Microsecond
 }
@@ -291,9 +295,10 @@ func (f *formerVoters) apply(now time.Duration, config uint64, voters []string, 
 	f.set.Apply(now, config, voters, jump)
 }
 
-// earlier returns the sets of voters before config that may still support a lease, and
-// whether they are all. They are not if config is only now being applied.
-func (f *formerVoters) earlier(now time.Duration, config uint64) (sets [][]string, complete bool) {
+// setsBefore returns the sets of voters before config that may still support a
+// lease, and whether the list is complete. It is incomplete while config is
+// still being applied.
+func (f *formerVoters) setsBefore(now time.Duration, config uint64) (sets [][]string, complete bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	sets, complete = f.set.Earlier(now)

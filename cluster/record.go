@@ -15,19 +15,20 @@ const recordFile = "cluster.json"
 type recordData struct {
 	// ClusterID in hexadecimal, once known.
 	ClusterID string `json:"cluster_id,omitempty"`
-	// Member: this node has been in a raft configuration. From then on an empty
-	// log means a lost one.
+	// Member is set once this node has been in a Raft configuration. From then on
+	// an empty log means that the log was lost.
 	Member bool `json:"member,omitempty"`
-	// Recovering is the id, in hexadecimal, of a new cluster that is being made of this
-	// directory: see Recover. A node does not start on what is half made.
+	// Recovering is the hexadecimal id of the new cluster while Recover converts
+	// this directory. A node refuses to start while it is set.
 	Recovering string `json:"reborn,omitempty"`
-	// Voters is the highest odd number of voters, up to VotersMin, that the cluster had
-	// while this node was in it. With fewer of them, votes are missing.
+	// Voters is the highest odd number of voters, up to VotersMin, that the
+	// cluster had while this node was in it. If the cluster has fewer, voters
+	// count as missing.
 	Voters int `json:"voters,omitempty"`
 	// Left: this node has left its cluster permanently.
 	Left bool `json:"left,omitempty"`
-	// VoteFor is the node that this one, while empty, lets bootstrap, and
-	// VoteServers the ids of the servers it named.
+	// VoteFor is the node that holds this node's bootstrap vote, and VoteServers
+	// the ids of the servers with which that node wants to bootstrap.
 	VoteFor     string   `json:"pledged_to,omitempty"`
 	VoteServers []string `json:"pledged_servers,omitempty"`
 }
@@ -41,8 +42,8 @@ type Record struct {
 	id  []byte // decoded ClusterID
 }
 
-// OpenRecord reads the record of a data directory. One that has none yet gets it with the
-// first change.
+// OpenRecord reads the record of a data directory. If there is none, the first
+// change creates it.
 func OpenRecord(dir string) (*Record, error) {
 	r := &Record{dir: dir}
 	if _, err := readJSON(dir, recordFile, &r.d); err != nil {
@@ -76,8 +77,9 @@ func (r *Record) ClusterID() []byte {
 	return r.id
 }
 
-// named reports whether the id is settled: committed, or given by the leader.
-func (r *Record) named() bool {
+// hasFinalID reports whether the cluster id is final: committed, or received from
+// the leader.
+func (r *Record) hasFinalID() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.id != nil
@@ -153,9 +155,9 @@ func (r *Record) bootstrapVote() (to string, servers []string) {
 	return r.d.VoteFor, slices.Clone(r.d.VoteServers)
 }
 
-// grant gives this node's bootstrap vote to node, unless another node has it;
-// then grant returns that one.
-func (r *Record) grant(node string, servers []string) (granted bool, holder string, err error) {
+// grantBootstrapVote gives this node's bootstrap vote to node. If another node holds the
+// vote, grant returns that holder instead.
+func (r *Record) grantBootstrapVote(node string, servers []string) (granted bool, holder string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.d.VoteFor != "" && r.d.VoteFor != node {

@@ -15,16 +15,17 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// Offline is a data directory that no node runs on, from which a new cluster is
-// to be made. Both ways lead to the same: a state that no former node can act on
-// (store.Recover), as the snapshot of a cluster of one, with an empty log behind it.
+// Offline is a data directory without a running node, from which a new cluster
+// is created. Recover and Restore have the same result: the snapshot of a
+// single-node cluster, followed by an empty log, with a state that no former
+// node can act on (store.Recover).
 type Offline struct {
 	lock   *DirLock
 	disk   raftlog.Disk
 	record *Record
 }
 
-// OpenOffline prepares a locked directory. Errors are as Open's.
+// OpenOffline prepares a locked directory. It returns the same errors as Open.
 func OpenOffline(lock *DirLock, disk raftlog.Disk) (*Offline, error) {
 	if disk == nil {
 		disk = raftlog.WALDisk{}
@@ -38,19 +39,21 @@ func OpenOffline(lock *DirLock, disk raftlog.Disk) (*Offline, error) {
 
 // Survivor is a server's state as read from its data directory.
 type Survivor struct {
-	Name  string // its node's
+	Name  string // the node's name
 	State *store.Store
-	// Index and Term are of the last entry of its log or snapshot, committed or not.
+	// Index and Term identify the last entry of its log or snapshot, committed or
+	// not.
 	Index, Term uint64
-	// Servers are the others that it knew.
+	// Servers are the other servers in its Raft configuration.
 	Servers []Server
 	id      Identity
 	addr    string
 }
 
-// Read returns what the directory holds: all that its log has, which may be more
-// than was acknowledged, never less than this server has acknowledged. BAD_REQUEST:
-// no server's. Else as Open.
+// Read returns the state after all entries of the directory's log. That
+// includes every entry that this server acknowledged, and may include entries
+// that never committed. It returns BAD_REQUEST if the directory is not a
+// server's, and otherwise the errors of Open.
 func (o *Offline) Read() (s *Survivor, err error) {
 	s = &Survivor{}
 	if o.record.left() {
@@ -82,7 +85,7 @@ func (o *Offline) Read() (s *Survivor, err error) {
 	return s, nil
 }
 
-// load reads the newest snapshot, and the log behind it.
+// load reads the newest snapshot and applies the log entries after it.
 func (s *Survivor) load(dir string, logs raft.LogStore, snaps raft.SnapshotStore) (conf raft.Configuration, err error) {
 	defer func() {
 		if p := recover(); p != nil { // the state machine stops at an entry that it cannot read
@@ -133,8 +136,9 @@ func (s *Survivor) load(dir string, logs raft.LogStore, snaps raft.SnapshotStore
 	return conf, nil
 }
 
-// plan completes a Recovery for this place; its floor is the caller's.
-func (o *Offline) plan(st *store.Store, index uint64, voter string, b *store.Recovery) error {
+// planRecovery fills in the fields of b for the new cluster. The caller has set its
+// epoch floor.
+func (o *Offline) planRecovery(st *store.Store, index uint64, voter string, b *store.Recovery) error {
 	id := make([]byte, wire.IDBytes)
 	if _, err := rand.Read(id); err != nil {
 		return err
@@ -143,22 +147,23 @@ func (o *Offline) plan(st *store.Store, index uint64, voter string, b *store.Rec
 	return nil
 }
 
-// Keys makes the wrapped root of a key ring's generation for a new cluster.
+// Keys generates the wrapped root key of a new cluster's key ring, for the
+// given generation.
 type Keys func(clusterID []byte, generation uint64) (root []byte, err error)
 
-// Recover makes a cluster of one out of a survivor. Interrupted, it is to be run
-// again: a node does not start on what is half made.
+// Recover turns a survivor into a single-node cluster. If it is interrupted,
+// run it again: a node refuses to start until it has completed.
 func (o *Offline) Recover(s *Survivor, b store.Recovery, keys Keys) error {
 	if o.record.d.Recovering != "" && o.record.d.Recovering == hex.EncodeToString(s.State.Cluster().GetClusterId()) {
-		return o.finish(s.State, s.Index, s.Term, s.id, s.addr, false) // all but the end was done
+		return o.writeRecovered(s.State, s.Index, s.Term, s.id, s.addr, false) // an interrupted run has written the snapshot already
 	}
-	if err := o.plan(s.State, s.Index, s.id.ID, &b); err != nil {
+	if err := o.planRecovery(s.State, s.Index, s.id.ID, &b); err != nil {
 		return err
 	}
 	if err := o.recoverState(s.State, &b, keys); err != nil {
 		return err
 	}
-	return o.finish(s.State, b.Index, s.Term, s.id, s.addr, true)
+	return o.writeRecovered(s.State, b.Index, s.Term, s.id, s.addr, true)
 }
 
 // restoredTerm is the term of a state that was restored into a new cluster.
@@ -168,8 +173,8 @@ const restoredTerm = 1
 // volume.
 const newDiskDir = "lost+found"
 
-// Restore makes a cluster of one, at addr, out of a backup, in a directory that
-// holds nothing yet. BAD_REQUEST if it does.
+// Restore creates a single-node cluster at addr from a backup. It returns
+// BAD_REQUEST if the directory is not empty.
 func (o *Offline) Restore(st *store.Store, name, addr string, b store.Recovery, keys Keys) error {
 	held, err := os.ReadDir(o.lock.Dir())
 	if err != nil {
@@ -184,13 +189,13 @@ func (o *Offline) Restore(st *store.Store, name, addr string, b store.Recovery, 
 	if err != nil {
 		return err
 	}
-	if err := o.plan(st, 0, id.ID, &b); err != nil {
+	if err := o.planRecovery(st, 0, id.ID, &b); err != nil {
 		return err
 	}
 	if err := o.recoverState(st, &b, keys); err != nil {
 		return err
 	}
-	return o.finish(st, b.Index, restoredTerm, id, addr, true)
+	return o.writeRecovered(st, b.Index, restoredTerm, id, addr, true)
 }
 
 // recoverState changes the state in memory, and records that a recovery is in progress.
@@ -205,9 +210,9 @@ func (o *Offline) recoverState(st *store.Store, b *store.Recovery, keys Keys) (e
 	return o.record.change(func(d *recordData) { d.Recovering = hex.EncodeToString(b.ClusterID) })
 }
 
-// finish brings the state to the disk: the snapshot, the empty log, and last the
-// record that lets a node start on them.
-func (o *Offline) finish(st *store.Store, index, term uint64, id Identity, addr string, write bool) error {
+// writeRecovered writes the recovered state to disk: the snapshot, the empty log, and
+// last the record that lets a node start.
+func (o *Offline) writeRecovered(st *store.Store, index, term uint64, id Identity, addr string, write bool) error {
 	logs, stable, snaps, closer, err := o.disk.Open(o.lock.Dir())
 	if err != nil {
 		return err

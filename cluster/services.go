@@ -23,8 +23,8 @@ const (
 // serversMax bounds the servers that a bootstrap vote may name.
 const serversMax = 64
 
-// serve registers the handlers of this package's peer calls.
-func (c *Cluster) serve() {
+// registerPeerCalls registers the handlers of this package's peer calls.
+func (c *Cluster) registerPeerCalls() {
 	peer.Register(c.cfg.Services, methodFind, func() *wire.FindReq { return &wire.FindReq{} }, c.serveFind)
 	peer.Register(c.cfg.Services, methodBootstrapVote, func() *wire.PledgeReq { return &wire.PledgeReq{} }, c.serveBootstrapVote)
 	peer.Register(c.cfg.Services, methodRenew, func() *wire.RenewReq { return &wire.RenewReq{} }, c.serveRenew)
@@ -45,20 +45,21 @@ func (c *Cluster) serveFind(_ context.Context, from peer.Caller, req *wire.FindR
 		Node: c.cfg.ID, Name: c.cfg.Name, Addr: c.cfg.Advertise, ClusterId: c.record.ClusterID(),
 		Empty: c.empty(), Expect: uint32(c.cfg.Expect), LeaderAddr: leader, Pledged: to,
 		Votes: c.cfg.Voter && !c.declines.Load(), Last: c.group.LastIndex(), Fresh: !c.hadState && !c.complete.Load(),
-		Removed: c.group.Current() != nil && c.removed(req.GetNode()), DiskSlowness: float32(c.group.DiskSlowness()),
+		Removed: c.group.Current() != nil && c.isRemoved(req.GetNode()), DiskSlowness: float32(c.group.DiskSlowness()),
 	}, nil
 }
 
-// removed reports whether this node's configuration, which holds itself, lacks a server.
-func (c *Cluster) removed(id string) bool {
+// isRemoved reports whether server id is missing from a Raft configuration that
+// contains this node.
+func (c *Cluster) isRemoved(id string) bool {
 	_, self := c.group.Server(c.cfg.ID)
 	_, other := c.group.Server(id)
 	return self == nil && other != nil
 }
 
-// serveBootstrapVote lets one node bootstrap, at most: a vote is on the disk before
-// it is given, and goes to another only once its holder cannot use it any more.
-// A request without servers gives it back.
+// serveBootstrapVote grants this node's bootstrap vote to at most one node. The
+// vote is synced before it is granted, and goes to another node only when its
+// holder can no longer use it. A request without servers releases the vote.
 func (c *Cluster) serveBootstrapVote(ctx context.Context, _ peer.Caller, req *wire.PledgeReq) (*wire.PledgeResp, error) {
 	node, servers := req.GetNode(), req.GetServers()
 	if !idPattern.MatchString(node) || len(servers) > serversMax {
@@ -81,7 +82,8 @@ func (c *Cluster) serveBootstrapVote(ctx context.Context, _ peer.Caller, req *wi
 		return nil, wire.Errorf(wire.Code_ALREADY_INITIALISED, "node %s has a cluster: join it", c.cfg.ID)
 	}
 	if c.cfg.Expect == 1 && len(c.peers()) == 0 {
-		// This node forms a cluster of one. It could not find a cluster that another formed.
+		// Refuse: this node forms a cluster alone, and could not find a cluster
+		// that another node formed.
 		return &wire.PledgeResp{Pledged: c.cfg.ID}, nil
 	}
 	if !slices.Contains(servers, c.cfg.ID) {
@@ -92,7 +94,7 @@ func (c *Cluster) serveBootstrapVote(ctx context.Context, _ peer.Caller, req *wi
 			return nil, err
 		}
 	}
-	granted, holder, err := c.record.grant(node, servers)
+	granted, holder, err := c.record.grantBootstrapVote(node, servers)
 	if err != nil {
 		return nil, err
 	}
@@ -104,9 +106,9 @@ func (c *Cluster) serveBootstrapVote(ctx context.Context, _ peer.Caller, req *wi
 // have to start a new round.
 func (c *Cluster) voteLapsed(ctx context.Context, holder string) bool {
 	if holder == c.cfg.ID {
-		return true // and no round of ours runs: we hold the lock
+		return true // this node runs no round, because the caller holds the lock
 	}
-	answers, _, _ := c.ask(ctx)
+	answers, _, _ := c.queryPeers(ctx)
 	for _, a := range answers {
 		if a.GetNode() == holder {
 			return a.GetEmpty() && a.GetPledged() != holder
@@ -133,7 +135,8 @@ func (c *Cluster) serveJoin(ctx context.Context, _ peer.Caller, req *wire.JoinRe
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timings.Call)
 	defer cancel()
-	// This may take long, so it must not keep others from changing the servers.
+	// This may take long, so do it before taking the lock on changes of the
+	// servers.
 	if err := c.checkReachable(ctx, req); err != nil {
 		return nil, err
 	}
@@ -143,8 +146,8 @@ func (c *Cluster) serveJoin(ctx context.Context, _ peer.Caller, req *wire.JoinRe
 				return err
 			}
 		}
-		// A new server learns first. Where a vote is missing it gets that once it has
-		// caught up: see autopilot.
+		// A new server joins as a non-voter. If a voter is missing, the autopilot
+		// promotes the server once it has caught up.
 		return c.group.Voters().Relocate(ctx, req.GetNode(), req.GetAddr())
 	})
 	if err != nil {
@@ -196,9 +199,10 @@ func (c *Cluster) removeReplacedServer(ctx context.Context, req *wire.JoinReq) e
 	return nil
 }
 
-// nameOf returns a server's name, and whether the server itself answered; it is asked only
-// if it may have the wanted name. Names are not in raft's configuration; the workers' table
-// has those that registered.
+// nameOf returns a server's name, and whether the server itself responded. It
+// sends a request only if the server may have the wanted name. Raft's
+// configuration has no names; the workers' table has the names of registered
+// nodes.
 func (c *Cluster) nameOf(ctx context.Context, s Server, wanted string) (name string, answers bool) {
 	if s.ID == c.cfg.ID {
 		return c.cfg.Name, true

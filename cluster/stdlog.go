@@ -6,9 +6,9 @@ import (
 	"os"
 )
 
-// stdlogThief is the writer that raft-wal's file library brings along: when its
-// package is initialised it takes the standard logger away from the program that
-// links it, and under an init system sends its lines to the journal.
+// stdlogThief is the type of the writer that a dependency of raft-wal installs
+// in the standard logger when it is initialized. Under an init system that
+// writer redirects the whole program's log to the journal.
 const stdlogThief = "capnslog.packageWriter"
 
 // init restores the standard logger. It runs after the library's init, because

@@ -9,30 +9,33 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// methodVotes requests the state of the votes from the leader.
+// methodVotes requests the number of pending and missing voters from the
+// leader.
 const methodVotes = "votes"
 
-// Votes counts the votes that no server holds.
+// Votes counts the voters that the cluster lacks.
 type Votes struct {
-	// Pending votes have a server that can take them, and have not been given to it yet.
-	// The cluster may lose its quorum with the next server that stops.
+	// Pending counts vacancies for which a server is available but not yet
+	// promoted. The cluster may lose its quorum with the next server that stops.
 	Pending int
-	// Missing votes have no server: the cluster has fewer voters than it had,
-	// and fewer than VotersMin.
+	// Missing counts vacancies for which there is no server: the cluster has
+	// fewer voters than it had, and fewer than VotersMin.
 	Missing int
 }
 
-// Votes requests the count from the leader. NOT_LEADER: there is no leader.
+// Votes requests the count from the leader. It returns NOT_LEADER if there is
+// no leader.
 func (c *Cluster) Votes(ctx context.Context) (Votes, error) {
 	resp, err := c.requestVotes(ctx)
 	return Votes{int(resp.GetPending()), int(resp.GetMissing())}, err
 }
 
-// VotersMissing returns how many votes no server holds, by this node's configuration. Some
-// may be pending. It sends no request.
+// VotersMissing returns how many voters the cluster lacks according to this
+// node's Raft configuration, including pending promotions. It sends no request.
 func (c *Cluster) VotersMissing() int { return c.missingVotes(c.group.Voters().Count()) }
 
-// missingVotes returns how many votes a cluster with so many voters has lost.
+// missingVotes returns how many voters the cluster has lost, given its current
+// number of voters.
 func (c *Cluster) missingVotes(voters int) int {
 	had := max(c.cfg.Expect, c.record.voters())
 	return max(min(had, VotersMin)-voters, 0)
@@ -62,8 +65,8 @@ func (c *Cluster) serveVotes(ctx context.Context, _ peer.Caller, _ *wire.VotesRe
 	return c.group.Voters().CountVotes(ctx, c.missingVotes), nil
 }
 
-// expectsVote reports whether this node should get one of the votes that v lists as open. A
-// new node takes over from an unresponsive voter.
+// expectsVote reports whether this node should be promoted to fill a vacancy
+// that v reports. A new node also replaces an unresponsive voter.
 func (c *Cluster) expectsVote(v *wire.VotesResp) bool {
 	s, err := c.group.Server(c.cfg.ID)
 	if err != nil || s.Voter || !c.cfg.Voter || c.declines.Load() {
@@ -72,9 +75,9 @@ func (c *Cluster) expectsVote(v *wire.VotesResp) bool {
 	return v.GetOpen() > 0 || v.GetSilent() > 0 && !c.hadState
 }
 
-// awaitVotes blocks until no vote is pending and this node has applied all entries committed
-// until then. From then on another server may be stopped; before, Faults reports
-// votes_pending.
+// awaitVotes blocks until no promotion is pending and this node has applied all
+// entries committed until then. From then on another server may be stopped;
+// until then Faults reports votes_pending.
 func (c *Cluster) awaitVotes(ctx context.Context) {
 	for {
 		v, err := c.requestVotes(ctx)
@@ -92,9 +95,9 @@ func (c *Cluster) awaitVotes(ctx context.Context) {
 // stop.
 func (c *Cluster) DeclineVotes(decline bool) { c.declines.Store(decline) }
 
-// AwaitVoterChange blocks while a vote is pending, so that this node does not stop in the
-// middle of a change of the voters: it might be needed for a quorum. It returns when there
-// is no leader, too.
+// AwaitVoterChange blocks while a promotion is pending, so that this node does
+// not stop during a change of the voters, when it might be needed for a quorum.
+// It also returns if there is no leader.
 func (c *Cluster) AwaitVoterChange(ctx context.Context) error {
 	for c.hasSpares() {
 		if v, err := c.Votes(ctx); err != nil || v.Pending == 0 {
@@ -107,8 +110,8 @@ func (c *Cluster) AwaitVoterChange(ctx context.Context) error {
 	return nil
 }
 
-// hasSpares reports whether a server without a vote is in the configuration, and this
-// one votes.
+// hasSpares reports whether this node is a voter and the configuration has a
+// non-voter.
 func (c *Cluster) hasSpares() (spares bool) {
 	votes := false
 	for _, s := range c.Servers() {
@@ -118,6 +121,7 @@ func (c *Cluster) hasSpares() (spares bool) {
 	return votes && spares
 }
 
-// SetLeft makes this node's data directory unusable: a start on it fails with
-// the reason. Call it once the node is out of the configuration.
+// SetLeft marks the data directory as belonging to a node that has left, so
+// that a later start on it fails. Call it once the node is out of the
+// configuration.
 func (c *Cluster) SetLeft() error { return c.record.setLeft() }

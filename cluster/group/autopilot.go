@@ -7,31 +7,34 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// autopilot keeps the voters at their number while this node leads. A vote that is
-// missing goes to a willing server as soon as that has caught up: without it, the next
-// crash may end the cluster. The vote of a dead voter moves to such a server after
-// ReplaceAfter, or at once if a new server has come, which was probably started in the
-// dead one's place. Where there are more voters than wanted, as after a change that was
-// interrupted, a dead one loses its vote without such a server. Those moves keep VoterPace:
-// while the voters change, no worker can be fenced.
+// autopilot maintains the number of voters while this node leads. If a voter is
+// missing, it promotes a willing non-voter as soon as that server has caught
+// up, because the next crash could cost the quorum. It replaces a dead voter
+// after ReplaceAfter, or at once if a new server has joined, which was probably
+// started as the replacement. If there are too many voters, as after an
+// interrupted change, it demotes a dead voter without a replacement. Demotions
+// are at least VoterPace apart, because no worker can be fenced while the
+// voters change.
 type autopilot struct {
-	dead map[string]time.Duration // voters that gossip does not call alive, since when
-	// next is when the vote of a dead voter may move again.
+	dead map[string]time.Duration // since when gossip has not reported each voter as alive
+	// next is the earliest time at which another dead voter may be demoted.
 	next time.Duration
 	last string // the fault that was logged last
-	// yields is when leadership may be offered to a server with a faster disk again.
+	// yields is the earliest time of the next leadership transfer to a server
+	// with a faster disk.
 	yields time.Duration
 }
 
 const (
-	// yieldFrom is the slowness of its disk from which a leader looks for a better one,
-	// which has to be faster by yieldTimes.
+	// yieldFrom is the disk slowness (see raftlog.Guard.Slowness) at which a
+	// leader looks for a successor, whose disk must be yieldTimes as fast.
 	yieldFrom  = 1. / 4
 	yieldTimes = 4
 )
 
 func (v *Voters) runAutopilot(ctx context.Context) {
-	// A new leader knows of no deaths, and waits for the full time.
+	// A new leader does not know how long voters have been dead, so it counts
+	// from now.
 	a := &autopilot{dead: map[string]time.Duration{}, next: v.g.cfg.Clock.Now()}
 	v.votersSeen.Store(0)
 	pause := v.g.cfg.Timings.Pilot
@@ -43,11 +46,12 @@ func (v *Voters) runAutopilot(ctx context.Context) {
 		if pause = v.g.cfg.Timings.Pilot; pending {
 			pause = min(pause, v.g.cfg.Timings.Find)
 		}
-		a.report(v, err)
+		a.logError(v, err)
 	}
 }
 
-// pilotPause returns after d, or as soon as a server has joined.
+// pilotPause waits for d, or until WakeAutopilot is called because a server has
+// joined.
 func (v *Voters) pilotPause(ctx context.Context, d time.Duration) error {
 	over := make(chan struct{})
 	defer v.g.cfg.Clock.AfterFunc(d, func() { close(over) }).Stop()
@@ -98,12 +102,13 @@ func (a *autopilot) observeVoters(v *Voters) {
 	v.votersSeen.Store(max(v.votersSeen.Load(), int64(OddVoters(voters))))
 }
 
-// OddVoters returns the odd number of voters that tolerates as many crashes as n voters.
-// While a vote moves from one server to another, both have one: such a fourth voter must
-// not become the number that the autopilot restores.
+// OddVoters returns the odd number of voters that tolerates as many crashes as
+// n voters. During a replacement both the old and the new server vote; the
+// autopilot must not adopt that even number as its target.
 func OddVoters(n int) int { return (n - 1) | 1 }
 
-// step makes one change if one is due. pending: the next one is due soon.
+// step makes one change of the voters if any is due, and reports whether
+// another is due soon.
 func (a *autopilot) step(ctx context.Context, v *Voters) (pending bool, err error) {
 	missing, surplus := v.Count() < v.wantedVoters(), v.Count() > v.wantedVoters()
 	if !missing && (len(a.dead) == 0 || v.g.cfg.ReplaceAfter < 0) {
@@ -115,25 +120,25 @@ func (a *autopilot) step(ctx context.Context, v *Voters) (pending bool, err erro
 		return spares.late != "" && missing, nil
 	case missing:
 		return true, v.WithChangeLock(func() error {
-			if v.Count() >= v.wantedVoters() { // another change gave the vote meanwhile
+			if v.Count() >= v.wantedVoters() { // another change has promoted a server meanwhile
 				return nil
 			}
 			return v.promote(ctx, spares.ready)
 		})
 	}
-	lost := a.lost(v, spares.fresh)
+	lost := a.replaceableVoter(v, spares.fresh)
 	if lost == "" {
 		return spares.fresh, nil
 	}
-	// Gossip alone is not believed: a voter that answers is alive.
+	// Do not rely on gossip alone: a voter that responds is alive.
 	if s, err := v.g.Server(lost); err != nil {
 		return false, err
 	} else if _, err := v.g.requestStatus(ctx, s); err == nil {
 		delete(a.dead, lost)
 		return false, nil
 	}
-	// The dead one's vote goes first. The spare gets it in the next step, which is due as
-	// long as voters are missing, whichever server leads then.
+	// Demote the dead voter first. The next step promotes the spare because a
+	// voter is missing, even if another server leads by then.
 	v.g.cfg.Log.Warn("a voter is dead, and loses its vote", "dead", lost, "heir", spares.ready, "surplus", surplus)
 	if err := v.WithChangeLock(func() error { return v.Demote(ctx, lost) }); err != nil {
 		return false, err
@@ -142,9 +147,9 @@ func (a *autopilot) step(ctx context.Context, v *Voters) (pending bool, err erro
 	return true, nil
 }
 
-// lost returns the voter that has been dead for longest, if its vote may move: after
-// ReplaceAfter, or at once if fresh.
-func (a *autopilot) lost(v *Voters, fresh bool) (id string) {
+// replaceableVoter returns the voter that has been dead for longest, if it may be replaced:
+// after ReplaceAfter, or at once if a new server has joined (fresh).
+func (a *autopilot) replaceableVoter(v *Voters, fresh bool) (id string) {
 	now, after := v.g.cfg.Clock.Now(), v.g.cfg.ReplaceAfter
 	if fresh {
 		after = 0
@@ -176,8 +181,8 @@ func (a *autopilot) transferIfSlow(ctx context.Context, v *Voters) {
 	v.g.cfg.Log.Warn("this node's disk is slow, and all writes waited for it: another server leads now")
 }
 
-// report logs a fault once.
-func (a *autopilot) report(v *Voters, err error) {
+// logError logs err unless it is the same as the last error logged.
+func (a *autopilot) logError(v *Voters, err error) {
 	why := ""
 	if err != nil {
 		why = err.Error()

@@ -13,13 +13,13 @@ import (
 	"github.com/baton-cluster/baton/internal/transport"
 )
 
-// compact takes snapshots, which let the log be cut, until ctx ends.
+// compact takes snapshots, which allow the log to be truncated, until ctx ends.
 func (g *Group) compact(ctx context.Context) {
 	turn := xxhash.Sum64String(g.cfg.ID) % snapshotTurns
 	wait := g.cfg.Timings.Compact
 	for env.Sleep(ctx, g.cfg.Clock, wait) == nil {
 		wait = g.cfg.Timings.Compact
-		if b := g.fsm.Backlog(); !g.cfg.LogLimits.due(b, turn) || !g.cfg.LogLimits.due(b.part(snapshotPatience), turn) && g.followerNeedsLog(ctx, b) {
+		if b := g.fsm.Backlog(); !g.cfg.LogLimits.snapshotDue(b, turn) || !g.cfg.LogLimits.snapshotDue(b.dividedBy(snapshotPatience), turn) && g.followerNeedsLog(ctx, b) {
 			continue
 		}
 		if err := g.Snapshot(); err != nil && ctx.Err() == nil {
@@ -35,35 +35,37 @@ func (g *Group) compact(ctx context.Context) {
 // and in a busy cluster would never catch up.
 func (g *Group) followerNeedsLog(ctx context.Context, b Backlog) bool {
 	return g.Current() != nil && slices.ContainsFunc(g.requestStatuses(ctx), func(a statusResponse) bool {
-		return a.behind >= g.cfg.LogLimits.kept(b) || a.err != nil && !errors.Is(a.err, transport.ErrAway) // it is slow
+		return a.behind >= g.cfg.LogLimits.entriesKept(b) || a.err != nil && !errors.Is(a.err, transport.ErrAway) // a server that timed out is slow, not gone
 	})
 }
 
-// due reports whether the log has grown enough for a snapshot. A snapshot holds the whole
-// state, so it waits for half as much log as it will write. Its cost is then proportional to
-// the writes, and a restart spends about as long on the log as on the snapshot. All nodes
-// have the same log, so each waits up to a quarter longer, by its turn (below
-// snapshotTurns). Raft's own rule counts entries; with a million sessions, snapshots were a
-// third of a node's work.
-func (l LogLimits) due(b Backlog, turn uint64) bool {
+// snapshotDue reports whether the log has grown enough for a snapshot. A snapshot
+// writes the whole state, so it is due only when the log is half as large as
+// the last snapshot. Its cost is then proportional to the writes, and a restart
+// spends about as long on the log as on the snapshot. So that the nodes do not
+// all snapshot at once, each waits up to a quarter longer, depending on turn
+// (less than snapshotTurns). Raft's own rule counts entries; with a million
+// sessions, snapshots were a third of a node's work.
+func (l LogLimits) snapshotDue(b Backlog, turn uint64) bool {
 	half := b.Snapshot / 2
 	return (b.Entries >= l.Entries || b.Bytes >= l.Bytes) && b.Bytes >= half+half*turn/(4*snapshotTurns)
 }
 
-// kept returns how many entries stay in the log after a snapshot: fewer where entries are
-// large, but not fewer than a follower gets faster than a snapshot of the state.
-func (l LogLimits) kept(b Backlog) uint64 {
+// entriesKept returns how many entries stay in the log after a snapshot. It keeps
+// fewer if entries are large, but at least as many as a follower can fetch
+// faster than a snapshot.
+func (l LogLimits) entriesKept(b Backlog) uint64 {
 	if b.Entries == 0 {
 		return l.Trailing
 	}
 	return min(l.Trailing, max(l.TrailingBytes, b.Snapshot/2)/(b.Bytes/b.Entries))
 }
 
-// Snapshot takes a snapshot now, and waits for it. Having nothing new to put
-// into one is no error.
+// Snapshot takes a snapshot now, and waits for it. It is not an error if
+// nothing has changed since the last snapshot.
 func (g *Group) Snapshot() error {
 	conf := g.raft.ReloadableConfig()
-	conf.TrailingLogs = g.cfg.LogLimits.kept(g.fsm.Backlog())
+	conf.TrailingLogs = g.cfg.LogLimits.entriesKept(g.fsm.Backlog())
 	if err := g.raft.ReloadConfig(conf); err != nil {
 		return err
 	}

@@ -20,7 +20,7 @@ func TestSnapshotIsDueForHalfAsMuchLogAsState(t *testing.T) {
 		{Backlog{Entries: 10 * snapshotEntries, Bytes: 5 << 18, Snapshot: 2 << 20}, true, true},
 		{Backlog{Entries: 100, Bytes: snapshotBytes, Snapshot: 4 * snapshotBytes}, false, false},
 	} {
-		if due, last := defaultLogLimits.due(c.b, 0), defaultLogLimits.due(c.b, snapshotTurns-1); due != c.due || last != c.last {
+		if due, last := defaultLogLimits.snapshotDue(c.b, 0), defaultLogLimits.snapshotDue(c.b, snapshotTurns-1); due != c.due || last != c.last {
 			t.Errorf("%+v: due is %v, %v", c.b, due, last)
 		}
 	}
@@ -38,7 +38,7 @@ func TestLargeEntriesDoNotStay(t *testing.T) {
 		{Backlog{Entries: 100, Bytes: 100 << 20}, 256},
 		{Backlog{Entries: 100, Bytes: 100 << 20, Snapshot: 1 << 30}, 512},
 	} {
-		if got := defaultLogLimits.kept(c.backlog); got != c.want {
+		if got := defaultLogLimits.entriesKept(c.backlog); got != c.want {
 			t.Errorf("%d entries stay after %+v, want %d", got, c.backlog, c.want)
 		}
 	}

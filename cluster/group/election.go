@@ -8,14 +8,16 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 )
 
-// A follower waits for half a second or more before it takes its leader for dead. If
-// it knows that the leader's process has ended, an election can begin at once, as
-// after a transfer of leadership: raft then skips the pre-vote, and the others vote
-// though they have heard their leader a moment ago.
+// A follower waits for half a second or more before it presumes its leader
+// dead. If it knows that the leader's process has ended, it can start an
+// election at once, as after a leadership transfer: Raft then skips the
+// pre-vote, and the other voters grant their votes despite recent contact with
+// the leader.
 //
-// Two candidates at once may split the votes, and then all wait. So the voters agree on
-// one: that with the longest log, which all others can vote for, and of several the one
-// with the lowest id. The others stand only if it has not been elected after a while.
+// Two simultaneous candidates may split the vote, and then all must wait. So
+// the voters agree on one candidate: the voter with the longest log, which all
+// can vote for, and on a tie the lowest id. The other voters start an election
+// only if it has not been elected after a while.
 
 // electionStepDivisor divides the heartbeat timeout. A voter has that long to report its last index,
 // and as long to be elected before the next voter starts an election.
@@ -28,9 +30,10 @@ func (g *Group) ServerEnded(id string) {
 		if leader, _ := g.Leader(); leader != id {
 			return
 		}
-		// A vote may fail, because the leader's last entries arrived here and not at the
-		// candidate. Then there is no leader, and it is the next one's turn.
-		for turn := g.turn(id); g.NeedsElection(id); turn-- {
+		// An election may fail because the leader's last entries reached this node
+		// and not the candidate. Then there is no leader, and it is the next
+		// voter's turn.
+		for turn := g.electionRank(id); g.NeedsElection(id); turn-- {
 			if turn <= 0 {
 				g.startElection()
 				return
@@ -50,8 +53,8 @@ func (g *Group) NeedsElection(ended string) bool {
 	return (leader == "" || leader == ended) && err == nil && s.Voter && g.raft.State() == raft.Follower
 }
 
-// turn returns how many voters should start an election before this node.
-func (g *Group) turn(ended string) (before int) {
+// electionRank returns how many voters should start an election before this node.
+func (g *Group) electionRank(ended string) (before int) {
 	ctx, cancel := context.WithTimeout(g.ctx, g.cfg.Timings.Heartbeat/electionStepDivisor)
 	defer cancel()
 	var others []Server
@@ -60,8 +63,9 @@ func (g *Group) turn(ended string) (before int) {
 			others = append(others, s)
 		}
 	}
-	// Entries of the leader may still arrive. So that two voters never both take their own
-	// log for the longer one, each looks at its own before it asks.
+	// The leader's entries may still arrive. Each voter reads its own last index
+	// before it requests the others', so that two voters never both consider
+	// their own log the longer.
 	own := g.LastIndex()
 	last := make(chan bool, len(others))
 	for _, s := range others {

@@ -102,7 +102,7 @@ func (g *Group) openDisk() (raft.SnapshotStore, raft.StableStore, error) {
 	}
 	g.closer = closer
 	g.guard = &raftlog.Guard{Clock: g.cfg.Clock, Limit: g.cfg.Timings.Stall, Fail: g.Fail, Isolate: g.isolate, IsolateAfter: g.cfg.Timings.IsolateAfter, Dir: g.cfg.Dir}
-	if g.log, err = raftlog.NewLog(logs, g.guard, &g.boundary, g.parallel, &g.logged, &g.logTime); err == nil {
+	if g.log, err = raftlog.NewLog(logs, g.guard, &g.boundary, g.needsFollowerToCommit, &g.logged, &g.logTime); err == nil {
 		stable = g.log.Stable(stable, g.ctx.Done())
 		err = g.cfg.OnDiskOpen(g.log, stable, g.hadState)
 	}
@@ -164,11 +164,11 @@ func (g *Group) startRaft(stable raft.StableStore, snaps raft.SnapshotStore) err
 	g.trans = transport.New(g.ctx, transport.Config{
 		Self: g.cfg.Advertise, Addresses: g, Dial: g.cfg.RaftDial, Members: g.cfg.Members,
 		Refused: func(err error) { g.cfg.Log.Debug("raft connection refused", "err", err) },
-		Synced:  g.log.Synced, Leads: g.replicates,
+		Synced:  g.log.Synced, Leads: g.replicatesTo,
 		Applied: g.appliedIndex, Compacted: func() uint64 { return g.boundary.Position().Index },
 		Clock: g.cfg.Clock, RPC: t.RPC, Heartbeat: t.Heartbeat, Log: logger,
 	})
-	// Raft's main loop waits for this channel's reader; the buffer only saves a
+	// Raft's main loop blocks on this channel; the buffer only saves a goroutine
 	// switch.
 	notices := make(chan bool, 8)
 	conf := raft.DefaultConfig()
@@ -177,8 +177,8 @@ func (g *Group) startRaft(stable raft.StableStore, snaps raft.SnapshotStore) err
 	conf.LeaderLeaseTimeout, conf.CommitTimeout = t.Lease, t.Commit
 	conf.MaxAppendEntries = transport.MaxAppendEntries
 	conf.ShutdownOnRemove = false
-	conf.SnapshotThreshold, conf.TrailingLogs = math.MaxUint64, g.cfg.LogLimits.Trailing // compact decides
-	conf.NoSnapshotRestoreOnStart = true                                                 // restore has done it
+	conf.SnapshotThreshold, conf.TrailingLogs = math.MaxUint64, g.cfg.LogLimits.Trailing // Group.compact decides when to snapshot
+	conf.NoSnapshotRestoreOnStart = true                                                 // Group.restore has restored it
 	conf.NotifyCh = notices
 	conf.Logger = logger
 	conf.NoLegacyTelemetry = true
@@ -207,7 +207,7 @@ func (g *Group) startRaft(stable raft.StableStore, snaps raft.SnapshotStore) err
 	}()
 	go func() {
 		defer g.wg.Done()
-		g.probe(g.ctx, stable)
+		g.probeStableStore(g.ctx, stable)
 	}()
 	go func() {
 		defer g.wg.Done()
@@ -264,8 +264,8 @@ func (g *Group) isolate(on bool) {
 	}
 }
 
-// Fail stops this node's part in the cluster at once and notifies the owner. It
-// cuts the connections first: a leader that cannot write must not go on sending
+// Fail stops this server at once and calls Config.OnFatal. It cuts the
+// connections first: a leader that cannot write must not keep sending
 // heartbeats.
 func (g *Group) Fail(err error) {
 	if !g.fatal.CompareAndSwap(nil, &err) {
@@ -308,18 +308,20 @@ func (g *Group) close() error {
 		return err
 	case <-late:
 	}
-	// The disk hangs. Cut the connections, so that the others can elect; goroutines
-	// that wait for the disk end when it responds, or with the process.
+	// The disk hangs. Cut the connections, so that the other servers can elect a
+	// leader. Goroutines that wait for the disk end when it responds, or with the
+	// process.
 	g.cancel()
 	_ = g.trans.Close()
 	g.raft.Shutdown()
 	return wire.Errorf(wire.Code_INTERNAL, "the disk hangs: this node was stopped, but not closed cleanly")
 }
 
-// closeAll closes in the order in which things depend on each other.
+// closeAll closes the group's parts, each before its dependencies.
 func (g *Group) closeAll() error {
-	// Batches in the log first: raft answers them only while it runs. They are
-	// decided, or given up with the leadership, within the leader's lease.
+	// First wait for the batches that are in the log, because Raft resolves them
+	// only while it runs. Within the leader's lease they commit, or fail with the
+	// loss of leadership.
 	g.prop.wait()
 	// Then the other callers of Raft, and the functions of WhileLeader.
 	g.cancel()
@@ -340,8 +342,8 @@ func (g *Group) closeAll() error {
 	return err
 }
 
-// Await runs a call of raft's, which takes no context, until it returns or ctx
-// ends. Close waits for it.
+// Await runs fn, a Raft call that takes no context, and waits until it returns
+// or ctx ends. Close waits for fn.
 func (g *Group) Await(ctx context.Context, fn func() error) error {
 	done := make(chan error, 1)
 	if !g.Spawn(func() { done <- fn() }) {

@@ -12,7 +12,7 @@ import (
 	"github.com/baton-cluster/baton/internal/raftlog"
 )
 
-// Fault is one reason why this node cannot do its part, though it runs.
+// Fault is one reason why a running node cannot do its work.
 type Fault struct {
 	// Code names the kind: stopped, disk_stalled, snapshot_failed, no_leader,
 	// not_committing, not_joined, votes_pending.
@@ -33,12 +33,12 @@ const (
 type health struct {
 	mu       sync.Mutex
 	stopped  error // why this node stopped
-	snapshot error // of the last snapshot, nil if it was good
+	snapshot error // the error of the last snapshot, or nil
 
-	// commit is raft's commit index as it was seen first at since; while more is in
-	// the log, it has to move.
+	// commit is Raft's commit index, first seen at the time since. It must
+	// advance while the log has uncommitted entries.
 	commit  uint64
-	pending bool // there was more in the log
+	pending bool // the log had uncommitted entries
 	since   time.Duration
 }
 
@@ -56,8 +56,9 @@ func (h *health) snapshotEnded(err error) {
 	h.snapshot = err
 }
 
-// stuck is how long commit has stood still although last is beyond it.
-func (h *health) stuck(commit, last uint64, now time.Duration) time.Duration {
+// stuckFor returns how long the commit index has not advanced although the log's
+// last index is beyond it.
+func (h *health) stuckFor(commit, last uint64, now time.Duration) time.Duration {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if commit != h.commit || !h.pending || last <= commit {
@@ -88,8 +89,9 @@ func (g *Group) LocalFaults() (out []Fault) {
 	return out
 }
 
-// LeaderFaults reports a leader that does not commit, or a node without a leader. whyAlone
-// is appended to the message of the latter. A leader without a majority steps down by itself.
+// LeaderFaults reports a leader that does not commit, or a node without a
+// leader, in which case it appends whyAlone to the message. A leader without a
+// majority steps down by itself.
 func (g *Group) LeaderFaults(whyAlone string) (out []Fault) {
 	add := func(code, format string, args ...any) {
 		out = append(out, Fault{code, fmt.Sprintf(format, args...)})
@@ -97,7 +99,7 @@ func (g *Group) LeaderFaults(whyAlone string) (out []Fault) {
 	now, t := g.cfg.Clock.Now(), g.cfg.Timings
 	switch g.raft.State() {
 	case raft.Leader:
-		if d := g.health.stuck(g.raft.CommitIndex(), g.raft.LastIndex(), now); d > t.IsolateAfter {
+		if d := g.health.stuckFor(g.raft.CommitIndex(), g.raft.LastIndex(), now); d > t.IsolateAfter {
 			add(FaultCommit, "this node leads, and has committed nothing for %v of what is in its log", d.Round(time.Millisecond))
 		}
 	case raft.Follower:
@@ -112,26 +114,26 @@ func (g *Group) LeaderFaults(whyAlone string) (out []Fault) {
 	return out
 }
 
-// probeKey is where a node writes to its stable store to see whether it can.
+// probeKey is the key that a node writes to check that its stable store works.
 var probeKey = []byte("baton-probe")
 
-// probe writes to the stable store now and then, through the guard that watches
-// all writes, also where the log is busy: the vote may be kept elsewhere, and is
-// needed when it is too late to find out.
-func (g *Group) probe(ctx context.Context, stable raft.StableStore) {
+// probeStableStore writes to the stable store periodically, through the guard that times
+// all writes. It does so even while the log is busy, because the stable store
+// is a separate file whose failure would otherwise show only in an election.
+func (g *Group) probeStableStore(ctx context.Context, stable raft.StableStore) {
 	for n := uint64(1); ; n++ {
-		if g.rest(ctx, g.cfg.Timings.Probe) != nil {
+		if g.sleepAndDetectPause(ctx, g.cfg.Timings.Probe) != nil {
 			return
 		}
 		if stable.SetUint64(probeKey, n) != nil {
-			return // the guard has failed the node
+			return // the guard has called Fail
 		}
 	}
 }
 
-// rest sleeps for d, and logs a warning if that took much longer: the process was paused,
+// sleepAndDetectPause sleeps for d, and logs a warning if that took much longer: the process was paused,
 // which explains the timeouts that follow.
-func (g *Group) rest(ctx context.Context, d time.Duration) error {
+func (g *Group) sleepAndDetectPause(ctx context.Context, d time.Duration) error {
 	begun := env.Boot(g.cfg.Clock)
 	err := env.Sleep(ctx, g.cfg.Clock, d)
 	if late := env.Boot(g.cfg.Clock) - begun - d; late > g.cfg.Timings.IsolateAfter {
@@ -140,8 +142,8 @@ func (g *Group) rest(ctx context.Context, d time.Duration) error {
 	return err
 }
 
-// guardedSnapshots notes whether the last snapshot was written. A failed one ends
-// nothing: the log has what it would hold, and grows.
+// guardedSnapshots records whether the last snapshot was written. A failed
+// snapshot is not fatal: the log keeps its entries, and grows.
 type guardedSnapshots struct {
 	raft.SnapshotStore
 	health   *health

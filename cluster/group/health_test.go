@@ -25,7 +25,7 @@ func (c *pausedClock) AfterFunc(d time.Duration, f func()) env.Timer {
 func TestPausedProcessSaysSo(t *testing.T) {
 	var log strings.Builder
 	c := &Group{cfg: Config{Clock: &pausedClock{}, Timings: Timings{IsolateAfter: time.Second}, Log: slog.New(slog.NewTextHandler(&log, nil))}}
-	if err := c.rest(t.Context(), time.Second); err != nil || !strings.Contains(log.String(), "for=1m0s") {
+	if err := c.sleepAndDetectPause(t.Context(), time.Second); err != nil || !strings.Contains(log.String(), "for=1m0s") {
 		t.Errorf("%v, and the log has %q", err, log.String())
 	}
 }
@@ -35,11 +35,11 @@ func TestPausedProcessSaysSo(t *testing.T) {
 func TestFirstWriteAfterALull(t *testing.T) {
 	t.Parallel()
 	var h health
-	h.stuck(7, 7, time.Minute)
-	if d := h.stuck(7, 8, 2*time.Minute); d != 0 {
+	h.stuckFor(7, 7, time.Minute)
+	if d := h.stuckFor(7, 8, 2*time.Minute); d != 0 {
 		t.Errorf("an entry that was just written has waited for %v", d)
 	}
-	if d := h.stuck(7, 8, 3*time.Minute); d != time.Minute {
+	if d := h.stuckFor(7, 8, 3*time.Minute); d != time.Minute {
 		t.Errorf("an entry that is there for a minute has waited for %v", d)
 	}
 }

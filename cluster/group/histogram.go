@@ -15,14 +15,14 @@ func (h *histogram) add(v uint64) {
 	h.counts[min(bits.Len64(v), len(h.counts)-1)].Add(1)
 }
 
-// Bucket is one line of a histogram: how many values were at most Max, and
-// above the Max of the bucket before.
+// Bucket is one bucket of a histogram. It counts the values that were at most
+// Max, and above the previous bucket's Max.
 type Bucket struct {
 	Max   uint64 `json:"max"`
 	Count uint64 `json:"count"`
 }
 
-// buckets returns the lines up to the last that is not empty.
+// buckets returns the buckets up to the last non-empty bucket.
 func (h *histogram) buckets() []Bucket {
 	var out []Bucket
 	last := 0

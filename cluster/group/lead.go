@@ -12,28 +12,30 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Term is one leadership of this node, from raft's notice that it leads to its
-// notice that it does not.
+// Term is one period in which this node leads, between two of Raft's leadership
+// notifications.
 type Term struct {
 	ctx    context.Context
 	cancel context.CancelFunc
-	done   chan struct{} // all of it has ended
+	done   chan struct{} // closed when all the term's goroutines have ended
 	wg     sync.WaitGroup
 
-	// Log time (S4): this node's estimate at the start, plus the time elapsed since
-	// by its monotonic clock. Never a date: a leader whose clock is a day off expires
-	// nothing. An election costs hardly any log time, and in a longer time without a
-	// leader it stands still (see logClock).
-	// Invariant: set before ready, constant from then on.
+	// Log time (S4) is this node's estimate at the start of the term, plus the
+	// time elapsed since on its monotonic clock. It is never a date, so a leader
+	// with a wrong clock expires nothing early. An election costs hardly any log
+	// time, and during a long time without a leader log time stops (see
+	// logClock). These fields are set before ready, and are constant from then
+	// on.
 	baseUS uint64
 	start  time.Duration
-	// term is raft's. Invariant: as with log time.
+	// term is the Raft term. It is set before ready, and is constant from then
+	// on.
 	term  uint64
 	ready bool // guarded by leadership.mu
 
 	lease readLease
 
-	trapped time.Duration // since when raft has refused to begin it; 0: it has not
+	trapped time.Duration // since when Raft has refused the term's first entry, or 0; see checkStuckTransfer
 	offers  sync.Mutex
 	offered map[string]uint64 // guarded by offers; see recordFailedTransfer
 }
@@ -43,7 +45,7 @@ type Term struct {
 type leadership struct {
 	mu   sync.Mutex
 	now  *Term         // nil: not leading
-	last chan struct{} // closed when the term before has ended
+	last chan struct{} // closed when the previous term has ended
 	fns  []func(context.Context)
 }
 
@@ -77,7 +79,7 @@ func (g *Group) startLeading(ctx context.Context) {
 		defer close(r.done)
 		defer r.wg.Wait()
 		if before != nil {
-			<-before // two terms never overlap in what they run
+			<-before // the goroutines of two terms never overlap
 		}
 		g.becomeLeader(r)
 	}()
@@ -103,7 +105,7 @@ func (g *Group) becomeLeader(r *Term) {
 			return g.checkStuckTransfer(r, err)
 		}
 		if g.raft.CurrentTerm() != r.term {
-			return ErrNotLeader("") // the barrier may be of another leadership
+			return ErrNotLeader("") // the barrier may belong to another term
 		}
 		_, r.baseUS = g.logTime.estimate()
 		r.start = g.cfg.Clock.Now()
@@ -135,9 +137,9 @@ func (r *Term) run(fn func(context.Context)) {
 	}()
 }
 
-// WhileLeader runs fn each time this node leads, and at once if it leads now.
-// fn's ctx ends when it no longer does; fn must then return. By the time it
-// starts, every entry of earlier leaders is applied here and log time runs.
+// WhileLeader runs fn each time this node becomes leader, and at once if it
+// leads now. fn's ctx ends with the leadership; fn must then return. When fn
+// starts, every entry of earlier leaders is applied here and log time is set.
 func (g *Group) WhileLeader(fn func(ctx context.Context)) {
 	g.lead.mu.Lock()
 	defer g.lead.mu.Unlock()
@@ -162,9 +164,10 @@ func (g *Group) Current() *Term {
 	return nil
 }
 
-// commit puts commands into the log as one entry and returns the results of applying
-// them here. NOT_LEADER, BAD_REQUEST and FRAME_TOO_LARGE: nothing was proposed. Any other
-// error leaves the outcome open: the entry may commit later.
+// commit appends the commands to the log as one entry and returns the results
+// of applying them here. After NOT_LEADER, BAD_REQUEST or FRAME_TOO_LARGE
+// nothing was proposed. After any other error the outcome is unknown: the entry
+// may commit later.
 func (g *Group) commit(r *Term, cmds []*wire.Command) ([]*wire.Result, error) {
 	if r == nil {
 		return nil, ErrNotLeader("")
@@ -181,7 +184,7 @@ func (g *Group) commit(r *Term, cmds []*wire.Command) ([]*wire.Result, error) {
 	if err := future.Error(); err != nil {
 		return nil, err
 	}
-	// Raft puts what the FSM returned, errors too, into the response.
+	// The response is the FSM's return value, which may be an error.
 	switch resp := future.Response().(type) {
 	case []*wire.Result:
 		return resp, nil

@@ -34,9 +34,9 @@ func quieter(l hclog.Level) slog.Level {
 	return slog.LevelDebug - 4
 }
 
-// repetitive are messages that raft repeats many times a second while another
-// server cannot be reached, or whenever one is restarted or joins. The part that
-// acts on a loss, or on a log that cannot be read, reports it once.
+// repetitive lists messages that Raft repeats many times a second while a
+// server is unreachable, or whenever a server restarts or joins. The code that
+// handles a lost server or an unreadable log reports it once instead.
 var repetitive = []string{
 	"failed to heartbeat to", "failed to appendEntries to", "failed to make requestVote RPC",
 	"failed to make preVote RPC", "failed to contact", "failed to pipeline appendEntries",
@@ -85,7 +85,7 @@ func (r *raftLogger) ResetNamed(name string) hclog.Logger {
 // SetLevel does nothing: slog's handler decides.
 func (r *raftLogger) SetLevel(hclog.Level) {}
 
-// GetLevel is the lowest that slog's handler takes.
+// GetLevel returns the lowest level that slog's handler has enabled.
 func (r *raftLogger) GetLevel() hclog.Level {
 	for _, l := range []hclog.Level{hclog.Trace, hclog.Debug, hclog.Info, hclog.Warn} {
 		if r.enabled(l) {

@@ -10,18 +10,19 @@ import (
 )
 
 const (
-	// logTimeAhead bounds how far log time is taken to have gone on since the newest sample.
-	// A leader commits an entry at least every ten seconds. Without a leader, log time stands
-	// still after this.
+	// logTimeAhead bounds how far the estimate of log time runs ahead of the
+	// newest sample. A leader commits an entry at least every ten seconds.
+	// Without a leader, log time stops at this bound.
 	logTimeAhead = 15 * time.Second
-	// offsetKept is how long the best offset counts. Clocks drift apart, and an alarm must not
-	// run early for that.
+	// offsetKept is how long the best sample's offset is used. Clocks drift
+	// apart, and an old offset could make an alarm run early.
 	offsetKept = 5 * time.Second
 )
 
-// logClock estimates log time from samples and the node's own clock. A sample is a log time
-// that the leader of a term has reached. It counts from its arrival here, which is later, so
-// the estimate is never ahead of that leader's log time.
+// logClock estimates log time from samples and the node's own clock. A sample
+// is a log time that the leader of a term has reached. The estimate advances
+// from the sample's arrival here, which is later, so it is never ahead of that
+// leader's log time.
 //
 // A new leader continues from its estimate. Log time therefore never runs ahead of real time,
 // and an election costs it the latency of one message, which is less than the election takes.
@@ -36,7 +37,7 @@ type logClock struct {
 	known    bool
 	term     uint64
 	newest   time.Duration // the highest sample of the term
-	offset   time.Duration // log time less the node's clock, by the sample that came fastest
+	offset   time.Duration // log time minus the node's clock, from the sample with the least delay
 	since    time.Duration // when that sample arrived, by the node's clock
 	reported time.Duration // the highest estimate of the term
 }

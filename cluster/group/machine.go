@@ -50,8 +50,8 @@ type Backlog struct {
 	Snapshot uint64 // the size of that snapshot in bytes; 0 if there is none
 }
 
-// part returns b with Entries and Bytes divided by n.
-func (b Backlog) part(n uint64) Backlog {
+// dividedBy returns b with Entries and Bytes divided by n.
+func (b Backlog) dividedBy(n uint64) Backlog {
 	b.Entries, b.Bytes = b.Entries/n, b.Bytes/n
 	return b
 }

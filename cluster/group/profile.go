@@ -18,52 +18,53 @@ const (
 	ProfileWAN Profile = "wan"
 )
 
-// Timings are the waits of a Profile. A zero field in Config.Timings takes the
-// profile's value.
+// Timings are the timeouts and intervals of a Profile. A zero field in
+// Config.Timings takes the profile's value.
 type Timings struct {
-	// Heartbeat is how long a follower waits for its leader before it asks for
-	// votes; Election how long a candidate waits for them. Raft draws each wait
-	// from [t, 2t). Election is at least Heartbeat.
+	// Heartbeat is how long a follower waits for its leader before it starts an
+	// election, and Election how long a candidate waits for votes. Raft
+	// randomizes each timeout t within [t, 2t). Election is at least Heartbeat.
 	Heartbeat, Election time.Duration
-	// Lease is how long a leader goes on without contact to a majority. At most
-	// Heartbeat.
+	// Lease is how long a leader keeps leading without contact to a majority. It
+	// is at most Heartbeat.
 	Lease time.Duration
-	// Commit is how soon followers learn of a commit that no further entry
-	// announces: after Commit to twice that. Entries that other nodes act on,
-	// their barriers, messages for subscribers, and changes of the voters are
-	// followed by another entry (proposer.announce), so hardly any request waits for it: only one that
-	// waits for what a lost leader left uncommitted. Each idle follower costs a
-	// small call per Commit.
+	// Commit is Raft's commit timeout: if no further entry follows, followers
+	// learn of a commit after Commit to twice that. Entries that followers wait
+	// for (their barriers, messages for subscribers, changes of the voters) are
+	// followed by a no-op (proposer.queueNoop), so only requests that wait for a
+	// lost leader's uncommitted entries see this delay. Each idle follower costs
+	// one small call per Commit.
 	Commit time.Duration
 	// RPC bounds one raft call, and a connection's set-up.
 	RPC time.Duration
 	// Call bounds one request to a peer.
 	Call time.Duration
-	// Forward bounds one forwarded batch. It is long, because a slow leader must
-	// not be given the same work again: a change of leader, or a connection that
-	// breaks, ends the wait sooner.
+	// Forward is the timeout of one forwarded batch. It is long, so that a slow
+	// leader does not get the same work twice. A change of leader or a broken
+	// connection ends the wait sooner.
 	Forward time.Duration
 	// Find is the pause between rounds of looking for a cluster.
 	Find time.Duration
-	// Pilot is how often a leader checks the number of voters, and VoterPace
-	// how far apart it makes changes by itself: no worker can be fenced while
-	// the voters change, and for seconds after.
+	// Pilot is how often the autopilot checks the number of voters, and VoterPace
+	// the minimum time between its changes: no worker can be fenced while the
+	// voters change, or for some seconds after.
 	Pilot, VoterPace time.Duration
-	// Batches is how many batches a leader has in progress to its log; the next
-	// gathers meanwhile. Where the disk sets the pace one is best: two cut the
-	// same load into smaller entries, each of which pays for every disk. Where
-	// distance sets it, a second one fills the wait.
+	// Batches is how many batches a leader has in flight to its log while the
+	// next fills. If the disk is the bottleneck, one is best: two split the same
+	// load into smaller entries, each with its own syncs. If network latency is
+	// the bottleneck, a second batch uses the waiting time.
 	Batches int
-	// Stall is how long a log append may take before the node fails itself.
-	// (Raft heartbeats run apart from its disk, so a leader whose disk hangs
-	// would stay leader and stop the cluster.)
+	// Stall is how long a log append may take before the node stops itself. Raft
+	// sends heartbeats independently of the disk, so a leader whose disk hangs
+	// would otherwise stay leader and block the cluster.
 	Stall time.Duration
-	// IsolateAfter is how long a write may take before the node stops talking to the other
-	// servers, until it has ended: they elect, and lose no more than this and an
-	// election. Less than Stall.
+	// IsolateAfter is how long a disk write may take before the node cuts its
+	// connections to the other servers, until the write ends. They then elect a
+	// new leader, so the cluster stalls for at most IsolateAfter plus an
+	// election. It is less than Stall.
 	IsolateAfter time.Duration
-	// Probe is how often a node writes to its stable store, so that one that hangs
-	// or fails is noticed before it is needed.
+	// Probe is how often a node writes to its stable store, to detect a hanging
+	// or failing store before an election needs it.
 	Probe time.Duration
 	// Compact is how often a node checks whether its log has grown enough for a snapshot.
 	Compact time.Duration
@@ -99,7 +100,7 @@ func (p Profile) Timings() (Timings, error) {
 			Heartbeat:    1500 * time.Millisecond,
 			Election:     1500 * time.Millisecond,
 			Lease:        1200 * time.Millisecond,
-			Commit:       200 * time.Millisecond, // about a round trip: links cost more here
+			Commit:       200 * time.Millisecond, // about one round trip: traffic between regions costs more
 			RPC:          10 * time.Second,
 			Call:         15 * time.Second,
 			Forward:      time.Minute,

@@ -10,26 +10,26 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// methodPropose brings a follower's batch to the leader.
+// methodPropose forwards a follower's batch to the leader.
 const methodPropose = "propose"
 
-// Propose brings commands into the log and calls done with their results, one
-// for each, in order: once, on a goroutine that done should not hold up. It
-// never blocks. The results are those of the leader's apply; this node's own FSM
-// may learn of them later. The commands of one call apply in their order, each
-// run of up to EntryBytesMax and EntryCommandsMax of them in one entry. Commands
-// must not be changed afterwards.
+// Propose submits commands to the log, and calls done once with one result for
+// each, in order. Propose never blocks, and done should not block. The results
+// come from the leader's state machine; this node's may apply the commands
+// later. The commands of one call are applied in order, in entries of up to
+// EntryBytesMax and EntryCommandsMax. They must not be modified afterwards.
 //
-// A refusal by a rule is a Result with a code. An error means: OVERLOADED,
-// FRAME_TOO_LARGE, BAD_REQUEST (nothing was proposed), SHUTTING_DOWN at Close
-// (the outcome may be open), or REPLY_TOO_LARGE (the command took effect, and its result is
-// too large for the leader to send). While there is no leader a proposal waits.
+// If the state machine refuses a command, its Result has a code. The errors are
+// OVERLOADED, FRAME_TOO_LARGE and BAD_REQUEST (nothing was proposed),
+// SHUTTING_DOWN at Close (the outcome may be unknown), and REPLY_TOO_LARGE (the
+// command took effect, but its result is too large for the leader to send).
+// While there is no leader a proposal waits.
 func (g *Group) Propose(cmds []*wire.Command, done func([]*wire.Result, error)) {
 	g.prop.propose(cmds, g.cfg.Track(cmds, done), false)
 }
 
-// ProposeWait is Propose for a caller that waits. If ctx ends first, its error
-// is returned and the outcome is open.
+// ProposeWait is like Propose, but waits for the results. If ctx ends first, it
+// returns the error of ctx and the outcome is unknown.
 func (g *Group) ProposeWait(ctx context.Context, cmds ...*wire.Command) ([]*wire.Result, error) {
 	return AwaitResults(ctx, func(done func([]*wire.Result, error)) { g.Propose(cmds, done) })
 }
@@ -105,8 +105,8 @@ func (g *Group) Leader() (id, addr string) {
 // is a hint: another may lead already.
 func (g *Group) IsLeader() bool { return g.Current() != nil }
 
-// LogTimeUS is the cluster's log time in microseconds: on the leader as it would stamp an
-// entry now, elsewhere an estimate; see logClock.
+// LogTimeUS returns the cluster's log time in microseconds. On the leader it is
+// exact; elsewhere it is an estimate (see logClock).
 func (g *Group) LogTimeUS() uint64 {
 	if r := g.Current(); r != nil {
 		return r.StampUS(g.cfg.Clock)
@@ -127,7 +127,7 @@ func (g *Group) Barrier(ctx context.Context) error {
 
 // WaitApplied waits until this node's FSM has applied index.
 func (g *Group) WaitApplied(ctx context.Context, index uint64) error {
-	// The waiter registers before it looks, so that no entry falls between.
+	// Register before checking the index, so that no entry is missed in between.
 	w := g.wait.add(index)
 	defer g.wait.remove(w)
 	if g.fsm.Index() >= index {

@@ -13,9 +13,9 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// route is where batches go at present. A change of route ends the previous
-// one: its ctx, and with it each forwarded call that may wait for a lost
-// leader.
+// route is the current destination of batches. A change of route cancels the
+// previous route's ctx, and with it all forwarded calls that may be waiting for
+// a lost leader.
 type route struct {
 	local  bool   // this node leads, and its log time is set
 	addr   string // management address of the leader, if that is another node
@@ -25,30 +25,30 @@ type route struct {
 
 func (r *route) open() bool { return r.local || r.addr != "" }
 
-// proposer runs the queue: it cuts batches while fewer than its limit are under
-// way, sends each to the log or to the leader, and proposes it again until its
-// outcome is definite.
+// proposer takes batches from the queue, up to a limit in flight. It sends each
+// to the log or to the leader, and retries it until its outcome is known.
 type proposer struct {
 	classifier Commands
 	clock      env.Clock
-	call       time.Duration // bound of one forwarded batch
-	// batches is how many may be in progress to this node's own log.
+	call       time.Duration // the timeout of one forwarded batch
+	// batches is how many batches may be in flight to this node's own log.
 	batches int
 	// apply puts a batch into the log (this node leads) and returns its results.
 	apply func(b *batch) ([]*wire.Result, error)
-	// forward brings a batch to the leader.
+	// forward sends a batch to the leader.
 	forward func(ctx context.Context, addr string, b *batch) ([]*wire.Result, error)
-	// retry is called before a batch is sent again; it finds the route again.
+	// retry is called before a batch is sent again, to refresh the route.
 	retry func()
 
 	mu       sync.Mutex
 	queue    queue
 	route    *route
 	inflight int
-	// gathering: one of them has not been cut from the queue yet.
+	// gathering is set while a batch has been started but not yet taken from the
+	// queue.
 	gathering bool
-	// recent is about the size of the last batches, in commands: it rises at once
-	// and sinks slowly.
+	// recent estimates the size of recent batches, in commands. It rises at once
+	// and decays slowly.
 	recent int
 	pause  time.Duration // before the next attempt; 0 after a success
 	paused env.Timer     // nil: not pausing
@@ -56,8 +56,8 @@ type proposer struct {
 	jobs   gopool.Pool // batches in progress
 	timers sync.WaitGroup
 
-	times      raftlog.Latencies // of this node's proposals that have results
-	batchSizes histogram         // commands in each entry of this node's making
+	times      raftlog.Latencies // latencies of this node's completed proposals
+	batchSizes histogram         // commands per entry that this node appended
 	entries    atomic.Uint64
 	commands   atomic.Uint64
 }
@@ -89,7 +89,7 @@ func (p *proposer) propose(cmds []*wire.Command, done func([]*wire.Result, error
 	if err := p.add(cmds, done, forwarded); err != nil {
 		tell := func() { done(nil, err) }
 		if !p.jobs.Go(tell) {
-			go tell() // Close has waited for what it owned; the caller outlived it
+			go tell() // the proposer has stopped, so Close does not wait for this goroutine
 		}
 	}
 }
@@ -111,16 +111,17 @@ func (p *proposer) add(cmds []*wire.Command, done func([]*wire.Result, error), f
 	if err := p.queue.add(g); err != nil {
 		return err
 	}
-	p.pump()
+	p.startBatch()
 	return nil
 }
 
-// pump starts a batch if the limits allow it. The caller holds the lock.
+// startBatch starts a batch if the limits allow it. The caller holds the lock.
 //
-// A batch that runs beside another must be worth its own sync: at least half the recent
-// batch size. Otherwise the first few commands after a batch would get an entry of their
-// own, and all others would wait for it. Held commands wait for at most one batch.
-func (p *proposer) pump() {
+// A batch that runs concurrently with another must be worth its own sync: at
+// least half the recent batch size. Otherwise the first few commands after a
+// batch would get their own entry, and all others would wait for it. Commands
+// are held back for at most one batch.
+func (p *proposer) startBatch() {
 	if p.closed || p.paused != nil || !p.route.open() || p.gathering || p.inflight >= p.maxInFlight() || p.queue.empty() {
 		return
 	}
@@ -141,11 +142,12 @@ func (p *proposer) maxInFlight() int {
 	return forwardsMax
 }
 
-// gather cuts a batch for r, after runnable goroutines have proposed. Clients that were
-// answered together send their next requests together, and the first request would otherwise
-// travel alone. So gather yields for as long as the queue grows, typically microseconds. It
+// gatherBatch takes the next batch for r from the queue, after letting runnable
+// goroutines propose. Clients that were answered together send their next
+// requests together, and the first request would otherwise get its own entry.
+// So gather yields while the queue grows, typically for microseconds. It
 // returns nil if there is nothing to send on r.
-func (p *proposer) gather(r *route) *batch {
+func (p *proposer) gatherBatch(r *route) *batch {
 	for had := 0; ; {
 		runtime.Gosched()
 		p.mu.Lock()
@@ -160,18 +162,19 @@ func (p *proposer) gather(r *route) *batch {
 	p.gathering = false
 	if p.closed || p.paused != nil || p.route != r || p.queue.empty() {
 		p.inflight--
-		p.pump()
+		p.startBatch()
 		return nil
 	}
 	b := p.queue.next()
 	p.recent = max(b.commands, p.recent-p.recent/8)
-	p.pump()
+	p.startBatch()
 	return b
 }
 
-// run brings one batch to an outcome, or back into the queue.
+// run sends one batch, and then delivers its results or puts it back into the
+// queue.
 func (p *proposer) run(r *route) {
-	b := p.gather(r)
+	b := p.gatherBatch(r)
 	if b == nil {
 		return
 	}
@@ -206,7 +209,7 @@ func (p *proposer) run(r *route) {
 	default:
 		failed, verdict = p.queue.requeue(b), ErrNotLeader(p.route.addr)
 		if p.route == r && !p.closed {
-			p.rest()
+			p.backOff()
 		}
 	}
 	var left []*proposal
@@ -219,37 +222,37 @@ func (p *proposer) run(r *route) {
 			p.times.Add(p.clock.Now() - g.since)
 		}
 	}
-	// The batch's slot is released only after its proposals were answered: their
-	// next commands then share an entry.
+	// Release the batch's slot only after the callbacks have run, so that the
+	// commands they propose share an entry.
 	finish(answered, nil)
 	finish(failed, verdict)
 	finish(left, ErrClosing())
 	p.mu.Lock()
 	p.inflight--
 	if err == nil && r.local && b.awaited(p.classifier) && p.queue.empty() {
-		p.announce()
+		p.queueNoop()
 	}
-	p.pump()
+	p.startBatch()
 	p.mu.Unlock()
 }
 
-// publish lets the followers learn the commit index at once.
-func (p *proposer) publish() {
+// publishCommit lets the followers learn the commit index at once.
+func (p *proposer) publishCommit() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.route.local && p.queue.empty() {
-		p.announce()
-		p.pump()
+		p.queueNoop()
+		p.startBatch()
 	}
 }
 
-// announce queues a no-op, whose entry carries the commit index to the followers without
+// queueNoop queues a no-op, whose entry carries the commit index to the followers without
 // waiting for Raft's commit timeout. The caller holds the lock.
-func (p *proposer) announce() {
+func (p *proposer) queueNoop() {
 	g, err := newProposal(p.classifier, []*wire.Command{p.classifier.Noop()}, func([]*wire.Result, error) {})
 	if err == nil && !p.closed {
 		g.since = p.clock.Now()
-		_ = p.queue.add(g) // empty: it is always taken
+		_ = p.queue.add(g) // an empty queue never refuses
 	}
 }
 
@@ -263,8 +266,8 @@ func isPermanentError(err error) bool {
 	return false
 }
 
-// rest pauses before the next attempt. The caller holds the lock.
-func (p *proposer) rest() {
+// backOff pauses before the next attempt. The caller holds the lock.
+func (p *proposer) backOff() {
 	if p.paused != nil {
 		return
 	}
@@ -281,7 +284,7 @@ func (p *proposer) rest() {
 		}
 		p.retry()
 		p.mu.Lock()
-		p.pump()
+		p.startBatch()
 		p.mu.Unlock()
 	})
 }
@@ -305,20 +308,20 @@ func (p *proposer) setRoute(local bool, addr string) {
 	if !local {
 		told = p.queue.takeForwarded()
 	}
-	p.pump()
+	p.startBatch()
 	p.mu.Unlock()
 	finish(told, ErrNotLeader(addr))
 }
 
-// to returns the current route.
-func (p *proposer) to() *route {
+// currentRoute returns the current route.
+func (p *proposer) currentRoute() *route {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.route
 }
 
-// stop refuses further proposals, ends the forwarded calls and answers every
-// waiting proposal. Batches in the log end by themselves: wait waits for them.
+// stop refuses further proposals, cancels the forwarded calls and fails every
+// queued proposal. Batches that are in the log finish by themselves; see wait.
 func (p *proposer) stop() {
 	p.mu.Lock()
 	if p.closed {

@@ -138,11 +138,11 @@ func TestWhatIsAwaitedIsAnnounced(t *testing.T) {
 		if !both.awaited(&toy{}) {
 			t.Fatal("a barrier of another node's is not awaited after one of this node's own")
 		}
-		l.prop.publish()
+		l.prop.publishCommit()
 		synctest.Wait()
 		l.expect(t, "an announcement", 1)
 		l.prop.setRoute(false, "leader")
-		l.prop.publish()
+		l.prop.publishCommit()
 		synctest.Wait()
 		l.expect(t, "an announcement where another node leads")
 		l.prop.wait()

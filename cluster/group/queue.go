@@ -17,9 +17,9 @@ type queue struct {
 	units    []*unit
 	commands int // remaining in all proposals, queued or in flight
 	bytes    int
-	// waiting is the commands, and waitingBytes the bytes, of units.
+	// waiting and waitingBytes are the number and size of the commands in units.
 	waiting, waitingBytes int
-	fewer                 int // see halve; 0: batches are as large as entries may be
+	fewer                 int // a reduced limit on commands per batch, or 0; see halve
 }
 
 // proposal is one Propose call.
@@ -28,12 +28,13 @@ type proposal struct {
 	sizes   []int
 	results []*wire.Result
 	done    func([]*wire.Result, error)
-	// forwarded: it came from another node, which proposes it again by itself;
-	// here an unknown outcome is answered, not resolved.
+	// forwarded is set if the proposal came from another node. After an unknown
+	// outcome that node retries it, so this node only returns the error.
 	forwarded bool
 	since     time.Duration // when it was queued
 
-	// Most proposals are one command: all that belongs to it is made at once.
+	// Most proposals have one command. These fields let them do with one
+	// allocation.
 	first     unit
 	oneSize   [1]int
 	oneResult [1]*wire.Result
@@ -44,8 +45,8 @@ type unit struct {
 	g        *proposal
 	from, to int
 	bytes    int
-	// alone: it is sent in a batch of its own, because a batch with it was
-	// refused as a whole.
+	// alone is set if the unit must be sent in its own batch, because a batch
+	// that contained it was refused as a whole.
 	alone bool
 }
 
@@ -108,7 +109,7 @@ func (q *queue) add(g *proposal) error {
 	for _, n := range g.sizes {
 		bytes += n
 	}
-	// A proposal that finds the queue empty is always taken, whatever its size.
+	// An empty queue accepts a proposal of any size.
 	if q.commands > 0 && (q.commands+len(g.cmds) > PendingCommandsMax || q.bytes+bytes > PendingBytesMax) {
 		return wire.Errorf(wire.Code_OVERLOADED, "%d commands are waiting for the log: slow down and try again", q.commands)
 	}
@@ -118,8 +119,8 @@ func (q *queue) add(g *proposal) error {
 	return nil
 }
 
-// push queues the proposal's next unit: as many commands from place from on as one
-// entry takes.
+// push queues the proposal's next unit: as many commands, starting at index
+// from, as fit into one entry.
 func (q *queue) push(g *proposal, from int) {
 	u := &g.first
 	if from > 0 {
@@ -154,9 +155,9 @@ func (q *queue) commandsMax() int {
 	return wire.EntryCommandsMax
 }
 
-// next cuts a batch off the front; nil if nothing waits. It holds at most
-// commandsMax commands and EntryBytesMax bytes, unless one command is
-// larger: that travels alone.
+// next removes a batch from the front of the queue, or returns nil if the queue
+// is empty. A batch holds at most commandsMax commands and EntryBytesMax bytes;
+// a larger command gets its own batch.
 func (q *queue) next() *batch {
 	if len(q.units) == 0 {
 		return nil
@@ -178,9 +179,9 @@ func (q *queue) next() *batch {
 	return b
 }
 
-// resolve gives a batch's results to its proposals and returns those that are
-// finished. A proposal with commands left goes to the back of the queue with them.
-// results has one for each command of the batch.
+// resolve distributes a batch's results, one per command, to its proposals, and
+// returns the finished proposals. A proposal with further commands goes to the
+// back of the queue.
 func (q *queue) resolve(b *batch, results []*wire.Result) []*proposal {
 	if q.fewer *= 2; q.fewer >= wire.EntryCommandsMax {
 		q.fewer = 0
@@ -216,9 +217,9 @@ func (q *queue) requeue(b *batch) []*proposal {
 	return told
 }
 
-// refuse handles a batch that was refused as a whole: a single unit's proposal
-// has failed and is returned; of several, each goes alone next time, so that
-// one bad command does not fail its neighbours.
+// refuse handles a batch that was refused as a whole. If it had one unit,
+// refuse returns that unit's proposal as failed. Otherwise each unit is retried
+// in its own batch, so that one bad command does not fail the others.
 func (q *queue) refuse(b *batch) []*proposal {
 	if len(b.units) == 1 {
 		q.drop(b.units[0])
@@ -237,7 +238,7 @@ func (q *queue) refuse(b *batch) []*proposal {
 func (q *queue) halve(b *batch) {
 	q.fewer = max(1, min(b.commands, q.commandsMax())/2)
 	if u := b.units[0]; len(b.units) == 1 && u.commands() > 1 {
-		u.to = u.from + min(q.fewer, u.commands()/2) // the rest of its proposal follows it, as after any unit
+		u.to = u.from + min(q.fewer, u.commands()/2) // the rest of the proposal becomes its next unit
 		u.bytes = 0
 		for _, n := range u.g.sizes[u.from:u.to] {
 			u.bytes += n
@@ -284,13 +285,13 @@ func (q *queue) takeAll() []*proposal {
 	return all
 }
 
-// forget uncharges a unit that is settled.
+// forget subtracts a finished unit from the queue's totals.
 func (q *queue) forget(u *unit) {
 	q.commands -= u.commands()
 	q.bytes -= u.bytes
 }
 
-// drop uncharges a unit and the rest of its proposal.
+// drop subtracts a unit and the rest of its proposal from the queue's totals.
 func (q *queue) drop(u *unit) {
 	q.forget(u)
 	for _, n := range u.g.sizes[u.to:] {

@@ -17,9 +17,9 @@ const methodTerm = "term"
 // catchUpWait is how long a read waits for the state machine before it proposes a barrier.
 const catchUpWait = 10 * time.Millisecond
 
-// readLeaseTime is how long a leader answers reads from memory after a
-// majority was in its term. Each new leader waits that long before it answers anything, so
-// it is short.
+// readLeaseTime is how long a leader answers reads from memory after a majority
+// has confirmed its term. Each new leader waits that long before it answers
+// anything, so it is short.
 const readLeaseTime = 25 * time.Millisecond
 
 // readLease lets a leader answer reads without contacting the other voters.
@@ -28,19 +28,21 @@ const readLeaseTime = 25 * time.Millisecond
 // elected after that, and answers nothing before awaitReadLease returns. By then the lease
 // has ended, for any two clocks whose rates differ as much as package lease allows.
 type readLease struct {
-	until   atomic.Int64 // of the boot-time clock; 0: there was none
+	until   atomic.Int64 // the lease's end on the boot-time clock; 0 if there was no lease
 	renewed atomic.Bool  // a renewal is in flight
 }
 
-// extendLease notes that a majority was in the term at a time after begun. There is no lease unless
-// the state machine has leased reads, so that other groups never wait for a lease to end.
+// extendLease records that a majority confirmed the term at some time after
+// begun. There is no lease unless the state machine has leased reads, so that
+// other groups never wait for a lease to end.
 func (g *Group) extendLease(r *Term, begun time.Duration) {
 	if !g.cfg.ConfirmedReads && g.fsm.LeasedReads() {
 		r.lease.until.Store(int64(begun + readLeaseTime))
 	}
 }
 
-// Leased reports whether the lease of r holds. It renews one that has passed its half.
+// Leased reports whether the read lease of r is valid. It starts a renewal once
+// half the lease has passed.
 func (g *Group) Leased(r *Term) bool {
 	left := r.LeaseEnd() - env.Boot(g.cfg.Clock)
 	if left <= 0 {
@@ -68,9 +70,10 @@ func (g *Group) awaitReadLease(r *Term) error {
 	return env.Sleep(r.ctx, g.cfg.Clock, lease.Stretch(readLeaseTime)+lease.Margin)
 }
 
-// caughtUp waits until this node's state machine has all entries up to committed. Raft
-// keeps some entries to itself, for example the first of a term. Where one of them is the
-// last, an entry behind it shows that all before it are applied.
+// caughtUp waits until this node's state machine has applied all entries up to
+// committed. Raft does not pass some entries to the state machine, for example
+// the first of a term. If the last entry is such an entry, a barrier after it
+// proves that all earlier entries are applied.
 func (g *Group) caughtUp(ctx context.Context, committed uint64) bool {
 	soon, cancel := context.WithTimeout(ctx, catchUpWait)
 	defer cancel()
@@ -80,8 +83,9 @@ func (g *Group) caughtUp(ctx context.Context, committed uint64) bool {
 	return g.Barrier(ctx) == nil
 }
 
-// ConfirmRead reports whether this node's state has all that was acknowledged before the
-// call. The server asker was in term theirs after the read had arrived.
+// ConfirmRead reports whether this node's state has all writes acknowledged
+// before the call. The requesting server, asker, was in term theirs after the
+// read had arrived.
 //
 // All acknowledged entries are at or below the commit index: this term commits before it
 // responds, it began with the entries of earlier terms applied, and no later term had begun.
@@ -100,10 +104,12 @@ func (g *Group) serveTerm(context.Context, peer.Caller, *wire.TermReq) (*wire.Te
 	return &wire.TermResp{Node: g.cfg.ID, Term: g.raft.CurrentTerm()}, nil
 }
 
-// QuorumInTerm reports whether a majority of the voters is still in term. If so, no leader of
-// a later term was elected before the call. The server asker is known to have been in term
-// theirs, and gets no request if that is term. (Raft's own VerifyLeader may accept responses
-// to earlier requests.) Voters change one at a time, so this holds for either set of voters.
+// QuorumInTerm reports whether a majority of the voters is still in term. If
+// so, no leader of a later term was elected before the call. The server asker
+// is known to have been in term theirs, so it needs no request if theirs equals
+// term. Raft's own VerifyLeader is not used, because it may accept responses to
+// earlier requests. Voters change one at a time, so the result holds for both
+// the old and the new set of voters.
 func (g *Group) QuorumInTerm(ctx context.Context, term uint64, asker string, theirs uint64) bool {
 	if g.raft.CurrentTerm() != term {
 		return false
@@ -158,7 +164,7 @@ func (g *Group) isInTerm(server string, term uint64) bool {
 // LeaderRoute returns where a leader read has to go: to this node if local, otherwise to
 // addr, which is empty if there is no leader. ctx ends when the route changes.
 func (g *Group) LeaderRoute() (ctx context.Context, local bool, addr string) {
-	to := g.prop.to()
+	to := g.prop.currentRoute()
 	return to.ctx, to.local, to.addr
 }
 

@@ -11,9 +11,9 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Voters changes the servers of a group. Only the leader makes them, one at a time, and each is
-// committed before the next begins. None is made that leaves fewer voters alive
-// than a majority of the new configuration.
+// Voters changes the servers of a group. Only the leader makes changes, one at
+// a time, and each is committed before the next begins. A change is refused if
+// fewer than a majority of the new configuration's voters are alive.
 type Voters struct {
 	g *Group
 
@@ -25,10 +25,10 @@ type Voters struct {
 	votersSeen  atomic.Int64  // the highest odd number of voters that the autopilot has seen
 }
 
-// Promote gives a server that follows a vote, once its log has caught up. It is
-// done already if the server votes. Errors: NOT_LEADER, CHANGE_UNDER_WAY,
-// UNKNOWN_SERVER, BAD_REQUEST (it was started not to vote), RETRY (it has not
-// caught up), UNAVAILABLE (it does not answer), QUORUM_AT_RISK.
+// Promote makes a non-voter a voter, once its log has caught up. It does
+// nothing if the server already votes. Errors: NOT_LEADER, CHANGE_UNDER_WAY,
+// UNKNOWN_SERVER, BAD_REQUEST (it was started as a non-voter), RETRY (it has
+// not caught up), UNAVAILABLE (it does not respond), QUORUM_AT_RISK.
 func (v *Voters) Promote(ctx context.Context, id string) error {
 	return v.WithChangeLock(func() error { return v.promote(ctx, id) })
 }
@@ -79,13 +79,13 @@ func (v *Voters) Demote(ctx context.Context, id string) error {
 	return nil
 }
 
-// Replace moves a server's vote to another: to with, or to any spare that is
-// willing and has caught up. If the server is alive, the new one votes first,
-// so that the cluster tolerates no less than before. If it is dead, its vote is
-// removed first, because no other voter may fail while it counts. Replace
-// returns the new voter's id. If an earlier call was interrupted after the new one had got
-// its vote, Replace removes the server's, and returns with. Errors: as Promote's;
-// NO_TARGET (there is no spare).
+// Replace demotes voter id and promotes another server: with, or any spare that
+// is willing and has caught up. If id is alive, the promotion comes first, so
+// that fault tolerance never drops. If it is dead, the demotion comes first,
+// because no other voter may fail while it counts. Replace returns the new
+// voter's id. If an earlier call was interrupted after the promotion, Replace
+// demotes id and returns with. It returns the errors of Promote, or NO_TARGET
+// if there is no spare.
 func (v *Voters) Replace(ctx context.Context, id, with string) (heir string, err error) {
 	err = v.WithChangeLock(func() error {
 		s, err := v.g.Server(id)
@@ -102,7 +102,7 @@ func (v *Voters) Replace(ctx context.Context, id, with string) (heir string, err
 			heir = with
 			return v.Demote(ctx, id)
 		}
-		if heir, err = v.heir(ctx, with); err != nil {
+		if heir, err = v.chooseReplacement(ctx, with); err != nil {
 			return err
 		}
 		if !v.g.Alive(id) {
@@ -119,8 +119,8 @@ func (v *Voters) Replace(ctx context.Context, id, with string) (heir string, err
 	return heir, err
 }
 
-// heir returns the server with, or the first ready spare if with is empty.
-func (v *Voters) heir(ctx context.Context, with string) (string, error) {
+// chooseReplacement returns the server with, or the first ready spare if with is empty.
+func (v *Voters) chooseReplacement(ctx context.Context, with string) (string, error) {
 	if with != "" {
 		s, err := v.g.Server(with)
 		if err == nil && s.Voter {
@@ -136,9 +136,9 @@ func (v *Voters) heir(ctx context.Context, with string) (string, error) {
 
 // spares are the servers without a vote that are alive and willing to vote.
 type spares struct {
-	ready string // the first that has caught up
-	late  string // the first that has not
-	fresh bool   // one of them is new
+	ready string // the first spare that has caught up
+	late  string // the first spare that lags
+	fresh bool   // a spare has joined recently, without data
 }
 
 func (v *Voters) spares(ctx context.Context) (found spares) {
@@ -167,7 +167,7 @@ func (v *Voters) Remove(ctx context.Context, id string, leaving bool) error {
 			return nil
 		}
 		if !leaving {
-			// It would go on, ask to join when it is started next, and be back.
+			// A running server would rejoin at its next start.
 			if _, err := v.g.requestStatus(ctx, s); err == nil {
 				return wire.Errorf(wire.Code_BAD_REQUEST, "server %s runs at %s: have it leave (baton leave), or stop it first", id, s.Addr)
 			}
@@ -192,9 +192,9 @@ func (v *Voters) Remove(ctx context.Context, id string, leaving bool) error {
 	})
 }
 
-// promoteSpare gives a vote to a spare, so that a voter that leaves is not missed. RETRY: the
-// spares have not caught up yet. Nothing happens where there are none, or where the
-// cluster has voters to spare.
+// promoteSpare promotes a spare to replace a voter that is leaving. It returns
+// RETRY if no spare has caught up yet. It does nothing if there are no spares,
+// or if the cluster has surplus voters.
 func (v *Voters) promoteSpare(ctx context.Context) error {
 	if v.Count() > v.wantedVoters() {
 		return nil
@@ -296,7 +296,7 @@ func (v *Voters) Change(ctx context.Context, fn func() raft.Future) error {
 	if err := v.g.Await(ctx, func() error { return fn().Error() }); err != nil {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "the servers could not be changed: %v", err)
 	}
-	v.g.prop.publish() // servers grant no leases until they have applied the change
+	v.g.prop.publishCommit() // servers grant no leases until they have applied the change
 	return nil
 }
 
@@ -314,7 +314,8 @@ func (v *Voters) Relocate(ctx context.Context, id, addr string) error {
 	return v.setAddr(ctx, id, addr)
 }
 
-// nowhere marks the address of a server that has none. It cannot be dialled.
+// nowhere marks the placeholder address of a server that has lost its address
+// (see Relocate). It cannot be dialled.
 const nowhere = "moved/"
 
 // setAddr changes a server's address. A voter keeps its vote.
@@ -339,7 +340,7 @@ func (v *Voters) CountVotes(ctx context.Context, missingVotes func(voters int) i
 			if a.err != nil {
 				silent++
 			}
-		case a.err != nil && v.g.Alive(a.ID): // it is slow
+		case a.err != nil && v.g.Alive(a.ID): // a server that timed out is slow, not gone
 			able++
 		case a.err == nil && a.willing:
 			able++

@@ -40,37 +40,37 @@ type Stats struct {
 	Applied uint64 `json:"applied"` // log indices
 	Commit  uint64 `json:"commit"`
 	Last    uint64 `json:"last"`
-	// LastContact is how long ago this node heard its leader: 0 on the leader,
-	// negative if it never has.
+	// LastContact is the time since the last message from the leader: 0 on the
+	// leader, negative if there has been none.
 	LastContact time.Duration `json:"last_contact"`
-	// FsyncP99 is of the writes to raft's log since the start, their syncs included;
-	// an upper bound, exact to an eighth.
+	// FsyncP99 is the 99th percentile of the latency of synced log writes since
+	// the start. It is rounded up by at most an eighth.
 	FsyncP99 time.Duration `json:"fsync_p99"`
-	// WriteTimes are of the same writes. CommitTimes are of this node's proposals, from
-	// the queue to their results.
+	// WriteTimes are the latencies of synced log writes. CommitTimes are the
+	// latencies of this node's proposals, from queueing to result.
 	WriteTimes  raftlog.Distribution `json:"write_times"`
 	CommitTimes raftlog.Distribution `json:"commit_times"`
-	// LogWrites is how many those were.
+	// LogWrites is the number of synced log writes.
 	LogWrites uint64 `json:"log_writes"`
-	// Entries and Commands that this node put into the log as leader, and how
-	// many commands an entry held.
+	// Entries and Commands count the entries and commands that this node appended
+	// as leader. The histogram is of commands per entry.
 	Entries    uint64   `json:"entries"`
 	Commands   uint64   `json:"commands"`
 	BatchSizes []Bucket `json:"batch_sizes"`
-	// LogBytes were appended to this node's log since the start.
+	// LogBytes counts the bytes appended to this node's log since the start.
 	LogBytes uint64 `json:"log_bytes"`
-	// Pending commands wait for the log, or for its answer.
+	// Pending counts the commands that are queued or in flight.
 	Pending int `json:"pending"`
 }
 
-// DiskTime is how long the writes of the log and of snapshots have taken since the
-// start, one to the log that is in progress included. It is quick.
+// DiskTime returns the total time spent writing the log and snapshots since the
+// start, including a log write in progress. It is cheap.
 func (g *Group) DiskTime() time.Duration { return g.guard.Time() }
 
 // LogWrites is how many synced writes to the log there were since the start.
 func (g *Group) LogWrites() uint64 { return g.guard.Syncs() }
 
-// Stats returns a snapshot of the figures.
+// Stats returns the current metrics.
 func (g *Group) Stats() Stats {
 	s := Stats{
 		State:      stateName(g.raft.State()),

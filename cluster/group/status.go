@@ -14,9 +14,9 @@ import (
 // serverStatus is the status of a server that is a candidate for a vote or for leadership.
 type serverStatus struct {
 	willing bool
-	fresh   bool    // it began without data, and no cluster has been complete with it
+	fresh   bool    // it started without data, and the cluster has not had all its voters since
 	behind  uint64  // entries that its log lacks
-	last    uint64  // of its log
+	last    uint64  // the last index of its log
 	slow    float64 // see raftlog.Guard.Slowness
 }
 
@@ -29,7 +29,7 @@ func (w serverStatus) caughtUp() bool { return w.behind <= promoteBehindMax }
 func (g *Group) requestStatus(ctx context.Context, s Server) (serverStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, g.cfg.Timings.Call)
 	defer cancel()
-	commit := g.raft.CommitIndex() // before the call: what is committed later it need not have
+	commit := g.raft.CommitIndex() // read before the call: the server need not have later commits
 	resp, err := g.cfg.Find(ctx, s.Addr)
 	if err != nil {
 		return serverStatus{}, err

@@ -12,13 +12,14 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Raft's transfer of leadership has a trap (v1.8.0, Raft.leadershipTransfer). It
-// refuses writes until the server that is offered leadership has the whole log. An
-// offer to one that has not taken notice of the offer before waits for that; for
-// ever if this leadership ends meanwhile. From then on raft refuses every write
-// whenever this node leads. So a server is offered leadership that answers and has
-// the log, and offered it again only when it has got what it lacked the last time.
-// A node that is trapped all the same stops (checkStuckTransfer).
+// hashicorp/raft's leadership transfer can get stuck (v1.8.0,
+// Raft.leadershipTransfer). Raft refuses writes until the target has the whole
+// log. A transfer to a server that has not yet processed the previous
+// transfer's notification waits for that, forever if this leadership ends
+// meanwhile. From then on Raft refuses every write whenever this node leads. So
+// leadership is transferred only to a server that responds and has the log, and
+// after a failure only once that server has the entries that it lacked. A node
+// that gets stuck anyway stops (checkStuckTransfer).
 
 // TransferLeadership transfers leadership to a voter that answers and has the log.
 // Errors: NOT_LEADER if this node does not lead, NO_TARGET if no other voter
@@ -36,7 +37,7 @@ func (g *Group) transfer(ctx context.Context, slow float64) error {
 		_, addr := g.Leader()
 		return ErrNotLeader(addr)
 	}
-	heir, err := g.successor(ctx, r, slow)
+	heir, err := g.chooseSuccessor(ctx, r, slow)
 	if err != nil {
 		return err
 	}
@@ -53,18 +54,18 @@ func (g *Group) transfer(ctx context.Context, slow float64) error {
 	return err
 }
 
-// successor returns the first responding voter that may be offered leadership, and whose
+// chooseSuccessor returns the first responding voter that may be offered leadership, and whose
 // disk is no slower than slow.
-func (g *Group) successor(ctx context.Context, r *Term, slow float64) (Server, error) {
+func (g *Group) chooseSuccessor(ctx context.Context, r *Term, slow float64) (Server, error) {
 	type answer struct {
 		s   Server
-		err error // why it may not
+		err error // why the voter cannot take over
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(g.ctx, cancel)() // Close waits for the requests
-	// Until then raft learns of no server that has the newest entries
-	// (internal/raftlog/deferredsync.go).
+	// Until the local sync, Raft does not see that other servers have the newest
+	// entries (internal/raftlog/deferredsync.go).
 	if err := g.log.WaitForSync(ctx.Done()); err != nil {
 		return Server{}, wire.Errorf(wire.Code_UNAVAILABLE, "leadership transfer failed: %v", err)
 	}
@@ -82,7 +83,7 @@ func (g *Group) successor(ctx context.Context, r *Term, slow float64) (Server, e
 			case w.slow > slow:
 				err = errors.New("its disk is slow, too")
 			case g.trans.Away(raft.ServerID(s.ID), g.raft.CurrentTerm()):
-				err = transport.ErrAway // raft would wait for what is held
+				err = transport.ErrAway // the transport holds back its requests, and Raft would wait
 			}
 			select {
 			case answers <- answer{s, err}:

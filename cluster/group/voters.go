@@ -8,9 +8,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// VoterConfig is a set of voters, named by the log index of the entry that made
-// it one. (Raft's own GetConfiguration().Index() is always 0 in 1.8, and counts
-// what does not change the voters, too.)
+// VoterConfig is a set of voters, identified by the log index of the entry that
+// created it. Raft's own GetConfiguration().Index() cannot serve: it is always
+// 0 in 1.8, and would also count changes that leave the voters the same.
 type VoterConfig struct {
 	Index  uint64
 	Voters []string // ids, rising
@@ -19,19 +19,21 @@ type VoterConfig struct {
 // VoterConfigs holds the logged and the applied voters. The two differ while a
 // change is in progress: it is in this node's log, and not yet applied here.
 type VoterConfigs struct {
-	// Logged is the latest in this node's log, Applied the latest that its state
-	// machine has applied.
+	// Logged is the latest configuration in this node's log, and Applied the
+	// latest that its state machine has applied.
 	Logged, Applied VoterConfig
 }
 
 // Settled reports that no change is in progress here.
 func (v VoterConfigs) Settled() bool { return v.Logged.Index == v.Applied.Index }
 
-// VoterConfigs returns both, as of one moment: Logged is not older than Applied.
+// VoterConfigs returns the logged and the applied voters. Logged is never older
+// than Applied.
 func (g *Group) VoterConfigs() (v VoterConfigs) {
 	var applied uint64
 	v.Applied, applied = g.fsm.Voters()
-	// After the state machine: what it has applied was in the log before.
+	// Read the log after the state machine, so that Logged is not older than
+	// Applied.
 	v.Logged = g.logged.latest(v.Applied, applied)
 	return v
 }
@@ -71,8 +73,8 @@ func (l *loggedVoters) Dropped(lo, hi uint64) {
 	l.entries = slices.DeleteFunc(l.entries, func(v VoterConfig) bool { return v.Index >= lo && v.Index <= hi })
 }
 
-// latest is the configuration in force at the log's end: that of the state
-// machine, changed by what the log holds above index applied.
+// latest returns the voters at the end of the log: the state machine's config,
+// updated by the configuration entries above the index applied.
 func (l *loggedVoters) latest(config VoterConfig, applied uint64) VoterConfig {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -84,14 +86,14 @@ func (l *loggedVoters) latest(config VoterConfig, applied uint64) VoterConfig {
 	return config
 }
 
-// parallel reports whether this node leads and needs another server to commit.
-func (g *Group) parallel() bool {
+// needsFollowerToCommit reports whether this node leads and needs another server to commit.
+func (g *Group) needsFollowerToCommit() bool {
 	r := g.opened.Load()
 	return r != nil && r.State() == raft.Leader && len(votersOf(r.GetConfiguration().Configuration())) > 1
 }
 
-// replicates reports whether this node leads in term and to is one of the servers.
-func (g *Group) replicates(to raft.ServerID, term uint64) bool {
+// replicatesTo reports whether this node leads in term and to is one of the servers.
+func (g *Group) replicatesTo(to raft.ServerID, term uint64) bool {
 	r := g.opened.Load()
 	if r == nil || r.State() != raft.Leader || r.CurrentTerm() != term {
 		return false

@@ -484,7 +484,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "voters-heard-late", Fault: "servers hear of a change of the voters when raft next speaks to them, and promise nothing until then", Package: "cluster",
-		Edits: []Edit{{"cluster/group/servers.go", "	v.g.prop.publish() // servers grant no leases until they have applied the change\n", ""}},
+		Edits: []Edit{{"cluster/group/servers.go", "	v.g.prop.publishCommit() // servers grant no leases until they have applied the change\n", ""}},
 	},
 	{
 		Name: "markers-take-entries", Fault: "every read marker goes through the log", Package: "cluster", Tests: "TestMarkersTakeNoEntry",

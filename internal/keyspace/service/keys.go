@@ -18,16 +18,17 @@ import (
 const methodKeys = "keys"
 
 const (
-	// keyQueriesMax and keyQueryBytesMax bound one request to the leader,
-	// keyAnswerBytesMax its response: less than a frame. At least one query is
-	// answered, whatever its size.
+	// keyQueriesMax and keyQueryBytesMax bound one request to the leader, and
+	// keyAnswerBytesMax keeps its response within a frame. At least one query is
+	// answered, regardless of its size.
 	keyQueriesMax     = 4096
 	keyQueryBytesMax  = 4 << 20
 	keyAnswerBytesMax = 8 << 20
 	// keyRetry is how soon queries are retried if no leader responded.
 	keyRetry = 10 * time.Millisecond
-	// KeyPatience is how long queries and writes of the keyspace wait for a leader. No
-	// client waits as long; their requests must not pile up.
+	// KeyPatience is how long keyspace queries and writes wait for a leader. It
+	// is longer than clients' timeouts, and only keeps abandoned requests from
+	// piling up.
 	KeyPatience = 70 * time.Second
 )
 
@@ -52,7 +53,7 @@ type keyQuery struct {
 // and UNAVAILABLE after KeyPatience.
 func (s *Service) QueryKeys(q *wire.KeyQuery, done func(*wire.KeyAnswer, error)) {
 	now := s.cfg.Clock.Now()
-	s.keyWrites.after([]*wire.KeyQuery{q}, func() { s.keys.add(keyQuery{q, done, now}) })
+	s.keyWrites.afterWrites([]*wire.KeyQuery{q}, func() { s.keys.add(keyQuery{q, done, now}) })
 }
 
 func (r *keyReader) add(q keyQuery) {
@@ -73,7 +74,7 @@ func (r *keyReader) run() {
 		if len(batch) == 0 {
 			return
 		}
-		answers := r.ask(batch)
+		answers := r.queryLeader(batch)
 		for i, a := range answers {
 			batch[i].done(a, nil)
 		}
@@ -110,7 +111,8 @@ func (r *keyReader) expire(before time.Duration) {
 	}
 }
 
-// next cuts a batch off the front. If there is none, the reader is idle.
+// next removes a batch from the front of the queue. If the queue is empty, it
+// marks the reader idle.
 func (r *keyReader) next() []keyQuery {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -135,8 +137,9 @@ func (r *keyReader) fail() {
 	}
 }
 
-// ask returns the answers to the first queries of the batch, or none if no leader responded.
-func (r *keyReader) ask(batch []keyQuery) []*wire.KeyAnswer {
+// queryLeader sends the batch to the leader. It returns the answers to a prefix of the
+// batch, or nil if no leader responded.
+func (r *keyReader) queryLeader(batch []keyQuery) []*wire.KeyAnswer {
 	s := r.s
 	queries := make([]*wire.KeyQuery, len(batch))
 	for i := range batch {
@@ -182,9 +185,10 @@ func (s *Service) AnswerKeys(ctx context.Context, queries []*wire.KeyQuery, aske
 	clock, bytes := r.StampUS(s.cfg.Clock), 0
 	for _, q := range queries {
 		var a *wire.KeyAnswer
-		// One at a time: a scan must not hold up the log for all of them.
+		// Lock the state for one query at a time, so that a batch of scans does not
+		// block the log.
 		ask := func(st *store.Store) { a = st.QueryKeys(q, clock) }
-		if s.cfg.View(ask); a == nil && s.group.Barrier(ctx) == nil { // a TTL has ended
+		if s.cfg.View(ask); a == nil && s.group.Barrier(ctx) == nil { // a key has expired: a new entry deletes it
 			s.cfg.View(ask)
 		}
 		if a == nil {
@@ -206,8 +210,8 @@ func (s *Service) ReadKeys(fn func(s *store.Store, clockUS uint64)) {
 	if r == nil || !s.group.Leased(r) {
 		return
 	}
-	// The leader applies an entry before anyone gets its answer. So the state has all
-	// that was acknowledged before the lease was looked at.
+	// The leader applies an entry before it responds, so the state has all writes
+	// acknowledged before the lease was checked.
 	clock := r.StampUS(s.cfg.Clock)
 	s.cfg.View(func(st *store.Store) { fn(st, clock) })
 }

@@ -16,27 +16,28 @@ import (
 // no leader writes do not end, and reads give up after KeyPatience.
 const writePatience = 10 * time.Second
 
-// keyWrites are the writes of the keyspace that this node has and that are not answered yet.
-// Reads of their keys wait for them. They need not, but Redis executes a write when it comes, and
-// web frameworks rely on it: they send a redirect while the session is on its way to the store,
-// and the next page reads the session.
+// keyWrites tracks this node's pending keyspace writes, so that reads of their
+// keys can wait for them. Linearizability does not require that, but Redis
+// executes a write on arrival, and web frameworks rely on it: they send a
+// redirect while the session is still being saved, and the next page reads the
+// session.
 type keyWrites struct {
 	clock env.Clock
 	count atomic.Int64 // writes in progress
 	mu    sync.Mutex
-	last  map[uint64]*keyWrite // by the hash of each of its keys
+	last  map[uint64]*keyWrite // the latest pending write of each key, by the key's hash
 }
 
 // keyWrite is one proposal with keyspace writes. Earlier writes of its keys take effect
 // before it.
 type keyWrite struct {
 	waiting []func()
-	late    env.Timer // ends their waiting after writePatience
+	late    env.Timer // releases the waiting reads after writePatience
 }
 
-// follow records the writes among cmds as pending until the returned callback, which
+// trackWrites records the writes among cmds as pending until the returned callback, which
 // replaces done, is called.
-func (k *keyWrites) follow(cmds []*wire.Command, done func([]*wire.Result, error)) func([]*wire.Result, error) {
+func (k *keyWrites) trackWrites(cmds []*wire.Command, done func([]*wire.Result, error)) func([]*wire.Result, error) {
 	var keys []uint64
 	for _, cmd := range cmds {
 		for _, op := range cmd.GetKeyWrite().GetOps() {
@@ -77,7 +78,7 @@ func (k *keyWrites) end(w *keyWrite, keys []uint64) {
 	k.release(w)
 }
 
-// release lets the reads go that wait for w.
+// release wakes the reads that wait for w.
 func (k *keyWrites) release(w *keyWrite) {
 	k.mu.Lock()
 	waiting := w.waiting
@@ -100,14 +101,14 @@ func (k *keyWrites) has(key []byte) bool {
 	return k.last[xxhash.Sum64(key)] != nil
 }
 
-// after calls f once the writes of the queries' keys that are in progress now are answered, or
-// after writePatience. f must not block.
-func (k *keyWrites) after(queries []*wire.KeyQuery, f func()) {
+// afterWrites calls f once the currently pending writes of the queries' keys have
+// completed, or after writePatience. f must not block.
+func (k *keyWrites) afterWrites(queries []*wire.KeyQuery, f func()) {
 	if k.count.Load() == 0 {
 		f()
 		return
 	}
-	open := atomic.Int64{} // writes, and this call
+	open := atomic.Int64{} // counts the pending writes, plus one for this call
 	open.Store(1)
 	one := func() {
 		if open.Add(-1) == 0 {
@@ -130,10 +131,10 @@ func (k *keyWrites) after(queries []*wire.KeyQuery, f func()) {
 	one()
 }
 
-// wait is after for a caller that may block.
+// wait is the blocking form of afterWrites.
 func (k *keyWrites) wait(ctx context.Context, queries []*wire.KeyQuery) error {
 	done := make(chan struct{})
-	k.after(queries, func() { close(done) })
+	k.afterWrites(queries, func() { close(done) })
 	select {
 	case <-done:
 		return nil
@@ -142,5 +143,5 @@ func (k *keyWrites) wait(ctx context.Context, queries []*wire.KeyQuery) error {
 	}
 }
 
-// WritesKey reports whether this node knows of a write of the key that is not answered yet.
+// WritesKey reports whether this node has a pending write of the key.
 func (s *Service) WritesKey(key []byte) bool { return s.keyWrites.has(key) }

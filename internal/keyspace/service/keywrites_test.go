@@ -16,7 +16,7 @@ import (
 func TestRenameWritesBothKeys(t *testing.T) {
 	k := &keyWrites{}
 	rename := &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_RENAME, Key: []byte("old"), Args: [][]byte{[]byte("new")}}
-	k.follow([]*wire.Command{{Kind: &wire.Command_KeyWrite{KeyWrite: &wire.KeyWrite{Ops: []*wire.KeyOp{rename}}}}}, nil)
+	k.trackWrites([]*wire.Command{{Kind: &wire.Command_KeyWrite{KeyWrite: &wire.KeyWrite{Ops: []*wire.KeyOp{rename}}}}}, nil)
 	if !k.has([]byte("old")) || !k.has([]byte("new")) || k.has([]byte("other")) {
 		t.Errorf("writes of %d keys are under way, want old and new", len(k.last))
 	}

@@ -61,5 +61,5 @@ func (s *Service) Start(g Group, services *peer.Services) {
 // Track records the keyspace writes among cmds as pending. They end when the returned
 // callback, which replaces done, is called. It implements group.Config.Track.
 func (s *Service) Track(cmds []*wire.Command, done func([]*wire.Result, error)) func([]*wire.Result, error) {
-	return s.keyWrites.follow(cmds, done)
+	return s.keyWrites.trackWrites(cmds, done)
 }
