@@ -27,7 +27,7 @@ func config(c *conn, args [][]byte) (*task, error) {
 		return okTask() // these events are always sent
 	}
 	if !bytes.EqualFold(args[1], []byte("get")) || len(args) == 2 {
-		return nil, refusef("ERR unknown subcommand or wrong number of arguments for '%s'. Try CONFIG HELP.", clean(args[1]))
+		return nil, refusef("ERR unknown subcommand or wrong number of arguments for '%s'. Try CONFIG HELP.", sanitizeLine(args[1]))
 	}
 	var found []string
 	for _, setting := range [][2]string{{"appendfsync", "always"}, {"appendonly", "yes"}, {"databases", strconv.Itoa(keyspace.Databases)}, {"maxmemory-policy", "noeviction"}, {settingEvents, keyEventFlags}} {
@@ -52,8 +52,8 @@ const (
 	keyEventFlags = "gxE"
 )
 
-// clock is TIME, in seconds and microseconds.
-func clock(c *conn, _ [][]byte) (*task, error) {
+// timeCommand handles TIME, which replies with seconds and microseconds.
+func timeCommand(c *conn, _ [][]byte) (*task, error) {
 	now := c.s.cfg.Now().UnixMicro()
 	return localTask(func(w *writer) {
 		w.array(2)
@@ -84,10 +84,10 @@ func listCommands(c *conn, args [][]byte) (*task, error) {
 	case "docs":
 		return localTask(func(w *writer) { w.pairs(0) })
 	}
-	return nil, refusef("ERR unknown subcommand '%s'. Try COMMAND HELP.", clean(args[1]))
+	return nil, refusef("ERR unknown subcommand '%s'. Try COMMAND HELP.", sanitizeLine(args[1]))
 }
 
-// client is CLIENT subcommand [argument …].
+// client handles CLIENT subcommand [argument …].
 func client(c *conn, args [][]byte) (*task, error) {
 	var err error
 	switch sub, rest := strings.ToLower(string(args[1])), args[2:]; {
@@ -109,14 +109,14 @@ func client(c *conn, args [][]byte) (*task, error) {
 		c.work += len(list) * 10
 		return &task{size: len(list), reply: func(w *writer, _ []*wire.KeyReply) { w.text(list) }}, nil
 	case sub == "maint_notifications":
-		return maintenance(c, args)
+		return maintNotifications(c, args)
 	case sub == "tracking":
 		return clientTracking(c, rest)
 	case sub == "caching":
 		return clientCaching(c, rest)
 	case (sub == "no-evict" || sub == "no-touch") && len(rest) == 1: // no key is ever evicted
 	default: // replying OK would hide that the subcommand has no effect
-		err = refusef("ERR unknown subcommand '%s'. Try CLIENT HELP.", clean(args[1]))
+		err = refusef("ERR unknown subcommand '%s'. Try CLIENT HELP.", sanitizeLine(args[1]))
 	}
 	if err != nil {
 		return nil, err
@@ -124,7 +124,7 @@ func client(c *conn, args [][]byte) (*task, error) {
 	return okTask()
 }
 
-// nameBytesMax bounds the name of a client, and that of its library.
+// nameBytesMax bounds the name of a client and the name of its library.
 const nameBytesMax = 256
 
 // setName validates and sets a name that CLIENT LIST shows. label identifies it in errors.
@@ -153,14 +153,14 @@ func (s *Server) list() string {
 	return b.String()
 }
 
-// maintenance handles CLIENT MAINT_NOTIFICATIONS, which requests notice of planned restarts. Clients
+// maintNotifications handles CLIENT MAINT_NOTIFICATIONS, which requests notice of planned restarts. Clients
 // that mishandle the notification get Redis's error for an unknown subcommand.
-func maintenance(c *conn, args [][]byte) (*task, error) {
+func maintNotifications(c *conn, args [][]byte) (*task, error) {
 	on := len(args) > 2 && bytes.EqualFold(args[2], []byte("on"))
 	if on && (!c.supportsMoving() || !c.resp3) {
-		return nil, refusef("ERR unknown subcommand '%s'. Try CLIENT HELP.", clean(args[1]))
+		return nil, refusef("ERR unknown subcommand '%s'. Try CLIENT HELP.", sanitizeLine(args[1]))
 	}
-	// c is busy, so no notification comes before the reply.
+	// c is marked busy, so no notification can precede the reply.
 	c.noAddr = len(args) > 4 && bytes.EqualFold(args[4], []byte("none"))
 	c.notify.Store(on)
 	return okTask()

@@ -28,7 +28,7 @@ type Agent struct {
 	turn       int
 	lanes      [lanes]*lane
 	pubsubNode atomic.Int32 // index of the node that gets the next PUBSUB command
-	// cutOff is set once it has been logged that no node responds.
+	// cutOff is set once the warning that no node responds has been logged.
 	cutOff atomic.Bool
 	// paced is set if the node that responded last throttles the agent's user.
 	paced atomic.Bool
@@ -45,7 +45,8 @@ const (
 	// callTimeout bounds a request's wait over all nodes. It exceeds the clients' timeouts, and
 	// keeps abandoned requests from piling up while no node responds.
 	callTimeout = 70 * time.Second
-	// dialLead is the head start of one dial before the next node is dialled too.
+	// dialLead is how long a dial may take before the next node is dialled in
+	// parallel.
 	dialLead = 100 * time.Millisecond
 	// redialPause follows a round in which no node could be reached.
 	redialPause = 50 * time.Millisecond
@@ -66,7 +67,7 @@ type lane struct {
 }
 
 type call struct {
-	query *wire.KeyQuery // or
+	query *wire.KeyQuery // either query or write is set
 	write *wire.KeyWrite
 	done  func(*wire.KeyAnswer, error)
 	came  time.Time
@@ -94,7 +95,8 @@ func (a *Agent) Close() {
 // Read implements Backend. It returns nil, because an agent has no local state.
 func (a *Agent) Read(*wire.KeyQuery) *wire.KeyAnswer { return nil }
 
-// Get implements Backend, as Read does.
+// Get implements Backend. It reports false, because an agent has no local
+// state.
 func (a *Agent) Get([]byte) (string, bool) { return "", false }
 
 // Query implements Backend.
@@ -222,7 +224,8 @@ func (l *lane) connect(timeout time.Duration) (first *link, err error) {
 	return nil, err
 }
 
-// errRevoked ends the commands and subscriptions of an agent's clients: waiting would not help them.
+// errRevoked fails the commands and subscriptions of an agent's clients at
+// once, because a retry would fail too.
 var errRevoked = errors.New("all nodes refuse the password of the agent")
 
 func refusesPassword(err error) bool { return errors.Is(err, errWrongPass) }
@@ -280,7 +283,7 @@ func (l *lane) serveLink(c *link, timeout time.Duration) (answered bool, err err
 		case <-l.wake:
 			continue
 		case <-ticker.C:
-			if l.overdue(timeout) {
+			if l.isOverdue(timeout) {
 				err = errors.New("the node does not answer in time")
 				break
 			}
@@ -298,9 +301,9 @@ func (l *lane) serveLink(c *link, timeout time.Duration) (answered bool, err err
 	return answered, err
 }
 
-// overdue reports whether a call is older than timeout and the node has sent no response within
+// isOverdue reports whether a call is older than timeout and the node has sent no response within
 // timeout. While the node responds to earlier calls, a retry would only be slower.
-func (l *lane) overdue(timeout time.Duration) bool {
+func (l *lane) isOverdue(timeout time.Duration) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.sent > 0 && time.Since(l.calls[0].since) > timeout && time.Since(l.lastResponse) > timeout

@@ -21,7 +21,7 @@ const (
 type audience struct {
 	mu                 sync.Mutex
 	channels, patterns map[string]int
-	weight             int // of patterns
+	weight             int // the total patternWeight of its patterns
 }
 
 // patternWeightMax bounds the total weight of one user's patterns, because each message is matched
@@ -99,9 +99,9 @@ func (all *audiences) list() []*user {
 	return nil
 }
 
-// each calls fn, under the audience's lock, for each user who may use the channel. If partial is
+// forEach calls fn, under the audience's lock, for each user who may use the channel. If partial is
 // set, name is a prefix of channel names.
-func (all *audiences) each(name string, partial bool, fn func(*audience)) {
+func (all *audiences) forEach(name string, partial bool, fn func(*audience)) {
 	name = strings.TrimPrefix(strings.TrimPrefix(name, shardMark), patternMark)
 	for _, u := range all.list() {
 		if strings.HasPrefix(name, u.prefix) || partial && strings.HasPrefix(u.prefix, name) {
@@ -112,16 +112,17 @@ func (all *audiences) each(name string, partial bool, fn func(*audience)) {
 	}
 }
 
-// cheapWork is the most matching work that runs without taking a slot of user.matchers.
+// cheapWork is the most pattern-matching work that may run without acquiring
+// the semaphore user.matchers.
 const cheapWork = 20_000
 
-// receivers returns how many subscriptions match a message on channel. Patterns can be slow, so they
+// countReceivers returns how many subscriptions match a message on channel. Patterns can be slow, so they
 // are matched without a lock.
-func (all *audiences) receivers(publisher *user, channel string) (n int) {
+func (all *audiences) countReceivers(publisher *user, channel string) (n int) {
 	var patterns []string
 	var counts []int
 	work := 0
-	all.each(channel, false, func(a *audience) {
+	all.forEach(channel, false, func(a *audience) {
 		n += a.channels[channel]
 		for pattern, count := range a.patterns {
 			patterns, counts, work = append(patterns, pattern), append(counts, count), work+matchWork(pattern, channel)
@@ -144,7 +145,7 @@ func (u *user) match(p *pacer, work int, fn func()) {
 		defer func() { <-u.matchers }()
 	}
 	fn()
-	u.pay(p, stretch(work))
+	u.pay(p, weighLongWork(work))
 }
 
 func matchWork(pattern, channel string) int {
@@ -160,7 +161,7 @@ func patternMatches(pattern, channel string) bool {
 func (s *Server) Subscribers(channels []string) []int {
 	counts := make([]int, len(channels))
 	for i, name := range channels {
-		s.audiences.each(name, false, func(a *audience) { counts[i] += a.channels[name] })
+		s.audiences.forEach(name, false, func(a *audience) { counts[i] += a.channels[name] })
 	}
 	return counts
 }
@@ -168,7 +169,7 @@ func (s *Server) Subscribers(channels []string) []int {
 // Channels returns the channels that begin with prefix and have subscribers at this server.
 func (s *Server) Channels(prefix string) (names []string) {
 	ofPatterns := strings.HasPrefix(prefix, patternMark)
-	s.audiences.each(prefix, true, func(a *audience) {
+	s.audiences.forEach(prefix, true, func(a *audience) {
 		counts, mark := a.channels, ""
 		if ofPatterns {
 			counts, mark = a.patterns, patternMark

@@ -12,14 +12,15 @@ import (
 	"time"
 )
 
-// Remote is a server that speaks the Redis protocol: a node, or a Redis.
+// Remote describes how to connect to a server of the Redis protocol: a Baton
+// node or Redis itself.
 type Remote struct {
 	Addr           string
 	User, Password string
-	PasswordIn     string // where the password is set, for errors
+	PasswordIn     string // names the setting that holds the password, for error messages
 	DB             int
 	TLS            *tls.Config // nil: none
-	// Dial makes the connection; nil: over TCP.
+	// Dial makes the connection. The default is TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 }
 
@@ -146,7 +147,7 @@ func (l *link) do(args ...[]byte) (reply, error) {
 	return l.read(0)
 }
 
-// send buffers a command. An error shows at the next Flush.
+// send buffers a command. The next Flush returns any write error.
 func (l *link) send(args ...[]byte) {
 	fmt.Fprintf(l.w, "*%d\r\n", len(args))
 	for _, a := range args {

@@ -58,10 +58,10 @@ func (c *conn) task(args [][]byte) *task {
 	case c.user == nil && (cmd == nil || !slices.Contains([]string{"hello", "auth", "quit"}, cmd.name)):
 		err = errNoAuth
 	case cmd == nil:
-		err = unknown(args)
+		err = unknownCommandError(args)
 	case !cmd.accepts(len(args)):
 		err = wrongCount(args)
-	case c.sub.only(c.resp3) && !slices.Contains(subscriberCommands, cmd.name):
+	case c.sub.isRestricted(c.resp3) && !slices.Contains(subscriberCommands, cmd.name):
 		err = refusef("ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context", cmd.name)
 	case c.tx.open && !slices.Contains(transactionCommands, cmd.name):
 		if err = c.tx.enqueue(cmd, args); err == nil {
@@ -93,7 +93,7 @@ func (c *conn) parse(cmd *command, args [][]byte) (*task, error) {
 		t.err = errNotPermitted
 		return t, nil
 	}
-	if t.forward != nil || t.transaction { // their keys are placed already
+	if t.forward != nil || t.transaction { // their keys are already translated to the cluster's names
 		return t, nil
 	}
 	if t.ops, err = c.db.place(t.ops); err != nil {
@@ -106,23 +106,23 @@ func wrongCount(args [][]byte) error {
 	return refusef("ERR wrong number of arguments for '%s' command", strings.ToLower(string(args[0])))
 }
 
-// unknown returns Redis's error for an unknown command.
-func unknown(args [][]byte) error {
+// unknownCommandError returns Redis's error for an unknown command.
+func unknownCommandError(args [][]byte) error {
 	var b strings.Builder
 	for _, a := range args[1:] {
 		if b.Len() >= 128 {
 			break
 		}
-		fmt.Fprintf(&b, "'%s' ", clean(a[:min(len(a), 128-b.Len())]))
+		fmt.Fprintf(&b, "'%s' ", sanitizeLine(a[:min(len(a), 128-b.Len())]))
 	}
-	return refusef("ERR unknown command '%s', with args beginning with: %s", clean(args[0][:min(len(args[0]), 128)]), b.String())
+	return refusef("ERR unknown command '%s', with args beginning with: %s", sanitizeLine(args[0][:min(len(args[0]), 128)]), b.String())
 }
 
 // cleanBytesMax bounds the client-supplied text in a reply line.
 const cleanBytesMax = 64 << 10
 
-// clean truncates b and replaces its line breaks, so that it fits a line of the protocol.
-func clean(b []byte) string {
+// sanitizeLine truncates b and replaces its line breaks, so that it fits a line of the protocol.
+func sanitizeLine(b []byte) string {
 	line := bytes.Clone(b[:min(len(b), cleanBytesMax)])
 	for i, c := range line {
 		if c == '\r' || c == '\n' {
@@ -132,7 +132,8 @@ func clean(b []byte) string {
 	return string(line)
 }
 
-// redisVersion is the version whose commands and errors the gateway has.
+// redisVersion is the Redis version whose commands and errors the gateway
+// imitates.
 const redisVersion = "7.2.0"
 
 func quit(*conn, [][]byte) (*task, error) {
@@ -142,7 +143,7 @@ func quit(*conn, [][]byte) (*task, error) {
 }
 
 func ping(c *conn, args [][]byte) (*task, error) {
-	if len(args) < 3 && (c.sub.only(c.resp3) || c.sub != nil && c.sub.agent) {
+	if len(args) < 3 && (c.sub.isRestricted(c.resp3) || c.sub != nil && c.sub.agent) {
 		return subscriberPing(c, append(args, nil)[1])
 	}
 	switch len(args) {

@@ -191,11 +191,11 @@ func TestRepliesAreThoseOfRedis(t *testing.T) {
 			ours.send(args...)
 			theirs.send(args...)
 		}
-		got, err := ours.replies(some)
+		got, err := ours.readReplies(some)
 		if err != nil {
 			t.Fatal(err)
 		}
-		want, err := theirs.replies(some)
+		want, err := theirs.readReplies(some)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -223,7 +223,7 @@ func TestDigitsAreThoseOfRedis(t *testing.T) {
 		for _, f := range some {
 			theirs.send([]byte("EVAL"), []byte("return redis.call('ECHO', ARGV[1] + 0)"), []byte("0"), fmt.Append(nil, f))
 		}
-		replies, err := theirs.replies(len(some))
+		replies, err := theirs.readReplies(len(some))
 		if err != nil {
 			t.Fatal(err)
 		}

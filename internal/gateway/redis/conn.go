@@ -90,14 +90,14 @@ func (c *conn) serve() {
 // wait reads the next input. During a drain it returns an error once the connection is idle.
 func (c *conn) wait(read []byte) (n int, err error) {
 	for quiet := false; ; quiet = true {
-		if idle := c.s.quiet(); idle > 0 {
+		if idle := c.s.idleTimeout(); idle > 0 {
 			if quiet { // input may have come at the same time as the deadline
 				idle = quietTimeMin
 			}
 			_ = c.SetReadDeadline(time.Now().Add(idle))
 		}
 		n, err = c.Read(read)
-		if n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) || c.s.quiet() == 0 || quiet && !c.tx.underWay() {
+		if n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) || c.s.idleTimeout() == 0 || quiet && !c.tx.underWay() {
 			return n, err
 		}
 	}
@@ -174,7 +174,7 @@ func (c *conn) handle(args [][]byte) bool {
 
 const (
 	workSyscalls  = 10_000 // reading input and sending its replies
-	workTask      = 2000   // a command that get does not answer
+	workTask      = 2000   // a command that does not take the fast path for GET
 	workInputByte = 2
 	workArgument  = 50
 	// unpaidMax is the most work that a connection accumulates before its user is charged.
@@ -198,13 +198,13 @@ const getBytesMax = 32 << 10
 // without a task. It reports false if the command needs a task.
 func (c *conn) get(args [][]byte) bool {
 	if len(args) != 2 || !bytes.EqualFold(args[0], []byte("get")) || c.user == nil || c.tx.open || c.tracking.caching ||
-		len(c.pending) > 0 || c.sub.only(c.resp3) || !bytes.HasPrefix(args[1], []byte(c.user.prefix)) || c.db.reserves(args[1]) {
+		len(c.pending) > 0 || c.sub.isRestricted(c.resp3) || !bytes.HasPrefix(args[1], []byte(c.user.prefix)) || c.db.isReserved(args[1]) {
 		return false
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.out.b) > sendBytes {
-		return false // flush sends it
+		return false // the general path replies after the pending commands
 	}
 	value, ok := c.s.cfg.Backend.Get(c.db.name(args[1]))
 	if !ok || len(value) > getBytesMax {
@@ -276,13 +276,13 @@ func (c *conn) finishInput() bool {
 	}
 	c.busy = c.tx.underWay()
 	if !c.busy {
-		c.announce()
+		c.announceDrain()
 	}
 	return !c.closing
 }
 
-// announce sends the client a MOVING notification, once per drain. c.mu is held.
-func (c *conn) announce() {
+// announceDrain sends the client a MOVING notification, once per drain. c.mu is held.
+func (c *conn) announceDrain() {
 	d := c.s.draining.Load()
 	if d == nil || !c.notify.Load() || c.busy || c.moved == d.number {
 		return
@@ -293,7 +293,7 @@ func (c *conn) announce() {
 		addr = ""
 	}
 	c.out.resp3 = true
-	c.out.moving(d.number, max(1, int(time.Until(d.until).Seconds())), addr)
+	c.out.writeMoving(d.number, max(1, int(time.Until(d.until).Seconds())), addr)
 	c.send()
 }
 

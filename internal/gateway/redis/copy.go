@@ -47,7 +47,7 @@ func Copy(ctx context.Context, from, to Remote, pattern string, progress func(Co
 			err = errReply
 		}
 		if err == nil {
-			err = n.page(source, target, page.items[1].items)
+			err = n.copyPage(source, target, page.items[1].items)
 		}
 		if err != nil {
 			return n, errors.Join(ctx.Err(), err)
@@ -61,13 +61,13 @@ func Copy(ctx context.Context, from, to Remote, pattern string, progress func(Co
 	}
 }
 
-// page copies some keys, with one round trip for each step.
-func (n *Copied) page(source, target *link, keys []reply) error {
+// copyPage copies one page of keys, with one round trip for each step.
+func (n *Copied) copyPage(source, target *link, keys []reply) error {
 	for _, k := range keys {
 		source.send([]byte("PTTL"), k.text)
 		source.send([]byte("GET"), k.text)
 	}
-	replies, err := source.replies(2 * len(keys))
+	replies, err := source.readReplies(2 * len(keys))
 	if err != nil {
 		return err
 	}
@@ -91,7 +91,7 @@ func (n *Copied) page(source, target *link, keys []reply) error {
 			sent++
 		}
 	}
-	taken, err := target.replies(sent)
+	taken, err := target.readReplies(sent)
 	if err != nil {
 		return err
 	}
@@ -99,7 +99,7 @@ func (n *Copied) page(source, target *link, keys []reply) error {
 		n.note(&taken[i])
 	}
 	for _, i := range others {
-		if err := n.fields(source, target, keys[i].text, replies[2*i].text); err != nil {
+		if err := n.copyCollection(source, target, keys[i].text, replies[2*i].text); err != nil {
 			return err
 		}
 	}
@@ -114,8 +114,8 @@ var copying = map[string][2]string{
 	"zset": {"ZRANGE 0 -1 WITHSCORES", "ZADD"},
 }
 
-// fields copies a key that is not a string.
-func (n *Copied) fields(source, target *link, key, ttl []byte) error {
+// copyCollection copies a key that is not a string.
+func (n *Copied) copyCollection(source, target *link, key, ttl []byte) error {
 	kind, err := source.do([]byte("TYPE"), key)
 	if err != nil {
 		return err
@@ -138,7 +138,7 @@ func (n *Copied) fields(source, target *link, key, ttl []byte) error {
 		n.Expired++
 		return nil
 	}
-	if how[1] == "ZADD" { // it has the scores before the members
+	if how[1] == "ZADD" { // ZADD takes each score before its member
 		for i := 0; i+1 < len(fields.items); i += 2 {
 			fields.items[i], fields.items[i+1] = fields.items[i+1], fields.items[i]
 		}
@@ -168,7 +168,7 @@ func (n *Copied) fields(source, target *link, key, ttl []byte) error {
 		answers++
 	}
 	target.send([]byte("EXEC"))
-	taken, err := target.replies(answers)
+	taken, err := target.readReplies(answers)
 	if err != nil {
 		return err
 	}
@@ -196,8 +196,8 @@ func (n *Copied) note(r *reply) {
 	}
 }
 
-// replies flushes the buffered commands and reads count replies.
-func (l *link) replies(count int) ([]reply, error) {
+// readReplies flushes the buffered commands and reads count replies.
+func (l *link) readReplies(count int) ([]reply, error) {
 	if err := l.w.Flush(); err != nil {
 		return nil, err
 	}

@@ -17,7 +17,7 @@ var errReserved = unsupported("ERR the key is reserved for another database")
 // place returns ops with the keys of database d translated to their names in the cluster.
 func (d database) place(ops []*wire.KeyOp) ([]*wire.KeyOp, error) {
 	if d == 0 {
-		if slices.ContainsFunc(ops, func(op *wire.KeyOp) bool { return !publishes(op) && slices.ContainsFunc(keysOf(op), d.reserves) }) {
+		if slices.ContainsFunc(ops, func(op *wire.KeyOp) bool { return !publishes(op) && slices.ContainsFunc(keysOf(op), d.isReserved) }) {
 			return nil, errReserved
 		}
 		return ops, nil
@@ -39,9 +39,9 @@ func (d database) place(ops []*wire.KeyOp) ([]*wire.KeyOp, error) {
 	return placed, nil
 }
 
-// reserves reports whether the key's name in the cluster would collide with a key of another
+// isReserved reports whether the key's name in the cluster would collide with a key of another
 // database.
-func (d database) reserves(key []byte) bool {
+func (d database) isReserved(key []byte) bool {
 	if d != 0 || len(key) == 0 || key[0] != 0 {
 		return false
 	}
@@ -60,7 +60,7 @@ func (d database) names(keys [][]byte) [][]byte {
 }
 
 func selectDB(c *conn, args [][]byte) (*task, error) {
-	n, err := integer(args[1])
+	n, err := parseInteger(args[1])
 	switch {
 	case err != nil:
 		return nil, err

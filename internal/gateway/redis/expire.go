@@ -17,10 +17,10 @@ type lifetime struct {
 	value  []byte
 }
 
-// apply sets the lifetime in op. A deadline becomes a TTL when op is sent; see Server.timed. If
+// apply sets the lifetime in op. A deadline becomes a TTL when op is sent; see Server.resolveDeadlines. If
 // positive is set, a number below 1 is an error.
 func (l lifetime) apply(op *wire.KeyOp, command []byte, positive bool) error {
-	n, err := integer(l.value)
+	n, err := parseInteger(l.value)
 	if err != nil {
 		return err
 	}
@@ -70,7 +70,7 @@ func expire(option string) func(*conn, [][]byte) (*task, error) {
 		for _, name := range a[3:] {
 			flag := expireFlags[strings.ToLower(string(name))]
 			if flag == 0 {
-				return nil, refusef("ERR Unsupported option %s", clean(name))
+				return nil, refusef("ERR Unsupported option %s", sanitizeLine(name))
 			}
 			op.Flags |= flag
 		}

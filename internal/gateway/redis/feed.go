@@ -55,13 +55,13 @@ func (f *feed) add(index uint64, events []keyspace.Event) {
 		at := index<<placeBits | uint64(min(i, 1<<placeBits-1))
 		if e.Kind == keyspace.Missed {
 			f.drop(len(f.messages))
-			f.first++ // so that all subscribers have fallen behind
+			f.first++ // make every subscriber see a gap
 			f.missed = max(f.missed, (index+1)<<placeBits-1)
 			continue
 		}
 		m := message{at: at, channel: e.Key, text: e.Text}
 		if e.Kind != keyspace.Published {
-			m = ofKey(at, e)
+			m = keyEventMessage(at, e)
 		}
 		f.messages = append(f.messages, m)
 		f.bytes += m.size()
@@ -87,8 +87,8 @@ func (f *feed) drop(n int) {
 	f.messages, f.first = f.messages[n:], f.first+n
 }
 
-// ofKey returns the key event message that Redis sends on the channel of the key's database.
-func ofKey(at uint64, e keyspace.Event) message {
+// keyEventMessage returns the key event message that Redis sends on the channel of the key's database.
+func keyEventMessage(at uint64, e keyspace.Event) message {
 	db, key := keyspace.Split(e.Key)
 	kind := "del"
 	if e.Kind == keyspace.Expired {
@@ -111,7 +111,7 @@ func (f *feed) next(n int) (list []message, grown <-chan struct{}, ok bool) {
 	if list = f.messages[n-f.first:]; len(list) > 0 {
 		count, bytes := 0, 0
 		for ; count < min(len(list), feedAtOnce) && bytes < sendBytes; count++ {
-			bytes += list[count].size() // a client that does not read keeps them in memory
+			bytes += list[count].size() // bound the bytes: a client that does not read keeps the list in memory
 		}
 		return slices.Clone(list[:count]), nil, true
 	}
@@ -135,8 +135,9 @@ func (f *feed) end() int {
 	return f.first + len(f.messages)
 }
 
-// before returns the log position up to which all messages precede number n, or 0 if message n was
-// dropped. The feed must have all messages up to the position applied.
+// before returns the log position up to which all messages have numbers below
+// n, or 0 if message n was dropped. The feed must have all messages up to the
+// position applied.
 func (f *feed) before(n int, applied uint64) uint64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()

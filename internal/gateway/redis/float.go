@@ -27,7 +27,7 @@ func parseFloat(text string) (float64, error) {
 	return f, err
 }
 
-// formatScore writes a number as Redis does.
+// formatScore formats a number as Redis does.
 func formatScore(f float64) string {
 	switch {
 	case f < 0:
@@ -39,7 +39,7 @@ func formatScore(f float64) string {
 	}
 	n, last := shortDigits(f)
 	digits := strconv.FormatUint(n, 10)
-	point := len(digits) + last // how many digits come before it
+	point := len(digits) + last // the number of digits before the decimal point
 	switch {
 	case last >= 0 && last < 8:
 		return digits + strings.Repeat("0", last)
@@ -86,7 +86,7 @@ func shortDigits(f float64) (digits uint64, last int) {
 	if raw >= hidden {
 		v.m += hidden
 	}
-	// All numbers between low and high are read as f.
+	// All numbers between low and high parse to f.
 	shift := bits.LeadingZeros64(2*v.m + 1)
 	e, half := v.e-1-shift, uint64(1)<<shift
 	v = extended{2 * v.m << shift, e}
@@ -94,7 +94,7 @@ func shortDigits(f float64) (digits uint64, last int) {
 	if raw%hidden == 0 {
 		low.m += half / 2
 	}
-	// The power leaves 32 to 60 bits behind the point.
+	// Choose a power of ten that leaves 32 to 60 fractional bits.
 	powers := powersOfTen()
 	i := (int(float64(-e-len(powers))*math.Log10(2)) - powerFirst) / powerStep
 	for e+powers[i].e+64 < -60 {

@@ -17,7 +17,7 @@ import (
 type forwarded struct {
 	write     *wire.KeyWrite // nil: it is a query
 	allowance uint64
-	work      uint64 // of the answer
+	work      uint64 // the work that the answer reports
 	paced     bool
 }
 
@@ -66,7 +66,7 @@ func batonWrite(c *conn, a [][]byte) (*task, error) {
 	}
 	w.User = []byte(c.user.prefix)
 	t, err := fromAgent(w.GetOps(), w.GetWorkMax(), w)
-	if err == nil && t.alone && c.user.prefix != "" { // only a query hides the keys of others
+	if err == nil && t.alone && c.user.prefix != "" { // only a query can filter out other users' keys
 		t.err = errNotPermitted
 	}
 	return t, err
@@ -78,13 +78,15 @@ func fromAgent(ops []*wire.KeyOp, workMax uint64, w *wire.KeyWrite) (*task, erro
 	}
 	f := &forwarded{write: w, allowance: min(cmp.Or(workMax, keyspace.WorkMax), keyspace.WorkMax)}
 	return &task{ops: ops, forward: f, alone: len(ops) == 1 && ops[0].GetKind() == opScan, reply: func(w *writer, r []*wire.KeyReply) {
-		b, _ := proto.Marshal(&wire.AgentAnswer{Answer: &wire.KeyAnswer{Replies: r, Work: f.work}, Paced: f.paced}) // it holds only numbers and bytes
+		b, _ := proto.Marshal(&wire.AgentAnswer{Answer: &wire.KeyAnswer{Replies: r, Work: f.work}, Paced: f.paced}) // cannot fail: the message holds only numbers and bytes
 		w.bulk(b)
 	}}, nil
 }
 
-// forwardedLength returns how many of the first tasks are an agent's and may run concurrently. Each
-// belongs to another client of the agent, so they have no order. Their allowances bound their answers.
+// forwardedLength returns how many of the leading tasks come from an agent and
+// may run concurrently. Each belongs to a different client of the agent, so
+// their order does not matter. Their work allowances bound the size of their
+// answers.
 func forwardedLength(tasks []*task) int {
 	work := uint64(0)
 	for i, t := range tasks {
@@ -127,7 +129,7 @@ func (c *conn) forward(tasks []*task) {
 }
 
 func (s *Server) startForwarded(t *task, done func(*wire.KeyAnswer, error)) {
-	ops := s.timed(t.ops)
+	ops := s.resolveDeadlines(t.ops)
 	if w := t.forward.write; w != nil {
 		w.Ops = ops
 		s.cfg.Backend.Write(w, done)

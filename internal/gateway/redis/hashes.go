@@ -46,7 +46,7 @@ func hexists(_ *conn, a [][]byte) (*task, error) {
 }
 
 func hincrby(_ *conn, a [][]byte) (*task, error) {
-	by, err := integer(a[3])
+	by, err := parseInteger(a[3])
 	if err != nil {
 		return nil, err
 	}

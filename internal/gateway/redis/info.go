@@ -26,7 +26,7 @@ type report struct {
 	census                      *wire.KeyReply // the reply to COUNT; nil: there is none
 }
 
-// info is INFO [section …].
+// info handles INFO [section …].
 func info(c *conn, args [][]byte) (*task, error) {
 	var named []string
 	for _, a := range args[1:min(len(args), 32)] {

@@ -27,8 +27,8 @@ const (
 	opPublish  = wire.KeyOpKind_KEY_OP_KIND_PUBLISH
 )
 
-// integer parses a number as Redis does: without a plus sign or leading zeros.
-func integer(b []byte) (int64, error) {
+// parseInteger parses a number as Redis does: without a plus sign or leading zeros.
+func parseInteger(b []byte) (int64, error) {
 	n, err := strconv.ParseInt(string(b[:min(len(b), 32)]), 10, 64)
 	if err != nil || strconv.FormatInt(n, 10) != string(b) {
 		return 0, errNotInteger
@@ -96,8 +96,9 @@ func get(_ *conn, a [][]byte) (*task, error) {
 	return opTask(&wire.KeyOp{Kind: opGet, Key: a[1]}, value)
 }
 
-// length makes the command that returns the length of a value of one type.
-func length(kind string) func(*conn, [][]byte) (*task, error) {
+// lengthCommand returns the handler of a command that replies with the length of a
+// value of the given type.
+func lengthCommand(kind string) func(*conn, [][]byte) (*task, error) {
 	args := [][]byte{[]byte(kind)}
 	return func(_ *conn, a [][]byte) (*task, error) {
 		return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_LENGTH, Key: a[1], Args: args}, number)
@@ -108,14 +109,14 @@ func appendTo(_ *conn, a [][]byte) (*task, error) {
 	return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_APPEND, Key: a[1], Args: a[2:3]}, number)
 }
 
-// getrange is GETRANGE key start end. Both offsets are inclusive, and negative offsets count from
+// getrange handles GETRANGE key start end. Both offsets are inclusive, and negative offsets count from
 // the end.
 func getrange(_ *conn, a [][]byte) (*task, error) {
-	start, err := integer(a[2])
+	start, err := parseInteger(a[2])
 	if err != nil {
 		return nil, err
 	}
-	end, err := integer(a[3])
+	end, err := parseInteger(a[3])
 	if err != nil {
 		return nil, err
 	}
@@ -144,9 +145,9 @@ func mget(c *conn, a [][]byte) (*task, error) {
 			switch one.GetCode() {
 			case wire.Code_OK:
 				value(w, one)
-			case wire.Code_BAD_REQUEST: // another type is as good as absent
+			case wire.Code_BAD_REQUEST: // a key of another type counts as absent
 				w.null()
-			default: // it is not known whether the key is there
+			default: // it is unknown whether the key exists
 				w.b = w.b[:before]
 				w.result(one, value)
 				return
@@ -172,8 +173,8 @@ func sumPerKey(kind wire.KeyOpKind) func(*conn, [][]byte) (*task, error) {
 // session store lists or clears all sessions, take several steps.
 const keysAtOnceMax = 512
 
-// perKey returns a task with one operation for each key. The answers of one step at a time are in
-// memory.
+// perKey returns a task with one operation for each key. It runs in steps, and
+// keeps only one step's answers in memory.
 func (c *conn) perKey(kind wire.KeyOpKind, keys [][]byte, reply func(*writer, iter.Seq[*wire.KeyReply])) (*task, error) {
 	switch {
 	case slices.ContainsFunc(keys, func(k []byte) bool { return len(k) > wire.KeyBytesMax }):
@@ -226,7 +227,7 @@ func parseLifetime(options [][]byte, before lifetime) (l lifetime, ok bool) {
 	return lifetime{option, options[1]}, true
 }
 
-// set is SET key value [NX | XX] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL].
+// set handles SET key value [NX | XX] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL].
 func set(_ *conn, a [][]byte) (*task, error) {
 	op := &wire.KeyOp{Kind: opSet, Key: a[1], Args: a[2:3]}
 	var life lifetime
@@ -293,14 +294,14 @@ func mset(_ *conn, a [][]byte) (*task, error) {
 	return &task{ops: ops, reply: func(w *writer, r []*wire.KeyReply) { w.result(r[0], okOrNull) }}, err
 }
 
-// msetnx sets keys if none of them is there.
+// msetnx sets the keys if none of them exists.
 func msetnx(_ *conn, a [][]byte) (*task, error) {
 	ops, err := setAll(a)
 	absent := make([]*wire.KeyOp, len(ops))
 	for i, op := range ops {
 		absent[i] = &wire.KeyOp{Kind: opExpect, Key: op.GetKey()}
 	}
-	// The last operation is left out, and has None for its reply, if any key is there.
+	// If any key exists, the last operation is skipped and its reply is None.
 	return &task{ops: keyspace.Guard(absent, ops), reply: func(w *writer, r []*wire.KeyReply) { w.result(r[len(r)-1], present) }}, err
 }
 
@@ -322,7 +323,7 @@ func getdel(_ *conn, a [][]byte) (*task, error) {
 	)
 }
 
-// getex is GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST].
+// getex handles GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST].
 func getex(_ *conn, a [][]byte) (*task, error) {
 	get, expire := &wire.KeyOp{Kind: opGet, Key: a[1]}, &wire.KeyOp{Kind: opExpire, Key: a[1], Flags: keyspace.ExpireString}
 	switch {
@@ -348,7 +349,7 @@ func incr(sign int64, given bool) func(*conn, [][]byte) (*task, error) {
 		by := int64(1)
 		if given {
 			var err error
-			if by, err = integer(a[2]); err != nil {
+			if by, err = parseInteger(a[2]); err != nil {
 				return nil, err
 			}
 			if by == math.MinInt64 && sign < 0 {

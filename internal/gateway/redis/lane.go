@@ -11,13 +11,14 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// scriptLane runs the scripts of one user whose first keys hash to this lane. Waiting scripts run as
-// a batch, in order, on one draft, and share one write. So an attack on a login, which a throttle
-// counts under one key, does not delay the connection's other commands. The small number of lanes
-// also bounds the scripts that run concurrently.
+// scriptLane is a queue for the scripts of one user whose first keys hash to
+// it. Waiting scripts run as a batch, in order, on one draft, and share one
+// write. So a flood of scripts for one key, such as a login throttle's under
+// attack, does not delay the connection's other commands. The small number of
+// lanes also bounds the scripts that run concurrently.
 //
-// A script may use keys of other lanes as well: the write takes effect only if all keys are as
-// they were. Otherwise the scripts run again.
+// A script may also use keys of other lanes: the write takes effect only if no
+// key has changed since it was read. Otherwise the scripts run again.
 type scriptLane struct {
 	mu      sync.Mutex
 	waiting []*scriptJob
@@ -59,8 +60,9 @@ func (s *scripts) lane(keys [][]byte) *scriptLane {
 	return &s.lanes[xxhash.Sum64(keys[0])%uint64(len(s.lanes))]
 }
 
-// scriptJob is a batch of one connection that has scripts. They run in order, and the operations of
-// the batch's other commands follow them in the same write.
+// scriptJob is one connection's batch of commands that contains scripts. The
+// scripts run in order, and the operations of the other commands follow them in
+// the same write.
 type scriptJob struct {
 	calls  []*scriptCall
 	others request
@@ -168,7 +170,8 @@ func (l *scriptLane) commit(calls []*scriptCall, others request) ([]*wire.KeyRep
 	}
 }
 
-// runOnDraft reads the keys of scripts with r, and runs the scripts on copies of them.
+// runOnDraft reads the scripts' keys with request r, and runs the scripts on a
+// draft with copies of these keys.
 func runOnDraft(calls []*scriptCall, r request) (*keyspace.Draft, error) {
 	var keys [][]byte
 	named := map[string]bool{}
@@ -181,7 +184,7 @@ func runOnDraft(calls []*scriptCall, r request) (*keyspace.Draft, error) {
 		}
 	}
 	u := calls[0].user
-	records, err := u.records(keys, r)
+	records, err := u.readRecords(keys, r)
 	if err != nil {
 		return nil, err
 	}
@@ -196,7 +199,7 @@ func runOnDraft(calls []*scriptCall, r request) (*keyspace.Draft, error) {
 			if c.transaction != nil {
 				work, err = c.transaction(d)
 			} else {
-				work = c.try(d)
+				work = c.runAttempt(d)
 			}
 			return work + int(d.Work()-before)
 		})
@@ -210,8 +213,8 @@ func runOnDraft(calls []*scriptCall, r request) (*keyspace.Draft, error) {
 	return d, nil
 }
 
-// records reads the records of keys with r.
-func (u *user) records(keys [][]byte, r request) ([]*wire.KeyReply, error) {
+// readRecords reads the stored records of keys with request r.
+func (u *user) readRecords(keys [][]byte, r request) ([]*wire.KeyReply, error) {
 	if len(keys) == 0 {
 		return nil, nil
 	}

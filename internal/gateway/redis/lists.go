@@ -15,20 +15,20 @@ const (
 // every selects all elements of a list or sorted set.
 var every = keyspace.Range{Last: -1}
 
-// places parses the first and last index of a range.
-func places(first, last []byte) (r keyspace.Range, err error) {
-	if r.First, err = integer(first); err == nil {
-		r.Last, err = integer(last)
+// parseIndexRange parses the first and last index of a range.
+func parseIndexRange(first, last []byte) (r keyspace.Range, err error) {
+	if r.First, err = parseInteger(first); err == nil {
+		r.Last, err = parseInteger(last)
 	}
 	return r, err
 }
 
-// window returns the range of count elements from index first. A negative count selects all the
+// indexRange returns the range of count elements from index first. A negative count selects all the
 // rest.
-func window(first, count int64) keyspace.Range {
+func indexRange(first, count int64) keyspace.Range {
 	switch {
 	case first < 0 || count == 0:
-		return keyspace.Range{First: 1} // it ends before it begins
+		return keyspace.Range{First: 1} // an empty range
 	case count < 0 || count > math.MaxInt64-first:
 		return keyspace.Range{First: first, Last: -1}
 	}
@@ -41,17 +41,17 @@ func push(flags uint32) func(*conn, [][]byte) (*task, error) {
 	}
 }
 
-// pop is LPOP key [count], or RPOP from the end.
+// pop handles LPOP key [count], or RPOP from the end.
 func pop(fromEnd bool) func(*conn, [][]byte) (*task, error) {
 	return func(_ *conn, a [][]byte) (*task, error) {
 		if len(a) > 3 {
 			return nil, wrongCount(a)
 		}
-		count, one, err := someMembers(a)
+		count, one, err := parseMemberCount(a)
 		if err != nil {
 			return nil, err
 		}
-		r := window(0, int64(count))
+		r := indexRange(0, int64(count))
 		r.Reverse = fromEnd
 		return opTask(r.Op(opLCut, a[1], 0), func(w *writer, r *wire.KeyReply) {
 			switch {
@@ -67,7 +67,7 @@ func pop(fromEnd bool) func(*conn, [][]byte) (*task, error) {
 }
 
 func lrange(_ *conn, a [][]byte) (*task, error) {
-	r, err := places(a[2], a[3])
+	r, err := parseIndexRange(a[2], a[3])
 	if err != nil {
 		return nil, err
 	}
@@ -75,7 +75,7 @@ func lrange(_ *conn, a [][]byte) (*task, error) {
 }
 
 func lindex(_ *conn, a [][]byte) (*task, error) {
-	r, err := places(a[2], a[2])
+	r, err := parseIndexRange(a[2], a[2])
 	if err != nil {
 		return nil, err
 	}
@@ -83,7 +83,7 @@ func lindex(_ *conn, a [][]byte) (*task, error) {
 }
 
 func ltrim(_ *conn, a [][]byte) (*task, error) {
-	r, err := places(a[2], a[3])
+	r, err := parseIndexRange(a[2], a[3])
 	if err != nil {
 		return nil, err
 	}
@@ -91,7 +91,7 @@ func ltrim(_ *conn, a [][]byte) (*task, error) {
 }
 
 func lrem(_ *conn, a [][]byte) (*task, error) {
-	n, err := integer(a[2])
+	n, err := parseInteger(a[2])
 	if err != nil {
 		return nil, err
 	}

@@ -15,7 +15,7 @@ type credential struct{ user, password, prefix string }
 
 func (c *conn) login(user, password []byte) error {
 	cfg := &c.s.cfg
-	if cfg.open() {
+	if cfg.isOpen() {
 		return nil
 	}
 	var given *credential
@@ -83,7 +83,7 @@ func (s *Server) checkLogins() {
 				revoked[*given] = s.revoked(*given)
 			}
 			if revoked[*given] {
-				c.count(evictedMark)              // so that it runs no command that it has read already
+				c.count(evictedMark)              // so that it does not run commands that it has already read
 				s.wg.Go(func() { _ = c.Close() }) // with TLS it may block
 			}
 		}
@@ -112,7 +112,7 @@ func auth(c *conn, args [][]byte) (*task, error) {
 		return nil, errSyntax
 	case len(args) == 3:
 		user = args[1]
-	case c.s.cfg.open():
+	case c.s.cfg.isOpen():
 		return nil, refusal("ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?")
 	}
 	if err := c.login(user, args[len(args)-1]); err != nil {
@@ -141,7 +141,7 @@ func hello(c *conn, args [][]byte) (*task, error) {
 			}
 			i++
 		default:
-			return nil, refusef("ERR Syntax error in HELLO option '%s'", clean(args[i]))
+			return nil, refusef("ERR Syntax error in HELLO option '%s'", sanitizeLine(args[i]))
 		}
 	}
 	if c.user == nil {

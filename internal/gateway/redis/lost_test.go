@@ -93,10 +93,10 @@ func TestAgentGivesUp(t *testing.T) {
 func TestABusyNodeIsNotOverdue(t *testing.T) {
 	long := time.Now().Add(-time.Minute)
 	l := &lane{calls: []*call{{since: long}}, sent: 1, lastResponse: time.Now()}
-	if l.overdue(30 * time.Second) {
+	if l.isOverdue(30 * time.Second) {
 		t.Error("the node has just answered")
 	}
-	if l.lastResponse = long; !l.overdue(30 * time.Second) {
+	if l.lastResponse = long; !l.isOverdue(30 * time.Second) {
 		t.Error("the node is silent")
 	}
 }
@@ -111,7 +111,7 @@ func TestRedirectBesideMuteClients(t *testing.T) {
 	for range 8 {
 		mute, server := net.Pipe()
 		defer mute.Close()
-		s.join(server)
+		s.startConn(server)
 		if _, err := io.WriteString(mute, "PING\r\n"); err != nil {
 			t.Fatal(err)
 		}

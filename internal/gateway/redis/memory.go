@@ -58,7 +58,7 @@ func (s *Server) evict(caller *conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for s.held.Load() > s.cfg.HeldBytesMax {
-		c, held := s.largest(caller)
+		c, held := s.findLargest(caller)
 		if c == nil {
 			return
 		}
@@ -72,14 +72,15 @@ func (s *Server) evict(caller *conn) {
 	}
 }
 
-// largest returns the connection to evict and its bytes, nil if there is none. s.mu is held.
-func (s *Server) largest(caller *conn) (largest *conn, bytes int64) {
+// findLargest returns the connection to evict and its bytes, nil if there is none. s.mu is held.
+func (s *Server) findLargest(caller *conn) (largest *conn, bytes int64) {
 	byUser := map[*user]int64{}
 	for c := range s.conns {
 		byUser[c.user] += max(c.held.Load()-freeBytes, 0)
 	}
 	for c := range s.conns {
-		// Commands that wait for the cluster stay in memory without their connection, too.
+		// Closing a connection does not free its commands that are waiting for the
+		// cluster.
 		n := c.held.Load()
 		if n <= freeBytes || c != caller && c.awaits.Load() && c.user == caller.user {
 			continue
@@ -93,28 +94,28 @@ func (s *Server) largest(caller *conn) (largest *conn, bytes int64) {
 
 // holdInput counts the memory of c's buffered input and transaction.
 func (c *conn) holdInput() bool {
-	n := large(cap(c.in.buf)) + large(spanBytes*cap(c.in.spans)) + c.tx.watchedBytes + c.tx.queuedBytes
+	n := ifLarge(cap(c.in.buf)) + ifLarge(spanBytes*cap(c.in.spans)) + c.tx.watchedBytes + c.tx.queuedBytes
 	return c.recharge(&c.input, n)
 }
 
 // holdOutput counts the replies that are not sent yet. c.mu is held.
-func (c *conn) holdOutput() bool { return c.recharge(&c.output, large(cap(c.out.b))) }
+func (c *conn) holdOutput() bool { return c.recharge(&c.output, ifLarge(cap(c.out.b))) }
 
-// large returns n if it exceeds bufferKeepBytes, and 0 otherwise.
-func large(n int) int {
+// ifLarge returns n if it exceeds bufferKeepBytes, and 0 otherwise.
+func ifLarge(n int) int {
 	if n <= bufferKeepBytes {
 		return 0
 	}
 	return n
 }
 
-// keep counts n bytes until the task's reply is written.
+// keep charges n bytes to the connection until the task's reply is written.
 func (c *conn) keep(t *task, n int) bool {
 	t.held += n
 	return c.charge(n)
 }
 
-// release is called when the task's reply is written.
+// release uncharges the task's memory once its reply is written.
 func (c *conn) release(t *task) {
 	c.charge(-t.held)
 	t.held, t.replies = 0, nil

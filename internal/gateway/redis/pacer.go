@@ -17,17 +17,20 @@ const (
 	workWrite   = 4000 // an operation of a write
 	workLogByte = 8    // a byte in the log, which all nodes receive and sync
 
-	// wideWindow bounds the work that one user has in flight, and narrowWindow does so while other
-	// users write: their requests wait behind that much at most.
+	// wideWindow bounds the work that one user has in flight. narrowWindow
+	// replaces it while other users write, so that their requests wait behind at
+	// most that much work.
 	wideWindow   = 16_000_000
 	narrowWindow = 160_000
 	// heavyWork is the work above which a request counts as expensive.
 	heavyWork = 400_000
 
-	// pauseCredit is how much pause a user who was idle may skip.
+	// pauseCredit is the burst allowance: a user who was idle may skip this much
+	// pause.
 	pauseCredit = 50 * time.Millisecond
-	// A request holds up the state machine for all users. So the factor of the pause behind it
-	// rises by one for each stallStep of its work, up to stallFactorMax: long stalls must be rare.
+	// A request blocks the state machine for all users, and long stalls must be
+	// rare. So the pause factor after a request rises by one for each stallStep
+	// of its work, up to stallFactorMax.
 	stallStep      = 5_000
 	stallFactorMax = 400
 	pauseMax       = 4 * time.Second
@@ -90,7 +93,7 @@ func newGate() *gate { return &gate{window: semaphore.NewWeighted(wideWindow)} }
 // permit is one request's share of a gate's window.
 type permit struct {
 	gate      *gate
-	expected  uint64 // work
+	expected  uint64 // the expected work
 	weight    int64
 	contended bool
 }

@@ -79,7 +79,7 @@ func TestPatternsAreBounded(t *testing.T) {
 			t.Fatalf("pattern %d: %.40s", i, got)
 		}
 	}
-	s.audiences.each("shop:news", false, func(*audience) { t.Error("a message of another user is matched with them") })
+	s.audiences.forEach("shop:news", false, func(*audience) { t.Error("a message of another user is matched with them") })
 }
 
 // The user who holds the most memory loses a connection, though another user has the largest.
@@ -95,7 +95,7 @@ func TestMemoryIsTakenFromTheUserWithTheMost(t *testing.T) {
 	for range 10 {
 		add("blog:", 1<<19)
 	}
-	if c, _ := s.largest(victim); c.user.prefix != "blog:" {
+	if c, _ := s.findLargest(victim); c.user.prefix != "blog:" {
 		t.Errorf("a connection of %s is evicted", c.user.prefix)
 	}
 }

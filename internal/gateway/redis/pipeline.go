@@ -8,10 +8,11 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// The commands of a connection take effect in the order in which they were sent. Consecutive
-// commands form a batch, which the cluster runs as one query or write; the next batch begins when
-// that is answered. So a client that sends all requests of an application over one connection does
-// not wait for a commit for each of them.
+// The commands of a connection take effect in the order in which they were
+// sent. Consecutive commands form a batch, which the cluster runs as one query
+// or write; the next batch begins when the previous batch is answered. So a
+// client that sends all of an application's requests over one connection does
+// not wait for a separate commit for each.
 const (
 	// pendingMax bounds the commands that are parsed and not answered.
 	pendingMax = 1024
@@ -37,7 +38,7 @@ func (c *conn) flush() bool {
 			continue
 		}
 		c.batchMax, rest = min(2*c.batchMax, pendingMax), rest[len(batch):]
-		c.in.trim() // before the replies: idle clients leave the room to others
+		c.in.trim() // free the input buffer first: the client may be slow to read the replies
 		good = c.holdInput() && c.respond(batch)
 	}
 	c.mu.Lock()
@@ -191,7 +192,7 @@ func (c *conn) answer(t *task) bool {
 		if t.run == nil {
 			t.reply(&c.out, t.replies)
 		}
-		c.out.invalidation(t.invalidate)
+		c.out.writeInvalidation(t.invalidate)
 	default:
 		why := t.refusal()
 		if why == nil {

@@ -9,14 +9,15 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Work of PUBSUB, which writes an entry of the log and calls all nodes, and of each name in its answers.
+// The work of a PUBSUB command, which writes a log entry and calls all nodes,
+// and the work of each name in the responses.
 const (
 	workPubsub = 200_000
 	workName   = 1000
 )
 
-// pubsub is PUBSUB NUMSUB [channel …], PUBSUB CHANNELS [pattern], the same with SHARD for sharded
-// channels, or PUBSUB NUMPAT. It asks all nodes.
+// pubsub handles PUBSUB NUMSUB [channel …], PUBSUB CHANNELS [pattern], their
+// SHARD variants, and PUBSUB NUMPAT. It queries all nodes.
 func pubsub(c *conn, a [][]byte) (*task, error) {
 	sub, mark, names, u := strings.ToLower(string(a[1])), "", a[2:], c.user
 	if rest, ok := strings.CutPrefix(sub, "shard"); ok {
@@ -33,7 +34,7 @@ func pubsub(c *conn, a [][]byte) (*task, error) {
 	case sub == "numpat" && len(names) == 0 && mark == "":
 		ask = func() reply { return integerReply(len(u.channels(patternMark, u.prefix+"*").items)) }
 	default:
-		return nil, refusef("ERR unknown subcommand or wrong number of arguments for '%s'. Try PUBSUB HELP.", clean(a[1]))
+		return nil, refusef("ERR unknown subcommand or wrong number of arguments for '%s'. Try PUBSUB HELP.", sanitizeLine(a[1]))
 	}
 	for _, name := range names {
 		switch {
@@ -93,7 +94,7 @@ func (u *user) subscribers(mark string, channels [][]byte) reply {
 	return list
 }
 
-// relay writes a reply of numbers, strings and lists.
+// relay writes a parsed reply that consists of numbers, strings and lists.
 func (w *writer) relay(r *reply) {
 	switch r.kind {
 	case '*':

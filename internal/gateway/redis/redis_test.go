@@ -1111,7 +1111,7 @@ func FuzzConnection(f *testing.F) {
 		var log strings.Builder
 		s := New(Config{Backend: newMemory(), Log: slog.New(slog.NewTextHandler(&log, nil))})
 		client, server := net.Pipe()
-		s.join(server)
+		s.startConn(server)
 		_ = client.SetDeadline(time.Now().Add(time.Minute)) // a hang's limit
 		go func() {
 			_, _ = client.Write(input)

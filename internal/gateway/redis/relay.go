@@ -111,7 +111,7 @@ func (r *relay) run() {
 			return
 		}
 		select {
-		case <-time.After(time.Until(began.Add(redialPause))): // at once after a node that has served
+		case <-time.After(time.Until(began.Add(redialPause))): // no pause if the last connection lasted that long
 		case <-r.ctx.Done():
 		}
 	}
@@ -121,7 +121,7 @@ var errGap = errors.New("the node does not have all messages since the last one"
 
 // serveNode forwards a node's messages until the connection fails.
 func (r *relay) serveNode(node Remote) error {
-	l, err := node.dialSoon(r.ctx)
+	l, err := node.dialBriefly(r.ctx)
 	if err != nil {
 		return err
 	}
@@ -207,7 +207,7 @@ func (r *relay) handleReply(f *reply) error {
 	last := f.items[len(f.items)-1].text
 	switch kind := string(f.items[0].text); kind {
 	case "subscribe", "psubscribe", "ssubscribe":
-		r.confirmed(subscription{kind, string(f.items[1].text)})
+		r.handleConfirmation(subscription{kind, string(f.items[1].text)})
 	case "message":
 		if len(f.items) != 4 {
 			return errReply
@@ -241,9 +241,9 @@ func (r *relay) forwardMessage(parts []reply) bool {
 	return r.s.write(&message{channel: string(parts[1].text), text: string(parts[2].text)}) && r.s.c.send()
 }
 
-// confirmed records a confirmation. After the last confirmation it completes the client's SUBSCRIBE
+// handleConfirmation records a confirmation. After the last confirmation it completes the client's SUBSCRIBE
 // and waits for the reply to be written, so that the client gets all later messages.
-func (r *relay) confirmed(s subscription) {
+func (r *relay) handleConfirmation(s subscription) {
 	r.mu.Lock()
 	if _, ok := r.wanted[s]; ok {
 		r.wanted[s] = true
@@ -309,18 +309,18 @@ func (a *Agent) pubsub(args [][]byte) (reply, error) {
 
 // sendCommand sends a node one command on a new connection.
 func (a *Agent) sendCommand(node Remote, args [][]byte) (reply, error) {
-	l, err := node.dialSoon(a.ctx)
+	l, err := node.dialBriefly(a.ctx)
 	if err != nil {
 		return reply{}, err
 	}
 	defer l.Close()
 	defer context.AfterFunc(a.ctx, func() { _ = l.Close() })()
-	_ = l.SetDeadline(time.Now().Add(responseTimeoutMax)) // it waits for the other nodes
+	_ = l.SetDeadline(time.Now().Add(responseTimeoutMax)) // the node waits for all other nodes
 	return l.do(args...)
 }
 
-// dialSoon dials with a short timeout, so that the caller can try another node.
-func (m Remote) dialSoon(ctx context.Context) (*link, error) {
+// dialBriefly dials with a short timeout, so that the caller can try another node.
+func (m Remote) dialBriefly(ctx context.Context) (*link, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*responseTimeout)
 	defer cancel()
 	return m.dial(ctx)

@@ -79,7 +79,7 @@ func (u *user) send(r request, allowance uint64) (*wire.KeyAnswer, error) {
 	if err != nil {
 		return nil, err
 	}
-	ops, backend := u.s.timed(r.ops), u.s.cfg.Backend
+	ops, backend := u.s.resolveDeadlines(r.ops), u.s.cfg.Backend
 	query := &wire.KeyQuery{Ops: ops, WorkMax: allowance}
 	write := writes(ops)
 	if !write {
@@ -140,7 +140,7 @@ func (u *user) enter(ops []*wire.KeyOp, allowance uint64, deadline time.Time) (f
 // another.
 const registerWork = 300_000
 
-// transportWork returns the work of bringing operations to the state machine.
+// transportWork returns the work of sending operations to the state machine.
 func transportWork(ops []*wire.KeyOp) uint64 {
 	if len(ops) == 0 {
 		return registerWork
@@ -152,8 +152,8 @@ func transportWork(ops []*wire.KeyOp) uint64 {
 	return uint64(len(ops)*perOp + opsBytes(ops)*perByte)
 }
 
-// timed returns ops with their deadlines converted to remaining TTLs.
-func (s *Server) timed(ops []*wire.KeyOp) []*wire.KeyOp {
+// resolveDeadlines returns ops with their deadlines converted to remaining TTLs.
+func (s *Server) resolveDeadlines(ops []*wire.KeyOp) []*wire.KeyOp {
 	if !slices.ContainsFunc(ops, func(op *wire.KeyOp) bool { return op.GetDeadlineMs() != 0 }) {
 		return ops
 	}

@@ -12,7 +12,8 @@ const (
 	argumentsMax    = 1 << 20
 	commandBytesMax = 16 << 20 // a list of all keys, for example
 	inlineBytesMax  = 64 << 10
-	// Before a client has authenticated. Redis allows as many bytes for each argument.
+	// The limits before a client has authenticated. Redis allows that many bytes
+	// for each argument.
 	preAuthArgumentsMax = 10
 	preAuthBytesMax     = 16 << 10
 )
@@ -64,7 +65,7 @@ func (p *parser) next() (args [][]byte, ok bool, err error) {
 			return nil, false, nil
 		}
 		if p.buf[p.at] != '*' {
-			return p.inline()
+			return p.parseInline()
 		}
 		n, ok, err := p.number('*', "invalid multibulk length")
 		if !ok || err != nil {
@@ -82,7 +83,7 @@ func (p *parser) next() (args [][]byte, ok bool, err error) {
 		p.left = n
 	}
 	for p.left > 0 {
-		if ok, err := p.argument(); !ok {
+		if ok, err := p.parseArgument(); !ok {
 			return nil, false, err
 		}
 	}
@@ -90,8 +91,8 @@ func (p *parser) next() (args [][]byte, ok bool, err error) {
 	return args, true, refuseHTTP(args[:1])
 }
 
-// argument parses one argument. ok is false if it is incomplete.
-func (p *parser) argument() (ok bool, err error) {
+// parseArgument parses one argument. ok is false if it is incomplete.
+func (p *parser) parseArgument() (ok bool, err error) {
 	if p.at == len(p.buf) {
 		return false, nil
 	}
@@ -109,7 +110,7 @@ func (p *parser) argument() (ok bool, err error) {
 	case n > preAuthBytesMax-(p.at-p.from) && !p.trusted:
 		return false, protocolError("unauthenticated bulk length")
 	case len(p.buf) < p.at+n+2:
-		p.at = start // its length is a few bytes to read again
+		p.at = start // parse the length again when more input has arrived
 		return false, nil
 	}
 	p.spans = append(p.spans, span{p.at, p.at + n})
@@ -144,8 +145,8 @@ func (p *parser) number(kind byte, fault string) (n int, ok bool, err error) {
 	return n, true, nil
 }
 
-// inline parses an inline command: a line of words separated by white space.
-func (p *parser) inline() ([][]byte, bool, error) {
+// parseInline parses an inline command: a line of words separated by white space.
+func (p *parser) parseInline() ([][]byte, bool, error) {
 	end := bytes.IndexByte(p.buf[p.at:], '\n')
 	limit := inlineBytesMax
 	if !p.trusted {
@@ -263,7 +264,8 @@ func (w *writer) double(v string) {
 	w.text(v)
 }
 
-// pairs begins n keys and values: a map, or in RESP2 a list of both.
+// pairs writes the header for n key-value pairs: a map, or in RESP2 a flat
+// array.
 func (w *writer) pairs(n int) {
 	if w.resp3 {
 		w.head('%', int64(n))
@@ -272,7 +274,7 @@ func (w *writer) pairs(n int) {
 	w.array(2 * n)
 }
 
-// set begins n members: a set, or in RESP2 a list.
+// set writes the header for n members: a set, or in RESP2 an array.
 func (w *writer) set(n int) {
 	if w.resp3 {
 		w.head('~', int64(n))
@@ -281,9 +283,9 @@ func (w *writer) set(n int) {
 	w.array(n)
 }
 
-// moving writes a notification to reconnect to addr within seconds. If addr is empty, the client
+// writeMoving writes a notification to reconnect to addr within seconds. If addr is empty, the client
 // reconnects to its configured address.
-func (w *writer) moving(seq int64, seconds int, addr string) {
+func (w *writer) writeMoving(seq int64, seconds int, addr string) {
 	w.head('>', 4)
 	w.text("MOVING")
 	w.number(seq)

@@ -11,7 +11,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// scan is SCAN cursor [MATCH pattern] [COUNT n] [TYPE string].
+// scan handles SCAN cursor [MATCH pattern] [COUNT n] [TYPE string].
 func scan(_ *conn, a [][]byte) (*task, error) {
 	op, err := parseScan(a[1:])
 	if err != nil {
@@ -44,7 +44,7 @@ func parseScan(a [][]byte) (*wire.KeyOp, error) {
 				return nil, errPatternSize
 			}
 		case "count":
-			n, err := integer(a[i+1])
+			n, err := parseInteger(a[i+1])
 			if err != nil {
 				return nil, err
 			}

@@ -26,7 +26,7 @@ type scriptCall struct {
 	placed      [][]byte // the keys' names in the cluster
 	reply       []byte   // of the last attempt
 
-	// Of the attempt that is running:
+	// The state of the running attempt:
 	draft *keyspace.Draft
 	work  int // of the commands that the script has called, without their operations
 }
@@ -45,9 +45,9 @@ func (s *scriptCall) replyBytes() int {
 // workScript is the work of preparing a run, and workStep that of a step of the interpreter.
 const workScript, workStep = 20_000, 50
 
-// try runs the script on a draft, sets the reply and returns the work. As in Redis, a failed script
+// runAttempt runs the script on a draft, sets the reply and returns the work. As in Redis, a failed script
 // keeps its earlier changes.
-func (s *scriptCall) try(d *keyspace.Draft) (work int) {
+func (s *scriptCall) runAttempt(d *keyspace.Draft) (work int) {
 	w := &writer{resp3: s.resp3}
 	defer func() {
 		if p := recover(); p != nil {
@@ -59,7 +59,7 @@ func (s *scriptCall) try(d *keyspace.Draft) (work int) {
 	s.draft, s.work = d, 0
 	v, used, err := s.script.Run(s.globals())
 	if err == nil {
-		err = w.lua(v, 0)
+		err = w.writeLuaValue(v, 0)
 	}
 	if err != nil {
 		text := err.Error()
@@ -67,7 +67,7 @@ func (s *scriptCall) try(d *keyspace.Draft) (work int) {
 			text = "ERR " + strings.TrimPrefix(text, "ERR ")
 		}
 		w.b = nil
-		w.err(clean([]byte(text)))
+		w.err(sanitizeLine([]byte(text)))
 	}
 	return workScript + used.Steps*workStep + used.Bytes + s.work + len(s.args)*workArgument + len(w.b)*workResultByte
 }
@@ -116,7 +116,7 @@ func (s *scriptCall) sha1hex(args []lua.Value) []lua.Value {
 	if len(args) != 1 {
 		lua.Abort("redis.sha1hex takes one argument")
 	}
-	text, _ := lua.ToString(args[0]) // Redis takes other values for empty
+	text, _ := lua.ToString(args[0]) // Redis treats other values as the empty string
 	s.spend(2 * len(text))
 	return []lua.Value{scriptHash([]byte(text))}
 }
@@ -157,8 +157,8 @@ func (s *scriptCall) spend(work int) {
 // keylessInScripts are the commands without a key that a script may call.
 var keylessInScripts = []string{"ping", "echo", "time", "publish", "spublish"}
 
-// call runs a command that a script calls. An error is a table with the field err. An error that
-// Redis would not have ends the script.
+// call runs a Redis command for a script. It returns an error as a table with
+// the field err. An error that Redis would not return aborts the script.
 func (s *scriptCall) call(values []lua.Value) lua.Value {
 	s.spend(4*workCommand + len(s.placed)*10)
 	t, err := s.parse(values)
@@ -167,7 +167,7 @@ func (s *scriptCall) call(values []lua.Value) lua.Value {
 	}
 	var replies []*wire.KeyReply
 	if err == nil {
-		replies = s.draft.Do(s.user.s.timed(t.ops))
+		replies = s.draft.Do(s.user.s.resolveDeadlines(t.ops))
 	}
 	for _, r := range replies {
 		if r.GetCode() != wire.Code_OK && r.GetCode() != wire.Code_BAD_REQUEST {
@@ -205,7 +205,7 @@ func (s *scriptCall) parse(values []lua.Value) (*task, error) {
 	}
 	switch cmd := lookup(args[0]); {
 	case cmd == nil:
-		return nil, unsupported(unknown(args).Error())
+		return nil, unsupported(unknownCommandError(args).Error())
 	case !cmd.accepts(len(args)):
 		return nil, refusal("ERR Wrong number of args calling Redis command from script")
 	case cmd.name == "watch" || cmd.keys == none && !slices.Contains(keylessInScripts, cmd.name):
@@ -215,7 +215,7 @@ func (s *scriptCall) parse(values []lua.Value) (*task, error) {
 		if err != nil {
 			return nil, err
 		}
-		return t, s.permit(t)
+		return t, s.checkAllowed(t)
 	}
 }
 
@@ -227,8 +227,8 @@ func formatArgument(n float64) string {
 	return formatScore(n)
 }
 
-// permit returns an error if the script may not run a task.
-func (s *scriptCall) permit(t *task) error {
+// checkAllowed returns an error if the script may not run a task.
+func (s *scriptCall) checkAllowed(t *task) error {
 	for _, op := range t.ops {
 		if publishes(op) {
 			if t.err != nil {
@@ -246,7 +246,7 @@ func (s *scriptCall) permit(t *task) error {
 	return nil
 }
 
-// value returns a reply as scripts see it.
+// value converts a reply to a Lua value.
 func (s *scriptCall) value(r *reply) lua.Value {
 	s.spend(200 + len(r.text))
 	switch {
@@ -270,15 +270,16 @@ func (s *scriptCall) value(r *reply) lua.Value {
 }
 
 const (
-	// scriptReplyMax bounds what a script returns, scriptDepthMax how deeply it is nested.
+	// scriptReplyMax bounds the size of a script's result, and scriptDepthMax its
+	// nesting depth.
 	scriptReplyMax = 4 << 20
 	scriptDepthMax = 8
 )
 
 var errResultSize = unsupported("ERR the script's result is too large")
 
-// lua writes the result of a script.
-func (w *writer) lua(v lua.Value, depth int) error {
+// writeLuaValue writes the result of a script.
+func (w *writer) writeLuaValue(v lua.Value, depth int) error {
 	switch v := v.(type) {
 	case string:
 		w.text(v)
@@ -312,7 +313,7 @@ func (w *writer) luaTable(t *lua.Table, depth int) error {
 	}{{"err", '-'}, {"ok", '+'}} {
 		if text, ok := t.Get(line.field).(string); ok {
 			text, _, _ = strings.Cut(text, "\x00")
-			w.line(line.kind, clean([]byte(text)))
+			w.line(line.kind, sanitizeLine([]byte(text)))
 			return nil
 		}
 	}
@@ -330,7 +331,7 @@ func (w *writer) luaTable(t *lua.Table, depth int) error {
 		if depth == scriptDepthMax {
 			return errResultSize
 		}
-		if err := w.lua(t.Get(float64(i+1)), depth+1); err != nil {
+		if err := w.writeLuaValue(t.Get(float64(i+1)), depth+1); err != nil {
 			return err
 		}
 	}

@@ -1,7 +1,7 @@
 package redis
 
 import (
-	"crypto/sha1" //nolint:gosec // it names scripts, as Redis has it
+	"crypto/sha1" //nolint:gosec // Redis identifies scripts by SHA-1
 	"encoding/hex"
 	"regexp"
 	"strings"
@@ -40,7 +40,8 @@ func (s *scripts) find(hash []byte) *script {
 	return s.byHash[strings.ToLower(string(hash))]
 }
 
-// add returns the script with a text, and its hash.
+// add compiles and caches a script, unless it is cached, and returns it with
+// its hash.
 func (s *scripts) add(text []byte) (*script, string, error) {
 	hash := scriptHash(text)
 	if known := s.find([]byte(hash)); known != nil {
@@ -48,7 +49,7 @@ func (s *scripts) add(text []byte) (*script, string, error) {
 	}
 	parsed, err := lua.Parse(string(text))
 	if err != nil {
-		return nil, "", refusal("ERR Error compiling script (new function): " + clean([]byte(err.Error())))
+		return nil, "", refusal("ERR Error compiling script (new function): " + sanitizeLine([]byte(err.Error())))
 	}
 	added := &script{Script: parsed, deleteIf: deleteIfPattern.Match(text)}
 	s.mu.Lock()
@@ -88,7 +89,7 @@ const deleteIfScript = `if redis.call("get",KEYS[1]) == ARGV[1] then return redi
 var deleteIfPattern = regexp.MustCompile(strings.NewReplacer(" ", `\s*`, "_", `\s+`).Replace(
 	`^ if_redis\.call\( (?i:"get"|'get') , KEYS\[1\] \) == ARGV\[1\] then_return_redis\.call\( (?i:"del"|'del') , KEYS\[1\] \) ;? else_return_0(?:_| ; )end ;? $`))
 
-// scriptCommand is SCRIPT LOAD text, SCRIPT EXISTS hash… or SCRIPT FLUSH.
+// scriptCommand handles SCRIPT LOAD text, SCRIPT EXISTS hash… or SCRIPT FLUSH.
 func scriptCommand(c *conn, a [][]byte) (*task, error) {
 	s := &c.user.scripts
 	switch sub := strings.ToLower(string(a[1])); {
@@ -111,12 +112,12 @@ func scriptCommand(c *conn, a [][]byte) (*task, error) {
 		s.byHash, s.bytes = nil, 0
 		return okTask()
 	}
-	return nil, refusef("ERR unknown subcommand or wrong number of arguments for '%s'. Try SCRIPT HELP.", clean(a[1]))
+	return nil, refusef("ERR unknown subcommand or wrong number of arguments for '%s'. Try SCRIPT HELP.", sanitizeLine(a[1]))
 }
 
-// eval is EVAL text keys key… argument…, or EVALSHA with the text's hash.
+// eval handles EVAL text keys key… argument…, or EVALSHA with the text's hash.
 func eval(c *conn, a [][]byte) (*task, error) {
-	count, err := integer(a[2])
+	count, err := parseInteger(a[2])
 	switch {
 	case err != nil:
 		return nil, err

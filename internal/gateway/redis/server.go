@@ -26,8 +26,8 @@ type Config struct {
 	// error other than a timeout closes them.
 	Password string
 	Login    func(user, password string) (prefix string, err error)
-	// ClientsMax bounds the connections; default 10,000. One user with a prefix has three
-	// quarters of them at most.
+	// ClientsMax bounds the connections; default 10,000. One user with a prefix
+	// may have at most three quarters of them.
 	ClientsMax int
 	// HeldBytesMax bounds the memory that all connections hold for commands, replies and
 	// subscriptions, beyond 64 KiB each; default 256 MiB. Past it the user with the most loses
@@ -51,8 +51,8 @@ type Config struct {
 	Log *slog.Logger
 }
 
-// open reports whether clients need no password.
-func (c *Config) open() bool { return c.Password == "" && c.Login == nil }
+// isOpen reports whether clients need no password.
+func (c *Config) isOpen() bool { return c.Password == "" && c.Login == nil }
 
 // Server answers clients of the Redis protocol.
 type Server struct {
@@ -143,7 +143,7 @@ func (s *Server) Serve(l net.Listener) error {
 		switch {
 		case err == nil:
 			pause = 0
-			s.join(nc)
+			s.startConn(nc)
 		case errors.Is(err, net.ErrClosed):
 			return nil
 		default: // for example: too many open files
@@ -154,8 +154,8 @@ func (s *Server) Serve(l net.Listener) error {
 	}
 }
 
-// join serves a connection on a goroutine of its own.
-func (s *Server) join(nc net.Conn) {
+// startConn serves a connection on a goroutine of its own.
+func (s *Server) startConn(nc net.Conn) {
 	c := &conn{s: s, id: s.ids.Add(1), Conn: nc, since: time.Now(), batchMax: pendingMax}
 	s.mu.Lock()
 	full := len(s.conns) >= s.cfg.ClientsMax
@@ -172,7 +172,7 @@ func (s *Server) join(nc net.Conn) {
 	s.conns[c] = true
 	s.wg.Add(1)
 	s.mu.Unlock()
-	if s.cfg.open() {
+	if s.cfg.isOpen() {
 		s.admit(c, "")
 	}
 	go c.serve()
@@ -182,7 +182,7 @@ func (s *Server) leave(c *conn) {
 	_ = c.Close()
 	c.sub.end()
 	s.mu.Lock()
-	c.count(evictedMark) // answers may still come
+	c.count(evictedMark) // stop counting its memory: answers may still arrive
 	delete(s.conns, c)
 	s.release(c.user)
 	s.mu.Unlock()
@@ -208,8 +208,8 @@ func (s *Server) Refused() uint64 { return s.refused.Load() }
 // Overworked returns how many commands were refused because they needed too much work.
 func (s *Server) Overworked() uint64 { return uint64(s.overworked.Load()) }
 
-// Paced returns for how long requests were delayed in all, because their users were ahead of their
-// shares.
+// Paced returns the total time for which requests were delayed because their
+// users exceeded their shares.
 func (s *Server) Paced() time.Duration { return time.Duration(s.paced.Load()) }
 
 func (s *Server) all() []*conn {
@@ -225,9 +225,9 @@ func (s *Server) all() []*conn {
 const (
 	// drainInterval is how often a drain checks for clients to notify or close.
 	drainInterval = 20 * time.Millisecond
-	// quietTime is how long a connection must have been idle to be closed, at first: it
-	// shrinks to quietTimeMin within drainTimeout, so that busy connections are closed at
-	// one of their longer pauses.
+	// quietTime is how long a connection must be idle before a drain closes it.
+	// It shrinks to quietTimeMin over drainTimeout, so that busy connections are
+	// closed during one of their longer pauses.
 	quietTime    = 40 * time.Millisecond
 	quietTimeMin = time.Millisecond
 	drainTimeout = 3 * time.Second
@@ -238,10 +238,10 @@ const (
 // Redirect returns after window, or when stop is closed.
 func (s *Server) Redirect(to string, window time.Duration, stop <-chan struct{}) {
 	s.draining.Store(&drain{number: s.ids.Add(1), to: to, until: time.Now().Add(window)})
-	s.every(window, stop, func() bool {
+	s.repeatFor(window, stop, func() bool {
 		for _, c := range s.all() {
 			if c.mu.TryLock() { // otherwise the connection is busy and will announce the drain itself
-				c.announce()
+				c.announceDrain()
 				c.mu.Unlock()
 			}
 		}
@@ -249,20 +249,20 @@ func (s *Server) Redirect(to string, window time.Duration, stop <-chan struct{})
 	})
 }
 
-// Drain stops accepting clients, and closes the connections at moments without a command. It
+// Drain stops accepting clients, and closes each connection when it is idle. It
 // returns early when stop is closed.
 func (s *Server) Drain(stop <-chan struct{}) {
 	s.stopAccepting()
 	end := time.Now().Add(drainTimeout)
 	s.closeBy.Store(&end)
 	for _, c := range s.all() {
-		_ = c.SetReadDeadline(time.Now().Add(quietTime)) // it may wait for input already
+		_ = c.SetReadDeadline(time.Now().Add(quietTime)) // it may already be blocked in Read
 	}
-	s.every(drainTimeout, stop, func() bool { return s.Clients() > 0 })
+	s.repeatFor(drainTimeout, stop, func() bool { return s.Clients() > 0 })
 }
 
-// quiet returns the idle time after which a connection is now closed, or 0 outside a drain.
-func (s *Server) quiet() time.Duration {
+// idleTimeout returns the idle time after which a connection is now closed, or 0 outside a drain.
+func (s *Server) idleTimeout() time.Duration {
 	end := s.closeBy.Load()
 	if end == nil {
 		return 0
@@ -270,13 +270,13 @@ func (s *Server) quiet() time.Duration {
 	return max(quietTimeMin, time.Until(*end)*quietTime/drainTimeout)
 }
 
-// Notified reports whether any client asked for notifications of maintenance.
+// Notified reports whether any client has enabled maintenance notifications.
 func (s *Server) Notified() bool {
 	return slices.ContainsFunc(s.all(), func(c *conn) bool { return c.notify.Load() })
 }
 
-// every calls fn until it returns false, for at most d.
-func (s *Server) every(d time.Duration, stop <-chan struct{}, fn func() bool) {
+// repeatFor calls fn until it returns false, for at most d.
+func (s *Server) repeatFor(d time.Duration, stop <-chan struct{}, fn func() bool) {
 	end, ticker := time.After(d), time.NewTicker(drainInterval)
 	defer ticker.Stop()
 	for fn() {

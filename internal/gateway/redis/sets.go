@@ -9,8 +9,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// members returns a handler that runs an operation on the key a[1] and the members a[2:].
-func members(kind wire.KeyOpKind, reply func(*writer, *wire.KeyReply)) func(*conn, [][]byte) (*task, error) {
+// membersCommand returns a handler that runs an operation on the key a[1] and the members a[2:].
+func membersCommand(kind wire.KeyOpKind, reply func(*writer, *wire.KeyReply)) func(*conn, [][]byte) (*task, error) {
 	return func(_ *conn, a [][]byte) (*task, error) {
 		return opTask(&wire.KeyOp{Kind: kind, Key: a[1], Args: a[2:]}, reply)
 	}
@@ -48,12 +48,12 @@ func firstMember(w *writer, r *wire.KeyReply) {
 	w.bulk(r.GetItems()[0].GetValue())
 }
 
-// someMembers parses key [count]. Without a count the reply is one member.
-func someMembers(a [][]byte) (count uint32, one bool, err error) {
+// parseMemberCount parses key [count]. Without a count the reply is one member.
+func parseMemberCount(a [][]byte) (count uint32, one bool, err error) {
 	if len(a) == 2 {
 		return 1, true, nil
 	}
-	n, err := integer(a[2])
+	n, err := parseInteger(a[2])
 	switch {
 	case len(a) > 3:
 		return 0, false, errSyntax
@@ -64,7 +64,7 @@ func someMembers(a [][]byte) (count uint32, one bool, err error) {
 }
 
 func spop(_ *conn, a [][]byte) (*task, error) {
-	count, one, err := someMembers(a)
+	count, one, err := parseMemberCount(a)
 	if err != nil {
 		return nil, err
 	}
@@ -76,10 +76,10 @@ func spop(_ *conn, a [][]byte) (*task, error) {
 }
 
 func srandmember(_ *conn, a [][]byte) (*task, error) {
-	if n, _ := integer(a[len(a)-1]); len(a) == 3 && n < 0 {
+	if n, _ := parseInteger(a[len(a)-1]); len(a) == 3 && n < 0 {
 		return nil, unsupported("ERR a negative count is not supported")
 	}
-	count, one, err := someMembers(a)
+	count, one, err := parseMemberCount(a)
 	if err != nil {
 		return nil, err
 	}
@@ -109,7 +109,7 @@ func scanMembers(list wire.KeyOpKind, items int, reply func(*writer, *wire.KeyRe
 			return nil, errSyntax
 		}
 		return opTask(every.Op(list, a[1], 0), func(w *writer, r *wire.KeyReply) {
-			found, ok := matching(string(op.GetArgs()[0]), r.GetItems(), items)
+			found, ok := filterMatching(string(op.GetArgs()[0]), r.GetItems(), items)
 			if !ok {
 				w.err("ERR the pattern is too long for a value of this size")
 				return
@@ -121,12 +121,12 @@ func scanMembers(list wire.KeyOpKind, items int, reply func(*writer, *wire.KeyRe
 	}
 }
 
-// matchWorkMin and matchWorkPerByte bound the work of matching members by their size, which their
-// user has paid for.
+// matchWorkMin and matchWorkPerByte bound the work of matching members in
+// proportion to their size, for which the user has already been charged.
 const matchWorkMin, matchWorkPerByte = 100_000, 32
 
-// matching returns the members that match a pattern. ok is false if that needs too much work.
-func matching(pattern string, members []*wire.KeyReply, items int) (found []*wire.KeyReply, ok bool) {
+// filterMatching returns the members that match a pattern. ok is false if that needs too much work.
+func filterMatching(pattern string, members []*wire.KeyReply, items int) (found []*wire.KeyReply, ok bool) {
 	left := matchWorkMin + 2*repliesBytes(members)
 	for m := range slices.Chunk(members, items) {
 		name := string(m[0].GetValue())

@@ -19,8 +19,8 @@ const (
 	opZAdd   = wire.KeyOpKind_KEY_OP_KIND_ZADD
 )
 
-// float parses a score.
-func float(b []byte) (float64, error) {
+// parseScore parses a score.
+func parseScore(b []byte) (float64, error) {
 	f, err := parseFloat(string(b))
 	if err != nil {
 		return 0, refusal("ERR value is not a valid float")
@@ -28,7 +28,7 @@ func float(b []byte) (float64, error) {
 	return f, nil
 }
 
-// scoreText returns the score that an answer has as its number.
+// scoreText formats the score in a reply's number field.
 func scoreText(r *wire.KeyReply) string {
 	return formatScore(math.Float64frombits(uint64(r.GetNumber())))
 }
@@ -71,8 +71,8 @@ func flatScores(w *writer, r *wire.KeyReply) {
 	}
 }
 
-// scores parses the lowest and the highest score of a range.
-func scores(lowest, highest []byte) (keyspace.Range, error) {
+// parseScoreRange parses the lowest and the highest score of a range.
+func parseScoreRange(lowest, highest []byte) (keyspace.Range, error) {
 	bound := func(b []byte, next uint64) ([]byte, error) {
 		text, open := strings.CutPrefix(string(b), "(") // the score itself is not in the range
 		f, err := parseFloat(cmp.Or(text, "0"))
@@ -97,7 +97,7 @@ var zaddFlags = map[string]uint32{
 	"ch": keyspace.ScoreChanged, "incr": keyspace.ScoreAdd,
 }
 
-// zadd is ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member….
+// zadd handles ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member….
 func zadd(_ *conn, a [][]byte) (*task, error) {
 	op := &wire.KeyOp{Kind: opZAdd, Key: a[1]}
 	pairs := a[2:]
@@ -120,7 +120,7 @@ func zadd(_ *conn, a [][]byte) (*task, error) {
 		return nil, refusal("ERR INCR option supports a single increment-element pair")
 	}
 	for i := 0; i < len(pairs); i += 2 {
-		f, err := float(pairs[i])
+		f, err := parseScore(pairs[i])
 		if err != nil {
 			return nil, err
 		}
@@ -136,13 +136,13 @@ func zadd(_ *conn, a [][]byte) (*task, error) {
 }
 
 func zincrby(c *conn, a [][]byte) (*task, error) {
-	if _, err := float(a[2]); err != nil {
+	if _, err := parseScore(a[2]); err != nil {
 		return nil, err
 	}
 	return zadd(c, [][]byte{a[0], a[1], []byte("incr"), a[2], a[3]})
 }
 
-// zrange is ZRANGE key from to [BYSCORE] [REV] [LIMIT offset count] [WITHSCORES], or one of the
+// zrange handles ZRANGE key from to [BYSCORE] [REV] [LIMIT offset count] [WITHSCORES], or one of the
 // older commands, which have BYSCORE and REV in their names.
 func zrange(byScore, reverse bool) func(*conn, [][]byte) (*task, error) {
 	return func(_ *conn, a [][]byte) (*task, error) {
@@ -153,11 +153,11 @@ func zrange(byScore, reverse bool) func(*conn, [][]byte) (*task, error) {
 			case option == "withscores":
 				reply = withScores
 			case option == "limit" && i+2 < len(a):
-				r, err := places(a[i+1], a[i+2])
+				r, err := parseIndexRange(a[i+1], a[i+2])
 				if err != nil {
 					return nil, err
 				}
-				limited, limit = r.Last != -1, window(r.First, r.Last)
+				limited, limit = r.Last != -1, indexRange(r.First, r.Last)
 				i += 2
 			case option == "bylex" && !named:
 				return nil, unsupported("ERR BYLEX is not supported")
@@ -173,13 +173,13 @@ func zrange(byScore, reverse bool) func(*conn, [][]byte) (*task, error) {
 		var err error
 		switch {
 		case byScore && reverse:
-			r, err = scores(a[3], a[2])
+			r, err = parseScoreRange(a[3], a[2])
 		case byScore:
-			r, err = scores(a[2], a[3])
+			r, err = parseScoreRange(a[2], a[3])
 		case limited:
 			err = refusal("ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX")
 		default:
-			r, err = places(a[2], a[3])
+			r, err = parseIndexRange(a[2], a[3])
 		}
 		if err != nil {
 			return nil, err
@@ -192,8 +192,9 @@ func zrange(byScore, reverse bool) func(*conn, [][]byte) (*task, error) {
 	}
 }
 
-// ranged makes a command of an operation that counts the members in a range.
-func ranged(kind wire.KeyOpKind, parse func(from, to []byte) (keyspace.Range, error)) func(*conn, [][]byte) (*task, error) {
+// rangeCommand returns the handler of a command whose operation takes a range and
+// replies with a count.
+func rangeCommand(kind wire.KeyOpKind, parse func(from, to []byte) (keyspace.Range, error)) func(*conn, [][]byte) (*task, error) {
 	return func(_ *conn, a [][]byte) (*task, error) {
 		r, err := parse(a[2], a[3])
 		if err != nil {
@@ -203,7 +204,7 @@ func ranged(kind wire.KeyOpKind, parse func(from, to []byte) (keyspace.Range, er
 	}
 }
 
-// zrank is ZRANK key member [WITHSCORE], or ZREVRANK.
+// zrank handles ZRANK key member [WITHSCORE], or ZREVRANK.
 func zrank(flags uint32) func(*conn, [][]byte) (*task, error) {
 	return func(_ *conn, a [][]byte) (*task, error) {
 		op := &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_ZRANK, Key: a[1], Args: a[2:3], Flags: flags}

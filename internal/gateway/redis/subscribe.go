@@ -16,7 +16,7 @@ const subscriptionsMax = 1 << 14
 // block.
 func (s *Server) Notify(index uint64, events []keyspace.Event) { s.feed.add(index, events) }
 
-// publish is PUBLISH channel message, or SPUBLISH. As in a cluster of Redis, the reply counts the
+// publish handles PUBLISH channel message, or SPUBLISH. As in a cluster of Redis, the reply counts the
 // subscribers at this node.
 func publish(c *conn, a [][]byte) (*task, error) {
 	channel := a[1]
@@ -25,11 +25,11 @@ func publish(c *conn, a [][]byte) (*task, error) {
 	}
 	u := c.user
 	return opTask(&wire.KeyOp{Kind: opPublish, Key: channel, Args: a[2:3]}, func(w *writer, _ *wire.KeyReply) {
-		w.number(int64(c.s.audiences.receivers(u, string(channel))))
+		w.number(int64(c.s.audiences.countReceivers(u, string(channel))))
 	})
 }
 
-// subscribe is SUBSCRIBE, PSUBSCRIBE or SSUBSCRIBE name [name …].
+// subscribe handles SUBSCRIBE, PSUBSCRIBE or SSUBSCRIBE name [name …].
 func subscribe(c *conn, a [][]byte) (*task, error) {
 	kind, names := strings.ToLower(string(a[0])), a[1:]
 	switch {
@@ -62,7 +62,7 @@ func subscribe(c *conn, a [][]byte) (*task, error) {
 				c.s.audiences.add(c.user, kind, string(name), 1)
 				c.charge(subscriptionBytes + 2*len(name))
 			}
-			w.changed(kind, name, s.countOf(kind))
+			w.confirmSubscription(kind, name, s.countOf(kind))
 		}
 		if !s.agent {
 			s.begin()
@@ -82,7 +82,8 @@ func (c *conn) maySubscribe(name string) bool {
 	return strings.HasPrefix(strings.TrimPrefix(name, shardMark), c.user.prefix) || strings.HasPrefix(name, keyEvents)
 }
 
-// unsubscribe is UNSUBSCRIBE, PUNSUBSCRIBE or SUNSUBSCRIBE [name …], without names all.
+// unsubscribe handles UNSUBSCRIBE, PUNSUBSCRIBE and SUNSUBSCRIBE [name …].
+// Without names it ends all subscriptions of that kind.
 func unsubscribe(c *conn, a [][]byte) (*task, error) {
 	kind, names := strings.ToLower(string(a[0])), a[1:]
 	return &task{after: func(*conn) {}, reply: func(w *writer, _ []*wire.KeyReply) {
@@ -97,7 +98,7 @@ func unsubscribe(c *conn, a [][]byte) (*task, error) {
 			}
 		}
 		if len(names) == 0 {
-			w.changed(kind, nil, c.sub.countOf(undone))
+			w.confirmSubscription(kind, nil, c.sub.countOf(undone))
 		}
 		for _, name := range names {
 			if u := set[string(name)]; u != nil {
@@ -105,7 +106,7 @@ func unsubscribe(c *conn, a [][]byte) (*task, error) {
 				c.s.audiences.add(u, undone, string(name), -1)
 				c.charge(-subscriptionBytes - 2*len(name))
 			}
-			w.changed(kind, name, c.sub.countOf(undone))
+			w.confirmSubscription(kind, name, c.sub.countOf(undone))
 		}
 		if c.sub != nil && c.sub.relay != nil {
 			c.sub.relay.unsubscribe(kind, names)
@@ -113,9 +114,9 @@ func unsubscribe(c *conn, a [][]byte) (*task, error) {
 	}}, nil
 }
 
-// only reports whether the client is restricted to subscriberCommands, because in RESP2 other
+// isRestricted reports whether the client is restricted to subscriberCommands, because in RESP2 other
 // replies look like messages.
-func (s *subscriber) only(resp3 bool) bool { return !resp3 && s.count() > 0 }
+func (s *subscriber) isRestricted(resp3 bool) bool { return !resp3 && s.count() > 0 }
 
 // subscriberCommands are the commands that a subscribed RESP2 client may send.
 var subscriberCommands = []string{"subscribe", "unsubscribe", "psubscribe", "punsubscribe", "ssubscribe", "sunsubscribe", "ping", "quit"}
@@ -129,8 +130,8 @@ func (w *writer) push(n int) {
 	w.array(n)
 }
 
-// changed confirms a subscribe or unsubscribe, with the resulting number of subscriptions.
-func (w *writer) changed(kind string, name []byte, count int) {
+// confirmSubscription confirms a subscribe or unsubscribe, with the resulting number of subscriptions.
+func (w *writer) confirmSubscription(kind string, name []byte, count int) {
 	w.push(3)
 	w.text(kind)
 	if name == nil {

@@ -9,9 +9,9 @@ import (
 // subscriber is the subscription state of a connection. c.mu guards its mutable fields.
 type subscriber struct {
 	c     *conn
-	sets  map[string]map[string]*user // the names and who subscribed, by the kind of command
+	sets  map[string]map[string]*user // by subscribing command, then by name: the user who subscribed
 	resp3 bool
-	user  *user         // who has subscribed last
+	user  *user         // the user who subscribed last
 	over  chan struct{} // closed with the connection
 
 	// On a node:
@@ -82,7 +82,8 @@ func (s *subscriber) send() {
 	}
 }
 
-// workWake is the work of waking a subscriber, which each message of any user does.
+// workWake is the work of waking a subscriber. Every message wakes it,
+// including other users' messages.
 const workWake = 2000
 
 func (s *subscriber) deliver(list []message) bool {
@@ -106,8 +107,9 @@ func (s *subscriber) deliver(list []message) bool {
 	return s.c.send()
 }
 
-// closeIfBehind disconnects the client if the feed drops message number next before sent is closed.
-// Clients that do not read would otherwise keep large messages in memory, each its own.
+// closeIfBehind disconnects the client if the feed drops message number next
+// before sent is closed. Otherwise each client that does not read could keep a
+// different large message in memory.
 func (s *subscriber) closeIfBehind(next int, sent <-chan struct{}) {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
@@ -175,7 +177,7 @@ func (s *subscriber) write(m *message) bool {
 	return true
 }
 
-// end is called when the connection is over.
+// end removes the subscriptions when the connection has closed.
 func (s *subscriber) end() {
 	if s == nil {
 		return

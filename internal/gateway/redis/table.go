@@ -17,7 +17,8 @@ type command struct {
 	keys [2]int
 	// parse returns the command's task, or an error reply.
 	parse func(c *conn, args [][]byte) (*task, error)
-	// differs says how the command differs from Redis, for docs/redis/commands.md.
+	// differs describes how the command differs from Redis, for
+	// docs/redis/commands.md.
 	differs string
 }
 
@@ -35,8 +36,9 @@ type section struct {
 	commands []command
 }
 
-// table has all commands, and commands has them by name. init fills them, because COMMAND lists
-// them.
+// table lists all commands, and commands indexes them by name. init fills both,
+// because the handler of COMMAND refers to them, which would be an
+// initialization cycle.
 var (
 	table    []section
 	commands = map[string]*command{}
@@ -70,7 +72,7 @@ func stringCommands() []command {
 	return []command{
 		{"get", 2, one, get, ""},
 		{"mget", -2, many, mget, inSteps},
-		{"strlen", 2, one, length("string"), ""},
+		{"strlen", 2, one, lengthCommand("string"), ""},
 		{"getrange", 4, one, getrange, ""},
 		{"set", -3, one, set, ""},
 		{"setnx", 3, one, setnx, ""},
@@ -120,7 +122,7 @@ func collectionCommands() []command {
 		{"hgetall", 2, one, hgetall, ""},
 		{"hkeys", 2, one, hlist(0), ""},
 		{"hvals", 2, one, hlist(1), ""},
-		{"hlen", 2, one, length("hash"), ""},
+		{"hlen", 2, one, lengthCommand("hash"), ""},
 		{"hexists", 3, one, hexists, ""},
 		{"hincrby", 4, one, hincrby, ""},
 		{"hset", -4, one, hset(false), ""},
@@ -128,12 +130,12 @@ func collectionCommands() []command {
 		{"hsetnx", 4, one, hsetnx, ""},
 		{"hdel", -3, one, hdel, ""},
 		{"hscan", -3, one, scanMembers(wire.KeyOpKind_KEY_OP_KIND_HGETALL, 2, values), allAtOnce + " `NOVALUES` of Redis 7.4 is refused."},
-		{"sadd", -3, one, members(wire.KeyOpKind_KEY_OP_KIND_SADD, number), ""},
-		{"srem", -3, one, members(wire.KeyOpKind_KEY_OP_KIND_SREM, number), ""},
-		{"sismember", 3, one, members(wire.KeyOpKind_KEY_OP_KIND_SISMEMBER, isMember), ""},
-		{"smismember", -3, one, members(wire.KeyOpKind_KEY_OP_KIND_SISMEMBER, areMembers), ""},
-		{"smembers", 2, one, members(wire.KeyOpKind_KEY_OP_KIND_SMEMBERS, allMembers), ""},
-		{"scard", 2, one, length("set"), ""},
+		{"sadd", -3, one, membersCommand(wire.KeyOpKind_KEY_OP_KIND_SADD, number), ""},
+		{"srem", -3, one, membersCommand(wire.KeyOpKind_KEY_OP_KIND_SREM, number), ""},
+		{"sismember", 3, one, membersCommand(wire.KeyOpKind_KEY_OP_KIND_SISMEMBER, isMember), ""},
+		{"smismember", -3, one, membersCommand(wire.KeyOpKind_KEY_OP_KIND_SISMEMBER, areMembers), ""},
+		{"smembers", 2, one, membersCommand(wire.KeyOpKind_KEY_OP_KIND_SMEMBERS, allMembers), ""},
+		{"scard", 2, one, lengthCommand("set"), ""},
 		{"srandmember", -2, one, srandmember, "A negative count is refused."},
 		{"spop", -2, one, spop, "Only the first member is random; further ones are its neighbours."},
 		{"sscan", -3, one, scanMembers(wire.KeyOpKind_KEY_OP_KIND_SMEMBERS, 1, values), allAtOnce},
@@ -141,7 +143,7 @@ func collectionCommands() []command {
 		{"rpush", -3, one, push(0), ""},
 		{"lpop", -2, one, pop(false), ""},
 		{"rpop", -2, one, pop(true), ""},
-		{"llen", 2, one, length("list"), ""},
+		{"llen", 2, one, lengthCommand("list"), ""},
 		{"lrange", 4, one, lrange, ""},
 		{"lindex", 3, one, lindex, ""},
 		{"ltrim", 4, one, ltrim, ""},
@@ -154,18 +156,18 @@ func sortedCommands() []command {
 	return []command{
 		{"zadd", -4, one, zadd, negativeZero},
 		{"zincrby", 4, one, zincrby, negativeZero},
-		{"zrem", -3, one, members(wire.KeyOpKind_KEY_OP_KIND_ZREM, number), ""},
-		{"zcard", 2, one, length("zset"), ""},
-		{"zcount", 4, one, ranged(opZRange, scores), ""},
-		{"zscore", 3, one, members(opZScore, score), ""},
+		{"zrem", -3, one, membersCommand(wire.KeyOpKind_KEY_OP_KIND_ZREM, number), ""},
+		{"zcard", 2, one, lengthCommand("zset"), ""},
+		{"zcount", 4, one, rangeCommand(opZRange, parseScoreRange), ""},
+		{"zscore", 3, one, membersCommand(opZScore, score), ""},
 		{"zrank", -3, one, zrank(0), ""},
 		{"zrevrank", -3, one, zrank(keyspace.RankReverse), ""},
 		{"zrange", -4, one, zrange(false, false), "`BYLEX` is refused."},
 		{"zrevrange", -4, one, zrange(false, true), ""},
 		{"zrangebyscore", -4, one, zrange(true, false), ""},
 		{"zrevrangebyscore", -4, one, zrange(true, true), ""},
-		{"zremrangebyrank", 4, one, ranged(opZCut, places), ""},
-		{"zremrangebyscore", 4, one, ranged(opZCut, scores), ""},
+		{"zremrangebyrank", 4, one, rangeCommand(opZCut, parseIndexRange), ""},
+		{"zremrangebyscore", 4, one, rangeCommand(opZCut, parseScoreRange), ""},
 		{"zscan", -3, one, scanMembers(opZRange, 1, flatScores), allAtOnce},
 	}
 }
@@ -202,7 +204,7 @@ func serverCommands() []command {
 		{"select", 2, none, selectDB, "A user with a prefix has only database 0."},
 		{"ping", -1, none, ping, ""},
 		{"echo", 2, none, echo, ""},
-		{"time", 1, none, clock, ""},
+		{"time", 1, none, timeCommand, ""},
 		{"client", -2, none, client, "Only `ID`, `GETNAME`, `SETNAME`, `SETINFO`, `LIST` (fewer fields, no options, refused to a user with a prefix), " +
 			"`NO-EVICT`, `NO-TOUCH`, `MAINT_NOTIFICATIONS`, `TRACKING` and `CACHING`; see [Client-side caching](#client-side-caching). A name has at most 256 bytes."},
 		{"info", -1, none, info, "Has the fields that `redis-cli --stat` and redis_exporter need. Counters are those of this node or agent; `used_memory` is what all keys " +

@@ -22,9 +22,9 @@ type task struct {
 	start func(done func(*wire.KeyAnswer, error))
 	// after runs once the reply is written. Later commands are parsed only then.
 	after func(*conn)
-	// alone: its operations are not sent together with those of other commands.
+	// alone is set if the task must not be batched with other commands.
 	alone bool
-	// transaction: the task is an EXEC.
+	// transaction is set if the task is an EXEC.
 	transaction bool
 	// invalidate, if not nil, lists the keys that the client must not cache; see tracking.
 	invalidate [][]byte

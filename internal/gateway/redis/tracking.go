@@ -18,7 +18,7 @@ type tracking struct {
 
 var errTracking = unsupported("ERR client-side caching is not supported: turn it off in the client, for example with DisableCache in rueidis and valkey-go")
 
-// clientTracking is CLIENT TRACKING ON OPTIN or CLIENT TRACKING OFF.
+// clientTracking handles CLIENT TRACKING ON OPTIN or CLIENT TRACKING OFF.
 func clientTracking(c *conn, options [][]byte) (*task, error) {
 	switch mode := string(bytes.ToLower(bytes.Join(options, []byte(" ")))); {
 	case mode == "off":
@@ -31,7 +31,7 @@ func clientTracking(c *conn, options [][]byte) (*task, error) {
 	return okTask()
 }
 
-// clientCaching is CLIENT CACHING YES.
+// clientCaching handles CLIENT CACHING YES.
 func clientCaching(c *conn, options [][]byte) (*task, error) {
 	if !c.tracking.on || !c.resp3 || len(options) != 1 || !bytes.EqualFold(options[0], []byte("yes")) {
 		return nil, errTracking
@@ -61,8 +61,8 @@ func cachedKeys(cmd *command, args [][]byte, t *task) [][]byte {
 	return args[cmd.keys[0] : cmd.keys[1]+1]
 }
 
-// invalidation tells the client to drop keys from its cache.
-func (w *writer) invalidation(keys [][]byte) {
+// writeInvalidation writes the push that makes the client drop keys from its cache.
+func (w *writer) writeInvalidation(keys [][]byte) {
 	if keys = slices.CompactFunc(slices.Clone(keys), bytes.Equal); len(keys) == 0 || !w.resp3 {
 		return
 	}

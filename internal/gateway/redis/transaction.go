@@ -19,8 +19,9 @@ type transaction struct {
 	spoilt      bool // a command could not be queued
 }
 
-// queuedCommand is parsed at EXEC, as in Redis: until then it has no effect, and a bad argument fails
-// only this command.
+// queuedCommand is a command between MULTI and EXEC. As in Redis, it is parsed
+// only at EXEC: until then it has no effect, and a bad argument fails only this
+// command.
 type queuedCommand struct {
 	*command
 	args [][]byte
@@ -53,7 +54,7 @@ func (tx *transaction) enqueue(cmd *command, args [][]byte) error {
 	return nil
 }
 
-// watch is WATCH key [key …]. The next transaction begins with the condition that the keys have not
+// watch handles WATCH key [key …]. The next transaction begins with the condition that the keys have not
 // changed since the current revision.
 func watch(c *conn, a [][]byte) (*task, error) {
 	switch {
@@ -64,7 +65,7 @@ func watch(c *conn, a [][]byte) (*task, error) {
 	}
 	t := &task{
 		alone: true,           // the revision must follow all earlier writes
-		after: func(*conn) {}, // so that the conditions are there before EXEC is parsed
+		after: func(*conn) {}, // so that the conditions are set before EXEC is parsed
 	}
 	for _, key := range a[1:] {
 		t.ops = append(t.ops, &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_WATCH, Key: key})
@@ -188,9 +189,9 @@ func (c *conn) onDraft(t *task, watched []*wire.KeyOp, queued []*task) {
 			switch {
 			case !keyspace.Held(replies[:len(watched)]):
 			case q.script == nil:
-				replies = append(replies, d.Do(call.user.s.timed(q.ops))...)
+				replies = append(replies, d.Do(call.user.s.resolveDeadlines(q.ops))...)
 			default:
-				if work += q.script.try(d) + len(q.script.reply); work > transactionWorkMax {
+				if work += q.script.runAttempt(d) + len(q.script.reply); work > transactionWorkMax {
 					return work, errOverworked
 				}
 				replies = append(replies, make([]*wire.KeyReply, len(q.ops))...) // it has a reply of its own

@@ -12,7 +12,7 @@ import (
 // Users with the same prefix have the same rights and count as one.
 type user struct {
 	s      *Server
-	prefix string // of its keys and channels; empty: it may use all
+	prefix string // of its keys and channels; empty allows all
 
 	// light and heavy admit its requests to the cluster. They are separate, so that ordinary
 	// requests do not wait for the pause behind an expensive request.
@@ -38,7 +38,7 @@ type user struct {
 func newUser(s *Server, prefix string) *user {
 	half := max(runtime.GOMAXPROCS(0)/2, 1)
 	u := &user{s: s, prefix: prefix, light: newGate(), heavy: newGate(), processors: make(chan struct{}, half), matchers: make(chan struct{}, half)}
-	_, _, _ = u.scripts.add([]byte(deleteIfScript)) // phpredis asks for it by its hash first
+	_, _, _ = u.scripts.add([]byte(deleteIfScript)) // phpredis runs it by hash without loading it
 	return u
 }
 
@@ -70,16 +70,16 @@ func (u *user) pay(p *pacer, work int) {
 	}
 }
 
-// stretch returns the work to charge for an uninterrupted computation. Computations of milliseconds
+// weighLongWork returns the work to charge for an uninterrupted computation. Computations of milliseconds
 // delay other users' goroutines, so they cost up to 16 times more.
-func stretch(work int) int { return work * min(max(work/1_000_000, 1), 16) }
+func weighLongWork(work int) int { return work * min(max(work/1_000_000, 1), 16) }
 
 // compute runs fn, which may take milliseconds and returns its work, on one of the user's
 // processors. fn must not call compute.
 func (u *user) compute(fn func() (work int)) {
 	u.processors <- struct{}{}
 	defer func() { <-u.processors }()
-	u.pay(&u.commands, stretch(fn()))
+	u.pay(&u.commands, weighLongWork(fn()))
 }
 
 // idleUsersMax bounds the users without a connection whose scripts and pauses are remembered.
