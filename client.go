@@ -47,7 +47,7 @@ type ClientConfig struct {
 	// session ends if that call fails, or if its result is refused too. See also [Token].
 	Credentials func(ctx context.Context, session string) ([]byte, error)
 	Log         *slog.Logger // nil: silent
-	// Network and Clock replace those of the operating system, for tests.
+	// Network and Clock replace the operating system's network and clock, for tests.
 	Network env.Network
 	Clock   env.Clock
 	// OnAttempt, if set, is called after each attempt to attach to a session's owner.

@@ -109,7 +109,7 @@ func (a *Client) Disconnect(ctx context.Context, req DisconnectRequest) (Disconn
 }
 
 // ReplaceSecret gives a session a new secret, and returns it. All its clients end with BAD_SECRET,
-// and all tickets and narrowed secrets become useless. Errors: BAD_SECRET, those of a missing
+// and all tickets and narrowed secrets become invalid. Errors: BAD_SECRET, the errors for a missing
 // session, and CHANGE_MISMATCH if another replacement came first.
 func (a *Client) ReplaceSecret(ctx context.Context, req ReplaceSecretRequest) (ReplacedSecret, error) {
 	return call(ctx, a, MethodReplaceSecret, req)

@@ -19,7 +19,7 @@ import (
 type FSM struct {
 	log *slog.Logger
 
-	mu     sync.RWMutex // guards store (the pointer and what it points to) and hashes
+	mu     sync.RWMutex // guards store (both the pointer and the Store) and hashes
 	store  *store.Store
 	hashes hashHistory
 

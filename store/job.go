@@ -199,7 +199,7 @@ func (s *Store) otherActive(id string) (found bool) {
 	return found
 }
 
-// ownedBy counts a worker's sessions, whatever the incarnation.
+// ownedBy counts a worker's sessions, of all incarnations.
 func (s *Store) ownedBy(id string) (n uint64) {
 	for o, g := range s.byOwner { // a sum: order does not matter
 		if o.worker == id {

@@ -40,12 +40,12 @@ func (s *Store) Sessions(p Page) []Summary {
 	return list
 }
 
-// SessionsOf returns a page of the sessions of a worker, whatever the incarnation.
+// SessionsOf returns a page of the sessions of a worker, under any incarnation.
 func (s *Store) SessionsOf(worker string, p Page) []Summary {
 	return s.mergePage(p, allOf, func(o owner) bool { return o.worker == worker })
 }
 
-// Owns reports whether a worker owns any session, whatever the incarnation.
+// Owns reports whether a worker owns any session, under any incarnation.
 func (s *Store) Owns(worker string) bool { return len(s.SessionsOf(worker, Page{Limit: 1})) > 0 }
 
 // Ownerless returns a page of the sessions without a valid owner. Its cost grows with

@@ -12,10 +12,10 @@ import (
 // tokenTime is how long the model takes for a token.
 const tokenTime = 50 * time.Millisecond
 
-// part is what a reader gets: the tokens after those that it has.
+// part is the reply to a reader: the tokens that it has not read yet.
 type part struct {
 	Tokens []string
-	Last   string // key of the last one, to ask for the next part with
+	Last   string // the key of the last token, with which the reader requests the next part
 	Done   bool
 }
 
@@ -48,7 +48,7 @@ func application() *server.Mux {
 		if err != nil {
 			return err
 		}
-		return tx.Push(nil) // a reader asks for what is new
+		return tx.Push(nil) // notify the reader, which then queries the new tokens
 	})
 	mux.HandleRead("tokens", func(v *server.View, after []byte) ([]byte, error) {
 		p := part{Last: string(after)}
@@ -61,8 +61,8 @@ func application() *server.Mux {
 	return mux
 }
 
-// model returns the token at a position of the answer, and whether more follow. A real model
-// would be given the tokens so far, and asked to continue.
+// model returns the token at a position of the answer, and whether more follow.
+// A real model would continue from the tokens so far.
 func model(question string, at int) (token string, more bool) {
 	words := strings.Fields("You asked: " + question + " " + strings.Repeat("Here is one more sentence of a long answer. ", 10))
 	return words[at], at+1 < len(words)

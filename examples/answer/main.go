@@ -188,11 +188,11 @@ func runNode(ctx context.Context, name, user string, mgmt []string, dir string) 
 	})
 }
 
-// port is the last one that freeAddr has tried. It is below those that the system gives to clients,
-// as one of them could take it before the node does.
+// port is the last port that freeAddr has tried. It is below the ephemeral
+// range, so that no outgoing connection takes it before the node binds it.
 var port = 5000 + rand.IntN(4000)
 
-// freeAddr returns an address that is free for TCP and UDP now, and another one each time.
+// freeAddr returns a new address that is currently free for TCP and UDP.
 func freeAddr() string {
 	for {
 		port++

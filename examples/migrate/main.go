@@ -1,7 +1,7 @@
 // Command migrate runs three nodes in one process, opens a session and moves it
-// from node to node while it is called without a break. The application keeps
-// what it holds in memory, too: here, how many calls each owner has served. Beside
-// the calls a byte stream goes on from owner to owner (stream.go).
+// from node to node while a client calls it continuously. The application's
+// in-memory state moves too: here, how many calls each owner has served. A byte
+// stream also continues from owner to owner (stream.go).
 //
 //	migrate [MOVES]
 package main
@@ -87,7 +87,7 @@ func run(dir string, moves int) error {
 		ended <- err
 	}()
 	for range moves {
-		// Any node may ask; the cluster chooses where to.
+		// Any node can request a move; the cluster chooses the target.
 		if _, err := nodes[0].Migrate(ctx, s.ID(), ""); err != nil {
 			return err
 		}
@@ -101,8 +101,8 @@ func run(dir string, moves int) error {
 	return s.Close(ctx)
 }
 
-// call calls until stop is closed, and checks that nothing is lost: neither of
-// what is committed, nor of what is in memory only.
+// call calls the session until stop is closed, and checks that neither
+// committed state nor in-memory state is lost.
 func call(ctx context.Context, s *baton.Session, stop chan struct{}) (int, error) {
 	for n := 1; ; n++ {
 		r, err := s.Call(ctx, "step", nil)
@@ -120,14 +120,14 @@ func call(ctx context.Context, s *baton.Session, stop chan struct{}) (int, error
 	}
 }
 
-// tally is what the application holds in memory of a session.
+// tally is the application's in-memory state of a session.
 type tally struct {
 	Calls int
 	Seq   uint64 // of the call counted last
 }
 
-// application counts calls twice: in the session's state, and in memory. What is
-// in memory goes along with the session.
+// application counts calls twice: in the session's replicated state, and in
+// memory. The in-memory count moves with the session.
 func application() *server.Mux {
 	var mu sync.Mutex
 	served := map[string]tally{}
@@ -200,11 +200,11 @@ func openNodes(ctx context.Context, dir string) (nodes []*server.Node, users []s
 	return nodes, users, err
 }
 
-// port is the last one that freeAddr has tried. It is below those that the system gives to clients,
-// as one of them could take it before the node does.
+// port is the last port that freeAddr has tried. It is below the ephemeral
+// range, so that no outgoing connection takes it before the node binds it.
 var port = 5000 + rand.IntN(4000)
 
-// freeAddr returns an address that is free for TCP and UDP now, and another one each time.
+// freeAddr returns a new address that is currently free for TCP and UDP.
 func freeAddr() string {
 	for {
 		port++

@@ -12,9 +12,9 @@ import (
 	"github.com/baton-cluster/baton/server"
 )
 
-// digest is a stream handler that returns the SHA-256 of what it reads. It
-// moves with its session: it acknowledges what it has read, and leaves the hash
-// so far as the cookie for the handler at the next owner.
+// digest is a stream handler that returns the SHA-256 of its input. It moves
+// with its session: it acknowledges the bytes that it has read, and stores the
+// hash's state as the cookie for the handler at the next owner.
 func digest(st *server.ServerStream) error {
 	h := sha256.New()
 	if cookie, _ := st.Resumed(); len(cookie) > 0 {

@@ -11,15 +11,16 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// Step is one step of a rehearsal.
+// Step is the result of one step of a tour.
 type Step struct {
 	Name   string `json:"name"`
 	OK     bool   `json:"ok"`
 	TookUS int64  `json:"took_us"`
-	Detail string `json:"detail,omitempty"` // what was seen; of a step that failed: why
+	Detail string `json:"detail,omitempty"` // the step's observation, or its error
 }
 
-// runStep runs a step and returns its result. do returns what it observed.
+// runStep runs a step and returns its result. do returns a description of its
+// observation.
 func runStep(name string, do func() (string, error)) Step {
 	begun := time.Now()
 	detail, err := do()
@@ -85,13 +86,14 @@ func (g *stage) apply(cmd *wire.Command) (*wire.Result, error) {
 	return res[0], nil
 }
 
-// mint makes a token, which is in the log only once begin was called.
+// mint generates a migration token. The token becomes valid when begin commits
+// it.
 func (g *stage) mint() (err error) {
 	g.tok, err = migrate.Mint(rand.Reader)
 	return err
 }
 
-// begin is commit 1, as the move proposes it.
+// begin commits BeginMigration, as a move does.
 func (g *stage) begin() error {
 	row := g.st.Row(stageSession)
 	p := migrate.Params{
@@ -114,7 +116,8 @@ func (g *stage) begin() error {
 	return err
 }
 
-// initiate is a move from its request to the command that begins it.
+// initiate runs a move from its request to the command that begins it, and
+// returns that command.
 func initiate(p migrate.Params, plan *migrate.Plan, nowUS uint64) (*wire.Command, error) {
 	if err := p.Request.Validate(); err != nil {
 		return nil, err
@@ -156,7 +159,7 @@ func (g *stage) pivot(digest uint64) error {
 	return err
 }
 
-// refusedAs is nil if err is the refusal that is wanted.
+// refusedAs returns an error unless err has the code want.
 func refusedAs(want wire.Code, err error) (string, error) {
 	if got := wire.CodeOf(err); got != want {
 		return "", fmt.Errorf("%v instead of the refusal %s: %w", got, want.Label(), err)

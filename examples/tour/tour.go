@@ -12,7 +12,7 @@ import (
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
 )
 
-// tourMax bounds a tour, whatever happens to its cluster.
+// tourMax is the timeout of a tour.
 const tourMax = time.Minute
 
 // tour walks through one part of the migration machinery on three real nodes.
@@ -59,14 +59,14 @@ func (t *tour) close() {
 	}
 }
 
-// step runs unless one before it failed.
+// step runs a step, unless an earlier step has failed.
 func (t *tour) step(name string, do func() (string, error)) {
 	if n := len(t.steps); n == 0 || t.steps[n-1].OK {
 		t.steps = append(t.steps, runStep(name, do))
 	}
 }
 
-// refused is a step that must be refused with the code.
+// refused runs a step that must fail with the given code.
 func (t *tour) refused(name, code string, do func() error) {
 	t.step(name, func() (string, error) {
 		err := do()
@@ -86,7 +86,7 @@ func (t *tour) open(ctx context.Context, id string) {
 	})
 }
 
-// incr is a call whose answer is known.
+// incr runs a step that increments the counter and expects the result want.
 func (t *tour) incr(ctx context.Context, name string, want int64) {
 	t.step(name, func() (string, error) {
 		n, r, err := t.s.Incr(ctx, checker.KeyCounter, 1)
@@ -97,7 +97,7 @@ func (t *tour) incr(ctx context.Context, name string, want int64) {
 	})
 }
 
-// elsewhere is a node that does not own the session.
+// elsewhere returns a node that does not own the session.
 func (t *tour) elsewhere() string {
 	for _, n := range t.f.Nodes {
 		if n.Name != t.s.Owner().Name {
@@ -127,8 +127,8 @@ func (t *tour) move(ctx context.Context, id, to string) (admin.MigrationInfo, er
 	return m, nil
 }
 
-// allStates are what a migration that completes goes through, in order. Where
-// the source's account of its own states comes too late, those are missing.
+// allStates lists the states of a completed migration, in order. The states
+// that the source reports are missing if its report arrives too late.
 var allStates = []string{
 	"Idle", "Initiating", "WaitingConfirmation", "Preparing", "CapturingState", "TransferringState",
 	"Pivoting", "Verifying", "Completing", "Completed",
@@ -169,7 +169,7 @@ func (t *tour) lifecycle(ctx context.Context) {
 	t.verify(ctx)
 }
 
-// history is the session's: opened, and moved.
+// history runs a step that checks the session's history of owners.
 func (t *tour) history(ctx context.Context, id string, want int) {
 	t.step("explain who owned it, and why", func() (string, error) {
 		e, err := t.admin.Explain(ctx, id)

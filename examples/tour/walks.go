@@ -9,7 +9,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// The tours on a cluster that are about what a client, and what an operator sees.
+// The tours that show a move from the client's and from the operator's side.
 
 // session shows a client whose session moves under it.
 func (t *tour) session(ctx context.Context) {
@@ -67,7 +67,8 @@ func (t *tour) session(ctx context.Context) {
 	t.verify(ctx)
 }
 
-// pushed asks for a push and waits until it has come, with the seq given.
+// pushed requests a push, and waits until it arrives with the sequence number
+// want.
 func (t *tour) pushed(ctx context.Context, pushes <-chan uint64, name string, want uint64) {
 	t.step(name, func() (string, error) {
 		if _, err := t.s.Push(ctx, []byte("hello")); err != nil {
@@ -85,7 +86,7 @@ func (t *tour) pushed(ctx context.Context, pushes <-chan uint64, name string, wa
 	})
 }
 
-// service shows what the cluster does with requests for moves.
+// service shows how the cluster handles requests for moves.
 func (t *tour) service(ctx context.Context) {
 	const id = "tour-service"
 	migrate := func(req admin.MigrateRequest) func() error {

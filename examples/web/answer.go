@@ -14,7 +14,7 @@ const (
 	wordTime         = 90 * time.Millisecond // for each word
 )
 
-// text is what the model of this example always says. A real one would be asked here.
+// text is the fixed answer that stands in for a language model's output.
 var text = strings.Fields(`Good question. While you read this, press “Deploy”. Each of
 the three servers stops in turn and starts again, as for a new version. This answer belongs
 to your session, and the session moves to another server while it is written. The servers
@@ -23,7 +23,7 @@ also reload the page, lose your network for a minute, or close the lid of your l
 answer is written without you, and you find it when you return. Usually a deploy cuts such an
 answer off, and the visitor has to ask again. Here the page has no code for it.`)
 
-// word is what a page receives for each word.
+// word is the message that a page receives for each word.
 type word struct {
 	N    int64  `json:"n"` // from 1
 	Text string `json:"text"`

@@ -124,7 +124,7 @@ func (r *run) sendConfirms() {
 			req.Offers = append(req.Offers, m.offer())
 		}
 		ctx, done := r.batchContext(b)
-		r.async(func() func() {
+		r.runAsync(func() func() {
 			defer done()
 			answers, blame, err := r.confirmWithBoth(ctx, source, target, req)
 			return func() { r.handleConfirmations(b, answers, blame, err) }

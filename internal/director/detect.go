@@ -111,7 +111,7 @@ func (r *run) watchWorkers(now time.Duration, workers []*wire.WorkerRow) {
 			why, gone = wire.ProcessEnded, true
 		}
 		switch {
-		case why == "" && sus != nil && sus.cancelable():
+		case why == "" && sus != nil && sus.isCancelable():
 			k.falseAlarms.Add(1)
 			r.cfg.Log.Info("a suspicion was unfounded", "worker", id, "name", w.GetName(), "why", sus.why)
 			delete(k.suspects, id)
@@ -165,9 +165,9 @@ func (r *run) suspicionReason(now time.Duration, w *wire.WorkerRow) (why string,
 	return "", false
 }
 
-// cancelable reports whether the suspicion can simply be dropped: no caller waits for
+// isCancelable reports whether the suspicion can simply be dropped: no caller waits for
 // it, and neither a withdrawal nor a fence has been requested.
-func (s *suspect) cancelable() bool {
+func (s *suspect) isCancelable() bool {
 	return len(s.waiters) == 0 && !s.fencing && (s.poll == nil || s.poll.State() < lease.PollWithdrawing)
 }
 
@@ -191,7 +191,7 @@ func (r *run) stepSuspects(now time.Duration) (due time.Duration, any bool) {
 	}
 	slices.SortFunc(list, func(a, b *suspect) int { return cmp.Compare(a.row.GetId(), b.row.GetId()) })
 	for _, sus := range list {
-		r.probe(sus, now)
+		r.probePort(sus, now)
 		r.stepPoll(sus, now)
 		if !any || sus.wake < due {
 			due, any = sus.wake, true
@@ -268,9 +268,9 @@ func (r *run) sendPollRequest(sus *suspect, poll *lease.Poll, req lease.Request)
 	})
 }
 
-// probe checks in the background whether the suspect's port refuses connections, which
+// probePort checks in the background whether the suspect's port refuses connections, which
 // is a second signal.
-func (r *run) probe(sus *suspect, now time.Duration) {
+func (r *run) probePort(sus *suspect, now time.Duration) {
 	if sus.probing || now < sus.probeAt || sus.gone || sus.refused {
 		return
 	}

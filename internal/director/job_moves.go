@@ -131,7 +131,7 @@ func (r *run) newJobMove(j *jobRun, nowUS uint64, sum *store.Summary, to *wire.O
 	return &move{
 		req: migrate.Request{
 			Session: sum.ID, Target: to.GetWorker(), Reason: why, Priority: j.row.GetPriority(), Deadline: within,
-			By:  wire.Clip(fmt.Sprintf("%s, %s %d by %s", r.requester(), kind, j.row.GetId(), j.row.GetBy()), migrate.ByBytesMax),
+			By:  wire.Clip(fmt.Sprintf("%s, %s %d by %s", r.requesterName(), kind, j.row.GetId(), j.row.GetBy()), migrate.ByBytesMax),
 			Job: j.row.GetId(),
 		},
 		to: to, epoch: sum.Epoch, job: j, place: place, done: make(chan struct{}),

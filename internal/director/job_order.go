@@ -65,7 +65,7 @@ func (r *run) requestOrder(j *jobRun, source *wire.WorkerRow) {
 	ctx, cancel := context.WithCancel(r.ctx)
 	late := r.cfg.Clock.AfterFunc(orderTimeout, cancel)
 	req := &wire.OrderReq{After: o.after, Limit: orderPage}
-	r.async(func() func() {
+	r.runAsync(func() func() {
 		defer cancel()
 		defer late.Stop()
 		resp, err := r.cfg.Call.Order(callContext{ctx, env.Deadline(orderTimeout)}, source, req)

@@ -60,7 +60,7 @@ func (r *run) planAssign(nowUS uint64, s *store.Store) {
 	if len(lost) == 0 {
 		return
 	}
-	batch := r.assignments(s, lost)
+	batch := r.planAssignments(s, lost)
 	more := *after != "" || urgent
 	k.assigning = r.enqueue(batch, func(err error) {
 		k.assigning = false
@@ -81,8 +81,8 @@ func (r *run) assignNow() {
 	r.flushMaintenance()
 }
 
-// assignments places sessions that have no valid owner.
-func (r *run) assignments(s *store.Store, lost []store.Summary) []proposal {
+// planAssignments places sessions that have no valid owner.
+func (r *run) planAssignments(s *store.Store, lost []store.Summary) []proposal {
 	p := newAssigner(s, r.cfg.Alive, r.cfg.Placement)
 	if err := p.err(); err != nil {
 		r.warnOnce("sessions without an owner cannot be given one", err)
@@ -91,7 +91,7 @@ func (r *run) assignments(s *store.Store, lost []store.Summary) []proposal {
 	batch := make([]proposal, 0, len(lost))
 	for i := range lost {
 		if to := p.reassign(&lost[i]); to != nil {
-			batch = append(batch, proposal{p.assignCommand(s, &lost[i], to, r.requester()), func(res *wire.Result, err error) {
+			batch = append(batch, proposal{p.assignCommand(s, &lost[i], to, r.requesterName()), func(res *wire.Result, err error) {
 				if err == nil {
 					r.cfg.times.recordAssignment(lost[i], res)
 				}
@@ -132,7 +132,7 @@ func (r *run) planExpire(now time.Duration, s *store.Store) {
 // has passed. While expired keys remain, it does so at each scan.
 //
 // An idle cluster commits log time too: the next leader continues from the log, and some
-// deadlines, such as those of open tokens, are in no table.
+// deadlines, such as open tokens' deadlines, are in no table.
 func (r *run) planTick(now time.Duration, nowUS uint64, s *store.Store) {
 	k := &r.maint
 	at, pending := s.NextDeadline()
@@ -184,7 +184,7 @@ func (r *run) flushMaintenance() {
 	k.batches = nil
 }
 
-// requester returns the director's name in a session's history.
-func (r *run) requester() string { return wire.Clip("director "+r.cfg.Self, migrate.ByBytesMax) }
+// requesterName returns the director's name in a session's history.
+func (r *run) requesterName() string { return wire.Clip("director "+r.cfg.Self, migrate.ByBytesMax) }
 
 func ignoreResult(*wire.Result, error) {}

@@ -91,8 +91,8 @@ func (r *run) begin(m *move) {
 	r.addMove(m, migrate.NewMove(p, r.cfg.Clock.Now()))
 }
 
-// adopt takes over an unfinished migration that no director is running.
-func (r *run) adopt(mig *wire.Migration) {
+// adoptMigration takes over an unfinished migration that no director is running.
+func (r *run) adoptMigration(mig *wire.Migration) {
 	m := &move{req: migrate.Request{Session: mig.GetSession()}, done: make(chan struct{})}
 	r.cfg.Log.Info("migration without a director", "migration", mig.GetId(), "session", mig.GetSession(), "phase", mig.GetPhase())
 	r.addMove(m, migrate.AdoptMove(mig, r.cfg.Clock.Now()))
@@ -242,11 +242,11 @@ func (r *run) call(m *move, a migrate.Action) {
 	if err := checkIncarnations(mig, source, target); err != nil {
 		// Deliver the error asynchronously: steps must not nest.
 		in.Err = err
-		r.async(func() func() { return func() { r.handleResponse(m, in) } })
+		r.runAsync(func() func() { return func() { r.handleResponse(m, in) } })
 		return
 	}
 	attached, token := m.machine.Plan().Attached, m.machine.Params().Token
-	r.async(func() func() {
+	r.runAsync(func() func() {
 		switch a.Kind {
 		case migrate.ActPrepare:
 			in.Err = r.cfg.Call.Prepare(ctx, target, &wire.PrepareReq{Migration: mig, Attached: attached})
@@ -279,9 +279,9 @@ func (r *run) handleResponse(m *move, in migrate.Input) {
 	r.step(m, in)
 }
 
-// async runs work on a new goroutine, then runs the callback that work returns in the
+// runAsync runs work on a new goroutine, then runs the callback that work returns in the
 // loop.
-func (r *run) async(work func() func()) {
+func (r *run) runAsync(work func() func()) {
 	r.wg.Add(1)
 	go func() {
 		defer r.wg.Done()
@@ -386,8 +386,8 @@ func (r *run) resolveTarget(m *move, s *store.Store, sum *store.Summary) (*wire.
 	return &wire.Owner{Worker: w.GetId(), Incarnation: w.GetIncarnation()}, nil
 }
 
-// orphans returns the begun or pivoted migrations that this director is not running.
-func (r *run) orphans(s *store.Store) []*wire.Migration {
+// findOrphanedMigrations returns the begun or pivoted migrations that this director is not running.
+func (r *run) findOrphanedMigrations(s *store.Store) []*wire.Migration {
 	ours := make(map[string]bool, len(r.moves))
 	for m := range r.moves {
 		// Match by nonce, because a move has no id while its Begin is pending.
@@ -402,10 +402,10 @@ type observation struct {
 	in migrate.Input
 }
 
-// observations returns an input for each move whose migration has pivoted or ended in
+// observeMoves returns an input for each move whose migration has pivoted or ended in
 // the applied state. The caller processes them outside View, because a step may call
 // View itself.
-func (r *run) observations(s *store.Store) []observation {
+func (r *run) observeMoves(s *store.Store) []observation {
 	var all []observation
 	for m := range r.moves {
 		if in, changed := m.observe(s); changed {

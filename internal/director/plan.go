@@ -64,7 +64,7 @@ func PlanRebalance(view func(func(*store.Store)), alive func(string) (bool, bool
 		}
 		b.loads[i] = p.workers[i].Load
 	}
-	for i, share := range shares(opt.Policy, p.workers) {
+	for i, share := range targetShares(opt.Policy, p.workers) {
 		// A share that is a whole number must not be rounded past it.
 		b.quota[i] = int(math.Ceil(share*float64(total) - 1e-6))
 	}
@@ -121,7 +121,7 @@ func (b *balancer) planMoves(preferredOnly bool) {
 				if b.loads[from] <= b.quota[from] || b.full() {
 					break
 				}
-				b.consider(from, &page[i], preferredOnly)
+				b.considerSession(from, &page[i], preferredOnly)
 			}
 			if len(page) < planPage {
 				break
@@ -131,7 +131,7 @@ func (b *balancer) planMoves(preferredOnly bool) {
 	}
 }
 
-func (b *balancer) consider(from int, sum *store.Summary, preferredOnly bool) {
+func (b *balancer) considerSession(from int, sum *store.Summary, preferredOnly bool) {
 	if !sum.Valid || sum.Migration != 0 || b.taken[sum.ID] {
 		return
 	}

@@ -91,10 +91,10 @@ func zoneLoads(workers []migrate.Candidate) map[string]int {
 	return loads
 }
 
-// shares returns the fraction of all sessions that each worker should own, in
+// targetShares returns the fraction of all sessions that each worker should own, in
 // proportion to its capacity. With zone spread, each zone first gets an equal fraction.
 // An ineligible worker gets 0.
-func shares(policy wire.Placement, workers []migrate.Candidate) []float64 {
+func targetShares(policy wire.Placement, workers []migrate.Candidate) []float64 {
 	zoned := policy == wire.Placement_PLACEMENT_ZONE_SPREAD
 	capacity := map[string]float64{}
 	for i := range workers {

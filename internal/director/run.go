@@ -124,7 +124,7 @@ func (r *run) loop(ctx context.Context) {
 	defer cancel()
 	r.ctx = ctx
 	for ctx.Err() == nil {
-		wait := r.pass()
+		wait := r.runPass()
 		timer := r.cfg.Clock.AfterFunc(wait, r.wakeUp)
 		select {
 		case <-ctx.Done():
@@ -157,8 +157,8 @@ func (r *run) loop(ctx context.Context) {
 	r.wg.Wait()
 }
 
-// pass does all work that is due, and returns the time until more is due.
-func (r *run) pass() time.Duration {
+// runPass does all work that is due, and returns the time until more is due.
+func (r *run) runPass() time.Duration {
 	r.inboxMu.Lock()
 	inbox := r.inbox
 	r.inbox = nil
@@ -181,7 +181,7 @@ func (r *run) pass() time.Duration {
 		r.scan(now)
 	} else if r.refillSoon && now >= r.refillDue() {
 		r.lastRefill, r.refillSoon = now, false
-		r.refill(now)
+		r.refillJobs(now)
 	}
 	wake, suspects := r.stepSuspects(now)
 	r.startQueued()
@@ -218,8 +218,8 @@ func (r *run) scanDue() time.Duration {
 // refillDue returns the earliest time of the next refill.
 func (r *run) refillDue() time.Duration { return r.lastRefill + r.cfg.ScanEvery/refillsPerPeriod }
 
-// refill begins moves in the free slots of jobs.
-func (r *run) refill(now time.Duration) {
+// refillJobs begins moves in the free slots of jobs.
+func (r *run) refillJobs(now time.Duration) {
 	var starts []*move
 	nowUS := r.cfg.NowUS()
 	r.cfg.View(func(s *store.Store) { starts = r.planJobs(now, nowUS, s) })
@@ -255,8 +255,8 @@ func (r *run) scan(now time.Duration) {
 	var starts []*move
 	nowUS := r.cfg.NowUS()
 	r.cfg.View(func(s *store.Store) {
-		orphans = r.orphans(s)
-		seen = r.observations(s)
+		orphans = r.findOrphanedMigrations(s)
+		seen = r.observeMoves(s)
 		workers, r.maint.lease = s.Workers(), s.Lease()
 		r.planAssign(nowUS, s)
 		r.planExpire(now, s)
@@ -265,7 +265,7 @@ func (r *run) scan(now time.Duration) {
 	})
 	r.watchWorkers(now, workers)
 	for _, m := range orphans {
-		r.adopt(m)
+		r.adoptMigration(m)
 	}
 	for i := range seen {
 		r.step(seen[i].m, seen[i].in)

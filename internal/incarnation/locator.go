@@ -67,7 +67,7 @@ const (
 	// locateTimeout bounds one request of FindTwin. It allows for a new connection with some
 	// packet loss over a long distance. A node that does not respond counts as knowing no twin.
 	locateTimeout = 5 * time.Second
-	// leaderlessAfter is how long a node hears from no leader before it searches for a twin. It is
+	// leaderlessAfter is how long a node is without a leader before it searches for a twin. It is
 	// well above the duration of an election.
 	leaderlessAfter = 3 * time.Second
 )
@@ -131,12 +131,12 @@ func (l *Locator) FindTwin(ctx context.Context, addrs []string) (alive bool, err
 	return alive, nil
 }
 
-// WatchTwin searches for a twin whenever this node has heard from no leader for a while. A
+// WatchTwin searches for a twin whenever this node has had no leader for a while. A
 // node that was paused while a copy replaced its address in Raft's configuration receives no
 // messages, and would not notice otherwise. WatchTwin returns the error of FindTwin, or nil
 // when ctx ends.
 func (l *Locator) WatchTwin(ctx context.Context, group Group) error {
-	var leaderless time.Duration // since when no leader was heard; 0: there is one
+	var leaderless time.Duration // since when there has been no leader; 0 while there is a leader
 	for env.Sleep(ctx, l.cfg.Clock, leaderlessAfter/3) == nil {
 		st, now := group.Stats(), l.cfg.Clock.Now()
 		if st.State == "leader" || st.State == "follower" && st.LastContact >= 0 && st.LastContact < leaderlessAfter {

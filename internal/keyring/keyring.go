@@ -52,7 +52,7 @@ type Keyring struct {
 	tls  *pki.UserTLS // nil: the user port is not served yet
 }
 
-// Open returns a Keyring with the keys that are applied now. Errors are those of Reload.
+// Open returns a Keyring with the keys that are applied now. It fails like Reload.
 func Open(cfg Config) (*Keyring, error) {
 	k := &Keyring{cfg: cfg}
 	return k, k.Reload()

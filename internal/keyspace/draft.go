@@ -16,7 +16,7 @@ func (e *eval) record(op *wire.KeyOp) *wire.KeyReply {
 		reply = e.value(f.row.rec)
 	}
 	reply.Number = int64(e.clock)
-	reply.Items = []*wire.KeyReply{number(int64(e.t.history.revision)), number(int64(e.changed(op.GetKey(), f)))}
+	reply.Items = []*wire.KeyReply{number(int64(e.t.history.revision)), number(int64(e.lastChange(op.GetKey(), f)))}
 	return reply
 }
 

@@ -78,12 +78,12 @@ func (t *Table) Get(key []byte, now, clock uint64) (value string, ok bool) {
 // answer runs operations. If they need too much work, the caller has to undo their changes.
 func (e *eval) answer(ops []*wire.KeyOp) *wire.KeyAnswer {
 	replies := make([]*wire.KeyReply, 0, len(ops))
-	finished := e.try(func() {
+	finished := e.withinLimit(func() {
 		for len(replies) < len(ops) {
 			op := ops[len(replies)]
 			r := e.do(op)
 			replies = append(replies, r)
-			for range min(skips(op, r), len(ops)-len(replies)) {
+			for range min(countSkipped(op, r), len(ops)-len(replies)) {
 				replies = append(replies, r)
 			}
 		}
@@ -95,8 +95,8 @@ func (e *eval) answer(ops []*wire.KeyOp) *wire.KeyAnswer {
 	return &wire.KeyAnswer{Replies: replies, Work: e.used}
 }
 
-// skips returns how many operations after op are skipped and share its reply.
-func skips(op *wire.KeyOp, r *wire.KeyReply) int {
+// countSkipped returns how many operations after op are skipped and share its reply.
+func countSkipped(op *wire.KeyOp, r *wire.KeyReply) int {
 	switch {
 	case r.GetCode() == wire.Code_RETRY: // the log will run all of them
 		return math.MaxInt
@@ -257,11 +257,11 @@ func (e *eval) kind(op *wire.KeyOp) *wire.KeyReply {
 
 // length returns the bytes of a string or the fields of a collection, without reading the value.
 func (e *eval) length(op *wire.KeyOp) *wire.KeyReply {
-	if d := e.open; d != nil && d.key == string(op.GetKey()) && kindNames[d.kind] == string(arg(op)) {
+	if d := e.open; d != nil && d.key == string(op.GetKey()) && kindNames[d.kind] == string(firstArg(op)) {
 		return number(int64(d.fields))
 	}
 	switch f := e.find(op.GetKey()); {
-	case f.ok && kindNames[f.kind] != string(arg(op)):
+	case f.ok && kindNames[f.kind] != string(firstArg(op)):
 		return badRequest(WrongType)
 	case f.kind == kindString:
 		return number(int64(len(f.value)))
@@ -270,8 +270,8 @@ func (e *eval) length(op *wire.KeyOp) *wire.KeyReply {
 	}
 }
 
-// arg returns the first argument, nil if there is none.
-func arg(op *wire.KeyOp) []byte {
+// firstArg returns the first argument, nil if there is none.
+func firstArg(op *wire.KeyOp) []byte {
 	if len(op.GetArgs()) > 0 {
 		return op.GetArgs()[0]
 	}
@@ -296,10 +296,10 @@ func (e *eval) set(op *wire.KeyOp) *wire.KeyReply {
 		}
 		return none()
 	}
-	same := f.ok && f.kind == kindString && f.value == string(arg(op))
+	same := f.ok && f.kind == kindString && f.value == string(firstArg(op))
 	keepsExpiry := op.GetFlags()&SetKeepTTL != 0 || f.expires == 0 && op.GetTtlUs() == 0 && !deadlinePassed(op)
 	switch {
-	case same && (keepsExpiry && e.omits(&f.item) || e.merges(&f.item, op)):
+	case same && (keepsExpiry && e.mayOmitWrite(&f.item) || e.canMergeRefresh(&f.item, op)):
 		return reply
 	case !e.write:
 		return mustWrite()
@@ -307,9 +307,9 @@ func (e *eval) set(op *wire.KeyOp) *wire.KeyReply {
 		e.del(op)
 		return reply
 	}
-	i := item{kind: kindString, key: string(op.GetKey()), value: string(arg(op)), expires: f.expires, ttl: f.ttl, flags: f.flags}
+	i := item{kind: kindString, key: string(op.GetKey()), value: string(firstArg(op)), expires: f.expires, ttl: f.ttl, flags: f.flags}
 	if op.GetFlags()&SetKeepTTL == 0 {
-		e.setExpiry(&i, op, same && f.refreshes(op))
+		e.setExpiry(&i, op, same && f.isRefresh(op))
 	}
 	if code := e.put(i, f); code != wire.Code_OK {
 		return refuse(code)
@@ -335,7 +335,7 @@ func (e *eval) deleteIf(op *wire.KeyOp) *wire.KeyReply {
 	switch {
 	case f.ok && f.kind != kindString:
 		return badRequest(WrongType)
-	case !f.ok || f.value != string(arg(op)):
+	case !f.ok || f.value != string(firstArg(op)):
 		return number(0)
 	}
 	return e.del(op)
@@ -352,7 +352,7 @@ func (e *eval) append(op *wire.KeyOp) *wire.KeyReply {
 	}
 	e.spend(len(f.value))
 	i := f.item
-	i.kind, i.key, i.value = kindString, string(op.GetKey()), i.value+string(arg(op))
+	i.kind, i.key, i.value = kindString, string(op.GetKey()), i.value+string(firstArg(op))
 	if code := e.put(i, f); code != wire.Code_OK {
 		return refuse(code)
 	}
@@ -399,14 +399,14 @@ func (e *eval) rename(op *wire.KeyOp) *wire.KeyReply {
 	switch {
 	case !f.ok:
 		return none()
-	case string(op.GetKey()) == string(arg(op)):
+	case string(op.GetKey()) == string(firstArg(op)):
 		return number(1)
 	case !e.write:
 		return mustWrite()
 	}
 	i := f.item
-	i.key = string(arg(op))
-	if code := e.put(i, e.find(arg(op))); code != wire.Code_OK {
+	i.key = string(firstArg(op))
+	if code := e.put(i, e.find(firstArg(op))); code != wire.Code_OK {
 		return refuse(code)
 	}
 	e.delete(f.row)

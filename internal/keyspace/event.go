@@ -35,6 +35,6 @@ func (e *eval) publish(op *wire.KeyOp) *wire.KeyReply {
 	if !e.write {
 		return mustWrite()
 	}
-	e.t.emit(Event{Kind: Published, Key: string(op.GetKey()), Text: string(arg(op))})
+	e.t.emit(Event{Kind: Published, Key: string(op.GetKey()), Text: string(firstArg(op))})
 	return number(0)
 }

@@ -7,11 +7,11 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-func (e *eval) hget(op *wire.KeyOp) *wire.KeyReply { return e.values(op, kindHash) }
+func (e *eval) hget(op *wire.KeyOp) *wire.KeyReply { return e.fieldValues(op, kindHash) }
 
-// values returns the values of the fields that op names.
-func (e *eval) values(op *wire.KeyOp, kind byte) *wire.KeyReply {
-	find, ok := e.lookup(op.GetKey(), kind, len(op.GetArgs()))
+// fieldValues returns the values of the fields that op names.
+func (e *eval) fieldValues(op *wire.KeyOp, kind byte) *wire.KeyReply {
+	find, ok := e.fieldLookup(op.GetKey(), kind, len(op.GetArgs()))
 	if !ok {
 		return badRequest(WrongType)
 	}
@@ -26,9 +26,9 @@ func (e *eval) values(op *wire.KeyOp, kind byte) *wire.KeyReply {
 	return reply
 }
 
-// items returns a reply with count empty items, and a copy of packed from which the caller slices
+// newItemsReply returns a reply with count empty items, and a copy of packed from which the caller slices
 // their values. This avoids an allocation per item.
-func (e *eval) items(count int, packed string) (reply *wire.KeyReply, values []byte) {
+func (e *eval) newItemsReply(count int, packed string) (reply *wire.KeyReply, values []byte) {
 	e.spendReply(count, len(packed))
 	slab := make([]wire.KeyReply, count)
 	reply = &wire.KeyReply{Items: make([]*wire.KeyReply, count)}
@@ -49,16 +49,16 @@ func (e *eval) hgetall(op *wire.KeyOp) *wire.KeyReply {
 	if f.ok && f.kind != kindHash {
 		return badRequest(WrongType)
 	}
-	reply, packed := e.items(2*f.count, f.value)
+	reply, packed := e.newItemsReply(2*f.count, f.value)
 	for _, item := range reply.GetItems() {
 		item.Value, packed = cutBytes(packed)
 	}
 	return reply
 }
 
-// lookup returns a function that finds the value of a field. ok is false if the key holds another
+// fieldLookup returns a function that finds the value of a field. ok is false if the key holds another
 // type.
-func (e *eval) lookup(key []byte, kind byte, lookups int) (find func(name string) (value string, ok bool), ok bool) {
+func (e *eval) fieldLookup(key []byte, kind byte, lookups int) (find func(name string) (value string, ok bool), ok bool) {
 	if e.write {
 		d, ok := e.edit(key, kind)
 		if ok {
@@ -75,8 +75,8 @@ func (e *eval) lookup(key []byte, kind byte, lookups int) (find func(name string
 	return d.get, true
 }
 
-// current returns the record of the key that lookup was last called for, without ending its edit.
-func (e *eval) current(key []byte) *item {
+// currentRecord returns the record of the key that lookup was last called for, without ending its edit.
+func (e *eval) currentRecord(key []byte) *item {
 	if e.open != nil {
 		return &e.open.item
 	}
@@ -148,7 +148,7 @@ func (e *eval) hset(op *wire.KeyOp) *wire.KeyReply {
 		return refuse(wire.Code_UNKNOWN_METHOD)
 	}
 	if op.GetFlags()&SetAbsent != 0 {
-		if find, ok := e.lookup(op.GetKey(), kindHash, 1); ok {
+		if find, ok := e.fieldLookup(op.GetKey(), kindHash, 1); ok {
 			if _, there := find(string(args[0])); there {
 				return number(0)
 			}
@@ -171,11 +171,11 @@ func (e *eval) hset(op *wire.KeyOp) *wire.KeyReply {
 
 // setFields sets fields, of which no two have the same name, and returns how many are new.
 func (e *eval) setFields(op *wire.KeyOp, kind byte, given []field) *wire.KeyReply {
-	find, ok := e.lookup(op.GetKey(), kind, len(given))
+	find, ok := e.fieldLookup(op.GetKey(), kind, len(given))
 	if !ok {
 		return badRequest(WrongType)
 	}
-	omit := kind != kindHash || e.omits(e.current(op.GetKey())) // Redis, too, ignores a repeated SADD or ZADD
+	omit := kind != kindHash || e.mayOmitWrite(e.currentRecord(op.GetKey())) // Redis, too, ignores a repeated SADD or ZADD
 	fresh, grown := 0, 0
 	var changed []field
 	var there []bool // whether each changed field already has a value
@@ -210,11 +210,11 @@ func (e *eval) setFields(op *wire.KeyOp, kind byte, given []field) *wire.KeyRepl
 
 // hincr adds to the number that a field holds; a missing field holds 0.
 func (e *eval) hincr(op *wire.KeyOp) *wire.KeyReply {
-	find, ok := e.lookup(op.GetKey(), kindHash, 1)
+	find, ok := e.fieldLookup(op.GetKey(), kindHash, 1)
 	if !ok {
 		return badRequest(WrongType)
 	}
-	name := string(arg(op))
+	name := string(firstArg(op))
 	value, ok := find(name)
 	if !ok {
 		value = "0"
@@ -234,7 +234,7 @@ func (e *eval) hdel(op *wire.KeyOp) *wire.KeyReply { return e.deleteFields(op, k
 
 // deleteFields returns how many fields it removed.
 func (e *eval) deleteFields(op *wire.KeyOp, kind byte) *wire.KeyReply {
-	find, ok := e.lookup(op.GetKey(), kind, len(op.GetArgs()))
+	find, ok := e.fieldLookup(op.GetKey(), kind, len(op.GetArgs()))
 	if !ok {
 		return badRequest(WrongType)
 	}

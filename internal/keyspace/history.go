@@ -83,8 +83,8 @@ func (t *Table) LoadHistory(p *wire.KeyHistory) bool {
 	return true
 }
 
-// changed returns the revision of a key's last change, or an upper bound if that is forgotten.
-func (e *eval) changed(key []byte, f found) uint64 {
+// lastChange returns the revision of a key's last change, or an upper bound if that is forgotten.
+func (e *eval) lastChange(key []byte, f found) uint64 {
 	if f.replaces {
 		return uint64At(f.row.rec, atRevision)
 	}
@@ -111,9 +111,9 @@ func (e *eval) watch(op *wire.KeyOp) *wire.KeyReply {
 	return &wire.KeyReply{None: !f.ok, Number: int64(e.t.history.revision)}
 }
 
-// omits reports whether a write that would not change the key may be skipped. A draft skips no
+// mayOmitWrite reports whether a write that would not change the key may be skipped. A draft skips no
 // writes, because they run later, when the key may be watched.
-func (e *eval) omits(i *item) bool { return !e.draft && i.flags&flagWatched == 0 }
+func (e *eval) mayOmitWrite(i *item) bool { return !e.draft && i.flags&flagWatched == 0 }
 
 // Unchanged returns the condition that a key has not changed since WATCH returned watched.
 func Unchanged(key []byte, watched *wire.KeyReply) *wire.KeyOp {
@@ -145,7 +145,7 @@ func (e *eval) expect(op *wire.KeyOp) *wire.KeyReply {
 		return mustWrite()
 	}
 	f := e.find(op.GetKey())
-	if f.ok != (op.GetFlags()&ExpectPresent != 0) || op.GetFlags()&ExpectUnchanged != 0 && e.changed(op.GetKey(), f) > uint64(op.GetNumber()) {
+	if f.ok != (op.GetFlags()&ExpectPresent != 0) || op.GetFlags()&ExpectUnchanged != 0 && e.lastChange(op.GetKey(), f) > uint64(op.GetNumber()) {
 		return none()
 	}
 	return &wire.KeyReply{}

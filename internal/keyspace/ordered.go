@@ -54,9 +54,9 @@ func rangeOf(op *wire.KeyOp) Range {
 	return r
 }
 
-// ordered returns the fields of a key's list or sorted set. ok is false if the key holds another
+// orderedFields returns the fields of a key's list or sorted set. ok is false if the key holds another
 // type.
-func (e *eval) ordered(op *wire.KeyOp, kind byte) (d *finder, ok bool) {
+func (e *eval) orderedFields(op *wire.KeyOp, kind byte) (d *finder, ok bool) {
 	if !e.write {
 		f := e.find(op.GetKey())
 		return e.finder(op.GetKey(), f), !f.ok || f.kind == kind
@@ -126,9 +126,9 @@ func insert(packed string, added []field) string {
 	return b.String()
 }
 
-// starts returns the offset of each field, followed by the end offset. The result is cached;
+// fieldOffsets returns the offset of each field, followed by the end offset. The result is cached;
 // otherwise a thousand operations on a large list would stall the cluster.
-func (d *finder) starts() []int32 {
+func (d *finder) fieldOffsets() []int32 {
 	if d.begins == nil {
 		d.meter.spend(d.packedFields * workField)
 		d.begins = make([]int32, 0, d.packedFields+1)
@@ -144,7 +144,7 @@ func (d *finder) starts() []int32 {
 
 // splice returns a finder in which added replaces the fields in [from, to).
 func (d *finder) splice(from, to int, added []field) *finder {
-	old := d.starts()
+	old := d.fieldOffsets()
 	d.meter.spend(len(d.packed)/2 + 2*len(old))
 	s := &finder{meter: d.meter, packed: d.packed[:old[from]] + joinFields(added) + d.packed[old[to]:], packedFields: d.packedFields + from - to + len(added)}
 	s.begins = append(make([]int32, 0, len(old)+len(added)), old[:from]...)
@@ -162,16 +162,16 @@ func (d *finder) splice(from, to int, added []field) *finder {
 // search returns the index of the first field for which reached is true. reached must also be true
 // for all later fields.
 func (d *finder) search(reached func(field) bool) int {
-	places := d.starts()
+	places := d.fieldOffsets()
 	return sort.Search(len(places)-1, func(i int) bool {
 		f, _, _ := cutField(d.packed[places[i]:])
 		return reached(f)
 	})
 }
 
-// within returns the half-open interval of indexes that r selects.
-func (d *finder) within(r Range) (from, to int) {
-	to = len(d.starts()) - 1
+// indexRange returns the half-open interval of indexes that r selects.
+func (d *finder) indexRange(r Range) (from, to int) {
+	to = len(d.fieldOffsets()) - 1
 	if len(r.Min) > 0 {
 		from = d.search(func(f field) bool { return f.value >= string(r.Min) })
 	}
@@ -199,12 +199,12 @@ func (e *eval) lrange(op *wire.KeyOp) *wire.KeyReply { return e.readRange(op, ki
 func (e *eval) zrange(op *wire.KeyOp) *wire.KeyReply { return e.readRange(op, kindSorted) }
 
 func (e *eval) readRange(op *wire.KeyOp, kind byte) *wire.KeyReply {
-	d, ok := e.ordered(op, kind)
+	d, ok := e.orderedFields(op, kind)
 	if !ok {
 		return badRequest(WrongType)
 	}
-	from, to := d.within(rangeOf(op))
-	return e.list(op, d.packed[d.starts()[from]:d.starts()[to]], to-from)
+	from, to := d.indexRange(rangeOf(op))
+	return e.list(op, d.packed[d.fieldOffsets()[from]:d.fieldOffsets()[to]], to-from)
 }
 
 // list returns the count packed fields as a reply, or only their number if op has RangeCount.
@@ -224,15 +224,15 @@ func (e *eval) zcut(op *wire.KeyOp) *wire.KeyReply { return e.cut(op, kindSorted
 
 // cut removes a range, or all but the range, and returns the removed elements.
 func (e *eval) cut(op *wire.KeyOp, kind byte) *wire.KeyReply {
-	d, ok := e.ordered(op, kind)
+	d, ok := e.orderedFields(op, kind)
 	switch {
 	case !ok:
 		return badRequest(WrongType)
 	case d.packed == "":
 		return none()
 	}
-	from, to := d.within(rangeOf(op))
-	places := d.starts()
+	from, to := d.indexRange(rangeOf(op))
+	places := d.fieldOffsets()
 	gone, count := d.packed[places[from]:places[to]], to-from
 	if op.GetFlags()&RangeKeep != 0 {
 		e.spend(len(d.packed) - len(gone))
@@ -255,7 +255,7 @@ func (e *eval) cut(op *wire.KeyOp, kind byte) *wire.KeyReply {
 
 // lpush adds elements and returns the list's new length.
 func (e *eval) lpush(op *wire.KeyOp) *wire.KeyReply {
-	d, ok := e.ordered(op, kindList)
+	d, ok := e.orderedFields(op, kindList)
 	switch {
 	case !ok:
 		return badRequest(WrongType)
@@ -266,7 +266,7 @@ func (e *eval) lpush(op *wire.KeyOp) *wire.KeyReply {
 	for i, a := range op.GetArgs() {
 		added[i].name = string(a)
 	}
-	place := len(d.starts()) - 1
+	place := len(d.fieldOffsets()) - 1
 	if op.GetFlags()&PushFirst != 0 {
 		slices.Reverse(added)
 		place = 0
@@ -275,12 +275,12 @@ func (e *eval) lpush(op *wire.KeyOp) *wire.KeyReply {
 	if code := e.rewrite(d); code != wire.Code_OK {
 		return refuse(code)
 	}
-	return number(int64(len(d.starts()) - 1))
+	return number(int64(len(d.fieldOffsets()) - 1))
 }
 
 // lrem removes elements that are equal to the argument, and returns how many.
 func (e *eval) lrem(op *wire.KeyOp) *wire.KeyReply {
-	d, ok := e.ordered(op, kindList)
+	d, ok := e.orderedFields(op, kindList)
 	if !ok {
 		return badRequest(WrongType)
 	}
@@ -289,7 +289,7 @@ func (e *eval) lrem(op *wire.KeyOp) *wire.KeyReply {
 	var places []int // start and end offsets of the matching elements
 	for rest := packed; rest != ""; {
 		f, behind, _ := cutField(rest)
-		if f.name == string(arg(op)) {
+		if f.name == string(firstArg(op)) {
 			places = append(places, len(packed)-len(rest), len(packed)-len(behind))
 		}
 		rest = behind
@@ -325,7 +325,7 @@ func (e *eval) zadd(op *wire.KeyOp) *wire.KeyReply {
 	if len(args) == 0 || len(args)%2 != 0 {
 		return refuse(wire.Code_UNKNOWN_METHOD)
 	}
-	find, ok := e.lookup(op.GetKey(), kindSorted, len(args)/2)
+	find, ok := e.fieldLookup(op.GetKey(), kindSorted, len(args)/2)
 	if !ok {
 		return badRequest(WrongType)
 	}
@@ -382,11 +382,11 @@ func (e *eval) zadd(op *wire.KeyOp) *wire.KeyReply {
 }
 
 func (e *eval) zscore(op *wire.KeyOp) *wire.KeyReply {
-	find, ok := e.lookup(op.GetKey(), kindSorted, 1)
+	find, ok := e.fieldLookup(op.GetKey(), kindSorted, 1)
 	if !ok {
 		return badRequest(WrongType)
 	}
-	if score, ok := find(string(arg(op))); ok {
+	if score, ok := find(string(firstArg(op))); ok {
 		return number(scoreNumber(score))
 	}
 	return none()
@@ -394,18 +394,18 @@ func (e *eval) zscore(op *wire.KeyOp) *wire.KeyReply {
 
 // zrank returns the number of members that precede the given member.
 func (e *eval) zrank(op *wire.KeyOp) *wire.KeyReply {
-	d, ok := e.ordered(op, kindSorted)
+	d, ok := e.orderedFields(op, kindSorted)
 	if !ok {
 		return badRequest(WrongType)
 	}
 	d.lookups++
-	member := field{name: string(arg(op))}
+	member := field{name: string(firstArg(op))}
 	if member.value, ok = d.get(member.name); !ok {
 		return none()
 	}
 	rank := d.search(func(f field) bool { return compare(f, member) >= 0 })
 	if op.GetFlags()&RankReverse != 0 {
-		rank = len(d.starts()) - 2 - rank
+		rank = len(d.fieldOffsets()) - 2 - rank
 	}
 	return number(int64(rank))
 }

@@ -3,7 +3,7 @@ package keyspace
 import "github.com/baton-cluster/baton/internal/wire"
 
 // sismember returns an empty value for each member that exists.
-func (e *eval) sismember(op *wire.KeyOp) *wire.KeyReply { return e.values(op, kindSet) }
+func (e *eval) sismember(op *wire.KeyOp) *wire.KeyReply { return e.fieldValues(op, kindSet) }
 
 func (e *eval) srem(op *wire.KeyOp) *wire.KeyReply { return e.deleteFields(op, kindSet) }
 
@@ -30,7 +30,7 @@ func (e *eval) smembers(op *wire.KeyOp) *wire.KeyReply {
 
 // members returns the names of count packed fields. Each item's number is the member's score.
 func (e *eval) members(packed string, count int) *wire.KeyReply {
-	reply, rest := e.items(count, packed)
+	reply, rest := e.newItemsReply(count, packed)
 	for _, item := range reply.GetItems() {
 		var score []byte
 		item.Value, rest = cutBytes(rest)

@@ -30,16 +30,16 @@ func (i *item) reportedTTL(clock uint64) uint64 {
 	return i.left(clock)
 }
 
-// refreshes reports whether op repeats the key's relative TTL. An empty string never counts as
+// isRefresh reports whether op repeats the key's relative TTL. An empty string never counts as
 // refreshed: it exists only for its expiry, which other keys may have to outlive.
-func (i *item) refreshes(op *wire.KeyOp) bool {
+func (i *item) isRefresh(op *wire.KeyOp) bool {
 	return op.GetDeadlineMs() == 0 && i.flags&flagAbsolute == 0 && op.GetTtlUs() == i.ttl && i.ttl >= slackFromUS &&
 		(i.kind != kindString || i.value != "")
 }
 
-// merges reports whether op is a refresh that need not change the key.
-func (e *eval) merges(i *item, op *wire.KeyOp) bool {
-	return e.omits(i) && i.refreshes(op) && i.hasSlack(e.clock)
+// canMergeRefresh reports whether op is a refresh that need not change the key.
+func (e *eval) canMergeRefresh(i *item, op *wire.KeyOp) bool {
+	return e.mayOmitWrite(i) && i.isRefresh(op) && i.hasSlack(e.clock)
 }
 
 // deadlinePassed reports whether op sets a deadline in the past.
@@ -81,23 +81,23 @@ func (e *eval) expire(op *wire.KeyOp) *wire.KeyReply {
 	f := e.find(op.GetKey())
 	exact := op.GetFlags()&(ExpireLater|ExpireEarlier) != 0
 	switch {
-	case !f.ok, op.GetTtlUs() == 0 && !deadlinePassed(op) && f.expires == 0, !e.allowed(op, f):
+	case !f.ok, op.GetTtlUs() == 0 && !deadlinePassed(op) && f.expires == 0, !e.expireAllowed(op, f):
 		return number(0)
 	case deadlinePassed(op):
 		return e.del(op)
-	case !exact && e.merges(&f.item, op):
+	case !exact && e.canMergeRefresh(&f.item, op):
 		return number(1)
 	case !e.write:
 		return mustWrite()
 	}
 	i := f.item
-	e.setExpiry(&i, op, !exact && i.refreshes(op))
+	e.setExpiry(&i, op, !exact && i.isRefresh(op))
 	e.store(i, f)
 	return number(1)
 }
 
-// allowed checks the conditions of an EXPIRE. A missing TTL counts as infinite.
-func (e *eval) allowed(op *wire.KeyOp, f found) bool {
+// expireAllowed checks the conditions of an EXPIRE. A missing TTL counts as infinite.
+func (e *eval) expireAllowed(op *wire.KeyOp, f found) bool {
 	order := cmp.Compare(op.GetTtlUs(), f.reportedTTL(e.clock))
 	switch {
 	case f.expires == 0:

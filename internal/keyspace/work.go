@@ -51,8 +51,8 @@ func (m *meter) spendReply(items, bytes int) {
 	m.spend(items*workItem + bytes*workReturned)
 }
 
-// try calls fn and reports whether it stayed within the limit of work.
-func (e *eval) try(fn func()) (ok bool) {
+// withinLimit calls fn and reports whether it stayed within the limit of work.
+func (e *eval) withinLimit(fn func()) (ok bool) {
 	defer func() {
 		if p := recover(); p != nil && p != (overLimit{}) {
 			panic(p)

@@ -13,7 +13,7 @@ import (
 )
 
 // logTailLines is how many lines of its log a node keeps for a debug bundle. It keeps level
-// info and above, whatever the configured level is.
+// info and above, regardless of the configured level.
 const logTailLines = 2000
 
 // LogTail keeps the last lines of a log.

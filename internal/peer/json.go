@@ -10,7 +10,7 @@ import (
 // JSONMethod is the name of a call between nodes whose request and response are JSON.
 type JSONMethod[Req, Resp any] string
 
-// Call sends req to the node at addr. Errors are those of [Peers.Call].
+// Call sends req to the node at addr. It returns the errors of [Peers.Call].
 func (m JSONMethod[Req, Resp]) Call(ctx context.Context, p *Peers, addr string, req Req) (resp Resp, err error) {
 	body, err := json.Marshal(req)
 	if err != nil {

@@ -88,13 +88,13 @@ func (a *access) countListener(att *attachment, n int) {
 	}
 }
 
-// denial returns why a grant gives no access to the session at loc, or nil.
-func denial(st *store.Store, session string, loc *wire.Location, g *wire.Grant) *wire.Error {
+// denialError returns why a grant gives no access to the session at loc, or nil.
+func denialError(st *store.Store, session string, loc *wire.Location, g *wire.Grant) *wire.Error {
 	switch {
 	case loc.GetFirstEpoch() == g.GetFirstEpoch() && loc.GetSecretVersion() > g.GetSecretVersion():
-		return wire.Errorf(wire.Code_BAD_SECRET, "%s", refusal(wire.Code_BAD_SECRET))
+		return wire.Errorf(wire.Code_BAD_SECRET, "%s", refusalMessage(wire.Code_BAD_SECRET))
 	case st.Revoked(session, g.GetIdentity(), g.GetIssuedUs()):
-		return wire.Errorf(wire.Code_REVOKED, "%s", refusal(wire.Code_REVOKED))
+		return wire.Errorf(wire.Code_REVOKED, "%s", refusalMessage(wire.Code_REVOKED))
 	}
 	return nil
 }
@@ -104,11 +104,12 @@ func (a *access) valid(session string, g *wire.Grant) (ok bool) {
 	if us := g.GetExpiresUs(); us != 0 && us <= a.w.cfg.Wall().UnixMicro() {
 		return false
 	}
-	a.w.cfg.View(func(st *store.Store) { ok = denial(st, session, st.Location(session), g) == nil })
+	a.w.cfg.View(func(st *store.Store) { ok = denialError(st, session, st.Location(session), g) == nil })
 	return ok
 }
 
-// confirm returns REVOKED if a grant is revoked, also after the local state machine has caught up.
+// confirm returns REVOKED if a grant is still revoked after the local state
+// machine has caught up with the log.
 func (a *access) confirm(ctx context.Context, session string, g *wire.Grant) error {
 	revoked := func() (yes bool) {
 		a.w.cfg.View(func(st *store.Store) { yes = st.Revoked(session, g.GetIdentity(), g.GetIssuedUs()) })
@@ -122,7 +123,7 @@ func (a *access) confirm(ctx context.Context, session string, g *wire.Grant) err
 			return err
 		}
 	}
-	return wire.Errorf(wire.Code_REVOKED, "%s", refusal(wire.Code_REVOKED))
+	return wire.Errorf(wire.Code_REVOKED, "%s", refusalMessage(wire.Code_REVOKED))
 }
 
 // checkListener returns an error if a listener that was just added lacks access
@@ -142,9 +143,9 @@ func (a *access) checkListener(session string, g *wire.Grant) *wire.Error {
 	return nil
 }
 
-// visit calls f for each session that may have clients of identity, with the session's mutex held.
+// forEachSession calls f for each session that may have clients of identity, with the session's mutex held.
 // f gets these clients, members first. An empty id or identity stands for all.
-func (a *access) visit(id, identity string, f func(*session, []*attachment)) {
+func (a *access) forEachSession(id, identity string, f func(*session, []*attachment)) {
 	var sessions []*session
 	switch {
 	case id != "":
@@ -181,17 +182,17 @@ func (a *access) enforce(id, identity string) {
 	for _, sb := range a.w.standbys.matching(id, identity) {
 		a.checkStandby(sb)
 	}
-	a.visit(id, identity, func(s *session, clients []*attachment) {
+	a.forEachSession(id, identity, func(s *session, clients []*attachment) {
 		denied := make([]*wire.Error, len(clients))
 		a.w.cfg.View(func(st *store.Store) {
 			loc := st.Location(s.id)
 			for i, att := range clients {
-				denied[i] = denial(st, s.id, loc, att.grant)
+				denied[i] = denialError(st, s.id, loc, att.grant)
 			}
 		})
 		for i, why := range denied {
 			if why != nil {
-				s.expel(clients[i], why)
+				s.expelClient(clients[i], why)
 			}
 		}
 	})
@@ -203,7 +204,7 @@ func (a *access) checkStandby(sb *standby) {
 	defer sb.mu.Unlock()
 	var why *wire.Error
 	id := sb.req.GetSession()
-	a.w.cfg.View(func(st *store.Store) { why = denial(st, id, st.Location(id), sb.att.grant) })
+	a.w.cfg.View(func(st *store.Store) { why = denialError(st, id, st.Location(id), sb.att.grant) })
 	if why != nil && !sb.over {
 		sb.end(errCheckAgain.Code, errCheckAgain.Message)
 	}
@@ -220,7 +221,7 @@ type Client struct {
 // Clients returns the clients of a session and an identity, listeners included. An empty id
 // or identity stands for all.
 func (w *Worker) Clients(id, identity string) (list []Client) {
-	w.access.visit(id, identity, func(s *session, clients []*attachment) {
+	w.access.forEachSession(id, identity, func(s *session, clients []*attachment) {
 		for _, att := range clients {
 			list = append(list, Client{Session: s.id, Instance: att.client, Grant: att.grant, Permission: att.permission})
 		}
@@ -236,10 +237,10 @@ func (w *Worker) Enforce(id, identity string, instance []byte) {
 	if len(instance) == 0 {
 		return
 	}
-	w.access.visit(id, identity, func(s *session, clients []*attachment) {
+	w.access.forEachSession(id, identity, func(s *session, clients []*attachment) {
 		for _, att := range clients {
 			if string(att.client) == string(instance) && att.grant.GetIdentity() == identity {
-				s.expel(att, wire.Errorf(wire.Code_REVOKED, "the client was disconnected"))
+				s.expelClient(att, wire.Errorf(wire.Code_REVOKED, "the client was disconnected"))
 			}
 		}
 	})

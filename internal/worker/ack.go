@@ -32,7 +32,7 @@ func (s *session) hasReplyRoom(q *queue, b *batch, r *request) bool {
 // not be cached, and requests an acknowledgement from the client. s.mu is held.
 func (s *session) refuseCacheFull(q *queue, r *request) {
 	delete(q.bySeq, r.seq)
-	s.reply(q, r, &wire.Response{Code: wire.Code_REPLY_CACHE_FULL, Message: refusal(wire.Code_REPLY_CACHE_FULL)})
+	s.reply(q, r, &wire.Response{Code: wire.Code_REPLY_CACHE_FULL, Message: refusalMessage(wire.Code_REPLY_CACHE_FULL)})
 	s.requestAck(q)
 	s.runReads(q)
 }

@@ -50,7 +50,7 @@ type activation struct {
 
 func (a *activation) shared() bool { return a.ttlUS == 0 }
 
-// pushFrame returns the frame that brings p to a client.
+// pushFrame returns the frame that delivers p to a client.
 func (a *activation) pushFrame(p *wire.Push) *wire.ServerFrame {
 	if a.sent.GetPush().GetSeq() != p.GetSeq() {
 		a.sent = &wire.ServerFrame{Kind: &wire.ServerFrame_Push{Push: &wire.PushFrame{Seq: p.GetSeq(), Epoch: a.epoch, Payload: p.GetPayload()}}}

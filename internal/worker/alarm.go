@@ -45,7 +45,7 @@ func (tx *Tx) SetAlarm(name string, after time.Duration, payload []byte) error {
 	case name == "" || len(name) > wire.KeyBytesMax || !utf8.ValidString(name):
 		return wire.Errorf(wire.Code_BAD_KEY, "the name of an alarm has 1 to %d bytes of UTF-8", wire.KeyBytesMax)
 	case len(payload) > wire.ValueBytesMax:
-		return wire.Errorf(wire.Code_VALUE_TOO_LARGE, "%s", refusal(wire.Code_VALUE_TOO_LARGE))
+		return wire.Errorf(wire.Code_VALUE_TOO_LARGE, "%s", refusalMessage(wire.Code_VALUE_TOO_LARGE))
 	case after > wire.TTLMax:
 		return wire.Errorf(wire.Code_BAD_REQUEST, "an alarm is at most %v away, not %v", wire.TTLMax, after)
 	case !tx.w.app.Hooks().Alarm:
@@ -75,7 +75,7 @@ func (tx *Tx) CancelAlarm(name string) {
 // that watchAlarms can deactivate them.
 type alarms struct {
 	mu sync.Mutex
-	// alone holds their ids.
+	// alone holds the ids of these sessions.
 	alone map[string]bool
 }
 
@@ -251,7 +251,7 @@ func (s *session) nextAlarm() *batch {
 		s.alarmTimer.timer = s.w.cfg.Clock.AfterFunc(left, func() {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			s.kick()
+			s.wakeActor()
 		})
 		return nil
 	}
@@ -339,7 +339,7 @@ func (b *batch) resolveAlarm(res []*wire.Result, err error) {
 		t.retryAt = s.w.cfg.Clock.Now() + time.Duration(b.alarm.GetDueUs()-res[0].GetTimeUs())*time.Microsecond
 		s.alarmTimer.recordAttempt(b.alarm, t)
 	default:
-		b.alarmRefused(code, refusal(code))
+		b.alarmRefused(code, refusalMessage(code))
 	}
 }
 

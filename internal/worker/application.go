@@ -87,11 +87,11 @@ type guard struct {
 	log *slog.Logger
 }
 
-// catch, when deferred, logs a panic of the named handler or hook and stores it in err.
-func (g guard) catch(name string, err *error) {
+// recoverPanic, when deferred, logs a panic of the named handler or hook and stores it in err.
+func (g guard) recoverPanic(name string, err *error) {
 	if p := recover(); p != nil {
 		g.log.Error("a handler panicked", "method", name, "panic", p, "stack", string(debug.Stack()))
-		*err = wire.Errorf(wire.Code_HANDLER_PANIC, "the handler of %q panicked: %s", name, clip(fmt.Sprint(p)))
+		*err = wire.Errorf(wire.Code_HANDLER_PANIC, "the handler of %q panicked: %s", name, truncateText(fmt.Sprint(p)))
 	}
 }
 
@@ -109,7 +109,7 @@ func (g guard) check(r *request) (Method, error) {
 
 // invoke runs a call. The worker's own methods do not reach the application.
 func (g guard) invoke(tx *Tx, r *request, payload []byte) (_ []byte, err error) {
-	defer g.catch(r.method, &err)
+	defer g.recoverPanic(r.method, &err)
 	switch {
 	case r.origin == FromAlarm:
 	case r.origin == FromClient && r.method == wire.StreamCommitMethod:
@@ -127,7 +127,7 @@ func (g guard) invoke(tx *Tx, r *request, payload []byte) (_ []byte, err error) 
 }
 
 func (g guard) query(v *View, r *request) (_ []byte, err error) {
-	defer g.catch(r.method, &err)
+	defer g.recoverPanic(r.method, &err)
 	m, err := g.check(r)
 	switch {
 	case err != nil:
@@ -139,14 +139,14 @@ func (g guard) query(v *View, r *request) (_ []byte, err error) {
 }
 
 func (g guard) serveStream(st *ServerStream) (err error) {
-	defer g.catch(st.st.method, &err)
+	defer g.recoverPanic(st.st.method, &err)
 	return g.ServeStream(st, st.st.method)
 }
 
 func (g guard) freeze(session string, fence Fence) (live []byte, err error) {
-	defer g.catch("OnFreeze", &err)
+	defer g.recoverPanic("OnFreeze", &err)
 	if live, err = g.Freeze(session, fence); err != nil {
-		code, text := outcome(err)
+		code, text := classifyError(err)
 		return nil, wire.Errorf(code, "the application's freeze hook refused: %s", text)
 	}
 	return live, nil
@@ -157,12 +157,12 @@ func (g guard) resume(session string, epoch uint64, live []byte, ok bool) bool {
 	if !g.Hooks().Resume {
 		return false
 	}
-	defer g.catch("OnResume", new(error))
+	defer g.recoverPanic("OnResume", new(error))
 	g.Resume(session, epoch, live, ok)
 	return true
 }
 
 func (g guard) end(session string, why EndReason) {
-	defer g.catch("OnEnd", new(error))
+	defer g.recoverPanic("OnEnd", new(error))
 	g.End(session, why)
 }

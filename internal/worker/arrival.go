@@ -59,11 +59,11 @@ func (a *arrival) settled() bool {
 // the outcome; so does a retry of it. The pivot continues when ctx ends,
 // because the log decides it.
 func (w *Worker) Transfer(ctx context.Context, req *wire.TransferReq) (*wire.TransferResp, error) {
-	in := w.expected(req.GetMigration())
+	in := w.findIncoming(req.GetMigration())
 	if in == nil {
 		return w.unexpectedTransfer(req.GetMigration())
 	}
-	a, received, whole, err := w.receive(in, req)
+	a, received, whole, err := w.receiveChunk(in, req)
 	switch {
 	case err == errMoveEnded:
 		return w.unexpectedTransfer(req.GetMigration())
@@ -107,10 +107,10 @@ func (w *Worker) unexpectedTransfer(id uint64) (*wire.TransferResp, error) {
 	return nil, wire.Errorf(wire.Code_UNKNOWN_MIGRATION, "this node expects no such migration")
 }
 
-// receive stores a chunk. It returns the arrival if the caller must wait for
+// receiveChunk stores a chunk. It returns the arrival if the caller must wait for
 // the outcome. It returns the whole snapshot to the one caller that must
 // propose the pivot.
-func (w *Worker) receive(in *incoming, req *wire.TransferReq) (a *arrival, received uint64, whole *migrate.Incoming, err error) {
+func (w *Worker) receiveChunk(in *incoming, req *wire.TransferReq) (a *arrival, received uint64, whole *migrate.Incoming, err error) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if in.closed {

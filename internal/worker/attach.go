@@ -149,7 +149,8 @@ func (w *Worker) locateChecked(ctx context.Context, f *wire.AttachReq) (*wire.Lo
 	}
 	g := f.GetGrant()
 	if seen := cmp.Or(g.GetFirstEpoch(), f.GetEpoch()); seen != 0 && seen < loc.GetFirstEpoch() {
-		// Pushes and requests are numbered from 1 again: to continue would hide a gap (P5).
+		// The new session numbers pushes and requests from 1 again, so continuing
+		// would hide a gap (P5).
 		return nil, wire.Errorf(wire.Code_SESSION_EXPIRED, "session %q has ended, and another was opened with its id: resume the new one", f.GetSession())
 	}
 	g.FirstEpoch, g.SecretVersion = loc.GetFirstEpoch(), loc.GetSecretVersion()
@@ -229,16 +230,16 @@ func (w *Worker) awaitAttached(att *attachment, id string, attached <-chan bool)
 		case <-late:
 			late = nil
 		}
-		if s := w.lookup(id); s != nil && s.withdraw(att) {
+		if s := w.lookup(id); s != nil && s.withdrawAttach(att) {
 			att.link.Bye(wire.Code_RETRY, "a handler of the session takes long: retry")
 			return false
 		}
 	}
 }
 
-// withdraw removes the queued operation that would attach att. It reports false
+// withdrawAttach removes the queued operation that would attach att. It reports false
 // if the operation has already begun.
-func (s *session) withdraw(att *attachment) bool {
+func (s *session) withdrawAttach(att *attachment) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	n := len(s.ops)
@@ -271,7 +272,7 @@ func attachOp(att *attachment, f *wire.AttachReq, loc *wire.Location, attached c
 		before: func(s *session, res []*wire.Result) {
 			if res[0].GetCode() == wire.Code_OK {
 				s.w.beginEpoch(res[0], nil, false)
-				gap = s.w.gap(res[0].GetRow(), f.GetEpoch())
+				gap = s.w.lostLiveState(res[0].GetRow(), f.GetEpoch())
 			}
 		},
 		done: func(s *session, res []*wire.Result, err error) {
@@ -315,7 +316,7 @@ func (s *session) attachRefused(no func(wire.Code, string), code wire.Code, loc 
 	case wire.Code_NOT_AUTHORISED:
 		no(code, "the session belongs to another user: present the credentials of that user")
 	case wire.Code_BAD_SECRET, wire.Code_REVOKED:
-		no(code, refusal(code))
+		no(code, refusalMessage(code))
 	case wire.Code_TOO_MANY:
 		no(code, fmt.Sprintf("%d clients are attached to this session, which is the most: detach one, then retry", wire.ClientWindowsMax))
 	case wire.Code_CLIENT_GONE:
@@ -340,7 +341,7 @@ func (s *session) completeAttach(att *attachment, res *wire.Result, gap bool) bo
 	if valid {
 		s.sendAttached(att, false, gap)
 	} else {
-		s.expel(att, errCheckAgain)
+		s.expelClient(att, errCheckAgain)
 	}
 	s.releaseHeld()
 	s.recheckQueues()
@@ -351,7 +352,7 @@ func (s *session) completeAttach(att *attachment, res *wire.Result, gap bool) bo
 // since the client was last attached.
 func (s *session) sendAttached(att *attachment, pivoted, gap bool) {
 	win := s.act.windows[att.name]
-	if win == nil { // of a listener
+	if win == nil { // a listener has no window
 		win = &window{}
 	}
 	successor, spreadUS := s.successorFor(att)
@@ -385,8 +386,8 @@ func (w *Worker) leave(att *attachment, id string) {
 	s.enqueue(detachOp(att, false))
 }
 
-// expel ends a client's stream and its byte streams with an error. s.mu is held.
-func (s *session) expel(att *attachment, why *wire.Error) {
+// expelClient ends a client's stream and its byte streams with an error. s.mu is held.
+func (s *session) expelClient(att *attachment, why *wire.Error) {
 	if !why.Code.Retryable() {
 		s.w.streams.endClient(s.id, att.name, why)
 	}

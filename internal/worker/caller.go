@@ -92,8 +92,8 @@ func (c *caller) finish(now time.Duration) error {
 	return why
 }
 
-// reset prepares for another run of the handler: the log refused the last run's
-// writes because an earlier request was refused.
+// reset prepares for another run of the handler, after the log refused the last
+// run's writes because it had refused an earlier request.
 func (c *caller) reset() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

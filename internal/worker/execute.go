@@ -110,7 +110,7 @@ func (s *session) commitBatch(b *batch) {
 				return
 			}
 			s.busy = false
-			s.retire()
+			s.removeIfIdle()
 		})
 	})
 }
@@ -187,7 +187,7 @@ func (b *batch) resolveOne(q *queue, r *request, cmd *wire.Command, res *wire.Re
 		if q != nil && (code == wire.Code_REPLY_CACHE_FULL || code == wire.Code_OUTBOX_FULL) {
 			s.requestAck(q)
 		}
-		s.reply(q, r, &wire.Response{Code: code, Message: refusal(code)})
+		s.reply(q, r, &wire.Response{Code: code, Message: refusalMessage(code)})
 	}
 	return true
 }
@@ -255,9 +255,9 @@ func (b *batch) failUnproposed(err error) {
 	}
 }
 
-// refusal returns the error message for a code with which the state machine
+// refusalMessage returns the error message for a code with which the state machine
 // refused a command.
-func refusal(code wire.Code) string {
+func refusalMessage(code wire.Code) string {
 	switch code {
 	case wire.Code_STATE_TOO_LARGE:
 		return fmt.Sprintf("a session's state has at most %d bytes: delete keys first", wire.StateBytesMax)

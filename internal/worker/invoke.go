@@ -56,7 +56,7 @@ func (tx *Tx) run(r *request) *wire.Reply {
 	reply := &wire.Reply{Seq: r.seq}
 	if err != nil {
 		tx.discard()
-		reply.Code, reply.Message = outcome(err)
+		reply.Code, reply.Message = classifyError(err)
 		return reply
 	}
 	tx.keep()
@@ -86,8 +86,8 @@ func (tx *Tx) runWhileAwaited(r *request) ([]byte, error) {
 	return payload, err
 }
 
-// outcome returns the code and text of a handler's error. An untyped error is HANDLER_ERROR.
-func outcome(err error) (wire.Code, string) {
+// classifyError returns the code and text of a handler's error. An untyped error is HANDLER_ERROR.
+func classifyError(err error) (wire.Code, string) {
 	code, text := wire.Code_HANDLER_ERROR, err.Error()
 	var typed *wire.Error
 	if errors.As(err, &typed) && typed.Code != wire.Code_OK {
@@ -96,11 +96,11 @@ func outcome(err error) (wire.Code, string) {
 			text = wire.AppError(app, strings.TrimPrefix(strings.TrimPrefix(err.Error(), app), ": ")).Message
 		}
 	}
-	return code, clip(text)
+	return code, truncateText(text)
 }
 
-// clip shortens an application's text and makes it valid UTF-8, as the log's format requires.
-func clip(text string) string {
+// truncateText shortens an application's text and makes it valid UTF-8, as the log's format requires.
+func truncateText(text string) string {
 	return strings.ToValidUTF8(text[:min(len(text), errorBytesMax)], "")
 }
 

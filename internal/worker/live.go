@@ -146,9 +146,9 @@ func isFirstEpoch(row *wire.SessionRow) bool {
 	return n > 0 && row.GetHistory()[n-1].GetFrom() == ""
 }
 
-// gap reports whether live state was lost after epoch seen, in which the client
+// lostLiveState reports whether live state was lost after epoch seen, in which the client
 // was last attached.
-func (w *Worker) gap(row *wire.SessionRow, seen uint64) bool {
+func (w *Worker) lostLiveState(row *wire.SessionRow, seen uint64) bool {
 	if seen == 0 || seen >= row.GetEpoch() || !w.app.Hooks().keepsLive() {
 		return false
 	}

@@ -54,7 +54,7 @@ func (w *Worker) Call(ctx context.Context, caller *wire.Owner, f *wire.CallReq) 
 		if s.act == nil {
 			s.enqueue(wakeOp(sum))
 		}
-		s.kick()
+		s.wakeActor()
 	})
 	if err != nil {
 		return nil, err
@@ -149,6 +149,6 @@ func (b *batch) resolveCall(res []*wire.Result, err error) {
 	case code == wire.Code_CLIENT_GONE, code == wire.Code_REPLY_GONE:
 		c.fail(wire.Errorf(wire.Code_CLIENT_GONE, "the calling node was considered dead: it is not known whether the call took effect"))
 	default:
-		c.fail(wire.Errorf(code, "%s", refusal(code)))
+		c.fail(wire.Errorf(code, "%s", refusalMessage(code)))
 	}
 }

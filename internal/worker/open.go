@@ -52,7 +52,7 @@ func (w *Worker) handleOpen(link Link, f *wire.OpenReq, who Admission) (att *att
 	if who.Nonce != nil {
 		nonce = who.Nonce
 		if w.usedByOther(f.GetSession(), nonce, f.GetSecret()) {
-			link.Bye(wire.Code_TOKEN_USED, refusal(wire.Code_TOKEN_USED))
+			link.Bye(wire.Code_TOKEN_USED, refusalMessage(wire.Code_TOKEN_USED))
 			return
 		}
 	}
@@ -103,7 +103,7 @@ func openError(code wire.Code) error {
 	case wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED:
 		return wire.Errorf(code, "the session was opened before, and has ended: open another one")
 	}
-	return wire.Errorf(code, "%s", refusal(code))
+	return wire.Errorf(code, "%s", refusalMessage(code))
 }
 
 // tokenCode translates the result of an Open with an open token into the

@@ -7,7 +7,7 @@ import (
 )
 
 // outcomes counts the responses to requests and queries by their code.
-type outcomes [512]atomic.Uint64 // above any code; see code.proto
+type outcomes [512]atomic.Uint64 // indexed by code, which is below 512; see code.proto
 
 // respond sends the response to a request or a query, and counts its code.
 func (w *Worker) respond(to *attachment, f *wire.ServerFrame) {

@@ -116,7 +116,7 @@ func (rd *read) run() {
 	rd.req.caller.finish(0)
 	switch {
 	case err != nil:
-		rd.resp.Code, rd.resp.Message = outcome(err)
+		rd.resp.Code, rd.resp.Message = classifyError(err)
 	case len(payload) > wire.QueryReplyBytesMax:
 		rd.resp.Code = wire.Code_REPLY_TOO_LARGE
 		rd.resp.Message = fmt.Sprintf("the reply has %d bytes, at most %d fit a frame: request less at a time", len(payload), wire.QueryReplyBytesMax)

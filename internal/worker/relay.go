@@ -89,7 +89,7 @@ func (w *Worker) validIncarnation(id string) (n uint64) {
 
 // observeRelays ends the streams to incarnations of a worker that are over.
 func (w *Worker) observeRelays(id string) {
-	links := w.relays.of(id) // first: a stream that is added now may be to a later incarnation
+	links := w.relays.of(id) // list them first: a stream that is added later may go to a newer incarnation
 	valid := w.validIncarnation(id)
 	for link, incarnation := range links {
 		if incarnation != valid {

@@ -175,7 +175,7 @@ func (s *session) admitWrite(q *queue, r *request) {
 		return
 	}
 	q.bySeq[r.seq], q.waiting[r.prev] = r, r
-	s.kick()
+	s.wakeActor()
 }
 
 // answerFromWindow answers a request whose seq the client's window already

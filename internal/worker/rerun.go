@@ -24,8 +24,9 @@ import (
 // cause.
 const lostTogether = 30 * time.Second
 
-// lostTwice reports whether the processes of the session's last two owners ended soon after
-// each other. Owners that were only cut off are no sign of a handler that ends its process.
+// lostTwice reports whether the processes of the session's last two owners
+// ended soon after each other. Owners that were only partitioned do not count,
+// because they are no evidence of a crashing handler.
 func lostTwice(history []*wire.OwnerChange) bool {
 	lost := func(c *wire.OwnerChange) bool {
 		return c.GetMigration() == 0 && strings.HasSuffix(c.GetReason(), wire.ProcessEnded)

@@ -70,7 +70,7 @@ type op struct {
 type attachment struct {
 	link           Link
 	client         []byte
-	name           string // the key of maps: client, or for a listener a string that no instance equals
+	name           string // the key in session.queues: client, or for a listener a string that cannot collide with a client
 	epoch          uint64 // the epoch of number
 	number         uint64 // 0: the log has no Attach for it
 	sent           uint64 // highest push sent
@@ -128,7 +128,7 @@ type request struct {
 	abandoned bool
 	// confirmed is set for a query that needs a marker even under a lease.
 	confirmed bool
-	// internal: the caller may call internal methods.
+	// internal is set if the caller may call internal methods.
 	internal bool
 	method   string
 	payload  []byte
@@ -160,8 +160,8 @@ func newSession(w *Worker, id string) *session {
 	return &session{w: w, id: id, queues: make(map[string]*queue)}
 }
 
-// kick starts the actor if it has something to do. s.mu is held.
-func (s *session) kick() {
+// wakeActor starts the actor if it has something to do. s.mu is held.
+func (s *session) wakeActor() {
 	if s.busy || s.dead {
 		return
 	}
@@ -204,7 +204,7 @@ func (s *session) run() {
 		b := s.nextBatch()
 		if b == nil {
 			s.busy = false
-			s.retire()
+			s.removeIfIdle()
 			s.mu.Unlock()
 			return
 		}
@@ -280,9 +280,9 @@ func (s *session) commitWithRetry(cmds []*wire.Command, settled func([]*wire.Res
 	})
 }
 
-// retire removes the session from the worker's table if it has no state and no
+// removeIfIdle removes the session from the worker's table if it has no state and no
 // work. s.mu is held.
-func (s *session) retire() {
+func (s *session) removeIfIdle() {
 	if s.act == nil && s.freeze == nil && len(s.ops) == 0 && len(s.queues) == 0 && len(s.calls) == 0 && !s.busy && !s.dead {
 		s.w.forget(s)
 	}
@@ -295,7 +295,7 @@ func (s *session) enqueue(o op) {
 		s.refuseUnderFreeze()
 		return
 	}
-	s.kick()
+	s.wakeActor()
 }
 
 // refuseUnderFreeze refuses the queued operations that do not have park set.
@@ -399,7 +399,7 @@ func (s *session) dropRefused(code wire.Code) {
 // drop ends the activation and all its streams. s.mu is held.
 func (s *session) drop(code wire.Code, message string) {
 	s.dropLinks(code, message)
-	s.w.streams.deactivated(s.id, code, message)
+	s.w.streams.handleDeactivation(s.id, code, message)
 	s.retireActivation()
 	s.act, s.stale, s.held = nil, false, nil
 	s.alarmTimer.stop()
@@ -410,7 +410,7 @@ func (s *session) drop(code wire.Code, message string) {
 		}
 	}
 	if !s.busy {
-		s.retire()
+		s.removeIfIdle()
 	}
 }
 
@@ -441,7 +441,7 @@ func (s *session) dropLinks(code wire.Code, message string) {
 func (s *session) sendAllPushes() {
 	for q := range s.clients() {
 		if q.att.listens && s.act.offered == s.act.next {
-			return // a write without a push does not visit thousands
+			return // no new push, so skip the loop over possibly thousands of clients
 		}
 		s.sendPushes(q.att)
 	}
@@ -454,7 +454,7 @@ func (s *session) sendAllPushes() {
 func (s *session) sendPushes(att *attachment) {
 	out := s.act.outbox
 	if n := s.act.next - 1 - min(att.sent, s.act.next-1); n < uint64(len(out)) {
-		out = out[uint64(len(out))-n:] // at most so many are new to the client
+		out = out[uint64(len(out))-n:] // only the last n pushes can be new to the client
 	}
 	for _, p := range out {
 		if p.GetSeq() > att.sent {

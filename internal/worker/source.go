@@ -165,7 +165,7 @@ func (w *Worker) freeze(m *wire.Migration, warm [][]byte) (s *session, f *freeze
 	w.withSession(m.GetSession(), func(found *session) {
 		s = found
 		if err = s.mayFreeze(m, warm); err != nil {
-			s.retire()
+			s.removeIfIdle()
 			return
 		}
 		f = &freeze{migration: m.GetId(), conns: s.connections(), settled: make(chan struct{})}
@@ -338,7 +338,7 @@ func abortReason(out *wire.TransferResp, err error) string {
 	if err == nil {
 		return "the target could not take the session: " + out.GetCode().Label()
 	}
-	return "the source gave up: " + clip(err.Error())
+	return "the source gave up: " + truncateText(err.Error())
 }
 
 // finishMove drops the session at the source after the pivot.
@@ -384,8 +384,8 @@ func (s *session) unfreeze(m *wire.Migration, f *freeze, claim *wire.Result) boo
 // resumeWork runs the work that a freeze delayed. s.mu is held.
 func (s *session) resumeWork() {
 	if len(s.ops) > 0 || len(s.calls) > 0 || s.act != nil {
-		s.kick()
+		s.wakeActor()
 	} else if !s.busy {
-		s.retire()
+		s.removeIfIdle()
 	}
 }

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// standbysMax bounds the clients that stand by at a worker: two for each
-	// connection that a node accepts by default.
+	// standbysMax bounds the standby clients at a worker: two for each connection
+	// that a node accepts by default.
 	standbysMax = 200_000
 	// standbysPerSession equals the number of clients that a session's row can
 	// hold. Listeners do not count.
@@ -42,7 +42,8 @@ type standby struct {
 	renew func() (*wire.Grant, error)
 
 	mu sync.Mutex
-	// owner and epoch are the last that were seen valid.
+	// owner and epoch are the session's last valid owner and epoch that this node
+	// has seen.
 	owner    *wire.Owner
 	epoch    uint64
 	over     bool // is attaching, was redirected, or has left
@@ -72,7 +73,7 @@ func (b *standbys) add(sb *standby) (former *standby, err error) {
 	if b.bySession == nil {
 		b.bySession, b.listeners, b.byIdentity = map[string][]*standby{}, map[string]map[string]*standby{}, map[string]int{}
 	}
-	b.tally(sb, 1)
+	b.adjustCounts(sb, 1)
 	switch {
 	case !sb.att.listens:
 		b.bySession[id] = append(b.bySession[id], sb)
@@ -98,7 +99,7 @@ func overShare(list []*standby, identity string) *standby {
 	return most
 }
 
-func (b *standbys) tally(sb *standby, n int) {
+func (b *standbys) adjustCounts(sb *standby, n int) {
 	b.count += n
 	if b.byIdentity[sb.identity] += n; b.byIdentity[sb.identity] == 0 {
 		delete(b.byIdentity, sb.identity)
@@ -114,13 +115,13 @@ func (b *standbys) remove(sb *standby) {
 func (b *standbys) removeLocked(sb *standby) {
 	id := sb.req.GetSession()
 	if of := b.listeners[id]; of[sb.att.name] == sb {
-		b.tally(sb, -1)
+		b.adjustCounts(sb, -1)
 		if delete(of, sb.att.name); len(of) == 0 {
 			delete(b.listeners, id)
 		}
 	}
 	if list, i := b.bySession[id], slices.Index(b.bySession[id], sb); i >= 0 {
-		b.tally(sb, -1)
+		b.adjustCounts(sb, -1)
 		b.bySession[id] = append(list[:i:i], list[i+1:]...) // callers of "of" share the array
 	}
 	if len(b.bySession[id]) == 0 {

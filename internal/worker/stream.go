@@ -60,9 +60,9 @@ func (r *ServerStream) WriteOffset() uint64 {
 	return r.st.out.End()
 }
 
-// Read reads from the client; io.EOF when the client has closed its side. Other
-// errors are the Context's cause, or BAD_REQUEST from a resumable handler that
-// reads on without acknowledging anything.
+// Read reads from the client, and returns io.EOF when the client has closed its
+// side. Other errors are the Context's cause, or BAD_REQUEST for a resumable
+// handler that keeps reading without calling Ack.
 func (r *ServerStream) Read(p []byte) (n int, err error) {
 	err = r.await(func(st *stream) (done bool, err error) {
 		if !st.in.Readable() && len(p) > 0 {
@@ -159,7 +159,7 @@ func (r *ServerStream) await(step func(*stream) (done bool, err error)) error {
 	}
 }
 
-// cause is why the handler must return.
+// cause returns the reason why the handler must return.
 func (r *ServerStream) cause() error {
 	if err := context.Cause(r.ctx); err != nil {
 		return err

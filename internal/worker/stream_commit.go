@@ -132,14 +132,14 @@ func (b *batch) reportCommits(res []*wire.Result) {
 			wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED:
 			continue // it runs again, or the stream ends
 		default:
-			code, text = c, refusal(c)
+			code, text = c, refusalMessage(c)
 		}
-		b.s.w.streams.committed(b.s.id, string(r.client), r.payload, code, text)
+		b.s.w.streams.deliverCommit(b.s.id, string(r.client), r.payload, code, text)
 	}
 }
 
-// committed returns the outcome of a commit to the handler.
-func (t *streams) committed(session, client string, payload []byte, code wire.Code, message string) {
+// deliverCommit returns the outcome of a commit to the handler.
+func (t *streams) deliverCommit(session, client string, payload []byte, code wire.Code, message string) {
 	st, m := t.findCommit(session, client, payload)
 	if st == nil {
 		return

@@ -98,8 +98,8 @@ func (t *streams) restart(m *wire.Migration) {
 	t.removeIfEmpty(m.GetSession(), e)
 }
 
-// forget ends this worker's part: another worker owns the session and its streams.
-// Clients were already redirected.
+// forget drops a session's streams after another worker has taken them over in
+// a move. The clients were already redirected.
 func (t *streams) forget(session string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -103,7 +103,7 @@ func (st *stream) resume() {
 func (st *stream) end(err error) {
 	st.ended = true
 	if err != nil {
-		st.code, st.message = outcome(err)
+		st.code, st.message = classifyError(err)
 	}
 	st.out.Finish()
 	st.pump()
@@ -160,7 +160,8 @@ func (st *stream) attach(link Link, f *wire.StreamReq) error {
 	return nil
 }
 
-// cut ends the present link; the client may come back on another. st.mu is held.
+// cut ends the stream's current link. The client may reconnect on a new link.
+// st.mu is held.
 func (st *stream) cut(code wire.Code, message string) {
 	if st.link != nil {
 		st.link.Bye(code, message)

@@ -10,9 +10,9 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// streamsMax bounds the handlers of byte streams that a node runs at once. With
-// a window each way, and another in the send queue, that is 3 GiB at the very
-// worst.
+// streamsMax bounds the byte stream handlers that a node runs at once. With one
+// flow-control window in each direction and another in the send queue, they use
+// at most 3 GiB.
 const streamsMax = 4096
 
 // streams are the byte streams of the sessions that this worker owns. Like live
@@ -39,8 +39,8 @@ type sessionStreams struct {
 	lost map[string]uint64
 }
 
-// lostMax bounds the clients of a session that are remembered for their lost streams.
-// There are more only where clients displace each other all the time.
+// lostMax bounds the clients of a session whose lost streams are remembered. A
+// session has more only if clients keep displacing each other.
 const lostMax = 256
 
 func (e *sessionStreams) lose(key streamKey) {
@@ -120,7 +120,8 @@ func (w *Worker) bindStream(link Link, f *wire.StreamReq) (*stream, error) {
 
 var errStreamFrozen = wire.Errorf(wire.Code_FROZEN, "the session is moving: retry")
 
-// newStreamToken is nil, and no stream can be opened, if there is no randomness.
+// newStreamToken returns a random token for an attachment's byte streams. If
+// the random source fails it returns nil, and no stream can be opened.
 func (w *Worker) newStreamToken() []byte {
 	b := make([]byte, wire.StreamTokenBytes)
 	if _, err := io.ReadFull(w.cfg.Rand, b); err != nil {
@@ -270,7 +271,7 @@ func (t *streams) endAll(session string, e *sessionStreams, why error) {
 	}
 }
 
-// begin ends streams of epochs before this one.
+// begin starts an epoch of a session, and ends the streams of earlier epochs.
 func (t *streams) begin(session string, epoch uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -279,7 +280,8 @@ func (t *streams) begin(session string, epoch uint64) {
 	}
 }
 
-// cut ends the links of a client, or of all (client ""), which may come back.
+// cut ends the links of a client's streams, or of all streams if client is "".
+// The clients may reconnect.
 func (t *streams) cut(session, client string, code wire.Code, message string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -296,8 +298,8 @@ func (t *streams) cut(session, client string, code wire.Code, message string) {
 	}
 }
 
-// endClient ends the streams of a client that has left, or was displaced and may not
-// know.
+// endClient ends the streams of a client that has detached, or that was
+// displaced and may not know it yet.
 func (t *streams) endClient(session, client string, why error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -316,10 +318,10 @@ func (t *streams) endClient(session, client string, why error) {
 	t.removeIfEmpty(session, e)
 }
 
-// deactivated ends a session's streams when its activation ends. After
+// handleDeactivation ends a session's streams when its activation ends. After
 // NOT_ATTACHED they stay: the epoch is still this worker's, and the client may
 // reconnect.
-func (t *streams) deactivated(session string, code wire.Code, message string) {
+func (t *streams) handleDeactivation(session string, code wire.Code, message string) {
 	if code == wire.Code_NOT_ATTACHED {
 		return
 	}

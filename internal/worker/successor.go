@@ -35,12 +35,14 @@ func (s Spread) of(att *attachment) time.Duration {
 	return s.Members
 }
 
-// outgrows reports whether a spread has grown to at least twice the announced
+// hasDoubled reports whether a spread has grown to at least twice the announced
 // value.
-func outgrows(now, known time.Duration) bool { return now > known && now >= 2*known }
+func hasDoubled(now, known time.Duration) bool { return now > known && now >= 2*known }
 
-// differs reports whether a spread has at least doubled or halved.
-func differs(now, known time.Duration) bool { return outgrows(now, known) || outgrows(known, now) }
+// hasDoubledOrHalved reports whether a spread has at least doubled or halved.
+func hasDoubledOrHalved(now, known time.Duration) bool {
+	return hasDoubled(now, known) || hasDoubled(known, now)
+}
 
 // invalidate makes the next call of successor read the workers again.
 func (u *successors) invalidate() {
@@ -49,8 +51,8 @@ func (u *successors) invalidate() {
 	u.known = false
 }
 
-// successor returns the worker that would take a session of this one, nil if there is
-// none.
+// successor returns the worker that would take over a session if this worker
+// died, or nil.
 func (w *Worker) successor(session string) *wire.NodeInfo {
 	u := &w.successors
 	u.mu.Lock()
@@ -83,9 +85,10 @@ func (w *Worker) spread() Spread {
 // lost many clients.
 const reviewEvery = 2 * time.Second
 
-// reviewSpread notifies the clients if the spread has changed according to
-// news. While the spread is nonzero it checks again every reviewEvery, so that
-// a few remaining clients do not keep a crowd's long window.
+// reviewSpread notifies the clients if the function news reports that the
+// spread has changed enough. While the spread is nonzero it checks again every
+// reviewEvery, so that a few remaining clients do not keep a long window that
+// was meant for many.
 func (w *Worker) reviewSpread(spread Spread, news func(now, known time.Duration) bool) {
 	u := &w.successors
 	u.mu.Lock()
@@ -100,7 +103,7 @@ func (w *Worker) reviewSpread(spread Spread, news func(now, known time.Duration)
 			u.reviews = false
 			u.mu.Unlock()
 			if !w.closed.Load() {
-				w.reviewSpread(w.spread(), differs)
+				w.reviewSpread(w.spread(), hasDoubledOrHalved)
 			}
 		})
 	}
@@ -115,7 +118,7 @@ func (w *Worker) reviewSpread(spread Spread, news func(now, known time.Duration)
 func (s *session) successorFor(att *attachment) (*wire.NodeInfo, uint64) {
 	to, spread := s.w.successor(s.id), s.w.spread()
 	att.successor, att.spread = endpointOf(to), spread.of(att)
-	s.w.reviewSpread(spread, outgrows) // not differs: it may rise and fall with each client
+	s.w.reviewSpread(spread, hasDoubled) // ignore halving: the spread may rise and fall with each client
 	return to, uint64(att.spread / time.Microsecond)
 }
 
@@ -173,7 +176,7 @@ func (s *session) announceSuccessor() {
 		if s.act == nil || s.act.numbers[att.name] != att.number {
 			continue // its Attached frame will carry them
 		}
-		if att.successor == endpointOf(to) && !differs(spread.of(att), att.spread) {
+		if att.successor == endpointOf(to) && !hasDoubledOrHalved(spread.of(att), att.spread) {
 			continue
 		}
 		att.successor, att.spread = endpointOf(to), spread.of(att)

@@ -78,9 +78,9 @@ func (w *Worker) expect(m *wire.Migration) *incoming {
 	return in
 }
 
-// expected returns an undecided migration to this incarnation, known from the
+// findIncoming returns an undecided migration to this incarnation, known from the
 // director or from the log, or nil.
-func (w *Worker) expected(id uint64) *incoming {
+func (w *Worker) findIncoming(id uint64) *incoming {
 	w.mu.RLock()
 	in := w.incoming[id]
 	w.mu.RUnlock()
@@ -117,8 +117,8 @@ func (w *Worker) serveWarm(link Link, f *wire.AttachReq) {
 		return
 	}
 	if link.Confirmed() != nil {
-		// A replay in 0-RTT shows that the client was able to reach some node
-		// once, not that it reaches this one: it must not count as warm.
+		// A 0-RTT request may be a replay, which does not prove that the client can
+		// reach this node. So the client must not count as warm.
 		return
 	}
 	f.Listen = false
@@ -142,7 +142,7 @@ func (w *Worker) serveWarm(link Link, f *wire.AttachReq) {
 }
 
 func (w *Worker) checkToken(f *wire.AttachReq) (*incoming, error) {
-	in := w.expected(f.GetMigration())
+	in := w.findIncoming(f.GetMigration())
 	var m *wire.Migration
 	var now uint64
 	w.cfg.View(func(st *store.Store) {
@@ -156,8 +156,8 @@ func (w *Worker) checkToken(f *wire.AttachReq) (*incoming, error) {
 	if copy(tok[:], f.GetToken()); len(f.GetToken()) != len(tok) {
 		return nil, wire.Errorf(wire.Code_TOKEN_UNKNOWN, "a token has %d bytes", len(tok))
 	}
-	// A client that has seen a later epoch than the migration's has a token of a
-	// former one.
+	// A client that has seen a later epoch than the migration's holds the token
+	// of an earlier migration.
 	err := migrate.Check(tok, migrate.Binding{
 		ClusterID: w.cfg.ClusterID(), Session: f.GetSession(), SourceEpoch: max(f.GetEpoch(), m.GetSourceEpoch()),
 		Source: m.GetSource(), Target: w.owner(),
@@ -175,7 +175,7 @@ func (w *Worker) checkToken(f *wire.AttachReq) (*incoming, error) {
 func (in *incoming) admit(c *warmClient) bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	ofUser := 0 // one user may hold many passes, and gets half of the places
+	ofUser := 0 // one user may hold many passes, so limit each user to half of the warm clients
 	for _, other := range in.warm {
 		if other.att.grant.GetIdentity() == c.att.grant.GetIdentity() {
 			ofUser++
@@ -239,7 +239,7 @@ func (in *incoming) arrived(wanted [][]byte) (clients [][]byte, all bool) {
 	return clients, all
 }
 
-// anyWarm reports whether one of these clients is still warm.
+// anyWarm reports whether any of the clients is still connected to this target.
 func (in *incoming) anyWarm(clients [][]byte) bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -255,7 +255,7 @@ func (in *incoming) isClosed() bool {
 // AwaitWarm returns the warm clients when all invited clients are warm, when the request's
 // partial_after_us has passed and one of them is, or when ctx ends.
 func (w *Worker) AwaitWarm(ctx context.Context, req *wire.WarmReq) (*wire.WarmResp, error) {
-	in := w.expected(req.GetMigration())
+	in := w.findIncoming(req.GetMigration())
 	if in == nil {
 		return nil, wire.Errorf(wire.Code_UNKNOWN_MIGRATION, "this node expects no such migration")
 	}
@@ -300,19 +300,19 @@ func (in *incoming) pivotSettled(s *session, res []*wire.Result, err error, with
 	case r.GetCode() == wire.Code_CHANGE_MISMATCH:
 		// The source is still frozen and captures the state again.
 	case r.GetCode() != wire.Code_OK || r.GetRow() == nil:
-		s.w.bounce(in, r.GetCode())
+		s.w.rejectIncoming(in, r.GetCode())
 	case s.freeze != nil, r.GetRow().GetOwner().GetIncarnation() != s.w.Incarnation():
 		// Nothing is activated under a freeze for the next move (H1), nor for an
 		// incarnation that is over.
-		s.w.bounce(in, wire.Code_RETRY)
+		s.w.rejectIncoming(in, wire.Code_RETRY)
 	default:
 		in.activate(s, r, with)
-		s.w.unexpect(in)
+		s.w.dropIncoming(in)
 	}
 	return &wire.TransferResp{Code: r.GetCode(), Migration: r.GetMigration()}
 }
 
-func (w *Worker) unexpect(in *incoming) {
+func (w *Worker) dropIncoming(in *incoming) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.incoming[in.m.GetId()] == in {
@@ -347,7 +347,7 @@ func (in *incoming) activate(s *session, res *wire.Result, with carried) {
 			c.att.link.Bye(wire.Code_RETRY, "the session has moved here without this client: attach with its secret")
 			continue
 		}
-		for _, run := range s.unpark(s.queues[client], c) {
+		for _, run := range s.dispatchParked(s.queues[client], c) {
 			s.w.spawn(run)
 		}
 	}
@@ -375,9 +375,9 @@ func (s *session) install(warm map[string]*warmClient, gap bool) {
 	}
 }
 
-// unpark dispatches, in order, the frames that the client sent before the
+// dispatchParked dispatches, in order, the frames that the client sent before the
 // pivot. It returns the queries among them, to be run without the mutex.
-func (s *session) unpark(q *queue, c *warmClient) (queries []func()) {
+func (s *session) dispatchParked(q *queue, c *warmClient) (queries []func()) {
 	for _, f := range c.parked {
 		if rd := s.dispatch(q, f); rd != nil {
 			queries = append(queries, rd.run)
@@ -387,9 +387,9 @@ func (s *session) unpark(q *queue, c *warmClient) (queries []func()) {
 	return queries
 }
 
-// bounce ends an incoming migration without activating the session, and sends
+// rejectIncoming ends an incoming migration without activating the session, and sends
 // its warm clients back to the source.
-func (w *Worker) bounce(in *incoming, code wire.Code) {
+func (w *Worker) rejectIncoming(in *incoming, code wire.Code) {
 	in.mu.Lock()
 	if !in.closed {
 		in.closed = true
@@ -401,12 +401,12 @@ func (w *Worker) bounce(in *incoming, code wire.Code) {
 		in.changed.wake()
 	}
 	in.mu.Unlock()
-	w.unexpect(in)
+	w.dropIncoming(in)
 }
 
 func (w *Worker) bounceAll(code wire.Code) {
 	for _, in := range w.allIncoming() {
-		w.bounce(in, code)
+		w.rejectIncoming(in, code)
 	}
 }
 
@@ -420,10 +420,10 @@ func (w *Worker) allIncoming() []*incoming {
 	return all
 }
 
-// observeMigration bounces the clients of a migration to this node that the log
-// has ended. That includes a pivoted migration, unless its pivot has yet to
-// activate the session here: a duplicate or late call must not leave this node
-// expecting a finished migration forever.
+// observeMigration sends the warm clients back to the source if the log has
+// ended a migration to this node. That includes a pivoted migration, unless its
+// pivot has yet to activate the session here: a duplicate or late call must not
+// leave this node expecting a finished migration forever.
 func (w *Worker) observeMigration(id uint64) {
 	w.mu.RLock()
 	in := w.incoming[id]
@@ -439,14 +439,14 @@ func (w *Worker) observeMigration(id uint64) {
 	})
 	switch m.GetPhase() {
 	case wire.Phase_PHASE_ABORTED, wire.Phase_PHASE_FAILED:
-		w.bounce(in, wire.Code_MIGRATION_ENDED)
+		w.rejectIncoming(in, wire.Code_MIGRATION_ENDED)
 	case wire.Phase_PHASE_PIVOTED, wire.Phase_PHASE_COMPLETED:
 		if !in.pivotsUnderWay() {
-			w.bounce(in, wire.Code_MIGRATION_ENDED)
+			w.rejectIncoming(in, wire.Code_MIGRATION_ENDED)
 		}
 	case wire.Phase_PHASE_UNSPECIFIED:
 		if past && !in.pivotsUnderWay() { // ended, and forgotten since
-			w.bounce(in, wire.Code_MIGRATION_ENDED)
+			w.rejectIncoming(in, wire.Code_MIGRATION_ENDED)
 		}
 	}
 }

@@ -63,7 +63,7 @@ func (w *Worker) send(m *wire.Migration, addr string, out *migrate.Outgoing) (*w
 	defer w.cfg.Clock.AfterFunc(watchLogAfter, func() { close(late) }).Stop()
 	t.late = late
 	for {
-		t.fill()
+		t.fillWindow()
 		if t.underway == 0 {
 			if err := t.resume(); err != nil {
 				return nil, err
@@ -76,13 +76,13 @@ func (w *Worker) send(m *wire.Migration, addr string, out *migrate.Outgoing) (*w
 		}
 		t.underway--
 		switch {
-		case a.err == nil && decided(a.resp):
+		case a.err == nil && hasOutcome(a.resp):
 			return a.resp, nil
 		case a.err == nil:
 			if out.Ack(a.resp.GetReceived()) {
 				t.progressAt = w.cfg.Clock.Now()
 			}
-		case !t.resumable(a.err):
+		case !t.isResumable(a.err):
 			return nil, a.err
 		default:
 			t.cut = a.err
@@ -117,8 +117,8 @@ func pivoted(m *wire.Migration) bool {
 	return m.GetPhase() == wire.Phase_PHASE_PIVOTED || m.GetPhase() == wire.Phase_PHASE_COMPLETED
 }
 
-// fill sends as many chunks as the window allows.
-func (t *outgoingTransfer) fill() {
+// fillWindow sends as many chunks as the window allows.
+func (t *outgoingTransfer) fillWindow() {
 	for t.cut == nil && t.underway < migrate.TransferWindow {
 		req := t.out.Next()
 		if req == nil {
@@ -134,14 +134,14 @@ func (t *outgoingTransfer) fill() {
 	}
 }
 
-// decided reports whether a response holds the pivot's outcome.
-func decided(r *wire.TransferResp) bool {
+// hasOutcome reports whether a response holds the pivot's outcome.
+func hasOutcome(r *wire.TransferResp) bool {
 	return r.GetCode() != wire.Code_OK || r.GetMigration() != nil
 }
 
-// resumable reports whether the transfer can continue after err. OVERLOADED: the target
+// isResumable reports whether the transfer can continue after err. OVERLOADED: the target
 // has no room for it at the moment, and has kept nothing.
-func (t *outgoingTransfer) resumable(err error) bool {
+func (t *outgoingTransfer) isResumable(err error) bool {
 	switch wire.CodeOf(err) {
 	case wire.Code_OVERLOADED:
 		return true

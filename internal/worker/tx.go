@@ -71,8 +71,8 @@ func (o *overlay) set(key string, b buffered) {
 	o.own[key] = b
 }
 
-// written returns the buffered keys that begin with prefix and are above after, in order.
-func (o *overlay) written(prefix, after string) []string {
+// bufferedKeys returns the buffered keys that begin with prefix and are above after, in order.
+func (o *overlay) bufferedKeys(prefix, after string) []string {
 	var keys []string
 	for _, m := range []map[string]buffered{o.kept, o.own} {
 		for key := range m {
@@ -85,8 +85,8 @@ func (o *overlay) written(prefix, after string) []string {
 	return slices.Compact(keys)
 }
 
-// scan merges the keys of base with the written ones, which are in order, and yields those
-// that get has a value for.
+// scan merges the keys of base with the sorted buffered keys, and yields each
+// key for which get returns a value.
 func scan(base *btree.Map[string, []byte], written []string, get func(string) ([]byte, bool), prefix, after string, yield func(string, []byte) bool) {
 	it := base.Iter()
 	more := it.Seek(max(prefix, after))
@@ -189,7 +189,7 @@ func (tx *Tx) Scan(prefix, after string) iter.Seq2[string, []byte] {
 			defer tx.mu.Lock()
 			return yield(key, value)
 		}
-		scan(tx.over.base, tx.over.written(prefix, after), tx.over.get, prefix, after, func(key string, value []byte) bool {
+		scan(tx.over.base, tx.over.bufferedKeys(prefix, after), tx.over.get, prefix, after, func(key string, value []byte) bool {
 			return unlocked(key, value) && !tx.ended
 		})
 	}
@@ -208,17 +208,17 @@ func (tx *Tx) put(key string, value []byte) error {
 		return errEnded
 	}
 	if len(key) == 0 || len(key) > wire.KeyBytesMax || !utf8.ValidString(key) {
-		return wire.Errorf(wire.Code_BAD_KEY, "%s", refusal(wire.Code_BAD_KEY))
+		return wire.Errorf(wire.Code_BAD_KEY, "%s", refusalMessage(wire.Code_BAD_KEY))
 	}
 	if len(value) > wire.ValueBytesMax {
-		return wire.Errorf(wire.Code_VALUE_TOO_LARGE, "%s", refusal(wire.Code_VALUE_TOO_LARGE))
+		return wire.Errorf(wire.Code_VALUE_TOO_LARGE, "%s", refusalMessage(wire.Code_VALUE_TOO_LARGE))
 	}
 	grown := len(key) + len(value) + wire.EntryOverheadBytes
 	if old, had := tx.over.get(key); had {
 		grown -= len(key) + len(old) + wire.EntryOverheadBytes
 	}
 	if grown > 0 && tx.over.bytes+grown > wire.StateBytesMax {
-		return wire.Errorf(wire.Code_STATE_TOO_LARGE, "%s", refusal(wire.Code_STATE_TOO_LARGE))
+		return wire.Errorf(wire.Code_STATE_TOO_LARGE, "%s", refusalMessage(wire.Code_STATE_TOO_LARGE))
 	}
 	tx.over.set(key, buffered{value: bytes.Clone(value)})
 	return nil
@@ -293,7 +293,7 @@ func (tx *Tx) Push(payload []byte) error {
 		return errEnded
 	}
 	if len(payload) > wire.ValueBytesMax {
-		return wire.Errorf(wire.Code_VALUE_TOO_LARGE, "%s", refusal(wire.Code_VALUE_TOO_LARGE))
+		return wire.Errorf(wire.Code_VALUE_TOO_LARGE, "%s", refusalMessage(wire.Code_VALUE_TOO_LARGE))
 	}
 	if len(tx.pushes) >= wire.OutboxMax || tx.pushed+len(payload) > wire.OutboxBytesMax {
 		return wire.Errorf(wire.Code_OUTBOX_FULL, "a request makes at most %d pushes of %d bytes together", wire.OutboxMax, wire.OutboxBytesMax)

@@ -54,7 +54,7 @@ var client = []Mutant{
 	},
 	{
 		Name: "raw-panic", Fault: "what a hook panics with makes the abort of its move uncommittable", Package: "internal/worker", Tests: "TestPanicOfAHookIsCommittable",
-		Edits: []Edit{{"internal/worker/application.go", "name, clip(fmt.Sprint(p)))", "name, fmt.Sprint(p))"}},
+		Edits: []Edit{{"internal/worker/application.go", "name, truncateText(fmt.Sprint(p)))", "name, fmt.Sprint(p))"}},
 	},
 	{
 		Name: "due-is-given-up", Fault: "a call between nodes that begins after its deadline looks as if its caller had left", Package: "internal/peer", Tests: "TestPeerCallThatIsDue",

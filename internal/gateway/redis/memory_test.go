@@ -38,7 +38,7 @@ func TestHeldMemory(t *testing.T) {
 	large := strings.Repeat("v", 400<<10)
 	var names []string
 	for i := range 300 {
-		names = append(names, fmt.Sprint(i, ifLarge[:1000]))
+		names = append(names, fmt.Sprint(i, large[:1000]))
 	}
 	for name, c := range map[string]struct {
 		input string
@@ -51,7 +51,7 @@ func TestHeldMemory(t *testing.T) {
 		"the reply of a write":  {input: packet("SET large x NX GET")},
 		"the reply of a script": {input: packet("EVAL return(redis.call('get',KEYS[1])) 1 large")},
 		"a reply in steps":      {input: packet("MGET large" + strings.Repeat(" none", keysAtOnceMax))},
-		"a transaction":         {input: packet("MULTI") + strings.Repeat(packet("ECHO "+ifLarge[:20<<10]), 20), reads: true},
+		"a transaction":         {input: packet("MULTI") + strings.Repeat(packet("ECHO "+large[:20<<10]), 20), reads: true},
 		"watched keys":          {input: packet("WATCH " + strings.Join(names, " ")), reads: true},
 		"subscriptions":         {input: subscriptions(names), reads: true},
 	} {
@@ -68,7 +68,7 @@ func TestHeldMemory(t *testing.T) {
 				_, _ = io.WriteString(p, c.input) // it may be disconnected
 			}
 			awaitTrue(t, "half of the clients are disconnected", func() bool { return s.Clients() <= 1+clients/2 })
-			other.talk("SET k " + ifLarge[:100<<10] + " => +OK")
+			other.talk("SET k " + large[:100<<10] + " => +OK")
 			for _, p := range append(all, other) {
 				_ = p.Close()
 			}
