@@ -21,8 +21,8 @@ func (q quota) proto() *wire.Quota {
 // usage holds the totals of the sessions of one identity or one address.
 type usage struct {
 	sessions uint64
-	// bytes are those of private sessions, and of shared ones. Each has the quota for itself, because
-	// the other members of a room must not fill its opener's private quota (P9).
+	// bytes counts private and shared sessions separately. The quota applies to each, because the
+	// other members of a shared session must not fill its opener's private quota (P9).
 	bytes    [2]uint64
 	attached uint64 // sessions with a client
 }
