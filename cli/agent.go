@@ -27,7 +27,7 @@ type agentFlags struct {
 	nodes                                    []string
 }
 
-func (p *program) agentCmd() *cobra.Command {
+func newAgentCmd(con *console) *cobra.Command {
 	var a agentFlags
 	cmd := &cobra.Command{
 		Use:   "agent",
@@ -44,11 +44,11 @@ func (p *program) agentCmd() *cobra.Command {
 	f.StringVar(&a.passwordFile, "redis-password-file", "", "file with the password of the nodes, which the application gives, too (default: BATON_REDIS_PASSWORD)")
 	f.StringVar(&a.ca, "nodes-ca", "", "file with the authority of the nodes' certificates, in PEM, where their port speaks TLS")
 	f.StringVar(&a.logLevel, "log-level", "warn", "debug, info, warn or error; with --json the log is in JSON")
-	cmd.RunE = p.run(func(ctx context.Context, _ []string) error { return p.agent(ctx, a) })
+	cmd.RunE = con.run(func(ctx context.Context, _ []string) error { return runAgent(ctx, con, a) })
 	return cmd
 }
 
-func (p *program) agent(ctx context.Context, a agentFlags) error {
+func runAgent(ctx context.Context, con *console, a agentFlags) error {
 	faults := []error{checkAddrs("--redis", []string{a.listen}), checkAddrs("--nodes", a.nodes)}
 	if len(a.nodes) == 0 {
 		faults = append(faults, errors.New("--nodes is needed"))
@@ -60,7 +60,7 @@ func (p *program) agent(ctx context.Context, a agentFlags) error {
 	if err := errors.Join(faults...); err != nil {
 		return usageError{err, "baton agent"}
 	}
-	password, err := (&redisFlags{passwordFile: a.passwordFile}).password(p)
+	password, err := (&redisFlags{passwordFile: a.passwordFile}).password(con)
 	if err != nil {
 		return err
 	}
@@ -83,7 +83,7 @@ func (p *program) agent(ctx context.Context, a agentFlags) error {
 		_ = l.Close()
 		return localError{fmt.Errorf("the nodes refuse the agent: %w", err)}
 	}
-	return p.serveAgent(ctx, l, a, nodes, password, level)
+	return serveAgent(ctx, con, l, a, nodes, password, level)
 }
 
 // guarded refuses an address that others reach, unless there is a password.
@@ -95,8 +95,8 @@ func guarded(addr, password string) error {
 }
 
 // serveAgent serves Redis clients on l until ctx ends.
-func (p *program) serveAgent(ctx context.Context, l net.Listener, a agentFlags, nodes []redis.Remote, password string, level slog.Level) error {
-	log := p.serverLog(level)
+func serveAgent(ctx context.Context, con *console, l net.Listener, a agentFlags, nodes []redis.Remote, password string, level slog.Level) error {
+	log := con.serverLog(level)
 	backend := redis.NewAgent(nodes, log)
 	config := redis.Config{Backend: backend, Password: password, Log: log}
 	if a.user != "default" {
@@ -105,7 +105,7 @@ func (p *program) serveAgent(ctx context.Context, l net.Listener, a agentFlags, 
 	server := redis.New(config)
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(l) }()
-	p.note("the agent serves Redis clients on %s", l.Addr())
+	con.note("the agent serves Redis clients on %s", l.Addr())
 	<-ctx.Done()
 	server.Drain(nil)
 	server.Close()
@@ -141,15 +141,15 @@ func clientTLS(addr, ca string) (*tls.Config, error) {
 	return &tls.Config{RootCAs: pool, ServerName: host, MinVersion: tls.VersionTLS12}, nil
 }
 
-func (p *program) redisCmd() *cobra.Command {
+func newRedisCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "redis", Short: "Copy sessions from a Redis to the cluster, and back",
 		Example: "  baton redis import redis://10.0.0.5:6379 --match 'sess:*'",
 		Args:    cobra.ArbitraryArgs, RunE: needSubcommand,
 	}
 	cmd.AddCommand(
-		p.redisCopyCmd("import", "Copy live sessions from a Redis to the cluster, so that users stay logged in", true),
-		p.redisCopyCmd("export", "Copy live sessions from the cluster to a Redis", false),
+		newRedisCopyCmd(con, "import", "Copy live sessions from a Redis to the cluster, so that users stay logged in", true),
+		newRedisCopyCmd(con, "export", "Copy live sessions from the cluster to a Redis", false),
 	)
 	return cmd
 }
@@ -157,7 +157,7 @@ func (p *program) redisCmd() *cobra.Command {
 // copyNoteEvery is how often a copy reports its progress.
 const copyNoteEvery = 5 * time.Second
 
-func (p *program) redisCopyCmd(name, short string, in bool) *cobra.Command {
+func newRedisCopyCmd(con *console, name, short string, in bool) *cobra.Command {
 	var node, match, user, passwordFile, ca string
 	cmd := &cobra.Command{
 		Use:   name + " redis://[USER@]HOST[:PORT][/DB]",
@@ -174,8 +174,8 @@ func (p *program) redisCopyCmd(name, short string, in bool) *cobra.Command {
 	f.StringVar(&user, "redis-user", "default", "a user of the node's --redis-users")
 	f.StringVar(&passwordFile, "redis-password-file", "", "file with the node's password (default: BATON_REDIS_PASSWORD)")
 	f.StringVar(&ca, "nodes-ca", "", "file with the authority of the node's certificate, in PEM, where its port speaks TLS")
-	cmd.RunE = p.run(func(ctx context.Context, args []string) error {
-		other, err := p.redisURL(args[0])
+	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
+		other, err := parseRedisURL(con, args[0])
 		if err != nil {
 			return usageError{err, "baton redis " + name}
 		}
@@ -183,7 +183,7 @@ func (p *program) redisCopyCmd(name, short string, in bool) *cobra.Command {
 		if user == "default" { // others have only database 0
 			cluster.DB = other.DB
 		}
-		if cluster.Password, err = (&redisFlags{passwordFile: passwordFile}).password(p); err != nil {
+		if cluster.Password, err = (&redisFlags{passwordFile: passwordFile}).password(con); err != nil {
 			return err
 		}
 		if cluster.TLS, err = clientTLS(node, ca); err != nil {
@@ -197,16 +197,16 @@ func (p *program) redisCopyCmd(name, short string, in bool) *cobra.Command {
 		n, err := redis.Copy(ctx, from, to, match, func(n redis.Copied) {
 			if time.Since(last) > copyNoteEvery {
 				last = time.Now()
-				p.note("%d keys so far", n.Copied+n.Present)
+				con.note("%d keys so far", n.Copied+n.Present)
 			}
 		})
 		if err != nil {
 			return localError{fmt.Errorf("%d keys were copied, then: %w; run it again, what is there stays", n.Copied, err)}
 		}
 		if n == (redis.Copied{}) {
-			p.note("no key in database %d matches %q: check --match, and the database at the end of the address", from.DB, match)
+			con.note("no key in database %d matches %q: check --match, and the database at the end of the address", from.DB, match)
 		}
-		p.print(n, func(w io.Writer) {
+		con.print(n, func(w io.Writer) {
 			fmt.Fprintf(w, "copied %d keys; %d were there already, %d had expired, %d are of other types, %d were refused %s\n",
 				n.Copied, n.Present, n.Expired, n.Other, n.Refused, n.Reason)
 		})
@@ -215,9 +215,9 @@ func (p *program) redisCopyCmd(name, short string, in bool) *cobra.Command {
 	return cmd
 }
 
-// redisURL reads the address of a Redis. A password in it would show in the list of
+// parseRedisURL reads the address of a Redis. A password in it would show in the list of
 // processes, so it comes from the environment.
-func (p *program) redisURL(text string) (redis.Remote, error) {
+func parseRedisURL(con *console, text string) (redis.Remote, error) {
 	u, err := url.Parse(text)
 	if err != nil || u.Hostname() == "" || u.Scheme != "redis" && u.Scheme != "rediss" {
 		return redis.Remote{}, fmt.Errorf("%q is no address of a Redis: want redis://HOST:PORT", text)
@@ -226,7 +226,7 @@ func (p *program) redisURL(text string) (redis.Remote, error) {
 		return redis.Remote{}, errors.New("the address holds a password, which others can read in the list of processes: set REDIS_PASSWORD instead")
 	}
 	r := redis.Remote{User: u.User.Username(), PasswordIn: "REDIS_PASSWORD"}
-	r.Password, _ = p.Env("REDIS_PASSWORD")
+	r.Password, _ = con.Env("REDIS_PASSWORD")
 	port := u.Port()
 	if port == "" {
 		port = "6379"

@@ -31,7 +31,7 @@ They call as fast as responses arrive, or at the rate of --target. The operation
 
 Moves, drains and failovers are measured by "go run ./test/scenario" in Baton's repository.`
 
-func (p *program) benchCmd() *cobra.Command {
+func newBenchCmd(con *console) *cobra.Command {
 	var b demo.BenchOptions
 	var u user
 	cmd := &cobra.Command{
@@ -55,7 +55,7 @@ func (p *program) benchCmd() *cobra.Command {
 	f.Uint64Var(&b.Seed, "seed", 0, "seed of the mix of operations (0: random)")
 	// A scenario's own flags are unknown here, and fail before the command runs.
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return cmp.Or(rejectScenario(b.Op), err) })
-	cmd.RunE = p.run(func(ctx context.Context, _ []string) error {
+	cmd.RunE = con.run(func(ctx context.Context, _ []string) error {
 		b.Conns = min(b.Conns, max(b.Clients, 1))
 		if err := cmp.Or(rejectScenario(b.Op), checkBenchOptions(b)); err != nil {
 			return usageError{err, "baton bench"}
@@ -63,12 +63,12 @@ func (p *program) benchCmd() *cobra.Command {
 		if err := u.checkAddrs(); err != nil && !b.Self {
 			return err
 		}
-		b.Cluster, b.Logf = u.target(), p.note
+		b.Cluster, b.Logf = u.target(), con.note
 		out, err := demo.Bench(ctx, b)
 		if err != nil {
 			return err
 		}
-		p.print(out, func(w io.Writer) { printBench(w, out) })
+		con.print(out, func(w io.Writer) { printBench(w, out) })
 		if out.Ops == 0 {
 			return silent{errors.New("no operation succeeded")}
 		}

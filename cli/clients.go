@@ -16,7 +16,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 )
 
-func (p *program) clientsCmd() *cobra.Command {
+func newClientsCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "clients",
 		Short:   "List clients, and take their access back",
@@ -24,21 +24,21 @@ func (p *program) clientsCmd() *cobra.Command {
 		Args:    cobra.ArbitraryArgs,
 		RunE:    needSubcommand,
 	}
-	cmd.AddCommand(p.clientsListCmd(), p.clientsDisconnectCmd(), p.revocationsCmd(), p.clientsAllowCmd())
+	cmd.AddCommand(newClientsListCmd(con), newClientsDisconnectCmd(con), newRevocationsCmd(con), newClientsAllowCmd(con))
 	return cmd
 }
 
-func (p *program) clientsListCmd() *cobra.Command {
+func newClientsListCmd(con *console) *cobra.Command {
 	var f admin.ClientFilter
-	cmd := asks(p, &cobra.Command{
+	cmd := asks(con, &cobra.Command{
 		Use:     "list",
 		Short:   "List attached clients and listeners",
 		Example: "  baton clients list --session room-1\n  baton clients list --identity ada --json",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, a *admin.Client, _ []string) (admin.ClientList, error) {
 		return a.Clients(ctx, f)
-	}, func(list admin.ClientList) {
-		p.print(list, func(w io.Writer) {
+	}, func(con *console, list admin.ClientList) {
+		con.print(list, func(w io.Writer) {
 			var rows [][]string
 			for _, c := range list.Clients {
 				rows = append(rows, []string{c.Session, cmp.Or(c.Identity, "-"), c.Client, c.Permission, c.Node})
@@ -46,9 +46,9 @@ func (p *program) clientsListCmd() *cobra.Command {
 			table(w, "SESSION IDENTITY CLIENT PERMISSION NODE", rows)
 		})
 		if list.Total > len(list.Clients) {
-			p.note("these are %d of %d clients: raise --limit, or select by --session or --identity", len(list.Clients), list.Total)
+			con.note("these are %d of %d clients: raise --limit, or select by --session or --identity", len(list.Clients), list.Total)
 		}
-		p.noteUnreachable(list.Unreachable, "their clients are missing")
+		noteUnreachable(con, list.Unreachable, "their clients are missing")
 	})
 	cmd.Flags().StringVar(&f.Session, "session", "", "only clients of this session")
 	cmd.Flags().StringVar(&f.Identity, "identity", "", "only clients of this user")
@@ -59,9 +59,9 @@ func (p *program) clientsListCmd() *cobra.Command {
 const revocationLong = "Their programs get `revoked`. Credentials that were issued before now stay refused, also after moves and\n" +
 	"crashes, until `baton clients allow`."
 
-func (p *program) clientsDisconnectCmd() *cobra.Command {
+func newClientsDisconnectCmd(con *console) *cobra.Command {
 	var session string
-	cmd := p.disconnectCmd(&cobra.Command{
+	cmd := bindDisconnect(con, &cobra.Command{
 		Use:     "disconnect IDENTITY",
 		Short:   "Disconnect all clients of a user, and revoke their credentials",
 		Long:    "Disconnects the clients and listeners of a user, in all sessions or in one.\n" + revocationLong,
@@ -74,8 +74,8 @@ func (p *program) clientsDisconnectCmd() *cobra.Command {
 	return cmd
 }
 
-func (p *program) sessionDisconnectCmd() *cobra.Command {
-	return p.disconnectCmd(&cobra.Command{
+func newSessionDisconnectCmd(con *console) *cobra.Command {
+	return bindDisconnect(con, &cobra.Command{
 		Use:   "disconnect ID [CLIENT]",
 		Short: "Disconnect all clients of a session, or one user, and revoke their credentials",
 		Long: "Disconnects all clients and listeners of a session, or those with the identity of CLIENT, which\n`baton clients list` shows. The session lives on for its TTL.\n" +
@@ -91,37 +91,37 @@ func (p *program) sessionDisconnectCmd() *cobra.Command {
 	})
 }
 
-// disconnectCmd completes a command that disconnects the clients which its arguments select.
-func (p *program) disconnectCmd(cmd *cobra.Command, selected func(args []string) admin.DisconnectRequest) *cobra.Command {
+// bindDisconnect completes a command that disconnects the clients which its arguments select.
+func bindDisconnect(con *console, cmd *cobra.Command, selected func(args []string) admin.DisconnectRequest) *cobra.Command {
 	var life time.Duration
 	cmd.Flags().DurationVar(&life, "for", 0, "keep the revocation only this long (default: until baton clients allow)")
-	return asks(p, cmd, func(ctx context.Context, a *admin.Client, args []string) (admin.Disconnected, error) {
+	return asks(con, cmd, func(ctx context.Context, a *admin.Client, args []string) (admin.Disconnected, error) {
 		if args[0] == "" || args[len(args)-1] == "" {
 			return admin.Disconnected{}, usageError{errors.New("an argument is empty"), cmd.CommandPath()}
 		}
 		req := selected(args)
 		req.LifeUS = life.Microseconds()
 		return a.Disconnect(ctx, req)
-	}, func(out admin.Disconnected) {
-		p.print(out, func(w io.Writer) { fmt.Fprintf(w, "disconnected %d\n", out.Clients) })
+	}, func(con *console, out admin.Disconnected) {
+		con.print(out, func(w io.Writer) { fmt.Fprintf(w, "disconnected %d\n", out.Clients) })
 		if out.Revoked && out.Clients == 0 {
-			p.note("no such client is attached, but the revocation is in force: `baton clients revocations` lists it")
+			con.note("no such client is attached, but the revocation is in force: `baton clients revocations` lists it")
 		}
 		if !out.Revoked {
-			p.note("the client is anonymous, and can return with the session's secret: `baton session replace-secret` prevents that")
+			con.note("the client is anonymous, and can return with the session's secret: `baton session replace-secret` prevents that")
 		}
-		p.noteUnreachable(out.Unreachable, "they disconnect their clients when they catch up")
+		noteUnreachable(con, out.Unreachable, "they disconnect their clients when they catch up")
 	})
 }
 
-func (p *program) noteUnreachable(nodes []string, consequence string) {
+func noteUnreachable(con *console, nodes []string, consequence string) {
 	if len(nodes) > 0 {
-		p.note("no answer from %s: %s", strings.Join(nodes, ", "), consequence)
+		con.note("no answer from %s: %s", strings.Join(nodes, ", "), consequence)
 	}
 }
 
-func (p *program) revocationsCmd() *cobra.Command {
-	return asks(p, &cobra.Command{
+func newRevocationsCmd(con *console) *cobra.Command {
+	return asks(con, &cobra.Command{
 		Use:     "revocations",
 		Short:   "List revocations",
 		Example: "  baton clients revocations",
@@ -133,8 +133,8 @@ func (p *program) revocationsCmd() *cobra.Command {
 				return all, err
 			}
 		}
-	}, func(list []admin.Revocation) {
-		p.print(map[string]any{"revocations": append([]admin.Revocation{}, list...)}, func(w io.Writer) {
+	}, func(con *console, list []admin.Revocation) {
+		con.print(map[string]any{"revocations": append([]admin.Revocation{}, list...)}, func(w io.Writer) {
 			var rows [][]string
 			for _, r := range list {
 				ends := "never"
@@ -148,9 +148,9 @@ func (p *program) revocationsCmd() *cobra.Command {
 	})
 }
 
-func (p *program) clientsAllowCmd() *cobra.Command {
+func newClientsAllowCmd(con *console) *cobra.Command {
 	var session string
-	cmd := asks(p, &cobra.Command{
+	cmd := asks(con, &cobra.Command{
 		Use:     "allow [IDENTITY]",
 		Short:   "Lift a revocation",
 		Long:    "Lifts one of the revocations that `baton clients revocations` lists. The credentials that it covered are\naccepted again.",
@@ -162,8 +162,8 @@ func (p *program) clientsAllowCmd() *cobra.Command {
 			return false, usageError{errors.New("give an identity, --session, or both"), "baton clients allow"}
 		}
 		return a.LiftRevocation(ctx, key)
-	}, func(lifted bool) {
-		p.print(map[string]bool{"lifted": lifted}, func(w io.Writer) {
+	}, func(con *console, lifted bool) {
+		con.print(map[string]bool{"lifted": lifted}, func(w io.Writer) {
 			if lifted {
 				fmt.Fprintln(w, "lifted")
 			} else {
@@ -175,8 +175,8 @@ func (p *program) clientsAllowCmd() *cobra.Command {
 	return cmd
 }
 
-func (p *program) replaceSecretCmd() *cobra.Command {
-	return asks(p, &cobra.Command{
+func newReplaceSecretCmd(con *console) *cobra.Command {
+	return asks(con, &cobra.Command{
 		Use:   "replace-secret ID",
 		Short: "Give a session a new secret, and print it",
 		Long: "All clients of the session end with `bad_secret`, and all its tickets become useless. The state stays. It\n" +
@@ -185,18 +185,18 @@ func (p *program) replaceSecretCmd() *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 	}, func(ctx context.Context, a *admin.Client, args []string) (admin.ReplacedSecret, error) {
 		return a.ReplaceSecret(ctx, admin.ReplaceSecretRequest{Session: args[0]})
-	}, func(out admin.ReplacedSecret) {
-		p.printSecret(out.Secret)
-		p.noteUnreachable(out.Unreachable, "they disconnect their clients when they catch up")
+	}, func(con *console, out admin.ReplacedSecret) {
+		printSecret(con, out.Secret)
+		noteUnreachable(con, out.Unreachable, "they disconnect their clients when they catch up")
 	})
 }
 
-func (p *program) printSecret(secret []byte) {
+func printSecret(con *console, secret []byte) {
 	text := hex.EncodeToString(secret)
-	p.print(map[string]string{"secret": text}, func(w io.Writer) { fmt.Fprintln(w, text) })
+	con.print(map[string]string{"secret": text}, func(w io.Writer) { fmt.Fprintln(w, text) })
 }
 
-func (p *program) narrowSecretCmd() *cobra.Command {
+func newNarrowSecretCmd(con *console) *cobra.Command {
 	var u user
 	cmd := &cobra.Command{
 		Use:       "narrow-secret listen|call",
@@ -207,10 +207,10 @@ func (p *program) narrowSecretCmd() *cobra.Command {
 		Args:      cobra.MatchAll(cobra.ExactArgs(1), cobra.OnlyValidArgs),
 	}
 	u.secretFlag(cmd)
-	cmd.RunE = p.run(func(ctx context.Context, args []string) error {
-		secret, err := p.secret(ctx, u.secretFile)
+	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
+		secret, err := con.secret(ctx, u.secretFile)
 		if err == nil {
-			p.printSecret(baton.NarrowSecret(secret, map[string]baton.Permission{"listen": baton.PermitListen, "call": baton.PermitCall}[args[0]]))
+			printSecret(con, baton.NarrowSecret(secret, map[string]baton.Permission{"listen": baton.PermitListen, "call": baton.PermitCall}[args[0]]))
 		}
 		return err
 	})

@@ -17,7 +17,7 @@ import (
 // sessionsShown is how many of a connection's sessions people are shown.
 const sessionsShown = 3
 
-func (p *program) connectionsCmd() *cobra.Command {
+func newConnectionsCmd(con *console) *cobra.Command {
 	var (
 		r reach
 		f admin.ConnectionFilter
@@ -32,7 +32,7 @@ func (p *program) connectionsCmd() *cobra.Command {
 	cmd.Flags().StringVar(&f.Node, "node", "", "only those of this node (default: of all that answer)")
 	cmd.Flags().StringVar(&f.Session, "session", "", "only those that carry this session")
 	cmd.Flags().IntVar(&f.Limit, "limit", 1000, "at most this many")
-	cmd.RunE = p.run(func(ctx context.Context, _ []string) error {
+	cmd.RunE = con.run(func(ctx context.Context, _ []string) error {
 		if f.Limit < 1 {
 			return usageError{errors.New("--limit must be at least 1"), "baton connections"}
 		}
@@ -41,19 +41,19 @@ func (p *program) connectionsCmd() *cobra.Command {
 			f.Limit++
 			list, err := a.Connections(ctx, f)
 			if err == nil {
-				p.printConnections(firstOf(p, list, limit))
+				printConnections(con, firstOf(con, list, limit))
 			}
 			return err
 		})
 	})
-	cmd.AddCommand(p.moveConnectionCmd())
+	cmd.AddCommand(newMoveConnectionCmd(con))
 	return cmd
 }
 
-func (p *program) printConnections(list []admin.ConnectionInfo) {
-	if p.global.json {
+func printConnections(con *console, list []admin.ConnectionInfo) {
+	if con.global.json {
 		for _, c := range list {
-			p.printJSON(c)
+			con.printJSON(c)
 		}
 		return
 	}
@@ -77,10 +77,10 @@ func (p *program) printConnections(list []admin.ConnectionInfo) {
 			num(len(c.Sessions)), micros(int64(c.RTTUS)), num(c.BytesReceived), num(c.BytesSent), num(c.PacketsLost), shown, strings.Join(c.Identities[:min(len(c.Identities), sessionsShown)], ","),
 		})
 	}
-	table(p.Stdout, "NODE ID REMOTE HANDSHAKE AGE SESSIONS RTT RECEIVED SENT LOST WHICH WHO", rows)
+	table(con.Stdout, "NODE ID REMOTE HANDSHAKE AGE SESSIONS RTT RECEIVED SENT LOST WHICH WHO", rows)
 }
 
-func (p *program) moveConnectionCmd() *cobra.Command {
+func newMoveConnectionCmd(con *console) *cobra.Command {
 	var (
 		r        reach
 		node     string
@@ -101,7 +101,7 @@ func (p *program) moveConnectionCmd() *cobra.Command {
 	f.StringVar(&req.To, "to", "", "node to move them to (default: the cluster chooses for each)")
 	f.StringVar(&req.Reason, "reason", "admin_request", strings.Join(reasons, ", "))
 	f.DurationVar(&deadline, "deadline", 15*time.Second, "of each move")
-	cmd.RunE = p.run(func(ctx context.Context, args []string) error {
+	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
 		id, err := strconv.ParseUint(args[0], 10, 64)
 		if err != nil || node == "" || deadline <= 0 {
 			return usageError{errors.New("want the connection's number, as `baton connections` prints it, its --node, and a positive --deadline"), "baton connections move"}
@@ -123,7 +123,7 @@ func (p *program) moveConnectionCmd() *cobra.Command {
 			if m.Code != "" {
 				failed++
 			}
-			p.print(m, func(w io.Writer) { fmt.Fprintf(w, "%s  %s -> %s  %s  %s\n", m.Session, m.From, m.To, m.State, m.Why) })
+			con.print(m, func(w io.Writer) { fmt.Fprintf(w, "%s  %s -> %s  %s  %s\n", m.Session, m.From, m.To, m.State, m.Why) })
 		}
 		if failed > 0 {
 			return silent{localError{fmt.Errorf("%d of %d sessions did not move, or it is not known", failed, len(list))}}

@@ -20,7 +20,7 @@ import (
 // shownLast is how many jobs the dashboard shows.
 const shownLast = 10
 
-func (p *program) dashboardCmd() *cobra.Command {
+func newDashboardCmd(con *console) *cobra.Command {
 	var r reach
 	var addr string
 	cmd := &cobra.Command{
@@ -33,7 +33,7 @@ func (p *program) dashboardCmd() *cobra.Command {
 	}
 	r.flags(cmd)
 	cmd.Flags().StringVar(&addr, "http", "127.0.0.1:7480", "serve the page here, on a loopback address")
-	cmd.RunE = p.run(func(ctx context.Context, _ []string) error {
+	cmd.RunE = con.run(func(ctx context.Context, _ []string) error {
 		if err := checkAddrs("--http", []string{addr}); err != nil {
 			return err
 		}
@@ -55,7 +55,7 @@ func (p *program) dashboardCmd() *cobra.Command {
 		out := struct {
 			Page string `json:"page"`
 		}{"http://" + l.Addr().String()}
-		p.print(out, func(w io.Writer) { fmt.Fprintf(w, "Open %s in a browser. Ctrl-C ends it.\n", out.Page) })
+		con.print(out, func(w io.Writer) { fmt.Fprintf(w, "Open %s in a browser. Ctrl-C ends it.\n", out.Page) })
 		if err := s.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 			return localError{err}
 		}

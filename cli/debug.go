@@ -17,7 +17,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 )
 
-func (p *program) debugCmd() *cobra.Command {
+func newDebugCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "debug",
 		Short:   "Collect logs, metrics, state and profiles",
@@ -25,7 +25,7 @@ func (p *program) debugCmd() *cobra.Command {
 		Args:    cobra.ArbitraryArgs,
 		RunE:    needSubcommand,
 	}
-	cmd.AddCommand(p.debugBundleCmd())
+	cmd.AddCommand(newDebugBundleCmd(con))
 	return cmd
 }
 
@@ -40,7 +40,7 @@ type bundleNode struct {
 	Error string `json:"error,omitempty"` // why there is nothing of it
 }
 
-func (p *program) debugBundleCmd() *cobra.Command {
+func newDebugBundleCmd(con *console) *cobra.Command {
 	var r reach
 	cmd := &cobra.Command{
 		Use:   "bundle [FILE]",
@@ -52,7 +52,7 @@ func (p *program) debugBundleCmd() *cobra.Command {
 		Args:    cobra.MaximumNArgs(1),
 	}
 	r.flags(cmd)
-	cmd.RunE = p.run(func(ctx context.Context, args []string) error {
+	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
 		path := "baton-debug-" + time.Now().UTC().Format("20060102T150405Z") + ".tar.gz"
 		if len(args) > 0 {
 			path = args[0]
@@ -65,7 +65,7 @@ func (p *program) debugBundleCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			p.print(out, func(w io.Writer) {
+			con.print(out, func(w io.Writer) {
 				fmt.Fprintln(w, out.File)
 				for _, n := range out.Nodes {
 					if n.Error != "" {

@@ -13,7 +13,7 @@ import (
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
 )
 
-func (p *program) demoCmd() *cobra.Command {
+func newDemoCmd(con *console) *cobra.Command {
 	var d demo.Options
 	cmd := &cobra.Command{
 		Use:   "demo",
@@ -44,11 +44,11 @@ func (p *program) demoCmd() *cobra.Command {
 	for _, hidden := range []string{"baton", "min-acked", "min-pivots"} {
 		_ = f.MarkHidden(hidden)
 	}
-	cmd.RunE = p.run(func(ctx context.Context, _ []string) error {
+	cmd.RunE = con.run(func(ctx context.Context, _ []string) error {
 		if err := checkDemoOptions(d); err != nil {
 			return err
 		}
-		return p.runDemo(ctx, d)
+		return runDemo(ctx, con, d)
 	})
 	return cmd
 }
@@ -73,25 +73,25 @@ func checkDemoOptions(d demo.Options) error {
 }
 
 // runDemo runs the demo and prints its result.
-func (p *program) runDemo(ctx context.Context, o demo.Options) error {
-	if !p.global.quiet {
-		o.Progress, o.ProgressBar = p.Stderr, isTerminal(p.Stderr)
+func runDemo(ctx context.Context, con *console, o demo.Options) error {
+	if !con.global.quiet {
+		o.Progress, o.ProgressBar = con.Stderr, isTerminal(con.Stderr)
 	}
 	out, err := demo.Run(ctx, o)
 	if err != nil {
 		return err
 	}
-	p.print(out, func(w io.Writer) { p.printDemo(w, out) })
+	con.print(out, func(w io.Writer) { printDemo(con, w, out) })
 	if !out.OK {
 		return violation{fmt.Sprintf("the demo is not ok; `baton demo --seed %d --keep` keeps the nodes' logs", out.Seed)}
 	}
 	return nil
 }
 
-func (p *program) printDemo(w io.Writer, out demo.Result) {
-	word := p.paint(w, ansiGreen, "OK")
+func printDemo(con *console, w io.Writer, out demo.Result) {
+	word := con.paint(w, ansiGreen, "OK")
 	if !out.OK {
-		word = p.paint(w, ansiRed, "NOT OK")
+		word = con.paint(w, ansiRed, "NOT OK")
 	}
 	fmt.Fprintf(w, "\n%s after %s\n\n", word, (time.Duration(out.DurationUS) * time.Microsecond).Round(100*time.Millisecond))
 	fmt.Fprintf(w, "  acknowledged   %d operations on %d sessions (%d needed a second attempt)\n", out.Acked, out.Sessions, out.Retried)
@@ -101,7 +101,7 @@ func (p *program) printDemo(w io.Writer, out demo.Result) {
 	fmt.Fprintf(w, "  nodes          %d killed, %d stalled past failover, %d paused leaders, %d drained, %d restarted in turn\n", out.Kills, out.Stalls, out.LeaderPauses, out.Drains, out.Rolled)
 	fmt.Fprintf(w, "  compared       %d final reads through other nodes, %d serving intervals, %d state hashes at index %d\n", out.FinalReads, out.Verify.Checked, len(out.Verify.Hashes), out.Verify.Index)
 	for _, v := range out.Violations {
-		fmt.Fprintf(w, "  %s %s\n", p.paint(w, ansiRed, "!"), v)
+		fmt.Fprintf(w, "  %s %s\n", con.paint(w, ansiRed, "!"), v)
 	}
 	if out.Dir != "" {
 		fmt.Fprintf(w, "  kept           %s\n", out.Dir)

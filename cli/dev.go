@@ -34,7 +34,7 @@ type devJSON struct {
 // devPort is the first node's user port, if it is free.
 const devPort = 7400
 
-func (p *program) devCmd() *cobra.Command {
+func newDevCmd(con *console) *cobra.Command {
 	var dir, addr, redisAddr string
 	cmd := &cobra.Command{
 		Use:     "dev",
@@ -46,7 +46,7 @@ func (p *program) devCmd() *cobra.Command {
 	cmd.Flags().StringVar(&dir, "dir", "", "keep data and certificates here (default: a temporary directory)")
 	cmd.Flags().StringVar(&addr, "http", "", "serve a page here that shows the nodes and their sessions, and the first node's /livez, /readyz and /metrics,\nfor example 127.0.0.1:7402 (default: none)")
 	cmd.Flags().StringVar(&redisAddr, "redis", "", "serve Redis clients here through an agent, for example 127.0.0.1:6379 (default: none)")
-	cmd.RunE = p.run(func(ctx context.Context, _ []string) error {
+	cmd.RunE = con.run(func(ctx context.Context, _ []string) error {
 		for flag, a := range map[string]string{"--http": addr, "--redis": redisAddr} {
 			if a == "" {
 				continue
@@ -55,12 +55,12 @@ func (p *program) devCmd() *cobra.Command {
 				return err
 			}
 		}
-		return p.dev(ctx, dir, addr, redisAddr)
+		return runDev(ctx, con, dir, addr, redisAddr)
 	})
 	return cmd
 }
 
-func (p *program) dev(ctx context.Context, dir, addr, redisAddr string) error {
+func runDev(ctx context.Context, con *console, dir, addr, redisAddr string) error {
 	f, err := localcluster.New("", dir, devPort)
 	if err != nil {
 		f, err = localcluster.New("", dir, 0)
@@ -77,7 +77,7 @@ func (p *program) dev(ctx context.Context, dir, addr, redisAddr string) error {
 		return localError{err}
 	}
 	defer view.Close()
-	agent, err := p.devAgent(f, redisAddr)
+	agent, err := listenDevAgent(con, f, redisAddr)
 	if err != nil {
 		return localError{err}
 	}
@@ -89,7 +89,7 @@ func (p *program) dev(ctx context.Context, dir, addr, redisAddr string) error {
 	}
 	failed := make(chan error, 1)
 	go func() { failed <- agent(ctx) }()
-	p.printDev(f, view, redisAddr)
+	printDev(con, f, view, redisAddr)
 	ended := f.FirstExit(ctx)
 	if view != nil {
 		ended = nil // a visitor may end nodes
@@ -109,9 +109,9 @@ func (p *program) dev(ctx context.Context, dir, addr, redisAddr string) error {
 	return nil
 }
 
-// devAgent has the nodes serve Redis clients, and returns what runs an agent for them at
+// listenDevAgent has the nodes serve Redis clients, and returns what runs an agent for them at
 // addr until its context ends. An empty addr means none.
-func (p *program) devAgent(f *localcluster.Cluster, addr string) (run func(context.Context) error, err error) {
+func listenDevAgent(con *console, f *localcluster.Cluster, addr string) (run func(context.Context) error, err error) {
 	if addr == "" {
 		return func(ctx context.Context) error { <-ctx.Done(); return nil }, nil
 	}
@@ -131,16 +131,16 @@ func (p *program) devAgent(f *localcluster.Cluster, addr string) (run func(conte
 		return nil, fmt.Errorf("--redis: %w", err)
 	}
 	return func(ctx context.Context) error {
-		return p.serveAgent(ctx, l, agentFlags{user: "default"}, nodes, "", slog.LevelWarn)
+		return serveAgent(ctx, con, l, agentFlags{user: "default"}, nodes, "", slog.LevelWarn)
 	}, nil
 }
 
-func (p *program) printDev(f *localcluster.Cluster, view *localcluster.Page, redisAddr string) {
+func printDev(con *console, f *localcluster.Cluster, view *localcluster.Page, redisAddr string) {
 	out := devJSON{Dir: f.Dir, PKI: f.PKI, Page: view.URL(), Redis: redisAddr}
 	for _, n := range f.Nodes {
 		out.Nodes = append(out.Nodes, devNodeJSON{n.Name, n.User, n.Mgmt, n.Process.PID()})
 	}
-	p.print(out, func(w io.Writer) {
+	con.print(out, func(w io.Writer) {
 		for _, n := range out.Nodes {
 			fmt.Fprintf(w, "%s  clients %s  management %s  pid %d\n", n.Name, n.UserAddr, n.MgmtAddr, n.PID)
 		}

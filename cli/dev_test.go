@@ -27,7 +27,7 @@ func TestDev(t *testing.T) {
 	_ = l.Close()
 	out, in := io.Pipe()
 	signals, code := make(chan os.Signal, 1), make(chan int, 1)
-	p := &program{Stdout: in, Stderr: t.Output(), Env: func(string) (string, bool) { return "", false }, Signals: signals}
+	p := &program{console: console{Stdout: in, Stderr: t.Output(), Env: func(string) (string, bool) { return "", false }}, Signals: signals}
 	go func() {
 		code <- p.Run(context.Background(), []string{"dev", "--json", "--dir", t.TempDir(), "--redis", redis})
 		_ = in.Close()

@@ -67,7 +67,7 @@ func (j *jobFlags) paceOptions() admin.PaceOptions {
 	return admin.PaceOptions{MaxPause: j.maxPause, Rate: j.rate, Concurrency: j.concurrency}
 }
 
-func (p *program) drainCmd() *cobra.Command {
+func newDrainCmd(con *console) *cobra.Command {
 	var (
 		r      reach
 		j      jobFlags
@@ -86,12 +86,12 @@ func (p *program) drainCmd() *cobra.Command {
 	j.flags(cmd)
 	cmd.Flags().BoolVar(&cancel, "cancel", false, "stop a drain; what has moved stays where it is")
 	cmd.MarkFlagsMutuallyExclusive("detach", "cancel")
-	cmd.RunE = p.run(func(ctx context.Context, args []string) error {
+	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
 		if cancel {
 			return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
 				err := a.Undrain(ctx, args[0])
 				if err == nil {
-					p.printDone("drain of " + args[0] + " stopped")
+					printDone(con, "drain of "+args[0]+" stopped")
 				}
 				return err
 			})
@@ -99,13 +99,13 @@ func (p *program) drainCmd() *cobra.Command {
 		if err := j.check("baton drain"); err != nil {
 			return err
 		}
-		return p.drain(ctx, &r, args[0], j)
+		return runDrain(ctx, con, &r, args[0], j)
 	})
 	return cmd
 }
 
-// drain starts a drain and follows it.
-func (p *program) drain(ctx context.Context, r *reach, node string, j jobFlags) error {
+// runDrain starts a drain and follows it.
+func runDrain(ctx context.Context, con *console, r *reach, node string, j jobFlags) error {
 	a, err := r.admin(ctx)
 	if err != nil {
 		return err
@@ -120,10 +120,11 @@ func (p *program) drain(ctx context.Context, r *reach, node string, j jobFlags) 
 		return err
 	}
 	if j.detach {
-		p.print(job, func(w io.Writer) { fmt.Fprintf(w, "job %d drains %s; `baton jobs` shows how it goes\n", job.Job, node) })
+		con.print(job, func(w io.Writer) { fmt.Fprintf(w, "job %d drains %s; `baton jobs` shows how it goes\n", job.Job, node) })
 		return nil
 	}
-	return p.followJob(ctx, a, job.Job, fmt.Sprintf("the drain of %s goes on; `baton drain %s --cancel` stops it", node, node), p.printDrain)
+	return followJob(ctx, con, a, job.Job, fmt.Sprintf("the drain of %s goes on; `baton drain %s --cancel` stops it", node, node),
+		func(d admin.DrainReport) { printDrain(con, d) })
 }
 
 // troubleAfter is how long a job makes no progress before the last failure of a move is
@@ -132,12 +133,12 @@ const troubleAfter = 3 * time.Second
 
 // followJob waits for a job's end and prints the report. leave is said when the
 // command ends before the job.
-func (p *program) followJob(ctx context.Context, a *admin.Client, job uint64, leave string, show func(admin.DrainReport)) error {
+func followJob(ctx context.Context, con *console, a *admin.Client, job uint64, leave string, show func(admin.DrainReport)) error {
 	last, since, said := -1, time.Time{}, ""
 	report, err := a.FollowJob(ctx, job, func(d admin.DrainReport) {
 		if d.Remaining != last {
 			last, since = d.Remaining, time.Now()
-			p.note("%d moved, %d to go", d.Moved, d.Remaining)
+			con.note("%d moved, %d to go", d.Moved, d.Remaining)
 		}
 		why := d.Waiting
 		if why == "" && time.Since(since) > troubleAfter {
@@ -145,14 +146,14 @@ func (p *program) followJob(ctx context.Context, a *admin.Client, job uint64, le
 		}
 		if why != said {
 			if said = why; said != "" {
-				p.note("waiting: %s", said)
+				con.note("waiting: %s", said)
 			}
 		}
 	})
 	code := baton.CodeOf(err).Label()
 	switch {
 	case err != nil && !report.Ended() && (ctx.Err() != nil || code == "deadline_exceeded"):
-		p.note("%s", leave)
+		con.note("%s", leave)
 		err = nil
 	case err != nil && report.State == "done" && ctx.Err() != nil: // it was not waited for
 		return localError{err}
@@ -169,8 +170,8 @@ func (p *program) followJob(ctx context.Context, a *admin.Client, job uint64, le
 	return nil
 }
 
-func (p *program) printDrain(d admin.DrainReport) {
-	p.print(d, func(w io.Writer) {
+func printDrain(con *console, d admin.DrainReport) {
+	con.print(d, func(w io.Writer) {
 		name := d.Node
 		if name == "" {
 			name = "rebalance"
@@ -191,23 +192,23 @@ type doneJSON struct {
 	OK bool `json:"ok"`
 }
 
-func (p *program) printDone(text string) {
-	p.print(doneJSON{true}, func(w io.Writer) { fmt.Fprintln(w, text) })
+func printDone(con *console, text string) {
+	con.print(doneJSON{true}, func(w io.Writer) { fmt.Fprintln(w, text) })
 }
 
-func (p *program) undrainCmd() *cobra.Command {
-	return asks(p, &cobra.Command{
+func newUndrainCmd(con *console) *cobra.Command {
+	return asks(con, &cobra.Command{
 		Use:     "undrain NODE",
 		Short:   "Let a drained node have sessions again",
 		Example: "  baton undrain n2",
 		Args:    cobra.ExactArgs(1),
 	}, func(ctx context.Context, a *admin.Client, args []string) (string, error) {
 		return args[0] + " takes sessions again", a.Undrain(ctx, args[0])
-	}, p.printDone)
+	}, printDone)
 }
 
-func (p *program) fenceCmd() *cobra.Command {
-	return asks(p, &cobra.Command{
+func newFenceCmd(con *console) *cobra.Command {
+	return asks(con, &cobra.Command{
 		Use:   "fence NODE",
 		Short: "Declare a node dead: its present process can never act again",
 		Long: "Its sessions get new owners once its lease has run out: about a second. A node that still renews\n" +
@@ -216,5 +217,5 @@ func (p *program) fenceCmd() *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 	}, func(ctx context.Context, a *admin.Client, args []string) (string, error) {
 		return args[0] + " is fenced", a.Fence(ctx, args[0])
-	}, p.printDone)
+	}, printDone)
 }

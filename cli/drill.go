@@ -11,7 +11,7 @@ import (
 	"github.com/baton-cluster/baton/internal/demo"
 )
 
-func (p *program) drillCmd() *cobra.Command {
+func newDrillCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "drill",
 		Short:   "Rehearse a failover",
@@ -19,11 +19,11 @@ func (p *program) drillCmd() *cobra.Command {
 		Example: "  baton drill kill leader --yes",
 		RunE:    needSubcommand,
 	}
-	cmd.AddCommand(p.drillKillCmd())
+	cmd.AddCommand(newDrillKillCmd(con))
 	return cmd
 }
 
-func (p *program) drillKillCmd() *cobra.Command {
+func newDrillKillCmd(con *console) *cobra.Command {
 	var d demo.DrillOptions
 	var yes bool
 	var u user
@@ -40,7 +40,7 @@ func (p *program) drillKillCmd() *cobra.Command {
 	f.BoolVar(&yes, "yes", false, "really: the node's clients lose it")
 	f.IntVar(&d.Sessions, "sessions", 100, "how many sessions to open and call")
 	f.BoolVar(&d.Standby, "standby", true, "the drill's clients keep a connection to their session's successor")
-	cmd.RunE = p.run(func(ctx context.Context, args []string) error {
+	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
 		if d.Sessions < 1 || d.Sessions > 10_000 {
 			return usageError{errors.New("--sessions must be 1 to 10000"), "baton drill kill"}
 		}
@@ -50,19 +50,19 @@ func (p *program) drillKillCmd() *cobra.Command {
 		if err := u.checkAddrs(); err != nil {
 			return err
 		}
-		d.Cluster, d.Node, d.Logf = u.target(), args[0], p.note
-		return p.runDrill(ctx, d)
+		d.Cluster, d.Node, d.Logf = u.target(), args[0], con.note
+		return runDrill(ctx, con, d)
 	})
 	return cmd
 }
 
 // runDrill runs the drill and prints its result.
-func (p *program) runDrill(ctx context.Context, o demo.DrillOptions) error {
+func runDrill(ctx context.Context, con *console, o demo.DrillOptions) error {
 	out, err := demo.Drill(ctx, o)
 	if err != nil {
 		return err
 	}
-	p.print(out, func(w io.Writer) { printDrill(w, out) })
+	con.print(out, func(w io.Writer) { printDrill(w, out) })
 	switch {
 	case out.Lost+out.Duplicated > 0 || !out.Verify.OK:
 		return violation{"the rehearsal found a violation: " + out.Why}

@@ -14,7 +14,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 )
 
-func (p *program) rebalanceCmd() *cobra.Command {
+func newRebalanceCmd(con *console) *cobra.Command {
 	var (
 		r        reach
 		j        jobFlags
@@ -35,14 +35,14 @@ func (p *program) rebalanceCmd() *cobra.Command {
 	f.BoolVar(&dryRun, "dry-run", false, "only say what would move")
 	f.IntVar(&maxMoves, "max-moves", 0, "move at most this many sessions (0: no bound of its own)")
 	cmd.MarkFlagsMutuallyExclusive("detach", "dry-run")
-	cmd.RunE = p.run(func(ctx context.Context, _ []string) error {
+	cmd.RunE = con.run(func(ctx context.Context, _ []string) error {
 		if err := j.check("baton rebalance"); err != nil {
 			return err
 		}
 		if maxMoves < 0 {
 			return usageError{errors.New("--max-moves must not be negative"), "baton rebalance"}
 		}
-		return p.rebalance(ctx, &r, j, admin.RebalanceOptions{
+		return runRebalance(ctx, con, &r, j, admin.RebalanceOptions{
 			PaceOptions: j.paceOptions(), DryRun: dryRun, MaxMoves: maxMoves, Deadline: j.deadline, Priority: j.priority, Placement: j.placement,
 		})
 	})
@@ -56,7 +56,7 @@ type rebalanceJSON struct {
 	Job                uint64 `json:"job"`
 }
 
-func (p *program) rebalance(ctx context.Context, r *reach, j jobFlags, opt admin.RebalanceOptions) error {
+func runRebalance(ctx context.Context, con *console, r *reach, j jobFlags, opt admin.RebalanceOptions) error {
 	a, err := r.admin(ctx)
 	if err != nil {
 		return err
@@ -74,18 +74,18 @@ func (p *program) rebalance(ctx context.Context, r *reach, j jobFlags, opt admin
 		if plan.Job == 0 && !plan.DryRun {
 			report.DrainReport = &admin.DrainReport{State: "done"}
 		}
-		p.print(report, func(w io.Writer) { printPlan(w, plan) })
+		con.print(report, func(w io.Writer) { printPlan(w, plan) })
 		return nil
 	}
-	if !p.global.json {
-		printPlan(p.Stdout, plan)
+	if !con.global.json {
+		printPlan(con.Stdout, plan)
 	}
-	return p.followJob(ctx, a, plan.Job, fmt.Sprintf("the rebalance goes on; `baton job cancel %d` stops it", plan.Job), func(d admin.DrainReport) {
-		if p.global.json {
-			p.printJSON(rebalanceJSON{plan, &d, plan.Job})
+	return followJob(ctx, con, a, plan.Job, fmt.Sprintf("the rebalance goes on; `baton job cancel %d` stops it", plan.Job), func(d admin.DrainReport) {
+		if con.global.json {
+			con.printJSON(rebalanceJSON{plan, &d, plan.Job})
 			return
 		}
-		p.printDrain(d)
+		printDrain(con, d)
 	})
 }
 
@@ -120,7 +120,7 @@ func printPlan(w io.Writer, plan admin.RebalancePlan) {
 	}
 }
 
-func (p *program) jobsCmd() *cobra.Command {
+func newJobsCmd(con *console) *cobra.Command {
 	var (
 		r     reach
 		watch bool
@@ -135,7 +135,7 @@ func (p *program) jobsCmd() *cobra.Command {
 	r.flags(cmd)
 	cmd.Flags().BoolVar(&watch, "watch", false, "go on printing")
 	cmd.Flags().IntVar(&limit, "limit", 20, "at most this many")
-	cmd.RunE = p.run(func(ctx context.Context, _ []string) error {
+	cmd.RunE = con.run(func(ctx context.Context, _ []string) error {
 		if limit < 1 {
 			return usageError{errors.New("--limit must be at least 1"), "baton jobs"}
 		}
@@ -143,7 +143,7 @@ func (p *program) jobsCmd() *cobra.Command {
 			return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
 				list, err := a.Jobs(ctx, limit+1)
 				if err == nil {
-					p.printJobs(firstOf(p, list, limit))
+					printJobs(con, firstOf(con, list, limit))
 				}
 				return err
 			})
@@ -151,15 +151,15 @@ func (p *program) jobsCmd() *cobra.Command {
 		if !watch {
 			return show()
 		}
-		return p.repeat(ctx, watchEvery, show)
+		return con.repeat(ctx, watchEvery, show)
 	})
 	return cmd
 }
 
-func (p *program) printJobs(list []admin.JobInfo) {
-	if p.global.json {
+func printJobs(con *console, list []admin.JobInfo) {
+	if con.global.json {
 		for _, j := range list {
-			p.printJSON(j)
+			con.printJSON(j)
 		}
 		return
 	}
@@ -176,10 +176,10 @@ func (p *program) printJobs(list []admin.JobInfo) {
 			micros(j.PauseUS.P99), micros(j.TookUS), j.By, why,
 		})
 	}
-	table(p.Stdout, "JOB KIND NODE STATE PRIORITY MOVED FAILED LEFT ACTIVE P99 TOOK BY WHY", rows)
+	table(con.Stdout, "JOB KIND NODE STATE PRIORITY MOVED FAILED LEFT ACTIVE P99 TOOK BY WHY", rows)
 }
 
-func (p *program) jobCmd() *cobra.Command {
+func newJobCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "job",
 		Short:   "One drain or rebalance",
@@ -188,15 +188,15 @@ func (p *program) jobCmd() *cobra.Command {
 		RunE:    needSubcommand,
 	}
 	cmd.AddCommand(
-		p.jobActionCmd("pause", "Begin no more moves until it is resumed"),
-		p.jobActionCmd("resume", "Let a paused job go on"),
-		p.jobActionCmd("cancel", "End a job; what has moved stays, and a drained node takes sessions again"),
-		p.jobActionCmd("pace", "Replace the pace of a job"),
+		newJobActionCmd(con, "pause", "Begin no more moves until it is resumed"),
+		newJobActionCmd(con, "resume", "Let a paused job go on"),
+		newJobActionCmd(con, "cancel", "End a job; what has moved stays, and a drained node takes sessions again"),
+		newJobActionCmd(con, "pace", "Replace the pace of a job"),
 	)
 	return cmd
 }
 
-func (p *program) jobActionCmd(action, short string) *cobra.Command {
+func newJobActionCmd(con *console, action, short string) *cobra.Command {
 	var (
 		r reach
 		j jobFlags
@@ -211,7 +211,7 @@ func (p *program) jobActionCmd(action, short string) *cobra.Command {
 	if action == "pace" {
 		j.pace(cmd)
 	}
-	cmd.RunE = p.run(func(ctx context.Context, args []string) error {
+	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
 		id, err := strconv.ParseUint(args[0], 10, 64)
 		if err != nil {
 			return usageError{fmt.Errorf("JOB must be a number, as `baton jobs` prints it, not %q", args[0]), cmd.CommandPath()}
@@ -224,7 +224,7 @@ func (p *program) jobActionCmd(action, short string) *cobra.Command {
 				PaceOptions: j.paceOptions(), Job: id, Action: action, DeadlineUS: j.deadline.Microseconds(),
 			})
 			if err == nil {
-				p.printJobs([]admin.JobInfo{info})
+				printJobs(con, []admin.JobInfo{info})
 			}
 			return err
 		})

@@ -16,7 +16,7 @@ import (
 	"github.com/baton-cluster/baton/server"
 )
 
-func (p *program) joinTokenCmd() *cobra.Command {
+func newJoinTokenCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "join-token",
 		Short:   "Tokens with which new nodes get their certificates",
@@ -24,7 +24,7 @@ func (p *program) joinTokenCmd() *cobra.Command {
 		Args:    cobra.ArbitraryArgs,
 		RunE:    needSubcommand,
 	}
-	cmd.AddCommand(p.joinTokenCreateCmd(), p.joinTokenListCmd(), p.joinTokenRevokeCmd())
+	cmd.AddCommand(newJoinTokenCreateCmd(con), newJoinTokenListCmd(con), newJoinTokenRevokeCmd(con))
 	return cmd
 }
 
@@ -36,7 +36,7 @@ type createdTokenJSON struct {
 	ExpiresAt time.Time `json:"expires_at"`
 }
 
-func (p *program) joinTokenCreateCmd() *cobra.Command {
+func newJoinTokenCreateCmd(con *console) *cobra.Command {
 	var (
 		r    reach
 		life time.Duration
@@ -55,7 +55,7 @@ func (p *program) joinTokenCreateCmd() *cobra.Command {
 	r.flags(cmd)
 	cmd.Flags().DurationVar(&life, "ttl", admin.JoinTokenLife, "how long it can be used, 1s to 744h")
 	cmd.Flags().StringVar(&name, "name", "", "name of the only node that may use it (default: any that is not taken)")
-	cmd.RunE = p.run(func(ctx context.Context, _ []string) error {
+	cmd.RunE = con.run(func(ctx context.Context, _ []string) error {
 		if life < time.Second || life > admin.JoinTokenLifeMax {
 			return usageError{fmt.Errorf("--ttl must be 1s to %v", admin.JoinTokenLifeMax), "baton join-token create"}
 		}
@@ -65,27 +65,27 @@ func (p *program) joinTokenCreateCmd() *cobra.Command {
 				return err
 			}
 			ends := time.Now().Add(time.Duration(info.ExpiresInUS) * time.Microsecond).UTC().Truncate(time.Second)
-			p.print(createdTokenJSON{info, text, ends}, func(w io.Writer) { fmt.Fprintln(w, text) })
-			p.note("token %s is good for one node until %s; it is not shown again", info.ID, ends.Local().Format(time.DateTime))
+			con.print(createdTokenJSON{info, text, ends}, func(w io.Writer) { fmt.Fprintln(w, text) })
+			con.note("token %s is good for one node until %s; it is not shown again", info.ID, ends.Local().Format(time.DateTime))
 			return nil
 		})
 	})
 	return cmd
 }
 
-func (p *program) joinTokenListCmd() *cobra.Command {
-	return asks(p, &cobra.Command{
+func newJoinTokenListCmd(con *console) *cobra.Command {
+	return asks(con, &cobra.Command{
 		Use:     "list",
 		Short:   "List the tokens that are pending, and what became of the others of the last day; never a secret",
 		Example: "  baton join-token list --json",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, a *admin.Client, _ []string) ([]admin.JoinTokenInfo, error) {
 		return a.JoinTokens(ctx)
-	}, p.printJoinTokens)
+	}, printJoinTokens)
 }
 
-func (p *program) joinTokenRevokeCmd() *cobra.Command {
-	return asks(p, &cobra.Command{
+func newJoinTokenRevokeCmd(con *console) *cobra.Command {
+	return asks(con, &cobra.Command{
 		Use:     "revoke ID",
 		Short:   "Make a token useless",
 		Example: "  baton join-token revoke 5f0c2a9d33b14e7c8d1f60a2b7c9e4d1",
@@ -93,14 +93,14 @@ func (p *program) joinTokenRevokeCmd() *cobra.Command {
 	}, func(ctx context.Context, a *admin.Client, args []string) ([]admin.JoinTokenInfo, error) {
 		info, err := a.RevokeJoinToken(ctx, args[0])
 		return []admin.JoinTokenInfo{info}, err
-	}, p.printJoinTokens)
+	}, printJoinTokens)
 }
 
 // printJoinTokens prints one object a line with --json.
-func (p *program) printJoinTokens(list []admin.JoinTokenInfo) {
-	if p.global.json {
+func printJoinTokens(con *console, list []admin.JoinTokenInfo) {
+	if con.global.json {
 		for _, t := range list {
-			p.printJSON(t)
+			con.printJSON(t)
 		}
 		return
 	}
@@ -112,15 +112,15 @@ func (p *program) printJoinTokens(list []admin.JoinTokenInfo) {
 		}
 		rows = append(rows, []string{t.ID, t.State, t.Name, t.Node, left, t.At.Local().Format(time.DateTime), t.By})
 	}
-	table(p.Stdout, "ID STATE FOR USED-BY GOOD-FOR MADE BY", rows)
+	table(con.Stdout, "ID STATE FOR USED-BY GOOD-FOR MADE BY", rows)
 }
 
-// enrol gets a node its certificate where it has a token and no certificate yet.
-func (p *program) enrol(ctx context.Context, s startFlags, log *slog.Logger) error {
+// enrolNode gets a node its certificate where it has a token and no certificate yet.
+func enrolNode(ctx context.Context, con *console, s startFlags, log *slog.Logger) error {
 	if server.Enrolled(s.pki, s.name) {
 		return nil // the token may be gone by now
 	}
-	token, err := p.joinToken(ctx, s.joinTokenFile)
+	token, err := readJoinToken(ctx, con, s.joinTokenFile)
 	if err != nil || token == "" {
 		return err
 	}
@@ -134,13 +134,13 @@ func (p *program) enrol(ctx context.Context, s startFlags, log *slog.Logger) err
 	return server.Enrol(ctx, server.EnrolConfig{Token: token, Addrs: s.join, Name: s.name, Host: host, PKI: s.pki, Log: log})
 }
 
-// joinToken reads a token from the file, else from the environment; none: empty.
-func (p *program) joinToken(ctx context.Context, file string) (string, error) {
+// readJoinToken reads a token from the file, else from the environment; none: empty.
+func readJoinToken(ctx context.Context, con *console, file string) (string, error) {
 	if file == "" {
-		text, _ := p.Env("BATON_JOIN_TOKEN")
+		text, _ := con.Env("BATON_JOIN_TOKEN")
 		return text, nil
 	}
-	text, err := p.readSecret(ctx, file, "join token")
+	text, err := con.readSecret(ctx, file, "join token")
 	if text = strings.TrimSpace(text); text == "" && err == nil {
 		err = errors.New("there is no token in it")
 	}

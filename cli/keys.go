@@ -13,7 +13,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 )
 
-func (p *program) keysCmd() *cobra.Command {
+func newKeysCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "keys",
 		Short:   "The cluster's key ring: session tickets, address tokens, seals",
@@ -21,23 +21,23 @@ func (p *program) keysCmd() *cobra.Command {
 		Args:    cobra.ArbitraryArgs,
 		RunE:    needSubcommand,
 	}
-	cmd.AddCommand(p.keysShowCmd(), p.keysRotateCmd())
+	cmd.AddCommand(newKeysShowCmd(con), newKeysRotateCmd(con))
 	return cmd
 }
 
-func (p *program) keysShowCmd() *cobra.Command {
-	return asks(p, &cobra.Command{
+func newKeysShowCmd(con *console) *cobra.Command {
+	return asks(con, &cobra.Command{
 		Use:     "show",
 		Short:   "List the generations of keys, and which each node uses; never a key",
 		Example: "  baton keys show --json",
 		Args:    cobra.NoArgs,
-	}, func(ctx context.Context, a *admin.Client, _ []string) (admin.KeyRing, error) { return a.Keys(ctx) }, p.printKeys)
+	}, func(ctx context.Context, a *admin.Client, _ []string) (admin.KeyRing, error) { return a.Keys(ctx) }, printKeys)
 }
 
 // keyKinds are what --kind takes.
 var keyKinds = []string{"all", "ticket", "address", "seal"}
 
-func (p *program) keysRotateCmd() *cobra.Command {
+func newKeysRotateCmd(con *console) *cobra.Command {
 	var (
 		r     reach
 		kinds []string
@@ -53,7 +53,7 @@ func (p *program) keysRotateCmd() *cobra.Command {
 	}
 	r.flags(cmd)
 	cmd.Flags().StringSliceVar(&kinds, "kind", []string{"all"}, strings.Join(keyKinds, ", ")+"; several with commas")
-	cmd.RunE = p.run(func(ctx context.Context, _ []string) error {
+	cmd.RunE = con.run(func(ctx context.Context, _ []string) error {
 		for _, k := range kinds {
 			if !slices.Contains(keyKinds, k) {
 				return usageError{fmt.Errorf("--kind %q is none of %s", k, strings.Join(keyKinds, ", ")), "baton keys rotate"}
@@ -62,7 +62,7 @@ func (p *program) keysRotateCmd() *cobra.Command {
 		return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
 			ring, err := a.RotateKeys(ctx, admin.KeyRotation{Kinds: kinds})
 			if err == nil {
-				p.printKeys(ring)
+				printKeys(con, ring)
 			}
 			return err
 		})
@@ -70,8 +70,8 @@ func (p *program) keysRotateCmd() *cobra.Command {
 	return cmd
 }
 
-func (p *program) printKeys(ring admin.KeyRing) {
-	p.print(ring, func(w io.Writer) { describeKeys(w, ring) })
+func printKeys(con *console, ring admin.KeyRing) {
+	con.print(ring, func(w io.Writer) { describeKeys(w, ring) })
 }
 
 func describeKeys(w io.Writer, ring admin.KeyRing) {

@@ -15,19 +15,19 @@ import (
 	"github.com/baton-cluster/baton/admin"
 )
 
-func (p *program) limitsCmd() *cobra.Command {
-	cmd := asks(p, &cobra.Command{
+func newLimitsCmd(con *console) *cobra.Command {
+	cmd := asks(con, &cobra.Command{
 		Use:     "limits",
 		Short:   "Show and change the limits of the whole cluster",
 		Example: "  baton limits\n  baton limits set byte-budget 8GiB",
 		Args:    cobra.NoArgs,
-	}, func(ctx context.Context, a *admin.Client, _ []string) (admin.Limits, error) { return a.Limits(ctx) }, p.printLimits)
-	cmd.AddCommand(p.limitsSetCmd())
+	}, func(ctx context.Context, a *admin.Client, _ []string) (admin.Limits, error) { return a.Limits(ctx) }, printLimits)
+	cmd.AddCommand(newLimitsSetCmd(con))
 	return cmd
 }
 
-func (p *program) printLimits(l admin.Limits) {
-	p.print(l, func(w io.Writer) {
+func printLimits(con *console, l admin.Limits) {
+	con.print(l, func(w io.Writer) {
 		fmt.Fprintf(w, "%-18s %s, %s used\n%-18s %s\n", "byte-budget", size(l.ByteBudget.Limit), size(l.ByteBudget.Used), "lease", micros(l.LeaseUS))
 		for _, q := range quotas {
 			fmt.Fprintf(w, "%-18s %s\n", q.name, q.show(*q.of(&l)))
@@ -38,9 +38,9 @@ func (p *program) printLimits(l admin.Limits) {
 	})
 }
 
-// limitsSetCmd takes the limit as arguments: a flag would also be taken from the settings
+// newLimitsSetCmd takes the limit as arguments: a flag would also be taken from the settings
 // of a node, as BATON_BYTE_BUDGET.
-func (p *program) limitsSetCmd() *cobra.Command {
+func newLimitsSetCmd(con *console) *cobra.Command {
 	var r reach
 	cmd := &cobra.Command{
 		Use:   "set NAME VALUE",
@@ -58,7 +58,7 @@ func (p *program) limitsSetCmd() *cobra.Command {
 		Args:    cobra.ExactArgs(2),
 	}
 	r.flags(cmd)
-	cmd.RunE = p.run(func(ctx context.Context, args []string) error {
+	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
 		if _, err := limitsChange(args[0], args[1], admin.Limits{}); err != nil {
 			return usageError{err, "baton limits set"}
 		}
@@ -72,7 +72,7 @@ func (p *program) limitsSetCmd() *cobra.Command {
 				l, err = a.SetLimits(ctx, change)
 			}
 			if err == nil {
-				p.printLimits(l)
+				printLimits(con, l)
 			}
 			return err
 		})

@@ -41,10 +41,7 @@ func Main(o Options) {
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	p := &program{
 		Options: o,
-		Stdin:   os.Stdin,
-		Stdout:  os.Stdout,
-		Stderr:  os.Stderr,
-		Env:     os.LookupEnv,
+		console: console{Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Env: os.LookupEnv},
 		Signals: signals,
 		Prepare: prepare,
 		Fit:     fitProcessors,

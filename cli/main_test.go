@@ -105,10 +105,10 @@ type result struct {
 // baton runs one command line in this process.
 func runBaton(env map[string]string, stdin string, args ...string) result {
 	var out, errs bytes.Buffer
-	p := &program{
+	p := &program{console: console{
 		Stdin: strings.NewReader(stdin), Stdout: &out, Stderr: &errs,
 		Env: func(k string) (string, bool) { v, ok := env[k]; return v, ok },
-	}
+	}}
 	code := p.Run(context.Background(), args)
 	return result{code, out.String(), errs.String()}
 }
@@ -317,7 +317,7 @@ func TestAttachEndsWithItsSession(t *testing.T) {
 	out, in := io.Pipe()
 	code := make(chan int, 1)
 	go func() {
-		p := &program{Stdout: in, Stderr: io.Discard, Env: func(k string) (string, bool) { v, ok := env[k]; return v, ok }}
+		p := &program{console: console{Stdout: in, Stderr: io.Discard, Env: func(k string) (string, bool) { v, ok := env[k]; return v, ok }}}
 		code <- p.Run(context.Background(), []string{"session", "attach", "s", "--json"})
 		_ = in.Close()
 	}()
@@ -402,8 +402,8 @@ func TestSecretSources(t *testing.T) {
 		t.Fatal(err)
 	}
 	read := func(env map[string]string, stdin, flag string) error {
-		p := &program{Stdin: strings.NewReader(stdin), Env: func(k string) (string, bool) { v, ok := env[k]; return v, ok }}
-		_, err := p.secret(t.Context(), flag)
+		p := &program{console: console{Stdin: strings.NewReader(stdin), Env: func(k string) (string, bool) { v, ok := env[k]; return v, ok }}}
+		_, err := p.console.secret(t.Context(), flag)
 		return err
 	}
 	for name, err := range map[string]error{
@@ -431,7 +431,7 @@ func TestSecretSources(t *testing.T) {
 
 // TestEveryCommandHasAnExample: part of the command line's contract.
 func TestEveryCommandHasAnExample(t *testing.T) {
-	p := &program{Env: os.LookupEnv}
+	p := &program{console: console{Env: os.LookupEnv}}
 	walk := func(path string, args []string) {
 		r := runBaton(nil, "", append(args, "--help")...)
 		if r.code != exitOK || !strings.Contains(r.stdout, "Examples:") {

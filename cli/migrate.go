@@ -18,7 +18,7 @@ import (
 // reasons are what a migration may be asked for.
 var reasons = []string{"planned_maintenance", "load_balancing", "health_degradation", "admin_request", "user_requested", "emergency"}
 
-func (p *program) migrateCmd() *cobra.Command {
+func newMigrateCmd(con *console) *cobra.Command {
 	var (
 		r        reach
 		to       string
@@ -41,7 +41,7 @@ func (p *program) migrateCmd() *cobra.Command {
 	f.DurationVar(&deadline, "deadline", 15*time.Second, "abort unless it pivoted within this time")
 	f.IntVar(&priority, "priority", 3, "1 (first) to 5")
 	f.StringToStringVar(&metadata, "meta", nil, "notes KEY=VALUE[,…] that are kept with the migration's record")
-	cmd.RunE = p.run(func(ctx context.Context, args []string) error {
+	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
 		if err := checkMigrate(to, reason, deadline, priority); err != nil {
 			return err
 		}
@@ -52,7 +52,7 @@ func (p *program) migrateCmd() *cobra.Command {
 				Session: args[0], To: to, Reason: reason, DeadlineUS: deadline.Microseconds(), Priority: uint32(priority), Metadata: metadata,
 			})
 			if err == nil {
-				p.printMigration(m)
+				printMigration(con, m)
 			}
 			return err
 		})
@@ -80,9 +80,9 @@ func checkMigrate(to, reason string, deadline time.Duration, priority int) error
 	return nil
 }
 
-func (p *program) printMigration(m admin.MigrationInfo) {
+func printMigration(con *console, m admin.MigrationInfo) {
 	m.Steps = nonNil(m.Steps)
-	p.print(m, func(w io.Writer) {
+	con.print(m, func(w io.Writer) {
 		fmt.Fprintf(w, "migration %d: %s from %s to %s, %s, epoch %d, paused %s\n", m.Migration, m.Session, m.From, m.To, m.State, m.Epoch, micros(m.PauseUS))
 		if m.Why != "" {
 			fmt.Fprintf(w, "because: %s\n", m.Why)
@@ -93,7 +93,7 @@ func (p *program) printMigration(m admin.MigrationInfo) {
 	})
 }
 
-func (p *program) migrationsCmd() *cobra.Command {
+func newMigrationsCmd(con *console) *cobra.Command {
 	var (
 		r     reach
 		watch bool
@@ -108,7 +108,7 @@ func (p *program) migrationsCmd() *cobra.Command {
 	r.flags(cmd)
 	cmd.Flags().BoolVar(&watch, "watch", false, "follow: print each migration when it begins and when its state changes")
 	cmd.Flags().IntVar(&limit, "limit", 50, "at most this many")
-	cmd.RunE = p.run(func(ctx context.Context, _ []string) error {
+	cmd.RunE = con.run(func(ctx context.Context, _ []string) error {
 		if limit < 1 {
 			return usageError{errors.New("--limit must be at least 1"), "baton migrations"}
 		}
@@ -122,25 +122,25 @@ func (p *program) migrationsCmd() *cobra.Command {
 				if watch {
 					list = list[:min(len(list), limit)]
 				}
-				p.printMigrations(firstOf(p, list, limit), watch, seen)
+				printMigrations(con, firstOf(con, list, limit), watch, seen)
 				return nil
 			})
 		}
 		if !watch {
 			return show()
 		}
-		return p.repeat(ctx, watchEvery, show)
+		return con.repeat(ctx, watchEvery, show)
 	})
 	return cmd
 }
 
 // printMigrations prints the list; a watcher gets only what is new in it,
 // oldest first.
-func (p *program) printMigrations(list []admin.MigrationInfo, watch bool, seen map[uint64]string) {
+func printMigrations(con *console, list []admin.MigrationInfo, watch bool, seen map[uint64]string) {
 	if !watch {
-		if p.global.json {
+		if con.global.json {
 			for _, m := range list {
-				p.printJSON(m)
+				con.printJSON(m)
 			}
 			return
 		}
@@ -148,7 +148,7 @@ func (p *program) printMigrations(list []admin.MigrationInfo, watch bool, seen m
 		for _, m := range list {
 			rows = append(rows, []string{num(m.Migration), m.Session, m.State, m.From, m.To, num(m.Epoch), micros(m.PauseUS), m.Reason, m.By, m.Why})
 		}
-		table(p.Stdout, "MIGRATION SESSION STATE FROM TO EPOCH PAUSE REASON BY WHY", rows)
+		table(con.Stdout, "MIGRATION SESSION STATE FROM TO EPOCH PAUSE REASON BY WHY", rows)
 		return
 	}
 	for i := len(list) - 1; i >= 0; i-- {
@@ -158,13 +158,13 @@ func (p *program) printMigrations(list []admin.MigrationInfo, watch bool, seen m
 			continue
 		}
 		seen[id] = m.State
-		p.print(m, func(w io.Writer) {
+		con.print(m, func(w io.Writer) {
 			fmt.Fprintf(w, "%d  %s  %s -> %s  %s  epoch %d  paused %s  %s\n", id, m.Session, m.From, m.To, m.State, m.Epoch, micros(m.PauseUS), m.Why)
 		})
 	}
 }
 
-func (p *program) migrationCmd() *cobra.Command {
+func newMigrationCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "migration",
 		Short:   "One migration",
@@ -180,7 +180,7 @@ func (p *program) migrationCmd() *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 	}
 	r.flags(abort)
-	abort.RunE = p.run(func(ctx context.Context, args []string) error {
+	abort.RunE = con.run(func(ctx context.Context, args []string) error {
 		id, err := strconv.ParseUint(args[0], 10, 64)
 		if err != nil {
 			return usageError{fmt.Errorf("MIGRATION must be a number, as `baton migrations` prints it, not %q", args[0]), "baton migration abort"}
@@ -188,7 +188,7 @@ func (p *program) migrationCmd() *cobra.Command {
 		return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
 			m, err := a.AbortMigration(ctx, id)
 			if err == nil {
-				p.printMigration(m)
+				printMigration(con, m)
 			}
 			return err
 		})

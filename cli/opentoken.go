@@ -11,7 +11,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 )
 
-func (p *program) openTokenCmd() *cobra.Command {
+func newOpenTokenCmd(con *console) *cobra.Command {
 	var (
 		r   reach
 		req admin.OpenTokenRequest
@@ -30,7 +30,7 @@ func (p *program) openTokenCmd() *cobra.Command {
 	cmd.Flags().DurationVar(&ttl, "ttl", admin.OpenTokenLife, "how long it can be used, 1s to 24h")
 	cmd.Flags().StringVar(&req.Identity, "identity", "", "the user that gets the token, for example ada: handlers and session show have it")
 	cmd.Flags().StringVar(&req.Permission, "permission", "", "the most that its client may do: listen, call, close or internal; with listen or call it only joins the session")
-	cmd.RunE = p.run(func(ctx context.Context, args []string) error {
+	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
 		if ttl < time.Second || ttl > admin.OpenTokenLifeMax {
 			return usageError{fmt.Errorf("--ttl must be 1s to %v", admin.OpenTokenLifeMax), "baton open-token"}
 		}
@@ -43,8 +43,8 @@ func (p *program) openTokenCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			p.print(t, func(w io.Writer) { fmt.Fprintln(w, t.Token) })
-			p.note("it opens session %s, once, within %v", t.Session, ttl)
+			con.print(t, func(w io.Writer) { fmt.Fprintln(w, t.Token) })
+			con.note("it opens session %s, once, within %v", t.Session, ttl)
 			return nil
 		})
 	})

@@ -135,8 +135,8 @@ func TestFailedNodeLogsInJSON(t *testing.T) {
 // TestValuesInJSON: durations and addresses are text, as in a log that is text.
 func TestValuesInJSON(t *testing.T) {
 	var log bytes.Buffer
-	p := &program{Stderr: &log, global: globals{json: true}}
-	p.newLog(slog.LevelInfo).Info("a", "after", 1500*time.Millisecond, "addr", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 7400})
+	con := &console{Stderr: &log, global: globals{json: true}}
+	con.newLog(slog.LevelInfo).Info("a", "after", 1500*time.Millisecond, "addr", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 7400})
 	if got := log.String(); !strings.Contains(got, `"after":"1.5s","addr":"127.0.0.1:7400"`) {
 		t.Error(got)
 	}

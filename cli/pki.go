@@ -12,7 +12,7 @@ import (
 	"github.com/baton-cluster/baton/pki"
 )
 
-func (p *program) pkiCmd() *cobra.Command {
+func newPkiCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "pki",
 		Short:   "The cluster's own CA and node certificates",
@@ -20,26 +20,26 @@ func (p *program) pkiCmd() *cobra.Command {
 		Args:    cobra.ArbitraryArgs,
 		RunE:    needSubcommand,
 	}
-	cmd.AddCommand(p.pkiInitCmd(), p.pkiIssueCmd(), p.pkiRenewCmd(), p.pkiReplaceCmd(), p.pkiShowCmd())
+	cmd.AddCommand(newPkiInitCmd(con), newPkiIssueCmd(con), newPkiRenewCmd(con), newPkiReplaceCmd(con), newPkiShowCmd(con))
 	return cmd
 }
 
-func (p *program) pkiInitCmd() *cobra.Command {
+func newPkiInitCmd(con *console) *cobra.Command {
 	return &cobra.Command{
 		Use:     "init DIR",
 		Short:   "Make the CA, the cluster key and the operator's certificate; never overwrites",
 		Example: "  baton pki init ./pki",
 		Args:    cobra.ExactArgs(1),
-		RunE: p.run(func(_ context.Context, args []string) error {
+		RunE: con.run(func(_ context.Context, args []string) error {
 			if err := pki.Init(args[0]); err != nil {
 				return localError{err}
 			}
-			return p.printCerts(args[0])
+			return printCerts(con, args[0])
 		}),
 	}
 }
 
-func (p *program) pkiIssueCmd() *cobra.Command {
+func newPkiIssueCmd(con *console) *cobra.Command {
 	var name string
 	var hosts []string
 	cmd := &cobra.Command{
@@ -47,14 +47,14 @@ func (p *program) pkiIssueCmd() *cobra.Command {
 		Short:   "Issue a node's certificate",
 		Example: "  baton pki issue ./pki --name n1 --host 10.0.0.1,n1.example.com",
 		Args:    cobra.ExactArgs(1),
-		RunE: p.run(func(_ context.Context, args []string) error {
+		RunE: con.run(func(_ context.Context, args []string) error {
 			if name == "" {
 				return usageError{fmt.Errorf("--name is needed"), "baton pki issue"}
 			}
 			if err := pki.Issue(args[0], name, hosts); err != nil {
 				return localError{err}
 			}
-			return p.printCerts(args[0])
+			return printCerts(con, args[0])
 		}),
 	}
 	cmd.Flags().StringVar(&name, "name", "", "the node's name; admin, without --host, for the operator's certificate")
@@ -62,7 +62,7 @@ func (p *program) pkiIssueCmd() *cobra.Command {
 	return cmd
 }
 
-func (p *program) pkiRenewCmd() *cobra.Command {
+func newPkiRenewCmd(con *console) *cobra.Command {
 	var names []string
 	cmd := &cobra.Command{
 		Use:   "renew DIR",
@@ -72,18 +72,18 @@ func (p *program) pkiRenewCmd() *cobra.Command {
 			"without a restart. The operator's, admin.crt, is renewed too.",
 		Example: "  baton pki renew ./pki\n  baton pki renew ./pki --name n1,admin",
 		Args:    cobra.ExactArgs(1),
-		RunE: p.run(func(_ context.Context, args []string) error {
+		RunE: con.run(func(_ context.Context, args []string) error {
 			if err := pki.Renew(args[0], names...); err != nil {
 				return localError{err}
 			}
-			return p.printCerts(args[0])
+			return printCerts(con, args[0])
 		}),
 	}
 	cmd.Flags().StringSliceVar(&names, "name", nil, "only these, admin among them (default: all)")
 	return cmd
 }
 
-func (p *program) pkiReplaceCmd() *cobra.Command {
+func newPkiReplaceCmd(con *console) *cobra.Command {
 	var finish bool
 	cmd := &cobra.Command{
 		Use:   "replace DIR",
@@ -97,7 +97,7 @@ func (p *program) pkiReplaceCmd() *cobra.Command {
 			"To exclude a stolen key, remove its .crt and .key from DIR before step 2, and issue new ones.",
 		Example: "  baton pki replace ./pki\n  baton pki replace ./pki --finish",
 		Args:    cobra.ExactArgs(1),
-		RunE: p.run(func(_ context.Context, args []string) error {
+		RunE: con.run(func(_ context.Context, args []string) error {
 			step := pki.Replace
 			if finish {
 				step = pki.Finish
@@ -105,25 +105,25 @@ func (p *program) pkiReplaceCmd() *cobra.Command {
 			if err := step(args[0]); err != nil {
 				return localError{err}
 			}
-			return p.printCerts(args[0])
+			return printCerts(con, args[0])
 		}),
 	}
 	cmd.Flags().BoolVar(&finish, "finish", false, "drop the former CA and cluster key")
 	return cmd
 }
 
-func (p *program) pkiShowCmd() *cobra.Command {
+func newPkiShowCmd(con *console) *cobra.Command {
 	var dir string
 	cmd := &cobra.Command{
 		Use:     "show [DIR]",
 		Short:   "List the certificates of a directory",
 		Example: "  baton pki show ./pki --json",
 		Args:    cobra.MaximumNArgs(1),
-		RunE: p.run(func(_ context.Context, args []string) error {
+		RunE: con.run(func(_ context.Context, args []string) error {
 			if len(args) == 1 {
 				dir = args[0]
 			}
-			return p.printCerts(dir)
+			return printCerts(con, dir)
 		}),
 	}
 	cmd.Flags().StringVar(&dir, "pki", defaultPKI, "the directory, where no DIR is given")
@@ -135,12 +135,12 @@ type certsJSON struct {
 	Certificates []pki.CertInfo `json:"certificates"`
 }
 
-func (p *program) printCerts(dir string) error {
+func printCerts(con *console, dir string) error {
 	certs, err := pki.Show(dir)
 	if err != nil {
 		return localError{err}
 	}
-	p.print(certsJSON{dir, nonNil(certs)}, func(w io.Writer) {
+	con.print(certsJSON{dir, nonNil(certs)}, func(w io.Writer) {
 		var rows [][]string
 		for _, c := range certs {
 			rows = append(rows, []string{c.Name, string(c.Role), strings.Join(c.Hosts, ","), c.NotAfter.Format(time.DateOnly), c.Fingerprint})

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"os"
 	"slices"
@@ -18,54 +17,39 @@ import (
 	"github.com/baton-cluster/baton/internal/demo"
 )
 
-// program is the command line with its surroundings, so that tests run it in
-// their own process.
+// program is one run of the command line. Its fields hold everything that comes from the operating
+// system, so that tests can run commands in their own process.
 type program struct {
 	Options
-	Stdin          io.Reader
-	Stdout, Stderr io.Writer
-	Env            func(string) (string, bool)
-	// Signals delivers SIGINT and SIGTERM. The first ends the command's context,
-	// the second closes again.
+	console console
+	// Signals delivers SIGINT and SIGTERM. The first signal cancels the command's context, and the
+	// second closes secondSignal.
 	Signals <-chan os.Signal
-	// Prepare, if set, makes this process fit to be a node; see prepare.
+	// Prepare, if set, sets up this process for running a node; see prepare.
 	Prepare func(tuneScheduler, supervise bool)
-	// Fit, if set, gives this process as many processors as its work needs until ctx
-	// ends; see fitProcessors.
+	// Fit, if set, adjusts GOMAXPROCS to the node's load until ctx ends; see fitProcessors.
 	Fit func(ctx context.Context, disk func() (writes uint64, took time.Duration))
 
-	global globals
-	again  chan struct{} // closed by the second signal
-	// ran distinguishes a command's own failure from wrong usage: cobra reports
-	// both with one error.
-	ran     bool
-	logs    bool     // to Stderr, as servers do
-	unknown []string // variables of the environment that may be misspelled settings
-	usage   string   // how the command is called, if it was called in another way
-}
-
-// globals are the flags that every command has.
-type globals struct {
-	config string
-	json   bool
-	quiet  bool
+	secondSignal chan struct{}
+	unknown      []string // BATON_* environment variables that match no flag
+	usage        string   // usage line to print, if the command line was invalid
 }
 
 // Run executes one command line and returns the exit code.
 func (p *program) Run(ctx context.Context, args []string) int {
 	ctx, stop := p.withSignals(ctx)
 	defer stop()
-	out := &output{Writer: p.Stdout}
-	p.Stdout = out
+	out := &output{Writer: p.console.Stdout}
+	p.console.Stdout = out
 	root := p.root()
 	root.SetArgs(args)
-	root.SetIn(p.Stdin)
-	root.SetOut(p.Stdout)
-	root.SetErr(p.Stderr)
+	root.SetIn(p.console.Stdin)
+	root.SetOut(p.console.Stdout)
+	root.SetErr(p.console.Stderr)
 	cmd, err := root.ExecuteContextC(ctx)
 	switch {
-	case err != nil && !p.ran:
-		p.global.json = p.global.json || p.wantsJSON(args)
+	case err != nil && !p.console.ran:
+		p.console.global.json = p.console.global.json || p.wantsJSON(args)
 		err = usageError{err, cmd.CommandPath()}
 		if !cmd.HasSubCommands() {
 			p.usage = cmd.UseLine()
@@ -80,7 +64,7 @@ func (p *program) Run(ctx context.Context, args []string) int {
 
 // wantsJSON is for a command line that could not be read to its end.
 func (p *program) wantsJSON(args []string) bool {
-	set, _ := p.Env(envName("json"))
+	set, _ := p.console.Env(envName("json"))
 	want, _ := strconv.ParseBool(set)
 	for _, a := range args {
 		switch v, given := strings.CutPrefix(a, "--json="); {
@@ -98,7 +82,7 @@ func (p *program) wantsJSON(args []string) bool {
 // withSignals returns a context that the first signal ends, and the function
 // that ends the goroutine which listens for signals.
 func (p *program) withSignals(ctx context.Context) (context.Context, func()) {
-	p.again = make(chan struct{})
+	p.secondSignal = make(chan struct{})
 	ctx, cancel := context.WithCancel(ctx)
 	quit, done := make(chan struct{}), make(chan struct{})
 	go func() {
@@ -112,7 +96,7 @@ func (p *program) withSignals(ctx context.Context) (context.Context, func()) {
 				case 0:
 					cancel()
 				case 1:
-					close(p.again)
+					close(p.secondSignal)
 				}
 			}
 		}
@@ -133,9 +117,9 @@ func (p *program) root() *cobra.Command {
 		RunE:          needSubcommand,
 	}
 	f := root.PersistentFlags()
-	f.StringVar(&p.global.config, "config", "", "YAML file with flags by name (environment BATON_CONFIG); flags and BATON_* variables win over it")
-	f.BoolVar(&p.global.json, "json", false, "print JSON: one object, or one a line")
-	f.BoolVarP(&p.global.quiet, "quiet", "q", false, "print no progress")
+	f.StringVar(&p.console.global.config, "config", "", "YAML file with flags by name (environment BATON_CONFIG); flags and BATON_* variables win over it")
+	f.BoolVar(&p.console.global.json, "json", false, "print JSON: one object, or one a line")
+	f.BoolVarP(&p.console.global.quiet, "quiet", "q", false, "print no progress")
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		if args := cmd.Flags().Args(); cmd.HasSubCommands() && len(args) > 0 { // the flag is that of a command that there is not
 			return needSubcommand(cmd, args)
@@ -150,7 +134,7 @@ func (p *program) root() *cobra.Command {
 			root.AddCommand(cmd)
 		}
 	}
-	root.AddCommand(p.versionCmd())
+	root.AddCommand(newVersionCmd(&p.console, p.version()))
 	return root
 }
 
@@ -161,14 +145,15 @@ type commandGroup struct {
 
 // commandGroups returns all commands by task, the everyday ones first.
 func (p *program) commandGroups() []commandGroup {
+	con := &p.console
 	return []commandGroup{
-		{"Run", []*cobra.Command{p.devCmd(), p.demoCmd(), p.startCmd(), p.agentCmd(), p.superviseCmd()}},
-		{"Watch", []*cobra.Command{p.statusCmd(), p.dashboardCmd(), p.membersCmd(), p.connectionsCmd(), p.verifyCmd(), p.debugCmd()}},
-		{"Sessions and users", []*cobra.Command{p.sessionCmd(), p.clientsCmd(), p.openTokenCmd(), p.limitsCmd(), p.redisCmd()}},
-		{"Move sessions", []*cobra.Command{p.drainCmd(), p.undrainCmd(), p.rebalanceCmd(), p.migrateCmd(), p.migrationsCmd(), p.migrationCmd(), p.jobsCmd(), p.jobCmd()}},
-		{"Nodes and certificates", []*cobra.Command{p.pkiCmd(), p.joinTokenCmd(), p.raftCmd(), p.leaveCmd(), p.keysCmd(), p.webCmd()}},
-		{"Back up and recover", []*cobra.Command{p.snapshotCmd(), p.recoverCmd(), p.fenceCmd()}},
-		{"Measure", []*cobra.Command{p.benchCmd(), p.drillCmd()}},
+		{"Run", []*cobra.Command{newDevCmd(con), newDemoCmd(con), p.startCmd(), newAgentCmd(con), newSuperviseCmd(con)}},
+		{"Watch", []*cobra.Command{newStatusCmd(con), newDashboardCmd(con), newMembersCmd(con), newConnectionsCmd(con), newVerifyCmd(con), newDebugCmd(con)}},
+		{"Sessions and users", []*cobra.Command{newSessionCmd(con), newClientsCmd(con), newOpenTokenCmd(con), newLimitsCmd(con), newRedisCmd(con)}},
+		{"Move sessions", []*cobra.Command{newDrainCmd(con), newUndrainCmd(con), newRebalanceCmd(con), newMigrateCmd(con), newMigrationsCmd(con), newMigrationCmd(con), newJobsCmd(con), newJobCmd(con)}},
+		{"Nodes and certificates", []*cobra.Command{newPkiCmd(con), newJoinTokenCmd(con), newRaftCmd(con), newLeaveCmd(con), newKeysCmd(con), newWebCmd(con)}},
+		{"Back up and recover", []*cobra.Command{newSnapshotCmd(con), newRecoverCmd(con), newFenceCmd(con)}},
+		{"Measure", []*cobra.Command{newBenchCmd(con), newDrillCmd(con)}},
 	}
 }
 
@@ -183,15 +168,6 @@ func needSubcommand(cmd *cobra.Command, args []string) error {
 		return fmt.Errorf("unknown command %q: do you mean %s?", args[0], strings.Join(near, " or "))
 	}
 	return fmt.Errorf("unknown command %q", args[0])
-}
-
-// run wraps a command's body: from here on an error is the command's, not one
-// of usage, except where the body says so.
-func (p *program) run(body func(ctx context.Context, args []string) error) func(*cobra.Command, []string) error {
-	return func(cmd *cobra.Command, args []string) error {
-		p.ran = true
-		return body(cmd.Context(), args)
-	}
 }
 
 // Exit codes: part of the command line's contract.
@@ -279,25 +255,25 @@ func (p *program) report(err error) int {
 	var found violation
 	if err == nil || errors.As(err, &found) {
 		if err != nil {
-			fmt.Fprintln(p.Stderr, "baton:", err)
+			fmt.Fprintln(p.console.Stderr, "baton:", err)
 		}
 		return code
 	}
 	var printed silent
-	if p.global.json && !errors.As(err, &printed) {
-		p.printJSON(describe(err, code))
+	if p.console.global.json && !errors.As(err, &printed) {
+		p.console.printJSON(describe(err, code))
 	}
-	if p.logs && p.global.json { // stderr is a log: all lines are records
-		p.newLog(slog.LevelError).Error("baton failed", "err", err)
+	if p.console.logs && p.console.global.json { // stderr is a log: all lines are records
+		p.console.newLog(slog.LevelError).Error("baton failed", "err", err)
 		return code
 	}
-	fmt.Fprintln(p.Stderr, "baton:", strings.ReplaceAll(err.Error(), "\n", "; "))
+	fmt.Fprintln(p.console.Stderr, "baton:", strings.ReplaceAll(err.Error(), "\n", "; "))
 	var usage usageError
 	if errors.As(err, &usage) {
 		if p.usage != "" {
-			fmt.Fprintln(p.Stderr, "Usage:", p.usage)
+			fmt.Fprintln(p.console.Stderr, "Usage:", p.usage)
 		}
-		fmt.Fprintf(p.Stderr, "Run '%s --help' for more.\n", usage.command)
+		fmt.Fprintf(p.console.Stderr, "Run '%s --help' for more.\n", usage.command)
 	}
 	return code
 }

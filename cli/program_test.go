@@ -27,13 +27,13 @@ func TestSecondSignalClosesAgain(t *testing.T) {
 	signals <- os.Interrupt
 	<-ctx.Done()
 	select {
-	case <-p.again:
+	case <-p.secondSignal:
 		t.Fatal("closed by the first signal")
 	default:
 	}
 	signals <- os.Interrupt
 	select {
-	case <-p.again:
+	case <-p.secondSignal:
 	case <-time.After(10 * time.Second):
 		t.Fatal("not closed by the second signal")
 	}
@@ -60,7 +60,7 @@ func TestInterruptedCommands(t *testing.T) {
 		defer typed.Close()
 		signals := make(chan os.Signal)
 		var out, errs bytes.Buffer
-		p := &program{Stdin: terminal, Stdout: &out, Stderr: &errs, Env: func(string) (string, bool) { return "", false }, Signals: signals}
+		p := &program{console: console{Stdin: terminal, Stdout: &out, Stderr: &errs, Env: func(string) (string, bool) { return "", false }}, Signals: signals}
 		ended := make(chan int)
 		go func() {
 			ended <- p.Run(t.Context(), append(args, "--json", "--pki", certs, "--addr", mute.Addr().String()))
@@ -87,7 +87,7 @@ func (f failing) Write([]byte) (int, error) { return 0, f.error }
 func TestUnwrittenResult(t *testing.T) {
 	for err, want := range map[error]int{syscall.ENOSPC: exitFailed, syscall.EPIPE: exitOK} {
 		var errs bytes.Buffer
-		p := &program{Stdout: failing{err}, Stderr: &errs, Env: os.LookupEnv}
+		p := &program{console: console{Stdout: failing{err}, Stderr: &errs, Env: os.LookupEnv}}
 		if code := p.Run(t.Context(), []string{"version"}); code != want || want != exitOK && !strings.Contains(errs.String(), err.Error()) {
 			t.Errorf("%v: exit code %d, %s", err, code, &errs)
 		}
@@ -103,7 +103,7 @@ func TestConfigure(t *testing.T) {
 		}
 	}
 	var stderr strings.Builder
-	p := &program{Stdout: io.Discard, Stderr: &stderr, Env: func(string) (string, bool) { return "", false }}
+	p := &program{console: console{Stdout: io.Discard, Stderr: &stderr, Env: func(string) (string, bool) { return "", false }}}
 	p.Options = Options{Version: "7", Configure: func(c *server.Config) error { return fmt.Errorf("refused %s of version %s", c.Name, c.Version) }}
 	code := p.Run(t.Context(), []string{"start", "--name", "n1", "--data", t.TempDir(), "--pki", dir, "--bootstrap-expect", "1"})
 	if code != exitFailed || !strings.Contains(stderr.String(), "refused n1 of version 7") {
@@ -119,7 +119,7 @@ func TestStarted(t *testing.T) {
 	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 	defer stop()
 	var called error
-	p := &program{Stdout: io.Discard, Stderr: io.Discard, Env: func(string) (string, bool) { return "", false }}
+	p := &program{console: console{Stdout: io.Discard, Stderr: io.Discard, Env: func(string) (string, bool) { return "", false }}}
 	p.Started = func(n *server.Node) {
 		_, called = n.Call(ctx, "none", "m", nil)
 		stop()

@@ -13,7 +13,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 )
 
-func (p *program) raftCmd() *cobra.Command {
+func newRaftCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "raft",
 		Short:   "The voters",
@@ -21,7 +21,7 @@ func (p *program) raftCmd() *cobra.Command {
 		Args:    cobra.ArbitraryArgs,
 		RunE:    needSubcommand,
 	}
-	cmd.AddCommand(p.raftPeersCmd(), p.transferLeaderCmd(), p.raftPromoteCmd(), p.raftReplaceCmd(), p.raftRemoveCmd())
+	cmd.AddCommand(newRaftPeersCmd(con), newTransferLeaderCmd(con), newRaftPromoteCmd(con), newRaftReplaceCmd(con), newRaftRemoveCmd(con))
 	return cmd
 }
 
@@ -33,13 +33,13 @@ type peerJSON struct {
 	Endpoint admin.Endpoint `json:"endpoint"`
 }
 
-func (p *program) raftPeersCmd() *cobra.Command {
-	return asks(p, &cobra.Command{
+func newRaftPeersCmd(con *console) *cobra.Command {
+	return asks(con, &cobra.Command{
 		Use:     "peers",
 		Short:   "List the servers of the Raft group",
 		Example: "  baton raft peers --json",
 		Args:    cobra.NoArgs,
-	}, func(ctx context.Context, a *admin.Client, _ []string) (admin.Status, error) { return a.Status(ctx) }, func(st admin.Status) {
+	}, func(ctx context.Context, a *admin.Client, _ []string) (admin.Status, error) { return a.Status(ctx) }, func(con *console, st admin.Status) {
 		peers := []peerJSON{}
 		var rows [][]string
 		for _, n := range st.Nodes {
@@ -47,41 +47,41 @@ func (p *program) raftPeersCmd() *cobra.Command {
 			peers = append(peers, peerJSON{n.ID, n.Name, n.Voter, leads, n.Endpoint})
 			rows = append(rows, []string{n.Name, n.ID, strconv.FormatBool(n.Voter), strconv.FormatBool(leads), endpoint(n.Endpoint)})
 		}
-		p.print(peers, func(w io.Writer) { table(w, "NAME ID VOTER LEADER ENDPOINT", rows) })
+		con.print(peers, func(w io.Writer) { table(w, "NAME ID VOTER LEADER ENDPOINT", rows) })
 	})
 }
 
-func (p *program) transferLeaderCmd() *cobra.Command {
-	return asks(p, &cobra.Command{
+func newTransferLeaderCmd(con *console) *cobra.Command {
+	return asks(con, &cobra.Command{
 		Use:     "transfer-leader",
 		Short:   "Hand leadership to the voter that is best prepared",
 		Example: "  baton raft transfer-leader",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, a *admin.Client, _ []string) (string, error) {
 		return "leadership handed on", a.TransferLeader(ctx)
-	}, p.printDone)
+	}, printDone)
 }
 
-// serverChange is a command that changes the servers, with what it says when it
+// bindServerChange is a command that changes the servers, with what it says when it
 // is done.
-func (p *program) serverChange(r *reach, cmd *cobra.Command, text func(admin.ServerChange) string,
+func bindServerChange(con *console, r *reach, cmd *cobra.Command, text func(admin.ServerChange) string,
 	fn func(ctx context.Context, a *admin.Client, args []string) (admin.ServerChange, error)) *cobra.Command {
 	r.flags(cmd)
-	cmd.RunE = p.run(func(ctx context.Context, args []string) error {
+	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
 		return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
 			c, err := fn(ctx, a, args)
 			if err != nil {
 				return err
 			}
-			p.print(c, func(w io.Writer) { fmt.Fprintln(w, text(c)) })
+			con.print(c, func(w io.Writer) { fmt.Fprintln(w, text(c)) })
 			return nil
 		})
 	})
 	return cmd
 }
 
-func (p *program) raftPromoteCmd() *cobra.Command {
-	return p.serverChange(&reach{}, &cobra.Command{
+func newRaftPromoteCmd(con *console) *cobra.Command {
+	return bindServerChange(con, &reach{}, &cobra.Command{
 		Use:     "promote NODE",
 		Short:   "Give a node that follows a vote",
 		Long:    "Its log must have caught up. A node beyond --target-voters joins without a vote;\nwhere a vote is missing, or its voter is dead for long, it gets it by itself.",
@@ -93,9 +93,9 @@ func (p *program) raftPromoteCmd() *cobra.Command {
 		})
 }
 
-func (p *program) raftReplaceCmd() *cobra.Command {
+func newRaftReplaceCmd(con *console) *cobra.Command {
 	var with string
-	cmd := p.serverChange(&reach{}, &cobra.Command{
+	cmd := bindServerChange(con, &reach{}, &cobra.Command{
 		Use:     "replace NODE",
 		Short:   "Move a node's vote to a spare",
 		Long:    "The node follows from then on. It need not be alive. One change at a time: while the\nvoters change, and for some seconds after, no dead node can be fenced.",
@@ -114,8 +114,8 @@ func (p *program) raftReplaceCmd() *cobra.Command {
 	return cmd
 }
 
-func (p *program) raftRemoveCmd() *cobra.Command {
-	return p.serverChange(&reach{}, &cobra.Command{
+func newRaftRemoveCmd(con *console) *cobra.Command {
+	return bindServerChange(con, &reach{}, &cobra.Command{
 		Use:     "remove NODE",
 		Short:   "Take a dead node out of the cluster",
 		Long:    "Refused if too few voters would be left, and if the node runs: that one is to leave\n(baton leave). A node that was removed must be wiped before it is started again.",
@@ -130,9 +130,9 @@ func (p *program) raftRemoveCmd() *cobra.Command {
 // leaveTimeout bounds a leave: its sessions have to move first.
 const leaveTimeout = 10 * time.Minute
 
-func (p *program) leaveCmd() *cobra.Command {
+func newLeaveCmd(con *console) *cobra.Command {
 	r := &reach{}
-	cmd := p.serverChange(r, &cobra.Command{
+	cmd := bindServerChange(con, r, &cobra.Command{
 		Use:   "leave [NODE]",
 		Short: "Have a node give up its vote and its place permanently",
 		Long: "Its sessions move to other nodes, its vote goes, and it stops; its data directory cannot be\n" +

@@ -66,14 +66,14 @@ func (r *reach) ask(ctx context.Context, fn func(context.Context, *admin.Client)
 }
 
 // asks makes cmd ask the cluster, and show the answer.
-func asks[T any](p *program, cmd *cobra.Command, question func(context.Context, *admin.Client, []string) (T, error), show func(T)) *cobra.Command {
+func asks[T any](con *console, cmd *cobra.Command, question func(context.Context, *admin.Client, []string) (T, error), show func(*console, T)) *cobra.Command {
 	var r reach
 	r.flags(cmd)
-	cmd.RunE = p.run(func(ctx context.Context, args []string) error {
+	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
 		return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
 			answer, err := question(ctx, a, args)
 			if err == nil {
-				show(answer)
+				show(con, answer)
 			}
 			return err
 		})
@@ -187,11 +187,11 @@ func addrsOf(st admin.Status, node string) ([]string, error) {
 
 // secret reads the session's secret from the file, the environment or standard
 // input, in this order.
-func (p *program) secret(ctx context.Context, file string) ([]byte, error) {
-	text, given := p.Env("BATON_SECRET")
+func (con *console) secret(ctx context.Context, file string) ([]byte, error) {
+	text, given := con.Env("BATON_SECRET")
 	if file != "" || !given {
 		var err error
-		if text, err = p.readSecret(ctx, cmp.Or(file, "-"), "session's secret"); err != nil {
+		if text, err = con.readSecret(ctx, cmp.Or(file, "-"), "session's secret"); err != nil {
 			return nil, usageError{fmt.Errorf("--secret-file: %w", err), "baton session"}
 		}
 	}
@@ -208,20 +208,20 @@ func (p *program) secret(ctx context.Context, file string) ([]byte, error) {
 
 // readSecret returns what a file holds; - is standard input. Secrets never come from an
 // argument, which other users of the machine could read.
-func (p *program) readSecret(ctx context.Context, file, what string) (string, error) {
+func (con *console) readSecret(ctx context.Context, file, what string) (string, error) {
 	if file != "-" {
 		raw, err := os.ReadFile(file)
 		return string(raw), err
 	}
-	if isTerminal(p.Stdin) {
-		fmt.Fprintf(p.Stderr, "enter the %s, then Ctrl-D:\n", what)
+	if isTerminal(con.Stdin) {
+		fmt.Fprintf(con.Stderr, "enter the %s, then Ctrl-D:\n", what)
 	}
 	var raw []byte
 	var err error
 	done := make(chan struct{})
 	go func() { // a read does not end with ctx
 		defer close(done)
-		raw, err = io.ReadAll(io.LimitReader(p.Stdin, 4096))
+		raw, err = io.ReadAll(io.LimitReader(con.Stdin, 4096))
 	}()
 	select {
 	case <-done:

@@ -13,7 +13,7 @@ import (
 	"github.com/baton-cluster/baton/server"
 )
 
-func (p *program) recoverCmd() *cobra.Command {
+func newRecoverCmd(con *console) *cobra.Command {
 	var c server.NewCluster
 	var yes bool
 	cmd := &cobra.Command{
@@ -32,23 +32,23 @@ func (p *program) recoverCmd() *cobra.Command {
 	}
 	newClusterFlags(cmd, &c)
 	cmd.Flags().BoolVar(&yes, "yes", false, "the majority is permanently lost: do it")
-	cmd.RunE = p.run(func(_ context.Context, _ []string) error {
+	cmd.RunE = con.run(func(_ context.Context, _ []string) error {
 		out, err := server.Recover(c, !yes)
 		if err != nil {
 			return offline(err)
 		}
-		if yes || p.global.json {
-			p.print(out, func(w io.Writer) {
+		if yes || con.global.json {
+			con.print(out, func(w io.Writer) {
 				fmt.Fprintf(w, "node %s is a cluster of one; start it, then wipe and start the others\n", out.Node)
 				describeSnapshot(w, out.After)
 			})
 		} else {
-			fmt.Fprintf(p.Stdout, "node %s holds:\n", out.Node)
-			describeSnapshot(p.Stdout, out.Before)
-			fmt.Fprintf(p.Stdout, "its log ends in term %d at index %d\nits cluster's other servers: %s\n", out.Log.Term, out.Log.Index, strings.Join(out.Lost, ", "))
+			fmt.Fprintf(con.Stdout, "node %s holds:\n", out.Node)
+			describeSnapshot(con.Stdout, out.Before)
+			fmt.Fprintf(con.Stdout, "its log ends in term %d at index %d\nits cluster's other servers: %s\n", out.Log.Term, out.Log.Index, strings.Join(out.Lost, ", "))
 		}
 		if !yes {
-			return silentIf(p.global.json, localError{errors.New(
+			return silentIf(con.global.json, localError{errors.New(
 				"nothing was changed: if a majority of these servers is permanently lost, and the log of none of the others ends in a higher term, or in this one at a higher index, run it again with --yes")})
 		}
 		return nil

@@ -31,9 +31,9 @@ func (r *redisFlags) add(f *pflag.FlagSet) {
 }
 
 // password returns what clients must give, empty if there is none.
-func (r *redisFlags) password(p *program) (string, error) {
+func (r *redisFlags) password(con *console) (string, error) {
 	if r.passwordFile == "" {
-		password, _ := p.Env("BATON_REDIS_PASSWORD")
+		password, _ := con.Env("BATON_REDIS_PASSWORD")
 		return password, nil
 	}
 	b, err := os.ReadFile(r.passwordFile)
@@ -63,12 +63,12 @@ func (r *redisFlags) tls(log *slog.Logger) (*tls.Config, error) {
 	return &tls.Config{GetCertificate: cert, MinVersion: tls.VersionTLS12}, nil
 }
 
-func (r *redisFlags) configure(p *program, c *server.Config) (err error) {
+func (r *redisFlags) configure(con *console, c *server.Config) (err error) {
 	if r.addr == "" {
 		return nil
 	}
 	c.RedisAddr, c.AdvertiseRedis = r.addr, r.advertise
-	if c.RedisPassword, err = r.password(p); err != nil {
+	if c.RedisPassword, err = r.password(con); err != nil {
 		return err
 	}
 	if r.users != "" {

@@ -18,7 +18,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 )
 
-func (p *program) sessionCmd() *cobra.Command {
+func newSessionCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "session",
 		Short: "Open, use, follow and explain sessions",
@@ -29,10 +29,10 @@ func (p *program) sessionCmd() *cobra.Command {
 		RunE:    needSubcommand,
 	}
 	cmd.AddCommand(
-		p.sessionOpenCmd(), p.sessionPutCmd(), p.sessionGetCmd(), p.sessionDeleteCmd(),
-		p.sessionCasCmd(), p.sessionIncrCmd(), p.sessionCloseCmd(), p.sessionAttachCmd(),
-		p.sessionKeysCmd(), p.sessionDisconnectCmd(), p.replaceSecretCmd(), p.narrowSecretCmd(),
-		p.sessionListCmd(), p.sessionShowCmd(), p.sessionExplainCmd(),
+		newSessionOpenCmd(con), newSessionPutCmd(con), newSessionGetCmd(con), newSessionDeleteCmd(con),
+		newSessionCasCmd(con), newSessionIncrCmd(con), newSessionCloseCmd(con), newSessionAttachCmd(con),
+		newSessionKeysCmd(con), newSessionDisconnectCmd(con), newReplaceSecretCmd(con), newNarrowSecretCmd(con),
+		newSessionListCmd(con), newSessionShowCmd(con), newSessionExplainCmd(con),
 	)
 	return cmd
 }
@@ -44,7 +44,7 @@ type openedJSON struct {
 	Epoch  uint64 `json:"epoch"`
 }
 
-func (p *program) sessionOpenCmd() *cobra.Command {
+func newSessionOpenCmd(con *console) *cobra.Command {
 	var (
 		u        user
 		id, node string
@@ -64,11 +64,11 @@ func (p *program) sessionOpenCmd() *cobra.Command {
 	f.StringVar(&node, "node", "", "open it on this node")
 	f.BoolVar(&shared, "shared", false, "let several clients attach at once")
 	f.StringVar(&u.secretFile, "secret-file", "", "file with a secret of your own; - is standard input (default: BATON_SECRET, else a random one)")
-	cmd.RunE = p.run(func(ctx context.Context, _ []string) error {
+	cmd.RunE = con.run(func(ctx context.Context, _ []string) error {
 		var secret []byte
-		if _, env := p.Env("BATON_SECRET"); env || u.secretFile != "" {
+		if _, env := con.Env("BATON_SECRET"); env || u.secretFile != "" {
 			var err error
-			if secret, err = p.secret(ctx, u.secretFile); err != nil {
+			if secret, err = con.secret(ctx, u.secretFile); err != nil {
 				return err
 			}
 		}
@@ -90,10 +90,10 @@ func (p *program) sessionOpenCmd() *cobra.Command {
 			return err
 		}
 		if node != "" && s.Owner().Name != node && s.Owner().ID != node {
-			p.note("%s did not answer in time; the session was opened on %s", node, s.Owner().Name)
+			con.note("%s did not answer in time; the session was opened on %s", node, s.Owner().Name)
 		}
 		out := openedJSON{s.ID(), hex.EncodeToString(s.Secret()), s.Owner().Name, s.Epoch()}
-		p.print(out, func(w io.Writer) {
+		con.print(out, func(w io.Writer) {
 			fmt.Fprintf(w, "session %s, owner %s, epoch %d\nsecret %s\n", out.ID, out.Owner, out.Epoch, out.Secret)
 		})
 		_ = s.Detach(ctx) // else the attachment ends with the connection
@@ -109,26 +109,26 @@ func randomID() string {
 	return hex.EncodeToString(b[:])
 }
 
-// onSession makes a command that attaches to session ID, does one thing and
+// attachAndRun makes a command that attaches to session ID, does one thing and
 // leaves.
-func (p *program) onSession(cmd *cobra.Command, do func(ctx context.Context, s *baton.Session, args []string) error) *cobra.Command {
+func attachAndRun(con *console, cmd *cobra.Command, do func(ctx context.Context, s *baton.Session, args []string) error) *cobra.Command {
 	attach := func(context.Context, *user, []string) (bool, error) { return false, nil }
-	return p.onSessionOr(attach, cmd, do)
+	return attachAndRunUnless(con, attach, cmd, do)
 }
 
-// onSessionOr is onSession for a command that may do without attaching: instead reports
+// attachAndRunUnless is onSession for a command that may do without attaching: instead reports
 // whether it did, and everything is done then.
-func (p *program) onSessionOr(instead func(ctx context.Context, u *user, args []string) (did bool, err error),
+func attachAndRunUnless(con *console, instead func(ctx context.Context, u *user, args []string) (did bool, err error),
 	cmd *cobra.Command, do func(ctx context.Context, s *baton.Session, args []string) error,
 ) *cobra.Command {
 	var u user
 	u.flags(cmd)
 	u.secretFlag(cmd)
-	cmd.RunE = p.run(func(ctx context.Context, args []string) error {
+	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
 		if did, err := instead(ctx, &u, args); did || err != nil {
 			return err
 		}
-		secret, err := p.secret(ctx, u.secretFile)
+		secret, err := con.secret(ctx, u.secretFile)
 		if err != nil {
 			return err
 		}
@@ -160,8 +160,8 @@ type wroteJSON struct {
 
 func wrote(r baton.Reply) wroteJSON { return wroteJSON{r.Epoch, r.Node, r.Change} }
 
-func (p *program) sessionPutCmd() *cobra.Command {
-	return p.onSession(&cobra.Command{
+func newSessionPutCmd(con *console) *cobra.Command {
+	return attachAndRun(con, &cobra.Command{
 		Use:     "put ID KEY VALUE",
 		Short:   "Set a key",
 		Example: "  BATON_SECRET=… baton session put cart-7 colour red",
@@ -171,7 +171,7 @@ func (p *program) sessionPutCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		p.print(wrote(r), func(w io.Writer) { fmt.Fprintln(w, "ok") })
+		con.print(wrote(r), func(w io.Writer) { fmt.Fprintln(w, "ok") })
 		return nil
 	})
 }
@@ -199,7 +199,7 @@ func queryOptions(confirmed bool) []baton.QueryOption {
 	return nil
 }
 
-func (p *program) sessionGetCmd() *cobra.Command {
+func newSessionGetCmd(con *console) *cobra.Command {
 	var confirmed bool
 	cmd := &cobra.Command{
 		Use:     "get ID KEY",
@@ -216,26 +216,26 @@ func (p *program) sessionGetCmd() *cobra.Command {
 		} else {
 			out.Base64 = base64.StdEncoding.EncodeToString(v.Value)
 		}
-		p.print(out, func(w io.Writer) {
+		con.print(out, func(w io.Writer) {
 			if !v.Found {
-				p.note("no such key")
+				con.note("no such key")
 				return
 			}
 			fmt.Fprintf(w, "%s\n", v.Value)
 		})
 	}
 	read := func(ctx context.Context, u *user, args []string) (bool, error) {
-		req, direct, err := p.readRequest(ctx, u, admin.ReadRequest{ID: args[0], Key: args[1]})
+		req, direct, err := prepareRead(ctx, con, u, admin.ReadRequest{ID: args[0], Key: args[1]})
 		if err != nil || !direct {
 			return false, err
 		}
-		v, err := p.readKey(ctx, u, req)
+		v, err := readKey(ctx, con, u, req)
 		if err == nil {
 			show(v)
 		}
 		return true, err
 	}
-	return p.onSessionOr(read, cmd, func(ctx context.Context, s *baton.Session, args []string) error {
+	return attachAndRunUnless(con, read, cmd, func(ctx context.Context, s *baton.Session, args []string) error {
 		v, err := s.Get(ctx, args[0], queryOptions(confirmed)...)
 		if err == nil {
 			show(v)
@@ -249,8 +249,8 @@ type deletedJSON struct {
 	wroteJSON
 }
 
-func (p *program) sessionDeleteCmd() *cobra.Command {
-	return p.onSession(&cobra.Command{
+func newSessionDeleteCmd(con *console) *cobra.Command {
+	return attachAndRun(con, &cobra.Command{
 		Use:     "delete ID KEY",
 		Short:   "Delete a key",
 		Example: "  BATON_SECRET=… baton session delete cart-7 colour",
@@ -260,7 +260,7 @@ func (p *program) sessionDeleteCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		p.print(deletedJSON{found, wrote(r)}, func(w io.Writer) { fmt.Fprintln(w, "ok") })
+		con.print(deletedJSON{found, wrote(r)}, func(w io.Writer) { fmt.Fprintln(w, "ok") })
 		return nil
 	})
 }
@@ -270,8 +270,8 @@ type casJSON struct {
 	wroteJSON
 }
 
-func (p *program) sessionCasCmd() *cobra.Command {
-	return p.onSession(&cobra.Command{
+func newSessionCasCmd(con *console) *cobra.Command {
+	return attachAndRun(con, &cobra.Command{
 		Use:     "cas ID KEY OLD NEW",
 		Short:   "Set a key to NEW if it is OLD; otherwise change nothing and exit 1",
 		Example: "  BATON_SECRET=… baton session cas cart-7 colour red blue",
@@ -281,8 +281,8 @@ func (p *program) sessionCasCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if p.global.json || ok {
-			p.print(casJSON{ok, wrote(r)}, func(w io.Writer) { fmt.Fprintln(w, "ok") })
+		if con.global.json || ok {
+			con.print(casJSON{ok, wrote(r)}, func(w io.Writer) { fmt.Fprintln(w, "ok") })
 		}
 		if !ok {
 			return silent{localError{errors.New("the value is another one; nothing was changed")}}
@@ -301,8 +301,8 @@ type incrJSON struct {
 	wroteJSON
 }
 
-func (p *program) sessionIncrCmd() *cobra.Command {
-	return p.onSession(&cobra.Command{
+func newSessionIncrCmd(con *console) *cobra.Command {
+	return attachAndRun(con, &cobra.Command{
 		Use:     "incr ID KEY [N]",
 		Short:   "Add N (default 1) to a counter",
 		Example: "  BATON_SECRET=… baton session incr cart-7 items 2\n  BATON_SECRET=… baton session incr cart-7 items -- -2",
@@ -327,19 +327,19 @@ func (p *program) sessionIncrCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		p.print(incrJSON{v, wrote(r)}, func(w io.Writer) { fmt.Fprintln(w, v) })
+		con.print(incrJSON{v, wrote(r)}, func(w io.Writer) { fmt.Fprintln(w, v) })
 		return nil
 	})
 }
 
-func (p *program) sessionCloseCmd() *cobra.Command {
+func newSessionCloseCmd(con *console) *cobra.Command {
 	operator := func(ctx context.Context, u *user, args []string) (bool, error) {
-		if !p.asOperator(u) {
+		if !useOperatorCert(con, u) {
 			return false, nil
 		}
-		return true, p.closeAsOperator(ctx, u, args[0])
+		return true, closeAsOperator(ctx, con, u, args[0])
 	}
-	return p.onSessionOr(operator, &cobra.Command{
+	return attachAndRunUnless(con, operator, &cobra.Command{
 		Use:     "close ID",
 		Short:   "Close a session and drop its state",
 		Long:    "Closes a session; its state is deleted. " + operatorLong,
@@ -349,7 +349,7 @@ func (p *program) sessionCloseCmd() *cobra.Command {
 		if err := s.Close(ctx); err != nil {
 			return err
 		}
-		p.printClosed(s.ID())
+		printClosed(con, s.ID())
 		return nil
 	})
 }

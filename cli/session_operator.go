@@ -16,29 +16,29 @@ import (
 const operatorLong = "Without BATON_SECRET and --secret-file it is done with the operator's certificate (admin.crt in --pki),\n" +
 	"and `baton session explain` shows it."
 
-// asOperator reports whether a session command is to use the operator's certificate in
+// useOperatorCert reports whether a session command is to use the operator's certificate in
 // place of a secret: none is given, and the certificate is there. (Without either, the
 // secret is read from standard input.)
-func (p *program) asOperator(u *user) bool {
-	if _, env := p.Env("BATON_SECRET"); env || u.secretFile != "" {
+func useOperatorCert(con *console, u *user) bool {
+	if _, env := con.Env("BATON_SECRET"); env || u.secretFile != "" {
 		return false
 	}
 	_, err := pki.LoadAdmin(u.pki)
 	return err == nil
 }
 
-// readRequest completes a request to read a session with the hash of its
+// prepareRead completes a request to read a session with the hash of its
 // secret, if that is given. ok: the read uses the management port and does not
 // attach. Without an operator's certificate, or with user addresses, the
 // command attaches as a client.
-func (p *program) readRequest(ctx context.Context, u *user, req admin.ReadRequest) (_ admin.ReadRequest, ok bool, err error) {
-	if p.asOperator(u) {
+func prepareRead(ctx context.Context, con *console, u *user, req admin.ReadRequest) (_ admin.ReadRequest, ok bool, err error) {
+	if useOperatorCert(con, u) {
 		return req, true, nil
 	}
 	if _, err := pki.LoadAdmin(u.pki); err != nil || len(u.userAddrs) > 0 {
 		return req, false, nil
 	}
-	secret, err := p.secret(ctx, u.secretFile)
+	secret, err := con.secret(ctx, u.secretFile)
 	if err != nil {
 		return req, false, err
 	}
@@ -46,7 +46,7 @@ func (p *program) readRequest(ctx context.Context, u *user, req admin.ReadReques
 	return req, true, nil
 }
 
-func (p *program) sessionKeysCmd() *cobra.Command {
+func newSessionKeysCmd(con *console) *cobra.Command {
 	var (
 		u      user
 		prefix string
@@ -61,8 +61,8 @@ func (p *program) sessionKeysCmd() *cobra.Command {
 	u.reach.flags(cmd)
 	u.secretFlag(cmd)
 	cmd.Flags().StringVar(&prefix, "prefix", "", "only keys that begin with this")
-	cmd.RunE = p.run(func(ctx context.Context, args []string) error {
-		req, _, err := p.readRequest(ctx, &u, admin.ReadRequest{ID: args[0], Prefix: prefix})
+	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
+		req, _, err := prepareRead(ctx, con, &u, admin.ReadRequest{ID: args[0], Prefix: prefix})
 		if err != nil {
 			return err
 		}
@@ -71,7 +71,7 @@ func (p *program) sessionKeysCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			p.print(c, func(w io.Writer) {
+			con.print(c, func(w io.Writer) {
 				var rows [][]string
 				for _, k := range c.Keys {
 					rows = append(rows, []string{k.Key, num(k.Bytes)})
@@ -85,7 +85,7 @@ func (p *program) sessionKeysCmd() *cobra.Command {
 }
 
 // readKey is `session get` by the management port.
-func (p *program) readKey(ctx context.Context, u *user, req admin.ReadRequest) (v baton.Value, err error) {
+func readKey(ctx context.Context, con *console, u *user, req admin.ReadRequest) (v baton.Value, err error) {
 	err = u.ask(ctx, func(ctx context.Context, a *admin.Client) error {
 		c, err := a.ReadSession(ctx, req)
 		if err != nil {
@@ -101,16 +101,16 @@ func (p *program) readKey(ctx context.Context, u *user, req admin.ReadRequest) (
 }
 
 // closeAsOperator closes a session without its secret.
-func (p *program) closeAsOperator(ctx context.Context, u *user, id string) error {
+func closeAsOperator(ctx context.Context, con *console, u *user, id string) error {
 	return u.ask(ctx, func(ctx context.Context, a *admin.Client) error {
 		err := a.CloseSession(ctx, admin.SessionAct{ID: id})
 		if err == nil {
-			p.printClosed(id)
+			printClosed(con, id)
 		}
 		return err
 	})
 }
 
-func (p *program) printClosed(id string) {
-	p.print(map[string]any{"id": id, "closed": true}, func(w io.Writer) { fmt.Fprintln(w, "closed") })
+func printClosed(con *console, id string) {
+	con.print(map[string]any{"id": id, "closed": true}, func(w io.Writer) { fmt.Fprintln(w, "closed") })
 }

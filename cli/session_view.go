@@ -31,7 +31,7 @@ type eventJSON struct {
 	Base64  string    `json:"payload_base64,omitempty"`
 }
 
-func (p *program) sessionAttachCmd() *cobra.Command {
+func newSessionAttachCmd(con *console) *cobra.Command {
 	var u user
 	cmd := &cobra.Command{
 		Use:     "attach ID",
@@ -41,8 +41,8 @@ func (p *program) sessionAttachCmd() *cobra.Command {
 	}
 	u.flags(cmd)
 	u.secretFlag(cmd)
-	cmd.RunE = p.run(func(ctx context.Context, args []string) error {
-		secret, err := p.secret(ctx, u.secretFile)
+	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
+		secret, err := con.secret(ctx, u.secretFile)
 		if err != nil {
 			return err
 		}
@@ -57,7 +57,7 @@ func (p *program) sessionAttachCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if err := p.follow(ctx, s); err != nil {
+		if err := followSession(ctx, con, s); err != nil {
 			return err
 		}
 		leave, cancel := context.WithTimeout(context.Background(), shutdownGrace)
@@ -68,14 +68,14 @@ func (p *program) sessionAttachCmd() *cobra.Command {
 	return cmd
 }
 
-// follow prints a session's events until ctx or the session ends; the latter is an error.
-func (p *program) follow(ctx context.Context, s *baton.Session) error {
+// followSession prints a session's events until ctx or the session ends; the latter is an error.
+func followSession(ctx context.Context, con *console, s *baton.Session) error {
 	var mu sync.Mutex // handlers of pushes and moves may run at once
 	show := func(e eventJSON, text string) {
 		mu.Lock()
 		defer mu.Unlock()
 		e.At = time.Now()
-		p.print(e, func(w io.Writer) { fmt.Fprintln(w, text) })
+		con.print(e, func(w io.Writer) { fmt.Fprintln(w, text) })
 	}
 	s.OnPush(func(m baton.Push) {
 		e := eventJSON{Event: "push", Epoch: m.Epoch, Seq: m.Seq}
@@ -105,7 +105,7 @@ func (p *program) follow(ctx context.Context, s *baton.Session) error {
 	}
 }
 
-func (p *program) sessionListCmd() *cobra.Command {
+func newSessionListCmd(con *console) *cobra.Command {
 	var (
 		r reach
 		f admin.SessionFilter
@@ -121,7 +121,7 @@ func (p *program) sessionListCmd() *cobra.Command {
 	cmd.Flags().StringVar(&f.Prefix, "prefix", "", "only ids that begin with this")
 	cmd.Flags().StringVar(&f.After, "after", "", "only ids above this one: the last of a former listing")
 	cmd.Flags().IntVar(&f.Limit, "limit", sessionsListed, "at most this many (0: all)")
-	cmd.RunE = p.run(func(ctx context.Context, _ []string) error {
+	cmd.RunE = con.run(func(ctx context.Context, _ []string) error {
 		if f.Limit < 0 {
 			return usageError{errors.New("--limit must not be negative"), "baton session list"}
 		}
@@ -130,7 +130,7 @@ func (p *program) sessionListCmd() *cobra.Command {
 			return err
 		}
 		defer a.Close()
-		return p.listSessions(ctx, a, r.timeout, f)
+		return listSessions(ctx, con, a, r.timeout, f)
 	})
 	return cmd
 }
@@ -139,7 +139,7 @@ func (p *program) sessionListCmd() *cobra.Command {
 const sessionsListed = 100
 
 // listSessions prints sessions as they come, and says where the rest begins.
-func (p *program) listSessions(ctx context.Context, a *admin.Client, patience time.Duration, f admin.SessionFilter) error {
+func listSessions(ctx context.Context, con *console, a *admin.Client, patience time.Duration, f admin.SessionFilter) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	// The time limit is for each answer, not for the whole listing.
@@ -160,17 +160,17 @@ func (p *program) listSessions(ctx context.Context, a *admin.Client, patience ti
 			break
 		}
 		n, last = n+1, s.ID
-		if p.global.json {
-			p.printJSON(s)
+		if con.global.json {
+			con.printJSON(s)
 		} else {
 			rows = append(rows, []string{s.ID, s.Owner, num(s.Epoch), num(s.Attached), expiry(s), size(s.Bytes)})
 		}
 	}
-	if !p.global.json {
-		table(p.Stdout, "ID OWNER EPOCH ATTACHED EXPIRES_IN BYTES", rows)
+	if !con.global.json {
+		table(con.Stdout, "ID OWNER EPOCH ATTACHED EXPIRES_IN BYTES", rows)
 	}
 	if more {
-		p.note("there are more sessions: go on with --after %q, or list all with --limit 0", last)
+		con.note("there are more sessions: go on with --after %q, or list all with --limit 0", last)
 	}
 	return nil
 }
@@ -182,16 +182,16 @@ func expiry(s admin.SessionInfo) string {
 	return (time.Duration(s.ExpiresInS) * time.Second).String()
 }
 
-func (p *program) sessionShowCmd() *cobra.Command {
-	return asks(p, &cobra.Command{
+func newSessionShowCmd(con *console) *cobra.Command {
+	return asks(con, &cobra.Command{
 		Use:     "show ID",
 		Short:   "Show a session's row",
 		Example: "  baton session show cart-7 --json",
 		Args:    cobra.ExactArgs(1),
 	}, func(ctx context.Context, a *admin.Client, args []string) (admin.SessionInfo, error) {
 		return a.Session(ctx, args[0])
-	}, func(s admin.SessionInfo) {
-		p.print(s, func(w io.Writer) { describeSession(w, s) })
+	}, func(con *console, s admin.SessionInfo) {
+		con.print(s, func(w io.Writer) { describeSession(w, s) })
 	})
 }
 
@@ -210,17 +210,17 @@ func describeSession(w io.Writer, s admin.SessionInfo) {
 	}
 }
 
-func (p *program) sessionExplainCmd() *cobra.Command {
-	return asks(p, &cobra.Command{
+func newSessionExplainCmd(con *console) *cobra.Command {
+	return asks(con, &cobra.Command{
 		Use:     "explain ID",
 		Short:   "Show every owner a session had, and what operators did to it",
 		Example: "  baton session explain cart-7",
 		Args:    cobra.ExactArgs(1),
 	}, func(ctx context.Context, a *admin.Client, args []string) (admin.Explanation, error) {
 		return a.Explain(ctx, args[0])
-	}, func(e admin.Explanation) {
+	}, func(con *console, e admin.Explanation) {
 		e.Changes = nonNil(e.Changes)
-		p.print(e, func(w io.Writer) { describeExplanation(w, e) })
+		con.print(e, func(w io.Writer) { describeExplanation(w, e) })
 	})
 }
 

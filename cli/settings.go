@@ -24,11 +24,11 @@ var notSettings = map[string]bool{
 // else from the YAML file. All faults are reported at once.
 func (p *program) layer(cmd *cobra.Command) error {
 	if !cmd.Flags().Changed("config") {
-		if v, ok := p.Env("BATON_CONFIG"); ok {
-			p.global.config = v
+		if v, ok := p.console.Env("BATON_CONFIG"); ok {
+			p.console.global.config = v
 		}
 	}
-	file, err := readSettings(p.global.config)
+	file, err := readSettings(p.console.global.config)
 	if err != nil {
 		return err
 	}
@@ -38,7 +38,7 @@ func (p *program) layer(cmd *cobra.Command) error {
 			return
 		}
 		name := envName(f.Name)
-		if v, ok := p.Env(name); ok {
+		if v, ok := p.console.Env(name); ok {
 			if err := cmd.Flags().Set(f.Name, v); err != nil {
 				faults = append(faults, fmt.Errorf("environment %s: %w", name, err))
 			}
@@ -46,12 +46,12 @@ func (p *program) layer(cmd *cobra.Command) error {
 		}
 		if v, ok := file[f.Name]; ok {
 			if err := cmd.Flags().Set(f.Name, v); err != nil {
-				faults = append(faults, fmt.Errorf("%s: %s: %w", p.global.config, f.Name, err))
+				faults = append(faults, fmt.Errorf("%s: %s: %w", p.console.global.config, f.Name, err))
 			}
 		}
 	})
 	known := knownFlags(cmd.Root())
-	faults = append(faults, unknownSettings(known, file, p.global.config)...)
+	faults = append(faults, unknownSettings(known, file, p.console.global.config)...)
 	p.unknown = unknownVariables(known, os.Environ())
 	return errors.Join(faults...)
 }

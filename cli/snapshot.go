@@ -17,7 +17,7 @@ import (
 // snapshotTimeout bounds a backup: its size is the cluster's state.
 const snapshotTimeout = 10 * time.Minute
 
-func (p *program) snapshotCmd() *cobra.Command {
+func newSnapshotCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "snapshot",
 		Short: "Back up the whole cluster's state, and make a new cluster of a backup",
@@ -26,12 +26,12 @@ func (p *program) snapshotCmd() *cobra.Command {
 		Args: cobra.ArbitraryArgs,
 		RunE: needSubcommand,
 	}
-	cmd.AddCommand(p.snapshotSaveCmd(), p.snapshotInspectCmd(), p.snapshotRestoreCmd())
+	cmd.AddCommand(newSnapshotSaveCmd(con), newSnapshotInspectCmd(con), newSnapshotRestoreCmd(con))
 	return cmd
 }
 
-func (p *program) printSnapshot(info server.SnapshotInfo) {
-	p.print(info, func(w io.Writer) { describeSnapshot(w, info) })
+func printSnapshot(con *console, info server.SnapshotInfo) {
+	con.print(info, func(w io.Writer) { describeSnapshot(w, info) })
 }
 
 func describeSnapshot(w io.Writer, i server.SnapshotInfo) {
@@ -42,7 +42,7 @@ func describeSnapshot(w io.Writer, i server.SnapshotInfo) {
 	}
 }
 
-func (p *program) snapshotSaveCmd() *cobra.Command {
+func newSnapshotSaveCmd(con *console) *cobra.Command {
 	var r reach
 	cmd := &cobra.Command{
 		Use:   "save FILE",
@@ -57,18 +57,18 @@ func (p *program) snapshotSaveCmd() *cobra.Command {
 	if f := cmd.Flags().Lookup("timeout"); f != nil {
 		r.timeout, f.DefValue = snapshotTimeout, snapshotTimeout.String()
 	}
-	cmd.RunE = p.run(func(ctx context.Context, args []string) error {
+	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
 		return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
-			return p.saveSnapshot(ctx, a, args[0])
+			return saveSnapshot(ctx, con, a, args[0])
 		})
 	})
 	return cmd
 }
 
 // openSnapshot opens a backup for fn. The size of a stream is 0.
-func (p *program) openSnapshot(path string, fn func(r io.Reader, bytes int64) error) error {
+func openSnapshot(con *console, path string, fn func(r io.Reader, bytes int64) error) error {
 	if path == standardStream {
-		return fn(p.Stdin, 0)
+		return fn(con.Stdin, 0)
 	}
 	f, err := os.Open(path)
 	if err != nil {
@@ -82,20 +82,20 @@ func (p *program) openSnapshot(path string, fn func(r io.Reader, bytes int64) er
 	return fn(f, st.Size())
 }
 
-func (p *program) snapshotInspectCmd() *cobra.Command {
+func newSnapshotInspectCmd(con *console) *cobra.Command {
 	return &cobra.Command{
 		Use:     "inspect FILE",
 		Short:   "Verify a backup and print what it holds",
 		Example: "  baton snapshot inspect sessions.snap --json",
 		Args:    cobra.ExactArgs(1),
-		RunE: p.run(func(_ context.Context, args []string) error {
-			return p.openSnapshot(args[0], func(r io.Reader, bytes int64) error {
+		RunE: con.run(func(_ context.Context, args []string) error {
+			return openSnapshot(con, args[0], func(r io.Reader, bytes int64) error {
 				info, err := server.InspectSnapshot(r)
 				if err != nil {
 					return err
 				}
 				info.Bytes = bytes
-				p.printSnapshot(info)
+				printSnapshot(con, info)
 				return nil
 			})
 		}),
@@ -111,7 +111,7 @@ func newClusterFlags(cmd *cobra.Command, c *server.NewCluster) {
 	_ = cmd.MarkFlagRequired("data")
 }
 
-func (p *program) snapshotRestoreCmd() *cobra.Command {
+func newSnapshotRestoreCmd(con *console) *cobra.Command {
 	var c server.NewCluster
 	cmd := &cobra.Command{
 		Use:   "restore FILE",
@@ -132,11 +132,11 @@ func (p *program) snapshotRestoreCmd() *cobra.Command {
 	for _, name := range []string{"name", "mgmt-addr"} {
 		_ = cmd.MarkFlagRequired(name)
 	}
-	cmd.RunE = p.run(func(_ context.Context, args []string) error {
-		return p.openSnapshot(args[0], func(r io.Reader, _ int64) error {
+	cmd.RunE = con.run(func(_ context.Context, args []string) error {
+		return openSnapshot(con, args[0], func(r io.Reader, _ int64) error {
 			info, err := server.Restore(c, r)
 			if err == nil {
-				p.printSnapshot(info)
+				printSnapshot(con, info)
 			}
 			return offline(err)
 		})

@@ -18,16 +18,16 @@ const standardStream = "-"
 
 // saveSnapshot writes a backup to a file, to the target of a link, or into a pipe or device, and
 // prints its summary.
-func (p *program) saveSnapshot(ctx context.Context, a *admin.Client, path string) error {
+func saveSnapshot(ctx context.Context, con *console, a *admin.Client, path string) error {
 	target, err := os.Stat(path)
 	var info server.SnapshotInfo
 	switch {
-	case path == standardStream || err == nil && isSameFile(p.Stdout, target):
-		out := p.Stdout
+	case path == standardStream || err == nil && isSameFile(con.Stdout, target):
+		out := con.Stdout
 		if o, ok := out.(*output); ok {
 			out = o.Writer // a reader that has left is an error here
 		}
-		p.Stdout = p.Stderr // for the summary, or the error
+		con.Stdout = con.Stderr // for the summary, or the error
 		info, err = streamSnapshot(ctx, a, func(r io.Reader) error {
 			_, err := io.Copy(out, r)
 			return err
@@ -50,7 +50,7 @@ func (p *program) saveSnapshot(ctx context.Context, a *admin.Client, path string
 		info, err = streamSnapshot(ctx, a, func(r io.Reader) error { return copyInto(path, r) })
 	}
 	if err == nil {
-		p.printSnapshot(info)
+		printSnapshot(con, info)
 	}
 	return err
 }

@@ -95,7 +95,7 @@ func (p *program) startCmd() *cobra.Command {
 	f.BoolVar(&s.supervise, "supervise", true, "keep a small process beside this one that reports its end to the other nodes at once (Linux)")
 	f.StringVar(&s.logLevel, "log-level", "warn", "debug, info, warn or error; with --json the log is in JSON")
 	s.redis.add(f)
-	cmd.RunE = p.run(func(ctx context.Context, _ []string) error { return p.start(ctx, s) })
+	cmd.RunE = p.console.run(func(ctx context.Context, _ []string) error { return p.start(ctx, s) })
 	return cmd
 }
 
@@ -199,6 +199,7 @@ type startedJSON struct {
 	MgmtAddr string `json:"mgmt_addr"`
 }
 
+// start runs a node until it stops by itself or ctx ends.
 func (p *program) start(ctx context.Context, s startFlags) error {
 	mux, level, err := s.check()
 	if err != nil {
@@ -208,17 +209,33 @@ func (p *program) start(ctx context.Context, s startFlags) error {
 		p.Prepare(s.tuneScheduler, s.supervise)
 	}
 	limitHeap()
-	log := p.serverLog(level)
+	log := p.console.serverLog(level)
 	for _, name := range p.unknown {
 		log.Warn("a variable of the environment is no setting: see baton start --help", "name", name)
 	}
-	if err := p.enrol(ctx, s, log); err != nil {
+	if err := enrolNode(ctx, &p.console, s, log); err != nil {
 		if ctx.Err() != nil {
-			return nil // stopped before any node answered
+			return nil // interrupted before any node responded
 		}
 		return startError(err)
 	}
-	config := server.Config{
+	config, err := p.buildConfig(ctx, s, mux, log)
+	if err != nil {
+		return err
+	}
+	node, err := server.Open(ctx, config)
+	if err != nil {
+		if ctx.Err() != nil {
+			return nil // interrupted before the node had joined
+		}
+		return startError(misused(err, "baton start"))
+	}
+	return p.serveNode(ctx, node)
+}
+
+// buildConfig converts the flags to a node's configuration, and applies Options.Configure.
+func (p *program) buildConfig(ctx context.Context, s startFlags, mux *server.Mux, log *slog.Logger) (config server.Config, err error) {
+	config = server.Config{
 		Name: s.name, Data: s.data, UserAddr: s.userAddr, MgmtAddr: s.mgmtAddr,
 		AdvertiseHost: s.advertiseHost, AdvertiseUser: s.advertiseUser, AdvertiseMgmt: s.advertiseMgmt, PKI: s.pki, Zone: s.zone, Profile: s.profile,
 		HTTPAddr: s.http, TargetVoters: s.targetVoters, ReplaceDeadAfter: s.replaceAfter,
@@ -229,25 +246,24 @@ func (p *program) start(ctx context.Context, s startFlags) error {
 		NonVoter: !slices.Contains(s.roles, "server"), Capacity: s.capacity, Version: p.version(),
 		Log: log,
 	}
-	if err := s.redis.configure(p, &config); err != nil {
-		return err
+	if err := s.redis.configure(&p.console, &config); err != nil {
+		return config, err
 	}
 	if config.Authorize, err = s.authorize(ctx, log); err != nil {
-		return startError(err)
+		return config, startError(err)
 	}
 	if p.Configure != nil {
 		if err := p.Configure(&config); err != nil {
-			return localError{err}
+			return config, localError{err}
 		}
 	}
-	node, err := server.Open(ctx, config)
-	if err != nil {
-		if ctx.Err() != nil {
-			return nil // stopped before it had joined
-		}
-		return startError(misused(err, "baton start"))
-	}
-	p.print(startedJSON{node.Name(), node.ID(), node.UserAddr(), node.MgmtAddr()}, func(w io.Writer) {
+	return config, nil
+}
+
+// serveNode announces an open node and waits until it stops by itself. If ctx ends first, it shuts
+// the node down.
+func (p *program) serveNode(ctx context.Context, node *server.Node) error {
+	p.console.print(startedJSON{node.Name(), node.ID(), node.UserAddr(), node.MgmtAddr()}, func(w io.Writer) {
 		fmt.Fprintf(w, "node %s (%s) serves clients on %s, management on %s\n", node.Name(), node.ID(), node.UserAddr(), node.MgmtAddr())
 	})
 	if p.Started != nil {
@@ -261,7 +277,7 @@ func (p *program) start(ctx context.Context, s startFlags) error {
 		err := node.Err()
 		_ = node.Close()
 		if err == nil && node.Left() {
-			p.note("the node has left its cluster permanently")
+			p.console.note("the node has left its cluster permanently")
 			return nil
 		}
 		if err == nil {
@@ -270,7 +286,7 @@ func (p *program) start(ctx context.Context, s startFlags) error {
 		return localError{err}
 	case <-ctx.Done():
 	}
-	p.note("draining; a second signal stops at once")
+	p.console.note("draining; a second signal stops at once")
 	return p.stopNode(node)
 }
 
@@ -281,7 +297,7 @@ func (p *program) stopNode(node *server.Node) error {
 	defer cancel()
 	go func() {
 		select {
-		case <-p.again:
+		case <-p.secondSignal:
 			cancel()
 		case <-ctx.Done():
 		}

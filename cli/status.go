@@ -20,7 +20,7 @@ const (
 	certWarning = 30 * 24 * time.Hour
 )
 
-func (p *program) statusCmd() *cobra.Command {
+func newStatusCmd(con *console) *cobra.Command {
 	var (
 		r      reach
 		watch  bool
@@ -35,13 +35,13 @@ func (p *program) statusCmd() *cobra.Command {
 	r.flags(cmd)
 	cmd.Flags().BoolVar(&watch, "watch", false, "print it again each second, until Ctrl-C")
 	cmd.Flags().DurationVar(&health, "wait-healthy", 0, "wait up to this long until every node is reachable and active")
-	cmd.RunE = p.run(func(ctx context.Context, _ []string) error {
+	cmd.RunE = con.run(func(ctx context.Context, _ []string) error {
 		if health > 0 {
 			st, err := waitHealthy(ctx, &r, health)
 			if err != nil {
 				return err
 			}
-			p.printStatus(st)
+			printStatus(con, st)
 			if !watch {
 				return nil
 			}
@@ -50,7 +50,7 @@ func (p *program) statusCmd() *cobra.Command {
 			return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
 				st, err := a.Status(ctx)
 				if err == nil {
-					p.printStatus(st)
+					printStatus(con, st)
 				}
 				return err
 			})
@@ -58,14 +58,14 @@ func (p *program) statusCmd() *cobra.Command {
 		if !watch {
 			return show()
 		}
-		return p.repeat(ctx, watchEvery, show)
+		return con.repeat(ctx, watchEvery, show)
 	})
 	return cmd
 }
 
 // repeat calls fn at once and then each period until ctx ends; errors that may
 // pass are noted, others end it.
-func (p *program) repeat(ctx context.Context, period time.Duration, fn func() error) error {
+func (con *console) repeat(ctx context.Context, period time.Duration, fn func() error) error {
 	tick := time.NewTicker(period)
 	defer tick.Stop()
 	for {
@@ -73,7 +73,7 @@ func (p *program) repeat(ctx context.Context, period time.Duration, fn func() er
 			if exitCode(err) != exitNoCluster {
 				return err
 			}
-			p.note("baton: %v", err)
+			con.note("baton: %v", err)
 		}
 		select {
 		case <-ctx.Done():
@@ -115,12 +115,12 @@ func waitHealthy(ctx context.Context, r *reach, limit time.Duration) (admin.Stat
 	}
 }
 
-func (p *program) printStatus(st admin.Status) {
+func printStatus(con *console, st admin.Status) {
 	st.Nodes = nonNil(st.Nodes)
-	p.print(st, func(w io.Writer) {
-		health := p.paint(w, ansiGreen, "healthy")
+	con.print(st, func(w io.Writer) {
+		health := con.paint(w, ansiGreen, "healthy")
 		if !st.Healthy {
-			health = p.paint(w, ansiRed, "not healthy: "+st.WhyUnhealthy(0))
+			health = con.paint(w, ansiRed, "not healthy: "+st.WhyUnhealthy(0))
 		}
 		leader := st.Leader
 		if leader == "" {
@@ -179,14 +179,14 @@ func endpoint(e admin.Endpoint) string {
 	return fmt.Sprintf("%s/%d", e.UserAddr(), e.MgmtPort)
 }
 
-func (p *program) membersCmd() *cobra.Command {
-	return asks(p, &cobra.Command{
+func newMembersCmd(con *console) *cobra.Command {
+	return asks(con, &cobra.Command{
 		Use:     "members",
 		Short:   "Gossip's view of the nodes beside Raft's",
 		Example: "  baton members --json",
 		Args:    cobra.NoArgs,
-	}, func(ctx context.Context, a *admin.Client, _ []string) ([]admin.Member, error) { return a.Members(ctx) }, func(list []admin.Member) {
-		p.print(nonNil(list), func(w io.Writer) {
+	}, func(ctx context.Context, a *admin.Client, _ []string) ([]admin.Member, error) { return a.Members(ctx) }, func(con *console, list []admin.Member) {
+		con.print(nonNil(list), func(w io.Writer) {
 			var rows [][]string
 			for _, m := range list {
 				rows = append(rows, []string{m.Name, m.ID, m.Gossip, m.State, strconv.FormatBool(m.Voter), num(m.Incarnation), m.Zone, micros(m.LastContactUS), endpoint(m.Endpoint), m.Version})

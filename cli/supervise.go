@@ -26,7 +26,7 @@ func prepare(tuneScheduler, supervised bool) {
 	runtime.UnlockOSThread()
 }
 
-func (p *program) superviseCmd() *cobra.Command {
+func newSuperviseCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "supervise -- COMMAND [ARGUMENT]…",
 		Short: "Run a server of your own so that other nodes learn of its end at once",
@@ -36,7 +36,7 @@ func (p *program) superviseCmd() *cobra.Command {
 		Example: "  baton supervise -- ./my-server --port 7400",
 		Args:    cobra.MinimumNArgs(1),
 	}
-	cmd.RunE = p.run(func(_ context.Context, args []string) error {
+	cmd.RunE = con.run(func(_ context.Context, args []string) error {
 		return localError{supervise.Exec(args)}
 	})
 	return cmd

@@ -24,7 +24,7 @@ type verdictJSON struct {
 	StaleReads *int `json:"stale_reads,omitempty"`
 }
 
-func (p *program) verifyCmd() *cobra.Command {
+func newVerifyCmd(con *console) *cobra.Command {
 	var (
 		u           user
 		once, watch bool
@@ -44,7 +44,7 @@ func (p *program) verifyCmd() *cobra.Command {
 	f.BoolVar(&watch, "watch", false, "check again and again until Ctrl-C or a violation")
 	f.StringVar(&ledger, "ledger", "", "file that bench --ledger or demo --ledger wrote")
 	cmd.MarkFlagsMutuallyExclusive("once", "watch")
-	cmd.RunE = p.run(func(ctx context.Context, _ []string) error {
+	cmd.RunE = con.run(func(ctx context.Context, _ []string) error {
 		var h *checker.History
 		if ledger != "" {
 			var err error
@@ -52,17 +52,17 @@ func (p *program) verifyCmd() *cobra.Command {
 				return usageError{err, "baton verify"}
 			}
 		}
-		check := func() error { return p.verify(ctx, &u, h) }
+		check := func() error { return runVerify(ctx, con, &u, h) }
 		if !watch {
 			return check()
 		}
-		return p.repeat(ctx, verifyEvery, check)
+		return con.repeat(ctx, verifyEvery, check)
 	})
 	return cmd
 }
 
-// verify checks once and prints the verdict.
-func (p *program) verify(ctx context.Context, u *user, h *checker.History) error {
+// runVerify checks once and prints the verdict.
+func runVerify(ctx context.Context, con *console, u *user, h *checker.History) error {
 	var v admin.Verdict
 	if err := u.ask(ctx, func(ctx context.Context, a *admin.Client) (err error) {
 		v, err = a.Verify(ctx)
@@ -87,17 +87,17 @@ func (p *program) verify(ctx context.Context, u *user, h *checker.History) error
 		return unread
 	}
 	out.Hashes, out.Violations, out.Unreachable = nonNil(out.Hashes), nonNil(out.Violations), nonNil(out.Unreachable)
-	p.print(out, func(w io.Writer) { p.printVerdict(w, out) })
+	con.print(out, func(w io.Writer) { printVerdict(con, w, out) })
 	if !out.OK {
 		return violation{fmt.Sprintf("verify found %d violations", max(1, len(out.Violations)))}
 	}
 	return nil
 }
 
-func (p *program) printVerdict(w io.Writer, v verdictJSON) {
-	word := p.paint(w, ansiGreen, "ok")
+func printVerdict(con *console, w io.Writer, v verdictJSON) {
+	word := con.paint(w, ansiGreen, "ok")
 	if !v.OK {
-		word = p.paint(w, ansiRed, "VIOLATED")
+		word = con.paint(w, ansiRed, "VIOLATED")
 	}
 	fmt.Fprintf(w, "%s: %d serving intervals compared, double owned %d, overlaps %d; hashes at index %d:", word, v.Checked, v.DoubleOwned, v.Overlaps, v.Index)
 	for _, h := range v.Hashes {

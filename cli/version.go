@@ -48,15 +48,15 @@ func commit() string {
 	return rev + dirty
 }
 
-func (p *program) versionCmd() *cobra.Command {
+func newVersionCmd(con *console, version string) *cobra.Command {
 	return &cobra.Command{
 		Use:     "version",
 		Short:   "Print version, commit, and format levels",
 		Example: "  baton version --json",
 		Args:    cobra.NoArgs,
-		RunE: p.run(func(context.Context, []string) error {
-			v := versionJSON{Version: p.version(), Commit: commit(), FeatureLevel: featureLevel, Wire: wireVersion}
-			p.print(v, func(w io.Writer) {
+		RunE: con.run(func(context.Context, []string) error {
+			v := versionJSON{Version: version, Commit: commit(), FeatureLevel: featureLevel, Wire: wireVersion}
+			con.print(v, func(w io.Writer) {
 				fmt.Fprintf(w, "baton %s %s (feature level %d, wire %d)\n", v.Version, v.Commit, v.FeatureLevel, v.Wire)
 			})
 			return nil

@@ -11,7 +11,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 )
 
-func (p *program) webCmd() *cobra.Command {
+func newWebCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "web",
 		Short:   "What pages need to connect to the cluster",
@@ -19,12 +19,12 @@ func (p *program) webCmd() *cobra.Command {
 		Args:    cobra.ArbitraryArgs,
 		RunE:    needSubcommand,
 	}
-	cmd.AddCommand(p.webHashesCmd())
+	cmd.AddCommand(newWebHashesCmd(con))
 	return cmd
 }
 
-func (p *program) webHashesCmd() *cobra.Command {
-	return asks(p, &cobra.Command{
+func newWebHashesCmd(con *console) *cobra.Command {
+	return asks(con, &cobra.Command{
 		Use:   "hashes",
 		Short: "List the hashes of the cluster's web certificates for development",
 		Long: "Nodes without --web-cert show browsers a certificate that all of them derive from the cluster's key ring.\n" +
@@ -34,7 +34,7 @@ func (p *program) webHashesCmd() *cobra.Command {
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, a *admin.Client, _ []string) (admin.WebHashes, error) {
 		return a.WebHashes(ctx)
-	}, func(web admin.WebHashes) {
-		p.print(web, func(w io.Writer) { fmt.Fprintln(w, strings.Join(web.Hashes, "\n")) })
+	}, func(con *console, web admin.WebHashes) {
+		con.print(web, func(w io.Writer) { fmt.Fprintln(w, strings.Join(web.Hashes, "\n")) })
 	})
 }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -15,8 +16,39 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/baton-cluster/baton/internal/steady"
 )
+
+// console gives a command its standard streams, its environment and the global flags.
+type console struct {
+	Stdin          io.Reader
+	Stdout, Stderr io.Writer
+	Env            func(string) (string, bool)
+
+	global globals
+	// ran is set when a command's body starts. It distinguishes a failed command from an invalid
+	// command line, which cobra reports in the same way.
+	ran  bool
+	logs bool // Stderr carries a server's log
+}
+
+// globals are the flags that every command has.
+type globals struct {
+	config string
+	json   bool
+	quiet  bool
+}
+
+// run wraps a command's body: from here on an error is the command's, not one
+// of usage, except where the body says so.
+func (con *console) run(body func(ctx context.Context, args []string) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		con.ran = true
+		return body(cmd.Context(), args)
+	}
+}
 
 // output is standard output. It keeps the first error, unless the reader has closed it.
 type output struct {
@@ -33,49 +65,49 @@ func (o *output) Write(b []byte) (int, error) {
 }
 
 // printJSON prints v as one line.
-func (p *program) printJSON(v any) {
-	enc := json.NewEncoder(p.Stdout)
+func (con *console) printJSON(v any) {
+	enc := json.NewEncoder(con.Stdout)
 	enc.SetEscapeHTML(false)
 	_ = enc.Encode(v) // output has the error
 }
 
 // print prints v as JSON where that was asked for, else what text writes.
-func (p *program) print(v any, text func(w io.Writer)) {
-	if p.global.json {
-		p.printJSON(v)
+func (con *console) print(v any, text func(w io.Writer)) {
+	if con.global.json {
+		con.printJSON(v)
 		return
 	}
-	text(p.Stdout)
+	text(con.Stdout)
 }
 
 // note prints a line of progress, unless -q.
-func (p *program) note(format string, args ...any) {
+func (con *console) note(format string, args ...any) {
 	switch {
-	case p.global.quiet:
-	case p.global.json:
-		p.newLog(slog.LevelInfo).Info(fmt.Sprintf(format, args...))
+	case con.global.quiet:
+	case con.global.json:
+		con.newLog(slog.LevelInfo).Info(fmt.Sprintf(format, args...))
 	default:
-		fmt.Fprintf(p.Stderr, format+"\n", args...)
+		fmt.Fprintf(con.Stderr, format+"\n", args...)
 	}
 }
 
 // firstOf returns up to limit items of a list, and notes if the list has more.
-func firstOf[T any](p *program, list []T, limit int) []T {
+func firstOf[T any](con *console, list []T, limit int) []T {
 	if len(list) <= limit {
 		return list
 	}
-	p.note("there are more than %d: raise --limit to see them", limit)
+	con.note("there are more than %d: raise --limit to see them", limit)
 	return list[:limit]
 }
 
 // newLog returns a log on stderr, in JSON where that was asked for.
-func (p *program) newLog(level slog.Level) *slog.Logger {
+func (con *console) newLog(level slog.Level) *slog.Logger {
 	o := &slog.HandlerOptions{Level: level}
-	if p.global.json {
+	if con.global.json {
 		o.ReplaceAttr = readable
-		return slog.New(slog.NewJSONHandler(p.Stderr, o))
+		return slog.New(slog.NewJSONHandler(con.Stderr, o))
 	}
-	return slog.New(slog.NewTextHandler(p.Stderr, o))
+	return slog.New(slog.NewTextHandler(con.Stderr, o))
 }
 
 // readable has durations and addresses in JSON as text, like in a log that is text. Otherwise
@@ -92,17 +124,17 @@ func readable(_ []string, a slog.Attr) slog.Attr {
 
 // serverLog returns the log of a server. The process goes on when the reader of the log hangs, or
 // has ended.
-func (p *program) serverLog(level slog.Level) *slog.Logger {
+func (con *console) serverLog(level slog.Level) *slog.Logger {
 	signal.Ignore(syscall.SIGPIPE)
-	p.logs = true
-	log := slog.New(steady.Handler(p.newLog(level).Handler()))
-	p.Stderr = steady.Writer(p.Stderr)
+	con.logs = true
+	log := slog.New(steady.Handler(con.newLog(level).Handler()))
+	con.Stderr = steady.Writer(con.Stderr)
 	return log
 }
 
 // color reports whether w may get colours: a terminal, without NO_COLOR.
-func (p *program) color(w io.Writer) bool {
-	if v, ok := p.Env("NO_COLOR"); ok && v != "" {
+func (con *console) color(w io.Writer) bool {
+	if v, ok := con.Env("NO_COLOR"); ok && v != "" {
 		return false
 	}
 	return isTerminal(w)
@@ -125,8 +157,8 @@ func isTerminal(file any) bool {
 }
 
 // paint colours text for a terminal.
-func (p *program) paint(w io.Writer, ansi, text string) string {
-	if !p.color(w) {
+func (con *console) paint(w io.Writer, ansi, text string) string {
+	if !con.color(w) {
 		return text
 	}
 	return "\x1b[" + ansi + "m" + text + "\x1b[0m"
