@@ -80,7 +80,7 @@ func runRebalance(ctx context.Context, con *console, r *reach, j jobFlags, opt a
 	if !con.global.json {
 		printPlan(con.Stdout, plan)
 	}
-	return followJob(ctx, con, a, plan.Job, fmt.Sprintf("the rebalance goes on; `baton job cancel %d` stops it", plan.Job), func(d admin.DrainReport) {
+	return followJob(ctx, con, a, plan.Job, fmt.Sprintf("the rebalance goes on; `baton jobs cancel %d` stops it", plan.Job), func(d admin.DrainReport) {
 		if con.global.json {
 			con.printJSON(rebalanceJSON{plan, &d, plan.Job})
 			return
@@ -128,8 +128,9 @@ func newJobsCmd(con *console) *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:     "jobs",
-		Short:   "List drains and rebalances, newest first",
-		Example: "  baton jobs\n  baton jobs --limit 1 --json",
+		Aliases: []string{"job"},
+		Short:   "List drains and rebalances, newest first; pause, resume, pace or cancel a job",
+		Example: "  baton jobs\n  baton jobs --limit 1 --json\n  baton jobs pace 1234567 --rate 50",
 		Args:    cobra.NoArgs,
 	}
 	r.flags(cmd)
@@ -153,6 +154,12 @@ func newJobsCmd(con *console) *cobra.Command {
 		}
 		return con.repeat(ctx, watchEvery, show)
 	})
+	cmd.AddCommand(
+		newJobActionCmd(con, "pause", "Start no more moves until the job is resumed"),
+		newJobActionCmd(con, "resume", "Resume a paused job"),
+		newJobActionCmd(con, "cancel", "End a job; moved sessions stay where they are, and a drained node takes sessions again"),
+		newJobActionCmd(con, "pace", "Replace the pace of a job"),
+	)
 	return cmd
 }
 
@@ -179,23 +186,6 @@ func printJobs(con *console, list []admin.JobInfo) {
 	table(con.Stdout, "JOB KIND NODE STATE PRIORITY MOVED FAILED LEFT ACTIVE P99 TOOK BY WHY", rows)
 }
 
-func newJobCmd(con *console) *cobra.Command {
-	cmd := &cobra.Command{
-		Use:     "job",
-		Short:   "One drain or rebalance",
-		Example: "  baton job pause 1234567\n  baton job pace 1234567 --rate 50",
-		Args:    cobra.ArbitraryArgs,
-		RunE:    needSubcommand,
-	}
-	cmd.AddCommand(
-		newJobActionCmd(con, "pause", "Begin no more moves until it is resumed"),
-		newJobActionCmd(con, "resume", "Let a paused job go on"),
-		newJobActionCmd(con, "cancel", "End a job; what has moved stays, and a drained node takes sessions again"),
-		newJobActionCmd(con, "pace", "Replace the pace of a job"),
-	)
-	return cmd
-}
-
 func newJobActionCmd(con *console, action, short string) *cobra.Command {
 	var (
 		r reach
@@ -204,7 +194,7 @@ func newJobActionCmd(con *console, action, short string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     action + " JOB",
 		Short:   short,
-		Example: "  baton job " + action + " 1234567",
+		Example: "  baton jobs " + action + " 1234567",
 		Args:    cobra.ExactArgs(1),
 	}
 	r.flags(cmd)

@@ -200,7 +200,7 @@ func TestCommandsOnACluster(t *testing.T) {
 	run(exitOK, "connections")
 	run(exitOK, "connections", "--node", "n1", "--json")
 	run(exitRefused, "connections", "move", "999999", "--node", "n1", "--to", "n2", "--json")
-	run(exitRefused, "migration", "abort", "1", "--json")
+	run(exitRefused, "migrations", "abort", "1", "--json")
 	story := run(exitOK, "session", "explain", "s1", "--json")
 	if n := len(story.fields(t)["changes"].([]any)); n != 2 {
 		t.Errorf("explain has %d changes, want 2: %s", n, story.stdout)
@@ -217,7 +217,7 @@ func TestCommandsOnACluster(t *testing.T) {
 	is(jobs, "state", "done")
 	run(exitOK, "jobs")
 	id := strconv.FormatFloat(jobs.fields(t)["job"].(float64), 'f', 0, 64)
-	run(exitRefused, "job", "pause", id, "--json")
+	run(exitRefused, "jobs", "pause", id, "--json")
 	run(exitRefused, "job", "cancel", "1", "--json")
 	if st := run(exitOK, "status"); !strings.Contains(st.stdout, "n3 takes no sessions") {
 		t.Errorf("a drain that was forgotten: %s", st.stdout)

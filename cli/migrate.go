@@ -101,7 +101,8 @@ func newMigrationsCmd(con *console) *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:     "migrations",
-		Short:   "List migrations, newest first",
+		Aliases: []string{"migration"},
+		Short:   "List migrations, newest first, or abort a migration",
 		Example: "  baton migrations --limit 20\n  baton migrations --watch --json",
 		Args:    cobra.NoArgs,
 	}
@@ -131,6 +132,7 @@ func newMigrationsCmd(con *console) *cobra.Command {
 		}
 		return con.repeat(ctx, watchEvery, show)
 	})
+	cmd.AddCommand(newMigrationAbortCmd(con))
 	return cmd
 }
 
@@ -164,26 +166,19 @@ func printMigrations(con *console, list []admin.MigrationInfo, watch bool, seen 
 	}
 }
 
-func newMigrationCmd(con *console) *cobra.Command {
-	cmd := &cobra.Command{
-		Use:     "migration",
-		Short:   "One migration",
-		Example: "  baton migration abort 1234567",
-		Args:    cobra.ArbitraryArgs,
-		RunE:    needSubcommand,
-	}
+func newMigrationAbortCmd(con *console) *cobra.Command {
 	var r reach
-	abort := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:     "abort MIGRATION",
 		Short:   "Abort a migration that has not pivoted",
-		Example: "  baton migration abort 1234567 --json",
+		Example: "  baton migrations abort 1234567 --json",
 		Args:    cobra.ExactArgs(1),
 	}
-	r.flags(abort)
-	abort.RunE = con.run(func(ctx context.Context, args []string) error {
+	r.flags(cmd)
+	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
 		id, err := strconv.ParseUint(args[0], 10, 64)
 		if err != nil {
-			return usageError{fmt.Errorf("MIGRATION must be a number, as `baton migrations` prints it, not %q", args[0]), "baton migration abort"}
+			return usageError{fmt.Errorf("MIGRATION must be a number, as `baton migrations` prints it, not %q", args[0]), "baton migrations abort"}
 		}
 		return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
 			m, err := a.AbortMigration(ctx, id)
@@ -193,6 +188,5 @@ func newMigrationCmd(con *console) *cobra.Command {
 			return err
 		})
 	})
-	cmd.AddCommand(abort)
 	return cmd
 }

@@ -150,7 +150,7 @@ func (p *program) commandGroups() []commandGroup {
 		{"Run", []*cobra.Command{newDevCmd(con), newDemoCmd(con), p.startCmd(), newAgentCmd(con), newSuperviseCmd(con)}},
 		{"Watch", []*cobra.Command{newStatusCmd(con), newDashboardCmd(con), newMembersCmd(con), newConnectionsCmd(con), newVerifyCmd(con), newDebugCmd(con)}},
 		{"Sessions and users", []*cobra.Command{newSessionCmd(con), newClientsCmd(con), newOpenTokenCmd(con), newLimitsCmd(con), newRedisCmd(con)}},
-		{"Move sessions", []*cobra.Command{newDrainCmd(con), newUndrainCmd(con), newRebalanceCmd(con), newMigrateCmd(con), newMigrationsCmd(con), newMigrationCmd(con), newJobsCmd(con), newJobCmd(con)}},
+		{"Move sessions", []*cobra.Command{newDrainCmd(con), newUndrainCmd(con), newRebalanceCmd(con), newMigrateCmd(con), newMigrationsCmd(con), newJobsCmd(con)}},
 		{"Nodes and certificates", []*cobra.Command{newPkiCmd(con), newJoinTokenCmd(con), newRaftCmd(con), newLeaveCmd(con), newKeysCmd(con), newWebCmd(con)}},
 		{"Back up and recover", []*cobra.Command{newSnapshotCmd(con), newRecoverCmd(con), newFenceCmd(con)}},
 		{"Measure", []*cobra.Command{newBenchCmd(con), newDrillCmd(con)}},
