@@ -21,7 +21,7 @@ import (
 //	Leader  string // the leader's management address, if a node that does not lead knows it
 type Error = wire.Error
 
-// Errors that programs branch on.
+// Errors that programs can test for with errors.Is.
 var (
 	ErrUnknownSession = &Error{Code: CodeUnknownSession}
 	ErrSessionExists  = &Error{Code: CodeSessionExists}

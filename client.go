@@ -19,14 +19,15 @@ import (
 
 // ClientConfig configures a Client. Addrs is required, and either PKI or TLS.
 type ClientConfig struct {
-	// Addrs are user addresses (host:port) of any nodes, or of a load balancer
-	// before them.
+	// Addrs are user addresses (host:port) of any nodes, or of a load balancer in
+	// front of them.
 	Addrs []string
 	// PKI is a directory with the cluster's ca.crt. TLS replaces it in programs that
 	// verify the nodes in another way.
 	PKI string
 	TLS *tls.Config
-	// RelayOnly reaches owners only through the nodes at Addrs.
+	// RelayOnly makes the client connect only to the nodes at Addrs, which relay
+	// to a session's owner.
 	RelayOnly bool
 	// ConfirmedReads lets a majority of the voters confirm each query. Otherwise the
 	// owner answers alone, under its lease. Set it where this program's clock may stop
@@ -37,9 +38,10 @@ type ClientConfig struct {
 	// ResponseTimeout is how long the client waits for a node's response before it tries
 	// another node; default 1 s.
 	ResponseTimeout time.Duration
-	// NoStandby saves the second connection that a client keeps, to the node that takes
-	// its sessions over if their owner crashes. That node reports the takeover, so a client that
-	// only listens learns of the crash at once. Without it that takes several seconds.
+	// NoStandby disables the client's second connection, to the node that takes
+	// its sessions over if their owner crashes. That node reports the takeover,
+	// so a client that only listens learns of the crash at once. Without it that
+	// takes several seconds.
 	NoStandby bool
 	// Credentials, if set, returns the input of the cluster's authorization, for example
 	// a JSON Web Token. It is called for each Open, Resume and Listen, and again when a node
@@ -54,7 +56,8 @@ type ClientConfig struct {
 	OnAttempt func(Attempt)
 }
 
-// Token returns [ClientConfig].Credentials that are always the same.
+// Token returns a [ClientConfig].Credentials function that always returns
+// token.
 func Token(token string) func(context.Context, string) ([]byte, error) {
 	return func(context.Context, string) ([]byte, error) { return []byte(token), nil }
 }
@@ -126,14 +129,16 @@ func (c *Client) Listen(ctx context.Context, id string, secret []byte) (*Session
 	return &Session{s}, nil
 }
 
-// Stats counts the client's connections so far, and how many of those to the targets of
-// moves were resumed without a round trip (QUIC 0-RTT).
+// Stats returns counts of the client's connections so far, including how many
+// connections to the targets of moves were resumed without a round trip (QUIC
+// 0-RTT).
 func (c *Client) Stats() ClientStats { return ClientStats(c.c.Stats()) }
 
-// Close detaches from all sessions and closes the connections. The sessions continue to
-// exist for their TTL. A program that resumes one does not get the pushes again for which OnPush has
-// returned, unless the session's node did not answer at the end. Close may be called from a callback,
-// and more than once. No callback begins after it; one that is running may return later.
+// Close detaches from all sessions and closes the connections. The sessions
+// continue to exist for their TTL. Pushes for which OnPush has returned are not
+// delivered again after a Resume, unless the session's node was unreachable
+// during Close. Close may be called from a callback, and more than once. No
+// callback begins after it; a running callback may return later.
 func (c *Client) Close() error { return c.c.Close() }
 
 // Session is a client's end of a session. Its calls take effect in order and exactly
@@ -156,10 +161,10 @@ func (s *Session) Epoch() uint64 { return s.s.Epoch() }
 // Owner returns the node that owns the session, as far as the client knows.
 func (s *Session) Owner() NodeInfo { return nodeInfo(s.s.Owner()) }
 
-// Call runs a method that may change the session. If ctx ends before the outcome is
-// known, the error is DEADLINE_EXCEEDED and that of ctx, and the call takes effect once or
-// never. The same holds for a call that is under way when the session ends: it fails with the
-// code of Err.
+// Call runs a method that may change the session. If ctx ends before the
+// outcome is known, the error matches both DEADLINE_EXCEEDED and the error of
+// ctx, and the call takes effect once or never. The same holds for a call that
+// is pending when the session ends: it fails with the code of Err.
 func (s *Session) Call(ctx context.Context, method string, payload []byte) (Reply, error) {
 	r, err := s.s.Call(ctx, method, payload)
 	return Reply(r), err
@@ -191,10 +196,11 @@ func (s *Session) OpenStream(ctx context.Context, method string, argument []byte
 	return &Stream{b}, nil
 }
 
-// OnPush sets the function that is called with each push, in order. OnPush(nil) drops them.
-// Until it is set pushes wait, and when the session keeps as many as it can, calls of this
-// client that push fail with OUTBOX_FULL. Pushes of alarms, of nodes, and of a shared
-// session's other clients take the place of the oldest ones instead: see OnGap.
+// OnPush sets the function that is called with each push, in order. OnPush(nil)
+// discards pushes. Until it is set, the session queues pushes, and when that
+// queue is full, this client's calls that push fail with OUTBOX_FULL. Pushes
+// from alarms, nodes and a shared session's other clients replace the oldest
+// pushes instead: see OnGap.
 func (s *Session) OnPush(f func(Push)) {
 	if f == nil {
 		s.s.OnPush(nil)
@@ -203,10 +209,11 @@ func (s *Session) OnPush(f func(Push)) {
 	s.s.OnPush(func(v client.Push) { f(Push(v)) })
 }
 
-// OnGap sets the function that is called when this client has missed pushes, in order
-// with the pushes. Without it a warning is logged. The session continues. A client misses
-// pushes if it was away, or took none, while more were made than the session keeps.
-// (Move.Gap is about state that an application holds in memory.)
+// OnGap sets the function that is called when this client has missed pushes, in
+// order with the pushes. Without it a warning is logged. The session continues.
+// A client misses pushes if more are sent than the session can queue while the
+// client is disconnected or not receiving. (Move.Gap is about state that an
+// application holds in memory.)
 func (s *Session) OnGap(f func(Gap)) {
 	if f == nil {
 		s.s.OnGap(nil)
@@ -248,8 +255,8 @@ type Value struct {
 	Epoch uint64
 	Owner string // node name
 	Index uint64 // change position of the session that the value was read at
-	// Leased: the owner answered from memory, under its lease; At is when this
-	// client received the response, on its clock.
+	// Leased reports that the owner answered from memory, under its lease. At is
+	// when this client received the response, on its clock.
 	Leased bool
 	At     time.Duration
 }
@@ -305,7 +312,7 @@ func (s *Session) Push(ctx context.Context, payload []byte) (Reply, error) {
 // https://node-1.example.com:7400; they may be left out if the page knows some. The ticket
 // gives the same access as the secret: see [NarrowSecret].
 func Ticket(id string, secret []byte, nodes ...string) string {
-	b, _ := json.Marshal(struct { // strings and bytes always have a form in JSON
+	b, _ := json.Marshal(struct { // strings and bytes always encode
 		ID     string   `json:"id"`
 		Secret []byte   `json:"secret"`
 		Nodes  []string `json:"nodes,omitempty"`

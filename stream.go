@@ -20,8 +20,9 @@ func (s *Stream) Write(p []byte) (int, error) { return s.b.Write(p) }
 // SendMessage writes one message for the handler's RecvMessage.
 func (s *Stream) SendMessage(m []byte) error { return s.b.SendMessage(m) }
 
-// RecvMessage reads one message of the handler's SendMessage. Its errors are those of Read, and
-// io.ErrUnexpectedEOF if the stream ends within a message.
+// RecvMessage reads one message that the handler sent with SendMessage. It
+// returns the errors of Read, or io.ErrUnexpectedEOF if the stream ends within
+// a message.
 func (s *Stream) RecvMessage() ([]byte, error) { return s.b.RecvMessage() }
 
 // CloseWrite ends the client's direction: the handler reads io.EOF.

@@ -115,8 +115,9 @@ func (a *Client) ReplaceSecret(ctx context.Context, req ReplaceSecretRequest) (R
 	return call(ctx, a, MethodReplaceSecret, req)
 }
 
-// Revocations returns up to RevocationsPage revocations that follow after, ordered by session and
-// identity. The zero value of after comes before all.
+// Revocations returns a page of up to RevocationsPage revocations, ordered by
+// session and identity, starting after the given key. The zero key selects the
+// first page.
 func (a *Client) Revocations(ctx context.Context, after RevocationKey) ([]Revocation, error) {
 	return call(ctx, a, MethodRevocations, after)
 }

@@ -30,7 +30,8 @@ type KeyQuota struct {
 	Limit  uint64 `json:"limit"` // 0: no bound
 }
 
-// LimitsChange changes limits; a field that is 0 stays as it is.
+// LimitsChange is the request of SetLimits. A field that is 0 leaves its limit
+// unchanged.
 type LimitsChange struct {
 	ByteBudget uint64 `json:"byte_budget,omitempty"` // in bytes
 	LeaseUS    int64  `json:"lease_us,omitempty"`    // 200 ms to 5 s
