@@ -120,7 +120,7 @@ func (b *ByteStream) connect(s site, failures int) (opened bool, err error) {
 		link.reset(wire.Code_CANCELLED)
 		return false, err
 	}
-	silent := b.r.cfg.Clock.AfterFunc(b.r.cfg.ResponseTimeout<<min(failures, silenceDoublingsMax), func() { link.reset(wire.Code_DEADLINE_EXCEEDED) })
+	silent := b.r.cfg.Clock.AfterFunc(b.r.cfg.ResponseTimeout<<min(failures, timeoutDoublingsMax), func() { link.reset(wire.Code_DEADLINE_EXCEEDED) })
 	written := make(chan struct{})
 	b.r.client.wg.Go(func() {
 		defer close(written)
@@ -155,7 +155,7 @@ func (b *ByteStream) begin(link *byteLink) ([]byte, error) {
 		b.born = link.site.epoch
 	}
 	b.link = link
-	c := &b.r.core.cfg // the fields read here never change
+	c := &b.r.machine.cfg // the fields read here never change
 	return rpcnet.AppendFrame(nil, &wire.ClientFrame{Kind: &wire.ClientFrame_Stream{Stream: &wire.StreamReq{
 		Version: wire.Version, ClusterId: []byte(link.site.cluster), Session: c.session, Instance: c.instance, Token: []byte(link.site.token),
 		Stream: b.id, Method: b.method, Argument: b.argument, Opened: b.begun, Born: b.born,

@@ -14,16 +14,16 @@ type site struct {
 	cluster string
 }
 
-// site returns where the session is served; the zero value means nowhere at
+// byteStreamSite returns where the session is served; the zero value means nowhere at
 // present.
-func (c *core) site() site {
-	r := c.serving
-	if c.ended != nil || r == nil || c.frozen || c.token == "" {
+func (m *sessionMachine) byteStreamSite() site {
+	r := m.serving
+	if m.ended != nil || r == nil || m.frozen || m.token == "" {
 		return site{}
 	}
-	s := site{addr: r.addr, relay: r.relay, token: c.token, epoch: c.epoch, cluster: string(c.clusterID())}
+	s := site{addr: r.addr, relay: r.relay, token: m.token, epoch: m.epoch, cluster: string(m.clusterID())}
 	if r.relay {
-		s.to = c.owner.GetId()
+		s.to = m.owner.GetId()
 	}
 	return s
 }
@@ -68,8 +68,8 @@ func (t *byteStreams) end(why error) {
 func (s *Session) addStream(b *ByteStream) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.core.ended != nil {
-		return s.core.ended
+	if s.machine.ended != nil {
+		return s.machine.ended
 	}
 	s.bytes.next++
 	b.id = s.bytes.next

@@ -132,7 +132,7 @@ type Client struct {
 	log    *slog.Logger
 	socket *socket
 	pool   *rpcnet.ConnPool
-	book   *book
+	book   *addressBook
 	wg     sync.WaitGroup // sessions' goroutines
 
 	onPushGrace time.Duration
@@ -169,21 +169,21 @@ func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
 	qconf := rpcnet.QUICClientConfig(cfg.IdleTimeout)
 	qconf.TokenStore = quic.NewLRUTokenStore(tokenOriginsMax, tokensMax)
 	storm := rpcnet.QUICStormConfig(qconf)
-	c.book = newBook(cfg.Addrs, int(binary.BigEndian.Uint16(seed[:])))
+	c.book = newAddressBook(cfg.Addrs, int(binary.BigEndian.Uint16(seed[:])))
 	c.pool = rpcnet.NewConnPool(rpcnet.PoolConfig{
 		Transport: c.socket, Clock: cfg.Clock, DialTimeout: cfg.DialTimeout,
 		QUIC: qconf, StormQUIC: storm, Workers: &c.wg,
 		OnConn: c.refreshNodes,
 	})
-	if err := c.firstHello(ctx); err != nil {
+	if err := c.connect(ctx); err != nil {
 		_ = c.Close()
 		return nil, err
 	}
 	return c, nil
 }
 
-// firstHello sends Hello to the configured nodes until one responds.
-func (c *Client) firstHello(ctx context.Context) error {
+// connect sends Hello to the configured nodes until one responds.
+func (c *Client) connect(ctx context.Context) error {
 	given := ctx
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -191,7 +191,7 @@ func (c *Client) firstHello(ctx context.Context) error {
 		defer c.cfg.Clock.AfterFunc(c.cfg.RequestTimeout, cancel).Stop()
 	}
 	for round := 1; ; round++ {
-		last, final := c.helloAny(ctx)
+		last, final := c.sendHelloToAny(ctx)
 		if last == nil || final {
 			return last
 		}
@@ -206,11 +206,11 @@ func (c *Client) firstHello(ctx context.Context) error {
 	}
 }
 
-// helloAny sends Hello to each configured node once, until one responds. It
+// sendHelloToAny sends Hello to each configured node once, until one responds. It
 // tries the next node after a failure or after helloHedgeDelay. last is the
 // latest error, nil if a node responded; final reports that all nodes refused
 // the client permanently.
-func (c *Client) helloAny(ctx context.Context) (last error, final bool) {
+func (c *Client) sendHelloToAny(ctx context.Context) (last error, final bool) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	answers := make(chan error, len(c.cfg.Addrs))
@@ -220,7 +220,7 @@ func (c *Client) helloAny(ctx context.Context) (last error, final bool) {
 		if begun < len(c.cfg.Addrs) {
 			addr := c.cfg.Addrs[begun]
 			begun++
-			c.wg.Go(func() { answers <- c.hello(ctx, addr) })
+			c.wg.Go(func() { answers <- c.sendHello(ctx, addr) })
 			if begun < len(c.cfg.Addrs) {
 				defer c.cfg.Clock.AfterFunc(helloHedgeDelay, func() { close(late) }).Stop()
 			}
@@ -231,7 +231,7 @@ func (c *Client) helloAny(ctx context.Context) (last error, final bool) {
 				return nil, false
 			}
 			ended++
-			final = final && incompatible(last)
+			final = final && isIncompatible(last)
 		case <-late:
 		}
 	}
@@ -241,18 +241,18 @@ func (c *Client) helloAny(ctx context.Context) (last error, final bool) {
 // probeNode sends Hello to addr, to check whether the node responds again or to
 // refresh the list of nodes.
 func (c *Client) probeNode(addr string) {
-	if err := c.hello(c.pool.Context(), addr); err != nil {
+	if err := c.sendHello(c.pool.Context(), addr); err != nil {
 		c.log.Debug("a node does not answer", "addr", addr, "err", err)
 		c.book.suspect(addr, c.cfg.Clock.Now()+2*c.cfg.ResponseTimeout)
 	}
 }
 
-// hedgeDelay implements coreConfig.hedgeDelay.
+// hedgeDelay implements machineConfig.hedgeDelay.
 func (c *Client) hedgeDelay(addr string) time.Duration {
 	if c.pool.Has(addr) {
 		return 0
 	}
-	return max(hedgeMin, hedgeRTTs*c.book.roundTrip())
+	return max(hedgeMin, hedgeRTTs*c.book.lastRTT())
 }
 
 // refreshNodes fetches the list of nodes over a new connection. In a reconnect
@@ -261,13 +261,13 @@ func (c *Client) refreshNodes(ctx context.Context, addr string, f rpcnet.DialOpt
 	if f.Hello || f.Storm > 0 && env.Sleep(ctx, c.cfg.Clock, f.Storm+c.jitter(f.Storm)) != nil || !c.pool.Has(addr) {
 		return
 	}
-	if err := c.hello(ctx, addr); err != nil {
+	if err := c.sendHello(ctx, addr); err != nil {
 		c.log.Debug("hello failed", "addr", addr, "err", err)
 	}
 }
 
-// hello sends Hello to addr, and records the nodes in the response.
-func (c *Client) hello(ctx context.Context, addr string) error {
+// sendHello sends Hello to addr, and records the nodes in the response.
+func (c *Client) sendHello(ctx context.Context, addr string) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	qs, pc, _, err := c.pool.OpenWith(ctx, addr, c.cfg.TLS, rpcnet.DialOptions{Hello: true})
@@ -275,7 +275,7 @@ func (c *Client) hello(ctx context.Context, addr string) error {
 		return err
 	}
 	defer c.pool.Release(pc)
-	limit := max(c.cfg.DialTimeout+c.cfg.ResponseTimeout, rttsSilence*pc.Stats().SmoothedRTT)
+	limit := max(c.cfg.DialTimeout+c.cfg.ResponseTimeout, timeoutRTTs*pc.Stats().SmoothedRTT)
 	defer c.cfg.Clock.AfterFunc(limit, cancel).Stop()
 	defer context.AfterFunc(ctx, func() { qs.CancelRead(quic.StreamErrorCode(wire.Code_DEADLINE_EXCEEDED)) })()
 	b, err := rpcnet.AppendFrame(nil, &wire.ClientFrame{Kind: &wire.ClientFrame_Hello{
@@ -304,11 +304,11 @@ func (c *Client) hello(ctx context.Context, addr string) error {
 	if h == nil {
 		return badRequest("%s answered a hello with something else", addr)
 	}
-	return c.learn(addr, h, pc.Stats().SmoothedRTT)
+	return c.handleHello(addr, h, pc.Stats().SmoothedRTT)
 }
 
-// learn checks the cluster id in a response to Hello, and records its nodes.
-func (c *Client) learn(addr string, h *wire.HelloOK, rtt time.Duration) error {
+// handleHello checks the cluster id in a response to Hello, and records its nodes.
+func (c *Client) handleHello(addr string, h *wire.HelloOK, rtt time.Duration) error {
 	c.mu.Lock()
 	if len(c.cluster) == 0 {
 		c.cluster = slices.Clone(h.GetClusterId())
@@ -343,7 +343,7 @@ func (c *Client) jitter(d time.Duration) time.Duration {
 	return time.Duration(c.rng.Int64N(int64(max(1, d))))
 }
 
-func (c *Client) random(n int) ([]byte, error) {
+func (c *Client) randomBytes(n int) ([]byte, error) {
 	b := make([]byte, n)
 	if _, err := io.ReadFull(c.cfg.Rand, b); err != nil {
 		return nil, fmt.Errorf("client: no randomness: %w", err)
@@ -365,7 +365,7 @@ type OpenOptions struct {
 // BAD_REQUEST, WRONG_CLUSTER, WRONG_VERSION, SHUTTING_DOWN after Close. After a
 // DEADLINE_EXCEEDED the session may exist; Resume with the secret given.
 func (c *Client) Open(ctx context.Context, o OpenOptions) (*Session, error) {
-	nonce, err := c.random(wire.IDBytes)
+	nonce, err := c.randomBytes(wire.IDBytes)
 	if err != nil {
 		return nil, err
 	}
@@ -382,7 +382,7 @@ func (c *Client) Open(ctx context.Context, o OpenOptions) (*Session, error) {
 		return nil, badRequest("a TTL is %v to %v, not %v", wire.TTLMin, wire.TTLMax, o.TTL)
 	}
 	if o.Secret == nil {
-		if o.Secret, err = c.random(wire.SecretBytes); err != nil {
+		if o.Secret, err = c.randomBytes(wire.SecretBytes); err != nil {
 			return nil, err
 		}
 	}

@@ -21,35 +21,35 @@ type renewal struct {
 // client that was attached before requests new credentials from the
 // application, once. Otherwise the session ends with the refusal, and the
 // result is false.
-func (c *core) renewCredentials(now time.Duration, refusal *wire.Error) bool {
+func (m *sessionMachine) renewCredentials(now time.Duration, refusal *wire.Error) bool {
 	switch {
-	case c.renewal.pending:
-	case !c.attached || !c.cfg.renews || now < c.renewal.until:
-		c.end(refusal)
+	case m.renewal.pending:
+	case !m.wasAttached || !m.cfg.renews || now < m.renewal.until:
+		m.end(refusal)
 		return false
 	default:
-		c.renewal = renewal{pending: true, refusal: refusal}
-		c.act(action{kind: actRenew})
+		m.renewal = renewal{pending: true, refusal: refusal}
+		m.act(action{kind: actRenew})
 	}
 	return true
 }
 
 // setCredentials handles the application's result for actRenew, and continues
 // the owner lookup.
-func (c *core) setCredentials(now time.Duration, credentials []byte, err error) {
-	refusal := c.renewal.refusal
-	c.renewal = renewal{until: now + renewalLife}
+func (m *sessionMachine) setCredentials(now time.Duration, credentials []byte, err error) {
+	refusal := m.renewal.refusal
+	m.renewal = renewal{until: now + renewalLife}
 	switch {
-	case c.ended != nil:
+	case m.ended != nil:
 	case err != nil:
-		c.end(&wire.CausedError{Err: wire.Errorf(refusal.Code, "%s; %v", refusal.Message, err), Cause: err})
+		m.end(&wire.CausedError{Err: wire.Errorf(refusal.Code, "%s; %v", refusal.Message, err), Cause: err})
 	default:
-		c.cfg.credentials = credentials
-		c.dropStandby() // it carries the former credentials
-		c.planStandby(now, standbyWithin)
-		if r := c.lookup.attempt; r != nil { // so does this stream
-			c.failAttempt(now, refusal, 0, true)
+		m.cfg.credentials = credentials
+		m.dropStandby() // it carries the former credentials
+		m.planStandby(now, standbyWithin)
+		if r := m.lookup.attempt; r != nil { // so does this stream
+			m.failAttempt(now, refusal, 0, true)
 		}
-		c.stepLookup(now)
+		m.stepLookup(now)
 	}
 }

@@ -55,17 +55,17 @@ func TestFullSessionIsFinal(t *testing.T) {
 	s.start()
 	s.opened(1)
 	s.want(s.frame(1, byeFrame(wire.Code_TOO_MANY)), "drop 1\nend")
-	wantCode(t, s.c.ended, wire.Code_TOO_MANY)
+	wantCode(t, s.m.ended, wire.Code_TOO_MANY)
 }
 
 // hasty sets how long attempts wait for a connection to a node that has none yet.
-func hasty(connected ...string) func(*coreConfig) {
-	return func(c *coreConfig) {
+func hasty(connected ...string) func(*machineConfig) {
+	return func(c *machineConfig) {
 		c.hedgeDelay = func(addr string) time.Duration {
 			if slices.Contains(connected, addr) {
 				return 0
 			}
-			return max(hedgeMin, hedgeRTTs*c.book.roundTrip()) // as Client.hedgeDelay does
+			return max(hedgeMin, hedgeRTTs*c.book.lastRTT()) // as Client.hedgeDelay does
 		}
 	}
 }
@@ -85,7 +85,7 @@ func TestSessionsDoNotWaitForADeadNode(t *testing.T) {
 	greeted := 0
 	for range 20 {
 		next := newScript(t, hasty("c:1"))
-		next.c.book, next.now = s.c.book, s.now
+		next.m.book, next.now = s.m.book, s.now
 		did := next.start()
 		if strings.Contains(did, "dial 1 a:1") {
 			t.Fatalf("a session went to the dead node: %s", did)
@@ -95,11 +95,11 @@ func TestSessionsDoNotWaitForADeadNode(t *testing.T) {
 	if greeted != 1 {
 		t.Errorf("the dead node was greeted %d times, beside 20 sessions", greeted)
 	}
-	s.c.book.trust("a:1")
+	s.m.book.trust("a:1")
 	did := ""
 	for range 3 {
 		next := newScript(t, hasty("c:1"))
-		next.c.book, next.now = s.c.book, s.now
+		next.m.book, next.now = s.m.book, s.now
 		did += next.start()
 	}
 	if !strings.Contains(did, "dial 1 a:1") {
@@ -111,7 +111,7 @@ func TestSessionsDoNotWaitForADeadNode(t *testing.T) {
 // is not given the time of a whole dial again.
 func TestDeadOwnerIsReachedThroughARelay(t *testing.T) {
 	s := newScript(t, hasty("a:1"))
-	s.c.book.suspect("b:1", s.now)
+	s.m.book.suspect("b:1", s.now)
 	s.start()
 	s.opened(1)
 	s.want(s.frame(1, redirectFrame("b", 5)), "drop 1\ndial 2 b:1 attach fresh")
@@ -121,17 +121,17 @@ func TestDeadOwnerIsReachedThroughARelay(t *testing.T) {
 // TestReplacedNodesAreForgotten, and what replaced them is learnt, while the
 // connections of a client stay as they are.
 func TestReplacedNodesAreForgotten(t *testing.T) {
-	b := newBook([]string{"a:1"}, 0)
+	b := newAddressBook([]string{"a:1"}, 0)
 	b.setNodes(1, 0, testNode("a"), []*wire.NodeInfo{testNode("a"), testNode("b")})
 	b.suspect("b:1", 10)
-	if got := b.nextToGreet(5, "a:1"); got != "" {
+	if got := b.nextHello(5, "a:1"); got != "" {
 		t.Errorf("%q is greeted", got)
 	}
 	b.trust("b:1")
-	if got := b.nextToGreet(1+listAge, "b:1"); got != "b:1" {
+	if got := b.nextHello(1+listAge, "b:1"); got != "b:1" {
 		t.Errorf("%q is greeted for a new list", got)
 	}
-	if got := b.nextToGreet(1+listAge, "b:1"); got != "" {
+	if got := b.nextHello(1+listAge, "b:1"); got != "" {
 		t.Errorf("%q is greeted as well", got)
 	}
 	b.suspect("a:1", listAge)

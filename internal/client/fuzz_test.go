@@ -8,7 +8,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// FuzzCore: whatever a node sends, in whatever order, the core neither panics nor
+// FuzzCore: whatever a node sends, in whatever order, the machine neither panics nor
 // answers a call twice, nor wants to be woken in a loop.
 func FuzzCore(f *testing.F) {
 	f.Add([]byte{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13})
@@ -26,7 +26,7 @@ func fuzzCore(t *testing.T, events []byte) {
 	answered := map[*call]bool{}
 	calls := []*call{}
 	check := func() {
-		for _, a := range s.c.takeActions() {
+		for _, a := range s.m.takeActions() {
 			if a.kind == actRelease {
 				if answered[a.call] {
 					t.Fatal("a call was answered twice")
@@ -34,21 +34,21 @@ func fuzzCore(t *testing.T, events []byte) {
 				answered[a.call] = true
 			}
 		}
-		if s.c.writes > WritesInFlightMax || s.c.writes < 0 || s.c.reads < 0 || s.c.backingOff < 0 {
-			t.Fatalf("writes %d, reads %d, backing off %d", s.c.writes, s.c.reads, s.c.backingOff)
+		if s.m.writes > WritesInFlightMax || s.m.writes < 0 || s.m.reads < 0 || s.m.backingOff < 0 {
+			t.Fatalf("writes %d, reads %d, backing off %d", s.m.writes, s.m.reads, s.m.backingOff)
 		}
 	}
-	s.c.start(s.now)
+	s.m.start(s.now)
 	for i, e := range events {
 		switch e % 16 {
 		case 0:
 			p := &call{method: "m", readOnly: e&16 != 0, deadline: s.now + time.Duration(1+e)*10*ms}
 			calls = append(calls, p)
-			s.c.submit(s.now, p)
+			s.m.submit(s.now, p)
 		case 13:
 			if len(calls) > 0 {
 				p := calls[int(e>>4)%len(calls)]
-				s.c.abandon(s.now, p, expired(p, context.Canceled))
+				s.m.abandon(s.now, p, expiredErr(p, context.Canceled))
 			}
 		case 15:
 			check()
@@ -62,7 +62,7 @@ func fuzzCore(t *testing.T, events []byte) {
 		}
 		check()
 	}
-	s.c.end(errClosed)
+	s.m.end(errClosed)
 	check()
 	for _, p := range calls {
 		if !p.released {
@@ -73,37 +73,37 @@ func fuzzCore(t *testing.T, events []byte) {
 
 // fuzzNode is one event that a node causes.
 func fuzzNode(s *script, i int, e byte) {
-	id := 1 + int(e>>4)%max(1, s.c.nextRoute)
+	id := 1 + int(e>>4)%max(1, s.m.nextRoute)
 	epoch := uint64(5 + e>>6)
 	node := []string{"a", "b", "c"}[i%3]
 	seq := uint64(1 + i%7)
 	switch e % 16 {
 	case 1:
-		s.c.handleOpened(s.now, id)
+		s.m.handleOpened(s.now, id)
 	case 2:
-		s.c.handleFrame(s.now, id, attachedFrame(node, epoch))
+		s.m.handleFrame(s.now, id, attachedFrame(node, epoch))
 	case 3:
-		s.c.handleFrame(s.now, id, replyFrame(seq, epoch, ""))
+		s.m.handleFrame(s.now, id, replyFrame(seq, epoch, ""))
 	case 4:
-		s.c.handleFrame(s.now, id, refusalFrame(seq, epoch, wire.Code_RETRY, false))
+		s.m.handleFrame(s.now, id, refusalFrame(seq, epoch, wire.Code_RETRY, false))
 	case 5:
-		s.c.handleFrame(s.now, id, refusalFrame(seq, epoch, wire.Code_STALE_EPOCH, false))
+		s.m.handleFrame(s.now, id, refusalFrame(seq, epoch, wire.Code_STALE_EPOCH, false))
 	case 6:
-		s.c.handleFrame(s.now, id, pivotFrame(uint64(i), node, epoch))
+		s.m.handleFrame(s.now, id, pivotFrame(uint64(i), node, epoch))
 	case 7:
-		s.c.handleFrame(s.now, id, frozenFrame(uint64(i-1)))
+		s.m.handleFrame(s.now, id, frozenFrame(uint64(i-1)))
 	case 8:
-		s.c.handleFrame(s.now, id, unfrozenFrame(0))
+		s.m.handleFrame(s.now, id, unfrozenFrame(0))
 	case 9:
-		s.c.handleFrame(s.now, id, bouncedFrame(0))
+		s.m.handleFrame(s.now, id, bouncedFrame(0))
 	case 10:
-		s.c.handleFrame(s.now, id, redirectFrame(node, epoch))
+		s.m.handleFrame(s.now, id, redirectFrame(node, epoch))
 	case 11:
-		s.c.handleFrame(s.now, id, byeFrame([]wire.Code{wire.Code_MOVED, wire.Code_RETRY, wire.Code_UNAVAILABLE}[i%3]))
+		s.m.handleFrame(s.now, id, byeFrame([]wire.Code{wire.Code_MOVED, wire.Code_RETRY, wire.Code_UNAVAILABLE}[i%3]))
 	case 12:
-		s.c.handleLost(s.now, id, wire.Errorf(wire.Code_UNAVAILABLE, "lost"), e&16 != 0)
+		s.m.handleLost(s.now, id, wire.Errorf(wire.Code_UNAVAILABLE, "lost"), e&16 != 0)
 	case 14:
-		s.c.handleFrame(s.now, id, pushFrame(seq, epoch))
-		s.c.pushDelivered(s.now, s.c.received)
+		s.m.handleFrame(s.now, id, pushFrame(seq, epoch))
+		s.m.pushDelivered(s.now, s.m.received)
 	}
 }

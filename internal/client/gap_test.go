@@ -19,7 +19,7 @@ func attachedWith(epoch, pushNext uint64) *wire.ServerFrame {
 	return f
 }
 
-// missed feeds frames of one route to a core and returns what each push that
+// missed feeds frames of one route to a machine and returns what each push that
 // came out says to be missing before it.
 func missed(t *testing.T, frames ...*wire.ServerFrame) (out []uint64) {
 	t.Helper()
@@ -27,8 +27,8 @@ func missed(t *testing.T, frames ...*wire.ServerFrame) (out []uint64) {
 	s.start()
 	s.opened(1)
 	for _, f := range frames {
-		s.c.handleFrame(s.now, 1, f)
-		for _, a := range s.c.takeActions() {
+		s.m.handleFrame(s.now, 1, f)
+		for _, a := range s.m.takeActions() {
 			if a.kind == actPush {
 				out = append(out, a.push.Missed)
 			}

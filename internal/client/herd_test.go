@@ -11,7 +11,7 @@ import (
 	"github.com/baton-cluster/baton/rpcnet"
 )
 
-// herd is a model of many clients' cores and of the one processor that their
+// herd is a model of many clients' machines and of the one processor that their
 // session's next owner has. Everything that arrives there is worked on at the same
 // time, in equal shares, as goroutines are; so the more begins, the later all ends.
 type herd struct {
@@ -27,7 +27,7 @@ type herd struct {
 }
 
 type herdClient struct {
-	c      *core
+	m      *sessionMachine
 	routes map[int]*herdRoute
 	served time.Duration
 
@@ -63,17 +63,17 @@ func newHerd(t *testing.T, n int, spread time.Duration) *herd {
 	for i := range n {
 		rng := rand.New(rand.NewPCG(uint64(i), 1))
 		cl := &herdClient{routes: map[int]*herdRoute{}}
-		s := newScript(t, func(c *coreConfig) {
+		s := newScript(t, func(c *machineConfig) {
 			c.slot = rng.Float64()
 			c.jitter = func(d time.Duration) time.Duration { return time.Duration(rng.Int64N(int64(max(1, d)))) }
 			c.gotPackets = func(route int) bool { return cl.routes[route] != nil && cl.routes[route].addr != "a:1" }
 			c.book.next = 1
 		})
-		cl.c = s.c
-		cl.c.start(h.now)
-		cl.c.handleOpened(h.now, 1)
-		cl.c.handleFrame(h.now, 1, foretoldFrame("a", 5, "b", spread))
-		cl.c.takeActions()
+		cl.m = s.m
+		cl.m.start(h.now)
+		cl.m.handleOpened(h.now, 1)
+		cl.m.handleFrame(h.now, 1, foretoldFrame("a", 5, "b", spread))
+		cl.m.takeActions()
 		cl.routes[1] = &herdRoute{addr: "a:1"}
 		h.clients = append(h.clients, cl)
 	}
@@ -85,15 +85,15 @@ func newHerd(t *testing.T, n int, spread time.Duration) *herd {
 func (h *herd) run(within time.Duration) {
 	killed := h.now
 	for _, cl := range h.clients {
-		cl.c.submit(h.now, &call{method: "w"})
+		cl.m.submit(h.now, &call{method: "w"})
 		h.carryOut(cl)
 	}
 	for h.served < len(h.clients) && h.now < killed+within {
 		h.now += herdStep
 		h.process()
 		for _, cl := range h.clients {
-			if cl.c.nextTick() > 0 && cl.c.nextTick() <= h.now {
-				cl.c.tick(h.now)
+			if cl.m.nextTick() > 0 && cl.m.nextTick() <= h.now {
+				cl.m.tick(h.now)
 				h.carryOut(cl)
 			}
 		}
@@ -130,7 +130,7 @@ func (h *herd) add(cost time.Duration, done func()) {
 }
 
 func (h *herd) carryOut(cl *herdClient) {
-	for _, a := range slices.Clone(cl.c.takeActions()) {
+	for _, a := range slices.Clone(cl.m.takeActions()) {
 		switch a.kind {
 		case actDial:
 			h.dial(cl, a.route, a.addr, a.storm)
@@ -154,7 +154,7 @@ func (h *herd) dial(cl *herdClient, id int, addr string, storm time.Duration) {
 		return // no node there serves the session
 	}
 	if cl.connected {
-		cl.c.handleOpened(h.now, id)
+		cl.m.handleOpened(h.now, id)
 		h.add(herdAttach, func() { h.attach(cl, id) })
 		h.carryOut(cl)
 		return
@@ -162,7 +162,7 @@ func (h *herd) dial(cl *herdClient, id int, addr string, storm time.Duration) {
 	place, ok := h.places.Acquire(h.now)
 	if !ok {
 		h.refused++
-		cl.c.handleLost(h.now, id, wire.Errorf(wire.Code_OVERLOADED, "refused"), false)
+		cl.m.handleLost(h.now, id, wire.Errorf(wire.Code_OVERLOADED, "refused"), false)
 		h.carryOut(cl)
 		return
 	}
@@ -173,7 +173,7 @@ func (h *herd) dial(cl *herdClient, id int, addr string, storm time.Duration) {
 		left: herdHandshake, until: h.now + pool.DialLimit(addr, storm > 0),
 		gone: func() {
 			h.vain++
-			cl.c.handleLost(h.now, id, wire.Errorf(wire.Code_UNAVAILABLE, "no answer in time"), false)
+			cl.m.handleLost(h.now, id, wire.Errorf(wire.Code_UNAVAILABLE, "no answer in time"), false)
 			h.carryOut(cl)
 		},
 		done: func() {
@@ -183,7 +183,7 @@ func (h *herd) dial(cl *herdClient, id int, addr string, storm time.Duration) {
 				return
 			}
 			cl.connected = true
-			cl.c.handleOpened(h.now, id)
+			cl.m.handleOpened(h.now, id)
 			h.carryOut(cl)
 			h.add(herdAttach, func() { h.attach(cl, id) })
 		},
@@ -193,9 +193,9 @@ func (h *herd) dial(cl *herdClient, id int, addr string, storm time.Duration) {
 func (h *herd) attach(cl *herdClient, id int) {
 	if h.now < time.Minute+herdFenced {
 		cl.routes[id].stands = true
-		cl.c.handleFrame(h.now, id, standingFrame())
+		cl.m.handleFrame(h.now, id, standingFrame())
 	} else {
-		cl.c.handleFrame(h.now, id, foretoldFrame("b", 6, "c", 0))
+		cl.m.handleFrame(h.now, id, foretoldFrame("b", 6, "c", 0))
 	}
 	h.carryOut(cl)
 }
@@ -212,7 +212,7 @@ func (h *herd) fenced() {
 }
 
 func (h *herd) answer(cl *herdClient, id int, seq uint64) {
-	cl.c.handleFrame(h.now, id, replyFrame(seq, 6, "done"))
+	cl.m.handleFrame(h.now, id, replyFrame(seq, 6, "done"))
 	if h.carryOut(cl); cl.served == 0 {
 		cl.served = h.now
 		h.served++

@@ -38,8 +38,8 @@ func TestLeaseAnswerTooLate(t *testing.T) {
 	if s.call["r"].reply.Leased {
 		t.Fatal("a confirmed answer counts as one under a lease")
 	}
-	if s.c.late != 1 {
-		t.Fatalf("late = %d", s.c.late)
+	if s.m.lateResponses != 1 {
+		t.Fatalf("late = %d", s.m.lateResponses)
 	}
 }
 
@@ -89,7 +89,7 @@ func TestLateLeaseAnswerOnTheMove(t *testing.T) {
 func TestConfirmedQueries(t *testing.T) {
 	s := attached(t)
 	p := &call{method: "r", readOnly: true, confirmed: true}
-	s.c.submit(s.now, p)
+	s.m.submit(s.now, p)
 	s.want(s.trace(), "send 1 read r seq=1 try=1 prev=0 ack=1 confirmed")
 }
 
@@ -99,7 +99,7 @@ func TestConfirmedQueries(t *testing.T) {
 func TestLeaseAnswersShareReadings(t *testing.T) {
 	s := attached(t)
 	readings := 0
-	s.c.cfg.boot = func() time.Duration { readings++; return s.now + s.slept }
+	s.m.cfg.boot = func() time.Duration { readings++; return s.now + s.slept }
 	s.read("a")
 	s.pass(ms)
 	s.want(s.frame(1, leasedFrame(1, 1, 100*ms, "x")), `answer a ok "x"`)

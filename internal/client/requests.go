@@ -73,23 +73,23 @@ type call struct {
 }
 
 // actionKind is the kind of an action, which the runner carries out for the
-// core.
+// machine.
 type actionKind uint8
 
 const (
-	actDial    actionKind = iota + 1 // open a stream to addr for route, send frame
-	actSend                          // send frame on route
-	actProbe                         // see coreConfig.gotPackets
-	actDrop                          // finish route's stream and forget it
-	actRelease                       // wake call's caller
-	actPush                          // hand push to the application
-	actGap                           // report gap to the application
-	actMove                          // notify the application of a move
-	actAttempt                       // report attempt
-	actGreet                         // send addr a background Hello; see book
-	actRenew                         // fetch new credentials for core.setCredentials
-	actReady                         // the session is attached for the first time
-	actEnd                           // the session has ended; core.ended is the reason
+	actDial         actionKind = iota + 1 // open a stream to addr for route, send frame
+	actSend                               // send frame on route
+	actCountPackets                       // see machineConfig.gotPackets
+	actDrop                               // finish route's stream and forget it
+	actRelease                            // wake call's caller
+	actPush                               // hand push to the application
+	actGap                                // report gap to the application
+	actMove                               // notify the application of a move
+	actAttempt                            // report attempt
+	actHello                              // send addr a background Hello; see book
+	actRenew                              // fetch new credentials for sessionMachine.setCredentials
+	actReady                              // the session is attached for the first time
+	actEnd                                // the session has ended; sessionMachine.ended is the reason
 )
 
 type action struct {
@@ -106,212 +106,212 @@ type action struct {
 	attempt Attempt
 }
 
-// requests is the table of a client instance's unanswered requests. It is part
-// of core; see there for the rules of routing.
-type requests struct {
-	nextSeq    uint64  // last seq given out
-	lastWrite  uint64  // last write-class seq given out
-	order      []*call // ascending seq; settled ones are trimmed at the head
-	bySeq      map[uint64]*call
-	writes     int // in the table
-	reads      int
-	backingOff int     // writes with retryAt set: later writes wait behind them
-	dirty      bool    // order holds calls that must be sent
-	entered    []*call // new in order since the last flush
-	waitWrite  []*call // for a place in the table
-	waitRead   []*call
-	late       int // leased responses that arrived too late
+// requestTable is the table of a client instance's unanswered requests. It is part
+// of sessionMachine; see there for the rules of routing.
+type requestTable struct {
+	nextSeq       uint64  // last seq given out
+	lastWrite     uint64  // last write-class seq given out
+	order         []*call // ascending seq; settled ones are trimmed at the head
+	bySeq         map[uint64]*call
+	writes        int // in the table
+	reads         int
+	backingOff    int     // writes with retryAt set: later writes wait behind them
+	dirty         bool    // order holds calls that must be sent
+	entered       []*call // new in order since the last flush
+	waitWrite     []*call // for a place in the table
+	waitRead      []*call
+	lateResponses int // leased responses that arrived too late
 
 	boot   time.Duration // the last reading of the boot clock; 0: none
 	bootOn time.Duration // the session's clock at that reading
 }
 
 // submit queues a new call.
-func (c *core) submit(now time.Duration, p *call) {
+func (m *sessionMachine) submit(now time.Duration, p *call) {
 	switch {
-	case c.ended != nil:
-		c.release(p, Reply{}, c.ended)
+	case m.ended != nil:
+		m.release(p, Reply{}, m.ended)
 		return
-	case len(c.waitWrite)+len(c.waitRead) >= callsWaitingMax:
-		c.release(p, Reply{}, wire.Errorf(wire.Code_TOO_MANY, "%d calls of this session wait already; wait for some of them", callsWaitingMax))
+	case len(m.waitWrite)+len(m.waitRead) >= callsWaitingMax:
+		m.release(p, Reply{}, wire.Errorf(wire.Code_TOO_MANY, "%d calls of this session wait already; wait for some of them", callsWaitingMax))
 		return
 	case rpcnet.CheckMethod(p.method) != nil:
-		c.release(p, Reply{}, rpcnet.CheckMethod(p.method))
+		m.release(p, Reply{}, rpcnet.CheckMethod(p.method))
 		return
-	case len(p.payload)+len(p.method)+requestOverheadBytes > c.frameLimit:
-		c.release(p, Reply{}, wire.Errorf(wire.Code_FRAME_TOO_LARGE, "a payload of %d bytes does not fit a frame of at most %d; send less at a time", len(p.payload), c.frameLimit))
+	case len(p.payload)+len(p.method)+requestOverheadBytes > m.frameLimit:
+		m.release(p, Reply{}, wire.Errorf(wire.Code_FRAME_TOO_LARGE, "a payload of %d bytes does not fit a frame of at most %d; send less at a time", len(p.payload), m.frameLimit))
 		return
 	}
 	if p.deadline > 0 {
-		c.due = minDue(c.due, p.deadline)
+		m.due = minDue(m.due, p.deadline)
 	}
 	if p.readOnly {
-		c.waitRead = append(c.waitRead, p)
+		m.waitRead = append(m.waitRead, p)
 	} else {
-		c.waitWrite = append(c.waitWrite, p)
+		m.waitWrite = append(m.waitWrite, p)
 	}
-	c.expediteLookup(now)
-	c.admitCalls(now)
+	m.expediteLookup(now)
+	m.admitCalls(now)
 }
 
 // admitCalls moves queued calls into the table while it has room, and sends
 // them.
-func (c *core) admitCalls(now time.Duration) {
-	for len(c.waitWrite) > 0 && c.writes < WritesInFlightMax {
-		p := pop(&c.waitWrite)
-		p.prev = c.lastWrite
-		c.writes++
-		c.enter(p)
-		c.lastWrite = p.seq
+func (m *sessionMachine) admitCalls(now time.Duration) {
+	for len(m.waitWrite) > 0 && m.writes < WritesInFlightMax {
+		p := popCall(&m.waitWrite)
+		p.prev = m.lastWrite
+		m.writes++
+		m.enter(p)
+		m.lastWrite = p.seq
 	}
-	for len(c.waitRead) > 0 && c.reads < ReadsInFlightMax {
-		p := pop(&c.waitRead)
-		c.reads++
-		c.enter(p)
+	for len(m.waitRead) > 0 && m.reads < ReadsInFlightMax {
+		p := popCall(&m.waitRead)
+		m.reads++
+		m.enter(p)
 	}
-	c.flush(now)
+	m.flush(now)
 }
 
 // enter numbers p and puts it into the table. A lone new call on a healthy
 // route is the common case; flush then has only that call to check.
-func (c *core) enter(p *call) {
-	c.nextSeq++
-	p.seq = c.nextSeq
-	c.order = append(c.order, p)
-	c.bySeq[p.seq] = p
-	c.entered = append(c.entered, p)
+func (m *sessionMachine) enter(p *call) {
+	m.nextSeq++
+	p.seq = m.nextSeq
+	m.order = append(m.order, p)
+	m.bySeq[p.seq] = p
+	m.entered = append(m.entered, p)
 }
 
 // flush sends the unsent calls in seq order; on a new route that is all
 // unanswered calls. A write behind a refused write waits for that write's
 // retry, because it would be refused too.
-func (c *core) flush(now time.Duration) {
-	entered := c.entered
-	c.entered = c.entered[:0]
-	r := c.requestRoute()
+func (m *sessionMachine) flush(now time.Duration) {
+	entered := m.entered
+	m.entered = m.entered[:0]
+	r := m.requestRoute()
 	if r == nil {
-		c.dirty = c.dirty || len(entered) > 0
+		m.dirty = m.dirty || len(entered) > 0
 		return
 	}
-	if !c.dirty {
+	if !m.dirty {
 		for _, p := range entered {
-			if p.readOnly || c.backingOff == 0 {
-				c.send(now, r, p)
+			if p.readOnly || m.backingOff == 0 {
+				m.send(now, r, p)
 			} else {
-				c.dirty = true
+				m.dirty = true
 			}
 		}
 		return
 	}
-	c.dirty = false
+	m.dirty = false
 	behind := false
-	for _, p := range c.order {
+	for _, p := range m.order {
 		switch {
 		case p.settled || p.route == r.id && p.retryAt == 0:
 		case p.retryAt > 0:
 			behind = behind || !p.readOnly
 		case behind && !p.readOnly:
-			c.dirty = true
+			m.dirty = true
 		default:
-			c.send(now, r, p)
+			m.send(now, r, p)
 		}
 	}
 }
 
 // send sends one attempt of p on r.
-func (c *core) send(now time.Duration, r *route, p *call) {
+func (m *sessionMachine) send(now time.Duration, r *route, p *call) {
 	p.attempt++
 	p.route = r.id
 	p.sentAt = now
 	if p.readOnly && !p.confirmed {
-		p.bootAt = c.bootBefore(now)
+		p.bootAt = m.bootBefore(now)
 	}
 	if p.cancel {
-		c.act(action{kind: actSend, route: r.id, frame: &wire.ClientFrame{Kind: &wire.ClientFrame_Cancel{
-			Cancel: &wire.CancelReq{Seq: p.seq, Prev: p.prev, Ack: c.ack()}}}})
+		m.act(action{kind: actSend, route: r.id, frame: &wire.ClientFrame{Kind: &wire.ClientFrame_Cancel{
+			Cancel: &wire.CancelReq{Seq: p.seq, Prev: p.prev, Ack: m.ack()}}}})
 	} else {
 		f := new(requestFrame)
 		req := &f.req
-		req.Seq, req.Attempt, req.Prev, req.Ack, req.ReadOnly = p.seq, p.attempt, p.prev, c.ack(), p.readOnly
-		req.Method, req.Payload, req.PushAck, req.Confirmed = p.method, p.payload, c.delivered, p.confirmed
+		req.Seq, req.Attempt, req.Prev, req.Ack, req.ReadOnly = p.seq, p.attempt, p.prev, m.ack(), p.readOnly
+		req.Method, req.Payload, req.PushAck, req.Confirmed = p.method, p.payload, m.delivered, p.confirmed
 		if p.deadline > 0 {
 			req.TimeoutUs = uint64(max(1, (p.deadline - now).Microseconds()))
 		}
 		if !p.readOnly { // only a write commits the push acknowledgement
-			c.pushAcked, c.pushAckAt = c.delivered, 0
+			m.pushAcked, m.pushAckAt = m.delivered, 0
 		}
 		f.kind.Request, f.frame.Kind = req, &f.kind
-		c.act(action{kind: actSend, route: r.id, frame: &f.frame})
+		m.act(action{kind: actSend, route: r.id, frame: &f.frame})
 	}
-	c.due = minDue(c.due, now+c.firstCheckDelay())
+	m.due = minDue(m.due, now+m.firstCheckDelay())
 }
 
 // bootBefore returns a time on the boot clock that is not after now. It reuses
 // a recent reading: the attempt then counts as sent earlier, and its response
 // as older, which is safe.
-func (c *core) bootBefore(now time.Duration) time.Duration {
-	if c.boot == 0 || now-c.bootOn > bootAge {
-		c.readBoot(now)
+func (m *sessionMachine) bootBefore(now time.Duration) time.Duration {
+	if m.boot == 0 || now-m.bootOn > bootAge {
+		m.readBoot(now)
 	}
-	return c.boot
+	return m.boot
 }
 
 // readBoot reads the boot clock, which is a system call.
-func (c *core) readBoot(now time.Duration) time.Duration {
-	c.boot, c.bootOn = c.cfg.boot(), now
-	return c.boot
+func (m *sessionMachine) readBoot(now time.Duration) time.Duration {
+	m.boot, m.bootOn = m.cfg.boot(), now
+	return m.boot
 }
 
 // ack is the lowest seq without an answer.
-func (c *core) ack() uint64 {
-	if len(c.order) > 0 {
-		return c.order[0].seq
+func (m *sessionMachine) ack() uint64 {
+	if len(m.order) > 0 {
+		return m.order[0].seq
 	}
-	return c.nextSeq + 1
+	return m.nextSeq + 1
 }
 
 // markUnsent makes the next flush send p.
-func (c *core) markUnsent(p *call) {
+func (m *sessionMachine) markUnsent(p *call) {
 	if p.retryAt > 0 {
 		p.retryAt = 0
 		if !p.readOnly {
-			c.backingOff--
+			m.backingOff--
 		}
 	}
 	p.route = 0
-	c.dirty = true
+	m.dirty = true
 }
 
 // retryMismatched retries at once the writes that were refused as out of order,
 // now that p is settled.
-func (c *core) retryMismatched(p *call) {
-	if p.readOnly || c.backingOff == 0 {
+func (m *sessionMachine) retryMismatched(p *call) {
+	if p.readOnly || m.backingOff == 0 {
 		return
 	}
-	for _, q := range c.order {
+	for _, q := range m.order {
 		if !q.settled && !q.readOnly && q.retryAt > 0 && wire.CodeOf(q.lastErr) == wire.Code_SEQ_MISMATCH {
-			c.markUnsent(q)
+			m.markUnsent(q)
 		}
 	}
 }
 
 // resend makes the next flush send all unanswered calls.
-func (c *core) resend() {
-	for _, p := range c.order {
+func (m *sessionMachine) resend() {
+	for _, p := range m.order {
 		if !p.settled {
-			c.markUnsent(p)
+			m.markUnsent(p)
 		}
 	}
-	c.dirty = true
+	m.dirty = true
 }
 
 // unlink removes a write that was never sent from the chain of writes.
-func (c *core) unlink(p *call) {
-	c.resolve(p)
-	if c.lastWrite == p.seq {
-		c.lastWrite = p.prev
+func (m *sessionMachine) unlink(p *call) {
+	m.resolve(p)
+	if m.lastWrite == p.seq {
+		m.lastWrite = p.prev
 	}
-	for _, q := range c.order {
+	for _, q := range m.order {
 		if !q.readOnly && q.prev == p.seq {
 			q.prev = p.prev
 		}
@@ -319,49 +319,49 @@ func (c *core) unlink(p *call) {
 }
 
 // resolve takes p out of the table.
-func (c *core) resolve(p *call) {
+func (m *sessionMachine) resolve(p *call) {
 	if p.settled {
 		return
 	}
 	p.settled = true
-	delete(c.bySeq, p.seq)
+	delete(m.bySeq, p.seq)
 	if p.readOnly {
-		c.reads--
+		m.reads--
 	} else {
-		c.writes--
+		m.writes--
 		if p.retryAt > 0 {
-			c.backingOff--
+			m.backingOff--
 		}
 	}
 	p.payload = nil
-	for len(c.order) > 0 && c.order[0].settled {
-		pop(&c.order)
+	for len(m.order) > 0 && m.order[0].settled {
+		popCall(&m.order)
 	}
-	if len(c.order) > 2*(c.writes+c.reads)+64 { // one old call must not retain all later calls
-		c.order = slices.DeleteFunc(c.order, func(q *call) bool { return q.settled })
+	if len(m.order) > 2*(m.writes+m.reads)+64 { // one old call must not retain all later calls
+		m.order = slices.DeleteFunc(m.order, func(q *call) bool { return q.settled })
 	}
 }
 
 // release returns the result to p's caller, once.
-func (c *core) release(p *call, reply Reply, err error) {
+func (m *sessionMachine) release(p *call, reply Reply, err error) {
 	if p.released {
 		return
 	}
 	p.released = true
 	p.reply, p.err = reply, err
-	c.act(action{kind: actRelease, call: p})
+	m.act(action{kind: actRelease, call: p})
 }
 
 // tickCalls retries and expires calls, and returns when it is next needed.
-func (c *core) tickCalls(now time.Duration) (due time.Duration) {
-	for _, list := range [][]*call{c.waitWrite, c.waitRead, c.order} {
+func (m *sessionMachine) tickCalls(now time.Duration) (due time.Duration) {
+	for _, list := range [][]*call{m.waitWrite, m.waitRead, m.order} {
 		for _, p := range append([]*call(nil), list...) {
 			switch {
 			case p.settled:
 			case !p.released && p.deadline > 0 && p.deadline <= now:
-				c.abandon(now, p, expired(p, context.DeadlineExceeded))
+				m.abandon(now, p, expiredErr(p, context.DeadlineExceeded))
 			case p.retryAt > 0 && p.retryAt <= now:
-				c.markUnsent(p)
+				m.markUnsent(p)
 			}
 			if p.settled {
 				continue
@@ -374,13 +374,13 @@ func (c *core) tickCalls(now time.Duration) (due time.Duration) {
 			}
 		}
 	}
-	c.flush(now)
+	m.flush(now)
 	return due
 }
 
-// expired returns the error of a call whose time is up: DEADLINE_EXCEEDED, with
+// expiredErr returns the error of a call whose time is up: DEADLINE_EXCEEDED, with
 // cause.
-func expired(p *call, cause error) error {
+func expiredErr(p *call, cause error) error {
 	what := "no response arrived in time"
 	switch {
 	case p.attempt == 0:
@@ -394,9 +394,9 @@ func expired(p *call, cause error) error {
 	return &wire.CausedError{Err: wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "%s", what), Cause: cause}
 }
 
-// pop removes and returns the first call of a list. An emptied list keeps its
+// popCall removes and returns the first call of a list. An emptied list keeps its
 // memory: most lists hold one call at a time.
-func pop(list *[]*call) *call {
+func popCall(list *[]*call) *call {
 	l := *list
 	p := l[0]
 	l[0] = nil
@@ -406,8 +406,8 @@ func pop(list *[]*call) *call {
 	return p
 }
 
-// drop removes p from a list.
-func drop(list *[]*call, p *call) {
+// removeCall removes p from a list.
+func removeCall(list *[]*call, p *call) {
 	for i, q := range *list {
 		if q == p {
 			*list = append((*list)[:i], (*list)[i+1:]...)

@@ -12,7 +12,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// A model of a cluster around one core, in virtual time: nodes that hand the
+// A model of a cluster around one sessionMachine, in virtual time: nodes that hand the
 // session to each other, crash, stop answering, refuse, and break streams; a
 // client that writes, reads and gives up. Every frame takes a random time, and
 // each stream keeps its order. The owner's rules are those of the store:
@@ -110,9 +110,9 @@ func (w *world) ordered() []*worldStream {
 
 func nodeIndex(addr string) int { return int(addr[0] - 'a') }
 
-// carryOut does what the core asked for.
+// carryOut does what the machine asked for.
 func (w *world) carryOut() {
-	for _, a := range w.s.c.takeActions() {
+	for _, a := range w.s.m.takeActions() {
 		switch a.kind {
 		case actDial:
 			w.count["dial"]++
@@ -139,7 +139,7 @@ func (w *world) carryOut() {
 		case actRelease:
 			w.released(a.call)
 		case actEnd:
-			w.t.Fatalf("the session ended: %v", w.s.c.ended)
+			w.t.Fatalf("the session ended: %v", w.s.m.ended)
 		}
 	}
 }
@@ -159,12 +159,12 @@ func (w *world) dial(id, node int, first *wire.ClientFrame) {
 			return
 		}
 		if !w.up[node] || w.cut[node] || st.near != st.node && !w.up[st.node] {
-			w.event(func() { w.s.c.handleLost(w.now, id, wire.Errorf(wire.Code_UNAVAILABLE, "no answer"), false) })
+			w.event(func() { w.s.m.handleLost(w.now, id, wire.Errorf(wire.Code_UNAVAILABLE, "no answer"), false) })
 			return
 		}
 		st.open = true
 		w.inOrder(&st.up, func() { w.first(st, first) })
-		w.event(func() { w.s.c.handleOpened(w.now, id) })
+		w.event(func() { w.s.m.handleOpened(w.now, id) })
 	})
 }
 
@@ -181,7 +181,7 @@ func (w *world) send(st *worldStream, f *wire.ServerFrame) {
 	}
 	w.inOrder(&st.down, func() {
 		if !st.clientDropped {
-			w.event(func() { w.s.c.handleFrame(w.now, st.id, f) })
+			w.event(func() { w.s.m.handleFrame(w.now, st.id, f) })
 		}
 	})
 }
@@ -191,7 +191,7 @@ func (w *world) breakStream(st *worldStream) {
 	w.after(w.latency(), func() {
 		if !st.clientDropped {
 			st.clientDropped = true
-			w.event(func() { w.s.c.handleLost(w.now, st.id, wire.Errorf(wire.Code_UNAVAILABLE, "lost"), true) })
+			w.event(func() { w.s.m.handleLost(w.now, st.id, wire.Errorf(wire.Code_UNAVAILABLE, "lost"), true) })
 		}
 	})
 }
@@ -475,7 +475,7 @@ func (w *world) released(p *call) {
 
 func (w *world) run(until time.Duration) {
 	for {
-		at, wake := until, w.s.c.nextTick()
+		at, wake := until, w.s.m.nextTick()
 		if wake > 0 {
 			at = min(at, max(wake, w.now))
 		}
@@ -493,7 +493,7 @@ func (w *world) run(until time.Duration) {
 			w.q = w.q[:len(w.q)-1]
 			do()
 		case wake > 0 && wake <= w.now:
-			w.event(func() { w.s.c.tick(w.now) })
+			w.event(func() { w.s.m.tick(w.now) })
 		default:
 			return
 		}
@@ -506,10 +506,10 @@ func runWorld(t *testing.T, seed uint64, total map[string]int) {
 		t: t, rng: rng, now: time.Second, epoch: 5, up: [3]bool{true, true, true}, streams: map[int]*worldStream{},
 		window: fakeWindow{replies: map[uint64]*wire.Response{}}, faults: true, count: total,
 	}
-	w.s = newScript(t, func(c *coreConfig) {
+	w.s = newScript(t, func(c *machineConfig) {
 		c.jitter = func(d time.Duration) time.Duration { return time.Duration(rng.Int64N(int64(d))) }
 	})
-	w.event(func() { w.s.c.start(w.now) })
+	w.event(func() { w.s.m.start(w.now) })
 	var calls []*call
 	for i := range 400 {
 		w.run(w.now + time.Duration(rng.IntN(60))*ms)
@@ -521,21 +521,21 @@ func runWorld(t *testing.T, seed uint64, total map[string]int) {
 			p.deadline = w.now + time.Duration(1+rng.IntN(800))*ms
 		}
 		calls = append(calls, p)
-		w.event(func() { w.s.c.submit(w.now, p) })
+		w.event(func() { w.s.m.submit(w.now, p) })
 		if rng.IntN(10) == 0 {
 			q := calls[rng.IntN(len(calls))]
-			w.event(func() { w.s.c.abandon(w.now, q, expired(q, context.Canceled)) })
+			w.event(func() { w.s.m.abandon(w.now, q, expiredErr(q, context.Canceled)) })
 		}
 	}
 	w.faults = false
 	w.run(w.now + 2*time.Minute)
-	total["late"] += w.s.c.late
+	total["late"] += w.s.m.lateResponses
 	for _, p := range calls {
 		if !p.released {
 			t.Fatalf("seed %d: write %d (attempt %d) was never answered", seed, p.seq, p.attempt)
 		}
 	}
-	if n := len(w.s.c.order); n != 0 {
+	if n := len(w.s.m.order); n != 0 {
 		t.Fatalf("seed %d: %d calls never settled", seed, n)
 	}
 	seen := map[uint64]bool{}

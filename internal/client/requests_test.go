@@ -11,11 +11,11 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// script drives a core by hand: each method is one event, and returns what the
-// core wants done, as text, one action a line.
+// script drives a machine by hand: each method is one event, and returns what the
+// machine wants done, as text, one action a line.
 type script struct {
 	t   *testing.T
-	c   *core
+	m   *sessionMachine
 	now time.Duration
 	// slept is how much longer the machine has been up than its timers ran.
 	slept time.Duration
@@ -28,15 +28,15 @@ func testNode(name string) *wire.NodeInfo {
 	return &wire.NodeInfo{Id: "id-" + name, Name: name, Host: name, UserPort: 1}
 }
 
-// newScript makes a core that knows the nodes a, b and c, at a:1 and so on, and
+// newScript makes a machine that knows the nodes a, b and c, at a:1 and so on, and
 // asks them in this order.
-func newScript(t *testing.T, edit func(*coreConfig)) *script {
+func newScript(t *testing.T, edit func(*machineConfig)) *script {
 	t.Helper()
-	bk := newBook([]string{"a:1"}, 2)
+	bk := newAddressBook([]string{"a:1"}, 2)
 	bk.learn(testNode("a"), testNode("b"), testNode("c"))
-	cfg := coreConfig{
+	cfg := machineConfig{
 		session: "s", secret: make([]byte, wire.SecretBytes), instance: make([]byte, wire.IDBytes),
-		cluster: func() []byte { return nil }, silence: time.Second, suspect: 2 * time.Second, book: bk,
+		cluster: func() []byte { return nil }, responseTimeout: time.Second, suspectFor: 2 * time.Second, book: bk,
 		jitter: func(time.Duration) time.Duration { return 0 },
 	}
 	if edit != nil {
@@ -44,11 +44,11 @@ func newScript(t *testing.T, edit func(*coreConfig)) *script {
 	}
 	s := &script{t: t, now: time.Second, call: map[string]*call{}}
 	cfg.boot = func() time.Duration { return s.now + s.slept }
-	s.c = newCore(cfg)
+	s.m = newSessionMachine(cfg)
 	return s
 }
 
-// attached is a script whose core is attached at a, epoch 5, on route 1.
+// attached is a script whose machine is attached at a, epoch 5, on route 1.
 func attached(t *testing.T) *script {
 	t.Helper()
 	s := newScript(t, nil)
@@ -58,36 +58,36 @@ func attached(t *testing.T) *script {
 	return s
 }
 
-func (s *script) start() string { s.c.start(s.now); return s.trace() }
+func (s *script) start() string { s.m.start(s.now); return s.trace() }
 
-func (s *script) opened(id int) string { s.c.handleOpened(s.now, id); return s.trace() }
+func (s *script) opened(id int) string { s.m.handleOpened(s.now, id); return s.trace() }
 
 func (s *script) frame(id int, f *wire.ServerFrame) string {
-	s.c.handleFrame(s.now, id, f)
+	s.m.handleFrame(s.now, id, f)
 	return s.trace()
 }
 
 func (s *script) lost(id int) string {
-	s.c.handleLost(s.now, id, wire.Errorf(wire.Code_UNAVAILABLE, "lost"), true)
+	s.m.handleLost(s.now, id, wire.Errorf(wire.Code_UNAVAILABLE, "lost"), true)
 	return s.trace()
 }
 
 func (s *script) undialled(id int) string {
-	s.c.handleLost(s.now, id, wire.Errorf(wire.Code_UNAVAILABLE, "no answer"), false)
+	s.m.handleLost(s.now, id, wire.Errorf(wire.Code_UNAVAILABLE, "no answer"), false)
 	return s.trace()
 }
 
-// pass lets time pass, ticking whenever the core wants it.
+// pass lets time pass, ticking whenever the machine wants it.
 func (s *script) pass(d time.Duration) string {
 	end := s.now + d
-	for s.c.nextTick() > 0 && s.c.nextTick() <= end {
-		at := s.c.nextTick()
+	for s.m.nextTick() > 0 && s.m.nextTick() <= end {
+		at := s.m.nextTick()
 		if at > s.now {
 			s.now = at
 		}
-		s.c.tick(s.now)
-		if s.c.nextTick() == at {
-			s.t.Fatalf("the core wants to be woken at %v for ever", at)
+		s.m.tick(s.now)
+		if s.m.nextTick() == at {
+			s.t.Fatalf("the machine wants to be woken at %v for ever", at)
 		}
 	}
 	s.now = end
@@ -100,20 +100,20 @@ func (s *script) read(name string) string  { return s.ask(name, true, 0) }
 func (s *script) ask(name string, readOnly bool, deadline time.Duration) string {
 	p := &call{method: name, readOnly: readOnly, deadline: deadline}
 	s.call[name] = p
-	s.c.submit(s.now, p)
+	s.m.submit(s.now, p)
 	return s.trace()
 }
 
 func (s *script) abandon(name string) string {
 	p := s.call[name]
-	s.c.abandon(s.now, p, expired(p, context.Canceled))
+	s.m.abandon(s.now, p, expiredErr(p, context.Canceled))
 	return s.trace()
 }
 
 func (s *script) want(got, want string) {
 	s.t.Helper()
 	if got != want {
-		s.t.Fatalf("the core did\n%s\nwant\n%s", indent(got), indent(want))
+		s.t.Fatalf("the machine did\n%s\nwant\n%s", indent(got), indent(want))
 	}
 }
 
@@ -121,7 +121,7 @@ func indent(s string) string { return "\t" + strings.ReplaceAll(s, "\n", "\n\t")
 
 func (s *script) trace() string {
 	var out []string
-	for _, a := range s.c.takeActions() {
+	for _, a := range s.m.takeActions() {
 		out = append(out, describe(&a))
 	}
 	return strings.Join(out, "\n")
@@ -133,7 +133,7 @@ func describe(a *action) string {
 		return fmt.Sprintf("dial %d %s %s", a.route, a.addr, describeFrame(a.frame))
 	case actSend:
 		return fmt.Sprintf("send %d %s", a.route, describeFrame(a.frame))
-	case actProbe:
+	case actCountPackets:
 		return fmt.Sprintf("listen %d", a.route)
 	case actDrop:
 		if a.silent {
@@ -156,7 +156,7 @@ func describe(a *action) string {
 			return fmt.Sprintf("attempt %s %s", a.attempt.Addr, wire.CodeOf(a.attempt.Err).Label())
 		}
 		return fmt.Sprintf("attempt %s ok", a.attempt.Addr)
-	case actGreet:
+	case actHello:
 		return "greet " + a.addr
 	case actReady:
 		return "ready"
@@ -404,7 +404,7 @@ func TestWritesInFlightAreBounded(t *testing.T) {
 func TestFrameLimitIsCheckedBeforeASeqIsUsed(t *testing.T) {
 	s := attached(t)
 	p := &call{method: "big", payload: make([]byte, wire.FrameBytesMax)}
-	s.c.submit(s.now, p)
+	s.m.submit(s.now, p)
 	s.want(s.trace(), "answer big frame_too_large")
 	s.want(s.write("w"), "send 1 write w seq=1 try=1 prev=0 ack=1")
 }
@@ -428,7 +428,7 @@ func TestSettledTableDoesNotGrow(t *testing.T) {
 		s.read("r")
 		s.frame(1, replyFrame(uint64(i+2), 5, ""))
 	}
-	if n := len(s.c.order); n > 200 {
+	if n := len(s.m.order); n > 200 {
 		t.Errorf("%d calls in the table for one that is out", n)
 	}
 }

@@ -17,12 +17,12 @@ const (
 	// overloaded.
 	stormMin = 100 * time.Millisecond
 	stormMax = 2 * time.Second
-	// silenceDoublingsMax bounds how often the response timeout doubles while the
+	// timeoutDoublingsMax bounds how often the response timeout doubles while the
 	// cluster confirms the same owner, whose handler is then probably slow.
-	silenceDoublingsMax = 3
+	timeoutDoublingsMax = 3
 )
 
-// core is the client's side of one session without any IO: events and the time
+// sessionMachine is the client's side of one session without any IO: events and the time
 // go in through its methods, actions come out of takeActions. It decides which
 // requests are in flight, on which stream, and where to attach. It is not safe
 // for concurrent use; Session is its runner.
@@ -43,10 +43,10 @@ const (
 // Whenever requests switch to another stream, all unanswered requests are sent
 // on it again, in order: the owner's dedup window makes that harmless. Epochs
 // only rise: frames from a lower epoch are ignored.
-type core struct {
-	requests
-	cfg  coreConfig
-	book *book
+type sessionMachine struct {
+	requestTable
+	cfg  machineConfig
+	book *addressBook
 
 	epoch         uint64          // highest seen
 	trusted       uint64          // the last epoch for which trustNewOwner cleared a suspicion
@@ -55,7 +55,7 @@ type core struct {
 	pass          []byte          // of the latest Attached
 	permission    wire.Permission // likewise
 	renewal       renewal
-	attached      bool     // an Attached was received once
+	wasAttached   bool     // an Attached was received once
 	cluster       []byte   // id of the session's cluster, once attached
 	incompatibles []string // addresses that refused the client before it was attached
 	strangers     strangers
@@ -73,10 +73,10 @@ type core struct {
 	lookup       lookup
 	goneAt       time.Duration // when service was lost, 0: it was not
 	lastActivity time.Duration
-	// probedAt is when the core last began to watch for packets on the serving
-	// route; see coreConfig.gotPackets.
+	// probedAt is when the machine last began to watch for packets on the serving
+	// route; see machineConfig.gotPackets.
 	probedAt time.Duration
-	quiet    int // consecutive response timeouts
+	timeouts int // consecutive response timeouts
 
 	received  uint64 // highest push received
 	pushNext  uint64 // from the first Attached: the first push that this client must get
@@ -98,7 +98,7 @@ const (
 	closing
 )
 
-type coreConfig struct {
+type machineConfig struct {
 	session string
 	secret  []byte
 	// credentials are sent with each attach. renews: the application can supply new ones.
@@ -111,17 +111,17 @@ type coreConfig struct {
 	cluster     func() []byte // returns the client's cluster id
 	// adoptCluster is called with the id of a cluster that has replaced the
 	// client's.
-	adoptCluster func(cluster []byte)
-	relay        bool          // reach the owner through relays only
-	silence      time.Duration // the response timeout: after it the owner counts as silent
-	suspect      time.Duration // how long a node that did not answer is avoided
-	book         *book
-	standby      bool                              // keep a stream to the successor
-	slot         float64                           // this client's position in [0, 1) within a reconnect window
-	jitter       func(time.Duration) time.Duration // uniform in [0, d)
-	boot         func() time.Duration              // a clock that keeps running while the machine sleeps
+	adoptCluster    func(cluster []byte)
+	relay           bool          // reach the owner through relays only
+	responseTimeout time.Duration // the response timeout: after it the owner counts as silent
+	suspectFor      time.Duration // how long a node that did not answer is avoided
+	book            *addressBook
+	standby         bool                              // keep a stream to the successor
+	slot            float64                           // this client's position in [0, 1) within a reconnect window
+	jitter          func(time.Duration) time.Duration // uniform in [0, d)
+	boot            func() time.Duration              // a clock that keeps running while the machine sleeps
 	// gotPackets reports whether a packet has arrived from a route's node since
-	// actProbe, or since its stream began. If it is nil, a silent node counts as
+	// actCountPackets, or since its stream began. If it is nil, a silent node counts as
 	// lost.
 	gotPackets func(route int) bool
 	// rtt returns the recent round-trip time to a route's node; nil: not known.
@@ -152,7 +152,7 @@ type route struct {
 	token     []byte
 	epoch     uint64 // the source's
 	warmed    bool   // the target has responded
-	again     bool   // this is the retry of a warm route
+	isRetry   bool   // this is the retry of a warm route
 }
 
 // lookup is the search for a node to attach at.
@@ -174,172 +174,172 @@ type lookup struct {
 	relayAgain time.Duration
 }
 
-func newCore(cfg coreConfig) *core {
-	c := &core{cfg: cfg, book: cfg.book, frameLimit: wire.FrameBytesMax}
-	c.bySeq = map[uint64]*call{}
-	return c
+func newSessionMachine(cfg machineConfig) *sessionMachine {
+	m := &sessionMachine{cfg: cfg, book: cfg.book, frameLimit: wire.FrameBytesMax}
+	m.bySeq = map[uint64]*call{}
+	return m
 }
 
-func (c *core) act(a action) { c.actions = append(c.actions, a) }
+func (m *sessionMachine) act(a action) { m.actions = append(m.actions, a) }
 
 // takeActions returns the pending actions, in order. The slice is valid until
 // the next event.
-func (c *core) takeActions() []action {
-	a := c.actions
-	c.actions = c.actions[:0]
+func (m *sessionMachine) takeActions() []action {
+	a := m.actions
+	m.actions = m.actions[:0]
 	return a
 }
 
 // ownerName returns the owner's name for replies, or its id if it has no name.
-func (c *core) ownerName() string {
-	if n := c.owner.GetName(); n != "" {
+func (m *sessionMachine) ownerName() string {
+	if n := m.owner.GetName(); n != "" {
 		return n
 	}
-	return c.owner.GetId()
+	return m.owner.GetId()
 }
 
 // backoff returns the delay after n failures. It doubles, and its upper half is
 // random, so that clients that failed together do not retry together.
-func (c *core) backoff(n int, least, most time.Duration) time.Duration {
+func (m *sessionMachine) backoff(n int, least, most time.Duration) time.Duration {
 	d := most
 	if n < 16 {
 		d = min(most, least<<max(0, n-1))
 	}
-	return d/2 + c.cfg.jitter(d/2+1)
+	return d/2 + m.cfg.jitter(d/2+1)
 }
 
 // requestRoute returns the route on which requests are sent now, or nil if they
 // must wait.
-func (c *core) requestRoute() *route {
-	if c.ended != nil {
+func (m *sessionMachine) requestRoute() *route {
+	if m.ended != nil {
 		return nil
 	}
-	if c.frozen {
-		if c.warm != nil && c.warm.opened {
-			return c.warm
+	if m.frozen {
+		if m.warm != nil && m.warm.opened {
+			return m.warm
 		}
 		return nil
 	}
-	return c.serving
+	return m.serving
 }
 
 // start begins the first lookup.
-func (c *core) start(now time.Duration) { c.startLookup(now, nil, 0, "") }
+func (m *sessionMachine) start(now time.Duration) { m.startLookup(now, nil, 0, "") }
 
 // startLookup begins to search for the owner after wait. hint is the probable
 // owner; avoid is the node to try last.
-func (c *core) startLookup(now time.Duration, hint *wire.NodeInfo, wait time.Duration, avoid string) {
-	if c.ended != nil || c.lookup.on {
+func (m *sessionMachine) startLookup(now time.Duration, hint *wire.NodeInfo, wait time.Duration, avoid string) {
+	if m.ended != nil || m.lookup.on {
 		return
 	}
-	c.lookup = lookup{on: true, hint: hint, avoid: avoid, nextAt: now + wait, lastErr: c.lookup.lastErr}
-	if c.goneAt == 0 {
-		c.goneAt = now
-		c.joinStorm(now)
+	m.lookup = lookup{on: true, hint: hint, avoid: avoid, nextAt: now + wait, lastErr: m.lookup.lastErr}
+	if m.goneAt == 0 {
+		m.goneAt = now
+		m.joinStorm(now)
 	}
-	c.stepLookup(now)
+	m.stepLookup(now)
 }
 
 // reroute starts a lookup because the serving node has refused a request as not
 // the owner, or as unavailable.
-func (c *core) reroute(now time.Duration) {
-	if c.serving != nil {
-		c.startLookup(now, nil, 0, "")
+func (m *sessionMachine) reroute(now time.Duration) {
+	if m.serving != nil {
+		m.startLookup(now, nil, 0, "")
 	}
 }
 
 // stepLookup starts the next attempt if its time has come.
-func (c *core) stepLookup(now time.Duration) {
-	h := &c.lookup
-	if !h.on || h.attempt != nil || c.renewal.pending {
+func (m *sessionMachine) stepLookup(now time.Duration) {
+	l := &m.lookup
+	if !l.on || l.attempt != nil || m.renewal.pending {
 		return
 	}
-	if now < h.nextAt {
-		c.due = minDue(c.due, h.nextAt)
+	if now < l.nextAt {
+		m.due = minDue(m.due, l.nextAt)
 		return
 	}
-	if c.awaitsSuccessor(now) {
-		h.nextAt = now + c.cfg.silence/2
-		c.due = minDue(c.due, h.nextAt)
+	if m.awaitsSuccessor(now) {
+		l.nextAt = now + m.cfg.responseTimeout/2
+		m.due = minDue(m.due, l.nextAt)
 		return
 	}
-	addr, relay, relayTo := c.chooseNode(now)
-	h.busy = false
-	r := c.newRoute(addr, relay)
-	h.attempt = r
-	c.planHedge(now, r)
+	addr, relay, relayTo := m.chooseNode(now)
+	l.busy = false
+	r := m.newRoute(addr, relay)
+	l.attempt = r
+	m.planHedge(now, r)
 	f := &wire.ClientFrame{}
-	if o := c.cfg.open; o != nil && !c.attached && !relay {
+	if o := m.cfg.open; o != nil && !m.wasAttached && !relay {
 		r.asOpen = true
-		o.ClusterId = c.clusterID()
+		o.ClusterId = m.clusterID()
 		f.Kind = &wire.ClientFrame_Open{Open: o}
 	} else {
-		a := c.attachReq(relay, relayTo)
-		r.mayStandBy = c.attached && !relay && c.standby.route == nil && addr == nodeAddr(c.standby.next)
+		a := m.attachReq(relay, relayTo)
+		r.mayStandBy = m.wasAttached && !relay && m.standby.route == nil && addr == nodeAddr(m.standby.next)
 		a.Standby = r.mayStandBy
 		f.Kind = &wire.ClientFrame_Attach{Attach: a}
 	}
-	c.act(action{kind: actDial, route: r.id, addr: addr, frame: f, storm: c.stormWindow(now)})
+	m.act(action{kind: actDial, route: r.id, addr: addr, frame: f, storm: m.stormWindow(now)})
 }
 
-func (c *core) newRoute(addr string, relay bool) *route {
-	c.nextRoute++
-	return &route{id: c.nextRoute, addr: addr, relay: relay}
+func (m *sessionMachine) newRoute(addr string, relay bool) *route {
+	m.nextRoute++
+	return &route{id: m.nextRoute, addr: addr, relay: relay}
 }
 
-func (c *core) attachReq(relay bool, relayTo string) *wire.AttachReq {
+func (m *sessionMachine) attachReq(relay bool, relayTo string) *wire.AttachReq {
 	return &wire.AttachReq{
-		Version: wire.Version, ClusterId: c.clusterID(), Session: c.cfg.session, Instance: c.cfg.instance,
-		Secret: c.cfg.secret, Fresh: !c.attached, Epoch: c.epoch, PushAck: c.delivered, Relay: relay, RelayTo: relayTo, Listen: c.cfg.listen,
-		Credentials: c.cfg.credentials, Pass: c.pass,
+		Version: wire.Version, ClusterId: m.clusterID(), Session: m.cfg.session, Instance: m.cfg.instance,
+		Secret: m.cfg.secret, Fresh: !m.wasAttached, Epoch: m.epoch, PushAck: m.delivered, Relay: relay, RelayTo: relayTo, Listen: m.cfg.listen,
+		Credentials: m.cfg.credentials, Pass: m.pass,
 	}
 }
 
 // chooseNode returns the node for the next attempt: the owner, if a redirect
 // named it; a relay through the redirecting node, if the owner does not
 // respond; otherwise the successor or the next known node.
-func (c *core) chooseNode(now time.Duration) (addr string, relay bool, relayTo string) {
-	h := &c.lookup
-	owner := nodeAddr(h.hint)
-	if c.cfg.relay {
-		if h.instead != "" {
-			h.via, h.instead = h.instead, ""
-		} else if owner == "" || h.via == "" {
-			h.via = c.book.pickSeed(now, h.avoid)
+func (m *sessionMachine) chooseNode(now time.Duration) (addr string, relay bool, relayTo string) {
+	l := &m.lookup
+	owner := nodeAddr(l.hint)
+	if m.cfg.relay {
+		if l.instead != "" {
+			l.via, l.instead = l.instead, ""
+		} else if owner == "" || l.via == "" {
+			l.via = m.book.pickSeed(now, l.avoid)
 		}
 		// An OpenReq cannot be relayed.
-		return h.via, c.cfg.open == nil || c.attached || owner != "", h.hint.GetId()
+		return l.via, m.cfg.open == nil || m.wasAttached || owner != "", l.hint.GetId()
 	}
-	if h.instead != "" {
-		addr, h.instead = h.instead, ""
+	if l.instead != "" {
+		addr, l.instead = l.instead, ""
 		return addr, false, ""
 	}
 	if owner != "" {
-		if !c.book.suspected(owner, now) {
+		if !m.book.suspected(owner, now) {
 			return owner, false, ""
 		}
-		if c.mayRelay(now, owner) {
-			return h.via, true, h.hint.GetId()
+		if m.mayRelay(now, owner) {
+			return l.via, true, l.hint.GetId()
 		}
-		h.hint = nil
+		l.hint = nil
 	}
-	if c.attached {
-		if addr, relay, relayTo = c.chooseSuccessor(now); addr != "" {
+	if m.wasAttached {
+		if addr, relay, relayTo = m.chooseSuccessor(now); addr != "" {
 			return addr, relay, relayTo
 		}
 	}
-	if c.cfg.prefer != "" && !c.attached && h.round == 0 {
-		if addr := c.book.find(c.cfg.prefer); addr != "" {
+	if m.cfg.prefer != "" && !m.wasAttached && l.round == 0 {
+		if addr := m.book.find(m.cfg.prefer); addr != "" {
 			return addr, false, ""
 		}
 	}
 	waits := ""
-	if c.standby.standing {
-		waits = nodeAddr(c.standby.next)
+	if m.standby.standing {
+		waits = nodeAddr(m.standby.next)
 	}
-	addr, fresh := c.book.pick(now, h.avoid, waits)
+	addr, fresh := m.book.pick(now, l.avoid, waits)
 	if !fresh && waits != "" {
-		addr, _ = c.book.pick(now, h.avoid) // the standby's node is alive, and the others may not be
+		addr, _ = m.book.pick(now, l.avoid) // the standby's node is alive, and the others may not be
 	}
 	return addr, false, ""
 }
@@ -349,87 +349,87 @@ func (c *core) chooseNode(now time.Duration) (addr string, relay bool, relayTo s
 // probably blocks the direct path. Later the owner has probably crashed, and a
 // relay would only delay finding its successor, so one response timeout must
 // pass first.
-func (c *core) mayRelay(now time.Duration, owner string) bool {
-	h := &c.lookup
-	if h.via == "" || h.via == owner || h.relayAddr == owner && now < h.relayAgain {
+func (m *sessionMachine) mayRelay(now time.Duration, owner string) bool {
+	l := &m.lookup
+	if l.via == "" || l.via == owner || l.relayAddr == owner && now < l.relayAgain {
 		return false
 	}
-	return !c.attached || now-c.goneAt >= c.cfg.silence
+	return !m.wasAttached || now-m.goneAt >= m.cfg.responseTimeout
 }
 
 // failAttempt ends the current attempt. The next attempt begins after wait;
 // unless atOnce is set, it waits at least for a growing backoff.
-func (c *core) failAttempt(now time.Duration, err error, wait time.Duration, atOnce bool) {
-	h := &c.lookup
-	r := h.attempt
-	h.attempt = nil
-	h.lastErr = err
-	h.round++
-	h.hops = 0
-	c.act(action{kind: actAttempt, attempt: Attempt{Addr: r.addr, Relay: r.relay, Err: err}})
-	c.act(action{kind: actDrop, route: r.id, silent: r.silent})
-	if c.serving != nil && c.lastActivity > c.goneAt && !c.waitingLong(now) {
-		c.lookup = lookup{} // the serving route has responded meanwhile
-		c.goneAt = 0
-		c.due = minDue(c.due, now+c.silenceLimit())
+func (m *sessionMachine) failAttempt(now time.Duration, err error, wait time.Duration, atOnce bool) {
+	l := &m.lookup
+	r := l.attempt
+	l.attempt = nil
+	l.lastErr = err
+	l.round++
+	l.hops = 0
+	m.act(action{kind: actAttempt, attempt: Attempt{Addr: r.addr, Relay: r.relay, Err: err}})
+	m.act(action{kind: actDrop, route: r.id, silent: r.silent})
+	if m.serving != nil && m.lastActivity > m.goneAt && !m.waitingLong(now) {
+		m.lookup = lookup{} // the serving route has responded meanwhile
+		m.goneAt = 0
+		m.due = minDue(m.due, now+m.ownerTimeout())
 		return
 	}
-	if h.nextAt = now + wait; !atOnce {
-		c.scheduleLookup(now, max(wait, c.backoff(h.round, lookupMin, lookupMax)))
+	if l.nextAt = now + wait; !atOnce {
+		m.scheduleLookup(now, max(wait, m.backoff(l.round, lookupMin, lookupMax)))
 	}
-	c.stepLookup(now)
+	m.stepLookup(now)
 }
 
 // failUnanswered ends an attempt that got no response. The node is avoided for
 // a while, and other nodes, if there are any, are tried at once.
-func (c *core) failUnanswered(now time.Duration, err error) {
-	h := &c.lookup
-	r := h.attempt
-	direct := nodeAddr(h.hint) == r.addr
+func (m *sessionMachine) failUnanswered(now time.Duration, err error) {
+	l := &m.lookup
+	r := l.attempt
+	direct := nodeAddr(l.hint) == r.addr
 	if r.relay {
-		h.relayAddr, h.relayAgain = nodeAddr(h.hint), now+c.cfg.suspect
-		if c.cfg.relay {
-			c.book.suspect(r.addr, now+c.cfg.suspect)
+		l.relayAddr, l.relayAgain = nodeAddr(l.hint), now+m.cfg.suspectFor
+		if m.cfg.relay {
+			m.book.suspect(r.addr, now+m.cfg.suspectFor)
 		}
-		h.hint = nil
-		c.failAttempt(now, err, 0, false)
+		l.hint = nil
+		m.failAttempt(now, err, 0, false)
 		return
 	}
-	if h.busy = wire.CodeOf(err) == wire.Code_OVERLOADED; h.busy {
+	if l.busy = wire.CodeOf(err) == wire.Code_OVERLOADED; l.busy {
 		// The node is alive but overloaded: retry with a backoff that grows with
 		// the size of the storm.
-		c.failAttempt(now, err, c.backoff(h.round+1, stormMin, max(stormMax, c.stormWindow(now)/2)), false)
+		m.failAttempt(now, err, m.backoff(l.round+1, stormMin, max(stormMax, m.stormWindow(now)/2)), false)
 		return
 	}
-	c.book.suspect(r.addr, now+c.cfg.suspect)
+	m.book.suspect(r.addr, now+m.cfg.suspectFor)
 	if direct {
-		c.failAttempt(now, err, 0, c.mayRelay(now, r.addr))
+		m.failAttempt(now, err, 0, m.mayRelay(now, r.addr))
 		return
 	}
-	_, others := c.book.pick(now, r.addr, h.avoid)
-	c.failAttempt(now, err, 0, others && h.round < 8)
+	_, others := m.book.pick(now, r.addr, l.avoid)
+	m.failAttempt(now, err, 0, others && l.round < 8)
 }
 
 // end ends the session: every call fails with why.
-func (c *core) end(why error) {
-	if c.ended != nil {
+func (m *sessionMachine) end(why error) {
+	if m.ended != nil {
 		return
 	}
-	c.ended = why
-	for _, list := range [][]*call{c.waitWrite, c.waitRead, c.order} {
+	m.ended = why
+	for _, list := range [][]*call{m.waitWrite, m.waitRead, m.order} {
 		for _, p := range list {
-			c.release(p, Reply{}, interruptedErr(p, why))
+			m.release(p, Reply{}, interruptedErr(p, why))
 		}
 	}
-	c.requests = requests{nextSeq: c.nextSeq, lastWrite: c.lastWrite, bySeq: map[uint64]*call{}}
-	for _, r := range []*route{c.serving, c.warm, c.lookup.attempt, c.standby.route} {
+	m.requestTable = requestTable{nextSeq: m.nextSeq, lastWrite: m.lastWrite, bySeq: map[uint64]*call{}}
+	for _, r := range []*route{m.serving, m.warm, m.lookup.attempt, m.standby.route} {
 		if r != nil {
-			c.act(action{kind: actDrop, route: r.id})
+			m.act(action{kind: actDrop, route: r.id})
 		}
 	}
-	c.serving, c.warm, c.lookup, c.standby = nil, nil, lookup{}, standby{}
-	c.due = 0
-	c.act(action{kind: actEnd})
+	m.serving, m.warm, m.lookup, m.standby = nil, nil, lookup{}, standby{}
+	m.due = 0
+	m.act(action{kind: actEnd})
 }
 
 // interruptedErr returns the error for a call that is pending when the session
@@ -444,101 +444,101 @@ func interruptedErr(p *call, why error) error {
 
 // leave detaches from the session or closes it. The frame is sent on the
 // serving route, or on the next route that serves.
-func (c *core) leave(how leaving) {
-	if c.ended != nil {
+func (m *sessionMachine) leave(how leaving) {
+	if m.ended != nil {
 		return
 	}
-	c.leaving = max(c.leaving, how)
-	if c.leaving == detaching && c.serving == nil {
-		c.end(errDetached) // no stream is attached: the cluster notices by itself
+	m.leaving = max(m.leaving, how)
+	if m.leaving == detaching && m.serving == nil {
+		m.end(errDetached) // no stream is attached: the cluster notices by itself
 		return
 	}
-	c.sendLeave()
+	m.sendLeave()
 }
 
-func (c *core) sendLeave() {
-	r := c.requestRoute()
+func (m *sessionMachine) sendLeave() {
+	r := m.requestRoute()
 	if r == nil {
 		return
 	}
-	switch c.leaving {
+	switch m.leaving {
 	case detaching:
-		c.sendPushAck() // else the next client gets these pushes again
-		c.act(action{kind: actSend, route: r.id, frame: &wire.ClientFrame{Kind: &wire.ClientFrame_Detach{Detach: &wire.DetachReq{}}}})
+		m.sendPushAck() // else the next client gets these pushes again
+		m.act(action{kind: actSend, route: r.id, frame: &wire.ClientFrame{Kind: &wire.ClientFrame_Detach{Detach: &wire.DetachReq{}}}})
 	case closing:
-		c.act(action{kind: actSend, route: r.id, frame: &wire.ClientFrame{Kind: &wire.ClientFrame_Close{Close: &wire.CloseReq{}}}})
+		m.act(action{kind: actSend, route: r.id, frame: &wire.ClientFrame{Kind: &wire.ClientFrame_Close{Close: &wire.CloseReq{}}}})
 	}
 }
 
 // tick handles timeouts. It is due at nextTick; calling it earlier or later is
 // harmless.
-func (c *core) tick(now time.Duration) {
-	c.due = 0
-	if c.ended != nil {
+func (m *sessionMachine) tick(now time.Duration) {
+	m.due = 0
+	if m.ended != nil {
 		return
 	}
-	due := c.tickCalls(now)
-	if c.ended != nil {
+	due := m.tickCalls(now)
+	if m.ended != nil {
 		return
 	}
-	due = minDue(due, c.tickHedge(now))
-	due = minDue(due, c.tickHedge(now)) // again, for an attempt that the line above may have begun
-	due = minDue(due, c.tickAttempt(now))
-	due = minDue(due, c.tickStandby(now))
-	c.stepLookup(now)
-	due = minDue(due, c.tickSilence(now))
-	if c.pushAckAt > 0 {
-		if c.pushAckAt <= now {
-			c.sendPushAck()
+	due = minDue(due, m.tickHedge(now))
+	due = minDue(due, m.tickHedge(now)) // again, for an attempt that the line above may have begun
+	due = minDue(due, m.tickAttempt(now))
+	due = minDue(due, m.tickStandby(now))
+	m.stepLookup(now)
+	due = minDue(due, m.tickSilence(now))
+	if m.pushAckAt > 0 {
+		if m.pushAckAt <= now {
+			m.sendPushAck()
 		} else {
-			due = minDue(due, c.pushAckAt)
+			due = minDue(due, m.pushAckAt)
 		}
 	}
-	c.due = minDue(c.due, due)
+	m.due = minDue(m.due, due)
 }
 
 // nextTick returns when tick is next needed; 0 means never.
-func (c *core) nextTick() time.Duration { return c.due }
+func (m *sessionMachine) nextTick() time.Duration { return m.due }
 
 // pushDelivered records that the application has received the push seq, and
 // schedules the acknowledgement.
-func (c *core) pushDelivered(now time.Duration, seq uint64) {
-	c.delivered = max(c.delivered, seq)
-	if c.delivered <= c.pushAcked {
+func (m *sessionMachine) pushDelivered(now time.Duration, seq uint64) {
+	m.delivered = max(m.delivered, seq)
+	if m.delivered <= m.pushAcked {
 		return
 	}
 	at := now + pushAckDelay
-	if c.cfg.listen && c.delivered-c.pushAcked < listenerAcksAt {
+	if m.cfg.listen && m.delivered-m.pushAcked < listenerAcksAt {
 		at = now + listenerAckDelay
 	}
-	if c.pushAckAt == 0 || at < c.pushAckAt {
-		c.pushAckAt = at
-		c.due = minDue(c.due, at)
+	if m.pushAckAt == 0 || at < m.pushAckAt {
+		m.pushAckAt = at
+		m.due = minDue(m.due, at)
 	}
 }
 
 // repeatPushAck acknowledges the delivered pushes again after a change of
 // stream or attachment, because earlier acknowledgements may not have reached
 // the log. If they have, the owner proposes nothing.
-func (c *core) repeatPushAck(now time.Duration) {
-	c.pushAcked = 0
-	c.pushDelivered(now, c.delivered)
+func (m *sessionMachine) repeatPushAck(now time.Duration) {
+	m.pushAcked = 0
+	m.pushDelivered(now, m.delivered)
 }
 
-func (c *core) sendPushAck() {
-	c.pushAckAt = 0
-	if c.delivered > c.pushAcked {
-		c.sendAck()
+func (m *sessionMachine) sendPushAck() {
+	m.pushAckAt = 0
+	if m.delivered > m.pushAcked {
+		m.sendAck()
 	}
 }
 
 // sendAck acknowledges the received pushes and replies to the owner.
-func (c *core) sendAck() {
-	r := c.requestRoute()
+func (m *sessionMachine) sendAck() {
+	r := m.requestRoute()
 	if r == nil {
 		return
 	}
-	c.pushAcked = c.delivered
-	c.act(action{kind: actSend, route: r.id, frame: &wire.ClientFrame{Kind: &wire.ClientFrame_PushAck{
-		PushAck: &wire.PushAck{Seq: c.delivered, Ack: c.ack()}}}})
+	m.pushAcked = m.delivered
+	m.act(action{kind: actSend, route: r.id, frame: &wire.ClientFrame{Kind: &wire.ClientFrame_PushAck{
+		PushAck: &wire.PushAck{Seq: m.delivered, Ack: m.ack()}}}})
 }

@@ -17,16 +17,16 @@ const (
 	// listAge is the age at which a client in use refreshes its list of nodes.
 	// Nodes come and go while its connections stay open.
 	listAge = 30 * time.Second
-	// greetMin and greetMax bound the wait between two Hellos to an unresponsive
+	// helloRetryMin and helloRetryMax bound the wait between two Hellos to an unresponsive
 	// address.
-	greetMin = 2 * time.Second
-	greetMax = 30 * time.Second
+	helloRetryMin = 2 * time.Second
+	helloRetryMax = 30 * time.Second
 )
 
-// book is a client's address book: the addresses of the cluster's nodes, and
+// addressBook is a client's address book: the addresses of the cluster's nodes, and
 // which of them did not respond. All sessions of a client share it. It does no
 // IO and reads no clock.
-type book struct {
+type addressBook struct {
 	mu     sync.Mutex
 	seeds  []string // as configured; never forgotten
 	nodes  []*wire.NodeInfo
@@ -45,8 +45,8 @@ type silentNode struct {
 	greets int           // Hellos so far
 }
 
-func newBook(seeds []string, start int) *book {
-	return &book{seeds: slices.Clone(seeds), silent: map[string]*silentNode{}, next: start}
+func newAddressBook(seeds []string, start int) *addressBook {
+	return &addressBook{seeds: slices.Clone(seeds), silent: map[string]*silentNode{}, next: start}
 }
 
 // nodeAddr returns a node's address for clients, or "" if it has none.
@@ -59,7 +59,7 @@ func nodeAddr(n *wire.NodeInfo) string {
 
 // setNodes replaces the nodes with the list from the node self, which has just
 // responded.
-func (b *book) setNodes(now, rtt time.Duration, self *wire.NodeInfo, nodes []*wire.NodeInfo) {
+func (b *addressBook) setNodes(now, rtt time.Duration, self *wire.NodeInfo, nodes []*wire.NodeInfo) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.rtt = rtt
@@ -77,13 +77,13 @@ func (b *book) setNodes(now, rtt time.Duration, self *wire.NodeInfo, nodes []*wi
 }
 
 // learn adds nodes, or updates their addresses.
-func (b *book) learn(nodes ...*wire.NodeInfo) {
+func (b *addressBook) learn(nodes ...*wire.NodeInfo) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.learnLocked(nodes...)
 }
 
-func (b *book) learnLocked(nodes ...*wire.NodeInfo) {
+func (b *addressBook) learnLocked(nodes ...*wire.NodeInfo) {
 	for _, n := range nodes {
 		if nodeAddr(n) == "" {
 			continue
@@ -99,7 +99,7 @@ func (b *book) learnLocked(nodes ...*wire.NodeInfo) {
 }
 
 // find returns the address of a node by its id or name, or "".
-func (b *book) find(name string) string {
+func (b *addressBook) find(name string) string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, n := range b.nodes {
@@ -110,7 +110,7 @@ func (b *book) find(name string) string {
 	return ""
 }
 
-func (b *book) roundTrip() time.Duration {
+func (b *addressBook) lastRTT() time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.rtt
@@ -118,25 +118,25 @@ func (b *book) roundTrip() time.Duration {
 
 // suspect makes addr the last choice before until. Afterwards it still ranks
 // below other addresses until it responds.
-func (b *book) suspect(addr string, until time.Duration) {
+func (b *addressBook) suspect(addr string, until time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	d := b.silent[addr]
 	if d == nil {
-		d = &silentNode{greet: until + greetMin}
+		d = &silentNode{greet: until + helloRetryMin}
 		b.silent[addr] = d
 	}
 	d.until = max(d.until, until)
 }
 
 // trust ends the suspicion: the node answered.
-func (b *book) trust(addr string) {
+func (b *addressBook) trust(addr string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	delete(b.silent, addr)
 }
 
-func (b *book) suspected(addr string, now time.Duration) bool {
+func (b *addressBook) suspected(addr string, now time.Duration) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	d := b.silent[addr]
@@ -144,16 +144,16 @@ func (b *book) suspected(addr string, now time.Duration) bool {
 }
 
 // isSilent reports whether addr failed to respond the last time.
-func (b *book) isSilent(addr string) bool {
+func (b *addressBook) isSilent(addr string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.silent[addr] != nil
 }
 
-// nextToGreet returns an address to send a background Hello to, or "". That is
+// nextHello returns an address to send a background Hello to, or "". That is
 // an unresponsive address whose retry is due, or picked if the list of nodes is
 // old.
-func (b *book) nextToGreet(now time.Duration, picked string) string {
+func (b *addressBook) nextHello(now time.Duration, picked string) string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	due := ""
@@ -163,7 +163,7 @@ func (b *book) nextToGreet(now time.Duration, picked string) string {
 		}
 	}
 	if d := b.silent[due]; d != nil {
-		d.greet = now + min(greetMax, greetMin<<min(d.greets, 8))
+		d.greet = now + min(helloRetryMax, helloRetryMin<<min(d.greets, 8))
 		d.greets++
 		return due
 	}
@@ -176,7 +176,7 @@ func (b *book) nextToGreet(now time.Duration, picked string) string {
 
 // hasOthers reports whether there are addresses that are not in some. If seeds
 // is set, only configured addresses count.
-func (b *book) hasOthers(some []string, seeds bool) bool {
+func (b *addressBook) hasOthers(some []string, seeds bool) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	other := func(addr string) bool { return !slices.Contains(some, addr) }
@@ -188,7 +188,7 @@ func (b *book) hasOthers(some []string, seeds bool) bool {
 // node, then a responsive configured address, which may be a load balancer's,
 // then an address that is no longer suspected; fresh is true in these cases.
 // Otherwise it returns any address, if possible not from avoid.
-func (b *book) pick(now time.Duration, avoid ...string) (addr string, fresh bool) {
+func (b *addressBook) pick(now time.Duration, avoid ...string) (addr string, fresh bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	all := b.addrs()
@@ -203,7 +203,7 @@ func (b *book) pick(now time.Duration, avoid ...string) (addr string, fresh bool
 }
 
 // pickSeed is pick among the configured addresses only.
-func (b *book) pickSeed(now time.Duration, avoid string) string {
+func (b *addressBook) pickSeed(now time.Duration, avoid string) string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	addr, _ := b.pickOf(b.seeds, b.seeds, now, avoid)
@@ -212,7 +212,7 @@ func (b *book) pickSeed(now time.Duration, avoid string) string {
 
 // others returns the responsive addresses other than addr, in round-robin
 // order. If seeds is set, it returns only configured addresses.
-func (b *book) others(addr string, seeds bool) (others []string) {
+func (b *addressBook) others(addr string, seeds bool) (others []string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	all := b.addrs()
@@ -228,7 +228,7 @@ func (b *book) others(addr string, seeds bool) (others []string) {
 }
 
 // addrs returns all addresses, the configured ones first. It needs b.mu.
-func (b *book) addrs() []string {
+func (b *addressBook) addrs() []string {
 	all := slices.Clone(b.seeds)
 	for _, n := range b.nodes {
 		if a := nodeAddr(n); !slices.Contains(all, a) {
@@ -240,7 +240,7 @@ func (b *book) addrs() []string {
 
 // pickOf is pick with the given candidates, of which first are preferred. b.mu
 // is held.
-func (b *book) pickOf(first, all []string, now time.Duration, avoid ...string) (addr string, fresh bool) {
+func (b *addressBook) pickOf(first, all []string, now time.Duration, avoid ...string) (addr string, fresh bool) {
 	if len(all) == 0 {
 		return "", false
 	}

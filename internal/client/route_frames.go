@@ -7,9 +7,9 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// route returns the route of that id, nil if it was dropped.
-func (c *core) route(id int) *route {
-	for _, r := range []*route{c.serving, c.warm, c.lookup.attempt, c.standby.route} {
+// findRoute returns the route of that id, nil if it was dropped.
+func (m *sessionMachine) findRoute(id int) *route {
+	for _, r := range []*route{m.serving, m.warm, m.lookup.attempt, m.standby.route} {
 		if r != nil && r.id == id {
 			return r
 		}
@@ -19,55 +19,55 @@ func (c *core) route(id int) *route {
 
 // handleOpened is called when a route's stream is open and its first frame has
 // been sent.
-func (c *core) handleOpened(now time.Duration, id int) {
-	r := c.route(id)
+func (m *sessionMachine) handleOpened(now time.Duration, id int) {
+	r := m.findRoute(id)
 	if r == nil {
 		return
 	}
 	r.opened = true
-	if r == c.standby.route {
-		r.deadline = now + c.cfg.silence<<silenceDoublingsMax
-		c.due = minDue(c.due, r.deadline)
+	if r == m.standby.route {
+		r.deadline = now + m.cfg.responseTimeout<<timeoutDoublingsMax
+		m.due = minDue(m.due, r.deadline)
 		return
 	}
-	if r == c.lookup.attempt {
-		r.deadline = now + c.attemptTimeout(now, r)
-		c.due = minDue(c.due, r.deadline)
+	if r == m.lookup.attempt {
+		r.deadline = now + m.attemptTimeout(now, r)
+		m.due = minDue(m.due, r.deadline)
 	}
-	c.flush(now)
+	m.flush(now)
 }
 
 // handleLost is called when a route's stream broke or, if dialled is false,
 // could not be opened.
-func (c *core) handleLost(now time.Duration, id int, err error, dialled bool) {
-	r := c.route(id)
+func (m *sessionMachine) handleLost(now time.Duration, id int, err error, dialled bool) {
+	r := m.findRoute(id)
 	switch {
-	case r == nil || c.ended != nil:
-	case r == c.lookup.attempt:
-		if c.isFinalRefusal(r, err) {
-			c.end(err)
+	case r == nil || m.ended != nil:
+	case r == m.lookup.attempt:
+		if m.isFinalRefusal(r, err) {
+			m.end(err)
 			return
 		}
-		if why := c.checkReplaced(now, r, err); why != nil {
-			c.end(why)
+		if why := m.checkReplaced(now, r, err); why != nil {
+			m.end(why)
 			return
 		}
-		c.failUnanswered(now, err)
-	case r == c.warm && dialled && c.retryWarm():
-	case r == c.warm:
-		c.lostWarm(now, dialled, !dialled)
-	case r == c.standby.route:
-		c.lostStandby(now, err)
-	case r == c.serving:
-		c.book.suspect(r.addr, now+c.cfg.suspect)
-		c.lostServing(now, err, nil, c.slotUnlessStanding())
+		m.failUnanswered(now, err)
+	case r == m.warm && dialled && m.retryWarm():
+	case r == m.warm:
+		m.handleWarmLost(now, dialled, !dialled)
+	case r == m.standby.route:
+		m.lostStandby(now, err)
+	case r == m.serving:
+		m.book.suspect(r.addr, now+m.cfg.suspectFor)
+		m.handleServingLost(now, err, nil, m.slotUnlessStanding())
 	}
 }
 
-// incompatible reports whether err shows that a node cannot serve this client:
+// isIncompatible reports whether err shows that a node cannot serve this client:
 // for example its certificate has expired, or its address now belongs to
 // another cluster.
-func incompatible(err error) bool {
+func isIncompatible(err error) bool {
 	switch wire.CodeOf(err) {
 	case wire.Code_WRONG_CLUSTER, wire.Code_WRONG_VERSION, wire.Code_NOT_AUTHORISED:
 		return true
@@ -77,18 +77,18 @@ func incompatible(err error) bool {
 
 // isFinalRefusal reports whether err ends the first attachment: the request
 // itself is refused, or all known nodes are incompatible.
-func (c *core) isFinalRefusal(r *route, err error) bool {
-	if c.attached {
+func (m *sessionMachine) isFinalRefusal(r *route, err error) bool {
+	if m.wasAttached {
 		return false
 	}
-	if incompatible(err) {
-		if r.relay && !c.cfg.relay {
+	if isIncompatible(err) {
+		if r.relay && !m.cfg.relay {
 			return false // the error may come from the node behind the relay
 		}
-		if !slices.Contains(c.incompatibles, r.addr) {
-			c.incompatibles = append(c.incompatibles, r.addr)
+		if !slices.Contains(m.incompatibles, r.addr) {
+			m.incompatibles = append(m.incompatibles, r.addr)
 		}
-		return !c.book.hasOthers(c.incompatibles, c.cfg.relay)
+		return !m.book.hasOthers(m.incompatibles, m.cfg.relay)
 	}
 	switch wire.CodeOf(err) {
 	case wire.Code_BAD_REQUEST, wire.Code_BAD_SESSION_ID, wire.Code_SESSION_EXISTS, wire.Code_OPEN_TOO_LATE, wire.Code_FRAME_TOO_LARGE:
@@ -97,286 +97,286 @@ func (c *core) isFinalRefusal(r *route, err error) bool {
 	return false
 }
 
-// lostServing handles the loss of the serving route, and starts a lookup.
+// handleServingLost handles the loss of the serving route, and starts a lookup.
 // During a freeze the pivot may just have happened, so the target first gets
 // one response timeout to send Attached.
-func (c *core) lostServing(now time.Duration, err error, hint *wire.NodeInfo, wait time.Duration) {
-	r := c.serving
-	c.serving = nil
-	c.act(action{kind: actDrop, route: r.id})
-	if c.leaving == detaching {
-		c.end(errDetached) // the stream's end is a detach, too
+func (m *sessionMachine) handleServingLost(now time.Duration, err error, hint *wire.NodeInfo, wait time.Duration) {
+	r := m.serving
+	m.serving = nil
+	m.act(action{kind: actDrop, route: r.id})
+	if m.leaving == detaching {
+		m.end(errDetached) // the stream's end is a detach, too
 		return
 	}
-	if c.goneAt == 0 {
-		c.goneAt = now
-		c.joinStorm(now)
+	if m.goneAt == 0 {
+		m.goneAt = now
+		m.joinStorm(now)
 	}
-	if c.warm != nil && c.frozen {
-		hint = c.warm.target
-		wait = max(wait, c.cfg.silence)
+	if m.warm != nil && m.frozen {
+		hint = m.warm.target
+		wait = max(wait, m.cfg.responseTimeout)
 	}
-	if c.lookup.on {
-		c.lookup.lastErr = err
-		c.lookup.avoid = "" // the former owner need not be avoided any more
+	if m.lookup.on {
+		m.lookup.lastErr = err
+		m.lookup.avoid = "" // the former owner need not be avoided any more
 		return
 	}
-	c.startLookup(now, hint, wait, "")
-	if c.lookup.on {
-		c.lookup.lastErr = err
+	m.startLookup(now, hint, wait, "")
+	if m.lookup.on {
+		m.lookup.lastErr = err
 	}
 }
 
 // handleFrame handles a frame from a node.
-func (c *core) handleFrame(now time.Duration, id int, f *wire.ServerFrame) {
-	r := c.route(id)
-	if r == nil || c.ended != nil {
+func (m *sessionMachine) handleFrame(now time.Duration, id int, f *wire.ServerFrame) {
+	r := m.findRoute(id)
+	if r == nil || m.ended != nil {
 		return
 	}
-	c.resetStrangers(f)
-	if r == c.standby.route {
-		c.handleStandbyFrame(now, r, f)
+	m.resetStrangers(f)
+	if r == m.standby.route {
+		m.handleStandbyFrame(now, r, f)
 		return
 	}
 	switch k := f.Kind.(type) {
 	case *wire.ServerFrame_Attached:
-		c.gotAttached(now, r, k.Attached)
+		m.handleAttached(now, r, k.Attached)
 	case *wire.ServerFrame_Redirect:
-		c.gotRedirect(now, r, k.Redirect)
+		m.handleRedirect(now, r, k.Redirect)
 	case *wire.ServerFrame_Response:
-		c.handleResponse(now, k.Response)
+		m.handleResponse(now, k.Response)
 	case *wire.ServerFrame_Push:
-		c.gotPush(now, r, k.Push)
+		m.handlePush(now, r, k.Push)
 	case *wire.ServerFrame_Pivot:
-		c.gotPivot(now, r, k.Pivot)
+		m.handlePivot(now, r, k.Pivot)
 	case *wire.ServerFrame_Warm:
-		if r == c.warm {
+		if r == m.warm {
 			r.warmed = true
-			c.noteActivity(now)
+			m.noteActivity(now)
 		}
 	case *wire.ServerFrame_Frozen:
-		c.gotFrozen(now, r, k.Frozen)
+		m.handleFrozen(now, r, k.Frozen)
 	case *wire.ServerFrame_Unfrozen:
-		if r == c.serving {
-			c.noteActivity(now)
-			c.dropWarm()
-			c.thaw(now)
+		if r == m.serving {
+			m.noteActivity(now)
+			m.dropWarm()
+			m.resumeAfterAbort(now)
 		}
 	case *wire.ServerFrame_Bounced:
-		if r == c.warm {
-			c.dropWarm() // requests wait for Unfrozen: until then the owner ignores queries
+		if r == m.warm {
+			m.dropWarm() // requests wait for Unfrozen: until then the owner ignores queries
 		}
 	case *wire.ServerFrame_AckWanted:
-		c.noteActivity(now)
-		c.sendAck()
+		m.noteActivity(now)
+		m.sendAck()
 	case *wire.ServerFrame_Standing:
-		if r == c.lookup.attempt && r.mayStandBy {
-			c.gotStanding(now, r, k.Standing)
+		if r == m.lookup.attempt && r.mayStandBy {
+			m.handleStanding(now, r, k.Standing)
 		}
 	case *wire.ServerFrame_Successor:
-		if r == c.serving {
-			c.setSuccessor(now, k.Successor.GetNode(), k.Successor.GetSpreadUs())
+		if r == m.serving {
+			m.setSuccessor(now, k.Successor.GetNode(), k.Successor.GetSpreadUs())
 		}
 	case *wire.ServerFrame_Bye:
-		c.gotBye(now, r, k.Bye)
+		m.handleBye(now, r, k.Bye)
 	}
 }
 
-// gotAttached makes r the serving route.
-func (c *core) gotAttached(now time.Duration, r *route, a *wire.Attached) {
-	if a.GetEpoch() < c.epoch || a.GetSession() != c.cfg.session {
-		if r == c.lookup.attempt {
-			c.failAttempt(now, wire.Errorf(wire.Code_STALE_EPOCH, "%s serves epoch %d, but %d has been seen", r.addr, a.GetEpoch(), c.epoch), 0, false)
+// handleAttached makes r the serving route.
+func (m *sessionMachine) handleAttached(now time.Duration, r *route, a *wire.Attached) {
+	if a.GetEpoch() < m.epoch || a.GetSession() != m.cfg.session {
+		if r == m.lookup.attempt {
+			m.failAttempt(now, wire.Errorf(wire.Code_STALE_EPOCH, "%s serves epoch %d, but %d has been seen", r.addr, a.GetEpoch(), m.epoch), 0, false)
 		}
 		return
 	}
-	c.book.trust(r.addr)
-	c.reportMove(now, a)
-	first := !c.attached
-	c.attached = true
+	m.book.trust(r.addr)
+	m.reportMove(now, a)
+	first := !m.wasAttached
+	m.wasAttached = true
 	if first {
-		c.cluster = a.GetClusterId()
-		c.pushNext = a.GetPushNext()
+		m.cluster = a.GetClusterId()
+		m.pushNext = a.GetPushNext()
 	}
-	c.epoch, c.owner, c.token = a.GetEpoch(), a.GetNode(), string(a.GetStreamToken())
-	c.pass, c.permission, c.renewal.until = a.GetPass(), a.GetPermission(), 0
-	c.ttl = time.Duration(min(a.GetTtlUs(), uint64(wire.TTLMax/time.Microsecond))) * time.Microsecond
+	m.epoch, m.owner, m.token = a.GetEpoch(), a.GetNode(), string(a.GetStreamToken())
+	m.pass, m.permission, m.renewal.until = a.GetPass(), a.GetPermission(), 0
+	m.ttl = time.Duration(min(a.GetTtlUs(), uint64(wire.TTLMax/time.Microsecond))) * time.Microsecond
 	if n := int(a.GetFrameLimit()); n > 0 {
-		c.frameLimit = min(n, wire.FrameBytesMax)
+		m.frameLimit = min(n, wire.FrameBytesMax)
 	}
-	if c.serving != nil && c.serving != r {
-		c.act(action{kind: actDrop, route: c.serving.id})
+	if m.serving != nil && m.serving != r {
+		m.act(action{kind: actDrop, route: m.serving.id})
 	}
-	if h := c.lookup.attempt; h != nil && h != r {
-		c.act(action{kind: actDrop, route: h.id})
-	} else if h == r {
-		c.act(action{kind: actAttempt, attempt: Attempt{Addr: r.addr, Relay: r.relay}})
+	if l := m.lookup.attempt; l != nil && l != r {
+		m.act(action{kind: actDrop, route: l.id})
+	} else if l == r {
+		m.act(action{kind: actAttempt, attempt: Attempt{Addr: r.addr, Relay: r.relay}})
 	}
-	if c.warm == r {
-		c.warm = nil
-	} else if c.warm != nil && c.warm.epoch < c.epoch {
-		c.dropWarm()
+	if m.warm == r {
+		m.warm = nil
+	} else if m.warm != nil && m.warm.epoch < m.epoch {
+		m.dropWarm()
 	}
 	// Requests sent to the target during the freeze are parked there, and need no
 	// resend.
-	if !(c.frozen && r.migration != 0) {
-		c.resend()
+	if !(m.frozen && r.migration != 0) {
+		m.resend()
 	}
-	c.serving, c.lookup, c.goneAt = r, lookup{}, 0
-	c.frozen, c.frozenAt = false, 0
+	m.serving, m.lookup, m.goneAt = r, lookup{}, 0
+	m.frozen, m.frozenAt = false, 0
 	r.serving, r.migration = true, 0
-	c.noteActivity(now)
-	c.setSuccessor(now, a.GetSuccessor(), a.GetSpreadUs())
+	m.noteActivity(now)
+	m.setSuccessor(now, a.GetSuccessor(), a.GetSpreadUs())
 	if a.GetPivoted() {
-		c.act(action{kind: actSend, route: r.id, frame: &wire.ClientFrame{Kind: &wire.ClientFrame_Confirm{Confirm: &wire.Confirm{Epoch: c.epoch}}}})
+		m.act(action{kind: actSend, route: r.id, frame: &wire.ClientFrame{Kind: &wire.ClientFrame_Confirm{Confirm: &wire.Confirm{Epoch: m.epoch}}}})
 	}
 	if first {
-		c.act(action{kind: actReady})
+		m.act(action{kind: actReady})
 	}
-	c.reportGapOnAttach(a)
-	c.admitCalls(now)
-	c.repeatPushAck(now)
-	c.sendLeave()
+	m.reportGapOnAttach(a)
+	m.admitCalls(now)
+	m.repeatPushAck(now)
+	m.sendLeave()
 }
 
 // reportMove reports a change of owner or epoch to the application. It must be
-// called before the core records the new owner.
-func (c *core) reportMove(now time.Duration, a *wire.Attached) {
-	if !c.attached || a.GetEpoch() == c.epoch && a.GetNode().GetId() == c.owner.GetId() {
+// called before the machine records the new owner.
+func (m *sessionMachine) reportMove(now time.Duration, a *wire.Attached) {
+	if !m.wasAttached || a.GetEpoch() == m.epoch && a.GetNode().GetId() == m.owner.GetId() {
 		return
 	}
 	since := now
-	if c.goneAt > 0 {
-		since = c.goneAt
+	if m.goneAt > 0 {
+		since = m.goneAt
 	}
-	if c.frozen && c.frozenAt < since {
-		since = c.frozenAt
+	if m.frozen && m.frozenAt < since {
+		since = m.frozenAt
 	}
-	c.act(action{kind: actMove, move: Move{
-		From: c.owner, To: a.GetNode(), Epoch: a.GetEpoch(), Planned: a.GetPivoted(), Pause: now - since, Gap: a.GetGap(),
+	m.act(action{kind: actMove, move: Move{
+		From: m.owner, To: a.GetNode(), Epoch: a.GetEpoch(), Planned: a.GetPivoted(), Pause: now - since, Gap: a.GetGap(),
 	}})
 }
 
-func (c *core) gotRedirect(now time.Duration, r *route, d *wire.Redirect) {
+func (m *sessionMachine) handleRedirect(now time.Duration, r *route, d *wire.Redirect) {
 	owner := d.GetOwner()
-	c.book.learn(owner)
+	m.book.learn(owner)
 	err := wire.Errorf(wire.Code_NOT_OWNER, "%s redirected to the owner at %s", r.addr, nodeAddr(owner))
 	switch {
-	case r == c.warm:
-		c.lostWarm(now, true, false)
+	case r == m.warm:
+		m.handleWarmLost(now, true, false)
 		return
-	case r == c.serving:
-		c.lostServing(now, err, owner, 0)
-		return
-	}
-	h := &c.lookup
-	stale := d.GetEpoch() != 0 && d.GetEpoch() < c.epoch
-	if stale || h.hops >= hopsMax || nodeAddr(owner) == "" || nodeAddr(owner) == r.addr && !r.relay {
-		h.hint = nil
-		c.failAttempt(now, err, 0, false)
+	case r == m.serving:
+		m.handleServingLost(now, err, owner, 0)
 		return
 	}
-	c.book.trust(r.addr)
-	if c.keepSlowOwner(now, owner, d.GetEpoch()) {
+	l := &m.lookup
+	stale := d.GetEpoch() != 0 && d.GetEpoch() < m.epoch
+	if stale || l.hops >= hopsMax || nodeAddr(owner) == "" || nodeAddr(owner) == r.addr && !r.relay {
+		l.hint = nil
+		m.failAttempt(now, err, 0, false)
 		return
 	}
-	c.trustNewOwner(owner, d.GetEpoch())
-	h.attempt = nil
-	h.lastErr = err
-	h.hops++
-	h.hint, h.via = owner, r.addr
-	c.act(action{kind: actDrop, route: r.id})
-	if c.standby.standing && nodeAddr(owner) == c.standby.route.addr {
-		c.waitStanding(now) // the standby is about to receive Attached
+	m.book.trust(r.addr)
+	if m.keepSlowOwner(now, owner, d.GetEpoch()) {
+		return
+	}
+	m.trustNewOwner(owner, d.GetEpoch())
+	l.attempt = nil
+	l.lastErr = err
+	l.hops++
+	l.hint, l.via = owner, r.addr
+	m.act(action{kind: actDrop, route: r.id})
+	if m.standby.standing && nodeAddr(owner) == m.standby.route.addr {
+		m.awaitStandby(now) // the standby is about to receive Attached
 		return
 	}
 	// If the owner is suspected and a relay is not allowed yet, look it up again
 	// after a pause: it may have been replaced by then.
-	if !c.cfg.relay && c.book.suspected(nodeAddr(owner), now) && !c.mayRelay(now, nodeAddr(owner)) {
-		h.hint = nil
-		h.hops = 0
-		h.round++
-		c.scheduleLookup(now, c.backoff(h.round, lookupMin, lookupMax))
+	if !m.cfg.relay && m.book.suspected(nodeAddr(owner), now) && !m.mayRelay(now, nodeAddr(owner)) {
+		l.hint = nil
+		l.hops = 0
+		l.round++
+		m.scheduleLookup(now, m.backoff(l.round, lookupMin, lookupMax))
 	}
-	c.stepLookup(now)
+	m.stepLookup(now)
 }
 
 // trustNewOwner clears the suspicion of a node that has become the owner since,
 // because it was a former process of the node that did not respond. It does so
 // once per epoch, as the node may be out of this client's reach.
-func (c *core) trustNewOwner(owner *wire.NodeInfo, epoch uint64) {
-	if c.attached && epoch > max(c.epoch, c.trusted) {
-		c.trusted = epoch
-		c.book.trust(nodeAddr(owner))
+func (m *sessionMachine) trustNewOwner(owner *wire.NodeInfo, epoch uint64) {
+	if m.wasAttached && epoch > max(m.epoch, m.trusted) {
+		m.trusted = epoch
+		m.book.trust(nodeAddr(owner))
 	}
 }
 
-// gotBye handles a Bye, with which a node ends a stream.
-func (c *core) gotBye(now time.Duration, r *route, b *wire.Bye) {
+// handleBye handles a Bye, with which a node ends a stream.
+func (m *sessionMachine) handleBye(now time.Duration, r *route, b *wire.Bye) {
 	err := wire.Errorf(b.GetCode(), "%s", b.GetMessage())
 	wait := time.Duration(min(b.GetRetryAfterUs(), uint64(time.Minute/time.Microsecond))) * time.Microsecond
 	switch {
-	case r == c.warm:
-		c.byeWarm(now, r, b.GetCode())
-	case r == c.serving:
-		c.byeServing(now, r, b, err, wait)
-	case wire.Succeeds(b.GetClusterId(), c.clusterID()):
-		c.handleRestoredCluster(now, r, b.GetClusterId(), err)
-	case b.GetCode().EndsSession() && c.endsSession(r, b.GetCode()):
-		c.end(c.endErr(err))
+	case r == m.warm:
+		m.handleWarmBye(now, r, b.GetCode())
+	case r == m.serving:
+		m.handleServingBye(now, r, b, err, wait)
+	case wire.Succeeds(b.GetClusterId(), m.clusterID()):
+		m.handleRestoredCluster(now, r, b.GetClusterId(), err)
+	case b.GetCode().EndsSession() && m.endsSession(r, b.GetCode()):
+		m.end(m.finalError(err))
 	case b.GetCode().RefusesCredentials():
-		if c.renewCredentials(now, err) {
-			c.failAttempt(now, err, 0, true)
+		if m.renewCredentials(now, err) {
+			m.failAttempt(now, err, 0, true)
 		}
-	case c.isFinalRefusal(r, err), !c.attached && b.GetCode() == wire.Code_TOO_MANY:
-		c.end(err) // TOO_MANY: the session has its maximum of clients
-	case incompatible(err):
-		if why := c.checkReplaced(now, r, err); why != nil {
-			c.end(why)
+	case m.isFinalRefusal(r, err), !m.wasAttached && b.GetCode() == wire.Code_TOO_MANY:
+		m.end(err) // TOO_MANY: the session has its maximum of clients
+	case isIncompatible(err):
+		if why := m.checkReplaced(now, r, err); why != nil {
+			m.end(why)
 			return
 		}
-		c.failUnanswered(now, err)
+		m.failUnanswered(now, err)
 	default:
 		if b.GetCode() == wire.Code_SHUTTING_DOWN {
-			c.book.suspect(r.addr, now+c.cfg.suspect)
+			m.book.suspect(r.addr, now+m.cfg.suspectFor)
 		}
 		if r.relay && b.GetCode() == wire.Code_UNAVAILABLE {
-			c.lookup.relayAddr, c.lookup.relayAgain = nodeAddr(c.lookup.hint), now+c.cfg.suspect
+			m.lookup.relayAddr, m.lookup.relayAgain = nodeAddr(m.lookup.hint), now+m.cfg.suspectFor
 		}
-		c.lookup.hint = nil
-		c.failAttempt(now, err, wait, false)
+		m.lookup.hint = nil
+		m.failAttempt(now, err, wait, false)
 	}
 }
 
 // endsSession reports whether an attempt's refusal with a session-ending code
 // really ends this session.
-func (c *core) endsSession(r *route, code wire.Code) bool {
+func (m *sessionMachine) endsSession(r *route, code wire.Code) bool {
 	switch code {
 	case wire.Code_UNKNOWN_SESSION:
 		// While it is being opened, an Attach may come before the Open.
-		return c.attached || c.cfg.open == nil
+		return m.wasAttached || m.cfg.open == nil
 	case wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED:
 		// Likewise; the refusal is then about a former session with the same id.
-		return c.attached || c.cfg.open == nil || r.asOpen
+		return m.wasAttached || m.cfg.open == nil || r.asOpen
 	}
 	return true
 }
 
-func (c *core) byeServing(now time.Duration, r *route, b *wire.Bye, err error, wait time.Duration) {
+func (m *sessionMachine) handleServingBye(now time.Duration, r *route, b *wire.Bye, err error, wait time.Duration) {
 	switch {
-	case b.GetCode() == wire.Code_DISPLACED && c.lookup.on:
+	case b.GetCode() == wire.Code_DISPLACED && m.lookup.on:
 		// Our own next attachment displaced this one.
-		c.lostServing(now, err, nil, wait)
-	case b.GetCode().EndsSession(), b.GetCode() == wire.Code_PERMISSION_DENIED && c.leaving == closing:
-		c.end(c.endErr(err))
-	case b.GetCode() == wire.Code_OK && c.leaving == detaching:
-		c.end(errDetached)
+		m.handleServingLost(now, err, nil, wait)
+	case b.GetCode().EndsSession(), b.GetCode() == wire.Code_PERMISSION_DENIED && m.leaving == closing:
+		m.end(m.finalError(err))
+	case b.GetCode() == wire.Code_OK && m.leaving == detaching:
+		m.end(errDetached)
 	default:
 		if b.GetCode() == wire.Code_SHUTTING_DOWN {
-			c.book.suspect(r.addr, now+c.cfg.suspect)
-			wait = max(wait, c.slotUnlessStanding()) // all its clients get this
+			m.book.suspect(r.addr, now+m.cfg.suspectFor)
+			wait = max(wait, m.slotUnlessStanding()) // all its clients get this
 		}
-		c.lostServing(now, err, nil, wait)
+		m.handleServingLost(now, err, nil, wait)
 	}
 }
 
@@ -385,9 +385,9 @@ var (
 	errClosed   = wire.Errorf(wire.Code_SESSION_CLOSED, "the session was closed")
 )
 
-// endErr maps the end of a session that was to be closed to success.
-func (c *core) endErr(err error) error {
-	if c.leaving == closing {
+// finalError maps the end of a session that was to be closed to success.
+func (m *sessionMachine) finalError(err error) error {
+	if m.leaving == closing {
 		switch wire.CodeOf(err) {
 		case wire.Code_SESSION_CLOSED, wire.Code_UNKNOWN_SESSION, wire.Code_SESSION_EXPIRED:
 			return errClosed

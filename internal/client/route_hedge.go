@@ -22,29 +22,29 @@ const (
 // planHedge sets how long the new attempt r waits for a connection. An attempt
 // at the owner waits for the whole dial, unless that node was unresponsive
 // before.
-func (c *core) planHedge(now time.Duration, r *route) {
-	owner := nodeAddr(c.lookup.hint)
-	r.anyNode = owner == "" || c.cfg.relay
-	if c.cfg.hedgeDelay == nil || c.stormWindow(now) > 0 {
+func (m *sessionMachine) planHedge(now time.Duration, r *route) {
+	owner := nodeAddr(m.lookup.hint)
+	r.anyNode = owner == "" || m.cfg.relay
+	if m.cfg.hedgeDelay == nil || m.stormWindow(now) > 0 {
 		return
 	}
 	if r.anyNode {
-		if addr := c.book.nextToGreet(now, r.addr); addr != "" {
-			c.act(action{kind: actGreet, addr: addr})
+		if addr := m.book.nextHello(now, r.addr); addr != "" {
+			m.act(action{kind: actHello, addr: addr})
 		}
-	} else if r.relay || !c.book.isSilent(r.addr) {
+	} else if r.relay || !m.book.isSilent(r.addr) {
 		return
 	}
-	if d := c.cfg.hedgeDelay(r.addr); d > 0 {
+	if d := m.cfg.hedgeDelay(r.addr); d > 0 {
 		r.hedgeAt = now + d
-		c.due = minDue(c.due, r.hedgeAt)
+		m.due = minDue(m.due, r.hedgeAt)
 	}
 }
 
 // tickHedge ends an attempt whose connection takes too long, if there is an
 // alternative. It returns when it is next due.
-func (c *core) tickHedge(now time.Duration) (due time.Duration) {
-	r := c.lookup.attempt
+func (m *sessionMachine) tickHedge(now time.Duration) (due time.Duration) {
+	r := m.lookup.attempt
 	switch {
 	case r == nil || r.opened || r.hedgeAt == 0:
 		return 0
@@ -54,22 +54,22 @@ func (c *core) tickHedge(now time.Duration) (due time.Duration) {
 	r.hedgeAt = 0
 	err := wire.Errorf(wire.Code_UNAVAILABLE, "%s did not answer at once", r.addr)
 	if !r.anyNode {
-		c.failUnanswered(now, err)
+		m.failUnanswered(now, err)
 		return 0
 	}
-	others := c.book.others(r.addr, c.cfg.relay)
+	others := m.book.others(r.addr, m.cfg.relay)
 	if len(others) == 0 {
 		return 0
 	}
 	other := others[0]
-	if i := slices.IndexFunc(others, func(addr string) bool { return c.cfg.hedgeDelay(addr) == 0 }); i >= 0 {
+	if i := slices.IndexFunc(others, func(addr string) bool { return m.cfg.hedgeDelay(addr) == 0 }); i >= 0 {
 		other = others[i] // the client is connected to it
 	}
-	c.book.suspect(r.addr, now) // so that other sessions avoid it until it responds
-	h := &c.lookup
-	h.attempt, h.instead, h.lastErr = nil, other, err
-	c.act(action{kind: actAttempt, attempt: Attempt{Addr: r.addr, Relay: r.relay, Err: err}})
-	c.act(action{kind: actDrop, route: r.id})
-	c.stepLookup(now)
+	m.book.suspect(r.addr, now) // so that other sessions avoid it until it responds
+	l := &m.lookup
+	l.attempt, l.instead, l.lastErr = nil, other, err
+	m.act(action{kind: actAttempt, attempt: Attempt{Addr: r.addr, Relay: r.relay, Err: err}})
+	m.act(action{kind: actDrop, route: r.id})
+	m.stepLookup(now)
 	return 0
 }

@@ -16,30 +16,30 @@ const (
 
 // scheduleLookup schedules the next attempt after wait, or later if no call is
 // pending.
-func (c *core) scheduleLookup(now, wait time.Duration) {
-	h := &c.lookup
-	h.nextAt, h.callAt = now+wait, now+wait
-	if !c.attached || c.callWaits() {
+func (m *sessionMachine) scheduleLookup(now, wait time.Duration) {
+	l := &m.lookup
+	l.nextAt, l.callAt = now+wait, now+wait
+	if !m.wasAttached || m.callWaits() {
 		return
 	}
-	idle := min((now-c.goneAt)/idlePart, idleMax)
-	if c.ttl > 0 {
-		idle = min(idle, c.ttl/ttlPart)
+	idle := min((now-m.goneAt)/idlePart, idleMax)
+	if m.ttl > 0 {
+		idle = min(idle, m.ttl/ttlPart)
 	}
-	h.nextAt = max(h.nextAt, now+idle/2+c.cfg.jitter(idle/2+1))
+	l.nextAt = max(l.nextAt, now+idle/2+m.cfg.jitter(idle/2+1))
 }
 
 // expediteLookup cancels the extra delay of an idle session, because a call has
 // arrived.
-func (c *core) expediteLookup(now time.Duration) {
-	if h := &c.lookup; h.on && h.attempt == nil && 0 < h.callAt && h.callAt < h.nextAt {
-		h.nextAt = h.callAt
-		c.stepLookup(now)
+func (m *sessionMachine) expediteLookup(now time.Duration) {
+	if l := &m.lookup; l.on && l.attempt == nil && 0 < l.callAt && l.callAt < l.nextAt {
+		l.nextAt = l.callAt
+		m.stepLookup(now)
 	}
 }
 
-func (c *core) callWaits() bool {
-	for _, list := range [][]*call{c.waitWrite, c.waitRead, c.order} {
+func (m *sessionMachine) callWaits() bool {
+	for _, list := range [][]*call{m.waitWrite, m.waitRead, m.order} {
 		for _, p := range list {
 			if !p.released {
 				return true

@@ -13,20 +13,20 @@ func TestIdleSessionAsksLessOften(t *testing.T) {
 	s.lost(1)
 	attempts := 0
 	for end := s.now + time.Hour; s.now < end; {
-		for s.c.lookup.attempt == nil {
-			s.pass(max(s.c.nextTick()-s.now, ms))
+		for s.m.lookup.attempt == nil {
+			s.pass(max(s.m.nextTick()-s.now, ms))
 		}
 		attempts++
-		s.undialled(s.c.lookup.attempt.id)
+		s.undialled(s.m.lookup.attempt.id)
 	}
 	if most := 3 * int(time.Hour/idleMax); attempts > most {
 		t.Errorf("%d attempts within an hour, want %d at most", attempts, most)
 	}
 	s.pass(lookupMax) // which passes between two attempts anyway
-	if s.c.lookup.attempt != nil {
+	if s.m.lookup.attempt != nil {
 		t.Fatal("the next attempt did not wait")
 	}
 	if got := s.read("r"); !strings.HasPrefix(got, "dial ") {
-		t.Errorf("the core did %q when the application called", got)
+		t.Errorf("the machine did %q when the application called", got)
 	}
 }

@@ -20,67 +20,67 @@ const (
 	probePart = 4
 	// slowMax is how often the timeout is extended for a node that is alive.
 	slowMax = 2
-	// slowSilences is the length of an attempt's extension, in response timeouts.
+	// slowTimeouts is the length of an attempt's extension, in response timeouts.
 	// In a storm it is also the minimum first timeout.
-	slowSilences = 4
-	// rttsSilence is the minimum timeout, in recent round trips.
-	rttsSilence = 4
+	slowTimeouts = 4
+	// timeoutRTTs is the minimum timeout, in recent round trips.
+	timeoutRTTs = 4
 )
 
-// silenceLimit is how long the serving route may be silent.
-func (c *core) silenceLimit() time.Duration {
-	return max(c.cfg.silence<<c.quiet, rttsSilence*c.rtt(c.serving))
+// ownerTimeout is how long the serving route may be silent.
+func (m *sessionMachine) ownerTimeout() time.Duration {
+	return max(m.cfg.responseTimeout<<m.timeouts, timeoutRTTs*m.rtt(m.serving))
 }
 
 // firstCheckDelay returns how soon after a request the serving route is first
 // checked for silence. It runs for each request, so it does not read the
 // round-trip time.
-func (c *core) firstCheckDelay() time.Duration {
-	limit := c.cfg.silence << c.quiet
+func (m *sessionMachine) firstCheckDelay() time.Duration {
+	limit := m.cfg.responseTimeout << m.timeouts
 	switch {
-	case c.cfg.gotPackets != nil:
+	case m.cfg.gotPackets != nil:
 		return limit / probePart
-	case c.standby.next != nil && c.standby.route == nil:
+	case m.standby.next != nil && m.standby.route == nil:
 		return limit / 2
 	}
 	return limit
 }
 
 // attemptTimeout returns how long an attempt waits for a response.
-func (c *core) attemptTimeout(now time.Duration, r *route) time.Duration {
-	limit := c.cfg.silence << min(c.lookup.round, silenceDoublingsMax)
-	if c.stormWindow(now) > 0 {
-		limit = max(limit, slowSilences*c.cfg.silence)
+func (m *sessionMachine) attemptTimeout(now time.Duration, r *route) time.Duration {
+	limit := m.cfg.responseTimeout << min(m.lookup.round, timeoutDoublingsMax)
+	if m.stormWindow(now) > 0 {
+		limit = max(limit, slowTimeouts*m.cfg.responseTimeout)
 	}
-	return max(limit, rttsSilence*c.rtt(r))
+	return max(limit, timeoutRTTs*m.rtt(r))
 }
 
 // rtt is a route's round trip, 0 where it is not known.
-func (c *core) rtt(r *route) time.Duration {
-	if c.cfg.rtt == nil || r == nil {
+func (m *sessionMachine) rtt(r *route) time.Duration {
+	if m.cfg.rtt == nil || r == nil {
 		return 0
 	}
-	return c.cfg.rtt(r.id)
+	return m.cfg.rtt(r.id)
 }
 
-func (c *core) noteActivity(now time.Duration) { c.lastActivity = now }
+func (m *sessionMachine) noteActivity(now time.Duration) { m.lastActivity = now }
 
 // quietSince returns since when the serving route has owed a response and sent
 // nothing: since the oldest request in flight, the freeze or the last frame.
-func (c *core) quietSince() (since time.Duration, ok bool) {
-	if c.serving == nil || c.lookup.on {
+func (m *sessionMachine) quietSince() (since time.Duration, ok bool) {
+	if m.serving == nil || m.lookup.on {
 		return 0, false
 	}
-	since, ok = c.waitingSince()
-	return max(since, c.lastActivity), ok
+	since, ok = m.waitingSince()
+	return max(since, m.lastActivity), ok
 }
 
-func (c *core) waitingSince() (since time.Duration, ok bool) {
-	if c.frozen {
-		return c.frozenAt, true
+func (m *sessionMachine) waitingSince() (since time.Duration, ok bool) {
+	if m.frozen {
+		return m.frozenAt, true
 	}
-	for _, p := range c.order {
-		if !p.settled && p.route == c.serving.id && p.retryAt == 0 && (!ok || p.sentAt < since) {
+	for _, p := range m.order {
+		if !p.settled && p.route == m.serving.id && p.retryAt == 0 && (!ok || p.sentAt < since) {
 			since, ok = p.sentAt, true
 		}
 	}
@@ -88,91 +88,93 @@ func (c *core) waitingSince() (since time.Duration, ok bool) {
 }
 
 // waitingLong reports whether the serving route has owed a response, and sent
-// nothing, for silenceLimit.
-func (c *core) waitingLong(now time.Duration) bool {
-	since, ok := c.waitingSince()
-	return ok && max(since, c.lastActivity)+c.silenceLimit() <= now
+// nothing, for ownerTimeout.
+func (m *sessionMachine) waitingLong(now time.Duration) bool {
+	since, ok := m.waitingSince()
+	return ok && max(since, m.lastActivity)+m.ownerTimeout() <= now
 }
 
 // tickSilence starts a lookup if the serving route has timed out. It returns
 // when it is next due.
-func (c *core) tickSilence(now time.Duration) (due time.Duration) {
-	since, ok := c.quietSince()
+func (m *sessionMachine) tickSilence(now time.Duration) (due time.Duration) {
+	since, ok := m.quietSince()
 	if !ok {
 		return 0
 	}
-	due = c.tickProbe(now, since)
-	if at := max(since+c.silenceLimit(), c.probeDeadline(since)); at > now {
+	due = m.tickProbe(now, since)
+	if at := max(since+m.ownerTimeout(), m.probeDeadline(since)); at > now {
 		return minDue(due, at)
 	}
-	slow := c.isSlow(since) && c.quiet < slowMax
-	c.quiet = min(c.quiet+1, silenceDoublingsMax)
-	c.lastActivity = now
+	slow := m.isSlow(since) && m.timeouts < slowMax
+	m.timeouts = min(m.timeouts+1, timeoutDoublingsMax)
+	m.lastActivity = now
 	if slow {
-		return now + c.silenceLimit()/probePart
+		return now + m.ownerTimeout()/probePart
 	}
-	avoid := c.serving.addr
-	if c.serving.relay {
+	avoid := m.serving.addr
+	if m.serving.relay {
 		avoid = "" // the silent node is the owner behind the relay
 	}
-	wait := max(0, c.slot()-c.cfg.silence/2) // this client's slot in the reconnect window
-	if c.standby.route != nil {
+	wait := max(0, m.slot()-m.cfg.responseTimeout/2) // this client's slot in the reconnect window
+	if m.standby.route != nil {
 		wait = 0 // the slot has passed
 	}
-	c.startLookup(now, nil, wait, avoid)
+	m.startLookup(now, nil, wait, avoid)
 	return 0
 }
 
 // canProbe reports whether packets on the serving route show that the awaited
 // node is alive. They do not through a relay, or during a freeze, when the
 // target must respond.
-func (c *core) canProbe() bool { return c.cfg.gotPackets != nil && !c.serving.relay && !c.frozen }
+func (m *sessionMachine) canProbe() bool {
+	return m.cfg.gotPackets != nil && !m.serving.relay && !m.frozen
+}
 
 // tickProbe probes the serving route, once per period of silence.
-func (c *core) tickProbe(now, since time.Duration) (due time.Duration) {
-	if !c.canProbe() || c.probedAt > since {
+func (m *sessionMachine) tickProbe(now, since time.Duration) (due time.Duration) {
+	if !m.canProbe() || m.probedAt > since {
 		return 0
 	}
-	if at := since + c.silenceLimit()/probePart; at > now {
+	if at := since + m.ownerTimeout()/probePart; at > now {
 		return at
 	}
-	c.probedAt = now
-	c.act(action{kind: actProbe, route: c.serving.id})
-	c.sendAck()
+	m.probedAt = now
+	m.act(action{kind: actCountPackets, route: m.serving.id})
+	m.sendAck()
 	return 0
 }
 
 // probeDeadline returns when the probe's result may be used; 0: at any time.
-func (c *core) probeDeadline(since time.Duration) time.Duration {
-	if !c.canProbe() || c.probedAt <= since {
+func (m *sessionMachine) probeDeadline(since time.Duration) time.Duration {
+	if !m.canProbe() || m.probedAt <= since {
 		return 0
 	}
-	return c.probedAt + c.silenceLimit()/probePart
+	return m.probedAt + m.ownerTimeout()/probePart
 }
 
 // isSlow reports whether the probe has shown that the silent node on the
 // serving route is alive.
-func (c *core) isSlow(since time.Duration) bool {
-	return c.canProbe() && c.probedAt > since && c.cfg.gotPackets(c.serving.id)
+func (m *sessionMachine) isSlow(since time.Duration) bool {
+	return m.canProbe() && m.probedAt > since && m.cfg.gotPackets(m.serving.id)
 }
 
 // tickAttempt ends an attempt that has timed out, unless its node is alive. It
 // returns when it is next due.
-func (c *core) tickAttempt(now time.Duration) (due time.Duration) {
-	r := c.lookup.attempt
+func (m *sessionMachine) tickAttempt(now time.Duration) (due time.Duration) {
+	r := m.lookup.attempt
 	switch {
 	case r == nil || r.deadline == 0:
 		return 0
 	case r.deadline > now:
 		return r.deadline
-	case r.extensions < slowMax && (now-r.deadline > c.cfg.silence/probePart || !r.relay && c.cfg.gotPackets != nil && c.cfg.gotPackets(r.id)):
+	case r.extensions < slowMax && (now-r.deadline > m.cfg.responseTimeout/probePart || !r.relay && m.cfg.gotPackets != nil && m.cfg.gotPackets(r.id)):
 		r.extensions++
-		r.deadline = now + slowSilences*c.cfg.silence
-		c.act(action{kind: actProbe, route: r.id})
+		r.deadline = now + slowTimeouts*m.cfg.responseTimeout
+		m.act(action{kind: actCountPackets, route: r.id})
 		return r.deadline
 	}
 	r.silent = true
-	c.failUnanswered(now, wire.Errorf(wire.Code_UNAVAILABLE, "%s did not answer in time", r.addr))
+	m.failUnanswered(now, wire.Errorf(wire.Code_UNAVAILABLE, "%s did not answer in time", r.addr))
 	return 0
 }
 
@@ -181,19 +183,19 @@ func (c *core) tickAttempt(now time.Duration) (due time.Duration) {
 // Attaching again would restart queries, so a query that takes longer than the
 // timeout would never complete. Writes never run twice, so with a pending write
 // the client does attach again, in case the owner has lost it.
-func (c *core) keepSlowOwner(now time.Duration, owner *wire.NodeInfo, epoch uint64) bool {
-	r := c.serving
-	if r == nil || nodeAddr(owner) != r.addr || epoch != c.epoch || !c.canProbe() || !c.cfg.gotPackets(r.id) {
+func (m *sessionMachine) keepSlowOwner(now time.Duration, owner *wire.NodeInfo, epoch uint64) bool {
+	r := m.serving
+	if r == nil || nodeAddr(owner) != r.addr || epoch != m.epoch || !m.canProbe() || !m.cfg.gotPackets(r.id) {
 		return false
 	}
-	for _, p := range c.order {
+	for _, p := range m.order {
 		if !p.readOnly && !p.settled {
 			return false
 		}
 	}
-	c.act(action{kind: actDrop, route: c.lookup.attempt.id})
-	c.lookup, c.goneAt, c.lastActivity = lookup{}, 0, now
-	c.planStandby(now, standbyWithin)
-	c.due = minDue(c.due, now+c.silenceLimit()/probePart)
+	m.act(action{kind: actDrop, route: m.lookup.attempt.id})
+	m.lookup, m.goneAt, m.lastActivity = lookup{}, 0, now
+	m.planStandby(now, standbyWithin)
+	m.due = minDue(m.due, now+m.ownerTimeout()/probePart)
 	return true
 }

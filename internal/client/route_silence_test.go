@@ -13,7 +13,7 @@ import (
 // at the ends of routes live.
 func listening(t *testing.T, spread time.Duration, lives map[int]bool) *script {
 	t.Helper()
-	return withSuccessor(t, spread, func(c *coreConfig) { c.gotPackets = func(route int) bool { return lives[route] } })
+	return withSuccessor(t, spread, func(c *machineConfig) { c.gotPackets = func(route int) bool { return lives[route] } })
 }
 
 // A node that is dead is left as soon as it is silent.
@@ -46,7 +46,7 @@ func TestClientThatSleptListensFirst(t *testing.T) {
 	s := listening(t, 0, lives)
 	s.write("w1")
 	s.now += 10 * time.Second
-	s.c.tick(s.now)
+	s.m.tick(s.now)
 	s.want(s.trace(), "listen 1\nsend 1 pushes<=0 ack=1")
 	lives[1] = true
 	s.want(s.pass(time.Second), "listen 1\nsend 1 pushes<=0 ack=1")
@@ -56,7 +56,7 @@ func TestClientThatSleptListensFirst(t *testing.T) {
 // Through a relay it is the node behind that may be gone, whatever is heard.
 func TestRelayTellsNothingOfTheOwner(t *testing.T) {
 	s := listening(t, 0, map[int]bool{1: true})
-	s.c.serving.relay = true
+	s.m.serving.relay = true
 	s.write("w1")
 	s.want(s.pass(999*ms), "dial 2 b:1 attach standby")
 }
@@ -76,14 +76,14 @@ func TestSlowAttemptGoesOn(t *testing.T) {
 	s.want(s.pass(ms), "attempt b:1 unavailable\ndrop 2 silent\ndial 3 c:1 attach")
 	s.opened(3)
 	s.now += 10 * time.Second
-	s.c.tick(s.now)
+	s.m.tick(s.now)
 	s.want(s.trace(), "listen 3")
 	s.want(s.pass(4*time.Second), "attempt c:1 unavailable\ndrop 3 silent\ndial 4 b:1 attach standby")
 }
 
 // Long round trips are no silence.
 func TestSilenceIsLongerThanRoundTrips(t *testing.T) {
-	s := withSuccessor(t, 0, func(c *coreConfig) { c.rtt = func(int) time.Duration { return 600 * ms } })
+	s := withSuccessor(t, 0, func(c *machineConfig) { c.rtt = func(int) time.Duration { return 600 * ms } })
 	s.write("w1")
 	s.want(s.pass(1199*ms), "")
 	s.want(s.pass(ms), "dial 2 b:1 attach standby")
@@ -103,12 +103,12 @@ func TestStormComesAgainToTheSuccessor(t *testing.T) {
 	waits := []time.Duration{}
 	for route := 2; route < 12; route++ {
 		at := s.now
-		s.c.handleLost(s.now, route, wire.Errorf(wire.Code_OVERLOADED, "refused"), false)
+		s.m.handleLost(s.now, route, wire.Errorf(wire.Code_OVERLOADED, "refused"), false)
 		s.want(s.trace(), lines("attempt b:1 overloaded", "drop "+strconv.Itoa(route)))
 		for s.trace() == "" {
-			s.now = s.c.nextTick()
-			s.c.tick(s.now)
-			if len(s.c.actions) > 0 {
+			s.now = s.m.nextTick()
+			s.m.tick(s.now)
+			if len(s.m.actions) > 0 {
 				s.want(s.trace(), "dial "+strconv.Itoa(route+1)+" b:1 attach standby")
 				break
 			}

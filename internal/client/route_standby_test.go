@@ -26,9 +26,9 @@ func foretoldFrame(node string, epoch uint64, successor string, spread time.Dura
 	return f
 }
 
-// withSuccessor is a script whose core is attached at a, epoch 5, on route 1, and
+// withSuccessor is a script whose machine is attached at a, epoch 5, on route 1, and
 // knows b as the successor.
-func withSuccessor(t *testing.T, spread time.Duration, edit func(*coreConfig)) *script {
+func withSuccessor(t *testing.T, spread time.Duration, edit func(*machineConfig)) *script {
 	t.Helper()
 	s := newScript(t, edit)
 	s.want(s.start(), "dial 1 a:1 attach fresh")
@@ -40,7 +40,7 @@ func withSuccessor(t *testing.T, spread time.Duration, edit func(*coreConfig)) *
 // standingBy is withSuccessor with a stream that stands by at b, route 2.
 func standingBy(t *testing.T) *script {
 	t.Helper()
-	s := withSuccessor(t, 0, func(c *coreConfig) { c.standby = true })
+	s := withSuccessor(t, 0, func(c *machineConfig) { c.standby = true })
 	s.want(s.pass(ms), "dial 2 b:1 attach standby")
 	s.opened(2)
 	s.want(s.frame(2, standingFrame()), "")
@@ -135,7 +135,7 @@ func TestStandbyFollowsTheSuccessor(t *testing.T) {
 }
 
 func TestStandbyStaysAcrossAMove(t *testing.T) {
-	s := withSuccessor(t, 0, func(c *coreConfig) { c.standby = true })
+	s := withSuccessor(t, 0, func(c *machineConfig) { c.standby = true })
 	s.frame(1, successorFrame("c", 0))
 	s.want(s.pass(ms), "dial 2 c:1 attach standby")
 	s.frame(2, standingFrame())
@@ -182,7 +182,7 @@ func TestSecondNodeThatIsDownIsNotAskedAgainAndAgain(t *testing.T) {
 // Many connections to a node are many that come elsewhere when it dies: each
 // client waits for its place.
 func TestSlots(t *testing.T) {
-	slotted := func(c *coreConfig) { c.slot = 0.5 }
+	slotted := func(c *machineConfig) { c.slot = 0.5 }
 	t.Run("silence", func(t *testing.T) {
 		s := withSuccessor(t, 4*time.Second, slotted)
 		s.write("w1")
@@ -210,7 +210,7 @@ func TestSlots(t *testing.T) {
 // In a reconnect storm no client asks a second node while the first may still
 // answer: that would double the load. The rule ends after a while.
 func TestStormAsksOneNodeOnly(t *testing.T) {
-	s := withSuccessor(t, 2*time.Second, func(c *coreConfig) { c.slot = 0.25 })
+	s := withSuccessor(t, 2*time.Second, func(c *machineConfig) { c.slot = 0.25 })
 	s.write("w1")
 	s.want(s.pass(time.Second), "dial 2 b:1 attach standby")
 	s.want(s.pass(2*time.Second), "") // the dial takes long
@@ -235,7 +235,7 @@ func TestStormOutlastsTheSuccessorsWord(t *testing.T) {
 	s.want(s.pass(3999*ms), "") // c may take longer than alone
 	s.want(s.pass(ms), "attempt c:1 unavailable\ndrop 3 silent\ndial 4 a:1 attach")
 	s.pass(8*time.Second + stormBusy)
-	if d := s.c.stormWindow(s.now); d != 0 {
+	if d := s.m.stormWindow(s.now); d != 0 {
 		t.Errorf("it is a storm of %v after all", d)
 	}
 }
@@ -305,7 +305,7 @@ func TestRedirectToTheStandbyWaitsForIt(t *testing.T) {
 // dead: the owner has fallen silent, and is well.
 func TestLookupDoesNotStickToTheDead(t *testing.T) {
 	s := standingBy(t)
-	s.c.book.suspect("c:1", s.now+time.Minute)
+	s.m.book.suspect("c:1", s.now+time.Minute)
 	s.write("w1")
 	s.want(s.pass(time.Second), "dial 3 b:1 attach relay=id-a")
 	s.want(s.undialled(3), "attempt b:1 unavailable\ndrop 3")
@@ -315,11 +315,11 @@ func TestLookupDoesNotStickToTheDead(t *testing.T) {
 // A refusal because many come at once is no sign of death: the node is asked
 // again, later.
 func TestCrowdedNodeIsAskedAgain(t *testing.T) {
-	s := withSuccessor(t, 0, func(c *coreConfig) { c.book = newBook([]string{"a:1"}, 1); c.book.learn(testNode("b")) })
+	s := withSuccessor(t, 0, func(c *machineConfig) { c.book = newAddressBook([]string{"a:1"}, 1); c.book.learn(testNode("b")) })
 	s.want(s.lost(1), "drop 1\ndial 2 b:1 attach standby")
-	s.c.handleLost(s.now, 2, wire.Errorf(wire.Code_OVERLOADED, "refused"), false)
+	s.m.handleLost(s.now, 2, wire.Errorf(wire.Code_OVERLOADED, "refused"), false)
 	s.want(s.trace(), "attempt b:1 overloaded\ndrop 2")
-	if s.c.book.suspected("b:1", s.now) {
+	if s.m.book.suspected("b:1", s.now) {
 		t.Error("a node that is crowded is taken for dead")
 	}
 	s.want(s.pass(49*ms), "")
@@ -327,7 +327,7 @@ func TestCrowdedNodeIsAskedAgain(t *testing.T) {
 }
 
 func TestRelayOnlyClientStandsNowhere(t *testing.T) {
-	s := newScript(t, func(c *coreConfig) { c.relay, c.standby = true, true })
+	s := newScript(t, func(c *machineConfig) { c.relay, c.standby = true, true })
 	s.start()
 	s.opened(1)
 	s.frame(1, foretoldFrame("a", 5, "b", time.Second))
@@ -364,7 +364,7 @@ func TestStandbyReportsTheEnd(t *testing.T) {
 	s.want(s.pass(time.Second), "dial 3 b:1 attach relay=id-a")
 	s.opened(3)
 	s.frame(3, byeFrame(wire.Code_DISPLACED))
-	if wire.CodeOf(s.c.ended) != wire.Code_DISPLACED {
-		t.Errorf("beside a silent owner the session ends with %v", s.c.ended)
+	if wire.CodeOf(s.m.ended) != wire.Code_DISPLACED {
+		t.Errorf("beside a silent owner the session ends with %v", s.m.ended)
 	}
 }

@@ -224,12 +224,12 @@ func TestPushesComeOnceAndInOrder(t *testing.T) {
 	s.want(s.frame(1, pushFrame(2, 5)), "push 2")
 	s.want(s.frame(1, pushFrame(2, 5)), "")
 	s.want(s.frame(1, pushFrame(1, 5)), "")
-	s.c.pushDelivered(s.now, 1)
-	s.c.pushDelivered(s.now, 2)
+	s.m.pushDelivered(s.now, 1)
+	s.m.pushDelivered(s.now, 2)
 	// One acknowledgement stands for both, unless a request carries it sooner.
 	s.want(s.pass(pushAckDelay), "send 1 pushes<=2 ack=1")
 	s.frame(1, pushFrame(3, 5))
-	s.c.pushDelivered(s.now, 3)
+	s.m.pushDelivered(s.now, 3)
 	s.want(s.write("w"), "send 1 write w seq=1 try=1 prev=0 ack=1 pushes<=3")
 	s.want(s.pass(pushAckDelay), "")
 	// A push that the application has not had yet is not acknowledged, nor is it
@@ -299,7 +299,7 @@ func TestPathToOwnerCutIsRelayedAfterAWhile(t *testing.T) {
 	s.lost(1)
 	begin := s.now
 	for s.now < begin+5*time.Second {
-		a := s.c.lookup.attempt
+		a := s.m.lookup.attempt
 		switch {
 		case a == nil:
 			s.pass(10 * ms)
@@ -366,14 +366,14 @@ func TestSlowHandlerIsProbedLessAndLess(t *testing.T) {
 			continue
 		}
 		probes = append(probes, s.now-begin)
-		id := s.c.lookup.attempt.id
+		id := s.m.lookup.attempt.id
 		s.opened(id)
 		s.frame(id, attachedFrame("a", 5))
 	}
 	if len(probes) < 4 || len(probes) > 6 {
 		t.Errorf("a handler of 30 s was probed at %v", probes)
 	}
-	for _, p := range s.c.order {
+	for _, p := range s.m.order {
 		if p.settled {
 			t.Error("the write is lost")
 		}
@@ -393,7 +393,7 @@ func TestNotOwnerReroutes(t *testing.T) {
 }
 
 func TestOpening(t *testing.T) {
-	open := func(c *coreConfig) { c.open = &wire.OpenReq{} }
+	open := func(c *machineConfig) { c.open = &wire.OpenReq{} }
 	s := newScript(t, open)
 	s.want(s.start(), "dial 1 a:1 open")
 	s.opened(1)
@@ -427,12 +427,12 @@ func TestOpening(t *testing.T) {
 	s.opened(1)
 	s.want(s.frame(1, byeFrame(wire.Code_SESSION_EXISTS)), "drop 1\nend")
 
-	s = newScript(t, func(c *coreConfig) { open(c); c.prefer = "c" })
+	s = newScript(t, func(c *machineConfig) { open(c); c.prefer = "c" })
 	s.want(s.start(), "dial 1 c:1 open")
 }
 
 func TestRelayOnly(t *testing.T) {
-	s := newScript(t, func(c *coreConfig) { c.relay = true })
+	s := newScript(t, func(c *machineConfig) { c.relay = true })
 	s.want(s.start(), "dial 1 a:1 attach fresh relay=")
 	s.opened(1)
 	s.want(s.frame(1, redirectFrame("c", 5)), "drop 1\ndial 2 a:1 attach fresh relay=id-c")
@@ -446,9 +446,9 @@ func TestRelayOnly(t *testing.T) {
 // A client behind one address stays with it when the owner falls silent, though
 // it has heard of other nodes.
 func TestRelayOnlyClientStaysWithItsAddress(t *testing.T) {
-	s := newScript(t, func(c *coreConfig) {
+	s := newScript(t, func(c *machineConfig) {
 		c.relay = true
-		c.book = newBook([]string{"a:1"}, 0)
+		c.book = newAddressBook([]string{"a:1"}, 0)
 		c.book.learn(testNode("b"), testNode("c"))
 	})
 	s.start()
@@ -458,7 +458,7 @@ func TestRelayOnlyClientStaysWithItsAddress(t *testing.T) {
 	for range 40 {
 		for line := range strings.SplitSeq(s.pass(100*ms), "\n") {
 			if strings.HasPrefix(line, "dial") && !strings.Contains(line, " a:1 ") {
-				t.Fatalf("the core did %q", line)
+				t.Fatalf("the machine did %q", line)
 			}
 		}
 	}
@@ -467,31 +467,31 @@ func TestRelayOnlyClientStaysWithItsAddress(t *testing.T) {
 func TestDetachAndClose(t *testing.T) {
 	s := attached(t)
 	s.write("w")
-	s.c.leave(detaching)
+	s.m.leave(detaching)
 	s.want(s.trace(), "send 1 detach")
 	s.want(s.frame(1, byeFrame(wire.Code_OK)), "answer w not_attached\ndrop 1\nend")
 
 	s = attached(t)
-	s.c.leave(detaching)
+	s.m.leave(detaching)
 	s.trace()
 	s.want(s.lost(1), "drop 1\nend")
 
 	s = attached(t)
 	s.lost(1)
-	s.c.leave(detaching)
+	s.m.leave(detaching)
 	s.want(s.trace(), "drop 2\nend")
 
 	// A close without an answer is repeated. "Unknown session" then means that
 	// it succeeded.
 	s = attached(t)
-	s.c.leave(closing)
+	s.m.leave(closing)
 	s.want(s.trace(), "send 1 close")
 	s.want(s.lost(1), "drop 1\ndial 2 b:1 attach")
 	s.opened(2)
 	s.want(s.frame(2, attachedFrame("b", 6)), lines("move a>b epoch 6 planned false pause 0s", "attempt b:1 ok", "send 2 close"))
 	s.want(s.frame(2, byeFrame(wire.Code_UNKNOWN_SESSION)), "drop 2\nend")
-	if s.c.ended != error(errClosed) {
-		t.Errorf("ended as %v", s.c.ended)
+	if s.m.ended != error(errClosed) {
+		t.Errorf("ended as %v", s.m.ended)
 	}
 }
 
@@ -505,7 +505,7 @@ func TestDisplacedByOurselvesIsNoEnd(t *testing.T) {
 }
 
 func TestBook(t *testing.T) {
-	b := newBook([]string{"lb:1"}, 0)
+	b := newAddressBook([]string{"lb:1"}, 0)
 	b.learn(testNode("a"), testNode("b"), &wire.NodeInfo{Id: "no address"})
 	seen := map[string]int{}
 	for range 9 {
@@ -543,16 +543,16 @@ func TestOneIncompatibleNodeIsPassedOver(t *testing.T) {
 	foreign := wire.Errorf(wire.Code_NOT_AUTHORISED, "its certificate has run out")
 	s := newScript(t, nil)
 	s.want(s.start(), "dial 1 a:1 attach fresh")
-	s.c.handleLost(s.now, 1, foreign, false)
+	s.m.handleLost(s.now, 1, foreign, false)
 	s.want(s.trace(), lines("attempt a:1 not_authorised", "drop 1", "dial 2 c:1 attach fresh"))
 	s.opened(2)
 	s.want(s.frame(2, byeFrame(wire.Code_WRONG_CLUSTER)), lines("attempt c:1 wrong_cluster", "drop 2", "dial 3 b:1 attach fresh"))
-	s.c.handleLost(s.now, 3, foreign, false)
+	s.m.handleLost(s.now, 3, foreign, false)
 	s.want(s.trace(), lines("drop 3", "end"))
 
 	// If the client uses only the given address, that counts.
-	s = newScript(t, func(c *coreConfig) { c.relay = true })
+	s = newScript(t, func(c *machineConfig) { c.relay = true })
 	s.start()
-	s.c.handleLost(s.now, 1, foreign, false)
+	s.m.handleLost(s.now, 1, foreign, false)
 	s.want(s.trace(), lines("drop 1", "end"))
 }

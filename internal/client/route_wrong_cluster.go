@@ -10,13 +10,13 @@ import (
 )
 
 const (
-	// strangerSilences is for how many response timeouts all known nodes must
+	// strangerTimeouts is for how many response timeouts all known nodes must
 	// have responded for another cluster before an attached session ends. An
 	// address may return to the session's cluster.
-	strangerSilences = 3
-	// balancerSilences replaces strangerSilences if the client reaches nodes only
+	strangerTimeouts = 3
+	// balancerTimeouts replaces strangerTimeouts if the client reaches nodes only
 	// through a load balancer, which may pick a wrong node for a while.
-	balancerSilences = 30
+	balancerTimeouts = 30
 	// expiredAfter is how long after its TTL a session that no client could attach to
 	// has certainly expired.
 	expiredAfter = 5 * time.Minute
@@ -38,11 +38,11 @@ func isStranger(err error) bool {
 }
 
 // clusterID returns the id of the session's cluster, or the client's before it is attached.
-func (c *core) clusterID() []byte {
-	if len(c.cluster) > 0 {
-		return c.cluster
+func (m *sessionMachine) clusterID() []byte {
+	if len(m.cluster) > 0 {
+		return m.cluster
 	}
-	return c.cfg.cluster()
+	return m.cfg.cluster()
 }
 
 // handleRestoredCluster handles a refusal by a node of a cluster that was
@@ -50,52 +50,52 @@ func (c *core) clusterID() []byte {
 // the client for a while, the former cluster is gone. A session that was
 // attached then ends, because writes that it saw may be lost. A session that is
 // being opened or resumed continues at the new cluster.
-func (c *core) handleRestoredCluster(now time.Duration, r *route, cluster []byte, err error) {
-	if c.serving != nil || r.relay && !c.cfg.relay || now-c.goneAt < strangerSilences*c.cfg.silence {
-		c.failUnanswered(now, err)
+func (m *sessionMachine) handleRestoredCluster(now time.Duration, r *route, cluster []byte, err error) {
+	if m.serving != nil || r.relay && !m.cfg.relay || now-m.goneAt < strangerTimeouts*m.cfg.responseTimeout {
+		m.failUnanswered(now, err)
 		return
 	}
-	c.cfg.adoptCluster(cluster)
-	c.act(action{kind: actGreet, addr: r.addr}) // for its list of nodes
-	if c.attached {
-		c.end(wire.Errorf(wire.Code_WRONG_CLUSTER, "the cluster was restored from a backup, or recovered after a loss, and the latest writes may be missing: resume the session to continue with its restored state, or open a new one"))
+	m.cfg.adoptCluster(cluster)
+	m.act(action{kind: actHello, addr: r.addr}) // for its list of nodes
+	if m.wasAttached {
+		m.end(wire.Errorf(wire.Code_WRONG_CLUSTER, "the cluster was restored from a backup, or recovered after a loss, and the latest writes may be missing: resume the session to continue with its restored state, or open a new one"))
 		return
 	}
-	c.lookup.instead = r.addr
-	c.failAttempt(now, err, 0, true)
+	m.lookup.instead = r.addr
+	m.failAttempt(now, err, 0, true)
 }
 
 // resetStrangers forgets the strangers if f can only come from the session's cluster.
-func (c *core) resetStrangers(f *wire.ServerFrame) {
-	if len(c.strangers.addrs) == 0 {
+func (m *sessionMachine) resetStrangers(f *wire.ServerFrame) {
+	if len(m.strangers.addrs) == 0 {
 		return
 	}
 	switch f.GetBye().GetCode() {
 	case wire.Code_WRONG_CLUSTER, wire.Code_TOKEN_WRONG_CLUSTER:
 	default:
-		c.strangers = strangers{}
+		m.strangers = strangers{}
 	}
 }
 
 // checkReplaced handles a refusal by a node of another cluster. It returns the
 // error that ends the session, or nil if the session's cluster may still exist.
-func (c *core) checkReplaced(now time.Duration, r *route, err error) error {
-	if !isStranger(err) || r.relay && !c.cfg.relay {
+func (m *sessionMachine) checkReplaced(now time.Duration, r *route, err error) error {
+	if !isStranger(err) || r.relay && !m.cfg.relay {
 		return nil // through a relay, the error may come from the node behind it
 	}
-	s := &c.strangers
+	s := &m.strangers
 	if len(s.addrs) == 0 {
 		s.since = now
 	}
 	if !slices.Contains(s.addrs, r.addr) {
 		s.addrs = append(s.addrs, r.addr)
 	}
-	long := strangerSilences * c.cfg.silence
-	if c.cfg.relay {
-		long = balancerSilences * c.cfg.silence
+	long := strangerTimeouts * m.cfg.responseTimeout
+	if m.cfg.relay {
+		long = balancerTimeouts * m.cfg.responseTimeout
 	}
-	expired := c.ttl > 0 && now-c.goneAt > c.ttl+expiredAfter
-	if c.serving != nil || now-s.since < long || c.book.hasOthers(s.addrs, c.cfg.relay) && !expired {
+	expired := m.ttl > 0 && now-m.goneAt > m.ttl+expiredAfter
+	if m.serving != nil || now-s.since < long || m.book.hasOthers(s.addrs, m.cfg.relay) && !expired {
 		return nil
 	}
 	return wire.Errorf(wire.CodeOf(err), "the nodes at %v belong to another cluster now, which was restored or begun there; dial it and resume the session, or open a new one (%v)", s.addrs, err)

@@ -17,12 +17,12 @@ func outage(t *testing.T, s *script, answer func(addr string) error) (out string
 	t.Helper()
 	out = s.lost(1)
 	for range 200 {
-		r := s.c.lookup.attempt
+		r := s.m.lookup.attempt
 		switch {
-		case s.c.ended != nil:
+		case s.m.ended != nil:
 			return out
 		case r == nil:
-			out = s.pass(max(s.c.nextTick()-s.now, ms))
+			out = s.pass(max(s.m.nextTick()-s.now, ms))
 			continue
 		}
 		err := answer(r.addr)
@@ -35,7 +35,7 @@ func outage(t *testing.T, s *script, answer func(addr string) error) (out string
 			out = s.frame(r.id, f)
 			continue
 		}
-		s.c.handleLost(s.now, r.id, err, false)
+		s.m.handleLost(s.now, r.id, err, false)
 		out = s.trace()
 	}
 	return out
@@ -53,23 +53,23 @@ func TestSessionEndsWithItsCluster(t *testing.T) {
 	s := attached(t)
 	began := s.now
 	outage(t, s, func(string) error { return errStranger })
-	if wire.CodeOf(s.c.ended) != wire.Code_WRONG_CLUSTER || s.now-began > 10*time.Second {
-		t.Errorf("after %v the session has ended with %v", s.now-began, s.c.ended)
+	if wire.CodeOf(s.m.ended) != wire.Code_WRONG_CLUSTER || s.now-began > 10*time.Second {
+		t.Errorf("after %v the session has ended with %v", s.now-began, s.m.ended)
 	}
 	// Also if the new cluster has certificates of its own.
 	s = attached(t)
 	refusal := wire.Errorf(wire.Code_NOT_AUTHORISED, "the other end could not be authenticated")
 	outage(t, s, func(string) error { return &wire.CausedError{Err: refusal, Cause: x509.UnknownAuthorityError{}} })
-	if wire.CodeOf(s.c.ended) != wire.Code_NOT_AUTHORISED {
-		t.Errorf("the session has ended with %v", s.c.ended)
+	if wire.CodeOf(s.m.ended) != wire.Code_NOT_AUTHORISED {
+		t.Errorf("the session has ended with %v", s.m.ended)
 	}
 	// Also if requests had made the client leave the owner before.
 	s = attached(t)
 	s.write("w")
 	s.pass(time.Second)
 	outage(t, s, func(string) error { return errStranger })
-	if wire.CodeOf(s.c.ended) != wire.Code_WRONG_CLUSTER {
-		t.Errorf("the session has ended with %v", s.c.ended)
+	if wire.CodeOf(s.m.ended) != wire.Code_WRONG_CLUSTER {
+		t.Errorf("the session has ended with %v", s.m.ended)
 	}
 }
 
@@ -84,7 +84,7 @@ func TestRestoredCluster(t *testing.T) {
 	client := formerID
 	script := func() *script {
 		client = formerID
-		return newScript(t, func(cfg *coreConfig) {
+		return newScript(t, func(cfg *machineConfig) {
 			cfg.cluster, cfg.adoptCluster = func() []byte { return client }, func(id []byte) { client = id }
 		})
 	}
@@ -103,11 +103,11 @@ func TestRestoredCluster(t *testing.T) {
 	began := s.now
 	outage(t, s, answer)
 	// While the former cluster may be choosing a new owner, the session goes on.
-	if took := s.now - began; wire.CodeOf(s.c.ended) != wire.Code_WRONG_CLUSTER || took < 3*time.Second || took > 10*time.Second || !bytes.Equal(client, successorID) {
-		t.Errorf("after %v the session has ended with %v, the client's cluster is %x", s.now-began, s.c.ended, client)
+	if took := s.now - began; wire.CodeOf(s.m.ended) != wire.Code_WRONG_CLUSTER || took < 3*time.Second || took > 10*time.Second || !bytes.Equal(client, successorID) {
+		t.Errorf("after %v the session has ended with %v, the client's cluster is %x", s.now-began, s.m.ended, client)
 	}
 	// A session that another one's end has left behind does not move to the new cluster.
-	if !bytes.Equal(s.c.clusterID(), formerID) {
+	if !bytes.Equal(s.m.clusterID(), formerID) {
 		t.Error("an attached session has another cluster")
 	}
 
@@ -120,8 +120,8 @@ func TestRestoredCluster(t *testing.T) {
 		}
 		return answer(addr)
 	})
-	if next != "b:1" || s.c.ended != nil {
-		t.Errorf("a session that is resumed has ended with %v, or goes to %q instead of the new cluster", s.c.ended, next)
+	if next != "b:1" || s.m.ended != nil {
+		t.Errorf("a session that is resumed has ended with %v, or goes to %q instead of the new cluster", s.m.ended, next)
 	}
 }
 
@@ -145,8 +145,8 @@ func TestStrangersEndNoLivingSession(t *testing.T) {
 		"certificates that have run out": func(string) error { return expired },
 	} {
 		s := attached(t)
-		if out := outage(t, s, answer); s.c.ended != nil {
-			t.Errorf("%s: the session has ended with %v:\n%s", name, s.c.ended, out)
+		if out := outage(t, s, answer); s.m.ended != nil {
+			t.Errorf("%s: the session has ended with %v:\n%s", name, s.m.ended, out)
 		}
 	}
 	// An address that is another cluster's for a moment.
@@ -158,8 +158,8 @@ func TestStrangersEndNoLivingSession(t *testing.T) {
 		}
 		return errStranger
 	})
-	if s.c.ended != nil {
-		t.Errorf("the session has ended with %v", s.c.ended)
+	if s.m.ended != nil {
+		t.Errorf("the session has ended with %v", s.m.ended)
 	}
 }
 
@@ -179,18 +179,18 @@ func TestSessionEndsWithItsTTLAmongStrangers(t *testing.T) {
 		return errSilent
 	}
 	outage(t, s, answer)
-	if s.c.ended != nil {
-		t.Fatalf("the session has ended with %v after %v", s.c.ended, s.now)
+	if s.m.ended != nil {
+		t.Fatalf("the session has ended with %v after %v", s.m.ended, s.now)
 	}
 	s.now += time.Minute + expiredAfter
 	for range 20 {
-		if r := s.c.lookup.attempt; r != nil && s.c.ended == nil {
-			s.c.handleLost(s.now, r.id, map[bool]error{true: errStranger.why, false: errSilent}[r.addr == "b:1"], false)
+		if r := s.m.lookup.attempt; r != nil && s.m.ended == nil {
+			s.m.handleLost(s.now, r.id, map[bool]error{true: errStranger.why, false: errSilent}[r.addr == "b:1"], false)
 		}
 		s.pass(time.Second)
 	}
-	if wire.CodeOf(s.c.ended) != wire.Code_WRONG_CLUSTER {
-		t.Errorf("the session has ended with %v", s.c.ended)
+	if wire.CodeOf(s.m.ended) != wire.Code_WRONG_CLUSTER {
+		t.Errorf("the session has ended with %v", s.m.ended)
 	}
 }
 

@@ -80,7 +80,7 @@ func (s *Session) Secret() []byte { return bytes.Clone(s.secret) }
 func (s *Session) Epoch() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.core.epoch
+	return s.machine.epoch
 }
 
 // Owner is the node that owned the session when the client last attached. It
@@ -88,14 +88,14 @@ func (s *Session) Epoch() uint64 {
 func (s *Session) Owner() *wire.NodeInfo {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.core.owner
+	return s.machine.owner
 }
 
 // Permission is that of the client's latest attachment.
 func (s *Session) Permission() wire.Permission {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.core.permission
+	return s.machine.permission
 }
 
 // Done is closed when the session has ended for this client: closed, left,
@@ -106,7 +106,7 @@ func (s *Session) Done() <-chan struct{} { return s.done }
 func (s *Session) Err() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.core.ended
+	return s.machine.ended
 }
 
 // Call runs a method that may write, exactly once. Without a deadline in ctx it
@@ -144,7 +144,7 @@ const Confirmed QueryOption = 1
 func (s *Session) roundTrip(ctx context.Context, p *call) (Reply, error) {
 	p.done = make(chan struct{})
 	if err := ctx.Err(); err != nil {
-		return Reply{}, expired(p, err)
+		return Reply{}, expiredErr(p, err)
 	}
 	limit := s.cfg.RequestTimeout
 	if d, ok := ctx.Deadline(); ok {
@@ -152,12 +152,12 @@ func (s *Session) roundTrip(ctx context.Context, p *call) (Reply, error) {
 	}
 	s.do(func(now time.Duration) {
 		p.deadline = now + max(limit, time.Millisecond)
-		s.core.submit(now, p)
+		s.machine.submit(now, p)
 	})
 	select {
 	case <-p.done:
 	case <-ctx.Done():
-		s.do(func(now time.Duration) { s.core.abandon(now, p, expired(p, ctx.Err())) })
+		s.do(func(now time.Duration) { s.machine.abandon(now, p, expiredErr(p, ctx.Err())) })
 		<-p.done // closed by now; a reply that arrived first counts
 	}
 	return p.reply, p.err
@@ -218,7 +218,7 @@ func (s *Session) leave(ctx context.Context, how leaving, want *wire.Error) erro
 	if how == detaching {
 		s.client.await(s.client.onPushGrace, s.pushDone())
 	}
-	s.do(func(time.Duration) { s.core.leave(how) })
+	s.do(func(time.Duration) { s.machine.leave(how) })
 	if _, ok := ctx.Deadline(); !ok {
 		defer s.cfg.Clock.AfterFunc(s.cfg.RequestTimeout, func() { s.stop(unconfirmedLeaveErr(context.DeadlineExceeded)) }).Stop()
 	}

@@ -25,9 +25,9 @@ const pushesMax = 2 * wire.OutboxMax
 // itself may be leaving.
 const onPushGrace = 100 * time.Millisecond
 
-// runner gives a session's core its IO: streams, a timer, callbacks. Every event
-// takes mu, changes the core, and carries out its actions before mu is released,
-// so that frames go out in the order that the core decided. Nothing under mu
+// runner gives a session's machine its IO: streams, a timer, callbacks. Every event
+// takes mu, changes the machine, and carries out its actions before mu is released,
+// so that frames go out in the order that the machine decided. Nothing under mu
 // blocks: frames are queued, streams are dialled on goroutines of their own.
 //
 // Client.Close waits for these goroutines: one for each stream, which dials and
@@ -44,7 +44,7 @@ type runner struct {
 	done   chan struct{} // closed when the session has ended
 
 	mu      sync.Mutex
-	core    *core
+	machine *sessionMachine
 	streams map[int]*clientStream
 	timer   env.Timer
 	timerAt time.Duration
@@ -65,7 +65,7 @@ type clientStream struct {
 	cancel context.CancelFunc // ends the dialling
 	pc     *rpcnet.PooledConn
 	out    *rpcnet.SendQueue
-	before uint64        // packets received on the connection when the stream began, or at actProbe
+	before uint64        // packets received on the connection when the stream began, or at actCountPackets
 	done   chan struct{} // closed when the stream has ended, if depart waits for that
 }
 
@@ -80,11 +80,11 @@ func (c *Client) newSession(ctx context.Context, id string, secret []byte, node 
 	if err := wire.CheckSecret(secret); err != nil {
 		return nil, err
 	}
-	instance, err := c.random(wire.IDBytes)
+	instance, err := c.randomBytes(wire.IDBytes)
 	if err != nil {
 		return nil, err
 	}
-	credentials, err := c.credentials(ctx, id)
+	credentials, err := c.fetchCredentials(ctx, id)
 	if err != nil {
 		return nil, err
 	}
@@ -97,9 +97,9 @@ func (c *Client) newSession(ctx context.Context, id string, secret []byte, node 
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.ready, s.done = make(chan struct{}), make(chan struct{})
 	s.streams, s.bytes = map[int]*clientStream{}, newByteStreams()
-	s.core = newCore(coreConfig{
+	s.machine = newSessionMachine(machineConfig{
 		session: id, secret: secret, credentials: credentials, renews: c.cfg.Credentials != nil, instance: instance, open: open, listen: listen, prefer: node, cluster: c.clusterID, adoptCluster: c.adoptCluster,
-		relay: c.cfg.Relay, silence: c.cfg.ResponseTimeout, suspect: 2 * c.cfg.ResponseTimeout, book: c.book, jitter: c.jitter,
+		relay: c.cfg.Relay, responseTimeout: c.cfg.ResponseTimeout, suspectFor: 2 * c.cfg.ResponseTimeout, book: c.book, jitter: c.jitter,
 		boot:    func() time.Duration { return env.Boot(c.cfg.Clock) },
 		standby: c.cfg.Standby, slot: c.slot,
 		gotPackets: func(route int) bool {
@@ -122,14 +122,14 @@ func (c *Client) newSession(ctx context.Context, id string, secret []byte, node 
 	}
 	c.sessions[s] = struct{}{}
 	c.mu.Unlock()
-	s.do(s.core.start)
+	s.do(s.machine.start)
 	if err := s.awaitReady(ctx); err != nil {
 		return nil, err
 	}
 	return s, nil
 }
 
-func (c *Client) credentials(ctx context.Context, session string) ([]byte, error) {
+func (c *Client) fetchCredentials(ctx context.Context, session string) ([]byte, error) {
 	if c.cfg.Credentials == nil {
 		return nil, nil
 	}
@@ -161,7 +161,7 @@ func (s *Session) awaitReady(ctx context.Context) error {
 	}
 	e := wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the session's owner was not reached in time")
 	s.mu.Lock()
-	if last := s.core.lookup.lastErr; last != nil {
+	if last := s.machine.lookup.lastErr; last != nil {
 		e.Message += "; the last error: " + last.Error()
 	}
 	s.mu.Unlock()
@@ -172,7 +172,7 @@ func (s *Session) awaitReady(ctx context.Context) error {
 
 // stop ends the session on this side only.
 func (r *runner) stop(why error) {
-	r.do(func(time.Duration) { r.core.end(why) })
+	r.do(func(time.Duration) { r.machine.end(why) })
 }
 
 // pushDone returns a channel that is closed when the running OnPush callback
@@ -191,7 +191,7 @@ func (r *runner) pushDone() <-chan struct{} {
 // the stream, and the channel returned is closed.
 func (r *runner) depart() (done <-chan struct{}) {
 	r.do(func(time.Duration) {
-		c := r.core
+		c := r.machine
 		if out := c.requestRoute(); out != nil && c.delivered > 0 && !c.cfg.listen {
 			if cs := r.streams[out.id]; cs != nil && cs.out != nil {
 				c.sendPushAck()
@@ -213,33 +213,33 @@ func (r *runner) do(event func(now time.Duration)) {
 
 func (r *runner) doLocked(event func(now time.Duration)) {
 	event(r.cfg.Clock.Now())
-	actions := r.core.takeActions()
+	actions := r.machine.takeActions()
 	for i := range actions {
-		r.run(&actions[i])
+		r.runAction(&actions[i])
 		actions[i] = action{} // keep no payloads
 	}
-	r.bytes.update(r.core.site())
-	r.arm()
+	r.bytes.update(r.machine.byteStreamSite())
+	r.armTimer()
 }
 
-// run carries out one action. A frame that cannot be sent is not an event: the
+// runAction carries out one action. A frame that cannot be sent is not an event: the
 // stream's reader sees the stream break.
-func (r *runner) run(a *action) {
+func (r *runner) runAction(a *action) {
 	switch a.kind {
 	case actDial:
-		r.dial(a.route, a.addr, a.frame, a.storm)
+		r.dialStream(a.route, a.addr, a.frame, a.storm)
 	case actSend:
 		if cs := r.streams[a.route]; cs != nil && cs.out != nil {
 			if err := cs.out.Send(a.frame, false); err != nil {
 				r.client.log.Debug("a frame was not sent", slog.Any("err", err))
 			}
 		}
-	case actProbe:
+	case actCountPackets:
 		if cs := r.streams[a.route]; cs != nil && cs.pc != nil {
 			cs.before = cs.pc.Stats().PacketsReceived
 		}
 	case actDrop:
-		r.drop(a.route, a.silent)
+		r.dropStream(a.route, a.silent)
 	case actRelease:
 		close(a.call.done)
 	case actPush:
@@ -250,7 +250,7 @@ func (r *runner) run(a *action) {
 		}
 	case actGap, actMove, actAttempt:
 		r.queueEvent(*a)
-	case actGreet:
+	case actHello:
 		addr := a.addr
 		r.client.wg.Go(func() { r.client.probeNode(addr) })
 	case actRenew:
@@ -262,18 +262,18 @@ func (r *runner) run(a *action) {
 	}
 }
 
-// renewCredentials fetches new credentials from the application, and hands them to the core.
+// renewCredentials fetches new credentials from the application, and hands them to the machine.
 func (r *runner) renewCredentials() {
 	ctx, cancel := context.WithTimeout(r.ctx, r.cfg.RequestTimeout)
 	defer cancel()
-	b, err := r.client.credentials(ctx, r.self.id)
-	r.do(func(now time.Duration) { r.core.setCredentials(now, b, err) })
+	b, err := r.client.fetchCredentials(ctx, r.self.id)
+	r.do(func(now time.Duration) { r.machine.setCredentials(now, b, err) })
 }
 
-// arm sets the timer if it has to fire earlier than it is set for. A timer that
+// armTimer sets the timer if it has to fire earlier than it is set for. A timer that
 // fires too early finds nothing to do and is set again.
-func (r *runner) arm() {
-	at := r.core.nextTick()
+func (r *runner) armTimer() {
+	at := r.machine.nextTick()
 	if at == 0 || r.timer != nil && r.timerAt <= at {
 		return
 	}
@@ -285,12 +285,12 @@ func (r *runner) arm() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.timer = nil
-		r.doLocked(r.core.tick)
+		r.doLocked(r.machine.tick)
 	})
 }
 
-// dial opens a stream on a goroutine of its own, which then reads it.
-func (r *runner) dial(id int, addr string, first *wire.ClientFrame, storm time.Duration) {
+// dialStream opens a stream on a goroutine of its own, which then reads it.
+func (r *runner) dialStream(id int, addr string, first *wire.ClientFrame, storm time.Duration) {
 	ctx, cancel := context.WithCancel(r.ctx)
 	cs := &clientStream{cancel: cancel}
 	r.streams[id] = cs
@@ -300,7 +300,7 @@ func (r *runner) dial(id int, addr string, first *wire.ClientFrame, storm time.D
 		if err != nil {
 			r.do(func(now time.Duration) {
 				delete(r.streams, id)
-				r.core.handleLost(now, id, err, false)
+				r.machine.handleLost(now, id, err, false)
 			})
 			return
 		}
@@ -318,20 +318,20 @@ func (r *runner) dial(id int, addr string, first *wire.ClientFrame, storm time.D
 					r.client.log.Debug("a first frame was not sent", slog.Any("err", err))
 				}
 			}
-			r.core.handleOpened(now, id)
+			r.machine.handleOpened(now, id)
 		})
 		if dropped {
 			out.Reset(wire.Code_CANCELLED)
 			return
 		}
-		err = r.read(id, bufio.NewReaderSize(qs, rpcnet.StreamReadBytes))
+		err = r.readFrames(id, bufio.NewReaderSize(qs, rpcnet.StreamReadBytes))
 		r.do(func(now time.Duration) {
 			if cs.done != nil {
 				close(cs.done)
 			}
 			if r.streams[id] == cs {
-				r.drop(id, false)
-				r.core.handleLost(now, id, err, true)
+				r.dropStream(id, false)
+				r.machine.handleLost(now, id, err, true)
 			}
 		})
 	})
@@ -354,8 +354,8 @@ func earlyFrame(first *wire.ClientFrame) []byte {
 // be in flight.
 const callsBytesMax = 2 * (WritesInFlightMax + ReadsInFlightMax) * wire.FrameBytesMax
 
-// read feeds a stream's frames to the core until it breaks.
-func (r *runner) read(id int, br *bufio.Reader) error {
+// readFrames feeds a stream's frames to the machine until it breaks.
+func (r *runner) readFrames(id int, br *bufio.Reader) error {
 	var buf []byte
 	for {
 		b, err := rpcnet.ReadFrame(br, wire.FrameBytesMax, buf)
@@ -373,14 +373,14 @@ func (r *runner) read(id int, br *bufio.Reader) error {
 			if cs := r.streams[id]; cs != nil && cs.pc != nil && f.GetBye().GetCode() == wire.Code_CONNECTION_FULL {
 				r.client.pool.MarkFull(cs.pc) // the next stream gets another connection
 			}
-			r.core.handleFrame(now, id, f)
+			r.machine.handleFrame(now, id, f)
 		})
 	}
 }
 
-// drop closes a stream. Data that flow control has let through still arrives; a
+// dropStream closes a stream. Data that flow control has let through still arrives; a
 // backlog is discarded, because it is resent on another stream.
-func (r *runner) drop(id int, silent bool) {
+func (r *runner) dropStream(id int, silent bool) {
 	cs := r.streams[id]
 	if cs == nil {
 		return
@@ -403,16 +403,16 @@ func (r *runner) drop(id int, silent bool) {
 	}
 }
 
-// finish releases the session's resources, once, when the core has ended.
+// finish releases the session's resources, once, when the machine has ended.
 func (r *runner) finish() {
 	if r.timer != nil {
 		r.timer.Stop()
 		r.timer = nil
 	}
 	for id := range r.streams {
-		r.drop(id, false)
+		r.dropStream(id, false)
 	}
-	r.bytes.end(r.core.ended)
+	r.bytes.end(r.machine.ended)
 	r.cancel()
 	close(r.done)
 	c := r.client
@@ -437,13 +437,13 @@ func (r *runner) setHandlers(set func()) {
 // startCallbacks starts the goroutine that runs the callbacks, if it is needed. r.mu is
 // held.
 func (r *runner) startCallbacks() {
-	if r.calling || r.core.ended != nil || r.nextEvent() < 0 {
+	if r.calling || r.machine.ended != nil || r.nextEvent() < 0 {
 		return
 	}
 	r.calling = true
 	go func() {
 		r.mu.Lock() // and no defer: a callback that panics does so without the mutex
-		for i := r.nextEvent(); i >= 0 && r.core.ended != error(errClientClosed); i = r.nextEvent() {
+		for i := r.nextEvent(); i >= 0 && r.machine.ended != error(errClientClosed); i = r.nextEvent() {
 			a := r.events[i]
 			copy(r.events[1:], r.events[:i])
 			r.events[0] = action{}
@@ -502,7 +502,7 @@ func (r *runner) runCallback(a action) {
 		onPush(a.push)
 	case actGap:
 		if onGap == nil {
-			r.client.log.Warn("pushes are missing", "session", r.core.cfg.session, "from", a.gap.From, "to", a.gap.To)
+			r.client.log.Warn("pushes are missing", "session", r.machine.cfg.session, "from", a.gap.From, "to", a.gap.To)
 			break
 		}
 		onGap(a.gap)
@@ -512,15 +512,15 @@ func (r *runner) runCallback(a action) {
 		}
 	case actAttempt:
 		if r.cfg.Hooks.OnAttempt != nil {
-			a.attempt.Session = r.core.cfg.session
+			a.attempt.Session = r.machine.cfg.session
 			r.cfg.Hooks.OnAttempt(a.attempt)
 		}
 	}
 	r.mu.Lock()
 	r.inPush = false
-	if a.kind == actPush && r.core.ended == nil {
+	if a.kind == actPush && r.machine.ended == nil {
 		r.pushes--
-		r.doLocked(func(now time.Duration) { r.core.pushDelivered(now, a.push.Seq) })
+		r.doLocked(func(now time.Duration) { r.machine.pushDelivered(now, a.push.Seq) })
 	}
 	if r.pushed != nil {
 		close(r.pushed)

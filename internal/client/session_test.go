@@ -128,8 +128,8 @@ func TestListenersOpenNoStreams(t *testing.T) {
 func TestDetachAcknowledgesPushes(t *testing.T) {
 	s := attached(t)
 	s.want(s.frame(1, pushFrame(1, 5)), "push 1")
-	s.c.pushDelivered(s.now, 1)
-	s.c.leave(detaching)
+	s.m.pushDelivered(s.now, 1)
+	s.m.leave(detaching)
 	s.want(s.trace(), "send 1 pushes<=1 ack=1\nsend 1 detach")
 }
 
