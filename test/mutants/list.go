@@ -408,7 +408,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "crowd-forgets", Fault: "a crowd is over for who has reached the successor", Package: "internal/client", Tests: "TestStormOutlastsTheSuccessorsWord",
-		Edits: []Edit{{"internal/client/route_standby.go", "if s := &c.standby; now < s.stormEnd {", "if s := &c.standby; false {"}},
+		Edits: []Edit{{"internal/client/standby.go", "if s := &c.standby; now < s.stormEnd {", "if s := &c.standby; false {"}},
 	},
 	{
 		Name: "crowd-hangs-up", Fault: "connections end in a crowd after as short a silence as elsewhere", Package: "rpcnet", Tests: "TestStormOutlastsAPause",
@@ -424,19 +424,19 @@ var All = []Mutant{
 	},
 	{
 		Name: "crowd-scatters", Fault: "a client that is refused in a reconnect storm asks a node that does not take the session", Package: "internal/client", Tests: "TestStormComesAgainToTheSuccessor",
-		Edits: []Edit{{"internal/client/route_standby.go", "case h.busy && !s.standing &&", "case false &&"}},
+		Edits: []Edit{{"internal/client/standby.go", "case h.busy && !s.standing &&", "case false &&"}},
 	},
 	{
 		Name: "attaches-twice", Fault: "a client attaches again at a successor that is taking it in", Package: "internal/client", Tests: "TestAttemptFindsTheSuccessorInOffice",
-		Edits: []Edit{{"internal/client/route_standby.go", "speaks := addr == r.addr &&", "speaks := false &&"}},
+		Edits: []Edit{{"internal/client/standby.go", "speaks := addr == r.addr &&", "speaks := false &&"}},
 	},
 	{
 		Name: "slow-is-gone", Fault: "a node that lives and is slow is left like a dead one", Package: "internal/client", Tests: "TestSlowOwnerIsNotLeft",
-		Edits: []Edit{{"internal/client/route_silence.go", "slow := c.isSlow(since) && c.quiet < slowMax", "slow := false"}},
+		Edits: []Edit{{"internal/client/timeouts.go", "slow := c.isSlow(since) && c.quiet < slowMax", "slow := false"}},
 	},
 	{
 		Name: "sleeper-judges", Fault: "a client that slept takes its node for dead before it has listened", Package: "internal/client", Tests: "TestClientThatSleptListensFirst",
-		Edits: []Edit{{"internal/client/route_silence.go", "return c.probedAt + c.silenceLimit()/probePart", "return 0"}},
+		Edits: []Edit{{"internal/client/timeouts.go", "return c.probedAt + c.silenceLimit()/probePart", "return 0"}},
 	},
 	{
 		Name: "join-token-twice", Fault: "a join token is good for any number of nodes", Package: "store",

@@ -51,7 +51,7 @@ var access = []Mutant{
 	},
 	{
 		Name: "successor-unheard", Fault: "a client ignores that the successor reports the end of its session", Package: "internal/client", Tests: "TestStandbyReportsTheEnd",
-		Edits: []Edit{{"internal/client/route_standby.go", "case err.Code.EndsSession():", "case false:"}},
+		Edits: []Edit{{"internal/client/standby.go", "case err.Code.EndsSession():", "case false:"}},
 	},
 	{
 		Name: "rate-of-each-stream", Fault: "each stream of a user has a rate of its own", Package: "server", Tests: "TestUserRate",
