@@ -27,7 +27,7 @@ func TestAckWanted(t *testing.T) {
 func TestQueriesAcknowledgeNoPushes(t *testing.T) {
 	s := attached(t)
 	s.frame(1, pushFrame(1, 5))
-	s.m.pushDelivered(s.now, 1)
+	s.m.pushes.markDelivered(s.now, 1)
 	s.want(s.read("r"), "send 1 read r seq=1 try=1 prev=0 ack=1 pushes<=1")
 	s.want(s.pass(pushAckDelay), "send 1 pushes<=1 ack=1")
 	s.want(s.lost(1), "drop 1\ndial 2 b:1 attach pushes<=1")
@@ -39,7 +39,7 @@ func TestQueriesAcknowledgeNoPushes(t *testing.T) {
 	s = attached(t)
 	s.write("w1")
 	s.frame(1, pushFrame(1, 5))
-	s.m.pushDelivered(s.now, 1)
+	s.m.pushes.markDelivered(s.now, 1)
 	s.lost(1)
 	s.opened(2)
 	s.want(s.frame(2, attachedFrame("b", 6)), lines(
@@ -55,7 +55,7 @@ func TestListenerAcknowledgesSeldom(t *testing.T) {
 	s.frame(1, attachedFrame("a", 5))
 	push := func(seq uint64) {
 		s.frame(1, pushFrame(seq, 5))
-		s.m.pushDelivered(s.now, seq)
+		s.m.pushes.markDelivered(s.now, seq)
 	}
 	for seq := uint64(1); seq < listenerAcksAt; seq++ {
 		push(seq)

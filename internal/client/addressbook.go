@@ -10,43 +10,30 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// bookNodesMax bounds the nodes that a client remembers.
-const bookNodesMax = 4096
-
 const (
+	// bookNodesMax bounds the nodes that a client remembers.
+	bookNodesMax = 4096
 	// listAge is the age at which a client in use refreshes its list of nodes.
 	// Nodes come and go while its connections stay open.
 	listAge = 30 * time.Second
-	// helloRetryMin and helloRetryMax bound the wait between two Hellos to an unresponsive
-	// address.
-	helloRetryMin = 2 * time.Second
-	helloRetryMax = 30 * time.Second
 )
 
-// addressBook is a client's address book: the addresses of the cluster's nodes, and
-// which of them did not respond. All sessions of a client share it. It does no
-// IO and reads no clock.
+// addressBook holds the addresses of the cluster's nodes, and chooses among
+// them by their health. All sessions of a client share it. It does no IO and
+// reads no clock.
 type addressBook struct {
+	health healthTable
+
 	mu     sync.Mutex
 	seeds  []string // as configured; never forgotten
 	nodes  []*wire.NodeInfo
-	listed time.Duration          // when a node last listed the cluster's nodes; 0: none has
-	silent map[string]*silentNode // by address
-	rtt    time.Duration          // the latest round trip to any node, 0: not known
-	next   int                    // where the next pick starts
-}
-
-// silentNode records an address that did not respond. It lasts until the
-// address responds, so that no session waits for a dead node that another
-// session has already tried.
-type silentNode struct {
-	until  time.Duration // before that the address is the last choice
-	greet  time.Duration // when to send it the next Hello
-	greets int           // Hellos so far
+	listed time.Duration // when a node last listed the cluster's nodes; 0: none has
+	rtt    time.Duration // the latest round trip to any node, 0: not known
+	next   int           // where the next pick starts
 }
 
 func newAddressBook(seeds []string, start int) *addressBook {
-	return &addressBook{seeds: slices.Clone(seeds), silent: map[string]*silentNode{}, next: start}
+	return &addressBook{seeds: slices.Clone(seeds), next: start}
 }
 
 // nodeAddr returns a node's address for clients, or "" if it has none.
@@ -68,12 +55,7 @@ func (b *addressBook) setNodes(now, rtt time.Duration, self *wire.NodeInfo, node
 	}
 	b.learnLocked(nodes...)
 	b.learnLocked(self)
-	known := b.addrs()
-	for addr := range b.silent {
-		if !slices.Contains(known, addr) {
-			delete(b.silent, addr)
-		}
-	}
+	b.health.retain(b.addrs())
 }
 
 // learn adds nodes, or updates their addresses.
@@ -116,57 +98,15 @@ func (b *addressBook) lastRTT() time.Duration {
 	return b.rtt
 }
 
-// suspect makes addr the last choice before until. Afterwards it still ranks
-// below other addresses until it responds.
-func (b *addressBook) suspect(addr string, until time.Duration) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	d := b.silent[addr]
-	if d == nil {
-		d = &silentNode{greet: until + helloRetryMin}
-		b.silent[addr] = d
-	}
-	d.until = max(d.until, until)
-}
-
-// trust ends the suspicion: the node answered.
-func (b *addressBook) trust(addr string) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	delete(b.silent, addr)
-}
-
-func (b *addressBook) suspected(addr string, now time.Duration) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	d := b.silent[addr]
-	return d != nil && d.until > now
-}
-
-// isSilent reports whether addr failed to respond the last time.
-func (b *addressBook) isSilent(addr string) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.silent[addr] != nil
-}
-
 // nextHello returns an address to send a background Hello to, or "". That is
 // an unresponsive address whose retry is due, or picked if the list of nodes is
 // old.
 func (b *addressBook) nextHello(now time.Duration, picked string) string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	due := ""
-	for addr, d := range b.silent {
-		if d.greet <= now && (due == "" || addr < due) {
-			due = addr
-		}
-	}
-	if d := b.silent[due]; d != nil {
-		d.greet = now + min(helloRetryMax, helloRetryMin<<min(d.greets, 8))
-		d.greets++
+	if due := b.health.nextHello(now); due != "" {
 		return due
 	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	if b.listed > 0 && now-b.listed >= listAge {
 		b.listed = now
 		return picked
@@ -184,9 +124,9 @@ func (b *addressBook) hasOthers(some []string, seeds bool) bool {
 		!seeds && slices.ContainsFunc(b.nodes, func(n *wire.NodeInfo) bool { return other(nodeAddr(n)) })
 }
 
-// pick returns the next address to try, round robin. It prefers a responsive
-// node, then a responsive configured address, which may be a load balancer's,
-// then an address that is no longer suspected; fresh is true in these cases.
+// pick returns the next address to try, round robin. It prefers a healthy
+// node, then a healthy configured address, which may be a load balancer's,
+// then an unconfirmed address; fresh is true in these cases.
 // Otherwise it returns any address, if possible not from avoid.
 func (b *addressBook) pick(now time.Duration, avoid ...string) (addr string, fresh bool) {
 	b.mu.Lock()
@@ -210,9 +150,9 @@ func (b *addressBook) pickSeed(now time.Duration, avoid string) string {
 	return addr
 }
 
-// others returns the responsive addresses other than addr, in round-robin
+// others returns the healthy addresses other than addr, in round-robin
 // order. If seeds is set, it returns only configured addresses.
-func (b *addressBook) others(addr string, seeds bool) (others []string) {
+func (b *addressBook) others(now time.Duration, addr string, seeds bool) (others []string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	all := b.addrs()
@@ -220,14 +160,14 @@ func (b *addressBook) others(addr string, seeds bool) (others []string) {
 		all = b.seeds
 	}
 	for i := range all {
-		if a := all[(b.next+i)%len(all)]; a != addr && b.silent[a] == nil {
+		if a := all[(b.next+i)%len(all)]; a != addr && b.health.get(a, now) == healthy {
 			others = append(others, a)
 		}
 	}
 	return others
 }
 
-// addrs returns all addresses, the configured ones first. It needs b.mu.
+// addrs returns all addresses, the configured ones first. b.mu is held.
 func (b *addressBook) addrs() []string {
 	all := slices.Clone(b.seeds)
 	for _, n := range b.nodes {
@@ -245,20 +185,13 @@ func (b *addressBook) pickOf(first, all []string, now time.Duration, avoid ...st
 		return "", false
 	}
 	b.next++
-	well := func(a string) bool { return b.silent[a] == nil }
 	for _, try := range []struct {
 		of    []string
-		fresh bool
-		ok    func(string) bool
-	}{
-		{first, true, well},
-		{all, true, well},
-		{all, true, func(a string) bool { return well(a) || b.silent[a].until <= now }},
-		{all, false, func(string) bool { return true }},
-	} {
+		worst health
+	}{{first, healthy}, {all, healthy}, {all, unconfirmed}, {all, suspected}} {
 		for i := range try.of {
-			if a := try.of[(b.next+i)%len(try.of)]; try.ok(a) && !slices.Contains(avoid, a) {
-				return a, try.fresh
+			if a := try.of[(b.next+i)%len(try.of)]; b.health.get(a, now) <= try.worst && !slices.Contains(avoid, a) {
+				return a, try.worst != suspected
 			}
 		}
 	}

@@ -18,7 +18,7 @@ type site struct {
 // present.
 func (m *sessionMachine) byteStreamSite() site {
 	r := m.serving
-	if m.ended != nil || r == nil || m.frozen || m.token == "" {
+	if r == nil || m.state.frozen() || m.token == "" {
 		return site{}
 	}
 	s := site{addr: r.addr, relay: r.relay, token: m.token, epoch: m.epoch, cluster: string(m.clusterID())}

@@ -243,7 +243,7 @@ func (c *Client) sendHelloToAny(ctx context.Context) (last error, final bool) {
 func (c *Client) probeNode(addr string) {
 	if err := c.sendHello(c.pool.Context(), addr); err != nil {
 		c.log.Debug("a node does not answer", "addr", addr, "err", err)
-		c.book.suspect(addr, c.cfg.Clock.Now()+2*c.cfg.ResponseTimeout)
+		c.book.health.suspect(addr, c.cfg.Clock.Now()+suspectTimeouts*c.cfg.ResponseTimeout)
 	}
 }
 
@@ -295,7 +295,7 @@ func (c *Client) sendHello(ctx context.Context, addr string) error {
 		return err
 	}
 	if bye := f.GetBye(); wire.Succeeds(bye.GetClusterId(), c.clusterID()) {
-		c.book.trust(addr) // the next session that attaches there handles the new cluster
+		c.book.health.trust(addr) // the next session that attaches there handles the new cluster
 		return nil
 	} else if bye != nil {
 		return wire.Errorf(bye.GetCode(), "%s: %s", addr, bye.GetMessage())
@@ -319,7 +319,7 @@ func (c *Client) handleHello(addr string, h *wire.HelloOK, rtt time.Duration) er
 		return wire.Errorf(wire.Code_WRONG_CLUSTER, "%s belongs to another cluster than the first node that answered; check the addresses", addr)
 	}
 	c.book.setNodes(c.cfg.Clock.Now(), rtt, h.GetSelf(), h.GetNodes())
-	c.book.trust(addr)
+	c.book.health.trust(addr)
 	return nil
 }
 

@@ -410,7 +410,7 @@ func (s *Session) waitSent(t *testing.T) {
 	eventually(t, "a request is sent", func() bool {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		return len(s.machine.order) > 0 && s.machine.order[0].attempt > 0
+		return len(s.machine.calls.order) > 0 && s.machine.calls.order[0].attempt > 0
 	})
 }
 

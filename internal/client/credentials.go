@@ -24,12 +24,12 @@ type renewal struct {
 func (m *sessionMachine) renewCredentials(now time.Duration, refusal *wire.Error) bool {
 	switch {
 	case m.renewal.pending:
-	case !m.wasAttached || !m.cfg.renews || now < m.renewal.until:
+	case !m.state.wasAttached() || !m.cfg.renews || now < m.renewal.until:
 		m.end(refusal)
 		return false
 	default:
 		m.renewal = renewal{pending: true, refusal: refusal}
-		m.act(action{kind: actRenew})
+		m.out.add(action{kind: actRenew})
 	}
 	return true
 }
@@ -45,8 +45,8 @@ func (m *sessionMachine) setCredentials(now time.Duration, credentials []byte, e
 		m.end(&wire.CausedError{Err: wire.Errorf(refusal.Code, "%s; %v", refusal.Message, err), Cause: err})
 	default:
 		m.cfg.credentials = credentials
-		m.dropStandby() // it carries the former credentials
-		m.planStandby(now, standbyWithin)
+		m.standby.drop() // it carries the former credentials
+		m.standby.plan(now)
 		if r := m.lookup.attempt; r != nil { // so does this stream
 			m.failAttempt(now, refusal, 0, true)
 		}

@@ -95,7 +95,7 @@ func TestSessionsDoNotWaitForADeadNode(t *testing.T) {
 	if greeted != 1 {
 		t.Errorf("the dead node was greeted %d times, beside 20 sessions", greeted)
 	}
-	s.m.book.trust("a:1")
+	s.m.book.health.trust("a:1")
 	did := ""
 	for range 3 {
 		next := newScript(t, hasty("c:1"))
@@ -111,7 +111,7 @@ func TestSessionsDoNotWaitForADeadNode(t *testing.T) {
 // is not given the time of a whole dial again.
 func TestDeadOwnerIsReachedThroughARelay(t *testing.T) {
 	s := newScript(t, hasty("a:1"))
-	s.m.book.suspect("b:1", s.now)
+	s.m.book.health.suspect("b:1", s.now)
 	s.start()
 	s.opened(1)
 	s.want(s.frame(1, redirectFrame("b", 5)), "drop 1\ndial 2 b:1 attach fresh")
@@ -123,18 +123,18 @@ func TestDeadOwnerIsReachedThroughARelay(t *testing.T) {
 func TestReplacedNodesAreForgotten(t *testing.T) {
 	b := newAddressBook([]string{"a:1"}, 0)
 	b.setNodes(1, 0, testNode("a"), []*wire.NodeInfo{testNode("a"), testNode("b")})
-	b.suspect("b:1", 10)
+	b.health.suspect("b:1", 10)
 	if got := b.nextHello(5, "a:1"); got != "" {
 		t.Errorf("%q is greeted", got)
 	}
-	b.trust("b:1")
+	b.health.trust("b:1")
 	if got := b.nextHello(1+listAge, "b:1"); got != "b:1" {
 		t.Errorf("%q is greeted for a new list", got)
 	}
 	if got := b.nextHello(1+listAge, "b:1"); got != "" {
 		t.Errorf("%q is greeted as well", got)
 	}
-	b.suspect("a:1", listAge)
+	b.health.suspect("a:1", listAge)
 	b.setNodes(2+listAge, 0, testNode("c"), []*wire.NodeInfo{testNode("c"), testNode("d")})
 	for range 8 {
 		if a, fresh := b.pick(listAge); !fresh || a != "c:1" && a != "d:1" {
@@ -142,8 +142,8 @@ func TestReplacedNodesAreForgotten(t *testing.T) {
 		}
 	}
 	// The configured address is left where no node answers.
-	b.suspect("c:1", time.Hour)
-	b.suspect("d:1", time.Hour)
+	b.health.suspect("c:1", time.Hour)
+	b.health.suspect("d:1", time.Hour)
 	if a, fresh := b.pick(2 * listAge); !fresh || a != "a:1" {
 		t.Errorf("picked %s, fresh %v", a, fresh)
 	}

@@ -9,7 +9,7 @@ import (
 
 // findRoute returns the route of that id, nil if it was dropped.
 func (m *sessionMachine) findRoute(id int) *route {
-	for _, r := range []*route{m.serving, m.warm, m.lookup.attempt, m.standby.route} {
+	for _, r := range m.routes() {
 		if r != nil && r.id == id {
 			return r
 		}
@@ -25,16 +25,15 @@ func (m *sessionMachine) handleOpened(now time.Duration, id int) {
 		return
 	}
 	r.opened = true
-	if r == m.standby.route {
+	switch r {
+	case m.standby.route:
 		r.deadline = now + m.cfg.responseTimeout<<timeoutDoublingsMax
-		m.due = minDue(m.due, r.deadline)
-		return
-	}
-	if r == m.lookup.attempt {
+	case m.lookup.attempt:
 		r.deadline = now + m.attemptTimeout(now, r)
-		m.due = minDue(m.due, r.deadline)
+	case m.warm:
+		m.flush(now)
 	}
-	m.flush(now)
+	m.out.wakeAt(r.deadline)
 }
 
 // handleLost is called when a route's stream broke or, if dialled is false,
@@ -42,25 +41,19 @@ func (m *sessionMachine) handleOpened(now time.Duration, id int) {
 func (m *sessionMachine) handleLost(now time.Duration, id int, err error, dialled bool) {
 	r := m.findRoute(id)
 	switch {
-	case r == nil || m.ended != nil:
+	case r == nil:
+	case r == m.lookup.attempt && m.isFinalRefusal(r, err):
+		m.end(err)
 	case r == m.lookup.attempt:
-		if m.isFinalRefusal(r, err) {
-			m.end(err)
-			return
-		}
-		if why := m.checkReplaced(now, r, err); why != nil {
-			m.end(why)
-			return
-		}
-		m.failUnanswered(now, err)
+		m.failAttemptOrSession(now, r, err)
 	case r == m.warm && dialled && m.retryWarm():
 	case r == m.warm:
 		m.handleWarmLost(now, dialled, !dialled)
 	case r == m.standby.route:
-		m.lostStandby(now, err)
+		m.standby.fail(now, m.storm.spread, err)
 	case r == m.serving:
-		m.book.suspect(r.addr, now+m.cfg.suspectFor)
-		m.handleServingLost(now, err, nil, m.slotUnlessStanding())
+		m.suspect(now, r.addr)
+		m.handleServingLost(now, err, nil, m.reconnectDelay())
 	}
 }
 
@@ -78,7 +71,7 @@ func isIncompatible(err error) bool {
 // isFinalRefusal reports whether err ends the first attachment: the request
 // itself is refused, or all known nodes are incompatible.
 func (m *sessionMachine) isFinalRefusal(r *route, err error) bool {
-	if m.wasAttached {
+	if m.state.wasAttached() {
 		return false
 	}
 	if isIncompatible(err) {
@@ -101,36 +94,27 @@ func (m *sessionMachine) isFinalRefusal(r *route, err error) bool {
 // During a freeze the pivot may just have happened, so the target first gets
 // one response timeout to send Attached.
 func (m *sessionMachine) handleServingLost(now time.Duration, err error, hint *wire.NodeInfo, wait time.Duration) {
-	r := m.serving
+	m.out.drop(m.serving)
 	m.serving = nil
-	m.act(action{kind: actDrop, route: r.id})
-	if m.leaving == detaching {
+	wasSearching := m.state.searching()
+	m.state.apply(eventLost)
+	switch {
+	case m.leaving == detaching:
 		m.end(errDetached) // the stream's end is a detach, too
-		return
-	}
-	if m.goneAt == 0 {
-		m.goneAt = now
-		m.joinStorm(now)
-	}
-	if m.warm != nil && m.frozen {
-		hint = m.warm.target
-		wait = max(wait, m.cfg.responseTimeout)
-	}
-	if m.lookup.on {
+	case wasSearching:
 		m.lookup.lastErr = err
 		m.lookup.avoid = "" // the former owner need not be avoided any more
-		return
-	}
-	m.startLookup(now, hint, wait, "")
-	if m.lookup.on {
-		m.lookup.lastErr = err
+	case m.state.frozen() && m.warm != nil:
+		m.startLookup(now, lookup{hint: m.warm.move.GetTarget(), nextAt: now + max(wait, m.cfg.responseTimeout), lastErr: err})
+	default:
+		m.startLookup(now, lookup{hint: hint, nextAt: now + wait, lastErr: err})
 	}
 }
 
 // handleFrame handles a frame from a node.
 func (m *sessionMachine) handleFrame(now time.Duration, id int, f *wire.ServerFrame) {
 	r := m.findRoute(id)
-	if r == nil || m.ended != nil {
+	if r == nil {
 		return
 	}
 	m.resetStrangers(f)
@@ -146,19 +130,22 @@ func (m *sessionMachine) handleFrame(now time.Duration, id int, f *wire.ServerFr
 	case *wire.ServerFrame_Response:
 		m.handleResponse(now, k.Response)
 	case *wire.ServerFrame_Push:
-		m.handlePush(now, r, k.Push)
+		if r == m.serving && k.Push.GetEpoch() >= m.epoch && k.Push.GetSeq() > m.pushes.received {
+			m.lastActivity = now
+			m.pushes.receive(k.Push)
+		}
 	case *wire.ServerFrame_Pivot:
 		m.handlePivot(now, r, k.Pivot)
 	case *wire.ServerFrame_Warm:
 		if r == m.warm {
-			r.warmed = true
-			m.noteActivity(now)
+			r.accepted = true
+			m.lastActivity = now
 		}
 	case *wire.ServerFrame_Frozen:
 		m.handleFrozen(now, r, k.Frozen)
 	case *wire.ServerFrame_Unfrozen:
 		if r == m.serving {
-			m.noteActivity(now)
+			m.lastActivity = now
 			m.dropWarm()
 			m.resumeAfterAbort(now)
 		}
@@ -167,7 +154,7 @@ func (m *sessionMachine) handleFrame(now time.Duration, id int, f *wire.ServerFr
 			m.dropWarm() // requests wait for Unfrozen: until then the owner ignores queries
 		}
 	case *wire.ServerFrame_AckWanted:
-		m.noteActivity(now)
+		m.lastActivity = now
 		m.sendAck()
 	case *wire.ServerFrame_Standing:
 		if r == m.lookup.attempt && r.mayStandBy {
@@ -190,73 +177,72 @@ func (m *sessionMachine) handleAttached(now time.Duration, r *route, a *wire.Att
 		}
 		return
 	}
-	m.book.trust(r.addr)
+	m.book.health.trust(r.addr)
 	m.reportMove(now, a)
-	first := !m.wasAttached
-	m.wasAttached = true
+	first, parked := !m.state.wasAttached(), m.state.frozen() && r == m.warm
 	if first {
 		m.cluster = a.GetClusterId()
-		m.pushNext = a.GetPushNext()
+		m.pushes.first = a.GetPushNext()
 	}
 	m.epoch, m.owner, m.token = a.GetEpoch(), a.GetNode(), string(a.GetStreamToken())
 	m.pass, m.permission, m.renewal.until = a.GetPass(), a.GetPermission(), 0
-	m.ttl = time.Duration(min(a.GetTtlUs(), uint64(wire.TTLMax/time.Microsecond))) * time.Microsecond
+	m.ttl = microseconds(a.GetTtlUs(), wire.TTLMax)
 	if n := int(a.GetFrameLimit()); n > 0 {
 		m.frameLimit = min(n, wire.FrameBytesMax)
 	}
-	if m.serving != nil && m.serving != r {
-		m.act(action{kind: actDrop, route: m.serving.id})
+	if m.serving != r {
+		m.out.drop(m.serving)
 	}
-	if l := m.lookup.attempt; l != nil && l != r {
-		m.act(action{kind: actDrop, route: l.id})
-	} else if l == r {
-		m.act(action{kind: actAttempt, attempt: Attempt{Addr: r.addr, Relay: r.relay}})
+	if m.lookup.attempt == r {
+		m.out.reportAttempt(r, nil)
+	} else {
+		m.out.drop(m.lookup.attempt)
 	}
 	if m.warm == r {
 		m.warm = nil
-	} else if m.warm != nil && m.warm.epoch < m.epoch {
+	} else if m.warm != nil && m.warm.move.GetEpoch() < m.epoch {
 		m.dropWarm()
 	}
 	// Requests sent to the target during the freeze are parked there, and need no
 	// resend.
-	if !(m.frozen && r.migration != 0) {
-		m.resend()
+	if !parked {
+		m.calls.resend()
 	}
-	m.serving, m.lookup, m.goneAt = r, lookup{}, 0
-	m.frozen, m.frozenAt = false, 0
-	r.serving, r.migration = true, 0
-	m.noteActivity(now)
+	m.state.apply(eventAttached)
+	m.serving, m.lookup = r, lookup{}
+	m.lastActivity = now
 	m.setSuccessor(now, a.GetSuccessor(), a.GetSpreadUs())
 	if a.GetPivoted() {
-		m.act(action{kind: actSend, route: r.id, frame: &wire.ClientFrame{Kind: &wire.ClientFrame_Confirm{Confirm: &wire.Confirm{Epoch: m.epoch}}}})
+		m.out.send(r, &wire.ClientFrame{Kind: &wire.ClientFrame_Confirm{Confirm: &wire.Confirm{Epoch: m.epoch}}})
 	}
 	if first {
-		m.act(action{kind: actReady})
+		m.out.add(action{kind: actReady})
 	}
-	m.reportGapOnAttach(a)
+	m.pushes.reportGapOnAttach(a)
 	m.admitCalls(now)
-	m.repeatPushAck(now)
+	m.pushes.repeatAck(now)
 	m.sendLeave()
 }
 
 // reportMove reports a change of owner or epoch to the application. It must be
 // called before the machine records the new owner.
 func (m *sessionMachine) reportMove(now time.Duration, a *wire.Attached) {
-	if !m.wasAttached || a.GetEpoch() == m.epoch && a.GetNode().GetId() == m.owner.GetId() {
+	if !m.state.wasAttached() || a.GetEpoch() == m.epoch && a.GetNode().GetId() == m.owner.GetId() {
 		return
 	}
 	since := now
-	if m.goneAt > 0 {
-		since = m.goneAt
+	if m.state.searching() {
+		since = m.lookup.since
 	}
-	if m.frozen && m.frozenAt < since {
+	if m.state.frozen() && m.frozenAt < since {
 		since = m.frozenAt
 	}
-	m.act(action{kind: actMove, move: Move{
+	m.out.add(action{kind: actMove, move: Move{
 		From: m.owner, To: a.GetNode(), Epoch: a.GetEpoch(), Planned: a.GetPivoted(), Pause: now - since, Gap: a.GetGap(),
 	}})
 }
 
+// handleRedirect handles a Redirect, with which a node names the session's owner.
 func (m *sessionMachine) handleRedirect(now time.Duration, r *route, d *wire.Redirect) {
 	owner := d.GetOwner()
 	m.book.learn(owner)
@@ -276,7 +262,7 @@ func (m *sessionMachine) handleRedirect(now time.Duration, r *route, d *wire.Red
 		m.failAttempt(now, err, 0, false)
 		return
 	}
-	m.book.trust(r.addr)
+	m.book.health.trust(r.addr)
 	if m.keepSlowOwner(now, owner, d.GetEpoch()) {
 		return
 	}
@@ -285,18 +271,16 @@ func (m *sessionMachine) handleRedirect(now time.Duration, r *route, d *wire.Red
 	l.lastErr = err
 	l.hops++
 	l.hint, l.via = owner, r.addr
-	m.act(action{kind: actDrop, route: r.id})
-	if m.standby.standing && nodeAddr(owner) == m.standby.route.addr {
+	m.out.drop(r)
+	if m.standby.standing() && nodeAddr(owner) == m.standby.route.addr {
 		m.awaitStandby(now) // the standby is about to receive Attached
 		return
 	}
 	// If the owner is suspected and a relay is not allowed yet, look it up again
 	// after a pause: it may have been replaced by then.
-	if !m.cfg.relay && m.book.suspected(nodeAddr(owner), now) && !m.mayRelay(now, nodeAddr(owner)) {
-		l.hint = nil
-		l.hops = 0
-		l.round++
-		m.scheduleLookup(now, m.backoff(l.round, lookupMin, lookupMax))
+	if !m.cfg.relay && m.isSuspected(now, nodeAddr(owner)) && !m.mayRelay(now, nodeAddr(owner)) {
+		m.pauseLookup(now, lookupMin, lookupMax)
+		return
 	}
 	m.stepLookup(now)
 }
@@ -305,16 +289,16 @@ func (m *sessionMachine) handleRedirect(now time.Duration, r *route, d *wire.Red
 // because it was a former process of the node that did not respond. It does so
 // once per epoch, as the node may be out of this client's reach.
 func (m *sessionMachine) trustNewOwner(owner *wire.NodeInfo, epoch uint64) {
-	if m.wasAttached && epoch > max(m.epoch, m.trusted) {
+	if m.state.wasAttached() && epoch > max(m.epoch, m.trusted) {
 		m.trusted = epoch
-		m.book.trust(nodeAddr(owner))
+		m.book.health.trust(nodeAddr(owner))
 	}
 }
 
 // handleBye handles a Bye, with which a node ends a stream.
 func (m *sessionMachine) handleBye(now time.Duration, r *route, b *wire.Bye) {
 	err := wire.Errorf(b.GetCode(), "%s", b.GetMessage())
-	wait := time.Duration(min(b.GetRetryAfterUs(), uint64(time.Minute/time.Microsecond))) * time.Microsecond
+	wait := microseconds(b.GetRetryAfterUs(), time.Minute)
 	switch {
 	case r == m.warm:
 		m.handleWarmBye(now, r, b.GetCode())
@@ -328,20 +312,16 @@ func (m *sessionMachine) handleBye(now time.Duration, r *route, b *wire.Bye) {
 		if m.renewCredentials(now, err) {
 			m.failAttempt(now, err, 0, true)
 		}
-	case m.isFinalRefusal(r, err), !m.wasAttached && b.GetCode() == wire.Code_TOO_MANY:
+	case m.isFinalRefusal(r, err), !m.state.wasAttached() && b.GetCode() == wire.Code_TOO_MANY:
 		m.end(err) // TOO_MANY: the session has its maximum of clients
 	case isIncompatible(err):
-		if why := m.checkReplaced(now, r, err); why != nil {
-			m.end(why)
-			return
-		}
-		m.failUnanswered(now, err)
+		m.failAttemptOrSession(now, r, err)
 	default:
 		if b.GetCode() == wire.Code_SHUTTING_DOWN {
-			m.book.suspect(r.addr, now+m.cfg.suspectFor)
+			m.suspect(now, r.addr)
 		}
 		if r.relay && b.GetCode() == wire.Code_UNAVAILABLE {
-			m.lookup.relayAddr, m.lookup.relayAgain = nodeAddr(m.lookup.hint), now+m.cfg.suspectFor
+			m.pauseRelay(now)
 		}
 		m.lookup.hint = nil
 		m.failAttempt(now, err, wait, false)
@@ -354,18 +334,19 @@ func (m *sessionMachine) endsSession(r *route, code wire.Code) bool {
 	switch code {
 	case wire.Code_UNKNOWN_SESSION:
 		// While it is being opened, an Attach may come before the Open.
-		return m.wasAttached || m.cfg.open == nil
+		return m.state.wasAttached() || m.cfg.open == nil
 	case wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED:
 		// Likewise; the refusal is then about a former session with the same id.
-		return m.wasAttached || m.cfg.open == nil || r.asOpen
+		return m.state.wasAttached() || m.cfg.open == nil || r.asOpen
 	}
 	return true
 }
 
+// handleServingBye handles a Bye from the owner.
 func (m *sessionMachine) handleServingBye(now time.Duration, r *route, b *wire.Bye, err error, wait time.Duration) {
 	switch {
-	case b.GetCode() == wire.Code_DISPLACED && m.lookup.on:
-		// Our own next attachment displaced this one.
+	case b.GetCode() == wire.Code_DISPLACED && m.state.searching():
+		// This client's next attachment displaced this one.
 		m.handleServingLost(now, err, nil, wait)
 	case b.GetCode().EndsSession(), b.GetCode() == wire.Code_PERMISSION_DENIED && m.leaving == closing:
 		m.end(m.finalError(err))
@@ -373,8 +354,8 @@ func (m *sessionMachine) handleServingBye(now time.Duration, r *route, b *wire.B
 		m.end(errDetached)
 	default:
 		if b.GetCode() == wire.Code_SHUTTING_DOWN {
-			m.book.suspect(r.addr, now+m.cfg.suspectFor)
-			wait = max(wait, m.slotUnlessStanding()) // all its clients get this
+			m.suspect(now, r.addr)
+			wait = max(wait, m.reconnectDelay()) // all its clients get this
 		}
 		m.handleServingLost(now, err, nil, wait)
 	}
@@ -394,4 +375,9 @@ func (m *sessionMachine) finalError(err error) error {
 		}
 	}
 	return err
+}
+
+// microseconds converts a duration from a frame, and bounds it by limit.
+func microseconds(us uint64, limit time.Duration) time.Duration {
+	return time.Duration(min(us, uint64(limit/time.Microsecond))) * time.Microsecond
 }

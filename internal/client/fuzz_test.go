@@ -26,7 +26,8 @@ func fuzzCore(t *testing.T, events []byte) {
 	answered := map[*call]bool{}
 	calls := []*call{}
 	check := func() {
-		for _, a := range s.m.takeActions() {
+		checkState(t, s.m)
+		for _, a := range s.m.out.take() {
 			if a.kind == actRelease {
 				if answered[a.call] {
 					t.Fatal("a call was answered twice")
@@ -34,8 +35,8 @@ func fuzzCore(t *testing.T, events []byte) {
 				answered[a.call] = true
 			}
 		}
-		if s.m.writes > WritesInFlightMax || s.m.writes < 0 || s.m.reads < 0 || s.m.backingOff < 0 {
-			t.Fatalf("writes %d, reads %d, backing off %d", s.m.writes, s.m.reads, s.m.backingOff)
+		if s.m.calls.writes > WritesInFlightMax || s.m.calls.writes < 0 || s.m.calls.reads < 0 || s.m.calls.backingOff < 0 {
+			t.Fatalf("writes %d, reads %d, backing off %d", s.m.calls.writes, s.m.calls.reads, s.m.calls.backingOff)
 		}
 	}
 	s.m.start(s.now)
@@ -104,6 +105,6 @@ func fuzzNode(s *script, i int, e byte) {
 		s.m.handleLost(s.now, id, wire.Errorf(wire.Code_UNAVAILABLE, "lost"), e&16 != 0)
 	case 14:
 		s.m.handleFrame(s.now, id, pushFrame(seq, epoch))
-		s.m.pushDelivered(s.now, s.m.received)
+		s.m.pushes.markDelivered(s.now, s.m.pushes.received)
 	}
 }

@@ -28,7 +28,7 @@ func missed(t *testing.T, frames ...*wire.ServerFrame) (out []uint64) {
 	s.opened(1)
 	for _, f := range frames {
 		s.m.handleFrame(s.now, 1, f)
-		for _, a := range s.m.takeActions() {
+		for _, a := range s.m.out.take() {
 			if a.kind == actPush {
 				out = append(out, a.push.Missed)
 			}

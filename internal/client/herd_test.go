@@ -73,7 +73,7 @@ func newHerd(t *testing.T, n int, spread time.Duration) *herd {
 		cl.m.start(h.now)
 		cl.m.handleOpened(h.now, 1)
 		cl.m.handleFrame(h.now, 1, foretoldFrame("a", 5, "b", spread))
-		cl.m.takeActions()
+		cl.m.out.take()
 		cl.routes[1] = &herdRoute{addr: "a:1"}
 		h.clients = append(h.clients, cl)
 	}
@@ -92,7 +92,7 @@ func (h *herd) run(within time.Duration) {
 		h.now += herdStep
 		h.process()
 		for _, cl := range h.clients {
-			if cl.m.nextTick() > 0 && cl.m.nextTick() <= h.now {
+			if cl.m.out.due > 0 && cl.m.out.due <= h.now {
 				cl.m.tick(h.now)
 				h.carryOut(cl)
 			}
@@ -130,7 +130,7 @@ func (h *herd) add(cost time.Duration, done func()) {
 }
 
 func (h *herd) carryOut(cl *herdClient) {
-	for _, a := range slices.Clone(cl.m.takeActions()) {
+	for _, a := range slices.Clone(cl.m.out.take()) {
 		switch a.kind {
 		case actDial:
 			h.dial(cl, a.route, a.addr, a.storm)

@@ -38,8 +38,8 @@ func TestLeaseAnswerTooLate(t *testing.T) {
 	if s.call["r"].reply.Leased {
 		t.Fatal("a confirmed answer counts as one under a lease")
 	}
-	if s.m.lateResponses != 1 {
-		t.Fatalf("late = %d", s.m.lateResponses)
+	if s.m.calls.lateResponses != 1 {
+		t.Fatalf("late = %d", s.m.calls.lateResponses)
 	}
 }
 
@@ -99,7 +99,7 @@ func TestConfirmedQueries(t *testing.T) {
 func TestLeaseAnswersShareReadings(t *testing.T) {
 	s := attached(t)
 	readings := 0
-	s.m.cfg.boot = func() time.Duration { readings++; return s.now + s.slept }
+	s.m.boot.source = func() time.Duration { readings++; return s.now + s.slept }
 	s.read("a")
 	s.pass(ms)
 	s.want(s.frame(1, leasedFrame(1, 1, 100*ms, "x")), `answer a ok "x"`)

@@ -14,7 +14,7 @@ func TestIdleSessionAsksLessOften(t *testing.T) {
 	attempts := 0
 	for end := s.now + time.Hour; s.now < end; {
 		for s.m.lookup.attempt == nil {
-			s.pass(max(s.m.nextTick()-s.now, ms))
+			s.pass(max(s.m.out.due-s.now, ms))
 		}
 		attempts++
 		s.undialled(s.m.lookup.attempt.id)

@@ -224,12 +224,12 @@ func TestPushesComeOnceAndInOrder(t *testing.T) {
 	s.want(s.frame(1, pushFrame(2, 5)), "push 2")
 	s.want(s.frame(1, pushFrame(2, 5)), "")
 	s.want(s.frame(1, pushFrame(1, 5)), "")
-	s.m.pushDelivered(s.now, 1)
-	s.m.pushDelivered(s.now, 2)
+	s.m.pushes.markDelivered(s.now, 1)
+	s.m.pushes.markDelivered(s.now, 2)
 	// One acknowledgement stands for both, unless a request carries it sooner.
 	s.want(s.pass(pushAckDelay), "send 1 pushes<=2 ack=1")
 	s.frame(1, pushFrame(3, 5))
-	s.m.pushDelivered(s.now, 3)
+	s.m.pushes.markDelivered(s.now, 3)
 	s.want(s.write("w"), "send 1 write w seq=1 try=1 prev=0 ack=1 pushes<=3")
 	s.want(s.pass(pushAckDelay), "")
 	// A push that the application has not had yet is not acknowledged, nor is it
@@ -373,7 +373,7 @@ func TestSlowHandlerIsProbedLessAndLess(t *testing.T) {
 	if len(probes) < 4 || len(probes) > 6 {
 		t.Errorf("a handler of 30 s was probed at %v", probes)
 	}
-	for _, p := range s.m.order {
+	for _, p := range s.m.calls.order {
 		if p.settled {
 			t.Error("the write is lost")
 		}
@@ -518,8 +518,8 @@ func TestBook(t *testing.T) {
 	if seen["lb:1"] != 3 || seen["a:1"] != 3 || seen["b:1"] != 3 {
 		t.Errorf("not in turn: %v", seen)
 	}
-	b.suspect("a:1", 10)
-	b.suspect("lb:1", 10)
+	b.health.suspect("a:1", 10)
+	b.health.suspect("lb:1", 10)
 	for range 5 {
 		if a, _ := b.pick(9); a != "b:1" {
 			t.Errorf("picked %s", a)
@@ -528,7 +528,7 @@ func TestBook(t *testing.T) {
 	if a, fresh := b.pick(9, "b:1"); fresh || a == "b:1" {
 		t.Errorf("picked %s, fresh %v", a, fresh)
 	}
-	if b.suspected("a:1", 10) {
+	if b.health.get("a:1", 10) == suspected {
 		t.Error("suspected for ever")
 	}
 	b.learn(&wire.NodeInfo{Id: "id-a", Name: "a", Host: "elsewhere", UserPort: 2})

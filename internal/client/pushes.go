@@ -6,43 +6,88 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-func (m *sessionMachine) handlePush(now time.Duration, r *route, p *wire.PushFrame) {
-	if !r.serving || p.GetEpoch() < m.epoch || p.GetSeq() <= m.received {
-		return
-	}
-	m.noteActivity(now)
-	seq, from := p.GetSeq(), m.expectedPush()
+const (
+	// pushAckDelay lets one acknowledgement stand for many pushes.
+	pushAckDelay = 50 * time.Millisecond
+	// Listeners may be thousands, and their acknowledgements only show that they keep up. So
+	// they send one for listenerAcksAt pushes, or after listenerAckDelay.
+	listenerAcksAt   = wire.OutboxMax / 4
+	listenerAckDelay = 5 * time.Second
+)
+
+// pushTracker follows the pushes of a session: it drops duplicates, reports
+// gaps, and schedules acknowledgements.
+type pushTracker struct {
+	out      *actionQueue
+	listener bool
+
+	first     uint64        // from the first Attached: the first push that this client must get
+	received  uint64        // highest push received
+	gapTo     uint64        // the last push reported to the application as missed
+	delivered uint64        // highest push delivered to the application
+	acked     uint64        // highest push acknowledged to the owner
+	ackAt     time.Duration // when to send the next acknowledgement; 0: none is needed
+}
+
+// receive passes a new push to the application, after any gap before it.
+func (t *pushTracker) receive(p *wire.PushFrame) {
+	seq, from := p.GetSeq(), t.expected()
 	if from == 0 || from > seq {
 		from = seq
 	}
-	m.reportGap(from, seq, p.GetEpoch())
-	m.received = seq
-	m.act(action{kind: actPush, push: Push{Seq: seq, Epoch: p.GetEpoch(), Payload: p.GetPayload(), Missed: seq - from}})
+	t.reportGap(from, seq, p.GetEpoch())
+	t.received = seq
+	t.out.add(action{kind: actPush, push: Push{Seq: seq, Epoch: p.GetEpoch(), Payload: p.GetPayload(), Missed: seq - from}})
 }
 
-// expectedPush returns the seq of the next push that this client must receive,
+// expected returns the seq of the next push that this client must receive,
 // or 0 if it is not known. Pushes from before the client attached may or may
 // not arrive, but no later push may be missing.
-func (m *sessionMachine) expectedPush() uint64 {
-	if m.received == 0 {
-		return m.pushNext
+func (t *pushTracker) expected() uint64 {
+	if t.received == 0 {
+		return t.first
 	}
-	return m.received + 1
+	return t.received + 1
 }
 
 // reportGapOnAttach reports a gap as soon as the client has attached again,
 // because the next push may be a long time away.
-func (m *sessionMachine) reportGapOnAttach(a *wire.Attached) {
-	if from := m.expectedPush(); from > 0 && a.GetPushFirst() > from {
-		m.reportGap(from, a.GetPushFirst(), a.GetEpoch())
+func (t *pushTracker) reportGapOnAttach(a *wire.Attached) {
+	if from := t.expected(); from > 0 && a.GetPushFirst() > from {
+		t.reportGap(from, a.GetPushFirst(), a.GetEpoch())
 	}
 }
 
 // reportGap reports to the application that the pushes in [from, next) are
 // lost, except for any already reported.
-func (m *sessionMachine) reportGap(from, next, epoch uint64) {
-	if from = max(from, m.gapTo+1); from < next {
-		m.gapTo = next - 1
-		m.act(action{kind: actGap, gap: Gap{From: from, To: next - 1, Epoch: epoch}})
+func (t *pushTracker) reportGap(from, next, epoch uint64) {
+	if from = max(from, t.gapTo+1); from < next {
+		t.gapTo = next - 1
+		t.out.add(action{kind: actGap, gap: Gap{From: from, To: next - 1, Epoch: epoch}})
 	}
+}
+
+// markDelivered records that the application has received the push seq, and
+// schedules the acknowledgement.
+func (t *pushTracker) markDelivered(now time.Duration, seq uint64) {
+	t.delivered = max(t.delivered, seq)
+	if t.delivered <= t.acked {
+		return
+	}
+	at := now + pushAckDelay
+	if t.listener && t.delivered-t.acked < listenerAcksAt {
+		at = now + listenerAckDelay
+	}
+	if t.ackAt == 0 || at < t.ackAt {
+		t.ackAt = at
+		t.out.wakeAt(at)
+	}
+}
+
+// repeatAck acknowledges the delivered pushes again after a change of
+// stream or attachment, because earlier acknowledgements may not have reached
+// the log. If they have, the owner proposes nothing.
+func (t *pushTracker) repeatAck(now time.Duration) {
+	t.acked = 0
+	t.markDelivered(now, t.delivered)
 }

@@ -112,7 +112,7 @@ func nodeIndex(addr string) int { return int(addr[0] - 'a') }
 
 // carryOut does what the machine asked for.
 func (w *world) carryOut() {
-	for _, a := range w.s.m.takeActions() {
+	for _, a := range w.s.m.out.take() {
 		switch a.kind {
 		case actDial:
 			w.count["dial"]++
@@ -475,7 +475,7 @@ func (w *world) released(p *call) {
 
 func (w *world) run(until time.Duration) {
 	for {
-		at, wake := until, w.s.m.nextTick()
+		at, wake := until, w.s.m.out.due
 		if wake > 0 {
 			at = min(at, max(wake, w.now))
 		}
@@ -529,13 +529,13 @@ func runWorld(t *testing.T, seed uint64, total map[string]int) {
 	}
 	w.faults = false
 	w.run(w.now + 2*time.Minute)
-	total["late"] += w.s.m.lateResponses
+	total["late"] += w.s.m.calls.lateResponses
 	for _, p := range calls {
 		if !p.released {
 			t.Fatalf("seed %d: write %d (attempt %d) was never answered", seed, p.seq, p.attempt)
 		}
 	}
-	if n := len(w.s.m.order); n != 0 {
+	if n := len(w.s.m.calls.order); n != 0 {
 		t.Fatalf("seed %d: %d calls never settled", seed, n)
 	}
 	seen := map[uint64]bool{}

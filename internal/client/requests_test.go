@@ -36,8 +36,9 @@ func newScript(t *testing.T, edit func(*machineConfig)) *script {
 	bk.learn(testNode("a"), testNode("b"), testNode("c"))
 	cfg := machineConfig{
 		session: "s", secret: make([]byte, wire.SecretBytes), instance: make([]byte, wire.IDBytes),
-		cluster: func() []byte { return nil }, responseTimeout: time.Second, suspectFor: 2 * time.Second, book: bk,
+		cluster: func() []byte { return nil }, responseTimeout: time.Second, book: bk,
 		jitter: func(time.Duration) time.Duration { return 0 },
+		rtt:    func(int) time.Duration { return 0 }, hedgeDelay: func(string) time.Duration { return 0 },
 	}
 	if edit != nil {
 		edit(&cfg)
@@ -80,13 +81,13 @@ func (s *script) undialled(id int) string {
 // pass lets time pass, ticking whenever the machine wants it.
 func (s *script) pass(d time.Duration) string {
 	end := s.now + d
-	for s.m.nextTick() > 0 && s.m.nextTick() <= end {
-		at := s.m.nextTick()
+	for s.m.out.due > 0 && s.m.out.due <= end {
+		at := s.m.out.due
 		if at > s.now {
 			s.now = at
 		}
 		s.m.tick(s.now)
-		if s.m.nextTick() == at {
+		if s.m.out.due == at {
 			s.t.Fatalf("the machine wants to be woken at %v for ever", at)
 		}
 	}
@@ -120,8 +121,9 @@ func (s *script) want(got, want string) {
 func indent(s string) string { return "\t" + strings.ReplaceAll(s, "\n", "\n\t") }
 
 func (s *script) trace() string {
+	checkState(s.t, s.m)
 	var out []string
-	for _, a := range s.m.takeActions() {
+	for _, a := range s.m.out.take() {
 		out = append(out, describe(&a))
 	}
 	return strings.Join(out, "\n")
@@ -428,7 +430,7 @@ func TestSettledTableDoesNotGrow(t *testing.T) {
 		s.read("r")
 		s.frame(1, replyFrame(uint64(i+2), 5, ""))
 	}
-	if n := len(s.m.order); n > 200 {
+	if n := len(s.m.calls.order); n > 200 {
 		t.Errorf("%d calls in the table for one that is out", n)
 	}
 }

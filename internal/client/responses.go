@@ -17,26 +17,28 @@ func (m *sessionMachine) handleResponse(now time.Duration, resp *wire.Response) 
 		return
 	}
 	m.epoch = resp.GetEpoch()
-	m.noteActivity(now)
+	m.lastActivity = now
 	m.timeouts = 0
-	m.endSilence()
-	p := m.bySeq[resp.GetSeq()]
+	if !m.state.searching() {
+		m.standby.release()
+	}
+	p := m.calls.bySeq[resp.GetSeq()]
 	if p == nil || !m.checkLease(now, p, resp) {
 		return
 	}
 	switch {
 	case resp.GetSettled() || resp.GetCode() == wire.Code_OK:
-		m.resolve(p)
-		m.retryMismatched(p)
+		m.calls.resolve(p)
+		m.calls.retryMismatched(p)
 		if resp.GetCode() != wire.Code_OK {
-			m.release(p, Reply{}, outcomeOf(resp))
+			m.out.release(p, Reply{}, outcomeOf(resp))
 			break
 		}
-		m.release(p, Reply{
+		m.out.release(p, Reply{
 			Payload: resp.GetPayload(), Epoch: resp.GetEpoch(), Seq: p.seq, Change: resp.GetChange(),
 			Node: m.ownerName(), Attempts: int(p.attempt), Leased: resp.GetLeaseLeftUs() > 0, At: now,
 		}, nil)
-	case resp.GetCode().EndsSession() && !(resp.GetCode() == wire.Code_DISPLACED && m.lookup.on):
+	case resp.GetCode().EndsSession() && !(resp.GetCode() == wire.Code_DISPLACED && m.state.searching()):
 		m.end(m.finalError(errorOf(resp)))
 		return
 	default:
@@ -63,7 +65,7 @@ func outcomeOf(resp *wire.Response) error {
 // may have been fenced and another node may have written. Such a query is sent
 // again, to be confirmed. The lease still holds if less time has passed since
 // this attempt was sent than the lease had left, on the clock that continues
-// while this machine sleeps. Different clock rates are allowed for in the
+// while this computer sleeps. Different clock rates are allowed for in the
 // length of the lease (internal/lease/DESIGN.md).
 func (m *sessionMachine) checkLease(now time.Duration, p *call, resp *wire.Response) bool {
 	left := time.Duration(resp.GetLeaseLeftUs()) * time.Microsecond
@@ -73,12 +75,12 @@ func (m *sessionMachine) checkLease(now time.Duration, p *call, resp *wire.Respo
 	if resp.GetAttempt() != p.attempt {
 		return false // for an earlier attempt: the latest attempt gets a response too
 	}
-	if m.readBoot(now)-p.bootAt < left {
+	if m.boot.read(now)-p.bootAt < left {
 		return true
 	}
-	m.lateResponses++
+	m.calls.lateResponses++
 	p.confirmed = true
-	m.markUnsent(p)
+	m.calls.markUnsent(p)
 	m.flush(now)
 	return false
 }
@@ -90,14 +92,14 @@ func (m *sessionMachine) handleRefusal(now time.Duration, p *call, err *wire.Err
 	switch err.Code {
 	case wire.Code_SEQ_MISMATCH:
 		// An earlier write is in flight, or was itself refused.
-		if p.mismatches++; p.mismatches > mismatchesMax && m.order[0] == p {
+		if p.mismatches++; p.mismatches > mismatchesMax && m.calls.order[0] == p {
 			m.end(wire.Errorf(wire.Code_SEQ_MISMATCH, "the session's record of this client's writes is not what this client wrote: %s; resume the session", err.Message))
 			return
 		}
 	case wire.Code_REPLY_GONE:
 		// The owner is past this seq, so no other outcome will come.
-		m.resolve(p)
-		m.release(p, Reply{}, err)
+		m.calls.resolve(p)
+		m.out.release(p, Reply{}, err)
 		return
 	case wire.Code_BUDGET_EXCEEDED, wire.Code_OUTBOX_FULL, wire.Code_TOO_MANY:
 		// These may be temporary, but a caller that can free space should get the
@@ -108,7 +110,7 @@ func (m *sessionMachine) handleRefusal(now time.Duration, p *call, err *wire.Err
 		}
 	case wire.Code_NOT_OWNER, wire.Code_MOVED, wire.Code_STALE_EPOCH, wire.Code_STALE_INCARNATION,
 		wire.Code_NOT_ATTACHED, wire.Code_DISPLACED, wire.Code_SHUTTING_DOWN, wire.Code_UNAVAILABLE, wire.Code_NO_OWNER:
-		m.reroute(now)
+		m.doubtOwner(now, lookup{nextAt: now})
 	default:
 		if !err.Code.Retryable() && !p.cancel {
 			m.abandon(now, p, err)
@@ -116,10 +118,10 @@ func (m *sessionMachine) handleRefusal(now time.Duration, p *call, err *wire.Err
 		}
 	}
 	if p.retryAt == 0 && !p.readOnly {
-		m.backingOff++
+		m.calls.backingOff++
 	}
-	p.retryAt = now + m.backoff(p.refusals, retryMin, retryMax)
-	m.due = minDue(m.due, p.retryAt)
+	p.retryAt = now + m.cfg.backoff(p.refusals, retryMin, retryMax)
+	m.out.wakeAt(p.retryAt)
 }
 
 // abandon fails p with why. A query, or a write that was never sent, is
@@ -130,26 +132,50 @@ func (m *sessionMachine) abandon(now time.Duration, p *call, why error) {
 	if m.ended != nil || p.settled || p.cancel {
 		return
 	}
-	m.release(p, Reply{}, why)
+	m.out.release(p, Reply{}, why)
 	switch {
 	case p.seq == 0:
-		removeCall(&m.waitWrite, p)
-		removeCall(&m.waitRead, p)
+		removeCall(&m.calls.waitWrite, p)
+		removeCall(&m.calls.waitRead, p)
 		return
 	case p.readOnly:
 		// The owner stops the handler by itself when the deadline passes.
 		if r := m.requestRoute(); r != nil && p.route == r.id && p.deadline > now && errors.Is(why, context.Canceled) {
-			m.act(action{kind: actSend, route: r.id, frame: &wire.ClientFrame{Kind: &wire.ClientFrame_PushAck{
-				PushAck: &wire.PushAck{Seq: m.delivered, Query: p.seq}}}})
+			m.out.send(r, &wire.ClientFrame{Kind: &wire.ClientFrame_PushAck{
+				PushAck: &wire.PushAck{Seq: m.pushes.delivered, Query: p.seq}}})
 		}
-		m.resolve(p)
+		m.calls.resolve(p)
 	case p.attempt == 0:
-		m.unlink(p)
+		m.calls.unlink(p)
 	default:
 		p.cancel = true
 		p.payload = nil
 		p.deadline = 0
-		m.markUnsent(p)
+		m.calls.markUnsent(p)
 	}
 	m.admitCalls(now)
+}
+
+// bootClock measures the age of responses under a lease, on a clock that keeps
+// running while the computer sleeps.
+type bootClock struct {
+	source func() time.Duration
+	last   time.Duration // the last reading; 0: none
+	lastAt time.Duration // the session's clock at that reading
+}
+
+// before returns a time on the boot clock that is not after now. It reuses
+// a recent reading: the attempt then counts as sent earlier, and its response
+// as older, which is safe.
+func (c *bootClock) before(now time.Duration) time.Duration {
+	if c.last == 0 || now-c.lastAt > bootAge {
+		c.read(now)
+	}
+	return c.last
+}
+
+// read reads the boot clock, which is a system call.
+func (c *bootClock) read(now time.Duration) time.Duration {
+	c.last, c.lastAt = c.source(), now
+	return c.last
 }

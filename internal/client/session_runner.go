@@ -25,10 +25,10 @@ const pushesMax = 2 * wire.OutboxMax
 // itself may be leaving.
 const onPushGrace = 100 * time.Millisecond
 
-// runner gives a session's machine its IO: streams, a timer, callbacks. Every event
-// takes mu, changes the machine, and carries out its actions before mu is released,
-// so that frames go out in the order that the machine decided. Nothing under mu
-// blocks: frames are queued, streams are dialled on goroutines of their own.
+// runner performs the IO of a sessionMachine: streams, a timer, callbacks. Every
+// event takes mu, changes the machine, and carries out its actions before mu is
+// released, so that frames are sent in the machine's order. Nothing under mu
+// blocks: frames are queued, and each stream is dialled on its own goroutine.
 //
 // Client.Close waits for these goroutines: one for each stream, which dials and
 // then reads it, and two for each byte stream, see bytestream.go. It does not
@@ -99,7 +99,7 @@ func (c *Client) newSession(ctx context.Context, id string, secret []byte, node 
 	s.streams, s.bytes = map[int]*clientStream{}, newByteStreams()
 	s.machine = newSessionMachine(machineConfig{
 		session: id, secret: secret, credentials: credentials, renews: c.cfg.Credentials != nil, instance: instance, open: open, listen: listen, prefer: node, cluster: c.clusterID, adoptCluster: c.adoptCluster,
-		relay: c.cfg.Relay, responseTimeout: c.cfg.ResponseTimeout, suspectFor: 2 * c.cfg.ResponseTimeout, book: c.book, jitter: c.jitter,
+		relay: c.cfg.Relay, responseTimeout: c.cfg.ResponseTimeout, book: c.book, jitter: c.jitter,
 		boot:    func() time.Duration { return env.Boot(c.cfg.Clock) },
 		standby: c.cfg.Standby, slot: c.slot,
 		gotPackets: func(route int) bool {
@@ -192,7 +192,7 @@ func (r *runner) pushDone() <-chan struct{} {
 func (r *runner) depart() (done <-chan struct{}) {
 	r.do(func(time.Duration) {
 		c := r.machine
-		if out := c.requestRoute(); out != nil && c.delivered > 0 && !c.cfg.listen {
+		if out := c.requestRoute(); out != nil && c.pushes.delivered > 0 && !c.cfg.listen {
 			if cs := r.streams[out.id]; cs != nil && cs.out != nil {
 				c.sendPushAck()
 				cs.done = make(chan struct{})
@@ -213,7 +213,7 @@ func (r *runner) do(event func(now time.Duration)) {
 
 func (r *runner) doLocked(event func(now time.Duration)) {
 	event(r.cfg.Clock.Now())
-	actions := r.machine.takeActions()
+	actions := r.machine.out.take()
 	for i := range actions {
 		r.runAction(&actions[i])
 		actions[i] = action{} // keep no payloads
@@ -273,7 +273,7 @@ func (r *runner) renewCredentials() {
 // armTimer sets the timer if it has to fire earlier than it is set for. A timer that
 // fires too early finds nothing to do and is set again.
 func (r *runner) armTimer() {
-	at := r.machine.nextTick()
+	at := r.machine.out.due
 	if at == 0 || r.timer != nil && r.timerAt <= at {
 		return
 	}
@@ -520,7 +520,7 @@ func (r *runner) runCallback(a action) {
 	r.inPush = false
 	if a.kind == actPush && r.machine.ended == nil {
 		r.pushes--
-		r.doLocked(func(now time.Duration) { r.machine.pushDelivered(now, a.push.Seq) })
+		r.doLocked(func(now time.Duration) { r.machine.pushes.markDelivered(now, a.push.Seq) })
 	}
 	if r.pushed != nil {
 		close(r.pushed)

@@ -128,7 +128,7 @@ func TestListenersOpenNoStreams(t *testing.T) {
 func TestDetachAcknowledgesPushes(t *testing.T) {
 	s := attached(t)
 	s.want(s.frame(1, pushFrame(1, 5)), "push 1")
-	s.m.pushDelivered(s.now, 1)
+	s.m.pushes.markDelivered(s.now, 1)
 	s.m.leave(detaching)
 	s.want(s.trace(), "send 1 pushes<=1 ack=1\nsend 1 detach")
 }

@@ -235,7 +235,7 @@ func TestStormOutlastsTheSuccessorsWord(t *testing.T) {
 	s.want(s.pass(3999*ms), "") // c may take longer than alone
 	s.want(s.pass(ms), "attempt c:1 unavailable\ndrop 3 silent\ndial 4 a:1 attach")
 	s.pass(8*time.Second + stormBusy)
-	if d := s.m.stormWindow(s.now); d != 0 {
+	if d := s.m.storm.window(s.now); d != 0 {
 		t.Errorf("it is a storm of %v after all", d)
 	}
 }
@@ -305,7 +305,7 @@ func TestRedirectToTheStandbyWaitsForIt(t *testing.T) {
 // dead: the owner has fallen silent, and is well.
 func TestLookupDoesNotStickToTheDead(t *testing.T) {
 	s := standingBy(t)
-	s.m.book.suspect("c:1", s.now+time.Minute)
+	s.m.book.health.suspect("c:1", s.now+time.Minute)
 	s.write("w1")
 	s.want(s.pass(time.Second), "dial 3 b:1 attach relay=id-a")
 	s.want(s.undialled(3), "attempt b:1 unavailable\ndrop 3")
@@ -319,7 +319,7 @@ func TestCrowdedNodeIsAskedAgain(t *testing.T) {
 	s.want(s.lost(1), "drop 1\ndial 2 b:1 attach standby")
 	s.m.handleLost(s.now, 2, wire.Errorf(wire.Code_OVERLOADED, "refused"), false)
 	s.want(s.trace(), "attempt b:1 overloaded\ndrop 2")
-	if s.m.book.suspected("b:1", s.now) {
+	if s.m.isSuspected(s.now, "b:1") {
 		t.Error("a node that is crowded is taken for dead")
 	}
 	s.want(s.pass(49*ms), "")
@@ -347,7 +347,7 @@ func TestOneStreamStandsBy(t *testing.T) {
 	s := standingBy(t)
 	s.frame(2, byeFrame(wire.Code_RETRY))
 	s.want(s.lost(1), "drop 1\ndial 3 b:1 attach standby")
-	s.want(s.pass(standbyAgainMin), "dial 4 b:1 attach standby")
+	s.want(s.pass(standbyRetryMin), "dial 4 b:1 attach standby")
 	s.opened(3)
 	s.opened(4)
 	s.want(s.frame(3, standingFrame()), "drop 4")

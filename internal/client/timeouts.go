@@ -1,181 +1,129 @@
 package client
 
 import (
+	"slices"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// The client distinguishes a slow node from a dead one. If clients left a busy
-// node, another node would get the same requests and more handshakes, and load
-// would create load. QUIC acknowledges packets however long the response takes,
-// so the client probes: it sends a frame and watches for packets. A node that
-// returns none counts as lost after the response timeout; a node that
-// acknowledges gets longer. (A live node that cannot serve sends an error.) If
-// the client has slept, its timers fire before it has read its socket, so a
-// node is never declared silent before a probe has had some time.
+// This file has the timeouts that decide that a node does not respond: tickOwner
+// for the serving route, tickAttempt for an attempt to attach.
+//
+// Both distinguish a slow node from a dead node. If clients left a busy node,
+// another node would get the same requests and more handshakes, and load would
+// create load. QUIC acknowledges packets however long the response takes, so a
+// node from which packets arrive gets more time. (A live node that cannot serve
+// sends an error.)
 const (
-	// The client probes after 1/probePart of the response timeout, and waits as
-	// long again for packets.
+	// The client probes the owner after 1/probePart of the response timeout, and
+	// waits as long again for packets.
 	probePart = 4
-	// slowMax is how often the timeout is extended for a node that is alive.
+	// slowMax is how often a timeout is extended for a node that is alive.
 	slowMax = 2
 	// slowTimeouts is the length of an attempt's extension, in response timeouts.
 	// In a storm it is also the minimum first timeout.
 	slowTimeouts = 4
 	// timeoutRTTs is the minimum timeout, in recent round trips.
 	timeoutRTTs = 4
+	// timeoutDoublingsMax bounds how often the response timeout doubles while the
+	// cluster confirms the same owner, whose handler is then probably slow.
+	timeoutDoublingsMax = 3
+	// An attempt waits for a connection for hedgeRTTs round trips, and at least
+	// hedgeMin. A handshake takes one round trip, plus processing.
+	hedgeMin  = 100 * time.Millisecond
+	hedgeRTTs = 4
 )
 
-// ownerTimeout is how long the serving route may be silent.
-func (m *sessionMachine) ownerTimeout() time.Duration {
-	return max(m.cfg.responseTimeout<<m.timeouts, timeoutRTTs*m.rtt(m.serving))
-}
-
-// firstCheckDelay returns how soon after a request the serving route is first
-// checked for silence. It runs for each request, so it does not read the
-// round-trip time.
-func (m *sessionMachine) firstCheckDelay() time.Duration {
-	limit := m.cfg.responseTimeout << m.timeouts
-	switch {
-	case m.cfg.gotPackets != nil:
-		return limit / probePart
-	case m.standby.next != nil && m.standby.route == nil:
-		return limit / 2
+// tickOwner escalates while the owner owes a response and sends nothing:
+//
+//	after 1/4 of ownerTimeout  probe: send a frame, and count packets
+//	after 1/2                  open the standby stream, unless packets arrived
+//	after all of it            start a lookup; if packets arrived, double the
+//	                           timeout instead, up to slowMax times
+//
+// The last two steps wait for the client's slot in the reconnect window.
+func (m *sessionMachine) tickOwner(now time.Duration) {
+	if m.state.searching() {
+		return
 	}
-	return limit
-}
-
-// attemptTimeout returns how long an attempt waits for a response.
-func (m *sessionMachine) attemptTimeout(now time.Duration, r *route) time.Duration {
-	limit := m.cfg.responseTimeout << min(m.lookup.round, timeoutDoublingsMax)
-	if m.stormWindow(now) > 0 {
-		limit = max(limit, slowTimeouts*m.cfg.responseTimeout)
-	}
-	return max(limit, timeoutRTTs*m.rtt(r))
-}
-
-// rtt is a route's round trip, 0 where it is not known.
-func (m *sessionMachine) rtt(r *route) time.Duration {
-	if m.cfg.rtt == nil || r == nil {
-		return 0
-	}
-	return m.cfg.rtt(r.id)
-}
-
-func (m *sessionMachine) noteActivity(now time.Duration) { m.lastActivity = now }
-
-// quietSince returns since when the serving route has owed a response and sent
-// nothing: since the oldest request in flight, the freeze or the last frame.
-func (m *sessionMachine) quietSince() (since time.Duration, ok bool) {
-	if m.serving == nil || m.lookup.on {
-		return 0, false
-	}
-	since, ok = m.waitingSince()
-	return max(since, m.lastActivity), ok
-}
-
-func (m *sessionMachine) waitingSince() (since time.Duration, ok bool) {
-	if m.frozen {
-		return m.frozenAt, true
-	}
-	for _, p := range m.order {
-		if !p.settled && p.route == m.serving.id && p.retryAt == 0 && (!ok || p.sentAt < since) {
-			since, ok = p.sentAt, true
-		}
-	}
-	return since, ok
-}
-
-// waitingLong reports whether the serving route has owed a response, and sent
-// nothing, for ownerTimeout.
-func (m *sessionMachine) waitingLong(now time.Duration) bool {
-	since, ok := m.waitingSince()
-	return ok && max(since, m.lastActivity)+m.ownerTimeout() <= now
-}
-
-// tickSilence starts a lookup if the serving route has timed out. It returns
-// when it is next due.
-func (m *sessionMachine) tickSilence(now time.Duration) (due time.Duration) {
-	since, ok := m.quietSince()
+	since, ok := m.silentSince()
 	if !ok {
-		return 0
+		return
 	}
-	due = m.tickProbe(now, since)
-	if at := max(since+m.ownerTimeout(), m.probeDeadline(since)); at > now {
-		return minDue(due, at)
+	timeout, slot := m.ownerTimeout(), m.storm.delay(m.cfg.slot)
+	probeEnd, alive := m.probeOwner(now, since, timeout/probePart)
+	if m.standby.isOnDemand() && m.out.reached(now, max(since+timeout/2+slot, probeEnd)) && !alive {
+		m.storm.begin(now)
+		m.openStandby(now)
 	}
-	slow := m.isSlow(since) && m.timeouts < slowMax
+	if !m.out.reached(now, max(since+timeout, probeEnd)) {
+		return
+	}
+	slow := alive && m.timeouts < slowMax
 	m.timeouts = min(m.timeouts+1, timeoutDoublingsMax)
 	m.lastActivity = now
 	if slow {
-		return now + m.ownerTimeout()/probePart
+		m.out.wakeAt(now + m.ownerTimeout()/probePart)
+		return
 	}
-	avoid := m.serving.addr
-	if m.serving.relay {
-		avoid = "" // the silent node is the owner behind the relay
+	l := lookup{nextAt: now}
+	if m.standby.route == nil { // otherwise the slot has passed
+		l.nextAt += max(0, slot-m.cfg.responseTimeout/2)
 	}
-	wait := max(0, m.slot()-m.cfg.responseTimeout/2) // this client's slot in the reconnect window
-	if m.standby.route != nil {
-		wait = 0 // the slot has passed
+	if !m.serving.relay { // otherwise the silent node is the owner behind the relay
+		l.avoid = m.serving.addr
 	}
-	m.startLookup(now, nil, wait, avoid)
-	return 0
+	m.doubtOwner(now, l)
+}
+
+// probeOwner probes the serving route once it has been silent for wait, and
+// reports whether packets have arrived since. The result is valid from end on:
+// if the client has slept, its timers fire before it has read its socket. end
+// is 0 if there has been no probe.
+func (m *sessionMachine) probeOwner(now, since, wait time.Duration) (end time.Duration, alive bool) {
+	switch {
+	case !m.canProbe():
+		return 0, false
+	case m.probedAt > since:
+		return m.probedAt + wait, m.cfg.gotPackets(m.serving.id)
+	case !m.out.reached(now, since+wait):
+		return 0, false
+	}
+	m.probedAt = now
+	m.out.add(action{kind: actCountPackets, route: m.serving.id})
+	m.sendAck()
+	return now + wait, false
 }
 
 // canProbe reports whether packets on the serving route show that the awaited
 // node is alive. They do not through a relay, or during a freeze, when the
 // target must respond.
 func (m *sessionMachine) canProbe() bool {
-	return m.cfg.gotPackets != nil && !m.serving.relay && !m.frozen
+	return m.cfg.gotPackets != nil && !m.serving.relay && !m.state.frozen()
 }
 
-// tickProbe probes the serving route, once per period of silence.
-func (m *sessionMachine) tickProbe(now, since time.Duration) (due time.Duration) {
-	if !m.canProbe() || m.probedAt > since {
-		return 0
-	}
-	if at := since + m.ownerTimeout()/probePart; at > now {
-		return at
-	}
-	m.probedAt = now
-	m.act(action{kind: actCountPackets, route: m.serving.id})
-	m.sendAck()
-	return 0
+// ownerTimeout returns how long the serving route may be silent.
+func (m *sessionMachine) ownerTimeout() time.Duration {
+	return max(m.cfg.responseTimeout<<m.timeouts, timeoutRTTs*m.cfg.rtt(m.serving.id))
 }
 
-// probeDeadline returns when the probe's result may be used; 0: at any time.
-func (m *sessionMachine) probeDeadline(since time.Duration) time.Duration {
-	if !m.canProbe() || m.probedAt <= since {
-		return 0
+// silentSince returns since when the serving route has owed a response and sent
+// nothing: since the oldest request in flight, the freeze or the last frame. ok
+// is false if it owes no response.
+func (m *sessionMachine) silentSince() (since time.Duration, ok bool) {
+	since, ok = m.frozenAt, true
+	if !m.state.frozen() {
+		since, ok = m.calls.oldestSentAt(m.serving.id)
 	}
-	return m.probedAt + m.ownerTimeout()/probePart
+	return max(since, m.lastActivity), ok
 }
 
-// isSlow reports whether the probe has shown that the silent node on the
-// serving route is alive.
-func (m *sessionMachine) isSlow(since time.Duration) bool {
-	return m.canProbe() && m.probedAt > since && m.cfg.gotPackets(m.serving.id)
-}
-
-// tickAttempt ends an attempt that has timed out, unless its node is alive. It
-// returns when it is next due.
-func (m *sessionMachine) tickAttempt(now time.Duration) (due time.Duration) {
-	r := m.lookup.attempt
-	switch {
-	case r == nil || r.deadline == 0:
-		return 0
-	case r.deadline > now:
-		return r.deadline
-	case r.extensions < slowMax && (now-r.deadline > m.cfg.responseTimeout/probePart || !r.relay && m.cfg.gotPackets != nil && m.cfg.gotPackets(r.id)):
-		r.extensions++
-		r.deadline = now + slowTimeouts*m.cfg.responseTimeout
-		m.act(action{kind: actCountPackets, route: r.id})
-		return r.deadline
-	}
-	r.silent = true
-	m.failUnanswered(now, wire.Errorf(wire.Code_UNAVAILABLE, "%s did not answer in time", r.addr))
-	return 0
+// ownerTimedOut reports whether the serving route has been silent for
+// ownerTimeout.
+func (m *sessionMachine) ownerTimedOut(now time.Duration) bool {
+	since, ok := m.silentSince()
+	return ok && since+m.ownerTimeout() <= now
 }
 
 // keepSlowOwner ends the lookup, and reports true, if it has found that the
@@ -185,17 +133,86 @@ func (m *sessionMachine) tickAttempt(now time.Duration) (due time.Duration) {
 // the client does attach again, in case the owner has lost it.
 func (m *sessionMachine) keepSlowOwner(now time.Duration, owner *wire.NodeInfo, epoch uint64) bool {
 	r := m.serving
-	if r == nil || nodeAddr(owner) != r.addr || epoch != m.epoch || !m.canProbe() || !m.cfg.gotPackets(r.id) {
+	if r == nil || nodeAddr(owner) != r.addr || epoch != m.epoch || !m.canProbe() || !m.cfg.gotPackets(r.id) || m.calls.writes > 0 {
 		return false
 	}
-	for _, p := range m.order {
-		if !p.readOnly && !p.settled {
-			return false
-		}
-	}
-	m.act(action{kind: actDrop, route: m.lookup.attempt.id})
-	m.lookup, m.goneAt, m.lastActivity = lookup{}, 0, now
-	m.planStandby(now, standbyWithin)
-	m.due = minDue(m.due, now+m.ownerTimeout()/probePart)
+	m.lastActivity = now
+	m.confirmOwner()
+	m.out.wakeAt(now + m.ownerTimeout()/probePart)
+	m.standby.plan(now)
 	return true
+}
+
+// planHedge sets the deadline for the dial of the new attempt r. A dead node
+// does not refuse a dial, so an attempt that has an alternative gives up after
+// a few round trips; this is called hedging. The dial continues in the
+// background. An attempt at a healthy owner, and any attempt in a storm, waits
+// for the whole dial.
+func (m *sessionMachine) planHedge(now time.Duration, r *route) {
+	r.anyNode = nodeAddr(m.lookup.hint) == "" || m.cfg.relay
+	switch {
+	case m.storm.window(now) > 0:
+		return
+	case r.anyNode:
+		if addr := m.book.nextHello(now, r.addr); addr != "" {
+			m.out.add(action{kind: actHello, addr: addr})
+		}
+	case r.relay || m.book.health.get(r.addr, now) == healthy:
+		return
+	}
+	if d := m.cfg.hedgeDelay(r.addr); d > 0 {
+		r.deadline = now + d
+		m.out.wakeAt(r.deadline)
+	}
+}
+
+// attemptTimeout returns how long an opened attempt waits for a response.
+func (m *sessionMachine) attemptTimeout(now time.Duration, r *route) time.Duration {
+	timeout := m.cfg.responseTimeout << min(m.lookup.round, timeoutDoublingsMax)
+	if m.storm.window(now) > 0 {
+		timeout = max(timeout, slowTimeouts*m.cfg.responseTimeout)
+	}
+	return max(timeout, timeoutRTTs*m.cfg.rtt(r.id))
+}
+
+// tickAttempt handles the deadline of the current attempt. An opened attempt
+// gets more time if its node is alive, or if the client has slept.
+func (m *sessionMachine) tickAttempt(now time.Duration) {
+	r := m.lookup.attempt
+	if r == nil || !m.out.reached(now, r.deadline) {
+		return
+	}
+	slept := now-r.deadline > m.cfg.responseTimeout/probePart
+	switch {
+	case !r.opened:
+		m.hedgeAttempt(now, r)
+	case r.extensions < slowMax && (slept || !r.relay && m.cfg.gotPackets != nil && m.cfg.gotPackets(r.id)):
+		r.extensions++
+		r.deadline = now + slowTimeouts*m.cfg.responseTimeout
+		m.out.add(action{kind: actCountPackets, route: r.id})
+		m.out.wakeAt(r.deadline)
+	default:
+		r.silent = true
+		m.failUnanswered(now, wire.Errorf(wire.Code_UNAVAILABLE, "%s did not answer in time", r.addr))
+	}
+}
+
+// hedgeAttempt replaces the attempt r, whose dial takes too long, if there is
+// an alternative.
+func (m *sessionMachine) hedgeAttempt(now time.Duration, r *route) {
+	r.deadline = 0
+	err := wire.Errorf(wire.Code_UNAVAILABLE, "%s did not answer at once", r.addr)
+	if !r.anyNode {
+		m.failUnanswered(now, err)
+		return
+	}
+	others := m.book.others(now, r.addr, m.cfg.relay)
+	if len(others) == 0 {
+		return
+	}
+	connected := slices.IndexFunc(others, func(addr string) bool { return m.cfg.hedgeDelay(addr) == 0 })
+	m.lookup.instead = others[max(0, connected)]
+	m.book.health.suspect(r.addr, now) // unconfirmed: other sessions avoid it until it responds
+	m.dropAttempt(err)
+	m.stepLookup(now)
 }

@@ -73,12 +73,12 @@ func TestSlowAttemptGoesOn(t *testing.T) {
 	s.want(s.pass(5*time.Second), "listen 2\nlisten 2")
 	lives[2] = false
 	s.want(s.pass(3999*ms), "")
-	s.want(s.pass(ms), "attempt b:1 unavailable\ndrop 2 silent\ndial 3 c:1 attach")
+	s.want(s.pass(ms), "attempt b:1 unavailable\ndrop 2 silent\ngreet a:1\ndial 3 c:1 attach")
 	s.opened(3)
 	s.now += 10 * time.Second
 	s.m.tick(s.now)
 	s.want(s.trace(), "listen 3")
-	s.want(s.pass(4*time.Second), "attempt c:1 unavailable\ndrop 3 silent\ndial 4 b:1 attach standby")
+	s.want(s.pass(4*time.Second), "attempt c:1 unavailable\ndrop 3 silent\ngreet a:1\ndial 4 b:1 attach standby")
 }
 
 // Long round trips are no silence.
@@ -106,9 +106,9 @@ func TestStormComesAgainToTheSuccessor(t *testing.T) {
 		s.m.handleLost(s.now, route, wire.Errorf(wire.Code_OVERLOADED, "refused"), false)
 		s.want(s.trace(), lines("attempt b:1 overloaded", "drop "+strconv.Itoa(route)))
 		for s.trace() == "" {
-			s.now = s.m.nextTick()
+			s.now = s.m.out.due
 			s.m.tick(s.now)
-			if len(s.m.actions) > 0 {
+			if len(s.m.out.actions) > 0 {
 				s.want(s.trace(), "dial "+strconv.Itoa(route+1)+" b:1 attach standby")
 				break
 			}

@@ -15,34 +15,29 @@ func (m *sessionMachine) handlePivot(now time.Duration, r *route, p *wire.Pivot)
 	if r != m.serving || p.GetEpoch() < m.epoch {
 		return
 	}
-	m.noteActivity(now)
-	if m.warm != nil {
-		if m.warm.migration == p.GetMigration() {
-			return
-		}
-		m.dropWarm()
+	m.lastActivity = now
+	if m.warm != nil && m.warm.move.GetMigration() == p.GetMigration() {
+		return
 	}
+	m.dropWarm()
 	m.book.learn(p.GetTarget())
-	relay := m.cfg.relay
 	addr := nodeAddr(p.GetTarget())
-	if relay {
+	if m.cfg.relay {
 		addr = r.addr
 	}
-	m.openWarm(&route{addr: addr, relay: relay, migration: p.GetMigration(), target: p.GetTarget(), token: p.GetToken(), epoch: p.GetEpoch()})
+	m.openWarm(addr, m.cfg.relay, p)
 }
 
-// openWarm opens a stream to a migration's target.
-func (m *sessionMachine) openWarm(r *route) {
-	m.nextRoute++
-	r.id = m.nextRoute
-	m.warm = r
-	relayTo := ""
-	if r.relay {
-		relayTo = r.target.GetId()
+// openWarm opens a stream through addr to the target of the move p.
+func (m *sessionMachine) openWarm(addr string, relay bool, p *wire.Pivot) {
+	m.warm = m.newRoute(addr, relay)
+	m.warm.move = p
+	a := m.attachReq(relay, "")
+	if relay {
+		a.RelayTo = p.GetTarget().GetId()
 	}
-	a := m.attachReq(r.relay, relayTo)
-	a.Token, a.Migration, a.Secret, a.Fresh = r.token, r.migration, nil, false
-	m.act(action{kind: actDial, route: r.id, addr: r.addr, frame: &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: a}}})
+	a.Token, a.Migration, a.Secret, a.Fresh = p.GetToken(), p.GetMigration(), nil, false
+	m.out.attach(m.warm, a, 0)
 }
 
 // retryWarm reopens the warm route once if it broke before the target
@@ -50,11 +45,12 @@ func (m *sessionMachine) openWarm(r *route) {
 // restarted.
 func (m *sessionMachine) retryWarm() bool {
 	w := m.warm
-	if w.warmed || w.isRetry {
+	if w.accepted || w.isRetry {
 		return false
 	}
 	m.dropWarm()
-	m.openWarm(&route{addr: w.addr, relay: w.relay, migration: w.migration, target: w.target, token: w.token, epoch: w.epoch, isRetry: true})
+	m.openWarm(w.addr, w.relay, w.move)
+	m.warm.isRetry = true
 	return true
 }
 
@@ -73,16 +69,15 @@ func (m *sessionMachine) handleWarmLost(now time.Duration, final, suspect bool) 
 		return
 	}
 	if suspect {
-		m.book.suspect(w.addr, now+m.cfg.suspectFor)
+		m.suspect(now, w.addr)
 	}
 	via := owner
-	if addr, ok := m.book.pick(now, nodeAddr(w.target), owner); ok && !w.relay {
+	if addr, ok := m.book.pick(now, nodeAddr(w.move.GetTarget()), owner); ok && !w.relay {
 		via = addr
 	}
-	if via == "" {
-		return
+	if via != "" {
+		m.openWarm(via, true, w.move)
 	}
-	m.openWarm(&route{addr: via, relay: true, migration: w.migration, target: w.target, token: w.token, epoch: w.epoch})
 }
 
 // dropWarm closes the warm route. Requests sent on it during a freeze were
@@ -91,10 +86,10 @@ func (m *sessionMachine) dropWarm() {
 	if m.warm == nil {
 		return
 	}
-	m.act(action{kind: actDrop, route: m.warm.id})
+	m.out.drop(m.warm)
 	m.warm = nil
-	if m.frozen {
-		m.resend()
+	if m.state.frozen() {
+		m.calls.resend()
 	}
 }
 
@@ -103,27 +98,26 @@ func (m *sessionMachine) handleFrozen(now time.Duration, r *route, f *wire.Froze
 	if r != m.serving {
 		return
 	}
-	m.noteActivity(now)
-	if m.warm != nil && m.warm.migration != f.GetMigration() {
+	m.lastActivity = now
+	if m.warm != nil && m.warm.move.GetMigration() != f.GetMigration() {
 		m.dropWarm()
 	}
-	if !m.frozen {
-		m.frozen, m.frozenAt = true, now
+	if m.state.apply(eventFrozen) {
+		m.frozenAt = now
 	}
-	m.due = minDue(m.due, now+m.ownerTimeout())
-	m.resend()
+	m.out.wakeAt(now + m.ownerTimeout())
+	m.calls.resend()
 	m.flush(now)
 }
 
 // resumeAfterAbort resends all requests to the owner after an aborted move.
 func (m *sessionMachine) resumeAfterAbort(now time.Duration) {
-	if !m.frozen {
+	if !m.state.apply(eventUnfrozen) {
 		return
 	}
-	m.frozen, m.frozenAt = false, 0
-	m.resend()
+	m.calls.resend()
 	m.flush(now)
-	m.repeatPushAck(now)
+	m.pushes.repeatAck(now)
 	m.sendLeave()
 }
 

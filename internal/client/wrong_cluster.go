@@ -51,13 +51,13 @@ func (m *sessionMachine) clusterID() []byte {
 // attached then ends, because writes that it saw may be lost. A session that is
 // being opened or resumed continues at the new cluster.
 func (m *sessionMachine) handleRestoredCluster(now time.Duration, r *route, cluster []byte, err error) {
-	if m.serving != nil || r.relay && !m.cfg.relay || now-m.goneAt < strangerTimeouts*m.cfg.responseTimeout {
+	if m.serving != nil || r.relay && !m.cfg.relay || now-m.lookup.since < strangerTimeouts*m.cfg.responseTimeout {
 		m.failUnanswered(now, err)
 		return
 	}
 	m.cfg.adoptCluster(cluster)
-	m.act(action{kind: actHello, addr: r.addr}) // for its list of nodes
-	if m.wasAttached {
+	m.out.add(action{kind: actHello, addr: r.addr}) // for its list of nodes
+	if m.state.wasAttached() {
 		m.end(wire.Errorf(wire.Code_WRONG_CLUSTER, "the cluster was restored from a backup, or recovered after a loss, and the latest writes may be missing: resume the session to continue with its restored state, or open a new one"))
 		return
 	}
@@ -77,11 +77,12 @@ func (m *sessionMachine) resetStrangers(f *wire.ServerFrame) {
 	}
 }
 
-// checkReplaced handles a refusal by a node of another cluster. It returns the
-// error that ends the session, or nil if the session's cluster may still exist.
-func (m *sessionMachine) checkReplaced(now time.Duration, r *route, err error) error {
-	if !isStranger(err) || r.relay && !m.cfg.relay {
-		return nil // through a relay, the error may come from the node behind it
+// failAttemptOrSession handles an attempt that failed with err. It ends the session if err
+// completes the evidence that the session's cluster was replaced.
+func (m *sessionMachine) failAttemptOrSession(now time.Duration, r *route, err error) {
+	if !isStranger(err) || r.relay && !m.cfg.relay { // through a relay, the error may come from the node behind it
+		m.failUnanswered(now, err)
+		return
 	}
 	s := &m.strangers
 	if len(s.addrs) == 0 {
@@ -94,9 +95,10 @@ func (m *sessionMachine) checkReplaced(now time.Duration, r *route, err error) e
 	if m.cfg.relay {
 		long = balancerTimeouts * m.cfg.responseTimeout
 	}
-	expired := m.ttl > 0 && now-m.goneAt > m.ttl+expiredAfter
+	expired := m.ttl > 0 && now-m.lookup.since > m.ttl+expiredAfter
 	if m.serving != nil || now-s.since < long || m.book.hasOthers(s.addrs, m.cfg.relay) && !expired {
-		return nil
+		m.failUnanswered(now, err)
+		return
 	}
-	return wire.Errorf(wire.CodeOf(err), "the nodes at %v belong to another cluster now, which was restored or begun there; dial it and resume the session, or open a new one (%v)", s.addrs, err)
+	m.end(wire.Errorf(wire.CodeOf(err), "the nodes at %v belong to another cluster now, which was restored or begun there; dial it and resume the session, or open a new one (%v)", s.addrs, err))
 }

@@ -22,7 +22,7 @@ func outage(t *testing.T, s *script, answer func(addr string) error) (out string
 		case s.m.ended != nil:
 			return out
 		case r == nil:
-			out = s.pass(max(s.m.nextTick()-s.now, ms))
+			out = s.pass(max(s.m.out.due-s.now, ms))
 			continue
 		}
 		err := answer(r.addr)
@@ -232,9 +232,9 @@ func TestRestoredNodeIsWell(t *testing.T) {
 	c := dialFake(t, untimed, cl.nodes[0])
 	c.adoptCluster(formerID) // as if it had been dialled before
 	addr := cl.nodes[0].addr()
-	c.book.suspect(addr, time.Hour)
+	c.book.health.suspect(addr, time.Hour)
 	c.probeNode(addr)
-	if c.book.isSilent(addr) {
+	if c.book.health.get(addr, 0) != healthy {
 		t.Error("the client takes the node for dead")
 	}
 }

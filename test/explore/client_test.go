@@ -2,7 +2,7 @@ package explore
 
 import "github.com/baton-cluster/baton/internal/wire"
 
-// A client's part, by the rules of package client's core: one request at a
+// A client's part, by the rules of package client: one request at a
 // time, kept until it is answered and sent again on any stream that exists.
 // Answers of an epoch below the highest seen are dropped.
 

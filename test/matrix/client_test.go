@@ -20,7 +20,7 @@ const (
 	calmEvery = 100 * time.Millisecond
 )
 
-// client is a client instance by the rules of package client's core: what it does on
+// client is a client instance by the rules of package client: what it does on
 // each frame, and when it looks for another owner. It calls "incr" and keeps a
 // ledger of the answers.
 type client struct {

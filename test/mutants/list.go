@@ -210,15 +210,15 @@ var All = []Mutant{
 		// under.
 		Name: "no-receiver-check", Fault: "the client takes answers under leases whenever they come",
 		Package: "internal/client", Tests: "TestModel", Nemesis: "late-answers", Client: true,
-		Edits: []Edit{{"internal/client/responses.go", `	if c.readBoot(now)-p.bootAt < left {`, `	if left > 0 {`}},
+		Edits: []Edit{{"internal/client/responses.go", `	if m.boot.read(now)-p.bootAt < left {`, `	if left > 0 {`}},
 	},
 	{
 		Name: "receiver-clock-kept", Fault: "the client holds an answer under a lease against a former reading of its clock", Package: "internal/client", Tests: "TestLeaseAnswerAfterASleep",
-		Edits: []Edit{{"internal/client/responses.go", "c.readBoot(now)-p.bootAt", "c.bootBefore(now)-p.bootAt"}},
+		Edits: []Edit{{"internal/client/responses.go", "m.boot.read(now)-p.bootAt", "m.boot.before(now)-p.bootAt"}},
 	},
 	{
 		Name: "lower-epoch", Fault: "a client takes answers of an epoch that is over", Package: "internal/client",
-		Edits: []Edit{{"internal/client/responses.go", "if resp.GetEpoch() < c.epoch {", "if false {"}},
+		Edits: []Edit{{"internal/client/responses.go", "if resp.GetEpoch() < m.epoch {", "if false {"}},
 	},
 	{
 		Name: "all-paused-at-once", Fault: "any number of sessions is transferred at once", Package: "internal/director", Tests: "TestFewTransfersAtOnce",
@@ -408,7 +408,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "crowd-forgets", Fault: "a crowd is over for who has reached the successor", Package: "internal/client", Tests: "TestStormOutlastsTheSuccessorsWord",
-		Edits: []Edit{{"internal/client/standby.go", "if s := &c.standby; now < s.stormEnd {", "if s := &c.standby; false {"}},
+		Edits: []Edit{{"internal/client/storm.go", "if now < s.endsAt {", "if false {"}},
 	},
 	{
 		Name: "crowd-hangs-up", Fault: "connections end in a crowd after as short a silence as elsewhere", Package: "rpcnet", Tests: "TestStormOutlastsAPause",
@@ -424,19 +424,19 @@ var All = []Mutant{
 	},
 	{
 		Name: "crowd-scatters", Fault: "a client that is refused in a reconnect storm asks a node that does not take the session", Package: "internal/client", Tests: "TestStormComesAgainToTheSuccessor",
-		Edits: []Edit{{"internal/client/standby.go", "case h.busy && !s.standing &&", "case false &&"}},
+		Edits: []Edit{{"internal/client/lookup.go", "case l.busy && !s.standing() &&", "case false &&"}},
 	},
 	{
 		Name: "attaches-twice", Fault: "a client attaches again at a successor that is taking it in", Package: "internal/client", Tests: "TestAttemptFindsTheSuccessorInOffice",
-		Edits: []Edit{{"internal/client/standby.go", "speaks := addr == r.addr &&", "speaks := false &&"}},
+		Edits: []Edit{{"internal/client/standby.go", "tookOver := addr == r.addr &&", "tookOver := false &&"}},
 	},
 	{
 		Name: "slow-is-gone", Fault: "a node that lives and is slow is left like a dead one", Package: "internal/client", Tests: "TestSlowOwnerIsNotLeft",
-		Edits: []Edit{{"internal/client/timeouts.go", "slow := c.isSlow(since) && c.quiet < slowMax", "slow := false"}},
+		Edits: []Edit{{"internal/client/timeouts.go", "slow := alive && m.timeouts < slowMax", "slow := false"}},
 	},
 	{
 		Name: "sleeper-judges", Fault: "a client that slept takes its node for dead before it has listened", Package: "internal/client", Tests: "TestClientThatSleptListensFirst",
-		Edits: []Edit{{"internal/client/timeouts.go", "return c.probedAt + c.silenceLimit()/probePart", "return 0"}},
+		Edits: []Edit{{"internal/client/timeouts.go", "return now + wait, false", "return 0, false"}},
 	},
 	{
 		Name: "join-token-twice", Fault: "a join token is good for any number of nodes", Package: "store",

@@ -6,11 +6,11 @@ func init() { All = append(All, client...) }
 var client = []Mutant{
 	{
 		Name: "parked-once", Fault: "what a client sent to the target is lost with the way there", Package: "internal/client", Tests: "TestWhatIsParkedGoesAgain",
-		Edits: []Edit{{"internal/client/warm.go", "	if c.frozen {\n		c.resend()\n	}\n}\n\n// gotFrozen", "}\n\n// gotFrozen"}},
+		Edits: []Edit{{"internal/client/warm.go", "	if m.state.frozen() {\n		m.calls.resend()\n	}\n}\n\n// handleFrozen", "}\n\n// handleFrozen"}},
 	},
 	{
 		Name: "bounced-thaws", Fault: "queries go to an owner that is frozen still, which passes over them", Package: "internal/client", Tests: "TestBouncedGoesBack",
-		Edits: []Edit{{"internal/client/frames.go", "c.dropWarm() // requests wait for Unfrozen: until then the owner ignores queries", "c.dropWarm()\n			c.thaw(now)"}},
+		Edits: []Edit{{"internal/client/frames.go", "m.dropWarm() // requests wait for Unfrozen: until then the owner ignores queries", "m.dropWarm()\n			m.resumeAfterAbort(now)"}},
 	},
 	{
 		Name: "queries-acknowledge", Fault: "pushes count as acknowledged by a query, of which the owner takes nothing", Package: "internal/client", Tests: "TestQueriesAcknowledgeNoPushes",
@@ -18,7 +18,7 @@ var client = []Mutant{
 	},
 	{
 		Name: "pushes-told-once", Fault: "what was said of pushes on a stream that broke is not said again", Package: "internal/client", Tests: "TestQueriesAcknowledgeNoPushes",
-		Edits: []Edit{{"internal/client/machine.go", "	c.pushAcked = 0\n	c.pushDelivered(now, c.delivered)\n", ""}},
+		Edits: []Edit{{"internal/client/pushes.go", "	t.acked = 0\n	t.markDelivered(now, t.delivered)\n", ""}},
 	},
 	{
 		Name: "cancel-gives-up", Fault: "a cancel that is refused for space is not sent again, and holds up all later writes", Package: "internal/client", Tests: "TestCancelRefusedForSpaceGoesAgain",
@@ -26,11 +26,11 @@ var client = []Mutant{
 	},
 	{
 		Name: "two-stand-by", Fault: "a client has two streams at its successor, and displaces itself", Package: "internal/client", Tests: "TestOneStreamStandsBy",
-		Edits: []Edit{{"internal/client/standby.go", "	c.dropStandby() // a standby stream dialled in parallel with the attempt\n", ""}},
+		Edits: []Edit{{"internal/client/standby.go", "	s.drop() // a standby stream dialled in parallel with the attempt\n", ""}},
 	},
 	{
 		Name: "full-is-final", Fault: "a full connection to the target keeps the client from coming over another", Package: "internal/client", Tests: "TestWarmIsTriedAgain",
-		Edits: []Edit{{"internal/client/warm.go", "if (code == wire.Code_RETRY || code == wire.Code_CONNECTION_FULL) && c.retryWarm() {", "if code == wire.Code_RETRY && c.retryWarm() {"}},
+		Edits: []Edit{{"internal/client/warm.go", "if (code == wire.Code_RETRY || code == wire.Code_CONNECTION_FULL) && m.retryWarm() {", "if code == wire.Code_RETRY && m.retryWarm() {"}},
 	},
 	{
 		Name: "former-detaches", Fault: "the late end of a stream of a former stay detaches the client", Package: "internal/worker", Tests: "TestFormerStreamDetachesNobody",

@@ -23,7 +23,7 @@ var edges = []Mutant{
 	},
 	{
 		Name: "one-incompatible-node-ends", Fault: "one node whose certificate has run out ends what others would serve", Package: "internal/client", Tests: "TestOneIncompatibleNodeIsPassedOver",
-		Edits: []Edit{{"internal/client/frames.go", "return !c.book.hasOthers(c.incompatibles, c.cfg.relay)", "return true"}},
+		Edits: []Edit{{"internal/client/frames.go", "return !m.book.hasOthers(m.incompatibles, m.cfg.relay)", "return true"}},
 	},
 	{
 		Name: "methods-are-bytes", Fault: "a call that no frame can carry is waited for", Package: "internal/client", Tests: "TestMethodsAreText",

@@ -6,11 +6,11 @@ func init() { All = append(All, former...) }
 var former = []Mutant{
 	{
 		Name: "warm-once", Fault: "a client that is called to a node over a connection to its former process does not come", Package: "internal/client", Tests: "TestWarmIsTriedAgain",
-		Edits: []Edit{{"internal/client/frames.go", "case r == c.warm && dialled && c.retryWarm():", "case r == c.warm && false:"}},
+		Edits: []Edit{{"internal/client/frames.go", "case r == m.warm && dialled && m.retryWarm():", "case r == m.warm && false:"}},
 	},
 	{
 		Name: "suspicion-outlives", Fault: "a client shuns a node for what its former process did not answer", Package: "internal/client", Tests: "TestRestartedOwnerIsTrusted",
-		Edits: []Edit{{"internal/client/frames.go", "if c.attached && epoch > max(c.epoch, c.trusted) {", "if c.attached && epoch > max(c.epoch, c.trusted) && false {"}},
+		Edits: []Edit{{"internal/client/frames.go", "if m.state.wasAttached() && epoch > max(m.epoch, m.trusted) {", "if m.state.wasAttached() && epoch > max(m.epoch, m.trusted) && false {"}},
 	},
 	{
 		Name: "relay-final", Fault: "a relay takes its own connection to a former process for the target's answer", Package: "rpcnet", Tests: "TestRelayToAFormerProcess",
