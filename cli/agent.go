@@ -44,32 +44,32 @@ func newAgentCmd(con *console) *cobra.Command {
 	f.StringVar(&a.passwordFile, "redis-password-file", "", "file with the password of the nodes, which the application gives, too (default: BATON_REDIS_PASSWORD)")
 	f.StringVar(&a.ca, "nodes-ca", "", "file with the authority of the nodes' certificates, in PEM, where their port speaks TLS")
 	f.StringVar(&a.logLevel, "log-level", "warn", "debug, info, warn or error; with --json the log is in JSON")
-	cmd.RunE = con.run(func(ctx context.Context, _ []string) error { return runAgent(ctx, con, a) })
+	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error { return runAgent(ctx, con, a) })
 	return cmd
 }
 
 func runAgent(ctx context.Context, con *console, a agentFlags) error {
-	faults := []error{checkAddrs("--redis", []string{a.listen}), checkAddrs("--nodes", a.nodes)}
+	errs := []error{checkAddrs("--redis", []string{a.listen}), checkAddrs("--nodes", a.nodes)}
 	if len(a.nodes) == 0 {
-		faults = append(faults, errors.New("--nodes is needed"))
+		errs = append(errs, errors.New("--nodes is required"))
 	}
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(strings.ToUpper(a.logLevel))); err != nil {
-		faults = append(faults, fmt.Errorf("--log-level %q: want debug, info, warn or error", a.logLevel))
+		errs = append(errs, fmt.Errorf("--log-level %q: want debug, info, warn or error", a.logLevel))
 	}
-	if err := errors.Join(faults...); err != nil {
+	if err := errors.Join(errs...); err != nil {
 		return usageError{err, "baton agent"}
 	}
-	password, err := (&redisFlags{passwordFile: a.passwordFile}).password(con)
+	password, err := (&redisFlags{passwordFile: a.passwordFile}).readPassword(con)
 	if err != nil {
 		return err
 	}
-	if err := guarded(a.listen, password); err != nil {
+	if err := checkAgentExposure(a.listen, password); err != nil {
 		return err
 	}
 	var nodes []redis.Remote
 	for _, addr := range a.nodes {
-		conf, err := clientTLS(addr, a.ca)
+		conf, err := loadClientTLS(addr, a.ca)
 		if err != nil {
 			return err
 		}
@@ -79,33 +79,33 @@ func runAgent(ctx context.Context, con *console, a agentFlags) error {
 	if err != nil {
 		return localError{fmt.Errorf("--redis: %w", err)}
 	}
-	if err := redis.Check(ctx, nodes); err != nil { // clients wait meanwhile
+	if err := redis.Check(ctx, nodes); err != nil { // clients wait in the listen queue during the check
 		_ = l.Close()
 		return localError{fmt.Errorf("the nodes refuse the agent: %w", err)}
 	}
 	return serveAgent(ctx, con, l, a, nodes, password, level)
 }
 
-// guarded refuses an address that others reach, unless there is a password.
-func guarded(addr, password string) error {
+// checkAgentExposure refuses a listen address outside loopback unless a password is set.
+func checkAgentExposure(addr, password string) error {
 	if password == "" && !httphost.IsLoopback(addr) {
-		return usageError{errors.New("--redis is no loopback address: set a password, or everyone who reaches it could read all keys"), "baton agent"}
+		return usageError{errors.New("--redis is not a loopback address: set a password, or anyone who can connect could read all keys"), "baton agent"}
 	}
 	return nil
 }
 
 // serveAgent serves Redis clients on l until ctx ends.
 func serveAgent(ctx context.Context, con *console, l net.Listener, a agentFlags, nodes []redis.Remote, password string, level slog.Level) error {
-	log := con.serverLog(level)
+	log := con.newServerLog(level)
 	backend := redis.NewAgent(nodes, log)
 	config := redis.Config{Backend: backend, Password: password, Log: log}
 	if a.user != "default" {
-		config.Login = a.login(password)
+		config.Login = a.newLogin(password)
 	}
 	server := redis.New(config)
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(l) }()
-	con.note("the agent serves Redis clients on %s", l.Addr())
+	con.logf("the agent serves Redis clients on %s", l.Addr())
 	<-ctx.Done()
 	server.Drain(nil)
 	server.Close()
@@ -114,8 +114,9 @@ func serveAgent(ctx context.Context, con *console, l net.Listener, a agentFlags,
 	return <-served
 }
 
-// login accepts the agent's own user. The nodes see to the prefix of its keys.
-func (a agentFlags) login(want string) func(user, password string) (string, error) {
+// newLogin returns a login callback that accepts only the agent's own user. The nodes enforce that
+// user's key prefix.
+func (a agentFlags) newLogin(want string) func(user, password string) (string, error) {
 	return func(user, password string) (string, error) {
 		if user != a.user || subtle.ConstantTimeCompare([]byte(password), []byte(want)) != 1 {
 			return "", errors.New("unknown user, or wrong password")
@@ -124,8 +125,9 @@ func (a agentFlags) login(want string) func(user, password string) (string, erro
 	}
 }
 
-// clientTLS returns what a connection to addr needs, nil without an authority.
-func clientTLS(addr, ca string) (*tls.Config, error) {
+// loadClientTLS returns the TLS configuration for connections to addr, trusting the CA in the file
+// ca. It returns nil if ca is empty.
+func loadClientTLS(addr, ca string) (*tls.Config, error) {
 	if ca == "" {
 		return nil, nil
 	}
@@ -135,7 +137,7 @@ func clientTLS(addr, ca string) (*tls.Config, error) {
 	}
 	pool := x509.NewCertPool()
 	if !pool.AppendCertsFromPEM(pem) {
-		return nil, localError{fmt.Errorf("%s holds no certificate in PEM", ca)}
+		return nil, localError{fmt.Errorf("%s contains no PEM certificate", ca)}
 	}
 	host, _, _ := net.SplitHostPort(addr)
 	return &tls.Config{RootCAs: pool, ServerName: host, MinVersion: tls.VersionTLS12}, nil
@@ -145,7 +147,7 @@ func newRedisCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "redis", Short: "Copy sessions from a Redis to the cluster, and back",
 		Example: "  baton redis import redis://10.0.0.5:6379 --match 'sess:*'",
-		Args:    cobra.ArbitraryArgs, RunE: needSubcommand,
+		Args:    cobra.ArbitraryArgs, RunE: requireSubcommand,
 	}
 	cmd.AddCommand(
 		newRedisCopyCmd(con, "import", "Copy live sessions from a Redis to the cluster, so that users stay logged in", true),
@@ -154,15 +156,16 @@ func newRedisCmd(con *console) *cobra.Command {
 	return cmd
 }
 
-// copyNoteEvery is how often a copy reports its progress.
-const copyNoteEvery = 5 * time.Second
+// copyProgressInterval is how often "redis import" and "redis export" print their progress.
+const copyProgressInterval = 5 * time.Second
 
+// newRedisCopyCmd returns "redis import" if in is set, and "redis export" otherwise.
 func newRedisCopyCmd(con *console, name, short string, in bool) *cobra.Command {
 	var node, match, user, passwordFile, ca string
 	cmd := &cobra.Command{
 		Use:   name + " redis://[USER@]HOST[:PORT][/DB]",
 		Short: short,
-		Long: short + ".\nKeys are copied with what is left of their TTLs. A key that the target has already is newer, and\n" +
+		Long: short + ".\nKeys are copied with their remaining TTLs. A key that the target has already is newer, and\n" +
 			"stays. Both sides use the database DB. The password of the Redis is in\n" +
 			"REDIS_PASSWORD. For rediss://, SSL_CERT_FILE may name the authority of its certificate.",
 		Example: "  baton redis " + name + " redis://10.0.0.5:6379 --node 127.0.0.1:6379 --match 'sess:*'",
@@ -174,19 +177,19 @@ func newRedisCopyCmd(con *console, name, short string, in bool) *cobra.Command {
 	f.StringVar(&user, "redis-user", "default", "a user of the node's --redis-users")
 	f.StringVar(&passwordFile, "redis-password-file", "", "file with the node's password (default: BATON_REDIS_PASSWORD)")
 	f.StringVar(&ca, "nodes-ca", "", "file with the authority of the node's certificate, in PEM, where its port speaks TLS")
-	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
+	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
 		other, err := parseRedisURL(con, args[0])
 		if err != nil {
 			return usageError{err, "baton redis " + name}
 		}
 		cluster := redis.Remote{Addr: node, User: user, PasswordIn: "BATON_REDIS_PASSWORD"}
-		if user == "default" { // others have only database 0
+		if user == "default" { // other users can access only database 0
 			cluster.DB = other.DB
 		}
-		if cluster.Password, err = (&redisFlags{passwordFile: passwordFile}).password(con); err != nil {
+		if cluster.Password, err = (&redisFlags{passwordFile: passwordFile}).readPassword(con); err != nil {
 			return err
 		}
-		if cluster.TLS, err = clientTLS(node, ca); err != nil {
+		if cluster.TLS, err = loadClientTLS(node, ca); err != nil {
 			return err
 		}
 		from, to := other, cluster
@@ -195,16 +198,16 @@ func newRedisCopyCmd(con *console, name, short string, in bool) *cobra.Command {
 		}
 		last := time.Now()
 		n, err := redis.Copy(ctx, from, to, match, func(n redis.Copied) {
-			if time.Since(last) > copyNoteEvery {
+			if time.Since(last) > copyProgressInterval {
 				last = time.Now()
-				con.note("%d keys so far", n.Copied+n.Present)
+				con.logf("%d keys so far", n.Copied+n.Present)
 			}
 		})
 		if err != nil {
-			return localError{fmt.Errorf("%d keys were copied, then: %w; run it again, what is there stays", n.Copied, err)}
+			return localError{fmt.Errorf("failed after %d keys: %w; run the command again, the copied keys are kept", n.Copied, err)}
 		}
 		if n == (redis.Copied{}) {
-			con.note("no key in database %d matches %q: check --match, and the database at the end of the address", from.DB, match)
+			con.logf("no key in database %d matches %q: check --match, and the database at the end of the address", from.DB, match)
 		}
 		con.print(n, func(w io.Writer) {
 			fmt.Fprintf(w, "copied %d keys; %d were there already, %d had expired, %d are of other types, %d were refused %s\n",
@@ -215,15 +218,15 @@ func newRedisCopyCmd(con *console, name, short string, in bool) *cobra.Command {
 	return cmd
 }
 
-// parseRedisURL reads the address of a Redis. A password in it would show in the list of
-// processes, so it comes from the environment.
+// parseRedisURL parses a redis:// or rediss:// URL. It refuses a password in the URL, which would
+// be visible in the process list, and takes it from REDIS_PASSWORD instead.
 func parseRedisURL(con *console, text string) (redis.Remote, error) {
 	u, err := url.Parse(text)
 	if err != nil || u.Hostname() == "" || u.Scheme != "redis" && u.Scheme != "rediss" {
-		return redis.Remote{}, fmt.Errorf("%q is no address of a Redis: want redis://HOST:PORT", text)
+		return redis.Remote{}, fmt.Errorf("invalid Redis URL %q: want redis://HOST:PORT", text)
 	}
 	if _, has := u.User.Password(); has {
-		return redis.Remote{}, errors.New("the address holds a password, which others can read in the list of processes: set REDIS_PASSWORD instead")
+		return redis.Remote{}, errors.New("the URL contains a password, which others can read in the process list: set REDIS_PASSWORD instead")
 	}
 	r := redis.Remote{User: u.User.Username(), PasswordIn: "REDIS_PASSWORD"}
 	r.Password, _ = con.Env("REDIS_PASSWORD")
@@ -234,7 +237,7 @@ func parseRedisURL(con *console, text string) (redis.Remote, error) {
 	r.Addr = net.JoinHostPort(u.Hostname(), port)
 	if db := strings.Trim(u.Path, "/"); db != "" {
 		if r.DB, err = strconv.Atoi(db); err != nil {
-			return r, fmt.Errorf("%q is no database", db)
+			return r, fmt.Errorf("invalid database number %q", db)
 		}
 	}
 	if u.Scheme == "rediss" {

@@ -18,7 +18,8 @@ import (
 var (
 	// benchOps are the values of --op.
 	benchOps = []string{"put", "get", "mixed", "echo"}
-	// scenarios are the benchmarks of test/scenario. As values of --op they get an error that points there.
+	// scenarios are the benchmarks in test/scenario. Passing one to --op yields a usage error that
+	// names the right command.
 	scenarios = []string{"pivot", "drain", "failover", "herd"}
 )
 
@@ -33,7 +34,7 @@ Moves, drains and failovers are measured by "go run ./test/scenario" in Baton's 
 
 func newBenchCmd(con *console) *cobra.Command {
 	var b demo.BenchOptions
-	var u user
+	var u clientFlags
 	cmd := &cobra.Command{
 		Use:     "bench",
 		Short:   "Measure operations per second and their latency",
@@ -41,7 +42,7 @@ func newBenchCmd(con *console) *cobra.Command {
 		Example: "  baton bench --self --op put --clients 64\n  baton bench --addr 127.0.0.1:7401 --op mixed --duration 30s --json",
 		Args:    cobra.NoArgs,
 	}
-	u.flags(cmd)
+	u.addFlags(cmd)
 	f := cmd.Flags()
 	f.StringVar(&b.Op, "op", "put", strings.Join(benchOps, ", "))
 	f.BoolVar(&b.Self, "self", false, "start three nodes on this machine for the benchmark")
@@ -49,13 +50,14 @@ func newBenchCmd(con *console) *cobra.Command {
 	f.IntVar(&b.Conns, "conns", 8, "number of connections that the clients share")
 	f.IntVar(&b.ValueBytes, "value-bytes", 64, "size of values")
 	f.DurationVar(&b.Duration, "duration", 10*time.Second, "how long to measure")
-	confirmedFlag(cmd, &b.Confirmed)
+	addConfirmedFlag(cmd, &b.Confirmed)
 	f.StringVar(&b.LedgerFile, "ledger", "", "write every operation to this file, for baton verify --ledger; the sessions are then kept for an hour")
 	f.IntVar(&b.Rate, "target", 0, "calls per second of all clients together; latency then counts from when a call was due (0: unlimited)")
 	f.Uint64Var(&b.Seed, "seed", 0, "seed of the mix of operations (0: random)")
-	// A scenario's own flags are unknown here, and fail before the command runs.
+	// With a flag that only scenarios have, parsing fails before the command runs. Name the
+	// scenario command then, too.
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return cmp.Or(rejectScenario(b.Op), err) })
-	cmd.RunE = con.run(func(ctx context.Context, _ []string) error {
+	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
 		b.Conns = min(b.Conns, max(b.Clients, 1))
 		if err := cmp.Or(rejectScenario(b.Op), checkBenchOptions(b)); err != nil {
 			return usageError{err, "baton bench"}
@@ -63,14 +65,14 @@ func newBenchCmd(con *console) *cobra.Command {
 		if err := u.checkAddrs(); err != nil && !b.Self {
 			return err
 		}
-		b.Cluster, b.Logf = u.target(), con.note
+		b.Cluster, b.Logf = u.target(), con.logf
 		out, err := demo.Bench(ctx, b)
 		if err != nil {
 			return err
 		}
 		con.print(out, func(w io.Writer) { printBench(w, out) })
 		if out.Ops == 0 {
-			return silent{errors.New("no operation succeeded")}
+			return printedError{errors.New("no operation succeeded")}
 		}
 		return nil
 	})
@@ -87,28 +89,28 @@ func rejectScenario(op string) error {
 
 // checkBenchOptions reports all invalid flags at once.
 func checkBenchOptions(b demo.BenchOptions) error {
-	var faults []error
+	var errs []error
 	need := func(ok bool, format string, args ...any) {
 		if !ok {
-			faults = append(faults, fmt.Errorf(format, args...))
+			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
 	need(slices.Contains(benchOps, b.Op), "--op %q: want one of %s", b.Op, strings.Join(benchOps, ", "))
 	need(b.LedgerFile != standardStream, "--ledger cannot be standard output: name a file")
-	need(!b.Confirmed || b.Op != "put", "--confirmed goes with get, mixed, echo")
+	need(!b.Confirmed || b.Op != "put", "--confirmed requires --op get, mixed or echo")
 	need(b.Clients >= 1 && b.Clients <= demo.ClientsMax, "--clients must be 1 to %d", demo.ClientsMax)
 	need(b.Conns >= 1 && b.Conns <= b.Clients, "--conns must be 1 to --clients")
 	need(b.ValueBytes >= 0 && b.ValueBytes <= demo.ValueBytesMax, "--value-bytes must be 0 to %d", demo.ValueBytesMax)
 	need(b.Duration > 0, "--duration must be positive")
 	need(b.Rate >= 0 && b.Rate <= demo.RateMax, "--target must be 0 to %d", demo.RateMax)
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 func printBench(w io.Writer, b demo.BenchResult) {
 	fmt.Fprintf(w, "%s: %d operations in %s, %.0f/s, %d errors, %d clients over %d connections, %d-byte values\n",
 		b.Op, b.Ops, (time.Duration(b.DurationUS) * time.Microsecond).Round(time.Millisecond), b.OpsPerS, b.Errors, b.Clients, b.Conns, b.ValueBytes)
 	fmt.Fprintf(w, "latency p50 %s, p90 %s, p99 %s, max %s; %.1f s of processor time\n",
-		micros(b.LatencyUS.P50), micros(b.LatencyUS.P90), micros(b.LatencyUS.P99), micros(b.LatencyUS.Max), b.CPUS)
+		formatMicros(b.LatencyUS.P50), formatMicros(b.LatencyUS.P90), formatMicros(b.LatencyUS.P99), formatMicros(b.LatencyUS.Max), b.CPUS)
 	printMinutes(w, b.MinutesP99US)
 	if b.Leased > 0 {
 		fmt.Fprintf(w, "%d reads were answered under a lease\n", b.Leased)
@@ -128,7 +130,7 @@ func printMinutes(w io.Writer, p99 []int64) {
 	}
 	fmt.Fprint(w, "p99 minute by minute:")
 	for _, us := range p99 {
-		fmt.Fprintf(w, " %s", micros(us))
+		fmt.Fprintf(w, " %s", formatMicros(us))
 	}
 	fmt.Fprintln(w)
 }

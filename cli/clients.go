@@ -19,10 +19,10 @@ import (
 func newClientsCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "clients",
-		Short:   "List clients, and take their access back",
+		Short:   "List clients, and revoke their access",
 		Example: "  baton clients list --identity ada\n  baton clients disconnect ada",
 		Args:    cobra.ArbitraryArgs,
-		RunE:    needSubcommand,
+		RunE:    requireSubcommand,
 	}
 	cmd.AddCommand(newClientsListCmd(con), newClientsDisconnectCmd(con), newRevocationsCmd(con), newClientsAllowCmd(con))
 	return cmd
@@ -30,7 +30,7 @@ func newClientsCmd(con *console) *cobra.Command {
 
 func newClientsListCmd(con *console) *cobra.Command {
 	var f admin.ClientFilter
-	cmd := asks(con, &cobra.Command{
+	cmd := bindAdminCall(con, &cobra.Command{
 		Use:     "list",
 		Short:   "List attached clients and listeners",
 		Example: "  baton clients list --session room-1\n  baton clients list --identity ada --json",
@@ -43,10 +43,10 @@ func newClientsListCmd(con *console) *cobra.Command {
 			for _, c := range list.Clients {
 				rows = append(rows, []string{c.Session, cmp.Or(c.Identity, "-"), c.Client, c.Permission, c.Node})
 			}
-			table(w, "SESSION IDENTITY CLIENT PERMISSION NODE", rows)
+			printTable(w, "SESSION IDENTITY CLIENT PERMISSION NODE", rows)
 		})
 		if list.Total > len(list.Clients) {
-			con.note("these are %d of %d clients: raise --limit, or select by --session or --identity", len(list.Clients), list.Total)
+			con.logf("these are %d of %d clients: raise --limit, or select by --session or --identity", len(list.Clients), list.Total)
 		}
 		noteUnreachable(con, list.Unreachable, "their clients are missing")
 	})
@@ -56,7 +56,7 @@ func newClientsListCmd(con *console) *cobra.Command {
 	return cmd
 }
 
-const revocationLong = "Their programs get `revoked`. Credentials that were issued before now stay refused, also after moves and\n" +
+const revocationHelp = "Their programs get `revoked`. Credentials that were issued before now stay refused, also after moves and\n" +
 	"crashes, until `baton clients allow`."
 
 func newClientsDisconnectCmd(con *console) *cobra.Command {
@@ -64,7 +64,7 @@ func newClientsDisconnectCmd(con *console) *cobra.Command {
 	cmd := bindDisconnect(con, &cobra.Command{
 		Use:     "disconnect IDENTITY",
 		Short:   "Disconnect all clients of a user, and revoke their credentials",
-		Long:    "Disconnects the clients and listeners of a user, in all sessions or in one.\n" + revocationLong,
+		Long:    "Disconnects the clients and listeners of a user, in all sessions or in one.\n" + revocationHelp,
 		Example: "  baton clients disconnect ada\n  baton clients disconnect ada --session room-1 --for 24h",
 		Args:    cobra.ExactArgs(1),
 	}, func(args []string) admin.DisconnectRequest {
@@ -79,7 +79,7 @@ func newSessionDisconnectCmd(con *console) *cobra.Command {
 		Use:   "disconnect ID [CLIENT]",
 		Short: "Disconnect all clients of a session, or one user, and revoke their credentials",
 		Long: "Disconnects all clients and listeners of a session, or those with the identity of CLIENT, which\n`baton clients list` shows. The session lives on for its TTL.\n" +
-			revocationLong + " Without CLIENT, anonymous clients are refused too, until\n`baton session replace-secret`. An anonymous CLIENT is only disconnected: it can return with the secret.",
+			revocationHelp + " Without CLIENT, anonymous clients are refused too, until\n`baton session replace-secret`. An anonymous CLIENT is only disconnected: it can return with the secret.",
 		Example: "  baton session disconnect cart-7",
 		Args:    cobra.RangeArgs(1, 2),
 	}, func(args []string) admin.DisconnectRequest {
@@ -91,11 +91,12 @@ func newSessionDisconnectCmd(con *console) *cobra.Command {
 	})
 }
 
-// bindDisconnect completes a command that disconnects the clients which its arguments select.
+// bindDisconnect makes cmd send the disconnect request that selected builds from the command's
+// arguments, and print the result.
 func bindDisconnect(con *console, cmd *cobra.Command, selected func(args []string) admin.DisconnectRequest) *cobra.Command {
 	var life time.Duration
 	cmd.Flags().DurationVar(&life, "for", 0, "keep the revocation only this long (default: until baton clients allow)")
-	return asks(con, cmd, func(ctx context.Context, a *admin.Client, args []string) (admin.Disconnected, error) {
+	return bindAdminCall(con, cmd, func(ctx context.Context, a *admin.Client, args []string) (admin.Disconnected, error) {
 		if args[0] == "" || args[len(args)-1] == "" {
 			return admin.Disconnected{}, usageError{errors.New("an argument is empty"), cmd.CommandPath()}
 		}
@@ -105,23 +106,24 @@ func bindDisconnect(con *console, cmd *cobra.Command, selected func(args []strin
 	}, func(con *console, out admin.Disconnected) {
 		con.print(out, func(w io.Writer) { fmt.Fprintf(w, "disconnected %d\n", out.Clients) })
 		if out.Revoked && out.Clients == 0 {
-			con.note("no such client is attached, but the revocation is in force: `baton clients revocations` lists it")
+			con.logf("no such client is attached, but the revocation is in force: `baton clients revocations` lists it")
 		}
 		if !out.Revoked {
-			con.note("the client is anonymous, and can return with the session's secret: `baton session replace-secret` prevents that")
+			con.logf("the client is anonymous, and can return with the session's secret: `baton session replace-secret` prevents that")
 		}
 		noteUnreachable(con, out.Unreachable, "they disconnect their clients when they catch up")
 	})
 }
 
+// noteUnreachable prints a warning that names the nodes that did not respond, if there are any.
 func noteUnreachable(con *console, nodes []string, consequence string) {
 	if len(nodes) > 0 {
-		con.note("no answer from %s: %s", strings.Join(nodes, ", "), consequence)
+		con.logf("no response from %s: %s", strings.Join(nodes, ", "), consequence)
 	}
 }
 
 func newRevocationsCmd(con *console) *cobra.Command {
-	return asks(con, &cobra.Command{
+	return bindAdminCall(con, &cobra.Command{
 		Use:     "revocations",
 		Short:   "List revocations",
 		Example: "  baton clients revocations",
@@ -143,14 +145,14 @@ func newRevocationsCmd(con *console) *cobra.Command {
 				}
 				rows = append(rows, []string{cmp.Or(r.Session, "(all)"), cmp.Or(r.Identity, "(all)"), r.At.Format(time.RFC3339), ends, r.By})
 			}
-			table(w, "SESSION IDENTITY AT ENDS BY", rows)
+			printTable(w, "SESSION IDENTITY AT ENDS BY", rows)
 		})
 	})
 }
 
 func newClientsAllowCmd(con *console) *cobra.Command {
 	var session string
-	cmd := asks(con, &cobra.Command{
+	cmd := bindAdminCall(con, &cobra.Command{
 		Use:     "allow [IDENTITY]",
 		Short:   "Lift a revocation",
 		Long:    "Lifts one of the revocations that `baton clients revocations` lists. The credentials that it covered are\naccepted again.",
@@ -176,7 +178,7 @@ func newClientsAllowCmd(con *console) *cobra.Command {
 }
 
 func newReplaceSecretCmd(con *console) *cobra.Command {
-	return asks(con, &cobra.Command{
+	return bindAdminCall(con, &cobra.Command{
 		Use:   "replace-secret ID",
 		Short: "Give a session a new secret, and print it",
 		Long: "All clients of the session end with `bad_secret`, and all its tickets become useless. The state stays. It\n" +
@@ -197,7 +199,7 @@ func printSecret(con *console, secret []byte) {
 }
 
 func newNarrowSecretCmd(con *console) *cobra.Command {
-	var u user
+	var u clientFlags
 	cmd := &cobra.Command{
 		Use:       "narrow-secret listen|call",
 		Short:     "Print a secret that gives a lower permission",
@@ -206,9 +208,9 @@ func newNarrowSecretCmd(con *console) *cobra.Command {
 		ValidArgs: []string{"listen", "call"},
 		Args:      cobra.MatchAll(cobra.ExactArgs(1), cobra.OnlyValidArgs),
 	}
-	u.secretFlag(cmd)
-	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
-		secret, err := con.secret(ctx, u.secretFile)
+	u.addSecretFlag(cmd)
+	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
+		secret, err := con.readSessionSecret(ctx, u.secretFile)
 		if err == nil {
 			printSecret(con, baton.NarrowSecret(secret, map[string]baton.Permission{"listen": baton.PermitListen, "call": baton.PermitCall}[args[0]]))
 		}

@@ -14,12 +14,12 @@ import (
 	"github.com/baton-cluster/baton/admin"
 )
 
-// sessionsShown is how many of a connection's sessions people are shown.
+// sessionsShown is how many of a connection's sessions the table lists.
 const sessionsShown = 3
 
 func newConnectionsCmd(con *console) *cobra.Command {
 	var (
-		r reach
+		r clusterFlags
 		f admin.ConnectionFilter
 	)
 	cmd := &cobra.Command{
@@ -28,20 +28,20 @@ func newConnectionsCmd(con *console) *cobra.Command {
 		Example: "  baton connections --node n1\n  baton connections --session cart-7 --json",
 		Args:    cobra.NoArgs,
 	}
-	r.flags(cmd)
-	cmd.Flags().StringVar(&f.Node, "node", "", "only those of this node (default: of all that answer)")
-	cmd.Flags().StringVar(&f.Session, "session", "", "only those that carry this session")
+	r.addFlags(cmd)
+	cmd.Flags().StringVar(&f.Node, "node", "", "only connections to this node (default: all reachable nodes)")
+	cmd.Flags().StringVar(&f.Session, "session", "", "only connections that carry this session")
 	cmd.Flags().IntVar(&f.Limit, "limit", 1000, "at most this many")
-	cmd.RunE = con.run(func(ctx context.Context, _ []string) error {
+	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
 		if f.Limit < 1 {
 			return usageError{errors.New("--limit must be at least 1"), "baton connections"}
 		}
-		return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
+		return r.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 			limit := f.Limit
 			f.Limit++
 			list, err := a.Connections(ctx, f)
 			if err == nil {
-				printConnections(con, firstOf(con, list, limit))
+				printConnections(con, truncateList(con, list, limit))
 			}
 			return err
 		})
@@ -73,16 +73,16 @@ func printConnections(con *console, list []admin.ConnectionInfo) {
 			shown += fmt.Sprintf(" and %d more", n)
 		}
 		rows = append(rows, []string{
-			c.Node, num(c.ID), c.Remote, how, (time.Duration(c.AgeUS) * time.Microsecond).Round(time.Second).String(),
-			num(len(c.Sessions)), micros(int64(c.RTTUS)), num(c.BytesReceived), num(c.BytesSent), num(c.PacketsLost), shown, strings.Join(c.Identities[:min(len(c.Identities), sessionsShown)], ","),
+			c.Node, formatInt(c.ID), c.Remote, how, (time.Duration(c.AgeUS) * time.Microsecond).Round(time.Second).String(),
+			formatInt(len(c.Sessions)), formatMicros(int64(c.RTTUS)), formatInt(c.BytesReceived), formatInt(c.BytesSent), formatInt(c.PacketsLost), shown, strings.Join(c.Identities[:min(len(c.Identities), sessionsShown)], ","),
 		})
 	}
-	table(con.Stdout, "NODE ID REMOTE HANDSHAKE AGE SESSIONS RTT RECEIVED SENT LOST WHICH WHO", rows)
+	printTable(con.Stdout, "NODE ID REMOTE HANDSHAKE AGE SESSIONS RTT RECEIVED SENT LOST WHICH WHO", rows)
 }
 
 func newMoveConnectionCmd(con *console) *cobra.Command {
 	var (
-		r        reach
+		r        clusterFlags
 		node     string
 		req      admin.MigrateRequest
 		deadline time.Duration
@@ -91,23 +91,23 @@ func newMoveConnectionCmd(con *console) *cobra.Command {
 		Use:   "move ID --node NODE",
 		Short: "Move all sessions of a connection",
 		Long: "Moves every session that a connection carries, each by itself, and reports the result of each.\n" +
-			"Exit 1 if one did not move: it is then where it was, or the leader fell silent (Unknown:\nsee `baton session explain`).",
+			"Exit 1 if a session did not move, or if the leader stopped responding (state Unknown:\nsee `baton session explain`).",
 		Example: "  baton connections move 17 --node n1 --to n2",
 		Args:    cobra.ExactArgs(1),
 	}
-	r.flags(cmd)
+	r.addFlags(cmd)
 	f := cmd.Flags()
 	f.StringVar(&node, "node", "", "the node that has the connection")
 	f.StringVar(&req.To, "to", "", "node to move them to (default: the cluster chooses for each)")
 	f.StringVar(&req.Reason, "reason", "admin_request", strings.Join(reasons, ", "))
 	f.DurationVar(&deadline, "deadline", 15*time.Second, "of each move")
-	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
+	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
 		id, err := strconv.ParseUint(args[0], 10, 64)
 		if err != nil || node == "" || deadline <= 0 {
 			return usageError{errors.New("want the connection's number, as `baton connections` prints it, its --node, and a positive --deadline"), "baton connections move"}
 		}
 		req.DeadlineUS = deadline.Microseconds()
-		a, err := r.admin(ctx)
+		a, err := r.dialAdmin(ctx)
 		if err != nil {
 			return err
 		}
@@ -126,7 +126,7 @@ func newMoveConnectionCmd(con *console) *cobra.Command {
 			con.print(m, func(w io.Writer) { fmt.Fprintf(w, "%s  %s -> %s  %s  %s\n", m.Session, m.From, m.To, m.State, m.Why) })
 		}
 		if failed > 0 {
-			return silent{localError{fmt.Errorf("%d of %d sessions did not move, or it is not known", failed, len(list))}}
+			return printedError{localError{fmt.Errorf("%d of %d sessions did not move, or have an unknown outcome", failed, len(list))}}
 		}
 		return nil
 	})

@@ -41,16 +41,17 @@ type globals struct {
 	quiet  bool
 }
 
-// run wraps a command's body: from here on an error is the command's, not one
-// of usage, except where the body says so.
-func (con *console) run(body func(ctx context.Context, args []string) error) func(*cobra.Command, []string) error {
+// wrapRun adapts a command's body to cobra's RunE, and records that the body was started. Errors
+// after that point count as failures, not as usage errors, unless they are a usageError.
+func (con *console) wrapRun(body func(ctx context.Context, args []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		con.ran = true
 		return body(cmd.Context(), args)
 	}
 }
 
-// output is standard output. It keeps the first error, unless the reader has closed it.
+// output wraps standard output and records the first write error. It ignores EPIPE, which only
+// means that the reader has exited.
 type output struct {
 	io.Writer
 	err error
@@ -68,10 +69,10 @@ func (o *output) Write(b []byte) (int, error) {
 func (con *console) printJSON(v any) {
 	enc := json.NewEncoder(con.Stdout)
 	enc.SetEscapeHTML(false)
-	_ = enc.Encode(v) // output has the error
+	_ = enc.Encode(v) // output records a write error
 }
 
-// print prints v as JSON where that was asked for, else what text writes.
+// print prints v as JSON if --json is set, and otherwise calls text with standard output.
 func (con *console) print(v any, text func(w io.Writer)) {
 	if con.global.json {
 		con.printJSON(v)
@@ -80,8 +81,8 @@ func (con *console) print(v any, text func(w io.Writer)) {
 	text(con.Stdout)
 }
 
-// note prints a line of progress, unless -q.
-func (con *console) note(format string, args ...any) {
+// logf prints a line of progress to standard error, unless --quiet is set.
+func (con *console) logf(format string, args ...any) {
 	switch {
 	case con.global.quiet:
 	case con.global.json:
@@ -91,28 +92,28 @@ func (con *console) note(format string, args ...any) {
 	}
 }
 
-// firstOf returns up to limit items of a list, and notes if the list has more.
-func firstOf[T any](con *console, list []T, limit int) []T {
+// truncateList returns the first limit items of list, and prints a hint if there are more.
+func truncateList[T any](con *console, list []T, limit int) []T {
 	if len(list) <= limit {
 		return list
 	}
-	con.note("there are more than %d: raise --limit to see them", limit)
+	con.logf("there are more than %d: raise --limit to see them", limit)
 	return list[:limit]
 }
 
-// newLog returns a log on stderr, in JSON where that was asked for.
+// newLog returns a logger on standard error, in JSON if --json is set.
 func (con *console) newLog(level slog.Level) *slog.Logger {
 	o := &slog.HandlerOptions{Level: level}
 	if con.global.json {
-		o.ReplaceAttr = readable
+		o.ReplaceAttr = formatLogAttr
 		return slog.New(slog.NewJSONHandler(con.Stderr, o))
 	}
 	return slog.New(slog.NewTextHandler(con.Stderr, o))
 }
 
-// readable has durations and addresses in JSON as text, like in a log that is text. Otherwise
-// they would be nanoseconds, and objects where other records have a string.
-func readable(_ []string, a slog.Attr) slog.Attr {
+// formatLogAttr makes a JSON log show durations and network addresses as strings, as a text log
+// does. By default they would be nanoseconds and objects.
+func formatLogAttr(_ []string, a slog.Attr) slog.Attr {
 	switch v := a.Value.Any().(type) {
 	case time.Duration:
 		a.Value = slog.StringValue(v.String())
@@ -122,9 +123,9 @@ func readable(_ []string, a slog.Attr) slog.Attr {
 	return a
 }
 
-// serverLog returns the log of a server. The process goes on when the reader of the log hangs, or
-// has ended.
-func (con *console) serverLog(level slog.Level) *slog.Logger {
+// newServerLog returns the logger of a long-running command. Writing to it neither blocks nor ends
+// the process when the reader of standard error hangs or has exited.
+func (con *console) newServerLog(level slog.Level) *slog.Logger {
 	signal.Ignore(syscall.SIGPIPE)
 	con.logs = true
 	log := slog.New(steady.Handler(con.newLog(level).Handler()))
@@ -132,8 +133,8 @@ func (con *console) serverLog(level slog.Level) *slog.Logger {
 	return log
 }
 
-// color reports whether w may get colours: a terminal, without NO_COLOR.
-func (con *console) color(w io.Writer) bool {
+// supportsColor reports whether w is a terminal and NO_COLOR is not set.
+func (con *console) supportsColor(w io.Writer) bool {
 	if v, ok := con.Env("NO_COLOR"); ok && v != "" {
 		return false
 	}
@@ -156,9 +157,9 @@ func isTerminal(file any) bool {
 	return ok && term != "dumb"
 }
 
-// paint colours text for a terminal.
-func (con *console) paint(w io.Writer, ansi, text string) string {
-	if !con.color(w) {
+// colorize wraps text in the ANSI color code ansi, if w supports color.
+func (con *console) colorize(w io.Writer, ansi, text string) string {
+	if !con.supportsColor(w) {
 		return text
 	}
 	return "\x1b[" + ansi + "m" + text + "\x1b[0m"
@@ -170,8 +171,9 @@ const (
 	ansiDim   = "2"
 )
 
-// table writes rows in columns.
-func table(w io.Writer, head string, rows [][]string) {
+// printTable writes rows in aligned columns, under the space-separated headings in head. An empty
+// cell is shown as "-".
+func printTable(w io.Writer, head string, rows [][]string) {
 	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
 	fmt.Fprintln(tw, strings.ReplaceAll(head, " ", "\t"))
 	for _, r := range rows {
@@ -189,14 +191,17 @@ func table(w io.Writer, head string, rows [][]string) {
 	_ = tw.Flush()
 }
 
-func num[T ~int | ~int64 | ~uint64 | ~uint32](n T) string { return strconv.FormatInt(int64(n), 10) }
+func formatInt[T ~int | ~int64 | ~uint64 | ~uint32](n T) string {
+	return strconv.FormatInt(int64(n), 10)
+}
 
-// micros shows microseconds as people read them.
-func micros[T ~int64 | ~uint64](us T) string {
+// formatMicros formats microseconds as a duration, rounded to 10 µs.
+func formatMicros[T ~int64 | ~uint64](us T) string {
 	return (time.Duration(us) * time.Microsecond).Round(10 * time.Microsecond).String()
 }
 
-func size(b uint64) string {
+// formatSize formats a number of bytes with a binary unit, such as "1.5 MiB".
+func formatSize(b uint64) string {
 	const unit = 1024
 	if b < unit {
 		return fmt.Sprintf("%d B", b)

@@ -17,30 +17,30 @@ import (
 	"github.com/baton-cluster/baton/internal/lab/pages"
 )
 
-// shownLast is how many jobs the dashboard shows.
-const shownLast = 10
+// jobsShown is how many of the latest jobs the dashboard shows.
+const jobsShown = 10
 
 func newDashboardCmd(con *console) *cobra.Command {
-	var r reach
+	var r clusterFlags
 	var addr string
 	cmd := &cobra.Command{
 		Use:   "dashboard",
 		Short: "Show the cluster in a browser until Ctrl-C",
 		Long: "Serves a page on this machine with the cluster's nodes, sessions, moves and failovers, and with the history of\n" +
-			"each session. It asks the nodes with your certificate, and changes nothing.",
+			"each session. It queries the nodes with your certificate, and changes nothing.",
 		Example: "  baton dashboard\n  baton dashboard --addr 10.0.0.1:7401 --http 127.0.0.1:8080",
 		Args:    cobra.NoArgs,
 	}
-	r.flags(cmd)
+	r.addFlags(cmd)
 	cmd.Flags().StringVar(&addr, "http", "127.0.0.1:7480", "serve the page here, on a loopback address")
-	cmd.RunE = con.run(func(ctx context.Context, _ []string) error {
+	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
 		if err := checkAddrs("--http", []string{addr}); err != nil {
 			return err
 		}
 		if !httphost.IsLoopback(addr) {
-			return usageError{errors.New("--http is no loopback address: all who reach the page would see all sessions; use ssh -L to reach it from elsewhere"), "baton dashboard"}
+			return usageError{errors.New("--http is not a loopback address: anyone who can open the page would see all sessions; use ssh -L to reach it from elsewhere"), "baton dashboard"}
 		}
-		a, err := r.admin(ctx)
+		a, err := r.dialAdmin(ctx)
 		if err != nil {
 			return err
 		}
@@ -73,19 +73,19 @@ type dashboard struct {
 func (d dashboard) handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("GET /", pages.Handler("dashboard.html"))
-	mux.HandleFunc("GET /cluster", d.answer(func(ctx context.Context, _ *http.Request) (any, error) { return d.cluster(ctx) }))
-	mux.HandleFunc("GET /session", d.answer(func(ctx context.Context, r *http.Request) (any, error) {
-		return d.session(ctx, r.FormValue("id"))
+	mux.HandleFunc("GET /cluster", d.serveJSON(func(ctx context.Context, _ *http.Request) (any, error) { return d.fetchCluster(ctx) }))
+	mux.HandleFunc("GET /session", d.serveJSON(func(ctx context.Context, r *http.Request) (any, error) {
+		return d.fetchSession(ctx, r.FormValue("id"))
 	}))
 	return httphost.Guard(mux)
 }
 
-// answer sends what ask returns as JSON, or its error as text.
-func (d dashboard) answer(ask func(context.Context, *http.Request) (any, error)) http.HandlerFunc {
+// serveJSON returns a handler that sends the result of fetch as JSON, or its error as text.
+func (d dashboard) serveJSON(fetch func(context.Context, *http.Request) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithTimeout(r.Context(), d.timeout)
 		defer cancel()
-		out, err := ask(ctx, r)
+		out, err := fetch(ctx, r)
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusBadGateway)
 			return
@@ -98,33 +98,34 @@ func (d dashboard) answer(ask func(context.Context, *http.Request) (any, error))
 
 type dashboardCluster struct {
 	Status    admin.Status     `json:"status"`
-	Trouble   string           `json:"trouble,omitempty"` // why it is not healthy
+	Trouble   string           `json:"trouble,omitempty"` // the reason why the cluster is unhealthy
 	Advice    []string         `json:"advice"`
 	Jobs      []admin.JobInfo  `json:"jobs"`
 	Failovers []admin.Failover `json:"failovers"`
 }
 
-// cluster returns the status; what else does not answer is left out.
-func (d dashboard) cluster(ctx context.Context) (out dashboardCluster, err error) {
+// fetchCluster returns the cluster's status, jobs and failovers. Jobs and failovers are left empty
+// if their requests fail.
+func (d dashboard) fetchCluster(ctx context.Context) (out dashboardCluster, err error) {
 	if out.Status, err = d.a.Status(ctx); err != nil {
 		return out, err
 	}
 	if !out.Status.Healthy {
 		out.Trouble = out.Status.WhyUnhealthy(0)
 	}
-	out.Advice = nonNil(advice(out.Status))
-	jobs, _ := d.a.Jobs(ctx, shownLast)
+	out.Advice = nonNil(collectAdvice(out.Status))
+	jobs, _ := d.a.Jobs(ctx, jobsShown)
 	failovers, _ := d.a.Failovers(ctx)
 	out.Jobs, out.Failovers = nonNil(jobs), nonNil(failovers)
 	return out, nil
 }
 
 type dashboardSession struct {
-	Session *admin.SessionInfo `json:"session"` // null: it is no more
+	Session *admin.SessionInfo `json:"session"` // null if the session no longer exists
 	History admin.Explanation  `json:"history"`
 }
 
-func (d dashboard) session(ctx context.Context, id string) (out dashboardSession, err error) {
+func (d dashboard) fetchSession(ctx context.Context, id string) (out dashboardSession, err error) {
 	if out.History, err = d.a.Explain(ctx, id); err != nil || out.History.Gone != "" {
 		return out, err
 	}

@@ -23,7 +23,7 @@ func newDebugCmd(con *console) *cobra.Command {
 		Short:   "Collect logs, metrics, state and profiles",
 		Example: "  baton debug bundle",
 		Args:    cobra.ArbitraryArgs,
-		RunE:    needSubcommand,
+		RunE:    requireSubcommand,
 	}
 	cmd.AddCommand(newDebugBundleCmd(con))
 	return cmd
@@ -37,11 +37,11 @@ type bundleJSON struct {
 
 type bundleNode struct {
 	Node  string `json:"node"`
-	Error string `json:"error,omitempty"` // why there is nothing of it
+	Error string `json:"error,omitempty"` // set if the node's data could not be collected
 }
 
 func newDebugBundleCmd(con *console) *cobra.Command {
-	var r reach
+	var r clusterFlags
 	cmd := &cobra.Command{
 		Use:   "bundle [FILE]",
 		Short: "Collect logs, metrics, state and profiles of all nodes in one archive",
@@ -51,8 +51,8 @@ func newDebugBundleCmd(con *console) *cobra.Command {
 		Example: "  baton debug bundle incident.tar.gz",
 		Args:    cobra.MaximumNArgs(1),
 	}
-	r.flags(cmd)
-	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
+	r.addFlags(cmd)
+	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
 		path := "baton-debug-" + time.Now().UTC().Format("20060102T150405Z") + ".tar.gz"
 		if len(args) > 0 {
 			path = args[0]
@@ -60,8 +60,8 @@ func newDebugBundleCmd(con *console) *cobra.Command {
 		if err := refuseStandardOutput(path, cmd.CommandPath()); err != nil {
 			return err
 		}
-		return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
-			out, err := r.bundle(ctx, a, path)
+		return r.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
+			out, err := r.writeBundle(ctx, a, path)
 			if err != nil {
 				return err
 			}
@@ -93,7 +93,8 @@ func (a archive) add(name string, data []byte) error {
 	return err
 }
 
-// addJSON adds what was asked for, or why it could not be had.
+// addJSON adds v to the archive as the file name.json. If failed is not nil, the file contains that
+// error instead.
 func (a archive) addJSON(name string, v any, failed error) error {
 	if failed != nil {
 		v = map[string]string{"error": failed.Error()}
@@ -105,7 +106,8 @@ func (a archive) addJSON(name string, v any, failed error) error {
 	return a.add(name+".json", data)
 }
 
-func (r *reach) bundle(ctx context.Context, a *admin.Client, path string) (out bundleJSON, err error) {
+// writeBundle collects the debug data of the cluster and of each node into a new archive at path.
+func (r *clusterFlags) writeBundle(ctx context.Context, a *admin.Client, path string) (out bundleJSON, err error) {
 	st, err := a.Status(ctx)
 	if err != nil {
 		return out, err
@@ -117,8 +119,8 @@ func (r *reach) bundle(ctx context.Context, a *admin.Client, path string) (out b
 	zip := gzip.NewWriter(f)
 	to := archive{tar.NewWriter(zip), time.Now()}
 	out = bundleJSON{File: path, Nodes: []bundleNode{}}
-	err = bundleCluster(ctx, a, st, to)
-	parts, failed := r.debugAll(ctx, st.Nodes)
+	err = addClusterFiles(ctx, a, st, to)
+	parts, failed := r.fetchAllDebug(ctx, st.Nodes)
 	for i, n := range st.Nodes {
 		one := bundleNode{Node: n.Name}
 		if failed[i] != nil {
@@ -126,7 +128,7 @@ func (r *reach) bundle(ctx context.Context, a *admin.Client, path string) (out b
 		}
 		out.Nodes = append(out.Nodes, one)
 		if err == nil {
-			err = bundleNodeFiles(to, n.Name, parts[i], failed[i])
+			err = addNodeFiles(to, n.Name, parts[i], failed[i])
 		}
 	}
 	if errors.Is(ctx.Err(), context.Canceled) {
@@ -144,10 +146,10 @@ func (r *reach) bundle(ctx context.Context, a *admin.Client, path string) (out b
 	return out, nil
 }
 
-// bundleJobs is how many of the latest jobs a bundle has.
+// bundleJobs is how many of the latest jobs a bundle contains.
 const bundleJobs = 100
 
-func bundleCluster(ctx context.Context, a *admin.Client, st admin.Status, to archive) error {
+func addClusterFiles(ctx context.Context, a *admin.Client, st admin.Status, to archive) error {
 	err := to.addJSON("status", st, nil)
 	for _, part := range []struct {
 		name string
@@ -166,19 +168,20 @@ func bundleCluster(ctx context.Context, a *admin.Client, st admin.Status, to arc
 	return err
 }
 
-// debugAll asks all nodes at once: one that does not answer takes all the time that there is.
-func (r *reach) debugAll(ctx context.Context, nodes []admin.NodeStatus) (parts []admin.Debug, failed []error) {
+// fetchAllDebug fetches the debug data of all nodes concurrently, because an unresponsive node uses
+// up the whole timeout.
+func (r *clusterFlags) fetchAllDebug(ctx context.Context, nodes []admin.NodeStatus) (parts []admin.Debug, failed []error) {
 	parts, failed = make([]admin.Debug, len(nodes)), make([]error, len(nodes))
 	var asked sync.WaitGroup
 	for i, n := range nodes {
-		asked.Go(func() { parts[i], failed[i] = r.debugOf(ctx, n) })
+		asked.Go(func() { parts[i], failed[i] = r.fetchDebug(ctx, n) })
 	}
 	asked.Wait()
 	return parts, failed
 }
 
-// debugOf asks one node at its own address.
-func (r *reach) debugOf(ctx context.Context, n admin.NodeStatus) (d admin.Debug, err error) {
+// fetchDebug fetches one node's debug data from that node's own management address.
+func (r *clusterFlags) fetchDebug(ctx context.Context, n admin.NodeStatus) (d admin.Debug, err error) {
 	a, err := admin.Dial(ctx, admin.Config{
 		Addrs: []string{n.Endpoint.MgmtAddr()}, PKI: r.pki,
 	})
@@ -189,7 +192,7 @@ func (r *reach) debugOf(ctx context.Context, n admin.NodeStatus) (d admin.Debug,
 	return a.Debug(ctx)
 }
 
-func bundleNodeFiles(to archive, node string, d admin.Debug, failed error) error {
+func addNodeFiles(to archive, node string, d admin.Debug, failed error) error {
 	if failed != nil {
 		return to.addJSON(node+"/error", nil, failed)
 	}

@@ -20,10 +20,10 @@ func newDemoCmd(con *console) *cobra.Command {
 		Short: "Three real nodes, live sessions, and everything that can go wrong",
 		Long: "Starts three nodes as processes on loopback and clients on every node, and drives load while it moves\n" +
 			"sessions, drains a node, kills nodes with SIGKILL, stops one past its failover and lets it wake up, and\n" +
-			"restarts all three. Then it compares what the clients saw with what the nodes have on record.\n\n" +
-			"acked are the calls that were answered; lost and duplicated those of them that are not on record, or more than\n" +
-			"once; double_owned the epochs with two owners; stale_reads the answers older than what had been answered before.\n" +
-			"pivots are planned moves, failovers those of sessions whose node was lost; both with how long clients waited.\n" +
+			"restarts all three. Then it compares the clients' history with the nodes' records.\n\n" +
+			"acked counts acknowledged calls; lost and duplicated count the acknowledged calls that took effect never, or more than\n" +
+			"once; double_owned counts epochs with two owners; stale_reads counts responses older than an earlier response.\n" +
+			"pivots counts planned moves, and failovers counts sessions whose node was lost; both show how long clients waited.\n" +
 			"Exit 5 unless nothing was lost, nothing happened twice, no session ever had two owners and no read was stale.",
 		Example: "  baton demo\n  baton demo --json --seed 7\n  baton demo --sessions 200 --duration 90s --keep",
 		Args:    cobra.NoArgs,
@@ -36,15 +36,15 @@ func newDemoCmd(con *console) *cobra.Command {
 	f.Uint64Var(&d.Seed, "seed", 0, "seed of all choices (0: a random one)")
 	f.StringVar(&d.HTTPAddr, "http", "", "serve a page here that shows the nodes and their sessions, and the first node's /livez, /readyz and /metrics,\nfor example 127.0.0.1:7402 (default: none)")
 	f.BoolVar(&d.Keep, "keep", false, "keep the nodes' data and logs, and the ledger")
-	f.StringVar(&d.LedgerFile, "ledger", "", "write what the clients saw to this file")
+	f.StringVar(&d.LedgerFile, "ledger", "", "write the clients' history to this file")
 	f.StringVar(&d.Binary, "baton", "", "another binary to run the nodes with")
 	f.StringVar(&d.LogLevel, "log-level", "warn", "of the nodes: debug, info, warn or error; see --keep")
-	f.IntVar(&d.MinAcked, "min-acked", 1, "acknowledged operations that ok takes")
-	f.IntVar(&d.MinPivots, "min-pivots", 1, "pivots that ok takes")
+	f.IntVar(&d.MinAcked, "min-acked", 1, "minimum number of acknowledged operations for an ok result")
+	f.IntVar(&d.MinPivots, "min-pivots", 1, "minimum number of pivots for an ok result")
 	for _, hidden := range []string{"baton", "min-acked", "min-pivots"} {
 		_ = f.MarkHidden(hidden)
 	}
-	cmd.RunE = con.run(func(ctx context.Context, _ []string) error {
+	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
 		if err := checkDemoOptions(d); err != nil {
 			return err
 		}
@@ -54,20 +54,20 @@ func newDemoCmd(con *console) *cobra.Command {
 }
 
 func checkDemoOptions(d demo.Options) error {
-	var faults []error
+	var errs []error
 	if d.Sessions < localcluster.Size || d.Sessions > 10_000 {
-		faults = append(faults, fmt.Errorf("--sessions must be %d to 10000", localcluster.Size))
+		errs = append(errs, fmt.Errorf("--sessions must be %d to 10000", localcluster.Size))
 	}
 	if d.Duration < 0 || d.Duration > demo.DurationMax {
-		faults = append(faults, fmt.Errorf("--duration must be at most %s: a demo ends within two minutes", demo.DurationMax))
+		errs = append(errs, fmt.Errorf("--duration must be at most %s: a demo ends within two minutes", demo.DurationMax))
 	}
 	if d.HTTPAddr != "" {
 		if err := checkAddrs("--http", []string{d.HTTPAddr}); err != nil {
-			faults = append(faults, err)
+			errs = append(errs, err)
 		}
 	}
-	if len(faults) > 0 {
-		return usageError{errors.Join(faults...), "baton demo"}
+	if len(errs) > 0 {
+		return usageError{errors.Join(errs...), "baton demo"}
 	}
 	return nil
 }
@@ -89,19 +89,19 @@ func runDemo(ctx context.Context, con *console, o demo.Options) error {
 }
 
 func printDemo(con *console, w io.Writer, out demo.Result) {
-	word := con.paint(w, ansiGreen, "OK")
+	word := con.colorize(w, ansiGreen, "OK")
 	if !out.OK {
-		word = con.paint(w, ansiRed, "NOT OK")
+		word = con.colorize(w, ansiRed, "NOT OK")
 	}
 	fmt.Fprintf(w, "\n%s after %s\n\n", word, (time.Duration(out.DurationUS) * time.Microsecond).Round(100*time.Millisecond))
 	fmt.Fprintf(w, "  acknowledged   %d operations on %d sessions (%d needed a second attempt)\n", out.Acked, out.Sessions, out.Retried)
 	fmt.Fprintf(w, "  lost           %d\n  duplicated     %d\n  double owned   %d\n  stale reads    %d\n", out.Lost, out.Duplicated, out.DoubleOwned, out.StaleReads)
-	fmt.Fprintf(w, "  pivots         %d live moves, clients paused %s p50, %s p99, %s at most\n", out.Pivots, micros(out.PivotPauseUS.P50), micros(out.PivotPauseUS.P99), micros(out.PivotPauseUS.Max))
-	fmt.Fprintf(w, "  failovers      %d sessions, answered again after %s p50, %s p99, %s at most\n", out.Failovers, micros(out.FailoverUS.P50), micros(out.FailoverUS.P99), micros(out.FailoverUS.Max))
+	fmt.Fprintf(w, "  pivots         %d live moves, clients paused %s p50, %s p99, %s at most\n", out.Pivots, formatMicros(out.PivotPauseUS.P50), formatMicros(out.PivotPauseUS.P99), formatMicros(out.PivotPauseUS.Max))
+	fmt.Fprintf(w, "  failovers      %d sessions, answered again after %s p50, %s p99, %s at most\n", out.Failovers, formatMicros(out.FailoverUS.P50), formatMicros(out.FailoverUS.P99), formatMicros(out.FailoverUS.Max))
 	fmt.Fprintf(w, "  nodes          %d killed, %d stalled past failover, %d paused leaders, %d drained, %d restarted in turn\n", out.Kills, out.Stalls, out.LeaderPauses, out.Drains, out.Rolled)
 	fmt.Fprintf(w, "  compared       %d final reads through other nodes, %d serving intervals, %d state hashes at index %d\n", out.FinalReads, out.Verify.Checked, len(out.Verify.Hashes), out.Verify.Index)
 	for _, v := range out.Violations {
-		fmt.Fprintf(w, "  %s %s\n", con.paint(w, ansiRed, "!"), v)
+		fmt.Fprintf(w, "  %s %s\n", con.colorize(w, ansiRed, "!"), v)
 	}
 	if out.Dir != "" {
 		fmt.Fprintf(w, "  kept           %s\n", out.Dir)

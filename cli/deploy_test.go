@@ -9,7 +9,7 @@ import (
 
 // TestDeployFiles: the examples for service managers set flags that exist, to valid values.
 func TestDeployFiles(t *testing.T) {
-	start := (&program{}).startCmd().Flags()
+	start := (&program{}).newStartCmd().Flags()
 	flags := 0
 	for _, file := range []string{"Dockerfile", "baton.service", "kubernetes.yaml"} {
 		text, err := os.ReadFile("../deploy/" + file)
@@ -43,7 +43,7 @@ func TestRestorePod(t *testing.T) {
 		}
 		return string(m[1])
 	}
-	cmd, args, err := (&program{}).root().Find(strings.Split(read("kubernetes-restore.yaml", `args: \[(.*)\]`), ", "))
+	cmd, args, err := (&program{}).newRootCmd().Find(strings.Split(read("kubernetes-restore.yaml", `args: \[(.*)\]`), ", "))
 	if err == nil {
 		err = cmd.ParseFlags(args)
 	}

@@ -31,7 +31,7 @@ type devJSON struct {
 	Redis string        `json:"redis,omitempty"`
 }
 
-// devPort is the first node's user port, if it is free.
+// devPort is the first node's user port, if that port is free.
 const devPort = 7400
 
 func newDevCmd(con *console) *cobra.Command {
@@ -46,7 +46,7 @@ func newDevCmd(con *console) *cobra.Command {
 	cmd.Flags().StringVar(&dir, "dir", "", "keep data and certificates here (default: a temporary directory)")
 	cmd.Flags().StringVar(&addr, "http", "", "serve a page here that shows the nodes and their sessions, and the first node's /livez, /readyz and /metrics,\nfor example 127.0.0.1:7402 (default: none)")
 	cmd.Flags().StringVar(&redisAddr, "redis", "", "serve Redis clients here through an agent, for example 127.0.0.1:6379 (default: none)")
-	cmd.RunE = con.run(func(ctx context.Context, _ []string) error {
+	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
 		for flag, a := range map[string]string{"--http": addr, "--redis": redisAddr} {
 			if a == "" {
 				continue
@@ -92,7 +92,7 @@ func runDev(ctx context.Context, con *console, dir, addr, redisAddr string) erro
 	printDev(con, f, view, redisAddr)
 	ended := f.FirstExit(ctx)
 	if view != nil {
-		ended = nil // a visitor may end nodes
+		ended = nil // the page has buttons that stop nodes, so an exit is not an error
 	}
 	select {
 	case err := <-failed:
@@ -109,13 +109,13 @@ func runDev(ctx context.Context, con *console, dir, addr, redisAddr string) erro
 	return nil
 }
 
-// listenDevAgent has the nodes serve Redis clients, and returns what runs an agent for them at
-// addr until its context ends. An empty addr means none.
+// listenDevAgent enables the nodes' Redis ports and listens on addr. The returned function runs a
+// Redis agent on that listener until its context ends. If addr is empty, it only waits.
 func listenDevAgent(con *console, f *localcluster.Cluster, addr string) (run func(context.Context) error, err error) {
 	if addr == "" {
 		return func(ctx context.Context) error { <-ctx.Done(); return nil }, nil
 	}
-	if err := guarded(addr, ""); err != nil {
+	if err := checkAgentExposure(addr, ""); err != nil {
 		return nil, errors.New("--redis: only loopback addresses are allowed")
 	}
 	addrs, err := f.EnableRedis()
@@ -152,6 +152,6 @@ func printDev(con *console, f *localcluster.Cluster, view *localcluster.Page, re
 		}
 		fmt.Fprintf(w, "\nIn another terminal:\n  export BATON_ADDR=%s BATON_PKI=%s\n", strings.Join(f.MgmtAddrs(), ","), f.PKI)
 		fmt.Fprintf(w, "  %[1]s status\n  %[1]s session open --id demo\n\n", os.Args[0])
-		fmt.Fprintf(w, "Any client on this machine may open sessions here; `baton start` asks for credentials.\nCtrl-C ends all three.\n")
+		fmt.Fprintf(w, "Any client on this machine may open sessions here; `baton start` requires credentials.\nCtrl-C ends all three.\n")
 	})
 }

@@ -35,7 +35,7 @@ var notCommands = regexp.MustCompile(`^(failed$|if \{)`)
 // TestDocumentedCommandsExist checks each command and flag that documents, deployment files, help
 // texts and error messages name.
 func TestDocumentedCommandsExist(t *testing.T) {
-	root := (&program{}).root()
+	root := (&program{}).newRootCmd()
 	root.InitDefaultHelpCmd()
 	root.InitDefaultCompletionCmd()
 	flags, checked := allFlags(root), 0

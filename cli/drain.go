@@ -14,7 +14,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 )
 
-// jobFlags are what drains and rebalances have in common.
+// jobFlags are the flags that drain and rebalance share.
 type jobFlags struct {
 	deadline    time.Duration
 	maxPause    time.Duration
@@ -25,40 +25,40 @@ type jobFlags struct {
 	detach      bool
 }
 
-func (j *jobFlags) pace(cmd *cobra.Command) {
+func (j *jobFlags) addPaceFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.DurationVar(&j.maxPause, "max-pause", 0, "keep p99 of the sessions' pauses at or below this, by slowing down (0: no bound)")
 	f.Uint32Var(&j.rate, "rate", 0, "begin at most this many moves a second (0: no bound)")
 	f.Uint32Var(&j.concurrency, "concurrency", 0, "have at most this many moves under way (0: the cluster's bound)")
-	f.DurationVar(&j.deadline, "deadline", 0, "fail after this long; what has not moved stays (0: never)")
+	f.DurationVar(&j.deadline, "deadline", 0, "fail after this long; sessions that have not moved stay (0: never)")
 }
 
-func (j *jobFlags) flags(cmd *cobra.Command) {
-	j.pace(cmd)
+func (j *jobFlags) addFlags(cmd *cobra.Command) {
+	j.addPaceFlags(cmd)
 	f := cmd.Flags()
 	f.Uint32Var(&j.priority, "priority", 3, "1 (first) to 5")
 	f.StringVar(&j.placement, "placement", "", "bounded_load, least_loaded or zone_spread (default: the cluster's)")
 	f.BoolVar(&j.detach, "detach", false, "start it and return")
 }
 
-// check names all faults at once.
-func (j *jobFlags) check(command string) error {
-	var faults []error
+// validate reports all invalid flags at once.
+func (j *jobFlags) validate(command string) error {
+	var errs []error
 	for name, d := range map[string]time.Duration{"--deadline": j.deadline, "--max-pause": j.maxPause} {
 		if d < 0 {
-			faults = append(faults, fmt.Errorf("%s must not be negative", name))
+			errs = append(errs, fmt.Errorf("%s must not be negative", name))
 		}
 	}
 	switch j.placement {
 	case "", "bounded_load", "least_loaded", "zone_spread":
 	default:
-		faults = append(faults, fmt.Errorf("--placement %q: want bounded_load, least_loaded or zone_spread", j.placement))
+		errs = append(errs, fmt.Errorf("--placement %q: want bounded_load, least_loaded or zone_spread", j.placement))
 	}
 	if j.priority > 5 {
-		faults = append(faults, errors.New("--priority must be 1 to 5"))
+		errs = append(errs, errors.New("--priority must be 1 to 5"))
 	}
-	if len(faults) > 0 {
-		return usageError{errors.Join(faults...), command}
+	if len(errs) > 0 {
+		return usageError{errors.Join(errs...), command}
 	}
 	return nil
 }
@@ -69,7 +69,7 @@ func (j *jobFlags) paceOptions() admin.PaceOptions {
 
 func newDrainCmd(con *console) *cobra.Command {
 	var (
-		r      reach
+		r      clusterFlags
 		j      jobFlags
 		cancel bool
 	)
@@ -82,13 +82,13 @@ func newDrainCmd(con *console) *cobra.Command {
 		Example: "  baton drain n2 --max-pause 20ms --deadline 2m --json",
 		Args:    cobra.ExactArgs(1),
 	}
-	r.flags(cmd)
-	j.flags(cmd)
-	cmd.Flags().BoolVar(&cancel, "cancel", false, "stop a drain; what has moved stays where it is")
+	r.addFlags(cmd)
+	j.addFlags(cmd)
+	cmd.Flags().BoolVar(&cancel, "cancel", false, "stop a drain; moved sessions stay where they are")
 	cmd.MarkFlagsMutuallyExclusive("detach", "cancel")
-	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
+	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
 		if cancel {
-			return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
+			return r.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 				err := a.Undrain(ctx, args[0])
 				if err == nil {
 					printDone(con, "drain of "+args[0]+" stopped")
@@ -96,7 +96,7 @@ func newDrainCmd(con *console) *cobra.Command {
 				return err
 			})
 		}
-		if err := j.check("baton drain"); err != nil {
+		if err := j.validate("baton drain"); err != nil {
 			return err
 		}
 		return runDrain(ctx, con, &r, args[0], j)
@@ -105,8 +105,8 @@ func newDrainCmd(con *console) *cobra.Command {
 }
 
 // runDrain starts a drain and follows it.
-func runDrain(ctx context.Context, con *console, r *reach, node string, j jobFlags) error {
-	a, err := r.admin(ctx)
+func runDrain(ctx context.Context, con *console, r *clusterFlags, node string, j jobFlags) error {
+	a, err := r.dialAdmin(ctx)
 	if err != nil {
 		return err
 	}
@@ -120,25 +120,27 @@ func runDrain(ctx context.Context, con *console, r *reach, node string, j jobFla
 		return err
 	}
 	if j.detach {
-		con.print(job, func(w io.Writer) { fmt.Fprintf(w, "job %d drains %s; `baton jobs` shows how it goes\n", job.Job, node) })
+		con.print(job, func(w io.Writer) {
+			fmt.Fprintf(w, "job %d drains %s; `baton jobs` shows its progress\n", job.Job, node)
+		})
 		return nil
 	}
-	return followJob(ctx, con, a, job.Job, fmt.Sprintf("the drain of %s goes on; `baton drain %s --cancel` stops it", node, node),
+	return followJob(ctx, con, a, job.Job, fmt.Sprintf("the drain of %s continues; `baton drain %s --cancel` stops it", node, node),
 		func(d admin.DrainReport) { printDrain(con, d) })
 }
 
-// troubleAfter is how long a job makes no progress before the last failure of a move is
-// printed: most moves that fail are repeated at once.
+// troubleAfter is how long a job must make no progress before its latest failed move is printed.
+// Most failed moves are retried at once and need no message.
 const troubleAfter = 3 * time.Second
 
-// followJob waits for a job's end and prints the report. leave is said when the
-// command ends before the job.
+// followJob prints a job's progress until the job ends, and then passes its report to show. If the
+// command is interrupted first, it prints the hint leave.
 func followJob(ctx context.Context, con *console, a *admin.Client, job uint64, leave string, show func(admin.DrainReport)) error {
 	last, since, said := -1, time.Time{}, ""
 	report, err := a.FollowJob(ctx, job, func(d admin.DrainReport) {
 		if d.Remaining != last {
 			last, since = d.Remaining, time.Now()
-			con.note("%d moved, %d to go", d.Moved, d.Remaining)
+			con.logf("%d moved, %d to go", d.Moved, d.Remaining)
 		}
 		why := d.Waiting
 		if why == "" && time.Since(since) > troubleAfter {
@@ -146,16 +148,16 @@ func followJob(ctx context.Context, con *console, a *admin.Client, job uint64, l
 		}
 		if why != said {
 			if said = why; said != "" {
-				con.note("waiting: %s", said)
+				con.logf("waiting: %s", said)
 			}
 		}
 	})
 	code := baton.CodeOf(err).Label()
 	switch {
 	case err != nil && !report.Ended() && (ctx.Err() != nil || code == "deadline_exceeded"):
-		con.note("%s", leave)
+		con.logf("%s", leave)
 		err = nil
-	case err != nil && report.State == "done" && ctx.Err() != nil: // it was not waited for
+	case err != nil && report.State == "done" && ctx.Err() != nil: // interrupted after the job ended, before its report was complete
 		return localError{err}
 	case err != nil && (!report.Ended() || report.State == "done"):
 		return err
@@ -165,7 +167,7 @@ func followJob(ctx context.Context, con *console, a *admin.Client, job uint64, l
 		return violation{fmt.Sprintf("job %d: %d sessions lost, %d duplicated", job, report.Lost, report.Duplicated)}
 	}
 	if err != nil {
-		return silent{localError{fmt.Errorf("job %d is %s: %w", job, report.State, err)}}
+		return printedError{localError{fmt.Errorf("job %d is %s: %w", job, report.State, err)}}
 	}
 	return nil
 }
@@ -177,17 +179,17 @@ func printDrain(con *console, d admin.DrainReport) {
 			name = "rebalance"
 		}
 		fmt.Fprintf(w, "%s: %s, moved %d, failed %d, lost %d, duplicated %d, remaining %d in %s; pause p50 %s, p99 %s, max %s\n",
-			name, d.State, d.Moved, d.Failed, d.Lost, d.Duplicated, d.Remaining, micros(d.TookUS), micros(d.PauseUS.P50), micros(d.PauseUS.P99), micros(d.PauseUS.Max))
+			name, d.State, d.Moved, d.Failed, d.Lost, d.Duplicated, d.Remaining, formatMicros(d.TookUS), formatMicros(d.PauseUS.P50), formatMicros(d.PauseUS.P99), formatMicros(d.PauseUS.Max))
 		if d.Reason != "" {
 			fmt.Fprintf(w, "because: %s\n", d.Reason)
 		}
 		if len(d.Unreachable) > 0 {
-			fmt.Fprintf(w, "not asked, unreachable: %s\n", strings.Join(d.Unreachable, ", "))
+			fmt.Fprintf(w, "not checked, unreachable: %s\n", strings.Join(d.Unreachable, ", "))
 		}
 	})
 }
 
-// doneJSON answers commands that only do something.
+// doneJSON is the output of commands that have no result other than success.
 type doneJSON struct {
 	OK bool `json:"ok"`
 }
@@ -197,7 +199,7 @@ func printDone(con *console, text string) {
 }
 
 func newUndrainCmd(con *console) *cobra.Command {
-	return asks(con, &cobra.Command{
+	return bindAdminCall(con, &cobra.Command{
 		Use:     "undrain NODE",
 		Short:   "Let a drained node have sessions again",
 		Example: "  baton undrain n2",
@@ -208,7 +210,7 @@ func newUndrainCmd(con *console) *cobra.Command {
 }
 
 func newFenceCmd(con *console) *cobra.Command {
-	return asks(con, &cobra.Command{
+	return bindAdminCall(con, &cobra.Command{
 		Use:   "fence NODE",
 		Short: "Declare a node dead: its present process can never act again",
 		Long: "Its sessions get new owners once its lease has run out: about a second. A node that still renews\n" +

@@ -15,9 +15,9 @@ func newDrillCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "drill",
 		Short:   "Rehearse a failover",
-		Long:    "Makes something fail on a live cluster, and reports how the cluster took it.",
+		Long:    "Makes something fail on a live cluster, and reports how the cluster recovered.",
 		Example: "  baton drill kill leader --yes",
-		RunE:    needSubcommand,
+		RunE:    requireSubcommand,
 	}
 	cmd.AddCommand(newDrillKillCmd(con))
 	return cmd
@@ -26,7 +26,7 @@ func newDrillCmd(con *console) *cobra.Command {
 func newDrillKillCmd(con *console) *cobra.Command {
 	var d demo.DrillOptions
 	var yes bool
-	var u user
+	var u clientFlags
 	cmd := &cobra.Command{
 		Use:   "kill NODE|leader",
 		Short: "Kill a node, and report when its sessions were served again",
@@ -35,22 +35,22 @@ func newDrillKillCmd(con *console) *cobra.Command {
 		Example: "  baton drill kill n2 --yes\n  baton drill kill leader --yes --json",
 		Args:    cobra.ExactArgs(1),
 	}
-	u.flags(cmd)
+	u.addFlags(cmd)
 	f := cmd.Flags()
-	f.BoolVar(&yes, "yes", false, "really: the node's clients lose it")
+	f.BoolVar(&yes, "yes", false, "confirm that the node is to be killed")
 	f.IntVar(&d.Sessions, "sessions", 100, "how many sessions to open and call")
 	f.BoolVar(&d.Standby, "standby", true, "the drill's clients keep a connection to their session's successor")
-	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
+	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
 		if d.Sessions < 1 || d.Sessions > 10_000 {
 			return usageError{errors.New("--sessions must be 1 to 10000"), "baton drill kill"}
 		}
 		if !yes {
-			return usageError{fmt.Errorf("this makes %s end at once, on a live cluster: say --yes", args[0]), "baton drill kill"}
+			return usageError{fmt.Errorf("this kills %s on a live cluster: confirm with --yes", args[0]), "baton drill kill"}
 		}
 		if err := u.checkAddrs(); err != nil {
 			return err
 		}
-		d.Cluster, d.Node, d.Logf = u.target(), args[0], con.note
+		d.Cluster, d.Node, d.Logf = u.target(), args[0], con.logf
 		return runDrill(ctx, con, d)
 	})
 	return cmd
@@ -65,9 +65,9 @@ func runDrill(ctx context.Context, con *console, o demo.DrillOptions) error {
 	con.print(out, func(w io.Writer) { printDrill(w, out) })
 	switch {
 	case out.Lost+out.Duplicated > 0 || !out.Verify.OK:
-		return violation{"the rehearsal found a violation: " + out.Why}
+		return violation{"the drill found a violation: " + out.Why}
 	case out.Unserved > 0 || out.Refused > 0 || out.Unread:
-		return silent{errors.New("sessions were not served again in time")}
+		return printedError{errors.New("sessions were not served again in time")}
 	}
 	return nil
 }
@@ -79,7 +79,7 @@ func printDrill(w io.Writer, out demo.DrillResult) {
 	}
 	fmt.Fprintf(w, "%s%s was killed; %d sessions with clients moved\n", out.Node, role, out.Moved)
 	fmt.Fprintf(w, "%d sessions of this drill were served again after %s p50, %s p99, %s at most; %d were not\n",
-		out.Sessions, micros(out.ServedUS.P50), micros(out.ServedUS.P99), micros(out.ServedUS.Max), out.Unserved)
+		out.Sessions, formatMicros(out.ServedUS.P50), formatMicros(out.ServedUS.P99), formatMicros(out.ServedUS.Max), out.Unserved)
 	fmt.Fprintln(w, out.Timeline)
 	fmt.Fprintf(w, "%d lost, %d counted twice, %d refused; verify ok: %v\n", out.Lost, out.Duplicated, out.Refused, out.Verify.OK)
 	fmt.Fprintf(w, "start %s again: it comes back without sessions; `baton rebalance` gives it some\n", out.Node)

@@ -13,7 +13,7 @@ func TestHeapGrowth(t *testing.T) {
 	t.Setenv("GOGC", "")
 	t.Setenv("GOMEMLIMIT", "")
 	defer debug.SetGCPercent(debug.SetGCPercent(100))
-	limitHeap()
+	limitHeapGrowth()
 	for _, live := range []int{0, 512 << 20} {
 		held := make([]byte, live)
 		want := max(heapGrowthBytes, live*heapGrowthPercent/100)

@@ -16,7 +16,7 @@ import (
 
 func newRebalanceCmd(con *console) *cobra.Command {
 	var (
-		r        reach
+		r        clusterFlags
 		j        jobFlags
 		dryRun   bool
 		maxMoves int
@@ -24,19 +24,19 @@ func newRebalanceCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rebalance",
 		Short: "Move sessions so that no node has more than its share",
-		Long: "Plans the fewest moves that even the nodes out, and makes them as a job of the cluster. It says\n" +
-			"first what it will do; with --dry-run, only that. Ctrl-C leaves it running.",
+		Long: "Plans the fewest moves that even the nodes out, and makes them as a job of the cluster. It prints\n" +
+			"the plan first; with --dry-run it stops there. Ctrl-C leaves it running.",
 		Example: "  baton rebalance --dry-run\n  baton rebalance --max-moves 500 --max-pause 20ms --json",
 		Args:    cobra.NoArgs,
 	}
-	r.flags(cmd)
+	r.addFlags(cmd)
 	f := cmd.Flags()
-	j.flags(cmd)
-	f.BoolVar(&dryRun, "dry-run", false, "only say what would move")
+	j.addFlags(cmd)
+	f.BoolVar(&dryRun, "dry-run", false, "only print the plan")
 	f.IntVar(&maxMoves, "max-moves", 0, "move at most this many sessions (0: no bound of its own)")
 	cmd.MarkFlagsMutuallyExclusive("detach", "dry-run")
-	cmd.RunE = con.run(func(ctx context.Context, _ []string) error {
-		if err := j.check("baton rebalance"); err != nil {
+	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
+		if err := j.validate("baton rebalance"); err != nil {
 			return err
 		}
 		if maxMoves < 0 {
@@ -49,15 +49,15 @@ func newRebalanceCmd(con *console) *cobra.Command {
 	return cmd
 }
 
-// rebalanceJSON is the plan, and what came of it.
+// rebalanceJSON is a rebalance's plan and, once the job has ended, its report.
 type rebalanceJSON struct {
 	admin.RebalancePlan
 	*admin.DrainReport `json:",omitempty"`
 	Job                uint64 `json:"job"`
 }
 
-func runRebalance(ctx context.Context, con *console, r *reach, j jobFlags, opt admin.RebalanceOptions) error {
-	a, err := r.admin(ctx)
+func runRebalance(ctx context.Context, con *console, r *clusterFlags, j jobFlags, opt admin.RebalanceOptions) error {
+	a, err := r.dialAdmin(ctx)
 	if err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func runRebalance(ctx context.Context, con *console, r *reach, j jobFlags, opt a
 	if !con.global.json {
 		printPlan(con.Stdout, plan)
 	}
-	return followJob(ctx, con, a, plan.Job, fmt.Sprintf("the rebalance goes on; `baton jobs cancel %d` stops it", plan.Job), func(d admin.DrainReport) {
+	return followJob(ctx, con, a, plan.Job, fmt.Sprintf("the rebalance continues; `baton jobs cancel %d` stops it", plan.Job), func(d admin.DrainReport) {
 		if con.global.json {
 			con.printJSON(rebalanceJSON{plan, &d, plan.Job})
 			return
@@ -89,7 +89,7 @@ func runRebalance(ctx context.Context, con *console, r *reach, j jobFlags, opt a
 	})
 }
 
-// movesShown is how many moves of a plan people are shown.
+// movesShown is how many of a plan's moves the table lists.
 const movesShown = 20
 
 func printPlan(w io.Writer, plan admin.RebalancePlan) {
@@ -104,9 +104,9 @@ func printPlan(w io.Writer, plan admin.RebalancePlan) {
 	}
 	var rows [][]string
 	for _, name := range slices.Sorted(maps.Keys(plan.Before)) {
-		rows = append(rows, []string{name, num(plan.Before[name]), num(plan.After[name])})
+		rows = append(rows, []string{name, formatInt(plan.Before[name]), formatInt(plan.After[name])})
 	}
-	table(w, "NODE BEFORE AFTER", rows)
+	printTable(w, "NODE BEFORE AFTER", rows)
 	if !plan.DryRun {
 		return
 	}
@@ -114,7 +114,7 @@ func printPlan(w io.Writer, plan admin.RebalancePlan) {
 	for _, m := range plan.Moves[:min(len(plan.Moves), movesShown)] {
 		rows = append(rows, []string{m.Session, m.From, m.To})
 	}
-	table(w, "SESSION FROM TO", rows)
+	printTable(w, "SESSION FROM TO", rows)
 	if n := len(plan.Moves) - movesShown; n > 0 {
 		fmt.Fprintf(w, "and %d more; --json lists all\n", n)
 	}
@@ -122,7 +122,7 @@ func printPlan(w io.Writer, plan admin.RebalancePlan) {
 
 func newJobsCmd(con *console) *cobra.Command {
 	var (
-		r     reach
+		r     clusterFlags
 		watch bool
 		limit int
 	)
@@ -133,18 +133,18 @@ func newJobsCmd(con *console) *cobra.Command {
 		Example: "  baton jobs\n  baton jobs --limit 1 --json\n  baton jobs pace 1234567 --rate 50",
 		Args:    cobra.NoArgs,
 	}
-	r.flags(cmd)
-	cmd.Flags().BoolVar(&watch, "watch", false, "go on printing")
+	r.addFlags(cmd)
+	cmd.Flags().BoolVar(&watch, "watch", false, "print the list again each second, until Ctrl-C")
 	cmd.Flags().IntVar(&limit, "limit", 20, "at most this many")
-	cmd.RunE = con.run(func(ctx context.Context, _ []string) error {
+	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
 		if limit < 1 {
 			return usageError{errors.New("--limit must be at least 1"), "baton jobs"}
 		}
 		show := func() error {
-			return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
+			return r.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 				list, err := a.Jobs(ctx, limit+1)
 				if err == nil {
-					printJobs(con, firstOf(con, list, limit))
+					printJobs(con, truncateList(con, list, limit))
 				}
 				return err
 			})
@@ -152,7 +152,7 @@ func newJobsCmd(con *console) *cobra.Command {
 		if !watch {
 			return show()
 		}
-		return con.repeat(ctx, watchEvery, show)
+		return con.runPeriodically(ctx, watchEvery, show)
 	})
 	cmd.AddCommand(
 		newJobActionCmd(con, "pause", "Start no more moves until the job is resumed"),
@@ -179,16 +179,16 @@ func printJobs(con *console, list []admin.JobInfo) {
 			}
 		}
 		rows = append(rows, []string{
-			num(j.Job), j.Kind, j.Node, j.State, num(j.Priority), num(j.Moved), num(j.Failed), num(j.Remaining), num(j.Active),
-			micros(j.PauseUS.P99), micros(j.TookUS), j.By, why,
+			formatInt(j.Job), j.Kind, j.Node, j.State, formatInt(j.Priority), formatInt(j.Moved), formatInt(j.Failed), formatInt(j.Remaining), formatInt(j.Active),
+			formatMicros(j.PauseUS.P99), formatMicros(j.TookUS), j.By, why,
 		})
 	}
-	table(con.Stdout, "JOB KIND NODE STATE PRIORITY MOVED FAILED LEFT ACTIVE P99 TOOK BY WHY", rows)
+	printTable(con.Stdout, "JOB KIND NODE STATE PRIORITY MOVED FAILED LEFT ACTIVE P99 TOOK BY WHY", rows)
 }
 
 func newJobActionCmd(con *console, action, short string) *cobra.Command {
 	var (
-		r reach
+		r clusterFlags
 		j jobFlags
 	)
 	cmd := &cobra.Command{
@@ -197,19 +197,19 @@ func newJobActionCmd(con *console, action, short string) *cobra.Command {
 		Example: "  baton jobs " + action + " 1234567",
 		Args:    cobra.ExactArgs(1),
 	}
-	r.flags(cmd)
+	r.addFlags(cmd)
 	if action == "pace" {
-		j.pace(cmd)
+		j.addPaceFlags(cmd)
 	}
-	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
+	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
 		id, err := strconv.ParseUint(args[0], 10, 64)
 		if err != nil {
 			return usageError{fmt.Errorf("JOB must be a number, as `baton jobs` prints it, not %q", args[0]), cmd.CommandPath()}
 		}
-		if err := j.check(cmd.CommandPath()); err != nil {
+		if err := j.validate(cmd.CommandPath()); err != nil {
 			return err
 		}
-		return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
+		return r.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 			info, err := a.UpdateJob(ctx, admin.JobUpdate{
 				PaceOptions: j.paceOptions(), Job: id, Action: action, DeadlineUS: j.deadline.Microseconds(),
 			})

@@ -22,7 +22,7 @@ func newJoinTokenCmd(con *console) *cobra.Command {
 		Short:   "Tokens with which new nodes get their certificates",
 		Example: "  baton join-token create > token\n  baton join-token list",
 		Args:    cobra.ArbitraryArgs,
-		RunE:    needSubcommand,
+		RunE:    requireSubcommand,
 	}
 	cmd.AddCommand(newJoinTokenCreateCmd(con), newJoinTokenListCmd(con), newJoinTokenRevokeCmd(con))
 	return cmd
@@ -32,13 +32,13 @@ func newJoinTokenCmd(con *console) *cobra.Command {
 type createdTokenJSON struct {
 	admin.JoinTokenInfo
 	Token string `json:"token"`
-	// ExpiresAt is an estimate: the cluster's own time stands still without a leader.
+	// ExpiresAt is an estimate, because the cluster's clock stops while there is no leader.
 	ExpiresAt time.Time `json:"expires_at"`
 }
 
 func newJoinTokenCreateCmd(con *console) *cobra.Command {
 	var (
-		r    reach
+		r    clusterFlags
 		life time.Duration
 		name string
 	)
@@ -52,21 +52,21 @@ func newJoinTokenCreateCmd(con *console) *cobra.Command {
 			"  baton start --name n4 --data ./n4 --join 10.0.0.1:7401 --join-token-file token --pki ./pki",
 		Args: cobra.NoArgs,
 	}
-	r.flags(cmd)
+	r.addFlags(cmd)
 	cmd.Flags().DurationVar(&life, "ttl", admin.JoinTokenLife, "how long it can be used, 1s to 744h")
 	cmd.Flags().StringVar(&name, "name", "", "name of the only node that may use it (default: any that is not taken)")
-	cmd.RunE = con.run(func(ctx context.Context, _ []string) error {
+	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
 		if life < time.Second || life > admin.JoinTokenLifeMax {
 			return usageError{fmt.Errorf("--ttl must be 1s to %v", admin.JoinTokenLifeMax), "baton join-token create"}
 		}
-		return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
+		return r.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 			text, info, err := a.CreateJoinToken(ctx, admin.JoinTokenRequest{Life: life, Name: name})
 			if err != nil {
 				return err
 			}
 			ends := time.Now().Add(time.Duration(info.ExpiresInUS) * time.Microsecond).UTC().Truncate(time.Second)
 			con.print(createdTokenJSON{info, text, ends}, func(w io.Writer) { fmt.Fprintln(w, text) })
-			con.note("token %s is good for one node until %s; it is not shown again", info.ID, ends.Local().Format(time.DateTime))
+			con.logf("token %s is good for one node until %s; it is not shown again", info.ID, ends.Local().Format(time.DateTime))
 			return nil
 		})
 	})
@@ -74,9 +74,9 @@ func newJoinTokenCreateCmd(con *console) *cobra.Command {
 }
 
 func newJoinTokenListCmd(con *console) *cobra.Command {
-	return asks(con, &cobra.Command{
+	return bindAdminCall(con, &cobra.Command{
 		Use:     "list",
-		Short:   "List the tokens that are pending, and what became of the others of the last day; never a secret",
+		Short:   "List pending tokens, and the other tokens of the last day, without their secrets",
 		Example: "  baton join-token list --json",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, a *admin.Client, _ []string) ([]admin.JoinTokenInfo, error) {
@@ -85,9 +85,9 @@ func newJoinTokenListCmd(con *console) *cobra.Command {
 }
 
 func newJoinTokenRevokeCmd(con *console) *cobra.Command {
-	return asks(con, &cobra.Command{
+	return bindAdminCall(con, &cobra.Command{
 		Use:     "revoke ID",
-		Short:   "Make a token useless",
+		Short:   "Revoke a token",
 		Example: "  baton join-token revoke 5f0c2a9d33b14e7c8d1f60a2b7c9e4d1",
 		Args:    cobra.ExactArgs(1),
 	}, func(ctx context.Context, a *admin.Client, args []string) ([]admin.JoinTokenInfo, error) {
@@ -96,7 +96,7 @@ func newJoinTokenRevokeCmd(con *console) *cobra.Command {
 	}, printJoinTokens)
 }
 
-// printJoinTokens prints one object a line with --json.
+// printJoinTokens prints a table, or with --json one object per line.
 func printJoinTokens(con *console, list []admin.JoinTokenInfo) {
 	if con.global.json {
 		for _, t := range list {
@@ -108,17 +108,18 @@ func printJoinTokens(con *console, list []admin.JoinTokenInfo) {
 	for _, t := range list {
 		left := ""
 		if t.State == "pending" {
-			left = days(t.ExpiresInUS)
+			left = formatDays(t.ExpiresInUS)
 		}
 		rows = append(rows, []string{t.ID, t.State, t.Name, t.Node, left, t.At.Local().Format(time.DateTime), t.By})
 	}
-	table(con.Stdout, "ID STATE FOR USED-BY GOOD-FOR MADE BY", rows)
+	printTable(con.Stdout, "ID STATE FOR USED-BY GOOD-FOR MADE BY", rows)
 }
 
-// enrolNode gets a node its certificate where it has a token and no certificate yet.
+// enrolNode obtains the node's certificate with a join token. It does nothing if the node already
+// has a certificate, or if no token is given.
 func enrolNode(ctx context.Context, con *console, s startFlags, log *slog.Logger) error {
 	if server.Enrolled(s.pki, s.name) {
-		return nil // the token may be gone by now
+		return nil // the token file may have been deleted since
 	}
 	token, err := readJoinToken(ctx, con, s.joinTokenFile)
 	if err != nil || token == "" {
@@ -134,7 +135,8 @@ func enrolNode(ctx context.Context, con *console, s startFlags, log *slog.Logger
 	return server.Enrol(ctx, server.EnrolConfig{Token: token, Addrs: s.join, Name: s.name, Host: host, PKI: s.pki, Log: log})
 }
 
-// readJoinToken reads a token from the file, else from the environment; none: empty.
+// readJoinToken reads the join token from file or, if file is empty, from BATON_JOIN_TOKEN. The
+// result is empty if neither is given.
 func readJoinToken(ctx context.Context, con *console, file string) (string, error) {
 	if file == "" {
 		text, _ := con.Env("BATON_JOIN_TOKEN")
@@ -142,7 +144,7 @@ func readJoinToken(ctx context.Context, con *console, file string) (string, erro
 	}
 	text, err := con.readSecret(ctx, file, "join token")
 	if text = strings.TrimSpace(text); text == "" && err == nil {
-		err = errors.New("there is no token in it")
+		err = errors.New("the file is empty")
 	}
 	if err != nil {
 		return "", usageError{fmt.Errorf("--join-token-file: %w", err), "baton start"}

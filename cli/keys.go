@@ -19,14 +19,14 @@ func newKeysCmd(con *console) *cobra.Command {
 		Short:   "The cluster's key ring: session tickets, address tokens, seals",
 		Example: "  baton keys show\n  baton keys rotate",
 		Args:    cobra.ArbitraryArgs,
-		RunE:    needSubcommand,
+		RunE:    requireSubcommand,
 	}
 	cmd.AddCommand(newKeysShowCmd(con), newKeysRotateCmd(con))
 	return cmd
 }
 
 func newKeysShowCmd(con *console) *cobra.Command {
-	return asks(con, &cobra.Command{
+	return bindAdminCall(con, &cobra.Command{
 		Use:     "show",
 		Short:   "List the generations of keys, and which each node uses; never a key",
 		Example: "  baton keys show --json",
@@ -34,32 +34,32 @@ func newKeysShowCmd(con *console) *cobra.Command {
 	}, func(ctx context.Context, a *admin.Client, _ []string) (admin.KeyRing, error) { return a.Keys(ctx) }, printKeys)
 }
 
-// keyKinds are what --kind takes.
+// keyKinds are the valid values of --kind.
 var keyKinds = []string{"all", "ticket", "address", "seal"}
 
 func newKeysRotateCmd(con *console) *cobra.Command {
 	var (
-		r     reach
+		r     clusterFlags
 		kinds []string
 	)
 	cmd := &cobra.Command{
 		Use:   "rotate",
 		Short: "Begin a new generation of keys",
-		Long: "The leader makes a new root key. Nodes use it as soon as they hear of it, and for a week still open\n" +
-			"what the former generations sealed: clients go on resuming with the tickets that they have, moves\n" +
+		Long: "The leader makes a new root key. Nodes use it as soon as they receive it, and for a week still decrypt\n" +
+			"data that former generations sealed: clients keep resuming with their tickets, moves\n" +
 			"under way come to their end. Address tokens follow as each node restarts.",
 		Example: "  baton keys rotate\n  baton keys rotate --kind ticket,seal --json",
 		Args:    cobra.NoArgs,
 	}
-	r.flags(cmd)
+	r.addFlags(cmd)
 	cmd.Flags().StringSliceVar(&kinds, "kind", []string{"all"}, strings.Join(keyKinds, ", ")+"; several with commas")
-	cmd.RunE = con.run(func(ctx context.Context, _ []string) error {
+	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
 		for _, k := range kinds {
 			if !slices.Contains(keyKinds, k) {
-				return usageError{fmt.Errorf("--kind %q is none of %s", k, strings.Join(keyKinds, ", ")), "baton keys rotate"}
+				return usageError{fmt.Errorf("--kind %q: want one of %s", k, strings.Join(keyKinds, ", ")), "baton keys rotate"}
 			}
 		}
-		return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
+		return r.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 			ring, err := a.RotateKeys(ctx, admin.KeyRotation{Kinds: kinds})
 			if err == nil {
 				printKeys(con, ring)
@@ -71,36 +71,36 @@ func newKeysRotateCmd(con *console) *cobra.Command {
 }
 
 func printKeys(con *console, ring admin.KeyRing) {
-	con.print(ring, func(w io.Writer) { describeKeys(w, ring) })
+	con.print(ring, func(w io.Writer) { printKeyTables(w, ring) })
 }
 
-func describeKeys(w io.Writer, ring admin.KeyRing) {
+func printKeyTables(w io.Writer, ring admin.KeyRing) {
 	rows := make([][]string, 0, len(ring.Generations))
 	for _, g := range ring.Generations {
 		at, age, drops := "", "", ""
 		if !g.At.IsZero() {
-			at, age = g.At.Local().Format(time.DateTime), days(g.AgeUS)
+			at, age = g.At.Local().Format(time.DateTime), formatDays(g.AgeUS)
 		}
 		if g.DropsInUS >= 0 {
-			drops = days(g.DropsInUS)
+			drops = formatDays(g.DropsInUS)
 		}
-		rows = append(rows, []string{num(g.Generation), strings.Join(g.Kinds, ","), strings.Join(g.InUse, ","), at, age, drops, g.By})
+		rows = append(rows, []string{formatInt(g.Generation), strings.Join(g.Kinds, ","), strings.Join(g.InUse, ","), at, age, drops, g.By})
 	}
-	table(w, "GENERATION KINDS IN-USE MADE AGE OPENS-FOR BY", rows)
+	printTable(w, "GENERATION KINDS IN-USE MADE AGE OPENS-FOR BY", rows)
 	fmt.Fprintln(w)
 	rows = nil
 	for _, n := range ring.Nodes {
-		generation := num(n.Generation)
+		generation := formatInt(n.Generation)
 		if !n.Reachable {
 			generation = "unreachable"
 		}
 		rows = append(rows, []string{n.Node, generation})
 	}
-	table(w, "NODE USES", rows)
+	printTable(w, "NODE USES", rows)
 }
 
-// days shows a long time in microseconds as people read it.
-func days(us int64) string {
+// formatDays formats microseconds as a duration, with a number of days if it is that long.
+func formatDays(us int64) string {
 	d := (time.Duration(us) * time.Microsecond).Round(time.Second)
 	if d < 24*time.Hour {
 		return d.String()

@@ -16,7 +16,7 @@ import (
 )
 
 func newLimitsCmd(con *console) *cobra.Command {
-	cmd := asks(con, &cobra.Command{
+	cmd := bindAdminCall(con, &cobra.Command{
 		Use:     "limits",
 		Short:   "Show and change the limits of the whole cluster",
 		Example: "  baton limits\n  baton limits set byte-budget 8GiB",
@@ -28,25 +28,25 @@ func newLimitsCmd(con *console) *cobra.Command {
 
 func printLimits(con *console, l admin.Limits) {
 	con.print(l, func(w io.Writer) {
-		fmt.Fprintf(w, "%-18s %s, %s used\n%-18s %s\n", "byte-budget", size(l.ByteBudget.Limit), size(l.ByteBudget.Used), "lease", micros(l.LeaseUS))
+		fmt.Fprintf(w, "%-18s %s, %s used\n%-18s %s\n", "byte-budget", formatSize(l.ByteBudget.Limit), formatSize(l.ByteBudget.Used), "lease", formatMicros(l.LeaseUS))
 		for _, q := range quotas {
-			fmt.Fprintf(w, "%-18s %s\n", q.name, q.show(*q.of(&l)))
+			fmt.Fprintf(w, "%-18s %s\n", q.name, q.format(*q.field(&l)))
 		}
 		for _, q := range l.Keys {
-			fmt.Fprintf(w, "%-18s %s, %s used\n", "~"+q.Prefix+"*", size(q.Limit), size(q.Used))
+			fmt.Fprintf(w, "%-18s %s, %s used\n", "~"+q.Prefix+"*", formatSize(q.Limit), formatSize(q.Used))
 		}
 	})
 }
 
-// newLimitsSetCmd takes the limit as arguments: a flag would also be taken from the settings
-// of a node, as BATON_BYTE_BUDGET.
+// newLimitsSetCmd returns "limits set". The limit is an argument and not a flag, because a flag
+// would also be filled from a node's environment, such as BATON_BYTE_BUDGET.
 func newLimitsSetCmd(con *console) *cobra.Command {
-	var r reach
+	var r clusterFlags
 	cmd := &cobra.Command{
 		Use:   "set NAME VALUE",
 		Short: "Change a limit while the cluster runs",
-		Long: "byte-budget is what all sessions may hold together, in bytes or with a unit (MB, GiB). Below what they\n" +
-			"hold already, they may only shrink. lease is how long leases last, 200ms to 5s: a shorter one makes\n" +
+		Long: "byte-budget is the total size of all sessions, in bytes or with a unit (MB, GiB). If it is set below their\n" +
+			"current size, they may only shrink. lease is how long leases last, 200ms to 5s: a shorter one makes\n" +
 			"failover faster, and bears shorter pauses and elections.\n\n" +
 			"identity-sessions, identity-bytes and identity-opens bound each user, by the name that the\n" +
 			"authorization returned: the sessions that it has opened, the bytes in them, and how many it may open or\n" +
@@ -57,17 +57,17 @@ func newLimitsSetCmd(con *console) *cobra.Command {
 		Example: "  baton limits set byte-budget 8GiB\n  baton limits set identity-sessions 20\n  baton limits set address-opens none\n  baton limits set '~shop:*' 1GiB",
 		Args:    cobra.ExactArgs(2),
 	}
-	r.flags(cmd)
-	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
-		if _, err := limitsChange(args[0], args[1], admin.Limits{}); err != nil {
+	r.addFlags(cmd)
+	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
+		if _, err := parseLimitsChange(args[0], args[1], admin.Limits{}); err != nil {
 			return usageError{err, "baton limits set"}
 		}
-		return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
+		return r.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 			l, err := a.Limits(ctx)
 			if err != nil {
 				return err
 			}
-			change, err := limitsChange(args[0], args[1], l)
+			change, err := parseLimitsChange(args[0], args[1], l)
 			if err == nil {
 				l, err = a.SetLimits(ctx, change)
 			}
@@ -80,11 +80,11 @@ func newLimitsSetCmd(con *console) *cobra.Command {
 	return cmd
 }
 
-// quota is a limit of each user or address.
+// quota describes a limit that applies to each user or to each client address.
 type quota struct {
-	name string
-	of   func(*admin.Limits) *uint64
-	size bool // in bytes
+	name  string
+	field func(*admin.Limits) *uint64
+	size  bool // the value is a number of bytes
 }
 
 var quotas = []quota{
@@ -96,14 +96,14 @@ var quotas = []quota{
 	{"address-opens", func(l *admin.Limits) *uint64 { return &l.Address.Opens }, false},
 }
 
-func (q quota) show(v uint64) string {
+func (q quota) format(v uint64) string {
 	switch {
 	case v == 0:
 		return "none"
 	case q.size:
-		return size(v)
+		return formatSize(v)
 	}
-	return num(v)
+	return formatInt(v)
 }
 
 func (q quota) parse(text string) (v uint64, err error) {
@@ -114,32 +114,33 @@ func (q quota) parse(text string) (v uint64, err error) {
 		return parseSize(text)
 	}
 	if v, err = strconv.ParseUint(text, 10, 64); err != nil || v == 0 {
-		return 0, fmt.Errorf("%q is no quota: want a number from 1 on, or none", text)
+		return 0, fmt.Errorf("invalid quota %q: want a number from 1 on, or none", text)
 	}
 	return v, nil
 }
 
-// limitsChange returns the change of a limit from what it is now.
-func limitsChange(name, value string, now admin.Limits) (c admin.LimitsChange, err error) {
+// parseLimitsChange builds the request that sets the limit name to value. The other quotas keep
+// their values from now, the current limits.
+func parseLimitsChange(name, value string, now admin.Limits) (c admin.LimitsChange, err error) {
 	switch name {
 	case "byte-budget":
 		c.ByteBudget, err = parseSize(value)
 	case "lease":
 		var d time.Duration
 		if d, err = time.ParseDuration(value); err != nil || d < time.Microsecond {
-			err = fmt.Errorf("%q is no duration: for example 500ms", value)
+			err = fmt.Errorf("invalid duration %q: for example 500ms", value)
 		}
 		c.LeaseUS = d.Microseconds()
 	default:
 		if strings.HasPrefix(name, "~") {
-			c.Keys, err = keyQuota(name, value)
+			c.Keys, err = parseKeyQuota(name, value)
 			return c, err
 		}
 		i := slices.IndexFunc(quotas, func(q quota) bool { return q.name == name })
 		if i < 0 {
-			return c, fmt.Errorf("there is no limit %q: `baton limits` lists them", name)
+			return c, fmt.Errorf("unknown limit %q: `baton limits` lists them", name)
 		}
-		if *quotas[i].of(&now), err = quotas[i].parse(value); err != nil {
+		if *quotas[i].field(&now), err = quotas[i].parse(value); err != nil {
 			return c, err
 		}
 		c.Identity, c.Address = &now.Identity, &now.Address
@@ -147,22 +148,23 @@ func limitsChange(name, value string, now admin.Limits) (c admin.LimitsChange, e
 	return c, err
 }
 
-// keyQuota returns the quota of the keys that match a pattern, which is written as in an ACL file.
-func keyQuota(pattern, value string) (*admin.KeyQuota, error) {
+// parseKeyQuota parses a quota for Redis keys. pattern has the syntax of a Redis ACL file, such as
+// "~shop:*".
+func parseKeyQuota(pattern, value string) (*admin.KeyQuota, error) {
 	prefix, star := strings.CutSuffix(pattern[1:], "*")
 	if !star || strings.ContainsAny(prefix, `*?[]\`) {
-		return nil, fmt.Errorf("%s is no prefix: want, for example, '~shop:*'", pattern)
+		return nil, fmt.Errorf("invalid key pattern %s: want a prefix such as '~shop:*'", pattern)
 	}
 	limit, err := quota{size: true}.parse(value)
 	return &admin.KeyQuota{Prefix: prefix, Limit: limit}, err
 }
 
-// units of sizes, by their names in lower case.
+// units maps the lower-case name of a size unit to its number of bytes.
 var units = map[string]float64{
 	"": 1, "b": 1, "kb": 1e3, "mb": 1e6, "gb": 1e9, "tb": 1e12, "kib": 1 << 10, "mib": 1 << 20, "gib": 1 << 30, "tib": 1 << 40,
 }
 
-// parseSize reads a positive number of bytes, as size prints it.
+// parseSize parses a positive number of bytes with an optional unit, such as "8GiB".
 func parseSize(text string) (uint64, error) {
 	digits := strings.TrimRight(text, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ ")
 	if n, err := strconv.ParseUint(text, 10, 64); err == nil && n > 0 {
@@ -173,10 +175,10 @@ func parseSize(text string) (uint64, error) {
 	if bytes := n * unit; err == nil && known && bytes >= 1 && bytes < math.MaxInt64 {
 		return uint64(bytes), nil
 	}
-	return 0, fmt.Errorf("%q is no size: for example 8GiB, or a number of bytes", text)
+	return 0, fmt.Errorf("invalid size %q: for example 8GiB, or a number of bytes", text)
 }
 
-// sizeFlag is a flag's number of bytes. It may have a unit; 0 stands for a default.
+// sizeFlag is a flag value in bytes, with an optional unit. 0 selects the default.
 type sizeFlag uint64
 
 func (f *sizeFlag) String() string { return strconv.FormatUint(uint64(*f), 10) }
@@ -193,7 +195,8 @@ func (f *sizeFlag) Set(text string) error {
 	return err
 }
 
-// rateFlag is a flag's number of bytes a second. 0 stands for a default, and -1 for none.
+// rateFlag is a flag value in bytes per second. 0 selects the default, and -1 ("none") means
+// unlimited.
 type rateFlag int64
 
 func (f *rateFlag) String() string { return strconv.FormatInt(int64(*f), 10) }

@@ -403,7 +403,7 @@ func TestSecretSources(t *testing.T) {
 	}
 	read := func(env map[string]string, stdin, flag string) error {
 		p := &program{console: console{Stdin: strings.NewReader(stdin), Env: func(k string) (string, bool) { v, ok := env[k]; return v, ok }}}
-		_, err := p.console.secret(t.Context(), flag)
+		_, err := p.console.readSessionSecret(t.Context(), flag)
 		return err
 	}
 	for name, err := range map[string]error{
@@ -438,7 +438,7 @@ func TestEveryCommandHasAnExample(t *testing.T) {
 			t.Errorf("%s --help: exit code %d, no example", path, r.code)
 		}
 	}
-	for _, c := range p.root().Commands() {
+	for _, c := range p.newRootCmd().Commands() {
 		walk(c.CommandPath(), []string{c.Name()})
 		for _, s := range c.Commands() {
 			walk(s.CommandPath(), []string{c.Name(), s.Name()})

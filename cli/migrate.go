@@ -15,12 +15,12 @@ import (
 	"github.com/baton-cluster/baton/admin"
 )
 
-// reasons are what a migration may be asked for.
+// reasons are the valid values of --reason.
 var reasons = []string{"planned_maintenance", "load_balancing", "health_degradation", "admin_request", "user_requested", "emergency"}
 
 func newMigrateCmd(con *console) *cobra.Command {
 	var (
-		r        reach
+		r        clusterFlags
 		to       string
 		reason   string
 		deadline time.Duration
@@ -34,20 +34,20 @@ func newMigrateCmd(con *console) *cobra.Command {
 		Example: "  baton migrate cart-7 --to n2 --reason load_balancing --deadline 10s",
 		Args:    cobra.ExactArgs(1),
 	}
-	r.flags(cmd)
+	r.addFlags(cmd)
 	f := cmd.Flags()
 	f.StringVar(&to, "to", "", "name of the node to move it to")
 	f.StringVar(&reason, "reason", "admin_request", strings.Join(reasons, ", "))
 	f.DurationVar(&deadline, "deadline", 15*time.Second, "abort unless it pivoted within this time")
 	f.IntVar(&priority, "priority", 3, "1 (first) to 5")
 	f.StringToStringVar(&metadata, "meta", nil, "notes KEY=VALUE[,…] that are kept with the migration's record")
-	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
-		if err := checkMigrate(to, reason, deadline, priority); err != nil {
+	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
+		if err := checkMigrateFlags(to, reason, deadline, priority); err != nil {
 			return err
 		}
 		wait := r
 		wait.timeout += deadline
-		return wait.ask(ctx, func(ctx context.Context, a *admin.Client) error {
+		return wait.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 			m, err := a.Migrate(ctx, admin.MigrateRequest{
 				Session: args[0], To: to, Reason: reason, DeadlineUS: deadline.Microseconds(), Priority: uint32(priority), Metadata: metadata,
 			})
@@ -60,22 +60,22 @@ func newMigrateCmd(con *console) *cobra.Command {
 	return cmd
 }
 
-func checkMigrate(to, reason string, deadline time.Duration, priority int) error {
-	var faults []error
+func checkMigrateFlags(to, reason string, deadline time.Duration, priority int) error {
+	var errs []error
 	if to == "" {
-		faults = append(faults, errors.New("--to is needed"))
+		errs = append(errs, errors.New("--to is required"))
 	}
 	if !slices.Contains(reasons, reason) {
-		faults = append(faults, fmt.Errorf("--reason %q: want one of %s", reason, strings.Join(reasons, ", ")))
+		errs = append(errs, fmt.Errorf("--reason %q: want one of %s", reason, strings.Join(reasons, ", ")))
 	}
 	if deadline <= 0 {
-		faults = append(faults, errors.New("--deadline must be positive"))
+		errs = append(errs, errors.New("--deadline must be positive"))
 	}
 	if priority < 1 || priority > 5 {
-		faults = append(faults, errors.New("--priority must be 1 to 5"))
+		errs = append(errs, errors.New("--priority must be 1 to 5"))
 	}
-	if len(faults) > 0 {
-		return usageError{errors.Join(faults...), "baton migrate"}
+	if len(errs) > 0 {
+		return usageError{errors.Join(errs...), "baton migrate"}
 	}
 	return nil
 }
@@ -83,19 +83,19 @@ func checkMigrate(to, reason string, deadline time.Duration, priority int) error
 func printMigration(con *console, m admin.MigrationInfo) {
 	m.Steps = nonNil(m.Steps)
 	con.print(m, func(w io.Writer) {
-		fmt.Fprintf(w, "migration %d: %s from %s to %s, %s, epoch %d, paused %s\n", m.Migration, m.Session, m.From, m.To, m.State, m.Epoch, micros(m.PauseUS))
+		fmt.Fprintf(w, "migration %d: %s from %s to %s, %s, epoch %d, paused %s\n", m.Migration, m.Session, m.From, m.To, m.State, m.Epoch, formatMicros(m.PauseUS))
 		if m.Why != "" {
 			fmt.Fprintf(w, "because: %s\n", m.Why)
 		}
 		for _, s := range m.Steps {
-			fmt.Fprintf(w, "  %s  %-20s %s\n", s.At.Format("15:04:05.000"), s.State, micros(s.TookUS))
+			fmt.Fprintf(w, "  %s  %-20s %s\n", s.At.Format("15:04:05.000"), s.State, formatMicros(s.TookUS))
 		}
 	})
 }
 
 func newMigrationsCmd(con *console) *cobra.Command {
 	var (
-		r     reach
+		r     clusterFlags
 		watch bool
 		limit int
 	)
@@ -106,16 +106,16 @@ func newMigrationsCmd(con *console) *cobra.Command {
 		Example: "  baton migrations --limit 20\n  baton migrations --watch --json",
 		Args:    cobra.NoArgs,
 	}
-	r.flags(cmd)
+	r.addFlags(cmd)
 	cmd.Flags().BoolVar(&watch, "watch", false, "follow: print each migration when it begins and when its state changes")
 	cmd.Flags().IntVar(&limit, "limit", 50, "at most this many")
-	cmd.RunE = con.run(func(ctx context.Context, _ []string) error {
+	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
 		if limit < 1 {
 			return usageError{errors.New("--limit must be at least 1"), "baton migrations"}
 		}
 		seen := map[uint64]string{}
 		show := func() error {
-			return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
+			return r.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 				list, err := a.Migrations(ctx, limit+1)
 				if err != nil {
 					return err
@@ -123,21 +123,21 @@ func newMigrationsCmd(con *console) *cobra.Command {
 				if watch {
 					list = list[:min(len(list), limit)]
 				}
-				printMigrations(con, firstOf(con, list, limit), watch, seen)
+				printMigrations(con, truncateList(con, list, limit), watch, seen)
 				return nil
 			})
 		}
 		if !watch {
 			return show()
 		}
-		return con.repeat(ctx, watchEvery, show)
+		return con.runPeriodically(ctx, watchEvery, show)
 	})
 	cmd.AddCommand(newMigrationAbortCmd(con))
 	return cmd
 }
 
-// printMigrations prints the list; a watcher gets only what is new in it,
-// oldest first.
+// printMigrations prints a list of migrations. With watch it prints only migrations whose state
+// differs from the state recorded in seen, oldest first, and updates seen.
 func printMigrations(con *console, list []admin.MigrationInfo, watch bool, seen map[uint64]string) {
 	if !watch {
 		if con.global.json {
@@ -148,9 +148,9 @@ func printMigrations(con *console, list []admin.MigrationInfo, watch bool, seen 
 		}
 		var rows [][]string
 		for _, m := range list {
-			rows = append(rows, []string{num(m.Migration), m.Session, m.State, m.From, m.To, num(m.Epoch), micros(m.PauseUS), m.Reason, m.By, m.Why})
+			rows = append(rows, []string{formatInt(m.Migration), m.Session, m.State, m.From, m.To, formatInt(m.Epoch), formatMicros(m.PauseUS), m.Reason, m.By, m.Why})
 		}
-		table(con.Stdout, "MIGRATION SESSION STATE FROM TO EPOCH PAUSE REASON BY WHY", rows)
+		printTable(con.Stdout, "MIGRATION SESSION STATE FROM TO EPOCH PAUSE REASON BY WHY", rows)
 		return
 	}
 	for i := len(list) - 1; i >= 0; i-- {
@@ -161,26 +161,26 @@ func printMigrations(con *console, list []admin.MigrationInfo, watch bool, seen 
 		}
 		seen[id] = m.State
 		con.print(m, func(w io.Writer) {
-			fmt.Fprintf(w, "%d  %s  %s -> %s  %s  epoch %d  paused %s  %s\n", id, m.Session, m.From, m.To, m.State, m.Epoch, micros(m.PauseUS), m.Why)
+			fmt.Fprintf(w, "%d  %s  %s -> %s  %s  epoch %d  paused %s  %s\n", id, m.Session, m.From, m.To, m.State, m.Epoch, formatMicros(m.PauseUS), m.Why)
 		})
 	}
 }
 
 func newMigrationAbortCmd(con *console) *cobra.Command {
-	var r reach
+	var r clusterFlags
 	cmd := &cobra.Command{
 		Use:     "abort MIGRATION",
 		Short:   "Abort a migration that has not pivoted",
 		Example: "  baton migrations abort 1234567 --json",
 		Args:    cobra.ExactArgs(1),
 	}
-	r.flags(cmd)
-	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
+	r.addFlags(cmd)
+	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
 		id, err := strconv.ParseUint(args[0], 10, 64)
 		if err != nil {
 			return usageError{fmt.Errorf("MIGRATION must be a number, as `baton migrations` prints it, not %q", args[0]), "baton migrations abort"}
 		}
-		return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
+		return r.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 			m, err := a.AbortMigration(ctx, id)
 			if err == nil {
 				printMigration(con, m)

@@ -13,7 +13,7 @@ import (
 
 func newOpenTokenCmd(con *console) *cobra.Command {
 	var (
-		r   reach
+		r   clusterFlags
 		req admin.OpenTokenRequest
 		ttl time.Duration
 	)
@@ -26,11 +26,11 @@ func newOpenTokenCmd(con *console) *cobra.Command {
 		Example: "  baton open-token cart-7 --identity ada\n  baton open-token --ttl 1m --json",
 		Args:    cobra.MaximumNArgs(1),
 	}
-	r.flags(cmd)
+	r.addFlags(cmd)
 	cmd.Flags().DurationVar(&ttl, "ttl", admin.OpenTokenLife, "how long it can be used, 1s to 24h")
 	cmd.Flags().StringVar(&req.Identity, "identity", "", "the user that gets the token, for example ada: handlers and session show have it")
 	cmd.Flags().StringVar(&req.Permission, "permission", "", "the most that its client may do: listen, call, close or internal; with listen or call it only joins the session")
-	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
+	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
 		if ttl < time.Second || ttl > admin.OpenTokenLifeMax {
 			return usageError{fmt.Errorf("--ttl must be 1s to %v", admin.OpenTokenLifeMax), "baton open-token"}
 		}
@@ -38,13 +38,13 @@ func newOpenTokenCmd(con *console) *cobra.Command {
 		if len(args) > 0 {
 			req.Session = args[0]
 		}
-		return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
+		return r.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 			t, err := a.CreateOpenToken(ctx, req)
 			if err != nil {
 				return err
 			}
 			con.print(t, func(w io.Writer) { fmt.Fprintln(w, t.Token) })
-			con.note("it opens session %s, once, within %v", t.Session, ttl)
+			con.logf("it opens session %s, once, within %v", t.Session, ttl)
 			return nil
 		})
 	})

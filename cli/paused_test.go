@@ -96,7 +96,7 @@ func pauseOwner(t *testing.T, f *localcluster.Cluster, n *localcluster.Node) {
 	stop()
 	callers.Wait()
 	v, err := s.Get(t.Context(), "n", baton.Confirmed)
-	if err != nil || string(v.Value) != num(told.acked.Load()) {
+	if err != nil || string(v.Value) != formatInt(told.acked.Load()) {
 		t.Errorf("%q in the end, %d were acknowledged (%v)", v.Value, told.acked.Load(), err)
 	}
 	if s.Epoch() <= was {

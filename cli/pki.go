@@ -18,7 +18,7 @@ func newPkiCmd(con *console) *cobra.Command {
 		Short:   "The cluster's own CA and node certificates",
 		Example: "  baton pki init ./pki && baton pki issue ./pki --name n1 --host 127.0.0.1",
 		Args:    cobra.ArbitraryArgs,
-		RunE:    needSubcommand,
+		RunE:    requireSubcommand,
 	}
 	cmd.AddCommand(newPkiInitCmd(con), newPkiIssueCmd(con), newPkiRenewCmd(con), newPkiReplaceCmd(con), newPkiShowCmd(con))
 	return cmd
@@ -30,7 +30,7 @@ func newPkiInitCmd(con *console) *cobra.Command {
 		Short:   "Make the CA, the cluster key and the operator's certificate; never overwrites",
 		Example: "  baton pki init ./pki",
 		Args:    cobra.ExactArgs(1),
-		RunE: con.run(func(_ context.Context, args []string) error {
+		RunE: con.wrapRun(func(_ context.Context, args []string) error {
 			if err := pki.Init(args[0]); err != nil {
 				return localError{err}
 			}
@@ -47,9 +47,9 @@ func newPkiIssueCmd(con *console) *cobra.Command {
 		Short:   "Issue a node's certificate",
 		Example: "  baton pki issue ./pki --name n1 --host 10.0.0.1,n1.example.com",
 		Args:    cobra.ExactArgs(1),
-		RunE: con.run(func(_ context.Context, args []string) error {
+		RunE: con.wrapRun(func(_ context.Context, args []string) error {
 			if name == "" {
-				return usageError{fmt.Errorf("--name is needed"), "baton pki issue"}
+				return usageError{fmt.Errorf("--name is required"), "baton pki issue"}
 			}
 			if err := pki.Issue(args[0], name, hosts); err != nil {
 				return localError{err}
@@ -66,20 +66,20 @@ func newPkiRenewCmd(con *console) *cobra.Command {
 	var names []string
 	cmd := &cobra.Command{
 		Use:   "renew DIR",
-		Short: "Renew certificates before they end",
+		Short: "Renew certificates before they expire",
 		Long: "Issues new certificates for the same keys, names and hosts, where the authority's key is. Only the\n" +
 			".crt files change. Copy a node's over the old one on its host: the node starts to use it within a minute,\n" +
 			"without a restart. The operator's, admin.crt, is renewed too.",
 		Example: "  baton pki renew ./pki\n  baton pki renew ./pki --name n1,admin",
 		Args:    cobra.ExactArgs(1),
-		RunE: con.run(func(_ context.Context, args []string) error {
+		RunE: con.wrapRun(func(_ context.Context, args []string) error {
 			if err := pki.Renew(args[0], names...); err != nil {
 				return localError{err}
 			}
 			return printCerts(con, args[0])
 		}),
 	}
-	cmd.Flags().StringSliceVar(&names, "name", nil, "only these, admin among them (default: all)")
+	cmd.Flags().StringSliceVar(&names, "name", nil, "renew only these certificates; admin is the operator's (default: all)")
 	return cmd
 }
 
@@ -97,7 +97,7 @@ func newPkiReplaceCmd(con *console) *cobra.Command {
 			"To exclude a stolen key, remove its .crt and .key from DIR before step 2, and issue new ones.",
 		Example: "  baton pki replace ./pki\n  baton pki replace ./pki --finish",
 		Args:    cobra.ExactArgs(1),
-		RunE: con.run(func(_ context.Context, args []string) error {
+		RunE: con.wrapRun(func(_ context.Context, args []string) error {
 			step := pki.Replace
 			if finish {
 				step = pki.Finish
@@ -119,7 +119,7 @@ func newPkiShowCmd(con *console) *cobra.Command {
 		Short:   "List the certificates of a directory",
 		Example: "  baton pki show ./pki --json",
 		Args:    cobra.MaximumNArgs(1),
-		RunE: con.run(func(_ context.Context, args []string) error {
+		RunE: con.wrapRun(func(_ context.Context, args []string) error {
 			if len(args) == 1 {
 				dir = args[0]
 			}
@@ -145,7 +145,7 @@ func printCerts(con *console, dir string) error {
 		for _, c := range certs {
 			rows = append(rows, []string{c.Name, string(c.Role), strings.Join(c.Hosts, ","), c.NotAfter.Format(time.DateOnly), c.Fingerprint})
 		}
-		table(w, "NAME ROLE HOSTS NOT_AFTER FINGERPRINT", rows)
+		printTable(w, "NAME ROLE HOSTS NOT_AFTER FINGERPRINT", rows)
 		for _, c := range certs {
 			if c.Problem != "" {
 				fmt.Fprintf(w, "%s cannot be used: %s\n", c.Name, c.Problem)
@@ -154,14 +154,14 @@ func printCerts(con *console, dir string) error {
 			case c.Former && c.Role == pki.RoleCA:
 				fmt.Fprintf(w, "the CA is being replaced: nodes accept the former one, too, until `baton pki replace %s --finish`\n", dir)
 			case c.Former:
-				fmt.Fprintf(w, "%s is of the former CA: renew it\n", c.Name)
+				fmt.Fprintf(w, "%s was issued by the former CA: renew it\n", c.Name)
 			}
 		}
 	})
 	return nil
 }
 
-// nonNil makes an absent list an empty one, so that JSON has [] and not null.
+// nonNil returns an empty slice for a nil slice, so that it is encoded in JSON as [] and not null.
 func nonNil[T any](s []T) []T {
 	if s == nil {
 		return []T{}

@@ -9,11 +9,11 @@ import (
 // TestProcessors: one for work that fits for long enough, all for work that does not,
 // and no change back and forth between the two bounds.
 func TestProcessors(t *testing.T) {
-	work := func(part float64) observed {
-		return observed{time: looksEvery, cpu: time.Duration(part * float64(looksEvery))}
+	work := func(part float64) loadSample {
+		return loadSample{time: sampleInterval, cpu: time.Duration(part * float64(sampleInterval))}
 	}
-	calm := slices.Repeat([]observed{work(fits)}, calmLooks)
-	after := func(more ...observed) []observed { return slices.Concat(calm, more) }
+	low := slices.Repeat([]loadSample{work(lowLoad)}, lowSamplesMin)
+	after := func(more ...loadSample) []loadSample { return slices.Concat(low, more) }
 	late, slow := work(0), work(0)
 	late.time += lateMax + 1
 	slow.disk, slow.writes = 3*diskMax+1, 3
@@ -21,31 +21,31 @@ func TestProcessors(t *testing.T) {
 	large.heap = heapMax + 1
 	quick.disk, quick.writes = 3*diskMax, 3
 	for name, c := range map[string]struct {
-		looks []observed
+		looks []loadSample
 		one   bool
 	}{
 		"at first":              {nil, false},
-		"not long enough":       {calm[1:], false},
-		"long enough":           {calm, true},
-		"interrupted":           {slices.Concat(calm[1:], []observed{work(fits + 0.01)}, calm[1:]), false},
-		"more, and fits still":  {after(work(full), work(full)), true},
-		"more than fits":        {after(work(full + 0.01)), false},
-		"between, and was more": {after(slices.Concat([]observed{work(full + 0.01)}, slices.Repeat([]observed{work(full)}, 2*calmLooks))...), false},
-		"less again":            {after(slices.Concat([]observed{work(full + 0.01)}, calm)...), true},
+		"not long enough":       {low[1:], false},
+		"long enough":           {low, true},
+		"interrupted":           {slices.Concat(low[1:], []loadSample{work(lowLoad + 0.01)}, low[1:]), false},
+		"more, and fits still":  {after(work(highLoad), work(highLoad)), true},
+		"more than fits":        {after(work(highLoad + 0.01)), false},
+		"between, and was more": {after(slices.Concat([]loadSample{work(highLoad + 0.01)}, slices.Repeat([]loadSample{work(highLoad)}, 2*lowSamplesMin))...), false},
+		"less again":            {after(slices.Concat([]loadSample{work(highLoad + 0.01)}, low)...), true},
 		"late once":             {after(late, work(0), late), true},
 		"late twice":            {after(late, late), false},
-		"late all the time":     {slices.Repeat([]observed{late}, 3*calmLooks), false},
+		"late all the time":     {slices.Repeat([]loadSample{late}, 3*lowSamplesMin), false},
 		"a slow disk":           {after(slow), false},
 		"a quick disk":          {after(quick), true},
 		"a large heap":          {after(large), false},
-		"many clients":          {after(observed{time: looksEvery, goroutines: goroutinesMax + 1}), false},
-		"busy by the disk":      {after(observed{time: looksEvery, disk: looksEvery, writes: 1000}), false},
+		"many clients":          {after(loadSample{time: sampleInterval, goroutines: goroutinesMax + 1}), false},
+		"busy by the disk":      {after(loadSample{time: sampleInterval, disk: sampleInterval, writes: 1000}), false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			var p processors
+			var p processorPolicy
 			for _, o := range c.looks {
 				before := p.one
-				if changed := p.look(o); changed != (p.one != before) {
+				if changed := p.addSample(o); changed != (p.one != before) {
 					t.Fatalf("changed: %v, from %v to %v", changed, before, p.one)
 				}
 			}

@@ -25,10 +25,11 @@ type program struct {
 	// Signals delivers SIGINT and SIGTERM. The first signal cancels the command's context, and the
 	// second closes secondSignal.
 	Signals <-chan os.Signal
-	// Prepare, if set, sets up this process for running a node; see prepare.
+	// Prepare, if set, sets up this process for running a node; see prepareProcess.
 	Prepare func(tuneScheduler, supervise bool)
-	// Fit, if set, adjusts GOMAXPROCS to the node's load until ctx ends; see fitProcessors.
-	Fit func(ctx context.Context, disk func() (writes uint64, took time.Duration))
+	// AdjustProcessors, if set, adapts GOMAXPROCS to the node's load until ctx ends; see
+	// adjustProcessors.
+	AdjustProcessors func(ctx context.Context, disk func() (writes uint64, took time.Duration))
 
 	secondSignal chan struct{}
 	unknown      []string // BATON_* environment variables that match no flag
@@ -41,7 +42,7 @@ func (p *program) Run(ctx context.Context, args []string) int {
 	defer stop()
 	out := &output{Writer: p.console.Stdout}
 	p.console.Stdout = out
-	root := p.root()
+	root := p.newRootCmd()
 	root.SetArgs(args)
 	root.SetIn(p.console.Stdin)
 	root.SetOut(p.console.Stdout)
@@ -55,14 +56,15 @@ func (p *program) Run(ctx context.Context, args []string) int {
 			p.usage = cmd.UseLine()
 		}
 	case ctx.Err() != nil && (exitCode(err) == exitNoCluster || errors.Is(err, context.Canceled)):
-		err = localError{errors.New("interrupted before there was an answer; what was asked for may still be done")}
+		err = localError{errors.New("interrupted before the response arrived; the request may still take effect")}
 	case ctx.Err() == nil && err == nil && out.err != nil:
 		err = localError{fmt.Errorf("the result could not be written: %w", out.err)}
 	}
-	return p.report(err)
+	return p.reportError(err)
 }
 
-// wantsJSON is for a command line that could not be read to its end.
+// wantsJSON reports whether args or the environment request JSON output. It is used when cobra
+// failed to parse the command line, so that the usage error still has the requested format.
 func (p *program) wantsJSON(args []string) bool {
 	set, _ := p.console.Env(envName("json"))
 	want, _ := strconv.ParseBool(set)
@@ -79,8 +81,8 @@ func (p *program) wantsJSON(args []string) bool {
 	return want
 }
 
-// withSignals returns a context that the first signal ends, and the function
-// that ends the goroutine which listens for signals.
+// withSignals returns a context that the first signal cancels, and a function that stops listening
+// for signals. The second signal closes p.secondSignal.
 func (p *program) withSignals(ctx context.Context) (context.Context, func()) {
 	p.secondSignal = make(chan struct{})
 	ctx, cancel := context.WithCancel(ctx)
@@ -104,8 +106,8 @@ func (p *program) withSignals(ctx context.Context) (context.Context, func()) {
 	return ctx, func() { close(quit); <-done; cancel() }
 }
 
-// root assembles the commands.
-func (p *program) root() *cobra.Command {
+// newRootCmd returns the root command with all subcommands.
+func (p *program) newRootCmd() *cobra.Command {
 	root := &cobra.Command{
 		Use:           "baton",
 		Short:         "Live client sessions that survive their servers",
@@ -114,19 +116,19 @@ func (p *program) root() *cobra.Command {
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		Args:          cobra.ArbitraryArgs,
-		RunE:          needSubcommand,
+		RunE:          requireSubcommand,
 	}
 	f := root.PersistentFlags()
 	f.StringVar(&p.console.global.config, "config", "", "YAML file with flags by name (environment BATON_CONFIG); flags and BATON_* variables win over it")
 	f.BoolVar(&p.console.global.json, "json", false, "print JSON: one object, or one a line")
 	f.BoolVarP(&p.console.global.quiet, "quiet", "q", false, "print no progress")
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
-		if args := cmd.Flags().Args(); cmd.HasSubCommands() && len(args) > 0 { // the flag is that of a command that there is not
-			return needSubcommand(cmd, args)
+		if args := cmd.Flags().Args(); cmd.HasSubCommands() && len(args) > 0 { // an unknown subcommand explains the unknown flag
+			return requireSubcommand(cmd, args)
 		}
 		return err
 	})
-	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return p.layer(cmd) }
+	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return p.applySettings(cmd) }
 	for _, g := range p.commandGroups() {
 		root.AddGroup(&cobra.Group{ID: g.title, Title: g.title + ":"})
 		for _, cmd := range g.commands {
@@ -143,11 +145,11 @@ type commandGroup struct {
 	commands []*cobra.Command
 }
 
-// commandGroups returns all commands by task, the everyday ones first.
+// commandGroups returns all commands, grouped by task for --help, with the everyday commands first.
 func (p *program) commandGroups() []commandGroup {
 	con := &p.console
 	return []commandGroup{
-		{"Run", []*cobra.Command{newDevCmd(con), newDemoCmd(con), p.startCmd(), newAgentCmd(con), newSuperviseCmd(con)}},
+		{"Run", []*cobra.Command{newDevCmd(con), newDemoCmd(con), p.newStartCmd(), newAgentCmd(con), newSuperviseCmd(con)}},
 		{"Watch", []*cobra.Command{newStatusCmd(con), newDashboardCmd(con), newMembersCmd(con), newConnectionsCmd(con), newVerifyCmd(con), newDebugCmd(con)}},
 		{"Sessions and users", []*cobra.Command{newSessionCmd(con), newClientsCmd(con), newOpenTokenCmd(con), newLimitsCmd(con), newRedisCmd(con)}},
 		{"Move sessions", []*cobra.Command{newDrainCmd(con), newUndrainCmd(con), newRebalanceCmd(con), newMigrateCmd(con), newMigrationsCmd(con), newJobsCmd(con)}},
@@ -157,10 +159,11 @@ func (p *program) commandGroups() []commandGroup {
 	}
 }
 
-// needSubcommand is what a command that only groups others runs.
-func needSubcommand(cmd *cobra.Command, args []string) error {
+// requireSubcommand is the RunE of commands that only have subcommands. It reports a missing or
+// unknown subcommand, and suggests similar names.
+func requireSubcommand(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
-		return errors.New("a command is needed")
+		return errors.New("a command is required")
 	}
 	cmd.SuggestionsMinimumDistance = 2
 	if near := cmd.SuggestionsFor(args[0]); len(near) > 0 {
@@ -170,7 +173,7 @@ func needSubcommand(cmd *cobra.Command, args []string) error {
 	return fmt.Errorf("unknown command %q", args[0])
 }
 
-// Exit codes: part of the command line's contract.
+// Exit codes. Scripts rely on them, so they must not change.
 const (
 	exitOK        = 0
 	exitFailed    = 1
@@ -180,7 +183,7 @@ const (
 	exitViolation = 5
 )
 
-// usageError is a wrong command line.
+// usageError is an invalid command line. command is the command whose --help is suggested.
 type usageError struct {
 	error
 	command string
@@ -188,8 +191,9 @@ type usageError struct {
 
 func (e usageError) Unwrap() error { return e.error }
 
-// misused is err as one of usage, if settings are what was wrong before anything was done.
-func misused(err error, command string) error {
+// toUsageError converts a bad_request error, which means an invalid setting, to a usage error of
+// command. It returns other errors unchanged.
+func toUsageError(err error, command string) error {
 	var typed *baton.Error
 	if errors.As(err, &typed) && typed.Code.Label() == "bad_request" {
 		return usageError{errors.New(typed.Message), command}
@@ -197,17 +201,19 @@ func misused(err error, command string) error {
 	return err
 }
 
-// localError is a failure on this machine: of a file, a port, a child process.
-// It exits 1 even where it wraps a typed error.
+// localError is a failure on this machine, for example of a file, a port or a child process. Its
+// exit code is 1 even if it wraps a baton.Error.
 type localError struct{ error }
 
 func (e localError) Unwrap() error { return e.error }
 
-// violation is a check's finding: exit 5, with the findings already printed.
+// violation is the error of a check that found a violation and has printed the details. Its exit
+// code is 5.
 type violation struct{ msg string }
 
 func (e violation) Error() string { return e.msg }
 
+// exitCode returns the process's exit code for the error of a command.
 func exitCode(err error) int {
 	var (
 		usage usageError
@@ -249,8 +255,8 @@ type errorJSON struct {
 	} `json:"error"`
 }
 
-// report prints err and returns its exit code.
-func (p *program) report(err error) int {
+// reportError prints err, unless it is nil, and returns the exit code for it.
+func (p *program) reportError(err error) int {
 	code := exitCode(err)
 	var found violation
 	if err == nil || errors.As(err, &found) {
@@ -259,11 +265,11 @@ func (p *program) report(err error) int {
 		}
 		return code
 	}
-	var printed silent
+	var printed printedError
 	if p.console.global.json && !errors.As(err, &printed) {
-		p.console.printJSON(describe(err, code))
+		p.console.printJSON(toErrorJSON(err, code))
 	}
-	if p.console.logs && p.console.global.json { // stderr is a log: all lines are records
+	if p.console.logs && p.console.global.json { // standard error is a JSON log, so the error must be a record, too
 		p.console.newLog(slog.LevelError).Error("baton failed", "err", err)
 		return code
 	}
@@ -278,7 +284,8 @@ func (p *program) report(err error) int {
 	return code
 }
 
-func describe(err error, code int) errorJSON {
+// toErrorJSON converts an error with the exit code code to the object that --json prints.
+func toErrorJSON(err error, code int) errorJSON {
 	var out errorJSON
 	var typed *baton.Error
 	out.Error.Message = err.Error()
@@ -298,5 +305,5 @@ func describe(err error, code int) errorJSON {
 	return out
 }
 
-// shutdownGrace is how long a command that ended may take to tidy up.
+// shutdownGrace is how long a command may spend on cleanup after it was interrupted.
 const shutdownGrace = 10 * time.Second

@@ -19,7 +19,7 @@ func newRaftCmd(con *console) *cobra.Command {
 		Short:   "The voters",
 		Example: "  baton raft peers\n  baton raft replace n3",
 		Args:    cobra.ArbitraryArgs,
-		RunE:    needSubcommand,
+		RunE:    requireSubcommand,
 	}
 	cmd.AddCommand(newRaftPeersCmd(con), newTransferLeaderCmd(con), newRaftPromoteCmd(con), newRaftReplaceCmd(con), newRaftRemoveCmd(con))
 	return cmd
@@ -34,7 +34,7 @@ type peerJSON struct {
 }
 
 func newRaftPeersCmd(con *console) *cobra.Command {
-	return asks(con, &cobra.Command{
+	return bindAdminCall(con, &cobra.Command{
 		Use:     "peers",
 		Short:   "List the servers of the Raft group",
 		Example: "  baton raft peers --json",
@@ -45,14 +45,14 @@ func newRaftPeersCmd(con *console) *cobra.Command {
 		for _, n := range st.Nodes {
 			leads := n.Name == st.Leader
 			peers = append(peers, peerJSON{n.ID, n.Name, n.Voter, leads, n.Endpoint})
-			rows = append(rows, []string{n.Name, n.ID, strconv.FormatBool(n.Voter), strconv.FormatBool(leads), endpoint(n.Endpoint)})
+			rows = append(rows, []string{n.Name, n.ID, strconv.FormatBool(n.Voter), strconv.FormatBool(leads), formatEndpoint(n.Endpoint)})
 		}
-		con.print(peers, func(w io.Writer) { table(w, "NAME ID VOTER LEADER ENDPOINT", rows) })
+		con.print(peers, func(w io.Writer) { printTable(w, "NAME ID VOTER LEADER ENDPOINT", rows) })
 	})
 }
 
 func newTransferLeaderCmd(con *console) *cobra.Command {
-	return asks(con, &cobra.Command{
+	return bindAdminCall(con, &cobra.Command{
 		Use:     "transfer-leader",
 		Short:   "Hand leadership to the voter that is best prepared",
 		Example: "  baton raft transfer-leader",
@@ -62,13 +62,13 @@ func newTransferLeaderCmd(con *console) *cobra.Command {
 	}, printDone)
 }
 
-// bindServerChange is a command that changes the servers, with what it says when it
-// is done.
-func bindServerChange(con *console, r *reach, cmd *cobra.Command, text func(admin.ServerChange) string,
+// bindServerChange makes cmd call fn, which changes the Raft configuration, and print the result.
+// text formats the result for output without --json.
+func bindServerChange(con *console, r *clusterFlags, cmd *cobra.Command, text func(admin.ServerChange) string,
 	fn func(ctx context.Context, a *admin.Client, args []string) (admin.ServerChange, error)) *cobra.Command {
-	r.flags(cmd)
-	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
-		return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
+	r.addFlags(cmd)
+	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
+		return r.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 			c, err := fn(ctx, a, args)
 			if err != nil {
 				return err
@@ -81,7 +81,7 @@ func bindServerChange(con *console, r *reach, cmd *cobra.Command, text func(admi
 }
 
 func newRaftPromoteCmd(con *console) *cobra.Command {
-	return bindServerChange(con, &reach{}, &cobra.Command{
+	return bindServerChange(con, &clusterFlags{}, &cobra.Command{
 		Use:     "promote NODE",
 		Short:   "Give a node that follows a vote",
 		Long:    "Its log must have caught up. A node beyond --target-voters joins without a vote;\nwhere a vote is missing, or its voter is dead for long, it gets it by itself.",
@@ -95,15 +95,15 @@ func newRaftPromoteCmd(con *console) *cobra.Command {
 
 func newRaftReplaceCmd(con *console) *cobra.Command {
 	var with string
-	cmd := bindServerChange(con, &reach{}, &cobra.Command{
+	cmd := bindServerChange(con, &clusterFlags{}, &cobra.Command{
 		Use:     "replace NODE",
 		Short:   "Move a node's vote to a spare",
 		Long:    "The node follows from then on. It need not be alive. One change at a time: while the\nvoters change, and for some seconds after, no dead node can be fenced.",
 		Example: "  baton raft replace n3\n  baton raft replace n3 --with n5",
 		Args:    cobra.ExactArgs(1),
 	}, func(c admin.ServerChange) string {
-		if c.Heir == "" { // an earlier call has given the vote
-			return c.Node + " votes no more"
+		if c.Heir == "" { // an earlier request has already promoted the replacement
+			return c.Node + " no longer votes"
 		}
 		return c.Heir + " votes, " + c.Node + " does not"
 	},
@@ -115,23 +115,24 @@ func newRaftReplaceCmd(con *console) *cobra.Command {
 }
 
 func newRaftRemoveCmd(con *console) *cobra.Command {
-	return bindServerChange(con, &reach{}, &cobra.Command{
+	return bindServerChange(con, &clusterFlags{}, &cobra.Command{
 		Use:     "remove NODE",
 		Short:   "Take a dead node out of the cluster",
-		Long:    "Refused if too few voters would be left, and if the node runs: that one is to leave\n(baton leave). A node that was removed must be wiped before it is started again.",
+		Long:    "Refused if too few voters would be left, and if the node is running: a running node must leave\n(baton leave). A node that was removed must be wiped before it is started again.",
 		Example: "  baton raft remove n3",
 		Args:    cobra.ExactArgs(1),
-	}, func(c admin.ServerChange) string { return c.Node + " is no longer of the cluster" },
+	}, func(c admin.ServerChange) string { return c.Node + " was removed from the cluster" },
 		func(ctx context.Context, a *admin.Client, args []string) (admin.ServerChange, error) {
 			return a.RemoveServer(ctx, args[0])
 		})
 }
 
-// leaveTimeout bounds a leave: its sessions have to move first.
+// leaveTimeout is the default timeout of "leave". It is long because the node's sessions must move
+// first.
 const leaveTimeout = 10 * time.Minute
 
 func newLeaveCmd(con *console) *cobra.Command {
-	r := &reach{}
+	r := &clusterFlags{}
 	cmd := bindServerChange(con, r, &cobra.Command{
 		Use:   "leave [NODE]",
 		Short: "Have a node give up its vote and its place permanently",
@@ -146,7 +147,7 @@ func newLeaveCmd(con *console) *cobra.Command {
 			if len(args) > 0 {
 				node = args[0]
 			} else if len(r.addrs) > 1 {
-				return admin.ServerChange{}, usageError{errors.New("name the node that is to leave: --addr names several"), "baton leave"}
+				return admin.ServerChange{}, usageError{errors.New("--addr has several addresses: name the node that is to leave"), "baton leave"}
 			}
 			return a.Leave(ctx, node)
 		})

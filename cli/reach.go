@@ -27,35 +27,35 @@ const (
 	secretBytes     = 32
 )
 
-// reach is how a command finds a cluster.
-type reach struct {
+// clusterFlags are the flags with which a command connects to a cluster's admin API.
+type clusterFlags struct {
 	addrs   []string
 	pki     string
 	timeout time.Duration
 }
 
-func (r *reach) flags(cmd *cobra.Command) {
+func (r *clusterFlags) addFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringSliceVar(&r.addrs, "addr", []string{defaultMgmtAddr}, "management addresses HOST:PORT[,…] of any nodes")
 	f.StringVar(&r.pki, "pki", defaultPKI, "directory with the cluster's certificates")
-	f.DurationVar(&r.timeout, "timeout", defaultTimeout, "give up on an answer after this long")
+	f.DurationVar(&r.timeout, "timeout", defaultTimeout, "timeout of a request")
 }
 
-// admin dials the management plane.
-func (r *reach) admin(ctx context.Context) (*admin.Client, error) {
+// dialAdmin returns a client of the admin API.
+func (r *clusterFlags) dialAdmin(ctx context.Context) (*admin.Client, error) {
 	if err := checkAddrs("--addr", r.addrs); err != nil {
 		return nil, err
 	}
 	a, err := admin.Dial(ctx, admin.Config{Addrs: r.addrs, PKI: r.pki})
 	if err != nil {
-		return nil, localError{misused(err, "baton")} // nothing was dialled yet: it is about the files
+		return nil, localError{toUsageError(err, "baton")} // Dial only reads the certificates; it connects later
 	}
 	return a, nil
 }
 
-// ask dials, and calls fn within the time limit.
-func (r *reach) ask(ctx context.Context, fn func(context.Context, *admin.Client) error) error {
-	a, err := r.admin(ctx)
+// callAdmin calls fn with a new admin client and the timeout of --timeout.
+func (r *clusterFlags) callAdmin(ctx context.Context, fn func(context.Context, *admin.Client) error) error {
+	a, err := r.dialAdmin(ctx)
 	if err != nil {
 		return err
 	}
@@ -65,15 +65,16 @@ func (r *reach) ask(ctx context.Context, fn func(context.Context, *admin.Client)
 	return fn(ctx, a)
 }
 
-// asks makes cmd ask the cluster, and show the answer.
-func asks[T any](con *console, cmd *cobra.Command, question func(context.Context, *admin.Client, []string) (T, error), show func(*console, T)) *cobra.Command {
-	var r reach
-	r.flags(cmd)
-	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
-		return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
-			answer, err := question(ctx, a, args)
+// bindAdminCall adds the cluster flags to cmd, and makes it call request with an admin client and
+// pass the response to show.
+func bindAdminCall[T any](con *console, cmd *cobra.Command, request func(context.Context, *admin.Client, []string) (T, error), show func(*console, T)) *cobra.Command {
+	var r clusterFlags
+	r.addFlags(cmd)
+	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
+		return r.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
+			response, err := request(ctx, a, args)
 			if err == nil {
-				show(con, answer)
+				show(con, response)
 			}
 			return err
 		})
@@ -81,27 +82,28 @@ func asks[T any](con *console, cmd *cobra.Command, question func(context.Context
 	return cmd
 }
 
-// checkAddrs refuses what cannot be an address before anything is dialled.
+// checkAddrs returns a usage error unless addrs, the value of flag, is a non-empty list of
+// HOST:PORT addresses.
 func checkAddrs(flag string, addrs []string) error {
-	var faults []error
+	var errs []error
 	for _, a := range addrs {
 		if _, port, err := net.SplitHostPort(a); err != nil {
-			faults = append(faults, fmt.Errorf("%s %q: want HOST:PORT", flag, a))
+			errs = append(errs, fmt.Errorf("%s %q: want HOST:PORT", flag, a))
 		} else if n, err := strconv.Atoi(port); err != nil || n < 0 || n > 65535 {
-			faults = append(faults, fmt.Errorf("%s %q: the port must be a number up to 65535", flag, a))
+			errs = append(errs, fmt.Errorf("%s %q: the port must be a number up to 65535", flag, a))
 		}
 	}
 	if len(addrs) == 0 {
-		faults = append(faults, fmt.Errorf("%s: at least one address is needed", flag))
+		errs = append(errs, fmt.Errorf("%s: at least one address is required", flag))
 	}
-	if len(faults) > 0 {
-		return usageError{errors.Join(faults...), "baton"}
+	if len(errs) > 0 {
+		return usageError{errors.Join(errs...), "baton"}
 	}
 	return nil
 }
 
-// userAddrs lists where clients connect, node by node, of those reachable.
-func userAddrs(st admin.Status) []string {
+// listUserAddrs returns the user addresses of all nodes that have not left and are not fenced.
+func listUserAddrs(st admin.Status) []string {
 	var out []string
 	for _, n := range st.Nodes {
 		if n.Endpoint.UserPort != 0 && n.State != "left" && n.State != "fenced" {
@@ -111,39 +113,40 @@ func userAddrs(st admin.Status) []string {
 	return out
 }
 
-// user is how a session command reaches the user plane.
-type user struct {
-	reach
+// clientFlags are the flags with which a command connects to the cluster as a client, through the
+// user ports.
+type clientFlags struct {
+	clusterFlags
 	userAddrs  []string
 	secretFile string
 	identity   string
 }
 
-func (u *user) flags(cmd *cobra.Command) {
-	u.reach.flags(cmd)
-	cmd.Flags().StringSliceVar(&u.userAddrs, "user-addr", nil, "user addresses HOST:PORT[,…] of any nodes (default: asked of --addr)")
+func (u *clientFlags) addFlags(cmd *cobra.Command) {
+	u.clusterFlags.addFlags(cmd)
+	cmd.Flags().StringSliceVar(&u.userAddrs, "user-addr", nil, "user addresses HOST:PORT[,…] of any nodes (default: from the cluster's status)")
 	cmd.Flags().StringVar(&u.identity, "identity", "", "act as this user, which a session that was opened with an identity requires; takes the operator's certificate")
 }
 
-func (u *user) secretFlag(cmd *cobra.Command) {
+func (u *clientFlags) addSecretFlag(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&u.secretFile, "secret-file", "", "file with the session's secret; - is standard input (default: BATON_SECRET, else standard input)")
 }
 
-// dial connects a client. node, if set, names the only node to connect to.
-func (u *user) dial(ctx context.Context, node string) (*baton.Client, error) {
+// dial connects a client to the cluster. If node is not empty, it connects only to that node.
+func (u *clientFlags) dial(ctx context.Context, node string) (*baton.Client, error) {
 	addrs := u.userAddrs
 	if len(addrs) == 0 || node != "" {
 		var st admin.Status
-		if err := u.ask(ctx, func(ctx context.Context, a *admin.Client) (err error) {
+		if err := u.callAdmin(ctx, func(ctx context.Context, a *admin.Client) (err error) {
 			st, err = a.Status(ctx)
 			return err
 		}); err != nil {
 			return nil, err
 		}
-		addrs = userAddrs(st)
+		addrs = listUserAddrs(st)
 		if node != "" {
 			var err error
-			if addrs, err = addrsOf(st, node); err != nil {
+			if addrs, err = findNodeAddrs(st, node); err != nil {
 				return nil, err
 			}
 		}
@@ -153,17 +156,18 @@ func (u *user) dial(ctx context.Context, node string) (*baton.Client, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, u.timeout)
 	defer cancel()
-	c, err := baton.Dial(ctx, baton.ClientConfig{Addrs: addrs, PKI: u.pki, Credentials: u.credentials})
-	if baton.CodeOf(err).Label() == "not_initialised" { // the files in --pki
+	c, err := baton.Dial(ctx, baton.ClientConfig{Addrs: addrs, PKI: u.pki, Credentials: u.createOpenToken})
+	if baton.CodeOf(err).Label() == "not_initialised" { // the directory of --pki lacks a file
 		return nil, localError{err}
 	}
-	return c, misused(err, "baton")
+	return c, toUsageError(err, "baton")
 }
 
-// credentials asks the cluster for an open token, as a back end does for its users. Where no
-// node answers at --addr, the session's node decides without.
-func (u *user) credentials(ctx context.Context, session string) (token []byte, err error) {
-	err = u.ask(ctx, func(ctx context.Context, a *admin.Client) error {
+// createOpenToken requests an open token for a session from the admin API, as an application's back
+// end would. If the API is unreachable it returns no token, which suffices for nodes that accept
+// all clients.
+func (u *clientFlags) createOpenToken(ctx context.Context, session string) (token []byte, err error) {
+	err = u.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 		t, err := a.CreateOpenToken(ctx, admin.OpenTokenRequest{Session: session, Identity: u.identity})
 		token = []byte(t.Token)
 		return err
@@ -174,7 +178,8 @@ func (u *user) credentials(ctx context.Context, session string) (token []byte, e
 	return token, err
 }
 
-func addrsOf(st admin.Status, node string) ([]string, error) {
+// findNodeAddrs returns the user address of the node with the given name or id, as a list.
+func findNodeAddrs(st admin.Status, node string) ([]string, error) {
 	var names []string
 	for _, n := range st.Nodes {
 		if n.Name == node || n.ID == node {
@@ -182,12 +187,12 @@ func addrsOf(st admin.Status, node string) ([]string, error) {
 		}
 		names = append(names, n.Name)
 	}
-	return nil, usageError{fmt.Errorf("no node is called %q; there are %s", node, strings.Join(names, ", ")), "baton"}
+	return nil, usageError{fmt.Errorf("unknown node %q; the nodes are %s", node, strings.Join(names, ", ")), "baton"}
 }
 
-// secret reads the session's secret from the file, the environment or standard
-// input, in this order.
-func (con *console) secret(ctx context.Context, file string) ([]byte, error) {
+// readSessionSecret reads a session's secret from file if that is given, otherwise from
+// BATON_SECRET, otherwise from standard input.
+func (con *console) readSessionSecret(ctx context.Context, file string) ([]byte, error) {
 	text, given := con.Env("BATON_SECRET")
 	if file != "" || !given {
 		var err error
@@ -197,17 +202,18 @@ func (con *console) secret(ctx context.Context, file string) ([]byte, error) {
 	}
 	text = strings.TrimSpace(text)
 	if text == "" {
-		return nil, usageError{errors.New("a session's secret is needed: set BATON_SECRET, or give --secret-file or standard input"), "baton session"}
+		return nil, usageError{errors.New("a session's secret is required: set BATON_SECRET, or give --secret-file or standard input"), "baton session"}
 	}
 	secret, err := hex.DecodeString(text)
-	if err != nil || len(secret) != secretBytes && len(secret) != secretBytes+1 { // a narrowed secret has one more
+	if err != nil || len(secret) != secretBytes && len(secret) != secretBytes+1 { // a narrowed secret has one more byte
 		return nil, usageError{fmt.Errorf("a secret is %d hexadecimal digits, as `baton session open` prints them", 2*secretBytes), "baton session"}
 	}
 	return secret, nil
 }
 
-// readSecret returns what a file holds; - is standard input. Secrets never come from an
-// argument, which other users of the machine could read.
+// readSecret returns the content of file, or of standard input if file is "-". what names the
+// secret in the prompt. Secrets are never arguments, because other users of the machine can read
+// those.
 func (con *console) readSecret(ctx context.Context, file, what string) (string, error) {
 	if file != "-" {
 		raw, err := os.ReadFile(file)
@@ -219,7 +225,7 @@ func (con *console) readSecret(ctx context.Context, file, what string) (string, 
 	var raw []byte
 	var err error
 	done := make(chan struct{})
-	go func() { // a read does not end with ctx
+	go func() { // in a goroutine, because ctx cannot interrupt the read
 		defer close(done)
 		raw, err = io.ReadAll(io.LimitReader(con.Stdin, 4096))
 	}()
@@ -232,7 +238,7 @@ func (con *console) readSecret(ctx context.Context, file, what string) (string, 
 }
 
 // checkAddrs validates --addr and --user-addr.
-func (u *user) checkAddrs() error {
+func (u *clientFlags) checkAddrs() error {
 	if len(u.userAddrs) > 0 {
 		if err := checkAddrs("--user-addr", u.userAddrs); err != nil {
 			return err
@@ -242,6 +248,6 @@ func (u *user) checkAddrs() error {
 }
 
 // target converts the flags for package demo.
-func (u *user) target() demo.Target {
+func (u *clientFlags) target() demo.Target {
 	return demo.Target{MgmtAddrs: u.addrs, UserAddrs: u.userAddrs, PKI: u.pki, Timeout: u.timeout, Identity: u.identity}
 }

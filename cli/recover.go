@@ -20,8 +20,8 @@ func newRecoverCmd(con *console) *cobra.Command {
 		Use:   "recover",
 		Short: "Make a new quorum out of one survivor, when a majority is permanently lost",
 		Long: "Offline: works on the data directory of a node that is stopped, and makes of it a new cluster of one,\n" +
-			"with an identity and keys of its own. Without --yes it only prints what the directory holds.\n\n" +
-			"What may be lost: writes that the lost servers acknowledged without this one. Choose the survivor whose\n" +
+			"with an identity and keys of its own. Without --yes it only prints the directory's contents.\n\n" +
+			"Writes that the lost servers acknowledged without this node are lost. Choose the survivor whose\n" +
 			"log ends in the highest term, and of several the one with the highest index. Never recover while a\n" +
 			"majority might come back: the two would be two clusters, and each would serve the same sessions. Wipe\n" +
 			"the data directories of all other nodes before they are started again: they then join as new ones.\n" +
@@ -30,25 +30,25 @@ func newRecoverCmd(con *console) *cobra.Command {
 		Example: "  baton recover --data ./n1 --pki ./pki\n  baton recover --data ./n1 --pki ./pki --yes",
 		Args:    cobra.NoArgs,
 	}
-	newClusterFlags(cmd, &c)
+	addNewClusterFlags(cmd, &c)
 	cmd.Flags().BoolVar(&yes, "yes", false, "the majority is permanently lost: do it")
-	cmd.RunE = con.run(func(_ context.Context, _ []string) error {
+	cmd.RunE = con.wrapRun(func(_ context.Context, _ []string) error {
 		out, err := server.Recover(c, !yes)
 		if err != nil {
-			return offline(err)
+			return toOfflineError(err)
 		}
 		if yes || con.global.json {
 			con.print(out, func(w io.Writer) {
 				fmt.Fprintf(w, "node %s is a cluster of one; start it, then wipe and start the others\n", out.Node)
-				describeSnapshot(w, out.After)
+				printSnapshotText(w, out.After)
 			})
 		} else {
 			fmt.Fprintf(con.Stdout, "node %s holds:\n", out.Node)
-			describeSnapshot(con.Stdout, out.Before)
+			printSnapshotText(con.Stdout, out.Before)
 			fmt.Fprintf(con.Stdout, "its log ends in term %d at index %d\nits cluster's other servers: %s\n", out.Log.Term, out.Log.Index, strings.Join(out.Lost, ", "))
 		}
 		if !yes {
-			return silentIf(con.global.json, localError{errors.New(
+			return markPrintedIf(con.global.json, localError{errors.New(
 				"nothing was changed: if a majority of these servers is permanently lost, and the log of none of the others ends in a higher term, or in this one at a higher index, run it again with --yes")})
 		}
 		return nil
@@ -56,19 +56,20 @@ func newRecoverCmd(con *console) *cobra.Command {
 	return cmd
 }
 
-// offline returns the error of a command that asks no cluster: what is UNAVAILABLE is the
-// data directory.
-func offline(err error) error {
+// toOfflineError classifies the error of a command that works without a cluster. There,
+// "unavailable" refers to the data directory, so it is a local failure and not an unreachable
+// cluster.
+func toOfflineError(err error) error {
 	if baton.CodeOf(err).Label() == "unavailable" {
 		return localError{err}
 	}
 	return err
 }
 
-// silentIf keeps --json to one object.
-func silentIf(json bool, err error) error {
+// markPrintedIf marks err as a printedError if json is set, so that --json prints only one object.
+func markPrintedIf(json bool, err error) error {
 	if json {
-		return silent{err}
+		return printedError{err}
 	}
 	return err
 }

@@ -21,17 +21,18 @@ type redisFlags struct {
 	tlsCert, tlsKey                      string
 }
 
-func (r *redisFlags) add(f *pflag.FlagSet) {
+func (r *redisFlags) addFlags(f *pflag.FlagSet) {
 	f.StringVar(&r.addr, "redis", "", "where clients of the Redis protocol connect (TCP), for example 127.0.0.1:6379 (default: none)")
 	f.StringVar(&r.advertise, "advertise-redis-addr", "", "whole address that these clients reach the node at (default: the advertised host, and the port)")
 	f.StringVar(&r.passwordFile, "redis-password-file", "", "file with the password that these clients give (default: BATON_REDIS_PASSWORD; without one only loopback addresses are allowed)")
 	f.StringVar(&r.users, "redis-users", "", "file with further users, each with a prefix of keys, in the format of Redis's ACL files; read again when it changes")
 	f.StringVar(&r.tlsCert, "redis-tls-cert", "", "certificate for these clients, in PEM, loaded again when it changes; with --redis-tls-key the port speaks TLS")
-	f.StringVar(&r.tlsKey, "redis-tls-key", "", "its key")
+	f.StringVar(&r.tlsKey, "redis-tls-key", "", "private key of --redis-tls-cert")
 }
 
-// password returns what clients must give, empty if there is none.
-func (r *redisFlags) password(con *console) (string, error) {
+// readPassword returns the Redis password from the password file or from BATON_REDIS_PASSWORD. It
+// is empty if neither is given.
+func (r *redisFlags) readPassword(con *console) (string, error) {
 	if r.passwordFile == "" {
 		password, _ := con.Env("BATON_REDIS_PASSWORD")
 		return password, nil
@@ -47,14 +48,14 @@ func (r *redisFlags) password(con *console) (string, error) {
 	return password, nil
 }
 
-// tls returns what the port's listener needs, nil for a port without TLS. A renewed
-// certificate is loaded without a restart.
-func (r *redisFlags) tls(log *slog.Logger) (*tls.Config, error) {
+// loadTLS returns the TLS configuration of the Redis port, or nil if the port has no certificate. A
+// renewed certificate is loaded without a restart.
+func (r *redisFlags) loadTLS(log *slog.Logger) (*tls.Config, error) {
 	switch {
 	case r.tlsCert == "" && r.tlsKey == "":
 		return nil, nil
 	case r.tlsCert == "" || r.tlsKey == "":
-		return nil, usageError{errors.New("--redis-tls-cert and --redis-tls-key go together"), "baton start"}
+		return nil, usageError{errors.New("--redis-tls-cert and --redis-tls-key must be given together"), "baton start"}
 	}
 	cert, err := livefile.OpenCertificate(r.tlsCert, r.tlsKey, log)
 	if err != nil {
@@ -63,12 +64,13 @@ func (r *redisFlags) tls(log *slog.Logger) (*tls.Config, error) {
 	return &tls.Config{GetCertificate: cert, MinVersion: tls.VersionTLS12}, nil
 }
 
+// configure sets the Redis fields of c from the flags. It does nothing without --redis.
 func (r *redisFlags) configure(con *console, c *server.Config) (err error) {
 	if r.addr == "" {
 		return nil
 	}
 	c.RedisAddr, c.AdvertiseRedis = r.addr, r.advertise
-	if c.RedisPassword, err = r.password(con); err != nil {
+	if c.RedisPassword, err = r.readPassword(con); err != nil {
 		return err
 	}
 	if r.users != "" {
@@ -76,6 +78,6 @@ func (r *redisFlags) configure(con *console, c *server.Config) (err error) {
 			return localError{fmt.Errorf("--redis-users: %w", err)}
 		}
 	}
-	c.RedisTLS, err = r.tls(c.Log)
+	c.RedisTLS, err = r.loadTLS(c.Log)
 	return err
 }

@@ -14,7 +14,7 @@ func TestRedisCertificateIsRenewed(t *testing.T) {
 	dir := t.TempDir()
 	r := redisFlags{tlsCert: filepath.Join(dir, "crt"), tlsKey: filepath.Join(dir, "key")}
 	pkitest.WriteCert(t, r.tlsCert, r.tlsKey, "one.example")
-	conf, err := r.tls(slog.New(slog.DiscardHandler))
+	conf, err := r.loadTLS(slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}

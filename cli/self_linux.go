@@ -5,9 +5,9 @@ import (
 	"syscall"
 )
 
-// startOver restarts this program in this process; it returns only if it
-// cannot.
-func startOver(env []string) {
+// execSelf replaces this process with a new run of the same program, with the environment env. It
+// returns only on failure.
+func execSelf(env []string) {
 	if exe, err := os.Executable(); err == nil {
 		_ = syscall.Exec(exe, os.Args, env)
 	}

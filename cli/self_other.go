@@ -2,5 +2,5 @@
 
 package cli
 
-// startOver is not done here.
-func startOver([]string) {}
+// execSelf does nothing on systems other than Linux.
+func execSelf([]string) {}

@@ -26,7 +26,7 @@ func newSessionCmd(con *console) *cobra.Command {
 			"that is attached to a session which was not opened as shared is displaced.",
 		Example: "  baton session open --id cart-7\n  BATON_SECRET=… baton session put cart-7 colour red",
 		Args:    cobra.ArbitraryArgs,
-		RunE:    needSubcommand,
+		RunE:    requireSubcommand,
 	}
 	cmd.AddCommand(
 		newSessionOpenCmd(con), newSessionPutCmd(con), newSessionGetCmd(con), newSessionDeleteCmd(con),
@@ -46,7 +46,7 @@ type openedJSON struct {
 
 func newSessionOpenCmd(con *console) *cobra.Command {
 	var (
-		u        user
+		u        clientFlags
 		id, node string
 		ttl      time.Duration
 		shared   bool
@@ -57,18 +57,18 @@ func newSessionOpenCmd(con *console) *cobra.Command {
 		Example: "  baton session open --id cart-7 --ttl 1h --node n2 --json",
 		Args:    cobra.NoArgs,
 	}
-	u.flags(cmd)
+	u.addFlags(cmd)
 	f := cmd.Flags()
 	f.StringVar(&id, "id", "", "the session's id (default: random)")
 	f.DurationVar(&ttl, "ttl", time.Hour, "how long it lives while nobody is attached")
 	f.StringVar(&node, "node", "", "open it on this node")
 	f.BoolVar(&shared, "shared", false, "let several clients attach at once")
 	f.StringVar(&u.secretFile, "secret-file", "", "file with a secret of your own; - is standard input (default: BATON_SECRET, else a random one)")
-	cmd.RunE = con.run(func(ctx context.Context, _ []string) error {
+	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
 		var secret []byte
 		if _, env := con.Env("BATON_SECRET"); env || u.secretFile != "" {
 			var err error
-			if secret, err = con.secret(ctx, u.secretFile); err != nil {
+			if secret, err = con.readSessionSecret(ctx, u.secretFile); err != nil {
 				return err
 			}
 		}
@@ -76,7 +76,7 @@ func newSessionOpenCmd(con *console) *cobra.Command {
 			return usageError{fmt.Errorf("--ttl must be positive, not %v", ttl), "baton session open"}
 		}
 		if id == "" {
-			id = randomID()
+			id = newRandomID()
 		}
 		c, err := u.dial(ctx, node)
 		if err != nil {
@@ -90,45 +90,45 @@ func newSessionOpenCmd(con *console) *cobra.Command {
 			return err
 		}
 		if node != "" && s.Owner().Name != node && s.Owner().ID != node {
-			con.note("%s did not answer in time; the session was opened on %s", node, s.Owner().Name)
+			con.logf("%s did not respond in time; the session was opened on %s", node, s.Owner().Name)
 		}
 		out := openedJSON{s.ID(), hex.EncodeToString(s.Secret()), s.Owner().Name, s.Epoch()}
 		con.print(out, func(w io.Writer) {
 			fmt.Fprintf(w, "session %s, owner %s, epoch %d\nsecret %s\n", out.ID, out.Owner, out.Epoch, out.Secret)
 		})
-		_ = s.Detach(ctx) // else the attachment ends with the connection
+		_ = s.Detach(ctx) // on failure, the attachment ends with the connection
 		return nil
 	})
 	return cmd
 }
 
-// randomID is 128 random bits.
-func randomID() string {
+// newRandomID returns 128 random bits in hexadecimal.
+func newRandomID() string {
 	var b [16]byte
-	_, _ = rand.Read(b[:]) // never fails
+	_, _ = rand.Read(b[:]) // crypto/rand.Read never returns an error
 	return hex.EncodeToString(b[:])
 }
 
-// attachAndRun makes a command that attaches to session ID, does one thing and
-// leaves.
-func attachAndRun(con *console, cmd *cobra.Command, do func(ctx context.Context, s *baton.Session, args []string) error) *cobra.Command {
-	attach := func(context.Context, *user, []string) (bool, error) { return false, nil }
-	return attachAndRunUnless(con, attach, cmd, do)
+// bindSessionCall makes cmd attach to the session that its first argument names, call do with the
+// other arguments, and detach.
+func bindSessionCall(con *console, cmd *cobra.Command, do func(ctx context.Context, s *baton.Session, args []string) error) *cobra.Command {
+	attach := func(context.Context, *clientFlags, []string) (bool, error) { return false, nil }
+	return bindSessionCallOr(con, attach, cmd, do)
 }
 
-// attachAndRunUnless is onSession for a command that may do without attaching: instead reports
-// whether it did, and everything is done then.
-func attachAndRunUnless(con *console, instead func(ctx context.Context, u *user, args []string) (did bool, err error),
+// bindSessionCallOr is like bindSessionCall, but the command calls instead first. If instead
+// returns true, it has handled the command, and no client attaches.
+func bindSessionCallOr(con *console, instead func(ctx context.Context, u *clientFlags, args []string) (did bool, err error),
 	cmd *cobra.Command, do func(ctx context.Context, s *baton.Session, args []string) error,
 ) *cobra.Command {
-	var u user
-	u.flags(cmd)
-	u.secretFlag(cmd)
-	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
+	var u clientFlags
+	u.addFlags(cmd)
+	u.addSecretFlag(cmd)
+	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
 		if did, err := instead(ctx, &u, args); did || err != nil {
 			return err
 		}
-		secret, err := con.secret(ctx, u.secretFile)
+		secret, err := con.readSessionSecret(ctx, u.secretFile)
 		if err != nil {
 			return err
 		}
@@ -146,22 +146,22 @@ func attachAndRunUnless(con *console, instead func(ctx context.Context, u *user,
 		if err := do(ctx, s, args[1:]); err != nil {
 			return err
 		}
-		_ = s.Detach(ctx) // else the attachment ends with the connection
+		_ = s.Detach(ctx) // on failure, the attachment ends with the connection
 		return nil
 	})
 	return cmd
 }
 
-type wroteJSON struct {
+type writeJSON struct {
 	Epoch uint64 `json:"epoch"`
 	Owner string `json:"owner"`
 	Index uint64 `json:"index"`
 }
 
-func wrote(r baton.Reply) wroteJSON { return wroteJSON{r.Epoch, r.Node, r.Change} }
+func toWriteJSON(r baton.Reply) writeJSON { return writeJSON{r.Epoch, r.Node, r.Change} }
 
 func newSessionPutCmd(con *console) *cobra.Command {
-	return attachAndRun(con, &cobra.Command{
+	return bindSessionCall(con, &cobra.Command{
 		Use:     "put ID KEY VALUE",
 		Short:   "Set a key",
 		Example: "  BATON_SECRET=… baton session put cart-7 colour red",
@@ -171,24 +171,25 @@ func newSessionPutCmd(con *console) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		con.print(wrote(r), func(w io.Writer) { fmt.Fprintln(w, "ok") })
+		con.print(toWriteJSON(r), func(w io.Writer) { fmt.Fprintln(w, "ok") })
 		return nil
 	})
 }
 
-// gotJSON is a value read. Bytes that are not text are in value_base64.
-type gotJSON struct {
+// getJSON is the output of "session get". A value that is not valid UTF-8 is in Base64 instead of
+// Value.
+type getJSON struct {
 	Value  string `json:"value"`
 	Base64 string `json:"value_base64,omitempty"`
 	Found  bool   `json:"found"`
 	Epoch  uint64 `json:"epoch"`
 	Owner  string `json:"owner"`
 	Index  uint64 `json:"index"`
-	Leased bool   `json:"leased"` // the owner answered under its lease
+	Leased bool   `json:"leased"` // the owner served the read under its lease
 }
 
-// confirmedFlag is for commands that read.
-func confirmedFlag(cmd *cobra.Command, confirmed *bool) {
+// addConfirmedFlag adds --confirmed to a command that reads.
+func addConfirmedFlag(cmd *cobra.Command, confirmed *bool) {
 	cmd.Flags().BoolVar(confirmed, "confirmed", false, "have reads confirmed by a majority of the voters, not answered under the owner's lease")
 }
 
@@ -204,13 +205,13 @@ func newSessionGetCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "get ID KEY",
 		Short:   "Read a key, linearizably",
-		Long:    "Reads a key. The session's user does not notice. " + operatorLong,
+		Long:    "Reads a key. The session's user does not notice. " + operatorHelp,
 		Example: "  BATON_SECRET=… baton session get cart-7 colour --json",
 		Args:    cobra.ExactArgs(2),
 	}
-	confirmedFlag(cmd, &confirmed)
+	addConfirmedFlag(cmd, &confirmed)
 	show := func(v baton.Value) {
-		out := gotJSON{Found: v.Found, Epoch: v.Epoch, Owner: v.Owner, Index: v.Index, Leased: v.Leased}
+		out := getJSON{Found: v.Found, Epoch: v.Epoch, Owner: v.Owner, Index: v.Index, Leased: v.Leased}
 		if utf8.Valid(v.Value) {
 			out.Value = string(v.Value)
 		} else {
@@ -218,13 +219,13 @@ func newSessionGetCmd(con *console) *cobra.Command {
 		}
 		con.print(out, func(w io.Writer) {
 			if !v.Found {
-				con.note("no such key")
+				con.logf("no such key")
 				return
 			}
 			fmt.Fprintf(w, "%s\n", v.Value)
 		})
 	}
-	read := func(ctx context.Context, u *user, args []string) (bool, error) {
+	read := func(ctx context.Context, u *clientFlags, args []string) (bool, error) {
 		req, direct, err := prepareRead(ctx, con, u, admin.ReadRequest{ID: args[0], Key: args[1]})
 		if err != nil || !direct {
 			return false, err
@@ -235,7 +236,7 @@ func newSessionGetCmd(con *console) *cobra.Command {
 		}
 		return true, err
 	}
-	return attachAndRunUnless(con, read, cmd, func(ctx context.Context, s *baton.Session, args []string) error {
+	return bindSessionCallOr(con, read, cmd, func(ctx context.Context, s *baton.Session, args []string) error {
 		v, err := s.Get(ctx, args[0], queryOptions(confirmed)...)
 		if err == nil {
 			show(v)
@@ -246,11 +247,11 @@ func newSessionGetCmd(con *console) *cobra.Command {
 
 type deletedJSON struct {
 	Found bool `json:"found"`
-	wroteJSON
+	writeJSON
 }
 
 func newSessionDeleteCmd(con *console) *cobra.Command {
-	return attachAndRun(con, &cobra.Command{
+	return bindSessionCall(con, &cobra.Command{
 		Use:     "delete ID KEY",
 		Short:   "Delete a key",
 		Example: "  BATON_SECRET=… baton session delete cart-7 colour",
@@ -260,18 +261,18 @@ func newSessionDeleteCmd(con *console) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		con.print(deletedJSON{found, wrote(r)}, func(w io.Writer) { fmt.Fprintln(w, "ok") })
+		con.print(deletedJSON{found, toWriteJSON(r)}, func(w io.Writer) { fmt.Fprintln(w, "ok") })
 		return nil
 	})
 }
 
 type casJSON struct {
 	Swapped bool `json:"swapped"`
-	wroteJSON
+	writeJSON
 }
 
 func newSessionCasCmd(con *console) *cobra.Command {
-	return attachAndRun(con, &cobra.Command{
+	return bindSessionCall(con, &cobra.Command{
 		Use:     "cas ID KEY OLD NEW",
 		Short:   "Set a key to NEW if it is OLD; otherwise change nothing and exit 1",
 		Example: "  BATON_SECRET=… baton session cas cart-7 colour red blue",
@@ -282,27 +283,28 @@ func newSessionCasCmd(con *console) *cobra.Command {
 			return err
 		}
 		if con.global.json || ok {
-			con.print(casJSON{ok, wrote(r)}, func(w io.Writer) { fmt.Fprintln(w, "ok") })
+			con.print(casJSON{ok, toWriteJSON(r)}, func(w io.Writer) { fmt.Fprintln(w, "ok") })
 		}
 		if !ok {
-			return silent{localError{errors.New("the value is another one; nothing was changed")}}
+			return printedError{localError{errors.New("the key has a different value; nothing was changed")}}
 		}
 		return nil
 	})
 }
 
-// silent is an error whose JSON was printed already.
-type silent struct{ error }
+// printedError is the error of a command that has already printed its result. With --json, no error
+// object is printed after that result.
+type printedError struct{ error }
 
-func (e silent) Unwrap() error { return e.error }
+func (e printedError) Unwrap() error { return e.error }
 
 type incrJSON struct {
 	Value int64 `json:"value"`
-	wroteJSON
+	writeJSON
 }
 
 func newSessionIncrCmd(con *console) *cobra.Command {
-	return attachAndRun(con, &cobra.Command{
+	return bindSessionCall(con, &cobra.Command{
 		Use:     "incr ID KEY [N]",
 		Short:   "Add N (default 1) to a counter",
 		Example: "  BATON_SECRET=… baton session incr cart-7 items 2\n  BATON_SECRET=… baton session incr cart-7 items -- -2",
@@ -321,28 +323,28 @@ func newSessionIncrCmd(con *console) *cobra.Command {
 	}, func(ctx context.Context, s *baton.Session, args []string) error {
 		n := int64(1)
 		if len(args) == 2 {
-			n, _ = strconv.ParseInt(args[1], 10, 64) // checked with the arguments
+			n, _ = strconv.ParseInt(args[1], 10, 64) // already validated by Args
 		}
 		v, r, err := s.Incr(ctx, args[0], n)
 		if err != nil {
 			return err
 		}
-		con.print(incrJSON{v, wrote(r)}, func(w io.Writer) { fmt.Fprintln(w, v) })
+		con.print(incrJSON{v, toWriteJSON(r)}, func(w io.Writer) { fmt.Fprintln(w, v) })
 		return nil
 	})
 }
 
 func newSessionCloseCmd(con *console) *cobra.Command {
-	operator := func(ctx context.Context, u *user, args []string) (bool, error) {
-		if !useOperatorCert(con, u) {
+	operator := func(ctx context.Context, u *clientFlags, args []string) (bool, error) {
+		if !usesOperatorCert(con, u) {
 			return false, nil
 		}
 		return true, closeAsOperator(ctx, con, u, args[0])
 	}
-	return attachAndRunUnless(con, operator, &cobra.Command{
+	return bindSessionCallOr(con, operator, &cobra.Command{
 		Use:     "close ID",
 		Short:   "Close a session and drop its state",
-		Long:    "Closes a session; its state is deleted. " + operatorLong,
+		Long:    "Closes a session; its state is deleted. " + operatorHelp,
 		Example: "  BATON_SECRET=… baton session close cart-7",
 		Args:    cobra.ExactArgs(1),
 	}, func(ctx context.Context, s *baton.Session, _ []string) error {

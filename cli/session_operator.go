@@ -12,14 +12,13 @@ import (
 	"github.com/baton-cluster/baton/pki"
 )
 
-// operatorLong is said of the commands that also work without a session's secret.
-const operatorLong = "Without BATON_SECRET and --secret-file it is done with the operator's certificate (admin.crt in --pki),\n" +
+// operatorHelp is appended to the help of commands that also work without a session's secret.
+const operatorHelp = "Without BATON_SECRET and --secret-file it is done with the operator's certificate (admin.crt in --pki),\n" +
 	"and `baton session explain` shows it."
 
-// useOperatorCert reports whether a session command is to use the operator's certificate in
-// place of a secret: none is given, and the certificate is there. (Without either, the
-// secret is read from standard input.)
-func useOperatorCert(con *console, u *user) bool {
+// usesOperatorCert reports whether a session command authenticates with the operator's certificate
+// instead of the session's secret. It does if no secret is given and the certificate exists.
+func usesOperatorCert(con *console, u *clientFlags) bool {
 	if _, env := con.Env("BATON_SECRET"); env || u.secretFile != "" {
 		return false
 	}
@@ -27,18 +26,18 @@ func useOperatorCert(con *console, u *user) bool {
 	return err == nil
 }
 
-// prepareRead completes a request to read a session with the hash of its
-// secret, if that is given. ok: the read uses the management port and does not
-// attach. Without an operator's certificate, or with user addresses, the
-// command attaches as a client.
-func prepareRead(ctx context.Context, con *console, u *user, req admin.ReadRequest) (_ admin.ReadRequest, ok bool, err error) {
-	if useOperatorCert(con, u) {
+// prepareRead decides how a command reads a session. If ok is true, the command sends the returned
+// request, which has the hash of the secret if one is given, to the admin API. Otherwise it
+// attaches as a client: there is no operator's certificate, or a secret is given together with
+// --user-addr.
+func prepareRead(ctx context.Context, con *console, u *clientFlags, req admin.ReadRequest) (_ admin.ReadRequest, ok bool, err error) {
+	if usesOperatorCert(con, u) {
 		return req, true, nil
 	}
 	if _, err := pki.LoadAdmin(u.pki); err != nil || len(u.userAddrs) > 0 {
 		return req, false, nil
 	}
-	secret, err := con.secret(ctx, u.secretFile)
+	secret, err := con.readSessionSecret(ctx, u.secretFile)
 	if err != nil {
 		return req, false, err
 	}
@@ -48,25 +47,25 @@ func prepareRead(ctx context.Context, con *console, u *user, req admin.ReadReque
 
 func newSessionKeysCmd(con *console) *cobra.Command {
 	var (
-		u      user
+		u      clientFlags
 		prefix string
 	)
 	cmd := &cobra.Command{
 		Use:     "keys ID",
 		Short:   "List a session's keys",
-		Long:    "Lists a session's keys and the sizes of their values. Its user does not notice. " + operatorLong,
+		Long:    "Lists a session's keys and the sizes of their values. Its user does not notice. " + operatorHelp,
 		Example: "  baton session keys cart-7 --prefix item/",
 		Args:    cobra.ExactArgs(1),
 	}
-	u.reach.flags(cmd)
-	u.secretFlag(cmd)
+	u.clusterFlags.addFlags(cmd)
+	u.addSecretFlag(cmd)
 	cmd.Flags().StringVar(&prefix, "prefix", "", "only keys that begin with this")
-	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
+	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
 		req, _, err := prepareRead(ctx, con, &u, admin.ReadRequest{ID: args[0], Prefix: prefix})
 		if err != nil {
 			return err
 		}
-		return u.ask(ctx, func(ctx context.Context, a *admin.Client) error {
+		return u.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 			c, err := a.ReadSession(ctx, req)
 			if err != nil {
 				return err
@@ -74,9 +73,9 @@ func newSessionKeysCmd(con *console) *cobra.Command {
 			con.print(c, func(w io.Writer) {
 				var rows [][]string
 				for _, k := range c.Keys {
-					rows = append(rows, []string{k.Key, num(k.Bytes)})
+					rows = append(rows, []string{k.Key, formatInt(k.Bytes)})
 				}
-				table(w, "KEY BYTES", rows)
+				printTable(w, "KEY BYTES", rows)
 			})
 			return nil
 		})
@@ -84,9 +83,9 @@ func newSessionKeysCmd(con *console) *cobra.Command {
 	return cmd
 }
 
-// readKey is `session get` by the management port.
-func readKey(ctx context.Context, con *console, u *user, req admin.ReadRequest) (v baton.Value, err error) {
-	err = u.ask(ctx, func(ctx context.Context, a *admin.Client) error {
+// readKey reads one key of a session through the admin API.
+func readKey(ctx context.Context, con *console, u *clientFlags, req admin.ReadRequest) (v baton.Value, err error) {
+	err = u.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 		c, err := a.ReadSession(ctx, req)
 		if err != nil {
 			return err
@@ -101,8 +100,8 @@ func readKey(ctx context.Context, con *console, u *user, req admin.ReadRequest) 
 }
 
 // closeAsOperator closes a session without its secret.
-func closeAsOperator(ctx context.Context, con *console, u *user, id string) error {
-	return u.ask(ctx, func(ctx context.Context, a *admin.Client) error {
+func closeAsOperator(ctx context.Context, con *console, u *clientFlags, id string) error {
+	return u.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 		err := a.CloseSession(ctx, admin.SessionAct{ID: id})
 		if err == nil {
 			printClosed(con, id)

@@ -32,17 +32,17 @@ type eventJSON struct {
 }
 
 func newSessionAttachCmd(con *console) *cobra.Command {
-	var u user
+	var u clientFlags
 	cmd := &cobra.Command{
 		Use:     "attach ID",
 		Short:   "Follow a session's pushes and moves until Ctrl-C",
 		Example: "  BATON_SECRET=… baton session attach cart-7 --json",
 		Args:    cobra.ExactArgs(1),
 	}
-	u.flags(cmd)
-	u.secretFlag(cmd)
-	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
-		secret, err := con.secret(ctx, u.secretFile)
+	u.addFlags(cmd)
+	u.addSecretFlag(cmd)
+	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
+		secret, err := con.readSessionSecret(ctx, u.secretFile)
 		if err != nil {
 			return err
 		}
@@ -68,9 +68,10 @@ func newSessionAttachCmd(con *console) *cobra.Command {
 	return cmd
 }
 
-// followSession prints a session's events until ctx or the session ends; the latter is an error.
+// followSession prints a session's pushes and moves until ctx ends. It returns an error if the
+// session ends first.
 func followSession(ctx context.Context, con *console, s *baton.Session) error {
-	var mu sync.Mutex // handlers of pushes and moves may run at once
+	var mu sync.Mutex // the callbacks for pushes and moves may run concurrently
 	show := func(e eventJSON, text string) {
 		mu.Lock()
 		defer mu.Unlock()
@@ -93,7 +94,7 @@ func followSession(ctx context.Context, con *console, s *baton.Session) error {
 			how = "moved"
 		}
 		show(eventJSON{Event: "move", Epoch: m.Epoch, From: m.From.Name, Owner: m.To.Name, Planned: &m.Planned, PauseUS: &pause},
-			fmt.Sprintf("%s from %s to %s, epoch %d, paused %s", how, m.From.Name, m.To.Name, m.Epoch, micros(pause)))
+			fmt.Sprintf("%s from %s to %s, epoch %d, paused %s", how, m.From.Name, m.To.Name, m.Epoch, formatMicros(pause)))
 	})
 	show(eventJSON{Event: "attached", Epoch: s.Epoch(), Owner: s.Owner().Name},
 		fmt.Sprintf("attached to %s, owner %s, epoch %d", s.ID(), s.Owner().Name, s.Epoch()))
@@ -107,7 +108,7 @@ func followSession(ctx context.Context, con *console, s *baton.Session) error {
 
 func newSessionListCmd(con *console) *cobra.Command {
 	var (
-		r reach
+		r clusterFlags
 		f admin.SessionFilter
 	)
 	cmd := &cobra.Command{
@@ -116,16 +117,16 @@ func newSessionListCmd(con *console) *cobra.Command {
 		Example: "  baton session list --owner n1 --limit 20 --json\n  baton session list --prefix cart- --limit 0",
 		Args:    cobra.NoArgs,
 	}
-	r.flags(cmd)
-	cmd.Flags().StringVar(&f.Owner, "owner", "", "only those that this node owns")
+	r.addFlags(cmd)
+	cmd.Flags().StringVar(&f.Owner, "owner", "", "only sessions that this node owns")
 	cmd.Flags().StringVar(&f.Prefix, "prefix", "", "only ids that begin with this")
 	cmd.Flags().StringVar(&f.After, "after", "", "only ids above this one: the last of a former listing")
 	cmd.Flags().IntVar(&f.Limit, "limit", sessionsListed, "at most this many (0: all)")
-	cmd.RunE = con.run(func(ctx context.Context, _ []string) error {
+	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
 		if f.Limit < 0 {
 			return usageError{errors.New("--limit must not be negative"), "baton session list"}
 		}
-		a, err := r.admin(ctx)
+		a, err := r.dialAdmin(ctx)
 		if err != nil {
 			return err
 		}
@@ -135,19 +136,20 @@ func newSessionListCmd(con *console) *cobra.Command {
 	return cmd
 }
 
-// sessionsListed is how many sessions are listed where nothing else is asked for.
+// sessionsListed is the default of --limit for "session list".
 const sessionsListed = 100
 
-// listSessions prints sessions as they come, and says where the rest begins.
-func listSessions(ctx context.Context, con *console, a *admin.Client, patience time.Duration, f admin.SessionFilter) error {
+// listSessions prints the sessions that match f. If the limit cuts the list short, it prints the
+// flag with which to continue.
+func listSessions(ctx context.Context, con *console, a *admin.Client, timeout time.Duration, f admin.SessionFilter) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	// The time limit is for each answer, not for the whole listing.
-	late := time.AfterFunc(patience, func() { cancel(context.DeadlineExceeded) })
+	// The timeout applies to each response, not to the whole listing.
+	late := time.AfterFunc(timeout, func() { cancel(context.DeadlineExceeded) })
 	defer late.Stop()
 	limit := f.Limit
 	if limit > 0 {
-		f.Limit++ // to know whether there are more
+		f.Limit++ // one more, to detect whether the list is cut short
 	}
 	var rows [][]string
 	n, last, more := 0, "", false
@@ -155,7 +157,7 @@ func listSessions(ctx context.Context, con *console, a *admin.Client, patience t
 		if err != nil {
 			return err
 		}
-		late.Reset(patience)
+		late.Reset(timeout)
 		if more = limit > 0 && n == limit; more {
 			break
 		}
@@ -163,19 +165,19 @@ func listSessions(ctx context.Context, con *console, a *admin.Client, patience t
 		if con.global.json {
 			con.printJSON(s)
 		} else {
-			rows = append(rows, []string{s.ID, s.Owner, num(s.Epoch), num(s.Attached), expiry(s), size(s.Bytes)})
+			rows = append(rows, []string{s.ID, s.Owner, formatInt(s.Epoch), formatInt(s.Attached), formatExpiry(s), formatSize(s.Bytes)})
 		}
 	}
 	if !con.global.json {
-		table(con.Stdout, "ID OWNER EPOCH ATTACHED EXPIRES_IN BYTES", rows)
+		printTable(con.Stdout, "ID OWNER EPOCH ATTACHED EXPIRES_IN BYTES", rows)
 	}
 	if more {
-		con.note("there are more sessions: go on with --after %q, or list all with --limit 0", last)
+		con.logf("there are more sessions: continue with --after %q, or list all with --limit 0", last)
 	}
 	return nil
 }
 
-func expiry(s admin.SessionInfo) string {
+func formatExpiry(s admin.SessionInfo) string {
 	if s.ExpiresInS < 0 {
 		return "never"
 	}
@@ -183,7 +185,7 @@ func expiry(s admin.SessionInfo) string {
 }
 
 func newSessionShowCmd(con *console) *cobra.Command {
-	return asks(con, &cobra.Command{
+	return bindAdminCall(con, &cobra.Command{
 		Use:     "show ID",
 		Short:   "Show a session's row",
 		Example: "  baton session show cart-7 --json",
@@ -191,14 +193,14 @@ func newSessionShowCmd(con *console) *cobra.Command {
 	}, func(ctx context.Context, a *admin.Client, args []string) (admin.SessionInfo, error) {
 		return a.Session(ctx, args[0])
 	}, func(con *console, s admin.SessionInfo) {
-		con.print(s, func(w io.Writer) { describeSession(w, s) })
+		con.print(s, func(w io.Writer) { printSessionText(w, s) })
 	})
 }
 
-func describeSession(w io.Writer, s admin.SessionInfo) {
+func printSessionText(w io.Writer, s admin.SessionInfo) {
 	fmt.Fprintf(w, "session %s\nowner %s (incarnation %d), epoch %d\nattached %d, ttl %s, expires in %s\n",
-		s.ID, cmp.Or(s.Owner, "none"), s.Incarnation, s.Epoch, s.Attached, time.Duration(s.TTLS)*time.Second, expiry(s))
-	fmt.Fprintf(w, "%s, next seq %d, acknowledged %d, migration %d, state %s\n", size(s.Bytes), s.NextSeq, s.AckedSeq, s.Migration, s.StateHash)
+		s.ID, cmp.Or(s.Owner, "none"), s.Incarnation, s.Epoch, s.Attached, time.Duration(s.TTLS)*time.Second, formatExpiry(s))
+	fmt.Fprintf(w, "%s, next seq %d, acknowledged %d, migration %d, state %s\n", formatSize(s.Bytes), s.NextSeq, s.AckedSeq, s.Migration, s.StateHash)
 	if s.Identity != "" {
 		fmt.Fprintf(w, "opened by %s\n", s.Identity)
 	}
@@ -211,7 +213,7 @@ func describeSession(w io.Writer, s admin.SessionInfo) {
 }
 
 func newSessionExplainCmd(con *console) *cobra.Command {
-	return asks(con, &cobra.Command{
+	return bindAdminCall(con, &cobra.Command{
 		Use:     "explain ID",
 		Short:   "Show every owner a session had, and what operators did to it",
 		Example: "  baton session explain cart-7",
@@ -220,18 +222,18 @@ func newSessionExplainCmd(con *console) *cobra.Command {
 		return a.Explain(ctx, args[0])
 	}, func(con *console, e admin.Explanation) {
 		e.Changes = nonNil(e.Changes)
-		con.print(e, func(w io.Writer) { describeExplanation(w, e) })
+		con.print(e, func(w io.Writer) { printExplanationText(w, e) })
 	})
 }
 
-func describeExplanation(w io.Writer, e admin.Explanation) {
+func printExplanationText(w io.Writer, e admin.Explanation) {
 	var rows [][]string
 	for _, c := range e.Changes {
-		rows = append(rows, []string{num(c.Epoch), c.From, c.Owner, num(c.Incarnation), num(c.Index), c.At.Format("15:04:05.000"), c.Reason, c.By, num(c.Migration), micros(c.PauseUS)})
+		rows = append(rows, []string{formatInt(c.Epoch), c.From, c.Owner, formatInt(c.Incarnation), formatInt(c.Index), c.At.Format("15:04:05.000"), c.Reason, c.By, formatInt(c.Migration), formatMicros(c.PauseUS)})
 	}
-	table(w, "EPOCH FROM OWNER INCARNATION INDEX AT REASON BY MIGRATION PAUSE", rows)
+	printTable(w, "EPOCH FROM OWNER INCARNATION INDEX AT REASON BY MIGRATION PAUSE", rows)
 	if e.Gone != "" {
-		fmt.Fprintf(w, "the session is no more: %s\n", e.Gone)
+		fmt.Fprintf(w, "the session no longer exists: %s\n", e.Gone)
 	}
 	for _, c := range e.Acts {
 		fmt.Fprintf(w, "%s: %s by %s, %d times, without the secret; last at %s\n", c.Act, cmp.Or(c.Detail, e.ID), c.By, c.Times, c.At.Format(time.RFC3339))

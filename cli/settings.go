@@ -13,16 +13,17 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// notSettings are flags that only make sense on a command line. In a node's container
-// BATON_NAME is that node's name, which these commands do not mean.
-var notSettings = map[string]bool{
+// commandLineOnly lists flags that are never filled from the environment or the configuration file,
+// either for all commands or as "COMMAND FLAG". For example, in a node's container BATON_NAME is
+// that node's name, and must not become the --name of "pki issue".
+var commandLineOnly = map[string]bool{
 	"help": true, "config": true,
 	"baton pki issue name": true, "baton pki renew name": true, "baton join-token create name": true,
 }
 
-// layer fills the flags that the command line left alone: from BATON_<FLAG>,
-// else from the YAML file. All faults are reported at once.
-func (p *program) layer(cmd *cobra.Command) error {
+// applySettings fills each flag that the command line did not set from BATON_<FLAG>, or else from
+// the configuration file. It reports all invalid values at once.
+func (p *program) applySettings(cmd *cobra.Command) error {
 	if !cmd.Flags().Changed("config") {
 		if v, ok := p.console.Env("BATON_CONFIG"); ok {
 			p.console.global.config = v
@@ -32,36 +33,36 @@ func (p *program) layer(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	var faults []error
+	var errs []error
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
-		if f.Changed || notSettings[f.Name] || notSettings[cmd.CommandPath()+" "+f.Name] {
+		if f.Changed || commandLineOnly[f.Name] || commandLineOnly[cmd.CommandPath()+" "+f.Name] {
 			return
 		}
 		name := envName(f.Name)
 		if v, ok := p.console.Env(name); ok {
 			if err := cmd.Flags().Set(f.Name, v); err != nil {
-				faults = append(faults, fmt.Errorf("environment %s: %w", name, err))
+				errs = append(errs, fmt.Errorf("environment %s: %w", name, err))
 			}
 			return
 		}
 		if v, ok := file[f.Name]; ok {
 			if err := cmd.Flags().Set(f.Name, v); err != nil {
-				faults = append(faults, fmt.Errorf("%s: %s: %w", p.console.global.config, f.Name, err))
+				errs = append(errs, fmt.Errorf("%s: %s: %w", p.console.global.config, f.Name, err))
 			}
 		}
 	})
 	known := knownFlags(cmd.Root())
-	faults = append(faults, unknownSettings(known, file, p.console.global.config)...)
-	p.unknown = unknownVariables(known, os.Environ())
-	return errors.Join(faults...)
+	errs = append(errs, checkSettingNames(known, file, p.console.global.config)...)
+	p.unknown = findUnknownVariables(known, os.Environ())
+	return errors.Join(errs...)
 }
 
 func envName(flag string) string {
 	return "BATON_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// readSettings reads a flat YAML map of flag names to values. A list stands for
-// a comma-separated value.
+// readSettings reads a configuration file: a flat YAML map from flag names to values. A YAML list
+// becomes a comma-separated value.
 func readSettings(path string) (map[string]string, error) {
 	if path == "" {
 		return nil, nil
@@ -95,12 +96,13 @@ func readSettings(path string) (map[string]string, error) {
 	return out, nil
 }
 
-// knownFlags returns the flags of all commands that may be set in other ways.
+// knownFlags returns the flag names of all commands. A name maps to true if the environment and the
+// configuration file may set that flag.
 func knownFlags(root *cobra.Command) map[string]bool {
 	known := map[string]bool{}
 	var walk func(*cobra.Command)
 	walk = func(c *cobra.Command) {
-		note := func(f *pflag.Flag) { known[f.Name] = !notSettings[f.Name] }
+		note := func(f *pflag.Flag) { known[f.Name] = !commandLineOnly[f.Name] }
 		c.Flags().VisitAll(note)
 		c.PersistentFlags().VisitAll(note)
 		for _, sub := range c.Commands() {
@@ -111,16 +113,17 @@ func knownFlags(root *cobra.Command) map[string]bool {
 	return known
 }
 
-// noFlags are variables that are no flag's: secrets, which no argument may hold.
-var noFlags = []string{"BATON_CONFIG", "BATON_SECRET", "BATON_JOIN_TOKEN", "BATON_REDIS_PASSWORD"}
+// nonFlagVariables are the BATON_* variables that do not set an ordinary flag: the path of the
+// configuration file, and secrets.
+var nonFlagVariables = []string{"BATON_CONFIG", "BATON_SECRET", "BATON_JOIN_TOKEN", "BATON_REDIS_PASSWORD"}
 
-// unknownVariables returns the names in environ that look like settings and are none. It
-// leaves out those that Kubernetes makes for services, and the supervisor's.
-func unknownVariables(known map[string]bool, environ []string) (unknown []string) {
+// findUnknownVariables returns the BATON_* variables in environ that match no flag. It ignores the
+// variables that Kubernetes creates for services, and the supervisor's variables.
+func findUnknownVariables(known map[string]bool, environ []string) (unknown []string) {
 	for _, v := range environ {
 		name, _, _ := strings.Cut(v, "=")
 		flag, ours := strings.CutPrefix(name, "BATON_")
-		if !ours || slices.Contains(noFlags, name) || known[strings.ToLower(strings.ReplaceAll(flag, "_", "-"))] ||
+		if !ours || slices.Contains(nonFlagVariables, name) || known[strings.ToLower(strings.ReplaceAll(flag, "_", "-"))] ||
 			strings.Contains(name, "_PORT") || strings.Contains(name, "_SERVICE_") || strings.HasPrefix(name, "BATON_SUPERVISOR") {
 			continue
 		}
@@ -129,16 +132,16 @@ func unknownVariables(known map[string]bool, environ []string) (unknown []string
 	return unknown
 }
 
-// unknownSettings reports settings that are no command's flag: a typing
-// mistake in a file must not pass in silence. One file serves all commands, so
-// another command's flag is fine.
-func unknownSettings(known map[string]bool, file map[string]string, path string) []error {
-	var faults []error
+// checkSettingNames returns an error for each key of the configuration file that is not a flag of
+// any command, to catch typing mistakes. Flags of other commands are accepted, because all commands
+// share one file.
+func checkSettingNames(known map[string]bool, file map[string]string, path string) []error {
+	var errs []error
 	for name := range file {
 		if !known[name] {
-			faults = append(faults, fmt.Errorf("%s: no command has a flag %q", path, name))
+			errs = append(errs, fmt.Errorf("%s: no command has a flag %q", path, name))
 		}
 	}
-	sort.Slice(faults, func(i, j int) bool { return faults[i].Error() < faults[j].Error() })
-	return faults
+	sort.Slice(errs, func(i, j int) bool { return errs[i].Error() < errs[j].Error() })
+	return errs
 }

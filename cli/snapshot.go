@@ -14,7 +14,8 @@ import (
 	"github.com/baton-cluster/baton/server"
 )
 
-// snapshotTimeout bounds a backup: its size is the cluster's state.
+// snapshotTimeout is the default timeout of "snapshot save". It is long because a backup contains
+// the cluster's whole state.
 const snapshotTimeout = 10 * time.Minute
 
 func newSnapshotCmd(con *console) *cobra.Command {
@@ -24,26 +25,26 @@ func newSnapshotCmd(con *console) *cobra.Command {
 		Example: "  baton snapshot save sessions.snap\n  baton snapshot inspect sessions.snap\n" +
 			"  baton snapshot restore sessions.snap --name n1 --data ./n1 --mgmt-addr 127.0.0.1:7401",
 		Args: cobra.ArbitraryArgs,
-		RunE: needSubcommand,
+		RunE: requireSubcommand,
 	}
 	cmd.AddCommand(newSnapshotSaveCmd(con), newSnapshotInspectCmd(con), newSnapshotRestoreCmd(con))
 	return cmd
 }
 
 func printSnapshot(con *console, info server.SnapshotInfo) {
-	con.print(info, func(w io.Writer) { describeSnapshot(w, info) })
+	con.print(info, func(w io.Writer) { printSnapshotText(w, info) })
 }
 
-func describeSnapshot(w io.Writer, i server.SnapshotInfo) {
+func printSnapshotText(w io.Writer, i server.SnapshotInfo) {
 	fmt.Fprintf(w, "cluster      %s\nindex        %d\nepoch        %d\nsessions     %d, %d attached, %d migrating\nRedis keys   %d\nstate        %s of %s\nworkers      %s\nhash         %s\n",
-		i.ClusterID, i.Index, i.Epoch, i.Sessions, i.Attached, i.Migrations, i.Keys, size(i.ByteBudget.Used), size(i.ByteBudget.Limit), strings.Join(i.Workers, ", "), i.StateHash)
+		i.ClusterID, i.Index, i.Epoch, i.Sessions, i.Attached, i.Migrations, i.Keys, formatSize(i.ByteBudget.Used), formatSize(i.ByteBudget.Limit), strings.Join(i.Workers, ", "), i.StateHash)
 	if i.Bytes > 0 {
-		fmt.Fprintf(w, "file         %s\n", size(uint64(i.Bytes)))
+		fmt.Fprintf(w, "file         %s\n", formatSize(uint64(i.Bytes)))
 	}
 }
 
 func newSnapshotSaveCmd(con *console) *cobra.Command {
-	var r reach
+	var r clusterFlags
 	cmd := &cobra.Command{
 		Use:   "save FILE",
 		Short: "Write a backup of the whole cluster's state",
@@ -53,19 +54,20 @@ func newSnapshotSaveCmd(con *console) *cobra.Command {
 		Example: "  baton snapshot save sessions.snap\n  baton snapshot save - | gzip > sessions.snap.gz",
 		Args:    cobra.ExactArgs(1),
 	}
-	r.flags(cmd)
+	r.addFlags(cmd)
 	if f := cmd.Flags().Lookup("timeout"); f != nil {
 		r.timeout, f.DefValue = snapshotTimeout, snapshotTimeout.String()
 	}
-	cmd.RunE = con.run(func(ctx context.Context, args []string) error {
-		return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
+	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
+		return r.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 			return saveSnapshot(ctx, con, a, args[0])
 		})
 	})
 	return cmd
 }
 
-// openSnapshot opens a backup for fn. The size of a stream is 0.
+// openSnapshot calls fn with the backup at path and its size in bytes. For standard input the size
+// is 0.
 func openSnapshot(con *console, path string, fn func(r io.Reader, bytes int64) error) error {
 	if path == standardStream {
 		return fn(con.Stdin, 0)
@@ -85,10 +87,10 @@ func openSnapshot(con *console, path string, fn func(r io.Reader, bytes int64) e
 func newSnapshotInspectCmd(con *console) *cobra.Command {
 	return &cobra.Command{
 		Use:     "inspect FILE",
-		Short:   "Verify a backup and print what it holds",
+		Short:   "Verify a backup and print a summary",
 		Example: "  baton snapshot inspect sessions.snap --json",
 		Args:    cobra.ExactArgs(1),
-		RunE: con.run(func(_ context.Context, args []string) error {
+		RunE: con.wrapRun(func(_ context.Context, args []string) error {
 			return openSnapshot(con, args[0], func(r io.Reader, bytes int64) error {
 				info, err := server.InspectSnapshot(r)
 				if err != nil {
@@ -102,8 +104,9 @@ func newSnapshotInspectCmd(con *console) *cobra.Command {
 	}
 }
 
-// newClusterFlags are those of both ways to a new cluster.
-func newClusterFlags(cmd *cobra.Command, c *server.NewCluster) {
+// addNewClusterFlags adds the flags that "snapshot restore" and "recover" share; both create a new
+// cluster.
+func addNewClusterFlags(cmd *cobra.Command, c *server.NewCluster) {
 	f := cmd.Flags()
 	f.StringVar(&c.Data, "data", "", "data directory of the new cluster's first node; no node may run on it")
 	f.StringVar(&c.PKI, "pki", defaultPKI, "directory with the cluster's certificates")
@@ -124,21 +127,21 @@ func newSnapshotRestoreCmd(con *console) *cobra.Command {
 		Example: "  baton snapshot restore sessions.snap --name n1 --data ./n1 --mgmt-addr 127.0.0.1:7401",
 		Args:    cobra.ExactArgs(1),
 	}
-	newClusterFlags(cmd, &c)
+	addNewClusterFlags(cmd, &c)
 	f := cmd.Flags()
 	f.StringVar(&c.Name, "name", "", "the first node's name; PKI holds NAME.crt and NAME.key")
 	f.StringVar(&c.MgmtAddr, "mgmt-addr", "", "HOST:PORT at which other nodes will reach its management port")
-	f.Var((*sizeFlag)(&c.ByteBudget), "byte-budget", "what all sessions of the new cluster may hold together, for example 8GiB (0: as in the backup)")
+	f.Var((*sizeFlag)(&c.ByteBudget), "byte-budget", "total size of all sessions of the new cluster, for example 8GiB (0: as in the backup)")
 	for _, name := range []string{"name", "mgmt-addr"} {
 		_ = cmd.MarkFlagRequired(name)
 	}
-	cmd.RunE = con.run(func(_ context.Context, args []string) error {
+	cmd.RunE = con.wrapRun(func(_ context.Context, args []string) error {
 		return openSnapshot(con, args[0], func(r io.Reader, _ int64) error {
 			info, err := server.Restore(c, r)
 			if err == nil {
 				printSnapshot(con, info)
 			}
-			return offline(err)
+			return toOfflineError(err)
 		})
 	})
 	return cmd

@@ -13,7 +13,7 @@ import (
 	"github.com/baton-cluster/baton/server"
 )
 
-// standardStream is the file name of standard input or output.
+// standardStream is the file name that stands for standard input or output.
 const standardStream = "-"
 
 // saveSnapshot writes a backup to a file, to the target of a link, or into a pipe or device, and
@@ -25,9 +25,9 @@ func saveSnapshot(ctx context.Context, con *console, a *admin.Client, path strin
 	case path == standardStream || err == nil && isSameFile(con.Stdout, target):
 		out := con.Stdout
 		if o, ok := out.(*output); ok {
-			out = o.Writer // a reader that has left is an error here
+			out = o.Writer // bypass output, which would ignore EPIPE
 		}
-		con.Stdout = con.Stderr // for the summary, or the error
+		con.Stdout = con.Stderr // the backup occupies standard output
 		info, err = streamSnapshot(ctx, a, func(r io.Reader) error {
 			_, err := io.Copy(out, r)
 			return err
@@ -68,7 +68,7 @@ func isSameFile(w io.Writer, file fs.FileInfo) bool {
 	return err == nil && os.SameFile(own, file)
 }
 
-// copyInto writes to a pipe or device that exists.
+// copyInto copies r to an existing pipe or device.
 func copyInto(path string, r io.Reader) error {
 	f, err := os.OpenFile(path, os.O_WRONLY, 0)
 	if err != nil {
@@ -89,7 +89,7 @@ func downloadSnapshot(ctx context.Context, a *admin.Client, f *os.File) (info se
 	return info, err
 }
 
-// streamSnapshot passes a backup to write once it is verified, which takes a temporary file.
+// streamSnapshot downloads a backup to a temporary file, verifies it, and then passes it to write.
 func streamSnapshot(ctx context.Context, a *admin.Client, write func(io.Reader) error) (info server.SnapshotInfo, err error) {
 	f, err := os.CreateTemp("", "baton-snapshot-*")
 	if err != nil {
@@ -103,7 +103,7 @@ func streamSnapshot(ctx context.Context, a *admin.Client, write func(io.Reader) 
 		return info, err
 	}
 	written := make(chan error, 1)
-	go func() { written <- write(io.NewSectionReader(f, 0, info.Bytes)) }() // a pipe blocks until it is read
+	go func() { written <- write(io.NewSectionReader(f, 0, info.Bytes)) }() // in a goroutine, because a write to a pipe blocks until it is read
 	select {
 	case err = <-written:
 	case <-ctx.Done():
@@ -115,7 +115,7 @@ func streamSnapshot(ctx context.Context, a *admin.Client, write func(io.Reader) 
 	return info, nil
 }
 
-// replaceWithSnapshot leaves a whole, synced and verified file at path, or changes nothing.
+// replaceWithSnapshot atomically replaces the file at path with a verified and synced backup.
 func replaceWithSnapshot(ctx context.Context, a *admin.Client, path string) (info server.SnapshotInfo, err error) {
 	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".part-*")
 	if err != nil {
@@ -134,7 +134,7 @@ func replaceWithSnapshot(ctx context.Context, a *admin.Client, path string) (inf
 		err = os.Rename(f.Name(), path)
 	}
 	if err == nil {
-		err = syncNames(filepath.Dir(path))
+		err = syncDir(filepath.Dir(path))
 	}
 	if err != nil {
 		return info, localError{err}
@@ -142,8 +142,8 @@ func replaceWithSnapshot(ctx context.Context, a *admin.Client, path string) (inf
 	return info, nil
 }
 
-// syncNames makes the names in a directory durable.
-func syncNames(dir string) error {
+// syncDir syncs a directory, so that a rename in it is durable.
+func syncDir(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {
 		return err
@@ -151,7 +151,8 @@ func syncNames(dir string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// refuseStandardOutput is for commands that write files only.
+// refuseStandardOutput returns a usage error if path is "-", for commands that can only write to a
+// file.
 func refuseStandardOutput(path, command string) error {
 	if path != standardStream {
 		return nil

@@ -47,7 +47,7 @@ const (
 	defaultMgmtListen = "0.0.0.0:7401"
 )
 
-func (p *program) startCmd() *cobra.Command {
+func (p *program) newStartCmd() *cobra.Command {
 	var s startFlags
 	cmd := &cobra.Command{
 		Use:   "start",
@@ -65,8 +65,8 @@ func (p *program) startCmd() *cobra.Command {
 	f.StringVar(&s.mgmtAddr, "mgmt-addr", defaultMgmtListen, "where nodes and operators connect (TCP and UDP)")
 	f.StringVar(&s.http, "http", "", "HTTP port with /livez, /readyz, /metrics and, on loopback, profiles, for example 127.0.0.1:7402 (default: none)")
 	f.StringVar(&s.auth, "auth", authTokens, "which clients may open sessions: tokens (those with a token of baton open-token), anyone, or those with a\nJSON Web Token that is signed with a key in this PEM file or JWKS URL")
-	f.StringVar(&s.authIssuer, "auth-issuer", "", "what a JSON Web Token must have in iss")
-	f.StringVar(&s.authAudience, "auth-audience", "", "what a JSON Web Token must have in aud; set it if other applications use the same issuer")
+	f.StringVar(&s.authIssuer, "auth-issuer", "", "required iss claim of a JSON Web Token")
+	f.StringVar(&s.authAudience, "auth-audience", "", "required aud claim of a JSON Web Token; set it if other applications use the same issuer")
 	f.StringSliceVar(&s.authSessions, "auth-sessions", nil, "ids that a user with a JSON Web Token may open, such as 'user-{sub}' or 'doc:{sub}:*', beside generated ids\nand those in the token's claim baton_sessions")
 	f.Var(&s.userRate, "user-rate", "the work that one user may cause at this node in a second, as bytes of calls, or none (0: 2MiB)")
 	f.BoolVar(&s.authExpire, "auth-expire", false, "make clients present a new JSON Web Token when theirs expires")
@@ -89,62 +89,63 @@ func (p *program) startCmd() *cobra.Command {
 	f.StringSliceVar(&s.roles, "role", []string{"server", "worker"}, "server,worker: votes and owns sessions; worker: does not vote")
 	f.BoolVar(&s.confirmedReads, "confirmed-reads", false, "have every read confirmed by a majority of the voters: where a hypervisor stops machines without their noticing, on every node")
 	f.Uint64Var(&s.capacity, "capacity", 0, "relative weight when sessions are placed (0 counts as 1)")
-	f.Var((*sizeFlag)(&s.byteBudget), "byte-budget", "what all sessions may hold together, for example 8GiB, set by the first leader (0: the default)")
+	f.Var((*sizeFlag)(&s.byteBudget), "byte-budget", "total size of all sessions, for example 8GiB, set by the first leader (0: the default)")
 	f.DurationVar(&s.lease, "lease", 0, "how long leases last, 200ms to 5s, set by the first leader; then see baton limits set (0: as the profile has it)")
 	f.BoolVar(&s.tuneScheduler, "tune-scheduler", true, "restart this process once with GODEBUG=schedtrace, which saves a sixth of its processor time")
 	f.BoolVar(&s.supervise, "supervise", true, "keep a small process beside this one that reports its end to the other nodes at once (Linux)")
 	f.StringVar(&s.logLevel, "log-level", "warn", "debug, info, warn or error; with --json the log is in JSON")
-	s.redis.add(f)
-	cmd.RunE = p.console.run(func(ctx context.Context, _ []string) error { return p.start(ctx, s) })
+	s.redis.addFlags(f)
+	cmd.RunE = p.console.wrapRun(func(ctx context.Context, _ []string) error { return p.start(ctx, s) })
 	return cmd
 }
 
-// check reports all faults of the settings at once.
-func (s *startFlags) check() (*server.Mux, slog.Level, error) {
-	var faults []error
+// validate reports all invalid flags at once. If there are none, it returns the Mux for --app and
+// the log level.
+func (s *startFlags) validate() (*server.Mux, slog.Level, error) {
+	var errs []error
 	if s.name == "" {
-		faults = append(faults, errors.New("--name is needed"))
+		errs = append(errs, errors.New("--name is required"))
 	}
 	if s.data == "" {
-		faults = append(faults, errors.New("--data is needed"))
+		errs = append(errs, errors.New("--data is required"))
 	}
 	for _, a := range []struct {
 		flag  string
 		addrs []string
-	}{{"--http", nonEmpty(s.http)}, {"--user-addr", []string{s.userAddr}}, {"--mgmt-addr", []string{s.mgmtAddr}}, {"--join", s.join}} {
+	}{{"--http", listIfSet(s.http)}, {"--user-addr", []string{s.userAddr}}, {"--mgmt-addr", []string{s.mgmtAddr}}, {"--join", s.join}} {
 		if len(a.addrs) > 0 {
-			faults = append(faults, checkAddrs(a.flag, a.addrs))
+			errs = append(errs, checkAddrs(a.flag, a.addrs))
 		}
 	}
 	if (s.webCert == "") != (s.webKey == "") {
-		faults = append(faults, errors.New("--web-cert and --web-key are needed together"))
+		errs = append(errs, errors.New("--web-cert and --web-key must be given together"))
 	}
 	if !s.web && (s.webCert != "" || len(s.webOrigins) > 0) {
-		faults = append(faults, errors.New("--web-cert, --web-key and --web-origin need --web"))
+		errs = append(errs, errors.New("--web-cert, --web-key and --web-origin need --web"))
 	}
 	if s.redis.addr == "" && s.redis.users+s.redis.tlsCert+s.redis.tlsKey != "" {
-		faults = append(faults, errors.New("--redis-users, --redis-tls-cert and --redis-tls-key need --redis"))
+		errs = append(errs, errors.New("--redis-users, --redis-tls-cert and --redis-tls-key need --redis"))
 	}
 	switch {
 	case s.expect < 0:
-		faults = append(faults, errors.New("--bootstrap-expect must not be negative"))
+		errs = append(errs, errors.New("--bootstrap-expect must not be negative"))
 	case s.targetVoters < 0:
-		faults = append(faults, errors.New("--target-voters must not be negative"))
+		errs = append(errs, errors.New("--target-voters must not be negative"))
 	case s.expect == 0 && len(s.join) == 0:
-		faults = append(faults, errors.New("--join is needed, or --bootstrap-expect 1 for a cluster of one"))
+		errs = append(errs, errors.New("--join is required, or --bootstrap-expect 1 for a cluster of one"))
 	case s.expect > 1 && len(s.join) == 0:
-		faults = append(faults, errors.New("--bootstrap-expect above 1 needs --join"))
+		errs = append(errs, errors.New("--bootstrap-expect above 1 needs --join"))
 	}
 	if !slices.Contains(s.roles, "worker") || slices.ContainsFunc(s.roles, func(r string) bool { return r != "worker" && r != "server" }) {
-		faults = append(faults, fmt.Errorf("--role %q: want server,worker or worker", strings.Join(s.roles, ",")))
+		errs = append(errs, fmt.Errorf("--role %q: want server,worker or worker", strings.Join(s.roles, ",")))
 	}
 	switch s.profile {
 	case "local", "lan", "wan":
 	default:
-		faults = append(faults, fmt.Errorf("--profile %q: want local, lan or wan", s.profile))
+		errs = append(errs, fmt.Errorf("--profile %q: want local, lan or wan", s.profile))
 	}
 	if (s.auth == authTokens || s.auth == authAnyone) && (s.authIssuer+s.authAudience != "" || len(s.authSessions) > 0 || s.authExpire) {
-		faults = append(faults, fmt.Errorf("--auth-issuer, --auth-audience, --auth-sessions and --auth-expire are for JSON Web Tokens, not for --auth %s", s.auth))
+		errs = append(errs, fmt.Errorf("--auth-issuer, --auth-audience, --auth-sessions and --auth-expire are for JSON Web Tokens, not for --auth %s", s.auth))
 	}
 	mux := server.NewMux()
 	switch s.app {
@@ -152,19 +153,19 @@ func (s *startFlags) check() (*server.Mux, slog.Level, error) {
 		mux = server.KV()
 	case "none":
 	default:
-		faults = append(faults, fmt.Errorf("--app %q: want kv or none", s.app))
+		errs = append(errs, fmt.Errorf("--app %q: want kv or none", s.app))
 	}
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(strings.ToUpper(s.logLevel))); err != nil {
-		faults = append(faults, fmt.Errorf("--log-level %q: want debug, info, warn or error", s.logLevel))
+		errs = append(errs, fmt.Errorf("--log-level %q: want debug, info, warn or error", s.logLevel))
 	}
-	if err := errors.Join(faults...); err != nil {
+	if err := errors.Join(errs...); err != nil {
 		return nil, 0, usageError{err, "baton start"}
 	}
 	return mux, level, nil
 }
 
-// webConfig returns nil without --web.
+// webConfig returns the configuration for browser clients, or nil without --web.
 func (s *startFlags) webConfig() *server.Web {
 	if !s.web {
 		return nil
@@ -172,14 +173,15 @@ func (s *startFlags) webConfig() *server.Web {
 	return &server.Web{CertFile: s.webCert, KeyFile: s.webKey, Origins: s.webOrigins}
 }
 
-// The values of --auth that are neither a file nor a URL.
+// The special values of --auth. Any other value is a key file or a JWKS URL.
 const (
 	authTokens = "tokens"
 	authAnyone = "anyone"
 )
 
-// authorize returns the node's server.Config.Authorize. nil: open tokens alone count.
-func (s *startFlags) authorize(ctx context.Context, log *slog.Logger) (func(context.Context, server.AuthRequest) (server.Identity, error), error) {
+// newAuthorizer returns the server.Config.Authorize callback for --auth. With nil, the node accepts
+// only open tokens.
+func (s *startFlags) newAuthorizer(ctx context.Context, log *slog.Logger) (func(context.Context, server.AuthRequest) (server.Identity, error), error) {
 	switch s.auth {
 	case authTokens:
 		return nil, nil
@@ -189,7 +191,8 @@ func (s *startFlags) authorize(ctx context.Context, log *slog.Logger) (func(cont
 	return auth.JWT{Keys: s.auth, Issuer: s.authIssuer, Audience: s.authAudience, Sessions: s.authSessions, Expire: s.authExpire, Log: log}.Authorize(ctx)
 }
 
-// killedCode is what a node exits with that a drill ended: as by SIGKILL.
+// killedCode is the exit code of a node that a drill kills. A shell reports the same code for
+// SIGKILL.
 const killedCode = 128 + 9
 
 type startedJSON struct {
@@ -201,23 +204,23 @@ type startedJSON struct {
 
 // start runs a node until it stops by itself or ctx ends.
 func (p *program) start(ctx context.Context, s startFlags) error {
-	mux, level, err := s.check()
+	mux, level, err := s.validate()
 	if err != nil {
 		return err
 	}
 	if p.Prepare != nil {
 		p.Prepare(s.tuneScheduler, s.supervise)
 	}
-	limitHeap()
-	log := p.console.serverLog(level)
+	limitHeapGrowth()
+	log := p.console.newServerLog(level)
 	for _, name := range p.unknown {
-		log.Warn("a variable of the environment is no setting: see baton start --help", "name", name)
+		log.Warn("an environment variable matches no flag: see baton start --help", "name", name)
 	}
 	if err := enrolNode(ctx, &p.console, s, log); err != nil {
 		if ctx.Err() != nil {
 			return nil // interrupted before any node responded
 		}
-		return startError(err)
+		return classifyStartError(err)
 	}
 	config, err := p.buildConfig(ctx, s, mux, log)
 	if err != nil {
@@ -228,7 +231,7 @@ func (p *program) start(ctx context.Context, s startFlags) error {
 		if ctx.Err() != nil {
 			return nil // interrupted before the node had joined
 		}
-		return startError(misused(err, "baton start"))
+		return classifyStartError(toUsageError(err, "baton start"))
 	}
 	return p.serveNode(ctx, node)
 }
@@ -249,8 +252,8 @@ func (p *program) buildConfig(ctx context.Context, s startFlags, mux *server.Mux
 	if err := s.redis.configure(&p.console, &config); err != nil {
 		return config, err
 	}
-	if config.Authorize, err = s.authorize(ctx, log); err != nil {
-		return config, startError(err)
+	if config.Authorize, err = s.newAuthorizer(ctx, log); err != nil {
+		return config, classifyStartError(err)
 	}
 	if p.Configure != nil {
 		if err := p.Configure(&config); err != nil {
@@ -269,15 +272,15 @@ func (p *program) serveNode(ctx context.Context, node *server.Node) error {
 	if p.Started != nil {
 		p.Started(node)
 	}
-	if p.Fit != nil {
-		go p.Fit(ctx, node.DiskWrites)
+	if p.AdjustProcessors != nil {
+		go p.AdjustProcessors(ctx, node.DiskWrites)
 	}
 	select {
 	case <-node.Done():
 		err := node.Err()
 		_ = node.Close()
 		if err == nil && node.Left() {
-			p.console.note("the node has left its cluster permanently")
+			p.console.logf("the node has left its cluster permanently")
 			return nil
 		}
 		if err == nil {
@@ -286,12 +289,12 @@ func (p *program) serveNode(ctx context.Context, node *server.Node) error {
 		return localError{err}
 	case <-ctx.Done():
 	}
-	p.console.note("draining; a second signal stops at once")
+	p.console.logf("draining; a second signal stops at once")
 	return p.stopNode(node)
 }
 
-// stopNode shuts the node down in an orderly way, or at once at the second
-// signal. Shutdown has bounds of its own; none is set here.
+// stopNode shuts the node down gracefully, or at once when a second signal arrives. It sets no
+// timeout, because Shutdown has its own.
 func (p *program) stopNode(node *server.Node) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -313,9 +316,9 @@ func (p *program) stopNode(node *server.Node) error {
 	return nil
 }
 
-// startError sorts what keeps a node from starting: the cluster's refusals
-// exit 4, everything else is this machine's.
-func startError(err error) error {
+// classifyStartError returns err unchanged if the cluster refused the node (exit code 4), and wraps
+// any other error as a localError (exit code 1).
+func classifyStartError(err error) error {
 	var typed *baton.Error
 	if errors.As(err, &typed) {
 		switch typed.Code.Label() {
@@ -327,8 +330,8 @@ func startError(err error) error {
 	return localError{err}
 }
 
-// nonEmpty lists an address that is given.
-func nonEmpty(addr string) []string {
+// listIfSet returns a list with addr, or nil if addr is empty.
+func listIfSet(addr string) []string {
 	if addr == "" {
 		return nil
 	}

@@ -16,13 +16,13 @@ import (
 const (
 	watchEvery  = time.Second
 	healthEvery = 100 * time.Millisecond
-	// certWarning is how long before its end a certificate is pointed out.
+	// certWarning is how long before a certificate expires "status" starts to warn about it.
 	certWarning = 30 * 24 * time.Hour
 )
 
 func newStatusCmd(con *console) *cobra.Command {
 	var (
-		r      reach
+		r      clusterFlags
 		watch  bool
 		health time.Duration
 	)
@@ -32,10 +32,10 @@ func newStatusCmd(con *console) *cobra.Command {
 		Example: "  baton status\n  baton status --wait-healthy 30s --json",
 		Args:    cobra.NoArgs,
 	}
-	r.flags(cmd)
+	r.addFlags(cmd)
 	cmd.Flags().BoolVar(&watch, "watch", false, "print it again each second, until Ctrl-C")
 	cmd.Flags().DurationVar(&health, "wait-healthy", 0, "wait up to this long until every node is reachable and active")
-	cmd.RunE = con.run(func(ctx context.Context, _ []string) error {
+	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
 		if health > 0 {
 			st, err := waitHealthy(ctx, &r, health)
 			if err != nil {
@@ -47,7 +47,7 @@ func newStatusCmd(con *console) *cobra.Command {
 			}
 		}
 		show := func() error {
-			return r.ask(ctx, func(ctx context.Context, a *admin.Client) error {
+			return r.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 				st, err := a.Status(ctx)
 				if err == nil {
 					printStatus(con, st)
@@ -58,14 +58,14 @@ func newStatusCmd(con *console) *cobra.Command {
 		if !watch {
 			return show()
 		}
-		return con.repeat(ctx, watchEvery, show)
+		return con.runPeriodically(ctx, watchEvery, show)
 	})
 	return cmd
 }
 
-// repeat calls fn at once and then each period until ctx ends; errors that may
-// pass are noted, others end it.
-func (con *console) repeat(ctx context.Context, period time.Duration, fn func() error) error {
+// runPeriodically calls fn at once and then every period, until ctx ends. If fn cannot reach the
+// cluster, the error is printed and the calls continue; any other error is returned.
+func (con *console) runPeriodically(ctx context.Context, period time.Duration, fn func() error) error {
 	tick := time.NewTicker(period)
 	defer tick.Stop()
 	for {
@@ -73,7 +73,7 @@ func (con *console) repeat(ctx context.Context, period time.Duration, fn func() 
 			if exitCode(err) != exitNoCluster {
 				return err
 			}
-			con.note("baton: %v", err)
+			con.logf("baton: %v", err)
 		}
 		select {
 		case <-ctx.Done():
@@ -83,14 +83,14 @@ func (con *console) repeat(ctx context.Context, period time.Duration, fn func() 
 	}
 }
 
-// waitHealthy polls until the cluster says that it is healthy.
-func waitHealthy(ctx context.Context, r *reach, limit time.Duration) (admin.Status, error) {
+// waitHealthy polls the cluster's status until it is healthy, for at most limit.
+func waitHealthy(ctx context.Context, r *clusterFlags, limit time.Duration) (admin.Status, error) {
 	wait, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	var last error // the one that says most
+	var last error // the most informative error so far
 	for {
 		var st admin.Status
-		err := r.ask(wait, func(ctx context.Context, a *admin.Client) (err error) {
+		err := r.callAdmin(wait, func(ctx context.Context, a *admin.Client) (err error) {
 			st, err = a.Status(ctx)
 			return err
 		})
@@ -101,7 +101,7 @@ func waitHealthy(ctx context.Context, r *reach, limit time.Duration) (admin.Stat
 			last = fmt.Errorf("not healthy within %s: %s", limit, st.WhyUnhealthy(0))
 		case exitCode(err) != exitNoCluster && wait.Err() == nil:
 			return st, err
-		case last == nil || wait.Err() == nil: // else it was cut short
+		case last == nil || wait.Err() == nil: // otherwise err only reports the end of the wait
 			last = err
 		}
 		select {
@@ -118,9 +118,9 @@ func waitHealthy(ctx context.Context, r *reach, limit time.Duration) (admin.Stat
 func printStatus(con *console, st admin.Status) {
 	st.Nodes = nonNil(st.Nodes)
 	con.print(st, func(w io.Writer) {
-		health := con.paint(w, ansiGreen, "healthy")
+		health := con.colorize(w, ansiGreen, "healthy")
 		if !st.Healthy {
-			health = con.paint(w, ansiRed, "not healthy: "+st.WhyUnhealthy(0))
+			health = con.colorize(w, ansiRed, "not healthy: "+st.WhyUnhealthy(0))
 		}
 		leader := st.Leader
 		if leader == "" {
@@ -133,25 +133,26 @@ func printStatus(con *console, st admin.Status) {
 		}
 		fmt.Fprintf(w, "leader %s, term %d, index %d, quorum %d, %s\n", leader, st.Term, st.AppliedIndex, st.Quorum, survives)
 		fmt.Fprintf(w, "sessions %d (%d attached, %d moving), Redis keys %d, %s of %s\n",
-			st.Sessions.Total, st.Sessions.Attached, st.Sessions.Migrating, st.Keys, size(st.ByteBudget.Used), size(st.ByteBudget.Limit))
+			st.Sessions.Total, st.Sessions.Attached, st.Sessions.Migrating, st.Keys, formatSize(st.ByteBudget.Used), formatSize(st.ByteBudget.Limit))
 		var rows [][]string
 		for _, n := range st.Nodes {
 			state := n.State
 			if !n.Reachable {
 				state += "?"
 			}
-			rows = append(rows, []string{n.Name, n.ID, state, strconv.FormatBool(n.Voter), num(n.Incarnation), num(n.Sessions), num(n.Attached),
-				num(n.AppliedIndex), micros(n.LeaseLeftUS), micros(n.FsyncP99US), endpoint(n.Endpoint), n.Version})
+			rows = append(rows, []string{n.Name, n.ID, state, strconv.FormatBool(n.Voter), formatInt(n.Incarnation), formatInt(n.Sessions), formatInt(n.Attached),
+				formatInt(n.AppliedIndex), formatMicros(n.LeaseLeftUS), formatMicros(n.FsyncP99US), formatEndpoint(n.Endpoint), n.Version})
 		}
-		table(w, "NAME ID STATE VOTER INCARNATION SESSIONS ATTACHED APPLIED LEASE_LEFT FSYNC_P99 ENDPOINT VERSION", rows)
-		for _, a := range advice(st) {
+		printTable(w, "NAME ID STATE VOTER INCARNATION SESSIONS ATTACHED APPLIED LEASE_LEFT FSYNC_P99 ENDPOINT VERSION", rows)
+		for _, a := range collectAdvice(st) {
 			fmt.Fprintln(w, a)
 		}
 	})
 }
 
-// advice returns what an operator should do though the cluster may be healthy.
-func advice(st admin.Status) (out []string) {
+// collectAdvice returns warnings that need an operator's action even if the cluster is healthy:
+// drained nodes, expiring certificates and wrong clocks.
+func collectAdvice(st admin.Status) (out []string) {
 	takes := "no sessions"
 	if !slices.ContainsFunc(st.Nodes, func(n admin.NodeStatus) bool { return n.State == "active" }) {
 		takes = "sessions only while no other node does"
@@ -170,9 +171,9 @@ func advice(st admin.Status) (out []string) {
 	return out
 }
 
-// endpoint is a node's user address and, after a slash, its management port, with the
-// host where that is another.
-func endpoint(e admin.Endpoint) string {
+// formatEndpoint returns a node's user address, a slash, and its management port. The management
+// host is included if it differs from the user host.
+func formatEndpoint(e admin.Endpoint) string {
 	if e.MgmtHost != "" && e.MgmtHost != e.Host {
 		return e.UserAddr() + "/" + e.MgmtAddr()
 	}
@@ -180,7 +181,7 @@ func endpoint(e admin.Endpoint) string {
 }
 
 func newMembersCmd(con *console) *cobra.Command {
-	return asks(con, &cobra.Command{
+	return bindAdminCall(con, &cobra.Command{
 		Use:     "members",
 		Short:   "Gossip's view of the nodes beside Raft's",
 		Example: "  baton members --json",
@@ -189,9 +190,9 @@ func newMembersCmd(con *console) *cobra.Command {
 		con.print(nonNil(list), func(w io.Writer) {
 			var rows [][]string
 			for _, m := range list {
-				rows = append(rows, []string{m.Name, m.ID, m.Gossip, m.State, strconv.FormatBool(m.Voter), num(m.Incarnation), m.Zone, micros(m.LastContactUS), endpoint(m.Endpoint), m.Version})
+				rows = append(rows, []string{m.Name, m.ID, m.Gossip, m.State, strconv.FormatBool(m.Voter), formatInt(m.Incarnation), m.Zone, formatMicros(m.LastContactUS), formatEndpoint(m.Endpoint), m.Version})
 			}
-			table(w, "NAME ID GOSSIP STATE VOTER INCARNATION ZONE LAST_CONTACT ENDPOINT VERSION", rows)
+			printTable(w, "NAME ID GOSSIP STATE VOTER INCARNATION ZONE LAST_CONTACT ENDPOINT VERSION", rows)
 		})
 	})
 }

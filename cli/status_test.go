@@ -12,7 +12,7 @@ func TestAdviceOnDrainedNodes(t *testing.T) {
 		"active": "n1 takes no sessions, because it was drained by ann: baton undrain n1",
 		"fenced": "n1 takes sessions only while no other node does, because it was drained by ann: baton undrain n1",
 	} {
-		got := advice(admin.Status{Nodes: []admin.NodeStatus{{Name: "n1", State: "draining", DrainedBy: "ann"}, {Name: "n2", State: other}}})
+		got := collectAdvice(admin.Status{Nodes: []admin.NodeStatus{{Name: "n1", State: "draining", DrainedBy: "ann"}, {Name: "n2", State: other}}})
 		if len(got) != 1 || got[0] != want {
 			t.Errorf("beside one that is %s: %q", other, got)
 		}

@@ -11,17 +11,18 @@ import (
 	"github.com/baton-cluster/baton/server"
 )
 
-// prepare makes this process fit to be a node. It may start the program again, in this
-// process or, in a container, as a child of it.
-func prepare(tuneScheduler, supervised bool) {
+// prepareProcess sets up this process for running a node: it tunes the scheduler and starts a
+// supervisor. It may execute the program again, either in this process or, as PID 1 of a container,
+// in a child process.
+func prepareProcess(tuneScheduler, supervised bool) {
 	if supervised && os.Getpid() == 1 {
-		_ = server.Supervise() // before the next line: a supervisor needs no calm monitor
+		_ = server.Supervise() // first, because this process becomes the supervisor and needs no tuning
 	}
 	if tuneScheduler {
-		calmMonitor()
+		restartWithSchedTrace()
 	}
 	if supervised {
-		_ = server.Supervise() // without one a failover takes longer, and that is all
+		_ = server.Supervise() // a failure only makes failovers slower
 	}
 	runtime.UnlockOSThread()
 }
@@ -36,7 +37,7 @@ func newSuperviseCmd(con *console) *cobra.Command {
 		Example: "  baton supervise -- ./my-server --port 7400",
 		Args:    cobra.MinimumNArgs(1),
 	}
-	cmd.RunE = con.run(func(_ context.Context, args []string) error {
+	cmd.RunE = con.wrapRun(func(_ context.Context, args []string) error {
 		return localError{supervise.Exec(args)}
 	})
 	return cmd

@@ -16,7 +16,8 @@ import (
 
 const verifyEvery = 2 * time.Second
 
-// verdictJSON is a verdict, and what a ledger adds to it.
+// verdictJSON is the output of "verify": the cluster's own verdict and, with --ledger, the counts
+// from checking the ledger.
 type verdictJSON struct {
 	admin.Verdict
 	Lost       *int `json:"lost,omitempty"`
@@ -26,25 +27,25 @@ type verdictJSON struct {
 
 func newVerifyCmd(con *console) *cobra.Command {
 	var (
-		u           user
+		u           clientFlags
 		once, watch bool
 		ledger      string
 	)
 	cmd := &cobra.Command{
 		Use:   "verify",
 		Short: "Check a live cluster: one owner everywhere, one state on all replicas",
-		Long: "Compares the nodes' state hashes at one log index and their records of what they served.\n" +
+		Long: "Compares the nodes' state hashes at one log index and their records of the sessions that they served.\n" +
 			"With a ledger that bench wrote, it also reads every session of it again and compares.\nExit 5 on a violation.",
 		Example: "  baton verify --json\n  baton verify --watch\n  baton verify --ledger bench.ledger",
 		Args:    cobra.NoArgs,
 	}
-	u.flags(cmd)
+	u.addFlags(cmd)
 	f := cmd.Flags()
 	f.BoolVar(&once, "once", false, "check once (the default)")
 	f.BoolVar(&watch, "watch", false, "check again and again until Ctrl-C or a violation")
 	f.StringVar(&ledger, "ledger", "", "file that bench --ledger or demo --ledger wrote")
 	cmd.MarkFlagsMutuallyExclusive("once", "watch")
-	cmd.RunE = con.run(func(ctx context.Context, _ []string) error {
+	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
 		var h *checker.History
 		if ledger != "" {
 			var err error
@@ -56,15 +57,15 @@ func newVerifyCmd(con *console) *cobra.Command {
 		if !watch {
 			return check()
 		}
-		return con.repeat(ctx, verifyEvery, check)
+		return con.runPeriodically(ctx, verifyEvery, check)
 	})
 	return cmd
 }
 
 // runVerify checks once and prints the verdict.
-func runVerify(ctx context.Context, con *console, u *user, h *checker.History) error {
+func runVerify(ctx context.Context, con *console, u *clientFlags, h *checker.History) error {
 	var v admin.Verdict
-	if err := u.ask(ctx, func(ctx context.Context, a *admin.Client) (err error) {
+	if err := u.callAdmin(ctx, func(ctx context.Context, a *admin.Client) (err error) {
 		v, err = a.Verify(ctx)
 		return err
 	}); err != nil {
@@ -75,7 +76,7 @@ func runVerify(ctx context.Context, con *console, u *user, h *checker.History) e
 	if h != nil {
 		var found checker.Findings
 		var err error
-		if found, unread, err = u.compare(ctx, *h); err != nil {
+		if found, unread, err = u.checkLedger(ctx, *h); err != nil {
 			return err
 		}
 		out.Lost, out.Duplicated, out.StaleReads = &found.Lost, &found.Duplicated, &found.StaleReads
@@ -95,9 +96,9 @@ func runVerify(ctx context.Context, con *console, u *user, h *checker.History) e
 }
 
 func printVerdict(con *console, w io.Writer, v verdictJSON) {
-	word := con.paint(w, ansiGreen, "ok")
+	word := con.colorize(w, ansiGreen, "ok")
 	if !v.OK {
-		word = con.paint(w, ansiRed, "VIOLATED")
+		word = con.colorize(w, ansiRed, "VIOLATED")
 	}
 	fmt.Fprintf(w, "%s: %d serving intervals compared, double owned %d, overlaps %d; hashes at index %d:", word, v.Checked, v.DoubleOwned, v.Overlaps, v.Index)
 	for _, h := range v.Hashes {
@@ -108,17 +109,17 @@ func printVerdict(con *console, w io.Writer, v verdictJSON) {
 	}
 	fmt.Fprintln(w)
 	for _, n := range v.Unreachable {
-		fmt.Fprintf(w, "  not asked, unreachable: %s\n", n)
+		fmt.Fprintf(w, "  not checked, unreachable: %s\n", n)
 	}
 	for _, x := range v.Violations {
 		fmt.Fprintf(w, "  %s\n", x)
 	}
 }
 
-// compare reads the ledger's sessions again and judges the whole. Pushes are
-// left out: those that arrived after the ledger was written are not in it. unread is
-// why a session's end is not judged: the cluster did not answer.
-func (u *user) compare(ctx context.Context, h checker.History) (found checker.Findings, unread, err error) {
+// checkLedger reads the ledger's sessions again and checks the recorded history against their
+// state. It ignores pushes, because pushes that arrived after the ledger was written are missing
+// from it. unread is set if a session could not be checked because the cluster was unreachable.
+func (u *clientFlags) checkLedger(ctx context.Context, h checker.History) (found checker.Findings, unread, err error) {
 	c, err := u.dial(ctx, "")
 	if err != nil {
 		return found, nil, err

@@ -16,7 +16,7 @@ const (
 	// featureLevel is the highest level of the replicated state that this binary
 	// reads and writes.
 	featureLevel = 1
-	// wireVersion is the version of the frames on both planes.
+	// wireVersion is the version of the frame formats on the user and management ports.
 	wireVersion = 1
 )
 
@@ -27,8 +27,8 @@ type versionJSON struct {
 	Wire         int    `json:"wire"`
 }
 
-// commit is the revision that the binary was built from, empty if unknown.
-func commit() string {
+// readCommit returns the revision that the binary was built from, or "" if it is unknown.
+func readCommit() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
 		return ""
@@ -54,8 +54,8 @@ func newVersionCmd(con *console, version string) *cobra.Command {
 		Short:   "Print version, commit, and format levels",
 		Example: "  baton version --json",
 		Args:    cobra.NoArgs,
-		RunE: con.run(func(context.Context, []string) error {
-			v := versionJSON{Version: version, Commit: commit(), FeatureLevel: featureLevel, Wire: wireVersion}
+		RunE: con.wrapRun(func(context.Context, []string) error {
+			v := versionJSON{Version: version, Commit: readCommit(), FeatureLevel: featureLevel, Wire: wireVersion}
 			con.print(v, func(w io.Writer) {
 				fmt.Fprintf(w, "baton %s %s (feature level %d, wire %d)\n", v.Version, v.Commit, v.FeatureLevel, v.Wire)
 			})

@@ -48,7 +48,7 @@ const (
 	methodEcho = "echo"
 )
 
-// Latency is in microseconds.
+// Latency holds latency quantiles in microseconds.
 type Latency struct {
 	P50 int64 `json:"p50"`
 	P90 int64 `json:"p90"`
@@ -56,6 +56,7 @@ type Latency struct {
 	Max int64 `json:"max"`
 }
 
+// BenchResult is the result of Bench.
 type BenchResult struct {
 	Op         string  `json:"op"`
 	Clients    int     `json:"clients"`
@@ -65,32 +66,33 @@ type BenchResult struct {
 	OpsPerS    float64 `json:"ops_per_s"`
 	LatencyUS  Latency `json:"latency_us"`
 	Errors     int64   `json:"errors"`
-	// Leased is how many reads their owners answered under a lease.
+	// Leased is the number of reads that were served under a lease.
 	Leased     int64 `json:"leased"`
 	DurationUS int64 `json:"duration_us"`
-	// MinutesP99US is the p99 of each minute's operations; empty if there is one minute.
+	// MinutesP99US is the p99 latency of each minute of the run. It is empty for a run of a minute
+	// or less.
 	MinutesP99US []int64 `json:"minutes_p99_us"`
-	// Target is the calls a second that were asked for; 0: as many as there can be.
+	// Target is the requested number of calls per second; 0 means unlimited.
 	Target int    `json:"target"`
 	Seed   uint64 `json:"seed"`
-	// CPUS is processor time in seconds: of this process and, with --self, of
-	// the three nodes from their start to their end.
+	// CPUS is the CPU time in seconds of this process and, with Self, of the three nodes over their
+	// whole lifetime.
 	CPUS float64 `json:"cpu_s"`
-	// Batch is how many commands the leader's log entries carried, since its start.
+	// Batch shows how many commands the leader's log entries have carried since the leader started.
 	Batch admin.Batch `json:"batch"`
 }
 
-// bencher runs one bench.
+// bencher holds the state of one run of Bench.
 type bencher struct {
 	BenchOptions
 	sessions []*baton.Session
-	ledger   *checker.Ledger // nil unless wanted
+	ledger   *checker.Ledger // nil without LedgerFile
 	value    []byte
 
 	mu     sync.Mutex
 	hist   *hdrhistogram.Histogram
 	errors int64
-	// minutes has the latencies by the minute of the run, from 0.
+	// minutes has a latency histogram for each minute of the run.
 	minutes []*hdrhistogram.Histogram
 	leased  int64
 }
@@ -150,9 +152,9 @@ func (b *bencher) measure(ctx context.Context) (out BenchResult, err error) {
 		}
 	}
 	b.Logf("%s for %s", b.Op, b.Duration)
-	out = b.result(b.run(ctx))
+	out = b.buildResult(b.runClients(ctx))
 	pool.Close()
-	out.Batch = leaderBatch(ctx, b.Cluster)
+	out.Batch = fetchLeaderBatch(ctx, b.Cluster)
 	if b.ledger != nil {
 		if err := b.ledger.Save(b.LedgerFile); err != nil {
 			return out, LocalError{err}
@@ -174,8 +176,8 @@ func (b *bencher) writeValues(ctx context.Context) error {
 	return g.Wait()
 }
 
-// run measures until the time is over, and returns how long that took.
-func (b *bencher) run(ctx context.Context) time.Duration {
+// runClients runs all clients for the benchmark's duration, and returns the time that this took.
+func (b *bencher) runClients(ctx context.Context) time.Duration {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	begun := time.Now()
@@ -186,15 +188,15 @@ func (b *bencher) run(ctx context.Context) time.Duration {
 		wg.Add(1)
 		go func() {
 			defer wg.Done()
-			b.client(ctx, s, begun, end, NewPacer(begun, b.Rate, len(b.sessions), i), rand.New(rand.NewPCG(b.Seed, uint64(i))))
+			b.runClient(ctx, s, begun, end, NewPacer(begun, b.Rate, len(b.sessions), i), rand.New(rand.NewPCG(b.Seed, uint64(i))))
 		}()
 	}
 	wg.Wait()
 	return time.Since(begun)
 }
 
-// client calls, one call after the other.
-func (b *bencher) client(ctx context.Context, s *baton.Session, begun, end time.Time, pace Pacer, rng *rand.Rand) {
+// runClient calls one session, one call at a time, until end, and records the latencies.
+func (b *bencher) runClient(ctx context.Context, s *baton.Session, begun, end time.Time, pace Pacer, rng *rand.Rand) {
 	hist := hdrhistogram.New(latencyMinUS, latencyMaxUS, latencyDigits)
 	var failed, version, leased int64
 	minute := 0
@@ -204,7 +206,7 @@ func (b *bencher) client(ctx context.Context, s *baton.Session, begun, end time.
 			break
 		}
 		if now := int(start.Sub(begun) / time.Minute); now != minute {
-			b.merge(minute, hist)
+			b.mergeLatencies(minute, hist)
 			hist.Reset()
 			minute = now
 		}
@@ -218,7 +220,7 @@ func (b *bencher) client(ctx context.Context, s *baton.Session, begun, end time.
 		if op == "put" {
 			version++
 		}
-		r, err := b.one(ctx, s, op, version)
+		r, err := b.callOnce(ctx, s, op, version)
 		if r.Leased {
 			leased++
 		}
@@ -230,14 +232,15 @@ func (b *bencher) client(ctx context.Context, s *baton.Session, begun, end time.
 			}
 		}
 	}
-	b.merge(minute, hist)
+	b.mergeLatencies(minute, hist)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.errors += failed
 	b.leased += leased
 }
 
-func (b *bencher) one(ctx context.Context, s *baton.Session, op string, version int64) (r baton.Reply, err error) {
+// callOnce performs one operation on s, and records it in the ledger if there is one.
+func (b *bencher) callOnce(ctx context.Context, s *baton.Session, op string, version int64) (r baton.Reply, err error) {
 	var kind string
 	var call func() (int64, baton.Reply, error)
 	switch op {
@@ -265,7 +268,7 @@ func (b *bencher) one(ctx context.Context, s *baton.Session, op string, version 
 	return r, err
 }
 
-func (b *bencher) result(took time.Duration) BenchResult {
+func (b *bencher) buildResult(took time.Duration) BenchResult {
 	ops := b.hist.TotalCount() - b.errors
 	return BenchResult{
 		Op: b.Op, Clients: b.Clients, Conns: b.Conns, ValueBytes: b.ValueBytes,
@@ -275,8 +278,9 @@ func (b *bencher) result(took time.Duration) BenchResult {
 	}
 }
 
-// leaderBatch is the leader's batch histogram, empty if it cannot be had.
-func leaderBatch(ctx context.Context, t Target) admin.Batch {
+// fetchLeaderBatch returns the leader's histogram of commands per log entry. It is empty if the
+// request fails.
+func fetchLeaderBatch(ctx context.Context, t Target) admin.Batch {
 	var out admin.Batch
 	_ = t.CallAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 		st, err := a.Status(ctx)

@@ -36,15 +36,15 @@ type Options struct {
 }
 
 const (
-	// demoMax bounds a whole demo, whatever happens to the cluster.
-	demoMax = 110 * time.Second
-	// judgeMax is kept of it for the final reads and the verdict.
-	judgeMax = 30 * time.Second
+	// demoTimeout limits a whole demo, whatever happens to the cluster.
+	demoTimeout = 110 * time.Second
+	// checkReserve is the part of demoTimeout that is reserved for the final reads and checks.
+	checkReserve = 30 * time.Second
 	// DurationMax is the upper limit of Options.Duration.
-	DurationMax = demoMax - judgeMax
+	DurationMax = demoTimeout - checkReserve
 )
 
-// Result is the demo's verdict.
+// Result is the result of Run.
 type Result struct {
 	OK           bool            `json:"ok"`
 	Acked        int             `json:"acked"`
@@ -61,31 +61,31 @@ type Result struct {
 	Unacked        int `json:"unacked"`
 	Refused        int `json:"refused"`
 	Contradictions int `json:"contradictions"`
-	Retried        int `json:"retried"` // acknowledged only after a second attempt
+	Retried        int `json:"retried"` // operations that were acknowledged only after a retry
 	AbortedMoves   int `json:"aborted_moves"`
-	// AbortedWhy counts the aborted migrations that the cluster remembers by reason.
+	// AbortedWhy counts the aborted migrations in the cluster's history, by reason.
 	AbortedWhy   map[string]int `json:"aborted_why"`
 	Drains       int            `json:"drains"`
 	Kills        int            `json:"kills"`
-	Stalls       int            `json:"stalls"`        // SIGSTOP past failover, then SIGCONT
-	LeaderPauses int            `json:"leader_pauses"` // SIGSTOP of the leader, shorter than failover
-	Rolled       int            `json:"rolled"`        // nodes restarted in an orderly way
+	Stalls       int            `json:"stalls"`        // nodes that were suspended until their sessions had failed over
+	LeaderPauses int            `json:"leader_pauses"` // leaders that were suspended only until another was elected
+	Rolled       int            `json:"rolled"`        // nodes that were restarted gracefully
 	FinalReads   int            `json:"final_reads"`
 	Verify       admin.Verdict  `json:"verify"`
 	Seed         uint64         `json:"seed"`
 	DurationUS   int64          `json:"duration_us"`
 	Violations   []string       `json:"violations"`
-	Dir          string         `json:"dir,omitempty"` // with --keep
+	Dir          string         `json:"dir,omitempty"` // directory with the nodes' data and logs, with Options.Keep
 }
 
-// demo runs one demo.
+// demo holds the state of one call of Run.
 type demo struct {
 	Options
-	cluster *localcluster.Cluster
-	ledger  *checker.Ledger
-	load    *workload.Load
-	show    *progress
-	rng     *rand.Rand
+	cluster  *localcluster.Cluster
+	ledger   *checker.Ledger
+	load     *workload.Load
+	progress *progress
+	rng      *rand.Rand
 
 	mover    *mover
 	recorder *recorder
@@ -95,11 +95,11 @@ type demo struct {
 	stalls   int
 	pauses   int
 	rolled   int
-	// faults are phases that did not go as they must.
-	faults []string
-	// time ends with the time for faults. What that interrupts is no fault, and what it
-	// left out is not demanded: the machine was too slow for all of it.
-	time context.Context
+	// failures describes each step of the demo that went wrong.
+	failures []string
+	// phaseCtx ends when the time for injecting faults is over; it is nil outside of that time.
+	// Errors after it has ended are not failures, because they only show that the machine is slow.
+	phaseCtx context.Context
 }
 
 // Run starts three nodes, puts load on them while it injects faults, and compares the clients'
@@ -109,7 +109,7 @@ func Run(ctx context.Context, o Options) (Result, error) {
 	if o.Seed == 0 {
 		o.Seed = rand.Uint64N(1<<32) + 1
 	}
-	ctx, cancel := context.WithTimeout(ctx, demoMax)
+	ctx, cancel := context.WithTimeout(ctx, demoTimeout)
 	defer cancel()
 	f, err := localcluster.New(o.Binary, "", 0)
 	if err != nil {
@@ -131,20 +131,20 @@ func Run(ctx context.Context, o Options) (Result, error) {
 	}
 	d.load = workload.NewLoad(d.ledger)
 	defer d.load.Close()
-	d.show = newProgress(o.Progress, o.ProgressBar, d.ledger)
-	defer d.show.close()
+	d.progress = newProgress(o.Progress, o.ProgressBar, d.ledger)
+	defer d.progress.close()
 
-	d.show.line("start", "three nodes in %s, open to all clients of this machine, seed %d", f.Dir, o.Seed)
+	d.progress.printLine("start", "three nodes in %s, open to all clients of this machine, seed %d", f.Dir, o.Seed)
 	if err := f.Run(ctx); err != nil {
-		return Result{}, d.interrupted(ctx, LocalError{err})
+		return Result{}, d.explainInterrupt(ctx, LocalError{err})
 	}
 	if err := d.load.Open(ctx, f, o.Sessions); err != nil {
-		return Result{}, d.interrupted(ctx, LocalError{err})
+		return Result{}, d.explainInterrupt(ctx, LocalError{err})
 	}
-	d.show.line("load", "%d sessions over %d clients, on every node", o.Sessions, len(d.load.Clients))
-	out := d.driveAndJudge(ctx)
+	d.progress.printLine("load", "%d sessions over %d clients, on every node", o.Sessions, len(d.load.Clients))
+	out := d.runAndCheck(ctx)
 	if ctx.Err() != nil && !errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return Result{}, d.interrupted(ctx, nil)
+		return Result{}, d.explainInterrupt(ctx, nil)
 	}
 	out.DurationUS = time.Since(begun).Microseconds()
 	if o.Keep {
@@ -153,58 +153,59 @@ func Run(ctx context.Context, o Options) (Result, error) {
 	return out, d.saveLedger()
 }
 
-// interrupted turns an error that Ctrl-C caused into that.
-func (d *demo) interrupted(ctx context.Context, err error) error {
+// explainInterrupt returns an error that reports the interruption if ctx was canceled, and err
+// otherwise.
+func (d *demo) explainInterrupt(ctx context.Context, err error) error {
 	if errors.Is(ctx.Err(), context.Canceled) {
-		return LocalError{errors.New("interrupted before there was a verdict; everything was cleaned up")}
+		return LocalError{errors.New("interrupted before the final checks; everything was cleaned up")}
 	}
 	return err
 }
 
-// driveAndJudge is the demo proper: load and faults, then the verdict.
-func (d *demo) driveAndJudge(ctx context.Context) Result {
+// runAndCheck runs the load and injects the faults, and then checks the outcome.
+func (d *demo) runAndCheck(ctx context.Context) Result {
 	d.load.Run(d.Seed)
 	d.mover = newMover(d.cluster, d.load, d.Seed)
 	d.recorder = newRecorder(d.cluster)
-	drive, cancel := context.WithTimeout(ctx, DurationMax-d.show.since())
-	d.time = drive
-	d.drive(drive)
+	drive, cancel := context.WithTimeout(ctx, DurationMax-d.progress.elapsed())
+	d.phaseCtx = drive
+	d.runPhases(drive)
 	short := d.timeIsUp()
-	d.time = nil
+	d.phaseCtx = nil
 	cancel()
 	if short {
-		d.show.line("time", "the machine is slow: %s were not enough for everything", DurationMax)
+		d.progress.printLine("time", "the machine is slow: %s were not enough for everything", DurationMax)
 	}
 	d.mover.close()
 	d.recorder.close()
 	if errors.Is(ctx.Err(), context.Canceled) {
-		return Result{} // Ctrl-C: no verdict is needed
+		return Result{} // interrupted: Run discards the result
 	}
-	limit := settleMax
-	if len(d.faults) > 0 {
-		limit = settleFailed
+	limit := settleTimeout
+	if len(d.failures) > 0 {
+		limit = settleTimeoutFailed
 	}
 	if !d.load.Stop(limit) {
-		d.fault("calls were still unanswered %s after the load had ended", limit)
+		d.recordFailure("calls were still pending %s after the load had ended", limit)
 	}
-	d.show.line("settle", "all calls answered: %d acknowledged", d.ledger.AckedOps())
-	return d.judge(ctx, short)
+	d.progress.printLine("settle", "all calls completed: %d acknowledged", d.ledger.AckedOps())
+	return d.checkOutcome(ctx, short)
 }
 
-// timeIsUp reports whether the phases were interrupted.
+// timeIsUp reports whether the time for injecting faults ran out during the phases.
 func (d *demo) timeIsUp() bool {
-	return d.time != nil && errors.Is(d.time.Err(), context.DeadlineExceeded)
+	return d.phaseCtx != nil && errors.Is(d.phaseCtx.Err(), context.DeadlineExceeded)
 }
 
-// fault notes that something did not go as it must. The demo goes on: the
-// verdict is the more telling for it.
-func (d *demo) fault(format string, args ...any) {
+// recordFailure records and prints that a step of the demo went wrong, unless the time for the
+// phases is up. The demo continues, so that the final checks can add details.
+func (d *demo) recordFailure(format string, args ...any) {
 	if d.timeIsUp() {
 		return
 	}
 	msg := fmt.Sprintf(format, args...)
-	d.faults = append(d.faults, msg)
-	d.show.line("FAULT", "%s", msg)
+	d.failures = append(d.failures, msg)
+	d.progress.printLine("FAULT", "%s", msg)
 }
 
 // saveLedger writes the ledger to the file that the options name, or with Keep to the cluster's

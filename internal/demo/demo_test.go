@@ -13,21 +13,21 @@ func TestDemoThatRunsOutOfTime(t *testing.T) {
 	all := Options{Kill: true, RollingRestart: true, MinAcked: 1, MinPivots: 1}
 	for _, short := range []bool{true, false} {
 		d := &demo{Options: all}
-		d.demands(&out, short)
-		if (len(d.faults) == 0) != short {
-			t.Errorf("short: %v, faults: %q", short, d.faults)
+		d.checkCoverage(&out, short)
+		if (len(d.failures) == 0) != short {
+			t.Errorf("short: %v, faults: %q", short, d.failures)
 		}
 	}
 	time, cancel := context.WithTimeout(t.Context(), -time.Second)
 	defer cancel()
-	d := &demo{time: time}
-	d.fault("a phase was interrupted")
-	if len(d.faults) > 0 {
-		t.Errorf("faults: %q", d.faults)
+	d := &demo{phaseCtx: time}
+	d.recordFailure("a phase was interrupted")
+	if len(d.failures) > 0 {
+		t.Errorf("faults: %q", d.failures)
 	}
 	d = &demo{Options: all}
-	d.demands(&Result{Sessions: 6, Acked: 100, Pivots: 5}, true)
-	if len(d.faults) == 0 {
+	d.checkCoverage(&Result{Sessions: 6, Acked: 100, Pivots: 5}, true)
+	if len(d.failures) == 0 {
 		t.Error("without final reads it is ok")
 	}
 }

@@ -12,10 +12,11 @@ import (
 )
 
 const (
-	// drillThink is the mean pause between two calls of a drill's session.
-	drillThink = 250 * time.Millisecond
-	// drillWarm lets every session be attached, and stand by, before the kill.
-	drillWarm = 2 * time.Second
+	// drillThinkTime is the mean pause between two calls of a drill's session.
+	drillThinkTime = 250 * time.Millisecond
+	// drillWarmup is how long the sessions are called before the kill, so that their clients have
+	// opened their standby connections.
+	drillWarmup = 2 * time.Second
 	// FailoverTimeout is how long a drill or benchmark waits for a killed node's sessions to be served again.
 	FailoverTimeout = 30 * time.Second
 )
@@ -29,12 +30,12 @@ type DrillOptions struct {
 	Logf     Logf
 }
 
-// DrillResult is what a drill finds.
+// DrillResult is the result of Drill.
 type DrillResult struct {
 	Node   string `json:"node"`
 	Leader bool   `json:"leader"`
-	// Sessions are the drill's own, which were called all along; Moved are all that
-	// had clients and got new owners.
+	// Sessions is the number of sessions that the drill opened and called. Moved is the number of
+	// all sessions with clients that got a new owner.
 	Sessions   int             `json:"sessions"`
 	Moved      int             `json:"moved"`
 	ServedUS   admin.Quantiles `json:"served_us"`
@@ -60,7 +61,7 @@ func Drill(ctx context.Context, d DrillOptions) (out DrillResult, err error) {
 	if name == "leader" {
 		name = st.Leader
 	}
-	// The others are asked from here on: the node cannot report its own end.
+	// From here on, admin requests go only to the other nodes, which outlive the kill.
 	d.Cluster.MgmtAddrs = nil
 	var users []string
 	for _, n := range st.Nodes {
@@ -72,7 +73,7 @@ func Drill(ctx context.Context, d DrillOptions) (out DrillResult, err error) {
 	if len(d.Cluster.MgmtAddrs) == 0 {
 		return out, LocalError{errors.New("there is no other node to take the sessions")}
 	}
-	v := workload.NewSurvivors(drillThink)
+	v := workload.NewSurvivors(drillThinkTime)
 	defer v.Close()
 	c, err := baton.Dial(ctx, baton.ClientConfig{Addrs: users, PKI: d.Cluster.PKI, NoStandby: !d.Standby, RequestTimeout: workload.CallTimeout, Credentials: d.Cluster.createOpenToken})
 	if err != nil {
@@ -87,15 +88,15 @@ func Drill(ctx context.Context, d DrillOptions) (out DrillResult, err error) {
 	defer stop()
 	v.Run(load)
 	select {
-	case <-time.After(drillWarm):
+	case <-time.After(drillWarmup):
 	case <-ctx.Done():
 		return out, LocalError{errors.New("interrupted before the kill; nothing was harmed")}
 	}
-	out, err = d.rehearse(ctx, v, name)
+	out, err = d.killAndMeasure(ctx, v, name)
 	stop()
-	tidy, cancel := context.WithTimeout(context.WithoutCancel(ctx), workload.CallTimeout)
+	cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), workload.CallTimeout)
 	defer cancel()
-	v.Finish(tidy)
+	v.Finish(cleanup)
 	if err != nil {
 		return out, err
 	}
@@ -105,17 +106,18 @@ func Drill(ctx context.Context, d DrillOptions) (out DrillResult, err error) {
 	return out, nil
 }
 
-// rehearse kills the node and waits until the drill's sessions are served again.
-func (d *DrillOptions) rehearse(ctx context.Context, v *workload.Survivors, name string) (out DrillResult, err error) {
+// killAndMeasure kills the node, waits until the drill's sessions are served again, and fetches the
+// failover's timeline and the cluster's verdict.
+func (d *DrillOptions) killAndMeasure(ctx context.Context, v *workload.Survivors, name string) (out DrillResult, err error) {
 	a, err := d.Cluster.DialAdmin(ctx)
 	if err != nil {
 		return out, err
 	}
 	defer a.Close()
 	owned, _ := v.OwnedBy(name)
-	ask, cancel := context.WithTimeout(ctx, d.Cluster.Timeout)
-	asked := time.Now()
-	killed, err := a.Kill(ask, name)
+	request, cancel := context.WithTimeout(ctx, d.Cluster.Timeout)
+	requested := time.Now()
+	killed, err := a.Kill(request, name)
 	cancel()
 	if err != nil {
 		return out, err
@@ -123,12 +125,12 @@ func (d *DrillOptions) rehearse(ctx context.Context, v *workload.Survivors, name
 	v.CallNow(owned)
 	d.Logf("%s was killed", name)
 	wait, cancel := context.WithTimeout(ctx, FailoverTimeout)
-	took, missing := v.WaitServed(wait, owned, asked)
+	took, missing := v.WaitServed(wait, owned, requested)
 	cancel()
 	out = DrillResult{Node: killed.Node, Leader: killed.Leader, ServedUS: checker.QuantilesOf(took), Unserved: missing}
-	ask, cancel = context.WithTimeout(ctx, d.Cluster.Timeout)
+	request, cancel = context.WithTimeout(ctx, d.Cluster.Timeout)
 	defer cancel()
-	all, err := a.Failovers(ask)
+	all, err := a.Failovers(request)
 	if err != nil {
 		return out, err
 	}
@@ -139,7 +141,7 @@ func (d *DrillOptions) rehearse(ctx context.Context, v *workload.Survivors, name
 			out.Moved = f.Sessions
 		}
 	}
-	out.Verify, err = a.Verify(ask)
+	out.Verify, err = a.Verify(request)
 	out.Verify.Hashes, out.Verify.Violations, out.Verify.Unreachable = nonNil(out.Verify.Hashes), nonNil(out.Verify.Violations), nonNil(out.Verify.Unreachable)
 	return out, err
 }

@@ -14,120 +14,121 @@ import (
 )
 
 const (
-	// settleMax is how long calls may take to be answered once the load ends, and
-	// settleFailed how long they get once the demo has failed.
-	settleMax    = 15 * time.Second
-	settleFailed = 3 * time.Second
-	// serveWithin is how long the sessions of a dead node may be without service:
-	// the promise is 5 s, a busy two-core machine gets more before the demo calls
-	// it a fault; the time that it took is reported.
-	serveWithin = 15 * time.Second
-	// healthyWithin is how long a restarted node may take to be whole again.
-	healthyWithin = 20 * time.Second
+	// settleTimeout is how long pending calls may take to complete after the load ends.
+	// settleTimeoutFailed applies instead if the demo has already failed.
+	settleTimeout       = 15 * time.Second
+	settleTimeoutFailed = 3 * time.Second
+	// serveTimeout is how long the sessions of a dead node may go unserved before the demo fails.
+	// Baton promises 5 s; the margin is for busy machines, and the actual time is reported.
+	serveTimeout = 15 * time.Second
+	// healthyTimeout is how long the cluster may take to become healthy after a node restarts.
+	healthyTimeout = 20 * time.Second
 	// retryEvery is the pause before an admin request is retried.
 	retryEvery = 100 * time.Millisecond
 	pollEvery  = 20 * time.Millisecond
-	// paceFor is how long lanes hurry, or hush, before a fault.
-	paceFor = 300 * time.Millisecond
-	// pauseLeaderFor is long enough for the others to elect a leader, and too
-	// short for them to give up the paused worker.
-	pauseLeaderFor = 1200 * time.Millisecond
-	// pausesEach is how often leaders are paused in a row. A request reaches the
-	// log twice only if the leader is lost between the commit and the answer:
-	// within milliseconds.
-	pausesEach = 4
-	// againWithin is what one more fault may take of the time that is left.
-	againWithin = 12 * time.Second
-	// observersMax bounds the clients that wait at a stopped node.
+	// paceLead is how long the load runs in a burst, or idles, before a fault is injected.
+	paceLead = 300 * time.Millisecond
+	// leaderPause is how long a leader is suspended: long enough for the other nodes to elect a new
+	// leader, and too short for them to fence the suspended node.
+	leaderPause = 1200 * time.Millisecond
+	// leaderPausesPerPhase is how many leaders are suspended in a row. It takes several attempts to
+	// suspend a leader between a commit and its response, which is the only way to get a request
+	// into the log twice.
+	leaderPausesPerPhase = 4
+	// extraFaultTime is how much of the demo's duration must remain for one more fault to be
+	// injected.
+	extraFaultTime = 12 * time.Second
+	// observersMax limits the number of sessions that are read at a suspended node.
 	observersMax = 6
 )
 
-// drive is the demo's story.
-func (d *demo) drive(ctx context.Context) {
+// runPhases injects each kind of fault once, and repeats some of them while time remains.
+func (d *demo) runPhases(ctx context.Context) {
 	begun := time.Now()
 	workload.Sleep(ctx, min(6*time.Second, d.Duration/6))
 	killFollower := func(ctx context.Context) { d.killNode(ctx, false) }
 	killLeader := func(ctx context.Context) { d.killNode(ctx, true) }
-	story := []func(context.Context){d.drain}
+	phases := []func(context.Context){d.drainNode}
 	if d.Kill {
-		story = append(story, killFollower, killLeader, d.pauseLeaders, d.stall)
+		phases = append(phases, killFollower, killLeader, d.pauseLeaders, d.stallNode)
 	}
 	if d.RollingRestart {
-		story = append(story, d.rollAll)
+		phases = append(phases, d.restartAll)
 	}
-	for _, phase := range story {
-		if d.over(ctx) {
+	for _, phase := range phases {
+		if d.shouldStop(ctx) {
 			break
 		}
 		phase(ctx)
 		workload.Sleep(ctx, time.Second)
 	}
-	again := []func(context.Context){killLeader, d.pauseLeaders, d.stall}
-	for i := 0; d.Kill && !d.over(ctx) && time.Since(begun)+againWithin < d.Duration; i++ {
+	again := []func(context.Context){killLeader, d.pauseLeaders, d.stallNode}
+	for i := 0; d.Kill && !d.shouldStop(ctx) && time.Since(begun)+extraFaultTime < d.Duration; i++ {
 		again[i%len(again)](ctx)
 		workload.Sleep(ctx, time.Second)
 	}
-	d.topUp(ctx, begun)
+	d.waitForMinimums(ctx, begun)
 }
 
-// over reports whether to stop injecting faults: the time is up, or something
-// has already gone wrong that the verdict will report.
-func (d *demo) over(ctx context.Context) bool {
-	if n := d.ledger.FailedOps(); n > 0 && len(d.faults) == 0 {
-		d.fault("%d calls failed", n)
+// shouldStop reports whether to stop injecting faults, because the time is up or the demo has
+// already failed. It records failed calls as a failure.
+func (d *demo) shouldStop(ctx context.Context) bool {
+	if n := d.ledger.FailedOps(); n > 0 && len(d.failures) == 0 {
+		d.recordFailure("%d calls failed", n)
 	}
-	return ctx.Err() != nil || len(d.faults) > 0
+	return ctx.Err() != nil || len(d.failures) > 0
 }
 
-// topUp goes on until the demanded duration and numbers are reached.
-func (d *demo) topUp(ctx context.Context, begun time.Time) {
-	said := false
-	for !d.over(ctx) {
-		enough := d.mover.done() >= d.MinPivots+d.MinPivots/10 && d.ledger.AckedOps() >= d.MinAcked+d.MinAcked/10
+// waitForMinimums lets the load and the moves continue until the requested duration and the minimum
+// numbers of operations and pivots are reached.
+func (d *demo) waitForMinimums(ctx context.Context, begun time.Time) {
+	printed := false
+	for !d.shouldStop(ctx) {
+		enough := d.mover.movedCount() >= d.MinPivots+d.MinPivots/10 && d.ledger.AckedOps() >= d.MinAcked+d.MinAcked/10
 		if enough && time.Since(begun) >= d.Duration {
 			return
 		}
-		if !said {
-			d.show.line("load", "healed; more moves under load")
-			said = true
+		if !printed {
+			d.progress.printLine("load", "healed; more moves under load")
+			printed = true
 		}
 		workload.Sleep(ctx, 10*pollEvery)
 	}
 }
 
-// drain moves everything off one node, and lets it have sessions again.
-func (d *demo) drain(ctx context.Context) {
+// drainNode drains a random node and then undrains it.
+func (d *demo) drainNode(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
 	}
 	n := d.cluster.Nodes[d.rng.IntN(localcluster.Size)]
-	d.show.line("drain", "moving every session off %s", n.Name)
-	d.mover.avoid(n.Name, true)
-	defer d.mover.avoid(n.Name, false)
+	d.progress.printLine("drain", "moving every session off %s", n.Name)
+	d.mover.setExcluded(n.Name, true)
+	defer d.mover.setExcluded(n.Name, false)
 	var report admin.DrainReport
-	ctx, cancel := context.WithTimeout(ctx, healthyWithin)
+	ctx, cancel := context.WithTimeout(ctx, healthyTimeout)
 	defer cancel()
 	err := d.cluster.WithAdmin(ctx, func(ctx context.Context, a *admin.Client) (err error) {
 		report, err = a.Drain(ctx, n.Name, admin.DrainOptions{}, func(admin.DrainReport) {})
 		return err
 	})
 	if err != nil {
-		d.fault("drain of %s: %v", n.Name, err)
+		d.recordFailure("drain of %s: %v", n.Name, err)
 		return
 	}
 	if report.Lost != 0 || report.Duplicated != 0 || report.Remaining != 0 {
-		d.fault("drain of %s: %d lost, %d duplicated, %d remaining", n.Name, report.Lost, report.Duplicated, report.Remaining)
+		d.recordFailure("drain of %s: %d lost, %d duplicated, %d remaining", n.Name, report.Lost, report.Duplicated, report.Remaining)
 	}
-	d.show.line("drain", "%s is empty: %d moved, pause %s p50, %s at most", n.Name, report.Moved, FormatMicros(report.PauseUS.P50), FormatMicros(report.PauseUS.Max))
+	d.progress.printLine("drain", "%s is empty: %d moved, pause %s p50, %s at most", n.Name, report.Moved, FormatMicros(report.PauseUS.P50), FormatMicros(report.PauseUS.Max))
 	d.drains++
-	if err := d.retry(ctx, func(ctx context.Context, a *admin.Client) error { return a.Undrain(ctx, n.Name) }); err != nil {
-		d.fault("undrain of %s: %v", n.Name, err)
+	if err := d.retryAdmin(ctx, func(ctx context.Context, a *admin.Client) error { return a.Undrain(ctx, n.Name) }); err != nil {
+		d.recordFailure("undrain of %s: %v", n.Name, err)
 	}
 }
 
-// retry asks until there is an answer: the cluster may have no leader at the
-// moment.
-func (d *demo) retry(ctx context.Context, fn func(context.Context, *admin.Client) error) error {
+// retryAdmin calls fn with an admin client, and retries while the cluster is unreachable or has no
+// leader.
+func (d *demo) retryAdmin(ctx context.Context, fn func(context.Context, *admin.Client) error) error {
 	for {
 		try, cancel := context.WithTimeout(ctx, localcluster.AdminTimeout)
 		err := d.cluster.WithAdmin(try, fn)
@@ -139,16 +140,17 @@ func (d *demo) retry(ctx context.Context, fn func(context.Context, *admin.Client
 	}
 }
 
-// victim picks a node that owns sessions: the leader, or one that is not.
-func (d *demo) victim(ctx context.Context, leader bool) (*localcluster.Node, error) {
+// waitForVictim waits until there is a node that owns sessions and is the leader, or a follower if
+// leader is false, and returns that node.
+func (d *demo) waitForVictim(ctx context.Context, leader bool) (*localcluster.Node, error) {
 	var last error
-	for wait := time.NewTimer(serveWithin); ; workload.Sleep(ctx, pollEvery) {
+	for wait := time.NewTimer(serveTimeout); ; workload.Sleep(ctx, pollEvery) {
 		st, err := d.cluster.Status(ctx)
 		if err == nil {
-			if n := d.pick(st, leader); n != nil {
+			if n := d.pickVictim(st, leader); n != nil {
 				return n, nil
 			}
-			last = fmt.Errorf("no node with sessions to break (leader %q)", st.Leader)
+			last = fmt.Errorf("no suitable node owns sessions (leader %q)", st.Leader)
 		} else {
 			last = err
 		}
@@ -162,7 +164,9 @@ func (d *demo) victim(ctx context.Context, leader bool) (*localcluster.Node, err
 	}
 }
 
-func (d *demo) pick(st admin.Status, leader bool) *localcluster.Node {
+// pickVictim returns the leader, or if leader is false the follower with the most sessions. It
+// returns nil if there is no leader or the node owns no sessions.
+func (d *demo) pickVictim(st admin.Status, leader bool) *localcluster.Node {
 	if st.Leader == "" {
 		return nil
 	}
@@ -176,20 +180,22 @@ func (d *demo) pick(st admin.Status, leader bool) *localcluster.Node {
 	return nil
 }
 
-// outage notes that a node goes away now. Call it right before.
-func (d *demo) outage(n *localcluster.Node) checker.Outage {
+// recordOutage records the time and the sessions of n. Call it right before n is killed or
+// suspended.
+func (d *demo) recordOutage(n *localcluster.Node) checker.Outage {
 	o := checker.Outage{Node: n.Name, Owned: d.ledger.Owned(n.Name), AtUS: d.ledger.Now()}
 	d.outages = append(d.outages, o)
 	return o
 }
 
-// served waits until all sessions of an outage answer under a later epoch.
-func (d *demo) served(ctx context.Context, o checker.Outage) bool {
-	ctx, cancel := context.WithTimeout(ctx, serveWithin)
+// waitServed waits until each session of an outage is served under a later epoch. On a timeout it
+// records a failure and returns false.
+func (d *demo) waitServed(ctx context.Context, o checker.Outage) bool {
+	ctx, cancel := context.WithTimeout(ctx, serveTimeout)
 	defer cancel()
 	for d.ledger.CountMoved(o.Owned) < len(o.Owned) {
 		if ctx.Err() != nil {
-			d.fault("%d of the %d sessions of %s were not served again within %s", len(o.Owned)-d.ledger.CountMoved(o.Owned), len(o.Owned), o.Node, serveWithin)
+			d.recordFailure("%d of the %d sessions of %s were not served again within %s", len(o.Owned)-d.ledger.CountMoved(o.Owned), len(o.Owned), o.Node, serveTimeout)
 			return false
 		}
 		workload.Sleep(ctx, pollEvery)
@@ -197,174 +203,172 @@ func (d *demo) served(ctx context.Context, o checker.Outage) bool {
 	return true
 }
 
-// killNode kills a node that owns sessions with SIGKILL, in the middle of as
-// much as the clients can have outstanding, and starts it again.
+// killNode kills a node that owns sessions with SIGKILL during a burst of calls, waits for the
+// failover, and restarts the node.
 func (d *demo) killNode(ctx context.Context, leader bool) {
 	if ctx.Err() != nil {
 		return
 	}
-	n, err := d.victim(ctx, leader)
+	n, err := d.waitForVictim(ctx, leader)
 	if err != nil {
-		d.fault("no node to kill: %v", err)
+		d.recordFailure("no node to kill: %v", err)
 		return
 	}
 	what := "a follower"
 	if leader {
 		what = "the leader"
 	}
-	d.recorder.now(ctx)
-	d.mover.avoid(n.Name, true)
-	defer d.mover.avoid(n.Name, false)
+	d.recorder.collect(ctx)
+	d.mover.setExcluded(n.Name, true)
+	defer d.mover.setExcluded(n.Name, false)
 	d.load.Pace.Store(workload.PaceBurst)
-	workload.Sleep(ctx, paceFor)
+	workload.Sleep(ctx, paceLead)
 	d.cluster.SetUnreachable(n.Name, true)
-	o := d.outage(n)
+	o := d.recordOutage(n)
 	n.Process.Kill()
 	d.load.Pace.Store(workload.PaceSteady)
 	d.kills++
-	d.show.line("kill -9", "%s, %s and owner of %d sessions", n.Name, what, len(o.Owned))
-	if d.served(ctx, o) {
-		d.show.line("kill -9", "all %d sessions answer again after %s", len(o.Owned), FormatMicros(d.ledger.Now()-o.AtUS))
+	d.progress.printLine("kill -9", "%s, %s and owner of %d sessions", n.Name, what, len(o.Owned))
+	if d.waitServed(ctx, o) {
+		d.progress.printLine("kill -9", "all %d sessions are served again after %s", len(o.Owned), FormatMicros(d.ledger.Now()-o.AtUS))
 	}
-	d.restart(ctx, n)
+	d.restartNode(ctx, n)
 }
 
-// restart starts a node's process again and waits until the cluster is whole.
-func (d *demo) restart(ctx context.Context, n *localcluster.Node) bool {
+// restartNode starts a node's process again, and reports whether the cluster became healthy.
+func (d *demo) restartNode(ctx context.Context, n *localcluster.Node) bool {
 	defer d.cluster.SetUnreachable(n.Name, false)
 	if err := d.cluster.StartNode(n); err != nil {
-		d.fault("%v", err)
+		d.recordFailure("%v", err)
 		return false
 	}
-	if err := d.cluster.WaitHealthy(ctx, healthyWithin); err != nil {
+	if err := d.cluster.WaitHealthy(ctx, healthyTimeout); err != nil {
 		if ctx.Err() == nil {
-			d.fault("after the restart of %s: %v", n.Name, err)
+			d.recordFailure("after the restart of %s: %v", n.Name, err)
 		}
 		return false
 	}
-	d.show.line("restart", "%s is back, the cluster is healthy", n.Name)
+	d.progress.printLine("restart", "%s is back, the cluster is healthy", n.Name)
 	return true
 }
 
-// stall stops a node that owns sessions with SIGSTOP until others have taken
-// them over, and lets it go on: it must find out before it answers anybody.
-// Clients that only know the stopped node wait there with reads that were sent
-// after the take-over.
-func (d *demo) stall(ctx context.Context) {
+// stallNode suspends a node with SIGSTOP until its sessions have failed over, and then resumes it.
+// Meanwhile observers send reads to the suspended node. After resuming, the node must notice that
+// it has lost the sessions, and must not serve these reads from its stale state.
+func (d *demo) stallNode(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
 	}
-	n, err := d.victim(ctx, false)
+	n, err := d.waitForVictim(ctx, false)
 	if err != nil {
-		d.fault("no node to stop: %v", err)
+		d.recordFailure("no node to stop: %v", err)
 		return
 	}
-	d.mover.avoid(n.Name, true)
-	defer d.mover.avoid(n.Name, false)
-	watch := d.observe(ctx, n)
+	d.mover.setExcluded(n.Name, true)
+	defer d.mover.setExcluded(n.Name, false)
+	watch := d.attachObservers(ctx, n)
 	defer watch.close()
-	d.recorder.now(ctx)
+	d.recorder.collect(ctx)
 	pace := workload.PaceIdle
 	if d.stalls%2 == 1 {
 		pace = workload.PaceBurst
 	}
 	d.load.Pace.Store(pace)
-	workload.Sleep(ctx, paceFor)
+	workload.Sleep(ctx, paceLead)
 	d.cluster.SetUnreachable(n.Name, true)
 	defer d.cluster.SetUnreachable(n.Name, false)
-	o := d.outage(n)
+	o := d.recordOutage(n)
 	err = n.Process.Signal(syscall.SIGSTOP)
 	d.load.Pace.Store(workload.PaceSteady)
 	if err != nil {
-		d.fault("stopping %s: %v", n.Name, err)
+		d.recordFailure("stopping %s: %v", n.Name, err)
 		return
 	}
-	d.show.line("stop", "%s with %d sessions; %d clients know no other node", n.Name, len(o.Owned), len(watch.sessions))
-	served := d.served(ctx, o)
-	watch.ask(ctx)
+	d.progress.printLine("stop", "%s with %d sessions; %d clients know no other node", n.Name, len(o.Owned), len(watch.sessions))
+	served := d.waitServed(ctx, o)
+	watch.startReads(ctx)
 	if err := n.Process.Signal(syscall.SIGCONT); err != nil {
-		d.fault("waking %s: %v", n.Name, err)
+		d.recordFailure("waking %s: %v", n.Name, err)
 		return
 	}
 	if served {
 		d.stalls++
-		d.show.line("continue", "%s woke up %s later; its sessions are others' by now", n.Name, FormatMicros(d.ledger.Now()-o.AtUS))
+		d.progress.printLine("continue", "%s woke up %s later; its sessions have new owners", n.Name, FormatMicros(d.ledger.Now()-o.AtUS))
 	}
-	if !watch.wait(serveWithin) {
-		d.fault("reads that waited at %s got no answer within %s of its waking up", n.Name, serveWithin)
+	if !watch.waitReads(serveTimeout) {
+		d.recordFailure("reads that waited at %s got no response within %s after it was resumed", n.Name, serveTimeout)
 	}
-	if err := d.cluster.WaitHealthy(ctx, healthyWithin); err != nil && ctx.Err() == nil {
-		d.fault("after %s woke up: %v", n.Name, err)
+	if err := d.cluster.WaitHealthy(ctx, healthyTimeout); err != nil && ctx.Err() == nil {
+		d.recordFailure("after %s woke up: %v", n.Name, err)
 	}
 }
 
-// pauseLeaders pauses one leader after the other.
+// pauseLeaders suspends several leaders, one after the other.
 func (d *demo) pauseLeaders(ctx context.Context) {
 	before := d.pauses
-	for range pausesEach {
-		if !d.over(ctx) {
+	for range leaderPausesPerPhase {
+		if !d.shouldStop(ctx) {
 			d.pauseLeader(ctx)
 		}
 	}
-	d.show.line("pause", "%d leaders paused in turn, for %s each, and another one elected", d.pauses-before, pauseLeaderFor)
+	d.progress.printLine("pause", "%d leaders paused in turn, for %s each, and another one elected", d.pauses-before, leaderPause)
 }
 
-// pauseLeader stops the leader, with as many requests outstanding as the
-// clients can have, until the others have elected another one. What it had in
-// its log may be committed or not: all waiting clients have to ask again.
+// pauseLeader suspends the leader during a burst of calls, until the other nodes have elected a new
+// one. Its last log entries may or may not be committed, so all pending requests must be retried.
 func (d *demo) pauseLeader(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
 	}
-	n, err := d.victim(ctx, true)
+	n, err := d.waitForVictim(ctx, true)
 	if err != nil {
-		d.fault("no leader to pause: %v", err)
+		d.recordFailure("no leader to pause: %v", err)
 		return
 	}
 	d.load.Pace.Store(workload.PaceBurst)
-	workload.Sleep(ctx, paceFor)
+	workload.Sleep(ctx, paceLead)
 	d.cluster.SetUnreachable(n.Name, true)
 	defer d.cluster.SetUnreachable(n.Name, false)
 	err = n.Process.Signal(syscall.SIGSTOP)
 	d.load.Pace.Store(workload.PaceSteady)
 	if err != nil {
-		d.fault("pausing %s: %v", n.Name, err)
+		d.recordFailure("pausing %s: %v", n.Name, err)
 		return
 	}
-	workload.Sleep(ctx, pauseLeaderFor)
+	workload.Sleep(ctx, leaderPause)
 	if err := n.Process.Signal(syscall.SIGCONT); err != nil {
-		d.fault("waking %s: %v", n.Name, err)
+		d.recordFailure("waking %s: %v", n.Name, err)
 		return
 	}
 	d.pauses++
-	if err := d.cluster.WaitHealthy(ctx, healthyWithin); err != nil && ctx.Err() == nil {
-		d.fault("after %s was paused: %v", n.Name, err)
+	if err := d.cluster.WaitHealthy(ctx, healthyTimeout); err != nil && ctx.Err() == nil {
+		d.recordFailure("after %s was paused: %v", n.Name, err)
 	}
 }
 
-// rollAll restarts all nodes in turn, as a deploy does.
-func (d *demo) rollAll(ctx context.Context) {
+// restartAll restarts all nodes gracefully, one at a time, as a deploy does.
+func (d *demo) restartAll(ctx context.Context) {
 	for _, i := range d.rng.Perm(localcluster.Size) {
-		if d.over(ctx) {
+		if d.shouldStop(ctx) {
 			return
 		}
 		n := d.cluster.Nodes[i]
 		if n.Process == nil {
-			d.fault("%s did not come back before, so it cannot be restarted", n.Name)
+			d.recordFailure("%s did not come back before, so it cannot be restarted", n.Name)
 			continue
 		}
-		d.recorder.now(ctx)
-		d.mover.avoid(n.Name, true)
-		d.show.line("roll", "SIGTERM to %s, with %d sessions", n.Name, len(d.ledger.Owned(n.Name)))
+		d.recorder.collect(ctx)
+		d.mover.setExcluded(n.Name, true)
+		d.progress.printLine("roll", "SIGTERM to %s, with %d sessions", n.Name, len(d.ledger.Owned(n.Name)))
 		d.cluster.SetUnreachable(n.Name, true)
 		began := time.Now()
 		err := n.Process.Terminate(localcluster.TerminateTimeout)
 		if err != nil {
-			d.fault("%s did not stop in order: %v: %s", n.Name, err, n.Process.Tail(2))
+			d.recordFailure("%s did not stop gracefully: %v: %s", n.Name, err, n.Process.Tail(2))
 		}
-		d.show.line("roll", "%s stopped %s later", n.Name, time.Since(began).Round(time.Millisecond))
-		back := d.restart(ctx, n)
-		d.mover.avoid(n.Name, false)
+		d.progress.printLine("roll", "%s stopped %s later", n.Name, time.Since(began).Round(time.Millisecond))
+		back := d.restartNode(ctx, n)
+		d.mover.setExcluded(n.Name, false)
 		if err == nil && back {
 			d.rolled++
 		}

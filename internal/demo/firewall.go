@@ -6,11 +6,11 @@ import (
 	"net"
 )
 
-// onlyTo is a network on which a client reaches one address and no other:
-// packets to all others are lost, as behind a firewall.
-type onlyTo struct{ addr string }
+// singleAddrNetwork is a network on which a client can reach only one address. Packets to all other
+// addresses are dropped, as by a firewall.
+type singleAddrNetwork struct{ addr string }
 
-func (o onlyTo) ListenPacket(addr string) (net.PacketConn, error) {
+func (o singleAddrNetwork) ListenPacket(addr string) (net.PacketConn, error) {
 	to, err := net.ResolveUDPAddr("udp", o.addr)
 	if err != nil {
 		return nil, err
@@ -19,25 +19,25 @@ func (o onlyTo) ListenPacket(addr string) (net.PacketConn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &onlyConn{c, c.(*net.UDPConn), to}, nil
+	return &singleAddrConn{c, c.(*net.UDPConn), to}, nil
 }
 
-var errNoStreams = errors.New("clients use no streams but QUIC's")
+var errNoStreams = errors.New("this network supports only UDP")
 
-func (onlyTo) Listen(string) (net.Listener, error)            { return nil, errNoStreams }
-func (onlyTo) Dial(context.Context, string) (net.Conn, error) { return nil, errNoStreams }
+func (singleAddrNetwork) Listen(string) (net.Listener, error)            { return nil, errNoStreams }
+func (singleAddrNetwork) Dial(context.Context, string) (net.Conn, error) { return nil, errNoStreams }
 
-type onlyConn struct {
+type singleAddrConn struct {
 	net.PacketConn
 	udp *net.UDPConn
 	to  *net.UDPAddr
 }
 
-// SetReadBuffer and SetWriteBuffer let QUIC ask for larger buffers.
-func (c *onlyConn) SetReadBuffer(bytes int) error  { return c.udp.SetReadBuffer(bytes) }
-func (c *onlyConn) SetWriteBuffer(bytes int) error { return c.udp.SetWriteBuffer(bytes) }
+// SetReadBuffer and SetWriteBuffer let quic-go enlarge the socket's buffers.
+func (c *singleAddrConn) SetReadBuffer(bytes int) error  { return c.udp.SetReadBuffer(bytes) }
+func (c *singleAddrConn) SetWriteBuffer(bytes int) error { return c.udp.SetWriteBuffer(bytes) }
 
-func (c *onlyConn) WriteTo(p []byte, addr net.Addr) (int, error) {
+func (c *singleAddrConn) WriteTo(p []byte, addr net.Addr) (int, error) {
 	if u, ok := addr.(*net.UDPAddr); ok && u.Port == c.to.Port && u.IP.Equal(c.to.IP) {
 		return c.PacketConn.WriteTo(p, addr)
 	}

@@ -2,8 +2,9 @@ package demo
 
 import "github.com/HdrHistogram/hdrhistogram-go"
 
-// merge adds what one client measured in one minute of the run, from 0.
-func (b *bencher) merge(minute int, hist *hdrhistogram.Histogram) {
+// mergeLatencies adds the latencies that one client measured during one minute of the run. Minutes
+// count from 0.
+func (b *bencher) mergeLatencies(minute int, hist *hdrhistogram.Histogram) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for len(b.minutes) <= minute {
@@ -13,7 +14,8 @@ func (b *bencher) merge(minute int, hist *hdrhistogram.Histogram) {
 	b.hist.Merge(hist)
 }
 
-// minutesP99 is in microseconds; empty where there are no two minutes to compare.
+// minutesP99 returns the p99 latency of each minute in microseconds, or an empty slice if the run
+// has only one minute.
 func (b *bencher) minutesP99() []int64 {
 	p99 := []int64{}
 	for _, h := range b.minutes {

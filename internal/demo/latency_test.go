@@ -15,7 +15,7 @@ func TestMinutesAreKeptApart(t *testing.T) {
 		if us > 0 {
 			_ = h.RecordValue(us)
 		}
-		b.merge(minute, h)
+		b.mergeLatencies(minute, h)
 		if p := b.minutesP99(); minute == 0 && len(p) != 0 {
 			t.Errorf("one minute has nothing to be compared with: %v", p)
 		}
@@ -24,7 +24,7 @@ func TestMinutesAreKeptApart(t *testing.T) {
 	if len(p) != 3 || p[0] < 999 || p[0] > 1001 || p[1] != 0 || p[2] < 2990 || p[2] > 3010 {
 		t.Errorf("%v", p)
 	}
-	if b.result(time.Minute).Ops != 2 {
-		t.Errorf("%d in all", b.result(time.Minute).Ops)
+	if b.buildResult(time.Minute).Ops != 2 {
+		t.Errorf("%d in all", b.buildResult(time.Minute).Ops)
 	}
 }

@@ -13,15 +13,15 @@ import (
 )
 
 const (
-	// moversMax migrations are asked for at once.
+	// moversMax is the number of concurrent moves.
 	moversMax = 2
-	// moveEvery is the mean pause of a mover between two migrations.
+	// moveEvery is the mean pause between two moves of one goroutine.
 	moveEvery = 150 * time.Millisecond
-	// moveDeadline of one migration.
+	// moveDeadline is the deadline of one move.
 	moveDeadline = 5 * time.Second
 )
 
-// mover moves sessions between nodes, one after the other, until it is closed.
+// mover moves random sessions to other nodes in the background, until it is closed.
 type mover struct {
 	cluster *localcluster.Cluster
 	load    *workload.Load
@@ -31,13 +31,13 @@ type mover struct {
 	moved   atomic.Int64
 	aborted atomic.Int64
 
-	mu      sync.Mutex
-	avoided map[string]bool
+	mu       sync.Mutex
+	excluded map[string]bool
 }
 
 func newMover(f *localcluster.Cluster, l *workload.Load, seed uint64) *mover {
 	ctx, cancel := context.WithCancel(context.Background())
-	m := &mover{cluster: f, load: l, cancel: cancel, avoided: map[string]bool{}}
+	m := &mover{cluster: f, load: l, cancel: cancel, excluded: map[string]bool{}}
 	for i := range moversMax {
 		rng := rand.New(rand.NewPCG(seed, uint64(1_000_000+i)))
 		m.wg.Add(1)
@@ -59,7 +59,7 @@ func (m *mover) run(ctx context.Context, rng *rand.Rand) {
 		case <-t.C:
 		}
 		id := m.load.All[rng.IntN(len(m.load.All))].ID
-		to := m.target(rng, id)
+		to := m.pickTarget(rng, id)
 		if to == "" {
 			continue
 		}
@@ -77,14 +77,15 @@ func (m *mover) run(ctx context.Context, rng *rand.Rand) {
 	}
 }
 
-// target picks a node that does not own the session now.
-func (m *mover) target(rng *rand.Rand, id string) string {
+// pickTarget returns a random node that does not own the session and is not excluded, or "" if
+// there is none.
+func (m *mover) pickTarget(rng *rand.Rand, id string) string {
 	owner := m.load.Ledger.Owner(id)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var names []string
 	for _, n := range m.cluster.Nodes {
-		if n.Name != owner && !m.avoided[n.Name] {
+		if n.Name != owner && !m.excluded[n.Name] {
 			names = append(names, n.Name)
 		}
 	}
@@ -94,15 +95,15 @@ func (m *mover) target(rng *rand.Rand, id string) string {
 	return names[rng.IntN(len(names))]
 }
 
-// avoid keeps the mover from choosing a node as a target, or no longer.
-func (m *mover) avoid(node string, yes bool) {
+// setExcluded sets whether a node is excluded as a target of moves.
+func (m *mover) setExcluded(node string, yes bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.avoided[node] = yes
+	m.excluded[node] = yes
 }
 
-// done is how many migrations were answered as done.
-func (m *mover) done() int { return int(m.moved.Load()) }
+// movedCount returns the number of moves that have succeeded.
+func (m *mover) movedCount() int { return int(m.moved.Load()) }
 
 func (m *mover) close() {
 	m.cancel()

@@ -12,8 +12,8 @@ import (
 	"github.com/baton-cluster/baton/internal/lab/workload"
 )
 
-// observers are clients, attached beside the load to shared sessions of one
-// node, that do not turn away from a silent node.
+// observers is an extra client that reads shared sessions at one node, and keeps waiting for that
+// node when it stops responding. It exposes stale reads from a node that was suspended.
 type observers struct {
 	ledger   *checker.Ledger
 	client   *baton.Client
@@ -22,17 +22,17 @@ type observers struct {
 	reads    sync.WaitGroup
 }
 
-// observerSilence is longer than any stall: an observer keeps waiting at the
-// node that it knows.
-const observerSilence = time.Minute
+// observerTimeout is longer than any suspension of a node, so that the observers' client never
+// switches to another node.
+const observerTimeout = time.Minute
 
-// observe attaches observers to shared sessions of n. Fewer than could be, even
-// none, is no fault: they only sharpen the demo.
-func (d *demo) observe(ctx context.Context, n *localcluster.Node) *observers {
+// attachObservers attaches a new client to shared sessions that n owns. It ignores errors, because
+// the demo is valid without observers, only less thorough.
+func (d *demo) attachObservers(ctx context.Context, n *localcluster.Node) *observers {
 	o := &observers{ledger: d.ledger}
 	ctx, cancel := context.WithTimeout(ctx, localcluster.AdminTimeout)
 	defer cancel()
-	c, err := baton.Dial(ctx, baton.ClientConfig{Addrs: []string{n.User}, PKI: d.cluster.PKI, ResponseTimeout: observerSilence, RequestTimeout: demoMax})
+	c, err := baton.Dial(ctx, baton.ClientConfig{Addrs: []string{n.User}, PKI: d.cluster.PKI, ResponseTimeout: observerTimeout, RequestTimeout: demoTimeout})
 	if err != nil {
 		return o
 	}
@@ -63,9 +63,9 @@ func (o *observers) read(ctx context.Context, s *baton.Session) error {
 	})
 }
 
-// ask begins a read of each session's counter. The requests go out to the
-// stopped node; it finds them when it wakes up.
-func (o *observers) ask(ctx context.Context) {
+// startReads starts a read of each session's counter. The requests wait in the suspended node's
+// socket until that node resumes.
+func (o *observers) startReads(ctx context.Context) {
 	ctx, o.cancel = context.WithCancel(ctx)
 	for _, s := range o.sessions {
 		o.reads.Add(1)
@@ -74,13 +74,13 @@ func (o *observers) ask(ctx context.Context) {
 			_ = o.read(ctx, s)
 		}()
 	}
-	// Time for the packets to leave; nothing depends on it but how sharp the
-	// demo is.
-	time.Sleep(paceFor)
+	// Give the packets time to leave. If that is too short, the demo is only less thorough.
+	time.Sleep(paceLead)
 }
 
-// wait waits for the reads' answers.
-func (o *observers) wait(limit time.Duration) bool {
+// waitReads waits up to limit for the reads to complete. On a timeout it cancels them and returns
+// false.
+func (o *observers) waitReads(limit time.Duration) bool {
 	done := make(chan struct{})
 	go func() { o.reads.Wait(); close(done) }()
 	t := time.NewTimer(limit)

@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// Pacer says when one client of many is due to call, so that all together call
-// at a rate. A client that is late, because an answer took long, calls at once:
-// the rate is kept, and the wait counts as latency.
+// Pacer schedules the calls of one of several clients, so that together they call at a fixed rate.
+// A client that is behind schedule calls at once, and the delay counts as latency.
 type Pacer struct {
 	due   time.Time
-	every time.Duration // 0: as soon as there is an answer
+	every time.Duration // interval between this client's calls; 0 means no pacing
 }
 
-// NewPacer is for the i-th of n clients. target 0: no rate.
+// NewPacer returns the pacer for client i of n, which together make target calls per second from
+// begun on. A target of 0 means unlimited.
 func NewPacer(begun time.Time, target, n, i int) Pacer {
 	if target <= 0 {
 		return Pacer{}
@@ -24,8 +24,8 @@ func NewPacer(begun time.Time, target, n, i int) Pacer {
 	}
 }
 
-// Next blocks until the next call is due, and returns when that was; not ok if
-// end or the end of ctx comes first.
+// Next blocks until the next call is due, and returns the time at which it was due. ok is false if
+// end is reached or ctx ends first.
 func (p *Pacer) Next(ctx context.Context, end time.Time) (due time.Time, ok bool) {
 	if p.every == 0 {
 		due = time.Now()
@@ -44,6 +44,6 @@ func (p *Pacer) Next(ctx context.Context, end time.Time) (due time.Time, ok bool
 		case <-ctx.Done():
 		}
 	}
-	// What was due before the end and could not begin before it is left out.
+	// A call that was due before end but could not start until after end is skipped.
 	return due, ctx.Err() == nil && time.Now().Before(end)
 }

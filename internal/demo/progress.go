@@ -11,14 +11,13 @@ import (
 )
 
 const (
-	// barEvery and lineEvery are how often the state of things is shown on a
-	// terminal, and otherwise.
+	// barEvery is how often the progress bar is redrawn on a terminal. lineEvery is how often a
+	// progress line is printed elsewhere.
 	barEvery  = 200 * time.Millisecond
 	lineEvery = 5 * time.Second
 )
 
-// progress shows how a demo or bench goes: lines on stderr, and on a terminal a
-// last line that is rewritten.
+// progress prints the events of a demo as lines, and on a terminal also a progress bar below them.
 type progress struct {
 	w        io.Writer // nil disables all output
 	terminal bool
@@ -29,7 +28,7 @@ type progress struct {
 	once     sync.Once
 
 	mu  sync.Mutex
-	bar bool // the last line is a bar
+	bar bool // the terminal's last line currently shows the bar
 }
 
 func newProgress(w io.Writer, terminal bool, l *checker.Ledger) *progress {
@@ -38,7 +37,7 @@ func newProgress(w io.Writer, terminal bool, l *checker.Ledger) *progress {
 	return s
 }
 
-func (s *progress) since() time.Duration { return time.Since(s.begun) }
+func (s *progress) elapsed() time.Duration { return time.Since(s.begun) }
 
 func (s *progress) run() {
 	defer close(s.done)
@@ -62,37 +61,37 @@ func (s *progress) run() {
 		rate := float64(acked-last) / time.Since(at).Seconds()
 		last, at = acked, time.Now()
 		if s.terminal {
-			s.show(acked, rate)
+			s.drawBar(acked, rate)
 		} else if acked > 0 {
-			s.line("", "%d acknowledged, %.0f/s", acked, rate)
+			s.printLine("", "%d acknowledged, %.0f/s", acked, rate)
 		}
 	}
 }
 
-// show rewrites the last line.
-func (s *progress) show(acked int, rate float64) {
+// drawBar redraws the progress bar in the last line.
+func (s *progress) drawBar(acked int, rate float64) {
 	const width = 30
-	part := min(1, s.since().Seconds()/75)
+	part := min(1, s.elapsed().Seconds()/75)
 	full := int(part * width)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	fmt.Fprintf(s.w, "\r\x1b[K%6.1fs  [%s%s]  %d acknowledged, %.0f/s", s.since().Seconds(), strings.Repeat("=", full), strings.Repeat(" ", width-full), acked, rate)
+	fmt.Fprintf(s.w, "\r\x1b[K%6.1fs  [%s%s]  %d acknowledged, %.0f/s", s.elapsed().Seconds(), strings.Repeat("=", full), strings.Repeat(" ", width-full), acked, rate)
 	s.bar = true
 }
 
-// line prints a line that stays.
-func (s *progress) line(what, format string, args ...any) {
+// printLine prints a permanent line with the elapsed time and the label what.
+func (s *progress) printLine(what, format string, args ...any) {
 	if s.w == nil {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.wipe()
-	fmt.Fprintf(s.w, "%6.1fs  %-9s %s\n", s.since().Seconds(), what, fmt.Sprintf(format, args...))
+	s.clearBar()
+	fmt.Fprintf(s.w, "%6.1fs  %-9s %s\n", s.elapsed().Seconds(), what, fmt.Sprintf(format, args...))
 }
 
-// wipe removes the bar. The caller holds mu.
-func (s *progress) wipe() {
+// clearBar erases the progress bar. The caller must hold mu.
+func (s *progress) clearBar() {
 	if s.bar {
 		fmt.Fprint(s.w, "\r\x1b[K")
 		s.bar = false
@@ -104,5 +103,5 @@ func (s *progress) close() {
 	<-s.done
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.wipe()
+	s.clearBar()
 }

@@ -10,11 +10,12 @@ import (
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
 )
 
-// recordEvery is how often the recorder collects. A killed node loses all intervals that were not
-// collected yet.
+// recordEvery is how often the recorder collects ownership intervals. A killed node loses the
+// intervals that were not collected yet.
 const recordEvery = 2 * time.Second
 
-// recorder collects the nodes' records of what they served.
+// recorder periodically collects the nodes' ownership intervals, which record when each node served
+// each session.
 type recorder struct {
 	cluster *localcluster.Cluster
 	cancel  context.CancelFunc
@@ -36,15 +37,16 @@ func newRecorder(f *localcluster.Cluster) *recorder {
 			case <-ctx.Done():
 				return
 			case <-t.C:
-				r.now(ctx)
+				r.collect(ctx)
 			}
 		}
 	}()
 	return r
 }
 
-// now collects once. A node that does not answer is asked again later.
-func (r *recorder) now(ctx context.Context) {
+// collect fetches the ownership intervals once. It ignores errors, because the next call fetches
+// the intervals again.
+func (r *recorder) collect(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, localcluster.AdminTimeout)
 	defer cancel()
 	var more []admin.OwnershipInterval
@@ -60,7 +62,7 @@ func (r *recorder) now(ctx context.Context) {
 	r.intervals = checker.MergeIntervals(r.intervals, more)
 }
 
-func (r *recorder) all() []admin.OwnershipInterval {
+func (r *recorder) allIntervals() []admin.OwnershipInterval {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.intervals

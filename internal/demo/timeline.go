@@ -7,7 +7,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 )
 
-// Timeline is since the kill, in microseconds; 0: not known.
+// Timeline holds the times of a failover's steps, in microseconds since the kill. 0 means unknown.
 type Timeline struct {
 	SuspectedUS   int64  `json:"suspected_us"`
 	PromisesOutUS int64  `json:"promises_out_us"`
@@ -17,7 +17,8 @@ type Timeline struct {
 	Why           string `json:"why,omitempty"`
 }
 
-// FindTimeline finds a node's failover among those that the leader saw to.
+// FindTimeline returns the timeline of the failover that followed the kill of node, from the
+// failovers that the leader reports. It is empty if there is no such failover.
 func FindTimeline(all []admin.Failover, node string, killed time.Time) (t Timeline) {
 	since := func(at time.Time) int64 {
 		if at.Before(killed) {

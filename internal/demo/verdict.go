@@ -17,46 +17,46 @@ import (
 )
 
 const (
-	// deliverWithin is how long the last pushes may be under way.
-	deliverWithin = 5 * time.Second
-	// finalWithin bounds one session's final read through one node.
-	finalWithin = 10 * time.Second
-	// readersMax final reads run at once.
+	// deliveryTimeout is how long the demo waits for the last pushes to arrive.
+	deliveryTimeout = 5 * time.Second
+	// finalReadTimeout limits the final read of one session through one node.
+	finalReadTimeout = 10 * time.Second
+	// readersMax is the number of concurrent requests during the final checks.
 	readersMax = 12
 )
 
-// judge collects the nodes' records and compares.
-// short: there was no time for all phases.
-func (d *demo) judge(ctx context.Context, short bool) Result {
-	if err := d.cluster.WaitHealthy(ctx, healthyWithin); err != nil {
-		d.fault("in the end: %v", err)
+// checkOutcome collects the nodes' records and compares them with the clients' history. short means
+// that the time ran out before all phases had run.
+func (d *demo) checkOutcome(ctx context.Context, short bool) Result {
+	if err := d.cluster.WaitHealthy(ctx, healthyTimeout); err != nil {
+		d.recordFailure("before the final checks: %v", err)
 	}
-	d.delivered(ctx)
+	d.waitForPushes(ctx)
 	h := d.ledger.History()
-	d.records(ctx, &h)
+	d.fetchRecords(ctx, &h)
 	d.load.Detach(ctx)
-	h.Finals = d.finalReads(ctx, &h)
-	d.show.line("judge", "%d final reads through nodes other than the owner", len(h.Finals))
-	verdict := d.verdict(ctx)
-	d.recorder.now(ctx)
-	h.OwnershipIntervals = d.recorder.all()
-	// Reads of observers may have ended after the copy above.
+	h.Finals = d.readAllFinal(ctx, &h)
+	d.progress.printLine("judge", "%d final reads through nodes other than the owner", len(h.Finals))
+	verdict := d.verifyCluster(ctx)
+	d.recorder.collect(ctx)
+	h.OwnershipIntervals = d.recorder.allIntervals()
+	// The observers' reads may have completed after h was copied from the ledger.
 	h.Ops = d.ledger.History().Ops
-	return d.sum(&h, verdict, short)
+	return d.buildResult(&h, verdict, short)
 }
 
-// delivered waits until every acknowledged push has arrived.
-func (d *demo) delivered(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, deliverWithin)
+// waitForPushes waits until every acknowledged push has arrived, for at most deliveryTimeout.
+func (d *demo) waitForPushes(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, deliveryTimeout)
 	defer cancel()
 	for d.ledger.Undelivered() > 0 && ctx.Err() == nil {
 		workload.Sleep(ctx, pollEvery)
 	}
 }
 
-// records asks the cluster for what it has on record: rows, ownership
-// histories, migrations.
-func (d *demo) records(ctx context.Context, h *checker.History) {
+// fetchRecords adds the cluster's records to h: each session's row and ownership history, and the
+// list of migrations.
+func (d *demo) fetchRecords(ctx context.Context, h *checker.History) {
 	h.Rows, h.Owners, h.Names = map[string]admin.SessionInfo{}, map[string][]admin.OwnerChange{}, map[string]string{}
 	if st, err := d.cluster.Status(ctx); err == nil {
 		for _, n := range st.Nodes {
@@ -69,41 +69,41 @@ func (d *demo) records(ctx context.Context, h *checker.History) {
 	for _, ls := range d.load.All {
 		g.Go(func() error {
 			var row admin.SessionInfo
-			var story admin.Explanation
-			err := d.retry(ctx, func(ctx context.Context, a *admin.Client) (err error) {
+			var history admin.Explanation
+			err := d.retryAdmin(ctx, func(ctx context.Context, a *admin.Client) (err error) {
 				if row, err = a.Session(ctx, ls.ID); err == nil {
-					story, err = a.Explain(ctx, ls.ID)
+					history, err = a.Explain(ctx, ls.ID)
 				}
 				return err
 			})
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
-				d.fault("records of %s: %v", ls.ID, err)
+				d.recordFailure("records of %s: %v", ls.ID, err)
 				return nil
 			}
-			h.Rows[ls.ID], h.Owners[ls.ID] = row, story.Changes
+			h.Rows[ls.ID], h.Owners[ls.ID] = row, history.Changes
 			return nil
 		})
 	}
 	_ = g.Wait()
-	if err := d.retry(ctx, func(ctx context.Context, a *admin.Client) (err error) {
+	if err := d.retryAdmin(ctx, func(ctx context.Context, a *admin.Client) (err error) {
 		h.Migrations, err = a.Migrations(ctx, 0)
 		return err
 	}); err != nil {
-		d.fault("the list of migrations: %v", err)
+		d.recordFailure("the list of migrations: %v", err)
 	}
 }
 
-// finalReads reads every session through each node that does not own it, by
-// relay: the client cannot reach any other node.
-func (d *demo) finalReads(ctx context.Context, h *checker.History) []checker.Final {
+// readAllFinal reads every session through each node that does not own it. The client can reach
+// only that node, so the node must relay the read to the owner.
+func (d *demo) readAllFinal(ctx context.Context, h *checker.History) []checker.Final {
 	var mu sync.Mutex
 	var out []checker.Final
 	for _, n := range d.cluster.Nodes {
-		c, err := baton.Dial(ctx, baton.ClientConfig{Addrs: []string{n.User}, PKI: d.cluster.PKI, RelayOnly: true, Network: onlyTo{n.User}})
+		c, err := baton.Dial(ctx, baton.ClientConfig{Addrs: []string{n.User}, PKI: d.cluster.PKI, RelayOnly: true, Network: singleAddrNetwork{n.User}})
 		if err != nil {
-			d.fault("final reads through %s: %v", n.Name, err)
+			d.recordFailure("final reads through %s: %v", n.Name, err)
 			continue
 		}
 		var g errgroup.Group
@@ -113,7 +113,7 @@ func (d *demo) finalReads(ctx context.Context, h *checker.History) []checker.Fin
 				continue
 			}
 			g.Go(func() error {
-				r := workload.ReadFinal(ctx, c, k, n.Name, finalWithin)
+				r := workload.ReadFinal(ctx, c, k, n.Name, finalReadTimeout)
 				mu.Lock()
 				defer mu.Unlock()
 				out = append(out, r)
@@ -126,31 +126,32 @@ func (d *demo) finalReads(ctx context.Context, h *checker.History) []checker.Fin
 	return out
 }
 
-// verdict asks the cluster to check itself.
-func (d *demo) verdict(ctx context.Context) admin.Verdict {
+// verifyCluster runs the cluster's own verification, and records a failure if it finds a violation,
+// misses a node, or shows different state hashes.
+func (d *demo) verifyCluster(ctx context.Context) admin.Verdict {
 	var v admin.Verdict
-	err := d.retry(ctx, func(ctx context.Context, a *admin.Client) (err error) {
+	err := d.retryAdmin(ctx, func(ctx context.Context, a *admin.Client) (err error) {
 		v, err = a.Verify(ctx)
 		return err
 	})
 	switch {
 	case err != nil:
-		d.fault("verify: %v", err)
+		d.recordFailure("verify: %v", err)
 	case !v.OK:
-		d.fault("verify found %d violations", len(v.Violations))
+		d.recordFailure("verify found %d violations", len(v.Violations))
 	case len(v.Hashes) != localcluster.Size || len(v.Unreachable) > 0:
-		d.fault("verify compared %d of %d nodes", len(v.Hashes), localcluster.Size)
+		d.recordFailure("verify compared %d of %d nodes", len(v.Hashes), localcluster.Size)
 	}
 	for _, s := range v.Hashes {
 		if s.Hash != v.Hashes[0].Hash || s.Index != v.Hashes[0].Index {
-			d.fault("state hashes differ: %s has %s at %d, %s has %s at %d", s.Node, s.Hash, s.Index, v.Hashes[0].Node, v.Hashes[0].Hash, v.Hashes[0].Index)
+			d.recordFailure("state hashes differ: %s has %s at %d, %s has %s at %d", s.Node, s.Hash, s.Index, v.Hashes[0].Node, v.Hashes[0].Hash, v.Hashes[0].Index)
 		}
 	}
 	return v
 }
 
-// sum makes the verdict of the whole.
-func (d *demo) sum(h *checker.History, v admin.Verdict, short bool) Result {
+// buildResult checks the history and combines all findings into the demo's result.
+func (d *demo) buildResult(h *checker.History, v admin.Verdict, short bool) Result {
 	found := checker.Check(h)
 	took := h.Failovers(d.outages)
 	out := Result{
@@ -179,19 +180,19 @@ func (d *demo) sum(h *checker.History, v admin.Verdict, short bool) Result {
 			out.Retried++
 		}
 	}
-	d.demands(&out, short)
-	out.Violations = nonNil(slices.Concat(d.faults, found.Violations))
-	out.OK = found.Clean() && len(d.faults) == 0
+	d.checkCoverage(&out, short)
+	out.Violations = nonNil(slices.Concat(d.failures, found.Violations))
+	out.OK = found.Clean() && len(d.failures) == 0
 	out.Verify.Hashes, out.Verify.Violations, out.Verify.Unreachable = nonNil(v.Hashes), nonNil(v.Violations), nonNil(v.Unreachable)
 	return out
 }
 
-// demands adds as faults what the run did not reach: a demo that did too little
-// proves nothing. short: the time was up before all phases, which are not demanded then.
-func (d *demo) demands(out *Result, short bool) {
+// checkCoverage records a failure for each minimum that the run missed, because a demo that did too
+// little proves nothing. If short is set, the time ran out, and skipped phases are not failures.
+func (d *demo) checkCoverage(out *Result, short bool) {
 	need := func(ok bool, format string, args ...any) {
 		if !ok {
-			d.faults = append(d.faults, fmt.Sprintf(format, args...))
+			d.failures = append(d.failures, fmt.Sprintf(format, args...))
 		}
 	}
 	need(out.Acked >= d.MinAcked, "only %d operations were acknowledged, of %d", out.Acked, d.MinAcked)
@@ -203,7 +204,7 @@ func (d *demo) demands(out *Result, short bool) {
 	}
 	need(out.Drains == 1, "no drain was completed")
 	need(!d.Kill || out.Kills >= 2 && out.Stalls >= 1, "%d of 2 nodes were killed, %d of 1 stalled past failover", out.Kills, out.Stalls)
-	need(!d.Kill || out.LeaderPauses >= pausesEach, "%d of %d leaders were paused", out.LeaderPauses, pausesEach)
+	need(!d.Kill || out.LeaderPauses >= leaderPausesPerPhase, "%d of %d leaders were paused", out.LeaderPauses, leaderPausesPerPhase)
 	need(!d.Kill || out.Failovers >= 1, "no session failed over")
-	need(!d.RollingRestart || out.Rolled == localcluster.Size, "only %d of %d nodes were restarted in order", out.Rolled, localcluster.Size)
+	need(!d.RollingRestart || out.Rolled == localcluster.Size, "only %d of %d nodes were restarted gracefully", out.Rolled, localcluster.Size)
 }

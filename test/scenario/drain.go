@@ -20,12 +20,12 @@ import (
 )
 
 const (
-	// drainPoll is how often the killer looks how far the drain has come.
+	// drainPoll is how often the drain's progress and the cluster's status are polled.
 	drainPoll = 20 * time.Millisecond
-	// drainAnswered bounds a call of the load: however long an election takes, each
-	// is to succeed in the end.
-	drainAnswered = 2 * time.Minute
-	killsMax      = 10
+	// drainCallTimeout limits one call of the load. It is long because every call must succeed,
+	// even across elections.
+	drainCallTimeout = 2 * time.Minute
+	killsMax         = 10
 )
 
 // chooseDrainNode checks that the node of --node exists. Without that flag it selects an active
@@ -49,9 +49,9 @@ func (o *options) chooseDrainNode(ctx context.Context) error {
 	return errors.New("only the leader is active: a drain needs two nodes")
 }
 
-// drainBenchJSON is the result of `scenario drain`. PauseUS is what clients
-// measured at each planned move: for how long they were not served. JobPauseUS
-// is the same as the nodes saw it.
+// drainBenchJSON is the result of the drain scenario. PauseUS is how long clients went unserved
+// during each planned move, as the clients measured it. JobPauseUS is the same pause as the nodes
+// measured it.
 type drainBenchJSON struct {
 	Op         string `json:"op"`
 	Node       string `json:"node"`
@@ -64,16 +64,16 @@ type drainBenchJSON struct {
 	Remaining  int    `json:"remaining"`
 	Lost       int    `json:"lost"`
 	Duplicated int    `json:"duplicated"`
-	// Refused calls ended in an error.
+	// Refused is the number of calls that returned an error.
 	Refused     int             `json:"refused"`
 	PauseUS     admin.Quantiles `json:"pause_us"`
-	Moves       int             `json:"moves"` // that clients saw, planned
+	Moves       int             `json:"moves"` // planned moves that clients saw
 	JobPauseUS  admin.Quantiles `json:"job_pause_us"`
-	CallUS      admin.Quantiles `json:"call_us"` // latency of the calls made meanwhile
+	CallUS      admin.Quantiles `json:"call_us"` // latency of the calls during the drain
 	Calls       int             `json:"calls"`
-	CrossedUS   admin.Quantiles `json:"crossed_us"` // of these, the calls that a planned move came across
+	CrossedUS   admin.Quantiles `json:"crossed_us"` // latency of the calls that were in flight during their session's move
 	Crossed     int             `json:"crossed"`
-	Failovers   int             `json:"failovers"` // changes of owner that clients saw, unplanned
+	Failovers   int             `json:"failovers"` // unplanned changes of owner that clients saw
 	LeaderKills int             `json:"leader_kills"`
 	SessionsPS  float64         `json:"sessions_per_s"`
 	TookUS      int64           `json:"took_us"`
@@ -81,23 +81,23 @@ type drainBenchJSON struct {
 	Violations  []string        `json:"violations,omitempty"`
 }
 
-// drainBench is one drain under load.
+// drainBench holds the state of one drain under load.
 type drainBench struct {
 	*options
 	sessions []*baton.Session
 	ledger   *checker.Ledger
 	value    []byte
-	cluster  *localcluster.Cluster // nil: a cluster that others run
-	begun    int64                 // in the ledger's time
+	cluster  *localcluster.Cluster // nil without --self
+	begun    int64                 // start of the measurement, on the ledger's clock
 	kills    int
 	moved    atomic.Int64 // sessions moved so far
 
 	mu    sync.Mutex
-	moves map[string]int64 // session → when its client saw it move as planned, in the ledger's time
+	moves map[string]int64 // time of each session's planned move, on the ledger's clock
 }
 
-// benchDrain drains a node with attached sessions under load, and compares the
-// replies that clients got with the state in the end.
+// benchDrain drains a node with attached sessions under load, and compares the responses that the
+// clients got with the final state.
 func benchDrain(ctx context.Context, o *options) error {
 	d := &drainBench{options: o, ledger: checker.NewLedger(), value: o.makeValue(), moves: map[string]int64{}}
 	if o.self {
@@ -117,16 +117,16 @@ func benchDrain(ctx context.Context, o *options) error {
 	}
 	defer pool.Close()
 	d.sessions = pool.Sessions
-	if err := d.prepare(ctx); err != nil {
+	if err := d.prepareSessions(ctx); err != nil {
 		return err
 	}
-	stop := d.load(ctx)
-	report, err := d.run(ctx)
+	stop := d.startLoad(ctx)
+	report, err := d.runDrain(ctx)
 	stop()
 	if err != nil {
 		return err
 	}
-	out, err := d.judge(ctx, report)
+	out, err := d.checkOutcome(ctx, report)
 	if err != nil {
 		return err
 	}
@@ -137,13 +137,14 @@ func benchDrain(ctx context.Context, o *options) error {
 	case out.State != "done" || out.Failed > 0:
 		return fmt.Errorf("the drain is %s, %d moves failed", out.State, out.Failed)
 	case out.LeaderKills < o.killLeader:
-		return fmt.Errorf("the drain was over after %d of %d kills; slow it down with --rate", out.LeaderKills, o.killLeader)
+		return fmt.Errorf("the drain ended after %d of %d kills; slow it down with --rate", out.LeaderKills, o.killLeader)
 	}
 	return nil
 }
 
-// prepare gives every session a value and a count of one, and watches its moves.
-func (d *drainBench) prepare(ctx context.Context) error {
+// prepareSessions writes a value to each session, increments its counter once, and starts recording
+// its moves.
+func (d *drainBench) prepareSessions(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(4 * workload.OpenersMax)
 	for i, s := range d.sessions {
@@ -156,10 +157,10 @@ func (d *drainBench) prepare(ctx context.Context) error {
 			}
 		})
 		g.Go(func() error {
-			if err := d.bring(ctx, s); err != nil {
+			if err := d.moveToDrainNode(ctx, s); err != nil {
 				return err
 			}
-			if err := d.call(ctx, i); err != nil {
+			if err := d.incrementCounter(ctx, i); err != nil {
 				return err
 			}
 			return d.ledger.Do(s.ID(), checker.KindPut, func() (int64, baton.Reply, error) {
@@ -173,9 +174,9 @@ func (d *drainBench) prepare(ctx context.Context) error {
 	return err
 }
 
-// bring moves a session to the node that is to be drained. It was opened there, but on a
-// busy machine that node may have lost it since.
-func (d *drainBench) bring(ctx context.Context, s *baton.Session) error {
+// moveToDrainNode moves a session to the node that will be drained, unless it is there. The session
+// was opened on that node, but may have failed over on a busy machine.
+func (d *drainBench) moveToDrainNode(ctx context.Context, s *baton.Session) error {
 	if s.Owner().Name == d.node {
 		return nil
 	}
@@ -185,16 +186,16 @@ func (d *drainBench) bring(ctx context.Context, s *baton.Session) error {
 	})
 }
 
-func (d *drainBench) call(ctx context.Context, i int) error {
-	ctx, cancel := context.WithTimeout(ctx, drainAnswered)
+func (d *drainBench) incrementCounter(ctx context.Context, i int) error {
+	ctx, cancel := context.WithTimeout(ctx, drainCallTimeout)
 	defer cancel()
 	s := d.sessions[i]
 	return d.ledger.Do(s.ID(), checker.KindIncr, func() (int64, baton.Reply, error) { return s.Incr(ctx, checker.KeyCounter, 1) })
 }
 
-// load calls the sessions in turn at the target's rate, each only once at a time,
-// until the returned function is called; that waits for the answers.
-func (d *drainBench) load(ctx context.Context) (stop func()) {
+// startLoad calls the sessions in turn at the rate of --target, with at most one call in flight per
+// session. The returned function stops the load and waits for the pending calls.
+func (d *drainBench) startLoad(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	loop := make(chan struct{})
 	var calls sync.WaitGroup
@@ -217,7 +218,7 @@ func (d *drainBench) load(ctx context.Context) (stop func()) {
 			}
 			calls.Go(func() {
 				defer busy[i].Store(false)
-				_ = d.call(context.WithoutCancel(ctx), i) // the ledger has what became of it
+				_ = d.incrementCounter(context.WithoutCancel(ctx), i) // the ledger records the outcome
 			})
 		}
 	}()
@@ -228,8 +229,8 @@ func (d *drainBench) load(ctx context.Context) (stop func()) {
 	}
 }
 
-// run drains, and kills leaders meanwhile.
-func (d *drainBench) run(ctx context.Context) (admin.DrainReport, error) {
+// runDrain runs the drain to its end, and meanwhile kills leaders if --kill-leader is set.
+func (d *drainBench) runDrain(ctx context.Context) (admin.DrainReport, error) {
 	a, err := d.remote.DialAdmin(ctx)
 	if err != nil {
 		return admin.DrainReport{}, err
@@ -249,17 +250,17 @@ func (d *drainBench) run(ctx context.Context) (admin.DrainReport, error) {
 	report, err := a.FollowJob(ctx, job.Job, func(r admin.DrainReport) { d.moved.Store(int64(r.Moved)) })
 	stop()
 	if report.State == "failed" || report.State == "cancelled" {
-		err = nil // the report has it
+		err = nil // the report shows the failure
 	}
 	return report, errors.Join(err, <-killed)
 }
 
-// killLeaders kills the leader at even shares of the drain, each time once the
-// cluster is whole again. A leader that is itself being drained hands over first:
-// its death would take the drain's work away.
+// killLeaders kills and restarts the leader at evenly spaced points of the drain, and waits for a
+// healthy cluster after each kill. It never kills the node that is being drained, because the
+// failover would leave the drain nothing to move.
 func (d *drainBench) killLeaders(ctx context.Context, job uint64) error {
-	for d.kills < d.killLeader && d.awaitMoved(ctx, d.share(d.kills+1)) {
-		n := d.leader(ctx)
+	for d.kills < d.killLeader && d.awaitMoved(ctx, d.movesBeforeKill(d.kills+1)) {
+		n := d.waitForLeader(ctx)
 		if n == nil {
 			return nil
 		}
@@ -271,19 +272,19 @@ func (d *drainBench) killLeaders(ctx context.Context, job uint64) error {
 			return err
 		}
 		d.cluster.SetUnreachable(n.Name, false)
-		if err := d.hold(ctx, job); err != nil && ctx.Err() == nil {
+		if err := d.waitHealthy(ctx, job); err != nil && ctx.Err() == nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// share is how many moves come before the nth kill.
-func (d *drainBench) share(n int) int64 {
+// movesBeforeKill returns how many sessions must have moved before the nth kill.
+func (d *drainBench) movesBeforeKill(n int) int64 {
 	return int64(d.sessionCount) * int64(n) / int64(d.killLeader+1)
 }
 
-// awaitMoved reports false if ctx ended before.
+// awaitMoved waits until n sessions have moved. It returns false if ctx ends first.
 func (d *drainBench) awaitMoved(ctx context.Context, n int64) bool {
 	for d.moved.Load() < n {
 		if !workload.Sleep(ctx, drainPoll) {
@@ -293,27 +294,27 @@ func (d *drainBench) awaitMoved(ctx context.Context, n int64) bool {
 	return true
 }
 
-// hold waits until the cluster is whole. If the drain comes to the next kill
-// before, it is paused until then.
-func (d *drainBench) hold(ctx context.Context, job uint64) error {
-	healthy, whole := context.WithCancel(ctx)
-	defer whole()
+// waitHealthy waits until the cluster is healthy. If the drain reaches the point of the next kill
+// first, the drain is paused for the rest of the wait.
+func (d *drainBench) waitHealthy(ctx context.Context, job uint64) error {
+	healthy, stopWaiting := context.WithCancel(ctx)
+	defer stopWaiting()
 	held := make(chan bool, 1)
 	go func() {
-		next := d.kills < d.killLeader && d.awaitMoved(healthy, d.share(d.kills+1))
-		held <- next && d.update(ctx, job, "pause")
+		next := d.kills < d.killLeader && d.awaitMoved(healthy, d.movesBeforeKill(d.kills+1))
+		held <- next && d.updateJob(ctx, job, "pause")
 	}()
 	err := d.cluster.WaitHealthy(ctx, localcluster.FormTimeout)
-	whole()
+	stopWaiting()
 	if <-held {
-		d.update(ctx, job, "resume")
+		d.updateJob(ctx, job, "resume")
 	}
 	return err
 }
 
-// update asks until there is a leader to answer, and reports whether the job is
-// there to be updated.
-func (d *drainBench) update(ctx context.Context, job uint64, action string) bool {
+// updateJob pauses or resumes the job, and retries until a leader responds. It reports whether the
+// update succeeded.
+func (d *drainBench) updateJob(ctx context.Context, job uint64, action string) bool {
 	for {
 		err := d.cluster.WithAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 			_, err := a.UpdateJob(ctx, admin.JobUpdate{Job: job, Action: action, By: "bench"})
@@ -325,8 +326,9 @@ func (d *drainBench) update(ctx context.Context, job uint64, action string) bool
 	}
 }
 
-// leader finds a leader that is not being drained. nil: ctx ended.
-func (d *drainBench) leader(ctx context.Context) *localcluster.Node {
+// waitForLeader returns the leader. If the node being drained leads, it first transfers the
+// leadership away. It returns nil if ctx ends.
+func (d *drainBench) waitForLeader(ctx context.Context) *localcluster.Node {
 	for workload.Sleep(ctx, drainPoll) {
 		st, err := d.cluster.Status(ctx)
 		switch {
@@ -340,8 +342,9 @@ func (d *drainBench) leader(ctx context.Context) *localcluster.Node {
 	return nil
 }
 
-// judge reads every session once more and compares.
-func (d *drainBench) judge(ctx context.Context, r admin.DrainReport) (drainBenchJSON, error) {
+// checkOutcome reads every session once more, checks the history against these reads, and runs the
+// cluster's own verification.
+func (d *drainBench) checkOutcome(ctx context.Context, r admin.DrainReport) (drainBenchJSON, error) {
 	h := d.ledger.History()
 	h.Finals = make([]checker.Final, len(d.sessions))
 	var g errgroup.Group
@@ -374,10 +377,10 @@ func (d *drainBench) judge(ctx context.Context, r admin.DrainReport) (drainBench
 	}); err != nil {
 		return drainBenchJSON{}, err
 	}
-	return d.sum(&h, r, found, v), nil
+	return d.buildResult(&h, r, found, v), nil
 }
 
-func (d *drainBench) sum(h *checker.History, r admin.DrainReport, found checker.Findings, v admin.Verdict) drainBenchJSON {
+func (d *drainBench) buildResult(h *checker.History, r admin.DrainReport, found checker.Findings, v admin.Verdict) drainBenchJSON {
 	out := drainBenchJSON{
 		Op: d.op, Node: d.node, Sessions: len(d.sessions), Conns: d.conns, ValueBytes: d.valueBytes,
 		MaxPauseUS: d.maxPause.Microseconds(), Moved: r.Moved, Failed: r.Failed, Remaining: r.Remaining, State: r.State,

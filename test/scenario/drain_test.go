@@ -2,9 +2,8 @@ package main
 
 import "testing"
 
-// TestDrainKeepsEverythingWhileLeadersDie is the drain of ten thousand sessions
-// in small (`scenario drain --sessions 10000 --conns 200 --kill-leader 2`): the
-// leader is killed twice in its middle, and nothing is lost, doubled or refused.
+// TestDrainKeepsEverythingWhileLeadersDie runs a small drain scenario in which the leader is killed
+// twice. Nothing may be lost, duplicated or refused.
 func TestDrainKeepsEverythingWhileLeadersDie(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts three nodes")

@@ -19,66 +19,67 @@ import (
 )
 
 const (
-	// wholeFor is how long the cluster has to be healthy before the next kill: more
-	// than the longest lease, of 5 s, with the clocks' drift.
-	wholeFor = 5500 * time.Millisecond
+	// stableFor is how long the cluster must be healthy before the next kill. It exceeds the
+	// longest lease, 5 s, plus the allowed clock drift.
+	stableFor = 5500 * time.Millisecond
 	// healthyWithin is how long a restarted node may take to become healthy.
-	healthyWithin = 20 * time.Second
+	healthyTimeout = 20 * time.Second
 	// healthEvery is how often the cluster's status is polled.
 	healthEvery = 100 * time.Millisecond
 )
 
-// failoverJSON is what `scenario failover` finds. A session is served again when
-// a call of it is answered under a later epoch, or, if it only listens, when its client
-// learns of the new owner. The statistics are over the kills, of each kill's p99
-// over the sessions that call.
+// failoverJSON is the result of the failover scenario. A session counts as served again when one of
+// its calls succeeds under a later epoch, or, for a session that only listens, when its client
+// learns of the new owner. Each kill yields the p99 of that time over the calling sessions; the
+// statistics summarize these values over all kills.
 type failoverJSON struct {
 	Op         string     `json:"op"`
 	Sessions   int        `json:"sessions"`
 	Standby    bool       `json:"standby"`
 	Profile    string     `json:"profile"`
 	Kills      []killJSON `json:"kills"`
-	killsJSON             // of processes
-	Leaders    killsJSON  `json:"leaders"` // those of them that led
+	killsJSON             // kills of only the node's process
+	Leaders    killsJSON  `json:"leaders"` // process kills that hit the leader
 	Others     killsJSON  `json:"others"`
 	Machines   killsJSON  `json:"machines"`
 	Worst      *killJSON  `json:"worst,omitempty"`
 	Calls      int64      `json:"calls"`
 	Lost       int64      `json:"lost"`
 	Duplicated int64      `json:"duplicated"`
-	Refused    int64      `json:"refused"` // calls that ended in an error
+	Refused    int64      `json:"refused"` // calls that returned an error
 	Why        string     `json:"why,omitempty"`
 	Seed       uint64     `json:"seed"`
 	DurationUS int64      `json:"duration_us"`
 }
 
-// killsJSON sums kills up.
+// killsJSON summarizes several kills.
 type killsJSON struct {
 	MedianUS int64 `json:"median_us"`
-	P90US    int64 `json:"p90_us"` // the 18th of 20
+	P90US    int64 `json:"p90_us"` // with 20 kills, the 18th fastest
 	WorstUS  int64 `json:"worst_us"`
-	// ListenersUS is the median of the p99 over the sessions that only listen.
+	// ListenersUS is the median over the kills of each kill's p99 for the sessions that only
+	// listen.
 	ListenersUS int64 `json:"listeners_us"`
 }
 
-// killJSON is one failover.
+// killJSON is the measurement of one kill.
 type killJSON struct {
 	Node     string          `json:"node"`
 	Leader   bool            `json:"leader"`
-	Machine  bool            `json:"machine"` // its supervisor was killed, too
+	Machine  bool            `json:"machine"` // the node's supervisor was killed, too
 	Sessions int             `json:"sessions"`
-	Unserved int             `json:"unserved"` // not served again in time
+	Unserved int             `json:"unserved"` // sessions that were not served again in time
 	ServedUS admin.Quantiles `json:"served_us"`
-	HeardUS  admin.Quantiles `json:"heard_us"` // by the sessions that only listen
+	HeardUS  admin.Quantiles `json:"heard_us"` // time until listening sessions learned of their new owner
 	Timeline demo.Timeline   `json:"timeline"`
 }
 
-// failoverBench runs one.
+// failoverBench holds the state of one run of the failover scenario.
 type failoverBench struct {
 	*options
-	cluster *localcluster.Cluster
-	v       *workload.Survivors
-	rng     *rand.Rand
+	cluster   *localcluster.Cluster
+	survivors *workload.Survivors
+	rng       *rand.Rand
 }
 
 // benchFailover kills nodes one at a time under load, and measures when their sessions are served again.
@@ -89,58 +90,58 @@ func benchFailover(ctx context.Context, o *options) error {
 		return err
 	}
 	defer f.Close()
-	b := &failoverBench{options: o, cluster: f, v: workload.NewSurvivors(o.think), rng: rand.New(rand.NewPCG(o.seed, 0))}
-	b.v.Listeners = true
-	defer b.v.Close()
-	if err := b.open(ctx); err != nil {
+	b := &failoverBench{options: o, cluster: f, survivors: workload.NewSurvivors(o.think), rng: rand.New(rand.NewPCG(o.seed, 0))}
+	b.survivors.Listeners = true
+	defer b.survivors.Close()
+	if err := b.openSessions(ctx); err != nil {
 		return err
 	}
 	load, stop := context.WithCancel(ctx)
 	defer stop()
-	b.v.Run(load)
+	b.survivors.Run(load)
 	out := failoverJSON{Op: o.op, Sessions: o.sessionCount, Standby: o.standby, Profile: o.profile, Seed: o.seed}
 	for all := o.kills + o.machines; len(out.Kills) < all && ctx.Err() == nil; {
 		n := len(out.Kills)
-		k, err := b.kill(ctx, o.machines*(n+1)/all > o.machines*n/all)
+		k, err := b.killNode(ctx, o.machines*(n+1)/all > o.machines*n/all)
 		if err != nil {
 			return err
 		}
 		out.Kills = append(out.Kills, k)
-		o.logf("%s", k.describe(len(out.Kills)))
+		o.logf("%s", k.formatLine(len(out.Kills)))
 	}
 	stop()
-	tidy, cancel := context.WithTimeout(context.WithoutCancel(ctx), workload.CallTimeout)
+	cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), workload.CallTimeout)
 	defer cancel()
-	b.v.Finish(tidy)
+	b.survivors.Finish(cleanup)
 	out.DurationUS = time.Since(begun).Microseconds()
-	out.sum(b.v)
+	out.summarize(b.survivors)
 	o.print(out, func(w io.Writer) { printFailover(w, out) })
 	if out.Lost+out.Duplicated+out.Refused > 0 {
 		return &exitError{exitViolation, errors.New("calls were lost, counted twice or refused: " + out.Why)}
 	}
-	if out.unserved() > 0 || b.v.Unread > 0 {
-		return errors.New("sessions were not served again in time, or could not be read in the end")
+	if out.countUnserved() > 0 || b.survivors.Unread > 0 {
+		return errors.New("sessions were not served again in time, or their final read failed")
 	}
 	return nil
 }
 
-func (b *failoverBench) open(ctx context.Context) error {
+func (b *failoverBench) openSessions(ctx context.Context) error {
 	for i := range b.conns {
 		c, err := baton.Dial(ctx, baton.ClientConfig{Addrs: b.cluster.UserAddrs(i % localcluster.Size), PKI: b.cluster.PKI, NoStandby: !b.standby, RequestTimeout: workload.CallTimeout})
 		if err != nil {
 			return err
 		}
-		b.v.Clients = append(b.v.Clients, c)
+		b.survivors.Clients = append(b.survivors.Clients, c)
 	}
 	b.logf("opening %d sessions", b.sessionCount)
-	return b.v.Open(ctx, b.sessionCount, func(i int) string { return b.cluster.Nodes[i%localcluster.Size].Name })
+	return b.survivors.Open(ctx, b.sessionCount, func(i int) string { return b.cluster.Nodes[i%localcluster.Size].Name })
 }
 
-// kill waits until the cluster has been healthy for long enough, kills a node
-// with SIGKILL, waits until its sessions are served again, and restarts it. machine:
-// the supervisor, which would report the kill, dies first.
-func (b *failoverBench) kill(ctx context.Context, machine bool) (killJSON, error) {
-	if err := b.whole(ctx); err != nil {
+// killNode waits for a stable cluster, kills a random node with SIGKILL, measures when its sessions
+// are served again, and restarts it. If machine is set, the node's supervisor is killed first, so
+// that it cannot report the kill.
+func (b *failoverBench) killNode(ctx context.Context, machine bool) (killJSON, error) {
+	if err := b.waitStable(ctx); err != nil {
 		return killJSON{}, err
 	}
 	st, err := b.cluster.Status(ctx)
@@ -149,22 +150,22 @@ func (b *failoverBench) kill(ctx context.Context, machine bool) (killJSON, error
 	}
 	n := b.cluster.Nodes[b.rng.IntN(localcluster.Size)]
 	b.cluster.SetUnreachable(n.Name, true)
-	owned, listeners := b.v.OwnedBy(n.Name)
+	owned, listeners := b.survivors.OwnedBy(n.Name)
 	k := killJSON{Node: n.Name, Leader: st.Leader == n.Name, Machine: machine, Sessions: len(owned) + len(listeners)}
 	if machine {
 		localcluster.KillChildren(n.Process.PID())
 	}
 	at := time.Now()
 	n.Process.Kill()
-	b.v.CallNow(owned)
+	b.survivors.CallNow(owned)
 	wait, cancel := context.WithTimeout(ctx, demo.FailoverTimeout)
-	took, missing := b.v.WaitServed(wait, owned, at)
-	heard, deaf := b.v.WaitServed(wait, listeners, at)
+	took, missing := b.survivors.WaitServed(wait, owned, at)
+	heard, missingListeners := b.survivors.WaitServed(wait, listeners, at)
 	cancel()
-	k.ServedUS, k.HeardUS, k.Unserved = checker.QuantilesOf(took), checker.QuantilesOf(heard), missing+deaf
-	ask, cancel := context.WithTimeout(ctx, localcluster.AdminTimeout)
+	k.ServedUS, k.HeardUS, k.Unserved = checker.QuantilesOf(took), checker.QuantilesOf(heard), missing+missingListeners
+	request, cancel := context.WithTimeout(ctx, localcluster.AdminTimeout)
 	defer cancel()
-	_ = b.cluster.WithAdmin(ask, func(ctx context.Context, a *admin.Client) error {
+	_ = b.cluster.WithAdmin(request, func(ctx context.Context, a *admin.Client) error {
 		all, err := a.Failovers(ctx)
 		k.Timeline = demo.FindTimeline(all, n.Name, at)
 		return err
@@ -177,13 +178,13 @@ func (b *failoverBench) kill(ctx context.Context, machine bool) (killJSON, error
 	return k, nil
 }
 
-// whole waits until the cluster is healthy and its sessions are spread, and then
-// has been for wholeFor.
-func (b *failoverBench) whole(ctx context.Context) error {
-	if err := b.cluster.WaitHealthy(ctx, healthyWithin); err != nil {
+// waitStable waits until the cluster is healthy, rebalances the sessions, and then waits until the
+// cluster has been healthy for stableFor without interruption.
+func (b *failoverBench) waitStable(ctx context.Context) error {
+	if err := b.cluster.WaitHealthy(ctx, healthyTimeout); err != nil {
 		return err
 	}
-	spread, cancel := context.WithTimeout(ctx, healthyWithin)
+	spread, cancel := context.WithTimeout(ctx, healthyTimeout)
 	defer cancel()
 	if err := b.cluster.WithAdmin(spread, func(ctx context.Context, a *admin.Client) error {
 		plan, err := a.Rebalance(ctx, admin.RebalanceOptions{})
@@ -192,9 +193,9 @@ func (b *failoverBench) whole(ctx context.Context) error {
 		}
 		return err
 	}); err != nil {
-		b.logf("the sessions were not spread: %v", err)
+		b.logf("the rebalance failed: %v", err)
 	}
-	for since := time.Now(); time.Since(since) < wholeFor; {
+	for since := time.Now(); time.Since(since) < stableFor; {
 		if st, err := b.cluster.Status(ctx); err != nil || !st.Healthy {
 			since = time.Now()
 		}
@@ -207,21 +208,21 @@ func (b *failoverBench) whole(ctx context.Context) error {
 	return nil
 }
 
-func (out *failoverJSON) unserved() (n int) {
+func (out *failoverJSON) countUnserved() (n int) {
 	for i := range out.Kills {
 		n += out.Kills[i].Unserved
 	}
 	return n
 }
 
-func (out *failoverJSON) sum(v *workload.Survivors) {
+func (out *failoverJSON) summarize(v *workload.Survivors) {
 	out.Calls, out.Lost, out.Duplicated, out.Refused = v.Calls.Load(), v.Lost.Load(), v.Duplicated.Load(), v.Refused.Load()
 	out.Why = v.LastFailure()
 	if len(out.Kills) == 0 {
 		return
 	}
 	of := func(which func(killJSON) bool) killsJSON {
-		return sumKills(slices.DeleteFunc(slices.Clone(out.Kills), func(k killJSON) bool { return !which(k) }))
+		return summarizeKills(slices.DeleteFunc(slices.Clone(out.Kills), func(k killJSON) bool { return !which(k) }))
 	}
 	out.killsJSON = of(func(k killJSON) bool { return !k.Machine })
 	out.Leaders = of(func(k killJSON) bool { return !k.Machine && k.Leader })
@@ -231,7 +232,7 @@ func (out *failoverJSON) sum(v *workload.Survivors) {
 	out.Worst = &worst
 }
 
-func sumKills(kills []killJSON) (out killsJSON) {
+func summarizeKills(kills []killJSON) (out killsJSON) {
 	n := len(kills)
 	if n == 0 {
 		return out
@@ -246,7 +247,7 @@ func sumKills(kills []killJSON) (out killsJSON) {
 	return killsJSON{MedianUS: median(served), P90US: served[(9*n+9)/10-1], WorstUS: served[n-1], ListenersUS: median(heard)}
 }
 
-func (k *killJSON) describe(number int) string {
+func (k *killJSON) formatLine(number int) string {
 	what := ""
 	if k.Leader {
 		what = ", leader"
@@ -261,7 +262,7 @@ func (k *killJSON) describe(number int) string {
 func printFailover(w io.Writer, out failoverJSON) {
 	fmt.Fprintf(w, "%d kills, %d sessions, standby %v, profile %s\n", len(out.Kills), out.Sessions, out.Standby, out.Profile)
 	for i := range out.Kills {
-		fmt.Fprintln(w, out.Kills[i].describe(i+1))
+		fmt.Fprintln(w, out.Kills[i].formatLine(i+1))
 	}
 	fmt.Fprintf(w, "\nof each kill the p99 until served again   median   nine of ten   worst   listeners' median\n")
 	for _, row := range []struct {

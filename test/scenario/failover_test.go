@@ -2,8 +2,8 @@ package main
 
 import "testing"
 
-// TestFailoverLosesNothing is the promise of a failover in small (`scenario failover`): nodes die by SIGKILL one after the other, every session is
-// served again, each call counts once, and none is refused.
+// TestFailoverLosesNothing runs a small failover scenario: nodes are killed one at a time, every
+// session is served again, each call counts once, and no call is refused.
 func TestFailoverLosesNothing(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts three nodes")
@@ -47,8 +47,8 @@ func TestFailoverLosesNothing(t *testing.T) {
 	}
 }
 
-// TestHerdIsServed is `scenario herd` in small: so many clients lose
-// their node at once that their return is spread, and all are served again.
+// TestHerdIsServed runs a small herd scenario, with enough clients that their reconnects are
+// spread. All must be served again.
 func TestHerdIsServed(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts three nodes")

@@ -21,74 +21,79 @@ import (
 )
 
 const (
-	// herdClients is how many there are by default.
+	// herdClients is the default number of clients.
 	herdClients = 10_000
-	// herdThink is the mean pause between two calls of a client: most are idle.
-	herdThink = 20 * time.Second
-	// herdWithin is when a client counts as not served again.
-	herdWithin = 2 * time.Minute
-	// herdGCPercent lets the heap of 10,000 clients, some 2 GB, double twice.
+	// herdThinkTime is the mean pause between two calls of a client. It is long, so most clients
+	// are idle.
+	herdThinkTime = 20 * time.Second
+	// herdTimeout is how long the scenario waits for the clients to be served again.
+	herdTimeout = 2 * time.Minute
+	// herdGCPercent lets the clients' heap, about 2 GB for 10,000 clients, grow fourfold between
+	// collections.
 	herdGCPercent = 300
-	// herdNice is the clients' niceness by default: real ones have processors of their
-	// own, and 10,000 on the nodes' would keep these from their work.
+	// herdNice is the default niceness of this process. Real clients run on their own machines, but
+	// here 10,000 clients would take the nodes' CPU time.
 	herdNice = 10
-	// niceMax is as nice as a process can be.
+	// niceMax is the highest niceness, and so the lowest priority, of a process.
 	niceMax = 19
-	// filesKept are file descriptors that are not for clients.
-	filesKept = 512
+	// filesReserved is the number of file descriptors that are reserved for uses other than client
+	// sockets.
+	filesReserved = 512
 )
 
-// herdJSON is what `scenario herd` finds: all clients lose their node at once,
-// each with a connection of its own, and all call at once.
+// herdJSON is the result of the herd scenario, in which all clients lose their node at once and
+// then all call at once.
 type herdJSON struct {
 	Op       string          `json:"op"`
 	Clients  int             `json:"clients"`
 	Standby  bool            `json:"standby"`
 	Profile  string          `json:"profile"`
-	Leader   bool            `json:"leader"` // the node that was lost led
+	Leader   bool            `json:"leader"` // the killed node was the leader
 	ServedUS admin.Quantiles `json:"served_us"`
 	Unserved int             `json:"unserved"`
 	Timeline demo.Timeline   `json:"timeline"`
-	// Arrivals at the nodes that were left, because of it; absent where the nodes could
-	// not be asked.
+	// Arrivals counts the handshakes that the kill caused at the surviving nodes. It is nil if one
+	// of them did not report its counters.
 	Arrivals *arrivalsJSON `json:"arrivals,omitempty"`
-	// Dials are the clients': how many failed, and of those how many were turned away.
+	// DialsFailed is the number of the clients' dials that failed, and DialsRefused how many of
+	// these a node refused.
 	DialsFailed  uint64 `json:"dials_failed"`
 	DialsRefused uint64 `json:"dials_refused"`
-	// ClientsNice is by how much the clients gave way to the nodes.
+	// ClientsNice is the niceness with which the clients ran.
 	ClientsNice int `json:"clients_nice"`
-	// SpreadUS is over how long the clients were to come, as the nodes say.
+	// SpreadUS is the period over which the killed node had told its clients to spread their
+	// reconnects.
 	SpreadUS int64 `json:"spread_us"`
-	// Processor time from the kill until the last client was served again: this
-	// process's, which is all clients, and the nodes'.
+	// ClientCPUUS and NodeCPUUS are the CPU time of all clients and of the surviving nodes, from
+	// the kill until the last client was served again.
 	ClientCPUUS int64 `json:"client_cpu_us"`
 	NodeCPUUS   int64 `json:"node_cpu_us"`
-	// StalledUS is how late a timer of this process was at worst meanwhile: by so much
-	// its figures may be its own.
+	// StalledUS is the longest delay of a timer in this process during the measurement. The
+	// measured times may be too high by that much.
 	StalledUS  int64  `json:"stalled_us"`
 	Calls      int64  `json:"calls"`
-	Refused    int64  `json:"refused"` // calls that ended in an error
+	Refused    int64  `json:"refused"` // calls that returned an error
 	Lost       int64  `json:"lost"`
 	Duplicated int64  `json:"duplicated"`
 	Why        string `json:"why,omitempty"`
 	DurationUS int64  `json:"duration_us"`
 }
 
-// herdBench runs one.
+// herdBench holds the state of one run of the herd scenario.
 type herdBench struct {
 	*options
-	f      *localcluster.Cluster
-	v      *workload.Survivors
-	victim *localcluster.Node
-	out    herdJSON
+	cluster   *localcluster.Cluster
+	survivors *workload.Survivors
+	victim    *localcluster.Node
+	out       herdJSON
 }
 
 // benchHerd connects all clients to one node, kills the node, and measures when they are served again.
 func benchHerd(ctx context.Context, o *options) error {
 	begun := time.Now()
-	// What this process collects is taken from the processors that the nodes share.
+	// Collect garbage less often, because the collector competes with the nodes for CPU time.
 	defer debug.SetGCPercent(debug.SetGCPercent(herdGCPercent))
-	if most := filesMax() - filesKept; o.clients > most {
+	if most := openFilesLimit() - filesReserved; o.clients > most {
 		o.logf("%d clients instead of %d: each needs a file descriptor (ulimit -n)", most, o.clients)
 		o.clients = most
 	}
@@ -97,71 +102,71 @@ func benchHerd(ctx context.Context, o *options) error {
 		return err
 	}
 	defer f.Close()
-	b := &herdBench{options: o, f: f, v: workload.NewSurvivors(o.thinkTime(o.clients, herdThink))}
+	b := &herdBench{options: o, cluster: f, survivors: workload.NewSurvivors(o.thinkTime(o.clients, herdThinkTime))}
 	b.out = herdJSON{Op: o.op, Clients: o.clients, Standby: o.standby, Profile: o.profile}
-	defer b.v.Close()
-	if err := b.start(ctx); err != nil {
+	defer b.survivors.Close()
+	if err := b.prepareClients(ctx); err != nil {
 		return err
 	}
 	load, stop := context.WithCancel(ctx)
 	defer stop()
-	b.v.Run(load)
-	if err := b.f.WaitHealthy(ctx, healthyWithin); err != nil {
+	b.survivors.Run(load)
+	if err := b.cluster.WaitHealthy(ctx, healthyTimeout); err != nil {
 		return err
 	}
-	b.stampede(ctx)
+	b.killAndMeasure(ctx)
 	stop()
-	tidy, cancel := context.WithTimeout(context.WithoutCancel(ctx), herdWithin)
+	cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), herdTimeout)
 	defer cancel()
-	b.v.Finish(tidy)
+	b.survivors.Finish(cleanup)
 	out := &b.out
-	out.Calls, out.Refused, out.Lost, out.Duplicated, out.Why = b.v.Calls.Load(), b.v.Refused.Load(), b.v.Lost.Load(), b.v.Duplicated.Load(), b.v.LastFailure()
+	out.Calls, out.Refused, out.Lost, out.Duplicated, out.Why = b.survivors.Calls.Load(), b.survivors.Refused.Load(), b.survivors.Lost.Load(), b.survivors.Duplicated.Load(), b.survivors.LastFailure()
 	out.DurationUS = time.Since(begun).Microseconds()
 	o.print(b.out, func(w io.Writer) { printHerd(w, b.out) })
 	switch {
 	case out.Lost+out.Duplicated+out.Refused > 0:
 		return &exitError{exitViolation, errors.New("calls were lost, counted twice or refused: " + out.Why)}
-	case out.Unserved > 0 || b.v.Unread > 0:
-		return errors.New("clients were not served again in time, or could not be read in the end")
+	case out.Unserved > 0 || b.survivors.Unread > 0:
+		return errors.New("clients were not served again in time, or their final read failed")
 	}
 	return nil
 }
 
-// start runs the nodes, chooses the one that dies, gives way to it and the others,
-// and connects the clients.
-func (b *herdBench) start(ctx context.Context) error {
-	st, err := b.f.Status(ctx)
+// prepareClients chooses the node to kill, lowers this process's priority, and connects the clients
+// to that node.
+func (b *herdBench) prepareClients(ctx context.Context) error {
+	st, err := b.cluster.Status(ctx)
 	if err != nil {
 		return err
 	}
 	i := 0
-	for b.victimRole != "any" && (b.f.Nodes[i].Name == st.Leader) != (b.victimRole == "leader") {
+	for b.victimRole != "any" && (b.cluster.Nodes[i].Name == st.Leader) != (b.victimRole == "leader") {
 		if i++; i == localcluster.Size {
 			return errors.New("the cluster has no leader: try again")
 		}
 	}
-	b.victim = b.f.Nodes[i]
+	b.victim = b.cluster.Nodes[i]
 	if b.setNice != nil && b.nice > 0 {
 		b.out.ClientsNice = b.nice
 		if err := b.setNice(b.nice); err != nil {
-			b.logf("the clients do not give way to the nodes: %v", err)
+			b.logf("cannot lower the clients' priority: %v", err)
 			b.out.ClientsNice = 0
 		}
 	}
 	b.logf("%d clients connect to %s", b.clients, b.victim.Name)
-	return b.connect(ctx, i)
+	return b.connectClients(ctx, i)
 }
 
-// connect dials all clients, each with a socket of its own, and opens a session a
-// client at node i.
-func (b *herdBench) connect(ctx context.Context, i int) error {
+// connectClients dials all clients, each with its own socket, and opens one session per client on
+// node i.
+func (b *herdBench) connectClients(ctx context.Context, i int) error {
 	var mu sync.Mutex
 	g, dial := errgroup.WithContext(ctx)
 	g.SetLimit(4 * workload.OpenersMax)
 	for range b.clients {
 		g.Go(func() error {
 			c, err := baton.Dial(dial, baton.ClientConfig{
-				Addrs: b.f.UserAddrs(i), PKI: b.f.PKI, NoStandby: !b.standby,
+				Addrs: b.cluster.UserAddrs(i), PKI: b.cluster.PKI, NoStandby: !b.standby,
 				RequestTimeout: workload.CallTimeout,
 			})
 			if err != nil {
@@ -169,21 +174,21 @@ func (b *herdBench) connect(ctx context.Context, i int) error {
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			b.v.Clients = append(b.v.Clients, c)
+			b.survivors.Clients = append(b.survivors.Clients, c)
 			return nil
 		})
 	}
 	if err := g.Wait(); err != nil {
 		return err
 	}
-	return b.v.Open(ctx, b.clients, func(int) string { return b.victim.Name })
+	return b.survivors.Open(ctx, b.clients, func(int) string { return b.victim.Name })
 }
 
-// stampede kills the node, has all clients call, and measures until all are served
-// again, or have been waited for long enough.
-func (b *herdBench) stampede(ctx context.Context) {
-	f, v, out := b.f, b.v, &b.out
-	before, dials := connsOf(ctx, f, localcluster.Size), dialsOf(v)
+// killAndMeasure kills the node, makes all clients call at once, and measures until all are served
+// again or herdTimeout has passed.
+func (b *herdBench) killAndMeasure(ctx context.Context) {
+	f, v, out := b.cluster, b.survivors, &b.out
+	before, dials := fetchConnCounts(ctx, f, localcluster.Size), sumDialStats(v)
 	if st, err := f.Status(ctx); err == nil {
 		out.Leader = st.Leader == b.victim.Name
 	}
@@ -191,7 +196,7 @@ func (b *herdBench) stampede(ctx context.Context) {
 	owned, _ := v.OwnedBy(b.victim.Name)
 	at, cpu, nodes := time.Now(), demo.ProcessCPU(), f.CPUExcept(b.victim)
 	stalls := watchStalls()
-	wait, cancel := context.WithTimeout(ctx, herdWithin)
+	wait, cancel := context.WithTimeout(ctx, herdTimeout)
 	defer cancel()
 	b.victim.Process.Kill()
 	v.CallNow(owned)
@@ -199,10 +204,10 @@ func (b *herdBench) stampede(ctx context.Context) {
 	cancel()
 	out.ServedUS, out.Unserved, out.StalledUS = checker.QuantilesOf(took), missing, stalls().Microseconds()
 	out.ClientCPUUS, out.NodeCPUUS = (demo.ProcessCPU() - cpu).Microseconds(), (f.CPUExcept(b.victim) - nodes).Microseconds()
-	since := dialsOf(v)
+	since := sumDialStats(v)
 	out.DialsFailed, out.DialsRefused = since.Failed-dials.Failed, since.Refused-dials.Refused
 	out.SpreadUS = before[b.victim.Name].SpreadUS
-	out.Arrivals = arrivals(before, connsOf(ctx, f, localcluster.Size-1), b.victim.Name)
+	out.Arrivals = countArrivals(before, fetchConnCounts(ctx, f, localcluster.Size-1), b.victim.Name)
 	_ = f.WithAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 		all, err := a.Failovers(ctx)
 		out.Timeline = demo.FindTimeline(all, b.victim.Name, at)
@@ -211,8 +216,8 @@ func (b *herdBench) stampede(ctx context.Context) {
 	out.Timeline.ServedUS = out.ServedUS.Max
 }
 
-// dialsOf sums up what the clients counted.
-func dialsOf(v *workload.Survivors) (sum baton.ClientStats) {
+// sumDialStats adds up the failed and refused dials of all clients.
+func sumDialStats(v *workload.Survivors) (sum baton.ClientStats) {
 	for _, c := range v.Clients {
 		st := c.Stats()
 		sum.Failed += st.Failed
@@ -221,8 +226,8 @@ func dialsOf(v *workload.Survivors) (sum baton.ClientStats) {
 	return sum
 }
 
-// watchStalls measures how late a timer of this process is at worst until the
-// result is called.
+// watchStalls starts measuring how late timers fire in this process. The returned function stops
+// the measurement and returns the longest delay.
 func watchStalls() (worst func() time.Duration) {
 	const every = 20 * time.Millisecond
 	stop, late := make(chan struct{}), make(chan time.Duration)
@@ -245,9 +250,9 @@ func watchStalls() (worst func() time.Duration) {
 	}
 }
 
-// connsOf is each reachable node's connections. A node that is busy may be slow to
-// answer, so all are asked until as many have that are there, or for ten seconds.
-func connsOf(ctx context.Context, f *localcluster.Cluster, there int) map[string]admin.ConnCounts {
+// fetchConnCounts returns the connection counters of the reachable nodes, by name. A busy node may
+// respond late, so it polls for up to ten seconds until at least want nodes have responded.
+func fetchConnCounts(ctx context.Context, f *localcluster.Cluster, want int) map[string]admin.ConnCounts {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	for {
@@ -259,7 +264,7 @@ func connsOf(ctx context.Context, f *localcluster.Cluster, there int) map[string
 				}
 			}
 		}
-		if len(out) >= there {
+		if len(out) >= want {
 			return out
 		}
 		select {
@@ -270,9 +275,10 @@ func connsOf(ctx context.Context, f *localcluster.Cluster, there int) map[string
 	}
 }
 
-// arrivalsJSON is what came to the nodes that were left: handshakes by how, those
-// turned away by a limit, and by QUIC as too many waited to be accepted. WaitingMost
-// handshakes waited for a processor at one node at once, of WaitingMax that may.
+// arrivalsJSON counts the handshakes at the surviving nodes: completed handshakes by kind,
+// handshakes that a limit refused, and handshakes that overflowed QUIC's accept queue. WaitingMost
+// is the most handshakes that were queued for a processor at one node, and WaitingMax is that
+// queue's capacity.
 type arrivalsJSON struct {
 	Full        uint64 `json:"full"`
 	Resumed     uint64 `json:"resumed"`
@@ -283,7 +289,9 @@ type arrivalsJSON struct {
 	WaitingMax  int    `json:"waiting_max"`
 }
 
-func arrivals(before, after map[string]admin.ConnCounts, but string) *arrivalsJSON {
+// countArrivals returns the growth of the counters from before to after, summed over all nodes
+// except the node named but. It returns nil if a node's counters are missing.
+func countArrivals(before, after map[string]admin.ConnCounts, but string) *arrivalsJSON {
 	out := new(arrivalsJSON)
 	for name, b := range before {
 		if name == but {
@@ -314,7 +322,7 @@ func printHerd(w io.Writer, out herdJSON) {
 	fmt.Fprintf(w, "%d clients lost their node, %s, at once, standby %v, profile %s: served again after %s p50, %s p99, %s at most; %d were not\n",
 		out.Clients, role, out.Standby, out.Profile, demo.FormatMicros(out.ServedUS.P50), demo.FormatMicros(out.ServedUS.P99), demo.FormatMicros(out.ServedUS.Max), out.Unserved)
 	fmt.Fprintln(w, out.Timeline)
-	fmt.Fprintf(w, "they were to come over %s", demo.FormatMicros(out.SpreadUS))
+	fmt.Fprintf(w, "their reconnects were spread over %s", demo.FormatMicros(out.SpreadUS))
 	if a := out.Arrivals; a != nil {
 		n := a.Full + a.Resumed + a.ZeroRTT
 		fmt.Fprintf(w, ": %d handshakes at the others (%.2f a client), %d full, %d resumed, %d with 0-RTT; %d more turned away, %d by the accept queue; %d waited for a processor at most, of %d that may",
@@ -325,8 +333,8 @@ func printHerd(w io.Writer, out herdJSON) {
 	fmt.Fprintf(w, "%d calls: %d lost, %d counted twice, %d refused\n", out.Calls, out.Lost, out.Duplicated, out.Refused)
 }
 
-// filesMax is how many file descriptors this process may have open.
-func filesMax() int {
+// openFilesLimit returns how many file descriptors this process may have open.
+func openFilesLimit() int {
 	var r syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &r); err != nil {
 		return 1024

@@ -56,7 +56,7 @@ type exitError struct {
 func main() {
 	runNodeIfRequested()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	code := run(ctx, &options{stdout: os.Stdout, stderr: os.Stderr, setNice: giveWay}, os.Args[1:])
+	code := run(ctx, &options{stdout: os.Stdout, stderr: os.Stderr, setNice: setProcessNice}, os.Args[1:])
 	stop()
 	os.Exit(code)
 }

@@ -6,10 +6,10 @@ import (
 	"syscall"
 )
 
-// giveWay has this process, all its threads and those they will start, yield the
-// processors to others that want them.
-func giveWay(nice int) error {
-	for range 2 { // a thread may have been started by one that was not done yet
+// setProcessNice sets the niceness of all threads of this process. Threads that start later inherit
+// it.
+func setProcessNice(nice int) error {
+	for range 2 { // twice, because a thread that was not changed yet may have started another
 		threads, err := os.ReadDir("/proc/self/task")
 		if err != nil {
 			return err

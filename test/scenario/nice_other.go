@@ -4,5 +4,5 @@ package main
 
 import "errors"
 
-// giveWay is not done here: niceness is a thread's own.
-func giveWay(int) error { return errors.ErrUnsupported }
+// setProcessNice is only supported on Linux.
+func setProcessNice(int) error { return errors.ErrUnsupported }

@@ -16,11 +16,10 @@ import (
 	"github.com/baton-cluster/baton/internal/lab/checker"
 )
 
-// pivotJSON is what `scenario pivot` finds. PauseUS is what a caller without a
-// break waited for the call that the move came across. While a session freezes
-// the call before it is answered; then come the transfer, the commit of the
-// pivot, and the client's part: its switch to the target, and the commit of the
-// call itself.
+// pivotJSON is the result of the pivot scenario. PauseUS is the latency of the call that was in
+// flight during a move, for a client that calls continuously. The previous call completes while the
+// session freezes. The pause then consists of the transfer, the commit of the pivot, and the
+// client's part: switching to the target and committing the call itself.
 type pivotJSON struct {
 	Op      string          `json:"op"`
 	Clients int             `json:"clients"`
@@ -28,9 +27,9 @@ type pivotJSON struct {
 	Failed  int             `json:"failed"`
 	PauseUS admin.Quantiles `json:"pause_us"`
 	Parts   pivotParts      `json:"parts"`
-	// OrdinaryUS is the same callers' other calls.
+	// OrdinaryUS is the latency of the same clients' other calls.
 	OrdinaryUS admin.Quantiles `json:"ordinary_us"`
-	TookUS     admin.Quantiles `json:"took_us"` // of whole migrations
+	TookUS     admin.Quantiles `json:"took_us"` // duration of whole moves
 	Why        string          `json:"why,omitempty"`
 	DurationUS int64           `json:"duration_us"`
 }
@@ -39,23 +38,23 @@ type pivotParts struct {
 	FreezeUS   admin.Quantiles `json:"freeze_us"`
 	TransferUS admin.Quantiles `json:"transfer_us"`
 	CommitUS   admin.Quantiles `json:"commit_us"`
-	ClientUS   admin.Quantiles `json:"client_us"` // the pause without transfer and commit
+	ClientUS   admin.Quantiles `json:"client_us"` // the pause minus the transfer and the commit
 }
 
-// pivotCaller is one session that is called without a break.
+// pivotCaller calls one session continuously.
 type pivotCaller struct {
 	s       *baton.Session
-	crossed chan time.Duration // the call that came back under a new epoch
+	crossed chan time.Duration // latency of the first call that returns under a new epoch
 
 	mu       sync.Mutex
 	ordinary []int64
 }
 
-// call runs until ctx ends or the session is beyond use.
-func (c *pivotCaller) call(ctx context.Context, value []byte, pace demo.Pacer) error {
+// callLoop calls the session until ctx ends or a call fails.
+func (c *pivotCaller) callLoop(ctx context.Context, value []byte, pace demo.Pacer) error {
 	epoch := c.s.Epoch()
 	for {
-		begun, ok := pace.Next(ctx, time.Now().Add(time.Hour)) // until ctx ends
+		begun, ok := pace.Next(ctx, time.Now().Add(time.Hour)) // no deadline in practice: ctx ends the loop
 		if !ok {
 			return nil
 		}
@@ -74,13 +73,13 @@ func (c *pivotCaller) call(ctx context.Context, value []byte, pace demo.Pacer) e
 			epoch = r.Epoch
 			select {
 			case c.crossed <- took:
-			default: // the move before this one was given up on
+			default: // the latency from an abandoned earlier move is still unread
 			}
 		}
 	}
 }
 
-// pivotSample is one move.
+// pivotSample is the measurement of one move.
 type pivotSample struct {
 	pause int64
 	info  admin.MigrationInfo
@@ -133,57 +132,58 @@ func measurePivots(ctx context.Context, o *options, sessions []*baton.Session) (
 	defer stop()
 	callers := make([]*pivotCaller, len(sessions))
 	begun := time.Now()
-	var lanes errgroup.Group
+	var loops errgroup.Group
 	for i, s := range sessions {
 		callers[i] = &pivotCaller{s: s, crossed: make(chan time.Duration, 1)}
-		lanes.Go(func() error {
-			return callers[i].call(calls, o.makeValue(), demo.NewPacer(begun, o.target, len(callers), i))
+		loops.Go(func() error {
+			return callers[i].callLoop(calls, o.makeValue(), demo.NewPacer(begun, o.target, len(callers), i))
 		})
 	}
 	var all []pivotSample
 	out := pivotJSON{Op: o.op, Clients: len(callers)}
 	for time.Since(begun) < o.duration && ctx.Err() == nil {
-		samples, faults := pivotRound(ctx, a, callers)
+		samples, errs := moveAllOnce(ctx, a, callers)
 		all = append(all, samples...)
-		for _, f := range faults {
+		for _, f := range errs {
 			out.Failed, out.Why = out.Failed+1, f.Error()
 		}
 	}
 	stop()
-	if err := lanes.Wait(); err != nil {
+	if err := loops.Wait(); err != nil {
 		return out, err
 	}
 	out.DurationUS = time.Since(begun).Microseconds()
-	out.summarise(all, callers)
+	out.summarize(all, callers)
 	return out, nil
 }
 
-// pivotRound moves every session once, all at once.
-func pivotRound(ctx context.Context, a *admin.Client, callers []*pivotCaller) (samples []pivotSample, faults []error) {
+// moveAllOnce moves every session once, all concurrently.
+func moveAllOnce(ctx context.Context, a *admin.Client, callers []*pivotCaller) (samples []pivotSample, errs []error) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, c := range callers {
 		wg.Add(1)
 		go func() {
 			defer wg.Done()
-			s, err := c.pivot(ctx, a)
+			s, err := c.moveSession(ctx, a)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
-				faults = append(faults, err)
+				errs = append(errs, err)
 			} else {
 				samples = append(samples, s)
 			}
 		}()
 	}
 	wg.Wait()
-	return samples, faults
+	return samples, errs
 }
 
-// pivot moves the session to wherever the cluster chooses.
-func (c *pivotCaller) pivot(ctx context.Context, a *admin.Client) (pivotSample, error) {
+// moveSession moves the session to a node that the cluster chooses, and waits for the first
+// response from that node.
+func (c *pivotCaller) moveSession(ctx context.Context, a *admin.Client) (pivotSample, error) {
 	select {
-	case <-c.crossed: // of a move that was given up on
+	case <-c.crossed: // discard the latency from an abandoned earlier move
 	default:
 	}
 	begun := time.Now()
@@ -202,7 +202,7 @@ func (c *pivotCaller) pivot(ctx context.Context, a *admin.Client) (pivotSample, 
 	}
 }
 
-func (out *pivotJSON) summarise(all []pivotSample, callers []*pivotCaller) {
+func (out *pivotJSON) summarize(all []pivotSample, callers []*pivotCaller) {
 	out.Pivots = len(all)
 	var pause, freeze, transfer, commit, client, took, ordinary []int64
 	for _, s := range all {
