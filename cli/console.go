@@ -10,10 +10,7 @@ import (
 	"net"
 	"os"
 	"os/signal"
-	"strconv"
-	"strings"
 	"syscall"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -171,45 +168,11 @@ const (
 	ansiDim   = "2"
 )
 
-// printTable writes rows in aligned columns, under the space-separated headings in head. An empty
-// cell is shown as "-".
-func printTable(w io.Writer, head string, rows [][]string) {
-	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
-	fmt.Fprintln(tw, strings.ReplaceAll(head, " ", "\t"))
-	for _, r := range rows {
-		for i, c := range r {
-			if c == "" {
-				c = "-"
-			}
-			if i > 0 {
-				fmt.Fprint(tw, "\t")
-			}
-			fmt.Fprint(tw, c)
-		}
-		fmt.Fprintln(tw)
-	}
-	_ = tw.Flush()
+// doneJSON is the output of commands that have no result other than success.
+type doneJSON struct {
+	OK bool `json:"ok"`
 }
 
-func formatInt[T ~int | ~int64 | ~uint64 | ~uint32](n T) string {
-	return strconv.FormatInt(int64(n), 10)
-}
-
-// formatMicros formats microseconds as a duration, rounded to 10 µs.
-func formatMicros[T ~int64 | ~uint64](us T) string {
-	return (time.Duration(us) * time.Microsecond).Round(10 * time.Microsecond).String()
-}
-
-// formatSize formats a number of bytes with a binary unit, such as "1.5 MiB".
-func formatSize(b uint64) string {
-	const unit = 1024
-	if b < unit {
-		return fmt.Sprintf("%d B", b)
-	}
-	v, i := float64(b), -1
-	for v >= unit && i < 4 {
-		v /= unit
-		i++
-	}
-	return fmt.Sprintf("%.1f %ciB", v, "KMGTP"[i])
+func printDone(con *console, text string) {
+	con.print(doneJSON{true}, func(w io.Writer) { fmt.Fprintln(w, text) })
 }

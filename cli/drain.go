@@ -189,15 +189,6 @@ func printDrain(con *console, d admin.DrainReport) {
 	})
 }
 
-// doneJSON is the output of commands that have no result other than success.
-type doneJSON struct {
-	OK bool `json:"ok"`
-}
-
-func printDone(con *console, text string) {
-	con.print(doneJSON{true}, func(w io.Writer) { fmt.Fprintln(w, text) })
-}
-
 func newUndrainCmd(con *console) *cobra.Command {
 	return bindAdminCall(con, &cobra.Command{
 		Use:     "undrain NODE",

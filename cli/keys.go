@@ -98,13 +98,3 @@ func printKeyTables(w io.Writer, ring admin.KeyRing) {
 	}
 	printTable(w, "NODE USES", rows)
 }
-
-// formatDays formats microseconds as a duration, with a number of days if it is that long.
-func formatDays(us int64) string {
-	d := (time.Duration(us) * time.Microsecond).Round(time.Second)
-	if d < 24*time.Hour {
-		return d.String()
-	}
-	d = d.Round(time.Minute)
-	return fmt.Sprintf("%dd%s", d/(24*time.Hour), d%(24*time.Hour))
-}

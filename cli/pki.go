@@ -160,11 +160,3 @@ func printCerts(con *console, dir string) error {
 	})
 	return nil
 }
-
-// nonNil returns an empty slice for a nil slice, so that it is encoded in JSON as [] and not null.
-func nonNil[T any](s []T) []T {
-	if s == nil {
-		return []T{}
-	}
-	return s
-}

@@ -65,11 +65,3 @@ func toOfflineError(err error) error {
 	}
 	return err
 }
-
-// markPrintedIf marks err as a printedError if json is set, so that --json prints only one object.
-func markPrintedIf(json bool, err error) error {
-	if json {
-		return printedError{err}
-	}
-	return err
-}

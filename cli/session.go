@@ -292,12 +292,6 @@ func newSessionCasCmd(con *console) *cobra.Command {
 	})
 }
 
-// printedError is the error of a command that has already printed its result. With --json, no error
-// object is printed after that result.
-type printedError struct{ error }
-
-func (e printedError) Unwrap() error { return e.error }
-
 type incrJSON struct {
 	Value int64 `json:"value"`
 	writeJSON

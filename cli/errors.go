@@ -1,0 +1,126 @@
+package cli
+
+import (
+	"context"
+	"errors"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/internal/demo"
+)
+
+// Exit codes. Scripts rely on them, so they must not change.
+const (
+	exitOK        = 0
+	exitFailed    = 1
+	exitUsage     = 2
+	exitNoCluster = 3
+	exitRefused   = 4
+	exitViolation = 5
+)
+
+// usageError is an invalid command line. command is the command whose --help is suggested.
+type usageError struct {
+	error
+	command string
+}
+
+func (e usageError) Unwrap() error { return e.error }
+
+// toUsageError converts a bad_request error, which means an invalid setting, to a usage error of
+// command. It returns other errors unchanged.
+func toUsageError(err error, command string) error {
+	var typed *baton.Error
+	if errors.As(err, &typed) && typed.Code.Label() == "bad_request" {
+		return usageError{errors.New(typed.Message), command}
+	}
+	return err
+}
+
+// localError is a failure on this machine, for example of a file, a port or a child process. Its
+// exit code is 1 even if it wraps a baton.Error.
+type localError struct{ error }
+
+func (e localError) Unwrap() error { return e.error }
+
+// violation is the error of a check that found a violation and has printed the details. Its exit
+// code is 5.
+type violation struct{ msg string }
+
+func (e violation) Error() string { return e.msg }
+
+// exitCode returns the process's exit code for the error of a command.
+func exitCode(err error) int {
+	var (
+		usage usageError
+		local localError
+		lab   demo.LocalError
+		found violation
+		typed *baton.Error
+	)
+	switch {
+	case err == nil:
+		return exitOK
+	case errors.As(err, &usage):
+		return exitUsage
+	case errors.As(err, &found):
+		return exitViolation
+	case errors.As(err, &local), errors.As(err, &lab):
+		return exitFailed
+	case errors.As(err, &typed):
+		switch typed.Code.Label() {
+		case "unavailable", "not_leader", "deadline_exceeded":
+			return exitNoCluster
+		case "internal":
+			return exitFailed
+		}
+		return exitRefused
+	case errors.Is(err, context.DeadlineExceeded):
+		return exitNoCluster
+	}
+	return exitFailed
+}
+
+// printedError is the error of a command that has already printed its result. With --json, no error
+// object is printed after that result.
+type printedError struct{ error }
+
+func (e printedError) Unwrap() error { return e.error }
+
+// markPrintedIf marks err as a printedError if json is set, so that --json prints only one object.
+func markPrintedIf(json bool, err error) error {
+	if json {
+		return printedError{err}
+	}
+	return err
+}
+
+// errorJSON is the object that --json prints for an error.
+type errorJSON struct {
+	Error struct {
+		Code      string `json:"code"`
+		Message   string `json:"message"`
+		Retryable bool   `json:"retryable"`
+		Leader    string `json:"leader"`
+	} `json:"error"`
+}
+
+// toErrorJSON converts an error with the exit code code to the object that --json prints.
+func toErrorJSON(err error, code int) errorJSON {
+	var out errorJSON
+	var typed *baton.Error
+	out.Error.Message = err.Error()
+	switch {
+	case code == exitUsage:
+		out.Error.Code = "usage"
+	case errors.As(err, &typed):
+		out.Error.Code = typed.Code.Label()
+		out.Error.Message = typed.Message
+		out.Error.Retryable = typed.Code.Retryable()
+		out.Error.Leader = typed.Leader
+	case code == exitNoCluster:
+		out.Error.Code, out.Error.Retryable = "unavailable", true
+	default:
+		out.Error.Code = "failed"
+	}
+	return out
+}
