@@ -99,7 +99,7 @@ func TestNodeLogsInJSON(t *testing.T) {
 			t.Errorf("no log line in JSON: %s", line)
 		}
 		messages[l.Msg] = true
-		if strings.Contains(l.Msg, "is no setting") {
+		if strings.Contains(l.Msg, "matches no flag") {
 			misspelled = append(misspelled, l.Name)
 		}
 	}
