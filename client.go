@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/client"
-	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/kv"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
@@ -50,8 +49,8 @@ type ClientConfig struct {
 	Credentials func(ctx context.Context, session string) ([]byte, error)
 	Log         *slog.Logger // nil: silent
 	// Network and Clock replace the operating system's network and clock, for tests.
-	Network env.Network
-	Clock   env.Clock
+	Network Network
+	Clock   Clock
 	// OnAttempt, if set, is called after each attempt to attach to a session's owner.
 	OnAttempt func(Attempt)
 }

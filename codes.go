@@ -2,62 +2,69 @@ package baton
 
 import "github.com/baton-cluster/baton/internal/wire"
 
-// Code identifies the outcome of a request, and never changes meaning. Its method Label returns the
-// name that the command line and docs/errors.md use, and Retryable reports whether a retry may succeed.
-type Code = wire.Code
+// Code identifies the outcome of a request, and never changes meaning.
+type Code int32
+
+// String returns the name that the command line and docs/errors.md use, such as "unknown_session".
+func (c Code) String() string { return wire.Code(c).Label() }
+
+// Retryable reports whether the condition is temporary. The client library retries such requests
+// itself. A second Session.Call is another request: after [CodeDeadlineExceeded], for example,
+// both may take effect.
+func (c Code) Retryable() bool { return wire.Code(c).Retryable() }
 
 // The codes that applications handle. docs/errors.md explains all codes.
 const (
 	// The request succeeded.
-	CodeOK Code = wire.Code_OK
+	CodeOK = Code(wire.Code_OK)
 
 	// The session is missing, or has ended for this client.
-	CodeUnknownSession Code = wire.Code_UNKNOWN_SESSION
-	CodeSessionExists  Code = wire.Code_SESSION_EXISTS
-	CodeSessionClosed  Code = wire.Code_SESSION_CLOSED
-	CodeSessionExpired Code = wire.Code_SESSION_EXPIRED
-	CodeClientGone     Code = wire.Code_CLIENT_GONE
-	CodeDisplaced      Code = wire.Code_DISPLACED
-	CodeNotAttached    Code = wire.Code_NOT_ATTACHED
-	CodeWrongCluster   Code = wire.Code_WRONG_CLUSTER
+	CodeUnknownSession = Code(wire.Code_UNKNOWN_SESSION)
+	CodeSessionExists  = Code(wire.Code_SESSION_EXISTS)
+	CodeSessionClosed  = Code(wire.Code_SESSION_CLOSED)
+	CodeSessionExpired = Code(wire.Code_SESSION_EXPIRED)
+	CodeClientGone     = Code(wire.Code_CLIENT_GONE)
+	CodeDisplaced      = Code(wire.Code_DISPLACED)
+	CodeNotAttached    = Code(wire.Code_NOT_ATTACHED)
+	CodeWrongCluster   = Code(wire.Code_WRONG_CLUSTER)
 
 	// Access was refused.
-	CodeBadSecret        Code = wire.Code_BAD_SECRET
-	CodeNotAuthorised    Code = wire.Code_NOT_AUTHORISED
-	CodePermissionDenied Code = wire.Code_PERMISSION_DENIED
-	CodeRevoked          Code = wire.Code_REVOKED
-	CodeTokenExpired     Code = wire.Code_TOKEN_EXPIRED
-	CodeTokenUsed        Code = wire.Code_TOKEN_USED
+	CodeBadSecret        = Code(wire.Code_BAD_SECRET)
+	CodeNotAuthorised    = Code(wire.Code_NOT_AUTHORISED)
+	CodePermissionDenied = Code(wire.Code_PERMISSION_DENIED)
+	CodeRevoked          = Code(wire.Code_REVOKED)
+	CodeTokenExpired     = Code(wire.Code_TOKEN_EXPIRED)
+	CodeTokenUsed        = Code(wire.Code_TOKEN_USED)
 
 	// The handler failed, or did not run.
-	CodeApplicationError Code = wire.Code_APPLICATION_ERROR
-	CodeHandlerError     Code = wire.Code_HANDLER_ERROR
-	CodeHandlerPanic     Code = wire.Code_HANDLER_PANIC
-	CodeUnknownMethod    Code = wire.Code_UNKNOWN_METHOD
-	CodeNotReadOnly      Code = wire.Code_NOT_READ_ONLY
-	CodeCancelled        Code = wire.Code_CANCELLED
+	CodeApplicationError = Code(wire.Code_APPLICATION_ERROR)
+	CodeHandlerError     = Code(wire.Code_HANDLER_ERROR)
+	CodeHandlerPanic     = Code(wire.Code_HANDLER_PANIC)
+	CodeUnknownMethod    = Code(wire.Code_UNKNOWN_METHOD)
+	CodeNotReadOnly      = Code(wire.Code_NOT_READ_ONLY)
+	CodeCancelled        = Code(wire.Code_CANCELLED)
 
 	// The request is invalid, or exceeds a limit.
-	CodeBadRequest     Code = wire.Code_BAD_REQUEST
-	CodeBadSessionID   Code = wire.Code_BAD_SESSION_ID
-	CodeBadKey         Code = wire.Code_BAD_KEY
-	CodeValueTooLarge  Code = wire.Code_VALUE_TOO_LARGE
-	CodeStateTooLarge  Code = wire.Code_STATE_TOO_LARGE
-	CodeReplyTooLarge  Code = wire.Code_REPLY_TOO_LARGE
-	CodeFrameTooLarge  Code = wire.Code_FRAME_TOO_LARGE
-	CodeQuotaExceeded  Code = wire.Code_QUOTA_EXCEEDED
-	CodeBudgetExceeded Code = wire.Code_BUDGET_EXCEEDED
-	CodeOutboxFull     Code = wire.Code_OUTBOX_FULL
-	CodeTooMany        Code = wire.Code_TOO_MANY
+	CodeBadRequest     = Code(wire.Code_BAD_REQUEST)
+	CodeBadSessionID   = Code(wire.Code_BAD_SESSION_ID)
+	CodeBadKey         = Code(wire.Code_BAD_KEY)
+	CodeValueTooLarge  = Code(wire.Code_VALUE_TOO_LARGE)
+	CodeStateTooLarge  = Code(wire.Code_STATE_TOO_LARGE)
+	CodeReplyTooLarge  = Code(wire.Code_REPLY_TOO_LARGE)
+	CodeFrameTooLarge  = Code(wire.Code_FRAME_TOO_LARGE)
+	CodeQuotaExceeded  = Code(wire.Code_QUOTA_EXCEEDED)
+	CodeBudgetExceeded = Code(wire.Code_BUDGET_EXCEEDED)
+	CodeOutboxFull     = Code(wire.Code_OUTBOX_FULL)
+	CodeTooMany        = Code(wire.Code_TOO_MANY)
 
 	// The cluster did not complete the request.
-	CodeDeadlineExceeded Code = wire.Code_DEADLINE_EXCEEDED
-	CodeUnavailable      Code = wire.Code_UNAVAILABLE
-	CodeOverloaded       Code = wire.Code_OVERLOADED
-	CodeInternal         Code = wire.Code_INTERNAL
+	CodeDeadlineExceeded = Code(wire.Code_DEADLINE_EXCEEDED)
+	CodeUnavailable      = Code(wire.Code_UNAVAILABLE)
+	CodeOverloaded       = Code(wire.Code_OVERLOADED)
+	CodeInternal         = Code(wire.Code_INTERNAL)
 
 	// A byte stream has ended.
-	CodeStreamEnded Code = wire.Code_STREAM_ENDED
-	CodeStreamLost  Code = wire.Code_STREAM_LOST
-	CodeStreamMoved Code = wire.Code_STREAM_MOVED
+	CodeStreamEnded = Code(wire.Code_STREAM_ENDED)
+	CodeStreamLost  = Code(wire.Code_STREAM_LOST)
+	CodeStreamMoved = Code(wire.Code_STREAM_MOVED)
 )

@@ -10,12 +10,12 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"log/slog"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
+	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/peer"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -25,11 +25,11 @@ import (
 
 // Config configures a Client.
 type Config struct {
-	Addrs   []string // management addresses; any node will do, and a name may resolve to several
-	PKI     string   // directory with ca.crt, admin.crt and admin.key
-	Log     *slog.Logger
-	Network env.Network
-	Clock   env.Clock
+	Addrs []string // management addresses; any node will do, and a name may resolve to several
+	PKI   string   // directory with ca.crt, admin.crt and admin.key
+	// Network and Clock replace the operating system's network and clock, for tests.
+	Network baton.Network
+	Clock   baton.Clock
 }
 
 // Client operates a cluster. Its methods use the first node that responds, and are safe for

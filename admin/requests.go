@@ -23,14 +23,6 @@ func (p PaceOptions) withMicroseconds() PaceOptions {
 	return p
 }
 
-// Proto returns the pace in the format of the log, nil if no bound is set.
-func (p PaceOptions) Proto() *wire.Pace {
-	if p.MaxPauseUS <= 0 && p.Rate == 0 && p.Concurrency == 0 {
-		return nil
-	}
-	return &wire.Pace{MaxPauseUs: uint64(max(p.MaxPauseUS, 0)), Rate: p.Rate, Concurrency: p.Concurrency}
-}
-
 // JobReq starts a drain of Node, or a rebalance. A request with the Nonce of an earlier
 // request returns the same job, so it can be retried after a change of leader. Nonce is
 // optional.

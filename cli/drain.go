@@ -152,7 +152,7 @@ func followJob(ctx context.Context, con *console, a *admin.Client, job uint64, l
 			}
 		}
 	})
-	code := baton.CodeOf(err).Label()
+	code := baton.CodeOf(err).String()
 	switch {
 	case err != nil && !report.Ended() && (ctx.Err() != nil || code == "deadline_exceeded"):
 		con.logf("%s", leave)

@@ -48,7 +48,7 @@ func LockDir(dir string) (*DirLock, error) {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a node needs a data directory")
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the data directory %s cannot be made: %v", dir, err)
+		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the data directory %s cannot be made: %w", dir, err)
 	}
 	if err := checkFormat(dir); err != nil {
 		return nil, err
@@ -56,7 +56,7 @@ func LockDir(dir string) (*DirLock, error) {
 	path := filepath.Join(dir, lockFile)
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
-		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the data directory %s cannot be locked: %v", dir, err)
+		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the data directory %s cannot be locked: %w", dir, err)
 	}
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		_ = f.Close()
@@ -64,7 +64,7 @@ func LockDir(dir string) (*DirLock, error) {
 			return nil, wire.Errorf(wire.Code_UNAVAILABLE,
 				"another process is using the data directory %s: stop it, or give this node a directory of its own", dir)
 		}
-		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the data directory %s cannot be locked: %v", dir, err)
+		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the data directory %s cannot be locked: %w", dir, err)
 	}
 	return &DirLock{dir: dir, file: f}, nil
 }
@@ -97,7 +97,7 @@ func (l *DirLock) Identity(name string) (Identity, error) {
 	var id Identity
 	found, err := readJSON(l.dir, nodeFile, &id)
 	if err != nil {
-		return Identity{}, wire.Errorf(wire.Code_INTERNAL, "the identity of the data directory is unreadable: %v", err)
+		return Identity{}, wire.Errorf(wire.Code_INTERNAL, "the identity of the data directory is unreadable: %w", err)
 	}
 	if found {
 		if !idPattern.MatchString(id.ID) {
@@ -115,11 +115,11 @@ func (l *DirLock) Identity(name string) (Identity, error) {
 	}
 	var raw [8]byte
 	if _, err := rand.Read(raw[:]); err != nil {
-		return Identity{}, wire.Errorf(wire.Code_INTERNAL, "no randomness for a node id: %v", err)
+		return Identity{}, wire.Errorf(wire.Code_INTERNAL, "no randomness for a node id: %w", err)
 	}
 	id = Identity{ID: hex.EncodeToString(raw[:]), Name: name, Format: dirFormat}
 	if err := writeJSON(l.dir, nodeFile, id); err != nil {
-		return Identity{}, wire.Errorf(wire.Code_INTERNAL, "the node's identity cannot be written: %v", err)
+		return Identity{}, wire.Errorf(wire.Code_INTERNAL, "the node's identity cannot be written: %w", err)
 	}
 	return id, nil
 }

@@ -36,7 +36,7 @@ func (l *DirLock) Place() (*wire.Place, error) {
 func placeOf(f *os.File) (*wire.Place, error) {
 	var st unix.Stat_t
 	if err := unix.Fstat(int(f.Fd()), &st); err != nil {
-		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the lock file %s cannot be examined: %v", f.Name(), err)
+		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the lock file %s cannot be examined: %w", f.Name(), err)
 	}
 	boot := bootID()
 	return &wire.Place{
@@ -56,7 +56,7 @@ func (l *DirLock) Copied() (bool, error) {
 	var last placeData
 	found, err := readJSON(l.dir, placeFile, &last)
 	if err != nil {
-		return false, wire.Errorf(wire.Code_INTERNAL, "where the data directory was last used is unreadable: %v", err)
+		return false, wire.Errorf(wire.Code_INTERNAL, "where the data directory was last used is unreadable: %w", err)
 	}
 	if !found {
 		return false, nil
@@ -77,7 +77,7 @@ func (l *DirLock) Settle() error {
 		return nil
 	}
 	if err := writeJSON(l.dir, placeFile, next); err != nil {
-		return wire.Errorf(wire.Code_UNAVAILABLE, "the data directory %s cannot be written: %v", l.dir, err)
+		return wire.Errorf(wire.Code_UNAVAILABLE, "the data directory %s cannot be written: %w", l.dir, err)
 	}
 	return nil
 }

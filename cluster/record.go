@@ -47,7 +47,7 @@ type Record struct {
 func OpenRecord(dir string) (*Record, error) {
 	r := &Record{dir: dir}
 	if _, err := readJSON(dir, recordFile, &r.d); err != nil {
-		return nil, wire.Errorf(wire.Code_INTERNAL, "the cluster record is unreadable: %v", err)
+		return nil, wire.Errorf(wire.Code_INTERNAL, "the cluster record is unreadable: %w", err)
 	}
 	if r.d.ClusterID != "" {
 		id, err := hex.DecodeString(r.d.ClusterID)
@@ -64,7 +64,7 @@ func (r *Record) change(fn func(*recordData)) error {
 	next := r.d
 	fn(&next)
 	if err := writeJSON(r.dir, recordFile, next); err != nil {
-		return wire.Errorf(wire.Code_INTERNAL, "the cluster record cannot be written: %v", err)
+		return wire.Errorf(wire.Code_INTERNAL, "the cluster record cannot be written: %w", err)
 	}
 	r.d = next
 	return nil

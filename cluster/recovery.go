@@ -60,7 +60,7 @@ func (o *Offline) Read() (s *Survivor, err error) {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the node of %s has left its cluster permanently: it knows nothing of what came after", o.lock.Dir())
 	}
 	if s.id, err = o.lock.Identity(""); err != nil {
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "%s is not the data directory of a node: %v", o.lock.Dir(), err)
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "%s is not the data directory of a node: %w", o.lock.Dir(), err)
 	}
 	s.Name = s.id.Name
 	logs, _, snaps, closer, err := o.disk.Open(o.lock.Dir())
@@ -178,7 +178,7 @@ const newDiskDir = "lost+found"
 func (o *Offline) Restore(st *store.Store, name, addr string, b store.Recovery, keys Keys) error {
 	held, err := os.ReadDir(o.lock.Dir())
 	if err != nil {
-		return wire.Errorf(wire.Code_UNAVAILABLE, "the data directory cannot be read: %v", err)
+		return wire.Errorf(wire.Code_UNAVAILABLE, "the data directory cannot be read: %w", err)
 	}
 	for _, e := range held {
 		if e.Name() != lockFile && e.Name() != newDiskDir {
@@ -227,7 +227,7 @@ func (o *Offline) writeRecovered(st *store.Store, index, term uint64, id Identit
 		err = cerr
 	}
 	if err != nil {
-		return wire.Errorf(wire.Code_INTERNAL, "the new cluster's state cannot be written: %v", err)
+		return wire.Errorf(wire.Code_INTERNAL, "the new cluster's state cannot be written: %w", err)
 	}
 	return o.record.change(func(d *recordData) {
 		*d = recordData{ClusterID: hex.EncodeToString(st.Cluster().GetClusterId()), Member: true}

@@ -194,7 +194,7 @@ func (c *Config) resolve(ctx context.Context, host string) ([]netip.Addr, error)
 	}
 	ips, err := resolver.LookupHost(ctx, host)
 	if err != nil {
-		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the host %q cannot be found (%v); check the name, or use an IP address", host, err)
+		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the host %q cannot be found (%w); check the name, or use an IP address", host, err)
 	}
 	for i := range ips {
 		ips[i] = ips[i].Unmap() // memberlist compares addresses as bytes

@@ -37,7 +37,7 @@ func Request(dir, name string) ([]byte, error) {
 	}
 	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, key)
 	if err != nil {
-		return nil, newError(Invalid, "", "cannot create a certificate request: %v", err)
+		return nil, newError(Invalid, "", "cannot create a certificate request: %w", err)
 	}
 	return der, nil
 }
@@ -52,7 +52,7 @@ func loadOrCreateKey(dir, name string) (*ecdsa.PrivateKey, error) {
 		return nil, err
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, newError(Unreadable, dir, "cannot create %s: %v", dir, err)
+		return nil, newError(Unreadable, dir, "cannot create %s: %w", dir, err)
 	}
 	key, err := newKey()
 	if err != nil {
@@ -60,7 +60,7 @@ func loadOrCreateKey(dir, name string) (*ecdsa.PrivateKey, error) {
 	}
 	keyPEM, err := encodeKey(key)
 	if err != nil {
-		return nil, newError(Invalid, "", "cannot encode the key of %q: %v", name, err)
+		return nil, newError(Invalid, "", "cannot encode the key of %q: %w", name, err)
 	}
 	return key, replaceFile(dir, newFile{name + keySuffix, keyPEM, 0o600})
 }
@@ -84,7 +84,7 @@ func requestKey(request []byte) (*ecdsa.PublicKey, error) {
 		err = csr.CheckSignature()
 	}
 	if err != nil {
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the certificate request cannot be used: %v", err)
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the certificate request cannot be used: %w", err)
 	}
 	key, ok := csr.PublicKey.(*ecdsa.PublicKey)
 	if !ok || key.Curve != elliptic.P256() {
@@ -161,7 +161,7 @@ func (t JoinToken) Enrol(dir, name string, cs tls.ConnectionState, certificate, 
 	}
 	cert, err := x509.ParseCertificate(certificate)
 	if err != nil {
-		return newError(Unreadable, "", "the cluster sent a certificate that cannot be read: %v", err)
+		return newError(Unreadable, "", "the cluster sent a certificate that cannot be read: %w", err)
 	}
 	if err := checkLeaf("the certificate that the cluster sent", authorities{ca}, cert, RoleNode, name, time.Now()); err != nil {
 		return err
@@ -206,13 +206,13 @@ func replaceFile(dir string, f newFile) error {
 	}
 	temp := filepath.Join(dir, f.name+".new")
 	if err := os.Remove(temp); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return newError(Unreadable, temp, "cannot remove %s: %v", temp, err)
+		return newError(Unreadable, temp, "cannot remove %s: %w", temp, err)
 	}
 	if err := writeAll(dir, []newFile{{f.name + ".new", f.data, f.mode}}); err != nil {
 		return err
 	}
 	if err := os.Rename(temp, filepath.Join(dir, f.name)); err != nil {
-		return newError(Unreadable, temp, "cannot rename %s: %v", temp, err)
+		return newError(Unreadable, temp, "cannot rename %s: %w", temp, err)
 	}
 	return syncDir(dir)
 }

@@ -2,7 +2,6 @@ package pki
 
 import (
 	"errors"
-	"fmt"
 
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -28,8 +27,8 @@ const (
 	Invalid
 )
 
-// Error describes a problem with a file, and how to fix it. It unwraps to a
-// *wire.Error, so it can be reported like any other error of the cluster.
+// Error describes a problem with a file, and how to fix it. Its chain has a
+// *baton.Error, like that of any other error of the cluster.
 // Compare kinds with KindOf, never the text.
 type Error struct {
 	Kind Kind
@@ -64,5 +63,5 @@ func (k Kind) code() wire.Code {
 }
 
 func newError(kind Kind, file, format string, args ...any) *Error {
-	return &Error{Kind: kind, File: file, err: &wire.Error{Code: kind.code(), Message: fmt.Sprintf(format, args...)}}
+	return &Error{Kind: kind, File: file, err: wire.Errorf(kind.code(), format, args...)}
 }

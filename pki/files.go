@@ -43,13 +43,13 @@ func writeAll(dir string, files []newFile) (err error) {
 			return newError(Exists, path, "%s exists already, and is never overwritten; choose another name or directory, or move it away", path)
 		}
 		if err != nil {
-			return newError(Unreadable, path, "cannot create %s: %v", path, err)
+			return newError(Unreadable, path, "cannot create %s: %w", path, err)
 		}
 		made = append(made, path)
 		_, err = out.Write(f.data)
 		err = errors.Join(err, out.Sync(), out.Close())
 		if err != nil {
-			return newError(Unreadable, path, "cannot write %s: %v", path, err)
+			return newError(Unreadable, path, "cannot write %s: %w", path, err)
 		}
 	}
 	return syncDir(dir)
@@ -60,11 +60,11 @@ func writeAll(dir string, files []newFile) (err error) {
 func syncDir(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {
-		return newError(Unreadable, dir, "cannot open %s: %v", dir, err)
+		return newError(Unreadable, dir, "cannot open %s: %w", dir, err)
 	}
 	defer d.Close()
 	if err := d.Sync(); err != nil {
-		return newError(Unreadable, dir, "cannot sync %s: %v", dir, err)
+		return newError(Unreadable, dir, "cannot sync %s: %w", dir, err)
 	}
 	return nil
 }
@@ -74,15 +74,17 @@ func syncDir(dir string) error {
 func readFile(path, hint string) ([]byte, error) {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, newError(Missing, path, "%s is missing; %s", path, hint)
+		missing := newError(Missing, path, "%s is missing; %s", path, hint)
+		missing.err.Cause = err
+		return nil, missing
 	}
 	if err != nil {
-		return nil, newError(Unreadable, path, "cannot open %s: %v", path, err)
+		return nil, newError(Unreadable, path, "cannot open %s: %w", path, err)
 	}
 	defer f.Close()
 	data, err := io.ReadAll(io.LimitReader(f, fileBytesMax+1))
 	if err != nil {
-		return nil, newError(Unreadable, path, "cannot read %s: %v", path, err)
+		return nil, newError(Unreadable, path, "cannot read %s: %w", path, err)
 	}
 	if len(data) > fileBytesMax {
 		return nil, newError(Unreadable, path, "%s is larger than %d bytes, too large for a certificate or key", path, fileBytesMax)
@@ -111,7 +113,7 @@ func parseCerts(path string, data []byte) (certs []*x509.Certificate, err error)
 		}
 		cert, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
-			return nil, newError(Unreadable, path, "%s does not hold a certificate (%v); restore it or issue it again", path, err)
+			return nil, newError(Unreadable, path, "%s does not hold a certificate (%w); restore it or issue it again", path, err)
 		}
 		certs = append(certs, cert)
 	}
@@ -126,7 +128,7 @@ func parseKey(path string, data []byte) (*ecdsa.PrivateKey, error) {
 	}
 	parsed, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 	if err != nil {
-		return nil, newError(Unreadable, path, "%s does not hold a private key (%v); restore it or issue it again", path, err)
+		return nil, newError(Unreadable, path, "%s does not hold a private key (%w); restore it or issue it again", path, err)
 	}
 	key, ok := parsed.(*ecdsa.PrivateKey)
 	if !ok {

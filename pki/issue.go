@@ -22,7 +22,7 @@ func Init(dir string) error { return initAt(dir, time.Now()) }
 
 func initAt(dir string, now time.Time) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return newError(Unreadable, dir, "cannot create %s: %v", dir, err)
+		return newError(Unreadable, dir, "cannot create %s: %w", dir, err)
 	}
 	signer, secret, err := newAuthority(now)
 	if err != nil {
@@ -30,7 +30,7 @@ func initAt(dir string, now time.Time) error {
 	}
 	caPEM, err := encodeKey(signer.key)
 	if err != nil {
-		return newError(Invalid, "", "cannot encode the authority's key: %v", err)
+		return newError(Invalid, "", "cannot encode the authority's key: %w", err)
 	}
 	admin, err := signer.issue(RoleAdmin, adminName, nil, now)
 	if err != nil {
@@ -101,10 +101,10 @@ func newAuthority(now time.Time) (a *authority, secret []byte, err error) {
 	}
 	der, err := x509.CreateCertificate(rand.Reader, ca, ca, key.Public(), key)
 	if err != nil {
-		return nil, nil, newError(Invalid, "", "cannot create the authority's certificate: %v", err)
+		return nil, nil, newError(Invalid, "", "cannot create the authority's certificate: %w", err)
 	}
 	if ca, err = x509.ParseCertificate(der); err != nil {
-		return nil, nil, newError(Invalid, "", "cannot read back the authority's certificate: %v", err)
+		return nil, nil, newError(Invalid, "", "cannot read back the authority's certificate: %w", err)
 	}
 	return &authority{cert: ca, key: key, trusts: authorities{ca}}, secret, nil
 }
@@ -143,7 +143,7 @@ func (a *authority) issue(role Role, name string, hosts []string, now time.Time)
 	}
 	keyPEM, err := encodeKey(key)
 	if err != nil {
-		return nil, newError(Invalid, "", "cannot encode the key of %q: %v", name, err)
+		return nil, newError(Invalid, "", "cannot encode the key of %q: %w", name, err)
 	}
 	return []newFile{
 		{name + certSuffix, encodeCert(der), 0o644},
@@ -178,7 +178,7 @@ func (a *authority) certify(role Role, name string, hosts []string, key *ecdsa.P
 	}
 	der, err := x509.CreateCertificate(rand.Reader, leaf, a.cert, key, a.key)
 	if err != nil {
-		return nil, newError(Invalid, "", "cannot create a certificate for %q: %v", name, err)
+		return nil, newError(Invalid, "", "cannot create a certificate for %q: %w", name, err)
 	}
 	return der, nil
 }
@@ -252,7 +252,7 @@ func checkName(name string) error {
 func newKey() (*ecdsa.PrivateKey, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return nil, newError(Invalid, "", "cannot create a key: %v", err)
+		return nil, newError(Invalid, "", "cannot create a key: %w", err)
 	}
 	return key, nil
 }

@@ -22,9 +22,10 @@ const OpenTokenLifeMax = 24 * time.Hour
 // OpenToken lets a client open one session, once. It is signed with the cluster's key ring,
 // so the cluster stores nothing for a token until it is used.
 type OpenToken struct {
-	Session    string          `json:"session"`
-	Identity   string          `json:"identity,omitempty"`
-	Permission wire.Permission `json:"permission,omitempty"`
+	Session  string `json:"session"`
+	Identity string `json:"identity,omitempty"`
+	// Permission is the number of a baton.Permission; 0 is the default.
+	Permission int32 `json:"permission,omitempty"`
 	// IssuedUS is the Unix time in microseconds at which the token was issued.
 	IssuedUS int64 `json:"issued_us"`
 	// ExpiresUS is in log time.

@@ -42,7 +42,7 @@ func renewAt(dir string, names []string, now time.Time) error {
 func leafNames(dir string, trusts authorities) (names []string, err error) {
 	entries, err := os.ReadDir(dir) // sorted by name
 	if err != nil {
-		return nil, newError(Unreadable, dir, "cannot list %s: %v", dir, err)
+		return nil, newError(Unreadable, dir, "cannot list %s: %w", dir, err)
 	}
 	for _, e := range entries {
 		name, ok := strings.CutSuffix(e.Name(), certSuffix)

@@ -38,7 +38,7 @@ func replaceAt(dir string, now time.Time) error {
 	}
 	key, err := encodeKey(next.key)
 	if err != nil {
-		return newError(Invalid, "", "cannot encode the authority's key: %v", err)
+		return newError(Invalid, "", "cannot encode the authority's key: %w", err)
 	}
 	// The order makes a crash harmless. After the first write, the new secret has
 	// no authority and is ignored. After the second, the former authority still

@@ -37,7 +37,7 @@ func showAt(dir string, now time.Time) ([]CertInfo, error) {
 	}
 	entries, err := os.ReadDir(dir) // sorted by name
 	if err != nil {
-		return nil, newError(Unreadable, dir, "cannot list %s: %v", dir, err)
+		return nil, newError(Unreadable, dir, "cannot list %s: %w", dir, err)
 	}
 	var infos []CertInfo
 	for _, e := range entries {

@@ -369,7 +369,7 @@ func TestListenersCountTowardsQuotas(t *testing.T) {
 	_, err = c.admin().Session(ctx, room.ID()) // it waits until the first node has applied all of this
 	must(t, err)
 	for i, want := range []wire.Code{wire.Code_OK, wire.Code_OK, wire.Code_QUOTA_EXCEEDED} {
-		if _, err := ann.Listen(ctx, room.ID(), room.Secret()); baton.CodeOf(err) != want {
+		if _, err := ann.Listen(ctx, room.ID(), room.Secret()); wire.CodeOf(err) != want {
 			t.Errorf("listener %d: %v", i+1, err)
 		}
 	}

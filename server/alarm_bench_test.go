@@ -14,6 +14,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/supervise"
 	"github.com/baton-cluster/baton/server"
 )
 
@@ -111,7 +112,7 @@ func BenchmarkAlarms(b *testing.B) {
 		n := i % len(c.nodes)
 		if i%2 == 0 {
 			must(b, c.nodes[n].Close())
-			held.of(n).Deliver() // as its supervisor would
+			supervise.Notice(held.of(n)).Deliver() // as its supervisor would
 		} else {
 			must(b, c.nodes[n].Shutdown(ctx))
 		}

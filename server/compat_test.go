@@ -108,7 +108,7 @@ func TestRefusesUnreleasedData(t *testing.T) {
 	_, opened := Open(t.Context(), Config{Name: "n1", Data: data, PKI: filepath.Join(dir, "pki"), UserAddr: "127.0.0.1:0", MgmtAddr: "127.0.0.1:0", Expect: 1})
 	_, recovered := Recover(NewCluster{Data: data}, true)
 	for _, err := range []error{opened, recovered} {
-		if baton.CodeOf(err) != wire.Code_WRONG_VERSION {
+		if wire.CodeOf(err) != wire.Code_WRONG_VERSION {
 			t.Errorf("error %v, want wrong_version", err)
 		}
 	}

@@ -13,12 +13,16 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/hashicorp/raft"
+
+	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/director"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/httphost"
@@ -147,10 +151,16 @@ type Config struct {
 	// node drops records instead of waiting.
 	Log *slog.Logger
 	// Network and Clock default to the operating system's.
-	Network env.Network
-	Clock   env.Clock
+	Network baton.Network
+	Clock   baton.Clock
 	// Disk replaces the files under Data.
-	Disk raftlog.Disk
+	Disk Disk
+}
+
+// Disk opens a node's Raft storage. Tests replace the default with storage that fails or hangs.
+type Disk interface {
+	// Open opens or creates the stores under dir. The closer closes all of them.
+	Open(dir string) (raft.LogStore, raft.StableStore, raft.SnapshotStore, io.Closer, error)
 }
 
 // nameBytesMax bounds a node's name, as pki and membership do.

@@ -37,17 +37,19 @@ type MoveOffer struct {
 
 // Confirmation is the response to a MoveOffer: AcceptMove, RejectMove or DeferMove. The zero
 // value accepts.
-type Confirmation = director.Confirmation
+type Confirmation struct{ c director.Confirmation }
 
 // AcceptMove lets a session move.
-func AcceptMove() Confirmation { return director.Accept() }
+func AcceptMove() Confirmation { return Confirmation{} }
 
 // RejectMove keeps a session where it is.
-func RejectMove(reason string) Confirmation { return director.Reject(reason) }
+func RejectMove(reason string) Confirmation { return Confirmation{director.Reject(reason)} }
 
 // DeferMove keeps a session where it is until after has passed. Then the move is offered
 // again.
-func DeferMove(reason string, after time.Duration) Confirmation { return director.Defer(reason, after) }
+func DeferMove(reason string, after time.Duration) Confirmation {
+	return Confirmation{director.Defer(reason, after)}
+}
 
 // moveConfirmer decides whether this node agrees to a move, as its source or target.
 type moveConfirmer struct {
@@ -77,7 +79,7 @@ func (m *moveConfirmer) confirmMoves(ctx context.Context, req *wire.ConfirmReq) 
 
 // checkStalled defers a move to this node while its worker is stalled, because
 // the session could not be served here.
-func (m *moveConfirmer) checkStalled(o *wire.MoveOffer) Confirmation {
+func (m *moveConfirmer) checkStalled(o *wire.MoveOffer) director.Confirmation {
 	if o.GetTarget().GetWorker() == m.self && m.stalled() {
 		return director.Defer("the target cannot reach the log at the moment", overloadedFor)
 	}
@@ -86,16 +88,16 @@ func (m *moveConfirmer) checkStalled(o *wire.MoveOffer) Confirmation {
 
 // confirmWithApp calls the application, and defers the move after confirmTimeout. It also
 // defers it while an earlier call for the same session is still running.
-func (m *moveConfirmer) confirmWithApp(ctx context.Context, o *wire.MoveOffer) Confirmation {
+func (m *moveConfirmer) confirmWithApp(ctx context.Context, o *wire.MoveOffer) director.Confirmation {
 	late := director.Defer("the application did not answer in time", confirmTimeout)
 	if _, running := m.pending.LoadOrStore(o.GetSession(), true); running {
 		return late
 	}
 	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
-	result := make(chan Confirmation, 1)
+	result := make(chan director.Confirmation, 1)
 	go func() { // it runs until the application returns, however late
 		defer cancel()
-		result <- func() Confirmation {
+		result <- func() director.Confirmation {
 			defer m.pending.Delete(o.GetSession()) // before sending the result: the next offer may follow at once
 			return m.callApp(ctx, o)
 		}()
@@ -109,7 +111,7 @@ func (m *moveConfirmer) confirmWithApp(ctx context.Context, o *wire.MoveOffer) C
 }
 
 // callApp calls the application. A panic rejects the move.
-func (m *moveConfirmer) callApp(ctx context.Context, o *wire.MoveOffer) (c Confirmation) {
+func (m *moveConfirmer) callApp(ctx context.Context, o *wire.MoveOffer) (c director.Confirmation) {
 	defer func() {
 		if p := recover(); p != nil {
 			m.log.Error("ConfirmMove panicked", "session", o.GetSession(), "panic", p, "stack", string(debug.Stack()))
@@ -120,5 +122,5 @@ func (m *moveConfirmer) callApp(ctx context.Context, o *wire.MoveOffer) (c Confi
 		Session: o.GetSession(), From: m.nameOf(o.GetSource().GetWorker()), To: m.nameOf(o.GetTarget().GetWorker()),
 		Leaving: o.GetSource().GetWorker() == m.self, Attached: o.GetAttached(), Reason: operator.ReasonName(o.GetReason()),
 		Priority: o.GetPriority(), By: o.GetBy(),
-	})
+	}).c
 }

@@ -148,14 +148,14 @@ func TestConnectionMovesInPart(t *testing.T) {
 		list, err = a.MigrateConnection(ctx, "n1", conn.ID, admin.MigrateRequest{To: "n1"})
 		return err
 	})
-	if len(list) != 2 || list[0].Code != "same_node" || list[1].State != "Failed" || baton.CodeOf(err).Label() != "same_node" {
+	if len(list) != 2 || list[0].Code != "same_node" || list[1].State != "Failed" || baton.CodeOf(err).String() != "same_node" {
 		t.Errorf("%+v, %v", list, err)
 	}
 	var typed *baton.Error
 	if _, err := a.MigrateConnection(ctx, "n2", 1<<40, admin.MigrateRequest{To: "n1"}); !errors.As(err, &typed) || typed.Code.Label() != "bad_request" {
 		t.Errorf("a connection that is not there: %v", err)
 	}
-	if _, err := a.Connections(context.WithoutCancel(ctx), admin.ConnectionFilter{Node: "n9"}); baton.CodeOf(err).Label() != "unknown_worker" {
+	if _, err := a.Connections(context.WithoutCancel(ctx), admin.ConnectionFilter{Node: "n9"}); baton.CodeOf(err).String() != "unknown_worker" {
 		t.Errorf("a node that is not there: %v", err)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/supervise"
 	"github.com/baton-cluster/baton/server"
 )
 
@@ -81,13 +82,13 @@ func TestNoticeEndsOneIncarnation(t *testing.T) {
 		if now := incarnation(i); now != first {
 			t.Fatalf("%s: incarnation %d follows %d after a forged notice", c.name(i), now, first)
 		}
-		former.Deliver()
+		supervise.Notice(former).Deliver()
 		second := uint64(0)
 		eventually(t, "another incarnation follows", func() bool {
 			second = incarnation(i)
 			return second > first
 		})
-		former.Deliver()
+		supervise.Notice(former).Deliver()
 		if now := incarnation(i); now != second {
 			t.Fatalf("%s: the proof of incarnation %d has ended %d", c.name(i), first, second)
 		}

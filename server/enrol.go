@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/peer"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -20,8 +21,8 @@ type EnrolConfig struct {
 	PKI   string   // the directory for certificates and keys; created if missing
 	Log   *slog.Logger
 	// Network and Clock default to the operating system's.
-	Network env.Network
-	Clock   env.Clock
+	Network baton.Network
+	Clock   baton.Clock
 }
 
 // Enrolled reports whether the directory holds a certificate for the node already.

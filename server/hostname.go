@@ -39,7 +39,7 @@ func (n *Node) awaitOwnName(ctx context.Context) error {
 			warned = true
 		}
 		if env.Sleep(ctx, n.cfg.Clock, ownNamePoll) != nil {
-			return wire.Errorf(wire.Code_UNAVAILABLE, "the host %q, by which others reach this node, cannot be found (%v)", host, err)
+			return wire.Errorf(wire.Code_UNAVAILABLE, "the host %q, by which others reach this node, cannot be found (%w)", host, err)
 		}
 	}
 	return nil

@@ -135,7 +135,7 @@ func TestNodesDrainedTowardsEachOther(t *testing.T) {
 		})
 	}
 	must(t, g.Wait())
-	if _, err := w.a.StartDrain(w.ctx, "n3", admin.DrainOptions{}); baton.CodeOf(err).Label() != "no_target" {
+	if _, err := w.a.StartDrain(w.ctx, "n3", admin.DrainOptions{}); baton.CodeOf(err).String() != "no_target" {
 		t.Errorf("a drain of the last node: %v", err)
 	}
 	for _, j := range jobs {

@@ -3,6 +3,8 @@ package server
 import (
 	"time"
 
+	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/keyspace/service"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
@@ -10,32 +12,35 @@ import (
 
 // keySpace gives this node's Redis gateway access to the replicated keys. It
 // implements redis.Backend.
-type keySpace struct{ n *Node }
+type keySpace struct {
+	cluster *cluster.Cluster
+	clock   env.Clock
+}
 
 // Read answers q from memory if this node leads and no write to its keys is
 // pending. Otherwise it returns nil.
 func (k keySpace) Read(q *wire.KeyQuery) (a *wire.KeyAnswer) {
 	for _, op := range q.GetOps() {
-		if k.n.cluster.Keyspace().WritesKey(op.GetKey()) {
+		if k.cluster.Keyspace().WritesKey(op.GetKey()) {
 			return nil
 		}
 	}
-	k.n.cluster.Keyspace().ReadKeys(func(s *store.Store, clock uint64) { a = s.QueryKeys(q, clock) })
+	k.cluster.Keyspace().ReadKeys(func(s *store.Store, clock uint64) { a = s.QueryKeys(q, clock) })
 	return a
 }
 
 // Get is like Read, for the string value of one key.
 func (k keySpace) Get(key []byte) (value string, ok bool) {
-	if k.n.cluster.Keyspace().WritesKey(key) {
+	if k.cluster.Keyspace().WritesKey(key) {
 		return "", false
 	}
-	k.n.cluster.Keyspace().ReadKeys(func(s *store.Store, clock uint64) { value, ok = s.GetKey(key, clock) })
+	k.cluster.Keyspace().ReadKeys(func(s *store.Store, clock uint64) { value, ok = s.GetKey(key, clock) })
 	return value, ok
 }
 
 // Query answers from the leader's state.
 func (k keySpace) Query(q *wire.KeyQuery, done func(*wire.KeyAnswer, error)) {
-	k.n.cluster.Keyspace().QueryKeys(q, done)
+	k.cluster.Keyspace().QueryKeys(q, done)
 }
 
 // Write proposes w to the log, unless it would change nothing. About half of
@@ -44,13 +49,13 @@ func (k keySpace) Query(q *wire.KeyQuery, done func(*wire.KeyAnswer, error)) {
 // may lag, it is first sent to the leader as a query, and the leader's state
 // decides.
 func (k keySpace) Write(w *wire.KeyWrite, done func(*wire.KeyAnswer, error)) {
-	until := k.n.cfg.Clock.Now() + service.KeyPatience
+	until := k.clock.Now() + service.KeyPatience
 	q := &wire.KeyQuery{Ops: w.GetOps(), WorkMax: w.GetWorkMax()}
 	if w.GetAgain() || len(w.GetOps()) == 0 || !k.changesNothing(q) {
 		k.propose(w, until, done)
 		return
 	}
-	k.n.cluster.Keyspace().QueryKeys(q, func(a *wire.KeyAnswer, err error) {
+	k.cluster.Keyspace().QueryKeys(q, func(a *wire.KeyAnswer, err error) {
 		if err == nil && mustWrite(a) {
 			k.propose(w, until, done)
 			return
@@ -61,8 +66,8 @@ func (k keySpace) Write(w *wire.KeyWrite, done func(*wire.KeyAnswer, error)) {
 
 func (k keySpace) changesNothing(q *wire.KeyQuery) bool {
 	var a *wire.KeyAnswer
-	clock := k.n.cluster.LogTimeUS()
-	k.n.cluster.FSM().View(func(s *store.Store) { a = s.QueryKeys(q, clock) })
+	clock := k.cluster.LogTimeUS()
+	k.cluster.FSM().View(func(s *store.Store) { a = s.QueryKeys(q, clock) })
 	return a != nil && !mustWrite(a) // nil: a key has expired, and the write must delete it
 }
 
@@ -80,7 +85,7 @@ const keyRetry = 10 * time.Millisecond
 
 func (k keySpace) propose(w *wire.KeyWrite, until time.Duration, done func(*wire.KeyAnswer, error)) {
 	cmd := &wire.Command{Kind: &wire.Command_KeyWrite{KeyWrite: w}}
-	k.n.cluster.Propose([]*wire.Command{cmd}, func(res []*wire.Result, err error) {
+	k.cluster.Propose([]*wire.Command{cmd}, func(res []*wire.Result, err error) {
 		code := wire.CodeOf(err)
 		if err == nil {
 			code = res[0].GetCode()
@@ -89,11 +94,11 @@ func (k keySpace) propose(w *wire.KeyWrite, until time.Duration, done func(*wire
 		case wire.Code_OK:
 			done(res[0].GetKeys(), nil)
 		case wire.Code_OVERLOADED, wire.Code_NOT_INITIALISED: // the write was not applied
-			if k.n.cfg.Clock.Now() > until {
+			if k.clock.Now() > until {
 				done(nil, wire.Errorf(wire.Code_UNAVAILABLE, "the log had no room in time"))
 				return
 			}
-			k.n.cfg.Clock.AfterFunc(keyRetry, func() { k.propose(w, until, done) })
+			k.clock.AfterFunc(keyRetry, func() { k.propose(w, until, done) })
 		default:
 			done(nil, wire.Errorf(code, "a write of the key space was refused"))
 		}
@@ -106,7 +111,7 @@ const contendedUS = 5_000_000
 
 // contended implements redis.Config.Contended.
 func (k keySpace) contended(prefix string) (yes bool) {
-	now := k.n.cluster.LogTimeUS()
-	k.n.cluster.FSM().View(func(s *store.Store) { yes = s.OthersWrote(prefix, now-min(now, contendedUS)) })
+	now := k.cluster.LogTimeUS()
+	k.cluster.FSM().View(func(s *store.Store) { yes = s.OthersWrote(prefix, now-min(now, contendedUS)) })
 	return yes
 }

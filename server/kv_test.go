@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"testing"
 
-	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/kv"
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -25,7 +24,7 @@ func TestFieldsReverseJoin(t *testing.T) {
 		"nothing": nil, "too few": kv.Join([]byte("a")), "too many": kv.Join([]byte("a"), []byte("b"), []byte("c")),
 		"length past the end": {200, 1, 'x'}, "endless length": bytes.Repeat([]byte{0xff}, 11),
 	} {
-		if _, err := kv.Fields(p, 2); baton.CodeOf(err) != wire.Code_BAD_REQUEST {
+		if _, err := kv.Fields(p, 2); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

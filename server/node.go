@@ -331,7 +331,7 @@ func (n *Node) openKeeper(context.Context) error {
 		ID: n.id, Name: n.cfg.Name, Addr: n.mgmtAddr, Describe: n.registration, Group: n.cluster, View: n.cluster.FSM().View,
 		Propose: n.proposeWithRetry, Worker: n.worker, Locator: n.locator, Peers: n.peers, Suspect: n.director.Suspect,
 		Departing:  func() bool { return n.departure.underWay() },
-		HoldNotice: n.cfg.HoldNotice, Clock: n.cfg.Clock, Log: n.cfg.Log,
+		HoldNotice: noticeHolder(n.cfg.HoldNotice), Clock: n.cfg.Clock, Log: n.cfg.Log,
 	})
 	n.departure = &departure{
 		id: n.id, name: n.cfg.Name, ctx: n.ctx, cluster: n.cluster, worker: n.worker, keeper: n.keeper, members: n.members,
@@ -374,7 +374,7 @@ func (n *Node) serveManagement(context.Context) error {
 func (n *Node) openUserPort(context.Context) error {
 	packet, err := n.web.bind(n.cfg.Network, n.cfg.UserAddr, n.cfg.Web != nil)
 	if err != nil {
-		return wire.Errorf(wire.Code_UNAVAILABLE, "cannot listen on the user port %s: %v; stop the process that uses it or choose another --user-addr", n.cfg.UserAddr, err)
+		return wire.Errorf(wire.Code_UNAVAILABLE, "cannot listen on the user port %s: %w; stop the process that uses it or choose another --user-addr", n.cfg.UserAddr, err)
 	}
 	n.userAddr = advertisedAddr(n.cfg.AdvertiseUser, n.cfg.AdvertiseHost, packet.LocalAddr())
 	n.userPort = packet
@@ -543,9 +543,6 @@ func (n *Node) DiskWrites() (count uint64, took time.Duration) {
 	return n.cluster.LogWrites(), n.cluster.DiskTime()
 }
 
-// UserConns counts the clients' connections since the node was opened.
-func (n *Node) UserConns() UserConns { return n.server.Stats() }
-
 // MgmtAddr returns the address at which nodes and operators reach the node.
 func (n *Node) MgmtAddr() string { return n.mgmtAddr }
 
@@ -578,7 +575,7 @@ func (n *Node) fail(err error) {
 func (n *Node) catchUp(ctx context.Context) error {
 	err := n.cluster.Barrier(ctx)
 	if err != nil && ctx.Err() != nil {
-		return wire.Errorf(wire.Code_UNAVAILABLE, "the node has not caught up with the cluster: %v", err)
+		return wire.Errorf(wire.Code_UNAVAILABLE, "the node has not caught up with the cluster: %w", err)
 	}
 	return err
 }

@@ -55,7 +55,7 @@ func TestOpenTokenOpensOneSession(t *testing.T) {
 	before := n.cluster.Stats().Applied
 	for what, c := range map[string]struct {
 		id, token string
-		want      baton.Code
+		want      wire.Code
 	}{
 		"none":             {"x", "", wire.Code_NOT_AUTHORISED},
 		"used":             {"cart", cart, wire.Code_TOKEN_USED},
@@ -64,7 +64,7 @@ func TestOpenTokenOpensOneSession(t *testing.T) {
 		"another's":        {"y", cart, wire.Code_TOKEN_WRONG_SESSION},
 		"forged":           {"cart", cart[:len(cart)-4] + "AAAA", wire.Code_TOKEN_UNKNOWN},
 	} {
-		if _, err := open(c.id, c.token); baton.CodeOf(err) != c.want {
+		if _, err := open(c.id, c.token); wire.CodeOf(err) != c.want {
 			t.Errorf("with a token that is %s a client gets: %v", what, err)
 		}
 	}

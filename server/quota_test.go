@@ -41,7 +41,7 @@ func TestQuotas(t *testing.T) {
 	}
 	exceeded := func(what string, err error) {
 		t.Helper()
-		if baton.CodeOf(err) != wire.Code_QUOTA_EXCEEDED {
+		if wire.CodeOf(err) != wire.Code_QUOTA_EXCEEDED {
 			t.Errorf("%s: %v", what, err)
 		}
 	}

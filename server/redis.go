@@ -18,15 +18,15 @@ func (n *Node) openRedis(context.Context) error {
 	}
 	l, err := n.cfg.Network.Listen(n.cfg.RedisAddr)
 	if err != nil {
-		return wire.Errorf(wire.Code_UNAVAILABLE, "cannot listen on the Redis port %s: %v; stop the process that uses it or choose another --redis", n.cfg.RedisAddr, err)
+		return wire.Errorf(wire.Code_UNAVAILABLE, "cannot listen on the Redis port %s: %w; stop the process that uses it or choose another --redis", n.cfg.RedisAddr, err)
 	}
 	addr := advertisedAddr(n.cfg.AdvertiseRedis, n.cfg.AdvertiseHost, l.Addr())
 	if n.cfg.RedisTLS != nil {
 		l = tls.NewListener(l, n.cfg.RedisTLS)
 	}
 	config := redis.Config{
-		Backend: keySpace{n}, Password: n.cfg.RedisPassword, Now: n.wall, Log: n.cfg.Log,
-		Contended: keySpace{n}.contended, Applied: n.appliedIndex, Subscribers: n.redis.subscribers, Channels: n.redis.allChannels,
+		Backend: keySpace{n.cluster, n.cfg.Clock}, Password: n.cfg.RedisPassword, Now: n.wall, Log: n.cfg.Log,
+		Contended: keySpace{n.cluster, n.cfg.Clock}.contended, Applied: n.appliedIndex, Subscribers: n.redis.subscribers, Channels: n.redis.allChannels,
 	}
 	if n.cfg.RedisLogin != nil {
 		config.Login = n.redisLogin

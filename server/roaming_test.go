@@ -86,7 +86,7 @@ func (c *testCluster) moveTo(ctx context.Context, a *admin.Client, id, node stri
 		switch {
 		case err == nil && info.State == "Completed" && info.To == node:
 			return
-		case again && baton.CodeOf(err) == wire.Code_SAME_NODE: // the last try got there
+		case again && wire.CodeOf(err) == wire.Code_SAME_NODE: // the last try got there
 			return
 		case err == nil || ctx.Err() != nil:
 			c.t.Fatalf("the session does not get to %s: %+v, %v", node, info, err)

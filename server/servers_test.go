@@ -92,7 +92,7 @@ func TestRefusedLeave(t *testing.T) {
 	t.Parallel()
 	c, ctx := startCluster(t, nil), testContext(t)
 	must(t, c.nodes[2].Close())
-	if err := c.nodes[1].Leave(ctx); baton.CodeOf(err) != wire.Code_QUORUM_AT_RISK {
+	if err := c.nodes[1].Leave(ctx); wire.CodeOf(err) != wire.Code_QUORUM_AT_RISK {
 		t.Fatalf("one of the last two leaves: %v", err)
 	}
 	for operator := c.admin(); ; time.Sleep(20 * time.Millisecond) {

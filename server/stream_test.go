@@ -110,19 +110,19 @@ func TestStreamsThatEnd(t *testing.T) {
 		}
 	}
 	s := open("ends")
-	if _, err := s.OpenStream(ctx, "none such", nil); baton.CodeOf(err) != wire.Code_UNKNOWN_METHOD {
+	if _, err := s.OpenStream(ctx, "none such", nil); wire.CodeOf(err) != wire.Code_UNKNOWN_METHOD {
 		t.Errorf("opening an unknown method: %v", err)
 	}
-	if _, err := s.OpenStream(ctx, "mirror", make([]byte, 5000)); baton.CodeOf(err) != wire.Code_BAD_REQUEST {
+	if _, err := s.OpenStream(ctx, "mirror", make([]byte, 5000)); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
 		t.Errorf("opening with a long argument: %v", err)
 	}
 	st, err := s.OpenStream(ctx, "fail", nil)
 	must(t, err)
 	rest, err := io.ReadAll(st)
-	if string(rest) != "so far" || baton.CodeOf(err) != wire.Code_HANDLER_ERROR {
+	if string(rest) != "so far" || wire.CodeOf(err) != wire.Code_HANDLER_ERROR {
 		t.Errorf("a handler's error: %q, %v", rest, err)
 	}
-	if _, err := st.Write([]byte("y")); baton.CodeOf(err) != wire.Code_STREAM_ENDED {
+	if _, err := st.Write([]byte("y")); wire.CodeOf(err) != wire.Code_STREAM_ENDED {
 		t.Errorf("writing behind the end: %v", err)
 	}
 
@@ -130,7 +130,7 @@ func TestStreamsThatEnd(t *testing.T) {
 	st, err = s.OpenStream(short, "mirror", nil)
 	must(t, err)
 	cancel()
-	if _, err := st.Read(make([]byte, 1)); !errors.Is(err, context.Canceled) || baton.CodeOf(err) != wire.Code_DEADLINE_EXCEEDED {
+	if _, err := st.Read(make([]byte, 1)); !errors.Is(err, context.Canceled) || wire.CodeOf(err) != wire.Code_DEADLINE_EXCEEDED {
 		t.Errorf("a stream whose context has ended: %v", err)
 	}
 
@@ -171,7 +171,7 @@ func TestStreamsAreBounded(t *testing.T) {
 		must(t, err)
 		all = append(all, st)
 	}
-	if _, err := s.OpenStream(ctx, "mirror", nil); baton.CodeOf(err) != wire.Code_TOO_MANY {
+	if _, err := s.OpenStream(ctx, "mirror", nil); wire.CodeOf(err) != wire.Code_TOO_MANY {
 		t.Fatalf("one stream too many: %v", err)
 	}
 	must(t, c.migrate(ctx, "many", c.name(c.other(c.ownerIndex(s)))))
@@ -187,7 +187,7 @@ func TestStreamsAreBounded(t *testing.T) {
 			must(t, st.Close())
 			return
 		}
-		if baton.CodeOf(err) != wire.Code_TOO_MANY || time.Now().After(deadline) {
+		if wire.CodeOf(err) != wire.Code_TOO_MANY || time.Now().After(deadline) {
 			t.Fatal(err)
 		}
 	}
@@ -204,14 +204,14 @@ func TestStreamsThatCannotMoveLeaveTheirPlaces(t *testing.T) {
 	m := c.keepMoving(ctx, s, "n1", "n2", "n3")
 	for range 3 * wire.StreamsPerSessionMax {
 		st, err := s.OpenStream(ctx, "fragile", nil)
-		for baton.CodeOf(err) == wire.Code_TOO_MANY {
+		for wire.CodeOf(err) == wire.Code_TOO_MANY {
 			if m.n.Load() > 1000 {
 				t.Fatal("the places stay taken, however often the session moves")
 			}
 			st, err = s.OpenStream(ctx, "fragile", nil) // its owner is to hear of the end of the others still
 		}
 		must(t, err)
-		if _, err := io.ReadAll(st); baton.CodeOf(err) != wire.Code_STREAM_MOVED {
+		if _, err := io.ReadAll(st); wire.CodeOf(err) != wire.Code_STREAM_MOVED {
 			t.Errorf("the stream ended with %v", err)
 		}
 	}
@@ -316,7 +316,7 @@ func TestStreamsCommitOnce(t *testing.T) {
 		_, err = io.Copy(io.Discard, st)
 		return err
 	}
-	if err := pass(); baton.CodeOf(err) != wire.Code_STREAM_LOST {
+	if err := pass(); wire.CodeOf(err) != wire.Code_STREAM_LOST {
 		t.Fatalf("after the crash: %v", err)
 	}
 	must(t, pass())

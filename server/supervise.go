@@ -13,6 +13,16 @@ import "github.com/baton-cluster/baton/internal/supervise"
 // error is safe to ignore. Supervisors exist only on Linux.
 func Supervise() error { return supervise.Start() }
 
-// DeathNotice is the message that is sent to the other nodes once this node's
-// process has ended.
-type DeathNotice = supervise.Notice
+// DeathNotice is the message that is sent to the other nodes once this node's process has ended.
+type DeathNotice struct {
+	Datagram []byte   // to be sent unchanged; any response acknowledges it
+	To       []string // UDP addresses, as host:port
+}
+
+// noticeHolder adapts Config.HoldNotice, which may be nil.
+func noticeHolder(hold func(DeathNotice)) func(supervise.Notice) {
+	if hold == nil {
+		return nil
+	}
+	return func(n supervise.Notice) { hold(DeathNotice(n)) }
+}

@@ -184,7 +184,7 @@ func TestMigrationTellsOfItsConnections(t *testing.T) {
 			_, _, err = s.Incr(ctx, "n", 1)
 			must(t, err)
 			info, err := operator.Migrate(ctx, admin.MigrateRequest{Session: s.ID(), To: step.to})
-			if baton.CodeOf(err) == wire.Code_UNAVAILABLE {
+			if wire.CodeOf(err) == wire.Code_UNAVAILABLE {
 				break
 			}
 			must(t, err)

@@ -70,7 +70,7 @@ func (n *Node) openWeb() (err error) {
 		Secret: n.webSecret, Now: n.wall, Log: n.cfg.Log,
 	})
 	if err != nil {
-		return wire.Errorf(wire.Code_BAD_REQUEST, "%v", err)
+		return wire.Errorf(wire.Code_BAD_REQUEST, "%w", err)
 	}
 	return nil
 }
@@ -100,7 +100,7 @@ func (w *webPort) serve(s *rpcnet.Server) error {
 		return nil
 	}
 	if err := env.Admit(w.tcp); err != nil {
-		return wire.Errorf(wire.Code_UNAVAILABLE, "cannot listen on the TCP port %s for browsers: %v; stop the process that uses it or choose another --user-addr", w.tcp.Addr(), err)
+		return wire.Errorf(wire.Code_UNAVAILABLE, "cannot listen on the TCP port %s for browsers: %w; stop the process that uses it or choose another --user-addr", w.tcp.Addr(), err)
 	}
 	w.gateway.Serve(s, w.tcp)
 	return nil

@@ -129,6 +129,9 @@ func (c *ownerChange) append(b []byte, field protowire.Number) []byte {
 	b = appendText(b, 7, c.by)
 	b = appendUint(b, 8, c.migration)
 	b = appendUint(b, 9, c.pauseUS)
+	if c.processEnded {
+		b = appendUint(b, 10, 1)
+	}
 	return closeMessage(b, at)
 }
 

@@ -150,7 +150,7 @@ func home() *wire.Place { return &wire.Place{Boot: "boot", Device: 1, Inode: 7, 
 
 func fenceCmd(o *wire.Owner) *wire.Command {
 	return &wire.Command{Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{
-		Id: o.Worker, Incarnation: o.Incarnation, Reason: "dead", VoterConfig: 1 << 40,
+		Id: o.Worker, Incarnation: o.Incarnation, Reason: "dead", VoterConfig: 1 << 40, ProcessEnded: o.Incarnation%2 == 0,
 	}}}
 }
 

@@ -145,6 +145,9 @@ func (h *hasher) worker(w *worker) uint64 {
 	h.str(w.reason)
 	// Optional fields are hashed only if set, so that adding a field does not change
 	// the hash of an existing snapshot.
+	if w.processEnded {
+		h.flag(true)
+	}
 	if w.job != 0 {
 		h.u64(w.job)
 	}
@@ -265,6 +268,9 @@ func (h *hasher) ownerChange(r *row, c *ownerChange) uint64 {
 	h.str(c.by)
 	h.u64(c.migration)
 	h.u64(c.pauseUS)
+	if c.processEnded {
+		h.flag(true)
+	}
 	return h.sum()
 }
 

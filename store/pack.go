@@ -90,6 +90,7 @@ const (
 	historyReason              // the reason is that of the change before
 	historyBy                  // by is that of the change before
 	historyMoved               // there is a migration
+	historyEnded               // the previous owner's process had ended
 )
 
 func appendString(b []byte, v string) []byte {
@@ -184,6 +185,7 @@ func (c *ownerChange) pack(b []byte, current owner, before *ownerChange, n *name
 	note(historyReason, c.reason == before.reason)
 	note(historyBy, c.by == before.by)
 	note(historyMoved, c.migration != 0)
+	note(historyEnded, c.processEnded)
 	b = append(b, flags)
 	if flags&historyOwned == 0 {
 		b = n.appendOwner(b, c.owner)
@@ -375,6 +377,7 @@ func (r *row) unpackWindow(u *unpacker, w *window) {
 func (c *ownerChange) unpack(u *unpacker, current owner, before *ownerChange) {
 	flags := u.take(1)[0]
 	c.owner, c.from, c.by, c.migration = current, before.owner.worker, before.by, 0
+	c.processEnded = flags&historyEnded != 0
 	if flags&historyOwned == 0 {
 		c.owner = u.owner()
 	}

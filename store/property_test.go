@@ -262,6 +262,7 @@ func (g *generator) command() *wire.Command {
 	case "assign":
 		return &wire.Command{Kind: &wire.Command_Assign{Assign: &wire.Assign{
 			Session: id, Replaces: epoch, Owner: g.owner(worker), Reason: "why", By: "by", ReturnUs: g.number("return", 1) * second,
+			ProcessEnded: g.number("ended", 1) == 1,
 		}}}
 	case "run":
 		return &wire.Command{Kind: &wire.Command_NoteRun{NoteRun: &wire.NoteRun{Session: id, Epoch: epoch, Owner: o, Run: g.number("run", 2)}}}

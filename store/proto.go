@@ -67,7 +67,7 @@ func (w *window) proto() *wire.ClientWindow {
 func (c *ownerChange) proto() *wire.OwnerChange {
 	return &wire.OwnerChange{
 		Epoch: c.epoch, Owner: c.owner.proto(), From: c.from, Index: c.index, WallUs: c.wallUS,
-		Reason: c.reason, By: c.by, Migration: c.migration, PauseUs: c.pauseUS,
+		Reason: c.reason, By: c.by, Migration: c.migration, PauseUs: c.pauseUS, ProcessEnded: c.processEnded,
 	}
 }
 
@@ -75,7 +75,7 @@ func ownerChangeOf(p *wire.OwnerChange) ownerChange {
 	return ownerChange{
 		epoch: p.GetEpoch(), owner: ownerOf(p.GetOwner()), from: p.GetFrom(), index: p.GetIndex(),
 		wallUS: p.GetWallUs(), reason: p.GetReason(), by: p.GetBy(), migration: p.GetMigration(),
-		pauseUS: p.GetPauseUs(),
+		pauseUS: p.GetPauseUs(), processEnded: p.GetProcessEnded(),
 	}
 }
 
@@ -83,7 +83,7 @@ func (w *worker) proto() *wire.WorkerRow {
 	return &wire.WorkerRow{
 		Id: w.id, Name: w.name, Incarnation: w.incarnation, Nonce: w.nonce, Endpoint: w.endpoint(),
 		Zone: w.zone, Capacity: w.capacity, State: w.state, UntilRegister: w.untilRegister,
-		Version: w.version, Reason: w.reason, Job: w.job, Place: w.place.proto(),
+		Version: w.version, Reason: w.reason, Job: w.job, Place: w.place.proto(), ProcessEnded: w.processEnded,
 	}
 }
 
@@ -101,7 +101,7 @@ func workerOf(p *wire.WorkerRow) *worker {
 		relayAddr: p.GetEndpoint().GetRelayAddr(),
 		zone:      p.GetZone(), capacity: p.GetCapacity(), state: p.GetState(),
 		untilRegister: p.GetUntilRegister(), version: p.GetVersion(), reason: p.GetReason(), job: p.GetJob(),
-		place: placeOf(p.GetPlace()),
+		place: placeOf(p.GetPlace()), processEnded: p.GetProcessEnded(),
 	}
 }
 

@@ -70,16 +70,17 @@ type push struct {
 }
 
 type ownerChange struct {
-	epoch     uint64
-	owner     owner
-	from      string
-	index     uint64
-	wallUS    int64
-	reason    string
-	by        string
-	migration uint64
-	pauseUS   uint64
-	sum       uint64
+	epoch        uint64
+	owner        owner
+	from         string
+	index        uint64
+	wallUS       int64
+	reason       string
+	by           string
+	migration    uint64
+	pauseUS      uint64
+	processEnded bool // of the previous owner
+	sum          uint64
 }
 
 // row is a session. Its slices are modified in place only in the row's own generation,

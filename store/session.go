@@ -217,7 +217,7 @@ func (s *Store) applyAssign(c *wire.Assign, res *wire.Result) {
 		return
 	}
 	r, keys := s.edit(s.endMigrationOf(r, "session reassigned"))
-	s.assign(r, to, ownerChange{reason: clip(c.GetReason()), by: clip(c.GetBy())})
+	s.assign(r, to, ownerChange{reason: clip(c.GetReason()), by: clip(c.GetBy()), processEnded: c.GetProcessEnded()})
 	s.detachAll(r, c.GetReturnUs())
 	if r.run != 0 {
 		r.runLost++

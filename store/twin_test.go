@@ -338,7 +338,7 @@ func (w *twin) fence(c *wire.FenceWorker) *wire.Result {
 	if r.State == wire.WorkerState_WORKER_STATE_ACTIVE {
 		r.UntilRegister = true
 	}
-	r.State, r.Reason = wire.WorkerState_WORKER_STATE_FENCED, c.Reason
+	r.State, r.Reason, r.ProcessEnded = wire.WorkerState_WORKER_STATE_FENCED, c.Reason, c.ProcessEnded
 	return code(wire.Code_OK)
 }
 
@@ -837,7 +837,7 @@ func (w *twin) assign(c *wire.Assign) *wire.Result {
 		res.Code = wire.Code_TARGET_STALE
 	default:
 		w.endOf(r, "session reassigned")
-		w.give(r, c.Owner, &wire.OwnerChange{Reason: c.Reason, By: c.By})
+		w.give(r, c.Owner, &wire.OwnerChange{Reason: c.Reason, By: c.By, ProcessEnded: c.ProcessEnded})
 		w.leave(r, c.ReturnUs)
 		if r.Run != 0 {
 			r.RunLost++

@@ -36,6 +36,7 @@ type worker struct {
 	untilRegister bool
 	version       string
 	reason        string
+	processEnded  bool // fenced because its process had ended
 	// job is the worker's latest drain while it is draining, and 0 while it is active.
 	// Invariant: an open drain is its worker's job.
 	job uint64
@@ -172,7 +173,7 @@ func (s *Store) applyFenceWorker(c *wire.FenceWorker, res *wire.Result) {
 	w := *old
 	w.untilRegister = old.state == wire.WorkerState_WORKER_STATE_ACTIVE || old.untilRegister
 	w.state = wire.WorkerState_WORKER_STATE_FENCED
-	w.reason = clip(c.GetReason())
+	w.reason, w.processEnded = clip(c.GetReason()), c.GetProcessEnded()
 	s.setWorker(&w)
 	s.emit(Event{Kind: EventWorker, Worker: w.id})
 }

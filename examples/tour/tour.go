@@ -70,7 +70,7 @@ func (t *tour) step(name string, do func() (string, error)) {
 func (t *tour) refused(name, code string, do func() error) {
 	t.step(name, func() (string, error) {
 		err := do()
-		if got := baton.CodeOf(err).Label(); got != code {
+		if got := baton.CodeOf(err).String(); got != code {
 			return "", fmt.Errorf("want the refusal %s, got %s: %w", code, got, err)
 		}
 		return "refused: " + code, nil

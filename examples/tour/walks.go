@@ -100,7 +100,7 @@ func (t *tour) service(ctx context.Context) {
 	t.refused("move it with a priority that there is not", "bad_request", migrate(admin.MigrateRequest{Session: id, Priority: 9}))
 	t.step("move it to where it is", func() (string, error) {
 		err := migrate(admin.MigrateRequest{Session: id, To: t.s.Owner().Name})()
-		if code := baton.CodeOf(err).Label(); code != "same_node" {
+		if code := baton.CodeOf(err).String(); code != "same_node" {
 			return "", fmt.Errorf("want the refusal same_node, got %s: %w", code, err)
 		}
 		return "refused: same_node", nil

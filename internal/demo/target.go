@@ -70,7 +70,7 @@ func (t Target) dialClient(ctx context.Context) (*baton.Client, error) {
 	ctx, cancel := context.WithTimeout(ctx, t.Timeout)
 	defer cancel()
 	c, err := baton.Dial(ctx, baton.ClientConfig{Addrs: addrs, PKI: t.PKI, Credentials: t.createOpenToken})
-	if baton.CodeOf(err).Label() == "not_initialised" { // the PKI directory lacks a file
+	if baton.CodeOf(err).String() == "not_initialised" { // the PKI directory lacks a file
 		return nil, LocalError{err}
 	}
 	return c, err

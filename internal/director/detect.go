@@ -108,7 +108,7 @@ func (r *run) watchWorkers(now time.Duration, workers []*wire.WorkerRow) {
 		why, gone := r.suspicionReason(now, w)
 		ended := r.cfg.Fencing.Ended(id, w.GetIncarnation())
 		if ended {
-			why, gone = wire.ProcessEnded, true
+			why, gone = reasonProcessEnded, true
 		}
 		switch {
 		case why == "" && sus != nil && sus.isCancelable():
@@ -288,13 +288,16 @@ func (r *run) probePort(sus *suspect, now time.Duration) {
 	})
 }
 
+// reasonProcessEnded is the text that operators see for a fence or an assignment with ProcessEnded.
+const reasonProcessEnded = "its process has ended"
+
 // fence proposes FenceWorker. Either a majority of the voters of config has agreed, or
 // the process is proven to have ended.
 func (r *run) fence(sus *suspect, config uint64, now time.Duration) {
 	id, incarnation := sus.row.GetId(), sus.row.GetIncarnation()
 	why := sus.why
 	if sus.refused && !sus.ended {
-		why += ", its port refuses connections: " + wire.ProcessEnded
+		why += ", its port refuses connections: " + reasonProcessEnded
 	}
 	if !sus.logged { // log only the first attempt
 		level := slog.LevelWarn
@@ -308,7 +311,7 @@ func (r *run) fence(sus *suspect, config uint64, now time.Duration) {
 	r.cfg.times.recordPromisesOut(id, incarnation)
 	sus.fencing = true
 	cmd := &wire.Command{Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{
-		Id: id, Incarnation: incarnation, Reason: why, VoterConfig: config,
+		Id: id, Incarnation: incarnation, Reason: why, VoterConfig: config, ProcessEnded: sus.ended || sus.refused,
 	}}}
 	r.proposeAll([]proposal{{cmd, func(res *wire.Result, err error) {
 		sus.fencing = false

@@ -78,8 +78,8 @@ func TestFenceWaitsForThePromises(t *testing.T) {
 					if got := row.GetOwner().GetWorker(); got == "n2" {
 						t.Errorf("its session stays on %s", got)
 					}
-					why := row.GetHistory()[len(row.GetHistory())-1].GetReason()
-					if strings.HasSuffix(why, wire.ProcessEnded) != (name == "its port refuses") {
+					why := row.GetHistory()[len(row.GetHistory())-1]
+					if why.GetProcessEnded() != (name == "its port refuses") {
 						t.Errorf("its session is assigned as the %s", why)
 					}
 				}
@@ -135,7 +135,7 @@ func TestSessionsOfARestartedWorker(t *testing.T) {
 		defer end()
 		w.quiet()
 		history := w.row("s").GetHistory()
-		if why := history[len(history)-1].GetReason(); len(history) != 2 || !strings.HasSuffix(why, wire.ProcessEnded) {
+		if why := history[len(history)-1]; len(history) != 2 || !why.GetProcessEnded() {
 			t.Errorf("owner %d follows as the %s", len(history), why)
 		}
 	})

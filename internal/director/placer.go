@@ -179,22 +179,24 @@ func (p *placer) err() error {
 
 // assignCommand returns the command that gives the session of sum to worker to.
 func (p *placer) assignCommand(s *store.Store, sum *store.Summary, to *wire.Owner, by string) *wire.Command {
+	reason, ended := ownerlessReason(s, sum.Owner)
 	return &wire.Command{Kind: &wire.Command_Assign{Assign: &wire.Assign{
-		Session: sum.ID, Replaces: sum.Epoch, Owner: to, Reason: ownerlessReason(s, sum.Owner), By: by,
+		Session: sum.ID, Replaces: sum.Epoch, Owner: to, Reason: reason, ProcessEnded: ended, By: by,
 		ReturnUs: p.reconnectUS(),
 	}}}
 }
 
-// ownerlessReason returns the reason for a reassignment, for the session's history.
-func ownerlessReason(s *store.Store, o *wire.Owner) string {
+// ownerlessReason returns the reason for a reassignment, for the session's history, and
+// whether the process of its owner o is known to have ended.
+func ownerlessReason(s *store.Store, o *wire.Owner) (reason string, ended bool) {
 	w := s.Worker(o.GetWorker())
 	switch {
 	case w == nil:
-		return "owner unknown"
+		return "owner unknown", false
 	case w.GetIncarnation() != o.GetIncarnation():
-		return "owner restarted: " + wire.ProcessEnded // a fenced worker loses its sessions before it registers again
+		return "owner restarted: " + reasonProcessEnded, true // a fenced worker loses its sessions before it registers again
 	case w.GetReason() != "":
-		return wire.Clip(fmt.Sprintf("owner fenced: %s", w.GetReason()), migrate.WhyBytesMax)
+		return wire.Clip(fmt.Sprintf("owner fenced: %s", w.GetReason()), migrate.WhyBytesMax), w.GetProcessEnded()
 	}
-	return "owner fenced"
+	return "owner fenced", w.GetProcessEnded()
 }

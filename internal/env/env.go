@@ -43,8 +43,8 @@ func Boot(c Clock) time.Duration {
 	return c.Now()
 }
 
-// Timer is a pending AfterFunc.
-type Timer interface {
+// Timer is a pending AfterFunc. It is an alias, so that baton.Clock has the same methods as Clock.
+type Timer = interface {
 	// Stop reports whether it prevented the call.
 	Stop() bool
 }

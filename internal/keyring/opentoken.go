@@ -44,7 +44,7 @@ func (k *Keyring) CreateOpenToken(_ context.Context, req admin.OpenTokenRequest)
 		return admin.OpenToken{}, wire.Errorf(wire.Code_BAD_REQUEST, "invalid permission %q: use listen, call, close or internal", req.Permission)
 	}
 	text, err := k.Ring().SignOpenToken(pki.OpenToken{
-		Session: req.Session, Identity: req.Identity, Permission: permission,
+		Session: req.Session, Identity: req.Identity, Permission: int32(permission),
 		IssuedUS: k.cfg.Wall().UnixMicro(), ExpiresUS: k.cfg.Log.LogTimeUS() + uint64(life.Microseconds()),
 	})
 	return admin.OpenToken{Token: text, Session: req.Session, Identity: req.Identity, ExpiresInUS: life.Microseconds()}, err
@@ -61,9 +61,9 @@ func (k *Keyring) RedeemOpenToken(token []byte, session string, resume bool) (wo
 		return worker.Admission{}, wire.Errorf(wire.Code_TOKEN_WRONG_SESSION, "the open token is for session %q: open that one", t.Session)
 	case t.ExpiresUS <= k.cfg.Log.LogTimeUS():
 		return worker.Admission{}, wire.Errorf(wire.Code_TOKEN_EXPIRED, "the open token has expired: get another one")
-	case !resume && (t.Permission == wire.Permission_PERMISSION_LISTEN || t.Permission == wire.Permission_PERMISSION_CALL):
-		return worker.Admission{}, wire.Errorf(wire.Code_PERMISSION_DENIED, "this token has the permission %s: it does not open the session", t.Permission.Label())
+	case !resume && (wire.Permission(t.Permission) == wire.Permission_PERMISSION_LISTEN || wire.Permission(t.Permission) == wire.Permission_PERMISSION_CALL):
+		return worker.Admission{}, wire.Errorf(wire.Code_PERMISSION_DENIED, "this token has the permission %s: it does not open the session", wire.Permission(t.Permission).Label())
 	}
-	grant := &wire.Grant{Identity: t.Identity, Allowed: t.Permission, IssuedUs: t.IssuedUS, ByToken: true}
+	grant := &wire.Grant{Identity: t.Identity, Allowed: wire.Permission(t.Permission), IssuedUs: t.IssuedUS, ByToken: true}
 	return worker.Admission{Grant: grant, Nonce: t.Nonce, DeadlineUS: t.ExpiresUS}, nil
 }

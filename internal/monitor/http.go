@@ -36,7 +36,7 @@ const (
 func (m *Monitor) Listen() (addr string, closePort func(), err error) {
 	l, err := m.cfg.Network.Listen(m.cfg.Addr)
 	if err != nil {
-		return "", nil, wire.Errorf(wire.Code_UNAVAILABLE, "cannot listen on the HTTP port %s: %v; stop the process that uses it or choose another --http", m.cfg.Addr, err)
+		return "", nil, wire.Errorf(wire.Code_UNAVAILABLE, "cannot listen on the HTTP port %s: %w; stop the process that uses it or choose another --http", m.cfg.Addr, err)
 	}
 	addr = l.Addr().String()
 	handler := m.Handler()

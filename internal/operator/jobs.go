@@ -31,7 +31,7 @@ func (o *Operator) startJobCommand(req admin.JobReq) (*wire.StartJob, error) {
 			return nil, err
 		}
 	}
-	c := &wire.StartJob{Nonce: req.Nonce, Priority: req.Priority, Pace: req.Proto(), Placement: policy, By: req.By}
+	c := &wire.StartJob{Nonce: req.Nonce, Priority: req.Priority, Pace: paceProto(req.PaceOptions), Placement: policy, By: req.By}
 	if req.DeadlineUS > 0 {
 		c.DeadlineUs = o.cfg.Group.LogTimeUS() + uint64(req.DeadlineUS)
 	}
@@ -264,4 +264,12 @@ func jobState(s wire.JobState) string {
 		return "failed"
 	}
 	return "unknown"
+}
+
+// paceProto returns p in the format of the log, or nil if no bound is set.
+func paceProto(p admin.PaceOptions) *wire.Pace {
+	if p.MaxPauseUS <= 0 && p.Rate == 0 && p.Concurrency == 0 {
+		return nil
+	}
+	return &wire.Pace{MaxPauseUs: uint64(max(p.MaxPauseUS, 0)), Rate: p.Rate, Concurrency: p.Concurrency}
 }

@@ -104,7 +104,7 @@ func ListenMgmt(cfg MgmtConfig) (*Mgmt, error) {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the management port %s is in use by another process; stop that process or choose another port", cfg.Addr)
 	}
 	if err != nil {
-		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "cannot listen on the management port %s: %v", cfg.Addr, err)
+		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "cannot listen on the management port %s: %w", cfg.Addr, err)
 	}
 	m := &Mgmt{cfg: cfg, ln: ln, handlers: map[string]func(net.Conn){}, conns: map[*mgmtConn]struct{}{}}
 	m.unauthenticated.Max = cfg.HandshakesMax
@@ -144,7 +144,7 @@ func (m *Mgmt) Serve() error {
 			return nil
 		}
 		if errors.Is(err, net.ErrClosed) {
-			return wire.Errorf(wire.Code_UNAVAILABLE, "the management port's listener broke: %v", err)
+			return wire.Errorf(wire.Code_UNAVAILABLE, "the management port's listener broke: %w", err)
 		}
 		m.cfg.Log.Warn("cannot accept on the management port", "err", err)
 		if env.Sleep(m.ctx, m.cfg.Clock, mgmtAcceptPause) != nil {

@@ -17,7 +17,7 @@ func exists(path string) (bool, error) {
 	if errors.Is(err, os.ErrNotExist) {
 		return false, nil
 	}
-	return false, wire.Errorf(wire.Code_UNAVAILABLE, "the data directory cannot be read: %v", err)
+	return false, wire.Errorf(wire.Code_UNAVAILABLE, "the data directory cannot be read: %w", err)
 }
 
 // BridgeGap empties a log that ends before the newest snapshot, if its store

@@ -31,14 +31,14 @@ const snapshotsKept = 2
 func openSnapshots(dir string) (raft.SnapshotStore, error) {
 	files, err := raft.NewFileSnapshotStoreWithLogger(dir, snapshotsKept, hclog.NewNullLogger())
 	if err != nil {
-		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the snapshots under %s cannot be opened: %v", dir, err)
+		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the snapshots under %s cannot be opened: %w", dir, err)
 	}
 	if err := checkSnapshotDirs(dir, files); err != nil {
 		return nil, err
 	}
 	tidy := &tidySnapshots{SnapshotStore: files, dir: filepath.Join(dir, snapshotDir), writing: map[string]bool{}, flush: flushRange}
 	if err := tidy.removeUnfinished(); err != nil {
-		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "an unfinished snapshot under %s cannot be removed: %v", dir, err)
+		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "an unfinished snapshot under %s cannot be removed: %w", dir, err)
 	}
 	return tidy, nil
 }

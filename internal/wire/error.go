@@ -15,12 +15,25 @@ type Error struct {
 	// Leader is the leader's management address, if the code is NOT_LEADER and the
 	// responding node knows it.
 	Leader string
+	// Cause is the underlying error, or nil. It does not leave the process.
+	Cause error
 }
 
-// Errorf returns an Error with a formatted message.
+// Errorf returns an Error with a formatted message. The operand of a %w verb becomes its Cause.
 func Errorf(code Code, format string, args ...any) *Error {
-	return &Error{Code: code, Message: fmt.Sprintf(format, args...)}
+	err := fmt.Errorf(format, args...)
+	return &Error{Code: code, Message: err.Error(), Cause: errors.Unwrap(err)}
 }
+
+// Unwrap returns the Cause.
+func (e *Error) Unwrap() error { return e.Cause }
+
+// AsPublic implements errors.As for a target of type **baton.Error. Package baton sets it: this
+// package cannot name the type without an import cycle.
+var AsPublic = func(e *Error, target any) bool { return false }
+
+// As lets applications see every Error as a *baton.Error.
+func (e *Error) As(target any) bool { return AsPublic(e, target) }
 
 func (e *Error) Error() string {
 	if e.App() != "" {
@@ -35,8 +48,8 @@ func (e *Error) Error() string {
 // Is reports whether target is an Error with the same code. If target has an
 // application code, that must match too.
 func (e *Error) Is(target error) bool {
-	t, ok := target.(*Error)
-	return ok && t.Code == e.Code && (t.App() == "" || t.App() == e.App())
+	var t *Error
+	return errors.As(target, &t) && t.Code == e.Code && (t.App() == "" || t.App() == e.App())
 }
 
 // App returns the application's own code of an APPLICATION_ERROR, or "". The code is

@@ -1954,6 +1954,7 @@ type FenceWorker struct {
 	Incarnation   uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	Reason        string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
 	VoterConfig   uint64                 `protobuf:"varint,4,opt,name=voter_config,json=voterConfig,proto3" json:"voter_config,omitempty"`
+	ProcessEnded  bool                   `protobuf:"varint,5,opt,name=process_ended,json=processEnded,proto3" json:"process_ended,omitempty"` // the process is known to have ended; it is not only unreachable
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2009,6 +2010,13 @@ func (x *FenceWorker) GetVoterConfig() uint64 {
 		return x.VoterConfig
 	}
 	return 0
+}
+
+func (x *FenceWorker) GetProcessEnded() bool {
+	if x != nil {
+		return x.ProcessEnded
+	}
+	return false
 }
 
 // SetWorkerState switches between active and draining. until_register: the
@@ -3138,6 +3146,7 @@ type Assign struct {
 	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
 	By            string                 `protobuf:"bytes,5,opt,name=by,proto3" json:"by,omitempty"`
 	ReturnUs      uint64                 `protobuf:"varint,6,opt,name=return_us,json=returnUs,proto3" json:"return_us,omitempty"`
+	ProcessEnded  bool                   `protobuf:"varint,7,opt,name=process_ended,json=processEnded,proto3" json:"process_ended,omitempty"` // the previous owner's process has ended
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3207,6 +3216,13 @@ func (x *Assign) GetReturnUs() uint64 {
 		return x.ReturnUs
 	}
 	return 0
+}
+
+func (x *Assign) GetProcessEnded() bool {
+	if x != nil {
+		return x.ProcessEnded
+	}
+	return false
 }
 
 // Expire removes a session that is detached and past its TTL in log time.
@@ -6092,9 +6108,10 @@ type WorkerRow struct {
 	State         WorkerState            `protobuf:"varint,8,opt,name=state,proto3,enum=baton.wire.v1.WorkerState" json:"state,omitempty"`
 	UntilRegister bool                   `protobuf:"varint,9,opt,name=until_register,json=untilRegister,proto3" json:"until_register,omitempty"`
 	Version       string                 `protobuf:"bytes,10,opt,name=version,proto3" json:"version,omitempty"`
-	Reason        string                 `protobuf:"bytes,11,opt,name=reason,proto3" json:"reason,omitempty"` // why fenced or draining
-	Job           uint64                 `protobuf:"varint,12,opt,name=job,proto3" json:"job,omitempty"`      // the latest drain job while draining, 0 while active
-	Place         *Place                 `protobuf:"bytes,17,opt,name=place,proto3" json:"place,omitempty"`   // identifies the incarnation's data directory
+	Reason        string                 `protobuf:"bytes,11,opt,name=reason,proto3" json:"reason,omitempty"`                                  // why fenced or draining
+	Job           uint64                 `protobuf:"varint,12,opt,name=job,proto3" json:"job,omitempty"`                                       // the latest drain job while draining, 0 while active
+	Place         *Place                 `protobuf:"bytes,17,opt,name=place,proto3" json:"place,omitempty"`                                    // identifies the incarnation's data directory
+	ProcessEnded  bool                   `protobuf:"varint,18,opt,name=process_ended,json=processEnded,proto3" json:"process_ended,omitempty"` // as in FenceWorker
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6213,6 +6230,13 @@ func (x *WorkerRow) GetPlace() *Place {
 		return x.Place
 	}
 	return nil
+}
+
+func (x *WorkerRow) GetProcessEnded() bool {
+	if x != nil {
+		return x.ProcessEnded
+	}
+	return false
 }
 
 type Attachment struct {
@@ -6456,6 +6480,7 @@ type OwnerChange struct {
 	By            string                 `protobuf:"bytes,7,opt,name=by,proto3" json:"by,omitempty"`
 	Migration     uint64                 `protobuf:"varint,8,opt,name=migration,proto3" json:"migration,omitempty"`
 	PauseUs       uint64                 `protobuf:"varint,9,opt,name=pause_us,json=pauseUs,proto3" json:"pause_us,omitempty"`
+	ProcessEnded  bool                   `protobuf:"varint,10,opt,name=process_ended,json=processEnded,proto3" json:"process_ended,omitempty"` // as in Assign
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6546,6 +6571,13 @@ func (x *OwnerChange) GetPauseUs() uint64 {
 		return x.PauseUs
 	}
 	return 0
+}
+
+func (x *OwnerChange) GetProcessEnded() bool {
+	if x != nil {
+		return x.ProcessEnded
+	}
+	return false
 }
 
 type SessionRow struct {
@@ -7777,12 +7809,13 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04boot\x18\x01 \x01(\tR\x04boot\x12\x16\n" +
 	"\x06device\x18\x02 \x01(\x04R\x06device\x12\x14\n" +
 	"\x05inode\x18\x03 \x01(\x04R\x05inode\x12\x14\n" +
-	"\x05local\x18\x04 \x01(\bR\x05local\"z\n" +
+	"\x05local\x18\x04 \x01(\bR\x05local\"\x9f\x01\n" +
 	"\vFenceWorker\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x12!\n" +
-	"\fvoter_config\x18\x04 \x01(\x04R\vvoterConfig\"\xab\x01\n" +
+	"\fvoter_config\x18\x04 \x01(\x04R\vvoterConfig\x12#\n" +
+	"\rprocess_ended\x18\x05 \x01(\bR\fprocessEnded\"\xab\x01\n" +
 	"\x0eSetWorkerState\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x120\n" +
@@ -7880,14 +7913,15 @@ const file_wire_log_proto_rawDesc = "" +
 	"\fCloseSession\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
-	"\x05owner\x18\x03 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\"\xaf\x01\n" +
+	"\x05owner\x18\x03 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\"\xd4\x01\n" +
 	"\x06Assign\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x1a\n" +
 	"\breplaces\x18\x02 \x01(\x04R\breplaces\x12*\n" +
 	"\x05owner\x18\x03 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x0e\n" +
 	"\x02by\x18\x05 \x01(\tR\x02by\x12\x1b\n" +
-	"\treturn_us\x18\x06 \x01(\x04R\breturnUs\"8\n" +
+	"\treturn_us\x18\x06 \x01(\x04R\breturnUs\x12#\n" +
+	"\rprocess_ended\x18\a \x01(\bR\fprocessEnded\"8\n" +
 	"\x06Expire\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"\x9e\x03\n" +
@@ -8155,7 +8189,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\awall_us\x18\x06 \x01(\x03R\x06wallUs\x12\x0e\n" +
 	"\x02by\x18\a \x01(\tR\x02by\x12\x1f\n" +
 	"\vreplaced_us\x18\b \x01(\x04R\n" +
-	"replacedUs\"\x95\x03\n" +
+	"replacedUs\"\xba\x03\n" +
 	"\tWorkerRow\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -8170,7 +8204,8 @@ const file_wire_log_proto_rawDesc = "" +
 	" \x01(\tR\aversion\x12\x16\n" +
 	"\x06reason\x18\v \x01(\tR\x06reason\x12\x10\n" +
 	"\x03job\x18\f \x01(\x04R\x03job\x12*\n" +
-	"\x05place\x18\x11 \x01(\v2\x14.baton.wire.v1.PlaceR\x05place\"<\n" +
+	"\x05place\x18\x11 \x01(\v2\x14.baton.wire.v1.PlaceR\x05place\x12#\n" +
+	"\rprocess_ended\x18\x12 \x01(\bR\fprocessEnded\"<\n" +
 	"\n" +
 	"Attachment\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x16\n" +
@@ -8188,7 +8223,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bidentity\x18\x8c\x01 \x01(\tR\bidentity\"2\n" +
 	"\x04Push\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x18\n" +
-	"\apayload\x18\x02 \x01(\fR\apayload\"\xf3\x01\n" +
+	"\apayload\x18\x02 \x01(\fR\apayload\"\x98\x02\n" +
 	"\vOwnerChange\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12*\n" +
 	"\x05owner\x18\x02 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\x12\x12\n" +
@@ -8198,7 +8233,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06reason\x18\x06 \x01(\tR\x06reason\x12\x0e\n" +
 	"\x02by\x18\a \x01(\tR\x02by\x12\x1c\n" +
 	"\tmigration\x18\b \x01(\x04R\tmigration\x12\x19\n" +
-	"\bpause_us\x18\t \x01(\x04R\apauseUs\"\x84\a\n" +
+	"\bpause_us\x18\t \x01(\x04R\apauseUs\x12#\n" +
+	"\rprocess_ended\x18\n" +
+	" \x01(\bR\fprocessEnded\"\x84\a\n" +
 	"\n" +
 	"SessionRow\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +

@@ -26,7 +26,3 @@ func Clip(s string, n int) string {
 	}
 	return s[:n]
 }
-
-// ProcessEnded is the reason recorded for a fence, and for the resulting reassignments,
-// when the owner's process has ended.
-const ProcessEnded = "its process has ended"

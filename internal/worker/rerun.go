@@ -3,7 +3,6 @@ package worker
 import (
 	"context"
 	"encoding/binary"
-	"strings"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
@@ -28,14 +27,11 @@ const lostTogether = 30 * time.Second
 // ended soon after each other. Owners that were only partitioned do not count,
 // because they are no evidence of a crashing handler.
 func lostTwice(history []*wire.OwnerChange) bool {
-	lost := func(c *wire.OwnerChange) bool {
-		return c.GetMigration() == 0 && strings.HasSuffix(c.GetReason(), wire.ProcessEnded)
-	}
 	if len(history) < 2 {
 		return false
 	}
 	before, last := history[len(history)-2], history[len(history)-1]
-	return lost(before) && lost(last) && last.GetWallUs()-before.GetWallUs() < lostTogether.Microseconds()
+	return before.GetProcessEnded() && last.GetProcessEnded() && last.GetWallUs()-before.GetWallUs() < lostTogether.Microseconds()
 }
 
 // lostRun returns the handler that the previous owner had recorded when it was

@@ -32,7 +32,7 @@ func TestHandlerThatEndsNodes(t *testing.T) {
 				again()
 				<-w.running
 				w.fence(owners[0])
-				w.assignAfter("s", owners[1], "owner fenced: "+wire.ProcessEnded)
+				w.assignAfter("s", owners[1], true)
 				c.attach(owners[1], false)
 				c.attached()
 			}
@@ -62,7 +62,7 @@ func TestResumeHookThatEndsNodes(t *testing.T) {
 	c := w.open("w1", "s", false)
 	next := func(from, to string) {
 		w.fence(from)
-		w.assignAfter("s", to, "owner fenced: "+wire.ProcessEnded)
+		w.assignAfter("s", to, true)
 		c.attach(to, false)
 	}
 	next("w1", "w2")
@@ -89,7 +89,7 @@ func TestResumeHookThatEndsNodes(t *testing.T) {
 // for it again. If the owners' processes ended, the third one is the last that runs it; if
 // they were cut off, it runs until an owner can write its outcome.
 func TestAlarmWhoseOwnersAreLost(t *testing.T) {
-	for why, runs := range map[string]int{wire.ProcessEnded: 3, "missed renewals": 4} {
+	for why, runs := range map[string]int{"process ended": 3, "missed renewals": 4} {
 		t.Run(why, inBubble(func(t *testing.T) {
 			w := newAlarmWorld(t, "w1", "w2", "w3", "w4")
 			c := w.open("w1", "s", false)
@@ -99,7 +99,7 @@ func TestAlarmWhoseOwnersAreLost(t *testing.T) {
 				w.run(12 * time.Second)
 				w.want(slices.Repeat([]string{"ends"}, i+1)...)
 				w.fence(owners[0])
-				w.assignAfter("s", owners[1], "owner fenced: "+why)
+				w.assignAfter("s", owners[1], why == "process ended")
 			}
 			w.run(12 * time.Second)
 			w.want(slices.Repeat([]string{"ends"}, runs)...)

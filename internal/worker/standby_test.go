@@ -30,13 +30,13 @@ func (c *client) epochSeen() uint64 { return c.w.row(c.session).GetEpoch() }
 
 func (w *world) assign(session, worker string) *wire.Result {
 	w.t.Helper()
-	return w.assignAfter(session, worker, "test")
+	return w.assignAfter(session, worker, false)
 }
 
-func (w *world) assignAfter(session, worker, reason string) *wire.Result {
+func (w *world) assignAfter(session, worker string, processEnded bool) *wire.Result {
 	w.t.Helper()
 	return w.must(&wire.Command{Kind: &wire.Command_Assign{Assign: &wire.Assign{
-		Session: session, Replaces: w.row(session).GetEpoch(), Owner: w.workers[worker].owner(), Reason: reason,
+		Session: session, Replaces: w.row(session).GetEpoch(), Owner: w.workers[worker].owner(), Reason: "test", ProcessEnded: processEnded,
 	}}})
 }
 

@@ -168,7 +168,7 @@ func (j JWT) keys(ctx context.Context) (func(context.Context, server.AuthRequest
 func readKeys(file string) (set jwt.VerificationKeySet, err error) {
 	rest, err := os.ReadFile(file)
 	if err != nil {
-		return set, wire.Errorf(wire.Code_BAD_REQUEST, "the token verification keys cannot be read: %v", err)
+		return set, wire.Errorf(wire.Code_BAD_REQUEST, "the token verification keys cannot be read: %w", err)
 	}
 	for {
 		var block *pem.Block
@@ -177,7 +177,7 @@ func readKeys(file string) (set jwt.VerificationKeySet, err error) {
 		}
 		key, err := publicKey(block)
 		if err != nil {
-			return set, wire.Errorf(wire.Code_BAD_REQUEST, "%s: %v", file, err)
+			return set, wire.Errorf(wire.Code_BAD_REQUEST, "%s: %w", file, err)
 		}
 		set.Keys = append(set.Keys, key)
 	}

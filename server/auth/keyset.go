@@ -56,7 +56,7 @@ func openKeySet(ctx context.Context, url string, log *slog.Logger) (*keySet, err
 		},
 	})
 	if err != nil {
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the key set at %s cannot be used: %v", url, err)
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the key set at %s cannot be used: %w", url, err)
 	}
 	return s, nil
 }

@@ -196,7 +196,7 @@ func (t *torture) goneForGood(ctx context.Context) {
 	for _, g := range t.load.gone {
 		err := proc.Poll(ctx, 500*time.Millisecond, func() error {
 			s, err := t.cluster.admin.Session(ctx, g.id)
-			switch baton.CodeOf(err).Label() {
+			switch baton.CodeOf(err).String() {
 			case "unknown_session", "session_closed", "session_expired":
 				return nil
 			case "ok":

@@ -8,7 +8,7 @@ import (
 	"regexp"
 	"sync"
 
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/internal/supervise"
 	"github.com/baton-cluster/baton/test/jepsen-lite/check"
 	"github.com/baton-cluster/baton/test/jepsen-lite/control"
 	"github.com/baton-cluster/baton/test/jepsen-lite/mesh"
@@ -41,13 +41,13 @@ func (c *cluster) OldProofs() (sent int, err error) {
 }
 
 // notices returns one notice for each secret in the file.
-func notices(file string) (all []server.DeathNotice, err error) {
+func notices(file string) (all []supervise.Notice, err error) {
 	text, err := os.ReadFile(file)
 	if err != nil {
 		return nil, err
 	}
 	for line := range bytes.Lines(text) {
-		var n server.DeathNotice
+		var n supervise.Notice
 		if err := json.Unmarshal(line, &n); err != nil {
 			return nil, err
 		}

@@ -445,7 +445,7 @@ func (n *lane) note(op history.Op, err error) {
 		n.unknown++
 		n.mu.Unlock()
 	}
-	code := baton.CodeOf(err).Label()
+	code := baton.CodeOf(err).String()
 	if code == "not_attached" && n.replaced(op.Client) {
 		return // begun on a client that was displaced, and has left since
 	}
@@ -467,7 +467,7 @@ func (n *lane) replaced(client int) bool {
 // client of this run is the only good reason.
 func (n *lane) gone(client int, why error) {
 	switch {
-	case baton.CodeOf(why).Label() != "displaced":
+	case baton.CodeOf(why).String() != "displaced":
 		n.end("session", why.Error())
 	case n.kind != register && n.kind != appends:
 		n.end("displaced", "the only client of the session was displaced")
@@ -491,7 +491,7 @@ func outcome(err error) history.Outcome {
 	switch {
 	case err == nil:
 		return history.OK
-	case baton.CodeOf(err).Label() == "cancelled":
+	case baton.CodeOf(err).String() == "cancelled":
 		return history.Fail
 	}
 	return history.Unknown

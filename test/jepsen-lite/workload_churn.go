@@ -29,7 +29,7 @@ func within(left time.Time) bool {
 }
 
 func isGone(err error) bool {
-	switch baton.CodeOf(err).Label() {
+	switch baton.CodeOf(err).String() {
 	case "session_closed", "session_expired", "unknown_session":
 		return true
 	}

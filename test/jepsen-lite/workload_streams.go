@@ -91,7 +91,7 @@ func judgeStream(method string, sent, got []byte, err error) string {
 	if method == "sum" {
 		want = fmt.Appendf(nil, "%x", sha256.Sum256(sent))
 	}
-	code := baton.CodeOf(err).Label()
+	code := baton.CodeOf(err).String()
 	switch {
 	case err == nil && !bytes.Equal(got, want):
 		return fmt.Sprintf("%s of %d bytes ended well, with %d bytes that are not those", method, len(sent), len(got))

@@ -227,7 +227,7 @@ func (l *Ledger) Do(session, kind string, call func() (value int64, r baton.Repl
 	op.EndUS = l.Now()
 	op.Value = value
 	if err != nil {
-		op.Code = baton.CodeOf(err).Label()
+		op.Code = baton.CodeOf(err).String()
 		if errors.Is(err, context.Canceled) { // cancelled when the load ended
 			op.Code = "cancelled"
 		}

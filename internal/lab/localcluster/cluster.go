@@ -313,7 +313,7 @@ const (
 
 // IsUnreachable reports whether err means that no node could serve the request.
 func IsUnreachable(err error) bool {
-	switch baton.CodeOf(err).Label() {
+	switch baton.CodeOf(err).String() {
 	case "unavailable", "not_leader", "deadline_exceeded":
 		return true
 	}

@@ -113,7 +113,7 @@ func parse(args []string, s *switches, out io.Writer) (cfg server.Config, socket
 // hold gives a notice of this process's end to its supervisor, and keeps it for the
 // nemesis.
 func hold(n server.DeathNotice, file string) {
-	if err := supervise.Hold(n); err != nil {
+	if err := supervise.Hold(supervise.Notice(n)); err != nil {
 		slog.Warn("no supervisor will report the end of this process", "err", err)
 	}
 	line, err := json.Marshal(n)
