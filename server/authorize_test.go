@@ -34,7 +34,7 @@ func (d *door) authorize(_ context.Context, r server.AuthRequest) (server.Identi
 	case string(r.Credentials) == "panic":
 		panic("a bug")
 	case string(r.Credentials) != "good" || r.Session == "" || r.Remote == "" || r.Transport == "":
-		return server.Identity{}, server.Errorf(wire.Code_NOT_AUTHORISED, "log in first")
+		return server.Identity{}, server.Errorf(baton.CodeNotAuthorised, "log in first")
 	}
 	return server.Identity{Name: "ada"}, nil
 }

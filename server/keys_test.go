@@ -196,7 +196,7 @@ func TestForeignKeysAreFatal(t *testing.T) {
 	noKeyOnDisk(t, cfg.Data, filepath.Join(cfg.PKI, "cluster.key"))
 	cfg.PKI = filepath.Join(dir, "other")
 	err := open()
-	var typed *baton.Error
+	var typed *wire.Error
 	if !errors.As(err, &typed) || typed.Code != wire.Code_KEYS_UNREADABLE {
 		t.Fatalf("with another cluster's PKI: %v", err)
 	}

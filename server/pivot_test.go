@@ -118,7 +118,7 @@ func (c *testCluster) migrate(ctx context.Context, session, to string) error {
 func (c *testCluster) arrive(ctx context.Context, session, to string, again bool) error {
 	for ; ; again = true {
 		info, err := c.nodes[0].Migrate(ctx, session, to)
-		switch code := baton.CodeOf(err); {
+		switch code := wire.CodeOf(err); {
 		case ctx.Err() == nil && (code == wire.Code_UNAVAILABLE || again && unsettled(code)):
 			time.Sleep(5 * time.Millisecond)
 			continue

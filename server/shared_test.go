@@ -28,7 +28,7 @@ func TestLaterClientDisplaces(t *testing.T) {
 	<-first.Done()
 	displaced := func(err error) {
 		t.Helper()
-		var e *baton.Error
+		var e *wire.Error
 		if !errors.As(err, &e) || e.Code != wire.Code_DISPLACED {
 			t.Fatalf("%v, want DISPLACED", err)
 		}

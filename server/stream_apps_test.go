@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 )
 
@@ -41,7 +40,7 @@ func streamMux() *server.Mux {
 		if _, err := io.WriteString(st, "so far"); err != nil {
 			return err
 		}
-		return server.Errorf(wire.Code_HANDLER_ERROR, "no further")
+		return server.Errorf(baton.CodeHandlerError, "no further")
 	})
 	return m
 }

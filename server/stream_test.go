@@ -105,7 +105,7 @@ func TestStreamsThatEnd(t *testing.T) {
 	ends := func(st *baton.Stream, code wire.Code) {
 		t.Helper()
 		rest, err := io.ReadAll(st)
-		if baton.CodeOf(err) != code {
+		if wire.CodeOf(err) != code {
 			t.Errorf("the stream ended with %v after %q, want %v", err, rest, code)
 		}
 	}
