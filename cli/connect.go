@@ -157,7 +157,7 @@ func (u *clientFlags) dial(ctx context.Context, node string) (*baton.Client, err
 	ctx, cancel := context.WithTimeout(ctx, u.timeout)
 	defer cancel()
 	c, err := baton.Dial(ctx, baton.ClientConfig{Addrs: addrs, PKI: u.pki, Credentials: u.createOpenToken})
-	if baton.CodeOf(err).Label() == "not_initialised" { // the directory of --pki lacks a file
+	if baton.CodeOf(err).String() == "not_initialised" { // the directory of --pki lacks a file
 		return nil, localError{err}
 	}
 	return c, toUsageError(err, "baton")

@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 
-	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/demo"
+	"github.com/baton-cluster/baton/internal/wire"
 )
 
 // Exit codes. Scripts rely on them, so they must not change.
@@ -29,7 +29,7 @@ func (e usageError) Unwrap() error { return e.error }
 // toUsageError converts a bad_request error, which means an invalid setting, to a usage error of
 // command. It returns other errors unchanged.
 func toUsageError(err error, command string) error {
-	var typed *baton.Error
+	var typed *wire.Error
 	if errors.As(err, &typed) && typed.Code.Label() == "bad_request" {
 		return usageError{errors.New(typed.Message), command}
 	}
@@ -55,7 +55,7 @@ func exitCode(err error) int {
 		local localError
 		lab   demo.LocalError
 		found violation
-		typed *baton.Error
+		typed *wire.Error
 	)
 	switch {
 	case err == nil:
@@ -107,7 +107,7 @@ type errorJSON struct {
 // toErrorJSON converts an error with the exit code code to the object that --json prints.
 func toErrorJSON(err error, code int) errorJSON {
 	var out errorJSON
-	var typed *baton.Error
+	var typed *wire.Error
 	out.Error.Message = err.Error()
 	switch {
 	case code == exitUsage:

@@ -60,7 +60,7 @@ func newRecoverCmd(con *console) *cobra.Command {
 // "unavailable" refers to the data directory, so it is a local failure and not an unreachable
 // cluster.
 func toOfflineError(err error) error {
-	if baton.CodeOf(err).Label() == "unavailable" {
+	if baton.CodeOf(err).String() == "unavailable" {
 		return localError{err}
 	}
 	return err

@@ -319,7 +319,7 @@ func (p *program) stopNode(node *server.Node) error {
 // classifyStartError returns err unchanged if the cluster refused the node (exit code 4), and wraps
 // any other error as a localError (exit code 1).
 func classifyStartError(err error) error {
-	var typed *baton.Error
+	var typed *wire.Error
 	if errors.As(err, &typed) {
 		switch typed.Code.Label() {
 		case "wrong_cluster", "name_in_use", "not_authorised", "worker_fenced", "predecessor_alive", "id_used", "no_authority",
