@@ -87,7 +87,7 @@ func (c *Cluster) answerMarker(ctx context.Context, r *group.Term, m *wire.ReadM
 	}
 	c.fsm.View(func(s *store.Store) {
 		if s.Index() >= committed {
-			res = s.Confirm(m)
+			res = s.CheckReadMarker(m)
 		}
 	})
 	return res

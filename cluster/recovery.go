@@ -201,10 +201,10 @@ func (o *Offline) Restore(st *store.Store, name, addr string, b store.Recovery, 
 // recoverState changes the state in memory, and records that a recovery is in progress.
 func (o *Offline) recoverState(st *store.Store, b *store.Recovery, keys Keys) (err error) {
 	b.Nonce = b.ClusterID
-	if b.Root, err = keys(b.ClusterID, st.NextKeys()); err != nil {
+	if b.Root, err = keys(b.ClusterID, st.NextKeyringGeneration()); err != nil {
 		return err
 	}
-	if err := st.Recover(*b); err != nil {
+	if err := st.RecoverAsNewCluster(*b); err != nil {
 		return err
 	}
 	return o.record.change(func(d *recordData) { d.Recovering = hex.EncodeToString(b.ClusterID) })

@@ -92,7 +92,7 @@ func checkEntry(e *wire.Entry) error {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "the entry has %d commands, at most %d are valid", n, wire.EntryCommandsMax)
 	}
 	for i, c := range e.GetCommands() {
-		if !store.Known(c) {
+		if !store.CanApply(c) {
 			return fmt.Errorf("command %d: %w", i,
 				wire.Errorf(wire.Code_BAD_REQUEST, "unknown kind of command: written by a newer version?"))
 		}

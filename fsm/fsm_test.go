@@ -242,7 +242,7 @@ func TestConcurrentReaders(t *testing.T) {
 				f.View(func(s *store.Store) {
 					s.Row("s000001")
 					s.Sessions(store.Page{Limit: 5})
-					s.Ownerless(store.Page{Limit: 5})
+					s.OwnerlessSessions(store.Page{Limit: 5})
 					s.Counts()
 				})
 				f.HashAt(5)

@@ -72,7 +72,7 @@ func WriteSnapshot(w io.Writer, s *store.Snapshot) error {
 	if _, err := w.Write(header); err != nil {
 		return err
 	}
-	if err := s.Records(b.writeRecord); err != nil {
+	if err := s.WriteRecords(b.writeRecord); err != nil {
 		return err
 	}
 	return b.flush()

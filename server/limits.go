@@ -33,7 +33,7 @@ func clusterLimits(leaseUS, byteBudget, initialLeaseUS uint64) []clusterLimit {
 		readable: func(v uint64) string { return fmt.Sprint(v) },
 	}, {
 		name: "lease", configured: leaseUS, initial: initialLeaseUS,
-		inForce: func(st *store.Store) uint64 { return uint64(st.Lease().Microseconds()) },
+		inForce: func(st *store.Store) uint64 { return uint64(st.LeaseDuration().Microseconds()) },
 		command: func(by string) *wire.Command {
 			return &wire.Command{Kind: &wire.Command_SetLease{SetLease: &wire.SetLease{LeaseUs: leaseUS, By: by}}}
 		},

@@ -15,7 +15,7 @@ type activity [2]struct {
 	seen bool
 }
 
-func (a *activity) record(by actor, nowUS uint64) {
+func (a *activity) recordWrite(by actor, nowUS uint64) {
 	if a[0].actor != by {
 		a[1] = a[0]
 	}

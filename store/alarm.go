@@ -40,10 +40,10 @@ func (r *row) nextAlarmUS() uint64 {
 
 func (r *row) addAlarm(h *hasher, a alarm) {
 	i, _ := r.findAlarm(a.name)
-	a.sum = h.alarm(r, &a)
+	a.sum = h.hashAlarm(r, &a)
 	r.stateBytes += a.size()
-	r.charge(a.size())
-	r.rehash(0, a.sum)
+	r.chargeBytes(a.size())
+	r.replacePartHash(0, a.sum)
 	r.alarms = slices.Insert(r.alarms, i, a)
 }
 
@@ -54,8 +54,8 @@ func (r *row) dropAlarm(name string) {
 	}
 	a := &r.alarms[i]
 	r.stateBytes -= a.size()
-	r.discharge(a.size())
-	r.rehash(a.sum, 0)
+	r.releaseBytes(a.size())
+	r.replacePartHash(a.sum, 0)
 	r.alarms = slices.Delete(r.alarms, i, i+1)
 }
 
@@ -70,8 +70,8 @@ func (s *Store) setAlarms(r *row, ran *wire.Alarm, changes []*wire.AlarmChange) 
 			r.addAlarm(&s.h, alarm{name: c.GetName(), dueUS: saturatingAdd(max(s.timeUS, 1), c.GetAfterUs()), payload: c.GetPayload(), set: s.position})
 		}
 	}
-	if r.awake() == (r.expiresUS != 0) {
-		r.startTTL(s.timeUS)
+	if r.hasClientOrAlarm() == (r.expiresUS != 0) {
+		r.resetTTL(s.timeUS)
 	}
 }
 

@@ -130,7 +130,7 @@ func TestFullOutboxDropsOldest(t *testing.T) {
 
 func TestLevelOfNewerBuild(t *testing.T) {
 	c := &wire.Command{Kind: &wire.Command_RaiseLevel{RaiseLevel: &wire.RaiseLevel{Level: wire.FeatureLevel + 1}}}
-	if Known(c) {
+	if CanApply(c) {
 		t.Error("this build would apply what it does not know")
 	}
 }

@@ -8,20 +8,20 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// detachAll ends all attachments when the owner changes, because they belong to an
+// detachAllClients ends all attachments when the owner changes, because they belong to an
 // epoch (S7). If the session was attached, its TTL starts after returnUS, the time that
 // clients need to reconnect. Otherwise the TTL keeps running (S8).
-func (s *Store) detachAll(r *row, returnUS uint64) {
-	attached := r.attached()
+func (s *Store) detachAllClients(r *row, returnUS uint64) {
+	attached := r.hasAttachedClient()
 	r.attachments = nil
 	r.attachHigh = 0
 	if attached {
-		r.startTTL(saturatingAdd(s.timeUS, returnUS))
+		r.resetTTL(saturatingAdd(s.timeUS, returnUS))
 	}
 }
 
 func (s *Store) applyAttach(c *wire.Attach, res *wire.Result) {
-	r := s.ownedRow(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
+	r := s.findRowForOwner(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
 	if r == nil {
 		return
 	}
@@ -58,7 +58,7 @@ func (s *Store) applyAttach(c *wire.Attach, res *wire.Result) {
 			return
 		}
 	}
-	r, keys := s.edit(r)
+	r, keys := s.beginRowEdit(r)
 	if drop != "" {
 		r.attachments = slices.DeleteFunc(r.attachments, func(a attachment) bool { return a.client == drop })
 		r.dropWindow(drop)
@@ -66,9 +66,9 @@ func (s *Store) applyAttach(c *wire.Attach, res *wire.Result) {
 	if isNew {
 		r.addWindow(&s.h, window{client: client, identity: c.GetIdentity()})
 	}
-	s.attach(r, client, c.GetNumber())
+	s.attachClient(r, client, c.GetNumber())
 	s.markChanged(r, res)
-	s.commit(r, keys)
+	s.endRowEdit(r, keys)
 	res.Epoch = r.epoch
 	res.Row = r.proto()
 }
@@ -83,7 +83,7 @@ func (s *Store) checkAttach(r *row, c *wire.Attach) wire.Code {
 		return wire.Code_BAD_SECRET
 	case s.Revoked(r.id, identity, c.GetIssuedUs()):
 		return wire.Code_REVOKED
-	case c.GetReturns() && r.displaced(client):
+	case c.GetReturns() && r.isClientDisplaced(client):
 		return wire.Code_DISPLACED
 	case w != nil && w.identity != identity, !r.shared && r.identity != "" && r.identity != identity:
 		return wire.Code_NOT_AUTHORISED
@@ -91,10 +91,10 @@ func (s *Store) checkAttach(r *row, c *wire.Attach) wire.Code {
 	return wire.Code_OK
 }
 
-// displaced reports whether the session is not shared and another instance attached
+// isClientDisplaced reports whether the session is not shared and another instance attached
 // after client did. This stays true after the other instance has left, as it would for
 // a client that had stayed connected. A client without a window counts as the earliest.
-func (r *row) displaced(client string) bool {
+func (r *row) isClientDisplaced(client string) bool {
 	attached := uint64(0)
 	if w := r.window(client); w != nil {
 		attached = w.attached
@@ -102,9 +102,9 @@ func (r *row) displaced(client string) bool {
 	return !r.shared && slices.ContainsFunc(r.windows, func(o window) bool { return o.attached > attached })
 }
 
-// attach attaches a client that has a window, replacing its earlier attachment. In a
+// attachClient attaches a client that has a window, replacing its earlier attachment. In a
 // session that is not shared it displaces any other client.
-func (s *Store) attach(r *row, client string, number uint64) {
+func (s *Store) attachClient(r *row, client string, number uint64) {
 	r.attachments = slices.DeleteFunc(r.attachments, func(a attachment) bool {
 		return !r.shared || a.client == client
 	})
@@ -124,7 +124,7 @@ func (s *Store) dropStaleWindows(r *row) {
 	var past []string
 	for i := range r.windows {
 		w := &r.windows[i]
-		if forCalls := strings.HasPrefix(w.client, callerPrefix); forCalls && !s.isLiveCaller(w) || !forCalls && r.displaced(w.client) {
+		if forCalls := strings.HasPrefix(w.client, callerPrefix); forCalls && !s.isWindowOfValidNode(w) || !forCalls && r.isClientDisplaced(w.client) {
 			past = append(past, w.client)
 		}
 	}
@@ -178,7 +178,7 @@ func (r *row) windowToDrop(identity string) (client string, ok bool) {
 }
 
 func (s *Store) applyDetach(c *wire.Detach, res *wire.Result) {
-	r := s.ownedRow(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
+	r := s.findRowForOwner(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
 	if r == nil {
 		return
 	}
@@ -187,12 +187,12 @@ func (s *Store) applyDetach(c *wire.Detach, res *wire.Result) {
 		res.Duplicate = true
 		return
 	}
-	r, keys := s.edit(r)
+	r, keys := s.beginRowEdit(r)
 	r.attachments = slices.Delete(r.attachments, i, i+1)
-	if !r.attached() {
-		r.startTTL(s.timeUS)
-		r.shrink()
+	if !r.hasAttachedClient() {
+		r.resetTTL(s.timeUS)
+		r.releaseSpareCapacity()
 	}
 	s.markChanged(r, res)
-	s.commit(r, keys)
+	s.endRowEdit(r, keys)
 }

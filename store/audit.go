@@ -17,8 +17,8 @@ type act struct {
 	times  uint64
 }
 
-// same reports whether two acts differ only in when they happened.
-func (a act) same(b act) bool {
+// equalExceptTime reports whether two acts differ only in when they happened.
+func (a act) equalExceptTime(b act) bool {
 	return a.session == b.session && a.action == b.action && a.detail == b.detail && a.by == b.by
 }
 
@@ -30,33 +30,33 @@ func (s *Store) applyNoteAct(c *wire.NoteAct, res *wire.Result) {
 		return
 	}
 	if s.row(c.GetSession()) == nil {
-		res.Code = s.goneCode(c.GetSession())
+		res.Code = s.missingSessionCode(c.GetSession())
 		return
 	}
 	a := act{
-		session: c.GetSession(), action: c.GetAct(), detail: clip(c.GetDetail()), by: clip(c.GetBy()),
+		session: c.GetSession(), action: c.GetAct(), detail: truncateNote(c.GetDetail()), by: truncateNote(c.GetBy()),
 		wallUS: s.wallUS, index: s.index, times: 1,
 	}
 	acts := slices.Clone(s.acts)
-	if i := slices.IndexFunc(acts, a.same); i >= 0 {
+	if i := slices.IndexFunc(acts, a.equalExceptTime); i >= 0 {
 		a.times += acts[i].times
 		acts = slices.Delete(acts, i, i+1)
 	} else if len(acts) >= wire.OperatorActsMax {
 		acts = slices.Delete(acts, 0, 1)
 	}
-	s.setActs(append(acts, a))
+	s.setAuditRecords(append(acts, a))
 }
 
-func (s *Store) setActs(acts []act) {
+func (s *Store) setAuditRecords(acts []act) {
 	s.acts, s.actsSum = acts, 0
 	if len(acts) > 0 {
-		s.actsSum = s.h.acts(acts)
+		s.actsSum = s.h.hashAuditRecords(acts)
 	}
 }
 
-// Acts returns the audit records of a session, oldest first, or all records for the
+// AuditRecords returns the audit records of a session, oldest first, or all records for the
 // empty id.
-func (s *Store) Acts(session string) []*wire.OperatorAct {
+func (s *Store) AuditRecords(session string) []*wire.OperatorAct {
 	var list []*wire.OperatorAct
 	for _, a := range s.acts {
 		if session == "" || a.session == session {
@@ -68,8 +68,8 @@ func (s *Store) Acts(session string) []*wire.OperatorAct {
 	return list
 }
 
-// loadActs rebuilds the audit records from a snapshot. ok is false if they are invalid.
-func loadActs(list []*wire.OperatorAct) (acts []act, ok bool) {
+// loadAuditRecords rebuilds the audit records from a snapshot. ok is false if they are invalid.
+func loadAuditRecords(list []*wire.OperatorAct) (acts []act, ok bool) {
 	if len(list) > wire.OperatorActsMax {
 		return nil, false
 	}
@@ -78,7 +78,7 @@ func loadActs(list []*wire.OperatorAct) (acts []act, ok bool) {
 			session: p.GetSession(), action: p.GetAct(), detail: p.GetDetail(), by: p.GetBy(),
 			wallUS: p.GetWallUs(), index: p.GetIndex(), times: p.GetTimes(),
 		}
-		if !validLabel(a.action) || a.times == 0 || slices.ContainsFunc(acts, a.same) {
+		if !validLabel(a.action) || a.times == 0 || slices.ContainsFunc(acts, a.equalExceptTime) {
 			return nil, false
 		}
 		acts = append(acts, a)
@@ -86,16 +86,16 @@ func loadActs(list []*wire.OperatorAct) (acts []act, ok bool) {
 	return acts, true
 }
 
-func (h *hasher) acts(list []act) uint64 {
+func (h *hasher) hashAuditRecords(list []act) uint64 {
 	h.start(tagAct, uint64(len(list)))
 	for _, a := range list {
-		h.str(a.session)
-		h.str(a.action)
-		h.str(a.detail)
-		h.str(a.by)
-		h.u64(uint64(a.wallUS))
-		h.u64(a.index)
-		h.u64(a.times)
+		h.addString(a.session)
+		h.addString(a.action)
+		h.addString(a.detail)
+		h.addString(a.by)
+		h.addUint64(uint64(a.wallUS))
+		h.addUint64(a.index)
+		h.addUint64(a.times)
 	}
 	return h.sum()
 }

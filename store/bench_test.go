@@ -92,7 +92,7 @@ func BenchmarkSnapshotRecords(b *testing.B) {
 	b.ReportAllocs()
 	b.ResetTimer()
 	for range b.N {
-		if err := s.Snapshot().Records(func([]byte) error { return nil }); err != nil {
+		if err := s.Snapshot().WriteRecords(func([]byte) error { return nil }); err != nil {
 			b.Fatal(err)
 		}
 	}

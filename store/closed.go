@@ -40,18 +40,18 @@ func lessClosedExpiry(a, b *closed) bool {
 	return lessClosed(a, b)
 }
 
-// charge returns the bytes that the record counts against the byte budget, so that
+// chargedBytes returns the bytes that the record counts against the byte budget, so that
 // repeated opens and closes cannot grow the tables without bound (S9). Closing frees
 // more than this, so it is never refused.
-func (c *closed) charge() uint64 {
+func (c *closed) chargedBytes() uint64 {
 	return uint64(len(c.session) + len(c.nonce) + wire.EntryOverheadBytes)
 }
 
 // endSession removes a session's row, aborts its migration, lifts its session-wide
 // revocation, and records why it ended (H5, S10).
 func (s *Store) endSession(r *row, why wire.Code, note string) {
-	r = s.endMigrationOf(r, note)
-	s.remove(r)
+	r = s.abortMigrationOf(r, note)
+	s.removeRow(r)
 	s.liftRevocation(r.id, "")
 	s.addClosed(&closed{
 		session: r.id,
@@ -59,23 +59,23 @@ func (s *Store) endSession(r *row, why wire.Code, note string) {
 		untilUS: max(r.openDeadlineUS, saturatingAdd(s.timeUS, closedMemoryUS)),
 		why:     why,
 	})
-	s.emit(Event{Kind: EventSession, Session: r.id, Worker: r.owner.worker})
+	s.emitEvent(Event{Kind: EventSession, Session: r.id, Worker: r.owner.worker})
 }
 
 func (s *Store) addClosed(c *closed) {
 	if old, ok := s.closed.Get(c); ok {
 		s.removeClosed(old)
 	}
-	c.hash = s.h.closed(c)
+	c.hash = s.h.hashClosed(c)
 	s.sum ^= c.hash
-	s.used += c.charge()
+	s.used += c.chargedBytes()
 	s.closed.Set(c)
 	s.closedExpiry.Set(c)
 }
 
 func (s *Store) removeClosed(c *closed) {
 	s.sum ^= c.hash
-	s.used -= c.charge()
+	s.used -= c.chargedBytes()
 	s.closed.Delete(c)
 	s.closedExpiry.Delete(c)
 }
@@ -92,10 +92,10 @@ func (s *Store) sweepClosed() {
 	}
 }
 
-// goneCode returns why a session does not exist: closed or expired if that is on
+// missingSessionCode returns why a session does not exist: closed or expired if that is on
 // record, otherwise UNKNOWN_SESSION. Of several records for the id it uses the last by
 // nonce.
-func (s *Store) goneCode(id string) wire.Code {
+func (s *Store) missingSessionCode(id string) wire.Code {
 	code := wire.Code_UNKNOWN_SESSION
 	pivot := &closed{session: id + "\x00"} // just above every nonce of id
 	s.closed.Descend(pivot, func(c *closed) bool {

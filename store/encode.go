@@ -18,7 +18,7 @@ func (r *row) appendSession(b []byte) []byte {
 	b = appendUint(b, 4, protowire.EncodeBool(r.shared))
 	b = appendRaw(b, 5, r.nonce)
 	b = appendUint(b, 6, r.openDeadlineUS)
-	b = r.owner.append(b, 7)
+	b = r.owner.appendProto(b, 7)
 	b = appendUint(b, 8, r.epoch)
 	for i := range r.attachments {
 		var at int
@@ -37,7 +37,7 @@ func (r *row) appendSession(b []byte) []byte {
 		b = closeMessage(b, at)
 	}
 	for i := range r.windows {
-		b = r.windows[i].append(b, 13)
+		b = r.windows[i].appendProto(b, 13)
 	}
 	for i := range r.outbox {
 		var at int
@@ -49,12 +49,12 @@ func (r *row) appendSession(b []byte) []byte {
 	b = appendUint(b, 15, r.pushNext)
 	b = appendUint(b, 16, r.change)
 	for i := range r.history {
-		b = r.history[i].append(b, 17)
+		b = r.history[i].appendProto(b, 17)
 	}
 	b = appendUint(b, 18, r.migration)
 	b = appendUint(b, 19, r.bytes)
 	for i := range r.alarms {
-		b = r.alarms[i].append(b, alarmsField)
+		b = r.alarms[i].appendProto(b, alarmsField)
 	}
 	b = appendText(b, identityField, r.identity)
 	b = appendRaw(b, addressField, r.address)
@@ -64,7 +64,7 @@ func (r *row) appendSession(b []byte) []byte {
 	return appendUint(b, secretVersionField, r.secretVersion)
 }
 
-func (a *alarm) append(b []byte, field protowire.Number) []byte {
+func (a *alarm) appendProto(b []byte, field protowire.Number) []byte {
 	b, at := openMessage(b, field)
 	b = appendText(b, 1, a.name)
 	b = appendUint(b, 2, a.dueUS)
@@ -85,20 +85,20 @@ const (
 	secretVersionField = 161
 )
 
-func (o owner) append(b []byte, field protowire.Number) []byte {
+func (o owner) appendProto(b []byte, field protowire.Number) []byte {
 	b, at := openMessage(b, field)
 	b = appendText(b, 1, o.worker)
 	b = appendUint(b, 2, o.incarnation)
 	return closeMessage(b, at)
 }
 
-func (w *window) append(b []byte, field protowire.Number) []byte {
+func (w *window) appendProto(b []byte, field protowire.Number) []byte {
 	b, at := openMessage(b, field)
 	b = appendText(b, 1, w.client)
 	b = appendUint(b, 2, w.last)
 	b = appendUint(b, 3, w.ack)
 	for i := range w.replies {
-		b = w.replies[i].append(b, 4)
+		b = w.replies[i].appendProto(b, 4)
 	}
 	b = appendUint(b, 5, w.pushAck)
 	b = appendUint(b, 6, w.attached)
@@ -106,7 +106,7 @@ func (w *window) append(b []byte, field protowire.Number) []byte {
 	return closeMessage(b, at)
 }
 
-func (p *cachedReply) append(b []byte, field protowire.Number) []byte {
+func (p *cachedReply) appendProto(b []byte, field protowire.Number) []byte {
 	b, cached := openMessage(b, field)
 	b, reply := openMessage(b, 1)
 	b = appendUint(b, 1, p.seq)
@@ -118,10 +118,10 @@ func (p *cachedReply) append(b []byte, field protowire.Number) []byte {
 	return closeMessage(b, cached)
 }
 
-func (c *ownerChange) append(b []byte, field protowire.Number) []byte {
+func (c *ownerChange) appendProto(b []byte, field protowire.Number) []byte {
 	b, at := openMessage(b, field)
 	b = appendUint(b, 1, c.epoch)
-	b = c.owner.append(b, 2)
+	b = c.owner.appendProto(b, 2)
 	b = appendText(b, 3, c.from)
 	b = appendUint(b, 4, c.index)
 	b = appendInt(b, 5, c.wallUS)
@@ -135,8 +135,8 @@ func (c *ownerChange) append(b []byte, field protowire.Number) []byte {
 	return closeMessage(b, at)
 }
 
-// sessionRecord appends a wire.SnapshotRecord of the row.
-func (r *row) sessionRecord(b []byte) []byte {
+// appendSnapshotRecord appends a wire.SnapshotRecord of the row.
+func (r *row) appendSnapshotRecord(b []byte) []byte {
 	b, at := openMessage(b, sessionField)
 	b = r.appendSession(b)
 	return closeMessage(b, at)

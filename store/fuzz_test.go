@@ -70,7 +70,7 @@ func FuzzApply(f *testing.F) {
 			return
 		}
 		for _, c := range e.Commands {
-			if !Known(c) {
+			if !CanApply(c) {
 				return
 			}
 		}

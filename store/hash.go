@@ -41,27 +41,27 @@ type hasher struct{ buf []byte }
 
 func (h *hasher) start(tag byte, seed uint64) {
 	h.buf = append(h.buf[:0], tag)
-	h.u64(seed)
+	h.addUint64(seed)
 }
 
-func (h *hasher) u64(v uint64) { h.buf = binary.BigEndian.AppendUint64(h.buf, v) }
+func (h *hasher) addUint64(v uint64) { h.buf = binary.BigEndian.AppendUint64(h.buf, v) }
 
-func (h *hasher) flag(v bool) {
+func (h *hasher) addBool(v bool) {
 	if v {
-		h.u64(1)
+		h.addUint64(1)
 	} else {
-		h.u64(0)
+		h.addUint64(0)
 	}
 }
 
-func (h *hasher) str(v string) {
-	h.u64(uint64(len(v)))
-	h.u64(xxhash.Sum64String(v))
+func (h *hasher) addString(v string) {
+	h.addUint64(uint64(len(v)))
+	h.addUint64(xxhash.Sum64String(v))
 }
 
-func (h *hasher) bytes(v []byte) {
-	h.u64(uint64(len(v)))
-	h.u64(xxhash.Sum64(v))
+func (h *hasher) addBytes(v []byte) {
+	h.addUint64(uint64(len(v)))
+	h.addUint64(xxhash.Sum64(v))
 }
 
 func (h *hasher) sum() uint64 { return xxhash.Sum64(h.buf) }
@@ -75,290 +75,290 @@ func (s *Store) Hash() uint64 {
 
 func (s *Store) clusterHash(h *hasher) uint64 {
 	h.start(tagCluster, 0)
-	h.bytes(s.clusterID)
-	h.u64(s.byteBudget)
-	h.u64(s.used)
-	h.u64(uint64(s.featureLevel))
-	h.u64(s.timeUS)
-	h.u64(s.epochs)
-	h.u64(s.position)
-	// Optional fields are hashed only if set; see hasher.worker.
+	h.addBytes(s.clusterID)
+	h.addUint64(s.byteBudget)
+	h.addUint64(s.used)
+	h.addUint64(uint64(s.featureLevel))
+	h.addUint64(s.timeUS)
+	h.addUint64(s.epochs)
+	h.addUint64(s.position)
+	// Optional fields are hashed only if set; see hasher.hashWorker.
 	if s.leaseUS != 0 {
-		h.u64(1)
-		h.u64(s.leaseUS)
+		h.addUint64(1)
+		h.addUint64(s.leaseUS)
 	}
 	if s.voterConfig != 0 {
-		h.u64(2)
-		h.u64(s.voterConfig)
+		h.addUint64(2)
+		h.addUint64(s.voterConfig)
 		for _, id := range s.voters {
-			h.str(id)
+			h.addString(id)
 		}
 	}
 	if len(s.keys) > 0 {
-		h.u64(3)
-		h.keys(s.keys)
+		h.addUint64(3)
+		h.addKeyring(s.keys)
 	}
 	if s.assignAfterUS != 0 {
-		h.u64(4)
-		h.u64(s.assignAfterUS)
+		h.addUint64(4)
+		h.addUint64(s.assignAfterUS)
 	}
 	if len(s.joinTokens) > 0 {
-		h.u64(5)
-		h.joinTokens(s.joinTokens)
+		h.addUint64(5)
+		h.addJoinTokens(s.joinTokens)
 	}
 	if s.actsSum != 0 {
-		h.u64(6)
-		h.u64(s.actsSum)
+		h.addUint64(6)
+		h.addUint64(s.actsSum)
 	}
 	for i, q := range s.quotas {
 		if q != (quota{}) {
-			h.u64(141 + uint64(i)) // the field numbers in wire.ClusterRow
-			h.u64(q.sessions)
-			h.u64(q.bytes)
-			h.u64(q.opens)
+			h.addUint64(141 + uint64(i)) // the field numbers in wire.ClusterRow
+			h.addUint64(q.sessions)
+			h.addUint64(q.bytes)
+			h.addUint64(q.opens)
 		}
 	}
 	keys, _ := s.KeyQuotas()
 	for _, q := range keys {
-		h.u64(143)
-		h.str(q.GetPrefix())
-		h.u64(q.GetBytes())
-		h.u64(q.GetNext())
+		h.addUint64(143)
+		h.addString(q.GetPrefix())
+		h.addUint64(q.GetBytes())
+		h.addUint64(q.GetNext())
 	}
 	return h.sum()
 }
 
-func (h *hasher) worker(w *worker) uint64 {
+func (h *hasher) hashWorker(w *worker) uint64 {
 	h.start(tagWorker, 0)
-	h.str(w.id)
-	h.str(w.name)
-	h.u64(w.incarnation)
-	h.bytes(w.nonce)
-	h.str(w.host)
-	h.u64(uint64(w.userPort))
-	h.u64(uint64(w.mgmtPort))
-	h.str(w.zone)
-	h.u64(w.capacity)
-	h.u64(uint64(w.state))
-	h.flag(w.untilRegister)
-	h.str(w.version)
-	h.str(w.reason)
+	h.addString(w.id)
+	h.addString(w.name)
+	h.addUint64(w.incarnation)
+	h.addBytes(w.nonce)
+	h.addString(w.host)
+	h.addUint64(uint64(w.userPort))
+	h.addUint64(uint64(w.mgmtPort))
+	h.addString(w.zone)
+	h.addUint64(w.capacity)
+	h.addUint64(uint64(w.state))
+	h.addBool(w.untilRegister)
+	h.addString(w.version)
+	h.addString(w.reason)
 	// Optional fields are hashed only if set, so that adding a field does not change
 	// the hash of an existing snapshot.
 	if w.processEnded {
-		h.flag(true)
+		h.addBool(true)
 	}
 	if w.job != 0 {
-		h.u64(w.job)
+		h.addUint64(w.job)
 	}
 	if w.place != (place{}) {
-		h.str(w.place.boot)
-		h.u64(w.place.device)
-		h.u64(w.place.inode)
-		h.flag(w.place.local)
+		h.addString(w.place.boot)
+		h.addUint64(w.place.device)
+		h.addUint64(w.place.inode)
+		h.addBool(w.place.local)
 	}
 	if w.mgmtHost != "" || w.relayAddr != "" {
-		h.str(w.mgmtHost)
-		h.str(w.relayAddr)
+		h.addString(w.mgmtHost)
+		h.addString(w.relayAddr)
 	}
 	return h.sum()
 }
 
-// row hashes the fields of fixed size (and the attachments, which are few) and
+// hashRow hashes the fields of fixed size (and the attachments, which are few) and
 // mixes in the parts.
-func (h *hasher) row(r *row) uint64 {
+func (h *hasher) hashRow(r *row) uint64 {
 	h.start(tagSession, r.parts)
-	h.str(r.id)
-	h.bytes(r.secretHash)
-	h.u64(r.ttlUS)
-	h.flag(r.shared)
-	h.bytes(r.nonce)
-	h.u64(r.openDeadlineUS)
-	h.str(r.owner.worker)
-	h.u64(r.owner.incarnation)
-	h.u64(r.epoch)
-	h.u64(uint64(len(r.attachments)))
+	h.addString(r.id)
+	h.addBytes(r.secretHash)
+	h.addUint64(r.ttlUS)
+	h.addBool(r.shared)
+	h.addBytes(r.nonce)
+	h.addUint64(r.openDeadlineUS)
+	h.addString(r.owner.worker)
+	h.addUint64(r.owner.incarnation)
+	h.addUint64(r.epoch)
+	h.addUint64(uint64(len(r.attachments)))
 	for _, a := range r.attachments {
-		h.u64(a.number)
-		h.str(a.client)
+		h.addUint64(a.number)
+		h.addString(a.client)
 	}
-	h.u64(r.attachHigh)
-	h.u64(r.expiresUS)
-	h.u64(r.pushNext)
-	h.u64(r.change)
-	h.u64(r.migration)
-	h.u64(r.bytes)
-	if r.identity != "" { // optional: see hasher.worker
-		h.u64(1)
-		h.str(r.identity)
+	h.addUint64(r.attachHigh)
+	h.addUint64(r.expiresUS)
+	h.addUint64(r.pushNext)
+	h.addUint64(r.change)
+	h.addUint64(r.migration)
+	h.addUint64(r.bytes)
+	if r.identity != "" { // optional: see hasher.hashWorker
+		h.addUint64(1)
+		h.addString(r.identity)
 	}
 	if len(r.address) > 0 {
-		h.u64(2)
-		h.bytes(r.address)
+		h.addUint64(2)
+		h.addBytes(r.address)
 	}
 	if r.run|r.runLost != 0 {
-		h.u64(3)
-		h.u64(r.run)
-		h.u64(r.runLost)
+		h.addUint64(3)
+		h.addUint64(r.run)
+		h.addUint64(r.runLost)
 	}
 	if r.firstEpoch|r.secretVersion != 0 {
-		h.u64(4)
-		h.u64(r.firstEpoch)
-		h.u64(r.secretVersion)
+		h.addUint64(4)
+		h.addUint64(r.firstEpoch)
+		h.addUint64(r.secretVersion)
 	}
 	return h.sum()
 }
 
-func (h *hasher) entry(r *row, key string, value []byte) uint64 {
+func (h *hasher) hashEntry(r *row, key string, value []byte) uint64 {
 	h.start(tagEntry, r.seed)
-	h.str(key)
-	h.bytes(value)
+	h.addString(key)
+	h.addBytes(value)
 	return h.sum()
 }
 
-func (h *hasher) window(r *row, w *window) uint64 {
+func (h *hasher) hashWindow(r *row, w *window) uint64 {
 	h.start(tagWindow, r.seed)
-	h.str(w.client)
-	h.u64(w.last)
-	h.u64(w.ack)
-	h.u64(w.pushAck)
-	h.u64(w.attached)
-	if w.identity != "" { // optional: see hasher.worker
-		h.str(w.identity)
+	h.addString(w.client)
+	h.addUint64(w.last)
+	h.addUint64(w.ack)
+	h.addUint64(w.pushAck)
+	h.addUint64(w.attached)
+	if w.identity != "" { // optional: see hasher.hashWorker
+		h.addString(w.identity)
 	}
 	return h.sum()
 }
 
-func (h *hasher) reply(r *row, client string, p *cachedReply) uint64 {
+func (h *hasher) hashReply(r *row, client string, p *cachedReply) uint64 {
 	h.start(tagReply, r.seed)
-	h.str(client)
-	h.u64(p.seq)
-	h.u64(uint64(p.code))
-	h.str(p.message)
-	h.bytes(p.payload)
-	h.u64(p.digest)
+	h.addString(client)
+	h.addUint64(p.seq)
+	h.addUint64(uint64(p.code))
+	h.addString(p.message)
+	h.addBytes(p.payload)
+	h.addUint64(p.digest)
 	return h.sum()
 }
 
-func (h *hasher) push(r *row, seq uint64, payload []byte) uint64 {
+func (h *hasher) hashPush(r *row, seq uint64, payload []byte) uint64 {
 	h.start(tagPush, r.seed)
-	h.u64(seq)
-	h.bytes(payload)
+	h.addUint64(seq)
+	h.addBytes(payload)
 	return h.sum()
 }
 
-func (h *hasher) alarm(r *row, a *alarm) uint64 {
+func (h *hasher) hashAlarm(r *row, a *alarm) uint64 {
 	h.start(tagAlarm, r.seed)
-	h.str(a.name)
-	h.u64(a.dueUS)
-	h.bytes(a.payload)
-	h.u64(a.set)
+	h.addString(a.name)
+	h.addUint64(a.dueUS)
+	h.addBytes(a.payload)
+	h.addUint64(a.set)
 	return h.sum()
 }
 
-func (h *hasher) ownerChange(r *row, c *ownerChange) uint64 {
+func (h *hasher) hashOwnerChange(r *row, c *ownerChange) uint64 {
 	h.start(tagOwnerChange, r.seed)
-	h.u64(c.epoch)
-	h.str(c.owner.worker)
-	h.u64(c.owner.incarnation)
-	h.str(c.from)
-	h.u64(c.index)
-	h.u64(uint64(c.wallUS))
-	h.str(c.reason)
-	h.str(c.by)
-	h.u64(c.migration)
-	h.u64(c.pauseUS)
+	h.addUint64(c.epoch)
+	h.addString(c.owner.worker)
+	h.addUint64(c.owner.incarnation)
+	h.addString(c.from)
+	h.addUint64(c.index)
+	h.addUint64(uint64(c.wallUS))
+	h.addString(c.reason)
+	h.addString(c.by)
+	h.addUint64(c.migration)
+	h.addUint64(c.pauseUS)
 	if c.processEnded {
-		h.flag(true)
+		h.addBool(true)
 	}
 	return h.sum()
 }
 
-func (h *hasher) migration(m *migration) uint64 {
+func (h *hasher) hashMigration(m *migration) uint64 {
 	h.start(tagMigration, m.id)
-	h.bytes(m.nonce)
-	h.str(m.session)
-	h.str(m.source.worker)
-	h.u64(m.source.incarnation)
-	h.str(m.target.worker)
-	h.u64(m.target.incarnation)
-	h.u64(m.sourceEpoch)
-	h.u64(m.targetEpoch)
-	h.bytes(m.tokenHash)
-	h.u64(m.deadlineUS)
-	h.u64(uint64(m.phase))
-	h.u64(uint64(m.reason))
-	h.u64(uint64(m.priority))
-	h.str(m.by)
-	h.str(m.why)
-	h.u64(m.digest)
-	h.u64(m.begunUS)
-	h.u64(m.endedUS)
-	h.u64(m.pauseUS)
-	h.u64(uint64(m.wallUS))
+	h.addBytes(m.nonce)
+	h.addString(m.session)
+	h.addString(m.source.worker)
+	h.addUint64(m.source.incarnation)
+	h.addString(m.target.worker)
+	h.addUint64(m.target.incarnation)
+	h.addUint64(m.sourceEpoch)
+	h.addUint64(m.targetEpoch)
+	h.addBytes(m.tokenHash)
+	h.addUint64(m.deadlineUS)
+	h.addUint64(uint64(m.phase))
+	h.addUint64(uint64(m.reason))
+	h.addUint64(uint64(m.priority))
+	h.addString(m.by)
+	h.addString(m.why)
+	h.addUint64(m.digest)
+	h.addUint64(m.begunUS)
+	h.addUint64(m.endedUS)
+	h.addUint64(m.pauseUS)
+	h.addUint64(uint64(m.wallUS))
 	if m.job != 0 {
-		h.u64(m.job)
+		h.addUint64(m.job)
 	}
 	if len(m.metadata) > 0 {
 		for _, n := range m.metadata {
-			h.str(n.key)
-			h.str(n.value)
+			h.addString(n.key)
+			h.addString(n.value)
 		}
 	}
 	return h.sum()
 }
 
-func (h *hasher) closed(c *closed) uint64 {
+func (h *hasher) hashClosed(c *closed) uint64 {
 	h.start(tagClosed, 0)
-	h.str(c.session)
-	h.str(c.nonce)
-	h.u64(c.untilUS)
-	h.u64(uint64(c.why))
+	h.addString(c.session)
+	h.addString(c.nonce)
+	h.addUint64(c.untilUS)
+	h.addUint64(uint64(c.why))
 	return h.sum()
 }
 
-func (h *hasher) job(j *job) uint64 {
+func (h *hasher) hashJob(j *job) uint64 {
 	h.start(tagJob, j.planSum)
-	h.u64(j.id)
-	h.bytes(j.nonce)
-	h.u64(uint64(j.kind))
-	h.u64(uint64(j.state))
-	h.str(j.worker)
-	h.u64(uint64(j.priority))
-	h.u64(j.pace.maxPauseUS)
-	h.u64(uint64(j.pace.rate))
-	h.u64(uint64(j.pace.concurrency))
-	h.u64(j.deadlineUS)
-	h.u64(uint64(j.placement))
-	h.str(j.by)
-	h.u64(uint64(j.code))
-	h.str(j.reason)
-	h.u64(j.planned)
-	h.u64(j.moved)
-	h.u64(j.aborted)
-	h.u64(j.failed)
-	h.u64(uint64(len(j.pauses)))
+	h.addUint64(j.id)
+	h.addBytes(j.nonce)
+	h.addUint64(uint64(j.kind))
+	h.addUint64(uint64(j.state))
+	h.addString(j.worker)
+	h.addUint64(uint64(j.priority))
+	h.addUint64(j.pace.maxPauseUS)
+	h.addUint64(uint64(j.pace.rate))
+	h.addUint64(uint64(j.pace.concurrency))
+	h.addUint64(j.deadlineUS)
+	h.addUint64(uint64(j.placement))
+	h.addString(j.by)
+	h.addUint64(uint64(j.code))
+	h.addString(j.reason)
+	h.addUint64(j.planned)
+	h.addUint64(j.moved)
+	h.addUint64(j.aborted)
+	h.addUint64(j.failed)
+	h.addUint64(uint64(len(j.pauses)))
 	for _, b := range j.pauses {
-		h.u64(uint64(b.index))
-		h.u64(b.count)
+		h.addUint64(uint64(b.index))
+		h.addUint64(b.count)
 	}
-	h.u64(j.pauseMaxUS)
-	h.u64(j.begunUS)
-	h.u64(j.endedUS)
-	h.u64(uint64(j.wallUS))
+	h.addUint64(j.pauseMaxUS)
+	h.addUint64(j.begunUS)
+	h.addUint64(j.endedUS)
+	h.addUint64(uint64(j.wallUS))
 	return h.sum()
 }
 
-func (h *hasher) plan(plan []plannedMove, targets []owner) uint64 {
+func (h *hasher) hashPlan(plan []plannedMove, targets []owner) uint64 {
 	h.start(tagPlan, uint64(len(plan)))
 	for _, m := range plan {
-		h.str(m.session)
-		h.u64(m.epoch)
-		h.u64(uint64(m.to))
+		h.addString(m.session)
+		h.addUint64(m.epoch)
+		h.addUint64(uint64(m.to))
 	}
 	for _, o := range targets {
-		h.str(o.worker)
-		h.u64(o.incarnation)
+		h.addString(o.worker)
+		h.addUint64(o.incarnation)
 	}
 	return h.sum()
 }

@@ -49,9 +49,9 @@ func idleKeyOf(r *row) idleKey {
 // planOpen checks the quotas of a new session, and returns the idle sessions that must expire
 // to make room for it.
 func (s *Store) planOpen(c *wire.OpenSession) (replaced []*row, code wire.Code) {
-	keys, size := usageKeys(c.GetIdentity(), c.GetAddress()), openBytes(c)
+	keys, size := usageKeys(c.GetIdentity(), c.GetAddress()), newSessionBytes(c)
 	used := [2]usage{s.usage[keys[0]], s.usage[keys[1]]}
-	exceeded := func(i int) bool { return keys[i] != 0 && s.quotas[i].exceeded(used[i], 1, size, c.GetShared()) }
+	exceeded := func(i int) bool { return keys[i] != 0 && s.quotas[i].wouldBeExceeded(used[i], 1, size, c.GetShared()) }
 	if exceeded(0) {
 		s.idle.Ascend(idleSession{idleKey: idleKey{holder: keys[0]}}, func(e idleSession) bool {
 			if e.holder != keys[0] || e.sinceUS > s.timeUS {

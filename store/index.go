@@ -96,7 +96,7 @@ func newIndexes() indexes {
 		nonces:       map[string]uint64{},
 		closedExpiry: btree.NewBTreeGOptions(lessClosedExpiry, opts),
 		idle:         btree.NewBTreeGOptions(lessIdle, opts),
-		lapsing:      btree.NewBTreeGOptions(lessLapsing, opts),
+		lapsing:      btree.NewBTreeGOptions(lessRevocationExpiry, opts),
 
 		openJobs:  btree.NewBTreeGOptions(lessUint, opts),
 		jobNonces: map[string]uint64{},
@@ -115,14 +115,14 @@ type rowKeys struct {
 	idle     idleKey
 }
 
-func keysOf(r *row) rowKeys {
-	return rowKeys{r.owner, r.expiresUS, r.attached(), r.nextAlarmUS(), r.bytes, r.hash, idleKeyOf(r)}
+func indexKeysOf(r *row) rowKeys {
+	return rowKeys{r.owner, r.expiresUS, r.hasAttachedClient(), r.nextAlarmUS(), r.bytes, r.hash, idleKeyOf(r)}
 }
 
-// edit returns a modifiable version of r, and the keys to pass to commit. The first
+// beginRowEdit returns a modifiable version of r, and the keys to pass to commit. The first
 // edit after a snapshot clones the row. Until commit the table holds the row unpacked,
 // so that lookups within the same command see the changes.
-func (s *Store) edit(r *row) (*row, rowKeys) {
+func (s *Store) beginRowEdit(r *row) (*row, rowKeys) {
 	switch r.gen {
 	case s.gen:
 	case genUnpacked:
@@ -133,21 +133,21 @@ func (s *Store) edit(r *row) (*row, rowKeys) {
 		r = r.clone(s.gen)
 		s.sessions.Set(slot{live: r})
 	}
-	return r, keysOf(r)
+	return r, indexKeysOf(r)
 }
 
-// commit ends an edit: it updates the hash, the byte totals and the indexes.
-func (s *Store) commit(r *row, old rowKeys) {
-	r.hash = s.h.row(r)
+// endRowEdit ends an edit: it updates the hash, the byte totals and the indexes.
+func (s *Store) endRowEdit(r *row, old rowKeys) {
+	r.hash = s.h.hashRow(r)
 	s.sum ^= old.hash ^ r.hash
 	s.used += r.bytes - old.bytes
-	now := keysOf(r)
+	now := indexKeysOf(r)
 	if now.bytes != old.bytes || now.attached != old.attached {
 		s.addUsage(r, 0, int64(now.bytes-old.bytes), asInt(now.attached)-asInt(old.attached))
 	}
 	id, detached := r.id, !now.attached
 	if detached {
-		id = s.put(r) // id is part of the new packed string; the indexes must release the old string
+		id = s.storeRow(r) // id is part of the new packed string; the indexes must release the old string
 	}
 	if detached || old.owner != now.owner || old.attached != now.attached || old.due != now.due {
 		s.unindexSession(r.id, old)
@@ -166,33 +166,33 @@ func asInt(b bool) int {
 	return 0
 }
 
-// insert adds a new row.
-func (s *Store) insert(r *row) {
-	s.indexExpiry(s.insertRow(r), keysOf(r))
+// addRow adds a new row.
+func (s *Store) addRow(r *row) {
+	s.indexExpiry(s.addRowWithoutExpiry(r), indexKeysOf(r))
 }
 
-// insertRow adds a new row to the table and to all indexes except expiry.
-func (s *Store) insertRow(r *row) (id string) {
+// addRowWithoutExpiry adds a new row to the table and to all indexes except expiry.
+func (s *Store) addRowWithoutExpiry(r *row) (id string) {
 	r.gen = s.gen
-	r.hash = s.h.row(r)
+	r.hash = s.h.hashRow(r)
 	s.sum ^= r.hash
 	s.used += r.bytes
-	s.addUsage(r, 1, int64(r.bytes), asInt(r.attached()))
-	id = s.put(r)
-	s.indexSession(id, keysOf(r))
+	s.addUsage(r, 1, int64(r.bytes), asInt(r.hasAttachedClient()))
+	id = s.storeRow(r)
+	s.indexSession(id, indexKeysOf(r))
 	return id
 }
 
-// remove deletes a row from the table and the indexes. A snapshot may still hold it.
-func (s *Store) remove(r *row) {
+// removeRow deletes a row from the table and the indexes. A snapshot may still hold it.
+func (s *Store) removeRow(r *row) {
 	if r.gen == genUnpacked {
 		r.rehashAll(&s.h)
 	}
 	s.sum ^= r.hash
 	s.used -= r.bytes
-	s.addUsage(r, -1, -int64(r.bytes), -asInt(r.attached()))
+	s.addUsage(r, -1, -int64(r.bytes), -asInt(r.hasAttachedClient()))
 	s.sessions.Delete(slot{live: r})
-	keys := keysOf(r)
+	keys := indexKeysOf(r)
 	s.unindexSession(r.id, keys)
 	s.unindexExpiry(r.id, keys)
 }
@@ -266,7 +266,7 @@ func (s *Store) setMigration(m *migration) {
 	if old, ok := s.migrations.Get(m); ok {
 		s.unindexMigration(old)
 	}
-	m.hash = s.h.migration(m)
+	m.hash = s.h.hashMigration(m)
 	s.sum ^= m.hash
 	s.migrations.Set(m)
 	s.nonces[string(m.nonce)] = m.id

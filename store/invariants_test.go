@@ -47,14 +47,14 @@ func checkInvariants(t fataler, s *Store) {
 		if err != nil {
 			t.Fatalf("session %s: %v", r.id, err)
 		}
-		if again.parts != r.parts || fresh.h.row(again) != r.hash {
+		if again.parts != r.parts || fresh.h.hashRow(again) != r.hash {
 			t.Fatalf("session %s: its hash is not that of its content", r.id)
 		}
 		if again.stateBytes != r.stateBytes || again.replyBytes != r.replyBytes ||
 			again.replyCount != r.replyCount || again.outboxBytes != r.outboxBytes {
 			t.Fatalf("session %s: its sizes are not those of its content", r.id)
 		}
-		fresh.insert(again)
+		fresh.addRow(again)
 		return true
 	})
 	active := map[string]uint64{}
@@ -84,7 +84,7 @@ func checkInvariants(t fataler, s *Store) {
 	})
 	s.jobs.Scan(func(j *job) bool {
 		checkJob(t, s, j)
-		again, ok := fresh.h.jobOf(j.proto())
+		again, ok := fresh.h.loadJob(j.proto())
 		if !ok {
 			t.Fatalf("job %d could not be loaded", j.id)
 		}
@@ -95,8 +95,8 @@ func checkInvariants(t fataler, s *Store) {
 		fresh.addRevocation(revocationOf(v.proto()))
 		return true
 	})
-	if keys, ok := loadKeyring(s.Keys()); !ok || len(keys) != len(s.keys) {
-		t.Fatalf("the key ring could not be loaded: %v", s.Keys())
+	if keys, ok := loadKeyring(s.Keyring()); !ok || len(keys) != len(s.keys) {
+		t.Fatalf("the key ring could not be loaded: %v", s.Keyring())
 	}
 	if tokens, ok := loadJoinTokens(s.JoinTokens()); !ok || len(tokens) != len(s.joinTokens) {
 		t.Fatalf("the join tokens could not be loaded: %v", s.JoinTokens())
@@ -120,11 +120,11 @@ func checkJob(t fataler, s *Store, j *job) {
 	w := s.worker(j.worker)
 	drain := j.kind == wire.JobKind_JOB_KIND_DRAIN
 	switch {
-	case j.open() && drain && (w == nil || w.job != j.id || w.state == wire.WorkerState_WORKER_STATE_ACTIVE):
+	case j.isRunningOrPaused() && drain && (w == nil || w.job != j.id || w.state == wire.WorkerState_WORKER_STATE_ACTIVE):
 		t.Fatalf("job %d drains a worker that does not know: %+v", j.id, w)
-	case !j.open() && (len(j.plan) > 0 || j.planSum != 0):
+	case !j.isRunningOrPaused() && (len(j.plan) > 0 || j.planSum != 0):
 		t.Fatalf("job %d has ended and keeps its plan", j.id)
-	case j.open() != (j.endedUS == 0) && s.timeUS > 0 && j.open():
+	case j.isRunningOrPaused() != (j.endedUS == 0) && s.timeUS > 0 && j.isRunningOrPaused():
 		t.Fatalf("job %d is open and has an end", j.id)
 	}
 }
@@ -134,8 +134,8 @@ func checkJob(t fataler, s *Store, j *job) {
 func checkSlot(t fataler, s *Store, e slot, r *row) {
 	t.Helper()
 	small := r.bytes <= wire.SessionBytesFixed+packedMax
-	if packed := e.live == nil; packed != (small && !r.attached()) {
-		t.Fatalf("session %s: packed %v, of %d bytes, attached %v", r.id, packed, r.bytes, r.attached())
+	if packed := e.live == nil; packed != (small && !r.hasAttachedClient()) {
+		t.Fatalf("session %s: packed %v, of %d bytes, attached %v", r.id, packed, r.bytes, r.hasAttachedClient())
 	}
 	if e.id() != r.id {
 		t.Fatalf("session %s: found as %s", r.id, e.id())
@@ -163,7 +163,7 @@ func checkRow(t fataler, s *Store, r *row) {
 		t.Fatalf("session %s: generation from the future", r.id)
 	case r.change > s.position:
 		t.Fatalf("session %s: change position from the future", r.id)
-	case (r.attached() || len(r.alarms) > 0) == (r.expiresUS != 0):
+	case (r.hasAttachedClient() || len(r.alarms) > 0) == (r.expiresUS != 0):
 		t.Fatalf("session %s: TTL must run exactly while it has neither client nor alarm", r.id)
 	case !r.shared && len(r.attachments) > 1:
 		t.Fatalf("session %s: it is not shared and has %d attachments", r.id, len(r.attachments))
@@ -210,7 +210,7 @@ func dumpIndexes(s *Store) []string {
 func records(t fataler, p *Snapshot) []*wire.SnapshotRecord {
 	t.Helper()
 	var list []*wire.SnapshotRecord
-	err := p.Records(func(b []byte) error {
+	err := p.WriteRecords(func(b []byte) error {
 		rec := &wire.SnapshotRecord{}
 		list = append(list, rec)
 		return proto.Unmarshal(b, rec)

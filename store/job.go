@@ -60,7 +60,7 @@ type plannedMove struct {
 
 func lessJob(a, b *job) bool { return a.id < b.id }
 
-func (j *job) open() bool {
+func (j *job) isRunningOrPaused() bool {
 	return j.state == wire.JobState_JOB_STATE_RUNNING || j.state == wire.JobState_JOB_STATE_PAUSED
 }
 
@@ -69,16 +69,16 @@ func (s *Store) setJob(j *job) {
 	if old := s.job(j.id); old != nil {
 		s.sum ^= old.hash
 	}
-	j.hash = s.h.job(j)
+	j.hash = s.h.hashJob(j)
 	s.sum ^= j.hash
 	s.jobs.Set(j)
 	s.jobNonces[string(j.nonce)] = j.id
-	if j.open() {
+	if j.isRunningOrPaused() {
 		s.openJobs.Set(j.id)
 	} else {
 		s.openJobs.Delete(j.id)
 	}
-	s.emit(Event{Kind: EventJob, Worker: j.worker})
+	s.emitEvent(Event{Kind: EventJob, Worker: j.worker})
 }
 
 // pruneJobs drops the oldest ended jobs beyond the limit.
@@ -87,7 +87,7 @@ func (s *Store) pruneJobs() {
 		var oldest *job
 		s.jobs.Scan(func(j *job) bool {
 			oldest = j
-			return j.open()
+			return j.isRunningOrPaused()
 		})
 		s.jobs.Delete(oldest)
 		s.sum ^= oldest.hash
@@ -98,7 +98,7 @@ func (s *Store) pruneJobs() {
 func (s *Store) applyStartJob(c *wire.StartJob, res *wire.Result) {
 	if id, ok := s.jobNonces[string(c.GetNonce())]; ok {
 		res.Duplicate = true
-		res.Job = s.job(id).summary()
+		res.Job = s.job(id).protoWithoutPlan()
 		return
 	}
 	j := &job{
@@ -111,7 +111,7 @@ func (s *Store) applyStartJob(c *wire.StartJob, res *wire.Result) {
 		pace:       paceOf(c.GetPace()),
 		deadlineUS: c.GetDeadlineUs(),
 		placement:  c.GetPlacement(),
-		by:         clip(c.GetBy()),
+		by:         truncateNote(c.GetBy()),
 		begunUS:    s.timeUS,
 		wallUS:     s.wallUS,
 	}
@@ -131,7 +131,7 @@ func (s *Store) applyStartJob(c *wire.StartJob, res *wire.Result) {
 	}
 	if res.Code == wire.Code_OK {
 		s.setJob(j)
-		res.Job = j.summary()
+		res.Job = j.protoWithoutPlan()
 	}
 }
 
@@ -169,12 +169,12 @@ func (s *Store) startDrain(j *job, c *wire.StartJob, res *wire.Result) {
 		res.Code = wire.Code_WORKER_FENCED
 		return
 	}
-	if old := s.job(w.job); old != nil && old.open() {
+	if old := s.job(w.job); old != nil && old.isRunningOrPaused() {
 		res.Code = wire.Code_JOB_ACTIVE
-		res.Job = old.summary()
+		res.Job = old.protoWithoutPlan()
 		return
 	}
-	if !s.otherActive(w.id) {
+	if !s.hasOtherActiveWorker(w.id) {
 		// For example, two nodes are drained towards each other: refuse the second
 		// drain before any session moves.
 		res.Code = wire.Code_NO_TARGET
@@ -186,12 +186,12 @@ func (s *Store) startDrain(j *job, c *wire.StartJob, res *wire.Result) {
 	next.untilRegister = c.GetUntilRegister() && (w.untilRegister || w.state == wire.WorkerState_WORKER_STATE_ACTIVE)
 	next.state, next.reason, next.job = wire.WorkerState_WORKER_STATE_DRAINING, j.by, j.id
 	s.setWorker(&next)
-	s.emit(Event{Kind: EventWorker, Worker: w.id})
-	j.planned = s.ownedBy(w.id)
+	s.emitEvent(Event{Kind: EventWorker, Worker: w.id})
+	j.planned = s.countSessionsOf(w.id)
 }
 
-// otherActive reports whether a worker other than id could take sessions.
-func (s *Store) otherActive(id string) (found bool) {
+// hasOtherActiveWorker reports whether a worker other than id could take sessions.
+func (s *Store) hasOtherActiveWorker(id string) (found bool) {
 	s.workers.Scan(func(w *worker) bool {
 		found = w.id != id && w.state == wire.WorkerState_WORKER_STATE_ACTIVE
 		return !found
@@ -199,8 +199,8 @@ func (s *Store) otherActive(id string) (found bool) {
 	return found
 }
 
-// ownedBy counts a worker's sessions, of all incarnations.
-func (s *Store) ownedBy(id string) (n uint64) {
+// countSessionsOf counts a worker's sessions, of all incarnations.
+func (s *Store) countSessionsOf(id string) (n uint64) {
 	for o, g := range s.byOwner { // a sum: order does not matter
 		if o.worker == id {
 			n += uint64(g.ids.Len())
@@ -210,7 +210,7 @@ func (s *Store) ownedBy(id string) (n uint64) {
 }
 
 func (s *Store) startRebalance(j *job, c *wire.StartJob, res *wire.Result) {
-	plan, targets, ok := planOf(c.GetPlan(), c.GetTargets())
+	plan, targets, ok := parsePlan(c.GetPlan(), c.GetTargets())
 	if !ok || len(plan) == 0 || j.worker != "" || c.GetIncarnation() != 0 || c.GetUntilRegister() {
 		res.Code = wire.Code_BAD_REQUEST
 		return
@@ -224,16 +224,16 @@ func (s *Store) startRebalance(j *job, c *wire.StartJob, res *wire.Result) {
 	})
 	if other != nil { // two plans at once would undo each other
 		res.Code = wire.Code_JOB_ACTIVE
-		res.Job = other.summary()
+		res.Job = other.protoWithoutPlan()
 		return
 	}
 	j.plan, j.targets, j.planned = plan, targets, uint64(len(plan))
-	j.planSum = s.h.plan(plan, targets)
+	j.planSum = s.h.hashPlan(plan, targets)
 }
 
-// planOf validates and converts a plan. The moves must be sorted by session id, which
+// parsePlan validates and converts a plan. The moves must be sorted by session id, which
 // also rules out duplicates.
-func planOf(moves []*wire.PlannedMove, to []*wire.Owner) (plan []plannedMove, targets []owner, ok bool) {
+func parsePlan(moves []*wire.PlannedMove, to []*wire.Owner) (plan []plannedMove, targets []owner, ok bool) {
 	if len(moves) > wire.JobMovesMax || len(to) > wire.JobTargetsMax {
 		return nil, nil, false
 	}
@@ -246,7 +246,7 @@ func planOf(moves []*wire.PlannedMove, to []*wire.Owner) (plan []plannedMove, ta
 	bytes := 0
 	for i, m := range moves {
 		bytes += len(m.GetSession()) + plannedMoveBytes
-		if checkID(m.GetSession()) != wire.Code_OK || int(m.GetTo()) >= len(to) || bytes > wire.JobPlanBytesMax ||
+		if checkSessionID(m.GetSession()) != wire.Code_OK || int(m.GetTo()) >= len(to) || bytes > wire.JobPlanBytesMax ||
 			i > 0 && m.GetSession() <= moves[i-1].GetSession() {
 			return nil, nil, false
 		}
@@ -259,7 +259,7 @@ func planOf(moves []*wire.PlannedMove, to []*wire.Owner) (plan []plannedMove, ta
 const plannedMoveBytes = 24
 
 func (s *Store) applyUpdateJob(c *wire.UpdateJob, res *wire.Result) {
-	old := s.openJob(c.GetJob(), res)
+	old := s.findOpenJob(c.GetJob(), res)
 	if old == nil {
 		return
 	}
@@ -286,20 +286,20 @@ func (s *Store) applyUpdateJob(c *wire.UpdateJob, res *wire.Result) {
 		res.Duplicate = true
 		return
 	}
-	j.reason = clip(c.GetBy())
+	j.reason = truncateNote(c.GetBy())
 	s.setJob(&j)
-	res.Job = j.summary()
+	res.Job = j.protoWithoutPlan()
 }
 
-// openJob returns a job that has not ended. Otherwise it returns nil and sets res.Code.
-func (s *Store) openJob(id uint64, res *wire.Result) *job {
+// findOpenJob returns a job that has not ended. Otherwise it returns nil and sets res.Code.
+func (s *Store) findOpenJob(id uint64, res *wire.Result) *job {
 	j := s.job(id)
 	if j == nil {
 		res.Code = wire.Code_UNKNOWN_JOB
 		return nil
 	}
-	res.Job = j.summary()
-	if !j.open() {
+	res.Job = j.protoWithoutPlan()
+	if !j.isRunningOrPaused() {
 		res.Code = wire.Code_JOB_ENDED
 		return nil
 	}
@@ -307,12 +307,12 @@ func (s *Store) openJob(id uint64, res *wire.Result) *job {
 }
 
 func (s *Store) applyEndJob(c *wire.EndJob, res *wire.Result) {
-	if old := s.job(c.GetJob()); old != nil && !old.open() && old.state == c.GetState() {
+	if old := s.job(c.GetJob()); old != nil && !old.isRunningOrPaused() && old.state == c.GetState() {
 		res.Duplicate = true
-		res.Job = old.summary()
+		res.Job = old.protoWithoutPlan()
 		return
 	}
-	old := s.openJob(c.GetJob(), res)
+	old := s.findOpenJob(c.GetJob(), res)
 	if old == nil {
 		return
 	}
@@ -327,7 +327,7 @@ func (s *Store) applyEndJob(c *wire.EndJob, res *wire.Result) {
 		}
 	case wire.JobState_JOB_STATE_DONE:
 		// A director with stale state must not end a drain that has sessions left.
-		if drain && s.ownedBy(old.worker) > 0 {
+		if drain && s.countSessionsOf(old.worker) > 0 {
 			res.Code = wire.Code_JOB_NOT_DONE
 			return
 		}
@@ -336,15 +336,15 @@ func (s *Store) applyEndJob(c *wire.EndJob, res *wire.Result) {
 		return
 	}
 	if c.GetUndrain() && drain {
-		s.undrain(old, clip(c.GetReason()))
+		s.reactivateDrainedWorker(old, truncateNote(c.GetReason()))
 	}
-	j := s.endJob(old, c.GetState(), c.GetCode(), clip(c.GetReason()), c.GetFailed())
-	res.Job = j.summary()
+	j := s.endJob(old, c.GetState(), c.GetCode(), truncateNote(c.GetReason()), c.GetFailed())
+	res.Job = j.protoWithoutPlan()
 }
 
-// undrain makes the worker of a drain active: immediately, or at its next registration
+// reactivateDrainedWorker makes the worker of a drain active: immediately, or at its next registration
 // if it is fenced.
-func (s *Store) undrain(drain *job, reason string) {
+func (s *Store) reactivateDrainedWorker(drain *job, reason string) {
 	w := s.worker(drain.worker)
 	next := *w
 	switch {
@@ -357,7 +357,7 @@ func (s *Store) undrain(drain *job, reason string) {
 		return
 	}
 	s.setWorker(&next)
-	s.emit(Event{Kind: EventWorker, Worker: w.id})
+	s.emitEvent(Event{Kind: EventWorker, Worker: w.id})
 }
 
 func (s *Store) endJob(old *job, state wire.JobState, code wire.Code, reason string, failed uint64) *job {
@@ -374,21 +374,21 @@ func (s *Store) endDrainOf(w *worker, why string) {
 	if w == nil {
 		return
 	}
-	if j := s.job(w.job); j != nil && j.open() {
-		s.endJob(j, wire.JobState_JOB_STATE_CANCELLED, wire.Code_OK, clip(why), 0)
+	if j := s.job(w.job); j != nil && j.isRunningOrPaused() {
+		s.endJob(j, wire.JobState_JOB_STATE_CANCELLED, wire.Code_OK, truncateNote(why), 0)
 	}
 }
 
-// checkJobBegin refuses a move whose job is not running, because a director with stale
+// checkJobMayBeginMove refuses a move whose job is not running, because a director with stale
 // state may still propose it (H7).
-func (s *Store) checkJobBegin(id uint64, source owner) wire.Code {
+func (s *Store) checkJobMayBeginMove(id uint64, source owner) wire.Code {
 	j := s.job(id)
 	switch {
 	case id == 0:
 		return wire.Code_OK
 	case j == nil:
 		return wire.Code_UNKNOWN_JOB
-	case !j.open():
+	case !j.isRunningOrPaused():
 		return wire.Code_JOB_ENDED
 	case j.state == wire.JobState_JOB_STATE_PAUSED:
 		return wire.Code_JOB_PAUSED

@@ -2,8 +2,8 @@ package store
 
 import "github.com/baton-cluster/baton/internal/wire"
 
-// summary returns the job without its plan, for results and listings.
-func (j *job) summary() *wire.Job {
+// protoWithoutPlan returns the job without its plan, for results and listings.
+func (j *job) protoWithoutPlan() *wire.Job {
 	p := &wire.Job{
 		Id: j.id, Nonce: j.nonce, Kind: j.kind, State: j.state, Worker: j.worker, Priority: j.priority,
 		Pace:       &wire.Pace{MaxPauseUs: j.pace.maxPauseUS, Rate: j.pace.rate, Concurrency: j.pace.concurrency},
@@ -18,7 +18,7 @@ func (j *job) summary() *wire.Job {
 }
 
 func (j *job) proto() *wire.Job {
-	p := j.summary()
+	p := j.protoWithoutPlan()
 	for _, m := range j.plan {
 		p.Plan = append(p.Plan, &wire.PlannedMove{Session: m.session, Epoch: m.epoch, To: m.to})
 	}
@@ -28,10 +28,10 @@ func (j *job) proto() *wire.Job {
 	return p
 }
 
-// jobOf rebuilds a job from a snapshot. It returns false if the plan is invalid or the
+// loadJob rebuilds a job from a snapshot. It returns false if the plan is invalid or the
 // pauses are not sorted.
-func (h *hasher) jobOf(p *wire.Job) (*job, bool) {
-	plan, targets, ok := planOf(p.GetPlan(), p.GetTargets())
+func (h *hasher) loadJob(p *wire.Job) (*job, bool) {
+	plan, targets, ok := parsePlan(p.GetPlan(), p.GetTargets())
 	j := &job{
 		id: p.GetId(), nonce: p.GetNonce(), kind: p.GetKind(), state: p.GetState(), worker: p.GetWorker(),
 		priority: p.GetPriority(), pace: paceOf(p.GetPace()), deadlineUS: p.GetDeadlineUs(), placement: p.GetPlacement(),
@@ -40,7 +40,7 @@ func (h *hasher) jobOf(p *wire.Job) (*job, bool) {
 		endedUS: p.GetEndedUs(), wallUS: p.GetWallUs(), plan: plan, targets: targets,
 	}
 	if len(plan) > 0 || len(targets) > 0 {
-		j.planSum = h.plan(plan, targets)
+		j.planSum = h.hashPlan(plan, targets)
 	}
 	for i, b := range p.GetPauses() {
 		ok = ok && (i == 0 || b.GetIndex() > p.GetPauses()[i-1].GetIndex())
@@ -52,7 +52,7 @@ func (h *hasher) jobOf(p *wire.Job) (*job, bool) {
 // Job returns a job without its plan, nil if it is unknown or long ended.
 func (s *Store) Job(id uint64) *wire.Job {
 	if j := s.job(id); j != nil {
-		return j.summary()
+		return j.protoWithoutPlan()
 	}
 	return nil
 }
@@ -64,7 +64,7 @@ func (s *Store) Jobs(limit int) []*wire.Job {
 		if len(list) >= limit {
 			return false
 		}
-		list = append(list, j.summary())
+		list = append(list, j.protoWithoutPlan())
 		return true
 	})
 	return list
@@ -75,7 +75,7 @@ func (s *Store) Jobs(limit int) []*wire.Job {
 func (s *Store) OpenJobs() []*wire.Job {
 	var list []*wire.Job
 	s.openJobs.Scan(func(id uint64) bool {
-		list = append(list, s.job(id).summary())
+		list = append(list, s.job(id).protoWithoutPlan())
 		return true
 	})
 	return list

@@ -50,7 +50,7 @@ func (s *Store) applyMakeJoinToken(c *wire.MakeJoinToken, res *wire.Result) {
 	}
 	s.joinTokens = slices.Insert(slices.Clone(s.joinTokens), at, joinToken{
 		id: string(c.GetId()), secretHash: c.GetSecretHash(), expiresUS: saturatingAdd(s.timeUS, c.GetLifeUs()),
-		name: c.GetName(), by: clip(c.GetBy()), wallUS: s.wallUS,
+		name: c.GetName(), by: truncateNote(c.GetBy()), wallUS: s.wallUS,
 	})
 }
 
@@ -148,19 +148,19 @@ func (s *Store) JoinTokens() []*wire.JoinToken {
 	return list
 }
 
-func (h *hasher) joinTokens(list []joinToken) {
+func (h *hasher) addJoinTokens(list []joinToken) {
 	for i := range list {
 		t := &list[i]
-		h.str(t.id)
-		h.bytes(t.secretHash)
-		h.u64(t.expiresUS)
-		h.str(t.name)
-		h.str(t.by)
-		h.u64(uint64(t.wallUS))
-		h.flag(t.revoked)
-		h.u64(t.usedUS)
-		h.str(t.usedBy)
-		h.bytes(t.usedKey)
+		h.addString(t.id)
+		h.addBytes(t.secretHash)
+		h.addUint64(t.expiresUS)
+		h.addString(t.name)
+		h.addString(t.by)
+		h.addUint64(uint64(t.wallUS))
+		h.addBool(t.revoked)
+		h.addUint64(t.usedUS)
+		h.addString(t.usedBy)
+		h.addBytes(t.usedKey)
 	}
 }
 

@@ -57,10 +57,10 @@ func (s *Store) applyRotateKeys(c *wire.RotateKeys, res *wire.Result) {
 	res.Epoch = newest + 1
 	keys = append(keys, generation{
 		number: res.Epoch, root: c.GetRoot(), nonce: c.GetNonce(), kinds: kinds,
-		madeUS: s.timeUS, wallUS: s.wallUS, by: clip(c.GetBy()),
+		madeUS: s.timeUS, wallUS: s.wallUS, by: truncateNote(c.GetBy()),
 	})
 	for i := range keys {
-		if keys[i].replacedUS == 0 && !isNewest(keys, i) {
+		if keys[i].replacedUS == 0 && !isNewestGeneration(keys, i) {
 			keys[i].replacedUS = max(s.timeUS, 1)
 		}
 	}
@@ -69,11 +69,11 @@ func (s *Store) applyRotateKeys(c *wire.RotateKeys, res *wire.Result) {
 		keys = slices.Delete(keys, oldest, oldest+1)
 	}
 	s.keys = keys
-	s.emit(Event{Kind: EventKeys})
+	s.emitEvent(Event{Kind: EventKeys})
 }
 
-// isNewest reports whether keys[at] is the newest of one of its kinds.
-func isNewest(keys []generation, at int) bool {
+// isNewestGeneration reports whether keys[at] is the newest of one of its kinds.
+func isNewestGeneration(keys []generation, at int) bool {
 	kinds := keys[at].kinds
 	for _, later := range keys[at+1:] {
 		kinds &^= later.kinds
@@ -81,21 +81,21 @@ func isNewest(keys []generation, at int) bool {
 	return kinds != 0
 }
 
-// sweepKeys drops the replaced generations whose retention has ended.
-func (s *Store) sweepKeys() {
-	until, ok := s.KeysUntil()
+// sweepKeyring drops the replaced generations whose retention has ended.
+func (s *Store) sweepKeyring() {
+	until, ok := s.NextKeyringExpiry()
 	if !ok || s.timeUS < until {
 		return
 	}
 	s.keys = slices.DeleteFunc(slices.Clone(s.keys), func(g generation) bool {
 		return g.replacedUS != 0 && s.timeUS >= saturatingAdd(g.replacedUS, keyRetentionUS)
 	})
-	s.emit(Event{Kind: EventKeys})
+	s.emitEvent(Event{Kind: EventKeys})
 }
 
-// KeysUntil returns the log time at which the next key generation is dropped. ok is
+// NextKeyringExpiry returns the log time at which the next key generation is dropped. ok is
 // false if no generation has been replaced.
-func (s *Store) KeysUntil() (us uint64, ok bool) {
+func (s *Store) NextKeyringExpiry() (us uint64, ok bool) {
 	for i := range s.keys {
 		if r := s.keys[i].replacedUS; r != 0 && (!ok || saturatingAdd(r, keyRetentionUS) < us) {
 			us, ok = saturatingAdd(r, keyRetentionUS), true
@@ -104,9 +104,9 @@ func (s *Store) KeysUntil() (us uint64, ok bool) {
 	return us, ok
 }
 
-// Keys returns the keyring, sorted by generation. An empty result means that only
+// Keyring returns the keyring, sorted by generation. An empty result means that only
 // generation 0 exists.
-func (s *Store) Keys() []*wire.KeyGeneration {
+func (s *Store) Keyring() []*wire.KeyGeneration {
 	var list []*wire.KeyGeneration
 	for i := range s.keys {
 		g := &s.keys[i]
@@ -118,17 +118,17 @@ func (s *Store) Keys() []*wire.KeyGeneration {
 	return list
 }
 
-func (h *hasher) keys(keys []generation) {
+func (h *hasher) addKeyring(keys []generation) {
 	for i := range keys {
 		g := &keys[i]
-		h.u64(g.number)
-		h.bytes(g.root)
-		h.bytes(g.nonce)
-		h.u64(uint64(g.kinds))
-		h.u64(g.madeUS)
-		h.u64(uint64(g.wallUS))
-		h.str(g.by)
-		h.u64(g.replacedUS)
+		h.addUint64(g.number)
+		h.addBytes(g.root)
+		h.addBytes(g.nonce)
+		h.addUint64(uint64(g.kinds))
+		h.addUint64(g.madeUS)
+		h.addUint64(uint64(g.wallUS))
+		h.addString(g.by)
+		h.addUint64(g.replacedUS)
 	}
 }
 
@@ -153,7 +153,7 @@ func loadKeyring(list []*wire.KeyGeneration) (keys []generation, ok bool) {
 		keys = append(keys, g)
 	}
 	for i := range keys {
-		if isNewest(keys, i) != (keys[i].replacedUS == 0) {
+		if isNewestGeneration(keys, i) != (keys[i].replacedUS == 0) {
 			return nil, false
 		}
 	}

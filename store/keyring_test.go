@@ -24,7 +24,7 @@ func rotateCmd(generation uint64, nonce string, kinds uint32) *wire.Command {
 
 // ring lists the generations and marks the current generations with a star: "1 2*".
 func (h *harness) ring() (s string) {
-	for _, g := range h.s.Keys() {
+	for _, g := range h.s.Keyring() {
 		s += fmt.Sprint(" ", g.Generation)
 		if g.ReplacedUs == 0 {
 			s += "*"
@@ -90,7 +90,7 @@ func TestKeysRotateByKind(t *testing.T) {
 // never dropped.
 func TestKeysAreDropped(t *testing.T) {
 	h := newHarness(t)
-	if _, ok := h.s.KeysUntil(); ok {
+	if _, ok := h.s.NextKeyringExpiry(); ok {
 		t.Fatal("something is to be dropped")
 	}
 	h.time = 5
@@ -100,7 +100,7 @@ func TestKeysAreDropped(t *testing.T) {
 	h.time = 5 + keyRetentionUS - 1
 	h.ok(&wire.Command{Kind: &wire.Command_Tick{Tick: &wire.Tick{}}})
 	h.wantRing(" 0 1* 2*")
-	if until, ok := h.s.KeysUntil(); !ok || until != h.time+1 {
+	if until, ok := h.s.NextKeyringExpiry(); !ok || until != h.time+1 {
 		t.Fatalf("dropped at %d, %v", until, ok)
 	}
 	h.time++

@@ -8,7 +8,7 @@ import (
 // applyKeyWrite runs a gateway's write on the keyspace.
 func (s *Store) applyKeyWrite(c *wire.KeyWrite, res *wire.Result) {
 	if len(c.GetOps()) > 0 {
-		s.activity.record(actor{prefix: string(c.GetUser())}, s.timeUS)
+		s.activity.recordWrite(actor{prefix: string(c.GetUser())}, s.timeUS)
 	}
 	res.Keys, res.Code = s.space.Apply(c, s.position, s.timeUS, s.budgetLeft())
 }
@@ -36,9 +36,9 @@ func (s *Store) GetKey(key []byte, clockUS uint64) (value string, ok bool) {
 	return s.space.Get(key, s.timeUS, clockUS)
 }
 
-// KeysOverdue reports whether expired keys remain. Each entry removes only a limited
+// HasExpiredKeys reports whether expired keys remain. Each entry removes only a limited
 // number.
-func (s *Store) KeysOverdue() bool {
+func (s *Store) HasExpiredKeys() bool {
 	at, ok := s.space.NextDeadline()
 	return ok && at <= s.timeUS
 }

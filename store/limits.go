@@ -23,7 +23,7 @@ func (s *Store) applySetLimits(c *wire.SetLimits, res *wire.Result) {
 		res.Duplicate = true
 	default:
 		s.byteBudget, s.quotas = budget, quotas
-		s.emit(Event{Kind: EventCluster})
+		s.emitEvent(Event{Kind: EventCluster})
 	}
 }
 
@@ -37,6 +37,6 @@ func (s *Store) applyRaiseLevel(c *wire.RaiseLevel, res *wire.Result) {
 		res.Duplicate = true
 	default:
 		s.featureLevel = c.GetLevel()
-		s.emit(Event{Kind: EventCluster})
+		s.emitEvent(Event{Kind: EventCluster})
 	}
 }

@@ -15,8 +15,8 @@ func errContentf(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", errLoad, fmt.Sprintf(format, args...))
 }
 
-// errNewer is the error for content that only a newer build can read.
-func errNewer(format string, args ...any) error {
+// errNeedsNewerBuild is the error for content that only a newer build can read.
+func errNeedsNewerBuild(format string, args ...any) error {
 	return wire.Errorf(wire.Code_WRONG_VERSION, format, args...)
 }
 
@@ -26,7 +26,7 @@ func errNewer(format string, args ...any) error {
 // the records.
 func Load(next func() (*wire.SnapshotRecord, error)) (*Store, error) {
 	l := loader{s: New()}
-	if err := l.run(next); err != nil {
+	if err := l.loadAll(next); err != nil {
 		return nil, err
 	}
 	return l.s, nil
@@ -62,7 +62,7 @@ const (
 	sectionKeys
 )
 
-func (l *loader) run(next func() (*wire.SnapshotRecord, error)) error {
+func (l *loader) loadAll(next func() (*wire.SnapshotRecord, error)) error {
 	for {
 		rec, err := next()
 		if errors.Is(err, io.EOF) {
@@ -74,16 +74,16 @@ func (l *loader) run(next func() (*wire.SnapshotRecord, error)) error {
 		if l.end != nil {
 			return errContentf("a record after the end record")
 		}
-		if err := l.record(rec); err != nil {
+		if err := l.loadRecord(rec); err != nil {
 			return fmt.Errorf("record %d: %w", l.records, err)
 		}
 		l.records++
 	}
 	l.s.loadExpiries(l.expiry)
-	return l.verify()
+	return l.verifyComplete()
 }
 
-func (l *loader) verify() error {
+func (l *loader) verifyComplete() error {
 	switch {
 	case l.end == nil:
 		return errContentf("truncated: no end record after %d records", l.records)
@@ -113,22 +113,22 @@ func (l *loader) checkOrder(section int, key string, id uint64) error {
 	return nil
 }
 
-func (l *loader) record(rec *wire.SnapshotRecord) error {
+func (l *loader) loadRecord(rec *wire.SnapshotRecord) error {
 	switch k := rec.GetKind().(type) {
 	case *wire.SnapshotRecord_Cluster:
-		return l.cluster(k.Cluster)
+		return l.loadCluster(k.Cluster)
 	case *wire.SnapshotRecord_Worker:
-		return l.worker(k.Worker)
+		return l.loadWorker(k.Worker)
 	case *wire.SnapshotRecord_Session:
-		return l.session(k.Session)
+		return l.loadSession(k.Session)
 	case *wire.SnapshotRecord_Migration:
-		return l.migration(k.Migration)
+		return l.loadMigration(k.Migration)
 	case *wire.SnapshotRecord_Closed:
-		return l.closed(k.Closed)
+		return l.loadClosed(k.Closed)
 	case *wire.SnapshotRecord_Job:
-		return l.job(k.Job)
+		return l.loadJob(k.Job)
 	case *wire.SnapshotRecord_Revocation:
-		return l.revocation(k.Revocation)
+		return l.loadRevocation(k.Revocation)
 	case *wire.SnapshotRecord_KeyWriter:
 		if err := l.checkOrder(sectionKeyWriters, "", k.KeyWriter.GetId()); err != nil {
 			return err
@@ -157,10 +157,10 @@ func (l *loader) record(rec *wire.SnapshotRecord) error {
 		l.end = k.End
 		return nil
 	}
-	return errNewer("unknown kind of record")
+	return errNeedsNewerBuild("unknown kind of record")
 }
 
-func (l *loader) cluster(p *wire.ClusterRow) error {
+func (l *loader) loadCluster(p *wire.ClusterRow) error {
 	if err := l.checkOrder(sectionCluster, "", 1); err != nil {
 		return err
 	}
@@ -185,23 +185,23 @@ func (l *loader) cluster(p *wire.ClusterRow) error {
 	if s.joinTokens, ok = loadJoinTokens(p.GetJoinTokens()); !ok {
 		return errContentf("the join tokens are inconsistent")
 	}
-	acts, ok := loadActs(p.GetActs())
+	acts, ok := loadAuditRecords(p.GetActs())
 	if !ok {
 		return errContentf("the audit records are inconsistent")
 	}
-	s.setActs(acts)
+	s.setAuditRecords(acts)
 	if s.featureLevel > wire.FeatureLevel {
-		return errNewer("the cluster has feature level %d, this build knows %d", s.featureLevel, wire.FeatureLevel)
+		return errNeedsNewerBuild("the cluster has feature level %d, this build knows %d", s.featureLevel, wire.FeatureLevel)
 	}
 	return nil
 }
 
-func (l *loader) worker(p *wire.WorkerRow) error {
+func (l *loader) loadWorker(p *wire.WorkerRow) error {
 	if err := l.checkOrder(sectionWorkers, p.GetId(), 1); err != nil {
 		return err
 	}
 	w := workerOf(p)
-	w.hash = l.s.h.worker(w)
+	w.hash = l.s.h.hashWorker(w)
 	l.sum ^= w.hash
 	if w.incarnation > l.s.epochs {
 		return errContentf("worker %q: incarnation above the epoch counter", w.id)
@@ -210,12 +210,12 @@ func (l *loader) worker(p *wire.WorkerRow) error {
 	return nil
 }
 
-func (l *loader) migration(p *wire.Migration) error {
+func (l *loader) loadMigration(p *wire.Migration) error {
 	if err := l.checkOrder(sectionMigrations, "", p.GetId()); err != nil {
 		return err
 	}
 	m := migrationOf(p)
-	m.hash = l.s.h.migration(m)
+	m.hash = l.s.h.hashMigration(m)
 	l.sum ^= m.hash
 	if _, twice := l.s.nonces[string(m.nonce)]; twice {
 		return errContentf("migration %d: duplicate nonce", m.id)
@@ -224,42 +224,42 @@ func (l *loader) migration(p *wire.Migration) error {
 	return nil
 }
 
-func (l *loader) job(p *wire.Job) error {
+func (l *loader) loadJob(p *wire.Job) error {
 	if err := l.checkOrder(sectionJobs, "", p.GetId()); err != nil {
 		return err
 	}
-	j, ok := l.s.h.jobOf(p)
+	j, ok := l.s.h.loadJob(p)
 	if !ok {
 		return errContentf("job %d: its plan or its pauses are out of order", j.id)
 	}
-	j.hash = l.s.h.job(j)
+	j.hash = l.s.h.hashJob(j)
 	l.sum ^= j.hash
 	if _, twice := l.s.jobNonces[string(j.nonce)]; twice {
 		return errContentf("job %d: duplicate nonce", j.id)
 	}
 	l.s.setJob(j)
-	if w := l.s.worker(j.worker); j.open() && j.kind == wire.JobKind_JOB_KIND_DRAIN && (w == nil || w.job != j.id) {
+	if w := l.s.worker(j.worker); j.isRunningOrPaused() && j.kind == wire.JobKind_JOB_KIND_DRAIN && (w == nil || w.job != j.id) {
 		return errContentf("job %d: its worker's row does not refer to it", j.id)
 	}
 	l.s.events = nil // loading emits no events
 	return nil
 }
 
-func (l *loader) closed(p *wire.Closed) error {
+func (l *loader) loadClosed(p *wire.Closed) error {
 	// The NUL, which no id contains, keeps (session, nonce) in the table's order.
 	if err := l.checkOrder(sectionClosed, p.GetSession()+"\x00"+string(p.GetNonce()), 1); err != nil {
 		return err
 	}
 	c := closedOf(p)
-	l.sum ^= l.s.h.closed(c)
-	l.used += c.charge()
+	l.sum ^= l.s.h.hashClosed(c)
+	l.used += c.chargedBytes()
 	used := l.s.used // already loaded from the cluster record; do not count it twice
 	l.s.addClosed(c)
 	l.s.used = used
 	return nil
 }
 
-func (l *loader) revocation(p *wire.Revocation) error {
+func (l *loader) loadRevocation(p *wire.Revocation) error {
 	if err := l.checkOrder(sectionRevocations, p.GetSession()+"\x00"+p.GetIdentity(), 1); err != nil {
 		return err
 	}
@@ -269,7 +269,7 @@ func (l *loader) revocation(p *wire.Revocation) error {
 	return nil
 }
 
-func (l *loader) session(p *wire.SessionRow) error {
+func (l *loader) loadSession(p *wire.SessionRow) error {
 	if err := l.checkOrder(sectionSessions, p.GetId(), 1); err != nil {
 		return err
 	}
@@ -280,10 +280,10 @@ func (l *loader) session(p *wire.SessionRow) error {
 	if r.epoch > l.s.epochs {
 		return errContentf("session %q: epoch above the epoch counter", r.id)
 	}
-	l.sum ^= l.s.h.row(r)
+	l.sum ^= l.s.h.hashRow(r)
 	l.used += r.bytes
 	used := l.s.used
-	id := l.s.insertRow(r)
+	id := l.s.addRowWithoutExpiry(r)
 	l.s.used = used
 	if r.expiresUS != 0 {
 		l.expiry = append(l.expiry, deadline{r.expiresUS, id})
@@ -295,12 +295,12 @@ func (l *loader) session(p *wire.SessionRow) error {
 // sizes and hashes are recomputed, and checks the invariants that the code
 // relies on.
 func loadRow(h *hasher, p *wire.SessionRow) (*row, error) {
-	if code := checkID(p.GetId()); code != wire.Code_OK {
+	if code := checkSessionID(p.GetId()); code != wire.Code_OK {
 		return nil, errContentf("bad id")
 	}
 	r := newRow(p.GetId())
 	r.identity, r.address = p.GetIdentity(), p.GetAddress()
-	r.charge(len(r.id) + len(r.identity) + len(r.address))
+	r.chargeBytes(len(r.id) + len(r.identity) + len(r.address))
 	r.secretHash, r.ttlUS, r.shared = p.GetSecretHash(), p.GetTtlUs(), p.GetShared()
 	r.nonce, r.openDeadlineUS = p.GetOpenNonce(), p.GetOpenDeadlineUs()
 	r.owner, r.epoch = ownerOf(p.GetOwner()), p.GetEpoch()
@@ -334,7 +334,7 @@ func loadRow(h *hasher, p *wire.SessionRow) (*row, error) {
 	if err := r.loadAlarms(h, p.GetAlarms()); err != nil {
 		return nil, err
 	}
-	if r.awake() == (r.expiresUS != 0) {
+	if r.hasClientOrAlarm() == (r.expiresUS != 0) {
 		return nil, errContentf("attachments, alarms and expiry disagree")
 	}
 	for i, q := range p.GetOutbox() {

@@ -38,44 +38,44 @@ type note struct{ key, value string }
 
 func lessMigration(a, b *migration) bool { return a.id < b.id }
 
-// endMigrationOf aborts the row's active migration, if any, and returns the current
+// abortMigrationOf aborts the row's active migration, if any, and returns the current
 // row, which may be a new copy. Close, expiry and reassignment all call it, so that
 // only a pivot ends an epoch without aborting the migration (H5, S2).
-func (s *Store) endMigrationOf(r *row, why string) *row {
+func (s *Store) abortMigrationOf(r *row, why string) *row {
 	m := s.migration(r.migration)
 	if m == nil {
 		return r
 	}
-	s.abort(m, why)
+	s.abortMigration(m, why)
 	return s.row(r.id)
 }
 
-// abort ends an active migration, so that its session can be moved again.
-func (s *Store) abort(old *migration, why string) *migration {
+// abortMigration ends an active migration, so that its session can be moved again.
+func (s *Store) abortMigration(old *migration, why string) *migration {
 	m := *old
 	m.phase = wire.Phase_PHASE_ABORTED
 	m.why = why
 	m.endedUS = s.timeUS
 	s.setMigration(&m)
 	if r := s.row(m.session); r != nil && r.migration == m.id {
-		r, keys := s.edit(r)
+		r, keys := s.beginRowEdit(r)
 		r.migration = 0
-		s.commit(r, keys)
-		s.emit(Event{Kind: EventSession, Session: r.id, Worker: r.owner.worker, Migration: m.id})
+		s.endRowEdit(r, keys)
+		s.emitEvent(Event{Kind: EventSession, Session: r.id, Worker: r.owner.worker, Migration: m.id})
 	}
-	s.emit(Event{Kind: EventMigration, Session: m.session, Worker: m.source.worker, Migration: m.id})
+	s.emitEvent(Event{Kind: EventMigration, Session: m.session, Worker: m.source.worker, Migration: m.id})
 	s.countAbort(m.job)
 	s.pruneMigrations()
 	return &m
 }
 
-func (s *Store) applyBegin(c *wire.BeginMigration, res *wire.Result) {
+func (s *Store) applyBeginMigration(c *wire.BeginMigration, res *wire.Result) {
 	if id, ok := s.nonces[string(c.GetNonce())]; ok {
 		res.Duplicate = true
 		res.Migration = s.migration(id).proto()
 		return
 	}
-	r, code := s.checkBegin(c, res)
+	r, code := s.checkBeginMigration(c, res)
 	if code != wire.Code_OK {
 		res.Code = code
 		return
@@ -92,28 +92,28 @@ func (s *Store) applyBegin(c *wire.BeginMigration, res *wire.Result) {
 		phase:       wire.Phase_PHASE_BEGUN,
 		reason:      c.GetReason(),
 		priority:    c.GetPriority(),
-		by:          clip(c.GetBy()),
+		by:          truncateNote(c.GetBy()),
 		begunUS:     s.timeUS,
 		wallUS:      s.wallUS,
 		job:         c.GetJob(),
 		metadata:    notesOf(c.GetMetadata()),
 	}
 	s.setMigration(m)
-	r, keys := s.edit(r)
+	r, keys := s.beginRowEdit(r)
 	r.migration = m.id
-	s.commit(r, keys)
+	s.endRowEdit(r, keys)
 	res.Migration = m.proto()
-	s.emit(Event{Kind: EventSession, Session: r.id, Worker: r.owner.worker, Migration: m.id})
-	s.emit(Event{Kind: EventMigration, Session: r.id, Worker: r.owner.worker, Migration: m.id})
+	s.emitEvent(Event{Kind: EventSession, Session: r.id, Worker: r.owner.worker, Migration: m.id})
+	s.emitEvent(Event{Kind: EventMigration, Session: r.id, Worker: r.owner.worker, Migration: m.id})
 }
 
-// checkBegin checks the preconditions of BeginMigration: owner and epoch match, both
+// checkBeginMigration checks the preconditions of BeginMigration: owner and epoch match, both
 // incarnations are valid, and the session has no active migration.
-func (s *Store) checkBegin(c *wire.BeginMigration, res *wire.Result) (*row, wire.Code) {
+func (s *Store) checkBeginMigration(c *wire.BeginMigration, res *wire.Result) (*row, wire.Code) {
 	source, target := ownerOf(c.GetSource()), ownerOf(c.GetTarget())
 	r := s.row(c.GetSession())
 	if r == nil {
-		return nil, s.goneCode(c.GetSession())
+		return nil, s.missingSessionCode(c.GetSession())
 	}
 	res.Before, res.After = r.change, r.change
 	w := s.worker(target.worker)
@@ -124,9 +124,9 @@ func (s *Store) checkBegin(c *wire.BeginMigration, res *wire.Result) (*row, wire
 		return nil, wire.Code_STALE_EPOCH
 	case r.owner != source:
 		return nil, wire.Code_SOURCE_STALE
-	case !s.valid(source):
+	case !s.isValidOwner(source):
 		return nil, wire.Code_NO_OWNER
-	case !s.valid(target):
+	case !s.isValidOwner(target):
 		return nil, wire.Code_TARGET_STALE
 	case w.state == wire.WorkerState_WORKER_STATE_DRAINING:
 		return nil, wire.Code_TARGET_DRAINING
@@ -137,7 +137,7 @@ func (s *Store) checkBegin(c *wire.BeginMigration, res *wire.Result) (*row, wire
 	case c.GetDeadlineUs() <= s.timeUS:
 		return nil, wire.Code_DEADLINE_PASSED
 	}
-	if code := s.checkJobBegin(c.GetJob(), source); code != wire.Code_OK {
+	if code := s.checkJobMayBeginMove(c.GetJob(), source); code != wire.Code_OK {
 		return nil, code
 	}
 	return r, wire.Code_OK
@@ -173,7 +173,7 @@ func (s *Store) applyPivot(c *wire.CommitPivot, res *wire.Result) {
 	if res.Code = s.checkPivot(m, r, c); res.Code != wire.Code_OK {
 		return
 	}
-	s.pivot(m, r, c, res)
+	s.pivotToTarget(m, r, c, res)
 }
 
 // checkPivot enforces H2. It refuses a pivot if the migration no longer applies to the
@@ -183,7 +183,7 @@ func (s *Store) checkPivot(m *migration, r *row, c *wire.CommitPivot) wire.Code 
 	case s.timeUS > m.deadlineUS:
 		return wire.Code_DEADLINE_PASSED
 	case r == nil:
-		return s.goneCode(m.session)
+		return s.missingSessionCode(m.session)
 	case r.epoch != m.sourceEpoch:
 		return wire.Code_STALE_EPOCH
 	case r.owner != m.source:
@@ -191,9 +191,9 @@ func (s *Store) checkPivot(m *migration, r *row, c *wire.CommitPivot) wire.Code 
 	// The source must attest its freeze, unless it can no longer write (S2). The
 	// attestation names the migration, so that a freeze from an aborted attempt is not
 	// accepted (H1).
-	case s.valid(m.source) && c.GetAttested() != m.id:
+	case s.isValidOwner(m.source) && c.GetAttested() != m.id:
 		return wire.Code_NOT_ATTESTED
-	case !s.valid(m.target):
+	case !s.isValidOwner(m.target):
 		return wire.Code_TARGET_STALE
 	case c.GetChange() != r.change:
 		return wire.Code_CHANGE_MISMATCH
@@ -201,21 +201,21 @@ func (s *Store) checkPivot(m *migration, r *row, c *wire.CommitPivot) wire.Code 
 	return wire.Code_OK
 }
 
-func (s *Store) pivot(old *migration, r *row, c *wire.CommitPivot, res *wire.Result) {
-	r, keys := s.edit(r)
+func (s *Store) pivotToTarget(old *migration, r *row, c *wire.CommitPivot, res *wire.Result) {
+	r, keys := s.beginRowEdit(r)
 	warm := r.warmClients(c.GetWarm())
-	s.assign(r, old.target, ownerChange{
+	s.assignOwner(r, old.target, ownerChange{
 		reason:    reasonLabel(old.reason),
 		by:        old.by,
 		migration: old.id,
 	})
-	s.detachAll(r, 0)
+	s.detachAllClients(r, 0)
 	for i, client := range warm {
-		s.attach(r, client, uint64(i)+1)
+		s.attachClient(r, client, uint64(i)+1)
 	}
 	r.migration = 0
 	s.markChanged(r, res)
-	s.commit(r, keys)
+	s.endRowEdit(r, keys)
 
 	m := *old
 	m.phase = wire.Phase_PHASE_PIVOTED
@@ -226,7 +226,7 @@ func (s *Store) pivot(old *migration, r *row, c *wire.CommitPivot, res *wire.Res
 	res.Epoch = r.epoch
 	res.Row = r.proto()
 	res.Migration = m.proto()
-	s.emit(Event{Kind: EventMigration, Session: r.id, Worker: r.owner.worker, Migration: m.id})
+	s.emitEvent(Event{Kind: EventMigration, Session: r.id, Worker: r.owner.worker, Migration: m.id})
 }
 
 // warmClients returns the clients to attach in the new epoch: the warm clients that
@@ -252,7 +252,7 @@ func (r *row) warmClients(warm [][]byte) []string {
 	return []string{latest}
 }
 
-func (s *Store) applyAbort(c *wire.AbortMigration, res *wire.Result) {
+func (s *Store) applyAbortMigration(c *wire.AbortMigration, res *wire.Result) {
 	m := s.migration(c.GetMigration())
 	if m == nil {
 		res.Code = wire.Code_UNKNOWN_MIGRATION
@@ -260,7 +260,7 @@ func (s *Store) applyAbort(c *wire.AbortMigration, res *wire.Result) {
 	}
 	switch m.phase {
 	case wire.Phase_PHASE_BEGUN:
-		m = s.abort(m, clip(c.GetReason()))
+		m = s.abortMigration(m, truncateNote(c.GetReason()))
 	case wire.Phase_PHASE_PIVOTED, wire.Phase_PHASE_COMPLETED:
 		res.Code = wire.Code_MIGRATION_PIVOTED
 	default:
@@ -278,8 +278,8 @@ func (s *Store) setChangePosition(m *migration, res *wire.Result) {
 	}
 }
 
-// applyEnd completes a pivoted migration, even if its session no longer exists.
-func (s *Store) applyEnd(c *wire.EndMigration, res *wire.Result) {
+// applyEndMigration completes a pivoted migration, even if its session no longer exists.
+func (s *Store) applyEndMigration(c *wire.EndMigration, res *wire.Result) {
 	old := s.migration(c.GetMigration())
 	if old == nil {
 		res.Code = wire.Code_UNKNOWN_MIGRATION
@@ -307,8 +307,8 @@ func (s *Store) applyEnd(c *wire.EndMigration, res *wire.Result) {
 	s.countPause(m.job, m.pauseUS)
 	s.setChangePosition(&m, res)
 	res.Migration = m.proto()
-	s.emit(Event{Kind: EventSession, Session: m.session, Worker: m.target.worker, Migration: m.id})
-	s.emit(Event{Kind: EventMigration, Session: m.session, Worker: m.target.worker, Migration: m.id})
+	s.emitEvent(Event{Kind: EventSession, Session: m.session, Worker: m.target.worker, Migration: m.id})
+	s.emitEvent(Event{Kind: EventMigration, Session: m.session, Worker: m.target.worker, Migration: m.id})
 	s.pruneMigrations()
 }
 
@@ -323,13 +323,13 @@ func (s *Store) recordPause(m *migration) {
 	if i < 0 {
 		return
 	}
-	r, keys := s.edit(r)
+	r, keys := s.beginRowEdit(r)
 	h := &r.history[i]
 	h.pauseUS = m.pauseUS
-	sum := s.h.ownerChange(r, h)
-	r.rehash(h.sum, sum)
+	sum := s.h.hashOwnerChange(r, h)
+	r.replacePartHash(h.sum, sum)
 	h.sum = sum
-	s.commit(r, keys)
+	s.endRowEdit(r, keys)
 }
 
 // reasonLabel returns the name of a reason in a session's history. The names are part

@@ -15,29 +15,29 @@ import (
 // callerPrefix begins the names of these windows. It is longer than a client instance's id.
 const callerPrefix = "calls of the node "
 
-// CallerWindow returns the name of the window for the calls of a node.
-func CallerWindow(o *wire.Owner) string {
+// NodeWindowName returns the name of the window for the calls of a node.
+func NodeWindowName(o *wire.Owner) string {
 	return callerPrefix + o.GetWorker() + " " + strconv.FormatUint(o.GetIncarnation(), 10)
 }
 
-// isLiveCaller reports whether w is the window of a node whose incarnation is still
+// isWindowOfValidNode reports whether w is the window of a node whose incarnation is still
 // valid.
-func (s *Store) isLiveCaller(w *window) bool {
+func (s *Store) isWindowOfValidNode(w *window) bool {
 	name, ok := strings.CutPrefix(w.client, callerPrefix)
 	if !ok {
 		return false
 	}
 	i := strings.LastIndexByte(name, ' ')
 	incarnation, _ := strconv.ParseUint(name[i+1:], 10, 64)
-	return s.valid(owner{name[:max(i, 0)], incarnation})
+	return s.isValidOwner(owner{name[:max(i, 0)], incarnation})
 }
 
-// resolveWriter returns the row of a Write and the window of its client or node. If the
+// findRowAndWindow returns the row of a Write and the window of its client or node. If the
 // Write is refused or a duplicate, it fills in res and returns a nil row.
-func (s *Store) resolveWriter(c *wire.Write, res *wire.Result) (*row, *window) {
+func (s *Store) findRowAndWindow(c *wire.Write, res *wire.Result) (*row, *window) {
 	if c.GetCaller() == nil {
 		client := string(c.GetClient())
-		r := s.attachedRow(c.GetSession(), c.GetEpoch(), c.GetOwner(), client, res)
+		r := s.findRowForClient(c.GetSession(), c.GetEpoch(), c.GetOwner(), client, res)
 		if r == nil {
 			return nil, nil
 		}
@@ -47,17 +47,17 @@ func (s *Store) resolveWriter(c *wire.Write, res *wire.Result) (*row, *window) {
 		}
 		return r, w
 	}
-	r := s.ownedRow(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
+	r := s.findRowForOwner(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
 	if r == nil {
 		return nil, nil
 	}
-	w := r.window(CallerWindow(c.GetCaller()))
+	w := r.window(NodeWindowName(c.GetCaller()))
 	switch {
-	case !s.valid(ownerOf(c.GetCaller())):
+	case !s.isValidOwner(ownerOf(c.GetCaller())):
 		res.Code = wire.Code_CLIENT_GONE
 		return nil, nil
 	case w == nil:
-		w = &window{client: CallerWindow(c.GetCaller())}
+		w = &window{client: NodeWindowName(c.GetCaller())}
 	}
 	if resolveDuplicate(w, c.GetSeq(), res) {
 		return nil, nil

@@ -18,7 +18,7 @@ func TestPagesGoOn(t *testing.T) {
 	lists := map[string]func(Page) []Summary{
 		"a b0 b1 b2 b3 b4 c": h.s.Sessions,
 		"a b1 b2 b3 b4 c":    func(p Page) []Summary { return h.s.SessionsOf("w1", p) },
-		"":                   h.s.Ownerless,
+		"":                   h.s.OwnerlessSessions,
 	}
 	for all, list := range lists {
 		for _, prefix := range []string{"", "b", "b2", "d"} {
@@ -71,7 +71,7 @@ func TestActsAreRememberedAndBounded(t *testing.T) {
 	h.ok(actCmd("s", "close"))
 	h.ok(h.closeCmd("s"))
 	var got []string
-	for _, a := range h.s.Acts("s") {
+	for _, a := range h.s.AuditRecords("s") {
 		got = append(got, fmt.Sprintf("%s %d", a.Act, a.Times))
 	}
 	if want := fmt.Sprintf("disconnect 1 read %d close 1", 2*wire.OperatorActsMax); strings.Join(got, " ") != want {
@@ -81,7 +81,7 @@ func TestActsAreRememberedAndBounded(t *testing.T) {
 	for i := range wire.OperatorActsMax {
 		h.ok(actCmd("t", fmt.Sprint("act ", i)))
 	}
-	if len(h.s.Acts("s")) != 0 || len(h.s.Acts("t")) != wire.OperatorActsMax {
-		t.Fatalf("%d acts on record, %d of them on s", len(h.s.Acts("")), len(h.s.Acts("s")))
+	if len(h.s.AuditRecords("s")) != 0 || len(h.s.AuditRecords("t")) != wire.OperatorActsMax {
+		t.Fatalf("%d acts on record, %d of them on s", len(h.s.AuditRecords("")), len(h.s.AuditRecords("s")))
 	}
 }

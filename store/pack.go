@@ -46,14 +46,14 @@ func (s *Store) rowOf(e slot) *row {
 	if e.live != nil {
 		return e.live
 	}
-	return unpack(e.packed, s.names.list)
+	return unpackRow(e.packed, s.names.list)
 }
 
-// put stores r in the table, packed if it is detached and small. It returns the id
+// storeRow stores r in the table, packed if it is detached and small. It returns the id
 // string to use in indexes, which shares the memory of a packed row.
-func (s *Store) put(r *row) string {
+func (s *Store) storeRow(r *row) string {
 	e := slot{live: r}
-	if !r.attached() && r.bytes <= wire.SessionBytesFixed+packedMax {
+	if !r.hasAttachedClient() && r.bytes <= wire.SessionBytesFixed+packedMax {
 		s.scratch = r.pack(s.scratch[:0], &s.names)
 		e = slot{packed: string(s.scratch)}
 	}
@@ -68,7 +68,7 @@ type names struct {
 	by   map[string]uint64
 }
 
-func (n *names) number(worker string) uint64 {
+func (n *names) internWorker(worker string) uint64 {
 	i, ok := n.by[worker]
 	if !ok {
 		if n.by == nil {
@@ -102,7 +102,7 @@ func appendBytes(b, v []byte) []byte {
 }
 
 func (n *names) appendOwner(b []byte, o owner) []byte {
-	return binary.AppendUvarint(binary.AppendUvarint(b, n.number(o.worker)), o.incarnation)
+	return binary.AppendUvarint(binary.AppendUvarint(b, n.internWorker(o.worker)), o.incarnation)
 }
 
 // pack appends the packed form of the row. Derived fields are omitted.
@@ -194,13 +194,13 @@ func (c *ownerChange) pack(b []byte, current owner, before *ownerChange, n *name
 		b = appendString(b, c.reason)
 	}
 	if flags&historyFollows == 0 {
-		b = binary.AppendUvarint(b, n.number(c.from))
+		b = binary.AppendUvarint(b, n.internWorker(c.from))
 	}
 	if flags&historyBy == 0 {
 		b = appendString(b, c.by)
 	}
 	if flags&historyMoved != 0 {
-		b = binary.AppendVarint(b, int64(Position(c.index, 0)-c.migration))
+		b = binary.AppendVarint(b, int64(CommandPosition(c.index, 0)-c.migration))
 	}
 	b = binary.AppendVarint(b, c.wallUS-before.wallUS)
 	b = binary.AppendVarint(b, int64(c.epoch-before.epoch))
@@ -234,7 +234,7 @@ func (u *unpacker) int() int64 {
 	return int64(v>>1) ^ -int64(v&1)
 }
 
-func (u *unpacker) fixed() (v uint64) {
+func (u *unpacker) fixed64() (v uint64) {
 	for i := range 8 {
 		v = v<<8 | uint64(u.b[i])
 	}
@@ -242,9 +242,9 @@ func (u *unpacker) fixed() (v uint64) {
 	return v
 }
 
-func (u *unpacker) string() string { return u.take(int(u.uint())) }
+func (u *unpacker) string() string { return u.takeBytes(int(u.uint())) }
 
-func (u *unpacker) take(n int) string {
+func (u *unpacker) takeBytes(n int) string {
 	v := u.b[:n]
 	u.b = u.b[n:]
 	return v
@@ -267,9 +267,9 @@ func (u *unpacker) worker() string { return u.names[u.uint()] }
 
 func (u *unpacker) owner() owner { return owner{u.worker(), u.uint()} }
 
-// unpack is the inverse of pack. It omits the hashes, which readers do not need; see
+// unpackRow is the inverse of pack. It omits the hashes, which readers do not need; see
 // rehashAll.
-func unpack(packed string, workers []string) *row {
+func unpackRow(packed string, workers []string) *row {
 	r := &row{gen: genUnpacked}
 	r.unpack(unpacker{b: packed, names: workers})
 	return r
@@ -282,8 +282,8 @@ type scanner struct {
 	bytes []byte
 }
 
-// row returns the row in a slot. It is valid until the next call.
-func (c *scanner) row(e slot) *row {
+// unpackSlot returns the row in a slot. It is valid until the next call.
+func (c *scanner) unpackSlot(e slot) *row {
 	if e.live != nil {
 		return e.live
 	}
@@ -294,8 +294,8 @@ func (c *scanner) row(e slot) *row {
 	return r
 }
 
-// sized returns a slice of n elements, reusing s; their content is undefined.
-func sized[T any](s []T, n uint64) []T {
+// resizeSlice returns a slice of n elements, reusing s; their content is undefined.
+func resizeSlice[T any](s []T, n uint64) []T {
 	if uint64(cap(s)) < n {
 		return make([]T, n)
 	}
@@ -304,15 +304,15 @@ func sized[T any](s []T, n uint64) []T {
 
 func (r *row) unpack(u unpacker) {
 	r.bytes = wire.SessionBytesFixed
-	r.id = u.take(int(u.take(1)[0]))
+	r.id = u.takeBytes(int(u.takeBytes(1)[0]))
 	if u.scratch == nil {
 		r.id = strings.Clone(r.id) // so that holders of the id do not retain the whole packed row
 	}
-	r.charge(len(r.id))
+	r.chargeBytes(len(r.id))
 	r.secretHash = u.bytes()
 	r.nonce = u.bytes()
 	r.identity, r.address = u.string(), u.bytes()
-	r.charge(len(r.identity) + len(r.address))
+	r.chargeBytes(len(r.identity) + len(r.address))
 	r.owner = u.owner()
 	r.shared = u.uint() == 1
 	r.ttlUS = u.uint()
@@ -325,57 +325,57 @@ func (r *row) unpack(u unpacker) {
 	r.migration = u.uint()
 	r.run, r.runLost = u.uint(), u.uint()
 	r.firstEpoch, r.secretVersion = u.uint(), u.uint()
-	r.state = sized(r.state, u.uint())
+	r.state = resizeSlice(r.state, u.uint())
 	for i := range r.state {
 		e := &r.state[i]
 		e.key, e.value = u.string(), u.bytes()
 		r.stateBytes += EntryBytes(e.key, e.value)
 	}
-	r.windows = sized(r.windows, u.uint())
+	r.windows = resizeSlice(r.windows, u.uint())
 	for i := range r.windows {
 		r.unpackWindow(&u, &r.windows[i])
 	}
-	r.outbox = sized(r.outbox, u.uint())
+	r.outbox = resizeSlice(r.outbox, u.uint())
 	for i := range r.outbox {
 		p := &r.outbox[i]
 		p.seq, p.payload = u.uint(), u.bytes()
 		r.outboxBytes += len(p.payload)
-		r.charge(pushCharge(p.payload))
+		r.chargeBytes(pushCharge(p.payload))
 	}
-	r.history = sized(r.history, u.uint())
+	r.history = resizeSlice(r.history, u.uint())
 	before := &ownerChange{}
 	for i := range r.history {
 		r.history[i].unpack(&u, r.owner, before)
 		before = &r.history[i]
 	}
-	r.alarms = sized(r.alarms, u.uint())
+	r.alarms = resizeSlice(r.alarms, u.uint())
 	for i := range r.alarms {
 		a := &r.alarms[i]
 		a.name, a.dueUS, a.payload, a.set = u.string(), u.uint(), u.bytes(), u.uint()
 		r.stateBytes += a.size()
 	}
-	r.charge(r.stateBytes)
+	r.chargeBytes(r.stateBytes)
 }
 
 func (r *row) unpackWindow(u *unpacker, w *window) {
 	w.client, w.identity = u.string(), u.string()
 	w.last, w.ack, w.pushAck, w.attached = u.uint(), u.uint(), u.uint(), u.uint()
-	r.charge(windowBytes(w))
-	w.replies = sized(w.replies, u.uint())
+	r.chargeBytes(windowBytes(w))
+	w.replies = resizeSlice(w.replies, u.uint())
 	for i := range w.replies {
 		p := &w.replies[i]
 		p.seq = u.uint()
 		p.code = wire.Code(u.int())
 		p.message, p.payload = u.string(), u.bytes()
-		p.digest = u.fixed()
+		p.digest = u.fixed64()
 		r.replyCount++
 		r.replyBytes += p.size()
-		r.charge(replyCharge(p))
+		r.chargeBytes(replyCharge(p))
 	}
 }
 
 func (c *ownerChange) unpack(u *unpacker, current owner, before *ownerChange) {
-	flags := u.take(1)[0]
+	flags := u.takeBytes(1)[0]
 	c.owner, c.from, c.by, c.migration = current, before.owner.worker, before.by, 0
 	c.processEnded = flags&historyEnded != 0
 	if flags&historyOwned == 0 {
@@ -402,7 +402,7 @@ func (c *ownerChange) unpack(u *unpacker, current owner, before *ownerChange) {
 	c.wallUS = before.wallUS + u.int()
 	c.epoch, c.index = before.epoch+uint64(u.int()), before.index+uint64(u.int())
 	if flags&historyMoved != 0 {
-		c.migration = Position(c.index, 0) - uint64(behind)
+		c.migration = CommandPosition(c.index, 0) - uint64(behind)
 	}
 	c.pauseUS = u.uint()
 }
@@ -413,33 +413,33 @@ func (r *row) rehashAll(h *hasher) {
 	r.parts = 0
 	for i := range r.state {
 		e := &r.state[i]
-		e.sum = h.entry(r, e.key, e.value)
-		r.rehash(0, e.sum)
+		e.sum = h.hashEntry(r, e.key, e.value)
+		r.replacePartHash(0, e.sum)
 	}
 	for i := range r.windows {
 		w := &r.windows[i]
-		w.sum = h.window(r, w)
-		r.rehash(0, w.sum)
+		w.sum = h.hashWindow(r, w)
+		r.replacePartHash(0, w.sum)
 		for j := range w.replies {
 			p := &w.replies[j]
-			p.sum = h.reply(r, w.client, p)
-			r.rehash(0, p.sum)
+			p.sum = h.hashReply(r, w.client, p)
+			r.replacePartHash(0, p.sum)
 		}
 	}
 	for i := range r.outbox {
 		p := &r.outbox[i]
-		p.sum = h.push(r, p.seq, p.payload)
-		r.rehash(0, p.sum)
+		p.sum = h.hashPush(r, p.seq, p.payload)
+		r.replacePartHash(0, p.sum)
 	}
 	for i := range r.history {
 		c := &r.history[i]
-		c.sum = h.ownerChange(r, c)
-		r.rehash(0, c.sum)
+		c.sum = h.hashOwnerChange(r, c)
+		r.replacePartHash(0, c.sum)
 	}
 	for i := range r.alarms {
 		a := &r.alarms[i]
-		a.sum = h.alarm(r, a)
-		r.rehash(0, a.sum)
+		a.sum = h.hashAlarm(r, a)
+		r.replacePartHash(0, a.sum)
 	}
-	r.hash = h.row(r)
+	r.hash = h.hashRow(r)
 }

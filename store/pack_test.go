@@ -48,9 +48,9 @@ func TestPackedRowIsTheRow(t *testing.T) {
 			return // no row could be like that
 		}
 		tried++
-		again := unpack(string(r.pack(nil, &workers)), workers.list)
+		again := unpackRow(string(r.pack(nil, &workers)), workers.list)
 		again.rehashAll(&h)
-		if again.hash != h.row(r) || again.seed != r.seed || again.parts != r.parts {
+		if again.hash != h.hashRow(r) || again.seed != r.seed || again.parts != r.parts {
 			t.Errorf("%s: another hash", name)
 		}
 		if !proto.Equal(again.proto(), r.proto()) {
@@ -60,7 +60,7 @@ func TestPackedRowIsTheRow(t *testing.T) {
 		for _, e := range []slot{{packed: string(r.pack(nil, &workers))}, {live: r}} {
 			scan.names = workers.list
 			got := &wire.SnapshotRecord{}
-			if err := proto.Unmarshal(scan.row(e).sessionRecord(nil), got); err != nil || !proto.Equal(got.GetSession(), r.proto()) {
+			if err := proto.Unmarshal(scan.unpackSlot(e).appendSnapshotRecord(nil), got); err != nil || !proto.Equal(got.GetSession(), r.proto()) {
 				t.Errorf("%s: in a snapshot, %v:\ngot  %v\nwant %v", name, err, got, r.proto())
 			}
 		}

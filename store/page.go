@@ -15,23 +15,23 @@ type Page struct {
 	Limit  int
 }
 
-// match reports whether id belongs on the page, and whether the scan should continue.
+// matchID reports whether id belongs on the page, and whether the scan should continue.
 // found is the number of ids on the page so far.
-func (p Page) match(id string, found int) (include, more bool) {
+func (p Page) matchID(id string, found int) (include, more bool) {
 	if found >= p.Limit || !strings.HasPrefix(id, p.Prefix) {
 		return false, false
 	}
 	return id != p.After || p.After == "", true
 }
 
-// start returns the id at which the scan begins.
-func (p Page) start() string { return max(p.Prefix, p.After) }
+// startID returns the id at which the scan begins.
+func (p Page) startID() string { return max(p.Prefix, p.After) }
 
 // Sessions returns a page of all sessions.
 func (s *Store) Sessions(p Page) []Summary {
 	var list []Summary
-	s.sessions.Ascend(slot{live: rowWithID(p.start())}, func(e slot) bool {
-		include, more := p.match(e.id(), len(list))
+	s.sessions.Ascend(slot{live: rowWithID(p.startID())}, func(e slot) bool {
+		include, more := p.matchID(e.id(), len(list))
 		if include {
 			list = append(list, s.summary(s.rowOf(e)))
 		}
@@ -42,27 +42,29 @@ func (s *Store) Sessions(p Page) []Summary {
 
 // SessionsOf returns a page of the sessions of a worker, under any incarnation.
 func (s *Store) SessionsOf(worker string, p Page) []Summary {
-	return s.mergePage(p, allOf, func(o owner) bool { return o.worker == worker })
+	return s.mergePage(p, allSessionIDs, func(o owner) bool { return o.worker == worker })
 }
 
-// Owns reports whether a worker owns any session, under any incarnation.
-func (s *Store) Owns(worker string) bool { return len(s.SessionsOf(worker, Page{Limit: 1})) > 0 }
+// OwnsAnySession reports whether a worker owns any session, under any incarnation.
+func (s *Store) OwnsAnySession(worker string) bool {
+	return len(s.SessionsOf(worker, Page{Limit: 1})) > 0
+}
 
-// Ownerless returns a page of the sessions without a valid owner. Its cost grows with
+// OwnerlessSessions returns a page of the sessions without a valid owner. Its cost grows with
 // the number of owning incarnations and with the page size; it does not visit sessions
 // that have a valid owner.
-func (s *Store) Ownerless(p Page) []Summary {
-	return s.mergePage(p, allOf, func(o owner) bool { return !s.valid(o) })
+func (s *Store) OwnerlessSessions(p Page) []Summary {
+	return s.mergePage(p, allSessionIDs, func(o owner) bool { return !s.isValidOwner(o) })
 }
 
-// OwnerlessAwake is like Ownerless, but returns only sessions that have an alarm, or
+// OwnerlessAwakeSessions is like Ownerless, but returns only sessions that have an alarm, or
 // had a client when they lost their owner.
-func (s *Store) OwnerlessAwake(p Page) []Summary {
+func (s *Store) OwnerlessAwakeSessions(p Page) []Summary {
 	awake := func(g *ownerIndex) *btree.BTreeG[string] { return g.awake }
-	return s.mergePage(p, awake, func(o owner) bool { return !s.valid(o) })
+	return s.mergePage(p, awake, func(o owner) bool { return !s.isValidOwner(o) })
 }
 
-func allOf(g *ownerIndex) *btree.BTreeG[string] { return g.ids }
+func allSessionIDs(g *ownerIndex) *btree.BTreeG[string] { return g.ids }
 
 // mergePage returns a page of the sessions of all matching owners. part selects which
 // of an owner's id sets to read.
@@ -73,8 +75,8 @@ func (s *Store) mergePage(p Page, part func(*ownerIndex) *btree.BTreeG[string], 
 			continue
 		}
 		n := 0
-		part(g).Ascend(p.start(), func(id string) bool {
-			include, more := p.match(id, n)
+		part(g).Ascend(p.startID(), func(id string) bool {
+			include, more := p.matchID(id, n)
 			if include {
 				n++
 				ids = append(ids, id)

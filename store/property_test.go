@@ -281,7 +281,7 @@ func (g *generator) command() *wire.Command {
 }
 
 func (g *generator) rotateCommand() *wire.Command {
-	keys := g.s.Keys()
+	keys := g.s.Keyring()
 	next := uint64(1)
 	if len(keys) > 0 {
 		next += keys[len(keys)-1].Generation

@@ -111,7 +111,7 @@ func (m *migration) proto() *wire.Migration {
 		SourceEpoch: m.sourceEpoch, TargetEpoch: m.targetEpoch, TokenHash: m.tokenHash,
 		DeadlineUs: m.deadlineUS, Phase: m.phase, Reason: m.reason, Priority: m.priority, By: m.by,
 		Why: m.why, Digest: m.digest, BegunUs: m.begunUS, EndedUs: m.endedUS, PauseUs: m.pauseUS,
-		WallUs: m.wallUS, Job: m.job, Metadata: labels(m.metadata),
+		WallUs: m.wallUS, Job: m.job, Metadata: labelsOf(m.metadata),
 	}
 }
 
@@ -126,7 +126,7 @@ func migrationOf(p *wire.Migration) *migration {
 	}
 }
 
-func labels(list []note) (out []*wire.Label) {
+func labelsOf(list []note) (out []*wire.Label) {
 	for _, n := range list {
 		out = append(out, &wire.Label{Key: n.key, Value: n.value})
 	}

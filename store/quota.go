@@ -59,29 +59,29 @@ func (s *Store) addUsage(r *row, sessions int, bytes int64, attached int) {
 	}
 }
 
-// exceeded reports whether adding the given sessions and bytes to u would exceed q.
-func (q quota) exceeded(u usage, sessions, bytes int, shared bool) bool {
+// wouldBeExceeded reports whether adding the given sessions and bytes to u would exceed q.
+func (q quota) wouldBeExceeded(u usage, sessions, bytes int, shared bool) bool {
 	return q.sessions > 0 && sessions > 0 && u.sessions+uint64(sessions) > q.sessions ||
 		q.bytes > 0 && bytes > 0 && u.bytes[asInt(shared)]+uint64(bytes) > q.bytes
 }
 
-// overQuota reports whether more bytes in a session would exceed the quota of its identity or address.
-func (s *Store) overQuota(r *row, bytes int) bool {
+// wouldExceedQuota reports whether more bytes in a session would exceed the quota of its identity or address.
+func (s *Store) wouldExceedQuota(r *row, bytes int) bool {
 	for i, key := range usageKeys(r.identity, r.address) {
-		if key != 0 && s.quotas[i].exceeded(s.usage[key], 0, bytes, r.shared) {
+		if key != 0 && s.quotas[i].wouldBeExceeded(s.usage[key], 0, bytes, r.shared) {
 			return true
 		}
 	}
 	return false
 }
 
-// MayListen reports whether the session quotas allow one more listener for an identity
+// QuotaAllowsListener reports whether the session quotas allow one more listener for an identity
 // and an address. Their attached sessions and their existing listeners, ofIdentity and
 // ofAddress, count against the quotas.
-func (s *Store) MayListen(identity string, address []byte, ofIdentity, ofAddress int) bool {
+func (s *Store) QuotaAllowsListener(identity string, address []byte, ofIdentity, ofAddress int) bool {
 	listeners := [2]int{ofIdentity, ofAddress}
 	for i, key := range usageKeys(identity, address) {
-		if key != 0 && s.quotas[i].exceeded(usage{sessions: s.usage[key].attached}, listeners[i]+1, 0, false) {
+		if key != 0 && s.quotas[i].wouldBeExceeded(usage{sessions: s.usage[key].attached}, listeners[i]+1, 0, false) {
 			return false
 		}
 	}

@@ -58,8 +58,8 @@ func (s *Store) Cluster() *wire.ClusterRow {
 	return &wire.ClusterRow{
 		ClusterId: s.clusterID, ByteBudget: s.byteBudget, BytesUsed: s.used, FeatureLevel: s.featureLevel,
 		TimeUs: s.timeUS, Epochs: s.epochs, Position: s.position,
-		Keys: s.Keys(), VoterConfig: s.voterConfig, Voters: voterRows(s.voters), LeaseUs: s.leaseUS,
-		AssignAfterUs: s.assignAfterUS, JoinTokens: s.JoinTokens(), Acts: s.Acts(""),
+		Keys: s.Keyring(), VoterConfig: s.voterConfig, Voters: voterRows(s.voters), LeaseUs: s.leaseUS,
+		AssignAfterUs: s.assignAfterUS, JoinTokens: s.JoinTokens(), Acts: s.AuditRecords(""),
 		IdentityQuota: s.quotas[0].proto(), AddressQuota: s.quotas[1].proto(), KeyQuotas: keyQuotas,
 	}
 }
@@ -68,7 +68,7 @@ func (s *Store) summary(r *row) Summary {
 	return Summary{
 		ID: r.id, Owner: r.owner.proto(), Epoch: r.epoch, Attached: len(r.attachments),
 		ExpiresUS: r.expiresUS, TTLUS: r.ttlUS, Alarm: r.nextAlarmUS(), Bytes: r.bytes, Change: r.change,
-		Migration: r.migration, Identity: r.identity, Valid: s.valid(r.owner),
+		Migration: r.migration, Identity: r.identity, Valid: s.isValidOwner(r.owner),
 	}
 }
 
@@ -90,9 +90,9 @@ func (s *Store) Row(id string) *wire.SessionRow {
 	return r.proto()
 }
 
-// Opened reports whether the Open with this nonce has taken effect, as far as closed
+// LookupOpen reports whether the Open with this nonce has taken effect, as far as closed
 // sessions are remembered. secretHash is nil if the session has ended.
-func (s *Store) Opened(session string, nonce []byte) (secretHash []byte, opened bool) {
+func (s *Store) LookupOpen(session string, nonce []byte) (secretHash []byte, opened bool) {
 	if r := s.row(session); r != nil && string(r.nonce) == string(nonce) {
 		return r.secretHash, true
 	}
@@ -105,10 +105,10 @@ func (s *Store) Opened(session string, nonce []byte) (secretHash []byte, opened 
 func (s *Store) Location(id string) *wire.Location {
 	r := s.row(id)
 	if r == nil {
-		return &wire.Location{Gone: s.goneCode(id)}
+		return &wire.Location{Gone: s.missingSessionCode(id)}
 	}
 	l := &wire.Location{
-		Found: true, SecretHash: r.secretHash, Owner: r.owner.proto(), Epoch: r.epoch, Valid: s.valid(r.owner),
+		Found: true, SecretHash: r.secretHash, Owner: r.owner.proto(), Epoch: r.epoch, Valid: s.isValidOwner(r.owner),
 		FirstEpoch: r.firstEpoch, SecretVersion: r.secretVersion,
 	}
 	if w := s.worker(r.owner.worker); w != nil {
@@ -117,8 +117,8 @@ func (s *Store) Location(id string) *wire.Location {
 	return l
 }
 
-// ByMigration reports whether a session's current owner got it through a migration.
-func (s *Store) ByMigration(id string) bool {
+// OwnedThroughMigration reports whether a session's current owner got it through a migration.
+func (s *Store) OwnedThroughMigration(id string) bool {
 	r := s.row(id)
 	return r != nil && len(r.history) > 0 && r.history[len(r.history)-1].migration != 0
 }
@@ -141,8 +141,8 @@ func (s *Store) Workers() []*wire.WorkerRow {
 	return rows
 }
 
-// Valid reports whether o's incarnation is current and not fenced (S2).
-func (s *Store) Valid(o *wire.Owner) bool { return s.valid(ownerOf(o)) }
+// IsValidOwner reports whether o's incarnation is current and not fenced (S2).
+func (s *Store) IsValidOwner(o *wire.Owner) bool { return s.isValidOwner(ownerOf(o)) }
 
 // Counts returns the sizes of the tables, in O(workers).
 func (s *Store) Counts() Counts {
@@ -154,7 +154,7 @@ func (s *Store) Counts() Counts {
 	for o, g := range s.byOwner { // sums: order does not matter
 		c.Owned[o.worker] += g.ids.Len()
 		c.OwnedAttached[o.worker] += g.attached
-		if !s.valid(o) {
+		if !s.isValidOwner(o) {
 			c.Ownerless += g.ids.Len()
 		}
 	}
@@ -169,9 +169,9 @@ func (s *Store) Migration(id uint64) *wire.Migration {
 	return nil
 }
 
-// Phase returns the phase of a migration, or PHASE_UNSPECIFIED if it is unknown or
+// MigrationPhase returns the phase of a migration, or PHASE_UNSPECIFIED if it is unknown or
 // ended long ago.
-func (s *Store) Phase(id uint64) wire.Phase {
+func (s *Store) MigrationPhase(id uint64) wire.Phase {
 	if m := s.migration(id); m != nil {
 		return m.phase
 	}
@@ -180,12 +180,12 @@ func (s *Store) Phase(id uint64) wire.Phase {
 
 // ActiveMigrations returns the begun and pivoted migrations, sorted by id.
 func (s *Store) ActiveMigrations() []*wire.Migration {
-	return s.ActiveExcept(func([]byte) bool { return false }, s.open.Len())
+	return s.ActiveMigrationsExcept(func([]byte) bool { return false }, s.open.Len())
 }
 
-// ActiveExcept returns up to limit begun and pivoted migrations, skipping each
+// ActiveMigrationsExcept returns up to limit begun and pivoted migrations, skipping each
 // migration for whose nonce known returns true.
-func (s *Store) ActiveExcept(known func(nonce []byte) bool, limit int) (list []*wire.Migration) {
+func (s *Store) ActiveMigrationsExcept(known func(nonce []byte) bool, limit int) (list []*wire.Migration) {
 	s.open.Scan(func(id uint64) bool {
 		if m := s.migration(id); len(list) < limit && !known(m.nonce) {
 			list = append(list, m.proto())
@@ -208,9 +208,9 @@ func (s *Store) Migrations(limit int) []*wire.Migration {
 	return list
 }
 
-// Expired returns up to limit sessions that are detached and past their TTL at
+// ExpiredSessions returns up to limit sessions that are detached and past their TTL at
 // log time, the longest expired first.
-func (s *Store) Expired(limit int) []Summary {
+func (s *Store) ExpiredSessions(limit int) []Summary {
 	var list []Summary
 	s.expiry.Scan(func(d deadline) bool {
 		if d.us > s.timeUS || len(list) >= limit {

@@ -30,7 +30,7 @@ type Recovery struct {
 	// Index is the log index of the new state. It must be above Store.Index.
 	Index uint64
 	Voter string // id of the only server
-	// Root is the wrapped root key of the keyring's next generation; see NextKeys.
+	// Root is the wrapped root key of the keyring's next generation; see NextKeyringGeneration.
 	Root, Nonce []byte
 	WallUS      int64 // for display, like By
 	By          string
@@ -38,15 +38,15 @@ type Recovery struct {
 	ByteBudget uint64
 }
 
-// NextKeys returns the number of the keyring's next generation.
-func (s *Store) NextKeys() uint64 {
+// NextKeyringGeneration returns the number of the keyring's next generation.
+func (s *Store) NextKeyringGeneration() uint64 {
 	if len(s.keys) == 0 {
 		return 1
 	}
 	return s.keys[len(s.keys)-1].number + 1
 }
 
-// Recover turns the state into the state of a new cluster, in which no node of the
+// RecoverAsNewCluster turns the state into the state of a new cluster, in which no node of the
 // former cluster can act. It replaces the cluster id and the keyring, fences every
 // incarnation, ends migrations and jobs, detaches sessions, and adds EpochLeap to the
 // epoch counter. No session gets an owner until every lease of the former cluster has
@@ -54,7 +54,7 @@ func (s *Store) NextKeys() uint64 {
 //
 // Recover is not a log command: it runs before the new log exists. It fails with
 // BAD_REQUEST, and changes nothing, if Floor is out of bounds or a field is missing.
-func (s *Store) Recover(b Recovery) error {
+func (s *Store) RecoverAsNewCluster(b Recovery) error {
 	next := max(s.epochs, b.Floor)
 	switch {
 	case b.Floor > EpochMax || next > EpochMax-EpochLeap:
@@ -64,17 +64,17 @@ func (s *Store) Recover(b Recovery) error {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "a new cluster needs an id, keys, a voter and a log index of its own")
 	}
 	const why = "another cluster began from this state"
-	s.index, s.position, s.wallUS = b.Index, Position(b.Index, 0), b.WallUS
+	s.index, s.position, s.wallUS = b.Index, CommandPosition(b.Index, 0), b.WallUS
 	s.clusterID, s.epochs = b.ClusterID, next+EpochLeap
 	if b.ByteBudget != 0 {
 		s.byteBudget = b.ByteBudget
 	}
-	s.endAll(why)
-	s.fenceAll(why)
+	s.endMigrationsAndJobs(why)
+	s.fenceAllWorkers(why)
 	s.detachSessions()
 	s.joinTokens = nil // they name the former cluster
 	s.keys = []generation{{
-		number: s.NextKeys(), root: b.Root, nonce: b.Nonce, kinds: wire.KeyKindsAll, madeUS: s.timeUS, wallUS: b.WallUS, by: clip(b.By),
+		number: s.NextKeyringGeneration(), root: b.Root, nonce: b.Nonce, kinds: wire.KeyKindsAll, madeUS: s.timeUS, wallUS: b.WallUS, by: truncateNote(b.By),
 	}}
 	s.voterConfig, s.voters = b.Index, []string{b.Voter}
 	s.assignAfterUS = saturatingAdd(s.timeUS, leaseWaitUS)
@@ -82,12 +82,12 @@ func (s *Store) Recover(b Recovery) error {
 	return nil
 }
 
-// endAll ends migrations and jobs.
-func (s *Store) endAll(why string) {
+// endMigrationsAndJobs ends migrations and jobs.
+func (s *Store) endMigrationsAndJobs(why string) {
 	for _, p := range s.ActiveMigrations() {
 		m := s.migration(p.GetId())
 		if m.phase == wire.Phase_PHASE_BEGUN {
-			s.abort(m, why)
+			s.abortMigration(m, why)
 			continue
 		}
 		ended := *m
@@ -96,7 +96,7 @@ func (s *Store) endAll(why string) {
 	}
 	var open []*job
 	s.jobs.Scan(func(j *job) bool {
-		if j.open() {
+		if j.isRunningOrPaused() {
 			open = append(open, j)
 		}
 		return true
@@ -106,8 +106,8 @@ func (s *Store) endAll(why string) {
 	}
 }
 
-// fenceAll fences every worker. A worker that registers again becomes active.
-func (s *Store) fenceAll(why string) {
+// fenceAllWorkers fences every worker. A worker that registers again becomes active.
+func (s *Store) fenceAllWorkers(why string) {
 	for _, p := range s.Workers() {
 		w := *s.worker(p.GetId())
 		w.state, w.untilRegister, w.reason, w.job = wire.WorkerState_WORKER_STATE_FENCED, true, why, 0
@@ -120,7 +120,7 @@ func (s *Store) fenceAll(why string) {
 func (s *Store) detachSessions() {
 	var ids []string
 	s.sessions.Scan(func(e slot) bool {
-		if r := e.live; r != nil && r.attached() {
+		if r := e.live; r != nil && r.hasAttachedClient() {
 			ids = append(ids, r.id)
 		}
 		return true
@@ -133,19 +133,19 @@ func (s *Store) detachSessions() {
 		return d.us < soonest
 	})
 	for _, id := range ids {
-		r, keys := s.edit(s.row(id))
-		s.detachAll(r, leaseWaitUS+reconnectGraceUS)
+		r, keys := s.beginRowEdit(s.row(id))
+		s.detachAllClients(r, leaseWaitUS+reconnectGraceUS)
 		if r.expiresUS != 0 {
 			r.expiresUS = max(r.expiresUS, soonest)
 		}
 		r.change = s.position
-		s.commit(r, keys)
+		s.endRowEdit(r, keys)
 	}
 }
 
-// awaitingLeases reports whether a recovered cluster is still waiting for the former
+// awaitsFormerClusterLeases reports whether a recovered cluster is still waiting for the former
 // cluster's leases to expire.
-func (s *Store) awaitingLeases() bool { return s.timeUS < s.assignAfterUS }
+func (s *Store) awaitsFormerClusterLeases() bool { return s.timeUS < s.assignAfterUS }
 
 // AssignAfterUS returns the log time before which a recovered cluster gives no session
 // an owner, or 0.

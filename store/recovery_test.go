@@ -12,7 +12,7 @@ import (
 func recovered(t *testing.T, floor uint64) (before, h *harness) {
 	t.Helper()
 	before, h = populated(t), populated(t)
-	if err := h.s.Recover(recovery(h.s, floor)); err != nil {
+	if err := h.s.RecoverAsNewCluster(recovery(h.s, floor)); err != nil {
 		t.Fatal(err)
 	}
 	h.index = h.s.Index()
@@ -43,7 +43,7 @@ func TestRecover(t *testing.T) {
 			t.Errorf("join tokens: %v, before %v", now.JoinTokens, old.JoinTokens)
 		}
 		for _, w := range h.s.Workers() {
-			if w.State != wire.WorkerState_WORKER_STATE_FENCED || h.s.Valid(&wire.Owner{Worker: w.Id, Incarnation: w.Incarnation}) {
+			if w.State != wire.WorkerState_WORKER_STATE_FENCED || h.s.IsValidOwner(&wire.Owner{Worker: w.Id, Incarnation: w.Incarnation}) {
 				t.Errorf("%v can act", w)
 			}
 		}
@@ -86,7 +86,7 @@ func TestRecoveredSessionsOutliveTheRest(t *testing.T) {
 	h := newHarness(t).attached()
 	h.open("away", "w1")
 	h.tick(h.row("away").ExpiresUs - second)
-	if err := h.s.Recover(recovery(h.s, 0)); err != nil {
+	if err := h.s.RecoverAsNewCluster(recovery(h.s, 0)); err != nil {
 		t.Fatal(err)
 	}
 	checkInvariants(t, h.s)
@@ -112,7 +112,7 @@ func TestRecoverRefuses(t *testing.T) {
 		b := recovery(h.s, 0)
 		change(h.s, &b)
 		was := h.s.Hash()
-		if err := h.s.Recover(b); wire.CodeOf(err) != wire.Code_BAD_REQUEST || h.s.Hash() != was {
+		if err := h.s.RecoverAsNewCluster(b); wire.CodeOf(err) != wire.Code_BAD_REQUEST || h.s.Hash() != was {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

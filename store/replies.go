@@ -40,7 +40,7 @@ func (s *Store) windowsToEvict(r *row) (clients []string, freed int) {
 	var detached []*window
 	total, ofUser := 0, map[string]int{}
 	for i := range r.windows {
-		if w := &r.windows[i]; !r.isAttached(w.client) && !s.isLiveCaller(w) {
+		if w := &r.windows[i]; !r.isAttached(w.client) && !s.isWindowOfValidNode(w) {
 			detached = append(detached, w)
 			total += replyBytes(w.replies)
 			ofUser[w.identity] += replyBytes(w.replies)

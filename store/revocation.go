@@ -27,7 +27,7 @@ func lessRevocation(a, b *revocation) bool {
 	return cmp.Or(cmp.Compare(a.session, b.session), cmp.Compare(a.identity, b.identity)) < 0
 }
 
-func lessLapsing(a, b *revocation) bool {
+func lessRevocationExpiry(a, b *revocation) bool {
 	if a.untilUS != b.untilUS {
 		return a.untilUS < b.untilUS
 	}
@@ -42,13 +42,13 @@ func revocationOf(p *wire.Revocation) *revocation {
 	return &revocation{session: p.GetSession(), identity: p.GetIdentity(), issuedUS: p.GetIssuedUs(), untilUS: p.GetUntilUs(), by: p.GetBy()}
 }
 
-func (h *hasher) revocation(v *revocation) uint64 {
+func (h *hasher) hashRevocation(v *revocation) uint64 {
 	h.start(tagRevocation, 0)
-	h.str(v.session)
-	h.str(v.identity)
-	h.u64(uint64(v.issuedUS))
-	h.u64(v.untilUS)
-	h.str(v.by)
+	h.addString(v.session)
+	h.addString(v.identity)
+	h.addUint64(uint64(v.issuedUS))
+	h.addUint64(v.untilUS)
+	h.addString(v.by)
 	return h.sum()
 }
 
@@ -80,18 +80,18 @@ func (s *Store) Revocations(session, identity string, limit int) (list []*wire.R
 func (s *Store) RevocationCount() int { return s.revocations.Len() }
 
 func (s *Store) applyRevoke(c *wire.Revoke, res *wire.Result) {
-	v := &revocation{session: c.GetSession(), identity: c.GetIdentity(), issuedUS: c.GetIssuedUs(), by: clip(c.GetBy())}
+	v := &revocation{session: c.GetSession(), identity: c.GetIdentity(), issuedUS: c.GetIssuedUs(), by: truncateNote(c.GetBy())}
 	if c.GetLifeUs() != 0 {
 		v.untilUS = saturatingAdd(s.timeUS, c.GetLifeUs())
 	}
 	old, exists := s.revocations.Get(v)
 	switch {
-	case v.session == "" && v.identity == "", v.session != "" && checkID(v.session) != wire.Code_OK,
+	case v.session == "" && v.identity == "", v.session != "" && checkSessionID(v.session) != wire.Code_OK,
 		len(v.identity) > wire.IdentityBytesMax, v.issuedUS <= 0:
 		res.Code = wire.Code_BAD_REQUEST
 		return
 	case v.identity == "" && s.row(v.session) == nil:
-		res.Code = s.goneCode(v.session)
+		res.Code = s.missingSessionCode(v.session)
 		return
 	case !exists && s.revocations.Len() >= wire.RevocationsMax:
 		res.Code = wire.Code_TOO_MANY
@@ -104,7 +104,7 @@ func (s *Store) applyRevoke(c *wire.Revoke, res *wire.Result) {
 		s.removeRevocation(old)
 	}
 	s.addRevocation(v)
-	s.emit(Event{Kind: EventAccess, Session: v.session, Identity: v.identity})
+	s.emitEvent(Event{Kind: EventAccess, Session: v.session, Identity: v.identity})
 }
 
 func (s *Store) applyLiftRevocation(c *wire.LiftRevocation, res *wire.Result) {
@@ -121,7 +121,7 @@ func (s *Store) applyReplaceSecret(c *wire.ReplaceSecret, res *wire.Result) {
 	r := s.row(c.GetSession())
 	switch {
 	case r == nil:
-		res.Code = s.goneCode(c.GetSession())
+		res.Code = s.missingSessionCode(c.GetSession())
 	case !validLabel(string(c.GetSecretHash())):
 		res.Code = wire.Code_BAD_REQUEST
 	case r.firstEpoch != c.GetFirstEpoch():
@@ -131,12 +131,12 @@ func (s *Store) applyReplaceSecret(c *wire.ReplaceSecret, res *wire.Result) {
 	case r.secretVersion != c.GetVersion():
 		res.Code = wire.Code_CHANGE_MISMATCH
 	default:
-		r, keys := s.edit(r)
+		r, keys := s.beginRowEdit(r)
 		r.secretHash = c.GetSecretHash()
 		r.secretVersion++
-		s.commit(r, keys)
+		s.endRowEdit(r, keys)
 		s.liftRevocation(r.id, "")
-		s.emit(Event{Kind: EventAccess, Session: r.id})
+		s.emitEvent(Event{Kind: EventAccess, Session: r.id})
 	}
 }
 
@@ -150,7 +150,7 @@ func (s *Store) liftRevocation(session, identity string) bool {
 }
 
 func (s *Store) addRevocation(v *revocation) {
-	v.hash = s.h.revocation(v)
+	v.hash = s.h.hashRevocation(v)
 	s.sum ^= v.hash
 	s.revocations.Set(v)
 	if v.untilUS != 0 {

@@ -154,8 +154,8 @@ func (r *row) clone(gen uint64) *row {
 	return &c
 }
 
-// shrink releases spare capacity that a detached session does not need.
-func (r *row) shrink() {
+// releaseSpareCapacity releases spare capacity that a detached session does not need.
+func (r *row) releaseSpareCapacity() {
 	r.attachments = nil
 	for i := range r.windows {
 		r.windows[i].replies = trimCapacity(r.windows[i].replies)
@@ -171,16 +171,16 @@ func trimCapacity[T any](s []T) []T {
 	return append([]T(nil), s...)
 }
 
-func (r *row) attached() bool { return len(r.attachments) > 0 }
+func (r *row) hasAttachedClient() bool { return len(r.attachments) > 0 }
 
-// awake reports whether the session has a client or an alarm. Its TTL does not run then.
-func (r *row) awake() bool { return r.attached() || len(r.alarms) > 0 }
+// hasClientOrAlarm reports whether the session has a client or an alarm. Its TTL does not run then.
+func (r *row) hasClientOrAlarm() bool { return r.hasAttachedClient() || len(r.alarms) > 0 }
 
-// startTTL starts the TTL at log time fromUS, or stops it if the session has a client
+// resetTTL starts the TTL at log time fromUS, or stops it if the session has a client
 // or an alarm (S8).
-func (r *row) startTTL(fromUS uint64) {
+func (r *row) resetTTL(fromUS uint64) {
 	r.expiresUS = 0
-	if !r.awake() {
+	if !r.hasClientOrAlarm() {
 		r.expiresUS = saturatingAdd(fromUS, r.ttlUS)
 	}
 }
@@ -233,12 +233,12 @@ func EntryBytes(key string, value []byte) int {
 	return len(key) + len(value) + wire.EntryOverheadBytes
 }
 
-func windowBytes(w *window) int         { return len(w.client) + len(w.identity) + wire.EntryOverheadBytes }
-func replyCharge(p *cachedReply) int    { return p.size() + wire.EntryOverheadBytes }
-func pushCharge(payload []byte) int     { return len(payload) + wire.EntryOverheadBytes }
-func (r *row) charge(n int)             { r.bytes += uint64(n) }
-func (r *row) discharge(n int)          { r.bytes -= uint64(n) }
-func (r *row) rehash(old, fresh uint64) { r.parts ^= old ^ fresh }
+func windowBytes(w *window) int                  { return len(w.client) + len(w.identity) + wire.EntryOverheadBytes }
+func replyCharge(p *cachedReply) int             { return p.size() + wire.EntryOverheadBytes }
+func pushCharge(payload []byte) int              { return len(payload) + wire.EntryOverheadBytes }
+func (r *row) chargeBytes(n int)                 { r.bytes += uint64(n) }
+func (r *row) releaseBytes(n int)                { r.bytes -= uint64(n) }
+func (r *row) replacePartHash(old, fresh uint64) { r.parts ^= old ^ fresh }
 
 // The methods below modify a row that edit returned, and keep its hashes and sizes up
 // to date.
@@ -284,26 +284,26 @@ func (r *row) setEntries(h *hasher, changes []*wire.Change) {
 
 func (r *row) newEntry(h *hasher, c *wire.Change) entry {
 	e := entry{key: c.GetKey(), value: c.GetValue()}
-	e.sum = h.entry(r, e.key, e.value)
+	e.sum = h.hashEntry(r, e.key, e.value)
 	n := EntryBytes(e.key, e.value)
 	r.stateBytes += n
-	r.charge(n)
-	r.rehash(0, e.sum)
+	r.chargeBytes(n)
+	r.replacePartHash(0, e.sum)
 	return e
 }
 
 func (r *row) dropEntry(e *entry) {
 	n := EntryBytes(e.key, e.value)
 	r.stateBytes -= n
-	r.discharge(n)
-	r.rehash(e.sum, 0)
+	r.releaseBytes(n)
+	r.replacePartHash(e.sum, 0)
 }
 
 // addWindow adds a client's window. The client must not have a window yet.
 func (r *row) addWindow(h *hasher, w window) *window {
-	w.sum = h.window(r, &w)
-	r.charge(windowBytes(&w))
-	r.rehash(0, w.sum)
+	w.sum = h.hashWindow(r, &w)
+	r.chargeBytes(windowBytes(&w))
+	r.replacePartHash(0, w.sum)
 	i, _ := r.findWindow(w.client)
 	r.windows = slices.Insert(r.windows, i, w)
 	return &r.windows[i]
@@ -318,24 +318,24 @@ func (r *row) dropWindow(client string) {
 	}
 	w := &r.windows[i]
 	r.dropReplies(w, len(w.replies))
-	r.discharge(windowBytes(w))
-	r.rehash(w.sum, 0)
+	r.releaseBytes(windowBytes(w))
+	r.replacePartHash(w.sum, 0)
 	r.windows = slices.Delete(r.windows, i, i+1)
 }
 
 // rehashWindow updates the window's own hash after its fields changed.
 func (r *row) rehashWindow(h *hasher, w *window) {
-	sum := h.window(r, w)
-	r.rehash(w.sum, sum)
+	sum := h.hashWindow(r, w)
+	r.replacePartHash(w.sum, sum)
 	w.sum = sum
 }
 
 func (r *row) addReply(h *hasher, w *window, p cachedReply) {
-	p.sum = h.reply(r, w.client, &p)
+	p.sum = h.hashReply(r, w.client, &p)
 	r.replyCount++
 	r.replyBytes += p.size()
-	r.charge(replyCharge(&p))
-	r.rehash(0, p.sum)
+	r.chargeBytes(replyCharge(&p))
+	r.replacePartHash(0, p.sum)
 	i, _ := w.findReply(p.seq)
 	w.replies = slices.Insert(w.replies, i, p)
 }
@@ -352,8 +352,8 @@ func (r *row) dropReplies(w *window, n int) {
 		p := &w.replies[i]
 		r.replyCount--
 		r.replyBytes -= p.size()
-		r.discharge(replyCharge(p))
-		r.rehash(p.sum, 0)
+		r.releaseBytes(replyCharge(p))
+		r.replacePartHash(p.sum, 0)
 	}
 	w.replies = slices.Delete(w.replies, 0, n)
 }
@@ -365,36 +365,36 @@ func (r *row) addPush(h *hasher, payload []byte) {
 
 func (r *row) appendPush(h *hasher, seq uint64, payload []byte) {
 	p := push{seq: seq, payload: payload}
-	p.sum = h.push(r, p.seq, p.payload)
+	p.sum = h.hashPush(r, p.seq, p.payload)
 	r.outboxBytes += len(payload)
-	r.charge(pushCharge(payload))
-	r.rehash(0, p.sum)
+	r.chargeBytes(pushCharge(payload))
+	r.replacePartHash(0, p.sum)
 	r.outbox = append(r.outbox, p)
 }
 
 // trimOutbox drops the pushes up to seq floor.
 func (r *row) trimOutbox(floor uint64) {
-	n := r.outboxBelow(floor)
+	n := r.countPushesUpTo(floor)
 	for i := range r.outbox[:n] {
 		p := &r.outbox[i]
 		r.outboxBytes -= len(p.payload)
-		r.discharge(pushCharge(p.payload))
-		r.rehash(p.sum, 0)
+		r.releaseBytes(pushCharge(p.payload))
+		r.replacePartHash(p.sum, 0)
 	}
 	r.outbox = slices.Delete(r.outbox, 0, n)
 }
 
-func (r *row) outboxBelow(floor uint64) int {
+func (r *row) countPushesUpTo(floor uint64) int {
 	return sort.Search(len(r.outbox), func(i int) bool { return r.outbox[i].seq > floor })
 }
 
 // addHistory records a change of owner, dropping the oldest record at the limit.
 func (r *row) addHistory(h *hasher, c ownerChange) {
 	if len(r.history) >= wire.HistoryMax {
-		r.rehash(r.history[0].sum, 0)
+		r.replacePartHash(r.history[0].sum, 0)
 		r.history = slices.Delete(r.history, 0, 1)
 	}
-	c.sum = h.ownerChange(r, &c)
-	r.rehash(0, c.sum)
+	c.sum = h.hashOwnerChange(r, &c)
+	r.replacePartHash(0, c.sum)
 	r.history = append(r.history, c)
 }

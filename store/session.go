@@ -8,15 +8,15 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// ownedRow returns the row for a command from a session's owner (S2). The session must
+// findRowForOwner returns the row for a command from a session's owner (S2). The session must
 // exist, epoch and owner must match the row, and the owner's incarnation must be
 // current and not fenced. Otherwise it returns nil and sets res.Code. It also sets
 // res.Before and res.After.
-func (s *Store) ownedRow(id string, epoch uint64, o *wire.Owner, res *wire.Result) *row {
+func (s *Store) findRowForOwner(id string, epoch uint64, o *wire.Owner, res *wire.Result) *row {
 	s.searchKey.id = id
 	e, ok := s.sessions.Get(slot{live: &s.searchKey})
 	if !ok {
-		res.Code = s.goneCode(id)
+		res.Code = s.missingSessionCode(id)
 		return nil
 	}
 	r := s.rowOf(e)
@@ -25,7 +25,7 @@ func (s *Store) ownedRow(id string, epoch uint64, o *wire.Owner, res *wire.Resul
 	case r.epoch != epoch:
 		res.Code = wire.Code_STALE_EPOCH
 		return nil
-	case r.owner != ownerOf(o) || !s.valid(r.owner):
+	case r.owner != ownerOf(o) || !s.isValidOwner(r.owner):
 		res.Code = wire.Code_STALE_INCARNATION
 		return nil
 	}
@@ -38,16 +38,16 @@ func (s *Store) markChanged(r *row, res *wire.Result) {
 	res.After = r.change
 }
 
-// assign gives the row a new epoch and owner and records the change. The caller
+// assignOwner gives the row a new epoch and owner and records the change. The caller
 // updates attachments and TTL.
-func (s *Store) assign(r *row, to owner, c ownerChange) {
+func (s *Store) assignOwner(r *row, to owner, c ownerChange) {
 	c.from = r.owner.worker
-	r.epoch = s.nextEpoch()
+	r.epoch = s.allocateEpoch()
 	r.owner = to
 	c.epoch, c.owner = r.epoch, to
 	c.index, c.wallUS = s.index, s.wallUS
 	r.addHistory(&s.h, c)
-	s.emit(Event{Kind: EventSession, Session: r.id, Worker: to.worker})
+	s.emitEvent(Event{Kind: EventSession, Session: r.id, Worker: to.worker})
 }
 
 // reasonOpened is the reason in the history entry of a session's first owner.
@@ -83,11 +83,11 @@ func (s *Store) applyOpen(c *wire.OpenSession, res *wire.Result) {
 	r.nonce = c.GetNonce()
 	r.openDeadlineUS = c.GetDeadlineUs()
 	r.expiresUS = saturatingAdd(s.timeUS, r.ttlUS) // a new session counts as detached (S8)
-	r.charge(len(id) + len(r.identity) + len(r.address))
-	s.assign(r, ownerOf(c.GetOwner()), ownerChange{reason: reasonOpened, by: clip(c.GetBy())})
+	r.chargeBytes(len(id) + len(r.identity) + len(r.address))
+	s.assignOwner(r, ownerOf(c.GetOwner()), ownerChange{reason: reasonOpened, by: truncateNote(c.GetBy())})
 	r.firstEpoch = r.epoch
 	s.markChanged(r, res)
-	s.insert(r)
+	s.addRow(r)
 	res.Epoch = r.epoch
 	res.Row = r.proto()
 }
@@ -96,7 +96,7 @@ func (s *Store) applyOpen(c *wire.OpenSession, res *wire.Result) {
 // repeated Open of a closed session reports how it ended, even past the deadline.
 func (s *Store) checkOpen(c *wire.OpenSession) wire.Code {
 	id := c.GetSession()
-	if code := checkID(id); code != wire.Code_OK {
+	if code := checkSessionID(id); code != wire.Code_OK {
 		return code
 	}
 	if old, ok := s.closed.Get(&closed{session: id, nonce: string(c.GetNonce())}); ok {
@@ -111,25 +111,25 @@ func (s *Store) checkOpen(c *wire.OpenSession) wire.Code {
 		return wire.Code_OPEN_TOO_LATE
 	case s.row(id) != nil:
 		return wire.Code_SESSION_EXISTS
-	case s.awaitingLeases():
+	case s.awaitsFormerClusterLeases():
 		return wire.Code_RETRY
-	case !s.valid(ownerOf(c.GetOwner())):
+	case !s.isValidOwner(ownerOf(c.GetOwner())):
 		return wire.Code_STALE_INCARNATION
 	case s.Revoked(id, c.GetIdentity(), c.GetIssuedUs()):
 		return wire.Code_REVOKED
-	case s.overBudget(openBytes(c)):
+	case s.wouldExceedBudget(newSessionBytes(c)):
 		return wire.Code_BUDGET_EXCEEDED
 	}
 	return wire.Code_OK
 }
 
-// openBytes returns the charge of a new session.
-func openBytes(c *wire.OpenSession) int {
+// newSessionBytes returns the charge of a new session.
+func newSessionBytes(c *wire.OpenSession) int {
 	return wire.SessionBytesFixed + len(c.GetSession()) + len(c.GetIdentity()) + len(c.GetAddress())
 }
 
-// overBudget reports whether growing by n bytes would pass the byte budget (S9).
-func (s *Store) overBudget(n int) bool {
+// wouldExceedBudget reports whether growing by n bytes would pass the byte budget (S9).
+func (s *Store) wouldExceedBudget(n int) bool {
 	return n > 0 && int64(n) > s.budgetLeft()
 }
 
@@ -139,10 +139,10 @@ func (s *Store) budgetLeft() int64 {
 	return int64(min(s.byteBudget, math.MaxInt64)) - int64(s.used+s.space.Used())
 }
 
-// checkID is the part of wire.CheckSessionID that is the same in all builds. Which
+// checkSessionID is the part of wire.CheckSessionID that is the same in all builds. Which
 // runes are printable depends on the Go release's Unicode tables, so that check happens
 // before a command is proposed.
-func checkID(id string) wire.Code {
+func checkSessionID(id string) wire.Code {
 	if id == "" || len(id) > wire.SessionIDBytesMax || !utf8.ValidString(id) {
 		return wire.Code_BAD_SESSION_ID
 	}
@@ -157,14 +157,14 @@ func checkID(id string) wire.Code {
 // applyClaim changes nothing. It returns the row, from which the owner builds its
 // in-memory copy of the session.
 func (s *Store) applyClaim(c *wire.Claim, res *wire.Result) {
-	if r := s.ownedRow(c.GetSession(), c.GetEpoch(), c.GetOwner(), res); r != nil {
+	if r := s.findRowForOwner(c.GetSession(), c.GetEpoch(), c.GetOwner(), res); r != nil {
 		res.Epoch = r.epoch
 		res.Row = r.proto()
 	}
 }
 
 func (s *Store) applyClose(c *wire.CloseSession, res *wire.Result) {
-	if r := s.ownedRow(c.GetSession(), c.GetEpoch(), c.GetOwner(), res); r != nil {
+	if r := s.findRowForOwner(c.GetSession(), c.GetEpoch(), c.GetOwner(), res); r != nil {
 		s.endSession(r, wire.Code_SESSION_CLOSED, "session closed")
 		res.After = s.position
 	}
@@ -175,14 +175,14 @@ func (s *Store) applyClose(c *wire.CloseSession, res *wire.Result) {
 func (s *Store) applyExpire(c *wire.Expire, res *wire.Result) {
 	r := s.row(c.GetSession())
 	if r == nil {
-		res.Code = s.goneCode(c.GetSession())
+		res.Code = s.missingSessionCode(c.GetSession())
 		return
 	}
 	res.Before, res.After = r.change, r.change
 	switch {
 	case r.epoch != c.GetEpoch():
 		res.Code = wire.Code_STALE_EPOCH
-	case r.awake() || r.expiresUS > s.timeUS:
+	case r.hasClientOrAlarm() || r.expiresUS > s.timeUS:
 		res.Code = wire.Code_RETRY
 	default:
 		s.endSession(r, wire.Code_SESSION_EXPIRED, "session expired")
@@ -197,7 +197,7 @@ func (s *Store) applyExpire(c *wire.Expire, res *wire.Result) {
 func (s *Store) applyAssign(c *wire.Assign, res *wire.Result) {
 	r := s.row(c.GetSession())
 	if r == nil {
-		res.Code = s.goneCode(c.GetSession())
+		res.Code = s.missingSessionCode(c.GetSession())
 		return
 	}
 	res.Before, res.After = r.change, r.change
@@ -206,24 +206,24 @@ func (s *Store) applyAssign(c *wire.Assign, res *wire.Result) {
 	case r.epoch != c.GetReplaces():
 		res.Code = wire.Code_STALE_EPOCH
 		return
-	case s.valid(r.owner):
+	case s.isValidOwner(r.owner):
 		res.Code = wire.Code_OWNER_VALID
 		return
-	case s.awaitingLeases():
+	case s.awaitsFormerClusterLeases():
 		res.Code = wire.Code_RETRY
 		return
-	case !s.valid(to):
+	case !s.isValidOwner(to):
 		res.Code = wire.Code_TARGET_STALE
 		return
 	}
-	r, keys := s.edit(s.endMigrationOf(r, "session reassigned"))
-	s.assign(r, to, ownerChange{reason: clip(c.GetReason()), by: clip(c.GetBy()), processEnded: c.GetProcessEnded()})
-	s.detachAll(r, c.GetReturnUs())
+	r, keys := s.beginRowEdit(s.abortMigrationOf(r, "session reassigned"))
+	s.assignOwner(r, to, ownerChange{reason: truncateNote(c.GetReason()), by: truncateNote(c.GetBy()), processEnded: c.GetProcessEnded()})
+	s.detachAllClients(r, c.GetReturnUs())
 	if r.run != 0 {
 		r.runLost++
 	}
 	s.markChanged(r, res)
-	s.commit(r, keys)
+	s.endRowEdit(r, keys)
 	res.Epoch = r.epoch
 }
 
@@ -231,14 +231,14 @@ func (s *Store) applyAssign(c *wire.Assign, res *wire.Result) {
 // row's change position alone, because the owner's copy of the session does not depend
 // on it.
 func (s *Store) applyNoteRun(c *wire.NoteRun, res *wire.Result) {
-	r := s.ownedRow(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
+	r := s.findRowForOwner(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
 	switch {
 	case r == nil:
 	case c.GetRun() == 0:
 		res.Code = wire.Code_BAD_REQUEST
 	case r.run != c.GetRun():
-		r, keys := s.edit(r)
+		r, keys := s.beginRowEdit(r)
 		r.run, r.runLost = c.GetRun(), 0
-		s.commit(r, keys)
+		s.endRowEdit(r, keys)
 	}
 }

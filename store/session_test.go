@@ -19,14 +19,14 @@ func TestAppliersComplete(t *testing.T) {
 		c := &wire.Command{}
 		m := c.ProtoReflect()
 		m.Set(kinds.Get(i), protoreflect.ValueOfMessage(m.NewField(kinds.Get(i)).Message()))
-		if !Known(c) {
+		if !CanApply(c) {
 			t.Errorf("no applier for %s", kinds.Get(i).Name())
 		}
 	}
 	if kinds.Len() != len(appliers) {
 		t.Errorf("%d appliers for %d kinds", len(appliers), kinds.Len())
 	}
-	if Known(&wire.Command{}) {
+	if CanApply(&wire.Command{}) {
 		t.Error("a command without a kind is known")
 	}
 }
@@ -41,7 +41,7 @@ func TestEmptyCommands(t *testing.T) {
 		m.Set(kinds.Get(i), protoreflect.ValueOfMessage(m.NewField(kinds.Get(i)).Message()))
 		fresh := &harness{t: t, s: New()}
 		res := fresh.do(c)
-		if needsCluster(c) && res.Code != wire.Code_NOT_INITIALISED {
+		if needsInitCluster(c) && res.Code != wire.Code_NOT_INITIALISED {
 			t.Errorf("%s before the cluster: %v", kinds.Get(i).Name(), res.Code)
 		}
 		switch h := newHarness(t); c.Kind.(type) {
@@ -336,12 +336,12 @@ func TestExpire(t *testing.T) {
 	m := h.begin("s", "w2")
 	h.tick(ttl - 1)
 	h.refuse(wire.Code_RETRY, h.expireCmd("s"))
-	if len(h.s.Expired(10)) != 0 {
+	if len(h.s.ExpiredSessions(10)) != 0 {
 		t.Error("listed as expired too early")
 	}
 	h.ok(fenceCmd(h.owner("w1")))
 	h.tick(1)
-	if list := h.s.Expired(10); len(list) != 1 || list[0].ID != "s" {
+	if list := h.s.ExpiredSessions(10); len(list) != 1 || list[0].ID != "s" {
 		t.Fatalf("expired %v", list)
 	}
 	stale := with(h.expireCmd("s"), func(c *wire.Command) { c.GetExpire().Epoch-- })

@@ -46,45 +46,45 @@ func (s *Store) Snapshot() *Snapshot {
 // Index is the log index of the last entry that the snapshot contains.
 func (p *Snapshot) Index() uint64 { return p.index }
 
-// Records streams the snapshot as encoded wire.SnapshotRecords: the cluster; then
+// WriteRecords streams the snapshot as encoded wire.SnapshotRecords: the cluster; then
 // workers, sessions, migrations, closed records, jobs and revocations, each sorted by
 // key; then the keyspace's writers, history and keys; then SnapshotEnd. It stops at
 // write's first error and returns it. A record is valid until write returns.
-func (p *Snapshot) Records(write func(record []byte) error) error {
+func (p *Snapshot) WriteRecords(write func(record []byte) error) error {
 	w := recordWriter{write: write}
-	w.put(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Cluster{Cluster: p.cluster}})
+	w.writeRecord(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Cluster{Cluster: p.cluster}})
 	p.workers.Scan(func(k *worker) bool {
-		return w.put(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Worker{Worker: k.proto()}})
+		return w.writeRecord(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Worker{Worker: k.proto()}})
 	})
 	scan := scanner{names: p.names}
 	p.sessions.Scan(func(e slot) bool {
-		return w.session(scan.row(e))
+		return w.writeSession(scan.unpackSlot(e))
 	})
 	p.migrations.Scan(func(m *migration) bool {
-		return w.put(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Migration{Migration: m.proto()}})
+		return w.writeRecord(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Migration{Migration: m.proto()}})
 	})
 	p.closed.Scan(func(c *closed) bool {
-		return w.put(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Closed{Closed: c.proto()}})
+		return w.writeRecord(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Closed{Closed: c.proto()}})
 	})
 	p.jobs.Scan(func(j *job) bool {
-		return w.put(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Job{Job: j.proto()}})
+		return w.writeRecord(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Job{Job: j.proto()}})
 	})
 	p.revocations.Scan(func(v *revocation) bool {
-		return w.put(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Revocation{Revocation: v.proto()}})
+		return w.writeRecord(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Revocation{Revocation: v.proto()}})
 	})
 	for k := range p.space.Writers() {
-		w.put(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_KeyWriter{KeyWriter: k}})
+		w.writeRecord(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_KeyWriter{KeyWriter: k}})
 	}
 	if h := p.space.History(); h != nil {
-		w.put(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_KeyHistory{KeyHistory: h}})
+		w.writeRecord(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_KeyHistory{KeyHistory: h}})
 	}
 	key := &wire.SnapshotRecord_Key{}
 	record := &wire.SnapshotRecord{Kind: key}
 	p.space.Rows(func(k *wire.KeyRow) bool {
 		key.Key = k
-		return w.put(record)
+		return w.writeRecord(record)
 	})
-	w.put(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_End{End: &wire.SnapshotEnd{Records: w.records, StateHash: p.hash}}})
+	w.writeRecord(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_End{End: &wire.SnapshotEnd{Records: w.records, StateHash: p.hash}}})
 	return w.err
 }
 
@@ -96,7 +96,7 @@ type recordWriter struct {
 	err     error
 }
 
-func (w *recordWriter) put(rec *wire.SnapshotRecord) bool {
+func (w *recordWriter) writeRecord(rec *wire.SnapshotRecord) bool {
 	if w.err != nil {
 		return false
 	}
@@ -104,11 +104,11 @@ func (w *recordWriter) put(rec *wire.SnapshotRecord) bool {
 	return w.flush()
 }
 
-func (w *recordWriter) session(r *row) bool {
+func (w *recordWriter) writeSession(r *row) bool {
 	if w.err != nil {
 		return false
 	}
-	w.buf = r.sessionRecord(w.buf[:0])
+	w.buf = r.appendSnapshotRecord(w.buf[:0])
 	return w.flush()
 }
 

@@ -174,7 +174,7 @@ func TestSnapshotStreamsBesideWrites(t *testing.T) {
 	done := make(chan error)
 	go func() {
 		var list []*wire.SnapshotRecord
-		err := snap.Records(func(b []byte) error {
+		err := snap.WriteRecords(func(b []byte) error {
 			rec := &wire.SnapshotRecord{}
 			list = append(list, rec)
 			return proto.Unmarshal(b, rec)
@@ -203,7 +203,7 @@ func TestRecordsStopsAtTheFirstError(t *testing.T) {
 	stop := errors.New("stop")
 	for at := range n {
 		calls := 0
-		err := h.s.Snapshot().Records(func([]byte) error {
+		err := h.s.Snapshot().WriteRecords(func([]byte) error {
 			if calls++; calls > at {
 				return stop
 			}

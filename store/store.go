@@ -15,9 +15,9 @@ import (
 // from it.
 const PositionBits = 12
 
-// Position returns the position of a command, given the log index of its entry and its
+// CommandPosition returns the position of a command, given the log index of its entry and its
 // place (from 0) in the entry.
-func Position(index uint64, place int) uint64 { return index<<PositionBits | uint64(place) }
+func CommandPosition(index uint64, place int) uint64 { return index<<PositionBits | uint64(place) }
 
 // Store holds the replicated tables. It does no locking; the caller (package fsm) does.
 // Reads may run concurrently with each other, but not with Apply or Snapshot.
@@ -39,7 +39,7 @@ type Store struct {
 	voters      []string
 	timeUS      uint64
 	// assignAfterUS is the log time before which a recovered cluster gives no session
-	// an owner, or 0; see Recover.
+	// an owner, or 0; see RecoverAsNewCluster.
 	assignAfterUS uint64
 	// epochs is the counter behind epochs and incarnations. Invariant: it only
 	// rises, and no epoch or incarnation in the tables is above it (S1).
@@ -79,7 +79,7 @@ type Store struct {
 	sum uint64
 	h   hasher
 
-	// searchKey is reused by ownedRow to avoid an allocation per command. Invariant:
+	// searchKey is reused by findRowForOwner to avoid an allocation per command. Invariant:
 	// only Apply uses it, because reads run concurrently.
 	searchKey row
 	// scratch is the buffer for packing rows. Only Apply uses it.
@@ -149,59 +149,59 @@ type applier func(s *Store, c *wire.Command, res *wire.Result)
 // appliers maps each kind of command to its function. Kinds are part of the log format:
 // append, never renumber. TestAppliersComplete fails on a kind with no entry.
 var appliers = map[reflect.Type]applier{
-	kind(&wire.Command_InitCluster{}):    bind((*wire.Command).GetInitCluster, (*Store).applyInitCluster),
-	kind(&wire.Command_RegisterWorker{}): bind((*wire.Command).GetRegisterWorker, (*Store).applyRegisterWorker),
-	kind(&wire.Command_FenceWorker{}):    bind((*wire.Command).GetFenceWorker, (*Store).applyFenceWorker),
-	kind(&wire.Command_SetWorkerState{}): bind((*wire.Command).GetSetWorkerState, (*Store).applySetWorkerState),
-	kind(&wire.Command_RemoveWorker{}):   bind((*wire.Command).GetRemoveWorker, (*Store).applyRemoveWorker),
-	kind(&wire.Command_Open{}):           bind((*wire.Command).GetOpen, (*Store).applyOpen),
-	kind(&wire.Command_Attach{}):         bind((*wire.Command).GetAttach, (*Store).applyAttach),
-	kind(&wire.Command_Detach{}):         bind((*wire.Command).GetDetach, (*Store).applyDetach),
-	kind(&wire.Command_Claim{}):          bind((*wire.Command).GetClaim, (*Store).applyClaim),
-	kind(&wire.Command_Write{}):          bind((*wire.Command).GetWrite, (*Store).applyWrite),
-	kind(&wire.Command_Cancel{}):         bind((*wire.Command).GetCancel, (*Store).applyCancel),
-	kind(&wire.Command_Ack{}):            bind((*wire.Command).GetAck, (*Store).applyAck),
-	kind(&wire.Command_Close{}):          bind((*wire.Command).GetClose, (*Store).applyClose),
-	kind(&wire.Command_Assign{}):         bind((*wire.Command).GetAssign, (*Store).applyAssign),
-	kind(&wire.Command_Expire{}):         bind((*wire.Command).GetExpire, (*Store).applyExpire),
-	kind(&wire.Command_Begin{}):          bind((*wire.Command).GetBegin, (*Store).applyBegin),
-	kind(&wire.Command_Pivot{}):          bind((*wire.Command).GetPivot, (*Store).applyPivot),
-	kind(&wire.Command_Abort{}):          bind((*wire.Command).GetAbort, (*Store).applyAbort),
-	kind(&wire.Command_End{}):            bind((*wire.Command).GetEnd, (*Store).applyEnd),
-	kind(&wire.Command_ReadMarker{}):     bind((*wire.Command).GetReadMarker, (*Store).applyReadMarker),
-	kind(&wire.Command_Locate{}):         bind((*wire.Command).GetLocate, (*Store).applyLocate),
-	kind(&wire.Command_Tick{}):           bind((*wire.Command).GetTick, (*Store).applyTick),
-	kind(&wire.Command_StartJob{}):       bind((*wire.Command).GetStartJob, (*Store).applyStartJob),
-	kind(&wire.Command_UpdateJob{}):      bind((*wire.Command).GetUpdateJob, (*Store).applyUpdateJob),
-	kind(&wire.Command_EndJob{}):         bind((*wire.Command).GetEndJob, (*Store).applyEndJob),
-	kind(&wire.Command_SetLease{}):       bind((*wire.Command).GetSetLease, (*Store).applySetLease),
-	kind(&wire.Command_RotateKeys{}):     bind((*wire.Command).GetRotateKeys, (*Store).applyRotateKeys),
+	commandType(&wire.Command_InitCluster{}):    newApplier((*wire.Command).GetInitCluster, (*Store).applyInitCluster),
+	commandType(&wire.Command_RegisterWorker{}): newApplier((*wire.Command).GetRegisterWorker, (*Store).applyRegisterWorker),
+	commandType(&wire.Command_FenceWorker{}):    newApplier((*wire.Command).GetFenceWorker, (*Store).applyFenceWorker),
+	commandType(&wire.Command_SetWorkerState{}): newApplier((*wire.Command).GetSetWorkerState, (*Store).applySetWorkerState),
+	commandType(&wire.Command_RemoveWorker{}):   newApplier((*wire.Command).GetRemoveWorker, (*Store).applyRemoveWorker),
+	commandType(&wire.Command_Open{}):           newApplier((*wire.Command).GetOpen, (*Store).applyOpen),
+	commandType(&wire.Command_Attach{}):         newApplier((*wire.Command).GetAttach, (*Store).applyAttach),
+	commandType(&wire.Command_Detach{}):         newApplier((*wire.Command).GetDetach, (*Store).applyDetach),
+	commandType(&wire.Command_Claim{}):          newApplier((*wire.Command).GetClaim, (*Store).applyClaim),
+	commandType(&wire.Command_Write{}):          newApplier((*wire.Command).GetWrite, (*Store).applyWrite),
+	commandType(&wire.Command_Cancel{}):         newApplier((*wire.Command).GetCancel, (*Store).applyCancel),
+	commandType(&wire.Command_Ack{}):            newApplier((*wire.Command).GetAck, (*Store).applyAck),
+	commandType(&wire.Command_Close{}):          newApplier((*wire.Command).GetClose, (*Store).applyClose),
+	commandType(&wire.Command_Assign{}):         newApplier((*wire.Command).GetAssign, (*Store).applyAssign),
+	commandType(&wire.Command_Expire{}):         newApplier((*wire.Command).GetExpire, (*Store).applyExpire),
+	commandType(&wire.Command_Begin{}):          newApplier((*wire.Command).GetBegin, (*Store).applyBeginMigration),
+	commandType(&wire.Command_Pivot{}):          newApplier((*wire.Command).GetPivot, (*Store).applyPivot),
+	commandType(&wire.Command_Abort{}):          newApplier((*wire.Command).GetAbort, (*Store).applyAbortMigration),
+	commandType(&wire.Command_End{}):            newApplier((*wire.Command).GetEnd, (*Store).applyEndMigration),
+	commandType(&wire.Command_ReadMarker{}):     newApplier((*wire.Command).GetReadMarker, (*Store).applyReadMarker),
+	commandType(&wire.Command_Locate{}):         newApplier((*wire.Command).GetLocate, (*Store).applyLocate),
+	commandType(&wire.Command_Tick{}):           newApplier((*wire.Command).GetTick, (*Store).applyTick),
+	commandType(&wire.Command_StartJob{}):       newApplier((*wire.Command).GetStartJob, (*Store).applyStartJob),
+	commandType(&wire.Command_UpdateJob{}):      newApplier((*wire.Command).GetUpdateJob, (*Store).applyUpdateJob),
+	commandType(&wire.Command_EndJob{}):         newApplier((*wire.Command).GetEndJob, (*Store).applyEndJob),
+	commandType(&wire.Command_SetLease{}):       newApplier((*wire.Command).GetSetLease, (*Store).applySetLease),
+	commandType(&wire.Command_RotateKeys{}):     newApplier((*wire.Command).GetRotateKeys, (*Store).applyRotateKeys),
 
-	kind(&wire.Command_MakeJoinToken{}):   bind((*wire.Command).GetMakeJoinToken, (*Store).applyMakeJoinToken),
-	kind(&wire.Command_UseJoinToken{}):    bind((*wire.Command).GetUseJoinToken, (*Store).applyUseJoinToken),
-	kind(&wire.Command_RevokeJoinToken{}): bind((*wire.Command).GetRevokeJoinToken, (*Store).applyRevokeJoinToken),
+	commandType(&wire.Command_MakeJoinToken{}):   newApplier((*wire.Command).GetMakeJoinToken, (*Store).applyMakeJoinToken),
+	commandType(&wire.Command_UseJoinToken{}):    newApplier((*wire.Command).GetUseJoinToken, (*Store).applyUseJoinToken),
+	commandType(&wire.Command_RevokeJoinToken{}): newApplier((*wire.Command).GetRevokeJoinToken, (*Store).applyRevokeJoinToken),
 
-	kind(&wire.Command_KeyWrite{}):  bind((*wire.Command).GetKeyWrite, (*Store).applyKeyWrite),
-	kind(&wire.Command_SetLimits{}): bind((*wire.Command).GetSetLimits, (*Store).applySetLimits),
-	kind(&wire.Command_NoteAct{}):   bind((*wire.Command).GetNoteAct, (*Store).applyNoteAct),
-	kind(&wire.Command_NoteRun{}):   bind((*wire.Command).GetNoteRun, (*Store).applyNoteRun),
+	commandType(&wire.Command_KeyWrite{}):  newApplier((*wire.Command).GetKeyWrite, (*Store).applyKeyWrite),
+	commandType(&wire.Command_SetLimits{}): newApplier((*wire.Command).GetSetLimits, (*Store).applySetLimits),
+	commandType(&wire.Command_NoteAct{}):   newApplier((*wire.Command).GetNoteAct, (*Store).applyNoteAct),
+	commandType(&wire.Command_NoteRun{}):   newApplier((*wire.Command).GetNoteRun, (*Store).applyNoteRun),
 
-	kind(&wire.Command_Revoke{}):         bind((*wire.Command).GetRevoke, (*Store).applyRevoke),
-	kind(&wire.Command_LiftRevocation{}): bind((*wire.Command).GetLiftRevocation, (*Store).applyLiftRevocation),
-	kind(&wire.Command_ReplaceSecret{}):  bind((*wire.Command).GetReplaceSecret, (*Store).applyReplaceSecret),
+	commandType(&wire.Command_Revoke{}):         newApplier((*wire.Command).GetRevoke, (*Store).applyRevoke),
+	commandType(&wire.Command_LiftRevocation{}): newApplier((*wire.Command).GetLiftRevocation, (*Store).applyLiftRevocation),
+	commandType(&wire.Command_ReplaceSecret{}):  newApplier((*wire.Command).GetReplaceSecret, (*Store).applyReplaceSecret),
 
-	kind(&wire.Command_RaiseLevel{}): bind((*wire.Command).GetRaiseLevel, (*Store).applyRaiseLevel),
+	commandType(&wire.Command_RaiseLevel{}): newApplier((*wire.Command).GetRaiseLevel, (*Store).applyRaiseLevel),
 }
 
-func kind(k any) reflect.Type { return reflect.TypeOf(k) }
+func commandType(k any) reflect.Type { return reflect.TypeOf(k) }
 
-func bind[M any](get func(*wire.Command) M, apply func(*Store, M, *wire.Result)) applier {
+func newApplier[M any](get func(*wire.Command) M, apply func(*Store, M, *wire.Result)) applier {
 	return func(s *Store, c *wire.Command, res *wire.Result) { apply(s, get(c), res) }
 }
 
-// Known reports whether this build can apply c. For RaiseLevel, the build must also
+// CanApply reports whether this build can apply c. For RaiseLevel, the build must also
 // support the new level.
-func Known(c *wire.Command) bool {
+func CanApply(c *wire.Command) bool {
 	_, ok := appliers[reflect.TypeOf(c.GetKind())]
 	return ok && c.GetRaiseLevel().GetLevel() <= wire.FeatureLevel
 }
@@ -211,7 +211,7 @@ func Known(c *wire.Command) bool {
 // Results share byte slices with the tables and must not be modified.
 //
 // It panics if index is not above the last index, if the entry holds more than
-// wire.EntryCommandsMax commands, or if a command is not Known. The caller must check
+// wire.EntryCommandsMax commands, or if a command is not CanApply. The caller must check
 // these and stop the node first (S5).
 func (s *Store) Apply(index uint64, e *wire.Entry) ([]*wire.Result, []Event) {
 	commands := e.GetCommands()
@@ -219,19 +219,19 @@ func (s *Store) Apply(index uint64, e *wire.Entry) ([]*wire.Result, []Event) {
 		panic(fmt.Sprintf("store: entry %d of %d commands after entry %d", index, len(commands), s.index))
 	}
 	s.index = index
-	s.position = Position(index, 0)
+	s.position = CommandPosition(index, 0)
 	s.timeUS = max(s.timeUS, e.GetTimeUs())
 	s.wallUS = e.GetWallUs()
 	s.events = nil
 	s.sweepClosed()
-	s.sweepKeys()
+	s.sweepKeyring()
 	s.sweepJoinTokens()
 	s.sweepRevocations()
 	s.space.Sweep(s.timeUS)
 
 	results := make([]*wire.Result, len(commands))
 	for place, c := range commands {
-		s.position = Position(index, place)
+		s.position = CommandPosition(index, place)
 		res := &wire.Result{Position: s.position}
 		s.applyCommand(c, res)
 		results[place] = res
@@ -250,18 +250,18 @@ func (s *Store) applyCommand(c *wire.Command, res *wire.Result) {
 		res.Code = wire.Code_WRONG_GROUP
 		return
 	}
-	if len(s.clusterID) == 0 && needsCluster(c) {
+	if len(s.clusterID) == 0 && needsInitCluster(c) {
 		res.Code = wire.Code_NOT_INITIALISED
 		return
 	}
 	if c.GetWrite() != nil {
-		s.activity.record(actor{sessions: true}, s.timeUS)
+		s.activity.recordWrite(actor{sessions: true}, s.timeUS)
 	}
 	apply(s, c, res)
 }
 
-// needsCluster reports whether c requires a prior InitCluster.
-func needsCluster(c *wire.Command) bool {
+// needsInitCluster reports whether c requires a prior InitCluster.
+func needsInitCluster(c *wire.Command) bool {
 	switch c.GetKind().(type) {
 	case *wire.Command_InitCluster, *wire.Command_Tick:
 		return false
@@ -269,11 +269,11 @@ func needsCluster(c *wire.Command) bool {
 	return true
 }
 
-func (s *Store) emit(e Event) { s.events = append(s.events, e) }
+func (s *Store) emitEvent(e Event) { s.events = append(s.events, e) }
 
-// nextEpoch returns the next value of the counter that epochs and incarnations share
+// allocateEpoch returns the next value of the counter that epochs and incarnations share
 // (S1).
-func (s *Store) nextEpoch() uint64 {
+func (s *Store) allocateEpoch() uint64 {
 	s.epochs++
 	return s.epochs
 }
@@ -294,7 +294,7 @@ func (s *Store) applyInitCluster(c *wire.InitCluster, res *wire.Result) {
 	}
 	s.featureLevel = c.GetFeatureLevel()
 	s.leaseUS = clampLease(c.GetLeaseUs())
-	s.emit(Event{Kind: EventCluster})
+	s.emitEvent(Event{Kind: EventCluster})
 }
 
 // applyTick does nothing: Apply has already advanced log time from the entry.

@@ -18,7 +18,7 @@ func (s *Store) SetVoters(index uint64, voters []string) []Event {
 		panic("store: a configuration at or below the last entry")
 	}
 	s.index = index
-	s.position = Position(index, 0)
+	s.position = CommandPosition(index, 0)
 	voters = slices.Sorted(slices.Values(voters))
 	if slices.Equal(voters, s.voters) {
 		return nil
@@ -31,8 +31,10 @@ func (s *Store) SetVoters(index uint64, voters []string) []Event {
 // ids of its voters. The slice must not be modified.
 func (s *Store) Voters() (config uint64, voters []string) { return s.voterConfig, s.voters }
 
-// Lease returns the length of new leases.
-func (s *Store) Lease() time.Duration { return time.Duration(clampLease(s.leaseUS)) * time.Microsecond }
+// LeaseDuration returns the length of new leases.
+func (s *Store) LeaseDuration() time.Duration {
+	return time.Duration(clampLease(s.leaseUS)) * time.Microsecond
+}
 
 // clampLease returns us limited to the valid lease lengths, or the default for 0.
 func clampLease(us uint64) uint64 {
@@ -51,7 +53,7 @@ func (s *Store) applySetLease(c *wire.SetLease, res *wire.Result) {
 		res.Duplicate = true
 	default:
 		s.leaseUS = us
-		s.emit(Event{Kind: EventCluster})
+		s.emitEvent(Event{Kind: EventCluster})
 	}
 }
 

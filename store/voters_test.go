@@ -34,14 +34,14 @@ func TestFenceNamesTheVotersInForce(t *testing.T) {
 
 func TestSetLease(t *testing.T) {
 	h := newHarness(t)
-	if got := h.s.Lease(); got != time.Second {
+	if got := h.s.LeaseDuration(); got != time.Second {
 		t.Fatalf("a lease lasts %v", got)
 	}
 	h.refuse(wire.Code_BAD_REQUEST, leaseCmd(wire.LeaseUSMin-1))
 	h.refuse(wire.Code_BAD_REQUEST, leaseCmd(wire.LeaseUSMax+1))
 	h.ok(leaseCmd(300_000))
 	h.duplicate(leaseCmd(300_000))
-	if got := h.s.Lease(); got != 300*time.Millisecond {
+	if got := h.s.LeaseDuration(); got != 300*time.Millisecond {
 		t.Fatalf("a lease lasts %v", got)
 	}
 }

@@ -77,15 +77,15 @@ func (s *Store) setWorker(w *worker) {
 	if old := s.worker(w.id); old != nil {
 		s.sum ^= old.hash
 	}
-	w.hash = s.h.worker(w)
+	w.hash = s.h.hashWorker(w)
 	s.sum ^= w.hash
 	s.workers.Set(w)
 }
 
-// valid reports whether o may act: its incarnation is the worker's current incarnation
+// isValidOwner reports whether o may act: its incarnation is the worker's current incarnation
 // and not fenced (S2). Validity is looked up rather than stored in each session, so
 // that fencing a worker with a million sessions is one small command.
-func (s *Store) valid(o owner) bool {
+func (s *Store) isValidOwner(o owner) bool {
 	w := s.worker(o.worker)
 	return w != nil && w.incarnation == o.incarnation && w.state != wire.WorkerState_WORKER_STATE_FENCED
 }
@@ -129,7 +129,7 @@ func (s *Store) applyRegisterWorker(c *wire.RegisterWorker, res *wire.Result) {
 	if state == wire.WorkerState_WORKER_STATE_ACTIVE {
 		s.endDrainOf(old, "the worker started again")
 	}
-	res.Epoch = s.nextEpoch()
+	res.Epoch = s.allocateEpoch()
 	s.setWorker(&worker{
 		id:          c.GetId(),
 		name:        c.GetName(),
@@ -148,7 +148,7 @@ func (s *Store) applyRegisterWorker(c *wire.RegisterWorker, res *wire.Result) {
 		job:         drain,
 		place:       at,
 	})
-	s.emit(Event{Kind: EventWorker, Worker: c.GetId()})
+	s.emitEvent(Event{Kind: EventWorker, Worker: c.GetId()})
 }
 
 func (s *Store) applyFenceWorker(c *wire.FenceWorker, res *wire.Result) {
@@ -173,9 +173,9 @@ func (s *Store) applyFenceWorker(c *wire.FenceWorker, res *wire.Result) {
 	w := *old
 	w.untilRegister = old.state == wire.WorkerState_WORKER_STATE_ACTIVE || old.untilRegister
 	w.state = wire.WorkerState_WORKER_STATE_FENCED
-	w.reason, w.processEnded = clip(c.GetReason()), c.GetProcessEnded()
+	w.reason, w.processEnded = truncateNote(c.GetReason()), c.GetProcessEnded()
 	s.setWorker(&w)
-	s.emit(Event{Kind: EventWorker, Worker: w.id})
+	s.emitEvent(Event{Kind: EventWorker, Worker: w.id})
 }
 
 func (s *Store) applySetWorkerState(c *wire.SetWorkerState, res *wire.Result) {
@@ -202,13 +202,13 @@ func (s *Store) applySetWorkerState(c *wire.SetWorkerState, res *wire.Result) {
 		return
 	}
 	w := *old
-	w.state, w.untilRegister, w.reason = state, until, clip(c.GetBy())
+	w.state, w.untilRegister, w.reason = state, until, truncateNote(c.GetBy())
 	if state == wire.WorkerState_WORKER_STATE_ACTIVE {
 		s.endDrainOf(old, "undrained by "+c.GetBy())
 		w.job = 0
 	}
 	s.setWorker(&w)
-	s.emit(Event{Kind: EventWorker, Worker: w.id})
+	s.emitEvent(Event{Kind: EventWorker, Worker: w.id})
 }
 
 // applyRemoveWorker removes a worker's row. Its incarnations stay invalid, because
@@ -236,7 +236,7 @@ func (s *Store) applyRemoveWorker(c *wire.RemoveWorker, res *wire.Result) {
 	s.endDrainOf(old, "the worker left")
 	s.sum ^= s.worker(old.id).hash
 	s.workers.Delete(old)
-	s.emit(Event{Kind: EventWorker, Worker: old.id})
+	s.emitEvent(Event{Kind: EventWorker, Worker: old.id})
 }
 
 // ownsAny reports whether any incarnation of the worker is a session's owner.
@@ -252,13 +252,13 @@ func (s *Store) ownsAny(id string) bool {
 // applyReadMarker confirms that an incarnation is still valid at this log position,
 // which makes a read from its memory linearizable.
 func (s *Store) applyReadMarker(c *wire.ReadMarker, res *wire.Result) {
-	if !s.valid(ownerOf(c.GetOwner())) {
+	if !s.isValidOwner(ownerOf(c.GetOwner())) {
 		res.Code = wire.Code_STALE_INCARNATION
 	}
 }
 
-// Confirm returns the result that a ReadMarker would have if it were applied next.
-func (s *Store) Confirm(m *wire.ReadMarker) *wire.Result {
+// CheckReadMarker returns the result that a ReadMarker would have if it were applied next.
+func (s *Store) CheckReadMarker(m *wire.ReadMarker) *wire.Result {
 	res := &wire.Result{Position: s.position}
 	s.applyReadMarker(m, res)
 	return res
@@ -271,9 +271,9 @@ func (s *Store) applyLocate(c *wire.Locate, res *wire.Result) {
 // validLabel reports whether v is acceptable as an id or nonce.
 func validLabel(v string) bool { return v != "" && len(v) <= labelBytesMax }
 
-// clip truncates text to noteBytesMax without splitting a rune, because invalid UTF-8
+// truncateNote truncates text to noteBytesMax without splitting a rune, because invalid UTF-8
 // cannot be written to a snapshot.
-func clip(v string) string {
+func truncateNote(v string) string {
 	if len(v) <= noteBytesMax {
 		return v
 	}

@@ -20,7 +20,7 @@ func TestRegister(t *testing.T) {
 	}
 	h.refuse(wire.Code_PREDECESSOR_MISMATCH, registerCmd("new", "n", 5))
 	second := h.register("w1", "restart", first)
-	if second <= first || h.s.Valid(&wire.Owner{Worker: "w1", Incarnation: first}) || !h.s.Valid(h.owner("w1")) {
+	if second <= first || h.s.IsValidOwner(&wire.Owner{Worker: "w1", Incarnation: first}) || !h.s.IsValidOwner(h.owner("w1")) {
 		t.Fatal("a new incarnation must end the former one")
 	}
 	h.refuse(wire.Code_PREDECESSOR_MISMATCH, registerCmd("w1", "w1 first", 0))
@@ -33,7 +33,7 @@ func TestFence(t *testing.T) {
 	h.refuse(wire.Code_UNKNOWN_WORKER, fenceCmd(&wire.Owner{Worker: "w9"}))
 	h.refuse(wire.Code_STALE_INCARNATION, fenceCmd(&wire.Owner{Worker: "w1", Incarnation: o.Incarnation - 1}))
 	h.ok(fenceCmd(o))
-	if h.s.Valid(o) {
+	if h.s.IsValidOwner(o) {
 		t.Fatal("a fenced incarnation is valid")
 	}
 	h.duplicate(fenceCmd(o))
@@ -41,7 +41,7 @@ func TestFence(t *testing.T) {
 	// A fence of the former incarnation does not reach the next one.
 	h.register("w1", "restart", o.Incarnation)
 	h.refuse(wire.Code_STALE_INCARNATION, fenceCmd(o))
-	if !h.s.Valid(h.owner("w1")) {
+	if !h.s.IsValidOwner(h.owner("w1")) {
 		t.Fatal("the new incarnation is not valid")
 	}
 }
@@ -72,7 +72,7 @@ func TestDrainSurvives(t *testing.T) {
 			if got := h.s.Worker("w1").State; got != tc.want {
 				t.Fatalf("%v, want %v", got, tc.want)
 			}
-			if !h.s.Valid(h.owner("w1")) {
+			if !h.s.IsValidOwner(h.owner("w1")) {
 				t.Fatal("not valid")
 			}
 		})
@@ -98,7 +98,7 @@ func TestOwnerlessAndSessionsOf(t *testing.T) {
 		h.open(id, "w1")
 	}
 	h.open("e", "w2")
-	if got := h.s.Ownerless(Page{Limit: 10}); len(got) != 0 {
+	if got := h.s.OwnerlessSessions(Page{Limit: 10}); len(got) != 0 {
 		t.Fatalf("ownerless %v", ids(got))
 	}
 	h.ok(fenceCmd(h.owner("w2")))
@@ -108,9 +108,9 @@ func TestOwnerlessAndSessionsOf(t *testing.T) {
 		got  []Summary
 		want string
 	}{
-		{h.s.Ownerless(Page{Limit: 10}), "a c d e"},
-		{h.s.Ownerless(Page{After: "a", Limit: 2}), "c d"},
-		{h.s.Ownerless(Page{Limit: 0}), ""},
+		{h.s.OwnerlessSessions(Page{Limit: 10}), "a c d e"},
+		{h.s.OwnerlessSessions(Page{After: "a", Limit: 2}), "c d"},
+		{h.s.OwnerlessSessions(Page{Limit: 0}), ""},
 		{h.s.SessionsOf("w1", Page{Limit: 10}), "a b c d"},
 		{h.s.SessionsOf("w1", Page{After: "a", Limit: 2}), "b c"},
 		{h.s.SessionsOf("w2", Page{Limit: 10}), "e"},
@@ -123,7 +123,7 @@ func TestOwnerlessAndSessionsOf(t *testing.T) {
 	}
 	h.ok(h.attachCmd("b", "c", 1))
 	h.register("w1", "again", h.owner("w1").Incarnation)
-	if got := strings.Join(ids(h.s.OwnerlessAwake(Page{Limit: 10})), " "); got != "b" {
+	if got := strings.Join(ids(h.s.OwnerlessAwakeSessions(Page{Limit: 10})), " "); got != "b" {
 		t.Errorf("of those without an owner %q had a client, want b", got)
 	}
 	c := h.s.Counts()
@@ -142,7 +142,7 @@ func ids(list []Summary) []string {
 
 func TestClipKeepsUTF8(t *testing.T) {
 	for _, v := range []string{"", "short", strings.Repeat("é", 200), strings.Repeat("x", 255) + "€uro", strings.Repeat("𝄞", 99)} {
-		got := clip(v)
+		got := truncateNote(v)
 		if len(got) > noteBytesMax || !utf8.ValidString(got) || !strings.HasPrefix(v, got) || len(got) < min(len(v), noteBytesMax-3) {
 			t.Errorf("clip(%q) = %q", v, got)
 		}
@@ -205,7 +205,7 @@ func TestRemoveWorker(t *testing.T) {
 	h.refuse(wire.Code_SESSIONS_LEFT, remove(o))
 	h.ok(h.assignCmd("s", "w2"))
 	h.ok(remove(o))
-	if h.s.Worker("w1") != nil || h.s.Valid(o) {
+	if h.s.Worker("w1") != nil || h.s.IsValidOwner(o) {
 		t.Error("it is still there")
 	}
 	h.duplicate(remove(o))

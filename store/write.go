@@ -17,15 +17,15 @@ const (
 	cancelsMax = 4 * wire.RepliesMax
 )
 
-// attachedRow is ownedRow for a client's command: the client must also be attached
+// findRowForClient is findRowForOwner for a client's command: the client must also be attached
 // (S7). It returns nil and sets res.Code if the command is refused.
-func (s *Store) attachedRow(id string, epoch uint64, o *wire.Owner, client string, res *wire.Result) *row {
-	r := s.ownedRow(id, epoch, o, res)
+func (s *Store) findRowForClient(id string, epoch uint64, o *wire.Owner, client string, res *wire.Result) *row {
+	r := s.findRowForOwner(id, epoch, o, res)
 	if r == nil || r.isAttached(client) {
 		return r
 	}
 	res.Code = wire.Code_NOT_ATTACHED
-	if !r.shared && r.attached() {
+	if !r.shared && r.hasAttachedClient() {
 		res.Code = wire.Code_DISPLACED
 	}
 	return nil
@@ -85,7 +85,7 @@ func (s *Store) applyWrite(c *wire.Write, res *wire.Result) {
 		s.applyAlarmWrite(c, res)
 		return
 	}
-	r, w := s.resolveWriter(c, res)
+	r, w := s.findRowAndWindow(c, res)
 	if r == nil {
 		return
 	}
@@ -98,7 +98,7 @@ func (s *Store) applyWrite(c *wire.Write, res *wire.Result) {
 		return
 	}
 	client := w.client
-	r, keys := s.edit(r)
+	r, keys := s.beginRowEdit(r)
 	for _, client := range p.evict {
 		r.dropWindow(client)
 	}
@@ -110,14 +110,14 @@ func (s *Store) applyWrite(c *wire.Write, res *wire.Result) {
 	w = r.window(client)
 	w.pushAck = max(w.pushAck, min(c.GetPushAck(), r.pushNext-1-uint64(len(c.GetPushes()))))
 	s.recordResult(r, w, p.ack, p.reply, res)
-	res.TimeUs = s.alarmTime(c)
-	s.commit(r, keys)
+	res.TimeUs = s.logTimeIfAlarmsChange(c)
+	s.endRowEdit(r, keys)
 }
 
 // applyAlarmWrite applies the outcome of an alarm's handler, at most once. A repeated
 // or delayed command finds the alarm removed, or set again at another position.
 func (s *Store) applyAlarmWrite(c *wire.Write, res *wire.Result) {
-	r := s.ownedRow(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
+	r := s.findRowForOwner(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
 	if r == nil {
 		return
 	}
@@ -133,24 +133,24 @@ func (s *Store) applyAlarmWrite(c *wire.Write, res *wire.Result) {
 	if res.Code = checkEffects(c); res.Code != wire.Code_OK {
 		return
 	}
-	p, code := s.planEffects(r, c, r.unattendedFloor())
+	p, code := s.planEffects(r, c, r.pushSeqAckedByAttached())
 	if code == wire.Code_OK {
-		code = s.checkSpace(r, c, p.grown)
+		code = s.checkBudgetAndQuota(r, c, p.grown)
 	}
 	if code != wire.Code_OK {
 		res.Code = code
 		return
 	}
-	r, keys := s.edit(r)
+	r, keys := s.beginRowEdit(r)
 	s.applyEffects(r, &p, c)
 	s.markChanged(r, res)
-	res.Digest, res.TimeUs = c.GetDigest(), s.alarmTime(c)
-	s.commit(r, keys)
+	res.Digest, res.TimeUs = c.GetDigest(), s.logTimeIfAlarmsChange(c)
+	s.endRowEdit(r, keys)
 }
 
-// alarmTime returns the current log time if the Write changes alarms, and 0 otherwise.
+// logTimeIfAlarmsChange returns the current log time if the Write changes alarms, and 0 otherwise.
 // The owner needs it to compute when the alarms are due.
-func (s *Store) alarmTime(c *wire.Write) uint64 {
+func (s *Store) logTimeIfAlarmsChange(c *wire.Write) uint64 {
 	if len(c.GetAlarms()) == 0 {
 		return 0
 	}
@@ -219,9 +219,9 @@ func checkEffects(c *wire.Write) wire.Code {
 }
 
 func (s *Store) planWrite(r *row, w *window, c *wire.Write) (writePlan, wire.Code) {
-	floor := r.unattendedFloor()
+	floor := r.pushSeqAckedByAttached()
 	if c.GetCaller() == nil {
-		floor = r.pushFloor(w.client, c.GetPushAck())
+		floor = r.pushSeqAckedByAll(w.client, c.GetPushAck())
 	}
 	p, code := s.planEffects(r, c, floor)
 	if code != wire.Code_OK {
@@ -245,17 +245,17 @@ func (s *Store) planWrite(r *row, w *window, c *wire.Write) (writePlan, wire.Cod
 	evict, freed := s.windowsToEvict(r)
 	p.evict = evict
 	p.grown += replies - freed
-	return p, s.checkSpace(r, c, p.grown)
+	return p, s.checkBudgetAndQuota(r, c, p.grown)
 }
 
-// checkSpace returns an error code if growing the row by grown bytes would exceed the
+// checkBudgetAndQuota returns an error code if growing the row by grown bytes would exceed the
 // byte budget or a quota.
-func (s *Store) checkSpace(r *row, c *wire.Write, grown int) wire.Code {
+func (s *Store) checkBudgetAndQuota(r *row, c *wire.Write, grown int) wire.Code {
 	switch {
 	case deletesOnly(c):
-	case s.overBudget(grown):
+	case s.wouldExceedBudget(grown):
 		return wire.Code_BUDGET_EXCEEDED
-	case s.overQuota(r, grown):
+	case s.wouldExceedQuota(r, grown):
 		return wire.Code_QUOTA_EXCEEDED
 	}
 	return wire.Code_OK
@@ -264,7 +264,7 @@ func (s *Store) checkSpace(r *row, c *wire.Write, grown int) wire.Code {
 // planEffects plans a Write's changes to state, alarms and outbox. Pushes up to floor
 // have been received.
 func (s *Store) planEffects(r *row, c *wire.Write, floor uint64) (writePlan, wire.Code) {
-	p := writePlan{changes: lastOfEach(c.GetChanges()), floor: floor}
+	p := writePlan{changes: lastChangePerKey(c.GetChanges()), floor: floor}
 	state := r.stateGrowth(p.changes)
 	if c.GetRan() != nil || len(c.GetAlarms()) > 0 {
 		alarms, bytes := r.alarmGrowth(c.GetRan(), c.GetAlarms())
@@ -277,7 +277,7 @@ func (s *Store) planEffects(r *row, c *wire.Write, floor uint64) (writePlan, wir
 		return p, wire.Code_STATE_TOO_LARGE
 	}
 	p.grown = state
-	trimmed := r.outboxBelow(p.floor)
+	trimmed := r.countPushesUpTo(p.floor)
 	pushes, pushBytes := len(r.outbox)-trimmed, r.outboxBytes
 	for _, q := range r.outbox[:trimmed] {
 		pushBytes -= len(q.payload)
@@ -323,8 +323,8 @@ func deletesOnly(c *wire.Write) bool {
 	return len(c.GetChanges()) > 0 && len(c.GetPushes()) == 0 && len(c.GetAlarms()) == 0
 }
 
-// lastOfEach sorts changes by key and keeps the last of each key.
-func lastOfEach(changes []*wire.Change) []*wire.Change {
+// lastChangePerKey sorts changes by key and keeps the last of each key.
+func lastChangePerKey(changes []*wire.Change) []*wire.Change {
 	if len(changes) < 2 {
 		return changes
 	}
@@ -353,10 +353,10 @@ func (r *row) stateGrowth(changes []*wire.Change) int {
 	return n
 }
 
-// pushFloor returns the highest push seq that all attached clients have received, given
+// pushSeqAckedByAll returns the highest push seq that all attached clients have received, given
 // that client has received up to ack. An ack beyond the last push counts as the last
 // push.
-func (r *row) pushFloor(client string, ack uint64) uint64 {
+func (r *row) pushSeqAckedByAll(client string, ack uint64) uint64 {
 	floor := r.pushNext - 1
 	for _, a := range r.attachments {
 		w := r.window(a.client)
@@ -369,20 +369,20 @@ func (r *row) pushFloor(client string, ack uint64) uint64 {
 	return floor
 }
 
-// unattendedFloor is pushFloor for a Write from an alarm or a node. If no client is
+// pushSeqAckedByAttached is pushSeqAckedByAll for a Write from an alarm or a node. If no client is
 // attached, it returns 0, which keeps all pushes for the next client.
-func (r *row) unattendedFloor() uint64 {
-	if !r.attached() {
+func (r *row) pushSeqAckedByAttached() uint64 {
+	if !r.hasAttachedClient() {
 		return 0
 	}
-	return r.pushFloor("", 0)
+	return r.pushSeqAckedByAll("", 0)
 }
 
 // applyCancel records CANCELLED for a seq that the client abandoned. If the request
 // already ran, it returns that reply instead. It is never refused for the byte budget.
 func (s *Store) applyCancel(c *wire.Cancel, res *wire.Result) {
 	client := string(c.GetClient())
-	r := s.attachedRow(c.GetSession(), c.GetEpoch(), c.GetOwner(), client, res)
+	r := s.findRowForClient(c.GetSession(), c.GetEpoch(), c.GetOwner(), client, res)
 	if r == nil {
 		return
 	}
@@ -398,26 +398,26 @@ func (s *Store) applyCancel(c *wire.Cancel, res *wire.Result) {
 		res.Code = wire.Code_REPLY_CACHE_FULL
 		return
 	}
-	r, keys := s.edit(r)
+	r, keys := s.beginRowEdit(r)
 	s.recordResult(r, r.window(client), c.GetAck(), cachedReply{seq: c.GetSeq(), code: wire.Code_CANCELLED}, res)
-	s.commit(r, keys)
+	s.endRowEdit(r, keys)
 }
 
 // applyAck drops the replies and pushes that the client has acknowledged.
 func (s *Store) applyAck(c *wire.Ack, res *wire.Result) {
 	client := string(c.GetClient())
-	r := s.attachedRow(c.GetSession(), c.GetEpoch(), c.GetOwner(), client, res)
+	r := s.findRowForClient(c.GetSession(), c.GetEpoch(), c.GetOwner(), client, res)
 	if r == nil {
 		return
 	}
 	w := r.window(client)
-	floor := r.pushFloor(client, c.GetPushAck())
+	floor := r.pushSeqAckedByAll(client, c.GetPushAck())
 	pushAck := min(c.GetPushAck(), r.pushNext-1)
-	if c.GetAck() <= w.ack && pushAck <= w.pushAck && r.outboxBelow(floor) == 0 {
+	if c.GetAck() <= w.ack && pushAck <= w.pushAck && r.countPushesUpTo(floor) == 0 {
 		res.Duplicate = true
 		return
 	}
-	r, keys := s.edit(r)
+	r, keys := s.beginRowEdit(r)
 	w = r.window(client)
 	w.ack = max(w.ack, c.GetAck())
 	w.pushAck = max(w.pushAck, pushAck)
@@ -425,5 +425,5 @@ func (s *Store) applyAck(c *wire.Ack, res *wire.Result) {
 	r.rehashWindow(&s.h, w)
 	r.trimOutbox(floor)
 	s.markChanged(r, res)
-	s.commit(r, keys)
+	s.endRowEdit(r, keys)
 }

@@ -369,7 +369,7 @@ func TestByteBudget(t *testing.T) {
 		func() *wire.Command { return h.closeCmd("other") },
 	} {
 		h.s.byteBudget = h.s.used
-		if h.s.overBudget(1) == false {
+		if h.s.wouldExceedBudget(1) == false {
 			t.Fatal("the budget is not exhausted")
 		}
 		h.ok(c())

@@ -337,7 +337,7 @@ func (r *run) fence(sus *suspect, config uint64, now time.Duration) {
 // planned stop.
 func (r *run) stoppedCleanly(id string) (yes bool) {
 	r.cfg.View(func(s *store.Store) {
-		yes = s.Worker(id).GetState() == wire.WorkerState_WORKER_STATE_DRAINING && !s.Owns(id)
+		yes = s.Worker(id).GetState() == wire.WorkerState_WORKER_STATE_DRAINING && !s.OwnsAnySession(id)
 	})
 	return yes
 }
@@ -382,7 +382,7 @@ const operatorReason = "an operator declared it lost"
 
 func (r *run) requestFence(worker string, incarnation uint64, done func(error)) {
 	var row *wire.WorkerRow
-	r.cfg.View(func(s *store.Store) { row, r.maint.lease = s.Worker(worker), s.Lease() })
+	r.cfg.View(func(s *store.Store) { row, r.maint.lease = s.Worker(worker), s.LeaseDuration() })
 	switch {
 	case row == nil:
 		done(wire.Errorf(wire.Code_UNKNOWN_WORKER, "there is no such worker"))

@@ -203,7 +203,7 @@ func (r *run) startMissingDrains(s *store.Store) {
 		id := w.GetId()
 		old := s.Job(w.GetJob())
 		if w.GetState() != wire.WorkerState_WORKER_STATE_DRAINING || r.jobs.starting[id] ||
-			old != nil && old.GetState() != wire.JobState_JOB_STATE_DONE || !s.Owns(id) {
+			old != nil && old.GetState() != wire.JobState_JOB_STATE_DONE || !s.OwnsAnySession(id) {
 			continue
 		}
 		if !active {
@@ -237,7 +237,7 @@ func (r *run) checkJob(j *jobRun, now time.Duration, nowUS uint64, s *store.Stor
 	row := j.row
 	drain := row.GetKind() == wire.JobKind_JOB_KIND_DRAIN
 	switch {
-	case drain && !s.Owns(row.GetWorker()):
+	case drain && !s.OwnsAnySession(row.GetWorker()):
 		if j.open == 0 { // wait for the last moves, so that their pauses are recorded
 			r.endJob(j, wire.JobState_JOB_STATE_DONE, wire.Code_OK, "", 0)
 		}

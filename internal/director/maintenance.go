@@ -45,11 +45,11 @@ func (r *run) planAssign(nowUS uint64, s *store.Store) {
 		return
 	}
 	after, limit := &k.attachedAfter, r.cfg.AttachedBatch
-	lost := s.OwnerlessAwake(store.Page{After: *after, Limit: limit})
+	lost := s.OwnerlessAwakeSessions(store.Page{After: *after, Limit: limit})
 	urgent := len(lost) > 0 || *after != ""
 	if !urgent {
 		after, limit = &k.detachedAfter, r.cfg.AssignBatch
-		lost = s.Ownerless(store.Page{After: *after, Limit: limit})
+		lost = s.OwnerlessSessions(store.Page{After: *after, Limit: limit})
 	}
 	// A short batch ends this round. The next round starts from the beginning and finds
 	// new sessions and refused assignments.
@@ -109,7 +109,7 @@ func (r *run) planExpire(now time.Duration, s *store.Store) {
 	if k.expiring || now-r.began < reconnectMin {
 		return
 	}
-	past := s.Expired(r.cfg.ExpireBatch)
+	past := s.ExpiredSessions(r.cfg.ExpireBatch)
 	batch := make([]proposal, 0, len(past))
 	removed := 0
 	for i := range past {
@@ -136,14 +136,14 @@ func (r *run) planExpire(now time.Duration, s *store.Store) {
 func (r *run) planTick(now time.Duration, nowUS uint64, s *store.Store) {
 	k := &r.maint
 	at, pending := s.NextDeadline()
-	drop, keys := s.KeysUntil() // a week away, so a regular scan is soon enough
+	drop, keys := s.NextKeyringExpiry() // a week away, so a regular scan is soon enough
 	if k.ticking || nowUS <= s.TimeUS() {
 		return
 	}
 	stale := nowUS-s.TimeUS() >= uint64(r.cfg.TickEvery/time.Microsecond)
 	passed := pending && at > s.TimeUS() && at <= nowUS || keys && drop <= nowUS
 	early := k.ticked && now-k.tickedAt < min(expiryTickMin, r.cfg.TickEvery)
-	due, sweeps := !early && (stale || passed), !k.tickFailed && s.KeysOverdue()
+	due, sweeps := !early && (stale || passed), !k.tickFailed && s.HasExpiredKeys()
 	if !due && !sweeps {
 		return
 	}

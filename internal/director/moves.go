@@ -393,7 +393,7 @@ func (r *run) findOrphanedMigrations(s *store.Store) []*wire.Migration {
 		// Match by nonce, because a move has no id while its Begin is pending.
 		ours[string(m.machine.Params().Nonce)] = true
 	}
-	return s.ActiveExcept(func(nonce []byte) bool { return ours[string(nonce)] }, r.cfg.AssignBatch)
+	return s.ActiveMigrationsExcept(func(nonce []byte) bool { return ours[string(nonce)] }, r.cfg.AssignBatch)
 }
 
 // observation is an input for a move, derived from the applied state.
@@ -423,7 +423,7 @@ func (m *move) observe(s *store.Store) (in migrate.Input, changed bool) {
 	if mig == nil || s.Index() < mig.GetId()>>store.PositionBits {
 		return in, false
 	}
-	if s.Phase(mig.GetId()) == wire.Phase_PHASE_BEGUN {
+	if s.MigrationPhase(mig.GetId()) == wire.Phase_PHASE_BEGUN {
 		return in, false
 	}
 	in = migrate.Input{Kind: migrate.InObserved, Migration: s.Migration(mig.GetId())}

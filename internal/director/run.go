@@ -257,7 +257,7 @@ func (r *run) scan(now time.Duration) {
 	r.cfg.View(func(s *store.Store) {
 		orphans = r.findOrphanedMigrations(s)
 		seen = r.observeMoves(s)
-		workers, r.maint.lease = s.Workers(), s.Lease()
+		workers, r.maint.lease = s.Workers(), s.LeaseDuration()
 		r.planAssign(nowUS, s)
 		r.planExpire(now, s)
 		r.planTick(now, nowUS, s)

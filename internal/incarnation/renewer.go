@@ -107,7 +107,7 @@ func (r *renewer) sendRenewals(ctx context.Context, slept time.Duration) time.Du
 	var voters []string
 	r.view(func(st *store.Store) {
 		index, voters = st.Voters()
-		t = st.Lease()
+		t = st.LeaseDuration()
 	})
 	r.mu.Lock()
 	now := env.Boot(r.clock)

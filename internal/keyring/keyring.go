@@ -115,7 +115,7 @@ func (k *Keyring) Reload() error {
 	defer k.mu.Unlock()
 	var id []byte
 	var keys []*wire.KeyGeneration
-	k.cfg.View(func(st *store.Store) { id, keys = st.Cluster().GetClusterId(), st.Keys() })
+	k.cfg.View(func(st *store.Store) { id, keys = st.Cluster().GetClusterId(), st.Keyring() })
 	ring, err := k.cfg.Identity.OpenRing(id, keys)
 	if err != nil {
 		return err

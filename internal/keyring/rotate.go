@@ -90,7 +90,7 @@ func (k *Keyring) Rotate(ctx context.Context, req admin.KeyRotation) (admin.KeyR
 	}
 	var next uint64 = 1
 	k.cfg.View(func(st *store.Store) {
-		if keys := st.Keys(); len(keys) > 0 {
+		if keys := st.Keyring(); len(keys) > 0 {
 			next = keys[len(keys)-1].GetGeneration() + 1
 		}
 	})
@@ -143,7 +143,7 @@ func (k *Keyring) Describe(ctx context.Context) admin.KeyRing {
 	var keys []*wire.KeyGeneration
 	out := admin.KeyRing{Generations: []admin.KeyGeneration{}, Nodes: []admin.KeysInUse{}}
 	k.cfg.View(func(st *store.Store) {
-		keys, now = st.Keys(), max(now, st.TimeUS())
+		keys, now = st.Keyring(), max(now, st.TimeUS())
 		for _, w := range k.cfg.Roster.WorkersIn(st) {
 			l, reachable := states[w.GetId()]
 			out.Nodes = append(out.Nodes, admin.KeysInUse{Node: w.GetName(), Generation: l.Generation, Reachable: reachable})

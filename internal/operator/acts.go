@@ -40,7 +40,7 @@ func RecordAct(ctx context.Context, log Proposer, a *wire.NoteAct) error {
 func (o *Operator) listActs(session string) []admin.OperatorAct {
 	out := []admin.OperatorAct{}
 	o.cfg.State.View(func(st *store.Store) {
-		for _, a := range st.Acts(session) {
+		for _, a := range st.AuditRecords(session) {
 			out = append(out, admin.OperatorAct{
 				Act: a.GetAct(), Detail: a.GetDetail(), By: a.GetBy(), At: time.UnixMicro(a.GetWallUs()).UTC(),
 				Index: a.GetIndex(), Times: a.GetTimes(),

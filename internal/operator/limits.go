@@ -16,7 +16,7 @@ func (o *Operator) getLimits(ctx context.Context, _ struct{}) (out admin.Limits,
 		return out, err
 	}
 	o.cfg.State.View(func(st *store.Store) {
-		out = admin.Limits{LeaseUS: st.Lease().Microseconds(), Keys: []admin.KeyQuota{}}
+		out = admin.Limits{LeaseUS: st.LeaseDuration().Microseconds(), Keys: []admin.KeyQuota{}}
 		out.ByteBudget.Used, out.ByteBudget.Limit = st.ByteBudget()
 		identity, address := st.Quotas()
 		out.Identity, out.Address = quotaOf(identity), quotaOf(address)

@@ -67,7 +67,7 @@ func (o *Operator) removeServer(ctx context.Context, req admin.RemoveRequest) (a
 	owned := false
 	o.cfg.State.View(func(st *store.Store) {
 		row = st.Worker(id)
-		owned = st.Owns(id)
+		owned = st.OwnsAnySession(id)
 	})
 	if req.Leaving && owned {
 		return admin.ServerChange{}, wire.Errorf(wire.Code_SESSIONS_LEFT, "node %s still owns sessions", o.cfg.Roster.Name(id))
@@ -110,7 +110,7 @@ func (o *Operator) RemoveStaleWorkers(ctx context.Context) {
 		var gone []*wire.Command
 		o.cfg.State.View(func(st *store.Store) {
 			for _, w := range st.Workers() {
-				if w.GetState() != wire.WorkerState_WORKER_STATE_FENCED || servers[w.GetId()] || st.Owns(w.GetId()) {
+				if w.GetState() != wire.WorkerState_WORKER_STATE_FENCED || servers[w.GetId()] || st.OwnsAnySession(w.GetId()) {
 					continue
 				}
 				gone = append(gone, &wire.Command{Kind: &wire.Command_RemoveWorker{RemoveWorker: &wire.RemoveWorker{

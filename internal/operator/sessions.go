@@ -68,7 +68,7 @@ func (o *Operator) listUnowned(ctx context.Context, f admin.SessionFilter) ([]ad
 	var now uint64
 	o.cfg.State.View(func(st *store.Store) {
 		now = st.TimeUS()
-		rows = st.Ownerless(page)
+		rows = st.OwnerlessSessions(page)
 	})
 	return o.sessionInfos(rows, now), nil
 }

@@ -41,7 +41,7 @@ func (r *Roster) WorkersIn(st *store.Store) []*wire.WorkerRow {
 	}
 	return slices.DeleteFunc(st.Workers(), func(w *wire.WorkerRow) bool {
 		// A configuration without this node is not available yet, and proves nothing.
-		return servers[r.Self] && !servers[w.GetId()] && !st.Owns(w.GetId())
+		return servers[r.Self] && !servers[w.GetId()] && !st.OwnsAnySession(w.GetId())
 	})
 }
 

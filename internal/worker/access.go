@@ -136,7 +136,9 @@ func (a *access) checkListener(session string, g *wire.Grant) *wire.Error {
 	ofIdentity, ofAddress := a.listeners[0][g.GetIdentity()]-1, a.listeners[1][string(g.GetAddress())]-1
 	a.mu.Unlock()
 	var ok bool
-	a.w.cfg.View(func(st *store.Store) { ok = st.MayListen(g.GetIdentity(), g.GetAddress(), ofIdentity, ofAddress) })
+	a.w.cfg.View(func(st *store.Store) {
+		ok = st.QuotaAllowsListener(g.GetIdentity(), g.GetAddress(), ofIdentity, ofAddress)
+	})
 	if !ok {
 		return wire.Errorf(wire.Code_QUOTA_EXCEEDED, "this user, or this address, has as many sessions and listeners as it may: leave some first")
 	}

@@ -134,7 +134,7 @@ func (a *activation) advance(cmd *wire.Command, res *wire.Result) {
 	}
 	client := w.GetClient()
 	if w.GetCaller() != nil {
-		client = []byte(store.CallerWindow(w.GetCaller()))
+		client = []byte(store.NodeWindowName(w.GetCaller()))
 		if a.windows[string(client)] == nil {
 			a.windows[string(client)] = &window{replies: map[uint64]*wire.Reply{}}
 		}

@@ -91,7 +91,7 @@ func (w *Worker) whyEnded(session string, h *holding) (why EndReason) {
 		sum, found := st.Session(session)
 		switch {
 		case found && sum.Epoch <= h.epoch, !found && h.first>>store.PositionBits > st.Index():
-		case found && st.ByMigration(session):
+		case found && st.OwnedThroughMigration(session):
 			why = EndMoved
 		case found:
 			why = EndLost

@@ -105,7 +105,7 @@ func (s *session) nextCall() *batch {
 	for len(s.calls) > 0 {
 		c := s.calls[0]
 		s.calls = s.calls[1:]
-		if win := s.act.windows[store.CallerWindow(c.caller)]; win != nil && win.replies[c.req.seq] != nil {
+		if win := s.act.windows[store.NodeWindowName(c.caller)]; win != nil && win.replies[c.req.seq] != nil {
 			c.answer <- callAnswer{reply: win.replies[c.req.seq]}
 			continue
 		}
@@ -118,7 +118,7 @@ func (s *session) nextCall() *batch {
 // runCall runs the handler and builds its command.
 func (b *batch) runCall() {
 	c, r := b.call, b.reqs[0]
-	w := b.invoke(r, newOverlay(b.act, 1), store.CallerWindow(c.caller), b.act.opener)
+	w := b.invoke(r, newOverlay(b.act, 1), store.NodeWindowName(c.caller), b.act.opener)
 	if w == nil {
 		c.fail(errNotOwner)
 		return

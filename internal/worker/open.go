@@ -123,7 +123,7 @@ func tokenCode(code wire.Code) wire.Code {
 // would return the same refusal.
 func (w *Worker) usedByOther(session string, nonce, secret []byte) (used bool) {
 	w.cfg.View(func(st *store.Store) {
-		hash, opened := st.Opened(session, nonce)
+		hash, opened := st.LookupOpen(session, nonce)
 		used = opened && !secretMatches(secret, &wire.Location{SecretHash: hash})
 	})
 	return used

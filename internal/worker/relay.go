@@ -80,7 +80,7 @@ const ownerLost = "the owner was lost: retry"
 // validIncarnation returns the incarnation of a worker that may act, 0 if there is none.
 func (w *Worker) validIncarnation(id string) (n uint64) {
 	w.cfg.View(func(st *store.Store) {
-		if now := st.Worker(id).GetIncarnation(); st.Valid(&wire.Owner{Worker: id, Incarnation: now}) {
+		if now := st.Worker(id).GetIncarnation(); st.IsValidOwner(&wire.Owner{Worker: id, Incarnation: now}) {
 			n = now
 		}
 	})

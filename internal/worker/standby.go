@@ -238,7 +238,7 @@ func (w *Worker) checkOwner(sb *standby) {
 	var planned bool
 	w.cfg.View(func(st *store.Store) {
 		loc = st.Location(sb.req.GetSession())
-		planned = sb.owner != nil && st.Valid(sb.owner) && st.ByMigration(sb.req.GetSession())
+		planned = sb.owner != nil && st.IsValidOwner(sb.owner) && st.OwnedThroughMigration(sb.req.GetSession())
 	})
 	here := loc.GetOwner().GetWorker() == w.cfg.ID
 	switch {

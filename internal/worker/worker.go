@@ -335,7 +335,7 @@ func (w *Worker) checkIncarnation(n uint64) {
 	var valid bool
 	w.cfg.View(func(st *store.Store) {
 		row := st.Worker(w.cfg.ID)
-		valid = row.GetIncarnation() < n || st.Valid(&wire.Owner{Worker: w.cfg.ID, Incarnation: n})
+		valid = row.GetIncarnation() < n || st.IsValidOwner(&wire.Owner{Worker: w.cfg.ID, Incarnation: n})
 	})
 	if !valid && w.Fenced(n) && w.cfg.OnFenced != nil {
 		w.cfg.OnFenced()

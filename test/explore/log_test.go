@@ -30,7 +30,7 @@ func (b *book) position(p pos) uint64 {
 	if p == 0 {
 		return 0
 	}
-	return store.Position(uint64(p>>1), int(p&1))
+	return store.CommandPosition(uint64(p>>1), int(p&1))
 }
 
 type kind uint8
@@ -311,7 +311,7 @@ func (b *book) enter(s *store.Store, t tables) uint32 {
 // Positions, history and texts for people are left out.
 func content(s *store.Store) string {
 	var k strings.Builder
-	err := s.Snapshot().Records(func(b []byte) error {
+	err := s.Snapshot().WriteRecords(func(b []byte) error {
 		rec := &wire.SnapshotRecord{}
 		if err := proto.Unmarshal(b, rec); err != nil {
 			return err
@@ -362,7 +362,7 @@ func (b *book) read(s *store.Store) facts {
 	for n := range uint8(nodesMax) {
 		w := s.Worker(worker(n))
 		f.inc[n] = uint8(w.GetIncarnation())
-		f.ok[n] = s.Valid(owner(n, f.inc[n]))
+		f.ok[n] = s.IsValidOwner(owner(n, f.inc[n]))
 	}
 	if r := s.Row(session); r != nil {
 		f.pushes = uint8(r.GetPushNext()) - 1

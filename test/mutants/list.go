@@ -21,8 +21,8 @@ var All = []Mutant{
 		Name: "stale-owner", Fault: "epoch, incarnation and previous seq are not checked", Package: "store", Nemesis: "fence-late,pause",
 		Edits: []Edit{
 			{"store/session.go", "case r.epoch != epoch:", "case false:"},
-			{"store/session.go", "case r.owner != ownerOf(o) || !s.valid(r.owner):", "case false:"},
-			{"store/worker.go", "if !s.valid(ownerOf(c.GetOwner())) {", "if false {"},
+			{"store/session.go", "case r.owner != ownerOf(o) || !s.isValidOwner(r.owner):", "case false:"},
+			{"store/worker.go", "if !s.isValidOwner(ownerOf(c.GetOwner())) {", "if false {"},
 			{"store/write.go", "case prev != w.last:", "case false:"},
 		},
 	},
@@ -32,7 +32,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "no-incarnation-check", Fault: "a fenced incarnation's commands are taken", Package: "store",
-		Edits: []Edit{{"store/session.go", "case r.owner != ownerOf(o) || !s.valid(r.owner):", "case false:"}},
+		Edits: []Edit{{"store/session.go", "case r.owner != ownerOf(o) || !s.isValidOwner(r.owner):", "case false:"}},
 	},
 	{
 		Name: "no-previous-seq", Fault: "a write is applied though the one before it was not", Package: "store",
@@ -40,7 +40,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "read-marker", Fault: "a fenced incarnation's reads are confirmed", Package: "store",
-		Edits: []Edit{{"store/worker.go", "if !s.valid(ownerOf(c.GetOwner())) {", "if false {"}},
+		Edits: []Edit{{"store/worker.go", "if !s.isValidOwner(ownerOf(c.GetOwner())) {", "if false {"}},
 	},
 	{
 		Name: "dedup-lost-in-snapshot", Fault: "cached replies do not survive a snapshot", Package: "store",
@@ -80,7 +80,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "not-attested", Fault: "a pivot is taken without the source's freeze", Package: "store",
-		Edits: []Edit{{"store/migration.go", "case s.valid(m.source) && c.GetAttested() != m.id:", "case false:"}},
+		Edits: []Edit{{"store/migration.go", "case s.isValidOwner(m.source) && c.GetAttested() != m.id:", "case false:"}},
 	},
 	{
 		Name: "stale-snapshot", Fault: "a pivot is taken though the row changed behind the snapshot", Package: "store",
@@ -99,7 +99,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "pivot-to-the-dead", Fault: "a pivot is taken to a fenced target", Package: "store",
-		Edits: []Edit{{"store/migration.go", `	case !s.valid(m.target):
+		Edits: []Edit{{"store/migration.go", `	case !s.isValidOwner(m.target):
 		return wire.Code_TARGET_STALE
 	case c.GetChange()`, `	case c.GetChange()`}},
 	},
@@ -122,22 +122,22 @@ var All = []Mutant{
 	},
 	{
 		Name: "assign-over-owner", Fault: "a session that has a valid owner is given another", Package: "store",
-		Edits: []Edit{{"store/session.go", `	case s.valid(r.owner):
+		Edits: []Edit{{"store/session.go", `	case s.isValidOwner(r.owner):
 		res.Code = wire.Code_OWNER_VALID
 		return
 `, ""}},
 	},
 	{
 		Name: "assign-leaves-migration", Fault: "a reassigned session's migration lives on", Package: "store",
-		Edits: []Edit{{"store/session.go", `s.edit(s.endMigrationOf(r, "session reassigned"))`, "s.edit(r)"}},
+		Edits: []Edit{{"store/session.go", `s.beginRowEdit(s.abortMigrationOf(r, "session reassigned"))`, "s.beginRowEdit(r)"}},
 	},
 	{
 		Name: "epoch-reset", Fault: "epochs start from the beginning when a session is opened again", Package: "store",
-		Edits: []Edit{{"store/session.go", "r.epoch = s.nextEpoch()", "r.epoch++; s.nextEpoch()"}},
+		Edits: []Edit{{"store/session.go", "r.epoch = s.allocateEpoch()", "r.epoch++; s.allocateEpoch()"}},
 	},
 	{
 		Name: "expiry-while-attached", Fault: "a session expires though a client is attached", Package: "store",
-		Edits: []Edit{{"store/session.go", "case r.awake() || r.expiresUS > s.timeUS:", "case r.expiresUS > s.timeUS:"}},
+		Edits: []Edit{{"store/session.go", "case r.hasClientOrAlarm() || r.expiresUS > s.timeUS:", "case r.expiresUS > s.timeUS:"}},
 	},
 	{
 		Name: "delayed-attach", Fault: "a delayed Attach undoes a later Detach", Package: "store",
@@ -161,7 +161,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "unknown-skipped", Fault: "an unknown command passes as readable", Package: "fsm",
-		Edits: []Edit{{"fsm/entry.go", "if !store.Known(c) {", "if !store.Known(c) && c == nil {"}},
+		Edits: []Edit{{"fsm/entry.go", "if !store.CanApply(c) {", "if !store.CanApply(c) && c == nil {"}},
 	},
 	{
 		Name: "snapshot-unchecked", Fault: "a damaged block of a snapshot is restored", Package: "fsm",
@@ -238,7 +238,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "misses-a-move", Fault: "a client that stands by is sent away where its owner was lost right after a move", Package: "internal/worker", Tests: "TestStandbyMissesAMove",
-		Edits: []Edit{{"internal/worker/standby.go", " && st.ByMigration(sb.req.GetSession())", ""}},
+		Edits: []Edit{{"internal/worker/standby.go", " && st.OwnedThroughMigration(sb.req.GetSession())", ""}},
 	},
 	{
 		Name: "connection-remembers", Fault: "a connection counts sessions that have left it", Package: "internal/client", Tests: "TestConnectionsAndTheirSessions",
@@ -282,7 +282,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "incarnations-of-a-former-cluster", Fault: "a restored cluster fences no worker", Package: "store",
-		Edits: []Edit{{"store/recovery.go", "	s.fenceAll(why)\n", ""}},
+		Edits: []Edit{{"store/recovery.go", "\ts.fenceAllWorkers(why)\n", ""}},
 	},
 	// What follows are the rules whose want was a counterexample to a draft; see
 	// test/explore/ledger_test.go.
@@ -296,11 +296,11 @@ var All = []Mutant{
 	},
 	{
 		Name: "assign-keeps-attachments", Fault: "attachments outlive their epoch", Package: "test/explore",
-		Edits: []Edit{{"store/session.go", "	s.detachAll(r, c.GetReturnUs())\n", ""}},
+		Edits: []Edit{{"store/session.go", "\ts.detachAllClients(r, c.GetReturnUs())\n", ""}},
 	},
 	{
 		Name: "pivot-keeps-attachments", Fault: "attachments outlive a pivot", Package: "test/explore",
-		Edits: []Edit{{"store/migration.go", "	s.detachAll(r, 0)\n", ""}},
+		Edits: []Edit{{"store/migration.go", "\ts.detachAllClients(r, 0)\n", ""}},
 	},
 	{
 		Name: "one-window", Fault: "seqs are counted by session, not by client instance", Package: "test/explore",
@@ -312,7 +312,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "attach-refused-for-space", Fault: "a full cluster refuses control commands", Package: "store",
-		Edits: []Edit{{"store/attach.go", "	case c.GetSecretVersion() != r.secretVersion:\n", "	case s.overBudget(1):\n		return wire.Code_BUDGET_EXCEEDED\n	case c.GetSecretVersion() != r.secretVersion:\n"}},
+		Edits: []Edit{{"store/attach.go", "	case c.GetSecretVersion() != r.secretVersion:\n", "\tcase s.wouldExceedBudget(1):\n\t\treturn wire.Code_BUDGET_EXCEEDED\n\tcase c.GetSecretVersion() != r.secretVersion:\n"}},
 	},
 	{
 		Name: "errors-not-kept", Fault: "the outcome of a handler that failed is not kept", Package: "test/explore",

@@ -7,7 +7,7 @@ func init() { All = append(All, access...) }
 var access = []Mutant{
 	{
 		Name: "revocation-ends-with-epoch", Fault: "a revocation is forgotten when the session gets another owner", Package: "server", Tests: "TestRevocationLasts", Nemesis: "migrate,kill",
-		Edits: []Edit{{"store/session.go", "	r.epoch = s.nextEpoch()\n", "	r.epoch = s.nextEpoch()\n	for _, v := range s.Revocations(r.id, \"\", 1000) {\n		s.liftRevocation(r.id, v.GetIdentity())\n	}\n"}},
+		Edits: []Edit{{"store/session.go", "\tr.epoch = s.allocateEpoch()\n", "\tr.epoch = s.allocateEpoch()\n\tfor _, v := range s.Revocations(r.id, \"\", 1000) {\n\t\ts.liftRevocation(r.id, v.GetIdentity())\n\t}\n"}},
 	},
 	{
 		Name: "log-admits-revoked", Fault: "only nodes, which may lag, refuse revoked credentials", Package: "store", Tests: "TestRevocation",

@@ -10,7 +10,7 @@ var alarms = []Mutant{
 	},
 	{
 		Name: "alarm-of-old-owner", Fault: "an alarm's handler takes effect though its node has lost the session", Package: "store",
-		Edits: []Edit{{"store/write.go", `	r := s.ownedRow(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
+		Edits: []Edit{{"store/write.go", `	r := s.findRowForOwner(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
 	if r == nil {
 		return
 	}
@@ -50,6 +50,6 @@ var alarms = []Mutant{
 	},
 	{
 		Name: "alarm-expires", Fault: "a session expires before its alarm", Package: "store",
-		Edits: []Edit{{"store/row.go", "return r.attached() || len(r.alarms) > 0 }", "return r.attached() }"}},
+		Edits: []Edit{{"store/row.go", "return r.hasAttachedClient() || len(r.alarms) > 0 }", "return r.hasAttachedClient() }"}},
 	},
 }
