@@ -32,15 +32,15 @@ const (
 // servePeers registers the calls between nodes that no part registers itself.
 func (n *Node) servePeers(s *peer.Services) {
 	peer.RegisterFunc(s, callPrepare, func(_ context.Context, req *wire.PrepareReq) (*wire.PrepareResp, error) {
-		return &wire.PrepareResp{}, n.worker.Prepare(req)
+		return &wire.PrepareResp{}, n.worker.Target().Prepare(req)
 	})
 	peer.RegisterFunc(s, callInvite, func(_ context.Context, req *wire.InviteReq) (*wire.InviteResp, error) {
-		return n.worker.Invite(req)
+		return n.worker.Source().Invite(req)
 	})
-	peer.RegisterFunc(s, callWarm, n.worker.AwaitWarm)
-	peer.RegisterFunc(s, callSendSession, n.worker.SendSession)
+	peer.RegisterFunc(s, callWarm, n.worker.Target().AwaitWarm)
+	peer.RegisterFunc(s, callSendSession, n.worker.Source().SendSession)
 	peer.RegisterFunc(s, callConfirm, n.confirmer.confirmMoves)
-	peer.RegisterFunc(s, callTransfer, n.worker.Transfer)
+	peer.RegisterFunc(s, callTransfer, n.worker.Target().Transfer)
 	peer.RegisterFunc(s, callOrder, n.serveOrder)
 	peer.RegisterFunc(s, callAssign, func(ctx context.Context, req *wire.AssignReq) (*wire.Location, error) {
 		if !n.cluster.IsLeader() {
@@ -73,14 +73,14 @@ type directorCalls struct {
 
 func (c directorCalls) Prepare(ctx context.Context, w *wire.WorkerRow, req *wire.PrepareReq) error {
 	if w.GetId() == c.self {
-		return c.worker.Prepare(req)
+		return c.worker.Target().Prepare(req)
 	}
 	return peer.Invoke(ctx, c.peers, mgmtAddr(w), callPrepare, req, &wire.PrepareResp{})
 }
 
 func (c directorCalls) Invite(ctx context.Context, w *wire.WorkerRow, req *wire.InviteReq) (*wire.InviteResp, error) {
 	if w.GetId() == c.self {
-		return c.worker.Invite(req)
+		return c.worker.Source().Invite(req)
 	}
 	resp := &wire.InviteResp{}
 	return resp, peer.Invoke(ctx, c.peers, mgmtAddr(w), callInvite, req, resp)
@@ -88,7 +88,7 @@ func (c directorCalls) Invite(ctx context.Context, w *wire.WorkerRow, req *wire.
 
 func (c directorCalls) AwaitWarm(ctx context.Context, w *wire.WorkerRow, req *wire.WarmReq) (*wire.WarmResp, error) {
 	if w.GetId() == c.self {
-		return c.worker.AwaitWarm(ctx, req)
+		return c.worker.Target().AwaitWarm(ctx, req)
 	}
 	resp := &wire.WarmResp{}
 	return resp, peer.Invoke(ctx, c.peers, mgmtAddr(w), callWarm, req, resp)
@@ -96,7 +96,7 @@ func (c directorCalls) AwaitWarm(ctx context.Context, w *wire.WorkerRow, req *wi
 
 func (c directorCalls) SendSession(ctx context.Context, w *wire.WorkerRow, req *wire.SendSessionReq) (*wire.SendSessionResp, error) {
 	if w.GetId() == c.self {
-		return c.worker.SendSession(ctx, req)
+		return c.worker.Source().SendSession(ctx, req)
 	}
 	resp := &wire.SendSessionResp{}
 	return resp, peer.Invoke(ctx, c.peers, mgmtAddr(w), callSendSession, req, resp)

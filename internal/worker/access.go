@@ -119,7 +119,7 @@ func (a *access) confirm(ctx context.Context, session string, g *wire.Grant) err
 		return nil
 	}
 	if a.w.cfg.CatchUp != nil {
-		if err := a.w.awaitCatchUp(ctx); err != nil || !revoked() {
+		if err := a.w.lookups.awaitCatchUp(ctx); err != nil || !revoked() {
 			return err
 		}
 	}

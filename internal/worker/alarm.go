@@ -182,7 +182,7 @@ func wakeOp(sum store.Summary) op {
 		},
 		before: func(s *session, res []*wire.Result) {
 			if res[0].GetCode() == wire.Code_OK {
-				s.w.beginEpoch(res[0], nil, false)
+				s.w.live.beginEpoch(res[0], nil, false)
 			}
 		},
 		done: func(s *session, res []*wire.Result, err error) {

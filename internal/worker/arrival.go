@@ -58,28 +58,28 @@ func (a *arrival) settled() bool {
 // completes the snapshot commits the pivot, activates the session and returns
 // the outcome; so does a retry of it. The pivot continues when ctx ends,
 // because the log decides it.
-func (w *Worker) Transfer(ctx context.Context, req *wire.TransferReq) (*wire.TransferResp, error) {
-	in := w.findIncoming(req.GetMigration())
+func (t *Target) Transfer(ctx context.Context, req *wire.TransferReq) (*wire.TransferResp, error) {
+	in := t.findIncoming(req.GetMigration())
 	if in == nil {
-		return w.unexpectedTransfer(req.GetMigration())
+		return t.unexpectedTransfer(req.GetMigration())
 	}
-	a, received, whole, err := w.receiveChunk(in, req)
+	a, received, whole, err := t.receiveChunk(in, req)
 	switch {
 	case err == errMoveEnded:
-		return w.unexpectedTransfer(req.GetMigration())
+		return t.unexpectedTransfer(req.GetMigration())
 	case err != nil:
 		return nil, err
 	case a == nil:
 		return &wire.TransferResp{Received: received}, nil
 	case whole != nil:
-		w.pivot(ctx, in, a, whole, req.GetWarm())
+		t.pivot(ctx, in, a, whole, req.GetWarm())
 	}
 	select {
 	case <-a.done:
 		return a.resp, a.err
 	case <-ctx.Done():
 		return nil, wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the pivot is not committed yet")
-	case <-w.ctx.Done():
+	case <-t.w.ctx.Done():
 		return nil, wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is shutting down")
 	}
 }
@@ -90,16 +90,16 @@ var errMoveEnded = wire.Errorf(wire.Code_MIGRATION_ENDED, "the move has ended at
 
 // unexpectedTransfer returns the response for a migration that this incarnation
 // does not expect: it has been decided, or it names another target.
-func (w *Worker) unexpectedTransfer(id uint64) (*wire.TransferResp, error) {
+func (t *Target) unexpectedTransfer(id uint64) (*wire.TransferResp, error) {
 	var m *wire.Migration
-	w.cfg.View(func(st *store.Store) { m = st.Migration(id) })
+	t.w.cfg.View(func(st *store.Store) { m = st.Migration(id) })
 	switch m.GetPhase() {
 	case wire.Phase_PHASE_PIVOTED, wire.Phase_PHASE_COMPLETED:
 		return &wire.TransferResp{Migration: m}, nil
 	case wire.Phase_PHASE_ABORTED, wire.Phase_PHASE_FAILED:
 		return nil, wire.Errorf(wire.Code_MIGRATION_ENDED, "the migration is over: %s", m.GetWhy())
 	case wire.Phase_PHASE_BEGUN:
-		if proto.Equal(m.GetTarget(), w.owner()) {
+		if proto.Equal(m.GetTarget(), t.w.owner()) {
 			return nil, errMoveEnded
 		}
 		return nil, wire.Errorf(wire.Code_TARGET_STALE, "this is not the incarnation that the migration names: the target has restarted")
@@ -110,13 +110,13 @@ func (w *Worker) unexpectedTransfer(id uint64) (*wire.TransferResp, error) {
 // receiveChunk stores a chunk. It returns the arrival if the caller must wait for
 // the outcome. It returns the whole snapshot to the one caller that must
 // propose the pivot.
-func (w *Worker) receiveChunk(in *incoming, req *wire.TransferReq) (a *arrival, received uint64, whole *migrate.Incoming, err error) {
+func (t *Target) receiveChunk(in *incoming, req *wire.TransferReq) (a *arrival, received uint64, whole *migrate.Incoming, err error) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if in.closed {
 		return nil, 0, nil, errMoveEnded
 	}
-	if a, err = w.arrivalOf(in, req); err != nil {
+	if a, err = t.arrivalOf(in, req); err != nil {
 		return nil, 0, nil, err
 	}
 	if a.in == nil { // already complete: a retry waits for the outcome
@@ -133,7 +133,7 @@ func (w *Worker) receiveChunk(in *incoming, req *wire.TransferReq) (a *arrival, 
 
 // arrivalOf returns the arrival that req belongs to, and creates it for the
 // first chunk. in.mu is held.
-func (w *Worker) arrivalOf(in *incoming, req *wire.TransferReq) (*arrival, error) {
+func (t *Target) arrivalOf(in *incoming, req *wire.TransferReq) (*arrival, error) {
 	old := in.arrival
 	switch {
 	case old != nil && req.GetCapture() == old.capture:
@@ -141,14 +141,14 @@ func (w *Worker) arrivalOf(in *incoming, req *wire.TransferReq) (*arrival, error
 	case old != nil && (req.GetCapture() < old.capture || old.in == nil && !old.settled()):
 		return nil, wire.Errorf(wire.Code_RETRY, "another capture of the session is being taken")
 	}
-	w.release(in)
+	t.release(in)
 	size := int64(min(req.GetTotal(), migrate.SealedBytesMax))
-	if !w.arriving.reserve(size) {
+	if !t.arriving.reserve(size) {
 		return nil, wire.Errorf(wire.Code_OVERLOADED, "%d bytes of snapshots arrive at this node already: send it again in a moment", arrivingBytesMax)
 	}
 	arriving, err := migrate.NewIncoming(req)
 	if err != nil {
-		w.arriving.release(size)
+		t.arriving.release(size)
 		return nil, err
 	}
 	in.arrival = &arrival{capture: req.GetCapture(), bytes: size, in: arriving, done: make(chan struct{})}
@@ -157,9 +157,9 @@ func (w *Worker) arrivalOf(in *incoming, req *wire.TransferReq) (*arrival, error
 
 // release returns an arrival's bytes to the budget, unless its pivot is in
 // flight. in.mu is held.
-func (w *Worker) release(in *incoming) {
+func (t *Target) release(in *incoming) {
 	if a := in.arrival; a != nil && (a.in != nil || a.settled()) {
-		w.arriving.release(a.bytes)
+		t.arriving.release(a.bytes)
 		a.bytes, a.in = 0, nil
 	}
 }
@@ -167,15 +167,15 @@ func (w *Worker) release(in *incoming) {
 // settle publishes an arrival's outcome. It then checks whether the log has
 // ended the migration, because observeMigration may skip that while a pivot is
 // in flight.
-func (w *Worker) settle(in *incoming, a *arrival, resp *wire.TransferResp, err error) {
+func (t *Target) settle(in *incoming, a *arrival, resp *wire.TransferResp, err error) {
 	in.mu.Lock()
 	a.resp, a.err = resp, err
 	close(a.done)
 	in.pivots--
-	w.arriving.release(a.bytes)
+	t.arriving.release(a.bytes)
 	a.bytes = 0
 	in.mu.Unlock()
-	w.observeMigration(in.m.GetId())
+	t.observeMigration(in.m.GetId())
 }
 
 // pivotsUnderWay reports whether the result of a pivot has yet to be handled.
@@ -190,34 +190,34 @@ func (in *incoming) pivotsUnderWay() bool {
 // The pivot is queued like any other operation of the session, so no other
 // command of the session is in flight with it. Its row is therefore the newest
 // when it becomes the activation, and a freeze for the next move waits for it.
-func (w *Worker) pivot(ctx context.Context, in *incoming, a *arrival, whole *migrate.Incoming, warm [][]byte) {
-	state, digest, err := w.unseal(ctx, in, whole)
+func (t *Target) pivot(ctx context.Context, in *incoming, a *arrival, whole *migrate.Incoming, warm [][]byte) {
+	state, digest, err := t.unseal(ctx, in, whole)
 	if err != nil {
-		w.settle(in, a, nil, err)
+		t.settle(in, a, nil, err)
 		return
 	}
 	var with carried
 	var proposed, settled time.Duration
-	w.withSession(in.m.GetSession(), func(s *session) {
+	t.w.withSession(in.m.GetSession(), func(s *session) {
 		s.enqueue(op{
 			park: true, // this node may still be frozen as the source of an earlier move
 			build: func(*session) []*wire.Command {
 				if len(warm) > 0 && !in.anyWarm(warm) {
-					w.settle(in, a, &wire.TransferResp{Code: wire.Code_CLIENT_CANNOT_REACH}, nil)
+					t.settle(in, a, &wire.TransferResp{Code: wire.Code_CLIENT_CANNOT_REACH}, nil)
 					return nil
 				}
-				proposed = w.cfg.Clock.Now()
+				proposed = t.w.cfg.Clock.Now()
 				return []*wire.Command{{Kind: &wire.Command_Pivot{Pivot: &wire.CommitPivot{
 					Migration: in.m.GetId(), Change: state.GetChange(), Digest: digest,
 					Attested: state.GetMigration(), Warm: warm,
 				}}}}
 			},
 			before: func(s *session, res []*wire.Result) {
-				settled = w.cfg.Clock.Now()
+				settled = t.w.cfg.Clock.Now()
 				// H4: the live state is that of the snapshot which the commit names.
 				if r := res[0]; r.GetCode() == wire.Code_OK && r.GetRow() != nil {
 					committed := r.GetMigration().GetDigest() == digest
-					with.gap = s.w.beginEpoch(r, state.GetLive(), state.GetHasLive() && committed)
+					with.gap = s.w.live.beginEpoch(r, state.GetLive(), state.GetHasLive() && committed)
 					if committed {
 						s.w.streams.install(r, state.GetStreams())
 						with.streamsSince = state.GetStreamsSince()
@@ -227,14 +227,14 @@ func (w *Worker) pivot(ctx context.Context, in *incoming, a *arrival, whole *mig
 			done: func(s *session, res []*wire.Result, err error) {
 				resp := in.pivotSettled(s, res, err, with)
 				resp.CommitUs = uint64(max(settled-proposed, 0).Microseconds())
-				w.settle(in, a, resp, nil)
+				t.settle(in, a, resp, nil)
 			},
 		})
 	})
 }
 
 // unseal verifies and decrypts a complete snapshot.
-func (w *Worker) unseal(ctx context.Context, in *incoming, whole *migrate.Incoming) (*wire.ConnectionState, uint64, error) {
+func (t *Target) unseal(ctx context.Context, in *incoming, whole *migrate.Incoming) (*wire.ConnectionState, uint64, error) {
 	sealed, err := whole.Sealed()
 	if err != nil {
 		return nil, 0, err
@@ -243,13 +243,13 @@ func (w *Worker) unseal(ctx context.Context, in *incoming, whole *migrate.Incomi
 	if err != nil {
 		return nil, 0, err
 	}
-	key, err := w.sealKey(ctx, generation)
+	key, err := t.sealKey(ctx, generation)
 	if err != nil {
 		return nil, 0, err
 	}
-	state, digest, err := migrate.Unseal(key, migrate.BindingOf(w.cfg.ClusterID(), in.m), sealed)
+	state, digest, err := migrate.Unseal(key, migrate.BindingOf(t.w.cfg.ClusterID(), in.m), sealed)
 	if err == nil {
-		w.cfg.Logger.Debug("a snapshot has arrived", "session", state.GetSession(), "migration", state.GetMigration(),
+		t.w.cfg.Logger.Debug("a snapshot has arrived", "session", state.GetSession(), "migration", state.GetMigration(),
 			"bytes", len(sealed), "generation", generation, "connections", state.GetConnections())
 	}
 	return state, digest, err
@@ -258,13 +258,13 @@ func (w *Worker) unseal(ctx context.Context, in *incoming, whole *migrate.Incomi
 // sealKey returns the key of a generation. It waits, until ctx ends, for a
 // generation that is newer than this node knows. A missing older generation has
 // been dropped.
-func (w *Worker) sealKey(ctx context.Context, generation uint64) (migrate.SealKey, error) {
+func (t *Target) sealKey(ctx context.Context, generation uint64) (migrate.SealKey, error) {
 	for {
-		changed := w.changed.wait()
-		if key, ok := w.cfg.Seals.Of(generation); ok {
+		changed := t.w.changed.wait()
+		if key, ok := t.w.cfg.Seals.Of(generation); ok {
 			return key, nil
 		}
-		newest := w.cfg.Seals.Newest().Generation
+		newest := t.w.cfg.Seals.Newest().Generation
 		if generation <= newest {
 			return migrate.SealKey{}, wire.Errorf(wire.Code_KEY_UNKNOWN,
 				"the snapshot was sealed with generation %d of the key ring, which this node has no longer: the newest is %d", generation, newest)
@@ -274,7 +274,7 @@ func (w *Worker) sealKey(ctx context.Context, generation uint64) (migrate.SealKe
 		case <-ctx.Done():
 			return migrate.SealKey{}, wire.Errorf(wire.Code_KEY_UNKNOWN,
 				"the snapshot was sealed with generation %d of the key ring, which the target has not received in time", generation)
-		case <-w.ctx.Done():
+		case <-t.w.ctx.Done():
 			return migrate.SealKey{}, wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is shutting down")
 		}
 	}

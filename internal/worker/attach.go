@@ -73,7 +73,7 @@ func (w *Worker) handleAttach(link Link, f *wire.AttachReq) (att *attachment) {
 		return
 	}
 	if f.GetRelay() && f.GetRelayTo() != "" && f.GetRelayTo() != w.cfg.ID {
-		w.relay(link, f, w.nodeInfo(f.GetRelayTo()))
+		w.relays.relay(link, f, w.nodeInfo(f.GetRelayTo()))
 		return
 	}
 	if w.refuseIfUnavailable(link) {
@@ -93,7 +93,7 @@ func (w *Worker) handleAttach(link Link, f *wire.AttachReq) (att *attachment) {
 		return
 	}
 	if f.GetRelay() {
-		w.relay(link, f, to)
+		w.relays.relay(link, f, to)
 		return
 	}
 	_ = link.Send(redirect(to, loc.GetEpoch()))
@@ -132,7 +132,7 @@ func (w *Worker) locateChecked(ctx context.Context, f *wire.AttachReq) (*wire.Lo
 	loc := w.location(f.GetSession())
 	if !loc.GetFound() || !secretMatches(f.GetSecret(), loc) || f.GetEpoch() > loc.GetEpoch() {
 		var err error
-		if loc, err = w.lookUp(ctx, f.GetSession()); err != nil {
+		if loc, err = w.lookups.lookUp(ctx, f.GetSession()); err != nil {
 			return nil, err
 		}
 	}
@@ -199,7 +199,7 @@ func (w *Worker) attachAt(link Link, f *wire.AttachReq, loc *wire.Location) *att
 	if att.listens {
 		open = listenOp
 	}
-	w.dismissStandbysOf(f.GetSession(), att)
+	w.standbys.dismissStandbysOf(f.GetSession(), att)
 	attached := make(chan bool, 1)
 	o := open(att, f, loc, attached)
 	o.att = att
@@ -271,8 +271,8 @@ func attachOp(att *attachment, f *wire.AttachReq, loc *wire.Location, attached c
 		},
 		before: func(s *session, res []*wire.Result) {
 			if res[0].GetCode() == wire.Code_OK {
-				s.w.beginEpoch(res[0], nil, false)
-				gap = s.w.lostLiveState(res[0].GetRow(), f.GetEpoch())
+				s.w.live.beginEpoch(res[0], nil, false)
+				gap = s.w.live.lostLiveState(res[0].GetRow(), f.GetEpoch())
 			}
 		},
 		done: func(s *session, res []*wire.Result, err error) {

@@ -14,7 +14,7 @@ func TestWarmAttachCountsOnceItIsConfirmed(t *testing.T) {
 	w := newWorld(t, "a", "b")
 	c := w.open("a", "s", false)
 	mv := w.begin("s", "a", "b")
-	if err := mv.to.Prepare(&wire.PrepareReq{Migration: mv.m, Attached: true}); err != nil {
+	if err := mv.to.Target().Prepare(&wire.PrepareReq{Migration: mv.m, Attached: true}); err != nil {
 		t.Fatal(err)
 	}
 	early := func() *client {
@@ -30,7 +30,7 @@ func TestWarmAttachCountsOnceItIsConfirmed(t *testing.T) {
 	warmAtTarget := func() int {
 		over, cancel := context.WithCancel(context.Background())
 		cancel()
-		resp, err := mv.to.AwaitWarm(over, &wire.WarmReq{Migration: mv.m.GetId(), Clients: [][]byte{c.instance}})
+		resp, err := mv.to.Target().AwaitWarm(over, &wire.WarmReq{Migration: mv.m.GetId(), Clients: [][]byte{c.instance}})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -321,7 +321,9 @@ func (p peers) location(id string) (loc *wire.Location) {
 }
 
 func (p peers) Transfer(ctx context.Context, addr string, req *wire.TransferReq) (*wire.TransferResp, error) {
-	next := func(ctx context.Context) (*wire.TransferResp, error) { return p.w.workers[addr].Transfer(ctx, req) }
+	next := func(ctx context.Context) (*wire.TransferResp, error) {
+		return p.w.workers[addr].Target().Transfer(ctx, req)
+	}
 	if p.w.transfer != nil {
 		return p.w.transfer(next, req)
 	}

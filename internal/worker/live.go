@@ -30,8 +30,11 @@ type holding struct {
 	over   chan struct{}
 }
 
-// holdings is the table of this worker's holdings, by session.
+// holdings is the table of this worker's holdings, by session. It calls the
+// application's Freeze, Resume and End hooks.
 type holdings struct {
+	w *Worker
+
 	mu   sync.Mutex
 	held map[string]*holding
 }
@@ -112,32 +115,32 @@ func (l *holdings) ids() []string {
 // before the session is served. live is the state that came with the pivot, and has
 // reports whether any did. It returns whether existing live state was lost. The
 // session's goroutine calls it, without any mutex.
-func (w *Worker) beginEpoch(res *wire.Result, live []byte, has bool) (lost bool) {
+func (l *holdings) beginEpoch(res *wire.Result, live []byte, has bool) (lost bool) {
 	row := res.GetRow()
-	app := w.app.Hooks()
-	if !app.keepsLive() && !app.End || row.GetOwner().GetIncarnation() != w.Incarnation() {
+	app := l.w.app.Hooks()
+	if !app.keepsLive() && !app.End || row.GetOwner().GetIncarnation() != l.w.Incarnation() {
 		return false
 	}
-	h, former := w.live.enter(row, res.GetPosition())
+	h, former := l.enter(row, res.GetPosition())
 	if former != nil {
-		w.awaitEnd(row.GetId(), former)
+		l.awaitEnd(row.GetId(), former)
 	}
 	if !app.keepsLive() {
 		return false
 	}
 	if h == nil || isFirstEpoch(row) {
-		return w.live.lostAt(row.GetId(), row.GetEpoch())
+		return l.lostAt(row.GetId(), row.GetEpoch())
 	}
 	if !has {
-		w.live.lose(h)
-		if !w.mayResume(row) {
+		l.lose(h)
+		if !l.w.mayResume(row) {
 			return true
 		}
 	}
-	if !w.resumeLive(h, row.GetId(), live, has) {
-		w.live.lose(h)
+	if !l.resumeLive(h, row.GetId(), live, has) {
+		l.lose(h)
 	}
-	return w.live.lostAt(row.GetId(), row.GetEpoch())
+	return l.lostAt(row.GetId(), row.GetEpoch())
 }
 
 // isFirstEpoch reports whether the row is in the session's first epoch.
@@ -148,8 +151,8 @@ func isFirstEpoch(row *wire.SessionRow) bool {
 
 // lostLiveState reports whether live state was lost after epoch seen, in which the client
 // was last attached.
-func (w *Worker) lostLiveState(row *wire.SessionRow, seen uint64) bool {
-	if seen == 0 || seen >= row.GetEpoch() || !w.app.Hooks().keepsLive() {
+func (l *holdings) lostLiveState(row *wire.SessionRow, seen uint64) bool {
+	if seen == 0 || seen >= row.GetEpoch() || !l.w.app.Hooks().keepsLive() {
 		return false
 	}
 	history := row.GetHistory()
@@ -161,24 +164,24 @@ func (w *Worker) lostLiveState(row *wire.SessionRow, seen uint64) bool {
 			return true // the owner changed without a move
 		}
 	}
-	return w.live.lostAt(row.GetId(), row.GetEpoch())
+	return l.lostAt(row.GetId(), row.GetEpoch())
 }
 
 // freezeLive takes the session's live state from the application. The
 // application must have been notified of the epoch: otherwise its state is out
 // of date. The session is frozen, and none of its commands are in flight.
-func (w *Worker) freezeLive(f *freeze, m *wire.Migration) error {
-	h := w.live.at(m.GetSession(), m.GetSourceEpoch())
-	if !w.app.Hooks().Freeze || h == nil {
+func (l *holdings) freezeLive(f *freeze, m *wire.Migration) error {
+	h := l.at(m.GetSession(), m.GetSourceEpoch())
+	if !l.w.app.Hooks().Freeze || h == nil {
 		return nil
 	}
 	var live []byte
 	var refused error
-	ok := w.runHook(h, func() {
-		live, refused = w.app.freeze(m.GetSession(), Fence{Session: m.GetSession(), Epoch: m.GetSourceEpoch(), Identity: h.identity})
+	ok := l.runHook(h, func() {
+		live, refused = l.w.app.freeze(m.GetSession(), Fence{Session: m.GetSession(), Epoch: m.GetSourceEpoch(), Identity: h.identity})
 	}, func() {
-		if refused == nil && w.live.at(m.GetSession(), m.GetSourceEpoch()) != nil {
-			w.app.resume(m.GetSession(), m.GetSourceEpoch(), live, true)
+		if refused == nil && l.at(m.GetSession(), m.GetSourceEpoch()) != nil {
+			l.w.app.resume(m.GetSession(), m.GetSourceEpoch(), live, true)
 		}
 	})
 	switch {
@@ -196,41 +199,41 @@ func (w *Worker) freezeLive(f *freeze, m *wire.Migration) error {
 }
 
 // restoreLive returns the live state to the application after an aborted move.
-func (w *Worker) restoreLive(f *freeze, m *wire.Migration) {
-	h := w.live.at(m.GetSession(), m.GetSourceEpoch())
+func (l *holdings) restoreLive(f *freeze, m *wire.Migration) {
+	h := l.at(m.GetSession(), m.GetSourceEpoch())
 	if !f.hasLive || h == nil {
 		return
 	}
-	if !w.resumeLive(h, m.GetSession(), f.live, true) {
-		w.live.lose(h)
+	if !l.resumeLive(h, m.GetSession(), f.live, true) {
+		l.lose(h)
 	}
 }
 
 // resumeLive calls Application.Resume, and reports whether it returned in time
 // and without a panic.
-func (w *Worker) resumeLive(h *holding, session string, live []byte, ok bool) bool {
+func (l *holdings) resumeLive(h *holding, session string, live []byte, ok bool) bool {
 	var took bool
-	return w.runHook(h, func() { took = w.app.resume(session, h.epoch, live, ok) }, func() {}) && took
+	return l.runHook(h, func() { took = l.w.app.resume(session, h.epoch, live, ok) }, func() {}) && took
 }
 
 // runHook runs a hook on its own goroutine, after any running hook of the
 // session, and reports whether it returned within freezeGrace. If it returns
 // later, late runs before the session's next hook.
-func (w *Worker) runHook(h *holding, hook, late func()) bool {
+func (l *holdings) runHook(h *holding, hook, late func()) bool {
 	over := make(chan struct{})
-	t := w.cfg.Clock.AfterFunc(freezeGrace, func() { close(over) })
+	t := l.w.cfg.Clock.AfterFunc(freezeGrace, func() { close(over) })
 	defer t.Stop()
 	select {
 	case h.turn <- struct{}{}:
 	case <-over:
 		return false
-	case <-w.ctx.Done():
+	case <-l.w.ctx.Done():
 		return false
 	}
 	// The hook's return races with the timeout; the first to set decided wins.
 	var decided atomic.Bool
 	done := make(chan struct{})
-	w.spawn(func() {
+	l.w.spawn(func() {
 		defer func() { <-h.turn }()
 		hook()
 		if decided.CompareAndSwap(false, true) {
@@ -243,10 +246,10 @@ func (w *Worker) runHook(h *holding, hook, late func()) bool {
 	case <-done:
 		return true
 	case <-over:
-	case <-w.ctx.Done():
+	case <-l.w.ctx.Done():
 	}
 	if decided.CompareAndSwap(false, true) {
-		w.cfg.Logger.Error("a hook of the application does not return", "after", freezeGrace)
+		l.w.cfg.Logger.Error("a hook of the application does not return", "after", freezeGrace)
 		return false
 	}
 	<-done

@@ -21,24 +21,24 @@ const (
 
 // endHolding calls Application.End for a holding, once, after any running hook
 // of the session. It does not wait; h.over is closed when End has returned.
-func (w *Worker) endHolding(session string, h *holding, why EndReason) {
-	w.live.mu.Lock()
-	defer w.live.mu.Unlock()
+func (l *holdings) endHolding(session string, h *holding, why EndReason) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	if h.ending {
 		return
 	}
 	h.ending = true
-	if !w.app.Hooks().End {
-		w.live.remove(session, h)
+	if !l.w.app.Hooks().End {
+		l.remove(session, h)
 		return
 	}
-	w.spawn(func() {
+	l.w.spawn(func() {
 		h.turn <- struct{}{}
-		w.app.end(session, why)
+		l.w.app.end(session, why)
 		<-h.turn
-		w.live.mu.Lock()
-		defer w.live.mu.Unlock()
-		w.live.remove(session, h)
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.remove(session, h)
 	})
 }
 
@@ -52,42 +52,42 @@ func (l *holdings) remove(session string, h *holding) {
 
 // awaitEnd ends the holding of a former epoch before the next epoch begins
 // here. It waits for Application.End for at most freezeGrace.
-func (w *Worker) awaitEnd(session string, h *holding) {
-	w.endHolding(session, h, EndLost)
+func (l *holdings) awaitEnd(session string, h *holding) {
+	l.endHolding(session, h, EndLost)
 	late := make(chan struct{})
-	defer w.cfg.Clock.AfterFunc(freezeGrace, func() { close(late) }).Stop()
+	defer l.w.cfg.Clock.AfterFunc(freezeGrace, func() { close(late) }).Stop()
 	select {
 	case <-h.over:
-	case <-w.ctx.Done():
+	case <-l.w.ctx.Done():
 	case <-late:
-		w.cfg.Logger.Error("the application's OnEnd does not return", "session", session, "after", freezeGrace)
+		l.w.cfg.Logger.Error("the application's OnEnd does not return", "session", session, "after", freezeGrace)
 	}
 }
 
 // observeLive ends a holding whose epoch is over in the local state machine
 // (see observeSession).
-func (w *Worker) observeLive(session string) {
-	if h := w.live.of(session); h != nil {
-		if why := w.whyEnded(session, h); why != "" {
-			w.endHolding(session, h, why)
+func (l *holdings) observeLive(session string) {
+	if h := l.of(session); h != nil {
+		if why := l.whyEnded(session, h); why != "" {
+			l.endHolding(session, h, why)
 		}
 	}
 }
 
 // endLive ends all holdings: the incarnation that they belong to is over.
-func (w *Worker) endLive(why EndReason) {
-	for _, id := range w.live.ids() {
-		w.observeLive(id) // prefer the reason in the log
-		if h := w.live.of(id); h != nil {
-			w.endHolding(id, h, why)
+func (l *holdings) endLive(why EndReason) {
+	for _, id := range l.ids() {
+		l.observeLive(id) // prefer the reason in the log
+		if h := l.of(id); h != nil {
+			l.endHolding(id, h, why)
 		}
 	}
 }
 
 // whyEnded returns why the session's epoch is over according to the local state
 // machine, "" if it is not.
-func (w *Worker) whyEnded(session string, h *holding) (why EndReason) {
-	w.cfg.View(func(st *store.Store) {
+func (l *holdings) whyEnded(session string, h *holding) (why EndReason) {
+	l.w.cfg.View(func(st *store.Store) {
 		sum, found := st.Session(session)
 		switch {
 		case found && sum.Epoch <= h.epoch, !found && h.first>>store.PositionBits > st.Index():

@@ -16,6 +16,8 @@ const lookupsMax = 100
 // too much if clients guess ids or secrets. Beyond lookupsMax, lookups instead
 // wait together until the state machine has caught up.
 type lookups struct {
+	w *Worker
+
 	mu     sync.Mutex
 	second time.Duration
 	count  int
@@ -30,14 +32,14 @@ type catchUp struct {
 	err  error
 }
 
-func (w *Worker) lookUp(ctx context.Context, session string) (*wire.Location, error) {
-	if w.cfg.CatchUp != nil && w.lookups.tooMany(w.cfg.Clock.Now()) {
-		if err := w.awaitCatchUp(ctx); err != nil {
+func (l *lookups) lookUp(ctx context.Context, session string) (*wire.Location, error) {
+	if l.w.cfg.CatchUp != nil && l.tooMany(l.w.cfg.Clock.Now()) {
+		if err := l.awaitCatchUp(ctx); err != nil {
 			return nil, err
 		}
-		return w.location(session), nil
+		return l.w.location(session), nil
 	}
-	res, err := w.proposeWait(ctx, &wire.Command{Kind: &wire.Command_Locate{Locate: &wire.Locate{Session: session}}})
+	res, err := l.w.proposeWait(ctx, &wire.Command{Kind: &wire.Command_Locate{Locate: &wire.Locate{Session: session}}})
 	if err != nil {
 		return nil, err
 	}
@@ -59,8 +61,7 @@ func (l *lookups) tooMany(now time.Duration) bool {
 }
 
 // awaitCatchUp waits for a catchUp that begins after the call.
-func (w *Worker) awaitCatchUp(ctx context.Context) error {
-	l := &w.lookups
+func (l *lookups) awaitCatchUp(ctx context.Context) error {
 	l.mu.Lock()
 	if l.next == nil {
 		l.next = &catchUp{done: make(chan struct{})}
@@ -68,7 +69,7 @@ func (w *Worker) awaitCatchUp(ctx context.Context) error {
 	c := l.next
 	if !l.busy {
 		l.busy = true
-		w.spawn(w.runCatchUps)
+		l.w.spawn(l.runCatchUps)
 	}
 	l.mu.Unlock()
 	select {
@@ -80,8 +81,7 @@ func (w *Worker) awaitCatchUp(ctx context.Context) error {
 }
 
 // runCatchUps runs catch-ups one after the other while callers wait.
-func (w *Worker) runCatchUps() {
-	l := &w.lookups
+func (l *lookups) runCatchUps() {
 	for {
 		l.mu.Lock()
 		c := l.next
@@ -90,8 +90,8 @@ func (w *Worker) runCatchUps() {
 		if c == nil {
 			return
 		}
-		ctx, cancel := context.WithTimeout(w.ctx, attachTimeout)
-		c.err = w.cfg.CatchUp(ctx)
+		ctx, cancel := context.WithTimeout(l.w.ctx, attachTimeout)
+		c.err = l.w.cfg.CatchUp(ctx)
 		cancel()
 		close(c.done)
 	}

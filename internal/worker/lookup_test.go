@@ -23,7 +23,7 @@ func TestGuessersWaitTogether(t *testing.T) {
 		defer w.Wait()
 		defer w.Close()
 		ask := func() {
-			if w.awaitCatchUp(t.Context()) == nil {
+			if w.lookups.awaitCatchUp(t.Context()) == nil {
 				done.Add(1)
 			}
 		}

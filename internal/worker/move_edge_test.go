@@ -120,7 +120,7 @@ func attachesInAMove(t *testing.T) (*world, *client, *move, *proposal) {
 	c.attach("a", false)
 	p := attach.next(t)
 	mv := w.begin("s", "a", "b")
-	if err := mv.to.Prepare(&wire.PrepareReq{Migration: mv.m}); err != nil {
+	if err := mv.to.Target().Prepare(&wire.PrepareReq{Migration: mv.m}); err != nil {
 		t.Fatal(err)
 	}
 	return w, c, mv, p
@@ -162,7 +162,7 @@ func TestFreezeWaitsForThePivotThatBringsTheSession(t *testing.T) {
 	ch := first.sendSession(cl)
 	p := pivot.next(t).apply() // the log knows, the target does not
 	second := w.begin("s", "b", "c")
-	if err := second.to.Prepare(&wire.PrepareReq{Migration: second.m}); err != nil {
+	if err := second.to.Target().Prepare(&wire.PrepareReq{Migration: second.m}); err != nil {
 		t.Fatal(err)
 	}
 	ch2 := second.sendSession()
@@ -308,12 +308,12 @@ func TestPrepareAfterTheEnd(t *testing.T) {
 	mv := w.begin("s", "a", "b")
 	mv.abort()
 	w.log.flush()
-	err := mv.to.Prepare(&wire.PrepareReq{Migration: mv.m})
+	err := mv.to.Target().Prepare(&wire.PrepareReq{Migration: mv.m})
 	if wire.CodeOf(err) != wire.Code_MIGRATION_ENDED {
 		t.Fatalf("%v", err)
 	}
 	w.forgotten("b")
-	if _, err := mv.from.SendSession(context.Background(), &wire.SendSessionReq{Migration: mv.m, TargetAddr: "b"}); wire.CodeOf(err) != wire.Code_MIGRATION_ENDED {
+	if _, err := mv.from.Source().SendSession(context.Background(), &wire.SendSessionReq{Migration: mv.m, TargetAddr: "b"}); wire.CodeOf(err) != wire.Code_MIGRATION_ENDED {
 		t.Fatalf("%v", err)
 	}
 }
@@ -341,10 +341,10 @@ func TestExpectedAsItEnds(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	if _, err := b.AwaitWarm(ctx, &wire.WarmReq{Migration: mv.m.GetId(), Clients: [][]byte{c.instance}}); err != nil {
+	if _, err := b.Target().AwaitWarm(ctx, &wire.WarmReq{Migration: mv.m.GetId(), Clients: [][]byte{c.instance}}); err != nil {
 		t.Fatal(err)
 	}
-	if left := b.allIncoming(); len(left) != 0 {
+	if left := b.target.allIncoming(); len(left) != 0 {
 		t.Fatalf("%d migrations are expected that are over", len(left))
 	}
 }
@@ -364,13 +364,13 @@ func TestCallsAfterThePivot(t *testing.T) {
 	mv.moved(ch)
 	warm.pivoted(mv.m.GetSourceEpoch())
 	w.log.flush()
-	if err := mv.to.Prepare(&wire.PrepareReq{Migration: mv.m, Attached: true}); wire.CodeOf(err) != wire.Code_MIGRATION_ENDED {
+	if err := mv.to.Target().Prepare(&wire.PrepareReq{Migration: mv.m, Attached: true}); wire.CodeOf(err) != wire.Code_MIGRATION_ENDED {
 		t.Fatalf("%v", err)
 	}
-	if resp, err := mv.to.Transfer(context.Background(), twice); err != nil || !proto.Equal(resp.GetMigration(), mv.logged()) {
+	if resp, err := mv.to.Target().Transfer(context.Background(), twice); err != nil || !proto.Equal(resp.GetMigration(), mv.logged()) {
 		t.Fatalf("%v %v: the outcome is not returned again", resp, err)
 	}
-	if left := len(w.workers["b"].allIncoming()); left != 0 {
+	if left := len(w.workers["b"].target.allIncoming()); left != 0 {
 		t.Fatalf("the target expects %d migrations", left)
 	}
 	warm.ok(warm.write("incr", "n"), "1")

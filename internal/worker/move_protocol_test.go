@@ -45,7 +45,7 @@ func TestMoveProtocol(t *testing.T) {
 	c.bye(wire.Code_MOVED)
 	warm.ok(warm.write("incr", "n"), "13")
 	w.forgotten("a")
-	if len(w.workers["b"].allIncoming()) != 0 {
+	if len(w.workers["b"].target.allIncoming()) != 0 {
 		t.Fatal("the target keeps the migration")
 	}
 	pivot.lift() // and back
@@ -223,7 +223,7 @@ func TestWarmClientGoneBeforeThePivot(t *testing.T) {
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
 	warm.hangUp()
-	in := w.workers["b"].findIncoming(mv.m.GetId())
+	in := w.workers["b"].target.findIncoming(mv.m.GetId())
 	eventually(t, "the target has noticed", func() bool { clients, _ := in.arrived(nil); return len(clients) == 0 })
 	mv.failed(mv.sendSession(c), wire.Code_CLIENT_CANNOT_REACH)
 	c.unfrozen()
@@ -241,7 +241,7 @@ func TestWarmClientGoneAtThePivot(t *testing.T) {
 	pivot := w.log.hold(isPivot)
 	ch := mv.sendSession(c)
 	p := pivot.next(t)
-	in := w.workers["b"].findIncoming(mv.m.GetId())
+	in := w.workers["b"].target.findIncoming(mv.m.GetId())
 	warm.hangUp()
 	eventually(t, "the target has noticed", func() bool { clients, _ := in.arrived(nil); return len(clients) == 0 })
 	p.apply().answer()
@@ -278,7 +278,7 @@ func TestDetachedSessionMoves(t *testing.T) {
 	c.hangUp()
 	w.forgotten("a")
 	mv := w.begin("s", "a", "b")
-	if err := mv.to.Prepare(&wire.PrepareReq{Migration: mv.m}); err != nil {
+	if err := mv.to.Target().Prepare(&wire.PrepareReq{Migration: mv.m}); err != nil {
 		t.Fatal(err)
 	}
 	mv.moved(mv.sendSession())

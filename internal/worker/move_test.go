@@ -43,10 +43,10 @@ func (w *world) begin(session, from, to string) *move {
 // client as seen from its warm stream.
 func (mv *move) invite(c *client) *client {
 	mv.t.Helper()
-	if err := mv.to.Prepare(&wire.PrepareReq{Migration: mv.m, Attached: true}); err != nil {
+	if err := mv.to.Target().Prepare(&wire.PrepareReq{Migration: mv.m, Attached: true}); err != nil {
 		mv.t.Fatal(err)
 	}
-	resp, err := mv.from.Invite(&wire.InviteReq{Migration: mv.m, Token: mv.token[:], Endpoint: &wire.Endpoint{Host: "x"}, TargetName: "x"})
+	resp, err := mv.from.Source().Invite(&wire.InviteReq{Migration: mv.m, Token: mv.token[:], Endpoint: &wire.Endpoint{Host: "x"}, TargetName: "x"})
 	if err != nil || len(resp.GetClients()) == 0 {
 		mv.t.Fatalf("%v %v", resp, err)
 	}
@@ -61,7 +61,7 @@ func (mv *move) warm(c *client, token []byte) *client {
 		Session: c.session, Instance: c.instance, Token: token, Migration: mv.m.GetId(),
 	}}})
 	warm.until("Warm", func(f *wire.ServerFrame) bool { return f.GetWarm() != nil })
-	resp, err := mv.to.AwaitWarm(context.Background(), &wire.WarmReq{Migration: mv.m.GetId(), Clients: [][]byte{c.instance}})
+	resp, err := mv.to.Target().AwaitWarm(context.Background(), &wire.WarmReq{Migration: mv.m.GetId(), Clients: [][]byte{c.instance}})
 	if err != nil || len(resp.GetClients()) == 0 {
 		mv.t.Fatalf("%v %v", resp, err)
 	}
@@ -76,7 +76,7 @@ func (mv *move) sendSession(warm ...*client) chan handed {
 	}
 	ch := make(chan handed, 1)
 	go func() {
-		resp, err := mv.from.SendSession(context.Background(), req)
+		resp, err := mv.from.Source().SendSession(context.Background(), req)
 		ch <- handed{resp, err}
 	}()
 	return ch
@@ -149,6 +149,6 @@ func (w *world) forgotten(worker string) {
 	eventually(w.t, worker+" has forgotten all", func() bool {
 		wk.mu.RLock()
 		defer wk.mu.RUnlock()
-		return len(wk.sessions) == 0 && len(wk.incoming) == 0
+		return len(wk.sessions) == 0 && len(wk.target.allIncoming()) == 0
 	})
 }

@@ -76,7 +76,7 @@ func (w *Worker) Find(ctx context.Context, session string) (*wire.Location, erro
 	loc := w.location(session)
 	if !loc.GetFound() {
 		var err error
-		if loc, err = w.lookUp(ctx, session); err != nil {
+		if loc, err = w.lookups.lookUp(ctx, session); err != nil {
 			return nil, wire.Errorf(wire.Code_RETRY, "the log does not answer: %v", err)
 		}
 		if !loc.GetFound() {

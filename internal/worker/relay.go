@@ -14,6 +14,8 @@ import (
 // seconds later, so they are ended when the local state machine shows the
 // fence.
 type relays struct {
+	w *Worker
+
 	mu sync.Mutex
 	to map[string]map[Link]uint64 // the worker's incarnation when the relay began
 }
@@ -51,26 +53,26 @@ func (r *relays) ids() []string {
 	return slices.Collect(maps.Keys(r.to))
 }
 
-func (w *Worker) relay(link Link, f *wire.AttachReq, to *wire.NodeInfo) {
-	w.relayTo(link, &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: f}}, to)
+func (r *relays) relay(link Link, f *wire.AttachReq, to *wire.NodeInfo) {
+	r.relayTo(link, &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: f}}, to)
 }
 
 // relayTo forwards a stream, starting with the frame first, until either side
 // ends it or the other worker is fenced.
-func (w *Worker) relayTo(link Link, first *wire.ClientFrame, to *wire.NodeInfo) {
+func (r *relays) relayTo(link Link, first *wire.ClientFrame, to *wire.NodeInfo) {
 	if to == nil {
 		link.Bye(wire.Code_RETRY, "the node to relay to is not known here")
 		return
 	}
 	id := to.GetId()
-	incarnation := w.validIncarnation(id)
-	w.relays.add(id, link, incarnation)
-	defer w.relays.remove(id, link)
-	if incarnation == 0 || w.validIncarnation(id) != incarnation { // fenced before the stream was registered
+	incarnation := r.validIncarnation(id)
+	r.add(id, link, incarnation)
+	defer r.remove(id, link)
+	if incarnation == 0 || r.validIncarnation(id) != incarnation { // fenced before the stream was registered
 		link.Bye(wire.Code_RETRY, ownerLost)
 		return
 	}
-	if err := w.cfg.Peers.Relay(link, first, to); err != nil {
+	if err := r.w.cfg.Peers.Relay(link, first, to); err != nil {
 		link.Bye(wire.Code_RETRY, "the owner cannot be reached from here: retry")
 	}
 }
@@ -78,8 +80,8 @@ func (w *Worker) relayTo(link Link, first *wire.ClientFrame, to *wire.NodeInfo) 
 const ownerLost = "the owner was lost: retry"
 
 // validIncarnation returns the incarnation of a worker that may act, 0 if there is none.
-func (w *Worker) validIncarnation(id string) (n uint64) {
-	w.cfg.View(func(st *store.Store) {
+func (r *relays) validIncarnation(id string) (n uint64) {
+	r.w.cfg.View(func(st *store.Store) {
 		if now := st.Worker(id).GetIncarnation(); st.IsValidOwner(&wire.Owner{Worker: id, Incarnation: now}) {
 			n = now
 		}
@@ -88,9 +90,9 @@ func (w *Worker) validIncarnation(id string) (n uint64) {
 }
 
 // observeRelays ends the streams to incarnations of a worker that are over.
-func (w *Worker) observeRelays(id string) {
-	links := w.relays.of(id) // list them first: a stream that is added later may go to a newer incarnation
-	valid := w.validIncarnation(id)
+func (r *relays) observeRelays(id string) {
+	links := r.of(id) // list them first: a stream that is added later may go to a newer incarnation
+	valid := r.validIncarnation(id)
 	for link, incarnation := range links {
 		if incarnation != valid {
 			link.Bye(wire.Code_RETRY, ownerLost)

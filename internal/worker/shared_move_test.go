@@ -16,7 +16,7 @@ func TestSharedSessionMovesWithAllItsClients(t *testing.T) {
 	other.attached()
 	c.ok(c.write("incr", "n"), "1")
 	mv := w.begin("s", "a", "b")
-	if err := mv.to.Prepare(&wire.PrepareReq{Migration: mv.m, Attached: true}); err != nil {
+	if err := mv.to.Target().Prepare(&wire.PrepareReq{Migration: mv.m, Attached: true}); err != nil {
 		t.Fatal(err)
 	}
 	warm, warmOther := mv.warm(c, mv.token[:]), mv.warm(other, mv.token[:])
@@ -46,7 +46,7 @@ func TestSharedSessionMovesWithoutAMember(t *testing.T) {
 		other.attached()
 		other.ok(other.write("incr", "n"), "1")
 		mv := w.begin("s", "a", "b")
-		if err := mv.to.Prepare(&wire.PrepareReq{Migration: mv.m, Attached: true}); err != nil {
+		if err := mv.to.Target().Prepare(&wire.PrepareReq{Migration: mv.m, Attached: true}); err != nil {
 			t.Fatal(err)
 		}
 		warm := mv.warm(c, mv.token[:])
@@ -70,7 +70,7 @@ func TestMoveRefusesAFormerPass(t *testing.T) {
 		w := newWorld(t, "a", "b")
 		c := w.open("a", "s", true)
 		mv := w.begin("s", "a", "b")
-		if err := mv.to.Prepare(&wire.PrepareReq{Migration: mv.m, Attached: true}); err != nil {
+		if err := mv.to.Target().Prepare(&wire.PrepareReq{Migration: mv.m, Attached: true}); err != nil {
 			t.Fatal(err)
 		}
 		c.who.Grant = &wire.Grant{Requested: wire.Permission_PERMISSION_CLOSE, FirstEpoch: w.row("s").GetFirstEpoch()}

@@ -12,8 +12,13 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// The source's side of a move (ARCHITECTURE.md, "Life of a move", steps 4 to 7,
-// and rules H1 to H3).
+// Source is the part of a Worker that moves sessions to other nodes
+// (ARCHITECTURE.md, "Life of a move", steps 4 to 7, and rules H1 to H3). The
+// state of a move is the freeze of its session.
+type Source struct{ w *Worker }
+
+// Source returns the part of the worker that moves sessions to other nodes.
+func (w *Worker) Source() *Source { return &w.source }
 
 const (
 	// freezeGrace is how long a running handler may delay a freeze before the
@@ -42,10 +47,10 @@ func (f *freeze) settle() { f.once.Do(func() { close(f.settled) }) }
 
 // Invite sends the attached clients the target and the token (step 4), and returns
 // their instances. The source continues to serve.
-func (w *Worker) Invite(req *wire.InviteReq) (*wire.InviteResp, error) {
+func (src *Source) Invite(req *wire.InviteReq) (*wire.InviteResp, error) {
 	m := req.GetMigration()
 	resp := &wire.InviteResp{}
-	s := w.lookup(m.GetSession())
+	s := src.w.lookup(m.GetSession())
 	if s == nil {
 		return resp, nil
 	}
@@ -70,14 +75,14 @@ func (w *Worker) Invite(req *wire.InviteReq) (*wire.InviteResp, error) {
 // SendSession freezes the session, sends its connection state to the target and
 // returns once the outcome is known here (steps 5 to 7). It continues when ctx
 // ends: only an outcome lifts a freeze.
-func (w *Worker) SendSession(ctx context.Context, req *wire.SendSessionReq) (*wire.SendSessionResp, error) {
+func (src *Source) SendSession(ctx context.Context, req *wire.SendSessionReq) (*wire.SendSessionResp, error) {
 	type answer struct {
 		resp *wire.SendSessionResp
 		err  error
 	}
 	ch := make(chan answer, 1)
-	w.spawn(func() {
-		resp, err := w.runMove(ctx, req)
+	src.w.spawn(func() {
+		resp, err := src.runMove(ctx, req)
 		ch <- answer{resp, err}
 	})
 	select {
@@ -88,29 +93,29 @@ func (w *Worker) SendSession(ctx context.Context, req *wire.SendSessionReq) (*wi
 	}
 }
 
-func (w *Worker) runMove(ctx context.Context, req *wire.SendSessionReq) (*wire.SendSessionResp, error) {
+func (src *Source) runMove(ctx context.Context, req *wire.SendSessionReq) (*wire.SendSessionResp, error) {
 	m := req.GetMigration()
-	if err := w.awaitBegun(ctx, m); err != nil {
+	if err := src.awaitBegun(ctx, m); err != nil {
 		return nil, err
 	}
-	if err := w.streams.stop(m); err != nil {
+	if err := src.w.streams.stop(m); err != nil {
 		return nil, err
 	}
-	s, f, err := w.freeze(m, req.GetWarm())
+	s, f, err := src.freeze(m, req.GetWarm())
 	if err != nil {
-		w.streams.restart(m)
+		src.w.streams.restart(m)
 		return nil, err
 	}
-	began := w.cfg.Clock.Now()
+	began := src.w.cfg.Clock.Now()
 	resp := &wire.SendSessionResp{Connections: f.conns}
-	out, err := w.awaitLogAndTransfer(s, f, req, func() { resp.FreezeUs = uint64((w.cfg.Clock.Now() - began).Microseconds()) })
+	out, err := src.awaitLogAndTransfer(s, f, req, func() { resp.FreezeUs = uint64((src.w.cfg.Clock.Now() - began).Microseconds()) })
 	if err == nil && out.GetCode() == wire.Code_OK {
 		s.finishMove()
 		resp.Migration, resp.CommitUs = out.GetMigration(), out.GetCommitUs()
 	} else {
-		resp.Migration = w.abortMove(s, f, m, abortReason(out, err))
+		resp.Migration = src.abortMove(s, f, m, abortReason(out, err))
 	}
-	resp.PauseUs = uint64((w.cfg.Clock.Now() - began).Microseconds())
+	resp.PauseUs = uint64((src.w.cfg.Clock.Now() - began).Microseconds())
 	resp.TransferUs = resp.PauseUs - resp.FreezeUs
 	switch {
 	case pivoted(resp.GetMigration()):
@@ -121,24 +126,24 @@ func (w *Worker) runMove(ctx context.Context, req *wire.SendSessionReq) (*wire.S
 	return nil, err
 }
 
-func (w *Worker) awaitLogAndTransfer(s *session, f *freeze, req *wire.SendSessionReq, settled func()) (*wire.TransferResp, error) {
-	if err := w.awaitLog(s, f); err != nil {
+func (src *Source) awaitLogAndTransfer(s *session, f *freeze, req *wire.SendSessionReq, settled func()) (*wire.TransferResp, error) {
+	if err := src.awaitLog(s, f); err != nil {
 		return nil, err
 	}
-	if err := w.freezeLive(f, req.GetMigration()); err != nil {
+	if err := src.w.live.freezeLive(f, req.GetMigration()); err != nil {
 		return nil, err
 	}
 	settled()
-	return w.transfer(s, f, req)
+	return src.transfer(s, f, req)
 }
 
 // awaitBegun waits until the applied state shows the migration. The source may freeze
 // only then, because only then does its state show how the migration ends (H3).
-func (w *Worker) awaitBegun(ctx context.Context, m *wire.Migration) error {
+func (src *Source) awaitBegun(ctx context.Context, m *wire.Migration) error {
 	for {
-		changed := w.changed.wait()
+		changed := src.w.changed.wait()
 		var seen *wire.Migration
-		w.cfg.View(func(st *store.Store) { seen = st.Migration(m.GetId()) })
+		src.w.cfg.View(func(st *store.Store) { seen = st.Migration(m.GetId()) })
 		switch {
 		case seen == nil:
 		case seen.GetPhase() != wire.Phase_PHASE_BEGUN:
@@ -150,7 +155,7 @@ func (w *Worker) awaitBegun(ctx context.Context, m *wire.Migration) error {
 		case <-changed:
 		case <-ctx.Done():
 			return wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "this node has not applied the migration in time")
-		case <-w.ctx.Done():
+		case <-src.w.ctx.Done():
 			return wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is shutting down")
 		}
 	}
@@ -158,11 +163,11 @@ func (w *Worker) awaitBegun(ctx context.Context, m *wire.Migration) error {
 
 // freeze stops the session for migration m, and has its clients send later requests to
 // the target.
-func (w *Worker) freeze(m *wire.Migration, warm [][]byte) (s *session, f *freeze, err error) {
-	if m.GetSource().GetWorker() != w.cfg.ID || m.GetSource().GetIncarnation() != w.Incarnation() {
+func (src *Source) freeze(m *wire.Migration, warm [][]byte) (s *session, f *freeze, err error) {
+	if m.GetSource().GetWorker() != src.w.cfg.ID || m.GetSource().GetIncarnation() != src.w.Incarnation() {
 		return nil, nil, wire.Errorf(wire.Code_SOURCE_STALE, "this is not the incarnation that the migration names")
 	}
-	w.withSession(m.GetSession(), func(found *session) {
+	src.w.withSession(m.GetSession(), func(found *session) {
 		s = found
 		if err = s.mayFreeze(m, warm); err != nil {
 			s.removeIfIdle()
@@ -209,9 +214,9 @@ func isWarm(warm [][]byte, client string) bool {
 
 // awaitLog waits until the running handlers have returned and their commands
 // have results.
-func (w *Worker) awaitLog(s *session, f *freeze) error {
+func (src *Source) awaitLog(s *session, f *freeze) error {
 	late := make(chan struct{})
-	t := w.cfg.Clock.AfterFunc(freezeGrace, func() { close(late) })
+	t := src.w.cfg.Clock.AfterFunc(freezeGrace, func() { close(late) })
 	defer t.Stop()
 	select {
 	case <-f.settled:
@@ -223,27 +228,27 @@ func (w *Worker) awaitLog(s *session, f *freeze) error {
 			return wire.Errorf(wire.Code_OVERLOADED, "the handler of %q has not returned for %v", s.running.reqs[0].method, freezeGrace)
 		}
 		return wire.Errorf(wire.Code_OVERLOADED, "the log has not answered for %v", freezeGrace)
-	case <-w.ctx.Done():
+	case <-src.w.ctx.Done():
 		return wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is shutting down")
 	}
 }
 
 // transfer captures, seals and sends the session, again if the row changed
 // after the snapshot. It returns the outcome of CommitPivot.
-func (w *Worker) transfer(s *session, f *freeze, req *wire.SendSessionReq) (*wire.TransferResp, error) {
+func (src *Source) transfer(s *session, f *freeze, req *wire.SendSessionReq) (*wire.TransferResp, error) {
 	m := req.GetMigration()
 	for n := 1; ; n++ {
-		state, err := w.capture(s, f, m, n > 1)
+		state, err := src.capture(s, f, m, n > 1)
 		if err != nil {
 			return nil, err
 		}
 		state.Live, state.HasLive = f.live, f.hasLive
-		w.streams.capture(m, state)
-		sealed, _, err := migrate.Seal(w.cfg.Seals.Newest(), migrate.BindingOf(w.cfg.ClusterID(), m), state, w.cfg.Rand)
+		src.w.streams.capture(m, state)
+		sealed, _, err := migrate.Seal(src.w.cfg.Seals.Newest(), migrate.BindingOf(src.w.cfg.ClusterID(), m), state, src.w.cfg.Rand)
 		if err != nil {
 			return nil, err
 		}
-		resp, err := w.send(m, req.GetTargetAddr(), migrate.NewOutgoing(m.GetId(), uint32(n), f.warm, sealed))
+		resp, err := src.send(m, req.GetTargetAddr(), migrate.NewOutgoing(m.GetId(), uint32(n), f.warm, sealed))
 		if err != nil || resp.GetCode() != wire.Code_CHANGE_MISMATCH || n == capturesMax {
 			return resp, err
 		}
@@ -253,9 +258,9 @@ func (w *Worker) transfer(s *session, f *freeze, req *wire.SendSessionReq) (*wir
 // capture returns the connection state of a frozen session. The row's change
 // position comes from the activation. If that is missing or stale, or anew is
 // set, it comes from a Claim, which builds no activation (H1).
-func (w *Worker) capture(s *session, f *freeze, m *wire.Migration, anew bool) (*wire.ConnectionState, error) {
+func (src *Source) capture(s *session, f *freeze, m *wire.Migration, anew bool) (*wire.ConnectionState, error) {
 	cs := &wire.ConnectionState{
-		Version: migrate.SnapshotVersion, ClusterId: w.cfg.ClusterID(), Migration: m.GetId(),
+		Version: migrate.SnapshotVersion, ClusterId: src.w.cfg.ClusterID(), Migration: m.GetId(),
 		Session: m.GetSession(), SourceEpoch: m.GetSourceEpoch(), Target: m.GetTarget().GetWorker(),
 	}
 	s.mu.Lock()
@@ -276,7 +281,7 @@ func (w *Worker) capture(s *session, f *freeze, m *wire.Migration, anew bool) (*
 	if known {
 		return cs, nil
 	}
-	res, err := w.proposeWait(w.ctx, &wire.Command{Kind: &wire.Command_Claim{Claim: &wire.Claim{
+	res, err := src.w.proposeWait(src.w.ctx, &wire.Command{Kind: &wire.Command_Claim{Claim: &wire.Claim{
 		Session: m.GetSession(), Epoch: m.GetSourceEpoch(), Owner: m.GetSource(),
 	}}})
 	if err != nil {
@@ -304,16 +309,16 @@ func (s *session) connections() []*wire.Connection {
 // abortMove proposes an abort and acts on the results, which may show that the
 // pivot won (H3). Until then the session stays frozen. It returns the
 // migration, or nil if the node is stopping.
-func (w *Worker) abortMove(s *session, f *freeze, m *wire.Migration, why string) *wire.Migration {
+func (src *Source) abortMove(s *session, f *freeze, m *wire.Migration, why string) *wire.Migration {
 	ask := func() ([]*wire.Result, error) {
-		return w.proposeWait(w.ctx,
+		return src.w.proposeWait(src.w.ctx,
 			&wire.Command{Kind: &wire.Command_Abort{Abort: &wire.AbortMigration{Migration: m.GetId(), Reason: why}}},
 			&wire.Command{Kind: &wire.Command_Claim{Claim: &wire.Claim{Session: m.GetSession(), Epoch: m.GetSourceEpoch(), Owner: m.GetSource()}}},
 		)
 	}
 	for {
 		res, err := ask()
-		for wire.CodeOf(err) == wire.Code_OVERLOADED && env.Sleep(w.ctx, w.cfg.Clock, overloadRetry) == nil {
+		for wire.CodeOf(err) == wire.Code_OVERLOADED && env.Sleep(src.w.ctx, src.w.cfg.Clock, overloadRetry) == nil {
 			res, err = ask()
 		}
 		if err != nil {
@@ -324,10 +329,10 @@ func (w *Worker) abortMove(s *session, f *freeze, m *wire.Migration, why string)
 			s.finishMove()
 			return res[0].GetMigration()
 		}
-		w.restoreLive(f, m)
-		w.streams.restart(m)
+		src.w.live.restoreLive(f, m)
+		src.w.streams.restart(m)
 		if s.unfreeze(m, f, res[1]) {
-			w.observeSession(s.id) // events were ignored during the freeze
+			src.w.observeSession(s.id) // events were ignored during the freeze
 			return res[0].GetMigration()
 		}
 	}

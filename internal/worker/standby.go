@@ -25,6 +25,8 @@ const (
 // lost. It only speeds up failover: it reads the local state machine, which may
 // lag, and every Attach still goes through the log.
 type standbys struct {
+	w *Worker
+
 	mu         sync.Mutex
 	count      int
 	byIdentity map[string]int
@@ -182,16 +184,16 @@ func (b *standbys) all() []*standby {
 
 // serveStandby keeps a client's stream until its session's owner is lost. Nothing
 // is kept for a client without access to the session.
-func (w *Worker) serveStandby(link Link, f *wire.AttachReq, renew func() (*wire.Grant, error)) {
+func (b *standbys) serveStandby(link Link, f *wire.AttachReq, renew func() (*wire.Grant, error)) {
 	if err := checkIDs(f.GetSession(), f.GetInstance()); err != nil {
 		bye(link, err)
 		return
 	}
-	if w.refuseIfUnavailable(link) {
+	if b.w.refuseIfUnavailable(link) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(w.ctx, attachTimeout)
-	loc, err := w.locateChecked(ctx, f)
+	ctx, cancel := context.WithTimeout(b.w.ctx, attachTimeout)
+	loc, err := b.w.locateChecked(ctx, f)
 	cancel()
 	if err != nil {
 		bye(link, err)
@@ -201,7 +203,7 @@ func (w *Worker) serveStandby(link Link, f *wire.AttachReq, renew func() (*wire.
 	if f.GetEpoch() > 0 && f.GetEpoch() < loc.GetEpoch() && loc.GetValid() {
 		sb.epoch, sb.owner = f.GetEpoch(), nil // it has missed a change of owner
 	}
-	former, err := w.standbys.add(sb)
+	former, err := b.add(sb)
 	if err != nil {
 		bye(link, err)
 		return
@@ -210,25 +212,25 @@ func (w *Worker) serveStandby(link Link, f *wire.AttachReq, renew func() (*wire.
 		former.dismiss(wire.Code_RETRY, "another stream has taken this one's place")
 	}
 	_ = link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Standing{Standing: &wire.Standing{
-		Owner: w.nodeInfo(loc.GetOwner().GetWorker()), Epoch: loc.GetEpoch(),
+		Owner: b.w.nodeInfo(loc.GetOwner().GetWorker()), Epoch: loc.GetEpoch(),
 	}}})
-	w.checkOwner(sb)
-	if w.closed.Load() {
+	b.checkOwner(sb)
+	if b.w.closed.Load() {
 		link.Bye(wire.Code_SHUTTING_DOWN, "the node is shutting down")
 	}
-	w.serveFrames(sb.att, f.GetSession())
-	w.standbys.remove(sb)
+	b.w.serveFrames(sb.att, f.GetSession())
+	b.remove(sb)
 	sb.mu.Lock()
 	sb.over = true
 	sb.mu.Unlock()
-	w.leave(sb.att, f.GetSession())
+	b.w.leave(sb.att, f.GetSession())
 }
 
 // checkOwner attaches or redirects a standby if the local state machine shows
 // that its session has failed over. A move away from an incarnation that is
 // still valid was planned, and the client follows it by itself. Any other
 // change of owner counts, also if several changes are seen at once.
-func (w *Worker) checkOwner(sb *standby) {
+func (b *standbys) checkOwner(sb *standby) {
 	sb.mu.Lock()
 	defer sb.mu.Unlock()
 	if sb.over || sb.renewing {
@@ -236,11 +238,11 @@ func (w *Worker) checkOwner(sb *standby) {
 	}
 	var loc *wire.Location
 	var planned bool
-	w.cfg.View(func(st *store.Store) {
+	b.w.cfg.View(func(st *store.Store) {
 		loc = st.Location(sb.req.GetSession())
 		planned = sb.owner != nil && st.IsValidOwner(sb.owner) && st.OwnedThroughMigration(sb.req.GetSession())
 	})
-	here := loc.GetOwner().GetWorker() == w.cfg.ID
+	here := loc.GetOwner().GetWorker() == b.w.cfg.ID
 	switch {
 	case !loc.GetFound() || loc.GetFirstEpoch() > sb.att.grant.GetFirstEpoch():
 		sb.end(wire.Code_RETRY, "the session has ended")
@@ -251,11 +253,11 @@ func (w *Worker) checkOwner(sb *standby) {
 		sb.owner, sb.epoch = loc.GetOwner(), loc.GetEpoch()
 	case here && sb.renew != nil:
 		sb.renewing = true
-		w.spawn(func() { w.renewAndTakeOver(sb, loc) })
+		b.w.spawn(func() { b.renewAndTakeOver(sb, loc) })
 	case here:
-		w.takeOver(sb, loc)
+		b.takeOver(sb, loc)
 	default:
-		if to := w.nodeInfo(loc.GetOwner().GetWorker()); to != nil {
+		if to := b.w.nodeInfo(loc.GetOwner().GetWorker()); to != nil {
 			_ = sb.att.link.Send(redirect(to, loc.GetEpoch()))
 		}
 		sb.end(wire.Code_NOT_OWNER, "attach at the owner")
@@ -278,7 +280,7 @@ func (sb *standby) dismiss(code wire.Code, message string) {
 }
 
 // renewAndTakeOver authorizes a client again, and then attaches it. It may have stood by for days.
-func (w *Worker) renewAndTakeOver(sb *standby, loc *wire.Location) {
+func (b *standbys) renewAndTakeOver(sb *standby, loc *wire.Location) {
 	grant, err := sb.renew()
 	sb.mu.Lock()
 	defer sb.mu.Unlock()
@@ -292,16 +294,16 @@ func (w *Worker) renewAndTakeOver(sb *standby, loc *wire.Location) {
 	default:
 		grant.FirstEpoch, grant.SecretVersion = sb.att.grant.GetFirstEpoch(), sb.att.grant.GetSecretVersion()
 		sb.att.grant = grant
-		w.takeOver(sb, loc)
+		b.takeOver(sb, loc)
 	}
 }
 
 // takeOver attaches a client that stood by. It does not block; sb.mu is held, so
 // that the client's leaving comes after it.
-func (w *Worker) takeOver(sb *standby, loc *wire.Location) {
+func (b *standbys) takeOver(sb *standby, loc *wire.Location) {
 	sb.over = true
-	w.standbys.remove(sb)
-	if loc.GetOwner().GetIncarnation() != w.Incarnation() {
+	b.remove(sb)
+	if loc.GetOwner().GetIncarnation() != b.w.Incarnation() {
 		sb.att.link.Bye(wire.Code_RETRY, "the node has registered again in the meantime: retry")
 		return
 	}
@@ -310,28 +312,28 @@ func (w *Worker) takeOver(sb *standby, loc *wire.Location) {
 		open = listenOp
 	}
 	attached := make(chan bool, 1)
-	w.withSession(sb.req.GetSession(), func(s *session) { s.enqueue(open(sb.att, sb.req, loc, attached)) })
+	b.w.withSession(sb.req.GetSession(), func(s *session) { s.enqueue(open(sb.att, sb.req, loc, attached)) })
 }
 
 // observeStandbys calls checkOwner for the standbys of a session that has
 // changed.
-func (w *Worker) observeStandbys(session string) {
-	for _, sb := range w.standbys.of(session) {
-		w.checkOwner(sb)
+func (b *standbys) observeStandbys(session string) {
+	for _, sb := range b.of(session) {
+		b.checkOwner(sb)
 	}
 }
 
 // dismissStandbysOf ends the standbys of a client that is attaching here
 // directly: two attachments of one instance would displace each other.
-func (w *Worker) dismissStandbysOf(session string, att *attachment) {
-	for _, sb := range w.standbys.ofClient(session, att) {
+func (b *standbys) dismissStandbysOf(session string, att *attachment) {
+	for _, sb := range b.ofClient(session, att) {
 		sb.dismiss(wire.Code_RETRY, "the client attaches here by itself")
 	}
 }
 
 // endStandbys ends the streams of all standbys.
-func (w *Worker) endStandbys(code wire.Code, message string) {
-	for _, sb := range w.standbys.all() {
+func (b *standbys) endStandbys(code wire.Code, message string) {
+	for _, sb := range b.all() {
 		sb.dismiss(code, message)
 	}
 }

@@ -70,7 +70,7 @@ func (w *Worker) serveStream(link Link, f *wire.StreamReq) {
 		return
 	}
 	if f.GetRelay() && f.GetRelayTo() != w.cfg.ID {
-		w.relayTo(link, &wire.ClientFrame{Kind: &wire.ClientFrame_Stream{Stream: f}}, w.nodeInfo(f.GetRelayTo()))
+		w.relays.relayTo(link, &wire.ClientFrame{Kind: &wire.ClientFrame_Stream{Stream: f}}, w.nodeInfo(f.GetRelayTo()))
 		return
 	}
 	if w.refuseIfUnavailable(link) {

@@ -14,6 +14,8 @@ import (
 // spread their reconnects. The director decides, by the same rule, among the
 // workers that it knows to be alive.
 type successors struct {
+	w *Worker
+
 	mu         sync.Mutex
 	known      bool // workers and infos match the local state machine
 	workers    []migrate.Candidate
@@ -53,13 +55,12 @@ func (u *successors) invalidate() {
 
 // successor returns the worker that would take over a session if this worker
 // died, or nil.
-func (w *Worker) successor(session string) *wire.NodeInfo {
-	u := &w.successors
+func (u *successors) successor(session string) *wire.NodeInfo {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if !u.known {
 		u.known, u.workers, u.infos = true, nil, nil
-		w.cfg.View(func(st *store.Store) {
+		u.w.cfg.View(func(st *store.Store) {
 			for _, r := range st.Workers() {
 				u.workers = append(u.workers, migrate.Candidate{
 					ID: r.GetId(), Capacity: r.GetCapacity(), Eligible: r.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE,
@@ -68,17 +69,17 @@ func (w *Worker) successor(session string) *wire.NodeInfo {
 			}
 		})
 	}
-	if i, ok := migrate.Successor(session, w.cfg.ID, u.workers); ok {
+	if i, ok := migrate.Successor(session, u.w.cfg.ID, u.workers); ok {
 		return u.infos[i]
 	}
 	return nil
 }
 
-func (w *Worker) spread() Spread {
-	if w.cfg.Spread == nil {
+func (u *successors) spread() Spread {
+	if u.w.cfg.Spread == nil {
 		return Spread{}
 	}
-	return w.cfg.Spread()
+	return u.w.cfg.Spread()
 }
 
 // reviewEvery is how often a node with a nonzero spread checks whether it has
@@ -89,43 +90,41 @@ const reviewEvery = 2 * time.Second
 // spread has changed enough. While the spread is nonzero it checks again every
 // reviewEvery, so that a few remaining clients do not keep a long window that
 // was meant for many.
-func (w *Worker) reviewSpread(spread Spread, news func(now, known time.Duration) bool) {
-	u := &w.successors
+func (u *successors) reviewSpread(spread Spread, news func(now, known time.Duration) bool) {
 	u.mu.Lock()
 	changed := news(spread.Members, u.announced.Members) || news(spread.Listeners, u.announced.Listeners)
 	if changed {
 		u.announced = spread
 	}
-	if u.announced != (Spread{}) && !u.reviews && !w.closed.Load() {
+	if u.announced != (Spread{}) && !u.reviews && !u.w.closed.Load() {
 		u.reviews = true
-		w.cfg.Clock.AfterFunc(reviewEvery, func() {
+		u.w.cfg.Clock.AfterFunc(reviewEvery, func() {
 			u.mu.Lock()
 			u.reviews = false
 			u.mu.Unlock()
-			if !w.closed.Load() {
-				w.reviewSpread(w.spread(), hasDoubledOrHalved)
+			if !u.w.closed.Load() {
+				u.reviewSpread(u.spread(), hasDoubledOrHalved)
 			}
 		})
 	}
 	u.mu.Unlock()
-	if changed && !w.closed.Load() {
-		w.announceSuccessors()
+	if changed && !u.w.closed.Load() {
+		u.announceSuccessors()
 	}
 }
 
 // successorFor returns the successor and the spread for an attachment, and
 // records them as sent. s.mu is held.
 func (s *session) successorFor(att *attachment) (*wire.NodeInfo, uint64) {
-	to, spread := s.w.successor(s.id), s.w.spread()
+	to, spread := s.w.successors.successor(s.id), s.w.successors.spread()
 	att.successor, att.spread = endpointOf(to), spread.of(att)
-	s.w.reviewSpread(spread, hasDoubled) // ignore halving: the spread may rise and fall with each client
+	s.w.successors.reviewSpread(spread, hasDoubled) // ignore halving: the spread may rise and fall with each client
 	return to, uint64(att.spread / time.Microsecond)
 }
 
 // announceSuccessors sends each attached client its successor and spread if
 // they have changed, on a goroutine of its own.
-func (w *Worker) announceSuccessors() {
-	u := &w.successors
+func (u *successors) announceSuccessors() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.announcing {
@@ -133,13 +132,13 @@ func (w *Worker) announceSuccessors() {
 		return
 	}
 	u.announcing = true
-	w.spawn(func() {
+	u.w.spawn(func() {
 		for again := true; again; {
-			for _, s := range w.allSessions() {
+			for _, s := range u.w.allSessions() {
 				s.announceSuccessor()
 			}
 			u.mu.Lock()
-			again, u.again = u.again && !w.closed.Load(), false
+			again, u.again = u.again && !u.w.closed.Load(), false
 			u.announcing = again
 			u.mu.Unlock()
 		}
@@ -168,7 +167,7 @@ func endpointOf(n *wire.NodeInfo) endpoint {
 }
 
 func (s *session) announceSuccessor() {
-	to, spread := s.w.successor(s.id), s.w.spread()
+	to, spread := s.w.successors.successor(s.id), s.w.successors.spread()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, q := range s.queues {

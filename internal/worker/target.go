@@ -14,8 +14,18 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// The target's side of a move (ARCHITECTURE.md, "Life of a move", steps 3, 4
-// and 6 to 8).
+// Target is the part of a Worker that receives sessions from other nodes
+// (ARCHITECTURE.md, "Life of a move", steps 3, 4 and 6 to 8).
+type Target struct {
+	w        *Worker
+	arriving arrivalBudget
+
+	mu       sync.RWMutex         // no other mutex is locked while this one is held
+	incoming map[uint64]*incoming // migrations to this node, by id
+}
+
+// Target returns the part of the worker that receives sessions from other nodes.
+func (w *Worker) Target() *Target { return &w.target }
 
 const (
 	// parkedMax and parkedBytesMax bound the frames that a warm client may send
@@ -50,63 +60,63 @@ type warmClient struct {
 }
 
 // Prepare makes the target expect a migration (step 3).
-func (w *Worker) Prepare(req *wire.PrepareReq) error {
+func (t *Target) Prepare(req *wire.PrepareReq) error {
 	m := req.GetMigration()
-	if m.GetTarget().GetWorker() != w.cfg.ID || m.GetTarget().GetIncarnation() != w.Incarnation() {
+	if m.GetTarget().GetWorker() != t.w.cfg.ID || m.GetTarget().GetIncarnation() != t.w.Incarnation() {
 		return wire.Errorf(wire.Code_TARGET_STALE, "this is not the incarnation that the migration names")
 	}
-	if w.closed.Load() || w.Stalled() {
+	if t.w.closed.Load() || t.w.Stalled() {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "the target cannot serve now")
 	}
-	if w.expect(m).isClosed() {
+	if t.expect(m).isClosed() {
 		return wire.Errorf(wire.Code_MIGRATION_ENDED, "the migration is over")
 	}
 	return nil
 }
 
-func (w *Worker) expect(m *wire.Migration) *incoming {
-	w.mu.Lock()
-	in := w.incoming[m.GetId()]
+func (t *Target) expect(m *wire.Migration) *incoming {
+	t.mu.Lock()
+	in := t.incoming[m.GetId()]
 	if in == nil {
 		in = &incoming{m: m, warm: make(map[string]*warmClient), changed: newBroadcast()}
-		w.incoming[m.GetId()] = in
+		t.incoming[m.GetId()] = in
 	}
-	w.mu.Unlock()
+	t.mu.Unlock()
 	// The migration's end may have been applied already, and then no event would
 	// remove it.
-	w.observeMigration(m.GetId())
+	t.observeMigration(m.GetId())
 	return in
 }
 
 // findIncoming returns an undecided migration to this incarnation, known from the
 // director or from the log, or nil.
-func (w *Worker) findIncoming(id uint64) *incoming {
-	w.mu.RLock()
-	in := w.incoming[id]
-	w.mu.RUnlock()
+func (t *Target) findIncoming(id uint64) *incoming {
+	t.mu.RLock()
+	in := t.incoming[id]
+	t.mu.RUnlock()
 	if in != nil {
 		return in
 	}
 	var m *wire.Migration
-	w.cfg.View(func(st *store.Store) { m = st.Migration(id) })
-	if m.GetPhase() != wire.Phase_PHASE_BEGUN || !proto.Equal(m.GetTarget(), w.owner()) {
+	t.w.cfg.View(func(st *store.Store) { m = st.Migration(id) })
+	if m.GetPhase() != wire.Phase_PHASE_BEGUN || !proto.Equal(m.GetTarget(), t.w.owner()) {
 		return nil
 	}
-	return w.expect(m)
+	return t.expect(m)
 }
 
 // serveWarm serves a client that authenticates with the migration's token, and
 // parks its frames until the pivot. Only the pivot consumes the token.
-func (w *Worker) serveWarm(link Link, f *wire.AttachReq) {
+func (t *Target) serveWarm(link Link, f *wire.AttachReq) {
 	if err := checkIDs(f.GetSession(), f.GetInstance()); err != nil {
 		bye(link, err)
 		return
 	}
-	if f.GetRelay() && f.GetRelayTo() != "" && f.GetRelayTo() != w.cfg.ID {
-		w.relay(link, f, w.nodeInfo(f.GetRelayTo()))
+	if f.GetRelay() && f.GetRelayTo() != "" && f.GetRelayTo() != t.w.cfg.ID {
+		t.w.relays.relay(link, f, t.w.nodeInfo(f.GetRelayTo()))
 		return
 	}
-	in, err := w.checkToken(f)
+	in, err := t.checkToken(f)
 	if err != nil {
 		bye(link, err)
 		return
@@ -137,15 +147,15 @@ func (w *Worker) serveWarm(link Link, f *wire.AttachReq) {
 		}
 	}
 	if in.leave(c) {
-		w.leave(c.att, f.GetSession())
+		t.w.leave(c.att, f.GetSession())
 	}
 }
 
-func (w *Worker) checkToken(f *wire.AttachReq) (*incoming, error) {
-	in := w.findIncoming(f.GetMigration())
+func (t *Target) checkToken(f *wire.AttachReq) (*incoming, error) {
+	in := t.findIncoming(f.GetMigration())
 	var m *wire.Migration
 	var now uint64
-	w.cfg.View(func(st *store.Store) {
+	t.w.cfg.View(func(st *store.Store) {
 		m = st.Migration(f.GetMigration())
 		now = st.TimeUS()
 	})
@@ -159,8 +169,8 @@ func (w *Worker) checkToken(f *wire.AttachReq) (*incoming, error) {
 	// A client that has seen a later epoch than the migration's holds the token
 	// of an earlier migration.
 	err := migrate.Check(tok, migrate.Binding{
-		ClusterID: w.cfg.ClusterID(), Session: f.GetSession(), SourceEpoch: max(f.GetEpoch(), m.GetSourceEpoch()),
-		Source: m.GetSource(), Target: w.owner(),
+		ClusterID: t.w.cfg.ClusterID(), Session: f.GetSession(), SourceEpoch: max(f.GetEpoch(), m.GetSourceEpoch()),
+		Source: m.GetSource(), Target: t.w.owner(),
 	}, m, now)
 	if err != nil {
 		return nil, err
@@ -254,14 +264,14 @@ func (in *incoming) isClosed() bool {
 
 // AwaitWarm returns the warm clients when all invited clients are warm, when the request's
 // partial_after_us has passed and one of them is, or when ctx ends.
-func (w *Worker) AwaitWarm(ctx context.Context, req *wire.WarmReq) (*wire.WarmResp, error) {
-	in := w.findIncoming(req.GetMigration())
+func (t *Target) AwaitWarm(ctx context.Context, req *wire.WarmReq) (*wire.WarmResp, error) {
+	in := t.findIncoming(req.GetMigration())
 	if in == nil {
 		return nil, wire.Errorf(wire.Code_UNKNOWN_MIGRATION, "this node expects no such migration")
 	}
 	var late atomic.Bool
 	if us := req.GetPartialAfterUs(); us > 0 {
-		defer w.cfg.Clock.AfterFunc(time.Duration(us)*time.Microsecond, func() {
+		defer t.w.cfg.Clock.AfterFunc(time.Duration(us)*time.Microsecond, func() {
 			late.Store(true)
 			in.mu.Lock()
 			defer in.mu.Unlock()
@@ -278,7 +288,7 @@ func (w *Worker) AwaitWarm(ctx context.Context, req *wire.WarmReq) (*wire.WarmRe
 		case <-ctx.Done():
 			clients, _ := in.arrived(nil)
 			return &wire.WarmResp{Clients: clients}, nil
-		case <-w.ctx.Done():
+		case <-t.w.ctx.Done():
 			return nil, wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is shutting down")
 		}
 	}
@@ -300,23 +310,23 @@ func (in *incoming) pivotSettled(s *session, res []*wire.Result, err error, with
 	case r.GetCode() == wire.Code_CHANGE_MISMATCH:
 		// The source is still frozen and captures the state again.
 	case r.GetCode() != wire.Code_OK || r.GetRow() == nil:
-		s.w.rejectIncoming(in, r.GetCode())
+		s.w.target.rejectIncoming(in, r.GetCode())
 	case s.freeze != nil, r.GetRow().GetOwner().GetIncarnation() != s.w.Incarnation():
 		// Nothing is activated under a freeze for the next move (H1), nor for an
 		// incarnation that is over.
-		s.w.rejectIncoming(in, wire.Code_RETRY)
+		s.w.target.rejectIncoming(in, wire.Code_RETRY)
 	default:
 		in.activate(s, r, with)
-		s.w.dropIncoming(in)
+		s.w.target.dropIncoming(in)
 	}
 	return &wire.TransferResp{Code: r.GetCode(), Migration: r.GetMigration()}
 }
 
-func (w *Worker) dropIncoming(in *incoming) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.incoming[in.m.GetId()] == in {
-		delete(w.incoming, in.m.GetId())
+func (t *Target) dropIncoming(in *incoming) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.incoming[in.m.GetId()] == in {
+		delete(t.incoming, in.m.GetId())
 	}
 }
 
@@ -389,11 +399,11 @@ func (s *session) dispatchParked(q *queue, c *warmClient) (queries []func()) {
 
 // rejectIncoming ends an incoming migration without activating the session, and sends
 // its warm clients back to the source.
-func (w *Worker) rejectIncoming(in *incoming, code wire.Code) {
+func (t *Target) rejectIncoming(in *incoming, code wire.Code) {
 	in.mu.Lock()
 	if !in.closed {
 		in.closed = true
-		w.release(in)
+		t.release(in)
 		for _, c := range in.warm {
 			_ = c.att.link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Bounced{Bounced: &wire.Bounced{Migration: in.m.GetId(), Code: code}}})
 			c.att.link.Bye(wire.Code_MIGRATION_ENDED, "the move was aborted: continue at the source")
@@ -401,20 +411,20 @@ func (w *Worker) rejectIncoming(in *incoming, code wire.Code) {
 		in.changed.wake()
 	}
 	in.mu.Unlock()
-	w.dropIncoming(in)
+	t.dropIncoming(in)
 }
 
-func (w *Worker) bounceAll(code wire.Code) {
-	for _, in := range w.allIncoming() {
-		w.rejectIncoming(in, code)
+func (t *Target) bounceAll(code wire.Code) {
+	for _, in := range t.allIncoming() {
+		t.rejectIncoming(in, code)
 	}
 }
 
-func (w *Worker) allIncoming() []*incoming {
-	w.mu.RLock()
-	defer w.mu.RUnlock()
-	all := make([]*incoming, 0, len(w.incoming))
-	for _, in := range w.incoming {
+func (t *Target) allIncoming() []*incoming {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	all := make([]*incoming, 0, len(t.incoming))
+	for _, in := range t.incoming {
 		all = append(all, in)
 	}
 	return all
@@ -424,29 +434,29 @@ func (w *Worker) allIncoming() []*incoming {
 // ended a migration to this node. That includes a pivoted migration, unless its
 // pivot has yet to activate the session here: a duplicate or late call must not
 // leave this node expecting a finished migration forever.
-func (w *Worker) observeMigration(id uint64) {
-	w.mu.RLock()
-	in := w.incoming[id]
-	w.mu.RUnlock()
+func (t *Target) observeMigration(id uint64) {
+	t.mu.RLock()
+	in := t.incoming[id]
+	t.mu.RUnlock()
 	if in == nil {
 		return
 	}
 	var m *wire.Migration
 	var past bool
-	w.cfg.View(func(st *store.Store) {
+	t.w.cfg.View(func(st *store.Store) {
 		m = st.Migration(id)
 		past = st.Index() >= id>>store.PositionBits
 	})
 	switch m.GetPhase() {
 	case wire.Phase_PHASE_ABORTED, wire.Phase_PHASE_FAILED:
-		w.rejectIncoming(in, wire.Code_MIGRATION_ENDED)
+		t.rejectIncoming(in, wire.Code_MIGRATION_ENDED)
 	case wire.Phase_PHASE_PIVOTED, wire.Phase_PHASE_COMPLETED:
 		if !in.pivotsUnderWay() {
-			w.rejectIncoming(in, wire.Code_MIGRATION_ENDED)
+			t.rejectIncoming(in, wire.Code_MIGRATION_ENDED)
 		}
 	case wire.Phase_PHASE_UNSPECIFIED:
 		if past && !in.pivotsUnderWay() { // ended, and forgotten since
-			w.rejectIncoming(in, wire.Code_MIGRATION_ENDED)
+			t.rejectIncoming(in, wire.Code_MIGRATION_ENDED)
 		}
 	}
 }

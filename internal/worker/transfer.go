@@ -52,15 +52,15 @@ type transferResult struct {
 // received nothing more for transferTime, the migration's deadline has passed,
 // or the log has ended it. A snapshot of one message is not resumed: its
 // outcome is in the log.
-func (w *Worker) send(m *wire.Migration, addr string, out *migrate.Outgoing) (*wire.TransferResp, error) {
-	ctx, cancel := context.WithCancel(w.ctx)
+func (src *Source) send(m *wire.Migration, addr string, out *migrate.Outgoing) (*wire.TransferResp, error) {
+	ctx, cancel := context.WithCancel(src.w.ctx)
 	defer cancel()
 	t := &outgoingTransfer{
-		w: w, ctx: ctx, m: m, addr: addr, out: out,
-		answers: make(chan transferResult, migrate.TransferWindow), progressAt: w.cfg.Clock.Now(),
+		w: src.w, ctx: ctx, m: m, addr: addr, out: out,
+		answers: make(chan transferResult, migrate.TransferWindow), progressAt: src.w.cfg.Clock.Now(),
 	}
 	late := make(chan struct{})
-	defer w.cfg.Clock.AfterFunc(watchLogAfter, func() { close(late) }).Stop()
+	defer src.w.cfg.Clock.AfterFunc(watchLogAfter, func() { close(late) }).Stop()
 	t.late = late
 	for {
 		t.fillWindow()
@@ -80,7 +80,7 @@ func (w *Worker) send(m *wire.Migration, addr string, out *migrate.Outgoing) (*w
 			return a.resp, nil
 		case a.err == nil:
 			if out.Ack(a.resp.GetReceived()) {
-				t.progressAt = w.cfg.Clock.Now()
+				t.progressAt = src.w.cfg.Clock.Now()
 			}
 		case !t.isResumable(a.err):
 			return nil, a.err
@@ -103,7 +103,7 @@ func (t *outgoingTransfer) next() (transferResult, error) {
 		case <-t.changed:
 		}
 		t.changed = t.w.changed.wait()
-		m, err := t.w.checkMigration(t.m.GetId())
+		m, err := t.w.source.checkMigration(t.m.GetId())
 		switch {
 		case pivoted(m):
 			return transferResult{resp: &wire.TransferResp{Migration: m}}, nil
@@ -160,7 +160,7 @@ func (t *outgoingTransfer) resume() error {
 	if t.w.cfg.Clock.Now()-t.progressAt >= transferTimeout {
 		return t.cut
 	}
-	if _, err := t.w.checkMigration(t.m.GetId()); err != nil {
+	if _, err := t.w.source.checkMigration(t.m.GetId()); err != nil {
 		return err
 	}
 	if env.Sleep(t.ctx, t.w.cfg.Clock, resumePause) != nil {
@@ -173,9 +173,9 @@ func (t *outgoingTransfer) resume() error {
 
 // checkMigration returns the migration from the local state machine. It fails
 // if the migration has been decided or its deadline has passed.
-func (w *Worker) checkMigration(id uint64) (m *wire.Migration, err error) {
+func (src *Source) checkMigration(id uint64) (m *wire.Migration, err error) {
 	var now uint64
-	w.cfg.View(func(st *store.Store) { m, now = st.Migration(id), st.TimeUS() })
+	src.w.cfg.View(func(st *store.Store) { m, now = st.Migration(id), st.TimeUS() })
 	switch {
 	case m.GetPhase() != wire.Phase_PHASE_BEGUN:
 		return m, wire.Errorf(wire.Code_MIGRATION_ENDED, "the migration is over: %s", m.GetWhy())

@@ -88,7 +88,7 @@ func (mv *move) stayed(t *testing.T, app *liveApp, c, warm *client, live, why st
 	if app.live["s"] != live {
 		t.Error("the live state is not what it was")
 	}
-	if used := mv.to.arriving.used.Load(); used != 0 {
+	if used := mv.to.target.arriving.used.Load(); used != 0 {
 		t.Errorf("the target still holds %d bytes", used)
 	}
 }
@@ -103,7 +103,7 @@ func (mv *move) arrivedWhole(t *testing.T, app *liveApp, warm *client, live stri
 	if app.live["s"] != live {
 		t.Error("the live state is not what it was")
 	}
-	if used := mv.to.arriving.used.Load(); used != 0 {
+	if used := mv.to.target.arriving.used.Load(); used != 0 {
 		t.Errorf("the target still holds %d bytes", used)
 	}
 }
@@ -305,7 +305,7 @@ func TestTransferWaitsForRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, app, _, warm, mv, live := large(t)
 		const others = arrivingBytesMax - largeLive/2
-		if !mv.to.arriving.reserve(others) {
+		if !mv.to.target.arriving.reserve(others) {
 			t.Fatal("no room at all")
 		}
 		var refused atomic.Int32
@@ -313,7 +313,7 @@ func TestTransferWaitsForRoom(t *testing.T) {
 			resp, err := next()
 			if wire.CodeOf(err) == wire.Code_OVERLOADED {
 				if refused.Add(1) == migrate.TransferWindow {
-					mv.to.arriving.release(others)
+					mv.to.target.arriving.release(others)
 				}
 			}
 			return resp, err
@@ -337,7 +337,7 @@ func TestTransferOfAnotherCapture(t *testing.T) {
 			if req.GetCapture() == 2 && req.GetOffset()+uint64(len(req.GetSealed())) == req.GetTotal() {
 				old := proto.Clone(req).(*wire.TransferReq)
 				old.Capture = 1
-				_, err := mv.to.Transfer(context.Background(), old)
+				_, err := mv.to.Target().Transfer(context.Background(), old)
 				late <- err
 			}
 			return next()
@@ -353,7 +353,7 @@ func TestTransferOfAnotherCapture(t *testing.T) {
 		warm.pivoted(mv.m.GetSourceEpoch())
 		app.mu.Lock()
 		defer app.mu.Unlock()
-		if app.live["s"] != live || mv.to.arriving.used.Load() != 0 {
+		if app.live["s"] != live || mv.to.target.arriving.used.Load() != 0 {
 			t.Error("the live state did not come, or its room is still taken")
 		}
 		if err := <-late; wire.CodeOf(err) != wire.Code_RETRY {
@@ -389,7 +389,7 @@ func TestSealRotatedInMidTransfer(t *testing.T) {
 		})
 		ch := mv.sendSession(warm)
 		eventually(t, "the whole has arrived", func() bool {
-			in := mv.to.findIncoming(mv.m.GetId())
+			in := mv.to.target.findIncoming(mv.m.GetId())
 			in.mu.Lock()
 			defer in.mu.Unlock()
 			return in.pivots == 1
@@ -419,7 +419,7 @@ func TestSealRotatedInMidTransfer(t *testing.T) {
 				cancel() // the call's time is over
 			}
 			defer cancel()
-			return mv.to.Transfer(ctx, req)
+			return mv.to.Target().Transfer(ctx, req)
 		}
 		h := mv.wait(mv.settle(mv.sendSession(c)))
 		if h.err == nil {

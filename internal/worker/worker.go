@@ -143,8 +143,9 @@ type Worker struct {
 
 	mu       sync.RWMutex
 	sessions map[string]*session
-	incoming map[uint64]*incoming // migrations to this node, by id
 
+	source     Source
+	target     Target
 	standbys   standbys
 	relays     relays
 	lookups    lookups
@@ -158,7 +159,6 @@ type Worker struct {
 	progress progress
 	served   servedRing
 	live     holdings
-	arriving arrivalBudget
 	streams  streams
 	alarms   alarms
 	changed  *broadcast // wakes goroutines that wait for the local state machine
@@ -186,12 +186,13 @@ func New(cfg Config) *Worker {
 		cfg:      cfg,
 		app:      guard{cfg.App, cfg.Logger},
 		sessions: make(map[string]*session),
-		incoming: make(map[uint64]*incoming),
 		changed:  newBroadcast(),
 	}
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	w.numbers.Store(attachmentFirst)
-	w.markers.w, w.access.w = w, w
+	w.source.w, w.standbys.w, w.relays.w, w.lookups.w = w, w, w, w
+	w.successors.w, w.access.w, w.markers.w, w.live.w = w, w, w, w
+	w.target = Target{w: w, incoming: make(map[uint64]*incoming)}
 	w.streams = streams{w: w, of: make(map[string]*sessionStreams)}
 	w.spawn(w.watchProgress)
 	if cfg.App.Hooks().Alarm {
@@ -254,7 +255,7 @@ func (w *Worker) Serve(link Link, first *wire.ClientFrame, who Admission) {
 func (w *Worker) serveAttach(link Link, f *wire.AttachReq, who Admission) *attachment {
 	f.Grant = who.Grant // overwrite any grant that the client sent
 	if len(f.GetToken()) > 0 {
-		w.serveWarm(link, f)
+		w.target.serveWarm(link, f)
 		return nil
 	}
 	f.Grant.Requested = f.RequestedPermission()
@@ -263,7 +264,7 @@ func (w *Worker) serveAttach(link Link, f *wire.AttachReq, who Admission) *attac
 		return nil
 	}
 	if f.GetStandby() {
-		w.serveStandby(link, f, who.Renew)
+		w.standbys.serveStandby(link, f, who.Renew)
 		return nil
 	}
 	return w.handleAttach(link, f)
@@ -276,13 +277,13 @@ func (w *Worker) Observe(events []store.Event) {
 		switch e.Kind {
 		case store.EventSession:
 			w.observeSession(e.Session)
-			w.observeStandbys(e.Session)
+			w.standbys.observeStandbys(e.Session)
 		case store.EventMigration:
-			w.observeMigration(e.Migration)
+			w.target.observeMigration(e.Migration)
 		case store.EventWorker:
 			w.successors.invalidate()
-			w.announceSuccessors()
-			w.observeRelays(e.Worker)
+			w.successors.announceSuccessors()
+			w.relays.observeRelays(e.Worker)
 			if e.Worker == w.cfg.ID {
 				w.checkIncarnation(w.Incarnation())
 			}
@@ -310,18 +311,18 @@ func (w *Worker) observeAll() {
 		w.streams.observe(id, w.cfg.View)
 	}
 	for _, sb := range w.standbys.all() {
-		w.checkOwner(sb)
+		w.standbys.checkOwner(sb)
 	}
 	for _, id := range w.relays.ids() {
-		w.observeRelays(id)
+		w.relays.observeRelays(id)
 	}
 	w.successors.invalidate()
-	w.announceSuccessors()
+	w.successors.announceSuccessors()
 	for _, id := range w.live.ids() {
-		w.observeLive(id)
+		w.live.observeLive(id)
 	}
-	for _, in := range w.allIncoming() {
-		w.observeMigration(in.m.GetId())
+	for _, in := range w.target.allIncoming() {
+		w.target.observeMigration(in.m.GetId())
 	}
 	w.checkIncarnation(w.Incarnation())
 }
@@ -347,7 +348,7 @@ func (w *Worker) checkIncarnation(n uint64) {
 // from the leader), so only a higher epoch counts, or an absence that is newer
 // than the row.
 func (w *Worker) observeSession(id string) {
-	w.observeLive(id)
+	w.live.observeLive(id)
 	w.streams.observe(id, w.cfg.View)
 	s := w.lookup(id)
 	if s == nil {
@@ -387,11 +388,11 @@ func (w *Worker) dropAll(code wire.Code, message string) {
 		s.mu.Unlock()
 	}
 	w.streams.dropAll(code, message)
-	w.bounceAll(code)
+	w.target.bounceAll(code)
 	if code == wire.Code_SHUTTING_DOWN {
-		w.endLive(EndStopped)
+		w.live.endLive(EndStopped)
 	} else {
-		w.endLive(EndLost)
+		w.live.endLive(EndLost)
 	}
 }
 
@@ -402,7 +403,7 @@ func (w *Worker) Close() {
 	}
 	w.cancel()
 	w.dropAll(wire.Code_SHUTTING_DOWN, "the node is shutting down: try another node")
-	w.endStandbys(wire.Code_SHUTTING_DOWN, "the node is shutting down")
+	w.standbys.endStandbys(wire.Code_SHUTTING_DOWN, "the node is shutting down")
 }
 
 // Wait returns when all goroutines of a closed worker have ended. The log must

@@ -342,14 +342,14 @@ type calls struct{ p *process }
 
 func (c calls) Prepare(ctx context.Context, to *wire.WorkerRow, req *wire.PrepareReq) error {
 	return c.p.call(ctx, to.GetId(), "3-told", "", func(_ context.Context, q *process) error {
-		return q.wk.Prepare(clone(req))
+		return q.wk.Target().Prepare(clone(req))
 	})
 }
 
 func (c calls) Invite(ctx context.Context, to *wire.WorkerRow, req *wire.InviteReq) (*wire.InviteResp, error) {
 	return answered(func(got *answerOf[*wire.InviteResp]) error {
 		return c.p.call(ctx, to.GetId(), "4", "", func(_ context.Context, q *process) error {
-			resp, err := q.wk.Invite(clone(req))
+			resp, err := q.wk.Source().Invite(clone(req))
 			return got.set(resp, err)
 		})
 	})
@@ -358,7 +358,7 @@ func (c calls) Invite(ctx context.Context, to *wire.WorkerRow, req *wire.InviteR
 func (c calls) AwaitWarm(ctx context.Context, to *wire.WorkerRow, req *wire.WarmReq) (*wire.WarmResp, error) {
 	return answered(func(got *answerOf[*wire.WarmResp]) error {
 		return c.p.call(ctx, to.GetId(), "", "4-warm", func(ctx context.Context, q *process) error {
-			resp, err := q.wk.AwaitWarm(ctx, clone(req))
+			resp, err := q.wk.Target().AwaitWarm(ctx, clone(req))
 			return got.set(resp, err)
 		})
 	})
@@ -367,7 +367,7 @@ func (c calls) AwaitWarm(ctx context.Context, to *wire.WorkerRow, req *wire.Warm
 func (c calls) SendSession(ctx context.Context, to *wire.WorkerRow, req *wire.SendSessionReq) (*wire.SendSessionResp, error) {
 	return answered(func(got *answerOf[*wire.SendSessionResp]) error {
 		return c.p.call(ctx, to.GetId(), "5", "", func(ctx context.Context, q *process) error {
-			resp, err := q.wk.SendSession(ctx, clone(req))
+			resp, err := q.wk.Source().SendSession(ctx, clone(req))
 			return got.set(resp, err)
 		})
 	})
@@ -399,7 +399,7 @@ func (c peers) Transfer(ctx context.Context, addr string, req *wire.TransferReq)
 	c.p.gate()
 	return answered(func(got *answerOf[*wire.TransferResp]) error {
 		return c.p.call(ctx, addr[:len("n1")], "6-arrived", "8", func(ctx context.Context, q *process) error {
-			resp, err := q.wk.Transfer(ctx, clone(req))
+			resp, err := q.wk.Target().Transfer(ctx, clone(req))
 			return got.set(resp, err)
 		})
 	})

@@ -344,7 +344,7 @@ func (s *scene) verdictAll() {
 	for _, p := range s.running() {
 		s.w.must(p.id+" has let go of everything", 5*time.Second, func() bool { return p.wk.Sessions() == 0 })
 		for id := range s.w.facts.began {
-			_, err := p.wk.AwaitWarm(s.w.ctx, &wire.WarmReq{Migration: id})
+			_, err := p.wk.Target().AwaitWarm(s.w.ctx, &wire.WarmReq{Migration: id})
 			if wire.CodeOf(err) != wire.Code_UNKNOWN_MIGRATION {
 				s.t.Errorf("%s still expects migration %d: %v", p.id, id, err)
 			}
