@@ -262,11 +262,11 @@ type Value struct {
 
 // Get returns the value of key. Reads are linearizable.
 func (s *Session) Get(ctx context.Context, key string, options ...QueryOption) (Value, error) {
-	r, err := s.Query(ctx, kv.MethodGet, kv.Join([]byte(key)), options...)
+	r, err := s.Query(ctx, kv.MethodGet, kv.EncodeFields([]byte(key)), options...)
 	if err != nil {
 		return Value{}, err
 	}
-	f, err := kv.Fields(r.Payload, 2)
+	f, err := kv.DecodeFields(r.Payload, 2)
 	if err != nil {
 		return Value{}, err
 	}
@@ -275,18 +275,18 @@ func (s *Session) Get(ctx context.Context, key string, options ...QueryOption) (
 
 // Put sets key to value.
 func (s *Session) Put(ctx context.Context, key string, value []byte) (Reply, error) {
-	return s.Call(ctx, kv.MethodPut, kv.Join([]byte(key), value))
+	return s.Call(ctx, kv.MethodPut, kv.EncodeFields([]byte(key), value))
 }
 
 // Delete removes key and reports whether it was there.
 func (s *Session) Delete(ctx context.Context, key string) (bool, Reply, error) {
-	r, err := s.Call(ctx, kv.MethodDelete, kv.Join([]byte(key)))
+	r, err := s.Call(ctx, kv.MethodDelete, kv.EncodeFields([]byte(key)))
 	return string(r.Payload) == "1", r, err
 }
 
 // Incr adds n to the decimal integer at key and returns the sum.
 func (s *Session) Incr(ctx context.Context, key string, n int64) (int64, Reply, error) {
-	r, err := s.Call(ctx, kv.MethodIncr, kv.Join([]byte(key), strconv.AppendInt(nil, n, 10)))
+	r, err := s.Call(ctx, kv.MethodIncr, kv.EncodeFields([]byte(key), strconv.AppendInt(nil, n, 10)))
 	if err != nil {
 		return 0, r, err
 	}
@@ -297,7 +297,7 @@ func (s *Session) Incr(ctx context.Context, key string, n int64) (int64, Reply, 
 // CompareAndSet sets key to value if it holds old (nil: if it is absent), and
 // reports whether it did.
 func (s *Session) CompareAndSet(ctx context.Context, key string, old, value []byte) (bool, Reply, error) {
-	r, err := s.Call(ctx, kv.MethodCAS, kv.Join([]byte(key), kv.Flag(old != nil), old, value))
+	r, err := s.Call(ctx, kv.MethodCAS, kv.EncodeFields([]byte(key), kv.EncodeBool(old != nil), old, value))
 	return string(r.Payload) == "1", r, err
 }
 

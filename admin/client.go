@@ -79,7 +79,7 @@ const headStart = 250 * time.Millisecond
 // responding address first, because a request to a lost machine fails only after seconds.
 func (a *Client) resolveAddrs(ctx context.Context) (out []string) {
 	for _, addr := range a.cfg.Addrs {
-		out = append(out, env.Lookup(ctx, a.cfg.Network, addr)...)
+		out = append(out, env.ResolveAll(ctx, a.cfg.Network, addr)...)
 	}
 	if len(out) < 2 {
 		return out
@@ -103,7 +103,7 @@ func (a *Client) firstReachable(ctx context.Context, addrs []string) int {
 			started++
 			next = time.After(headStart)
 			go func() {
-				if a.http.Reach(ctx, addr) != nil {
+				if a.http.CheckReachable(ctx, addr) != nil {
 					i = -1
 				}
 				results <- i
@@ -160,12 +160,12 @@ func (a *Client) tryNodes(ctx context.Context, send func(addr string) (repeatabl
 			return nil
 		}
 		code := wire.CodeOf(err)
-		if !peer.Unsent(err) || code != wire.Code_UNAVAILABLE {
+		if !peer.WasNeverSent(err) || code != wire.Code_UNAVAILABLE {
 			nodeErr = err
 		}
 		// An unsent request goes to the next node whatever the code: another program may listen
 		// at this address, or this node's certificate or clock may be wrong.
-		again := code == wire.Code_NOT_LEADER || code == wire.Code_UNAVAILABLE && repeatable || peer.Unsent(err)
+		again := code == wire.Code_NOT_LEADER || code == wire.Code_UNAVAILABLE && repeatable || peer.WasNeverSent(err)
 		if !again || ctx.Err() != nil {
 			break
 		}

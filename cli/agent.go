@@ -75,7 +75,7 @@ func runAgent(ctx context.Context, con *console, a agentFlags) error {
 	if err != nil {
 		return localError{fmt.Errorf("--redis: %w", err)}
 	}
-	if err := redis.Check(ctx, nodes); err != nil { // clients wait in the listen queue during the check
+	if err := redis.CheckLogin(ctx, nodes); err != nil { // clients wait in the listen queue during the check
 		_ = l.Close()
 		return localError{fmt.Errorf("the nodes refuse the agent: %w", err)}
 	}

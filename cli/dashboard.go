@@ -77,7 +77,7 @@ func (d dashboard) handler() http.Handler {
 	mux.HandleFunc("GET /session", d.serveJSON(func(ctx context.Context, r *http.Request) (any, error) {
 		return d.fetchSession(ctx, r.FormValue("id"))
 	}))
-	return httphost.Guard(mux)
+	return httphost.RequireTrustedHost(mux)
 }
 
 // serveJSON returns a handler that sends the result of fetch as JSON, or its error as text.

@@ -71,7 +71,7 @@ func newRedisCopyCmd(con *console, name, short string, in bool) *cobra.Command {
 			from, to = cluster, other
 		}
 		last := time.Now()
-		n, err := redis.Copy(ctx, from, to, match, func(n redis.Copied) {
+		n, err := redis.CopyKeys(ctx, from, to, match, func(n redis.Copied) {
 			if time.Since(last) > copyProgressInterval {
 				last = time.Now()
 				con.logf("%d keys so far", n.Copied+n.Present)

@@ -82,7 +82,7 @@ func runVerify(ctx context.Context, con *console, u *clientFlags, h *checker.His
 		out.Lost, out.Duplicated, out.StaleReads = &found.Lost, &found.Duplicated, &found.StaleReads
 		out.DoubleOwned += found.DoubleOwned
 		out.Violations = append(out.Violations, found.Violations...)
-		out.OK = out.OK && found.Clean()
+		out.OK = out.OK && found.IsClean()
 	}
 	if out.OK && unread != nil {
 		return unread
@@ -152,5 +152,5 @@ func (u *clientFlags) checkLedger(ctx context.Context, h checker.History) (found
 		}
 		h.Finals = append(h.Finals, f)
 	}
-	return checker.Check(&h), unread, nil
+	return checker.CheckHistory(&h), unread, nil
 }

@@ -58,15 +58,15 @@ func (c *Cluster) addressesOf(s Server) []string {
 	return addrs
 }
 
-// movedFrom reports whether a server that is on record at addr is alive at another address.
-func (c *Cluster) movedFrom(s Server, addr string) bool {
-	return c.group.Alive(s.ID) && slices.ContainsFunc(c.knownAddresses(s.ID), func(a string) bool { return a != addr })
+// isAliveElsewhere reports whether a server that is on record at addr is alive at another address.
+func (c *Cluster) isAliveElsewhere(s Server, addr string) bool {
+	return c.group.SeemsAlive(s.ID) && slices.ContainsFunc(c.knownAddresses(s.ID), func(a string) bool { return a != addr })
 }
 
 // checkReachable checks that a joining node responds at the address that it reported: an
 // unreachable voter could cost the cluster its majority.
 func (c *Cluster) checkReachable(ctx context.Context, req *wire.JoinReq) error {
-	there, err := c.find(ctx, req.GetAddr())
+	there, err := c.queryPeer(ctx, req.GetAddr())
 	if err != nil {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "node %s cannot be reached at %s: %v", req.GetName(), req.GetAddr(), err)
 	}

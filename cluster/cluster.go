@@ -35,8 +35,8 @@ type Cluster struct {
 	formerVoters formerVoters
 	promises     promises
 
-	complete atomic.Bool // see awaitVotes
-	declines atomic.Bool // see DeclineVotes
+	complete atomic.Bool // see awaitPendingPromotions
+	declines atomic.Bool // see DeclinePromotion
 	forming  sync.Mutex  // allows one bootstrap vote at a time
 	settled  search
 	book     addressBook
@@ -50,7 +50,7 @@ type Cluster struct {
 // (the log file is locked), INTERNAL (the log is damaged or missing). On an
 // error nothing is left running.
 func Open(ctx context.Context, config Config) (*Cluster, error) {
-	cfg, err := config.check()
+	cfg, err := config.withDefaults()
 	if err != nil {
 		return nil, err
 	}
@@ -63,7 +63,7 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 			return nil, err
 		}
 	}
-	if c.record.left() {
+	if c.record.hasLeft() {
 		return nil, wire.Errorf(wire.Code_ID_USED,
 			"the node of %s has left its cluster permanently: remove the directory; it then joins as a new node", cfg.Dir)
 	}
@@ -87,7 +87,7 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 	cfg.Mgmt.Handle(rpcnet.ALPNRaft, c.group.Transport().Handle)
 	c.group.Go(func() {
 		c.findCluster(c.ctx)
-		c.group.Go(func() { c.awaitVotes(c.ctx) })
+		c.group.Go(func() { c.awaitPendingPromotions(c.ctx) })
 		c.watchMembership(c.ctx)
 	})
 	return c, nil
@@ -96,11 +96,11 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 func (c *Cluster) groupConfig() group.Config {
 	cfg := c.cfg
 	return group.Config{
-		ID: cfg.ID, Advertise: cfg.Advertise, Dir: cfg.Dir, Disk: cfg.Disk, WasMember: c.record.member(),
+		ID: cfg.ID, Advertise: cfg.Advertise, Dir: cfg.Dir, Disk: cfg.Disk, WasMember: c.record.isMember(),
 		Timings: cfg.Timings, LogLimits: cfg.log, ConfirmedReads: cfg.ConfirmedReads,
 		TargetVoters: cfg.TargetVoters, TargetFixed: cfg.targetGiven, ReplaceAfter: cfg.ReplaceAfter,
-		Peers: cfg.Peers, Services: cfg.Services, RaftDial: cfg.RaftDial, Members: c.members, Find: c.find, Alive: cfg.Alive,
-		Track: c.keyspace.Track, OnElected: c.initCluster, OnIsolated: cfg.OnIsolated, OnFatal: cfg.OnFatal,
+		Peers: cfg.Peers, Services: cfg.Services, RaftDial: cfg.RaftDial, Members: c.transportMembers, Find: c.queryPeer, Alive: cfg.Alive,
+		Track: c.keyspace.TrackWrites, OnElected: c.initCluster, OnIsolated: cfg.OnIsolated, OnFatal: cfg.OnFatal,
 		Clock: cfg.Clock, Log: cfg.Log,
 		OnDiskOpen: func(log *raftlog.Log, stable raft.StableStore, hadState bool) error {
 			c.log, c.hadState = log, hadState
@@ -118,16 +118,16 @@ func (c *Cluster) FSM() *fsm.FSM { return c.fsm }
 // onApplied runs on raft's FSM goroutine after each entry.
 func (c *Cluster) onApplied(index uint64, events []store.Event) {
 	if len(events) > 0 && events[0].Kind == store.EventRestored {
-		c.fsm.View(func(s *store.Store) { c.group.Restored(s.TimeUS()) })
+		c.fsm.View(func(s *store.Store) { c.group.NotifyRestored(s.TimeUS()) })
 	}
-	c.group.Applied(index)
+	c.group.NotifyApplied(index)
 	c.recordVoters(events)
 	for _, e := range events {
 		if e.Kind == store.EventCluster || e.Kind == store.EventRestored {
 			// This happens once per cluster, or after a restore, so a disk sync is
 			// affordable.
 			if err := c.recordClusterID(); err != nil {
-				c.group.Fail(err)
+				c.group.StopOnFatalError(err)
 			}
 			return
 		}
@@ -140,15 +140,15 @@ func (c *Cluster) recordVoters(events []store.Event) {
 		if e.Kind != store.EventVoters && e.Kind != store.EventRestored {
 			continue
 		}
-		now := env.Boot(c.cfg.Clock)
+		now := env.BootTime(c.cfg.Clock)
 		var config uint64
 		var voters []string
 		c.fsm.View(func(s *store.Store) {
 			config, voters = s.Voters()
-			c.formerVoters.apply(now, config, voters, e.Kind == store.EventRestored)
+			c.formerVoters.applyConfig(now, config, voters, e.Kind == store.EventRestored)
 		})
 		if err := c.record.recordVoters(len(voters)); err != nil { // syncs only when the cluster reaches a new size
-			c.group.Fail(err)
+			c.group.StopOnFatalError(err)
 		}
 	}
 }

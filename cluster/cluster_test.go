@@ -232,10 +232,10 @@ func TestRestartOfAllWithData(t *testing.T) {
 	// it had not committed ends with its term.
 	cluster, before := nodes[0].c.record.ClusterID(), uint64(0)
 	nodes[0].c.FSM().View(func(st *store.Store) { before = st.TimeUS() })
-	if err := nodes[0].c.Snapshot(); err != nil {
+	if err := nodes[0].c.TakeSnapshot(); err != nil {
 		t.Fatal(err)
 	}
-	if err := nodes[0].c.Snapshot(); err != nil {
+	if err := nodes[0].c.TakeSnapshot(); err != nil {
 		t.Errorf("a snapshot of nothing new: %v", err)
 	}
 	closeAll(nodes)
@@ -310,7 +310,7 @@ func TestWipedNodeWaitsWithoutQuorum(t *testing.T) {
 		t.Fatal(err)
 	}
 	nodes[0].mustOpen(3, addrs...)
-	eventually(t, "it has looked around", func() bool { return nodes[0].c.settled.last() != nil })
+	eventually(t, "it has looked around", func() bool { return nodes[0].c.settled.lastError() != nil })
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	err := nodes[0].c.WaitReady(ctx)
@@ -347,7 +347,7 @@ func TestNameInUse(t *testing.T) {
 	second := newTestNode(t, "n1")
 	t.Cleanup(second.close)
 	second.mustOpen(0, nodes[0].addr)
-	eventually(t, "a refusal", func() bool { return wire.CodeOf(second.c.settled.last()) == wire.Code_NAME_IN_USE })
+	eventually(t, "a refusal", func() bool { return wire.CodeOf(second.c.settled.lastError()) == wire.Code_NAME_IN_USE })
 	if len(nodes[0].c.Servers()) != 1 {
 		t.Errorf("%v", nodes[0].c.Servers())
 	}
@@ -504,7 +504,7 @@ func TestLostLogIsRefused(t *testing.T) {
 	t.Parallel()
 	nodes := newCluster(t, 1, nil)
 	n := nodes[0]
-	eventually(t, "it is a member", func() bool { return n.c.record.member() })
+	eventually(t, "it is a member", func() bool { return n.c.record.isMember() })
 	n.close()
 	if err := os.RemoveAll(filepath.Join(n.dir, "wal")); err != nil {
 		t.Fatal(err)
@@ -552,7 +552,7 @@ func TestFollowersLearnOfWhatTheyAwait(t *testing.T) {
 		}
 	}
 	// A change of the voters.
-	if err := leader.c.group.Voters().Change(testCtx(t), func() raft.Future {
+	if err := leader.c.group.Voters().CommitChange(testCtx(t), func() raft.Future {
 		return leader.c.group.Raft().DemoteVoter(raft.ServerID(others[0].id.ID), 0, 0)
 	}); err != nil {
 		t.Fatal(err)

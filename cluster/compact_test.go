@@ -92,7 +92,7 @@ func TestLogStaysForServersThatAreBehind(t *testing.T) {
 	w := register(t, leader, "worker")
 	epoch := w.session(t, leader, "s")
 	late := others[0]
-	late.c.group.Transport().Isolate(true)
+	late.c.group.Transport().SetIsolated(true)
 	for seq := range uint64(10) { // twice as much as is worth a snapshot
 		w.writeMuch(t, leader, epoch, seq+1)
 	}
@@ -105,6 +105,6 @@ func TestLogStaysForServersThatAreBehind(t *testing.T) {
 	if has := late.c.group.LastIndex(); first() > has {
 		t.Errorf("the log begins at %d, and a server has the entries up to %d", first(), has)
 	}
-	late.c.group.Transport().Isolate(false)
+	late.c.group.Transport().SetIsolated(false)
 	eventually(t, "a shorter log", func() bool { return first() > 1 })
 }

@@ -23,7 +23,7 @@ const (
 
 // Config configures Open.
 type Config struct {
-	// ID, Name and Dir come from the locked data directory (LockDir, Identity).
+	// ID, Name and Dir come from the locked data directory (LockDir, LoadOrCreateIdentity).
 	ID, Name, Dir string
 	// Record is the record of Dir. If it is nil, Open reads it.
 	Record *Record
@@ -92,9 +92,9 @@ type Config struct {
 	log         group.LogLimits
 }
 
-// check returns a copy of c with defaults filled in, or an error that lists all
+// withDefaults returns a copy of c with defaults filled in, or an error that lists all
 // invalid fields.
-func (c Config) check() (Config, error) {
+func (c Config) withDefaults() (Config, error) {
 	var faults []string
 	need := func(ok bool, fault string) {
 		if !ok {
@@ -115,7 +115,7 @@ func (c Config) check() (Config, error) {
 	need(c.RaftDial != nil, "RaftDial is missing")
 	t, err := c.Profile.Timings()
 	need(err == nil, wire.CodeOf(err).Label()+" profile: use local, lan or wan")
-	c.Timings = c.Timings.Or(t)
+	c.Timings = c.Timings.WithDefaults(t)
 	need(c.Timings.Lease <= c.Timings.Heartbeat, "Timings.Lease must be at most Heartbeat")
 	need(c.Timings.Election >= c.Timings.Heartbeat, "Timings.Election must be at least Heartbeat")
 	if len(faults) > 0 {

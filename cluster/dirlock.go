@@ -90,10 +90,10 @@ func (l *DirLock) Dir() string { return l.dir }
 
 var idPattern = regexp.MustCompile(`^[0-9a-f]{16}$`)
 
-// Identity returns the directory's identity, and creates it if the directory is
+// LoadOrCreateIdentity returns the directory's identity, and creates it if the directory is
 // new. It fails with NAME_IN_USE if the directory belongs to a node with
 // another name, and with INTERNAL if the identity is unreadable.
-func (l *DirLock) Identity(name string) (Identity, error) {
+func (l *DirLock) LoadOrCreateIdentity(name string) (Identity, error) {
 	var id Identity
 	found, err := readJSON(l.dir, nodeFile, &id)
 	if err != nil {

@@ -59,22 +59,22 @@ func TestIdentity(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = l.Close() }()
-	if _, err := l.Identity(""); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
+	if _, err := l.LoadOrCreateIdentity(""); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
 		t.Errorf("no name: %v", err)
 	}
-	id, err := l.Identity("n1")
+	id, err := l.LoadOrCreateIdentity("n1")
 	if err != nil || !idPattern.MatchString(id.ID) || id.Name != "n1" {
 		t.Fatalf("%v %v", id, err)
 	}
-	if again, err := l.Identity("n1"); err != nil || again != id {
+	if again, err := l.LoadOrCreateIdentity("n1"); err != nil || again != id {
 		t.Errorf("%v %v, want %v", again, err, id)
 	}
-	if _, err := l.Identity("n2"); wire.CodeOf(err) != wire.Code_NAME_IN_USE {
+	if _, err := l.LoadOrCreateIdentity("n2"); wire.CodeOf(err) != wire.Code_NAME_IN_USE {
 		t.Errorf("another name: %v", err)
 	}
 	for _, bad := range []string{"", "{}", `{"id":"../../etc","name":"n1"}`, "garbage"} {
 		write(t, filepath.Join(l.Dir(), nodeFile), []byte(bad))
-		if _, err := l.Identity("n1"); wire.CodeOf(err) != wire.Code_INTERNAL {
+		if _, err := l.LoadOrCreateIdentity("n1"); wire.CodeOf(err) != wire.Code_INTERNAL {
 			t.Errorf("identity %q: %v", bad, err)
 		}
 	}

@@ -34,7 +34,7 @@ type search struct {
 	why error // the error of the last failed round
 }
 
-func (s *search) set(err error) (changed bool) {
+func (s *search) recordOutcome(err error) (changed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	changed = err != nil && (s.why == nil || s.why.Error() != err.Error())
@@ -42,7 +42,7 @@ func (s *search) set(err error) (changed bool) {
 	return changed
 }
 
-func (s *search) last() error {
+func (s *search) lastError() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.why
@@ -57,15 +57,15 @@ func (c *Cluster) findCluster(ctx context.Context) {
 	for ctx.Err() == nil {
 		if c.inConfiguration() {
 			if err := c.record.setMember(); err != nil {
-				c.group.Fail(err)
+				c.group.StopOnFatalError(err)
 			}
 			if id, _ := c.Leader(); id != "" || !c.hadState {
-				c.settled.set(nil)
+				c.settled.recordOutcome(nil)
 				return
 			}
 		}
 		err := c.findClusterOnce(ctx)
-		changed, now := c.settled.set(err), c.cfg.Clock.Now()
+		changed, now := c.settled.recordOutcome(err), c.cfg.Clock.Now()
 		switch {
 		case err == nil:
 		case now >= next && err.Error() != warned, changed && !wire.CodeOf(err).Retryable():
@@ -84,12 +84,12 @@ func (c *Cluster) findCluster(ctx context.Context) {
 // removed it while it was cut off. It also closes connections to removed servers.
 func (c *Cluster) watchMembership(ctx context.Context) {
 	for env.Sleep(ctx, c.cfg.Clock, c.cfg.Timings.RPC) == nil {
-		c.group.Transport().Tidy()
+		c.group.Transport().CloseConnsToRemovedServers()
 		if id, _ := c.Leader(); id != "" {
-			c.settled.set(nil)
+			c.settled.recordOutcome(nil)
 			continue
 		}
-		if err := c.findClusterOnce(ctx); c.settled.set(err) && ctx.Err() == nil {
+		if err := c.findClusterOnce(ctx); c.settled.recordOutcome(err) && ctx.Err() == nil {
 			c.cfg.Log.Warn("this node hears no leader", "why", err)
 		}
 	}
@@ -102,9 +102,9 @@ func (c *Cluster) inConfiguration() bool {
 	})
 }
 
-// empty reports whether this node knows of no cluster, either from its disk or from another
+// knowsNoCluster reports whether this node knows of no cluster, either from its disk or from another
 // node.
-func (c *Cluster) empty() bool {
+func (c *Cluster) knowsNoCluster() bool {
 	return !c.hadState && len(c.Servers()) == 0 && c.record.ClusterID() == nil
 }
 
@@ -138,7 +138,7 @@ func (c *Cluster) findClusterOnce(ctx context.Context) error {
 		}
 	}
 	switch {
-	case c.group.Current() != nil && !c.inConfiguration():
+	case c.group.LeaderTerm() != nil && !c.inConfiguration():
 		return c.commitOwnAddress(ctx)
 	case c.inConfiguration() && removed:
 		return wire.Errorf(wire.Code_UNAVAILABLE, "this node was taken out of the cluster that %s leads: remove its data directory; it then joins as a new node", live.GetLeaderAddr())
@@ -150,8 +150,8 @@ func (c *Cluster) findClusterOnce(ctx context.Context) error {
 		return c.join(ctx, live)
 	case others:
 		return wire.Errorf(wire.Code_UNAVAILABLE, "a cluster is being formed; it has no leader yet")
-	case !c.empty():
-		return wire.Errorf(wire.Code_UNAVAILABLE, "this node's cluster does not answer: none of %s", strings.Join(c.peers(), ", "))
+	case !c.knowsNoCluster():
+		return wire.Errorf(wire.Code_UNAVAILABLE, "this node's cluster does not answer: none of %s", strings.Join(c.peerAddrs(), ", "))
 	}
 	return c.formCluster(ctx, answers, silent)
 }
@@ -167,12 +167,12 @@ func leaderlessError(silent []string) error {
 
 // commitOwnAddress commits this node's new address while it leads.
 func (c *Cluster) commitOwnAddress(ctx context.Context) error {
-	return c.group.Voters().WithChangeLock(func() error { return c.group.Voters().Relocate(ctx, c.cfg.ID, c.cfg.Advertise) })
+	return c.group.Voters().WithChangeLock(func() error { return c.group.Voters().AddOrRelocateServer(ctx, c.cfg.ID, c.cfg.Advertise) })
 }
 
-// peers returns the configured addresses and the addresses of known servers, without this
+// peerAddrs returns the configured addresses and the addresses of known servers, without this
 // node's address.
-func (c *Cluster) peers() []string {
+func (c *Cluster) peerAddrs() []string {
 	out := slices.Clone(c.cfg.Join)
 	for _, s := range c.Servers() {
 		out = append(out, s.Addr)
@@ -190,7 +190,7 @@ func (c *Cluster) queryPeers(ctx context.Context) (answers []*wire.FindResp, sil
 	// Limit DNS lookups to half the timeout, to leave time for the nodes whose
 	// addresses are known.
 	look, stop := context.WithTimeout(ctx, c.cfg.Timings.Call/2)
-	addrs, names := c.resolvePeers(look, c.peers())
+	addrs, names := c.resolvePeers(look, c.peerAddrs())
 	stop()
 	got, errs := make([]*wire.FindResp, len(addrs)), make([]error, len(addrs))
 	var wg sync.WaitGroup
@@ -198,7 +198,7 @@ func (c *Cluster) queryPeers(ctx context.Context) (answers []*wire.FindResp, sil
 		wg.Add(1)
 		go func() {
 			defer wg.Done()
-			got[i], errs[i] = c.find(ctx, addr)
+			got[i], errs[i] = c.queryPeer(ctx, addr)
 		}()
 	}
 	wg.Wait()
@@ -245,10 +245,10 @@ func isPermanentRefusal(err error) bool {
 	return false
 }
 
-func (c *Cluster) find(ctx context.Context, addr string) (*wire.FindResp, error) {
+func (c *Cluster) queryPeer(ctx context.Context, addr string) (*wire.FindResp, error) {
 	resp := &wire.FindResp{}
 	err := peer.Invoke(ctx, c.cfg.Peers, addr, methodFind, &wire.FindReq{
-		Node: c.cfg.ID, Name: c.cfg.Name, Addr: c.cfg.Advertise, Expect: uint32(c.cfg.Expect), Empty: c.empty(),
+		Node: c.cfg.ID, Name: c.cfg.Name, Addr: c.cfg.Advertise, Expect: uint32(c.cfg.Expect), Empty: c.knowsNoCluster(),
 	}, resp)
 	if err != nil {
 		return nil, err
@@ -350,7 +350,7 @@ func (c *Cluster) bootstrap(ctx context.Context, servers []raft.Server) error {
 			return err
 		}
 	}
-	if !c.empty() {
+	if !c.knowsNoCluster() {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "a cluster has come up meanwhile")
 	}
 	err = c.group.Raft().BootstrapCluster(raft.Configuration{Servers: servers[:c.cfg.Expect]}).Error()
@@ -367,11 +367,11 @@ func (c *Cluster) bootstrap(ctx context.Context, servers []raft.Server) error {
 func (c *Cluster) releaseBootstrapVotes(ctx context.Context, asked []raft.Server) {
 	for _, s := range asked {
 		// If this request is lost, the voter finds out by querying this node (see
-		// voteLapsed).
+		// bootstrapVoteLapsed).
 		_ = peer.Invoke(ctx, c.cfg.Peers, string(s.Address), methodBootstrapVote, &wire.PledgeReq{Node: c.cfg.ID}, &wire.PledgeResp{})
 	}
-	if err := c.record.release(c.cfg.ID); err != nil {
-		c.group.Fail(err)
+	if err := c.record.releaseBootstrapVote(c.cfg.ID); err != nil {
+		c.group.StopOnFatalError(err)
 	}
 }
 
@@ -383,7 +383,7 @@ func (c *Cluster) join(ctx context.Context, found *wire.FindResp) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timings.Call)
 	defer cancel()
-	req := &wire.JoinReq{Node: c.cfg.ID, Name: c.cfg.Name, Addr: c.cfg.Advertise, Voter: c.cfg.Voter, Fresh: !c.hadState && !c.record.member()}
+	req := &wire.JoinReq{Node: c.cfg.ID, Name: c.cfg.Name, Addr: c.cfg.Advertise, Voter: c.cfg.Voter, Fresh: !c.hadState && !c.record.isMember()}
 	resp := &wire.JoinResp{}
 	err := peer.Invoke(ctx, c.cfg.Peers, addr, methodJoin, req, resp)
 	var refusal *wire.Error
@@ -407,21 +407,21 @@ func (c *Cluster) WaitReady(ctx context.Context) error {
 		id, _ := c.Leader()
 		// Wait until membership is recorded, so that a later start can distinguish
 		// a lost log from a new node.
-		if c.record.hasFinalID() && c.record.member() && id != "" && c.inConfiguration() && (id != c.cfg.ID || c.IsLeader()) {
+		if c.record.hasFinalID() && c.record.isMember() && id != "" && c.inConfiguration() && (id != c.cfg.ID || c.IsLeader()) {
 			return nil
 		}
-		if why := c.settled.last(); isPermanentRefusal(why) {
+		if why := c.settled.lastError(); isPermanentRefusal(why) {
 			return why
 		}
 		if err := env.Sleep(ctx, c.cfg.Clock, readyPoll); err != nil {
-			return errors.Join(c.Awaits(), err)
+			return errors.Join(c.NotReadyReason(), err)
 		}
 	}
 }
 
-// Awaits returns the reason why this node is not ready yet, for example missing nodes.
-func (c *Cluster) Awaits() error {
-	if why := c.settled.last(); why != nil {
+// NotReadyReason returns the reason why this node is not ready yet, for example missing nodes.
+func (c *Cluster) NotReadyReason() error {
+	if why := c.settled.lastError(); why != nil {
 		return why
 	}
 	return wire.Errorf(wire.Code_UNAVAILABLE, "no leader was heard; are a majority of the servers running?")

@@ -173,7 +173,7 @@ func TestDamagedSnapshot(t *testing.T) {
 			if _, err := n.c.ProposeWait(testCtx(t), tick()); err != nil {
 				t.Fatal(err)
 			}
-			if err := n.c.Snapshot(); err != nil {
+			if err := n.c.TakeSnapshot(); err != nil {
 				t.Fatal(err)
 			}
 			// As after a long life: the log no longer reaches back to its beginning.
@@ -275,7 +275,7 @@ func TestNewerSnapshot(t *testing.T) {
 	_, _, snaps, closer, err := raftlog.WALDisk{}.Open(n.dir)
 	must(t, err)
 	later.View(func(st *store.Store) {
-		must(t, plant(snaps, 1000, 9, raft.Server{ID: raft.ServerID(n.id.ID), Address: raft.ServerAddress(n.addr)}, st))
+		must(t, writeRecoverySnapshot(snaps, 1000, 9, raft.Server{ID: raft.ServerID(n.id.ID), Address: raft.ServerAddress(n.addr)}, st))
 	})
 	must(t, closer.Close())
 	if err := n.open(1); wire.CodeOf(err) != wire.Code_WRONG_VERSION || strings.Contains(err.Error(), "remove this node's") {

@@ -28,7 +28,7 @@ func TestElectionWhenTheLeaderEnds(t *testing.T) {
 	}
 	leader.kill()
 	for _, n := range others {
-		n.c.ServerEnded(ended)
+		n.c.ReportServerEnded(ended)
 	}
 	leaderOf(t, others)
 	sameState(t, others)

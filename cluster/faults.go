@@ -23,7 +23,7 @@ func (c *Cluster) Faults() []Fault {
 // noLeaderReason returns the reason why this node has no leader, as a suffix for a
 // fault's message, or "" if it is unknown.
 func (c *Cluster) noLeaderReason() string {
-	if why := c.settled.last(); why != nil {
+	if why := c.settled.lastError(); why != nil {
 		return ": " + wire.AsError(why).Message
 	}
 	return ""

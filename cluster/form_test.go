@@ -97,7 +97,7 @@ func TestBootstrapVote(t *testing.T) {
 		t.Errorf("after a restart: %v", got)
 	}
 	// a gives up without a word to c.
-	if err := a.c.record.release(a.id.ID); err != nil {
+	if err := a.c.record.releaseBootstrapVote(a.id.ID); err != nil {
 		t.Fatal(err)
 	}
 	if got := ask(b, all...); !got.GetGranted() {
@@ -146,7 +146,7 @@ func TestNodesThatComeOneByOne(t *testing.T) {
 	t.Cleanup(func() { closeAll(nodes) })
 	for _, n := range nodes {
 		n.mustOpen(3, addrs...)
-		eventually(t, "it has looked around", func() bool { return n.c.settled.last() != nil || n.c.inConfiguration() })
+		eventually(t, "it has looked around", func() bool { return n.c.settled.lastError() != nil || n.c.inConfiguration() })
 		// One restart before the cluster is there must not matter.
 		n.close()
 		n.mustOpen(3, addrs...)
@@ -186,7 +186,7 @@ func TestConfigReportsAllFaults(t *testing.T) {
 		t.Error(err)
 	}
 	for _, p := range []Profile{"", ProfileLocal, ProfileLAN, ProfileWAN} {
-		if d, err := p.Timings(); err != nil || d.Lease > d.Heartbeat || d.Election < d.Heartbeat || (Timings{}).Or(d) != d {
+		if d, err := p.Timings(); err != nil || d.Lease > d.Heartbeat || d.Election < d.Heartbeat || (Timings{}).WithDefaults(d) != d {
 			t.Errorf("%q: %+v %v", p, d, err)
 		}
 	}

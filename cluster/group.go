@@ -47,8 +47,8 @@ func (c *Cluster) TransferLeadership(ctx context.Context) error {
 	return c.group.TransferLeadership(ctx)
 }
 
-// ServerEnded calls [group.Group.ServerEnded].
-func (c *Cluster) ServerEnded(id string) { c.group.ServerEnded(id) }
+// ReportServerEnded calls [group.Group.ReportServerEnded].
+func (c *Cluster) ReportServerEnded(id string) { c.group.ReportServerEnded(id) }
 
 // Servers calls [group.Group.Servers].
 func (c *Cluster) Servers() []Server { return c.group.Servers() }
@@ -56,11 +56,11 @@ func (c *Cluster) Servers() []Server { return c.group.Servers() }
 // Stats calls [group.Group.Stats].
 func (c *Cluster) Stats() Stats { return c.group.Stats() }
 
-// Isolated calls [group.Group.Isolated].
-func (c *Cluster) Isolated() bool { return c.group.Isolated() }
+// IsolatedByHungDisk calls [group.Group.IsolatedByHungDisk].
+func (c *Cluster) IsolatedByHungDisk() bool { return c.group.IsolatedByHungDisk() }
 
-// Snapshot calls [group.Group.Snapshot].
-func (c *Cluster) Snapshot() error { return c.group.Snapshot() }
+// TakeSnapshot calls [group.Group.TakeSnapshot].
+func (c *Cluster) TakeSnapshot() error { return c.group.TakeSnapshot() }
 
 // DiskTime calls [group.Group.DiskTime].
 func (c *Cluster) DiskTime() time.Duration { return c.group.DiskTime() }
@@ -68,17 +68,17 @@ func (c *Cluster) DiskTime() time.Duration { return c.group.DiskTime() }
 // LogWrites calls [group.Group.LogWrites].
 func (c *Cluster) LogWrites() uint64 { return c.group.LogWrites() }
 
-// Promote calls [group.Voters.Promote].
-func (c *Cluster) Promote(ctx context.Context, id string) error {
+// PromoteToVoter calls [group.Voters.Promote].
+func (c *Cluster) PromoteToVoter(ctx context.Context, id string) error {
 	return c.group.Voters().Promote(ctx, id)
 }
 
-// Replace calls [group.Voters.Replace].
-func (c *Cluster) Replace(ctx context.Context, id, with string) (heir string, err error) {
+// ReplaceVoter calls [group.Voters.Replace].
+func (c *Cluster) ReplaceVoter(ctx context.Context, id, with string) (heir string, err error) {
 	return c.group.Voters().Replace(ctx, id, with)
 }
 
-// Remove calls [group.Voters.Remove].
-func (c *Cluster) Remove(ctx context.Context, id string, leaving bool) error {
+// RemoveServer calls [group.Voters.Remove].
+func (c *Cluster) RemoveServer(ctx context.Context, id string, leaving bool) error {
 	return c.group.Voters().Remove(ctx, id, leaving)
 }

@@ -149,7 +149,7 @@ func (n *testNode) open(expect int, join ...string) error {
 		n.t.Fatal(err)
 	}
 	n.lock = lock
-	if n.id, err = n.lock.Identity(n.name); err != nil {
+	if n.id, err = n.lock.LoadOrCreateIdentity(n.name); err != nil {
 		n.t.Fatal(err)
 	}
 	id := testIdentity(n.t)

@@ -244,12 +244,12 @@ func TestCutOffNodeIsNotWell(t *testing.T) {
 			if who == "follower" {
 				lost, others = others[0], []*testNode{lost, others[1]}
 			}
-			lost.c.group.Transport().Isolate(true)
+			lost.c.group.Transport().SetIsolated(true)
 			eventually(t, "it has no leader", func() bool { return hasFault(lost, group.FaultLeader) })
 			for _, n := range others {
 				eventually(t, n.name+" is well", func() bool { return len(n.c.Faults()) == 0 })
 			}
-			lost.c.group.Transport().Isolate(false)
+			lost.c.group.Transport().SetIsolated(false)
 			eventually(t, "it is well again", func() bool { return len(lost.c.Faults()) == 0 })
 		})
 	}
@@ -265,7 +265,7 @@ func TestFailedSnapshotIsTold(t *testing.T) {
 	if _, err := ill.c.ProposeWait(testCtx(t), tick()); err != nil {
 		t.Fatal(err)
 	}
-	if err := ill.c.Snapshot(); err == nil {
+	if err := ill.c.TakeSnapshot(); err == nil {
 		t.Error("a snapshot without room")
 	}
 	if !hasFault(ill, group.FaultSnapshot) {
@@ -275,7 +275,7 @@ func TestFailedSnapshotIsTold(t *testing.T) {
 		t.Errorf("%v %v", res, err)
 	}
 	disks[ill].catch("snapshot", illness{})
-	if err := ill.c.Snapshot(); err != nil {
+	if err := ill.c.TakeSnapshot(); err != nil {
 		t.Error(err)
 	}
 	if hasFault(ill, group.FaultSnapshot) {

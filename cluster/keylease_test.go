@@ -28,7 +28,7 @@ func TestNewLeaderAwaitsKeyLease(t *testing.T) {
 		eventually(t, "a leader answers from memory", func() bool {
 			old, _ = leaderOf(t, nodes)
 			old.queryKeys(get)
-			former = old.c.group.Current()
+			former = old.c.group.LeaderTerm()
 			return old.readKeys(get) != nil && former != nil
 		})
 		if err := old.c.TransferLeadership(testCtx(t)); err != nil {
@@ -36,8 +36,8 @@ func TestNewLeaderAwaitsKeyLease(t *testing.T) {
 		}
 		eventually(t, "another node leads", func() bool {
 			for _, n := range nodes {
-				if r := n.c.group.Current(); r != nil && r != former {
-					if left := former.LeaseEnd() - env.Boot(old.c.cfg.Clock); left > 0 {
+				if r := n.c.group.LeaderTerm(); r != nil && r != former {
+					if left := former.LeaseEnd() - env.BootTime(old.c.cfg.Clock); left > 0 {
 						t.Errorf("%s leads while %s may answer for %v", n.name, old.name, left)
 					}
 					return true
@@ -53,7 +53,7 @@ func keyOp(kind wire.KeyOpKind) []*wire.KeyOp {
 }
 
 func (n *testNode) readKeys(ops []*wire.KeyOp) (a *wire.KeyAnswer) {
-	n.c.keyspace.ReadKeys(func(s *store.Store, clock uint64) { a = s.QueryKeys(&wire.KeyQuery{Ops: ops}, clock) })
+	n.c.keyspace.ReadIfLeased(func(s *store.Store, clock uint64) { a = s.QueryKeys(&wire.KeyQuery{Ops: ops}, clock) })
 	return a
 }
 

@@ -31,7 +31,7 @@ func TestAnswersShareAFrame(t *testing.T) {
 	queries := []*wire.KeyQuery{{Ops: slices.Repeat(get, 8)}, {Ops: slices.Repeat(get, 9)}}
 	var answers []*wire.KeyAnswer
 	eventually(t, "an answer", func() bool {
-		answers = n.c.keyspace.AnswerKeys(testCtx(t), queries, "", 0)
+		answers = n.c.keyspace.AnswerQueriesAsLeader(testCtx(t), queries, "", 0)
 		return len(answers) > 0
 	})
 	if size := proto.Size(&wire.KeyQueryResp{Answers: answers}); size > wire.PeerFrameBytesMax {

@@ -21,7 +21,7 @@ func TestReadsWaitForWrites(t *testing.T) {
 	writeKey(t, leader, op(wire.KeyOpKind_KEY_OP_KIND_SET, "written", []byte("old"))[0])
 
 	n := others[0]
-	answered := n.c.keyspace.Track(cmds, func([]*wire.Result, error) {}) // it is in progress
+	answered := n.c.keyspace.TrackWrites(cmds, func([]*wire.Result, error) {}) // it is in progress
 	got := make(chan string, 2)
 	for _, key := range []string{"written", "other"} {
 		n.c.keyspace.QueryKeys(&wire.KeyQuery{Ops: op(wire.KeyOpKind_KEY_OP_KIND_GET, key)}, func(a *wire.KeyAnswer, err error) {
@@ -42,7 +42,7 @@ func TestReadsWaitForWrites(t *testing.T) {
 		t.Errorf("a read that waited for the write got %q", v)
 	}
 
-	answered = leader.c.keyspace.Track(cmds, func([]*wire.Result, error) {})
+	answered = leader.c.keyspace.TrackWrites(cmds, func([]*wire.Result, error) {})
 	others[1].c.keyspace.QueryKeys(&wire.KeyQuery{Ops: op(wire.KeyOpKind_KEY_OP_KIND_GET, "written")}, func(a *wire.KeyAnswer, _ error) {
 		got <- string(a.GetReplies()[0].GetValue())
 	})

@@ -35,7 +35,7 @@ func TestSnapshotReplacesLog(t *testing.T) {
 		waitReady(t, others...)
 		write(others[0])
 		for _, n := range others {
-			must(t, n.c.Snapshot())
+			must(t, n.c.TakeSnapshot())
 			// As after a long time: the log no longer has the entries that the
 			// absent node needs.
 			last, err := n.c.log.LastIndex()

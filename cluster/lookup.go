@@ -15,7 +15,7 @@ func (c *Cluster) resolvePeers(ctx context.Context, peers []string) (addrs, name
 	found := make([][]string, len(peers))
 	var wg sync.WaitGroup
 	for i, peer := range peers {
-		wg.Go(func() { found[i] = env.Lookup(ctx, c.cfg.Network, peer) })
+		wg.Go(func() { found[i] = env.ResolveAll(ctx, c.cfg.Network, peer) })
 	}
 	wg.Wait()
 	seen := map[string]bool{c.cfg.Advertise: true}

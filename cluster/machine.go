@@ -15,11 +15,11 @@ const _ = uint(fsm.EntryBytesMax - group.EntryBytesMax)
 // machine adapts the store's FSM to group.StateMachine.
 type machine struct{ *fsm.FSM }
 
-func (machine) Encode(e *wire.Entry) ([]byte, error) { return fsm.EncodeEntry(e) }
-func (machine) EntryTime(data []byte) (uint64, bool) { return fsm.EntryTime(data) }
-func (machine) IndexOf(r *wire.Result) uint64        { return r.GetPosition() >> store.PositionBits }
-func (machine) Valid(cmd *wire.Command) bool         { return cmd.GetKind() != nil }
-func (m machine) Backlog() group.Backlog             { return group.Backlog(m.FSM.Backlog()) }
+func (machine) Encode(e *wire.Entry) ([]byte, error)  { return fsm.EncodeEntry(e) }
+func (machine) EntryTime(data []byte) (uint64, bool)  { return fsm.EntryTime(data) }
+func (machine) IndexOf(r *wire.Result) uint64         { return r.GetPosition() >> store.PositionBits }
+func (machine) IsValidCommand(cmd *wire.Command) bool { return cmd.GetKind() != nil }
+func (m machine) Backlog() group.Backlog              { return group.Backlog(m.FSM.Backlog()) }
 
 func (machine) Noop() *wire.Command {
 	return &wire.Command{Kind: &wire.Command_Tick{Tick: &wire.Tick{}}}
@@ -38,15 +38,15 @@ func (m machine) Voters() (voters group.VoterConfig, index uint64) {
 	return voters, index
 }
 
-// LeasedReads reports whether the keyspace is in use.
-func (m machine) LeasedReads() (used bool) {
+// UsesLeaderLease reports whether the keyspace is in use.
+func (m machine) UsesLeaderLease() (used bool) {
 	m.View(func(s *store.Store) { used = s.HasKeyWriters() })
 	return used
 }
 
-// Awaited reports whether other nodes act on cmd when they apply it. All other commands
+// FollowersAwait reports whether other nodes act on cmd when they apply it. All other commands
 // matter only to their proposer, which receives the leader's result.
-func (machine) Awaited(cmd *wire.Command, forwarded bool) bool {
+func (machine) FollowersAwait(cmd *wire.Command, forwarded bool) bool {
 	switch cmd := cmd.GetKind().(type) {
 	case *wire.Command_Begin, *wire.Command_Abort, *wire.Command_Assign, *wire.Command_FenceWorker,
 		*wire.Command_RegisterWorker, *wire.Command_SetWorkerState, *wire.Command_RotateKeys:
@@ -54,9 +54,9 @@ func (machine) Awaited(cmd *wire.Command, forwarded bool) bool {
 	case *wire.Command_Tick:
 		return forwarded // a follower's barrier
 	case *wire.Command_KeyWrite:
-		return slices.ContainsFunc(cmd.KeyWrite.GetOps(), publishes) // every node may have subscribers
+		return slices.ContainsFunc(cmd.KeyWrite.GetOps(), isPublish) // every node may have subscribers
 	}
 	return false
 }
 
-func publishes(op *wire.KeyOp) bool { return op.GetKind() == wire.KeyOpKind_KEY_OP_KIND_PUBLISH }
+func isPublish(op *wire.KeyOp) bool { return op.GetKind() == wire.KeyOpKind_KEY_OP_KIND_PUBLISH }

@@ -21,7 +21,7 @@ func TestAwaitedCommands(t *testing.T) {
 		{write(wire.KeyOpKind_KEY_OP_KIND_PUBLISH), false, true},
 		{write(wire.KeyOpKind_KEY_OP_KIND_SET), true, false},
 	} {
-		if got := (machine{}).Awaited(c.cmd, c.forwarded); got != c.want {
+		if got := (machine{}).FollowersAwait(c.cmd, c.forwarded); got != c.want {
 			t.Errorf("Awaited(%v, %v) = %v", c.cmd, c.forwarded, got)
 		}
 	}

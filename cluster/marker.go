@@ -34,7 +34,7 @@ func (c *Cluster) ProposeWait(ctx context.Context, cmds ...*wire.Command) ([]*wi
 // leads, and has applied all committed entries. Otherwise the marker goes
 // through the log, which is always correct.
 func (c *Cluster) proposeMarker(cmds []*wire.Command, done func([]*wire.Result, error)) {
-	runs := c.group.Spawn(func() {
+	runs := c.group.GoUnlessClosing(func() {
 		if res := c.requestMarkerResult(cmds[0].GetReadMarker()); res != nil {
 			done([]*wire.Result{res}, nil)
 			return
@@ -53,7 +53,7 @@ func (c *Cluster) requestMarkerResult(m *wire.ReadMarker) *wire.Result {
 	ctx, cancel := context.WithTimeout(route, c.cfg.Timings.Call)
 	defer cancel()
 	if local {
-		return c.answerMarker(ctx, c.group.Current(), m, "", 0)
+		return c.answerMarker(ctx, c.group.LeaderTerm(), m, "", 0)
 	}
 	if addr == "" {
 		return nil
@@ -67,7 +67,7 @@ func (c *Cluster) requestMarkerResult(m *wire.ReadMarker) *wire.Result {
 }
 
 func (c *Cluster) serveMarker(ctx context.Context, from peer.Caller, req *wire.MarkerReq) (*wire.MarkerResp, error) {
-	return &wire.MarkerResp{Result: c.answerMarker(ctx, c.group.Current(), req.GetMarker(), from.Node, req.GetTerm())}, nil
+	return &wire.MarkerResp{Result: c.answerMarker(ctx, c.group.LeaderTerm(), req.GetMarker(), from.Node, req.GetTerm())}, nil
 }
 
 // answerMarker returns the marker's result as the leader of term r, or nil if
@@ -82,7 +82,7 @@ func (c *Cluster) answerMarker(ctx context.Context, r *group.Term, m *wire.ReadM
 		return nil
 	}
 	committed := c.group.Raft().CommitIndex()
-	if !c.group.QuorumInTerm(ctx, r.Number(), asker, theirs) {
+	if !c.group.ConfirmTermWithQuorum(ctx, r.Number(), asker, theirs) {
 		return nil
 	}
 	c.fsm.View(func(s *store.Store) {

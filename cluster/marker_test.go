@@ -77,11 +77,11 @@ func TestDeposedLeaderConfirmsNothing(t *testing.T) {
 	var term *group.Term
 	eventually(t, "a leader confirms", func() bool {
 		old, others = leaderOf(t, nodes)
-		term = old.c.group.Current()
+		term = old.c.group.LeaderTerm()
 		return old.c.answerMarker(testCtx(t), term, w.marker().GetReadMarker(), "", 0).GetCode() == wire.Code_OK && term != nil
 	})
-	old.c.group.Transport().Isolate(true)
-	defer old.c.group.Transport().Isolate(false)
+	old.c.group.Transport().SetIsolated(true)
+	defer old.c.group.Transport().SetIsolated(false)
 	if res := mustPropose(t, others[0], w.fence(others[0])); res.GetCode() != wire.Code_OK {
 		t.Fatal(res)
 	}
@@ -136,7 +136,7 @@ func TestLaggingStateConfirmsNothing(t *testing.T) {
 		}
 		return false
 	})
-	if res := leader.c.answerMarker(testCtx(t), leader.c.group.Current(), w.marker().GetReadMarker(), "", 0); res != nil {
+	if res := leader.c.answerMarker(testCtx(t), leader.c.group.LeaderTerm(), w.marker().GetReadMarker(), "", 0); res != nil {
 		t.Errorf("a state machine that lacks the fence says %v", res)
 	}
 	close(release)
@@ -155,7 +155,7 @@ func TestMajorityIsOfVoters(t *testing.T) {
 	}
 	ask := func(asker string, ahead uint64) bool {
 		term := leader.c.group.Raft().CurrentTerm()
-		return leader.c.group.QuorumInTerm(testCtx(t), term, asker, term+ahead)
+		return leader.c.group.ConfirmTermWithQuorum(testCtx(t), term, asker, term+ahead)
 	}
 	if !ask(voter, 0) {
 		t.Error("a voter in the same term does not count")

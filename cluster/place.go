@@ -44,11 +44,11 @@ func placeOf(f *os.File) (*wire.Place, error) {
 	}, nil
 }
 
-// Copied reports whether the directory was last used with a different lock
+// WasCopied reports whether the directory was last used with a different lock
 // file, which means that it was copied, moved or restored. The original may be
 // in use elsewhere. A device number may change at a reboot; an inode number may
 // not.
-func (l *DirLock) Copied() (bool, error) {
+func (l *DirLock) WasCopied() (bool, error) {
 	now, err := l.Place()
 	if err != nil {
 		return false, err
@@ -64,9 +64,9 @@ func (l *DirLock) Copied() (bool, error) {
 	return last.Inode != now.GetInode() || last.Boot == now.GetBoot() && last.Device != now.GetDevice(), nil
 }
 
-// Settle records the directory's current place, after which Copied reports
+// RecordPlace records the directory's current place, after which WasCopied reports
 // false.
-func (l *DirLock) Settle() error {
+func (l *DirLock) RecordPlace() error {
 	now, err := l.Place()
 	if err != nil {
 		return err

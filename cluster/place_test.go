@@ -21,7 +21,7 @@ func TestPlaceTellsACopy(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = l.Close() })
-		copied, err := l.Copied()
+		copied, err := l.WasCopied()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -31,7 +31,7 @@ func TestPlaceTellsACopy(t *testing.T) {
 	if copied {
 		t.Error("a new directory is a copy")
 	}
-	if err := first.Settle(); err != nil {
+	if err := first.RecordPlace(); err != nil {
 		t.Fatal(err)
 	}
 	before, err := first.Place()
@@ -58,16 +58,16 @@ func TestPlaceTellsACopy(t *testing.T) {
 	if err != nil || !copied || proto.Equal(before, there) {
 		t.Errorf("the copy: copied %v, %v (%v)", copied, there, err)
 	}
-	if err := third.Settle(); err != nil {
+	if err := third.RecordPlace(); err != nil {
 		t.Fatal(err)
 	}
-	if copied, err := third.Copied(); err != nil || copied {
+	if copied, err := third.WasCopied(); err != nil || copied {
 		t.Errorf("settled, it is a copy still: %v", err)
 	}
 	if err := os.WriteFile(filepath.Join(other, placeFile), []byte("garbage"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := third.Copied(); err == nil {
+	if _, err := third.WasCopied(); err == nil {
 		t.Error("an unreadable place is taken")
 	}
 }

@@ -53,49 +53,49 @@ type promises struct {
 // openPromises reads this server's withdrawals and bounds from the disk.
 func (c *Cluster) openPromises(stable raft.StableStore) error {
 	data, err := stable.Get(withdrawnKey)
-	if err != nil && err.Error() != "not found" { // raft's own convention; it exports no error for it
-		return raftlog.Damaged(c.cfg.Dir, err)
+	if err != nil && err.Error() != "not found" { // compare the text, because raft exports no error for a missing key
+		return raftlog.DamagedLogError(c.cfg.Dir, err)
 	}
 	if len(data)%8 != 0 {
-		return raftlog.Damaged(c.cfg.Dir, "the withdrawals of leases are cut off")
+		return raftlog.DamagedLogError(c.cfg.Dir, "the withdrawals of leases are cut off")
 	}
 	var withdrawn []uint64
 	for ; len(data) > 0; data = data[8:] {
 		withdrawn = append(withdrawn, binary.BigEndian.Uint64(data))
 	}
-	bound, over, err := c.readBounds(stable)
+	bound, over, err := c.readLeaseBounds(stable)
 	if err != nil {
 		return err
 	}
 	c.promises.stable, c.promises.synced = stable, withdrawn
 	c.promises.writing = make(chan struct{}, 1)
-	c.promises.server = lease.NewServer(env.Boot(c.cfg.Clock), withdrawn, bound)
+	c.promises.server = lease.NewServer(env.BootTime(c.cfg.Clock), withdrawn, bound)
 	c.promises.over = over
-	c.formerVoters.setOver(over)
+	c.formerVoters.restoreSettledConfig(over)
 	return nil
 }
 
-// readBounds decodes the value of boundKey.
-func (c *Cluster) readBounds(stable raft.StableStore) (bound time.Duration, over uint64, err error) {
+// readLeaseBounds decodes the value of boundKey.
+func (c *Cluster) readLeaseBounds(stable raft.StableStore) (bound time.Duration, over uint64, err error) {
 	data, err := stable.Get(boundKey)
 	switch {
 	case err != nil && err.Error() != "not found":
-		return 0, 0, raftlog.Damaged(c.cfg.Dir, err)
+		return 0, 0, raftlog.DamagedLogError(c.cfg.Dir, err)
 	case len(data) == 0 && c.hadState: // an earlier version did not write it
 		return lease.TMax, 0, nil
 	case len(data) == 0: // a server without any state has a new id, and has promised nothing
 		return 0, 0, nil
 	case len(data) != 16:
-		return 0, 0, raftlog.Damaged(c.cfg.Dir, "the bounds of leases are cut off")
+		return 0, 0, raftlog.DamagedLogError(c.cfg.Dir, "the bounds of leases are cut off")
 	}
 	return min(durationOf(binary.BigEndian.Uint64(data)), lease.TMax), binary.BigEndian.Uint64(data[8:]), nil
 }
 
-// updateBounds updates boundKey, if necessary, after a renewal of length t arrived at now. It
+// updateLeaseBounds updates boundKey, if necessary, after a renewal of length t arrived at now. It
 // does not wait for the disk: longer promises are refused until the longer bound is synced.
-func (c *Cluster) updateBounds(now, t time.Duration) {
+func (c *Cluster) updateLeaseBounds(now, t time.Duration) {
 	p := &c.promises
-	over := c.formerVoters.over(now)
+	over := c.formerVoters.settledConfig(now)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	bound, other := p.server.NextBound(now, t)
@@ -103,7 +103,7 @@ func (c *Cluster) updateBounds(now, t time.Duration) {
 		return
 	}
 	p.server.SetBound(bound, false)
-	p.binding = c.group.Spawn(func() {
+	p.binding = c.group.GoUnlessClosing(func() {
 		err := p.writeBounds(bound, over)
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -122,15 +122,15 @@ func (p *promises) writeBounds(bound time.Duration, over uint64) error {
 	return p.stable.Set(boundKey, binary.BigEndian.AppendUint64(data, over))
 }
 
-// Renew returns this voter's response to a worker's request to renew its lease.
-func (c *Cluster) Renew(worker string, r lease.Renewal) lease.Grant {
+// GrantRenewal returns this voter's response to a worker's request to renew its lease.
+func (c *Cluster) GrantRenewal(worker string, r lease.Renewal) lease.Grant {
 	p := &c.promises
 	p.mu.Lock()
-	now := env.Boot(c.cfg.Clock)
+	now := env.BootTime(c.cfg.Clock)
 	facts := c.leaseFacts(worker, r.Incarnation)
-	code := p.server.Grant(now, r, facts)
+	code := p.server.GrantRenewal(now, r, facts)
 	p.mu.Unlock()
-	c.updateBounds(now, r.T)
+	c.updateLeaseBounds(now, r.T)
 	return lease.Grant{Server: c.cfg.ID, Nonce: r.Nonce, T: r.T, Code: code, Leads: c.hasQuorum()}
 }
 
@@ -148,7 +148,7 @@ func (c *Cluster) leaseFacts(worker string, incarnation uint64) (f lease.Facts) 
 		f.Past = row.GetIncarnation() > incarnation || row.GetIncarnation() == incarnation && fenced
 	})
 	f.Applied, f.Logged = in.Index, c.group.LoggedVoters(in, applied).Index
-	f.CaughtUp = applied >= c.log.Former()
+	f.CaughtUp = applied >= c.log.LastIndexAtOpen()
 	return f
 }
 
@@ -156,7 +156,7 @@ func (c *Cluster) leaseFacts(worker string, incarnation uint64) (f lease.Facts) 
 // majority. Without a majority Raft steps down within its leader lease, which
 // is shorter than any worker's lease.
 func (c *Cluster) hasQuorum() bool {
-	return c.group.Current() != nil && c.group.Raft().State() == raft.Leader
+	return c.group.LeaderTerm() != nil && c.group.Raft().State() == raft.Leader
 }
 
 // forgetEndedIncarnations drops the promises and withdrawals of ended incarnations, once the state is at
@@ -172,27 +172,27 @@ func (c *Cluster) forgetEndedIncarnations() {
 			}
 		}
 	})
-	if applied < c.log.Former() {
+	if applied < c.log.LastIndexAtOpen() {
 		return
 	}
 	c.promises.mu.Lock()
 	defer c.promises.mu.Unlock()
-	c.promises.server.Forget(func(n uint64) bool { return n <= epochs && !current[n] })
+	c.promises.server.ForgetEnded(func(n uint64) bool { return n <= epochs && !current[n] })
 }
 
-// Promise returns how long this server's promise to an incarnation still runs.
+// ReportOrWithdrawPromise returns how long this server's promise to an incarnation still runs.
 // With withdraw it withdraws the promise permanently if it has run out. The
-// withdrawal is on disk when Promise returns it.
-func (c *Cluster) Promise(incarnation uint64, withdraw bool) (lease.Promise, error) {
+// withdrawal is on disk when ReportOrWithdrawPromise returns it.
+func (c *Cluster) ReportOrWithdrawPromise(incarnation uint64, withdraw bool) (lease.Promise, error) {
 	if withdraw {
 		c.forgetEndedIncarnations() // keeps the list on disk to current incarnations
 	}
 	p := &c.promises
 	p.mu.Lock()
-	now := env.Boot(c.cfg.Clock)
-	got := p.server.Promise(now, incarnation)
+	now := env.BootTime(c.cfg.Clock)
+	got := p.server.PromiseTo(now, incarnation)
 	if withdraw {
-		got = p.server.Withdraw(now, incarnation)
+		got = p.server.WithdrawIfExpired(now, incarnation)
 	}
 	p.mu.Unlock()
 	if !got.Withdrawn {
@@ -200,11 +200,11 @@ func (c *Cluster) Promise(incarnation uint64, withdraw bool) (lease.Promise, err
 	}
 	// Sync on another goroutine: the disk may hang, and this node must be able to
 	// stop.
-	return got, c.group.Await(c.ctx, func() error { return p.sync(incarnation) })
+	return got, c.group.AwaitRaftCall(c.ctx, func() error { return p.syncWithdrawal(incarnation) })
 }
 
-// sync returns once the disk holds the withdrawal of incarnation.
-func (p *promises) sync(incarnation uint64) error {
+// syncWithdrawal returns once the disk holds the withdrawal of incarnation.
+func (p *promises) syncWithdrawal(incarnation uint64) error {
 	p.writing <- struct{}{}
 	defer func() { <-p.writing }()
 	if slices.Contains(p.synced, incarnation) {
@@ -229,25 +229,25 @@ func (p *promises) sync(incarnation uint64) error {
 func (c *Cluster) OwnPromise(incarnation uint64) lease.Promise {
 	c.promises.mu.Lock()
 	defer c.promises.mu.Unlock()
-	return c.promises.server.Promise(env.Boot(c.cfg.Clock), incarnation)
+	return c.promises.server.PromiseTo(env.BootTime(c.cfg.Clock), incarnation)
 }
 
-// Electorate returns the servers that must agree to a fence (L4).
-func (c *Cluster) Electorate() lease.Electorate {
+// FenceElectorate returns the servers that must agree to a fence (L4).
+func (c *Cluster) FenceElectorate() lease.Electorate {
 	v := c.group.VoterConfigs()
-	earlier, complete := c.formerVoters.setsBefore(env.Boot(c.cfg.Clock), v.Applied.Index)
-	return lease.Electorate{Config: v.Applied.Index, Voters: v.Applied.Voters, Earlier: earlier, MayFence: v.Settled() && complete}
+	earlier, complete := c.formerVoters.setsBefore(env.BootTime(c.cfg.Clock), v.Applied.Index)
+	return lease.Electorate{Config: v.Applied.Index, Voters: v.Applied.Voters, Earlier: earlier, MayFence: v.NoChangePending() && complete}
 }
 
 func (c *Cluster) serveRenew(_ context.Context, _ peer.Caller, req *wire.RenewReq) (*wire.RenewResp, error) {
-	g := c.Renew(req.GetWorker(), lease.Renewal{
+	g := c.GrantRenewal(req.GetWorker(), lease.Renewal{
 		Server: c.cfg.ID, Incarnation: req.GetIncarnation(), Nonce: req.GetNonce(), T: durationOf(req.GetLeaseUs()), Config: req.GetVoterConfig(),
 	})
 	return &wire.RenewResp{Nonce: g.Nonce, Code: g.Code, LeaseUs: req.GetLeaseUs(), Leads: g.Leads}, nil
 }
 
 func (c *Cluster) servePromise(_ context.Context, _ peer.Caller, req *wire.PromiseReq) (*wire.PromiseResp, error) {
-	p, err := c.Promise(req.GetIncarnation(), req.GetWithdraw())
+	p, err := c.ReportOrWithdrawPromise(req.GetIncarnation(), req.GetWithdraw())
 	if err != nil {
 		return nil, err
 	}
@@ -255,25 +255,25 @@ func (c *Cluster) servePromise(_ context.Context, _ peer.Caller, req *wire.Promi
 	return &wire.PromiseResp{LeftUs: left, Withdrawn: p.Withdrawn, Quiet: p.Quiet}, nil
 }
 
-// AskRenew sends a renewal to its server, which may be this node.
-func (c *Cluster) AskRenew(ctx context.Context, worker string, r lease.Renewal) (lease.Grant, error) {
+// SendRenewal sends a renewal to its server, which may be this node.
+func (c *Cluster) SendRenewal(ctx context.Context, worker string, r lease.Renewal) (lease.Grant, error) {
 	if r.Server == c.cfg.ID {
-		return c.Renew(worker, r), nil
+		return c.GrantRenewal(worker, r), nil
 	}
 	resp := &wire.RenewResp{}
-	err := c.group.Invoke(ctx, r.Server, methodRenew, &wire.RenewReq{
+	err := c.group.CallServer(ctx, r.Server, methodRenew, &wire.RenewReq{
 		Worker: worker, Incarnation: r.Incarnation, Nonce: r.Nonce, LeaseUs: uint64(r.T / time.Microsecond), VoterConfig: r.Config,
 	}, resp)
 	return lease.Grant{Server: r.Server, Nonce: resp.GetNonce(), T: durationOf(resp.GetLeaseUs()), Code: resp.GetCode(), Leads: resp.GetLeads()}, err
 }
 
-// AskPromise sends a request for a promise to its server, which may be this node.
-func (c *Cluster) AskPromise(ctx context.Context, a lease.Request) (lease.Promise, error) {
+// SendPromiseRequest sends a request for a promise to its server, which may be this node.
+func (c *Cluster) SendPromiseRequest(ctx context.Context, a lease.Request) (lease.Promise, error) {
 	if a.Server == c.cfg.ID {
-		return c.Promise(a.Incarnation, a.Withdraw)
+		return c.ReportOrWithdrawPromise(a.Incarnation, a.Withdraw)
 	}
 	resp := &wire.PromiseResp{}
-	err := c.group.Invoke(ctx, a.Server, methodPromise, &wire.PromiseReq{Incarnation: a.Incarnation, Withdraw: a.Withdraw}, resp)
+	err := c.group.CallServer(ctx, a.Server, methodPromise, &wire.PromiseReq{Incarnation: a.Incarnation, Withdraw: a.Withdraw}, resp)
 	return lease.Promise{Left: durationOf(resp.GetLeftUs()), Withdrawn: resp.GetWithdrawn(), Quiet: resp.GetQuiet()}, err
 }
 
@@ -289,10 +289,10 @@ type formerVoters struct {
 	set lease.Voters
 }
 
-func (f *formerVoters) apply(now time.Duration, config uint64, voters []string, jump bool) {
+func (f *formerVoters) applyConfig(now time.Duration, config uint64, voters []string, jump bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.set.Apply(now, config, voters, jump)
+	f.set.ApplyConfig(now, config, voters, jump)
 }
 
 // setsBefore returns the sets of voters before config that may still support a
@@ -301,18 +301,18 @@ func (f *formerVoters) apply(now time.Duration, config uint64, voters []string, 
 func (f *formerVoters) setsBefore(now time.Duration, config uint64) (sets [][]string, complete bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	sets, complete = f.set.Earlier(now)
+	sets, complete = f.set.FormerSets(now)
 	return sets, complete && f.set.Config() == config
 }
 
-func (f *formerVoters) over(now time.Duration) uint64 {
+func (f *formerVoters) settledConfig(now time.Duration) uint64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.set.Over(now)
+	return f.set.SettledConfig(now)
 }
 
-func (f *formerVoters) setOver(config uint64) {
+func (f *formerVoters) restoreSettledConfig(config uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.set.SetOver(config)
+	f.set.RestoreSettledConfig(config)
 }

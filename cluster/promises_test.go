@@ -36,10 +36,10 @@ func TestWithdrawalsSurviveARestart(t *testing.T) {
 	stable := raft.NewInmemStore()
 	clock := &offsetClock{}
 	c := promisesOn(t, stable, clock, false)
-	if p, err := c.Promise(7, true); err != nil || !p.Withdrawn {
+	if p, err := c.ReportOrWithdrawPromise(7, true); err != nil || !p.Withdrawn {
 		t.Fatalf("%+v, %v", p, err)
 	}
-	if p, err := c.Promise(8, false); err != nil || p.Withdrawn || p.Left != 0 {
+	if p, err := c.ReportOrWithdrawPromise(8, false); err != nil || p.Withdrawn || p.Left != 0 {
 		t.Fatalf("%+v, %v", p, err)
 	}
 	c = promisesOn(t, stable, clock, true)
@@ -47,10 +47,10 @@ func TestWithdrawalsSurviveARestart(t *testing.T) {
 		t.Error("the withdrawal is forgotten")
 	}
 	r := lease.Renewal{Incarnation: 7, T: lease.TDefault}
-	if code := c.promises.server.Grant(0, r, lease.Facts{Current: true, CaughtUp: true}); code != wire.Code_LEASE_WITHDRAWN {
+	if code := c.promises.server.GrantRenewal(0, r, lease.Facts{Current: true, CaughtUp: true}); code != wire.Code_LEASE_WITHDRAWN {
 		t.Errorf("a renewal is answered %v", code)
 	}
-	if p, err := c.Promise(8, true); err != nil || p.Withdrawn || !p.Quiet || p.Left > lease.TMax || p.Left < lease.TMax-time.Minute {
+	if p, err := c.ReportOrWithdrawPromise(8, true); err != nil || p.Withdrawn || !p.Quiet || p.Left > lease.TMax || p.Left < lease.TMax-time.Minute {
 		t.Errorf("right after a restart: %+v, %v", p, err)
 	}
 }
@@ -66,7 +66,7 @@ func (c *stoppedClock) Boot() time.Duration { return c.now }
 
 // updateBounds returns once what a renewal of length t calls for is written.
 func updateBounds(c *Cluster, t time.Duration) {
-	c.updateBounds(env.Boot(c.cfg.Clock), t)
+	c.updateLeaseBounds(env.BootTime(c.cfg.Clock), t)
 	for writing := true; writing; runtime.Gosched() {
 		c.promises.mu.Lock()
 		writing = c.promises.binding
@@ -77,11 +77,11 @@ func updateBounds(c *Cluster, t time.Duration) {
 // renew asks c for a promise of length t until it has made one.
 func renew(t *testing.T, c *Cluster, incarnation uint64, length time.Duration) {
 	t.Helper()
-	now := env.Boot(c.cfg.Clock)
+	now := env.BootTime(c.cfg.Clock)
 	r := lease.Renewal{Incarnation: incarnation, T: length}
 	for range 2 {
 		c.promises.mu.Lock()
-		code := c.promises.server.Grant(now, r, lease.Facts{Current: true, CaughtUp: true})
+		code := c.promises.server.GrantRenewal(now, r, lease.Facts{Current: true, CaughtUp: true})
 		c.promises.mu.Unlock()
 		if code == wire.Code_OK {
 			return
@@ -98,7 +98,7 @@ func TestRestartWaitsForWhatItPromised(t *testing.T) {
 	stable := raft.NewInmemStore()
 	clock := &stoppedClock{now: time.Hour}
 	quiet := func() time.Duration {
-		p, err := promisesOn(t, stable, clock, true).Promise(8, false)
+		p, err := promisesOn(t, stable, clock, true).ReportOrWithdrawPromise(8, false)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -125,8 +125,8 @@ func TestBoundIsWrittenFirst(t *testing.T) {
 	t.Parallel()
 	c := promisesOn(t, failingStable{raft.NewInmemStore()}, &offsetClock{}, false)
 	for range 2 {
-		now := env.Boot(c.cfg.Clock)
-		code := c.promises.server.Grant(now, lease.Renewal{Incarnation: 7, T: time.Second}, lease.Facts{Current: true, CaughtUp: true})
+		now := env.BootTime(c.cfg.Clock)
+		code := c.promises.server.GrantRenewal(now, lease.Renewal{Incarnation: 7, T: time.Second}, lease.Facts{Current: true, CaughtUp: true})
 		if code != wire.Code_LEASE_BEHIND {
 			t.Fatalf("a renewal is answered %v", code)
 		}
@@ -144,11 +144,11 @@ func TestWithdrawalIsWrittenFirst(t *testing.T) {
 	t.Parallel()
 	c := promisesOn(t, failingStable{raft.NewInmemStore()}, &offsetClock{}, false)
 	for range 2 { // nor the second time, when it is known in memory
-		if _, err := c.Promise(7, true); err == nil {
+		if _, err := c.ReportOrWithdrawPromise(7, true); err == nil {
 			t.Fatal("a withdrawal was said that is not on the disk")
 		}
 	}
-	if _, err := c.Promise(7, false); err == nil {
+	if _, err := c.ReportOrWithdrawPromise(7, false); err == nil {
 		t.Fatal("nor may a plain question report it")
 	}
 }
@@ -160,7 +160,7 @@ func TestWithdrawalsAreForgotten(t *testing.T) {
 	n := newCluster(t, 1, nil)[0]
 	for _, id := range []string{"a", "b", "c", "d"} {
 		w := register(t, n, id)
-		if p, err := n.c.Promise(w.owner.GetIncarnation(), true); err != nil || !p.Withdrawn {
+		if p, err := n.c.ReportOrWithdrawPromise(w.owner.GetIncarnation(), true); err != nil || !p.Withdrawn {
 			t.Fatalf("%+v, %v", p, err)
 		}
 		if res := mustPropose(t, n, w.fence(n)); res.GetCode() != wire.Code_OK {

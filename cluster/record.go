@@ -59,8 +59,8 @@ func OpenRecord(dir string) (*Record, error) {
 	return r, nil
 }
 
-// change applies fn and syncs; on an error nothing has changed.
-func (r *Record) change(fn func(*recordData)) error {
+// updateAndSync applies fn and syncs; on an error nothing has changed.
+func (r *Record) updateAndSync(fn func(*recordData)) error {
 	next := r.d
 	fn(&next)
 	if err := writeJSON(r.dir, recordFile, next); err != nil {
@@ -96,7 +96,7 @@ func (r *Record) setCluster(id []byte) error {
 		}
 		return nil
 	}
-	if err := r.change(func(d *recordData) {
+	if err := r.updateAndSync(func(d *recordData) {
 		d.ClusterID = hex.EncodeToString(id)
 		d.VoteFor, d.VoteServers = "", nil
 	}); err != nil {
@@ -106,7 +106,7 @@ func (r *Record) setCluster(id []byte) error {
 	return nil
 }
 
-func (r *Record) member() bool {
+func (r *Record) isMember() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.d.Member
@@ -118,10 +118,10 @@ func (r *Record) setMember() error {
 	if r.d.Member {
 		return nil
 	}
-	return r.change(func(d *recordData) { d.Member = true })
+	return r.updateAndSync(func(d *recordData) { d.Member = true })
 }
 
-func (r *Record) voters() int {
+func (r *Record) voterCount() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.d.Voters
@@ -134,10 +134,10 @@ func (r *Record) recordVoters(n int) error {
 	if n = min(group.OddVoters(n), VotersMin); n <= max(r.d.Voters, 1) {
 		return nil
 	}
-	return r.change(func(d *recordData) { d.Voters = n })
+	return r.updateAndSync(func(d *recordData) { d.Voters = n })
 }
 
-func (r *Record) left() bool {
+func (r *Record) hasLeft() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.d.Left
@@ -146,7 +146,7 @@ func (r *Record) left() bool {
 func (r *Record) setLeft() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.change(func(d *recordData) { d.Left = true })
+	return r.updateAndSync(func(d *recordData) { d.Left = true })
 }
 
 func (r *Record) bootstrapVote() (to string, servers []string) {
@@ -166,18 +166,18 @@ func (r *Record) grantBootstrapVote(node string, servers []string) (granted bool
 	if r.d.VoteFor == node && slices.Equal(r.d.VoteServers, servers) {
 		return true, node, nil
 	}
-	if err := r.change(func(d *recordData) { d.VoteFor, d.VoteServers = node, slices.Clone(servers) }); err != nil {
+	if err := r.updateAndSync(func(d *recordData) { d.VoteFor, d.VoteServers = node, slices.Clone(servers) }); err != nil {
 		return false, "", err
 	}
 	return true, node, nil
 }
 
-// release takes the vote for node back, if node holds it.
-func (r *Record) release(node string) error {
+// releaseBootstrapVote takes the vote for node back, if node holds it.
+func (r *Record) releaseBootstrapVote(node string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.d.VoteFor != node || node == "" {
 		return nil
 	}
-	return r.change(func(d *recordData) { d.VoteFor, d.VoteServers = "", nil })
+	return r.updateAndSync(func(d *recordData) { d.VoteFor, d.VoteServers = "", nil })
 }

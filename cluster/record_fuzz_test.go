@@ -39,12 +39,12 @@ func FuzzSmallFiles(f *testing.F) {
 		}
 		must(t, err)
 		defer func() { _ = l.Close() }()
-		id, err := l.Identity("n1")
+		id, err := l.LoadOrCreateIdentity("n1")
 		typed(err)
 		if err == nil && (!idPattern.MatchString(id.ID) || id.Name != "n1") {
 			t.Fatalf("identity %+v", id)
 		}
-		_, err = l.Copied()
+		_, err = l.WasCopied()
 		typed(err)
 		r, err := OpenRecord(dir)
 		typed(err)
@@ -73,7 +73,7 @@ func FuzzWithdrawals(f *testing.F) {
 			return
 		}
 		for _, incarnation := range c.promises.synced {
-			g := c.promises.server.Grant(0, lease.Renewal{Incarnation: incarnation, T: lease.TMin}, lease.Facts{Current: true, CaughtUp: true})
+			g := c.promises.server.GrantRenewal(0, lease.Renewal{Incarnation: incarnation, T: lease.TMin}, lease.Facts{Current: true, CaughtUp: true})
 			if g != wire.Code_LEASE_WITHDRAWN {
 				t.Fatalf("incarnation %d, which was withdrawn, is promised something", incarnation)
 			}

@@ -56,10 +56,10 @@ type Survivor struct {
 // server's, and otherwise the errors of Open.
 func (o *Offline) Read() (s *Survivor, err error) {
 	s = &Survivor{}
-	if o.record.left() {
+	if o.record.hasLeft() {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the node of %s has left its cluster permanently: it knows nothing of what came after", o.lock.Dir())
 	}
-	if s.id, err = o.lock.Identity(""); err != nil {
+	if s.id, err = o.lock.LoadOrCreateIdentity(""); err != nil {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "%s is not the data directory of a node: %w", o.lock.Dir(), err)
 	}
 	s.Name = s.id.Name
@@ -89,13 +89,13 @@ func (o *Offline) Read() (s *Survivor, err error) {
 func (s *Survivor) load(dir string, logs raft.LogStore, snaps raft.SnapshotStore) (conf raft.Configuration, err error) {
 	defer func() {
 		if p := recover(); p != nil { // the state machine stops at an entry that it cannot read
-			err = raftlog.Damaged(dir, p)
+			err = raftlog.DamagedLogError(dir, p)
 		}
 	}()
 	f := fsm.New(nil)
 	listed, err := snaps.List()
 	if err != nil {
-		return conf, raftlog.BadSnapshot(dir, err)
+		return conf, raftlog.BadSnapshotError(dir, err)
 	}
 	if len(listed) > 0 {
 		meta, r, err := snaps.Open(listed[0].ID)
@@ -103,25 +103,25 @@ func (s *Survivor) load(dir string, logs raft.LogStore, snaps raft.SnapshotStore
 			err = f.Restore(r)
 		}
 		if err != nil {
-			return conf, raftlog.BadSnapshot(listed[0].ID, err)
+			return conf, raftlog.BadSnapshotError(listed[0].ID, err)
 		}
 		s.Index, s.Term, conf = meta.Index, meta.Term, meta.Configuration
 	}
 	first, err := logs.FirstIndex()
 	if err != nil {
-		return conf, raftlog.Damaged(dir, err)
+		return conf, raftlog.DamagedLogError(dir, err)
 	}
 	last, err := logs.LastIndex()
 	if err != nil {
-		return conf, raftlog.Damaged(dir, err)
+		return conf, raftlog.DamagedLogError(dir, err)
 	}
 	if last > s.Index && first > s.Index+1 {
-		return conf, raftlog.BadSnapshot(dir, fmt.Errorf("the log begins at %d, but the newest snapshot ends at %d", first, s.Index))
+		return conf, raftlog.BadSnapshotError(dir, fmt.Errorf("the log begins at %d, but the newest snapshot ends at %d", first, s.Index))
 	}
 	for i := s.Index + 1; i <= last; i++ {
 		var l raft.Log
 		if err := logs.GetLog(i, &l); err != nil {
-			return conf, raftlog.Damaged(dir, err)
+			return conf, raftlog.DamagedLogError(dir, err)
 		}
 		switch l.Type {
 		case raft.LogCommand:
@@ -143,7 +143,7 @@ func (o *Offline) planRecovery(st *store.Store, index uint64, voter string, b *s
 	if _, err := rand.Read(id); err != nil {
 		return err
 	}
-	b.ClusterID, b.Voter, b.Index = wire.SucceedingID(id, st.Cluster().GetClusterId()), voter, max(index, st.Index())+1
+	b.ClusterID, b.Voter, b.Index = wire.RecoveredClusterID(id, st.Cluster().GetClusterId()), voter, max(index, st.Index())+1
 	return nil
 }
 
@@ -185,7 +185,7 @@ func (o *Offline) Restore(st *store.Store, name, addr string, b store.Recovery, 
 			return wire.Errorf(wire.Code_BAD_REQUEST, "%s is not empty (%s): a backup is restored into a new data directory", o.lock.Dir(), e.Name())
 		}
 	}
-	id, err := o.lock.Identity(name)
+	id, err := o.lock.LoadOrCreateIdentity(name)
 	if err != nil {
 		return err
 	}
@@ -207,7 +207,7 @@ func (o *Offline) recoverState(st *store.Store, b *store.Recovery, keys Keys) (e
 	if err := st.RecoverAsNewCluster(*b); err != nil {
 		return err
 	}
-	return o.record.change(func(d *recordData) { d.Recovering = hex.EncodeToString(b.ClusterID) })
+	return o.record.updateAndSync(func(d *recordData) { d.Recovering = hex.EncodeToString(b.ClusterID) })
 }
 
 // writeRecovered writes the recovered state to disk: the snapshot, the empty log, and
@@ -218,10 +218,10 @@ func (o *Offline) writeRecovered(st *store.Store, index, term uint64, id Identit
 		return err
 	}
 	if write {
-		err = plant(snaps, index, term, raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(id.ID), Address: raft.ServerAddress(addr)}, st)
+		err = writeRecoverySnapshot(snaps, index, term, raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(id.ID), Address: raft.ServerAddress(addr)}, st)
 	}
 	if err == nil {
-		err = emptyLog(logs, stable, term)
+		err = clearLog(logs, stable, term)
 	}
 	if cerr := closer.Close(); err == nil {
 		err = cerr
@@ -229,12 +229,12 @@ func (o *Offline) writeRecovered(st *store.Store, index, term uint64, id Identit
 	if err != nil {
 		return wire.Errorf(wire.Code_INTERNAL, "the new cluster's state cannot be written: %w", err)
 	}
-	return o.record.change(func(d *recordData) {
+	return o.record.updateAndSync(func(d *recordData) {
 		*d = recordData{ClusterID: hex.EncodeToString(st.Cluster().GetClusterId()), Member: true}
 	})
 }
 
-func plant(snaps raft.SnapshotStore, index, term uint64, server raft.Server, st *store.Store) error {
+func writeRecoverySnapshot(snaps raft.SnapshotStore, index, term uint64, server raft.Server, st *store.Store) error {
 	_, trans := raft.NewInmemTransport(server.Address)
 	sink, err := snaps.Create(1, index, term, raft.Configuration{Servers: []raft.Server{server}}, index, trans)
 	if err != nil {
@@ -246,8 +246,8 @@ func plant(snaps raft.SnapshotStore, index, term uint64, server raft.Server, st 
 	return sink.Close()
 }
 
-// emptyLog removes every entry, and ensures that no term is used again.
-func emptyLog(logs raft.LogStore, stable raft.StableStore, term uint64) error {
+// clearLog removes every entry, and ensures that no term is used again.
+func clearLog(logs raft.LogStore, stable raft.StableStore, term uint64) error {
 	first, err := logs.FirstIndex()
 	if err != nil {
 		return err

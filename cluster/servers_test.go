@@ -82,7 +82,7 @@ func awaitLooks(t *testing.T, nodes []*testNode) {
 	looks := func() (sum uint64) {
 		for _, n := range nodes {
 			if n.c != nil {
-				sum += n.c.group.Voters().Rounds()
+				sum += n.c.group.Voters().AutopilotRounds()
 			}
 		}
 		return sum
@@ -131,7 +131,7 @@ func TestReplaceVoter(t *testing.T) {
 	leader, others := leaderOf(t, nodes)
 	load := startLoad(t, w, []*testNode{leader}, "l")
 	load.reach(50)
-	heir, err := leader.c.Replace(ctx, others[0].id.ID, "")
+	heir, err := leader.c.ReplaceVoter(ctx, others[0].id.ID, "")
 	if err != nil || heir != spare.id.ID {
 		t.Fatalf("%s, %v", heir, err)
 	}
@@ -143,10 +143,10 @@ func TestReplaceVoter(t *testing.T) {
 	dead := others[1]
 	r.set(dead.id.ID, true)
 	dead.close()
-	if heir, err = leader.c.Replace(ctx, dead.id.ID, others[0].id.ID); err != nil || heir != others[0].id.ID {
+	if heir, err = leader.c.ReplaceVoter(ctx, dead.id.ID, others[0].id.ID); err != nil || heir != others[0].id.ID {
 		t.Fatalf("%s, %v", heir, err)
 	}
-	if err := leader.c.Remove(ctx, dead.id.ID, false); err != nil {
+	if err := leader.c.RemoveServer(ctx, dead.id.ID, false); err != nil {
 		t.Fatal(err)
 	}
 	if v := votes(t, all); len(v) != 3 || len(voting(t, all)) != 3 {
@@ -158,7 +158,7 @@ func TestReplaceVoter(t *testing.T) {
 	// Only the removed server hears that it was removed, and advises to start on an empty directory.
 	dead.mustOpen(3, leader.addr)
 	for _, n := range all {
-		if resp, err := n.c.find(ctx, leader.addr); err != nil || resp.GetRemoved() != (n == dead) {
+		if resp, err := n.c.queryPeer(ctx, leader.addr); err != nil || resp.GetRemoved() != (n == dead) {
 			t.Errorf("%s was removed: %v, %v", n.name, resp.GetRemoved(), err)
 		}
 	}
@@ -178,12 +178,12 @@ func TestInterruptedReplace(t *testing.T) {
 		nodes, spare := withSpare(t, &r, steady)
 		leader, others := leaderOf(t, nodes)
 		ctx := testCtx(t)
-		must(t, leader.c.Promote(ctx, spare.id.ID))
+		must(t, leader.c.PromoteToVoter(ctx, spare.id.ID))
 		with := ""
 		if named {
 			with = spare.id.ID
 		}
-		if _, err := leader.c.Replace(ctx, others[0].id.ID, with); err != nil {
+		if _, err := leader.c.ReplaceVoter(ctx, others[0].id.ID, with); err != nil {
 			t.Errorf("named %v: %v", named, err)
 		}
 		if v := voting(t, append(nodes, spare)); len(v) != 3 || slices.Contains(v, others[0].name) {
@@ -199,7 +199,7 @@ func TestSurplusVoterDies(t *testing.T) {
 	var r rumour
 	nodes, spare := withSpare(t, &r, func(c *Config) { c.ReplaceAfter = time.Millisecond })
 	leader, others := leaderOf(t, nodes)
-	must(t, leader.c.Promote(testCtx(t), spare.id.ID))
+	must(t, leader.c.PromoteToVoter(testCtx(t), spare.id.ID))
 	r.set(others[0].id.ID, true)
 	others[0].close()
 	eventually(t, "three voters", func() bool { return len(voting(t, append(nodes, spare))) == 3 })
@@ -220,7 +220,7 @@ func TestDeathThatGossipMissed(t *testing.T) {
 	leader, others := leaderOf(t, nodes)
 	others[0].close()
 	ctx := testCtx(t)
-	if err := leader.c.Remove(ctx, others[1].id.ID, true); wire.CodeOf(err) != wire.Code_QUORUM_AT_RISK {
+	if err := leader.c.RemoveServer(ctx, others[1].id.ID, true); wire.CodeOf(err) != wire.Code_QUORUM_AT_RISK {
 		t.Errorf("the last but one leaves: %v", err)
 	}
 	if _, err := leader.c.ProposeWait(ctx, tick()); err != nil {
@@ -236,7 +236,7 @@ func TestMovingVoteIsNotKept(t *testing.T) {
 	nodes, spare := withSpare(t, &r, steady)
 	leader, others := leaderOf(t, nodes)
 	ctx := testCtx(t)
-	if err := leader.c.Promote(ctx, spare.id.ID); err != nil {
+	if err := leader.c.PromoteToVoter(ctx, spare.id.ID); err != nil {
 		t.Fatal(err)
 	}
 	awaitLooks(t, nodes)
@@ -267,22 +267,22 @@ func TestChangesThatAreRefused(t *testing.T) {
 		}
 	}
 	before := votes(t, append(nodes, spare))
-	check("promote one that does not want to", leader.c.Promote(ctx, spare.id.ID), wire.Code_BAD_REQUEST)
-	check("promote a stranger", leader.c.Promote(ctx, "nobody"), wire.Code_UNKNOWN_SERVER)
-	check("promote a voter", leader.c.Promote(ctx, others[0].id.ID), wire.Code_OK)
+	check("promote one that does not want to", leader.c.PromoteToVoter(ctx, spare.id.ID), wire.Code_BAD_REQUEST)
+	check("promote a stranger", leader.c.PromoteToVoter(ctx, "nobody"), wire.Code_UNKNOWN_SERVER)
+	check("promote a voter", leader.c.PromoteToVoter(ctx, others[0].id.ID), wire.Code_OK)
 	check("demote a follower", demote(ctx, leader, spare.id.ID), wire.Code_OK)
 	check("demote the leader", demote(ctx, leader, leader.id.ID), wire.Code_BAD_REQUEST)
-	check("remove the leader", leader.c.Remove(ctx, leader.id.ID, true), wire.Code_BAD_REQUEST)
-	check("remove one that runs", leader.c.Remove(ctx, others[0].id.ID, false), wire.Code_BAD_REQUEST)
-	check("remove a stranger", leader.c.Remove(ctx, "nobody", false), wire.Code_OK)
-	check("on a follower", others[0].c.Promote(ctx, spare.id.ID), wire.Code_NOT_LEADER)
-	_, err := leader.c.Replace(ctx, others[0].id.ID, "")
+	check("remove the leader", leader.c.RemoveServer(ctx, leader.id.ID, true), wire.Code_BAD_REQUEST)
+	check("remove one that runs", leader.c.RemoveServer(ctx, others[0].id.ID, false), wire.Code_BAD_REQUEST)
+	check("remove a stranger", leader.c.RemoveServer(ctx, "nobody", false), wire.Code_OK)
+	check("on a follower", others[0].c.PromoteToVoter(ctx, spare.id.ID), wire.Code_NOT_LEADER)
+	_, err := leader.c.ReplaceVoter(ctx, others[0].id.ID, "")
 	check("replace without a spare", err, wire.Code_NO_TARGET)
-	_, err = leader.c.Replace(ctx, leader.id.ID, "")
+	_, err = leader.c.ReplaceVoter(ctx, leader.id.ID, "")
 	check("replace the leader", err, wire.Code_BAD_REQUEST)
-	_, err = leader.c.Replace(ctx, spare.id.ID, "")
+	_, err = leader.c.ReplaceVoter(ctx, spare.id.ID, "")
 	check("replace a follower", err, wire.Code_BAD_REQUEST)
-	_, err = leader.c.Replace(ctx, others[0].id.ID, others[1].id.ID)
+	_, err = leader.c.ReplaceVoter(ctx, others[0].id.ID, others[1].id.ID)
 	check("replace by a voter", err, wire.Code_BAD_REQUEST)
 
 	release := holdChange(t, leader)
@@ -292,7 +292,7 @@ func TestChangesThatAreRefused(t *testing.T) {
 	// One of three is dead, so the other may not go.
 	r.set(others[0].id.ID, true)
 	check("demote the last but one", demote(ctx, leader, others[1].id.ID), wire.Code_QUORUM_AT_RISK)
-	check("leave as the last but one", leader.c.Remove(ctx, others[1].id.ID, true), wire.Code_QUORUM_AT_RISK)
+	check("leave as the last but one", leader.c.RemoveServer(ctx, others[1].id.ID, true), wire.Code_QUORUM_AT_RISK)
 	if after := votes(t, append(nodes, spare)); !maps.Equal(before, after) {
 		t.Errorf("a refused change changed %v to %v", before, after)
 	}
@@ -379,7 +379,7 @@ func TestIDsAreNotUsedAgain(t *testing.T) {
 	if last := victim.c.group.Raft().LastIndex(); last != 0 {
 		t.Errorf("it took part: its log has %d entries", last)
 	}
-	if err := victim.c.SetLeft(); err != nil {
+	if err := victim.c.MarkDirAsLeft(); err != nil {
 		t.Fatal(err)
 	}
 	victim.close()
@@ -395,9 +395,9 @@ func TestRemovedWhileCutOff(t *testing.T) {
 	nodes := newCluster(t, 3, nil)
 	leader, others := leaderOf(t, nodes)
 	lost := others[0].c
-	lost.group.Transport().Isolate(true)
-	err := leader.c.Remove(testCtx(t), others[0].id.ID, true)
-	lost.group.Transport().Isolate(false)
+	lost.group.Transport().SetIsolated(true)
+	err := leader.c.RemoveServer(testCtx(t), others[0].id.ID, true)
+	lost.group.Transport().SetIsolated(false)
 	must(t, err)
 	eventually(t, "it says that it was removed", func() bool {
 		return slices.ContainsFunc(lost.Faults(), func(f Fault) bool { return strings.Contains(f.Message, "was taken out") })

@@ -43,9 +43,9 @@ func (c *Cluster) serveFind(_ context.Context, from peer.Caller, req *wire.FindR
 	to, _ := c.record.bootstrapVote()
 	return &wire.FindResp{
 		Node: c.cfg.ID, Name: c.cfg.Name, Addr: c.cfg.Advertise, ClusterId: c.record.ClusterID(),
-		Empty: c.empty(), Expect: uint32(c.cfg.Expect), LeaderAddr: leader, Pledged: to,
+		Empty: c.knowsNoCluster(), Expect: uint32(c.cfg.Expect), LeaderAddr: leader, Pledged: to,
 		Votes: c.cfg.Voter && !c.declines.Load(), Last: c.group.LastIndex(), Fresh: !c.hadState && !c.complete.Load(),
-		Removed: c.group.Current() != nil && c.isRemoved(req.GetNode()), DiskSlowness: float32(c.group.DiskSlowness()),
+		Removed: c.group.LeaderTerm() != nil && c.isRemoved(req.GetNode()), DiskSlowness: float32(c.group.DiskSlowness()),
 	}, nil
 }
 
@@ -73,15 +73,15 @@ func (c *Cluster) serveBootstrapVote(ctx context.Context, _ peer.Caller, req *wi
 	}
 	defer c.forming.Unlock()
 	if len(servers) == 0 {
-		if err := c.record.release(node); err != nil {
+		if err := c.record.releaseBootstrapVote(node); err != nil {
 			return nil, err
 		}
 		return &wire.PledgeResp{}, nil
 	}
-	if !c.empty() {
+	if !c.knowsNoCluster() {
 		return nil, wire.Errorf(wire.Code_ALREADY_INITIALISED, "node %s has a cluster: join it", c.cfg.ID)
 	}
-	if c.cfg.Expect == 1 && len(c.peers()) == 0 {
+	if c.cfg.Expect == 1 && len(c.peerAddrs()) == 0 {
 		// Refuse: this node forms a cluster alone, and could not find a cluster
 		// that another node formed.
 		return &wire.PledgeResp{Pledged: c.cfg.ID}, nil
@@ -89,8 +89,8 @@ func (c *Cluster) serveBootstrapVote(ctx context.Context, _ peer.Caller, req *wi
 	if !slices.Contains(servers, c.cfg.ID) {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a bootstrap vote is asked only of the servers that it names")
 	}
-	if to, _ := c.record.bootstrapVote(); to != "" && to != node && c.voteLapsed(ctx, to) {
-		if err := c.record.release(to); err != nil {
+	if to, _ := c.record.bootstrapVote(); to != "" && to != node && c.bootstrapVoteLapsed(ctx, to) {
+		if err := c.record.releaseBootstrapVote(to); err != nil {
 			return nil, err
 		}
 	}
@@ -101,10 +101,10 @@ func (c *Cluster) serveBootstrapVote(ctx context.Context, _ peer.Caller, req *wi
 	return &wire.PledgeResp{Granted: granted, Pledged: holder}, nil
 }
 
-// voteLapsed reports whether the holder of this node's bootstrap vote can no longer use it.
+// bootstrapVoteLapsed reports whether the holder of this node's bootstrap vote can no longer use it.
 // A holder needs its own vote throughout its round; an empty holder without that vote would
 // have to start a new round.
-func (c *Cluster) voteLapsed(ctx context.Context, holder string) bool {
+func (c *Cluster) bootstrapVoteLapsed(ctx context.Context, holder string) bool {
 	if holder == c.cfg.ID {
 		return true // this node runs no round, because the caller holds the lock
 	}
@@ -122,7 +122,7 @@ func (c *Cluster) serveJoin(ctx context.Context, _ peer.Caller, req *wire.JoinRe
 	if !idPattern.MatchString(req.GetNode()) || req.GetName() == "" || req.GetAddr() == "" {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a node that joins names its id, name and address")
 	}
-	if c.group.Current() == nil {
+	if c.group.LeaderTerm() == nil {
 		_, leader := c.Leader()
 		return nil, group.ErrNotLeader(leader)
 	}
@@ -148,7 +148,7 @@ func (c *Cluster) serveJoin(ctx context.Context, _ peer.Caller, req *wire.JoinRe
 		}
 		// A new server joins as a non-voter. If a voter is missing, the autopilot
 		// promotes the server once it has caught up.
-		return c.group.Voters().Relocate(ctx, req.GetNode(), req.GetAddr())
+		return c.group.Voters().AddOrRelocateServer(ctx, req.GetNode(), req.GetAddr())
 	})
 	if err != nil {
 		return nil, err
@@ -177,13 +177,13 @@ func (c *Cluster) removeReplacedServer(ctx context.Context, req *wire.JoinReq) e
 		if s.ID == req.GetNode() {
 			continue
 		}
-		gone := s.Addr == req.GetAddr() && !c.movedFrom(s, s.Addr) // another node answers there now
+		gone := s.Addr == req.GetAddr() && !c.isAliveElsewhere(s, s.Addr) // another node answers there now
 		if !gone {
-			name, answers := c.nameOf(ctx, s, req.GetName())
+			name, answers := c.resolveServerName(ctx, s, req.GetName())
 			if name != req.GetName() {
 				continue
 			}
-			if answers || c.group.Alive(s.ID) {
+			if answers || c.group.SeemsAlive(s.ID) {
 				return wire.Errorf(wire.Code_NAME_IN_USE, "the name %q belongs to node %s at %s, which is not known to be dead: choose another name, or wait",
 					req.GetName(), s.ID, s.Addr)
 			}
@@ -191,7 +191,7 @@ func (c *Cluster) removeReplacedServer(ctx context.Context, req *wire.JoinReq) e
 		}
 		if gone {
 			c.cfg.Log.Warn("removing a server that another node replaces", "id", s.ID, "addr", s.Addr, "by", req.GetNode())
-			if err := c.group.Voters().Change(ctx, func() raft.Future { return c.group.Raft().RemoveServer(raft.ServerID(s.ID), 0, c.cfg.Timings.Call) }); err != nil {
+			if err := c.group.Voters().CommitChange(ctx, func() raft.Future { return c.group.Raft().RemoveServer(raft.ServerID(s.ID), 0, c.cfg.Timings.Call) }); err != nil {
 				return err
 			}
 		}
@@ -199,27 +199,27 @@ func (c *Cluster) removeReplacedServer(ctx context.Context, req *wire.JoinReq) e
 	return nil
 }
 
-// nameOf returns a server's name, and whether the server itself responded. It
+// resolveServerName returns a server's name, and whether the server itself responded. It
 // sends a request only if the server may have the wanted name. Raft's
 // configuration has no names; the workers' table has the names of registered
 // nodes.
-func (c *Cluster) nameOf(ctx context.Context, s Server, wanted string) (name string, answers bool) {
+func (c *Cluster) resolveServerName(ctx context.Context, s Server, wanted string) (name string, answers bool) {
 	if s.ID == c.cfg.ID {
 		return c.cfg.Name, true
 	}
 	var row *wire.WorkerRow
 	c.fsm.View(func(st *store.Store) { row = st.Worker(s.ID) })
-	if row != nil && (c.group.Dead(s.ID) || row.GetName() != wanted) {
+	if row != nil && (c.group.SeemsDead(s.ID) || row.GetName() != wanted) {
 		return row.GetName(), false
 	}
-	if resp, err := c.find(ctx, s.Addr); err == nil && resp.GetNode() == s.ID {
+	if resp, err := c.queryPeer(ctx, s.Addr); err == nil && resp.GetNode() == s.ID {
 		return resp.GetName(), true
 	}
 	return row.GetName(), false
 }
 
-// members returns this node's view of its cluster, for Raft's transport.
-func (c *Cluster) members() transport.Members {
+// transportMembers returns this node's view of its cluster, for Raft's transport.
+func (c *Cluster) transportMembers() transport.Members {
 	m := transport.Members{Self: c.cfg.ID, ClusterID: c.record.ClusterID(), Servers: map[string][]string{}}
 	for _, s := range c.Servers() {
 		m.Servers[s.ID] = c.addressesOf(s)

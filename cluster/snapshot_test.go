@@ -26,7 +26,7 @@ func TestFollowerKeepsUpAfterSnapshot(t *testing.T) {
 		}
 	}
 	write()
-	must(t, leader.c.Snapshot())
+	must(t, leader.c.TakeSnapshot())
 	end := leader.c.group.SnapshotEnd()
 	// Until it is opened again, the log still returns trimmed entries of its last segment.
 	leader.close()

@@ -23,9 +23,9 @@ type Votes struct {
 	Missing int
 }
 
-// Votes requests the count from the leader. It returns NOT_LEADER if there is
+// RequestVoteCount requests the count from the leader. It returns NOT_LEADER if there is
 // no leader.
-func (c *Cluster) Votes(ctx context.Context) (Votes, error) {
+func (c *Cluster) RequestVoteCount(ctx context.Context) (Votes, error) {
 	resp, err := c.requestVotes(ctx)
 	return Votes{int(resp.GetPending()), int(resp.GetMissing())}, err
 }
@@ -37,12 +37,12 @@ func (c *Cluster) VotersMissing() int { return c.missingVotes(c.group.Voters().C
 // missingVotes returns how many voters the cluster has lost, given its current
 // number of voters.
 func (c *Cluster) missingVotes(voters int) int {
-	had := max(c.cfg.Expect, c.record.voters())
+	had := max(c.cfg.Expect, c.record.voterCount())
 	return max(min(had, VotersMin)-voters, 0)
 }
 
 func (c *Cluster) requestVotes(ctx context.Context) (*wire.VotesResp, error) {
-	if c.group.Current() != nil {
+	if c.group.LeaderTerm() != nil {
 		return c.group.Voters().CountVotes(ctx, c.missingVotes), nil
 	}
 	_, addr := c.Leader()
@@ -58,16 +58,16 @@ func (c *Cluster) requestVotes(ctx context.Context) (*wire.VotesResp, error) {
 }
 
 func (c *Cluster) serveVotes(ctx context.Context, _ peer.Caller, _ *wire.VotesReq) (*wire.VotesResp, error) {
-	if c.group.Current() == nil {
+	if c.group.LeaderTerm() == nil {
 		_, leader := c.Leader()
 		return nil, group.ErrNotLeader(leader)
 	}
 	return c.group.Voters().CountVotes(ctx, c.missingVotes), nil
 }
 
-// expectsVote reports whether this node should be promoted to fill a vacancy
+// expectsPromotion reports whether this node should be promoted to fill a vacancy
 // that v reports. A new node also replaces an unresponsive voter.
-func (c *Cluster) expectsVote(v *wire.VotesResp) bool {
+func (c *Cluster) expectsPromotion(v *wire.VotesResp) bool {
 	s, err := c.group.Server(c.cfg.ID)
 	if err != nil || s.Voter || !c.cfg.Voter || c.declines.Load() {
 		return false
@@ -75,13 +75,13 @@ func (c *Cluster) expectsVote(v *wire.VotesResp) bool {
 	return v.GetOpen() > 0 || v.GetSilent() > 0 && !c.hadState
 }
 
-// awaitVotes blocks until no promotion is pending and this node has applied all
+// awaitPendingPromotions blocks until no promotion is pending and this node has applied all
 // entries committed until then. From then on another server may be stopped;
 // until then Faults reports votes_pending.
-func (c *Cluster) awaitVotes(ctx context.Context) {
+func (c *Cluster) awaitPendingPromotions(ctx context.Context) {
 	for {
 		v, err := c.requestVotes(ctx)
-		if err == nil && v.GetPending() == 0 && !c.expectsVote(v) && c.inConfiguration() && c.Barrier(ctx) == nil {
+		if err == nil && v.GetPending() == 0 && !c.expectsPromotion(v) && c.inConfiguration() && c.Barrier(ctx) == nil {
 			c.complete.Store(true)
 			return
 		}
@@ -91,16 +91,16 @@ func (c *Cluster) awaitVotes(ctx context.Context) {
 	}
 }
 
-// DeclineVotes sets whether this node refuses to become a voter, because it is about to
+// DeclinePromotion sets whether this node refuses to become a voter, because it is about to
 // stop.
-func (c *Cluster) DeclineVotes(decline bool) { c.declines.Store(decline) }
+func (c *Cluster) DeclinePromotion(decline bool) { c.declines.Store(decline) }
 
 // AwaitVoterChange blocks while a promotion is pending, so that this node does
 // not stop during a change of the voters, when it might be needed for a quorum.
 // It also returns if there is no leader.
 func (c *Cluster) AwaitVoterChange(ctx context.Context) error {
 	for c.hasSpares() {
-		if v, err := c.Votes(ctx); err != nil || v.Pending == 0 {
+		if v, err := c.RequestVoteCount(ctx); err != nil || v.Pending == 0 {
 			return err
 		}
 		if err := env.Sleep(ctx, c.cfg.Clock, c.cfg.Timings.Find); err != nil {
@@ -121,7 +121,7 @@ func (c *Cluster) hasSpares() (spares bool) {
 	return votes && spares
 }
 
-// SetLeft marks the data directory as belonging to a node that has left, so
+// MarkDirAsLeft marks the data directory as belonging to a node that has left, so
 // that a later start on it fails. Call it once the node is out of the
 // configuration.
-func (c *Cluster) SetLeft() error { return c.record.setLeft() }
+func (c *Cluster) MarkDirAsLeft() error { return c.record.setLeft() }

@@ -38,20 +38,20 @@ func TestLeavingVoterIsSucceeded(t *testing.T) {
 	nodes, spare := withSpare(t, &r, func(c *Config) { steady(c); quiet(c) })
 	leader, others := leaderOf(t, nodes)
 	ctx := testCtx(t)
-	if err := leader.c.Remove(ctx, others[0].id.ID, true); err != nil {
+	if err := leader.c.RemoveServer(ctx, others[0].id.ID, true); err != nil {
 		t.Fatal(err)
 	}
 	if v := voting(t, []*testNode{leader, others[1], spare}); len(v) != 3 {
 		t.Errorf("%v vote after one has left", v)
 	}
-	if v, err := others[1].c.Votes(ctx); err != nil || v != (Votes{}) {
+	if v, err := others[1].c.RequestVoteCount(ctx); err != nil || v != (Votes{}) {
 		t.Errorf("%+v, %v", v, err)
 	}
 	// The next one has no successor.
-	if err := leader.c.Remove(ctx, others[1].id.ID, true); err != nil {
+	if err := leader.c.RemoveServer(ctx, others[1].id.ID, true); err != nil {
 		t.Fatal(err)
 	}
-	if v, err := spare.c.Votes(ctx); err != nil || v != (Votes{Missing: 1}) {
+	if v, err := spare.c.RequestVoteCount(ctx); err != nil || v != (Votes{Missing: 1}) {
 		t.Errorf("with two voters of three: %+v, %v", v, err)
 	}
 }
@@ -70,7 +70,7 @@ func TestMissingVoteIsRemembered(t *testing.T) {
 	eventually(t, "three voters", func() bool { return len(voting(t, nodes)) == 3 })
 	sameState(t, nodes)
 	ctx := testCtx(t)
-	if err := nodes[0].c.Remove(ctx, nodes[2].id.ID, true); err != nil {
+	if err := nodes[0].c.RemoveServer(ctx, nodes[2].id.ID, true); err != nil {
 		t.Fatal(err)
 	}
 	nodes[2].close()
@@ -80,7 +80,7 @@ func TestMissingVoteIsRemembered(t *testing.T) {
 			if other.c.IsLeader() {
 				_ = other.c.TransferLeadership(ctx)
 			}
-			v, err := leader.c.Votes(ctx)
+			v, err := leader.c.RequestVoteCount(ctx)
 			return err == nil && leader.c.IsLeader() && v == Votes{Missing: 1}
 		})
 	}
@@ -103,8 +103,8 @@ func TestStopWaitsForVotes(t *testing.T) {
 	if err := others[0].c.AwaitVoterChange(testCtx(t)); err != nil {
 		t.Error(err)
 	}
-	spare.c.DeclineVotes(true)
-	if err := leader.c.Promote(testCtx(t), spare.id.ID); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
+	spare.c.DeclinePromotion(true)
+	if err := leader.c.PromoteToVoter(testCtx(t), spare.id.ID); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
 		t.Errorf("a node that stops got a vote: %v", err)
 	}
 }
@@ -115,13 +115,13 @@ func TestUnheardNewNodeWaits(t *testing.T) {
 	t.Parallel()
 	var r rumour
 	nodes, spare := withSpare(t, &r, func(c *Config) { steady(c); quiet(c) })
-	if spare.c.expectsVote(&wire.VotesResp{}) {
+	if spare.c.expectsPromotion(&wire.VotesResp{}) {
 		t.Error("a spare waits for a vote that is given")
 	}
-	if !spare.c.expectsVote(&wire.VotesResp{Open: 1}) || !spare.c.expectsVote(&wire.VotesResp{Silent: 1}) {
+	if !spare.c.expectsPromotion(&wire.VotesResp{Open: 1}) || !spare.c.expectsPromotion(&wire.VotesResp{Silent: 1}) {
 		t.Error("a new node does not wait for its vote")
 	}
-	if nodes[0].c.expectsVote(&wire.VotesResp{Open: 1}) {
+	if nodes[0].c.expectsPromotion(&wire.VotesResp{Open: 1}) {
 		t.Error("a voter waits for a vote")
 	}
 }

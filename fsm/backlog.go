@@ -17,8 +17,8 @@ type Backlog struct {
 	Snapshot uint64
 }
 
-// Part returns b with Entries and Bytes divided by n.
-func (b Backlog) Part(n uint64) Backlog {
+// DividedBy returns b with Entries and Bytes divided by n.
+func (b Backlog) DividedBy(n uint64) Backlog {
 	b.Entries, b.Bytes = b.Entries/n, b.Bytes/n
 	return b
 }
@@ -30,7 +30,7 @@ type backlog struct {
 	covered Backlog // the part of applied that the newest snapshot covers
 }
 
-func (b *backlog) add(bytes int) {
+func (b *backlog) addEntry(bytes int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.applied.Entries++

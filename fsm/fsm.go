@@ -57,7 +57,7 @@ func (f *FSM) Apply(l *raft.Log) any {
 			"damaged, remove its data directory and let it join again under a new id.", l.Index, l.Term, err))
 	}
 	results, events, keys := f.apply(l.Index, e)
-	f.backlog.add(len(l.Data))
+	f.backlog.addEntry(len(l.Data))
 	f.subs.notify(l.Index, events)
 	if len(keys) > 0 {
 		f.keys.notify(l.Index, keys)
@@ -154,7 +154,7 @@ func (f *FSM) HashAt(index uint64) (hash uint64, at uint64, ok bool) {
 	if index == 0 {
 		return f.store.Hash(), f.store.Index(), true
 	}
-	p, ok := f.hashes.find(index)
+	p, ok := f.hashes.findAtOrBefore(index)
 	return p.hash, p.index, ok
 }
 
@@ -165,9 +165,9 @@ func (f *FSM) Snapshot() (raft.FSMSnapshot, error) {
 	return &snapshot{f: f, snap: f.store.Snapshot(), at: f.backlog.total()}, nil
 }
 
-// Backup writes a snapshot file of the current state to w. Entries continue to be
+// WriteBackup writes a snapshot file of the current state to w. Entries continue to be
 // applied meanwhile.
-func (f *FSM) Backup(w io.Writer) error {
+func (f *FSM) WriteBackup(w io.Writer) error {
 	f.mu.Lock() // copying marks the trees as shared
 	s := f.store.Snapshot()
 	f.mu.Unlock()

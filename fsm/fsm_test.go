@@ -201,12 +201,12 @@ func TestHashAt(t *testing.T) {
 
 func TestRingWrapsAround(t *testing.T) {
 	var r hashHistory
-	if _, ok := r.find(0); ok {
+	if _, ok := r.findAtOrBefore(0); ok {
 		t.Fatal("an empty ring has a point")
 	}
 	for i := range uint64(3*hashHistorySize + 5) {
 		r.add(point{index: 2*i + 2, hash: i})
-		if p, ok := r.find(2*i + 2); !ok || p.hash != i {
+		if p, ok := r.findAtOrBefore(2*i + 2); !ok || p.hash != i {
 			t.Fatalf("the newest: %v %v", p, ok)
 		}
 	}
@@ -220,7 +220,7 @@ func TestRingWrapsAround(t *testing.T) {
 		{2*oldest + 1, 0, false}, {2*oldest + 2, oldest, true}, {2*oldest + 3, oldest, true},
 		{2*newest + 1, newest - 1, true}, {2*newest + 3, 0, false},
 	} {
-		if p, ok := r.find(tc.index); ok != tc.ok || p.hash != tc.hash {
+		if p, ok := r.findAtOrBefore(tc.index); ok != tc.ok || p.hash != tc.hash {
 			t.Errorf("index %d: %v %v, want %d %v", tc.index, p, ok, tc.hash, tc.ok)
 		}
 	}

@@ -28,9 +28,9 @@ func (r *hashHistory) at(i int) point {
 	return r.points[(r.next-r.len+i+hashHistorySize)%hashHistorySize]
 }
 
-// find returns the last point at or before index. It returns false if index is after
+// findAtOrBefore returns the last point at or before index. It returns false if index is after
 // the newest point or before the oldest.
-func (r *hashHistory) find(index uint64) (point, bool) {
+func (r *hashHistory) findAtOrBefore(index uint64) (point, bool) {
 	if r.len == 0 || index > r.at(r.len-1).index || index < r.at(0).index {
 		return point{}, false
 	}

@@ -75,20 +75,20 @@ func WriteSnapshot(w io.Writer, s *store.Snapshot) error {
 	if err := s.WriteRecords(b.writeRecord); err != nil {
 		return err
 	}
-	return b.flush()
+	return b.writeBlock()
 }
 
 // writerField is the field number of SnapshotRecord.key_writer.
 var writerField = (&wire.SnapshotRecord{}).ProtoReflect().Descriptor().Fields().ByName("key_writer").Number()
 
-func isWriter(record []byte) bool {
+func isKeyWriterRecord(record []byte) bool {
 	field, _, _ := protowire.ConsumeTag(record)
 	return field == writerField
 }
 
 // recordLimit returns the maximum size for the given record's kind.
 func recordLimit(record []byte) int {
-	if isWriter(record) {
+	if isKeyWriterRecord(record) {
 		return writerBytesMax
 	}
 	return RecordBytesMax
@@ -108,10 +108,10 @@ func (b *blockWriter) writeRecord(rec []byte) error {
 	if len(b.raw) < blockBytes {
 		return nil
 	}
-	return b.flush()
+	return b.writeBlock()
 }
 
-func (b *blockWriter) flush() error {
+func (b *blockWriter) writeBlock() error {
 	if len(b.raw) == 0 {
 		return nil
 	}
@@ -198,7 +198,7 @@ func (a *readAhead) next() (*wire.SnapshotRecord, error) {
 // stop ends the background goroutine and waits for it to exit.
 func (a *readAhead) stop() {
 	close(a.stopped)
-	for range a.blocks { // until it is closed
+	for range a.blocks { // drain until the goroutine closes the channel
 	}
 }
 
@@ -249,7 +249,7 @@ func (b *blockReader) readRecords() ([]*wire.SnapshotRecord, error) {
 		}
 		rest = rest[n:]
 		parts := &items
-		if isWriter(body) { // a Redis hash has up to 100,000 fields, and a result may hold many hashes
+		if isKeyWriterRecord(body) { // a Redis hash has up to 100,000 fields, and a result may hold many hashes
 			limit := len(body)
 			parts = &limit
 		}

@@ -114,7 +114,7 @@ func fileOf(record []byte) []byte {
 	var b bytes.Buffer
 	b.Write(append([]byte(fileMagic), 0, 0, 0, fileVersion))
 	w := blockWriter{w: &b}
-	_, _ = w.writeRecord(record), w.flush()
+	_, _ = w.writeRecord(record), w.writeBlock()
 	return b.Bytes()
 }
 

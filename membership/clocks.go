@@ -17,7 +17,7 @@ const clockTolerance = 2 * time.Second
 func (m *Members) ClockAhead() time.Duration { return m.table.clockAhead() }
 
 func (t *table) clockAhead() time.Duration {
-	now := t.sinceBoot()
+	now := t.wallMinusBootClock()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	ahead := []time.Duration{0} // this node's offset
@@ -38,17 +38,17 @@ func (t *table) clockAhead() time.Duration {
 	return 0
 }
 
-// sinceBoot returns this node's wall clock minus its boot-time clock. Relative
+// wallMinusBootClock returns this node's wall clock minus its boot-time clock. Relative
 // to the boot-time clock, another node's time can be compared long after it was
 // received, even if this node's wall clock has jumped since.
-func (t *table) sinceBoot() time.Duration {
-	return time.Duration(t.clock.Wall().UnixNano()) - env.Boot(t.clock)
+func (t *table) wallMinusBootClock() time.Duration {
+	return time.Duration(t.clock.Wall().UnixNano()) - env.BootTime(t.clock)
 }
 
 // recordClock records the wall clock in a probe response, if it has one.
 func (t *table) recordClock(e *entry, rtt time.Duration, payload []byte) {
 	var wall time.Time
 	if rtt < clockTolerance && len(payload) > 0 && wall.UnmarshalBinary(payload) == nil {
-		e.sinceBoot = time.Duration(wall.UnixNano()) - env.Boot(t.clock)
+		e.sinceBoot = time.Duration(wall.UnixNano()) - env.BootTime(t.clock)
 	}
 }

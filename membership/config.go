@@ -181,8 +181,8 @@ func splitAddr(addr string) (host string, port uint16, err error) {
 	return "", 0, wire.Errorf(wire.Code_BAD_REQUEST, "%q is not a management address; give host:port", addr)
 }
 
-// resolve returns the IP addresses of a host name or IP literal.
-func (c *Config) resolve(ctx context.Context, host string) ([]netip.Addr, error) {
+// resolveHost returns the IP addresses of a host name or IP literal.
+func (c *Config) resolveHost(ctx context.Context, host string) ([]netip.Addr, error) {
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return []netip.Addr{ip.Unmap()}, nil
 	}

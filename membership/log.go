@@ -29,13 +29,13 @@ type logWriter struct {
 
 func (w *logWriter) Write(line []byte) (int, error) {
 	level, text := parseLine(line)
-	if w.log.Enabled(context.Background(), level) && w.allow() {
+	if w.log.Enabled(context.Background(), level) && w.takeRateLimitSlot() {
 		w.log.Log(context.Background(), level, text)
 	}
 	return len(line), nil
 }
 
-func (w *logWriter) allow() bool {
+func (w *logWriter) takeRateLimitSlot() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := w.clock.Now()

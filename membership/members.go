@@ -50,7 +50,7 @@ type Members struct {
 // New opens the sockets and starts gossip. It knows no other nodes until
 // SetPeers is called. The error is a *wire.Error.
 func New(cfg Config) (*Members, error) {
-	m, err := prepare(cfg)
+	m, err := newUnstartedMembers(cfg)
 	if err != nil {
 		if cfg.Packet != nil {
 			_ = cfg.Packet.Close()
@@ -58,7 +58,7 @@ func New(cfg Config) (*Members, error) {
 		return nil, err
 	}
 	m.transport.start()
-	if m.ml, err = memberlist.Create(m.listConfig()); err != nil {
+	if m.ml, err = memberlist.Create(m.memberlistConfig()); err != nil {
 		m.cancel()
 		_ = m.transport.Shutdown()
 		return nil, wire.Errorf(wire.Code_INTERNAL, "gossip cannot start: %v", err)
@@ -69,8 +69,8 @@ func New(cfg Config) (*Members, error) {
 	return m, nil
 }
 
-// prepare validates the configuration and builds a Members without starting it.
-func prepare(cfg Config) (*Members, error) {
+// newUnstartedMembers validates the configuration and builds a Members without starting it.
+func newUnstartedMembers(cfg Config) (*Members, error) {
 	if err := cfg.applyDefaults(); err != nil {
 		return nil, err
 	}
@@ -82,7 +82,7 @@ func prepare(cfg Config) (*Members, error) {
 	if err != nil {
 		return nil, err
 	}
-	ips, err := cfg.resolve(context.Background(), host)
+	ips, err := cfg.resolveHost(context.Background(), host)
 	if err != nil {
 		return nil, err
 	}
@@ -113,14 +113,14 @@ func prepare(cfg Config) (*Members, error) {
 	return m, nil
 }
 
-// listConfig returns the memberlist configuration for the profile.
-func (m *Members) listConfig() *memberlist.Config {
+// memberlistConfig returns the memberlist configuration for the profile.
+func (m *Members) memberlistConfig() *memberlist.Config {
 	p := m.cfg.Profile
 	c := memberlist.DefaultLANConfig()
 	c.Name = m.cfg.ID
 	c.Transport = m.transport
 	c.BindPort, c.AdvertisePort = m.transport.port, m.transport.port
-	c.Label = label(m.cfg.Key)
+	c.Label = gossipLabel(m.cfg.Key)
 	c.Keyring = m.keys
 	c.GossipVerifyIncoming, c.GossipVerifyOutgoing = true, true
 	// Our messages are small, and this rules out decompression bombs.
@@ -140,15 +140,15 @@ func (m *Members) listConfig() *memberlist.Config {
 	return c
 }
 
-// label separates the gossip of different clusters before any packet is
+// gossipLabel separates the gossip of different clusters before any packet is
 // decrypted. It is sent unencrypted, and reveals nothing about the key.
-func label(key []byte) string {
+func gossipLabel(key []byte) string {
 	sum := sha256.Sum256(append([]byte("baton gossip label"), key...))
 	return hex.EncodeToString(sum[:8])
 }
 
-// Handle takes ownership of an inbound stream from the management port.
-func (m *Members) Handle(c net.Conn) { m.transport.accept(c) }
+// HandleStream takes ownership of an inbound stream from the management port.
+func (m *Members) HandleStream(c net.Conn) { m.transport.acceptStream(c) }
 
 // join exchanges member lists with the node at a management address. It
 // resolves the host itself, because memberlist would query DNS servers
@@ -158,7 +158,7 @@ func (m *Members) join(addr string) error {
 	if err != nil {
 		return err
 	}
-	ips, err := m.cfg.resolve(m.ctx, host)
+	ips, err := m.cfg.resolveHost(m.ctx, host)
 	if err != nil {
 		return err
 	}
@@ -177,8 +177,8 @@ func (m *Members) List() []Member { return m.table.list() }
 // and whether the node is known at all.
 func (m *Members) Alive(id string) (alive, known bool) { return m.table.alive(id) }
 
-// Where returns the address of a member that seems alive, or "".
-func (m *Members) Where(id string) string {
+// AddrIfAlive returns the address of a member that seems alive, or "".
+func (m *Members) AddrIfAlive(id string) string {
 	if alive, _ := m.Alive(id); !alive {
 		return ""
 	}
@@ -268,7 +268,7 @@ func (m *Members) Close() error {
 	m.mu.Unlock()
 	defer close(m.done)
 	m.cancel()
-	m.transport.abort() // first, so that nothing below waits for the network
+	m.transport.closeStreams() // first, so that nothing below waits for the network
 	m.wg.Wait()
 	if err := m.ml.Shutdown(); err != nil {
 		return wire.Errorf(wire.Code_INTERNAL, "gossip did not stop cleanly: %v", err)

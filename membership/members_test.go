@@ -205,7 +205,7 @@ func (c *testCluster) tryStart(id string, edit func(*Config)) (*testNode, error)
 			if err != nil {
 				return
 			}
-			n.Handle(conn)
+			n.HandleStream(conn)
 		}
 	})
 	c.t.Cleanup(n.stop)
@@ -478,7 +478,7 @@ func TestGarbageOnThePorts(t *testing.T) {
 		_, _ = u.Write([]byte{244, byte(i)}) // a label that is cut short
 	}
 	near, far := net.Pipe()
-	a.Handle(far)
+	a.HandleStream(far)
 	_, _ = near.Write([]byte{244, 3, 'x', 'y', 'z'})
 	near.Close()
 	// It still gossips.
@@ -534,7 +534,7 @@ func TestCloseWhileBusy(t *testing.T) {
 		cfg.Profile.StreamTimeout = time.Hour
 	})
 	near, far := net.Pipe()
-	n.Handle(far)
+	n.HandleStream(far)
 	n.SetPeers(func() []string { return []string{"127.0.0.1:1"} })
 	<-dialling
 	var wg sync.WaitGroup
@@ -549,7 +549,7 @@ func TestCloseWhileBusy(t *testing.T) {
 		t.Error("a stream outlived Close")
 	}
 	_, late := net.Pipe()
-	n.Handle(late) // must not block
+	n.HandleStream(late) // must not block
 }
 
 func ExampleMember() {

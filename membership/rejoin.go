@@ -49,7 +49,7 @@ func (m *Members) rejoinLoop() {
 		m.mu.Unlock()
 		m.table.forgetGone(peers())
 		m.resolveUnresponsive()
-		m.rejoin()
+		m.redialMissingPeers()
 	}
 }
 
@@ -82,7 +82,7 @@ func (m *Members) resolveUnresponsive() {
 		room <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-room }()
-			if ips, err := m.cfg.resolve(m.ctx, host); err == nil && len(ips) > 0 {
+			if ips, err := m.cfg.resolveHost(m.ctx, host); err == nil && len(ips) > 0 {
 				addrs := make([]string, len(ips))
 				for i, ip := range ips {
 					addrs[i] = netip.AddrPortFrom(ip, port).String()
@@ -94,15 +94,15 @@ func (m *Members) resolveUnresponsive() {
 	wg.Wait()
 }
 
-// rejoin redials the peers that are missing.
-func (m *Members) rejoin() {
+// redialMissingPeers redials the peers that are missing.
+func (m *Members) redialMissingPeers() {
 	m.mu.Lock()
 	peers, leaving := m.peers, m.leaving
 	m.mu.Unlock()
 	if leaving {
 		return
 	}
-	present := m.present()
+	present := m.aliveAddrs()
 	before := len(present)
 	var wg sync.WaitGroup
 	room := make(chan struct{}, rejoinAtOnce)
@@ -123,14 +123,14 @@ func (m *Members) rejoin() {
 		})
 	}
 	wg.Wait()
-	if now := len(m.present()); now > before { // a name that resolves to all nodes is always dialled
+	if now := len(m.aliveAddrs()); now > before { // a name that resolves to all nodes is always dialled
 		m.cfg.Log.Info("peers are back in gossip", "members", now)
 	}
 }
 
-// present returns the addresses of the members that seem alive, including this
+// aliveAddrs returns the addresses of the members that seem alive, including this
 // node's.
-func (m *Members) present() map[string]bool {
+func (m *Members) aliveAddrs() map[string]bool {
 	out := map[string]bool{m.cfg.Advertise: true}
 	for _, member := range m.table.list() {
 		if member.State == Alive || member.State == Suspect {

@@ -150,7 +150,7 @@ func (t *table) setState(n *memberlist.Node, state State) {
 	t.mu.Lock()
 	e := t.members[n.Name]
 	if e == nil {
-		t.makeRoom()
+		t.evictDeadIfFull()
 		e = &entry{}
 		t.members[n.Name] = e
 	}
@@ -169,9 +169,9 @@ func (t *table) setState(n *memberlist.Node, state State) {
 	t.changed()
 }
 
-// makeRoom evicts the member that has been dead longest, if the table is full.
+// evictDeadIfFull evicts the member that has been dead longest, if the table is full.
 // t.mu is held.
-func (t *table) makeRoom() {
+func (t *table) evictDeadIfFull() {
 	if len(t.members) < membersMax {
 		return
 	}

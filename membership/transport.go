@@ -55,11 +55,11 @@ func (t *transport) start() {
 	t.wg.Add(1)
 	go func() {
 		defer t.wg.Done()
-		t.read()
+		t.readPackets()
 	}()
 }
 
-func (t *transport) read() {
+func (t *transport) readPackets() {
 	buf := make([]byte, packetBytesMax)
 	for {
 		n, from, err := t.packet.ReadFrom(buf)
@@ -85,8 +85,8 @@ func (t *transport) read() {
 	}
 }
 
-// abort closes all streams and rejects new streams.
-func (t *transport) abort() {
+// closeStreams closes all streams and rejects new streams.
+func (t *transport) closeStreams() {
 	t.cancel()
 	t.mu.Lock()
 	t.stopped = true
@@ -102,7 +102,7 @@ func (t *transport) abort() {
 
 // Shutdown implements memberlist.Transport. It may be called repeatedly.
 func (t *transport) Shutdown() error {
-	t.abort()
+	t.closeStreams()
 	err := t.packet.Close()
 	t.wg.Wait()
 	if errors.Is(err, net.ErrClosed) {
@@ -155,12 +155,12 @@ func (t *transport) DialAddressTimeout(a memberlist.Address, timeout time.Durati
 	if err != nil {
 		return nil, err
 	}
-	return t.track(c)
+	return t.trackStream(c)
 }
 
-// accept passes an inbound stream to memberlist, which then owns it.
-func (t *transport) accept(c net.Conn) {
-	tracked, err := t.track(c)
+// acceptStream passes an inbound stream to memberlist, which then owns it.
+func (t *transport) acceptStream(c net.Conn) {
+	tracked, err := t.trackStream(c)
 	if err != nil {
 		return
 	}
@@ -171,8 +171,8 @@ func (t *transport) accept(c net.Conn) {
 	}
 }
 
-// track registers a stream until it is closed. On an error it closes c.
-func (t *transport) track(c net.Conn) (net.Conn, error) {
+// trackStream registers a stream until it is closed. On an error it closes c.
+func (t *transport) trackStream(c net.Conn) (net.Conn, error) {
 	tracked := &trackedConn{Conn: c, t: t}
 	t.mu.Lock()
 	stopped, full := t.stopped, len(t.open) >= streamsMax

@@ -203,7 +203,7 @@ func (h *Move) Deadline() (at time.Duration, ok bool) {
 	if h.confirmRetryAt != 0 {
 		at = min(at, h.confirmRetryAt)
 	}
-	return at, !h.state.Terminal()
+	return at, !h.state.IsTerminal()
 }
 
 // Params returns the parameters of the move.
@@ -224,28 +224,28 @@ func (h *Move) Err() error {
 	return h.err
 }
 
-// Deferred returns the requested delay if the move failed with MOVE_DEFERRED, and 0
+// RetryAfter returns the requested delay if the move failed with MOVE_DEFERRED, and 0
 // otherwise.
-func (h *Move) Deferred() time.Duration {
+func (h *Move) RetryAfter() time.Duration {
 	if h.err == nil || h.err.Code != wire.Code_MOVE_DEFERRED {
 		return 0
 	}
 	return h.deferredFor
 }
 
-// Pause returns for how long the session was not served, as reported by the
+// PauseDuration returns for how long the session was not served, as reported by the
 // source, or 0 while that is unknown.
-func (h *Move) Pause() time.Duration { return time.Duration(h.pauseUS) * time.Microsecond }
+func (h *Move) PauseDuration() time.Duration { return time.Duration(h.pauseUS) * time.Microsecond }
 
-// Blame returns the id of the worker that did not respond to a call or was too busy to
+// BlamedWorker returns the id of the worker that did not respond to a call or was too busy to
 // accept the move, or "".
-func (h *Move) Blame() string { return h.blame }
+func (h *Move) BlamedWorker() string { return h.blame }
 
 // Step processes one input and returns the actions to take. The returned slice
 // is valid until the next Step.
 func (h *Move) Step(now time.Duration, in Input) []Action {
 	h.out = h.out[:0]
-	if h.state.Terminal() {
+	if h.state.IsTerminal() {
 		return nil
 	}
 	switch in.Kind {
@@ -274,7 +274,7 @@ func (h *Move) Step(now time.Duration, in Input) []Action {
 
 // transition applies an event. An invalid transition is a bug in Move, so it panics.
 func (h *Move) transition(at time.Duration, on Event) {
-	next, err := Next(h.state, on)
+	next, err := NextState(h.state, on)
 	if err != nil {
 		panic(fmt.Sprintf("migrate: %v", err))
 	}
@@ -282,20 +282,20 @@ func (h *Move) transition(at time.Duration, on Event) {
 	h.history = append(h.history, stateEntry{next, at})
 }
 
-func (h *Move) emit(a Action) { h.out = append(h.out, a) }
+func (h *Move) emitAction(a Action) { h.out = append(h.out, a) }
 
-func (h *Move) call(now time.Duration, a Action) {
+func (h *Move) emitCall(now time.Duration, a Action) {
 	a.Within = h.deadline - now
 	h.calling, h.inCall = a.Kind, true
-	h.emit(a)
+	h.emitAction(a)
 }
 
-func (h *Move) propose(c *wire.Command) {
+func (h *Move) emitPropose(c *wire.Command) {
 	h.inFlight = c
-	h.emit(Action{Kind: ActPropose, Command: c})
+	h.emitAction(Action{Kind: ActPropose, Command: c})
 }
 
-func (h *Move) finish() {
+func (h *Move) emitFinish() {
 	h.inCall = false
-	h.emit(Action{Kind: ActFinish})
+	h.emitAction(Action{Kind: ActFinish})
 }

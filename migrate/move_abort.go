@@ -45,7 +45,7 @@ func (h *Move) proposeAbort(now time.Duration) {
 	if h.inFlight != nil {
 		return
 	}
-	h.propose(&wire.Command{Kind: &wire.Command_Abort{Abort: &wire.AbortMigration{
+	h.emitPropose(&wire.Command{Kind: &wire.Command_Abort{Abort: &wire.AbortMigration{
 		Migration: h.m.GetId(), Reason: wire.Clip(h.cause.Error(), WhyBytesMax),
 	}}})
 }
@@ -64,14 +64,14 @@ func (h *Move) finishAborted(now time.Duration, gone wire.Code) {
 	}
 	h.err = e
 	h.transition(now, RolledBack)
-	h.finish()
+	h.emitFinish()
 }
 
 func (h *Move) finishForgotten(now time.Duration) {
 	h.err = wire.Errorf(wire.Code_UNKNOWN_MIGRATION,
 		"the log no longer has a record of migration %d; the session's history shows how it ended", h.m.GetId())
 	h.transition(now, Forgotten)
-	h.finish()
+	h.emitFinish()
 }
 
 // finishRefused ends a move as Failed before BeginMigration is committed.
@@ -81,7 +81,7 @@ func (h *Move) finishRefused(now time.Duration, err *wire.Error) {
 		h.err = h.cause
 	}
 	h.transition(now, Refused)
-	h.finish()
+	h.emitFinish()
 }
 
 // handleTimeout handles the deadline of the current state; see Move.

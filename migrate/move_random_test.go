@@ -27,7 +27,7 @@ func TestMoveRandom(t *testing.T) {
 		for range rapid.IntRange(0, 40).Draw(t, "steps") {
 			r.random()
 		}
-		for i := 0; !r.h.State().Terminal(); i++ {
+		for i := 0; !r.h.State().IsTerminal(); i++ {
 			if i > 20 {
 				t.Fatalf("no end in state %v: %v", r.h.State(), r.trace)
 			}

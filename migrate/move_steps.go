@@ -13,7 +13,7 @@ func (h *Move) start(now time.Duration) {
 	case h.state == Idle:
 		h.transition(now, Requested)
 		h.deadline = now + checkTimeout
-		h.emit(Action{Kind: ActCheck})
+		h.emitAction(Action{Kind: ActCheck})
 	case h.m == nil || h.inFlight != nil || h.cause != nil:
 		// Duplicate InStart.
 	case h.m.GetPhase() == wire.Phase_PHASE_BEGUN:
@@ -34,7 +34,7 @@ func (h *Move) handleChecked(now time.Duration, in Input) {
 	h.plan = in.Plan
 	h.transition(now, Checked)
 	h.deadline = now + h.p.Timeout
-	h.emit(Action{Kind: ActConfirm, Within: h.p.Timeout})
+	h.emitAction(Action{Kind: ActConfirm, Within: h.p.Timeout})
 }
 
 func (h *Move) handleConfirmed(now time.Duration, in Input) {
@@ -50,13 +50,13 @@ func (h *Move) handleConfirmed(now time.Duration, in Input) {
 	h.totalDeadline = now + h.p.Timeout
 	h.deadline = now + h.p.Timeout*prepareNum/prepareDen
 	r := &h.p.Request
-	h.propose(&wire.Command{Kind: &wire.Command_Begin{Begin: &wire.BeginMigration{
+	h.emitPropose(&wire.Command{Kind: &wire.Command_Begin{Begin: &wire.BeginMigration{
 		Nonce:       h.p.Nonce,
 		Session:     r.Session,
 		SourceEpoch: h.plan.SourceEpoch,
 		Source:      h.plan.Source,
 		Target:      h.plan.Target,
-		TokenHash:   Hash(h.p.Token, h.p.ClusterID, r.Session, h.plan.SourceEpoch, h.plan.Source, h.plan.Target),
+		TokenHash:   HashToken(h.p.Token, h.p.ClusterID, r.Session, h.plan.SourceEpoch, h.plan.Source, h.plan.Target),
 		DeadlineUs:  in.TimeUS + uint64(h.p.Timeout/time.Microsecond),
 		Reason:      r.Reason,
 		Priority:    r.Priority,
@@ -79,7 +79,7 @@ func (h *Move) handleObjection(now time.Duration, in Input) {
 
 func (h *Move) retryConfirm(now time.Duration) {
 	h.confirmRetryAt = 0
-	h.emit(Action{Kind: ActConfirm, Within: h.deadline - now})
+	h.emitAction(Action{Kind: ActConfirm, Within: h.deadline - now})
 }
 
 // handleResult handles the result of the pending command: BeginMigration if there is no
@@ -105,7 +105,7 @@ func (h *Move) handleResult(now time.Duration, in Input) {
 	case h.state == Completing:
 		// MIGRATION_ENDED and UNKNOWN_MIGRATION: another director was faster.
 		h.transition(now, Ended)
-		h.finish()
+		h.emitFinish()
 	case h.state != Verifying:
 		h.handleAbortResult(now, in.Result)
 	}
@@ -123,7 +123,7 @@ func (h *Move) handleBeginResult(now time.Duration, res *wire.Result) {
 	case h.cause != nil: // the deadline passed while Begin was pending
 		h.proposeAbort(now)
 	default:
-		h.call(now, Action{Kind: ActPrepare})
+		h.emitCall(now, Action{Kind: ActPrepare})
 	}
 }
 
@@ -141,7 +141,7 @@ func (h *Move) handleAbortResult(now time.Duration, res *wire.Result) {
 		// The result does not tell whether the migration pivoted or ended, so read the
 		// applied state.
 		h.deadline = now + outcomeRetry
-		h.emit(Action{Kind: ActObserve})
+		h.emitAction(Action{Kind: ActObserve})
 	}
 }
 
@@ -168,14 +168,14 @@ func (h *Move) handleResponse(now time.Duration, in Input) {
 	}
 	switch in.Kind {
 	case InPrepared:
-		h.call(now, Action{Kind: ActInvite})
+		h.emitCall(now, Action{Kind: ActInvite})
 	case InInvited:
 		if len(in.Clients) == 0 {
 			h.startTransfer(now)
 			return
 		}
 		h.warm = in.Clients
-		h.call(now, Action{Kind: ActAwaitWarm, Clients: h.warm})
+		h.emitCall(now, Action{Kind: ActAwaitWarm, Clients: h.warm})
 	case InWarm:
 		// One member cannot hold up a room (P9): it attaches again after the move.
 		if countMissing(h.warm, in.Clients) == len(h.warm) {
@@ -190,7 +190,7 @@ func (h *Move) handleResponse(now time.Duration, in Input) {
 func (h *Move) startTransfer(now time.Duration) {
 	h.transition(now, Prepared)
 	h.deadline = h.totalDeadline
-	h.call(now, Action{Kind: ActSendSession, Clients: h.warm})
+	h.emitCall(now, Action{Kind: ActSendSession, Clients: h.warm})
 }
 
 // handleSourceReport handles the source's response to ActSendSession, which has the
@@ -215,7 +215,7 @@ func (h *Move) handleSourceReport(now time.Duration, in Input) {
 		h.handleCallError(now, ActSendSession, in.Err)
 	case hasPivoted(in.Sent.GetMigration()):
 		h.recordSourceStates(now, in)
-		h.emit(Action{Kind: ActObserve})
+		h.emitAction(Action{Kind: ActObserve})
 	default:
 		h.abort(now, wire.Errorf(wire.Code_RETRY, "the source did not transfer the session"))
 	}
@@ -276,7 +276,7 @@ func (h *Move) completeMove(now time.Duration) {
 	h.transition(now, Verified)
 	if h.m.GetPhase() == wire.Phase_PHASE_COMPLETED {
 		h.transition(now, Ended)
-		h.finish()
+		h.emitFinish()
 		return
 	}
 	h.proposeEnd(now)
@@ -284,7 +284,7 @@ func (h *Move) completeMove(now time.Duration) {
 
 func (h *Move) proposeEnd(now time.Duration) {
 	h.deadline = now + outcomeRetry
-	h.propose(&wire.Command{Kind: &wire.Command_End{End: &wire.EndMigration{
+	h.emitPropose(&wire.Command{Kind: &wire.Command_End{End: &wire.EndMigration{
 		Migration: h.m.GetId(), PauseUs: h.pauseUS,
 	}}})
 }

@@ -273,18 +273,18 @@ func TestMoveCallFails(t *testing.T) {
 	lost := errors.New("connection lost")
 	c := newScript(t).begun().in(Input{Kind: InPrepared, Err: lost}).committed()
 	c.expect(Aborted, wire.Code_UNAVAILABLE, toBegin+" prepare abort finish")
-	if c.h.Blame() != "n2" {
-		t.Errorf("blames %q", c.h.Blame())
+	if c.h.BlamedWorker() != "n2" {
+		t.Errorf("blames %q", c.h.BlamedWorker())
 	}
 	c = newScript(t).begun().in(Input{Kind: InPrepared}).in(Input{Kind: InInvited, Err: lost}).committed()
 	c.expect(Aborted, wire.Code_UNAVAILABLE, toBegin+" prepare invite abort finish")
-	if c.h.Blame() != "n1" {
-		t.Errorf("blames %q", c.h.Blame())
+	if c.h.BlamedWorker() != "n1" {
+		t.Errorf("blames %q", c.h.BlamedWorker())
 	}
 	c = newScript(t).begun().in(Input{Kind: InPrepared, Err: wire.Errorf(wire.Code_TOO_MANY, "full")}).committed()
 	c.expect(Aborted, wire.Code_TOO_MANY, toBegin+" prepare abort finish")
-	if c.h.Blame() != "" {
-		t.Errorf("blames %q for a refusal", c.h.Blame())
+	if c.h.BlamedWorker() != "" {
+		t.Errorf("blames %q for a refusal", c.h.BlamedWorker())
 	}
 	newScript(t).begun().in(Input{Kind: InPrepared}).in(Input{Kind: InInvited, Clients: oneClient}).in(Input{Kind: InWarm}).committed().
 		expect(Aborted, wire.Code_CLIENT_CANNOT_REACH, toBegin+" prepare invite warm abort finish")

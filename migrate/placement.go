@@ -53,10 +53,10 @@ func Place(session string, workers []Candidate, factor float64) (index int, ok b
 	best, bestScore := -1, 0.0
 	for i := range workers {
 		w := &workers[i]
-		if !w.Eligible || w.Load >= w.Bound(total, capacity, factor) {
+		if !w.Eligible || w.Load >= w.LoadBound(total, capacity, factor) {
 			continue
 		}
-		score := w.Score(session)
+		score := w.RendezvousScore(session)
 		if best < 0 || score > bestScore ||
 			score == bestScore && cmp.Compare(w.ID, workers[best].ID) < 0 {
 			best, bestScore = i, score
@@ -76,7 +76,7 @@ func Successor(session, owner string, workers []Candidate) (index int, ok bool) 
 		if !w.Eligible || w.ID == owner {
 			continue
 		}
-		score := w.Score(session)
+		score := w.RendezvousScore(session)
 		if best < 0 || score > bestScore || score == bestScore && cmp.Compare(w.ID, workers[best].ID) < 0 {
 			best, bestScore = i, score
 		}
@@ -87,9 +87,9 @@ func Successor(session, owner string, workers []Candidate) (index int, ok bool) 
 // Weight returns the capacity as a weight, at least 1.
 func (c *Candidate) Weight() float64 { return float64(max(c.Capacity, 1)) }
 
-// Bound returns how many sessions the worker may own when total sessions are spread
+// LoadBound returns how many sessions the worker may own when total sessions are spread
 // over workers with the given combined capacity: factor times its share, at least 1.
-func (c *Candidate) Bound(total int, capacity, factor float64) int {
+func (c *Candidate) LoadBound(total int, capacity, factor float64) int {
 	if !(factor >= 1) { // also catches NaN
 		factor = 1
 	}
@@ -98,10 +98,10 @@ func (c *Candidate) Bound(total int, capacity, factor float64) int {
 	return int(min(max(b, 1), loadMax))
 }
 
-// Score returns the rendezvous score −weight / ln(u), where u in (0, 1) is the hash of
+// RendezvousScore returns the rendezvous score −weight / ln(u), where u in (0, 1) is the hash of
 // session and worker id. A worker has the highest score with a probability proportional
 // to its weight.
-func (c *Candidate) Score(session string) float64 {
+func (c *Candidate) RendezvousScore(session string) float64 {
 	var d xxhash.Digest
 	d.Reset()
 	_, _ = d.WriteString(session)

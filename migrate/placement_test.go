@@ -35,7 +35,7 @@ func bound(workers []Candidate, i int, factor float64) int {
 	if capacity == 0 {
 		return 0
 	}
-	return workers[i].Bound(total, capacity, factor)
+	return workers[i].LoadBound(total, capacity, factor)
 }
 
 // Place succeeds whenever a worker is eligible. The chosen worker is eligible and below

@@ -75,7 +75,7 @@ func (h *Move) Report(now time.Duration, wall time.Time) Report {
 		end := now
 		if i+1 < len(h.history) {
 			end = h.history[i+1].At
-		} else if h.state.Terminal() {
+		} else if h.state.IsTerminal() {
 			end = p.At
 		}
 		r.Steps = append(r.Steps, Step{

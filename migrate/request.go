@@ -53,7 +53,7 @@ func (r *Request) Validate() error {
 	if err := wire.CheckSessionID(r.Session); err != nil {
 		add("session: %v", err)
 	}
-	if len(r.Target) > targetBytesMax || !printable(r.Target) {
+	if len(r.Target) > targetBytesMax || !isPrintable(r.Target) {
 		add("target: a worker's id or name has at most %d printable bytes", targetBytesMax)
 	}
 	if _, known := wire.Reason_name[int32(r.Reason)]; !known || r.Reason == wire.Reason_REASON_UNSPECIFIED {
@@ -65,7 +65,7 @@ func (r *Request) Validate() error {
 	if r.Deadline != 0 && (r.Deadline < DeadlineMin || r.Deadline > DeadlineMax) {
 		add("deadline: %v is not in %v to %v", r.Deadline, DeadlineMin, DeadlineMax)
 	}
-	if len(r.By) > ByBytesMax || !printable(r.By) {
+	if len(r.By) > ByBytesMax || !isPrintable(r.By) {
 		add("by: the requester's name has at most %d printable bytes", ByBytesMax)
 	}
 	if err := wire.CheckMetadata(r.Metadata); err != nil {
@@ -77,7 +77,7 @@ func (r *Request) Validate() error {
 	return wire.Errorf(wire.Code_BAD_REQUEST, "migration request: %s", strings.Join(faults, "; "))
 }
 
-func printable(s string) bool {
+func isPrintable(s string) bool {
 	if !utf8.ValidString(s) {
 		return false
 	}

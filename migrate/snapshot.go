@@ -98,9 +98,9 @@ func Seal(key SealKey, b Binding, cs *wire.ConnectionState, rand io.Reader) (sea
 	return aead.Seal(head, head[sealHeadSize:], plain, additionalData(key.Generation, b)), Digest(cs), nil
 }
 
-// SealedWith returns the key generation in the header of a sealed snapshot. The value
+// SealedKeyGeneration returns the key generation in the header of a sealed snapshot. The value
 // is not authenticated until Unseal succeeds. Errors: SNAPSHOT_TOO_LARGE, SNAPSHOT_BAD.
-func SealedWith(sealed []byte) (generation uint64, err error) {
+func SealedKeyGeneration(sealed []byte) (generation uint64, err error) {
 	switch {
 	case len(sealed) > SealedBytesMax:
 		return 0, wire.Errorf(wire.Code_SNAPSHOT_TOO_LARGE,
@@ -119,7 +119,7 @@ func SealedWith(sealed []byte) (generation uint64, err error) {
 // Errors: SNAPSHOT_TOO_LARGE, SNAPSHOT_BAD (damaged, forged, or sealed with another key
 // or binding), INTERNAL (invalid key).
 func Unseal(key SealKey, b Binding, sealed []byte) (*wire.ConnectionState, uint64, error) {
-	generation, err := SealedWith(sealed)
+	generation, err := SealedKeyGeneration(sealed)
 	if err != nil {
 		return nil, 0, err
 	}

@@ -49,7 +49,7 @@ func TestSealUnseal(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if generation, err := SealedWith(sealed); err != nil || generation != testKey.Generation {
+	if generation, err := SealedKeyGeneration(sealed); err != nil || generation != testKey.Generation {
 		t.Errorf("sealed with generation %d, %v", generation, err)
 	}
 	if !proto.Equal(got, cs) || gotDigest != digest || digest != Digest(cs) {

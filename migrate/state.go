@@ -154,17 +154,17 @@ func buildTransitions(rows []transition) (table [stateCount][eventCount]State) {
 	return table
 }
 
-// Next returns the state that follows s on the given event. For an invalid transition
+// NextState returns the state that follows s on the given event. For an invalid transition
 // it returns s and an INTERNAL error.
-func Next(s State, on Event) (State, error) {
+func NextState(s State, on Event) (State, error) {
 	if s >= stateCount || on >= eventCount || transitions[s][on] == none {
 		return s, wire.Errorf(wire.Code_INTERNAL, "invalid event %v for a migration in state %v", on, s)
 	}
 	return transitions[s][on], nil
 }
 
-// Terminal reports whether s is final.
-func (s State) Terminal() bool { return s == Completed || s == Aborted || s == Failed }
+// IsTerminal reports whether s is final.
+func (s State) IsTerminal() bool { return s == Completed || s == Aborted || s == Failed }
 
 // String returns the state's name as printed in reports and on the command line.
 func (s State) String() string {

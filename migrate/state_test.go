@@ -40,7 +40,7 @@ func TestNextMatchesDoc(t *testing.T) {
 	found := 0
 	for s := State(0); s < stateCount; s++ {
 		for e := Event(0); e < eventCount; e++ {
-			next, err := Next(s, e)
+			next, err := NextState(s, e)
 			want := documented[[2]string{s.String(), e.String()}]
 			switch {
 			case err != nil && want != "":
@@ -65,18 +65,18 @@ func TestTerminalStatesHaveNoWayOut(t *testing.T) {
 	for s := State(0); s < stateCount; s++ {
 		out := 0
 		for e := Event(0); e < eventCount; e++ {
-			if _, err := Next(s, e); err == nil {
+			if _, err := NextState(s, e); err == nil {
 				out++
 			}
 		}
-		if s.Terminal() != (out == 0) {
-			t.Errorf("%v: terminal %v, %d ways out", s, s.Terminal(), out)
+		if s.IsTerminal() != (out == 0) {
+			t.Errorf("%v: terminal %v, %d ways out", s, s.IsTerminal(), out)
 		}
 	}
-	if _, err := Next(stateCount, Requested); err == nil {
+	if _, err := NextState(stateCount, Requested); err == nil {
 		t.Error("a state that is none took an event")
 	}
-	if _, err := Next(Idle, eventCount); err == nil {
+	if _, err := NextState(Idle, eventCount); err == nil {
 		t.Error("Idle took an event that is none")
 	}
 }
@@ -87,7 +87,7 @@ func TestForwardOrBack(t *testing.T) {
 		seen := map[State]bool{from: true}
 		for todo := []State{from}; len(todo) > 0; todo = todo[1:] {
 			for e := Event(0); e < eventCount; e++ {
-				if next, err := Next(todo[0], e); err == nil && !seen[next] {
+				if next, err := NextState(todo[0], e); err == nil && !seen[next] {
 					seen[next] = true
 					todo = append(todo, next)
 				}
@@ -123,7 +123,7 @@ func TestStateText(t *testing.T) {
 func TestStateOfPhase(t *testing.T) {
 	for phase := range wire.Phase_name {
 		s, ended := StateOf(wire.Phase(phase)), wire.Phase(phase) >= wire.Phase_PHASE_COMPLETED
-		if s.Terminal() != ended {
+		if s.IsTerminal() != ended {
 			t.Errorf("%v is %v", wire.Phase(phase), s)
 		}
 	}

@@ -13,7 +13,7 @@ import (
 const TokenBytes = 32
 
 // HashBytes is the size of a token's hash. The first half proves possession of the
-// token; the second half ties it to its Binding. Check can therefore report a wrong
+// token; the second half ties it to its Binding. CheckToken can therefore report a wrong
 // binding, but only to a client that has the token.
 const HashBytes = 2 * sha256.Size
 
@@ -27,8 +27,8 @@ const (
 	purposeBind    = "baton migration token 1: binding"
 )
 
-// Mint creates a token from rand. A read error is returned as INTERNAL.
-func Mint(rand io.Reader) (Token, error) {
+// NewToken creates a token from rand. A read error is returned as INTERNAL.
+func NewToken(rand io.Reader) (Token, error) {
 	var t Token
 	if _, err := io.ReadFull(rand, t[:]); err != nil {
 		return Token{}, wire.Errorf(wire.Code_INTERNAL, "cannot generate a migration token: %v", err)
@@ -36,9 +36,9 @@ func Mint(rand io.Reader) (Token, error) {
 	return t, nil
 }
 
-// Hash returns the hash of tok that is stored in the log. It is HashBytes long and
+// HashToken returns the hash of tok that is stored in the log. It is HashBytes long and
 // covers all arguments.
-func Hash(tok Token, clusterID []byte, session string, sourceEpoch uint64, source, target *wire.Owner) []byte {
+func HashToken(tok Token, clusterID []byte, session string, sourceEpoch uint64, source, target *wire.Owner) []byte {
 	buf := make([]byte, 0, 512)
 	buf = append(buf, purposePossess...)
 	buf = append(buf, tok[:]...)
@@ -83,9 +83,9 @@ func StateOfToken(m *wire.Migration, nowUS uint64) TokenState {
 	return TokenRevoked
 }
 
-// Check returns nil if tok, presented with binding b, is the active token of migration
+// CheckToken returns nil if tok, presented with binding b, is the active token of migration
 // m at log time nowUS. m is nil if the log has no such migration. b.Migration is not
-// compared, because the client selected m by that id. Check does not consume the token;
+// compared, because the client selected m by that id. CheckToken does not consume the token;
 // the pivot does.
 //
 // Errors, in this order: TOKEN_UNKNOWN (forged, or of another migration),
@@ -93,8 +93,8 @@ func StateOfToken(m *wire.Migration, nowUS uint64) TokenState {
 // TOKEN_WRONG_TARGET, TOKEN_WRONG_CLUSTER, TOKEN_USED, TOKEN_REVOKED,
 // TOKEN_EXPIRED. All comparisons run in constant time before any result is
 // used, so that a client without the token learns only that it is wrong.
-func Check(tok Token, b Binding, m *wire.Migration, nowUS uint64) error {
-	got := Hash(tok, b.ClusterID, b.Session, b.SourceEpoch, b.Source, b.Target)
+func CheckToken(tok Token, b Binding, m *wire.Migration, nowUS uint64) error {
+	got := HashToken(tok, b.ClusterID, b.Session, b.SourceEpoch, b.Source, b.Target)
 	want := m.GetTokenHash()
 	if len(want) != HashBytes {
 		want = make([]byte, HashBytes) // matches no real hash

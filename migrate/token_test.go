@@ -19,14 +19,14 @@ var (
 func testMigration(tok Token) *wire.Migration {
 	return &wire.Migration{
 		Id: 4096, Session: "s", Source: testSource, Target: testTarget, SourceEpoch: 7,
-		TokenHash:  Hash(tok, testCluster, "s", 7, testSource, testTarget),
+		TokenHash:  HashToken(tok, testCluster, "s", 7, testSource, testTarget),
 		DeadlineUs: 1000, Phase: wire.Phase_PHASE_BEGUN,
 	}
 }
 
 func mustMint(t testing.TB) Token {
 	t.Helper()
-	tok, err := Mint(rand.Reader)
+	tok, err := NewToken(rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -87,7 +87,7 @@ func TestTokenRefusals(t *testing.T) {
 			if c.change != nil {
 				c.change(&k, &b, &m, &now)
 			}
-			if got := wire.CodeOf(Check(k, b, m, now)); got != c.want {
+			if got := wire.CodeOf(CheckToken(k, b, m, now)); got != c.want {
 				t.Errorf("got %v, want %v", got, c.want)
 			}
 		})
@@ -110,19 +110,19 @@ func TestTokenBinding(t *testing.T) {
 		a, b := bind.Draw(t, "a"), bind.Draw(t, "b")
 		m := &wire.Migration{
 			Session: a.Session, Source: a.Source, Target: a.Target, SourceEpoch: a.SourceEpoch,
-			TokenHash:  Hash(tok, a.ClusterID, a.Session, a.SourceEpoch, a.Source, a.Target),
+			TokenHash:  HashToken(tok, a.ClusterID, a.Session, a.SourceEpoch, a.Source, a.Target),
 			DeadlineUs: 1, Phase: wire.Phase_PHASE_BEGUN,
 		}
 		same := bytes.Equal(a.ClusterID, b.ClusterID) && a.Session == b.Session && a.SourceEpoch == b.SourceEpoch &&
 			equalOwner(a.Source, b.Source)&equalOwner(a.Target, b.Target) == 1
-		if err := Check(tok, b, m, 0); (err == nil) != same {
+		if err := CheckToken(tok, b, m, 0); (err == nil) != same {
 			t.Fatalf("same %v: %v", same, err)
 		}
 	})
 }
 
 func TestMintNeedsRandomness(t *testing.T) {
-	if _, err := Mint(bytes.NewReader(make([]byte, TokenBytes-1))); wire.CodeOf(err) != wire.Code_INTERNAL {
+	if _, err := NewToken(bytes.NewReader(make([]byte, TokenBytes-1))); wire.CodeOf(err) != wire.Code_INTERNAL {
 		t.Errorf("got %v", err)
 	}
 	if a, b := mustMint(t), mustMint(t); a == b {
@@ -152,7 +152,7 @@ func BenchmarkTokenMintAndCheck(b *testing.B) {
 	for b.Loop() {
 		tok := mustMint(b)
 		m := testMigration(tok)
-		if err := Check(tok, BindingOf(testCluster, m), m, 1); err != nil {
+		if err := CheckToken(tok, BindingOf(testCluster, m), m, 1); err != nil {
 			b.Fatal(err)
 		}
 	}

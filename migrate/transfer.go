@@ -50,12 +50,12 @@ func NewOutgoing(migration uint64, capture uint32, warm [][]byte, sealed []byte)
 	return &Outgoing{migration: migration, capture: capture, warm: warm, sealed: sealed, sum: xxhash.Sum64(sealed)}
 }
 
-// Single reports whether the snapshot fits in one message.
-func (o *Outgoing) Single() bool { return len(o.sealed) <= ChunkBytes }
+// FitsOneMessage reports whether the snapshot fits in one message.
+func (o *Outgoing) FitsOneMessage() bool { return len(o.sealed) <= ChunkBytes }
 
-// Next returns the next message to send, or nil if the caller must wait for a response
+// NextMessage returns the next message to send, or nil if the caller must wait for a response
 // first.
-func (o *Outgoing) Next() *wire.TransferReq {
+func (o *Outgoing) NextMessage() *wire.TransferReq {
 	last := (len(o.sealed) - 1) / ChunkBytes * ChunkBytes
 	switch {
 	case o.ended, o.next-o.acked >= TransferWindow*ChunkBytes, o.next >= last && o.acked < last:
@@ -84,9 +84,9 @@ func (o *Outgoing) Ack(received uint64) bool {
 	return true
 }
 
-// Resume restarts sending at the acknowledged offset. Chunks sent beyond it are either
+// RewindToAcked restarts sending at the acknowledged offset. Chunks sent beyond it are either
 // lost or ignored as duplicates.
-func (o *Outgoing) Resume() { o.next, o.ended = o.acked, false }
+func (o *Outgoing) RewindToAcked() { o.next, o.ended = o.acked, false }
 
 // Incoming is the target's side of one transfer.
 type Incoming struct {
@@ -113,11 +113,11 @@ func NewIncoming(req *wire.TransferReq) (*Incoming, error) {
 	return a, nil
 }
 
-// Add stores one chunk. received is the length of the contiguous prefix that has
+// AddChunk stores one chunk. received is the length of the contiguous prefix that has
 // arrived. whole is true if the snapshot is complete and req is the last chunk, which
-// requests the pivot. Add fails with BAD_REQUEST if req is not a valid chunk of this
+// requests the pivot. AddChunk fails with BAD_REQUEST if req is not a valid chunk of this
 // transfer.
-func (a *Incoming) Add(req *wire.TransferReq) (received uint64, whole bool, err error) {
+func (a *Incoming) AddChunk(req *wire.TransferReq) (received uint64, whole bool, err error) {
 	total, at, n := uint64(len(a.buf)), req.GetOffset(), uint64(len(req.GetSealed()))
 	if req.GetTotal() != total || req.GetSum() != a.sum || at > total || n != min(ChunkBytes, total-at) || at%ChunkBytes != 0 && at != total {
 		return 0, false, wire.Errorf(wire.Code_BAD_REQUEST, "invalid chunk: %d bytes at offset %d of %d", n, at, total)
@@ -134,8 +134,8 @@ func (a *Incoming) Add(req *wire.TransferReq) (received uint64, whole bool, err 
 	return received, received == total && at+n == total, nil
 }
 
-// Sealed returns the complete snapshot, or SNAPSHOT_BAD if its checksum is wrong.
-func (a *Incoming) Sealed() ([]byte, error) {
+// VerifiedSnapshot returns the complete snapshot, or SNAPSHOT_BAD if its checksum is wrong.
+func (a *Incoming) VerifiedSnapshot() ([]byte, error) {
 	if sum := xxhash.Sum64(a.buf); sum != a.sum {
 		return nil, wire.Errorf(wire.Code_SNAPSHOT_BAD, "the snapshot was damaged in transit: checksum %016x, want %016x", sum, a.sum)
 	}

@@ -40,16 +40,16 @@ func TestTransferOfOneMessage(t *testing.T) {
 	for _, size := range []int{1, 100, ChunkBytes} {
 		sealed := randomBytes(t, size)
 		o := NewOutgoing(7, 1, [][]byte{{1}}, sealed)
-		req := o.Next()
-		if !o.Single() || req == nil || len(req.GetWarm()) != 1 || o.Next() != nil {
+		req := o.NextMessage()
+		if !o.FitsOneMessage() || req == nil || len(req.GetWarm()) != 1 || o.NextMessage() != nil {
 			t.Fatalf("%d bytes: not one message", size)
 		}
 		a, err := NewIncoming(req)
 		if err != nil {
 			t.Fatal(err)
 		}
-		received, whole, err := a.Add(req)
-		got, bad := a.Sealed()
+		received, whole, err := a.AddChunk(req)
+		got, bad := a.VerifiedSnapshot()
 		if err != nil || bad != nil || !whole || received != uint64(size) || !bytes.Equal(got, sealed) {
 			t.Fatalf("%d bytes: %d %v %v %v", size, received, whole, err, bad)
 		}
@@ -71,7 +71,7 @@ func TestTransferArrivesWhateverHappens(t *testing.T) {
 				rt.Fatal("it does not end")
 			}
 			for len(flight) < TransferWindow {
-				req := o.Next()
+				req := o.NextMessage()
 				if req == nil {
 					break
 				}
@@ -81,7 +81,7 @@ func TestTransferArrivesWhateverHappens(t *testing.T) {
 				cuts--
 				late = append(late, flight...)
 				flight = nil
-				o.Resume()
+				o.RewindToAcked()
 				continue
 			}
 			from := &flight
@@ -97,7 +97,7 @@ func TestTransferArrivesWhateverHappens(t *testing.T) {
 					rt.Fatal(err)
 				}
 			}
-			received, done, err := a.Add(req)
+			received, done, err := a.AddChunk(req)
 			if err != nil {
 				rt.Fatal(err)
 			}
@@ -105,7 +105,7 @@ func TestTransferArrivesWhateverHappens(t *testing.T) {
 				o.Ack(received)
 			}
 			if rapid.IntRange(0, 4).Draw(rt, "again") == 0 {
-				if again, _, err := a.Add(req); err != nil || again != received {
+				if again, _, err := a.AddChunk(req); err != nil || again != received {
 					rt.Fatalf("repeated: %d then %d, %v", received, again, err)
 				}
 			}
@@ -113,7 +113,7 @@ func TestTransferArrivesWhateverHappens(t *testing.T) {
 				break
 			}
 		}
-		if got, err := a.Sealed(); err != nil || !bytes.Equal(got, whole[:size]) {
+		if got, err := a.VerifiedSnapshot(); err != nil || !bytes.Equal(got, whole[:size]) {
 			rt.Fatalf("something else arrived: %v", err)
 		}
 	})
@@ -124,34 +124,34 @@ func TestTransferArrivesWhateverHappens(t *testing.T) {
 func TestTransferHoldsTheLastChunkBack(t *testing.T) {
 	o := NewOutgoing(7, 1, nil, randomBytes(t, 3*ChunkBytes))
 	for range 2 {
-		if o.Next() == nil {
+		if o.NextMessage() == nil {
 			t.Fatal("the window is not used")
 		}
 	}
 	wide := NewOutgoing(7, 1, nil, randomBytes(t, 9*ChunkBytes))
 	for n := range TransferWindow + 1 {
-		if (wide.Next() != nil) != (n < TransferWindow) {
+		if (wide.NextMessage() != nil) != (n < TransferWindow) {
 			t.Fatalf("chunk %d: the window is not kept", n)
 		}
 	}
-	if o.Ack(ChunkBytes); o.Next() != nil {
+	if o.Ack(ChunkBytes); o.NextMessage() != nil {
 		t.Fatal("the last chunk overtakes")
 	}
-	if o.Ack(2 * ChunkBytes); o.Next() == nil || o.Next() != nil {
+	if o.Ack(2 * ChunkBytes); o.NextMessage() == nil || o.NextMessage() != nil {
 		t.Fatal("the last chunk is not sent once")
 	}
 	// The response is lost although the target has all chunks: an empty message
 	// requests it again.
-	o.Resume()
+	o.RewindToAcked()
 	o.Ack(3 * ChunkBytes)
-	if req := o.Next(); req.GetOffset() != 3*ChunkBytes || len(req.GetSealed()) != 0 || o.Next() != nil {
+	if req := o.NextMessage(); req.GetOffset() != 3*ChunkBytes || len(req.GetSealed()) != 0 || o.NextMessage() != nil {
 		t.Fatalf("%v", req)
 	}
 }
 
 func TestTransferRefusals(t *testing.T) {
 	sealed := randomBytes(t, 2*ChunkBytes+5)
-	good := NewOutgoing(7, 1, nil, sealed).Next()
+	good := NewOutgoing(7, 1, nil, sealed).NextMessage()
 	if _, err := NewIncoming(&wire.TransferReq{Total: SealedBytesMax + 1}); wire.CodeOf(err) != wire.Code_SNAPSHOT_TOO_LARGE {
 		t.Errorf("over the cap: %v", err)
 	}
@@ -175,7 +175,7 @@ func TestTransferRefusals(t *testing.T) {
 		}
 		bad := deliver(t, good)
 		change(bad)
-		if _, _, err := a.Add(bad); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
+		if _, _, err := a.AddChunk(bad); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -187,7 +187,7 @@ func TestTransferFindsDamage(t *testing.T) {
 	for at := 0; at < len(sealed); at += ChunkBytes/8 + 1 {
 		o := NewOutgoing(7, 1, nil, sealed)
 		var a *Incoming
-		for req := o.Next(); req != nil; req = o.Next() {
+		for req := o.NextMessage(); req != nil; req = o.NextMessage() {
 			req = deliver(t, req)
 			if i := at - int(req.GetOffset()); i >= 0 && i < len(req.GetSealed()) {
 				req.Sealed[i] ^= 1 << (at % 8)
@@ -195,13 +195,13 @@ func TestTransferFindsDamage(t *testing.T) {
 			if a == nil {
 				a, _ = NewIncoming(req)
 			}
-			received, _, err := a.Add(req)
+			received, _, err := a.AddChunk(req)
 			if err != nil {
 				t.Fatal(err)
 			}
 			o.Ack(received)
 		}
-		if _, err := a.Sealed(); wire.CodeOf(err) != wire.Code_SNAPSHOT_BAD {
+		if _, err := a.VerifiedSnapshot(); wire.CodeOf(err) != wire.Code_SNAPSHOT_BAD {
 			t.Fatalf("a bit of byte %d flipped: %v", at, err)
 		}
 	}
@@ -221,11 +221,11 @@ func FuzzIncoming(f *testing.F) {
 			{Total: total, Offset: offset, Sum: sum, Sealed: first},
 			{Total: total2, Offset: offset2, Sum: sum, Sealed: second},
 		} {
-			if received, whole, err := a.Add(req); err == nil && (received > total || whole && received != total) {
+			if received, whole, err := a.AddChunk(req); err == nil && (received > total || whole && received != total) {
 				t.Fatalf("%d of %d", received, total)
 			}
 		}
-		if got, err := a.Sealed(); err == nil && uint64(len(got)) != total {
+		if got, err := a.VerifiedSnapshot(); err == nil && uint64(len(got)) != total {
 			t.Fatalf("%d bytes of %d", len(got), total)
 		}
 	})

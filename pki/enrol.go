@@ -118,7 +118,7 @@ func Sign(dir, name, host string, request []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	cert, err := signer.certify(RoleNode, name, hostList(host), key, now)
+	cert, err := signer.signCertificate(RoleNode, name, hostList(host), key, now)
 	if err != nil {
 		return nil, err
 	}
@@ -151,7 +151,7 @@ func (id *Identity) Secret() []byte { return bytes.Join(id.secrets, nil) }
 // node's files: ca.crt from the handshake cs, cluster.key, and last NAME.crt.
 // Files that exist already must have the same content.
 func (t JoinToken) Enrol(dir, name string, cs tls.ConnectionState, certificate, secret []byte) error {
-	ca, err := t.verify(cs)
+	ca, err := t.verifyServerCert(cs)
 	if err != nil {
 		return err
 	}
@@ -172,7 +172,7 @@ func (t JoinToken) Enrol(dir, name string, cs tls.ConnectionState, certificate, 
 	}
 	for _, f := range []newFile{
 		{caName + certSuffix, encodeCert(ca.Raw), 0o644},
-		all.file(),
+		all.encodeAsFile(),
 		{name + certSuffix, encodeCert(cert.Raw), 0o644},
 	} {
 		if err := createIfMissing(dir, f); err != nil {
@@ -208,7 +208,7 @@ func replaceFile(dir string, f newFile) error {
 	if err := os.Remove(temp); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return newError(Unreadable, temp, "cannot remove %s: %w", temp, err)
 	}
-	if err := writeAll(dir, []newFile{{f.name + ".new", f.data, f.mode}}); err != nil {
+	if err := createAllOrNone(dir, []newFile{{f.name + ".new", f.data, f.mode}}); err != nil {
 		return err
 	}
 	if err := os.Rename(temp, filepath.Join(dir, f.name)); err != nil {

@@ -25,9 +25,9 @@ type newFile struct {
 	mode fs.FileMode
 }
 
-// writeAll creates all the files, or none: on an error it removes the files
+// createAllOrNone creates all the files, or none: on an error it removes the files
 // that it created. It overwrites nothing.
-func writeAll(dir string, files []newFile) (err error) {
+func createAllOrNone(dir string, files []newFile) (err error) {
 	var made []string
 	defer func() {
 		if err != nil {
@@ -145,15 +145,15 @@ type secrets [][]byte
 // missing.
 func (s secrets) forAuthority(ca *x509.Certificate) []byte {
 	for _, secret := range s {
-		if checkValue(secret) == ca.Subject.SerialNumber {
+		if secretFingerprint(secret) == ca.Subject.SerialNumber {
 			return secret
 		}
 	}
 	return nil
 }
 
-// file encodes the secrets as cluster.key.
-func (s secrets) file() newFile {
+// encodeAsFile encodes the secrets as cluster.key.
+func (s secrets) encodeAsFile() newFile {
 	var text []byte
 	for _, secret := range s {
 		text = append(hex.AppendEncode(text, secret), '\n')

@@ -36,10 +36,10 @@ func initAt(dir string, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	return writeAll(dir, append([]newFile{
+	return createAllOrNone(dir, append([]newFile{
 		{caName + certSuffix, encodeCert(signer.cert.Raw), 0o644},
 		{caName + keySuffix, caPEM, 0o600},
-		secrets{secret}.file(),
+		secrets{secret}.encodeAsFile(),
 	}, admin...))
 }
 
@@ -68,7 +68,7 @@ func issueAt(dir, name string, hosts []string, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	return writeAll(dir, files)
+	return createAllOrNone(dir, files)
 }
 
 // authority is a certificate authority with its signing key.
@@ -91,7 +91,7 @@ func newAuthority(now time.Time) (a *authority, secret []byte, err error) {
 	}
 	ca := &x509.Certificate{
 		SerialNumber:          newSerial(),
-		Subject:               pkix.Name{CommonName: "baton cluster CA", SerialNumber: checkValue(secret)},
+		Subject:               pkix.Name{CommonName: "baton cluster CA", SerialNumber: secretFingerprint(secret)},
 		NotBefore:             now.Add(-backdate),
 		NotAfter:              now.Add(caLife),
 		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
@@ -137,7 +137,7 @@ func (a *authority) issue(role Role, name string, hosts []string, now time.Time)
 	if err != nil {
 		return nil, err
 	}
-	der, err := a.certify(role, name, hosts, &key.PublicKey, now)
+	der, err := a.signCertificate(role, name, hosts, &key.PublicKey, now)
 	if err != nil {
 		return nil, err
 	}
@@ -151,8 +151,8 @@ func (a *authority) issue(role Role, name string, hosts []string, now time.Time)
 	}, nil
 }
 
-// certify signs a certificate for a public key.
-func (a *authority) certify(role Role, name string, hosts []string, key *ecdsa.PublicKey, now time.Time) ([]byte, error) {
+// signCertificate signs a certificate for a public key.
+func (a *authority) signCertificate(role Role, name string, hosts []string, key *ecdsa.PublicKey, now time.Time) ([]byte, error) {
 	notAfter := now.Add(leafLife)
 	if notAfter.After(a.cert.NotAfter) {
 		notAfter = a.cert.NotAfter

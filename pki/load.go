@@ -146,7 +146,7 @@ func loadAuthorities(dir string, now time.Time) (authorities, error) {
 		if !ca.IsCA || !bytes.Equal(ca.RawIssuer, ca.RawSubject) || ca.CheckSignatureFrom(ca) != nil {
 			return nil, newError(Foreign, path, "%s is not a cluster's authority; copy the one that `baton pki init` made", path)
 		}
-		if err := checkTime(path, ca, now); err != nil {
+		if err := checkValidityPeriod(path, ca, now); err != nil {
 			ended = err
 			continue
 		}
@@ -164,7 +164,7 @@ func checkLeaf(path string, trusts authorities, cert *x509.Certificate, role Rol
 	if trusts.issuer(cert) == nil {
 		return newError(Foreign, path, "%s was not issued by the authority in %s; copy both again from where `baton pki init` was run", path, caName+certSuffix)
 	}
-	if err := checkTime(path, cert, now); err != nil {
+	if err := checkValidityPeriod(path, cert, now); err != nil {
 		return err
 	}
 	gotRole, gotName := roleOfCert(cert)
@@ -174,7 +174,7 @@ func checkLeaf(path string, trusts authorities, cert *x509.Certificate, role Rol
 	return nil
 }
 
-func checkTime(path string, cert *x509.Certificate, now time.Time) error {
+func checkValidityPeriod(path string, cert *x509.Certificate, now time.Time) error {
 	if now.After(cert.NotAfter) {
 		return newError(Expired, path, "%s expired on %s; renew it with `baton pki renew` where the authority's key is, and copy it here (or correct this machine's clock: it shows %s)",
 			path, cert.NotAfter.UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
@@ -224,10 +224,12 @@ func (id *Identity) FirstKey(purpose string) []byte {
 	return clusterKey(id.secrets[len(id.secrets)-1], purpose)
 }
 
-func clusterKey(secret []byte, purpose string) []byte { return derive(secret, "baton key: "+purpose) }
+func clusterKey(secret []byte, purpose string) []byte {
+	return deriveKey(secret, "baton key: "+purpose)
+}
 
-// zeroKey returns the key for a purpose in generation 0 of the key ring.
-func (id *Identity) zeroKey(purpose string) []byte {
+// generationZeroKey returns the key for a purpose in generation 0 of the key ring.
+func (id *Identity) generationZeroKey(purpose string) []byte {
 	return id.ClusterKey(purpose + ", generation 0")
 }
 
@@ -240,16 +242,16 @@ const purposeReset = "stateless reset of "
 // connection (RFC 9000, section 21.11). Do not call ResetKey for an operator:
 // operators have no cluster secret.
 func (id *Identity) ResetKey(node string) [32]byte {
-	return [32]byte(id.zeroKey(purposeReset + node))
+	return [32]byte(id.generationZeroKey(purposeReset + node))
 }
 
-// checkValue is safe to publish: an HKDF output reveals nothing about 256
+// secretFingerprint is safe to publish: an HKDF output reveals nothing about 256
 // random bits.
-func checkValue(secret []byte) string {
-	return hex.EncodeToString(derive(secret, "baton check value")[:16])
+func secretFingerprint(secret []byte) string {
+	return hex.EncodeToString(deriveKey(secret, "baton check value")[:16])
 }
 
-func derive(secret []byte, info string) []byte {
+func deriveKey(secret []byte, info string) []byte {
 	key, err := hkdf.Key(sha256.New, secret, nil, info, 32)
 	if err != nil {
 		// Only a length over 255 hashes can fail, and it is a constant.

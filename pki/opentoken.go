@@ -53,11 +53,11 @@ func (r *Ring) SignOpenToken(t OpenToken) (string, error) {
 		return "", wire.Errorf(wire.Code_INTERNAL, "the open token cannot be encoded: %v", err)
 	}
 	signed := openTokenPrefix + base64.RawURLEncoding.EncodeToString(body)
-	return signed + "." + base64.RawURLEncoding.EncodeToString(openTokenSum(key, signed)), nil
+	return signed + "." + base64.RawURLEncoding.EncodeToString(openTokenMAC(key, signed)), nil
 }
 
-func openTokenSum(key []byte, signed string) []byte {
-	mac := hmac.New(sha256.New, derive(key, "baton open tokens"))
+func openTokenMAC(key []byte, signed string) []byte {
+	mac := hmac.New(sha256.New, deriveKey(key, "baton open tokens"))
 	mac.Write([]byte(signed))
 	return mac.Sum(nil)
 }
@@ -82,7 +82,7 @@ func (r *Ring) ReadOpenToken(text string) (t OpenToken, err error) {
 		ok = false
 	}
 	given, err := base64.RawURLEncoding.DecodeString(sum)
-	if !ok || err != nil || !hmac.Equal(given, openTokenSum(key, signed)) {
+	if !ok || err != nil || !hmac.Equal(given, openTokenMAC(key, signed)) {
 		return OpenToken{}, unknown
 	}
 	return t, nil

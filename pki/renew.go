@@ -30,7 +30,7 @@ func renewAt(dir string, names []string, now time.Time) error {
 		}
 	}
 	for _, name := range names {
-		if err := signer.renew(dir, name, now); err != nil {
+		if err := signer.renewCertificate(dir, name, now); err != nil {
 			return err
 		}
 	}
@@ -61,7 +61,7 @@ func leafNames(dir string, trusts authorities) (names []string, err error) {
 	return names, nil
 }
 
-func (a *authority) renew(dir, name string, now time.Time) error {
+func (a *authority) renewCertificate(dir, name string, now time.Time) error {
 	path := filepath.Join(dir, name+certSuffix)
 	data, err := readFile(path, "copy it here from the node's host, or issue one with `baton pki issue "+dir+" --name "+name+"`")
 	if err != nil {
@@ -83,7 +83,7 @@ func (a *authority) renew(dir, name string, now time.Time) error {
 			hosts = append(hosts, ip.String())
 		}
 	}
-	der, err := a.certify(role, name, hosts, key, now)
+	der, err := a.signCertificate(role, name, hosts, key, now)
 	if err != nil {
 		return err
 	}

@@ -18,9 +18,9 @@ import (
 //     older key ring first.
 //
 // Replace fails with kind Exists if a replacement is in progress.
-func Replace(dir string) error { return replaceAt(dir, time.Now()) }
+func Replace(dir string) error { return replaceAuthorityAt(dir, time.Now()) }
 
-func replaceAt(dir string, now time.Time) error {
+func replaceAuthorityAt(dir string, now time.Time) error {
 	former, err := loadAuthority(dir, now)
 	if err != nil {
 		return err
@@ -43,7 +43,7 @@ func replaceAt(dir string, now time.Time) error {
 	// The order makes a crash harmless. After the first write, the new secret has
 	// no authority and is ignored. After the second, the former authority still
 	// signs, and Finish drops the new authority.
-	if err := replaceFile(dir, append(secrets{secret}, old...).file()); err != nil {
+	if err := replaceFile(dir, append(secrets{secret}, old...).encodeAsFile()); err != nil {
 		return err
 	}
 	if err := replaceFile(dir, newFile{caName + certSuffix, slices.Concat(encodeCert(next.cert.Raw), encodeCert(former.cert.Raw)), 0o644}); err != nil {
@@ -56,9 +56,9 @@ func replaceAt(dir string, now time.Time) error {
 // that start with this file reject certificates of the other authority. Finish
 // fails with kind Mismatched while dir holds such certificates, because they
 // would become unusable.
-func Finish(dir string) error { return finishAt(dir, time.Now()) }
+func Finish(dir string) error { return finishReplacementAt(dir, time.Now()) }
 
-func finishAt(dir string, now time.Time) error {
+func finishReplacementAt(dir string, now time.Time) error {
 	signer, err := loadAuthority(dir, now)
 	if err != nil {
 		return err

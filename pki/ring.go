@@ -53,7 +53,7 @@ func (id *Identity) NewRoot(clusterID []byte, generation uint64, rand io.Reader)
 		return nil, wire.Errorf(wire.Code_INTERNAL, "no randomness for a key: %v", err)
 	}
 	root, nonce := buf[:wire.RootBytes], buf[wire.RootBytes:]
-	return aead.Seal(slices.Clone(nonce), nonce, root, wrapData(clusterID, generation)), nil
+	return aead.Seal(slices.Clone(nonce), nonce, root, wrapAdditionalData(clusterID, generation)), nil
 }
 
 // OpenRing decrypts the key ring from the replicated state. It fails with
@@ -62,7 +62,7 @@ func (id *Identity) NewRoot(clusterID []byte, generation uint64, rand io.Reader)
 func (id *Identity) OpenRing(clusterID []byte, keys []*wire.KeyGeneration) (*Ring, error) {
 	r := &Ring{id: id}
 	if len(keys) == 0 {
-		r.add(ringGeneration{kinds: wire.KeyKindsAll})
+		r.addGeneration(ringGeneration{kinds: wire.KeyKindsAll})
 		return r, nil
 	}
 	if err := id.checkSecret(); err != nil {
@@ -71,19 +71,19 @@ func (id *Identity) OpenRing(clusterID []byte, keys []*wire.KeyGeneration) (*Rin
 	for _, k := range keys {
 		g := ringGeneration{number: k.GetGeneration(), kinds: k.GetKinds(), endUS: k.GetReplacedUs()}
 		if g.number > 0 {
-			if g.root, g.former = id.openRoot(k.GetRoot(), wrapData(clusterID, g.number)); g.root == nil {
+			if g.root, g.former = id.unwrapRootKey(k.GetRoot(), wrapAdditionalData(clusterID, g.number)); g.root == nil {
 				return nil, wire.Errorf(wire.Code_KEYS_UNREADABLE,
 					"generation %d of the cluster's key ring cannot be decrypted with this node's %s: the file or the data belongs to another cluster; start the node with the PKI files and the data directory that belong together",
 					g.number, clusterKeyFile)
 			}
 		}
-		r.add(g)
+		r.addGeneration(g)
 	}
 	return r, nil
 }
 
-func (r *Ring) add(g ringGeneration) {
-	g.seal = sync.OnceValue(func() []byte { return r.derive(&g, wire.KeyKind_KEY_KIND_SEAL) })
+func (r *Ring) addGeneration(g ringGeneration) {
+	g.seal = sync.OnceValue(func() []byte { return r.deriveKey(&g, wire.KeyKind_KEY_KIND_SEAL) })
 	r.gens = append(r.gens, g)
 }
 
@@ -94,9 +94,9 @@ func (id *Identity) checkSecret() error {
 	return wire.Errorf(wire.Code_NOT_AUTHORISED, "%s has no %s: only nodes handle keys", describeHolder(id.role, id.name), clusterKeyFile)
 }
 
-// openRoot unwraps a root key. root is nil if no secret of cluster.key decrypts
+// unwrapRootKey unwraps a root key. root is nil if no secret of cluster.key decrypts
 // it; former reports that the secret is no longer current.
-func (id *Identity) openRoot(wrapped, data []byte) (root []byte, former bool) {
+func (id *Identity) unwrapRootKey(wrapped, data []byte) (root []byte, former bool) {
 	if len(wrapped) != wire.WrappedRootBytes {
 		return nil, false
 	}
@@ -120,7 +120,7 @@ func newWrapCipher(key []byte) (cipher.AEAD, error) {
 	return cipher.NewGCM(block)
 }
 
-func wrapData(clusterID []byte, generation uint64) []byte {
+func wrapAdditionalData(clusterID []byte, generation uint64) []byte {
 	buf := binary.BigEndian.AppendUint64([]byte(purposeWrap), generation)
 	return append(buf, clusterID...)
 }
@@ -132,22 +132,22 @@ func (r *Ring) Generation() uint64 { return r.gens[len(r.gens)-1].number }
 // longer current (see Replace). If so, the cluster needs a new generation.
 func (r *Ring) Former() bool {
 	for kind := range purposeOf {
-		if r.newest(kind).former {
+		if r.newestGenerationWith(kind).former {
 			return true
 		}
 	}
 	return false
 }
 
-// derive returns a generation's key of the given kind.
-func (r *Ring) derive(g *ringGeneration, kind wire.KeyKind) []byte {
+// deriveKey returns a generation's key of the given kind.
+func (r *Ring) deriveKey(g *ringGeneration, kind wire.KeyKind) []byte {
 	if g.root != nil {
-		return derive(g.root, "baton key: "+purposeOf[kind])
+		return deriveKey(g.root, "baton key: "+purposeOf[kind])
 	}
 	if kind == wire.KeyKind_KEY_KIND_SEAL { // this key's derivation does not include a generation
 		return r.id.ClusterKey(purposeOf[kind])
 	}
-	return r.id.zeroKey(purposeOf[kind])
+	return r.id.generationZeroKey(purposeOf[kind])
 }
 
 var purposeOf = map[wire.KeyKind]string{
@@ -156,26 +156,26 @@ var purposeOf = map[wire.KeyKind]string{
 	wire.KeyKind_KEY_KIND_SEAL:    "seal",
 }
 
-// newest returns the newest generation that has a key of the kind. The
+// newestGenerationWith returns the newest generation that has a key of the kind. The
 // replicated state always keeps such a generation; if there is none, newest
 // returns generation 0.
-func (r *Ring) newest(kind wire.KeyKind) *ringGeneration {
+func (r *Ring) newestGenerationWith(kind wire.KeyKind) *ringGeneration {
 	for i := len(r.gens) - 1; i >= 0; i-- {
 		if r.gens[i].kinds&uint32(kind) != 0 {
 			return &r.gens[i]
 		}
 	}
 	none := ringGeneration{}
-	none.seal = func() []byte { return r.derive(&none, wire.KeyKind_KEY_KIND_SEAL) }
+	none.seal = func() []byte { return r.deriveKey(&none, wire.KeyKind_KEY_KIND_SEAL) }
 	return &none
 }
 
-// tickets returns the TLS session ticket keys. The first key encrypts; all keys
+// ticketKeys returns the TLS session ticket keys. The first key encrypts; all keys
 // decrypt.
-func (r *Ring) tickets() (keys [][32]byte) {
+func (r *Ring) ticketKeys() (keys [][32]byte) {
 	for i := len(r.gens) - 1; i >= 0; i-- {
 		if g := &r.gens[i]; g.kinds&uint32(wire.KeyKind_KEY_KIND_TICKET) != 0 {
-			keys = append(keys, [32]byte(r.derive(g, wire.KeyKind_KEY_KIND_TICKET)))
+			keys = append(keys, [32]byte(r.deriveKey(g, wire.KeyKind_KEY_KIND_TICKET)))
 		}
 	}
 	return keys
@@ -183,13 +183,13 @@ func (r *Ring) tickets() (keys [][32]byte) {
 
 // AddressToken returns the key that encrypts QUIC address validation tokens.
 func (r *Ring) AddressToken() [32]byte {
-	return [32]byte(r.derive(r.newest(wire.KeyKind_KEY_KIND_ADDRESS), wire.KeyKind_KEY_KIND_ADDRESS))
+	return [32]byte(r.deriveKey(r.newestGenerationWith(wire.KeyKind_KEY_KIND_ADDRESS), wire.KeyKind_KEY_KIND_ADDRESS))
 }
 
 // Seal returns the current key for sealing connection state, and its
 // generation. The caller must not modify the key.
 func (r *Ring) Seal() (generation uint64, key []byte) {
-	g := r.newest(wire.KeyKind_KEY_KIND_SEAL)
+	g := r.newestGenerationWith(wire.KeyKind_KEY_KIND_SEAL)
 	return g.number, g.seal()
 }
 
@@ -197,7 +197,7 @@ func (r *Ring) Seal() (generation uint64, key []byte) {
 // from: the same at all nodes, until the seal key is rotated.
 func (r *Ring) Web() []byte {
 	_, seal := r.Seal()
-	return derive(seal, "baton web certificates")
+	return deriveKey(seal, "baton web certificates")
 }
 
 // SealOf returns the seal key of a generation, for decryption. ok is false if
@@ -234,4 +234,4 @@ type UserTLS struct {
 func (u *UserTLS) Config() *tls.Config { return u.config }
 
 // SetRing makes later handshakes use the ring's ticket keys.
-func (u *UserTLS) SetRing(r *Ring) { u.base.SetSessionTicketKeys(r.tickets()) }
+func (u *UserTLS) SetRing(r *Ring) { u.base.SetSessionTicketKeys(r.ticketKeys()) }

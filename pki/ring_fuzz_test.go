@@ -36,7 +36,7 @@ func FuzzOpenRing(f *testing.F) {
 		}
 		// And what was wrapped for this cluster and generation does.
 		nonce := make([]byte, aead.NonceSize())
-		sealed := aead.Seal(nonce, nonce, make([]byte, wire.RootBytes), wrapData(clusterID, generation))
+		sealed := aead.Seal(nonce, nonce, make([]byte, wire.RootBytes), wrapAdditionalData(clusterID, generation))
 		key.Root = sealed
 		if _, err := id.OpenRing(clusterID, []*wire.KeyGeneration{key}); err != nil {
 			t.Fatal(err)

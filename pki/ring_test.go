@@ -52,7 +52,7 @@ func TestRingKeys(t *testing.T) {
 		if i > 0 && a.Generation() != rows[i-1].Generation {
 			t.Errorf("%d generations, the newest is %d", i, a.Generation())
 		}
-		if a.AddressToken() != b.AddressToken() || !slices.Equal(a.tickets(), b.tickets()) {
+		if a.AddressToken() != b.AddressToken() || !slices.Equal(a.ticketKeys(), b.ticketKeys()) {
 			t.Error("two nodes derive different keys")
 		}
 		gen, key := a.Seal()
@@ -60,7 +60,7 @@ func TestRingKeys(t *testing.T) {
 			t.Error("one node does not open what the other seals")
 		}
 		token := a.AddressToken()
-		for kind, key := range map[string][]byte{"seal": key, "token": token[:], "ticket": a.tickets()[0][:]} {
+		for kind, key := range map[string][]byte{"seal": key, "token": token[:], "ticket": a.ticketKeys()[0][:]} {
 			name := kind + string(rune('0'+gen))
 			if other, dup := seen[string(key)]; dup && other != name {
 				t.Errorf("%s and %s are one key", other, name)
@@ -86,10 +86,10 @@ func TestRingKinds(t *testing.T) {
 	if gen, _ := r.Seal(); gen != 1 {
 		t.Errorf("seals are of generation %d", gen)
 	}
-	if n := len(r.tickets()); n != 3 {
+	if n := len(r.ticketKeys()); n != 3 {
 		t.Errorf("%d ticket keys", n)
 	}
-	if r.tickets()[0] != mustRing(t, n1, rows[:3]).tickets()[0] {
+	if r.ticketKeys()[0] != mustRing(t, n1, rows[:3]).ticketKeys()[0] {
 		t.Error("the newest ticket key is not the one in use")
 	}
 	if _, ok := r.SealOf(2); ok {

@@ -28,9 +28,9 @@ type CertInfo struct {
 // Show lists the certificates in dir, including the authority's, sorted by file
 // name. An unusable certificate is listed with its problem. Only a directory
 // without a usable authority is an error.
-func Show(dir string) ([]CertInfo, error) { return showAt(dir, time.Now()) }
+func Show(dir string) ([]CertInfo, error) { return listCertsAt(dir, time.Now()) }
 
-func showAt(dir string, now time.Time) ([]CertInfo, error) {
+func listCertsAt(dir string, now time.Time) ([]CertInfo, error) {
 	trusts, err := loadAuthorities(dir, now)
 	if err != nil {
 		return nil, err

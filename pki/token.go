@@ -95,15 +95,15 @@ func (t JoinToken) EnrolClient() *tls.Config {
 		MinVersion: tls.VersionTLS13,
 		ServerName: ServerName,
 		NextProtos: []string{alpnEnrol},
-		// The authority's certificate arrives in the handshake: see verify.
+		// The authority's certificate arrives in the handshake: see verifyServerCert.
 		InsecureSkipVerify: true,
-		VerifyConnection:   func(cs tls.ConnectionState) error { _, err := t.verify(cs); return err },
+		VerifyConnection:   func(cs tls.ConnectionState) error { _, err := t.verifyServerCert(cs); return err },
 	}
 }
 
-// verify checks the server's certificate against the token, and returns the
+// verifyServerCert checks the server's certificate against the token, and returns the
 // authority's certificate.
-func (t JoinToken) verify(cs tls.ConnectionState) (*x509.Certificate, error) {
+func (t JoinToken) verifyServerCert(cs tls.ConnectionState) (*x509.Certificate, error) {
 	if cs.NegotiatedProtocol != alpnEnrol {
 		return nil, wire.Errorf(wire.Code_WRONG_VERSION, "the server does not accept join tokens: check that both nodes run the same version")
 	}

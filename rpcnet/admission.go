@@ -46,7 +46,7 @@ type tokenBucket struct {
 	begun             bool
 }
 
-func (b *tokenBucket) allow(now time.Duration) bool {
+func (b *tokenBucket) takeToken(now time.Duration) bool {
 	if !b.begun {
 		b.begun, b.tokens, b.at = true, b.perSecond, now
 	}
@@ -68,14 +68,14 @@ type handshake struct {
 
 type handshakeKey struct{}
 
-// admit counts a connection before its handshake, or refuses it if a limit is
+// admitBeforeHandshake counts a connection before its handshake, or refuses it if a limit is
 // reached. A refusal costs neither a key exchange nor a goroutine.
-func (s *Server) admit(ctx context.Context, info *quic.ClientInfo) (context.Context, error) {
+func (s *Server) admitBeforeHandshake(ctx context.Context, info *quic.ClientInfo) (context.Context, error) {
 	ip := hostOf(info.RemoteAddr)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := s.cfg.Clock.Now()
-	if s.closing || s.connCount >= s.cfg.ConnsMax || s.addresses[ip] >= s.cfg.ConnsPerIPMax || !s.handshakeRate.allow(now) {
+	if s.closing || s.connCount >= s.cfg.ConnsMax || s.addresses[ip] >= s.cfg.ConnsPerIPMax || !s.handshakeRate.takeToken(now) {
 		s.counts.refused.Add(1)
 		return nil, errors.New("too many connections")
 	}
@@ -99,7 +99,7 @@ func (s *Server) admit(ctx context.Context, info *quic.ClientInfo) (context.Cont
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.releaseSlot(h)
+		s.releaseHandshakeSlot(h)
 		s.countConn(ip, -1)
 	})
 	return context.WithValue(ctx, handshakeKey{}, h), nil
@@ -111,8 +111,8 @@ func handshakeOf(qc MuxConn) *handshake {
 	return h
 }
 
-// releaseSlot releases the handshake's slot, once. s.mu is held.
-func (s *Server) releaseSlot(h *handshake) {
+// releaseHandshakeSlot releases the handshake's slot, once. s.mu is held.
+func (s *Server) releaseHandshakeSlot(h *handshake) {
 	if h != nil && h.waiting.CompareAndSwap(true, false) {
 		s.slots.Release(h.slot)
 	}

@@ -61,9 +61,9 @@ type MuxConn interface {
 	CloseWithError(code quic.ApplicationErrorCode, why string) error
 	Context() context.Context
 	HandshakeComplete() <-chan struct{}
-	// Settle waits until the handshake is complete. If 0-RTT was rejected, it
+	// AwaitHandshake waits until the handshake is complete. If 0-RTT was rejected, it
 	// makes the connection usable again.
-	Settle(ctx context.Context) error
+	AwaitHandshake(ctx context.Context) error
 	ConnectionState() quic.ConnectionState
 	ConnectionStats() quic.ConnectionStats
 	RemoteAddr() net.Addr
@@ -155,7 +155,7 @@ func (c quicConn) AcceptStream(ctx context.Context) (MuxStream, error) {
 	return asMuxStream(c.Conn.AcceptStream(ctx))
 }
 
-func (c quicConn) Settle(ctx context.Context) error {
+func (c quicConn) AwaitHandshake(ctx context.Context) error {
 	_, err := c.NextConnection(ctx)
 	return err
 }

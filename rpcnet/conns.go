@@ -25,8 +25,8 @@ type serverConn struct {
 	writer  connWriter
 	// heartbeat is the interval between heartbeats to the client; 0: none.
 	heartbeat time.Duration
-	slowed    atomic.Int64 // refusals beyond the rate limit, see throttle.go
-	trusted   atomic.Bool  // see Stream.Trust
+	slowed    atomic.Int64 // refusals beyond the rate limit, see delayAfterRefusals.go
+	trusted   atomic.Bool  // see Stream.MarkAuthenticated
 	level     attachLevel
 
 	secured atomic.Pointer[security] // set once the handshake is complete
@@ -46,7 +46,7 @@ const (
 
 // markAttached records that the stream's client has attached to its session.
 func (st *Stream) markAttached() {
-	st.Trust()
+	st.MarkAuthenticated()
 	now := attachedMembers
 	if st.listens {
 		now = attachedListeners
@@ -61,10 +61,10 @@ func (st *Stream) markAttached() {
 	}
 }
 
-// Attached returns the number of connections through which a session member has
+// AttachedConnCounts returns the number of connections through which a session member has
 // attached, and the number with only listeners. Unauthenticated clients cannot
 // raise either number.
-func (s *Server) Attached() (members, listeners int) {
+func (s *Server) AttachedConnCounts() (members, listeners int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.connsByLevel[attachedMembers], s.connsByLevel[attachedListeners]
@@ -80,10 +80,10 @@ type security struct {
 	identity       string // role and name in the peer's certificate; empty if there is none
 }
 
-// security returns the connection's TLS parameters. They are cached once the
+// tlsParameters returns the connection's TLS parameters. They are cached once the
 // handshake is complete, because every move needs them and ConnectionState
 // copies a lot.
-func (c *serverConn) security(identify func(tls.ConnectionState) (role, name string)) *security {
+func (c *serverConn) tlsParameters(identify func(tls.ConnectionState) (role, name string)) *security {
 	if known := c.secured.Load(); known != nil {
 		return known
 	}

@@ -9,9 +9,9 @@ import (
 // This file supports gateways: packages that carry this package's streams over
 // other transports than baton/1 on QUIC.
 
-// serveOther serves a connection if its protocol is in ServerConfig.Other, and
+// serveOtherProtocol serves a connection if its protocol is in ServerConfig.Other, and
 // reports whether it did.
-func (s *Server) serveOther(qc MuxConn, alpn string) bool {
+func (s *Server) serveOtherProtocol(qc MuxConn, alpn string) bool {
 	serve := s.cfg.Other[alpn]
 	raw, ok := qc.(quicConn)
 	if serve == nil || !ok {
@@ -61,14 +61,14 @@ func (s *Server) serveGateway(mc MuxConn, heartbeat time.Duration, serve func(*s
 	serve(c)
 }
 
-// Admit counts a gateway's connection against the server's limits. The caller
+// AdmitGatewayConn counts a gateway's connection against the server's limits. The caller
 // must call release when the connection has ended. If ok is false, a limit is
 // reached and the caller must close the connection.
-func (s *Server) Admit(remote net.Addr) (release func(), ok bool) {
+func (s *Server) AdmitGatewayConn(remote net.Addr) (release func(), ok bool) {
 	ip := hostOf(remote)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closing || s.connCount >= s.cfg.ConnsMax || s.addresses[ip] >= s.cfg.ConnsPerIPMax || !s.handshakeRate.allow(s.cfg.Clock.Now()) {
+	if s.closing || s.connCount >= s.cfg.ConnsMax || s.addresses[ip] >= s.cfg.ConnsPerIPMax || !s.handshakeRate.takeToken(s.cfg.Clock.Now()) {
 		s.counts.refused.Add(1)
 		return nil, false
 	}

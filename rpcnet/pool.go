@@ -159,7 +159,7 @@ func (p *ConnPool) OpenWith(ctx context.Context, addr string, conf *tls.Config, 
 		case <-d.done:
 		case <-ctx.Done():
 			if mine {
-				p.leave(d)
+				p.abandonDial(d)
 			}
 			return nil, nil, false, wire.Errorf(wire.Code_UNAVAILABLE, "gave up connecting to %s", addr)
 		}
@@ -174,27 +174,27 @@ func (p *ConnPool) OpenWith(ctx context.Context, addr string, conf *tls.Config, 
 	}
 }
 
-// Has reports whether there is a connection to addr.
-func (p *ConnPool) Has(addr string) bool {
+// HasConnTo reports whether there is a connection to addr.
+func (p *ConnPool) HasConnTo(addr string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.ContainsFunc(p.conns[addr], func(pc *PooledConn) bool { return !pc.retired && pc.qc.Context().Err() == nil })
 }
 
-// leave is called when the caller that began a dial gives up. It resets the
+// abandonDial is called when the caller that began a dial gives up. It resets the
 // dial's 0-RTT stream, now or when the dial completes.
-func (p *ConnPool) leave(d *dialing) {
+func (p *ConnPool) abandonDial(d *dialing) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	d.left = true
 	if d.qs != nil {
-		abandon(d.qs)
+		cancelStream(d.qs)
 		d.pc.streams--
-		p.reapLater(d.pc)
+		p.closeWhenIdle(d.pc)
 	}
 }
 
-func abandon(qs MuxStream) {
+func cancelStream(qs MuxStream) {
 	qs.CancelRead(quic.StreamErrorCode(wire.Code_CANCELLED))
 	qs.CancelWrite(quic.StreamErrorCode(wire.Code_CANCELLED))
 }
@@ -253,12 +253,12 @@ func (p *ConnPool) dial(addr string, conf *tls.Config, d *dialing) {
 	p.conns[addr] = append(p.conns[addr], pc)
 	switch {
 	case qs != nil && d.left:
-		abandon(qs)
+		cancelStream(qs)
 	case qs != nil:
 		pc.streams++
 		d.qs, d.pc = qs, pc
 	}
-	p.reapLater(pc)
+	p.closeWhenIdle(pc)
 	if p.cfg.OnConn != nil {
 		p.wg.Go(func() { p.cfg.OnConn(p.ctx, addr, d.DialOptions) })
 	}
@@ -267,7 +267,7 @@ func (p *ConnPool) dial(addr string, conf *tls.Config, d *dialing) {
 func (p *ConnPool) connect(addr string, conf *tls.Config, f DialOptions) (MuxConn, MuxStream, error) {
 	ctx, cancel := context.WithCancel(p.ctx)
 	defer cancel()
-	limit := p.DialLimit(addr, f.Storm > 0)
+	limit := p.DialTimeout(addr, f.Storm > 0)
 	to, err := p.resolve(ctx, addr, limit)
 	if err != nil {
 		return nil, nil, wire.Errorf(wire.Code_UNAVAILABLE, "cannot resolve %s: %v", addr, err)
@@ -278,12 +278,12 @@ func (p *ConnPool) connect(addr string, conf *tls.Config, f DialOptions) (MuxCon
 	var qc MuxConn
 	var qs MuxStream
 	if f.Early != nil {
-		qc, qs, err = p.connectEarly(ctx, to, conf, f.Early)
+		qc, qs, err = p.connectWith0RTT(ctx, to, conf, f.Early)
 	} else {
-		qc, err = p.cfg.Transport.Dial(ctx, to, conf, p.config(f.Storm > 0))
+		qc, err = p.cfg.Transport.Dial(ctx, to, conf, p.quicConfig(f.Storm > 0))
 	}
 	if err != nil {
-		tickets.failed(err)
+		tickets.handleFailedDial(err)
 		return nil, nil, p.dialErr(addr, err, limit)
 	}
 	if f.Early == nil {
@@ -294,21 +294,21 @@ func (p *ConnPool) connect(addr string, conf *tls.Config, f DialOptions) (MuxCon
 	return qc, qs, nil
 }
 
-// config returns the QUIC configuration for a dial.
-func (p *ConnPool) config(storm bool) *quic.Config {
+// quicConfig returns the QUIC configuration for a dial.
+func (p *ConnPool) quicConfig(storm bool) *quic.Config {
 	if storm && p.cfg.StormQUIC != nil {
 		return p.cfg.StormQUIC
 	}
 	return p.cfg.QUIC
 }
 
-// DialLimit returns the current timeout for a dial to addr. In a reconnect
+// DialTimeout returns the current timeout for a dial to addr. In a reconnect
 // storm a dial ends only when packets stop arriving (HandshakeIdleTimeout): an
 // overloaded node refuses explicitly, and abandoning a slow dial would only
 // repeat the work.
-func (p *ConnPool) DialLimit(addr string, storm bool) time.Duration {
+func (p *ConnPool) DialTimeout(addr string, storm bool) time.Duration {
 	if storm {
-		return 2 * p.config(true).HandshakeIdleTimeout
+		return 2 * p.quicConfig(true).HandshakeIdleTimeout
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -337,7 +337,7 @@ func (p *ConnPool) Release(pc *PooledConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	pc.streams--
-	p.reapLater(pc)
+	p.closeWhenIdle(pc)
 }
 
 // MarkFull records that the node refused a stream, and limits the connection to
@@ -358,11 +358,11 @@ func (p *ConnPool) Retire(pc *PooledConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	pc.retired = true
-	p.reapLater(pc)
+	p.closeWhenIdle(pc)
 }
 
-// reapLater closes an unused connection after connIdleDefault. p.mu is held.
-func (p *ConnPool) reapLater(pc *PooledConn) {
+// closeWhenIdle closes an unused connection after connIdleDefault. p.mu is held.
+func (p *ConnPool) closeWhenIdle(pc *PooledConn) {
 	if pc.streams > 0 || pc.reaper != nil || p.closed {
 		return
 	}

@@ -53,7 +53,7 @@ func (s *Server) Relay(ctx context.Context, st *Stream, first *wire.ClientFrame,
 	defer s.relays.Release(pc)
 
 	up := pc.NewSendQueue(qs, s.cfg.QueueBytesMax)
-	defer qs.CancelRead(quic.StreamErrorCode(wire.Code_MOVED)) // a no-op once it was read to its end
+	defer qs.CancelRead(quic.StreamErrorCode(wire.Code_MOVED)) // a no-op once the stream was read to its end
 	if err := up.Send(forwardedFrame(first), false); err != nil {
 		st.Bye(wire.Code_UNAVAILABLE, wire.AsError(err).Message)
 		return err
@@ -65,10 +65,10 @@ func (s *Server) Relay(ctx context.Context, st *Stream, first *wire.ClientFrame,
 	var clientDone atomic.Bool
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		relayUp(st, up)
+		relayToOwner(st, up)
 		clientDone.Store(true)
 	})
-	err = relayDown(ctx, qs, st, first.GetAttach().GetMigration() != 0)
+	err = relayToClient(ctx, qs, st, first.GetAttach().GetMigration() != 0)
 	if err == nil {
 		stop() // the client reads the last frame first, and then finishes
 	}
@@ -79,7 +79,7 @@ func (s *Server) Relay(ctx context.Context, st *Stream, first *wire.ClientFrame,
 		st.Bye(wire.CodeOf(err), wire.AsError(err).Message)
 		up.Reset(wire.Code_UNAVAILABLE)
 	} else {
-		st.finish()
+		st.endWithoutBye()
 	}
 	wg.Wait()
 	return err
@@ -100,8 +100,8 @@ func forwardedFrame(first *wire.ClientFrame) *wire.ClientFrame {
 	return f
 }
 
-// relayUp forwards the client's frames to the owner until the stream ends.
-func relayUp(st *Stream, up *SendQueue) {
+// relayToOwner forwards the client's frames to the owner until the stream ends.
+func relayToOwner(st *Stream, up *SendQueue) {
 	var frame []byte
 	for {
 		b, err := st.recvRaw()
@@ -115,7 +115,7 @@ func relayUp(st *Stream, up *SendQueue) {
 		}
 		frame = binary.BigEndian.AppendUint32(frame[:0], uint32(len(b)))
 		frame = append(frame, b...)
-		if room := up.Emptied(); room != nil {
+		if room := up.BacklogDrained(); room != nil {
 			<-room
 		}
 		if up.sendRaw(frame, false) != nil {
@@ -127,9 +127,9 @@ func relayUp(st *Stream, up *SendQueue) {
 	}
 }
 
-// relayDown forwards the owner's frames to the client, up to the last frame. If
+// relayToClient forwards the owner's frames to the client, up to the last frame. If
 // retry is set, a failure before the first frame has the code RETRY.
-func relayDown(ctx context.Context, qs MuxStream, st *Stream, retry bool) error {
+func relayToClient(ctx context.Context, qs MuxStream, st *Stream, retry bool) error {
 	r := bufio.NewReaderSize(qs, StreamReadBytes)
 	var buf, frame []byte
 	for ; ; retry = false {
@@ -150,7 +150,7 @@ func relayDown(ctx context.Context, qs MuxStream, st *Stream, retry bool) error 
 		buf = b
 		frame = binary.BigEndian.AppendUint32(frame[:0], uint32(len(b)))
 		frame = append(frame, b...)
-		if frameField(b) == serverFieldAttached {
+		if frameKindField(b) == serverFieldAttached {
 			st.markAttached()
 		}
 		// A client that does not read is dropped. Waiting for it would use up the

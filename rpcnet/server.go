@@ -36,7 +36,7 @@ type Server struct {
 	singles sharedWriter   // flushes the connections that have a single stream
 
 	handshakes atomic.Int64
-	throttled  atomic.Int64 // untrusted connections that are being delayed, see throttle.go
+	throttled  atomic.Int64 // untrusted connections that are being delayed, see delayAfterRefusals.go
 	counts     serverCounts
 
 	mu            sync.Mutex
@@ -71,7 +71,7 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 	s.singles.workers = &s.workers
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.tr = CarrierOf(cfg.Network).Muxer(cfg.Packet, MuxerOptions{
-		ConnContext:         s.admit,
+		ConnContext:         s.admitBeforeHandshake,
 		VerifySourceAddress: func(net.Addr) bool { return s.handshakes.Load() >= int64(cfg.HandshakesUnverifiedMax) },
 		TokenKey:            cfg.TokenKey, ResetKey: cfg.ResetKey,
 	})
@@ -100,7 +100,7 @@ func (s *Server) Addr() net.Addr { return s.cfg.Packet.LocalAddr() }
 func (s *Server) Serve() error {
 	failed := make(chan error, acceptors)
 	for range acceptors {
-		go func() { failed <- s.accept() }()
+		go func() { failed <- s.acceptLoop() }()
 	}
 	var first error
 	for range acceptors {
@@ -116,7 +116,7 @@ func (s *Server) Serve() error {
 	return fmt.Errorf("rpcnet: accepting on %s: %w", s.Addr(), first)
 }
 
-func (s *Server) accept() error {
+func (s *Server) acceptLoop() error {
 	for {
 		qc, err := s.listener.Accept(s.ctx)
 		if err != nil {
@@ -133,7 +133,7 @@ func (s *Server) accept() error {
 func (s *Server) startConn(qc MuxConn) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.releaseSlot(handshakeOf(qc))
+	s.releaseHandshakeSlot(handshakeOf(qc))
 	if s.closing {
 		return false
 	}
@@ -141,9 +141,9 @@ func (s *Server) startConn(qc MuxConn) bool {
 	return true
 }
 
-// Conns returns the number of open connections, including unfinished
+// ConnCount returns the number of open connections, including unfinished
 // handshakes.
-func (s *Server) Conns() int {
+func (s *Server) ConnCount() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.connCount
@@ -160,10 +160,10 @@ func (s *Server) serveConn(qc MuxConn) {
 		return
 	}
 	c := s.newConn(qc)
-	if c.relayed && !s.mayRelay(qc, qc.ConnectionState().TLS) {
+	if c.relayed && !s.authorizeRelayOrClose(qc, qc.ConnectionState().TLS) {
 		return
 	}
-	if s.serveOther(qc, c.alpn) {
+	if s.serveOtherProtocol(qc, c.alpn) {
 		return
 	}
 	s.serveStreams(c)
@@ -174,10 +174,10 @@ func (s *Server) serveStreams(c *serverConn) {
 	s.addConn(c)
 	defer s.removeConn(c)
 	for {
-		s.throttle(c)
+		s.delayAfterRefusals(c)
 		qs, err := c.qc.AcceptStream(s.ctx)
 		if err != nil {
-			closeConn(c.qc) // unless it was closed already
+			closeConn(c.qc) // a no-op if the connection is already closed
 			return
 		}
 		st := s.addStream(c, qs, &c.writer)
@@ -203,9 +203,9 @@ func (s *Server) addStream(c *serverConn, qs MuxStream, w writer) *Stream {
 	return st
 }
 
-// mayRelay reports whether a relay connection has a node's certificate, and
+// authorizeRelayOrClose reports whether a relay connection has a node's certificate, and
 // closes it otherwise.
-func (s *Server) mayRelay(qc MuxConn, cs tls.ConnectionState) bool {
+func (s *Server) authorizeRelayOrClose(qc MuxConn, cs tls.ConnectionState) bool {
 	select {
 	case <-qc.HandshakeComplete(): // before that the certificate is not verified
 		role, name := s.cfg.Identify(cs)
@@ -222,13 +222,13 @@ func (s *Server) mayRelay(qc MuxConn, cs tls.ConnectionState) bool {
 // serveStream reads a stream's first frame, and dispatches on its kind.
 func (s *Server) serveStream(st *Stream) {
 	defer s.removeStream(st)
-	defer st.linger()
+	defer st.lingerUntilClientCloses()
 	t := s.cfg.Clock.AfterFunc(s.cfg.FirstFrameTimeout, func() {
 		st.Bye(wire.Code_DEADLINE_EXCEEDED, "the stream's first frame did not arrive in time")
 	})
 	f, err := st.Recv()
-	if err == nil && !mayBeEarly(f) {
-		err = st.Confirmed()
+	if err == nil && !isAllowedIn0RTT(f) {
+		err = st.AwaitHandshake()
 	}
 	t.Stop()
 	if err != nil {
@@ -237,11 +237,11 @@ func (s *Server) serveStream(st *Stream) {
 	defer st.startHeartbeat()()
 	switch k := f.Kind.(type) {
 	case *wire.ClientFrame_Hello:
-		if s.checkPeer(st, k.Hello.GetVersion(), k.Hello.GetClusterId(), wire.Code_WRONG_CLUSTER) {
+		if s.acceptPeerOrEndStream(st, k.Hello.GetVersion(), k.Hello.GetClusterId(), wire.Code_WRONG_CLUSTER) {
 			_ = st.out.Send(helloFrame(s.cfg.Hello()), true)
 		}
 	case *wire.ClientFrame_Open:
-		if s.checkPeer(st, k.Open.GetVersion(), k.Open.GetClusterId(), wire.Code_WRONG_CLUSTER) && s.addSession(st, k.Open.GetSession()) {
+		if s.acceptPeerOrEndStream(st, k.Open.GetVersion(), k.Open.GetClusterId(), wire.Code_WRONG_CLUSTER) && s.addSession(st, k.Open.GetSession()) {
 			s.cfg.Serve(st, f)
 		}
 	case *wire.ClientFrame_Attach:
@@ -250,11 +250,11 @@ func (s *Server) serveStream(st *Stream) {
 		if len(k.Attach.GetToken()) > 0 {
 			foreign = wire.Code_TOKEN_WRONG_CLUSTER
 		}
-		if s.checkPeer(st, k.Attach.GetVersion(), k.Attach.GetClusterId(), foreign) && s.addSession(st, k.Attach.GetSession()) {
+		if s.acceptPeerOrEndStream(st, k.Attach.GetVersion(), k.Attach.GetClusterId(), foreign) && s.addSession(st, k.Attach.GetSession()) {
 			s.cfg.Serve(st, f)
 		}
 	case *wire.ClientFrame_Stream:
-		if s.checkPeer(st, k.Stream.GetVersion(), k.Stream.GetClusterId(), wire.Code_WRONG_CLUSTER) {
+		if s.acceptPeerOrEndStream(st, k.Stream.GetVersion(), k.Stream.GetClusterId(), wire.Code_WRONG_CLUSTER) {
 			s.cfg.Serve(st, f)
 		}
 	default:
@@ -273,10 +273,10 @@ func helloFrame(ok *wire.HelloOK) *wire.ServerFrame {
 	return f
 }
 
-// checkPeer ends the stream and reports false if the client has another
+// acceptPeerOrEndStream ends the stream and reports false if the client has another
 // protocol version or cluster id. foreign is the error code for another
 // cluster.
-func (s *Server) checkPeer(st *Stream, version uint32, cluster []byte, foreign wire.Code) bool {
+func (s *Server) acceptPeerOrEndStream(st *Stream, version uint32, cluster []byte, foreign wire.Code) bool {
 	if version != wire.Version {
 		st.Bye(wire.Code_WRONG_VERSION, fmt.Sprintf("this node uses protocol version %d, the client %d; use a client library of the cluster's release", wire.Version, version))
 		return false

@@ -207,7 +207,7 @@ func TestBucket(t *testing.T) {
 	b := tokenBucket{perSecond: 2}
 	passed := ""
 	for _, now := range []time.Duration{5000, 5000, 5000, 5400, 5500, 5900, 6000, 60000, 60000, 60000} {
-		passed += map[bool]string{true: "y", false: "n"}[b.allow(now*ms)]
+		passed += map[bool]string{true: "y", false: "n"}[b.takeToken(now*ms)]
 	}
 	if passed != "yynnynyyyn" {
 		t.Errorf("passed %s", passed)
@@ -238,7 +238,7 @@ func TestAcceptQueueOverflowIsCounted(t *testing.T) {
 		if err == nil {
 			defer func() { _ = qc.CloseWithError(0, "") }()
 		}
-		if srv.Conns() > 40 {
+		if srv.ConnCount() > 40 {
 			t.Fatal("more than 32 connections wait to be accepted, and none was turned away")
 		}
 	}
@@ -299,7 +299,7 @@ func TestRelayToAFormerProcess(t *testing.T) {
 	} {
 		var workers sync.WaitGroup
 		st := &Stream{out: SendQueue{qs: discard{}, writer: &connWriter{workers: &workers}, limit: 1 << 20, workers: &workers}}
-		if err := relayDown(t.Context(), brokenStream{frames: bytes.NewReader(c.frames)}, st, c.retry); wire.CodeOf(err) != c.want {
+		if err := relayToClient(t.Context(), brokenStream{frames: bytes.NewReader(c.frames)}, st, c.retry); wire.CodeOf(err) != c.want {
 			t.Errorf("%s: %v, want %v", c.name, err, c.want)
 		}
 		workers.Wait()

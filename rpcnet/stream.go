@@ -85,7 +85,7 @@ func (st *Stream) recvRaw() ([]byte, error) {
 	if err == nil {
 		st.buf = b
 		if st.begun {
-			err = st.Confirmed() // only the first frame may be handled before the handshake is complete
+			err = st.AwaitHandshake() // only the first frame may be handled before the handshake is complete
 		}
 		st.begun = true
 		return b, err
@@ -110,7 +110,7 @@ func (st *Stream) Send(f *wire.ServerFrame) error {
 	if f.GetAttached() != nil {
 		st.markAttached()
 	}
-	last := isLast(f)
+	last := isLastFrame(f)
 	if last {
 		st.mu.Lock()
 		defer st.mu.Unlock()
@@ -157,8 +157,8 @@ func (st *Stream) ByeFrame(bye *wire.Bye) {
 	_ = st.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Bye{Bye: bye}})
 }
 
-// finish ends the stream without a last frame, because the client ended first.
-func (st *Stream) finish() {
+// endWithoutBye ends the stream without a last frame, because the client ended first.
+func (st *Stream) endWithoutBye() {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	if !st.ended {
@@ -182,10 +182,10 @@ func (st *Stream) isEnded() bool {
 	return st.ended
 }
 
-// linger finishes the stream after Serve. Closing a connection discards unsent
+// lingerUntilClientCloses finishes the stream after Serve. Closing a connection discards unsent
 // data, so a stream counts as open until the client has finished its side too,
 // which acknowledges the last frame.
-func (st *Stream) linger() {
+func (st *Stream) lingerUntilClientCloses() {
 	st.mu.Lock()
 	st.lingering = true
 	if !st.ended {
@@ -248,10 +248,10 @@ func (st *Stream) Remote() string { return st.conn.qc.RemoteAddr().String() }
 // ALPN returns the connection's protocol.
 func (st *Stream) ALPN() string { return st.conn.alpn }
 
-// Connection returns the connection's TLS parameters and QUIC statistics. It
+// ConnectionInfo returns the connection's TLS parameters and QUIC statistics. It
 // does not include the client's identity, which belongs to the session.
-func (st *Stream) Connection() *wire.Connection {
-	c := st.conn.security(st.srv.cfg.Identify)
+func (st *Stream) ConnectionInfo() *wire.Connection {
+	c := st.conn.tlsParameters(st.srv.cfg.Identify)
 	return &wire.Connection{
 		Alpn: c.alpn, TlsVersion: c.version, CipherSuite: c.suite, Identity: c.identity, Transport: transportOf(st.conn.qc),
 	}

@@ -56,7 +56,7 @@ func decodeClientFrame(b []byte) (*wire.ClientFrame, error) {
 		if len(b) > firstBytesMax {
 			return nil, badRequest("a stream's first frame must have at most %d bytes, got %d", firstBytesMax, len(b))
 		}
-		return f, orNil(checkFirst(f))
+		return f, orNil(checkFirstFrame(f))
 	case *wire.ClientFrame_Request:
 		return f, orNil(checkRequest(k.Request))
 	case *wire.ClientFrame_Cancel:
@@ -70,8 +70,8 @@ func decodeClientFrame(b []byte) (*wire.ClientFrame, error) {
 	return nil, badRequest("unknown frame kind; the client may be newer")
 }
 
-// checkFirst checks a frame that begins a stream.
-func checkFirst(f *wire.ClientFrame) *wire.Error {
+// checkFirstFrame checks a frame that begins a stream.
+func checkFirstFrame(f *wire.ClientFrame) *wire.Error {
 	switch k := f.Kind.(type) {
 	case *wire.ClientFrame_Hello:
 		return checkCluster(k.Hello.GetClusterId())
@@ -99,7 +99,7 @@ func checkCluster(id []byte) *wire.Error {
 }
 
 func checkOpen(o *wire.OpenReq) *wire.Error {
-	if err := checkID(o.GetSession(), o.GetInstance(), o.GetClusterId()); err != nil {
+	if err := checkSessionIdentifiers(o.GetSession(), o.GetInstance(), o.GetClusterId()); err != nil {
 		return err
 	}
 	switch {
@@ -112,7 +112,7 @@ func checkOpen(o *wire.OpenReq) *wire.Error {
 }
 
 func checkAttach(a *wire.AttachReq) *wire.Error {
-	if err := checkID(a.GetSession(), a.GetInstance(), a.GetClusterId()); err != nil {
+	if err := checkSessionIdentifiers(a.GetSession(), a.GetInstance(), a.GetClusterId()); err != nil {
 		return err
 	}
 	switch {
@@ -149,7 +149,7 @@ func CheckMethod(name string) *wire.Error {
 }
 
 func checkStream(r *wire.StreamReq) *wire.Error {
-	if err := checkID(r.GetSession(), r.GetInstance(), r.GetClusterId()); err != nil {
+	if err := checkSessionIdentifiers(r.GetSession(), r.GetInstance(), r.GetClusterId()); err != nil {
 		return err
 	}
 	if err := CheckMethod(r.GetMethod()); err != nil {
@@ -175,7 +175,7 @@ func checkStreamData(d *wire.StreamData) *wire.Error {
 	return nil
 }
 
-func checkID(session string, instance, cluster []byte) *wire.Error {
+func checkSessionIdentifiers(session string, instance, cluster []byte) *wire.Error {
 	if err := wire.CheckSessionID(session); err != nil {
 		return err.(*wire.Error)
 	}
@@ -206,7 +206,7 @@ func DecodeServerFrame(b []byte) (*wire.ServerFrame, error) {
 	if f := decodeResponseFast(b); f != nil {
 		return f, nil
 	}
-	if field := frameField(b); field == serverFieldHello && len(b) > HelloBytesMax {
+	if field := frameKindField(b); field == serverFieldHello && len(b) > HelloBytesMax {
 		return nil, badRequest("a hello has at most %d bytes", HelloBytesMax)
 	}
 	f := new(wire.ServerFrame)
@@ -238,11 +238,11 @@ func checkNode(n *wire.NodeInfo) error {
 	return nil
 }
 
-// frameField returns the field number of a frame's kind without decoding the
+// frameKindField returns the field number of a frame's kind without decoding the
 // frame. As in protobuf's oneof, the last top-level field wins. But a hello in
 // any position gives serverFieldHello, because decoding would allocate it too.
 // It returns 0 for a malformed frame.
-func frameField(b []byte) int {
+func frameKindField(b []byte) int {
 	kind, hello := 0, false
 	for len(b) > 0 {
 		num, typ, n := protowire.ConsumeTag(b)
@@ -265,15 +265,15 @@ func frameField(b []byte) int {
 
 // endsStream reports whether an encoded frame from a node is its stream's last.
 func endsStream(b []byte) bool {
-	switch frameField(b) {
+	switch frameKindField(b) {
 	case serverFieldRedirect, serverFieldBounced, serverFieldBye:
 		return true
 	}
 	return false
 }
 
-// isLast is endsStream for a decoded frame.
-func isLast(f *wire.ServerFrame) bool {
+// isLastFrame is endsStream for a decoded frame.
+func isLastFrame(f *wire.ServerFrame) bool {
 	switch f.GetKind().(type) {
 	case *wire.ServerFrame_Redirect, *wire.ServerFrame_Bounced, *wire.ServerFrame_Bye:
 		return true

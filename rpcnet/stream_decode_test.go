@@ -84,8 +84,8 @@ func TestEveryKindIsDecoded(t *testing.T) {
 		if err != nil || !proto.Equal(got, f) {
 			t.Errorf("%v: %v, %v", f, got, err)
 		}
-		if endsStream(b) != isLast(f) {
-			t.Errorf("%v: endsStream %v, isLast %v", f, endsStream(b), isLast(f))
+		if endsStream(b) != isLastFrame(f) {
+			t.Errorf("%v: endsStream %v, isLast %v", f, endsStream(b), isLastFrame(f))
 		}
 		servers[string(f.ProtoReflect().WhichOneof(f.ProtoReflect().Descriptor().Oneofs().Get(0)).Name())] = true
 	}
@@ -199,7 +199,7 @@ func FuzzServerFrame(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if frameField(b) != serverFieldHello && len(m.ProtoReflect().GetUnknown()) == 0 && last != isLast(m) {
+		if frameKindField(b) != serverFieldHello && len(m.ProtoReflect().GetUnknown()) == 0 && last != isLastFrame(m) {
 			t.Fatalf("endsStream %v, decoded %v", last, m)
 		}
 	})

@@ -51,19 +51,19 @@ func (q *SendQueue) Send(m proto.Message, last bool) error {
 	if err != nil {
 		return err
 	}
-	return q.setBatch(b, last)
+	return q.storeBatchAndFlush(b, last)
 }
 
 // sendRaw queues b, a whole frame with its header.
 func (q *SendQueue) sendRaw(b []byte, last bool) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.setBatch(append(q.batch, b...), last)
+	return q.storeBatchAndFlush(append(q.batch, b...), last)
 }
 
-// setBatch stores b, the current batch plus one frame, and flushes it or
+// storeBatchAndFlush stores b, the current batch plus one frame, and flushes it or
 // schedules a flush. q.mu is held.
-func (q *SendQueue) setBatch(b []byte, last bool) error {
+func (q *SendQueue) storeBatchAndFlush(b []byte, last bool) error {
 	switch {
 	case q.err != nil:
 		return q.err
@@ -178,9 +178,9 @@ func (q *SendQueue) signalDrained() {
 	}
 }
 
-// Emptied returns a channel that is closed once no backlog is left, or nil if
+// BacklogDrained returns a channel that is closed once no backlog is left, or nil if
 // there is none now.
-func (q *SendQueue) Emptied() <-chan struct{} {
+func (q *SendQueue) BacklogDrained() <-chan struct{} {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if !q.writing || q.err != nil {

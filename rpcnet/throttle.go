@@ -23,17 +23,17 @@ func isAccessDenied(code wire.Code) bool {
 	return code.RefusesCredentials() || code == wire.Code_REVOKED || code == wire.Code_BAD_SECRET || code == wire.Code_UNKNOWN_SESSION
 }
 
-// Trust records that the client has authenticated. From then on, refusals
-// throttle its connection only a little: see throttle.
-func (st *Stream) Trust() {
+// MarkAuthenticated records that the client has authenticated. From then on, refusals
+// throttle its connection only a little: see delayAfterRefusals.
+func (st *Stream) MarkAuthenticated() {
 	if c := st.conn; !c.trusted.Load() {
 		c.slowed.Store(0)
 		c.trusted.Store(true)
 	}
 }
 
-// Denials returns how many streams this server has ended for lack of access, by code.
-func (s *Server) Denials() map[wire.Code]uint64 {
+// AccessDenialCounts returns how many streams this server has ended for lack of access, by code.
+func (s *Server) AccessDenialCounts() map[wire.Code]uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return maps.Clone(s.denials)
@@ -48,16 +48,16 @@ func (s *Server) recordRefusal(c *serverConn, code wire.Code) {
 		s.denials = map[wire.Code]uint64{}
 	}
 	s.denials[code]++
-	if !c.relayed && !s.refusalRate.allow(s.cfg.Clock.Now()) {
+	if !c.relayed && !s.refusalRate.takeToken(s.cfg.Clock.Now()) {
 		c.slowed.Add(1)
 	}
 }
 
-// throttle delays c's next stream if c was refused beyond the rate limit. A
+// delayAfterRefusals delays c's next stream if c was refused beyond the rate limit. A
 // trusted connection waits once for each refusal. Untrusted connections wait
 // before every further stream, and share the limit: the pause grows with their
 // number, up to a second.
-func (s *Server) throttle(c *serverConn) {
+func (s *Server) delayAfterRefusals(c *serverConn) {
 	var pause time.Duration
 	switch {
 	case c.slowed.Load() == 0:

@@ -161,14 +161,14 @@ func TestOnlyAttachedConnectionsCount(t *testing.T) {
 			rawStream(t, c, first)
 		}
 	}
-	if members, listeners := node.srv.Attached(); members != 3 || listeners != 1 {
+	if members, listeners := node.srv.AttachedConnCounts(); members != 3 || listeners != 1 {
 		t.Errorf("%d connections of members and %d of listeners, want 3 and 1", members, listeners)
 	}
 	for _, close := range closers {
 		close()
 	}
 	eventually(t, "none is left", func() bool {
-		members, listeners := node.srv.Attached()
+		members, listeners := node.srv.AttachedConnCounts()
 		return members == 0 && listeners == 0
 	})
 }

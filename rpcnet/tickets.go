@@ -43,10 +43,10 @@ func (t *dialTickets) Put(key string, s *tls.ClientSessionState) {
 	t.removed = append(t.removed, key)
 }
 
-// failed handles a failed dial. It removes the ticket only if TLS itself
+// handleFailedDial handles a failed dial. It removes the ticket only if TLS itself
 // failed: a node that did not respond, or refused the connection, has not
 // examined the ticket.
-func (t *dialTickets) failed(err error) {
+func (t *dialTickets) handleFailedDial(err error) {
 	if t == nil {
 		return
 	}

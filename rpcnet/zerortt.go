@@ -20,22 +20,22 @@ import (
 //   - A client sends only one frame in 0-RTT: the AttachReq that proves to a
 //     move's target that the client can reach it.
 //   - A server passes on only such a frame before the handshake is complete,
-//     and ServerConfig.Serve treats it as a hint until Stream.Confirmed
+//     and ServerConfig.Serve treats it as a hint until Stream.AwaitHandshake
 //     returns. All other and later frames wait in the server.
 //   - Relaying requires a certificate, and so a full handshake: its
 //     configuration disables tickets.
 
-// mayBeEarly reports whether f may be handled, as a hint, when it arrived in
+// isAllowedIn0RTT reports whether f may be handled, as a hint, when it arrived in
 // 0-RTT. A frame that requests relaying may not, because a replay would make
 // this node dial another.
-func mayBeEarly(f *wire.ClientFrame) bool {
+func isAllowedIn0RTT(f *wire.ClientFrame) bool {
 	a := f.GetAttach()
 	return a.GetMigration() != 0 && len(a.GetToken()) > 0 && !a.GetRelay()
 }
 
-// Confirmed waits until the peer has completed its handshake, which proves that
+// AwaitHandshake waits until the peer has completed its handshake, which proves that
 // its data is not a replay. It returns an error if the stream ends first.
-func (st *Stream) Confirmed() error {
+func (st *Stream) AwaitHandshake() error {
 	select {
 	case <-st.conn.qc.HandshakeComplete():
 		return nil
@@ -137,10 +137,10 @@ type PoolStats struct {
 	Failed, Refused uint64
 }
 
-// connectEarly is like connect, but may send a first frame in 0-RTT. It returns
+// connectWith0RTT is like connect, but may send a first frame in 0-RTT. It returns
 // when the handshake is complete. The stream is nil unless the node accepted
 // the frame in 0-RTT.
-func (p *ConnPool) connectEarly(ctx context.Context, to net.Addr, conf *tls.Config, early []byte) (MuxConn, MuxStream, error) {
+func (p *ConnPool) connectWith0RTT(ctx context.Context, to net.Addr, conf *tls.Config, early []byte) (MuxConn, MuxStream, error) {
 	qc, err := p.cfg.Transport.DialEarly(ctx, to, conf, p.cfg.QUIC)
 	if err != nil {
 		return nil, nil, err
@@ -155,7 +155,7 @@ func (p *ConnPool) connectEarly(ctx context.Context, to net.Addr, conf *tls.Conf
 			err = qs.TryWriteAll(early)
 		}
 	}
-	if waited := qc.Settle(ctx); waited != nil {
+	if waited := qc.AwaitHandshake(ctx); waited != nil {
 		_ = qc.CloseWithError(0, "")
 		return nil, nil, waited
 	}

@@ -27,11 +27,11 @@ func TestOnlyAWarmAttachIsServedEarly(t *testing.T) {
 		{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{Migration: 1, Secret: make([]byte, wire.SecretBytes)}}},
 		{Kind: &wire.ClientFrame_Request{Request: &wire.Request{}}},
 	} {
-		if mayBeEarly(f) {
+		if isAllowedIn0RTT(f) {
 			t.Errorf("%v is acted on before the handshake is complete", f)
 		}
 	}
-	if !mayBeEarly(&wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{Migration: 1, Token: make([]byte, 32)}}}) {
+	if !isAllowedIn0RTT(&wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{Migration: 1, Token: make([]byte, 32)}}}) {
 		t.Error("a warm attach has to wait")
 	}
 }

@@ -277,9 +277,9 @@ const callClients peer.JSONMethod[clientsRequest, clientsResponse] = "node.clien
 
 func newAccess(node string, c *cluster.Cluster, w *worker.Worker, nodes *roster.Roster, catchUp func(context.Context) error, wall func() time.Time, log *slog.Logger) *Access {
 	a := &Access{node: node, worker: w, view: c.FSM().View, propose: c.ProposeWait, catchUp: catchUp, wall: wall, log: log}
-	a.recordAct = func(ctx context.Context, act *wire.NoteAct) error { return operator.RecordAct(ctx, c, act) }
+	a.recordAct = func(ctx context.Context, act *wire.NoteAct) error { return operator.CommitAuditRecord(ctx, c, act) }
 	a.broadcast = func(ctx context.Context, req clientsRequest) (map[string]clientsResponse, []string) {
-		return roster.Gather(ctx, nodes, nodes.Unfenced(), callClients, req, a.serve)
+		return roster.CallWorkers(ctx, nodes, nodes.UnfencedWorkers(), callClients, req, a.serve)
 	}
 	return a
 }

@@ -30,7 +30,7 @@ func (n *Node) openOperator(context.Context) error {
 		Group: n.cluster, State: n.cluster.FSM(), CatchUp: n.catchUpBriefly, Director: n.director, Keys: n.keys, Access: n.access,
 		Roster: n.roster, Members: n.members.List, Alive: n.liveness.alive, Services: n.services, Clock: n.cfg.Clock, Log: n.cfg.Log,
 		Local: operator.Local{
-			Ready: n.checkReady, Status: n.localStatus, Debug: n.monitor.Debug, Served: n.worker.OwnershipIntervals,
+			Ready: n.checkReady, Status: n.localStatus, Debug: n.monitor.DebugBundlePart, Served: n.worker.OwnershipIntervals,
 			Connections: func() []rpcnet.Conn { return n.server.ConnList() }, // the user port opens later
 			WebHashes:   n.WebHashes, Leave: n.leaveAndClose, Kill: n.cfg.OnKill,
 		},
@@ -58,7 +58,7 @@ func (n *Node) localStatus() operator.LocalStatus {
 	if n.serves.Load() {
 		c := n.server.Stats()
 		l.Conns = admin.ConnCounts{
-			Open: n.server.Conns(), Full: c.Full, Resumed: c.Resumed, ZeroRTT: c.ZeroRTT, Refused: c.Refused, Overflown: c.Overflown,
+			Open: n.server.ConnCount(), Full: c.Full, Resumed: c.Resumed, ZeroRTT: c.ZeroRTT, Refused: c.Refused, Overflown: c.Overflown,
 			WaitingMost: c.WaitingMost, WaitingMax: c.WaitingMax, SpreadUS: n.reconnectSpread().Listeners.Microseconds(), Standbys: n.worker.Standbys(),
 		}
 	}

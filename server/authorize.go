@@ -163,7 +163,7 @@ func (a *authorizer) admit(st *rpcnet.Stream, first *wire.ClientFrame) (who work
 	}
 	st.SetIdentity(who.Grant.GetIdentity())
 	if !r.Resume || who.Grant.GetIdentity() != "" { // an anonymous resume proves nothing yet: by default anyone may try a secret
-		st.Trust()
+		st.MarkAuthenticated()
 	}
 	return who, true
 }

@@ -117,7 +117,7 @@ func (n *Node) acknowledge(session string) {
 // A node's calls to one session run one at a time. A handler that calls its own
 // session deadlocks until the context ends.
 func (n *Node) Call(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
-	if method == "" || len(method) > wire.MethodBytesMax || wire.OwnMethod(method) {
+	if method == "" || len(method) > wire.MethodBytesMax || wire.IsReservedMethod(method) {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a method's name has 1 to %d bytes, and is not one of Baton's own", wire.MethodBytesMax)
 	}
 	return n.callSession(ctx, session, method, payload)

@@ -164,7 +164,7 @@ func writeData(t *testing.T, name string) {
 	fatal(t, err)
 	for i := range formerWrites {
 		if i == formerWrites/2 {
-			fatal(t, n.cluster.Snapshot())
+			fatal(t, n.cluster.TakeSnapshot())
 		}
 		_, _, err = s.Incr(ctx, "n", 1)
 		fatal(t, err)

@@ -192,7 +192,7 @@ func (c Config) check() (Config, error) {
 	need(c.TargetVoters >= 0, "TargetVoters must not be negative")
 	need(c.Expect >= 0, "Expect must not be negative")
 	need(c.Lease == 0 || c.Lease >= lease.TMin && c.Lease <= lease.TMax, fmt.Sprintf("Lease must be %v to %v", lease.TMin, lease.TMax))
-	_, policyErr := director.PolicyOf(c.Placement)
+	_, policyErr := director.ParsePolicy(c.Placement)
 	need(policyErr == nil, "Placement must be bounded_load, least_loaded or zone_spread")
 	need(c.Web == nil || (c.Web.CertFile == "") == (c.Web.KeyFile == ""), "Web needs both CertFile and KeyFile, or neither")
 	for _, a := range c.Join {

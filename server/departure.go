@@ -90,13 +90,13 @@ func (d *departure) leave(ctx context.Context, by string) error {
 	}
 	since := d.clock.Now()
 	d.leaving.Store(true)
-	d.cluster.DeclineVotes(true)
+	d.cluster.DeclinePromotion(true)
 	addrs := d.serverAddrs()
 	for {
 		err := d.requestRemoval(ctx, addrs)
 		switch code := wire.CodeOf(err); {
 		case code == wire.Code_OK:
-			if err := d.cluster.SetLeft(); err != nil {
+			if err := d.cluster.MarkDirAsLeft(); err != nil {
 				return err
 			}
 			leave, cancel := context.WithTimeout(context.WithoutCancel(ctx), farewellTimeout)
@@ -120,7 +120,7 @@ func (d *departure) leave(ctx context.Context, by string) error {
 // abortLeave undoes the local effects of a failed leave.
 func (d *departure) abortLeave() {
 	d.leaving.Store(false)
-	d.cluster.DeclineVotes(false)
+	d.cluster.DeclinePromotion(false)
 	if d.worker.Incarnation() == 0 {
 		d.keeper.NotifyFenced() // register again: a fence during the leave was ignored
 	}
@@ -148,9 +148,9 @@ func (d *departure) requestRemoval(ctx context.Context, addrs []string) (err err
 	err = wire.Errorf(wire.Code_UNAVAILABLE, "no other server responds")
 	for _, addr := range addrs {
 		call, cancel := context.WithTimeout(ctx, removeTimeout)
-		_, answer := operator.Forwarded(admin.MethodRemoveServer).Call(call, d.peers, addr, admin.RemoveRequest{Node: d.id, Leaving: true})
+		_, answer := operator.ForwardingMethod(admin.MethodRemoveServer).Call(call, d.peers, addr, admin.RemoveRequest{Node: d.id, Leaving: true})
 		cancel()
-		if peer.Unsent(answer) {
+		if peer.WasNeverSent(answer) {
 			continue // the server is down, and another program may have its address
 		}
 		err = answer

@@ -67,7 +67,7 @@ func (n *Node) handleEvents(events []store.Event) {
 		}
 	}
 	n.worker.Observe(events)
-	n.director.Nudge()
+	n.director.RequestScan()
 }
 
 // keysChanged reports whether the key ring must be reloaded after events.

@@ -80,10 +80,10 @@ func (r levelRaiser) checkAllLevels(ctx context.Context, level uint32) error {
 		err := peer.Invoke(ctx, r.roster.Peers, s.Addr, callLevel, &wire.LevelReq{}, resp)
 		cancel()
 		if err != nil {
-			return fmt.Errorf("%s does not answer: %w", r.roster.Name(s.ID), err)
+			return fmt.Errorf("%s does not answer: %w", r.roster.WorkerName(s.ID), err)
 		}
 		if resp.GetLevel() < level {
-			return fmt.Errorf("%s is of feature level %d", r.roster.Name(s.ID), resp.GetLevel())
+			return fmt.Errorf("%s is of feature level %d", r.roster.WorkerName(s.ID), resp.GetLevel())
 		}
 	}
 	return nil

@@ -70,7 +70,7 @@ func (n *Node) monitorSources() *monitor.Sources {
 	}
 	src := &monitor.Sources{
 		Group: n.cluster, View: n.cluster.FSM().View, Gossip: n.members, Worker: n.worker, LeaseLeft: n.keeper.LeaseLeft,
-		Detection: n.director.Detection, UserPort: n.server, UserDelay: n.rates.delayedSeconds,
+		Detection: n.director.DetectionStatus, UserPort: n.server, UserDelay: n.rates.delayedSeconds,
 	}
 	if server := n.redis.server(); server != nil { // the Redis port opens after the node has begun to serve
 		src.Redis = server
@@ -80,7 +80,7 @@ func (n *Node) monitorSources() *monitor.Sources {
 
 // notReadyReason describes why c is not ready, without an error code.
 func notReadyReason(c *cluster.Cluster) string {
-	why := c.Awaits()
+	why := c.NotReadyReason()
 	if e := (*wire.Error)(nil); errors.As(why, &e) {
 		return e.Message
 	}

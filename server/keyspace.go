@@ -21,20 +21,20 @@ type keySpace struct {
 // pending. Otherwise it returns nil.
 func (k keySpace) Read(q *wire.KeyQuery) (a *wire.KeyAnswer) {
 	for _, op := range q.GetOps() {
-		if k.cluster.Keyspace().WritesKey(op.GetKey()) {
+		if k.cluster.Keyspace().HasPendingWrite(op.GetKey()) {
 			return nil
 		}
 	}
-	k.cluster.Keyspace().ReadKeys(func(s *store.Store, clock uint64) { a = s.QueryKeys(q, clock) })
+	k.cluster.Keyspace().ReadIfLeased(func(s *store.Store, clock uint64) { a = s.QueryKeys(q, clock) })
 	return a
 }
 
 // Get is like Read, for the string value of one key.
 func (k keySpace) Get(key []byte) (value string, ok bool) {
-	if k.cluster.Keyspace().WritesKey(key) {
+	if k.cluster.Keyspace().HasPendingWrite(key) {
 		return "", false
 	}
-	k.cluster.Keyspace().ReadKeys(func(s *store.Store, clock uint64) { value, ok = s.GetKey(key, clock) })
+	k.cluster.Keyspace().ReadIfLeased(func(s *store.Store, clock uint64) { value, ok = s.GetKey(key, clock) })
 	return value, ok
 }
 

@@ -15,18 +15,18 @@ func KV() *Mux {
 	m.handleQuickRead(kv.MethodGet, kvGet)
 	m.handleQuickRead(kv.MethodEcho, func(_ *View, p []byte) ([]byte, error) { return p, nil })
 	m.Handle(kv.MethodPut, func(tx *Tx, p []byte) ([]byte, error) {
-		f, err := kv.Fields(p, 2)
+		f, err := kv.DecodeFields(p, 2)
 		if err != nil {
 			return nil, err
 		}
 		return nil, tx.Put(string(f[0]), f[1])
 	})
 	m.Handle(kv.MethodDelete, func(tx *Tx, p []byte) ([]byte, error) {
-		f, err := kv.Fields(p, 1)
+		f, err := kv.DecodeFields(p, 1)
 		if err != nil {
 			return nil, err
 		}
-		return kv.Flag(tx.Delete(string(f[0]))), nil
+		return kv.EncodeBool(tx.Delete(string(f[0]))), nil
 	})
 	m.Handle(kv.MethodCAS, kvCAS)
 	m.Handle(kv.MethodIncr, kvIncr)
@@ -35,16 +35,16 @@ func KV() *Mux {
 }
 
 func kvGet(v *View, p []byte) ([]byte, error) {
-	f, err := kv.Fields(p, 1)
+	f, err := kv.DecodeFields(p, 1)
 	if err != nil {
 		return nil, err
 	}
 	val, ok := v.Get(string(f[0]))
-	return kv.Join(kv.Flag(ok), val), nil
+	return kv.EncodeFields(kv.EncodeBool(ok), val), nil
 }
 
 func kvCAS(tx *Tx, p []byte) ([]byte, error) {
-	f, err := kv.Fields(p, 4)
+	f, err := kv.DecodeFields(p, 4)
 	if err != nil {
 		return nil, err
 	}
@@ -56,11 +56,11 @@ func kvCAS(tx *Tx, p []byte) ([]byte, error) {
 		value = []byte{}
 	}
 	ok, err := tx.CompareAndSet(string(f[0]), old, value)
-	return kv.Flag(ok), err
+	return kv.EncodeBool(ok), err
 }
 
 func kvIncr(tx *Tx, p []byte) ([]byte, error) {
-	f, err := kv.Fields(p, 2)
+	f, err := kv.DecodeFields(p, 2)
 	if err != nil {
 		return nil, err
 	}

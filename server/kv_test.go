@@ -11,7 +11,7 @@ import (
 func TestFieldsReverseJoin(t *testing.T) {
 	t.Parallel()
 	in := [][]byte{[]byte("key"), {}, bytes.Repeat([]byte("v"), 300)}
-	out, err := kv.Fields(kv.Join(in...), len(in))
+	out, err := kv.DecodeFields(kv.EncodeFields(in...), len(in))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -21,23 +21,23 @@ func TestFieldsReverseJoin(t *testing.T) {
 		}
 	}
 	for name, p := range map[string][]byte{
-		"nothing": nil, "too few": kv.Join([]byte("a")), "too many": kv.Join([]byte("a"), []byte("b"), []byte("c")),
+		"nothing": nil, "too few": kv.EncodeFields([]byte("a")), "too many": kv.EncodeFields([]byte("a"), []byte("b"), []byte("c")),
 		"length past the end": {200, 1, 'x'}, "endless length": bytes.Repeat([]byte{0xff}, 11),
 	} {
-		if _, err := kv.Fields(p, 2); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
+		if _, err := kv.DecodeFields(p, 2); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 }
 
 func FuzzFields(f *testing.F) {
-	f.Add(kv.Join([]byte("k"), []byte("v")), 2)
+	f.Add(kv.EncodeFields([]byte("k"), []byte("v")), 2)
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1}, 1)
 	f.Fuzz(func(t *testing.T, p []byte, n int) {
 		if n < 0 || n > 8 {
 			return
 		}
-		got, err := kv.Fields(p, n)
+		got, err := kv.DecodeFields(p, n)
 		if err != nil {
 			return
 		}

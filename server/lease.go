@@ -59,10 +59,10 @@ type fencing struct {
 	network env.Network
 }
 
-func (f fencing) Electorate() lease.Electorate { return f.cluster.Electorate() }
+func (f fencing) Electorate() lease.Electorate { return f.cluster.FenceElectorate() }
 
 func (f fencing) Ask(ctx context.Context, a lease.Request) (lease.Promise, error) {
-	return f.cluster.AskPromise(ctx, a)
+	return f.cluster.SendPromiseRequest(ctx, a)
 }
 
 func (f fencing) Own(incarnation uint64) lease.Promise {
@@ -87,7 +87,7 @@ func (f fencing) Refused(ctx context.Context, w *wire.WorkerRow) bool {
 
 // Ended implements director.Fencing.
 func (f fencing) Ended(worker string, incarnation uint64) bool {
-	return f.deaths.Ended(worker, incarnation)
+	return f.deaths.ProcessHasEnded(worker, incarnation)
 }
 
 // profile returns the name of the timing profile.

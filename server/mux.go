@@ -62,7 +62,7 @@ func NewMux() *Mux {
 }
 
 func (m *Mux) register(name string, entry *method) {
-	mustBeNew(fmt.Sprintf("method %q", name), wire.OwnMethod(name) || m.methods[name] != nil)
+	mustBeNew(fmt.Sprintf("method %q", name), wire.IsReservedMethod(name) || m.methods[name] != nil)
 	m.methods[name] = entry
 }
 

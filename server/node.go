@@ -156,7 +156,7 @@ func (n *Node) openIdentity(context.Context) (err error) {
 		_ = n.lock.Close() // last: no other process may open the data until all goroutines have ended
 	})
 	n.spawn(func() { keyring.WatchCertificate(n.ctx, n.identity, n.cfg.Name, n.cfg.Clock, n.cfg.Log) })
-	who, err := n.lock.Identity(n.cfg.Name)
+	who, err := n.lock.LoadOrCreateIdentity(n.cfg.Name)
 	if err != nil {
 		return err
 	}
@@ -190,7 +190,7 @@ func (n *Node) checkCopiedData(ctx context.Context) error {
 		ID: n.id, Name: n.cfg.Name, Addr: n.mgmtAddr, Data: n.cfg.Data, Join: n.cfg.Join,
 		Peers: n.peers, Network: n.cfg.Network, Clock: n.cfg.Clock, Log: n.cfg.Log,
 	})
-	return n.untilStopped(ctx, func(ctx context.Context) error { return n.locator.CheckCopy(ctx, n.lock) })
+	return n.untilStopped(ctx, func(ctx context.Context) error { return n.locator.CheckForRunningCopy(ctx, n.lock) })
 }
 
 // advertisedAddr returns the address at which a port is reached from outside:
@@ -216,13 +216,13 @@ func (n *Node) openMembership(context.Context) error {
 		Self: n.id, Ready: n.serves.Load, Log: n.cfg.Log,
 		View: func(fn func(*store.Store)) { n.cluster.FSM().View(fn) },
 		OnDeath: func(worker string) {
-			n.cluster.ServerEnded(worker)
-			n.director.Nudge()
+			n.cluster.ReportServerEnded(worker)
+			n.director.RequestScan()
 		},
 	})
 	n.liveness = newLiveness(n.cfg.Clock, func(id string) (bool, bool) { return n.members.Alive(id) })
 	n.members, err = membership.New(membership.Config{
-		ID: n.id, Name: n.cfg.Name, Network: n.cfg.Network, Clock: n.cfg.Clock, Packet: n.deaths.Intercept(packet), Advertise: n.mgmtAddr,
+		ID: n.id, Name: n.cfg.Name, Network: n.cfg.Network, Clock: n.cfg.Clock, Packet: n.deaths.InterceptNotices(packet), Advertise: n.mgmtAddr,
 		Key:  n.identity.FirstKey(purposeGossip),
 		Keys: func() [][]byte { return n.identity.ClusterKeys(purposeGossip) }, Dial: tlsDialer(n.cfg.Network, n.identity, rpcnet.ALPNGossip),
 		ClusterID: n.record.ClusterID, Profile: timings, Log: n.cfg.Log, OnChange: n.liveness.notify,
@@ -232,7 +232,7 @@ func (n *Node) openMembership(context.Context) error {
 		return err
 	}
 	n.onClose.add(func() { _ = n.members.Close() })
-	n.mgmt.Handle(rpcnet.ALPNGossip, n.members.Handle)
+	n.mgmt.Handle(rpcnet.ALPNGossip, n.members.HandleStream)
 	n.spawn(func() { watchClock(n.ctx, n.members, n.cfg.Clock, n.cfg.Log) })
 	return nil
 }
@@ -259,7 +259,7 @@ func (n *Node) openCluster(ctx context.Context) (err error) {
 		TargetVoters: n.cfg.TargetVoters, ReplaceAfter: n.cfg.ReplaceDeadAfter,
 		Voter: !n.cfg.NonVoter, Profile: cluster.Profile(n.cfg.profile()), Network: n.cfg.Network, Clock: n.cfg.Clock,
 		Mgmt: n.mgmt, Peers: n.peers, Services: n.services, RaftDial: tlsDialer(n.cfg.Network, n.identity, rpcnet.ALPNRaft),
-		Alive: n.members.Alive, Where: n.members.Where,
+		Alive: n.members.Alive, Where: n.members.AddrIfAlive,
 		Disk: n.cfg.Disk, ByteBudget: n.cfg.ByteBudget, Lease: n.cfg.leaseDuration(), ConfirmedReads: n.cfg.ConfirmedReads,
 		Birth: func(id []byte) ([]*wire.Command, error) { return keyring.FirstGeneration(n.identity, id) },
 		Log:   n.cfg.Log, OnFatal: n.fail, OnIsolated: n.onIsolated,
@@ -310,8 +310,8 @@ func (n *Node) openWorker(context.Context) error {
 
 // openDirector constructs the director, which runs while this node leads.
 func (n *Node) openDirector(context.Context) error {
-	placement, _ := director.PolicyOf(n.cfg.Placement) // Config.check has validated it
-	n.confirmer = &moveConfirmer{self: n.id, app: n.cfg.ConfirmMove, stalled: n.worker.Stalled, nameOf: n.roster.Name, log: n.cfg.Log}
+	placement, _ := director.ParsePolicy(n.cfg.Placement) // Config.withDefaults has validated it
+	n.confirmer = &moveConfirmer{self: n.id, app: n.cfg.ConfirmMove, stalled: n.worker.Stalled, nameOf: n.roster.WorkerName, log: n.cfg.Log}
 	n.director = director.NewDirector(director.DirectorConfig{
 		View: n.cluster.FSM().View, Propose: n.cluster.Propose, NowUS: n.cluster.LogTimeUS,
 		Clock: n.cfg.Clock, Rand: rand.Reader, ClusterID: n.record.ClusterID, Self: n.id, Alive: n.liveness.alive, Log: n.cfg.Log,
@@ -319,7 +319,7 @@ func (n *Node) openDirector(context.Context) error {
 		Fencing:  fencing{self: n.id, cluster: n.cluster, deaths: n.deaths, locator: n.locator, network: n.cfg.Network},
 		Tunables: director.Tunables{Placement: placement},
 	})
-	n.liveness.onChange(n.director.Nudge)
+	n.liveness.onChange(n.director.RequestScan)
 	n.cluster.WhileLeader(n.director.Run)
 	return nil
 }
@@ -329,7 +329,7 @@ func (n *Node) openDirector(context.Context) error {
 func (n *Node) openKeeper(context.Context) error {
 	n.keeper = incarnation.NewKeeper(incarnation.Config{
 		ID: n.id, Name: n.cfg.Name, Addr: n.mgmtAddr, Describe: n.registration, Group: n.cluster, View: n.cluster.FSM().View,
-		Propose: n.proposeWithRetry, Worker: n.worker, Locator: n.locator, Peers: n.peers, Suspect: n.director.Suspect,
+		Propose: n.proposeWithRetry, Worker: n.worker, Locator: n.locator, Peers: n.peers, Suspect: n.director.ReportRestart,
 		Departing:  func() bool { return n.departure.underWay() },
 		HoldNotice: noticeHolder(n.cfg.HoldNotice), Clock: n.cfg.Clock, Log: n.cfg.Log,
 	})
@@ -350,7 +350,7 @@ func (n *Node) followLog(context.Context) error {
 	n.afterClose.add(queue.close)
 	n.cluster.FSM().Subscribe(func(_ uint64, events []store.Event) { queue.put(events) })
 	queue.put([]store.Event{{Kind: store.EventKeys}}) // the keys may have changed since openKeyring
-	n.cluster.WhileLeader(n.keys.DropFormerKey)
+	n.cluster.WhileLeader(n.keys.RotateAwayFromFormerSecret)
 	levels := levelRaiser{cluster: n.cluster, roster: n.roster, clock: n.cfg.Clock, log: n.cfg.Log}
 	n.cluster.WhileLeader(func(ctx context.Context) { levels.raiseLevel(ctx, wire.FeatureLevel, levelPatience) })
 	return nil

@@ -40,7 +40,7 @@ func (n *Node) reconnectSpread() (s worker.Spread) {
 	if !n.serves.Load() {
 		return s
 	}
-	members, listeners := n.server.Attached()
+	members, listeners := n.server.AttachedConnCounts()
 	if members > stormMin {
 		arrivals := min(arrivalsMax, arrivalsPerProcessor*processors) // assume that the other nodes have as many processors
 		s.Members = min(time.Duration(members)*time.Second/time.Duration(arrivals*max(1, countOtherWorkers(n.cluster.FSM().View, n.id))), spreadMax)

@@ -34,8 +34,8 @@ func (n *Node) openRedis(context.Context) error {
 	server := redis.New(config)
 	n.onClose.add(server.Close)
 	n.afterClose.add(server.Wait)
-	n.cluster.FSM().SubscribeKeys(server.Notify)
-	server.Notify(n.appliedIndex(), []store.KeyEvent{{Kind: store.KeysMissed}})
+	n.cluster.FSM().SubscribeKeys(server.PublishEvents)
+	server.PublishEvents(n.appliedIndex(), []store.KeyEvent{{Kind: store.KeysMissed}})
 	n.redis.open.Store(&openRedisPort{server, addr})
 	n.spawn(func() { _ = server.Serve(l) })
 	return nil

@@ -93,7 +93,7 @@ func (p *redisPort) localSubscribers(channels []string) []int {
 	if p.server() == nil {
 		return make([]int, len(channels))
 	}
-	return p.server().Subscribers(channels)
+	return p.server().CountSubscribers(channels)
 }
 
 // localChannels returns the channels that begin with prefix and have subscribers at this node.
@@ -101,7 +101,7 @@ func (p *redisPort) localChannels(prefix string) []string {
 	if p.server() == nil {
 		return nil
 	}
-	return p.server().Channels(prefix)
+	return p.server().SubscribedChannels(prefix)
 }
 
 // subscribers returns how many clients of all nodes have subscribed to each channel.
@@ -130,7 +130,7 @@ func gatherSubscribers[Q, A any](p *redisPort, call peer.JSONMethod[Q, A], req Q
 	defer cancel()
 	_ = p.barrier(ctx) // a node that has just joined may have subscribers; without a majority, count the reachable nodes
 	for end := p.clock.Now() + 3*roster.CallTimeout; ; {
-		responses, unreachable := roster.Gather(p.ctx, p.roster, p.roster.Unfenced(), call, req, func(_ context.Context, q Q) (A, error) { return local(q), nil })
+		responses, unreachable := roster.CallWorkers(p.ctx, p.roster, p.roster.UnfencedWorkers(), call, req, func(_ context.Context, q Q) (A, error) { return local(q), nil })
 		if len(unreachable) == 0 || p.clock.Now() >= end || env.Sleep(p.ctx, p.clock, overloadedRetry) != nil {
 			return responses
 		}
@@ -143,11 +143,11 @@ func (p *redisPort) redirectClients(ctx context.Context) <-chan struct{} {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		if p.server() == nil || !p.server().Notified() {
+		if p.server() == nil || !p.server().HasMaintNotificationClients() {
 			return
 		}
 		if to := p.findRedirectTarget(ctx); to != "" {
-			p.server().Redirect(to, redisDrainTime, ctx.Done())
+			p.server().RedirectClients(to, redisDrainTime, ctx.Done())
 		}
 	}()
 	return done

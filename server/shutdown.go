@@ -40,7 +40,7 @@ const (
 // Shutdown on a goroutine of its own.
 func (n *Node) Shutdown(ctx context.Context) error {
 	n.departure.stopping.Store(true) // do not register again after a fence
-	n.cluster.DeclineVotes(true)
+	n.cluster.DeclinePromotion(true)
 	redirected := n.redis.redirectClients(ctx)
 	err := n.departure.drain(ctx, "shutdown of "+n.cfg.Name, true)
 	<-redirected

@@ -48,7 +48,7 @@ func (w *webPort) bind(network env.Network, addr string, browsers bool) (packet 
 			return packet, err
 		}
 		if w.tcp, err = network.Listen(packet.LocalAddr().String()); err == nil {
-			env.Refuse(w.tcp)
+			env.RefuseConnections(w.tcp)
 			return packet, nil
 		}
 		_ = packet.Close()
@@ -79,27 +79,27 @@ func (n *Node) webSecret() []byte { return n.keys.Ring().Web() }
 
 // WebHashes returns the base64 SHA-256 hashes of the development certificates
 // that all nodes of the cluster use this week and next week. See Web.CertFile.
-func (n *Node) WebHashes() ([]string, error) { return web.Hashes(n.webSecret(), n.wall()) }
+func (n *Node) WebHashes() ([]string, error) { return web.CertHashes(n.webSecret(), n.wall()) }
 
 func (w *webPort) tls(base *tls.Config) *tls.Config {
 	if w.gateway == nil {
 		return base
 	}
-	return w.gateway.TLS(base)
+	return w.gateway.TLSConfigWithHTTP3(base)
 }
 
 func (w *webPort) other() map[string]func(*quic.Conn) {
 	if w.gateway == nil {
 		return nil
 	}
-	return w.gateway.Other()
+	return w.gateway.QUICHandlers()
 }
 
 func (w *webPort) serve(s *rpcnet.Server) error {
 	if w.gateway == nil {
 		return nil
 	}
-	if err := env.Admit(w.tcp); err != nil {
+	if err := env.ResumeListening(w.tcp); err != nil {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "cannot listen on the TCP port %s for browsers: %w; stop the process that uses it or choose another --user-addr", w.tcp.Addr(), err)
 	}
 	w.gateway.Serve(s, w.tcp)

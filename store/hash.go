@@ -70,7 +70,7 @@ func (h *hasher) sum() uint64 { return xxhash.Sum64(h.buf) }
 // is equal on all replicas that have applied the same entries. O(1).
 func (s *Store) Hash() uint64 {
 	var h hasher
-	return s.sum ^ s.space.Sum() ^ s.clusterHash(&h)
+	return s.sum ^ s.space.Hash() ^ s.clusterHash(&h)
 }
 
 func (s *Store) clusterHash(h *hasher) uint64 {

@@ -103,8 +103,8 @@ func newIndexes() indexes {
 	}
 }
 
-// rowKeys holds the fields of a row that the indexes and totals depend on. edit
-// captures them before a change, and commit applies the difference.
+// rowKeys holds the fields of a row that the indexes and totals depend on. beginRowEdit
+// captures them before a change, and endRowEdit applies the difference.
 type rowKeys struct {
 	owner    owner
 	expires  uint64

@@ -47,4 +47,4 @@ func (s *Store) HasExpiredKeys() bool {
 func (s *Store) HasKeyWriters() bool { return s.space.HasWriters() }
 
 // KeyCount returns the number of keys in the keyspace and the bytes charged for them.
-func (s *Store) KeyCount() (keys int, bytes uint64) { return s.space.Len(), s.space.Used() }
+func (s *Store) KeyCount() (keys int, bytes uint64) { return s.space.Len(), s.space.UsedBytes() }

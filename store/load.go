@@ -94,7 +94,7 @@ func (l *loader) verifyComplete() error {
 	case l.used != l.s.used:
 		return errContentf("rows are charged %d bytes, but the cluster record has %d", l.used, l.s.used)
 	}
-	hash := l.sum ^ l.s.space.Sum() ^ l.s.clusterHash(&l.s.h)
+	hash := l.sum ^ l.s.space.Hash() ^ l.s.clusterHash(&l.s.h)
 	if hash != l.end.GetStateHash() {
 		return errContentf("state hash %016x, but the end record has %016x", hash, l.end.GetStateHash())
 	}
@@ -149,7 +149,7 @@ func (l *loader) loadRecord(rec *wire.SnapshotRecord) error {
 		if err := l.checkOrder(sectionKeys, "", l.records); err != nil {
 			return err
 		}
-		if !l.s.space.Load(k.Key) {
+		if !l.s.space.LoadRow(k.Key) {
 			return errContentf("key %q: it is repeated, too large or unreadable", k.Key.GetKey())
 		}
 		return nil

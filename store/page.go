@@ -57,7 +57,7 @@ func (s *Store) OwnerlessSessions(p Page) []Summary {
 	return s.mergePage(p, allSessionIDs, func(o owner) bool { return !s.isValidOwner(o) })
 }
 
-// OwnerlessAwakeSessions is like Ownerless, but returns only sessions that have an alarm, or
+// OwnerlessAwakeSessions is like OwnerlessSessions, but returns only sessions that have an alarm, or
 // had a client when they lost their owner.
 func (s *Store) OwnerlessAwakeSessions(p Page) []Summary {
 	awake := func(g *ownerIndex) *btree.BTreeG[string] { return g.awake }

@@ -52,7 +52,7 @@ func (s *Store) NextKeyringGeneration() uint64 {
 // epoch counter. No session gets an owner until every lease of the former cluster has
 // expired.
 //
-// Recover is not a log command: it runs before the new log exists. It fails with
+// RecoverAsNewCluster is not a log command: it runs before the new log exists. It fails with
 // BAD_REQUEST, and changes nothing, if Floor is out of bounds or a field is missing.
 func (s *Store) RecoverAsNewCluster(b Recovery) error {
 	next := max(s.epochs, b.Floor)

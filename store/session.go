@@ -136,7 +136,7 @@ func (s *Store) wouldExceedBudget(n int) bool {
 // budgetLeft returns the unused part of the byte budget. It is negative if sessions and
 // keys exceed the budget.
 func (s *Store) budgetLeft() int64 {
-	return int64(min(s.byteBudget, math.MaxInt64)) - int64(s.used+s.space.Used())
+	return int64(min(s.byteBudget, math.MaxInt64)) - int64(s.used+s.space.UsedBytes())
 }
 
 // checkSessionID is the part of wire.CheckSessionID that is the same in all builds. Which

@@ -39,7 +39,7 @@ func (s *Store) Snapshot() *Snapshot {
 		closed:      s.closed.Copy(),
 		jobs:        s.jobs.Copy(),
 		revocations: s.revocations.Copy(),
-		space:       s.space.Copy(),
+		space:       s.space.Snapshot(),
 	}
 }
 
@@ -80,7 +80,7 @@ func (p *Snapshot) WriteRecords(write func(record []byte) error) error {
 	}
 	key := &wire.SnapshotRecord_Key{}
 	record := &wire.SnapshotRecord{Kind: key}
-	p.space.Rows(func(k *wire.KeyRow) bool {
+	p.space.ForEachRow(func(k *wire.KeyRow) bool {
 		key.Key = k
 		return w.writeRecord(record)
 	})

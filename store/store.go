@@ -227,7 +227,7 @@ func (s *Store) Apply(index uint64, e *wire.Entry) ([]*wire.Result, []Event) {
 	s.sweepKeyring()
 	s.sweepJoinTokens()
 	s.sweepRevocations()
-	s.space.Sweep(s.timeUS)
+	s.space.RemoveExpired(s.timeUS)
 
 	results := make([]*wire.Result, len(commands))
 	for place, c := range commands {

@@ -26,7 +26,7 @@ type autopilot struct {
 }
 
 const (
-	// yieldFrom is the disk slowness (see raftlog.Guard.Slowness) at which a
+	// yieldFrom is the disk slowness (see raftlog.Guard.SlowWriteFraction) at which a
 	// leader looks for a successor, whose disk must be yieldTimes as fast.
 	yieldFrom  = 1. / 4
 	yieldTimes = 4
@@ -38,11 +38,11 @@ func (v *Voters) runAutopilot(ctx context.Context) {
 	a := &autopilot{dead: map[string]time.Duration{}, next: v.g.cfg.Clock.Now()}
 	v.votersSeen.Store(0)
 	pause := v.g.cfg.Timings.Pilot
-	for v.pilotPause(ctx, pause) == nil {
+	for v.sleepUntilAutopilotWakes(ctx, pause) == nil {
 		v.pilotRounds.Add(1)
 		a.observeVoters(v)
-		a.transferIfSlow(ctx, v)
-		pending, err := a.step(ctx, v)
+		a.transferLeadershipIfDiskSlow(ctx, v)
+		pending, err := a.changeVotersIfDue(ctx, v)
 		if pause = v.g.cfg.Timings.Pilot; pending {
 			pause = min(pause, v.g.cfg.Timings.Find)
 		}
@@ -50,9 +50,9 @@ func (v *Voters) runAutopilot(ctx context.Context) {
 	}
 }
 
-// pilotPause waits for d, or until WakeAutopilot is called because a server has
+// sleepUntilAutopilotWakes waits for d, or until WakeAutopilot is called because a server has
 // joined.
-func (v *Voters) pilotPause(ctx context.Context, d time.Duration) error {
+func (v *Voters) sleepUntilAutopilotWakes(ctx context.Context, d time.Duration) error {
 	over := make(chan struct{})
 	defer v.g.cfg.Clock.AfterFunc(d, func() { close(over) }).Stop()
 	select {
@@ -89,7 +89,7 @@ func (a *autopilot) observeVoters(v *Voters) {
 			continue
 		}
 		voters++
-		if s.ID == v.g.cfg.ID || v.g.Alive(s.ID) {
+		if s.ID == v.g.cfg.ID || v.g.SeemsAlive(s.ID) {
 			continue
 		}
 		since, known := a.dead[s.ID]
@@ -107,14 +107,14 @@ func (a *autopilot) observeVoters(v *Voters) {
 // autopilot must not adopt that even number as its target.
 func OddVoters(n int) int { return (n - 1) | 1 }
 
-// step makes one change of the voters if any is due, and reports whether
+// changeVotersIfDue makes one change of the voters if any is due, and reports whether
 // another is due soon.
-func (a *autopilot) step(ctx context.Context, v *Voters) (pending bool, err error) {
+func (a *autopilot) changeVotersIfDue(ctx context.Context, v *Voters) (pending bool, err error) {
 	missing, surplus := v.Count() < v.wantedVoters(), v.Count() > v.wantedVoters()
 	if !missing && (len(a.dead) == 0 || v.g.cfg.ReplaceAfter < 0) {
 		return false, nil
 	}
-	spares := v.spares(ctx)
+	spares := v.findSpares(ctx)
 	switch {
 	case spares.ready == "" && !surplus:
 		return spares.late != "" && missing, nil
@@ -165,16 +165,16 @@ func (a *autopilot) replaceableVoter(v *Voters, fresh bool) (id string) {
 	return id
 }
 
-// transferIfSlow transfers leadership if this node's disk is slow and another voter's is not. Every
-// write waits for the leader's disk, but never for a single follower's.
-func (a *autopilot) transferIfSlow(ctx context.Context, v *Voters) {
-	slow, now := v.g.guard.Slowness(), v.g.cfg.Clock.Now()
+// transferLeadershipIfDiskSlow transfers leadership if this node's disk is slow and another
+// voter's is not. Every write waits for the leader's disk, but never for a single follower's.
+func (a *autopilot) transferLeadershipIfDiskSlow(ctx context.Context, v *Voters) {
+	slow, now := v.g.guard.SlowWriteFraction(), v.g.cfg.Clock.Now()
 	if slow < yieldFrom || now < a.yields {
 		return
 	}
 	a.yields = now + v.g.cfg.Timings.VoterPace
-	err := v.g.transfer(ctx, slow/yieldTimes)
-	if err != nil && (ctx.Err() == nil || v.g.ctx.Err() != nil) { // else it no longer leads
+	err := v.g.transferToFasterDisk(ctx, slow/yieldTimes)
+	if err != nil && (ctx.Err() == nil || v.g.ctx.Err() != nil) { // ignore an error that the loss of leadership caused
 		v.g.cfg.Log.Debug("this node's disk is slow, and it still leads", "why", err)
 		return
 	}
@@ -193,5 +193,5 @@ func (a *autopilot) logError(v *Voters, err error) {
 	a.last = why
 }
 
-// Rounds returns how many rounds the autopilot has begun on this node.
-func (v *Voters) Rounds() uint64 { return v.pilotRounds.Load() }
+// AutopilotRounds returns how many rounds the autopilot has begun on this node.
+func (v *Voters) AutopilotRounds() uint64 { return v.pilotRounds.Load() }

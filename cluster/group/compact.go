@@ -13,8 +13,8 @@ import (
 	"github.com/baton-cluster/baton/internal/transport"
 )
 
-// compact takes snapshots, which allow the log to be truncated, until ctx ends.
-func (g *Group) compact(ctx context.Context) {
+// compactLoop takes snapshots, which allow the log to be truncated, until ctx ends.
+func (g *Group) compactLoop(ctx context.Context) {
 	turn := xxhash.Sum64String(g.cfg.ID) % snapshotTurns
 	wait := g.cfg.Timings.Compact
 	for env.Sleep(ctx, g.cfg.Clock, wait) == nil {
@@ -22,7 +22,7 @@ func (g *Group) compact(ctx context.Context) {
 		if b := g.fsm.Backlog(); !g.cfg.LogLimits.snapshotDue(b, turn) || !g.cfg.LogLimits.snapshotDue(b.dividedBy(snapshotPatience), turn) && g.followerNeedsLog(ctx, b) {
 			continue
 		}
-		if err := g.Snapshot(); err != nil && ctx.Err() == nil {
+		if err := g.TakeSnapshot(); err != nil && ctx.Err() == nil {
 			g.cfg.Log.Warn("no snapshot could be taken; the log grows on", "err", err, "again_after", snapshotRetry)
 			wait = snapshotRetry
 		}
@@ -34,7 +34,7 @@ func (g *Group) compact(ctx context.Context) {
 // behind by the entries written meanwhile. Without them it would need the next snapshot too,
 // and in a busy cluster would never catch up.
 func (g *Group) followerNeedsLog(ctx context.Context, b Backlog) bool {
-	return g.Current() != nil && slices.ContainsFunc(g.requestStatuses(ctx), func(a statusResponse) bool {
+	return g.LeaderTerm() != nil && slices.ContainsFunc(g.requestStatuses(ctx), func(a statusResponse) bool {
 		return a.behind >= g.cfg.LogLimits.entriesKept(b) || a.err != nil && !errors.Is(a.err, transport.ErrAway) // a server that timed out is slow, not gone
 	})
 }
@@ -61,9 +61,9 @@ func (l LogLimits) entriesKept(b Backlog) uint64 {
 	return min(l.Trailing, max(l.TrailingBytes, b.Snapshot/2)/(b.Bytes/b.Entries))
 }
 
-// Snapshot takes a snapshot now, and waits for it. It is not an error if
+// TakeSnapshot takes a snapshot now, and waits for it. It is not an error if
 // nothing has changed since the last snapshot.
-func (g *Group) Snapshot() error {
+func (g *Group) TakeSnapshot() error {
 	conf := g.raft.ReloadableConfig()
 	conf.TrailingLogs = g.cfg.LogLimits.entriesKept(g.fsm.Backlog())
 	if err := g.raft.ReloadConfig(conf); err != nil {

@@ -34,7 +34,7 @@ type Config struct {
 	// ReplaceAfter is how long a voter must be dead before another server gets its vote.
 	// Negative: never.
 	ReplaceAfter time.Duration
-	// ConfirmedReads disables the read lease: a majority confirms each leader read.
+	// ConfirmedReads disables the leader lease: a majority confirms each leader read.
 	ConfirmedReads bool
 
 	Peers    *peer.Peers    // sends requests to other servers

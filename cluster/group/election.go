@@ -23,10 +23,10 @@ import (
 // and as long to be elected before the next voter starts an election.
 const electionStepDivisor = 4
 
-// ServerEnded reports that the process of server id has ended. If it was the leader, this
+// ReportServerEnded reports that the process of server id has ended. If it was the leader, this
 // node starts an election or waits for a better candidate. It does not block.
-func (g *Group) ServerEnded(id string) {
-	g.Spawn(func() {
+func (g *Group) ReportServerEnded(id string) {
+	g.GoUnlessClosing(func() {
 		if leader, _ := g.Leader(); leader != id {
 			return
 		}
@@ -59,7 +59,7 @@ func (g *Group) electionRank(ended string) (before int) {
 	defer cancel()
 	var others []Server
 	for _, s := range g.Servers() {
-		if s.Voter && s.ID != g.cfg.ID && s.ID != ended && !g.Dead(s.ID) {
+		if s.Voter && s.ID != g.cfg.ID && s.ID != ended && !g.SeemsDead(s.ID) {
 			others = append(others, s)
 		}
 	}
@@ -69,7 +69,7 @@ func (g *Group) electionRank(ended string) (before int) {
 	own := g.LastIndex()
 	last := make(chan bool, len(others))
 	for _, s := range others {
-		if !g.Spawn(func() {
+		if !g.GoUnlessClosing(func() {
 			resp, err := g.cfg.Find(ctx, s.Addr)
 			last <- err == nil && resp.GetNode() == s.ID && (resp.GetLast() > own || resp.GetLast() == own && s.ID < g.cfg.ID)
 		}) {

@@ -44,7 +44,7 @@ type Group struct {
 	cancel   context.CancelFunc
 	wg       sync.WaitGroup
 	compacts sync.WaitGroup        // a snapshot in progress, which Raft does not wait for
-	jobs     gopool.Pool           // see Spawn
+	jobs     gopool.Pool           // see GoUnlessClosing
 	fatal    atomic.Pointer[error] // the reason why this node stops
 	closing  sync.Once
 	closeErr error
@@ -57,8 +57,8 @@ func New(cfg Config, sm StateMachine) *Group {
 	g.ctx, g.cancel = context.WithCancel(context.Background())
 	g.logTime.clock, g.logTime.machine, g.boundary.Applied = g.cfg.Clock, sm, g.appliedIndex
 	g.prop = newProposer(g.cfg.Clock, cfg.Timings, sm)
-	g.prop.apply = func(b *batch) ([]*wire.Result, error) { return g.commit(g.Current(), b.list()) }
-	g.prop.forward, g.prop.retry = g.forwardBatch, g.reroute
+	g.prop.apply = func(b *batch) ([]*wire.Result, error) { return g.commitEntry(g.LeaderTerm(), b.commandList()) }
+	g.prop.forward, g.prop.retry = g.forwardBatch, g.updateProposalRoute
 	g.voters = &Voters{g: g, pilotWake: make(chan struct{}, 1)}
 	g.lead.fns = append(g.lead.fns, g.voters.runAutopilot)
 	return g
@@ -78,7 +78,7 @@ func (g *Group) Open() error {
 	}
 	peer.Register(g.cfg.Services, methodPropose, func() *wire.ProposeReq { return &wire.ProposeReq{} }, g.servePropose)
 	peer.Register(g.cfg.Services, methodTerm, func() *wire.TermReq { return &wire.TermReq{} }, g.serveTerm)
-	g.compacts.Go(func() { g.compact(g.ctx) })
+	g.compacts.Go(func() { g.compactLoop(g.ctx) })
 	return nil
 }
 
@@ -89,37 +89,37 @@ func (g *Group) openDisk() (raft.SnapshotStore, raft.StableStore, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	newest, err := g.restore(snaps)
+	newest, err := g.restoreNewestSnapshot(snaps)
 	if err == nil {
 		err = g.checkDisk(logs, stable, snaps, newest)
 	}
 	if err == nil {
-		err = raftlog.BridgeGap(logs, newest)
+		err = raftlog.ClearLogBehindSnapshot(logs, newest)
 	}
 	if err != nil {
 		_ = closer.Close()
 		return nil, nil, err
 	}
 	g.closer = closer
-	g.guard = &raftlog.Guard{Clock: g.cfg.Clock, Limit: g.cfg.Timings.Stall, Fail: g.Fail, Isolate: g.isolate, IsolateAfter: g.cfg.Timings.IsolateAfter, Dir: g.cfg.Dir}
+	g.guard = &raftlog.Guard{Clock: g.cfg.Clock, Limit: g.cfg.Timings.Stall, Fail: g.StopOnFatalError, Isolate: g.setIsolated, IsolateAfter: g.cfg.Timings.IsolateAfter, Dir: g.cfg.Dir}
 	if g.log, err = raftlog.NewLog(logs, g.guard, &g.boundary, g.needsFollowerToCommit, &g.logged, &g.logTime); err == nil {
-		stable = g.log.Stable(stable, g.ctx.Done())
+		stable = g.log.GuardStableStore(stable, g.ctx.Done())
 		err = g.cfg.OnDiskOpen(g.log, stable, g.hadState)
 	}
 	if err != nil {
 		_ = closer.Close()
-		return nil, nil, raftlog.Damaged(g.cfg.Dir, err)
+		return nil, nil, raftlog.DamagedLogError(g.cfg.Dir, err)
 	}
 	return &guardedSnapshots{snaps, &g.health, g.guard, &g.boundary}, stable, nil
 }
 
-// restore loads the newest snapshot into the state machine and returns its
+// restoreNewestSnapshot loads the newest snapshot into the state machine and returns its
 // index. We restore here because raft silently falls back to an older snapshot
 // when the newest is damaged.
-func (g *Group) restore(snaps raft.SnapshotStore) (uint64, error) {
+func (g *Group) restoreNewestSnapshot(snaps raft.SnapshotStore) (uint64, error) {
 	listed, err := snaps.List()
 	if err != nil {
-		return 0, raftlog.BadSnapshot(g.cfg.Dir, err)
+		return 0, raftlog.BadSnapshotError(g.cfg.Dir, err)
 	}
 	if len(listed) == 0 {
 		return 0, nil
@@ -130,7 +130,7 @@ func (g *Group) restore(snaps raft.SnapshotStore) (uint64, error) {
 		err = g.fsm.Restore(r)
 	}
 	if err != nil {
-		return 0, raftlog.BadSnapshot(listed[0].ID, err)
+		return 0, raftlog.BadSnapshotError(listed[0].ID, err)
 	}
 	return meta.Index, nil
 }
@@ -140,14 +140,14 @@ func (g *Group) restore(snaps raft.SnapshotStore) (uint64, error) {
 func (g *Group) checkDisk(logs raft.LogStore, stable raft.StableStore, snaps raft.SnapshotStore, upTo uint64) error {
 	first, err := logs.FirstIndex()
 	if err != nil {
-		return raftlog.Damaged(g.cfg.Dir, err)
+		return raftlog.DamagedLogError(g.cfg.Dir, err)
 	}
 	if first > upTo+1 {
-		return raftlog.BadSnapshot(g.cfg.Dir, fmt.Errorf("the log begins at %d, but the newest snapshot ends at %d", first, upTo))
+		return raftlog.BadSnapshotError(g.cfg.Dir, fmt.Errorf("the log begins at %d, but the newest snapshot ends at %d", first, upTo))
 	}
 	g.hadState, err = raft.HasExistingState(logs, stable, snaps)
 	if err != nil {
-		return raftlog.Damaged(g.cfg.Dir, err)
+		return raftlog.DamagedLogError(g.cfg.Dir, err)
 	}
 	if !g.hadState && g.cfg.WasMember {
 		return wire.Errorf(wire.Code_INTERNAL,
@@ -164,7 +164,7 @@ func (g *Group) startRaft(stable raft.StableStore, snaps raft.SnapshotStore) err
 	g.trans = transport.New(g.ctx, transport.Config{
 		Self: g.cfg.Advertise, Addresses: g, Dial: g.cfg.RaftDial, Members: g.cfg.Members,
 		Refused: func(err error) { g.cfg.Log.Debug("raft connection refused", "err", err) },
-		Synced:  g.log.Synced, Leads: g.replicatesTo,
+		Synced:  g.log.WaitUntilSynced, Leads: g.replicatesTo,
 		Applied: g.appliedIndex, Compacted: func() uint64 { return g.boundary.Position().Index },
 		Clock: g.cfg.Clock, RPC: t.RPC, Heartbeat: t.Heartbeat, Log: logger,
 	})
@@ -177,8 +177,8 @@ func (g *Group) startRaft(stable raft.StableStore, snaps raft.SnapshotStore) err
 	conf.LeaderLeaseTimeout, conf.CommitTimeout = t.Lease, t.Commit
 	conf.MaxAppendEntries = transport.MaxAppendEntries
 	conf.ShutdownOnRemove = false
-	conf.SnapshotThreshold, conf.TrailingLogs = math.MaxUint64, g.cfg.LogLimits.Trailing // Group.compact decides when to snapshot
-	conf.NoSnapshotRestoreOnStart = true                                                 // Group.restore has restored it
+	conf.SnapshotThreshold, conf.TrailingLogs = math.MaxUint64, g.cfg.LogLimits.Trailing // Group.compactLoop decides when to snapshot
+	conf.NoSnapshotRestoreOnStart = true                                                 // Group.restoreNewestSnapshot has restored it
 	conf.NotifyCh = notices
 	conf.Logger = logger
 	conf.NoLegacyTelemetry = true
@@ -190,7 +190,7 @@ func (g *Group) startRaft(stable raft.StableStore, snaps raft.SnapshotStore) err
 	g.raft = r
 	g.opened.Store(r)
 	if err := g.fatal.Load(); err != nil {
-		_ = r.Shutdown().Error() // it closes the transport
+		_ = r.Shutdown().Error() // Shutdown also closes the transport
 		return *err
 	}
 
@@ -215,7 +215,7 @@ func (g *Group) startRaft(stable raft.StableStore, snaps raft.SnapshotStore) err
 		for {
 			select {
 			case <-events:
-				g.reroute()
+				g.updateProposalRoute()
 			case <-g.ctx.Done():
 				return
 			}
@@ -247,34 +247,34 @@ func newRaft(conf *raft.Config, f raft.FSM, logs raft.LogStore, stable raft.Stab
 	return r, nil
 }
 
-// Isolated reports whether this node has cut its connections because a write to its disk
+// IsolatedByHungDisk reports whether this node has cut its connections because a write to its disk
 // hangs.
-func (g *Group) Isolated() bool {
-	return g.guard.Hanging() >= g.cfg.Timings.IsolateAfter
+func (g *Group) IsolatedByHungDisk() bool {
+	return g.guard.OldestPendingWriteAge() >= g.cfg.Timings.IsolateAfter
 }
 
-// isolate cuts this node's connections while its disk hangs, or restores them.
-func (g *Group) isolate(on bool) {
+// setIsolated cuts this node's connections while its disk hangs, or restores them.
+func (g *Group) setIsolated(on bool) {
 	if on {
 		g.cfg.Log.Warn("a write to the disk hangs: this node is silent until it ends, so that the others can elect", "after", g.cfg.Timings.IsolateAfter)
 	}
-	g.trans.Isolate(on)
+	g.trans.SetIsolated(on)
 	if on && g.cfg.OnIsolated != nil {
 		g.cfg.OnIsolated()
 	}
 }
 
-// Fail stops this server at once and calls Config.OnFatal. It cuts the
+// StopOnFatalError stops this server at once and calls Config.OnFatal. It cuts the
 // connections first: a leader that cannot write must not keep sending
 // heartbeats.
-func (g *Group) Fail(err error) {
+func (g *Group) StopOnFatalError(err error) {
 	if !g.fatal.CompareAndSwap(nil, &err) {
 		return
 	}
 	if g.opened.Load() == nil {
 		return // Open returns the error
 	}
-	g.health.stop(err)
+	g.health.recordStop(err)
 	g.cfg.Log.Error("this node stops", "err", err)
 	go func() {
 		g.prop.stop()
@@ -334,7 +334,7 @@ func (g *Group) closeAll() error {
 	if terr := g.trans.Close(); err == nil {
 		err = terr
 	}
-	g.log.Wait()
+	g.log.WaitForSyncGoroutines()
 	// The disk last, when no other part writes any more.
 	if derr := g.closer.Close(); err == nil {
 		err = derr
@@ -342,11 +342,11 @@ func (g *Group) closeAll() error {
 	return err
 }
 
-// Await runs fn, a Raft call that takes no context, and waits until it returns
+// AwaitRaftCall runs fn, a Raft call that takes no context, and waits until it returns
 // or ctx ends. Close waits for fn.
-func (g *Group) Await(ctx context.Context, fn func() error) error {
+func (g *Group) AwaitRaftCall(ctx context.Context, fn func() error) error {
 	done := make(chan error, 1)
-	if !g.Spawn(func() { done <- fn() }) {
+	if !g.GoUnlessClosing(func() { done <- fn() }) {
 		return ErrClosing()
 	}
 	select {
@@ -357,8 +357,8 @@ func (g *Group) Await(ctx context.Context, fn func() error) error {
 	}
 }
 
-// Spawn runs fn on a goroutine that Close waits for, unless this node is closing.
-func (g *Group) Spawn(fn func()) bool {
+// GoUnlessClosing runs fn on a goroutine that Close waits for, unless this node is closing.
+func (g *Group) GoUnlessClosing(fn func()) bool {
 	return g.ctx.Err() == nil && g.jobs.Go(fn)
 }
 
@@ -378,10 +378,12 @@ func (g *Group) Transport() *transport.Transport { return g.trans }
 // Voters returns the part that changes the group's servers and their votes.
 func (g *Group) Voters() *Voters { return g.voters }
 
-// Applied wakes the callers that wait for index. The state machine calls it after each
+// NotifyApplied wakes the callers that wait for index. The state machine calls it after each
 // entry, configuration or snapshot that it applies.
-func (g *Group) Applied(index uint64) { g.wait.reached(index) }
+func (g *Group) NotifyApplied(index uint64) { g.wait.wakeWaitersUpTo(index) }
 
-// Restored records the log time of a snapshot. The state machine calls it after it has
-// restored the snapshot, before Applied.
-func (g *Group) Restored(logTimeUS uint64) { g.logTime.observe(g.boundary.Written().Term, logTimeUS) }
+// NotifyRestored records the log time of a snapshot. The state machine calls it after it has
+// restored the snapshot, before NotifyApplied.
+func (g *Group) NotifyRestored(logTimeUS uint64) {
+	g.logTime.addSample(g.boundary.LastWritten().Term, logTimeUS)
+}

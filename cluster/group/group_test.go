@@ -49,7 +49,7 @@ func TestNewServerGetsMissingVote(t *testing.T) {
 	first, second := servers[0], servers[1]
 	first.add(t, "early")
 	voters := first.Voters()
-	must(t, voters.WithChangeLock(func() error { return voters.Relocate(testCtx(t), second.cfg.ID, second.cfg.Advertise) }))
+	must(t, voters.WithChangeLock(func() error { return voters.AddOrRelocateServer(testCtx(t), second.cfg.ID, second.cfg.Advertise) }))
 	eventually(t, "two voters", func() bool { return len(second.VoterConfigs().Applied.Voters) == 2 })
 	if got := second.toy.list(); !slices.Equal(got, []string{"early"}) {
 		t.Errorf("the new server has %q", got)
@@ -73,19 +73,19 @@ func TestReadLeaseEnds(t *testing.T) {
 		cfg.Clock = clock
 	}))
 	leader.add(t, "word")
-	term := leader.Current()
+	term := leader.LeaderTerm()
 	if !leader.ConfirmRead(testCtx(t), term, "", 0) {
 		t.Fatal("the leader is not confirmed")
 	}
-	leader.trans.Isolate(true)
+	leader.trans.SetIsolated(true)
 	leader.cfg.Peers.Close()
-	clock.boot.Add(int64(readLeaseTime * 3 / 4))
-	if !leader.Leased(term) {
+	clock.boot.Add(int64(leaderLeaseTime * 3 / 4))
+	if !leader.CheckAndRenewLease(term) {
 		t.Error("the lease has ended early")
 	}
 	eventually(t, "the end of the renewal", func() bool { return !term.lease.renewed.Load() })
-	clock.boot.Add(int64(readLeaseTime / 4))
-	if leader.Leased(term) {
+	clock.boot.Add(int64(leaderLeaseTime / 4))
+	if leader.CheckAndRenewLease(term) {
 		t.Error("the lease holds after its time")
 	}
 }

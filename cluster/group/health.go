@@ -42,7 +42,7 @@ type health struct {
 	since   time.Duration
 }
 
-func (h *health) stop(err error) {
+func (h *health) recordStop(err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.stopped == nil {
@@ -50,15 +50,15 @@ func (h *health) stop(err error) {
 	}
 }
 
-func (h *health) snapshotEnded(err error) {
+func (h *health) recordSnapshotResult(err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.snapshot = err
 }
 
-// stuckFor returns how long the commit index has not advanced although the log's
+// commitStalledFor returns how long the commit index has not advanced although the log's
 // last index is beyond it.
-func (h *health) stuckFor(commit, last uint64, now time.Duration) time.Duration {
+func (h *health) commitStalledFor(commit, last uint64, now time.Duration) time.Duration {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if commit != h.commit || !h.pending || last <= commit {
@@ -80,7 +80,7 @@ func (g *Group) LocalFaults() (out []Fault) {
 	if stopped != nil {
 		add(FaultStopped, "%v", stopped)
 	}
-	if d := g.guard.Hanging(); d > g.cfg.Timings.IsolateAfter/2 {
+	if d := g.guard.OldestPendingWriteAge(); d > g.cfg.Timings.IsolateAfter/2 {
 		add(FaultStalled, "a write to the disk has not ended for %v", d.Round(time.Millisecond))
 	}
 	if snapshot != nil {
@@ -99,7 +99,7 @@ func (g *Group) LeaderFaults(whyAlone string) (out []Fault) {
 	now, t := g.cfg.Clock.Now(), g.cfg.Timings
 	switch g.raft.State() {
 	case raft.Leader:
-		if d := g.health.stuckFor(g.raft.CommitIndex(), g.raft.LastIndex(), now); d > t.IsolateAfter {
+		if d := g.health.commitStalledFor(g.raft.CommitIndex(), g.raft.LastIndex(), now); d > t.IsolateAfter {
 			add(FaultCommit, "this node leads, and has committed nothing for %v of what is in its log", d.Round(time.Millisecond))
 		}
 	case raft.Follower:
@@ -134,9 +134,9 @@ func (g *Group) probeStableStore(ctx context.Context, stable raft.StableStore) {
 // sleepAndDetectPause sleeps for d, and logs a warning if that took much longer: the process was paused,
 // which explains the timeouts that follow.
 func (g *Group) sleepAndDetectPause(ctx context.Context, d time.Duration) error {
-	begun := env.Boot(g.cfg.Clock)
+	begun := env.BootTime(g.cfg.Clock)
 	err := env.Sleep(ctx, g.cfg.Clock, d)
-	if late := env.Boot(g.cfg.Clock) - begun - d; late > g.cfg.Timings.IsolateAfter {
+	if late := env.BootTime(g.cfg.Clock) - begun - d; late > g.cfg.Timings.IsolateAfter {
 		g.cfg.Log.Warn("this process did not run: was it or its machine paused, or were the processors taken?", "for", late.Round(time.Millisecond))
 	}
 	return err
@@ -155,7 +155,7 @@ func (s *guardedSnapshots) Create(version raft.SnapshotVersion, index, term uint
 	configurationIndex uint64, trans raft.Transport) (raft.SnapshotSink, error) {
 	sink, err := s.SnapshotStore.Create(version, index, term, configuration, configurationIndex, trans)
 	if err != nil {
-		s.health.snapshotEnded(err)
+		s.health.recordSnapshotResult(err)
 		return nil, err
 	}
 	return &guardedSink{sink, s.health, s.guard, s.boundary, raftlog.Position{Index: index, Term: term}}, nil
@@ -171,19 +171,19 @@ type guardedSink struct {
 
 func (s *guardedSink) Write(p []byte) (int, error) {
 	n := 0
-	err := s.guard.Timed(func() (err error) {
+	err := s.guard.RunTimed(func() (err error) {
 		n, err = s.SnapshotSink.Write(p)
 		return err
 	})
 	if err != nil {
-		s.health.snapshotEnded(err)
+		s.health.recordSnapshotResult(err)
 	}
 	return n, err
 }
 
 func (s *guardedSink) Close() error {
-	err := s.guard.Timed(s.SnapshotSink.Close)
-	s.health.snapshotEnded(err)
+	err := s.guard.RunTimed(s.SnapshotSink.Close)
+	s.health.recordSnapshotResult(err)
 	if err == nil {
 		s.boundary.SetWritten(s.end)
 	}

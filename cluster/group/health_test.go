@@ -35,11 +35,11 @@ func TestPausedProcessSaysSo(t *testing.T) {
 func TestFirstWriteAfterALull(t *testing.T) {
 	t.Parallel()
 	var h health
-	h.stuckFor(7, 7, time.Minute)
-	if d := h.stuckFor(7, 8, 2*time.Minute); d != 0 {
+	h.commitStalledFor(7, 7, time.Minute)
+	if d := h.commitStalledFor(7, 8, 2*time.Minute); d != 0 {
 		t.Errorf("an entry that was just written has waited for %v", d)
 	}
-	if d := h.stuckFor(7, 8, 3*time.Minute); d != time.Minute {
+	if d := h.commitStalledFor(7, 8, 3*time.Minute); d != time.Minute {
 		t.Errorf("an entry that is there for a minute has waited for %v", d)
 	}
 }

@@ -33,7 +33,7 @@ type Term struct {
 	term  uint64
 	ready bool // guarded by leadership.mu
 
-	lease readLease
+	lease leaderLease
 
 	trapped time.Duration // since when Raft has refused the term's first entry, or 0; see checkStuckTransfer
 	offers  sync.Mutex
@@ -58,7 +58,7 @@ func (g *Group) watchLeadership(ctx context.Context, notices <-chan bool) {
 			if leads {
 				g.startLeading(ctx)
 			}
-			g.reroute()
+			g.updateProposalRoute()
 		case <-ctx.Done():
 			g.stopLeading()
 			return
@@ -96,7 +96,7 @@ func (g *Group) stopLeading() {
 }
 
 // becomeLeader prepares a new leader: every earlier entry is applied, log time is set,
-// OnElected has succeeded, and the read leases of former leaders have ended. Then it starts
+// OnElected has succeeded, and the leader leases of former leaders have ended. Then it starts
 // the functions of WhileLeader.
 func (g *Group) becomeLeader(r *Term) {
 	err := g.retryUntilDone(r.ctx, "become leader", func() error {
@@ -109,9 +109,9 @@ func (g *Group) becomeLeader(r *Term) {
 		}
 		_, r.baseUS = g.logTime.estimate()
 		r.start = g.cfg.Clock.Now()
-		return g.cfg.OnElected(func(cmds []*wire.Command) ([]*wire.Result, error) { return g.commit(r, cmds) })
+		return g.cfg.OnElected(func(cmds []*wire.Command) ([]*wire.Result, error) { return g.commitEntry(r, cmds) })
 	})
-	if err != nil || g.awaitReadLease(r) != nil {
+	if err != nil || g.awaitFormerLeaderLease(r) != nil {
 		return
 	}
 	g.lead.mu.Lock()
@@ -121,15 +121,15 @@ func (g *Group) becomeLeader(r *Term) {
 	}
 	r.ready = true
 	for _, fn := range g.lead.fns {
-		r.run(fn)
+		r.startLeaderTask(fn)
 	}
 	g.lead.mu.Unlock()
 	g.cfg.Log.Info("leading", "term", g.raft.CurrentTerm())
-	g.reroute()
+	g.updateProposalRoute()
 	<-r.ctx.Done()
 }
 
-func (r *Term) run(fn func(context.Context)) {
+func (r *Term) startLeaderTask(fn func(context.Context)) {
 	r.wg.Add(1)
 	go func() {
 		defer r.wg.Done()
@@ -145,17 +145,17 @@ func (g *Group) WhileLeader(fn func(ctx context.Context)) {
 	defer g.lead.mu.Unlock()
 	g.lead.fns = append(g.lead.fns, fn)
 	if r := g.lead.now; r != nil && r.ready && r.ctx.Err() == nil {
-		r.run(fn)
+		r.startLeaderTask(fn)
 	}
 }
 
-// StampUS returns the current log time in this term.
-func (r *Term) StampUS(clock env.Clock) uint64 {
+// LogTimeUS returns the current log time in this term.
+func (r *Term) LogTimeUS(clock env.Clock) uint64 {
 	return r.baseUS + uint64(max(clock.Now()-r.start, 0).Microseconds())
 }
 
-// Current returns the term if it is ready, else nil.
-func (g *Group) Current() *Term {
+// LeaderTerm returns the term if it is ready, else nil.
+func (g *Group) LeaderTerm() *Term {
 	g.lead.mu.Lock()
 	defer g.lead.mu.Unlock()
 	if r := g.lead.now; r != nil && r.ready {
@@ -164,16 +164,16 @@ func (g *Group) Current() *Term {
 	return nil
 }
 
-// commit appends the commands to the log as one entry and returns the results
+// commitEntry appends the commands to the log as one entry and returns the results
 // of applying them here. After NOT_LEADER, BAD_REQUEST or FRAME_TOO_LARGE
 // nothing was proposed. After any other error the outcome is unknown: the entry
 // may commit later.
-func (g *Group) commit(r *Term, cmds []*wire.Command) ([]*wire.Result, error) {
+func (g *Group) commitEntry(r *Term, cmds []*wire.Command) ([]*wire.Result, error) {
 	if r == nil {
 		return nil, ErrNotLeader("")
 	}
 	data, err := g.fsm.Encode(&wire.Entry{
-		TimeUs:   r.StampUS(g.cfg.Clock),
+		TimeUs:   r.LogTimeUS(g.cfg.Clock),
 		WallUs:   g.cfg.Clock.Wall().UnixMicro(),
 		Commands: cmds,
 	})

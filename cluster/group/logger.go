@@ -22,7 +22,7 @@ var _ hclog.Logger = (*raftLogger)(nil)
 
 func newLogger(l *slog.Logger) hclog.Logger { return &raftLogger{log: l.With("part", "raft")} }
 
-func quieter(l hclog.Level) slog.Level {
+func lowerLogLevel(l hclog.Level) slog.Level {
 	switch l {
 	case hclog.Error:
 		return slog.LevelWarn
@@ -44,7 +44,7 @@ var repetitive = []string{
 }
 
 func (r *raftLogger) Log(level hclog.Level, msg string, args ...any) {
-	as := quieter(level)
+	as := lowerLogLevel(level)
 	for _, prefix := range repetitive {
 		if strings.HasPrefix(msg, prefix) {
 			as = slog.LevelDebug
@@ -59,7 +59,7 @@ func (r *raftLogger) Warn(msg string, args ...any)  { r.Log(hclog.Warn, msg, arg
 func (r *raftLogger) Error(msg string, args ...any) { r.Log(hclog.Error, msg, args...) }
 
 func (r *raftLogger) enabled(l hclog.Level) bool {
-	return r.log.Enabled(context.Background(), quieter(l))
+	return r.log.Enabled(context.Background(), lowerLogLevel(l))
 }
 func (r *raftLogger) IsTrace() bool { return r.enabled(hclog.Trace) }
 func (r *raftLogger) IsDebug() bool { return r.enabled(hclog.Debug) }

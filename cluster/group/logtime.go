@@ -42,8 +42,8 @@ type logClock struct {
 	reported time.Duration // the highest estimate of the term
 }
 
-// observe adds a sample.
-func (l *logClock) observe(term, logTimeUS uint64) {
+// addSample adds a sample.
+func (l *logClock) addSample(term, logTimeUS uint64) {
 	sample := time.Duration(logTimeUS) * time.Microsecond
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -70,17 +70,17 @@ func (l *logClock) estimate() (term, logTimeUS uint64) {
 	return l.term, uint64(l.reported.Microseconds())
 }
 
-// Noted implements raftlog.Observer. Entries are sampled when they arrive, not when they are
+// EntryStored implements raftlog.Observer. Entries are sampled when they arrive, not when they are
 // applied: the followers of a quiet cluster learn of a commit hundreds of milliseconds later.
 // An entry that never commits is a valid sample too, as its leader had applied all earlier terms.
-func (l *logClock) Noted(e *raft.Log) {
+func (l *logClock) EntryStored(e *raft.Log) {
 	if e.Type != raft.LogCommand {
 		return
 	}
 	if us, ok := l.machine.EntryTime(e.Data); ok {
-		l.observe(e.Term, us)
+		l.addSample(e.Term, us)
 	}
 }
 
-// Dropped implements raftlog.Observer.
-func (l *logClock) Dropped(_, _ uint64) {}
+// EntriesDropped implements raftlog.Observer.
+func (l *logClock) EntriesDropped(_, _ uint64) {}

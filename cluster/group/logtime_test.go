@@ -42,7 +42,7 @@ func TestLogClock(t *testing.T) {
 		{"a leader that was restarted", 3, 21 * s, 201 * s, 21 * s},
 	} {
 		if clock.now = st.now; st.term != 0 {
-			l.observe(st.term, uint64(st.sample.Microseconds()))
+			l.addSample(st.term, uint64(st.sample.Microseconds()))
 		}
 		if _, got := l.estimate(); got != uint64(st.want.Microseconds()) {
 			t.Errorf("%s: log time %d µs, want %v", st.name, got, st.want)
@@ -54,8 +54,8 @@ func TestLogClock(t *testing.T) {
 func TestResultsBringLogTime(t *testing.T) {
 	leader, others := leaderOf(t, newToyGroup(t, 3, 3, steady))
 	follower := others[0]
-	follower.trans.Isolate(true)
-	defer follower.trans.Isolate(false)
+	follower.trans.SetIsolated(true)
+	defer follower.trans.SetIsolated(false)
 	follower.logTime.mu.Lock()
 	follower.logTime.term, follower.logTime.offset = 0, follower.logTime.offset+time.Hour // of an earlier leader
 	follower.logTime.mu.Unlock()

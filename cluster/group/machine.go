@@ -7,8 +7,8 @@ import (
 )
 
 // StateMachine is the state that a Group replicates. Its Apply returns a []*wire.Result
-// with one result for each command. It reports its progress with Group.Applied and
-// Group.Restored.
+// with one result for each command. It reports its progress with Group.NotifyApplied and
+// Group.NotifyRestored.
 type StateMachine interface {
 	raft.ConfigurationStore
 	Commands
@@ -26,21 +26,21 @@ type StateMachine interface {
 	Voters() (voters VoterConfig, index uint64)
 	// Backlog returns the amount of log applied since the last snapshot.
 	Backlog() Backlog
-	// LeasedReads reports whether the state has readers that use the leader's read lease.
+	// UsesLeaderLease reports whether the state has readers that use the leader lease.
 	// While it is false a new leader waits for no lease.
-	LeasedReads() bool
+	UsesLeaderLease() bool
 }
 
 // Commands classifies commands, which are opaque to the group. All commands must be
 // idempotent: the group proposes a command again if its outcome is unknown.
 type Commands interface {
-	// Valid reports whether cmd may be proposed.
-	Valid(cmd *wire.Command) bool
+	// IsValidCommand reports whether cmd may be proposed.
+	IsValidCommand(cmd *wire.Command) bool
 	// Noop returns a new command that only advances the log.
 	Noop() *wire.Command
-	// Awaited reports whether followers wait to apply cmd, so that they should learn of its
+	// FollowersAwait reports whether followers wait to apply cmd, so that they should learn of its
 	// commit at once. forwarded is true if a follower proposed it.
-	Awaited(cmd *wire.Command, forwarded bool) bool
+	FollowersAwait(cmd *wire.Command, forwarded bool) bool
 }
 
 // Backlog is the amount of log that a restart would apply on top of the newest snapshot.

@@ -117,8 +117,8 @@ func (p Profile) Timings() (Timings, error) {
 	return Timings{}, wire.Errorf(wire.Code_BAD_REQUEST, "unknown profile %q: use local, lan or wan", string(p))
 }
 
-// Or returns t with its zero fields taken from d.
-func (t Timings) Or(d Timings) Timings {
+// WithDefaults returns t with its zero fields taken from d.
+func (t Timings) WithDefaults(d Timings) Timings {
 	for _, f := range []struct{ v, d *time.Duration }{
 		{&t.Heartbeat, &d.Heartbeat}, {&t.Election, &d.Election}, {&t.Lease, &d.Lease},
 		{&t.Commit, &d.Commit}, {&t.RPC, &d.RPC}, {&t.Call, &d.Call},

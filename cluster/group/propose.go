@@ -54,10 +54,10 @@ func AwaitResults(ctx context.Context, propose func(done func([]*wire.Result, er
 // forwardBatch sends a batch to the leader at addr.
 func (g *Group) forwardBatch(ctx context.Context, addr string, b *batch) ([]*wire.Result, error) {
 	resp := &wire.ProposeResp{}
-	if err := peer.Invoke(ctx, g.cfg.Peers, addr, methodPropose, &wire.ProposeReq{Commands: b.list()}, resp); err != nil {
+	if err := peer.Invoke(ctx, g.cfg.Peers, addr, methodPropose, &wire.ProposeReq{Commands: b.commandList()}, resp); err != nil {
 		return nil, err
 	}
-	g.logTime.observe(resp.GetTerm(), resp.GetTimeUs())
+	g.logTime.addSample(resp.GetTerm(), resp.GetTimeUs())
 	return resp.GetResults(), nil
 }
 
@@ -74,8 +74,8 @@ func (g *Group) servePropose(ctx context.Context, _ peer.Caller, req *wire.Propo
 	return &wire.ProposeResp{Results: results, Term: term, TimeUs: now}, nil
 }
 
-// reroute updates the destination of batches.
-func (g *Group) reroute() {
+// updateProposalRoute updates the destination of batches.
+func (g *Group) updateProposalRoute() {
 	g.lead.mu.Lock()
 	ready := g.lead.now != nil && g.lead.now.ready
 	g.lead.mu.Unlock()
@@ -103,13 +103,13 @@ func (g *Group) Leader() (id, addr string) {
 
 // IsLeader reports whether this node leads and takes proposals into its log. It
 // is a hint: another may lead already.
-func (g *Group) IsLeader() bool { return g.Current() != nil }
+func (g *Group) IsLeader() bool { return g.LeaderTerm() != nil }
 
 // LogTimeUS returns the cluster's log time in microseconds. On the leader it is
 // exact; elsewhere it is an estimate (see logClock).
 func (g *Group) LogTimeUS() uint64 {
-	if r := g.Current(); r != nil {
-		return r.StampUS(g.cfg.Clock)
+	if r := g.LeaderTerm(); r != nil {
+		return r.LogTimeUS(g.cfg.Clock)
 	}
 	_, us := g.logTime.estimate()
 	return us
@@ -128,8 +128,8 @@ func (g *Group) Barrier(ctx context.Context) error {
 // WaitApplied waits until this node's FSM has applied index.
 func (g *Group) WaitApplied(ctx context.Context, index uint64) error {
 	// Register before checking the index, so that no entry is missed in between.
-	w := g.wait.add(index)
-	defer g.wait.remove(w)
+	w := g.wait.addWaiter(index)
+	defer g.wait.removeWaiter(w)
 	if g.fsm.Index() >= index {
 		return nil
 	}
@@ -154,7 +154,7 @@ type appliedWaiter struct {
 	done  chan struct{}
 }
 
-func (a *applied) add(index uint64) *appliedWaiter {
+func (a *applied) addWaiter(index uint64) *appliedWaiter {
 	w := &appliedWaiter{index: index, done: make(chan struct{})}
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -165,13 +165,13 @@ func (a *applied) add(index uint64) *appliedWaiter {
 	return w
 }
 
-func (a *applied) remove(w *appliedWaiter) {
+func (a *applied) removeWaiter(w *appliedWaiter) {
 	a.mu.Lock()
 	delete(a.waiters, w)
 	a.mu.Unlock()
 }
 
-func (a *applied) reached(index uint64) {
+func (a *applied) wakeWaitersUpTo(index uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for w := range a.waiters {
@@ -182,8 +182,8 @@ func (a *applied) reached(index uint64) {
 	}
 }
 
-// Invoke calls a server by its id.
-func (g *Group) Invoke(ctx context.Context, server, method string, req, resp proto.Message) error {
+// CallServer calls a server by its id.
+func (g *Group) CallServer(ctx context.Context, server, method string, req, resp proto.Message) error {
 	for _, s := range g.Servers() {
 		if s.ID == server {
 			return peer.Invoke(ctx, g.cfg.Peers, s.Addr, method, req, resp)

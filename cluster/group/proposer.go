@@ -23,7 +23,7 @@ type route struct {
 	cancel context.CancelFunc
 }
 
-func (r *route) open() bool { return r.local || r.addr != "" }
+func (r *route) hasDestination() bool { return r.local || r.addr != "" }
 
 // proposer takes batches from the queue, up to a limit in flight. It sends each
 // to the log or to the leader, and retries it until its outcome is known.
@@ -86,7 +86,7 @@ func ErrNotLeader(leader string) *wire.Error {
 
 // propose queues a proposal. done is called once, never from within propose.
 func (p *proposer) propose(cmds []*wire.Command, done func([]*wire.Result, error), forwarded bool) {
-	if err := p.add(cmds, done, forwarded); err != nil {
+	if err := p.enqueueProposal(cmds, done, forwarded); err != nil {
 		tell := func() { done(nil, err) }
 		if !p.jobs.Go(tell) {
 			go tell() // the proposer has stopped, so Close does not wait for this goroutine
@@ -94,7 +94,7 @@ func (p *proposer) propose(cmds []*wire.Command, done func([]*wire.Result, error
 	}
 }
 
-func (p *proposer) add(cmds []*wire.Command, done func([]*wire.Result, error), forwarded bool) error {
+func (p *proposer) enqueueProposal(cmds []*wire.Command, done func([]*wire.Result, error), forwarded bool) error {
 	g, err := newProposal(p.classifier, cmds, done)
 	if err != nil {
 		return err
@@ -122,7 +122,7 @@ func (p *proposer) add(cmds []*wire.Command, done func([]*wire.Result, error), f
 // batch would get their own entry, and all others would wait for it. Commands
 // are held back for at most one batch.
 func (p *proposer) startBatch() {
-	if p.closed || p.paused != nil || !p.route.open() || p.gathering || p.inflight >= p.maxInFlight() || p.queue.empty() {
+	if p.closed || p.paused != nil || !p.route.hasDestination() || p.gathering || p.inflight >= p.maxInFlight() || p.queue.empty() {
 		return
 	}
 	if p.inflight > 0 && p.route.local && p.queue.waiting < p.recent/2 && p.queue.waitingBytes < wire.EntryBytesMax {
@@ -131,7 +131,7 @@ func (p *proposer) startBatch() {
 	p.inflight++
 	p.gathering = true
 	r := p.route
-	p.jobs.Go(func() { p.run(r) })
+	p.jobs.Go(func() { p.sendBatch(r) })
 }
 
 // maxInFlight returns how many batches may be in flight. The caller holds the lock.
@@ -165,15 +165,15 @@ func (p *proposer) gatherBatch(r *route) *batch {
 		p.startBatch()
 		return nil
 	}
-	b := p.queue.next()
+	b := p.queue.takeBatch()
 	p.recent = max(b.commands, p.recent-p.recent/8)
 	p.startBatch()
 	return b
 }
 
-// run sends one batch, and then delivers its results or puts it back into the
+// sendBatch sends one batch, and then delivers its results or puts it back into the
 // queue.
-func (p *proposer) run(r *route) {
+func (p *proposer) sendBatch(r *route) {
 	b := p.gatherBatch(r)
 	if b == nil {
 		return
@@ -196,16 +196,16 @@ func (p *proposer) run(r *route) {
 	switch {
 	case err == nil:
 		p.pause = 0
-		answered = p.queue.resolve(b, results)
+		answered = p.queue.distributeResults(b, results)
 		if r.local {
 			p.batchSizes.add(uint64(b.commands))
 			p.entries.Add(1)
 			p.commands.Add(uint64(b.commands))
 		}
 	case wire.CodeOf(err) == wire.Code_REPLY_TOO_LARGE && b.commands > 1:
-		p.queue.halve(b)
+		p.queue.requeueInHalves(b)
 	case isPermanentError(err):
-		failed = p.queue.refuse(b)
+		failed = p.queue.handleRefusedBatch(b)
 	default:
 		failed, verdict = p.queue.requeue(b), ErrNotLeader(p.route.addr)
 		if p.route == r && !p.closed {
@@ -224,12 +224,12 @@ func (p *proposer) run(r *route) {
 	}
 	// Release the batch's slot only after the callbacks have run, so that the
 	// commands they propose share an entry.
-	finish(answered, nil)
-	finish(failed, verdict)
-	finish(left, ErrClosing())
+	completeProposals(answered, nil)
+	completeProposals(failed, verdict)
+	completeProposals(left, ErrClosing())
 	p.mu.Lock()
 	p.inflight--
-	if err == nil && r.local && b.awaited(p.classifier) && p.queue.empty() {
+	if err == nil && r.local && b.followersAwait(p.classifier) && p.queue.empty() {
 		p.queueNoop()
 	}
 	p.startBatch()
@@ -310,7 +310,7 @@ func (p *proposer) setRoute(local bool, addr string) {
 	}
 	p.startBatch()
 	p.mu.Unlock()
-	finish(told, ErrNotLeader(addr))
+	completeProposals(told, ErrNotLeader(addr))
 }
 
 // currentRoute returns the current route.
@@ -336,7 +336,7 @@ func (p *proposer) stop() {
 	}
 	told := p.queue.takeAll()
 	p.mu.Unlock()
-	finish(told, ErrClosing())
+	completeProposals(told, ErrClosing())
 }
 
 func (p *proposer) wait() {
@@ -344,8 +344,8 @@ func (p *proposer) wait() {
 	p.jobs.Wait()
 }
 
-// finish calls each proposal's done: with its results, or with err.
-func finish(proposals []*proposal, err error) {
+// completeProposals calls each proposal's done: with its results, or with err.
+func completeProposals(proposals []*proposal, err error) {
 	for _, g := range proposals {
 		if err != nil {
 			g.done(nil, err)

@@ -135,7 +135,7 @@ func TestWhatIsAwaitedIsAnnounced(t *testing.T) {
 			g.forwarded = forwarded
 			both.units = append(both.units, &unit{g: g, to: 1})
 		}
-		if !both.awaited(&toy{}) {
+		if !both.followersAwait(&toy{}) {
 			t.Fatal("a barrier of another node's is not awaited after one of this node's own")
 		}
 		l.prop.publishCommit()

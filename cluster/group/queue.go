@@ -19,7 +19,7 @@ type queue struct {
 	bytes    int
 	// waiting and waitingBytes are the number and size of the commands in units.
 	waiting, waitingBytes int
-	fewer                 int // a reduced limit on commands per batch, or 0; see halve
+	fewer                 int // a reduced limit on commands per batch, or 0; see requeueInHalves
 }
 
 // proposal is one Propose call.
@@ -50,7 +50,7 @@ type unit struct {
 	alone bool
 }
 
-func (u *unit) commands() int { return u.to - u.from }
+func (u *unit) commandCount() int { return u.to - u.from }
 
 // batch becomes one entry, or one call to the leader.
 type batch struct {
@@ -59,8 +59,8 @@ type batch struct {
 	bytes    int
 }
 
-// list returns the batch's commands in order.
-func (b *batch) list() []*wire.Command {
+// commandList returns the batch's commands in order.
+func (b *batch) commandList() []*wire.Command {
 	cmds := make([]*wire.Command, 0, b.commands)
 	for _, u := range b.units {
 		cmds = append(cmds, u.g.cmds[u.from:u.to]...)
@@ -68,11 +68,11 @@ func (b *batch) list() []*wire.Command {
 	return cmds
 }
 
-// awaited reports whether followers wait to apply a command of the batch.
-func (b *batch) awaited(classifier Commands) bool {
+// followersAwait reports whether followers wait to apply a command of the batch.
+func (b *batch) followersAwait(classifier Commands) bool {
 	for _, u := range b.units {
 		for _, c := range u.g.cmds[u.from:u.to] {
-			if classifier.Awaited(c, u.g.forwarded) {
+			if classifier.FollowersAwait(c, u.g.forwarded) {
 				return true
 			}
 		}
@@ -90,7 +90,7 @@ func newProposal(classifier Commands, cmds []*wire.Command, done func([]*wire.Re
 		g.sizes, g.results = make([]int, len(cmds)), make([]*wire.Result, 0, len(cmds))
 	}
 	for i, c := range cmds {
-		if !classifier.Valid(c) {
+		if !classifier.IsValidCommand(c) {
 			return nil, wire.Errorf(wire.Code_BAD_REQUEST, "command %d of %d is invalid", i+1, len(cmds))
 		}
 		n := proto.Size(c)
@@ -115,32 +115,32 @@ func (q *queue) add(g *proposal) error {
 	}
 	q.commands += len(g.cmds)
 	q.bytes += bytes
-	q.push(g, 0)
+	q.pushNextUnit(g, 0)
 	return nil
 }
 
-// push queues the proposal's next unit: as many commands, starting at index
+// pushNextUnit queues the proposal's next unit: as many commands, starting at index
 // from, as fit into one entry.
-func (q *queue) push(g *proposal, from int) {
+func (q *queue) pushNextUnit(g *proposal, from int) {
 	u := &g.first
 	if from > 0 {
 		u = new(unit)
 	}
 	*u = unit{g: g, from: from, to: from}
-	for u.to < len(g.cmds) && u.commands() < q.commandsMax() {
-		if u.bytes+g.sizes[u.to] > wire.EntryBytesMax && u.commands() > 0 {
+	for u.to < len(g.cmds) && u.commandCount() < q.commandsMax() {
+		if u.bytes+g.sizes[u.to] > wire.EntryBytesMax && u.commandCount() > 0 {
 			break
 		}
 		u.bytes += g.sizes[u.to]
 		u.to++
 	}
 	q.units = append(q.units, u)
-	q.count(u, 1)
+	q.adjustWaitingTotals(u, 1)
 }
 
-// count adds a unit to the waiting totals (sign 1) or subtracts it (-1).
-func (q *queue) count(u *unit, sign int) {
-	q.waiting += sign * u.commands()
+// adjustWaitingTotals adds a unit to the waiting totals (sign 1) or subtracts it (-1).
+func (q *queue) adjustWaitingTotals(u *unit, sign int) {
+	q.waiting += sign * u.commandCount()
 	q.waitingBytes += sign * u.bytes
 }
 
@@ -155,10 +155,10 @@ func (q *queue) commandsMax() int {
 	return wire.EntryCommandsMax
 }
 
-// next removes a batch from the front of the queue, or returns nil if the queue
+// takeBatch removes a batch from the front of the queue, or returns nil if the queue
 // is empty. A batch holds at most commandsMax commands and EntryBytesMax bytes;
 // a larger command gets its own batch.
-func (q *queue) next() *batch {
+func (q *queue) takeBatch() *batch {
 	if len(q.units) == 0 {
 		return nil
 	}
@@ -166,33 +166,33 @@ func (q *queue) next() *batch {
 	for len(q.units) > 0 {
 		u := q.units[0]
 		if len(b.units) > 0 && (u.alone || b.units[0].alone ||
-			b.bytes+u.bytes > wire.EntryBytesMax || b.commands+u.commands() > q.commandsMax()) {
+			b.bytes+u.bytes > wire.EntryBytesMax || b.commands+u.commandCount() > q.commandsMax()) {
 			break
 		}
 		b.units = append(b.units, u)
 		b.bytes += u.bytes
-		b.commands += u.commands()
-		q.count(u, -1)
+		b.commands += u.commandCount()
+		q.adjustWaitingTotals(u, -1)
 		q.units[0] = nil
 		q.units = q.units[1:]
 	}
 	return b
 }
 
-// resolve distributes a batch's results, one per command, to its proposals, and
+// distributeResults distributes a batch's results, one per command, to its proposals, and
 // returns the finished proposals. A proposal with further commands goes to the
 // back of the queue.
-func (q *queue) resolve(b *batch, results []*wire.Result) []*proposal {
+func (q *queue) distributeResults(b *batch, results []*wire.Result) []*proposal {
 	if q.fewer *= 2; q.fewer >= wire.EntryCommandsMax {
 		q.fewer = 0
 	}
 	finished := make([]*proposal, 0, len(b.units))
 	for _, u := range b.units {
-		u.g.results = append(u.g.results, results[:u.commands()]...)
-		results = results[u.commands():]
-		q.forget(u)
+		u.g.results = append(u.g.results, results[:u.commandCount()]...)
+		results = results[u.commandCount():]
+		q.releaseUnit(u)
 		if u.to < len(u.g.cmds) {
-			q.push(u.g, u.to)
+			q.pushNextUnit(u.g, u.to)
 			continue
 		}
 		finished = append(finished, u.g)
@@ -208,7 +208,7 @@ func (q *queue) requeue(b *batch) []*proposal {
 	for _, u := range b.units {
 		if u.g.forwarded {
 			told = append(told, u.g)
-			q.drop(u)
+			q.releaseRestOfProposal(u)
 			continue
 		}
 		kept = append(kept, u)
@@ -217,12 +217,12 @@ func (q *queue) requeue(b *batch) []*proposal {
 	return told
 }
 
-// refuse handles a batch that was refused as a whole. If it had one unit,
+// handleRefusedBatch handles a batch that was refused as a whole. If it had one unit,
 // refuse returns that unit's proposal as failed. Otherwise each unit is retried
 // in its own batch, so that one bad command does not fail the others.
-func (q *queue) refuse(b *batch) []*proposal {
+func (q *queue) handleRefusedBatch(b *batch) []*proposal {
 	if len(b.units) == 1 {
-		q.drop(b.units[0])
+		q.releaseRestOfProposal(b.units[0])
 		return []*proposal{b.units[0].g}
 	}
 	for _, u := range b.units {
@@ -232,13 +232,13 @@ func (q *queue) refuse(b *batch) []*proposal {
 	return nil
 }
 
-// halve requeues a batch whose results did not fit into the leader's response. The batch
+// requeueInHalves requeues a batch whose results did not fit into the leader's response. The batch
 // took effect, and its commands return the same results again. The next batch has half as
 // many commands, and each success doubles the limit.
-func (q *queue) halve(b *batch) {
+func (q *queue) requeueInHalves(b *batch) {
 	q.fewer = max(1, min(b.commands, q.commandsMax())/2)
-	if u := b.units[0]; len(b.units) == 1 && u.commands() > 1 {
-		u.to = u.from + min(q.fewer, u.commands()/2) // the rest of the proposal becomes its next unit
+	if u := b.units[0]; len(b.units) == 1 && u.commandCount() > 1 {
+		u.to = u.from + min(q.fewer, u.commandCount()/2) // the rest of the proposal becomes its next unit
 		u.bytes = 0
 		for _, n := range u.g.sizes[u.from:u.to] {
 			u.bytes += n
@@ -250,7 +250,7 @@ func (q *queue) halve(b *batch) {
 // putBack puts units of a batch in front.
 func (q *queue) putBack(units []*unit) {
 	for _, u := range units {
-		q.count(u, 1)
+		q.adjustWaitingTotals(u, 1)
 	}
 	q.units = append(units, q.units...)
 }
@@ -262,8 +262,8 @@ func (q *queue) takeForwarded() []*proposal {
 	for _, u := range q.units {
 		if u.g.forwarded {
 			told = append(told, u.g)
-			q.count(u, -1)
-			q.drop(u)
+			q.adjustWaitingTotals(u, -1)
+			q.releaseRestOfProposal(u)
 			continue
 		}
 		kept = append(kept, u)
@@ -278,22 +278,22 @@ func (q *queue) takeAll() []*proposal {
 	var all []*proposal
 	for _, u := range q.units {
 		all = append(all, u.g)
-		q.count(u, -1)
-		q.drop(u)
+		q.adjustWaitingTotals(u, -1)
+		q.releaseRestOfProposal(u)
 	}
 	q.units = nil
 	return all
 }
 
-// forget subtracts a finished unit from the queue's totals.
-func (q *queue) forget(u *unit) {
-	q.commands -= u.commands()
+// releaseUnit subtracts a finished unit from the queue's totals.
+func (q *queue) releaseUnit(u *unit) {
+	q.commands -= u.commandCount()
 	q.bytes -= u.bytes
 }
 
-// drop subtracts a unit and the rest of its proposal from the queue's totals.
-func (q *queue) drop(u *unit) {
-	q.forget(u)
+// releaseRestOfProposal subtracts a unit and the rest of its proposal from the queue's totals.
+func (q *queue) releaseRestOfProposal(u *unit) {
+	q.releaseUnit(u)
 	for _, n := range u.g.sizes[u.to:] {
 		q.commands--
 		q.bytes -= n

@@ -63,7 +63,7 @@ func TestQueueKeepsItsPromises(t *testing.T) {
 		var flying []*batch
 		for steps := 0; !q.empty() || len(flying) > 0; steps++ {
 			if !q.empty() && len(flying) < 2 {
-				b := q.next()
+				b := q.takeBatch()
 				checkBatch(t, b)
 				flying = append(flying, b)
 				continue
@@ -74,14 +74,14 @@ func TestQueueKeepsItsPromises(t *testing.T) {
 			outcome := rapid.IntRange(0, 9).Draw(t, "outcome")
 			switch {
 			case outcome == 0 && steps < 200:
-				finish(q.requeue(b), ErrNotLeader(""))
+				completeProposals(q.requeue(b), ErrNotLeader(""))
 			case outcome == 1 && steps < 200:
-				finish(q.refuse(b), wire.Errorf(wire.Code_BAD_REQUEST, "no"))
+				completeProposals(q.handleRefusedBatch(b), wire.Errorf(wire.Code_BAD_REQUEST, "no"))
 			case outcome == 2 && steps < 200:
-				finish(q.takeForwarded(), ErrNotLeader(""))
+				completeProposals(q.takeForwarded(), ErrNotLeader(""))
 				flying = append(flying, b)
 			default:
-				finish(q.resolve(b, echo(b)), nil)
+				completeProposals(q.distributeResults(b, echo(b)), nil)
 			}
 		}
 		if len(finished) != proposals || q.commands != 0 || q.bytes != 0 || q.waiting != 0 || q.waitingBytes != 0 {
@@ -91,8 +91,8 @@ func TestQueueKeepsItsPromises(t *testing.T) {
 }
 
 func checkBatch(t *rapid.T, b *batch) {
-	if b.commands > wire.EntryCommandsMax || (b.bytes > wire.EntryBytesMax && b.commands > 1) || b.commands != len(b.list()) {
-		t.Fatalf("a batch of %d commands (%d listed) and %d bytes", b.commands, len(b.list()), b.bytes)
+	if b.commands > wire.EntryCommandsMax || (b.bytes > wire.EntryBytesMax && b.commands > 1) || b.commands != len(b.commandList()) {
+		t.Fatalf("a batch of %d commands (%d listed) and %d bytes", b.commands, len(b.commandList()), b.bytes)
 	}
 	seen := map[*proposal]bool{}
 	for _, u := range b.units {
@@ -106,7 +106,7 @@ func checkBatch(t *rapid.T, b *batch) {
 // echo answers each command with its session's name.
 func echo(b *batch) []*wire.Result {
 	var out []*wire.Result
-	for _, c := range b.list() {
+	for _, c := range b.commandList() {
 		out = append(out, &wire.Result{Reply: &wire.Reply{Payload: []byte(c.GetLocate().GetSession() + c.GetWrite().GetSession())}})
 	}
 	return out
@@ -130,11 +130,11 @@ func TestQueueIsBounded(t *testing.T) {
 	if err := one(); wire.CodeOf(err) != wire.Code_OVERLOADED {
 		t.Errorf("%v", err)
 	}
-	b := q.next()
+	b := q.takeBatch()
 	if err := one(); wire.CodeOf(err) != wire.Code_OVERLOADED {
 		t.Errorf("with a batch under way: %v", err)
 	}
-	q.resolve(b, echo(b))
+	q.distributeResults(b, echo(b))
 	if err := one(); err != nil {
 		t.Errorf("after a batch: %v", err)
 	}
@@ -156,15 +156,15 @@ func TestRefusedBatchSparesItsNeighbours(t *testing.T) {
 		}
 	}
 	for !q.empty() {
-		b := q.next()
+		b := q.takeBatch()
 		bad := false
-		for _, c := range b.list() {
+		for _, c := range b.commandList() {
 			bad = bad || c.GetLocate().GetSession() == "bad"
 		}
 		if bad {
-			finish(q.refuse(b), wire.Errorf(wire.Code_BAD_REQUEST, "bad"))
+			completeProposals(q.handleRefusedBatch(b), wire.Errorf(wire.Code_BAD_REQUEST, "bad"))
 		} else {
-			finish(q.resolve(b, echo(b)), nil)
+			completeProposals(q.distributeResults(b, echo(b)), nil)
 		}
 	}
 	if ended["a"] != nil || ended["c"] != nil || wire.CodeOf(ended["bad"]) != wire.Code_BAD_REQUEST || len(ended) != 3 {

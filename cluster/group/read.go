@@ -17,17 +17,17 @@ const methodTerm = "term"
 // catchUpWait is how long a read waits for the state machine before it proposes a barrier.
 const catchUpWait = 10 * time.Millisecond
 
-// readLeaseTime is how long a leader answers reads from memory after a majority
+// leaderLeaseTime is how long a leader answers reads from memory after a majority
 // has confirmed its term. Each new leader waits that long before it answers
 // anything, so it is short.
-const readLeaseTime = 25 * time.Millisecond
+const leaderLeaseTime = 25 * time.Millisecond
 
-// readLease lets a leader answer reads without contacting the other voters.
+// leaderLease lets a leader answer reads without contacting the other voters.
 //
 // When the lease began, a majority was in the leader's term. A later leader was therefore
-// elected after that, and answers nothing before awaitReadLease returns. By then the lease
+// elected after that, and answers nothing before awaitFormerLeaderLease returns. By then the lease
 // has ended, for any two clocks whose rates differ as much as package lease allows.
-type readLease struct {
+type leaderLease struct {
 	until   atomic.Int64 // the lease's end on the boot-time clock; 0 if there was no lease
 	renewed atomic.Bool  // a renewal is in flight
 }
@@ -36,45 +36,45 @@ type readLease struct {
 // begun. There is no lease unless the state machine has leased reads, so that
 // other groups never wait for a lease to end.
 func (g *Group) extendLease(r *Term, begun time.Duration) {
-	if !g.cfg.ConfirmedReads && g.fsm.LeasedReads() {
-		r.lease.until.Store(int64(begun + readLeaseTime))
+	if !g.cfg.ConfirmedReads && g.fsm.UsesLeaderLease() {
+		r.lease.until.Store(int64(begun + leaderLeaseTime))
 	}
 }
 
-// Leased reports whether the read lease of r is valid. It starts a renewal once
+// CheckAndRenewLease reports whether the leader lease of r is valid. It starts a renewal once
 // half the lease has passed.
-func (g *Group) Leased(r *Term) bool {
-	left := r.LeaseEnd() - env.Boot(g.cfg.Clock)
+func (g *Group) CheckAndRenewLease(r *Term) bool {
+	left := r.LeaseEnd() - env.BootTime(g.cfg.Clock)
 	if left <= 0 {
 		return false
 	}
-	if left < readLeaseTime/2 && r.lease.renewed.CompareAndSwap(false, true) {
+	if left < leaderLeaseTime/2 && r.lease.renewed.CompareAndSwap(false, true) {
 		renew := func() {
 			defer r.lease.renewed.Store(false)
-			if begun := env.Boot(g.cfg.Clock); g.QuorumInTerm(r.ctx, r.term, "", 0) {
+			if begun := env.BootTime(g.cfg.Clock); g.ConfirmTermWithQuorum(r.ctx, r.term, "", 0) {
 				g.extendLease(r, begun)
 			}
 		}
-		if !g.Spawn(renew) {
+		if !g.GoUnlessClosing(renew) {
 			r.lease.renewed.Store(false)
 		}
 	}
 	return true
 }
 
-// awaitReadLease returns when no former leader answers from memory any more.
-func (g *Group) awaitReadLease(r *Term) error {
-	if !g.fsm.LeasedReads() {
+// awaitFormerLeaderLease returns when no former leader answers from memory any more.
+func (g *Group) awaitFormerLeaderLease(r *Term) error {
+	if !g.fsm.UsesLeaderLease() {
 		return nil
 	}
-	return env.Sleep(r.ctx, g.cfg.Clock, lease.Stretch(readLeaseTime)+lease.Margin)
+	return env.Sleep(r.ctx, g.cfg.Clock, lease.StretchForDrift(leaderLeaseTime)+lease.Margin)
 }
 
-// caughtUp waits until this node's state machine has applied all entries up to
+// awaitCatchUp waits until this node's state machine has applied all entries up to
 // committed. Raft does not pass some entries to the state machine, for example
 // the first of a term. If the last entry is such an entry, a barrier after it
 // proves that all earlier entries are applied.
-func (g *Group) caughtUp(ctx context.Context, committed uint64) bool {
+func (g *Group) awaitCatchUp(ctx context.Context, committed uint64) bool {
 	soon, cancel := context.WithTimeout(ctx, catchUpWait)
 	defer cancel()
 	if g.WaitApplied(soon, committed) == nil {
@@ -90,8 +90,8 @@ func (g *Group) caughtUp(ctx context.Context, committed uint64) bool {
 // All acknowledged entries are at or below the commit index: this term commits before it
 // responds, it began with the entries of earlier terms applied, and no later term had begun.
 func (g *Group) ConfirmRead(ctx context.Context, r *Term, asker string, theirs uint64) bool {
-	committed, begun := g.raft.CommitIndex(), env.Boot(g.cfg.Clock)
-	if !g.QuorumInTerm(ctx, r.term, asker, theirs) || !g.caughtUp(ctx, committed) {
+	committed, begun := g.raft.CommitIndex(), env.BootTime(g.cfg.Clock)
+	if !g.ConfirmTermWithQuorum(ctx, r.term, asker, theirs) || !g.awaitCatchUp(ctx, committed) {
 		return false
 	}
 	if asker == "" { // the term that another server reported may be older than begun
@@ -104,13 +104,13 @@ func (g *Group) serveTerm(context.Context, peer.Caller, *wire.TermReq) (*wire.Te
 	return &wire.TermResp{Node: g.cfg.ID, Term: g.raft.CurrentTerm()}, nil
 }
 
-// QuorumInTerm reports whether a majority of the voters is still in term. If
+// ConfirmTermWithQuorum reports whether a majority of the voters is still in term. If
 // so, no leader of a later term was elected before the call. The server asker
 // is known to have been in term theirs, so it needs no request if theirs equals
 // term. Raft's own VerifyLeader is not used, because it may accept responses to
 // earlier requests. Voters change one at a time, so the result holds for both
 // the old and the new set of voters.
-func (g *Group) QuorumInTerm(ctx context.Context, term uint64, asker string, theirs uint64) bool {
+func (g *Group) ConfirmTermWithQuorum(ctx context.Context, term uint64, asker string, theirs uint64) bool {
 	if g.raft.CurrentTerm() != term {
 		return false
 	}
@@ -130,7 +130,7 @@ func (g *Group) QuorumInTerm(ctx context.Context, term uint64, asker string, the
 	}
 	answers := make(chan bool, len(ask))
 	for _, id := range ask {
-		runs := g.Spawn(func() { answers <- g.isInTerm(id, term) })
+		runs := g.GoUnlessClosing(func() { answers <- g.confirmServerTerm(id, term) })
 		if !runs {
 			return false
 		}
@@ -151,13 +151,13 @@ func (g *Group) QuorumInTerm(ctx context.Context, term uint64, asker string, the
 	return false
 }
 
-// isInTerm requests a server's term and compares it. It may outlive the read that started
+// confirmServerTerm requests a server's term and compares it. It may outlive the read that started
 // it.
-func (g *Group) isInTerm(server string, term uint64) bool {
+func (g *Group) confirmServerTerm(server string, term uint64) bool {
 	ctx, cancel := context.WithTimeout(g.ctx, g.cfg.Timings.Call)
 	defer cancel()
 	resp := &wire.TermResp{}
-	err := g.Invoke(ctx, server, methodTerm, &wire.TermReq{}, resp)
+	err := g.CallServer(ctx, server, methodTerm, &wire.TermReq{}, resp)
 	return err == nil && resp.GetNode() == server && resp.GetTerm() == term
 }
 
@@ -171,5 +171,6 @@ func (g *Group) LeaderRoute() (ctx context.Context, local bool, addr string) {
 // Number returns the Raft term.
 func (r *Term) Number() uint64 { return r.term }
 
-// LeaseEnd returns when the term's read lease ends, by the boot-time clock; 0 if it has had no lease.
+// LeaseEnd returns when the term's leader lease ends, by the boot-time clock; 0 if it has had no
+// lease.
 func (r *Term) LeaseEnd() time.Duration { return time.Duration(r.lease.until.Load()) }

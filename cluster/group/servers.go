@@ -50,7 +50,7 @@ func (v *Voters) promote(ctx context.Context, id string) error {
 	if err := v.checkQuorum(ctx, func(ids map[string]bool) { ids[id] = true }); err != nil {
 		return err
 	}
-	if err := v.Change(ctx, func() raft.Future {
+	if err := v.CommitChange(ctx, func() raft.Future {
 		return v.g.raft.AddVoter(raft.ServerID(id), raft.ServerAddress(s.Addr), 0, v.g.cfg.Timings.Call)
 	}); err != nil {
 		return err
@@ -70,7 +70,7 @@ func (v *Voters) Demote(ctx context.Context, id string) error {
 	if err := v.checkDemotion(ctx, id); err != nil {
 		return err
 	}
-	if err := v.Change(ctx, func() raft.Future {
+	if err := v.CommitChange(ctx, func() raft.Future {
 		return v.g.raft.DemoteVoter(raft.ServerID(id), 0, v.g.cfg.Timings.Call)
 	}); err != nil {
 		return err
@@ -96,7 +96,7 @@ func (v *Voters) Replace(ctx context.Context, id, with string) (heir string, err
 			return wire.Errorf(wire.Code_BAD_REQUEST, "server %s has no vote to give", id)
 		}
 		if id == v.g.cfg.ID {
-			return v.leads(id)
+			return v.serverIsLeaderError(id)
 		}
 		if given, err := v.g.Server(with); v.Count() > v.wantedVoters() && (with == "" || err == nil && given.Voter) {
 			heir = with
@@ -105,7 +105,7 @@ func (v *Voters) Replace(ctx context.Context, id, with string) (heir string, err
 		if heir, err = v.chooseReplacement(ctx, with); err != nil {
 			return err
 		}
-		if !v.g.Alive(id) {
+		if !v.g.SeemsAlive(id) {
 			if err := v.Demote(ctx, id); err != nil {
 				return err
 			}
@@ -128,7 +128,7 @@ func (v *Voters) chooseReplacement(ctx context.Context, with string) (string, er
 		}
 		return s.ID, err
 	}
-	if spare := v.spares(ctx).ready; spare != "" {
+	if spare := v.findSpares(ctx).ready; spare != "" {
 		return spare, nil
 	}
 	return "", wire.Errorf(wire.Code_NO_TARGET, "no spare server can take the vote: start one more node, and retry when it has caught up")
@@ -141,7 +141,7 @@ type spares struct {
 	fresh bool   // a spare has joined recently, without data
 }
 
-func (v *Voters) spares(ctx context.Context) (found spares) {
+func (v *Voters) findSpares(ctx context.Context) (found spares) {
 	for _, a := range v.g.requestStatuses(ctx) {
 		switch {
 		case a.Voter || a.err != nil || !a.willing:
@@ -182,7 +182,7 @@ func (v *Voters) Remove(ctx context.Context, id string, leaving bool) error {
 				return err
 			}
 		}
-		if err := v.Change(ctx, func() raft.Future {
+		if err := v.CommitChange(ctx, func() raft.Future {
 			return v.g.raft.RemoveServer(raft.ServerID(id), 0, v.g.cfg.Timings.Call)
 		}); err != nil {
 			return err
@@ -199,7 +199,7 @@ func (v *Voters) promoteSpare(ctx context.Context) error {
 	if v.Count() > v.wantedVoters() {
 		return nil
 	}
-	switch heirs := v.spares(ctx); {
+	switch heirs := v.findSpares(ctx); {
 	case heirs.ready != "":
 		return v.promote(ctx, heirs.ready)
 	case heirs.late != "":
@@ -216,7 +216,7 @@ func (v *Voters) WithChangeLock(fn func() error) error {
 	defer v.changeMu.Unlock()
 	v.changing.Store(true)
 	defer v.changing.Store(false)
-	if v.g.Current() == nil {
+	if v.g.LeaderTerm() == nil {
 		_, leader := v.g.Leader()
 		return ErrNotLeader(leader)
 	}
@@ -236,12 +236,12 @@ func (v *Voters) Count() (n int) {
 // checkDemotion checks that a voter other than this leader may lose its vote.
 func (v *Voters) checkDemotion(ctx context.Context, id string) error {
 	if id == v.g.cfg.ID {
-		return v.leads(id)
+		return v.serverIsLeaderError(id)
 	}
 	return v.checkQuorum(ctx, func(ids map[string]bool) { delete(ids, id) })
 }
 
-func (v *Voters) leads(id string) error {
+func (v *Voters) serverIsLeaderError(id string) error {
 	return wire.Errorf(wire.Code_BAD_REQUEST, "server %s leads: transfer leadership first (baton raft transfer-leader)", id)
 }
 
@@ -272,7 +272,7 @@ func (v *Voters) countResponsive(ctx context.Context, voters map[string]bool, en
 	var alive atomic.Int64
 	var wg sync.WaitGroup
 	for _, s := range v.g.Servers() {
-		if !voters[s.ID] || s.ID != v.g.cfg.ID && v.g.Dead(s.ID) {
+		if !voters[s.ID] || s.ID != v.g.cfg.ID && v.g.SeemsDead(s.ID) {
 			continue
 		}
 		wg.Go(func() {
@@ -290,20 +290,20 @@ func (v *Voters) countResponsive(ctx context.Context, voters map[string]bool, en
 	return int(alive.Load())
 }
 
-// Change makes one change of the servers and waits until it is committed. Call it within
+// CommitChange makes one change of the servers and waits until it is committed. Call it within
 // WithChangeLock.
-func (v *Voters) Change(ctx context.Context, fn func() raft.Future) error {
-	if err := v.g.Await(ctx, func() error { return fn().Error() }); err != nil {
+func (v *Voters) CommitChange(ctx context.Context, fn func() raft.Future) error {
+	if err := v.g.AwaitRaftCall(ctx, func() error { return fn().Error() }); err != nil {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "the servers could not be changed: %v", err)
 	}
-	v.g.prop.publishCommit() // servers grant no leases until they have applied the change
+	v.g.prop.publishCommit() // at once, because servers grant no leases until they have applied the change
 	return nil
 }
 
-// Relocate adds a server without a vote, or changes its address. Raft refuses two servers at
-// one address, so another server at addr loses its address until it joins again. Call it
-// within WithChangeLock.
-func (v *Voters) Relocate(ctx context.Context, id, addr string) error {
+// AddOrRelocateServer adds a server without a vote, or changes its address. Raft refuses two
+// servers at one address, so another server at addr loses its address until it joins again. Call
+// it within WithChangeLock.
+func (v *Voters) AddOrRelocateServer(ctx context.Context, id, addr string) error {
 	for _, s := range v.g.Servers() {
 		if s.ID != id && s.Addr == addr {
 			if err := v.setAddr(ctx, s.ID, nowhere+s.ID); err != nil {
@@ -315,12 +315,12 @@ func (v *Voters) Relocate(ctx context.Context, id, addr string) error {
 }
 
 // nowhere marks the placeholder address of a server that has lost its address
-// (see Relocate). It cannot be dialled.
+// (see AddOrRelocateServer). It cannot be dialled.
 const nowhere = "moved/"
 
 // setAddr changes a server's address. A voter keeps its vote.
 func (v *Voters) setAddr(ctx context.Context, id, addr string) error {
-	return v.Change(ctx, func() raft.Future {
+	return v.CommitChange(ctx, func() raft.Future {
 		return v.g.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(addr), 0, v.g.cfg.Timings.Call)
 	})
 }
@@ -340,7 +340,7 @@ func (v *Voters) CountVotes(ctx context.Context, missingVotes func(voters int) i
 			if a.err != nil {
 				silent++
 			}
-		case a.err != nil && v.g.Alive(a.ID): // a server that timed out is slow, not gone
+		case a.err != nil && v.g.SeemsAlive(a.ID): // a server that timed out is slow, not gone
 			able++
 		case a.err == nil && a.willing:
 			able++

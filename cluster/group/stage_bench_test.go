@@ -33,11 +33,11 @@ func BenchmarkStageBatch(b *testing.B) {
 				b.Fatal(err)
 			}
 		}
-		batch := q.next()
-		if _, err := (&toy{}).Encode(&wire.Entry{TimeUs: 1, Commands: batch.list()}); err != nil {
+		batch := q.takeBatch()
+		if _, err := (&toy{}).Encode(&wire.Entry{TimeUs: 1, Commands: batch.commandList()}); err != nil {
 			b.Fatal(err)
 		}
-		finish(q.resolve(batch, results), nil)
+		completeProposals(q.distributeResults(batch, results), nil)
 		if answered != writers || !q.empty() || q.commands != 0 {
 			b.Fatalf("%d of %d writes were answered, %d are left", answered, writers, q.commands)
 		}

@@ -65,10 +65,10 @@ type Stats struct {
 
 // DiskTime returns the total time spent writing the log and snapshots since the
 // start, including a log write in progress. It is cheap.
-func (g *Group) DiskTime() time.Duration { return g.guard.Time() }
+func (g *Group) DiskTime() time.Duration { return g.guard.TotalWriteTime() }
 
 // LogWrites is how many synced writes to the log there were since the start.
-func (g *Group) LogWrites() uint64 { return g.guard.Syncs() }
+func (g *Group) LogWrites() uint64 { return g.guard.SyncCount() }
 
 // Stats returns the current metrics.
 func (g *Group) Stats() Stats {
@@ -78,9 +78,9 @@ func (g *Group) Stats() Stats {
 		Applied:    g.raft.AppliedIndex(),
 		Commit:     g.raft.CommitIndex(),
 		Last:       g.raft.LastIndex(),
-		FsyncP99:   g.guard.SyncTime(0.99),
+		FsyncP99:   g.guard.SyncTimeQuantile(0.99),
 		WriteTimes: g.guard.SyncTimes(), CommitTimes: g.prop.times.Distribution(),
-		LogWrites:  g.guard.Syncs(),
+		LogWrites:  g.guard.SyncCount(),
 		Entries:    g.prop.entries.Load(),
 		Commands:   g.prop.commands.Load(),
 		BatchSizes: g.prop.batchSizes.buckets(),
@@ -119,5 +119,5 @@ func (g *Group) LastIndex() uint64 {
 	return 0
 }
 
-// DiskSlowness returns raftlog.Guard.Slowness of this node's disk.
-func (g *Group) DiskSlowness() float64 { return g.guard.Slowness() }
+// DiskSlowness returns raftlog.Guard.SlowWriteFraction of this node's disk.
+func (g *Group) DiskSlowness() float64 { return g.guard.SlowWriteFraction() }

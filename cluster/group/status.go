@@ -17,7 +17,7 @@ type serverStatus struct {
 	fresh   bool    // it started without data, and the cluster has not had all its voters since
 	behind  uint64  // entries that its log lacks
 	last    uint64  // the last index of its log
-	slow    float64 // see raftlog.Guard.Slowness
+	slow    float64 // see raftlog.Guard.SlowWriteFraction
 }
 
 // caughtUp reports whether the server's log is recent enough: a lagging voter delays every
@@ -49,8 +49,8 @@ func (g *Group) Server(id string) (Server, error) {
 	return Server{}, wire.Errorf(wire.Code_UNKNOWN_SERVER, "there is no server %s: `baton raft peers` lists them", id)
 }
 
-// Alive reports whether gossip knows a server to be alive. Without gossip it returns true.
-func (g *Group) Alive(id string) bool {
+// SeemsAlive reports whether gossip knows a server to be alive. Without gossip it returns true.
+func (g *Group) SeemsAlive(id string) bool {
 	if g.cfg.Alive == nil {
 		return true
 	}
@@ -79,7 +79,7 @@ func (g *Group) requestStatuses(ctx context.Context) []statusResponse {
 		a := &out[i]
 		switch {
 		case a.ID == g.cfg.ID:
-		case g.Dead(a.ID):
+		case g.SeemsDead(a.ID):
 			a.err = transport.ErrAway
 		default:
 			wg.Go(func() { a.serverStatus, a.err = g.requestStatus(ctx, a.Server) })
@@ -89,8 +89,8 @@ func (g *Group) requestStatuses(ctx context.Context) []statusResponse {
 	return out
 }
 
-// Dead reports whether gossip knows a node to be dead.
-func (g *Group) Dead(id string) bool {
+// SeemsDead reports whether gossip knows a node to be dead.
+func (g *Group) SeemsDead(id string) bool {
 	if g.cfg.Alive == nil {
 		return false
 	}

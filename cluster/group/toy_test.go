@@ -29,15 +29,17 @@ func toyCommand(word string) *wire.Command {
 
 func toyWord(cmd *wire.Command) string { return cmd.GetLocate().GetSession() }
 
-func (*toy) Valid(cmd *wire.Command) bool                   { return cmd.GetKind() != nil }
-func (*toy) Noop() *wire.Command                            { return toyCommand("") }
-func (*toy) Awaited(cmd *wire.Command, forwarded bool) bool { return forwarded && toyWord(cmd) == "" }
-func (*toy) Encode(e *wire.Entry) ([]byte, error)           { return proto.Marshal(e) }
-func (*toy) IndexOf(r *wire.Result) uint64                  { return r.GetPosition() }
-func (*toy) Backlog() Backlog                               { return Backlog{} }
-func (*toy) LeasedReads() bool                              { return true }
-func (*toy) Snapshot() (raft.FSMSnapshot, error)            { return nil, errors.ErrUnsupported }
-func (*toy) Restore(io.ReadCloser) error                    { return errors.ErrUnsupported }
+func (*toy) IsValidCommand(cmd *wire.Command) bool { return cmd.GetKind() != nil }
+func (*toy) Noop() *wire.Command                   { return toyCommand("") }
+func (*toy) FollowersAwait(cmd *wire.Command, forwarded bool) bool {
+	return forwarded && toyWord(cmd) == ""
+}
+func (*toy) Encode(e *wire.Entry) ([]byte, error) { return proto.Marshal(e) }
+func (*toy) IndexOf(r *wire.Result) uint64        { return r.GetPosition() }
+func (*toy) Backlog() Backlog                     { return Backlog{} }
+func (*toy) UsesLeaderLease() bool                { return true }
+func (*toy) Snapshot() (raft.FSMSnapshot, error)  { return nil, errors.ErrUnsupported }
+func (*toy) Restore(io.ReadCloser) error          { return errors.ErrUnsupported }
 
 func (*toy) EntryTime(data []byte) (uint64, bool) {
 	e := &wire.Entry{}
@@ -50,7 +52,7 @@ func (m *toy) Apply(l *raft.Log) any {
 	if err := proto.Unmarshal(l.Data, e); err != nil {
 		panic(err)
 	}
-	defer m.group.Applied(l.Index)
+	defer m.group.NotifyApplied(l.Index)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.index = l.Index
@@ -65,7 +67,7 @@ func (m *toy) Apply(l *raft.Log) any {
 }
 
 func (m *toy) StoreConfiguration(index uint64, config raft.Configuration) {
-	defer m.group.Applied(index)
+	defer m.group.NotifyApplied(index)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.index = index

@@ -25,11 +25,11 @@ import (
 // Errors: NOT_LEADER if this node does not lead, NO_TARGET if no other voter
 // can lead, UNAVAILABLE if the transfer failed.
 func (g *Group) TransferLeadership(ctx context.Context) error {
-	return g.transfer(ctx, 1)
+	return g.transferToFasterDisk(ctx, 1)
 }
 
-// transfer is TransferLeadership to a voter whose disk is no slower than slow.
-func (g *Group) transfer(ctx context.Context, slow float64) error {
+// transferToFasterDisk is TransferLeadership to a voter whose disk is no slower than slow.
+func (g *Group) transferToFasterDisk(ctx context.Context, slow float64) error {
 	g.lead.mu.Lock()
 	r := g.lead.now
 	g.lead.mu.Unlock()
@@ -41,7 +41,7 @@ func (g *Group) transfer(ctx context.Context, slow float64) error {
 	if err != nil {
 		return err
 	}
-	err = g.Await(ctx, func() error {
+	err = g.AwaitRaftCall(ctx, func() error {
 		err := g.raft.LeadershipTransferToServer(raft.ServerID(heir.ID), raft.ServerAddress(heir.Addr)).Error()
 		if err != nil {
 			r.recordFailedTransfer(heir.ID, g.raft.LastIndex())
@@ -82,7 +82,7 @@ func (g *Group) chooseSuccessor(ctx context.Context, r *Term, slow float64) (Ser
 				err = errors.New("it does not have the whole log yet")
 			case w.slow > slow:
 				err = errors.New("its disk is slow, too")
-			case g.trans.Away(raft.ServerID(s.ID), g.raft.CurrentTerm()):
+			case g.trans.LastHeartbeatFailed(raft.ServerID(s.ID), g.raft.CurrentTerm()):
 				err = transport.ErrAway // the transport holds back its requests, and Raft would wait
 			}
 			select {
@@ -90,7 +90,7 @@ func (g *Group) chooseSuccessor(ctx context.Context, r *Term, slow float64) (Ser
 			case <-ctx.Done():
 			}
 		}
-		if !g.Spawn(ask) {
+		if !g.GoUnlessClosing(ask) {
 			return Server{}, ErrClosing()
 		}
 		asked++
@@ -143,7 +143,7 @@ func (g *Group) checkStuckTransfer(r *Term, err error) error {
 		r.trapped = now
 	}
 	if limit := g.cfg.Timings.RPC + g.cfg.Timings.Election; now-r.trapped > limit {
-		g.Fail(wire.Errorf(wire.Code_INTERNAL, "raft has refused writes for %v, as if a leadership transfer were in progress: this node stops; start it again", limit))
+		g.StopOnFatalError(wire.Errorf(wire.Code_INTERNAL, "raft has refused writes for %v, as if a leadership transfer were in progress: this node stops; start it again", limit))
 	}
 	return err
 }

@@ -24,8 +24,8 @@ type VoterConfigs struct {
 	Logged, Applied VoterConfig
 }
 
-// Settled reports that no change is in progress here.
-func (v VoterConfigs) Settled() bool { return v.Logged.Index == v.Applied.Index }
+// NoChangePending reports that no change is in progress here.
+func (v VoterConfigs) NoChangePending() bool { return v.Logged.Index == v.Applied.Index }
 
 // VoterConfigs returns the logged and the applied voters. Logged is never older
 // than Applied.
@@ -46,8 +46,8 @@ type loggedVoters struct {
 	entries []VoterConfig // of configuration entries, by rising index
 }
 
-// Noted implements raftlog.Observer.
-func (l *loggedVoters) Noted(e *raft.Log) {
+// EntryStored implements raftlog.Observer.
+func (l *loggedVoters) EntryStored(e *raft.Log) {
 	if e.Type != raft.LogConfiguration {
 		return
 	}
@@ -65,9 +65,9 @@ func (l *loggedVoters) Noted(e *raft.Log) {
 	l.entries = slices.Insert(l.entries, at, VoterConfig{e.Index, voters})
 }
 
-// Dropped implements raftlog.Observer. It forgets the configurations that were removed from
+// EntriesDropped implements raftlog.Observer. It forgets the configurations that were removed from
 // the log.
-func (l *loggedVoters) Dropped(lo, hi uint64) {
+func (l *loggedVoters) EntriesDropped(lo, hi uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.entries = slices.DeleteFunc(l.entries, func(v VoterConfig) bool { return v.Index >= lo && v.Index <= hi })

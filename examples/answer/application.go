@@ -19,10 +19,10 @@ type part struct {
 	Done   bool
 }
 
-// application writes an answer, one token for each alarm. Each token is committed together
+// newMux writes an answer, one token for each alarm. Each token is committed together
 // with the alarm for the next one. So the answer goes on without a reader, and at the next
 // owner if a node dies.
-func application() *server.Mux {
+func newMux() *server.Mux {
 	mux := server.NewMux()
 	mux.Handle("ask", func(tx *server.Tx, question []byte) ([]byte, error) {
 		if err := tx.Put("question", question); err != nil {
@@ -36,7 +36,7 @@ func application() *server.Mux {
 			return err
 		}
 		question, _ := tx.Get("question")
-		token, more := model(string(question), int(n)-1)
+		token, more := generateToken(string(question), int(n)-1)
 		if err := tx.Put(fmt.Sprintf("token/%06d", n), []byte(token)); err != nil {
 			return err
 		}
@@ -61,9 +61,9 @@ func application() *server.Mux {
 	return mux
 }
 
-// model returns the token at a position of the answer, and whether more follow.
+// generateToken returns the token at a position of the answer, and whether more follow.
 // A real model would continue from the tokens so far.
-func model(question string, at int) (token string, more bool) {
+func generateToken(question string, at int) (token string, more bool) {
 	words := strings.Fields("You asked: " + question + " " + strings.Repeat("Here is one more sentence of a long answer. ", 10))
 	return words[at], at+1 < len(words)
 }

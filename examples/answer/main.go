@@ -84,7 +84,7 @@ func run(ctx context.Context, dir string, away time.Duration) error {
 	if err != nil {
 		return err
 	}
-	last, err := read(ctx, session, "", 10)
+	last, err := printTokens(ctx, session, "", 10)
 	if err != nil {
 		return err
 	}
@@ -105,14 +105,14 @@ func run(ctx context.Context, dir string, away time.Duration) error {
 	if err != nil {
 		return err
 	}
-	_, err = read(ctx, session, last, 1<<20)
+	_, err = printTokens(ctx, session, last, 1<<20)
 	fmt.Println()
 	return err
 }
 
-// read prints the tokens after the one at last, until the answer ends or enough have come. It
+// printTokens prints the tokens after the one at last, until the answer ends or enough have come. It
 // returns where to continue.
-func read(ctx context.Context, s *baton.Session, last string, enough int) (string, error) {
+func printTokens(ctx context.Context, s *baton.Session, last string, enough int) (string, error) {
 	news := make(chan struct{}, 1)
 	wake := func() {
 		select {
@@ -184,7 +184,7 @@ func runNode(ctx context.Context, name, user string, mgmt []string, dir string) 
 	}()
 	return server.Run(ctx, server.Config{
 		Name: name, Data: filepath.Join(dir, name), PKI: filepath.Join(dir, "pki"), UserAddr: user, MgmtAddr: mgmt[0],
-		Join: mgmt[1:], Expect: nodes, Profile: "local", Mux: application(), Authorize: server.Anyone,
+		Join: mgmt[1:], Expect: nodes, Profile: "local", Mux: newMux(), Authorize: server.Anyone,
 	})
 }
 

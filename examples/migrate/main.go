@@ -78,12 +78,12 @@ func run(dir string, moves int) error {
 	var calls, bytes int
 	go func() {
 		var err error
-		calls, err = call(ctx, s, stop)
+		calls, err = callUntilStopped(ctx, s, stop)
 		ended <- err
 	}()
 	go func() {
 		var err error
-		bytes, err = upload(ctx, s, stop)
+		bytes, err = uploadUntilStopped(ctx, s, stop)
 		ended <- err
 	}()
 	for range moves {
@@ -101,9 +101,9 @@ func run(dir string, moves int) error {
 	return s.Close(ctx)
 }
 
-// call calls the session until stop is closed, and checks that neither
+// callUntilStopped calls the session until stop is closed, and checks that neither
 // committed state nor in-memory state is lost.
-func call(ctx context.Context, s *baton.Session, stop chan struct{}) (int, error) {
+func callUntilStopped(ctx context.Context, s *baton.Session, stop chan struct{}) (int, error) {
 	for n := 1; ; n++ {
 		r, err := s.Call(ctx, "step", nil)
 		if err != nil {
@@ -126,13 +126,13 @@ type tally struct {
 	Seq   uint64 // of the call counted last
 }
 
-// application counts calls twice: in the session's replicated state, and in
+// newMux counts calls twice: in the session's replicated state, and in
 // memory. The in-memory count moves with the session.
-func application() *server.Mux {
+func newMux() *server.Mux {
 	var mu sync.Mutex
 	served := map[string]tally{}
 	mux := server.KV()
-	mux.HandleStream("digest", digest, server.Resumable())
+	mux.HandleStream("digest", serveDigestStream, server.Resumable())
 	mux.Handle("step", func(tx *server.Tx, _ []byte) ([]byte, error) {
 		n, err := tx.Incr("steps", 1)
 		if err != nil {
@@ -189,7 +189,7 @@ func openNodes(ctx context.Context, dir string) (nodes []*server.Node, users []s
 			name := fmt.Sprintf("n%d", i+1)
 			nodes[i], err = server.Open(ctx, server.Config{
 				Name: name, Data: filepath.Join(dir, name), PKI: certs, UserAddr: users[i], MgmtAddr: mgmt[i],
-				Join: mgmt, Expect: size, Profile: "local", Mux: application(), Authorize: server.Anyone,
+				Join: mgmt, Expect: size, Profile: "local", Mux: newMux(), Authorize: server.Anyone,
 			})
 			faults <- err
 		}()

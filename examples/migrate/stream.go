@@ -12,10 +12,10 @@ import (
 	"github.com/baton-cluster/baton/server"
 )
 
-// digest is a stream handler that returns the SHA-256 of its input. It moves
+// serveDigestStream is a stream handler that returns the SHA-256 of its input. It moves
 // with its session: it acknowledges the bytes that it has read, and stores the
 // hash's state as the cookie for the handler at the next owner.
-func digest(st *server.ServerStream) error {
+func serveDigestStream(st *server.ServerStream) error {
 	h := sha256.New()
 	if cookie, _ := st.Resumed(); len(cookie) > 0 {
 		if err := h.(encoding.BinaryUnmarshaler).UnmarshalBinary(cookie); err != nil {
@@ -33,13 +33,13 @@ func digest(st *server.ServerStream) error {
 			return err // STREAM_MOVED: the session is about to move
 		}
 		h.Write(buf[:n])
-		if err := acknowledge(st, h); err != nil {
+		if err := ackWithHashState(st, h); err != nil {
 			return err
 		}
 	}
 }
 
-func acknowledge(st *server.ServerStream, h hash.Hash) error {
+func ackWithHashState(st *server.ServerStream, h hash.Hash) error {
 	cookie, err := h.(encoding.BinaryMarshaler).MarshalBinary()
 	if err != nil {
 		return err
@@ -47,8 +47,8 @@ func acknowledge(st *server.ServerStream, h hash.Hash) error {
 	return st.Ack(st.ReadOffset(), cookie)
 }
 
-// upload writes to a digest stream until stop is closed, and compares hashes.
-func upload(ctx context.Context, s *baton.Session, stop chan struct{}) (bytes int, err error) {
+// uploadUntilStopped writes to a digest stream until stop is closed, and compares hashes.
+func uploadUntilStopped(ctx context.Context, s *baton.Session, stop chan struct{}) (bytes int, err error) {
 	st, err := s.OpenStream(ctx, "digest", nil)
 	if err != nil {
 		return 0, err

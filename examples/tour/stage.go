@@ -86,15 +86,15 @@ func (g *stage) apply(cmd *wire.Command) (*wire.Result, error) {
 	return res[0], nil
 }
 
-// mint generates a migration token. The token becomes valid when begin commits
+// mintToken generates a migration token. The token becomes valid when begin commits
 // it.
-func (g *stage) mint() (err error) {
-	g.tok, err = migrate.Mint(rand.Reader)
+func (g *stage) mintToken() (err error) {
+	g.tok, err = migrate.NewToken(rand.Reader)
 	return err
 }
 
-// begin commits BeginMigration, as a move does.
-func (g *stage) begin() error {
+// beginMigration commits BeginMigration, as a move does.
+func (g *stage) beginMigration() error {
 	row := g.st.Row(stageSession)
 	p := migrate.Params{
 		Request:   migrate.Request{Session: stageSession, Reason: wire.Reason_REASON_ADMIN_REQUEST, Priority: migrate.PriorityDefault},
@@ -107,7 +107,7 @@ func (g *stage) begin() error {
 	if row.GetOwner().GetWorker() == to.GetWorker() {
 		to = g.owners[1]
 	}
-	cmd, err := initiate(p, &migrate.Plan{Source: row.GetOwner(), Target: to, SourceEpoch: row.GetEpoch()}, g.nowUS)
+	cmd, err := beginCommandOfMove(p, &migrate.Plan{Source: row.GetOwner(), Target: to, SourceEpoch: row.GetEpoch()}, g.nowUS)
 	if err != nil {
 		return err
 	}
@@ -116,9 +116,9 @@ func (g *stage) begin() error {
 	return err
 }
 
-// initiate runs a move from its request to the command that begins it, and
+// beginCommandOfMove runs a move from its request to the command that begins it, and
 // returns that command.
-func initiate(p migrate.Params, plan *migrate.Plan, nowUS uint64) (*wire.Command, error) {
+func beginCommandOfMove(p migrate.Params, plan *migrate.Plan, nowUS uint64) (*wire.Command, error) {
 	if err := p.Request.Validate(); err != nil {
 		return nil, err
 	}
@@ -134,16 +134,16 @@ func initiate(p migrate.Params, plan *migrate.Plan, nowUS uint64) (*wire.Command
 
 func (g *stage) binding() migrate.Binding { return migrate.BindingOf(g.clusterID, g.m) }
 
-func (g *stage) check(b migrate.Binding) error {
+func (g *stage) checkToken(b migrate.Binding) error {
 	m := g.m
 	if m != nil {
 		m = g.st.Migration(m.GetId())
 	}
-	return migrate.Check(g.tok, b, m, g.nowUS)
+	return migrate.CheckToken(g.tok, b, m, g.nowUS)
 }
 
-// snapshot creates and seals the connection state with n bytes of live state.
-func (g *stage) snapshot(n int) (sealed []byte, digest uint64, err error) {
+// sealSnapshot creates and seals the connection state with n bytes of live state.
+func (g *stage) sealSnapshot(n int) (sealed []byte, digest uint64, err error) {
 	cs := &wire.ConnectionState{
 		Version: migrate.SnapshotVersion, ClusterId: g.clusterID, Migration: g.m.GetId(), Session: stageSession,
 		SourceEpoch: g.m.GetSourceEpoch(), Target: g.m.GetTarget().GetWorker(), Change: g.st.Row(stageSession).GetChange(),
@@ -152,15 +152,15 @@ func (g *stage) snapshot(n int) (sealed []byte, digest uint64, err error) {
 	return migrate.Seal(g.key, g.binding(), cs, rand.Reader)
 }
 
-func (g *stage) pivot(digest uint64) error {
+func (g *stage) commitPivot(digest uint64) error {
 	_, err := g.apply(&wire.Command{Kind: &wire.Command_Pivot{Pivot: &wire.CommitPivot{
 		Migration: g.m.GetId(), Change: g.st.Row(stageSession).GetChange(), Digest: digest, Attested: g.m.GetId(),
 	}}})
 	return err
 }
 
-// refusedAs returns an error unless err has the code want.
-func refusedAs(want wire.Code, err error) (string, error) {
+// expectCode returns an error unless err has the code want.
+func expectCode(want wire.Code, err error) (string, error) {
 	if got := wire.CodeOf(err); got != want {
 		return "", fmt.Errorf("%v instead of the refusal %s: %w", got, want.Label(), err)
 	}

@@ -17,9 +17,9 @@ func tourTokens() []Step {
 		return "", err
 	})
 	if r.steps[0].OK {
-		r.refusals()
-		r.snapshots()
-		r.ends()
+		r.showRefusals()
+		r.showSnapshots()
+		r.showTokenEnds()
 	}
 	return r.steps
 }
@@ -35,50 +35,50 @@ func (r *tokenRehearsal) step(name string, do func() (string, error)) {
 	r.steps = append(r.steps, runStep(name, do))
 }
 
-// refused presents the token for another use.
-func (r *tokenRehearsal) refused(name string, want wire.Code, change func(*migrate.Binding)) {
+// expectRefusal presents the token for another use.
+func (r *tokenRehearsal) expectRefusal(name string, want wire.Code, change func(*migrate.Binding)) {
 	r.step(name, func() (string, error) {
 		b := r.binding()
 		change(&b)
-		return refusedAs(want, r.check(b))
+		return expectCode(want, r.checkToken(b))
 	})
 }
 
-func (r *tokenRehearsal) refusals() {
+func (r *tokenRehearsal) showRefusals() {
 	r.step("mint a token of 256 random bits", func() (string, error) {
-		if err := r.mint(); err != nil {
+		if err := r.mintToken(); err != nil {
 			return "", err
 		}
-		return refusedAs(wire.Code_TOKEN_UNKNOWN, r.check(r.binding()))
+		return expectCode(wire.Code_TOKEN_UNKNOWN, r.checkToken(r.binding()))
 	})
 	r.step("begin the migration: only the token's hash is in the log", func() (string, error) {
-		if err := r.begin(); err != nil {
+		if err := r.beginMigration(); err != nil {
 			return "", err
 		}
 		return fmt.Sprintf("migration %d", r.m.GetId()), nil
 	})
 	r.step("the target checks the token, and does not consume it", func() (string, error) {
-		if err := r.check(r.binding()); err != nil {
+		if err := r.checkToken(r.binding()); err != nil {
 			return "", err
 		}
-		return "active", r.check(r.binding())
+		return "active", r.checkToken(r.binding())
 	})
 	r.step("a forged token", func() (string, error) {
 		real := r.tok
 		r.tok[0] ^= 1
-		err := r.check(r.binding())
+		err := r.checkToken(r.binding())
 		r.tok = real
-		return refusedAs(wire.Code_TOKEN_UNKNOWN, err)
+		return expectCode(wire.Code_TOKEN_UNKNOWN, err)
 	})
-	r.refused("for another session", wire.Code_TOKEN_WRONG_SESSION, func(b *migrate.Binding) { b.Session = "other" })
-	r.refused("for another epoch", wire.Code_TOKEN_WRONG_EPOCH, func(b *migrate.Binding) { b.SourceEpoch++ })
-	r.refused("at another target", wire.Code_TOKEN_WRONG_TARGET, func(b *migrate.Binding) { b.Target = b.Source })
-	r.refused("in another cluster", wire.Code_TOKEN_WRONG_CLUSTER, func(b *migrate.Binding) { b.ClusterID = []byte("another cluster") })
+	r.expectRefusal("for another session", wire.Code_TOKEN_WRONG_SESSION, func(b *migrate.Binding) { b.Session = "other" })
+	r.expectRefusal("for another epoch", wire.Code_TOKEN_WRONG_EPOCH, func(b *migrate.Binding) { b.SourceEpoch++ })
+	r.expectRefusal("at another target", wire.Code_TOKEN_WRONG_TARGET, func(b *migrate.Binding) { b.Target = b.Source })
+	r.expectRefusal("in another cluster", wire.Code_TOKEN_WRONG_CLUSTER, func(b *migrate.Binding) { b.ClusterID = []byte("another cluster") })
 }
 
-func (r *tokenRehearsal) snapshots() {
+func (r *tokenRehearsal) showSnapshots() {
 	r.step("seal the connection state for this migration", func() (_ string, err error) {
-		r.sealed, r.digest, err = r.snapshot(stageLiveBytes)
+		r.sealed, r.digest, err = r.sealSnapshot(stageLiveBytes)
 		return fmt.Sprintf("%d bytes", len(r.sealed)), err
 	})
 	r.step("the target opens it, and finds the same digest", func() (string, error) {
@@ -92,31 +92,31 @@ func (r *tokenRehearsal) snapshots() {
 		bad := append([]byte(nil), r.sealed...)
 		bad[len(bad)/2] ^= 1
 		_, _, err := migrate.Unseal(r.key, r.binding(), bad)
-		return refusedAs(wire.Code_SNAPSHOT_BAD, err)
+		return expectCode(wire.Code_SNAPSHOT_BAD, err)
 	})
 	r.step("a snapshot put to another use", func() (string, error) {
 		b := r.binding()
 		b.SourceEpoch++
 		_, _, err := migrate.Unseal(r.key, b, r.sealed)
-		return refusedAs(wire.Code_SNAPSHOT_BAD, err)
+		return expectCode(wire.Code_SNAPSHOT_BAD, err)
 	})
 	r.step("a snapshot over the cap", func() (string, error) {
-		_, _, err := r.snapshot(wire.LiveBytesMax + 1)
-		return refusedAs(wire.Code_SNAPSHOT_TOO_LARGE, err)
+		_, _, err := r.sealSnapshot(wire.LiveBytesMax + 1)
+		return expectCode(wire.Code_SNAPSHOT_TOO_LARGE, err)
 	})
 }
 
-func (r *tokenRehearsal) ends() {
+func (r *tokenRehearsal) showTokenEnds() {
 	again := func() error {
-		if err := r.mint(); err != nil {
+		if err := r.mintToken(); err != nil {
 			return err
 		}
-		return r.begin()
+		return r.beginMigration()
 	}
 	r.step("the pivot commits, and consumes the token", func() (string, error) {
-		return "owner " + r.m.GetTarget().GetWorker(), r.pivot(r.digest)
+		return "owner " + r.m.GetTarget().GetWorker(), r.commitPivot(r.digest)
 	})
-	r.step("the same token again", func() (string, error) { return refusedAs(wire.Code_TOKEN_USED, r.check(r.binding())) })
+	r.step("the same token again", func() (string, error) { return expectCode(wire.Code_TOKEN_USED, r.checkToken(r.binding())) })
 	r.step("an aborted migration revokes its token", func() (string, error) {
 		if err := again(); err != nil {
 			return "", err
@@ -124,13 +124,13 @@ func (r *tokenRehearsal) ends() {
 		if _, err := r.apply(&wire.Command{Kind: &wire.Command_Abort{Abort: &wire.AbortMigration{Migration: r.m.GetId(), Reason: "rehearsal"}}}); err != nil {
 			return "", err
 		}
-		return refusedAs(wire.Code_TOKEN_REVOKED, r.check(r.binding()))
+		return expectCode(wire.Code_TOKEN_REVOKED, r.checkToken(r.binding()))
 	})
 	r.step("a migration past its deadline", func() (string, error) {
 		if err := again(); err != nil {
 			return "", err
 		}
 		r.nowUS = r.m.GetDeadlineUs() + 1
-		return refusedAs(wire.Code_TOKEN_EXPIRED, r.check(r.binding()))
+		return expectCode(wire.Code_TOKEN_EXPIRED, r.checkToken(r.binding()))
 	})
 }

@@ -26,7 +26,7 @@ type tour struct {
 }
 
 // walks are the tours that run on a cluster.
-var walks = map[string]func(*tour, context.Context){"lifecycle": (*tour).lifecycle, "session": (*tour).session, "service": (*tour).service}
+var walks = map[string]func(*tour, context.Context){"lifecycle": (*tour).showLifecycle, "session": (*tour).showMovingSession, "service": (*tour).showMoveRequests}
 
 func tourCluster(ctx context.Context, walk func(*tour, context.Context)) []Step {
 	ctx, cancel := context.WithTimeout(ctx, tourMax)
@@ -66,8 +66,8 @@ func (t *tour) step(name string, do func() (string, error)) {
 	}
 }
 
-// refused runs a step that must fail with the given code.
-func (t *tour) refused(name, code string, do func() error) {
+// expectRefusal runs a step that must fail with the given code.
+func (t *tour) expectRefusal(name, code string, do func() error) {
 	t.step(name, func() (string, error) {
 		err := do()
 		if got := baton.CodeOf(err).String(); got != code {
@@ -77,7 +77,7 @@ func (t *tour) refused(name, code string, do func() error) {
 	})
 }
 
-func (t *tour) open(ctx context.Context, id string) {
+func (t *tour) openSession(ctx context.Context, id string) {
 	t.step("open a session", func() (_ string, err error) {
 		if t.s, err = t.c.Open(ctx, baton.OpenOptions{ID: id, TTL: time.Minute}); err != nil {
 			return "", err
@@ -86,8 +86,8 @@ func (t *tour) open(ctx context.Context, id string) {
 	})
 }
 
-// incr runs a step that increments the counter and expects the result want.
-func (t *tour) incr(ctx context.Context, name string, want int64) {
+// expectIncrement runs a step that increments the counter and expects the result want.
+func (t *tour) expectIncrement(ctx context.Context, name string, want int64) {
 	t.step(name, func() (string, error) {
 		n, r, err := t.s.Incr(ctx, checker.KeyCounter, 1)
 		if err == nil && n != want {
@@ -97,8 +97,8 @@ func (t *tour) incr(ctx context.Context, name string, want int64) {
 	})
 }
 
-// elsewhere returns a node that does not own the session.
-func (t *tour) elsewhere() string {
+// nonOwnerNode returns a node that does not own the session.
+func (t *tour) nonOwnerNode() string {
 	for _, n := range t.f.Nodes {
 		if n.Name != t.s.Owner().Name {
 			return n.Name
@@ -107,8 +107,8 @@ func (t *tour) elsewhere() string {
 	return ""
 }
 
-// move moves the session, which must go through all states in order.
-func (t *tour) move(ctx context.Context, id, to string) (admin.MigrationInfo, error) {
+// moveSession moves the session, which must go through all states in order.
+func (t *tour) moveSession(ctx context.Context, id, to string) (admin.MigrationInfo, error) {
 	m, err := t.admin.Migrate(ctx, admin.MigrateRequest{Session: id, To: to, Reason: "load_balancing"})
 	if err != nil {
 		return m, err
@@ -134,14 +134,14 @@ var allStates = []string{
 	"Pivoting", "Verifying", "Completing", "Completed",
 }
 
-func (t *tour) lifecycle(ctx context.Context) {
+func (t *tour) showLifecycle(ctx context.Context) {
 	const id = "tour-lifecycle"
-	t.open(ctx, id)
-	t.incr(ctx, "a call at the first owner", 1)
+	t.openSession(ctx, id)
+	t.expectIncrement(ctx, "a call at the first owner", 1)
 	var m admin.MigrationInfo
 	t.step("move it: every state in order", func() (_ string, err error) {
 		before := t.s.Epoch()
-		m, err = t.move(ctx, id, t.elsewhere())
+		m, err = t.moveSession(ctx, id, t.nonOwnerNode())
 		if err == nil && m.Epoch <= before {
 			err = fmt.Errorf("epoch %d after %d", m.Epoch, before)
 		}
@@ -152,25 +152,25 @@ func (t *tour) lifecycle(ctx context.Context) {
 			t.steps = append(t.steps, Step{Name: "state " + s.State, OK: true, TookUS: s.TookUS})
 		}
 	}
-	t.incr(ctx, "the next call at the next owner", 2)
-	t.refused("a pivoted move cannot be aborted", "migration_pivoted", func() error {
+	t.expectIncrement(ctx, "the next call at the next owner", 2)
+	t.expectRefusal("a pivoted move cannot be aborted", "migration_pivoted", func() error {
 		_, err := t.admin.AbortMigration(ctx, m.Migration)
 		return err
 	})
 	t.step("move it back", func() (string, error) {
-		back, err := t.move(ctx, id, m.From)
+		back, err := t.moveSession(ctx, id, m.From)
 		if err == nil && back.Epoch <= m.Epoch {
 			err = fmt.Errorf("epoch %d after %d: an old owner would be taken for the new one", back.Epoch, m.Epoch)
 		}
 		return fmt.Sprintf("epoch %d", back.Epoch), err
 	})
-	t.incr(ctx, "a call back home", 3)
-	t.history(ctx, id, 3)
-	t.verify(ctx)
+	t.expectIncrement(ctx, "a call back home", 3)
+	t.checkHistory(ctx, id, 3)
+	t.verifyCluster(ctx)
 }
 
-// history runs a step that checks the session's history of owners.
-func (t *tour) history(ctx context.Context, id string, want int) {
+// checkHistory runs a step that checks the session's history of owners.
+func (t *tour) checkHistory(ctx context.Context, id string, want int) {
 	t.step("explain who owned it, and why", func() (string, error) {
 		e, err := t.admin.Explain(ctx, id)
 		if err == nil && len(e.Changes) != want {
@@ -180,7 +180,7 @@ func (t *tour) history(ctx context.Context, id string, want int) {
 	})
 }
 
-func (t *tour) verify(ctx context.Context) {
+func (t *tour) verifyCluster(ctx context.Context) {
 	t.step("verify: no two owners, the same state everywhere", func() (string, error) {
 		v, err := t.admin.Verify(ctx)
 		if err == nil && !v.OK {

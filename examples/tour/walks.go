@@ -11,20 +11,20 @@ import (
 
 // The tours that show a move from the client's and from the operator's side.
 
-// session shows a client whose session moves under it.
-func (t *tour) session(ctx context.Context) {
+// showMovingSession shows a client whose session moves under it.
+func (t *tour) showMovingSession(ctx context.Context) {
 	const id = "tour-session"
-	t.open(ctx, id)
+	t.openSession(ctx, id)
 	moves, pushes := make(chan baton.Move, 8), make(chan uint64, 8)
 	t.step("follow its pushes and moves", func() (string, error) {
 		t.s.OnMove(func(m baton.Move) { moves <- m })
 		t.s.OnPush(func(m baton.Push) { pushes <- m.Seq })
 		return "", nil
 	})
-	t.incr(ctx, "a call", 1)
-	t.pushed(ctx, pushes, "a durable push at the first owner", 1)
+	t.expectIncrement(ctx, "a call", 1)
+	t.expectPush(ctx, pushes, "a durable push at the first owner", 1)
 	t.step("move it while its client is attached", func() (string, error) {
-		if _, err := t.move(ctx, id, t.elsewhere()); err != nil {
+		if _, err := t.moveSession(ctx, id, t.nonOwnerNode()); err != nil {
 			return "", err
 		}
 		select {
@@ -37,8 +37,8 @@ func (t *tour) session(ctx context.Context) {
 			return "", fmt.Errorf("the client saw no move: %w", ctx.Err())
 		}
 	})
-	t.incr(ctx, "the same handle calls on", 2)
-	t.pushed(ctx, pushes, "the next push: none lost, none twice", 2)
+	t.expectIncrement(ctx, "the same handle calls on", 2)
+	t.expectPush(ctx, pushes, "the next push: none lost, none twice", 2)
 
 	var secret []byte
 	t.step("leave it", func() (string, error) {
@@ -46,10 +46,10 @@ func (t *tour) session(ctx context.Context) {
 		return "it lives on for its time to live", t.s.Detach(ctx)
 	})
 	t.step("move it while no client is attached", func() (string, error) {
-		m, err := t.move(ctx, id, t.elsewhere())
+		m, err := t.moveSession(ctx, id, t.nonOwnerNode())
 		return fmt.Sprintf("to %s, epoch %d", m.To, m.Epoch), err
 	})
-	t.refused("resume it with a wrong secret", "bad_secret", func() error {
+	t.expectRefusal("resume it with a wrong secret", "bad_secret", func() error {
 		_, err := t.c.Resume(ctx, id, make([]byte, wire.SecretBytes))
 		return err
 	})
@@ -57,19 +57,19 @@ func (t *tour) session(ctx context.Context) {
 		t.s, err = t.c.Resume(ctx, id, secret)
 		return "", err
 	})
-	t.incr(ctx, "its state is all there", 3)
-	t.history(ctx, id, 3)
+	t.expectIncrement(ctx, "its state is all there", 3)
+	t.checkHistory(ctx, id, 3)
 	t.step("close it", func() (string, error) { return "", t.s.Close(ctx) })
-	t.refused("it cannot be resumed", "session_closed", func() error {
+	t.expectRefusal("it cannot be resumed", "session_closed", func() error {
 		_, err := t.c.Resume(ctx, id, secret)
 		return err
 	})
-	t.verify(ctx)
+	t.verifyCluster(ctx)
 }
 
-// pushed requests a push, and waits until it arrives with the sequence number
+// expectPush requests a push, and waits until it arrives with the sequence number
 // want.
-func (t *tour) pushed(ctx context.Context, pushes <-chan uint64, name string, want uint64) {
+func (t *tour) expectPush(ctx context.Context, pushes <-chan uint64, name string, want uint64) {
 	t.step(name, func() (string, error) {
 		if _, err := t.s.Push(ctx, []byte("hello")); err != nil {
 			return "", err
@@ -86,18 +86,18 @@ func (t *tour) pushed(ctx context.Context, pushes <-chan uint64, name string, wa
 	})
 }
 
-// service shows how the cluster handles requests for moves.
-func (t *tour) service(ctx context.Context) {
+// showMoveRequests shows how the cluster handles requests for moves.
+func (t *tour) showMoveRequests(ctx context.Context) {
 	const id = "tour-service"
 	migrate := func(req admin.MigrateRequest) func() error {
 		return func() error { _, err := t.admin.Migrate(ctx, req); return err }
 	}
-	t.refused("move a session that does not exist", "unknown_session", migrate(admin.MigrateRequest{Session: "nobody", To: "n1"}))
-	t.open(ctx, id)
-	t.incr(ctx, "a call", 1)
-	t.refused("move it to a node that does not exist", "unknown_worker", migrate(admin.MigrateRequest{Session: id, To: "n9"}))
-	t.refused("move it for no known reason", "bad_request", migrate(admin.MigrateRequest{Session: id, Reason: "boredom"}))
-	t.refused("move it with a priority that there is not", "bad_request", migrate(admin.MigrateRequest{Session: id, Priority: 9}))
+	t.expectRefusal("move a session that does not exist", "unknown_session", migrate(admin.MigrateRequest{Session: "nobody", To: "n1"}))
+	t.openSession(ctx, id)
+	t.expectIncrement(ctx, "a call", 1)
+	t.expectRefusal("move it to a node that does not exist", "unknown_worker", migrate(admin.MigrateRequest{Session: id, To: "n9"}))
+	t.expectRefusal("move it for no known reason", "bad_request", migrate(admin.MigrateRequest{Session: id, Reason: "boredom"}))
+	t.expectRefusal("move it with a priority that there is not", "bad_request", migrate(admin.MigrateRequest{Session: id, Priority: 9}))
 	t.step("move it to where it is", func() (string, error) {
 		err := migrate(admin.MigrateRequest{Session: id, To: t.s.Owner().Name})()
 		if code := baton.CodeOf(err).String(); code != "same_node" {
@@ -105,10 +105,10 @@ func (t *tour) service(ctx context.Context) {
 		}
 		return "refused: same_node", nil
 	})
-	t.incr(ctx, "no refusal has disturbed it", 2)
+	t.expectIncrement(ctx, "no refusal has disturbed it", 2)
 	var m admin.MigrationInfo
 	t.step("let the cluster choose where to", func() (_ string, err error) {
-		m, err = t.move(ctx, id, "")
+		m, err = t.moveSession(ctx, id, "")
 		return fmt.Sprintf("to %s", m.To), err
 	})
 	t.step("it is on record", func() (string, error) {
@@ -130,8 +130,8 @@ func (t *tour) service(ctx context.Context) {
 		}
 		return fmt.Sprintf("%d moved, %d lost, %d twice", r.Moved, r.Lost, r.Duplicated), err
 	})
-	t.refused("move it back to the node that drains", "target_draining", migrate(admin.MigrateRequest{Session: id, To: m.To}))
+	t.expectRefusal("move it back to the node that drains", "target_draining", migrate(admin.MigrateRequest{Session: id, To: m.To}))
 	t.step("end the drain", func() (string, error) { return "", t.admin.Undrain(ctx, m.To) })
-	t.incr(ctx, "a call after all this", 3)
-	t.verify(ctx)
+	t.expectIncrement(ctx, "a call after all this", 3)
+	t.verifyCluster(ctx)
 }

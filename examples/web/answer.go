@@ -30,9 +30,9 @@ type word struct {
 	More bool   `json:"more"`
 }
 
-// answers writes an answer, one word for each alarm. A word is committed together with the
+// registerAnswers writes an answer, one word for each alarm. A word is committed together with the
 // alarm for the next one, so the answer goes on whichever server stops.
-func answers(mux *server.Mux) {
+func registerAnswers(mux *server.Mux) {
 	mux.Handle("ask", func(tx *server.Tx, question []byte) ([]byte, error) {
 		if len(question) == 0 || len(question) > questionBytesMax {
 			return nil, errors.New("a question has 1 to 500 bytes")

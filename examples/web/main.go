@@ -61,7 +61,7 @@ func (c *cluster) run(ctx context.Context) error {
 		return err
 	}
 	for i := range c.nodes {
-		if err := pki.Issue(certs, name(i), []string{c.host}); err != nil {
+		if err := pki.Issue(certs, nodeName(i), []string{c.host}); err != nil {
 			return err
 		}
 		c.user = append(c.user, fmt.Sprintf("%s:%d", c.host, 7500+10*i))
@@ -69,7 +69,7 @@ func (c *cluster) run(ctx context.Context) error {
 	}
 	faults := make(chan error, len(c.nodes))
 	for i := range c.nodes {
-		go func() { faults <- c.open(ctx, i) }()
+		go func() { faults <- c.openNode(ctx, i) }()
 	}
 	for range c.nodes {
 		if err := <-faults; err != nil {
@@ -86,7 +86,7 @@ func (c *cluster) run(ctx context.Context) error {
 	// All visitors may draw. An application with users checks them here.
 	http.HandleFunc("GET /ticket", func(w http.ResponseWriter, _ *http.Request) { _, _ = fmt.Fprint(w, ticket) })
 	http.HandleFunc("POST /deploy", func(w http.ResponseWriter, r *http.Request) {
-		if err := c.deploy(context.WithoutCancel(r.Context())); err != nil {
+		if err := c.rollingRestart(context.WithoutCancel(r.Context())); err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 		}
 	})
@@ -100,11 +100,11 @@ func (c *cluster) run(ctx context.Context) error {
 	return srv.ListenAndServe()
 }
 
-// application has the methods of both pages.
-func application() *server.Mux {
+// newMux has the methods of both pages.
+func newMux() *server.Mux {
 	mux := server.NewMux()
-	answers(mux)
-	whiteboard(mux)
+	registerAnswers(mux)
+	registerWhiteboard(mux)
 	return mux
 }
 
@@ -117,25 +117,25 @@ func (c *cluster) urls() []string {
 	return all
 }
 
-func name(i int) string { return fmt.Sprintf("n%d", i+1) }
+func nodeName(i int) string { return fmt.Sprintf("n%d", i+1) }
 
-func (c *cluster) open(ctx context.Context, i int) (err error) {
+func (c *cluster) openNode(ctx context.Context, i int) (err error) {
 	c.nodes[i], err = server.Open(ctx, server.Config{
-		Name: name(i), Data: filepath.Join(c.dir, name(i)), PKI: filepath.Join(c.dir, "pki"), UserAddr: c.user[i], MgmtAddr: c.mgmt[i],
-		Join: c.mgmt, Expect: len(c.nodes), Profile: "local", Mux: application(), Authorize: server.Anyone, Web: &server.Web{},
+		Name: nodeName(i), Data: filepath.Join(c.dir, nodeName(i)), PKI: filepath.Join(c.dir, "pki"), UserAddr: c.user[i], MgmtAddr: c.mgmt[i],
+		Join: c.mgmt, Expect: len(c.nodes), Profile: "local", Mux: newMux(), Authorize: server.Anyone, Web: &server.Web{},
 	})
 	return err
 }
 
-// deploy restarts all nodes in turn, as for a new version.
-func (c *cluster) deploy(ctx context.Context) error {
+// rollingRestart restarts all nodes in turn, as for a new version.
+func (c *cluster) rollingRestart(ctx context.Context) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for i, n := range c.nodes {
 		if err := n.Shutdown(ctx); err != nil {
 			return err
 		}
-		if err := c.open(ctx, i); err != nil {
+		if err := c.openNode(ctx, i); err != nil {
 			return err
 		}
 	}

@@ -18,8 +18,8 @@ const (
 	strokeBytesMax = 1000
 )
 
-// whiteboard keeps the strokes in the session, and sends each to everyone who draws.
-func whiteboard(mux *server.Mux) {
+// registerWhiteboard keeps the strokes in the session, and sends each to everyone who draws.
+func registerWhiteboard(mux *server.Mux) {
 	key := func(n int64) string { return fmt.Sprintf("stroke %d", n%strokesMax) }
 	mux.Handle("draw", func(tx *server.Tx, stroke []byte) ([]byte, error) {
 		if len(stroke) > strokeBytesMax || !json.Valid(stroke) {

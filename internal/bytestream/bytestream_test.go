@@ -38,7 +38,7 @@ func (p *pair) write(n int) {
 	if p.s.Finished() {
 		return
 	}
-	room := p.s.Room()
+	room := p.s.WritableBytes()
 	took := p.s.Write(run(p.written, n))
 	if took != min(n, room) {
 		p.t.Fatalf("%d of %d bytes taken with room for %d", took, n, room)
@@ -47,7 +47,7 @@ func (p *pair) write(n int) {
 }
 
 func (p *pair) send() {
-	if c, ok := p.s.Next(); ok {
+	if c, ok := p.s.NextChunk(); ok {
 		c.Data = bytes.Clone(c.Data)
 		p.wire = append(p.wire, c)
 	}
@@ -66,17 +66,17 @@ func (p *pair) deliver() {
 		}
 		p.acks = p.acks[1:]
 	}
-	if p.r.Next()-p.r.Acked() > WindowBytes {
+	if p.r.ExpectedOffset()-p.r.AckedOffset() > WindowBytes {
 		p.t.Fatal("more than a window is held")
 	}
 }
 
 // take reads, and checks that what is read is what comes next.
 func (p *pair) take(n int) {
-	if p.r.ReadTo() == p.r.Acked()+WindowBytes {
+	if p.r.ReadOffset() == p.r.AckedOffset()+WindowBytes {
 		p.ack(WindowBytes)
 	}
-	buf := make([]byte, min(uint64(n), p.r.Next()-p.r.ReadTo()+1))
+	buf := make([]byte, min(uint64(n), p.r.ExpectedOffset()-p.r.ReadOffset()+1))
 	k, err := p.r.Read(buf)
 	if err != nil && err != io.EOF {
 		p.t.Fatal(err)
@@ -96,7 +96,7 @@ func (p *pair) ack(n int) {
 		p.t.Fatal(err)
 	}
 	p.done = to
-	if to, due := p.r.Due(); due {
+	if to, due := p.r.TakeDueAck(); due {
 		p.acks = append(p.acks, to)
 	}
 }
@@ -104,7 +104,7 @@ func (p *pair) ack(n int) {
 // reconnect loses what is on the connection and begins another.
 func (p *pair) reconnect() {
 	p.wire, p.acks = nil, nil
-	if err := errors.Join(p.s.Ack(p.r.AckNow()), p.s.Rewind(p.r.Next())); err != nil {
+	if err := errors.Join(p.s.Ack(p.r.TakeAck()), p.s.Rewind(p.r.ExpectedOffset())); err != nil {
 		p.t.Fatal(err)
 	}
 }
@@ -126,18 +126,18 @@ func (p *pair) step(op byte, n int) {
 	case 5:
 		p.reconnect()
 	case 6:
-		p.r = NewReceiver(p.r.Acked())
+		p.r = NewReceiver(p.r.AckedOffset())
 		p.read = p.done
 		p.reconnect()
 	case 7:
-		p.s = NewSender(p.s.Acked(), bytes.Clone(p.s.Kept()), p.s.Finished())
+		p.s = NewSender(p.s.AckedOffset(), bytes.Clone(p.s.UnackedBytes()), p.s.Finished())
 		p.reconnect()
 	}
 }
 
 // finish brings everything across and checks that it is all there.
 func (p *pair) finish() {
-	for p.r.Next() < p.written {
+	for p.r.ExpectedOffset() < p.written {
 		p.send()
 		p.deliver()
 		p.take(WindowBytes)
@@ -158,7 +158,7 @@ func (p *pair) finish() {
 	if n, err := p.r.Read(make([]byte, 1)); n != 0 || err != io.EOF {
 		p.t.Fatalf("after the end: %d, %v", n, err)
 	}
-	if p.read != p.written || p.s.Room() != 0 {
+	if p.read != p.written || p.s.WritableBytes() != 0 {
 		p.t.Fatalf("%d of %d bytes arrived", p.read, p.written)
 	}
 }
@@ -229,7 +229,7 @@ func TestOtherSideIsNotBelieved(t *testing.T) {
 			t.Errorf("behind the end: %v", err)
 		}
 	}
-	if r.Next() != 3 || string(r.held) != "end" {
+	if r.ExpectedOffset() != 3 || string(r.held) != "end" {
 		t.Errorf("%q has come", r.held)
 	}
 	if err := r.Ack(1); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
@@ -247,7 +247,7 @@ func TestReaderThatNeverAcknowledgesIsTold(t *testing.T) {
 	}
 	for range 2 {
 		_, err := p.r.Read(make([]byte, WindowBytes))
-		if p.r.ReadTo() < WindowBytes {
+		if p.r.ReadOffset() < WindowBytes {
 			t.Fatal("the window did not come at once")
 		}
 		if !p.r.Readable() {

@@ -74,21 +74,21 @@ func (r *Receiver) Ack(to uint64) error {
 	return nil
 }
 
-// Acked returns the offset of the first unacknowledged byte.
-func (r *Receiver) Acked() uint64 { return r.acked }
+// AckedOffset returns the offset of the first unacknowledged byte.
+func (r *Receiver) AckedOffset() uint64 { return r.acked }
 
-// ReadTo returns the offset of the first unread byte.
-func (r *Receiver) ReadTo() uint64 { return r.read }
+// ReadOffset returns the offset of the first unread byte.
+func (r *Receiver) ReadOffset() uint64 { return r.read }
 
-// Next returns the offset of the next byte expected from the peer.
-func (r *Receiver) Next() uint64 { return r.next }
+// ExpectedOffset returns the offset of the next byte expected from the peer.
+func (r *Receiver) ExpectedOffset() uint64 { return r.next }
 
 // Finished reports whether the end of the stream was received.
 func (r *Receiver) Finished() bool { return r.fin }
 
-// Due returns the acknowledgement to send, if one is due, and records it as
+// TakeDueAck returns the acknowledgement to send, if one is due, and records it as
 // sent. Acknowledgements are batched: see ackEvery.
-func (r *Receiver) Due() (to uint64, due bool) {
+func (r *Receiver) TakeDueAck() (to uint64, due bool) {
 	if r.acked < r.ackSent+ackEvery {
 		return 0, false
 	}
@@ -96,8 +96,8 @@ func (r *Receiver) Due() (to uint64, due bool) {
 	return r.acked, true
 }
 
-// AckNow returns the current acknowledgement, with which a new connection begins.
-func (r *Receiver) AckNow() uint64 {
+// TakeAck returns the current acknowledgement, with which a new connection begins.
+func (r *Receiver) TakeAck() uint64 {
 	r.ackSent = r.acked
 	return r.acked
 }

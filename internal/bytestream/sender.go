@@ -17,8 +17,8 @@ func NewSender(acked uint64, kept []byte, fin bool) Sender {
 	return Sender{acked: acked, sent: acked, kept: kept, fin: fin}
 }
 
-// Room returns how many bytes Write would accept now.
-func (s *Sender) Room() int {
+// WritableBytes returns how many bytes Write would accept now.
+func (s *Sender) WritableBytes() int {
 	if s.fin {
 		return 0
 	}
@@ -27,7 +27,7 @@ func (s *Sender) Room() int {
 
 // Write buffers as much of p as fits, and returns the number of bytes.
 func (s *Sender) Write(p []byte) int {
-	n := min(len(p), s.Room())
+	n := min(len(p), s.WritableBytes())
 	s.kept = append(s.kept, p[:n]...)
 	return n
 }
@@ -38,36 +38,36 @@ func (s *Sender) Finish() { s.fin = true }
 // Finished reports whether Finish was called.
 func (s *Sender) Finished() bool { return s.fin }
 
-// Acked returns the offset of the first byte that the remote application has
+// AckedOffset returns the offset of the first byte that the remote application has
 // not acknowledged.
-func (s *Sender) Acked() uint64 { return s.acked }
+func (s *Sender) AckedOffset() uint64 { return s.acked }
 
-// End returns the offset of the next Write.
-func (s *Sender) End() uint64 { return s.acked + uint64(len(s.kept)) }
+// EndOffset returns the offset of the next Write.
+func (s *Sender) EndOffset() uint64 { return s.acked + uint64(len(s.kept)) }
 
-// Kept returns the bytes from Acked on. They are valid until the next call.
-func (s *Sender) Kept() []byte { return s.kept }
+// UnackedBytes returns the bytes from AckedOffset on. They are valid until the next call.
+func (s *Sender) UnackedBytes() []byte { return s.kept }
 
-// Next returns the next chunk to send, if any. Its data is valid until the next
+// NextChunk returns the next chunk to send, if any. Its data is valid until the next
 // call.
-func (s *Sender) Next() (Chunk, bool) {
+func (s *Sender) NextChunk() (Chunk, bool) {
 	rest := s.kept[s.sent-s.acked:]
 	if len(rest) == 0 && (!s.fin || s.finSent) {
 		return Chunk{}, false
 	}
 	c := Chunk{Offset: s.sent, Data: rest[:min(len(rest), ChunkBytesMax)]}
 	s.sent += uint64(len(c.Data))
-	if s.fin && s.sent == s.End() {
+	if s.fin && s.sent == s.EndOffset() {
 		c.Fin, s.finSent = true, true
 	}
 	return c, true
 }
 
 // Ack drops the bytes below offset to, which the peer has acknowledged. It
-// fails with BAD_REQUEST if to is beyond End.
+// fails with BAD_REQUEST if to is beyond EndOffset.
 func (s *Sender) Ack(to uint64) error {
-	if to > s.End() {
-		return badRequest("byte %d was acknowledged, and only %d were sent", to, s.End())
+	if to > s.EndOffset() {
+		return badRequest("byte %d was acknowledged, and only %d were sent", to, s.EndOffset())
 	}
 	if to <= s.acked {
 		return nil
@@ -81,10 +81,10 @@ func (s *Sender) Ack(to uint64) error {
 }
 
 // Rewind restarts sending at offset from, for a new connection. It fails with
-// BAD_REQUEST if from is below Acked or beyond End.
+// BAD_REQUEST if from is below AckedOffset or beyond EndOffset.
 func (s *Sender) Rewind(from uint64) error {
-	if from < s.acked || from > s.End() {
-		return badRequest("offset %d was requested, but only bytes %d to %d are kept", from, s.acked, s.End())
+	if from < s.acked || from > s.EndOffset() {
+		return badRequest("offset %d was requested, but only bytes %d to %d are kept", from, s.acked, s.EndOffset())
 	}
 	s.sent, s.finSent = from, false
 	return nil

@@ -112,7 +112,7 @@ func (b *ByteStream) Read(p []byte) (n int, err error) {
 		changed := b.changed
 		n, err = b.in.Read(p)
 		if n > 0 {
-			_ = b.in.Ack(b.in.ReadTo())
+			_ = b.in.Ack(b.in.ReadOffset())
 			b.scheduleAck()
 			b.mu.Unlock()
 			return n, nil
@@ -136,7 +136,7 @@ func (b *ByteStream) scheduleAck() {
 	if b.link == nil {
 		return
 	}
-	if to, due := b.in.Due(); due {
+	if to, due := b.in.TakeDueAck(); due {
 		b.link.ack, b.link.ackDue = to, true
 		b.wake()
 	}

@@ -159,7 +159,7 @@ func (b *ByteStream) begin(link *byteLink) ([]byte, error) {
 	return rpcnet.AppendFrame(nil, &wire.ClientFrame{Kind: &wire.ClientFrame_Stream{Stream: &wire.StreamReq{
 		Version: wire.Version, ClusterId: []byte(link.site.cluster), Session: c.session, Instance: c.instance, Token: []byte(link.site.token),
 		Stream: b.id, Method: b.method, Argument: b.argument, Opened: b.begun, Born: b.born,
-		Received: b.in.Next(), Read: b.in.AckNow(), Relay: link.site.relay, RelayTo: link.site.to,
+		Received: b.in.ExpectedOffset(), Read: b.in.TakeAck(), Relay: link.site.relay, RelayTo: link.site.to,
 	}}}, wire.FrameBytesMax)
 }
 
@@ -302,7 +302,7 @@ func (b *ByteStream) nextFrame(link *byteLink) (f *wire.ClientFrame, last bool) 
 	case link.over:
 		return nil, false
 	case b.in.Finished():
-		return ack(b.in.Next(), true), true
+		return ack(b.in.ExpectedOffset(), true), true
 	case b.ended != nil:
 		return &wire.ClientFrame{Kind: &wire.ClientFrame_StreamCancel{StreamCancel: &wire.StreamCancel{}}}, true
 	case link.ackDue:
@@ -311,7 +311,7 @@ func (b *ByteStream) nextFrame(link *byteLink) (f *wire.ClientFrame, last bool) 
 	case !link.opened:
 		return nil, false
 	}
-	c, ok := b.out.Next()
+	c, ok := b.out.NextChunk()
 	if !ok {
 		return nil, false
 	}

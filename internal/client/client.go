@@ -249,7 +249,7 @@ func (c *Client) probeNode(addr string) {
 
 // hedgeDelay implements machineConfig.hedgeDelay.
 func (c *Client) hedgeDelay(addr string) time.Duration {
-	if c.pool.Has(addr) {
+	if c.pool.HasConnTo(addr) {
 		return 0
 	}
 	return max(hedgeMin, hedgeRTTs*c.book.lastRTT())
@@ -258,7 +258,7 @@ func (c *Client) hedgeDelay(addr string) time.Duration {
 // refreshNodes fetches the list of nodes over a new connection. In a reconnect
 // storm it first waits for the storm to pass.
 func (c *Client) refreshNodes(ctx context.Context, addr string, f rpcnet.DialOptions) {
-	if f.Hello || f.Storm > 0 && env.Sleep(ctx, c.cfg.Clock, f.Storm+c.jitter(f.Storm)) != nil || !c.pool.Has(addr) {
+	if f.Hello || f.Storm > 0 && env.Sleep(ctx, c.cfg.Clock, f.Storm+c.jitter(f.Storm)) != nil || !c.pool.HasConnTo(addr) {
 		return
 	}
 	if err := c.sendHello(ctx, addr); err != nil {
@@ -294,7 +294,7 @@ func (c *Client) sendHello(ctx context.Context, addr string) error {
 	if err != nil {
 		return err
 	}
-	if bye := f.GetBye(); wire.Succeeds(bye.GetClusterId(), c.clusterID()) {
+	if bye := f.GetBye(); wire.SameLineage(bye.GetClusterId(), c.clusterID()) {
 		c.book.health.trust(addr) // the next session that attaches there handles the new cluster
 		return nil
 	} else if bye != nil {

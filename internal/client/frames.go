@@ -304,7 +304,7 @@ func (m *sessionMachine) handleBye(now time.Duration, r *route, b *wire.Bye) {
 		m.handleWarmBye(now, r, b.GetCode())
 	case r == m.serving:
 		m.handleServingBye(now, r, b, err, wait)
-	case wire.Succeeds(b.GetClusterId(), m.clusterID()):
+	case wire.SameLineage(b.GetClusterId(), m.clusterID()):
 		m.handleRestoredCluster(now, r, b.GetClusterId(), err)
 	case b.GetCode().EndsSession() && m.endsSession(r, b.GetCode()):
 		m.end(m.finalError(err))

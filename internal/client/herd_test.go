@@ -170,7 +170,7 @@ func (h *herd) dial(cl *herdClient, id int, addr string, storm time.Duration) {
 	pool := rpcnet.NewConnPool(rpcnet.PoolConfig{QUIC: rpcnet.QUICClientConfig(rpcnet.IdleTimeoutDefault), DialTimeout: rpcnet.DialTimeoutDefault})
 	defer pool.Close()
 	h.work = append(h.work, &herdWork{
-		left: herdHandshake, until: h.now + pool.DialLimit(addr, storm > 0),
+		left: herdHandshake, until: h.now + pool.DialTimeout(addr, storm > 0),
 		gone: func() {
 			h.vain++
 			cl.m.handleLost(h.now, id, wire.Errorf(wire.Code_UNAVAILABLE, "no answer in time"), false)

@@ -226,7 +226,7 @@ func (n *fakeNode) open(st *rpcnet.Stream, o *wire.OpenReq) bool {
 
 func (n *fakeNode) attach(st *rpcnet.Stream, a *wire.AttachReq) bool {
 	cl := n.cl
-	if st.Confirmed() != nil {
+	if st.AwaitHandshake() != nil {
 		return false // a replay in 0-RTT
 	}
 	cl.mu.Lock()

@@ -100,7 +100,7 @@ func (c *Client) newSession(ctx context.Context, id string, secret []byte, node 
 	s.machine = newSessionMachine(machineConfig{
 		session: id, secret: secret, credentials: credentials, renews: c.cfg.Credentials != nil, instance: instance, open: open, listen: listen, prefer: node, cluster: c.clusterID, adoptCluster: c.adoptCluster,
 		relay: c.cfg.Relay, responseTimeout: c.cfg.ResponseTimeout, book: c.book, jitter: c.jitter,
-		boot:    func() time.Duration { return env.Boot(c.cfg.Clock) },
+		boot:    func() time.Duration { return env.BootTime(c.cfg.Clock) },
 		standby: c.cfg.Standby, slot: c.slot,
 		gotPackets: func(route int) bool {
 			cs := s.streams[route]
@@ -393,7 +393,7 @@ func (r *runner) dropStream(id int, silent bool) {
 	if silent && !cs.gotPackets() {
 		r.client.pool.Retire(cs.pc)
 	}
-	if cs.out.Emptied() != nil {
+	if cs.out.BacklogDrained() != nil {
 		cs.out.Reset(wire.Code_MOVED)
 		return
 	}

@@ -37,7 +37,7 @@ func TestSlowNetwork(t *testing.T) {
 		cfg.DialTimeout, cfg.ResponseTimeout, cfg.Network = 50*ms, 50*ms, &slowNet{delay: 150 * ms}
 	}, cl.nodes[0])
 	openFake(t, c, "")
-	if limit := c.pool.DialLimit("another:1", false); limit < 150*ms {
+	if limit := c.pool.DialTimeout("another:1", false); limit < 150*ms {
 		t.Errorf("a dial to the next node may take %v", limit)
 	}
 }

@@ -75,7 +75,7 @@ func TestSessionEndsWithItsCluster(t *testing.T) {
 
 var (
 	formerID    = bytes.Repeat([]byte{1}, wire.IDBytes)
-	successorID = wire.SucceedingID(bytes.Repeat([]byte{2}, wire.IDBytes), formerID)
+	successorID = wire.RecoveredClusterID(bytes.Repeat([]byte{2}, wire.IDBytes), formerID)
 )
 
 // The cluster was restored, and one of its nodes is at an address that the client knows. A session

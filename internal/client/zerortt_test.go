@@ -137,7 +137,7 @@ func TestReplayedAttachIsNoAttach(t *testing.T) {
 		c.Serve = func(st *rpcnet.Stream, first *wire.ClientFrame) {
 			hints <- st
 			serve(st, first)
-			ended <- st.Confirmed()
+			ended <- st.AwaitHandshake()
 		}
 	})
 	thief, err := net.ListenPacket("udp", "127.0.0.1:0")

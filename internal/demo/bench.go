@@ -261,7 +261,7 @@ func (b *bencher) callOnce(ctx context.Context, s *baton.Session, op string, ver
 		return s.Query(ctx, methodEcho, b.value, b.queryOptions()...)
 	}
 	if b.ledger != nil {
-		err = b.ledger.Do(s.ID(), kind, call)
+		err = b.ledger.RunAndRecord(s.ID(), kind, call)
 		return r, err
 	}
 	_, r, err = call()

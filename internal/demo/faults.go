@@ -171,9 +171,11 @@ func (d *demo) pickVictim(st admin.Status, leader bool) *localcluster.Node {
 		return nil
 	}
 	nodes := append([]*localcluster.Node(nil), d.cluster.Nodes...)
-	sort.Slice(nodes, func(i, j int) bool { return len(d.ledger.Owned(nodes[i].Name)) > len(d.ledger.Owned(nodes[j].Name)) })
+	sort.Slice(nodes, func(i, j int) bool {
+		return len(d.ledger.SessionsOwnedBy(nodes[i].Name)) > len(d.ledger.SessionsOwnedBy(nodes[j].Name))
+	})
 	for _, n := range nodes {
-		if (n.Name == st.Leader) == leader && len(d.ledger.Owned(n.Name)) > 0 {
+		if (n.Name == st.Leader) == leader && len(d.ledger.SessionsOwnedBy(n.Name)) > 0 {
 			return n
 		}
 	}
@@ -183,7 +185,7 @@ func (d *demo) pickVictim(st admin.Status, leader bool) *localcluster.Node {
 // recordOutage records the time and the sessions of n. Call it right before n is killed or
 // suspended.
 func (d *demo) recordOutage(n *localcluster.Node) checker.Outage {
-	o := checker.Outage{Node: n.Name, Owned: d.ledger.Owned(n.Name), AtUS: d.ledger.Now()}
+	o := checker.Outage{Node: n.Name, Owned: d.ledger.SessionsOwnedBy(n.Name), AtUS: d.ledger.Now()}
 	d.outages = append(d.outages, o)
 	return o
 }
@@ -359,7 +361,7 @@ func (d *demo) restartAll(ctx context.Context) {
 		}
 		d.recorder.collect(ctx)
 		d.mover.setExcluded(n.Name, true)
-		d.progress.printLine("roll", "SIGTERM to %s, with %d sessions", n.Name, len(d.ledger.Owned(n.Name)))
+		d.progress.printLine("roll", "SIGTERM to %s, with %d sessions", n.Name, len(d.ledger.SessionsOwnedBy(n.Name)))
 		d.cluster.SetUnreachable(n.Name, true)
 		began := time.Now()
 		err := n.Process.Terminate(localcluster.TerminateTimeout)

@@ -37,7 +37,7 @@ func (d *demo) attachObservers(ctx context.Context, n *localcluster.Node) *obser
 		return o
 	}
 	o.client = c
-	owned := d.ledger.Owned(n.Name)
+	owned := d.ledger.SessionsOwnedBy(n.Name)
 	for _, k := range d.ledger.History().Keys {
 		if _, here := owned[k.Session]; !here || !k.Shared || len(o.sessions) == observersMax {
 			continue
@@ -58,7 +58,7 @@ func (d *demo) attachObservers(ctx context.Context, n *localcluster.Node) *obser
 }
 
 func (o *observers) read(ctx context.Context, s *baton.Session) error {
-	return o.ledger.Do(s.ID(), checker.KindCount, func() (int64, baton.Reply, error) {
+	return o.ledger.RunAndRecord(s.ID(), checker.KindCount, func() (int64, baton.Reply, error) {
 		return workload.ReadVersion(ctx, s, checker.KeyCounter)
 	})
 }

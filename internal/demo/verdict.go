@@ -49,7 +49,7 @@ func (d *demo) checkOutcome(ctx context.Context, short bool) Result {
 func (d *demo) waitForPushes(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, deliveryTimeout)
 	defer cancel()
-	for d.ledger.Undelivered() > 0 && ctx.Err() == nil {
+	for d.ledger.UndeliveredPushes() > 0 && ctx.Err() == nil {
 		workload.Sleep(ctx, pollEvery)
 	}
 }
@@ -152,12 +152,12 @@ func (d *demo) verifyCluster(ctx context.Context) admin.Verdict {
 
 // buildResult checks the history and combines all findings into the demo's result.
 func (d *demo) buildResult(h *checker.History, v admin.Verdict, short bool) Result {
-	found := checker.Check(h)
-	took := h.Failovers(d.outages)
+	found := checker.CheckHistory(h)
+	took := h.FailoverDurations(d.outages)
 	out := Result{
 		Lost: found.Lost, Duplicated: found.Duplicated, DoubleOwned: found.DoubleOwned, StaleReads: found.StaleReads,
 		Refused: found.Refused, Contradictions: found.Contradictions,
-		Pivots: h.Pivots(), Failovers: len(took),
+		Pivots: h.CountPivots(), Failovers: len(took),
 		PivotPauseUS: checker.QuantilesOf(h.Pauses()), FailoverUS: checker.QuantilesOf(took),
 		Sessions: len(h.Keys), AbortedMoves: int(d.mover.aborted.Load()),
 		Drains: d.drains, Kills: d.kills, Stalls: d.stalls, LeaderPauses: d.pauses, Rolled: d.rolled,
@@ -182,7 +182,7 @@ func (d *demo) buildResult(h *checker.History, v admin.Verdict, short bool) Resu
 	}
 	d.checkCoverage(&out, short)
 	out.Violations = nonNil(slices.Concat(d.failures, found.Violations))
-	out.OK = found.Clean() && len(d.failures) == 0
+	out.OK = found.IsClean() && len(d.failures) == 0
 	out.Verify.Hashes, out.Verify.Violations, out.Verify.Unreachable = nonNil(v.Hashes), nonNil(v.Violations), nonNil(v.Unreachable)
 	return out
 }

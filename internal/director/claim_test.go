@@ -17,8 +17,8 @@ func TestClaimedIncarnationIsFenced(t *testing.T) {
 		d, end := w.director()
 		defer end()
 		fenced := func(id string) bool { return w.worker(id).GetState() == wire.WorkerState_WORKER_STATE_FENCED }
-		d.Suspect("n3", w.owner("n3").GetIncarnation()+1)
-		d.Suspect("n9", 1)
+		d.ReportRestart("n3", w.owner("n3").GetIncarnation()+1)
+		d.ReportRestart("n9", 1)
 		w.quiet()
 		time.Sleep(2 * claimTime)
 		for _, id := range []string{"n1", "n2", "n3"} {
@@ -29,7 +29,7 @@ func TestClaimedIncarnationIsFenced(t *testing.T) {
 		for _, id := range []string{"n1", "n2"} {
 			w.renews(id, false) // its process has ended
 			for range 20 {
-				d.Suspect(id, w.owner(id).GetIncarnation())
+				d.ReportRestart(id, w.owner(id).GetIncarnation())
 				time.Sleep(200 * time.Millisecond)
 			}
 			if !fenced(id) {

@@ -46,8 +46,8 @@ func (c Confirmation) Proto() *wire.MoveAnswer {
 	return &wire.MoveAnswer{Verdict: c.Verdict, Reason: c.Reason, AfterUs: uint64(max(c.After, 0) / time.Microsecond)}
 }
 
-// And returns the stricter of two confirmations, or the longer of two deferrals.
-func (c Confirmation) And(d Confirmation) Confirmation {
+// Stricter returns the stricter of two confirmations, or the longer of two deferrals.
+func (c Confirmation) Stricter(d Confirmation) Confirmation {
 	rank := func(v wire.Verdict) int {
 		return map[wire.Verdict]int{wire.Verdict_VERDICT_DEFER: 1, wire.Verdict_VERDICT_REJECT: 2}[v]
 	}
@@ -57,8 +57,8 @@ func (c Confirmation) And(d Confirmation) Confirmation {
 	return c
 }
 
-// input converts c to an input of migrate.Move.
-func (c Confirmation) input(nowUS uint64) migrate.Input {
+// asMoveInput converts c to an input of migrate.Move.
+func (c Confirmation) asMoveInput(nowUS uint64) migrate.Input {
 	in := migrate.Input{Kind: migrate.InConfirmed, TimeUS: nowUS}
 	switch c.Verdict {
 	case wire.Verdict_VERDICT_REJECT:
@@ -96,7 +96,7 @@ type confirmBatch struct {
 // needs no confirmation.
 func (r *run) queueConfirm(m *move, a migrate.Action) {
 	if m.req.Reason == wire.Reason_REASON_EMERGENCY {
-		r.step(m, Confirmation{}.input(r.cfg.NowUS()))
+		r.stepMove(m, Confirmation{}.asMoveInput(r.cfg.NowUS()))
 		return
 	}
 	p := m.machine.Plan()
@@ -126,7 +126,7 @@ func (r *run) sendConfirms() {
 		ctx, done := r.batchContext(b)
 		r.runAsync(func() func() {
 			defer done()
-			answers, blame, err := r.confirmWithBoth(ctx, source, target, req)
+			answers, blame, err := r.confirmWithSourceAndTarget(ctx, source, target, req)
 			return func() { r.handleConfirmations(b, answers, blame, err) }
 		})
 	}
@@ -152,7 +152,7 @@ func (r *run) batchContext(b *confirmBatch) (context.Context, context.CancelFunc
 			}
 		})
 	}
-	return callContext{ctx, env.Deadline(b.timeout)}, cancel
+	return callContext{ctx, env.DeadlineAfter(b.timeout)}, cancel
 }
 
 // jointConfirmation combines the verdicts of source and target. busy is the target's id
@@ -162,9 +162,9 @@ type jointConfirmation struct {
 	busy string
 }
 
-// confirmWithBoth calls source and target concurrently. On error, blame is the id of
+// confirmWithSourceAndTarget calls source and target concurrently. On error, blame is the id of
 // the worker whose call failed.
-func (r *run) confirmWithBoth(ctx context.Context, source, target *wire.WorkerRow, req *wire.ConfirmReq) (answers []jointConfirmation, blame string, err error) {
+func (r *run) confirmWithSourceAndTarget(ctx context.Context, source, target *wire.WorkerRow, req *wire.ConfirmReq) (answers []jointConfirmation, blame string, err error) {
 	var wg sync.WaitGroup
 	var resp [2]*wire.ConfirmResp
 	var errs [2]error
@@ -184,7 +184,7 @@ func (r *run) confirmWithBoth(ctx context.Context, source, target *wire.WorkerRo
 	answers = make([]jointConfirmation, len(req.GetOffers()))
 	for i := range answers {
 		from, to := confirmationFromProto(resp[0].GetAnswers()[i]), confirmationFromProto(resp[1].GetAnswers()[i])
-		answers[i].Confirmation = from.And(to)
+		answers[i].Confirmation = from.Stricter(to)
 		if from.Verdict == wire.Verdict_VERDICT_ACCEPT && to.Verdict == wire.Verdict_VERDICT_DEFER {
 			answers[i].busy = target.GetId()
 		}
@@ -197,9 +197,9 @@ func (r *run) handleConfirmations(b *confirmBatch, answers []jointConfirmation, 
 	for i, m := range b.moves {
 		in := migrate.Input{Kind: migrate.InConfirmed, Err: err, Blame: blame}
 		if err == nil {
-			in = answers[i].input(r.cfg.NowUS())
+			in = answers[i].asMoveInput(r.cfg.NowUS())
 			in.Blame = answers[i].busy
 		}
-		r.step(m, in)
+		r.stepMove(m, in)
 	}
 }

@@ -14,7 +14,7 @@ import (
 func TestConfirmations(t *testing.T) {
 	a, r, d, e := Accept(), Reject("r"), Defer("d", time.Second), Defer("e", time.Minute)
 	for i, c := range []struct{ got, want Confirmation }{
-		{a.And(a), a}, {a.And(r), r}, {r.And(d), r}, {d.And(r), r}, {a.And(d), d}, {d.And(e), e}, {e.And(d), e},
+		{a.Stricter(a), a}, {a.Stricter(r), r}, {r.Stricter(d), r}, {d.Stricter(r), r}, {a.Stricter(d), d}, {d.Stricter(e), e}, {e.Stricter(d), e},
 		{confirmationFromProto(d.Proto()), d}, {confirmationFromProto(r.Proto()), r}, {confirmationFromProto(nil), a},
 	} {
 		if c.got != c.want {
@@ -24,10 +24,10 @@ func TestConfirmations(t *testing.T) {
 	if c := confirmationFromProto(&wire.MoveAnswer{Verdict: 77}); c.Verdict != wire.Verdict_VERDICT_REJECT {
 		t.Errorf("an unknown verdict: %+v", c)
 	}
-	if in := Defer("", 0).input(1); in.Defer != deferDefault {
+	if in := Defer("", 0).asMoveInput(1); in.Defer != deferDefault {
 		t.Errorf("a deferral without a time: %v", in.Defer)
 	}
-	if in := Defer("", 100*time.Hour).input(1); in.Defer != deferMax {
+	if in := Defer("", 100*time.Hour).asMoveInput(1); in.Defer != deferMax {
 		t.Errorf("an endless deferral: %v", in.Defer)
 	}
 }
@@ -88,7 +88,7 @@ func TestDeferralEnds(t *testing.T) {
 			done <- err
 		}()
 		time.Sleep(time.Second)
-		if a := d.Active(); len(a) != 1 || a[0].State != migrate.WaitingConfirmation || a[0].Why == "" {
+		if a := d.ActiveMoves(); len(a) != 1 || a[0].State != migrate.WaitingConfirmation || a[0].Why == "" {
 			t.Errorf("active %+v", a)
 		}
 		if err := <-done; err != nil {

@@ -83,9 +83,9 @@ type Detection struct {
 	FalseAlarms, Fences uint64
 }
 
-// watchWorkers starts and ends suspicions. It must be called outside View, because the
+// updateSuspicions starts and ends suspicions. It must be called outside View, because the
 // promises have their own lock, under which the store is read.
-func (r *run) watchWorkers(now time.Duration, workers []*wire.WorkerRow) {
+func (r *run) updateSuspicions(now time.Duration, workers []*wire.WorkerRow) {
 	k := &r.maint
 	present := map[string]bool{}
 	for _, w := range workers {
@@ -219,10 +219,10 @@ func (r *run) stepPoll(sus *suspect, now time.Duration) {
 		return
 	}
 	if sus.ended {
-		r.fence(sus, all.Config, now)
+		r.proposeFence(sus, all.Config, now)
 		return
 	}
-	if sus.poll == nil || sus.poll.Config() != all.Config {
+	if sus.poll == nil || sus.poll.VoterConfig() != all.Config {
 		sus.poll = lease.NewPoll(now, sus.row.GetIncarnation(), all.Config, all.Voters)
 	}
 	cond := lease.Conditions{Dead: sus.gone || sus.refused, T: r.maint.lease, MayFence: all.MayFence, Earlier: all.Earlier}
@@ -234,7 +234,7 @@ func (r *run) stepPoll(sus *suspect, now time.Duration) {
 	switch sus.poll.State() {
 	case lease.PollAgreed:
 		if all.MayFence {
-			r.fence(sus, sus.poll.Config(), now)
+			r.proposeFence(sus, sus.poll.VoterConfig(), now)
 		}
 	case lease.PollAlive:
 		// The worker renews with a majority; perhaps it only cannot reach this node.
@@ -259,8 +259,8 @@ func (r *run) sendPollRequest(sus *suspect, poll *lease.Poll, req lease.Request)
 		if err != nil {
 			return // the poll tolerates lost responses
 		}
-		r.post(func() {
-			poll.Receive(r.cfg.Clock.Now(), req, got)
+		r.postToLoop(func() {
+			poll.ReceivePromise(r.cfg.Clock.Now(), req, got)
 			if sus.poll == poll {
 				sus.wake = r.cfg.Clock.Now()
 			}
@@ -280,7 +280,7 @@ func (r *run) probePort(sus *suspect, now time.Duration) {
 	r.wg.Go(func() {
 		defer cancel()
 		refused := r.cfg.Fencing.Refused(ctx, row)
-		r.post(func() {
+		r.postToLoop(func() {
 			sus.probing, sus.refused = false, refused
 			sus.probeAt = r.cfg.Clock.Now() + again
 			sus.wake = min(sus.wake, r.cfg.Clock.Now())
@@ -291,9 +291,9 @@ func (r *run) probePort(sus *suspect, now time.Duration) {
 // reasonProcessEnded is the text that operators see for a fence or an assignment with ProcessEnded.
 const reasonProcessEnded = "its process has ended"
 
-// fence proposes FenceWorker. Either a majority of the voters of config has agreed, or
+// proposeFence proposes FenceWorker. Either a majority of the voters of config has agreed, or
 // the process is proven to have ended.
-func (r *run) fence(sus *suspect, config uint64, now time.Duration) {
+func (r *run) proposeFence(sus *suspect, config uint64, now time.Duration) {
 	id, incarnation := sus.row.GetId(), sus.row.GetIncarnation()
 	why := sus.why
 	if sus.refused && !sus.ended {
@@ -328,7 +328,7 @@ func (r *run) fence(sus *suspect, config uint64, now time.Duration) {
 			}
 			r.endSuspicion(sus, nil)
 			r.scanSoon = true
-			r.assignNow()
+			r.assignOwnerlessNow()
 		}
 	}}})
 }
@@ -342,12 +342,12 @@ func (r *run) stoppedCleanly(id string) (yes bool) {
 	return yes
 }
 
-// Suspect reports that an incarnation is dead because its worker has restarted. Gossip
+// ReportRestart reports that an incarnation is dead because its worker has restarted. Gossip
 // cannot detect that: it does not distinguish the new process from the old. The report
 // is valid for a few seconds, so the caller must repeat it.
-func (d *Director) Suspect(worker string, incarnation uint64) {
+func (d *Director) ReportRestart(worker string, incarnation uint64) {
 	if r := d.cur.Load(); r != nil {
-		r.post(func() {
+		r.postToLoop(func() {
 			r.maint.claims[worker] = claim{incarnation, r.cfg.Clock.Now()}
 			r.scanSoon = true
 		})
@@ -366,7 +366,7 @@ func (d *Director) Fence(ctx context.Context, worker string, incarnation uint64)
 		return errNotLeader()
 	}
 	done := make(chan error, 1)
-	if !r.post(func() { r.requestFence(worker, incarnation, func(err error) { done <- err }) }) {
+	if !r.postToLoop(func() { r.requestFence(worker, incarnation, func(err error) { done <- err }) }) {
 		return errNotLeader()
 	}
 	select {

@@ -66,7 +66,7 @@ type Tunables struct {
 	TickEvery time.Duration
 	// MigrationTimeout applies to move requests without a deadline. Default 15 s.
 	MigrationTimeout time.Duration
-	// ScanEvery is the interval between scans of the store without a Nudge. Default 100
+	// ScanEvery is the interval between scans of the store without a RequestScan. Default 100
 	// ms.
 	ScanEvery time.Duration
 }
@@ -140,9 +140,9 @@ type Director struct {
 // counts holds the counters that outlive a run.
 type counts struct{ falseAlarms, fences atomic.Uint64 }
 
-// Detection returns the workers that this director suspects, and counts of
+// DetectionStatus returns the workers that this director suspects, and counts of
 // suspicions and fences.
-func (d *Director) Detection() Detection {
+func (d *Director) DetectionStatus() Detection {
 	out := Detection{FalseAlarms: d.counts.falseAlarms.Load(), Fences: d.counts.fences.Load()}
 	if r := d.cur.Load(); r != nil {
 		out.Suspects = r.suspectReasons()
@@ -171,11 +171,11 @@ func (d *Director) Run(ctx context.Context) {
 	d.cur.Store(nil)
 }
 
-// Nudge requests an early scan, because a worker, an owner or a migration changed in
+// RequestScan requests an early scan, because a worker, an owner or a migration changed in
 // the store. It is cheap and may be called at any rate, from any goroutine.
-func (d *Director) Nudge() {
+func (d *Director) RequestScan() {
 	if r := d.cur.Load(); r != nil {
-		r.nudge()
+		r.requestScan()
 	}
 }
 
@@ -205,11 +205,11 @@ func (d *Director) Migrate(ctx context.Context, req migrate.Request) (migrate.Re
 	if r == nil {
 		return none, errNotLeader()
 	}
-	if _, err := d.locate(ctx, req.Session); err != nil {
+	if _, err := d.locateSession(ctx, req.Session); err != nil {
 		return none, err
 	}
 	m := &move{req: req, done: make(chan struct{})}
-	if !r.post(func() { r.startMove(m) }) {
+	if !r.postToLoop(func() { r.startMove(m) }) {
 		return none, errNotLeader()
 	}
 	select {
@@ -217,7 +217,7 @@ func (d *Director) Migrate(ctx context.Context, req migrate.Request) (migrate.Re
 		return m.report, m.err
 	case <-ctx.Done():
 	}
-	rep, ended := r.reportOf(m)
+	rep, ended := r.reportForLeavingCaller(m)
 	if ended {
 		return rep, m.err
 	}
@@ -237,7 +237,7 @@ func (d *Director) AssignNow(ctx context.Context, session string) (*wire.Locatio
 		return nil, errNotLeader()
 	}
 	for range assignTries {
-		loc, err := d.locate(ctx, session)
+		loc, err := d.locateSession(ctx, session)
 		if err != nil || loc.GetValid() {
 			return loc, err
 		}
@@ -250,10 +250,10 @@ func (d *Director) AssignNow(ctx context.Context, session string) (*wire.Locatio
 			}
 			was = sum
 			p := newAssigner(s, d.cfg.Alive, d.cfg.Placement)
-			if to := p.reassign(&sum); to != nil {
+			if to := p.chooseNextOwner(&sum); to != nil {
 				cmd = p.assignCommand(s, &sum, to, d.cfg.Self)
 			}
-			err = p.err()
+			err = p.checkAnyEligible()
 		})
 		if cmd == nil && err != nil {
 			return nil, err
@@ -276,10 +276,10 @@ func (d *Director) AssignNow(ctx context.Context, session string) (*wire.Locatio
 // changed the session or the chosen worker in between.
 const assignTries = 4
 
-// Active returns the reports of all running migrations, sorted by id.
-func (d *Director) Active() []migrate.Report {
+// ActiveMoves returns the reports of all running migrations, sorted by id.
+func (d *Director) ActiveMoves() []migrate.Report {
 	if r := d.cur.Load(); r != nil {
-		return r.reports()
+		return r.moveReports()
 	}
 	return nil
 }
@@ -300,9 +300,9 @@ func (d *Director) PlanRebalance(opt RebalanceOptions) Rebalance {
 	return PlanRebalance(d.cfg.View, d.cfg.Alive, opt)
 }
 
-// locate returns the location of session. If the applied state lacks the session,
+// locateSession returns the location of session. If the applied state lacks the session,
 // locate confirms that through the log, because this node may lag.
-func (d *Director) locate(ctx context.Context, session string) (*wire.Location, error) {
+func (d *Director) locateSession(ctx context.Context, session string) (*wire.Location, error) {
 	var loc *wire.Location
 	d.cfg.View(func(s *store.Store) { loc = s.Location(session) })
 	if loc.GetFound() {

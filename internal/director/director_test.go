@@ -48,8 +48,8 @@ func TestMoveHappyPath(t *testing.T) {
 				if m.GetPhase() != wire.Phase_PHASE_COMPLETED || m.GetPauseUs() != 2100 || m.GetId() != rep.Migration {
 					t.Errorf("log has %v", m)
 				}
-				if len(d.Active()) != 0 {
-					t.Errorf("still active: %v", d.Active())
+				if len(d.ActiveMoves()) != 0 {
+					t.Errorf("still active: %v", d.ActiveMoves())
 				}
 			})
 		})
@@ -72,8 +72,8 @@ func TestMigrateRefusals(t *testing.T) {
 		if _, err := idle.AssignNow(t.Context(), "s"); wire.CodeOf(err) != wire.Code_NOT_LEADER {
 			t.Errorf("without a term: %v", err)
 		}
-		idle.Nudge()
-		if idle.Active() != nil {
+		idle.RequestScan()
+		if idle.ActiveMoves() != nil {
 			t.Error("active without a term")
 		}
 		d, end := w.director()
@@ -211,7 +211,7 @@ func TestLogOverloaded(t *testing.T) {
 				defer end()
 				rep, err := d.Migrate(t.Context(), request("s", "n2"))
 				want := map[string]wire.Code{"begin": wire.Code_OVERLOADED, "abort": wire.Code_UNAVAILABLE, "end": wire.Code_OK}[name]
-				if wire.CodeOf(err) != want || !rep.State.Terminal() {
+				if wire.CodeOf(err) != want || !rep.State.IsTerminal() {
 					t.Errorf("ended %v with %v", rep.State, err)
 				}
 				w.quiet()
@@ -235,7 +235,7 @@ func TestOneMoveASession(t *testing.T) {
 			done <- err
 		}()
 		time.Sleep(50 * time.Millisecond)
-		if act := d.Active(); len(act) != 1 || act[0].State != migrate.Preparing || act[0].Session != "s" {
+		if act := d.ActiveMoves(); len(act) != 1 || act[0].State != migrate.Preparing || act[0].Session != "s" {
 			t.Errorf("active %+v", act)
 		}
 		if _, err := d.Migrate(t.Context(), request("s", "n3")); wire.CodeOf(err) != wire.Code_MIGRATION_ACTIVE {
@@ -408,7 +408,7 @@ func TestLogShutsDown(t *testing.T) {
 		d, end := w.director()
 		defer end()
 		rep, err := d.Migrate(t.Context(), request("s", "n2"))
-		if wire.CodeOf(err) != wire.Code_UNAVAILABLE || rep.State.Terminal() {
+		if wire.CodeOf(err) != wire.Code_UNAVAILABLE || rep.State.IsTerminal() {
 			t.Errorf("ended %v with %v", rep.State, err)
 		}
 	})

@@ -43,7 +43,7 @@ func (r *run) startTransfers() {
 		now := r.cfg.Clock.Now()
 		g.running[q.m] = now
 		q.a.Within -= now - q.at
-		r.call(q.m, q.a)
+		r.callWorkerAsync(q.m, q.a)
 	}
 }
 

@@ -229,7 +229,7 @@ func TestHungPeersDoNotBlock(t *testing.T) {
 		defer end()
 		w.must(stateCommand("n1", wire.WorkerState_WORKER_STATE_DRAINING))
 		time.Sleep(time.Second)
-		if n := len(d.Active()); n != 64 {
+		if n := len(d.ActiveMoves()); n != 64 {
 			t.Errorf("%d moves hang", n)
 		}
 		w.open("other", "n2", true)

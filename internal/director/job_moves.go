@@ -14,7 +14,7 @@ import (
 // worker suggested, then the remaining sessions by id. It reads only as many sessions
 // as it is likely to need, because it runs whenever a few slots are free.
 func (r *run) planDrain(j *jobRun, now time.Duration, nowUS uint64, s *store.Store, p *placer, room int) []*move {
-	starts, more := r.planOrdered(j, now, nowUS, s, p, room)
+	starts, more := r.planMovesInWorkerOrder(j, now, nowUS, s, p, room)
 	if more {
 		return starts
 	}
@@ -59,11 +59,11 @@ func (r *run) planDrainMove(starts []*move, j *jobRun, now time.Duration, nowUS 
 // drainPageMin is the minimum page size when a drain lists sessions.
 const drainPageMin = 16
 
-// planSteps returns up to room moves of a rebalance's plan, retries first. It skips a
+// planRebalanceMoves returns up to room moves of a rebalance's plan, retries first. It skips a
 // session whose epoch differs from the planned epoch, because the session has moved
 // since. This is how a new leader finds the remaining steps, and why a plan never moves
 // a session twice.
-func (r *run) planSteps(j *jobRun, now time.Duration, nowUS uint64, s *store.Store, p *placer, room int) []*move {
+func (r *run) planRebalanceMoves(j *jobRun, now time.Duration, nowUS uint64, s *store.Store, p *placer, room int) []*move {
 	var starts []*move
 	again := j.retries
 	j.retries = nil
@@ -72,12 +72,12 @@ func (r *run) planSteps(j *jobRun, now time.Duration, nowUS uint64, s *store.Sto
 			j.retries = append(j.retries, again[i])
 			continue
 		}
-		if m := r.planStep(j, t.place, now, nowUS, s, p); m != nil {
+		if m := r.planRebalanceMove(j, t.place, now, nowUS, s, p); m != nil {
 			starts = append(starts, m)
 		}
 	}
 	for looked := 0; looked < r.cfg.AssignBatch && len(starts) < room && j.place < int(j.row.GetPlanned()); looked++ {
-		if m := r.planStep(j, j.place, now, nowUS, s, p); m != nil {
+		if m := r.planRebalanceMove(j, j.place, now, nowUS, s, p); m != nil {
 			starts = append(starts, m)
 		}
 		j.place++
@@ -85,7 +85,7 @@ func (r *run) planSteps(j *jobRun, now time.Duration, nowUS uint64, s *store.Sto
 	return starts
 }
 
-func (r *run) planStep(j *jobRun, place int, now time.Duration, nowUS uint64, s *store.Store, p *placer) *move {
+func (r *run) planRebalanceMove(j *jobRun, place int, now time.Duration, nowUS uint64, s *store.Store, p *placer) *move {
 	step, ok := s.PlanStep(j.row.GetId(), place)
 	if !ok {
 		return nil

@@ -35,9 +35,9 @@ type drainOrder struct {
 	done     bool // all pages have arrived, or a request failed
 }
 
-// planOrdered returns up to room moves of sessions in the worker's order. left is true
+// planMovesInWorkerOrder returns up to room moves of sessions in the worker's order. left is true
 // if the order has more sessions, or more pages are expected.
-func (r *run) planOrdered(j *jobRun, now time.Duration, nowUS uint64, s *store.Store, p *placer, room int) (starts []*move, left bool) {
+func (r *run) planMovesInWorkerOrder(j *jobRun, now time.Duration, nowUS uint64, s *store.Store, p *placer, room int) (starts []*move, left bool) {
 	o := &j.order
 	id := j.row.GetWorker()
 	for looked := 0; len(o.sessions) > 0 && len(starts) < room && looked < r.cfg.AssignBatch; looked++ {
@@ -53,13 +53,13 @@ func (r *run) planOrdered(j *jobRun, now time.Duration, nowUS uint64, s *store.S
 		o.sessions = o.sessions[1:]
 	}
 	if len(o.sessions) < orderAhead && !o.done && !o.pending {
-		r.requestOrder(j, s.Worker(id))
+		r.requestDrainOrder(j, s.Worker(id))
 	}
 	return starts, len(o.sessions) > 0 || !o.done
 }
 
-// requestOrder requests the next page of the order from a draining worker.
-func (r *run) requestOrder(j *jobRun, source *wire.WorkerRow) {
+// requestDrainOrder requests the next page of the order from a draining worker.
+func (r *run) requestDrainOrder(j *jobRun, source *wire.WorkerRow) {
 	o := &j.order
 	o.pending = true
 	ctx, cancel := context.WithCancel(r.ctx)
@@ -68,7 +68,7 @@ func (r *run) requestOrder(j *jobRun, source *wire.WorkerRow) {
 	r.runAsync(func() func() {
 		defer cancel()
 		defer late.Stop()
-		resp, err := r.cfg.Call.Order(callContext{ctx, env.Deadline(orderTimeout)}, source, req)
+		resp, err := r.cfg.Call.Order(callContext{ctx, env.DeadlineAfter(orderTimeout)}, source, req)
 		return func() {
 			o.pending = false
 			o.sessions = append(o.sessions, resp.GetSessions()...)

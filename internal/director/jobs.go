@@ -97,18 +97,18 @@ func newJobs() jobs {
 // sessions does not hold up a drain of ten.
 func (r *run) planJobs(now time.Duration, nowUS uint64, s *store.Store) []*move {
 	d := &r.jobs
-	d.prune(now)
+	d.dropExpiredBackoffs(now)
 	r.startMissingDrains(s)
-	open := r.openJobs(s)
+	open := r.syncOpenJobs(s)
 	if len(open) == 0 {
 		return nil
 	}
-	d.setBudget(open)
-	p := newPlacer(s, r.cfg.Alive, func(id string) bool { return d.isAvoided(id, now) })
-	room := min(d.pacer.limit(now, r.cfg.DrainConcurrency)-d.busy, r.cfg.MovesMax-len(r.moves))
+	d.applyPauseBudget(open)
+	p := newPlacer(s, r.cfg.Alive, func(id string) bool { return d.isWorkerAvoided(id, now) })
+	room := min(d.pacer.concurrencyLimit(now, r.cfg.DrainConcurrency)-d.busy, r.cfg.MovesMax-len(r.moves))
 	var starts []*move
 	for _, j := range open {
-		if !r.checkJob(j, now, nowUS, s, p) {
+		if !r.endJobOrAllowMoves(j, now, nowUS, s, p) {
 			continue
 		}
 		n := room - len(starts)
@@ -116,7 +116,7 @@ func (r *run) planJobs(now time.Duration, nowUS uint64, s *store.Store) []*move 
 			n = min(n, c-j.busy)
 		}
 		if rate := j.row.GetPace().GetRate(); rate > 0 {
-			n = min(n, j.rate.available(now, rate))
+			n = min(n, j.rate.refillAndCount(now, rate))
 		}
 		if n <= 0 {
 			continue
@@ -126,7 +126,7 @@ func (r *run) planJobs(now time.Duration, nowUS uint64, s *store.Store) []*move 
 		if j.row.GetKind() == wire.JobKind_JOB_KIND_DRAIN {
 			more = r.planDrain(j, now, nowUS, s, p, n)
 		} else {
-			more = r.planSteps(j, now, nowUS, s, p, n)
+			more = r.planRebalanceMoves(j, now, nowUS, s, p, n)
 		}
 		j.rate.take(len(more))
 		starts = append(starts, more...)
@@ -134,9 +134,9 @@ func (r *run) planJobs(now time.Duration, nowUS uint64, s *store.Store) []*move 
 	return starts
 }
 
-// openJobs brings runs up to date with the tables, and returns them in the order
+// syncOpenJobs brings runs up to date with the tables, and returns them in the order
 // in which they are served.
-func (r *run) openJobs(s *store.Store) []*jobRun {
+func (r *run) syncOpenJobs(s *store.Store) []*jobRun {
 	d := &r.jobs
 	rows := s.OpenJobs()
 	present := make(map[uint64]bool, len(rows))
@@ -166,8 +166,8 @@ func (r *run) openJobs(s *store.Store) []*jobRun {
 	return open
 }
 
-// setBudget gives the pacer the tightest pause budget of the running jobs.
-func (d *jobs) setBudget(open []*jobRun) {
+// applyPauseBudget gives the pacer the tightest pause budget of the running jobs.
+func (d *jobs) applyPauseBudget(open []*jobRun) {
 	var budget time.Duration
 	var total, over uint64
 	for _, j := range open {
@@ -180,7 +180,7 @@ func (d *jobs) setBudget(open []*jobRun) {
 		}
 		for _, c := range j.row.GetPauses() {
 			total += c.GetCount()
-			if wire.PauseBound(c.GetIndex()) > uint64(b/time.Microsecond) {
+			if wire.PauseBucketMax(c.GetIndex()) > uint64(b/time.Microsecond) {
 				over += c.GetCount()
 			}
 		}
@@ -220,16 +220,16 @@ func (r *run) startMissingDrains(s *store.Store) {
 			UntilRegister: w.GetUntilRegister(), By: wire.Clip(w.GetReason(), migrate.ByBytesMax),
 		}}}
 		// The next scan handles a refusal (NO_TARGET, JOB_ACTIVE, STALE_INCARNATION).
-		r.jobs.starting[id] = r.enqueue([]proposal{{cmd, ignoreResult}}, func(error) {
+		r.jobs.starting[id] = r.enqueueMaintenance([]proposal{{cmd, ignoreResult}}, func(error) {
 			delete(r.jobs.starting, id)
 			r.scanSoon = true
 		})
 	}
 }
 
-// checkJob reports whether a job may begin moves. It ends a job that is finished or
+// endJobOrAllowMoves reports whether a job may begin moves. It ends a job that is finished or
 // past its deadline. If the job only has to wait, j.wait is set to the reason.
-func (r *run) checkJob(j *jobRun, now time.Duration, nowUS uint64, s *store.Store, p *placer) bool {
+func (r *run) endJobOrAllowMoves(j *jobRun, now time.Duration, nowUS uint64, s *store.Store, p *placer) bool {
 	j.wait = nil
 	if j.ending {
 		return false
@@ -249,7 +249,7 @@ func (r *run) checkJob(j *jobRun, now time.Duration, nowUS uint64, s *store.Stor
 		return false
 	case row.GetDeadlineUs() != 0 && row.GetDeadlineUs() <= nowUS:
 		left := r.remainingMoves(j, s)
-		r.proposeEnd(j, &wire.EndJob{
+		r.proposeEndJob(j, &wire.EndJob{
 			Job: row.GetId(), State: wire.JobState_JOB_STATE_FAILED, Code: wire.Code_DEADLINE_PASSED, Failed: left,
 			Reason: fmt.Sprintf("its deadline passed with %d sessions left; they stay where they are", left),
 		})
@@ -259,25 +259,25 @@ func (r *run) checkJob(j *jobRun, now time.Duration, nowUS uint64, s *store.Stor
 		return false
 	}
 	if p.active == 0 {
-		r.awaitTarget(j, now, s)
+		r.handleJobWithoutTarget(j, now, s)
 		return false
 	}
 	j.noTarget = false
-	if err := p.err(); err != nil {
+	if err := p.checkAnyEligible(); err != nil {
 		j.wait = wire.AsError(err)
 		return false
 	}
-	if up, known := r.cfg.Alive(row.GetWorker()); drain && (known && !up || r.jobs.isAvoided(row.GetWorker(), now)) {
+	if up, known := r.cfg.Alive(row.GetWorker()); drain && (known && !up || r.jobs.isWorkerAvoided(row.GetWorker(), now)) {
 		j.wait = wire.Errorf(wire.Code_UNAVAILABLE, "the node does not respond; if it is dead, its sessions are given to others")
 		return false
 	}
 	return true
 }
 
-// awaitTarget handles a job without an active target. The job fails after a while,
+// handleJobWithoutTarget handles a job without an active target. The job fails after a while,
 // so that its caller learns that no node can take the sessions. The drained
 // node stays draining and keeps them.
-func (r *run) awaitTarget(j *jobRun, now time.Duration, s *store.Store) {
+func (r *run) handleJobWithoutTarget(j *jobRun, now time.Duration, s *store.Store) {
 	if !j.noTarget {
 		j.noTarget, j.noTargetSince = true, now
 	}
@@ -306,16 +306,16 @@ func (r *run) remainingMoves(j *jobRun, s *store.Store) (n uint64) {
 }
 
 func (r *run) endJob(j *jobRun, state wire.JobState, code wire.Code, reason string, failed uint64) {
-	r.proposeEnd(j, &wire.EndJob{
+	r.proposeEndJob(j, &wire.EndJob{
 		Job: j.row.GetId(), State: state, Code: code, Reason: wire.Clip(reason, migrate.WhyBytesMax), Failed: failed,
 	})
 }
 
-func (r *run) proposeEnd(j *jobRun, end *wire.EndJob) {
+func (r *run) proposeEndJob(j *jobRun, end *wire.EndJob) {
 	cmd := &wire.Command{Kind: &wire.Command_EndJob{EndJob: end}}
 	// The next scan handles a refusal: JOB_NOT_DONE if sessions arrived meanwhile,
 	// RETRY if the deadline was extended.
-	j.ending = r.enqueue([]proposal{{cmd, ignoreResult}}, func(error) {
+	j.ending = r.enqueueMaintenance([]proposal{{cmd, ignoreResult}}, func(error) {
 		j.ending = false
 		r.scanSoon = true
 	})
@@ -325,12 +325,12 @@ func (r *run) proposeEnd(j *jobRun, end *wire.EndJob) {
 // and the one commit that is left delays no client.
 func (r *run) handleJobPivot(m *move) {
 	delete(r.jobs.backoff, m.req.Session)
-	r.jobs.pacer.recordPause(r.cfg.Clock.Now(), m.machine.Pause(), m.began)
-	r.releaseSlot(m)
+	r.jobs.pacer.recordPause(r.cfg.Clock.Now(), m.machine.PauseDuration(), m.began)
+	r.releaseJobSlot(m)
 }
 
-// releaseSlot frees the slot that a move occupies in its job.
-func (r *run) releaseSlot(m *move) {
+// releaseJobSlot frees the slot that a move occupies in its job.
+func (r *run) releaseJobSlot(m *move) {
 	if !m.holdsSlot {
 		return
 	}
@@ -353,7 +353,7 @@ func (r *run) handleJobFailure(now time.Duration, m *move) {
 	if m.err != nil {
 		j.lastFailure = fmt.Sprintf("%s: %v", m.req.Session, m.err)
 	}
-	who, after := m.machine.Blame(), m.machine.Deferred()
+	who, after := m.machine.BlamedWorker(), m.machine.RetryAfter()
 	if who != "" {
 		d.avoided[who] = now + max(avoidFor, after)
 	}
@@ -369,11 +369,11 @@ func (r *run) handleJobFailure(now time.Duration, m *move) {
 	}
 }
 
-func (d *jobs) isAvoided(id string, now time.Duration) bool { return d.avoided[id] > now }
+func (d *jobs) isWorkerAvoided(id string, now time.Duration) bool { return d.avoided[id] > now }
 
-// prune drops expired entries. A session's failure count is kept for a while after its
+// dropExpiredBackoffs drops expired entries. A session's failure count is kept for a while after its
 // backoff, so that the next failure backs off longer.
-func (d *jobs) prune(now time.Duration) {
+func (d *jobs) dropExpiredBackoffs(now time.Duration) {
 	for id, until := range d.avoided {
 		if until <= now {
 			delete(d.avoided, id)
@@ -390,7 +390,7 @@ func (r *run) jobStatuses() []JobStatus {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	list := make([]JobStatus, 0, len(r.jobs.runs))
-	window := r.jobs.pacer.limit(r.cfg.Clock.Now(), r.cfg.DrainConcurrency)
+	window := r.jobs.pacer.concurrencyLimit(r.cfg.Clock.Now(), r.cfg.DrainConcurrency)
 	for id, j := range r.jobs.runs {
 		list = append(list, JobStatus{Job: id, Active: j.busy, Window: window, Wait: j.wait, Trouble: j.lastFailure})
 	}

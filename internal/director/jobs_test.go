@@ -30,7 +30,7 @@ func (w *world) at() (index uint64) {
 
 func (w *world) startRebalance(plan Rebalance) *wire.Job {
 	w.t.Helper()
-	return w.must(plan.Start(&wire.StartJob{Nonce: fmt.Append(nil, "rebalance", w.at()), By: "test"}))[0].GetJob()
+	return w.must(plan.StartJobCommand(&wire.StartJob{Nonce: fmt.Append(nil, "rebalance", w.at()), By: "test"}))[0].GetJob()
 }
 
 func (w *world) job(id uint64) (j *wire.Job) {

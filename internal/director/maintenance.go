@@ -36,10 +36,10 @@ type maintenance struct {
 	ticked, tickFailed           bool
 }
 
-// planAssign assigns the next batch of ownerless sessions. Sessions that had a client
+// queueAssignments assigns the next batch of ownerless sessions. Sessions that had a client
 // or have an alarm come first, with no delay between batches, because clients are
 // waiting. The other sessions follow at one batch per scan. nowUS is log time.
-func (r *run) planAssign(nowUS uint64, s *store.Store) {
+func (r *run) queueAssignments(nowUS uint64, s *store.Store) {
 	k := &r.maint
 	if k.assigning || nowUS < s.AssignAfterUS() {
 		return
@@ -62,35 +62,35 @@ func (r *run) planAssign(nowUS uint64, s *store.Store) {
 	}
 	batch := r.planAssignments(s, lost)
 	more := *after != "" || urgent
-	k.assigning = r.enqueue(batch, func(err error) {
+	k.assigning = r.enqueueMaintenance(batch, func(err error) {
 		k.assigning = false
 		if err != nil {
 			return // the log may be overloaded: wait for the next scan
 		}
 		r.scanSoon = r.scanSoon || more
 		if urgent {
-			r.assignNow()
+			r.assignOwnerlessNow()
 		}
 	})
 }
 
-// assignNow assigns the next batch of ownerless sessions without waiting for a scan.
-func (r *run) assignNow() {
+// assignOwnerlessNow assigns the next batch of ownerless sessions without waiting for a scan.
+func (r *run) assignOwnerlessNow() {
 	nowUS := r.cfg.NowUS()
-	r.cfg.View(func(s *store.Store) { r.planAssign(nowUS, s) })
+	r.cfg.View(func(s *store.Store) { r.queueAssignments(nowUS, s) })
 	r.flushMaintenance()
 }
 
 // planAssignments places sessions that have no valid owner.
 func (r *run) planAssignments(s *store.Store, lost []store.Summary) []proposal {
 	p := newAssigner(s, r.cfg.Alive, r.cfg.Placement)
-	if err := p.err(); err != nil {
+	if err := p.checkAnyEligible(); err != nil {
 		r.warnOnce("sessions without an owner cannot be given one", err)
 		return nil
 	}
 	batch := make([]proposal, 0, len(lost))
 	for i := range lost {
-		if to := p.reassign(&lost[i]); to != nil {
+		if to := p.chooseNextOwner(&lost[i]); to != nil {
 			batch = append(batch, proposal{p.assignCommand(s, &lost[i], to, r.requesterName()), func(res *wire.Result, err error) {
 				if err == nil {
 					r.cfg.times.recordAssignment(lost[i], res)
@@ -101,10 +101,10 @@ func (r *run) planAssignments(s *store.Store, lost []store.Summary) []proposal {
 	return batch
 }
 
-// planExpire proposes the expiry of the next batch of sessions past their TTL. It does
+// queueExpiries proposes the expiry of the next batch of sessions past their TTL. It does
 // nothing for a while after an election, so that clients that returned in time but
 // found no leader can retry.
-func (r *run) planExpire(now time.Duration, s *store.Store) {
+func (r *run) queueExpiries(now time.Duration, s *store.Store) {
 	k := &r.maint
 	if k.expiring || now-r.began < reconnectMin {
 		return
@@ -122,18 +122,18 @@ func (r *run) planExpire(now time.Duration, s *store.Store) {
 			}
 		}})
 	}
-	k.expiring = r.enqueue(batch, func(error) {
+	k.expiring = r.enqueueMaintenance(batch, func(error) {
 		k.expiring = false
 		r.scanSoon = r.scanSoon || removed == r.cfg.ExpireBatch
 	})
 }
 
-// planTick commits log time if no entry has advanced it for TickEvery, or if a deadline
+// queueTickIfDue commits log time if no entry has advanced it for TickEvery, or if a deadline
 // has passed. While expired keys remain, it does so at each scan.
 //
 // An idle cluster commits log time too: the next leader continues from the log, and some
 // deadlines, such as open tokens' deadlines, are in no table.
-func (r *run) planTick(now time.Duration, nowUS uint64, s *store.Store) {
+func (r *run) queueTickIfDue(now time.Duration, nowUS uint64, s *store.Store) {
 	k := &r.maint
 	at, pending := s.NextDeadline()
 	drop, keys := s.NextKeyringExpiry() // a week away, so a regular scan is soon enough
@@ -149,15 +149,15 @@ func (r *run) planTick(now time.Duration, nowUS uint64, s *store.Store) {
 	}
 	k.tickedAt, k.ticked = now, true
 	cmd := &wire.Command{Kind: &wire.Command_Tick{Tick: &wire.Tick{}}}
-	k.ticking = r.enqueue([]proposal{{cmd, ignoreResult}}, func(err error) {
+	k.ticking = r.enqueueMaintenance([]proposal{{cmd, ignoreResult}}, func(err error) {
 		k.ticking, k.tickFailed = false, err != nil
 		r.scanSoon = true
 	})
 }
 
-// enqueue queues batch to be proposed in one call after the scan. The callback after
-// runs when the results arrive. enqueue returns false if the batch is empty.
-func (r *run) enqueue(batch []proposal, after func(err error)) bool {
+// enqueueMaintenance queues batch to be proposed in one call after the scan. The callback after
+// runs when the results arrive. enqueueMaintenance returns false if the batch is empty.
+func (r *run) enqueueMaintenance(batch []proposal, after func(err error)) bool {
 	if len(batch) == 0 {
 		return false
 	}

@@ -50,7 +50,7 @@ func TestFenceWaitsForThePromises(t *testing.T) {
 	}{
 		"dead by gossip":       {func(w *world) { w.hear("n2", false) }, T},
 		"its port refuses":     {func(w *world) { w.renews("n2", false); w.portRefuses("n2") }, T},
-		"silent, alive":        {func(w *world) { w.renews("n2", false) }, T + lease.Stretch(T)},
+		"silent, alive":        {func(w *world) { w.renews("n2", false) }, T + lease.StretchForDrift(T)},
 		"dead by gossip alone": {func(w *world) { w.hear("n2", false); w.renews("n2", true) }, 0},
 		"the port alone":       {func(w *world) { w.portRefuses("n2") }, 0},
 		"the director's own":   {func(w *world) { w.renews("n1", false); w.hear("n2", true) }, 0},
@@ -106,13 +106,13 @@ func TestEndedProcessIsFencedAtOnce(t *testing.T) {
 		w.must(fenceCommand(w, "n2"))
 		w.register("n2")
 		w.ends("n2", former)
-		d.Nudge()
+		d.RequestScan()
 		time.Sleep(time.Minute)
 		if w.fenced("n2") {
 			t.Fatal("fenced by the proof of an earlier incarnation")
 		}
 		w.ends("n2", w.worker("n2").GetIncarnation())
-		d.Nudge()
+		d.RequestScan()
 		time.Sleep(lease.TDefault / 10)
 		if !w.fenced("n2") {
 			t.Fatal("its process has ended, and it is not fenced")
@@ -151,17 +151,17 @@ func TestFalseAlarm(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		w.renews("n2", false)
 		time.Sleep(900 * time.Millisecond)
-		if why := d.Detection().Suspects["n2"]; why != "missed renewals" {
+		if why := d.DetectionStatus().Suspects["n2"]; why != "missed renewals" {
 			t.Errorf("suspected for %q", why)
 		}
 		w.renews("n2", true)
 		time.Sleep(5 * time.Second)
-		if got := d.Detection(); len(got.Suspects) != 0 || got.FalseAlarms != 1 || got.Fences != 0 || w.withdrawals() != 0 {
+		if got := d.DetectionStatus(); len(got.Suspects) != 0 || got.FalseAlarms != 1 || got.Fences != 0 || w.withdrawals() != 0 {
 			t.Errorf("%+v, %d withdrawals", got, w.withdrawals())
 		}
 		w.hear("n2", false)
 		time.Sleep(5 * time.Second)
-		if got := d.Detection(); len(got.Suspects) != 0 || got.FalseAlarms != 1 || got.Fences != 1 {
+		if got := d.DetectionStatus(); len(got.Suspects) != 0 || got.FalseAlarms != 1 || got.Fences != 1 {
 			t.Errorf("%+v", got)
 		}
 	})
@@ -312,7 +312,7 @@ func TestMassReassignment(t *testing.T) {
 					w.register("n2")
 					eligible = 4
 				}
-				d.Nudge()
+				d.RequestScan()
 				w.quiet()
 				n, batches := w.proposed(isAssign)
 				if n != sessions || slices.Max(batches) > batch || most != 1 {
@@ -363,7 +363,7 @@ func TestReassignmentServesClientsFirst(t *testing.T) {
 		defer end()
 		time.Sleep(time.Second)
 		w.must(fenceCommand(w, "n2"))
-		d.Nudge()
+		d.RequestScan()
 		w.quiet()
 		if len(at) != attached/batch {
 			t.Fatalf("%d entries at %v", len(at), at)

@@ -42,7 +42,7 @@ func TestDirectorDiesAtEachStep(t *testing.T) {
 				<-reached
 				end()
 				a := <-ch
-				if wire.CodeOf(a.err) != wire.Code_UNAVAILABLE || a.rep.State.Terminal() || a.rep.Migration == 0 {
+				if wire.CodeOf(a.err) != wire.Code_UNAVAILABLE || a.rep.State.IsTerminal() || a.rep.Migration == 0 {
 					t.Errorf("the caller got %+v, %v", a.rep, a.err)
 				}
 				if len(w.active()) != 1 {
@@ -176,7 +176,7 @@ func TestWorkerLostAtEachStep(t *testing.T) {
 							d, end := w.director(func(c *DirectorConfig) { c.Self = "n0" })
 							defer end()
 							rep, err := d.Migrate(t.Context(), request("s", "n2"))
-							if !rep.State.Terminal() || (err == nil) != (rep.State == migrate.Completed) {
+							if !rep.State.IsTerminal() || (err == nil) != (rep.State == migrate.Completed) {
 								t.Errorf("ended %v with %v", rep.State, err)
 							}
 							if at == "send+" && rep.State != migrate.Completed {

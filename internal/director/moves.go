@@ -38,13 +38,13 @@ type move struct {
 func (r *run) startMove(m *move) {
 	switch {
 	case r.ctx.Err() != nil:
-		r.reject(m, errNotLeader())
+		r.rejectMove(m, errNotLeader())
 	case r.isMoving(m.req.Session):
-		r.reject(m, wire.Errorf(wire.Code_MIGRATION_ACTIVE, "session %q is being moved already; wait for that to end", m.req.Session))
+		r.rejectMove(m, wire.Errorf(wire.Code_MIGRATION_ACTIVE, "session %q is being moved already; wait for that to end", m.req.Session))
 	case len(r.moves) < r.cfg.MovesMax:
-		r.begin(m)
+		r.beginMove(m)
 	case len(r.queue) >= r.cfg.QueueMax:
-		r.reject(m, wire.Errorf(wire.Code_OVERLOADED, "%d migrations are under way and %d wait, which is the limit; retry later", len(r.moves), len(r.queue)))
+		r.rejectMove(m, wire.Errorf(wire.Code_OVERLOADED, "%d migrations are under way and %d wait, which is the limit; retry later", len(r.moves), len(r.queue)))
 	default:
 		// Insert after earlier requests of the same priority.
 		at := len(r.queue)
@@ -56,35 +56,35 @@ func (r *run) startMove(m *move) {
 	}
 }
 
-// startQueued begins queued requests while there are free slots.
-func (r *run) startQueued() {
+// startQueuedMoves begins queued requests while there are free slots.
+func (r *run) startQueuedMoves() {
 	for len(r.queue) > 0 && len(r.moves) < r.cfg.MovesMax {
 		m := r.queue[0]
 		r.queue = slices.Delete(r.queue, 0, 1)
 		delete(r.queued, m.req.Session)
-		r.begin(m)
+		r.beginMove(m)
 	}
 }
 
-// reject fails a move that has not begun.
-func (r *run) reject(m *move, err *wire.Error) {
+// rejectMove fails a move that has not begun.
+func (r *run) rejectMove(m *move, err *wire.Error) {
 	m.report = migrate.Report{Session: m.req.Session, To: m.req.Target, State: migrate.Failed, Why: err.Error()}
 	m.err = err
 	close(m.done)
 }
 
-// begin creates the state machine of a move and starts it.
-func (r *run) begin(m *move) {
+// beginMove creates the state machine of a move and starts it.
+func (r *run) beginMove(m *move) {
 	p := migrate.Params{
 		Request: m.req, Nonce: make([]byte, wire.IDBytes),
 		ClusterID: r.cfg.ClusterID(), Timeout: m.req.Deadline,
 	}
-	tok, err := migrate.Mint(r.cfg.Rand)
+	tok, err := migrate.NewToken(r.cfg.Rand)
 	if err == nil {
 		_, err = io.ReadFull(r.cfg.Rand, p.Nonce)
 	}
 	if err != nil {
-		r.reject(m, wire.AsError(err))
+		r.rejectMove(m, wire.AsError(err))
 		return
 	}
 	p.Token = tok
@@ -115,11 +115,11 @@ func (r *run) addMove(m *move, h *migrate.Move) {
 		m.holdsSlot = true
 		m.began = r.jobs.pacer.now
 	}
-	r.step(m, migrate.Input{Kind: migrate.InStart})
+	r.stepMove(m, migrate.Input{Kind: migrate.InStart})
 }
 
-// step passes an input to a move and carries out the actions.
-func (r *run) step(m *move, in migrate.Input) {
+// stepMove passes an input to a move and carries out the actions.
+func (r *run) stepMove(m *move, in migrate.Input) {
 	if _, ok := r.moves[m]; !ok {
 		return // the move has already ended
 	}
@@ -137,8 +137,8 @@ func (r *run) runAction(m *move, a migrate.Action) {
 	}
 	switch a.Kind {
 	case migrate.ActCheck:
-		plan, err := r.check(m)
-		r.step(m, migrate.Input{Kind: migrate.InChecked, Plan: plan, Err: err})
+		plan, err := r.resolveMovePlan(m)
+		r.stepMove(m, migrate.Input{Kind: migrate.InChecked, Plan: plan, Err: err})
 	case migrate.ActConfirm:
 		r.queueConfirm(m, a)
 	case migrate.ActPropose:
@@ -146,15 +146,15 @@ func (r *run) runAction(m *move, a migrate.Action) {
 			r.handleResult(m, a.Command, res, err)
 		}})
 	case migrate.ActPrepare, migrate.ActInvite, migrate.ActAwaitWarm:
-		r.call(m, a)
+		r.callWorkerAsync(m, a)
 	case migrate.ActSendSession:
 		r.queueTransfer(m, a)
 	case migrate.ActObserve:
 		var in migrate.Input
 		var changed bool
-		r.cfg.View(func(s *store.Store) { in, changed = m.observe(s) })
+		r.cfg.View(func(s *store.Store) { in, changed = m.observedInput(s) })
 		if changed {
-			r.step(m, in)
+			r.stepMove(m, in)
 		}
 	case migrate.ActFinish:
 		r.finishMove(m)
@@ -170,19 +170,19 @@ func (r *run) handleResult(m *move, cmd *wire.Command, res *wire.Result, err err
 		}
 		return
 	}
-	r.step(m, migrate.Input{Kind: migrate.InProposed, Command: cmd, Result: res, Err: err})
+	r.stepMove(m, migrate.Input{Kind: migrate.InProposed, Command: cmd, Result: res, Err: err})
 }
 
 // abandonMove drops an unfinished move, which the next director will finish.
 func (r *run) abandonMove(m *move) {
-	m.report = r.report(m)
+	m.report = r.moveReport(m)
 	m.err = wire.Errorf(wire.Code_UNAVAILABLE,
 		"this director stopped in state %v; the next leader finishes the move, see the list of migrations", m.machine.State())
 	r.removeMove(m)
 }
 
 func (r *run) finishMove(m *move) {
-	m.report = r.report(m)
+	m.report = r.moveReport(m)
 	m.err = m.machine.Err()
 	if m.err != nil {
 		r.cfg.Log.Info("migration did not complete", "migration", m.report.Migration, "session", m.req.Session, "err", m.err)
@@ -203,20 +203,20 @@ func (r *run) removeMove(m *move) {
 		delete(r.bySession, m.req.Session)
 	}
 	if m.job != nil {
-		r.releaseSlot(m)
+		r.releaseJobSlot(m)
 		m.job.open--
 		r.refillSoon = true // this may have been the job's last move
 	}
 	close(m.done)
 }
 
-func (r *run) report(m *move) migrate.Report {
+func (r *run) moveReport(m *move) migrate.Report {
 	return m.machine.Report(r.cfg.Clock.Now(), r.cfg.Clock.Wall())
 }
 
-// reportOf returns the current report for a caller that stops waiting. m.err is valid
+// reportForLeavingCaller returns the current report for a caller that stops waiting. m.err is valid
 // only if ended is true.
-func (r *run) reportOf(m *move) (rep migrate.Report, ended bool) {
+func (r *run) reportForLeavingCaller(m *move) (rep migrate.Report, ended bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	select {
@@ -227,11 +227,11 @@ func (r *run) reportOf(m *move) (rep migrate.Report, ended bool) {
 	if m.machine == nil {
 		return migrate.Report{Session: m.req.Session, To: m.req.Target}, false
 	}
-	return r.report(m), false
+	return r.moveReport(m), false
 }
 
-// call sends a move's request to a worker on a separate goroutine.
-func (r *run) call(m *move, a migrate.Action) {
+// callWorkerAsync sends a move's request to a worker on a separate goroutine.
+func (r *run) callWorkerAsync(m *move, a migrate.Action) {
 	mig := m.machine.Migration()
 	var source, target *wire.WorkerRow
 	r.cfg.View(func(s *store.Store) {
@@ -276,7 +276,7 @@ func (r *run) handleResponse(m *move, in migrate.Input) {
 	if in.Kind == migrate.InSessionSent {
 		r.releaseTransfer(m)
 	}
-	r.step(m, in)
+	r.stepMove(m, in)
 }
 
 // runAsync runs work on a new goroutine, then runs the callback that work returns in the
@@ -285,7 +285,7 @@ func (r *run) runAsync(work func() func()) {
 	r.wg.Add(1)
 	go func() {
 		defer r.wg.Done()
-		r.post(work())
+		r.postToLoop(work())
 	}()
 }
 
@@ -293,7 +293,7 @@ func (r *run) runAsync(work func() func()) {
 // but is canceled only when the move ends: migrate.Move enforces the timeout on the
 // director's clock.
 func (r *run) moveContext(m *move, d time.Duration) context.Context {
-	return callContext{m.ctx, env.Deadline(d)}
+	return callContext{m.ctx, env.DeadlineAfter(d)}
 }
 
 // callContext reports a deadline without enforcing it.
@@ -307,26 +307,26 @@ func (c callContext) Deadline() (time.Time, bool) { return c.deadline, true }
 // checkIncarnations returns an error if source or target has restarted or was fenced.
 // Such a worker does not know the migration, and the store would refuse the pivot.
 func checkIncarnations(m *wire.Migration, source, target *wire.WorkerRow) error {
-	if !isCurrent(m.GetSource(), source) {
+	if !isCurrentIncarnation(m.GetSource(), source) {
 		return wire.Errorf(wire.Code_SOURCE_STALE, "it restarted or was fenced")
 	}
-	if !isCurrent(m.GetTarget(), target) {
+	if !isCurrentIncarnation(m.GetTarget(), target) {
 		return wire.Errorf(wire.Code_TARGET_STALE, "the target restarted or was fenced")
 	}
 	return nil
 }
 
-func isCurrent(o *wire.Owner, w *wire.WorkerRow) bool {
+func isCurrentIncarnation(o *wire.Owner, w *wire.WorkerRow) bool {
 	return w.GetIncarnation() == o.GetIncarnation() && w.GetState() != wire.WorkerState_WORKER_STATE_FENCED
 }
 
-// check looks up the source and target of a move in the store.
-func (r *run) check(m *move) (plan *migrate.Plan, err error) {
-	r.cfg.View(func(s *store.Store) { plan, err = r.checkIn(m, s) })
+// resolveMovePlan looks up the source and target of a move in the store.
+func (r *run) resolveMovePlan(m *move) (plan *migrate.Plan, err error) {
+	r.cfg.View(func(s *store.Store) { plan, err = r.resolveMovePlanIn(m, s) })
 	return plan, err
 }
 
-func (r *run) checkIn(m *move, s *store.Store) (*migrate.Plan, error) {
+func (r *run) resolveMovePlanIn(m *move, s *store.Store) (*migrate.Plan, error) {
 	sum, ok := s.Session(m.req.Session)
 	if !ok {
 		code := s.Location(m.req.Session).GetGone()
@@ -408,7 +408,7 @@ type observation struct {
 func (r *run) observeMoves(s *store.Store) []observation {
 	var all []observation
 	for m := range r.moves {
-		if in, changed := m.observe(s); changed {
+		if in, changed := m.observedInput(s); changed {
 			all = append(all, observation{m, in})
 		}
 	}
@@ -416,9 +416,9 @@ func (r *run) observeMoves(s *store.Store) []observation {
 	return all
 }
 
-// observe returns the InObserved input for a move. It returns false if the migration is
+// observedInput returns the InObserved input for a move. It returns false if the migration is
 // still in phase BEGUN, or if s has not yet applied its BeginMigration.
-func (m *move) observe(s *store.Store) (in migrate.Input, changed bool) {
+func (m *move) observedInput(s *store.Store) (in migrate.Input, changed bool) {
 	mig := m.machine.Migration()
 	if mig == nil || s.Index() < mig.GetId()>>store.PositionBits {
 		return in, false

@@ -56,8 +56,8 @@ func (p *pacer) setBudget(budget time.Duration) {
 	*p = pacer{budget: budget, window: 1, now: stamp{p.now.cuts + 1, p.now.rounds + 1}}
 }
 
-// limit returns how many moves may run at time now.
-func (p *pacer) limit(now time.Duration, most int) int {
+// concurrencyLimit returns how many moves may run at time now.
+func (p *pacer) concurrencyLimit(now time.Duration, most int) int {
 	switch {
 	case p.budget == 0:
 		return most
@@ -125,8 +125,8 @@ type bucket struct {
 	used   bool
 }
 
-// available refills the bucket and returns how many moves may begin at time now.
-func (b *bucket) available(now time.Duration, rate uint32) int {
+// refillAndCount refills the bucket and returns how many moves may begin at time now.
+func (b *bucket) refillAndCount(now time.Duration, rate uint32) int {
 	burst := max(1, float64(rate)*rateBurst.Seconds())
 	if !b.used {
 		b.used, b.tokens = true, 1

@@ -18,7 +18,7 @@ func simulate(p *pacer, moves int, model func(n int) time.Duration) (over int, t
 	var under []flight
 	now := time.Duration(0)
 	for begun := 0; begun < moves || len(under) > 0; {
-		for begun < moves && len(under) < p.limit(now, 64) {
+		for begun < moves && len(under) < p.concurrencyLimit(now, 64) {
 			pause := model(len(under) + 1)
 			under = append(under, flight{now + pause, pause, p.now})
 			begun++
@@ -86,7 +86,7 @@ func TestPacerNeverStops(t *testing.T) {
 func TestPacerWithoutBudget(t *testing.T) {
 	p := &pacer{}
 	p.recordPause(0, time.Hour, stamp{})
-	if n := p.limit(0, 32); n != 32 {
+	if n := p.concurrencyLimit(0, 32); n != 32 {
 		t.Errorf("room %d", n)
 	}
 }
@@ -109,7 +109,7 @@ func TestBucket(t *testing.T) {
 	var b bucket
 	begun := 0
 	for now := time.Duration(0); now <= 10*time.Second; now += 7 * time.Millisecond {
-		n := b.available(now, 50)
+		n := b.refillAndCount(now, 50)
 		if n > 10 {
 			t.Fatalf("a burst of %d", n)
 		}

@@ -101,17 +101,17 @@ func newAssigner(s *store.Store, alive func(string) (bool, bool), policy wire.Pl
 	return p
 }
 
-// reassign chooses the next owner of an ownerless session, or returns nil if no worker
+// chooseNextOwner chooses the next owner of an ownerless session, or returns nil if no worker
 // is eligible. A session that had a client goes to its successor, where the client may
 // be waiting, unless the successor is full. Other sessions are placed by the policy,
 // possibly on the old owner's new incarnation.
-func (p *placer) reassign(sum *store.Summary) *wire.Owner {
+func (p *placer) chooseNextOwner(sum *store.Summary) *wire.Owner {
 	from := sum.Owner.GetWorker()
 	p.addLoad(from, -1)
 	i, ok := -1, false
 	if sum.Attached > 0 {
 		i, ok = migrate.Successor(sum.ID, from, p.workers)
-		ok = ok && p.workers[i].Load < p.bound(i)
+		ok = ok && p.workers[i].Load < p.loadBound(i)
 	}
 	if !ok {
 		i, ok = PlaceBy(p.policy, sum.ID, p.workers, migrate.PlacementFactor)
@@ -125,9 +125,9 @@ func (p *placer) reassign(sum *store.Summary) *wire.Owner {
 	return &wire.Owner{Worker: p.workers[i].ID, Incarnation: p.workers[i].Incarnation}
 }
 
-// bound returns the load bound of worker i, counting the ownerless sessions in the
+// loadBound returns the load bound of worker i, counting the ownerless sessions in the
 // total.
-func (p *placer) bound(i int) int {
+func (p *placer) loadBound(i int) int {
 	total, capacity := p.ownerless, 0.0
 	for j := range p.workers {
 		if w := &p.workers[j]; w.Eligible {
@@ -135,7 +135,7 @@ func (p *placer) bound(i int) int {
 			capacity += w.Weight()
 		}
 	}
-	return p.workers[i].Bound(total, capacity, migrate.PlacementFactor)
+	return p.workers[i].LoadBound(total, capacity, migrate.PlacementFactor)
 }
 
 // placeElsewhere chooses a worker other than from, or returns nil if none is eligible.
@@ -166,8 +166,8 @@ func (p *placer) addLoad(id string, n int) {
 	}
 }
 
-// err returns NO_TARGET if no worker is eligible, and nil otherwise.
-func (p *placer) err() error {
+// checkAnyEligible returns NO_TARGET if no worker is eligible, and nil otherwise.
+func (p *placer) checkAnyEligible() error {
 	switch {
 	case p.eligible > 0:
 		return nil

@@ -71,7 +71,7 @@ func PlanRebalance(view func(func(*store.Store)), alive func(string) (bool, bool
 	b.planMoves(true)
 	b.planMoves(false)
 
-	plan.Moves, plan.Left = b.moves, b.excess()
+	plan.Moves, plan.Left = b.moves, b.sessionsLeftOverQuota()
 	for id, n := range plan.Before {
 		plan.After[id] = n
 	}
@@ -96,13 +96,13 @@ type balancer struct {
 	movesMax     int // maximum number of moves; lowered when the plan reaches its byte limit
 }
 
-func (b *balancer) full() bool { return len(b.moves) >= b.movesMax }
+func (b *balancer) isPlanFull() bool { return len(b.moves) >= b.movesMax }
 
-// excess returns how many sessions remain above the quotas if the plan is full, and 0
+// sessionsLeftOverQuota returns how many sessions remain above the quotas if the plan is full, and 0
 // otherwise.
-func (b *balancer) excess() (n int) {
+func (b *balancer) sessionsLeftOverQuota() (n int) {
 	for i := range b.loads {
-		if b.full() && b.p.workers[i].Eligible {
+		if b.isPlanFull() && b.p.workers[i].Eligible {
 			n += max(b.loads[i]-b.quota[i], 0)
 		}
 	}
@@ -114,11 +114,11 @@ func (b *balancer) excess() (n int) {
 func (b *balancer) planMoves(preferredOnly bool) {
 	for from := range b.p.workers {
 		w := &b.p.workers[from]
-		for after := ""; w.Eligible && b.loads[from] > b.quota[from] && !b.full(); {
+		for after := ""; w.Eligible && b.loads[from] > b.quota[from] && !b.isPlanFull(); {
 			var page []store.Summary
 			b.view(func(s *store.Store) { page = s.SessionsOf(w.ID, store.Page{After: after, Limit: planPage}) })
 			for i := range page {
-				if b.loads[from] <= b.quota[from] || b.full() {
+				if b.loads[from] <= b.quota[from] || b.isPlanFull() {
 					break
 				}
 				b.considerSession(from, &page[i], preferredOnly)
@@ -136,11 +136,11 @@ func (b *balancer) considerSession(from int, sum *store.Summary, preferredOnly b
 		return
 	}
 	if preferredOnly {
-		if first := b.firstChoice(sum.ID); first == from || b.loads[first] >= b.quota[first] {
+		if first := b.preferredWorker(sum.ID); first == from || b.loads[first] >= b.quota[first] {
 			return
 		}
 	}
-	to, ok := b.target(sum.ID)
+	to, ok := b.chooseTarget(sum.ID)
 	if !ok {
 		return
 	}
@@ -158,12 +158,12 @@ func (b *balancer) considerSession(from int, sum *store.Summary, preferredOnly b
 	})
 }
 
-// firstChoice returns the eligible worker that ranks highest for a session.
-func (b *balancer) firstChoice(session string) int {
+// preferredWorker returns the eligible worker that ranks highest for a session.
+func (b *balancer) preferredWorker(session string) int {
 	best, bestScore := -1, 0.0
 	for i := range b.p.workers {
 		if w := &b.p.workers[i]; w.Eligible {
-			if score := w.Score(session); best < 0 || score > bestScore {
+			if score := w.RendezvousScore(session); best < 0 || score > bestScore {
 				best, bestScore = i, score
 			}
 		}
@@ -171,8 +171,8 @@ func (b *balancer) firstChoice(session string) int {
 	return best
 }
 
-// target chooses, by the policy, among the workers that are below their quota.
-func (b *balancer) target(session string) (int, bool) {
+// chooseTarget chooses, by the policy, among the workers that are below their quota.
+func (b *balancer) chooseTarget(session string) (int, bool) {
 	open := make([]migrate.Candidate, len(b.p.workers))
 	copy(open, b.p.workers)
 	any := false
@@ -188,8 +188,8 @@ func (b *balancer) target(session string) (int, bool) {
 	return PlaceBy(b.p.policy, session, open, math.MaxInt32)
 }
 
-// Start adds the plan to c and returns the command that starts it as a job.
-func (p *Rebalance) Start(c *wire.StartJob) *wire.Command {
+// StartJobCommand adds the plan to c and returns the command that starts it as a job.
+func (p *Rebalance) StartJobCommand(c *wire.StartJob) *wire.Command {
 	c.Kind = wire.JobKind_JOB_KIND_REBALANCE
 	places := map[string]uint32{}
 	for _, m := range p.Moves {

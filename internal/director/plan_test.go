@@ -16,11 +16,11 @@ func TestPolicyNames(t *testing.T) {
 		if policy == wire.Placement_PLACEMENT_UNSPECIFIED {
 			continue
 		}
-		if got, err := PolicyOf(PolicyName(policy)); err != nil || got != policy {
+		if got, err := ParsePolicy(PolicyName(policy)); err != nil || got != policy {
 			t.Errorf("%v: %v, %v", policy, got, err)
 		}
 	}
-	if _, err := PolicyOf("random"); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
+	if _, err := ParsePolicy("random"); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
 		t.Errorf("got %v", err)
 	}
 }

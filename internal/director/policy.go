@@ -7,9 +7,9 @@ import (
 	"github.com/baton-cluster/baton/migrate"
 )
 
-// PolicyOf parses the name of a placement policy: bounded_load (also the empty name),
+// ParsePolicy parses the name of a placement policy: bounded_load (also the empty name),
 // least_loaded or zone_spread.
-func PolicyOf(name string) (wire.Placement, error) {
+func ParsePolicy(name string) (wire.Placement, error) {
 	switch name {
 	case "", "bounded_load":
 		return wire.Placement_PLACEMENT_BOUNDED_LOAD, nil
@@ -40,14 +40,14 @@ func PolicyName(p wire.Placement) string {
 func PlaceBy(policy wire.Placement, session string, workers []migrate.Candidate, factor float64) (index int, ok bool) {
 	switch policy {
 	case wire.Placement_PLACEMENT_LEAST_LOADED:
-		return placeLeast(session, workers)
+		return placeLeastLoaded(session, workers)
 	case wire.Placement_PLACEMENT_ZONE_SPREAD:
 		return placeInZone(session, workers, factor)
 	}
 	return migrate.Place(session, workers, factor)
 }
 
-func placeLeast(session string, workers []migrate.Candidate) (int, bool) {
+func placeLeastLoaded(session string, workers []migrate.Candidate) (int, bool) {
 	best := -1
 	var least, score float64
 	for i := range workers {
@@ -55,7 +55,7 @@ func placeLeast(session string, workers []migrate.Candidate) (int, bool) {
 		if !w.Eligible {
 			continue
 		}
-		load, s := float64(w.Load+1)/w.Weight(), w.Score(session)
+		load, s := float64(w.Load+1)/w.Weight(), w.RendezvousScore(session)
 		if best < 0 || load < least || load == least && (s > score || s == score && w.ID < workers[best].ID) {
 			best, least, score = i, load, s
 		}

@@ -13,7 +13,7 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// scansPerPeriod is the maximum number of scans per ScanEvery that Nudge can cause.
+// scansPerPeriod is the maximum number of scans per ScanEvery that RequestScan can cause.
 const scansPerPeriod = 10
 
 // refillsPerPeriod is the maximum number of times per ScanEvery that jobs refill their
@@ -89,9 +89,9 @@ func newRun(ctx context.Context, cfg *DirectorConfig, c *counts) *run {
 	return r
 }
 
-// post queues fn to run in the loop. It returns false, and fn never runs, if the loop
+// postToLoop queues fn to run in the loop. It returns false, and fn never runs, if the loop
 // has ended.
-func (r *run) post(fn func()) bool {
+func (r *run) postToLoop(fn func()) bool {
 	r.inboxMu.Lock()
 	closed := r.closed
 	if !closed {
@@ -104,7 +104,7 @@ func (r *run) post(fn func()) bool {
 	return !closed
 }
 
-func (r *run) nudge() {
+func (r *run) requestScan() {
 	if !r.nudged.Swap(true) {
 		r.wakeUp()
 	}
@@ -147,7 +147,7 @@ func (r *run) loop(ctx context.Context) {
 		r.abandonMove(m)
 	}
 	for _, m := range r.queue {
-		r.reject(m, errNotLeader())
+		r.rejectMove(m, errNotLeader())
 	}
 	r.queue = nil
 	for _, sus := range r.maint.suspects {
@@ -175,23 +175,23 @@ func (r *run) runPass() time.Duration {
 	if r.nudged.Swap(false) {
 		r.scanSoon = true
 	}
-	if now >= r.scanDue() {
+	if now >= r.nextScanTime() {
 		r.lastScan, r.scanSoon = now, false
 		r.lastRefill, r.refillSoon = now, false
-		r.scan(now)
-	} else if r.refillSoon && now >= r.refillDue() {
+		r.scanStore(now)
+	} else if r.refillSoon && now >= r.nextRefillTime() {
 		r.lastRefill, r.refillSoon = now, false
 		r.refillJobs(now)
 	}
 	wake, suspects := r.stepSuspects(now)
-	r.startQueued()
-	r.flush()
-	due := min(r.scanDue(), slow)
+	r.startQueuedMoves()
+	r.flushConfirmsAndProposals()
+	due := min(r.nextScanTime(), slow)
 	if suspects {
 		due = min(due, wake)
 	}
 	if r.refillSoon {
-		due = min(due, r.refillDue())
+		due = min(due, r.nextRefillTime())
 	}
 	return max(min(due, r.nextMoveDeadline())-r.cfg.Clock.Now(), 0)
 }
@@ -207,29 +207,29 @@ func (r *run) nextMoveDeadline() time.Duration {
 	return due
 }
 
-// scanDue returns the time of the next scan.
-func (r *run) scanDue() time.Duration {
+// nextScanTime returns the time of the next scan.
+func (r *run) nextScanTime() time.Duration {
 	if r.scanSoon {
 		return r.lastScan + r.cfg.ScanEvery/scansPerPeriod
 	}
 	return r.lastScan + r.cfg.ScanEvery
 }
 
-// refillDue returns the earliest time of the next refill.
-func (r *run) refillDue() time.Duration { return r.lastRefill + r.cfg.ScanEvery/refillsPerPeriod }
+// nextRefillTime returns the earliest time of the next refill.
+func (r *run) nextRefillTime() time.Duration { return r.lastRefill + r.cfg.ScanEvery/refillsPerPeriod }
 
 // refillJobs begins moves in the free slots of jobs.
 func (r *run) refillJobs(now time.Duration) {
 	var starts []*move
 	nowUS := r.cfg.NowUS()
 	r.cfg.View(func(s *store.Store) { starts = r.planJobs(now, nowUS, s) })
-	r.beginAll(starts)
+	r.beginJobMoves(starts)
 }
 
-// beginAll begins moves that jobs have planned.
-func (r *run) beginAll(moves []*move) {
+// beginJobMoves begins moves that jobs have planned.
+func (r *run) beginJobMoves(moves []*move) {
 	for _, m := range moves {
-		r.begin(m)
+		r.beginMove(m)
 	}
 	r.flushMaintenance()
 }
@@ -241,14 +241,14 @@ func (r *run) fireTimeouts(now time.Duration) {
 	}
 	for _, m := range r.sortedMoves() {
 		if at, ok := m.machine.Deadline(); ok && at <= now {
-			r.step(m, migrate.Input{Kind: migrate.InTime})
+			r.stepMove(m, migrate.Input{Kind: migrate.InTime})
 		}
 	}
 }
 
-// scan reads the store once and starts the work that it requires: fences, assignments,
+// scanStore reads the store once and starts the work that it requires: fences, assignments,
 // expiries, ticks, job moves and orphaned migrations.
-func (r *run) scan(now time.Duration) {
+func (r *run) scanStore(now time.Duration) {
 	var orphans []*wire.Migration
 	var workers []*wire.WorkerRow
 	var seen []observation
@@ -258,24 +258,24 @@ func (r *run) scan(now time.Duration) {
 		orphans = r.findOrphanedMigrations(s)
 		seen = r.observeMoves(s)
 		workers, r.maint.lease = s.Workers(), s.LeaseDuration()
-		r.planAssign(nowUS, s)
-		r.planExpire(now, s)
-		r.planTick(now, nowUS, s)
+		r.queueAssignments(nowUS, s)
+		r.queueExpiries(now, s)
+		r.queueTickIfDue(now, nowUS, s)
 		starts = r.planJobs(now, nowUS, s)
 	})
-	r.watchWorkers(now, workers)
+	r.updateSuspicions(now, workers)
 	for _, m := range orphans {
 		r.adoptMigration(m)
 	}
 	for i := range seen {
-		r.step(seen[i].m, seen[i].in)
+		r.stepMove(seen[i].m, seen[i].in)
 	}
-	r.beginAll(starts)
+	r.beginJobMoves(starts)
 }
 
-// flush sends the pending confirmation requests, and proposes the pending commands of
-// moves as one batch.
-func (r *run) flush() {
+// flushConfirmsAndProposals sends the pending confirmation requests, and proposes the pending
+// commands of moves as one batch.
+func (r *run) flushConfirmsAndProposals() {
 	r.sendConfirms()
 	if len(r.out) == 0 {
 		return
@@ -296,7 +296,7 @@ func (r *run) proposeAll(batch []proposal) {
 		if err == nil && len(res) != len(cmds) {
 			err = wire.Errorf(wire.Code_INTERNAL, "%d commands got %d results", len(cmds), len(res))
 		}
-		r.post(func() {
+		r.postToLoop(func() {
 			for i := range batch {
 				if err != nil {
 					batch[i].done(nil, err)
@@ -332,12 +332,12 @@ func (r *run) sortedMoves() []*move {
 	return ms
 }
 
-func (r *run) reports() []migrate.Report {
+func (r *run) moveReports() []migrate.Report {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	reps := make([]migrate.Report, 0, len(r.moves))
 	for _, m := range r.sortedMoves() {
-		reps = append(reps, r.report(m))
+		reps = append(reps, r.moveReport(m))
 	}
 	slices.SortStableFunc(reps, func(a, b migrate.Report) int {
 		switch {

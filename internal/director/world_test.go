@@ -391,7 +391,7 @@ func (w *world) Invite(ctx context.Context, to *wire.WorkerRow, req *wire.Invite
 		b := migrate.BindingOf(testCluster, m)
 		var stored *wire.Migration
 		w.view(func(s *store.Store) { stored = s.Migration(m.GetId()) })
-		if err := migrate.Check(migrate.Token(req.GetToken()), b, stored, w.nowUS()); err != nil {
+		if err := migrate.CheckToken(migrate.Token(req.GetToken()), b, stored, w.nowUS()); err != nil {
 			return err
 		}
 		resp = &wire.InviteResp{Clients: w.clients(m.GetSession())}
@@ -490,7 +490,7 @@ func (w *world) director(change ...func(*DirectorConfig)) (d *Director, end func
 		close(done)
 	}()
 	w.mu.Lock()
-	w.nudge = append(w.nudge, d.Nudge)
+	w.nudge = append(w.nudge, d.RequestScan)
 	w.mu.Unlock()
 	synctest.Wait()
 	return d, func() {

@@ -13,7 +13,7 @@ import (
 func bootTime() time.Duration {
 	now := time.Now()
 	running := now.Sub(processStart)
-	return boot.at(running, time.Duration(now.UnixNano())-running, readBootTime)
+	return boot.bootTimeAt(running, time.Duration(now.UnixNano())-running, readBootTime)
 }
 
 // readBootTime reads the kernel's clock. The system call is raw because it
@@ -50,9 +50,9 @@ const (
 	bootError = 20 * time.Microsecond
 )
 
-// at returns the boot time for the monotonic time running and the wall clock
+// bootTimeAt returns the boot time for the monotonic time running and the wall clock
 // offset wall. read reads CLOCK_BOOTTIME.
-func (c *bootClock) at(running, wall time.Duration, read func() time.Duration) time.Duration {
+func (c *bootClock) bootTimeAt(running, wall time.Duration, read func() time.Duration) time.Duration {
 	if a := c.offsets.Load(); a != nil && (wall-a.wall).Abs() < sleepMin {
 		return running + a.boot
 	}

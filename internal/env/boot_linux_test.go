@@ -23,7 +23,7 @@ func TestBootTimeAfterSleep(t *testing.T) {
 	check := func(what string, asks int) {
 		t.Helper()
 		running := time.Since(processStart)
-		got := c.at(running, wall, func() time.Duration { asked++; return running + slept })
+		got := c.bootTimeAt(running, wall, func() time.Duration { asked++; return running + slept })
 		if got < running+slept || got > running+slept+bootError || asked != asks {
 			t.Fatalf("%s: %v after %v, asked %d times; want %v, %d", what, got, running, asked, running+slept, asks)
 		}

@@ -33,10 +33,10 @@ type BootClock interface {
 	Boot() time.Duration
 }
 
-// Boot returns elapsed time that continues while the machine sleeps, for
+// BootTime returns elapsed time that continues while the machine sleeps, for
 // deadlines that other nodes rely on. If c is not a BootClock, it returns
 // c.Now().
-func Boot(c Clock) time.Duration {
+func BootTime(c Clock) time.Duration {
 	if b, ok := c.(BootClock); ok {
 		return b.Boot()
 	}

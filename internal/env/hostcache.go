@@ -106,10 +106,10 @@ func (n *hostCache) refresh(h *hostEntry, host string) {
 	h.pending = nil
 }
 
-// dialFirst dials all of a host's addresses concurrently, and returns the first
+// dialFastest dials all of a host's addresses concurrently, and returns the first
 // connection, or the last error. An early refusal is not conclusive: that
 // address may be unused, while the host's real address is slow to respond.
-func dialFirst(ctx context.Context, d *net.Dialer, ips []netip.Addr, port string) (net.Conn, error) {
+func dialFastest(ctx context.Context, d *net.Dialer, ips []netip.Addr, port string) (net.Conn, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type result struct {

@@ -11,10 +11,10 @@ type Resolver interface {
 	LookupHost(ctx context.Context, host string) ([]netip.Addr, error)
 }
 
-// Lookup returns all IPv4 and IPv6 addresses of addr (host:port): one name may
+// ResolveAll returns all IPv4 and IPv6 addresses of addr (host:port): one name may
 // resolve to all nodes. If the host is an IP address or cannot be resolved, it
 // returns addr.
-func Lookup(ctx context.Context, n Network, addr string) []string {
+func ResolveAll(ctx context.Context, n Network, addr string) []string {
 	resolver, ok := n.(Resolver)
 	host, port, err := net.SplitHostPort(addr)
 	if !ok || err != nil || net.ParseIP(host) != nil {

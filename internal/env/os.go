@@ -43,7 +43,7 @@ func (n OSNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if err != nil {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: err}
 	}
-	return dialFirst(ctx, &d, ips, port)
+	return dialFastest(ctx, &d, ips, port)
 }
 
 // OSClock is the operating system's monotonic clock. Its zero value is ready.
@@ -61,9 +61,9 @@ func (OSClock) AfterFunc(d time.Duration, f func()) Timer {
 	return time.AfterFunc(d, f)
 }
 
-// Deadline returns the time d from now, for sockets and contexts. They use the
+// DeadlineAfter returns the time d from now, for sockets and contexts. They use the
 // runtime's clock, not the process's Clock, whose Wall may be a day off.
-func Deadline(d time.Duration) time.Time { return time.Now().Add(d) }
+func DeadlineAfter(d time.Duration) time.Time { return time.Now().Add(d) }
 
 // Sleep blocks for d on clock, or until ctx ends. Then it returns the error of
 // ctx.

@@ -4,9 +4,9 @@ package env
 
 import "net"
 
-// Refuse does nothing here: only Linux can make a socket stop listening and
+// RefuseConnections does nothing here: only Linux can make a socket stop listening and
 // keep its port.
-func Refuse(net.Listener) {}
+func RefuseConnections(net.Listener) {}
 
-// Admit does nothing here.
-func Admit(net.Listener) error { return nil }
+// ResumeListening does nothing here.
+func ResumeListening(net.Listener) error { return nil }

@@ -11,7 +11,7 @@ import (
 // for d (TCP_USER_TIMEOUT). By default that takes a quarter of an hour, for
 // example after a firewall has restarted and forgotten the connection.
 func SetUserTimeout(c net.Conn, d time.Duration) {
-	_ = control(c, func(fd int) error {
+	_ = withSocketFD(c, func(fd int) error {
 		return unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(d.Milliseconds()))
 	})
 }

@@ -11,8 +11,8 @@ import (
 	"strings"
 )
 
-// Name returns the host of HOST or HOST:PORT, without brackets.
-func Name(hostport string) string {
+// HostOf returns the host of HOST or HOST:PORT, without brackets.
+func HostOf(hostport string) string {
 	if host, _, err := net.SplitHostPort(hostport); err == nil {
 		return host
 	}
@@ -21,7 +21,7 @@ func Name(hostport string) string {
 
 // IsLoopback reports whether HOST or HOST:PORT is localhost or a loopback address.
 func IsLoopback(hostport string) bool {
-	host := Name(hostport)
+	host := HostOf(hostport)
 	ip, err := netip.ParseAddr(host)
 	return strings.EqualFold(host, "localhost") || err == nil && ip.Unmap().IsLoopback()
 }
@@ -29,16 +29,16 @@ func IsLoopback(hostport string) bool {
 // IsTrusted reports whether no stranger can choose the address of HOST or HOST:PORT: it is an IP
 // address, localhost, or one of the server's own names.
 func IsTrusted(hostport string, own ...string) bool {
-	host := Name(hostport)
+	host := HostOf(hostport)
 	if _, err := netip.ParseAddr(host); err == nil || IsLoopback(host) {
 		return true
 	}
-	return host != "" && slices.ContainsFunc(own, func(name string) bool { return strings.EqualFold(Name(name), host) })
+	return host != "" && slices.ContainsFunc(own, func(name string) bool { return strings.EqualFold(HostOf(name), host) })
 }
 
-// Guard refuses requests whose host is not trusted, and passes the others to next. A request
-// without a host is not a browser's, and passes.
-func Guard(next http.Handler, own ...string) http.Handler {
+// RequireTrustedHost refuses requests whose host is not trusted, and passes the others to next. A
+// request without a host is not a browser's, and passes.
+func RequireTrustedHost(next http.Handler, own ...string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Host != "" && !IsTrusted(r.Host, own...) {
 			http.Error(w, "unknown host: use this server's IP address, or localhost, in the URL", http.StatusForbidden)

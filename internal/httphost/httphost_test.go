@@ -7,7 +7,7 @@ import (
 )
 
 func TestGuard(t *testing.T) {
-	guard := Guard(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), "node-1:7402", ":7402")
+	guard := RequireTrustedHost(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), "node-1:7402", ":7402")
 	for host, want := range map[string]int{
 		"127.0.0.1:7402": 200, "[::1]:7402": 200, "[::1]": 200, "10.0.0.1": 200, "LocalHost:1": 200, "Node-1": 200, "": 200,
 		"other.example:7402": 403, "localhost.example": 403, "127.0.0.1.example": 403, "node-1.example": 403, ":7402": 403,

@@ -33,14 +33,14 @@ type Deaths struct {
 // NewDeaths returns a Deaths that has seen no notice.
 func NewDeaths(cfg DeathsConfig) *Deaths { return &Deaths{cfg: cfg, ended: map[string]uint64{}} }
 
-// Intercept returns the UDP side of the management port without death notices, for gossip.
+// InterceptNotices returns the UDP side of the management port without death notices, for gossip.
 // The notices are handled while the caller reads.
-func (d *Deaths) Intercept(port net.PacketConn) net.PacketConn {
+func (d *Deaths) InterceptNotices(port net.PacketConn) net.PacketConn {
 	return noticePort{port, d.handleNotice}
 }
 
-// Ended reports whether the process of a worker's incarnation is proven to have ended (L7).
-func (d *Deaths) Ended(worker string, incarnation uint64) bool {
+// ProcessHasEnded reports whether the process of a worker's incarnation is proven to have ended (L7).
+func (d *Deaths) ProcessHasEnded(worker string, incarnation uint64) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return incarnation != 0 && d.ended[worker] == incarnation

@@ -32,9 +32,9 @@ type Group interface {
 	Leader() (id, addr string)
 	Servers() []cluster.Server
 	Stats() cluster.Stats
-	// Isolated reports whether this node's server is silent because its disk hangs.
-	Isolated() bool
-	AskRenew(ctx context.Context, worker string, r lease.Renewal) (lease.Grant, error)
+	// IsolatedByHungDisk reports whether this node's server is silent because its disk hangs.
+	IsolatedByHungDisk() bool
+	SendRenewal(ctx context.Context, worker string, r lease.Renewal) (lease.Grant, error)
 }
 
 // Worker is this node's worker.
@@ -101,7 +101,7 @@ func (k *Keeper) Register(ctx context.Context) (err error) {
 	k.cfg.View(func(st *store.Store) { k.last = st.Worker(k.cfg.ID).GetIncarnation() })
 	// The local state machine may lag behind, so any current incarnation is accepted as the
 	// predecessor.
-	k.last, err = k.registerAfter(ctx, k.last, true)
+	k.last, err = k.registerAsSuccessor(ctx, k.last, true)
 	return err
 }
 
@@ -123,13 +123,13 @@ func (k *Keeper) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
-		for k.cfg.Group.Isolated() { // it could register, but not serve
+		for k.cfg.Group.IsolatedByHungDisk() { // wait: an isolated node could register, but not serve
 			if env.Sleep(ctx, k.cfg.Clock, claimInterval) != nil {
 				return nil
 			}
 		}
 		var err error
-		if k.last, err = k.registerAfter(ctx, k.last, false); err != nil && ctx.Err() == nil {
+		if k.last, err = k.registerAsSuccessor(ctx, k.last, false); err != nil && ctx.Err() == nil {
 			return err
 		}
 	}
@@ -148,20 +148,20 @@ func (k *Keeper) NotifyFenced() {
 
 // LeaseLeft returns the remaining time of an incarnation's lease, and false if it has none.
 func (k *Keeper) LeaseLeft(incarnation uint64) (time.Duration, bool) {
-	return k.renewer.left(incarnation)
+	return k.renewer.leaseLeft(incarnation)
 }
 
 // EndIncarnation makes the worker drop its sessions and register again, as after a fence.
 func (k *Keeper) EndIncarnation() { k.renewer.fenceSelf(k.cfg.Worker.Incarnation()) }
 
-// registerAfter registers a new incarnation as the successor of predecessor. The log accepts
+// registerAsSuccessor registers a new incarnation as the successor of predecessor. The log accepts
 // it if the predecessor is fenced, or held the directory lock that this process now holds.
-// Otherwise registerAfter requests the predecessor's fence and waits for it.
+// Otherwise registerAsSuccessor requests the predecessor's fence and waits for it.
 //
 // If the current incarnation is not predecessor, another process has registered as this
-// worker. Unless anyPredecessor is set, registerAfter then fails, so that the two processes do
+// worker. Unless anyPredecessor is set, registerAsSuccessor then fails, so that the two processes do
 // not fence each other in turn.
-func (k *Keeper) registerAfter(ctx context.Context, predecessor uint64, anyPredecessor bool) (uint64, error) {
+func (k *Keeper) registerAsSuccessor(ctx context.Context, predecessor uint64, anyPredecessor bool) (uint64, error) {
 	waiting := false
 	for {
 		res, err := k.proposeRegister(ctx, predecessor)

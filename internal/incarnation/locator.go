@@ -40,9 +40,9 @@ func NewLocator(cfg LocatorConfig) *Locator {
 
 // DataDir is the locked data directory.
 type DataDir interface {
-	// Copied reports whether the directory was copied or moved since the last Settle.
-	Copied() (bool, error)
-	Settle() error
+	// WasCopied reports whether the directory was copied or moved since the last RecordPlace.
+	WasCopied() (bool, error)
+	RecordPlace() error
 }
 
 // Gossip is the membership list.
@@ -72,13 +72,13 @@ const (
 	leaderlessAfter = 3 * time.Second
 )
 
-// CheckCopy prevents two copies of one data directory from running at once, which would let a
-// Raft server vote twice. Call it before Raft and gossip start.
+// CheckForRunningCopy prevents two copies of one data directory from running at once, which would
+// let a Raft server vote twice. Call it before Raft and gossip start.
 //
-// If dir was copied or moved, CheckCopy queries the nodes to join. It fails if the original
+// If dir was copied or moved, CheckForRunningCopy queries the nodes to join. It fails if the original
 // responds, and waits while only gossip reports the original as alive.
-func (l *Locator) CheckCopy(ctx context.Context, dir DataDir) error {
-	copied, err := dir.Copied()
+func (l *Locator) CheckForRunningCopy(ctx context.Context, dir DataDir) error {
+	copied, err := dir.WasCopied()
 	if err != nil {
 		return err
 	}
@@ -91,7 +91,7 @@ func (l *Locator) CheckCopy(ctx context.Context, dir DataDir) error {
 			return err // the other nodes may have had no time to respond
 		}
 	}
-	return dir.Settle()
+	return dir.RecordPlace()
 }
 
 // awaitOriginalGone returns when no reachable node of Join reports this node as alive.
@@ -115,7 +115,7 @@ func (l *Locator) FindTwin(ctx context.Context, addrs []string) (alive bool, err
 	var all []string
 	for _, addr := range addrs {
 		if addr != l.cfg.Addr {
-			all = append(all, env.Lookup(ctx, l.cfg.Network, addr)...)
+			all = append(all, env.ResolveAll(ctx, l.cfg.Network, addr)...)
 		}
 	}
 	for _, addr := range all {

@@ -27,16 +27,16 @@ type ownNotice struct {
 // notice.
 func (k *Keeper) newNotice() (hash []byte) {
 	d := lease.Death{Worker: k.cfg.ID}
-	_, _ = rand.Read(d.Secret[:]) // it never fails
+	_, _ = rand.Read(d.Secret[:]) // rand.Read never fails
 	k.own.mu.Lock()
 	defer k.own.mu.Unlock()
 	k.own.notice = supervise.Notice{Datagram: d.Encode(), To: k.noticeRecipients()}
-	k.publishNotice()
+	k.publishDeathNotice()
 	return d.Hash()
 }
 
-// publishNotice gives the notice to the supervisor. k.own.mu is held.
-func (k *Keeper) publishNotice() {
+// publishDeathNotice gives the notice to the supervisor. k.own.mu is held.
+func (k *Keeper) publishDeathNotice() {
 	hold := k.cfg.HoldNotice
 	if hold == nil {
 		hold = func(w supervise.Notice) {
@@ -66,7 +66,7 @@ func (k *Keeper) updateRecipients(ctx context.Context) {
 		k.own.mu.Lock()
 		if !slices.Equal(to, k.own.notice.To) {
 			k.own.notice.To = to
-			k.publishNotice()
+			k.publishDeathNotice()
 		}
 		k.own.mu.Unlock()
 	}

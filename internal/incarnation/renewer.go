@@ -43,19 +43,19 @@ type heldLease struct {
 	slept time.Duration
 }
 
-// left implements Keeper.LeaseLeft. It reads both clocks on every call, because timers do not
+// leaseLeft implements Keeper.LeaseLeft. It reads both clocks on every call, because timers do not
 // advance while the machine is suspended.
-func (r *renewer) left(incarnation uint64) (time.Duration, bool) {
+func (r *renewer) leaseLeft(incarnation uint64) (time.Duration, bool) {
 	h := r.held.Load()
 	if h == nil {
 		return 0, false
 	}
 	ran := r.clock.Now()
-	now := env.Boot(r.clock)
-	if jumped(h.slept, now-ran) {
+	now := env.BootTime(r.clock)
+	if wasSuspended(h.slept, now-ran) {
 		return 0, false
 	}
-	return h.Left(incarnation, now)
+	return h.TimeLeft(incarnation, now)
 }
 
 // sleptTime returns how far the boot clock is ahead of the timers' clock, which is how long
@@ -63,15 +63,15 @@ func (r *renewer) left(incarnation uint64) (time.Duration, bool) {
 func (r *renewer) sleptTime() time.Duration {
 	for {
 		before := r.clock.Now()
-		boot := env.Boot(r.clock)
+		boot := env.BootTime(r.clock)
 		if after := r.clock.Now(); after-before < lease.Margin/2 {
 			return boot - after
 		}
 	}
 }
 
-// jumped reports whether the machine was suspended between two results of sleptTime.
-func jumped(before, after time.Duration) bool { return after-before > lease.Margin }
+// wasSuspended reports whether the machine was suspended between two results of sleptTime.
+func wasSuspended(before, after time.Duration) bool { return after-before > lease.Margin }
 
 // run renews until ctx ends.
 func (r *renewer) run(ctx context.Context) {
@@ -79,7 +79,7 @@ func (r *renewer) run(ctx context.Context) {
 	slept := r.sleptTime()
 	for ctx.Err() == nil {
 		now := r.sleptTime()
-		if jumped(slept, now) {
+		if wasSuspended(slept, now) {
 			r.fenceSelf(r.worker.Incarnation()) // before anything else is sent
 		}
 		slept = now
@@ -110,14 +110,14 @@ func (r *renewer) sendRenewals(ctx context.Context, slept time.Duration) time.Du
 		t = st.LeaseDuration()
 	})
 	r.mu.Lock()
-	now := env.Boot(r.clock)
+	now := env.BootTime(r.clock)
 	if inc := r.worker.Incarnation(); inc != r.holder.Incarnation() {
-		r.holder.Begin(inc, now)
-		r.publish(slept)
+		r.holder.BeginIncarnation(inc, now)
+		r.publishLease(slept)
 	}
 	r.holder.SetVoters(index, voters)
-	renewals := r.holder.Renew(now, t)
-	_, holds := r.holder.Lease().Left(r.holder.Incarnation(), now)
+	renewals := r.holder.NextRenewals(now, t)
+	_, holds := r.holder.Lease().TimeLeft(r.holder.Incarnation(), now)
 	r.mu.Unlock()
 	for _, renewal := range renewals {
 		if renewal.Server == r.id {
@@ -136,22 +136,22 @@ func (r *renewer) sendRenewals(ctx context.Context, slept time.Duration) time.Du
 func (r *renewer) sendRenewal(ctx context.Context, renewal lease.Renewal, t, slept time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, t) // a later promise would have expired already
 	defer cancel()
-	grant, err := r.group.AskRenew(ctx, r.id, renewal)
+	grant, err := r.group.SendRenewal(ctx, r.id, renewal)
 	if err != nil {
 		return
 	}
 	r.mu.Lock()
-	ended := r.holder.Receive(grant)
-	r.publish(slept)
+	ended := r.holder.ReceiveGrant(grant)
+	r.publishLease(slept)
 	r.mu.Unlock()
 	if ended {
 		r.fenceSelf(renewal.Incarnation)
 	}
 }
 
-// publish copies the holder's lease to held. It is called with mu held, after every change of
+// publishLease copies the holder's lease to held. It is called with mu held, after every change of
 // the holder.
-func (r *renewer) publish(slept time.Duration) {
+func (r *renewer) publishLease(slept time.Duration) {
 	l := r.holder.Lease()
 	if l == (lease.Lease{}) {
 		r.held.Store(nil)

@@ -22,7 +22,7 @@ const (
 func WatchCertificate(ctx context.Context, id *pki.Identity, name string, clock env.Clock, log *slog.Logger) {
 	w := certWatcher{identity: id, name: name, clock: clock, log: log}
 	for {
-		w.check()
+		w.refreshAndWarn()
 		if env.Sleep(ctx, clock, certCheckInterval) != nil {
 			return
 		}
@@ -38,7 +38,7 @@ type certWatcher struct {
 	warnedAt time.Duration // time of the last warning; 0: none
 }
 
-func (w *certWatcher) check() {
+func (w *certWatcher) refreshAndWarn() {
 	renewed, err := w.identity.Refresh()
 	switch {
 	case err == nil:

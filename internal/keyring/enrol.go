@@ -26,7 +26,7 @@ func (k *Keyring) ServeEnrol(ctx context.Context, req *wire.EnrolReq) (*wire.Enr
 		err := peer.Invoke(ctx, k.cfg.Roster.Peers, w.GetEndpoint().MgmtAddr(), callEnrol, req, resp)
 		switch code := wire.CodeOf(err); {
 		case code == wire.Code_NO_AUTHORITY || code == wire.Code_UNKNOWN_METHOD:
-		case code == wire.Code_UNAVAILABLE || peer.Unsent(err): // another program may have its address now
+		case code == wire.Code_UNAVAILABLE || peer.WasNeverSent(err): // another program may have its address now
 			unreachable = append(unreachable, w.GetName())
 		default:
 			return resp, err

@@ -19,7 +19,7 @@ func (k *Keyring) CreateJoinToken(ctx context.Context, req admin.JoinTokenReq) (
 		if err := pki.CheckRequest(req.Name, ""); err != nil {
 			return admin.JoinTokenResp{}, err
 		}
-		if w, err := k.cfg.Roster.Find(req.Name); err == nil && w.GetState() != wire.WorkerState_WORKER_STATE_FENCED {
+		if w, err := k.cfg.Roster.FindWorker(req.Name); err == nil && w.GetState() != wire.WorkerState_WORKER_STATE_FENCED {
 			return admin.JoinTokenResp{}, wire.Errorf(wire.Code_NAME_IN_USE, "there is a node %s: choose another name", req.Name)
 		}
 	}

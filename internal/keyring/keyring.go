@@ -85,7 +85,7 @@ func (k *Keyring) localState(context.Context, struct{}) (keyState, error) {
 
 // gatherStates returns the keyState of each node by id, and the names of unreachable nodes.
 func (k *Keyring) gatherStates(ctx context.Context) (states map[string]keyState, unreachable []string) {
-	return roster.Gather(ctx, k.cfg.Roster, k.cfg.Roster.Workers(), callKeyState, struct{}{}, k.localState)
+	return roster.CallWorkers(ctx, k.cfg.Roster, k.cfg.Roster.Workers(), callKeyState, struct{}{}, k.localState)
 }
 
 // Newest returns the key with which the worker seals live state for a move.
@@ -94,8 +94,8 @@ func (k *Keyring) Newest() migrate.SealKey {
 	return migrate.SealKey{Generation: generation, Key: key}
 }
 
-// Of returns the seal key of a generation, and false if it has been dropped.
-func (k *Keyring) Of(generation uint64) (migrate.SealKey, bool) {
+// SealKeyOf returns the seal key of a generation, and false if it has been dropped.
+func (k *Keyring) SealKeyOf(generation uint64) (migrate.SealKey, bool) {
 	key, ok := k.ring.Load().SealOf(generation)
 	return migrate.SealKey{Generation: generation, Key: key}, ok
 }

@@ -117,9 +117,9 @@ func (k *Keyring) Rotate(ctx context.Context, req admin.KeyRotation) (admin.KeyR
 	}
 }
 
-// DropFormerKey runs while this node leads. It begins a new generation of keys if the newest is
-// wrapped with a cluster key that `baton pki replace --finish` has retired.
-func (k *Keyring) DropFormerKey(ctx context.Context) {
+// RotateAwayFromFormerSecret runs while this node leads. It begins a new generation of keys if
+// the newest is wrapped with a cluster key that `baton pki replace --finish` has retired.
+func (k *Keyring) RotateAwayFromFormerSecret(ctx context.Context) {
 	for {
 		err := k.Reload() // include the rotations of earlier leaders
 		if err == nil && k.ring.Load().Former() {

@@ -7,16 +7,16 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// record returns a key's record, with the current log time as the reply's number. The reply's items
-// are the current revision and the revision of the key's last change.
-func (e *eval) record(op *wire.KeyOp) *wire.KeyReply {
-	f := e.find(op.GetKey())
-	reply := none()
+// runRecord returns a key's record, with the current log time as the reply's number. The reply's
+// items are the current revision and the revision of the key's last change.
+func (e *eval) runRecord(op *wire.KeyOp) *wire.KeyReply {
+	f := e.findKey(op.GetKey())
+	reply := noneReply()
 	if f.ok {
-		reply = e.value(f.row.rec)
+		reply = e.valueReply(f.row.rec)
 	}
 	reply.Number = int64(e.clock)
-	reply.Items = []*wire.KeyReply{number(int64(e.t.history.revision)), number(int64(e.lastChange(op.GetKey(), f)))}
+	reply.Items = []*wire.KeyReply{numberReply(int64(e.t.history.revision)), numberReply(int64(e.lastChangeRevision(op.GetKey(), f)))}
 	return reply
 }
 
@@ -29,8 +29,8 @@ type Draft struct {
 	writes  []*wire.KeyOp
 }
 
-// Records returns the operations that read the keys' records for NewDraft.
-func Records(keys [][]byte) []*wire.KeyOp {
+// ReadRecordOps returns the operations that read the keys' records for NewDraft.
+func ReadRecordOps(keys [][]byte) []*wire.KeyOp {
 	ops := make([]*wire.KeyOp, len(keys))
 	for i, key := range keys {
 		ops[i] = &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_RECORD, Key: key}
@@ -38,7 +38,7 @@ func Records(keys [][]byte) []*wire.KeyOp {
 	return ops
 }
 
-// NewDraft builds a draft from the replies to Records. It reports false if they are malformed.
+// NewDraft builds a draft from the replies to ReadRecordOps. It reports false if they are malformed.
 func NewDraft(keys [][]byte, records []*wire.KeyReply) (d *Draft, ok bool) {
 	if len(records) != len(keys) {
 		return nil, false
@@ -52,7 +52,7 @@ func NewDraft(keys [][]byte, records []*wire.KeyReply) (d *Draft, ok bool) {
 		}
 		current, changed := r.GetItems()[0].GetNumber(), r.GetItems()[1].GetNumber()
 		t.history.revision, t.history.latest[hashKey(keys[i])] = uint64(current), uint64(changed)
-		d.expects = append(d.expects, Unchanged(keys[i], &wire.KeyReply{None: r.GetNone(), Number: current}))
+		d.expects = append(d.expects, UnchangedCondition(keys[i], &wire.KeyReply{None: r.GetNone(), Number: current}))
 		d.eval.now = max(d.eval.now, uint64(r.GetNumber()))
 	}
 	d.eval.clock = d.eval.now
@@ -64,27 +64,27 @@ func (t *Table) loadRecord(key, rec string) bool {
 	if len(rec) < atKey+len(key) || keyLength(rec) != len(key) || keyOf(rec) != key {
 		return false
 	}
-	i := unpack(rec)
-	if !i.countFields() {
+	i := unpackItem(rec)
+	if !i.initFieldCount() {
 		return false
 	}
-	old, replaces := t.find([]byte(key))
-	t.put(i, old, replaces)
+	old, replaces := t.findRow([]byte(key))
+	t.putItem(i, old, replaces)
 	return true
 }
 
-// Do runs operations on the draft and returns the replies that the cluster would. Once the draft's
-// total work exceeds WorkMax, Do refuses operations, and the draft must not be written; see
-// Overworked.
-func (d *Draft) Do(ops []*wire.KeyOp) []*wire.KeyReply {
+// RunOps runs operations on the draft and returns the replies that the cluster would. Once the
+// draft's total work exceeds WorkMax, RunOps refuses operations, and the draft must not be
+// written; see ExceededWorkLimit.
+func (d *Draft) RunOps(ops []*wire.KeyOp) []*wire.KeyReply {
 	e := &d.eval
 	e.write, e.returned = false, 0
-	replies := e.answer(ops).GetReplies()
+	replies := e.runOps(ops).GetReplies()
 	if len(ops) == 0 || replies[len(ops)-1].GetCode() != wire.Code_RETRY {
 		return replies
 	}
 	e.write, e.returned = true, 0
-	replies = e.answer(ops).GetReplies()
+	replies = e.runOps(ops).GetReplies()
 	e.open = nil
 	if slices.ContainsFunc(ops, func(op *wire.KeyOp) bool { return op.GetKind() != wire.KeyOpKind_KEY_OP_KIND_EXPECT }) {
 		d.writes = append(d.writes, ops...)
@@ -92,26 +92,26 @@ func (d *Draft) Do(ops []*wire.KeyOp) []*wire.KeyReply {
 	return replies
 }
 
-// Work returns the work of the draft's operations so far.
-func (d *Draft) Work() uint64 { return min(d.eval.used, WorkMax) }
+// WorkUsed returns the work of the draft's operations so far.
+func (d *Draft) WorkUsed() uint64 { return min(d.eval.used, WorkMax) }
 
-// Overworked reports whether the draft has refused operations.
-func (d *Draft) Overworked() bool { return d.eval.used > WorkMax }
+// ExceededWorkLimit reports whether the draft has refused operations.
+func (d *Draft) ExceededWorkLimit() bool { return d.eval.used > WorkMax }
 
 // Len returns the number of operations so far that changed something.
 func (d *Draft) Len() int { return len(d.writes) }
 
 // Write returns the operations that apply the draft's changes and then run more, on condition that
-// the keys are unchanged; see Held. It returns nil if there is nothing to write.
+// the keys are unchanged; see StripConditionReplies. It returns nil if there is nothing to write.
 func (d *Draft) Write(more []*wire.KeyOp) []*wire.KeyOp {
 	if len(d.writes)+len(more) == 0 {
 		return nil
 	}
-	return Guard(d.expects, slices.Concat(d.writes, more))
+	return GuardedOps(d.expects, slices.Concat(d.writes, more))
 }
 
-// Held strips the conditions' replies from the replies to Write. If ok is false, a key had changed:
-// the write had no effect, and the caller must retry with a new draft.
-func (d *Draft) Held(replies []*wire.KeyReply) (changes []*wire.KeyReply, ok bool) {
-	return replies[len(d.expects):], Held(replies[:len(d.expects)])
+// StripConditionReplies strips the conditions' replies from the replies to Write. If ok is false,
+// a key had changed: the write had no effect, and the caller must retry with a new draft.
+func (d *Draft) StripConditionReplies(replies []*wire.KeyReply) (changes []*wire.KeyReply, ok bool) {
+	return replies[len(d.expects):], ConditionsHeld(replies[:len(d.expects)])
 }

@@ -7,8 +7,9 @@ import (
 )
 
 // edit buffers a write's changes to one hash, set, list or sorted set. They are stored when the
-// write ends or another lookup needs the table; see pack. Repacking the record for each change would
-// let a transaction with a thousand changes to a large set stall the log for seconds.
+// write ends or another lookup needs the table; see finishEdit. Repacking the record for each
+// change would let a transaction with a thousand changes to a large set stall the log for
+// seconds.
 type edit struct {
 	found                     // the key as stored in the table
 	*finder                   // finds the stored fields
@@ -22,47 +23,47 @@ type edit struct {
 	changed bool
 }
 
-// edit returns the open edit of a key, or starts a new edit. ok is false if the key holds another
+// openEdit returns the open edit of a key, or starts a new edit. ok is false if the key holds another
 // type.
-func (e *eval) edit(key []byte, kind byte) (d *edit, ok bool) {
+func (e *eval) openEdit(key []byte, kind byte) (d *edit, ok bool) {
 	if d = e.open; d != nil && d.key == string(key) && d.size > 0 {
 		return d, d.kind == kind
 	}
-	f := e.find(key)
+	f := e.findKey(key)
 	if f.ok && f.kind != kind {
 		return nil, false
 	}
-	d = &edit{found: f, finder: e.finder(key, f), size: len(f.value), fields: f.count, former: map[string]string{}, places: map[string]int{}}
+	d = &edit{found: f, finder: e.finderFor(key, f), size: len(f.value), fields: f.count, former: map[string]string{}, places: map[string]int{}}
 	if f.replaces {
-		d.charged = charge(f.row.rec)
+		d.charged = chargedBytesOf(f.row.rec)
 	}
 	d.key, d.kind = string(key), kind
 	e.open = d
 	return d, true
 }
 
-// pack ends the open edit, if there is one: its key gets a new record. A key without fields is
+// finishEdit ends the open edit, if there is one: its key gets a new record. A key without fields is
 // removed.
-func (e *eval) pack() {
+func (e *eval) finishEdit() {
 	d := e.open
 	e.open = nil
 	switch {
 	case d == nil || !d.changed:
 	case d.size > 0:
-		d.sort()
+		d.sortChangedMembers()
 		i := d.item
-		i.value, i.count = d.replace()+joinFields(d.fresh), d.fields
-		e.store(i, d.found)
+		i.value, i.count = d.repackChangedFields()+joinFields(d.fresh), d.fields
+		e.storeItem(i, d.found)
 	case d.replaces:
-		e.delete(d.row)
-		e.t.emit(Event{Kind: Deleted, Key: d.key})
+		e.deleteRow(d.row)
+		e.t.emitEvent(Event{Kind: Deleted, Key: d.key})
 	default: // the write has created the key, too
 		e.removed = append(e.removed, hashKey([]byte(d.key)))
-		e.t.emit(Event{Kind: Deleted, Key: d.key})
+		e.t.emitEvent(Event{Kind: Deleted, Key: d.key})
 	}
 }
 
-func (d *edit) get(name string) (value string, ok bool) {
+func (d *edit) getField(name string) (value string, ok bool) {
 	if i, ok := d.places[name]; ok {
 		return d.fresh[i].value, true
 	}
@@ -70,11 +71,11 @@ func (d *edit) get(name string) (value string, ok bool) {
 		f, _, ok := cutField(packed)
 		return f.value, ok
 	}
-	return d.finder.get(name)
+	return d.finder.getField(name)
 }
 
-// set sets a field. exists must be true if the field already has a value.
-func (d *edit) set(f field, exists bool) {
+// setField sets a field. exists must be true if the field already has a value.
+func (d *edit) setField(f field, exists bool) {
 	i, ok := d.places[f.name]
 	switch {
 	case ok:
@@ -88,8 +89,8 @@ func (d *edit) set(f field, exists bool) {
 	}
 }
 
-// remove removes a field, which must exist with this value.
-func (d *edit) remove(f field) {
+// removeField removes a field, which must exist with this value.
+func (d *edit) removeField(f field) {
 	if i, ok := d.places[f.name]; ok {
 		d.fresh[i].gone = true
 		delete(d.places, f.name)
@@ -102,8 +103,9 @@ func (d *edit) remove(f field) {
 	d.changed = true
 }
 
-// grow charges n more bytes of fields to the budget, or returns the code of the exceeded limit.
-func (e *eval) grow(d *edit, n int) wire.Code {
+// chargeGrowth charges n more bytes of fields to the budget, or returns the code of the exceeded
+// limit.
+func (e *eval) chargeGrowth(d *edit, n int) wire.Code {
 	if code := checkSize([]byte(d.key), d.size+n); code != wire.Code_OK {
 		return code
 	}
@@ -111,9 +113,9 @@ func (e *eval) grow(d *edit, n int) wire.Code {
 	grown := int64(needs - d.charged)
 	former := uint64(0) // the bytes that the table counts until the edit ends
 	if d.replaces {
-		former = charge(d.row.rec)
+		former = chargedBytesOf(d.row.rec)
 	}
-	if grown > 0 && (grown > e.room || e.t.overQuota(d.key, int64(needs-former))) {
+	if grown > 0 && (grown > e.room || e.t.wouldExceedQuota(d.key, int64(needs-former))) {
 		return wire.Code_BUDGET_EXCEEDED
 	}
 	e.room -= grown
@@ -121,13 +123,13 @@ func (e *eval) grow(d *edit, n int) wire.Code {
 	return wire.Code_OK
 }
 
-// replace returns the packed fields with the changes in d.former.
-func (d *edit) replace() string {
+// repackChangedFields returns the packed fields with the changes in d.former.
+func (d *edit) repackChangedFields() string {
 	packed, by := d.packed, d.former
 	if len(by) == 0 {
 		return packed
 	}
-	d.meter.spend(len(packed) + d.packedFields*workIndex/4)
+	d.meter.spendWork(len(packed) + d.packedFields*workIndex/4)
 	var b strings.Builder
 	b.Grow(len(packed))
 	done := 0 // bytes of packed that are copied or replaced

@@ -60,7 +60,7 @@ type eval struct {
 // log entry can remove the key on all replicas.
 func (t *Table) Query(q *wire.KeyQuery, now, clock uint64) *wire.KeyAnswer {
 	e := eval{t: t, now: now, clock: max(now, clock), meter: newMeter(q.GetWorkMax())}
-	a := e.answer(q.GetOps())
+	a := e.runOps(q.GetOps())
 	if e.ended {
 		return nil
 	}
@@ -71,23 +71,23 @@ func (t *Table) Query(q *wire.KeyQuery, now, clock uint64) *wire.KeyAnswer {
 // Query.
 func (t *Table) Get(key []byte, now, clock uint64) (value string, ok bool) {
 	e := eval{t: t, now: now, clock: max(now, clock)}
-	f := e.find(key)
+	f := e.findKey(key)
 	return f.value, f.ok && f.kind == kindString && !e.ended
 }
 
-// answer runs operations. If they need too much work, the caller has to undo their changes.
-func (e *eval) answer(ops []*wire.KeyOp) *wire.KeyAnswer {
+// runOps runs operations. If they need too much work, the caller has to undo their changes.
+func (e *eval) runOps(ops []*wire.KeyOp) *wire.KeyAnswer {
 	replies := make([]*wire.KeyReply, 0, len(ops))
-	finished := e.withinLimit(func() {
+	finished := e.runWithinWorkLimit(func() {
 		for len(replies) < len(ops) {
 			op := ops[len(replies)]
-			r := e.do(op)
+			r := e.runOp(op)
 			replies = append(replies, r)
 			for range min(countSkipped(op, r), len(ops)-len(replies)) {
 				replies = append(replies, r)
 			}
 		}
-		e.pack()
+		e.finishEdit()
 	})
 	if !finished {
 		return e.refuseAll(ops, wire.Code_OVERLOADED)
@@ -108,64 +108,64 @@ func countSkipped(op *wire.KeyOp, r *wire.KeyReply) int {
 
 // operations has one function for each kind.
 var operations = map[wire.KeyOpKind]func(*eval, *wire.KeyOp) *wire.KeyReply{
-	wire.KeyOpKind_KEY_OP_KIND_GET:       (*eval).get,
-	wire.KeyOpKind_KEY_OP_KIND_EXISTS:    (*eval).exists,
-	wire.KeyOpKind_KEY_OP_KIND_TTL:       (*eval).ttl,
-	wire.KeyOpKind_KEY_OP_KIND_SCAN:      (*eval).scan,
-	wire.KeyOpKind_KEY_OP_KIND_COUNT:     (*eval).count,
-	wire.KeyOpKind_KEY_OP_KIND_HGET:      (*eval).hget,
-	wire.KeyOpKind_KEY_OP_KIND_HGETALL:   (*eval).hgetall,
-	wire.KeyOpKind_KEY_OP_KIND_TYPE:      (*eval).kind,
-	wire.KeyOpKind_KEY_OP_KIND_RECORD:    (*eval).record,
-	wire.KeyOpKind_KEY_OP_KIND_EXPECT:    (*eval).expect,
-	wire.KeyOpKind_KEY_OP_KIND_SISMEMBER: (*eval).sismember,
-	wire.KeyOpKind_KEY_OP_KIND_SMEMBERS:  (*eval).smembers,
-	wire.KeyOpKind_KEY_OP_KIND_LRANGE:    (*eval).lrange,
-	wire.KeyOpKind_KEY_OP_KIND_ZRANGE:    (*eval).zrange,
-	wire.KeyOpKind_KEY_OP_KIND_ZSCORE:    (*eval).zscore,
-	wire.KeyOpKind_KEY_OP_KIND_ZRANK:     (*eval).zrank,
-	wire.KeyOpKind_KEY_OP_KIND_SET:       (*eval).set,
-	wire.KeyOpKind_KEY_OP_KIND_DELETE:    (*eval).del,
-	wire.KeyOpKind_KEY_OP_KIND_EXPIRE:    (*eval).expire,
-	wire.KeyOpKind_KEY_OP_KIND_DELETE_IF: (*eval).deleteIf,
-	wire.KeyOpKind_KEY_OP_KIND_INCR:      (*eval).incr,
-	wire.KeyOpKind_KEY_OP_KIND_HSET:      (*eval).hset,
-	wire.KeyOpKind_KEY_OP_KIND_HDEL:      (*eval).hdel,
-	wire.KeyOpKind_KEY_OP_KIND_RENAME:    (*eval).rename,
-	wire.KeyOpKind_KEY_OP_KIND_FLUSH:     (*eval).flush,
-	wire.KeyOpKind_KEY_OP_KIND_HINCR:     (*eval).hincr,
-	wire.KeyOpKind_KEY_OP_KIND_SADD:      (*eval).sadd,
-	wire.KeyOpKind_KEY_OP_KIND_SREM:      (*eval).srem,
-	wire.KeyOpKind_KEY_OP_KIND_SPOP:      (*eval).spop,
-	wire.KeyOpKind_KEY_OP_KIND_LPUSH:     (*eval).lpush,
-	wire.KeyOpKind_KEY_OP_KIND_LCUT:      (*eval).lcut,
-	wire.KeyOpKind_KEY_OP_KIND_LREM:      (*eval).lrem,
-	wire.KeyOpKind_KEY_OP_KIND_ZADD:      (*eval).zadd,
-	wire.KeyOpKind_KEY_OP_KIND_ZREM:      (*eval).zrem,
-	wire.KeyOpKind_KEY_OP_KIND_ZCUT:      (*eval).zcut,
-	wire.KeyOpKind_KEY_OP_KIND_APPEND:    (*eval).append,
-	wire.KeyOpKind_KEY_OP_KIND_PUBLISH:   (*eval).publish,
-	wire.KeyOpKind_KEY_OP_KIND_LENGTH:    (*eval).length,
-	wire.KeyOpKind_KEY_OP_KIND_WATCH:     (*eval).watch,
+	wire.KeyOpKind_KEY_OP_KIND_GET:       (*eval).runGet,
+	wire.KeyOpKind_KEY_OP_KIND_EXISTS:    (*eval).runExists,
+	wire.KeyOpKind_KEY_OP_KIND_TTL:       (*eval).runTTL,
+	wire.KeyOpKind_KEY_OP_KIND_SCAN:      (*eval).runScan,
+	wire.KeyOpKind_KEY_OP_KIND_COUNT:     (*eval).runCount,
+	wire.KeyOpKind_KEY_OP_KIND_HGET:      (*eval).runHGet,
+	wire.KeyOpKind_KEY_OP_KIND_HGETALL:   (*eval).runHGetAll,
+	wire.KeyOpKind_KEY_OP_KIND_TYPE:      (*eval).runType,
+	wire.KeyOpKind_KEY_OP_KIND_RECORD:    (*eval).runRecord,
+	wire.KeyOpKind_KEY_OP_KIND_EXPECT:    (*eval).runExpect,
+	wire.KeyOpKind_KEY_OP_KIND_SISMEMBER: (*eval).runSIsMember,
+	wire.KeyOpKind_KEY_OP_KIND_SMEMBERS:  (*eval).runSMembers,
+	wire.KeyOpKind_KEY_OP_KIND_LRANGE:    (*eval).runLRange,
+	wire.KeyOpKind_KEY_OP_KIND_ZRANGE:    (*eval).runZRange,
+	wire.KeyOpKind_KEY_OP_KIND_ZSCORE:    (*eval).runZScore,
+	wire.KeyOpKind_KEY_OP_KIND_ZRANK:     (*eval).runZRank,
+	wire.KeyOpKind_KEY_OP_KIND_SET:       (*eval).runSet,
+	wire.KeyOpKind_KEY_OP_KIND_DELETE:    (*eval).runDel,
+	wire.KeyOpKind_KEY_OP_KIND_EXPIRE:    (*eval).runExpire,
+	wire.KeyOpKind_KEY_OP_KIND_DELETE_IF: (*eval).runDeleteIf,
+	wire.KeyOpKind_KEY_OP_KIND_INCR:      (*eval).runIncr,
+	wire.KeyOpKind_KEY_OP_KIND_HSET:      (*eval).runHSet,
+	wire.KeyOpKind_KEY_OP_KIND_HDEL:      (*eval).runHDel,
+	wire.KeyOpKind_KEY_OP_KIND_RENAME:    (*eval).runRename,
+	wire.KeyOpKind_KEY_OP_KIND_FLUSH:     (*eval).runFlush,
+	wire.KeyOpKind_KEY_OP_KIND_HINCR:     (*eval).runHIncr,
+	wire.KeyOpKind_KEY_OP_KIND_SADD:      (*eval).runSAdd,
+	wire.KeyOpKind_KEY_OP_KIND_SREM:      (*eval).runSRem,
+	wire.KeyOpKind_KEY_OP_KIND_SPOP:      (*eval).runSPop,
+	wire.KeyOpKind_KEY_OP_KIND_LPUSH:     (*eval).runLPush,
+	wire.KeyOpKind_KEY_OP_KIND_LCUT:      (*eval).runLCut,
+	wire.KeyOpKind_KEY_OP_KIND_LREM:      (*eval).runLRem,
+	wire.KeyOpKind_KEY_OP_KIND_ZADD:      (*eval).runZAdd,
+	wire.KeyOpKind_KEY_OP_KIND_ZREM:      (*eval).runZRem,
+	wire.KeyOpKind_KEY_OP_KIND_ZCUT:      (*eval).runZCut,
+	wire.KeyOpKind_KEY_OP_KIND_APPEND:    (*eval).runAppend,
+	wire.KeyOpKind_KEY_OP_KIND_PUBLISH:   (*eval).runPublish,
+	wire.KeyOpKind_KEY_OP_KIND_LENGTH:    (*eval).runLength,
+	wire.KeyOpKind_KEY_OP_KIND_WATCH:     (*eval).runWatch,
 }
 
-func (e *eval) do(op *wire.KeyOp) *wire.KeyReply {
-	e.spend(workOp + len(op.GetArgs())*workArgument)
+func (e *eval) runOp(op *wire.KeyOp) *wire.KeyReply {
+	e.spendWork(workOp + len(op.GetArgs())*workArgument)
 	if f := operations[op.GetKind()]; f != nil {
 		return f(e, op)
 	}
 	return &wire.KeyReply{Code: wire.Code_UNKNOWN_METHOD}
 }
 
-func refuse(c wire.Code) *wire.KeyReply { return &wire.KeyReply{Code: c} }
-func number(n int64) *wire.KeyReply     { return &wire.KeyReply{Number: n} }
-func none() *wire.KeyReply              { return &wire.KeyReply{None: true} }
-func badRequest(why int64) *wire.KeyReply {
+func refusalReply(c wire.Code) *wire.KeyReply { return &wire.KeyReply{Code: c} }
+func numberReply(n int64) *wire.KeyReply      { return &wire.KeyReply{Number: n} }
+func noneReply() *wire.KeyReply               { return &wire.KeyReply{None: true} }
+func badRequestReply(why int64) *wire.KeyReply {
 	return &wire.KeyReply{Code: wire.Code_BAD_REQUEST, Number: why}
 }
 
-// mustWrite returns the reply to an operation in a query that would change the table.
-func mustWrite() *wire.KeyReply { return refuse(wire.Code_RETRY) }
+// needsWriteReply returns the reply to an operation in a query that would change the table.
+func needsWriteReply() *wire.KeyReply { return refusalReply(wire.Code_RETRY) }
 
 // found is the result of a key lookup. ok is set if the key exists and has not expired. replaces is
 // set if the key has a row, expired or not, that put must replace.
@@ -176,13 +176,13 @@ type found struct {
 	replaces bool
 }
 
-func (e *eval) find(key []byte) found {
-	e.pack()
-	r, ok := e.t.find(key)
+func (e *eval) findKey(key []byte) found {
+	e.finishEdit()
+	r, ok := e.t.findRow(key)
 	if !ok {
 		return found{}
 	}
-	f := found{item: unpack(r.rec), row: r, ok: true, replaces: true}
+	f := found{item: unpackItem(r.rec), row: r, ok: true, replaces: true}
 	if f.expires != 0 && f.expires <= e.now {
 		return found{row: r, replaces: true}
 	}
@@ -190,83 +190,83 @@ func (e *eval) find(key []byte) found {
 	return f
 }
 
-// put replaces f with i, or returns the code of the exceeded limit.
-func (e *eval) put(i item, f found) wire.Code {
+// storeWithinLimits replaces f with i, or returns the code of the exceeded limit.
+func (e *eval) storeWithinLimits(i item, f found) wire.Code {
 	if code := checkSize([]byte(i.key), len(i.value)); code != wire.Code_OK {
 		return code
 	}
 	grown := int64(atKey + len(i.key) + len(i.value) + overhead)
 	if f.replaces {
-		grown -= int64(charge(f.row.rec))
+		grown -= int64(chargedBytesOf(f.row.rec))
 	}
-	if grown > 0 && (grown > e.room || e.t.overQuota(i.key, grown)) {
+	if grown > 0 && (grown > e.room || e.t.wouldExceedQuota(i.key, grown)) {
 		return wire.Code_BUDGET_EXCEEDED
 	}
 	e.room -= grown
-	e.store(i, f)
+	e.storeItem(i, f)
 	return wire.Code_OK
 }
 
-// store writes i in place of f, at the revision of this write.
-func (e *eval) store(i item, f found) {
-	e.spend(workOp + len(i.value) + len(f.row.rec)/hashedPerWork)
+// storeItem writes i in place of f, at the revision of this write.
+func (e *eval) storeItem(i item, f found) {
+	e.spendWork(workOp + len(i.value) + len(f.row.rec)/hashedPerWork)
 	i.revision, i.flags = e.t.history.revision+1, i.flags&^flagWatched
-	e.t.put(i, f.row, f.replaces)
+	e.t.putItem(i, f.row, f.replaces)
 }
 
 // hashedPerWork is how many bytes of a removed record are hashed for a unit of work.
 const hashedPerWork = 8
 
-func (e *eval) delete(r row) {
-	e.spend(workOp + len(r.rec)/hashedPerWork)
-	e.t.remove(r)
+func (e *eval) deleteRow(r row) {
+	e.spendWork(workOp + len(r.rec)/hashedPerWork)
+	e.t.removeRow(r)
 	e.removed = append(e.removed, r.hash)
 }
 
-// value returns a reply with a copy of s.
-func (e *eval) value(s string) *wire.KeyReply {
+// valueReply returns a reply with a copy of s.
+func (e *eval) valueReply(s string) *wire.KeyReply {
 	e.spendReply(1, len(s))
 	return &wire.KeyReply{Value: []byte(s)}
 }
 
-func (e *eval) get(op *wire.KeyOp) *wire.KeyReply {
-	f := e.find(op.GetKey())
+func (e *eval) runGet(op *wire.KeyOp) *wire.KeyReply {
+	f := e.findKey(op.GetKey())
 	switch {
 	case !f.ok:
-		return none()
+		return noneReply()
 	case f.kind != kindString:
-		return badRequest(WrongType)
+		return badRequestReply(WrongType)
 	}
-	return e.value(f.value)
+	return e.valueReply(f.value)
 }
 
-func (e *eval) exists(op *wire.KeyOp) *wire.KeyReply {
-	if e.find(op.GetKey()).ok {
-		return number(1)
+func (e *eval) runExists(op *wire.KeyOp) *wire.KeyReply {
+	if e.findKey(op.GetKey()).ok {
+		return numberReply(1)
 	}
-	return number(0)
+	return numberReply(0)
 }
 
-// kind returns Redis's name for the key's type.
-func (e *eval) kind(op *wire.KeyOp) *wire.KeyReply {
-	if f := e.find(op.GetKey()); f.ok {
-		return e.value(kindNames[f.kind])
+// runType returns Redis's name for the key's type.
+func (e *eval) runType(op *wire.KeyOp) *wire.KeyReply {
+	if f := e.findKey(op.GetKey()); f.ok {
+		return e.valueReply(kindNames[f.kind])
 	}
-	return none()
+	return noneReply()
 }
 
-// length returns the bytes of a string or the fields of a collection, without reading the value.
-func (e *eval) length(op *wire.KeyOp) *wire.KeyReply {
+// runLength returns the bytes of a string or the fields of a collection, without reading the value.
+func (e *eval) runLength(op *wire.KeyOp) *wire.KeyReply {
 	if d := e.open; d != nil && d.key == string(op.GetKey()) && kindNames[d.kind] == string(firstArg(op)) {
-		return number(int64(d.fields))
+		return numberReply(int64(d.fields))
 	}
-	switch f := e.find(op.GetKey()); {
+	switch f := e.findKey(op.GetKey()); {
 	case f.ok && kindNames[f.kind] != string(firstArg(op)):
-		return badRequest(WrongType)
+		return badRequestReply(WrongType)
 	case f.kind == kindString:
-		return number(int64(len(f.value)))
+		return numberReply(int64(len(f.value)))
 	default:
-		return number(int64(f.count))
+		return numberReply(int64(f.count))
 	}
 }
 
@@ -278,23 +278,23 @@ func firstArg(op *wire.KeyOp) []byte {
 	return nil
 }
 
-func (e *eval) set(op *wire.KeyOp) *wire.KeyReply {
-	f := e.find(op.GetKey())
+func (e *eval) runSet(op *wire.KeyOp) *wire.KeyReply {
+	f := e.findKey(op.GetKey())
 	reply := &wire.KeyReply{}
 	if op.GetFlags()&SetReturn != 0 {
-		reply = none()
+		reply = noneReply()
 		if f.ok && f.kind != kindString {
-			return badRequest(WrongType)
+			return badRequestReply(WrongType)
 		}
 		if f.ok {
-			reply = e.value(f.value)
+			reply = e.valueReply(f.value)
 		}
 	}
 	if op.GetFlags()&SetAbsent != 0 && f.ok || op.GetFlags()&SetPresent != 0 && !f.ok {
 		if op.GetFlags()&SetReturn != 0 {
 			return reply
 		}
-		return none()
+		return noneReply()
 	}
 	same := f.ok && f.kind == kindString && f.value == string(firstArg(op))
 	keepsExpiry := op.GetFlags()&SetKeepTTL != 0 || f.expires == 0 && op.GetTtlUs() == 0 && !deadlinePassed(op)
@@ -302,113 +302,113 @@ func (e *eval) set(op *wire.KeyOp) *wire.KeyReply {
 	case same && (keepsExpiry && e.mayOmitWrite(&f.item) || e.canMergeRefresh(&f.item, op)):
 		return reply
 	case !e.write:
-		return mustWrite()
+		return needsWriteReply()
 	case deadlinePassed(op):
-		e.del(op)
+		e.runDel(op)
 		return reply
 	}
 	i := item{kind: kindString, key: string(op.GetKey()), value: string(firstArg(op)), expires: f.expires, ttl: f.ttl, flags: f.flags}
 	if op.GetFlags()&SetKeepTTL == 0 {
 		e.setExpiry(&i, op, same && f.isRefresh(op))
 	}
-	if code := e.put(i, f); code != wire.Code_OK {
-		return refuse(code)
+	if code := e.storeWithinLimits(i, f); code != wire.Code_OK {
+		return refusalReply(code)
 	}
 	return reply
 }
 
-func (e *eval) del(op *wire.KeyOp) *wire.KeyReply {
-	f := e.find(op.GetKey())
+func (e *eval) runDel(op *wire.KeyOp) *wire.KeyReply {
+	f := e.findKey(op.GetKey())
 	switch {
 	case !f.ok:
-		return number(0)
+		return numberReply(0)
 	case !e.write:
-		return mustWrite()
+		return needsWriteReply()
 	}
-	e.delete(f.row)
-	e.t.emit(Event{Kind: Deleted, Key: strings.Clone(f.key)})
-	return number(1)
+	e.deleteRow(f.row)
+	e.t.emitEvent(Event{Kind: Deleted, Key: strings.Clone(f.key)})
+	return numberReply(1)
 }
 
-func (e *eval) deleteIf(op *wire.KeyOp) *wire.KeyReply {
-	f := e.find(op.GetKey())
+func (e *eval) runDeleteIf(op *wire.KeyOp) *wire.KeyReply {
+	f := e.findKey(op.GetKey())
 	switch {
 	case f.ok && f.kind != kindString:
-		return badRequest(WrongType)
+		return badRequestReply(WrongType)
 	case !f.ok || f.value != string(firstArg(op)):
-		return number(0)
+		return numberReply(0)
 	}
-	return e.del(op)
+	return e.runDel(op)
 }
 
-// append appends to a string and returns its new length.
-func (e *eval) append(op *wire.KeyOp) *wire.KeyReply {
-	f := e.find(op.GetKey())
+// runAppend appends to a string and returns its new length.
+func (e *eval) runAppend(op *wire.KeyOp) *wire.KeyReply {
+	f := e.findKey(op.GetKey())
 	switch {
 	case f.ok && f.kind != kindString:
-		return badRequest(WrongType)
+		return badRequestReply(WrongType)
 	case !e.write:
-		return mustWrite()
+		return needsWriteReply()
 	}
-	e.spend(len(f.value))
+	e.spendWork(len(f.value))
 	i := f.item
 	i.kind, i.key, i.value = kindString, string(op.GetKey()), i.value+string(firstArg(op))
-	if code := e.put(i, f); code != wire.Code_OK {
-		return refuse(code)
+	if code := e.storeWithinLimits(i, f); code != wire.Code_OK {
+		return refusalReply(code)
 	}
-	return number(int64(len(i.value)))
+	return numberReply(int64(len(i.value)))
 }
 
-func (e *eval) incr(op *wire.KeyOp) *wire.KeyReply {
-	f := e.find(op.GetKey())
+func (e *eval) runIncr(op *wire.KeyOp) *wire.KeyReply {
+	f := e.findKey(op.GetKey())
 	i := f.item
 	switch {
 	case f.ok && f.kind != kindString:
-		return badRequest(WrongType)
+		return badRequestReply(WrongType)
 	case !f.ok:
 		i = item{kind: kindString, key: string(op.GetKey()), value: "0"}
 	}
-	sum, refused := add(i.value, op.GetNumber())
+	sum, refused := addToIntegerString(i.value, op.GetNumber())
 	switch {
 	case refused != nil:
 		return refused
 	case !e.write:
-		return mustWrite()
+		return needsWriteReply()
 	}
 	i.value = strconv.FormatInt(sum, 10)
-	if code := e.put(i, f); code != wire.Code_OK {
-		return refuse(code)
+	if code := e.storeWithinLimits(i, f); code != wire.Code_OK {
+		return refusalReply(code)
 	}
-	return number(sum)
+	return numberReply(sum)
 }
 
-// add parses value as an integer and adds by, or returns an error reply.
-func add(value string, by int64) (sum int64, refused *wire.KeyReply) {
-	n, err := strconv.ParseInt(value[:min(len(value), 32)], 10, 64) // an error would copy all of it
+// addToIntegerString parses value as an integer and adds by, or returns an error reply.
+func addToIntegerString(value string, by int64) (sum int64, refused *wire.KeyReply) {
+	n, err := strconv.ParseInt(value[:min(len(value), 32)], 10, 64) // truncated, because a parse error would copy the whole value
 	if err != nil || strconv.FormatInt(n, 10) != value {
-		return 0, badRequest(NotInteger)
+		return 0, badRequestReply(NotInteger)
 	}
 	if sum = n + by; (sum > n) != (by > 0) && by != 0 {
-		return 0, badRequest(Overflow)
+		return 0, badRequestReply(Overflow)
 	}
 	return sum, nil
 }
 
-func (e *eval) rename(op *wire.KeyOp) *wire.KeyReply {
-	f := e.find(op.GetKey())
+func (e *eval) runRename(op *wire.KeyOp) *wire.KeyReply {
+	f := e.findKey(op.GetKey())
 	switch {
 	case !f.ok:
-		return none()
+		return noneReply()
 	case string(op.GetKey()) == string(firstArg(op)):
-		return number(1)
+		return numberReply(1)
 	case !e.write:
-		return mustWrite()
+		return needsWriteReply()
 	}
 	i := f.item
 	i.key = string(firstArg(op))
-	if code := e.put(i, e.find(firstArg(op))); code != wire.Code_OK {
-		return refuse(code)
+	if code := e.storeWithinLimits(i, e.findKey(firstArg(op))); code != wire.Code_OK {
+		return refusalReply(code)
 	}
-	e.delete(f.row)
-	return number(1)
+	e.deleteRow(f.row)
+	return numberReply(1)
 }

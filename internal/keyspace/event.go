@@ -21,7 +21,7 @@ const (
 	Missed
 )
 
-func (t *Table) emit(e Event) { t.events = append(t.events, e) }
+func (t *Table) emitEvent(e Event) { t.events = append(t.events, e) }
 
 // TakeEvents returns the events since the last call, in the order of the log.
 func (t *Table) TakeEvents() []Event {
@@ -30,11 +30,11 @@ func (t *Table) TakeEvents() []Event {
 	return events
 }
 
-// publish emits a message and changes no key. It runs as a write so that the log orders messages.
-func (e *eval) publish(op *wire.KeyOp) *wire.KeyReply {
+// runPublish emits a message and changes no key. It runs as a write so that the log orders messages.
+func (e *eval) runPublish(op *wire.KeyOp) *wire.KeyReply {
 	if !e.write {
-		return mustWrite()
+		return needsWriteReply()
 	}
-	e.t.emit(Event{Kind: Published, Key: string(op.GetKey()), Text: string(firstArg(op))})
-	return number(0)
+	e.t.emitEvent(Event{Kind: Published, Key: string(op.GetKey()), Text: string(firstArg(op))})
+	return numberReply(0)
 }

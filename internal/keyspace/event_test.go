@@ -33,9 +33,9 @@ func TestEvents(t *testing.T) {
 		t.Fatal(code)
 	}
 	want()
-	w.t.Sweep(w.now + 4*second)
+	w.t.RemoveExpired(w.now + 4*second)
 	want()
-	w.t.Sweep(w.now + 6*second)
+	w.t.RemoveExpired(w.now + 6*second)
 	want(Event{Expired, "short", ""})
 }
 

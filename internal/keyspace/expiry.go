@@ -54,9 +54,10 @@ const (
 	sweepBytesMax = 4 << 20
 )
 
-// Sweep removes keys whose TTL has ended at log time now. Each entry of the log begins with it.
-func (t *Table) Sweep(now uint64) {
-	t.countMore()
+// RemoveExpired removes keys whose TTL has ended at log time now. Each entry of the log begins
+// with it.
+func (t *Table) RemoveExpired(now uint64) {
+	t.continueQuotaCounts()
 	for keys, bytes := 0, 0; keys < sweepMax && bytes < sweepBytesMax; keys++ {
 		d, ok := t.expiry.tree.Min()
 		if !ok || d.us > now {
@@ -65,16 +66,16 @@ func (t *Table) Sweep(now uint64) {
 		if keys == 0 {
 			t.history.revision++
 		}
-		r := t.rowOf(d)
-		t.remove(r)
-		t.history.add(removal{r.hash, t.history.revision})
-		t.emit(Event{Kind: Expired, Key: strings.Clone(keyOf(r.rec))})
+		r := t.firstRowWithDeadline(d)
+		t.removeRow(r)
+		t.history.addRemoval(removal{r.hash, t.history.revision})
+		t.emitEvent(Event{Kind: Expired, Key: strings.Clone(keyOf(r.rec))})
 		bytes += len(r.rec)
 	}
 }
 
-// rowOf returns the first row with the deadline d.
-func (t *Table) rowOf(d deadline) (due row) {
+// firstRowWithDeadline returns the first row with the deadline d.
+func (t *Table) firstRowWithDeadline(d deadline) (due row) {
 	t.rows.Ascend(row{hash: d.hash, rec: emptyKey}, func(r row) bool {
 		due = r
 		return uint64At(r.rec, atExpires) != d.us

@@ -12,7 +12,7 @@ import (
 // expired sweeps once and returns the keys that went.
 func expired(t *Table, now uint64) (keys []string) {
 	t.TakeEvents()
-	t.Sweep(now)
+	t.RemoveExpired(now)
 	for _, e := range t.TakeEvents() {
 		keys = append(keys, e.Key)
 	}
@@ -46,10 +46,10 @@ func TestExpiryOfEqualHashes(t *testing.T) {
 	for key, us := range map[string]uint64{"a": 5, "b": 5, "c": 5, "d": 5, "e": 9, "f": 0} {
 		i := item{kind: kindString, key: key, expires: us}
 		rows[key] = row{hash: 7, rec: string(i.pack(nil))}
-		table.insert(rows[key])
+		table.insertRow(rows[key])
 	}
-	table.remove(rows["b"])
-	table.remove(rows["c"])
+	table.removeRow(rows["b"])
+	table.removeRow(rows["c"])
 	if got := expired(table, 5); !slices.Equal(got, []string{"a", "d"}) {
 		t.Errorf("at 5 went %v, want a and d", got)
 	}

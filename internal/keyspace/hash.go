@@ -7,20 +7,20 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-func (e *eval) hget(op *wire.KeyOp) *wire.KeyReply { return e.fieldValues(op, kindHash) }
+func (e *eval) runHGet(op *wire.KeyOp) *wire.KeyReply { return e.fieldValues(op, kindHash) }
 
 // fieldValues returns the values of the fields that op names.
 func (e *eval) fieldValues(op *wire.KeyOp, kind byte) *wire.KeyReply {
 	find, ok := e.fieldLookup(op.GetKey(), kind, len(op.GetArgs()))
 	if !ok {
-		return badRequest(WrongType)
+		return badRequestReply(WrongType)
 	}
 	reply := &wire.KeyReply{Items: make([]*wire.KeyReply, len(op.GetArgs()))}
 	for i, name := range op.GetArgs() {
 		if value, ok := find(string(name)); ok {
-			reply.Items[i] = e.value(value)
+			reply.Items[i] = e.valueReply(value)
 		} else {
-			reply.Items[i] = none()
+			reply.Items[i] = noneReply()
 		}
 	}
 	return reply
@@ -44,10 +44,10 @@ func cutBytes(packed []byte) (part, rest []byte) {
 	return packed[4:end:end], packed[end:]
 }
 
-func (e *eval) hgetall(op *wire.KeyOp) *wire.KeyReply {
-	f := e.find(op.GetKey())
+func (e *eval) runHGetAll(op *wire.KeyOp) *wire.KeyReply {
+	f := e.findKey(op.GetKey())
 	if f.ok && f.kind != kindHash {
-		return badRequest(WrongType)
+		return badRequestReply(WrongType)
 	}
 	reply, packed := e.newItemsReply(2*f.count, f.value)
 	for _, item := range reply.GetItems() {
@@ -60,19 +60,19 @@ func (e *eval) hgetall(op *wire.KeyOp) *wire.KeyReply {
 // type.
 func (e *eval) fieldLookup(key []byte, kind byte, lookups int) (find func(name string) (value string, ok bool), ok bool) {
 	if e.write {
-		d, ok := e.edit(key, kind)
+		d, ok := e.openEdit(key, kind)
 		if ok {
 			d.lookups += lookups
 		}
-		return d.get, ok
+		return d.getField, ok
 	}
-	f := e.find(key)
+	f := e.findKey(key)
 	if f.ok && f.kind != kind {
 		return nil, false
 	}
-	d := e.finder(key, f)
+	d := e.finderFor(key, f)
 	d.lookups += lookups
-	return d.get, true
+	return d.getField, true
 }
 
 // currentRecord returns the record of the key that lookup was last called for, without ending its edit.
@@ -80,7 +80,7 @@ func (e *eval) currentRecord(key []byte) *item {
 	if e.open != nil {
 		return &e.open.item
 	}
-	f := e.find(key)
+	f := e.findKey(key)
 	return &f.item
 }
 
@@ -91,10 +91,10 @@ const comparedPerWork = 32
 // large as its fields.
 const findersMax = 8
 
-// finder returns the finder for a key's packed fields. The operations of one query or write share
+// finderFor returns the finder for a key's packed fields. The operations of one query or write share
 // it; otherwise a transaction with a thousand reads of a large hash would stall the cluster.
-func (e *eval) finder(key []byte, of found) *finder {
-	e.spend(len(of.value) / comparedPerWork)
+func (e *eval) finderFor(key []byte, of found) *finder {
+	e.spendWork(len(of.value) / comparedPerWork)
 	if f := e.finders[string(key)]; f != nil && f.packed == of.value {
 		return f
 	}
@@ -117,9 +117,9 @@ type finder struct {
 	begins       []int32 // see starts
 }
 
-func (d *finder) get(name string) (value string, ok bool) {
+func (d *finder) getField(name string) (value string, ok bool) {
 	if d.lookups < 8 {
-		d.meter.spend(d.packedFields*workField + len(d.packed)/comparedPerWork)
+		d.meter.spendWork(d.packedFields*workField + len(d.packed)/comparedPerWork)
 		for s := d.packed; s != ""; {
 			var f field
 			if f, s, _ = cutField(s); f.name == name {
@@ -129,7 +129,7 @@ func (d *finder) get(name string) (value string, ok bool) {
 		return "", false
 	}
 	if d.index == nil {
-		d.meter.spend(d.packedFields*workIndex + len(d.packed)/hashedPerWork)
+		d.meter.spendWork(d.packedFields*workIndex + len(d.packed)/hashedPerWork)
 		d.index = make(map[string]string, d.packedFields)
 		for s := d.packed; s != ""; {
 			var f field
@@ -141,16 +141,16 @@ func (d *finder) get(name string) (value string, ok bool) {
 	return value, ok
 }
 
-// hset returns how many fields are new.
-func (e *eval) hset(op *wire.KeyOp) *wire.KeyReply {
+// runHSet returns how many fields are new.
+func (e *eval) runHSet(op *wire.KeyOp) *wire.KeyReply {
 	args := op.GetArgs()
 	if len(args) == 0 || len(args)%2 != 0 {
-		return refuse(wire.Code_UNKNOWN_METHOD)
+		return refusalReply(wire.Code_UNKNOWN_METHOD)
 	}
 	if op.GetFlags()&SetAbsent != 0 {
 		if find, ok := e.fieldLookup(op.GetKey(), kindHash, 1); ok {
 			if _, there := find(string(args[0])); there {
-				return number(0)
+				return numberReply(0)
 			}
 		}
 	}
@@ -173,7 +173,7 @@ func (e *eval) hset(op *wire.KeyOp) *wire.KeyReply {
 func (e *eval) setFields(op *wire.KeyOp, kind byte, given []field) *wire.KeyReply {
 	find, ok := e.fieldLookup(op.GetKey(), kind, len(given))
 	if !ok {
-		return badRequest(WrongType)
+		return badRequestReply(WrongType)
 	}
 	omit := kind != kindHash || e.mayOmitWrite(e.currentRecord(op.GetKey())) // Redis, too, ignores a repeated SADD or ZADD
 	fresh, grown := 0, 0
@@ -190,53 +190,53 @@ func (e *eval) setFields(op *wire.KeyOp, kind byte, given []field) *wire.KeyRepl
 		default:
 			grown += len(g.value) - len(old)
 		}
-		e.spend(len(g.value))
+		e.spendWork(len(g.value))
 		changed, there = append(changed, g), append(there, ok)
 	}
 	switch {
 	case len(changed) == 0:
-		return number(0)
+		return numberReply(0)
 	case !e.write:
-		return mustWrite()
+		return needsWriteReply()
 	}
-	if code := e.grow(e.open, grown); code != wire.Code_OK {
-		return refuse(code)
+	if code := e.chargeGrowth(e.open, grown); code != wire.Code_OK {
+		return refusalReply(code)
 	}
 	for i, c := range changed {
-		e.open.set(c, there[i])
+		e.open.setField(c, there[i])
 	}
-	return number(int64(fresh))
+	return numberReply(int64(fresh))
 }
 
-// hincr adds to the number that a field holds; a missing field holds 0.
-func (e *eval) hincr(op *wire.KeyOp) *wire.KeyReply {
+// runHIncr adds to the number that a field holds; a missing field holds 0.
+func (e *eval) runHIncr(op *wire.KeyOp) *wire.KeyReply {
 	find, ok := e.fieldLookup(op.GetKey(), kindHash, 1)
 	if !ok {
-		return badRequest(WrongType)
+		return badRequestReply(WrongType)
 	}
 	name := string(firstArg(op))
 	value, ok := find(name)
 	if !ok {
 		value = "0"
 	}
-	sum, refused := add(value, op.GetNumber())
+	sum, refused := addToIntegerString(value, op.GetNumber())
 	if refused != nil {
 		return refused
 	}
 	set := &wire.KeyOp{Key: op.GetKey(), Args: [][]byte{[]byte(name), strconv.AppendInt(nil, sum, 10)}}
-	if r := e.hset(set); r.GetCode() != wire.Code_OK {
+	if r := e.runHSet(set); r.GetCode() != wire.Code_OK {
 		return r
 	}
-	return number(sum)
+	return numberReply(sum)
 }
 
-func (e *eval) hdel(op *wire.KeyOp) *wire.KeyReply { return e.deleteFields(op, kindHash) }
+func (e *eval) runHDel(op *wire.KeyOp) *wire.KeyReply { return e.deleteFields(op, kindHash) }
 
 // deleteFields returns how many fields it removed.
 func (e *eval) deleteFields(op *wire.KeyOp, kind byte) *wire.KeyReply {
 	find, ok := e.fieldLookup(op.GetKey(), kind, len(op.GetArgs()))
 	if !ok {
-		return badRequest(WrongType)
+		return badRequestReply(WrongType)
 	}
 	removed := int64(0)
 	for _, name := range op.GetArgs() {
@@ -245,10 +245,10 @@ func (e *eval) deleteFields(op *wire.KeyOp, kind byte) *wire.KeyReply {
 			continue
 		}
 		if !e.write {
-			return mustWrite()
+			return needsWriteReply()
 		}
-		e.open.remove(field{name: string(name), value: value})
+		e.open.removeField(field{name: string(name), value: value})
 		removed++
 	}
-	return number(removed)
+	return numberReply(removed)
 }

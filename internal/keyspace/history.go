@@ -31,7 +31,7 @@ type history struct {
 
 type removal struct{ hash, revision uint64 }
 
-func sumPair(a, b uint64) uint64 {
+func hashPair(a, b uint64) uint64 {
 	var space [16]byte
 	return xxhash.Sum64(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(space[:0], a), b))
 }
@@ -40,23 +40,23 @@ func (h *history) hash() uint64 {
 	if h.revision == 0 {
 		return 0
 	}
-	return h.sum ^ sumPair(h.revision, h.horizon)
+	return h.sum ^ hashPair(h.revision, h.horizon)
 }
 
-func (h *history) add(r removal) {
+func (h *history) addRemoval(r removal) {
 	if h.latest[r.hash] == r.revision {
 		return
 	}
 	if len(h.removals) == removalsMax {
 		old := h.removals[0]
 		h.removals, h.horizon = h.removals[1:], max(h.horizon, old.revision)
-		h.sum ^= sumPair(old.hash, old.revision)
+		h.sum ^= hashPair(old.hash, old.revision)
 		if h.latest[old.hash] == old.revision {
 			delete(h.latest, old.hash)
 		}
 	}
 	h.removals, h.latest[r.hash] = append(h.removals, r), r.revision
-	h.sum ^= sumPair(r.hash, r.revision)
+	h.sum ^= hashPair(r.hash, r.revision)
 }
 
 // History returns the table's revision and removals for a snapshot, nil if no key was ever written.
@@ -78,35 +78,36 @@ func (t *Table) LoadHistory(p *wire.KeyHistory) bool {
 	}
 	t.history.revision, t.history.horizon = p.GetRevision(), p.GetHorizon()
 	for _, r := range p.GetRemovals() {
-		t.history.add(removal{r.GetHash(), r.GetRevision()})
+		t.history.addRemoval(removal{r.GetHash(), r.GetRevision()})
 	}
 	return true
 }
 
-// lastChange returns the revision of a key's last change, or an upper bound if that is forgotten.
-func (e *eval) lastChange(key []byte, f found) uint64 {
+// lastChangeRevision returns the revision of a key's last change, or an upper bound if that is
+// forgotten.
+func (e *eval) lastChangeRevision(key []byte, f found) uint64 {
 	if f.replaces {
 		return uint64At(f.row.rec, atRevision)
 	}
 	hash := hashKey(key)
-	if e.spend(len(e.removed)); e.flushed || slices.Contains(e.removed, hash) {
+	if e.spendWork(len(e.removed)); e.flushed || slices.Contains(e.removed, hash) {
 		return e.t.history.revision + 1
 	}
 	return max(e.t.history.latest[hash], e.t.history.horizon)
 }
 
-// watch returns the current revision, with None set for a missing key. A merged refresh and a write
-// of an identical value normally change no record. Redis counts them as changes, so watch flags the
-// key, and its next write is not skipped.
-func (e *eval) watch(op *wire.KeyOp) *wire.KeyReply {
-	f := e.find(op.GetKey())
+// runWatch returns the current revision, with None set for a missing key. A merged refresh and a
+// write of an identical value normally change no record. Redis counts them as changes, so watch
+// flags the key, and its next write is not skipped.
+func (e *eval) runWatch(op *wire.KeyOp) *wire.KeyReply {
+	f := e.findKey(op.GetKey())
 	if f.ok && (f.kind == kindString || f.kind == kindHash || f.hasSlack(e.now)) && f.flags&flagWatched == 0 {
 		if !e.write {
-			return mustWrite()
+			return needsWriteReply()
 		}
 		f.flags |= flagWatched
-		e.spend(len(f.row.rec))
-		e.t.put(f.item, f.row, true)
+		e.spendWork(len(f.row.rec))
+		e.t.putItem(f.item, f.row, true)
 	}
 	return &wire.KeyReply{None: !f.ok, Number: int64(e.t.history.revision)}
 }
@@ -115,8 +116,8 @@ func (e *eval) watch(op *wire.KeyOp) *wire.KeyReply {
 // writes, because they run later, when the key may be watched.
 func (e *eval) mayOmitWrite(i *item) bool { return !e.draft && i.flags&flagWatched == 0 }
 
-// Unchanged returns the condition that a key has not changed since WATCH returned watched.
-func Unchanged(key []byte, watched *wire.KeyReply) *wire.KeyOp {
+// UnchangedCondition returns the condition that a key has not changed since WATCH returned watched.
+func UnchangedCondition(key []byte, watched *wire.KeyReply) *wire.KeyOp {
 	op := &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_EXPECT, Key: key, Flags: ExpectUnchanged, Number: watched.GetNumber()}
 	if !watched.GetNone() {
 		op.Flags |= ExpectPresent
@@ -124,8 +125,8 @@ func Unchanged(key []byte, watched *wire.KeyReply) *wire.KeyOp {
 	return op
 }
 
-// Guard returns conditions followed by operations that run only if all conditions hold.
-func Guard(conditions, ops []*wire.KeyOp) []*wire.KeyOp {
+// GuardedOps returns conditions followed by operations that run only if all conditions hold.
+func GuardedOps(conditions, ops []*wire.KeyOp) []*wire.KeyOp {
 	all := slices.Concat(conditions, ops)
 	for i, c := range conditions {
 		all[i] = &wire.KeyOp{Kind: c.GetKind(), Key: c.GetKey(), Flags: c.GetFlags(), Number: c.GetNumber(), Skip: uint32(len(all) - i - 1)}
@@ -133,20 +134,20 @@ func Guard(conditions, ops []*wire.KeyOp) []*wire.KeyOp {
 	return all
 }
 
-// Held reports whether the conditions with these replies all held.
-func Held(replies []*wire.KeyReply) bool {
+// ConditionsHeld reports whether the conditions with these replies all held.
+func ConditionsHeld(replies []*wire.KeyReply) bool {
 	return !slices.ContainsFunc(replies, (*wire.KeyReply).GetNone)
 }
 
-// expect returns None unless a condition holds. The operations after it may have been computed at
+// runExpect returns None unless a condition holds. The operations after it may have been computed at
 // another log time, so it goes through the log even if they seem to change nothing.
-func (e *eval) expect(op *wire.KeyOp) *wire.KeyReply {
+func (e *eval) runExpect(op *wire.KeyOp) *wire.KeyReply {
 	if !e.write {
-		return mustWrite()
+		return needsWriteReply()
 	}
-	f := e.find(op.GetKey())
-	if f.ok != (op.GetFlags()&ExpectPresent != 0) || op.GetFlags()&ExpectUnchanged != 0 && e.lastChange(op.GetKey(), f) > uint64(op.GetNumber()) {
-		return none()
+	f := e.findKey(op.GetKey())
+	if f.ok != (op.GetFlags()&ExpectPresent != 0) || op.GetFlags()&ExpectUnchanged != 0 && e.lastChangeRevision(op.GetKey(), f) > uint64(op.GetNumber()) {
+		return noneReply()
 	}
 	return &wire.KeyReply{}
 }

@@ -9,8 +9,8 @@ import (
 
 // watch returns a function that reports whether the key is unchanged since now.
 func (w *world) watch(key string) func() bool {
-	condition := Unchanged([]byte(key), w.write(op(wire.KeyOpKind_KEY_OP_KIND_WATCH, key))[0])
-	return func() bool { return Held(w.write(condition)) }
+	condition := UnchangedCondition([]byte(key), w.write(op(wire.KeyOpKind_KEY_OP_KIND_WATCH, key))[0])
+	return func() bool { return ConditionsHeld(w.write(condition)) }
 }
 
 // A key that has changed and changed back has changed, also across a snapshot.

@@ -34,52 +34,52 @@ func (t *Table) addToJournal(c change) {
 	}
 }
 
-// undo reverts the changes in the journal.
-func (t *Table) undo() {
+// undoJournal reverts the changes in the journal.
+func (t *Table) undoJournal() {
 	for _, c := range slices.Backward(t.journal) {
 		switch {
 		case c.flushed != nil:
 			t.contents = *c.flushed
 		case c.inserted:
-			t.remove(c.row)
+			t.removeRow(c.row)
 		default:
-			t.insert(c.row)
+			t.insertRow(c.row)
 		}
 	}
 }
 
-// run runs the operations of a write. If they need too much work, or any of them exceeds the budget,
-// all are refused and their changes undone: a client that replaces a key with another would
-// otherwise lose both.
-func (t *Table) run(c *wire.KeyWrite, now uint64, room int64) *wire.KeyAnswer {
+// runWrite runs the operations of a write. If they need too much work, or any of them exceeds the
+// budget, all are refused and their changes undone: a client that replaces a key with another
+// would otherwise lose both.
+func (t *Table) runWrite(c *wire.KeyWrite, now uint64, room int64) *wire.KeyAnswer {
 	e := eval{t: t, now: now, clock: now, write: true, room: room, meter: newMeter(c.GetWorkMax())}
 	events := len(t.events)
 	t.journaling = true
-	a := e.answer(c.GetOps())
+	a := e.runOps(c.GetOps())
 	t.journaling = false
 	if slices.ContainsFunc(a.GetReplies(), func(r *wire.KeyReply) bool { return r.GetCode() == wire.Code_BUDGET_EXCEEDED }) {
 		a = e.refuseAll(c.GetOps(), wire.Code_BUDGET_EXCEEDED)
 	}
 	switch {
 	case len(t.journal) == 0 && len(t.events) == events:
-	case Overworked(a.GetReplies()) || a.GetReplies()[0].GetCode() == wire.Code_BUDGET_EXCEEDED:
-		t.undo()
+	case RefusedForCost(a.GetReplies()) || a.GetReplies()[0].GetCode() == wire.Code_BUDGET_EXCEEDED:
+		t.undoJournal()
 		t.events = t.events[:events]
 	case len(t.journal)+len(e.removed) > 0:
-		e.commit()
+		e.commitRevision()
 	}
 	clear(t.journal)
 	t.journal = t.journal[:0]
 	return a
 }
 
-// commit advances the table's revision and records the write's removals.
-func (e *eval) commit() {
+// commitRevision advances the table's revision and records the write's removals.
+func (e *eval) commitRevision() {
 	h := &e.t.history
 	if h.revision++; e.flushed {
 		h.horizon = h.revision
 	}
 	for _, hash := range e.removed {
-		h.add(removal{hash, h.revision})
+		h.addRemoval(removal{hash, h.revision})
 	}
 }

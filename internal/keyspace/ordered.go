@@ -58,28 +58,29 @@ func rangeOf(op *wire.KeyOp) Range {
 // type.
 func (e *eval) orderedFields(op *wire.KeyOp, kind byte) (d *finder, ok bool) {
 	if !e.write {
-		f := e.find(op.GetKey())
-		return e.finder(op.GetKey(), f), !f.ok || f.kind == kind
+		f := e.findKey(op.GetKey())
+		return e.finderFor(op.GetKey(), f), !f.ok || f.kind == kind
 	}
-	open, ok := e.edit(op.GetKey(), kind)
+	open, ok := e.openEdit(op.GetKey(), kind)
 	if !ok {
 		return nil, false
 	}
-	open.sort()
+	open.sortChangedMembers()
 	return open.finder, true
 }
 
-// rewrite replaces the fields that ordered returned, or returns the code of the exceeded limit.
-func (e *eval) rewrite(by *finder) wire.Code {
-	if code := e.grow(e.open, len(by.packed)-e.open.size); code != wire.Code_OK {
+// replaceOrderedFields replaces the fields that ordered returned, or returns the code of the
+// exceeded limit.
+func (e *eval) replaceOrderedFields(by *finder) wire.Code {
+	if code := e.chargeGrowth(e.open, len(by.packed)-e.open.size); code != wire.Code_OK {
 		return code
 	}
 	e.open.finder, e.open.fields = by, by.packedFields
 	return wire.Code_OK
 }
 
-// sort moves the changed members of a sorted set to their sorted positions.
-func (d *edit) sort() {
+// sortChangedMembers moves the changed members of a sorted set to their sorted positions.
+func (d *edit) sortChangedMembers() {
 	if d.kind != kindSorted || len(d.former)+len(d.fresh) == 0 {
 		return
 	}
@@ -90,30 +91,30 @@ func (d *edit) sort() {
 		}
 		d.former[name] = ""
 	}
-	d.meter.spend(len(moved)*workSorted + d.packedFields*2*workField + d.size)
-	slices.SortFunc(moved, compare)
-	d.finder = &finder{meter: d.meter, packed: insert(d.replace(), moved), packedFields: d.fields}
+	d.meter.spendWork(len(moved)*workSorted + d.packedFields*2*workField + d.size)
+	slices.SortFunc(moved, compareFields)
+	d.finder = &finder{meter: d.meter, packed: mergeSortedFields(d.repackChangedFields(), moved), packedFields: d.fields}
 	d.former, d.fresh, d.places = map[string]string{}, nil, map[string]int{}
 }
 
 // workSorted is the work of sorting, for each member.
 const workSorted = 200
 
-func compare(a, b field) int {
+func compareFields(a, b field) int {
 	if a.value != b.value {
 		return strings.Compare(a.value, b.value)
 	}
 	return strings.Compare(a.name, b.name)
 }
 
-// insert merges added into packed. Both must be sorted.
-func insert(packed string, added []field) string {
+// mergeSortedFields merges added into packed. Both must be sorted.
+func mergeSortedFields(packed string, added []field) string {
 	var b strings.Builder
 	for _, f := range added {
 		rest := packed
 		for rest != "" {
 			next, behind, _ := cutField(rest)
-			if compare(next, f) > 0 {
+			if compareFields(next, f) > 0 {
 				break
 			}
 			rest = behind
@@ -130,7 +131,7 @@ func insert(packed string, added []field) string {
 // otherwise a thousand operations on a large list would stall the cluster.
 func (d *finder) fieldOffsets() []int32 {
 	if d.begins == nil {
-		d.meter.spend(d.packedFields * workField)
+		d.meter.spendWork(d.packedFields * workField)
 		d.begins = make([]int32, 0, d.packedFields+1)
 		for at := 0; at < len(d.packed); {
 			d.begins = append(d.begins, int32(at))
@@ -145,7 +146,7 @@ func (d *finder) fieldOffsets() []int32 {
 // splice returns a finder in which added replaces the fields in [from, to).
 func (d *finder) splice(from, to int, added []field) *finder {
 	old := d.fieldOffsets()
-	d.meter.spend(len(d.packed)/2 + 2*len(old))
+	d.meter.spendWork(len(d.packed)/2 + 2*len(old))
 	s := &finder{meter: d.meter, packed: d.packed[:old[from]] + joinFields(added) + d.packed[old[to]:], packedFields: d.packedFields + from - to + len(added)}
 	s.begins = append(make([]int32, 0, len(old)+len(added)), old[:from]...)
 	next := old[from]
@@ -195,72 +196,73 @@ func (d *finder) indexRange(r Range) (from, to int) {
 	return from + int(first), from + int(last) + 1
 }
 
-func (e *eval) lrange(op *wire.KeyOp) *wire.KeyReply { return e.readRange(op, kindList) }
-func (e *eval) zrange(op *wire.KeyOp) *wire.KeyReply { return e.readRange(op, kindSorted) }
+func (e *eval) runLRange(op *wire.KeyOp) *wire.KeyReply { return e.readRange(op, kindList) }
+func (e *eval) runZRange(op *wire.KeyOp) *wire.KeyReply { return e.readRange(op, kindSorted) }
 
 func (e *eval) readRange(op *wire.KeyOp, kind byte) *wire.KeyReply {
 	d, ok := e.orderedFields(op, kind)
 	if !ok {
-		return badRequest(WrongType)
+		return badRequestReply(WrongType)
 	}
 	from, to := d.indexRange(rangeOf(op))
-	return e.list(op, d.packed[d.fieldOffsets()[from]:d.fieldOffsets()[to]], to-from)
+	return e.fieldListReply(op, d.packed[d.fieldOffsets()[from]:d.fieldOffsets()[to]], to-from)
 }
 
-// list returns the count packed fields as a reply, or only their number if op has RangeCount.
-func (e *eval) list(op *wire.KeyOp, packed string, count int) *wire.KeyReply {
+// fieldListReply returns the count packed fields as a reply, or only their number if op has
+// RangeCount.
+func (e *eval) fieldListReply(op *wire.KeyOp, packed string, count int) *wire.KeyReply {
 	if op.GetFlags()&RangeCount != 0 {
-		return number(int64(count))
+		return numberReply(int64(count))
 	}
-	reply := e.members(packed, count)
+	reply := e.membersReply(packed, count)
 	if rangeOf(op).Reverse {
 		slices.Reverse(reply.Items)
 	}
 	return reply
 }
 
-func (e *eval) lcut(op *wire.KeyOp) *wire.KeyReply { return e.cut(op, kindList) }
-func (e *eval) zcut(op *wire.KeyOp) *wire.KeyReply { return e.cut(op, kindSorted) }
+func (e *eval) runLCut(op *wire.KeyOp) *wire.KeyReply { return e.cutRange(op, kindList) }
+func (e *eval) runZCut(op *wire.KeyOp) *wire.KeyReply { return e.cutRange(op, kindSorted) }
 
-// cut removes a range, or all but the range, and returns the removed elements.
-func (e *eval) cut(op *wire.KeyOp, kind byte) *wire.KeyReply {
+// cutRange removes a range, or all but the range, and returns the removed elements.
+func (e *eval) cutRange(op *wire.KeyOp, kind byte) *wire.KeyReply {
 	d, ok := e.orderedFields(op, kind)
 	switch {
 	case !ok:
-		return badRequest(WrongType)
+		return badRequestReply(WrongType)
 	case d.packed == "":
-		return none()
+		return noneReply()
 	}
 	from, to := d.indexRange(rangeOf(op))
 	places := d.fieldOffsets()
 	gone, count := d.packed[places[from]:places[to]], to-from
 	if op.GetFlags()&RangeKeep != 0 {
-		e.spend(len(d.packed) - len(gone))
+		e.spendWork(len(d.packed) - len(gone))
 		gone, count = d.packed[:places[from]]+d.packed[places[to]:], len(places)-1-count
 	}
-	reply := e.list(op, gone, count)
+	reply := e.fieldListReply(op, gone, count)
 	switch {
 	case gone == "" && op.GetFlags()&RangeKeep == 0: // as in Redis, WATCH notices each LTRIM
 		return reply
 	case !e.write:
-		return mustWrite()
+		return needsWriteReply()
 	}
 	if op.GetFlags()&RangeKeep != 0 {
 		d = d.splice(to, len(places)-1, nil)
 		from, to = 0, from
 	}
-	e.rewrite(d.splice(from, to, nil))
+	e.replaceOrderedFields(d.splice(from, to, nil))
 	return reply
 }
 
-// lpush adds elements and returns the list's new length.
-func (e *eval) lpush(op *wire.KeyOp) *wire.KeyReply {
+// runLPush adds elements and returns the list's new length.
+func (e *eval) runLPush(op *wire.KeyOp) *wire.KeyReply {
 	d, ok := e.orderedFields(op, kindList)
 	switch {
 	case !ok:
-		return badRequest(WrongType)
+		return badRequestReply(WrongType)
 	case !e.write:
-		return mustWrite()
+		return needsWriteReply()
 	}
 	added := make([]field, len(op.GetArgs()))
 	for i, a := range op.GetArgs() {
@@ -272,20 +274,20 @@ func (e *eval) lpush(op *wire.KeyOp) *wire.KeyReply {
 		place = 0
 	}
 	d = d.splice(place, place, added)
-	if code := e.rewrite(d); code != wire.Code_OK {
-		return refuse(code)
+	if code := e.replaceOrderedFields(d); code != wire.Code_OK {
+		return refusalReply(code)
 	}
-	return number(int64(len(d.fieldOffsets()) - 1))
+	return numberReply(int64(len(d.fieldOffsets()) - 1))
 }
 
-// lrem removes elements that are equal to the argument, and returns how many.
-func (e *eval) lrem(op *wire.KeyOp) *wire.KeyReply {
+// runLRem removes elements that are equal to the argument, and returns how many.
+func (e *eval) runLRem(op *wire.KeyOp) *wire.KeyReply {
 	d, ok := e.orderedFields(op, kindList)
 	if !ok {
-		return badRequest(WrongType)
+		return badRequestReply(WrongType)
 	}
 	packed := d.packed
-	e.spend(2*d.packedFields*workField + len(packed))
+	e.spendWork(2*d.packedFields*workField + len(packed))
 	var places []int // start and end offsets of the matching elements
 	for rest := packed; rest != ""; {
 		f, behind, _ := cutField(rest)
@@ -302,9 +304,9 @@ func (e *eval) lrem(op *wire.KeyOp) *wire.KeyReply {
 	}
 	switch {
 	case len(places) == 0:
-		return number(0)
+		return numberReply(0)
 	case !e.write:
-		return mustWrite()
+		return needsWriteReply()
 	}
 	var b strings.Builder
 	done := 0
@@ -313,29 +315,29 @@ func (e *eval) lrem(op *wire.KeyOp) *wire.KeyReply {
 		done = places[i+1]
 	}
 	b.WriteString(packed[done:])
-	e.rewrite(&finder{meter: d.meter, packed: b.String(), packedFields: d.packedFields - len(places)/2})
-	return number(int64(len(places) / 2))
+	e.replaceOrderedFields(&finder{meter: d.meter, packed: b.String(), packedFields: d.packedFields - len(places)/2})
+	return numberReply(int64(len(places) / 2))
 }
 
-func (e *eval) zrem(op *wire.KeyOp) *wire.KeyReply { return e.deleteFields(op, kindSorted) }
+func (e *eval) runZRem(op *wire.KeyOp) *wire.KeyReply { return e.deleteFields(op, kindSorted) }
 
-// zadd sets scores. It returns the number of new members, unless ScoreChanged or ScoreAdd is set.
-func (e *eval) zadd(op *wire.KeyOp) *wire.KeyReply {
+// runZAdd sets scores. It returns the number of new members, unless ScoreChanged or ScoreAdd is set.
+func (e *eval) runZAdd(op *wire.KeyOp) *wire.KeyReply {
 	args, flags := op.GetArgs(), op.GetFlags()
 	if len(args) == 0 || len(args)%2 != 0 {
-		return refuse(wire.Code_UNKNOWN_METHOD)
+		return refusalReply(wire.Code_UNKNOWN_METHOD)
 	}
 	find, ok := e.fieldLookup(op.GetKey(), kindSorted, len(args)/2)
 	if !ok {
-		return badRequest(WrongType)
+		return badRequestReply(WrongType)
 	}
 	var given []field
 	places := map[string]int{} // index in given, because a member may be named twice
-	fresh, changed, last := int64(0), int64(0), none()
+	fresh, changed, last := int64(0), int64(0), noneReply()
 	for i := 0; i < len(args); i += 2 {
 		f := field{name: string(args[i+1]), value: string(args[i])}
 		if len(f.value) != scoreBytes {
-			return refuse(wire.Code_UNKNOWN_METHOD)
+			return refusalReply(wire.Code_UNKNOWN_METHOD)
 		}
 		old, there := find(f.name)
 		place, again := places[f.name]
@@ -348,14 +350,14 @@ func (e *eval) zadd(op *wire.KeyOp) *wire.KeyReply {
 		if there && flags&ScoreAdd != 0 {
 			sum := unpackScore(old) + unpackScore(f.value)
 			if math.IsNaN(sum) {
-				return badRequest(NotANumber)
+				return badRequestReply(NotANumber)
 			}
 			f.value = string(PackScore(sum))
 		}
 		if there && (flags&ScoreGreater != 0 && f.value <= old || flags&ScoreLess != 0 && f.value >= old) {
 			continue
 		}
-		last = number(scoreNumber(f.value))
+		last = numberReply(scoreNumber(f.value))
 		switch {
 		case !there:
 			fresh++
@@ -376,38 +378,38 @@ func (e *eval) zadd(op *wire.KeyOp) *wire.KeyReply {
 	case flags&ScoreAdd != 0:
 		return last
 	case flags&ScoreChanged != 0:
-		return number(fresh + changed)
+		return numberReply(fresh + changed)
 	}
-	return number(fresh)
+	return numberReply(fresh)
 }
 
-func (e *eval) zscore(op *wire.KeyOp) *wire.KeyReply {
+func (e *eval) runZScore(op *wire.KeyOp) *wire.KeyReply {
 	find, ok := e.fieldLookup(op.GetKey(), kindSorted, 1)
 	if !ok {
-		return badRequest(WrongType)
+		return badRequestReply(WrongType)
 	}
 	if score, ok := find(string(firstArg(op))); ok {
-		return number(scoreNumber(score))
+		return numberReply(scoreNumber(score))
 	}
-	return none()
+	return noneReply()
 }
 
-// zrank returns the number of members that precede the given member.
-func (e *eval) zrank(op *wire.KeyOp) *wire.KeyReply {
+// runZRank returns the number of members that precede the given member.
+func (e *eval) runZRank(op *wire.KeyOp) *wire.KeyReply {
 	d, ok := e.orderedFields(op, kindSorted)
 	if !ok {
-		return badRequest(WrongType)
+		return badRequestReply(WrongType)
 	}
 	d.lookups++
 	member := field{name: string(firstArg(op))}
-	if member.value, ok = d.get(member.name); !ok {
-		return none()
+	if member.value, ok = d.getField(member.name); !ok {
+		return noneReply()
 	}
-	rank := d.search(func(f field) bool { return compare(f, member) >= 0 })
+	rank := d.search(func(f field) bool { return compareFields(f, member) >= 0 })
 	if op.GetFlags()&RankReverse != 0 {
 		rank = len(d.fieldOffsets()) - 2 - rank
 	}
-	return number(int64(rank))
+	return numberReply(int64(rank))
 }
 
 const scoreBytes = 8

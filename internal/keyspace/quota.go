@@ -41,7 +41,7 @@ func (t *Table) SetQuota(p *wire.KeyQuota) bool {
 	default:
 		q := quota{prefix: p.GetPrefix(), bytes: p.GetBytes(), next: p.GetNext()}
 		if q.next == 0 { // otherwise the quota is from a snapshot, whose keys are loaded later
-			q.countFrom(t, 0)
+			q.countNextBatch(t, 0)
 		}
 		t.quotas = slices.Insert(t.quotas, i, q)
 	}
@@ -56,8 +56,8 @@ func (t *Table) Quotas() (list []*wire.KeyQuota, used []uint64) {
 	return list, used
 }
 
-// countFrom counts the next batch of keys, starting at hash.
-func (q *quota) countFrom(t *Table, hash uint64) {
+// countNextBatch counts the next batch of keys, starting at hash.
+func (q *quota) countNextBatch(t *Table, hash uint64) {
 	q.next = 0
 	counted, last := 0, hash
 	t.rows.Ascend(row{hash: hash, rec: emptyKey}, func(r row) bool {
@@ -66,40 +66,40 @@ func (q *quota) countFrom(t *Table, hash uint64) {
 			return false
 		}
 		last = r.hash
-		q.count(r, charge(r.rec))
+		q.addUsageIfCounted(r, chargedBytesOf(r.rec))
 		return true
 	})
 }
 
-func (t *Table) countMore() {
+func (t *Table) continueQuotaCounts() {
 	for i := range t.quotas {
 		if q := &t.quotas[i]; q.next != 0 {
-			q.countFrom(t, q.next)
+			q.countNextBatch(t, q.next)
 			return
 		}
 	}
 }
 
-// count adds bytes to q.used if the key has the prefix and is in the counted range. To subtract n,
-// add -n.
-func (q *quota) count(r row, bytes uint64) {
+// addUsageIfCounted adds bytes to q.used if the key has the prefix and is in the counted range.
+// To subtract n, add -n.
+func (q *quota) addUsageIfCounted(r row, bytes uint64) {
 	if (q.next == 0 || r.hash < q.next) && strings.HasPrefix(keyOf(r.rec), q.prefix) {
 		q.used += bytes
 	}
 }
 
-// count adds bytes to the usage of the table and of the row's quotas.
-func (t *Table) count(r row, bytes uint64) {
+// addUsage adds bytes to the usage of the table and of the row's quotas.
+func (t *Table) addUsage(r row, bytes uint64) {
 	t.used += bytes
 	for i := range t.quotas {
-		t.quotas[i].count(r, bytes)
+		t.quotas[i].addUsageIfCounted(r, bytes)
 	}
 }
 
-// left returns the remaining bytes of the quota, which are negative if it is exceeded.
-func (q *quota) left() int64 { return int64(min(q.bytes, math.MaxInt64)) - int64(q.used) }
+// bytesLeft returns the remaining bytes of the quota, which are negative if it is exceeded.
+func (q *quota) bytesLeft() int64 { return int64(min(q.bytes, math.MaxInt64)) - int64(q.used) }
 
-// overQuota reports whether growing a key by grown bytes would exceed a quota.
-func (t *Table) overQuota(key string, grown int64) bool {
-	return slices.ContainsFunc(t.quotas, func(q quota) bool { return strings.HasPrefix(key, q.prefix) && grown > q.left() })
+// wouldExceedQuota reports whether growing a key by grown bytes would exceed a quota.
+func (t *Table) wouldExceedQuota(key string, grown int64) bool {
+	return slices.ContainsFunc(t.quotas, func(q quota) bool { return strings.HasPrefix(key, q.prefix) && grown > q.bytesLeft() })
 }

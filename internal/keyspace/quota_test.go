@@ -63,7 +63,7 @@ func TestQuotasCountTheirKeys(t *testing.T) {
 		w.now += second / 4
 		w.write(ops...)
 		_, counted := w.t.Quotas()
-		fresh := w.t.Copy()
+		fresh := w.t.Snapshot()
 		for _, p := range prefixes {
 			fresh.SetQuota(&wire.KeyQuota{Prefix: p, Bytes: 2000})
 		}
@@ -95,7 +95,7 @@ func TestAQuotaCountsManyKeys(t *testing.T) {
 		w.write(op(del, fmt.Sprint("k", i)), op(set, fmt.Sprint("k", steps+i), "longer"), op(set, fmt.Sprint("k new", i), "v"))
 		w.reload()
 	}
-	if _, used := w.t.Quotas(); used[0] != w.t.Used() {
-		t.Errorf("%d bytes are counted, %d are there", used[0], w.t.Used())
+	if _, used := w.t.Quotas(); used[0] != w.t.UsedBytes() {
+		t.Errorf("%d bytes are counted, %d are there", used[0], w.t.UsedBytes())
 	}
 }

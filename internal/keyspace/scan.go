@@ -16,18 +16,18 @@ const (
 	PatternBytesMax = 2 * wire.KeyBytesMax
 )
 
-// scan returns the matching keys from the cursor on. The reply's number is the next cursor, or 0 at
-// the end. A key that exists during the whole scan is returned once, because its position depends
-// only on the key.
+// runScan returns the matching keys from the cursor on. The reply's number is the next cursor, or
+// 0 at the end. A key that exists during the whole scan is returned once, because its position
+// depends only on the key.
 //
 // Cursors and the lengths of pages reveal which other keys exist. So a scan with a prefix counts
 // only the keys that it returns, and its cursor follows the last of them. If it has to stop
 // earlier it sets None: that cursor must not reach the client.
-func (e *eval) scan(op *wire.KeyOp) *wire.KeyReply {
-	e.pack()
+func (e *eval) runScan(op *wire.KeyOp) *wire.KeyReply {
+	e.finishEdit()
 	s := newScanner(op)
 	if len(s.pattern) > PatternBytesMax {
-		return refuse(wire.Code_BAD_KEY)
+		return refusalReply(wire.Code_BAD_KEY)
 	}
 	reply, began := &wire.KeyReply{}, e.used
 	examined, last := 0, uint64(0)
@@ -44,8 +44,8 @@ func (e *eval) scan(op *wire.KeyOp) *wire.KeyReply {
 		}
 		last = r.hash >> cursorShift
 		examined++
-		if key, ok := s.match(e, r); ok {
-			reply.Items = append(reply.Items, e.value(key))
+		if key, ok := s.matchRow(e, r); ok {
+			reply.Items = append(reply.Items, e.valueReply(key))
 		}
 		return true
 	})
@@ -72,21 +72,21 @@ func newScanner(op *wire.KeyOp) scanner {
 	return s
 }
 
-// match returns the name that a selected key has in its database.
-func (s *scanner) match(e *eval, r row) (key string, ok bool) {
-	e.spend(workKey)
-	db, key := Split(keyOf(r.rec))
+// matchRow returns the name that a selected key has in its database.
+func (s *scanner) matchRow(e *eval, r row) (key string, ok bool) {
+	e.spendWork(workKey)
+	db, key := SplitQualifiedKey(keyOf(r.rec))
 	expires := uint64At(r.rec, atExpires)
 	if db != s.db || !strings.HasPrefix(key, s.prefix) || expires != 0 && expires <= e.clock || s.kind != "" && s.kind != kindNames[r.rec[0]] {
 		return "", false
 	}
-	e.spend(MatchWork(s.pattern, key))
-	return key, Match(s.pattern, key)
+	e.spendWork(MatchGlobWork(s.pattern, key))
+	return key, MatchGlob(s.pattern, key)
 }
 
-// MatchWork bounds the work of Match. Only the part of a pattern after its first star is matched
-// more than once.
-func MatchWork(pattern, s string) int {
+// MatchGlobWork bounds the work of MatchGlob. Only the part of a pattern after its first star is
+// matched more than once.
+func MatchGlobWork(pattern, s string) int {
 	_, repeated, _ := strings.Cut(pattern, "*")
 	return 2 * (len(pattern) + (len(repeated)+1)*len(s))
 }
@@ -94,9 +94,10 @@ func MatchWork(pattern, s string) int {
 // emptyKey is the record that comes before all others of its hash.
 var emptyKey = string(make([]byte, atKey))
 
-// Match reports whether s matches a Redis glob pattern: * ? [a-z] [^a], and \ to escape a character.
-// It backtracks only to the last *, so it takes at most len(pattern) times len(s) steps.
-func Match(pattern, s string) bool {
+// MatchGlob reports whether s matches a Redis glob pattern: * ? [a-z] [^a], and \ to escape a
+// character. It backtracks only to the last *, so it takes at most len(pattern) times len(s)
+// steps.
+func MatchGlob(pattern, s string) bool {
 	p, i := 0, 0
 	star, from := -1, 0
 	for i < len(s) {

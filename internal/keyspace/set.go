@@ -2,13 +2,13 @@ package keyspace
 
 import "github.com/baton-cluster/baton/internal/wire"
 
-// sismember returns an empty value for each member that exists.
-func (e *eval) sismember(op *wire.KeyOp) *wire.KeyReply { return e.fieldValues(op, kindSet) }
+// runSIsMember returns an empty value for each member that exists.
+func (e *eval) runSIsMember(op *wire.KeyOp) *wire.KeyReply { return e.fieldValues(op, kindSet) }
 
-func (e *eval) srem(op *wire.KeyOp) *wire.KeyReply { return e.deleteFields(op, kindSet) }
+func (e *eval) runSRem(op *wire.KeyOp) *wire.KeyReply { return e.deleteFields(op, kindSet) }
 
-// sadd returns how many members are new.
-func (e *eval) sadd(op *wire.KeyOp) *wire.KeyReply {
+// runSAdd returns how many members are new.
+func (e *eval) runSAdd(op *wire.KeyOp) *wire.KeyReply {
 	given := make([]field, 0, len(op.GetArgs()))
 	named := make(map[string]bool, len(op.GetArgs()))
 	for _, b := range op.GetArgs() {
@@ -20,16 +20,16 @@ func (e *eval) sadd(op *wire.KeyOp) *wire.KeyReply {
 	return e.setFields(op, kindSet, given)
 }
 
-func (e *eval) smembers(op *wire.KeyOp) *wire.KeyReply {
-	f := e.find(op.GetKey())
+func (e *eval) runSMembers(op *wire.KeyOp) *wire.KeyReply {
+	f := e.findKey(op.GetKey())
 	if f.ok && f.kind != kindSet {
-		return badRequest(WrongType)
+		return badRequestReply(WrongType)
 	}
-	return e.members(f.value, f.count)
+	return e.membersReply(f.value, f.count)
 }
 
-// members returns the names of count packed fields. Each item's number is the member's score.
-func (e *eval) members(packed string, count int) *wire.KeyReply {
+// membersReply returns the names of count packed fields. Each item's number is the member's score.
+func (e *eval) membersReply(packed string, count int) *wire.KeyReply {
 	reply, rest := e.newItemsReply(count, packed)
 	for _, item := range reply.GetItems() {
 		var score []byte
@@ -48,29 +48,29 @@ func skipFields(packed string, n int) string {
 	return packed
 }
 
-// spop removes consecutive members and returns them. All replicas must remove the same members, so
+// runSPop removes consecutive members and returns them. All replicas must remove the same members, so
 // the gateway chooses the random start position.
-func (e *eval) spop(op *wire.KeyOp) *wire.KeyReply {
-	f := e.find(op.GetKey())
+func (e *eval) runSPop(op *wire.KeyOp) *wire.KeyReply {
+	f := e.findKey(op.GetKey())
 	switch {
 	case f.ok && f.kind != kindSet:
-		return badRequest(WrongType)
+		return badRequestReply(WrongType)
 	case f.value == "" || op.GetFlags() == 0 || op.GetNumber() < 0:
 		return &wire.KeyReply{}
 	case !e.write:
-		return mustWrite()
+		return needsWriteReply()
 	}
-	e.spend(2*f.count*workField + len(f.value))
+	e.spendWork(2*f.count*workField + len(f.value))
 	tail := skipFields(f.value, int(op.GetNumber()%int64(f.count)))
 	rotated := tail + f.value[:len(f.value)-len(tail)]
 	count := min(int(op.GetFlags()), f.count)
 	i := f.item
 	i.value, i.count = skipFields(rotated, count), f.count-count
-	reply := e.members(rotated[:len(rotated)-len(i.value)], count)
+	reply := e.membersReply(rotated[:len(rotated)-len(i.value)], count)
 	if i.count == 0 {
-		e.del(op)
+		e.runDel(op)
 	} else {
-		e.store(i, f)
+		e.storeItem(i, f)
 	}
 	return reply
 }

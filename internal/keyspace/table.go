@@ -19,7 +19,7 @@ import (
 const overhead = wire.EntryOverheadBytes
 
 // Table holds all keys. It has no lock: queries may run concurrently with each other, but not with
-// Apply or Copy.
+// Apply or Snapshot.
 type Table struct {
 	contents
 	history history
@@ -75,7 +75,7 @@ const (
 	kindSorted = 'z'
 
 	flagAbsolute = 1 // the TTL is a deadline in Unix milliseconds
-	flagWatched  = 2 // see eval.watch
+	flagWatched  = 2 // see eval.runWatch
 
 	atExpires  = 2
 	atTTL      = atExpires + 8
@@ -109,7 +109,7 @@ func uint64At(rec string, at int) (v uint64) {
 	return v
 }
 
-func unpack(rec string) item {
+func unpackItem(rec string) item {
 	key := keyOf(rec)
 	return item{
 		kind: rec[0], flags: rec[1], expires: uint64At(rec, atExpires), ttl: uint64At(rec, atTTL),
@@ -129,8 +129,8 @@ func (i *item) pack(b []byte) []byte {
 	return append(b, i.value...)
 }
 
-// find returns the row of a key, whether it has expired or not.
-func (t *Table) find(key []byte) (row, bool) {
+// findRow returns the row of a key, whether it has expired or not.
+func (t *Table) findRow(key []byte) (row, bool) {
 	if len(key) > wire.KeyBytesMax {
 		return row{}, false
 	}
@@ -140,41 +140,41 @@ func (t *Table) find(key []byte) (row, bool) {
 	return t.rows.Get(row{hash: hashKey(key), rec: string(append(seek, key...))})
 }
 
-// put stores i as the row of its key. If replaces is set, it removes old first.
-func (t *Table) put(i item, old row, replaces bool) {
+// putItem stores i as the row of its key. If replaces is set, it removes old first.
+func (t *Table) putItem(i item, old row, replaces bool) {
 	if replaces {
-		t.remove(old)
+		t.removeRow(old)
 	}
 	t.scratch = i.pack(t.scratch[:0])
-	t.insert(row{hash: hashKey(t.scratch[atKey : atKey+len(i.key)]), rec: string(t.scratch)})
+	t.insertRow(row{hash: hashKey(t.scratch[atKey : atKey+len(i.key)]), rec: string(t.scratch)})
 }
 
-func (t *Table) insert(r row) {
+func (t *Table) insertRow(r row) {
 	t.rows.Set(r)
 	if us := uint64At(r.rec, atExpires); us != 0 {
 		t.expiry.add(deadline{us, r.hash})
 	}
 	t.sum ^= xxhash.Sum64String(r.rec)
-	t.count(r, charge(r.rec))
+	t.addUsage(r, chargedBytesOf(r.rec))
 	t.updateCensus(r, 1)
 	t.addToJournal(change{row: r, inserted: true})
 }
 
-func (t *Table) remove(r row) {
+func (t *Table) removeRow(r row) {
 	t.rows.Delete(r)
 	if us := uint64At(r.rec, atExpires); us != 0 {
 		t.expiry.remove(deadline{us, r.hash})
 	}
 	t.sum ^= xxhash.Sum64String(r.rec)
-	t.count(r, -charge(r.rec))
+	t.addUsage(r, -chargedBytesOf(r.rec))
 	t.updateCensus(r, -1)
 	t.addToJournal(change{row: r})
 }
 
-func charge(rec string) uint64 { return uint64(len(rec) + overhead) }
+func chargedBytesOf(rec string) uint64 { return uint64(len(rec) + overhead) }
 
-// flush removes all keys.
-func (t *Table) flush() {
+// removeAllKeys removes all keys.
+func (t *Table) removeAllKeys() {
 	former := t.contents
 	t.addToJournal(change{flushed: &former})
 	t.contents = newContents()
@@ -190,15 +190,15 @@ func (t *Table) flush() {
 // Len returns the number of keys.
 func (t *Table) Len() int { return t.rows.Len() }
 
-// Sum returns the table's part of the state hash.
-func (t *Table) Sum() uint64 { return t.sum ^ t.history.hash() }
+// Hash returns the table's part of the state hash.
+func (t *Table) Hash() uint64 { return t.sum ^ t.history.hash() }
 
-// Used returns the bytes that all keys are charged against the byte budget.
-func (t *Table) Used() uint64 { return t.used }
+// UsedBytes returns the bytes that all keys are charged against the byte budget.
+func (t *Table) UsedBytes() uint64 { return t.used }
 
-// Copy returns a read-only snapshot of the table. Its cost depends on the writers' unacknowledged
+// Snapshot returns a read-only snapshot of the table. Its cost depends on the writers' unacknowledged
 // answers, not on the number of keys.
-func (t *Table) Copy() *Table {
+func (t *Table) Snapshot() *Table {
 	c := &Table{contents: contents{rows: t.rows.Copy(), sum: t.sum, used: t.used}, history: t.history, writers: make(map[uint64]*writer, len(t.writers))}
 	c.history.latest = nil
 	for id, w := range t.writers {
@@ -207,12 +207,12 @@ func (t *Table) Copy() *Table {
 	return c
 }
 
-// Rows calls fn with each key in the table's order until fn returns false. The row is reused, to
-// avoid an allocation per key, and is valid only until fn returns.
-func (t *Table) Rows(fn func(*wire.KeyRow) bool) {
+// ForEachRow calls fn with each key in the table's order until fn returns false. The row is
+// reused, to avoid an allocation per key, and is valid only until fn returns.
+func (t *Table) ForEachRow(fn func(*wire.KeyRow) bool) {
 	k := &wire.KeyRow{}
 	t.rows.Scan(func(r row) bool {
-		i := unpack(r.rec)
+		i := unpackItem(r.rec)
 		k.Key, k.Value = append(k.Key[:0], i.key...), append(k.Value[:0], i.value...)
 		k.Hash, k.Set, k.List, k.SortedSet = i.kind == kindHash, i.kind == kindSet, i.kind == kindList, i.kind == kindSorted
 		k.ExpiresUs, k.TtlUs, k.Revision = i.expires, i.ttl, i.revision
@@ -221,9 +221,9 @@ func (t *Table) Rows(fn func(*wire.KeyRow) bool) {
 	})
 }
 
-// Load adds a key from a snapshot. It reports false if the key exists already, exceeds the size
+// LoadRow adds a key from a snapshot. It reports false if the key exists already, exceeds the size
 // limits, or has malformed fields.
-func (t *Table) Load(p *wire.KeyRow) bool {
+func (t *Table) LoadRow(p *wire.KeyRow) bool {
 	i := item{kind: kindString, expires: p.GetExpiresUs(), ttl: p.GetTtlUs(), revision: p.GetRevision(), key: string(p.GetKey()), value: string(p.GetValue())}
 	if p.GetAbsolute() {
 		i.flags |= flagAbsolute
@@ -245,13 +245,13 @@ func (t *Table) Load(p *wire.KeyRow) bool {
 	if checkSize(p.GetKey(), len(i.value)) != wire.Code_OK {
 		return false
 	}
-	if !i.countFields() {
+	if !i.initFieldCount() {
 		return false
 	}
-	if _, ok := t.find(p.GetKey()); ok {
+	if _, ok := t.findRow(p.GetKey()); ok {
 		return false
 	}
-	t.put(i, row{}, false)
+	t.putItem(i, row{}, false)
 	return true
 }
 
@@ -274,8 +274,8 @@ type field struct {
 // size returns the length of the packed field.
 func (f field) size() int { return 8 + len(f.name) + len(f.value) }
 
-// countFields sets i.count. It reports false if the fields are malformed.
-func (i *item) countFields() bool {
+// initFieldCount sets i.count. It reports false if the fields are malformed.
+func (i *item) initFieldCount() bool {
 	i.count = 0
 	for rest := i.value; rest != "" && i.kind != kindString; i.count++ {
 		f, behind, ok := cutField(rest)
@@ -289,13 +289,13 @@ func (i *item) countFields() bool {
 
 // cutField splits the first field from s. If s is empty or malformed, ok is false and rest is empty.
 func cutField(s string) (f field, rest string, ok bool) {
-	if f.name, rest, ok = cut(s); ok {
-		f.value, rest, ok = cut(rest)
+	if f.name, rest, ok = cutLengthPrefixed(s); ok {
+		f.value, rest, ok = cutLengthPrefixed(rest)
 	}
 	return f, rest, ok
 }
 
-func cut(s string) (part, rest string, ok bool) {
+func cutLengthPrefixed(s string) (part, rest string, ok bool) {
 	if len(s) < 4 {
 		return "", "", false
 	}

@@ -78,7 +78,7 @@ func (w *world) write(ops ...*wire.KeyOp) []*wire.KeyReply {
 	w.Helper()
 	w.seq++
 	w.pos++
-	w.t.Sweep(w.now)
+	w.t.RemoveExpired(w.now)
 	a, code := w.t.Apply(&wire.KeyWrite{Writer: 1, Seq: w.seq, Ack: w.seq, Ops: ops}, w.pos, w.now, room)
 	if code != wire.Code_OK {
 		w.Fatal(code)
@@ -154,7 +154,7 @@ func TestAWriterWithManyAnswersGoesOn(t *testing.T) {
 func TestAWriteWithoutRoomChangesNothing(t *testing.T) {
 	w := newWorld(t)
 	w.write(lasting(op(set, "old", "v"), second), op(hset, "h", "f", "1"))
-	sum, used, at := w.t.Sum(), w.t.Used(), w.pos
+	sum, used, at := w.t.Hash(), w.t.UsedBytes(), w.pos
 	large := op(set, "new", strings.Repeat("v", 1000))
 	for _, ops := range [][]*wire.KeyOp{
 		{large, op(del, "old"), op(get, "h")},
@@ -172,13 +172,13 @@ func TestAWriteWithoutRoomChangesNothing(t *testing.T) {
 			}
 		}
 		w.want(op(get, "old"), value("v"))
-		w.want(op(get, "new"), none())
-		if w.t.Used() != used {
-			t.Errorf("%d bytes are charged, want %d", w.t.Used(), used)
+		w.want(op(get, "new"), noneReply())
+		if w.t.UsedBytes() != used {
+			t.Errorf("%d bytes are charged, want %d", w.t.UsedBytes(), used)
 		}
 		w.reload()
 	}
-	if w.write(op(del, "old"), op(del, "h")); w.t.Len() != 0 || w.t.Used() != 0 || w.t.Sum() == sum {
+	if w.write(op(del, "old"), op(del, "h")); w.t.Len() != 0 || w.t.UsedBytes() != 0 || w.t.Hash() == sum {
 		t.Errorf("%d keys are left", w.t.Len())
 	}
 }
@@ -262,7 +262,7 @@ func TestRefreshesAreMerged(t *testing.T) {
 }
 
 func mustFind(w *world, key string) string {
-	r, ok := w.t.find([]byte(key))
+	r, ok := w.t.findRow([]byte(key))
 	if !ok {
 		w.Fatalf("there is no %s", key)
 	}
@@ -272,7 +272,7 @@ func mustFind(w *world, key string) string {
 func TestAQueryChangesNothing(t *testing.T) {
 	w := newWorld(t)
 	w.write(op(set, "k", "v"), op(hset, "h", "f", "1"))
-	sum := w.t.Sum()
+	sum := w.t.Hash()
 	for _, o := range []*wire.KeyOp{
 		op(set, "k", "w"), op(set, "new", "v"), op(del, "k"), lasting(op(expire, "k"), second), op(hset, "h", "g", "1"),
 		op(hset, "h", "f", "2"), op(hdel, "h", "f"), op(rename, "k", "l"), op(flush, ""), op(deleteIf, "k", "v"),
@@ -290,7 +290,7 @@ func TestAQueryChangesNothing(t *testing.T) {
 			t.Errorf("%v has to write: %v", o, r)
 		}
 	}
-	if w.t.Sum() != sum {
+	if w.t.Hash() != sum {
 		t.Fatal("the table has changed")
 	}
 }
@@ -372,7 +372,7 @@ func TestMatch(t *testing.T) {
 		{"h[a-c]llo", "hbllo", true}, {"h[c-a]llo", "hbllo", true}, {`a\*b`, "a*b", true}, {`a\*b`, "axb", false}, {"[", "[", false}, {"[a", "a", true},
 		{strings.Repeat("a*", 30) + "b", strings.Repeat("a", 2000), false},
 	} {
-		if got := Match(c.pattern, c.s); got != c.want {
+		if got := MatchGlob(c.pattern, c.s); got != c.want {
 			t.Errorf("%q %q: %v", c.pattern, c.s, got)
 		}
 	}
@@ -381,7 +381,7 @@ func TestMatch(t *testing.T) {
 func FuzzMatch(f *testing.F) {
 	f.Add("a*[b-d]?", "axxc1")
 	f.Fuzz(func(t *testing.T, pattern, s string) {
-		got := Match(pattern, s)
+		got := MatchGlob(pattern, s)
 		if strings.ContainsAny(pattern, `[]\?`) || strings.Contains(s, "/") || !isASCII(s) {
 			return
 		}
@@ -457,7 +457,7 @@ func TestTableEqualsMap(t *testing.T) {
 // reload replaces the table by one that was loaded from its records.
 func (w *world) reload() {
 	w.Helper()
-	c := w.t.Copy()
+	c := w.t.Snapshot()
 	fresh := New()
 	quotas, used := w.t.Quotas()
 	for _, q := range quotas {
@@ -471,15 +471,15 @@ func (w *world) reload() {
 	if !fresh.LoadHistory(c.History()) {
 		w.Fatal("the history cannot be loaded")
 	}
-	c.Rows(func(r *wire.KeyRow) bool {
-		if !fresh.Load(r) {
+	c.ForEachRow(func(r *wire.KeyRow) bool {
+		if !fresh.LoadRow(r) {
 			w.Fatalf("%v cannot be loaded", r)
 		}
 		return true
 	})
-	if fresh.Sum() != w.t.Sum() || fresh.Used() != w.t.Used() || fresh.expiry.tree.Len() != w.t.expiry.tree.Len() {
+	if fresh.Hash() != w.t.Hash() || fresh.UsedBytes() != w.t.UsedBytes() || fresh.expiry.tree.Len() != w.t.expiry.tree.Len() {
 		w.Fatalf("sum %x, %d bytes, %d deadlines; loaded %x, %d and %d",
-			w.t.Sum(), w.t.Used(), w.t.expiry.tree.Len(), fresh.Sum(), fresh.Used(), fresh.expiry.tree.Len())
+			w.t.Hash(), w.t.UsedBytes(), w.t.expiry.tree.Len(), fresh.Hash(), fresh.UsedBytes(), fresh.expiry.tree.Len())
 	}
 	if fresh.census != w.t.census {
 		w.Fatalf("the census is %v; loaded %v", w.t.census, fresh.census)
@@ -495,8 +495,8 @@ func TestHashes(t *testing.T) {
 	if n := w.write(op(hset, "h", "a", "1", "b", "2", "a", "3"))[0].GetNumber(); n != 2 {
 		t.Fatalf("%d new fields", n)
 	}
-	w.want(op(hget, "h", "a", "c", "b"), &wire.KeyReply{Items: []*wire.KeyReply{value("3"), none(), value("2")}})
-	w.want(op(get, "h"), badRequest(WrongType))
+	w.want(op(hget, "h", "a", "c", "b"), &wire.KeyReply{Items: []*wire.KeyReply{value("3"), noneReply(), value("2")}})
+	w.want(op(get, "h"), badRequestReply(WrongType))
 	w.reload()
 	var many []string
 	for i := range 1000 {
@@ -508,7 +508,7 @@ func TestHashes(t *testing.T) {
 	if n := w.write(op(hdel, "h", append(many, "a", "b")...))[0].GetNumber(); n != 1002 {
 		t.Fatalf("%d fields removed", n)
 	}
-	w.want(op(wire.KeyOpKind_KEY_OP_KIND_EXISTS, "h"), number(0))
+	w.want(op(wire.KeyOpKind_KEY_OP_KIND_EXISTS, "h"), numberReply(0))
 }
 
 func TestSets(t *testing.T) {
@@ -525,31 +525,31 @@ func TestSets(t *testing.T) {
 	if n := w.write(op(sadd, "s", "a", "b", "a", ""))[0].GetNumber(); n != 3 {
 		t.Fatalf("%d new members", n)
 	}
-	w.want(op(ttl, "s"), number(-1)) // that of the string is over
-	w.want(op(sadd, "s", "b", "a"), number(0))
-	w.want(op(sadd, "s", "b", "c"), mustWrite())
+	w.want(op(ttl, "s"), numberReply(-1)) // that of the string is over
+	w.want(op(sadd, "s", "b", "a"), numberReply(0))
+	w.want(op(sadd, "s", "b", "c"), needsWriteReply())
 	for _, o := range []*wire.KeyOp{op(get, "s"), op(hset, "s", "a", "1"), op(hget, "s", "a"), op(hdel, "s", "a"), op(incr, "s"), op(deleteIf, "s", "")} {
-		w.want(o, badRequest(WrongType))
+		w.want(o, badRequestReply(WrongType))
 	}
 	w.reload()
 	w.want(op(smembers, "s"), members("a", "b", ""))
-	w.want(op(wire.KeyOpKind_KEY_OP_KIND_SISMEMBER, "s", "", "c"), &wire.KeyReply{Items: []*wire.KeyReply{value(""), none()}})
+	w.want(op(wire.KeyOpKind_KEY_OP_KIND_SISMEMBER, "s", "", "c"), &wire.KeyReply{Items: []*wire.KeyReply{value(""), noneReply()}})
 	w.want(op(wire.KeyOpKind_KEY_OP_KIND_TYPE, "s"), value("set"))
 
 	pop := op(spop, "s")
 	w.want(pop, &wire.KeyReply{}) // of no members
 	pop.Flags, pop.Number = 2, 3*1000+1
-	w.want(pop, mustWrite())
+	w.want(pop, needsWriteReply())
 	if got := w.write(pop)[0]; !proto.Equal(got, members("b", "")) {
 		t.Fatalf("SPOP answers %v", got)
 	}
 	if n := w.write(op(srem, "s", "a", "b", "a"))[0].GetNumber(); n != 1 {
 		t.Fatalf("%d members removed", n)
 	}
-	w.want(op(wire.KeyOpKind_KEY_OP_KIND_EXISTS, "s"), number(0))
+	w.want(op(wire.KeyOpKind_KEY_OP_KIND_EXISTS, "s"), numberReply(0))
 	w.write(op(sadd, "s", "a"), op(spop, "s"))
 	pop.Flags = math.MaxUint32
-	if got := w.write(pop)[0]; !proto.Equal(got, members("a")) || w.t.Len() != 0 || w.t.Used() != 0 {
+	if got := w.write(pop)[0]; !proto.Equal(got, members("a")) || w.t.Len() != 0 || w.t.UsedBytes() != 0 {
 		t.Fatalf("SPOP of all members answers %v, and %d keys are left", got, w.t.Len())
 	}
 }
@@ -575,7 +575,7 @@ func TestBudgetAndSizes(t *testing.T) {
 		t.Errorf("a smaller value is refused: %v", c)
 	}
 	w.write(op(flush, ""))
-	if w.t.Len() != 0 || w.t.Used() != 0 {
+	if w.t.Len() != 0 || w.t.UsedBytes() != 0 {
 		t.Error("flushed, but not empty")
 	}
 	w.reload()
@@ -587,13 +587,13 @@ func TestDrafts(t *testing.T) {
 	w.write(lasting(op(set, "a", "1"), 60*second), op(hset, "h", "f", "v"))
 	keys := [][]byte{[]byte("a"), []byte("h"), []byte("none")}
 	draft := func() *Draft {
-		d, ok := NewDraft(keys, w.t.Query(&wire.KeyQuery{Ops: Records(keys)}, w.now, w.now).GetReplies())
+		d, ok := NewDraft(keys, w.t.Query(&wire.KeyQuery{Ops: ReadRecordOps(keys)}, w.now, w.now).GetReplies())
 		if !ok {
 			t.Fatal("the records make no draft")
 		}
 		return d
 	}
-	do := func(d *Draft, o *wire.KeyOp) *wire.KeyReply { return d.Do([]*wire.KeyOp{o})[0] }
+	do := func(d *Draft, o *wire.KeyOp) *wire.KeyReply { return d.RunOps([]*wire.KeyOp{o})[0] }
 	d := draft()
 	one := op(incr, "a")
 	one.Number = 1
@@ -602,12 +602,12 @@ func TestDrafts(t *testing.T) {
 		want *wire.KeyReply
 	}{
 		{op(get, "a"), value("1")},
-		{one, number(2)},
-		{one, number(3)},
-		{op(ttl, "a"), number(60_000)},
-		{op(get, "none"), none()},
+		{one, numberReply(2)},
+		{one, numberReply(3)},
+		{op(ttl, "a"), numberReply(60_000)},
+		{op(get, "none"), noneReply()},
 		{op(hget, "h", "f"), &wire.KeyReply{Items: []*wire.KeyReply{value("v")}}},
-		{op(del, "none"), number(0)},
+		{op(del, "none"), numberReply(0)},
 	} {
 		if got := do(d, step.op); !proto.Equal(got, step.want) {
 			t.Errorf("%v answers %v, want %v", step.op, got, step.want)
@@ -615,14 +615,14 @@ func TestDrafts(t *testing.T) {
 	}
 	late := draft()
 	do(late, op(set, "none", "x"))
-	if replies, ok := d.Held(w.write(d.Write(nil)...)); !ok || len(replies) != d.Len() || !proto.Equal(replies[1], number(3)) {
+	if replies, ok := d.StripConditionReplies(w.write(d.Write(nil)...)); !ok || len(replies) != d.Len() || !proto.Equal(replies[1], numberReply(3)) {
 		t.Fatalf("nothing changed, but the answers are %v", replies)
 	}
 	w.want(op(get, "a"), value("3"))
-	if _, ok := late.Held(w.write(late.Write(nil)...)); ok {
+	if _, ok := late.StripConditionReplies(w.write(late.Write(nil)...)); ok {
 		t.Fatal("a draft held although a key had changed")
 	}
-	w.want(op(get, "none"), none())
+	w.want(op(get, "none"), noneReply())
 	if idle := draft(); do(idle, op(get, "a")) == nil || idle.Write(nil) != nil {
 		t.Fatal("a draft that only read has something to write")
 	}
@@ -671,13 +671,13 @@ func TestAWritePacksItsChangesOnce(t *testing.T) {
 			}
 			ops = append(ops, o)
 		}
-		got := a.answer(ops)
+		got := a.runOps(ops)
 		for i, o := range ops {
-			if want := b.answer([]*wire.KeyOp{o}).GetReplies()[0]; !proto.Equal(got.GetReplies()[i], want) {
+			if want := b.runOps([]*wire.KeyOp{o}).GetReplies()[0]; !proto.Equal(got.GetReplies()[i], want) {
 				t.Fatalf("%v: operation %d answers %v, and by itself %v", ops, i, got.GetReplies()[i], want)
 			}
 		}
-		if whole.Sum() != parts.Sum() || whole.Used() != parts.Used() || a.room != b.room {
+		if whole.Hash() != parts.Hash() || whole.UsedBytes() != parts.UsedBytes() || a.room != b.room {
 			t.Fatalf("%v: the state differs", ops)
 		}
 		(&world{T: t, t: whole}).reload()
@@ -755,7 +755,7 @@ func TestReadsOfAListShareItsPlaces(t *testing.T) {
 	e := eval{t: w.t, now: w.now, clock: w.now, meter: newMeter(0)}
 	var first *int32
 	for range 3 {
-		e.answer([]*wire.KeyOp{Range{Last: -1}.Op(lrange, []byte("l"), RangeCount)})
+		e.runOps([]*wire.KeyOp{Range{Last: -1}.Op(lrange, []byte("l"), RangeCount)})
 		f := e.finders["l"]
 		if f == nil || len(f.begins) != 4 || first != nil && first != &f.begins[0] {
 			t.Fatal("a read does not use the places that the one before has found")

@@ -16,18 +16,20 @@ const (
 	slackMaxUS  = 600_000_000 // the slack is a tenth of the TTL, up to this
 )
 
-// left returns the time until the key expires, including its slack.
-func (i *item) left(clock uint64) uint64 { return i.expires - min(i.expires, clock) }
+// timeLeft returns the time until the key expires, including its slack.
+func (i *item) timeLeft(clock uint64) uint64 { return i.expires - min(i.expires, clock) }
 
 // hasSlack reports whether the key has more time left than its last TTL.
-func (i *item) hasSlack(clock uint64) bool { return i.flags&flagAbsolute == 0 && i.left(clock) > i.ttl }
+func (i *item) hasSlack(clock uint64) bool {
+	return i.flags&flagAbsolute == 0 && i.timeLeft(clock) > i.ttl
+}
 
 // reportedTTL returns the remaining time that the TTL command reports, which excludes the slack.
 func (i *item) reportedTTL(clock uint64) uint64 {
 	if i.hasSlack(clock) {
 		return i.ttl
 	}
-	return i.left(clock)
+	return i.timeLeft(clock)
 }
 
 // isRefresh reports whether op repeats the key's relative TTL. An empty string never counts as
@@ -48,7 +50,7 @@ func deadlinePassed(op *wire.KeyOp) bool { return op.GetDeadlineMs() != 0 && op.
 // setExpiry sets or clears a key's TTL according to op. If refresh is set, it adds the slack.
 func (e *eval) setExpiry(i *item, op *wire.KeyOp, refresh bool) {
 	ttl := op.GetTtlUs()
-	refresh = refresh && i.left(e.now) != ttl // otherwise the TTL was set at this very time
+	refresh = refresh && i.timeLeft(e.now) != ttl // otherwise the TTL was set at this very time
 	i.ttl, i.expires, i.flags = ttl, 0, 0
 	if ttl == 0 {
 		return
@@ -63,37 +65,37 @@ func (e *eval) setExpiry(i *item, op *wire.KeyOp, refresh bool) {
 
 func addSaturating(now, ttl uint64) uint64 { return now + min(ttl, math.MaxUint64-now) }
 
-// ttl returns the time that is left, in milliseconds; -1 for a key without a TTL.
-func (e *eval) ttl(op *wire.KeyOp) *wire.KeyReply {
-	f := e.find(op.GetKey())
+// runTTL returns the time that is left, in milliseconds; -1 for a key without a TTL.
+func (e *eval) runTTL(op *wire.KeyOp) *wire.KeyReply {
+	f := e.findKey(op.GetKey())
 	switch {
 	case !f.ok:
-		return none()
+		return noneReply()
 	case f.expires == 0:
-		return number(-1)
+		return numberReply(-1)
 	}
-	return number(int64(addSaturating(f.reportedTTL(e.clock), 999) / 1000))
+	return numberReply(int64(addSaturating(f.reportedTTL(e.clock), 999) / 1000))
 }
 
-// expire sets a key's TTL, or removes the TTL if op has none. A deadline in the past deletes the
+// runExpire sets a key's TTL, or removes the TTL if op has none. A deadline in the past deletes the
 // key.
-func (e *eval) expire(op *wire.KeyOp) *wire.KeyReply {
-	f := e.find(op.GetKey())
+func (e *eval) runExpire(op *wire.KeyOp) *wire.KeyReply {
+	f := e.findKey(op.GetKey())
 	exact := op.GetFlags()&(ExpireLater|ExpireEarlier) != 0
 	switch {
 	case !f.ok, op.GetTtlUs() == 0 && !deadlinePassed(op) && f.expires == 0, !e.expireAllowed(op, f):
-		return number(0)
+		return numberReply(0)
 	case deadlinePassed(op):
-		return e.del(op)
+		return e.runDel(op)
 	case !exact && e.canMergeRefresh(&f.item, op):
-		return number(1)
+		return numberReply(1)
 	case !e.write:
-		return mustWrite()
+		return needsWriteReply()
 	}
 	i := f.item
 	e.setExpiry(&i, op, !exact && i.isRefresh(op))
-	e.store(i, f)
-	return number(1)
+	e.storeItem(i, f)
+	return numberReply(1)
 }
 
 // expireAllowed checks the conditions of an EXPIRE. A missing TTL counts as infinite.
@@ -104,7 +106,9 @@ func (e *eval) expireAllowed(op *wire.KeyOp, f found) bool {
 		order = -1
 	case op.GetDeadlineMs() != 0 && f.flags&flagAbsolute != 0:
 		order = cmp.Compare(op.GetDeadlineMs(), f.ttl)
-	case order == 0 && f.hasSlack(e.clock): // time has passed since the last refresh
+	case order == 0 && f.hasSlack(e.clock):
+		// While a key has slack, its reported TTL does not fall. The key's last TTL
+		// was set earlier, so an equal TTL that starts now expires later.
 		order = 1
 	}
 	switch flags := op.GetFlags(); {

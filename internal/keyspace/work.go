@@ -26,7 +26,7 @@ const (
 // answerBytes bounds the values in one answer, so that it fits a frame.
 const answerBytes = 8 << 20
 
-// meter counts the work of one query or write. Work is counted before it is done, and spend
+// meter counts the work of one query or write. Work is counted before it is done, and spendWork
 // panics with overLimit instead of exceeding the limit; eval.try recovers.
 type meter struct {
 	used, limit uint64
@@ -37,7 +37,7 @@ type overLimit struct{}
 
 func newMeter(limit uint64) meter { return meter{limit: min(cmp.Or(limit, WorkMax), WorkMax)} }
 
-func (m *meter) spend(work int) {
+func (m *meter) spendWork(work int) {
 	if m.used += uint64(work); m.used > m.limit {
 		panic(overLimit{})
 	}
@@ -46,13 +46,13 @@ func (m *meter) spend(work int) {
 // spendReply counts the work of reply items whose values have the given total size.
 func (m *meter) spendReply(items, bytes int) {
 	if m.returned += bytes; m.returned > answerBytes {
-		m.spend(WorkMax)
+		m.spendWork(WorkMax)
 	}
-	m.spend(items*workItem + bytes*workReturned)
+	m.spendWork(items*workItem + bytes*workReturned)
 }
 
-// withinLimit calls fn and reports whether it stayed within the limit of work.
-func (e *eval) withinLimit(fn func()) (ok bool) {
+// runWithinWorkLimit calls fn and reports whether it stayed within the limit of work.
+func (e *eval) runWithinWorkLimit(fn func()) (ok bool) {
 	defer func() {
 		if p := recover(); p != nil && p != (overLimit{}) {
 			panic(p)
@@ -64,17 +64,17 @@ func (e *eval) withinLimit(fn func()) (ok bool) {
 
 // refuseAll returns an answer that refuses every operation with code.
 func (e *eval) refuseAll(ops []*wire.KeyOp, code wire.Code) *wire.KeyAnswer {
-	return &wire.KeyAnswer{Replies: slices.Repeat([]*wire.KeyReply{refuse(code)}, len(ops)), Work: e.used}
+	return &wire.KeyAnswer{Replies: slices.Repeat([]*wire.KeyReply{refusalReply(code)}, len(ops)), Work: e.used}
 }
 
-// Overworked reports whether the operations were refused, without effect, because they exceeded
+// RefusedForCost reports whether the operations were refused, without effect, because they exceeded
 // their work limit.
-func Overworked(replies []*wire.KeyReply) bool {
+func RefusedForCost(replies []*wire.KeyReply) bool {
 	return len(replies) > 0 && replies[0].GetCode() == wire.Code_OVERLOADED
 }
 
-// Allowance returns a limit of work that suffices for operations on values of ordinary size.
-func Allowance(ops []*wire.KeyOp) uint64 {
+// DefaultWorkLimit returns a limit of work that suffices for operations on values of ordinary size.
+func DefaultWorkLimit(ops []*wire.KeyOp) uint64 {
 	const perOp = 128_000
 	work := 0
 	for _, op := range ops {

@@ -68,16 +68,16 @@ func TestWorkIsBounded(t *testing.T) {
 		"SCAN":     {op(scan, "", "*"+strings.Repeat("?", 2000))},
 		"FLUSH":    {op(flush, ""), op(set, "k", "v")},
 	} {
-		before := w.t.Copy()
+		before := w.t.Snapshot()
 		many := slices.Concat([]*wire.KeyOp{op(set, "new", "v"), op(del, "new"), op(publish, "news", "x")}, slices.Repeat(ops, 1000))
 		w.t.TakeEvents()
-		if !Overworked(w.write(many...)) {
+		if !RefusedForCost(w.write(many...)) {
 			t.Fatalf("%s: a thousand are not refused", name)
 		}
-		if w.t.Used() != before.Used() || w.t.history.hash() != before.history.hash() || len(w.t.TakeEvents()) > 0 {
+		if w.t.UsedBytes() != before.UsedBytes() || w.t.history.hash() != before.history.hash() || len(w.t.TakeEvents()) > 0 {
 			t.Errorf("%s: the refused write has changed the table", name)
 		}
-		if name != "FLUSH" && Overworked(w.write(ops...)) {
+		if name != "FLUSH" && RefusedForCost(w.write(ops...)) {
 			t.Errorf("%s is refused by itself", name)
 		}
 	}
@@ -88,9 +88,9 @@ func TestWorkIsBounded(t *testing.T) {
 func TestAnAllowanceIsKept(t *testing.T) {
 	w := newFullWorld(t)
 	ops := []*wire.KeyOp{op(smembers, "set")}
-	q := &wire.KeyQuery{Ops: ops, WorkMax: Allowance(ops)}
+	q := &wire.KeyQuery{Ops: ops, WorkMax: DefaultWorkLimit(ops)}
 	allocs := testing.AllocsPerRun(1, func() {
-		if a := w.t.Query(q, w.now, w.now); !Overworked(a.GetReplies()) || a.GetWork() < 93_000*workItem {
+		if a := w.t.Query(q, w.now, w.now); !RefusedForCost(a.GetReplies()) || a.GetWork() < 93_000*workItem {
 			t.Errorf("the answer is %v, with the work %d", a.GetReplies()[0].GetCode(), a.GetWork())
 		}
 	})

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// writersMax bounds the number of remembered writers, which are nodes and agents; see evict.
+	// writersMax bounds the number of remembered writers, which are nodes and agents; see evictWriter.
 	writersMax = 1024
 	// userBytesMax bounds the answers that are kept for the writers of all users.
 	userBytesMax = 256 << 20
@@ -45,15 +45,15 @@ type answered struct {
 	work uint64
 }
 
-func (a *answered) answer() *wire.KeyAnswer {
+func (a *answered) unmarshalAnswer() *wire.KeyAnswer {
 	answer := &wire.KeyAnswer{}
-	_ = proto.Unmarshal(a.packed, answer) // keepAnswer marshalled it
+	_ = proto.Unmarshal(a.packed, answer) // cannot fail: keepAnswer marshalled these bytes
 	return answer
 }
 
-// exceeds reports whether c is smaller than the write that it claims to repeat. A cheap write must
-// not cause a large answer to be unmarshalled.
-func (a answered) exceeds(c *wire.KeyWrite) bool {
+// isLargerThanRepeat reports whether c is smaller than the write that it claims to repeat. A
+// cheap write must not cause a large answer to be unmarshalled.
+func (a answered) isLargerThanRepeat(c *wire.KeyWrite) bool {
 	return a.ops > len(c.GetOps()) || a.work > newMeter(c.GetWorkMax()).limit
 }
 
@@ -74,12 +74,14 @@ func (w *writer) hash() uint64 {
 // has a fixed overhead, because a snapshot copies their index under the state machine's lock.
 func (w *writer) chargedBytes() int { return w.bytes + len(w.answers)<<10 }
 
-func (w *writer) full() bool { return len(w.answers) >= answersMax || w.bytes >= answerBytesMax }
+func (w *writer) isAnswerCacheFull() bool {
+	return len(w.answers) >= answersMax || w.bytes >= answerBytesMax
+}
 
 func (w *writer) keepAnswer(seq uint64, a *wire.KeyAnswer) {
 	packed, _ := proto.Marshal(a) // numbers and bytes always marshal
-	kept := answered{packed: packed, sum: sumAnswer(w.id, seq, a), ops: len(a.GetReplies())}
-	if !Overworked(a.GetReplies()) {
+	kept := answered{packed: packed, sum: hashAnswer(w.id, seq, a), ops: len(a.GetReplies())}
+	if !RefusedForCost(a.GetReplies()) {
 		kept.work = a.GetWork()
 	}
 	w.answers[seq] = kept
@@ -87,7 +89,7 @@ func (w *writer) keepAnswer(seq uint64, a *wire.KeyAnswer) {
 	w.bytes += len(packed)
 }
 
-func (w *writer) forget(ack uint64) {
+func (w *writer) dropAckedAnswers(ack uint64) {
 	if ack <= w.ack {
 		return
 	}
@@ -112,7 +114,7 @@ func (w *writer) forget(ack uint64) {
 	w.ack = ack
 }
 
-func sumAnswer(id, seq uint64, a *wire.KeyAnswer) uint64 {
+func hashAnswer(id, seq uint64, a *wire.KeyAnswer) uint64 {
 	var space [256]byte
 	b := binary.BigEndian.AppendUint64(space[:0], id)
 	b = binary.BigEndian.AppendUint64(b, seq)
@@ -148,7 +150,7 @@ func (t *Table) Apply(c *wire.KeyWrite, position, now uint64, room int64) (*wire
 			return nil, wire.Code_BAD_REQUEST
 		}
 		if w == nil {
-			t.register(&writer{id: c.GetWriter(), user: string(c.GetUser()), used: position, answers: map[uint64]answered{}})
+			t.registerWriter(&writer{id: c.GetWriter(), user: string(c.GetUser()), used: position, answers: map[uint64]answered{}})
 		}
 		return nil, wire.Code_OK
 	}
@@ -158,34 +160,34 @@ func (t *Table) Apply(c *wire.KeyWrite, position, now uint64, room int64) (*wire
 	case c.GetSeq() < w.ack:
 		return nil, wire.Code_REPLY_GONE
 	}
-	if w.answers[c.GetSeq()].exceeds(c) {
+	if w.answers[c.GetSeq()].isLargerThanRepeat(c) {
 		return nil, wire.Code_BAD_REQUEST
 	}
 	if a, ok := w.answers[c.GetSeq()]; ok {
-		return a.answer(), wire.Code_OK
+		return a.unmarshalAnswer(), wire.Code_OK
 	}
 	t.sum ^= w.hash()
 	t.chargeAnswers(w, -1)
 	defer t.chargeAnswers(w, 1)
-	w.forget(min(c.GetAck(), c.GetSeq()))
+	w.dropAckedAnswers(min(c.GetAck(), c.GetSeq()))
 	w.used = position
 	t.sum ^= w.hash()
 	// The oldest pending write is always admitted, because no later answer is acknowledged until it
 	// is answered.
-	if w.full() && c.GetSeq() > w.ack {
+	if w.isAnswerCacheFull() && c.GetSeq() > w.ack {
 		return nil, wire.Code_TOO_MANY
 	}
 	// The operations may flush the table, which recomputes its sum from the writers.
-	a := t.run(c, now, room)
+	a := t.runWrite(c, now, room)
 	t.sum ^= w.hash()
 	w.keepAnswer(c.GetSeq(), a)
 	t.sum ^= w.hash()
 	return a, wire.Code_OK
 }
 
-func (t *Table) register(w *writer) {
+func (t *Table) registerWriter(w *writer) {
 	if len(t.writers) >= writersMax {
-		t.evict(func(*writer) int { return 1 })
+		t.evictWriter(func(*writer) int { return 1 })
 	}
 	t.writers[w.id] = w
 	t.sum ^= w.hash()
@@ -200,13 +202,13 @@ func (t *Table) chargeAnswers(w *writer, sign int) {
 	}
 	t.userBytes += sign * w.chargedBytes()
 	for t.userBytes > userBytesMax {
-		t.evict(func(w *writer) int { return min(len(w.user), 1) * w.chargedBytes() })
+		t.evictWriter(func(w *writer) int { return min(len(w.user), 1) * w.chargedBytes() })
 	}
 }
 
-// evict forgets the least recently used writer of the user whose writers have the highest total
+// evictWriter forgets the least recently used writer of the user whose writers have the highest total
 // cost, so that one application cannot evict the writers of others.
-func (t *Table) evict(cost func(*writer) int) {
+func (t *Table) evictWriter(cost func(*writer) int) {
 	byUser := map[string]int{}
 	for _, w := range t.writers {
 		byUser[w.user] += cost(w)
@@ -230,7 +232,7 @@ func (t *Table) Writers() iter.Seq[*wire.KeyWriter] {
 			p := &wire.KeyWriter{Id: w.id, Ack: w.ack, Used: w.used, User: []byte(w.user)}
 			for _, seq := range slices.Sorted(maps.Keys(w.answers)) {
 				a := w.answers[seq]
-				p.Answers = append(p.Answers, &wire.KeyAnswered{Seq: seq, Answer: a.answer()})
+				p.Answers = append(p.Answers, &wire.KeyAnswered{Seq: seq, Answer: a.unmarshalAnswer()})
 			}
 			if !yield(p) {
 				return
@@ -257,6 +259,6 @@ func (t *Table) LoadWriter(p *wire.KeyWriter) bool {
 		}
 		w.keepAnswer(a.GetSeq(), answer)
 	}
-	t.register(w)
+	t.registerWriter(w)
 	return true
 }

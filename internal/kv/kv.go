@@ -22,16 +22,16 @@ const (
 	MethodEcho   = "echo"      // payload → payload, writes nothing
 )
 
-// Flag encodes a boolean as "1" or "0".
-func Flag(b bool) []byte {
+// EncodeBool encodes a boolean as "1" or "0".
+func EncodeBool(b bool) []byte {
 	if b {
 		return []byte("1")
 	}
 	return []byte("0")
 }
 
-// Join encodes fields.
-func Join(fields ...[]byte) []byte {
+// EncodeFields encodes fields.
+func EncodeFields(fields ...[]byte) []byte {
 	var out []byte
 	for _, f := range fields {
 		out = binary.AppendUvarint(out, uint64(len(f)))
@@ -40,8 +40,8 @@ func Join(fields ...[]byte) []byte {
 	return out
 }
 
-// Fields decodes exactly n fields. They alias p; none is nil.
-func Fields(p []byte, n int) ([][]byte, error) {
+// DecodeFields decodes exactly n fields. They alias p; none is nil.
+func DecodeFields(p []byte, n int) ([][]byte, error) {
 	out := make([][]byte, 0, n)
 	for range n {
 		size, k := binary.Uvarint(p)

@@ -64,7 +64,7 @@ type server struct {
 	srv     *Server
 	disk    []uint64      // withdrawals
 	bound   time.Duration // on the disk
-	over    uint64        // on the disk, see Voters.Over
+	over    uint64        // on the disk, see Voters.SettledConfig
 	log     []entry
 	term    int
 	applied int // entries
@@ -105,14 +105,14 @@ func newModel(m mutant, b bounds) *model {
 		if id != 'd' {
 			x.servers[id].log = []entry{{voters: "abc"}}
 			x.servers[id].applied = 1
-			x.servers[id].voters.Apply(x.nowS, 1, strings.Split("abc", ""), false)
+			x.servers[id].voters.ApplyConfig(x.nowS, 1, strings.Split("abc", ""), false)
 		}
 	}
 	for _, id := range []byte("abc") {
 		x.servers[id].term = 1
 	}
 	x.servers['a'].leads = 1
-	x.holder.Begin(expInc, x.now)
+	x.holder.BeginIncarnation(expInc, x.now)
 	x.holder.SetVoters(1, strings.Split("abc", ""))
 	return x
 }
@@ -242,7 +242,7 @@ func (x *model) violated() bool {
 	if x.m.noMargin {
 		at -= Margin
 	}
-	_, ok := x.holder.Lease().Left(expInc, at)
+	_, ok := x.holder.Lease().TimeLeft(expInc, at)
 	return ok
 }
 
@@ -354,7 +354,7 @@ func (x *model) pass(worker, servers time.Duration, budget *int) bool {
 func (x *model) renew() bool {
 	x.left.rounds--
 	x.holder.leaderContact = x.now
-	for _, r := range x.holder.Renew(x.now, x.t) {
+	for _, r := range x.holder.NextRenewals(x.now, x.t) {
 		x.net = append(x.net, message{kind: 'r', to: r.Server[0], ren: r})
 	}
 	return true
@@ -396,8 +396,8 @@ func (x *model) receive(m message) bool {
 				}
 			}
 		}
-		if x.holder.Receive(m.grant) {
-			x.holder.Begin(0, x.now)
+		if x.holder.ReceiveGrant(m.grant) {
+			x.holder.BeginIncarnation(0, x.now)
 		} else if x.m.noDrift && x.holder.held {
 			x.driftless()
 		}
@@ -405,7 +405,7 @@ func (x *model) receive(m message) bool {
 	}
 	if m.kind == 'a' {
 		if s := x.own(m.leader); s.up && s.poll != nil && s.poll.round >= m.ask.round {
-			s.poll.Receive(x.nowS, m.ask, m.prom)
+			s.poll.ReceivePromise(x.nowS, m.ask, m.prom)
 		}
 		return true
 	}
@@ -416,13 +416,13 @@ func (x *model) receive(m message) bool {
 	if m.kind == 'r' {
 		facts := x.facts(s, m.ren)
 		x.keepBound(s, m.ren.T)
-		code := s.srv.Grant(x.nowS-coarse, m.ren, facts)
+		code := s.srv.GrantRenewal(x.nowS-coarse, m.ren, facts)
 		x.net = append(x.net, message{kind: 'g', to: 'w', grant: Grant{Server: string(m.to), Nonce: m.ren.Nonce, T: m.ren.T, Code: code}})
 		return true
 	}
-	p := s.srv.Promise(x.nowS, expInc)
+	p := s.srv.PromiseTo(x.nowS, expInc)
 	if m.ask.Withdraw {
-		p = s.srv.Withdraw(x.nowS, expInc)
+		p = s.srv.WithdrawIfExpired(x.nowS, expInc)
 	}
 	if !x.m.forgetsWithdrawal {
 		s.disk = s.srv.Withdrawals()
@@ -476,7 +476,7 @@ func (x *model) facts(s *server, r Renewal) Facts {
 func (x *model) crash(id byte) bool {
 	x.left.crashes--
 	s := x.own(id)
-	s.over = s.voters.Over(x.nowS)
+	s.over = s.voters.SettledConfig(x.nowS)
 	if x.m.overAtOnce {
 		s.over = s.voters.Config()
 	}
@@ -491,10 +491,10 @@ func (x *model) restart(id byte) bool {
 	if x.m.noQuiet {
 		s.srv = NewServer(x.nowS, s.disk, 0)
 	}
-	s.voters.SetOver(s.over)
+	s.voters.RestoreSettledConfig(s.over)
 	for i, e := range s.log[:s.applied] {
 		if e.voters != "" {
-			s.voters.Apply(x.nowS, uint64(i+1), strings.Split(e.voters, ""), false)
+			s.voters.ApplyConfig(x.nowS, uint64(i+1), strings.Split(e.voters, ""), false)
 		}
 	}
 	return true
@@ -583,7 +583,7 @@ func (x *model) apply(id byte) bool {
 	s.applied = min(x.commit, len(s.log))
 	for i := int(before); i < s.applied; i++ {
 		if v := s.log[i].voters; v != "" {
-			s.voters.Apply(x.nowS, uint64(i+1), strings.Split(v, ""), false)
+			s.voters.ApplyConfig(x.nowS, uint64(i+1), strings.Split(v, ""), false)
 		}
 	}
 	return true
@@ -609,7 +609,7 @@ func (x *model) stepPoll(id, lost byte) bool {
 	s := x.own(id)
 	in, voters := config(s.log, s.applied)
 	logged, _ := config(s.log, len(s.log))
-	earlier, complete := s.voters.Earlier(x.nowS)
+	earlier, complete := s.voters.FormerSets(x.nowS)
 	may := logged == in && complete
 	if x.m.noEarlier {
 		earlier, may = nil, true

@@ -34,9 +34,9 @@ type Grant struct {
 	Leads bool
 }
 
-// Over reports whether the response ends the incarnation (L5). A server that lags or
+// EndsIncarnation reports whether the response ends the incarnation (L5). A server that lags or
 // has another voter configuration must not stop a healthy worker.
-func (g Grant) Over() bool {
+func (g Grant) EndsIncarnation() bool {
 	return g.Code == wire.Code_LEASE_WITHDRAWN || g.Code == wire.Code_WORKER_FENCED
 }
 
@@ -71,8 +71,8 @@ type Holder struct {
 	leaderContact time.Duration
 }
 
-// Begin resets h for a new incarnation, with no lease. Incarnation 0 stops renewals.
-func (h *Holder) Begin(incarnation uint64, now time.Duration) {
+// BeginIncarnation resets h for a new incarnation, with no lease. Incarnation 0 stops renewals.
+func (h *Holder) BeginIncarnation(incarnation uint64, now time.Duration) {
 	nonce := h.nonce
 	*h = Holder{incarnation: incarnation, nonce: nonce, leaderContact: now}
 }
@@ -90,25 +90,25 @@ func (h *Holder) SetVoters(config uint64, voters []string) {
 	h.grants = make(map[string]granted, len(voters))
 }
 
-// Renew returns one renewal for each voter, to be sent now, or nil without an
+// NextRenewals returns one renewal for each voter, to be sent now, or nil without an
 // incarnation. If no leader has responded for SilenceLeases·t, the renewals have T = 0:
 // they request no promise and only probe for a leader (L6). Otherwise a worker that
 // cannot reach the log would block its sessions forever.
-func (h *Holder) Renew(now, t time.Duration) []Renewal {
+func (h *Holder) NextRenewals(now, t time.Duration) []Renewal {
 	if h.incarnation == 0 {
 		return nil
 	}
-	if h.Silent(now, t) {
+	if h.IsLeaderSilent(now, t) {
 		t = 0
 	}
 	out := make([]Renewal, 0, len(h.voters))
 	for _, v := range h.voters {
-		out = append(out, h.renew(v, now, t))
+		out = append(out, h.newRenewal(v, now, t))
 	}
 	return out
 }
 
-func (h *Holder) renew(server string, now, t time.Duration) Renewal {
+func (h *Holder) newRenewal(server string, now, t time.Duration) Renewal {
 	h.nonce++
 	r := Renewal{Server: server, Incarnation: h.incarnation, Nonce: h.nonce, T: t, Config: h.config}
 	if len(h.pending) >= renewalsMax {
@@ -118,13 +118,15 @@ func (h *Holder) renew(server string, now, t time.Duration) Renewal {
 	return r
 }
 
-// Silent reports whether no leader in contact with a majority has responded for
+// IsLeaderSilent reports whether no leader in contact with a majority has responded for
 // SilenceLeases·t.
-func (h *Holder) Silent(now, t time.Duration) bool { return now-h.leaderContact > SilenceLeases*t }
+func (h *Holder) IsLeaderSilent(now, t time.Duration) bool {
+	return now-h.leaderContact > SilenceLeases*t
+}
 
-// Receive processes the response to a renewal. It reports whether the incarnation has
+// ReceiveGrant processes the response to a renewal. It reports whether the incarnation has
 // ended, in which case the worker must stop serving and register again.
-func (h *Holder) Receive(g Grant) (over bool) {
+func (h *Holder) ReceiveGrant(g Grant) (over bool) {
 	i, ok := slices.BinarySearchFunc(h.pending, g.Nonce, func(s pendingRenewal, nonce uint64) int {
 		return cmp.Compare(s.Nonce, nonce)
 	})
@@ -133,15 +135,15 @@ func (h *Holder) Receive(g Grant) (over bool) {
 	}
 	s := h.pending[i]
 	h.pending = slices.Delete(h.pending, i, i+1)
-	if g.Over() {
-		h.Begin(0, s.at)
+	if g.EndsIncarnation() {
+		h.BeginIncarnation(0, s.at)
 		return true
 	}
 	if g.Leads {
 		h.leaderContact = max(h.leaderContact, s.at)
 	}
 	if g.Code == wire.Code_OK && s.T > 0 && g.T == s.T && s.Config == h.config {
-		if old, ok := h.grants[g.Server]; !ok || s.at+Shrink(s.T) > old.at+Shrink(old.t) {
+		if old, ok := h.grants[g.Server]; !ok || s.at+ShrinkForDrift(s.T) > old.at+ShrinkForDrift(old.t) {
 			h.grants[g.Server] = granted{s.at, s.T}
 		}
 		h.extendLease()
@@ -155,7 +157,7 @@ func (h *Holder) extendLease() {
 	ends := make([]time.Duration, 0, len(h.voters))
 	for _, v := range h.voters {
 		if g, ok := h.grants[v]; ok {
-			ends = append(ends, g.at+Shrink(g.t)-Margin)
+			ends = append(ends, g.at+ShrinkForDrift(g.t)-Margin)
 		}
 	}
 	need := Majority(len(h.voters))
@@ -185,9 +187,9 @@ type Lease struct {
 	Until       time.Duration
 }
 
-// Left returns the remaining time of the lease. The caller must read now after the
+// TimeLeft returns the remaining time of the lease. The caller must read now after the
 // arrival of the request that it wants to serve.
-func (l Lease) Left(incarnation uint64, now time.Duration) (left time.Duration, ok bool) {
+func (l Lease) TimeLeft(incarnation uint64, now time.Duration) (left time.Duration, ok bool) {
 	if incarnation == 0 || incarnation != l.Incarnation || now >= l.Until {
 		return 0, false
 	}

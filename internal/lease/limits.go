@@ -34,13 +34,13 @@ const (
 	SilenceLeases = 2
 )
 
-// Shrink returns the longest local duration in which d has certainly not yet elapsed on
+// ShrinkForDrift returns the longest local duration in which d has certainly not yet elapsed on
 // another process's clock.
-func Shrink(d time.Duration) time.Duration { return d * rhoDen / (rhoDen + rhoNum) }
+func ShrinkForDrift(d time.Duration) time.Duration { return d * rhoDen / (rhoDen + rhoNum) }
 
-// Stretch returns the local duration after which d has certainly elapsed on another
+// StretchForDrift returns the local duration after which d has certainly elapsed on another
 // process's clock.
-func Stretch(d time.Duration) time.Duration {
+func StretchForDrift(d time.Duration) time.Duration {
 	return (d*(rhoDen+rhoNum) + rhoDen - 1) / rhoDen
 }
 

@@ -70,11 +70,11 @@ type response struct {
 	requested         bool // a withdrawal was requested in that round
 }
 
-func (a response) noPromise() bool { return a.Left == 0 || a.Withdrawn }
+func (a response) hasNoPromise() bool { return a.Left == 0 || a.Withdrawn }
 
-// counts reports whether the response is valid in the given round. A withdrawal is
+// isValidInRound reports whether the response is valid in the given round. A withdrawal is
 // valid in every round.
-func (a response) counts(round int) bool { return a.Withdrawn || a.round == round }
+func (a response) isValidInRound(round int) bool { return a.Withdrawn || a.round == round }
 
 // Poll is a leader's attempt to fence one incarnation (L2). In each round it queries
 // every voter for the remaining time of its promise, and schedules the next round for
@@ -109,8 +109,8 @@ func NewPoll(now time.Duration, incarnation, config uint64, voters []string) *Po
 	}
 }
 
-// Config returns the voter configuration in which withdrawals are counted.
-func (p *Poll) Config() uint64 { return p.config }
+// VoterConfig returns the voter configuration in which withdrawals are counted.
+func (p *Poll) VoterConfig() uint64 { return p.config }
 
 // State returns the state of the poll.
 func (p *Poll) State() PollState {
@@ -121,7 +121,7 @@ func (p *Poll) State() PollState {
 		return PollWithdrawing
 	case p.isOut:
 		return PollExpired
-	case p.hasMajority(func(a response) bool { return !a.noPromise() && !a.Quiet && a.earliest > p.began+p.t+pollSlack }):
+	case p.hasMajority(func(a response) bool { return !a.hasNoPromise() && !a.Quiet && a.earliest > p.began+p.t+pollSlack }):
 		return PollAlive
 	}
 	return PollRuns
@@ -129,10 +129,10 @@ func (p *Poll) State() PollState {
 
 // hasMajority reports whether the responses of a majority of the voters match.
 func (p *Poll) hasMajority(match func(response) bool) bool {
-	return p.count(p.voters, match) >= Majority(len(p.voters))
+	return p.countMatchingVoters(p.voters, match) >= Majority(len(p.voters))
 }
 
-func (p *Poll) count(voters []string, match func(response) bool) (n int) {
+func (p *Poll) countMatchingVoters(voters []string, match func(response) bool) (n int) {
 	for _, v := range voters {
 		if a, ok := p.responses[v]; ok && match(a) {
 			n++
@@ -146,16 +146,16 @@ func (p *Poll) count(voters []string, match func(response) bool) (n int) {
 // set.
 func (p *Poll) blocksLease(match func(response) bool) bool {
 	for _, voters := range p.earlier {
-		if p.count(voters, match) < blocking(len(voters)) {
+		if p.countMatchingVoters(voters, match) < blockingMinority(len(voters)) {
 			return false
 		}
 	}
 	return p.hasMajority(match)
 }
 
-// blocking returns the smallest number of n voters without which the rest is not a
+// blockingMinority returns the smallest number of n voters without which the rest is not a
 // majority.
-func blocking(n int) int { return n - Majority(n) + 1 }
+func blockingMinority(n int) int { return n - Majority(n) + 1 }
 
 // servers returns the current voters, followed by the other members of earlier sets.
 func (p *Poll) servers() []string {
@@ -171,18 +171,18 @@ func (p *Poll) servers() []string {
 }
 
 // Step returns the requests to send now, in the order of the voters, and the latest
-// time for the next Step. Call Step after each Receive as well.
+// time for the next Step. Call Step after each ReceivePromise as well.
 func (p *Poll) Step(now time.Duration, k Conditions) (reqs []Request, wake time.Duration) {
 	p.t, p.earlier = k.T, k.Earlier
 	late := false
 	switch {
 	case p.State() == PollAgreed:
 		return nil, now + pollRetry
-	case p.blocksLease(func(a response) bool { return a.noPromise() && a.counts(p.round) }):
+	case p.blocksLease(func(a response) bool { return a.hasNoPromise() && a.isValidInRound(p.round) }):
 		if !p.isOut {
 			p.out, p.isOut = now, true
 		}
-		if at := p.out + Stretch(k.T); !k.Dead && now < at {
+		if at := p.out + StretchForDrift(k.T); !k.Dead && now < at {
 			p.next = at // no second signal: wait one more T, then poll again
 		} else if k.MayFence && now < p.next {
 			p.withdrawing = true
@@ -203,7 +203,7 @@ func (p *Poll) Step(now time.Duration, k Conditions) (reqs []Request, wake time.
 func (p *Poll) scheduleRound(now time.Duration) {
 	next, ok := p.expiryTime(p.voters, Majority(len(p.voters)))
 	for _, voters := range p.earlier {
-		at, known := p.expiryTime(voters, blocking(len(voters)))
+		at, known := p.expiryTime(voters, blockingMinority(len(voters)))
 		next, ok = max(next, at), ok && known
 	}
 	if !ok {
@@ -219,7 +219,7 @@ func (p *Poll) scheduleRound(now time.Duration) {
 func (p *Poll) expiryTime(voters []string, need int) (at time.Duration, ok bool) {
 	var ends []time.Duration
 	for _, v := range voters {
-		if a, ok := p.responses[v]; ok && a.counts(p.round) {
+		if a, ok := p.responses[v]; ok && a.isValidInRound(p.round) {
 			ends = append(ends, a.runsOut)
 		}
 	}
@@ -233,7 +233,7 @@ func (p *Poll) expiryTime(voters []string, need int) (at time.Duration, ok bool)
 // startRound starts the next round. It doubles the timeout if the last round's
 // responses were too few or too late.
 func (p *Poll) startRound(now time.Duration, late bool) []Request {
-	if p.round > 0 && (late || !p.blocksLease(func(a response) bool { return a.counts(p.round) })) {
+	if p.round > 0 && (late || !p.blocksLease(func(a response) bool { return a.isValidInRound(p.round) })) {
 		p.wait = min(2*p.wait, max(pollRound, p.t/2))
 	}
 	p.round++
@@ -252,7 +252,7 @@ func (p *Poll) requestWithdrawals() []Request {
 	var reqs []Request
 	for _, v := range p.servers() {
 		a, ok := p.responses[v]
-		if !ok || a.round != p.round || !a.noPromise() || a.Withdrawn || a.requested {
+		if !ok || a.round != p.round || !a.hasNoPromise() || a.Withdrawn || a.requested {
 			continue
 		}
 		a.requested = true
@@ -262,9 +262,9 @@ func (p *Poll) requestWithdrawals() []Request {
 	return reqs
 }
 
-// Receive records a server's response to a request from Step. Call Step afterwards. A
+// ReceivePromise records a server's response to a request from Step. Call Step afterwards. A
 // response that arrives after its round is ignored, unless it is a withdrawal.
-func (p *Poll) Receive(now time.Duration, req Request, got Promise) {
+func (p *Poll) ReceivePromise(now time.Duration, req Request, got Promise) {
 	if old := p.responses[req.Server]; old.Withdrawn || req.round != p.round && !got.Withdrawn {
 		return
 	}

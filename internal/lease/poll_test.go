@@ -28,7 +28,7 @@ func play(t *testing.T, renewing int, k func(now time.Duration) Conditions, rtt,
 	for i, id := range three {
 		servers[id] = boundServer(TMax)
 		if i >= renewing {
-			if code := servers[id].Grant(0, Renewal{Incarnation: 1, T: T}, facts); code != wire.Code_OK {
+			if code := servers[id].GrantRenewal(0, Renewal{Incarnation: 1, T: T}, facts); code != wire.Code_OK {
 				t.Fatal(code)
 			}
 		}
@@ -38,7 +38,7 @@ func play(t *testing.T, renewing int, k func(now time.Duration) Conditions, rtt,
 	for now := time.Duration(0); now < limit; now += time.Millisecond {
 		if now%(T/RenewalsPerLease) == 0 {
 			for _, id := range three[:renewing] {
-				servers[id].Grant(now, Renewal{Incarnation: 1, T: T}, facts)
+				servers[id].GrantRenewal(now, Renewal{Incarnation: 1, T: T}, facts)
 			}
 		}
 		if now < T/2 {
@@ -55,14 +55,14 @@ func play(t *testing.T, renewing int, k func(now time.Duration) Conditions, rtt,
 				there, back = now+time.Millisecond, now+time.Millisecond
 			}
 			due[there] = append(due[there], func() {
-				got := servers[a.Server].Promise(there, 1)
+				got := servers[a.Server].PromiseTo(there, 1)
 				if a.Withdraw {
-					got = servers[a.Server].Withdraw(there, 1)
+					got = servers[a.Server].WithdrawIfExpired(there, 1)
 				}
 				if back == there {
-					p.Receive(back, a, got)
+					p.ReceivePromise(back, a, got)
 				} else {
-					due[back] = append(due[back], func() { p.Receive(back, a, got) })
+					due[back] = append(due[back], func() { p.ReceivePromise(back, a, got) })
 				}
 			})
 		}
@@ -91,7 +91,7 @@ func TestPoll(t *testing.T) {
 		"renews with two":     {2, Conditions{Dead: true, T: T, MayFence: true}, 0},
 		"renews with one":     {1, Conditions{Dead: true, T: T, MayFence: true}, T},
 		"silent":              {0, Conditions{Dead: true, T: T, MayFence: true}, T},
-		"silent, no key":      {0, Conditions{T: T, MayFence: true}, T + Stretch(T)},
+		"silent, no key":      {0, Conditions{T: T, MayFence: true}, T + StretchForDrift(T)},
 		"silent, voters move": {0, Conditions{Dead: true, T: T}, 0},
 	} {
 		for _, rtt := range []time.Duration{2, 40, 50, 60, 100, 150, 300} {
@@ -116,7 +116,7 @@ func TestPollWithAShortT(t *testing.T) {
 	late := map[time.Duration][]Request{}
 	for now := time.Duration(0); now < 20*time.Second; now += time.Millisecond {
 		for _, a := range late[now] {
-			p.Receive(now, a, Promise{Withdrawn: a.Withdraw})
+			p.ReceivePromise(now, a, Promise{Withdrawn: a.Withdraw})
 		}
 		asks, _ := p.Step(now, k)
 		late[now+300*time.Millisecond] = asks
@@ -134,7 +134,7 @@ func TestPollAllowsForTheWay(t *testing.T) {
 	p := NewPoll(0, 1, 0, three)
 	asks, _ := p.Step(0, k)
 	for _, a := range asks[:2] {
-		p.Receive(40*time.Millisecond, a, Promise{Left: TDefault - 20*time.Millisecond})
+		p.ReceivePromise(40*time.Millisecond, a, Promise{Left: TDefault - 20*time.Millisecond})
 	}
 	if s := p.State(); s != PollRuns {
 		t.Fatalf("state %d", s)
@@ -145,8 +145,8 @@ func TestPollAllowsForTheWay(t *testing.T) {
 func TestPollFindsWithdrawals(t *testing.T) {
 	p := NewPoll(0, 1, 0, three)
 	asks, _ := p.Step(0, Conditions{T: TDefault})
-	p.Receive(0, asks[0], Promise{Withdrawn: true})
-	p.Receive(0, asks[2], Promise{Withdrawn: true})
+	p.ReceivePromise(0, asks[0], Promise{Withdrawn: true})
+	p.ReceivePromise(0, asks[2], Promise{Withdrawn: true})
 	if p.State() != PollAgreed {
 		t.Fatal(p.State())
 	}
@@ -168,9 +168,9 @@ func TestPollWithAServerThatFallsSilent(t *testing.T) {
 			case a.Server == "b" && (a.Withdraw || a.round > 1):
 			case a.Server == "c" && a.round == 1: // comes late
 			case a.Withdraw:
-				p.Receive(now, a, servers[a.Server].Withdraw(now, 1))
+				p.ReceivePromise(now, a, servers[a.Server].WithdrawIfExpired(now, 1))
 			default:
-				p.Receive(now, a, servers[a.Server].Promise(now, 1))
+				p.ReceivePromise(now, a, servers[a.Server].PromiseTo(now, 1))
 			}
 		}
 		if p.State() == PollAgreed {
@@ -202,13 +202,13 @@ func testPollOfAWorkerThatComesBack(t *testing.T, withdrawn int) {
 		for _, a := range asks {
 			awake = awake || a.Withdraw && a.Server == three[withdrawn]
 			if awake {
-				servers[a.Server].Grant(now, Renewal{Incarnation: 1, T: k.T}, facts)
+				servers[a.Server].GrantRenewal(now, Renewal{Incarnation: 1, T: k.T}, facts)
 			}
-			got := servers[a.Server].Promise(now, 1)
+			got := servers[a.Server].PromiseTo(now, 1)
 			if a.Withdraw {
-				got = servers[a.Server].Withdraw(now, 1)
+				got = servers[a.Server].WithdrawIfExpired(now, 1)
 			}
-			p.Receive(now, a, got)
+			p.ReceivePromise(now, a, got)
 		}
 		if p.State() == PollAlive {
 			return
@@ -224,9 +224,9 @@ func TestPollCountsPromisesOnly(t *testing.T) {
 	p := NewPoll(0, 1, 0, three)
 	p.Step(0, k)
 	asks, _ := p.Step(2*TDefault, k)
-	p.Receive(2*TDefault, asks[0], Promise{Withdrawn: true})
-	p.Receive(2*TDefault, asks[1], Promise{})
-	p.Receive(2*TDefault, asks[2], Promise{Left: TDefault})
+	p.ReceivePromise(2*TDefault, asks[0], Promise{Withdrawn: true})
+	p.ReceivePromise(2*TDefault, asks[1], Promise{})
+	p.ReceivePromise(2*TDefault, asks[2], Promise{Left: TDefault})
 	if s := p.State(); s == PollAlive {
 		t.Fatal("a worker with one promise is taken to be alive")
 	}
@@ -247,19 +247,19 @@ func TestGrant(t *testing.T) {
 		"unknown yet":     {func(f *Facts, _ *Renewal, _ *Server) { f.Current = false }, wire.Code_LEASE_BEHIND},
 		"replaying":       {func(f *Facts, _ *Renewal, _ *Server) { f.CaughtUp = false }, wire.Code_LEASE_BEHIND},
 		"fenced":          {func(f *Facts, _ *Renewal, _ *Server) { f.Current, f.Past = false, true }, wire.Code_WORKER_FENCED},
-		"withdrawn":       {func(_ *Facts, _ *Renewal, s *Server) { s.Withdraw(0, 7) }, wire.Code_LEASE_WITHDRAWN},
+		"withdrawn":       {func(_ *Facts, _ *Renewal, s *Server) { s.WithdrawIfExpired(0, 7) }, wire.Code_LEASE_WITHDRAWN},
 		"too long":        {func(_ *Facts, r *Renewal, _ *Server) { r.T = TMax + 1 }, wire.Code_BAD_REQUEST},
 		"too short":       {func(_ *Facts, r *Renewal, _ *Server) { r.T = TMin - 1 }, wire.Code_BAD_REQUEST},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f, r, s := good, ren, boundServer(TMax)
 			c.change(&f, &r, s)
-			code := s.Grant(0, r, f)
-			over := Grant{Code: code}.Over()
+			code := s.GrantRenewal(0, r, f)
+			over := Grant{Code: code}.EndsIncarnation()
 			if code != c.want || over != (code == wire.Code_WORKER_FENCED || code == wire.Code_LEASE_WITHDRAWN) {
 				t.Fatalf("%v, over %v", code, over)
 			}
-			if promised := s.Promise(0, 7).Left > 0; promised != (code == wire.Code_OK) {
+			if promised := s.PromiseTo(0, 7).Left > 0; promised != (code == wire.Code_OK) {
 				t.Fatalf("%v, and promised: %v", code, promised)
 			}
 		})
@@ -271,19 +271,19 @@ func TestGrant(t *testing.T) {
 func TestServerKeepsItsWord(t *testing.T) {
 	s := boundServer(TMax)
 	f := Facts{Current: true, CaughtUp: true}
-	s.Grant(0, Renewal{Incarnation: 7, T: TMax}, f)
-	s.Grant(0, Renewal{Incarnation: 7, T: TMin}, f)
-	if p := s.Withdraw(TMax-1, 7); p.Withdrawn || p.Left != 1 {
+	s.GrantRenewal(0, Renewal{Incarnation: 7, T: TMax}, f)
+	s.GrantRenewal(0, Renewal{Incarnation: 7, T: TMin}, f)
+	if p := s.WithdrawIfExpired(TMax-1, 7); p.Withdrawn || p.Left != 1 {
 		t.Fatalf("%+v", p)
 	}
 	s = NewServer(time.Hour, []uint64{3}, TMax)
-	if p := s.Withdraw(time.Hour+TMax-1, 7); p.Withdrawn || !p.Quiet {
+	if p := s.WithdrawIfExpired(time.Hour+TMax-1, 7); p.Withdrawn || !p.Quiet {
 		t.Fatalf("%+v", p)
 	}
-	if code := s.Grant(time.Hour, Renewal{Incarnation: 3, T: TMin}, f); code != wire.Code_LEASE_WITHDRAWN {
+	if code := s.GrantRenewal(time.Hour, Renewal{Incarnation: 3, T: TMin}, f); code != wire.Code_LEASE_WITHDRAWN {
 		t.Fatal(code)
 	}
-	if p := s.Withdraw(time.Hour+TMax, 7); !p.Withdrawn {
+	if p := s.WithdrawIfExpired(time.Hour+TMax, 7); !p.Withdrawn {
 		t.Fatalf("%+v", p)
 	}
 }
@@ -294,39 +294,39 @@ func TestServerKeepsItsWord(t *testing.T) {
 func TestHolder(t *testing.T) {
 	const T = TDefault
 	var h Holder
-	h.Begin(7, 0)
+	h.BeginIncarnation(7, 0)
 	h.SetVoters(1, three)
-	first := h.Renew(0, T)
-	second := h.Renew(T/4, T)
+	first := h.NextRenewals(0, T)
+	second := h.NextRenewals(T/4, T)
 	grant := func(r Renewal, leads bool) {
-		h.Receive(Grant{Server: r.Server, Nonce: r.Nonce, T: r.T, Code: wire.Code_OK, Leads: leads})
+		h.ReceiveGrant(Grant{Server: r.Server, Nonce: r.Nonce, T: r.T, Code: wire.Code_OK, Leads: leads})
 	}
 	grant(second[0], false)
-	if _, ok := h.Lease().Left(7, T/4); ok {
+	if _, ok := h.Lease().TimeLeft(7, T/4); ok {
 		t.Fatal("a lease by one of three")
 	}
 	grant(first[1], true)
-	if l := h.Lease(); l != (Lease{7, Shrink(T) - Margin}) {
-		t.Fatalf("%v, want until %v", l, Shrink(T)-Margin)
+	if l := h.Lease(); l != (Lease{7, ShrinkForDrift(T) - Margin}) {
+		t.Fatalf("%v, want until %v", l, ShrinkForDrift(T)-Margin)
 	}
-	if _, ok := h.Lease().Left(8, 0); ok {
+	if _, ok := h.Lease().TimeLeft(8, 0); ok {
 		t.Fatal("a lease of another incarnation")
 	}
 	h.SetVoters(2, three)
 	grant(second[1], false)
-	if h.Lease().Until != Shrink(T)-Margin {
+	if h.Lease().Until != ShrinkForDrift(T)-Margin {
 		t.Fatal("grants were counted across configurations")
 	}
 	late := SilenceLeases*T + 1
-	probes := h.Renew(late, T)
+	probes := h.NextRenewals(late, T)
 	if len(probes) != len(three) || probes[0].T != 0 {
 		t.Fatalf("without a leader it sends %+v", probes)
 	}
 	grant(probes[0], true)
-	if h.Renew(late, T)[0].T != T {
+	if h.NextRenewals(late, T)[0].T != T {
 		t.Fatal("a leader was heard, and it still does not renew")
 	}
-	if h.Receive(Grant{Server: "a", Nonce: 1 << 40, Code: wire.Code_WORKER_FENCED}) {
+	if h.ReceiveGrant(Grant{Server: "a", Nonce: 1 << 40, Code: wire.Code_WORKER_FENCED}) {
 		t.Fatal("an answer to nothing ended the incarnation")
 	}
 }
@@ -337,34 +337,34 @@ func TestVoters(t *testing.T) {
 	var v Voters
 	check := func(now time.Duration, earlier int, complete bool) {
 		t.Helper()
-		if sets, ok := v.Earlier(now); len(sets) != earlier || ok != complete {
+		if sets, ok := v.FormerSets(now); len(sets) != earlier || ok != complete {
 			t.Fatalf("at %v: %v, complete: %v", now, sets, ok)
 		}
 	}
-	v.Apply(0, 1, three, false)
+	v.ApplyConfig(0, 1, three, false)
 	check(0, 0, true) // the cluster's first
-	if over := v.Over(0); over != 1 {
+	if over := v.SettledConfig(0); over != 1 {
 		t.Fatalf("over: %d", over)
 	}
-	v.Apply(1, 5, three[:2], false)
+	v.ApplyConfig(1, 5, three[:2], false)
 	check(1, 1, true)
-	v.Apply(2, 9, three, false)
+	v.ApplyConfig(2, 9, three, false)
 	check(2, 2, true)
-	if over := v.Over(2 + VoterWait - 1); over != 1 {
+	if over := v.SettledConfig(2 + VoterWait - 1); over != 1 {
 		t.Fatalf("over: %d", over)
 	}
-	if over := v.Over(2 + VoterWait); over != 9 {
+	if over := v.SettledConfig(2 + VoterWait); over != 9 {
 		t.Fatalf("over: %d", over)
 	}
 
 	for over, complete := range map[uint64]bool{0: false, 5: false, 9: true} {
 		v = Voters{}
-		v.Apply(0, 9, three, true) // from a snapshot
-		v.SetOver(over)
+		v.ApplyConfig(0, 9, three, true) // from a snapshot
+		v.RestoreSettledConfig(over)
 		check(VoterWait-1, 0, complete)
 		check(VoterWait, 0, true)
 	}
-	v.Apply(2*VoterWait, 12, three[:2], false)
+	v.ApplyConfig(2*VoterWait, 12, three[:2], false)
 	check(2*VoterWait, 1, true)
 }
 
@@ -379,7 +379,7 @@ func TestPollAsksFormerVoters(t *testing.T) {
 			asks, _ := p.Step(now, k)
 			for _, a := range asks {
 				if a.Server != dead && a.Server != "c" {
-					p.Receive(now, a, Promise{Withdrawn: a.Withdraw})
+					p.ReceivePromise(now, a, Promise{Withdrawn: a.Withdraw})
 				}
 			}
 		}
@@ -392,7 +392,7 @@ func TestPollAsksFormerVoters(t *testing.T) {
 			asks, _ := p.Step(now+pollRound, k)
 			for _, a := range asks {
 				if a.Server != dead {
-					p.Receive(now+pollRound, a, Promise{Withdrawn: a.Withdraw})
+					p.ReceivePromise(now+pollRound, a, Promise{Withdrawn: a.Withdraw})
 				}
 			}
 		}

@@ -33,7 +33,7 @@ type Promise struct {
 }
 
 // Server holds one voter's promises and withdrawals, by incarnation (incarnations are
-// unique in the cluster). Grant and Withdraw must run under one lock, with the clock
+// unique in the cluster). GrantRenewal and WithdrawIfExpired must run under one lock, with the clock
 // read inside it. Not safe for concurrent use.
 type Server struct {
 	// quiet is the end of the wait after a restart. No withdrawal is made before it,
@@ -59,7 +59,7 @@ func NewServer(now time.Duration, withdrawn []uint64, bound time.Duration) *Serv
 }
 
 // NextBound returns the bound that the disk should hold for renewals of length t, and
-// whether it differs from the current bound. The bound must rise before Grant makes a
+// whether it differs from the current bound. The bound must rise before GrantRenewal makes a
 // longer promise. It falls only when no promise, including any from before a restart,
 // has more than t left.
 func (s *Server) NextBound(now, t time.Duration) (bound time.Duration, other bool) {
@@ -88,10 +88,10 @@ func (s *Server) SetBound(bound time.Duration, written bool) {
 	}
 }
 
-// Grant handles a renewal. It makes the promise and returns OK, or returns the reason
+// GrantRenewal handles a renewal. It makes the promise and returns OK, or returns the reason
 // for refusing; BAD_REQUEST means that T is out of range. A renewal with T = 0 is a
 // probe, which succeeds without a promise.
-func (s *Server) Grant(now time.Duration, r Renewal, f Facts) wire.Code {
+func (s *Server) GrantRenewal(now time.Duration, r Renewal, f Facts) wire.Code {
 	switch {
 	case r.T == 0:
 		return wire.Code_OK
@@ -111,8 +111,8 @@ func (s *Server) Grant(now time.Duration, r Renewal, f Facts) wire.Code {
 	return wire.Code_OK
 }
 
-// Promise returns the state of the promise to an incarnation.
-func (s *Server) Promise(now time.Duration, incarnation uint64) Promise {
+// PromiseTo returns the state of the promise to an incarnation.
+func (s *Server) PromiseTo(now time.Duration, incarnation uint64) Promise {
 	if s.withdrawn[incarnation] {
 		return Promise{Withdrawn: true}
 	}
@@ -126,10 +126,10 @@ func (s *Server) Promise(now time.Duration, incarnation uint64) Promise {
 	return p
 }
 
-// Withdraw agrees to a fence if the promise has expired, and refuses all later renewals
+// WithdrawIfExpired agrees to a fence if the promise has expired, and refuses all later renewals
 // of the incarnation. The caller must write Withdrawals to disk before it responds.
-func (s *Server) Withdraw(now time.Duration, incarnation uint64) Promise {
-	p := s.Promise(now, incarnation)
+func (s *Server) WithdrawIfExpired(now time.Duration, incarnation uint64) Promise {
+	p := s.PromiseTo(now, incarnation)
 	if p.Left == 0 && !p.Withdrawn {
 		s.withdrawn[incarnation] = true
 		delete(s.promises, incarnation)
@@ -142,10 +142,10 @@ func (s *Server) Withdraw(now time.Duration, incarnation uint64) Promise {
 // disk.
 func (s *Server) Withdrawals() []uint64 { return slices.Sorted(maps.Keys(s.withdrawn)) }
 
-// Forget drops the promises and withdrawals of incarnations that have ended in the
+// ForgetEnded drops the promises and withdrawals of incarnations that have ended in the
 // applied state, which refuses their renewals from then on. It must not be called
 // before Facts.CaughtUp is true.
-func (s *Server) Forget(past func(incarnation uint64) bool) {
+func (s *Server) ForgetEnded(past func(incarnation uint64) bool) {
 	maps.DeleteFunc(s.promises, func(n uint64, _ time.Duration) bool { return past(n) })
 	maps.DeleteFunc(s.withdrawn, func(n uint64, _ bool) bool { return past(n) })
 }

@@ -41,9 +41,9 @@ type formerVoters struct {
 // Config returns the configuration that was applied last, 0 if there is none.
 func (v *Voters) Config() uint64 { return v.config }
 
-// Apply records the current voters. jump is true if they come from a snapshot, which
+// ApplyConfig records the current voters. jump is true if they come from a snapshot, which
 // may have skipped other configurations.
-func (v *Voters) Apply(now time.Duration, config uint64, voters []string, jump bool) {
+func (v *Voters) ApplyConfig(now time.Duration, config uint64, voters []string, jump bool) {
 	switch {
 	case config == v.config:
 		return
@@ -53,20 +53,20 @@ func (v *Voters) Apply(now time.Duration, config uint64, voters []string, jump b
 		v.earlier = append(v.earlier, formerVoters{v.voters, now + VoterWait})
 	}
 	v.config, v.voters = config, slices.Clone(voters)
-	v.SetOver(v.over)
+	v.RestoreSettledConfig(v.over)
 }
 
-// SetOver restores a value that Over returned, possibly before a restart.
-func (v *Voters) SetOver(config uint64) {
+// RestoreSettledConfig restores a value that SettledConfig returned, possibly before a restart.
+func (v *Voters) RestoreSettledConfig(config uint64) {
 	v.over = config
 	if v.config <= config {
 		v.earlier, v.unknownUntil = nil, 0
 	}
 }
 
-// Earlier returns the former sets that may still support a lease. complete is false for
+// FormerSets returns the former sets that may still support a lease. complete is false for
 // VoterWait after a snapshot skipped configurations.
-func (v *Voters) Earlier(now time.Duration) (sets [][]string, complete bool) {
+func (v *Voters) FormerSets(now time.Duration) (sets [][]string, complete bool) {
 	v.earlier = slices.DeleteFunc(v.earlier, func(f formerVoters) bool { return now >= f.end })
 	for _, f := range v.earlier {
 		sets = append(sets, f.voters)
@@ -74,10 +74,10 @@ func (v *Voters) Earlier(now time.Duration) (sets [][]string, complete bool) {
 	return sets, now >= v.unknownUntil
 }
 
-// Over returns the latest configuration whose predecessors no longer support any lease.
+// SettledConfig returns the latest configuration whose predecessors no longer support any lease.
 // After a restart the process need not wait for these predecessors.
-func (v *Voters) Over(now time.Duration) uint64 {
-	if sets, complete := v.Earlier(now); complete && len(sets) == 0 {
+func (v *Voters) SettledConfig(now time.Duration) uint64 {
+	if sets, complete := v.FormerSets(now); complete && len(sets) == 0 {
 		v.over = max(v.over, v.config)
 	}
 	return v.over

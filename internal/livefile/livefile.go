@@ -32,7 +32,7 @@ func Open[T any](load func() (T, error), log *slog.Logger, files ...string) (*Va
 		log = slog.New(slog.DiscardHandler)
 	}
 	v := &Value[T]{load: load, files: files, log: log}
-	v.seen = v.stat()
+	v.seen = v.statFiles()
 	value, err := load()
 	v.value.Store(&value)
 	return v, err
@@ -54,8 +54,8 @@ func (v *Value[T]) Get() T {
 // retries at every call, because a fix such as chmod may not change their size
 // or time.
 func (v *Value[T]) refresh() {
-	files := v.stat()
-	if slices.EqualFunc(files, v.seen, unchanged) {
+	files := v.statFiles()
+	if slices.EqualFunc(files, v.seen, isSameFileVersion) {
 		v.lastErr = ""
 		return
 	}
@@ -72,8 +72,8 @@ func (v *Value[T]) refresh() {
 	v.log.Info("a file that has changed was loaded again", "file", v.files[0])
 }
 
-// stat returns each file's info, or nil for a missing file.
-func (v *Value[T]) stat() []fs.FileInfo {
+// statFiles returns each file's info, or nil for a missing file.
+func (v *Value[T]) statFiles() []fs.FileInfo {
 	infos := make([]fs.FileInfo, len(v.files))
 	for i, name := range v.files {
 		if info, err := os.Stat(name); err == nil {
@@ -83,9 +83,9 @@ func (v *Value[T]) stat() []fs.FileInfo {
 	return infos
 }
 
-// unchanged also compares file identity, because a replacement may have the
+// isSameFileVersion also compares file identity, because a replacement may have the
 // same size and time.
-func unchanged(a, b fs.FileInfo) bool {
+func isSameFileVersion(a, b fs.FileInfo) bool {
 	if a == nil || b == nil {
 		return a == b
 	}

@@ -31,14 +31,14 @@ func serveContention(profile string) http.HandlerFunc {
 			http.Error(w, "give a duration, such as ?seconds=5: contention is recorded only during the request", http.StatusBadRequest)
 			return
 		}
-		recordContention(1)
-		defer recordContention(-1)
+		adjustContentionSampling(1)
+		defer adjustContentionSampling(-1)
 		pprof.Handler(profile).ServeHTTP(w, r)
 	}
 }
 
-// recordContention adds delta to the running requests, and turns sampling on or off.
-func recordContention(delta int) {
+// adjustContentionSampling adds delta to the running requests, and turns sampling on or off.
+func adjustContentionSampling(delta int) {
 	c := &contention
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -83,8 +83,8 @@ func (p *responseBuffer) Header() http.Header { return p.head }
 
 func (p *responseBuffer) WriteHeader(int) {}
 
-// Debug returns this node's part of a debug bundle.
-func (m *Monitor) Debug(ctx context.Context, _ struct{}) (admin.Debug, error) {
+// DebugBundlePart returns this node's part of a debug bundle.
+func (m *Monitor) DebugBundlePart(ctx context.Context, _ struct{}) (admin.Debug, error) {
 	out := admin.Debug{Node: m.cfg.Name, Version: m.cfg.Version, Faults: []admin.Fault{}, Log: string(m.cfg.Tail.text())}
 	if m.cfg.Sources() != nil {
 		out.Faults = append(out.Faults, m.Faults()...)

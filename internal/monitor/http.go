@@ -41,7 +41,7 @@ func (m *Monitor) Listen() (addr string, closePort func(), err error) {
 	addr = l.Addr().String()
 	handler := m.Handler()
 	if httphost.IsLoopback(addr) {
-		handler = httphost.Guard(handler, m.cfg.Addr)
+		handler = httphost.RequireTrustedHost(handler, m.cfg.Addr)
 	}
 	conns := &connlimit.Set{Max: ConnsMax}
 	srv := &http.Server{
@@ -96,7 +96,7 @@ func (m *Monitor) Handler() http.Handler {
 		"/debug/pprof/trace": pprof.Trace, "/debug/pprof/cmdline": pprof.Cmdline,
 		"/debug/pprof/block": serveContention("block"), "/debug/pprof/mutex": serveContention("mutex"),
 	} {
-		mux.Handle(path, httphost.Guard(loopbackOnly(fn), m.cfg.Addr))
+		mux.Handle(path, httphost.RequireTrustedHost(loopbackOnly(fn), m.cfg.Addr))
 	}
 	return mux
 }

@@ -16,50 +16,50 @@ type collector struct{ m *Monitor }
 
 var _ prometheus.Collector = collector{}
 
-func desc(name, help string, labels ...string) *prometheus.Desc {
+func newMetricDesc(name, help string, labels ...string) *prometheus.Desc {
 	return prometheus.NewDesc("baton_"+name, help, labels, nil)
 }
 
 var (
-	metricReady      = desc("ready", "1 while the node is ready, else 0.")
-	metricFault      = desc("fault", "1 for each reason why the node is not ready.", "code")
-	metricLeader     = desc("raft_leader", "1 while this node leads.")
-	metricVoters     = desc("raft_voters", "Voters by state: alive or lost according to gossip, or missing if no server has the vote.", "state")
-	metricTerm       = desc("raft_term", "Raft's term.")
-	metricCommit     = desc("raft_commit_index", "Index of the last entry that is known to be committed.")
-	metricApplied    = desc("raft_applied_index", "Index of the last entry that was applied.")
-	metricLast       = desc("raft_last_index", "Index of the last entry in the log.")
-	metricContact    = desc("raft_last_contact_seconds", "Time since the last contact with the leader; 0 on the leader.")
-	metricWrites     = desc("log_writes_total", "Synced writes to the log.")
-	metricBytes      = desc("log_bytes_total", "Bytes appended to the log.")
-	metricFsync      = desc("log_write_seconds", "How long synced writes to the log took.")
-	metricCommitTime = desc("commit_seconds", "How long this node's commands took to be on the disks of a majority, their wait in the queue included.")
-	metricEntries    = desc("log_entries_total", "Entries that this node put into the log as leader.")
-	metricCommands   = desc("log_commands_total", "Commands in the entries that this node put into the log as leader.")
-	metricPending    = desc("commands_pending", "Commands that are queued for the log or wait for their result.")
-	metricSessions   = desc("sessions", "Sessions in the cluster, as this node has applied it.", "state")
-	metricOwned      = desc("sessions_owned", "Sessions that this node owns.")
-	metricKeys       = desc("keys", "Keys of the Redis protocol in the cluster, as this node has applied it.")
-	metricBudget     = desc("byte_budget_bytes", "Bytes that all sessions and keys hold together, and their limit.", "what")
-	metricDisk       = desc("disk_free_bytes", "Free space on the file system of the data directory.")
-	metricMemory     = desc("memory_limit_bytes", "Memory of the machine, or of the container or service if that is less.")
-	metricResponses  = desc("responses_total", "Responses of this node to calls and queries, by error code.", "code")
-	metricRedisConns = desc("redis_connections", "Connections of clients of the Redis protocol now.")
-	metricRedisMany  = desc("redis_refused_total", "Redis connections that were refused because there were too many.")
-	metricRedisWork  = desc("redis_overworked_total", "Redis commands that were refused because they needed too much work at one time.")
-	metricRedisPaced = desc("redis_paced_seconds_total", "How long Redis requests were delayed, because their user was ahead of its share while others wrote.")
-	metricKeyQuota   = desc("key_quota_bytes", "Bytes that the Redis keys with a prefix hold together, and their limit. Only prefixes with a limit have it.", "prefix", "what")
-	metricLease      = desc("lease_left_seconds", "How long the worker's lease still lasts, 0 without one.")
-	metricHandshake  = desc("user_handshakes_total", "Connections of clients, by kind of handshake.", "kind")
-	metricConns      = desc("user_connections", "Connections of clients now.")
-	metricRefused    = desc("user_refused_total", "Connections of clients that were refused by a limit.", "by")
-	metricDenied     = desc("access_denied_total", "Streams of clients that this node refused or ended for their credentials, secret, permission or quota, by error code.", "code")
-	metricUserPaced  = desc("user_paced_seconds_total", "How long requests of clients were delayed because their user was over the rate limit.")
-	metricRevoked    = desc("revocations", "Revocations in the cluster, as this node has applied it.")
-	metricAlarms     = desc("false_alarms_total", "Suspicions of this node's director that proved wrong.")
-	metricFences     = desc("fences_total", "Fences of this node's director.")
-	metricClock      = desc("clock_ahead_seconds", "How far this node's clock is ahead of those of most nodes; negative: behind. 0 for less than two seconds.")
-	metricCert       = desc("certificate_end_timestamp_seconds", "Expiry of the node's certificate and of its authority's.", "of")
+	metricReady      = newMetricDesc("ready", "1 while the node is ready, else 0.")
+	metricFault      = newMetricDesc("fault", "1 for each reason why the node is not ready.", "code")
+	metricLeader     = newMetricDesc("raft_leader", "1 while this node leads.")
+	metricVoters     = newMetricDesc("raft_voters", "Voters by state: alive or lost according to gossip, or missing if no server has the vote.", "state")
+	metricTerm       = newMetricDesc("raft_term", "Raft's term.")
+	metricCommit     = newMetricDesc("raft_commit_index", "Index of the last entry that is known to be committed.")
+	metricApplied    = newMetricDesc("raft_applied_index", "Index of the last entry that was applied.")
+	metricLast       = newMetricDesc("raft_last_index", "Index of the last entry in the log.")
+	metricContact    = newMetricDesc("raft_last_contact_seconds", "Time since the last contact with the leader; 0 on the leader.")
+	metricWrites     = newMetricDesc("log_writes_total", "Synced writes to the log.")
+	metricBytes      = newMetricDesc("log_bytes_total", "Bytes appended to the log.")
+	metricFsync      = newMetricDesc("log_write_seconds", "How long synced writes to the log took.")
+	metricCommitTime = newMetricDesc("commit_seconds", "How long this node's commands took to be on the disks of a majority, their wait in the queue included.")
+	metricEntries    = newMetricDesc("log_entries_total", "Entries that this node put into the log as leader.")
+	metricCommands   = newMetricDesc("log_commands_total", "Commands in the entries that this node put into the log as leader.")
+	metricPending    = newMetricDesc("commands_pending", "Commands that are queued for the log or wait for their result.")
+	metricSessions   = newMetricDesc("sessions", "Sessions in the cluster, as this node has applied it.", "state")
+	metricOwned      = newMetricDesc("sessions_owned", "Sessions that this node owns.")
+	metricKeys       = newMetricDesc("keys", "Keys of the Redis protocol in the cluster, as this node has applied it.")
+	metricBudget     = newMetricDesc("byte_budget_bytes", "Bytes that all sessions and keys hold together, and their limit.", "what")
+	metricDisk       = newMetricDesc("disk_free_bytes", "Free space on the file system of the data directory.")
+	metricMemory     = newMetricDesc("memory_limit_bytes", "Memory of the machine, or of the container or service if that is less.")
+	metricResponses  = newMetricDesc("responses_total", "Responses of this node to calls and queries, by error code.", "code")
+	metricRedisConns = newMetricDesc("redis_connections", "Connections of clients of the Redis protocol now.")
+	metricRedisMany  = newMetricDesc("redis_refused_total", "Redis connections that were refused because there were too many.")
+	metricRedisWork  = newMetricDesc("redis_overworked_total", "Redis commands that were refused because they needed too much work at one time.")
+	metricRedisPaced = newMetricDesc("redis_paced_seconds_total", "How long Redis requests were delayed, because their user was ahead of its share while others wrote.")
+	metricKeyQuota   = newMetricDesc("key_quota_bytes", "Bytes that the Redis keys with a prefix hold together, and their limit. Only prefixes with a limit have it.", "prefix", "what")
+	metricLease      = newMetricDesc("lease_left_seconds", "How long the worker's lease still lasts, 0 without one.")
+	metricHandshake  = newMetricDesc("user_handshakes_total", "Connections of clients, by kind of handshake.", "kind")
+	metricConns      = newMetricDesc("user_connections", "Connections of clients now.")
+	metricRefused    = newMetricDesc("user_refused_total", "Connections of clients that were refused by a limit.", "by")
+	metricDenied     = newMetricDesc("access_denied_total", "Streams of clients that this node refused or ended for their credentials, secret, permission or quota, by error code.", "code")
+	metricUserPaced  = newMetricDesc("user_paced_seconds_total", "How long requests of clients were delayed because their user was over the rate limit.")
+	metricRevoked    = newMetricDesc("revocations", "Revocations in the cluster, as this node has applied it.")
+	metricAlarms     = newMetricDesc("false_alarms_total", "Suspicions of this node's director that proved wrong.")
+	metricFences     = newMetricDesc("fences_total", "Fences of this node's director.")
+	metricClock      = newMetricDesc("clock_ahead_seconds", "How far this node's clock is ahead of those of most nodes; negative: behind. 0 for less than two seconds.")
+	metricCert       = newMetricDesc("certificate_end_timestamp_seconds", "Expiry of the node's certificate and of its authority's.", "of")
 )
 
 // Describe implements prometheus.Collector.
@@ -85,7 +85,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	leaf, authority := m.cfg.CertificateEnds()
 	to.gauge(metricCert, float64(leaf.Unix()), "node")
 	to.gauge(metricCert, float64(authority.Unix()), "authority")
-	if free, err := raftlog.Free(m.cfg.Data); err == nil {
+	if free, err := raftlog.FreeBytes(m.cfg.Data); err == nil {
 		to.gauge(metricDisk, float64(free))
 	}
 	if limit := memoryLimit(os.DirFS("/")); limit > 0 {
@@ -176,7 +176,7 @@ func (src *Sources) collectClients(to sink) {
 	to.counter(metricRefused, conns.Refused, "limit")
 	to.counter(metricRefused, conns.Overflown, "queue")
 	to.counter(metricUserPaced, src.UserDelay())
-	for code, count := range src.UserPort.Denials() {
+	for code, count := range src.UserPort.AccessDenialCounts() {
 		to.counter(metricDenied, count, code.Label())
 	}
 	outcomes := src.Worker.Outcomes()
@@ -187,10 +187,10 @@ func (src *Sources) collectClients(to sink) {
 		to.counter(metricResponses, count, code.Label())
 	}
 	if src.Redis != nil {
-		to.gauge(metricRedisConns, float64(src.Redis.Clients()))
-		to.counter(metricRedisMany, src.Redis.Refused())
-		to.counter(metricRedisWork, src.Redis.Overworked())
-		to.counter(metricRedisPaced, uint64(src.Redis.Paced().Seconds()))
+		to.gauge(metricRedisConns, float64(src.Redis.ClientCount()))
+		to.counter(metricRedisMany, src.Redis.ClientsRefused())
+		to.counter(metricRedisWork, src.Redis.CommandsRefusedForCost())
+		to.counter(metricRedisPaced, uint64(src.Redis.TotalPacingDelay().Seconds()))
 	}
 }
 

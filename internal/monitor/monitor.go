@@ -55,16 +55,16 @@ type Sources struct {
 	Detection func() director.Detection
 	UserPort  interface {
 		Stats() rpcnet.ServerStats
-		Denials() map[wire.Code]uint64
+		AccessDenialCounts() map[wire.Code]uint64
 	}
 	// UserDelay returns for how many seconds the rate limit of users has delayed requests.
 	UserDelay func() uint64
 	// Redis is nil if the node has no Redis port.
 	Redis interface {
-		Clients() int
-		Refused() uint64
-		Overworked() uint64
-		Paced() time.Duration
+		ClientCount() int
+		ClientsRefused() uint64
+		CommandsRefusedForCost() uint64
+		TotalPacingDelay() time.Duration
 	}
 }
 

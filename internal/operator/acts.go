@@ -18,8 +18,8 @@ import (
 // actRetry is the pause before an act is retried on a session that is changing owners.
 const actRetry = 50 * time.Millisecond
 
-// RecordAct commits the audit record of an act. It fails if the session does not exist.
-func RecordAct(ctx context.Context, log Proposer, a *wire.NoteAct) error {
+// CommitAuditRecord commits the audit record of an act. It fails if the session does not exist.
+func CommitAuditRecord(ctx context.Context, log Proposer, a *wire.NoteAct) error {
 	if a.By == "" {
 		a.By = "operator"
 	}
@@ -36,8 +36,8 @@ func RecordAct(ctx context.Context, log Proposer, a *wire.NoteAct) error {
 	return nil
 }
 
-// listActs returns the recorded acts on a session.
-func (o *Operator) listActs(session string) []admin.OperatorAct {
+// listAuditRecords returns the recorded acts on a session.
+func (o *Operator) listAuditRecords(session string) []admin.OperatorAct {
 	out := []admin.OperatorAct{}
 	o.cfg.State.View(func(st *store.Store) {
 		for _, a := range st.AuditRecords(session) {
@@ -58,7 +58,7 @@ func (o *Operator) readSession(ctx context.Context, req admin.ReadRequest) (admi
 		if detail == "" {
 			detail = req.Prefix + "*"
 		}
-		if err := RecordAct(ctx, o.cfg.Group, &wire.NoteAct{Session: req.ID, Act: "read", Detail: detail, By: req.By}); err != nil {
+		if err := CommitAuditRecord(ctx, o.cfg.Group, &wire.NoteAct{Session: req.ID, Act: "read", Detail: detail, By: req.By}); err != nil {
 			return admin.SessionContent{}, err
 		}
 	}
@@ -71,7 +71,7 @@ func (o *Operator) readSession(ctx context.Context, req admin.ReadRequest) (admi
 	}
 	out := admin.SessionContent{ID: req.ID, Epoch: row.GetEpoch(), Index: row.GetChange(), Keys: []admin.KeyValue{}}
 	if sum.Valid {
-		out.Owner = o.cfg.Roster.Name(sum.Owner.GetWorker())
+		out.Owner = o.cfg.Roster.WorkerName(sum.Owner.GetWorker())
 	}
 	for _, c := range row.GetState() {
 		switch {
@@ -87,7 +87,7 @@ func (o *Operator) readSession(ctx context.Context, req admin.ReadRequest) (admi
 // closeSession runs on the leader. A close needs the epoch of a valid owner, so a session
 // without an owner is assigned first. The owner learns of the close from the log.
 func (o *Operator) closeSession(ctx context.Context, req admin.SessionAct) (struct{}, error) {
-	if err := RecordAct(ctx, o.cfg.Group, &wire.NoteAct{Session: req.ID, Act: "close", By: req.By}); err != nil {
+	if err := CommitAuditRecord(ctx, o.cfg.Group, &wire.NoteAct{Session: req.ID, Act: "close", By: req.By}); err != nil {
 		return struct{}{}, err
 	}
 	o.cfg.Log.Info("an operator closes a session", "session", req.ID, "by", req.By)

@@ -58,7 +58,7 @@ func (o *Operator) writeBackup(ctx context.Context) (f *os.File, size int64, err
 		return nil, 0, wire.Errorf(wire.Code_INTERNAL, "no room for a backup: %v", err)
 	}
 	_ = os.Remove(f.Name())
-	err = o.cfg.State.Backup(&backupWriter{ctx: ctx, file: f, free: func() (uint64, error) { return raftlog.Free(o.cfg.Data) }})
+	err = o.cfg.State.WriteBackup(&backupWriter{ctx: ctx, file: f, free: func() (uint64, error) { return raftlog.FreeBytes(o.cfg.Data) }})
 	if err == nil {
 		size, err = f.Seek(0, io.SeekEnd)
 	}

@@ -37,13 +37,13 @@ func (o *Operator) Connections() []admin.ConnectionInfo {
 func (o *Operator) listConnections(ctx context.Context, f admin.ConnectionFilter) ([]admin.ConnectionInfo, error) {
 	only := ""
 	if f.Node != "" {
-		w, err := o.cfg.Roster.Find(f.Node)
+		w, err := o.cfg.Roster.FindWorker(f.Node)
 		if err != nil {
 			return nil, err
 		}
 		only = w.GetId()
 	}
-	all, unreachable := roster.Gather(ctx, o.cfg.Roster, o.cfg.Roster.Workers(), callConns, f, o.localConnections)
+	all, unreachable := roster.CallWorkers(ctx, o.cfg.Roster, o.cfg.Roster.Workers(), callConns, f, o.localConnections)
 	if _, answered := all[only]; only != "" && !answered {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "node %s is unreachable: its connections are not known", f.Node)
 	}
@@ -76,7 +76,7 @@ func (o *Operator) localConnections(_ context.Context, f admin.ConnectionFilter)
 
 // migrateConnection forwards the request to the node that has the connection.
 func (o *Operator) migrateConnection(ctx context.Context, req admin.ConnMoveReq) ([]admin.MigrationInfo, error) {
-	w, err := o.cfg.Roster.Find(req.Node)
+	w, err := o.cfg.Roster.FindWorker(req.Node)
 	if err != nil {
 		return nil, err
 	}

@@ -12,7 +12,7 @@ func (o *Operator) listFailovers(context.Context, struct{}) ([]admin.Failover, e
 	out := []admin.Failover{}
 	for _, f := range o.cfg.Director.Failovers() {
 		out = append(out, admin.Failover{
-			Node: o.cfg.Roster.Name(f.Worker), Incarnation: f.Incarnation, Why: f.Why,
+			Node: o.cfg.Roster.WorkerName(f.Worker), Incarnation: f.Incarnation, Why: f.Why,
 			SuspectedAt: f.Suspected, PromisesOutAt: f.PromisesOut, FencedAt: f.Fenced, AssignedAt: f.Assigned, Sessions: f.Sessions,
 		})
 	}
@@ -24,11 +24,11 @@ type killReq struct {
 	Now bool `json:"now"`
 }
 
-// kill ends another node's process to rehearse a failover. The only sign of success is that
+// killNode ends another node's process to rehearse a failover. The only sign of success is that
 // the connection to the node breaks.
-func (o *Operator) kill(ctx context.Context, ref admin.NodeRef) (admin.Killed, error) {
+func (o *Operator) killNode(ctx context.Context, ref admin.NodeRef) (admin.Killed, error) {
 	none := admin.Killed{}
-	w, err := o.cfg.Roster.Find(ref.Node)
+	w, err := o.cfg.Roster.FindWorker(ref.Node)
 	if err != nil {
 		return none, err
 	}
@@ -46,7 +46,7 @@ func (o *Operator) kill(ctx context.Context, ref admin.NodeRef) (admin.Killed, e
 	if err == nil {
 		return none, wire.Errorf(wire.Code_INTERNAL, "node %s did not end", ref.Node)
 	}
-	if wire.CodeOf(err) != wire.Code_UNAVAILABLE || peer.Unsent(err) { // the connection did not break
+	if wire.CodeOf(err) != wire.Code_UNAVAILABLE || peer.WasNeverSent(err) { // the connection did not break
 		return none, err
 	}
 	return admin.Killed{Node: w.GetName(), Leader: st.Leader == w.GetName(), At: o.cfg.Clock.Wall()}, nil

@@ -19,8 +19,8 @@ const (
 	leaderPoll = 50 * time.Millisecond
 )
 
-// Forwarded returns the call between nodes that carries m to the leader. m.Leader must be set.
-func Forwarded[Req, Resp any](m admin.Method[Req, Resp]) peer.JSONMethod[Req, Resp] {
+// ForwardingMethod returns the call between nodes that carries m to the leader. m.Leader must be set.
+func ForwardingMethod[Req, Resp any](m admin.Method[Req, Resp]) peer.JSONMethod[Req, Resp] {
 	return peer.JSONMethod[Req, Resp]("admin.forward" + m.Path)
 }
 
@@ -36,8 +36,8 @@ func viaLeader[Req, Resp any](o *Operator, m admin.Method[Req, Resp], local hand
 		if addr == "" {
 			return resp, wire.Errorf(wire.Code_NOT_LEADER, "no leader is known")
 		}
-		resp, err = Forwarded(m).Call(ctx, o.cfg.Roster.Peers, addr, req)
-		if peer.Unsent(err) && wire.CodeOf(err) == wire.Code_UNAVAILABLE {
+		resp, err = ForwardingMethod(m).Call(ctx, o.cfg.Roster.Peers, addr, req)
+		if peer.WasNeverSent(err) && wire.CodeOf(err) == wire.Code_UNAVAILABLE {
 			err = wire.Errorf(wire.Code_NOT_LEADER, "cannot reach the last known leader: %v", err)
 		}
 		return resp, err

@@ -13,7 +13,7 @@ import (
 
 // startJobCommand returns the fields of StartJob that drains and rebalances share.
 func (o *Operator) startJobCommand(req admin.JobReq) (*wire.StartJob, error) {
-	policy, err := director.PolicyOf(req.Placement)
+	policy, err := director.ParsePolicy(req.Placement)
 	if err != nil {
 		return nil, err
 	}
@@ -41,7 +41,7 @@ func (o *Operator) startJobCommand(req admin.JobReq) (*wire.StartJob, error) {
 // startDrain starts a drain. If the node is being drained already, it updates that job with
 // the requested pace and deadline.
 func (o *Operator) startDrain(ctx context.Context, req admin.JobReq) (admin.JobInfo, error) {
-	w, err := o.cfg.Roster.Find(req.Node)
+	w, err := o.cfg.Roster.FindWorker(req.Node)
 	if err != nil {
 		return admin.JobInfo{}, err
 	}
@@ -62,7 +62,7 @@ func (o *Operator) startDrain(ctx context.Context, req admin.JobReq) (admin.JobI
 			return o.jobInfo(res[0].GetJob()), nil
 		}
 		j, err := o.proposeUpdate(ctx, &wire.UpdateJob{Job: res[0].GetJob().GetId(), Pace: c.Pace, DeadlineUs: c.DeadlineUs, By: c.By})
-		if wire.CodeOf(err) == wire.Code_JOB_ENDED { // it ended in the meantime
+		if wire.CodeOf(err) == wire.Code_JOB_ENDED { // the job ended in the meantime
 			return o.startDrain(ctx, req)
 		}
 		return j, err
@@ -88,7 +88,7 @@ func (o *Operator) rebalance(ctx context.Context, req admin.JobReq) (admin.Rebal
 	out := admin.RebalancePlan{DryRun: req.DryRun, Planned: len(plan.Moves), Left: plan.Left, Before: map[string]int{}, After: map[string]int{}}
 	names := map[string]string{}
 	for id := range plan.Before {
-		names[id] = o.cfg.Roster.Name(id)
+		names[id] = o.cfg.Roster.WorkerName(id)
 		out.Before[names[id]], out.After[names[id]] = plan.Before[id], plan.After[id]
 	}
 	for _, m := range plan.Moves {
@@ -97,7 +97,7 @@ func (o *Operator) rebalance(ctx context.Context, req admin.JobReq) (admin.Rebal
 	if req.DryRun {
 		return out, nil
 	}
-	res, err := o.cfg.Group.ProposeWait(ctx, plan.Start(c))
+	res, err := o.cfg.Group.ProposeWait(ctx, plan.StartJobCommand(c))
 	if err != nil {
 		return admin.RebalancePlan{}, err
 	}
@@ -232,7 +232,7 @@ func (o *Operator) jobInfo(j *wire.Job) admin.JobInfo {
 	}
 	info.TookUS = int64(end - min(j.GetBegunUs(), end))
 	if j.GetKind() == wire.JobKind_JOB_KIND_DRAIN {
-		info.Kind, info.Node = "drain", o.cfg.Roster.Name(j.GetWorker())
+		info.Kind, info.Node = "drain", o.cfg.Roster.WorkerName(j.GetWorker())
 	}
 	return info
 }

@@ -69,14 +69,14 @@ func (o *Operator) setQuotas(ctx context.Context, c admin.LimitsChange) error {
 		set.KeyQuota = &wire.KeyQuota{Prefix: c.Keys.Prefix, Bytes: c.Keys.Limit}
 	}
 	err := o.proposeOne(ctx, &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: set}}, "the quotas were refused: at most 100 patterns of keys have one, of 1 KiB each")
-	for err == nil && o.isCountingKeys() { // each log entry advances the count
+	for err == nil && o.isCountingQuotaUsage() { // each log entry advances the count
 		err = o.proposeOne(ctx, &wire.Command{Kind: &wire.Command_Tick{Tick: &wire.Tick{}}}, "")
 	}
 	return err
 }
 
-// isCountingKeys reports whether the existing keys of a new quota are still being counted.
-func (o *Operator) isCountingKeys() (counts bool) {
+// isCountingQuotaUsage reports whether the existing keys of a new quota are still being counted.
+func (o *Operator) isCountingQuotaUsage() (counts bool) {
 	o.cfg.State.View(func(st *store.Store) {
 		list, _ := st.KeyQuotas()
 		counts = slices.ContainsFunc(list, func(q *wire.KeyQuota) bool { return q.GetNext() != 0 })

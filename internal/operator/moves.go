@@ -44,7 +44,7 @@ func (o *Operator) migrateSession(ctx context.Context, req admin.MigrateRequest)
 	}
 	target := ""
 	if req.To != "" {
-		w, err := o.cfg.Roster.Find(req.To)
+		w, err := o.cfg.Roster.FindWorker(req.To)
 		if err != nil {
 			return admin.MigrationInfo{}, err
 		}
@@ -65,7 +65,7 @@ func (o *Operator) migrateSession(ctx context.Context, req admin.MigrateRequest)
 
 func (o *Operator) reportInfo(r migrate.Report) admin.MigrationInfo {
 	info := admin.MigrationInfo{
-		Migration: r.Migration, Session: r.Session, State: r.State.String(), From: o.cfg.Roster.Name(r.From), To: o.cfg.Roster.Name(r.To),
+		Migration: r.Migration, Session: r.Session, State: r.State.String(), From: o.cfg.Roster.WorkerName(r.From), To: o.cfg.Roster.WorkerName(r.To),
 		Epoch: r.Epoch, Reason: ReasonName(r.Reason), By: r.By, Why: r.Why, PauseUS: r.PauseUS,
 		Priority: r.Priority, Metadata: metadataOf(r.Metadata), Steps: []admin.MigrationStep{},
 	}
@@ -93,7 +93,7 @@ func (o *Operator) reportInfo(r migrate.Report) admin.MigrationInfo {
 func (o *Operator) listMigrations(_ context.Context, req admin.MigrationsReq) ([]admin.MigrationInfo, error) {
 	req.Limit = limitOrAll(req.Limit)
 	active := map[uint64]migrate.Report{}
-	running := o.cfg.Director.Active()
+	running := o.cfg.Director.ActiveMoves()
 	for _, r := range running {
 		active[r.Migration] = r
 	}
@@ -117,7 +117,7 @@ func (o *Operator) migrationInfo(m *wire.Migration) admin.MigrationInfo {
 	}
 	return admin.MigrationInfo{
 		Migration: m.GetId(), Session: m.GetSession(), State: migrate.StateOf(m.GetPhase()).String(),
-		From: o.cfg.Roster.Name(m.GetSource().GetWorker()), To: o.cfg.Roster.Name(m.GetTarget().GetWorker()), Epoch: epoch,
+		From: o.cfg.Roster.WorkerName(m.GetSource().GetWorker()), To: o.cfg.Roster.WorkerName(m.GetTarget().GetWorker()), Epoch: epoch,
 		Reason: ReasonName(m.GetReason()), By: m.GetBy(), Why: m.GetWhy(), PauseUS: m.GetPauseUs(),
 		Priority: m.GetPriority(), Metadata: metadataOf(m.GetMetadata()), Steps: []admin.MigrationStep{},
 	}

@@ -38,10 +38,10 @@ type Group interface {
 	Leader() (id, addr string)
 	Stats() cluster.Stats
 	Servers() []cluster.Server
-	Votes(ctx context.Context) (cluster.Votes, error)
-	Promote(ctx context.Context, id string) error
-	Replace(ctx context.Context, id, with string) (heir string, err error)
-	Remove(ctx context.Context, id string, leaving bool) error
+	RequestVoteCount(ctx context.Context) (cluster.Votes, error)
+	PromoteToVoter(ctx context.Context, id string) error
+	ReplaceVoter(ctx context.Context, id, with string) (heir string, err error)
+	RemoveServer(ctx context.Context, id string, leaving bool) error
 	TransferLeadership(ctx context.Context) error
 }
 
@@ -49,19 +49,19 @@ type Group interface {
 type State interface {
 	View(func(*store.Store))
 	HashAt(index uint64) (hash, at uint64, ok bool)
-	Backup(w io.Writer) error
+	WriteBackup(w io.Writer) error
 }
 
 // Director is this node's director. It is active only on the leader.
 type Director interface {
 	Migrate(ctx context.Context, req migrate.Request) (migrate.Report, error)
-	Active() []migrate.Report
+	ActiveMoves() []migrate.Report
 	AssignNow(ctx context.Context, session string) (*wire.Location, error)
 	Fence(ctx context.Context, worker string, incarnation uint64) error
 	PlanRebalance(director.RebalanceOptions) director.Rebalance
 	Jobs() []director.JobStatus
 	Failovers() []director.Failover
-	Detection() director.Detection
+	DetectionStatus() director.Detection
 }
 
 // Keys serves the methods for keys and tokens. *keyring.Keyring implements it.

@@ -47,7 +47,7 @@ func (l *testLog) View(fn func(*store.Store)) {
 
 func (l *testLog) HashAt(uint64) (hash, at uint64, ok bool) { return 0, 0, true }
 
-func (l *testLog) Backup(w io.Writer) error { return l.backup(w) }
+func (l *testLog) WriteBackup(w io.Writer) error { return l.backup(w) }
 
 func (l *testLog) apply(cmds ...*wire.Command) []*wire.Result {
 	l.mu.Lock()
@@ -78,13 +78,15 @@ func (testGroup) Servers() []cluster.Server {
 	return []cluster.Server{{ID: "n1", Voter: true}, {ID: "n2", Voter: true}}
 }
 
-func (testGroup) Votes(context.Context) (cluster.Votes, error) { return cluster.Votes{}, nil }
+func (testGroup) RequestVoteCount(context.Context) (cluster.Votes, error) {
+	return cluster.Votes{}, nil
+}
 
 // idleDirector has no jobs and no suspects. The methods that it lacks panic.
 type idleDirector struct{ Director }
 
-func (idleDirector) Jobs() []director.JobStatus    { return nil }
-func (idleDirector) Detection() director.Detection { return director.Detection{} }
+func (idleDirector) Jobs() []director.JobStatus          { return nil }
+func (idleDirector) DetectionStatus() director.Detection { return director.Detection{} }
 
 // startOperators serves the Operators n1 and n2 on loopback; n1 leads. It returns their log, and
 // a client of n2. edit may be nil.

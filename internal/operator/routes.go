@@ -13,58 +13,58 @@ import (
 func (o *Operator) addRoutes() {
 	keys, access := o.cfg.Keys, o.cfg.Access
 
-	bind(o, admin.MethodStatus, infallible(o.Status))
-	bind(o, admin.MethodMembers, infallible(func(context.Context) []admin.Member { return o.listMembers() }))
-	bind(o, admin.MethodVerify, o.verify)
-	bind(o, admin.MethodOwnershipIntervals, o.listIntervals)
-	bind(o, admin.MethodFailovers, o.listFailovers)
-	bind(o, admin.MethodLimits, o.getLimits)
-	bind(o, admin.MethodSetLimits, o.setLimits)
+	addRoute(o, admin.MethodStatus, asHandler(o.Status))
+	addRoute(o, admin.MethodMembers, asHandler(func(context.Context) []admin.Member { return o.listMembers() }))
+	addRoute(o, admin.MethodVerify, o.verifyCluster)
+	addRoute(o, admin.MethodOwnershipIntervals, o.listIntervals)
+	addRoute(o, admin.MethodFailovers, o.listFailovers)
+	addRoute(o, admin.MethodLimits, o.getLimits)
+	addRoute(o, admin.MethodSetLimits, o.setLimits)
 	o.routes[admin.MethodDebug.Path] = jsonRoute(o.cfg.Local.Debug) // also while the node is starting
 	o.routes[admin.MethodBackup.Path] = o.serveBackup
 
-	bind(o, admin.MethodSessions, o.listSessions)
-	bind(o, admin.MethodUnownedSessions, o.listUnowned)
-	bind(o, admin.MethodSession, o.showSession)
-	bind(o, admin.MethodExplain, o.explain)
-	bind(o, admin.MethodReadSession, o.readSession)
-	bind(o, admin.MethodCloseSession, o.closeSession)
-	bind(o, admin.MethodReplaceSecret, access.ReplaceSecret)
+	addRoute(o, admin.MethodSessions, o.listSessions)
+	addRoute(o, admin.MethodUnownedSessions, o.listUnowned)
+	addRoute(o, admin.MethodSession, o.showSession)
+	addRoute(o, admin.MethodExplain, o.explainSession)
+	addRoute(o, admin.MethodReadSession, o.readSession)
+	addRoute(o, admin.MethodCloseSession, o.closeSession)
+	addRoute(o, admin.MethodReplaceSecret, access.ReplaceSecret)
 
-	bind(o, admin.MethodClients, access.Clients)
-	bind(o, admin.MethodDisconnect, access.Disconnect)
-	bind(o, admin.MethodRevocations, access.Revocations)
-	bind(o, admin.MethodLiftRevocation, access.LiftRevocation)
-	bind(o, admin.MethodConnections, o.listConnections)
-	bind(o, admin.MethodMigrateConnection, o.migrateConnection)
+	addRoute(o, admin.MethodClients, access.Clients)
+	addRoute(o, admin.MethodDisconnect, access.Disconnect)
+	addRoute(o, admin.MethodRevocations, access.Revocations)
+	addRoute(o, admin.MethodLiftRevocation, access.LiftRevocation)
+	addRoute(o, admin.MethodConnections, o.listConnections)
+	addRoute(o, admin.MethodMigrateConnection, o.migrateConnection)
 
-	bind(o, admin.MethodMigrate, o.migrateSession)
-	bind(o, admin.MethodMigrations, o.listMigrations)
-	bind(o, admin.MethodAbortMigration, o.abortMigration)
-	bind(o, admin.MethodDrain, o.startDrain)
-	bind(o, admin.MethodUndrain, o.undrain)
-	bind(o, admin.MethodRebalance, o.rebalance)
-	bind(o, admin.MethodJobs, o.listJobs)
-	bind(o, admin.MethodUpdateJob, o.updateJob)
+	addRoute(o, admin.MethodMigrate, o.migrateSession)
+	addRoute(o, admin.MethodMigrations, o.listMigrations)
+	addRoute(o, admin.MethodAbortMigration, o.abortMigration)
+	addRoute(o, admin.MethodDrain, o.startDrain)
+	addRoute(o, admin.MethodUndrain, o.undrainNode)
+	addRoute(o, admin.MethodRebalance, o.rebalance)
+	addRoute(o, admin.MethodJobs, o.listJobs)
+	addRoute(o, admin.MethodUpdateJob, o.updateJob)
 
-	bind(o, admin.MethodFence, o.fence)
-	bind(o, admin.MethodKill, o.kill)
-	bind(o, admin.MethodLeave, o.leave)
-	bind(o, admin.MethodTransferLeader, o.transferLeader)
-	bind(o, admin.MethodPromote, o.promote)
-	bind(o, admin.MethodReplace, o.replace)
-	bind(o, admin.MethodRemoveServer, o.removeServer)
+	addRoute(o, admin.MethodFence, o.fenceNode)
+	addRoute(o, admin.MethodKill, o.killNode)
+	addRoute(o, admin.MethodLeave, o.makeNodeLeave)
+	addRoute(o, admin.MethodTransferLeader, o.transferLeader)
+	addRoute(o, admin.MethodPromote, o.promoteServer)
+	addRoute(o, admin.MethodReplace, o.replaceVoter)
+	addRoute(o, admin.MethodRemoveServer, o.removeServer)
 
-	bind(o, admin.MethodKeys, infallible(keys.Describe))
-	bind(o, admin.MethodRotateKeys, keys.Rotate)
-	bind(o, admin.MethodWebHashes, o.webHashes)
-	bind(o, admin.MethodCreateOpenToken, keys.CreateOpenToken)
-	bind(o, admin.MethodJoinTokens, infallible(func(context.Context) []admin.JoinTokenInfo { return keys.JoinTokens() }))
-	bind(o, admin.MethodCreateJoinToken, keys.CreateJoinToken)
-	bind(o, admin.MethodRevokeJoinToken, keys.RevokeJoinToken)
+	addRoute(o, admin.MethodKeys, asHandler(keys.Describe))
+	addRoute(o, admin.MethodRotateKeys, keys.Rotate)
+	addRoute(o, admin.MethodWebHashes, o.webHashes)
+	addRoute(o, admin.MethodCreateOpenToken, keys.CreateOpenToken)
+	addRoute(o, admin.MethodJoinTokens, asHandler(func(context.Context) []admin.JoinTokenInfo { return keys.JoinTokens() }))
+	addRoute(o, admin.MethodCreateJoinToken, keys.CreateJoinToken)
+	addRoute(o, admin.MethodRevokeJoinToken, keys.RevokeJoinToken)
 }
 
-// Calls between the Operators of different nodes. See also Forwarded.
+// Calls between the Operators of different nodes. See also ForwardingMethod.
 const (
 	callReport    peer.JSONMethod[struct{}, nodeReport]                           = "node.local"
 	callIntervals peer.JSONMethod[intervalsReq, []admin.OwnershipInterval]        = "node.servings"
@@ -85,7 +85,7 @@ func (o *Operator) registerPeerCalls() {
 	callConns.Register(s, whenReady(o, o.localConnections))
 	callMoveConn.Register(s, whenReady(o, o.moveConnection))
 	callKill.Register(s, o.serveKill)
-	callLeave.Register(s, whenReady(o, o.leave))
+	callLeave.Register(s, whenReady(o, o.makeNodeLeave))
 	peer.RegisterFunc(s, callHash, func(_ context.Context, req *wire.StateHashReq) (*wire.StateHashResp, error) {
 		return o.stateHash(req.GetIndex())
 	})
@@ -113,10 +113,10 @@ func (o *Operator) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// bind makes fn the handler of m.
-func bind[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn handler[Req, Resp]) {
+// addRoute makes fn the handler of m.
+func addRoute[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn handler[Req, Resp]) {
 	if m.Leader {
-		Forwarded(m).Register(o.cfg.Services, fn)
+		ForwardingMethod(m).Register(o.cfg.Services, fn)
 		fn = viaLeader(o, m, fn)
 	}
 	o.routes[m.Path] = jsonRoute(whenReady(o, fn))
@@ -147,7 +147,7 @@ func whenReady[Req, Resp any](o *Operator, fn handler[Req, Resp]) handler[Req, R
 	}
 }
 
-// infallible adapts a function that takes no request and cannot fail.
-func infallible[Resp any](fn func(context.Context) Resp) handler[struct{}, Resp] {
+// asHandler adapts a function that takes no request and cannot fail.
+func asHandler[Resp any](fn func(context.Context) Resp) handler[struct{}, Resp] {
 	return func(ctx context.Context, _ struct{}) (Resp, error) { return fn(ctx), nil }
 }

@@ -30,15 +30,15 @@ func (o *Operator) findServer(name string) (string, error) {
 	return "", wire.Errorf(wire.Code_UNKNOWN_SERVER, "the cluster has no server %q: `baton raft peers` lists them", name)
 }
 
-func (o *Operator) promote(ctx context.Context, req admin.NodeRef) (admin.ServerChange, error) {
+func (o *Operator) promoteServer(ctx context.Context, req admin.NodeRef) (admin.ServerChange, error) {
 	id, err := o.findServer(req.Node)
 	if err != nil {
 		return admin.ServerChange{}, err
 	}
-	return admin.ServerChange{Node: o.cfg.Roster.Name(id)}, o.cfg.Group.Promote(ctx, id)
+	return admin.ServerChange{Node: o.cfg.Roster.WorkerName(id)}, o.cfg.Group.PromoteToVoter(ctx, id)
 }
 
-func (o *Operator) replace(ctx context.Context, req admin.ReplaceRequest) (admin.ServerChange, error) {
+func (o *Operator) replaceVoter(ctx context.Context, req admin.ReplaceRequest) (admin.ServerChange, error) {
 	id, err := o.findServer(req.Node)
 	if err != nil {
 		return admin.ServerChange{}, err
@@ -49,8 +49,8 @@ func (o *Operator) replace(ctx context.Context, req admin.ReplaceRequest) (admin
 			return admin.ServerChange{}, err
 		}
 	}
-	heir, err := o.cfg.Group.Replace(ctx, id, with)
-	return admin.ServerChange{Node: o.cfg.Roster.Name(id), Heir: o.cfg.Roster.Name(heir)}, err
+	heir, err := o.cfg.Group.ReplaceVoter(ctx, id, with)
+	return admin.ServerChange{Node: o.cfg.Roster.WorkerName(id), Heir: o.cfg.Roster.WorkerName(heir)}, err
 }
 
 // removeServer removes a server from Raft's configuration, and deletes its worker if that owns
@@ -70,10 +70,10 @@ func (o *Operator) removeServer(ctx context.Context, req admin.RemoveRequest) (a
 		owned = st.OwnsAnySession(id)
 	})
 	if req.Leaving && owned {
-		return admin.ServerChange{}, wire.Errorf(wire.Code_SESSIONS_LEFT, "node %s still owns sessions", o.cfg.Roster.Name(id))
+		return admin.ServerChange{}, wire.Errorf(wire.Code_SESSIONS_LEFT, "node %s still owns sessions", o.cfg.Roster.WorkerName(id))
 	}
-	change := admin.ServerChange{Node: o.cfg.Roster.Name(id)}
-	if err := o.cfg.Group.Remove(ctx, id, req.Leaving); err != nil || row == nil {
+	change := admin.ServerChange{Node: o.cfg.Roster.WorkerName(id)}
+	if err := o.cfg.Group.RemoveServer(ctx, id, req.Leaving); err != nil || row == nil {
 		return change, err
 	}
 	res, err := o.cfg.Group.ProposeWait(ctx, &wire.Command{Kind: &wire.Command_RemoveWorker{RemoveWorker: &wire.RemoveWorker{
@@ -127,10 +127,10 @@ func (o *Operator) RemoveStaleWorkers(ctx context.Context) {
 	}
 }
 
-// leave makes the named node leave the cluster and stop. An empty name means this node.
-func (o *Operator) leave(ctx context.Context, req admin.NodeRef) (admin.ServerChange, error) {
+// makeNodeLeave makes the named node leave the cluster and stop. An empty name means this node.
+func (o *Operator) makeNodeLeave(ctx context.Context, req admin.NodeRef) (admin.ServerChange, error) {
 	if req.Node != "" && req.Node != o.cfg.Name && req.Node != o.cfg.ID {
-		w, err := o.cfg.Roster.Find(req.Node)
+		w, err := o.cfg.Roster.FindWorker(req.Node)
 		if err != nil {
 			return admin.ServerChange{}, err
 		}
@@ -165,9 +165,9 @@ func (o *Operator) unregisteredNodes(servers []cluster.Server) (out []admin.Node
 	return out
 }
 
-// undrain lets a node accept sessions again.
-func (o *Operator) undrain(ctx context.Context, req admin.NodeRef) (struct{}, error) {
-	w, err := o.cfg.Roster.Find(req.Node)
+// undrainNode lets a node accept sessions again.
+func (o *Operator) undrainNode(ctx context.Context, req admin.NodeRef) (struct{}, error) {
+	w, err := o.cfg.Roster.FindWorker(req.Node)
 	if err != nil {
 		return struct{}{}, err
 	}
@@ -176,8 +176,8 @@ func (o *Operator) undrain(ctx context.Context, req admin.NodeRef) (struct{}, er
 	}}}, fmt.Sprintf("node %s is fenced: it must register again first", req.Node))
 }
 
-func (o *Operator) fence(ctx context.Context, req admin.NodeRef) (struct{}, error) {
-	w, err := o.cfg.Roster.Find(req.Node)
+func (o *Operator) fenceNode(ctx context.Context, req admin.NodeRef) (struct{}, error) {
+	w, err := o.cfg.Roster.FindWorker(req.Node)
 	if err != nil {
 		return struct{}{}, err
 	}

@@ -21,7 +21,7 @@ func (o *Operator) listSessions(_ context.Context, f admin.SessionFilter) ([]adm
 	}
 	id := ""
 	if f.Owner != "" {
-		w, err := o.cfg.Roster.Find(f.Owner)
+		w, err := o.cfg.Roster.FindWorker(f.Owner)
 		if err != nil {
 			return nil, err
 		}
@@ -87,7 +87,7 @@ func (o *Operator) sessionInfo(s store.Summary, now uint64) admin.SessionInfo {
 		TTLS: int64(s.TTLUS / 1e6), ExpiresInS: -1, Bytes: s.Bytes, Migration: s.Migration,
 	}
 	if s.Valid {
-		i.Owner = o.cfg.Roster.Name(s.Owner.GetWorker())
+		i.Owner = o.cfg.Roster.WorkerName(s.Owner.GetWorker())
 	}
 	if s.ExpiresUS != 0 {
 		i.ExpiresInS = max(0, int64(s.ExpiresUS)-int64(now)) / 1e6
@@ -142,10 +142,10 @@ func stateDigest(row *wire.SessionRow) uint64 {
 	return wire.Digest(&wire.Write{Changes: row.GetState()})
 }
 
-func (o *Operator) explain(ctx context.Context, ref admin.SessionRef) (admin.Explanation, error) {
+func (o *Operator) explainSession(ctx context.Context, ref admin.SessionRef) (admin.Explanation, error) {
 	id := ref.ID
 	row, _, _, err := o.loadSession(ctx, id)
-	e := admin.Explanation{ID: id, Changes: []admin.OwnerChange{}, Acts: o.listActs(id)}
+	e := admin.Explanation{ID: id, Changes: []admin.OwnerChange{}, Acts: o.listAuditRecords(id)}
 	if wire.CodeOf(err) == wire.Code_UNAVAILABLE || err != nil && len(e.Acts) == 0 {
 		return admin.Explanation{}, err
 	}
@@ -154,8 +154,8 @@ func (o *Operator) explain(ctx context.Context, ref admin.SessionRef) (admin.Exp
 	}
 	for _, h := range row.GetHistory() {
 		e.Changes = append(e.Changes, admin.OwnerChange{
-			Epoch: h.GetEpoch(), Owner: o.cfg.Roster.Name(h.GetOwner().GetWorker()), Incarnation: h.GetOwner().GetIncarnation(),
-			From: o.cfg.Roster.Name(h.GetFrom()), Index: h.GetIndex(), At: time.UnixMicro(h.GetWallUs()).UTC(),
+			Epoch: h.GetEpoch(), Owner: o.cfg.Roster.WorkerName(h.GetOwner().GetWorker()), Incarnation: h.GetOwner().GetIncarnation(),
+			From: o.cfg.Roster.WorkerName(h.GetFrom()), Index: h.GetIndex(), At: time.UnixMicro(h.GetWallUs()).UTC(),
 			Reason: h.GetReason(), By: h.GetBy(), Migration: h.GetMigration(), PauseUS: h.GetPauseUs(),
 		})
 	}

@@ -37,7 +37,7 @@ type nodeReport struct {
 }
 
 func (o *Operator) localReport(context.Context, struct{}) (nodeReport, error) {
-	st, found := o.cfg.Group.Stats(), o.cfg.Director.Detection()
+	st, found := o.cfg.Group.Stats(), o.cfg.Director.DetectionStatus()
 	r := nodeReport{
 		LocalStatus: o.cfg.Local.Status(), Applied: st.Applied, FsyncP99: st.FsyncP99.Microseconds(), Writes: st.LogWrites,
 		Batch:    admin.Batch{Entries: st.Entries, Commands: st.Commands},
@@ -51,7 +51,7 @@ func (o *Operator) localReport(context.Context, struct{}) (nodeReport, error) {
 
 // Status combines the replicated state with a report from each node.
 func (o *Operator) Status(ctx context.Context) admin.Status {
-	reports, _ := roster.Gather(ctx, o.cfg.Roster, o.cfg.Roster.Workers(), callReport, struct{}{}, o.localReport)
+	reports, _ := roster.CallWorkers(ctx, o.cfg.Roster, o.cfg.Roster.Workers(), callReport, struct{}{}, o.localReport)
 	votes := o.countVotes(ctx)
 	leaderID, leaderAddr := o.cfg.Group.Leader()
 	stats := o.cfg.Group.Stats()
@@ -146,7 +146,7 @@ func failureTolerance(sound, quorum int, led bool) int {
 func (o *Operator) countVotes(ctx context.Context) cluster.Votes {
 	ctx, cancel := context.WithTimeout(ctx, 2*roster.CallTimeout)
 	defer cancel()
-	v, err := o.cfg.Group.Votes(ctx)
+	v, err := o.cfg.Group.RequestVoteCount(ctx)
 	if err != nil {
 		o.cfg.Log.Debug("the votes cannot be counted", "err", err)
 	}

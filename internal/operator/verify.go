@@ -18,9 +18,9 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// verify compares, across all reachable nodes, the hashes of the replicated state at one
+// verifyCluster compares, across all reachable nodes, the hashes of the replicated state at one
 // index, and the intervals in which each node has served sessions.
-func (o *Operator) verify(ctx context.Context, _ struct{}) (admin.Verdict, error) {
+func (o *Operator) verifyCluster(ctx context.Context, _ struct{}) (admin.Verdict, error) {
 	if err := o.cfg.CatchUp(ctx); err != nil {
 		return admin.Verdict{}, err
 	}
@@ -28,7 +28,7 @@ func (o *Operator) verify(ctx context.Context, _ struct{}) (admin.Verdict, error
 	intervals, unreachable := o.gatherIntervals(ctx)
 	v.Unreachable = append(v.Unreachable, unreachable...)
 	checkIntervals(&v, intervals)
-	o.checkHistory(&v, intervals)
+	o.checkIntervalsAgainstLog(&v, intervals)
 	if err := o.compareHashes(ctx, &v); err != nil {
 		return admin.Verdict{}, err
 	}
@@ -155,8 +155,8 @@ func checkIntervals(v *admin.Verdict, intervals []admin.OwnershipInterval) {
 	}
 }
 
-// checkHistory compares the intervals with the owners that the log records.
-func (o *Operator) checkHistory(v *admin.Verdict, intervals []admin.OwnershipInterval) {
+// checkIntervalsAgainstLog compares the intervals with the owners that the log records.
+func (o *Operator) checkIntervalsAgainstLog(v *admin.Verdict, intervals []admin.OwnershipInterval) {
 	owners := map[string]map[uint64]*wire.Owner{}
 	for _, s := range intervals {
 		byEpoch, known := owners[s.Session]
@@ -169,10 +169,10 @@ func (o *Operator) checkHistory(v *admin.Verdict, intervals []admin.OwnershipInt
 			})
 			owners[s.Session] = byEpoch
 		}
-		if owner := byEpoch[s.Epoch]; owner != nil && (owner.GetIncarnation() != s.Incarnation || o.cfg.Roster.Name(owner.GetWorker()) != s.Worker) {
+		if owner := byEpoch[s.Epoch]; owner != nil && (owner.GetIncarnation() != s.Incarnation || o.cfg.Roster.WorkerName(owner.GetWorker()) != s.Worker) {
 			v.DoubleOwned++
 			v.Violations = append(v.Violations, fmt.Sprintf("session %q: %s served epoch %d, which the log gave to %s",
-				s.Session, s.Worker, s.Epoch, o.cfg.Roster.Name(owner.GetWorker())))
+				s.Session, s.Worker, s.Epoch, o.cfg.Roster.WorkerName(owner.GetWorker())))
 		}
 	}
 }

@@ -69,10 +69,10 @@ func (c *clientConn) start() {
 	}
 }
 
-// stale reports whether a new call needs a fresh connection: this connection
+// needsReplacement reports whether a new call needs a fresh connection: this connection
 // has ended, or was opened before we knew our cluster's id and so was not
 // checked.
-func (c *clientConn) stale() bool {
+func (c *clientConn) needsReplacement() bool {
 	return c.ctx.Err() != nil || len(c.ours) == 0 && len(c.peers.cfg.ClusterID()) > 0
 }
 
@@ -101,11 +101,11 @@ func (c *clientConn) call(ctx context.Context, method string, body []byte) ([]by
 		call.TimeoutUs = uint64(left.Microseconds()) + 1
 	}
 	answer := make(chan *wire.PeerAnswer, 1)
-	id, err := c.register(answer)
+	id, err := c.registerCall(answer)
 	if err != nil {
 		return nil, err
 	}
-	defer c.unregister(id)
+	defer c.unregisterCall(id)
 	if err := c.writer.send(&wire.PeerFrame{Id: id, Kind: &wire.PeerFrame_Call{Call: call}}); err != nil {
 		return nil, err
 	}
@@ -115,7 +115,7 @@ func (c *clientConn) call(ctx context.Context, method string, body []byte) ([]by
 	case <-ctx.Done():
 		// The peer may cancel the handler. A late response is ignored.
 		_ = c.writer.send(&wire.PeerFrame{Id: id, Kind: &wire.PeerFrame_Cancel{Cancel: &wire.PeerCancel{}}})
-		c.probe()
+		c.retireIfUnresponsive()
 		return nil, contextError(ctx.Err(), method, c.addr)
 	case <-c.ctx.Done():
 		select {
@@ -134,7 +134,7 @@ func unpackResponse(a *wire.PeerAnswer) ([]byte, error) {
 	return a.Body, nil
 }
 
-func (c *clientConn) register(answer chan *wire.PeerAnswer) (uint64, error) {
+func (c *clientConn) registerCall(answer chan *wire.PeerAnswer) (uint64, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.err != nil || c.retired || c.ctx.Err() != nil {
@@ -145,23 +145,25 @@ func (c *clientConn) register(answer chan *wire.PeerAnswer) (uint64, error) {
 	return c.nextID, nil
 }
 
-// progress returns a counter that rises whenever the peer shows that it is
+// activityCount returns a counter that rises whenever the peer shows that it is
 // alive.
-func (c *clientConn) progress() uint64 { return c.reader.reads.Load() + c.writer.chunksAccepted.Load() }
+func (c *clientConn) activityCount() uint64 {
+	return c.reader.reads.Load() + c.writer.chunksAccepted.Load()
+}
 
-// probe pings a connection on which a call was abandoned. If it makes no
+// retireIfUnresponsive pings a connection on which a call was abandoned. If it makes no
 // progress within probeTimeout, it is retired. The peer may have lost power and
 // restarted, and TCP's backoff would stall this connection for as long as the
 // peer was down.
-func (c *clientConn) probe() {
+func (c *clientConn) retireIfUnresponsive() {
 	if !c.probing.CompareAndSwap(false, true) {
 		return
 	}
-	before := c.progress()
+	before := c.activityCount()
 	_ = c.writer.send(pingCall)
 	c.peers.cfg.Clock.AfterFunc(probeTimeout, func() {
 		c.probing.Store(false)
-		if c.progress() != before {
+		if c.activityCount() != before {
 			return
 		}
 		c.peers.mu.Lock()
@@ -171,7 +173,7 @@ func (c *clientConn) probe() {
 	})
 }
 
-func (c *clientConn) unregister(id uint64) {
+func (c *clientConn) unregisterCall(id uint64) {
 	c.mu.Lock()
 	delete(c.calls, id)
 	last := c.retired && len(c.calls) == 0
@@ -228,13 +230,13 @@ func (c *clientConn) handleFrame(f *wire.PeerFrame) error {
 	if err := c.peers.checkCluster(c.theirs.ClusterId); err != nil {
 		return err
 	}
-	c.deliver(f.Id, a)
+	c.deliverResponse(f.Id, a)
 	return nil
 }
 
-// deliver passes a response to its call. If the caller has given up, the
+// deliverResponse passes a response to its call. If the caller has given up, the
 // response is dropped.
-func (c *clientConn) deliver(id uint64, a *wire.PeerAnswer) {
+func (c *clientConn) deliverResponse(id uint64, a *wire.PeerAnswer) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if answer, ok := c.calls[id]; ok {

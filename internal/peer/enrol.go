@@ -58,12 +58,12 @@ func (e *Enrolment) Serve(c net.Conn) {
 	default:
 		return
 	}
-	_ = c.SetDeadline(env.Deadline(enrolReadTimeout))
+	_ = c.SetDeadline(env.DeadlineAfter(enrolReadTimeout))
 	req := &wire.EnrolReq{}
 	if err := readMessage(c, req); err != nil {
 		return
 	}
-	_ = c.SetDeadline(env.Deadline(enrolTimeout))
+	_ = c.SetDeadline(env.DeadlineAfter(enrolTimeout))
 	ctx, cancel := context.WithTimeout(context.Background(), enrolTimeout)
 	defer cancel()
 	resp, err := e.handleRequest(ctx, req)

@@ -67,8 +67,8 @@ func TestHTTPErrors(t *testing.T) {
 		"foreign certificate": {foreign, addr, "/", "", wire.Code_NOT_AUTHORISED, true},
 	} {
 		err := newHTTPClient(t, env.OSClock{}, c.conf).Post(t.Context(), c.addr, c.path, []byte(c.body), io.Discard)
-		if wire.CodeOf(err) != c.want || Unsent(err) != c.unsent {
-			t.Errorf("%s: %v, unsent %v; want %v, %v", name, err, Unsent(err), c.want, c.unsent)
+		if wire.CodeOf(err) != c.want || WasNeverSent(err) != c.unsent {
+			t.Errorf("%s: %v, unsent %v; want %v, %v", name, err, WasNeverSent(err), c.want, c.unsent)
 		}
 	}
 }
@@ -85,8 +85,8 @@ func TestHTTPContext(t *testing.T) {
 		left <- time.Until(deadline)
 	})
 	err := newHTTPClient(t, env.OSClock{}, pkitest.Admin(t).PeerClient(rpcnet.ALPNAdmin)).Post(ctx, addr, "/", nil, io.Discard)
-	if !errors.Is(err, context.Canceled) || Unsent(err) {
-		t.Errorf("got %v, unsent %v", err, Unsent(err))
+	if !errors.Is(err, context.Canceled) || WasNeverSent(err) {
+		t.Errorf("got %v, unsent %v", err, WasNeverSent(err))
 	}
 	if d := <-left; d <= 0 || d > 2*time.Minute {
 		t.Errorf("the handler ended %v before its deadline", d)

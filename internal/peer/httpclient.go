@@ -27,7 +27,7 @@ const (
 	httpDialsMax = 16
 	// httpMissedPingsMax is after how many failed pings in a row a pending request fails.
 	httpMissedPingsMax = 2
-	// httpReachedFor is how long after a response Reach assumes that the node is still up.
+	// httpReachedFor is how long after a response CheckReachable assumes that the node is still up.
 	httpReachedFor = time.Second
 )
 
@@ -65,7 +65,7 @@ func (c *HTTPClient) Close() {
 	c.transport.CloseIdleConnections()
 }
 
-func (c *HTTPClient) host(addr string) *httpHost {
+func (c *HTTPClient) hostState(addr string) *httpHost {
 	h, _ := c.hosts.LoadOrStore(addr, &httpHost{dials: make(chan struct{}, httpDialsMax)})
 	return h.(*httpHost)
 }
@@ -74,7 +74,7 @@ func (c *HTTPClient) host(addr string) *httpHost {
 func (c *HTTPClient) dial(ctx context.Context, _, addr string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	dials := c.host(addr).dials
+	dials := c.hostState(addr).dials
 	select {
 	case dials <- struct{}{}:
 		defer func() { <-dials }()
@@ -97,9 +97,9 @@ func (c *HTTPClient) dial(ctx context.Context, _, addr string) (net.Conn, error)
 	return httpConn{conn}, nil
 }
 
-// Reach returns nil if the node at addr responds, or has done so a moment ago.
-func (c *HTTPClient) Reach(ctx context.Context, addr string) error {
-	if c.clock.Now() < time.Duration(c.host(addr).reachedUntil.Load()) {
+// CheckReachable returns nil if the node at addr responds, or has done so a moment ago.
+func (c *HTTPClient) CheckReachable(ctx context.Context, addr string) error {
+	if c.clock.Now() < time.Duration(c.hostState(addr).reachedUntil.Load()) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
@@ -108,22 +108,22 @@ func (c *HTTPClient) Reach(ctx context.Context, addr string) error {
 }
 
 // Post sends a JSON body to path at addr, and copies the body of a successful response to
-// out. It returns the errors of [Peers.Call] or of out; [Unsent] applies to them.
+// out. It returns the errors of [Peers.Call] or of out; [WasNeverSent] applies to them.
 func (c *HTTPClient) Post(ctx context.Context, addr, path string, body []byte, out io.Writer) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	go c.watch(ctx, addr, cancel)
+	go c.pingUntilDone(ctx, addr, cancel)
 	return c.roundTrip(ctx, addr, path, body, out)
 }
 
-// watch pings addr until ctx ends, and calls fail if the node stops responding. TCP does not
+// pingUntilDone pings addr until ctx ends, and calls fail if the node stops responding. TCP does not
 // detect a process that is frozen.
-func (c *HTTPClient) watch(ctx context.Context, addr string, fail context.CancelCauseFunc) {
+func (c *HTTPClient) pingUntilDone(ctx context.Context, addr string, fail context.CancelCauseFunc) {
 	for missed := 0; missed < httpMissedPingsMax; {
 		if env.Sleep(ctx, c.clock, keepaliveInterval) != nil {
 			return
 		}
-		if missed++; c.Reach(ctx, addr) == nil {
+		if missed++; c.CheckReachable(ctx, addr) == nil {
 			missed = 0
 		}
 	}
@@ -155,12 +155,12 @@ func (c *HTTPClient) roundTrip(ctx context.Context, addr, path string, body []by
 			return unsentError{err}
 		}
 		if ctx.Err() == nil {
-			c.transport.CloseIdleConnections() // they may lead to the same dead process
+			c.transport.CloseIdleConnections() // idle connections may lead to the same dead process
 		}
 		return err
 	}
 	defer resp.Body.Close()
-	c.host(addr).reachedUntil.Store(int64(c.clock.Now() + httpReachedFor))
+	c.hostState(addr).reachedUntil.Store(int64(c.clock.Now() + httpReachedFor))
 	in := readerFunc(func(b []byte) (int, error) {
 		n, err := resp.Body.Read(b)
 		if err != nil && err != io.EOF {
@@ -177,9 +177,10 @@ func (c *HTTPClient) roundTrip(ctx context.Context, addr, path string, body []by
 
 var errClientClosed = wire.Errorf(wire.Code_SHUTTING_DOWN, "the client is closed")
 
-// transportFailure gives a code to an error of net/http, and makes the next Reach of addr ping.
+// transportFailure gives a code to an error of net/http, and makes the next CheckReachable of
+// addr ping.
 func (c *HTTPClient) transportFailure(ctx context.Context, err error, addr, path string) error {
-	c.host(addr).reachedUntil.Store(0)
+	c.hostState(addr).reachedUntil.Store(0)
 	var typed *wire.Error
 	switch {
 	case errors.As(err, &typed): // from dial, watch or Close

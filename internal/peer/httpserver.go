@@ -63,7 +63,7 @@ func NewHTTPServer(handler http.Handler, log *slog.Logger) *HTTPServer {
 			}
 		},
 	}
-	s.wg.Go(func() { _ = s.server.Serve(s.listener) }) // it fails only after Close
+	s.wg.Go(func() { _ = s.server.Serve(s.listener) }) // Serve fails only after Close
 	return s
 }
 
@@ -160,7 +160,7 @@ func WriteError(w http.ResponseWriter, err error) {
 func writeBody(w http.ResponseWriter, status int, body []byte) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	_, _ = w.Write(append(body, '\n')) // it fails only if the client is gone
+	_, _ = w.Write(append(body, '\n')) // Write fails only if the client is gone
 }
 
 // httpStatus returns the status of an error response. HTTPClient uses only the code in the body.
@@ -191,7 +191,7 @@ func httpStatus(code wire.Code) int {
 type httpConn struct{ net.Conn }
 
 func (c httpConn) Write(b []byte) (int, error) {
-	_ = c.SetWriteDeadline(env.Deadline(httpWriteTimeout))
+	_ = c.SetWriteDeadline(env.DeadlineAfter(httpWriteTimeout))
 	return c.Conn.Write(b)
 }
 

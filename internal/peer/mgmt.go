@@ -137,7 +137,7 @@ func (m *Mgmt) Serve() error {
 	for {
 		raw, err := m.ln.Accept()
 		if err == nil {
-			m.admit(raw)
+			m.startHandshake(raw)
 			continue
 		}
 		if m.ctx.Err() != nil {
@@ -172,8 +172,8 @@ func (m *Mgmt) Close() error {
 	return nil
 }
 
-// admit registers a connection and starts its handshake on a new goroutine.
-func (m *Mgmt) admit(raw net.Conn) {
+// startHandshake registers a connection and starts its handshake on a new goroutine.
+func (m *Mgmt) startHandshake(raw net.Conn) {
 	if tcp, ok := raw.(*net.TCPConn); ok {
 		_ = tcp.SetKeepAliveConfig(mgmtKeepAlive)
 	}
@@ -202,7 +202,7 @@ func (m *Mgmt) handshake(c *mgmtConn) {
 	t := rpcnet.CarrierOf(m.cfg.Network).SecureServer(c, m.cfg.TLS)
 	// One deadline for the whole handshake, so that a peer cannot extend it by
 	// trickling bytes.
-	_ = c.SetDeadline(env.Deadline(m.cfg.HandshakeTimeout))
+	_ = c.SetDeadline(env.DeadlineAfter(m.cfg.HandshakeTimeout))
 	err := t.HandshakeContext(m.ctx)
 	m.unauthenticated.Remove(c.Conn)
 	fn, ok := m.finishHandshake(c, t.ConnectionState().NegotiatedProtocol)

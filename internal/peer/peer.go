@@ -181,9 +181,9 @@ type unsentError struct{ error }
 
 func (e unsentError) Unwrap() error { return e.error }
 
-// Unsent reports whether the call that failed with err was never sent, so that
+// WasNeverSent reports whether the call that failed with err was never sent, so that
 // it is safe to retry.
-func Unsent(err error) bool {
+func WasNeverSent(err error) bool {
 	var e unsentError
 	return errors.As(err, &e)
 }
@@ -241,7 +241,7 @@ func (p *Peers) getConn(ctx context.Context, addr, method string) (*clientConn, 
 		return nil, wire.Errorf(wire.Code_SHUTTING_DOWN, "this node is shutting down")
 	}
 	slot := p.slots[addr]
-	if slot != nil && slot.conn != nil && slot.conn.stale() {
+	if slot != nil && slot.conn != nil && slot.conn.needsReplacement() {
 		delete(p.slots, addr)
 		slot.conn.retire()
 		slot = nil
@@ -300,7 +300,7 @@ func (p *Peers) dial(addr string) (*clientConn, error) {
 	defer cancel()
 	var ours, theirs *wire.PeerHello
 	conn, err := dialSecure(ctx, p.cfg.Network, p.cfg.TLS, addr, func(c net.Conn) (err error) {
-		ours = p.hello()
+		ours = p.newHello()
 		if theirs, err = exchangeHellos(c, ours); err != nil {
 			return err
 		}
@@ -346,7 +346,7 @@ func dialSecure(ctx context.Context, network env.Network, conf *tls.Config, addr
 	return conn, nil
 }
 
-func (p *Peers) hello() *wire.PeerHello {
+func (p *Peers) newHello() *wire.PeerHello {
 	return &wire.PeerHello{Version: wire.Version, ClusterId: bytes.Clone(p.cfg.ClusterID()), Node: p.cfg.Self}
 }
 

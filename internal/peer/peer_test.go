@@ -140,7 +140,7 @@ func TestPeerErrors(t *testing.T) {
 		"typed": wire.Code_BAD_REQUEST,
 	} {
 		_, err := p.client.Call(t.Context(), p.addr, method, []byte{0xff})
-		if wire.CodeOf(err) != want || Unsent(err) {
+		if wire.CodeOf(err) != want || WasNeverSent(err) {
 			t.Errorf("%q: %v, want %v, from the far side", method, err, want)
 		}
 		var e *wire.Error
@@ -169,7 +169,7 @@ func TestPeerUnreachable(t *testing.T) {
 	_, err := p.client.Call(t.Context(), p.addr, "echo", nil)
 	wantCode(t, err, wire.Code_UNAVAILABLE)
 	var op *net.OpError
-	if !errors.As(err, &op) || !Unsent(err) {
+	if !errors.As(err, &op) || !WasNeverSent(err) {
 		t.Errorf("the cause is lost: %v", err)
 	}
 	_, err = p.server.Call(t.Context(), p.addr, "echo", nil) // it has no TLS to dial with
@@ -670,7 +670,7 @@ func FuzzPeerAnswers(f *testing.F) {
 		defer p.Close()
 		c := newClientConn(p, "a", tls.Client(fuzzConn{}, &tls.Config{}), nil, &wire.PeerHello{})
 		answer := make(chan *wire.PeerAnswer, 1)
-		if _, err := c.register(answer); err != nil {
+		if _, err := c.registerCall(answer); err != nil {
 			t.Fatal(err)
 		}
 		r := bytes.NewReader(data)
@@ -684,7 +684,7 @@ func FuzzPeerAnswers(f *testing.F) {
 			if proto.Unmarshal(buf, m) != nil || m.GetAnswer() == nil {
 				break
 			}
-			c.deliver(m.Id, m.GetAnswer()) // must never block
+			c.deliverResponse(m.Id, m.GetAnswer()) // must never block
 		}
 		c.cancel()
 	})

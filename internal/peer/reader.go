@@ -22,7 +22,7 @@ type deadlineReader struct {
 }
 
 func (r *deadlineReader) Read(b []byte) (int, error) {
-	_ = r.conn.SetReadDeadline(env.Deadline(r.timeout))
+	_ = r.conn.SetReadDeadline(env.DeadlineAfter(r.timeout))
 	n, err := r.conn.Read(b)
 	r.reads.Add(1)
 	return n, err

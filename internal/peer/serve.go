@@ -50,7 +50,7 @@ func (p *Peers) Serve(c net.Conn) {
 
 // serve is Serve for a caller with the given certificate role and name.
 func (p *Peers) serve(c net.Conn, role, name string) {
-	_ = c.SetDeadline(env.Deadline(p.cfg.DialTimeout))
+	_ = c.SetDeadline(env.DeadlineAfter(p.cfg.DialTimeout))
 	theirs, err := p.acceptHello(c)
 	if err != nil {
 		p.cfg.Log.Warn("a peer was refused", "remote", c.RemoteAddr(), "role", role, "name", name, "err", err)
@@ -75,7 +75,7 @@ func (p *Peers) acceptHello(c net.Conn) (*wire.PeerHello, error) {
 	if err != nil {
 		return nil, err
 	}
-	ours := p.hello()
+	ours := p.newHello()
 	verdict := p.checkHello(theirs)
 	if verdict != nil {
 		ours.Refused, ours.Message = wire.CodeOf(verdict), sanitizeText(verdict.Error())
@@ -180,7 +180,7 @@ func (s *serverConn) startCall(id uint64, call *wire.PeerCall) error {
 	runs := s.peers.jobs.Go(func() {
 		defer s.wg.Done()
 		defer cancel()
-		body, err := s.invoke(ctx, fn, call)
+		body, err := s.runHandler(ctx, fn, call)
 		s.mu.Lock()
 		delete(s.calls, id)
 		s.bytes -= len(call.Body)
@@ -202,9 +202,9 @@ func (s *serverConn) startCall(id uint64, call *wire.PeerCall) error {
 	return nil
 }
 
-// invoke runs the handler. A panic fails only the call: a poisonous call that
+// runHandler runs the handler. A panic fails only the call: a poisonous call that
 // is retried at every node must not stop them all.
-func (s *serverConn) invoke(ctx context.Context, fn handlerFunc, call *wire.PeerCall) (body []byte, err error) {
+func (s *serverConn) runHandler(ctx context.Context, fn handlerFunc, call *wire.PeerCall) (body []byte, err error) {
 	defer func() {
 		if r := recover(); r != nil {
 			s.log.Error("a call panicked", "method", call.Method, "panic", r, "stack", string(debug.Stack()))

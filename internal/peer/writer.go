@@ -88,7 +88,7 @@ func (w *frameWriter) run() {
 		w.mu.Unlock()
 		for rest := out; len(rest) > 0; {
 			chunk := rest[:min(len(rest), chunkBytes)]
-			_ = w.conn.SetWriteDeadline(env.Deadline(writeTimeout))
+			_ = w.conn.SetWriteDeadline(env.DeadlineAfter(writeTimeout))
 			if _, err := w.conn.Write(chunk); err != nil {
 				w.fail(err)
 				return
@@ -98,7 +98,7 @@ func (w *frameWriter) run() {
 				// A peer that accepts this much is alive, even if it cannot respond
 				// before it has the whole frame. Small writes prove nothing, because
 				// they fit in this host's buffers.
-				_ = w.conn.SetReadDeadline(env.Deadline(w.readTimeout))
+				_ = w.conn.SetReadDeadline(env.DeadlineAfter(w.readTimeout))
 				w.chunksAccepted.Add(1)
 			}
 		}

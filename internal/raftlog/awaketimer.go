@@ -30,18 +30,18 @@ func startAwakeTimer(clock env.Clock, d time.Duration, fn func()) *awakeTimer {
 	t := &awakeTimer{clock: clock, step: d / awakeSteps, fn: fn, left: awakeSteps}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.timer = clock.AfterFunc(t.step, t.next)
+	t.timer = clock.AfterFunc(t.step, t.scheduleNextStep)
 	return t
 }
 
-func (t *awakeTimer) next() {
+func (t *awakeTimer) scheduleNextStep() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.over {
 		return
 	}
 	if t.left--; t.left > 0 {
-		t.timer = t.clock.AfterFunc(t.step, t.next)
+		t.timer = t.clock.AfterFunc(t.step, t.scheduleNextStep)
 		return
 	}
 	t.over, t.ran = true, true

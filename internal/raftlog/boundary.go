@@ -30,8 +30,8 @@ func (b *Boundary) SetWritten(p Position) {
 	}
 }
 
-// Written returns the last position of the most recently written snapshot.
-func (b *Boundary) Written() Position {
+// LastWritten returns the last position of the most recently written snapshot.
+func (b *Boundary) LastWritten() Position {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.written

@@ -64,7 +64,7 @@ func (c *logCache) evict(e *raft.Log) {
 	c.ring[e.Index%logCacheEntries] = nil
 }
 
-func (c *logCache) drop(lo, hi uint64) {
+func (c *logCache) dropRange(lo, hi uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, e := range c.ring {

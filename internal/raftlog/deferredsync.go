@@ -64,10 +64,10 @@ func (l *Log) append(logs []*raft.Log) error {
 	}
 	store, ok := l.store.(UnsyncedStore)
 	if !ok || !onlyCommands(logs) || !l.parallel() {
-		return l.guard.write("append", func() error { return l.store.StoreLogs(logs) })
+		return l.guard.runSyncedWrite("append", func() error { return l.store.StoreLogs(logs) })
 	}
 	var sync func() error
-	if err := l.guard.watch("append", func() (err error) {
+	if err := l.guard.runWithTimeLimit("append", func() (err error) {
 		sync, err = store.StoreUnsynced(logs)
 		return err
 	}); err != nil {
@@ -76,7 +76,7 @@ func (l *Log) append(logs []*raft.Log) error {
 	p := &pendingSync{first: logs[0].Index, done: make(chan struct{})}
 	l.pending.Store(p)
 	l.syncs.Go(func() {
-		p.err = l.guard.write("sync", sync)
+		p.err = l.guard.runSyncedWrite("sync", sync)
 		close(p.done)
 	})
 	return nil
@@ -88,14 +88,14 @@ func (l *Log) WaitForSync(ended <-chan struct{}) error {
 	return l.pending.Load().wait(math.MaxUint64, ended)
 }
 
-// Synced waits until the entry at index is on this server's disk, or until
+// WaitUntilSynced waits until the entry at index is on this server's disk, or until
 // ended, which may be nil, is closed. It returns the error of a failed sync.
-func (l *Log) Synced(index uint64, ended <-chan struct{}) error {
+func (l *Log) WaitUntilSynced(index uint64, ended <-chan struct{}) error {
 	return l.pending.Load().wait(index, ended)
 }
 
-// Wait waits for the sync goroutines. Call it before closing the store.
-func (l *Log) Wait() { l.syncs.Wait() }
+// WaitForSyncGoroutines waits for the sync goroutines. Call it before closing the store.
+func (l *Log) WaitForSyncGoroutines() { l.syncs.Wait() }
 
 func onlyCommands(logs []*raft.Log) bool {
 	return !slices.ContainsFunc(logs, func(e *raft.Log) bool { return e.Type != raft.LogCommand })

@@ -32,7 +32,7 @@ func newSlowDisk(t *testing.T, parallel bool) (*slowDisk, *Log, raft.StableStore
 	d := &slowDisk{InmemStore: *raft.NewInmemStore(), synced: make(chan struct{})}
 	l, err := NewLog(d, &Guard{Clock: env.OSClock{}, Limit: 1 << 40, Fail: func(error) {}}, new(Boundary), func() bool { return parallel })
 	must(t, err)
-	return d, l, l.Stable(d, nil)
+	return d, l, l.GuardStableStore(d, nil)
 }
 
 // TestSyncGoesBeforeTheNextWrite: nothing is written, and so nothing more is said, while
@@ -62,7 +62,7 @@ func TestSyncGoesBeforeTheNextWrite(t *testing.T) {
 					if err := <-done; (err != nil) != (failure != nil) {
 						t.Errorf("the sync ended with %v, the write with %v", failure, err)
 					}
-					l.Wait()
+					l.WaitForSyncGoroutines()
 				})
 			})
 		}
@@ -77,14 +77,14 @@ func TestSynced(t *testing.T) {
 				d, l, _ := newSlowDisk(t, true)
 				d.err = failure
 				must(t, l.StoreLogs([]*raft.Log{{Index: 7}, {Index: 8}}))
-				must(t, l.Synced(6, nil))
+				must(t, l.WaitUntilSynced(6, nil))
 				ended := make(chan struct{})
 				close(ended)
-				if err := l.Synced(7, ended); !errors.Is(err, errUnsynced) {
+				if err := l.WaitUntilSynced(7, ended); !errors.Is(err, errUnsynced) {
 					t.Errorf("given up: %v, want %v", err, errUnsynced)
 				}
 				done := make(chan error, 1)
-				go func() { done <- l.Synced(7, nil) }()
+				go func() { done <- l.WaitUntilSynced(7, nil) }()
 				synctest.Wait()
 				if len(done) > 0 {
 					t.Fatal("reported before the sync")
@@ -93,7 +93,7 @@ func TestSynced(t *testing.T) {
 				if err := <-done; !errors.Is(err, failure) {
 					t.Errorf("%v, want %v", err, failure)
 				}
-				l.Wait()
+				l.WaitForSyncGoroutines()
 			})
 		})
 	}
@@ -114,7 +114,7 @@ func TestWhatIsSentEarly(t *testing.T) {
 		d, l, _ := newSlowDisk(t, c.parallel)
 		close(d.synced)
 		must(t, l.StoreLogs(c.logs))
-		l.Wait()
+		l.WaitForSyncGoroutines()
 		if d.unsynced != c.want {
 			t.Errorf("%s: %d appends were sent before they were synced, want %d", c.name, d.unsynced, c.want)
 		}

@@ -18,9 +18,9 @@ type Disk interface {
 	Open(dir string) (raft.LogStore, raft.StableStore, raft.SnapshotStore, io.Closer, error)
 }
 
-// Damaged returns the error for a log that cannot be opened. It includes the
+// DamagedLogError returns the error for a log that cannot be opened. It includes the
 // cause why, and advice for the operator.
-func Damaged(path string, why any) error {
+func DamagedLogError(path string, why any) error {
 	if err, ok := why.(error); ok && errors.Is(err, syscall.ENOSPC) {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "the raft log %s cannot be opened: %v; no damage was found: make room on its disk, then start this node again", path, err)
 	}

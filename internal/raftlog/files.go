@@ -20,8 +20,8 @@ func SyncDir(dir string) error {
 	return err
 }
 
-// Free returns the available bytes in the file system of dir.
-func Free(dir string) (uint64, error) {
+// FreeBytes returns the available bytes in the file system of dir.
+func FreeBytes(dir string) (uint64, error) {
 	var st unix.Statfs_t
 	if err := unix.Statfs(dir, &st); err != nil {
 		return 0, err

@@ -41,19 +41,19 @@ type Guard struct {
 	broken atomic.Bool
 }
 
-// write runs one synced write under watch, and records its latency.
-func (g *Guard) write(what string, fn func() error) error {
+// runSyncedWrite runs one synced write under watch, and records its latency.
+func (g *Guard) runSyncedWrite(what string, fn func() error) error {
 	start := g.Clock.Now()
-	err := g.watch(what, fn)
+	err := g.runWithTimeLimit(what, fn)
 	if err == nil {
 		g.fsync.Add(g.Clock.Now() - start)
 	}
 	return err
 }
 
-// watch runs one disk call, and calls Fail if it fails, panics or exceeds
+// runWithTimeLimit runs one disk call, and calls Fail if it fails, panics or exceeds
 // Limit. A timeout is reported while the call still hangs.
-func (g *Guard) watch(what string, fn func() error) (err error) {
+func (g *Guard) runWithTimeLimit(what string, fn func() error) (err error) {
 	if g.broken.Load() {
 		return wire.Errorf(wire.Code_INTERNAL, "the disk has failed a write before: this node stops")
 	}
@@ -78,55 +78,55 @@ func (g *Guard) watch(what string, fn func() error) (err error) {
 	err = fn()
 	now := g.Clock.Now()
 	g.totalTime.Add(int64(now - start))
-	g.slow.add(now, now-start)
+	g.slow.addWrite(now, now-start)
 	return err
 }
 
 // freeSpaceHint returns a suffix for an error message with the disk's free
 // space, because the log's own error may not reveal a full disk.
 func (g *Guard) freeSpaceHint() string {
-	free, err := Free(g.Dir)
+	free, err := FreeBytes(g.Dir)
 	if err != nil {
 		return ""
 	}
 	return fmt.Sprintf(", which has %d MB free", free/1e6)
 }
 
-// Time returns the total duration of all writes since the start, including the
+// TotalWriteTime returns the total duration of all writes since the start, including the
 // oldest pending write.
-func (g *Guard) Time() time.Duration {
-	return time.Duration(g.totalTime.Load()) + g.Hanging()
+func (g *Guard) TotalWriteTime() time.Duration {
+	return time.Duration(g.totalTime.Load()) + g.OldestPendingWriteAge()
 }
 
-// Hanging returns how long the oldest pending write has lasted, or 0 if there
+// OldestPendingWriteAge returns how long the oldest pending write has lasted, or 0 if there
 // is none.
-func (g *Guard) Hanging() time.Duration { return g.writes.longest(g.Clock.Now()) }
+func (g *Guard) OldestPendingWriteAge() time.Duration { return g.writes.oldestAge(g.Clock.Now()) }
 
-// Slowness returns the fraction, from 0 to 1, of about the last twenty seconds
+// SlowWriteFraction returns the fraction, from 0 to 1, of about the last twenty seconds
 // that was spent in writes slower than 100 ms.
-func (g *Guard) Slowness() float64 { return g.slow.share(g.Clock.Now()) }
+func (g *Guard) SlowWriteFraction() float64 { return g.slow.slowFraction(g.Clock.Now()) }
 
-// Syncs returns how many synced writes there were since the start.
-func (g *Guard) Syncs() uint64 { return g.fsync.total() }
+// SyncCount returns how many synced writes there were since the start.
+func (g *Guard) SyncCount() uint64 { return g.fsync.total() }
 
-// SyncTime returns the q-quantile (0 < q ≤ 1) of the latency of synced writes,
+// SyncTimeQuantile returns the q-quantile (0 < q ≤ 1) of the latency of synced writes,
 // accurate to an eighth.
-func (g *Guard) SyncTime(q float64) time.Duration { return g.fsync.quantile(q) }
+func (g *Guard) SyncTimeQuantile(q float64) time.Duration { return g.fsync.quantile(q) }
 
 // SyncTimes returns the latency distribution of all synced writes.
 func (g *Guard) SyncTimes() Distribution { return g.fsync.Distribution() }
 
-// Timed runs a disk call that no log write waits for, and adds its duration to
-// Time.
-func (g *Guard) Timed(fn func() error) error {
+// RunTimed runs a disk call that no log write waits for, and adds its duration to
+// TotalWriteTime.
+func (g *Guard) RunTimed(fn func() error) error {
 	start := g.Clock.Now()
 	defer func() { g.totalTime.Add(int64(g.Clock.Now() - start)) }()
 	return fn()
 }
 
-// read runs one read of the log. Any error but ErrLogNotFound fails the node,
+// runRead runs one read of the log. Any error but ErrLogNotFound fails the node,
 // because raft would retry forever.
-func (g *Guard) read(fn func() error) (err error) {
+func (g *Guard) runRead(fn func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("panic in read: %v\n%s", p, debug.Stack())
@@ -172,9 +172,9 @@ func (w *pendingWrites) end(number uint64) {
 	delete(w.open, number)
 }
 
-// longest returns how long the oldest pending write has lasted, or 0 if there
+// oldestAge returns how long the oldest pending write has lasted, or 0 if there
 // is none.
-func (w *pendingWrites) longest(now time.Duration) (d time.Duration) {
+func (w *pendingWrites) oldestAge(now time.Duration) (d time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, since := range w.open {

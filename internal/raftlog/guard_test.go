@@ -43,7 +43,7 @@ func TestGuardReportsWhileTheWriteHangs(t *testing.T) {
 	clock := &manualClock{}
 	reported := make(chan error, 1)
 	g := &Guard{Clock: clock, Limit: time.Second, Fail: func(err error) { reported <- err }}
-	err := g.write("append", func() error {
+	err := g.runSyncedWrite("append", func() error {
 		// A process that was stopped for long finds its timer due.
 		clock.fire()
 		if len(reported) > 0 {
@@ -61,11 +61,11 @@ func TestGuardReportsWhileTheWriteHangs(t *testing.T) {
 	if err != nil {
 		t.Error(err)
 	}
-	if err := g.write("append", func() error { panic("page 7 is damaged") }); err == nil || <-reported == nil {
+	if err := g.runSyncedWrite("append", func() error { panic("page 7 is damaged") }); err == nil || <-reported == nil {
 		t.Error("a panic in a write is not an error")
 	}
 	// A system may forget what it could not write, and call the next sync good.
-	if err := g.write("append", func() error { return nil }); err == nil {
+	if err := g.runSyncedWrite("append", func() error { return nil }); err == nil {
 		t.Error("a write after a failed one is answered")
 	}
 }
@@ -73,7 +73,7 @@ func TestGuardReportsWhileTheWriteHangs(t *testing.T) {
 func TestGuardReportsUnreadableEntries(t *testing.T) {
 	var reported error
 	g := &Guard{Clock: env.OSClock{}, Limit: time.Hour, Fail: func(err error) { reported = err }}
-	if err := g.read(func() error { return raft.ErrLogNotFound }); !errors.Is(err, raft.ErrLogNotFound) || reported != nil {
+	if err := g.runRead(func() error { return raft.ErrLogNotFound }); !errors.Is(err, raft.ErrLogNotFound) || reported != nil {
 		t.Errorf("an entry that is not there: %v %v", err, reported)
 	}
 	for _, read := range []func() error{
@@ -81,7 +81,7 @@ func TestGuardReportsUnreadableEntries(t *testing.T) {
 		func() error { panic("page 7 is damaged") },
 	} {
 		reported = nil
-		if err := g.read(read); err == nil || wire.CodeOf(reported) != wire.Code_INTERNAL {
+		if err := g.runRead(read); err == nil || wire.CodeOf(reported) != wire.Code_INTERNAL {
 			t.Errorf("%v %v", err, reported)
 		}
 	}
@@ -91,7 +91,7 @@ func TestGuardReportsUnreadableEntries(t *testing.T) {
 func TestFullDisk(t *testing.T) {
 	var reported error
 	g := &Guard{Clock: env.OSClock{}, Limit: time.Hour, Fail: func(err error) { reported = err }, Dir: t.TempDir()}
-	_ = g.write("append", func() error { return errors.New("segment is sealed") })
+	_ = g.runSyncedWrite("append", func() error { return errors.New("segment is sealed") })
 	if reported == nil || !strings.Contains(reported.Error(), " MB free") {
 		t.Errorf("reported %v", reported)
 	}

@@ -35,24 +35,24 @@ type Log struct {
 
 // Observer is notified of the entries that a Log stores, reads and removes.
 type Observer interface {
-	// Noted is called before an entry is stored, as raft acts on it at once, and when
+	// EntryStored is called before an entry is stored, as raft acts on it at once, and when
 	// an entry is read from the disk: raft reads all of its log when it starts.
-	Noted(e *raft.Log)
-	// Dropped is called after the entries from lo to hi were removed.
-	Dropped(lo, hi uint64)
+	EntryStored(e *raft.Log)
+	// EntriesDropped is called after the entries from lo to hi were removed.
+	EntriesDropped(lo, hi uint64)
 }
 
 type observers []Observer
 
-func (list observers) Noted(e *raft.Log) {
+func (list observers) EntryStored(e *raft.Log) {
 	for _, o := range list {
-		o.Noted(e)
+		o.EntryStored(e)
 	}
 }
 
-func (list observers) Dropped(lo, hi uint64) {
+func (list observers) EntriesDropped(lo, hi uint64) {
 	for _, o := range list {
-		o.Dropped(lo, hi)
+		o.EntriesDropped(lo, hi)
 	}
 }
 
@@ -67,9 +67,9 @@ func NewLog(store raft.LogStore, guard *Guard, boundary *Boundary, parallel func
 	return l, err
 }
 
-// Former returns the log's last index when it was opened, lowered by any later
+// LastIndexAtOpen returns the log's last index when it was opened, lowered by any later
 // truncation of its tail.
-func (l *Log) Former() uint64 { return l.former.Load() }
+func (l *Log) LastIndexAtOpen() uint64 { return l.former.Load() }
 
 // BytesWritten returns how many bytes of entries were appended since the start.
 func (l *Log) BytesWritten() uint64 { return l.bytes.Load() }
@@ -82,13 +82,13 @@ func (l *Log) GetLog(index uint64, out *raft.Log) error {
 	if l.cache.get(index, out) {
 		return nil
 	}
-	if err := l.guard.read(func() error { return l.store.GetLog(index, out) }); err != nil {
+	if err := l.guard.runRead(func() error { return l.store.GetLog(index, out) }); err != nil {
 		if errors.Is(err, raft.ErrLogNotFound) && l.fillPlaceholder(index, out) {
 			return nil
 		}
 		return err
 	}
-	l.observers.Noted(out)
+	l.observers.EntryStored(out)
 	return nil
 }
 
@@ -103,7 +103,7 @@ func (l *Log) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Log{log
 
 func (l *Log) StoreLogs(logs []*raft.Log) error {
 	for _, e := range logs {
-		l.observers.Noted(e)
+		l.observers.EntryStored(e)
 	}
 	if err := l.append(logs); err != nil {
 		return err
@@ -121,7 +121,7 @@ func (l *Log) StoreLogs(logs []*raft.Log) error {
 // one transaction: a crash between chunks would leave a hole. A monotonic store
 // drops whole files at once.
 func (l *Log) DeleteRange(lo, hi uint64) error {
-	l.cache.drop(lo, hi)
+	l.cache.dropRange(lo, hi)
 	first, err := l.store.FirstIndex()
 	if err != nil {
 		return err
@@ -131,9 +131,9 @@ func (l *Log) DeleteRange(lo, hi uint64) error {
 		return err
 	}
 	if lo > first || l.IsMonotonic() {
-		err := l.guard.write("truncate", func() error { return l.store.DeleteRange(lo, hi) })
+		err := l.guard.runSyncedWrite("truncate", func() error { return l.store.DeleteRange(lo, hi) })
 		if err == nil {
-			l.observers.Dropped(lo, hi)
+			l.observers.EntriesDropped(lo, hi)
 			if hi >= last { // the tail was removed
 				l.former.Store(min(l.former.Load(), lo-1))
 			}
@@ -145,19 +145,19 @@ func (l *Log) DeleteRange(lo, hi uint64) error {
 	}
 	for lo <= hi {
 		end := min(hi, lo+trimChunk-1)
-		if err := l.guard.write("trim", func() error { return l.store.DeleteRange(lo, end) }); err != nil {
+		if err := l.guard.runSyncedWrite("trim", func() error { return l.store.DeleteRange(lo, end) }); err != nil {
 			return err
 		}
-		l.observers.Dropped(lo, end)
+		l.observers.EntriesDropped(lo, end)
 		lo = end + 1
 	}
 	return nil
 }
 
-// Stable wraps the store of the term and the vote, so that its writes are
+// GuardStableStore wraps the store of the term and the vote, so that its writes are
 // guarded and wait for the log's pending sync. ended must be closed when this
 // node's raft has stopped.
-func (l *Log) Stable(store raft.StableStore, ended <-chan struct{}) raft.StableStore {
+func (l *Log) GuardStableStore(store raft.StableStore, ended <-chan struct{}) raft.StableStore {
 	return &stableStore{StableStore: store, guard: l.guard, log: l, ended: ended}
 }
 
@@ -175,7 +175,7 @@ func (s *stableStore) Set(key, val []byte) error {
 	if err := s.log.WaitForSync(nil); err != nil {
 		return err
 	}
-	return s.guard.write("vote", func() error { return s.StableStore.Set(key, val) })
+	return s.guard.runSyncedWrite("vote", func() error { return s.StableStore.Set(key, val) })
 }
 
 // SetUint64 blocks until ended is closed if the term cannot be written. Raft
@@ -184,7 +184,7 @@ func (s *stableStore) Set(key, val []byte) error {
 func (s *stableStore) SetUint64(key []byte, val uint64) error {
 	err := s.log.WaitForSync(nil)
 	if err == nil {
-		err = s.guard.write("term", func() error { return s.StableStore.SetUint64(key, val) })
+		err = s.guard.runSyncedWrite("term", func() error { return s.StableStore.SetUint64(key, val) })
 	}
 	if err != nil && string(key) == TermKey {
 		<-s.ended

@@ -68,11 +68,11 @@ func TestTrimIsNoRollback(t *testing.T) {
 	l, err := NewLog(monotonicStore{mem}, newGuard(t), new(Boundary), func() bool { return false })
 	must(t, err)
 	must(t, l.DeleteRange(1, 2))
-	if got := l.Former(); got != 5 {
+	if got := l.LastIndexAtOpen(); got != 5 {
 		t.Errorf("%d after a trim, want 5", got)
 	}
 	must(t, l.DeleteRange(5, 5))
-	if got := l.Former(); got != 4 {
+	if got := l.LastIndexAtOpen(); got != 4 {
 		t.Errorf("%d after entry 5 was taken back, want 4", got)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-func exists(path string) (bool, error) {
+func fileExists(path string) (bool, error) {
 	_, err := os.Stat(path)
 	if err == nil {
 		return true, nil
@@ -20,11 +20,11 @@ func exists(path string) (bool, error) {
 	return false, wire.Errorf(wire.Code_UNAVAILABLE, "the data directory cannot be read: %w", err)
 }
 
-// BridgeGap empties a log that ends before the newest snapshot, if its store
+// ClearLogBehindSnapshot empties a log that ends before the newest snapshot, if its store
 // forbids gaps, so that the next entry can follow the snapshot. Raft does this
-// after installing a snapshot; BridgeGap covers a crash between those two
+// after installing a snapshot; ClearLogBehindSnapshot covers a crash between those two
 // steps.
-func BridgeGap(logs raft.LogStore, snapshot uint64) error {
+func ClearLogBehindSnapshot(logs raft.LogStore, snapshot uint64) error {
 	if m, ok := logs.(raft.MonotonicLogStore); !ok || !m.IsMonotonic() {
 		return nil
 	}

@@ -100,15 +100,15 @@ func TestBridgeGap(t *testing.T) {
 	for i := uint64(1); i <= 10; i++ {
 		must(t, l.StoreLog(testEntry(i)))
 	}
-	must(t, BridgeGap(l, 10)) // there is no gap
+	must(t, ClearLogBehindSnapshot(l, 10)) // there is no gap
 	if _, last := span(t, l); last != 10 {
 		t.Errorf("the log ends at %d", last)
 	}
 	if err := l.StoreLog(testEntry(21)); err == nil {
 		t.Error("the store took a gap")
 	}
-	must(t, BridgeGap(l, 20))
+	must(t, ClearLogBehindSnapshot(l, 20))
 	must(t, l.StoreLog(testEntry(21)))
 	must(t, sameEntry(l, 21))
-	must(t, BridgeGap(raft.NewInmemStore(), 20))
+	must(t, ClearLogBehindSnapshot(raft.NewInmemStore(), 20))
 }

@@ -20,24 +20,24 @@ type slowness struct {
 	at  time.Duration
 }
 
-// add records a write that ended now.
-func (s *slowness) add(now, took time.Duration) {
+// addWrite records a write that ended now.
+func (s *slowness) addWrite(now, took time.Duration) {
 	if took < slowWrite {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.sum, s.at = min(s.decayed(now)+took, slowMemory), now
+	s.sum, s.at = min(s.decayedSum(now)+took, slowMemory), now
 }
 
-// share returns the sum as a fraction of slowMemory, from 0 to 1.
-func (s *slowness) share(now time.Duration) float64 {
+// slowFraction returns the sum as a fraction of slowMemory, from 0 to 1.
+func (s *slowness) slowFraction(now time.Duration) float64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return float64(s.decayed(now)) / float64(slowMemory)
+	return float64(s.decayedSum(now)) / float64(slowMemory)
 }
 
-// decayed returns the sum as of now. s.mu is held.
-func (s *slowness) decayed(now time.Duration) time.Duration {
+// decayedSum returns the sum as of now. s.mu is held.
+func (s *slowness) decayedSum(now time.Duration) time.Duration {
 	return time.Duration(float64(s.sum) * math.Exp(-float64(max(now-s.at, 0))/float64(slowMemory)))
 }

@@ -131,7 +131,7 @@ func (s *tidySink) Cancel() error {
 func checkSnapshotDirs(dir string, store *raft.FileSnapshotStore) error {
 	listed, err := store.List()
 	if err != nil {
-		return BadSnapshot(filepath.Join(dir, snapshotDir), err)
+		return BadSnapshotError(filepath.Join(dir, snapshotDir), err)
 	}
 	var newest snapshotName
 	known := map[string]bool{}
@@ -140,24 +140,24 @@ func checkSnapshotDirs(dir string, store *raft.FileSnapshotStore) error {
 		n, ok := parseSnapshotName(m.ID)
 		if !ok || n.index != m.Index || n.term != m.Term {
 			// Nothing else would detect this: raft's checksum covers only the state.
-			return BadSnapshot(filepath.Join(dir, snapshotDir, m.ID), errors.New("its metadata does not match its name"))
+			return BadSnapshotError(filepath.Join(dir, snapshotDir, m.ID), errors.New("its metadata does not match its name"))
 		}
-		if n.newer(newest) {
+		if n.isNewerThan(newest) {
 			newest = n
 		}
 	}
 	entries, err := os.ReadDir(filepath.Join(dir, snapshotDir))
 	if err != nil {
-		return BadSnapshot(filepath.Join(dir, snapshotDir), err)
+		return BadSnapshotError(filepath.Join(dir, snapshotDir), err)
 	}
 	for _, e := range entries {
 		// Only a snapshot newer than all valid snapshots matters: a crash may leave
 		// an older snapshot half removed.
 		n, ok := parseSnapshotName(e.Name())
-		if !e.IsDir() || known[e.Name()] || !ok || !n.newer(newest) {
+		if !e.IsDir() || known[e.Name()] || !ok || !n.isNewerThan(newest) {
 			continue
 		}
-		return BadSnapshot(filepath.Join(dir, snapshotDir, e.Name()), errors.New("its metadata is unreadable"))
+		return BadSnapshotError(filepath.Join(dir, snapshotDir, e.Name()), errors.New("its metadata is unreadable"))
 	}
 	return nil
 }
@@ -171,13 +171,13 @@ func parseSnapshotName(s string) (n snapshotName, ok bool) {
 	return n, got == 3
 }
 
-func (n snapshotName) newer(o snapshotName) bool {
+func (n snapshotName) isNewerThan(o snapshotName) bool {
 	return cmp.Or(cmp.Compare(n.term, o.term), cmp.Compare(n.index, o.index), cmp.Compare(n.millis, o.millis)) > 0
 }
 
-// BadSnapshot returns the error for a snapshot that is damaged, or that only a
+// BadSnapshotError returns the error for a snapshot that is damaged, or that only a
 // newer build can read. In the second case the advice is to keep the data.
-func BadSnapshot(what string, why error) error {
+func BadSnapshotError(what string, why error) error {
 	if wire.CodeOf(why) == wire.Code_WRONG_VERSION {
 		return wire.Errorf(wire.Code_WRONG_VERSION,
 			"the data was written by a newer version of Baton: start that version on it, or a later one; nothing is damaged, so do not remove the directory (%s: %s)", what, wire.AsError(why).Message)

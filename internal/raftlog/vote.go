@@ -25,23 +25,24 @@ type VoteStore interface {
 	io.Closer
 }
 
-// Vote opens the vote file in the log's directory. The file is created before the log's metadata,
-// so a log without it is damaged: a node that had lost its vote could vote twice in a term.
-func (osBeside) Vote(path string) (VoteStore, error) {
+// OpenVoteStore opens the vote file in the log's directory. The file is created before the log's
+// metadata, so a log without it is damaged: a node that had lost its vote could vote twice in a
+// term.
+func (osBeside) OpenVoteStore(path string) (VoteStore, error) {
 	file := filepath.Join(path, voteFile)
-	hasLog, err := exists(filepath.Join(path, metadb.FileName))
+	hasLog, err := fileExists(filepath.Join(path, metadb.FileName))
 	if err != nil {
 		return nil, err
 	}
 	if info, err := os.Stat(file); hasLog && (err != nil || info.Size() == 0) {
-		return nil, Damaged(path, errors.Join(err, errors.New(voteFile+" is missing or empty")))
+		return nil, DamagedLogError(path, errors.Join(err, errors.New(voteFile+" is missing or empty")))
 	}
 	if err := checkBoltLength(file); err != nil {
-		return nil, Damaged(file, err)
+		return nil, DamagedLogError(file, err)
 	}
 	db, err := raftboltdb.New(raftboltdb.Options{Path: file, BoltOptions: &bbolt.Options{Timeout: voteLockTimeout}})
 	if err != nil {
-		return nil, Damaged(file, err)
+		return nil, DamagedLogError(file, err)
 	}
 	if err := SyncDir(path); err != nil {
 		return nil, errors.Join(err, db.Close())

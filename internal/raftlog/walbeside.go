@@ -12,31 +12,31 @@ import (
 
 // Beside provides a WALDisk's stores other than the segment files.
 type Beside interface {
-	// Vote opens the store of term and vote in the log's directory, after Prepare.
-	Vote(path string) (VoteStore, error)
-	// Meta returns the unopened store that lists the segments.
-	Meta() types.MetaStore
-	// Prepare creates the log's directory, makes its entries durable, and detects
-	// damage that Meta would mistake for a new log.
-	Prepare(path string) error
-	// Snapshots opens the snapshot store under dir.
-	Snapshots(dir string) (raft.SnapshotStore, error)
+	// OpenVoteStore opens the store of term and vote in the log's directory, after PrepareDir.
+	OpenVoteStore(path string) (VoteStore, error)
+	// NewMetaStore returns the unopened store that lists the segments.
+	NewMetaStore() types.MetaStore
+	// PrepareDir creates the log's directory, makes its entries durable, and detects
+	// damage that NewMetaStore would mistake for a new log.
+	PrepareDir(path string) error
+	// OpenSnapshots opens the snapshot store under dir.
+	OpenSnapshots(dir string) (raft.SnapshotStore, error)
 }
 
 // osBeside implements Beside with the operating system's files.
 type osBeside struct{}
 
-func (osBeside) Meta() types.MetaStore { return &metadb.BoltMetaDB{} }
+func (osBeside) NewMetaStore() types.MetaStore { return &metadb.BoltMetaDB{} }
 
-func (osBeside) Snapshots(dir string) (raft.SnapshotStore, error) { return openSnapshots(dir) }
+func (osBeside) OpenSnapshots(dir string) (raft.SnapshotStore, error) { return openSnapshots(dir) }
 
-// Prepare creates the directory durably: a log that vanished with its directory
+// PrepareDir creates the directory durably: a log that vanished with its directory
 // entry would look like a new node's. It checks the metadata file before bbolt
 // maps it; without that file the library would remove all segments. It syncs
 // the directory again, because the library does so only in the process that
 // created a segment, which may have been killed first.
-func (osBeside) Prepare(path string) error {
-	there, err := exists(path)
+func (osBeside) PrepareDir(path string) error {
+	there, err := fileExists(path)
 	if err != nil {
 		return err
 	}
@@ -47,8 +47,8 @@ func (osBeside) Prepare(path string) error {
 		return SyncDir(filepath.Dir(path))
 	}
 	meta := filepath.Join(path, metadb.FileName)
-	if there, err = exists(meta); err != nil {
-		return Damaged(path, err)
+	if there, err = fileExists(meta); err != nil {
+		return DamagedLogError(path, err)
 	}
 	if there {
 		err = checkBoltLength(meta)
@@ -56,7 +56,7 @@ func (osBeside) Prepare(path string) error {
 		err = errors.Join(gerr, errors.New("its metadata, "+metadb.FileName+", are gone"))
 	}
 	if err != nil {
-		return Damaged(path, err)
+		return DamagedLogError(path, err)
 	}
 	return SyncDir(path)
 }

@@ -31,10 +31,10 @@ const (
 
 var walCRC = crc32.MakeTable(crc32.Castagnoli)
 
-// checkWAL detects damage that the library would miss or mistake for the log's
+// checkAndRepairWAL detects damage that the library would miss or mistake for the log's
 // end, and repairs the effects of a crash. It returns the last index in the
 // last segment, or 0 if that segment is empty.
-func checkWAL(path string, files types.VFS, meta types.MetaStore) (end uint64, err error) {
+func checkAndRepairWAL(path string, files types.VFS, meta types.MetaStore) (end uint64, err error) {
 	state, err := meta.Load(path)
 	if err != nil {
 		return 0, err
@@ -47,9 +47,9 @@ func checkWAL(path string, files types.VFS, meta types.MetaStore) (end uint64, e
 		case !last && s.MaxIndex+1 != state.Segments[i+1].BaseIndex:
 			return 0, fmt.Errorf("its segments leave a gap after entry %d", s.MaxIndex)
 		case !last:
-			err = checkSealed(path, files, s)
+			err = checkSealedSegment(path, files, s)
 		default:
-			end, err = checkTail(path, files, meta, state)
+			end, err = checkAndRepairTail(path, files, meta, state)
 		}
 		if err != nil {
 			return 0, err
@@ -58,9 +58,9 @@ func checkWAL(path string, files types.VFS, meta types.MetaStore) (end uint64, e
 	return end, nil
 }
 
-// checkSealed checks only a sealed segment's length: each record is checked
+// checkSealedSegment checks only a sealed segment's length: each record is checked
 // when it is read.
-func checkSealed(path string, files types.VFS, s types.SegmentInfo) error {
+func checkSealedSegment(path string, files types.VFS, s types.SegmentInfo) error {
 	name := segment.FileName(s)
 	f, err := files.OpenReader(path, name)
 	if err != nil {
@@ -76,10 +76,10 @@ func checkSealed(path string, files types.VFS, s types.SegmentInfo) error {
 	return nil
 }
 
-// checkTail checks the last segment. It repairs four states that a crash or a
+// checkAndRepairTail checks the last segment. It repairs four states that a crash or a
 // full disk may leave: a missing file, a file that is not fully allocated, a
 // torn append, and a full segment that the metadata does not record as sealed.
-func checkTail(path string, files types.VFS, meta types.MetaStore, state types.PersistentState) (end uint64, err error) {
+func checkAndRepairTail(path string, files types.VFS, meta types.MetaStore, state types.PersistentState) (end uint64, err error) {
 	s := state.Segments[len(state.Segments)-1]
 	name := segment.FileName(s)
 	data, err := readSegment(files, path, name, int(s.SizeLimit))
@@ -123,12 +123,12 @@ func checkTail(path string, files types.VFS, meta types.MetaStore, state types.P
 		return end, nil
 	}
 	// Seal the full segment, or the library would reject every append forever.
-	return end, meta.CommitState(rotated(state, end, tail.index))
+	return end, meta.CommitState(withRotatedSegment(state, end, tail.index))
 }
 
-// rotated returns state with its last segment sealed at end, and a new segment
+// withRotatedSegment returns state with its last segment sealed at end, and a new segment
 // added.
-func rotated(state types.PersistentState, end, index uint64) types.PersistentState {
+func withRotatedSegment(state types.PersistentState, end, index uint64) types.PersistentState {
 	full := &state.Segments[len(state.Segments)-1]
 	full.SealTime, full.MaxIndex, full.IndexStart = time.Now(), end, index
 	state.Segments = append(state.Segments, types.SegmentInfo{
@@ -191,12 +191,12 @@ func scanSegment(data []byte) segmentTail {
 	// following its frames, in case its commit frame is the damaged part.
 	for at := t.end; at+walFrameHeaderBytes <= rest; at += walFrameHeaderBytes { // frames and t.end are aligned
 		commit := data[at] == walFrameCommit && data[at+1]|data[at+2]|data[at+3] == 0
-		if commit && t.isDamage(data, at) {
+		if commit && t.detectDamageAfter(data, at) {
 			return t
 		}
 	}
 	for at := from; at+walFrameHeaderBytes <= rest; {
-		if t.isDamage(data, at) {
+		if t.detectDamageAfter(data, at) {
 			return t
 		}
 		next, ok := nextFrame(data, at)
@@ -208,9 +208,9 @@ func scanSegment(data []byte) segmentTail {
 	return t
 }
 
-// isDamage reports whether a complete append follows the frame header at offset
+// detectDamageAfter reports whether a complete append follows the frame header at offset
 // at, and records it in t.damage.
-func (t *segmentTail) isDamage(data []byte, at int) bool {
+func (t *segmentTail) detectDamageAfter(data []byte, at int) bool {
 	next := at + walFrameHeaderBytes
 	if a, ok := scanAppend(data, next, next); ok && a.entries > 0 {
 		t.damage = next

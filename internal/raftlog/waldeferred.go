@@ -19,7 +19,7 @@ func (l *walLog) StoreUnsynced(logs []*raft.Log) (sync func() error, err error) 
 	if err := l.StoreLogs(logs); err != nil {
 		return nil, err
 	}
-	return l.files.sync, nil
+	return l.files.runDeferredSync, nil
 }
 
 // deferredFiles is a VFS that can defer a sync until later. It also removes
@@ -90,9 +90,9 @@ func (d *deferredFiles) setDeferNext(on bool) {
 	d.deferNext = on
 }
 
-// sync runs the deferred sync, if any, and waits for it. It may be called
+// runDeferredSync runs the deferred sync, if any, and waits for it. It may be called
 // concurrently and repeatedly.
-func (d *deferredFiles) sync() error {
+func (d *deferredFiles) runDeferredSync() error {
 	d.mu.Lock()
 	s := d.deferred
 	mine := s != nil && !s.begun

@@ -28,7 +28,7 @@ import (
 // raft-wal does not verify records when it reads them, and treats the first
 // invalid byte of a segment as the end of the log. So this wrapper adds a
 // checksum to each record, and checks the segments before the library opens
-// them (checkWAL).
+// them (checkAndRepairWAL).
 type WALDisk struct {
 	// Files holds the segments; tests replace it to inject faults into single
 	// writes and syncs. The first Sync of a file also makes its directory entry
@@ -69,13 +69,13 @@ func (d WALDisk) Open(dir string) (logs raft.LogStore, stable raft.StableStore, 
 		beside = osBeside{}
 	}
 	deferred := &deferredFiles{VFS: files}
-	meta := &walMeta{beside.Meta(), deferred}
+	meta := &walMeta{beside.NewMetaStore(), deferred}
 	var w *wal.WAL
 	var vote VoteStore
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if p := recover(); p != nil {
-			err = Damaged(path, p)
+			err = DamagedLogError(path, p)
 		}
 		if err != nil {
 			logs, stable, snaps, closer = nil, nil, nil, nil
@@ -88,26 +88,26 @@ func (d WALDisk) Open(dir string) (logs raft.LogStore, stable raft.StableStore, 
 			}
 		}
 	}()
-	if err := beside.Prepare(path); err != nil {
+	if err := beside.PrepareDir(path); err != nil {
 		return nil, nil, nil, nil, err
 	}
-	if vote, err = beside.Vote(path); err != nil {
+	if vote, err = beside.OpenVoteStore(path); err != nil {
 		return nil, nil, nil, nil, err
 	}
-	end, err := checkWAL(path, files, meta)
+	end, err := checkAndRepairWAL(path, files, meta)
 	if err != nil {
-		return nil, nil, nil, nil, Damaged(path, err)
+		return nil, nil, nil, nil, DamagedLogError(path, err)
 	}
 	w, err = wal.Open(path, wal.WithLogger(hclog.NewNullLogger()), wal.WithMetaStore(meta),
 		wal.WithSegmentFiler(walFiler{segment.NewFiler(path, deferred)}), wal.WithCodec(walCodec{}), wal.WithSegmentSize(cmp.Or(d.SegmentBytes, walSegmentBytes)))
 	if err != nil {
-		return nil, nil, nil, nil, Damaged(path, err)
+		return nil, nil, nil, nil, DamagedLogError(path, err)
 	}
 	l := &walLog{WAL: w, files: deferred, vote: vote}
-	if err := l.check(end); err != nil {
-		return nil, nil, nil, nil, Damaged(path, err)
+	if err := l.checkLogEnds(end); err != nil {
+		return nil, nil, nil, nil, DamagedLogError(path, err)
 	}
-	if snaps, err = beside.Snapshots(dir); err != nil {
+	if snaps, err = beside.OpenSnapshots(dir); err != nil {
 		return nil, nil, nil, nil, err
 	}
 	return l, vote, snaps, l, nil
@@ -126,9 +126,9 @@ type walLog struct {
 
 var _ raft.MonotonicLogStore = (*walLog)(nil)
 
-// check compares the log with the mark, and with end, the last index that
-// checkWAL found (0 for none). It also reads the first and last entries.
-func (l *walLog) check(end uint64) error {
+// checkLogEnds compares the log with the mark, and with end, the last index that
+// checkAndRepairWAL found (0 for none). It also reads the first and last entries.
+func (l *walLog) checkLogEnds(end uint64) error {
 	first, err := l.FirstIndex()
 	if err != nil {
 		return err
@@ -209,7 +209,7 @@ func (l *walLog) Close() error {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		last, err := l.LastIndex()
-		if serr := l.files.sync(); err == nil {
+		if serr := l.files.runDeferredSync(); err == nil {
 			err = serr
 		}
 		if err == nil && last != l.mark {
@@ -259,7 +259,7 @@ type walMeta struct {
 // CommitState first runs a deferred sync, because it may seal the segment of
 // that append.
 func (m *walMeta) CommitState(s types.PersistentState) error {
-	if err := m.files.sync(); err != nil {
+	if err := m.files.runDeferredSync(); err != nil {
 		return err
 	}
 	for i := range s.Segments {

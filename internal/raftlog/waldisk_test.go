@@ -353,8 +353,8 @@ type heldBeside struct {
 	gate chan struct{}
 }
 
-func (b heldBeside) Meta() types.MetaStore {
-	return &heldMeta{MetaStore: b.osBeside.Meta(), gate: b.gate}
+func (b heldBeside) NewMetaStore() types.MetaStore {
+	return &heldMeta{MetaStore: b.osBeside.NewMetaStore(), gate: b.gate}
 }
 
 type heldMeta struct {

@@ -45,13 +45,13 @@ func (r *Roster) WorkersIn(st *store.Store) []*wire.WorkerRow {
 	})
 }
 
-// Unfenced returns the workers that are not fenced.
-func (r *Roster) Unfenced() []*wire.WorkerRow {
+// UnfencedWorkers returns the workers that are not fenced.
+func (r *Roster) UnfencedWorkers() []*wire.WorkerRow {
 	return slices.DeleteFunc(r.Workers(), func(w *wire.WorkerRow) bool { return w.GetState() == wire.WorkerState_WORKER_STATE_FENCED })
 }
 
-// Find returns the worker with the given name or id, or UNKNOWN_WORKER.
-func (r *Roster) Find(name string) (*wire.WorkerRow, error) {
+// FindWorker returns the worker with the given name or id, or UNKNOWN_WORKER.
+func (r *Roster) FindWorker(name string) (*wire.WorkerRow, error) {
 	var found *wire.WorkerRow
 	for _, w := range r.Workers() {
 		if w.GetName() != name && w.GetId() != name {
@@ -68,8 +68,8 @@ func (r *Roster) Find(name string) (*wire.WorkerRow, error) {
 	return nil, wire.Errorf(wire.Code_UNKNOWN_WORKER, "the cluster has no node %q: `baton status` lists them", name)
 }
 
-// Name returns the name of the worker with the given id, or the id if there is no such worker.
-func (r *Roster) Name(id string) string {
+// WorkerName returns the name of the worker with the given id, or the id if there is no such worker.
+func (r *Roster) WorkerName(id string) string {
 	name := id
 	r.View(func(st *store.Store) {
 		if w := st.Worker(id); w != nil {
@@ -79,10 +79,10 @@ func (r *Roster) Name(id string) string {
 	return name
 }
 
-// Gather sends req to all of workers concurrently; for this node it calls local instead. It
+// CallWorkers sends req to all of workers concurrently; for this node it calls local instead. It
 // returns the responses by worker id, and the names of the workers that failed or did not
 // respond within CallTimeout.
-func Gather[Req, Resp any](ctx context.Context, r *Roster, workers []*wire.WorkerRow, m peer.JSONMethod[Req, Resp], req Req,
+func CallWorkers[Req, Resp any](ctx context.Context, r *Roster, workers []*wire.WorkerRow, m peer.JSONMethod[Req, Resp], req Req,
 	local func(context.Context, Req) (Resp, error),
 ) (responses map[string]Resp, unreachable []string) {
 	remote, cancel := context.WithTimeout(ctx, CallTimeout)

@@ -23,12 +23,12 @@ func (n Notice) Deliver() {
 	var wg sync.WaitGroup
 	until := time.Now().Add(deliverTime)
 	for _, to := range n.To {
-		wg.Go(func() { deliver(n.Datagram, to, until) })
+		wg.Go(func() { sendUntilAnswered(n.Datagram, to, until) })
 	}
 	wg.Wait()
 }
 
-func deliver(datagram []byte, to string, until time.Time) {
+func sendUntilAnswered(datagram []byte, to string, until time.Time) {
 	conn, err := net.DialTimeout("udp", to, time.Until(until))
 	if err != nil {
 		return

@@ -35,15 +35,15 @@ func Hold(n Notice) error {
 	}
 	link.mu.Lock()
 	defer link.mu.Unlock()
-	if link.fd == 0 && !adoptLink() {
+	if link.fd == 0 && !adoptSupervisorSocket() {
 		return ErrNone
 	}
 	return unix.Sendto(link.fd, data, unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL, nil)
 }
 
-// adoptLink takes over the socket that linkVar names. Child processes inherit
+// adoptSupervisorSocket takes over the socket that linkVar names. Child processes inherit
 // neither the socket nor the variable. link.mu is held.
-func adoptLink() bool {
+func adoptSupervisorSocket() bool {
 	text, ok := os.LookupEnv(linkVar)
 	if !ok {
 		return false
@@ -104,15 +104,15 @@ func receiveNotice(fd, pid int, last Notice) (n Notice, open bool) {
 			return last, false
 		}
 		var got Notice
-		if sender(oob[:oobSize]) == pid && json.Unmarshal(data[:size], &got) == nil {
+		if senderPID(oob[:oobSize]) == pid && json.Unmarshal(data[:size], &got) == nil {
 			last = got
 		}
 	}
 }
 
-// sender returns the id of the process that sent a message, or 0 if it is
+// senderPID returns the id of the process that sent a message, or 0 if it is
 // unknown.
-func sender(oob []byte) int {
+func senderPID(oob []byte) int {
 	msgs, err := unix.ParseSocketControlMessage(oob)
 	if err != nil {
 		return 0

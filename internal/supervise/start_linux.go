@@ -18,7 +18,7 @@ import (
 func Start() error {
 	link.mu.Lock()
 	defer link.mu.Unlock()
-	if link.fd != 0 || adoptLink() {
+	if link.fd != 0 || adoptSupervisorSocket() {
 		return nil
 	}
 	if os.Getpid() == 1 {
@@ -26,9 +26,9 @@ func Start() error {
 		if err != nil {
 			return err
 		}
-		return becomeParent(path, os.Args)
+		return execSupervisorAsParent(path, os.Args)
 	}
-	f, err := startBeside()
+	f, err := startSupervisorChild()
 	if err != nil {
 		return err
 	}
@@ -45,13 +45,13 @@ func Exec(args []string) error {
 		return err
 	}
 	if os.Getpid() == 1 {
-		return becomeParent(path, args)
+		return execSupervisorAsParent(path, args)
 	}
-	f, err := startBeside()
+	f, err := startSupervisorChild()
 	if err != nil {
 		return err
 	}
-	fd, err := unix.FcntlInt(f.Fd(), unix.F_DUPFD, 0) // the program inherits it
+	fd, err := unix.FcntlInt(f.Fd(), unix.F_DUPFD, 0) // a duplicate without close-on-exec, for the program to inherit
 	if err != nil {
 		return err
 	}
@@ -59,12 +59,12 @@ func Exec(args []string) error {
 	if err != nil {
 		return err
 	}
-	return syscall.Exec(path, args, append(environ(), env))
+	return syscall.Exec(path, args, append(environWithoutOwnVars(), env))
 }
 
-// startBeside starts a supervisor as a child of this process, and returns the
+// startSupervisorChild starts a supervisor as a child of this process, and returns the
 // socket to it.
-func startBeside() (*os.File, error) {
+func startSupervisorChild() (*os.File, error) {
 	theirs, ours, err := newLink()
 	if err != nil {
 		return nil, err
@@ -84,14 +84,14 @@ func startBeside() (*os.File, error) {
 	return ours, nil
 }
 
-// becomeParent replaces this process with a supervisor that runs the program at
+// execSupervisorAsParent replaces this process with a supervisor that runs the program at
 // path as its child. It returns only on failure.
-func becomeParent(path string, args []string) error {
-	return syscall.Exec("/proc/self/exe", args, append(environ(), roleVar+"="+roleParent+path))
+func execSupervisorAsParent(path string, args []string) error {
+	return syscall.Exec("/proc/self/exe", args, append(environWithoutOwnVars(), roleVar+"="+roleParent+path))
 }
 
-// environ returns this process's environment without this package's variables.
-func environ() []string {
+// environWithoutOwnVars returns this process's environment without this package's variables.
+func environWithoutOwnVars() []string {
 	return slices.DeleteFunc(os.Environ(), func(e string) bool {
 		return strings.HasPrefix(e, roleVar+"=") || strings.HasPrefix(e, linkVar+"=")
 	})

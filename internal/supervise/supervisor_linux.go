@@ -19,9 +19,13 @@ const (
 	roleParent = "parent:" // starts and supervises the program whose path follows
 )
 
-// A supervisor is the same binary as the node. It branches off here, before the
+// A supervisor is the same binary as the node. It branches off in init, before the
 // packages that need much memory are initialised.
-func init() {
+func init() { runAndExitIfSupervisor() }
+
+// runAndExitIfSupervisor runs the supervisor that roleVar selects, and then exits
+// the process. It returns only if this process is not a supervisor.
+func runAndExitIfSupervisor() {
 	role := os.Getenv(roleVar)
 	if role == roleBeside {
 		superviseParent()
@@ -106,7 +110,7 @@ func startChild(path string) (pid, link int, err error) {
 		return 0, 0, err
 	}
 	pid, err = syscall.ForkExec(path, os.Args, &syscall.ProcAttr{
-		Env:   append(environ(), env),
+		Env:   append(environWithoutOwnVars(), env),
 		Files: []uintptr{0, 1, 2, theirs.Fd()},
 		Sys:   &syscall.SysProcAttr{Setpgid: true}, // Ctrl-C comes through forward, once
 	})

@@ -70,7 +70,7 @@ func (g *inboundGuard) deliver(rpc raft.RPC) {
 // handleSnapshot delivers a snapshot only if this server lacks its last entry. Otherwise it
 // reports success without installing it, so that the leader continues with the entries after it.
 func (g *inboundGuard) handleSnapshot(rpc raft.RPC, req *raft.InstallSnapshotRequest) {
-	probed, ok := g.probe(req)
+	probed, ok := g.probeForSnapshotEnd(req)
 	if !ok {
 		return
 	}
@@ -86,10 +86,10 @@ func (g *inboundGuard) handleSnapshot(rpc raft.RPC, req *raft.InstallSnapshotReq
 	})
 }
 
-// probe sends raft an empty request that follows the snapshot's last entry. It succeeds if the log
-// holds that entry. Raft also checks the leader's term, and finishes all earlier requests first.
-// probe reports false if the transport was closed.
-func (g *inboundGuard) probe(req *raft.InstallSnapshotRequest) (*raft.AppendEntriesResponse, bool) {
+// probeForSnapshotEnd sends raft an empty request that follows the snapshot's last entry. It
+// succeeds if the log holds that entry. Raft also checks the leader's term, and finishes all
+// earlier requests first. probe reports false if the transport was closed.
+func (g *inboundGuard) probeForSnapshotEnd(req *raft.InstallSnapshotRequest) (*raft.AppendEntriesResponse, bool) {
 	responses := make(chan raft.RPCResponse, 1)
 	g.deliver(raft.RPC{RespChan: responses, Command: &raft.AppendEntriesRequest{
 		RPCHeader: req.RPCHeader, Term: req.Term, PrevLogEntry: req.LastLogIndex, PrevLogTerm: req.LastLogTerm,

@@ -50,10 +50,10 @@ func newStreamLayer(self string, timeout time.Duration, dial func(context.Contex
 	}
 }
 
-// handle owns an inbound connection until it is closed; the management
+// serveInbound owns an inbound connection until it is closed; the management
 // listener calls it on the connection's goroutine.
-func (s *streamLayer) handle(c net.Conn) {
-	rc := s.track(c, true, "")
+func (s *streamLayer) serveInbound(c net.Conn) {
+	rc := s.trackConn(c, true, "")
 	if rc == nil {
 		_ = c.Close()
 		return
@@ -78,7 +78,7 @@ func (s *streamLayer) handle(c net.Conn) {
 // acceptPreamble reads the peer's preamble and responds with ours, which
 // carries the error if the peer is rejected.
 func (s *streamLayer) acceptPreamble(c net.Conn) error {
-	if err := c.SetDeadline(env.Deadline(s.timeout)); err != nil {
+	if err := c.SetDeadline(env.DeadlineAfter(s.timeout)); err != nil {
 		return err
 	}
 	theirs, err := readPreamble(c)
@@ -145,7 +145,7 @@ func (s *streamLayer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.
 // can make raft start an election.
 func (s *streamLayer) dialSelf() (net.Conn, error) {
 	near, far := net.Pipe()
-	out, in := s.track(near, false, ""), s.track(far, true, "")
+	out, in := s.trackConn(near, false, ""), s.trackConn(far, true, "")
 	if in != nil {
 		go func() {
 			defer s.wg.Done()
@@ -171,7 +171,7 @@ func (s *streamLayer) dialServer(ctx context.Context, a Members, id, addr string
 	if err != nil {
 		return nil, err
 	}
-	rc := s.track(c, false, raft.ServerID(id))
+	rc := s.trackConn(c, false, raft.ServerID(id))
 	if rc == nil {
 		_ = c.Close()
 		return nil, wire.Errorf(wire.Code_SHUTTING_DOWN, "this node is closing")
@@ -189,7 +189,7 @@ func (s *streamLayer) dialServer(ctx context.Context, a Members, id, addr string
 
 // offerPreamble sends our preamble and checks the response.
 func (s *streamLayer) offerPreamble(c net.Conn, a Members, id, addr string) error {
-	if err := c.SetDeadline(env.Deadline(s.timeout)); err != nil {
+	if err := c.SetDeadline(env.DeadlineAfter(s.timeout)); err != nil {
 		return err
 	}
 	if err := writePreamble(c, &wire.PeerHello{Version: wire.Version, ClusterId: a.ClusterID, Node: a.Self}); err != nil {
@@ -209,9 +209,9 @@ func (s *streamLayer) offerPreamble(c net.Conn, a Members, id, addr string) erro
 	return c.SetDeadline(time.Time{})
 }
 
-// track registers a connection; to is the dialled server, if any. It returns
+// trackConn registers a connection; to is the dialled server, if any. It returns
 // nil if the layer is closed, isolated or full.
-func (s *streamLayer) track(c net.Conn, inbound bool, to raft.ServerID) *raftConn {
+func (s *streamLayer) trackConn(c net.Conn, inbound bool, to raft.ServerID) *raftConn {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed || s.isolated > 0 || (inbound && s.in >= connsMax) {
@@ -226,11 +226,11 @@ func (s *streamLayer) track(c net.Conn, inbound bool, to raft.ServerID) *raftCon
 	return rc
 }
 
-// isolate closes and blocks all raft connections, or allows them again.
+// setIsolated closes and blocks all raft connections, or allows them again.
 // Heartbeats do not depend on the disk, so a leader with a hung disk would
 // otherwise prevent an election although it cannot commit. Each call with true
 // needs a call with false.
-func (s *streamLayer) isolate(on bool) {
+func (s *streamLayer) setIsolated(on bool) {
 	s.mu.Lock()
 	if !on {
 		s.isolated--
@@ -263,7 +263,7 @@ func (s *streamLayer) connsToRemoved() map[raft.ServerID][]*raftConn {
 	return gone
 }
 
-func (s *streamLayer) untrack(rc *raftConn) {
+func (s *streamLayer) untrackConn(rc *raftConn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if _, ok := s.conns[rc]; !ok {
@@ -337,7 +337,7 @@ func (c *raftConn) Read(p []byte) (int, error) {
 	// peer); within one it must make progress.
 	deadline := time.Time{}
 	if c.requestBytes.Load() > 0 {
-		deadline = env.Deadline(c.timeout)
+		deadline = env.DeadlineAfter(c.timeout)
 	}
 	if err := c.SetReadDeadline(deadline); err != nil {
 		return 0, err
@@ -359,7 +359,7 @@ func (c *raftConn) Write(p []byte) (int, error) {
 		return c.Conn.Write(p)
 	}
 	c.requestBytes.Store(0)
-	if err := c.SetWriteDeadline(env.Deadline(c.timeout)); err != nil {
+	if err := c.SetWriteDeadline(env.DeadlineAfter(c.timeout)); err != nil {
 		return 0, err
 	}
 	return c.Conn.Write(p)
@@ -370,7 +370,7 @@ func (c *raftConn) Close() error {
 	c.once.Do(func() {
 		err = c.Conn.Close()
 		close(c.done)
-		c.layer.untrack(c)
+		c.layer.untrackConn(c)
 	})
 	return err
 }

@@ -27,7 +27,7 @@ func member(t *testing.T, m Members, dial func(context.Context, string) (net.Con
 // connect returns the other end of a connection that s serves until it is closed.
 func connect(t *testing.T, s *streamLayer) net.Conn {
 	ours, theirs := net.Pipe()
-	go s.handle(theirs) // Close waits for it
+	go s.serveInbound(theirs) // Close waits for it
 	t.Cleanup(func() { _ = ours.Close() })
 	return ours
 }

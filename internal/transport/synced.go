@@ -31,7 +31,7 @@ func (t syncedTransport) AppendEntriesPipeline(to raft.ServerID, addr raft.Serve
 		return nil, err
 	}
 	p := &syncedPipeline{AppendPipeline: pipeline, synced: t.synced, ready: make(chan raft.AppendFuture), ended: make(chan struct{})}
-	p.relays.Go(p.relay)
+	p.relays.Go(p.forwardSyncedResults)
 	return p, nil
 }
 
@@ -60,7 +60,7 @@ func (p *syncedPipeline) Close() error {
 	return err
 }
 
-func (p *syncedPipeline) relay() {
+func (p *syncedPipeline) forwardSyncedResults() {
 	for {
 		select {
 		case f := <-p.AppendPipeline.Consumer():

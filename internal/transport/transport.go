@@ -69,7 +69,7 @@ type Config struct {
 type Transport struct {
 	*holdingTransport
 	streams *streamLayer
-	gone    map[raft.ServerID][]*raftConn // as of the last Tidy
+	gone    map[raft.ServerID][]*raftConn // as of the last CloseConnsToRemovedServers
 }
 
 // New returns a transport, which the caller must close. After ctx has ended, it
@@ -89,17 +89,17 @@ func New(ctx context.Context, c Config) *Transport {
 }
 
 // Handle serves an inbound connection until it is closed, and closes it.
-func (t *Transport) Handle(c net.Conn) { t.streams.handle(c) }
+func (t *Transport) Handle(c net.Conn) { t.streams.serveInbound(c) }
 
-// Isolate closes and blocks this server's raft connections, or allows them
+// SetIsolated closes and blocks this server's raft connections, or allows them
 // again. Each call with true needs a call with false.
-func (t *Transport) Isolate(on bool) { t.streams.isolate(on) }
+func (t *Transport) SetIsolated(on bool) { t.streams.setIsolated(on) }
 
-// Tidy closes the connections to servers that have left the cluster, which raft
+// CloseConnsToRemovedServers closes the connections to servers that have left the cluster, which raft
 // would keep forever. It closes them on the second call that finds a server
 // removed, so that the server can receive its last entries. Calls must not
 // overlap.
-func (t *Transport) Tidy() {
+func (t *Transport) CloseConnsToRemovedServers() {
 	before := t.gone
 	t.gone = t.streams.connsToRemoved()
 	for id, conns := range t.gone {
@@ -109,11 +109,13 @@ func (t *Transport) Tidy() {
 		for _, rc := range conns {
 			_ = rc.Close()
 		}
-		for range connsKept { // raft drops a connection when a request fails on it
+		for range connsKept { // each failed request makes raft drop one pooled connection
 			_ = t.raftNetwork.AppendEntries(id, Address(id), &raft.AppendEntriesRequest{}, &raft.AppendEntriesResponse{})
 		}
 	}
 }
 
-// Away reports whether the latest heartbeat of term to a server failed.
-func (t *Transport) Away(to raft.ServerID, term uint64) bool { return t.recoveryChan(to, term) != nil }
+// LastHeartbeatFailed reports whether the latest heartbeat of term to a server failed.
+func (t *Transport) LastHeartbeatFailed(to raft.ServerID, term uint64) bool {
+	return t.recoveryChan(to, term) != nil
+}

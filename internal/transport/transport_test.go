@@ -63,7 +63,7 @@ func TestConnectionsToRemovedServersEnd(t *testing.T) {
 	}
 	kept := func(want int) {
 		t.Helper()
-		near.Tidy()
+		near.CloseConnsToRemovedServers()
 		near.streams.mu.Lock()
 		defer near.streams.mu.Unlock()
 		if got := len(near.streams.conns); got != want {

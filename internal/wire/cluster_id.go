@@ -4,15 +4,15 @@ package wire
 // that were restored or recovered from its state.
 const lineageBytes = IDBytes / 2
 
-// SucceedingID returns the id of a cluster that is created from the state of cluster
+// RecoveredClusterID returns the id of a cluster that is created from the state of cluster
 // former: the random id with former's prefix.
-func SucceedingID(random, former []byte) []byte {
+func RecoveredClusterID(random, former []byte) []byte {
 	return append(append([]byte{}, former[:min(lineageBytes, len(former))]...), random[min(lineageBytes, len(former)):]...)
 }
 
-// Succeeds reports whether two ids belong to different clusters of one lineage: one was
+// SameLineage reports whether two ids belong to different clusters of one lineage: one was
 // restored or recovered from the other, or both from a third.
-func Succeeds(id, other []byte) bool {
+func SameLineage(id, other []byte) bool {
 	return len(id) == IDBytes && len(other) == IDBytes && string(id) != string(other) &&
 		string(id[:lineageBytes]) == string(other[:lineageBytes])
 }

@@ -196,8 +196,8 @@ const PushMethod = "baton.push"
 // calls.
 const AckMethod = "baton.ack"
 
-// OwnMethod reports whether a method name is reserved for Baton. Applications can
+// IsReservedMethod reports whether a method name is reserved for Baton. Applications can
 // neither register nor call such a method.
-func OwnMethod(name string) bool {
+func IsReservedMethod(name string) bool {
 	return name == StreamCommitMethod || name == PushMethod || name == AckMethod
 }

@@ -16,8 +16,8 @@ func PauseIndex(us uint64) uint32 {
 	return uint32(shift<<pauseSubBits) + uint32(us>>shift)
 }
 
-// PauseBound returns the longest pause in a bucket, in microseconds.
-func PauseBound(index uint32) uint64 {
+// PauseBucketMax returns the longest pause in a bucket, in microseconds.
+func PauseBucketMax(index uint32) uint64 {
 	if index < 2<<pauseSubBits {
 		return uint64(index)
 	}
@@ -39,7 +39,7 @@ func PauseQuantile(j *Job, q float64) uint64 {
 	left := uint64(q * float64(total))
 	for _, b := range j.GetPauses() {
 		if left < b.GetCount() {
-			return min(PauseBound(b.GetIndex()), j.GetPauseMaxUs())
+			return min(PauseBucketMax(b.GetIndex()), j.GetPauseMaxUs())
 		}
 		left -= b.GetCount()
 	}

@@ -10,12 +10,12 @@ func TestPauseIndex(t *testing.T) {
 			t.Fatalf("%d µs is in bucket %d, the one before in %d", us, i, last)
 		}
 		last = i
-		if hi := PauseBound(i); hi < us || hi > us+us/8 {
+		if hi := PauseBucketMax(i); hi < us || hi > us+us/8 {
 			t.Fatalf("%d µs: bucket %d reaches to %d", us, i, hi)
 		}
 	}
 	for _, us := range []uint64{1<<63 - 1, 1 << 63, 1<<64 - 1} {
-		if hi := PauseBound(PauseIndex(us)); hi < us {
+		if hi := PauseBucketMax(PauseIndex(us)); hi < us {
 			t.Errorf("%d µs: its bucket ends at %d", us, hi)
 		}
 	}

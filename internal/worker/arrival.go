@@ -122,7 +122,7 @@ func (t *Target) receiveChunk(in *incoming, req *wire.TransferReq) (a *arrival, 
 	if a.in == nil { // already complete: a retry waits for the outcome
 		return a, req.GetTotal(), nil, nil
 	}
-	received, complete, err := a.in.Add(req)
+	received, complete, err := a.in.AddChunk(req)
 	if err != nil || !complete {
 		return nil, received, nil, err
 	}
@@ -235,11 +235,11 @@ func (t *Target) pivot(ctx context.Context, in *incoming, a *arrival, whole *mig
 
 // unseal verifies and decrypts a complete snapshot.
 func (t *Target) unseal(ctx context.Context, in *incoming, whole *migrate.Incoming) (*wire.ConnectionState, uint64, error) {
-	sealed, err := whole.Sealed()
+	sealed, err := whole.VerifiedSnapshot()
 	if err != nil {
 		return nil, 0, err
 	}
-	generation, err := migrate.SealedWith(sealed)
+	generation, err := migrate.SealedKeyGeneration(sealed)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -261,7 +261,7 @@ func (t *Target) unseal(ctx context.Context, in *incoming, whole *migrate.Incomi
 func (t *Target) sealKey(ctx context.Context, generation uint64) (migrate.SealKey, error) {
 	for {
 		changed := t.w.changed.wait()
-		if key, ok := t.w.cfg.Seals.Of(generation); ok {
+		if key, ok := t.w.cfg.Seals.SealKeyOf(generation); ok {
 			return key, nil
 		}
 		newest := t.w.cfg.Seals.Newest().Generation

@@ -97,11 +97,11 @@ func (l *fakeLink) Bye(code wire.Code, message string) {
 	_ = l.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Bye{Bye: &wire.Bye{Code: code, Message: message}}})
 }
 
-func (l *fakeLink) Connection() *wire.Connection {
+func (l *fakeLink) ConnectionInfo() *wire.Connection {
 	return &wire.Connection{Alpn: "test/1", TlsVersion: 0x0304, Transport: &wire.Transport{MinRttUs: 7}}
 }
 
-func (l *fakeLink) Confirmed() error {
+func (l *fakeLink) AwaitHandshake() error {
 	if l.shaking == nil {
 		return nil
 	}
@@ -186,7 +186,7 @@ func (s *seals) Newest() migrate.SealKey {
 	return sealKeyOf(slices.Max(s.has))
 }
 
-func (s *seals) Of(generation uint64) (migrate.SealKey, bool) {
+func (s *seals) SealKeyOf(generation uint64) (migrate.SealKey, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return sealKeyOf(generation), slices.Contains(s.has, generation)

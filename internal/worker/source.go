@@ -298,7 +298,7 @@ func (src *Source) capture(s *session, f *freeze, m *wire.Migration, anew bool) 
 func (s *session) connections() []*wire.Connection {
 	list := make([]*wire.Connection, 0, len(s.queues))
 	for client, q := range s.members() {
-		c := q.att.link.Connection()
+		c := q.att.link.ConnectionInfo()
 		c.Client = []byte(client)
 		list = append(list, c)
 	}

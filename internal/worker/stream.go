@@ -48,7 +48,7 @@ func (r *ServerStream) Resumed() (cookie []byte, again bool) { return bytes.Clon
 func (r *ServerStream) ReadOffset() uint64 {
 	r.st.mu.Lock()
 	defer r.st.mu.Unlock()
-	return r.st.in.ReadTo()
+	return r.st.in.ReadOffset()
 }
 
 // WriteOffset is how many bytes have been written to the client since the
@@ -57,7 +57,7 @@ func (r *ServerStream) ReadOffset() uint64 {
 func (r *ServerStream) WriteOffset() uint64 {
 	r.st.mu.Lock()
 	defer r.st.mu.Unlock()
-	return r.st.out.End()
+	return r.st.out.EndOffset()
 }
 
 // Read reads from the client, and returns io.EOF when the client has closed its
@@ -69,7 +69,7 @@ func (r *ServerStream) Read(p []byte) (n int, err error) {
 			return false, nil
 		}
 		if n, err = st.in.Read(p); !st.resumable {
-			_ = st.in.Ack(st.in.ReadTo())
+			_ = st.in.Ack(st.in.ReadOffset())
 			st.sendAck()
 		}
 		return true, err
@@ -98,7 +98,7 @@ func (r *ServerStream) SendMessage(m []byte) error {
 		return err
 	}
 	return r.await(func(st *stream) (bool, error) {
-		if st.out.Room() < len(b) {
+		if st.out.WritableBytes() < len(b) {
 			return false, nil
 		}
 		st.out.Write(b)

@@ -132,7 +132,7 @@ func (c *client) unsent(method string) *flow {
 func (f *flow) connect(c *client, worker string) {
 	link := *c
 	f.c = &link
-	f.req.Token, f.req.Received, f.req.Read = c.at.GetStreamToken(), f.in.Next(), f.in.AckNow()
+	f.req.Token, f.req.Received, f.req.Read = c.at.GetStreamToken(), f.in.ExpectedOffset(), f.in.TakeAck()
 	req := wire.StreamReq{
 		Session: f.req.Session, Instance: f.req.Instance, Token: f.req.Token, Stream: f.req.Stream, Method: f.req.Method, Argument: f.req.Argument,
 		Opened: f.req.Opened, Born: f.req.Born, Received: f.req.Received, Read: f.req.Read,
@@ -157,7 +157,7 @@ func (f *flow) opened() *wire.StreamOpened {
 
 func (f *flow) pump() {
 	for {
-		c, ok := f.out.Next()
+		c, ok := f.out.NextChunk()
 		if !ok {
 			return
 		}
@@ -203,7 +203,7 @@ func (f *flow) take() *wire.Bye {
 		}
 		buf := make([]byte, bytestream.WindowBytes)
 		n, _ := f.in.Read(buf)
-		_ = f.in.Ack(f.in.ReadTo())
+		_ = f.in.Ack(f.in.ReadOffset())
 		f.got = append(f.got, buf[:n]...)
 	case s.GetStreamAck() != nil:
 		if err := f.out.Ack(s.GetStreamAck().GetOffset()); err != nil {
@@ -243,7 +243,7 @@ func (f *flow) ended(code wire.Code) {
 	if f.fin.GetCode() != code {
 		f.c.t.Fatalf("the handler ended with %v, want %v", f.fin, code)
 	}
-	f.c.send(&wire.ClientFrame{Kind: &wire.ClientFrame_StreamAck{StreamAck: &wire.StreamAck{Offset: f.in.Next(), Done: true}}})
+	f.c.send(&wire.ClientFrame{Kind: &wire.ClientFrame_StreamAck{StreamAck: &wire.StreamAck{Offset: f.in.ExpectedOffset(), Done: true}}})
 	f.bye(wire.Code_OK)
 }
 
@@ -305,7 +305,7 @@ func (w *world) read(worker string, f *flow, n uint64) {
 	eventually(w.t, "it is read", func() bool {
 		st.mu.Lock()
 		defer st.mu.Unlock()
-		return st.in.ReadTo() == n
+		return st.in.ReadOffset() == n
 	})
 }
 

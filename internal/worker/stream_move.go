@@ -126,7 +126,7 @@ func (t *streams) capture(m *wire.Migration, cs *wire.ConnectionState) {
 		st.mu.Lock()
 		states = append(states, &wire.StreamState{
 			Client: []byte(st.key.client), Stream: st.key.id, Method: st.method, Argument: st.argument,
-			Acked: st.in.Acked(), Cookie: st.cookie, Sent: st.out.Acked(), Unread: slices.Clone(st.out.Kept()),
+			Acked: st.in.AckedOffset(), Cookie: st.cookie, Sent: st.out.AckedOffset(), Unread: slices.Clone(st.out.UnackedBytes()),
 			Ended: st.ended, Code: st.code, Message: st.message,
 		})
 		st.mu.Unlock()

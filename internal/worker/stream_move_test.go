@@ -347,7 +347,7 @@ func TestStreamMessagesAreNotTorn(t *testing.T) {
 	eventually(t, "the window is full", func() bool {
 		st.mu.Lock()
 		defer st.mu.Unlock()
-		return st.out.Room() < size
+		return st.out.WritableBytes() < size
 	})
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
@@ -357,7 +357,7 @@ func TestStreamMessagesAreNotTorn(t *testing.T) {
 	f.opened()
 	for f.fin == nil {
 		f.take()
-		f.c.send(&wire.ClientFrame{Kind: &wire.ClientFrame_StreamAck{StreamAck: &wire.StreamAck{Offset: f.in.Acked()}}})
+		f.c.send(&wire.ClientFrame{Kind: &wire.ClientFrame_StreamAck{StreamAck: &wire.StreamAck{Offset: f.in.AckedOffset()}}})
 	}
 	f.ended(wire.Code_OK)
 	r := bytes.NewReader(f.got)

@@ -94,7 +94,7 @@ func (st *stream) finishRun(r *ServerStream, err error) {
 // from there, on a new link. st.mu is held.
 func (st *stream) resume() {
 	st.cut(wire.Code_FROZEN, "the stream's handler starts again: retry")
-	st.in = bytestream.NewReceiver(st.in.Acked())
+	st.in = bytestream.NewReceiver(st.in.AckedOffset())
 	st.start()
 }
 
@@ -116,7 +116,7 @@ func (st *stream) pump() {
 		return
 	}
 	for {
-		c, ok := st.out.Next()
+		c, ok := st.out.NextChunk()
 		if !ok {
 			return
 		}
@@ -134,7 +134,7 @@ func (st *stream) sendAck() {
 	if st.link == nil {
 		return
 	}
-	if to, due := st.in.Due(); due {
+	if to, due := st.in.TakeDueAck(); due {
 		_ = st.link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_StreamAck{StreamAck: &wire.StreamAck{Offset: to}}})
 	}
 }
@@ -152,7 +152,7 @@ func (st *stream) attach(link Link, f *wire.StreamReq) error {
 	st.stopWaiting()
 	st.link = link
 	_ = link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_StreamOpened{StreamOpened: &wire.StreamOpened{
-		Received: st.in.Next(), Acked: st.in.AckNow(),
+		Received: st.in.ExpectedOffset(), Acked: st.in.TakeAck(),
 	}}})
 	st.pump()
 	st.requestCommit()
@@ -211,7 +211,7 @@ func (st *stream) handleFrame(link Link, f *wire.ClientFrame) (on, over bool, wh
 		}
 	case *wire.ClientFrame_StreamAck:
 		why = st.out.Ack(k.StreamAck.GetOffset())
-		over = k.StreamAck.GetDone() && st.ended && st.out.Acked() == st.out.End()
+		over = k.StreamAck.GetDone() && st.ended && st.out.AckedOffset() == st.out.EndOffset()
 	case *wire.ClientFrame_StreamCancel:
 		why = wire.Errorf(wire.Code_CANCELLED, "the client cancelled the stream")
 	default:

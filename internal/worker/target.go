@@ -126,7 +126,7 @@ func (t *Target) serveWarm(link Link, f *wire.AttachReq) {
 		link.Bye(wire.Code_NOT_AUTHORISED, "a client follows a move with the pass of its latest attachment")
 		return
 	}
-	if link.Confirmed() != nil {
+	if link.AwaitHandshake() != nil {
 		// A 0-RTT request may be a replay, which does not prove that the client can
 		// reach this node. So the client must not count as warm.
 		return
@@ -168,7 +168,7 @@ func (t *Target) checkToken(f *wire.AttachReq) (*incoming, error) {
 	}
 	// A client that has seen a later epoch than the migration's holds the token
 	// of an earlier migration.
-	err := migrate.Check(tok, migrate.Binding{
+	err := migrate.CheckToken(tok, migrate.Binding{
 		ClusterID: t.w.cfg.ClusterID(), Session: f.GetSession(), SourceEpoch: max(f.GetEpoch(), m.GetSourceEpoch()),
 		Source: m.GetSource(), Target: t.w.owner(),
 	}, m, now)

@@ -120,7 +120,7 @@ func pivoted(m *wire.Migration) bool {
 // fillWindow sends as many chunks as the window allows.
 func (t *outgoingTransfer) fillWindow() {
 	for t.cut == nil && t.underway < migrate.TransferWindow {
-		req := t.out.Next()
+		req := t.out.NextMessage()
 		if req == nil {
 			return
 		}
@@ -146,7 +146,7 @@ func (t *outgoingTransfer) isResumable(err error) bool {
 	case wire.Code_OVERLOADED:
 		return true
 	case wire.Code_UNAVAILABLE, wire.Code_DEADLINE_EXCEEDED:
-		return !t.out.Single()
+		return !t.out.FitsOneMessage()
 	}
 	return false
 }
@@ -167,7 +167,7 @@ func (t *outgoingTransfer) resume() error {
 		return wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is shutting down")
 	}
 	t.cut = nil
-	t.out.Resume()
+	t.out.RewindToAcked()
 	return nil
 }
 

@@ -36,12 +36,12 @@ type Link interface {
 	Send(*wire.ServerFrame) error
 	// Bye sends the last frame; the stream ends once it is delivered.
 	Bye(code wire.Code, message string)
-	// Connection describes the security and the measurements of the stream's
+	// ConnectionInfo describes the security and the measurements of the stream's
 	// connection.
-	Connection() *wire.Connection
-	// Confirmed waits until the stream's first frame is known not to be a 0-RTT
+	ConnectionInfo() *wire.Connection
+	// AwaitHandshake waits until the stream's first frame is known not to be a 0-RTT
 	// replay. It fails if the stream ends first.
-	Confirmed() error
+	AwaitHandshake() error
 }
 
 // Log commits commands. done is called once, with one result for each command,
@@ -67,8 +67,8 @@ type Peers interface {
 type Seals interface {
 	// Newest is the key to seal with.
 	Newest() migrate.SealKey
-	// Of returns the key of a generation, for unsealing, if the node has it.
-	Of(generation uint64) (migrate.SealKey, bool)
+	// SealKeyOf returns the key of a generation, for unsealing, if the node has it.
+	SealKeyOf(generation uint64) (migrate.SealKey, bool)
 }
 
 // Config of a Worker. All fields are required but Logger, StallAfter, Lease, CatchUp,

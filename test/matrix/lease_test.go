@@ -29,11 +29,11 @@ func (p *process) leaseLoop() {
 		p.leases.mu.Lock()
 		now := p.w.now()
 		if n := p.wk.Incarnation(); n != p.leases.holder.Incarnation() {
-			p.leases.holder.Begin(n, now)
+			p.leases.holder.BeginIncarnation(n, now)
 		}
 		p.leases.holder.SetVoters(voterConfig, nodeNames)
-		renewals := p.leases.holder.Renew(now, t)
-		_, ok := p.leases.holder.Lease().Left(p.leases.holder.Incarnation(), now)
+		renewals := p.leases.holder.NextRenewals(now, t)
+		_, ok := p.leases.holder.Lease().TimeLeft(p.leases.holder.Incarnation(), now)
 		p.leases.mu.Unlock()
 		for _, r := range renewals {
 			p.w.wg.Go(func() { p.renew(r, t) })
@@ -60,7 +60,7 @@ func (p *process) renew(r lease.Renewal, t time.Duration) {
 		return
 	}
 	p.leases.mu.Lock()
-	over := p.leases.holder.Receive(grant)
+	over := p.leases.holder.ReceiveGrant(grant)
 	p.leases.mu.Unlock()
 	if over && p.wk.Fenced(r.Incarnation) {
 		select {
@@ -86,14 +86,14 @@ func (p *process) grant(worker string, r lease.Renewal) lease.Grant {
 		p.w.change(func() { p.w.nodes[p.id].bound = bound })
 		p.leases.server.SetBound(bound, true)
 	}
-	return lease.Grant{Server: p.id, Nonce: r.Nonce, T: r.T, Code: p.leases.server.Grant(now, r, facts), Leads: leads}
+	return lease.Grant{Server: p.id, Nonce: r.Nonce, T: r.T, Code: p.leases.server.GrantRenewal(now, r, facts), Leads: leads}
 }
 
 // leaseLeft is the worker's Lease.
 func (p *process) leaseLeft(incarnation uint64) (time.Duration, bool) {
 	p.leases.mu.Lock()
 	defer p.leases.mu.Unlock()
-	return p.leases.holder.Lease().Left(incarnation, p.w.now())
+	return p.leases.holder.Lease().TimeLeft(incarnation, p.w.now())
 }
 
 // promise answers a poll. A withdrawal is on the node's disk before it is said.
@@ -101,9 +101,9 @@ func (p *process) promise(a lease.Request) lease.Promise {
 	p.leases.mu.Lock()
 	defer p.leases.mu.Unlock()
 	if !a.Withdraw {
-		return p.leases.server.Promise(p.w.now(), a.Incarnation)
+		return p.leases.server.PromiseTo(p.w.now(), a.Incarnation)
 	}
-	got := p.leases.server.Withdraw(p.w.now(), a.Incarnation)
+	got := p.leases.server.WithdrawIfExpired(p.w.now(), a.Incarnation)
 	list := p.leases.server.Withdrawals()
 	p.w.change(func() { p.w.nodes[p.id].withdrawn = list })
 	return got

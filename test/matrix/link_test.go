@@ -99,11 +99,11 @@ func (l *link) Bye(code wire.Code, message string) {
 	_ = l.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Bye{Bye: &wire.Bye{Code: code, Message: message}}})
 }
 
-// Connection implements worker.Link.
-func (l *link) Connection() *wire.Connection { return &wire.Connection{Alpn: "matrix"} }
+// ConnectionInfo implements worker.Link.
+func (l *link) ConnectionInfo() *wire.Connection { return &wire.Connection{Alpn: "matrix"} }
 
-// Confirmed implements worker.Link: a handshake is behind every stream here.
-func (l *link) Confirmed() error { return nil }
+// AwaitHandshake implements worker.Link: a handshake is behind every stream here.
+func (l *link) AwaitHandshake() error { return nil }
 
 // send puts a client's frame on its way.
 func (l *link) send(f *wire.ClientFrame) { l.up.put(clone(f)) }

@@ -180,7 +180,7 @@ func (p *process) eventLoop() {
 		p.evMu.Unlock()
 		for _, ev := range batch {
 			p.wk.Observe(ev)
-			p.dir.Nudge()
+			p.dir.RequestScan()
 		}
 	}
 }
@@ -455,5 +455,5 @@ func clone[M proto.Message](m M) M { return proto.Clone(m).(M) }
 // seals: one key for all, as rotations are not part of this world.
 type seals struct{}
 
-func (seals) Newest() migrate.SealKey                      { return sealKey }
-func (seals) Of(generation uint64) (migrate.SealKey, bool) { return sealKey, generation == 0 }
+func (seals) Newest() migrate.SealKey                             { return sealKey }
+func (seals) SealKeyOf(generation uint64) (migrate.SealKey, bool) { return sealKey, generation == 0 }

@@ -76,7 +76,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "leads-while-it-closes", Fault: "a leader that closes leads until its snapshot is written", Package: "cluster", Tests: "TestCloseDuringSnapshot",
-		Edits: []Edit{{"cluster/group/group.go", "g.compacts.Go(func() { g.compact(g.ctx) })", "g.wg.Go(func() { g.compact(g.ctx) })"}},
+		Edits: []Edit{{"cluster/group/group.go", "g.compacts.Go(func() { g.compactLoop(g.ctx) })", "g.wg.Go(func() { g.compactLoop(g.ctx) })"}},
 	},
 	{
 		Name: "not-attested", Fault: "a pivot is taken without the source's freeze", Package: "store",
@@ -157,7 +157,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "wall-clock", Fault: "log time comes from the leader's wall clock", Package: "test/sim", Tests: "TestWallClockSteps",
-		Edits: []Edit{{"cluster/group/lead.go", "TimeUs:   r.StampUS(g.cfg.Clock),", "TimeUs:   uint64(g.cfg.Clock.Wall().UnixMicro()),"}},
+		Edits: []Edit{{"cluster/group/lead.go", "TimeUs:   r.LogTimeUS(g.cfg.Clock),", "TimeUs:   uint64(g.cfg.Clock.Wall().UnixMicro()),"}},
 	},
 	{
 		Name: "unknown-skipped", Fault: "an unknown command passes as readable", Package: "fsm",
@@ -348,7 +348,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "survivor-reported", Fault: "a supervisor takes the end of a shell for that of the node which the shell has started", Package: "internal/supervise", Tests: "TestGrandchildIsNotSupervised",
-		Edits: []Edit{{"internal/supervise/link_linux.go", "sender(oob[:oobSize]) == pid &&", "sender(oob[:oobSize]) != 0 &&"}},
+		Edits: []Edit{{"internal/supervise/link_linux.go", "senderPID(oob[:oobSize]) == pid &&", "senderPID(oob[:oobSize]) != 0 &&"}},
 	},
 	{
 		Name: "restart-withdraws", Fault: "a server that has restarted withdraws at once", Package: "internal/lease",
@@ -360,7 +360,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "former-voters-forgotten", Fault: "a worker is fenced while it holds a lease from former voters", Package: "internal/lease",
-		Edits: []Edit{{"internal/lease/poll.go", "		if p.count(voters, match) < blocking(len(voters)) {\n", "		if false && p.count(voters, match) < blocking(len(voters)) {\n"}},
+		Edits: []Edit{{"internal/lease/poll.go", "\t\tif p.countMatchingVoters(voters, match) < blockingMinority(len(voters)) {\n", "\t\tif false && p.countMatchingVoters(voters, match) < blockingMinority(len(voters)) {\n"}},
 	},
 	{
 		Name: "promise-after-withdrawal", Fault: "a server promises what it has agreed to fence", Package: "internal/lease",
@@ -452,7 +452,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "secret-to-strangers", Fault: "a joining node sends its token to any server", Package: "pki",
-		Edits: []Edit{{"pki/token.go", "VerifyConnection:   func(cs tls.ConnectionState) error { _, err := t.verify(cs); return err },", "VerifyConnection:   func(cs tls.ConnectionState) error { return nil },"}},
+		Edits: []Edit{{"pki/token.go", "VerifyConnection:   func(cs tls.ConnectionState) error { _, err := t.verifyServerCert(cs); return err },", "VerifyConnection:   func(cs tls.ConnectionState) error { return nil },"}},
 	},
 	{
 		Name: "deposed-confirms", Fault: "a leader confirms reads though the voters may be in a later term", Package: "cluster", Tests: "TestDeposedLeaderConfirmsNothing",
@@ -480,11 +480,11 @@ var All = []Mutant{
 	},
 	{
 		Name: "never-halved", Fault: "a batch whose results are more than an answer holds is proposed for ever", Package: "cluster/group", Tests: "TestResultsThatFitNoAnswer",
-		Edits: []Edit{{"cluster/group/proposer.go", "		p.queue.halve(b)\n", "		p.queue.requeue(b)\n"}},
+		Edits: []Edit{{"cluster/group/proposer.go", "\t\tp.queue.requeueInHalves(b)\n", "		p.queue.requeue(b)\n"}},
 	},
 	{
 		Name: "voters-heard-late", Fault: "servers hear of a change of the voters when raft next speaks to them, and promise nothing until then", Package: "cluster",
-		Edits: []Edit{{"cluster/group/servers.go", "	v.g.prop.publishCommit() // servers grant no leases until they have applied the change\n", ""}},
+		Edits: []Edit{{"cluster/group/servers.go", "	v.g.prop.publishCommit() // at once, because servers grant no leases until they have applied the change\n", ""}},
 	},
 	{
 		Name: "markers-take-entries", Fault: "every read marker goes through the log", Package: "cluster", Tests: "TestMarkersTakeNoEntry",

@@ -49,11 +49,11 @@ func (unsyncedFile) Sync() error { return nil }
 	},
 	{
 		Name: "full-unsynced", Fault: "a segment of the log counts as full before its last append is synced", Package: "internal/raftlog", Tests: "TestWALSyncsLater",
-		Edits: []Edit{{"internal/raftlog/waldisk.go", "if err := m.files.sync(); err != nil {", "if err := error(nil); err != nil {"}},
+		Edits: []Edit{{"internal/raftlog/waldisk.go", "if err := m.files.runDeferredSync(); err != nil {", "if err := error(nil); err != nil {"}},
 	},
 	{
 		Name: "marks-unsynced", Fault: "a log is said to reach as far as an append whose sync failed", Package: "internal/raftlog", Tests: "TestWALFailedSyncIsNoMark",
-		Edits: []Edit{{"internal/raftlog/waldisk.go", "if serr := l.files.sync(); err == nil {", "if serr := error(nil); err == nil {"}},
+		Edits: []Edit{{"internal/raftlog/waldisk.go", "if serr := l.files.runDeferredSync(); err == nil {", "if serr := error(nil); err == nil {"}},
 	},
 	{
 		Name: "newest-unsynced", Fault: "what a killed process had not synced counts after its restart", Package: "internal/raftlog", Tests: "TestWALNewestAppendIsSyncedAtStart", Storm: "crash,power-cut-in-sync",
@@ -69,7 +69,7 @@ func (unsyncedFile) Sync() error { return nil }
 	},
 	{
 		Name: "rotten-commit", Fault: "a log ends where a commit has rotted, though a synced append follows", Package: "internal/raftlog", Tests: "TestWALFlippedBits",
-		Edits: []Edit{{"internal/raftlog/walcheck.go", "		if t.isDamage(data, at) {\n			return t\n		}\n		next, ok := nextFrame(data, at)", "		next, ok := nextFrame(data, at)"}},
+		Edits: []Edit{{"internal/raftlog/walcheck.go", "\t\tif t.detectDamageAfter(data, at) {\n\t\t\treturn t\n\t\t}\n\t\tnext, ok := nextFrame(data, at)", "		next, ok := nextFrame(data, at)"}},
 	},
 	{
 		Name: "record-unchecked", Fault: "a record that has rotted is read", Package: "internal/raftlog", Tests: "TestWALFlippedBits", Storm: "bit-flip",
@@ -77,7 +77,7 @@ func (unsyncedFile) Sync() error { return nil }
 	},
 	{
 		Name: "segment-full-for-ever", Fault: "a segment that is full, and not listed so, is written to", Package: "internal/raftlog", Tests: "TestWALFullSegmentAtCrash", Storm: "crash-next-segment",
-		Edits: []Edit{{"internal/raftlog/walcheck.go", "return end, meta.CommitState(rotated(state, end, tail.index))", "return end, nil"}},
+		Edits: []Edit{{"internal/raftlog/walcheck.go", "return end, meta.CommitState(withRotatedSegment(state, end, tail.index))", "return end, nil"}},
 	},
 	{
 		Name: "small-is-damaged", Fault: "a log that found no room for a segment is taken for damaged", Package: "internal/raftlog", Tests: "TestWALFullDisk",

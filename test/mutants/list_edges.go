@@ -7,11 +7,11 @@ func init() { All = append(All, edges...) }
 var edges = []Mutant{
 	{
 		Name: "leads-at-once", Fault: "a new leader answers while a former one still reads keys from memory", Package: "cluster", Tests: "TestNewLeaderAwaitsKeyLease",
-		Edits: []Edit{{"cluster/group/lead.go", "err != nil || g.awaitReadLease(r) != nil", "err != nil"}},
+		Edits: []Edit{{"cluster/group/lead.go", "err != nil || g.awaitFormerLeaderLease(r) != nil", "err != nil"}},
 	},
 	{
 		Name: "relay-waits", Fault: "a relayed client that does not read holds up all others", Package: "rpcnet", Tests: "TestRelayedClientThatDoesNotReadHoldsUpNobody",
-		Edits: []Edit{{"rpcnet/relay.go", "		last := endsStream(b)\n", "		if room := st.out.Emptied(); room != nil {\n			select {\n			case <-room:\n			case <-ctx.Done():\n				return nil\n			}\n		}\n		last := endsStream(b)\n"}},
+		Edits: []Edit{{"rpcnet/relay.go", "		last := endsStream(b)\n", "\t\tif room := st.out.BacklogDrained(); room != nil {\n\t\t\tselect {\n\t\t\tcase <-room:\n\t\t\tcase <-ctx.Done():\n\t\t\t\treturn nil\n\t\t\t}\n\t\t}\n\t\tlast := endsStream(b)\n"}},
 	},
 	{
 		Name: "full-for-good", Fault: "a connection that was full once is never used again", Package: "rpcnet", Tests: "TestFullConnectionIsUsedAgain",

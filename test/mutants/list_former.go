@@ -26,10 +26,10 @@ var former = []Mutant{
 	},
 	{
 		Name: "no-probe", Fault: "calls go on over a connection to a node that has lost its power", Package: "internal/peer", Tests: "TestPeerDoubtsTheSilent",
-		Edits: []Edit{{"internal/peer/conn.go", "		c.probe()\n", ""}},
+		Edits: []Edit{{"internal/peer/conn.go", "\t\tc.retireIfUnresponsive()\n", ""}},
 	},
 	{
 		Name: "doubts-the-slow", Fault: "a connection whose far side lives is given up over a slow call", Package: "internal/peer", Tests: "TestPeerTrustsTheSlow",
-		Edits: []Edit{{"internal/peer/conn.go", "if c.progress() != before {", "if false && c.progress() != before {"}},
+		Edits: []Edit{{"internal/peer/conn.go", "if c.activityCount() != before {", "if false && c.activityCount() != before {"}},
 	},
 }

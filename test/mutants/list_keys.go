@@ -10,11 +10,11 @@ var keys = []Mutant{
 	},
 	{
 		Name: "key-lease-alone", Fault: "a leader renews its key lease without a majority", Package: "cluster/group", Tests: "TestReadLeaseEnds",
-		Edits: []Edit{{"cluster/group/read.go", `g.QuorumInTerm(r.ctx, r.term, "", 0) {`, "true {"}},
+		Edits: []Edit{{"cluster/group/read.go", `g.ConfirmTermWithQuorum(r.ctx, r.term, "", 0) {`, "true {"}},
 	},
 	{
 		Name: "key-read-at-follower", Fault: "a node reads keys from its own state, which may be behind", Storm: "cut-pair,slow", Nemesis: "slow,isolate",
-		Edits: []Edit{{"internal/keyspace/service/keys.go", "if r == nil || !s.group.Leased(r) {\n", "if r == nil || !s.group.Leased(r) {\n\t\ts.cfg.View(func(st *store.Store) { fn(st, 0) })\n"}},
+		Edits: []Edit{{"internal/keyspace/service/keys.go", "if r == nil || !s.group.CheckAndRenewLease(r) {\n", "if r == nil || !s.group.CheckAndRenewLease(r) {\n\t\ts.cfg.View(func(st *store.Store) { fn(st, 0) })\n"}},
 	},
 	{
 		Name: "key-write-twice", Fault: "a repeated write of keys is applied again", Package: "internal/keyspace", Tests: "TestARepeatedWriteTakesEffectOnce",

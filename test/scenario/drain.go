@@ -163,7 +163,7 @@ func (d *drainBench) prepareSessions(ctx context.Context) error {
 			if err := d.incrementCounter(ctx, i); err != nil {
 				return err
 			}
-			return d.ledger.Do(s.ID(), checker.KindPut, func() (int64, baton.Reply, error) {
+			return d.ledger.RunAndRecord(s.ID(), checker.KindPut, func() (int64, baton.Reply, error) {
 				r, err := s.Put(ctx, checker.KeyRegister, append(workload.EncodeVersion(1, 0), d.value...))
 				return 1, r, err
 			})
@@ -190,7 +190,7 @@ func (d *drainBench) incrementCounter(ctx context.Context, i int) error {
 	ctx, cancel := context.WithTimeout(ctx, drainCallTimeout)
 	defer cancel()
 	s := d.sessions[i]
-	return d.ledger.Do(s.ID(), checker.KindIncr, func() (int64, baton.Reply, error) { return s.Incr(ctx, checker.KeyCounter, 1) })
+	return d.ledger.RunAndRecord(s.ID(), checker.KindIncr, func() (int64, baton.Reply, error) { return s.Incr(ctx, checker.KeyCounter, 1) })
 }
 
 // startLoad calls the sessions in turn at the rate of --target, with at most one call in flight per
@@ -364,10 +364,10 @@ func (d *drainBench) checkOutcome(ctx context.Context, r admin.DrainReport) (dra
 		})
 	}
 	_ = g.Wait()
-	found := checker.Check(&h)
+	found := checker.CheckHistory(&h)
 	for _, f := range h.Finals {
 		if f.Err != "" {
-			found.Report(&found.Lost, 1, "session %s cannot be read: %s", f.Session, f.Err)
+			found.AddViolations(&found.Lost, 1, "session %s cannot be read: %s", f.Session, f.Err)
 		}
 	}
 	var v admin.Verdict

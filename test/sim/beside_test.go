@@ -23,8 +23,8 @@ type snapshot struct {
 	data []byte
 }
 
-// Meta is transactional, as bbolt is.
-func (v *platterView) Meta() types.MetaStore { return platterMeta{v} }
+// NewMetaStore is transactional, as bbolt is.
+func (v *platterView) NewMetaStore() types.MetaStore { return platterMeta{v} }
 
 type platterMeta struct{ v *platterView }
 
@@ -67,8 +67,8 @@ func (m platterMeta) SetStable(key, value []byte) error {
 	return m.v.commit(partVote, func() { m.v.d.stable[string(key)] = value })
 }
 
-// Vote is transactional, too.
-func (v *platterView) Vote(string) (raftlog.VoteStore, error) {
+// OpenVoteStore is transactional, too.
+func (v *platterView) OpenVoteStore(string) (raftlog.VoteStore, error) {
 	return platterVote{platterMeta{v}}, nil
 }
 
@@ -89,8 +89,8 @@ func (v platterVote) SetUint64(key []byte, n uint64) error {
 	return v.Set(key, binary.BigEndian.AppendUint64(nil, n))
 }
 
-// Snapshots are there, whole, once they are closed.
-func (v *platterView) Snapshots(string) (raft.SnapshotStore, error) { return platterSnaps{v}, nil }
+// OpenSnapshots are there, whole, once they are closed.
+func (v *platterView) OpenSnapshots(string) (raft.SnapshotStore, error) { return platterSnaps{v}, nil }
 
 type platterSnaps struct{ v *platterView }
 

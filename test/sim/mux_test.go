@@ -250,7 +250,7 @@ var shaken = func() chan struct{} {
 }()
 
 func (*muxConn) HandshakeComplete() <-chan struct{}      { return shaken }
-func (*muxConn) Settle(context.Context) error            { return nil }
+func (*muxConn) AwaitHandshake(context.Context) error    { return nil }
 func (c *muxConn) Context() context.Context              { return c.ctx }
 func (c *muxConn) ConnectionState() quic.ConnectionState { return c.state }
 func (c *muxConn) RemoteAddr() net.Addr                  { return c.far }

@@ -385,7 +385,7 @@ func (v *platterView) commit(p part, f func()) error {
 
 func nothing() error { return nil }
 
-func (v *platterView) Prepare(string) error {
+func (v *platterView) PrepareDir(string) error {
 	return v.list(func() error {
 		for _, f := range v.d.files {
 			f.named = true

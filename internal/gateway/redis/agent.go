@@ -81,7 +81,7 @@ func NewAgent(nodes []Remote, log *slog.Logger) *Agent {
 	for i := range a.lanes {
 		l := &lane{a: a, at: i % len(nodes), left: map[int]int{}, wake: make(chan struct{}, 1)}
 		a.lanes[i] = l
-		a.wg.Go(l.run)
+		a.wg.Go(l.keepConnected)
 	}
 	return a
 }
@@ -101,15 +101,15 @@ func (a *Agent) Get([]byte) (string, bool) { return "", false }
 
 // Query implements Backend.
 func (a *Agent) Query(q *wire.KeyQuery, done func(*wire.KeyAnswer, error)) {
-	a.add(&call{query: q, done: done})
+	a.enqueueCall(&call{query: q, done: done})
 }
 
 // Write implements Backend.
 func (a *Agent) Write(w *wire.KeyWrite, done func(*wire.KeyAnswer, error)) {
-	a.add(&call{write: w, done: done})
+	a.enqueueCall(&call{write: w, done: done})
 }
 
-func (a *Agent) add(c *call) {
+func (a *Agent) enqueueCall(c *call) {
 	a.next.Lock()
 	a.turn++
 	l := a.lanes[a.turn%lanes]
@@ -133,11 +133,11 @@ func (a *Agent) add(c *call) {
 
 var errAgentClosed = wire.Errorf(wire.Code_SHUTTING_DOWN, "the agent is closing")
 
-// run keeps the lane connected until the agent is closed.
-func (l *lane) run() {
+// keepConnected keeps the lane connected until the agent is closed.
+func (l *lane) keepConnected() {
 	timeout := responseTimeout
 	for ; l.a.ctx.Err() == nil; l.expireCalls(callTimeout) {
-		c, err := l.connect(timeout)
+		c, err := l.connectToAnyNode(timeout)
 		if err != nil {
 			if slow := net.Error(nil); errors.As(err, &slow) && slow.Timeout() {
 				timeout = min(2*timeout, responseTimeoutMax)
@@ -145,7 +145,7 @@ func (l *lane) run() {
 			if errors.Is(err, errRevoked) {
 				l.expireCalls(0)
 			}
-			l.a.warn(err)
+			l.a.warnUnreachable(err)
 			select {
 			case <-time.After(redialPause):
 			case <-l.a.ctx.Done():
@@ -158,7 +158,7 @@ func (l *lane) run() {
 			l.a.cutOff.Store(false)
 			clear(l.left)
 		} else if timeout = min(2*timeout, responseTimeoutMax); timeout == responseTimeoutMax {
-			l.a.warn(err)
+			l.a.warnUnreachable(err)
 		}
 		l.a.log.Debug("the agent switches to another node", "from", l.a.nodes[l.at].Addr, "err", err)
 		l.left[l.at]++
@@ -173,10 +173,11 @@ func (l *lane) run() {
 	}
 }
 
-// connect returns a connection to the first node that accepts the login, and sets l.at to that node.
-// It starts at l.at, and dials the next node after a delay, or once all earlier dials have failed
-// (as in RFC 8305). Otherwise a lost machine would delay the calls for the whole timeout.
-func (l *lane) connect(timeout time.Duration) (first *link, err error) {
+// connectToAnyNode returns a connection to the first node that accepts the login, and sets l.at
+// to that node. It starts at l.at, and dials the next node after a delay, or once all earlier
+// dials have failed (as in RFC 8305). Otherwise a lost machine would delay the calls for the
+// whole timeout.
+func (l *lane) connectToAnyNode(timeout time.Duration) (first *link, err error) {
 	type result struct {
 		c   *link
 		at  int
@@ -204,7 +205,7 @@ func (l *lane) connect(timeout time.Duration) (first *link, err error) {
 		case r := <-results:
 			switch ended++; {
 			case r.err != nil:
-				if err = r.err; refusesPassword(err) {
+				if err = r.err; isWrongPassword(err) {
 					refusals++
 				}
 			case first != nil:
@@ -228,7 +229,7 @@ func (l *lane) connect(timeout time.Duration) (first *link, err error) {
 // once, because a retry would fail too.
 var errRevoked = errors.New("all nodes refuse the password of the agent")
 
-func refusesPassword(err error) bool { return errors.Is(err, errWrongPass) }
+func isWrongPassword(err error) bool { return errors.Is(err, errWrongPass) }
 
 // dialDelay returns how long a node is dialled after its predecessor. The delay grows with the
 // node's failures: a node that is cut off from the majority still accepts logins, and must not win
@@ -253,8 +254,8 @@ func (l *lane) expireCalls(timeout time.Duration) {
 	}
 }
 
-// warn logs once that no node responds.
-func (a *Agent) warn(err error) {
+// warnUnreachable logs once that no node responds.
+func (a *Agent) warnUnreachable(err error) {
 	if a.ctx.Err() == nil && !a.cutOff.Swap(true) {
 		a.log.Warn("no majority of the nodes answers: commands wait", "err", err)
 	}
@@ -272,11 +273,11 @@ func (l *lane) serveLink(c *link, timeout time.Duration) (answered bool, err err
 	l.sent = 0
 	l.mu.Unlock()
 	over := make(chan error, 1)
-	go func() { over <- l.receive(c, &answered) }()
+	go func() { over <- l.receiveResponses(c, &answered) }()
 	ticker := time.NewTicker(responseTimeout / 8)
 	defer ticker.Stop()
 	for {
-		if err = l.transmit(c); err != nil {
+		if err = l.sendUnsentCalls(c); err != nil {
 			break
 		}
 		select {
@@ -309,8 +310,8 @@ func (l *lane) isOverdue(timeout time.Duration) bool {
 	return l.sent > 0 && time.Since(l.calls[0].since) > timeout && time.Since(l.lastResponse) > timeout
 }
 
-// transmit sends the calls that are not yet sent on this connection.
-func (l *lane) transmit(c *link) error {
+// sendUnsentCalls sends the calls that are not yet sent on this connection.
+func (l *lane) sendUnsentCalls(c *link) error {
 	l.mu.Lock()
 	calls := append([]*call(nil), l.calls[l.sent:]...)
 	now := time.Now()
@@ -333,15 +334,15 @@ func (l *lane) transmit(c *link) error {
 		if err != nil {
 			return err
 		}
-		c.send([]byte(name), body)
+		c.bufferCommand([]byte(name), body)
 	}
 	return c.w.Flush()
 }
 
-// receive reads responses, which arrive in the order of the calls, and runs their callbacks.
-func (l *lane) receive(c *link, answered *bool) error {
+// receiveResponses reads responses, which arrive in the order of the calls, and runs their callbacks.
+func (l *lane) receiveResponses(c *link, answered *bool) error {
 	for {
-		r, err := c.read(0)
+		r, err := c.readReply(0)
 		if err != nil {
 			return err
 		}

@@ -11,7 +11,7 @@ import (
 
 // shardMark prefixes the internal names of sharded channels, so that SPUBLISH reaches only
 // subscriptions of SSUBSCRIBE. patternMark likewise prefixes patterns in the results of
-// Server.Channels.
+// Server.SubscribedChannels.
 const (
 	shardMark   = "\x00shard\x00"
 	patternMark = "\x00pattern\x00"
@@ -34,8 +34,8 @@ func patternWeight(pattern string) int {
 	return 1 + len(repeated)
 }
 
-// hasRoom reports whether the user may subscribe to these patterns, too.
-func (a *audience) hasRoom(patterns [][]byte) bool {
+// hasRoomForPatterns reports whether the user may subscribe to these patterns, too.
+func (a *audience) hasRoomForPatterns(patterns [][]byte) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	weight := a.weight
@@ -54,14 +54,15 @@ type audiences struct {
 	users atomic.Pointer[[]*user]
 }
 
-// add adds n to a user's count of subscriptions to a name. kind is the subscribing command.
-func (all *audiences) add(u *user, kind, name string, n int) {
+// addSubscriptions adds n to a user's count of subscriptions to a name. kind is the subscribing
+// command.
+func (all *audiences) addSubscriptions(u *user, kind, name string, n int) {
 	a := &u.audience
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.channels == nil {
 		a.channels, a.patterns = map[string]int{}, map[string]int{}
-		all.update(func(users []*user) []*user { return append(users, u) })
+		all.updateUsers(func(users []*user) []*user { return append(users, u) })
 	}
 	counts, weight := a.channels, 0
 	switch kind {
@@ -79,31 +80,31 @@ func (all *audiences) add(u *user, kind, name string, n int) {
 	}
 	if len(a.channels)+len(a.patterns) == 0 {
 		a.channels, a.patterns = nil, nil
-		all.update(func(users []*user) []*user {
+		all.updateUsers(func(users []*user) []*user {
 			return slices.DeleteFunc(users, func(other *user) bool { return other == u })
 		})
 	}
 }
 
-func (all *audiences) update(change func([]*user) []*user) {
+func (all *audiences) updateUsers(change func([]*user) []*user) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	users := change(slices.Clone(all.list()))
+	users := change(slices.Clone(all.listUsers()))
 	all.users.Store(&users)
 }
 
-func (all *audiences) list() []*user {
+func (all *audiences) listUsers() []*user {
 	if users := all.users.Load(); users != nil {
 		return *users
 	}
 	return nil
 }
 
-// forEach calls fn, under the audience's lock, for each user who may use the channel. If partial is
-// set, name is a prefix of channel names.
-func (all *audiences) forEach(name string, partial bool, fn func(*audience)) {
+// forEachOfChannel calls fn, under the audience's lock, for each user who may use the channel. If
+// partial is set, name is a prefix of channel names.
+func (all *audiences) forEachOfChannel(name string, partial bool, fn func(*audience)) {
 	name = strings.TrimPrefix(strings.TrimPrefix(name, shardMark), patternMark)
-	for _, u := range all.list() {
+	for _, u := range all.listUsers() {
 		if strings.HasPrefix(name, u.prefix) || partial && strings.HasPrefix(u.prefix, name) {
 			u.audience.mu.Lock()
 			fn(&u.audience)
@@ -122,13 +123,13 @@ func (all *audiences) countReceivers(publisher *user, channel string) (n int) {
 	var patterns []string
 	var counts []int
 	work := 0
-	all.forEach(channel, false, func(a *audience) {
+	all.forEachOfChannel(channel, false, func(a *audience) {
 		n += a.channels[channel]
 		for pattern, count := range a.patterns {
 			patterns, counts, work = append(patterns, pattern), append(counts, count), work+matchWork(pattern, channel)
 		}
 	})
-	publisher.match(&publisher.commands, work, func() {
+	publisher.runPacedMatch(&publisher.commands, work, func() {
 		for i, pattern := range patterns {
 			if patternMatches(pattern, channel) {
 				n += counts[i]
@@ -138,38 +139,39 @@ func (all *audiences) countReceivers(publisher *user, channel string) (n int) {
 	return n
 }
 
-// match runs fn, which matches patterns, and charges its work to p.
-func (u *user) match(p *pacer, work int, fn func()) {
+// runPacedMatch runs fn, which matches patterns, and charges its work to p.
+func (u *user) runPacedMatch(p *pacer, work int, fn func()) {
 	if work > cheapWork {
 		u.matchers <- struct{}{}
 		defer func() { <-u.matchers }()
 	}
 	fn()
-	u.pay(p, weighLongWork(work))
+	u.chargeWorkAndWait(p, weighLongWork(work))
 }
 
 func matchWork(pattern, channel string) int {
-	return workArgument + keyspace.MatchWork(pattern, channel)
+	return workArgument + keyspace.MatchGlobWork(pattern, channel)
 }
 
 // patternMatches reports whether the channel matches the pattern. Sharded channels match no pattern.
 func patternMatches(pattern, channel string) bool {
-	return !strings.HasPrefix(channel, shardMark) && keyspace.Match(pattern, channel)
+	return !strings.HasPrefix(channel, shardMark) && keyspace.MatchGlob(pattern, channel)
 }
 
-// Subscribers returns how many clients of this server have subscribed to each channel by its name.
-func (s *Server) Subscribers(channels []string) []int {
+// CountSubscribers returns how many clients of this server have subscribed to each channel by its
+// name.
+func (s *Server) CountSubscribers(channels []string) []int {
 	counts := make([]int, len(channels))
 	for i, name := range channels {
-		s.audiences.forEach(name, false, func(a *audience) { counts[i] += a.channels[name] })
+		s.audiences.forEachOfChannel(name, false, func(a *audience) { counts[i] += a.channels[name] })
 	}
 	return counts
 }
 
-// Channels returns the channels that begin with prefix and have subscribers at this server.
-func (s *Server) Channels(prefix string) (names []string) {
+// SubscribedChannels returns the channels that begin with prefix and have subscribers at this server.
+func (s *Server) SubscribedChannels(prefix string) (names []string) {
 	ofPatterns := strings.HasPrefix(prefix, patternMark)
-	s.audiences.forEach(prefix, true, func(a *audience) {
+	s.audiences.forEachOfChannel(prefix, true, func(a *audience) {
 		counts, mark := a.channels, ""
 		if ofPatterns {
 			counts, mark = a.patterns, patternMark

@@ -39,8 +39,8 @@ type sequencer struct {
 	waiting []func(error)
 }
 
-// write numbers a write and sends it.
-func (n *sequencer) write(w *wire.KeyWrite, done func(*wire.KeyAnswer, error)) {
+// numberAndSend numbers a write and sends it.
+func (n *sequencer) numberAndSend(w *wire.KeyWrite, done func(*wire.KeyAnswer, error)) {
 	n.mu.Lock()
 	if n.id == 0 {
 		first := n.waiting == nil
@@ -49,18 +49,18 @@ func (n *sequencer) write(w *wire.KeyWrite, done func(*wire.KeyAnswer, error)) {
 				done(nil, err)
 				return
 			}
-			n.write(w, done)
+			n.numberAndSend(w, done)
 		})
 		n.mu.Unlock()
 		if first {
-			n.register()
+			n.registerWriter()
 		}
 		return
 	}
 	w.Writer, w.Seq, w.Ack = n.id, n.next, n.ack
 	n.next++
 	n.mu.Unlock()
-	n.send(w, time.Now(), done)
+	n.sendWithRetries(w, time.Now(), done)
 }
 
 const (
@@ -71,14 +71,14 @@ const (
 	roomTime  = 70 * time.Second
 )
 
-func (n *sequencer) send(w *wire.KeyWrite, since time.Time, done func(*wire.KeyAnswer, error)) {
+func (n *sequencer) sendWithRetries(w *wire.KeyWrite, since time.Time, done func(*wire.KeyAnswer, error)) {
 	n.backend.Write(w, func(a *wire.KeyAnswer, err error) {
 		code := wire.CodeOf(err)
 		if code == wire.Code_TOO_MANY && time.Since(since) < roomTime {
-			time.AfterFunc(roomPause, func() { n.send(n.withCurrentAck(w), since, done) })
+			time.AfterFunc(roomPause, func() { n.sendWithRetries(n.withCurrentAck(w), since, done) })
 			return
 		}
-		n.settle(w.GetWriter(), w.GetSeq(), code)
+		n.recordAnswered(w.GetWriter(), w.GetSeq(), code)
 		done(a, err)
 	})
 }
@@ -94,10 +94,10 @@ func (n *sequencer) withCurrentAck(w *wire.KeyWrite) *wire.KeyWrite {
 	return &wire.KeyWrite{Writer: w.GetWriter(), Seq: w.GetSeq(), Ack: ack, Ops: w.GetOps(), Again: true, User: w.GetUser(), WorkMax: w.GetWorkMax()}
 }
 
-// register registers a new writer id with the cluster, and then resumes the waiting writes.
-func (n *sequencer) register() {
+// registerWriter registers a new writer id with the cluster, and then resumes the waiting writes.
+func (n *sequencer) registerWriter() {
 	var b [8]byte
-	_, _ = rand.Read(b[:]) // it never fails
+	_, _ = rand.Read(b[:]) // rand.Read never fails
 	id := binary.BigEndian.Uint64(b[:]) | 1
 	n.backend.Write(&wire.KeyWrite{Writer: id}, func(_ *wire.KeyAnswer, err error) {
 		n.mu.Lock()
@@ -113,9 +113,9 @@ func (n *sequencer) register() {
 	})
 }
 
-// settle records that a write was answered. If the cluster has forgotten the writer, the next write
-// registers a new id.
-func (n *sequencer) settle(id, seq uint64, code wire.Code) {
+// recordAnswered records that a write was answered. If the cluster has forgotten the writer, the
+// next write registers a new id.
+func (n *sequencer) recordAnswered(id, seq uint64, code wire.Code) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.id != id {

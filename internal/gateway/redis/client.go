@@ -44,9 +44,9 @@ func (r *reply) err() error {
 	return nil
 }
 
-// Check returns an error if a node refuses the login and no node accepts it. Unreachable nodes are
-// not an error, because they may start later.
-func Check(ctx context.Context, nodes []Remote) error {
+// CheckLogin returns an error if a node refuses the login and no node accepts it. Unreachable
+// nodes are not an error, because they may start later.
+func CheckLogin(ctx context.Context, nodes []Remote) error {
 	results := make(chan error, len(nodes))
 	for _, n := range nodes {
 		go func() {
@@ -126,7 +126,7 @@ func (l *link) logIn(m Remote) error {
 		for i, a := range command {
 			args[i] = []byte(a)
 		}
-		r, err := l.do(args...)
+		r, err := l.roundTrip(args...)
 		if err != nil {
 			return err
 		}
@@ -139,16 +139,16 @@ func (l *link) logIn(m Remote) error {
 	return nil
 }
 
-func (l *link) do(args ...[]byte) (reply, error) {
-	l.send(args...)
+func (l *link) roundTrip(args ...[]byte) (reply, error) {
+	l.bufferCommand(args...)
 	if err := l.w.Flush(); err != nil {
 		return reply{}, err
 	}
-	return l.read(0)
+	return l.readReply(0)
 }
 
-// send buffers a command. The next Flush returns any write error.
-func (l *link) send(args ...[]byte) {
+// bufferCommand buffers a command. The next Flush returns any write error.
+func (l *link) bufferCommand(args ...[]byte) {
 	fmt.Fprintf(l.w, "*%d\r\n", len(args))
 	for _, a := range args {
 		fmt.Fprintf(l.w, "$%d\r\n", len(a))
@@ -164,7 +164,7 @@ const (
 
 var errReply = errors.New("invalid reply: not the Redis protocol")
 
-func (l *link) read(depth int) (reply, error) {
+func (l *link) readReply(depth int) (reply, error) {
 	line, err := l.r.ReadSlice('\n')
 	if err != nil {
 		return reply{}, err
@@ -195,7 +195,7 @@ func (l *link) read(depth int) (reply, error) {
 		return r, err
 	}
 	for range n {
-		item, err := l.read(depth + 1)
+		item, err := l.readReply(depth + 1)
 		if err != nil {
 			return r, err
 		}

@@ -43,45 +43,46 @@ func localTask(reply func(*writer)) (*task, error) {
 	return &task{reply: func(w *writer, _ []*wire.KeyReply) { reply(w) }}, nil
 }
 
-func okTask() (*task, error) { return localTask((*writer).ok) }
+func okTask() (*task, error) { return localTask((*writer).writeOK) }
 
-func failed(err error) *task {
-	t, _ := localTask(func(w *writer) { w.err(err.Error()) })
+func errorTask(err error) *task {
+	t, _ := localTask(func(w *writer) { w.writeError(err.Error()) })
 	return t
 }
 
-// task returns a command's task. Changes to the connection's own state take effect immediately.
-func (c *conn) task(args [][]byte) *task {
-	cmd := lookup(args[0])
+// commandTask returns a command's task. Changes to the connection's own state take effect
+// immediately.
+func (c *conn) commandTask(args [][]byte) *task {
+	cmd := lookupCommand(args[0])
 	var err error
 	switch {
 	case c.user == nil && (cmd == nil || !slices.Contains([]string{"hello", "auth", "quit"}, cmd.name)):
 		err = errNoAuth
 	case cmd == nil:
 		err = unknownCommandError(args)
-	case !cmd.accepts(len(args)):
-		err = wrongCount(args)
-	case c.sub.isRestricted(c.resp3) && !slices.Contains(subscriberCommands, cmd.name):
+	case !cmd.acceptsArgCount(len(args)):
+		err = argumentCountError(args)
+	case c.sub.isLimitedToPubSub(c.resp3) && !slices.Contains(subscriberCommands, cmd.name):
 		err = refusef("ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context", cmd.name)
 	case c.tx.open && !slices.Contains(transactionCommands, cmd.name):
 		if err = c.tx.enqueue(cmd, args); err == nil {
-			return &task{reply: func(w *writer, _ []*wire.KeyReply) { w.simple("QUEUED") }}
+			return &task{reply: func(w *writer, _ []*wire.KeyReply) { w.writeSimpleString("QUEUED") }}
 		}
 	default:
-		t, err := c.parse(cmd, args)
+		t, err := c.parseCommand(cmd, args)
 		if err != nil {
-			t = failed(err)
+			t = errorTask(err)
 		}
-		c.track(cmd, args, t)
+		c.addInvalidationIfCached(cmd, args, t)
 		return t
 	}
 	c.tx.spoilt = c.tx.open
-	return failed(err)
+	return errorTask(err)
 }
 
-// parse returns the task of a command whose argument count is valid. Its operations use the keys'
-// names in the cluster. If the user may not run them, the task has an error.
-func (c *conn) parse(cmd *command, args [][]byte) (*task, error) {
+// parseCommand returns the task of a command whose argument count is valid. Its operations use
+// the keys' names in the cluster. If the user may not run them, the task has an error.
+func (c *conn) parseCommand(cmd *command, args [][]byte) (*task, error) {
 	t, err := cmd.parse(c, args)
 	if err != nil {
 		return nil, err
@@ -89,20 +90,20 @@ func (c *conn) parse(cmd *command, args [][]byte) (*task, error) {
 	if t.size += commandBytes(args); len(t.ops) == 0 || t.err != nil {
 		return t, nil
 	}
-	if !c.user.permits(t.ops) {
+	if !c.user.mayRunOps(t.ops) {
 		t.err = errNotPermitted
 		return t, nil
 	}
 	if t.forward != nil || t.transaction { // their keys are already translated to the cluster's names
 		return t, nil
 	}
-	if t.ops, err = c.db.place(t.ops); err != nil {
+	if t.ops, err = c.db.translateKeys(t.ops); err != nil {
 		return nil, err
 	}
 	return t, checkSize(t.ops)
 }
 
-func wrongCount(args [][]byte) error {
+func argumentCountError(args [][]byte) error {
 	return refusef("ERR wrong number of arguments for '%s' command", strings.ToLower(string(args[0])))
 }
 
@@ -136,23 +137,25 @@ func sanitizeLine(b []byte) string {
 // imitates.
 const redisVersion = "7.2.0"
 
-func quit(*conn, [][]byte) (*task, error) {
+func handleQuit(*conn, [][]byte) (*task, error) {
 	t, err := okTask()
 	t.after = func(c *conn) { c.closing = true }
 	return t, err
 }
 
-func ping(c *conn, args [][]byte) (*task, error) {
-	if len(args) < 3 && (c.sub.isRestricted(c.resp3) || c.sub != nil && c.sub.agent) {
-		return subscriberPing(c, append(args, nil)[1])
+func handlePing(c *conn, args [][]byte) (*task, error) {
+	if len(args) < 3 && (c.sub.isLimitedToPubSub(c.resp3) || c.sub != nil && c.sub.agent) {
+		return handleSubscriberPing(c, append(args, nil)[1])
 	}
 	switch len(args) {
 	case 1:
-		return localTask(func(w *writer) { w.simple("PONG") })
+		return localTask(func(w *writer) { w.writeSimpleString("PONG") })
 	case 2:
-		return localTask(func(w *writer) { w.bulk(args[1]) })
+		return localTask(func(w *writer) { w.writeBulk(args[1]) })
 	}
 	return nil, refusal("ERR wrong number of arguments for 'ping' command")
 }
 
-func echo(_ *conn, a [][]byte) (*task, error) { return localTask(func(w *writer) { w.bulk(a[1]) }) }
+func handleEcho(_ *conn, a [][]byte) (*task, error) {
+	return localTask(func(w *writer) { w.writeBulk(a[1]) })
+}

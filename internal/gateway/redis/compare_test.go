@@ -188,8 +188,8 @@ func TestRepliesAreThoseOfRedis(t *testing.T) {
 			for i := range c {
 				args[i] = []byte(c[i])
 			}
-			ours.send(args...)
-			theirs.send(args...)
+			ours.bufferCommand(args...)
+			theirs.bufferCommand(args...)
 		}
 		got, err := ours.readReplies(some)
 		if err != nil {
@@ -221,7 +221,7 @@ func TestDigitsAreThoseOfRedis(t *testing.T) {
 	}
 	for some := range slices.Chunk(numbers, 100) {
 		for _, f := range some {
-			theirs.send([]byte("EVAL"), []byte("return redis.call('ECHO', ARGV[1] + 0)"), []byte("0"), fmt.Append(nil, f))
+			theirs.bufferCommand([]byte("EVAL"), []byte("return redis.call('ECHO', ARGV[1] + 0)"), []byte("0"), fmt.Append(nil, f))
 		}
 		replies, err := theirs.readReplies(len(some))
 		if err != nil {

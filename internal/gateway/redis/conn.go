@@ -69,7 +69,7 @@ type settings struct {
 
 // serve handles the connection until it closes or fails.
 func (c *conn) serve() {
-	defer c.s.leave(c)
+	defer c.s.closeAndRemoveConn(c)
 	defer func() {
 		if p := recover(); p != nil {
 			c.s.cfg.Log.Error("a command of the Redis port panicked", "client", c.RemoteAddr(), "panic", p, "stack", string(debug.Stack()))
@@ -80,24 +80,24 @@ func (c *conn) serve() {
 		if c.user == nil {
 			_ = c.SetReadDeadline(c.since.Add(authTimeout))
 		}
-		n, err := c.wait(read)
+		n, err := c.readInput(read)
 		if n > 0 && !c.handleInput(read[:n]) || err != nil {
 			return
 		}
 	}
 }
 
-// wait reads the next input. During a drain it returns an error once the connection is idle.
-func (c *conn) wait(read []byte) (n int, err error) {
+// readInput reads the next input. During a drain it returns an error once the connection is idle.
+func (c *conn) readInput(read []byte) (n int, err error) {
 	for quiet := false; ; quiet = true {
-		if idle := c.s.idleTimeout(); idle > 0 {
+		if idle := c.s.drainIdleTimeout(); idle > 0 {
 			if quiet { // input may have come at the same time as the deadline
 				idle = quietTimeMin
 			}
 			_ = c.SetReadDeadline(time.Now().Add(idle))
 		}
 		n, err = c.Read(read)
-		if n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) || c.s.idleTimeout() == 0 || quiet && !c.tx.underWay() {
+		if n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) || c.s.drainIdleTimeout() == 0 || quiet && !c.tx.isWatchingOrOpen() {
 			return n, err
 		}
 	}
@@ -121,55 +121,55 @@ func (c *conn) handleInput(b []byte) bool {
 	c.busy = true
 	c.mu.Unlock()
 	c.in.trusted = c.user != nil
-	c.in.feed(b)
-	if !c.holdInput() {
-		c.refuse(errHeld)
+	c.in.addInput(b)
+	if !c.chargeInputMemory() {
+		c.sendFinalError(errHeld)
 		return false
 	}
 	if c.work += workSyscalls + len(b)*workInputByte; c.user == nil && c.work > preAuthWorkMax {
-		c.refuse(string(errNoAuth))
+		c.sendFinalError(string(errNoAuth))
 		return false
 	}
-	c.pay()
+	c.waitForWorkShare()
 	for {
-		args, ok, err := c.in.next()
+		args, ok, err := c.in.nextCommand()
 		switch {
 		case errors.Is(err, errHTTP):
 			c.s.warnHTTP(c)
 			return false
 		case err != nil:
-			c.flush()
-			c.refuse(err.Error())
+			c.runPendingCommands()
+			c.sendFinalError(err.Error())
 			return false
 		case !ok:
-			return c.flush() && c.holdInput() && c.finishInput()
-		case len(args) > 0 && !c.handle(args):
+			return c.runPendingCommands() && c.chargeInputMemory() && c.finishInput()
+		case len(args) > 0 && !c.handleCommand(args):
 			return false
 		}
 	}
 }
 
-// handle answers a command or appends it to c.pending. It reports false if the connection must
+// handleCommand answers a command or appends it to c.pending. It reports false if the connection must
 // close.
-func (c *conn) handle(args [][]byte) bool {
+func (c *conn) handleCommand(args [][]byte) bool {
 	if c.work += workCommand + len(args)*workArgument; c.work > unpaidMax {
-		c.pay()
+		c.waitForWorkShare()
 	}
 	if c.user != nil {
 		c.user.commandCount.Add(1)
 		c.s.commandCount.Add(1)
 	}
-	if c.get(args) {
+	if c.tryFastGet(args) {
 		return true
 	}
 	c.work += workTask
-	t := c.task(args)
+	t := c.commandTask(args)
 	t.resp3, t.user = c.resp3, c.user
 	c.in.trusted = c.user != nil
-	if c.pending = append(c.pending, t); !c.keep(t, t.size) {
+	if c.pending = append(c.pending, t); !c.chargeTaskMemory(t, t.size) {
 		return false
 	}
-	return t.after == nil && t.run == nil && len(c.pending) < pendingMax || c.flush()
+	return t.after == nil && t.run == nil && len(c.pending) < pendingMax || c.runPendingCommands()
 }
 
 const (
@@ -183,10 +183,11 @@ const (
 	preAuthWorkMax = 3_000_000
 )
 
-// pay charges the connection's work to its user, and waits if the user is ahead of its share.
-func (c *conn) pay() {
+// waitForWorkShare charges the connection's work to its user, and waits if the user is ahead of
+// its share.
+func (c *conn) waitForWorkShare() {
 	if c.user != nil {
-		c.user.pay(&c.user.commands, c.work)
+		c.user.chargeWorkAndWait(&c.user.commands, c.work)
 		c.work = 0
 	}
 }
@@ -194,11 +195,11 @@ func (c *conn) pay() {
 // getBytesMax bounds the values that get returns. Larger values go through the user's gates.
 const getBytesMax = 32 << 10
 
-// get is the fast path for GET, the most common command of session stores: it replies from memory
-// without a task. It reports false if the command needs a task.
-func (c *conn) get(args [][]byte) bool {
+// tryFastGet is the fast path for GET, the most common command of session stores: it replies from
+// memory without a task. It reports false if the command needs a task.
+func (c *conn) tryFastGet(args [][]byte) bool {
 	if len(args) != 2 || !bytes.EqualFold(args[0], []byte("get")) || c.user == nil || c.tx.open || c.tracking.caching ||
-		len(c.pending) > 0 || c.sub.isRestricted(c.resp3) || !bytes.HasPrefix(args[1], []byte(c.user.prefix)) || c.db.isReserved(args[1]) {
+		len(c.pending) > 0 || c.sub.isLimitedToPubSub(c.resp3) || !bytes.HasPrefix(args[1], []byte(c.user.prefix)) || c.db.isReserved(args[1]) {
 		return false
 	}
 	c.mu.Lock()
@@ -206,21 +207,21 @@ func (c *conn) get(args [][]byte) bool {
 	if len(c.out.b) > sendBytes {
 		return false // the general path replies after the pending commands
 	}
-	value, ok := c.s.cfg.Backend.Get(c.db.name(args[1]))
+	value, ok := c.s.cfg.Backend.Get(c.db.clusterKey(args[1]))
 	if !ok || len(value) > getBytesMax {
 		return false
 	}
-	c.out.text(value)
+	c.out.writeBulkString(value)
 	c.work += len(value)
 	return true
 }
 
-// refuse sends an error before the connection is closed.
-func (c *conn) refuse(text string) {
+// sendFinalError sends an error before the connection is closed.
+func (c *conn) sendFinalError(text string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.out.err(text)
-	c.send()
+	c.out.writeError(text)
+	c.flushReplies()
 }
 
 // sendBytes is the buffered size above which replies are sent although more follow.
@@ -230,12 +231,12 @@ const sendBytes = 256 << 10
 // least half of it.
 const writeTime = time.Minute
 
-// send flushes the buffered replies. c.mu is held.
-func (c *conn) send() bool {
+// flushReplies flushes the buffered replies. c.mu is held.
+func (c *conn) flushReplies() bool {
 	if len(c.out.b) == 0 {
 		return true
 	}
-	if !c.holdOutput() && c.output > 0 { // an evicted client gets only short replies, such as its last error
+	if !c.chargeOutputMemory() && c.output > 0 { // an evicted client gets only short replies, such as its last error
 		return false
 	}
 	if now := time.Now(); c.writeBy.Sub(now) < writeTime/2 {
@@ -245,20 +246,20 @@ func (c *conn) send() bool {
 	_, err := c.Write(c.out.b)
 	if c.out.b = c.out.b[:0]; cap(c.out.b) > bufferKeepBytes {
 		c.out.b = nil
-		c.holdOutput()
+		c.chargeOutputMemory()
 	}
 	return err == nil
 }
 
-// sendText writes a string that many connections share, and flushes all but its last piece, so that
-// no connection holds a whole copy. c.mu is held.
-func (c *conn) sendText(text string) bool {
+// sendSharedText writes a string that many connections share, and flushes all but its last piece,
+// so that no connection holds a whole copy. c.mu is held.
+func (c *conn) sendSharedText(text string) bool {
 	const pieceBytes = bufferKeepBytes / 2
-	c.out.head('$', int64(len(text)))
+	c.out.writeHeader('$', int64(len(text)))
 	for len(c.out.b)+len(text) > pieceBytes {
 		n := max(pieceBytes-len(c.out.b), 0)
 		c.out.b, text = append(c.out.b, text[:n]...), text[n:]
-		if !c.send() {
+		if !c.flushReplies() {
 			return false
 		}
 	}
@@ -266,15 +267,15 @@ func (c *conn) sendText(text string) bool {
 	return true
 }
 
-// finishInput flushes the replies of get, marks the connection idle unless a transaction is open,
-// and announces a drain that began meanwhile.
+// finishInput flushes the replies of tryFastGet, marks the connection idle unless a transaction
+// is open, and announces a drain that began meanwhile.
 func (c *conn) finishInput() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.send() {
+	if !c.flushReplies() {
 		return false
 	}
-	c.busy = c.tx.underWay()
+	c.busy = c.tx.isWatchingOrOpen()
 	if !c.busy {
 		c.announceDrain()
 	}
@@ -294,7 +295,7 @@ func (c *conn) announceDrain() {
 	}
 	c.out.resp3 = true
 	c.out.writeMoving(d.number, max(1, int(time.Until(d.until).Seconds())), addr)
-	c.send()
+	c.flushReplies()
 }
 
 // supportsMoving reports whether the client handles a MOVING notification correctly. node-redis up

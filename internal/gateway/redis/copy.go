@@ -9,7 +9,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Copied counts the keys that Copy examined, by outcome.
+// Copied counts the keys that CopyKeys examined, by outcome.
 type Copied struct {
 	Copied  int `json:"copied"`
 	Present int `json:"present"` // keys that the target had already; they stay
@@ -20,9 +20,9 @@ type Copied struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// Copy copies the keys that match pattern, with their remaining TTLs. Keys that exist in the target
-// are assumed to be newer and are kept. progress may be nil.
-func Copy(ctx context.Context, from, to Remote, pattern string, progress func(Copied)) (Copied, error) {
+// CopyKeys copies the keys that match pattern, with their remaining TTLs. Keys that exist in the
+// target are assumed to be newer and are kept. progress may be nil.
+func CopyKeys(ctx context.Context, from, to Remote, pattern string, progress func(Copied)) (Copied, error) {
 	var n Copied
 	source, err := from.dial(ctx)
 	if err != nil {
@@ -39,7 +39,7 @@ func Copy(ctx context.Context, from, to Remote, pattern string, progress func(Co
 		_ = target.Close()
 	})()
 	for cursor := []byte("0"); ; {
-		page, err := source.do([]byte("SCAN"), cursor, []byte("MATCH"), []byte(pattern), []byte("COUNT"), []byte("500"))
+		page, err := source.roundTrip([]byte("SCAN"), cursor, []byte("MATCH"), []byte(pattern), []byte("COUNT"), []byte("500"))
 		if err == nil {
 			err = page.err()
 		}
@@ -64,8 +64,8 @@ func Copy(ctx context.Context, from, to Remote, pattern string, progress func(Co
 // copyPage copies one page of keys, with one round trip for each step.
 func (n *Copied) copyPage(source, target *link, keys []reply) error {
 	for _, k := range keys {
-		source.send([]byte("PTTL"), k.text)
-		source.send([]byte("GET"), k.text)
+		source.bufferCommand([]byte("PTTL"), k.text)
+		source.bufferCommand([]byte("GET"), k.text)
 	}
 	replies, err := source.readReplies(2 * len(keys))
 	if err != nil {
@@ -81,13 +81,13 @@ func (n *Copied) copyPage(source, target *link, keys []reply) error {
 		case value.null || string(ttl) == "-2" || string(ttl) == "0":
 			n.Expired++
 		case len(value.text) > wire.ValueBytesMax:
-			n.refused(string(errValueSize))
+			n.countRefusal(string(errValueSize))
 		default:
 			args := [][]byte{[]byte("SET"), k.text, value.text, []byte("NX")}
 			if string(ttl) != "-1" {
 				args = append(args, []byte("PX"), ttl)
 			}
-			target.send(args...)
+			target.bufferCommand(args...)
 			sent++
 		}
 	}
@@ -96,7 +96,7 @@ func (n *Copied) copyPage(source, target *link, keys []reply) error {
 		return err
 	}
 	for i := range taken {
-		n.note(&taken[i])
+		n.countReply(&taken[i])
 	}
 	for _, i := range others {
 		if err := n.copyCollection(source, target, keys[i].text, replies[2*i].text); err != nil {
@@ -116,7 +116,7 @@ var copying = map[string][2]string{
 
 // copyCollection copies a key that is not a string.
 func (n *Copied) copyCollection(source, target *link, key, ttl []byte) error {
-	kind, err := source.do([]byte("TYPE"), key)
+	kind, err := source.roundTrip([]byte("TYPE"), key)
 	if err != nil {
 		return err
 	}
@@ -130,7 +130,7 @@ func (n *Copied) copyCollection(source, target *link, key, ttl []byte) error {
 		return nil
 	}
 	read := bytes.Fields([]byte(how[0]))
-	fields, err := source.do(slices.Insert(read, 1, key)...)
+	fields, err := source.roundTrip(slices.Insert(read, 1, key)...)
 	if err != nil {
 		return err
 	}
@@ -143,7 +143,7 @@ func (n *Copied) copyCollection(source, target *link, key, ttl []byte) error {
 			fields.items[i], fields.items[i+1] = fields.items[i+1], fields.items[i]
 		}
 	}
-	there, err := target.do([]byte("EXISTS"), key)
+	there, err := target.roundTrip([]byte("EXISTS"), key)
 	if err != nil {
 		return err
 	}
@@ -157,17 +157,17 @@ func (n *Copied) copyCollection(source, target *link, key, ttl []byte) error {
 		size += len(f.text)
 	}
 	if size > wire.ValueBytesMax {
-		n.refused(string(errValueSize))
+		n.countRefusal(string(errValueSize))
 		return nil
 	}
-	target.send([]byte("MULTI"))
-	target.send(args...)
+	target.bufferCommand([]byte("MULTI"))
+	target.bufferCommand(args...)
 	answers := 3
 	if string(ttl) != "-1" {
-		target.send([]byte("PEXPIRE"), key, ttl)
+		target.bufferCommand([]byte("PEXPIRE"), key, ttl)
 		answers++
 	}
-	target.send([]byte("EXEC"))
+	target.bufferCommand([]byte("EXEC"))
 	taken, err := target.readReplies(answers)
 	if err != nil {
 		return err
@@ -176,19 +176,19 @@ func (n *Copied) copyCollection(source, target *link, key, ttl []byte) error {
 	if len(last.items) > 0 {
 		last = &last.items[0]
 	}
-	n.note(last)
+	n.countReply(last)
 	return nil
 }
 
-func (n *Copied) refused(reason string) {
+func (n *Copied) countRefusal(reason string) {
 	n.Refused++
 	n.Reason = reason
 }
 
-func (n *Copied) note(r *reply) {
+func (n *Copied) countReply(r *reply) {
 	switch {
 	case r.kind == '-':
-		n.refused(string(r.text))
+		n.countRefusal(string(r.text))
 	case r.null:
 		n.Present++
 	default:
@@ -204,7 +204,7 @@ func (l *link) readReplies(count int) ([]reply, error) {
 	list := make([]reply, count)
 	for i := range list {
 		var err error
-		if list[i], err = l.read(0); err != nil {
+		if list[i], err = l.readReply(0); err != nil {
 			return nil, err
 		}
 	}

@@ -9,15 +9,15 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// database is the number that SELECT chooses. The cluster has one key space; see keyspace.Place.
+// database is the number that SELECT chooses. The cluster has one key space; see keyspace.QualifyKey.
 type database int
 
 var errReserved = unsupported("ERR the key is reserved for another database")
 
-// place returns ops with the keys of database d translated to their names in the cluster.
-func (d database) place(ops []*wire.KeyOp) ([]*wire.KeyOp, error) {
+// translateKeys returns ops with the keys of database d translated to their names in the cluster.
+func (d database) translateKeys(ops []*wire.KeyOp) ([]*wire.KeyOp, error) {
 	if d == 0 {
-		if slices.ContainsFunc(ops, func(op *wire.KeyOp) bool { return !publishes(op) && slices.ContainsFunc(keysOf(op), d.isReserved) }) {
+		if slices.ContainsFunc(ops, func(op *wire.KeyOp) bool { return !isPublish(op) && slices.ContainsFunc(keysOf(op), d.isReserved) }) {
 			return nil, errReserved
 		}
 		return ops, nil
@@ -26,13 +26,13 @@ func (d database) place(ops []*wire.KeyOp) ([]*wire.KeyOp, error) {
 	for i, op := range ops {
 		c := copyOp(op)
 		switch {
-		case publishes(op):
-		case namesAll(op):
+		case isPublish(op):
+		case affectsAllKeys(op):
 			c.Database = uint32(d)
 		case op.GetKind() == wire.KeyOpKind_KEY_OP_KIND_RENAME:
-			c.Key, c.Args = d.name(c.GetKey()), d.names(c.GetArgs())
+			c.Key, c.Args = d.clusterKey(c.GetKey()), d.clusterKeys(c.GetArgs())
 		default:
-			c.Key = d.name(c.GetKey())
+			c.Key = d.clusterKey(c.GetKey())
 		}
 		placed[i] = c
 	}
@@ -45,21 +45,21 @@ func (d database) isReserved(key []byte) bool {
 	if d != 0 || len(key) == 0 || key[0] != 0 {
 		return false
 	}
-	db, _ := keyspace.Split(string(key))
+	db, _ := keyspace.SplitQualifiedKey(string(key))
 	return db != 0
 }
 
-func (d database) name(key []byte) []byte { return keyspace.Place(int(d), key) }
+func (d database) clusterKey(key []byte) []byte { return keyspace.QualifyKey(int(d), key) }
 
-func (d database) names(keys [][]byte) [][]byte {
+func (d database) clusterKeys(keys [][]byte) [][]byte {
 	placed := make([][]byte, len(keys))
 	for i, k := range keys {
-		placed[i] = d.name(k)
+		placed[i] = d.clusterKey(k)
 	}
 	return placed
 }
 
-func selectDB(c *conn, args [][]byte) (*task, error) {
+func handleSelect(c *conn, args [][]byte) (*task, error) {
 	n, err := parseInteger(args[1])
 	switch {
 	case err != nil:
@@ -69,25 +69,25 @@ func selectDB(c *conn, args [][]byte) (*task, error) {
 	case n != 0 && c.user.prefix != "":
 		return nil, refusal("ERR a user with a prefix has only database 0")
 	}
-	c.use(database(n))
+	c.selectDatabase(database(n))
 	return okTask()
 }
 
-func (c *conn) use(d database) {
+func (c *conn) selectDatabase(d database) {
 	changed := c.settings
 	changed.db = d
-	c.restore(changed)
+	c.setSettings(changed)
 }
 
-// restore sets all settings of the connection.
-func (c *conn) restore(s settings) {
+// setSettings sets all settings of the connection.
+func (c *conn) setSettings(s settings) {
 	c.self.Lock()
 	defer c.self.Unlock()
 	c.settings = s
 }
 
-func dbsize(*conn, [][]byte) (*task, error) {
-	return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_COUNT}, number)
+func handleDBSize(*conn, [][]byte) (*task, error) {
+	return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_COUNT}, writeNumber)
 }
 
 func checkFlushMode(a [][]byte) error {
@@ -97,20 +97,20 @@ func checkFlushMode(a [][]byte) error {
 	return nil
 }
 
-func flushAll(_ *conn, a [][]byte) (*task, error) {
+func handleFlushAll(_ *conn, a [][]byte) (*task, error) {
 	if err := checkFlushMode(a); err != nil {
 		return nil, err
 	}
-	return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_FLUSH}, okOrNull)
+	return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_FLUSH}, writeOKOrNull)
 }
 
-// flushDB deletes the keys of one database, in several steps.
-func flushDB(c *conn, a [][]byte) (*task, error) {
+// handleFlushDB deletes the keys of one database, in several steps.
+func handleFlushDB(c *conn, a [][]byte) (*task, error) {
 	if err := checkFlushMode(a); err != nil {
 		return nil, err
 	}
 	if c.atomic {
-		return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_FLUSH, Flags: keyspace.FlushDatabase}, okOrNull)
+		return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_FLUSH, Flags: keyspace.FlushDatabase}, writeOKOrNull)
 	}
 	return &task{run: func(c *conn, w *writer) error {
 		err := c.scanAll(&wire.KeyOp{Kind: opScan, Flags: math.MaxInt32}, func(keys []*wire.KeyReply) error {
@@ -119,13 +119,13 @@ func flushDB(c *conn, a [][]byte) (*task, error) {
 				for i, k := range some {
 					ops[i] = &wire.KeyOp{Kind: opDelete, Key: k.GetValue()}
 				}
-				if _, err := c.do(ops); err != nil {
+				if _, err := c.runStepOps(ops); err != nil {
 					return err
 				}
 			}
 			return nil
 		})
-		w.ok()
+		w.writeOK()
 		return err
 	}}, nil
 }

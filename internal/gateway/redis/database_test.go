@@ -72,8 +72,8 @@ EXEC => *[*[0 *[a]] +OK]`)
 		loaded.LoadWriter(w)
 	}
 	loaded.LoadHistory(m.table.History())
-	m.table.Rows(func(r *wire.KeyRow) bool { return loaded.Load(r) })
-	if loaded.Sum() != m.table.Sum() {
+	m.table.ForEachRow(func(r *wire.KeyRow) bool { return loaded.LoadRow(r) })
+	if loaded.Hash() != m.table.Hash() {
 		t.Error("a snapshot of the keys cannot be loaded: it has another sum")
 	}
 }

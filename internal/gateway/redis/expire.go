@@ -17,9 +17,9 @@ type lifetime struct {
 	value  []byte
 }
 
-// apply sets the lifetime in op. A deadline becomes a TTL when op is sent; see Server.resolveDeadlines. If
-// positive is set, a number below 1 is an error.
-func (l lifetime) apply(op *wire.KeyOp, command []byte, positive bool) error {
+// setInOp sets the lifetime in op. A deadline becomes a TTL when op is sent; see
+// Server.resolveDeadlines. If positive is set, a number below 1 is an error.
+func (l lifetime) setInOp(op *wire.KeyOp, command []byte, positive bool) error {
 	n, err := parseInteger(l.value)
 	if err != nil {
 		return err
@@ -44,17 +44,18 @@ func (l lifetime) apply(op *wire.KeyOp, command []byte, positive bool) error {
 	return nil
 }
 
-// ttl returns the handler of TTL or PTTL, which rounds to the nearest multiple of unit milliseconds.
-func ttl(unit int64) func(*conn, [][]byte) (*task, error) {
+// ttlHandler returns the handler of TTL or PTTL, which rounds to the nearest multiple of unit
+// milliseconds.
+func ttlHandler(unit int64) func(*conn, [][]byte) (*task, error) {
 	return func(_ *conn, a [][]byte) (*task, error) {
 		return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_TTL, Key: a[1]}, func(w *writer, r *wire.KeyReply) {
 			switch {
 			case r.GetNone():
-				w.number(-2)
+				w.writeInteger(-2)
 			case r.GetNumber() < 0:
-				w.number(-1)
+				w.writeInteger(-1)
 			default:
-				w.number((r.GetNumber() + unit/2) / unit)
+				w.writeInteger((r.GetNumber() + unit/2) / unit)
 			}
 		})
 	}
@@ -62,9 +63,9 @@ func ttl(unit int64) func(*conn, [][]byte) (*task, error) {
 
 var expireFlags = map[string]uint32{"nx": keyspace.ExpireNone, "xx": keyspace.ExpireSome, "gt": keyspace.ExpireLater, "lt": keyspace.ExpireEarlier}
 
-// expire handles EXPIRE key time [NX | XX | GT | LT] and its variants. option is the kind of time:
-// ex, px, exat or pxat.
-func expire(option string) func(*conn, [][]byte) (*task, error) {
+// expireHandler handles EXPIRE key time [NX | XX | GT | LT] and its variants. option is the kind
+// of time: ex, px, exat or pxat.
+func expireHandler(option string) func(*conn, [][]byte) (*task, error) {
 	return func(_ *conn, a [][]byte) (*task, error) {
 		op := &wire.KeyOp{Kind: opExpire, Key: a[1]}
 		for _, name := range a[3:] {
@@ -80,13 +81,13 @@ func expire(option string) func(*conn, [][]byte) (*task, error) {
 		case flags&keyspace.ExpireLater != 0 && flags&keyspace.ExpireEarlier != 0:
 			return nil, refusal("ERR GT and LT options at the same time are not compatible")
 		}
-		if err := (lifetime{option, a[2]}).apply(op, a[0], false); err != nil {
+		if err := (lifetime{option, a[2]}).setInOp(op, a[0], false); err != nil {
 			return nil, err
 		}
-		return opTask(op, number)
+		return opTask(op, writeNumber)
 	}
 }
 
-func persist(_ *conn, a [][]byte) (*task, error) {
-	return opTask(&wire.KeyOp{Kind: opExpire, Key: a[1]}, number)
+func handlePersist(_ *conn, a [][]byte) (*task, error) {
+	return opTask(&wire.KeyOp{Kind: opExpire, Key: a[1]}, writeNumber)
 }

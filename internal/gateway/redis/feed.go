@@ -47,14 +47,14 @@ const (
 	placeBits = 20
 )
 
-// add appends the events of the log entry at index. It blocks only on f.mu.
-func (f *feed) add(index uint64, events []keyspace.Event) {
+// appendEvents appends the events of the log entry at index. It blocks only on f.mu.
+func (f *feed) appendEvents(index uint64, events []keyspace.Event) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for i, e := range events {
 		at := index<<placeBits | uint64(min(i, 1<<placeBits-1))
 		if e.Kind == keyspace.Missed {
-			f.drop(len(f.messages))
+			f.dropOldest(len(f.messages))
 			f.first++ // make every subscriber see a gap
 			f.missed = max(f.missed, (index+1)<<placeBits-1)
 			continue
@@ -70,15 +70,15 @@ func (f *feed) add(index uint64, events []keyspace.Event) {
 	for left := f.bytes; left > feedBytesMax || len(f.messages)-n > feedMessagesMax; n++ {
 		left -= f.messages[n].size()
 	}
-	f.drop(n)
+	f.dropOldest(n)
 	if f.grown != nil {
 		close(f.grown)
 		f.grown = nil
 	}
 }
 
-// drop forgets the oldest n messages. f.mu is held.
-func (f *feed) drop(n int) {
+// dropOldest forgets the oldest n messages. f.mu is held.
+func (f *feed) dropOldest(n int) {
 	for _, m := range f.messages[:n] {
 		f.bytes -= m.size()
 		f.missed = m.at
@@ -89,7 +89,7 @@ func (f *feed) drop(n int) {
 
 // keyEventMessage returns the key event message that Redis sends on the channel of the key's database.
 func keyEventMessage(at uint64, e keyspace.Event) message {
-	db, key := keyspace.Split(e.Key)
+	db, key := keyspace.SplitQualifiedKey(e.Key)
 	kind := "del"
 	if e.Kind == keyspace.Expired {
 		kind = "expired"
@@ -100,9 +100,9 @@ func keyEventMessage(at uint64, e keyspace.Event) message {
 // keyEvents is the prefix of key event channels. The database number follows it.
 const keyEvents = "__keyevent@"
 
-// next returns messages from number n on, or else a channel that is closed when more arrive. ok is
-// false if message n was dropped.
-func (f *feed) next(n int) (list []message, grown <-chan struct{}, ok bool) {
+// messagesFrom returns messages from number n on, or else a channel that is closed when more
+// arrive. ok is false if message n was dropped.
+func (f *feed) messagesFrom(n int) (list []message, grown <-chan struct{}, ok bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if n < f.first {
@@ -121,24 +121,24 @@ func (f *feed) next(n int) (list []message, grown <-chan struct{}, ok bool) {
 	return nil, f.grown, true
 }
 
-// dropped reports whether message number n was dropped.
-func (f *feed) dropped(n int) bool {
+// wasDropped reports whether message number n was dropped.
+func (f *feed) wasDropped(n int) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return n < f.first
 }
 
-// end returns the number of the next message.
-func (f *feed) end() int {
+// nextNumber returns the number of the next message.
+func (f *feed) nextNumber() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.first + len(f.messages)
 }
 
-// before returns the log position up to which all messages have numbers below
+// logPositionBefore returns the log position up to which all messages have numbers below
 // n, or 0 if message n was dropped. The feed must have all messages up to the
 // position applied.
-func (f *feed) before(n int, applied uint64) uint64 {
+func (f *feed) logPositionBefore(n int, applied uint64) uint64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	switch n -= f.first; {
@@ -152,9 +152,9 @@ func (f *feed) before(n int, applied uint64) uint64 {
 	return max(applied, f.missed)
 }
 
-// after returns the number of the first message after a log position. ok is false if later messages
-// were dropped.
-func (f *feed) after(at uint64) (n int, ok bool) {
+// firstNumberAfter returns the number of the first message after a log position. ok is false if
+// later messages were dropped.
+func (f *feed) firstNumberAfter(at uint64) (n int, ok bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	n, _ = slices.BinarySearchFunc(f.messages, at+1, func(m message, at uint64) int {

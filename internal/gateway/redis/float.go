@@ -57,8 +57,8 @@ type extended struct {
 	e int
 }
 
-// times returns the upper half of the product, rounded.
-func (a extended) times(b extended) extended {
+// multiply returns the upper half of the product, rounded.
+func (a extended) multiply(b extended) extended {
 	high, low := bits.Mul64(a.m, b.m)
 	return extended{high + low>>63, a.e + b.e + 64}
 }
@@ -103,9 +103,9 @@ func shortDigits(f float64) (digits uint64, last int) {
 	for e+powers[i].e+64 > -32 {
 		i--
 	}
-	high = high.times(powers[i])
+	high = high.multiply(powers[i])
 	high.m--
-	digits, last = cutDigits(high, high.m-low.times(powers[i]).m-1, high.m-v.times(powers[i]).m)
+	digits, last = cutDigits(high, high.m-low.multiply(powers[i]).m-1, high.m-v.multiply(powers[i]).m)
 	return digits, last - powerFirst - i*powerStep
 }
 

@@ -51,43 +51,43 @@ func unmarshalBounded(b []byte, m proto.Message) error {
 	return nil
 }
 
-func batonQuery(_ *conn, a [][]byte) (*task, error) {
+func handleBatonQuery(_ *conn, a [][]byte) (*task, error) {
 	q := &wire.KeyQuery{}
 	if err := unmarshalBounded(a[1], q); err != nil {
 		return nil, err
 	}
-	return fromAgent(q.GetOps(), q.GetWorkMax(), nil)
+	return agentTask(q.GetOps(), q.GetWorkMax(), nil)
 }
 
-func batonWrite(c *conn, a [][]byte) (*task, error) {
+func handleBatonWrite(c *conn, a [][]byte) (*task, error) {
 	w := &wire.KeyWrite{}
 	if err := unmarshalBounded(a[1], w); err != nil {
 		return nil, err
 	}
 	w.User = []byte(c.user.prefix)
-	t, err := fromAgent(w.GetOps(), w.GetWorkMax(), w)
+	t, err := agentTask(w.GetOps(), w.GetWorkMax(), w)
 	if err == nil && t.alone && c.user.prefix != "" { // only a query can filter out other users' keys
 		t.err = errNotPermitted
 	}
 	return t, err
 }
 
-func fromAgent(ops []*wire.KeyOp, workMax uint64, w *wire.KeyWrite) (*task, error) {
+func agentTask(ops []*wire.KeyOp, workMax uint64, w *wire.KeyWrite) (*task, error) {
 	if checkSize(ops) != nil {
 		return nil, errForwardedSize
 	}
 	f := &forwarded{write: w, allowance: min(cmp.Or(workMax, keyspace.WorkMax), keyspace.WorkMax)}
 	return &task{ops: ops, forward: f, alone: len(ops) == 1 && ops[0].GetKind() == opScan, reply: func(w *writer, r []*wire.KeyReply) {
 		b, _ := proto.Marshal(&wire.AgentAnswer{Answer: &wire.KeyAnswer{Replies: r, Work: f.work}, Paced: f.paced}) // cannot fail: the message holds only numbers and bytes
-		w.bulk(b)
+		w.writeBulk(b)
 	}}, nil
 }
 
-// forwardedLength returns how many of the leading tasks come from an agent and
+// countLeadingAgentTasks returns how many of the leading tasks come from an agent and
 // may run concurrently. Each belongs to a different client of the agent, so
 // their order does not matter. Their work allowances bound the size of their
 // answers.
-func forwardedLength(tasks []*task) int {
+func countLeadingAgentTasks(tasks []*task) int {
 	work := uint64(0)
 	for i, t := range tasks {
 		if t.forward == nil || t.alone {
@@ -100,27 +100,27 @@ func forwardedLength(tasks []*task) int {
 	return len(tasks)
 }
 
-// forward runs an agent's tasks and stores their results. It waits for them without a timeout,
+// runAgentTasks runs an agent's tasks and stores their results. It waits for them without a timeout,
 // because the agent has its own.
-func (c *conn) forward(tasks []*task) {
+func (c *conn) runAgentTasks(tasks []*task) {
 	var pending sync.WaitGroup
 	deadline := time.Now().Add(c.s.cfg.Patience)
 	for _, t := range tasks {
 		f := t.forward
-		f.paced = t.user.contended()
+		f.paced = t.user.othersAreWriting()
 		if t.alone && t.user.prefix != "" {
-			t.replies, t.err = t.user.scanOwn(request{ops: t.ops, deadline: deadline})
+			t.replies, t.err = t.user.scanWithinPrefix(request{ops: t.ops, deadline: deadline})
 			continue
 		}
-		finish, err := t.user.enter(t.ops, f.allowance, deadline)
+		finish, err := t.user.waitForPermit(t.ops, f.allowance, deadline)
 		if t.err = err; err != nil {
 			continue
 		}
 		pending.Add(1)
-		c.s.startForwarded(t, func(a *wire.KeyAnswer, err error) {
+		c.s.startAgentTask(t, func(a *wire.KeyAnswer, err error) {
 			defer pending.Done()
 			finish(a)
-			if t.replies, f.work, t.err = a.GetReplies(), a.GetWork(), err; !c.keep(t, repliesBytes(t.replies)) {
+			if t.replies, f.work, t.err = a.GetReplies(), a.GetWork(), err; !c.chargeTaskMemory(t, repliesBytes(t.replies)) {
 				t.replies, t.err = nil, errEvicted
 			}
 		})
@@ -128,7 +128,7 @@ func (c *conn) forward(tasks []*task) {
 	pending.Wait()
 }
 
-func (s *Server) startForwarded(t *task, done func(*wire.KeyAnswer, error)) {
+func (s *Server) startAgentTask(t *task, done func(*wire.KeyAnswer, error)) {
 	ops := s.resolveDeadlines(t.ops)
 	if w := t.forward.write; w != nil {
 		w.Ops = ops

@@ -26,8 +26,8 @@ type report struct {
 	census                      *wire.KeyReply // the reply to COUNT; nil: there is none
 }
 
-// info handles INFO [section …].
-func info(c *conn, args [][]byte) (*task, error) {
+// handleInfo handles INFO [section …].
+func handleInfo(c *conn, args [][]byte) (*task, error) {
 	var named []string
 	for _, a := range args[1:min(len(args), 32)] {
 		named = append(named, strings.ToLower(string(a[:min(len(a), 32)])))
@@ -35,15 +35,15 @@ func info(c *conn, args [][]byte) (*task, error) {
 	wants := func(section string) bool {
 		return len(named) == 0 || slices.ContainsFunc(named, func(n string) bool { return n == section || n == "all" || n == "everything" || n == "default" })
 	}
-	r, u := c.report(), c.user
+	r, u := c.infoReport(), c.user
 	c.work += 10 * workCommand
-	t := &task{reply: func(w *writer, _ []*wire.KeyReply) { w.text(r.format(wants)) }}
+	t := &task{reply: func(w *writer, _ []*wire.KeyReply) { w.writeBulkString(r.format(wants)) }}
 	if u.prefix != "" || c.atomic || !wants("keyspace") && !wants("memory") {
 		return t, nil
 	}
 	t.start = func(done func(*wire.KeyAnswer, error)) {
 		count := &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_COUNT, Flags: keyspace.CountAll}
-		if replies, err := u.do(request{ops: []*wire.KeyOp{count}, deadline: time.Now().Add(infoTimeout)}); err == nil {
+		if replies, err := u.runRequest(request{ops: []*wire.KeyOp{count}, deadline: time.Now().Add(infoTimeout)}); err == nil {
 			r.census = replies[0]
 		}
 		done(nil, nil)
@@ -51,8 +51,8 @@ func info(c *conn, args [][]byte) (*task, error) {
 	return t, nil
 }
 
-// report returns the counters that the client may see.
-func (c *conn) report() *report {
+// infoReport returns the counters that the client may see.
+func (c *conn) infoReport() *report {
 	s := c.s
 	r := &report{runID: s.runID, uptime: time.Since(s.started), clientsMax: s.cfg.ClientsMax}
 	if addr, ok := c.LocalAddr().(*net.TCPAddr); ok {
@@ -63,7 +63,7 @@ func (c *conn) report() *report {
 	if u := c.user; u.prefix != "" {
 		r.clients, r.received, r.commands = u.connections, u.logins.Load(), u.commandCount.Load()
 	} else {
-		r.clients, r.received, r.commands, r.refused = len(s.conns), s.ids.Load(), s.commandCount.Load(), int64(s.Refused())
+		r.clients, r.received, r.commands, r.refused = len(s.conns), s.ids.Load(), s.commandCount.Load(), int64(s.ClientsRefused())
 	}
 	return r
 }

@@ -13,9 +13,9 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// config handles CONFIG GET pattern… for the few settings that the cluster shares with Redis, and
-// CONFIG SET for key events.
-func config(c *conn, args [][]byte) (*task, error) {
+// handleConfig handles CONFIG GET pattern… for the few settings that the cluster shares with
+// Redis, and CONFIG SET for key events.
+func handleConfig(c *conn, args [][]byte) (*task, error) {
 	c.work += commandBytes(args) * 100 // each pattern is matched several times
 	if commandBytes(args) > inlineBytesMax {
 		return nil, errCommandSize
@@ -39,9 +39,9 @@ func config(c *conn, args [][]byte) (*task, error) {
 		}
 	}
 	return localTask(func(w *writer) {
-		w.pairs(len(found) / 2)
+		w.writeMapHeader(len(found) / 2)
 		for _, text := range found {
-			w.text(text)
+			w.writeBulkString(text)
 		}
 	})
 }
@@ -52,68 +52,68 @@ const (
 	keyEventFlags = "gxE"
 )
 
-// timeCommand handles TIME, which replies with seconds and microseconds.
-func timeCommand(c *conn, _ [][]byte) (*task, error) {
+// handleTime handles TIME, which replies with seconds and microseconds.
+func handleTime(c *conn, _ [][]byte) (*task, error) {
 	now := c.s.cfg.Now().UnixMicro()
 	return localTask(func(w *writer) {
-		w.array(2)
-		w.text(strconv.FormatInt(now/1_000_000, 10))
-		w.text(strconv.FormatInt(now%1_000_000, 10))
+		w.writeArrayHeader(2)
+		w.writeBulkString(strconv.FormatInt(now/1_000_000, 10))
+		w.writeBulkString(strconv.FormatInt(now%1_000_000, 10))
 	})
 }
 
-func listCommands(c *conn, args [][]byte) (*task, error) {
+func handleCommandCommand(c *conn, args [][]byte) (*task, error) {
 	if len(args) == 1 {
 		c.work += len(commands) * workCommand / 4
 		return localTask(func(w *writer) {
-			w.array(len(commands))
+			w.writeArrayHeader(len(commands))
 			for name, cmd := range commands {
-				w.array(6)
-				w.text(name)
-				w.number(int64(cmd.arity))
-				w.array(0)
-				w.number(int64(cmd.keys[0]))
-				w.number(int64(cmd.keys[1]))
-				w.number(int64(min(cmd.keys[0], 1)))
+				w.writeArrayHeader(6)
+				w.writeBulkString(name)
+				w.writeInteger(int64(cmd.arity))
+				w.writeArrayHeader(0)
+				w.writeInteger(int64(cmd.keys[0]))
+				w.writeInteger(int64(cmd.keys[1]))
+				w.writeInteger(int64(min(cmd.keys[0], 1)))
 			}
 		})
 	}
 	switch strings.ToLower(string(args[1])) {
 	case "count":
-		return localTask(func(w *writer) { w.number(int64(len(commands))) })
+		return localTask(func(w *writer) { w.writeInteger(int64(len(commands))) })
 	case "docs":
-		return localTask(func(w *writer) { w.pairs(0) })
+		return localTask(func(w *writer) { w.writeMapHeader(0) })
 	}
 	return nil, refusef("ERR unknown subcommand '%s'. Try COMMAND HELP.", sanitizeLine(args[1]))
 }
 
-// client handles CLIENT subcommand [argument …].
-func client(c *conn, args [][]byte) (*task, error) {
+// handleClient handles CLIENT subcommand [argument …].
+func handleClient(c *conn, args [][]byte) (*task, error) {
 	var err error
 	switch sub, rest := strings.ToLower(string(args[1])), args[2:]; {
 	case sub == "id" && len(rest) == 0:
-		return localTask(func(w *writer) { w.number(c.id) })
+		return localTask(func(w *writer) { w.writeInteger(c.id) })
 	case sub == "getname" && len(rest) == 0:
 		name := &wire.KeyReply{Value: []byte(c.name), None: c.name == ""}
-		return localTask(func(w *writer) { value(w, name) })
+		return localTask(func(w *writer) { writeValue(w, name) })
 	case sub == "setname" && len(rest) == 1:
-		err = c.setName(&c.name, rest[0], "Client names")
+		err = c.setClientListName(&c.name, rest[0], "Client names")
 	case sub == "setinfo" && len(rest) == 2 && bytes.EqualFold(rest[0], []byte("lib-name")):
-		err = c.setName(&c.library, rest[1], "lib-name")
+		err = c.setClientListName(&c.library, rest[1], "lib-name")
 	case sub == "setinfo" && len(rest) == 2 && bytes.EqualFold(rest[0], []byte("lib-ver")):
-		err = c.setName(&c.libVer, rest[1], "lib-ver")
+		err = c.setClientListName(&c.libVer, rest[1], "lib-ver")
 	case sub == "list" && c.user.prefix != "":
 		err = errNoPerm
 	case sub == "list" && len(rest) == 0:
-		list := c.s.list()
+		list := c.s.formatClientList()
 		c.work += len(list) * 10
-		return &task{size: len(list), reply: func(w *writer, _ []*wire.KeyReply) { w.text(list) }}, nil
+		return &task{size: len(list), reply: func(w *writer, _ []*wire.KeyReply) { w.writeBulkString(list) }}, nil
 	case sub == "maint_notifications":
-		return maintNotifications(c, args)
+		return handleMaintNotifications(c, args)
 	case sub == "tracking":
-		return clientTracking(c, rest)
+		return handleClientTracking(c, rest)
 	case sub == "caching":
-		return clientCaching(c, rest)
+		return handleClientCaching(c, rest)
 	case (sub == "no-evict" || sub == "no-touch") && len(rest) == 1: // no key is ever evicted
 	default: // replying OK would hide that the subcommand has no effect
 		err = refusef("ERR unknown subcommand '%s'. Try CLIENT HELP.", sanitizeLine(args[1]))
@@ -127,8 +127,8 @@ func client(c *conn, args [][]byte) (*task, error) {
 // nameBytesMax bounds the name of a client and the name of its library.
 const nameBytesMax = 256
 
-// setName validates and sets a name that CLIENT LIST shows. label identifies it in errors.
-func (c *conn) setName(name *string, b []byte, label string) error {
+// setClientListName validates and sets a name that CLIENT LIST shows. label identifies it in errors.
+func (c *conn) setClientListName(name *string, b []byte, label string) error {
 	switch {
 	case len(b) > nameBytesMax:
 		return refusef("ERR %s cannot have more than %d bytes.", label, nameBytesMax)
@@ -141,10 +141,10 @@ func (c *conn) setName(name *string, b []byte, label string) error {
 	return nil
 }
 
-// list returns the reply to CLIENT LIST: one line per connection.
-func (s *Server) list() string {
+// formatClientList returns the reply to CLIENT LIST: one line per connection.
+func (s *Server) formatClientList() string {
 	var b strings.Builder
-	for _, c := range s.all() {
+	for _, c := range s.listConns() {
 		c.self.Lock()
 		fmt.Fprintf(&b, "id=%d addr=%s name=%s age=%d db=%d lib-name=%s lib-ver=%s\n",
 			c.id, c.RemoteAddr(), c.name, int(time.Since(c.since).Seconds()), c.db, c.library, c.libVer)
@@ -153,9 +153,9 @@ func (s *Server) list() string {
 	return b.String()
 }
 
-// maintNotifications handles CLIENT MAINT_NOTIFICATIONS, which requests notice of planned restarts. Clients
-// that mishandle the notification get Redis's error for an unknown subcommand.
-func maintNotifications(c *conn, args [][]byte) (*task, error) {
+// handleMaintNotifications handles CLIENT MAINT_NOTIFICATIONS, which requests notice of planned
+// restarts. Clients that mishandle the notification get Redis's error for an unknown subcommand.
+func handleMaintNotifications(c *conn, args [][]byte) (*task, error) {
 	on := len(args) > 2 && bytes.EqualFold(args[2], []byte("on"))
 	if on && (!c.supportsMoving() || !c.resp3) {
 		return nil, refusef("ERR unknown subcommand '%s'. Try CLIENT HELP.", sanitizeLine(args[1]))

@@ -38,13 +38,13 @@ func parseInteger(b []byte) (int64, error) {
 
 // opTask returns a task with one operation.
 func opTask(op *wire.KeyOp, reply func(*writer, *wire.KeyReply)) (*task, error) {
-	return &task{ops: []*wire.KeyOp{op}, reply: func(w *writer, r []*wire.KeyReply) { w.result(r[0], reply) }}, nil
+	return &task{ops: []*wire.KeyOp{op}, reply: func(w *writer, r []*wire.KeyReply) { w.writeResultOrError(r[0], reply) }}, nil
 }
 
-// result writes r with reply, or its error.
-func (w *writer) result(r *wire.KeyReply, reply func(*writer, *wire.KeyReply)) {
+// writeResultOrError writes r with reply, or its error.
+func (w *writer) writeResultOrError(r *wire.KeyReply, reply func(*writer, *wire.KeyReply)) {
 	if err := errorOf(r); err != nil {
-		w.err(err.Error())
+		w.writeError(err.Error())
 		return
 	}
 	reply(w, r)
@@ -74,44 +74,44 @@ func errorOf(r *wire.KeyReply) error {
 	return unsupported("ERR " + r.GetCode().Label())
 }
 
-func number(w *writer, r *wire.KeyReply) { w.number(r.GetNumber()) }
+func writeNumber(w *writer, r *wire.KeyReply) { w.writeInteger(r.GetNumber()) }
 
-func value(w *writer, r *wire.KeyReply) {
+func writeValue(w *writer, r *wire.KeyReply) {
 	if r.GetNone() {
-		w.null()
+		w.writeNull()
 		return
 	}
-	w.bulk(r.GetValue())
+	w.writeBulk(r.GetValue())
 }
 
-func okOrNull(w *writer, r *wire.KeyReply) {
+func writeOKOrNull(w *writer, r *wire.KeyReply) {
 	if r.GetNone() {
-		w.null()
+		w.writeNull()
 		return
 	}
-	w.ok()
+	w.writeOK()
 }
 
-func get(_ *conn, a [][]byte) (*task, error) {
-	return opTask(&wire.KeyOp{Kind: opGet, Key: a[1]}, value)
+func handleGet(_ *conn, a [][]byte) (*task, error) {
+	return opTask(&wire.KeyOp{Kind: opGet, Key: a[1]}, writeValue)
 }
 
-// lengthCommand returns the handler of a command that replies with the length of a
+// lengthHandler returns the handler of a command that replies with the length of a
 // value of the given type.
-func lengthCommand(kind string) func(*conn, [][]byte) (*task, error) {
+func lengthHandler(kind string) func(*conn, [][]byte) (*task, error) {
 	args := [][]byte{[]byte(kind)}
 	return func(_ *conn, a [][]byte) (*task, error) {
-		return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_LENGTH, Key: a[1], Args: args}, number)
+		return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_LENGTH, Key: a[1], Args: args}, writeNumber)
 	}
 }
 
-func appendTo(_ *conn, a [][]byte) (*task, error) {
-	return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_APPEND, Key: a[1], Args: a[2:3]}, number)
+func handleAppend(_ *conn, a [][]byte) (*task, error) {
+	return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_APPEND, Key: a[1], Args: a[2:3]}, writeNumber)
 }
 
-// getrange handles GETRANGE key start end. Both offsets are inclusive, and negative offsets count from
-// the end.
-func getrange(_ *conn, a [][]byte) (*task, error) {
+// handleGetRange handles GETRANGE key start end. Both offsets are inclusive, and negative offsets
+// count from the end.
+func handleGetRange(_ *conn, a [][]byte) (*task, error) {
 	start, err := parseInteger(a[2])
 	if err != nil {
 		return nil, err
@@ -130,41 +130,41 @@ func getrange(_ *conn, a [][]byte) (*task, error) {
 		}
 		first, last := place(start), min(place(end), int64(len(v))-1)
 		if first > last || start < 0 && end < start { // -8 -9 is empty even if both are before the first byte
-			w.bulk(nil)
+			w.writeBulk(nil)
 			return
 		}
-		w.bulk(v[first : last+1])
+		w.writeBulk(v[first : last+1])
 	})
 }
 
-func mget(c *conn, a [][]byte) (*task, error) {
-	return c.perKey(opGet, a[1:], func(w *writer, answers iter.Seq[*wire.KeyReply]) {
+func handleMGet(c *conn, a [][]byte) (*task, error) {
+	return c.perKeyTask(opGet, a[1:], func(w *writer, answers iter.Seq[*wire.KeyReply]) {
 		before := len(w.b)
-		w.array(len(a) - 1)
+		w.writeArrayHeader(len(a) - 1)
 		for one := range answers {
 			switch one.GetCode() {
 			case wire.Code_OK:
-				value(w, one)
+				writeValue(w, one)
 			case wire.Code_BAD_REQUEST: // a key of another type counts as absent
-				w.null()
+				w.writeNull()
 			default: // it is unknown whether the key exists
 				w.b = w.b[:before]
-				w.result(one, value)
+				w.writeResultOrError(one, writeValue)
 				return
 			}
 		}
 	})
 }
 
-// sumPerKey returns a handler that runs an operation on each key and sums the replies.
-func sumPerKey(kind wire.KeyOpKind) func(*conn, [][]byte) (*task, error) {
+// sumPerKeyHandler returns a handler that runs an operation on each key and sums the replies.
+func sumPerKeyHandler(kind wire.KeyOpKind) func(*conn, [][]byte) (*task, error) {
 	return func(c *conn, a [][]byte) (*task, error) {
-		return c.perKey(kind, a[1:], func(w *writer, answers iter.Seq[*wire.KeyReply]) {
+		return c.perKeyTask(kind, a[1:], func(w *writer, answers iter.Seq[*wire.KeyReply]) {
 			sum := int64(0)
 			for one := range answers {
 				sum += one.GetNumber()
 			}
-			w.number(sum)
+			w.writeInteger(sum)
 		})
 	}
 }
@@ -173,9 +173,9 @@ func sumPerKey(kind wire.KeyOpKind) func(*conn, [][]byte) (*task, error) {
 // session store lists or clears all sessions, take several steps.
 const keysAtOnceMax = 512
 
-// perKey returns a task with one operation for each key. It runs in steps, and
+// perKeyTask returns a task with one operation for each key. It runs in steps, and
 // keeps only one step's answers in memory.
-func (c *conn) perKey(kind wire.KeyOpKind, keys [][]byte, reply func(*writer, iter.Seq[*wire.KeyReply])) (*task, error) {
+func (c *conn) perKeyTask(kind wire.KeyOpKind, keys [][]byte, reply func(*writer, iter.Seq[*wire.KeyReply])) (*task, error) {
 	switch {
 	case slices.ContainsFunc(keys, func(k []byte) bool { return len(k) > wire.KeyBytesMax }):
 		return nil, errKeySize
@@ -196,7 +196,7 @@ func (c *conn) perKey(kind wire.KeyOpKind, keys [][]byte, reply func(*writer, it
 		reply(w, func(yield func(*wire.KeyReply) bool) {
 			for some := range slices.Chunk(keys, keysAtOnceMax) {
 				var r []*wire.KeyReply
-				if r, err = c.do(opsFor(some)); err != nil || slices.ContainsFunc(r, func(one *wire.KeyReply) bool { return !yield(one) }) {
+				if r, err = c.runStepOps(opsFor(some)); err != nil || slices.ContainsFunc(r, func(one *wire.KeyReply) bool { return !yield(one) }) {
 					return
 				}
 			}
@@ -205,13 +205,13 @@ func (c *conn) perKey(kind wire.KeyOpKind, keys [][]byte, reply func(*writer, it
 	}}, nil
 }
 
-func typeOf(_ *conn, a [][]byte) (*task, error) {
+func handleType(_ *conn, a [][]byte) (*task, error) {
 	return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_TYPE, Key: a[1]}, func(w *writer, r *wire.KeyReply) {
 		if r.GetNone() {
-			w.simple("none")
+			w.writeSimpleString("none")
 			return
 		}
-		w.simple(string(r.GetValue()))
+		w.writeSimpleString(string(r.GetValue()))
 	})
 }
 
@@ -227,8 +227,8 @@ func parseLifetime(options [][]byte, before lifetime) (l lifetime, ok bool) {
 	return lifetime{option, options[1]}, true
 }
 
-// set handles SET key value [NX | XX] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL].
-func set(_ *conn, a [][]byte) (*task, error) {
+// handleSet handles SET key value [NX | XX] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL].
+func handleSet(_ *conn, a [][]byte) (*task, error) {
 	op := &wire.KeyOp{Kind: opSet, Key: a[1], Args: a[2:3]}
 	var life lifetime
 	for i := 3; i < len(a); i++ {
@@ -247,35 +247,35 @@ func set(_ *conn, a [][]byte) (*task, error) {
 		return nil, errSyntax
 	}
 	if life.option != "" {
-		if err := life.apply(op, a[0], true); err != nil {
+		if err := life.setInOp(op, a[0], true); err != nil {
 			return nil, err
 		}
 	}
 	if op.Flags&keyspace.SetReturn != 0 {
-		return opTask(op, value)
+		return opTask(op, writeValue)
 	}
-	return opTask(op, okOrNull)
+	return opTask(op, writeOKOrNull)
 }
 
-func setnx(_ *conn, a [][]byte) (*task, error) {
-	return opTask(&wire.KeyOp{Kind: opSet, Key: a[1], Args: a[2:3], Flags: keyspace.SetAbsent}, present)
+func handleSetNX(_ *conn, a [][]byte) (*task, error) {
+	return opTask(&wire.KeyOp{Kind: opSet, Key: a[1], Args: a[2:3], Flags: keyspace.SetAbsent}, writeOneIfPresent)
 }
 
-func setex(option string) func(*conn, [][]byte) (*task, error) {
+func setexHandler(option string) func(*conn, [][]byte) (*task, error) {
 	return func(_ *conn, a [][]byte) (*task, error) {
 		op := &wire.KeyOp{Kind: opSet, Key: a[1], Args: a[3:4]}
-		if err := (lifetime{option, a[2]}).apply(op, a[0], true); err != nil {
+		if err := (lifetime{option, a[2]}).setInOp(op, a[0], true); err != nil {
 			return nil, err
 		}
-		return opTask(op, okOrNull)
+		return opTask(op, writeOKOrNull)
 	}
 }
 
-// setAll returns an operation for each key and value of MSET or MSETNX.
-func setAll(a [][]byte) (ops []*wire.KeyOp, err error) {
+// parseMSetOps returns an operation for each key and value of MSET or MSETNX.
+func parseMSetOps(a [][]byte) (ops []*wire.KeyOp, err error) {
 	switch {
 	case len(a)%2 == 0:
-		return nil, wrongCount(a)
+		return nil, argumentCountError(a)
 	case len(a)/2 > queuedMax:
 		return nil, errCommandSize
 	}
@@ -288,47 +288,47 @@ func setAll(a [][]byte) (ops []*wire.KeyOp, err error) {
 	return ops, nil
 }
 
-// mset sets all keys atomically.
-func mset(_ *conn, a [][]byte) (*task, error) {
-	ops, err := setAll(a)
-	return &task{ops: ops, reply: func(w *writer, r []*wire.KeyReply) { w.result(r[0], okOrNull) }}, err
+// handleMSet sets all keys atomically.
+func handleMSet(_ *conn, a [][]byte) (*task, error) {
+	ops, err := parseMSetOps(a)
+	return &task{ops: ops, reply: func(w *writer, r []*wire.KeyReply) { w.writeResultOrError(r[0], writeOKOrNull) }}, err
 }
 
-// msetnx sets the keys if none of them exists.
-func msetnx(_ *conn, a [][]byte) (*task, error) {
-	ops, err := setAll(a)
+// handleMSetNX sets the keys if none of them exists.
+func handleMSetNX(_ *conn, a [][]byte) (*task, error) {
+	ops, err := parseMSetOps(a)
 	absent := make([]*wire.KeyOp, len(ops))
 	for i, op := range ops {
 		absent[i] = &wire.KeyOp{Kind: opExpect, Key: op.GetKey()}
 	}
 	// If any key exists, the last operation is skipped and its reply is None.
-	return &task{ops: keyspace.Guard(absent, ops), reply: func(w *writer, r []*wire.KeyReply) { w.result(r[len(r)-1], present) }}, err
+	return &task{ops: keyspace.GuardedOps(absent, ops), reply: func(w *writer, r []*wire.KeyReply) { w.writeResultOrError(r[len(r)-1], writeOneIfPresent) }}, err
 }
 
-func getset(_ *conn, a [][]byte) (*task, error) {
-	return opTask(&wire.KeyOp{Kind: opSet, Key: a[1], Args: a[2:3], Flags: keyspace.SetReturn}, value)
+func handleGetSet(_ *conn, a [][]byte) (*task, error) {
+	return opTask(&wire.KeyOp{Kind: opSet, Key: a[1], Args: a[2:3], Flags: keyspace.SetReturn}, writeValue)
 }
 
 // twoOpTask returns a task with two operations that replies with the value of the first.
 func twoOpTask(first, second *wire.KeyOp) (*task, error) {
-	return &task{ops: []*wire.KeyOp{first, second}, reply: func(w *writer, r []*wire.KeyReply) { w.result(r[0], value) }}, nil
+	return &task{ops: []*wire.KeyOp{first, second}, reply: func(w *writer, r []*wire.KeyReply) { w.writeResultOrError(r[0], writeValue) }}, nil
 }
 
-// getdel sets a string to empty and then deletes the key if it is empty. A key of another type fails
-// the first step and is kept.
-func getdel(_ *conn, a [][]byte) (*task, error) {
+// handleGetDel sets a string to empty and then deletes the key if it is empty. A key of another
+// type fails the first step and is kept.
+func handleGetDel(_ *conn, a [][]byte) (*task, error) {
 	return twoOpTask(
 		&wire.KeyOp{Kind: opSet, Key: a[1], Args: [][]byte{{}}, Flags: keyspace.SetPresent | keyspace.SetReturn},
 		&wire.KeyOp{Kind: opDeleteIf, Key: a[1], Args: [][]byte{{}}},
 	)
 }
 
-// getex handles GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST].
-func getex(_ *conn, a [][]byte) (*task, error) {
+// handleGetEx handles GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST].
+func handleGetEx(_ *conn, a [][]byte) (*task, error) {
 	get, expire := &wire.KeyOp{Kind: opGet, Key: a[1]}, &wire.KeyOp{Kind: opExpire, Key: a[1], Flags: keyspace.ExpireString}
 	switch {
 	case len(a) == 2:
-		return opTask(get, value)
+		return opTask(get, writeValue)
 	case len(a) == 3 && strings.EqualFold(string(a[2]), "persist"):
 		return twoOpTask(get, expire)
 	case len(a) != 4:
@@ -338,13 +338,13 @@ func getex(_ *conn, a [][]byte) (*task, error) {
 	if !ok {
 		return nil, errSyntax
 	}
-	if err := life.apply(expire, a[0], true); err != nil {
+	if err := life.setInOp(expire, a[0], true); err != nil {
 		return nil, err
 	}
 	return twoOpTask(get, expire)
 }
 
-func incr(sign int64, given bool) func(*conn, [][]byte) (*task, error) {
+func incrHandler(sign int64, given bool) func(*conn, [][]byte) (*task, error) {
 	return func(_ *conn, a [][]byte) (*task, error) {
 		by := int64(1)
 		if given {
@@ -356,16 +356,16 @@ func incr(sign int64, given bool) func(*conn, [][]byte) (*task, error) {
 				return nil, refusal("ERR decrement would overflow")
 			}
 		}
-		return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_INCR, Key: a[1], Number: sign * by}, number)
+		return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_INCR, Key: a[1], Number: sign * by}, writeNumber)
 	}
 }
 
-func rename(_ *conn, a [][]byte) (*task, error) {
+func handleRename(_ *conn, a [][]byte) (*task, error) {
 	return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_RENAME, Key: a[1], Args: a[2:3]}, func(w *writer, r *wire.KeyReply) {
 		if r.GetNone() {
-			w.err("ERR no such key")
+			w.writeError("ERR no such key")
 			return
 		}
-		w.ok()
+		w.writeOK()
 	})
 }

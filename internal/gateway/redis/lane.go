@@ -42,8 +42,8 @@ const (
 	turnMax    = 100 * time.Millisecond
 )
 
-// yield pauses after winsMax successes, so that scripts on other nodes can commit.
-func (l *scriptLane) yield() {
+// yieldToOtherNodes pauses after winsMax successes, so that scripts on other nodes can commit.
+func (l *scriptLane) yieldToOtherNodes() {
 	if l.wins >= winsMax {
 		l.wins = 0
 		time.Sleep(time.Until(l.ended.Add(min(turnWrites*l.took, turnMax))))
@@ -53,7 +53,7 @@ func (l *scriptLane) yield() {
 // scriptsAtOnceMax bounds the jobs that share one write.
 const scriptsAtOnceMax = 128
 
-func (s *scripts) lane(keys [][]byte) *scriptLane {
+func (s *scripts) laneForKeys(keys [][]byte) *scriptLane {
 	if len(keys) == 0 {
 		return &s.lanes[0]
 	}
@@ -72,32 +72,32 @@ type scriptJob struct {
 // startScripts queues scripts and then other operations to run atomically.
 func (u *user) startScripts(calls []*scriptCall, others request) <-chan outcome {
 	job := &scriptJob{calls, others, make(chan outcome, 1)}
-	l := u.scripts.lane(calls[0].placed)
+	l := u.scripts.laneForKeys(calls[0].placed)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.waiting = append(l.waiting, job)
 	if !l.running {
 		l.running = true
-		go l.run()
+		go l.runQueuedJobs()
 	}
 	return job.result
 }
 
-func (l *scriptLane) run() {
+func (l *scriptLane) runQueuedJobs() {
 	for {
-		l.yield()
-		jobs := l.next()
+		l.yieldToOtherNodes()
+		jobs := l.takeBatch()
 		if len(jobs) == 0 {
 			return
 		}
-		l.finish(jobs)
+		l.runBatch(jobs)
 	}
 }
 
-// next returns the next batch of jobs. It drops jobs past their deadline, so that retries do not
+// takeBatch returns the next batch of jobs. It drops jobs past their deadline, so that retries do not
 // pile up while there is no leader. A job with other commands runs alone, because they may use the
 // keys of another job's scripts.
-func (l *scriptLane) next() []*scriptJob {
+func (l *scriptLane) takeBatch() []*scriptJob {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for now := time.Now(); len(l.waiting) > 0 && now.After(l.waiting[0].others.deadline); {
@@ -115,29 +115,29 @@ func (l *scriptLane) next() []*scriptJob {
 	return jobs
 }
 
-// finish runs jobs and delivers their results. If the batch is refused as a whole, each job runs
+// runBatch runs jobs and delivers their results. If the batch is refused as a whole, each job runs
 // alone.
-func (l *scriptLane) finish(jobs []*scriptJob) {
+func (l *scriptLane) runBatch(jobs []*scriptJob) {
 	var calls []*scriptCall
 	for _, j := range jobs {
 		calls = append(calls, j.calls...)
 	}
-	replies, err := l.commit(calls, jobs[len(jobs)-1].others)
+	replies, err := l.runUntilCommitted(calls, jobs[len(jobs)-1].others)
 	for i, j := range jobs {
-		if err != nil && len(jobs) > 1 && refusedWhole(err) {
-			l.finish(jobs[i : i+1])
+		if err != nil && len(jobs) > 1 && canRetryInParts(err) {
+			l.runBatch(jobs[i : i+1])
 		} else {
 			j.result <- outcome{&wire.KeyAnswer{Replies: replies}, err}
 		}
 	}
 }
 
-// commit runs scripts until their write takes effect. It sets their replies, and returns the replies
-// to the other operations.
-func (l *scriptLane) commit(calls []*scriptCall, others request) ([]*wire.KeyReply, error) {
+// runUntilCommitted runs scripts until their write takes effect. It sets their replies, and
+// returns the replies to the other operations.
+func (l *scriptLane) runUntilCommitted(calls []*scriptCall, others request) ([]*wire.KeyReply, error) {
 	u := calls[0].user
 	for r := (request{deadline: others.deadline, patient: true}); ; l.wins = 0 {
-		d, err := runOnDraft(calls, r)
+		d, err := runScriptsOnDraft(calls, r)
 		if err != nil {
 			return nil, err
 		}
@@ -152,12 +152,12 @@ func (l *scriptLane) commit(calls []*scriptCall, others request) ([]*wire.KeyRep
 			write.workMax = others.workMax
 		}
 		began := time.Now()
-		replies, err := u.do(write)
+		replies, err := u.runRequest(write)
 		if err != nil {
 			return nil, err
 		}
 		l.wins, l.ended, l.took = l.wins+1, time.Now(), time.Since(began)
-		if replies, ok := d.Held(replies); ok {
+		if replies, ok := d.StripConditionReplies(replies); ok {
 			own := len(replies) - len(others.ops)
 			if slices.ContainsFunc(replies[:own], func(r *wire.KeyReply) bool { return r.GetCode() == wire.Code_UNKNOWN_METHOD }) {
 				return nil, wire.Errorf(wire.Code_INTERNAL, "a script ran an operation that the cluster does not have")
@@ -170,9 +170,9 @@ func (l *scriptLane) commit(calls []*scriptCall, others request) ([]*wire.KeyRep
 	}
 }
 
-// runOnDraft reads the scripts' keys with request r, and runs the scripts on a
+// runScriptsOnDraft reads the scripts' keys with request r, and runs the scripts on a
 // draft with copies of these keys.
-func runOnDraft(calls []*scriptCall, r request) (*keyspace.Draft, error) {
+func runScriptsOnDraft(calls []*scriptCall, r request) (*keyspace.Draft, error) {
 	var keys [][]byte
 	named := map[string]bool{}
 	for _, c := range calls {
@@ -194,16 +194,16 @@ func runOnDraft(calls []*scriptCall, r request) (*keyspace.Draft, error) {
 	}
 	bytes := 0
 	for _, c := range calls {
-		u.compute(func() (work int) {
-			before := d.Work()
+		u.runCPUWork(func() (work int) {
+			before := d.WorkUsed()
 			if c.transaction != nil {
 				work, err = c.transaction(d)
 			} else {
 				work = c.runAttempt(d)
 			}
-			return work + int(d.Work()-before)
+			return work + int(d.WorkUsed()-before)
 		})
-		if bytes += len(c.reply); err == nil && (d.Overworked() || len(calls) > 1 && bytes > scriptReplyMax) {
+		if bytes += len(c.reply); err == nil && (d.ExceededWorkLimit() || len(calls) > 1 && bytes > scriptReplyMax) {
 			err = errOverworked
 		}
 		if err != nil {
@@ -218,11 +218,11 @@ func (u *user) readRecords(keys [][]byte, r request) ([]*wire.KeyReply, error) {
 	if len(keys) == 0 {
 		return nil, nil
 	}
-	r.ops = keyspace.Records(keys)
+	r.ops = keyspace.ReadRecordOps(keys)
 	if err := checkSize(r.ops); err != nil {
 		return nil, err
 	}
-	records, err := u.do(r)
+	records, err := u.runRequest(r)
 	if err != nil {
 		return nil, err
 	}

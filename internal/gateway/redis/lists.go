@@ -35,17 +35,17 @@ func indexRange(first, count int64) keyspace.Range {
 	return keyspace.Range{First: first, Last: first + count - 1}
 }
 
-func push(flags uint32) func(*conn, [][]byte) (*task, error) {
+func pushHandler(flags uint32) func(*conn, [][]byte) (*task, error) {
 	return func(_ *conn, a [][]byte) (*task, error) {
-		return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_LPUSH, Key: a[1], Args: a[2:], Flags: flags}, number)
+		return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_LPUSH, Key: a[1], Args: a[2:], Flags: flags}, writeNumber)
 	}
 }
 
-// pop handles LPOP key [count], or RPOP from the end.
-func pop(fromEnd bool) func(*conn, [][]byte) (*task, error) {
+// popHandler handles LPOP key [count], or RPOP from the end.
+func popHandler(fromEnd bool) func(*conn, [][]byte) (*task, error) {
 	return func(_ *conn, a [][]byte) (*task, error) {
 		if len(a) > 3 {
-			return nil, wrongCount(a)
+			return nil, argumentCountError(a)
 		}
 		count, one, err := parseMemberCount(a)
 		if err != nil {
@@ -56,41 +56,41 @@ func pop(fromEnd bool) func(*conn, [][]byte) (*task, error) {
 		return opTask(r.Op(opLCut, a[1], 0), func(w *writer, r *wire.KeyReply) {
 			switch {
 			case one:
-				firstMember(w, r)
+				writeFirstMember(w, r)
 			case r.GetNone():
-				w.nullArray()
+				w.writeNullArray()
 			default:
-				values(w, r)
+				writeValues(w, r)
 			}
 		})
 	}
 }
 
-func lrange(_ *conn, a [][]byte) (*task, error) {
+func handleLRange(_ *conn, a [][]byte) (*task, error) {
 	r, err := parseIndexRange(a[2], a[3])
 	if err != nil {
 		return nil, err
 	}
-	return opTask(r.Op(opLRange, a[1], 0), values)
+	return opTask(r.Op(opLRange, a[1], 0), writeValues)
 }
 
-func lindex(_ *conn, a [][]byte) (*task, error) {
+func handleLIndex(_ *conn, a [][]byte) (*task, error) {
 	r, err := parseIndexRange(a[2], a[2])
 	if err != nil {
 		return nil, err
 	}
-	return opTask(r.Op(opLRange, a[1], 0), firstMember)
+	return opTask(r.Op(opLRange, a[1], 0), writeFirstMember)
 }
 
-func ltrim(_ *conn, a [][]byte) (*task, error) {
+func handleLTrim(_ *conn, a [][]byte) (*task, error) {
 	r, err := parseIndexRange(a[2], a[3])
 	if err != nil {
 		return nil, err
 	}
-	return opTask(r.Op(opLCut, a[1], keyspace.RangeCount|keyspace.RangeKeep), func(w *writer, _ *wire.KeyReply) { w.ok() })
+	return opTask(r.Op(opLCut, a[1], keyspace.RangeCount|keyspace.RangeKeep), func(w *writer, _ *wire.KeyReply) { w.writeOK() })
 }
 
-func lrem(_ *conn, a [][]byte) (*task, error) {
+func handleLRem(_ *conn, a [][]byte) (*task, error) {
 	n, err := parseInteger(a[2])
 	if err != nil {
 		return nil, err
@@ -98,5 +98,5 @@ func lrem(_ *conn, a [][]byte) (*task, error) {
 	if n == math.MinInt64 {
 		return nil, refusal("ERR value is out of range")
 	}
-	return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_LREM, Key: a[1], Args: a[3:], Number: n}, number)
+	return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_LREM, Key: a[1], Args: a[3:], Number: n}, writeNumber)
 }

@@ -15,7 +15,7 @@ type credential struct{ user, password, prefix string }
 
 func (c *conn) login(user, password []byte) error {
 	cfg := &c.s.cfg
-	if cfg.isOpen() {
+	if cfg.needsNoPassword() {
 		return nil
 	}
 	var given *credential
@@ -39,11 +39,11 @@ func (c *conn) login(user, password []byte) error {
 		}
 		given = &credential{string(user), string(password), prefix}
 	}
-	if !c.s.admit(c, prefix) {
+	if !c.s.assignConnToUser(c, prefix) {
 		return errClients
 	}
 	if c.credential.Store(given); prefix != "" {
-		c.use(0) // see selectDB
+		c.selectDatabase(0) // see handleSelect
 	}
 	_ = c.SetReadDeadline(noDeadline)
 	return nil
@@ -73,18 +73,18 @@ func (s *Server) watchLogins() {
 // changed. Connections with the same credential share one call of Config.Login.
 func (s *Server) checkLogins() {
 	revoked := map[credential]bool{}
-	for _, c := range s.all() {
+	for _, c := range s.listConns() {
 		for _, used := range []*atomic.Pointer[credential]{&c.credential, &c.subscribedAs} {
 			given := used.Load()
-			if given == nil || c.evicted() {
+			if given == nil || c.isEvicted() {
 				continue
 			}
 			if _, checked := revoked[*given]; !checked {
-				revoked[*given] = s.revoked(*given)
+				revoked[*given] = s.isLoginRevoked(*given)
 			}
 			if revoked[*given] {
-				c.count(evictedMark)              // so that it does not run commands that it has already read
-				s.wg.Go(func() { _ = c.Close() }) // with TLS it may block
+				c.addHeldBytes(evictedMark)       // so that it does not run commands that it has already read
+				s.wg.Go(func() { _ = c.Close() }) // in the background, because closing a TLS connection may block
 			}
 		}
 	}
@@ -96,7 +96,7 @@ func isTimeout(err error) bool {
 	return os.IsTimeout(err) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
 }
 
-func (s *Server) revoked(given credential) bool {
+func (s *Server) isLoginRevoked(given credential) bool {
 	prefix, err := s.cfg.Login(given.user, given.password)
 	if err == nil && prefix == given.prefix || isTimeout(err) {
 		return false
@@ -105,14 +105,14 @@ func (s *Server) revoked(given credential) bool {
 	return true
 }
 
-func auth(c *conn, args [][]byte) (*task, error) {
+func handleAuth(c *conn, args [][]byte) (*task, error) {
 	user := []byte("default")
 	switch {
 	case len(args) > 3:
 		return nil, errSyntax
 	case len(args) == 3:
 		user = args[1]
-	case c.s.cfg.isOpen():
+	case c.s.cfg.needsNoPassword():
 		return nil, refusal("ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?")
 	}
 	if err := c.login(user, args[len(args)-1]); err != nil {
@@ -121,7 +121,7 @@ func auth(c *conn, args [][]byte) (*task, error) {
 	return okTask()
 }
 
-func hello(c *conn, args [][]byte) (*task, error) {
+func handleHello(c *conn, args [][]byte) (*task, error) {
 	proto := ""
 	if len(args) > 1 {
 		if proto = string(args[1]); proto != "2" && proto != "3" {
@@ -136,7 +136,7 @@ func hello(c *conn, args [][]byte) (*task, error) {
 			}
 			i += 2
 		case option == "setname" && i+1 < len(args):
-			if err := c.setName(&c.name, args[i+1], "Client names"); err != nil {
+			if err := c.setClientListName(&c.name, args[i+1], "Client names"); err != nil {
 				return nil, err
 			}
 			i++
@@ -150,29 +150,29 @@ func hello(c *conn, args [][]byte) (*task, error) {
 	if proto != "" {
 		c.resp3 = proto == "3"
 	}
-	return localTask(c.greeting(c.resp3))
+	return localTask(c.helloReply(c.resp3))
 }
 
-func (c *conn) greeting(resp3 bool) func(*writer) {
+func (c *conn) helloReply(resp3 bool) func(*writer) {
 	return func(w *writer) {
 		version := int64(2)
 		if resp3 {
 			version = 3
 		}
-		w.pairs(7)
-		w.text("server")
-		w.text("redis")
-		w.text("version")
-		w.text(redisVersion)
-		w.text("proto")
-		w.number(version)
-		w.text("id")
-		w.number(c.id)
-		w.text("mode")
-		w.text("standalone")
-		w.text("role")
-		w.text("master")
-		w.text("modules")
-		w.array(0)
+		w.writeMapHeader(7)
+		w.writeBulkString("server")
+		w.writeBulkString("redis")
+		w.writeBulkString("version")
+		w.writeBulkString(redisVersion)
+		w.writeBulkString("proto")
+		w.writeInteger(version)
+		w.writeBulkString("id")
+		w.writeInteger(c.id)
+		w.writeBulkString("mode")
+		w.writeBulkString("standalone")
+		w.writeBulkString("role")
+		w.writeBulkString("master")
+		w.writeBulkString("modules")
+		w.writeArrayHeader(0)
 	}
 }

@@ -61,7 +61,7 @@ func TestScriptsDoNotPileUp(t *testing.T) {
 		}
 	}
 	m.hold(false)
-	lane := s.user("").scripts.lane([][]byte{[]byte("n")})
+	lane := s.user("").scripts.laneForKeys([][]byte{[]byte("n")})
 	for running := true; running; time.Sleep(time.Millisecond) {
 		lane.mu.Lock()
 		running = lane.running
@@ -122,8 +122,8 @@ func TestRedirectBesideMuteClients(t *testing.T) {
 	stop, done := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(done)
-		if s.Notified() {
-			s.Redirect("127.0.0.1:1", time.Minute, stop)
+		if s.HasMaintNotificationClients() {
+			s.RedirectClients("127.0.0.1:1", time.Minute, stop)
 		}
 	}()
 	if got := c.read(); !strings.HasPrefix(got, ">[MOVING :") {
@@ -153,12 +153,12 @@ func TestMuteServer(t *testing.T) {
 func TestCheck(t *testing.T) {
 	_, closed := start(t, Config{Backend: newMemory(), Password: "pw"})
 	_, open := start(t, Config{Backend: newMemory()})
-	err := Check(t.Context(), []Remote{{Addr: closed, PasswordIn: "PASSWORD"}, {Addr: "127.0.0.1:1"}})
+	err := CheckLogin(t.Context(), []Remote{{Addr: closed, PasswordIn: "PASSWORD"}, {Addr: "127.0.0.1:1"}})
 	if why := refusal(""); !errors.As(err, &why) || !strings.HasSuffix(err.Error(), "NOAUTH Authentication required. (set its password in PASSWORD)") {
 		t.Errorf("without a password: %v", err)
 	}
 	for _, nodes := range [][]Remote{{{Addr: closed}, {Addr: open}}, {{Addr: closed, Password: "pw"}}, {{Addr: "127.0.0.1:1"}}} {
-		if err := Check(t.Context(), nodes); err != nil {
+		if err := CheckLogin(t.Context(), nodes); err != nil {
 			t.Errorf("%v: %v", nodes, err)
 		}
 	}
@@ -174,12 +174,12 @@ func TestAgentPassesAMuteNode(t *testing.T) {
 	defer mute.Close()
 	_, addr := start(t, Config{Backend: newMemory()})
 	l := &lane{a: &Agent{ctx: t.Context(), nodes: []Remote{{Addr: mute.Addr().String()}, {Addr: "127.0.0.1:1"}, {Addr: addr}}}}
-	c, err := l.connect(time.Hour)
+	c, err := l.connectToAnyNode(time.Hour)
 	if err != nil || l.at != 2 {
 		t.Fatalf("the agent is at node %d: %v", l.at, err)
 	}
 	defer c.Close()
-	if r, err := c.do([]byte("PING")); err != nil || string(r.text) != "PONG" {
+	if r, err := c.roundTrip([]byte("PING")); err != nil || string(r.text) != "PONG" {
 		t.Errorf("the connection answers %q, %v", r.text, err)
 	}
 }

@@ -24,9 +24,9 @@ const (
 
 var errEvicted = wire.Errorf(wire.Code_OVERLOADED, "the connection held too much memory")
 
-// count adds n bytes to c.held. It returns the server's new total if that changed, and 0 otherwise.
-// Any goroutine may call it.
-func (c *conn) count(n int64) (total int64) {
+// addHeldBytes adds n bytes to c.held. It returns the server's new total if that changed, and 0
+// otherwise. Any goroutine may call it.
+func (c *conn) addHeldBytes(n int64) (total int64) {
 	now := c.held.Add(n)
 	if more := max(now, freeBytes) - max(now-n, freeBytes); more != 0 {
 		return c.s.held.Add(more)
@@ -34,35 +34,35 @@ func (c *conn) count(n int64) (total int64) {
 	return 0
 }
 
-// charge counts n bytes more, or fewer if n is negative. It reports false if c is evicted: then the
-// caller ends the connection.
-func (c *conn) charge(n int) bool {
-	if n != 0 && c.count(int64(n)) > c.s.cfg.HeldBytesMax && n > 0 {
-		c.s.evict(c)
+// chargeMemory counts n bytes more, or fewer if n is negative. It reports false if c is evicted:
+// then the caller ends the connection.
+func (c *conn) chargeMemory(n int) bool {
+	if n != 0 && c.addHeldBytes(int64(n)) > c.s.cfg.HeldBytesMax && n > 0 {
+		c.s.evictLargestConns(c)
 	}
-	return !c.evicted()
+	return !c.isEvicted()
 }
 
-// recharge sets *part, a component of c.held, to now bytes, and charges the difference.
-func (c *conn) recharge(part *int, now int) bool {
+// updateMemoryCharge sets *part, a component of c.held, to now bytes, and charges the difference.
+func (c *conn) updateMemoryCharge(part *int, now int) bool {
 	n := now - *part
 	*part = now
-	return c.charge(n)
+	return c.chargeMemory(n)
 }
 
-func (c *conn) evicted() bool { return c.held.Load() < 0 }
+func (c *conn) isEvicted() bool { return c.held.Load() < 0 }
 
-// evict closes the connections that hold the most memory until the total is within the limit. If it
-// evicts caller, the caller must close that connection.
-func (s *Server) evict(caller *conn) {
+// evictLargestConns closes the connections that hold the most memory until the total is within
+// the limit. If it evicts caller, the caller must close that connection.
+func (s *Server) evictLargestConns(caller *conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for s.held.Load() > s.cfg.HeldBytesMax {
-		c, held := s.findLargest(caller)
+		c, held := s.findLargestConn(caller)
 		if c == nil {
 			return
 		}
-		c.count(evictedMark)
+		c.addHeldBytes(evictedMark)
 		s.wg.Go(func() { // the log, and Close with TLS, may block
 			s.cfg.Log.Warn("clients of the Redis port hold too much memory: the one with the most was disconnected", "client", c.RemoteAddr(), "bytes", held)
 			if c != caller {
@@ -72,8 +72,8 @@ func (s *Server) evict(caller *conn) {
 	}
 }
 
-// findLargest returns the connection to evict and its bytes, nil if there is none. s.mu is held.
-func (s *Server) findLargest(caller *conn) (largest *conn, bytes int64) {
+// findLargestConn returns the connection to evict and its bytes, nil if there is none. s.mu is held.
+func (s *Server) findLargestConn(caller *conn) (largest *conn, bytes int64) {
 	byUser := map[*user]int64{}
 	for c := range s.conns {
 		byUser[c.user] += max(c.held.Load()-freeBytes, 0)
@@ -92,32 +92,34 @@ func (s *Server) findLargest(caller *conn) (largest *conn, bytes int64) {
 	return largest, bytes
 }
 
-// holdInput counts the memory of c's buffered input and transaction.
-func (c *conn) holdInput() bool {
-	n := ifLarge(cap(c.in.buf)) + ifLarge(spanBytes*cap(c.in.spans)) + c.tx.watchedBytes + c.tx.queuedBytes
-	return c.recharge(&c.input, n)
+// chargeInputMemory counts the memory of c's buffered input and transaction.
+func (c *conn) chargeInputMemory() bool {
+	n := bytesIfLarge(cap(c.in.buf)) + bytesIfLarge(spanBytes*cap(c.in.spans)) + c.tx.watchedBytes + c.tx.queuedBytes
+	return c.updateMemoryCharge(&c.input, n)
 }
 
-// holdOutput counts the replies that are not sent yet. c.mu is held.
-func (c *conn) holdOutput() bool { return c.recharge(&c.output, ifLarge(cap(c.out.b))) }
+// chargeOutputMemory counts the replies that are not sent yet. c.mu is held.
+func (c *conn) chargeOutputMemory() bool {
+	return c.updateMemoryCharge(&c.output, bytesIfLarge(cap(c.out.b)))
+}
 
-// ifLarge returns n if it exceeds bufferKeepBytes, and 0 otherwise.
-func ifLarge(n int) int {
+// bytesIfLarge returns n if it exceeds bufferKeepBytes, and 0 otherwise.
+func bytesIfLarge(n int) int {
 	if n <= bufferKeepBytes {
 		return 0
 	}
 	return n
 }
 
-// keep charges n bytes to the connection until the task's reply is written.
-func (c *conn) keep(t *task, n int) bool {
+// chargeTaskMemory charges n bytes to the connection until the task's reply is written.
+func (c *conn) chargeTaskMemory(t *task, n int) bool {
 	t.held += n
-	return c.charge(n)
+	return c.chargeMemory(n)
 }
 
-// release uncharges the task's memory once its reply is written.
-func (c *conn) release(t *task) {
-	c.charge(-t.held)
+// releaseTaskMemory uncharges the task's memory once its reply is written.
+func (c *conn) releaseTaskMemory(t *task) {
+	c.chargeMemory(-t.held)
 	t.held, t.replies = 0, nil
 }
 

@@ -67,12 +67,12 @@ func TestHeldMemory(t *testing.T) {
 				}
 				_, _ = io.WriteString(p, c.input) // it may be disconnected
 			}
-			awaitTrue(t, "half of the clients are disconnected", func() bool { return s.Clients() <= 1+clients/2 })
+			awaitTrue(t, "half of the clients are disconnected", func() bool { return s.ClientCount() <= 1+clients/2 })
 			other.talk("SET k " + large[:100<<10] + " => +OK")
 			for _, p := range append(all, other) {
 				_ = p.Close()
 			}
-			awaitTrue(t, "nothing is counted", func() bool { return s.Clients() == 0 && s.held.Load() == 0 })
+			awaitTrue(t, "nothing is counted", func() bool { return s.ClientCount() == 0 && s.held.Load() == 0 })
 		})
 	}
 }
@@ -92,7 +92,7 @@ func TestMemoryIsGivenBack(t *testing.T) {
 	c.talk("SET k " + large + " => +OK\nGET k => " + large + "\nWATCH k => +OK\nMULTI => +OK\nECHO " + large + " => +QUEUED\n" +
 		"EVAL return(1) 0 => +QUEUED\nEXEC => *[" + large + " :1]\nKEYS * => *[k]\n" +
 		"SUBSCRIBE a => *[subscribe a :1]\nUNSUBSCRIBE => *[unsubscribe a :0]")
-	awaitTrue(t, "the connection holds nothing", func() bool { return s.all()[0].held.Load() == 0 })
+	awaitTrue(t, "the connection holds nothing", func() bool { return s.listConns()[0].held.Load() == 0 })
 }
 
 // TestPipelineOfLargeValues: a client that reads gets all replies, in order, though they are many
@@ -168,10 +168,10 @@ func TestMemoryWithoutALeader(t *testing.T) {
 	var waiting []*peer
 	for range clients {
 		p := pipe(t, s)
-		last := slices.MaxFunc(s.all(), func(a, b *conn) int { return cmp.Compare(a.id, b.id) })
+		last := slices.MaxFunc(s.listConns(), func(a, b *conn) int { return cmp.Compare(a.id, b.id) })
 		go io.WriteString(p, packet("SET k "+strings.Repeat("v", size))) // it may be disconnected
-		awaitTrue(t, "the command waits, or is refused", func() bool { return last.awaits.Load() || last.evicted() })
-		if !last.evicted() {
+		awaitTrue(t, "the command waits, or is refused", func() bool { return last.awaits.Load() || last.isEvicted() })
+		if !last.isEvicted() {
 			waiting = append(waiting, p)
 		}
 	}
@@ -232,7 +232,7 @@ func TestLargeMessageToManySubscribers(t *testing.T) {
 	for range feedBytesMax/len(text) + 2 {
 		publisher.talk("PUBLISH other " + text + " => :0")
 	}
-	awaitTrue(t, "only the publisher is left", func() bool { return s.Clients() == 1 })
+	awaitTrue(t, "only the publisher is left", func() bool { return s.ClientCount() == 1 })
 }
 
 // TestSubscribersOfAnAgent: there each has its own copy of a message, which counts.
@@ -246,5 +246,5 @@ func TestSubscribersOfAnAgent(t *testing.T) {
 		pipe(t, s).talk("SUBSCRIBE c => *[subscribe c :1]")
 	}
 	dial(t, node).talk(fmt.Sprintf("PUBLISH c %s => :%d", strings.Repeat("v", 500<<10), clients))
-	awaitTrue(t, "half of the clients are disconnected", func() bool { return s.Clients() <= clients/2 })
+	awaitTrue(t, "half of the clients are disconnected", func() bool { return s.ClientCount() <= clients/2 })
 }

@@ -37,9 +37,9 @@ const (
 )
 
 // pauseFactor is the ratio of a user's pauses to the work of its requests, while other users write.
-// localFactor is the same for the gateway's own work, which holds no lock and is not replicated.
-func pauseFactor() uint64 { return uint64(max(64/runtime.GOMAXPROCS(0), 4)) }
-func localFactor() uint64 { return uint64(max(24/runtime.GOMAXPROCS(0), 1)) }
+// localPauseFactor is the same for the gateway's own work, which holds no lock and is not replicated.
+func pauseFactor() uint64      { return uint64(max(64/runtime.GOMAXPROCS(0), 4)) }
+func localPauseFactor() uint64 { return uint64(max(24/runtime.GOMAXPROCS(0), 1)) }
 
 // pacer spreads work over time.
 type pacer struct {
@@ -47,8 +47,8 @@ type pacer struct {
 	next time.Time // earliest start of further work
 }
 
-// postpone delays later work by a pause.
-func (p *pacer) postpone(pause time.Duration) {
+// addPause delays later work by a pause.
+func (p *pacer) addPause(pause time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if earliest := time.Now().Add(-pauseCredit); p.next.Before(earliest) {
@@ -57,8 +57,8 @@ func (p *pacer) postpone(pause time.Duration) {
 	p.next = p.next.Add(pause)
 }
 
-// delay returns how long work has to wait now.
-func (p *pacer) delay() time.Duration {
+// remainingPause returns how long work has to wait now.
+func (p *pacer) remainingPause() time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return max(time.Until(p.next), 0)
@@ -66,7 +66,7 @@ func (p *pacer) delay() time.Duration {
 
 // wait returns when the pauses so far have passed, or ctx has ended.
 func (p *pacer) wait(ctx context.Context) {
-	delay := p.delay()
+	delay := p.remainingPause()
 	if delay == 0 {
 		return
 	}
@@ -98,9 +98,9 @@ type permit struct {
 	contended bool
 }
 
-// enter waits until a request with the given work may be sent. It fails if the window has no room by
-// the deadline.
-func (g *gate) enter(ctx context.Context, work uint64, contended bool, deadline time.Time) (permit, error) {
+// acquirePermit waits until a request with the given work may be sent. It fails if the window has
+// no room by the deadline.
+func (g *gate) acquirePermit(ctx context.Context, work uint64, contended bool, deadline time.Time) (permit, error) {
 	weight := max(work, work*g.excess.Load()/16)
 	if contended {
 		weight *= wideWindow / narrowWindow
@@ -119,11 +119,11 @@ func (g *gate) enter(ctx context.Context, work uint64, contended bool, deadline 
 	return p, nil
 }
 
-// leave releases the permit and accounts for the request's actual work.
-func (p permit) leave(work uint64) {
+// release releases the permit and accounts for the request's actual work.
+func (p permit) release(work uint64) {
 	if p.contended {
 		factor := max(pauseFactor(), min(work/stallStep, stallFactorMax))
-		p.gate.postpone(min(time.Duration(work*factor), pauseMax))
+		p.gate.addPause(min(time.Duration(work*factor), pauseMax))
 	}
 	excess := p.gate.excess.Load()
 	p.gate.excess.Store(max(16*work/p.expected, excess-excess/8))

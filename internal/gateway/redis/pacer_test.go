@@ -39,7 +39,7 @@ func TestAUserIsHeldToItsShare(t *testing.T) {
 				s := New(Config{Backend: m, Contended: func(string) bool { return contended }})
 				users := map[string]*user{"": s.user(""), "blog:": s.user("blog:"), "shop:": s.user("shop:")}
 				write := func(prefix string, op *wire.KeyOp) {
-					if _, err := users[prefix].do(request{ops: []*wire.KeyOp{op}, deadline: time.Now().Add(time.Hour)}); err != nil {
+					if _, err := users[prefix].runRequest(request{ops: []*wire.KeyOp{op}, deadline: time.Now().Add(time.Hour)}); err != nil {
 						t.Error(err)
 					}
 				}
@@ -79,7 +79,7 @@ func TestPatternsAreBounded(t *testing.T) {
 			t.Fatalf("pattern %d: %.40s", i, got)
 		}
 	}
-	s.audiences.forEach("shop:news", false, func(*audience) { t.Error("a message of another user is matched with them") })
+	s.audiences.forEachOfChannel("shop:news", false, func(*audience) { t.Error("a message of another user is matched with them") })
 }
 
 // The user who holds the most memory loses a connection, though another user has the largest.
@@ -95,7 +95,7 @@ func TestMemoryIsTakenFromTheUserWithTheMost(t *testing.T) {
 	for range 10 {
 		add("blog:", 1<<19)
 	}
-	if c, _ := s.findLargest(victim); c.user.prefix != "blog:" {
+	if c, _ := s.findLargestConn(victim); c.user.prefix != "blog:" {
 		t.Errorf("a connection of %s is evicted", c.user.prefix)
 	}
 }

@@ -23,9 +23,9 @@ const (
 	batchWorkMax  = 8_000_000
 )
 
-// flush runs the pending commands and sends their replies. It reports false if the connection must
-// close, as when a command's outcome is unknown.
-func (c *conn) flush() bool {
+// runPendingCommands runs the pending commands and sends their replies. It reports false if the
+// connection must close, as when a command's outcome is unknown.
+func (c *conn) runPendingCommands() bool {
 	tasks := c.pending
 	if len(tasks) == 0 {
 		return true
@@ -33,41 +33,41 @@ func (c *conn) flush() bool {
 	good := true
 	for rest := tasks; good && len(rest) > 0; {
 		batch := rest[:batchLength(rest[:min(len(rest), c.batchMax)])]
-		if !c.lost && !c.execute(batch) {
+		if !c.lost && !c.executeBatch(batch) {
 			c.batchMax = len(batch) / 2
 			continue
 		}
 		c.batchMax, rest = min(2*c.batchMax, pendingMax), rest[len(batch):]
-		c.in.trim() // free the input buffer first: the client may be slow to read the replies
-		good = c.holdInput() && c.respond(batch)
+		c.in.releaseLargeBuffer() // free the input buffer first: the client may be slow to read the replies
+		good = c.chargeInputMemory() && c.writeBatchReplies(batch)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	good = c.send() && good
+	good = c.flushReplies() && good
 	if last := tasks[len(tasks)-1]; good && !c.lost && last.after != nil {
 		last.after(c)
 	}
 	clear(tasks)
 	c.pending = tasks[:0]
-	return good && !c.closing && !c.lost && !c.evicted()
+	return good && !c.closing && !c.lost && !c.isEvicted()
 }
 
 // batchLength returns how many of the first tasks form a batch.
 func batchLength(tasks []*task) int {
 	first := tasks[0]
 	if first.forward != nil && !first.alone {
-		return forwardedLength(tasks)
+		return countLeadingAgentTasks(tasks)
 	}
 	n, ops, bytes, work, scripts := 0, 0, 0, uint64(0), false
 	for _, t := range tasks {
-		alone := t.alone || t.run != nil || t.start != nil || t.forward != nil || slices.ContainsFunc(t.ops, namesAll)
+		alone := t.alone || t.run != nil || t.start != nil || t.forward != nil || slices.ContainsFunc(t.ops, affectsAllKeys)
 		if len(t.ops) > 0 {
 			ops, bytes, work = ops+len(t.ops), bytes+opsBytes(t.ops), work+transportWork(t.ops)
 		}
 		if n == 0 && alone {
 			return 1
 		}
-		if n > 0 && (alone || t.user != first.user || ops > batchOpsMax || bytes > batchBytesMax || work > narrowWindow && first.user.paced()) {
+		if n > 0 && (alone || t.user != first.user || ops > batchOpsMax || bytes > batchBytesMax || work > narrowWindow && first.user.isPaced()) {
 			break
 		}
 		n, scripts = n+1, scripts || t.script != nil
@@ -88,7 +88,7 @@ func scriptBatchLength(tasks []*task) int {
 			return i
 		}
 		for _, op := range t.ops {
-			published = published || publishes(op)
+			published = published || isPublish(op)
 			for _, key := range keysOf(op) {
 				if was, named := byScript[string(key)]; named && was != (t.script != nil) {
 					return i
@@ -100,41 +100,41 @@ func scriptBatchLength(tasks []*task) int {
 	return len(tasks)
 }
 
-// execute runs a batch and stores the results in its tasks. It reports false if the cluster refused
-// several commands as a whole: none took effect, and they must run in smaller batches.
-func (c *conn) execute(batch []*task) bool {
-	waiting := slices.DeleteFunc(slices.Clone(batch), func(t *task) bool { return !t.waits() })
+// executeBatch runs a batch and stores the results in its tasks. It reports false if the cluster
+// refused several commands as a whole: none took effect, and they must run in smaller batches.
+func (c *conn) executeBatch(batch []*task) bool {
+	waiting := slices.DeleteFunc(slices.Clone(batch), func(t *task) bool { return !t.needsCluster() })
 	if len(waiting) == 0 {
 		return true
 	}
 	c.awaits.Store(true)
 	defer c.awaits.Store(false)
 	if waiting[0].forward != nil {
-		c.forward(waiting)
+		c.runAgentTasks(waiting)
 		return true
 	}
-	replies, err := c.request(waiting)
-	if err != nil && len(waiting) > 1 && refusedWhole(err) {
+	replies, err := c.runTasks(waiting)
+	if err != nil && len(waiting) > 1 && canRetryInParts(err) {
 		return false
 	}
 	for _, t := range waiting {
 		if err == nil && t.script == nil {
 			t.replies, replies = replies[:len(t.ops)], replies[len(t.ops):]
 		}
-		if t.err = err; err == nil && !c.keep(t, repliesBytes(t.replies)+t.script.replyBytes()) {
+		if t.err = err; err == nil && !c.chargeTaskMemory(t, repliesBytes(t.replies)+t.script.replyBytes()) {
 			t.replies, t.err = nil, errEvicted
 		}
 	}
 	return true
 }
 
-// request runs tasks, and returns the replies to the operations of the tasks that are not scripts.
-func (c *conn) request(tasks []*task) ([]*wire.KeyReply, error) {
+// runTasks runs tasks, and returns the replies to the operations of the tasks that are not scripts.
+func (c *conn) runTasks(tasks []*task) ([]*wire.KeyReply, error) {
 	r := request{deadline: time.Now().Add(c.s.cfg.Patience)}
 	if start := tasks[0].start; start != nil {
 		result := make(chan outcome, 1)
 		start(func(a *wire.KeyAnswer, err error) { result <- outcome{a, err} })
-		_, err := await(result, r.deadline)
+		_, err := awaitAnswer(result, r.deadline)
 		return nil, err
 	}
 	var calls []*scriptCall
@@ -149,35 +149,35 @@ func (c *conn) request(tasks []*task) ([]*wire.KeyReply, error) {
 	case len(tasks) == 1:
 	case c.s.held.Load() > c.s.cfg.HeldBytesMax/2:
 		r.workMax = 2 * freeBytes
-	case tasks[0].user.paced(): // several short pauses total less than one pause after all the work
+	case tasks[0].user.isPaced(): // several short pauses total less than one pause after all the work
 		r.workMax = heavyWork
 	default:
 		r.workMax = batchWorkMax
 	}
 	if len(calls) == 0 {
-		return tasks[0].user.do(r)
+		return tasks[0].user.runRequest(r)
 	}
-	a, err := await(tasks[0].user.startScripts(calls, r), r.deadline)
+	a, err := awaitAnswer(tasks[0].user.startScripts(calls, r), r.deadline)
 	return a.GetReplies(), err
 }
 
-// respond writes the replies of a batch, and flushes them whenever they exceed sendBytes.
-func (c *conn) respond(batch []*task) bool {
+// writeBatchReplies writes the replies of a batch, and flushes them whenever they exceed sendBytes.
+func (c *conn) writeBatchReplies(batch []*task) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, t := range batch {
 		c.out.resp3 = t.resp3
-		good := c.answer(t)
-		c.release(t)
-		if !good || len(c.out.b) > sendBytes && !c.send() {
+		good := c.writeTaskReply(t)
+		c.releaseTaskMemory(t)
+		if !good || len(c.out.b) > sendBytes && !c.flushReplies() {
 			return false
 		}
 	}
 	return true
 }
 
-// answer writes a task's reply. It reports false if the outcome is unknown. c.mu is held.
-func (c *conn) answer(t *task) bool {
+// writeTaskReply writes a task's reply. It reports false if the outcome is unknown. c.mu is held.
+func (c *conn) writeTaskReply(t *task) bool {
 	if t.run != nil && t.err == nil && !c.lost {
 		before := len(c.out.b)
 		if t.err = t.run(c, &c.out); t.err != nil {
@@ -187,32 +187,32 @@ func (c *conn) answer(t *task) bool {
 	c.lost = c.lost || t.err == errLate && t.forward == nil
 	switch {
 	case c.lost:
-		c.out.err(string(errNoMajority))
+		c.out.writeError(string(errNoMajority))
 	case t.err == nil:
 		if t.run == nil {
 			t.reply(&c.out, t.replies)
 		}
 		c.out.writeInvalidation(t.invalidate)
 	default:
-		why := t.refusal()
+		why := t.errorReply()
 		if why == nil {
 			c.s.cfg.Log.Debug("a command's outcome is unknown", "client", c.RemoteAddr(), "err", t.err)
 			return false
 		}
-		c.out.err(why.Error())
+		c.out.writeError(why.Error())
 	}
 	return true
 }
 
-// refusal returns the task's error reply, or nil if the outcome is unknown.
-func (t *task) refusal() error {
+// errorReply returns the task's error reply, or nil if the outcome is unknown.
+func (t *task) errorReply() error {
 	code := wire.CodeOf(t.err)
 	switch {
 	case t.forward != nil && code != wire.Code_SHUTTING_DOWN && !errors.Is(t.err, errEvicted) && t.err != errLate:
 		return refusal(agentError + code.Label())
-	case !refusedWhole(t.err):
+	case !canRetryInParts(t.err):
 		return nil
-	case code == wire.Code_NOT_AUTHORISED && (t.start != nil || len(t.ops) == 1 && publishes(t.ops[0])):
+	case code == wire.Code_NOT_AUTHORISED && (t.start != nil || len(t.ops) == 1 && isPublish(t.ops[0])):
 		return errNoChannel
 	case code == wire.Code_NOT_AUTHORISED:
 		return errNoPerm
@@ -230,23 +230,23 @@ func (t *task) refusal() error {
 // stepsBytesMax bounds the reply to a command that takes several steps.
 const stepsBytesMax = 128 << 20
 
-// do runs one step of a multi-step command, which accumulates its results in the reply buffer. c.mu
-// is held.
-func (c *conn) do(ops []*wire.KeyOp) ([]*wire.KeyReply, error) {
+// runStepOps runs one step of a multi-step command, which accumulates its results in the reply
+// buffer. c.mu is held.
+func (c *conn) runStepOps(ops []*wire.KeyOp) ([]*wire.KeyReply, error) {
 	switch {
 	case len(c.out.b) > stepsBytesMax:
 		return nil, unsupported("ERR the reply is too large: use SCAN, and ask for fewer keys at a time")
-	case !c.holdOutput():
+	case !c.chargeOutputMemory():
 		return nil, errEvicted
-	case !c.user.permits(ops):
+	case !c.user.mayRunOps(ops):
 		return nil, errNotPermitted
 	}
-	placed, err := c.db.place(ops)
+	placed, err := c.db.translateKeys(ops)
 	if err != nil {
 		return nil, err
 	}
 	t := &task{ops: placed, user: c.user}
-	defer c.release(t)
-	c.execute([]*task{t})
+	defer c.releaseTaskMemory(t)
+	c.executeBatch([]*task{t})
 	return t.replies, t.err
 }

@@ -96,7 +96,7 @@ func TestTheWorkOfATransactionIsBounded(t *testing.T) {
 			}
 		}
 	}
-	if n := s.Overworked(); n != 1 {
+	if n := s.CommandsRefusedForCost(); n != 1 {
 		t.Errorf("%d commands count as refused", n)
 	}
 }

@@ -16,9 +16,9 @@ const (
 	workName   = 1000
 )
 
-// pubsub handles PUBSUB NUMSUB [channel …], PUBSUB CHANNELS [pattern], their
+// handlePubSub handles PUBSUB NUMSUB [channel …], PUBSUB CHANNELS [pattern], their
 // SHARD variants, and PUBSUB NUMPAT. It queries all nodes.
-func pubsub(c *conn, a [][]byte) (*task, error) {
+func handlePubSub(c *conn, a [][]byte) (*task, error) {
 	sub, mark, names, u := strings.ToLower(string(a[1])), "", a[2:], c.user
 	if rest, ok := strings.CutPrefix(sub, "shard"); ok {
 		sub, mark = rest, shardMark
@@ -26,13 +26,13 @@ func pubsub(c *conn, a [][]byte) (*task, error) {
 	var ask func() reply
 	switch {
 	case sub == "channels" && len(names) == 0:
-		ask = func() reply { return u.channels(mark, u.prefix+"*") }
+		ask = func() reply { return u.listChannels(mark, u.prefix+"*") }
 	case sub == "channels" && len(names) == 1:
-		ask = func() reply { return u.channels(mark, string(names[0])) }
+		ask = func() reply { return u.listChannels(mark, string(names[0])) }
 	case sub == "numsub" && len(names) <= subscriptionsMax:
-		ask = func() reply { return u.subscribers(mark, names) }
+		ask = func() reply { return u.listSubscriberCounts(mark, names) }
 	case sub == "numpat" && len(names) == 0 && mark == "":
-		ask = func() reply { return integerReply(len(u.channels(patternMark, u.prefix+"*").items)) }
+		ask = func() reply { return integerReply(len(u.listChannels(patternMark, u.prefix+"*").items)) }
 	default:
 		return nil, refusef("ERR unknown subcommand or wrong number of arguments for '%s'. Try PUBSUB HELP.", sanitizeLine(a[1]))
 	}
@@ -45,11 +45,11 @@ func pubsub(c *conn, a [][]byte) (*task, error) {
 		}
 	}
 	c.work += workPubsub + len(names)*workName
-	c.pay()
+	c.waitForWorkShare()
 	var answer reply
 	run := func() (err error) {
 		if c.s.agent != nil {
-			answer, err = c.s.agent.pubsub(a)
+			answer, err = c.s.agent.forwardPubSub(a)
 		} else {
 			answer = ask()
 		}
@@ -58,23 +58,23 @@ func pubsub(c *conn, a [][]byte) (*task, error) {
 	return &task{
 		start: func(done func(*wire.KeyAnswer, error)) { go func() { done(nil, run()) }() },
 		after: func(*conn) {}, // one at a time: the answer may be large
-		reply: func(w *writer, _ []*wire.KeyReply) { w.relay(&answer) },
+		reply: func(w *writer, _ []*wire.KeyReply) { w.writeParsedReply(&answer) },
 	}, nil
 }
 
 func integerReply(n int) reply { return reply{kind: ':', text: strconv.AppendInt(nil, int64(n), 10)} }
 
-// channels lists the channel names that have the mark and match the pattern. Other nodes filter only
-// by the pattern's literal prefix, so that the user is charged for the matching here.
-func (u *user) channels(mark, pattern string) reply {
+// listChannels lists the channel names that have the mark and match the pattern. Other nodes
+// filter only by the pattern's literal prefix, so that the user is charged for the matching here.
+func (u *user) listChannels(mark, pattern string) reply {
 	list := reply{kind: '*'}
 	start := pattern[:strings.IndexAny(pattern+"*", `*?[\`)]
 	u.listing.Lock()
 	defer u.listing.Unlock()
 	for _, name := range u.s.cfg.Channels(mark + start) {
 		name = strings.TrimPrefix(name, mark)
-		u.match(&u.commands, workName+keyspace.MatchWork(pattern, name), func() {
-			if keyspace.Match(pattern, name) {
+		u.runPacedMatch(&u.commands, workName+keyspace.MatchGlobWork(pattern, name), func() {
+			if keyspace.MatchGlob(pattern, name) {
 				list.items = append(list.items, reply{kind: '$', text: []byte(name)})
 			}
 		})
@@ -82,8 +82,8 @@ func (u *user) channels(mark, pattern string) reply {
 	return list
 }
 
-// subscribers lists channels and the numbers of their subscribers.
-func (u *user) subscribers(mark string, channels [][]byte) reply {
+// listSubscriberCounts lists channels and the numbers of their subscribers.
+func (u *user) listSubscriberCounts(mark string, channels [][]byte) reply {
 	list, names := reply{kind: '*'}, make([]string, len(channels))
 	for i, name := range channels {
 		names[i] = mark + string(name)
@@ -94,17 +94,17 @@ func (u *user) subscribers(mark string, channels [][]byte) reply {
 	return list
 }
 
-// relay writes a parsed reply that consists of numbers, strings and lists.
-func (w *writer) relay(r *reply) {
+// writeParsedReply writes a parsed reply that consists of numbers, strings and lists.
+func (w *writer) writeParsedReply(r *reply) {
 	switch r.kind {
 	case '*':
-		w.array(len(r.items))
+		w.writeArrayHeader(len(r.items))
 		for i := range r.items {
-			w.relay(&r.items[i])
+			w.writeParsedReply(&r.items[i])
 		}
 	case ':':
-		w.line(':', string(r.text))
+		w.writeLine(':', string(r.text))
 	default:
-		w.bulk(r.text)
+		w.writeBulk(r.text)
 	}
 }

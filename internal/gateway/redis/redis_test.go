@@ -113,7 +113,7 @@ func (m *memory) Write(w *wire.KeyWrite, done func(*wire.KeyAnswer, error)) {
 		m.at++
 		m.writes++
 		apply := func() (*wire.KeyAnswer, wire.Code) {
-			return m.table.Apply(w, m.at, m.at, m.budget-int64(m.table.Used()))
+			return m.table.Apply(w, m.at, m.at, m.budget-int64(m.table.UsedBytes()))
 		}
 		a, code := apply()
 		if m.again {
@@ -133,7 +133,7 @@ func (m *memory) Write(w *wire.KeyWrite, done func(*wire.KeyAnswer, error)) {
 func (m *memory) notify() {
 	events := m.table.TakeEvents()
 	for _, s := range m.nodes {
-		s.Notify(m.at, events)
+		s.PublishEvents(m.at, events)
 	}
 }
 
@@ -142,7 +142,7 @@ func (m *memory) pass(us uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.at += us
-	m.table.Sweep(m.at)
+	m.table.RemoveExpired(m.at)
 	m.notify()
 }
 
@@ -747,7 +747,7 @@ func TestAUserLeavesConnectionsToOthers(t *testing.T) {
 	}
 	c := dial(t, node)
 	c.talk("AUTH shop x => -ERR max number of clients reached\nGET k => -NOAUTH Authentication required.\nAUTH blog x => +OK")
-	if n := s.Refused(); n != 1 {
+	if n := s.ClientsRefused(); n != 1 {
 		t.Errorf("%d clients were turned away", n)
 	}
 	leaked[0].talk("AUTH blog x => +OK")
@@ -876,7 +876,7 @@ func TestPipelineOfGets(t *testing.T) {
 	dial(t, addr).talk("SET k " + value + " => +OK")
 	c := &conn{s: s, user: newUser(s, "")}
 	for range 4 * sendBytes / len(value) {
-		c.get([][]byte{[]byte("GET"), []byte("k")})
+		c.tryFastGet([][]byte{[]byte("GET"), []byte("k")})
 	}
 	if n := len(c.out.b); n <= sendBytes || n > sendBytes+2*len(value) {
 		t.Errorf("%d bytes are written before they are sent, want a bit more than %d", n, sendBytes)
@@ -973,7 +973,7 @@ func TestCopy(t *testing.T) {
 	c, d := dial(t, from), dial(t, to)
 	c.talk("SET sess:1 a EX 100 => +OK\nSET sess:2 b => +OK\nHSET sess:3 f v g w => :2\nEXPIRE sess:3 50 => :1\nSADD sess:5 a b => :2\nRPUSH sess:6 b a b => :3\nZADD sess:7 2.5 a 1 b => :2\nSET other c => +OK\nSET sess:4 old => +OK")
 	d.talk("SET sess:4 new => +OK")
-	n, err := Copy(t.Context(), Remote{Addr: from}, Remote{Addr: to}, "sess:*", nil)
+	n, err := CopyKeys(t.Context(), Remote{Addr: from}, Remote{Addr: to}, "sess:*", nil)
 	if err != nil || n != (Copied{Copied: 6, Present: 1}) {
 		t.Fatalf("%+v %v", n, err)
 	}
@@ -1009,7 +1009,7 @@ func TestCopyOfLargeValues(t *testing.T) {
 		}
 	}()
 	_, to := start(t, Config{Backend: newMemory()})
-	n, err := Copy(t.Context(), Remote{Addr: l.Addr().String()}, Remote{Addr: to}, "*", nil)
+	n, err := CopyKeys(t.Context(), Remote{Addr: l.Addr().String()}, Remote{Addr: to}, "*", nil)
 	if err != nil || n != (Copied{Copied: 1, Refused: 1, Reason: string(errValueSize)}) {
 		t.Fatalf("%+v %v", n, err)
 	}
@@ -1077,7 +1077,7 @@ func TestDrain(t *testing.T) {
 	idle, busy, old := hello("ioredis"), hello("go-redis"), hello("node-redis")
 	busy.talk("MULTI => +OK\nSET k v => +QUEUED")
 	stop, done := make(chan struct{}), make(chan struct{})
-	go func() { s.Redirect("127.0.0.1:1", time.Minute, stop); close(done) }()
+	go func() { s.RedirectClients("127.0.0.1:1", time.Minute, stop); close(done) }()
 	const moving = ">[MOVING :"
 	if got := idle.read(); !strings.HasPrefix(got, moving) || !strings.HasSuffix(got, " 127.0.0.1:1]") {
 		t.Error(got)
@@ -1182,10 +1182,10 @@ func FuzzParser(f *testing.F) {
 			p := parser{trusted: true}
 			for rest := input; len(rest) > 0; {
 				n := min(step, len(rest))
-				p.feed(rest[:n])
+				p.addInput(rest[:n])
 				rest = rest[n:]
 				for {
-					args, ok, err := p.next()
+					args, ok, err := p.nextCommand()
 					if err != nil {
 						return append(all, err.Error())
 					}

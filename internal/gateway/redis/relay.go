@@ -36,16 +36,16 @@ type relay struct {
 
 type subscription struct{ kind, name string }
 
-// relay returns the connection's relay, and starts it on first use.
-func (c *conn) relay() *relay {
+// getOrStartRelay returns the connection's relay, and starts it on first use.
+func (c *conn) getOrStartRelay() *relay {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s := c.subscriber()
+	s := c.getOrCreateSubscriber()
 	if s.relay == nil {
 		r := &relay{s: s, wanted: map[subscription]bool{}}
 		r.ctx, r.stop = context.WithCancel(c.s.agent.ctx)
 		s.relay = r
-		c.s.wg.Go(r.run)
+		c.s.wg.Go(r.keepConnected)
 	}
 	return s.relay
 }
@@ -63,7 +63,7 @@ func (r *relay) subscribe(kind string, names [][]byte, done func(*wire.KeyAnswer
 		r.wanted[subscription{kind, string(name)}] = false
 	}
 	r.done, r.replied = done, replied
-	r.send(kind, names)
+	r.sendIfConnected(kind, names)
 }
 
 func (r *relay) unsubscribe(kind string, names [][]byte) {
@@ -73,13 +73,13 @@ func (r *relay) unsubscribe(kind string, names [][]byte) {
 		delete(r.wanted, subscription{strings.Replace(kind, "un", "", 1), string(name)})
 	}
 	if len(names) > 0 {
-		r.send(kind, names)
+		r.sendIfConnected(kind, names)
 	}
 }
 
-// send sends a command if there is a connection. If that fails, the next read does as well. r.mu is
-// held.
-func (r *relay) send(kind string, names [][]byte) {
+// sendIfConnected sends a command if there is a connection. If that fails, the next read does as
+// well. r.mu is held.
+func (r *relay) sendIfConnected(kind string, names [][]byte) {
 	if r.link == nil {
 		return
 	}
@@ -87,15 +87,15 @@ func (r *relay) send(kind string, names [][]byte) {
 		r.open += len(names)
 	}
 	_ = r.link.SetWriteDeadline(time.Now().Add(responseTimeout))
-	r.link.send(append([][]byte{[]byte(kind)}, names...)...)
+	r.link.bufferCommand(append([][]byte{[]byte(kind)}, names...)...)
 	if r.link.w.Flush() != nil {
 		_ = r.link.Close()
 	}
 }
 
-// run keeps the relay connected until its client leaves.
-func (r *relay) run() {
-	defer r.settle(errAgentClosed)
+// keepConnected keeps the relay connected until its client leaves.
+func (r *relay) keepConnected() {
+	defer r.answerPendingSubscribe(errAgentClosed)
 	defer r.stop()
 	c := r.s.c
 	nodes := c.s.agent.nodes
@@ -103,7 +103,7 @@ func (r *relay) run() {
 		node, began := nodes[i%len(nodes)], time.Now()
 		err := r.serveNode(node)
 		c.s.cfg.Log.Debug("the agent subscribes at another node", "from", node.Addr, "err", err)
-		if refusals++; !refusesPassword(err) {
+		if refusals++; !isWrongPassword(err) {
 			refusals = 0
 		}
 		if r.gaps == len(nodes) || refusals == len(nodes) {
@@ -121,14 +121,14 @@ var errGap = errors.New("the node does not have all messages since the last one"
 
 // serveNode forwards a node's messages until the connection fails.
 func (r *relay) serveNode(node Remote) error {
-	l, err := node.dialBriefly(r.ctx)
+	l, err := node.dialWithShortTimeout(r.ctx)
 	if err != nil {
 		return err
 	}
 	defer l.Close()
 	defer context.AfterFunc(r.ctx, func() { _ = l.Close() })()
 	_ = l.SetDeadline(time.Now().Add(responseTimeout))
-	from, err := l.do([]byte("BATON.FOLLOW"), strconv.AppendUint(nil, r.at, 10))
+	from, err := l.roundTrip([]byte("BATON.FOLLOW"), strconv.AppendUint(nil, r.at, 10))
 	if err != nil {
 		return err
 	}
@@ -141,14 +141,14 @@ func (r *relay) serveNode(node Remote) error {
 	}
 	r.gaps = 0
 	r.advancePosition(from.text)
-	r.connect(l)
-	defer r.connect(nil)
+	r.resubscribeOn(l)
+	defer r.resubscribeOn(nil)
 	ctx, stop := context.WithCancel(r.ctx)
 	defer stop()
 	go r.sendPings(ctx)
 	for {
 		_ = l.SetReadDeadline(time.Now().Add(2 * responseTimeout))
-		f, err := l.read(0)
+		f, err := l.readReply(0)
 		if err != nil {
 			return err
 		}
@@ -158,8 +158,8 @@ func (r *relay) serveNode(node Remote) error {
 	}
 }
 
-// connect makes l the current link, and resends the client's subscriptions.
-func (r *relay) connect(l *link) {
+// resubscribeOn makes l the current link, and resends the client's subscriptions.
+func (r *relay) resubscribeOn(l *link) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.link, r.open = l, 0
@@ -171,10 +171,10 @@ func (r *relay) connect(l *link) {
 			}
 		}
 		if len(names) > 0 {
-			r.send(kind, names)
+			r.sendIfConnected(kind, names)
 		}
 	}
-	r.send("ping", nil) // from here on the node sends messages
+	r.sendIfConnected("ping", nil) // from here on the node sends messages
 }
 
 // sendPings pings the node periodically. The node responds only while it can reach the cluster.
@@ -185,7 +185,7 @@ func (r *relay) sendPings(ctx context.Context) {
 		select {
 		case <-tick.C:
 			r.mu.Lock()
-			r.send("ping", nil)
+			r.sendIfConnected("ping", nil)
 			r.mu.Unlock()
 		case <-ctx.Done():
 			return
@@ -196,7 +196,7 @@ func (r *relay) sendPings(ctx context.Context) {
 // handleReply handles one reply or message from the node.
 func (r *relay) handleReply(f *reply) error {
 	if f.kind == '-' {
-		if !r.refused() {
+		if !r.dropUnconfirmed() {
 			_ = r.s.c.Close()
 		}
 		return f.err()
@@ -232,13 +232,13 @@ func (r *relay) advancePosition(place []byte) {
 // forwardMessage sends a message to the client. It reports false if that failed.
 func (r *relay) forwardMessage(parts []reply) bool {
 	n := len(parts[2].text) // no other client shares this copy
-	defer r.s.c.charge(-n)
-	if !r.s.c.charge(n) {
+	defer r.s.c.chargeMemory(-n)
+	if !r.s.c.chargeMemory(n) {
 		return false
 	}
 	r.s.c.mu.Lock()
 	defer r.s.c.mu.Unlock()
-	return r.s.write(&message{channel: string(parts[1].text), text: string(parts[2].text)}) && r.s.c.send()
+	return r.s.writeMessage(&message{channel: string(parts[1].text), text: string(parts[2].text)}) && r.s.c.flushReplies()
 }
 
 // handleConfirmation records a confirmation. After the last confirmation it completes the client's SUBSCRIBE
@@ -254,28 +254,28 @@ func (r *relay) handleConfirmation(s subscription) {
 	if !ready {
 		return
 	}
-	r.settle(nil)
+	r.answerPendingSubscribe(nil)
 	select {
 	case <-replied:
 	case <-r.ctx.Done():
 	}
 }
 
-// refused drops the unconfirmed subscriptions after a node's refusal; confirmed subscriptions are
-// resent on the next connection. It reports false if all were confirmed, which means that the user
-// has lost access to an existing subscription.
-func (r *relay) refused() bool {
+// dropUnconfirmed drops the unconfirmed subscriptions after a node's refusal; confirmed
+// subscriptions are resent on the next connection. It reports false if all were confirmed, which
+// means that the user has lost access to an existing subscription.
+func (r *relay) dropUnconfirmed() bool {
 	r.mu.Lock()
 	before := len(r.wanted)
 	maps.DeleteFunc(r.wanted, func(_ subscription, confirmed bool) bool { return !confirmed })
 	after := len(r.wanted)
 	r.mu.Unlock()
-	r.settle(wire.Errorf(wire.Code_NOT_AUTHORISED, "the user may not subscribe to these channels"))
+	r.answerPendingSubscribe(wire.Errorf(wire.Code_NOT_AUTHORISED, "the user may not subscribe to these channels"))
 	return after < before
 }
 
-// settle answers the client's SUBSCRIBE, if there is one.
-func (r *relay) settle(err error) {
+// answerPendingSubscribe answers the client's SUBSCRIBE, if there is one.
+func (r *relay) answerPendingSubscribe(err error) {
 	r.mu.Lock()
 	done := r.done
 	r.done = nil
@@ -285,8 +285,8 @@ func (r *relay) settle(err error) {
 	}
 }
 
-// pubsub sends a PUBSUB command to one node after the other, until one answers.
-func (a *Agent) pubsub(args [][]byte) (reply, error) {
+// forwardPubSub sends a PUBSUB command to one node after the other, until one answers.
+func (a *Agent) forwardPubSub(args [][]byte) (reply, error) {
 	for end := time.Now().Add(callTimeout); a.ctx.Err() == nil && time.Now().Before(end); {
 		for range a.nodes {
 			at := a.pubsubNode.Load()
@@ -309,18 +309,18 @@ func (a *Agent) pubsub(args [][]byte) (reply, error) {
 
 // sendCommand sends a node one command on a new connection.
 func (a *Agent) sendCommand(node Remote, args [][]byte) (reply, error) {
-	l, err := node.dialBriefly(a.ctx)
+	l, err := node.dialWithShortTimeout(a.ctx)
 	if err != nil {
 		return reply{}, err
 	}
 	defer l.Close()
 	defer context.AfterFunc(a.ctx, func() { _ = l.Close() })()
 	_ = l.SetDeadline(time.Now().Add(responseTimeoutMax)) // the node waits for all other nodes
-	return l.do(args...)
+	return l.roundTrip(args...)
 }
 
-// dialBriefly dials with a short timeout, so that the caller can try another node.
-func (m Remote) dialBriefly(ctx context.Context) (*link, error) {
+// dialWithShortTimeout dials with a short timeout, so that the caller can try another node.
+func (m Remote) dialWithShortTimeout(ctx context.Context) (*link, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*responseTimeout)
 	defer cancel()
 	return m.dial(ctx)

@@ -24,7 +24,7 @@ func TestSubscribersLearnOfAGapWhileANodeIsDown(t *testing.T) {
 	_, agent := startAgent(t, Remote{Addr: node}, Remote{Addr: "127.0.0.1:1"})
 	c := dial(t, agent)
 	c.talk("SUBSCRIBE a => *[subscribe a :1]")
-	s.Notify(1<<30, []keyspace.Event{{Kind: keyspace.Missed}})
+	s.PublishEvents(1<<30, []keyspace.Event{{Kind: keyspace.Missed}})
 	if got := c.read(); got != "EOF" {
 		t.Errorf("the client got %s", got)
 	}
@@ -50,7 +50,7 @@ func TestARefusedChannelLeavesTheOthers(t *testing.T) {
 }
 
 func relayOf(s *Server) *relay {
-	for _, c := range s.all() {
+	for _, c := range s.listConns() {
 		c.mu.Lock()
 		sub := c.sub
 		c.mu.Unlock()
@@ -67,7 +67,7 @@ func TestAnAgentKnowsItsPlaceFromTheBeginning(t *testing.T) {
 	m := newMemory()
 	var s *Server
 	busy := func() uint64 {
-		s.Notify(7, []keyspace.Event{{Kind: keyspace.Deleted, Key: "k"}})
+		s.PublishEvents(7, []keyspace.Event{{Kind: keyspace.Deleted, Key: "k"}})
 		return 6
 	}
 	s, node := start(t, Config{Backend: m, Applied: busy})
@@ -83,7 +83,7 @@ func TestSubscriptionsBeginWithTheirConfirmation(t *testing.T) {
 	c, d := dial(t, agent), dial(t, agent)
 	c.talk("SUBSCRIBE a => *[subscribe a :1]")
 	d.talk("PUBLISH b early => :0")
-	if s.Subscribers([]string{"a"})[0] == 0 {
+	if s.CountSubscribers([]string{"a"})[0] == 0 {
 		s = r
 	}
 	for s.behind() {
@@ -99,10 +99,10 @@ func TestSubscriptionsBeginWithTheirConfirmation(t *testing.T) {
 
 // behind reports whether a subscriber has not been through all messages.
 func (s *Server) behind() bool {
-	return slices.ContainsFunc(s.all(), func(c *conn) bool {
+	return slices.ContainsFunc(s.listConns(), func(c *conn) bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		return c.sub != nil && c.sub.next < s.feed.end()
+		return c.sub != nil && c.sub.next < s.feed.nextNumber()
 	})
 }
 
@@ -115,7 +115,7 @@ func TestThoseWhoAreCountedGetMessages(t *testing.T) {
 	for i := range 100 {
 		name := fmt.Sprint(i)
 		c.send("SUBSCRIBE " + name)
-		for s.Subscribers([]string{name})[0] == 0 {
+		for s.CountSubscribers([]string{name})[0] == 0 {
 			runtime.Gosched()
 		}
 		d.talk("PUBLISH " + name + " text => :1")

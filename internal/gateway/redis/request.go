@@ -26,9 +26,9 @@ var (
 	errMemory           = refusal("OOM command not allowed when used memory > 'maxmemory'.")
 )
 
-// refusedWhole reports whether err means that nothing has changed, and that parts of the request
+// canRetryInParts reports whether err means that nothing has changed, and that parts of the request
 // may succeed by themselves.
-func refusedWhole(err error) bool {
+func canRetryInParts(err error) bool {
 	switch wire.CodeOf(err) {
 	case wire.Code_NOT_AUTHORISED, wire.Code_FRAME_TOO_LARGE, wire.Code_BAD_REQUEST:
 		return true
@@ -36,18 +36,18 @@ func refusedWhole(err error) bool {
 	return errors.As(err, new(refusal)) || errors.As(err, new(unsupported))
 }
 
-// do runs a request and returns its replies. Its work is unknown beforehand, so it is sent with a
-// small allowance, and retried with a larger allowance if the cluster refuses it. A retry waits for
-// a larger part of the user's share.
-func (u *user) do(r request) ([]*wire.KeyReply, error) {
+// runRequest runs a request and returns its replies. Its work is unknown beforehand, so it is
+// sent with a small allowance, and retried with a larger allowance if the cluster refuses it. A
+// retry waits for a larger part of the user's share.
+func (u *user) runRequest(r request) ([]*wire.KeyReply, error) {
 	if u.prefix != "" && len(r.ops) == 1 && r.ops[0].GetKind() == opScan && len(r.ops[0].GetKey()) == 0 {
-		return u.scanOwn(r)
+		return u.scanWithinPrefix(r)
 	}
 	if r.workMax == 0 {
 		r.workMax = keyspace.WorkMax
 	}
-	for allowance := min(keyspace.Allowance(r.ops), r.workMax); ; {
-		a, err := u.send(r, allowance)
+	for allowance := min(keyspace.DefaultWorkLimit(r.ops), r.workMax); ; {
+		a, err := u.sendRequestOnce(r, allowance)
 		switch replies := a.GetReplies(); {
 		case err != nil:
 			return nil, err
@@ -55,7 +55,7 @@ func (u *user) do(r request) ([]*wire.KeyReply, error) {
 			return nil, wire.Errorf(wire.Code_INTERNAL, "%d operations returned %d replies", len(r.ops), len(replies))
 		case len(replies) > 0 && replies[0].GetCode() == wire.Code_BUDGET_EXCEEDED:
 			return nil, errMemory
-		case !keyspace.Overworked(replies):
+		case !keyspace.RefusedForCost(replies):
 			return replies, nil
 		case a.GetWork() > r.workMax || allowance == r.workMax:
 			if r.workMax == keyspace.WorkMax {
@@ -73,15 +73,15 @@ type outcome struct {
 	err    error
 }
 
-// send runs a request once.
-func (u *user) send(r request, allowance uint64) (*wire.KeyAnswer, error) {
-	finish, err := u.enter(r.ops, allowance, r.deadline)
+// sendRequestOnce runs a request once.
+func (u *user) sendRequestOnce(r request, allowance uint64) (*wire.KeyAnswer, error) {
+	finish, err := u.waitForPermit(r.ops, allowance, r.deadline)
 	if err != nil {
 		return nil, err
 	}
 	ops, backend := u.s.resolveDeadlines(r.ops), u.s.cfg.Backend
 	query := &wire.KeyQuery{Ops: ops, WorkMax: allowance}
-	write := writes(ops)
+	write := anyOpWrites(ops)
 	if !write {
 		if a := backend.Read(query); a != nil {
 			finish(a)
@@ -94,7 +94,7 @@ func (u *user) send(r request, allowance uint64) (*wire.KeyAnswer, error) {
 		result <- outcome{a, err}
 	}
 	if write {
-		u.s.writer.write(&wire.KeyWrite{Ops: ops, WorkMax: allowance, User: []byte(u.prefix)}, done)
+		u.s.writer.numberAndSend(&wire.KeyWrite{Ops: ops, WorkMax: allowance, User: []byte(u.prefix)}, done)
 	} else {
 		backend.Query(query, done)
 	}
@@ -102,11 +102,11 @@ func (u *user) send(r request, allowance uint64) (*wire.KeyAnswer, error) {
 		o := <-result
 		return o.answer, o.err
 	}
-	return await(result, r.deadline)
+	return awaitAnswer(result, r.deadline)
 }
 
-// await returns a result, or errLate at the deadline.
-func await(result <-chan outcome, deadline time.Time) (*wire.KeyAnswer, error) {
+// awaitAnswer returns a result, or errLate at the deadline.
+func awaitAnswer(result <-chan outcome, deadline time.Time) (*wire.KeyAnswer, error) {
 	timer := time.NewTimer(time.Until(deadline))
 	defer timer.Stop()
 	select {
@@ -117,23 +117,23 @@ func await(result <-chan outcome, deadline time.Time) (*wire.KeyAnswer, error) {
 	}
 }
 
-// enter waits until the user may send operations with an allowance of work. The caller calls finish
-// with their answer, which may be nil.
-func (u *user) enter(ops []*wire.KeyOp, allowance uint64, deadline time.Time) (finish func(*wire.KeyAnswer), err error) {
+// waitForPermit waits until the user may send operations with an allowance of work. The caller
+// calls finish with their answer, which may be nil.
+func (u *user) waitForPermit(ops []*wire.KeyOp, allowance uint64, deadline time.Time) (finish func(*wire.KeyAnswer), err error) {
 	known := transportWork(ops)
 	expected, g := known, u.light
-	if allowance > keyspace.Allowance(ops) {
+	if allowance > keyspace.DefaultWorkLimit(ops) {
 		expected += allowance
 	}
 	if expected > heavyWork {
 		expected, g = known+allowance, u.heavy
 	}
-	contended := u.contended()
+	contended := u.othersAreWriting()
 	if contended {
-		u.s.paced.Add(int64(g.delay()))
+		u.s.paced.Add(int64(g.remainingPause()))
 	}
-	p, err := g.enter(u.s.ctx, expected, contended, deadline)
-	return func(a *wire.KeyAnswer) { p.leave(known + min(a.GetWork(), allowance)) }, err
+	p, err := g.acquirePermit(u.s.ctx, expected, contended, deadline)
+	return func(a *wire.KeyAnswer) { p.release(known + min(a.GetWork(), allowance)) }, err
 }
 
 // registerWork is the work of a write without operations, which registers a writer and may evict
@@ -146,7 +146,7 @@ func transportWork(ops []*wire.KeyOp) uint64 {
 		return registerWork
 	}
 	perOp, perByte := workRead, 2
-	if writes(ops) {
+	if anyOpWrites(ops) {
 		perOp, perByte = workWrite, workLogByte
 	}
 	return uint64(len(ops)*perOp + opsBytes(ops)*perByte)

@@ -31,8 +31,8 @@ type parser struct {
 
 type span struct{ from, to int }
 
-// feed adds input.
-func (p *parser) feed(b []byte) {
+// addInput adds input.
+func (p *parser) addInput(b []byte) {
 	if p.from > 0 && (p.from == len(p.buf) || len(p.buf)+len(b) > cap(p.buf)) {
 		n := copy(p.buf, p.buf[p.from:])
 		for i := range p.spans {
@@ -44,8 +44,8 @@ func (p *parser) feed(b []byte) {
 	p.buf = append(p.buf, b...)
 }
 
-// trim frees a large buffer once all its commands are parsed.
-func (p *parser) trim() {
+// releaseLargeBuffer frees a large buffer once all its commands are parsed.
+func (p *parser) releaseLargeBuffer() {
 	if p.from == len(p.buf) && cap(p.buf) > bufferKeepBytes {
 		p.buf, p.from, p.at = nil, 0, 0
 	}
@@ -56,10 +56,10 @@ const bufferKeepBytes = 64 << 10
 
 func protocolError(text string) error { return errors.New("ERR Protocol error: " + text) }
 
-// next returns the next command, which shares no memory with the input. ok is false if the command
-// is incomplete. An empty line is a command without arguments. After an error the connection must
-// close.
-func (p *parser) next() (args [][]byte, ok bool, err error) {
+// nextCommand returns the next command, which shares no memory with the input. ok is false if the
+// command is incomplete. An empty line is a command without arguments. After an error the
+// connection must close.
+func (p *parser) nextCommand() (args [][]byte, ok bool, err error) {
 	if p.left == 0 {
 		if p.at == len(p.buf) {
 			return nil, false, nil
@@ -67,7 +67,7 @@ func (p *parser) next() (args [][]byte, ok bool, err error) {
 		if p.buf[p.at] != '*' {
 			return p.parseInline()
 		}
-		n, ok, err := p.number('*', "invalid multibulk length")
+		n, ok, err := p.parseNumberLine('*', "invalid multibulk length")
 		if !ok || err != nil {
 			return nil, false, err
 		}
@@ -97,10 +97,10 @@ func (p *parser) parseArgument() (ok bool, err error) {
 		return false, nil
 	}
 	if c := p.buf[p.at]; c != '$' {
-		return false, protocolError("expected '$', got '" + string(printable(c)) + "'")
+		return false, protocolError("expected '$', got '" + string(printableOrQuestionMark(c)) + "'")
 	}
 	start := p.at
-	n, ok, err := p.number('$', "invalid bulk length")
+	n, ok, err := p.parseNumberLine('$', "invalid bulk length")
 	if !ok {
 		return false, err
 	}
@@ -119,15 +119,15 @@ func (p *parser) parseArgument() (ok bool, err error) {
 	return true, nil
 }
 
-func printable(c byte) byte {
+func printableOrQuestionMark(c byte) byte {
 	if c < ' ' || c > '~' {
 		return '?'
 	}
 	return c
 }
 
-// number parses a line that consists of the byte kind and a number.
-func (p *parser) number(kind byte, fault string) (n int, ok bool, err error) {
+// parseNumberLine parses a line that consists of the byte kind and a number.
+func (p *parser) parseNumberLine(kind byte, fault string) (n int, ok bool, err error) {
 	const lineMax = 32
 	line := p.buf[p.at:]
 	end := bytes.IndexByte(line[:min(len(line), lineMax)], '\n')
@@ -208,37 +208,37 @@ type writer struct {
 	resp3 bool
 }
 
-func (w *writer) line(kind byte, text string) {
+func (w *writer) writeLine(kind byte, text string) {
 	w.b = append(w.b, kind)
 	w.b = append(w.b, text...)
 	w.b = append(w.b, '\r', '\n')
 }
 
-func (w *writer) head(kind byte, n int64) {
+func (w *writer) writeHeader(kind byte, n int64) {
 	w.b = append(w.b, kind)
 	w.b = strconv.AppendInt(w.b, n, 10)
 	w.b = append(w.b, '\r', '\n')
 }
 
-func (w *writer) simple(text string) { w.line('+', text) }
-func (w *writer) ok()                { w.simple("OK") }
-func (w *writer) err(text string)    { w.line('-', text) }
-func (w *writer) number(n int64)     { w.head(':', n) }
-func (w *writer) array(n int)        { w.head('*', int64(n)) }
+func (w *writer) writeSimpleString(text string) { w.writeLine('+', text) }
+func (w *writer) writeOK()                      { w.writeSimpleString("OK") }
+func (w *writer) writeError(text string)        { w.writeLine('-', text) }
+func (w *writer) writeInteger(n int64)          { w.writeHeader(':', n) }
+func (w *writer) writeArrayHeader(n int)        { w.writeHeader('*', int64(n)) }
 
-func (w *writer) text(v string) {
-	w.head('$', int64(len(v)))
+func (w *writer) writeBulkString(v string) {
+	w.writeHeader('$', int64(len(v)))
 	w.b = append(w.b, v...)
 	w.b = append(w.b, '\r', '\n')
 }
 
-func (w *writer) bulk(v []byte) {
-	w.head('$', int64(len(v)))
+func (w *writer) writeBulk(v []byte) {
+	w.writeHeader('$', int64(len(v)))
 	w.b = append(w.b, v...)
 	w.b = append(w.b, '\r', '\n')
 }
 
-func (w *writer) null() {
+func (w *writer) writeNull() {
 	if w.resp3 {
 		w.b = append(w.b, "_\r\n"...)
 		return
@@ -246,53 +246,53 @@ func (w *writer) null() {
 	w.b = append(w.b, "$-1\r\n"...)
 }
 
-// nullArray stands for a missing list. In RESP2 it differs from a missing value.
-func (w *writer) nullArray() {
+// writeNullArray stands for a missing list. In RESP2 it differs from a missing value.
+func (w *writer) writeNullArray() {
 	if w.resp3 {
-		w.null()
+		w.writeNull()
 		return
 	}
-	w.array(-1)
+	w.writeArrayHeader(-1)
 }
 
-// double writes a number that has a fraction, or in RESP2 its text.
-func (w *writer) double(v string) {
+// writeDouble writes a number that has a fraction, or in RESP2 its text.
+func (w *writer) writeDouble(v string) {
 	if w.resp3 {
-		w.line(',', v)
+		w.writeLine(',', v)
 		return
 	}
-	w.text(v)
+	w.writeBulkString(v)
 }
 
-// pairs writes the header for n key-value pairs: a map, or in RESP2 a flat
+// writeMapHeader writes the header for n key-value pairs: a map, or in RESP2 a flat
 // array.
-func (w *writer) pairs(n int) {
+func (w *writer) writeMapHeader(n int) {
 	if w.resp3 {
-		w.head('%', int64(n))
+		w.writeHeader('%', int64(n))
 		return
 	}
-	w.array(2 * n)
+	w.writeArrayHeader(2 * n)
 }
 
-// set writes the header for n members: a set, or in RESP2 an array.
-func (w *writer) set(n int) {
+// writeSetHeader writes the header for n members: a set, or in RESP2 an array.
+func (w *writer) writeSetHeader(n int) {
 	if w.resp3 {
-		w.head('~', int64(n))
+		w.writeHeader('~', int64(n))
 		return
 	}
-	w.array(n)
+	w.writeArrayHeader(n)
 }
 
 // writeMoving writes a notification to reconnect to addr within seconds. If addr is empty, the client
 // reconnects to its configured address.
 func (w *writer) writeMoving(seq int64, seconds int, addr string) {
-	w.head('>', 4)
-	w.text("MOVING")
-	w.number(seq)
-	w.number(int64(seconds))
+	w.writeHeader('>', 4)
+	w.writeBulkString("MOVING")
+	w.writeInteger(seq)
+	w.writeInteger(int64(seconds))
 	if addr == "" {
-		w.null()
+		w.writeNull()
 		return
 	}
-	w.text(addr)
+	w.writeBulkString(addr)
 }

@@ -11,16 +11,16 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// scan handles SCAN cursor [MATCH pattern] [COUNT n] [TYPE string].
-func scan(_ *conn, a [][]byte) (*task, error) {
+// handleScan handles SCAN cursor [MATCH pattern] [COUNT n] [TYPE string].
+func handleScan(_ *conn, a [][]byte) (*task, error) {
 	op, err := parseScan(a[1:])
 	if err != nil {
 		return nil, err
 	}
 	return opTask(op, func(w *writer, r *wire.KeyReply) {
-		w.array(2)
-		w.text(strconv.FormatInt(r.GetNumber(), 10))
-		values(w, r)
+		w.writeArrayHeader(2)
+		w.writeBulkString(strconv.FormatInt(r.GetNumber(), 10))
+		writeValues(w, r)
 	})
 }
 
@@ -64,16 +64,16 @@ func parseScan(a [][]byte) (*wire.KeyOp, error) {
 // ownPageMax bounds the keys that one SCAN returns to a user with a prefix.
 const ownPageMax = 1024
 
-// scanOwn answers a SCAN of a user with a prefix. It goes on in steps until the page is full or all
-// keys are examined, so page and cursor depend on that user's keys alone.
-func (u *user) scanOwn(r request) ([]*wire.KeyReply, error) {
+// scanWithinPrefix answers a SCAN of a user with a prefix. It goes on in steps until the page is
+// full or all keys are examined, so page and cursor depend on that user's keys alone.
+func (u *user) scanWithinPrefix(r request) ([]*wire.KeyReply, error) {
 	scan, page := r.ops[0], &wire.KeyReply{Number: r.ops[0].GetNumber()}
 	for more := true; more; {
 		step := copyOp(scan)
 		step.Key, step.Number = []byte(u.prefix), page.GetNumber()
 		step.Flags = min(scan.GetFlags(), ownPageMax) - uint32(len(page.GetItems()))
 		r.ops = []*wire.KeyOp{step}
-		replies, err := u.do(r)
+		replies, err := u.runRequest(r)
 		if err != nil {
 			return nil, err
 		}
@@ -87,7 +87,7 @@ func (u *user) scanOwn(r request) ([]*wire.KeyReply, error) {
 // scanAll calls fn with each page of a SCAN. c.mu is held.
 func (c *conn) scanAll(op *wire.KeyOp, fn func(keys []*wire.KeyReply) error) error {
 	for {
-		replies, err := c.do([]*wire.KeyOp{op})
+		replies, err := c.runStepOps([]*wire.KeyOp{op})
 		if err == nil {
 			err = fn(replies[0].GetItems())
 		}
@@ -99,26 +99,26 @@ func (c *conn) scanAll(op *wire.KeyOp, fn func(keys []*wire.KeyReply) error) err
 	}
 }
 
-// keys handles KEYS. Outside a transaction it scans in steps, so that it does not stall other
+// handleKeys handles KEYS. Outside a transaction it scans in steps, so that it does not stall other
 // commands.
-func keys(c *conn, a [][]byte) (*task, error) {
+func handleKeys(c *conn, a [][]byte) (*task, error) {
 	switch {
 	case len(a[1]) > keyspace.PatternBytesMax:
 		return nil, errPatternSize
 	case c.atomic:
-		return opTask(&wire.KeyOp{Kind: opScan, Args: a[1:2]}, values)
+		return opTask(&wire.KeyOp{Kind: opScan, Args: a[1:2]}, writeValues)
 	}
 	return &task{run: func(c *conn, w *writer) error {
 		before, count := len(w.b), 0
 		err := c.scanAll(&wire.KeyOp{Kind: opScan, Args: a[1:2], Flags: math.MaxInt32}, func(keys []*wire.KeyReply) error {
 			for _, k := range keys {
-				w.bulk(k.GetValue())
+				w.writeBulk(k.GetValue())
 			}
 			count += len(keys)
 			return nil
 		})
 		var head writer
-		head.array(count)
+		head.writeArrayHeader(count)
 		w.b = slices.Insert(w.b, before, head.b...)
 		return err
 	}}, nil

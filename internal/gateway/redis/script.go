@@ -31,8 +31,8 @@ type scriptCall struct {
 	work  int // of the commands that the script has called, without their operations
 }
 
-// write is the reply of the call's task.
-func (s *scriptCall) write(w *writer, _ []*wire.KeyReply) { w.b = append(w.b, s.reply...) }
+// writeReply is the reply of the call's task.
+func (s *scriptCall) writeReply(w *writer, _ []*wire.KeyReply) { w.b = append(w.b, s.reply...) }
 
 // replyBytes returns the size of the reply; s may be nil.
 func (s *scriptCall) replyBytes() int {
@@ -67,7 +67,7 @@ func (s *scriptCall) runAttempt(d *keyspace.Draft) (work int) {
 			text = "ERR " + strings.TrimPrefix(text, "ERR ")
 		}
 		w.b = nil
-		w.err(sanitizeLine([]byte(text)))
+		w.writeError(sanitizeLine([]byte(text)))
 	}
 	return workScript + used.Steps*workStep + used.Bytes + s.work + len(s.args)*workArgument + len(w.b)*workResultByte
 }
@@ -81,31 +81,31 @@ func (s *scriptCall) globals() map[string]lua.Value {
 		for i, a := range args {
 			values[i] = string(a)
 		}
-		return lua.List(values...)
+		return lua.NewList(values...)
 	}
 	one := func(name string, f func(string) lua.Value) *lua.Func {
 		return &lua.Func{Call: func(args []lua.Value) []lua.Value {
-			text, ok := lua.At(args, 0).(string)
+			text, ok := lua.ValueAt(args, 0).(string)
 			if !ok || len(args) != 1 {
 				lua.Abort("redis.%s takes one string", name)
 			}
-			s.spend(2 * len(text))
+			s.spendWork(2 * len(text))
 			return []lua.Value{f(text)}
 		}}
 	}
-	redis := lua.Library("redis", map[string]lua.Value{
+	redis := lua.NewLibrary("redis", map[string]lua.Value{
 		"call": &lua.Func{Call: func(args []lua.Value) []lua.Value {
-			v := s.call(args)
+			v := s.callRedisCommand(args)
 			if t, ok := v.(*lua.Table); ok && t.Get("err") != nil {
 				lua.Raise(t)
 			}
 			return []lua.Value{v}
 		}},
-		"pcall":              &lua.Func{Call: func(args []lua.Value) []lua.Value { return []lua.Value{s.call(args)} }},
-		"status_reply":       one("status_reply", func(text string) lua.Value { return named("ok", text) }),
-		"error_reply":        one("error_reply", errorReply),
+		"pcall":              &lua.Func{Call: func(args []lua.Value) []lua.Value { return []lua.Value{s.callRedisCommand(args)} }},
+		"status_reply":       one("status_reply", func(text string) lua.Value { return singleFieldTable("ok", text) }),
+		"error_reply":        one("error_reply", luaErrorReply),
 		"sha1hex":            &lua.Func{Call: s.sha1hex},
-		"log":                &lua.Func{Call: discardLog},
+		"log":                &lua.Func{Call: luaLogNoOp},
 		"replicate_commands": &lua.Func{Call: func([]lua.Value) []lua.Value { return []lua.Value{true} }},
 		"LOG_DEBUG":          0.0, "LOG_VERBOSE": 1.0, "LOG_NOTICE": 2.0, "LOG_WARNING": 3.0,
 	})
@@ -117,20 +117,20 @@ func (s *scriptCall) sha1hex(args []lua.Value) []lua.Value {
 		lua.Abort("redis.sha1hex takes one argument")
 	}
 	text, _ := lua.ToString(args[0]) // Redis treats other values as the empty string
-	s.spend(2 * len(text))
+	s.spendWork(2 * len(text))
 	return []lua.Value{scriptHash([]byte(text))}
 }
 
-// discardLog is redis.log, which writes nothing.
-func discardLog(args []lua.Value) []lua.Value {
-	if level, ok := lua.At(args, 0).(float64); !ok || level < 0 || level > 3 || len(args) < 2 {
+// luaLogNoOp is redis.log, which writes nothing.
+func luaLogNoOp(args []lua.Value) []lua.Value {
+	if level, ok := lua.ValueAt(args, 0).(float64); !ok || level < 0 || level > 3 || len(args) < 2 {
 		lua.Abort("redis.log takes a level and a message")
 	}
 	return nil
 }
 
-// errorReply is redis.error_reply. A text of one word has no code, and gets ERR.
-func errorReply(text string) lua.Value {
+// luaErrorReply is redis.error_reply. A text of one word has no code, and gets ERR.
+func luaErrorReply(text string) lua.Value {
 	if strings.Contains(text, "\x00") {
 		lua.Abort("redis.error_reply takes no zero bytes")
 	}
@@ -138,17 +138,17 @@ func errorReply(text string) lua.Value {
 	if !ok {
 		code, rest = "ERR", code
 	}
-	return named("err", code+" "+strings.Trim(rest, "\r\n"))
+	return singleFieldTable("err", code+" "+strings.Trim(rest, "\r\n"))
 }
 
-func named(field, text string) *lua.Table {
+func singleFieldTable(field, text string) *lua.Table {
 	t := &lua.Table{}
 	t.Set(field, text)
 	return t
 }
 
-// spend counts work of the commands that the script calls.
-func (s *scriptCall) spend(work int) {
+// spendWork counts work of the commands that the script calls.
+func (s *scriptCall) spendWork(work int) {
 	if s.work += work; s.work > keyspace.WorkMax {
 		lua.Abort("the commands of the script read or write too much")
 	}
@@ -157,17 +157,17 @@ func (s *scriptCall) spend(work int) {
 // keylessInScripts are the commands without a key that a script may call.
 var keylessInScripts = []string{"ping", "echo", "time", "publish", "spublish"}
 
-// call runs a Redis command for a script. It returns an error as a table with
+// callRedisCommand runs a Redis command for a script. It returns an error as a table with
 // the field err. An error that Redis would not return aborts the script.
-func (s *scriptCall) call(values []lua.Value) lua.Value {
-	s.spend(4*workCommand + len(s.placed)*10)
-	t, err := s.parse(values)
+func (s *scriptCall) callRedisCommand(values []lua.Value) lua.Value {
+	s.spendWork(4*workCommand + len(s.placed)*10)
+	t, err := s.parseCommand(values)
 	if errors.As(err, new(refusal)) {
-		return named("err", err.Error())
+		return singleFieldTable("err", err.Error())
 	}
 	var replies []*wire.KeyReply
 	if err == nil {
-		replies = s.draft.Do(s.user.s.resolveDeadlines(t.ops))
+		replies = s.draft.RunOps(s.user.s.resolveDeadlines(t.ops))
 	}
 	for _, r := range replies {
 		if r.GetCode() != wire.Code_OK && r.GetCode() != wire.Code_BAD_REQUEST {
@@ -179,15 +179,15 @@ func (s *scriptCall) call(values []lua.Value) lua.Value {
 	}
 	w := &writer{}
 	t.reply(w, replies)
-	r, err := (&link{r: bufio.NewReaderSize(bytes.NewReader(w.b), 1<<10)}).read(0)
+	r, err := (&link{r: bufio.NewReaderSize(bytes.NewReader(w.b), 1<<10)}).readReply(0)
 	if err != nil {
 		lua.Abort("%s", err)
 	}
-	return s.value(&r)
+	return s.replyToLua(&r)
 }
 
-// parse makes the task of a command that a script calls.
-func (s *scriptCall) parse(values []lua.Value) (*task, error) {
+// parseCommand makes the task of a command that a script calls.
+func (s *scriptCall) parseCommand(values []lua.Value) (*task, error) {
 	args := make([][]byte, len(values))
 	for i, v := range values {
 		switch v := v.(type) {
@@ -198,20 +198,20 @@ func (s *scriptCall) parse(values []lua.Value) (*task, error) {
 		default:
 			return nil, refusal("ERR Lua redis lib command arguments must be strings or integers")
 		}
-		s.spend(workArgument + 2*len(args[i]))
+		s.spendWork(workArgument + 2*len(args[i]))
 	}
 	if len(args) == 0 {
 		return nil, refusal("ERR Please specify at least one argument for this redis lib call")
 	}
-	switch cmd := lookup(args[0]); {
+	switch cmd := lookupCommand(args[0]); {
 	case cmd == nil:
 		return nil, unsupported(unknownCommandError(args).Error())
-	case !cmd.accepts(len(args)):
+	case !cmd.acceptsArgCount(len(args)):
 		return nil, refusal("ERR Wrong number of args calling Redis command from script")
 	case cmd.name == "watch" || cmd.keys == none && !slices.Contains(keylessInScripts, cmd.name):
 		return nil, unsupported("ERR This Redis command is not allowed from script")
 	default:
-		t, err := (&conn{s: s.user.s, user: s.user, atomic: true, settings: settings{db: s.db}}).parse(cmd, args)
+		t, err := (&conn{s: s.user.s, user: s.user, atomic: true, settings: settings{db: s.db}}).parseCommand(cmd, args)
 		if err != nil {
 			return nil, err
 		}
@@ -230,13 +230,13 @@ func formatArgument(n float64) string {
 // checkAllowed returns an error if the script may not run a task.
 func (s *scriptCall) checkAllowed(t *task) error {
 	for _, op := range t.ops {
-		if publishes(op) {
+		if isPublish(op) {
 			if t.err != nil {
 				return errNoChannel
 			}
 			continue
 		}
-		s.spend(len(s.placed) * 10)
+		s.spendWork(len(s.placed) * 10)
 		for _, key := range keysOf(op) {
 			if t.err != nil || !slices.ContainsFunc(s.placed, func(k []byte) bool { return bytes.Equal(k, key) }) {
 				return unsupported("ERR Script attempted to access a key that is not in KEYS")
@@ -246,25 +246,25 @@ func (s *scriptCall) checkAllowed(t *task) error {
 	return nil
 }
 
-// value converts a reply to a Lua value.
-func (s *scriptCall) value(r *reply) lua.Value {
-	s.spend(200 + len(r.text))
+// replyToLua converts a reply to a Lua value.
+func (s *scriptCall) replyToLua(r *reply) lua.Value {
+	s.spendWork(200 + len(r.text))
 	switch {
 	case r.null:
 		return false
 	case r.kind == '+':
-		return named("ok", string(r.text))
+		return singleFieldTable("ok", string(r.text))
 	case r.kind == '-':
-		return named("err", string(r.text))
+		return singleFieldTable("err", string(r.text))
 	case r.kind == ':':
 		n, _ := strconv.ParseFloat(string(r.text), 64)
 		return n
 	case r.kind == '*':
 		values := make([]lua.Value, len(r.items))
 		for i := range r.items {
-			values[i] = s.value(&r.items[i])
+			values[i] = s.replyToLua(&r.items[i])
 		}
-		return lua.List(values...)
+		return lua.NewList(values...)
 	}
 	return string(r.text)
 }
@@ -282,23 +282,23 @@ var errResultSize = unsupported("ERR the script's result is too large")
 func (w *writer) writeLuaValue(v lua.Value, depth int) error {
 	switch v := v.(type) {
 	case string:
-		w.text(v)
+		w.writeBulkString(v)
 	case float64:
 		n := int64(math.MinInt64) // Redis's result for numbers out of range
 		if -1<<63 <= v && v < 1<<63 {
 			n = int64(v)
 		}
-		w.number(n)
+		w.writeInteger(n)
 	case *lua.Table:
-		if err := w.luaTable(v, depth); err != nil {
+		if err := w.writeLuaTable(v, depth); err != nil {
 			return err
 		}
 	default:
 		if v == true {
-			w.number(1)
+			w.writeInteger(1)
 			break
 		}
-		w.null()
+		w.writeNull()
 	}
 	if len(w.b) > scriptReplyMax {
 		return errResultSize
@@ -306,14 +306,14 @@ func (w *writer) writeLuaValue(v lua.Value, depth int) error {
 	return nil
 }
 
-func (w *writer) luaTable(t *lua.Table, depth int) error {
+func (w *writer) writeLuaTable(t *lua.Table, depth int) error {
 	for _, line := range []struct {
 		field string
 		kind  byte
 	}{{"err", '-'}, {"ok", '+'}} {
 		if text, ok := t.Get(line.field).(string); ok {
 			text, _, _ = strings.Cut(text, "\x00")
-			w.line(line.kind, sanitizeLine([]byte(text)))
+			w.writeLine(line.kind, sanitizeLine([]byte(text)))
 			return nil
 		}
 	}
@@ -326,7 +326,7 @@ func (w *writer) luaTable(t *lua.Table, depth int) error {
 	for t.Get(float64(count+1)) != nil {
 		count++
 	}
-	w.array(count)
+	w.writeArrayHeader(count)
 	for i := range count {
 		if depth == scriptDepthMax {
 			return errResultSize

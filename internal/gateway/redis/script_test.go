@@ -31,7 +31,7 @@ func (c *peer) do(args ...string) string {
 // user returns the user with a prefix, who has a connection from then on.
 func (s *Server) user(prefix string) *user {
 	c := &conn{}
-	s.admit(c, prefix)
+	s.assignConnToUser(c, prefix)
 	return c.user
 }
 
@@ -42,7 +42,7 @@ func newJob(t *testing.T, s *Server, args ...string) *scriptJob {
 	for _, a := range args {
 		command = append(command, []byte(a))
 	}
-	task, err := eval(&conn{s: s, user: s.user("")}, command)
+	task, err := handleEval(&conn{s: s, user: s.user("")}, command)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,7 +51,7 @@ func newJob(t *testing.T, s *Server, args ...string) *scriptJob {
 
 // runTogether runs jobs as a lane does, and returns their replies.
 func runTogether(jobs []*scriptJob) (replies []string) {
-	new(scriptLane).finish(jobs)
+	new(scriptLane).runBatch(jobs)
 	for _, j := range jobs {
 		if err := (<-j.result).err; err != nil {
 			replies = append(replies, "-"+err.Error())
@@ -272,7 +272,7 @@ func TestScriptsForOneKeyShareWrites(t *testing.T) {
 	const attempts = 30
 	clients := make([]*peer, attempts)
 	m.hold(true)
-	lane := s.user("").scripts.lane([][]byte{[]byte("ip")})
+	lane := s.user("").scripts.laneForKeys([][]byte{[]byte("ip")})
 	for i := range clients {
 		clients[i] = dial(t, addr)
 		clients[i].send("EVAL return{redis.call('INCR',KEYS[1])} 1 ip")
@@ -334,7 +334,7 @@ func TestScriptsWithoutRoom(t *testing.T) {
 	s, addr := start(t, Config{Backend: m})
 	c := dial(t, addr)
 	c.talk("SET old v => +OK\nSET n 1 => +OK")
-	m.budget = int64(m.table.Used()) + 500
+	m.budget = int64(m.table.UsedBytes()) + 500
 	large := strings.Repeat("v", 1000)
 	var jobs []*scriptJob
 	for _, source := range []string{

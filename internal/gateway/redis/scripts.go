@@ -40,9 +40,9 @@ func (s *scripts) find(hash []byte) *script {
 	return s.byHash[strings.ToLower(string(hash))]
 }
 
-// add compiles and caches a script, unless it is cached, and returns it with
+// compileAndCache compiles and caches a script, unless it is cached, and returns it with
 // its hash.
-func (s *scripts) add(text []byte) (*script, string, error) {
+func (s *scripts) compileAndCache(text []byte) (*script, string, error) {
 	hash := scriptHash(text)
 	if known := s.find([]byte(hash)); known != nil {
 		return known, hash, nil
@@ -64,8 +64,8 @@ func (s *scripts) add(text []byte) (*script, string, error) {
 // workCompile is the work of compiling a script, for each byte.
 const workCompile = 200
 
-// compile adds a script to the user's cache and charges the user for the work.
-func (c *conn) compile(text []byte) (s *script, hash string, err error) {
+// compileScript adds a script to the user's cache and charges the user for the work.
+func (c *conn) compileScript(text []byte) (s *script, hash string, err error) {
 	hash = scriptHash(text)
 	if s = c.user.scripts.find([]byte(hash)); s != nil {
 		return s, hash, nil
@@ -75,8 +75,8 @@ func (c *conn) compile(text []byte) (s *script, hash string, err error) {
 		c.work += work
 		work = 0
 	}
-	c.user.compute(func() int {
-		s, hash, err = c.user.scripts.add(text)
+	c.user.runCPUWork(func() int {
+		s, hash, err = c.user.scripts.compileAndCache(text)
 		return work
 	})
 	return s, hash, err
@@ -89,21 +89,21 @@ const deleteIfScript = `if redis.call("get",KEYS[1]) == ARGV[1] then return redi
 var deleteIfPattern = regexp.MustCompile(strings.NewReplacer(" ", `\s*`, "_", `\s+`).Replace(
 	`^ if_redis\.call\( (?i:"get"|'get') , KEYS\[1\] \) == ARGV\[1\] then_return_redis\.call\( (?i:"del"|'del') , KEYS\[1\] \) ;? else_return_0(?:_| ; )end ;? $`))
 
-// scriptCommand handles SCRIPT LOAD text, SCRIPT EXISTS hash… or SCRIPT FLUSH.
-func scriptCommand(c *conn, a [][]byte) (*task, error) {
+// handleScript handles SCRIPT LOAD text, SCRIPT EXISTS hash… or SCRIPT FLUSH.
+func handleScript(c *conn, a [][]byte) (*task, error) {
 	s := &c.user.scripts
 	switch sub := strings.ToLower(string(a[1])); {
 	case sub == "load" && len(a) == 3:
-		_, hash, err := c.compile(a[2])
+		_, hash, err := c.compileScript(a[2])
 		if err != nil {
 			return nil, err
 		}
-		return localTask(func(w *writer) { w.text(hash) })
+		return localTask(func(w *writer) { w.writeBulkString(hash) })
 	case sub == "exists" && len(a) > 2:
 		var known writer
-		known.array(len(a) - 2)
+		known.writeArrayHeader(len(a) - 2)
 		for _, hash := range a[2:] {
-			present(&known, &wire.KeyReply{None: s.find(hash) == nil})
+			writeOneIfPresent(&known, &wire.KeyReply{None: s.find(hash) == nil})
 		}
 		return localTask(func(w *writer) { w.b = append(w.b, known.b...) })
 	case sub == "flush" && checkFlushMode(a[1:]) == nil:
@@ -115,8 +115,8 @@ func scriptCommand(c *conn, a [][]byte) (*task, error) {
 	return nil, refusef("ERR unknown subcommand or wrong number of arguments for '%s'. Try SCRIPT HELP.", sanitizeLine(a[1]))
 }
 
-// eval handles EVAL text keys key… argument…, or EVALSHA with the text's hash.
-func eval(c *conn, a [][]byte) (*task, error) {
+// handleEval handles EVAL text keys key… argument…, or EVALSHA with the text's hash.
+func handleEval(c *conn, a [][]byte) (*task, error) {
 	count, err := parseInteger(a[2])
 	switch {
 	case err != nil:
@@ -133,13 +133,13 @@ func eval(c *conn, a [][]byte) (*task, error) {
 		if s = c.user.scripts.find(a[1]); s == nil {
 			return nil, refusal("NOSCRIPT No matching script. Please use EVAL.")
 		}
-	} else if s, _, err = c.compile(a[1]); err != nil {
+	} else if s, _, err = c.compileScript(a[1]); err != nil {
 		return nil, err
 	}
 	keys, args := a[3:3+count], a[3+count:]
 	if s.deleteIf && len(keys) == 1 && len(args) > 0 {
-		return opTask(&wire.KeyOp{Kind: opDeleteIf, Key: keys[0], Args: args[:1]}, number)
+		return opTask(&wire.KeyOp{Kind: opDeleteIf, Key: keys[0], Args: args[:1]}, writeNumber)
 	}
-	call := &scriptCall{user: c.user, script: s, db: c.db, resp3: c.resp3, keys: keys, placed: c.db.names(keys), args: args}
-	return &task{ops: keyspace.Records(keys), script: call, reply: call.write}, nil
+	call := &scriptCall{user: c.user, script: s, db: c.db, resp3: c.resp3, keys: keys, placed: c.db.clusterKeys(keys), args: args}
+	return &task{ops: keyspace.ReadRecordOps(keys), script: call, reply: call.writeReply}, nil
 }

@@ -51,8 +51,8 @@ type Config struct {
 	Log *slog.Logger
 }
 
-// isOpen reports whether clients need no password.
-func (c *Config) isOpen() bool { return c.Password == "" && c.Login == nil }
+// needsNoPassword reports whether clients need no password.
+func (c *Config) needsNoPassword() bool { return c.Password == "" && c.Login == nil }
 
 // Server answers clients of the Redis protocol.
 type Server struct {
@@ -121,7 +121,7 @@ func New(cfg Config) *Server {
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	s.writer.backend = cfg.Backend
 	if s.agent, _ = cfg.Backend.(*Agent); cfg.Subscribers == nil {
-		s.cfg.Subscribers, s.cfg.Channels = s.Subscribers, s.Channels
+		s.cfg.Subscribers, s.cfg.Channels = s.CountSubscribers, s.SubscribedChannels
 	}
 	if cfg.Login != nil {
 		s.wg.Go(s.watchLogins)
@@ -172,19 +172,19 @@ func (s *Server) startConn(nc net.Conn) {
 	s.conns[c] = true
 	s.wg.Add(1)
 	s.mu.Unlock()
-	if s.cfg.isOpen() {
-		s.admit(c, "")
+	if s.cfg.needsNoPassword() {
+		s.assignConnToUser(c, "")
 	}
 	go c.serve()
 }
 
-func (s *Server) leave(c *conn) {
+func (s *Server) closeAndRemoveConn(c *conn) {
 	_ = c.Close()
-	c.sub.end()
+	c.sub.removeSubscriptions()
 	s.mu.Lock()
-	c.count(evictedMark) // stop counting its memory: answers may still arrive
+	c.addHeldBytes(evictedMark) // stop counting its memory: answers may still arrive
 	delete(s.conns, c)
-	s.release(c.user)
+	s.releaseUserConn(c.user)
 	s.mu.Unlock()
 	s.wg.Done()
 }
@@ -195,24 +195,24 @@ func (s *Server) warnHTTP(c *conn) {
 	})
 }
 
-// Clients returns how many connections there are.
-func (s *Server) Clients() int {
+// ClientCount returns how many connections there are.
+func (s *Server) ClientCount() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.conns)
 }
 
-// Refused returns how many clients were turned away because there were too many.
-func (s *Server) Refused() uint64 { return s.refused.Load() }
+// ClientsRefused returns how many clients were turned away because there were too many.
+func (s *Server) ClientsRefused() uint64 { return s.refused.Load() }
 
-// Overworked returns how many commands were refused because they needed too much work.
-func (s *Server) Overworked() uint64 { return uint64(s.overworked.Load()) }
+// CommandsRefusedForCost returns how many commands were refused because they needed too much work.
+func (s *Server) CommandsRefusedForCost() uint64 { return uint64(s.overworked.Load()) }
 
-// Paced returns the total time for which requests were delayed because their
+// TotalPacingDelay returns the total time for which requests were delayed because their
 // users exceeded their shares.
-func (s *Server) Paced() time.Duration { return time.Duration(s.paced.Load()) }
+func (s *Server) TotalPacingDelay() time.Duration { return time.Duration(s.paced.Load()) }
 
-func (s *Server) all() []*conn {
+func (s *Server) listConns() []*conn {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	list := make([]*conn, 0, len(s.conns))
@@ -233,13 +233,13 @@ const (
 	drainTimeout = 3 * time.Second
 )
 
-// Redirect sends a MOVING notification with the address to, to current and new clients that have
-// enabled notifications. Such a client finishes its commands and reconnects without losing any.
-// Redirect returns after window, or when stop is closed.
-func (s *Server) Redirect(to string, window time.Duration, stop <-chan struct{}) {
+// RedirectClients sends a MOVING notification with the address to, to current and new clients
+// that have enabled notifications. Such a client finishes its commands and reconnects without
+// losing any. RedirectClients returns after window, or when stop is closed.
+func (s *Server) RedirectClients(to string, window time.Duration, stop <-chan struct{}) {
 	s.draining.Store(&drain{number: s.ids.Add(1), to: to, until: time.Now().Add(window)})
 	s.repeatFor(window, stop, func() bool {
-		for _, c := range s.all() {
+		for _, c := range s.listConns() {
 			if c.mu.TryLock() { // otherwise the connection is busy and will announce the drain itself
 				c.announceDrain()
 				c.mu.Unlock()
@@ -255,14 +255,15 @@ func (s *Server) Drain(stop <-chan struct{}) {
 	s.stopAccepting()
 	end := time.Now().Add(drainTimeout)
 	s.closeBy.Store(&end)
-	for _, c := range s.all() {
-		_ = c.SetReadDeadline(time.Now().Add(quietTime)) // it may already be blocked in Read
+	for _, c := range s.listConns() {
+		_ = c.SetReadDeadline(time.Now().Add(quietTime)) // wake the connection, which may already be blocked in Read
 	}
-	s.repeatFor(drainTimeout, stop, func() bool { return s.Clients() > 0 })
+	s.repeatFor(drainTimeout, stop, func() bool { return s.ClientCount() > 0 })
 }
 
-// idleTimeout returns the idle time after which a connection is now closed, or 0 outside a drain.
-func (s *Server) idleTimeout() time.Duration {
+// drainIdleTimeout returns the idle time after which a connection is now closed, or 0 outside a
+// drain.
+func (s *Server) drainIdleTimeout() time.Duration {
 	end := s.closeBy.Load()
 	if end == nil {
 		return 0
@@ -270,9 +271,9 @@ func (s *Server) idleTimeout() time.Duration {
 	return max(quietTimeMin, time.Until(*end)*quietTime/drainTimeout)
 }
 
-// Notified reports whether any client has enabled maintenance notifications.
-func (s *Server) Notified() bool {
-	return slices.ContainsFunc(s.all(), func(c *conn) bool { return c.notify.Load() })
+// HasMaintNotificationClients reports whether any client has enabled maintenance notifications.
+func (s *Server) HasMaintNotificationClients() bool {
+	return slices.ContainsFunc(s.listConns(), func(c *conn) bool { return c.notify.Load() })
 }
 
 // repeatFor calls fn until it returns false, for at most d.
@@ -307,7 +308,7 @@ func (s *Server) Close() {
 	s.mu.Unlock()
 	s.stop()
 	s.stopAccepting()
-	for _, c := range s.all() {
+	for _, c := range s.listConns() {
 		_ = c.Close()
 	}
 }

@@ -9,43 +9,43 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// membersCommand returns a handler that runs an operation on the key a[1] and the members a[2:].
-func membersCommand(kind wire.KeyOpKind, reply func(*writer, *wire.KeyReply)) func(*conn, [][]byte) (*task, error) {
+// membersHandler returns a handler that runs an operation on the key a[1] and the members a[2:].
+func membersHandler(kind wire.KeyOpKind, reply func(*writer, *wire.KeyReply)) func(*conn, [][]byte) (*task, error) {
 	return func(_ *conn, a [][]byte) (*task, error) {
 		return opTask(&wire.KeyOp{Kind: kind, Key: a[1], Args: a[2:]}, reply)
 	}
 }
 
-func allMembers(w *writer, r *wire.KeyReply) {
-	w.set(len(r.GetItems()))
+func writeAllMembers(w *writer, r *wire.KeyReply) {
+	w.writeSetHeader(len(r.GetItems()))
 	for _, m := range r.GetItems() {
-		w.bulk(m.GetValue())
+		w.writeBulk(m.GetValue())
 	}
 }
 
-func isMember(w *writer, r *wire.KeyReply) { present(w, r.GetItems()[0]) }
+func writeIsMember(w *writer, r *wire.KeyReply) { writeOneIfPresent(w, r.GetItems()[0]) }
 
-func areMembers(w *writer, r *wire.KeyReply) {
-	w.array(len(r.GetItems()))
+func writeAreMembers(w *writer, r *wire.KeyReply) {
+	w.writeArrayHeader(len(r.GetItems()))
 	for _, m := range r.GetItems() {
-		present(w, m)
+		writeOneIfPresent(w, m)
 	}
 }
 
-func present(w *writer, r *wire.KeyReply) {
+func writeOneIfPresent(w *writer, r *wire.KeyReply) {
 	if r.GetNone() {
-		w.number(0)
+		w.writeInteger(0)
 		return
 	}
-	w.number(1)
+	w.writeInteger(1)
 }
 
-func firstMember(w *writer, r *wire.KeyReply) {
+func writeFirstMember(w *writer, r *wire.KeyReply) {
 	if len(r.GetItems()) == 0 {
-		w.null()
+		w.writeNull()
 		return
 	}
-	w.bulk(r.GetItems()[0].GetValue())
+	w.writeBulk(r.GetItems()[0].GetValue())
 }
 
 // parseMemberCount parses key [count]. Without a count the reply is one member.
@@ -63,19 +63,19 @@ func parseMemberCount(a [][]byte) (count uint32, one bool, err error) {
 	return uint32(min(n, math.MaxUint32)), false, nil
 }
 
-func spop(_ *conn, a [][]byte) (*task, error) {
+func handleSPop(_ *conn, a [][]byte) (*task, error) {
 	count, one, err := parseMemberCount(a)
 	if err != nil {
 		return nil, err
 	}
-	reply := allMembers
+	reply := writeAllMembers
 	if one {
-		reply = firstMember
+		reply = writeFirstMember
 	}
 	return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_SPOP, Key: a[1], Flags: count, Number: rand.Int64()}, reply)
 }
 
-func srandmember(_ *conn, a [][]byte) (*task, error) {
+func handleSRandMember(_ *conn, a [][]byte) (*task, error) {
 	if n, _ := parseInteger(a[len(a)-1]); len(a) == 3 && n < 0 {
 		return nil, unsupported("ERR a negative count is not supported")
 	}
@@ -90,16 +90,16 @@ func srandmember(_ *conn, a [][]byte) (*task, error) {
 			chosen.Items = append(chosen.Items, all[i])
 		}
 		if one {
-			firstMember(w, chosen)
+			writeFirstMember(w, chosen)
 			return
 		}
-		values(w, chosen)
+		writeValues(w, chosen)
 	})
 }
 
-// scanMembers returns a handler that replies with all members in one page, as Redis does for small
-// sets. items is the number of reply items per member: 2 for a hash.
-func scanMembers(list wire.KeyOpKind, items int, reply func(*writer, *wire.KeyReply)) func(*conn, [][]byte) (*task, error) {
+// scanMembersHandler returns a handler that replies with all members in one page, as Redis does
+// for small sets. items is the number of reply items per member: 2 for a hash.
+func scanMembersHandler(list wire.KeyOpKind, items int, reply func(*writer, *wire.KeyReply)) func(*conn, [][]byte) (*task, error) {
 	return func(_ *conn, a [][]byte) (*task, error) {
 		op, err := parseScan(a[2:])
 		switch {
@@ -111,11 +111,11 @@ func scanMembers(list wire.KeyOpKind, items int, reply func(*writer, *wire.KeyRe
 		return opTask(every.Op(list, a[1], 0), func(w *writer, r *wire.KeyReply) {
 			found, ok := filterMatching(string(op.GetArgs()[0]), r.GetItems(), items)
 			if !ok {
-				w.err("ERR the pattern is too long for a value of this size")
+				w.writeError("ERR the pattern is too long for a value of this size")
 				return
 			}
-			w.array(2)
-			w.text("0")
+			w.writeArrayHeader(2)
+			w.writeBulkString("0")
 			reply(w, &wire.KeyReply{Items: found})
 		})
 	}
@@ -130,10 +130,10 @@ func filterMatching(pattern string, members []*wire.KeyReply, items int) (found 
 	left := matchWorkMin + 2*repliesBytes(members)
 	for m := range slices.Chunk(members, items) {
 		name := string(m[0].GetValue())
-		if left += matchWorkPerByte*len(name) - keyspace.MatchWork(pattern, name); left < 0 {
+		if left += matchWorkPerByte*len(name) - keyspace.MatchGlobWork(pattern, name); left < 0 {
 			return nil, false
 		}
-		if keyspace.Match(pattern, name) {
+		if keyspace.MatchGlob(pattern, name) {
 			found = append(found, m...)
 		}
 	}

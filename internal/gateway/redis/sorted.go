@@ -33,41 +33,41 @@ func scoreText(r *wire.KeyReply) string {
 	return formatScore(math.Float64frombits(uint64(r.GetNumber())))
 }
 
-func score(w *writer, r *wire.KeyReply) {
+func writeScore(w *writer, r *wire.KeyReply) {
 	if r.GetNone() {
-		w.null()
+		w.writeNull()
 		return
 	}
-	w.double(scoreText(r))
+	w.writeDouble(scoreText(r))
 }
 
-func rank(w *writer, r *wire.KeyReply) {
+func writeRank(w *writer, r *wire.KeyReply) {
 	if r.GetNone() {
-		w.null()
+		w.writeNull()
 		return
 	}
-	number(w, r)
+	writeNumber(w, r)
 }
 
-// withScores writes members and scores: pairs, or in RESP2 a list of both.
-func withScores(w *writer, r *wire.KeyReply) {
+// writeMembersWithScores writes members and scores: pairs, or in RESP2 a list of both.
+func writeMembersWithScores(w *writer, r *wire.KeyReply) {
 	if !w.resp3 {
-		flatScores(w, r)
+		writeFlatScores(w, r)
 		return
 	}
-	w.array(len(r.GetItems()))
+	w.writeArrayHeader(len(r.GetItems()))
 	for _, m := range r.GetItems() {
-		w.array(2)
-		w.bulk(m.GetValue())
-		score(w, m)
+		w.writeArrayHeader(2)
+		w.writeBulk(m.GetValue())
+		writeScore(w, m)
 	}
 }
 
-func flatScores(w *writer, r *wire.KeyReply) {
-	w.array(2 * len(r.GetItems()))
+func writeFlatScores(w *writer, r *wire.KeyReply) {
+	w.writeArrayHeader(2 * len(r.GetItems()))
 	for _, m := range r.GetItems() {
-		w.bulk(m.GetValue())
-		w.text(scoreText(m))
+		w.writeBulk(m.GetValue())
+		w.writeBulkString(scoreText(m))
 	}
 }
 
@@ -97,8 +97,8 @@ var zaddFlags = map[string]uint32{
 	"ch": keyspace.ScoreChanged, "incr": keyspace.ScoreAdd,
 }
 
-// zadd handles ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member….
-func zadd(_ *conn, a [][]byte) (*task, error) {
+// handleZAdd handles ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member….
+func handleZAdd(_ *conn, a [][]byte) (*task, error) {
 	op := &wire.KeyOp{Kind: opZAdd, Key: a[1]}
 	pairs := a[2:]
 	for ; len(pairs) > 0; pairs = pairs[1:] {
@@ -130,28 +130,28 @@ func zadd(_ *conn, a [][]byte) (*task, error) {
 		op.Args = append(op.Args, keyspace.PackScore(f), pairs[i+1])
 	}
 	if op.GetFlags()&keyspace.ScoreAdd != 0 {
-		return opTask(op, score)
+		return opTask(op, writeScore)
 	}
-	return opTask(op, number)
+	return opTask(op, writeNumber)
 }
 
-func zincrby(c *conn, a [][]byte) (*task, error) {
+func handleZIncrBy(c *conn, a [][]byte) (*task, error) {
 	if _, err := parseScore(a[2]); err != nil {
 		return nil, err
 	}
-	return zadd(c, [][]byte{a[0], a[1], []byte("incr"), a[2], a[3]})
+	return handleZAdd(c, [][]byte{a[0], a[1], []byte("incr"), a[2], a[3]})
 }
 
-// zrange handles ZRANGE key from to [BYSCORE] [REV] [LIMIT offset count] [WITHSCORES], or one of the
-// older commands, which have BYSCORE and REV in their names.
-func zrange(byScore, reverse bool) func(*conn, [][]byte) (*task, error) {
+// zrangeHandler handles ZRANGE key from to [BYSCORE] [REV] [LIMIT offset count] [WITHSCORES], or
+// one of the older commands, which have BYSCORE and REV in their names.
+func zrangeHandler(byScore, reverse bool) func(*conn, [][]byte) (*task, error) {
 	return func(_ *conn, a [][]byte) (*task, error) {
 		byScore, reverse, named := byScore, reverse, byScore || reverse
-		reply, limited, limit := values, false, every
+		reply, limited, limit := writeValues, false, every
 		for i := 4; i < len(a); i++ {
 			switch option := strings.ToLower(string(a[i])); {
 			case option == "withscores":
-				reply = withScores
+				reply = writeMembersWithScores
 			case option == "limit" && i+2 < len(a):
 				r, err := parseIndexRange(a[i+1], a[i+2])
 				if err != nil {
@@ -192,39 +192,39 @@ func zrange(byScore, reverse bool) func(*conn, [][]byte) (*task, error) {
 	}
 }
 
-// rangeCommand returns the handler of a command whose operation takes a range and
+// rangeHandler returns the handler of a command whose operation takes a range and
 // replies with a count.
-func rangeCommand(kind wire.KeyOpKind, parse func(from, to []byte) (keyspace.Range, error)) func(*conn, [][]byte) (*task, error) {
+func rangeHandler(kind wire.KeyOpKind, parse func(from, to []byte) (keyspace.Range, error)) func(*conn, [][]byte) (*task, error) {
 	return func(_ *conn, a [][]byte) (*task, error) {
 		r, err := parse(a[2], a[3])
 		if err != nil {
 			return nil, err
 		}
-		return opTask(r.Op(kind, a[1], keyspace.RangeCount), number)
+		return opTask(r.Op(kind, a[1], keyspace.RangeCount), writeNumber)
 	}
 }
 
-// zrank handles ZRANK key member [WITHSCORE], or ZREVRANK.
-func zrank(flags uint32) func(*conn, [][]byte) (*task, error) {
+// zrankHandler handles ZRANK key member [WITHSCORE], or ZREVRANK.
+func zrankHandler(flags uint32) func(*conn, [][]byte) (*task, error) {
 	return func(_ *conn, a [][]byte) (*task, error) {
 		op := &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_ZRANK, Key: a[1], Args: a[2:3], Flags: flags}
 		switch {
 		case len(a) == 3:
-			return opTask(op, rank)
+			return opTask(op, writeRank)
 		case len(a) > 4:
-			return nil, wrongCount(a)
+			return nil, argumentCountError(a)
 		case !strings.EqualFold(string(a[3]), "withscore"):
 			return nil, errSyntax
 		}
 		return &task{ops: []*wire.KeyOp{op, {Kind: opZScore, Key: a[1], Args: a[2:3]}}, reply: func(w *writer, r []*wire.KeyReply) {
-			w.result(r[0], func(w *writer, place *wire.KeyReply) {
+			w.writeResultOrError(r[0], func(w *writer, place *wire.KeyReply) {
 				if place.GetNone() {
-					w.nullArray()
+					w.writeNullArray()
 					return
 				}
-				w.array(2)
-				number(w, place)
-				score(w, r[1])
+				w.writeArrayHeader(2)
+				writeNumber(w, place)
+				writeScore(w, r[1])
 			})
 		}}, nil
 	}

@@ -12,30 +12,32 @@ import (
 // subscriptionsMax bounds the subscriptions of a connection.
 const subscriptionsMax = 1 << 14
 
-// Notify delivers the events of the log entry at index. Calls must be in log order. It does not
-// block.
-func (s *Server) Notify(index uint64, events []keyspace.Event) { s.feed.add(index, events) }
+// PublishEvents delivers the events of the log entry at index. Calls must be in log order. It
+// does not block.
+func (s *Server) PublishEvents(index uint64, events []keyspace.Event) {
+	s.feed.appendEvents(index, events)
+}
 
-// publish handles PUBLISH channel message, or SPUBLISH. As in a cluster of Redis, the reply counts the
-// subscribers at this node.
-func publish(c *conn, a [][]byte) (*task, error) {
+// handlePublish handles PUBLISH channel message, or SPUBLISH. As in a cluster of Redis, the reply
+// counts the subscribers at this node.
+func handlePublish(c *conn, a [][]byte) (*task, error) {
 	channel := a[1]
 	if bytes.EqualFold(a[0], []byte("spublish")) {
 		channel = append([]byte(shardMark), channel...)
 	}
 	u := c.user
 	return opTask(&wire.KeyOp{Kind: opPublish, Key: channel, Args: a[2:3]}, func(w *writer, _ *wire.KeyReply) {
-		w.number(int64(c.s.audiences.countReceivers(u, string(channel))))
+		w.writeInteger(int64(c.s.audiences.countReceivers(u, string(channel))))
 	})
 }
 
-// subscribe handles SUBSCRIBE, PSUBSCRIBE or SSUBSCRIBE name [name …].
-func subscribe(c *conn, a [][]byte) (*task, error) {
+// handleSubscribe handles SUBSCRIBE, PSUBSCRIBE or SSUBSCRIBE name [name …].
+func handleSubscribe(c *conn, a [][]byte) (*task, error) {
 	kind, names := strings.ToLower(string(a[0])), a[1:]
 	switch {
-	case c.sub.count()+len(names) > subscriptionsMax:
+	case c.sub.subscriptionCount()+len(names) > subscriptionsMax:
 		return nil, unsupported("ERR too many subscriptions")
-	case kind == "psubscribe" && !c.user.audience.hasRoom(names):
+	case kind == "psubscribe" && !c.user.audience.hasRoomForPatterns(names):
 		return nil, unsupported("ERR the user has too many patterns, or too long ones")
 	}
 	for _, name := range names {
@@ -50,26 +52,26 @@ func subscribe(c *conn, a [][]byte) (*task, error) {
 	replied := make(chan struct{})
 	t := &task{after: func(*conn) { close(replied) }} // later commands are parsed in subscriber mode
 	t.reply = func(w *writer, _ []*wire.KeyReply) {
-		s := c.subscriber()
+		s := c.getOrCreateSubscriber()
 		s.resp3, s.user = w.resp3, c.user
 		c.subscribedAs.Store(c.credential.Load())
 		if s.agent {
-			w.pong(strconv.AppendUint(nil, s.place(), 10)) // the position from which the agent can resume at another node
+			w.writeSubscriberPong(strconv.AppendUint(nil, s.deliveredPosition(), 10)) // the position from which the agent can resume at another node
 		}
 		for _, name := range names {
 			if set := s.sets[kind]; set[string(name)] == nil {
 				set[string(name)] = c.user
-				c.s.audiences.add(c.user, kind, string(name), 1)
-				c.charge(subscriptionBytes + 2*len(name))
+				c.s.audiences.addSubscriptions(c.user, kind, string(name), 1)
+				c.chargeMemory(subscriptionBytes + 2*len(name))
 			}
-			w.confirmSubscription(kind, name, s.countOf(kind))
+			w.confirmSubscription(kind, name, s.subscriptionCountOf(kind))
 		}
 		if !s.agent {
-			s.begin()
+			s.startSending()
 		}
 	}
 	if c.s.agent != nil {
-		t.start = func(done func(*wire.KeyAnswer, error)) { c.relay().subscribe(kind, names, done, replied) }
+		t.start = func(done func(*wire.KeyAnswer, error)) { c.getOrStartRelay().subscribe(kind, names, done, replied) }
 	}
 	return t, nil
 }
@@ -82,9 +84,9 @@ func (c *conn) maySubscribe(name string) bool {
 	return strings.HasPrefix(strings.TrimPrefix(name, shardMark), c.user.prefix) || strings.HasPrefix(name, keyEvents)
 }
 
-// unsubscribe handles UNSUBSCRIBE, PUNSUBSCRIBE and SUNSUBSCRIBE [name …].
+// handleUnsubscribe handles UNSUBSCRIBE, PUNSUBSCRIBE and SUNSUBSCRIBE [name …].
 // Without names it ends all subscriptions of that kind.
-func unsubscribe(c *conn, a [][]byte) (*task, error) {
+func handleUnsubscribe(c *conn, a [][]byte) (*task, error) {
 	kind, names := strings.ToLower(string(a[0])), a[1:]
 	return &task{after: func(*conn) {}, reply: func(w *writer, _ []*wire.KeyReply) {
 		undone := strings.Replace(kind, "un", "", 1)
@@ -98,15 +100,15 @@ func unsubscribe(c *conn, a [][]byte) (*task, error) {
 			}
 		}
 		if len(names) == 0 {
-			w.confirmSubscription(kind, nil, c.sub.countOf(undone))
+			w.confirmSubscription(kind, nil, c.sub.subscriptionCountOf(undone))
 		}
 		for _, name := range names {
 			if u := set[string(name)]; u != nil {
 				delete(set, string(name))
-				c.s.audiences.add(u, undone, string(name), -1)
-				c.charge(-subscriptionBytes - 2*len(name))
+				c.s.audiences.addSubscriptions(u, undone, string(name), -1)
+				c.chargeMemory(-subscriptionBytes - 2*len(name))
 			}
-			w.confirmSubscription(kind, name, c.sub.countOf(undone))
+			w.confirmSubscription(kind, name, c.sub.subscriptionCountOf(undone))
 		}
 		if c.sub != nil && c.sub.relay != nil {
 			c.sub.relay.unsubscribe(kind, names)
@@ -114,75 +116,75 @@ func unsubscribe(c *conn, a [][]byte) (*task, error) {
 	}}, nil
 }
 
-// isRestricted reports whether the client is restricted to subscriberCommands, because in RESP2 other
-// replies look like messages.
-func (s *subscriber) isRestricted(resp3 bool) bool { return !resp3 && s.count() > 0 }
+// isLimitedToPubSub reports whether the client is restricted to subscriberCommands, because in
+// RESP2 other replies look like messages.
+func (s *subscriber) isLimitedToPubSub(resp3 bool) bool { return !resp3 && s.subscriptionCount() > 0 }
 
 // subscriberCommands are the commands that a subscribed RESP2 client may send.
 var subscriberCommands = []string{"subscribe", "unsubscribe", "psubscribe", "punsubscribe", "ssubscribe", "sunsubscribe", "ping", "quit"}
 
-// push begins a push of n elements, which in RESP2 is an array.
-func (w *writer) push(n int) {
+// writePushHeader begins a push of n elements, which in RESP2 is an array.
+func (w *writer) writePushHeader(n int) {
 	if w.resp3 {
-		w.head('>', int64(n))
+		w.writeHeader('>', int64(n))
 		return
 	}
-	w.array(n)
+	w.writeArrayHeader(n)
 }
 
 // confirmSubscription confirms a subscribe or unsubscribe, with the resulting number of subscriptions.
 func (w *writer) confirmSubscription(kind string, name []byte, count int) {
-	w.push(3)
-	w.text(kind)
+	w.writePushHeader(3)
+	w.writeBulkString(kind)
 	if name == nil {
-		w.null()
+		w.writeNull()
 	} else {
-		w.bulk(name)
+		w.writeBulk(name)
 	}
-	w.number(int64(count))
+	w.writeInteger(int64(count))
 }
 
-// batonFollow handles BATON.FOLLOW, which an agent sends before it subscribes for a client. The
+// handleBatonFollow handles BATON.FOLLOW, which an agent sends before it subscribes for a client. The
 // argument is the log position of the client's last message, or 0.
-func batonFollow(c *conn, a [][]byte) (*task, error) {
+func handleBatonFollow(c *conn, a [][]byte) (*task, error) {
 	at, err := strconv.ParseUint(string(a[1]), 10, 64)
 	if err != nil || c.sub != nil {
 		return nil, errSyntax
 	}
 	return &task{after: func(*conn) {}, reply: func(w *writer, _ []*wire.KeyReply) {
-		s := c.subscriber()
+		s := c.getOrCreateSubscriber()
 		if s.agent, s.after = true, at; at != 0 {
 			var ok bool
-			if s.next, ok = c.s.feed.after(at); !ok {
-				w.err(errMissed)
+			if s.next, ok = c.s.feed.firstNumberAfter(at); !ok {
+				w.writeError(errMissed)
 				return
 			}
 		}
-		if at = max(at, s.place()); at == 0 {
-			w.err(errMissed)
+		if at = max(at, s.deliveredPosition()); at == 0 {
+			w.writeError(errMissed)
 			return
 		}
-		w.number(int64(at))
+		w.writeInteger(int64(at))
 	}}, nil
 }
 
-// subscriberPing handles the PING of a subscribed client. An agent's PING runs a query, which
+// handleSubscriberPing handles the PING of a subscribed client. An agent's PING runs a query, which
 // verifies that this node reaches the leader. It also starts the delivery of messages, because the
 // agent may have subscribed in several steps.
-func subscriberPing(c *conn, text []byte) (*task, error) {
+func handleSubscriberPing(c *conn, text []byte) (*task, error) {
 	if !c.sub.agent {
-		return localTask(func(w *writer) { w.pong(text) })
+		return localTask(func(w *writer) { w.writeSubscriberPong(text) })
 	}
 	return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_EXISTS, Key: []byte(c.user.prefix + "x")}, func(w *writer, _ *wire.KeyReply) {
-		w.pong(strconv.AppendUint(nil, c.sub.place(), 10))
-		c.sub.begin()
+		w.writeSubscriberPong(strconv.AppendUint(nil, c.sub.deliveredPosition(), 10))
+		c.sub.startSending()
 	})
 }
 
-func (w *writer) pong(text []byte) {
-	w.push(2)
-	w.text("pong")
-	w.bulk(text)
+func (w *writer) writeSubscriberPong(text []byte) {
+	w.writePushHeader(2)
+	w.writeBulkString("pong")
+	w.writeBulk(text)
 }
 
 // errMissed is the error reply to an agent when the node lacks messages that the agent needs.

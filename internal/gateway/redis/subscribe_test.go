@@ -196,7 +196,7 @@ func TestASubscriberThatFallsBehind(t *testing.T) {
 	text := strings.Repeat("v", 1<<16)
 	const n = 8 * feedBytesMax >> 16
 	for i := range n {
-		s.Notify(uint64(i+2), []keyspace.Event{{Kind: keyspace.Published, Key: "news", Text: text}})
+		s.PublishEvents(uint64(i+2), []keyspace.Event{{Kind: keyspace.Published, Key: "news", Text: text}})
 		if got := quick.read(); len(got) < len(text) {
 			t.Fatalf("message %d is %s", i, got)
 		}
@@ -204,7 +204,7 @@ func TestASubscriberThatFallsBehind(t *testing.T) {
 	if held := s.feed.bytes; held > feedBytesMax {
 		t.Errorf("the node holds messages of %d bytes", held)
 	}
-	awaitTrue(t, "the slow subscriber is disconnected", func() bool { return s.Clients() == 1 })
+	awaitTrue(t, "the slow subscriber is disconnected", func() bool { return s.ClientCount() == 1 })
 	if got, err := io.Copy(io.Discard, slow.r); err != nil || got >= n<<16 { // it may end within a message
 		t.Errorf("the slow subscriber has got %d bytes of %d: %v", got, n<<16, err)
 	}
@@ -217,7 +217,7 @@ func TestSubscribersSurviveTheirNodes(t *testing.T) {
 	var servers []*Server
 	for range 3 {
 		s, addr := startNode(t, m, Config{Password: "pw"})
-		s.Notify(m.at, []keyspace.Event{{Kind: keyspace.Missed}})
+		s.PublishEvents(m.at, []keyspace.Event{{Kind: keyspace.Missed}})
 		nodes, servers = append(nodes, Remote{Addr: addr, Password: "pw"}), append(servers, s)
 	}
 	agent := NewAgent(nodes, slog.New(slog.DiscardHandler))
@@ -262,7 +262,7 @@ func TestSubscribersSurviveTheirNodes(t *testing.T) {
 
 // countAt returns what the first of the servers counts: each asks only itself here.
 func countAt(servers []*Server, channel string) int {
-	return servers[0].Subscribers([]string{channel})[0]
+	return servers[0].CountSubscribers([]string{channel})[0]
 }
 
 // An agent goes on behind a place of the log, also at a node that is not there yet.
@@ -271,7 +271,7 @@ func TestFollowFromAPlace(t *testing.T) {
 	m.at = 9
 	s, addr := startNode(t, m, Config{})
 	publish := func(index uint64) {
-		s.Notify(index, []keyspace.Event{{Kind: keyspace.Published, Key: "a", Text: fmt.Sprint(index)}})
+		s.PublishEvents(index, []keyspace.Event{{Kind: keyspace.Published, Key: "a", Text: fmt.Sprint(index)}})
 	}
 	for index := range uint64(4) {
 		publish(index + 3)
@@ -307,7 +307,7 @@ func TestSubscribersLearnOfAGap(t *testing.T) {
 	_, addr := start(t, Config{Backend: agent})
 	c := dial(t, addr)
 	c.talk("SUBSCRIBE a => *[subscribe a :1]")
-	s.Notify(1<<30, []keyspace.Event{{Kind: keyspace.Missed}}) // as after a snapshot
+	s.PublishEvents(1<<30, []keyspace.Event{{Kind: keyspace.Missed}}) // as after a snapshot
 	if got := c.read(); got != "EOF" {
 		t.Errorf("the client got %s", got)
 	}
@@ -369,11 +369,11 @@ EXEC`) {
 		for i, w := range words {
 			args[i] = []byte(w)
 		}
-		got, err := ours.do(args...)
+		got, err := ours.roundTrip(args...)
 		if err != nil {
 			t.Fatal(line, err)
 		}
-		want, err := theirs.do(args...)
+		want, err := theirs.roundTrip(args...)
 		if err != nil {
 			t.Fatal(line, err)
 		}

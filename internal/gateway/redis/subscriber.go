@@ -23,10 +23,10 @@ type subscriber struct {
 	relay *relay
 }
 
-// subscriber returns c.sub, and creates it on first use. c.mu is held.
-func (c *conn) subscriber() *subscriber {
+// getOrCreateSubscriber returns c.sub, and creates it on first use. c.mu is held.
+func (c *conn) getOrCreateSubscriber() *subscriber {
 	if c.sub == nil {
-		c.sub = &subscriber{c: c, user: c.user, sets: map[string]map[string]*user{}, over: make(chan struct{}), next: c.s.feed.end()}
+		c.sub = &subscriber{c: c, user: c.user, sets: map[string]map[string]*user{}, over: make(chan struct{}), next: c.s.feed.nextNumber()}
 		for _, kind := range subscriptionKinds {
 			c.sub.sets[kind] = map[string]*user{}
 		}
@@ -37,11 +37,13 @@ func (c *conn) subscriber() *subscriber {
 // subscriptionKinds are the commands that subscribe.
 var subscriptionKinds = []string{"subscribe", "psubscribe", "ssubscribe"}
 
-func (s *subscriber) count() int { return s.countOf("subscribe") + s.countOf("ssubscribe") }
+func (s *subscriber) subscriptionCount() int {
+	return s.subscriptionCountOf("subscribe") + s.subscriptionCountOf("ssubscribe")
+}
 
-// countOf returns the subscription count for a confirmation. Redis counts sharded channels
-// separately.
-func (s *subscriber) countOf(kind string) int {
+// subscriptionCountOf returns the subscription count for a confirmation. Redis counts sharded
+// channels separately.
+func (s *subscriber) subscriptionCountOf(kind string) int {
 	switch {
 	case s == nil:
 		return 0
@@ -51,22 +53,22 @@ func (s *subscriber) countOf(kind string) int {
 	return len(s.sets["subscribe"]) + len(s.sets["psubscribe"])
 }
 
-// begin starts to send messages, on a node.
-func (s *subscriber) begin() {
+// startSending starts to send messages, on a node.
+func (s *subscriber) startSending() {
 	if !s.begun && s.relay == nil {
 		s.begun = true
-		s.c.s.wg.Go(s.send)
+		s.c.s.wg.Go(s.sendLoop)
 	}
 }
 
-// send sends messages until the connection closes. A client that falls behind is disconnected, so
+// sendLoop sends messages until the connection closes. A client that falls behind is disconnected, so
 // that it notices the gap.
-func (s *subscriber) send() {
+func (s *subscriber) sendLoop() {
 	c := s.c
 	for {
-		list, grown, ok := c.s.feed.next(s.next)
+		list, grown, ok := c.s.feed.messagesFrom(s.next)
 		if len(list) > 0 {
-			ok = s.deliver(list)
+			ok = s.deliverMessages(list)
 		}
 		if !ok {
 			_ = c.Close()
@@ -86,7 +88,7 @@ func (s *subscriber) send() {
 // including other users' messages.
 const workWake = 2000
 
-func (s *subscriber) deliver(list []message) bool {
+func (s *subscriber) deliverMessages(list []message) bool {
 	if sizeOf(list) > freeBytes {
 		sent := make(chan struct{})
 		defer close(sent)
@@ -94,17 +96,17 @@ func (s *subscriber) deliver(list []message) bool {
 	}
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
-	s.user.pay(&s.user.deliveries, workWake+len(list)*workArgument)
+	s.user.chargeWorkAndWait(&s.user.deliveries, workWake+len(list)*workArgument)
 	for _, m := range list {
 		if m.at <= s.after || !s.mayReceive(&m) {
 			continue
 		}
-		if !s.write(&m) {
+		if !s.writeMessage(&m) {
 			return false
 		}
 	}
 	s.next += len(list)
-	return s.c.send()
+	return s.c.flushReplies()
 }
 
 // closeIfBehind disconnects the client if the feed drops message number next
@@ -113,7 +115,7 @@ func (s *subscriber) deliver(list []message) bool {
 func (s *subscriber) closeIfBehind(next int, sent <-chan struct{}) {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
-	for !s.c.s.feed.dropped(next) {
+	for !s.c.s.feed.wasDropped(next) {
 		select {
 		case <-ticker.C:
 		case <-sent:
@@ -123,11 +125,11 @@ func (s *subscriber) closeIfBehind(next int, sent <-chan struct{}) {
 	_ = s.c.Close()
 }
 
-// place returns the log position up to which the client has all messages, or 0 if it has fallen
-// behind. c.mu is held.
-func (s *subscriber) place() uint64 {
-	applied := s.c.s.cfg.Applied() // the messages of all entries before it are in the feed
-	return s.c.s.feed.before(s.next, max(applied, 1)<<placeBits-1)
+// deliveredPosition returns the log position up to which the client has all messages, or 0 if it
+// has fallen behind. c.mu is held.
+func (s *subscriber) deliveredPosition() uint64 {
+	applied := s.c.s.cfg.Applied() // the feed has the messages of all entries before this index
+	return s.c.s.feed.logPositionBefore(s.next, max(applied, 1)<<placeBits-1)
 }
 
 // mayReceive reports whether the client's user may receive the message.
@@ -138,10 +140,10 @@ func (s *subscriber) mayReceive(m *message) bool {
 	return strings.HasPrefix(m.text, s.user.prefix) && strings.HasPrefix(m.channel, keyEvents+"0__")
 }
 
-// write writes a message once for each matching subscription. An agent gets a single copy with its
-// log position and expands it for its client, because it could not resume between copies. write
-// reports false if the connection must close.
-func (s *subscriber) write(m *message) bool {
+// writeMessage writes a message once for each matching subscription. An agent gets a single copy
+// with its log position and expands it for its client, because it could not resume between
+// copies. writeMessage reports false if the connection must close.
+func (s *subscriber) writeMessage(m *message) bool {
 	var copies [][]string
 	if s.sets["subscribe"][m.channel] != nil {
 		copies = append(copies, []string{"message", m.channel, m.text})
@@ -153,7 +155,7 @@ func (s *subscriber) write(m *message) bool {
 	for pattern := range s.sets["psubscribe"] {
 		work += matchWork(pattern, m.channel)
 	}
-	s.user.match(&s.user.deliveries, work, func() {
+	s.user.runPacedMatch(&s.user.deliveries, work, func() {
 		for pattern := range s.sets["psubscribe"] {
 			if patternMatches(pattern, m.channel) {
 				copies = append(copies, []string{"pmessage", pattern, m.channel, m.text})
@@ -166,10 +168,10 @@ func (s *subscriber) write(m *message) bool {
 	w := &s.c.out
 	w.resp3 = s.resp3
 	for _, parts := range copies {
-		s.user.pay(&s.user.deliveries, workSyscalls/2+len(m.text))
-		w.push(len(parts))
+		s.user.chargeWorkAndWait(&s.user.deliveries, workSyscalls/2+len(m.text))
+		w.writePushHeader(len(parts))
 		for _, p := range parts {
-			if !s.c.sendText(p) {
+			if !s.c.sendSharedText(p) {
 				return false
 			}
 		}
@@ -177,8 +179,8 @@ func (s *subscriber) write(m *message) bool {
 	return true
 }
 
-// end removes the subscriptions when the connection has closed.
-func (s *subscriber) end() {
+// removeSubscriptions removes the subscriptions when the connection has closed.
+func (s *subscriber) removeSubscriptions() {
 	if s == nil {
 		return
 	}
@@ -190,7 +192,7 @@ func (s *subscriber) end() {
 	defer s.c.mu.Unlock()
 	for kind, names := range s.sets {
 		for name, u := range names {
-			s.c.s.audiences.add(u, kind, name, -1)
+			s.c.s.audiences.addSubscriptions(u, kind, name, -1)
 		}
 	}
 }

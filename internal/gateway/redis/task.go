@@ -30,33 +30,34 @@ type task struct {
 	invalidate [][]byte
 
 	size    int // bytes of the command and of other data that its reply needs
-	held    int // see conn.keep
+	held    int // see conn.chargeTaskMemory
 	resp3   bool
 	user    *user
 	replies []*wire.KeyReply
 	err     error
 }
 
-// waits reports whether the task needs an answer of the cluster before its reply.
-func (t *task) waits() bool {
+// needsCluster reports whether the task needs an answer of the cluster before its reply.
+func (t *task) needsCluster() bool {
 	return t.err == nil && (len(t.ops) > 0 || t.forward != nil || t.script != nil || t.start != nil)
 }
 
-// writes reports whether operations may change the key space, or must go through the log.
-func writes(ops []*wire.KeyOp) bool {
+// anyOpWrites reports whether operations may change the key space, or must go through the log.
+func anyOpWrites(ops []*wire.KeyOp) bool {
 	return slices.ContainsFunc(ops, func(op *wire.KeyOp) bool { return op.GetKind() >= opSet || op.GetKind() == opExpect })
 }
 
-func publishes(op *wire.KeyOp) bool { return op.GetKind() == opPublish }
+func isPublish(op *wire.KeyOp) bool { return op.GetKind() == opPublish }
 
 var errNotPermitted error = wire.Errorf(wire.Code_NOT_AUTHORISED, "the user may not use these keys")
 
-// permits reports whether all keys of ops have the user's prefix. A user with a prefix may not run
-// operations on all keys, except a single SCAN whose pattern begins with the prefix; see scanOwn.
-func (u *user) permits(ops []*wire.KeyOp) bool {
+// mayRunOps reports whether all keys of ops have the user's prefix. A user with a prefix may not run
+// operations on all keys, except a single SCAN whose pattern begins with the prefix; see
+// scanWithinPrefix.
+func (u *user) mayRunOps(ops []*wire.KeyOp) bool {
 	foreign := func(name []byte) bool { return !bytes.HasPrefix(name, []byte(u.prefix)) }
 	return u.prefix == "" || !slices.ContainsFunc(ops, func(op *wire.KeyOp) bool {
-		if !namesAll(op) {
+		if !affectsAllKeys(op) {
 			return slices.ContainsFunc(keysOf(op), foreign)
 		}
 		return op.GetKind() != opScan || len(ops) > 1 || op.GetFlags() == 0 || op.GetDatabase() != 0 || len(op.GetKey()) > 0 ||
@@ -64,7 +65,7 @@ func (u *user) permits(ops []*wire.KeyOp) bool {
 	})
 }
 
-func namesAll(op *wire.KeyOp) bool {
+func affectsAllKeys(op *wire.KeyOp) bool {
 	switch op.GetKind() {
 	case opScan, wire.KeyOpKind_KEY_OP_KIND_COUNT, wire.KeyOpKind_KEY_OP_KIND_FLUSH:
 		return true

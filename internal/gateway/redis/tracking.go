@@ -18,8 +18,8 @@ type tracking struct {
 
 var errTracking = unsupported("ERR client-side caching is not supported: turn it off in the client, for example with DisableCache in rueidis and valkey-go")
 
-// clientTracking handles CLIENT TRACKING ON OPTIN or CLIENT TRACKING OFF.
-func clientTracking(c *conn, options [][]byte) (*task, error) {
+// handleClientTracking handles CLIENT TRACKING ON OPTIN or CLIENT TRACKING OFF.
+func handleClientTracking(c *conn, options [][]byte) (*task, error) {
 	switch mode := string(bytes.ToLower(bytes.Join(options, []byte(" ")))); {
 	case mode == "off":
 		c.tracking = tracking{}
@@ -31,8 +31,8 @@ func clientTracking(c *conn, options [][]byte) (*task, error) {
 	return okTask()
 }
 
-// clientCaching handles CLIENT CACHING YES.
-func clientCaching(c *conn, options [][]byte) (*task, error) {
+// handleClientCaching handles CLIENT CACHING YES.
+func handleClientCaching(c *conn, options [][]byte) (*task, error) {
 	if !c.tracking.on || !c.resp3 || len(options) != 1 || !bytes.EqualFold(options[0], []byte("yes")) {
 		return nil, errTracking
 	}
@@ -40,8 +40,8 @@ func clientCaching(c *conn, options [][]byte) (*task, error) {
 	return okTask()
 }
 
-// track adds an invalidation to the reply of t, if the client is about to cache it.
-func (c *conn) track(cmd *command, args [][]byte, t *task) {
+// addInvalidationIfCached adds an invalidation to the reply of t, if the client is about to cache it.
+func (c *conn) addInvalidationIfCached(cmd *command, args [][]byte, t *task) {
 	if c.tracking.caching && cmd.name != "client" && !c.tx.open {
 		c.tracking.caching = false
 		t.invalidate = append(t.invalidate, cachedKeys(cmd, args, t)...)
@@ -66,10 +66,10 @@ func (w *writer) writeInvalidation(keys [][]byte) {
 	if keys = slices.CompactFunc(slices.Clone(keys), bytes.Equal); len(keys) == 0 || !w.resp3 {
 		return
 	}
-	w.push(2)
-	w.text("invalidate")
-	w.array(len(keys))
+	w.writePushHeader(2)
+	w.writeBulkString("invalidate")
+	w.writeArrayHeader(len(keys))
 	for _, key := range keys {
-		w.bulk(key)
+		w.writeBulk(key)
 	}
 }

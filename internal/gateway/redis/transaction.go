@@ -27,8 +27,9 @@ type queuedCommand struct {
 	args [][]byte
 }
 
-// underWay reports whether the client has sent WATCH or MULTI, whose state a reconnect would lose.
-func (tx *transaction) underWay() bool { return tx.open || tx.watched != nil }
+// isWatchingOrOpen reports whether the client has sent WATCH or MULTI, whose state a reconnect
+// would lose.
+func (tx *transaction) isWatchingOrOpen() bool { return tx.open || tx.watched != nil }
 
 // transactionCommands run at once after MULTI, and unqueuedCommands are refused there.
 var (
@@ -54,9 +55,9 @@ func (tx *transaction) enqueue(cmd *command, args [][]byte) error {
 	return nil
 }
 
-// watch handles WATCH key [key …]. The next transaction begins with the condition that the keys have not
-// changed since the current revision.
-func watch(c *conn, a [][]byte) (*task, error) {
+// handleWatch handles WATCH key [key …]. The next transaction begins with the condition that the
+// keys have not changed since the current revision.
+func handleWatch(c *conn, a [][]byte) (*task, error) {
 	switch {
 	case c.tx.open:
 		return nil, refusal("ERR WATCH inside MULTI is not allowed")
@@ -72,20 +73,20 @@ func watch(c *conn, a [][]byte) (*task, error) {
 	}
 	t.reply = func(w *writer, replies []*wire.KeyReply) {
 		for i, r := range replies {
-			c.tx.watched = append(c.tx.watched, keyspace.Unchanged(t.ops[i].GetKey(), r))
+			c.tx.watched = append(c.tx.watched, keyspace.UnchangedCondition(t.ops[i].GetKey(), r))
 		}
 		c.tx.watchedBytes += t.size + len(replies)*keyReplyBytes
-		w.ok()
+		w.writeOK()
 	}
 	return t, nil
 }
 
-func unwatch(c *conn, _ [][]byte) (*task, error) {
+func handleUnwatch(c *conn, _ [][]byte) (*task, error) {
 	c.tx = transaction{}
 	return okTask()
 }
 
-func multi(c *conn, _ [][]byte) (*task, error) {
+func handleMulti(c *conn, _ [][]byte) (*task, error) {
 	if c.tx.open {
 		return nil, refusal("ERR MULTI calls can not be nested")
 	}
@@ -93,15 +94,15 @@ func multi(c *conn, _ [][]byte) (*task, error) {
 	return okTask()
 }
 
-func discard(c *conn, _ [][]byte) (*task, error) {
+func handleDiscard(c *conn, _ [][]byte) (*task, error) {
 	if !c.tx.open {
 		return nil, refusal("ERR DISCARD without MULTI")
 	}
-	return unwatch(c, nil)
+	return handleUnwatch(c, nil)
 }
 
-// exec returns one task for all queued commands, whose operations run atomically.
-func exec(c *conn, _ [][]byte) (*task, error) {
+// handleExec returns one task for all queued commands, whose operations run atomically.
+func handleExec(c *conn, _ [][]byte) (*task, error) {
 	tx := c.tx
 	if !tx.open {
 		return nil, refusal("ERR EXEC without MULTI")
@@ -111,30 +112,30 @@ func exec(c *conn, _ [][]byte) (*task, error) {
 	}
 	t, before, ran := &task{transaction: true, size: tx.queuedBytes + tx.watchedBytes}, c.settings, false
 	queued := c.parseQueued(tx.queued, t)
-	if t.ops = keyspace.Guard(tx.watched, t.ops); t.err == nil {
+	if t.ops = keyspace.GuardedOps(tx.watched, t.ops); t.err == nil {
 		t.err = checkSize(t.ops)
 	}
 	if c.settings != before {
 		t.after = func(c *conn) {
 			if !ran {
-				c.restore(before)
+				c.setSettings(before)
 			}
 		}
 	}
 	t.reply = func(w *writer, r []*wire.KeyReply) {
-		if ran = keyspace.Held(r[:len(tx.watched)]); !ran {
-			w.nullArray()
+		if ran = keyspace.ConditionsHeld(r[:len(tx.watched)]); !ran {
+			w.writeNullArray()
 			return
 		}
 		r = r[len(tx.watched):]
-		w.array(len(queued))
+		w.writeArrayHeader(len(queued))
 		for _, q := range queued {
 			q.reply(w, r[:len(q.ops)])
 			r = r[len(q.ops):]
 		}
 	}
 	if t.err == nil && slices.ContainsFunc(queued, func(q *task) bool { return q.script != nil }) {
-		c.onDraft(t, tx.watched, queued)
+		c.runTransactionOnDraft(t, tx.watched, queued)
 	}
 	return t, nil
 }
@@ -152,9 +153,9 @@ func (c *conn) parseQueued(commands []queuedCommand, t *task) []*task {
 	defer func() { c.atomic = false }()
 	queued := make([]*task, len(commands))
 	for i, cmd := range commands {
-		q, err := c.parse(cmd.command, cmd.args)
+		q, err := c.parseCommand(cmd.command, cmd.args)
 		if err != nil {
-			q = failed(err)
+			q = errorTask(err)
 		}
 		queued[i], t.ops, t.size = q, append(t.ops, q.ops...), t.size+q.size-min(q.size, commandBytes(cmd.args))
 		if c.tracking.caching {
@@ -170,34 +171,35 @@ func (c *conn) parseQueued(commands []queuedCommand, t *task) []*task {
 	return queued
 }
 
-// onDraft makes the transaction t run on a keyspace.Draft, because the log cannot run scripts.
-func (c *conn) onDraft(t *task, watched []*wire.KeyOp, queued []*task) {
-	if slices.ContainsFunc(t.ops, namesAll) {
+// runTransactionOnDraft makes the transaction t run on a keyspace.Draft, because the log cannot
+// run scripts.
+func (c *conn) runTransactionOnDraft(t *task, watched []*wire.KeyOp, queued []*task) {
+	if slices.ContainsFunc(t.ops, affectsAllKeys) {
 		t.err = unsupported("ERR a command for all keys beside a script")
 		return
 	}
 	call := &scriptCall{user: c.user, resp3: c.resp3}
 	for _, op := range t.ops {
-		if !publishes(op) {
+		if !isPublish(op) {
 			call.placed = append(call.placed, keysOf(op)...)
 		}
 	}
 	reply := t.reply
 	call.transaction = func(d *keyspace.Draft) (work int, err error) {
-		replies := d.Do(watched)
+		replies := d.RunOps(watched)
 		for _, q := range queued {
 			switch {
-			case !keyspace.Held(replies[:len(watched)]):
+			case !keyspace.ConditionsHeld(replies[:len(watched)]):
 			case q.script == nil:
-				replies = append(replies, d.Do(call.user.s.resolveDeadlines(q.ops))...)
+				replies = append(replies, d.RunOps(call.user.s.resolveDeadlines(q.ops))...)
 			default:
 				if work += q.script.runAttempt(d) + len(q.script.reply); work > transactionWorkMax {
 					return work, errOverworked
 				}
-				replies = append(replies, make([]*wire.KeyReply, len(q.ops))...) // it has a reply of its own
+				replies = append(replies, make([]*wire.KeyReply, len(q.ops))...) // placeholders: the command has a reply of its own
 			}
 		}
-		if d.Overworked() {
+		if d.ExceededWorkLimit() {
 			return work, errOverworked
 		}
 		w := &writer{resp3: call.resp3}
@@ -205,5 +207,5 @@ func (c *conn) onDraft(t *task, watched []*wire.KeyOp, queued []*task) {
 		call.reply = w.b
 		return work, nil
 	}
-	t.script, t.reply = call, call.write
+	t.script, t.reply = call, call.writeReply
 }

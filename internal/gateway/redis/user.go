@@ -38,15 +38,15 @@ type user struct {
 func newUser(s *Server, prefix string) *user {
 	half := max(runtime.GOMAXPROCS(0)/2, 1)
 	u := &user{s: s, prefix: prefix, light: newGate(), heavy: newGate(), processors: make(chan struct{}, half), matchers: make(chan struct{}, half)}
-	_, _, _ = u.scripts.add([]byte(deleteIfScript)) // phpredis runs it by hash without loading it
+	_, _, _ = u.scripts.compileAndCache([]byte(deleteIfScript)) // preloaded, because phpredis runs this script by hash without loading it
 	return u
 }
 
 // contendedCache is how long a result of Config.Contended is used.
 const contendedCache = 10 * time.Millisecond
 
-// contended reports whether others write to the cluster. Only then is the user paced.
-func (u *user) contended() bool {
+// othersAreWriting reports whether others write to the cluster. Only then is the user paced.
+func (u *user) othersAreWriting() bool {
 	if u.s.cfg.Contended == nil {
 		return false
 	}
@@ -56,14 +56,17 @@ func (u *user) contended() bool {
 	return u.wasContended.Load()
 }
 
-// paced reports whether the user's requests are paced, here or at the nodes of an agent.
-func (u *user) paced() bool { return u.contended() || u.s.agent != nil && u.s.agent.paced.Load() }
+// isPaced reports whether the user's requests are paced, here or at the nodes of an agent.
+func (u *user) isPaced() bool {
+	return u.othersAreWriting() || u.s.agent != nil && u.s.agent.paced.Load()
+}
 
-// pay accounts for work of the gateway itself, and waits if the user is ahead of its share.
-func (u *user) pay(p *pacer, work int) {
-	if work > 0 && u.contended() {
-		p.postpone(min(time.Duration(uint64(work)*localFactor()), pauseMax))
-		if delay := p.delay(); delay > 0 {
+// chargeWorkAndWait accounts for work of the gateway itself, and waits if the user is ahead of
+// its share.
+func (u *user) chargeWorkAndWait(p *pacer, work int) {
+	if work > 0 && u.othersAreWriting() {
+		p.addPause(min(time.Duration(uint64(work)*localPauseFactor()), pauseMax))
+		if delay := p.remainingPause(); delay > 0 {
 			u.s.paced.Add(int64(delay))
 			p.wait(u.s.ctx)
 		}
@@ -74,20 +77,20 @@ func (u *user) pay(p *pacer, work int) {
 // delay other users' goroutines, so they cost up to 16 times more.
 func weighLongWork(work int) int { return work * min(max(work/1_000_000, 1), 16) }
 
-// compute runs fn, which may take milliseconds and returns its work, on one of the user's
-// processors. fn must not call compute.
-func (u *user) compute(fn func() (work int)) {
+// runCPUWork runs fn, which may take milliseconds and returns its work, on one of the user's
+// processors. fn must not call runCPUWork.
+func (u *user) runCPUWork(fn func() (work int)) {
 	u.processors <- struct{}{}
 	defer func() { <-u.processors }()
-	u.pay(&u.commands, weighLongWork(fn()))
+	u.chargeWorkAndWait(&u.commands, weighLongWork(fn()))
 }
 
 // idleUsersMax bounds the users without a connection whose scripts and pauses are remembered.
 const idleUsersMax = 64
 
-// admit makes c a connection of the user with a prefix. It reports false if that user has too many:
-// an application that leaks connections must leave some to the others.
-func (s *Server) admit(c *conn, prefix string) bool {
+// assignConnToUser makes c a connection of the user with a prefix. It reports false if that user
+// has too many: an application that leaks connections must leave some to the others.
+func (s *Server) assignConnToUser(c *conn, prefix string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	u := s.users[prefix]
@@ -105,13 +108,13 @@ func (s *Server) admit(c *conn, prefix string) bool {
 	}
 	u.connections++
 	u.logins.Add(1)
-	s.release(c.user)
+	s.releaseUserConn(c.user)
 	c.user = u
 	return true
 }
 
-// release decrements the connection count of u, which may be nil. s.mu is held.
-func (s *Server) release(u *user) {
+// releaseUserConn decrements the connection count of u, which may be nil. s.mu is held.
+func (s *Server) releaseUserConn(u *user) {
 	if u == nil {
 		return
 	}

@@ -64,10 +64,10 @@ func derivedKey(secret []byte, begin time.Time) (*ecdsa.PrivateKey, error) {
 	}
 }
 
-// Hashes returns the base64 hashes of the certificates that nodes derive from
+// CertHashes returns the base64 hashes of the certificates that nodes derive from
 // secret this week and the next. A page passes them to WebTransport as
 // serverCertificateHashes.
-func Hashes(secret []byte, now time.Time) ([]string, error) {
+func CertHashes(secret []byte, now time.Time) ([]string, error) {
 	var out []string
 	for _, t := range []time.Time{now, now.Add(week)} {
 		cert, err := derivedCert(secret, t)
@@ -98,7 +98,7 @@ func (d *certCache) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	return d.cert, err
 }
 
-// hashes returns Hashes without signing certificates for each request.
+// hashes returns CertHashes without signing certificates for each request.
 func (d *certCache) hashes() ([]string, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -117,7 +117,7 @@ func (d *certCache) refresh() error {
 	if err != nil {
 		return err
 	}
-	sums, err := Hashes(secret, now)
+	sums, err := CertHashes(secret, now)
 	if err == nil {
 		d.cert, d.sums, d.from = cert, sums, from
 	}

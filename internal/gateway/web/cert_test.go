@@ -16,7 +16,7 @@ import (
 func TestDerivedCertificate(t *testing.T) {
 	secret := []byte("the cluster's")
 	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
-	hashes, err := Hashes(secret, now)
+	hashes, err := CertHashes(secret, now)
 	must(t, err)
 	for i := range 14 {
 		at := now.Truncate(week).Add(time.Duration(i) * 24 * time.Hour)
@@ -40,7 +40,7 @@ func TestDerivedCertificate(t *testing.T) {
 			t.Errorf("day %d: the hash is %s, pages know %v", i, got, hashes)
 		}
 	}
-	other, err := Hashes([]byte("another's"), now)
+	other, err := CertHashes([]byte("another's"), now)
 	must(t, err)
 	if other[0] == hashes[0] {
 		t.Error("two clusters have one certificate")

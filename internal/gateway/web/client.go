@@ -41,7 +41,7 @@ func minify(module []byte) []byte {
 	})
 }
 
-func loadClient(name string) (f clientFile, err error) {
+func loadJSClient(name string) (f clientFile, err error) {
 	if f.plain, err = js.Files.ReadFile(name); err != nil {
 		return f, err
 	}

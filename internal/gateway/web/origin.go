@@ -25,13 +25,13 @@ func (o origins) check() error {
 	return nil
 }
 
-// allow reports whether the page that sends a request may connect. Requests
+// allowsRequest reports whether the page that sends a request may connect. Requests
 // without an origin come from other programs than browsers, and are allowed: a
 // session is protected by its secret.
 //
 // A page may connect to its own host if isOwn accepts that host. Without that
 // check any page could connect, by making its name resolve to the node.
-func (o origins) allow(r *http.Request, isOwn func(host string) bool) bool {
+func (o origins) allowsRequest(r *http.Request, isOwn func(host string) bool) bool {
 	origin := strings.ToLower(r.Header.Get("Origin"))
 	if origin == "" {
 		return true
@@ -42,7 +42,7 @@ func (o origins) allow(r *http.Request, isOwn func(host string) bool) bool {
 		}
 	}
 	u, err := url.Parse(origin)
-	host := httphost.Name(r.Host)
+	host := httphost.HostOf(r.Host)
 	return err == nil && u.Hostname() != "" && sameHost(u.Hostname(), host) && isOwn(host)
 }
 
@@ -51,7 +51,7 @@ func sameHost(a, b string) bool {
 	return strings.EqualFold(a, b) || httphost.IsLoopback(a) && httphost.IsLoopback(b)
 }
 
-func (g *Gateway) allowOrigin(r *http.Request) bool { return g.origins.allow(r, g.isOwnHost) }
+func (g *Gateway) allowOrigin(r *http.Request) bool { return g.origins.allowsRequest(r, g.isOwnHost) }
 
 // isOwnHost reports whether host is an address, the advertised name, or a name in the public
 // certificate.

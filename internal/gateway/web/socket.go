@@ -31,9 +31,9 @@ func (s *socket) Close() error {
 	return s.Conn.Close()
 }
 
-// upgrade switches to buffered writes. It must be called before other
+// startBufferedWrites switches to buffered writes. It must be called before other
 // goroutines write.
-func (s *socket) upgrade() {
+func (s *socket) startBufferedWrites() {
 	s.changed.L = &s.mu
 	if c, ok := s.Conn.(syscall.Conn); ok {
 		s.raw, _ = c.SyscallConn() // if this fails, writes block
@@ -72,7 +72,7 @@ func (s *socket) Write(b []byte) (int, error) {
 	}
 	sent := 0
 	if len(s.pending) == 0 {
-		if sent, s.err = s.writeNow(b); s.err != nil {
+		if sent, s.err = s.writeNonBlocking(b); s.err != nil {
 			return sent, s.err
 		}
 	}
@@ -85,8 +85,8 @@ func (s *socket) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// writeNow writes as much as the kernel accepts without blocking.
-func (s *socket) writeNow(b []byte) (sent int, err error) {
+// writeNonBlocking writes as much as the kernel accepts without blocking.
+func (s *socket) writeNonBlocking(b []byte) (sent int, err error) {
 	broken := s.raw.Write(func(fd uintptr) bool {
 		sent, err = syscall.Write(int(fd), b)
 		return true

@@ -36,7 +36,7 @@ func TestSocketKeeps(t *testing.T) {
 	must(t, err)
 	var workers sync.WaitGroup
 	s := &socket{Conn: c, release: func() {}, workers: &workers}
-	s.upgrade()
+	s.startBufferedWrites()
 	want := make([]byte, 16<<20) // more than the system keeps
 	for i := range want {
 		want[i] = byte(i / 1000)

@@ -65,7 +65,7 @@ type Config struct {
 }
 
 // Gateway serves browsers on a node's user port. Configure the rpcnet.Server
-// with the results of TLS and Other, then call Serve, and then the server's
+// with the results of TLSConfigWithHTTP3 and QUICHandlers, then call Serve, and then the server's
 // Serve.
 type Gateway struct {
 	cfg     Config
@@ -107,8 +107,8 @@ func New(cfg Config) (*Gateway, error) {
 
 func (g *Gateway) hasPublicCert() bool { return g.cfg.CertFile != "" }
 
-// TLS returns base, the configuration of the user port, with HTTP/3 added.
-func (g *Gateway) TLS(base *tls.Config) *tls.Config {
+// TLSConfigWithHTTP3 returns base, the configuration of the user port, with HTTP/3 added.
+func (g *Gateway) TLSConfigWithHTTP3(base *tls.Config) *tls.Config {
 	web := &tls.Config{
 		MinVersion: tls.VersionTLS13, GetCertificate: g.cert, NextProtos: []string{alpnH3},
 		SessionTicketsDisabled: true, // no tickets, so no 0-RTT data, which could be replayed
@@ -128,8 +128,8 @@ func (g *Gateway) TLS(base *tls.Config) *tls.Config {
 	return c
 }
 
-// Other returns the gateway's protocol handlers, for rpcnet.ServerConfig.Other.
-func (g *Gateway) Other() map[string]func(*quic.Conn) {
+// QUICHandlers returns the gateway's protocol handlers, for rpcnet.ServerConfig.Other.
+func (g *Gateway) QUICHandlers() map[string]func(*quic.Conn) {
 	return map[string]func(*quic.Conn){alpnH3: func(c *quic.Conn) {
 		if err := g.wt.ServeQUICConn(c); err != nil {
 			g.cfg.Log.Debug("an HTTP/3 connection ended", "err", err)
@@ -169,15 +169,15 @@ func (g *Gateway) Close() {
 // handler returns the HTTP handler of both ports.
 func (g *Gateway) handler() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc(Path, g.refuse)
+	mux.HandleFunc(Path, g.refuseNonUpgradeRequest)
 	for _, name := range []string{"baton.js", "baton.d.ts", "kv.js", "kv.d.ts"} {
-		f, err := loadClient(name)
+		f, err := loadJSClient(name)
 		if err != nil {
 			panic("web: " + err.Error()) // the files are part of the program
 		}
 		mux.Handle("GET /"+name, f)
 	}
-	mux.HandleFunc("GET /baton/hashes", g.serveHashes)
+	mux.HandleFunc("GET /baton/hashes", g.serveCertHashes)
 	paced := httppace.Handler(mux, requestsPerSecond)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
@@ -193,20 +193,20 @@ func (g *Gateway) handler() http.Handler {
 	})
 }
 
-// warn logs why a page cannot connect, because browsers hide the reason from
+// logRefusedPage logs why a page cannot connect, because browsers hide the reason from
 // the page.
-func (g *Gateway) warn(r *http.Request, why string) {
+func (g *Gateway) logRefusedPage(r *http.Request, why string) {
 	last, now := g.warned.Load(), g.cfg.Now().UnixNano()
 	if now-last >= int64(warnEvery) && g.warned.CompareAndSwap(last, now) {
 		g.cfg.Log.Warn(why, "origin", r.Header.Get("Origin"), "remote", r.RemoteAddr)
 	}
 }
 
-// refuse responds to a request that opens neither a WebSocket nor a
+// refuseNonUpgradeRequest responds to a request that opens neither a WebSocket nor a
 // WebTransport session, with the reason.
-func (g *Gateway) refuse(w http.ResponseWriter, r *http.Request) {
+func (g *Gateway) refuseNonUpgradeRequest(w http.ResponseWriter, r *http.Request) {
 	if !g.allowOrigin(r) {
-		g.warn(r, "a page may not connect: allow its origin with --web-origin or Web.Origins")
+		g.logRefusedPage(r, "a page may not connect: allow its origin with --web-origin or Web.Origins")
 		http.Error(w, "pages of this origin may not connect; start the node with --web-origin "+r.Header.Get("Origin"), http.StatusForbidden)
 		return
 	}
@@ -224,9 +224,9 @@ func offersSubprotocol(r *http.Request, subprotocol string) bool {
 	return false
 }
 
-// serveHashes serves Hashes as a JSON list, empty if the certificate is public.
+// serveCertHashes serves CertHashes as a JSON list, empty if the certificate is public.
 // They are not secret: a node sends its certificate to every client.
-func (g *Gateway) serveHashes(w http.ResponseWriter, r *http.Request) {
+func (g *Gateway) serveCertHashes(w http.ResponseWriter, r *http.Request) {
 	hashes := []string{}
 	if !g.hasPublicCert() {
 		var err error
@@ -255,7 +255,7 @@ func (l *listener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		if release, ok := l.server.Admit(c.RemoteAddr()); ok {
+		if release, ok := l.server.AdmitGatewayConn(c.RemoteAddr()); ok {
 			return &socket{Conn: c, release: sync.OnceFunc(release), workers: l.workers}, nil
 		}
 		_ = c.Close()

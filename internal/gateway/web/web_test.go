@@ -68,7 +68,7 @@ func startNodeWith(t *testing.T, conf Config, edit func(*rpcnet.ServerConfig)) *
 	must(t, err)
 	base := &tls.Config{GetCertificate: g.cert, NextProtos: []string{rpcnet.ALPNUser}}
 	cfg := rpcnet.ServerConfig{
-		Packet: packet, TLS: g.TLS(base), Other: g.Other(), Clock: n.clock, Log: log,
+		Packet: packet, TLS: g.TLSConfigWithHTTP3(base), Other: g.QUICHandlers(), Clock: n.clock, Log: log,
 		Hello: func() *wire.HelloOK { return &wire.HelloOK{Version: wire.Version} },
 		Serve: n.serve,
 	}
@@ -611,7 +611,7 @@ func TestClientIsServed(t *testing.T) {
 
 // TestClientIsSmall: a page waits for it.
 func TestClientIsSmall(t *testing.T) {
-	f, err := loadClient("baton.js")
+	f, err := loadJSClient("baton.js")
 	must(t, err)
 	if len(f.zipped) > 10<<10 {
 		t.Errorf("baton.js has %d bytes compressed; at most %d are allowed", len(f.zipped), 10<<10)
@@ -647,7 +647,7 @@ func TestOrigins(t *testing.T) {
 		if tc.origin != "" {
 			r.Header.Set("Origin", tc.origin)
 		}
-		if got := origins(tc.allowed).allow(r, g.isOwnHost); got != tc.want {
+		if got := origins(tc.allowed).allowsRequest(r, g.isOwnHost); got != tc.want {
 			t.Errorf("%q at %s with %v: %v", tc.origin, tc.host, tc.allowed, got)
 		}
 	}

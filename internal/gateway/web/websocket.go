@@ -44,7 +44,7 @@ var messageBuffers = sync.Pool{New: func() any { return new([messageBufferBytes]
 // that the HTTP request can be freed.
 func (g *Gateway) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 	if !r.ProtoAtLeast(1, 1) || r.Header.Get("Upgrade") == "" {
-		g.warn(r, "a page cannot connect: the proxy before this node must speak HTTP/1.1 to it and pass on the headers Upgrade and Connection")
+		g.logRefusedPage(r, "a page cannot connect: the proxy before this node must speak HTTP/1.1 to it and pass on the headers Upgrade and Connection")
 	}
 	w.Header().Set("Connection", "close") // after a refusal the client must reconnect, which is rate-limited
 	h := &hijacker{ResponseWriter: w}
@@ -62,12 +62,12 @@ func (g *Gateway) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 	}
 	c.tls.NegotiatedProtocol = "websocket"
 	st := &wsStream{ws: ws, tcp: h.conn, socket: socketOf(h.conn), in: h.in, out: h.out, conn: c, workers: &g.workers}
-	st.socket.upgrade()
+	st.socket.startBufferedWrites()
 	st.changed.L = &st.mu
 	// The WebSocket itself gets no context, because it would register a function for each message.
 	context.AfterFunc(ctx, func() {
 		_ = st.tcp.Close()
-		st.wake()
+		st.wakeWaiters()
 	})
 	g.workers.Go(func() {
 		g.server.ServeStream(c, st, heartbeat)
@@ -136,9 +136,9 @@ func (c *wsConn) CloseWithError(quic.ApplicationErrorCode, string) error {
 	return nil
 }
 
-func (c *wsConn) Context() context.Context           { return c.ctx }
-func (c *wsConn) HandshakeComplete() <-chan struct{} { return complete }
-func (c *wsConn) Settle(context.Context) error       { return nil }
+func (c *wsConn) Context() context.Context             { return c.ctx }
+func (c *wsConn) HandshakeComplete() <-chan struct{}   { return complete }
+func (c *wsConn) AwaitHandshake(context.Context) error { return nil }
 func (c *wsConn) ConnectionState() quic.ConnectionState {
 	return quic.ConnectionState{TLS: c.tls}
 }
@@ -189,7 +189,7 @@ const (
 // Read has no buffer while it waits for a message.
 func (s *wsStream) Read(b []byte) (int, error) {
 	for len(s.unread) == 0 {
-		if err := s.receive(); err != nil {
+		if err := s.awaitMessageData(); err != nil {
 			return 0, err
 		}
 	}
@@ -208,8 +208,8 @@ func (s *wsStream) ReadByte() (byte, error) {
 	return b[0], err
 }
 
-// receive waits for the next message, or the next part of the current message.
-func (s *wsStream) receive() error {
+// awaitMessageData waits for the next message, or the next part of the current message.
+func (s *wsStream) awaitMessageData() error {
 	defer s.setReadState(notReading)
 	for {
 		if s.message == nil {
@@ -293,9 +293,9 @@ func (s *wsStream) connEnded() bool {
 	return !s.deadlineSet
 }
 
-// interrupt wakes a blocked Read. A partly received message gets restTimeout to
+// interruptRead wakes a blocked Read. A partly received message gets restTimeout to
 // complete, because abandoning it would break the connection. s.mu is held.
-func (s *wsStream) interrupt() {
+func (s *wsStream) interruptRead() {
 	switch s.state {
 	case nextMessage:
 		s.deadlineSet = true
@@ -313,7 +313,7 @@ func (s *wsStream) SetReadDeadline(t time.Time) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.interrupted = !t.IsZero(); s.interrupted {
-		s.interrupt()
+		s.interruptRead()
 	}
 	return nil
 }
@@ -351,7 +351,7 @@ func (s *wsStream) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closing = true
-	s.interrupt()
+	s.interruptRead()
 	s.workers.Go(s.close)
 	return nil
 }
@@ -369,7 +369,7 @@ func (s *wsStream) close() {
 func (s *wsStream) CancelRead(quic.StreamErrorCode)  { s.conn.cancel() }
 func (s *wsStream) CancelWrite(quic.StreamErrorCode) { s.conn.cancel() }
 
-func (s *wsStream) wake() {
+func (s *wsStream) wakeWaiters() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.changed.Broadcast()

@@ -81,9 +81,9 @@ func (c *wtConn) CloseWithError(code quic.ApplicationErrorCode, why string) erro
 	return c.session.CloseWithError(webtransport.SessionErrorCode(code), why)
 }
 
-func (c *wtConn) Context() context.Context           { return c.session.Context() }
-func (c *wtConn) HandshakeComplete() <-chan struct{} { return complete }
-func (c *wtConn) Settle(context.Context) error       { return nil }
+func (c *wtConn) Context() context.Context             { return c.session.Context() }
+func (c *wtConn) HandshakeComplete() <-chan struct{}   { return complete }
+func (c *wtConn) AwaitHandshake(context.Context) error { return nil }
 
 func (c *wtConn) ConnectionState() quic.ConnectionState {
 	cs := c.qc.ConnectionState()

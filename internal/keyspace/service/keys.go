@@ -53,24 +53,24 @@ type keyQuery struct {
 // and UNAVAILABLE after KeyPatience.
 func (s *Service) QueryKeys(q *wire.KeyQuery, done func(*wire.KeyAnswer, error)) {
 	now := s.cfg.Clock.Now()
-	s.keyWrites.afterWrites([]*wire.KeyQuery{q}, func() { s.keys.add(keyQuery{q, done, now}) })
+	s.keyWrites.afterWrites([]*wire.KeyQuery{q}, func() { s.keys.enqueueQuery(keyQuery{q, done, now}) })
 }
 
-func (r *keyReader) add(q keyQuery) {
+func (r *keyReader) enqueueQuery(q keyQuery) {
 	r.mu.Lock()
 	r.pending = append(r.pending, q)
 	start := !r.flying
 	r.flying = true
 	r.mu.Unlock()
-	if start && !r.s.group.Spawn(r.run) {
-		r.fail()
+	if start && !r.s.group.GoUnlessClosing(r.sendBatches) {
+		r.failPendingQueries()
 	}
 }
 
-// run sends batches until no query is pending.
-func (r *keyReader) run() {
+// sendBatches sends batches until no query is pending.
+func (r *keyReader) sendBatches() {
 	for {
-		batch := r.next()
+		batch := r.takeBatch()
 		if len(batch) == 0 {
 			return
 		}
@@ -87,17 +87,17 @@ func (r *keyReader) run() {
 		if len(answers) > 0 {
 			continue
 		}
-		r.expire(r.s.cfg.Clock.Now() - KeyPatience)
+		r.failQueriesBefore(r.s.cfg.Clock.Now() - KeyPatience)
 		if env.Sleep(r.s.group.Context(), r.s.cfg.Clock, keyRetry) != nil {
-			r.fail()
+			r.failPendingQueries()
 			return
 		}
 	}
 }
 
-// expire fails the queries that arrived before the given time. The pending queries are in
+// failQueriesBefore fails the queries that arrived before the given time. The pending queries are in
 // order of arrival.
-func (r *keyReader) expire(before time.Duration) {
+func (r *keyReader) failQueriesBefore(before time.Duration) {
 	r.mu.Lock()
 	n := 0
 	for n < len(r.pending) && r.pending[n].since < before {
@@ -111,9 +111,9 @@ func (r *keyReader) expire(before time.Duration) {
 	}
 }
 
-// next removes a batch from the front of the queue. If the queue is empty, it
+// takeBatch removes a batch from the front of the queue. If the queue is empty, it
 // marks the reader idle.
-func (r *keyReader) next() []keyQuery {
+func (r *keyReader) takeBatch() []keyQuery {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	n, bytes := 0, 0
@@ -127,7 +127,7 @@ func (r *keyReader) next() []keyQuery {
 	return batch
 }
 
-func (r *keyReader) fail() {
+func (r *keyReader) failPendingQueries() {
 	r.mu.Lock()
 	left := r.pending
 	r.pending, r.flying = nil, false
@@ -150,7 +150,7 @@ func (r *keyReader) queryLeader(batch []keyQuery) []*wire.KeyAnswer {
 	defer cancel()
 	defer context.AfterFunc(s.group.Context(), cancel)()
 	if local {
-		return s.AnswerKeys(ctx, queries, "", 0)
+		return s.AnswerQueriesAsLeader(ctx, queries, "", 0)
 	}
 	if addr == "" {
 		return nil
@@ -163,8 +163,8 @@ func (r *keyReader) queryLeader(batch []keyQuery) []*wire.KeyAnswer {
 	return resp.GetAnswers()
 }
 
-func (s *Service) serveKeys(ctx context.Context, from peer.Caller, req *wire.KeyQueryReq) (*wire.KeyQueryResp, error) {
-	answers := s.AnswerKeys(ctx, req.GetQueries(), from.Node, req.GetTerm())
+func (s *Service) serveKeyQueries(ctx context.Context, from peer.Caller, req *wire.KeyQueryReq) (*wire.KeyQueryResp, error) {
+	answers := s.AnswerQueriesAsLeader(ctx, req.GetQueries(), from.Node, req.GetTerm())
 	if answers == nil {
 		_, leader := s.group.Leader()
 		return nil, group.ErrNotLeader(leader)
@@ -172,17 +172,17 @@ func (s *Service) serveKeys(ctx context.Context, from peer.Caller, req *wire.Key
 	return &wire.KeyQueryResp{Answers: answers}, nil
 }
 
-// AnswerKeys answers from this node's state, if it leads.
-func (s *Service) AnswerKeys(ctx context.Context, queries []*wire.KeyQuery, asker string, theirs uint64) []*wire.KeyAnswer {
-	r := s.group.Current()
-	if r == nil || s.keyWrites.wait(ctx, queries) != nil {
+// AnswerQueriesAsLeader answers from this node's state, if it leads.
+func (s *Service) AnswerQueriesAsLeader(ctx context.Context, queries []*wire.KeyQuery, asker string, theirs uint64) []*wire.KeyAnswer {
+	r := s.group.LeaderTerm()
+	if r == nil || s.keyWrites.waitForWrites(ctx, queries) != nil {
 		return nil
 	}
-	if !s.group.Leased(r) && !s.group.ConfirmRead(ctx, r, asker, theirs) {
+	if !s.group.CheckAndRenewLease(r) && !s.group.ConfirmRead(ctx, r, asker, theirs) {
 		return nil
 	}
 	answers := make([]*wire.KeyAnswer, 0, len(queries))
-	clock, bytes := r.StampUS(s.cfg.Clock), 0
+	clock, bytes := r.LogTimeUS(s.cfg.Clock), 0
 	for _, q := range queries {
 		var a *wire.KeyAnswer
 		// Lock the state for one query at a time, so that a batch of scans does not
@@ -202,16 +202,16 @@ func (s *Service) AnswerKeys(ctx context.Context, queries []*wire.KeyQuery, aske
 	return answers
 }
 
-// ReadKeys runs fn at once on a state with all writes acknowledged before the call, and
-// passes it the log time. Unless this node leads and holds the read lease it does nothing;
+// ReadIfLeased runs fn at once on a state with all writes acknowledged before the call, and
+// passes it the log time. Unless this node leads and holds the leader lease it does nothing;
 // use QueryKeys then.
-func (s *Service) ReadKeys(fn func(s *store.Store, clockUS uint64)) {
-	r := s.group.Current()
-	if r == nil || !s.group.Leased(r) {
+func (s *Service) ReadIfLeased(fn func(s *store.Store, clockUS uint64)) {
+	r := s.group.LeaderTerm()
+	if r == nil || !s.group.CheckAndRenewLease(r) {
 		return
 	}
 	// The leader applies an entry before it responds, so the state has all writes
 	// acknowledged before the lease was checked.
-	clock := r.StampUS(s.cfg.Clock)
+	clock := r.LogTimeUS(s.cfg.Clock)
 	s.cfg.View(func(st *store.Store) { fn(st, clock) })
 }

@@ -19,7 +19,7 @@ func TestKeyQueriesDoNotPileUp(t *testing.T) {
 		}
 		r.pending = append(r.pending, keyQuery{since: time.Duration(i) * time.Second, done: done})
 	}
-	r.expire(2 * time.Second)
+	r.failQueriesBefore(2 * time.Second)
 	if len(dropped) != 2 || dropped[1] != 1 || len(r.pending) != 2 {
 		t.Errorf("queries %v were dropped, %d are left", dropped, len(r.pending))
 	}

@@ -61,12 +61,12 @@ func (k *keyWrites) trackWrites(cmds []*wire.Command, done func([]*wire.Result, 
 		k.last[key] = w
 	}
 	return func(results []*wire.Result, err error) {
-		k.end(w, keys)
+		k.finishWrite(w, keys)
 		done(results, err)
 	}
 }
 
-func (k *keyWrites) end(w *keyWrite, keys []uint64) {
+func (k *keyWrites) finishWrite(w *keyWrite, keys []uint64) {
 	k.mu.Lock()
 	for _, key := range keys {
 		if k.last[key] == w {
@@ -75,11 +75,11 @@ func (k *keyWrites) end(w *keyWrite, keys []uint64) {
 	}
 	k.mu.Unlock()
 	k.count.Add(-1)
-	k.release(w)
+	k.wakeReaders(w)
 }
 
-// release wakes the reads that wait for w.
-func (k *keyWrites) release(w *keyWrite) {
+// wakeReaders wakes the reads that wait for w.
+func (k *keyWrites) wakeReaders(w *keyWrite) {
 	k.mu.Lock()
 	waiting := w.waiting
 	if w.waiting = nil; waiting != nil {
@@ -91,8 +91,8 @@ func (k *keyWrites) release(w *keyWrite) {
 	}
 }
 
-// has reports whether a write of the key is in progress.
-func (k *keyWrites) has(key []byte) bool {
+// hasPendingWrite reports whether a write of the key is in progress.
+func (k *keyWrites) hasPendingWrite(key []byte) bool {
 	if k.count.Load() == 0 {
 		return false
 	}
@@ -121,7 +121,7 @@ func (k *keyWrites) afterWrites(queries []*wire.KeyQuery, f func()) {
 			if w := k.last[xxhash.Sum64(op.GetKey())]; w != nil {
 				open.Add(1)
 				if w.waiting == nil {
-					w.late = k.clock.AfterFunc(writePatience, func() { k.release(w) })
+					w.late = k.clock.AfterFunc(writePatience, func() { k.wakeReaders(w) })
 				}
 				w.waiting = append(w.waiting, one)
 			}
@@ -131,8 +131,8 @@ func (k *keyWrites) afterWrites(queries []*wire.KeyQuery, f func()) {
 	one()
 }
 
-// wait is the blocking form of afterWrites.
-func (k *keyWrites) wait(ctx context.Context, queries []*wire.KeyQuery) error {
+// waitForWrites is the blocking form of afterWrites.
+func (k *keyWrites) waitForWrites(ctx context.Context, queries []*wire.KeyQuery) error {
 	done := make(chan struct{})
 	k.afterWrites(queries, func() { close(done) })
 	select {
@@ -143,5 +143,5 @@ func (k *keyWrites) wait(ctx context.Context, queries []*wire.KeyQuery) error {
 	}
 }
 
-// WritesKey reports whether this node has a pending write of the key.
-func (s *Service) WritesKey(key []byte) bool { return s.keyWrites.has(key) }
+// HasPendingWrite reports whether this node has a pending write of the key.
+func (s *Service) HasPendingWrite(key []byte) bool { return s.keyWrites.hasPendingWrite(key) }

@@ -17,7 +17,7 @@ func TestRenameWritesBothKeys(t *testing.T) {
 	k := &keyWrites{}
 	rename := &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_RENAME, Key: []byte("old"), Args: [][]byte{[]byte("new")}}
 	k.trackWrites([]*wire.Command{{Kind: &wire.Command_KeyWrite{KeyWrite: &wire.KeyWrite{Ops: []*wire.KeyOp{rename}}}}}, nil)
-	if !k.has([]byte("old")) || !k.has([]byte("new")) || k.has([]byte("other")) {
+	if !k.hasPendingWrite([]byte("old")) || !k.hasPendingWrite([]byte("new")) || k.hasPendingWrite([]byte("other")) {
 		t.Errorf("writes of %d keys are under way, want old and new", len(k.last))
 	}
 }
@@ -28,7 +28,7 @@ func TestReadOfStuckWriteGivesUp(t *testing.T) {
 		s := New(Config{Clock: env.OSClock{}})
 		s.Start(leaderless{ctx: t.Context()}, peer.NewServices())
 		ops := []*wire.KeyOp{{Kind: wire.KeyOpKind_KEY_OP_KIND_GET, Key: []byte("k")}}
-		s.Track([]*wire.Command{{Kind: &wire.Command_KeyWrite{KeyWrite: &wire.KeyWrite{Ops: ops}}}}, func([]*wire.Result, error) {})
+		s.TrackWrites([]*wire.Command{{Kind: &wire.Command_KeyWrite{KeyWrite: &wire.KeyWrite{Ops: ops}}}}, func([]*wire.Result, error) {})
 		err := errors.New("the read still waits")
 		s.QueryKeys(&wire.KeyQuery{Ops: ops}, func(_ *wire.KeyAnswer, e error) { err = e })
 		time.Sleep(KeyPatience + time.Second)
@@ -48,7 +48,7 @@ type leaderless struct {
 func (g leaderless) Context() context.Context                     { return g.ctx }
 func (g leaderless) LeaderRoute() (context.Context, bool, string) { return g.ctx, false, "" }
 
-func (leaderless) Spawn(fn func()) bool {
+func (leaderless) GoUnlessClosing(fn func()) bool {
 	go fn()
 	return true
 }

@@ -19,12 +19,12 @@ import (
 // Group is the subset of group.Group that a Service uses.
 type Group interface {
 	Context() context.Context
-	Spawn(fn func()) bool
+	GoUnlessClosing(fn func()) bool
 	Raft() *raft.Raft
 	Leader() (id, addr string)
 	LeaderRoute() (ctx context.Context, local bool, addr string)
-	Current() *group.Term
-	Leased(r *group.Term) bool
+	LeaderTerm() *group.Term
+	CheckAndRenewLease(r *group.Term) bool
 	ConfirmRead(ctx context.Context, r *group.Term, asker string, theirs uint64) bool
 	Barrier(ctx context.Context) error
 }
@@ -45,7 +45,8 @@ type Service struct {
 	keyWrites keyWrites
 }
 
-// New returns a Service. Only Track may be called before Start: the group is constructed with it.
+// New returns a Service. Only TrackWrites may be called before Start: the group is constructed
+// with it.
 func New(cfg Config) *Service {
 	s := &Service{cfg: cfg}
 	s.keys.s, s.keyWrites.clock = s, cfg.Clock
@@ -55,11 +56,11 @@ func New(cfg Config) *Service {
 // Start connects the service to its group, and registers the handler for queries of followers.
 func (s *Service) Start(g Group, services *peer.Services) {
 	s.group = g
-	peer.Register(services, methodKeys, func() *wire.KeyQueryReq { return &wire.KeyQueryReq{} }, s.serveKeys)
+	peer.Register(services, methodKeys, func() *wire.KeyQueryReq { return &wire.KeyQueryReq{} }, s.serveKeyQueries)
 }
 
-// Track records the keyspace writes among cmds as pending. They end when the returned
+// TrackWrites records the keyspace writes among cmds as pending. They end when the returned
 // callback, which replaces done, is called. It implements group.Config.Track.
-func (s *Service) Track(cmds []*wire.Command, done func([]*wire.Result, error)) func([]*wire.Result, error) {
+func (s *Service) TrackWrites(cmds []*wire.Command, done func([]*wire.Result, error)) func([]*wire.Result, error) {
 	return s.keyWrites.trackWrites(cmds, done)
 }

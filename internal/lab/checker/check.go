@@ -7,7 +7,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 )
 
-// History is the input of Check: the clients' observations and the nodes'
+// History is the input of CheckHistory: the clients' observations and the nodes'
 // records.
 type History struct {
 	Keys       []SessionKey
@@ -45,7 +45,7 @@ type Final struct {
 	Cause   error
 }
 
-// Findings counts the violations that Check found. All counts are zero for a
+// Findings counts the violations that CheckHistory found. All counts are zero for a
 // correct history.
 type Findings struct {
 	// Lost counts acknowledged effects that are missing from the final state, or
@@ -73,14 +73,14 @@ type Findings struct {
 // bounded.
 const violationsMax = 20
 
-// Clean reports whether all counts are zero.
-func (f *Findings) Clean() bool {
+// IsClean reports whether all counts are zero.
+func (f *Findings) IsClean() bool {
 	return f.Lost == 0 && f.Duplicated == 0 && f.DoubleOwned == 0 && f.StaleReads == 0 && f.Refused == 0 && f.Contradictions == 0
 }
 
-// Report adds n to count, which is a field of f, and records a description of
+// AddViolations adds n to count, which is a field of f, and records a description of
 // the violation. It does nothing if n is not positive.
-func (f *Findings) Report(count *int, n int, format string, args ...any) {
+func (f *Findings) AddViolations(count *int, n int, format string, args ...any) {
 	if n <= 0 {
 		return
 	}
@@ -90,8 +90,8 @@ func (f *Findings) Report(count *int, n int, format string, args ...any) {
 	}
 }
 
-// Check verifies a history. It does no IO.
-func Check(h *History) Findings {
+// CheckHistory verifies a history. It does no IO.
+func CheckHistory(h *History) Findings {
 	var f Findings
 	ops := map[string][]Op{}
 	for _, o := range h.Ops {
@@ -154,9 +154,9 @@ func (f *Findings) checkErrors(id string, ops []Op, interrupted bool) {
 		}
 	}
 	if gone != "" {
-		f.Report(&f.Lost, 1, "session %s: lost (%s)", id, gone)
+		f.AddViolations(&f.Lost, 1, "session %s: lost (%s)", id, gone)
 	}
-	f.Report(&f.Refused, refused, "session %s: %d calls failed, the last with %s", id, refused, code)
+	f.AddViolations(&f.Refused, refused, "session %s: %d calls failed, the last with %s", id, refused, code)
 }
 
 // checkCounter checks the increments. Each acknowledged increment returned the
@@ -196,8 +196,8 @@ func (f *Findings) checkCounter(id string, ops []Op, finals []Final) {
 		lost = max(lost, max(n, top)-r.Counter)
 		doubled = max(doubled, r.Counter-n-unacked)
 	}
-	f.Report(&f.Lost, int(lost), "session %s: %d acknowledged increments lost (%d acknowledged, highest value %d, final %s)", id, lost, n, top, finalCounters(finals))
-	f.Report(&f.Duplicated, int(doubled), "session %s: %d increments too many (%d acknowledged, %d unknown, highest value %d, final %s)", id, doubled, n, unacked, top, finalCounters(finals))
+	f.AddViolations(&f.Lost, int(lost), "session %s: %d acknowledged increments lost (%d acknowledged, highest value %d, final %s)", id, lost, n, top, finalCounters(finals))
+	f.AddViolations(&f.Duplicated, int(doubled), "session %s: %d increments too many (%d acknowledged, %d unknown, highest value %d, final %s)", id, doubled, n, unacked, top, finalCounters(finals))
 }
 
 func finalCounters(finals []Final) string {
@@ -215,7 +215,7 @@ func finalCounters(finals []Final) string {
 // was acknowledged before they began.
 func countRegressions(incrs []Op) int {
 	n := 0
-	sweep(incrs, func(before int64, o Op) {
+	visitWithMaxEndedBefore(incrs, func(before int64, o Op) {
 		if o.Value <= before {
 			n++
 		}
@@ -223,9 +223,9 @@ func countRegressions(incrs []Op) int {
 	return n
 }
 
-// sweep calls visit for each op, in order of start, with the greatest value
+// visitWithMaxEndedBefore calls visit for each op, in order of start, with the greatest value
 // (0: none) among the ops that had ended before it started.
-func sweep(ops []Op, visit func(before int64, o Op), value func(Op) int64) {
+func visitWithMaxEndedBefore(ops []Op, visit func(before int64, o Op), value func(Op) int64) {
 	starts := append([]Op(nil), ops...)
 	ends := append([]Op(nil), ops...)
 	sort.SliceStable(starts, func(i, j int) bool { return starts[i].StartUS < starts[j].StartUS })
@@ -258,7 +258,7 @@ func (f *Findings) checkRegister(id string, ops []Op, finals []Final) {
 	lost := 0
 	for _, r := range finals {
 		if r.Err != "" {
-			f.Report(&f.Lost, 1, "session %s: final read through %s failed: %s", id, r.Through, r.Err)
+			f.AddViolations(&f.Lost, 1, "session %s: final read through %s failed: %s", id, r.Through, r.Err)
 			continue
 		}
 		newer := 0
@@ -269,10 +269,10 @@ func (f *Findings) checkRegister(id string, ops []Op, finals []Final) {
 		}
 		lost = max(lost, newer)
 		if r.Version > issued {
-			f.Report(&f.Contradictions, 1, "session %s: version %d was never written", id, r.Version)
+			f.AddViolations(&f.Contradictions, 1, "session %s: version %d was never written", id, r.Version)
 		}
 	}
-	f.Report(&f.Lost, lost, "session %s: %d acknowledged puts are newer than the final version", id, lost)
+	f.AddViolations(&f.Lost, lost, "session %s: %d acknowledged puts are newer than the final version", id, lost)
 }
 
 // checkReads checks that no read returned less than a value that was
@@ -295,7 +295,7 @@ func (f *Findings) checkReads(id string, ops []Op) {
 		sort.Slice(begun, func(i, j int) bool { return begun[i] < begun[j] })
 		stale, future := 0, 0
 		var worst Op
-		sweep(known, func(before int64, o Op) {
+		visitWithMaxEndedBefore(known, func(before int64, o Op) {
 			if o.Kind != pair[1] {
 				return
 			}
@@ -307,8 +307,8 @@ func (f *Findings) checkReads(id string, ops []Op) {
 				future++
 			}
 		}, func(o Op) int64 { return o.Value })
-		f.Report(&f.StaleReads, stale, "session %s: %d stale reads, the last a %s of %d from %s under epoch %d", id, stale, worst.Kind, worst.Value, worst.Owner, worst.Epoch)
-		f.Report(&f.Contradictions, future, "session %s: %d reads returned values that were never written", id, future)
+		f.AddViolations(&f.StaleReads, stale, "session %s: %d stale reads, the last a %s of %d from %s under epoch %d", id, stale, worst.Kind, worst.Value, worst.Owner, worst.Epoch)
+		f.AddViolations(&f.Contradictions, future, "session %s: %d reads returned values that were never written", id, future)
 	}
 }
 
@@ -339,14 +339,14 @@ func (f *Findings) checkPushes(id string, ops []Op, got []Delivery) {
 		}
 		last = max(last, d.Seq)
 	}
-	f.Report(&f.Duplicated, twice, "session %s: %d pushes received twice or out of order", id, twice)
+	f.AddViolations(&f.Duplicated, twice, "session %s: %d pushes received twice or out of order", id, twice)
 	missing := 0
 	for _, o := range ops {
 		if o.Kind == KindPush && o.Acked && seen[o.Value] == 0 {
 			missing++
 		}
 	}
-	f.Report(&f.Lost, missing, "session %s: %d acknowledged pushes never arrived", id, missing)
+	f.AddViolations(&f.Lost, missing, "session %s: %d acknowledged pushes never arrived", id, missing)
 }
 
 // checkEpochs checks that after a reply of an epoch has arrived, no later call
@@ -360,13 +360,13 @@ func (f *Findings) checkEpochs(id string, ops []Op) {
 	}
 	late := 0
 	var worst Op
-	sweep(acked, func(before int64, o Op) {
+	visitWithMaxEndedBefore(acked, func(before int64, o Op) {
 		if o.Epoch < uint64(before) {
 			late++
 			worst = o
 		}
 	}, func(o Op) int64 { return int64(o.Epoch) })
-	f.Report(&f.DoubleOwned, late, "session %s: %d calls served under an epoch that was over, the last by %s under %d", id, late, worst.Owner, worst.Epoch)
+	f.AddViolations(&f.DoubleOwned, late, "session %s: %d calls served under an epoch that was over, the last by %s under %d", id, late, worst.Owner, worst.Epoch)
 }
 
 // checkRow compares the session's row in the cluster with the replies that the
@@ -387,13 +387,13 @@ func (f *Findings) checkRow(id string, h *History, ops []Op) {
 		}
 	}
 	if row.Epoch < epoch {
-		f.Report(&f.Contradictions, 1, "session %s: a reply came under epoch %d, the row has %d", id, epoch, row.Epoch)
+		f.AddViolations(&f.Contradictions, 1, "session %s: a reply came under epoch %d, the row has %d", id, epoch, row.Epoch)
 	}
 	for _, k := range h.Keys {
 		// The row's NextSeq belongs to the client that attached last, so it can be
 		// checked only for a session that is not shared.
 		if k.Session == id && !k.Shared && row.NextSeq <= seq {
-			f.Report(&f.Lost, 1, "session %s: seq %d was acknowledged, the row expects %d", id, seq, row.NextSeq)
+			f.AddViolations(&f.Lost, 1, "session %s: seq %d was acknowledged, the row expects %d", id, seq, row.NextSeq)
 		}
 	}
 }

@@ -67,10 +67,10 @@ func good() *story {
 
 func TestCheckCleanHistory(t *testing.T) {
 	s := good()
-	if f := Check(&s.h); !f.Clean() {
+	if f := CheckHistory(&s.h); !f.IsClean() {
 		t.Fatalf("a good history was found wrong: %+v", f)
 	}
-	if n := s.h.Pivots(); n != 1 {
+	if n := s.h.CountPivots(); n != 1 {
 		t.Errorf("pivots = %d, want 1", n)
 	}
 }
@@ -190,12 +190,12 @@ func TestCheckFinds(t *testing.T) {
 		t.Run(strings.ReplaceAll(c.name, " ", "_"), func(t *testing.T) {
 			s := good()
 			c.fault(s)
-			f := Check(&s.h)
+			f := CheckHistory(&s.h)
 			got := counts{f.Lost, f.Duplicated, f.DoubleOwned, f.StaleReads, f.Refused, f.Contradictions}
 			if got != c.want {
 				t.Errorf("found %+v, want %+v\n%s", got, c.want, strings.Join(f.Violations, "\n"))
 			}
-			if f.Clean() || len(f.Violations) == 0 {
+			if f.IsClean() || len(f.Violations) == 0 {
 				t.Error("nothing was said of it")
 			}
 		})
@@ -213,7 +213,7 @@ func TestCheckConcurrent(t *testing.T) {
 	s.op(Op{Kind: KindIncr, StartUS: 200, EndUS: 300, Code: "canceled"})
 	for _, counter := range []int64{3, 4} {
 		s.h.Finals = []Final{{Session: "s", Through: "b", Counter: counter}}
-		f := Check(&s.h)
+		f := CheckHistory(&s.h)
 		if f.Lost+f.Duplicated+f.DoubleOwned+f.StaleReads+f.Contradictions != 0 {
 			t.Errorf("final %d: %+v", counter, f)
 		}
@@ -227,7 +227,7 @@ func TestViolationsAreBoundedAndCountsAreNot(t *testing.T) {
 		s.h.Keys = append(s.h.Keys, SessionKey{Session: id})
 		s.op(Op{Session: id, Kind: KindGet, Code: "unknown_session"})
 	}
-	f := Check(&s.h)
+	f := CheckHistory(&s.h)
 	if f.Lost != 100 || len(f.Violations) != violationsMax {
 		t.Errorf("lost %d with %d descriptions, want 100 with %d", f.Lost, len(f.Violations), violationsMax)
 	}
@@ -251,7 +251,7 @@ func TestFailovers(t *testing.T) {
 		s.h.Owners[id] = []admin.OwnerChange{{Epoch: 90, Owner: "a", Migration: 80}}
 		s.h.Moves = append(s.h.Moves, ObservedMove{Session: id, Epoch: 7, Planned: planned})
 	}
-	took := s.h.Failovers([]Outage{{Node: "a", AtUS: 1000, Owned: map[string]uint64{
+	took := s.h.FailoverDurations([]Outage{{Node: "a", AtUS: 1000, Owned: map[string]uint64{
 		"failed-over": 1, "migrated": 1, "never-again": 1, "forgotten": 1, "forgotten-migration": 1,
 	}}})
 	if !slices.Equal(took, []int64{500, 800}) {
@@ -289,7 +289,7 @@ func TestQuantiles(t *testing.T) {
 func TestLedgerFile(t *testing.T) {
 	l := NewLedger()
 	l.AddKey(SessionKey{"s", "00ff", true})
-	_ = l.Do("s", KindIncr, func() (int64, baton.Reply, error) {
+	_ = l.RunAndRecord("s", KindIncr, func() (int64, baton.Reply, error) {
 		return 7, baton.Reply{Epoch: 3, Seq: 4, Change: 5, Node: "a", Attempts: 2}, nil
 	})
 	l.AddDelivery(Delivery{"s", 1, 3, 9})
@@ -320,7 +320,7 @@ func FuzzReadLedger(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		h, err := readLedger(strings.NewReader(text))
 		if err == nil {
-			Check(&h) // never panics
+			CheckHistory(&h) // never panics
 		}
 	})
 }

@@ -1,5 +1,5 @@
 // Package checker verifies the history that clients observed. A Ledger records
-// their calls, pushes and moves. Check compares these with the cluster's
+// their calls, pushes and moves. CheckHistory compares these with the cluster's
 // records, and finds lost or duplicated writes, stale reads, and epochs with
 // two owners.
 package checker

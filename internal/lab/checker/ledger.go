@@ -160,9 +160,9 @@ func (l *Ledger) FailedOps() int {
 	return l.failed
 }
 
-// Owned returns the sessions whose newest reply came from node, each with the
+// SessionsOwnedBy returns the sessions whose newest reply came from node, each with the
 // epoch of that reply.
-func (l *Ledger) Owned(node string) map[string]uint64 {
+func (l *Ledger) SessionsOwnedBy(node string) map[string]uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	out := map[string]uint64{}
@@ -188,8 +188,8 @@ func (l *Ledger) CountMoved(sessions map[string]uint64) int {
 	return n
 }
 
-// Undelivered counts acknowledged pushes that no client has received yet.
-func (l *Ledger) Undelivered() int {
+// UndeliveredPushes counts acknowledged pushes that no client has received yet.
+func (l *Ledger) UndeliveredPushes() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	got := map[string]map[int64]bool{}
@@ -220,8 +220,8 @@ func (l *Ledger) History() History {
 	}
 }
 
-// Do runs call and records it, whether it succeeds or fails.
-func (l *Ledger) Do(session, kind string, call func() (value int64, r baton.Reply, err error)) error {
+// RunAndRecord runs call and records it, whether it succeeds or fails.
+func (l *Ledger) RunAndRecord(session, kind string, call func() (value int64, r baton.Reply, err error)) error {
 	op := Op{Session: session, Kind: kind, StartUS: l.Now()}
 	value, r, err := call()
 	op.EndUS = l.Now()

@@ -47,7 +47,7 @@ func (f *Findings) checkOwners(h *History) {
 	}
 	for _, k := range sortedEpochs(who) {
 		if len(who[k]) > 1 || len(incarnations[k]) > 1 {
-			f.Report(&f.DoubleOwned, 1, "session %s: epoch %d had the owners %s", k.session, k.epoch, ownerList(who[k], incarnations[k]))
+			f.AddViolations(&f.DoubleOwned, 1, "session %s: epoch %d had the owners %s", k.session, k.epoch, ownerList(who[k], incarnations[k]))
 		}
 	}
 	f.checkEpochsRecorded(h)
@@ -78,7 +78,7 @@ func (f *Findings) checkEpochsRecorded(h *History) {
 		}
 	}
 	for _, k := range sortedEpochs(missing) {
-		f.Report(&f.DoubleOwned, 1, "session %s: %s served under epoch %d, which the cluster never gave", k.session, ownerList(missing[k], nil), k.epoch)
+		f.AddViolations(&f.DoubleOwned, 1, "session %s: %s served under epoch %d, which the cluster never gave", k.session, ownerList(missing[k], nil), k.epoch)
 	}
 }
 
@@ -165,7 +165,7 @@ func (f *Findings) checkIntervals(h *History) {
 		var latest *span
 		for _, s := range list {
 			if latest != nil && s.first <= latest.last {
-				f.Report(&f.DoubleOwned, 1, "session %s: %s served under epoch %d until %d, %s under epoch %d from %d", id, latest.owner, latest.epoch, latest.last, s.owner, s.epoch, s.first)
+				f.AddViolations(&f.DoubleOwned, 1, "session %s: %s served under epoch %d until %d, %s under epoch %d from %d", id, latest.owner, latest.epoch, latest.last, s.owner, s.epoch, s.first)
 			}
 			if latest == nil || s.last > latest.last {
 				latest = s
@@ -183,8 +183,8 @@ func sortedKeys[V any](m map[string]V) []string {
 	return out
 }
 
-// pivoted reports whether a migration has changed the owner.
-func pivoted(m admin.MigrationInfo) bool {
+// hasPivoted reports whether a migration has changed the owner.
+func hasPivoted(m admin.MigrationInfo) bool {
 	return strings.EqualFold(m.State, "completed") || strings.EqualFold(m.State, "verifying") || strings.EqualFold(m.State, "completing")
 }
 
@@ -193,7 +193,7 @@ func pivoted(m admin.MigrationInfo) bool {
 func (f *Findings) checkMigrations(h *History) {
 	for _, m := range h.Migrations {
 		changes, known := h.Owners[m.Session]
-		if !known || len(changes) == 0 || !pivoted(m) || m.Epoch < changes[0].Epoch {
+		if !known || len(changes) == 0 || !hasPivoted(m) || m.Epoch < changes[0].Epoch {
 			continue
 		}
 		ok := false
@@ -201,17 +201,17 @@ func (f *Findings) checkMigrations(h *History) {
 			ok = ok || c.Epoch == m.Epoch && c.Migration == m.Migration && h.nodeName(c.Owner) == h.nodeName(m.To)
 		}
 		if !ok {
-			f.Report(&f.Contradictions, 1, "session %s: migration %d to %s is done, but epoch %d in the session's history does not match it", m.Session, m.Migration, m.To, m.Epoch)
+			f.AddViolations(&f.Contradictions, 1, "session %s: migration %d to %s is done, but epoch %d in the session's history does not match it", m.Session, m.Migration, m.To, m.Epoch)
 		}
 	}
 }
 
-// Pivots counts the migrations that have pivoted, for the sessions that have an
+// CountPivots counts the migrations that have pivoted, for the sessions that have an
 // ownership history.
-func (h *History) Pivots() int {
+func (h *History) CountPivots() int {
 	done := map[uint64]bool{}
 	for _, m := range h.Migrations {
-		if _, ours := h.Owners[m.Session]; ours && pivoted(m) {
+		if _, ours := h.Owners[m.Session]; ours && hasPivoted(m) {
 			done[m.Migration] = true
 		}
 	}
@@ -225,11 +225,11 @@ type Outage struct {
 	Owned map[string]uint64 // its sessions and their epochs just before
 }
 
-// Failovers returns, for each session of a killed or paused node, the time from
+// FailoverDurations returns, for each session of a killed or paused node, the time from
 // the outage to the first reply under a later epoch, in microseconds. It omits
 // sessions that never replied, and sessions that got their new owner by a
 // migration.
-func (h *History) Failovers(outages []Outage) []int64 {
+func (h *History) FailoverDurations(outages []Outage) []int64 {
 	var took []int64
 	for _, out := range outages {
 		first := map[string]Op{}
@@ -244,7 +244,7 @@ func (h *History) Failovers(outages []Outage) []int64 {
 		}
 		for _, id := range sortedKeys(out.Owned) {
 			o, ok := first[id]
-			if !ok || !h.reassigned(id, out.Owned[id], o.Epoch) {
+			if !ok || !h.wasReassigned(id, out.Owned[id], o.Epoch) {
 				continue
 			}
 			took = append(took, max(0, o.EndUS-out.AtUS))
@@ -253,10 +253,10 @@ func (h *History) Failovers(outages []Outage) []int64 {
 	return took
 }
 
-// reassigned reports whether the session got a new owner without a migration,
+// wasReassigned reports whether the session got a new owner without a migration,
 // in an epoch in (from, to]. The cluster keeps only a session's last changes;
 // for earlier epochs the client's observations are used.
-func (h *History) reassigned(session string, from, to uint64) bool {
+func (h *History) wasReassigned(session string, from, to uint64) bool {
 	changes := h.Owners[session]
 	for _, c := range changes {
 		if c.Epoch > from && c.Epoch <= to && c.Migration == 0 {

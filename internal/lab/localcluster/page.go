@@ -102,7 +102,7 @@ func (p *Page) handler(addr string) http.Handler {
 			return new(net.Dialer).DialContext(ctx, "tcp", p.metrics)
 		}))
 	}
-	return httphost.Guard(http.NewCrossOriginProtection().Handler(mux), addr)
+	return httphost.RequireTrustedHost(http.NewCrossOriginProtection().Handler(mux), addr)
 }
 
 // forward proxies requests, including WebSockets, over connections from dial.

@@ -179,7 +179,7 @@ func (l *Load) runIncrLoop(ctx context.Context, ls *loadSession, rng *rand.Rand)
 			// because the command commits the sum.
 			err = l.push(ctx, ls)
 		} else {
-			err = l.Ledger.Do(ls.ID, checker.KindIncr, func() (int64, baton.Reply, error) {
+			err = l.Ledger.RunAndRecord(ls.ID, checker.KindIncr, func() (int64, baton.Reply, error) {
 				return ls.s.Incr(ctx, checker.KeyCounter, 1)
 			})
 		}
@@ -192,7 +192,7 @@ func (l *Load) runIncrLoop(ctx context.Context, ls *loadSession, rng *rand.Rand)
 // push requests a durable push with a unique value.
 func (l *Load) push(ctx context.Context, ls *loadSession) error {
 	n := ls.pushes.Add(1)
-	return l.Ledger.Do(ls.ID, checker.KindPush, func() (int64, baton.Reply, error) {
+	return l.Ledger.RunAndRecord(ls.ID, checker.KindPush, func() (int64, baton.Reply, error) {
 		r, err := ls.s.Push(ctx, EncodeVersion(n, 0))
 		return n, r, err
 	})
@@ -212,16 +212,16 @@ func (l *Load) runMixedLoop(ctx context.Context, ls *loadSession, rng *rand.Rand
 		case 0, 1, 2:
 			version++
 			value := EncodeVersion(version, rng.IntN(fillerMax))
-			err = l.Ledger.Do(ls.ID, checker.KindPut, func() (int64, baton.Reply, error) {
+			err = l.Ledger.RunAndRecord(ls.ID, checker.KindPut, func() (int64, baton.Reply, error) {
 				r, err := ls.s.Put(ctx, checker.KeyRegister, value)
 				return version, r, err
 			})
 		case 3, 4:
-			err = l.Ledger.Do(ls.ID, checker.KindGet, func() (int64, baton.Reply, error) {
+			err = l.Ledger.RunAndRecord(ls.ID, checker.KindGet, func() (int64, baton.Reply, error) {
 				return ReadVersion(ctx, ls.s, checker.KeyRegister)
 			})
 		case 5, 6:
-			err = l.Ledger.Do(ls.ID, checker.KindCount, func() (int64, baton.Reply, error) {
+			err = l.Ledger.RunAndRecord(ls.ID, checker.KindCount, func() (int64, baton.Reply, error) {
 				return ReadVersion(ctx, ls.s, checker.KeyCounter)
 			})
 		default:

@@ -8,17 +8,17 @@ import (
 	"strings"
 )
 
-// library returns the functions that scripts may call.
-func (r *run) library() map[string]Value {
-	next := &Func{r.next}
+// globalFunctions returns the functions that scripts may call.
+func (r *run) globalFunctions() map[string]Value {
+	next := &Func{r.luaNext}
 	return map[string]Value{
-		"tonumber": fn(tonumber),
-		"tostring": fn(func(a []Value) Value { return text(anyArg(a)) }),
-		"type":     fn(func(a []Value) Value { return typeOf(anyArg(a)) }),
-		"error":    &Func{r.raise},
-		"assert":   &Func{r.assert},
+		"tonumber": singleResultFunc(luaToNumber),
+		"tostring": singleResultFunc(func(a []Value) Value { return displayString(requiredFirstArg(a)) }),
+		"type":     singleResultFunc(func(a []Value) Value { return typeOf(requiredFirstArg(a)) }),
+		"error":    &Func{r.luaError},
+		"assert":   &Func{r.luaAssert},
 		"pcall":    &Func{r.pcall},
-		"unpack":   &Func{r.unpack},
+		"unpack":   &Func{r.luaUnpack},
 		"next":     next,
 		"pairs":    &Func{func(a []Value) []Value { return []Value{next, tableArg(a), nil} }},
 		"ipairs":   &Func{func(a []Value) []Value { return []Value{nextInList, tableArg(a), 0.0} }},
@@ -36,10 +36,10 @@ var nextInList = &Func{func(a []Value) []Value {
 	return nil
 }}
 
-func tonumber(a []Value) Value {
+func luaToNumber(a []Value) Value {
 	base := indexArg(a, 1, 10)
 	if base == 10 {
-		if n, ok := toNumber(anyArg(a)); ok {
+		if n, ok := toNumber(requiredFirstArg(a)); ok {
 			return n
 		}
 		return nil
@@ -55,12 +55,12 @@ func tonumber(a []Value) Value {
 	return float64(n)
 }
 
-// raise implements Lua's error function.
-func (r *run) raise(a []Value) []Value {
-	message, ok := ToString(first(a))
+// luaError implements Lua's error function.
+func (r *run) luaError(a []Value) []Value {
+	message, ok := ToString(firstValue(a))
 	switch level := indexArg(a, 1, 1); {
 	case !ok || level == 0:
-		Raise(first(a))
+		Raise(firstValue(a))
 	case level != 1:
 		Abort("%s", message)
 	}
@@ -76,28 +76,28 @@ func (r *run) addLocation(message string) string {
 	return "user_script:" + strconv.Itoa(r.line) + ": " + message
 }
 
-func (r *run) assert(a []Value) []Value {
-	if isTruthy(anyArg(a)) {
+func (r *run) luaAssert(a []Value) []Value {
+	if isTruthy(requiredFirstArg(a)) {
 		return a
 	}
 	message := "assertion failed!"
-	if At(a, 1) != nil {
+	if ValueAt(a, 1) != nil {
 		message, _, _ = strings.Cut(stringArg(a, 1), "\x00")
 	}
 	Raise(r.addLocation(message))
 	return nil
 }
 
-// anyArg returns the first argument, which may be nil but not missing.
-func anyArg(args []Value) Value {
+// requiredFirstArg returns the first argument, which may be nil but not missing.
+func requiredFirstArg(args []Value) Value {
 	if len(args) == 0 {
 		Abort("value expected")
 	}
 	return args[0]
 }
 
-// fn wraps f as a Lua function with one result.
-func fn(f func(args []Value) Value) *Func {
+// singleResultFunc wraps f as a Lua function with one result.
+func singleResultFunc(f func(args []Value) Value) *Func {
 	return &Func{func(a []Value) []Value { return []Value{f(a)} }}
 }
 
@@ -117,7 +117,7 @@ func typeOf(v Value) string {
 	return "function"
 }
 
-func text(v Value) string {
+func displayString(v Value) string {
 	if s, ok := ToString(v); ok {
 		return s
 	}
@@ -131,32 +131,32 @@ func text(v Value) string {
 }
 
 func tableArg(args []Value) *Table {
-	t, ok := first(args).(*Table)
+	t, ok := firstValue(args).(*Table)
 	if !ok {
-		Abort("table expected, got %s", typeOf(first(args)))
+		Abort("table expected, got %s", typeOf(firstValue(args)))
 	}
 	return t
 }
 
 func numberArg(args []Value, i int) float64 {
-	n, ok := toNumber(At(args, i))
+	n, ok := toNumber(ValueAt(args, i))
 	if !ok {
-		Abort("number expected, got %s", typeOf(At(args, i)))
+		Abort("number expected, got %s", typeOf(ValueAt(args, i)))
 	}
 	return n
 }
 
 func stringArg(args []Value, i int) string {
-	s, ok := ToString(At(args, i))
+	s, ok := ToString(ValueAt(args, i))
 	if !ok {
-		Abort("string expected, got %s", typeOf(At(args, i)))
+		Abort("string expected, got %s", typeOf(ValueAt(args, i)))
 	}
 	return s
 }
 
 // indexArg returns argument i as an integer index, or def if it is missing.
 func indexArg(args []Value, i, def int) int {
-	if At(args, i) == nil {
+	if ValueAt(args, i) == nil {
 		return def
 	}
 	n := numberArg(args, i)
@@ -179,38 +179,38 @@ func (r *run) pcall(args []Value) (results []Value) {
 			if t, ok := raised.Value.(*Table); ok && slices.Contains([]string{"string", "number"}, typeOf(t.Get("err"))) {
 				results[1] = t.Get("err")
 			}
-			r.step(100) // the cost of the panic
+			r.chargeSteps(100) // the cost of the panic
 		}
 	}()
-	r.enter()
+	r.enterNesting()
 	r.line = 0
-	results = append([]Value{true}, function(anyArg(args)).Call(args[1:])...)
-	r.leave()
+	results = append([]Value{true}, mustBeFunction(requiredFirstArg(args)).Call(args[1:])...)
+	r.leaveNesting()
 	return results
 }
 
 // unpackMax bounds the results of unpack, as the stack of Lua does.
 const unpackMax = 7999
 
-// lastIndex returns the argument that ends a range of a list, by default its length.
-func lastIndex(t *Table, args []Value, i int) int {
-	if At(args, i) == nil {
+// lastIndexArg returns the argument that ends a range of a list, by default its length.
+func lastIndexArg(t *Table, args []Value, i int) int {
+	if ValueAt(args, i) == nil {
 		return t.length()
 	}
 	return indexArg(args, i, 0)
 }
 
-func (r *run) unpack(args []Value) []Value {
+func (r *run) luaUnpack(args []Value) []Value {
 	t := tableArg(args)
 	from := indexArg(args, 1, 1)
-	to := lastIndex(t, args, 2)
+	to := lastIndexArg(t, args, 2)
 	if from > to {
 		return nil
 	}
 	if to-from >= unpackMax {
 		Abort("too many results to unpack")
 	}
-	r.step(to - from + 1)
+	r.chargeSteps(to - from + 1)
 	values := make([]Value, 0, to-from+1)
 	for i := from; i <= to; i++ {
 		values = append(values, t.Get(float64(i)))
@@ -220,10 +220,10 @@ func (r *run) unpack(args []Value) []Value {
 
 func (r *run) mathLibrary() *Table {
 	one := func(f func(float64) float64) *Func {
-		return fn(func(a []Value) Value { return f(numberArg(a, 0)) })
+		return singleResultFunc(func(a []Value) Value { return f(numberArg(a, 0)) })
 	}
 	choose := func(better func(a, b float64) bool) *Func {
-		return fn(func(a []Value) Value {
+		return singleResultFunc(func(a []Value) Value {
 			n := numberArg(a, 0)
 			for i := range a {
 				if other := numberArg(a, i); better(other, n) {
@@ -233,28 +233,28 @@ func (r *run) mathLibrary() *Table {
 			return n
 		})
 	}
-	return Library("math", map[string]Value{
+	return NewLibrary("math", map[string]Value{
 		"abs": one(math.Abs), "ceil": one(math.Ceil), "floor": one(math.Floor), "sqrt": one(math.Sqrt), "exp": one(math.Exp), "log": one(math.Log),
 		"max":  choose(func(a, b float64) bool { return a > b }),
 		"min":  choose(func(a, b float64) bool { return a < b }),
 		"huge": math.Inf(1), "pi": math.Pi,
-		"pow": fn(func(a []Value) Value { return r.pow(numberArg(a, 0), numberArg(a, 1)) }),
-		"fmod": fn(func(a []Value) Value {
+		"pow": singleResultFunc(func(a []Value) Value { return r.pow(numberArg(a, 0), numberArg(a, 1)) }),
+		"fmod": singleResultFunc(func(a []Value) Value {
 			x, y := numberArg(a, 0), numberArg(a, 1)
 			_, high := math.Frexp(x)
 			_, low := math.Frexp(y)
-			r.step(max(high-low, 0) / 4) // it subtracts once for each bit between them
+			r.chargeSteps(max(high-low, 0) / 4) // the cost grows with the difference of the exponents
 			return math.Mod(x, y)
 		}),
 	})
 }
 
 func (r *run) stringLibrary() *Table {
-	return Library("string", map[string]Value{
-		"len":   fn(func(a []Value) Value { return float64(len(stringArg(a, 0))) }),
-		"lower": fn(func(a []Value) Value { return r.chargeCopy(flipCase(stringArg(a, 0), 'A', 'Z')) }),
-		"upper": fn(func(a []Value) Value { return r.chargeCopy(flipCase(stringArg(a, 0), 'a', 'z')) }),
-		"sub": fn(func(a []Value) Value {
+	return NewLibrary("string", map[string]Value{
+		"len":   singleResultFunc(func(a []Value) Value { return float64(len(stringArg(a, 0))) }),
+		"lower": singleResultFunc(func(a []Value) Value { return r.chargeCopy(flipCase(stringArg(a, 0), 'A', 'Z')) }),
+		"upper": singleResultFunc(func(a []Value) Value { return r.chargeCopy(flipCase(stringArg(a, 0), 'a', 'z')) }),
+		"sub": singleResultFunc(func(a []Value) Value {
 			s := stringArg(a, 0)
 			numberArg(a, 1)
 			from, to := indexArg(a, 1, 1), indexArg(a, 2, -1)
@@ -270,7 +270,7 @@ func (r *run) stringLibrary() *Table {
 			}
 			return s[from-1 : to]
 		}),
-		"format": fn(func(a []Value) Value { return r.format(stringArg(a, 0), a[1:]) }),
+		"format": singleResultFunc(func(a []Value) Value { return r.stringFormat(stringArg(a, 0), a[1:]) }),
 	})
 }
 
@@ -294,12 +294,12 @@ func (r *run) chargeCopy(s string) string {
 }
 
 func (r *run) tableLibrary() *Table {
-	return Library("table", map[string]Value{
-		"getn": fn(func(a []Value) Value { return float64(tableArg(a).length()) }),
-		"maxn": fn(func(a []Value) Value {
+	return NewLibrary("table", map[string]Value{
+		"getn": singleResultFunc(func(a []Value) Value { return float64(tableArg(a).length()) }),
+		"maxn": singleResultFunc(func(a []Value) Value {
 			t := tableArg(a)
 			n := float64(len(t.list))
-			r.step(100 + len(t.fields))
+			r.chargeSteps(100 + len(t.fields))
 			for key := range t.fields {
 				if i, ok := key.(float64); ok {
 					n = max(n, i)
@@ -307,18 +307,18 @@ func (r *run) tableLibrary() *Table {
 			}
 			return n
 		}),
-		"insert": &Func{r.insert},
-		"remove": &Func{r.remove},
-		"concat": fn(func(a []Value) Value {
+		"insert": &Func{r.tableInsert},
+		"remove": &Func{r.tableRemove},
+		"concat": singleResultFunc(func(a []Value) Value {
 			t := tableArg(a)
 			between := ""
-			if At(a, 1) != nil {
+			if ValueAt(a, 1) != nil {
 				between = stringArg(a, 1)
 			}
 			var b strings.Builder
-			from, to := indexArg(a, 2, 1), lastIndex(t, a, 3)
+			from, to := indexArg(a, 2, 1), lastIndexArg(t, a, 3)
 			for i := from; i <= to; i++ {
-				r.step(1)
+				r.chargeSteps(1)
 				s, ok := ToString(t.Get(float64(i)))
 				if !ok {
 					Abort("invalid value at index %d in table for 'concat'", i)
@@ -334,7 +334,7 @@ func (r *run) tableLibrary() *Table {
 	})
 }
 
-func (r *run) insert(a []Value) []Value {
+func (r *run) tableInsert(a []Value) []Value {
 	t := tableArg(a)
 	n := t.length()
 	place := n + 1
@@ -344,15 +344,15 @@ func (r *run) insert(a []Value) []Value {
 	if len(a) < 2 || len(a) > 3 || place < 1 || place > n+1 {
 		Abort("wrong arguments to 'insert'")
 	}
-	r.step(n + 1 - place)
+	r.chargeSteps(n + 1 - place)
 	for i := n; i >= place; i-- {
 		t.Set(float64(i+1), t.Get(float64(i)))
 	}
-	r.set(t, float64(place), a[len(a)-1])
+	r.setTableField(t, float64(place), a[len(a)-1])
 	return nil
 }
 
-func (r *run) remove(a []Value) []Value {
+func (r *run) tableRemove(a []Value) []Value {
 	t := tableArg(a)
 	n := t.length()
 	place := indexArg(a, 1, n)
@@ -360,7 +360,7 @@ func (r *run) remove(a []Value) []Value {
 		return nil
 	}
 	removed := t.Get(float64(place))
-	r.step(n - place)
+	r.chargeSteps(n - place)
 	for i := place; i <= n; i++ {
 		t.Set(float64(i), t.Get(float64(i+1)))
 	}

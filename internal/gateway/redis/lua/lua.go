@@ -92,7 +92,7 @@ type Usage struct{ Steps, Bytes int }
 // error is an *Error.
 func (s *Script) Run(globals map[string]Value) (v Value, used Usage, err error) {
 	r := &run{}
-	r.globals = r.library()
+	r.globals = r.globalFunctions()
 	for name, g := range globals {
 		r.globals[name] = g
 	}
@@ -106,12 +106,12 @@ func (s *Script) Run(globals map[string]Value) (v Value, used Usage, err error) 
 			v, err = nil, raised
 		}
 	}()
-	return first(r.body(s.stmts, nil)), used, nil
+	return firstValue(r.execFunctionBody(s.stmts, nil)), used, nil
 }
 
-// body runs the statements of a function and returns its results.
-func (r *run) body(stmts []ast.Stmt, s *scope) []Value {
-	f, results := r.block(stmts, s)
+// execFunctionBody runs the statements of a function and returns its results.
+func (r *run) execFunctionBody(stmts []ast.Stmt, s *scope) []Value {
+	f, results := r.execBlock(stmts, s)
 	if f == broke {
 		Abort("no loop to break")
 	}
@@ -126,7 +126,7 @@ type run struct {
 	line          int // source line of the current call; 0 if pcall made the call
 }
 
-func (r *run) step(n int) {
+func (r *run) chargeSteps(n int) {
 	if r.steps += n; r.steps > stepsMax {
 		Abort("the script takes too long")
 	}
@@ -154,7 +154,7 @@ func (s *scope) find(name string) *scope {
 	return s
 }
 
-func (r *run) declare(name string, v Value, up *scope) *scope {
+func (r *run) declareLocal(name string, v Value, up *scope) *scope {
 	r.chargeMemory(64)
 	count := 1
 	if up != nil {
@@ -175,82 +175,82 @@ const (
 	returned
 )
 
-func (r *run) block(stmts []ast.Stmt, s *scope) (flow, []Value) {
-	r.enter()
-	defer r.leave()
+func (r *run) execBlock(stmts []ast.Stmt, s *scope) (flow, []Value) {
+	r.enterNesting()
+	defer r.leaveNesting()
 	for _, stmt := range stmts {
-		r.step(1)
+		r.chargeSteps(1)
 		if local, ok := stmt.(*ast.LocalAssignStmt); ok {
-			s = r.local(local, s)
+			s = r.execLocal(local, s)
 			continue
 		}
-		if f, results := r.stmt(stmt, s); f != normal {
+		if f, results := r.execStmt(stmt, s); f != normal {
 			return f, results
 		}
 	}
 	return normal, nil
 }
 
-func (r *run) enter() {
+func (r *run) enterNesting() {
 	if r.depth++; r.depth > depthMax {
 		Abort("the script is nested too deeply")
 	}
 }
 
-func (r *run) leave() { r.depth-- }
+func (r *run) leaveNesting() { r.depth-- }
 
-func (r *run) local(stmt *ast.LocalAssignStmt, s *scope) *scope {
+func (r *run) execLocal(stmt *ast.LocalAssignStmt, s *scope) *scope {
 	if stmt.LastLine() != 0 { // the parser sets that only for "local function", which may call itself
-		s = r.declare(stmt.Names[0], nil, s)
-		s.value = r.expr(stmt.Exprs[0], s)
+		s = r.declareLocal(stmt.Names[0], nil, s)
+		s.value = r.evalExpr(stmt.Exprs[0], s)
 		return s
 	}
-	values := r.exprs(stmt.Exprs, s)
+	values := r.evalExprList(stmt.Exprs, s)
 	for i, name := range stmt.Names {
-		s = r.declare(name, At(values, i), s)
+		s = r.declareLocal(name, ValueAt(values, i), s)
 	}
 	return s
 }
 
-func (r *run) stmt(stmt ast.Stmt, s *scope) (flow, []Value) {
+func (r *run) execStmt(stmt ast.Stmt, s *scope) (flow, []Value) {
 	switch stmt := stmt.(type) {
 	case *ast.AssignStmt:
-		r.assign(stmt, s)
+		r.execAssign(stmt, s)
 	case *ast.FuncCallStmt:
-		r.call(stmt.Expr.(*ast.FuncCallExpr), s)
+		r.evalCall(stmt.Expr.(*ast.FuncCallExpr), s)
 	case *ast.DoBlockStmt:
-		return r.block(stmt.Stmts, s)
+		return r.execBlock(stmt.Stmts, s)
 	case *ast.IfStmt:
-		if isTruthy(r.expr(stmt.Condition, s)) {
-			return r.block(stmt.Then, s)
+		if isTruthy(r.evalExpr(stmt.Condition, s)) {
+			return r.execBlock(stmt.Then, s)
 		}
-		return r.block(stmt.Else, s)
+		return r.execBlock(stmt.Else, s)
 	case *ast.ReturnStmt:
-		return returned, r.exprs(stmt.Exprs, s)
+		return returned, r.evalExprList(stmt.Exprs, s)
 	case *ast.BreakStmt:
 		return broke, nil
 	case *ast.WhileStmt:
-		return r.loop(func() (bool, flow, []Value) {
-			if !isTruthy(r.expr(stmt.Condition, s)) {
+		return r.execLoop(func() (bool, flow, []Value) {
+			if !isTruthy(r.evalExpr(stmt.Condition, s)) {
 				return false, normal, nil
 			}
-			f, results := r.block(stmt.Stmts, s)
+			f, results := r.execBlock(stmt.Stmts, s)
 			return true, f, results
 		})
 	case *ast.NumberForStmt:
-		return r.numericFor(stmt, s)
+		return r.execNumericFor(stmt, s)
 	case *ast.GenericForStmt:
-		return r.genericFor(stmt, s)
+		return r.execGenericFor(stmt, s)
 	default:
 		Abort("line %d: this statement is not supported", stmt.Line())
 	}
 	return normal, nil
 }
 
-// loop runs a body until it reports that the loop is over.
-func (r *run) loop(body func() (more bool, f flow, results []Value)) (flow, []Value) {
+// execLoop runs a body until it reports that the loop is over.
+func (r *run) execLoop(body func() (more bool, f flow, results []Value)) (flow, []Value) {
 	for {
-		r.step(1)
+		r.chargeSteps(1)
 		switch more, f, results := body(); {
 		case f == returned:
 			return f, results
@@ -260,44 +260,44 @@ func (r *run) loop(body func() (more bool, f flow, results []Value)) (flow, []Va
 	}
 }
 
-func (r *run) numericFor(stmt *ast.NumberForStmt, s *scope) (flow, []Value) {
-	i, limit, by := r.number(stmt.Init, s), r.number(stmt.Limit, s), 1.0
+func (r *run) execNumericFor(stmt *ast.NumberForStmt, s *scope) (flow, []Value) {
+	i, limit, by := r.evalNumber(stmt.Init, s), r.evalNumber(stmt.Limit, s), 1.0
 	if stmt.Step != nil {
-		by = r.number(stmt.Step, s)
+		by = r.evalNumber(stmt.Step, s)
 	}
 	i -= by // as Lua does, with its rounding
-	return r.loop(func() (bool, flow, []Value) {
+	return r.execLoop(func() (bool, flow, []Value) {
 		if i += by; !(by > 0 && i <= limit || !(by > 0) && limit <= i) {
 			return false, normal, nil
 		}
-		f, results := r.block(stmt.Stmts, r.declare(stmt.Name, i, s))
+		f, results := r.execBlock(stmt.Stmts, r.declareLocal(stmt.Name, i, s))
 		return true, f, results
 	})
 }
 
-// genericFor runs a for loop over an iterator, such as the result of pairs or ipairs.
-func (r *run) genericFor(stmt *ast.GenericForStmt, s *scope) (flow, []Value) {
-	iterator := r.exprs(stmt.Exprs, s)
-	next, state, key := function(At(iterator, 0)), At(iterator, 1), At(iterator, 2)
-	return r.loop(func() (bool, flow, []Value) {
+// execGenericFor runs a for loop over an iterator, such as the result of pairs or ipairs.
+func (r *run) execGenericFor(stmt *ast.GenericForStmt, s *scope) (flow, []Value) {
+	iterator := r.evalExprList(stmt.Exprs, s)
+	next, state, key := mustBeFunction(ValueAt(iterator, 0)), ValueAt(iterator, 1), ValueAt(iterator, 2)
+	return r.execLoop(func() (bool, flow, []Value) {
 		values := next.Call([]Value{state, key})
-		if key = At(values, 0); key == nil {
+		if key = ValueAt(values, 0); key == nil {
 			return false, normal, nil
 		}
 		inner := s
 		for i, name := range stmt.Names {
-			inner = r.declare(name, At(values, i), inner)
+			inner = r.declareLocal(name, ValueAt(values, i), inner)
 		}
-		f, results := r.block(stmt.Stmts, inner)
+		f, results := r.execBlock(stmt.Stmts, inner)
 		return true, f, results
 	})
 }
 
-// assign evaluates the targets, then the values, and assigns from right to left, as Lua does.
-func (r *run) assign(stmt *ast.AssignStmt, s *scope) {
+// execAssign evaluates the targets, then the values, and assigns from right to left, as Lua does.
+func (r *run) execAssign(stmt *ast.AssignStmt, s *scope) {
 	setters := make([]func(Value), len(stmt.Lhs))
 	for i, target := range stmt.Lhs {
-		r.step(1)
+		r.chargeSteps(1)
 		switch target := target.(type) {
 		case *ast.IdentExpr:
 			found := s.find(target.Value)
@@ -306,58 +306,58 @@ func (r *run) assign(stmt *ast.AssignStmt, s *scope) {
 			}
 			setters[i] = func(v Value) { found.value = v }
 		case *ast.AttrGetExpr:
-			object, key := r.operands(target.Object, target.Key, s)
+			object, key := r.evalOperands(target.Object, target.Key, s)
 			t, ok := object.(*Table)
 			if !ok {
 				Abort("line %d: attempt to index a value that is not a table", target.Line())
 			}
 			setters[i] = func(v Value) {
 				if len(setters) == 1 { // with several targets, an earlier assignment may have changed the variables
-					r.checkUnchanged(target.Object, object, s)
-					r.checkUnchanged(target.Key, key, s)
+					r.abortIfLocalChanged(target.Object, object, s)
+					r.abortIfLocalChanged(target.Key, key, s)
 				}
-				r.set(t, key, v)
+				r.setTableField(t, key, v)
 			}
 		default:
 			Abort("line %d: this cannot be assigned to", target.Line())
 		}
 	}
-	values := r.exprs(stmt.Rhs, s)
+	values := r.evalExprList(stmt.Rhs, s)
 	for i, set := range slices.Backward(setters) {
-		set(At(values, i))
+		set(ValueAt(values, i))
 	}
 }
 
-func (r *run) set(t *Table, key, v Value) {
+func (r *run) setTableField(t *Table, key, v Value) {
 	r.chargeMemory(64)
 	t.Set(key, v)
 }
 
-// exprs returns the values of a list of expressions. A call at its end adds all its results.
-func (r *run) exprs(list []ast.Expr, s *scope) []Value {
+// evalExprList returns the values of a list of expressions. A call at its end adds all its results.
+func (r *run) evalExprList(list []ast.Expr, s *scope) []Value {
 	values := make([]Value, 0, len(list))
 	for i, e := range list {
 		if call, ok := e.(*ast.FuncCallExpr); ok && i == len(list)-1 && !call.AdjustRet {
-			return append(values, r.call(call, s)...)
+			return append(values, r.evalCall(call, s)...)
 		}
-		values = append(values, r.expr(e, s))
+		values = append(values, r.evalExpr(e, s))
 	}
 	return values
 }
 
-// At returns list[i], or nil if the list is too short.
-func At(list []Value, i int) Value {
+// ValueAt returns list[i], or nil if the list is too short.
+func ValueAt(list []Value, i int) Value {
 	if i < len(list) {
 		return list[i]
 	}
 	return nil
 }
 
-func first(list []Value) Value { return At(list, 0) }
+func firstValue(list []Value) Value { return ValueAt(list, 0) }
 
 func isTruthy(v Value) bool { return v != nil && v != false }
 
-func function(v Value) *Func {
+func mustBeFunction(v Value) *Func {
 	f, ok := v.(*Func)
 	if !ok {
 		Abort("attempt to call a value that is not a function")
@@ -365,49 +365,49 @@ func function(v Value) *Func {
 	return f
 }
 
-func (r *run) call(e *ast.FuncCallExpr, s *scope) []Value {
+func (r *run) evalCall(e *ast.FuncCallExpr, s *scope) []Value {
 	if e.Func == nil {
 		Abort("line %d: methods are not supported", e.Line())
 	}
-	f, ok := r.expr(e.Func, s).(*Func)
+	f, ok := r.evalExpr(e.Func, s).(*Func)
 	if !ok {
-		Abort("line %d: attempt to call %s, which is not a function", e.Line(), describe(e.Func))
+		Abort("line %d: attempt to call %s, which is not a function", e.Line(), describeExpr(e.Func))
 	}
-	args := r.exprs(e.Args, s)
-	r.step(1 + len(args))
-	r.enter()
-	defer r.leave()
+	args := r.evalExprList(e.Args, s)
+	r.chargeSteps(1 + len(args))
+	r.enterNesting()
+	defer r.leaveNesting()
 	r.line = e.Line()
 	results := f.Call(args)
-	r.step(len(results))
+	r.chargeSteps(len(results))
 	for _, v := range results {
 		r.chargeString(v)
 	}
 	return results
 }
 
-// describe returns the name of a variable or field for an error message, or "a value".
-func describe(e ast.Expr) string {
+// describeExpr returns the name of a variable or field for an error message, or "a value".
+func describeExpr(e ast.Expr) string {
 	switch e := e.(type) {
 	case *ast.IdentExpr:
 		return e.Value
 	case *ast.AttrGetExpr:
 		if key, ok := e.Key.(*ast.StringExpr); ok {
-			return describe(e.Object) + "." + key.Value
+			return describeExpr(e.Object) + "." + key.Value
 		}
 	}
 	return "a value"
 }
 
-func (r *run) closure(e *ast.FunctionExpr, s *scope) *Func {
+func (r *run) newClosure(e *ast.FunctionExpr, s *scope) *Func {
 	if e.ParList.HasVargs {
 		Abort("line %d: '...' is not supported", e.Line())
 	}
 	return &Func{func(args []Value) []Value {
 		inner := s
 		for i, name := range e.ParList.Names {
-			inner = r.declare(name, At(args, i), inner)
+			inner = r.declareLocal(name, ValueAt(args, i), inner)
 		}
-		return r.body(e.Stmts, inner)
+		return r.execFunctionBody(e.Stmts, inner)
 	}}
 }

@@ -11,14 +11,14 @@ import (
 func show(v Value) string {
 	t, ok := v.(*Table)
 	if !ok {
-		return text(v)
+		return displayString(v)
 	}
 	parts := make([]string, len(t.list))
 	for i, v := range t.list {
 		parts[i] = show(v)
 	}
 	for key, v := range t.fields {
-		parts = append(parts, text(key)+"="+show(v))
+		parts = append(parts, displayString(key)+"="+show(v))
 	}
 	slices.Sort(parts[len(t.list):])
 	return "{" + strings.Join(parts, " ") + "}"
@@ -30,7 +30,7 @@ func run1(t *testing.T, source string) string {
 	if err != nil {
 		return "parse: " + err.Error()
 	}
-	v, _, err := s.Run(map[string]Value{"ARGV": List("5", "x")})
+	v, _, err := s.Run(map[string]Value{"ARGV": NewList("5", "x")})
 	if err != nil {
 		return "error: " + err.Error()
 	}

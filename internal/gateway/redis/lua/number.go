@@ -73,7 +73,7 @@ func (r *run) pow(x, y float64) float64 {
 	}
 	result, square := big.NewFloat(1).SetPrec(bits), big.NewFloat(x).SetPrec(bits)
 	for n := int(math.Abs(y)); n > 0; n >>= 1 {
-		if r.step(4); n&1 != 0 {
+		if r.chargeSteps(4); n&1 != 0 {
 			result.Mul(result, square)
 		}
 		square.Mul(square, square)
@@ -85,9 +85,9 @@ func (r *run) pow(x, y float64) float64 {
 	return n
 }
 
-// format is string.format for %d, %i, %u, %s, %f, %g, %e, %x, %X and %%, with flags and, of at
+// stringFormat is string.format for %d, %i, %u, %s, %f, %g, %e, %x, %X and %%, with flags and, of at
 // most two digits each, width and precision.
-func (r *run) format(layout string, args []Value) string {
+func (r *run) stringFormat(layout string, args []Value) string {
 	var b strings.Builder
 	for layout != "" {
 		plain, rest, found := strings.Cut(layout, "%")
@@ -96,7 +96,7 @@ func (r *run) format(layout string, args []Value) string {
 		if !found {
 			break
 		}
-		r.step(10)
+		r.chargeSteps(10)
 		if layout, found = strings.CutPrefix(rest, "%"); found {
 			b.WriteByte('%')
 			continue

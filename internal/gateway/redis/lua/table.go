@@ -18,11 +18,11 @@ type Table struct {
 	library string
 }
 
-// List returns a table with the values at the keys 1, 2, 3, …. No value may be nil.
-func List(values ...Value) *Table { return &Table{list: values} }
+// NewList returns a table with the values at the keys 1, 2, 3, …. No value may be nil.
+func NewList(values ...Value) *Table { return &Table{list: values} }
 
-// Library returns a read-only table. A script that reads another field is aborted.
-func Library(name string, values map[string]Value) *Table {
+// NewLibrary returns a read-only table. A script that reads another field is aborted.
+func NewLibrary(name string, values map[string]Value) *Table {
 	t := &Table{fields: make(map[Value]Value, len(values)), library: name}
 	for field, v := range values {
 		t.fields[field] = v
@@ -32,21 +32,21 @@ func Library(name string, values map[string]Value) *Table {
 
 // Get returns the value of a key, nil if there is none.
 func (t *Table) Get(key Value) Value {
-	if n, ok := position(key); ok && n <= float64(len(t.list)) {
+	if n, ok := asListIndex(key); ok && n <= float64(len(t.list)) {
 		return t.list[int(n)-1]
 	}
 	return t.fields[key]
 }
 
-// position returns key as a number, and reports whether it is a positive integer.
-func position(key Value) (float64, bool) {
+// asListIndex returns key as a number, and reports whether it is a positive integer.
+func asListIndex(key Value) (float64, bool) {
 	n, ok := key.(float64)
 	return n, ok && n >= 1 && n == math.Trunc(n)
 }
 
 // Set sets the value of a key. A nil removes it.
 func (t *Table) Set(key, v Value) {
-	n, positive := position(key)
+	n, positive := asListIndex(key)
 	t.shrunk = t.shrunk || v == nil
 	switch {
 	case key == nil || n != n:
@@ -54,7 +54,7 @@ func (t *Table) Set(key, v Value) {
 	case t.library != "":
 		Abort("Attempt to modify a readonly table")
 	case positive && n <= float64(len(t.list)):
-		t.replace(int(n)-1, v)
+		t.setListElement(int(n)-1, v)
 	case positive && n == float64(len(t.list)+1) && v != nil:
 		t.list = append(t.list, v)
 		for next := n + 1; t.fields[next] != nil; next++ {
@@ -66,7 +66,7 @@ func (t *Table) Set(key, v Value) {
 	}
 }
 
-func (t *Table) replace(i int, v Value) {
+func (t *Table) setListElement(i int, v Value) {
 	if t.list[i] == nil {
 		t.gaps--
 	}
@@ -89,7 +89,7 @@ func (t *Table) setField(key, v Value) {
 	default:
 		t.fields[key] = v
 	}
-	if _, positive := position(key); positive {
+	if _, positive := asListIndex(key); positive {
 		t.sparse += len(t.fields) - before
 	}
 }
@@ -102,23 +102,23 @@ func (t *Table) length() int {
 	return len(t.list)
 }
 
-// next implements Lua's next function, for lists and for tables with one key.
-func (r *run) next(args []Value) []Value {
-	t, after := tableArg(args), At(args, 1)
+// luaNext implements Lua's next function, for lists and for tables with one key.
+func (r *run) luaNext(args []Value) []Value {
+	t, after := tableArg(args), ValueAt(args, 1)
 	if size := len(t.list) - t.gaps + len(t.fields); size > 1 && (len(t.fields) > 0 || t.scattered) {
 		Abort("pairs and next are supported only for lists: the order of other keys is not that of Redis")
 	}
-	from, inList := position(after)
+	from, inList := asListIndex(after)
 	if after != nil && t.Get(after) == nil && !t.shrunk {
 		Abort("invalid key to 'next'")
 	}
 	for i := int(min(from, float64(len(t.list)))); (inList || after == nil) && i < len(t.list); i++ {
-		if r.step(1); t.list[i] != nil {
+		if r.chargeSteps(1); t.list[i] != nil {
 			return []Value{float64(i + 1), t.list[i]}
 		}
 	}
 	if after == nil {
-		r.step(100) // the map may once have been large
+		r.chargeSteps(100) // the map may once have been large
 		for key, v := range t.fields {
 			return []Value{key, v}
 		}
