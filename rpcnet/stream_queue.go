@@ -225,7 +225,7 @@ func StreamError(err error) error {
 	if t, ok := errors.AsType[*quic.TransportError](err); ok && !t.Remote && t.ErrorCode.IsCryptoError() {
 		refusal := wire.Errorf(wire.Code_NOT_AUTHORISED, "the other end could not be authenticated (%v); check that both sides use the same CA and that its certificate has not expired", t)
 		if stranger, ok := errors.AsType[x509.UnknownAuthorityError](t); ok {
-			return &wire.CausedError{Err: refusal, Cause: stranger}
+			return refusal.WithCause(stranger)
 		}
 		return refusal
 	}

@@ -83,7 +83,7 @@ func (s *Session) OpenStream(ctx context.Context, method string, argument []byte
 }
 
 func streamExpired(cause error) error {
-	return &wire.CausedError{Err: wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the stream's context has ended"), Cause: cause}
+	return wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the stream's context has ended").WithCause(cause)
 }
 
 // endUnopened ends the stream with a timeout unless it has been opened.
@@ -92,10 +92,7 @@ func (b *ByteStream) endUnopened() {
 	begun := b.begun
 	b.mu.Unlock()
 	if !begun {
-		b.end(&wire.CausedError{
-			Err:   wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the session's owner did not open the stream within %v", streamOpenTime),
-			Cause: context.DeadlineExceeded,
-		})
+		b.end(wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the session's owner did not open the stream within %v", streamOpenTime).WithCause(context.DeadlineExceeded))
 	}
 }
 

@@ -201,7 +201,7 @@ func (c *Client) connect(ctx context.Context) error {
 		}
 		if ctx.Err() != nil {
 			e := wire.Errorf(wire.Code_UNAVAILABLE, "none of %v answered: %v; check that the addresses are user ports of a running cluster", c.cfg.Addrs, last)
-			return &wire.CausedError{Err: e, Cause: cmp.Or(given.Err(), context.DeadlineExceeded)}
+			return e.WithCause(cmp.Or(given.Err(), context.DeadlineExceeded))
 		}
 	}
 }

@@ -42,7 +42,7 @@ func (m *sessionMachine) setCredentials(now time.Duration, credentials []byte, e
 	switch {
 	case m.ended != nil:
 	case err != nil:
-		m.end(&wire.CausedError{Err: wire.Errorf(refusal.Code, "%s; %v", refusal.Message, err), Cause: err})
+		m.end(wire.Errorf(refusal.Code, "%s; %v", refusal.Message, err).WithCause(err))
 	default:
 		m.cfg.credentials = credentials
 		m.standby.drop() // it carries the former credentials

@@ -242,7 +242,7 @@ func interruptedErr(p *call, why error) error {
 		return why
 	}
 	e := wire.AsError(why)
-	return &wire.CausedError{Err: wire.Errorf(e.Code, "%s; whether the write took effect is not known", e.Message), Cause: why}
+	return wire.Errorf(e.Code, "%s; whether the write took effect is not known", e.Message).WithCause(why)
 }
 
 // leave detaches from the session or closes it. The frame is sent on the

@@ -326,7 +326,7 @@ func expiredErr(p *call, cause error) error {
 	if p.lastErr != nil {
 		msg += "; the last refusal was: " + p.lastErr.Error()
 	}
-	return &wire.CausedError{Err: wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "%s", msg), Cause: cause}
+	return wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "%s", msg).WithCause(cause)
 }
 
 // popCall removes and returns the first call of a list. An emptied list keeps its

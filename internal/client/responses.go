@@ -55,7 +55,7 @@ func errorOf(resp *wire.Response) *wire.Error {
 // first looks to the caller like one that passed here.
 func outcomeOf(resp *wire.Response) error {
 	if resp.GetCode() == wire.Code_DEADLINE_EXCEEDED {
-		return &wire.CausedError{Err: errorOf(resp), Cause: context.DeadlineExceeded}
+		return errorOf(resp).WithCause(context.DeadlineExceeded)
 	}
 	return errorOf(resp)
 }

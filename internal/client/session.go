@@ -240,8 +240,5 @@ func (s *Session) leave(ctx context.Context, how leaving, want *wire.Error) erro
 // unconfirmedLeaveErr returns the error for a Detach or Close that the owner
 // did not confirm in time.
 func unconfirmedLeaveErr(cause error) error {
-	return &wire.CausedError{
-		Err:   wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the session's owner did not answer in time; the session may live on until its TTL runs out"),
-		Cause: cause,
-	}
+	return wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the session's owner did not answer in time; the session may live on until its TTL runs out").WithCause(cause)
 }

@@ -165,7 +165,7 @@ func (s *Session) awaitReady(ctx context.Context) error {
 		e.Message += "; the last error: " + last.Error()
 	}
 	s.mu.Unlock()
-	err := &wire.CausedError{Err: e, Cause: cause}
+	err := e.WithCause(cause)
 	s.stop(err)
 	return err
 }

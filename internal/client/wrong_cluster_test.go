@@ -59,7 +59,7 @@ func TestSessionEndsWithItsCluster(t *testing.T) {
 	// Also if the new cluster has certificates of its own.
 	s = attached(t)
 	refusal := wire.Errorf(wire.Code_NOT_AUTHORISED, "the other end could not be authenticated")
-	outage(t, s, func(string) error { return &wire.CausedError{Err: refusal, Cause: x509.UnknownAuthorityError{}} })
+	outage(t, s, func(string) error { return refusal.WithCause(x509.UnknownAuthorityError{}) })
 	if wire.CodeOf(s.m.ended) != wire.Code_NOT_AUTHORISED {
 		t.Errorf("the session has ended with %v", s.m.ended)
 	}

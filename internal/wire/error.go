@@ -25,6 +25,13 @@ func Errorf(code Code, format string, args ...any) *Error {
 	return &Error{Code: code, Message: err.Error(), Cause: errors.Unwrap(err)}
 }
 
+// WithCause returns a copy of e with another Cause.
+func (e *Error) WithCause(cause error) *Error {
+	c := *e
+	c.Cause = cause
+	return &c
+}
+
 // Unwrap returns the Cause.
 func (e *Error) Unwrap() error { return e.Cause }
 
@@ -146,13 +153,3 @@ func (c Code) Retryable() bool {
 	}
 	return false
 }
-
-// CausedError combines an Error with its cause, such as a context's error.
-// errors.Is and errors.As find both.
-type CausedError struct {
-	Err   *Error
-	Cause error
-}
-
-func (e *CausedError) Error() string   { return e.Err.Error() }
-func (e *CausedError) Unwrap() []error { return []error{e.Err, e.Cause} }
