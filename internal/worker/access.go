@@ -32,13 +32,13 @@ var (
 	errGrantExpired = wire.Errorf(wire.Code_TOKEN_EXPIRED, "the client's credentials have expired: attach with new ones")
 )
 
-// add registers a client that a session serves. s.mu is held.
-func (a *access) add(s *session, att *attachment) {
+// addClient registers a client that a session serves. s.mu is held.
+func (a *access) addClient(s *session, att *attachment) {
 	if us := att.grant.GetExpiresUs(); us != 0 {
 		att.expiry = a.w.cfg.Clock.AfterFunc(time.UnixMicro(us).Sub(a.w.cfg.Wall()), func() {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			s.shutOut(att, errGrantExpired)
+			s.disconnectClient(att, errGrantExpired)
 		})
 	}
 	identity := att.grant.GetIdentity()
@@ -50,7 +50,7 @@ func (a *access) add(s *session, att *attachment) {
 	if a.byIdentity == nil {
 		a.byIdentity, a.listeners = map[string]map[*attachment]*session{}, [2]map[string]int{{}, {}}
 	}
-	a.countListener(att, 1)
+	a.adjustListenerCounts(att, 1)
 	if identity != "" {
 		if a.byIdentity[identity] == nil {
 			a.byIdentity[identity] = map[*attachment]*session{}
@@ -59,8 +59,8 @@ func (a *access) add(s *session, att *attachment) {
 	}
 }
 
-// remove undoes add. The session's mutex is held.
-func (a *access) remove(att *attachment) {
+// removeClient undoes add. The session's mutex is held.
+func (a *access) removeClient(att *attachment) {
 	if att.expiry != nil {
 		att.expiry.Stop()
 	}
@@ -70,14 +70,14 @@ func (a *access) remove(att *attachment) {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.countListener(att, -1)
+	a.adjustListenerCounts(att, -1)
 	if delete(a.byIdentity[identity], att); len(a.byIdentity[identity]) == 0 {
 		delete(a.byIdentity, identity)
 	}
 }
 
-// countListener adds n to the listener counts of att's identity and address. a.mu is held.
-func (a *access) countListener(att *attachment, n int) {
+// adjustListenerCounts adds n to the listener counts of att's identity and address. a.mu is held.
+func (a *access) adjustListenerCounts(att *attachment, n int) {
 	if !att.listens {
 		return
 	}
@@ -99,8 +99,8 @@ func denialError(st *store.Store, session string, loc *wire.Location, g *wire.Gr
 	return nil
 }
 
-// valid reports whether a grant has neither expired nor been revoked, by the local state machine.
-func (a *access) valid(session string, g *wire.Grant) (ok bool) {
+// isGrantValid reports whether a grant has neither expired nor been revoked, by the local state machine.
+func (a *access) isGrantValid(session string, g *wire.Grant) (ok bool) {
 	if us := g.GetExpiresUs(); us != 0 && us <= a.w.cfg.Wall().UnixMicro() {
 		return false
 	}
@@ -108,9 +108,9 @@ func (a *access) valid(session string, g *wire.Grant) (ok bool) {
 	return ok
 }
 
-// confirm returns REVOKED if a grant is still revoked after the local state
+// checkNotRevoked returns REVOKED if a grant is still revoked after the local state
 // machine has caught up with the log.
-func (a *access) confirm(ctx context.Context, session string, g *wire.Grant) error {
+func (a *access) checkNotRevoked(ctx context.Context, session string, g *wire.Grant) error {
 	revoked := func() (yes bool) {
 		a.w.cfg.View(func(st *store.Store) { yes = st.Revoked(session, g.GetIdentity(), g.GetIssuedUs()) })
 		return yes
@@ -129,7 +129,7 @@ func (a *access) confirm(ctx context.Context, session string, g *wire.Grant) err
 // checkListener returns an error if a listener that was just added lacks access
 // or exceeds a quota.
 func (a *access) checkListener(session string, g *wire.Grant) *wire.Error {
-	if !a.valid(session, g) {
+	if !a.isGrantValid(session, g) {
 		return errCheckAgain
 	}
 	a.mu.Lock()
@@ -151,7 +151,7 @@ func (a *access) forEachSession(id, identity string, f func(*session, []*attachm
 	var sessions []*session
 	switch {
 	case id != "":
-		if s := a.w.lookup(id); s != nil {
+		if s := a.w.findSession(id); s != nil {
 			sessions = []*session{s}
 		}
 	case identity != "":
@@ -178,11 +178,11 @@ func (a *access) forEachSession(id, identity string, f func(*session, []*attachm
 	}
 }
 
-// enforce expels the clients of a session and an identity whose access the local state machine
+// expelDeniedClients expels the clients of a session and an identity whose access the local state machine
 // denies. An empty id or identity stands for all.
-func (a *access) enforce(id, identity string) {
-	for _, sb := range a.w.standbys.matching(id, identity) {
-		a.checkStandby(sb)
+func (a *access) expelDeniedClients(id, identity string) {
+	for _, sb := range a.w.standbys.listMatching(id, identity) {
+		a.endStandbyIfDenied(sb)
 	}
 	a.forEachSession(id, identity, func(s *session, clients []*attachment) {
 		denied := make([]*wire.Error, len(clients))
@@ -200,15 +200,15 @@ func (a *access) enforce(id, identity string) {
 	})
 }
 
-// checkStandby ends a standby whose access the local state machine denies.
-func (a *access) checkStandby(sb *standby) {
+// endStandbyIfDenied ends a standby whose access the local state machine denies.
+func (a *access) endStandbyIfDenied(sb *standby) {
 	sb.mu.Lock()
 	defer sb.mu.Unlock()
 	var why *wire.Error
 	id := sb.req.GetSession()
 	a.w.cfg.View(func(st *store.Store) { why = denialError(st, id, st.Location(id), sb.att.grant) })
 	if why != nil && !sb.over {
-		sb.end(errCheckAgain.Code, errCheckAgain.Message)
+		sb.disconnectLocked(errCheckAgain.Code, errCheckAgain.Message)
 	}
 }
 
@@ -235,7 +235,7 @@ func (w *Worker) Clients(id, identity string) (list []Client) {
 // state machine denies, without waiting for its events. If instance is set, that client's stream
 // ends with REVOKED in any case.
 func (w *Worker) Enforce(id, identity string, instance []byte) {
-	w.access.enforce(id, identity)
+	w.access.expelDeniedClients(id, identity)
 	if len(instance) == 0 {
 		return
 	}

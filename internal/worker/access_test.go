@@ -41,11 +41,11 @@ func TestListenerOfAFormerSession(t *testing.T) {
 	}}})
 	listener.attached()
 	w.idle("a", "s")
-	row, s := w.row("s"), w.workers["a"].lookup("s")
+	row, s := w.row("s"), w.workers["a"].findSession("s")
 	row.Epoch++
 	row.FirstEpoch = row.GetEpoch()
 	s.mu.Lock()
-	s.rebuild(&wire.Result{Row: row, Position: s.act.last + 1})
+	s.rebuildActivation(&wire.Result{Row: row, Position: s.act.last + 1})
 	s.mu.Unlock()
 	listener.bye(wire.Code_MOVED)
 }

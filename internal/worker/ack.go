@@ -32,9 +32,9 @@ func (s *session) hasReplyRoom(q *queue, b *batch, r *request) bool {
 // not be cached, and requests an acknowledgement from the client. s.mu is held.
 func (s *session) refuseCacheFull(q *queue, r *request) {
 	delete(q.bySeq, r.seq)
-	s.reply(q, r, &wire.Response{Code: wire.Code_REPLY_CACHE_FULL, Message: refusalMessage(wire.Code_REPLY_CACHE_FULL)})
+	s.sendResponse(q, r, &wire.Response{Code: wire.Code_REPLY_CACHE_FULL, Message: refusalMessage(wire.Code_REPLY_CACHE_FULL)})
 	s.requestAck(q)
-	s.runReads(q)
+	s.startReadyQueries(q)
 }
 
 // requestAck requests an acknowledgement of replies and pushes from a client.
@@ -53,7 +53,7 @@ const idleReplyBytesMax = wire.DetachedReplyBytesMax / wire.ClientWindowsMax
 // requestAckOfLargeReplies is requestAck for a member above idleReplyBytesMax. s.mu is held.
 func (s *session) requestAckOfLargeReplies(q *queue) {
 	win := s.act.windows[q.att.name]
-	if !s.act.shared() || win == nil {
+	if !s.act.isShared() || win == nil {
 		return
 	}
 	bytes := 0
@@ -69,7 +69,7 @@ func (s *session) requestAckOfLargeReplies(q *queue) {
 // proposes an Ack unless a queued write will carry the acknowledgement. s.mu is
 // held.
 func (s *session) handleAck(q *queue, f *wire.PushAck) {
-	s.notePushAck(q, f.GetSeq())
+	s.handlePushAck(q, f.GetSeq())
 	q.acked = max(q.acked, f.GetAck())
 	if q.att.listens {
 		return
@@ -81,18 +81,18 @@ func (s *session) handleAck(q *queue, f *wire.PushAck) {
 	if q.acking {
 		return
 	}
-	if !s.owesAck(q) || len(q.waiting) > 0 {
+	if !s.hasAckToCommit(q) || len(q.waiting) > 0 {
 		q.ackWanted = false // the client has responded; if that frees nothing, the next refusal requests again
 		return
 	}
 	q.acking = true
 	epoch := s.act.epoch
 	var ack wire.Ack
-	s.enqueue(op{
+	s.enqueueOp(op{
 		park: true,
 		build: func(s *session) []*wire.Command {
 			q.acking = false
-			if s.act == nil || s.act.epoch != epoch || s.act.numbers[q.att.name] == 0 || !s.owesAck(q) {
+			if s.act == nil || s.act.epoch != epoch || s.act.numbers[q.att.name] == 0 || !s.hasAckToCommit(q) {
 				return nil
 			}
 			q.ackWanted = false
@@ -109,25 +109,25 @@ func (s *session) handleAck(q *queue, f *wire.PushAck) {
 			}
 			s.act.ackPushes(ack.GetClient(), ack.GetPushAck())
 			if win := s.act.windows[q.att.name]; win != nil {
-				s.act.acknowledge(win, ack.GetAck())
+				s.act.ackReplies(win, ack.GetAck())
 			}
 			s.act.change, s.act.last = res[0].GetAfter(), res[0].GetPosition()
 		},
 	})
 }
 
-// notePushAck records that the client has received the pushes up to seq, and
+// handlePushAck records that the client has received the pushes up to seq, and
 // sends the pushes that flow control held back. s.mu is held.
-func (s *session) notePushAck(q *queue, seq uint64) {
+func (s *session) handlePushAck(q *queue, seq uint64) {
 	q.received = max(q.received, seq)
 	if q.att.pushAcked = max(q.att.pushAcked, seq); q.att.sent+1 < s.act.next && !s.stale && s.freeze == nil {
 		s.sendPushes(q.att)
 	}
 }
 
-// owesAck reports whether the client's acknowledgements are worth committing:
+// hasAckToCommit reports whether the client's acknowledgements are worth committing:
 // they cover pushes in the outbox, or the worker requested them for replies.
-func (s *session) owesAck(q *queue) bool {
+func (s *session) hasAckToCommit(q *queue) bool {
 	win := s.act.windows[q.att.name]
 	if win == nil {
 		return false
@@ -148,19 +148,19 @@ const (
 // that frees jointAckPushesMin pushes. A member that receives nothing does no
 // harm: a full outbox drops its oldest pushes. s.mu is held.
 func (s *session) proposeJointAck() {
-	if s.jointAckQueued || len(s.act.outbox) < jointAckPushesMin || s.receivedByAll() < s.act.outbox[jointAckPushesMin-1].GetSeq() {
+	if s.jointAckQueued || len(s.act.outbox) < jointAckPushesMin || s.lastPushReceivedByAll() < s.act.outbox[jointAckPushesMin-1].GetSeq() {
 		return
 	}
 	s.jointAckQueued = true
 	var cmds []*wire.Command
-	s.enqueue(op{
+	s.enqueueOp(op{
 		park: true,
 		build: func(s *session) []*wire.Command {
 			s.jointAckQueued = false
 			if s.act == nil {
 				return nil
 			}
-			upTo := s.receivedByAll()
+			upTo := s.lastPushReceivedByAll()
 			for name, q := range s.members() {
 				if win := s.act.windows[name]; win != nil && s.act.numbers[name] != 0 && win.pushAck < upTo {
 					cmds = append(cmds, &wire.Command{Kind: &wire.Command_Ack{Ack: &wire.Ack{
@@ -186,9 +186,9 @@ func (s *session) proposeJointAck() {
 	})
 }
 
-// receivedByAll returns the highest push that all attached clients have
+// lastPushReceivedByAll returns the highest push that all attached clients have
 // acknowledged.
-func (s *session) receivedByAll() uint64 {
+func (s *session) lastPushReceivedByAll() uint64 {
 	low := s.act.next - 1
 	for name := range s.act.numbers {
 		if q := s.queues[name]; q != nil {

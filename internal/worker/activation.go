@@ -48,7 +48,7 @@ type activation struct {
 	since     uint64
 }
 
-func (a *activation) shared() bool { return a.ttlUS == 0 }
+func (a *activation) isShared() bool { return a.ttlUS == 0 }
 
 // pushFrame returns the frame that delivers p to a client.
 func (a *activation) pushFrame(p *wire.Push) *wire.ServerFrame {
@@ -85,8 +85,8 @@ func newActivation(row *wire.SessionRow, position uint64) *activation {
 		first:   position,
 		last:    position,
 
-		lostTwice: lostTwice(row.GetHistory()),
-		lostRun:   lostRun(row),
+		lostTwice: lastTwoOwnersCrashed(row.GetHistory()),
+		lostRun:   handlerRunningAtCrash(row),
 	}
 	if !row.GetShared() {
 		a.ttlUS = row.GetTtlUs()
@@ -114,17 +114,17 @@ func newActivation(row *wire.SessionRow, position uint64) *activation {
 	return a
 }
 
-// advance applies a committed Write or Cancel of this worker, whose result followed the
+// applyCommand applies a committed Write or Cancel of this worker, whose result followed the
 // activation without a gap.
-func (a *activation) advance(cmd *wire.Command, res *wire.Result) {
+func (a *activation) applyCommand(cmd *wire.Command, res *wire.Result) {
 	a.change, a.last = res.GetAfter(), res.GetPosition()
 	if c := cmd.GetCancel(); c != nil {
-		a.record(c.GetClient(), c.GetSeq(), c.GetAck(), res.GetReply())
+		a.cacheReply(c.GetClient(), c.GetSeq(), c.GetAck(), res.GetReply())
 		return
 	}
 	w := cmd.GetWrite()
 	for _, c := range w.GetChanges() {
-		a.put(c)
+		a.applyChange(c)
 	}
 	if w.GetRan() != nil {
 		a.dropAlarm(w.GetRan().GetName())
@@ -139,7 +139,7 @@ func (a *activation) advance(cmd *wire.Command, res *wire.Result) {
 			a.windows[string(client)] = &window{replies: map[uint64]*wire.Reply{}}
 		}
 	}
-	a.record(client, w.GetSeq(), w.GetAck(), w.GetReply())
+	a.cacheReply(client, w.GetSeq(), w.GetAck(), w.GetReply())
 	a.ackPushes(w.GetClient(), w.GetPushAck())
 	for _, p := range w.GetPushes() {
 		a.outbox = append(a.outbox, &wire.Push{Seq: a.next, Payload: p})
@@ -160,24 +160,24 @@ func (a *activation) trimOutbox() {
 	a.outbox = a.outbox[kept:]
 }
 
-// identity returns a client's identity, from the application's authorization.
-func (a *activation) identity(client string) string {
+// clientIdentity returns a client's identity, from the application's authorization.
+func (a *activation) clientIdentity(client string) string {
 	if win := a.windows[client]; win != nil {
 		return win.identity
 	}
 	return ""
 }
 
-// version returns an immutable copy of the current state. All queries between
+// stateSnapshot returns an immutable copy of the current state. All queries between
 // two writes share it. The session's mutex is held.
-func (a *activation) version() *btree.Map[string, []byte] {
+func (a *activation) stateSnapshot() *btree.Map[string, []byte] {
 	if a.queried == nil {
 		a.queried = a.state.Copy()
 	}
 	return a.queried
 }
 
-func (a *activation) put(c *wire.Change) {
+func (a *activation) applyChange(c *wire.Change) {
 	a.queried = nil
 	if c.GetDelete() {
 		if old, ok := a.state.Delete(c.GetKey()); ok {
@@ -193,9 +193,9 @@ func (a *activation) put(c *wire.Change) {
 	}
 }
 
-// firstPush returns the seq of the next push for a client that has been sent
+// nextPushAfter returns the seq of the next push for a client that has been sent
 // all pushes up to sent.
-func (a *activation) firstPush(sent uint64) uint64 {
+func (a *activation) nextPushAfter(sent uint64) uint64 {
 	for _, p := range a.outbox {
 		if p.GetSeq() > sent {
 			return p.GetSeq()
@@ -204,19 +204,19 @@ func (a *activation) firstPush(sent uint64) uint64 {
 	return a.next
 }
 
-// record stores the reply to seq in the client's window, and drops the replies
+// cacheReply stores the reply to seq in the client's window, and drops the replies
 // below ack.
-func (a *activation) record(client []byte, seq, ack uint64, reply *wire.Reply) {
+func (a *activation) cacheReply(client []byte, seq, ack uint64, reply *wire.Reply) {
 	win := a.windows[string(client)]
 	if win == nil {
 		return
 	}
 	win.last = max(win.last, seq)
 	win.replies[seq] = reply
-	a.acknowledge(win, ack)
+	a.ackReplies(win, ack)
 }
 
-func (a *activation) acknowledge(win *window, ack uint64) {
+func (a *activation) ackReplies(win *window, ack uint64) {
 	if ack <= win.ack {
 		return
 	}

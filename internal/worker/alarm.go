@@ -79,7 +79,7 @@ type alarms struct {
 	alone map[string]bool
 }
 
-func (a *alarms) add(session string) {
+func (a *alarms) trackSession(session string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.alone == nil {
@@ -88,7 +88,7 @@ func (a *alarms) add(session string) {
 	a.alone[session] = true
 }
 
-func (a *alarms) drain() []string {
+func (a *alarms) takeSessions() []string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	ids := make([]string, 0, len(a.alone))
@@ -103,13 +103,13 @@ func (a *alarms) drain() []string {
 // idle sessions.
 func (w *Worker) watchAlarms() {
 	for env.Sleep(w.ctx, w.cfg.Clock, alarmsEvery) == nil {
-		for _, id := range w.alarms.drain() {
-			if s := w.lookup(id); s != nil {
+		for _, id := range w.alarms.takeSessions() {
+			if s := w.findSession(id); s != nil {
 				s.mu.Lock()
 				if s.busy || s.freeze != nil {
-					w.alarms.add(id)
+					w.alarms.trackSession(id)
 				} else {
-					s.dropIfIdle()
+					s.deactivateIfIdle()
 				}
 				s.mu.Unlock()
 			}
@@ -119,43 +119,43 @@ func (w *Worker) watchAlarms() {
 		}
 		var due []store.Summary
 		until := w.cfg.LogTime() + uint64(alarmAhead.Microseconds())
-		w.cfg.View(func(st *store.Store) { due = st.DueAlarms(w.owner(), until, alarmsAtOnce) })
+		w.cfg.View(func(st *store.Store) { due = st.DueAlarms(w.selfAsOwner(), until, alarmsAtOnce) })
 		for _, sum := range due {
-			if s := w.lookup(sum.ID); s == nil || !s.active() {
-				w.withSession(sum.ID, func(s *session) { s.enqueue(wakeOp(sum)) })
+			if s := w.findSession(sum.ID); s == nil || !s.isActive() {
+				w.withSession(sum.ID, func(s *session) { s.enqueueOp(activateOp(sum)) })
 			}
 		}
 	}
 }
 
-func (s *session) active() bool {
+func (s *session) isActive() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.act != nil || s.busy || s.freeze != nil
 }
 
-// dropIfIdle drops the activation if no client is attached. It keeps it if
+// deactivateIfIdle drops the activation if no client is attached. It keeps it if
 // there is a listener, a queued call or an alarm that is due soon, also by the
 // local state machine, which may lag. s.mu is held.
-func (s *session) dropIfIdle() {
+func (s *session) deactivateIfIdle() {
 	if s.act == nil || len(s.act.numbers) > 0 {
 		return
 	}
 	const why = "no client is attached"
 	for name, q := range s.members() { // they would never be served
 		q.att.link.Bye(wire.Code_NOT_ATTACHED, why)
-		s.remove(name)
+		s.removeClient(name)
 	}
-	if listeners := len(s.queues); listeners == 0 && len(s.calls) == 0 && !s.alarmSoon() {
-		s.drop(wire.Code_NOT_ATTACHED, why)
+	if listeners := len(s.queues); listeners == 0 && len(s.calls) == 0 && !s.hasAlarmDueSoon() {
+		s.deactivate(wire.Code_NOT_ATTACHED, why)
 		return
 	}
 	if s.w.app.Hooks().Alarm {
-		s.w.alarms.add(s.id)
+		s.w.alarms.trackSession(s.id)
 	}
 }
 
-func (s *session) alarmSoon() bool {
+func (s *session) hasAlarmDueSoon() bool {
 	if !s.w.app.Hooks().Alarm {
 		return false
 	}
@@ -171,8 +171,8 @@ func (s *session) alarmSoon() bool {
 	return behind
 }
 
-// wakeOp activates a session of this worker that has no attached client.
-func wakeOp(sum store.Summary) op {
+// activateOp activates a session of this worker that has no attached client.
+func activateOp(sum store.Summary) op {
 	return op{
 		build: func(s *session) []*wire.Command {
 			if s.act != nil {
@@ -191,8 +191,8 @@ func wakeOp(sum store.Summary) op {
 			if err != nil || res[0].GetCode() != wire.Code_OK || s.freeze != nil || sum.Owner.GetIncarnation() != s.w.Incarnation() {
 				return
 			}
-			s.rebuild(res[0])
-			s.detachOrphans()
+			s.rebuildActivation(res[0])
+			s.detachClientsWithoutStream()
 		},
 	}
 }
@@ -221,10 +221,10 @@ func (r *alarmTimer) stop() {
 	*r = alarmTimer{}
 }
 
-// nextBatch returns the next batch to run. Clients, alarms and calls of nodes
+// takeNextBatch returns the next batch to run. Clients, alarms and calls of nodes
 // take turns. s.mu is held.
-func (s *session) nextBatch() *batch {
-	next := [...]func() *batch{s.nextClientBatch, s.nextAlarm, s.nextCall}
+func (s *session) takeNextBatch() *batch {
+	next := [...]func() *batch{s.takeClientBatch, s.takeAlarmOrSetTimer, s.takeNodeCallBatch}
 	for range next {
 		s.turn = (s.turn + 1) % len(next)
 		if b := next[s.turn](); b != nil {
@@ -234,9 +234,9 @@ func (s *session) nextBatch() *batch {
 	return nil
 }
 
-// nextAlarm returns a batch for the first alarm if it is due. Otherwise it sets
+// takeAlarmOrSetTimer returns a batch for the first alarm if it is due. Otherwise it sets
 // the timer.
-func (s *session) nextAlarm() *batch {
+func (s *session) takeAlarmOrSetTimer() *batch {
 	if s.act == nil || !s.w.app.Hooks().Alarm {
 		return nil
 	}
@@ -300,7 +300,7 @@ func (r *alarmTimer) recordAttempt(a *wire.Alarm, t alarmAttempt) {
 // this node stops serving the session: the next owner runs the alarm.
 func (b *batch) runAlarm() {
 	a := b.alarm
-	w := b.invoke(b.reqs[0], newOverlay(b.act, 1), "alarm "+a.GetName(), b.act.opener)
+	w := b.invokeHandler(b.reqs[0], newOverlay(b.act, 1), "alarm "+a.GetName(), b.act.opener)
 	if w == nil {
 		return
 	}
@@ -311,21 +311,21 @@ func (b *batch) runAlarm() {
 	b.addWrite(w)
 }
 
-// resolveAlarm handles the log's result for an alarm. s.mu is held.
-func (b *batch) resolveAlarm(res []*wire.Result, err error) {
+// handleAlarmResult handles the log's result for an alarm. s.mu is held.
+func (b *batch) handleAlarmResult(res []*wire.Result, err error) {
 	s := b.s
 	if s.act != b.act {
 		return
 	}
 	if err != nil {
 		if code := wire.CodeOf(err); code == wire.Code_SHUTTING_DOWN {
-			s.drop(code, "the node is shutting down: try another node")
+			s.deactivate(code, "the node is shutting down: try another node")
 		} else {
-			b.alarmRefused(code, message(err))
+			b.handleAlarmRefusal(code, errorMessage(err))
 		}
 		return
 	}
-	if !b.record(b.cmds[0], res[0]) {
+	if !b.applyResult(b.cmds[0], res[0]) {
 		return
 	}
 	switch code := res[0].GetCode(); code {
@@ -339,13 +339,13 @@ func (b *batch) resolveAlarm(res []*wire.Result, err error) {
 		t.retryAt = s.w.cfg.Clock.Now() + time.Duration(b.alarm.GetDueUs()-res[0].GetTimeUs())*time.Microsecond
 		s.alarmTimer.recordAttempt(b.alarm, t)
 	default:
-		b.alarmRefused(code, refusalMessage(code))
+		b.handleAlarmRefusal(code, refusalMessage(code))
 	}
 }
 
-// alarmRefused schedules a retry of the handler if the refusal is temporary.
+// handleAlarmRefusal schedules a retry of the handler if the refusal is temporary.
 // Otherwise the refusal becomes the handler's outcome. s.mu is held.
-func (b *batch) alarmRefused(code wire.Code, why string) {
+func (b *batch) handleAlarmRefusal(code wire.Code, why string) {
 	s := b.s
 	switch code {
 	case wire.Code_OVERLOADED: // the log had no room

@@ -60,8 +60,8 @@ const (
 // Hooks lists the optional handlers of an Application.
 type Hooks struct{ Alarm, Freeze, Resume, End bool }
 
-// keepsLive reports whether the application keeps live state.
-func (h Hooks) keepsLive() bool { return h.Freeze || h.Resume }
+// keepsLiveState reports whether the application keeps live state.
+func (h Hooks) keepsLiveState() bool { return h.Freeze || h.Resume }
 
 // Call is the request that Application.Invoke runs.
 type Call struct {
@@ -95,8 +95,8 @@ func (g guard) recoverPanic(name string, err *error) {
 	}
 }
 
-// check returns a request's method, or an error if the caller cannot call it.
-func (g guard) check(r *request) (Method, error) {
+// checkMethod returns a request's method, or an error if the caller cannot call it.
+func (g guard) checkMethod(r *request) (Method, error) {
 	m := g.Method(r.method)
 	switch {
 	case m.Kind != MethodWrite && m.Kind != MethodRead:
@@ -107,8 +107,8 @@ func (g guard) check(r *request) (Method, error) {
 	return m, nil
 }
 
-// invoke runs a call. The worker's own methods do not reach the application.
-func (g guard) invoke(tx *Tx, r *request, payload []byte) (_ []byte, err error) {
+// invokeHandler runs a call. The worker's own methods do not reach the application.
+func (g guard) invokeHandler(tx *Tx, r *request, payload []byte) (_ []byte, err error) {
 	defer g.recoverPanic(r.method, &err)
 	switch {
 	case r.origin == FromAlarm:
@@ -119,16 +119,16 @@ func (g guard) invoke(tx *Tx, r *request, payload []byte) (_ []byte, err error) 
 	case r.origin == FromNode && r.method == wire.AckMethod:
 		return nil, nil
 	default:
-		if _, err := g.check(r); err != nil {
+		if _, err := g.checkMethod(r); err != nil {
 			return nil, err
 		}
 	}
 	return g.Invoke(tx, Call{Origin: r.origin, Method: r.method, Payload: payload})
 }
 
-func (g guard) query(v *View, r *request) (_ []byte, err error) {
+func (g guard) runQuery(v *View, r *request) (_ []byte, err error) {
 	defer g.recoverPanic(r.method, &err)
-	m, err := g.check(r)
+	m, err := g.checkMethod(r)
 	switch {
 	case err != nil:
 		return nil, err
@@ -143,7 +143,7 @@ func (g guard) serveStream(st *ServerStream) (err error) {
 	return g.ServeStream(st, st.st.method)
 }
 
-func (g guard) freeze(session string, fence Fence) (live []byte, err error) {
+func (g guard) callFreezeHook(session string, fence Fence) (live []byte, err error) {
 	defer g.recoverPanic("OnFreeze", &err)
 	if live, err = g.Freeze(session, fence); err != nil {
 		code, text := classifyError(err)
@@ -152,8 +152,8 @@ func (g guard) freeze(session string, fence Fence) (live []byte, err error) {
 	return live, nil
 }
 
-// resume reports whether the application has accepted the live state.
-func (g guard) resume(session string, epoch uint64, live []byte, ok bool) bool {
+// callResumeHook reports whether the application has accepted the live state.
+func (g guard) callResumeHook(session string, epoch uint64, live []byte, ok bool) bool {
 	if !g.Hooks().Resume {
 		return false
 	}
@@ -162,7 +162,7 @@ func (g guard) resume(session string, epoch uint64, live []byte, ok bool) bool {
 	return true
 }
 
-func (g guard) end(session string, why EndReason) {
+func (g guard) callEndHook(session string, why EndReason) {
 	defer g.recoverPanic("OnEnd", new(error))
 	g.End(session, why)
 }

@@ -45,7 +45,7 @@ type arrival struct {
 	err     error
 }
 
-func (a *arrival) settled() bool {
+func (a *arrival) hasOutcome() bool {
 	select {
 	case <-a.done:
 		return true
@@ -59,20 +59,20 @@ func (a *arrival) settled() bool {
 // the outcome; so does a retry of it. The pivot continues when ctx ends,
 // because the log decides it.
 func (t *Target) Transfer(ctx context.Context, req *wire.TransferReq) (*wire.TransferResp, error) {
-	in := t.findIncoming(req.GetMigration())
+	in := t.findOrRegisterIncoming(req.GetMigration())
 	if in == nil {
-		return t.unexpectedTransfer(req.GetMigration())
+		return t.respondToUnexpectedTransfer(req.GetMigration())
 	}
 	a, received, whole, err := t.receiveChunk(in, req)
 	switch {
 	case err == errMoveEnded:
-		return t.unexpectedTransfer(req.GetMigration())
+		return t.respondToUnexpectedTransfer(req.GetMigration())
 	case err != nil:
 		return nil, err
 	case a == nil:
 		return &wire.TransferResp{Received: received}, nil
 	case whole != nil:
-		t.pivot(ctx, in, a, whole, req.GetWarm())
+		t.proposePivot(ctx, in, a, whole, req.GetWarm())
 	}
 	select {
 	case <-a.done:
@@ -88,9 +88,9 @@ func (t *Target) Transfer(ctx context.Context, req *wire.TransferReq) (*wire.Tra
 // outcome.
 var errMoveEnded = wire.Errorf(wire.Code_MIGRATION_ENDED, "the move has ended at the target")
 
-// unexpectedTransfer returns the response for a migration that this incarnation
+// respondToUnexpectedTransfer returns the response for a migration that this incarnation
 // does not expect: it has been decided, or it names another target.
-func (t *Target) unexpectedTransfer(id uint64) (*wire.TransferResp, error) {
+func (t *Target) respondToUnexpectedTransfer(id uint64) (*wire.TransferResp, error) {
 	var m *wire.Migration
 	t.w.cfg.View(func(st *store.Store) { m = st.Migration(id) })
 	switch m.GetPhase() {
@@ -99,7 +99,7 @@ func (t *Target) unexpectedTransfer(id uint64) (*wire.TransferResp, error) {
 	case wire.Phase_PHASE_ABORTED, wire.Phase_PHASE_FAILED:
 		return nil, wire.Errorf(wire.Code_MIGRATION_ENDED, "the migration is over: %s", m.GetWhy())
 	case wire.Phase_PHASE_BEGUN:
-		if proto.Equal(m.GetTarget(), t.w.owner()) {
+		if proto.Equal(m.GetTarget(), t.w.selfAsOwner()) {
 			return nil, errMoveEnded
 		}
 		return nil, wire.Errorf(wire.Code_TARGET_STALE, "this is not the incarnation that the migration names: the target has restarted")
@@ -116,7 +116,7 @@ func (t *Target) receiveChunk(in *incoming, req *wire.TransferReq) (a *arrival, 
 	if in.closed {
 		return nil, 0, nil, errMoveEnded
 	}
-	if a, err = t.arrivalOf(in, req); err != nil {
+	if a, err = t.findOrCreateArrival(in, req); err != nil {
 		return nil, 0, nil, err
 	}
 	if a.in == nil { // already complete: a retry waits for the outcome
@@ -131,17 +131,17 @@ func (t *Target) receiveChunk(in *incoming, req *wire.TransferReq) (a *arrival, 
 	return a, received, whole, nil
 }
 
-// arrivalOf returns the arrival that req belongs to, and creates it for the
+// findOrCreateArrival returns the arrival that req belongs to, and creates it for the
 // first chunk. in.mu is held.
-func (t *Target) arrivalOf(in *incoming, req *wire.TransferReq) (*arrival, error) {
+func (t *Target) findOrCreateArrival(in *incoming, req *wire.TransferReq) (*arrival, error) {
 	old := in.arrival
 	switch {
 	case old != nil && req.GetCapture() == old.capture:
 		return old, nil
-	case old != nil && (req.GetCapture() < old.capture || old.in == nil && !old.settled()):
+	case old != nil && (req.GetCapture() < old.capture || old.in == nil && !old.hasOutcome()):
 		return nil, wire.Errorf(wire.Code_RETRY, "another capture of the session is being taken")
 	}
-	t.release(in)
+	t.releaseArrivalBytes(in)
 	size := int64(min(req.GetTotal(), migrate.SealedBytesMax))
 	if !t.arriving.reserve(size) {
 		return nil, wire.Errorf(wire.Code_OVERLOADED, "%d bytes of snapshots arrive at this node already: send it again in a moment", arrivingBytesMax)
@@ -155,19 +155,19 @@ func (t *Target) arrivalOf(in *incoming, req *wire.TransferReq) (*arrival, error
 	return in.arrival, nil
 }
 
-// release returns an arrival's bytes to the budget, unless its pivot is in
+// releaseArrivalBytes returns an arrival's bytes to the budget, unless its pivot is in
 // flight. in.mu is held.
-func (t *Target) release(in *incoming) {
-	if a := in.arrival; a != nil && (a.in != nil || a.settled()) {
+func (t *Target) releaseArrivalBytes(in *incoming) {
+	if a := in.arrival; a != nil && (a.in != nil || a.hasOutcome()) {
 		t.arriving.release(a.bytes)
 		a.bytes, a.in = 0, nil
 	}
 }
 
-// settle publishes an arrival's outcome. It then checks whether the log has
-// ended the migration, because observeMigration may skip that while a pivot is
+// finishArrival publishes an arrival's outcome. It then checks whether the log has
+// ended the migration, because rejectIfMigrationEnded may skip that while a pivot is
 // in flight.
-func (t *Target) settle(in *incoming, a *arrival, resp *wire.TransferResp, err error) {
+func (t *Target) finishArrival(in *incoming, a *arrival, resp *wire.TransferResp, err error) {
 	in.mu.Lock()
 	a.resp, a.err = resp, err
 	close(a.done)
@@ -175,35 +175,35 @@ func (t *Target) settle(in *incoming, a *arrival, resp *wire.TransferResp, err e
 	t.arriving.release(a.bytes)
 	a.bytes = 0
 	in.mu.Unlock()
-	t.observeMigration(in.m.GetId())
+	t.rejectIfMigrationEnded(in.m.GetId())
 }
 
-// pivotsUnderWay reports whether the result of a pivot has yet to be handled.
-func (in *incoming) pivotsUnderWay() bool {
+// hasPivotInFlight reports whether the result of a pivot has yet to be handled.
+func (in *incoming) hasPivotInFlight() bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	return in.pivots > 0
 }
 
-// pivot unseals the snapshot, proposes CommitPivot and settles the arrival.
+// proposePivot unseals the snapshot, proposes CommitPivot and settles the arrival.
 //
 // The pivot is queued like any other operation of the session, so no other
 // command of the session is in flight with it. Its row is therefore the newest
 // when it becomes the activation, and a freeze for the next move waits for it.
-func (t *Target) pivot(ctx context.Context, in *incoming, a *arrival, whole *migrate.Incoming, warm [][]byte) {
-	state, digest, err := t.unseal(ctx, in, whole)
+func (t *Target) proposePivot(ctx context.Context, in *incoming, a *arrival, whole *migrate.Incoming, warm [][]byte) {
+	state, digest, err := t.unsealSnapshot(ctx, in, whole)
 	if err != nil {
-		t.settle(in, a, nil, err)
+		t.finishArrival(in, a, nil, err)
 		return
 	}
 	var with carried
 	var proposed, settled time.Duration
 	t.w.withSession(in.m.GetSession(), func(s *session) {
-		s.enqueue(op{
+		s.enqueueOp(op{
 			park: true, // this node may still be frozen as the source of an earlier move
 			build: func(*session) []*wire.Command {
-				if len(warm) > 0 && !in.anyWarm(warm) {
-					t.settle(in, a, &wire.TransferResp{Code: wire.Code_CLIENT_CANNOT_REACH}, nil)
+				if len(warm) > 0 && !in.isAnyClientWarm(warm) {
+					t.finishArrival(in, a, &wire.TransferResp{Code: wire.Code_CLIENT_CANNOT_REACH}, nil)
 					return nil
 				}
 				proposed = t.w.cfg.Clock.Now()
@@ -219,22 +219,22 @@ func (t *Target) pivot(ctx context.Context, in *incoming, a *arrival, whole *mig
 					committed := r.GetMigration().GetDigest() == digest
 					with.gap = s.w.live.beginEpoch(r, state.GetLive(), state.GetHasLive() && committed)
 					if committed {
-						s.w.streams.install(r, state.GetStreams())
+						s.w.streams.installMovedStreams(r, state.GetStreams())
 						with.streamsSince = state.GetStreamsSince()
 					}
 				}
 			},
 			done: func(s *session, res []*wire.Result, err error) {
-				resp := in.pivotSettled(s, res, err, with)
+				resp := in.handlePivotResult(s, res, err, with)
 				resp.CommitUs = uint64(max(settled-proposed, 0).Microseconds())
-				t.settle(in, a, resp, nil)
+				t.finishArrival(in, a, resp, nil)
 			},
 		})
 	})
 }
 
-// unseal verifies and decrypts a complete snapshot.
-func (t *Target) unseal(ctx context.Context, in *incoming, whole *migrate.Incoming) (*wire.ConnectionState, uint64, error) {
+// unsealSnapshot verifies and decrypts a complete snapshot.
+func (t *Target) unsealSnapshot(ctx context.Context, in *incoming, whole *migrate.Incoming) (*wire.ConnectionState, uint64, error) {
 	sealed, err := whole.VerifiedSnapshot()
 	if err != nil {
 		return nil, 0, err
@@ -243,7 +243,7 @@ func (t *Target) unseal(ctx context.Context, in *incoming, whole *migrate.Incomi
 	if err != nil {
 		return nil, 0, err
 	}
-	key, err := t.sealKey(ctx, generation)
+	key, err := t.awaitSealKey(ctx, generation)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -255,12 +255,12 @@ func (t *Target) unseal(ctx context.Context, in *incoming, whole *migrate.Incomi
 	return state, digest, err
 }
 
-// sealKey returns the key of a generation. It waits, until ctx ends, for a
+// awaitSealKey returns the key of a generation. It waits, until ctx ends, for a
 // generation that is newer than this node knows. A missing older generation has
 // been dropped.
-func (t *Target) sealKey(ctx context.Context, generation uint64) (migrate.SealKey, error) {
+func (t *Target) awaitSealKey(ctx context.Context, generation uint64) (migrate.SealKey, error) {
 	for {
-		changed := t.w.changed.wait()
+		changed := t.w.changed.nextWake()
 		if key, ok := t.w.cfg.Seals.SealKeyOf(generation); ok {
 			return key, nil
 		}

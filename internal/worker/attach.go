@@ -29,11 +29,11 @@ func checkIDs(session string, instance []byte) error {
 	return nil
 }
 
-func bye(link Link, err error) {
-	link.Bye(wire.CodeOf(err), message(err))
+func endWithError(link Link, err error) {
+	link.Bye(wire.CodeOf(err), errorMessage(err))
 }
 
-func message(err error) string {
+func errorMessage(err error) string {
 	if e := (*wire.Error)(nil); errors.As(err, &e) {
 		return e.Message
 	}
@@ -61,7 +61,7 @@ func NodeInfo(r *wire.WorkerRow) *wire.NodeInfo {
 	return &wire.NodeInfo{Id: r.GetId(), Name: r.GetName(), Host: r.GetEndpoint().GetHost(), UserPort: r.GetEndpoint().GetUserPort()}
 }
 
-func redirect(to *wire.NodeInfo, epoch uint64) *wire.ServerFrame {
+func redirectFrame(to *wire.NodeInfo, epoch uint64) *wire.ServerFrame {
 	return &wire.ServerFrame{Kind: &wire.ServerFrame_Redirect{Redirect: &wire.Redirect{Owner: to, Epoch: epoch}}}
 }
 
@@ -69,23 +69,23 @@ func redirect(to *wire.NodeInfo, epoch uint64) *wire.ServerFrame {
 // ended the stream.
 func (w *Worker) handleAttach(link Link, f *wire.AttachReq) (att *attachment) {
 	if err := checkIDs(f.GetSession(), f.GetInstance()); err != nil {
-		bye(link, err)
+		endWithError(link, err)
 		return
 	}
 	if f.GetRelay() && f.GetRelayTo() != "" && f.GetRelayTo() != w.cfg.ID {
-		w.relays.relay(link, f, w.nodeInfo(f.GetRelayTo()))
+		w.relays.relayAttach(link, f, w.nodeInfo(f.GetRelayTo()))
 		return
 	}
 	if w.refuseIfUnavailable(link) {
 		return
 	}
-	loc, err := w.locate(f)
+	loc, err := w.locateOrAssignOwner(f)
 	if err != nil {
-		bye(link, err)
+		endWithError(link, err)
 		return
 	}
 	if loc.GetOwner().GetWorker() == w.cfg.ID {
-		return w.attachAt(link, f, loc)
+		return w.attachLocally(link, f, loc)
 	}
 	to := w.nodeInfo(loc.GetOwner().GetWorker())
 	if to == nil {
@@ -93,10 +93,10 @@ func (w *Worker) handleAttach(link Link, f *wire.AttachReq) (att *attachment) {
 		return
 	}
 	if f.GetRelay() {
-		w.relays.relay(link, f, to)
+		w.relays.relayAttach(link, f, to)
 		return
 	}
-	_ = link.Send(redirect(to, loc.GetEpoch()))
+	_ = link.Send(redirectFrame(to, loc.GetEpoch()))
 	link.Bye(wire.Code_NOT_OWNER, "attach at the owner")
 	return
 }
@@ -110,34 +110,34 @@ func (w *Worker) nodeInfo(id string) (info *wire.NodeInfo) {
 	return info
 }
 
-// locate finds a valid owner of a client's session. The leader assigns one if there is none.
-func (w *Worker) locate(f *wire.AttachReq) (*wire.Location, error) {
+// locateOrAssignOwner finds a valid owner of a client's session. The leader assigns one if there is none.
+func (w *Worker) locateOrAssignOwner(f *wire.AttachReq) (*wire.Location, error) {
 	ctx, cancel := context.WithTimeout(w.ctx, attachTimeout)
 	defer cancel()
-	loc, err := w.locateChecked(ctx, f)
+	loc, err := w.locateAndCheckAccess(ctx, f)
 	if err != nil {
 		return nil, err
 	}
-	if loc, err = w.withOwner(ctx, f.GetSession(), loc); err == nil && loc.GetFirstEpoch() != f.GetGrant().GetFirstEpoch() {
+	if loc, err = w.ensureOwner(ctx, f.GetSession(), loc); err == nil && loc.GetFirstEpoch() != f.GetGrant().GetFirstEpoch() {
 		return nil, wire.Errorf(wire.Code_RETRY, "the session was opened again in the meantime: retry")
 	}
 	return loc, err
 }
 
-// locateChecked returns the location of a session to which the client has
+// locateAndCheckAccess returns the location of a session to which the client has
 // access, and binds the client's grant to that session. It reads the local
 // state machine, which may lag, and so consults the log before it returns a
 // final error.
-func (w *Worker) locateChecked(ctx context.Context, f *wire.AttachReq) (*wire.Location, error) {
-	loc := w.location(f.GetSession())
+func (w *Worker) locateAndCheckAccess(ctx context.Context, f *wire.AttachReq) (*wire.Location, error) {
+	loc := w.localLocation(f.GetSession())
 	if !loc.GetFound() || !secretMatches(f.GetSecret(), loc) || f.GetEpoch() > loc.GetEpoch() {
 		var err error
-		if loc, err = w.lookups.lookUp(ctx, f.GetSession()); err != nil {
+		if loc, err = w.lookups.locateSession(ctx, f.GetSession()); err != nil {
 			return nil, err
 		}
 	}
 	if !loc.GetFound() || !secretMatches(f.GetSecret(), loc) {
-		if err := w.checkCluster(f.GetClusterId()); err != nil {
+		if err := w.checkClusterID(f.GetClusterId()); err != nil {
 			return nil, err
 		}
 	}
@@ -154,26 +154,26 @@ func (w *Worker) locateChecked(ctx context.Context, f *wire.AttachReq) (*wire.Lo
 		return nil, wire.Errorf(wire.Code_SESSION_EXPIRED, "session %q has ended, and another was opened with its id: resume the new one", f.GetSession())
 	}
 	g.FirstEpoch, g.SecretVersion = loc.GetFirstEpoch(), loc.GetSecretVersion()
-	return loc, w.access.confirm(ctx, f.GetSession(), g)
+	return loc, w.access.checkNotRevoked(ctx, f.GetSession(), g)
 }
 
-// withOwner returns loc if its owner is valid. Otherwise it has the leader
+// ensureOwner returns loc if its owner is valid. Otherwise it has the leader
 // assign an owner.
-func (w *Worker) withOwner(ctx context.Context, session string, loc *wire.Location) (*wire.Location, error) {
+func (w *Worker) ensureOwner(ctx context.Context, session string, loc *wire.Location) (*wire.Location, error) {
 	if loc.GetValid() {
 		return loc, nil
 	}
 	assigned, err := w.cfg.Peers.Assign(ctx, session)
 	if err != nil {
-		return nil, wire.Errorf(wire.Code_RETRY, "the session has no owner at the moment: retry (%s)", message(err))
+		return nil, wire.Errorf(wire.Code_RETRY, "the session has no owner at the moment: retry (%s)", errorMessage(err))
 	}
 	return assigned, nil
 }
 
-// checkCluster refuses a client of another cluster, so that the client does not
+// checkClusterID refuses a client of another cluster, so that the client does not
 // take this cluster's error for the end of its session. The server checks this
 // too, but the node may have learned its cluster id only since.
-func (w *Worker) checkCluster(theirs []byte) error {
+func (w *Worker) checkClusterID(theirs []byte) error {
 	switch ours := w.cfg.ClusterID(); {
 	case len(theirs) == 0 || bytes.Equal(ours, theirs):
 		return nil
@@ -187,23 +187,23 @@ func secretMatches(secret []byte, loc *wire.Location) bool {
 	return wire.CheckSecret(secret) == nil && subtle.ConstantTimeCompare(wire.HashSecret(secret), loc.GetSecretHash()) == 1
 }
 
-// attachAt attaches a client, whose secret has been checked, to a session that
+// attachLocally attaches a client, whose secret has been checked, to a session that
 // this worker owns according to loc. It returns nil if it has ended the stream.
-func (w *Worker) attachAt(link Link, f *wire.AttachReq, loc *wire.Location) *attachment {
+func (w *Worker) attachLocally(link Link, f *wire.AttachReq, loc *wire.Location) *attachment {
 	if loc.GetOwner().GetIncarnation() != w.Incarnation() {
 		link.Bye(wire.Code_RETRY, "the node has registered again in the meantime: retry")
 		return nil
 	}
-	att := attachmentOf(link, f)
+	att := newAttachmentFromRequest(link, f)
 	open := attachOp
 	if att.listens {
 		open = listenOp
 	}
-	w.standbys.dismissStandbysOf(f.GetSession(), att)
+	w.standbys.disconnectClient(f.GetSession(), att)
 	attached := make(chan bool, 1)
 	o := open(att, f, loc, attached)
 	o.att = att
-	w.withSession(f.GetSession(), func(s *session) { s.enqueue(o) })
+	w.withSession(f.GetSession(), func(s *session) { s.enqueueOp(o) })
 	if !w.awaitAttached(att, f.GetSession(), attached) {
 		return nil
 	}
@@ -230,7 +230,7 @@ func (w *Worker) awaitAttached(att *attachment, id string, attached <-chan bool)
 		case <-late:
 			late = nil
 		}
-		if s := w.lookup(id); s != nil && s.withdrawAttach(att) {
+		if s := w.findSession(id); s != nil && s.withdrawAttach(att) {
 			att.link.Bye(wire.Code_RETRY, "a handler of the session takes long: retry")
 			return false
 		}
@@ -272,17 +272,17 @@ func attachOp(att *attachment, f *wire.AttachReq, loc *wire.Location, attached c
 		before: func(s *session, res []*wire.Result) {
 			if res[0].GetCode() == wire.Code_OK {
 				s.w.live.beginEpoch(res[0], nil, false)
-				gap = s.w.live.lostLiveState(res[0].GetRow(), f.GetEpoch())
+				gap = s.w.live.wasLostSince(res[0].GetRow(), f.GetEpoch())
 			}
 		},
 		done: func(s *session, res []*wire.Result, err error) {
 			if err != nil {
-				no(wire.CodeOf(err), message(err))
+				no(wire.CodeOf(err), errorMessage(err))
 				return
 			}
 			switch code := res[0].GetCode(); {
 			case code != wire.Code_OK:
-				s.attachRefused(no, code, loc)
+				s.handleAttachRefusal(no, code, loc)
 			case loc.GetOwner().GetIncarnation() != s.w.Incarnation():
 				no(wire.Code_RETRY, "the node was fenced: retry")
 			case s.freeze != nil:
@@ -303,11 +303,11 @@ func attachOp(att *attachment, f *wire.AttachReq, loc *wire.Location, attached c
 	}
 }
 
-func (s *session) attachRefused(no func(wire.Code, string), code wire.Code, loc *wire.Location) {
+func (s *session) handleAttachRefusal(no func(wire.Code, string), code wire.Code, loc *wire.Location) {
 	switch code {
 	case wire.Code_STALE_INCARNATION:
 		inc := loc.GetOwner().GetIncarnation()
-		s.w.spawn(func() { s.w.checkIncarnation(inc) })
+		s.w.spawn(func() { s.w.fenceIfIncarnationEnded(inc) })
 		no(wire.Code_RETRY, "the session has another owner: retry")
 	case wire.Code_STALE_EPOCH:
 		no(wire.Code_RETRY, "the session has another owner: retry")
@@ -333,17 +333,17 @@ func (s *session) completeAttach(att *attachment, res *wire.Result, gap bool) bo
 	old := s.queues[att.name]
 	if old != nil {
 		old.att.link.Bye(wire.Code_RETRY, "the client attached again")
-		s.w.streams.cut(s.id, string(att.client), wire.Code_RETRY, "the client attached again")
+		s.w.streams.disconnectLinks(s.id, string(att.client), wire.Code_RETRY, "the client attached again")
 	}
-	s.add(att)
-	s.rebuild(res)
-	valid := s.w.access.valid(s.id, att.grant)
+	s.addClient(att)
+	s.rebuildActivation(res)
+	valid := s.w.access.isGrantValid(s.id, att.grant)
 	if valid {
 		s.sendAttached(att, false, gap)
 	} else {
 		s.expelClient(att, errCheckAgain)
 	}
-	s.releaseHeld()
+	s.sendHeldReplies()
 	s.recheckQueues()
 	return valid
 }
@@ -355,7 +355,7 @@ func (s *session) sendAttached(att *attachment, pivoted, gap bool) {
 	if win == nil { // a listener has no window
 		win = &window{}
 	}
-	successor, spreadUS := s.successorFor(att)
+	successor, spreadUS := s.recordSuccessorHint(att)
 	att.permission = permissionOf(att.grant, s.act.opener)
 	var pass []byte
 	if sign := s.w.cfg.SignPass; sign != nil {
@@ -366,15 +366,15 @@ func (s *session) sendAttached(att *attachment, pivoted, gap bool) {
 	}
 	_ = att.link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Attached{Attached: &wire.Attached{
 		Session: s.id, Epoch: s.act.epoch, Number: att.number, Node: s.w.cfg.Self(),
-		Last: win.last, PushNext: s.act.next, PushFirst: s.act.firstPush(att.sent), TtlUs: s.act.ttlUS, Pivoted: pivoted,
+		Last: win.last, PushNext: s.act.next, PushFirst: s.act.nextPushAfter(att.sent), TtlUs: s.act.ttlUS, Pivoted: pivoted,
 		FrameLimit: wire.FrameBytesMax, ClusterId: s.w.cfg.ClusterID(), Gap: gap,
 		StreamToken: att.streamToken, Successor: successor, SpreadUs: spreadUS, Pass: pass, Permission: att.permission,
 	}}})
 }
 
-// leave detaches a client whose stream has ended.
-func (w *Worker) leave(att *attachment, id string) {
-	s := w.lookup(id)
+// detachClient detaches a client whose stream has ended.
+func (w *Worker) detachClient(att *attachment, id string) {
+	s := w.findSession(id)
 	if s == nil {
 		return
 	}
@@ -383,25 +383,25 @@ func (w *Worker) leave(att *attachment, id string) {
 	for _, r := range att.queries { // their responses cannot be delivered
 		r.caller.abandon(errGaveUp)
 	}
-	s.enqueue(detachOp(att, false))
+	s.enqueueOp(detachOp(att, false))
 }
 
 // expelClient ends a client's stream and its byte streams with an error. s.mu is held.
 func (s *session) expelClient(att *attachment, why *wire.Error) {
 	if !why.Code.Retryable() {
-		s.w.streams.endClient(s.id, att.name, why)
+		s.w.streams.endClientStreams(s.id, att.name, why)
 	}
-	s.shutOut(att, why)
-	s.enqueue(detachOp(att, false))
+	s.disconnectClient(att, why)
+	s.enqueueOp(detachOp(att, false))
 }
 
-// shutOut ends a client's stream, and interrupts its byte streams until it attaches again. It acts
+// disconnectClient ends a client's stream, and interrupts its byte streams until it attaches again. It acts
 // at once, whereas a Detach waits for the handler that is running. s.mu is held.
-func (s *session) shutOut(att *attachment, why *wire.Error) {
+func (s *session) disconnectClient(att *attachment, why *wire.Error) {
 	att.link.Bye(why.Code, why.Message)
 	att.streamToken = nil
 	if q := s.queues[att.name]; q != nil && q.att == att && !att.listens {
-		s.w.streams.cut(s.id, att.name, wire.Code_RETRY, why.Message)
+		s.w.streams.disconnectLinks(s.id, att.name, wire.Code_RETRY, why.Message)
 	}
 }
 
@@ -420,11 +420,11 @@ func detachOp(att *attachment, requested bool) op {
 		retry: true,
 		build: func(s *session) []*wire.Command {
 			if q := s.queues[att.name]; q != nil && q.att == att {
-				s.remove(att.name)
+				s.removeClient(att.name)
 				if requested {
-					s.w.streams.endClient(s.id, att.name, wire.Errorf(wire.Code_NOT_ATTACHED, "the client has left the session"))
+					s.w.streams.endClientStreams(s.id, att.name, wire.Errorf(wire.Code_NOT_ATTACHED, "the client has left the session"))
 				} else {
-					s.w.streams.cut(s.id, att.name, wire.Code_RETRY, "the client's connection was lost")
+					s.w.streams.disconnectLinks(s.id, att.name, wire.Code_RETRY, "the client's connection was lost")
 				}
 			}
 			if s.act == nil || att.number == 0 || s.act.epoch != att.epoch || s.act.numbers[att.name] != att.number {
@@ -438,12 +438,12 @@ func detachOp(att *attachment, requested bool) op {
 		done: func(s *session, res []*wire.Result, err error) {
 			switch {
 			case err != nil:
-				bye(wire.CodeOf(err), message(err))
+				bye(wire.CodeOf(err), errorMessage(err))
 				return
 			case res[0].GetCode() != wire.Code_OK:
 				bye(wire.Code_RETRY, "the session has another owner: retry")
 				if s.act != nil {
-					s.dropRefused(res[0].GetCode())
+					s.deactivateAfterRefusal(res[0].GetCode())
 				}
 				return
 			}
@@ -457,7 +457,7 @@ func detachOp(att *attachment, requested bool) op {
 			s.act.change, s.act.last = res[0].GetAfter(), res[0].GetPosition()
 			delete(s.act.numbers, att.name)
 			if len(s.act.numbers) == 0 {
-				s.dropIfIdle()
+				s.deactivateIfIdle()
 			}
 		},
 	}
@@ -480,7 +480,7 @@ func closeOp(att *attachment) op {
 		},
 		done: func(s *session, res []*wire.Result, err error) {
 			if err != nil {
-				link.Bye(wire.CodeOf(err), message(err))
+				link.Bye(wire.CodeOf(err), errorMessage(err))
 				return
 			}
 			switch code := res[0].GetCode(); code {
@@ -489,12 +489,12 @@ func closeOp(att *attachment) op {
 					s.w.cfg.Logger.Info("a client has closed its session", "session", s.id,
 						"identity", att.grant.GetIdentity(), "client", hex.EncodeToString(att.client))
 				}
-				s.drop(wire.Code_SESSION_CLOSED, "the session is closed")
+				s.deactivate(wire.Code_SESSION_CLOSED, "the session is closed")
 			case wire.Code_SESSION_EXPIRED:
-				s.drop(code, "the session has expired")
+				s.deactivate(code, "the session has expired")
 			default:
 				if s.act != nil {
-					s.dropRefused(code)
+					s.deactivateAfterRefusal(code)
 				}
 			}
 		},

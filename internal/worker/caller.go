@@ -76,15 +76,15 @@ func (c *caller) abandon(why error) bool {
 func (c *caller) err(now time.Duration) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.whyGone(now)
+	return c.errLocked(now)
 }
 
-// finish records that the handler has returned. It returns an error if the
+// markHandlerReturned records that the handler has returned. It returns an error if the
 // caller had stopped waiting by then.
-func (c *caller) finish(now time.Duration) error {
+func (c *caller) markHandlerReturned(now time.Duration) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	why := c.whyGone(now)
+	why := c.errLocked(now)
 	c.returned = true
 	if c.end != nil {
 		c.end(context.Canceled)
@@ -92,15 +92,15 @@ func (c *caller) finish(now time.Duration) error {
 	return why
 }
 
-// reset prepares for another run of the handler, after the log refused the last
+// resetForRerun prepares for another run of the handler, after the log refused the last
 // run's writes because it had refused an earlier request.
-func (c *caller) reset() {
+func (c *caller) resetForRerun() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.returned, c.ctx, c.end = false, nil, nil
 }
 
-func (c *caller) whyGone(now time.Duration) error {
+func (c *caller) errLocked(now time.Duration) error {
 	if c.gone == nil && c.expires > 0 && (now >= c.expires || c.ctx != nil && context.Cause(c.ctx) == errTooLate) {
 		c.gone = errTooLate
 	}

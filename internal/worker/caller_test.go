@@ -83,7 +83,7 @@ func TestHandlerEndsAtItsDeadline(t *testing.T) {
 		defer wk.Wait()
 		defer wk.Close()
 		tx := &Tx{w: wk, over: newOverlay(&activation{}, 1), caller: &r.caller}
-		if reply := tx.run(r); reply.GetCode() != wire.Code_DEADLINE_EXCEEDED {
+		if reply := tx.runHandler(r); reply.GetCode() != wire.Code_DEADLINE_EXCEEDED {
 			t.Errorf("%v", reply)
 		}
 	})
@@ -157,7 +157,7 @@ func TestClientsDoNotPileUpBehindAHandler(t *testing.T) {
 		w.clock.waitFor(t, attachQueueTimeout/4, func() bool { return len(reloaded.link.out) > 0 })
 		reloaded.bye(wire.Code_RETRY)
 		<-reloaded.served
-		s := w.workers["a"].lookup("s")
+		s := w.workers["a"].findSession("s")
 		s.mu.Lock()
 		if len(s.ops) > 0 {
 			t.Errorf("%d attachments wait for the handler", len(s.ops))

@@ -2,13 +2,13 @@ package worker
 
 import "iter"
 
-// add creates a queue for an attachment, and removes its client's former queue.
+// addClient creates a queue for an attachment, and removes its client's former queue.
 // s.mu is held.
-func (s *session) add(att *attachment) {
-	s.remove(att.name)
+func (s *session) addClient(att *attachment) {
+	s.removeClient(att.name)
 	q := &queue{att: att, waiting: make(map[uint64]*request), bySeq: make(map[uint64]*request)}
 	s.queues[att.name] = q
-	s.w.access.add(s, att)
+	s.w.access.addClient(s, att)
 	if att.listens {
 		q.place = s.order.PushBack(q)
 	} else {
@@ -16,12 +16,12 @@ func (s *session) add(att *attachment) {
 	}
 }
 
-// remove drops the queue of a client, if it has one. s.mu is held.
-func (s *session) remove(client string) {
+// removeClient drops the queue of a client, if it has one. s.mu is held.
+func (s *session) removeClient(client string) {
 	if q := s.queues[client]; q != nil {
 		delete(s.queues, client)
 		s.order.Remove(q.place)
-		s.w.access.remove(q.att)
+		s.w.access.removeClient(q.att)
 	}
 }
 

@@ -54,7 +54,7 @@ func TestListenersFollowAtAPace(t *testing.T) {
 		c.attached()
 		listeners = append(listeners, c)
 	}
-	s := w.workers["a"].lookup("room")
+	s := w.workers["a"].findSession("room")
 	s.finishMove()
 	for i, c := range listeners {
 		want := max(time.Duration(i+1-listenersAtOnce)*listenerEvery, time.Microsecond)

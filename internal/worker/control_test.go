@@ -154,7 +154,7 @@ func TestDisplacedInTheLog(t *testing.T) {
 	c.write("incr", "n")
 	p := g.next(t)
 	w.must(&wire.Command{Kind: &wire.Command_Attach{Attach: &wire.Attach{
-		Session: "s", Epoch: w.row("s").GetEpoch(), Owner: w.workers["a"].owner(), Number: 1 << 30, Client: fresh(16), Fresh: true,
+		Session: "s", Epoch: w.row("s").GetEpoch(), Owner: w.workers["a"].selfAsOwner(), Number: 1 << 30, Client: fresh(16), Fresh: true,
 	}}})
 	p.apply().answer()
 	c.bye(wire.Code_DISPLACED)
@@ -225,7 +225,7 @@ func TestCloseEndsTheSession(t *testing.T) {
 		c.send(&wire.ClientFrame{Kind: &wire.ClientFrame_Close{Close: &wire.CloseReq{}}})
 	}
 	c.taken()
-	s := w.workers["a"].lookup("s")
+	s := w.workers["a"].findSession("s")
 	s.mu.Lock()
 	if len(s.ops) != 1 {
 		t.Errorf("%d operations wait", len(s.ops))
@@ -395,7 +395,7 @@ func TestRestoredSnapshotIsLookedAt(t *testing.T) {
 	w.log.mu.Lock()
 	w.log.observers = nil
 	w.log.mu.Unlock()
-	w.must(&wire.Command{Kind: &wire.Command_Close{Close: &wire.CloseSession{Session: "s", Epoch: w.row("s").GetEpoch(), Owner: w.workers["a"].owner()}}})
+	w.must(&wire.Command{Kind: &wire.Command_Close{Close: &wire.CloseSession{Session: "s", Epoch: w.row("s").GetEpoch(), Owner: w.workers["a"].selfAsOwner()}}})
 	w.workers["a"].Observe([]store.Event{{Kind: store.EventRestored}})
 	c.bye(wire.Code_SESSION_CLOSED)
 }

@@ -28,9 +28,9 @@ type batch struct {
 	outcome *wire.Reply
 }
 
-// nextClientBatch returns a batch of a client whose next write in sequence has
+// takeClientBatch returns a batch of a client whose next write in sequence has
 // arrived, or nil. s.mu is held.
-func (s *session) nextClientBatch() *batch {
+func (s *session) takeClientBatch() *batch {
 	if s.act == nil {
 		return nil
 	}
@@ -66,20 +66,20 @@ func (s *session) nextClientBatch() *batch {
 	return nil
 }
 
-// execute runs the handlers in order, each on top of the buffered writes of the
+// runHandlers runs the handlers in order, each on top of the buffered writes of the
 // earlier handlers, and builds their commands. It ends early if the node stops
 // serving the session: the client resends the rest to the next owner.
-func (b *batch) execute() {
+func (b *batch) runHandlers() {
 	switch {
 	case b.alarm != nil:
 		b.runAlarm()
 		return
 	case b.call != nil:
-		b.runCall()
+		b.runNodeCall()
 		return
 	}
 	over := newOverlay(b.act, len(b.reqs))
-	identity := b.act.identity(b.att.name)
+	identity := b.act.clientIdentity(b.att.name)
 	for _, r := range b.reqs {
 		if r.cancel {
 			b.cmds = append(b.cmds, &wire.Command{Kind: &wire.Command_Cancel{Cancel: &wire.Cancel{
@@ -88,7 +88,7 @@ func (b *batch) execute() {
 			}}})
 			continue
 		}
-		w := b.invoke(r, over, string(r.client), identity)
+		w := b.invokeHandler(r, over, string(r.client), identity)
 		if w == nil {
 			return
 		}
@@ -104,9 +104,9 @@ func (s *session) commitBatch(b *batch) {
 		s.w.replies.add(s.w.spawn, func() {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			b.resolve(s, res, err)
-			if !s.idle() {
-				s.w.spawn(s.run)
+			b.handleResults(s, res, err)
+			if !s.isIdle() {
+				s.w.spawn(s.runActor)
 				return
 			}
 			s.busy = false
@@ -117,24 +117,24 @@ func (s *session) commitBatch(b *batch) {
 
 // propose submits commands to the log and updates the stall detector.
 func (w *Worker) propose(cmds []*wire.Command, done func([]*wire.Result, error)) {
-	w.progress.begin(w.cfg.Clock.Now())
+	w.progress.beginProposal(w.cfg.Clock.Now())
 	w.cfg.Log.Propose(cmds, func(res []*wire.Result, err error) {
-		w.progress.end(w.cfg.Clock.Now(), err == nil)
+		w.progress.endProposal(w.cfg.Clock.Now(), err == nil)
 		done(res, err)
 	})
 }
 
-// resolve handles the log's results for the batch. s.mu is held.
-func (b *batch) resolve(s *session, res []*wire.Result, err error) {
+// handleResults handles the log's results for the batch. s.mu is held.
+func (b *batch) handleResults(s *session, res []*wire.Result, err error) {
 	switch {
 	case b.alarm != nil:
-		b.resolveAlarm(res, err)
+		b.handleAlarmResult(res, err)
 		return
 	case b.call != nil:
-		b.resolveCall(res, err)
+		b.handleNodeCallResult(res, err)
 		return
 	}
-	b.reportCommits(res)
+	b.reportStreamCommits(res)
 	if s.act != b.act {
 		return // the activation is over, and its streams were notified
 	}
@@ -147,7 +147,7 @@ func (b *batch) resolve(s *session, res []*wire.Result, err error) {
 		if q != nil {
 			delete(q.bySeq, r.seq)
 		}
-		if !b.resolveOne(q, r, b.cmds[i], res[i]) {
+		if !b.handleRequestResult(q, r, b.cmds[i], res[i]) {
 			return
 		}
 	}
@@ -157,54 +157,54 @@ func (b *batch) resolve(s *session, res []*wire.Result, err error) {
 	s.sendAllPushes()
 	if q != nil {
 		s.requestAckOfLargeReplies(q)
-		s.runReads(q)
+		s.startReadyQueries(q)
 	}
 }
 
-// resolveOne handles the result of one request. It reports whether this worker
+// handleRequestResult handles the result of one request. It reports whether this worker
 // still serves the session.
-func (b *batch) resolveOne(q *queue, r *request, cmd *wire.Command, res *wire.Result) bool {
+func (b *batch) handleRequestResult(q *queue, r *request, cmd *wire.Command, res *wire.Result) bool {
 	s := b.s
-	if !b.record(cmd, res) {
+	if !b.applyResult(cmd, res) {
 		return false
 	}
 	switch code := res.GetCode(); code {
 	case wire.Code_OK:
-		s.answer(q, r, res)
+		s.sendCommittedReply(q, r, res)
 	case wire.Code_SEQ_MISMATCH, wire.Code_REPLY_GONE:
 		// An earlier request was refused, or the row is ahead of the activation:
 		// retry once the activation is rebuilt.
 		s.stale = true
 		if q != nil {
-			s.requeue(q, r)
+			s.requeueRequest(q, r)
 		}
 	case wire.Code_NOT_ATTACHED, wire.Code_DISPLACED:
 		s.stale = true
 		if q != nil {
-			s.displace(q.att.name, q)
+			s.disconnectDisplacedClient(q.att.name, q)
 		}
 	default:
 		if q != nil && (code == wire.Code_REPLY_CACHE_FULL || code == wire.Code_OUTBOX_FULL) {
 			s.requestAck(q)
 		}
-		s.reply(q, r, &wire.Response{Code: code, Message: refusalMessage(code)})
+		s.sendResponse(q, r, &wire.Response{Code: code, Message: refusalMessage(code)})
 	}
 	return true
 }
 
-// requeue puts a request that had no effect back in its queue.
-func (s *session) requeue(q *queue, r *request) {
+// requeueRequest puts a request that had no effect back in its queue.
+func (s *session) requeueRequest(q *queue, r *request) {
 	if q.waiting[r.prev] != nil {
-		s.reply(q, r, &wire.Response{Code: wire.Code_BAD_REQUEST, Message: "another request has the same previous write"})
+		s.sendResponse(q, r, &wire.Response{Code: wire.Code_BAD_REQUEST, Message: "another request has the same previous write"})
 		return
 	}
 	r.running, r.cancel = false, r.cancel || r.giveUp
-	r.caller.reset()
+	r.caller.resetForRerun()
 	q.bySeq[r.seq], q.waiting[r.prev] = r, r
 }
 
-// answer sends a committed reply, or holds it while the activation is stale.
-func (s *session) answer(q *queue, r *request, res *wire.Result) {
+// sendCommittedReply sends a committed reply, or holds it while the activation is stale.
+func (s *session) sendCommittedReply(q *queue, r *request, res *wire.Result) {
 	if q == nil {
 		return
 	}
@@ -213,7 +213,7 @@ func (s *session) answer(q *queue, r *request, res *wire.Result) {
 		s.held = append(s.held, held{q.att, f})
 		return
 	}
-	s.w.respond(q.att, f)
+	s.w.sendAndCountResponse(q.att, f)
 }
 
 func resultFrame(epoch uint64, attempt uint32, rep *wire.Reply, change uint64) *wire.ServerFrame {
@@ -223,9 +223,9 @@ func resultFrame(epoch uint64, attempt uint32, rep *wire.Reply, change uint64) *
 	}}}
 }
 
-// reply sends a response that does not come from a committed command. Unless
+// sendResponse sends a response that does not come from a committed command. Unless
 // resp.Settled is set, the request's seq remains unused.
-func (s *session) reply(q *queue, r *request, resp *wire.Response) {
+func (s *session) sendResponse(q *queue, r *request, resp *wire.Response) {
 	if q == nil {
 		return
 	}
@@ -233,14 +233,14 @@ func (s *session) reply(q *queue, r *request, resp *wire.Response) {
 	if s.act != nil {
 		resp.Epoch = s.act.epoch
 	}
-	s.w.respond(q.att, &wire.ServerFrame{Kind: &wire.ServerFrame_Response{Response: resp}})
+	s.w.sendAndCountResponse(q.att, &wire.ServerFrame{Kind: &wire.ServerFrame_Response{Response: resp}})
 }
 
 // failUnproposed fails the requests of a batch that could not be proposed.
 func (b *batch) failUnproposed(err error) {
 	s, code := b.s, wire.CodeOf(err)
 	if code == wire.Code_SHUTTING_DOWN {
-		s.drop(code, "the node is shutting down: try another node")
+		s.deactivate(code, "the node is shutting down: try another node")
 		return
 	}
 	q := s.queues[b.att.name]
@@ -248,10 +248,10 @@ func (b *batch) failUnproposed(err error) {
 		if q != nil {
 			delete(q.bySeq, r.seq)
 		}
-		s.reply(q, r, &wire.Response{Code: code, Message: message(err)})
+		s.sendResponse(q, r, &wire.Response{Code: code, Message: errorMessage(err)})
 	}
 	if q != nil && !s.stale {
-		s.runReads(q)
+		s.startReadyQueries(q)
 	}
 }
 

@@ -307,7 +307,7 @@ func (p peers) Assign(_ context.Context, id string) (*wire.Location, error) {
 		if wk.Incarnation() == 0 {
 			continue
 		}
-		res := p.w.log.commit(&wire.Command{Kind: &wire.Command_Assign{Assign: &wire.Assign{Session: id, Replaces: loc.GetEpoch(), Owner: wk.owner(), Reason: "test"}}})[0]
+		res := p.w.log.commit(&wire.Command{Kind: &wire.Command_Assign{Assign: &wire.Assign{Session: id, Replaces: loc.GetEpoch(), Owner: wk.selfAsOwner(), Reason: "test"}}})[0]
 		if res.GetCode() == wire.Code_OK {
 			return p.location(id), nil
 		}
@@ -564,7 +564,7 @@ func (w *world) idle(worker, session string) {
 	w.t.Helper()
 	w.log.flush()
 	eventually(w.t, "the session rests", func() bool {
-		s := w.workers[worker].lookup(session)
+		s := w.workers[worker].findSession(session)
 		if s == nil {
 			return true
 		}

@@ -56,7 +56,7 @@ func (w *Worker) OwnershipIntervals() []Served {
 	for _, s := range all {
 		s.mu.Lock()
 		if s.act != nil {
-			sv := s.act.served(s.id)
+			sv := s.act.servedInterval(s.id)
 			sv.Active = s.freeze == nil
 			out = append(out, sv)
 		}
@@ -65,13 +65,13 @@ func (w *Worker) OwnershipIntervals() []Served {
 	return out
 }
 
-func (a *activation) served(id string) Served {
+func (a *activation) servedInterval(id string) Served {
 	return Served{Session: id, Epoch: a.epoch, Incarnation: a.owner.GetIncarnation(), First: a.first, Last: a.last}
 }
 
-// location reads the session's location from the local state machine, which may
+// localLocation reads the session's location from the local state machine, which may
 // lag.
-func (w *Worker) location(id string) (loc *wire.Location) {
+func (w *Worker) localLocation(id string) (loc *wire.Location) {
 	w.cfg.View(func(st *store.Store) { loc = st.Location(id) })
 	return loc
 }

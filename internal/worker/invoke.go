@@ -14,19 +14,19 @@ import (
 // errorBytesMax bounds the text of a handler's error, which is committed and cached like a reply.
 const errorBytesMax = 4 << 10
 
-// invoke runs a request's handler on top of the changes in over. It returns the Write, to which the
+// invokeHandler runs a request's handler on top of the changes in over. It returns the Write, to which the
 // caller adds the request's origin. It returns nil if this node has stopped serving the session:
 // the next owner runs the request.
-func (b *batch) invoke(r *request, over *overlay, client, identity string) *wire.Write {
+func (b *batch) invokeHandler(r *request, over *overlay, client, identity string) *wire.Write {
 	tx := &Tx{w: b.s.w, over: over, caller: &r.caller, fence: Fence{
 		Session: b.s.id, Epoch: b.act.epoch, Client: client, Seq: r.seq, Identity: identity,
 	}}
 	reply := b.outcome
 	if reply == nil {
-		reply = b.checkRerun(tx, r)
+		reply = b.recordOrRefuseRerun(tx, r)
 	}
 	if reply == nil {
-		reply = tx.run(r)
+		reply = tx.runHandler(r)
 	}
 	if reply == nil {
 		return nil
@@ -42,11 +42,11 @@ func (b *batch) addWrite(w *wire.Write) {
 	b.cmds = append(b.cmds, &wire.Command{Kind: &wire.Command_Write{Write: w}})
 }
 
-// run runs a request's handler and returns the reply to commit. A handler that fails, or whose
+// runHandler runs a request's handler and returns the reply to commit. A handler that fails, or whose
 // caller gives up first, leaves no changes. run returns nil if this node stopped serving the session
 // before the handler began, or before it failed.
-func (tx *Tx) run(r *request) *wire.Reply {
-	payload, err := tx.runWhileAwaited(r)
+func (tx *Tx) runHandler(r *request) *wire.Reply {
+	payload, err := tx.runUnlessAbandoned(r)
 	if err == errNotServed {
 		return nil
 	}
@@ -55,18 +55,18 @@ func (tx *Tx) run(r *request) *wire.Reply {
 	}
 	reply := &wire.Reply{Seq: r.seq}
 	if err != nil {
-		tx.discard()
+		tx.discardWrites()
 		reply.Code, reply.Message = classifyError(err)
 		return reply
 	}
-	tx.keep()
+	tx.keepWrites()
 	reply.Payload = bytes.Clone(payload) // the handler may reuse its memory
 	return reply
 }
 
-// runWhileAwaited runs the handler unless its caller has given up. It returns errNotServed for an
+// runUnlessAbandoned runs the handler unless its caller has given up. It returns errNotServed for an
 // attempt that has no outcome.
-func (tx *Tx) runWhileAwaited(r *request) ([]byte, error) {
+func (tx *Tx) runUnlessAbandoned(r *request) ([]byte, error) {
 	clock := tx.w.cfg.Clock
 	if why := r.caller.err(clock.Now()); why != nil {
 		return nil, why
@@ -74,9 +74,9 @@ func (tx *Tx) runWhileAwaited(r *request) ([]byte, error) {
 	if tx.w.ctx.Err() != nil {
 		return nil, errNotServed
 	}
-	payload, err := tx.w.app.invoke(tx, r, bytes.Clone(r.payload)) // the handler may change it, and may run again
-	tx.end()
-	why := r.caller.finish(clock.Now())
+	payload, err := tx.w.app.invokeHandler(tx, r, bytes.Clone(r.payload)) // the handler may change it, and may run again
+	tx.markEnded()
+	why := r.caller.markHandlerReturned(clock.Now())
 	switch {
 	case why != nil && why != errNotServed:
 		return nil, why
@@ -104,21 +104,21 @@ func truncateText(text string) string {
 	return strings.ToValidUTF8(text[:min(len(text), errorBytesMax)], "")
 }
 
-// record applies the log's result of a command to the activation, or marks the activation as stale
+// applyResult applies the log's result of a command to the activation, or marks the activation as stale
 // if the row has changed in another way. It reports whether this worker still serves the session.
 // s.mu is held.
-func (b *batch) record(cmd *wire.Command, res *wire.Result) bool {
+func (b *batch) applyResult(cmd *wire.Command, res *wire.Result) bool {
 	s := b.s
 	switch code := res.GetCode(); {
 	case s.act != b.act:
 		return false
 	case endsOwnership(code):
-		s.dropRefused(code)
+		s.deactivateAfterRefusal(code)
 		return false
 	case code == wire.Code_OK:
 		follows := !s.stale && !res.GetDuplicate() && res.GetBefore() == s.act.change && res.GetDigest() == cmd.GetWrite().GetDigest()
 		if follows {
-			s.act.advance(cmd, res)
+			s.act.applyCommand(cmd, res)
 		} else {
 			s.stale = true
 		}

@@ -15,7 +15,7 @@ func BenchmarkLeaseRead(b *testing.B) {
 	w.leases.grant("a", time.Second)
 	c := w.open("a", "s", false)
 	c.ok(c.write("put", "k=v"), "k")
-	s := w.workers["a"].lookup("s")
+	s := w.workers["a"].findSession("s")
 	att := s.queues[string(c.instance)].att
 	att.link = nowhere{att.link}
 	f := &wire.ClientFrame{Kind: &wire.ClientFrame_Request{Request: &wire.Request{

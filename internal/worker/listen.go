@@ -28,19 +28,19 @@ func listenOp(att *attachment, f *wire.AttachReq, loc *wire.Location, joined cha
 		if old := s.queues[att.name]; old != nil {
 			old.att.link.Bye(wire.Code_RETRY, "the client has attached again")
 		}
-		s.add(att)
+		s.addClient(att)
 		if err := s.w.access.checkListener(s.id, att.grant); err != nil {
-			s.remove(att.name)
-			s.dropIfIdle()
+			s.removeClient(att.name)
+			s.deactivateIfIdle()
 			refuse(err.Code, err.Message)
 			return
 		}
-		lost := f.GetEpoch() != 0 && f.GetEpoch() < s.act.epoch && s.w.live.lostAt(s.id, s.act.epoch)
+		lost := f.GetEpoch() != 0 && f.GetEpoch() < s.act.epoch && s.w.live.isLostInEpoch(s.id, s.act.epoch)
 		s.sendAttached(att, false, lost)
 		s.sendPushes(att)
 		joined <- true
 	}
-	wake := wakeOp(store.Summary{ID: f.GetSession(), Epoch: loc.GetEpoch(), Owner: loc.GetOwner()})
+	wake := activateOp(store.Summary{ID: f.GetSession(), Epoch: loc.GetEpoch(), Owner: loc.GetOwner()})
 	return op{
 		refuse: func() { refuse(wire.Code_FROZEN, "the session is moving: retry") },
 		build: func(s *session) []*wire.Command {
@@ -66,7 +66,7 @@ func listenOp(att *attachment, f *wire.AttachReq, loc *wire.Location, joined cha
 func (s *session) dismissListeners() {
 	for q := range s.clients() {
 		if q.att.listens {
-			s.remove(q.att.name)
+			s.removeClient(q.att.name)
 			s.w.redirectListener(q.att, "the session has another owner now")
 		}
 	}
@@ -87,9 +87,9 @@ type departures struct {
 	last time.Duration // the latest slot; a listener leaves listenersAtOnce slots before its own
 }
 
-// next returns the delay for the next listener. It is never 0, which browser
+// reserveDelay returns the delay for the next listener. It is never 0, which browser
 // clients interpret as the loss of the node.
-func (d *departures) next(now time.Duration) time.Duration {
+func (d *departures) reserveDelay(now time.Duration) time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.last = max(d.last, now) + listenerEvery
@@ -99,7 +99,7 @@ func (d *departures) next(now time.Duration) time.Duration {
 // redirectListener ends the stream of a listener whose session has moved, with
 // a delay for its reconnect.
 func (w *Worker) redirectListener(att *attachment, message string) {
-	wait := w.departures.next(w.cfg.Clock.Now())
+	wait := w.departures.reserveDelay(w.cfg.Clock.Now())
 	_ = att.link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Bye{Bye: &wire.Bye{
 		Code: wire.Code_MOVED, Message: message, RetryAfterUs: uint64(wait / time.Microsecond),
 	}}})

@@ -39,7 +39,7 @@ type holdings struct {
 	held map[string]*holding
 }
 
-func (l *holdings) at(session string, epoch uint64) *holding {
+func (l *holdings) findByEpoch(session string, epoch uint64) *holding {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if h := l.held[session]; h != nil && h.epoch == epoch && !h.ending {
@@ -48,8 +48,8 @@ func (l *holdings) at(session string, epoch uint64) *holding {
 	return nil
 }
 
-// of returns a session's holding of any epoch, or nil.
-func (l *holdings) of(session string) *holding {
+// findBySession returns a session's holding of any epoch, or nil.
+func (l *holdings) findBySession(session string) *holding {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.held[session]
@@ -59,7 +59,7 @@ func (l *holdings) of(session string) *holding {
 // holding, which lasts until Application.End has returned, or else from the
 // local state machine.
 func (w *Worker) Identity(session string) (identity string) {
-	if h := w.live.of(session); h != nil {
+	if h := w.live.findBySession(session); h != nil {
 		return h.identity
 	}
 	w.cfg.View(func(st *store.Store) {
@@ -69,9 +69,9 @@ func (w *Worker) Identity(session string) (identity string) {
 	return identity
 }
 
-// enter creates the holding for a new epoch of a session, and returns it with
+// addEpoch creates the holding for a new epoch of a session, and returns it with
 // the former holding. Both are nil if the epoch is not new.
-func (l *holdings) enter(row *wire.SessionRow, position uint64) (h, former *holding) {
+func (l *holdings) addEpoch(row *wire.SessionRow, position uint64) (h, former *holding) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	h = &holding{epoch: row.GetEpoch(), first: position, identity: row.GetIdentity(), turn: make(chan struct{}, 1), over: make(chan struct{})}
@@ -88,20 +88,20 @@ func (l *holdings) enter(row *wire.SessionRow, position uint64) (h, former *hold
 	return h, former
 }
 
-func (l *holdings) lose(h *holding) {
+func (l *holdings) markLost(h *holding) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	h.lost = true
 }
 
-func (l *holdings) lostAt(session string, epoch uint64) bool {
+func (l *holdings) isLostInEpoch(session string, epoch uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	h := l.held[session]
 	return h != nil && h.epoch == epoch && h.lost
 }
 
-func (l *holdings) ids() []string {
+func (l *holdings) sessionIDs() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	ids := make([]string, 0, len(l.held))
@@ -118,29 +118,29 @@ func (l *holdings) ids() []string {
 func (l *holdings) beginEpoch(res *wire.Result, live []byte, has bool) (lost bool) {
 	row := res.GetRow()
 	app := l.w.app.Hooks()
-	if !app.keepsLive() && !app.End || row.GetOwner().GetIncarnation() != l.w.Incarnation() {
+	if !app.keepsLiveState() && !app.End || row.GetOwner().GetIncarnation() != l.w.Incarnation() {
 		return false
 	}
-	h, former := l.enter(row, res.GetPosition())
+	h, former := l.addEpoch(row, res.GetPosition())
 	if former != nil {
-		l.awaitEnd(row.GetId(), former)
+		l.endFormerEpoch(row.GetId(), former)
 	}
-	if !app.keepsLive() {
+	if !app.keepsLiveState() {
 		return false
 	}
 	if h == nil || isFirstEpoch(row) {
-		return l.lostAt(row.GetId(), row.GetEpoch())
+		return l.isLostInEpoch(row.GetId(), row.GetEpoch())
 	}
 	if !has {
-		l.lose(h)
-		if !l.w.mayResume(row) {
+		l.markLost(h)
+		if !l.w.recordOrRefuseResume(row) {
 			return true
 		}
 	}
-	if !l.resumeLive(h, row.GetId(), live, has) {
-		l.lose(h)
+	if !l.runResumeHook(h, row.GetId(), live, has) {
+		l.markLost(h)
 	}
-	return l.lostAt(row.GetId(), row.GetEpoch())
+	return l.isLostInEpoch(row.GetId(), row.GetEpoch())
 }
 
 // isFirstEpoch reports whether the row is in the session's first epoch.
@@ -149,10 +149,10 @@ func isFirstEpoch(row *wire.SessionRow) bool {
 	return n > 0 && row.GetHistory()[n-1].GetFrom() == ""
 }
 
-// lostLiveState reports whether live state was lost after epoch seen, in which the client
+// wasLostSince reports whether live state was lost after epoch seen, in which the client
 // was last attached.
-func (l *holdings) lostLiveState(row *wire.SessionRow, seen uint64) bool {
-	if seen == 0 || seen >= row.GetEpoch() || !l.w.app.Hooks().keepsLive() {
+func (l *holdings) wasLostSince(row *wire.SessionRow, seen uint64) bool {
+	if seen == 0 || seen >= row.GetEpoch() || !l.w.app.Hooks().keepsLiveState() {
 		return false
 	}
 	history := row.GetHistory()
@@ -164,24 +164,24 @@ func (l *holdings) lostLiveState(row *wire.SessionRow, seen uint64) bool {
 			return true // the owner changed without a move
 		}
 	}
-	return l.lostAt(row.GetId(), row.GetEpoch())
+	return l.isLostInEpoch(row.GetId(), row.GetEpoch())
 }
 
-// freezeLive takes the session's live state from the application. The
+// takeFromApplication takes the session's live state from the application. The
 // application must have been notified of the epoch: otherwise its state is out
 // of date. The session is frozen, and none of its commands are in flight.
-func (l *holdings) freezeLive(f *freeze, m *wire.Migration) error {
-	h := l.at(m.GetSession(), m.GetSourceEpoch())
+func (l *holdings) takeFromApplication(f *freeze, m *wire.Migration) error {
+	h := l.findByEpoch(m.GetSession(), m.GetSourceEpoch())
 	if !l.w.app.Hooks().Freeze || h == nil {
 		return nil
 	}
 	var live []byte
 	var refused error
 	ok := l.runHook(h, func() {
-		live, refused = l.w.app.freeze(m.GetSession(), Fence{Session: m.GetSession(), Epoch: m.GetSourceEpoch(), Identity: h.identity})
+		live, refused = l.w.app.callFreezeHook(m.GetSession(), Fence{Session: m.GetSession(), Epoch: m.GetSourceEpoch(), Identity: h.identity})
 	}, func() {
-		if refused == nil && l.at(m.GetSession(), m.GetSourceEpoch()) != nil {
-			l.w.app.resume(m.GetSession(), m.GetSourceEpoch(), live, true)
+		if refused == nil && l.findByEpoch(m.GetSession(), m.GetSourceEpoch()) != nil {
+			l.w.app.callResumeHook(m.GetSession(), m.GetSourceEpoch(), live, true)
 		}
 	})
 	switch {
@@ -198,22 +198,22 @@ func (l *holdings) freezeLive(f *freeze, m *wire.Migration) error {
 	return nil
 }
 
-// restoreLive returns the live state to the application after an aborted move.
-func (l *holdings) restoreLive(f *freeze, m *wire.Migration) {
-	h := l.at(m.GetSession(), m.GetSourceEpoch())
+// returnToApplication returns the live state to the application after an aborted move.
+func (l *holdings) returnToApplication(f *freeze, m *wire.Migration) {
+	h := l.findByEpoch(m.GetSession(), m.GetSourceEpoch())
 	if !f.hasLive || h == nil {
 		return
 	}
-	if !l.resumeLive(h, m.GetSession(), f.live, true) {
-		l.lose(h)
+	if !l.runResumeHook(h, m.GetSession(), f.live, true) {
+		l.markLost(h)
 	}
 }
 
-// resumeLive calls Application.Resume, and reports whether it returned in time
+// runResumeHook calls Application.Resume, and reports whether it returned in time
 // and without a panic.
-func (l *holdings) resumeLive(h *holding, session string, live []byte, ok bool) bool {
+func (l *holdings) runResumeHook(h *holding, session string, live []byte, ok bool) bool {
 	var took bool
-	return l.runHook(h, func() { took = l.w.app.resume(session, h.epoch, live, ok) }, func() {}) && took
+	return l.runHook(h, func() { took = l.w.app.callResumeHook(session, h.epoch, live, ok) }, func() {}) && took
 }
 
 // runHook runs a hook on its own goroutine, after any running hook of the

@@ -19,9 +19,9 @@ const (
 	EndStopped EndReason = "stopped" // this node stops, and still owned the session
 )
 
-// endHolding calls Application.End for a holding, once, after any running hook
+// scheduleEndHook calls Application.End for a holding, once, after any running hook
 // of the session. It does not wait; h.over is closed when End has returned.
-func (l *holdings) endHolding(session string, h *holding, why EndReason) {
+func (l *holdings) scheduleEndHook(session string, h *holding, why EndReason) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if h.ending {
@@ -34,7 +34,7 @@ func (l *holdings) endHolding(session string, h *holding, why EndReason) {
 	}
 	l.w.spawn(func() {
 		h.turn <- struct{}{}
-		l.w.app.end(session, why)
+		l.w.app.callEndHook(session, why)
 		<-h.turn
 		l.mu.Lock()
 		defer l.mu.Unlock()
@@ -50,10 +50,10 @@ func (l *holdings) remove(session string, h *holding) {
 	close(h.over)
 }
 
-// awaitEnd ends the holding of a former epoch before the next epoch begins
+// endFormerEpoch ends the holding of a former epoch before the next epoch begins
 // here. It waits for Application.End for at most freezeGrace.
-func (l *holdings) awaitEnd(session string, h *holding) {
-	l.endHolding(session, h, EndLost)
+func (l *holdings) endFormerEpoch(session string, h *holding) {
+	l.scheduleEndHook(session, h, EndLost)
 	late := make(chan struct{})
 	defer l.w.cfg.Clock.AfterFunc(freezeGrace, func() { close(late) }).Stop()
 	select {
@@ -64,29 +64,29 @@ func (l *holdings) awaitEnd(session string, h *holding) {
 	}
 }
 
-// observeLive ends a holding whose epoch is over in the local state machine
-// (see observeSession).
-func (l *holdings) observeLive(session string) {
-	if h := l.of(session); h != nil {
-		if why := l.whyEnded(session, h); why != "" {
-			l.endHolding(session, h, why)
+// endIfEpochOver ends a holding whose epoch is over in the local state machine
+// (see deactivateIfEpochOver).
+func (l *holdings) endIfEpochOver(session string) {
+	if h := l.findBySession(session); h != nil {
+		if why := l.findEndReason(session, h); why != "" {
+			l.scheduleEndHook(session, h, why)
 		}
 	}
 }
 
-// endLive ends all holdings: the incarnation that they belong to is over.
-func (l *holdings) endLive(why EndReason) {
-	for _, id := range l.ids() {
-		l.observeLive(id) // prefer the reason in the log
-		if h := l.of(id); h != nil {
-			l.endHolding(id, h, why)
+// endAllSessions ends all holdings: the incarnation that they belong to is over.
+func (l *holdings) endAllSessions(why EndReason) {
+	for _, id := range l.sessionIDs() {
+		l.endIfEpochOver(id) // prefer the reason in the log
+		if h := l.findBySession(id); h != nil {
+			l.scheduleEndHook(id, h, why)
 		}
 	}
 }
 
-// whyEnded returns why the session's epoch is over according to the local state
+// findEndReason returns why the session's epoch is over according to the local state
 // machine, "" if it is not.
-func (l *holdings) whyEnded(session string, h *holding) (why EndReason) {
+func (l *holdings) findEndReason(session string, h *holding) (why EndReason) {
 	l.w.cfg.View(func(st *store.Store) {
 		sum, found := st.Session(session)
 		switch {

@@ -169,7 +169,7 @@ func TestFreezeHookHangs(t *testing.T) {
 		warm := mv.invite(c)
 		ch := mv.sendSession(c)
 		<-begun
-		s := w.workers["a"].lookup("s")
+		s := w.workers["a"].findSession("s")
 		w.clock.waitFor(t, freezeGrace/4, func() bool {
 			s.mu.Lock()
 			defer s.mu.Unlock()
@@ -302,7 +302,7 @@ func TestLiveStateOfAnotherSnapshot(t *testing.T) {
 	}
 	app.told(t, "resume  false")
 	w.forgotten("a")
-	if len(w.workers["a"].live.ids()) != 0 {
+	if len(w.workers["a"].live.sessionIDs()) != 0 {
 		t.Fatal("the source still remembers what the application holds")
 	}
 }
@@ -311,7 +311,7 @@ func TestLiveStateOfAnotherSnapshot(t *testing.T) {
 func TestPanicOfAHookIsCommittable(t *testing.T) {
 	m := newTestApp()
 	m.OnFreeze(func(string, Fence) ([]byte, error) { panic("\xff" + strings.Repeat("x", 1<<20)) })
-	_, err := guard{m, slog.New(slog.DiscardHandler)}.freeze("s", Fence{})
+	_, err := guard{m, slog.New(slog.DiscardHandler)}.callFreezeHook("s", Fence{})
 	if err == nil || !utf8.ValidString(err.Error()) || len(err.Error()) > 2*errorBytesMax {
 		t.Fatalf("%.80q of %d bytes", err, len(err.Error()))
 	}

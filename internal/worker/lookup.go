@@ -32,14 +32,14 @@ type catchUp struct {
 	err  error
 }
 
-func (l *lookups) lookUp(ctx context.Context, session string) (*wire.Location, error) {
-	if l.w.cfg.CatchUp != nil && l.tooMany(l.w.cfg.Clock.Now()) {
+func (l *lookups) locateSession(ctx context.Context, session string) (*wire.Location, error) {
+	if l.w.cfg.CatchUp != nil && l.countAndCheckLimit(l.w.cfg.Clock.Now()) {
 		if err := l.awaitCatchUp(ctx); err != nil {
 			return nil, err
 		}
-		return l.w.location(session), nil
+		return l.w.localLocation(session), nil
 	}
-	res, err := l.w.proposeWait(ctx, &wire.Command{Kind: &wire.Command_Locate{Locate: &wire.Locate{Session: session}}})
+	res, err := l.w.proposeAndWait(ctx, &wire.Command{Kind: &wire.Command_Locate{Locate: &wire.Locate{Session: session}}})
 	if err != nil {
 		return nil, err
 	}
@@ -49,8 +49,8 @@ func (l *lookups) lookUp(ctx context.Context, session string) (*wire.Location, e
 	return nil, wire.Errorf(wire.Code_RETRY, "the cluster does not serve yet: retry")
 }
 
-// tooMany counts a lookup, and reports whether it exceeds lookupsMax.
-func (l *lookups) tooMany(now time.Duration) bool {
+// countAndCheckLimit counts a lookup, and reports whether it exceeds lookupsMax.
+func (l *lookups) countAndCheckLimit(now time.Duration) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if second := now.Truncate(time.Second); second != l.second {

@@ -46,11 +46,11 @@ func TestGuessersWaitTogether(t *testing.T) {
 	})
 	var l lookups
 	for i := range lookupsMax + 1 {
-		if many := l.tooMany(time.Second); many != (i == lookupsMax) {
+		if many := l.countAndCheckLimit(time.Second); many != (i == lookupsMax) {
 			t.Errorf("lookup %d in a second is one too many: %v", i, many)
 		}
 	}
-	if l.tooMany(2 * time.Second) {
+	if l.countAndCheckLimit(2 * time.Second) {
 		t.Error("the next second does not begin again")
 	}
 }

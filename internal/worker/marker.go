@@ -18,16 +18,16 @@ type markers struct {
 	inFlight bool
 }
 
-func (m *markers) add(rd *read) {
+func (m *markers) addQuery(rd *read) {
 	m.mu.Lock()
 	m.pending = append(m.pending, rd)
 	m.mu.Unlock()
-	m.flush()
+	m.proposeMarker()
 }
 
-// flush proposes a marker for all pending queries, unless a marker is in
+// proposeMarker proposes a marker for all pending queries, unless a marker is in
 // flight.
-func (m *markers) flush() {
+func (m *markers) proposeMarker() {
 	m.mu.Lock()
 	if len(m.pending) == 0 || m.inFlight {
 		m.mu.Unlock()
@@ -44,7 +44,7 @@ func (m *markers) flush() {
 		m.mu.Lock()
 		m.inFlight = false
 		m.mu.Unlock()
-		m.flush()
+		m.proposeMarker()
 		m.w.spawn(func() { m.handleResult(batch, owner, res, err) })
 	})
 }
@@ -53,34 +53,34 @@ func (m *markers) flush() {
 func (m *markers) handleResult(batch []*read, owner *wire.Owner, res []*wire.Result, err error) {
 	good := err == nil && res[0].GetCode() == wire.Code_OK
 	for _, rd := range batch {
-		rd.finish(good && rd.act.owner.GetIncarnation() == owner.GetIncarnation(), res)
+		rd.handleMarkerResult(good && rd.act.owner.GetIncarnation() == owner.GetIncarnation(), res)
 	}
 	if err == nil && res[0].GetCode() == wire.Code_STALE_INCARNATION {
-		m.w.checkIncarnation(owner.GetIncarnation())
+		m.w.fenceIfIncarnationEnded(owner.GetIncarnation())
 	}
 }
 
-// finish sends the response if the marker confirmed it and the query's
+// handleMarkerResult sends the response if the marker confirmed it and the query's
 // activation is still current.
-func (rd *read) finish(confirmed bool, res []*wire.Result) {
+func (rd *read) handleMarkerResult(confirmed bool, res []*wire.Result) {
 	s := rd.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !rd.checkCurrent() {
+	if !rd.checkCurrentOrRelease() {
 		return
 	}
-	rd.release()
+	rd.removeFromPending()
 	if !confirmed {
 		rd.sendRetry()
 		return
 	}
 	s.act.last = max(s.act.last, res[0].GetPosition())
-	rd.send()
+	rd.sendResponse()
 }
 
-// dropPending drops the queries that wait for a marker. Their streams are being
+// dropPendingQueries drops the queries that wait for a marker. Their streams are being
 // ended, and their clients retry at another node.
-func (m *markers) dropPending() {
+func (m *markers) dropPendingQueries() {
 	m.mu.Lock()
 	m.pending = nil
 	m.mu.Unlock()

@@ -223,8 +223,8 @@ func TestWarmClientGoneBeforeThePivot(t *testing.T) {
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
 	warm.hangUp()
-	in := w.workers["b"].target.findIncoming(mv.m.GetId())
-	eventually(t, "the target has noticed", func() bool { clients, _ := in.arrived(nil); return len(clients) == 0 })
+	in := w.workers["b"].target.findOrRegisterIncoming(mv.m.GetId())
+	eventually(t, "the target has noticed", func() bool { clients, _ := in.listWarmClients(nil); return len(clients) == 0 })
 	mv.failed(mv.sendSession(c), wire.Code_CLIENT_CANNOT_REACH)
 	c.unfrozen()
 	c.ok(c.write("incr", "n"), "1")
@@ -241,9 +241,9 @@ func TestWarmClientGoneAtThePivot(t *testing.T) {
 	pivot := w.log.hold(isPivot)
 	ch := mv.sendSession(c)
 	p := pivot.next(t)
-	in := w.workers["b"].target.findIncoming(mv.m.GetId())
+	in := w.workers["b"].target.findOrRegisterIncoming(mv.m.GetId())
 	warm.hangUp()
-	eventually(t, "the target has noticed", func() bool { clients, _ := in.arrived(nil); return len(clients) == 0 })
+	eventually(t, "the target has noticed", func() bool { clients, _ := in.listWarmClients(nil); return len(clients) == 0 })
 	p.apply().answer()
 	mv.moved(ch)
 	eventually(t, "detached", func() bool { return len(w.row("s").GetAttachments()) == 0 })
@@ -336,7 +336,7 @@ func TestCloseIsParkedUnderFreeze(t *testing.T) {
 // idleButParked waits until only parked operations are left.
 func (w *world) idleButParked(worker, session string) {
 	w.t.Helper()
-	s := w.workers[worker].lookup(session)
+	s := w.workers[worker].findSession(session)
 	eventually(w.t, "only parked operations are left", func() bool {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -356,7 +356,7 @@ func TestHandlerHoldsUpTheFreeze(t *testing.T) {
 		<-w.running
 		ch := mv.sendSession(c)
 		c.frozen()
-		s := w.workers["a"].lookup("s")
+		s := w.workers["a"].findSession("s")
 		w.clock.waitFor(t, freezeGrace/4, func() bool {
 			s.mu.Lock()
 			defer s.mu.Unlock()
@@ -402,7 +402,7 @@ func TestWriteOvertakesTheAbort(t *testing.T) {
 		close(w.block)
 		c.ok(block, "x")
 		eventually(t, "settled", func() bool {
-			s := w.workers["a"].lookup("s")
+			s := w.workers["a"].findSession("s")
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			return !s.busy

@@ -31,8 +31,8 @@ func (w *world) begin(session, from, to string) *move {
 	copy(mv.token[:], fresh(migrate.TokenBytes))
 	epoch := w.row(session).GetEpoch()
 	res := w.must(&wire.Command{Kind: &wire.Command_Begin{Begin: &wire.BeginMigration{
-		Nonce: fresh(16), Session: session, SourceEpoch: epoch, Source: mv.from.owner(), Target: mv.to.owner(),
-		TokenHash:  migrate.HashToken(mv.token, []byte("cluster-of-tests"), session, epoch, mv.from.owner(), mv.to.owner()),
+		Nonce: fresh(16), Session: session, SourceEpoch: epoch, Source: mv.from.selfAsOwner(), Target: mv.to.selfAsOwner(),
+		TokenHash:  migrate.HashToken(mv.token, []byte("cluster-of-tests"), session, epoch, mv.from.selfAsOwner(), mv.to.selfAsOwner()),
 		DeadlineUs: w.log.timeUS + uint64(time.Hour/time.Microsecond),
 	}}})
 	mv.m = res.GetMigration()

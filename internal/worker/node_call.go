@@ -52,7 +52,7 @@ func (w *Worker) Call(ctx context.Context, caller *wire.Owner, f *wire.CallReq) 
 		}
 		s.calls = append(s.calls, c)
 		if s.act == nil {
-			s.enqueue(wakeOp(sum))
+			s.enqueueOp(activateOp(sum))
 		}
 		s.wakeActor()
 	})
@@ -73,33 +73,33 @@ func (w *Worker) Call(ctx context.Context, caller *wire.Owner, f *wire.CallReq) 
 // state machine may not know a new session yet, so a missing session is looked
 // up in the log.
 func (w *Worker) Find(ctx context.Context, session string) (*wire.Location, error) {
-	loc := w.location(session)
+	loc := w.localLocation(session)
 	if !loc.GetFound() {
 		var err error
-		if loc, err = w.lookups.lookUp(ctx, session); err != nil {
+		if loc, err = w.lookups.locateSession(ctx, session); err != nil {
 			return nil, wire.Errorf(wire.Code_RETRY, "the log does not answer: %v", err)
 		}
 		if !loc.GetFound() {
 			return nil, wire.Errorf(loc.GetGone(), "there is no session %q", session)
 		}
 	}
-	return w.withOwner(ctx, session, loc)
+	return w.ensureOwner(ctx, session, loc)
 }
 
-// refuseCalls fails the queued calls, so that their callers retry at the
+// refuseNodeCalls fails the queued calls, so that their callers retry at the
 // session's next owner. s.mu is held.
-func (s *session) refuseCalls() {
+func (s *session) refuseNodeCalls() {
 	for _, c := range s.calls {
 		c.fail(errNotOwner)
 	}
 	s.calls = nil
 }
 
-// nextCall returns a batch for the next queued call. It answers repeated calls
+// takeNodeCallBatch returns a batch for the next queued call. It answers repeated calls
 // from the reply cache. s.mu is held.
-func (s *session) nextCall() *batch {
+func (s *session) takeNodeCallBatch() *batch {
 	if s.act == nil {
-		s.refuseCalls()
+		s.refuseNodeCalls()
 		return nil
 	}
 	for len(s.calls) > 0 {
@@ -111,14 +111,14 @@ func (s *session) nextCall() *batch {
 		}
 		return &batch{s: s, act: s.act, reqs: []*request{c.req}, call: c}
 	}
-	s.dropIfIdle()
+	s.deactivateIfIdle()
 	return nil
 }
 
-// runCall runs the handler and builds its command.
-func (b *batch) runCall() {
+// runNodeCall runs the handler and builds its command.
+func (b *batch) runNodeCall() {
 	c, r := b.call, b.reqs[0]
-	w := b.invoke(r, newOverlay(b.act, 1), store.NodeWindowName(c.caller), b.act.opener)
+	w := b.invokeHandler(r, newOverlay(b.act, 1), store.NodeWindowName(c.caller), b.act.opener)
 	if w == nil {
 		c.fail(errNotOwner)
 		return
@@ -127,17 +127,17 @@ func (b *batch) runCall() {
 	b.addWrite(w)
 }
 
-// resolveCall handles the log's result for a node's call. s.mu is held.
-func (b *batch) resolveCall(res []*wire.Result, err error) {
+// handleNodeCallResult handles the log's result for a node's call. s.mu is held.
+func (b *batch) handleNodeCallResult(res []*wire.Result, err error) {
 	s, c := b.s, b.call
 	if err != nil {
 		c.fail(err)
 		if code := wire.CodeOf(err); code == wire.Code_SHUTTING_DOWN && s.act == b.act {
-			s.drop(code, "the node is shutting down: try another node")
+			s.deactivate(code, "the node is shutting down: try another node")
 		}
 		return
 	}
-	served := b.record(b.cmds[0], res[0])
+	served := b.applyResult(b.cmds[0], res[0])
 	switch code := res[0].GetCode(); {
 	case code == wire.Code_OK:
 		c.answer <- callAnswer{reply: res[0].GetReply()}

@@ -14,7 +14,7 @@ func TestCalledSessionsLeaveMemory(t *testing.T) {
 	wk := w.workers["w1"]
 	left := func() bool { return wk.Sessions() == 0 }
 	eventually(t, "the session leaves memory", left)
-	reply, err := wk.Call(t.Context(), wk.owner(), &wire.CallReq{Session: "s", Seq: 1, Method: "put", Payload: []byte("k=v")})
+	reply, err := wk.Call(t.Context(), wk.selfAsOwner(), &wire.CallReq{Session: "s", Seq: 1, Method: "put", Payload: []byte("k=v")})
 	if err != nil || reply.GetCode() != wire.Code_OK {
 		t.Fatal(reply, err)
 	}

@@ -32,13 +32,13 @@ type Admission struct {
 // ended the stream.
 func (w *Worker) handleOpen(link Link, f *wire.OpenReq, who Admission) (att *attachment) {
 	if err := w.checkOpen(f); err != nil {
-		bye(link, err)
+		endWithError(link, err)
 		return
 	}
 	grant := who.Grant
 	grant.Requested = wire.Permission_PERMISSION_CLOSE
-	if err := checkMember(grant); err != nil {
-		bye(link, err)
+	if err := checkMayCall(grant); err != nil {
+		endWithError(link, err)
 		return
 	}
 	if w.refuseIfUnavailable(link) {
@@ -51,18 +51,18 @@ func (w *Worker) handleOpen(link Link, f *wire.OpenReq, who Admission) (att *att
 	nonce := f.GetNonce()
 	if who.Nonce != nil {
 		nonce = who.Nonce
-		if w.usedByOther(f.GetSession(), nonce, f.GetSecret()) {
+		if w.isNonceUsedByOtherClient(f.GetSession(), nonce, f.GetSecret()) {
 			link.Bye(wire.Code_TOKEN_USED, refusalMessage(wire.Code_TOKEN_USED))
 			return
 		}
 	}
 	res, err := w.proposeOpen(&wire.OpenSession{
 		Session: f.GetSession(), Nonce: nonce, DeadlineUs: who.DeadlineUS, SecretHash: wire.HashSecret(f.GetSecret()), TtlUs: ttl,
-		Shared: f.GetShared(), Owner: w.ownerOfNew(f.GetSession()), By: "client",
+		Shared: f.GetShared(), Owner: w.chooseFirstOwner(f.GetSession()), By: "client",
 		Identity: grant.GetIdentity(), Address: grant.GetAddress(), IssuedUs: grant.GetIssuedUs(),
 	})
 	if err != nil {
-		bye(link, err)
+		endWithError(link, err)
 		return
 	}
 	code, row := res.GetCode(), res.GetRow()
@@ -70,7 +70,7 @@ func (w *Worker) handleOpen(link Link, f *wire.OpenReq, who Admission) (att *att
 		code = wire.Code_BAD_SECRET
 	}
 	if who.Nonce != nil {
-		code = tokenCode(code)
+		code = openTokenCode(code)
 	}
 	switch code {
 	case wire.Code_OK:
@@ -81,11 +81,11 @@ func (w *Worker) handleOpen(link Link, f *wire.OpenReq, who Admission) (att *att
 			// lost, and the session has or had an owner.
 			return w.handleAttach(link, req)
 		}
-		return w.attachAt(link, req, &wire.Location{Found: true, SecretHash: row.GetSecretHash(), Owner: row.GetOwner(), Epoch: row.GetEpoch(), Valid: true})
+		return w.attachLocally(link, req, &wire.Location{Found: true, SecretHash: row.GetSecretHash(), Owner: row.GetOwner(), Epoch: row.GetEpoch(), Valid: true})
 	case wire.Code_STALE_INCARNATION:
-		w.checkIncarnation(w.Incarnation())
+		w.fenceIfIncarnationEnded(w.Incarnation())
 	}
-	bye(link, openError(code))
+	endWithError(link, openError(code))
 	return
 }
 
@@ -106,9 +106,9 @@ func openError(code wire.Code) error {
 	return wire.Errorf(code, "%s", refusalMessage(code))
 }
 
-// tokenCode translates the result of an Open with an open token into the
+// openTokenCode translates the result of an Open with an open token into the
 // token's error code.
-func tokenCode(code wire.Code) wire.Code {
+func openTokenCode(code wire.Code) wire.Code {
 	switch code {
 	case wire.Code_BAD_SECRET, wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED:
 		return wire.Code_TOKEN_USED
@@ -118,10 +118,10 @@ func tokenCode(code wire.Code) wire.Code {
 	return code
 }
 
-// usedByOther reports whether this node knows that a session was opened with
+// isNonceUsedByOtherClient reports whether this node knows that a session was opened with
 // the nonce by a client with another secret. This saves the log entry that
 // would return the same refusal.
-func (w *Worker) usedByOther(session string, nonce, secret []byte) (used bool) {
+func (w *Worker) isNonceUsedByOtherClient(session string, nonce, secret []byte) (used bool) {
 	w.cfg.View(func(st *store.Store) {
 		hash, opened := st.LookupOpen(session, nonce)
 		used = opened && !secretMatches(secret, &wire.Location{SecretHash: hash})
@@ -153,7 +153,7 @@ func (w *Worker) proposeOpen(o *wire.OpenSession) (*wire.Result, error) {
 	ctx, cancel := context.WithTimeout(w.ctx, attachTimeout)
 	defer cancel()
 	if o.GetDeadlineUs() != 0 {
-		res, err := w.proposeWait(ctx, &wire.Command{Kind: &wire.Command_Open{Open: o}})
+		res, err := w.proposeAndWait(ctx, &wire.Command{Kind: &wire.Command_Open{Open: o}})
 		if err != nil {
 			return nil, err
 		}
@@ -164,7 +164,7 @@ func (w *Worker) proposeOpen(o *wire.OpenSession) (*wire.Result, error) {
 	for again := false; ; again = true {
 		o := proto.CloneOf(o) // the log may still reference the previous command
 		o.DeadlineUs = known + uint64(openGrace/time.Microsecond)
-		res, err := w.proposeWait(ctx, &wire.Command{Kind: &wire.Command_Open{Open: o}})
+		res, err := w.proposeAndWait(ctx, &wire.Command{Kind: &wire.Command_Open{Open: o}})
 		if err != nil {
 			return nil, err
 		}
@@ -175,11 +175,11 @@ func (w *Worker) proposeOpen(o *wire.OpenSession) (*wire.Result, error) {
 	}
 }
 
-// ownerOfNew returns the owner of a new session: this worker, or another one
+// chooseFirstOwner returns the owner of a new session: this worker, or another one
 // that seems alive while this one drains. (A client that cannot reach that
 // worker can use a relay.)
-func (w *Worker) ownerOfNew(session string) *wire.Owner {
-	owner := w.owner()
+func (w *Worker) chooseFirstOwner(session string) *wire.Owner {
+	owner := w.selfAsOwner()
 	w.cfg.View(func(st *store.Store) {
 		if st.Worker(w.cfg.ID).GetState() != wire.WorkerState_WORKER_STATE_DRAINING {
 			return

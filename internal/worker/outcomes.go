@@ -9,8 +9,8 @@ import (
 // outcomes counts the responses to requests and queries by their code.
 type outcomes [512]atomic.Uint64 // indexed by code, which is below 512; see code.proto
 
-// respond sends the response to a request or a query, and counts its code.
-func (w *Worker) respond(to *attachment, f *wire.ServerFrame) {
+// sendAndCountResponse sends the response to a request or a query, and counts its code.
+func (w *Worker) sendAndCountResponse(to *attachment, f *wire.ServerFrame) {
 	if code := int(f.GetResponse().GetCode()); code < len(w.outcomes) {
 		w.outcomes[code].Add(1)
 	}

@@ -230,7 +230,7 @@ func (s *pauseSim) fence() {
 		s.w.fence(old)
 		s.fenced[old] = true
 		s.w.must(&wire.Command{Kind: &wire.Command_Assign{Assign: &wire.Assign{
-			Session: "s", Replaces: s.w.row("s").GetEpoch(), Owner: s.w.workers[name].owner(), Reason: "test",
+			Session: "s", Replaces: s.w.row("s").GetEpoch(), Owner: s.w.workers[name].selfAsOwner(), Reason: "test",
 		}}})
 		s.owner = name
 		s.count["fence"]++

@@ -20,8 +20,8 @@ func permissionOf(g *wire.Grant, opener string) wire.Permission {
 	return requested
 }
 
-// checkMember returns PERMISSION_DENIED if a grant lets its client only listen.
-func checkMember(g *wire.Grant) error {
+// checkMayCall returns PERMISSION_DENIED if a grant lets its client only listen.
+func checkMayCall(g *wire.Grant) error {
 	switch {
 	case g.GetRequested() < wire.Permission_PERMISSION_CALL:
 		return wire.Errorf(wire.Code_PERMISSION_DENIED, "this secret only lets a client listen: use listen instead of resume")
@@ -31,9 +31,9 @@ func checkMember(g *wire.Grant) error {
 	return nil
 }
 
-// admits reports whether a grant matches the member's identity, this session
+// matchesGrant reports whether a grant matches the member's identity, this session
 // and its current secret. The member may also hold a pass for an earlier
 // secret, or for an earlier session of the same id.
-func (a *activation) admits(client string, g *wire.Grant) bool {
-	return g.GetIdentity() == a.identity(client) && g.GetFirstEpoch() == a.firstEpoch && g.GetSecretVersion() == a.secretVersion
+func (a *activation) matchesGrant(client string, g *wire.Grant) bool {
+	return g.GetIdentity() == a.clientIdentity(client) && g.GetFirstEpoch() == a.firstEpoch && g.GetSecretVersion() == a.secretVersion
 }

@@ -44,18 +44,18 @@ func (s *session) admitQuery(q *queue, r *request) *read {
 		return nil // the client sends it to the target, or again after the freeze
 	}
 	if q.att.pendingQueries >= readsMax {
-		s.reply(q, r, &wire.Response{Code: wire.Code_TOO_MANY, Message: "too many queries without an answer"})
+		s.sendResponse(q, r, &wire.Response{Code: wire.Code_TOO_MANY, Message: "too many queries without an answer"})
 		return nil
 	}
 	q.att.pendingQueries++
-	if s.behindWrite(q, r) || s.stale {
+	if s.isBehindWrite(q, r) || s.stale {
 		q.reads = append(q.reads, r)
 		return nil
 	}
 	return s.newRead(q.att, r)
 }
 
-func (s *session) behindWrite(q *queue, r *request) bool {
+func (s *session) isBehindWrite(q *queue, r *request) bool {
 	for seq, w := range q.bySeq {
 		if seq < r.seq && !w.abandoned {
 			return true
@@ -68,7 +68,7 @@ func (s *session) behindWrite(q *queue, r *request) bool {
 func (s *session) newRead(att *attachment, r *request) *read {
 	rd := &read{s: s, act: s.act, att: att, req: r}
 	rd.view = View{
-		state: s.act.version(), w: s.w, caller: &r.caller,
+		state: s.act.stateSnapshot(), w: s.w, caller: &r.caller,
 		fence: Fence{Session: s.id, Epoch: s.act.epoch, Client: att.name[:len(att.client)], Seq: r.seq, Identity: att.grant.GetIdentity()},
 	}
 	rd.resp.Seq, rd.resp.Attempt, rd.resp.Epoch = r.seq, r.attempt, s.act.epoch
@@ -82,38 +82,38 @@ func (s *session) newRead(att *attachment, r *request) *read {
 	return rd
 }
 
-// release removes the query from its attachment's pending queries. s.mu is
+// removeFromPending removes the query from its attachment's pending queries. s.mu is
 // held.
-func (rd *read) release() {
+func (rd *read) removeFromPending() {
 	rd.att.pendingQueries--
 	if rd.att.queries[rd.req.seq] == rd.req {
 		delete(rd.att.queries, rd.req.seq)
 	}
 }
 
-// runReads starts the queries whose writes are settled. s.mu is held.
-func (s *session) runReads(q *queue) {
+// startReadyQueries starts the queries whose writes are settled. s.mu is held.
+func (s *session) startReadyQueries(q *queue) {
 	if s.act == nil || s.stale || s.freeze != nil {
 		return
 	}
 	kept := q.reads[:0]
 	for _, r := range q.reads {
-		if s.behindWrite(q, r) {
+		if s.isBehindWrite(q, r) {
 			kept = append(kept, r)
 			continue
 		}
-		s.w.spawn(s.newRead(q.att, r).run)
+		s.w.spawn(s.newRead(q.att, r).runAndRespond)
 	}
 	clear(q.reads[len(kept):])
 	q.reads = kept
 }
 
-// run runs the handler, without the mutex, and answers.
-func (rd *read) run() {
+// runAndRespond runs the handler, without the mutex, and answers.
+func (rd *read) runAndRespond() {
 	clock := rd.s.w.cfg.Clock
 	began := clock.Now()
-	payload, err := rd.query()
-	rd.req.caller.finish(0)
+	payload, err := rd.runHandler()
+	rd.req.caller.markHandlerReturned(0)
 	switch {
 	case err != nil:
 		rd.resp.Code, rd.resp.Message = classifyError(err)
@@ -123,68 +123,68 @@ func (rd *read) run() {
 	default:
 		rd.resp.Payload = payload
 	}
-	if !rd.answerUnderLease(clock.Now() - began) {
-		rd.s.w.markers.add(rd)
+	if !rd.respondUnderLease(clock.Now() - began) {
+		rd.s.w.markers.addQuery(rd)
 	}
 }
 
-// query runs the handler, unless it is suspected of crashing earlier owners
+// runHandler runs the handler, unless it is suspected of crashing earlier owners
 // (see rerun.go).
-func (rd *read) query() ([]byte, error) {
+func (rd *read) runHandler() ([]byte, error) {
 	app, r := rd.s.w.app, rd.req
 	if r.again && rd.act.lostTwice && !app.Method(r.method).Quick {
-		if err := rd.s.w.noteRun(rd.view.Context(), rd.act, r.method, rd.view.fence); err != nil {
+		if err := rd.s.w.recordOrRefuseRerun(rd.view.Context(), rd.act, r.method, rd.view.fence); err != nil {
 			return nil, err
 		}
 	}
-	return app.query(&rd.view, r)
+	return app.runQuery(&rd.view, r)
 }
 
-// answerUnderLease answers the query if enough of the lease is left; ran is the
+// respondUnderLease answers the query if enough of the lease is left; ran is the
 // handler's duration. It also disposes of a query whose version is no longer
 // current. It reports false if the query needs a marker.
-func (rd *read) answerUnderLease(ran time.Duration) bool {
+func (rd *read) respondUnderLease(ran time.Duration) bool {
 	s := rd.s
 	if rd.req.confirmed || s.w.cfg.Lease == nil {
 		return false
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !rd.checkCurrent() {
+	if !rd.checkCurrentOrRelease() {
 		return true
 	}
 	// The clock is read here, in Lease: after the query arrived and after its
 	// version was taken. A lease that holds now held then, because a fence is
 	// permanent; so the version was the latest when it was taken.
-	left, ok := s.w.lease(rd.act.owner.GetIncarnation())
+	left, ok := s.w.leaseLeft(rd.act.owner.GetIncarnation())
 	if !ok || left < max(leaseLeftMin, 2*ran) {
 		return false
 	}
-	rd.release()
+	rd.removeFromPending()
 	rd.resp.LeaseLeftUs = uint64(left.Microseconds())
-	rd.send()
+	rd.sendResponse()
 	return true
 }
 
-// lease returns the remaining time of an incarnation's lease, and whether
+// leaseLeft returns the remaining time of an incarnation's lease, and whether
 // queries may be answered under it.
-func (w *Worker) lease(incarnation uint64) (left time.Duration, ok bool) {
+func (w *Worker) leaseLeft(incarnation uint64) (left time.Duration, ok bool) {
 	if w.cfg.Lease == nil || w.Incarnation() != incarnation || incarnation == 0 {
 		return 0, false
 	}
 	return w.cfg.Lease(incarnation)
 }
 
-// checkCurrent reports whether the query's activation still serves, its client
+// checkCurrentOrRelease reports whether the query's activation still serves, its client
 // is attached and the session is not frozen. If not, it releases the query, and
 // sends RETRY if the client is still attached. s.mu is held.
-func (rd *read) checkCurrent() bool {
+func (rd *read) checkCurrentOrRelease() bool {
 	s := rd.s
 	q := s.queues[rd.att.name]
 	if q != nil && q.att == rd.att && s.act == rd.act && s.freeze == nil {
 		return true
 	}
-	rd.release()
+	rd.removeFromPending()
 	if q != nil && q.att == rd.att {
 		rd.sendRetry()
 	}
@@ -199,13 +199,13 @@ func (rd *read) sendRetry() {
 	if rd.s.act != nil {
 		epoch = rd.s.act.epoch
 	}
-	rd.s.w.respond(rd.att, &wire.ServerFrame{Kind: &wire.ServerFrame_Response{Response: &wire.Response{
+	rd.s.w.sendAndCountResponse(rd.att, &wire.ServerFrame{Kind: &wire.ServerFrame_Response{Response: &wire.Response{
 		Seq: rd.req.seq, Attempt: rd.req.attempt, Epoch: epoch, Code: wire.Code_RETRY, Message: "retry",
 	}}})
 }
 
-func (rd *read) send() {
+func (rd *read) sendResponse() {
 	rd.kind.Response = &rd.resp
 	rd.frame.Kind = &rd.kind
-	rd.s.w.respond(rd.att, &rd.frame)
+	rd.s.w.sendAndCountResponse(rd.att, &rd.frame)
 }

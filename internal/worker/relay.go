@@ -20,7 +20,7 @@ type relays struct {
 	to map[string]map[Link]uint64 // the worker's incarnation when the relay began
 }
 
-func (r *relays) add(id string, link Link, incarnation uint64) {
+func (r *relays) addStream(id string, link Link, incarnation uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.to == nil {
@@ -32,7 +32,7 @@ func (r *relays) add(id string, link Link, incarnation uint64) {
 	r.to[id][link] = incarnation
 }
 
-func (r *relays) remove(id string, link Link) {
+func (r *relays) removeStream(id string, link Link) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.to[id], link)
@@ -41,33 +41,33 @@ func (r *relays) remove(id string, link Link) {
 	}
 }
 
-func (r *relays) of(id string) map[Link]uint64 {
+func (r *relays) streamsTo(id string) map[Link]uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return maps.Clone(r.to[id])
 }
 
-func (r *relays) ids() []string {
+func (r *relays) workerIDs() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Collect(maps.Keys(r.to))
 }
 
-func (r *relays) relay(link Link, f *wire.AttachReq, to *wire.NodeInfo) {
-	r.relayTo(link, &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: f}}, to)
+func (r *relays) relayAttach(link Link, f *wire.AttachReq, to *wire.NodeInfo) {
+	r.relayStream(link, &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: f}}, to)
 }
 
-// relayTo forwards a stream, starting with the frame first, until either side
+// relayStream forwards a stream, starting with the frame first, until either side
 // ends it or the other worker is fenced.
-func (r *relays) relayTo(link Link, first *wire.ClientFrame, to *wire.NodeInfo) {
+func (r *relays) relayStream(link Link, first *wire.ClientFrame, to *wire.NodeInfo) {
 	if to == nil {
 		link.Bye(wire.Code_RETRY, "the node to relay to is not known here")
 		return
 	}
 	id := to.GetId()
 	incarnation := r.validIncarnation(id)
-	r.add(id, link, incarnation)
-	defer r.remove(id, link)
+	r.addStream(id, link, incarnation)
+	defer r.removeStream(id, link)
 	if incarnation == 0 || r.validIncarnation(id) != incarnation { // fenced before the stream was registered
 		link.Bye(wire.Code_RETRY, ownerLost)
 		return
@@ -89,9 +89,9 @@ func (r *relays) validIncarnation(id string) (n uint64) {
 	return n
 }
 
-// observeRelays ends the streams to incarnations of a worker that are over.
-func (r *relays) observeRelays(id string) {
-	links := r.of(id) // list them first: a stream that is added later may go to a newer incarnation
+// endStaleRelays ends the streams to incarnations of a worker that are over.
+func (r *relays) endStaleRelays(id string) {
+	links := r.streamsTo(id) // list them first: a stream that is added later may go to a newer incarnation
 	valid := r.validIncarnation(id)
 	for link, incarnation := range links {
 		if incarnation != valid {

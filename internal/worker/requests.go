@@ -17,7 +17,7 @@ func (w *Worker) serveFrames(att *attachment, id string) {
 		if err != nil {
 			return
 		}
-		s := w.lookup(id)
+		s := w.findSession(id)
 		if s == nil {
 			return
 		}
@@ -36,14 +36,14 @@ func (s *session) handleFrame(att *attachment, f *wire.ClientFrame) bool {
 		s.mu.Unlock()
 		return false
 	}
-	rd := s.dispatch(q, f)
+	rd := s.dispatchFrame(q, f)
 	s.mu.Unlock()
 	switch {
 	case rd == nil:
 	case s.w.app.Method(rd.req.method).Quick:
-		rd.run()
+		rd.runAndRespond()
 	default:
-		s.w.spawn(rd.run)
+		s.w.spawn(rd.runAndRespond)
 	}
 	return true
 }
@@ -52,15 +52,15 @@ func (s *session) handleFrame(att *attachment, f *wire.ClientFrame) bool {
 // lost: they are in the window, and the client retries.
 const heldMax = 1024
 
-// dispatch handles one frame. It returns a query that may run at once, for the
+// dispatchFrame handles one frame. It returns a query that may run at once, for the
 // caller to run without the mutex. s.mu is held.
-func (s *session) dispatch(q *queue, f *wire.ClientFrame) *read {
+func (s *session) dispatchFrame(q *queue, f *wire.ClientFrame) *read {
 	switch f := f.GetKind().(type) {
 	case *wire.ClientFrame_Request:
 		return s.handleRequest(q, f.Request)
 	case *wire.ClientFrame_Cancel:
 		if !q.att.listens {
-			s.cancel(q, f.Cancel)
+			s.handleCancel(q, f.Cancel)
 		}
 	case *wire.ClientFrame_PushAck:
 		if r := q.att.queries[f.PushAck.GetQuery()]; r != nil {
@@ -76,9 +76,9 @@ func (s *session) dispatch(q *queue, f *wire.ClientFrame) *read {
 			q.att.link.Bye(wire.Code_PERMISSION_DENIED, "this client may call the session, but not close it")
 			return nil
 		}
-		s.leave(q, closeOp(q.att))
+		s.enqueueLeave(q, closeOp(q.att))
 	case *wire.ClientFrame_Detach:
-		s.leave(q, detachOp(q.att, true))
+		s.enqueueLeave(q, detachOp(q.att, true))
 	case *wire.ClientFrame_Confirm: // the client has switched; nothing waits for it
 	default:
 		q.att.link.Bye(wire.Code_BAD_REQUEST, "unknown frame")
@@ -86,25 +86,25 @@ func (s *session) dispatch(q *queue, f *wire.ClientFrame) *read {
 	return nil
 }
 
-// leave queues the operation for a client's first Close or Detach.
-func (s *session) leave(q *queue, o op) {
+// enqueueLeave queues the operation for a client's first Close or Detach.
+func (s *session) enqueueLeave(q *queue, o op) {
 	if q.leaving {
 		return
 	}
 	q.leaving = true
 	for _, r := range q.bySeq { // the client has already failed these calls
-		s.giveUp(q, r)
+		s.abandonRequest(q, r)
 	}
-	s.enqueue(o)
+	s.enqueueOp(o)
 }
 
-// giveUp cancels the handler of a request whose caller has stopped waiting. If
+// abandonRequest cancels the handler of a request whose caller has stopped waiting. If
 // the handler has not returned, the client's queries need not wait for it: none
 // of its writes will be committed. s.mu is held.
-func (s *session) giveUp(q *queue, r *request) {
+func (s *session) abandonRequest(q *queue, r *request) {
 	if r.running && r.method != wire.StreamCommitMethod && r.caller.abandon(errGaveUp) {
 		r.abandoned = true
-		s.runReads(q)
+		s.startReadyQueries(q)
 	}
 }
 
@@ -120,17 +120,17 @@ func (s *session) handleRequest(q *queue, f *wire.Request) *read {
 		r.caller.expires = s.w.cfg.Clock.Now() + time.Duration(us)*time.Microsecond
 	}
 	if r.seq == 0 || r.prev >= r.seq || r.ack > r.seq {
-		s.reply(q, r, &wire.Response{Code: wire.Code_BAD_REQUEST, Message: "seq must be above prev and not below ack"})
+		s.sendResponse(q, r, &wire.Response{Code: wire.Code_BAD_REQUEST, Message: "seq must be above prev and not below ack"})
 		return nil
 	}
 	if f.GetPushAck() > q.received {
-		s.notePushAck(q, f.GetPushAck())
+		s.handlePushAck(q, f.GetPushAck())
 	}
 	if f.GetReadOnly() {
 		return s.admitQuery(q, r)
 	}
 	if q.att.listens {
-		s.reply(q, r, &wire.Response{Code: wire.Code_NOT_READ_ONLY, Settled: true, Message: "a listener may only query: attach to the session to call it"})
+		s.sendResponse(q, r, &wire.Response{Code: wire.Code_NOT_READ_ONLY, Settled: true, Message: "a listener may only query: attach to the session to call it"})
 		return nil
 	}
 	s.admitWrite(q, r)
@@ -140,10 +140,10 @@ func (s *session) handleRequest(q *queue, f *wire.Request) *read {
 // timeoutUSMax is a century. Longer timeouts count as no timeout.
 const timeoutUSMax = 100 * 365 * 24 * 3600 * 1_000_000
 
-func (s *session) cancel(q *queue, f *wire.CancelReq) {
+func (s *session) handleCancel(q *queue, f *wire.CancelReq) {
 	r := &request{client: q.att.client, seq: f.GetSeq(), prev: f.GetPrev(), ack: f.GetAck(), cancel: true}
 	if r.seq == 0 || r.prev >= r.seq || r.ack > r.seq {
-		s.reply(q, r, &wire.Response{Code: wire.Code_BAD_REQUEST, Message: "seq must be above prev and not below ack"})
+		s.sendResponse(q, r, &wire.Response{Code: wire.Code_BAD_REQUEST, Message: "seq must be above prev and not below ack"})
 		return
 	}
 	s.admitWrite(q, r)
@@ -157,30 +157,30 @@ func (s *session) admitWrite(q *queue, r *request) {
 		switch {
 		case r.cancel && old.running:
 			old.giveUp = true
-			s.giveUp(q, old)
+			s.abandonRequest(q, old)
 		case r.cancel:
 			old.cancel = true // not started yet: commit a Cancel instead
 		}
 		return
 	}
-	if s.answerFromWindow(q, r) {
+	if s.replyFromCache(q, r) {
 		return
 	}
 	if len(q.bySeq) >= waitingMax {
-		s.reply(q, r, &wire.Response{Code: wire.Code_TOO_MANY, Message: "too many requests without an answer"})
+		s.sendResponse(q, r, &wire.Response{Code: wire.Code_TOO_MANY, Message: "too many requests without an answer"})
 		return
 	}
 	if other := q.waiting[r.prev]; other != nil {
-		s.reply(q, r, &wire.Response{Code: wire.Code_BAD_REQUEST, Message: "another request has the same previous write"})
+		s.sendResponse(q, r, &wire.Response{Code: wire.Code_BAD_REQUEST, Message: "another request has the same previous write"})
 		return
 	}
 	q.bySeq[r.seq], q.waiting[r.prev] = r, r
 	s.wakeActor()
 }
 
-// answerFromWindow answers a request whose seq the client's window already
+// replyFromCache answers a request whose seq the client's window already
 // covers, and reports whether it did.
-func (s *session) answerFromWindow(q *queue, r *request) bool {
+func (s *session) replyFromCache(q *queue, r *request) bool {
 	win := s.act.windows[string(r.client)]
 	if win == nil {
 		return false
@@ -188,20 +188,20 @@ func (s *session) answerFromWindow(q *queue, r *request) bool {
 	if rep := win.replies[r.seq]; rep != nil {
 		f := resultFrame(s.act.epoch, r.attempt, rep, s.act.change)
 		if !s.stale {
-			s.w.respond(q.att, f)
+			s.w.sendAndCountResponse(q.att, f)
 		} else if len(s.held) < heldMax {
 			s.held = append(s.held, held{q.att, f})
 		}
 		return true
 	}
 	if r.seq <= win.last || r.seq < win.ack {
-		s.reply(q, r, &wire.Response{Code: wire.Code_REPLY_GONE, Settled: true, Message: "the reply was acknowledged and dropped"})
+		s.sendResponse(q, r, &wire.Response{Code: wire.Code_REPLY_GONE, Settled: true, Message: "the reply was acknowledged and dropped"})
 		return true
 	}
 	if r.prev < win.last {
 		// A write that this request does not know of was committed after its
 		// predecessor.
-		s.reply(q, r, &wire.Response{Code: wire.Code_SEQ_MISMATCH, Message: "the previous write is not the last on record"})
+		s.sendResponse(q, r, &wire.Response{Code: wire.Code_SEQ_MISMATCH, Message: "the previous write is not the last on record"})
 		return true
 	}
 	return false
@@ -212,11 +212,11 @@ func (s *session) answerFromWindow(q *queue, r *request) bool {
 func (s *session) recheckQueues() {
 	for _, q := range s.queues {
 		for prev, r := range q.waiting {
-			if s.answerFromWindow(q, r) {
+			if s.replyFromCache(q, r) {
 				delete(q.waiting, prev)
 				delete(q.bySeq, r.seq)
 			}
 		}
-		s.runReads(q)
+		s.startReadyQueries(q)
 	}
 }

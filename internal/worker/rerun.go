@@ -23,10 +23,10 @@ import (
 // cause.
 const lostTogether = 30 * time.Second
 
-// lostTwice reports whether the processes of the session's last two owners
+// lastTwoOwnersCrashed reports whether the processes of the session's last two owners
 // ended soon after each other. Owners that were only partitioned do not count,
 // because they are no evidence of a crashing handler.
-func lostTwice(history []*wire.OwnerChange) bool {
+func lastTwoOwnersCrashed(history []*wire.OwnerChange) bool {
 	if len(history) < 2 {
 		return false
 	}
@@ -34,33 +34,33 @@ func lostTwice(history []*wire.OwnerChange) bool {
 	return before.GetProcessEnded() && last.GetProcessEnded() && last.GetWallUs()-before.GetWallUs() < lostTogether.Microseconds()
 }
 
-// lostRun returns the handler that the previous owner had recorded when it was
+// handlerRunningAtCrash returns the handler that the previous owner had recorded when it was
 // lost, or 0.
-func lostRun(row *wire.SessionRow) uint64 {
+func handlerRunningAtCrash(row *wire.SessionRow) uint64 {
 	if row.GetRunLost() == 0 {
 		return 0
 	}
 	return row.GetRun()
 }
 
-// checkRerun returns an error reply for a request whose handler must not run
+// recordOrRefuseRerun returns an error reply for a request whose handler must not run
 // again, or nil.
-func (b *batch) checkRerun(tx *Tx, r *request) *wire.Reply {
+func (b *batch) recordOrRefuseRerun(tx *Tx, r *request) *wire.Reply {
 	if r.again && b.act.lostTwice {
-		if err := b.s.w.noteRun(tx.Context(), b.act, r.method, tx.fence); err != nil {
+		if err := b.s.w.recordOrRefuseRerun(tx.Context(), b.act, r.method, tx.fence); err != nil {
 			return &wire.Reply{Seq: r.seq, Code: err.Code, Message: err.Message}
 		}
 	}
 	return nil
 }
 
-// noteRun records in the log that a handler is about to run again. It returns
+// recordOrRefuseRerun records in the log that a handler is about to run again. It returns
 // an error if the previous owner was lost after recording the same handler.
 // Records that this owner has made for other calls do not affect that.
-func (w *Worker) noteRun(ctx context.Context, act *activation, method string, f Fence) *wire.Error {
+func (w *Worker) recordOrRefuseRerun(ctx context.Context, act *activation, method string, f Fence) *wire.Error {
 	run := xxhash.Sum64(binary.BigEndian.AppendUint64([]byte(f.Client), f.Seq))&^resumeRun | 1
 	if run != act.lostRun&^resumeRun {
-		w.note(ctx, f.Session, act.epoch, act.owner, run|act.lostRun&resumeRun)
+		w.proposeNoteRun(ctx, f.Session, act.epoch, act.owner, run|act.lostRun&resumeRun)
 		return nil
 	}
 	w.cfg.Logger.Error("a handler does not run again: node after node was lost while it ran", "session", f.Session, "method", method)
@@ -72,13 +72,13 @@ func (w *Worker) noteRun(ctx context.Context, act *activation, method string, f 
 // could crash nodes alternately.
 const resumeRun = 2
 
-// mayResume reports whether Application.Resume may run for a session whose live
+// recordOrRefuseResume reports whether Application.Resume may run for a session whose live
 // state was lost.
-func (w *Worker) mayResume(row *wire.SessionRow) bool {
+func (w *Worker) recordOrRefuseResume(row *wire.SessionRow) bool {
 	switch {
-	case !lostTwice(row.GetHistory()):
-	case lostRun(row)&resumeRun == 0:
-		w.note(w.ctx, row.GetId(), row.GetEpoch(), row.GetOwner(), resumeRun)
+	case !lastTwoOwnersCrashed(row.GetHistory()):
+	case handlerRunningAtCrash(row)&resumeRun == 0:
+		w.proposeNoteRun(w.ctx, row.GetId(), row.GetEpoch(), row.GetOwner(), resumeRun)
 	default:
 		w.cfg.Logger.Error("OnResume does not run: node after node was lost while it ran", "session", row.GetId())
 		return false
@@ -86,8 +86,8 @@ func (w *Worker) mayResume(row *wire.SessionRow) bool {
 	return true
 }
 
-func (w *Worker) note(ctx context.Context, session string, epoch uint64, owner *wire.Owner, run uint64) {
-	_, _ = w.proposeWait(ctx, &wire.Command{Kind: &wire.Command_NoteRun{NoteRun: &wire.NoteRun{
+func (w *Worker) proposeNoteRun(ctx context.Context, session string, epoch uint64, owner *wire.Owner, run uint64) {
+	_, _ = w.proposeAndWait(ctx, &wire.Command{Kind: &wire.Command_NoteRun{NoteRun: &wire.NoteRun{
 		Session: session, Epoch: epoch, Owner: owner, Run: run,
 	}}})
 }

@@ -34,7 +34,7 @@ type session struct {
 	// running is the batch whose handlers are running, or nil.
 	running        *batch
 	jointAckQueued bool // a joint acknowledgement is queued in ops
-	turn           int  // the kind of batch that ran last; see nextBatch
+	turn           int  // the kind of batch that ran last; see takeNextBatch
 	alarmTimer     alarmTimer
 	calls          []*call // calls of nodes, in order of arrival
 }
@@ -139,10 +139,10 @@ func newAttachment(link Link, client []byte, sent uint64) *attachment {
 	return &attachment{link: link, client: client, name: string(client), sent: sent, pushAcked: sent}
 }
 
-// attachmentOf returns the attachment for an AttachReq. The log does not check
+// newAttachmentFromRequest returns the attachment for an AttachReq. The log does not check
 // the instances of listeners, so their names are made to collide neither with
 // members nor with other users.
-func attachmentOf(link Link, f *wire.AttachReq) *attachment {
+func newAttachmentFromRequest(link Link, f *wire.AttachReq) *attachment {
 	att := newAttachment(link, f.GetInstance(), f.GetPushAck())
 	if att.grant, att.listens = f.GetGrant(), f.GetListen(); att.listens {
 		att.name += "/" + att.grant.GetIdentity()
@@ -166,23 +166,23 @@ func (s *session) wakeActor() {
 		return
 	}
 	s.busy = true
-	s.w.spawn(s.run)
+	s.w.spawn(s.runActor)
 }
 
-// run does the session's work until none is left or commands are in flight. It
+// runActor does the session's work until none is left or commands are in flight. It
 // is called with busy set and without the mutex.
-func (s *session) run() {
+func (s *session) runActor() {
 	s.mu.Lock()
 	for {
 		if s.freeze != nil {
 			s.busy = false
-			s.refuseUnderFreeze()
-			s.freeze.settle()
+			s.refuseOpsDuringFreeze()
+			s.freeze.markQuiescent()
 			s.mu.Unlock()
 			return
 		}
 		if s.stale && s.act != nil {
-			s.claim()
+			s.refreshStaleActivation()
 			s.mu.Unlock()
 			return
 		}
@@ -194,14 +194,14 @@ func (s *session) run() {
 				if o.retry {
 					s.commitWithRetry(cmds, settled)
 				} else {
-					s.commit(cmds, o.before, settled)
+					s.commitCommands(cmds, o.before, settled)
 				}
 				s.mu.Unlock()
 				return
 			}
 			continue
 		}
-		b := s.nextBatch()
+		b := s.takeNextBatch()
 		if b == nil {
 			s.busy = false
 			s.removeIfIdle()
@@ -210,7 +210,7 @@ func (s *session) run() {
 		}
 		s.running = b
 		s.mu.Unlock()
-		b.execute() // handlers run without the mutex; busy keeps the state unchanged
+		b.runHandlers() // handlers run without the mutex; busy keeps the state unchanged
 		s.mu.Lock()
 		s.running = nil
 		if b.reqs = b.reqs[:len(b.cmds)]; len(b.reqs) == 0 {
@@ -222,11 +222,11 @@ func (s *session) run() {
 	}
 }
 
-// commit proposes commands. With the results it calls before, if set, without
+// commitCommands proposes commands. With the results it calls before, if set, without
 // the mutex, then settled under it, and then continues the actor. Commands with
 // a before activate the session, so commit checks afterwards whether the
-// session has ended: an earlier observeSession found no activation to drop.
-func (s *session) commit(cmds []*wire.Command, before func(*session, []*wire.Result), settled func([]*wire.Result, error)) {
+// session has ended: an earlier deactivateIfEpochOver found no activation to drop.
+func (s *session) commitCommands(cmds []*wire.Command, before func(*session, []*wire.Result), settled func([]*wire.Result, error)) {
 	s.w.propose(cmds, func(res []*wire.Result, err error) {
 		s.w.spawn(func() {
 			if before != nil && err == nil {
@@ -236,15 +236,15 @@ func (s *session) commit(cmds []*wire.Command, before func(*session, []*wire.Res
 			settled(res, err)
 			s.mu.Unlock()
 			if before != nil {
-				s.w.observeSession(s.id)
+				s.w.deactivateIfEpochOver(s.id)
 			}
-			s.run()
+			s.runActor()
 		})
 	})
 }
 
-// idle reports whether run would find nothing to do. s.mu is held.
-func (s *session) idle() bool {
+// isIdle reports whether run would find nothing to do. s.mu is held.
+func (s *session) isIdle() bool {
 	if s.freeze != nil || s.stale || len(s.ops) > 0 || len(s.calls) > 0 {
 		return false
 	}
@@ -256,7 +256,7 @@ func (s *session) idle() bool {
 			return false
 		}
 	}
-	return len(s.act.alarms) == 0 && len(s.act.numbers) > 0 // else see dropIfIdle
+	return len(s.act.alarms) == 0 && len(s.act.numbers) > 0 // else see deactivateIfIdle
 }
 
 // overloadRetry is the delay before commands that must reach the log are
@@ -275,7 +275,7 @@ func (s *session) commitWithRetry(cmds []*wire.Command, settled func([]*wire.Res
 			s.mu.Lock()
 			settled(res, err)
 			s.mu.Unlock()
-			s.run()
+			s.runActor()
 		})
 	})
 }
@@ -284,22 +284,22 @@ func (s *session) commitWithRetry(cmds []*wire.Command, settled func([]*wire.Res
 // work. s.mu is held.
 func (s *session) removeIfIdle() {
 	if s.act == nil && s.freeze == nil && len(s.ops) == 0 && len(s.queues) == 0 && len(s.calls) == 0 && !s.busy && !s.dead {
-		s.w.forget(s)
+		s.w.removeSession(s)
 	}
 }
 
-// enqueue adds a control operation. s.mu is held.
-func (s *session) enqueue(o op) {
+// enqueueOp adds a control operation. s.mu is held.
+func (s *session) enqueueOp(o op) {
 	s.ops = append(s.ops, o)
 	if s.freeze != nil && !s.busy {
-		s.refuseUnderFreeze()
+		s.refuseOpsDuringFreeze()
 		return
 	}
 	s.wakeActor()
 }
 
-// refuseUnderFreeze refuses the queued operations that do not have park set.
-func (s *session) refuseUnderFreeze() {
+// refuseOpsDuringFreeze refuses the queued operations that do not have park set.
+func (s *session) refuseOpsDuringFreeze() {
 	kept := s.ops[:0]
 	for _, o := range s.ops {
 		if o.park {
@@ -311,29 +311,29 @@ func (s *session) refuseUnderFreeze() {
 	s.ops = kept
 }
 
-// claim rebuilds a stale activation from the result of a Claim, then sends the
+// refreshStaleActivation rebuilds a stale activation from the result of a Claim, then sends the
 // held replies.
-func (s *session) claim() {
+func (s *session) refreshStaleActivation() {
 	cmd := &wire.Command{Kind: &wire.Command_Claim{Claim: &wire.Claim{Session: s.id, Epoch: s.act.epoch, Owner: s.act.owner}}}
 	s.commitWithRetry([]*wire.Command{cmd}, func(res []*wire.Result, err error) {
 		if err != nil || s.act == nil {
-			s.drop(wire.Code_RETRY, "retry")
+			s.deactivate(wire.Code_RETRY, "retry")
 			return
 		}
 		if code := res[0].GetCode(); code != wire.Code_OK {
-			s.dropRefused(code)
+			s.deactivateAfterRefusal(code)
 			return
 		}
-		s.rebuild(res[0])
-		s.detachOrphans()
-		s.releaseHeld()
+		s.rebuildActivation(res[0])
+		s.detachClientsWithoutStream()
+		s.sendHeldReplies()
 		s.recheckQueues()
 	})
 }
 
-// detachOrphans detaches the clients that are attached in the row but have no
+// detachClientsWithoutStream detaches the clients that are attached in the row but have no
 // stream here. Otherwise the session would never expire.
-func (s *session) detachOrphans() {
+func (s *session) detachClientsWithoutStream() {
 	for client, number := range s.act.numbers {
 		if s.queues[client] == nil {
 			s.ops = append(s.ops, detachOp(newAttachment(nil, []byte(client), 0).setNumber(s.act.epoch, number), false))
@@ -341,69 +341,69 @@ func (s *session) detachOrphans() {
 	}
 }
 
-// rebuild replaces the activation with the row of a committed command, and ends
+// rebuildActivation replaces the activation with the row of a committed command, and ends
 // the streams of clients that are no longer attached.
-func (s *session) rebuild(res *wire.Result) {
+func (s *session) rebuildActivation(res *wire.Result) {
 	first, since := res.GetPosition(), res.GetRow().GetEpoch()
 	act := newActivation(res.GetRow(), res.GetPosition())
 	if s.act != nil && s.act.epoch == act.epoch {
 		first, since, act.lostRun = s.act.first, s.act.streamsSince, s.act.lostRun
 	} else {
 		s.dismissListeners()
-		s.retireActivation()
-		s.w.streams.begin(s.id, act.epoch)
+		s.recordServedInterval()
+		s.w.streams.endEarlierEpochs(s.id, act.epoch)
 	}
 	act.since = s.w.cfg.LogTime()
 	act.first, act.streamsSince = first, since
 	s.act, s.stale = act, false
 	for client, q := range s.queues {
 		if s.act.numbers[client] != q.att.number {
-			s.displace(client, q)
+			s.disconnectDisplacedClient(client, q)
 		}
 	}
 }
 
-// displace ends the streams of a client that another client has replaced.
-func (s *session) displace(client string, q *queue) {
+// disconnectDisplacedClient ends the streams of a client that another client has replaced.
+func (s *session) disconnectDisplacedClient(client string, q *queue) {
 	q.att.link.Bye(wire.Code_DISPLACED, "another client attached to the session")
 	s.w.cfg.Logger.Info("a client lost its session to another one", "session", s.id)
-	s.remove(client)
-	s.w.streams.endClient(s.id, client, wire.Errorf(wire.Code_DISPLACED, "another client attached to the session"))
+	s.removeClient(client)
+	s.w.streams.endClientStreams(s.id, client, wire.Errorf(wire.Code_DISPLACED, "another client attached to the session"))
 }
 
-// releaseHeld sends the replies that waited for a Claim.
-func (s *session) releaseHeld() {
+// sendHeldReplies sends the replies that waited for a Claim.
+func (s *session) sendHeldReplies() {
 	for _, h := range s.held {
-		s.w.respond(h.att, h.frame)
+		s.w.sendAndCountResponse(h.att, h.frame)
 	}
 	s.held = nil
 	s.sendAllPushes()
 }
 
-// dropRefused ends the activation because the log refused a command of its owner.
-func (s *session) dropRefused(code wire.Code) {
+// deactivateAfterRefusal ends the activation because the log refused a command of its owner.
+func (s *session) deactivateAfterRefusal(code wire.Code) {
 	switch code {
 	case wire.Code_STALE_INCARNATION:
 		inc := s.act.owner.GetIncarnation()
-		s.drop(wire.Code_MOVED, "the session has another owner now")
+		s.deactivate(wire.Code_MOVED, "the session has another owner now")
 		// The incarnation may be over, or only its ownership of this session: the local
 		// state machine knows.
-		s.w.spawn(func() { s.w.checkIncarnation(inc) })
+		s.w.spawn(func() { s.w.fenceIfIncarnationEnded(inc) })
 	case wire.Code_UNKNOWN_SESSION, wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED:
-		s.drop(code, "the session has ended")
+		s.deactivate(code, "the session has ended")
 	default:
-		s.drop(wire.Code_MOVED, "the session has another owner now")
+		s.deactivate(wire.Code_MOVED, "the session has another owner now")
 	}
 }
 
-// drop ends the activation and all its streams. s.mu is held.
-func (s *session) drop(code wire.Code, message string) {
-	s.dropLinks(code, message)
+// deactivate ends the activation and all its streams. s.mu is held.
+func (s *session) deactivate(code wire.Code, message string) {
+	s.disconnectAllClients(code, message)
 	s.w.streams.handleDeactivation(s.id, code, message)
-	s.retireActivation()
+	s.recordServedInterval()
 	s.act, s.stale, s.held = nil, false, nil
 	s.alarmTimer.stop()
-	s.refuseCalls()
+	s.refuseNodeCalls()
 	if s.running != nil {
 		for _, r := range s.running.reqs {
 			r.caller.abandon(errNotServed)
@@ -414,25 +414,25 @@ func (s *session) drop(code wire.Code, message string) {
 	}
 }
 
-// retireActivation records the activation's interval for OwnershipIntervals.
-func (s *session) retireActivation() {
+// recordServedInterval records the activation's interval for OwnershipIntervals.
+func (s *session) recordServedInterval() {
 	if s.act != nil {
-		s.w.served.add(s.act.served(s.id))
+		s.w.served.add(s.act.servedInterval(s.id))
 	}
 }
 
-// dropLinks ends all streams without detaching their clients: the attachments
+// disconnectAllClients ends all streams without detaching their clients: the attachments
 // stay in the row until a Detach, an Attach or a change of owner.
-func (s *session) dropLinks(code wire.Code, message string) {
+func (s *session) disconnectAllClients(code wire.Code, message string) {
 	for q := range s.clients() {
-		s.remove(q.att.name)
+		s.removeClient(q.att.name)
 		if q.att.listens && code == wire.Code_MOVED {
 			s.w.redirectListener(q.att, message)
 			continue
 		}
 		q.att.link.Bye(code, message)
 	}
-	s.w.streams.cut(s.id, "", code, message)
+	s.w.streams.disconnectLinks(s.id, "", code, message)
 	s.held = nil
 }
 

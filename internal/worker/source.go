@@ -43,14 +43,14 @@ type freeze struct {
 	settled   chan struct{} // closed once no command of the session is in flight
 }
 
-func (f *freeze) settle() { f.once.Do(func() { close(f.settled) }) }
+func (f *freeze) markQuiescent() { f.once.Do(func() { close(f.settled) }) }
 
 // Invite sends the attached clients the target and the token (step 4), and returns
 // their instances. The source continues to serve.
 func (src *Source) Invite(req *wire.InviteReq) (*wire.InviteResp, error) {
 	m := req.GetMigration()
 	resp := &wire.InviteResp{}
-	s := src.w.lookup(m.GetSession())
+	s := src.w.findSession(m.GetSession())
 	if s == nil {
 		return resp, nil
 	}
@@ -95,20 +95,20 @@ func (src *Source) SendSession(ctx context.Context, req *wire.SendSessionReq) (*
 
 func (src *Source) runMove(ctx context.Context, req *wire.SendSessionReq) (*wire.SendSessionResp, error) {
 	m := req.GetMigration()
-	if err := src.awaitBegun(ctx, m); err != nil {
+	if err := src.awaitMigrationBegun(ctx, m); err != nil {
 		return nil, err
 	}
-	if err := src.w.streams.stop(m); err != nil {
+	if err := src.w.streams.stopHandlers(m); err != nil {
 		return nil, err
 	}
-	s, f, err := src.freeze(m, req.GetWarm())
+	s, f, err := src.freezeSession(m, req.GetWarm())
 	if err != nil {
-		src.w.streams.restart(m)
+		src.w.streams.restartHandlers(m)
 		return nil, err
 	}
 	began := src.w.cfg.Clock.Now()
 	resp := &wire.SendSessionResp{Connections: f.conns}
-	out, err := src.awaitLogAndTransfer(s, f, req, func() { resp.FreezeUs = uint64((src.w.cfg.Clock.Now() - began).Microseconds()) })
+	out, err := src.quiesceAndTransfer(s, f, req, func() { resp.FreezeUs = uint64((src.w.cfg.Clock.Now() - began).Microseconds()) })
 	if err == nil && out.GetCode() == wire.Code_OK {
 		s.finishMove()
 		resp.Migration, resp.CommitUs = out.GetMigration(), out.GetCommitUs()
@@ -118,7 +118,7 @@ func (src *Source) runMove(ctx context.Context, req *wire.SendSessionReq) (*wire
 	resp.PauseUs = uint64((src.w.cfg.Clock.Now() - began).Microseconds())
 	resp.TransferUs = resp.PauseUs - resp.FreezeUs
 	switch {
-	case pivoted(resp.GetMigration()):
+	case hasPivoted(resp.GetMigration()):
 		return resp, nil
 	case err == nil:
 		err = wire.Errorf(out.GetCode(), "the target could not take the session")
@@ -126,22 +126,22 @@ func (src *Source) runMove(ctx context.Context, req *wire.SendSessionReq) (*wire
 	return nil, err
 }
 
-func (src *Source) awaitLogAndTransfer(s *session, f *freeze, req *wire.SendSessionReq, settled func()) (*wire.TransferResp, error) {
-	if err := src.awaitLog(s, f); err != nil {
+func (src *Source) quiesceAndTransfer(s *session, f *freeze, req *wire.SendSessionReq, settled func()) (*wire.TransferResp, error) {
+	if err := src.awaitQuiescence(s, f); err != nil {
 		return nil, err
 	}
-	if err := src.w.live.freezeLive(f, req.GetMigration()); err != nil {
+	if err := src.w.live.takeFromApplication(f, req.GetMigration()); err != nil {
 		return nil, err
 	}
 	settled()
-	return src.transfer(s, f, req)
+	return src.transferSession(s, f, req)
 }
 
-// awaitBegun waits until the applied state shows the migration. The source may freeze
+// awaitMigrationBegun waits until the applied state shows the migration. The source may freeze
 // only then, because only then does its state show how the migration ends (H3).
-func (src *Source) awaitBegun(ctx context.Context, m *wire.Migration) error {
+func (src *Source) awaitMigrationBegun(ctx context.Context, m *wire.Migration) error {
 	for {
-		changed := src.w.changed.wait()
+		changed := src.w.changed.nextWake()
 		var seen *wire.Migration
 		src.w.cfg.View(func(st *store.Store) { seen = st.Migration(m.GetId()) })
 		switch {
@@ -161,15 +161,15 @@ func (src *Source) awaitBegun(ctx context.Context, m *wire.Migration) error {
 	}
 }
 
-// freeze stops the session for migration m, and has its clients send later requests to
+// freezeSession stops the session for migration m, and has its clients send later requests to
 // the target.
-func (src *Source) freeze(m *wire.Migration, warm [][]byte) (s *session, f *freeze, err error) {
+func (src *Source) freezeSession(m *wire.Migration, warm [][]byte) (s *session, f *freeze, err error) {
 	if m.GetSource().GetWorker() != src.w.cfg.ID || m.GetSource().GetIncarnation() != src.w.Incarnation() {
 		return nil, nil, wire.Errorf(wire.Code_SOURCE_STALE, "this is not the incarnation that the migration names")
 	}
 	src.w.withSession(m.GetSession(), func(found *session) {
 		s = found
-		if err = s.mayFreeze(m, warm); err != nil {
+		if err = s.checkCanFreeze(m, warm); err != nil {
 			s.removeIfIdle()
 			return
 		}
@@ -184,14 +184,14 @@ func (src *Source) freeze(m *wire.Migration, warm [][]byte) (s *session, f *free
 			_ = q.att.link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Frozen{Frozen: &wire.Frozen{Migration: m.GetId()}}})
 		}
 		if !s.busy {
-			s.refuseUnderFreeze()
-			f.settle()
+			s.refuseOpsDuringFreeze()
+			f.markQuiescent()
 		}
 	})
 	return s, f, err
 }
 
-func (s *session) mayFreeze(m *wire.Migration, warm [][]byte) error {
+func (s *session) checkCanFreeze(m *wire.Migration, warm [][]byte) error {
 	if s.freeze != nil {
 		return wire.Errorf(wire.Code_FROZEN, "the session is frozen for migration %d", s.freeze.migration)
 	}
@@ -212,9 +212,9 @@ func isWarm(warm [][]byte, client string) bool {
 	return slices.ContainsFunc(warm, func(w []byte) bool { return string(w) == client })
 }
 
-// awaitLog waits until the running handlers have returned and their commands
+// awaitQuiescence waits until the running handlers have returned and their commands
 // have results.
-func (src *Source) awaitLog(s *session, f *freeze) error {
+func (src *Source) awaitQuiescence(s *session, f *freeze) error {
 	late := make(chan struct{})
 	t := src.w.cfg.Clock.AfterFunc(freezeGrace, func() { close(late) })
 	defer t.Stop()
@@ -233,32 +233,32 @@ func (src *Source) awaitLog(s *session, f *freeze) error {
 	}
 }
 
-// transfer captures, seals and sends the session, again if the row changed
+// transferSession captures, seals and sends the session, again if the row changed
 // after the snapshot. It returns the outcome of CommitPivot.
-func (src *Source) transfer(s *session, f *freeze, req *wire.SendSessionReq) (*wire.TransferResp, error) {
+func (src *Source) transferSession(s *session, f *freeze, req *wire.SendSessionReq) (*wire.TransferResp, error) {
 	m := req.GetMigration()
 	for n := 1; ; n++ {
-		state, err := src.capture(s, f, m, n > 1)
+		state, err := src.captureConnectionState(s, f, m, n > 1)
 		if err != nil {
 			return nil, err
 		}
 		state.Live, state.HasLive = f.live, f.hasLive
-		src.w.streams.capture(m, state)
+		src.w.streams.captureStates(m, state)
 		sealed, _, err := migrate.Seal(src.w.cfg.Seals.Newest(), migrate.BindingOf(src.w.cfg.ClusterID(), m), state, src.w.cfg.Rand)
 		if err != nil {
 			return nil, err
 		}
-		resp, err := src.send(m, req.GetTargetAddr(), migrate.NewOutgoing(m.GetId(), uint32(n), f.warm, sealed))
+		resp, err := src.sendSnapshot(m, req.GetTargetAddr(), migrate.NewOutgoing(m.GetId(), uint32(n), f.warm, sealed))
 		if err != nil || resp.GetCode() != wire.Code_CHANGE_MISMATCH || n == capturesMax {
 			return resp, err
 		}
 	}
 }
 
-// capture returns the connection state of a frozen session. The row's change
+// captureConnectionState returns the connection state of a frozen session. The row's change
 // position comes from the activation. If that is missing or stale, or anew is
 // set, it comes from a Claim, which builds no activation (H1).
-func (src *Source) capture(s *session, f *freeze, m *wire.Migration, anew bool) (*wire.ConnectionState, error) {
+func (src *Source) captureConnectionState(s *session, f *freeze, m *wire.Migration, anew bool) (*wire.ConnectionState, error) {
 	cs := &wire.ConnectionState{
 		Version: migrate.SnapshotVersion, ClusterId: src.w.cfg.ClusterID(), Migration: m.GetId(),
 		Session: m.GetSession(), SourceEpoch: m.GetSourceEpoch(), Target: m.GetTarget().GetWorker(),
@@ -281,7 +281,7 @@ func (src *Source) capture(s *session, f *freeze, m *wire.Migration, anew bool) 
 	if known {
 		return cs, nil
 	}
-	res, err := src.w.proposeWait(src.w.ctx, &wire.Command{Kind: &wire.Command_Claim{Claim: &wire.Claim{
+	res, err := src.w.proposeAndWait(src.w.ctx, &wire.Command{Kind: &wire.Command_Claim{Claim: &wire.Claim{
 		Session: m.GetSession(), Epoch: m.GetSourceEpoch(), Owner: m.GetSource(),
 	}}})
 	if err != nil {
@@ -311,7 +311,7 @@ func (s *session) connections() []*wire.Connection {
 // migration, or nil if the node is stopping.
 func (src *Source) abortMove(s *session, f *freeze, m *wire.Migration, why string) *wire.Migration {
 	ask := func() ([]*wire.Result, error) {
-		return src.w.proposeWait(src.w.ctx,
+		return src.w.proposeAndWait(src.w.ctx,
 			&wire.Command{Kind: &wire.Command_Abort{Abort: &wire.AbortMigration{Migration: m.GetId(), Reason: why}}},
 			&wire.Command{Kind: &wire.Command_Claim{Claim: &wire.Claim{Session: m.GetSession(), Epoch: m.GetSourceEpoch(), Owner: m.GetSource()}}},
 		)
@@ -329,10 +329,10 @@ func (src *Source) abortMove(s *session, f *freeze, m *wire.Migration, why strin
 			s.finishMove()
 			return res[0].GetMigration()
 		}
-		src.w.live.restoreLive(f, m)
-		src.w.streams.restart(m)
+		src.w.live.returnToApplication(f, m)
+		src.w.streams.restartHandlers(m)
 		if s.unfreeze(m, f, res[1]) {
-			src.w.observeSession(s.id) // events were ignored during the freeze
+			src.w.deactivateIfEpochOver(s.id) // events were ignored during the freeze
 			return res[0].GetMigration()
 		}
 	}
@@ -351,8 +351,8 @@ func (s *session) finishMove() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.freeze = nil
-	s.w.streams.forget(s.id)
-	s.drop(wire.Code_MOVED, "the session has moved")
+	s.w.streams.dropMovedStreams(s.id)
+	s.deactivate(wire.Code_MOVED, "the session has moved")
 	s.resumeWork()
 }
 
@@ -377,9 +377,9 @@ func (s *session) unfreeze(m *wire.Migration, f *freeze, claim *wire.Result) boo
 		// be older even if its result arrives later: claim again afterwards.
 		s.stale = s.act != nil
 	case s.act != nil || len(claim.GetRow().GetAttachments()) > 0:
-		s.rebuild(claim)
-		s.detachOrphans()
-		s.releaseHeld()
+		s.rebuildActivation(claim)
+		s.detachClientsWithoutStream()
+		s.sendHeldReplies()
 		s.recheckQueues()
 	}
 	s.resumeWork()

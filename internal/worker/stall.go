@@ -17,7 +17,7 @@ type progress struct {
 	stalled     bool
 }
 
-func (p *progress) begin(now time.Duration) {
+func (p *progress) beginProposal(now time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.outstanding == 0 {
@@ -26,7 +26,7 @@ func (p *progress) begin(now time.Duration) {
 	p.outstanding++
 }
 
-func (p *progress) end(now time.Duration, answered bool) {
+func (p *progress) endProposal(now time.Duration, answered bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.outstanding--
@@ -40,8 +40,8 @@ func (p *progress) end(now time.Duration, answered bool) {
 	}
 }
 
-// check reports whether the log has stalled since the last check.
-func (p *progress) check(now, limit time.Duration) (began bool) {
+// detectNewStall reports whether the log has stalled since the last check.
+func (p *progress) detectNewStall(now, limit time.Duration) (began bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.stalled || p.outstanding == 0 || now-p.since < limit {
@@ -51,8 +51,8 @@ func (p *progress) check(now, limit time.Duration) (began bool) {
 	return true
 }
 
-// left returns the earliest time from now at which check can detect a stall.
-func (p *progress) left(now, limit time.Duration) time.Duration {
+// timeUntilStall returns the earliest time from now at which check can detect a stall.
+func (p *progress) timeUntilStall(now, limit time.Duration) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.stalled || p.outstanding == 0 {
@@ -77,21 +77,21 @@ const stallChecks = 8
 // election that is shorter than the lease.
 func (w *Worker) watchProgress() {
 	limit := w.cfg.StallAfter
-	for env.Sleep(w.ctx, w.cfg.Clock, max(w.progress.left(w.cfg.Clock.Now(), limit), limit/stallChecks)) == nil {
-		if _, held := w.lease(w.Incarnation()); held {
+	for env.Sleep(w.ctx, w.cfg.Clock, max(w.progress.timeUntilStall(w.cfg.Clock.Now(), limit), limit/stallChecks)) == nil {
+		if _, held := w.leaseLeft(w.Incarnation()); held {
 			continue
 		}
-		if w.progress.check(w.cfg.Clock.Now(), limit) {
+		if w.progress.detectNewStall(w.cfg.Clock.Now(), limit) {
 			w.cfg.Logger.Warn("the log does not answer: sending clients to other nodes", "limit", limit)
-			w.markers.dropPending()
-			w.dropLinks(wire.Code_UNAVAILABLE, "this node cannot reach a quorum: try another node")
+			w.markers.dropPendingQueries()
+			w.disconnectAllClients(wire.Code_UNAVAILABLE, "this node cannot reach a quorum: try another node")
 		}
 	}
 }
 
-// dropLinks ends all streams but keeps the activations: their state was
+// disconnectAllClients ends all streams but keeps the activations: their state was
 // committed, and the log refuses their commands if it is out of date.
-func (w *Worker) dropLinks(code wire.Code, message string) {
+func (w *Worker) disconnectAllClients(code wire.Code, message string) {
 	w.mu.RLock()
 	all := make([]*session, 0, len(w.sessions))
 	for _, s := range w.sessions {
@@ -100,7 +100,7 @@ func (w *Worker) dropLinks(code wire.Code, message string) {
 	w.mu.RUnlock()
 	for _, s := range all {
 		s.mu.Lock()
-		s.dropLinks(code, message)
+		s.disconnectAllClients(code, message)
 		s.mu.Unlock()
 	}
 }
@@ -116,14 +116,14 @@ type broadcast struct {
 
 func newBroadcast() *broadcast { return &broadcast{ch: make(chan struct{})} }
 
-// wait returns a channel that is closed at the next wake.
-func (b *broadcast) wait() <-chan struct{} {
+// nextWake returns a channel that is closed at the next wake.
+func (b *broadcast) nextWake() <-chan struct{} {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.ch
 }
 
-func (b *broadcast) wake() {
+func (b *broadcast) wakeAll() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	close(b.ch)

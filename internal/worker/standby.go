@@ -52,10 +52,10 @@ type standby struct {
 	renewing bool // renew is running
 }
 
-// add registers a standby. It returns the standby that it evicted, if any: the
+// addStandby registers a standby. It returns the standby that it evicted, if any: the
 // former stream of the same listener, or a stream of the user who has the most
 // places in the session (P9).
-func (b *standbys) add(sb *standby) (former *standby, err error) {
+func (b *standbys) addStandby(sb *standby) (former *standby, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	id := sb.req.GetSession()
@@ -63,7 +63,7 @@ func (b *standbys) add(sb *standby) (former *standby, err error) {
 	if sb.att.listens {
 		former = b.listeners[id][sb.att.name]
 	} else if len(b.bySession[id]) >= standbysPerSession {
-		former = overShare(b.bySession[id], sb.identity)
+		former = chooseStandbyToEvict(b.bySession[id], sb.identity)
 		full = full || former == nil
 	}
 	if full {
@@ -87,9 +87,9 @@ func (b *standbys) add(sb *standby) (former *standby, err error) {
 	return former, nil
 }
 
-// overShare returns the oldest standby of the user with the most, if that user has at least two
+// chooseStandbyToEvict returns the oldest standby of the user with the most, if that user has at least two
 // more than identity.
-func overShare(list []*standby, identity string) *standby {
+func chooseStandbyToEvict(list []*standby, identity string) *standby {
 	count := map[string]int{}
 	for _, sb := range list {
 		count[sb.identity]++
@@ -108,7 +108,7 @@ func (b *standbys) adjustCounts(sb *standby, n int) {
 	}
 }
 
-func (b *standbys) remove(sb *standby) {
+func (b *standbys) removeStandby(sb *standby) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.removeLocked(sb)
@@ -131,8 +131,8 @@ func (b *standbys) removeLocked(sb *standby) {
 	}
 }
 
-// matching returns the standbys of a session and an identity. An empty id or identity stands for all.
-func (b *standbys) matching(id, identity string) []*standby {
+// listMatching returns the standbys of a session and an identity. An empty id or identity stands for all.
+func (b *standbys) listMatching(id, identity string) []*standby {
 	b.mu.Lock()
 	none := identity != "" && b.byIdentity[identity] == 0
 	b.mu.Unlock()
@@ -140,22 +140,22 @@ func (b *standbys) matching(id, identity string) []*standby {
 	switch {
 	case none:
 	case id != "":
-		list = slices.Clone(b.of(id))
+		list = slices.Clone(b.listBySession(id))
 	default:
-		list = b.all()
+		list = b.listAll()
 	}
 	return slices.DeleteFunc(list, func(sb *standby) bool { return identity != "" && sb.identity != identity })
 }
 
-// of returns the standbys of a session; some may have ended.
-func (b *standbys) of(session string) []*standby {
+// listBySession returns the standbys of a session; some may have ended.
+func (b *standbys) listBySession(session string) []*standby {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return slices.AppendSeq(slices.Clip(b.bySession[session]), maps.Values(b.listeners[session]))
 }
 
-// ofClient returns the standbys of att's client.
-func (b *standbys) ofClient(session string, att *attachment) (list []*standby) {
+// listByClient returns the standbys of att's client.
+func (b *standbys) listByClient(session string, att *attachment) (list []*standby) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if sb := b.listeners[session][att.name]; sb != nil {
@@ -169,7 +169,7 @@ func (b *standbys) ofClient(session string, att *attachment) (list []*standby) {
 	return list
 }
 
-func (b *standbys) all() []*standby {
+func (b *standbys) listAll() []*standby {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	out := make([]*standby, 0, b.count)
@@ -186,51 +186,51 @@ func (b *standbys) all() []*standby {
 // is kept for a client without access to the session.
 func (b *standbys) serveStandby(link Link, f *wire.AttachReq, renew func() (*wire.Grant, error)) {
 	if err := checkIDs(f.GetSession(), f.GetInstance()); err != nil {
-		bye(link, err)
+		endWithError(link, err)
 		return
 	}
 	if b.w.refuseIfUnavailable(link) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(b.w.ctx, attachTimeout)
-	loc, err := b.w.locateChecked(ctx, f)
+	loc, err := b.w.locateAndCheckAccess(ctx, f)
 	cancel()
 	if err != nil {
-		bye(link, err)
+		endWithError(link, err)
 		return
 	}
-	sb := &standby{att: attachmentOf(link, f), req: f, identity: f.GetGrant().GetIdentity(), renew: renew, owner: loc.GetOwner(), epoch: loc.GetEpoch()}
+	sb := &standby{att: newAttachmentFromRequest(link, f), req: f, identity: f.GetGrant().GetIdentity(), renew: renew, owner: loc.GetOwner(), epoch: loc.GetEpoch()}
 	if f.GetEpoch() > 0 && f.GetEpoch() < loc.GetEpoch() && loc.GetValid() {
 		sb.epoch, sb.owner = f.GetEpoch(), nil // it has missed a change of owner
 	}
-	former, err := b.add(sb)
+	former, err := b.addStandby(sb)
 	if err != nil {
-		bye(link, err)
+		endWithError(link, err)
 		return
 	}
 	if former != nil { // its client would otherwise wait forever
-		former.dismiss(wire.Code_RETRY, "another stream has taken this one's place")
+		former.disconnect(wire.Code_RETRY, "another stream has taken this one's place")
 	}
 	_ = link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Standing{Standing: &wire.Standing{
 		Owner: b.w.nodeInfo(loc.GetOwner().GetWorker()), Epoch: loc.GetEpoch(),
 	}}})
-	b.checkOwner(sb)
+	b.followFailover(sb)
 	if b.w.closed.Load() {
 		link.Bye(wire.Code_SHUTTING_DOWN, "the node is shutting down")
 	}
 	b.w.serveFrames(sb.att, f.GetSession())
-	b.remove(sb)
+	b.removeStandby(sb)
 	sb.mu.Lock()
 	sb.over = true
 	sb.mu.Unlock()
-	b.w.leave(sb.att, f.GetSession())
+	b.w.detachClient(sb.att, f.GetSession())
 }
 
-// checkOwner attaches or redirects a standby if the local state machine shows
+// followFailover attaches or redirects a standby if the local state machine shows
 // that its session has failed over. A move away from an incarnation that is
 // still valid was planned, and the client follows it by itself. Any other
 // change of owner counts, also if several changes are seen at once.
-func (b *standbys) checkOwner(sb *standby) {
+func (b *standbys) followFailover(sb *standby) {
 	sb.mu.Lock()
 	defer sb.mu.Unlock()
 	if sb.over || sb.renewing {
@@ -245,64 +245,64 @@ func (b *standbys) checkOwner(sb *standby) {
 	here := loc.GetOwner().GetWorker() == b.w.cfg.ID
 	switch {
 	case !loc.GetFound() || loc.GetFirstEpoch() > sb.att.grant.GetFirstEpoch():
-		sb.end(wire.Code_RETRY, "the session has ended")
+		sb.disconnectLocked(wire.Code_RETRY, "the session has ended")
 	case loc.GetEpoch() <= sb.epoch || !loc.GetValid():
 	case planned && here:
-		sb.end(wire.Code_RETRY, "the session has moved here: it has another successor")
+		sb.disconnectLocked(wire.Code_RETRY, "the session has moved here: it has another successor")
 	case planned:
 		sb.owner, sb.epoch = loc.GetOwner(), loc.GetEpoch()
 	case here && sb.renew != nil:
 		sb.renewing = true
-		b.w.spawn(func() { b.renewAndTakeOver(sb, loc) })
+		b.w.spawn(func() { b.reauthorizeAndAttach(sb, loc) })
 	case here:
-		b.takeOver(sb, loc)
+		b.attachStandby(sb, loc)
 	default:
 		if to := b.w.nodeInfo(loc.GetOwner().GetWorker()); to != nil {
-			_ = sb.att.link.Send(redirect(to, loc.GetEpoch()))
+			_ = sb.att.link.Send(redirectFrame(to, loc.GetEpoch()))
 		}
-		sb.end(wire.Code_NOT_OWNER, "attach at the owner")
+		sb.disconnectLocked(wire.Code_NOT_OWNER, "attach at the owner")
 	}
 }
 
-// end ends the standby's stream. sb.mu is held.
-func (sb *standby) end(code wire.Code, message string) {
+// disconnectLocked ends the standby's stream. sb.mu is held.
+func (sb *standby) disconnectLocked(code wire.Code, message string) {
 	sb.over = true
 	sb.att.link.Bye(code, message)
 }
 
-// dismiss locks sb.mu and calls end, unless the standby is over.
-func (sb *standby) dismiss(code wire.Code, message string) {
+// disconnect locks sb.mu and calls end, unless the standby is over.
+func (sb *standby) disconnect(code wire.Code, message string) {
 	sb.mu.Lock()
 	defer sb.mu.Unlock()
 	if !sb.over {
-		sb.end(code, message)
+		sb.disconnectLocked(code, message)
 	}
 }
 
-// renewAndTakeOver authorizes a client again, and then attaches it. It may have stood by for days.
-func (b *standbys) renewAndTakeOver(sb *standby, loc *wire.Location) {
+// reauthorizeAndAttach authorizes a client again, and then attaches it. It may have stood by for days.
+func (b *standbys) reauthorizeAndAttach(sb *standby, loc *wire.Location) {
 	grant, err := sb.renew()
 	sb.mu.Lock()
 	defer sb.mu.Unlock()
 	if err == nil && !sb.att.listens {
-		err = checkMember(grant)
+		err = checkMayCall(grant)
 	}
 	switch {
 	case sb.over:
 	case err != nil:
-		sb.end(wire.CodeOf(err), message(err))
+		sb.disconnectLocked(wire.CodeOf(err), errorMessage(err))
 	default:
 		grant.FirstEpoch, grant.SecretVersion = sb.att.grant.GetFirstEpoch(), sb.att.grant.GetSecretVersion()
 		sb.att.grant = grant
-		b.takeOver(sb, loc)
+		b.attachStandby(sb, loc)
 	}
 }
 
-// takeOver attaches a client that stood by. It does not block; sb.mu is held, so
+// attachStandby attaches a client that stood by. It does not block; sb.mu is held, so
 // that the client's leaving comes after it.
-func (b *standbys) takeOver(sb *standby, loc *wire.Location) {
+func (b *standbys) attachStandby(sb *standby, loc *wire.Location) {
 	sb.over = true
-	b.remove(sb)
+	b.removeStandby(sb)
 	if loc.GetOwner().GetIncarnation() != b.w.Incarnation() {
 		sb.att.link.Bye(wire.Code_RETRY, "the node has registered again in the meantime: retry")
 		return
@@ -312,29 +312,29 @@ func (b *standbys) takeOver(sb *standby, loc *wire.Location) {
 		open = listenOp
 	}
 	attached := make(chan bool, 1)
-	b.w.withSession(sb.req.GetSession(), func(s *session) { s.enqueue(open(sb.att, sb.req, loc, attached)) })
+	b.w.withSession(sb.req.GetSession(), func(s *session) { s.enqueueOp(open(sb.att, sb.req, loc, attached)) })
 }
 
-// observeStandbys calls checkOwner for the standbys of a session that has
+// followSessionFailover calls followFailover for the standbys of a session that has
 // changed.
-func (b *standbys) observeStandbys(session string) {
-	for _, sb := range b.of(session) {
-		b.checkOwner(sb)
+func (b *standbys) followSessionFailover(session string) {
+	for _, sb := range b.listBySession(session) {
+		b.followFailover(sb)
 	}
 }
 
-// dismissStandbysOf ends the standbys of a client that is attaching here
+// disconnectClient ends the standbys of a client that is attaching here
 // directly: two attachments of one instance would displace each other.
-func (b *standbys) dismissStandbysOf(session string, att *attachment) {
-	for _, sb := range b.ofClient(session, att) {
-		sb.dismiss(wire.Code_RETRY, "the client attaches here by itself")
+func (b *standbys) disconnectClient(session string, att *attachment) {
+	for _, sb := range b.listByClient(session, att) {
+		sb.disconnect(wire.Code_RETRY, "the client attaches here by itself")
 	}
 }
 
-// endStandbys ends the streams of all standbys.
-func (b *standbys) endStandbys(code wire.Code, message string) {
-	for _, sb := range b.all() {
-		sb.dismiss(code, message)
+// disconnectAll ends the streams of all standbys.
+func (b *standbys) disconnectAll(code wire.Code, message string) {
+	for _, sb := range b.listAll() {
+		sb.disconnect(code, message)
 	}
 }
 

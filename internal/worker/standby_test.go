@@ -36,7 +36,7 @@ func (w *world) assign(session, worker string) *wire.Result {
 func (w *world) assignAfter(session, worker string, processEnded bool) *wire.Result {
 	w.t.Helper()
 	return w.must(&wire.Command{Kind: &wire.Command_Assign{Assign: &wire.Assign{
-		Session: session, Replaces: w.row(session).GetEpoch(), Owner: w.workers[worker].owner(), Reason: "test", ProcessEnded: processEnded,
+		Session: session, Replaces: w.row(session).GetEpoch(), Owner: w.workers[worker].selfAsOwner(), Reason: "test", ProcessEnded: processEnded,
 	}}})
 }
 
@@ -44,7 +44,7 @@ func (w *world) assignAfter(session, worker string, processEnded bool) *wire.Res
 func (w *world) begun(session, from, to string) *wire.Migration {
 	w.t.Helper()
 	return w.must(&wire.Command{Kind: &wire.Command_Begin{Begin: &wire.BeginMigration{
-		Session: session, SourceEpoch: w.row(session).GetEpoch(), Source: w.workers[from].owner(), Target: w.workers[to].owner(),
+		Session: session, SourceEpoch: w.row(session).GetEpoch(), Source: w.workers[from].selfAsOwner(), Target: w.workers[to].selfAsOwner(),
 		Nonce: fresh(16), TokenHash: fresh(32), DeadlineUs: 1e9,
 	}}}).GetMigration()
 }
@@ -183,7 +183,7 @@ func TestStandbyMissesAMove(t *testing.T) {
 	for i, res := range w.log.commit(
 		&wire.Command{Kind: &wire.Command_Pivot{Pivot: &wire.CommitPivot{Migration: m.GetId(), Change: w.row("s").GetChange(), Digest: 1, Attested: m.GetId()}}},
 		&wire.Command{Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{Id: "b", Incarnation: w.workers["b"].Incarnation(), Reason: "test"}}},
-		&wire.Command{Kind: &wire.Command_Assign{Assign: &wire.Assign{Session: "s", Replaces: epochs + 1, Owner: w.workers["c"].owner(), Reason: "test"}}},
+		&wire.Command{Kind: &wire.Command_Assign{Assign: &wire.Assign{Session: "s", Replaces: epochs + 1, Owner: w.workers["c"].selfAsOwner(), Reason: "test"}}},
 	) {
 		if res.GetCode() != wire.Code_OK {
 			t.Fatalf("command %d: %v", i, res)
@@ -307,7 +307,7 @@ func TestManyStandbys(t *testing.T) {
 	for i := range n {
 		id := fmt.Sprint("s", i)
 		cmds = append(cmds, &wire.Command{Kind: &wire.Command_Assign{Assign: &wire.Assign{
-			Session: id, Replaces: w.row(id).GetEpoch(), Owner: w.workers["b"].owner(), Reason: "test",
+			Session: id, Replaces: w.row(id).GetEpoch(), Owner: w.workers["b"].selfAsOwner(), Reason: "test",
 		}}})
 	}
 	w.log.commit(cmds...)

@@ -64,7 +64,7 @@ func (r *ServerStream) WriteOffset() uint64 {
 // side. Other errors are the Context's cause, or BAD_REQUEST for a resumable
 // handler that keeps reading without calling Ack.
 func (r *ServerStream) Read(p []byte) (n int, err error) {
-	err = r.await(func(st *stream) (done bool, err error) {
+	err = r.retryUntilDone(func(st *stream) (done bool, err error) {
 		if !st.in.Readable() && len(p) > 0 {
 			return false, nil
 		}
@@ -81,9 +81,9 @@ func (r *ServerStream) Read(p []byte) (n int, err error) {
 // behind. It returns how many bytes it accepted; these will be delivered, also
 // across a move.
 func (r *ServerStream) Write(p []byte) (n int, err error) {
-	err = r.await(func(st *stream) (bool, error) {
+	err = r.retryUntilDone(func(st *stream) (bool, error) {
 		n += st.out.Write(p[n:])
-		st.pump()
+		st.sendBufferedData()
 		return n == len(p), nil
 	})
 	return n, err
@@ -97,12 +97,12 @@ func (r *ServerStream) SendMessage(m []byte) error {
 	if err != nil {
 		return err
 	}
-	return r.await(func(st *stream) (bool, error) {
+	return r.retryUntilDone(func(st *stream) (bool, error) {
 		if st.out.WritableBytes() < len(b) {
 			return false, nil
 		}
 		st.out.Write(b)
-		st.pump()
+		st.sendBufferedData()
 		return true, nil
 	})
 }
@@ -126,7 +126,7 @@ func (r *ServerStream) Ack(to uint64, cookie []byte) error {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	if st.run != r || st.gone {
-		return r.cause()
+		return r.stopCause()
 	}
 	if err := st.in.Ack(to); err != nil {
 		return err
@@ -136,18 +136,18 @@ func (r *ServerStream) Ack(to uint64, cookie []byte) error {
 	return nil
 }
 
-// await runs step, under the stream's mutex, whenever the stream has changed, until
+// retryUntilDone runs step, under the stream's mutex, whenever the stream has changed, until
 // it is done or the handler must return.
-func (r *ServerStream) await(step func(*stream) (done bool, err error)) error {
+func (r *ServerStream) retryUntilDone(step func(*stream) (done bool, err error)) error {
 	st := r.st
 	for {
 		st.mu.Lock()
 		if st.run != r || r.ctx.Err() != nil {
 			st.mu.Unlock()
-			return r.cause()
+			return r.stopCause()
 		}
 		done, err := step(st)
-		changed := st.changed.wait()
+		changed := st.changed.nextWake()
 		st.mu.Unlock()
 		if done {
 			return err
@@ -159,8 +159,8 @@ func (r *ServerStream) await(step func(*stream) (done bool, err error)) error {
 	}
 }
 
-// cause returns the reason why the handler must return.
-func (r *ServerStream) cause() error {
+// stopCause returns the reason why the handler must return.
+func (r *ServerStream) stopCause() error {
 	if err := context.Cause(r.ctx); err != nil {
 		return err
 	}

@@ -39,7 +39,7 @@ func (r *ServerStream) Commit(fn func(*Tx) error) error {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	if st.run != r || r.ctx.Err() != nil {
-		return r.cause()
+		return r.stopCause()
 	}
 	st.commits++
 	c := &streamCommit{number: st.commits, fn: fn}
@@ -48,14 +48,14 @@ func (r *ServerStream) Commit(fn func(*Tx) error) error {
 	st.requestCommit()
 	over := r.ctx.Done()
 	for {
-		moving := errors.Is(r.cause(), errStreamMoved) && st.link != nil
+		moving := errors.Is(r.stopCause(), errStreamMoved) && st.link != nil
 		switch {
 		case c.done:
 			return c.err
 		case r.ctx.Err() != nil && !moving && !c.running:
-			return r.cause()
+			return r.stopCause()
 		}
-		changed := st.changed.wait()
+		changed := st.changed.nextWake()
 		st.mu.Unlock()
 		select {
 		case <-changed:
@@ -111,15 +111,15 @@ func (t *streams) runCommit(tx *Tx, payload []byte) ([]byte, error) {
 		st.mu.Lock()
 		defer st.mu.Unlock()
 		c.running = false
-		st.changed.wake()
+		st.changed.wakeAll()
 	}()
 	return nil, c.fn(tx)
 }
 
-// reportCommits passes the results of stream commits to their handlers, even if
+// reportStreamCommits passes the results of stream commits to their handlers, even if
 // the activation has ended. A handler that missed the outcome of an attempt
 // would make the client retry.
-func (b *batch) reportCommits(res []*wire.Result) {
+func (b *batch) reportStreamCommits(res []*wire.Result) {
 	for i, r := range b.reqs {
 		if r.method != wire.StreamCommitMethod || i >= len(res) || b.cmds[i].GetWrite() == nil {
 			continue
@@ -153,5 +153,5 @@ func (t *streams) deliverCommit(session, client string, payload []byte, code wir
 	if c.done = true; code != wire.Code_OK {
 		c.err = wire.Errorf(code, "%s", message)
 	}
-	st.changed.wake()
+	st.changed.wakeAll()
 }

@@ -39,7 +39,7 @@ func withStreams(w *world) {
 	w.mux.HandleResumable("stubborn", func(st *ServerStream) error {
 		w.running <- struct{}{}
 		<-w.block
-		return st.cause()
+		return st.stopCause()
 	})
 	w.mux.HandleStream("done", func(*ServerStream) error { return wire.Errorf(wire.Code_HANDLER_ERROR, "done") })
 	w.mux.HandleStream("spanic", func(*ServerStream) error { panic("on purpose") })
@@ -314,7 +314,7 @@ func (c *client) hangsUp(worker string) {
 	c.t.Helper()
 	c.hangUp()
 	eventually(c.t, "the client is detached", func() bool {
-		s := c.w.workers[worker].lookup(c.session)
+		s := c.w.workers[worker].findSession(c.session)
 		if s == nil {
 			return true
 		}

@@ -15,11 +15,11 @@ import (
 // the move is cancelled. Clients reconnect, and both sides exchange their
 // offsets.
 
-// stop stops the handlers of the migration's session. After an error the handlers
+// stopHandlers stops the handlers of the migration's session. After an error the handlers
 // continue, or another migration has stopped them.
-func (t *streams) stop(m *wire.Migration) error {
+func (t *streams) stopHandlers(m *wire.Migration) error {
 	t.mu.Lock()
-	e := t.enter(m.GetSession(), m.GetSourceEpoch(), m.GetId())
+	e := t.enterEpoch(m.GetSession(), m.GetSourceEpoch(), m.GetId())
 	switch {
 	case e == nil:
 		t.mu.Unlock()
@@ -31,22 +31,22 @@ func (t *streams) stop(m *wire.Migration) error {
 	e.migration = m.GetId()
 	var ends []chan struct{}
 	for _, st := range e.byKey {
-		if done := st.stop(); done != nil {
+		if done := st.stopHandler(); done != nil {
 			ends = append(ends, done)
 		}
 	}
 	t.mu.Unlock()
-	if err := t.w.awaitEnds(ends); err != nil {
-		t.restart(m)
+	if err := t.w.awaitStreamHandlers(ends); err != nil {
+		t.restartHandlers(m)
 		return err
 	}
-	t.cut(m.GetSession(), "", wire.Code_FROZEN, "the session is moving: retry")
+	t.disconnectLinks(m.GetSession(), "", wire.Code_FROZEN, "the session is moving: retry")
 	return nil
 }
 
-// stop cancels the handler's context. It returns a channel that is closed when
+// stopHandler cancels the handler's context. It returns a channel that is closed when
 // the handler has returned, nil if none runs.
-func (st *stream) stop() chan struct{} {
+func (st *stream) stopHandler() chan struct{} {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	st.stopping = true
@@ -57,7 +57,7 @@ func (st *stream) stop() chan struct{} {
 	return st.run.done
 }
 
-func (w *Worker) awaitEnds(ends []chan struct{}) error {
+func (w *Worker) awaitStreamHandlers(ends []chan struct{}) error {
 	if len(ends) == 0 {
 		return nil
 	}
@@ -76,10 +76,10 @@ func (w *Worker) awaitEnds(ends []chan struct{}) error {
 	return nil
 }
 
-// restart starts the handlers again after an aborted move. It then checks
+// restartHandlers starts the handlers again after an aborted move. It then checks
 // whether the session's epoch ended while they were stopped.
-func (t *streams) restart(m *wire.Migration) {
-	defer t.observe(m.GetSession(), t.w.cfg.View)
+func (t *streams) restartHandlers(m *wire.Migration) {
+	defer t.endIfEpochOver(m.GetSession(), t.w.cfg.View)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e := t.of[m.GetSession()]
@@ -91,26 +91,26 @@ func (t *streams) restart(m *wire.Migration) {
 		st.mu.Lock()
 		st.stopping = false
 		if st.run == nil && !st.ended && !st.gone {
-			st.resume()
+			st.restartHandler()
 		}
 		st.mu.Unlock()
 	}
 	t.removeIfEmpty(m.GetSession(), e)
 }
 
-// forget drops a session's streams after another worker has taken them over in
+// dropMovedStreams drops a session's streams after another worker has taken them over in
 // a move. The clients were already redirected.
-func (t *streams) forget(session string) {
+func (t *streams) dropMovedStreams(session string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if e := t.of[session]; e != nil {
-		t.endAll(session, e, errStreamFrozen)
+		t.endSessionStreams(session, e, errStreamFrozen)
 	}
 }
 
-// capture adds the streams' state to the connection state. All handlers have
+// captureStates adds the streams' state to the connection state. All handlers have
 // been stopped for the migration.
-func (t *streams) capture(m *wire.Migration, cs *wire.ConnectionState) {
+func (t *streams) captureStates(m *wire.Migration, cs *wire.ConnectionState) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e := t.of[m.GetSession()]
@@ -147,9 +147,9 @@ func IdentityOf(row *wire.SessionRow, client string) string {
 	return ""
 }
 
-// install takes over the streams that came with the snapshot, before the
+// installMovedStreams takes over the streams that came with the snapshot, before the
 // session is served. If the next move is under way already, they wait for it.
-func (t *streams) install(res *wire.Result, states []*wire.StreamState) {
+func (t *streams) installMovedStreams(res *wire.Result, states []*wire.StreamState) {
 	row := res.GetRow()
 	inc := row.GetOwner().GetIncarnation()
 	if inc != t.w.Incarnation() {
@@ -157,7 +157,7 @@ func (t *streams) install(res *wire.Result, states []*wire.StreamState) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	e := t.enter(row.GetId(), row.GetEpoch(), res.GetPosition())
+	e := t.enterEpoch(row.GetId(), row.GetEpoch(), res.GetPosition())
 	if e == nil {
 		return
 	}
@@ -174,13 +174,13 @@ func (t *streams) install(res *wire.Result, states []*wire.StreamState) {
 		st.in = bytestream.NewReceiver(s.GetAcked())
 		st.out = bytestream.NewSender(s.GetSent(), s.GetUnread(), s.GetEnded())
 		st.resumable, st.again, st.stopping = true, true, e.migration != 0
-		st.awaitReconnect()
+		st.startReconnectTimer()
 		if !st.ended && !st.stopping {
-			st.start()
+			st.startHandler()
 		}
 		st.mu.Unlock()
 	}
 	if t.removeIfEmpty(row.GetId(), e); inc != t.w.Incarnation() || t.w.closed.Load() {
-		t.endAll(row.GetId(), e, errStreamLost)
+		t.endSessionStreams(row.GetId(), e, errStreamLost)
 	}
 }

@@ -152,7 +152,7 @@ func TestStreamMovesOnBeforeItIsServed(t *testing.T) {
 	back := w.begin("s", "b", "a")
 	ch2 := back.sendSession()
 	eventually(t, "b is frozen for the next move", func() bool {
-		s := w.workers["b"].lookup("s")
+		s := w.workers["b"].findSession("s")
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		return s.freeze != nil

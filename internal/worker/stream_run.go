@@ -50,12 +50,12 @@ type stream struct {
 	message               string
 }
 
-// start runs the handler. st.mu is held.
-func (st *stream) start() {
+// startHandler runs the handler. st.mu is held.
+func (st *stream) startHandler() {
 	m := st.t.w.app.Method(st.method)
 	if m.Kind != MethodStream {
 		// The stream came from a node with another release of the application.
-		st.end(wire.Errorf(wire.Code_UNKNOWN_METHOD, "this server has no stream method %q", st.method))
+		st.finishWithResult(wire.Errorf(wire.Code_UNKNOWN_METHOD, "this server has no stream method %q", st.method))
 		return
 	}
 	r := &ServerStream{st: st, done: make(chan struct{}), cookie: st.cookie, again: st.again}
@@ -84,34 +84,34 @@ func (st *stream) finishRun(r *ServerStream, err error) {
 	switch {
 	case st.gone:
 	case !stopped || !st.resumable:
-		st.end(err)
+		st.finishWithResult(err)
 	case !st.stopping: // the move was cancelled before the handler had returned
-		st.resume()
+		st.restartHandler()
 	}
 }
 
-// resume begins a new run at the acknowledged offset. The client sends again
+// restartHandler begins a new run at the acknowledged offset. The client sends again
 // from there, on a new link. st.mu is held.
-func (st *stream) resume() {
-	st.cut(wire.Code_FROZEN, "the stream's handler starts again: retry")
+func (st *stream) restartHandler() {
+	st.disconnectLink(wire.Code_FROZEN, "the stream's handler starts again: retry")
 	st.in = bytestream.NewReceiver(st.in.AckedOffset())
-	st.start()
+	st.startHandler()
 }
 
-// end finishes the stream with the handler's result, which is sent after its
+// finishWithResult finishes the stream with the handler's result, which is sent after its
 // data. st.mu is held.
-func (st *stream) end(err error) {
+func (st *stream) finishWithResult(err error) {
 	st.ended = true
 	if err != nil {
 		st.code, st.message = classifyError(err)
 	}
 	st.out.Finish()
-	st.pump()
+	st.sendBufferedData()
 }
 
-// pump sends as much data as the window allows. Nothing blocks: the link's
+// sendBufferedData sends as much data as the window allows. Nothing blocks: the link's
 // backlog is no longer than the window. st.mu is held.
-func (st *stream) pump() {
+func (st *stream) sendBufferedData() {
 	if st.link == nil {
 		return
 	}
@@ -139,55 +139,55 @@ func (st *stream) sendAck() {
 	}
 }
 
-// attach connects the stream to link, and continues at the offsets in f. st.mu
+// connectLink connects the stream to link, and continues at the offsets in f. st.mu
 // is held.
-func (st *stream) attach(link Link, f *wire.StreamReq) error {
+func (st *stream) connectLink(link Link, f *wire.StreamReq) error {
 	if err := st.out.Ack(f.GetRead()); err != nil {
 		return err
 	}
 	if err := st.out.Rewind(f.GetReceived()); err != nil {
 		return err
 	}
-	st.cut(wire.Code_RETRY, "the client continues on another connection")
-	st.stopWaiting()
+	st.disconnectLink(wire.Code_RETRY, "the client continues on another connection")
+	st.stopReconnectTimer()
 	st.link = link
 	_ = link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_StreamOpened{StreamOpened: &wire.StreamOpened{
 		Received: st.in.ExpectedOffset(), Acked: st.in.TakeAck(),
 	}}})
-	st.pump()
+	st.sendBufferedData()
 	st.requestCommit()
-	st.changed.wake()
+	st.changed.wakeAll()
 	return nil
 }
 
-// cut ends the stream's current link. The client may reconnect on a new link.
+// disconnectLink ends the stream's current link. The client may reconnect on a new link.
 // st.mu is held.
-func (st *stream) cut(code wire.Code, message string) {
+func (st *stream) disconnectLink(code wire.Code, message string) {
 	if st.link != nil {
 		st.link.Bye(code, message)
 		st.link = nil
-		st.awaitReconnect()
-		st.changed.wake()
+		st.startReconnectTimer()
+		st.changed.wakeAll()
 	}
 }
 
-// awaitReconnect starts the timer that removes the stream unless the client
+// startReconnectTimer starts the timer that removes the stream unless the client
 // reconnects. st.mu is held.
-func (st *stream) awaitReconnect() {
-	st.stopWaiting()
+func (st *stream) startReconnectTimer() {
+	st.stopReconnectTimer()
 	var t env.Timer
 	t = st.t.w.cfg.Clock.AfterFunc(streamReconnectTimeout, func() {
 		st.mu.Lock()
 		late := st.reconnectTimer == t && st.link == nil
 		st.mu.Unlock()
 		if late {
-			st.t.remove(st, wire.Errorf(wire.Code_STREAM_LOST, "the client was away for more than %v", streamReconnectTimeout))
+			st.t.removeStream(st, wire.Errorf(wire.Code_STREAM_LOST, "the client was away for more than %v", streamReconnectTimeout))
 		}
 	})
 	st.reconnectTimer = t
 }
 
-func (st *stream) stopWaiting() {
+func (st *stream) stopReconnectTimer() {
 	if st.reconnectTimer != nil {
 		st.reconnectTimer.Stop()
 		st.reconnectTimer = nil
@@ -218,19 +218,19 @@ func (st *stream) handleFrame(link Link, f *wire.ClientFrame) (on, over bool, wh
 		why = wire.Errorf(wire.Code_BAD_REQUEST, "a byte stream carries data, acknowledgements and cancel")
 	}
 	over = over || why != nil
-	st.changed.wake()
+	st.changed.wakeAll()
 	return !over, over, why
 }
 
-// unlink notes that a link has ended.
-func (st *stream) unlink(link Link) {
+// handleLinkEnd notes that a link has ended.
+func (st *stream) handleLinkEnd(link Link) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	if st.link == link {
 		st.link = nil
 		if !st.gone {
-			st.awaitReconnect()
+			st.startReconnectTimer()
 		}
-		st.changed.wake()
+		st.changed.wakeAll()
 	}
 }

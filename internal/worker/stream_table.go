@@ -43,7 +43,7 @@ type sessionStreams struct {
 // session has more only if clients keep displacing each other.
 const lostMax = 256
 
-func (e *sessionStreams) lose(key streamKey) {
+func (e *sessionStreams) markLost(key streamKey) {
 	if e.lost == nil {
 		e.lost = make(map[string]uint64)
 	}
@@ -66,19 +66,19 @@ type streamKey struct {
 // serveStream serves one QUIC stream of a byte stream.
 func (w *Worker) serveStream(link Link, f *wire.StreamReq) {
 	if err := checkIDs(f.GetSession(), f.GetInstance()); err != nil {
-		bye(link, err)
+		endWithError(link, err)
 		return
 	}
 	if f.GetRelay() && f.GetRelayTo() != w.cfg.ID {
-		w.relays.relayTo(link, &wire.ClientFrame{Kind: &wire.ClientFrame_Stream{Stream: f}}, w.nodeInfo(f.GetRelayTo()))
+		w.relays.relayStream(link, &wire.ClientFrame{Kind: &wire.ClientFrame_Stream{Stream: f}}, w.nodeInfo(f.GetRelayTo()))
 		return
 	}
 	if w.refuseIfUnavailable(link) {
 		return
 	}
-	st, err := w.bindStream(link, f)
+	st, err := w.authenticateAndConnectStream(link, f)
 	if err != nil {
-		bye(link, err)
+		endWithError(link, err)
 		return
 	}
 	for {
@@ -88,20 +88,20 @@ func (w *Worker) serveStream(link Link, f *wire.StreamReq) {
 		}
 		on, over, why := st.handleFrame(link, frame)
 		if over {
-			w.streams.remove(st, why)
+			w.streams.removeStream(st, why)
 		}
 		if !on {
 			break
 		}
 	}
-	st.unlink(link)
+	st.handleLinkEnd(link)
 }
 
-// bindStream finds or begins the byte stream of an attached client. A client without
+// authenticateAndConnectStream finds or begins the byte stream of an attached client. A client without
 // the attachment's token learns nothing, not even whether the session is here.
-func (w *Worker) bindStream(link Link, f *wire.StreamReq) (*stream, error) {
+func (w *Worker) authenticateAndConnectStream(link Link, f *wire.StreamReq) (*stream, error) {
 	stranger := wire.Errorf(wire.Code_NOT_ATTACHED, "no client is attached here with this token: attach to the session's owner first")
-	s := w.lookup(f.GetSession())
+	s := w.findSession(f.GetSession())
 	if s == nil {
 		return nil, stranger
 	}
@@ -115,7 +115,7 @@ func (w *Worker) bindStream(link Link, f *wire.StreamReq) (*stream, error) {
 	case s.freeze != nil:
 		return nil, errStreamFrozen
 	}
-	return w.streams.bind(s, link, f)
+	return w.streams.connectOrStartStream(s, link, f)
 }
 
 var errStreamFrozen = wire.Errorf(wire.Code_FROZEN, "the session is moving: retry")
@@ -130,12 +130,12 @@ func (w *Worker) newStreamToken() []byte {
 	return b
 }
 
-// bind connects a client's link to its stream, and starts a new stream. The
+// connectOrStartStream connects a client's link to its stream, and starts a new stream. The
 // session's mutex is held.
-func (t *streams) bind(s *session, link Link, f *wire.StreamReq) (*stream, error) {
+func (t *streams) connectOrStartStream(s *session, link Link, f *wire.StreamReq) (*stream, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	e := t.enter(s.id, s.act.epoch, s.act.first)
+	e := t.enterEpoch(s.id, s.act.epoch, s.act.first)
 	switch {
 	case e == nil:
 		return nil, wire.Errorf(wire.Code_RETRY, "the session begins a later epoch here: retry")
@@ -146,31 +146,31 @@ func (t *streams) bind(s *session, link Link, f *wire.StreamReq) (*stream, error
 	st := e.byKey[key]
 	fresh := st == nil
 	if fresh {
-		if err := t.mayBegin(e, s.act, f); err != nil {
+		if err := t.checkCanStart(e, s.act, f); err != nil {
 			t.removeIfEmpty(s.id, e)
 			return nil, err
 		}
-		st = t.newStream(s.id, e, key, s.act.identity(key.client))
+		st = t.newStream(s.id, e, key, s.act.clientIdentity(key.client))
 		st.method, st.argument = f.GetMethod(), f.GetArgument()
 	}
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	if err := st.attach(link, f); err != nil {
+	if err := st.connectLink(link, f); err != nil {
 		t.removeIfEmpty(s.id, e)
 		return nil, err
 	}
 	if fresh {
 		e.byKey[key] = st
-		st.start()
+		st.startHandler()
 	}
 	return st, nil
 }
 
-// mayBegin returns an error if an unknown stream must not start. A stream must
+// checkCanStart returns an error if an unknown stream must not start. A stream must
 // not start twice, so it is refused if the client saw it start, or if it may
 // have started in an earlier epoch. Epochs from streamsSince on are safe: a
 // move would have carried the stream here.
-func (t *streams) mayBegin(e *sessionStreams, act *activation, f *wire.StreamReq) error {
+func (t *streams) checkCanStart(e *sessionStreams, act *activation, f *wire.StreamReq) error {
 	client := string(f.GetInstance())
 	switch {
 	case f.GetOpened() || f.GetBorn() < act.streamsSince || f.GetBorn() > e.epoch || f.GetStream() <= e.lost[client]:
@@ -179,7 +179,7 @@ func (t *streams) mayBegin(e *sessionStreams, act *activation, f *wire.StreamReq
 		return wire.Errorf(wire.Code_UNKNOWN_METHOD, "this server has no stream method %q", f.GetMethod())
 	case len(e.byKey) >= wire.StreamsPerSessionMax:
 		return wire.Errorf(wire.Code_TOO_MANY, "a session has at most %d byte streams at once: end some first", wire.StreamsPerSessionMax)
-	case act.shared() && e.countOf(client, act.identity(client)) >= wire.StreamsPerMemberMax:
+	case act.isShared() && e.countUserStreams(client, act.clientIdentity(client)) >= wire.StreamsPerMemberMax:
 		return wire.Errorf(wire.Code_TOO_MANY, "a user has at most %d byte streams in a shared session: end some first", wire.StreamsPerMemberMax)
 	case t.running.Load() >= streamsMax:
 		return wire.Errorf(wire.Code_TOO_MANY, "this node serves %d byte streams already: try again later", streamsMax)
@@ -187,8 +187,8 @@ func (t *streams) mayBegin(e *sessionStreams, act *activation, f *wire.StreamReq
 	return nil
 }
 
-// countOf returns the number of byte streams of a client, and of other clients with its identity.
-func (e *sessionStreams) countOf(client, identity string) (n int) {
+// countUserStreams returns the number of byte streams of a client, and of other clients with its identity.
+func (e *sessionStreams) countUserStreams(client, identity string) (n int) {
 	for key, st := range e.byKey {
 		if key.client == client || identity != "" && st.identity == identity {
 			n++
@@ -201,9 +201,9 @@ func (t *streams) newStream(session string, e *sessionStreams, key streamKey, id
 	return &stream{t: t, session: session, key: key, identity: identity, epoch: e.epoch, changed: newBroadcast()}
 }
 
-// enter returns the session's streams of an epoch, and ends the streams of
+// enterEpoch returns the session's streams of an epoch, and ends the streams of
 // earlier epochs. It returns nil if the epoch is over. t.mu is held.
-func (t *streams) enter(session string, epoch, first uint64) *sessionStreams {
+func (t *streams) enterEpoch(session string, epoch, first uint64) *sessionStreams {
 	e := t.of[session]
 	switch {
 	case e != nil && e.epoch == epoch:
@@ -211,7 +211,7 @@ func (t *streams) enter(session string, epoch, first uint64) *sessionStreams {
 	case e != nil && e.epoch > epoch:
 		return nil
 	case e != nil:
-		t.endAll(session, e, errStreamLost)
+		t.endSessionStreams(session, e, errStreamLost)
 	}
 	e = &sessionStreams{epoch: epoch, first: first, byKey: make(map[streamKey]*stream)}
 	t.of[session] = e
@@ -226,13 +226,13 @@ func (t *streams) removeIfEmpty(session string, e *sessionStreams) {
 	}
 }
 
-// remove ends a stream permanently; why is nil when everything was delivered.
-func (t *streams) remove(st *stream, why error) {
+// removeStream ends a stream permanently; why is nil when everything was delivered.
+func (t *streams) removeStream(st *stream, why error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if e := t.of[st.session]; e != nil && e.byKey[st.key] == st {
 		if delete(e.byKey, st.key); wire.CodeOf(why) == wire.Code_STREAM_LOST {
-			e.lose(st.key)
+			e.markLost(st.key)
 		}
 		t.removeIfEmpty(st.session, e)
 	}
@@ -244,7 +244,7 @@ func (st *stream) terminate(why error) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	st.gone = true
-	st.stopWaiting()
+	st.stopReconnectTimer()
 	if st.run != nil {
 		st.run.cancel(why)
 	}
@@ -252,17 +252,17 @@ func (st *stream) terminate(why error) {
 		if why == nil {
 			st.link.Bye(wire.Code_OK, "")
 		} else {
-			bye(st.link, why)
+			endWithError(st.link, why)
 		}
 		st.link = nil
 	}
-	st.changed.wake()
+	st.changed.wakeAll()
 }
 
 var errStreamLost = wire.Errorf(wire.Code_STREAM_LOST, "the session has another owner, and the stream did not come along")
 
-// endAll ends all streams of a session. t.mu is held.
-func (t *streams) endAll(session string, e *sessionStreams, why error) {
+// endSessionStreams ends all streams of a session. t.mu is held.
+func (t *streams) endSessionStreams(session string, e *sessionStreams, why error) {
 	if t.of[session] == e {
 		delete(t.of, session)
 	}
@@ -271,18 +271,18 @@ func (t *streams) endAll(session string, e *sessionStreams, why error) {
 	}
 }
 
-// begin starts an epoch of a session, and ends the streams of earlier epochs.
-func (t *streams) begin(session string, epoch uint64) {
+// endEarlierEpochs starts an epoch of a session, and ends the streams of earlier epochs.
+func (t *streams) endEarlierEpochs(session string, epoch uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if e := t.of[session]; e != nil && e.epoch < epoch {
-		t.endAll(session, e, errStreamLost)
+		t.endSessionStreams(session, e, errStreamLost)
 	}
 }
 
-// cut ends the links of a client's streams, or of all streams if client is "".
+// disconnectLinks ends the links of a client's streams, or of all streams if client is "".
 // The clients may reconnect.
-func (t *streams) cut(session, client string, code wire.Code, message string) {
+func (t *streams) disconnectLinks(session, client string, code wire.Code, message string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e := t.of[session]
@@ -292,15 +292,15 @@ func (t *streams) cut(session, client string, code wire.Code, message string) {
 	for key, st := range e.byKey {
 		if client == "" || key.client == client {
 			st.mu.Lock()
-			st.cut(code, message)
+			st.disconnectLink(code, message)
 			st.mu.Unlock()
 		}
 	}
 }
 
-// endClient ends the streams of a client that has detached, or that was
+// endClientStreams ends the streams of a client that has detached, or that was
 // displaced and may not know it yet.
-func (t *streams) endClient(session, client string, why error) {
+func (t *streams) endClientStreams(session, client string, why error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e := t.of[session]
@@ -310,7 +310,7 @@ func (t *streams) endClient(session, client string, why error) {
 	for key, st := range e.byKey {
 		if key.client == client {
 			if delete(e.byKey, key); wire.CodeOf(why) == wire.Code_DISPLACED {
-				e.lose(key)
+				e.markLost(key)
 			}
 			st.terminate(why)
 		}
@@ -328,12 +328,12 @@ func (t *streams) handleDeactivation(session string, code wire.Code, message str
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if e := t.of[session]; e != nil {
-		t.endAll(session, e, streamEnd(code, message))
+		t.endSessionStreams(session, e, streamEndError(code, message))
 	}
 }
 
-// streamEnd returns the error that handlers get when the session's activation ends.
-func streamEnd(code wire.Code, message string) error {
+// streamEndError returns the error that handlers get when the session's activation ends.
+func streamEndError(code wire.Code, message string) error {
 	switch code {
 	case wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED, wire.Code_UNKNOWN_SESSION, wire.Code_SHUTTING_DOWN:
 		return wire.Errorf(code, "%s", message)
@@ -341,16 +341,16 @@ func streamEnd(code wire.Code, message string) error {
 	return errStreamLost
 }
 
-// dropAll ends all streams of the worker: its incarnation is over, or it stops.
-func (t *streams) dropAll(code wire.Code, message string) {
+// endAllStreams ends all streams of the worker: its incarnation is over, or it stops.
+func (t *streams) endAllStreams(code wire.Code, message string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for session, e := range t.of {
-		t.endAll(session, e, streamEnd(code, message))
+		t.endSessionStreams(session, e, streamEndError(code, message))
 	}
 }
 
-func (t *streams) ids() []string {
+func (t *streams) sessionIDs() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	ids := make([]string, 0, len(t.of))
@@ -360,9 +360,9 @@ func (t *streams) ids() []string {
 	return ids
 }
 
-// observe ends a session's streams if their epoch is over in the local state
-// machine (see observeSession). During a move it leaves that to the move.
-func (t *streams) observe(id string, view func(func(*store.Store))) {
+// endIfEpochOver ends a session's streams if their epoch is over in the local state
+// machine (see deactivateIfEpochOver). During a move it leaves that to the move.
+func (t *streams) endIfEpochOver(id string, view func(func(*store.Store))) {
 	t.mu.Lock()
 	e := t.of[id]
 	t.mu.Unlock()
@@ -376,12 +376,12 @@ func (t *streams) observe(id string, view func(func(*store.Store))) {
 		case found && sum.Epoch > e.epoch:
 			why = errStreamLost
 		case !found && e.first>>store.PositionBits <= st.Index():
-			why = streamEnd(st.Location(id).GetGone(), "the session has ended")
+			why = streamEndError(st.Location(id).GetGone(), "the session has ended")
 		}
 	})
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if why != nil && t.of[id] == e && e.migration == 0 {
-		t.endAll(id, e, why)
+		t.endSessionStreams(id, e, why)
 	}
 }

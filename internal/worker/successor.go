@@ -30,7 +30,7 @@ type successors struct {
 // it dies.
 type Spread struct{ Members, Listeners time.Duration }
 
-func (s Spread) of(att *attachment) time.Duration {
+func (s Spread) windowFor(att *attachment) time.Duration {
 	if att.listens {
 		return s.Listeners
 	}
@@ -46,16 +46,16 @@ func hasDoubledOrHalved(now, known time.Duration) bool {
 	return hasDoubled(now, known) || hasDoubled(known, now)
 }
 
-// invalidate makes the next call of successor read the workers again.
-func (u *successors) invalidate() {
+// invalidateWorkers makes the next call of successor read the workers again.
+func (u *successors) invalidateWorkers() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.known = false
 }
 
-// successor returns the worker that would take over a session if this worker
+// findSuccessor returns the worker that would take over a session if this worker
 // died, or nil.
-func (u *successors) successor(session string) *wire.NodeInfo {
+func (u *successors) findSuccessor(session string) *wire.NodeInfo {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if !u.known {
@@ -75,7 +75,7 @@ func (u *successors) successor(session string) *wire.NodeInfo {
 	return nil
 }
 
-func (u *successors) spread() Spread {
+func (u *successors) currentSpread() Spread {
 	if u.w.cfg.Spread == nil {
 		return Spread{}
 	}
@@ -86,11 +86,11 @@ func (u *successors) spread() Spread {
 // lost many clients.
 const reviewEvery = 2 * time.Second
 
-// reviewSpread notifies the clients if the function news reports that the
+// announceSpreadIfChanged notifies the clients if the function news reports that the
 // spread has changed enough. While the spread is nonzero it checks again every
 // reviewEvery, so that a few remaining clients do not keep a long window that
 // was meant for many.
-func (u *successors) reviewSpread(spread Spread, news func(now, known time.Duration) bool) {
+func (u *successors) announceSpreadIfChanged(spread Spread, news func(now, known time.Duration) bool) {
 	u.mu.Lock()
 	changed := news(spread.Members, u.announced.Members) || news(spread.Listeners, u.announced.Listeners)
 	if changed {
@@ -103,28 +103,28 @@ func (u *successors) reviewSpread(spread Spread, news func(now, known time.Durat
 			u.reviews = false
 			u.mu.Unlock()
 			if !u.w.closed.Load() {
-				u.reviewSpread(u.spread(), hasDoubledOrHalved)
+				u.announceSpreadIfChanged(u.currentSpread(), hasDoubledOrHalved)
 			}
 		})
 	}
 	u.mu.Unlock()
 	if changed && !u.w.closed.Load() {
-		u.announceSuccessors()
+		u.announceToClients()
 	}
 }
 
-// successorFor returns the successor and the spread for an attachment, and
+// recordSuccessorHint returns the successor and the spread for an attachment, and
 // records them as sent. s.mu is held.
-func (s *session) successorFor(att *attachment) (*wire.NodeInfo, uint64) {
-	to, spread := s.w.successors.successor(s.id), s.w.successors.spread()
-	att.successor, att.spread = endpointOf(to), spread.of(att)
-	s.w.successors.reviewSpread(spread, hasDoubled) // ignore halving: the spread may rise and fall with each client
+func (s *session) recordSuccessorHint(att *attachment) (*wire.NodeInfo, uint64) {
+	to, spread := s.w.successors.findSuccessor(s.id), s.w.successors.currentSpread()
+	att.successor, att.spread = endpointOf(to), spread.windowFor(att)
+	s.w.successors.announceSpreadIfChanged(spread, hasDoubled) // ignore halving: the spread may rise and fall with each client
 	return to, uint64(att.spread / time.Microsecond)
 }
 
-// announceSuccessors sends each attached client its successor and spread if
+// announceToClients sends each attached client its successor and spread if
 // they have changed, on a goroutine of its own.
-func (u *successors) announceSuccessors() {
+func (u *successors) announceToClients() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.announcing {
@@ -167,7 +167,7 @@ func endpointOf(n *wire.NodeInfo) endpoint {
 }
 
 func (s *session) announceSuccessor() {
-	to, spread := s.w.successors.successor(s.id), s.w.successors.spread()
+	to, spread := s.w.successors.findSuccessor(s.id), s.w.successors.currentSpread()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, q := range s.queues {
@@ -175,10 +175,10 @@ func (s *session) announceSuccessor() {
 		if s.act == nil || s.act.numbers[att.name] != att.number {
 			continue // its Attached frame will carry them
 		}
-		if att.successor == endpointOf(to) && !hasDoubledOrHalved(spread.of(att), att.spread) {
+		if att.successor == endpointOf(to) && !hasDoubledOrHalved(spread.windowFor(att), att.spread) {
 			continue
 		}
-		att.successor, att.spread = endpointOf(to), spread.of(att)
+		att.successor, att.spread = endpointOf(to), spread.windowFor(att)
 		_ = att.link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Successor{Successor: &wire.Successor{
 			Node: to, SpreadUs: uint64(att.spread / time.Microsecond),
 		}}})

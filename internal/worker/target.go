@@ -48,7 +48,7 @@ type incoming struct {
 	changed *broadcast
 	arrival *arrival
 	// pivots counts the pivots in flight here. While it is nonzero,
-	// observeMigration leaves a pivoted migration to them.
+	// rejectIfMigrationEnded leaves a pivoted migration to them.
 	pivots int
 }
 
@@ -68,13 +68,13 @@ func (t *Target) Prepare(req *wire.PrepareReq) error {
 	if t.w.closed.Load() || t.w.Stalled() {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "the target cannot serve now")
 	}
-	if t.expect(m).isClosed() {
+	if t.registerIncoming(m).isClosed() {
 		return wire.Errorf(wire.Code_MIGRATION_ENDED, "the migration is over")
 	}
 	return nil
 }
 
-func (t *Target) expect(m *wire.Migration) *incoming {
+func (t *Target) registerIncoming(m *wire.Migration) *incoming {
 	t.mu.Lock()
 	in := t.incoming[m.GetId()]
 	if in == nil {
@@ -84,13 +84,13 @@ func (t *Target) expect(m *wire.Migration) *incoming {
 	t.mu.Unlock()
 	// The migration's end may have been applied already, and then no event would
 	// remove it.
-	t.observeMigration(m.GetId())
+	t.rejectIfMigrationEnded(m.GetId())
 	return in
 }
 
-// findIncoming returns an undecided migration to this incarnation, known from the
+// findOrRegisterIncoming returns an undecided migration to this incarnation, known from the
 // director or from the log, or nil.
-func (t *Target) findIncoming(id uint64) *incoming {
+func (t *Target) findOrRegisterIncoming(id uint64) *incoming {
 	t.mu.RLock()
 	in := t.incoming[id]
 	t.mu.RUnlock()
@@ -99,29 +99,29 @@ func (t *Target) findIncoming(id uint64) *incoming {
 	}
 	var m *wire.Migration
 	t.w.cfg.View(func(st *store.Store) { m = st.Migration(id) })
-	if m.GetPhase() != wire.Phase_PHASE_BEGUN || !proto.Equal(m.GetTarget(), t.w.owner()) {
+	if m.GetPhase() != wire.Phase_PHASE_BEGUN || !proto.Equal(m.GetTarget(), t.w.selfAsOwner()) {
 		return nil
 	}
-	return t.expect(m)
+	return t.registerIncoming(m)
 }
 
-// serveWarm serves a client that authenticates with the migration's token, and
+// serveWarmClient serves a client that authenticates with the migration's token, and
 // parks its frames until the pivot. Only the pivot consumes the token.
-func (t *Target) serveWarm(link Link, f *wire.AttachReq) {
+func (t *Target) serveWarmClient(link Link, f *wire.AttachReq) {
 	if err := checkIDs(f.GetSession(), f.GetInstance()); err != nil {
-		bye(link, err)
+		endWithError(link, err)
 		return
 	}
 	if f.GetRelay() && f.GetRelayTo() != "" && f.GetRelayTo() != t.w.cfg.ID {
-		t.w.relays.relay(link, f, t.w.nodeInfo(f.GetRelayTo()))
+		t.w.relays.relayAttach(link, f, t.w.nodeInfo(f.GetRelayTo()))
 		return
 	}
-	in, err := t.checkToken(f)
+	in, err := t.checkMigrationToken(f)
 	if err != nil {
-		bye(link, err)
+		endWithError(link, err)
 		return
 	}
-	if checkMember(f.GetGrant()) != nil {
+	if checkMayCall(f.GetGrant()) != nil {
 		// All members get the same token, so it does not prove which of them this is.
 		link.Bye(wire.Code_NOT_AUTHORISED, "a client follows a move with the pass of its latest attachment")
 		return
@@ -132,8 +132,8 @@ func (t *Target) serveWarm(link Link, f *wire.AttachReq) {
 		return
 	}
 	f.Listen = false
-	c := &warmClient{att: attachmentOf(link, f)}
-	if !in.admit(c) {
+	c := &warmClient{att: newAttachmentFromRequest(link, f)}
+	if !in.addWarmClient(c) {
 		link.Bye(wire.Code_MIGRATION_ENDED, "the move is over: attach with the session's secret")
 		return
 	}
@@ -146,13 +146,13 @@ func (t *Target) serveWarm(link Link, f *wire.AttachReq) {
 			break
 		}
 	}
-	if in.leave(c) {
-		t.w.leave(c.att, f.GetSession())
+	if in.removeWarmClient(c) {
+		t.w.detachClient(c.att, f.GetSession())
 	}
 }
 
-func (t *Target) checkToken(f *wire.AttachReq) (*incoming, error) {
-	in := t.findIncoming(f.GetMigration())
+func (t *Target) checkMigrationToken(f *wire.AttachReq) (*incoming, error) {
+	in := t.findOrRegisterIncoming(f.GetMigration())
 	var m *wire.Migration
 	var now uint64
 	t.w.cfg.View(func(st *store.Store) {
@@ -170,7 +170,7 @@ func (t *Target) checkToken(f *wire.AttachReq) (*incoming, error) {
 	// of an earlier migration.
 	err := migrate.CheckToken(tok, migrate.Binding{
 		ClusterID: t.w.cfg.ClusterID(), Session: f.GetSession(), SourceEpoch: max(f.GetEpoch(), m.GetSourceEpoch()),
-		Source: m.GetSource(), Target: t.w.owner(),
+		Source: m.GetSource(), Target: t.w.selfAsOwner(),
 	}, m, now)
 	if err != nil {
 		return nil, err
@@ -181,8 +181,8 @@ func (t *Target) checkToken(f *wire.AttachReq) (*incoming, error) {
 	return in, nil
 }
 
-// admit counts the client as warm.
-func (in *incoming) admit(c *warmClient) bool {
+// addWarmClient counts the client as warm.
+func (in *incoming) addWarmClient(c *warmClient) bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	ofUser := 0 // one user may hold many passes, so limit each user to half of the warm clients
@@ -199,7 +199,7 @@ func (in *incoming) admit(c *warmClient) bool {
 	}
 	in.warm[c.att.name] = c
 	_ = c.att.link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Warm{Warm: &wire.Warm{Migration: in.m.GetId()}}})
-	in.changed.wake()
+	in.changed.wakeAll()
 	return true
 }
 
@@ -223,20 +223,20 @@ func (in *incoming) handleFrame(c *warmClient, f *wire.ClientFrame) bool {
 	return s != nil && s.handleFrame(c.att, f)
 }
 
-// leave removes a client whose stream has ended. It reports whether the pivot
+// removeWarmClient removes a client whose stream has ended. It reports whether the pivot
 // has activated the session, so that the client must be detached.
-func (in *incoming) leave(c *warmClient) bool {
+func (in *incoming) removeWarmClient(c *warmClient) bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if in.warm[c.att.name] == c {
 		delete(in.warm, c.att.name)
 	}
-	in.changed.wake()
+	in.changed.wakeAll()
 	return in.session != nil
 }
 
-// arrived lists the warm clients, and reports whether all wanted ones are among them.
-func (in *incoming) arrived(wanted [][]byte) (clients [][]byte, all bool) {
+// listWarmClients lists the warm clients, and reports whether all wanted ones are among them.
+func (in *incoming) listWarmClients(wanted [][]byte) (clients [][]byte, all bool) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	for _, c := range in.warm {
@@ -249,8 +249,8 @@ func (in *incoming) arrived(wanted [][]byte) (clients [][]byte, all bool) {
 	return clients, all
 }
 
-// anyWarm reports whether any of the clients is still connected to this target.
-func (in *incoming) anyWarm(clients [][]byte) bool {
+// isAnyClientWarm reports whether any of the clients is still connected to this target.
+func (in *incoming) isAnyClientWarm(clients [][]byte) bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	return slices.ContainsFunc(clients, func(id []byte) bool { return in.warm[string(id)] != nil })
@@ -265,7 +265,7 @@ func (in *incoming) isClosed() bool {
 // AwaitWarm returns the warm clients when all invited clients are warm, when the request's
 // partial_after_us has passed and one of them is, or when ctx ends.
 func (t *Target) AwaitWarm(ctx context.Context, req *wire.WarmReq) (*wire.WarmResp, error) {
-	in := t.findIncoming(req.GetMigration())
+	in := t.findOrRegisterIncoming(req.GetMigration())
 	if in == nil {
 		return nil, wire.Errorf(wire.Code_UNKNOWN_MIGRATION, "this node expects no such migration")
 	}
@@ -275,18 +275,18 @@ func (t *Target) AwaitWarm(ctx context.Context, req *wire.WarmReq) (*wire.WarmRe
 			late.Store(true)
 			in.mu.Lock()
 			defer in.mu.Unlock()
-			in.changed.wake()
+			in.changed.wakeAll()
 		}).Stop()
 	}
 	for {
-		changed := in.changed.wait()
-		if clients, all := in.arrived(req.GetClients()); all || in.isClosed() || late.Load() && in.anyWarm(req.GetClients()) {
+		changed := in.changed.nextWake()
+		if clients, all := in.listWarmClients(req.GetClients()); all || in.isClosed() || late.Load() && in.isAnyClientWarm(req.GetClients()) {
 			return &wire.WarmResp{Clients: clients}, nil
 		}
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			clients, _ := in.arrived(nil)
+			clients, _ := in.listWarmClients(nil)
 			return &wire.WarmResp{Clients: clients}, nil
 		case <-t.w.ctx.Done():
 			return nil, wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is shutting down")
@@ -300,8 +300,8 @@ type carried struct {
 	streamsSince uint64 // as in activation; 0: byte streams did not come with it
 }
 
-// pivotSettled handles the result of CommitPivot. s.mu is held.
-func (in *incoming) pivotSettled(s *session, res []*wire.Result, err error, with carried) *wire.TransferResp {
+// handlePivotResult handles the result of CommitPivot. s.mu is held.
+func (in *incoming) handlePivotResult(s *session, res []*wire.Result, err error, with carried) *wire.TransferResp {
 	if err != nil {
 		return &wire.TransferResp{Code: wire.CodeOf(err)}
 	}
@@ -316,13 +316,13 @@ func (in *incoming) pivotSettled(s *session, res []*wire.Result, err error, with
 		// incarnation that is over.
 		s.w.target.rejectIncoming(in, wire.Code_RETRY)
 	default:
-		in.activate(s, r, with)
-		s.w.target.dropIncoming(in)
+		in.activateSession(s, r, with)
+		s.w.target.removeIncoming(in)
 	}
 	return &wire.TransferResp{Code: r.GetCode(), Migration: r.GetMigration()}
 }
 
-func (t *Target) dropIncoming(in *incoming) {
+func (t *Target) removeIncoming(in *incoming) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.incoming[in.m.GetId()] == in {
@@ -330,53 +330,53 @@ func (t *Target) dropIncoming(in *incoming) {
 	}
 }
 
-// activate builds the session's activation from the pivot's result and handles
+// activateSession builds the session's activation from the pivot's result and handles
 // the parked requests (step 8). s.mu is held, and the session is busy.
-func (in *incoming) activate(s *session, res *wire.Result, with carried) {
+func (in *incoming) activateSession(s *session, res *wire.Result, with carried) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if in.closed {
 		return
 	}
 	in.closed, in.session = true, s
-	defer in.changed.wake()
+	defer in.changed.wakeAll()
 	epoch := res.GetRow().GetEpoch()
 	if s.act == nil || s.act.epoch < epoch {
-		s.dropLinks(wire.Code_RETRY, "the session was moved here again")
-		s.rebuild(res)
+		s.disconnectAllClients(wire.Code_RETRY, "the session was moved here again")
+		s.rebuildActivation(res)
 		if with.streamsSince != 0 {
 			s.act.streamsSince = with.streamsSince
 		}
 	}
 	if s.act.epoch == epoch {
-		s.install(in.warm, with.gap)
-		s.detachOrphans()
+		s.attachWarmClients(in.warm, with.gap)
+		s.detachClientsWithoutStream()
 	}
 	for client, c := range in.warm {
 		if q := s.queues[client]; q == nil || q.att != c.att {
 			c.att.link.Bye(wire.Code_RETRY, "the session has moved here without this client: attach with its secret")
 			continue
 		}
-		for _, run := range s.dispatchParked(s.queues[client], c) {
+		for _, run := range s.dispatchParkedFrames(s.queues[client], c) {
 			s.w.spawn(run)
 		}
 	}
 	if len(s.act.numbers) == 0 {
-		s.dropIfIdle()
+		s.deactivateIfIdle()
 	}
 }
 
-// install starts serving the warm clients that the pivot attached. A client
+// attachWarmClients starts serving the warm clients that the pivot attached. A client
 // that has attached directly in the meantime keeps that stream.
-func (s *session) install(warm map[string]*warmClient, gap bool) {
+func (s *session) attachWarmClients(warm map[string]*warmClient, gap bool) {
 	for client, number := range s.act.numbers {
 		c := warm[client]
 		if c == nil || s.queues[client] != nil {
 			continue
 		}
-		s.add(c.att)
-		if g := c.att.grant; !s.act.admits(client, g) || !s.w.access.valid(s.id, g) {
-			s.remove(client) // its next attach gets the reason
+		s.addClient(c.att)
+		if g := c.att.grant; !s.act.matchesGrant(client, g) || !s.w.access.isGrantValid(s.id, g) {
+			s.removeClient(client) // its next attach gets the reason
 			continue
 		}
 		c.att.setNumber(s.act.epoch, number)
@@ -385,12 +385,12 @@ func (s *session) install(warm map[string]*warmClient, gap bool) {
 	}
 }
 
-// dispatchParked dispatches, in order, the frames that the client sent before the
+// dispatchParkedFrames dispatches, in order, the frames that the client sent before the
 // pivot. It returns the queries among them, to be run without the mutex.
-func (s *session) dispatchParked(q *queue, c *warmClient) (queries []func()) {
+func (s *session) dispatchParkedFrames(q *queue, c *warmClient) (queries []func()) {
 	for _, f := range c.parked {
-		if rd := s.dispatch(q, f); rd != nil {
-			queries = append(queries, rd.run)
+		if rd := s.dispatchFrame(q, f); rd != nil {
+			queries = append(queries, rd.runAndRespond)
 		}
 	}
 	c.parked = nil
@@ -403,18 +403,18 @@ func (t *Target) rejectIncoming(in *incoming, code wire.Code) {
 	in.mu.Lock()
 	if !in.closed {
 		in.closed = true
-		t.release(in)
+		t.releaseArrivalBytes(in)
 		for _, c := range in.warm {
 			_ = c.att.link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Bounced{Bounced: &wire.Bounced{Migration: in.m.GetId(), Code: code}}})
 			c.att.link.Bye(wire.Code_MIGRATION_ENDED, "the move was aborted: continue at the source")
 		}
-		in.changed.wake()
+		in.changed.wakeAll()
 	}
 	in.mu.Unlock()
-	t.dropIncoming(in)
+	t.removeIncoming(in)
 }
 
-func (t *Target) bounceAll(code wire.Code) {
+func (t *Target) rejectAllIncoming(code wire.Code) {
 	for _, in := range t.allIncoming() {
 		t.rejectIncoming(in, code)
 	}
@@ -430,11 +430,11 @@ func (t *Target) allIncoming() []*incoming {
 	return all
 }
 
-// observeMigration sends the warm clients back to the source if the log has
+// rejectIfMigrationEnded sends the warm clients back to the source if the log has
 // ended a migration to this node. That includes a pivoted migration, unless its
 // pivot has yet to activate the session here: a duplicate or late call must not
 // leave this node expecting a finished migration forever.
-func (t *Target) observeMigration(id uint64) {
+func (t *Target) rejectIfMigrationEnded(id uint64) {
 	t.mu.RLock()
 	in := t.incoming[id]
 	t.mu.RUnlock()
@@ -451,11 +451,11 @@ func (t *Target) observeMigration(id uint64) {
 	case wire.Phase_PHASE_ABORTED, wire.Phase_PHASE_FAILED:
 		t.rejectIncoming(in, wire.Code_MIGRATION_ENDED)
 	case wire.Phase_PHASE_PIVOTED, wire.Phase_PHASE_COMPLETED:
-		if !in.pivotsUnderWay() {
+		if !in.hasPivotInFlight() {
 			t.rejectIncoming(in, wire.Code_MIGRATION_ENDED)
 		}
 	case wire.Phase_PHASE_UNSPECIFIED:
-		if past && !in.pivotsUnderWay() { // ended, and forgotten since
+		if past && !in.hasPivotInFlight() { // ended, and forgotten since
 			t.rejectIncoming(in, wire.Code_MIGRATION_ENDED)
 		}
 	}

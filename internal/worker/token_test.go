@@ -84,7 +84,7 @@ func TestTokenRefusals(t *testing.T) {
 				t.Fatalf("%v, want %v", f, tc.want)
 			}
 			w.log.flush()
-			in := w.workers[node].target.findIncoming(mv.m.GetId())
+			in := w.workers[node].target.findOrRegisterIncoming(mv.m.GetId())
 			if clients, _ := in.warmClients(); len(clients) != 0 {
 				t.Error("a client without the token counts as warm")
 			}
@@ -114,5 +114,5 @@ func (in *incoming) warmClients() ([][]byte, bool) {
 	if in == nil {
 		return nil, false
 	}
-	return in.arrived(nil)
+	return in.listWarmClients(nil)
 }

@@ -47,12 +47,12 @@ type transferResult struct {
 	err  error
 }
 
-// send delivers a sealed snapshot to the target, and returns the outcome of
+// sendSnapshot delivers a sealed snapshot to the target, and returns the outcome of
 // CommitPivot. A chunk that was cut off is sent again until the target has
 // received nothing more for transferTime, the migration's deadline has passed,
 // or the log has ended it. A snapshot of one message is not resumed: its
 // outcome is in the log.
-func (src *Source) send(m *wire.Migration, addr string, out *migrate.Outgoing) (*wire.TransferResp, error) {
+func (src *Source) sendSnapshot(m *wire.Migration, addr string, out *migrate.Outgoing) (*wire.TransferResp, error) {
 	ctx, cancel := context.WithCancel(src.w.ctx)
 	defer cancel()
 	t := &outgoingTransfer{
@@ -65,12 +65,12 @@ func (src *Source) send(m *wire.Migration, addr string, out *migrate.Outgoing) (
 	for {
 		t.fillWindow()
 		if t.underway == 0 {
-			if err := t.resume(); err != nil {
+			if err := t.prepareRetry(); err != nil {
 				return nil, err
 			}
 			continue
 		}
-		a, err := t.next()
+		a, err := t.awaitResponse()
 		if err != nil {
 			return nil, err
 		}
@@ -90,10 +90,10 @@ func (src *Source) send(m *wire.Migration, addr string, out *migrate.Outgoing) (
 	}
 }
 
-// next returns the next response, or the log's outcome if that comes first,
+// awaitResponse returns the next response, or the log's outcome if that comes first,
 // because a target may stop responding. It fails if the log has cancelled the
 // migration.
-func (t *outgoingTransfer) next() (transferResult, error) {
+func (t *outgoingTransfer) awaitResponse() (transferResult, error) {
 	for {
 		select {
 		case a := <-t.answers:
@@ -102,10 +102,10 @@ func (t *outgoingTransfer) next() (transferResult, error) {
 			t.late = nil
 		case <-t.changed:
 		}
-		t.changed = t.w.changed.wait()
-		m, err := t.w.source.checkMigration(t.m.GetId())
+		t.changed = t.w.changed.nextWake()
+		m, err := t.w.source.checkMigrationPending(t.m.GetId())
 		switch {
-		case pivoted(m):
+		case hasPivoted(m):
 			return transferResult{resp: &wire.TransferResp{Migration: m}}, nil
 		case err != nil:
 			return transferResult{}, err
@@ -113,7 +113,7 @@ func (t *outgoingTransfer) next() (transferResult, error) {
 	}
 }
 
-func pivoted(m *wire.Migration) bool {
+func hasPivoted(m *wire.Migration) bool {
 	return m.GetPhase() == wire.Phase_PHASE_PIVOTED || m.GetPhase() == wire.Phase_PHASE_COMPLETED
 }
 
@@ -151,16 +151,16 @@ func (t *outgoingTransfer) isResumable(err error) bool {
 	return false
 }
 
-// resume waits a moment after a failed call, and fails if the transfer cannot
+// prepareRetry waits a moment after a failed call, and fails if the transfer cannot
 // continue.
-func (t *outgoingTransfer) resume() error {
+func (t *outgoingTransfer) prepareRetry() error {
 	if t.cut == nil {
 		t.cut = wire.Errorf(wire.Code_UNAVAILABLE, "the target does not keep what it is sent")
 	}
 	if t.w.cfg.Clock.Now()-t.progressAt >= transferTimeout {
 		return t.cut
 	}
-	if _, err := t.w.source.checkMigration(t.m.GetId()); err != nil {
+	if _, err := t.w.source.checkMigrationPending(t.m.GetId()); err != nil {
 		return err
 	}
 	if env.Sleep(t.ctx, t.w.cfg.Clock, resumePause) != nil {
@@ -171,9 +171,9 @@ func (t *outgoingTransfer) resume() error {
 	return nil
 }
 
-// checkMigration returns the migration from the local state machine. It fails
+// checkMigrationPending returns the migration from the local state machine. It fails
 // if the migration has been decided or its deadline has passed.
-func (src *Source) checkMigration(id uint64) (m *wire.Migration, err error) {
+func (src *Source) checkMigrationPending(id uint64) (m *wire.Migration, err error) {
 	var now uint64
 	src.w.cfg.View(func(st *store.Store) { m, now = st.Migration(id), st.TimeUS() })
 	switch {

@@ -85,9 +85,9 @@ func (o *overlay) bufferedKeys(prefix, after string) []string {
 	return slices.Compact(keys)
 }
 
-// scan merges the keys of base with the sorted buffered keys, and yields each
+// scanMerged merges the keys of base with the sorted buffered keys, and yields each
 // key for which get returns a value.
-func scan(base *btree.Map[string, []byte], written []string, get func(string) ([]byte, bool), prefix, after string, yield func(string, []byte) bool) {
+func scanMerged(base *btree.Map[string, []byte], written []string, get func(string) ([]byte, bool), prefix, after string, yield func(string, []byte) bool) {
 	it := base.Iter()
 	more := it.Seek(max(prefix, after))
 	if more && it.Key() == after {
@@ -107,7 +107,7 @@ func scan(base *btree.Map[string, []byte], written []string, get func(string) ([
 		default:
 			return
 		}
-		if value, ok := get(key); ok && !yield(key, copyOf(value, ok)) {
+		if value, ok := get(key); ok && !yield(key, copyValue(value, ok)) {
 			return
 		}
 	}
@@ -137,8 +137,8 @@ type Tx struct {
 
 var errEnded = wire.Errorf(wire.Code_BAD_REQUEST, "the handler has returned: it must not keep its transaction")
 
-// end makes later reads find nothing, and later writes fail.
-func (tx *Tx) end() {
+// markEnded makes later reads find nothing, and later writes fail.
+func (tx *Tx) markEnded() {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 	tx.ended = true
@@ -163,12 +163,12 @@ func (tx *Tx) Get(key string) ([]byte, bool) {
 		return nil, false
 	}
 	v, ok := tx.over.get(key)
-	return copyOf(v, ok), ok
+	return copyValue(v, ok), ok
 }
 
-// copyOf returns a copy of a value; nil only if there is none. An empty value may be nil in the
+// copyValue returns a copy of a value; nil only if there is none. An empty value may be nil in the
 // state, and CompareAndSet takes nil for a missing key.
-func copyOf(value []byte, ok bool) []byte {
+func copyValue(value []byte, ok bool) []byte {
 	if !ok {
 		return nil
 	}
@@ -189,7 +189,7 @@ func (tx *Tx) Scan(prefix, after string) iter.Seq2[string, []byte] {
 			defer tx.mu.Lock()
 			return yield(key, value)
 		}
-		scan(tx.over.base, tx.over.bufferedKeys(prefix, after), tx.over.get, prefix, after, func(key string, value []byte) bool {
+		scanMerged(tx.over.base, tx.over.bufferedKeys(prefix, after), tx.over.get, prefix, after, func(key string, value []byte) bool {
 			return unlocked(key, value) && !tx.ended
 		})
 	}
@@ -303,8 +303,8 @@ func (tx *Tx) Push(payload []byte) error {
 	return nil
 }
 
-// keep makes the writes visible to the batch's later requests.
-func (tx *Tx) keep() {
+// keepWrites makes the writes visible to the batch's later requests.
+func (tx *Tx) keepWrites() {
 	keys := make([]string, 0, len(tx.over.own))
 	for k := range tx.over.own {
 		keys = append(keys, k)
@@ -321,8 +321,8 @@ func (tx *Tx) keep() {
 	tx.over.next = tx.over.bytes
 }
 
-// discard drops the writes of a failed handler.
-func (tx *Tx) discard() {
+// discardWrites drops the writes of a failed handler.
+func (tx *Tx) discardWrites() {
 	clear(tx.over.own)
 	tx.over.bytes = tx.over.next
 	tx.pushes, tx.delta, tx.alarms = nil, nil, nil
@@ -359,7 +359,7 @@ func (v *View) Get(key string) ([]byte, bool) {
 		return v.tx.Get(key)
 	}
 	val, ok := v.state.Get(key)
-	return copyOf(val, ok), ok
+	return copyValue(val, ok), ok
 }
 
 // Scan is like Tx.Scan.
@@ -367,5 +367,5 @@ func (v *View) Scan(prefix, after string) iter.Seq2[string, []byte] {
 	if v.tx != nil {
 		return v.tx.Scan(prefix, after)
 	}
-	return func(yield func(string, []byte) bool) { scan(v.state, nil, v.state.Get, prefix, after, yield) }
+	return func(yield func(string, []byte) bool) { scanMerged(v.state, nil, v.state.Get, prefix, after, yield) }
 }

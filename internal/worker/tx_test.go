@@ -26,7 +26,7 @@ func TestScan(t *testing.T) {
 				want[k] = v
 				switch {
 				case layer == 0:
-					act.put(&wire.Change{Key: k, Value: []byte(v)})
+					act.applyChange(&wire.Change{Key: k, Value: []byte(v)})
 				case rapid.Bool().Draw(t, "delete"):
 					tx.Delete(k)
 					delete(want, k)
@@ -37,7 +37,7 @@ func TestScan(t *testing.T) {
 				}
 			}
 			if layer == 1 {
-				tx.keep()
+				tx.keepWrites()
 			}
 		}
 		prefix := rapid.StringMatching(`[ab]{0,2}`).Draw(t, "prefix")
@@ -117,7 +117,7 @@ func TestKeptTx(t *testing.T) {
 	for _, method := range []string{"keep", "look", "next"} {
 		r := &request{method: method}
 		tx := &Tx{w: wk, over: over, caller: &r.caller}
-		reply = tx.run(r)
+		reply = tx.runHandler(r)
 		if method == "next" && len(tx.changes()) > 0 {
 			t.Errorf("committed with the next call: %v", tx.changes())
 		}
@@ -156,8 +156,8 @@ func TestHandlersReuseMemory(t *testing.T) {
 	one, two := &request{method: "swap", payload: []byte("1")}, &request{method: "swap", payload: []byte("2")}
 	var replies []*wire.Reply
 	for _, r := range []*request{one, one, two} {
-		r.caller.reset()
-		replies = append(replies, (&Tx{w: w.workers["a"], over: over, caller: &r.caller}).run(r))
+		r.caller.resetForRerun()
+		replies = append(replies, (&Tx{w: w.workers["a"], over: over, caller: &r.caller}).runHandler(r))
 	}
 	for i, want := range []string{"1", "1", "2"} {
 		if got := string(replies[i].GetPayload()); got != want {

@@ -205,7 +205,7 @@ func New(cfg Config) *Worker {
 // Activations made under another one are dropped first.
 func (w *Worker) SetIncarnation(n uint64) {
 	w.incarnation.Store(0) // late results of the former incarnation must activate nothing
-	w.dropAll(wire.Code_RETRY, "the node registered again: attach again")
+	w.deactivateAll(wire.Code_RETRY, "the node registered again: attach again")
 	w.incarnation.Store(n)
 }
 
@@ -219,12 +219,12 @@ func (w *Worker) Fenced(n uint64) bool {
 		return false
 	}
 	w.cfg.Logger.Warn("this incarnation of the worker is over", "incarnation", n)
-	w.dropAll(wire.Code_RETRY, "the node was fenced: attach again")
+	w.deactivateAll(wire.Code_RETRY, "the node was fenced: attach again")
 	return true
 }
 
-// owner returns this worker's name in commands.
-func (w *Worker) owner() *wire.Owner {
+// selfAsOwner returns this worker's name in commands.
+func (w *Worker) selfAsOwner() *wire.Owner {
 	return &wire.Owner{Worker: w.cfg.ID, Incarnation: w.incarnation.Load()}
 }
 
@@ -247,7 +247,7 @@ func (w *Worker) Serve(link Link, first *wire.ClientFrame, who Admission) {
 	}
 	if att != nil { // called here to keep the stack small: there may be many clients
 		w.serveFrames(att, session)
-		w.leave(att, session)
+		w.detachClient(att, session)
 	}
 }
 
@@ -255,12 +255,12 @@ func (w *Worker) Serve(link Link, first *wire.ClientFrame, who Admission) {
 func (w *Worker) serveAttach(link Link, f *wire.AttachReq, who Admission) *attachment {
 	f.Grant = who.Grant // overwrite any grant that the client sent
 	if len(f.GetToken()) > 0 {
-		w.target.serveWarm(link, f)
+		w.target.serveWarmClient(link, f)
 		return nil
 	}
 	f.Grant.Requested = f.RequestedPermission()
-	if err := checkMember(f.GetGrant()); err != nil && !f.GetListen() {
-		bye(link, err)
+	if err := checkMayCall(f.GetGrant()); err != nil && !f.GetListen() {
+		endWithError(link, err)
 		return nil
 	}
 	if f.GetStandby() {
@@ -276,27 +276,27 @@ func (w *Worker) Observe(events []store.Event) {
 	for _, e := range events {
 		switch e.Kind {
 		case store.EventSession:
-			w.observeSession(e.Session)
-			w.standbys.observeStandbys(e.Session)
+			w.deactivateIfEpochOver(e.Session)
+			w.standbys.followSessionFailover(e.Session)
 		case store.EventMigration:
-			w.target.observeMigration(e.Migration)
+			w.target.rejectIfMigrationEnded(e.Migration)
 		case store.EventWorker:
-			w.successors.invalidate()
-			w.successors.announceSuccessors()
-			w.relays.observeRelays(e.Worker)
+			w.successors.invalidateWorkers()
+			w.successors.announceToClients()
+			w.relays.endStaleRelays(e.Worker)
 			if e.Worker == w.cfg.ID {
-				w.checkIncarnation(w.Incarnation())
+				w.fenceIfIncarnationEnded(w.Incarnation())
 			}
 		case store.EventAccess:
-			w.access.enforce(e.Session, e.Identity)
+			w.access.expelDeniedClients(e.Session, e.Identity)
 		case store.EventRestored:
-			w.observeAll()
+			w.handleRestore()
 		}
 	}
-	w.changed.wake()
+	w.changed.wakeAll()
 }
 
-func (w *Worker) observeAll() {
+func (w *Worker) handleRestore() {
 	w.mu.RLock()
 	ids := make([]string, 0, len(w.sessions))
 	for id := range w.sessions {
@@ -304,32 +304,32 @@ func (w *Worker) observeAll() {
 	}
 	w.mu.RUnlock()
 	for _, id := range ids {
-		w.observeSession(id)
+		w.deactivateIfEpochOver(id)
 	}
-	w.access.enforce("", "")
-	for _, id := range w.streams.ids() {
-		w.streams.observe(id, w.cfg.View)
+	w.access.expelDeniedClients("", "")
+	for _, id := range w.streams.sessionIDs() {
+		w.streams.endIfEpochOver(id, w.cfg.View)
 	}
-	for _, sb := range w.standbys.all() {
-		w.standbys.checkOwner(sb)
+	for _, sb := range w.standbys.listAll() {
+		w.standbys.followFailover(sb)
 	}
-	for _, id := range w.relays.ids() {
-		w.relays.observeRelays(id)
+	for _, id := range w.relays.workerIDs() {
+		w.relays.endStaleRelays(id)
 	}
-	w.successors.invalidate()
-	w.successors.announceSuccessors()
-	for _, id := range w.live.ids() {
-		w.live.observeLive(id)
+	w.successors.invalidateWorkers()
+	w.successors.announceToClients()
+	for _, id := range w.live.sessionIDs() {
+		w.live.endIfEpochOver(id)
 	}
 	for _, in := range w.target.allIncoming() {
-		w.target.observeMigration(in.m.GetId())
+		w.target.rejectIfMigrationEnded(in.m.GetId())
 	}
-	w.checkIncarnation(w.Incarnation())
+	w.fenceIfIncarnationEnded(w.Incarnation())
 }
 
-// checkIncarnation ends the incarnation if the local state machine knows that it is
+// fenceIfIncarnationEnded ends the incarnation if the local state machine knows that it is
 // over. If that lags, its own event will do it.
-func (w *Worker) checkIncarnation(n uint64) {
+func (w *Worker) fenceIfIncarnationEnded(n uint64) {
 	if n == 0 {
 		return
 	}
@@ -343,14 +343,14 @@ func (w *Worker) checkIncarnation(n uint64) {
 	}
 }
 
-// observeSession drops an activation whose epoch is over in the local state
+// deactivateIfEpochOver drops an activation whose epoch is over in the local state
 // machine. The local state machine may lag behind the activation (results come
 // from the leader), so only a higher epoch counts, or an absence that is newer
 // than the row.
-func (w *Worker) observeSession(id string) {
-	w.live.observeLive(id)
-	w.streams.observe(id, w.cfg.View)
-	s := w.lookup(id)
+func (w *Worker) deactivateIfEpochOver(id string) {
+	w.live.endIfEpochOver(id)
+	w.streams.endIfEpochOver(id, w.cfg.View)
+	s := w.findSession(id)
 	if s == nil {
 		return
 	}
@@ -374,25 +374,25 @@ func (w *Worker) observeSession(id string) {
 		return
 	}
 	if found && sum.Epoch > s.act.epoch {
-		s.drop(wire.Code_MOVED, "the session has another owner now")
+		s.deactivate(wire.Code_MOVED, "the session has another owner now")
 	} else if !found && s.act.first>>store.PositionBits <= index && s.act.change>>store.PositionBits <= index {
-		s.drop(gone, "the session has ended")
+		s.deactivate(gone, "the session has ended")
 	}
 }
 
-// dropAll ends every activation.
-func (w *Worker) dropAll(code wire.Code, message string) {
+// deactivateAll ends every activation.
+func (w *Worker) deactivateAll(code wire.Code, message string) {
 	for _, s := range w.allSessions() {
 		s.mu.Lock()
-		s.drop(code, message)
+		s.deactivate(code, message)
 		s.mu.Unlock()
 	}
-	w.streams.dropAll(code, message)
-	w.target.bounceAll(code)
+	w.streams.endAllStreams(code, message)
+	w.target.rejectAllIncoming(code)
 	if code == wire.Code_SHUTTING_DOWN {
-		w.live.endLive(EndStopped)
+		w.live.endAllSessions(EndStopped)
 	} else {
-		w.live.endLive(EndLost)
+		w.live.endAllSessions(EndLost)
 	}
 }
 
@@ -402,8 +402,8 @@ func (w *Worker) Close() {
 		return
 	}
 	w.cancel()
-	w.dropAll(wire.Code_SHUTTING_DOWN, "the node is shutting down: try another node")
-	w.standbys.endStandbys(wire.Code_SHUTTING_DOWN, "the node is shutting down")
+	w.deactivateAll(wire.Code_SHUTTING_DOWN, "the node is shutting down: try another node")
+	w.standbys.disconnectAll(wire.Code_SHUTTING_DOWN, "the node is shutting down")
 }
 
 // Wait returns when all goroutines of a closed worker have ended. The log must
@@ -417,8 +417,8 @@ func (w *Worker) Sessions() int {
 	return len(w.sessions)
 }
 
-// lookup returns a session from the worker's table, or nil.
-func (w *Worker) lookup(id string) *session {
+// findSession returns a session from the worker's table, or nil.
+func (w *Worker) findSession(id string) *session {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
 	return w.sessions[id]
@@ -446,8 +446,8 @@ func (w *Worker) withSession(id string, fn func(*session)) {
 	}
 }
 
-// forget removes a session from the worker's table. s.mu is held.
-func (w *Worker) forget(s *session) {
+// removeSession removes a session from the worker's table. s.mu is held.
+func (w *Worker) removeSession(s *session) {
 	s.dead = true
 	w.mu.Lock()
 	if w.sessions[s.id] == s {
@@ -456,8 +456,8 @@ func (w *Worker) forget(s *session) {
 	w.mu.Unlock()
 }
 
-// proposeWait proposes commands and waits for their results.
-func (w *Worker) proposeWait(ctx context.Context, cmds ...*wire.Command) ([]*wire.Result, error) {
+// proposeAndWait proposes commands and waits for their results.
+func (w *Worker) proposeAndWait(ctx context.Context, cmds ...*wire.Command) ([]*wire.Result, error) {
 	type answer struct {
 		res []*wire.Result
 		err error

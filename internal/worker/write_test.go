@@ -113,7 +113,7 @@ func TestResultThatDoesNotFollowLeadsToClaim(t *testing.T) {
 	c.write("put", "k=new")
 	p := writes.next(t)
 	// The row changes behind the activation: an Ack that was proposed long ago.
-	owner := w.workers["a"].owner()
+	owner := w.workers["a"].selfAsOwner()
 	w.must(&wire.Command{Kind: &wire.Command_Attach{Attach: &wire.Attach{
 		Session: "s", Epoch: w.row("s").GetEpoch(), Owner: owner, Number: 1 << 30, Client: fresh(16), Fresh: true,
 	}}})
@@ -358,7 +358,7 @@ func TestPushesReachAllInOrderAndAgainAfterReattach(t *testing.T) {
 		other.send(&wire.ClientFrame{Kind: &wire.ClientFrame_PushAck{PushAck: &wire.PushAck{Seq: 2}}})
 	}
 	other.taken()
-	s := w.workers["a"].lookup("s")
+	s := w.workers["a"].findSession("s")
 	s.mu.Lock()
 	if len(s.ops) > 1 {
 		t.Errorf("%d operations wait", len(s.ops))

@@ -19,7 +19,7 @@ var (
 		{
 			"internal/worker/worker.go", "func (w *Worker) Observe(events []store.Event) {\n",
 			"func (w *Worker) Observe(events []store.Event) {\n" +
-				"\tif _, ok := w.lease(w.Incarnation()); !ok && w.Incarnation() != 0 {\n\t\ttime.AfterFunc(time.Second, func() { w.hear(events) })\n\t\treturn\n\t}\n\tw.hear(events)\n}\n\n" +
+				"\tif _, ok := w.leaseLeft(w.Incarnation()); !ok && w.Incarnation() != 0 {\n\t\ttime.AfterFunc(time.Second, func() { w.hear(events) })\n\t\treturn\n\t}\n\tw.hear(events)\n}\n\n" +
 				"func (w *Worker) hear(events []store.Event) {\n",
 		},
 		{"internal/incarnation/renewer.go", "\tif ended {\n\t\tr.fenceSelf(renewal.Incarnation)", "\tif ended {\n\t\ttime.AfterFunc(time.Second, func() { r.fenceSelf(renewal.Incarnation) })"},

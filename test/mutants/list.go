@@ -194,10 +194,10 @@ var All = []Mutant{
 		Package: "internal/worker", Tests: "TestReadsOfPausedOwners", Nemesis: "oversleep",
 		Edits: []Edit{
 			{"internal/worker/requests.go", `		f, err := att.link.Recv()
-`, `		att.left, att.holds = w.lease(w.Incarnation())
+`, `		att.left, att.holds = w.leaseLeft(w.Incarnation())
 		f, err := att.link.Recv()
 `},
-			{"internal/worker/read.go", `	left, ok := s.w.lease(rd.act.owner.GetIncarnation())`, `	left, ok := rd.att.left, rd.att.holds`},
+			{"internal/worker/read.go", `	left, ok := s.w.leaseLeft(rd.act.owner.GetIncarnation())`, `	left, ok := rd.att.left, rd.att.holds`},
 			{"internal/worker/session.go", `	link           Link
 `, `	link           Link
 	left   time.Duration
@@ -324,7 +324,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "serves-the-detached", Fault: "a client is served while its Detach is with the log", Package: "internal/worker",
-		Edits: []Edit{{"internal/worker/attach.go", "				s.remove(att.name)\n", ""}},
+		Edits: []Edit{{"internal/worker/attach.go", "				s.removeClient(att.name)\n", ""}},
 	},
 	{
 		Name: "activates-under-freeze", Fault: "a result activates a session that is frozen", Package: "internal/worker",
@@ -332,7 +332,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "orphans-stay", Fault: "a warm client that left stays attached after the pivot", Package: "internal/worker",
-		Edits: []Edit{{"internal/worker/target.go", "		s.detachOrphans()\n	}\n	for client, c := range in.warm {", "	}\n	for client, c := range in.warm {"}},
+		Edits: []Edit{{"internal/worker/target.go", "		s.detachClientsWithoutStream()\n	}\n	for client, c := range in.warm {", "	}\n	for client, c := range in.warm {"}},
 	},
 	{
 		Name: "proof-of-a-former-life", Fault: "the proof that a process has ended also ends later incarnations of its worker", Package: "server", Tests: "TestNoticeEndsOneIncarnation",
@@ -372,7 +372,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "expects-what-is-over", Fault: "a target waits forever for a move that ended while it learned of it", Package: "internal/worker", Tests: "TestExpectedAsItEnds",
-		Edits: []Edit{{"internal/worker/target.go", "	// The migration's end may have been applied already, and then no event would\n\t// remove it.\n	t.observeMigration(m.GetId())\n", ""}},
+		Edits: []Edit{{"internal/worker/target.go", "	// The migration's end may have been applied already, and then no event would\n\t// remove it.\n	t.rejectIfMigrationEnded(m.GetId())\n", ""}},
 	},
 	{
 		Name: "open-by-a-stale-clock", Fault: "the first session of a cluster that was idle is refused as too late", Package: "internal/worker", Tests: "TestOpenByAStaleClock",

@@ -39,7 +39,7 @@ var access = []Mutant{
 	},
 	{
 		Name: "move-without-pass", Fault: "a member follows a move under another's instance id", Package: "internal/worker", Tests: "TestMoveNeedsAPass",
-		Edits: []Edit{{"internal/worker/target.go", "if checkMember(f.GetGrant()) != nil {", "if false {"}},
+		Edits: []Edit{{"internal/worker/target.go", "if checkMayCall(f.GetGrant()) != nil {", "if false {"}},
 	},
 	{
 		Name: "reopened-unnoticed", Fault: "a listener continues in another room of the same id", Package: "server", Tests: "TestInstanceIDsProveNothing",

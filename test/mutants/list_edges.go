@@ -43,11 +43,11 @@ var edges = []Mutant{
 	},
 	{
 		Name: "opens-here", Fault: "a node that drains gets new sessions", Package: "internal/worker", Tests: "TestOpenAtADrainingNode",
-		Edits: []Edit{{"internal/worker/open.go", "Owner: w.ownerOfNew(f.GetSession())", "Owner: w.owner()"}},
+		Edits: []Edit{{"internal/worker/open.go", "Owner: w.chooseFirstOwner(f.GetSession())", "Owner: w.selfAsOwner()"}},
 	},
 	{
 		Name: "reads-without-room", Fault: "a query behind a write that is refused for want of room is not run", Package: "internal/worker", Tests: "TestQueriesBehindARefusedWrite",
-		Edits: []Edit{{"internal/worker/ack.go", "	s.requestAck(q)\n	s.runReads(q)\n", "	s.requestAck(q)\n"}},
+		Edits: []Edit{{"internal/worker/ack.go", "	s.requestAck(q)\n	s.startReadyQueries(q)\n", "	s.requestAck(q)\n"}},
 	},
 	{
 		Name: "forgets-the-slow", Fault: "a move that took long is forgotten with the command that ends it", Package: "store", Tests: "TestSlowMigrationIsRemembered",
@@ -94,7 +94,7 @@ var edges = []Mutant{
 	},
 	{
 		Name: "ended-behind-the-move", Fault: "streams of a session that expired in the middle of a move stay for ever", Package: "internal/worker", Tests: "TestStreamsEndWithTheirSession",
-		Edits: []Edit{{"internal/worker/session.go", "if before != nil {\n\t\t\t\ts.w.observeSession(s.id)", "if false {\n\t\t\t\ts.w.observeSession(s.id)"}},
+		Edits: []Edit{{"internal/worker/session.go", "if before != nil {\n\t\t\t\ts.w.deactivateIfEpochOver(s.id)", "if false {\n\t\t\t\ts.w.deactivateIfEpochOver(s.id)"}},
 	},
 	{
 		Name: "word-is-forgotten", Fault: "an operator's fence order is forgotten at the next look", Package: "internal/director", Tests: "TestFenceByOperator",
