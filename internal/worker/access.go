@@ -16,13 +16,13 @@ import (
 // clients that are attached already, and listeners, which the log does not know.
 //
 // Invariant: a client is added before its grant is checked against the local state machine. So
-// a revocation is seen either by that check, or by enforce.
+// a revocation is seen either by that check, or by expelDeniedClients.
 type access struct {
 	w *Worker
 
-	mu         sync.Mutex // lock order: session.mu, then this
+	mu         sync.Mutex // lock order: session.mu before access.mu
 	byIdentity map[string]map[*attachment]*session
-	listeners  [2]map[string]int // by identity, and by address
+	listeners  [2]map[string]int // listener counts: [0] by identity, [1] by address
 }
 
 var (
@@ -59,7 +59,8 @@ func (a *access) addClient(s *session, att *attachment) {
 	}
 }
 
-// removeClient undoes add. The session's mutex is held.
+// removeClient unregisters a client and stops the timer for its grant's expiry.
+// The session's mutex is held.
 func (a *access) removeClient(att *attachment) {
 	if att.expiry != nil {
 		att.expiry.Stop()
@@ -99,7 +100,8 @@ func denialError(st *store.Store, session string, loc *wire.Location, g *wire.Gr
 	return nil
 }
 
-// isGrantValid reports whether a grant has neither expired nor been revoked, by the local state machine.
+// isGrantValid reports whether a grant has neither expired nor been revoked, by the local
+// state machine.
 func (a *access) isGrantValid(session string, g *wire.Grant) (ok bool) {
 	if us := g.GetExpiresUs(); us != 0 && us <= a.w.cfg.Wall().UnixMicro() {
 		return false
@@ -145,8 +147,9 @@ func (a *access) checkListener(session string, g *wire.Grant) *wire.Error {
 	return nil
 }
 
-// forEachSession calls f for each session that may have clients of identity, with the session's mutex held.
-// f gets these clients, members first. An empty id or identity stands for all.
+// forEachSession calls f for each session that may have clients of identity, with the
+// session's mutex held. f gets these clients, members first. An empty id or identity
+// stands for all.
 func (a *access) forEachSession(id, identity string, f func(*session, []*attachment)) {
 	var sessions []*session
 	switch {
@@ -178,8 +181,8 @@ func (a *access) forEachSession(id, identity string, f func(*session, []*attachm
 	}
 }
 
-// expelDeniedClients expels the clients of a session and an identity whose access the local state machine
-// denies. An empty id or identity stands for all.
+// expelDeniedClients expels the clients of a session and an identity whose access the
+// local state machine denies. An empty id or identity stands for all.
 func (a *access) expelDeniedClients(id, identity string) {
 	for _, sb := range a.w.standbys.listMatching(id, identity) {
 		a.endStandbyIfDenied(sb)

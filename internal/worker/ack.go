@@ -47,7 +47,8 @@ func (s *session) requestAck(q *queue) {
 }
 
 // idleReplyBytesMax is how many bytes of replies a member of a shared session may leave
-// unacknowledged. A failover detaches all members at once, and none of them may then lose its window.
+// unacknowledged. A failover detaches all members at once, and none of them may then lose
+// its window.
 const idleReplyBytesMax = wire.DetachedReplyBytesMax / wire.ClientWindowsMax
 
 // requestAckOfLargeReplies is requestAck for a member above idleReplyBytesMax. s.mu is held.

@@ -14,22 +14,22 @@ import (
 // by results that follow it without a gap.
 type activation struct {
 	epoch uint64
-	owner *wire.Owner // this worker, as the incarnation that serves
+	owner *wire.Owner // this worker, with the incarnation that serves the session
 
 	// Invariant: state, windows and outbox are the row at change position
 	// change; nothing uncommitted is ever in them.
 	change                    uint64
 	state                     *btree.Map[string, []byte]
 	queried                   *btree.Map[string, []byte] // a copy of state for queries; nil until the first query after a change
-	bytes                     int                        // of keys and values
+	bytes                     int                        // total size of the state and the alarms
 	windows                   map[string]*window
 	outbox                    []*wire.Push
 	next                      uint64            // seq of the next push
 	offered                   uint64            // the value of next when pushes were last sent to all listeners
 	sent                      *wire.ServerFrame // the frame of the last push, shared by all its recipients
 	alarms                    []*wire.Alarm     // in no order
-	ttlUS                     uint64            // 0: the session is shared
-	firstEpoch, secretVersion uint64            // as in the row, when the activation began
+	ttlUS                     uint64            // the session's TTL in microseconds; 0 for a shared session
+	firstEpoch, secretVersion uint64            // copied from the row when the activation was built
 	opener                    string            // identity of the client that opened the session
 
 	// numbers holds the attachments in the row: client instance → number.

@@ -134,15 +134,17 @@ func (s *session) isActive() bool {
 	return s.act != nil || s.busy || s.freeze != nil
 }
 
-// deactivateIfIdle drops the activation if no client is attached. It keeps it if
-// there is a listener, a queued call or an alarm that is due soon, also by the
-// local state machine, which may lag. s.mu is held.
+// deactivateIfIdle drops the activation if no member is attached, unless the
+// session has a listener, a queued call or an alarm that is due soon. s.mu is
+// held.
 func (s *session) deactivateIfIdle() {
 	if s.act == nil || len(s.act.numbers) > 0 {
 		return
 	}
 	const why = "no client is attached"
-	for name, q := range s.members() { // they would never be served
+	// Disconnect the remaining clients, except listeners: the activation has no
+	// attachment for them, so it would never serve them.
+	for name, q := range s.members() {
 		q.att.link.Bye(wire.Code_NOT_ATTACHED, why)
 		s.removeClient(name)
 	}
@@ -155,6 +157,9 @@ func (s *session) deactivateIfIdle() {
 	}
 }
 
+// hasAlarmDueSoon reports whether an alarm is due within alarmAhead, in the
+// activation or in a local state machine that lags behind the activation. s.mu
+// is held.
 func (s *session) hasAlarmDueSoon() bool {
 	if !s.w.app.Hooks().Alarm {
 		return false
@@ -171,7 +176,8 @@ func (s *session) hasAlarmDueSoon() bool {
 	return behind
 }
 
-// activateOp activates a session of this worker that has no attached client.
+// activateOp returns the operation that activates a session of this worker
+// without attaching a client.
 func activateOp(sum store.Summary) op {
 	return op{
 		build: func(s *session) []*wire.Command {
@@ -206,9 +212,9 @@ type alarmTimer struct {
 }
 
 type alarmAttempt struct {
-	set     uint64        // as in wire.Alarm
+	set     uint64        // log position at which the alarm was set; identifies this version of the alarm
 	retryAt time.Duration // when the alarm may run again, by the worker's clock
-	pause   time.Duration // between runs; 0: no budget or quota has refused it
+	pause   time.Duration // delay between runs; 0 until a budget or quota refuses the handler's writes
 	// outcome is set if the log will never accept the handler's writes. The
 	// handler does not run again.
 	outcome *wire.Reply
@@ -334,7 +340,8 @@ func (b *batch) handleAlarmResult(res []*wire.Result, err error) {
 		if !s.stale {
 			s.sendAllPushes()
 		}
-	case wire.Code_RETRY: // not due yet by the log's time
+	case wire.Code_RETRY:
+		// The alarm is not due yet in log time. Run it again when it is due.
 		t := s.alarmTimer.lastAttempt(b.alarm)
 		t.retryAt = s.w.cfg.Clock.Now() + time.Duration(b.alarm.GetDueUs()-res[0].GetTimeUs())*time.Microsecond
 		s.alarmTimer.recordAttempt(b.alarm, t)
@@ -348,7 +355,8 @@ func (b *batch) handleAlarmResult(res []*wire.Result, err error) {
 func (b *batch) handleAlarmRefusal(code wire.Code, why string) {
 	s := b.s
 	switch code {
-	case wire.Code_OVERLOADED: // the log had no room
+	case wire.Code_OVERLOADED:
+		// The log had no room. The retry that was scheduled with this run suffices.
 	case wire.Code_BUDGET_EXCEEDED, wire.Code_QUOTA_EXCEEDED:
 		t := s.alarmTimer.lastAttempt(b.alarm)
 		if t.pause == 0 {

@@ -66,7 +66,7 @@ func (h Hooks) keepsLiveState() bool { return h.Freeze || h.Resume }
 // Call is the request that Application.Invoke runs.
 type Call struct {
 	Origin  Origin
-	Method  string // or the name of the alarm
+	Method  string // the method's name or, for an alarm, the alarm's name
 	Payload []byte // a copy, which the application may change
 }
 

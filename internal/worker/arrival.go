@@ -38,9 +38,9 @@ func (r *arrivalBudget) release(n int64) { r.used.Add(-n) }
 // is closed.
 type arrival struct {
 	capture uint32
-	bytes   int64             // reserved in the node's arrivalBudget
-	in      *migrate.Incoming // nil once the snapshot is complete
-	done    chan struct{}     // closed with resp and err set
+	bytes   int64             // bytes reserved for the snapshot in the node's arrivalBudget
+	in      *migrate.Incoming // the chunks received so far; nil once the snapshot is complete
+	done    chan struct{}     // closed after resp and err are set
 	resp    *wire.TransferResp
 	err     error
 }
@@ -119,7 +119,8 @@ func (t *Target) receiveChunk(in *incoming, req *wire.TransferReq) (a *arrival, 
 	if a, err = t.findOrCreateArrival(in, req); err != nil {
 		return nil, 0, nil, err
 	}
-	if a.in == nil { // already complete: a retry waits for the outcome
+	if a.in == nil {
+		// The snapshot is complete, so req is a retry: it waits for the pivot's outcome.
 		return a, req.GetTotal(), nil, nil
 	}
 	received, complete, err := a.in.AddChunk(req)
@@ -200,7 +201,8 @@ func (t *Target) proposePivot(ctx context.Context, in *incoming, a *arrival, who
 	var proposed, settled time.Duration
 	t.w.withSession(in.m.GetSession(), func(s *session) {
 		s.enqueueOp(op{
-			park: true, // this node may still be frozen as the source of an earlier move
+			// Wait out a freeze: this node may still be the source of an earlier move.
+			park: true,
 			build: func(*session) []*wire.Command {
 				if len(warm) > 0 && !in.isAnyClientWarm(warm) {
 					t.finishArrival(in, a, &wire.TransferResp{Code: wire.Code_CLIENT_CANNOT_REACH}, nil)

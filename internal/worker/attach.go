@@ -65,8 +65,8 @@ func redirectFrame(to *wire.NodeInfo, epoch uint64) *wire.ServerFrame {
 	return &wire.ServerFrame{Kind: &wire.ServerFrame_Redirect{Redirect: &wire.Redirect{Owner: to, Epoch: epoch}}}
 }
 
-// handleAttach attaches a client here, or redirects or relays it to the owner. It returns nil if it has
-// ended the stream.
+// handleAttach attaches a client here, or redirects or relays it to the owner. It returns
+// nil if it has ended the stream.
 func (w *Worker) handleAttach(link Link, f *wire.AttachReq) (att *attachment) {
 	if err := checkIDs(f.GetSession(), f.GetInstance()); err != nil {
 		endWithError(link, err)
@@ -110,7 +110,8 @@ func (w *Worker) nodeInfo(id string) (info *wire.NodeInfo) {
 	return info
 }
 
-// locateOrAssignOwner finds a valid owner of a client's session. The leader assigns one if there is none.
+// locateOrAssignOwner finds a valid owner of a client's session. The leader assigns one
+// if there is none.
 func (w *Worker) locateOrAssignOwner(f *wire.AttachReq) (*wire.Location, error) {
 	ctx, cancel := context.WithTimeout(w.ctx, attachTimeout)
 	defer cancel()
@@ -380,7 +381,8 @@ func (w *Worker) detachClient(att *attachment, id string) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, r := range att.queries { // their responses cannot be delivered
+	// Cancel the client's running queries: their responses cannot be delivered.
+	for _, r := range att.queries {
 		r.caller.abandon(errGaveUp)
 	}
 	s.enqueueOp(detachOp(att, false))
@@ -395,8 +397,9 @@ func (s *session) expelClient(att *attachment, why *wire.Error) {
 	s.enqueueOp(detachOp(att, false))
 }
 
-// disconnectClient ends a client's stream, and interrupts its byte streams until it attaches again. It acts
-// at once, whereas a Detach waits for the handler that is running. s.mu is held.
+// disconnectClient ends a client's stream, and interrupts its byte streams until it
+// attaches again. It acts at once, whereas a Detach waits for the handler that is
+// running. s.mu is held.
 func (s *session) disconnectClient(att *attachment, why *wire.Error) {
 	att.link.Bye(why.Code, why.Message)
 	att.streamToken = nil

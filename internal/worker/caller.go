@@ -14,7 +14,7 @@ import (
 // If the caller stops waiting before the handler returns, the handler's outcome
 // is dropped: a cancelled call changes nothing later.
 type caller struct {
-	expires time.Duration // on the worker's clock; 0: never
+	expires time.Duration // the request's deadline on the worker's clock; 0 if it has none
 
 	mu       sync.Mutex
 	ctx      context.Context // nil until the handler requests it

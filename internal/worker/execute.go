@@ -34,7 +34,9 @@ func (s *session) takeClientBatch() *batch {
 	if s.act == nil {
 		return nil
 	}
-	for client := range s.act.numbers { // not s.queues, which may hold thousands of listeners
+	// Range over the attached members, because s.queues may also hold thousands of
+	// listeners.
+	for client := range s.act.numbers {
 		q, win := s.queues[client], s.act.windows[client]
 		if q == nil || win == nil {
 			continue
@@ -47,7 +49,7 @@ func (s *session) takeClientBatch() *batch {
 			}
 			room := s.hasReplyRoom(q, b, r)
 			if !room && len(b.reqs) > 0 {
-				break // checked again when this batch has been answered
+				break // r stays queued: this batch may free space in the reply cache
 			}
 			delete(q.waiting, prev)
 			if !room {
@@ -136,7 +138,7 @@ func (b *batch) handleResults(s *session, res []*wire.Result, err error) {
 	}
 	b.reportStreamCommits(res)
 	if s.act != b.act {
-		return // the activation is over, and its streams were notified
+		return // the activation has ended and has disconnected its clients, so no reply is due
 	}
 	if err != nil {
 		b.failUnproposed(err)

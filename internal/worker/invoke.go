@@ -8,15 +8,15 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Calls of clients, calls of nodes and alarms share one path: invoke runs the handler and builds
-// the Write, and record applies the log's result to the activation.
+// Calls of clients, calls of nodes and alarms share one path: invokeHandler runs the handler and
+// builds the Write, and applyResult applies the log's result to the activation.
 
 // errorBytesMax bounds the text of a handler's error, which is committed and cached like a reply.
 const errorBytesMax = 4 << 10
 
-// invokeHandler runs a request's handler on top of the changes in over. It returns the Write, to which the
-// caller adds the request's origin. It returns nil if this node has stopped serving the session:
-// the next owner runs the request.
+// invokeHandler runs a request's handler on top of the changes in over. It returns the
+// Write, to which the caller adds the request's origin. It returns nil if this node has
+// stopped serving the session: the next owner runs the request.
 func (b *batch) invokeHandler(r *request, over *overlay, client, identity string) *wire.Write {
 	tx := &Tx{w: b.s.w, over: over, caller: &r.caller, fence: Fence{
 		Session: b.s.id, Epoch: b.act.epoch, Client: client, Seq: r.seq, Identity: identity,
@@ -42,9 +42,9 @@ func (b *batch) addWrite(w *wire.Write) {
 	b.cmds = append(b.cmds, &wire.Command{Kind: &wire.Command_Write{Write: w}})
 }
 
-// runHandler runs a request's handler and returns the reply to commit. A handler that fails, or whose
-// caller gives up first, leaves no changes. run returns nil if this node stopped serving the session
-// before the handler began, or before it failed.
+// runHandler runs a request's handler and returns the reply to commit. A handler that
+// fails, or whose caller gives up first, leaves no changes. It returns nil if this node
+// stopped serving the session before the handler began, or before it failed.
 func (tx *Tx) runHandler(r *request) *wire.Reply {
 	payload, err := tx.runUnlessAbandoned(r)
 	if err == errNotServed {
@@ -60,12 +60,12 @@ func (tx *Tx) runHandler(r *request) *wire.Reply {
 		return reply
 	}
 	tx.keepWrites()
-	reply.Payload = bytes.Clone(payload) // the handler may reuse its memory
+	reply.Payload = bytes.Clone(payload) // copied, because the handler may reuse its buffer
 	return reply
 }
 
-// runUnlessAbandoned runs the handler unless its caller has given up. It returns errNotServed for an
-// attempt that has no outcome.
+// runUnlessAbandoned runs the handler unless its caller has given up. It returns
+// errNotServed for an attempt that has no outcome.
 func (tx *Tx) runUnlessAbandoned(r *request) ([]byte, error) {
 	clock := tx.w.cfg.Clock
 	if why := r.caller.err(clock.Now()); why != nil {
@@ -74,7 +74,8 @@ func (tx *Tx) runUnlessAbandoned(r *request) ([]byte, error) {
 	if tx.w.ctx.Err() != nil {
 		return nil, errNotServed
 	}
-	payload, err := tx.w.app.invokeHandler(tx, r, bytes.Clone(r.payload)) // the handler may change it, and may run again
+	// Pass a copy of the payload: the handler may modify it, and may run again.
+	payload, err := tx.w.app.invokeHandler(tx, r, bytes.Clone(r.payload))
 	tx.markEnded()
 	why := r.caller.markHandlerReturned(clock.Now())
 	switch {
@@ -99,14 +100,15 @@ func classifyError(err error) (wire.Code, string) {
 	return code, truncateText(text)
 }
 
-// truncateText shortens an application's text and makes it valid UTF-8, as the log's format requires.
+// truncateText shortens an application's text and makes it valid UTF-8, as the log's
+// format requires.
 func truncateText(text string) string {
 	return strings.ToValidUTF8(text[:min(len(text), errorBytesMax)], "")
 }
 
-// applyResult applies the log's result of a command to the activation, or marks the activation as stale
-// if the row has changed in another way. It reports whether this worker still serves the session.
-// s.mu is held.
+// applyResult applies the log's result of a command to the activation, or marks the
+// activation as stale if the row has changed in another way. It reports whether this
+// worker still serves the session. s.mu is held.
 func (b *batch) applyResult(cmd *wire.Command, res *wire.Result) bool {
 	s := b.s
 	switch code := res.GetCode(); {

@@ -21,7 +21,9 @@ func listenOp(att *attachment, f *wire.AttachReq, loc *wire.Location, joined cha
 		joined <- false
 	}
 	join := func(s *session) {
-		if s.act.epoch != loc.GetEpoch() { // it may be another session of the same id
+		if s.act.epoch != loc.GetEpoch() {
+			// The activation may belong to a newer session with the same id, for which the
+			// listener's access was not checked.
 			refuse(wire.Code_RETRY, "the session has another owner: retry")
 			return
 		}

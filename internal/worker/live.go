@@ -39,6 +39,8 @@ type holdings struct {
 	held map[string]*holding
 }
 
+// findByEpoch returns the holding for an epoch of a session, or nil if there is
+// none or it is ending.
 func (l *holdings) findByEpoch(session string, epoch uint64) *holding {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -157,11 +159,11 @@ func (l *holdings) wasLostSince(row *wire.SessionRow, seen uint64) bool {
 	}
 	history := row.GetHistory()
 	if len(history) >= wire.HistoryMax && history[0].GetEpoch() > seen {
-		return true // the history does not reach back that far
+		return true // the history does not reach back to epoch seen, so assume a loss
 	}
 	for _, c := range history {
 		if c.GetEpoch() > seen && c.GetFrom() != "" && c.GetMigration() == 0 {
-			return true // the owner changed without a move
+			return true // the owner changed without a move, which loses the live state
 		}
 	}
 	return l.isLostInEpoch(row.GetId(), row.GetEpoch())

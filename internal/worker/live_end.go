@@ -77,7 +77,8 @@ func (l *holdings) endIfEpochOver(session string) {
 // endAllSessions ends all holdings: the incarnation that they belong to is over.
 func (l *holdings) endAllSessions(why EndReason) {
 	for _, id := range l.sessionIDs() {
-		l.endIfEpochOver(id) // prefer the reason in the log
+		// Check the log first: its reason for the end takes precedence over why.
+		l.endIfEpochOver(id)
 		if h := l.findBySession(id); h != nil {
 			l.scheduleEndHook(id, h, why)
 		}

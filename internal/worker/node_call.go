@@ -16,7 +16,7 @@ const callsMax = 1024
 type call struct {
 	caller *wire.Owner
 	req    *request
-	answer chan callAnswer // capacity 1
+	answer chan callAnswer // has capacity 1, so that sending the result never blocks
 }
 
 type callAnswer struct {

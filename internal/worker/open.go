@@ -96,7 +96,8 @@ func openError(code wire.Code) error {
 		return wire.Errorf(wire.Code_RETRY, "the node that was to own it was fenced: retry")
 	case wire.Code_BAD_SECRET:
 		return wire.Errorf(code, "the session was opened with another secret")
-	case wire.Code_OPEN_TOO_LATE: // the deadline was this node's own choice
+	case wire.Code_OPEN_TOO_LATE:
+		// This node chose the deadline, not the client, so the client may retry.
 		return wire.Errorf(wire.Code_RETRY, "the log took too long: retry")
 	case wire.Code_SESSION_EXISTS:
 		return wire.Errorf(code, "a session of this id is there already: resume it, or choose another id")
@@ -162,7 +163,7 @@ func (w *Worker) proposeOpen(o *wire.OpenSession) (*wire.Result, error) {
 	var known uint64
 	w.cfg.View(func(st *store.Store) { known = st.TimeUS() })
 	for again := false; ; again = true {
-		o := proto.CloneOf(o) // the log may still reference the previous command
+		o := proto.CloneOf(o) // copied, because the log may still reference the previous command
 		o.DeadlineUs = known + uint64(openGrace/time.Microsecond)
 		res, err := w.proposeAndWait(ctx, &wire.Command{Kind: &wire.Command_Open{Open: o}})
 		if err != nil {

@@ -41,7 +41,7 @@ type read struct {
 // held.
 func (s *session) admitQuery(q *queue, r *request) *read {
 	if s.freeze != nil {
-		return nil // the client sends it to the target, or again after the freeze
+		return nil // the client resends the query: to the target, or here if the move aborts
 	}
 	if q.att.pendingQueries >= readsMax {
 		s.sendResponse(q, r, &wire.Response{Code: wire.Code_TOO_MANY, Message: "too many queries without an answer"})
@@ -55,6 +55,8 @@ func (s *session) admitQuery(q *queue, r *request) *read {
 	return s.newRead(q.att, r)
 }
 
+// isBehindWrite reports whether query r must wait for an earlier write of its
+// client.
 func (s *session) isBehindWrite(q *queue, r *request) bool {
 	for seq, w := range q.bySeq {
 		if seq < r.seq && !w.abandoned {
@@ -108,7 +110,8 @@ func (s *session) startReadyQueries(q *queue) {
 	q.reads = kept
 }
 
-// runAndRespond runs the handler, without the mutex, and answers.
+// runAndRespond runs the query's handler without the mutex. It responds at once
+// under a lease, and otherwise queues the query for a marker.
 func (rd *read) runAndRespond() {
 	clock := rd.s.w.cfg.Clock
 	began := clock.Now()
@@ -175,9 +178,10 @@ func (w *Worker) leaseLeft(incarnation uint64) (left time.Duration, ok bool) {
 	return w.cfg.Lease(incarnation)
 }
 
-// checkCurrentOrRelease reports whether the query's activation still serves, its client
-// is attached and the session is not frozen. If not, it releases the query, and
-// sends RETRY if the client is still attached. s.mu is held.
+// checkCurrentOrRelease reports whether the query's activation still serves,
+// its client is attached and the session is not frozen. If not, it removes the
+// query from the pending queries, and sends RETRY if the client is still
+// attached. s.mu is held.
 func (rd *read) checkCurrentOrRelease() bool {
 	s := rd.s
 	q := s.queues[rd.att.name]

@@ -17,7 +17,7 @@ type relays struct {
 	w *Worker
 
 	mu sync.Mutex
-	to map[string]map[Link]uint64 // the worker's incarnation when the relay began
+	to map[string]map[Link]uint64 // worker id → stream → the worker's incarnation when the relay began
 }
 
 func (r *relays) addStream(id string, link Link, incarnation uint64) {
@@ -68,7 +68,9 @@ func (r *relays) relayStream(link Link, first *wire.ClientFrame, to *wire.NodeIn
 	incarnation := r.validIncarnation(id)
 	r.addStream(id, link, incarnation)
 	defer r.removeStream(id, link)
-	if incarnation == 0 || r.validIncarnation(id) != incarnation { // fenced before the stream was registered
+	if incarnation == 0 || r.validIncarnation(id) != incarnation {
+		// The worker was fenced before the stream was registered, so no event would end
+		// the stream.
 		link.Bye(wire.Code_RETRY, ownerLost)
 		return
 	}
@@ -91,7 +93,9 @@ func (r *relays) validIncarnation(id string) (n uint64) {
 
 // endStaleRelays ends the streams to incarnations of a worker that are over.
 func (r *relays) endStaleRelays(id string) {
-	links := r.streamsTo(id) // list them first: a stream that is added later may go to a newer incarnation
+	// List the streams before reading the incarnation: a stream that is added later
+	// may go to a newer incarnation, and must not be ended.
+	links := r.streamsTo(id)
 	valid := r.validIncarnation(id)
 	for link, incarnation := range links {
 		if incarnation != valid {

@@ -79,7 +79,8 @@ func (s *session) dispatchFrame(q *queue, f *wire.ClientFrame) *read {
 		s.enqueueLeave(q, closeOp(q.att))
 	case *wire.ClientFrame_Detach:
 		s.enqueueLeave(q, detachOp(q.att, true))
-	case *wire.ClientFrame_Confirm: // the client has switched; nothing waits for it
+	case *wire.ClientFrame_Confirm:
+		// The client confirms that it has switched to this node. No action is needed.
 	default:
 		q.att.link.Bye(wire.Code_BAD_REQUEST, "unknown frame")
 	}
@@ -92,7 +93,8 @@ func (s *session) enqueueLeave(q *queue, o op) {
 		return
 	}
 	q.leaving = true
-	for _, r := range q.bySeq { // the client has already failed these calls
+	// Cancel the running handlers: the client has already failed its pending calls.
+	for _, r := range q.bySeq {
 		s.abandonRequest(q, r)
 	}
 	s.enqueueOp(o)
@@ -159,7 +161,7 @@ func (s *session) admitWrite(q *queue, r *request) {
 			old.giveUp = true
 			s.abandonRequest(q, old)
 		case r.cancel:
-			old.cancel = true // not started yet: commit a Cancel instead
+			old.cancel = true // the request has not started, so a Cancel is committed in its place
 		}
 		return
 	}

@@ -43,8 +43,9 @@ func handlerRunningAtCrash(row *wire.SessionRow) uint64 {
 	return row.GetRun()
 }
 
-// recordOrRefuseRerun returns an error reply for a request whose handler must not run
-// again, or nil.
+// recordOrRefuseRerun records a retried request in the log if the session's
+// last two owners crashed. It returns an error reply if the request's handler
+// must not run again, and otherwise nil.
 func (b *batch) recordOrRefuseRerun(tx *Tx, r *request) *wire.Reply {
 	if r.again && b.act.lostTwice {
 		if err := b.s.w.recordOrRefuseRerun(tx.Context(), b.act, r.method, tx.fence); err != nil {
@@ -72,8 +73,10 @@ func (w *Worker) recordOrRefuseRerun(ctx context.Context, act *activation, metho
 // could crash nodes alternately.
 const resumeRun = 2
 
-// recordOrRefuseResume reports whether Application.Resume may run for a session whose live
-// state was lost.
+// recordOrRefuseResume reports whether Application.Resume may run for a session
+// whose live state was lost. If the last two owners crashed, it first records
+// the run in the log. It reports false if the previous owner crashed after
+// making that record.
 func (w *Worker) recordOrRefuseResume(row *wire.SessionRow) bool {
 	switch {
 	case !lastTwoOwnersCrashed(row.GetHistory()):
@@ -86,6 +89,8 @@ func (w *Worker) recordOrRefuseResume(row *wire.SessionRow) bool {
 	return true
 }
 
+// proposeNoteRun records in the log which handler is about to run, and waits
+// for the result. Errors are ignored: the handler then runs without a record.
 func (w *Worker) proposeNoteRun(ctx context.Context, session string, epoch uint64, owner *wire.Owner, run uint64) {
 	_, _ = w.proposeAndWait(ctx, &wire.Command{Kind: &wire.Command_NoteRun{NoteRun: &wire.NoteRun{
 		Session: session, Epoch: epoch, Owner: owner, Run: run,

@@ -15,7 +15,7 @@ type session struct {
 	id string
 
 	mu   sync.Mutex
-	dead bool // no longer in the worker's table
+	dead bool // the session was removed from the worker's table
 
 	// Invariant: while busy, exactly one goroutine runs the session, or exactly
 	// one batch of its commands is in flight. Nothing else is proposed for it.
@@ -24,7 +24,7 @@ type session struct {
 	// stale is set when a result did not follow the activation. A Claim then
 	// rebuilds the activation before any reply is sent.
 	stale bool
-	held  []held // replies that wait for that Claim
+	held  []held // replies that are held back until a Claim has rebuilt the activation
 	ops   []op
 	// queues holds the requests of attached client instances.
 	// Invariant: order has the same queues; see clients.
@@ -71,9 +71,9 @@ type attachment struct {
 	link           Link
 	client         []byte
 	name           string // the key in session.queues: client, or for a listener a string that cannot collide with a client
-	epoch          uint64 // the epoch of number
-	number         uint64 // 0: the log has no Attach for it
-	sent           uint64 // highest push sent
+	epoch          uint64 // the epoch in which number was assigned
+	number         uint64 // the attachment's number in the log; 0 if the log has no Attach for it
+	sent           uint64 // seq of the last push that was sent to the client
 	pushAcked      uint64 // highest push that the client is known to have, or will not get
 	pendingQueries int    // number of unanswered queries
 	// queries holds the unanswered queries that are not Quick, by seq.
@@ -97,10 +97,10 @@ type attachment struct {
 // queue holds the unanswered requests of one client instance.
 type queue struct {
 	att     *attachment
-	place   *list.Element       // in session.order
+	place   *list.Element       // this queue's element in session.order
 	waiting map[uint64]*request // queued writes, by the seq of their predecessor
 	bySeq   map[uint64]*request // queued and in-flight writes, by seq
-	reads   []*request          // queries behind a write of their own client
+	reads   []*request          // queries that wait for an earlier write of the same client
 
 	received uint64 // highest push that the client has acknowledged
 	acked    uint64 // lowest unanswered seq, as reported by the client
@@ -119,7 +119,7 @@ type request struct {
 	ack     uint64
 	pushAck uint64
 	attempt uint32
-	again   bool // another owner may have run it
+	again   bool // the request is a retry, so a previous owner may have run it
 	cancel  bool
 	running bool // in the batch that is executing or in flight
 	giveUp  bool // cancelled while running: if it is refused, commit a Cancel instead
@@ -222,10 +222,11 @@ func (s *session) runActor() {
 	}
 }
 
-// commitCommands proposes commands. With the results it calls before, if set, without
-// the mutex, then settled under it, and then continues the actor. Commands with
-// a before activate the session, so commit checks afterwards whether the
-// session has ended: an earlier deactivateIfEpochOver found no activation to drop.
+// commitCommands proposes commands. With the results it calls before, if set,
+// without the mutex, then settled under the mutex, and then continues the
+// actor. Operations that set before activate the session, so for them it also
+// checks whether the session has ended meanwhile: the event for that end may
+// have arrived when there was no activation to drop.
 func (s *session) commitCommands(cmds []*wire.Command, before func(*session, []*wire.Result), settled func([]*wire.Result, error)) {
 	s.w.propose(cmds, func(res []*wire.Result, err error) {
 		s.w.spawn(func() {
@@ -243,7 +244,7 @@ func (s *session) commitCommands(cmds []*wire.Command, before func(*session, []*
 	})
 }
 
-// isIdle reports whether run would find nothing to do. s.mu is held.
+// isIdle reports whether runActor would find nothing to do. s.mu is held.
 func (s *session) isIdle() bool {
 	if s.freeze != nil || s.stale || len(s.ops) > 0 || len(s.calls) > 0 {
 		return false
@@ -256,14 +257,16 @@ func (s *session) isIdle() bool {
 			return false
 		}
 	}
-	return len(s.act.alarms) == 0 && len(s.act.numbers) > 0 // else see deactivateIfIdle
+	// With alarms or without members, runActor must still set the alarm timer or call
+	// deactivateIfIdle.
+	return len(s.act.alarms) == 0 && len(s.act.numbers) > 0
 }
 
 // overloadRetry is the delay before commands that must reach the log are
 // proposed again after OVERLOADED.
 const overloadRetry = 50 * time.Millisecond
 
-// commitWithRetry is commit for commands that must reach the log: while the log
+// commitWithRetry is commitCommands for commands that must reach the log: while the log
 // is overloaded, the session stays busy and proposes them again.
 func (s *session) commitWithRetry(cmds []*wire.Command, settled func([]*wire.Result, error)) {
 	s.w.propose(cmds, func(res []*wire.Result, err error) {

@@ -332,7 +332,9 @@ func (src *Source) abortMove(s *session, f *freeze, m *wire.Migration, why strin
 		src.w.live.returnToApplication(f, m)
 		src.w.streams.restartHandlers(m)
 		if s.unfreeze(m, f, res[1]) {
-			src.w.deactivateIfEpochOver(s.id) // events were ignored during the freeze
+			// Events about the session were ignored during the freeze, so check now whether
+			// its epoch has ended.
+			src.w.deactivateIfEpochOver(s.id)
 			return res[0].GetMigration()
 		}
 	}
@@ -367,7 +369,9 @@ func (s *session) unfreeze(m *wire.Migration, f *freeze, claim *wire.Result) boo
 	}
 	s.freeze = nil
 	for _, q := range s.queues {
-		q.ackWanted = q.ackWanted && q.acking // the client's acknowledgement went to the target, or was lost
+		// Forget an outstanding request for an acknowledgement, so that it can be sent
+		// again: the client's response went to the target, or was lost.
+		q.ackWanted = q.ackWanted && q.acking
 		_ = q.att.link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Unfrozen{Unfrozen: &wire.Unfrozen{Migration: m.GetId()}}})
 	}
 	switch {

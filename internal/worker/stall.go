@@ -40,7 +40,8 @@ func (p *progress) endProposal(now time.Duration, answered bool) {
 	}
 }
 
-// detectNewStall reports whether the log has stalled since the last check.
+// detectNewStall marks the log as stalled if proposals have had no result for
+// limit. It reports true once for each stall.
 func (p *progress) detectNewStall(now, limit time.Duration) (began bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -51,7 +52,8 @@ func (p *progress) detectNewStall(now, limit time.Duration) (began bool) {
 	return true
 }
 
-// timeUntilStall returns the earliest time from now at which check can detect a stall.
+// timeUntilStall returns the shortest time after which detectNewStall can
+// report a stall.
 func (p *progress) timeUntilStall(now, limit time.Duration) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -116,7 +118,7 @@ type broadcast struct {
 
 func newBroadcast() *broadcast { return &broadcast{ch: make(chan struct{})} }
 
-// nextWake returns a channel that is closed at the next wake.
+// nextWake returns a channel that is closed at the next call of wakeAll.
 func (b *broadcast) nextWake() <-chan struct{} {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -30,8 +30,8 @@ type standbys struct {
 	mu         sync.Mutex
 	count      int
 	byIdentity map[string]int
-	bySession  map[string][]*standby          // oldest first, without listeners
-	listeners  map[string]map[string]*standby // by session and client instance
+	bySession  map[string][]*standby          // standbys that are not listeners, by session, oldest first
+	listeners  map[string]map[string]*standby // standbys that are listeners, by session and attachment name
 }
 
 // standby is a client that waits in standbys. Its stream's goroutine already
@@ -48,7 +48,7 @@ type standby struct {
 	// has seen.
 	owner    *wire.Owner
 	epoch    uint64
-	over     bool // is attaching, was redirected, or has left
+	over     bool // the client no longer stands by: it is attaching, was redirected, or has left
 	renewing bool // renew is running
 }
 
@@ -87,8 +87,9 @@ func (b *standbys) addStandby(sb *standby) (former *standby, err error) {
 	return former, nil
 }
 
-// chooseStandbyToEvict returns the oldest standby of the user with the most, if that user has at least two
-// more than identity.
+// chooseStandbyToEvict returns the oldest standby of the user who has the most
+// standbys in list. It returns nil unless that user has at least two more than
+// identity.
 func chooseStandbyToEvict(list []*standby, identity string) *standby {
 	count := map[string]int{}
 	for _, sb := range list {
@@ -124,14 +125,16 @@ func (b *standbys) removeLocked(sb *standby) {
 	}
 	if list, i := b.bySession[id], slices.Index(b.bySession[id], sb); i >= 0 {
 		b.adjustCounts(sb, -1)
-		b.bySession[id] = append(list[:i:i], list[i+1:]...) // callers of "of" share the array
+		// Copy the list, because callers of listBySession may still read its array.
+		b.bySession[id] = append(list[:i:i], list[i+1:]...)
 	}
 	if len(b.bySession[id]) == 0 {
 		delete(b.bySession, id)
 	}
 }
 
-// listMatching returns the standbys of a session and an identity. An empty id or identity stands for all.
+// listMatching returns the standbys of a session and an identity. An empty id or identity
+// stands for all.
 func (b *standbys) listMatching(id, identity string) []*standby {
 	b.mu.Lock()
 	none := identity != "" && b.byIdentity[identity] == 0
@@ -201,14 +204,17 @@ func (b *standbys) serveStandby(link Link, f *wire.AttachReq, renew func() (*wir
 	}
 	sb := &standby{att: newAttachmentFromRequest(link, f), req: f, identity: f.GetGrant().GetIdentity(), renew: renew, owner: loc.GetOwner(), epoch: loc.GetEpoch()}
 	if f.GetEpoch() > 0 && f.GetEpoch() < loc.GetEpoch() && loc.GetValid() {
-		sb.epoch, sb.owner = f.GetEpoch(), nil // it has missed a change of owner
+		// The client has missed a change of owner. Keep its older epoch, so that
+		// followFailover attaches or redirects it at once.
+		sb.epoch, sb.owner = f.GetEpoch(), nil
 	}
 	former, err := b.addStandby(sb)
 	if err != nil {
 		endWithError(link, err)
 		return
 	}
-	if former != nil { // its client would otherwise wait forever
+	if former != nil {
+		// Disconnect the evicted standby: its client would otherwise wait forever.
 		former.disconnect(wire.Code_RETRY, "another stream has taken this one's place")
 	}
 	_ = link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Standing{Standing: &wire.Standing{
@@ -270,7 +276,8 @@ func (sb *standby) disconnectLocked(code wire.Code, message string) {
 	sb.att.link.Bye(code, message)
 }
 
-// disconnect locks sb.mu and calls end, unless the standby is over.
+// disconnect ends the standby's stream, unless the client no longer stands by.
+// It locks sb.mu.
 func (sb *standby) disconnect(code wire.Code, message string) {
 	sb.mu.Lock()
 	defer sb.mu.Unlock()
@@ -279,7 +286,8 @@ func (sb *standby) disconnect(code wire.Code, message string) {
 	}
 }
 
-// reauthorizeAndAttach authorizes a client again, and then attaches it. It may have stood by for days.
+// reauthorizeAndAttach authorizes a standby client again, because its grant may
+// be days old, and then attaches it.
 func (b *standbys) reauthorizeAndAttach(sb *standby, loc *wire.Location) {
 	grant, err := sb.renew()
 	sb.mu.Lock()
@@ -298,8 +306,9 @@ func (b *standbys) reauthorizeAndAttach(sb *standby, loc *wire.Location) {
 	}
 }
 
-// attachStandby attaches a client that stood by. It does not block; sb.mu is held, so
-// that the client's leaving comes after it.
+// attachStandby queues the operation that attaches a standby client here. It
+// does not block. sb.mu is held, so that a detach of the client is queued after
+// the attach.
 func (b *standbys) attachStandby(sb *standby, loc *wire.Location) {
 	sb.over = true
 	b.removeStandby(sb)

@@ -116,9 +116,9 @@ func (t *streams) runCommit(tx *Tx, payload []byte) ([]byte, error) {
 	return nil, c.fn(tx)
 }
 
-// reportStreamCommits passes the results of stream commits to their handlers, even if
-// the activation has ended. A handler that missed the outcome of an attempt
-// would make the client retry.
+// reportStreamCommits passes the results of stream commits to their handlers,
+// even if the activation has ended. Otherwise a handler would not learn that
+// its change was committed, and might repeat it.
 func (b *batch) reportStreamCommits(res []*wire.Result) {
 	for i, r := range b.reqs {
 		if r.method != wire.StreamCommitMethod || i >= len(res) || b.cmds[i].GetWrite() == nil {
@@ -130,7 +130,7 @@ func (b *batch) reportStreamCommits(res []*wire.Result) {
 		case wire.Code_SEQ_MISMATCH, wire.Code_REPLY_GONE, wire.Code_NOT_ATTACHED, wire.Code_DISPLACED,
 			wire.Code_STALE_EPOCH, wire.Code_STALE_INCARNATION, wire.Code_UNKNOWN_SESSION,
 			wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED:
-			continue // it runs again, or the stream ends
+			continue // no outcome yet: the commit runs again, or the byte stream ends
 		default:
 			code, text = c, refusalMessage(c)
 		}

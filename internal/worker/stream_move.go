@@ -115,11 +115,13 @@ func (t *streams) captureStates(m *wire.Migration, cs *wire.ConnectionState) {
 	defer t.mu.Unlock()
 	e := t.of[m.GetSession()]
 	if e == nil || e.migration != m.GetId() {
-		cs.StreamsSince = 0 // they have ended meanwhile
+		cs.StreamsSince = 0 // the streams ended after they were stopped, so the move carries none
 		return
 	}
 	if len(e.lost) > 0 {
-		cs.StreamsSince = 0 // the target would not know which streams were lost
+		// The snapshot does not list lost streams, so the target must not start any stream
+		// of an earlier epoch.
+		cs.StreamsSince = 0
 	}
 	var states []*wire.StreamState
 	for _, st := range e.byKey {
@@ -147,8 +149,9 @@ func IdentityOf(row *wire.SessionRow, client string) string {
 	return ""
 }
 
-// installMovedStreams takes over the streams that came with the snapshot, before the
-// session is served. If the next move is under way already, they wait for it.
+// installMovedStreams takes over the streams that came with the snapshot,
+// before the session is served. If the next move has already begun, their
+// handlers are not started.
 func (t *streams) installMovedStreams(res *wire.Result, states []*wire.StreamState) {
 	row := res.GetRow()
 	inc := row.GetOwner().GetIncarnation()
@@ -164,7 +167,7 @@ func (t *streams) installMovedStreams(res *wire.Result, states []*wire.StreamSta
 	for _, s := range states {
 		key := streamKey{string(s.GetClient()), s.GetStream()}
 		if e.byKey[key] != nil {
-			continue // a duplicate result
+			continue // the stream was installed already: the pivot's result is a duplicate
 		}
 		st := t.newStream(row.GetId(), e, key, IdentityOf(row, key.client))
 		e.byKey[key] = st

@@ -24,7 +24,7 @@ type stream struct {
 	t         *streams
 	session   string
 	key       streamKey
-	identity  string // the client's
+	identity  string // the client's identity
 	epoch     uint64
 	method    string
 	argument  []byte
@@ -34,11 +34,11 @@ type stream struct {
 	changed        *broadcast
 	in             bytestream.Receiver
 	out            bytestream.Sender
-	cookie         []byte        // of the last Ack
+	cookie         []byte        // the cookie that the handler passed to its last Ack
 	run            *ServerStream // the handler's present run
-	again          bool          // there was a run before
+	again          bool          // the handler has run before, here or on another node
 	link           Link          // the link to the client; nil while disconnected
-	reconnectTimer env.Timer     // set while disconnected
+	reconnectTimer env.Timer     // removes the stream unless the client reconnects; nil while connected
 	commit         *streamCommit // the pending commit
 	commits        uint64        // number of commits so far
 
@@ -128,8 +128,8 @@ func (st *stream) sendBufferedData() {
 	}
 }
 
-// sendAck acknowledges received bytes if it is time to, so that the client may drop
-// them. st.mu is held.
+// sendAck acknowledges received bytes if an acknowledgement is due, so that the
+// client may drop them. st.mu is held.
 func (st *stream) sendAck() {
 	if st.link == nil {
 		return
@@ -205,7 +205,7 @@ func (st *stream) handleFrame(link Link, f *wire.ClientFrame) (on, over bool, wh
 	}
 	switch k := f.GetKind().(type) {
 	case *wire.ClientFrame_StreamData:
-		if !st.ended { // else no handler reads the data
+		if !st.ended { // once the handler has returned, incoming data is discarded
 			d := k.StreamData
 			why = st.in.Receive(bytestream.Chunk{Offset: d.GetOffset(), Data: d.GetPayload(), Fin: d.GetFin()})
 		}
@@ -222,7 +222,8 @@ func (st *stream) handleFrame(link Link, f *wire.ClientFrame) (on, over bool, wh
 	return !over, over, why
 }
 
-// handleLinkEnd notes that a link has ended.
+// handleLinkEnd forgets a link that has ended, and starts the timer for the
+// client's reconnect.
 func (st *stream) handleLinkEnd(link Link) {
 	st.mu.Lock()
 	defer st.mu.Unlock()

@@ -22,7 +22,7 @@ const streamsMax = 4096
 // Lock order: session.mu, streams.mu, stream.mu.
 type streams struct {
 	w       *Worker
-	running atomic.Int64 // handlers that have not returned
+	running atomic.Int64 // number of stream handlers that have not returned
 
 	mu sync.Mutex
 	of map[string]*sessionStreams
@@ -97,8 +97,9 @@ func (w *Worker) serveStream(link Link, f *wire.StreamReq) {
 	st.handleLinkEnd(link)
 }
 
-// authenticateAndConnectStream finds or begins the byte stream of an attached client. A client without
-// the attachment's token learns nothing, not even whether the session is here.
+// authenticateAndConnectStream finds or begins the byte stream of an attached client. A
+// client without the attachment's token learns nothing, not even whether the session is
+// here.
 func (w *Worker) authenticateAndConnectStream(link Link, f *wire.StreamReq) (*stream, error) {
 	stranger := wire.Errorf(wire.Code_NOT_ATTACHED, "no client is attached here with this token: attach to the session's owner first")
 	s := w.findSession(f.GetSession())
@@ -187,7 +188,8 @@ func (t *streams) checkCanStart(e *sessionStreams, act *activation, f *wire.Stre
 	return nil
 }
 
-// countUserStreams returns the number of byte streams of a client, and of other clients with its identity.
+// countUserStreams returns the number of byte streams of a client, and of other clients
+// with its identity.
 func (e *sessionStreams) countUserStreams(client, identity string) (n int) {
 	for key, st := range e.byKey {
 		if key.client == client || identity != "" && st.identity == identity {
@@ -360,8 +362,9 @@ func (t *streams) sessionIDs() []string {
 	return ids
 }
 
-// endIfEpochOver ends a session's streams if their epoch is over in the local state
-// machine (see deactivateIfEpochOver). During a move it leaves that to the move.
+// endIfEpochOver ends a session's streams if their epoch is over in the local
+// state machine (see deactivateIfEpochOver). It leaves streams that are stopped
+// for a move: the move ends or restarts them.
 func (t *streams) endIfEpochOver(id string, view func(func(*store.Store))) {
 	t.mu.Lock()
 	e := t.of[id]

@@ -21,9 +21,9 @@ type successors struct {
 	workers    []migrate.Candidate
 	infos      []*wire.NodeInfo
 	announced  Spread // the spread last announced to all clients
-	reviews    bool   // a timer will check whether it has shrunk
-	announcing bool   // a goroutine notifies all clients
-	again      bool   // that goroutine must make another pass
+	reviews    bool   // a timer is set to check whether the spread has shrunk
+	announcing bool   // a goroutine is sending the hints to all clients
+	again      bool   // the hints changed meanwhile, so the goroutine must send them again
 }
 
 // Spread is the window over which a node's clients spread their reconnects if
@@ -46,7 +46,7 @@ func hasDoubledOrHalved(now, known time.Duration) bool {
 	return hasDoubled(now, known) || hasDoubled(known, now)
 }
 
-// invalidateWorkers makes the next call of successor read the workers again.
+// invalidateWorkers makes the next call of findSuccessor read the workers again.
 func (u *successors) invalidateWorkers() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -86,13 +86,13 @@ func (u *successors) currentSpread() Spread {
 // lost many clients.
 const reviewEvery = 2 * time.Second
 
-// announceSpreadIfChanged notifies the clients if the function news reports that the
-// spread has changed enough. While the spread is nonzero it checks again every
-// reviewEvery, so that a few remaining clients do not keep a long window that
-// was meant for many.
-func (u *successors) announceSpreadIfChanged(spread Spread, news func(now, known time.Duration) bool) {
+// announceSpreadIfChanged notifies the clients if differs reports that spread
+// is far enough from the announced spread. While the spread is nonzero it
+// checks again every reviewEvery, so that a few remaining clients do not keep a
+// long window that was meant for many.
+func (u *successors) announceSpreadIfChanged(spread Spread, differs func(now, known time.Duration) bool) {
 	u.mu.Lock()
-	changed := news(spread.Members, u.announced.Members) || news(spread.Listeners, u.announced.Listeners)
+	changed := differs(spread.Members, u.announced.Members) || differs(spread.Listeners, u.announced.Listeners)
 	if changed {
 		u.announced = spread
 	}
@@ -118,7 +118,9 @@ func (u *successors) announceSpreadIfChanged(spread Spread, news func(now, known
 func (s *session) recordSuccessorHint(att *attachment) (*wire.NodeInfo, uint64) {
 	to, spread := s.w.successors.findSuccessor(s.id), s.w.successors.currentSpread()
 	att.successor, att.spread = endpointOf(to), spread.windowFor(att)
-	s.w.successors.announceSpreadIfChanged(spread, hasDoubled) // ignore halving: the spread may rise and fall with each client
+	// Announce only growth here: the spread may rise and fall with each client, and a
+	// timer announces that it has shrunk.
+	s.w.successors.announceSpreadIfChanged(spread, hasDoubled)
 	return to, uint64(att.spread / time.Microsecond)
 }
 
@@ -173,7 +175,7 @@ func (s *session) announceSuccessor() {
 	for _, q := range s.queues {
 		att := q.att
 		if s.act == nil || s.act.numbers[att.name] != att.number {
-			continue // its Attached frame will carry them
+			continue // the client's Attached frame will carry the successor and the spread
 		}
 		if att.successor == endpointOf(to) && !hasDoubledOrHalved(spread.windowFor(att), att.spread) {
 			continue

@@ -74,6 +74,8 @@ func (t *Target) Prepare(req *wire.PrepareReq) error {
 	return nil
 }
 
+// registerIncoming adds a migration to the table of incoming migrations, unless
+// it is there already, and returns its entry.
 func (t *Target) registerIncoming(m *wire.Migration) *incoming {
 	t.mu.Lock()
 	in := t.incoming[m.GetId()]
@@ -160,7 +162,7 @@ func (t *Target) checkMigrationToken(f *wire.AttachReq) (*incoming, error) {
 		now = st.TimeUS()
 	})
 	if m == nil && in != nil {
-		m = in.m // this node's state machine lags: the director sent it
+		m = in.m // the local state machine lags, so use the migration that the director sent
 	}
 	var tok migrate.Token
 	if copy(tok[:], f.GetToken()); len(f.GetToken()) != len(tok) {
@@ -181,7 +183,8 @@ func (t *Target) checkMigrationToken(f *wire.AttachReq) (*incoming, error) {
 	return in, nil
 }
 
-// addWarmClient counts the client as warm.
+// addWarmClient counts the client as warm and sends it the Warm frame. It
+// reports false if the move has ended or has too many warm clients.
 func (in *incoming) addWarmClient(c *warmClient) bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -235,7 +238,8 @@ func (in *incoming) removeWarmClient(c *warmClient) bool {
 	return in.session != nil
 }
 
-// listWarmClients lists the warm clients, and reports whether all wanted ones are among them.
+// listWarmClients returns the warm clients, and reports whether they include
+// all wanted clients.
 func (in *incoming) listWarmClients(wanted [][]byte) (clients [][]byte, all bool) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -296,8 +300,8 @@ func (t *Target) AwaitWarm(ctx context.Context, req *wire.WarmReq) (*wire.WarmRe
 
 // carried describes the state that a pivot carried in addition to the row.
 type carried struct {
-	gap          bool   // the session's live state did not come with it
-	streamsSince uint64 // as in activation; 0: byte streams did not come with it
+	gap          bool   // the session's live state was lost in the move
+	streamsSince uint64 // see activation.streamsSince; 0 if the move carried no byte streams
 }
 
 // handlePivotResult handles the result of CommitPivot. s.mu is held.
@@ -376,7 +380,7 @@ func (s *session) attachWarmClients(warm map[string]*warmClient, gap bool) {
 		}
 		s.addClient(c.att)
 		if g := c.att.grant; !s.act.matchesGrant(client, g) || !s.w.access.isGrantValid(s.id, g) {
-			s.removeClient(client) // its next attach gets the reason
+			s.removeClient(client) // the client attaches again, and then gets the reason for the refusal
 			continue
 		}
 		c.att.setNumber(s.act.epoch, number)
@@ -455,7 +459,9 @@ func (t *Target) rejectIfMigrationEnded(id uint64) {
 			t.rejectIncoming(in, wire.Code_MIGRATION_ENDED)
 		}
 	case wire.Phase_PHASE_UNSPECIFIED:
-		if past && !in.hasPivotInFlight() { // ended, and forgotten since
+		// If the state machine is past the migration's entry and has no record of it, the
+		// migration has ended and its record was deleted.
+		if past && !in.hasPivotInFlight() {
 			t.rejectIncoming(in, wire.Code_MIGRATION_ENDED)
 		}
 	}

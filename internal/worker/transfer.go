@@ -36,7 +36,7 @@ type outgoingTransfer struct {
 	answers    chan transferResult // buffers all calls in flight, so that sending never blocks
 	underway   int
 	progressAt time.Duration // when the target last acknowledged new bytes
-	cut        error         // a call failed: nothing is sent until all calls have returned
+	cut        error         // error of a failed call; while it is set, no further chunk is sent
 	// late is closed after watchLogAfter. From then on, changed is closed when
 	// the local state machine advances.
 	late, changed <-chan struct{}

@@ -33,8 +33,8 @@ type overlay struct {
 	base  *btree.Map[string, []byte]
 	kept  map[string]buffered // writes of the batch's finished requests; nil for a single request
 	own   map[string]buffered // writes of the running request
-	bytes int                 // of the state, with kept and own
-	next  int                 // bytes before own
+	bytes int                 // size of the state, including the writes in kept and own
+	next  int                 // size of the state without the writes in own
 }
 
 type buffered struct {
@@ -131,7 +131,7 @@ type Tx struct {
 	fence  Fence
 	pushes [][]byte
 	pushed int            // bytes of pushes
-	delta  []*wire.Change // set by keep
+	delta  []*wire.Change // the request's writes, sorted by key; set by keepWrites
 	alarms []*wire.AlarmChange
 }
 
@@ -333,7 +333,7 @@ func (tx *Tx) changes() []*wire.Change { return tx.delta }
 // View is a query's view of its session: one immutable version of the state.
 type View struct {
 	state *btree.Map[string, []byte]
-	tx    *Tx // instead of state, when the query runs among calls of its client
+	tx    *Tx // set instead of state if the client sent the query as a call
 	fence Fence
 	// For Context.
 	w      *Worker

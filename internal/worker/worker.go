@@ -139,7 +139,7 @@ type Worker struct {
 
 	// incarnation is the current one, 0 while not registered.
 	incarnation atomic.Uint64
-	numbers     atomic.Uint64 // attachment numbers, rising for the process
+	numbers     atomic.Uint64 // the last attachment number that this process has assigned
 
 	mu       sync.RWMutex
 	sessions map[string]*session
@@ -245,13 +245,16 @@ func (w *Worker) Serve(link Link, first *wire.ClientFrame, who Admission) {
 	default:
 		link.Bye(wire.Code_BAD_REQUEST, "a stream begins with open, attach or stream")
 	}
-	if att != nil { // called here to keep the stack small: there may be many clients
+	// Frames are served here, not in the functions above, to keep the goroutine's
+	// stack small: there may be many clients.
+	if att != nil {
 		w.serveFrames(att, session)
 		w.detachClient(att, session)
 	}
 }
 
-// serveAttach serves a stream that begins with an AttachReq. It returns nil if the stream has ended.
+// serveAttach serves a stream that begins with an AttachReq. It returns nil if the stream
+// has ended.
 func (w *Worker) serveAttach(link Link, f *wire.AttachReq, who Admission) *attachment {
 	f.Grant = who.Grant // overwrite any grant that the client sent
 	if len(f.GetToken()) > 0 {
@@ -296,6 +299,9 @@ func (w *Worker) Observe(events []store.Event) {
 	w.changed.wakeAll()
 }
 
+// handleRestore checks all sessions, clients and migrations against the local
+// state machine after it was restored from a snapshot, which reports no
+// individual events.
 func (w *Worker) handleRestore() {
 	w.mu.RLock()
 	ids := make([]string, 0, len(w.sessions))
@@ -327,8 +333,9 @@ func (w *Worker) handleRestore() {
 	w.fenceIfIncarnationEnded(w.Incarnation())
 }
 
-// fenceIfIncarnationEnded ends the incarnation if the local state machine knows that it is
-// over. If that lags, its own event will do it.
+// fenceIfIncarnationEnded fences incarnation n if the local state machine shows
+// that it has ended. If the state machine lags, the check runs again when the
+// fence is applied.
 func (w *Worker) fenceIfIncarnationEnded(n uint64) {
 	if n == 0 {
 		return
@@ -365,7 +372,9 @@ func (w *Worker) deactivateIfEpochOver(id string) {
 			return
 		}
 		if code := st.Location(id).GetGone(); code == wire.Code_SESSION_CLOSED || code == wire.Code_SESSION_EXPIRED {
-			gone = code // committed, and newer than the activation: as good as a barrier
+			// The session's end is committed and newer than the activation, so its code can be
+			// reported without consulting the leader.
+			gone = code
 		}
 	})
 	s.mu.Lock()
