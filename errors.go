@@ -13,6 +13,9 @@ import (
 type Error struct {
 	Code    Code
 	Message string // for people
+	// Leader is the leader's management address, if a node that does not lead refused a
+	// request of package admin and knows the address.
+	Leader string
 	// Cause is the underlying error in this process, for example an *os.PathError, or nil.
 	// It is not sent over the network.
 	Cause error
@@ -22,14 +25,14 @@ func init() {
 	wire.AsPublic = func(e *wire.Error, target any) bool {
 		t, ok := target.(**Error)
 		if ok {
-			*t = &Error{Code: Code(e.Code), Message: e.Message, Cause: e.Cause}
+			*t = &Error{Code: Code(e.Code), Message: e.Message, Leader: e.Leader, Cause: e.Cause}
 		}
 		return ok
 	}
 }
 
 func (e *Error) internal() *wire.Error {
-	return &wire.Error{Code: wire.Code(e.Code), Message: e.Message, Cause: e.Cause}
+	return &wire.Error{Code: wire.Code(e.Code), Message: e.Message, Leader: e.Leader, Cause: e.Cause}
 }
 
 // Error returns the name of the code and the message.

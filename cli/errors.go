@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 
+	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/demo"
-	"github.com/baton-cluster/baton/internal/wire"
 )
 
 // Exit codes. Scripts rely on them, so they must not change.
@@ -29,8 +29,8 @@ func (e usageError) Unwrap() error { return e.error }
 // toUsageError converts a bad_request error, which means an invalid setting, to a usage error of
 // command. It returns other errors unchanged.
 func toUsageError(err error, command string) error {
-	var typed *wire.Error
-	if errors.As(err, &typed) && typed.Code.Label() == "bad_request" {
+	var typed *baton.Error
+	if errors.As(err, &typed) && typed.Code.String() == "bad_request" {
 		return usageError{errors.New(typed.Message), command}
 	}
 	return err
@@ -55,7 +55,7 @@ func exitCode(err error) int {
 		local localError
 		lab   demo.LocalError
 		found violation
-		typed *wire.Error
+		typed *baton.Error
 	)
 	switch {
 	case err == nil:
@@ -67,7 +67,7 @@ func exitCode(err error) int {
 	case errors.As(err, &local), errors.As(err, &lab):
 		return exitFailed
 	case errors.As(err, &typed):
-		switch typed.Code.Label() {
+		switch typed.Code.String() {
 		case "unavailable", "not_leader", "deadline_exceeded":
 			return exitNoCluster
 		case "internal":
@@ -107,13 +107,13 @@ type errorJSON struct {
 // toErrorJSON converts an error with the exit code code to the object that --json prints.
 func toErrorJSON(err error, code int) errorJSON {
 	var out errorJSON
-	var typed *wire.Error
+	var typed *baton.Error
 	out.Error.Message = err.Error()
 	switch {
 	case code == exitUsage:
 		out.Error.Code = "usage"
 	case errors.As(err, &typed):
-		out.Error.Code = typed.Code.Label()
+		out.Error.Code = typed.Code.String()
 		out.Error.Message = typed.Message
 		out.Error.Retryable = typed.Code.Retryable()
 		out.Error.Leader = typed.Leader
