@@ -43,8 +43,16 @@ const (
 	CodeUnknownMethod    = Code(wire.Code_UNKNOWN_METHOD)
 	CodeNotReadOnly      = Code(wire.Code_NOT_READ_ONLY)
 	CodeCancelled        = Code(wire.Code_CANCELLED)
+	CodeBadPayload       = Code(wire.Code_BAD_PAYLOAD)
+	CodeHandlerTimeout   = Code(wire.Code_HANDLER_TIMEOUT)
+
+	// A task cannot start or continue.
+	CodeTaskRunning    = Code(wire.Code_TASK_RUNNING)
+	CodeTaskSuperseded = Code(wire.Code_TASK_SUPERSEDED)
+	CodeTaskLost       = Code(wire.Code_TASK_LOST)
 
 	// The request is invalid, or exceeds a limit.
+	CodeInboxFull      = Code(wire.Code_INBOX_FULL)
 	CodeBadRequest     = Code(wire.Code_BAD_REQUEST)
 	CodeBadSessionID   = Code(wire.Code_BAD_SESSION_ID)
 	CodeBadKey         = Code(wire.Code_BAD_KEY)

@@ -53,6 +53,8 @@ func (machine) FollowersAwait(cmd *wire.Command, forwarded bool) bool {
 		return true
 	case *wire.Command_Tick:
 		return forwarded // a follower's barrier
+	case *wire.Command_Write:
+		return len(cmd.Write.GetSends()) > 0 || cmd.Write.GetDelivery().GetFailure() != wire.Code_OK // for the receiver's owner
 	case *wire.Command_KeyWrite:
 		return slices.ContainsFunc(cmd.KeyWrite.GetOps(), isPublish) // every node may have subscribers
 	}

@@ -17,13 +17,44 @@ type alarm struct {
 	dueUS   uint64
 	payload []byte
 	set     uint64
-	sum     uint64
+	state   []byte // opaque
+	// runner and token identify the running attempt of a task. token is 0 if there is none.
+	runner owner
+	token  uint64
+	sum    uint64
 }
 
-func (a *alarm) size() int { return EntryBytes(a.name, a.payload) }
+func (a *alarm) size() int { return AlarmBytes(a.name, a.payload, a.state) }
+
+// AlarmStateFreeBytes of an alarm's state are not charged, so that recording a failure is never
+// refused for lack of space (S9).
+const AlarmStateFreeBytes = 384
+
+// AlarmBytes returns the bytes that an alarm counts towards wire.StateBytesMax and the byte budget.
+func AlarmBytes(name string, payload, state []byte) int {
+	return EntryBytes(name, payload) + max(0, len(state)-AlarmStateFreeBytes)
+}
 
 func (a *alarm) proto() *wire.Alarm {
-	return &wire.Alarm{Name: a.name, DueUs: a.dueUS, Payload: a.payload, Set: a.set}
+	p := &wire.Alarm{Name: a.name, DueUs: a.dueUS, Payload: a.payload, Set: a.set, State: a.state}
+	if a.token != 0 {
+		p.Attempt = &wire.Attempt{Runner: a.runner.proto(), Token: a.token}
+	}
+	return p
+}
+
+// alarmOf returns the alarm that a change sets, without its time. r is the row before the Write.
+func (r *row) alarmOf(c *wire.AlarmChange) alarm {
+	a := alarm{name: c.GetName(), payload: c.GetPayload(), state: c.GetState(), runner: ownerOf(c.GetAttempt().GetRunner()), token: c.GetAttempt().GetToken()}
+	if i, ok := r.findAlarm(a.name); ok && c.GetKeepPayload() {
+		a.payload = r.alarms[i].payload
+	}
+	return a
+}
+
+// AlarmDueUS returns the log time at which the alarm is due that c sets at log time nowUS.
+func AlarmDueUS(c *wire.AlarmChange, nowUS uint64) uint64 {
+	return cmp.Or(c.GetDueUs(), saturatingAdd(max(nowUS, 1), c.GetAfterUs()))
 }
 
 func (r *row) findAlarm(name string) (int, bool) {
@@ -61,13 +92,18 @@ func (r *row) dropAlarm(name string) {
 
 // setAlarms applies a Write's alarm changes, and starts or stops the TTL accordingly.
 func (s *Store) setAlarms(r *row, ran *wire.Alarm, changes []*wire.AlarmChange) {
+	set := make([]alarm, len(changes))
+	for i, c := range changes {
+		set[i] = r.alarmOf(c)
+		set[i].dueUS, set[i].set = AlarmDueUS(c, s.timeUS), s.position
+	}
 	if ran != nil {
 		r.dropAlarm(ran.GetName())
 	}
-	for _, c := range changes {
+	for i, c := range changes {
 		r.dropAlarm(c.GetName())
 		if !c.GetCancel() {
-			r.addAlarm(&s.h, alarm{name: c.GetName(), dueUS: saturatingAdd(max(s.timeUS, 1), c.GetAfterUs()), payload: c.GetPayload(), set: s.position})
+			r.addAlarm(&s.h, set[i])
 		}
 	}
 	if r.hasClientOrAlarm() == (r.expiresUS != 0) {
@@ -85,7 +121,8 @@ func (r *row) alarmGrowth(ran *wire.Alarm, changes []*wire.AlarmChange) (count, 
 	for _, c := range changes {
 		after[c.GetName()] = 0
 		if !c.GetCancel() {
-			after[c.GetName()] = EntryBytes(c.GetName(), c.GetPayload())
+			a := r.alarmOf(c)
+			after[c.GetName()] = a.size()
 		}
 	}
 	for name, size := range after { // sums: order does not matter
@@ -111,7 +148,7 @@ func checkAlarms(changes []*wire.AlarmChange) wire.Code {
 			return wire.Code_BAD_KEY
 		case len(c.GetPayload()) > wire.ValueBytesMax:
 			return wire.Code_VALUE_TOO_LARGE
-		case c.GetAfterUs() > uint64(wire.TTLMax/time.Microsecond):
+		case c.GetAfterUs() > uint64(wire.AlarmDelayMax/time.Microsecond), c.GetAttempt() != nil && c.GetAttempt().GetToken() == 0:
 			return wire.Code_BAD_REQUEST
 		}
 	}
@@ -123,24 +160,26 @@ func (r *row) loadAlarms(h *hasher, list []*wire.Alarm) error {
 		if p.GetName() == "" || i > 0 && p.GetName() <= list[i-1].GetName() || len(list) > wire.AlarmsMax {
 			return errContentf("alarms out of order, or too many")
 		}
-		r.addAlarm(h, alarm{name: p.GetName(), dueUS: p.GetDueUs(), payload: p.GetPayload(), set: p.GetSet()})
+		r.addAlarm(h, alarm{
+			name: p.GetName(), dueUS: p.GetDueUs(), payload: p.GetPayload(), set: p.GetSet(),
+			state: p.GetState(), runner: ownerOf(p.GetAttempt().GetRunner()), token: p.GetAttempt().GetToken(),
+		})
 	}
 	return nil
 }
 
-// DueAlarms returns up to limit sessions of an owner with an alarm that is due at or
-// before a log time, the most urgent first.
-func (s *Store) DueAlarms(o *wire.Owner, untilUS uint64, limit int) (list []Summary) {
+// DueAlarms returns the ids of an owner's sessions with an alarm that is due at or before a log
+// time, the most urgent first.
+func (s *Store) DueAlarms(o *wire.Owner, untilUS uint64) (ids []string) {
 	g := s.byOwner[ownerOf(o)]
 	if g == nil {
 		return nil
 	}
 	g.alarms.Scan(func(d deadline) bool {
-		if d.us > untilUS || len(list) >= limit {
-			return false
+		if d.us <= untilUS {
+			ids = append(ids, d.id)
 		}
-		list = append(list, s.summary(s.row(d.id)))
-		return true
+		return d.us <= untilUS
 	})
-	return list
+	return ids
 }

@@ -85,20 +85,11 @@ func TestDueAlarms(t *testing.T) {
 			c.GetWrite().Alarms = []*wire.AlarmChange{{Name: "later", AfterUs: ttl}, {Name: "a", AfterUs: after * second}}
 		}))
 	}
-	due := func(worker string, after uint64, limit int) []string {
-		var found []string
-		for _, sum := range h.s.DueAlarms(h.owner(worker), h.time+after*second, limit) {
-			found = append(found, sum.ID)
-		}
-		return found
-	}
-	if got := due("w1", 25, 9); !slices.Equal(got, []string{"s1", "s2"}) {
+	due := func(worker string, after uint64) []string { return h.s.DueAlarms(h.owner(worker), h.time+after*second) }
+	if got := due("w1", 25); !slices.Equal(got, []string{"s1", "s2"}) {
 		t.Errorf("due at w1: %v", got)
 	}
-	if got := due("w1", 60, 1); !slices.Equal(got, []string{"s1"}) {
-		t.Errorf("the first: %v", got)
-	}
-	if got := due("w2", 60, 9); len(got) != 0 {
+	if got := due("w2", 60); len(got) != 0 {
 		t.Errorf("due at w2: %v", got)
 	}
 }

@@ -48,11 +48,12 @@ func (c *closed) chargedBytes() uint64 {
 }
 
 // endSession removes a session's row, aborts its migration, lifts its session-wide
-// revocation, and records why it ended (H5, S10).
+// revocation, returns its messages, and records why it ended (H5, S10).
 func (s *Store) endSession(r *row, why wire.Code, note string) {
 	r = s.abortMigrationOf(r, note)
 	s.removeRow(r)
 	s.liftRevocation(r.id, "")
+	s.returnInbox(r.id, why)
 	s.addClosed(&closed{
 		session: r.id,
 		nonce:   string(r.nonce),

@@ -70,6 +70,13 @@ func (a *alarm) appendProto(b []byte, field protowire.Number) []byte {
 	b = appendUint(b, 2, a.dueUS)
 	b = appendRaw(b, 3, a.payload)
 	b = appendUint(b, 4, a.set)
+	b = appendRaw(b, 5, a.state)
+	if a.token != 0 {
+		var attempt int
+		b, attempt = openMessage(b, 6)
+		b = a.runner.appendProto(b, 1)
+		b = closeMessage(appendUint(b, 2, a.token), attempt)
+	}
 	return closeMessage(b, at)
 }
 

@@ -33,6 +33,7 @@ const (
 	tagAct
 	tagAlarm
 	tagRevocation
+	tagMessage
 )
 
 // hasher collects the fields of one part. Strings and byte slices are hashed separately
@@ -253,6 +254,24 @@ func (h *hasher) hashAlarm(r *row, a *alarm) uint64 {
 	h.addUint64(a.dueUS)
 	h.addBytes(a.payload)
 	h.addUint64(a.set)
+	if len(a.state) > 0 || a.token != 0 { // optional: see hasher.hashWorker
+		h.addBytes(a.state)
+		h.addString(a.runner.worker)
+		h.addUint64(a.runner.incarnation)
+		h.addUint64(a.token)
+	}
+	return h.sum()
+}
+
+func (h *hasher) hashMessage(m *message) uint64 {
+	h.start(tagMessage, m.id)
+	h.addString(m.from)
+	h.addUint64(m.fromEpoch)
+	h.addString(m.to)
+	h.addString(m.method)
+	h.addBytes(m.payload)
+	h.addUint64(uint64(m.failure))
+	h.addString(m.failureText)
 	return h.sum()
 }
 

@@ -38,6 +38,7 @@ type indexes struct {
 	idle *btree.BTreeG[idleSession]
 	// lapsing orders the revocations that expire by their expiry time.
 	lapsing *btree.BTreeG[*revocation]
+	runners runnerIndex
 }
 
 // ownerIndex holds the sessions of one incarnation. awake is the subset with a client
@@ -88,6 +89,7 @@ func newIndexes() indexes {
 	opts := btree.Options{NoLocks: true}
 	return indexes{
 		byOwner:      map[owner]*ownerIndex{},
+		runners:      runnerIndex{},
 		usage:        map[uint64]usage{},
 		expiry:       btree.NewBTreeGOptions(lessDeadline, opts),
 		begun:        btree.NewBTreeGOptions(lessMigrationTime, opts),
@@ -113,10 +115,11 @@ type rowKeys struct {
 	bytes    uint64
 	hash     uint64
 	idle     idleKey
+	runners  []owner
 }
 
 func indexKeysOf(r *row) rowKeys {
-	return rowKeys{r.owner, r.expiresUS, r.hasAttachedClient(), r.nextAlarmUS(), r.bytes, r.hash, idleKeyOf(r)}
+	return rowKeys{r.owner, r.expiresUS, r.hasAttachedClient(), r.nextAlarmUS(), r.bytes, r.hash, idleKeyOf(r), r.taskRunners()}
 }
 
 // beginRowEdit returns a modifiable version of r, and the keys to pass to commit. The first
@@ -142,6 +145,7 @@ func (s *Store) endRowEdit(r *row, old rowKeys) {
 	s.sum ^= old.hash ^ r.hash
 	s.used += r.bytes - old.bytes
 	now := indexKeysOf(r)
+	s.runners.update(r.id, old.runners, now.runners)
 	if now.bytes != old.bytes || now.attached != old.attached {
 		s.addUsage(r, 0, int64(now.bytes-old.bytes), asInt(now.attached)-asInt(old.attached))
 	}
@@ -180,6 +184,7 @@ func (s *Store) addRowWithoutExpiry(r *row) (id string) {
 	s.addUsage(r, 1, int64(r.bytes), asInt(r.hasAttachedClient()))
 	id = s.storeRow(r)
 	s.indexSession(id, indexKeysOf(r))
+	s.runners.update(id, nil, r.taskRunners())
 	return id
 }
 
@@ -193,6 +198,7 @@ func (s *Store) removeRow(r *row) {
 	s.addUsage(r, -1, -int64(r.bytes), -asInt(r.hasAttachedClient()))
 	s.sessions.Delete(slot{live: r})
 	keys := indexKeysOf(r)
+	s.runners.update(r.id, keys.runners, nil)
 	s.unindexSession(r.id, keys)
 	s.unindexExpiry(r.id, keys)
 }

@@ -95,6 +95,13 @@ func checkInvariants(t fataler, s *Store) {
 		fresh.addRevocation(revocationOf(v.proto()))
 		return true
 	})
+	s.messages.table.Scan(func(m *message) bool {
+		if s.row(m.inbox) == nil {
+			t.Fatalf("message %d waits for a session that has ended", m.id)
+		}
+		fresh.addMessage(messageOf(m.proto()))
+		return true
+	})
 	if keys, ok := loadKeyring(s.Keyring()); !ok || len(keys) != len(s.keys) {
 		t.Fatalf("the key ring could not be loaded: %v", s.Keyring())
 	}
@@ -197,6 +204,7 @@ func dumpIndexes(s *Store) []string {
 	lines = append(lines, fmt.Sprintf("expiry %v", s.expiry.Items()))
 	lines = append(lines, fmt.Sprintf("begun %v open %v ended %v", s.begun.Items(), s.open.Items(), s.ended.Items()))
 	lines = append(lines, fmt.Sprintf("usage %v idle %v lapsing %d", s.usage, s.idle.Items(), s.lapsing.Len()))
+	lines = append(lines, fmt.Sprintf("runners %v queues %v", s.runners, s.messages.sizes))
 	lines = append(lines, fmt.Sprintf("nonces %v", s.nonces))
 	lines = append(lines, fmt.Sprintf("open jobs %v nonces %v", s.openJobs.Items(), s.jobNonces))
 	s.closedExpiry.Scan(func(c *closed) bool {

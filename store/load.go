@@ -57,6 +57,7 @@ const (
 	sectionClosed
 	sectionJobs
 	sectionRevocations
+	sectionMessages
 	sectionKeyWriters
 	sectionKeyHistory
 	sectionKeys
@@ -129,6 +130,8 @@ func (l *loader) loadRecord(rec *wire.SnapshotRecord) error {
 		return l.loadJob(k.Job)
 	case *wire.SnapshotRecord_Revocation:
 		return l.loadRevocation(k.Revocation)
+	case *wire.SnapshotRecord_Message:
+		return l.loadMessage(k.Message)
 	case *wire.SnapshotRecord_KeyWriter:
 		if err := l.checkOrder(sectionKeyWriters, "", k.KeyWriter.GetId()); err != nil {
 			return err

@@ -151,6 +151,10 @@ func (r *row) pack(b []byte, n *names) []byte {
 		b = binary.AppendUvarint(b, a.dueUS)
 		b = appendBytes(b, a.payload)
 		b = binary.AppendUvarint(b, a.set)
+		b = appendBytes(b, a.state)
+		if b = binary.AppendUvarint(b, a.token); a.token != 0 {
+			b = n.appendOwner(b, a.runner)
+		}
 	}
 	return b
 }
@@ -352,6 +356,9 @@ func (r *row) unpack(u unpacker) {
 	for i := range r.alarms {
 		a := &r.alarms[i]
 		a.name, a.dueUS, a.payload, a.set = u.string(), u.uint(), u.bytes(), u.uint()
+		if a.state, a.token, a.runner = u.bytes(), u.uint(), (owner{}); a.token != 0 {
+			a.runner = u.owner()
+		}
 		r.stateBytes += a.size()
 	}
 	r.chargeBytes(r.stateBytes)

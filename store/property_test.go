@@ -178,7 +178,7 @@ func (g *generator) command() *wire.Command {
 	client := []byte(g.pick("client", "c1", "c1", "c2", "c3"))
 	worker := g.pick("worker", "w1", "w2", "w3")
 	kind := g.pick("kind", "open", "attach", "attach", "detach", "claim", "write", "write", "write", "write", "cancel", "ack",
-		"close", "assign", "assign", "expire", "begin", "begin", "pivot", "pivot", "abort", "end", "register", "fence", "remove", "lease", "state", "marker", "drain", "rebalance", "update job", "end job", "rotate", "join token", "limits", "act", "level", "alarm", "alarm", "run", "run", "open", "revoke", "lift", "secret")
+		"close", "assign", "assign", "expire", "begin", "begin", "pivot", "pivot", "abort", "end", "register", "fence", "remove", "lease", "state", "marker", "drain", "rebalance", "update job", "end job", "rotate", "join token", "limits", "act", "level", "alarm", "alarm", "deliver", "deliver", "run", "run", "open", "revoke", "lift", "secret")
 	switch kind {
 	case "open":
 		return &wire.Command{Kind: &wire.Command_Open{Open: &wire.OpenSession{
@@ -383,6 +383,9 @@ func (g *generator) clientCommand(kind, id string, epoch uint64, o *wire.Owner, 
 	if kind == "alarm" {
 		return g.alarmCommand(id, epoch, o, r)
 	}
+	if kind == "deliver" {
+		return g.deliveryCommand(id, epoch, o)
+	}
 	win := (*twinRow)(r).window(client)
 	prev := win.GetLast()
 	seq := prev + 1 + g.number("skip", 1)
@@ -421,12 +424,15 @@ func (g *generator) clientCommand(kind, id string, epoch uint64, o *wire.Owner, 
 	for range g.number("pushes", 3) / 2 {
 		w.Pushes = append(w.Pushes, []byte("push"))
 	}
-	w.Alarms = g.alarms()
+	w.Alarms, w.Sends, w.Follows = g.alarms(), g.sends(), g.rarely("follows")
 	if rapid.IntRange(0, 3).Draw(g.t, "from a node") == 0 {
 		w.Caller, w.Client, w.PushAck = g.owner(g.pick("caller", "w1", "w2")), nil, 0
 		w.Seq = 1 + g.number("call", 8)
 		w.Ack = min(w.Seq, g.number("acknowledged", 8))
 		w.Reply.Seq = w.Seq
+		if rapid.Bool().Draw(g.t, "report") {
+			w.Report = &wire.AttemptRef{Alarm: g.pick("task", "a", "b"), Token: g.number("token", 2)}
+		}
 	}
 	w.Digest = wire.Digest(w)
 	return &wire.Command{Kind: &wire.Command_Write{Write: w}}
@@ -435,12 +441,41 @@ func (g *generator) clientCommand(kind, id string, epoch uint64, o *wire.Owner, 
 // alarms draws a handler's alarm changes.
 func (g *generator) alarms() (list []*wire.AlarmChange) {
 	for range g.number("alarms", 4) / 2 {
-		list = append(list, &wire.AlarmChange{
+		c := &wire.AlarmChange{
 			Name: g.pick("alarm", "a", "b", "c"), AfterUs: g.number("after", 20*second), Payload: []byte(g.pick("payload", "", "x")),
-			Cancel: g.rarely("cancelled"),
-		})
+			Cancel: g.rarely("cancelled"), KeepPayload: g.rarely("same payload"), State: make([]byte, 200*g.number("state", 2)),
+		}
+		if g.rarely("log time") {
+			c.DueUs = g.time + second
+		}
+		if token := g.number("token", 2); token != 0 {
+			c.Attempt = &wire.Attempt{Runner: g.owner(g.pick("runner", "w1", "w2")), Token: token}
+		}
+		list = append(list, c)
 	}
 	return list
+}
+
+// sends draws a handler's messages.
+func (g *generator) sends() (list []*wire.Message) {
+	for range g.number("messages", 2) {
+		list = append(list, &wire.Message{To: g.pick("receiver", "a", "b", "c"), Method: "m", Payload: []byte(g.pick("payload", "", "x"))})
+	}
+	return list
+}
+
+// deliveryCommand is the outcome of a message's handler, sometimes out of order.
+func (g *generator) deliveryCommand(id string, epoch uint64, o *wire.Owner) *wire.Command {
+	d := &wire.Delivery{Id: 1}
+	if inbox := g.s.Inbox(id, 0, 2); len(inbox) > 0 {
+		d.Id = inbox[g.number("which", uint64(len(inbox)-1))].Id - g.number("an earlier message", 3)/3
+	}
+	if rapid.Bool().Draw(g.t, "fails") {
+		d.Failure, d.FailureText = wire.Code_HANDLER_ERROR, "why"
+	}
+	w := &wire.Write{Session: id, Epoch: epoch, Owner: o, Delivery: d, Sends: g.sends(), Changes: []*wire.Change{put("a", "by the message")}}
+	w.Digest = wire.Digest(w)
+	return &wire.Command{Kind: &wire.Command_Write{Write: w}}
 }
 
 // alarmCommand is the outcome of an alarm's handler, sometimes of one that has run before.

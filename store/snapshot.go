@@ -21,6 +21,7 @@ type Snapshot struct {
 	closed      *btree.BTreeG[*closed]
 	jobs        *btree.BTreeG[*job]
 	revocations *btree.BTreeG[*revocation]
+	messages    *btree.BTreeG[*message]
 	space       *keyspace.Table
 }
 
@@ -39,6 +40,7 @@ func (s *Store) Snapshot() *Snapshot {
 		closed:      s.closed.Copy(),
 		jobs:        s.jobs.Copy(),
 		revocations: s.revocations.Copy(),
+		messages:    s.messages.table.Copy(),
 		space:       s.space.Snapshot(),
 	}
 }
@@ -47,7 +49,7 @@ func (s *Store) Snapshot() *Snapshot {
 func (p *Snapshot) Index() uint64 { return p.index }
 
 // WriteRecords streams the snapshot as encoded wire.SnapshotRecords: the cluster; then
-// workers, sessions, migrations, closed records, jobs and revocations, each sorted by
+// workers, sessions, migrations, closed records, jobs, revocations and messages, each sorted by
 // key; then the keyspace's writers, history and keys; then SnapshotEnd. It stops at
 // write's first error and returns it. A record is valid until write returns.
 func (p *Snapshot) WriteRecords(write func(record []byte) error) error {
@@ -71,6 +73,9 @@ func (p *Snapshot) WriteRecords(write func(record []byte) error) error {
 	})
 	p.revocations.Scan(func(v *revocation) bool {
 		return w.writeRecord(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Revocation{Revocation: v.proto()}})
+	})
+	p.messages.Scan(func(m *message) bool {
+		return w.writeRecord(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Message{Message: m.proto()}})
 	})
 	for k := range p.space.Writers() {
 		w.writeRecord(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_KeyWriter{KeyWriter: k}})

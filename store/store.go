@@ -41,12 +41,12 @@ type Store struct {
 	// assignAfterUS is the log time before which a recovered cluster gives no session
 	// an owner, or 0; see RecoverAsNewCluster.
 	assignAfterUS uint64
-	// epochs is the counter behind epochs and incarnations. Invariant: it only
+	// epochs is the counter behind epochs, incarnations and the ids of messages. Invariant: it only
 	// rises, and no epoch or incarnation in the tables is above it (S1).
 	epochs   uint64
 	index    uint64
 	position uint64
-	// used is the total of the bytes charged for session rows and closed records.
+	// used is the total of the bytes charged for session rows, closed records and messages.
 	used uint64
 	// keys is the keyring, sorted by generation. It is immutable: each change makes a
 	// new slice.
@@ -68,6 +68,7 @@ type Store struct {
 	jobs       *btree.BTreeG[*job]
 	// revocations are not charged to the byte budget: a full cluster must be able to revoke.
 	revocations *btree.BTreeG[*revocation]
+	messages    messages
 	// space holds the keys of Redis clients. It keeps its own hash and byte count,
 	// which are not part of sum or used.
 	space    *keyspace.Table
@@ -102,6 +103,7 @@ func New() *Store {
 		closed:      btree.NewBTreeGOptions(lessClosed, opts),
 		jobs:        btree.NewBTreeGOptions(lessJob, opts),
 		revocations: btree.NewBTreeGOptions(lessRevocation, opts),
+		messages:    newMessages(),
 		space:       keyspace.New(),
 		indexes:     newIndexes(),
 	}
@@ -130,6 +132,8 @@ const (
 	EventKeys
 	// EventAccess: access to Session, or of Identity, or both, was revoked.
 	EventAccess
+	// EventMessage: a message was added to the inbox of Session.
+	EventMessage
 )
 
 // Event notifies subscribers that part of the state changed and should be read again.

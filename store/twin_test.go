@@ -25,6 +25,7 @@ type twin struct {
 	closed      map[string]*wire.Closed // by session NUL nonce
 	jobs        map[uint64]*wire.Job
 	revocations map[string]*wire.Revocation // by session NUL identity
+	messages    []*wire.Message             // by id
 }
 
 func newTwin() *twin {
@@ -83,9 +84,12 @@ func (w *twin) account() {
 			r.Bytes += uint64(len(p.Payload) + 64)
 		}
 		for _, a := range r.Alarms {
-			r.Bytes += uint64(len(a.Name) + len(a.Payload) + 64)
+			r.Bytes += uint64(len(a.Name) + len(a.Payload) + max(0, len(a.State)-384) + 64)
 		}
 		w.cluster.BytesUsed += r.Bytes
+	}
+	for _, m := range w.messages {
+		w.cluster.BytesUsed += uint64(len(m.Payload) + 1024)
 	}
 	for _, c := range w.closed {
 		w.cluster.BytesUsed += uint64(len(c.Session) + len(c.Nonce) + 64)
@@ -111,6 +115,11 @@ func (w *twin) dump() []*wire.SnapshotRecord {
 	}
 	for _, k := range slices.Sorted(maps.Keys(w.revocations)) {
 		list = append(list, &wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Revocation{Revocation: w.revocations[k]}})
+	}
+	for _, k := range slices.Sorted(maps.Keys(w.sessions)) {
+		for _, m := range w.inbox(k) {
+			list = append(list, &wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Message{Message: m}})
+		}
 	}
 	return list
 }
@@ -596,8 +605,15 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 		if i < 0 {
 			return &wire.Result{Duplicate: true}
 		}
-		if r.Alarms[i].DueUs > w.cluster.TimeUs {
+		if a := r.Alarms[i]; a.DueUs > w.cluster.TimeUs && (a.Attempt == nil || w.valid(a.Attempt.Runner)) {
 			return &wire.Result{Code: wire.Code_RETRY, TimeUs: w.cluster.TimeUs}
+		}
+	} else if c.Delivery != nil {
+		switch inbox := w.inbox(r.Id); {
+		case len(inbox) == 0 || inbox[0].Id > c.Delivery.Id:
+			return &wire.Result{Duplicate: true}
+		case inbox[0].Id < c.Delivery.Id:
+			return code(wire.Code_SEQ_MISMATCH)
 		}
 	} else if c.Caller != nil {
 		if !w.valid(c.Caller) {
@@ -613,6 +629,10 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 		switch {
 		case c.Seq < win.GetAck():
 			return code(wire.Code_REPLY_GONE)
+		case c.Report != nil && !slices.ContainsFunc(r.Alarms, func(a *wire.Alarm) bool {
+			return a.Name == c.Report.Alarm && a.Attempt != nil && a.Attempt.Token == c.Report.Token
+		}):
+			return code(wire.Code_TASK_SUPERSEDED)
 		case c.Ack > c.Seq:
 			return code(wire.Code_BAD_REQUEST)
 		}
@@ -627,13 +647,17 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 			return code(wire.Code_BAD_REQUEST)
 		}
 	}
+	if c.Follows && r.Change != w.cluster.Position-1 {
+		return code(wire.Code_SEQ_MISMATCH)
+	}
+	replies := c.Ran == nil && c.Delivery == nil
 	// Apply it to a copy and check the result.
 	old, oldUsed := proto.Clone(r).(*wire.SessionRow), w.cluster.BytesUsed
 	state := map[string][]byte{}
 	for _, s := range r.State {
 		state[s.Key] = s.Value
 	}
-	deletes := len(c.Changes) > 0 && len(c.Pushes) == 0 && len(c.Alarms) == 0
+	deletes := len(c.Changes) > 0 && len(c.Pushes) == 0 && len(c.Alarms) == 0 && len(c.Sends) == 0
 	for _, ch := range c.Changes {
 		if deletes = deletes && ch.Delete; ch.Delete {
 			delete(state, ch.Key)
@@ -650,9 +674,9 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 		r.Clients = append(r.Clients, &wire.ClientWindow{Client: c.Client})
 		slices.SortFunc(r.Clients, func(a, b *wire.ClientWindow) int { return bytes.Compare(a.Client, b.Client) })
 	}
-	if c.Ran == nil && (c.Caller == nil || len(r.Attachments) > 0) {
+	if replies && (c.Caller == nil || len(r.Attachments) > 0) {
 		w.received(r, c.Client, c.Ack, c.PushAck)
-	} else if c.Ran == nil {
+	} else if replies {
 		win := (*twinRow)(r).window(c.Client)
 		win.Ack = max(win.Ack, c.Ack)
 		win.Replies = slices.DeleteFunc(win.Replies, func(p *wire.CachedReply) bool { return p.Reply.Seq < win.Ack })
@@ -663,11 +687,11 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 		r.Outbox = append(r.Outbox, &wire.Push{Seq: r.PushNext, Payload: p})
 		r.PushNext++
 	}
-	if (r.Shared || c.Ran != nil || c.Caller != nil) && len(c.Pushes) > 0 {
+	if (r.Shared || !replies || c.Caller != nil) && len(c.Pushes) > 0 {
 		r.Outbox = r.Outbox[max(0, len(r.Outbox)-wire.OutboxMax):]
 	}
 	w.ring(r, c)
-	if c.Ran == nil {
+	if replies {
 		w.reply(r, c.Client, &wire.CachedReply{Reply: c.Reply, Digest: c.Digest})
 	}
 	undo := func(why wire.Code) *wire.Result {
@@ -677,11 +701,15 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 	switch {
 	case len(c.Pushes) > 0 && len(r.Outbox) > wire.OutboxMax:
 		return undo(wire.Code_OUTBOX_FULL)
-	case len((*twinRow)(r).window(c.Client).GetReplies()) > wire.RepliesMax && c.Ran == nil:
+	case len((*twinRow)(r).window(c.Client).GetReplies()) > wire.RepliesMax && replies:
 		return undo(wire.Code_REPLY_CACHE_FULL)
 	}
 	w.account()
-	if w.cluster.BytesUsed > oldUsed && w.cluster.BytesUsed > w.cluster.ByteBudget && !deletes {
+	used := w.cluster.BytesUsed
+	for _, m := range c.Sends {
+		used += uint64(len(m.Payload) + 1024)
+	}
+	if used > oldUsed && used > w.cluster.ByteBudget && !deletes {
 		return undo(wire.Code_BUDGET_EXCEEDED)
 	}
 	if w.cluster.BytesUsed > oldUsed && !deletes && w.overQuota(r.Identity, r.Address, 0, 0, r.Shared) {
@@ -690,6 +718,7 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 	if first {
 		w.dropPast(r)
 	}
+	w.exchange(r, c)
 	res := &wire.Result{Reply: c.Reply, Digest: c.Digest}
 	if len(c.Alarms) > 0 {
 		res.TimeUs = w.cluster.TimeUs
@@ -702,12 +731,19 @@ func (w *twin) ring(r *wire.SessionRow, c *wire.Write) {
 	drop := func(name string) {
 		r.Alarms = slices.DeleteFunc(r.Alarms, func(a *wire.Alarm) bool { return a.Name == name })
 	}
+	for _, a := range c.Alarms {
+		if i := slices.IndexFunc(r.Alarms, func(old *wire.Alarm) bool { return old.Name == a.Name }); i >= 0 && a.KeepPayload {
+			a.Payload = r.Alarms[i].Payload
+		}
+	}
 	if c.Ran != nil {
 		drop(c.Ran.Name)
 	}
 	for _, a := range c.Alarms {
 		if drop(a.Name); !a.Cancel {
-			r.Alarms = append(r.Alarms, &wire.Alarm{Name: a.Name, DueUs: max(w.cluster.TimeUs, 1) + a.AfterUs, Payload: a.Payload, Set: w.cluster.Position})
+			r.Alarms = append(r.Alarms, &wire.Alarm{
+				Name: a.Name, DueUs: cmp.Or(a.DueUs, max(w.cluster.TimeUs, 1)+a.AfterUs), Payload: a.Payload, Set: w.cluster.Position, State: a.State, Attempt: a.Attempt,
+			})
 		}
 	}
 	slices.SortFunc(r.Alarms, func(a, b *wire.Alarm) int { return cmp.Compare(a.Name, b.Name) })
@@ -781,6 +817,9 @@ func (w *twin) retire(r *wire.SessionRow, why wire.Code, note string) *wire.Resu
 	delete(w.revocations, r.Id+"\x00")
 	w.endOf(r, note)
 	delete(w.sessions, r.Id)
+	for _, m := range w.inbox(r.Id) {
+		w.removeMessage(m, why, "the receiver ended before the delivery")
+	}
 	w.closed[r.Id+"\x00"+string(r.OpenNonce)] = &wire.Closed{
 		Session: r.Id, Nonce: r.OpenNonce, Why: why, UntilUs: max(r.OpenDeadlineUs, w.cluster.TimeUs+60_000_000),
 	}

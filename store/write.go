@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -85,8 +86,16 @@ func (s *Store) applyWrite(c *wire.Write, res *wire.Result) {
 		s.applyAlarmWrite(c, res)
 		return
 	}
+	if c.GetDelivery() != nil {
+		s.applyDeliveryWrite(c, res)
+		return
+	}
 	r, w := s.findRowAndWindow(c, res)
 	if r == nil {
+		return
+	}
+	if c.GetReport() != nil && !r.isCurrentAttempt(c.GetReport()) {
+		res.Code = wire.Code_TASK_SUPERSEDED
 		return
 	}
 	if res.Code = checkWrite(c); res.Code != wire.Code_OK {
@@ -126,12 +135,18 @@ func (s *Store) applyAlarmWrite(c *wire.Write, res *wire.Result) {
 		res.Duplicate = true
 		return
 	}
-	if r.alarms[i].dueUS > s.timeUS { // the owner only estimates log time
+	if !s.isDue(&r.alarms[i]) { // the owner only estimates log time
 		res.Code, res.TimeUs = wire.Code_RETRY, s.timeUS
 		return
 	}
+	s.applyUnattendedWrite(r, c, res)
+}
+
+// applyUnattendedWrite applies a Write that has no caller and no reply. It reports whether the Write
+// was accepted.
+func (s *Store) applyUnattendedWrite(r *row, c *wire.Write, res *wire.Result) bool {
 	if res.Code = checkEffects(c); res.Code != wire.Code_OK {
-		return
+		return false
 	}
 	p, code := s.planEffects(r, c, r.pushSeqAckedByAttached())
 	if code == wire.Code_OK {
@@ -139,13 +154,14 @@ func (s *Store) applyAlarmWrite(c *wire.Write, res *wire.Result) {
 	}
 	if code != wire.Code_OK {
 		res.Code = code
-		return
+		return false
 	}
 	r, keys := s.beginRowEdit(r)
 	s.applyEffects(r, &p, c)
 	s.markChanged(r, res)
 	res.Digest, res.TimeUs = c.GetDigest(), s.logTimeIfAlarmsChange(c)
 	s.endRowEdit(r, keys)
+	return true
 }
 
 // logTimeIfAlarmsChange returns the current log time if the Write changes alarms, and 0 otherwise.
@@ -157,8 +173,9 @@ func (s *Store) logTimeIfAlarmsChange(c *wire.Write) uint64 {
 	return s.timeUS
 }
 
-// applyEffects applies a Write's planned changes to state, alarms and outbox.
+// applyEffects applies a Write's planned changes to state, alarms and outbox, and sends its messages.
 func (s *Store) applyEffects(r *row, p *writePlan, c *wire.Write) {
+	s.sendMessages(r, c.GetSends())
 	r.setEntries(&s.h, p.changes)
 	if c.GetRan() != nil || len(c.GetAlarms()) > 0 {
 		s.setAlarms(r, c.GetRan(), c.GetAlarms())
@@ -215,7 +232,7 @@ func checkEffects(c *wire.Write) wire.Code {
 			return wire.Code_VALUE_TOO_LARGE
 		}
 	}
-	return checkAlarms(c.GetAlarms())
+	return cmp.Or(checkAlarms(c.GetAlarms()), checkSends(c.GetSends()))
 }
 
 func (s *Store) planWrite(r *row, w *window, c *wire.Write) (writePlan, wire.Code) {
@@ -251,9 +268,13 @@ func (s *Store) planWrite(r *row, w *window, c *wire.Write) (writePlan, wire.Cod
 // checkBudgetAndQuota returns an error code if growing the row by grown bytes would exceed the
 // byte budget or a quota.
 func (s *Store) checkBudgetAndQuota(r *row, c *wire.Write, grown int) wire.Code {
+	sent := 0
+	for _, m := range c.GetSends() {
+		sent += messageCharge(m.GetPayload())
+	}
 	switch {
 	case deletesOnly(c):
-	case s.wouldExceedBudget(grown):
+	case s.wouldExceedBudget(grown + sent):
 		return wire.Code_BUDGET_EXCEEDED
 	case s.wouldExceedQuota(r, grown):
 		return wire.Code_QUOTA_EXCEEDED
@@ -265,6 +286,12 @@ func (s *Store) checkBudgetAndQuota(r *row, c *wire.Write, grown int) wire.Code 
 // have been received.
 func (s *Store) planEffects(r *row, c *wire.Write, floor uint64) (writePlan, wire.Code) {
 	p := writePlan{changes: lastChangePerKey(c.GetChanges()), floor: floor}
+	if c.GetFollows() && r.change != s.position-1 {
+		return p, wire.Code_SEQ_MISMATCH
+	}
+	if !s.messages.hasRoom(r.id, c.GetSends()) {
+		return p, wire.Code_INBOX_FULL
+	}
 	state := r.stateGrowth(p.changes)
 	if c.GetRan() != nil || len(c.GetAlarms()) > 0 {
 		alarms, bytes := r.alarmGrowth(c.GetRan(), c.GetAlarms())
@@ -309,7 +336,7 @@ func (s *Store) planEffects(r *row, c *wire.Write, floor uint64) (writePlan, wir
 // client's Write to a session that is not shared: it fails instead, because only that
 // client is behind.
 func mayDropPushes(r *row, c *wire.Write) bool {
-	return r.shared || c.GetRan() != nil || c.GetCaller() != nil
+	return r.shared || c.GetRan() != nil || c.GetCaller() != nil || c.GetDelivery() != nil
 }
 
 // deletesOnly reports whether the Write only deletes keys. Such a Write is exempt from
@@ -320,7 +347,7 @@ func deletesOnly(c *wire.Write) bool {
 			return false
 		}
 	}
-	return len(c.GetChanges()) > 0 && len(c.GetPushes()) == 0 && len(c.GetAlarms()) == 0
+	return len(c.GetChanges()) > 0 && len(c.GetPushes()) == 0 && len(c.GetAlarms()) == 0 && len(c.GetSends()) == 0
 }
 
 // lastChangePerKey sorts changes by key and keeps the last of each key.

@@ -148,6 +148,13 @@ const (
 	// Access.
 	Code_PERMISSION_DENIED Code = 341 // the client's permission does not include the request
 	Code_REVOKED           Code = 342 // the client's credentials, or its secret, were revoked
+	// Typed methods, messages and tasks.
+	Code_BAD_PAYLOAD     Code = 350 // the payload or a stored value does not decode as its declared type
+	Code_INBOX_FULL      Code = 351 // too many messages wait for the receiver
+	Code_TASK_RUNNING    Code = 352 // the session has a task of the same name and key
+	Code_TASK_SUPERSEDED Code = 353 // the task was cancelled, or a later attempt has begun
+	Code_TASK_LOST       Code = 354 // the last attempt of a task timed out, or its node was lost
+	Code_HANDLER_TIMEOUT Code = 355 // the handler exceeded the server's time limit
 )
 
 // Enum value maps for Code.
@@ -260,6 +267,12 @@ var (
 		340: "QUOTA_EXCEEDED",
 		341: "PERMISSION_DENIED",
 		342: "REVOKED",
+		350: "BAD_PAYLOAD",
+		351: "INBOX_FULL",
+		352: "TASK_RUNNING",
+		353: "TASK_SUPERSEDED",
+		354: "TASK_LOST",
+		355: "HANDLER_TIMEOUT",
 	}
 	Code_value = map[string]int32{
 		"OK":                   0,
@@ -369,6 +382,12 @@ var (
 		"QUOTA_EXCEEDED":       340,
 		"PERMISSION_DENIED":    341,
 		"REVOKED":              342,
+		"BAD_PAYLOAD":          350,
+		"INBOX_FULL":           351,
+		"TASK_RUNNING":         352,
+		"TASK_SUPERSEDED":      353,
+		"TASK_LOST":            354,
+		"HANDLER_TIMEOUT":      355,
 	}
 )
 
@@ -398,7 +417,7 @@ var File_wire_code_proto protoreflect.FileDescriptor
 
 const file_wire_code_proto_rawDesc = "" +
 	"\n" +
-	"\x0fwire/code.proto\x12\rbaton.wire.v1*\x99\x10\n" +
+	"\x0fwire/code.proto\x12\rbaton.wire.v1*\x8b\x11\n" +
 	"\x04Code\x12\x06\n" +
 	"\x02OK\x10\x00\x12\x13\n" +
 	"\x0fUNKNOWN_SESSION\x10\x01\x12\x12\n" +
@@ -516,7 +535,14 @@ const file_wire_code_proto_rawDesc = "" +
 	"\fNO_AUTHORITY\x10\xcb\x02\x12\x13\n" +
 	"\x0eQUOTA_EXCEEDED\x10\xd4\x02\x12\x16\n" +
 	"\x11PERMISSION_DENIED\x10\xd5\x02\x12\f\n" +
-	"\aREVOKED\x10\xd6\x02B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
+	"\aREVOKED\x10\xd6\x02\x12\x10\n" +
+	"\vBAD_PAYLOAD\x10\xde\x02\x12\x0f\n" +
+	"\n" +
+	"INBOX_FULL\x10\xdf\x02\x12\x11\n" +
+	"\fTASK_RUNNING\x10\xe0\x02\x12\x14\n" +
+	"\x0fTASK_SUPERSEDED\x10\xe1\x02\x12\x0e\n" +
+	"\tTASK_LOST\x10\xe2\x02\x12\x14\n" +
+	"\x0fHANDLER_TIMEOUT\x10\xe3\x02B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_code_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_wire_code_proto_goTypes = []any{

@@ -6,7 +6,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// Digest returns the digest of a Write's effect: its changes, pushes, alarms and reply.
+// Digest returns the digest of a Write's effect: its changes, pushes, alarms, messages and reply.
 // It hashes fields, not marshalled bytes, because protobuf is not canonical.
 func Digest(w *Write) uint64 {
 	d := xxhash.New()
@@ -28,6 +28,13 @@ func Digest(w *Write) uint64 {
 		writeString(d, a.GetName())
 		writeUint(d, a.GetAfterUs())
 		writeBytes(d, a.GetPayload())
+		writeUint(d, a.GetDueUs())
+		writeBytes(d, a.GetState())
+	}
+	for _, m := range w.GetSends() {
+		writeString(d, m.GetTo())
+		writeString(d, m.GetMethod())
+		writeBytes(d, m.GetPayload())
 	}
 	r := w.GetReply()
 	writeUint(d, uint64(r.GetCode()))

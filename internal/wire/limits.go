@@ -57,6 +57,13 @@ const (
 	OutboxBytesMax = 1 << 20
 	// AlarmsMax bounds the alarms of a session. Their bytes count towards StateBytesMax.
 	AlarmsMax = 256
+	// SendsMax and SendBytesMax bound the messages of one Write, and also the messages of one
+	// sender that wait for one receiver.
+	SendsMax     = 256
+	SendBytesMax = 1 << 20
+	// InboxMax and InboxBytesMax bound the messages that wait for one receiver.
+	InboxMax      = 32 * SendsMax
+	InboxBytesMax = 16 * SendBytesMax
 	// HistoryMax bounds the remembered ownership changes of a session.
 	HistoryMax = 32
 	// EndedMigrationsMax bounds the remembered ended migrations.
@@ -105,6 +112,9 @@ const (
 	TTLMax     = 90 * 24 * time.Hour
 	TTLDefault = time.Hour
 )
+
+// AlarmDelayMax bounds how far in the future an alarm is set.
+const AlarmDelayMax = 10 * 366 * 24 * time.Hour
 
 // Lease lengths, in microseconds. LeaseUSMax must never be lowered: a restarted server
 // with no record of its promises waits that long. Below LeaseUSMin a busy CPU would
@@ -196,8 +206,11 @@ const PushMethod = "baton.push"
 // calls.
 const AckMethod = "baton.ack"
 
+// TaskReportMethod is the method that a node calls with a TaskReport.
+const TaskReportMethod = "baton.task.report"
+
 // IsReservedMethod reports whether a method name is reserved for Baton. Applications can
 // neither register nor call such a method.
 func IsReservedMethod(name string) bool {
-	return name == StreamCommitMethod || name == PushMethod || name == AckMethod
+	return name == StreamCommitMethod || name == PushMethod || name == AckMethod || name == TaskReportMethod
 }

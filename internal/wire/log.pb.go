@@ -2638,7 +2638,7 @@ type Write struct {
 	Pushes  [][]byte               `protobuf:"bytes,9,rep,name=pushes,proto3" json:"pushes,omitempty"`
 	Reply   *Reply                 `protobuf:"bytes,10,opt,name=reply,proto3" json:"reply,omitempty"`
 	PushAck uint64                 `protobuf:"varint,11,opt,name=push_ack,json=pushAck,proto3" json:"push_ack,omitempty"` // highest push seq that the client has received
-	Digest  uint64                 `protobuf:"varint,12,opt,name=digest,proto3" json:"digest,omitempty"`                  // of changes, pushes, alarms and reply; see Digest
+	Digest  uint64                 `protobuf:"varint,12,opt,name=digest,proto3" json:"digest,omitempty"`                  // of the Write's effects and reply; see Digest
 	Alarms  []*AlarmChange         `protobuf:"bytes,130,rep,name=alarms,proto3" json:"alarms,omitempty"`
 	// ran is set if this Write is the outcome of an alarm's handler. It names the alarm
 	// and the position at which it was set. Such a Write has no client, seq or reply. It
@@ -2647,7 +2647,19 @@ type Write struct {
 	// caller is set if a node's application called the session, instead of a client. seq
 	// and ack work as for a client, but the calls may arrive in any order, so prev is
 	// unused.
-	Caller        *Owner `protobuf:"bytes,132,opt,name=caller,proto3" json:"caller,omitempty"`
+	Caller *Owner `protobuf:"bytes,132,opt,name=caller,proto3" json:"caller,omitempty"`
+	// The messages that the handler sent, with the fields to, method and payload.
+	Sends []*Message `protobuf:"bytes,133,rep,name=sends,proto3" json:"sends,omitempty"`
+	// delivery is set if this Write is the outcome of a message's handler. Such a Write has
+	// no client, seq or reply. It takes effect only if the message is the first in the
+	// session's inbox, and removes the message.
+	Delivery *Delivery `protobuf:"bytes,134,opt,name=delivery,proto3" json:"delivery,omitempty"`
+	// follows is set if the handler saw the changes of the command directly before this one
+	// in the entry. The Write is refused with SEQ_MISMATCH unless that command took effect.
+	Follows bool `protobuf:"varint,135,opt,name=follows,proto3" json:"follows,omitempty"`
+	// report is set if this Write carries output of a task. It is refused with
+	// TASK_SUPERSEDED unless the task's alarm still has the same attempt.
+	Report        *AttemptRef `protobuf:"bytes,136,opt,name=report,proto3" json:"report,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2782,6 +2794,477 @@ func (x *Write) GetCaller() *Owner {
 	return nil
 }
 
+func (x *Write) GetSends() []*Message {
+	if x != nil {
+		return x.Sends
+	}
+	return nil
+}
+
+func (x *Write) GetDelivery() *Delivery {
+	if x != nil {
+		return x.Delivery
+	}
+	return nil
+}
+
+func (x *Write) GetFollows() bool {
+	if x != nil {
+		return x.Follows
+	}
+	return false
+}
+
+func (x *Write) GetReport() *AttemptRef {
+	if x != nil {
+		return x.Report
+	}
+	return nil
+}
+
+// Message is a call from one session to another. It waits in the receiver's inbox, which is
+// not part of any session's row. A message with a failure is on its way back: it waits in
+// the sender's inbox.
+type Message struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // orders an inbox; from the counter of epochs
+	From          string                 `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
+	FromEpoch     uint64                 `protobuf:"varint,3,opt,name=from_epoch,json=fromEpoch,proto3" json:"from_epoch,omitempty"` // the sender's first epoch: a later session of the same id is not the sender
+	To            string                 `protobuf:"bytes,4,opt,name=to,proto3" json:"to,omitempty"`
+	Method        string                 `protobuf:"bytes,5,opt,name=method,proto3" json:"method,omitempty"`
+	Payload       []byte                 `protobuf:"bytes,6,opt,name=payload,proto3" json:"payload,omitempty"`
+	Failure       Code                   `protobuf:"varint,7,opt,name=failure,proto3,enum=baton.wire.v1.Code" json:"failure,omitempty"`
+	FailureText   string                 `protobuf:"bytes,8,opt,name=failure_text,json=failureText,proto3" json:"failure_text,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Message) Reset() {
+	*x = Message{}
+	mi := &file_wire_log_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Message) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Message) ProtoMessage() {}
+
+func (x *Message) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Message) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Message) GetFrom() string {
+	if x != nil {
+		return x.From
+	}
+	return ""
+}
+
+func (x *Message) GetFromEpoch() uint64 {
+	if x != nil {
+		return x.FromEpoch
+	}
+	return 0
+}
+
+func (x *Message) GetTo() string {
+	if x != nil {
+		return x.To
+	}
+	return ""
+}
+
+func (x *Message) GetMethod() string {
+	if x != nil {
+		return x.Method
+	}
+	return ""
+}
+
+func (x *Message) GetPayload() []byte {
+	if x != nil {
+		return x.Payload
+	}
+	return nil
+}
+
+func (x *Message) GetFailure() Code {
+	if x != nil {
+		return x.Failure
+	}
+	return Code_OK
+}
+
+func (x *Message) GetFailureText() string {
+	if x != nil {
+		return x.FailureText
+	}
+	return ""
+}
+
+// Delivery names the message whose handler ran. With a failure, the message returns to its sender.
+type Delivery struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Failure       Code                   `protobuf:"varint,2,opt,name=failure,proto3,enum=baton.wire.v1.Code" json:"failure,omitempty"`
+	FailureText   string                 `protobuf:"bytes,3,opt,name=failure_text,json=failureText,proto3" json:"failure_text,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Delivery) Reset() {
+	*x = Delivery{}
+	mi := &file_wire_log_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Delivery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Delivery) ProtoMessage() {}
+
+func (x *Delivery) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Delivery) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Delivery) GetFailure() Code {
+	if x != nil {
+		return x.Failure
+	}
+	return Code_OK
+}
+
+func (x *Delivery) GetFailureText() string {
+	if x != nil {
+		return x.FailureText
+	}
+	return ""
+}
+
+// Attempt is the running attempt of a task. A task is stored as an alarm, which is due when the
+// attempt times out, or at once when the runner's incarnation ends.
+type Attempt struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Runner        *Owner                 `protobuf:"bytes,1,opt,name=runner,proto3" json:"runner,omitempty"`
+	Token         uint64                 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"` // not 0, and never used again for this alarm name
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Attempt) Reset() {
+	*x = Attempt{}
+	mi := &file_wire_log_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Attempt) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Attempt) ProtoMessage() {}
+
+func (x *Attempt) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Attempt) GetRunner() *Owner {
+	if x != nil {
+		return x.Runner
+	}
+	return nil
+}
+
+func (x *Attempt) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
+// AttemptRef names an attempt of a task.
+type AttemptRef struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Alarm         string                 `protobuf:"bytes,1,opt,name=alarm,proto3" json:"alarm,omitempty"`
+	Token         uint64                 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AttemptRef) Reset() {
+	*x = AttemptRef{}
+	mi := &file_wire_log_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AttemptRef) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AttemptRef) ProtoMessage() {}
+
+func (x *AttemptRef) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *AttemptRef) GetAlarm() string {
+	if x != nil {
+		return x.Alarm
+	}
+	return ""
+}
+
+func (x *AttemptRef) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
+// AlarmState is the owner's record of an alarm or task. The store treats it as bytes.
+type AlarmState struct {
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Failures          uint32                 `protobuf:"varint,1,opt,name=failures,proto3" json:"failures,omitempty"`                          // consecutive failed runs of the alarm's handler, or of a task's result handler
+	Failure           *Reply                 `protobuf:"bytes,2,opt,name=failure,proto3" json:"failure,omitempty"`                             // set after the last permitted run: the failure hook runs next
+	EveryUs           uint64                 `protobuf:"varint,3,opt,name=every_us,json=everyUs,proto3" json:"every_us,omitempty"`             // period of a recurring alarm
+	ScheduledUs       uint64                 `protobuf:"varint,4,opt,name=scheduled_us,json=scheduledUs,proto3" json:"scheduled_us,omitempty"` // log time for which a recurring alarm was due, while it is retried
+	TaskId            uint64                 `protobuf:"varint,10,opt,name=task_id,json=taskId,proto3" json:"task_id,omitempty"`               // position of the Write that started the task; 0 before its first attempt
+	Attempts          uint32                 `protobuf:"varint,11,opt,name=attempts,proto3" json:"attempts,omitempty"`                         // attempts that have begun
+	Checkpoint        []byte                 `protobuf:"bytes,12,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
+	CheckpointOutputs uint64                 `protobuf:"varint,13,opt,name=checkpoint_outputs,json=checkpointOutputs,proto3" json:"checkpoint_outputs,omitempty"` // outputs that were sent before the checkpoint
+	Result            *Reply                 `protobuf:"bytes,14,opt,name=result,proto3" json:"result,omitempty"`                                                 // set when the task has ended: its result handler runs next
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *AlarmState) Reset() {
+	*x = AlarmState{}
+	mi := &file_wire_log_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AlarmState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AlarmState) ProtoMessage() {}
+
+func (x *AlarmState) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *AlarmState) GetFailures() uint32 {
+	if x != nil {
+		return x.Failures
+	}
+	return 0
+}
+
+func (x *AlarmState) GetFailure() *Reply {
+	if x != nil {
+		return x.Failure
+	}
+	return nil
+}
+
+func (x *AlarmState) GetEveryUs() uint64 {
+	if x != nil {
+		return x.EveryUs
+	}
+	return 0
+}
+
+func (x *AlarmState) GetScheduledUs() uint64 {
+	if x != nil {
+		return x.ScheduledUs
+	}
+	return 0
+}
+
+func (x *AlarmState) GetTaskId() uint64 {
+	if x != nil {
+		return x.TaskId
+	}
+	return 0
+}
+
+func (x *AlarmState) GetAttempts() uint32 {
+	if x != nil {
+		return x.Attempts
+	}
+	return 0
+}
+
+func (x *AlarmState) GetCheckpoint() []byte {
+	if x != nil {
+		return x.Checkpoint
+	}
+	return nil
+}
+
+func (x *AlarmState) GetCheckpointOutputs() uint64 {
+	if x != nil {
+		return x.CheckpointOutputs
+	}
+	return 0
+}
+
+func (x *AlarmState) GetResult() *Reply {
+	if x != nil {
+		return x.Result
+	}
+	return nil
+}
+
+// TaskReport is the payload of TaskReportMethod: the progress of an attempt since its last report.
+type TaskReport struct {
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Attempt           *AttemptRef            `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	Pushes            [][]byte               `protobuf:"bytes,2,rep,name=pushes,proto3" json:"pushes,omitempty"`
+	HasCheckpoint     bool                   `protobuf:"varint,3,opt,name=has_checkpoint,json=hasCheckpoint,proto3" json:"has_checkpoint,omitempty"`
+	Checkpoint        []byte                 `protobuf:"bytes,4,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
+	CheckpointOutputs uint64                 `protobuf:"varint,5,opt,name=checkpoint_outputs,json=checkpointOutputs,proto3" json:"checkpoint_outputs,omitempty"`
+	Result            *Reply                 `protobuf:"bytes,6,opt,name=result,proto3" json:"result,omitempty"` // set if the attempt has ended
+	Retry             bool                   `protobuf:"varint,7,opt,name=retry,proto3" json:"retry,omitempty"`  // result is an error after which another attempt may begin
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *TaskReport) Reset() {
+	*x = TaskReport{}
+	mi := &file_wire_log_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TaskReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TaskReport) ProtoMessage() {}
+
+func (x *TaskReport) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *TaskReport) GetAttempt() *AttemptRef {
+	if x != nil {
+		return x.Attempt
+	}
+	return nil
+}
+
+func (x *TaskReport) GetPushes() [][]byte {
+	if x != nil {
+		return x.Pushes
+	}
+	return nil
+}
+
+func (x *TaskReport) GetHasCheckpoint() bool {
+	if x != nil {
+		return x.HasCheckpoint
+	}
+	return false
+}
+
+func (x *TaskReport) GetCheckpoint() []byte {
+	if x != nil {
+		return x.Checkpoint
+	}
+	return nil
+}
+
+func (x *TaskReport) GetCheckpointOutputs() uint64 {
+	if x != nil {
+		return x.CheckpointOutputs
+	}
+	return 0
+}
+
+func (x *TaskReport) GetResult() *Reply {
+	if x != nil {
+		return x.Result
+	}
+	return nil
+}
+
+func (x *TaskReport) GetRetry() bool {
+	if x != nil {
+		return x.Retry
+	}
+	return false
+}
+
 // AlarmChange sets or cancels an alarm of the session. A later alarm replaces an earlier
 // one of the same name.
 type AlarmChange struct {
@@ -2790,13 +3273,17 @@ type AlarmChange struct {
 	AfterUs       uint64                 `protobuf:"varint,2,opt,name=after_us,json=afterUs,proto3" json:"after_us,omitempty"` // delay in log time, counted from the entry that sets the alarm
 	Payload       []byte                 `protobuf:"bytes,3,opt,name=payload,proto3" json:"payload,omitempty"`
 	Cancel        bool                   `protobuf:"varint,4,opt,name=cancel,proto3" json:"cancel,omitempty"`
+	DueUs         uint64                 `protobuf:"varint,5,opt,name=due_us,json=dueUs,proto3" json:"due_us,omitempty"`                   // if not 0, the log time to use instead of after_us
+	KeepPayload   bool                   `protobuf:"varint,6,opt,name=keep_payload,json=keepPayload,proto3" json:"keep_payload,omitempty"` // use the payload that the alarm had before this Write
+	State         []byte                 `protobuf:"bytes,7,opt,name=state,proto3" json:"state,omitempty"`                                 // an encoded AlarmState
+	Attempt       *Attempt               `protobuf:"bytes,8,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AlarmChange) Reset() {
 	*x = AlarmChange{}
-	mi := &file_wire_log_proto_msgTypes[20]
+	mi := &file_wire_log_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2808,7 +3295,7 @@ func (x *AlarmChange) String() string {
 func (*AlarmChange) ProtoMessage() {}
 
 func (x *AlarmChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[20]
+	mi := &file_wire_log_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2847,20 +3334,50 @@ func (x *AlarmChange) GetCancel() bool {
 	return false
 }
 
+func (x *AlarmChange) GetDueUs() uint64 {
+	if x != nil {
+		return x.DueUs
+	}
+	return 0
+}
+
+func (x *AlarmChange) GetKeepPayload() bool {
+	if x != nil {
+		return x.KeepPayload
+	}
+	return false
+}
+
+func (x *AlarmChange) GetState() []byte {
+	if x != nil {
+		return x.State
+	}
+	return nil
+}
+
+func (x *AlarmChange) GetAttempt() *Attempt {
+	if x != nil {
+		return x.Attempt
+	}
+	return nil
+}
+
 // Alarm runs a handler at the session's owner.
 type Alarm struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	DueUs         uint64                 `protobuf:"varint,2,opt,name=due_us,json=dueUs,proto3" json:"due_us,omitempty"` // log time
 	Payload       []byte                 `protobuf:"bytes,3,opt,name=payload,proto3" json:"payload,omitempty"`
-	Set           uint64                 `protobuf:"varint,4,opt,name=set,proto3" json:"set,omitempty"` // position of the Write that set it
+	Set           uint64                 `protobuf:"varint,4,opt,name=set,proto3" json:"set,omitempty"`    // position of the Write that set it
+	State         []byte                 `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"` // an encoded AlarmState
+	Attempt       *Attempt               `protobuf:"bytes,6,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_wire_log_proto_msgTypes[21]
+	mi := &file_wire_log_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2872,7 +3389,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[21]
+	mi := &file_wire_log_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2911,6 +3428,20 @@ func (x *Alarm) GetSet() uint64 {
 	return 0
 }
 
+func (x *Alarm) GetState() []byte {
+	if x != nil {
+		return x.State
+	}
+	return nil
+}
+
+func (x *Alarm) GetAttempt() *Attempt {
+	if x != nil {
+		return x.Attempt
+	}
+	return nil
+}
+
 // Cancel records the outcome CANCELLED for a seq, unless the request already ran. It is
 // never refused for lack of space.
 type Cancel struct {
@@ -2928,7 +3459,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_wire_log_proto_msgTypes[22]
+	mi := &file_wire_log_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2940,7 +3471,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[22]
+	mi := &file_wire_log_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3015,7 +3546,7 @@ type Ack struct {
 
 func (x *Ack) Reset() {
 	*x = Ack{}
-	mi := &file_wire_log_proto_msgTypes[23]
+	mi := &file_wire_log_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3027,7 +3558,7 @@ func (x *Ack) String() string {
 func (*Ack) ProtoMessage() {}
 
 func (x *Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[23]
+	mi := &file_wire_log_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3091,7 +3622,7 @@ type CloseSession struct {
 
 func (x *CloseSession) Reset() {
 	*x = CloseSession{}
-	mi := &file_wire_log_proto_msgTypes[24]
+	mi := &file_wire_log_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3103,7 +3634,7 @@ func (x *CloseSession) String() string {
 func (*CloseSession) ProtoMessage() {}
 
 func (x *CloseSession) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[24]
+	mi := &file_wire_log_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3153,7 +3684,7 @@ type Assign struct {
 
 func (x *Assign) Reset() {
 	*x = Assign{}
-	mi := &file_wire_log_proto_msgTypes[25]
+	mi := &file_wire_log_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3165,7 +3696,7 @@ func (x *Assign) String() string {
 func (*Assign) ProtoMessage() {}
 
 func (x *Assign) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[25]
+	mi := &file_wire_log_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3236,7 +3767,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_wire_log_proto_msgTypes[26]
+	mi := &file_wire_log_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3248,7 +3779,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[26]
+	mi := &file_wire_log_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3294,7 +3825,7 @@ type BeginMigration struct {
 
 func (x *BeginMigration) Reset() {
 	*x = BeginMigration{}
-	mi := &file_wire_log_proto_msgTypes[27]
+	mi := &file_wire_log_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3306,7 +3837,7 @@ func (x *BeginMigration) String() string {
 func (*BeginMigration) ProtoMessage() {}
 
 func (x *BeginMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[27]
+	mi := &file_wire_log_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3412,7 +3943,7 @@ type Label struct {
 
 func (x *Label) Reset() {
 	*x = Label{}
-	mi := &file_wire_log_proto_msgTypes[28]
+	mi := &file_wire_log_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3424,7 +3955,7 @@ func (x *Label) String() string {
 func (*Label) ProtoMessage() {}
 
 func (x *Label) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[28]
+	mi := &file_wire_log_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3463,7 +3994,7 @@ type CommitPivot struct {
 
 func (x *CommitPivot) Reset() {
 	*x = CommitPivot{}
-	mi := &file_wire_log_proto_msgTypes[29]
+	mi := &file_wire_log_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3475,7 +4006,7 @@ func (x *CommitPivot) String() string {
 func (*CommitPivot) ProtoMessage() {}
 
 func (x *CommitPivot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[29]
+	mi := &file_wire_log_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3531,7 +4062,7 @@ type AbortMigration struct {
 
 func (x *AbortMigration) Reset() {
 	*x = AbortMigration{}
-	mi := &file_wire_log_proto_msgTypes[30]
+	mi := &file_wire_log_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3543,7 +4074,7 @@ func (x *AbortMigration) String() string {
 func (*AbortMigration) ProtoMessage() {}
 
 func (x *AbortMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[30]
+	mi := &file_wire_log_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3579,7 +4110,7 @@ type EndMigration struct {
 
 func (x *EndMigration) Reset() {
 	*x = EndMigration{}
-	mi := &file_wire_log_proto_msgTypes[31]
+	mi := &file_wire_log_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3591,7 +4122,7 @@ func (x *EndMigration) String() string {
 func (*EndMigration) ProtoMessage() {}
 
 func (x *EndMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[31]
+	mi := &file_wire_log_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3626,7 +4157,7 @@ type ReadMarker struct {
 
 func (x *ReadMarker) Reset() {
 	*x = ReadMarker{}
-	mi := &file_wire_log_proto_msgTypes[32]
+	mi := &file_wire_log_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3638,7 +4169,7 @@ func (x *ReadMarker) String() string {
 func (*ReadMarker) ProtoMessage() {}
 
 func (x *ReadMarker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[32]
+	mi := &file_wire_log_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3665,7 +4196,7 @@ type Locate struct {
 
 func (x *Locate) Reset() {
 	*x = Locate{}
-	mi := &file_wire_log_proto_msgTypes[33]
+	mi := &file_wire_log_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3677,7 +4208,7 @@ func (x *Locate) String() string {
 func (*Locate) ProtoMessage() {}
 
 func (x *Locate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[33]
+	mi := &file_wire_log_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3703,7 +4234,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_wire_log_proto_msgTypes[34]
+	mi := &file_wire_log_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3715,7 +4246,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[34]
+	mi := &file_wire_log_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3738,7 +4269,7 @@ type Pace struct {
 
 func (x *Pace) Reset() {
 	*x = Pace{}
-	mi := &file_wire_log_proto_msgTypes[35]
+	mi := &file_wire_log_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3750,7 +4281,7 @@ func (x *Pace) String() string {
 func (*Pace) ProtoMessage() {}
 
 func (x *Pace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[35]
+	mi := &file_wire_log_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3795,7 +4326,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_wire_log_proto_msgTypes[36]
+	mi := &file_wire_log_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3807,7 +4338,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[36]
+	mi := &file_wire_log_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3862,7 +4393,7 @@ type StartJob struct {
 
 func (x *StartJob) Reset() {
 	*x = StartJob{}
-	mi := &file_wire_log_proto_msgTypes[37]
+	mi := &file_wire_log_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3874,7 +4405,7 @@ func (x *StartJob) String() string {
 func (*StartJob) ProtoMessage() {}
 
 func (x *StartJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[37]
+	mi := &file_wire_log_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3983,7 +4514,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_wire_log_proto_msgTypes[38]
+	mi := &file_wire_log_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3995,7 +4526,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[38]
+	mi := &file_wire_log_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4057,7 +4588,7 @@ type EndJob struct {
 
 func (x *EndJob) Reset() {
 	*x = EndJob{}
-	mi := &file_wire_log_proto_msgTypes[39]
+	mi := &file_wire_log_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4069,7 +4600,7 @@ func (x *EndJob) String() string {
 func (*EndJob) ProtoMessage() {}
 
 func (x *EndJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[39]
+	mi := &file_wire_log_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4137,7 +4668,7 @@ type RotateKeys struct {
 
 func (x *RotateKeys) Reset() {
 	*x = RotateKeys{}
-	mi := &file_wire_log_proto_msgTypes[40]
+	mi := &file_wire_log_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4149,7 +4680,7 @@ func (x *RotateKeys) String() string {
 func (*RotateKeys) ProtoMessage() {}
 
 func (x *RotateKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[40]
+	mi := &file_wire_log_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4211,7 +4742,7 @@ type MakeJoinToken struct {
 
 func (x *MakeJoinToken) Reset() {
 	*x = MakeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[41]
+	mi := &file_wire_log_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4223,7 +4754,7 @@ func (x *MakeJoinToken) String() string {
 func (*MakeJoinToken) ProtoMessage() {}
 
 func (x *MakeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[41]
+	mi := &file_wire_log_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4284,7 +4815,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[42]
+	mi := &file_wire_log_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4296,7 +4827,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[42]
+	mi := &file_wire_log_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4346,7 +4877,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4358,7 +4889,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4397,7 +4928,7 @@ type KeyWrite struct {
 
 func (x *KeyWrite) Reset() {
 	*x = KeyWrite{}
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4409,7 +4940,7 @@ func (x *KeyWrite) String() string {
 func (*KeyWrite) ProtoMessage() {}
 
 func (x *KeyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4492,7 +5023,7 @@ type KeyOp struct {
 
 func (x *KeyOp) Reset() {
 	*x = KeyOp{}
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4504,7 +5035,7 @@ func (x *KeyOp) String() string {
 func (*KeyOp) ProtoMessage() {}
 
 func (x *KeyOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4596,7 +5127,7 @@ type KeyReply struct {
 
 func (x *KeyReply) Reset() {
 	*x = KeyReply{}
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4608,7 +5139,7 @@ func (x *KeyReply) String() string {
 func (*KeyReply) ProtoMessage() {}
 
 func (x *KeyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4664,7 +5195,7 @@ type KeyAnswer struct {
 
 func (x *KeyAnswer) Reset() {
 	*x = KeyAnswer{}
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4676,7 +5207,7 @@ func (x *KeyAnswer) String() string {
 func (*KeyAnswer) ProtoMessage() {}
 
 func (x *KeyAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4722,7 +5253,7 @@ type KeyRow struct {
 
 func (x *KeyRow) Reset() {
 	*x = KeyRow{}
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4734,7 +5265,7 @@ func (x *KeyRow) String() string {
 func (*KeyRow) ProtoMessage() {}
 
 func (x *KeyRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4834,7 +5365,7 @@ type KeyHistory struct {
 
 func (x *KeyHistory) Reset() {
 	*x = KeyHistory{}
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4846,7 +5377,7 @@ func (x *KeyHistory) String() string {
 func (*KeyHistory) ProtoMessage() {}
 
 func (x *KeyHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4888,7 +5419,7 @@ type KeyRemoval struct {
 
 func (x *KeyRemoval) Reset() {
 	*x = KeyRemoval{}
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4900,7 +5431,7 @@ func (x *KeyRemoval) String() string {
 func (*KeyRemoval) ProtoMessage() {}
 
 func (x *KeyRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4939,7 +5470,7 @@ type KeyWriter struct {
 
 func (x *KeyWriter) Reset() {
 	*x = KeyWriter{}
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4951,7 +5482,7 @@ func (x *KeyWriter) String() string {
 func (*KeyWriter) ProtoMessage() {}
 
 func (x *KeyWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5007,7 +5538,7 @@ type KeyAnswered struct {
 
 func (x *KeyAnswered) Reset() {
 	*x = KeyAnswered{}
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5019,7 +5550,7 @@ func (x *KeyAnswered) String() string {
 func (*KeyAnswered) ProtoMessage() {}
 
 func (x *KeyAnswered) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5059,7 +5590,7 @@ type SetLimits struct {
 
 func (x *SetLimits) Reset() {
 	*x = SetLimits{}
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5071,7 +5602,7 @@ func (x *SetLimits) String() string {
 func (*SetLimits) ProtoMessage() {}
 
 func (x *SetLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5129,7 +5660,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5141,7 +5672,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5187,7 +5718,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5199,7 +5730,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5245,7 +5776,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5257,7 +5788,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5313,7 +5844,7 @@ type Revoke struct {
 
 func (x *Revoke) Reset() {
 	*x = Revoke{}
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5325,7 +5856,7 @@ func (x *Revoke) String() string {
 func (*Revoke) ProtoMessage() {}
 
 func (x *Revoke) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5382,7 +5913,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5394,7 +5925,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5434,7 +5965,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5446,7 +5977,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5500,7 +6031,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5512,7 +6043,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5562,7 +6093,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5574,7 +6105,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5617,7 +6148,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5629,7 +6160,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5776,7 +6307,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5788,7 +6319,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5867,7 +6398,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5879,7 +6410,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5969,7 +6500,7 @@ type Voter struct {
 
 func (x *Voter) Reset() {
 	*x = Voter{}
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5981,7 +6512,7 @@ func (x *Voter) String() string {
 func (*Voter) ProtoMessage() {}
 
 func (x *Voter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6017,7 +6548,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6029,7 +6560,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6118,7 +6649,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6130,7 +6661,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6249,7 +6780,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6261,7 +6792,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6296,7 +6827,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6308,7 +6839,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6350,7 +6881,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6362,7 +6893,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6432,7 +6963,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6444,7 +6975,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6487,7 +7018,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6499,7 +7030,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6614,7 +7145,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6626,7 +7157,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6848,7 +7379,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6860,7 +7391,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7051,7 +7582,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7063,7 +7594,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7246,7 +7777,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7258,7 +7789,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7296,7 +7827,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7308,7 +7839,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7361,7 +7892,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7373,7 +7904,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7432,6 +7963,7 @@ type SnapshotRecord struct {
 	//	*SnapshotRecord_End
 	//	*SnapshotRecord_Job
 	//	*SnapshotRecord_Revocation
+	//	*SnapshotRecord_Message
 	//	*SnapshotRecord_KeyWriter
 	//	*SnapshotRecord_Key
 	//	*SnapshotRecord_KeyHistory
@@ -7442,7 +7974,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7454,7 +7986,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7544,6 +8076,15 @@ func (x *SnapshotRecord) GetRevocation() *Revocation {
 	return nil
 }
 
+func (x *SnapshotRecord) GetMessage() *Message {
+	if x != nil {
+		if x, ok := x.Kind.(*SnapshotRecord_Message); ok {
+			return x.Message
+		}
+	}
+	return nil
+}
+
 func (x *SnapshotRecord) GetKeyWriter() *KeyWriter {
 	if x != nil {
 		if x, ok := x.Kind.(*SnapshotRecord_KeyWriter); ok {
@@ -7607,6 +8148,10 @@ type SnapshotRecord_Revocation struct {
 	Revocation *Revocation `protobuf:"bytes,8,opt,name=revocation,proto3,oneof"`
 }
 
+type SnapshotRecord_Message struct {
+	Message *Message `protobuf:"bytes,9,opt,name=message,proto3,oneof"`
+}
+
 type SnapshotRecord_KeyWriter struct {
 	KeyWriter *KeyWriter `protobuf:"bytes,400,opt,name=key_writer,json=keyWriter,proto3,oneof"`
 }
@@ -7635,6 +8180,8 @@ func (*SnapshotRecord_Job) isSnapshotRecord_Kind() {}
 
 func (*SnapshotRecord_Revocation) isSnapshotRecord_Kind() {}
 
+func (*SnapshotRecord_Message) isSnapshotRecord_Kind() {}
+
 func (*SnapshotRecord_KeyWriter) isSnapshotRecord_Kind() {}
 
 func (*SnapshotRecord_Key) isSnapshotRecord_Kind() {}
@@ -7652,7 +8199,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7664,7 +8211,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7867,7 +8414,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12'\n" +
 	"\x04code\x18\x02 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x18\n" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x18\n" +
-	"\apayload\x18\x04 \x01(\fR\apayload\"\xe8\x03\n" +
+	"\apayload\x18\x04 \x01(\fR\apayload\"\x9c\x05\n" +
 	"\x05Write\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -7884,17 +8431,73 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06digest\x18\f \x01(\x04R\x06digest\x123\n" +
 	"\x06alarms\x18\x82\x01 \x03(\v2\x1a.baton.wire.v1.AlarmChangeR\x06alarms\x12'\n" +
 	"\x03ran\x18\x83\x01 \x01(\v2\x14.baton.wire.v1.AlarmR\x03ran\x12-\n" +
-	"\x06caller\x18\x84\x01 \x01(\v2\x14.baton.wire.v1.OwnerR\x06caller\"n\n" +
+	"\x06caller\x18\x84\x01 \x01(\v2\x14.baton.wire.v1.OwnerR\x06caller\x12-\n" +
+	"\x05sends\x18\x85\x01 \x03(\v2\x16.baton.wire.v1.MessageR\x05sends\x124\n" +
+	"\bdelivery\x18\x86\x01 \x01(\v2\x17.baton.wire.v1.DeliveryR\bdelivery\x12\x19\n" +
+	"\afollows\x18\x87\x01 \x01(\bR\afollows\x122\n" +
+	"\x06report\x18\x88\x01 \x01(\v2\x19.baton.wire.v1.AttemptRefR\x06report\"\xe0\x01\n" +
+	"\aMessage\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
+	"\x04from\x18\x02 \x01(\tR\x04from\x12\x1d\n" +
+	"\n" +
+	"from_epoch\x18\x03 \x01(\x04R\tfromEpoch\x12\x0e\n" +
+	"\x02to\x18\x04 \x01(\tR\x02to\x12\x16\n" +
+	"\x06method\x18\x05 \x01(\tR\x06method\x12\x18\n" +
+	"\apayload\x18\x06 \x01(\fR\apayload\x12-\n" +
+	"\afailure\x18\a \x01(\x0e2\x13.baton.wire.v1.CodeR\afailure\x12!\n" +
+	"\ffailure_text\x18\b \x01(\tR\vfailureText\"l\n" +
+	"\bDelivery\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12-\n" +
+	"\afailure\x18\x02 \x01(\x0e2\x13.baton.wire.v1.CodeR\afailure\x12!\n" +
+	"\ffailure_text\x18\x03 \x01(\tR\vfailureText\"M\n" +
+	"\aAttempt\x12,\n" +
+	"\x06runner\x18\x01 \x01(\v2\x14.baton.wire.v1.OwnerR\x06runner\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\x04R\x05token\"8\n" +
+	"\n" +
+	"AttemptRef\x12\x14\n" +
+	"\x05alarm\x18\x01 \x01(\tR\x05alarm\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\x04R\x05token\"\xc8\x02\n" +
+	"\n" +
+	"AlarmState\x12\x1a\n" +
+	"\bfailures\x18\x01 \x01(\rR\bfailures\x12.\n" +
+	"\afailure\x18\x02 \x01(\v2\x14.baton.wire.v1.ReplyR\afailure\x12\x19\n" +
+	"\bevery_us\x18\x03 \x01(\x04R\aeveryUs\x12!\n" +
+	"\fscheduled_us\x18\x04 \x01(\x04R\vscheduledUs\x12\x17\n" +
+	"\atask_id\x18\n" +
+	" \x01(\x04R\x06taskId\x12\x1a\n" +
+	"\battempts\x18\v \x01(\rR\battempts\x12\x1e\n" +
+	"\n" +
+	"checkpoint\x18\f \x01(\fR\n" +
+	"checkpoint\x12-\n" +
+	"\x12checkpoint_outputs\x18\r \x01(\x04R\x11checkpointOutputs\x12,\n" +
+	"\x06result\x18\x0e \x01(\v2\x14.baton.wire.v1.ReplyR\x06result\"\x93\x02\n" +
+	"\n" +
+	"TaskReport\x123\n" +
+	"\aattempt\x18\x01 \x01(\v2\x19.baton.wire.v1.AttemptRefR\aattempt\x12\x16\n" +
+	"\x06pushes\x18\x02 \x03(\fR\x06pushes\x12%\n" +
+	"\x0ehas_checkpoint\x18\x03 \x01(\bR\rhasCheckpoint\x12\x1e\n" +
+	"\n" +
+	"checkpoint\x18\x04 \x01(\fR\n" +
+	"checkpoint\x12-\n" +
+	"\x12checkpoint_outputs\x18\x05 \x01(\x04R\x11checkpointOutputs\x12,\n" +
+	"\x06result\x18\x06 \x01(\v2\x14.baton.wire.v1.ReplyR\x06result\x12\x14\n" +
+	"\x05retry\x18\a \x01(\bR\x05retry\"\xf0\x01\n" +
 	"\vAlarmChange\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\bafter_us\x18\x02 \x01(\x04R\aafterUs\x12\x18\n" +
 	"\apayload\x18\x03 \x01(\fR\apayload\x12\x16\n" +
-	"\x06cancel\x18\x04 \x01(\bR\x06cancel\"^\n" +
+	"\x06cancel\x18\x04 \x01(\bR\x06cancel\x12\x15\n" +
+	"\x06due_us\x18\x05 \x01(\x04R\x05dueUs\x12!\n" +
+	"\fkeep_payload\x18\x06 \x01(\bR\vkeepPayload\x12\x14\n" +
+	"\x05state\x18\a \x01(\fR\x05state\x120\n" +
+	"\aattempt\x18\b \x01(\v2\x16.baton.wire.v1.AttemptR\aattempt\"\xa6\x01\n" +
 	"\x05Alarm\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x15\n" +
 	"\x06due_us\x18\x02 \x01(\x04R\x05dueUs\x12\x18\n" +
 	"\apayload\x18\x03 \x01(\fR\apayload\x12\x10\n" +
-	"\x03set\x18\x04 \x01(\x04R\x03set\"\xb4\x01\n" +
+	"\x03set\x18\x04 \x01(\x04R\x03set\x12\x14\n" +
+	"\x05state\x18\x05 \x01(\fR\x05state\x120\n" +
+	"\aattempt\x18\x06 \x01(\v2\x16.baton.wire.v1.AttemptR\aattempt\"\xb4\x01\n" +
 	"\x06Cancel\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -8336,7 +8939,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bidentity\x18\x02 \x01(\tR\bidentity\x12\x1b\n" +
 	"\tissued_us\x18\x03 \x01(\x03R\bissuedUs\x12\x19\n" +
 	"\buntil_us\x18\x04 \x01(\x04R\auntilUs\x12\x0e\n" +
-	"\x02by\x18\x05 \x01(\tR\x02by\"\xe1\x04\n" +
+	"\x02by\x18\x05 \x01(\tR\x02by\"\x95\x05\n" +
 	"\x0eSnapshotRecord\x125\n" +
 	"\acluster\x18\x01 \x01(\v2\x19.baton.wire.v1.ClusterRowH\x00R\acluster\x122\n" +
 	"\x06worker\x18\x02 \x01(\v2\x18.baton.wire.v1.WorkerRowH\x00R\x06worker\x125\n" +
@@ -8347,7 +8950,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x03job\x18\a \x01(\v2\x12.baton.wire.v1.JobH\x00R\x03job\x12;\n" +
 	"\n" +
 	"revocation\x18\b \x01(\v2\x19.baton.wire.v1.RevocationH\x00R\n" +
-	"revocation\x12:\n" +
+	"revocation\x122\n" +
+	"\amessage\x18\t \x01(\v2\x16.baton.wire.v1.MessageH\x00R\amessage\x12:\n" +
 	"\n" +
 	"key_writer\x18\x90\x03 \x01(\v2\x18.baton.wire.v1.KeyWriterH\x00R\tkeyWriter\x12*\n" +
 	"\x03key\x18\x91\x03 \x01(\v2\x15.baton.wire.v1.KeyRowH\x00R\x03key\x12=\n" +
@@ -8443,7 +9047,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\fPHASE_FAILED\x10\x05B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 81)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 87)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),        // 0: baton.wire.v1.WorkerState
 	(Reason)(0),             // 1: baton.wire.v1.Reason
@@ -8473,68 +9077,74 @@ var file_wire_log_proto_goTypes = []any{
 	(*Change)(nil),          // 25: baton.wire.v1.Change
 	(*Reply)(nil),           // 26: baton.wire.v1.Reply
 	(*Write)(nil),           // 27: baton.wire.v1.Write
-	(*AlarmChange)(nil),     // 28: baton.wire.v1.AlarmChange
-	(*Alarm)(nil),           // 29: baton.wire.v1.Alarm
-	(*Cancel)(nil),          // 30: baton.wire.v1.Cancel
-	(*Ack)(nil),             // 31: baton.wire.v1.Ack
-	(*CloseSession)(nil),    // 32: baton.wire.v1.CloseSession
-	(*Assign)(nil),          // 33: baton.wire.v1.Assign
-	(*Expire)(nil),          // 34: baton.wire.v1.Expire
-	(*BeginMigration)(nil),  // 35: baton.wire.v1.BeginMigration
-	(*Label)(nil),           // 36: baton.wire.v1.Label
-	(*CommitPivot)(nil),     // 37: baton.wire.v1.CommitPivot
-	(*AbortMigration)(nil),  // 38: baton.wire.v1.AbortMigration
-	(*EndMigration)(nil),    // 39: baton.wire.v1.EndMigration
-	(*ReadMarker)(nil),      // 40: baton.wire.v1.ReadMarker
-	(*Locate)(nil),          // 41: baton.wire.v1.Locate
-	(*Tick)(nil),            // 42: baton.wire.v1.Tick
-	(*Pace)(nil),            // 43: baton.wire.v1.Pace
-	(*PlannedMove)(nil),     // 44: baton.wire.v1.PlannedMove
-	(*StartJob)(nil),        // 45: baton.wire.v1.StartJob
-	(*UpdateJob)(nil),       // 46: baton.wire.v1.UpdateJob
-	(*EndJob)(nil),          // 47: baton.wire.v1.EndJob
-	(*RotateKeys)(nil),      // 48: baton.wire.v1.RotateKeys
-	(*MakeJoinToken)(nil),   // 49: baton.wire.v1.MakeJoinToken
-	(*UseJoinToken)(nil),    // 50: baton.wire.v1.UseJoinToken
-	(*RevokeJoinToken)(nil), // 51: baton.wire.v1.RevokeJoinToken
-	(*KeyWrite)(nil),        // 52: baton.wire.v1.KeyWrite
-	(*KeyOp)(nil),           // 53: baton.wire.v1.KeyOp
-	(*KeyReply)(nil),        // 54: baton.wire.v1.KeyReply
-	(*KeyAnswer)(nil),       // 55: baton.wire.v1.KeyAnswer
-	(*KeyRow)(nil),          // 56: baton.wire.v1.KeyRow
-	(*KeyHistory)(nil),      // 57: baton.wire.v1.KeyHistory
-	(*KeyRemoval)(nil),      // 58: baton.wire.v1.KeyRemoval
-	(*KeyWriter)(nil),       // 59: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),     // 60: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),       // 61: baton.wire.v1.SetLimits
-	(*Quota)(nil),           // 62: baton.wire.v1.Quota
-	(*KeyQuota)(nil),        // 63: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),         // 64: baton.wire.v1.NoteAct
-	(*Revoke)(nil),          // 65: baton.wire.v1.Revoke
-	(*LiftRevocation)(nil),  // 66: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),   // 67: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),         // 68: baton.wire.v1.NoteRun
-	(*RaiseLevel)(nil),      // 69: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),      // 70: baton.wire.v1.ClusterRow
-	(*OperatorAct)(nil),     // 71: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),       // 72: baton.wire.v1.JoinToken
-	(*Voter)(nil),           // 73: baton.wire.v1.Voter
-	(*KeyGeneration)(nil),   // 74: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),       // 75: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),      // 76: baton.wire.v1.Attachment
-	(*CachedReply)(nil),     // 77: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),    // 78: baton.wire.v1.ClientWindow
-	(*Push)(nil),            // 79: baton.wire.v1.Push
-	(*OwnerChange)(nil),     // 80: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),      // 81: baton.wire.v1.SessionRow
-	(*Migration)(nil),       // 82: baton.wire.v1.Migration
-	(*Job)(nil),             // 83: baton.wire.v1.Job
-	(*PauseBucket)(nil),     // 84: baton.wire.v1.PauseBucket
-	(*Closed)(nil),          // 85: baton.wire.v1.Closed
-	(*Revocation)(nil),      // 86: baton.wire.v1.Revocation
-	(*SnapshotRecord)(nil),  // 87: baton.wire.v1.SnapshotRecord
-	(*SnapshotEnd)(nil),     // 88: baton.wire.v1.SnapshotEnd
-	(Code)(0),               // 89: baton.wire.v1.Code
+	(*Message)(nil),         // 28: baton.wire.v1.Message
+	(*Delivery)(nil),        // 29: baton.wire.v1.Delivery
+	(*Attempt)(nil),         // 30: baton.wire.v1.Attempt
+	(*AttemptRef)(nil),      // 31: baton.wire.v1.AttemptRef
+	(*AlarmState)(nil),      // 32: baton.wire.v1.AlarmState
+	(*TaskReport)(nil),      // 33: baton.wire.v1.TaskReport
+	(*AlarmChange)(nil),     // 34: baton.wire.v1.AlarmChange
+	(*Alarm)(nil),           // 35: baton.wire.v1.Alarm
+	(*Cancel)(nil),          // 36: baton.wire.v1.Cancel
+	(*Ack)(nil),             // 37: baton.wire.v1.Ack
+	(*CloseSession)(nil),    // 38: baton.wire.v1.CloseSession
+	(*Assign)(nil),          // 39: baton.wire.v1.Assign
+	(*Expire)(nil),          // 40: baton.wire.v1.Expire
+	(*BeginMigration)(nil),  // 41: baton.wire.v1.BeginMigration
+	(*Label)(nil),           // 42: baton.wire.v1.Label
+	(*CommitPivot)(nil),     // 43: baton.wire.v1.CommitPivot
+	(*AbortMigration)(nil),  // 44: baton.wire.v1.AbortMigration
+	(*EndMigration)(nil),    // 45: baton.wire.v1.EndMigration
+	(*ReadMarker)(nil),      // 46: baton.wire.v1.ReadMarker
+	(*Locate)(nil),          // 47: baton.wire.v1.Locate
+	(*Tick)(nil),            // 48: baton.wire.v1.Tick
+	(*Pace)(nil),            // 49: baton.wire.v1.Pace
+	(*PlannedMove)(nil),     // 50: baton.wire.v1.PlannedMove
+	(*StartJob)(nil),        // 51: baton.wire.v1.StartJob
+	(*UpdateJob)(nil),       // 52: baton.wire.v1.UpdateJob
+	(*EndJob)(nil),          // 53: baton.wire.v1.EndJob
+	(*RotateKeys)(nil),      // 54: baton.wire.v1.RotateKeys
+	(*MakeJoinToken)(nil),   // 55: baton.wire.v1.MakeJoinToken
+	(*UseJoinToken)(nil),    // 56: baton.wire.v1.UseJoinToken
+	(*RevokeJoinToken)(nil), // 57: baton.wire.v1.RevokeJoinToken
+	(*KeyWrite)(nil),        // 58: baton.wire.v1.KeyWrite
+	(*KeyOp)(nil),           // 59: baton.wire.v1.KeyOp
+	(*KeyReply)(nil),        // 60: baton.wire.v1.KeyReply
+	(*KeyAnswer)(nil),       // 61: baton.wire.v1.KeyAnswer
+	(*KeyRow)(nil),          // 62: baton.wire.v1.KeyRow
+	(*KeyHistory)(nil),      // 63: baton.wire.v1.KeyHistory
+	(*KeyRemoval)(nil),      // 64: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),       // 65: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),     // 66: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),       // 67: baton.wire.v1.SetLimits
+	(*Quota)(nil),           // 68: baton.wire.v1.Quota
+	(*KeyQuota)(nil),        // 69: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),         // 70: baton.wire.v1.NoteAct
+	(*Revoke)(nil),          // 71: baton.wire.v1.Revoke
+	(*LiftRevocation)(nil),  // 72: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),   // 73: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),         // 74: baton.wire.v1.NoteRun
+	(*RaiseLevel)(nil),      // 75: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),      // 76: baton.wire.v1.ClusterRow
+	(*OperatorAct)(nil),     // 77: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),       // 78: baton.wire.v1.JoinToken
+	(*Voter)(nil),           // 79: baton.wire.v1.Voter
+	(*KeyGeneration)(nil),   // 80: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),       // 81: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),      // 82: baton.wire.v1.Attachment
+	(*CachedReply)(nil),     // 83: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),    // 84: baton.wire.v1.ClientWindow
+	(*Push)(nil),            // 85: baton.wire.v1.Push
+	(*OwnerChange)(nil),     // 86: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),      // 87: baton.wire.v1.SessionRow
+	(*Migration)(nil),       // 88: baton.wire.v1.Migration
+	(*Job)(nil),             // 89: baton.wire.v1.Job
+	(*PauseBucket)(nil),     // 90: baton.wire.v1.PauseBucket
+	(*Closed)(nil),          // 91: baton.wire.v1.Closed
+	(*Revocation)(nil),      // 92: baton.wire.v1.Revocation
+	(*SnapshotRecord)(nil),  // 93: baton.wire.v1.SnapshotRecord
+	(*SnapshotEnd)(nil),     // 94: baton.wire.v1.SnapshotEnd
+	(Code)(0),               // 95: baton.wire.v1.Code
 }
 var file_wire_log_proto_depIdxs = []int32{
 	9,   // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -8547,45 +9157,45 @@ var file_wire_log_proto_depIdxs = []int32{
 	23,  // 7: baton.wire.v1.Command.detach:type_name -> baton.wire.v1.Detach
 	24,  // 8: baton.wire.v1.Command.claim:type_name -> baton.wire.v1.Claim
 	27,  // 9: baton.wire.v1.Command.write:type_name -> baton.wire.v1.Write
-	30,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
-	31,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
-	32,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
-	33,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
-	34,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
-	35,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
-	37,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
-	38,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
-	39,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
-	40,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
-	41,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
-	42,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
-	45,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
-	46,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
-	47,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
-	48,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
+	36,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
+	37,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
+	38,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
+	39,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
+	40,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
+	41,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
+	43,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
+	44,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
+	45,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
+	46,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
+	47,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
+	48,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
+	51,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
+	52,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
+	53,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
+	54,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
 	15,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
 	20,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
-	49,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
-	50,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
-	51,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	52,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	61,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	64,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	69,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	68,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	65,  // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	66,  // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	67,  // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
-	89,  // 39: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	55,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
+	56,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
+	57,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
+	58,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	67,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	70,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	75,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	74,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	71,  // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	72,  // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	73,  // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	95,  // 39: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
 	26,  // 40: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	81,  // 41: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	82,  // 42: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	87,  // 41: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	88,  // 42: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
 	11,  // 43: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	83,  // 44: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	55,  // 45: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	89,  // 44: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	61,  // 45: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
 	12,  // 46: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
 	13,  // 47: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	89,  // 48: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	95,  // 48: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
 	13,  // 49: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
 	17,  // 50: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
 	0,   // 51: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
@@ -8593,93 +9203,106 @@ var file_wire_log_proto_depIdxs = []int32{
 	12,  // 53: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
 	12,  // 54: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
 	12,  // 55: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	89,  // 56: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	95,  // 56: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
 	12,  // 57: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
 	25,  // 58: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
 	26,  // 59: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	28,  // 60: baton.wire.v1.Write.alarms:type_name -> baton.wire.v1.AlarmChange
-	29,  // 61: baton.wire.v1.Write.ran:type_name -> baton.wire.v1.Alarm
+	34,  // 60: baton.wire.v1.Write.alarms:type_name -> baton.wire.v1.AlarmChange
+	35,  // 61: baton.wire.v1.Write.ran:type_name -> baton.wire.v1.Alarm
 	12,  // 62: baton.wire.v1.Write.caller:type_name -> baton.wire.v1.Owner
-	12,  // 63: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	12,  // 64: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	12,  // 65: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	12,  // 66: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	12,  // 67: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	12,  // 68: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	1,   // 69: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	36,  // 70: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	12,  // 71: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	2,   // 72: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	44,  // 73: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	12,  // 74: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	43,  // 75: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	4,   // 76: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	3,   // 77: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	43,  // 78: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	3,   // 79: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	89,  // 80: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	53,  // 81: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	6,   // 82: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	89,  // 83: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	54,  // 84: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	54,  // 85: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	58,  // 86: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	60,  // 87: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	55,  // 88: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	62,  // 89: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	62,  // 90: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	63,  // 91: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	12,  // 92: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	74,  // 93: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	73,  // 94: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
-	72,  // 95: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
-	71,  // 96: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	62,  // 97: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	62,  // 98: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	63,  // 99: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	13,  // 100: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 101: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	17,  // 102: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	26,  // 103: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	77,  // 104: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	12,  // 105: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	12,  // 106: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	76,  // 107: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	25,  // 108: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	78,  // 109: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	79,  // 110: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	80,  // 111: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	29,  // 112: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
-	12,  // 113: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	12,  // 114: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	7,   // 115: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	1,   // 116: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	36,  // 117: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	2,   // 118: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	3,   // 119: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	43,  // 120: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	4,   // 121: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	89,  // 122: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	84,  // 123: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	44,  // 124: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	12,  // 125: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	89,  // 126: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	70,  // 127: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
-	75,  // 128: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
-	81,  // 129: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
-	82,  // 130: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
-	85,  // 131: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
-	88,  // 132: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	83,  // 133: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
-	86,  // 134: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
-	59,  // 135: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	56,  // 136: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	57,  // 137: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	138, // [138:138] is the sub-list for method output_type
-	138, // [138:138] is the sub-list for method input_type
-	138, // [138:138] is the sub-list for extension type_name
-	138, // [138:138] is the sub-list for extension extendee
-	0,   // [0:138] is the sub-list for field type_name
+	28,  // 63: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	29,  // 64: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	31,  // 65: baton.wire.v1.Write.report:type_name -> baton.wire.v1.AttemptRef
+	95,  // 66: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	95,  // 67: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	12,  // 68: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	26,  // 69: baton.wire.v1.AlarmState.failure:type_name -> baton.wire.v1.Reply
+	26,  // 70: baton.wire.v1.AlarmState.result:type_name -> baton.wire.v1.Reply
+	31,  // 71: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	26,  // 72: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	30,  // 73: baton.wire.v1.AlarmChange.attempt:type_name -> baton.wire.v1.Attempt
+	30,  // 74: baton.wire.v1.Alarm.attempt:type_name -> baton.wire.v1.Attempt
+	12,  // 75: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	12,  // 76: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	12,  // 77: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	12,  // 78: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	12,  // 79: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	12,  // 80: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	1,   // 81: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	42,  // 82: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	12,  // 83: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	2,   // 84: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	50,  // 85: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	12,  // 86: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	49,  // 87: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	4,   // 88: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	3,   // 89: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	49,  // 90: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	3,   // 91: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	95,  // 92: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	59,  // 93: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	6,   // 94: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	95,  // 95: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	60,  // 96: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	60,  // 97: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	64,  // 98: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	66,  // 99: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	61,  // 100: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	68,  // 101: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	68,  // 102: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	69,  // 103: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	12,  // 104: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	80,  // 105: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	79,  // 106: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
+	78,  // 107: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
+	77,  // 108: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	68,  // 109: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	68,  // 110: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	69,  // 111: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	13,  // 112: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 113: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	17,  // 114: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	26,  // 115: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	83,  // 116: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	12,  // 117: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	12,  // 118: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	82,  // 119: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	25,  // 120: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	84,  // 121: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	85,  // 122: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	86,  // 123: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	35,  // 124: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
+	12,  // 125: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	12,  // 126: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	7,   // 127: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	1,   // 128: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	42,  // 129: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	2,   // 130: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	3,   // 131: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	49,  // 132: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	4,   // 133: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	95,  // 134: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	90,  // 135: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	50,  // 136: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	12,  // 137: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	95,  // 138: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	76,  // 139: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
+	81,  // 140: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
+	87,  // 141: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
+	88,  // 142: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
+	91,  // 143: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
+	94,  // 144: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	89,  // 145: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
+	92,  // 146: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
+	28,  // 147: baton.wire.v1.SnapshotRecord.message:type_name -> baton.wire.v1.Message
+	65,  // 148: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	62,  // 149: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	63,  // 150: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	151, // [151:151] is the sub-list for method output_type
+	151, // [151:151] is the sub-list for method input_type
+	151, // [151:151] is the sub-list for extension type_name
+	151, // [151:151] is the sub-list for extension extendee
+	0,   // [0:151] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -8728,7 +9351,7 @@ func file_wire_log_proto_init() {
 		(*Command_LiftRevocation)(nil),
 		(*Command_ReplaceSecret)(nil),
 	}
-	file_wire_log_proto_msgTypes[79].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[85].OneofWrappers = []any{
 		(*SnapshotRecord_Cluster)(nil),
 		(*SnapshotRecord_Worker)(nil),
 		(*SnapshotRecord_Session)(nil),
@@ -8737,6 +9360,7 @@ func file_wire_log_proto_init() {
 		(*SnapshotRecord_End)(nil),
 		(*SnapshotRecord_Job)(nil),
 		(*SnapshotRecord_Revocation)(nil),
+		(*SnapshotRecord_Message)(nil),
 		(*SnapshotRecord_KeyWriter)(nil),
 		(*SnapshotRecord_Key)(nil),
 		(*SnapshotRecord_KeyHistory)(nil),
@@ -8747,7 +9371,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      8,
-			NumMessages:   81,
+			NumMessages:   87,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

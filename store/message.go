@@ -1,0 +1,269 @@
+package store
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/tidwall/btree"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// Messages between sessions wait in a table of their own. The sender's Write adds a message, and
+// the receiver's Write removes it, so a message takes effect once without any record of past
+// deliveries (M1). It outlives its sender, and never changes a row behind its owner's back (S3).
+
+// message is a wire.Message. Immutable.
+type message struct {
+	// inbox is the session that the message waits for: to, or from after a failure.
+	inbox       string
+	id          uint64
+	from, to    string
+	fromEpoch   uint64
+	method      string
+	payload     []byte
+	failure     wire.Code
+	failureText string
+}
+
+func lessMessage(a, b *message) bool {
+	return cmp.Or(cmp.Compare(a.inbox, b.inbox), cmp.Compare(a.id, b.id)) < 0
+}
+
+func messageOf(p *wire.Message) *message {
+	m := &message{
+		inbox: p.GetTo(), id: p.GetId(), from: p.GetFrom(), to: p.GetTo(), fromEpoch: p.GetFromEpoch(),
+		method: p.GetMethod(), payload: p.GetPayload(), failure: p.GetFailure(), failureText: p.GetFailureText(),
+	}
+	if m.failure != wire.Code_OK {
+		m.inbox = m.from
+	}
+	return m
+}
+
+func (m *message) proto() *wire.Message {
+	return &wire.Message{
+		Id: m.id, From: m.from, FromEpoch: m.fromEpoch, To: m.to, Method: m.method, Payload: m.payload,
+		Failure: m.failure, FailureText: m.failureText,
+	}
+}
+
+// messageOverheadBytes prepays a message's ids, method and failure text, so that a failure is never
+// refused for lack of space (S9).
+const messageOverheadBytes = 1024
+
+func messageCharge(payload []byte) int { return len(payload) + messageOverheadBytes }
+
+// queueKey names a bounded subset of an inbox: the messages of one sender, or one of the subsets below.
+type queueKey struct{ inbox, sender string }
+
+// No session id contains a control character.
+const (
+	allSenders       = "\x00" // all messages that have not failed
+	returnedMessages = "\x01" // the session's own messages that have failed
+)
+
+// queueKeys returns the queues that m counts towards.
+func (m *message) queueKeys() []queueKey {
+	if m.failure != wire.Code_OK {
+		return []queueKey{{m.inbox, returnedMessages}}
+	}
+	return []queueKey{{m.inbox, m.from}, {m.inbox, allSenders}}
+}
+
+// queueSize counts messages and the bytes of their payloads.
+type queueSize struct{ count, bytes int }
+
+func (q queueSize) plus(o queueSize) queueSize {
+	return queueSize{q.count + o.count, q.bytes + o.bytes}
+}
+
+func (q queueSize) exceeds(count, bytes int) bool { return q.count > count || q.bytes > bytes }
+
+// messages is the table of waiting messages, with the sizes of its queues.
+type messages struct {
+	table *btree.BTreeG[*message]
+	sizes map[queueKey]queueSize
+}
+
+func newMessages() messages {
+	return messages{btree.NewBTreeGOptions(lessMessage, btree.Options{NoLocks: true}), map[queueKey]queueSize{}}
+}
+
+// resize adds m to its queues if sign is 1, and removes it if sign is -1.
+func (t *messages) resize(m *message, sign int) {
+	for _, key := range m.queueKeys() {
+		if t.sizes[key] = t.sizes[key].plus(queueSize{sign, sign * len(m.payload)}); t.sizes[key].count == 0 {
+			delete(t.sizes, key)
+		}
+	}
+}
+
+// list returns up to limit messages of an inbox with an id above after, in order.
+func (t *messages) list(inbox string, after uint64, limit int) (list []*message) {
+	t.table.Ascend(&message{inbox: inbox, id: after + 1}, func(m *message) bool {
+		if m.inbox != inbox || len(list) == limit {
+			return false
+		}
+		list = append(list, m)
+		return true
+	})
+	return list
+}
+
+// hasRoom reports whether a session may send the messages. A sender must also handle its returned
+// messages before it sends more, because a return is never refused.
+func (t *messages) hasRoom(from string, sends []*wire.Message) bool {
+	if len(sends) == 0 {
+		return true
+	}
+	added := map[string]queueSize{}
+	for _, m := range sends {
+		to := m.GetTo()
+		added[to] = added[to].plus(queueSize{1, len(m.GetPayload())})
+		if t.sizes[queueKey{to, from}].plus(added[to]).exceeds(wire.SendsMax, wire.SendBytesMax) ||
+			t.sizes[queueKey{to, allSenders}].plus(added[to]).exceeds(wire.InboxMax, wire.InboxBytesMax) {
+			return false
+		}
+	}
+	return !t.sizes[queueKey{from, returnedMessages}].exceeds(wire.InboxMax, wire.InboxBytesMax)
+}
+
+// checkSends validates a Write's messages without reference to the state.
+func checkSends(sends []*wire.Message) wire.Code {
+	var total queueSize
+	for _, m := range sends {
+		total = total.plus(queueSize{1, len(m.GetPayload())})
+		switch {
+		case checkSessionID(m.GetTo()) != wire.Code_OK:
+			return wire.Code_BAD_SESSION_ID
+		case m.GetMethod() == "" || len(m.GetMethod()) > wire.MethodBytesMax:
+			return wire.Code_BAD_REQUEST
+		case total.exceeds(wire.SendsMax, wire.SendBytesMax):
+			return wire.Code_INBOX_FULL
+		}
+	}
+	return wire.Code_OK
+}
+
+func (s *Store) addMessage(m *message) {
+	s.sum ^= s.h.hashMessage(m)
+	s.used += uint64(messageCharge(m.payload))
+	s.messages.table.Set(m)
+	s.messages.resize(m, 1)
+}
+
+func (s *Store) removeMessage(m *message) {
+	s.sum ^= s.h.hashMessage(m)
+	s.used -= uint64(messageCharge(m.payload))
+	s.messages.table.Delete(m)
+	s.messages.resize(m, -1)
+}
+
+// enqueueMessage appends m to its inbox.
+func (s *Store) enqueueMessage(m message) {
+	m.id = s.allocateEpoch()
+	s.addMessage(&m)
+	s.emitEvent(Event{Kind: EventMessage, Session: m.inbox})
+}
+
+// sendMessages enqueues the messages of a session's Write. A message to a session that does not
+// exist returns at once.
+func (s *Store) sendMessages(r *row, sends []*wire.Message) {
+	for _, p := range sends {
+		m := message{inbox: p.GetTo(), from: strings.Clone(r.id), fromEpoch: r.firstEpoch, to: p.GetTo(), method: p.GetMethod(), payload: p.GetPayload()}
+		if _, exists := s.sessions.Get(slot{live: rowWithID(m.to)}); exists {
+			s.enqueueMessage(m)
+		} else {
+			s.returnMessage(m, s.missingSessionCode(m.to), "the receiver does not exist")
+		}
+	}
+}
+
+// returnMessage enqueues m for its sender, with the reason of its failure. It drops a message that
+// has failed before, or whose sender has ended.
+func (s *Store) returnMessage(m message, failure wire.Code, text string) {
+	if sender := s.row(m.from); m.failure == wire.Code_OK && sender != nil && sender.firstEpoch == m.fromEpoch {
+		m.inbox, m.failure, m.failureText = m.from, failure, truncateNote(text)
+		s.enqueueMessage(m)
+	}
+}
+
+// returnInbox returns the messages of a session that has ended to their senders.
+func (s *Store) returnInbox(id string, why wire.Code) {
+	for _, m := range s.messages.list(id, 0, -1) {
+		s.removeMessage(m)
+		s.returnMessage(*m, why, "the receiver ended before the delivery")
+	}
+}
+
+// applyDeliveryWrite applies the outcome of a message's handler, at most once and in the inbox's order.
+func (s *Store) applyDeliveryWrite(c *wire.Write, res *wire.Result) {
+	r := s.findRowForOwner(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
+	if r == nil {
+		return
+	}
+	d := c.GetDelivery()
+	first := s.messages.list(r.id, 0, 1)
+	switch {
+	case len(first) == 0 || first[0].id > d.GetId():
+		res.Duplicate = true
+		return
+	case first[0].id < d.GetId():
+		res.Code = wire.Code_SEQ_MISMATCH
+		return
+	}
+	if !s.applyUnattendedWrite(r, c, res) {
+		return
+	}
+	s.removeMessage(first[0])
+	if d.GetFailure() != wire.Code_OK {
+		s.returnMessage(*first[0], d.GetFailure(), d.GetFailureText())
+	}
+}
+
+func (l *loader) loadMessage(p *wire.Message) error {
+	m := messageOf(p)
+	if err := l.checkOrder(sectionMessages, m.inbox, m.id); err != nil {
+		return err
+	}
+	if m.id > l.s.epochs || l.s.row(m.inbox) == nil {
+		return errContentf("message %d: its id is above the epoch counter, or its session is missing", m.id)
+	}
+	l.sum ^= l.s.h.hashMessage(m)
+	l.used += uint64(messageCharge(m.payload))
+	used := l.s.used // already loaded from the cluster record; do not count it twice
+	l.s.addMessage(m)
+	l.s.used = used
+	return nil
+}
+
+// Inbox returns up to limit messages that wait for a session and have an id above after, in the
+// order of delivery.
+func (s *Store) Inbox(session string, after uint64, limit int) (list []*wire.Message) {
+	for _, m := range s.messages.list(session, after, limit) {
+		list = append(list, m.proto())
+	}
+	return list
+}
+
+// HasMessages reports whether the session belongs to o and a message waits for it.
+func (s *Store) HasMessages(o *wire.Owner, session string) bool {
+	sizes := s.messages.sizes
+	return sizes[queueKey{session, allSenders}].count+sizes[queueKey{session, returnedMessages}].count > 0 && s.ownsSession(ownerOf(o), session)
+}
+
+// SessionsWithMessages returns the sorted ids of an owner's sessions for which a message waits.
+func (s *Store) SessionsWithMessages(o *wire.Owner) (ids []string) {
+	for key := range s.messages.sizes {
+		if (key.sender == allSenders || key.sender == returnedMessages) && s.ownsSession(ownerOf(o), key.inbox) {
+			ids = append(ids, key.inbox)
+		}
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
+
+// WaitingMessages returns the number of messages in all inboxes.
+func (s *Store) WaitingMessages() int { return s.messages.table.Len() }

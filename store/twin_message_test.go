@@ -1,0 +1,40 @@
+package store
+
+import (
+	"slices"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+func (w *twin) inbox(session string) (list []*wire.Message) {
+	for _, m := range w.messages {
+		if m.Failure == wire.Code_OK && m.To == session || m.Failure != wire.Code_OK && m.From == session {
+			list = append(list, m)
+		}
+	}
+	return list
+}
+
+// exchange sends a Write's messages, and removes the message that it delivers.
+func (w *twin) exchange(r *wire.SessionRow, c *wire.Write) {
+	for _, m := range c.Sends {
+		m.Id, m.From, m.FromEpoch = w.epoch(), r.Id, r.FirstEpoch
+		if w.sessions[m.To] == nil {
+			m.Failure, m.FailureText = w.gone(m.To), "the receiver does not exist"
+		}
+		w.messages = append(w.messages, m)
+	}
+	if d := c.Delivery; d != nil {
+		w.removeMessage(w.inbox(r.Id)[0], d.Failure, d.FailureText)
+	}
+}
+
+// removeMessage removes m, and returns it to its sender after its first failure.
+func (w *twin) removeMessage(m *wire.Message, failure wire.Code, text string) {
+	w.messages = slices.DeleteFunc(w.messages, func(other *wire.Message) bool { return other == m })
+	if failure != wire.Code_OK && m.Failure == wire.Code_OK && w.sessions[m.From].GetFirstEpoch() == m.FromEpoch {
+		w.messages = append(w.messages, &wire.Message{
+			Id: w.epoch(), From: m.From, FromEpoch: m.FromEpoch, To: m.To, Method: m.Method, Payload: m.Payload, Failure: failure, FailureText: text,
+		})
+	}
+}
