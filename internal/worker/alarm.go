@@ -117,13 +117,29 @@ func (w *Worker) watchAlarms() {
 		if w.Incarnation() == 0 || w.Stalled() {
 			continue
 		}
-		var due []store.Summary
+		var due []string
 		until := w.cfg.LogTime() + uint64(alarmAhead.Microseconds())
-		w.cfg.View(func(st *store.Store) { due = st.DueAlarms(w.selfAsOwner(), until, alarmsAtOnce) })
-		for _, sum := range due {
-			if s := w.findSession(sum.ID); s == nil || !s.isActive() {
-				w.withSession(sum.ID, func(s *session) { s.enqueueOp(activateOp(sum)) })
-			}
+		w.cfg.View(func(st *store.Store) { due = st.DueAlarms(w.selfAsOwner(), until) })
+		w.activateSessions(due)
+	}
+}
+
+// activateSessions activates up to alarmsAtOnce of the sessions that are not active. Active
+// sessions do not count, so that sessions whose alarms stay overdue hide no others.
+func (w *Worker) activateSessions(ids []string) {
+	activated := 0
+	for _, id := range ids {
+		if s := w.findSession(id); s != nil && s.isActive() {
+			continue
+		}
+		var sum store.Summary
+		w.cfg.View(func(st *store.Store) { sum, _ = st.Session(id) })
+		if sum.Owner.GetWorker() != w.cfg.ID {
+			continue
+		}
+		w.withSession(sum.ID, func(s *session) { s.enqueueOp(activateOp(sum)) })
+		if activated++; activated == alarmsAtOnce {
+			return
 		}
 	}
 }
