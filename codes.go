@@ -44,6 +44,7 @@ const (
 	CodeNotReadOnly      = Code(wire.Code_NOT_READ_ONLY)
 	CodeCancelled        = Code(wire.Code_CANCELLED)
 	CodeBadPayload       = Code(wire.Code_BAD_PAYLOAD)
+	CodeBlockingCall     = Code(wire.Code_BLOCKING_CALL)
 	CodeHandlerTimeout   = Code(wire.Code_HANDLER_TIMEOUT)
 
 	// A task cannot start or continue.

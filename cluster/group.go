@@ -30,6 +30,11 @@ func (c *Cluster) Close() error { return c.group.Close() }
 // Barrier calls [group.Group.Barrier].
 func (c *Cluster) Barrier(ctx context.Context) error { return c.group.Barrier(ctx) }
 
+// WaitApplied calls [group.Group.WaitApplied].
+func (c *Cluster) WaitApplied(ctx context.Context, index uint64) error {
+	return c.group.WaitApplied(ctx, index)
+}
+
 // Leader calls [group.Group.Leader].
 func (c *Cluster) Leader() (id, addr string) { return c.group.Leader() }
 

@@ -78,7 +78,7 @@ func (m *Mux) Handle(name string, h Handler) {
 }
 
 // HandleInternal registers a method for the back end, which calls it with
-// [Node.Call] from a program, an alarm or another session. Clients get
+// [Node.Call], and for messages from other sessions. Clients get
 // PERMISSION_DENIED, unless Config.Authorize has granted them
 // [baton.PermitInternal].
 func (m *Mux) HandleInternal(name string, h Handler) {

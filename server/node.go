@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/internal/backend"
 	"github.com/baton-cluster/baton/internal/director"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/incarnation"
@@ -57,6 +58,7 @@ type Node struct {
 	roster    *roster.Roster
 	keys      *keyring.Keyring
 	worker    *worker.Worker
+	backend   *backend.Caller
 	confirmer *moveConfirmer
 	director  *director.Director
 	keeper    *incarnation.Keeper
@@ -64,7 +66,6 @@ type Node struct {
 	access    *Access
 	redis     *redisPort
 	operator  *operator.Operator
-	calls     callSequencer // orders the calls of Node.Call
 	userPort  net.PacketConn
 	web       webPort
 	rates     *userRates
@@ -151,7 +152,6 @@ func (n *Node) openIdentity(context.Context) (err error) {
 		return err
 	}
 	n.afterClose.add(func() {
-		n.calls.acks.Wait()
 		n.jobs.Wait()
 		_ = n.lock.Close() // last: no other process may open the data until all goroutines have ended
 	})
@@ -300,9 +300,13 @@ func (n *Node) openWorker(context.Context) error {
 		ID: n.id, Self: n.nodeInfo, ClusterID: n.record.ClusterID, Log: n.cluster, View: n.cluster.FSM().View, Peers: calls,
 		App: application{n.cfg.Mux}, Clock: n.cfg.Clock, Rand: rand.Reader, Seals: n.keys,
 		Logger: n.cfg.Log, OnFenced: func() { n.keeper.NotifyFenced() }, Spread: n.reconnectSpread, Lease: n.readLease, Alive: n.liveness.alive,
-		CatchUp: n.catchUpBriefly, LogTime: n.cluster.LogTimeUS,
+		CatchUp: n.catchUpBriefly, WaitApplied: n.cluster.WaitApplied, LogTime: n.cluster.LogTimeUS,
 		SignPass: n.identity.SignPass, Wall: n.wall, StallAfter: worker.StallElections * timings.Election,
 	})
+	n.backend = backend.New(n.ctx, backend.Config{
+		ID: n.id, Worker: n.worker.Backend(), Peers: calls, Clock: n.cfg.Clock, Rand: rand.Reader, Log: n.cfg.Log,
+	})
+	n.afterClose.add(n.backend.Wait)
 	n.onClose.add(n.worker.Close)
 	n.afterClose.add(func() { awaitHandlers(n.worker, n.cfg.Clock, n.cfg.Log) })
 	return nil

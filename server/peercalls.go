@@ -49,8 +49,8 @@ func (n *Node) servePeers(s *peer.Services) {
 		}
 		return n.director.AssignNow(ctx, req.GetSession())
 	})
-	peer.Register(s, callSession, func() *wire.CallReq { return &wire.CallReq{} }, func(ctx context.Context, from peer.Caller, req *wire.CallReq) (*wire.Reply, error) {
-		return n.worker.Call(ctx, &wire.Owner{Worker: from.Node, Incarnation: req.GetIncarnation()}, req)
+	peer.Register(s, callSession, func() *wire.CallReq { return &wire.CallReq{} }, func(ctx context.Context, from peer.Caller, req *wire.CallReq) (*wire.CallResp, error) {
+		return n.worker.Backend().Serve(ctx, from.Node, req)
 	})
 	peer.RegisterFunc(s, callLevel, func(context.Context, *wire.LevelReq) (*wire.LevelResp, error) {
 		return &wire.LevelResp{Level: wire.FeatureLevel}, nil
@@ -143,6 +143,11 @@ func (c workerCalls) Assign(ctx context.Context, session string) (*wire.Location
 func (c workerCalls) Transfer(ctx context.Context, addr string, req *wire.TransferReq) (*wire.TransferResp, error) {
 	resp := &wire.TransferResp{}
 	return resp, peer.Invoke(ctx, c.peers, addr, callTransfer, req, resp)
+}
+
+func (c workerCalls) SendToOwner(ctx context.Context, owner *wire.Location, req *wire.CallReq) (*wire.CallResp, error) {
+	resp := &wire.CallResp{}
+	return resp, peer.Invoke(ctx, c.peers, owner.GetEndpoint().MgmtAddr(), callSession, req, resp)
 }
 
 func (c workerCalls) Relay(link worker.Link, first *wire.ClientFrame, to *wire.NodeInfo) error {

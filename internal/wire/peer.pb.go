@@ -3523,22 +3523,19 @@ func (x *LevelResp) GetLevel() uint32 {
 	return 0
 }
 
-// CallReq is a call to a session from the application on another node. seq and ack
-// number the calls of that node's incarnation, as for a client instance; see
-// Write.caller. The response carries the outcome, including a handler's error. A
-// refusal that does not consume seq is returned as an error of the peer call.
+// CallReq is a request to a session's owner from the application on a node. One of calls,
+// query and close_first_epoch is set.
 type CallReq struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
-	Incarnation   uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"` // of the calling node
-	Seq           uint64                 `protobuf:"varint,3,opt,name=seq,proto3" json:"seq,omitempty"`
-	Ack           uint64                 `protobuf:"varint,4,opt,name=ack,proto3" json:"ack,omitempty"`
-	Method        string                 `protobuf:"bytes,5,opt,name=method,proto3" json:"method,omitempty"`
-	Payload       []byte                 `protobuf:"bytes,6,opt,name=payload,proto3" json:"payload,omitempty"`
-	TimeoutUs     uint64                 `protobuf:"varint,7,opt,name=timeout_us,json=timeoutUs,proto3" json:"timeout_us,omitempty"` // the caller's remaining timeout, 0: none
-	Again         bool                   `protobuf:"varint,150,opt,name=again,proto3" json:"again,omitempty"`                        // this is a retry, and an owner may already have run the call
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Session     string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
+	Incarnation uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"` // of the calling node
+	// calls holds the node's oldest unanswered calls to the session, by rising seq. The first
+	// seq acknowledges all earlier replies; see Write.caller.
+	Calls           []*NodeCall `protobuf:"bytes,3,rep,name=calls,proto3" json:"calls,omitempty"`
+	Query           *NodeCall   `protobuf:"bytes,4,opt,name=query,proto3" json:"query,omitempty"`
+	CloseFirstEpoch uint64      `protobuf:"varint,5,opt,name=close_first_epoch,json=closeFirstEpoch,proto3" json:"close_first_epoch,omitempty"` // close the session if this is its first epoch
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *CallReq) Reset() {
@@ -3580,46 +3577,147 @@ func (x *CallReq) GetIncarnation() uint64 {
 	return 0
 }
 
-func (x *CallReq) GetSeq() uint64 {
+func (x *CallReq) GetCalls() []*NodeCall {
+	if x != nil {
+		return x.Calls
+	}
+	return nil
+}
+
+func (x *CallReq) GetQuery() *NodeCall {
+	if x != nil {
+		return x.Query
+	}
+	return nil
+}
+
+func (x *CallReq) GetCloseFirstEpoch() uint64 {
+	if x != nil {
+		return x.CloseFirstEpoch
+	}
+	return 0
+}
+
+// NodeCall is a call or a query of a node.
+type NodeCall struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Seq           uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
+	Method        string                 `protobuf:"bytes,2,opt,name=method,proto3" json:"method,omitempty"`
+	Payload       []byte                 `protobuf:"bytes,3,opt,name=payload,proto3" json:"payload,omitempty"`
+	TimeoutUs     uint64                 `protobuf:"varint,4,opt,name=timeout_us,json=timeoutUs,proto3" json:"timeout_us,omitempty"` // the caller's remaining timeout, 0: none
+	Again         bool                   `protobuf:"varint,5,opt,name=again,proto3" json:"again,omitempty"`                          // this is a retry, and an owner may already have run the handler
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeCall) Reset() {
+	*x = NodeCall{}
+	mi := &file_wire_peer_proto_msgTypes[60]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeCall) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeCall) ProtoMessage() {}
+
+func (x *NodeCall) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_peer_proto_msgTypes[60]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *NodeCall) GetSeq() uint64 {
 	if x != nil {
 		return x.Seq
 	}
 	return 0
 }
 
-func (x *CallReq) GetAck() uint64 {
-	if x != nil {
-		return x.Ack
-	}
-	return 0
-}
-
-func (x *CallReq) GetMethod() string {
+func (x *NodeCall) GetMethod() string {
 	if x != nil {
 		return x.Method
 	}
 	return ""
 }
 
-func (x *CallReq) GetPayload() []byte {
+func (x *NodeCall) GetPayload() []byte {
 	if x != nil {
 		return x.Payload
 	}
 	return nil
 }
 
-func (x *CallReq) GetTimeoutUs() uint64 {
+func (x *NodeCall) GetTimeoutUs() uint64 {
 	if x != nil {
 		return x.TimeoutUs
 	}
 	return 0
 }
 
-func (x *CallReq) GetAgain() bool {
+func (x *NodeCall) GetAgain() bool {
 	if x != nil {
 		return x.Again
 	}
 	return false
+}
+
+// CallResp has the outcomes of the first calls of a CallReq, or of its query. A handler's
+// error is an outcome. If refusal is set, it is the reason why the next call has no outcome.
+// The node sends the remaining calls again.
+type CallResp struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Replies       []*Reply               `protobuf:"bytes,1,rep,name=replies,proto3" json:"replies,omitempty"`
+	Refusal       *Reply                 `protobuf:"bytes,2,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CallResp) Reset() {
+	*x = CallResp{}
+	mi := &file_wire_peer_proto_msgTypes[61]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CallResp) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CallResp) ProtoMessage() {}
+
+func (x *CallResp) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_peer_proto_msgTypes[61]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *CallResp) GetReplies() []*Reply {
+	if x != nil {
+		return x.Replies
+	}
+	return nil
+}
+
+func (x *CallResp) GetRefusal() *Reply {
+	if x != nil {
+		return x.Refusal
+	}
+	return nil
 }
 
 var File_wire_peer_proto protoreflect.FileDescriptor
@@ -3907,24 +4005,30 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\n" +
 	"\bLevelReq\"!\n" +
 	"\tLevelResp\x12\x14\n" +
-	"\x05level\x18\x01 \x01(\rR\x05level\"\xd1\x01\n" +
+	"\x05level\x18\x01 \x01(\rR\x05level\"\xcf\x01\n" +
 	"\aCallReq\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12 \n" +
-	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x10\n" +
-	"\x03seq\x18\x03 \x01(\x04R\x03seq\x12\x10\n" +
-	"\x03ack\x18\x04 \x01(\x04R\x03ack\x12\x16\n" +
-	"\x06method\x18\x05 \x01(\tR\x06method\x12\x18\n" +
-	"\apayload\x18\x06 \x01(\fR\apayload\x12\x1d\n" +
+	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12-\n" +
+	"\x05calls\x18\x03 \x03(\v2\x17.baton.wire.v1.NodeCallR\x05calls\x12-\n" +
+	"\x05query\x18\x04 \x01(\v2\x17.baton.wire.v1.NodeCallR\x05query\x12*\n" +
+	"\x11close_first_epoch\x18\x05 \x01(\x04R\x0fcloseFirstEpoch\"\x83\x01\n" +
+	"\bNodeCall\x12\x10\n" +
+	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x16\n" +
+	"\x06method\x18\x02 \x01(\tR\x06method\x12\x18\n" +
+	"\apayload\x18\x03 \x01(\fR\apayload\x12\x1d\n" +
 	"\n" +
-	"timeout_us\x18\a \x01(\x04R\ttimeoutUs\x12\x15\n" +
-	"\x05again\x18\x96\x01 \x01(\bR\x05again*D\n" +
+	"timeout_us\x18\x04 \x01(\x04R\ttimeoutUs\x12\x14\n" +
+	"\x05again\x18\x05 \x01(\bR\x05again\"j\n" +
+	"\bCallResp\x12.\n" +
+	"\areplies\x18\x01 \x03(\v2\x14.baton.wire.v1.ReplyR\areplies\x12.\n" +
+	"\arefusal\x18\x02 \x01(\v2\x14.baton.wire.v1.ReplyR\arefusal*D\n" +
 	"\aVerdict\x12\x12\n" +
 	"\x0eVERDICT_ACCEPT\x10\x00\x12\x12\n" +
 	"\x0eVERDICT_REJECT\x10\x01\x12\x11\n" +
 	"\rVERDICT_DEFER\x10\x02B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_wire_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
+var file_wire_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 62)
 var file_wire_peer_proto_goTypes = []any{
 	(Verdict)(0),            // 0: baton.wire.v1.Verdict
 	(*PeerHello)(nil),       // 1: baton.wire.v1.PeerHello
@@ -3987,57 +4091,64 @@ var file_wire_peer_proto_goTypes = []any{
 	(*LevelReq)(nil),        // 58: baton.wire.v1.LevelReq
 	(*LevelResp)(nil),       // 59: baton.wire.v1.LevelResp
 	(*CallReq)(nil),         // 60: baton.wire.v1.CallReq
-	(Code)(0),               // 61: baton.wire.v1.Code
-	(*Command)(nil),         // 62: baton.wire.v1.Command
-	(*Result)(nil),          // 63: baton.wire.v1.Result
-	(*Migration)(nil),       // 64: baton.wire.v1.Migration
-	(*Endpoint)(nil),        // 65: baton.wire.v1.Endpoint
-	(*Owner)(nil),           // 66: baton.wire.v1.Owner
-	(Reason)(0),             // 67: baton.wire.v1.Reason
-	(*ReadMarker)(nil),      // 68: baton.wire.v1.ReadMarker
-	(*KeyOp)(nil),           // 69: baton.wire.v1.KeyOp
-	(*KeyAnswer)(nil),       // 70: baton.wire.v1.KeyAnswer
+	(*NodeCall)(nil),        // 61: baton.wire.v1.NodeCall
+	(*CallResp)(nil),        // 62: baton.wire.v1.CallResp
+	(Code)(0),               // 63: baton.wire.v1.Code
+	(*Command)(nil),         // 64: baton.wire.v1.Command
+	(*Result)(nil),          // 65: baton.wire.v1.Result
+	(*Migration)(nil),       // 66: baton.wire.v1.Migration
+	(*Endpoint)(nil),        // 67: baton.wire.v1.Endpoint
+	(*Owner)(nil),           // 68: baton.wire.v1.Owner
+	(Reason)(0),             // 69: baton.wire.v1.Reason
+	(*ReadMarker)(nil),      // 70: baton.wire.v1.ReadMarker
+	(*KeyOp)(nil),           // 71: baton.wire.v1.KeyOp
+	(*KeyAnswer)(nil),       // 72: baton.wire.v1.KeyAnswer
+	(*Reply)(nil),           // 73: baton.wire.v1.Reply
 }
 var file_wire_peer_proto_depIdxs = []int32{
-	61, // 0: baton.wire.v1.PeerHello.refused:type_name -> baton.wire.v1.Code
+	63, // 0: baton.wire.v1.PeerHello.refused:type_name -> baton.wire.v1.Code
 	3,  // 1: baton.wire.v1.PeerFrame.call:type_name -> baton.wire.v1.PeerCall
 	4,  // 2: baton.wire.v1.PeerFrame.answer:type_name -> baton.wire.v1.PeerAnswer
 	5,  // 3: baton.wire.v1.PeerFrame.cancel:type_name -> baton.wire.v1.PeerCancel
-	61, // 4: baton.wire.v1.PeerAnswer.code:type_name -> baton.wire.v1.Code
-	62, // 5: baton.wire.v1.ProposeReq.commands:type_name -> baton.wire.v1.Command
-	63, // 6: baton.wire.v1.ProposeResp.results:type_name -> baton.wire.v1.Result
-	64, // 7: baton.wire.v1.PrepareReq.migration:type_name -> baton.wire.v1.Migration
-	64, // 8: baton.wire.v1.InviteReq.migration:type_name -> baton.wire.v1.Migration
-	65, // 9: baton.wire.v1.InviteReq.endpoint:type_name -> baton.wire.v1.Endpoint
-	64, // 10: baton.wire.v1.SendSessionReq.migration:type_name -> baton.wire.v1.Migration
-	64, // 11: baton.wire.v1.SendSessionResp.migration:type_name -> baton.wire.v1.Migration
+	63, // 4: baton.wire.v1.PeerAnswer.code:type_name -> baton.wire.v1.Code
+	64, // 5: baton.wire.v1.ProposeReq.commands:type_name -> baton.wire.v1.Command
+	65, // 6: baton.wire.v1.ProposeResp.results:type_name -> baton.wire.v1.Result
+	66, // 7: baton.wire.v1.PrepareReq.migration:type_name -> baton.wire.v1.Migration
+	66, // 8: baton.wire.v1.InviteReq.migration:type_name -> baton.wire.v1.Migration
+	67, // 9: baton.wire.v1.InviteReq.endpoint:type_name -> baton.wire.v1.Endpoint
+	66, // 10: baton.wire.v1.SendSessionReq.migration:type_name -> baton.wire.v1.Migration
+	66, // 11: baton.wire.v1.SendSessionResp.migration:type_name -> baton.wire.v1.Migration
 	30, // 12: baton.wire.v1.SendSessionResp.connections:type_name -> baton.wire.v1.Connection
-	64, // 13: baton.wire.v1.TransferResp.migration:type_name -> baton.wire.v1.Migration
-	61, // 14: baton.wire.v1.TransferResp.code:type_name -> baton.wire.v1.Code
+	66, // 13: baton.wire.v1.TransferResp.migration:type_name -> baton.wire.v1.Migration
+	63, // 14: baton.wire.v1.TransferResp.code:type_name -> baton.wire.v1.Code
 	31, // 15: baton.wire.v1.ConnectionState.cursors:type_name -> baton.wire.v1.Cursor
 	32, // 16: baton.wire.v1.ConnectionState.streams:type_name -> baton.wire.v1.StreamState
 	30, // 17: baton.wire.v1.ConnectionState.connections:type_name -> baton.wire.v1.Connection
 	33, // 18: baton.wire.v1.Connection.transport:type_name -> baton.wire.v1.Transport
-	61, // 19: baton.wire.v1.StreamState.code:type_name -> baton.wire.v1.Code
-	66, // 20: baton.wire.v1.MoveOffer.source:type_name -> baton.wire.v1.Owner
-	66, // 21: baton.wire.v1.MoveOffer.target:type_name -> baton.wire.v1.Owner
-	67, // 22: baton.wire.v1.MoveOffer.reason:type_name -> baton.wire.v1.Reason
+	63, // 19: baton.wire.v1.StreamState.code:type_name -> baton.wire.v1.Code
+	68, // 20: baton.wire.v1.MoveOffer.source:type_name -> baton.wire.v1.Owner
+	68, // 21: baton.wire.v1.MoveOffer.target:type_name -> baton.wire.v1.Owner
+	69, // 22: baton.wire.v1.MoveOffer.reason:type_name -> baton.wire.v1.Reason
 	0,  // 23: baton.wire.v1.MoveAnswer.verdict:type_name -> baton.wire.v1.Verdict
 	36, // 24: baton.wire.v1.ConfirmReq.offers:type_name -> baton.wire.v1.MoveOffer
 	37, // 25: baton.wire.v1.ConfirmResp.answers:type_name -> baton.wire.v1.MoveAnswer
-	61, // 26: baton.wire.v1.RenewResp.code:type_name -> baton.wire.v1.Code
-	61, // 27: baton.wire.v1.EnrolResp.code:type_name -> baton.wire.v1.Code
-	68, // 28: baton.wire.v1.MarkerReq.marker:type_name -> baton.wire.v1.ReadMarker
-	63, // 29: baton.wire.v1.MarkerResp.result:type_name -> baton.wire.v1.Result
+	63, // 26: baton.wire.v1.RenewResp.code:type_name -> baton.wire.v1.Code
+	63, // 27: baton.wire.v1.EnrolResp.code:type_name -> baton.wire.v1.Code
+	70, // 28: baton.wire.v1.MarkerReq.marker:type_name -> baton.wire.v1.ReadMarker
+	65, // 29: baton.wire.v1.MarkerResp.result:type_name -> baton.wire.v1.Result
 	55, // 30: baton.wire.v1.KeyQueryReq.queries:type_name -> baton.wire.v1.KeyQuery
-	69, // 31: baton.wire.v1.KeyQuery.ops:type_name -> baton.wire.v1.KeyOp
-	70, // 32: baton.wire.v1.AgentAnswer.answer:type_name -> baton.wire.v1.KeyAnswer
-	70, // 33: baton.wire.v1.KeyQueryResp.answers:type_name -> baton.wire.v1.KeyAnswer
-	34, // [34:34] is the sub-list for method output_type
-	34, // [34:34] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	71, // 31: baton.wire.v1.KeyQuery.ops:type_name -> baton.wire.v1.KeyOp
+	72, // 32: baton.wire.v1.AgentAnswer.answer:type_name -> baton.wire.v1.KeyAnswer
+	72, // 33: baton.wire.v1.KeyQueryResp.answers:type_name -> baton.wire.v1.KeyAnswer
+	61, // 34: baton.wire.v1.CallReq.calls:type_name -> baton.wire.v1.NodeCall
+	61, // 35: baton.wire.v1.CallReq.query:type_name -> baton.wire.v1.NodeCall
+	73, // 36: baton.wire.v1.CallResp.replies:type_name -> baton.wire.v1.Reply
+	73, // 37: baton.wire.v1.CallResp.refusal:type_name -> baton.wire.v1.Reply
+	38, // [38:38] is the sub-list for method output_type
+	38, // [38:38] is the sub-list for method input_type
+	38, // [38:38] is the sub-list for extension type_name
+	38, // [38:38] is the sub-list for extension extendee
+	0,  // [0:38] is the sub-list for field type_name
 }
 
 func init() { file_wire_peer_proto_init() }
@@ -4058,7 +4169,7 @@ func file_wire_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_peer_proto_rawDesc), len(file_wire_peer_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   60,
+			NumMessages:   62,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -20,10 +20,11 @@ type batch struct {
 	att  *attachment
 	reqs []*request
 	cmds []*wire.Command
-	// alarm or call is set if the batch runs an alarm or a node's call. It then
-	// has a single request and no attachment.
+	// alarm is set if the batch runs an alarm. It then has a single request and no
+	// attachment.
 	alarm *wire.Alarm
-	call  *call
+	// calls is set if the batch runs calls of nodes: calls[i] is the list of reqs[i].
+	calls []*callList
 	// outcome, if set, is the alarm's final outcome: the handler does not run.
 	outcome *wire.Reply
 }
@@ -76,8 +77,8 @@ func (b *batch) runHandlers() {
 	case b.alarm != nil:
 		b.runAlarm()
 		return
-	case b.call != nil:
-		b.runNodeCall()
+	case b.calls != nil:
+		b.runNodeCalls()
 		return
 	}
 	over := newOverlay(b.act, len(b.reqs))
@@ -132,8 +133,8 @@ func (b *batch) handleResults(s *session, res []*wire.Result, err error) {
 	case b.alarm != nil:
 		b.handleAlarmResult(res, err)
 		return
-	case b.call != nil:
-		b.handleNodeCallResult(res, err)
+	case b.calls != nil:
+		b.handleNodeCallResults(res, err)
 		return
 	}
 	b.reportStreamCommits(res)

@@ -1,154 +1,206 @@
 package worker
 
 import (
-	"context"
-	"time"
+	"slices"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
 )
 
-// callsMax bounds the queued calls of nodes for one session.
-const callsMax = 1024
+const (
+	// callsMax bounds the queued call lists of one session. A node has one list in flight,
+	// and adds another with each retry.
+	callsMax = 1024
+	// listReplyBytes is the size of replies after which a list is answered, even if calls
+	// remain. The node's next list acknowledges these replies, and so frees its reply cache.
+	listReplyBytes = wire.SharedReplyBytesMax / 4
+)
 
-// call is a call from the application on a node. It takes effect once, like a
+// callList holds the calls of one request from a node. Each call takes effect once, like a
 // client's request: the node has a dedup window in the session's row.
-type call struct {
+//
+// The calls commit in order, and the list ends at the first call that the log refuses. So the
+// replies to later calls never occupy the space in the reply cache that an earlier call needs.
+type callList struct {
 	caller *wire.Owner
-	req    *request
-	answer chan callAnswer // has capacity 1, so that sending the result never blocks
-}
+	window string // name of the caller's dedup window
+	reqs   []*request
 
-type callAnswer struct {
-	reply *wire.Reply
-	err   error
+	resp       wire.CallResp // has the replies to the first calls
+	replyBytes int
+	running bool // the batch that is executing or in flight has calls of the list
+	ended      bool
+	done       chan struct{} // closed when ended is set
 }
-
-func (c *call) fail(err error) { c.answer <- callAnswer{err: err} }
 
 var errNotOwner = wire.Errorf(wire.Code_RETRY, "the session was not served here: retry at its owner")
 
-// Call runs a method on a session that this worker owns, for the application of a node. The
-// reply is the outcome, also if that is a handler's error. After an error nothing is known
-// to have happened, and the call may be repeated with the same seq.
-func (w *Worker) Call(ctx context.Context, caller *wire.Owner, f *wire.CallReq) (*wire.Reply, error) {
-	c := &call{caller: caller, answer: make(chan callAnswer, 1), req: &request{
-		seq: f.GetSeq(), ack: f.GetAck(), again: f.GetAgain(), method: f.GetMethod(), payload: f.GetPayload(), internal: true, origin: FromNode,
-	}}
-	if us := f.GetTimeoutUs(); us > 0 && us < timeoutUSMax {
-		c.req.caller.expires = w.cfg.Clock.Now() + time.Duration(us)*time.Microsecond
+// pending returns the calls that have no reply yet.
+func (l *callList) pending() []*request {
+	if l.ended {
+		return nil
 	}
-	var sum store.Summary
-	var found bool
-	w.cfg.View(func(st *store.Store) { sum, found = st.Session(f.GetSession()) })
-	if !found || sum.Owner.GetWorker() != w.cfg.ID || sum.Owner.GetIncarnation() != w.Incarnation() || w.Stalled() {
-		return nil, errNotOwner
-	}
-	var err error
-	w.withSession(sum.ID, func(s *session) {
-		if len(s.calls) >= callsMax {
-			err = wire.Errorf(wire.Code_OVERLOADED, "too many calls wait for the session")
-			return
-		}
-		s.calls = append(s.calls, c)
-		if s.act == nil {
-			s.enqueueOp(activateOp(sum))
-		}
-		s.wakeActor()
-	})
-	if err != nil {
-		return nil, err
-	}
-	select {
-	case a := <-c.answer:
-		return a.reply, a.err
-	case <-ctx.Done():
-		return nil, wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the call is still running: retry to get its outcome")
-	case <-w.ctx.Done():
-		return nil, wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is shutting down: retry at the next owner")
+	return l.reqs[len(l.resp.Replies):]
+}
+
+// addReply records the outcome of the first pending call.
+func (l *callList) addReply(reply *wire.Reply) {
+	l.resp.Replies = append(l.resp.Replies, reply)
+	if l.replyBytes += replySize(reply); len(l.pending()) == 0 || l.replyBytes > listReplyBytes {
+		l.end(nil)
 	}
 }
 
-// Find returns where a session is served, for a call of this node. The local
-// state machine may not know a new session yet, so a missing session is looked
-// up in the log.
-func (w *Worker) Find(ctx context.Context, session string) (*wire.Location, error) {
-	loc := w.localLocation(session)
-	if !loc.GetFound() {
-		var err error
-		if loc, err = w.lookups.locateSession(ctx, session); err != nil {
-			return nil, wire.Errorf(wire.Code_RETRY, "the log does not answer: %v", err)
-		}
-		if !loc.GetFound() {
-			return nil, wire.Errorf(loc.GetGone(), "there is no session %q", session)
+func replySize(r *wire.Reply) int { return len(r.GetPayload()) + len(r.GetMessage()) }
+
+// end answers the list, unless it has ended before. refusal, if not nil, is the reason why
+// the first pending call has no outcome.
+func (l *callList) end(refusal error) {
+	if l.ended {
+		return
+	}
+	if refusal != nil {
+		l.resp.Refusal = &wire.Reply{Code: wire.CodeOf(refusal), Message: errorMessage(refusal)}
+	}
+	l.ended = true
+	close(l.done)
+}
+
+// replyFromCache answers the first pending calls from the caller's dedup window.
+func (l *callList) replyFromCache(win *window) {
+	for win != nil && !l.ended {
+		switch seq := l.pending()[0].seq; {
+		case win.replies[seq] != nil:
+			l.addReply(win.replies[seq])
+		case seq < win.ack: // a delayed request, for which the node no longer waits
+			l.end(errNotOwner)
+		default:
+			return
 		}
 	}
-	return w.ensureOwner(ctx, session, loc)
 }
 
 // refuseNodeCalls fails the queued calls, so that their callers retry at the
-// session's next owner. s.mu is held.
+// session's next owner. Running calls still get their outcome. s.mu is held.
 func (s *session) refuseNodeCalls() {
-	for _, c := range s.calls {
-		c.fail(errNotOwner)
+	for _, l := range s.calls {
+		if !l.running {
+			l.end(errNotOwner)
+		}
 	}
-	s.calls = nil
+	s.dropEndedCallLists()
 }
 
-// takeNodeCallBatch returns a batch for the next queued call. It answers repeated calls
-// from the reply cache. s.mu is held.
+// takeNodeCallBatch returns a batch of queued calls, or nil. Their lists stay queued until
+// they end. s.mu is held.
 func (s *session) takeNodeCallBatch() *batch {
 	if s.act == nil {
 		s.refuseNodeCalls()
 		return nil
 	}
-	for len(s.calls) > 0 {
-		c := s.calls[0]
-		s.calls = s.calls[1:]
-		if win := s.act.windows[store.NodeWindowName(c.caller)]; win != nil && win.replies[c.req.seq] != nil {
-			c.answer <- callAnswer{reply: win.replies[c.req.seq]}
+	for _, l := range s.calls {
+		l.replyFromCache(s.act.windows[l.window])
+	}
+	if s.dropEndedCallLists(); len(s.calls) == 0 {
+		s.deactivateIfIdle()
+		return nil
+	}
+	b := &batch{s: s, act: s.act}
+	for _, l := range s.calls {
+		// A node's second list may repeat calls of its first, so it waits for their replies.
+		if slices.ContainsFunc(b.calls, func(other *callList) bool { return other.window == l.window }) {
 			continue
 		}
-		return &batch{s: s, act: s.act, reqs: []*request{c.req}, call: c}
+		for _, r := range l.pending() {
+			if len(b.reqs) == batchRequestsMax {
+				return b
+			}
+			r.caller.resetForRerun()
+			l.running = true
+			b.reqs, b.calls = append(b.reqs, r), append(b.calls, l)
+		}
 	}
-	s.deactivateIfIdle()
-	return nil
+	return b
 }
 
-// runNodeCall runs the handler and builds its command.
-func (b *batch) runNodeCall() {
-	c, r := b.call, b.reqs[0]
-	w := b.invokeHandler(r, newOverlay(b.act, 1), store.NodeWindowName(c.caller), b.act.opener)
-	if w == nil {
-		c.fail(errNotOwner)
-		return
-	}
-	w.Caller, w.Seq, w.Ack = c.caller, r.seq, r.ack
-	b.addWrite(w)
+// dropEndedCallLists removes the answered lists from the queue. s.mu is held.
+func (s *session) dropEndedCallLists() {
+	s.calls = slices.DeleteFunc(s.calls, func(l *callList) bool { return l.ended })
 }
 
-// handleNodeCallResult handles the log's result for a node's call. s.mu is held.
-func (b *batch) handleNodeCallResult(res []*wire.Result, err error) {
-	s, c := b.s, b.call
+// runNodeCalls runs the handlers in order, each on top of the changes of the earlier
+// handlers, and builds their commands. Calls that it leaves out stay queued.
+func (b *batch) runNodeCalls() {
+	over := newOverlay(b.act, len(b.reqs))
+	replyBytes := 0
+	for i, r := range b.reqs {
+		l := b.calls[i]
+		w := b.invokeHandler(r, over, l.window, b.act.opener)
+		if w == nil {
+			b.refuseCallsFrom(i)
+			return
+		}
+		w.Caller, w.Seq, w.Ack, w.Follows = l.caller, r.seq, r.ack, i > 0
+		b.addWrite(w)
+		if replyBytes += replySize(w.GetReply()); replyBytes > listReplyBytes {
+			return
+		}
+	}
+}
+
+// refuseCallsFrom ends the lists that have none of the batch's first i calls, after this node has
+// stopped serving the session.
+func (b *batch) refuseCallsFrom(i int) {
+	b.s.mu.Lock()
+	defer b.s.mu.Unlock()
+	for _, l := range b.calls[i:] {
+		if !slices.Contains(b.calls[:i], l) {
+			l.end(errNotOwner)
+		}
+	}
+	b.s.dropEndedCallLists()
+}
+
+// handleNodeCallResults handles the log's results for calls of nodes. s.mu is held.
+func (b *batch) handleNodeCallResults(res []*wire.Result, err error) {
+	s := b.s
+	defer s.dropEndedCallLists()
+	for _, l := range b.calls {
+		l.running = false
+	}
 	if err != nil {
-		c.fail(err)
+		for _, l := range b.calls {
+			l.end(err)
+		}
 		if code := wire.CodeOf(err); code == wire.Code_SHUTTING_DOWN && s.act == b.act {
 			s.deactivate(code, "the node is shutting down: try another node")
 		}
 		return
 	}
-	served := b.applyResult(b.cmds[0], res[0])
-	switch code := res[0].GetCode(); {
+	for i, cmd := range b.cmds {
+		b.applyResult(cmd, res[i])
+		b.calls[i].handleResult(b.reqs[i], res[i])
+	}
+	if s.act == b.act && !s.stale {
+		s.sendAllPushes()
+	}
+}
+
+// handleResult handles the log's result for the call r.
+func (l *callList) handleResult(r *request, res *wire.Result) {
+	if l.ended || l.pending()[0] != r {
+		return
+	}
+	switch code := res.GetCode(); {
 	case code == wire.Code_OK:
-		c.answer <- callAnswer{reply: res[0].GetReply()}
-		if served && !s.stale {
-			s.sendAllPushes()
-		}
+		l.addReply(res.GetReply())
+	case code == wire.Code_SEQ_MISMATCH:
+		// The handler saw the changes of a command that had no effect. The call stays
+		// pending, and runs again.
 	case endsOwnership(code), code == wire.Code_REPLY_CACHE_FULL:
-		c.fail(errNotOwner)
+		l.end(errNotOwner)
 	case code == wire.Code_CLIENT_GONE, code == wire.Code_REPLY_GONE:
-		c.fail(wire.Errorf(wire.Code_CLIENT_GONE, "the calling node was considered dead: it is not known whether the call took effect"))
+		l.end(wire.Errorf(wire.Code_CLIENT_GONE, "the calling node was considered dead: it is not known whether the call took effect"))
 	default:
-		c.fail(wire.Errorf(code, "%s", refusalMessage(code)))
+		l.end(wire.Errorf(code, "%s", refusalMessage(code)))
 	}
 }

@@ -14,9 +14,21 @@ func TestCalledSessionsLeaveMemory(t *testing.T) {
 	wk := w.workers["w1"]
 	left := func() bool { return wk.Sessions() == 0 }
 	eventually(t, "the session leaves memory", left)
-	reply, err := wk.Call(t.Context(), wk.selfAsOwner(), &wire.CallReq{Session: "s", Seq: 1, Method: "put", Payload: []byte("k=v")})
-	if err != nil || reply.GetCode() != wire.Code_OK {
-		t.Fatal(reply, err)
-	}
+	mustCallFromNode(t, wk, "s", &wire.NodeCall{Seq: 1, Method: "put", Payload: []byte("k=v")})
 	eventually(t, "the session leaves memory after a call", left)
+}
+
+// mustCallFromNode sends calls to a session in one request, from the worker's own node. All
+// must succeed.
+func mustCallFromNode(t *testing.T, wk *Worker, session string, calls ...*wire.NodeCall) {
+	t.Helper()
+	resp, err := wk.Backend().Serve(t.Context(), wk.cfg.ID, &wire.CallReq{Session: session, Incarnation: wk.Incarnation(), Calls: calls})
+	if err != nil || len(resp.GetReplies()) != len(calls) {
+		t.Fatal(resp, err)
+	}
+	for _, r := range resp.GetReplies() {
+		if r.GetCode() != wire.Code_OK {
+			t.Fatal(r)
+		}
+	}
 }

@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -44,10 +45,6 @@ func (w *Worker) handleOpen(link Link, f *wire.OpenReq, who Admission) (att *att
 	if w.refuseIfUnavailable(link) {
 		return
 	}
-	ttl := f.GetTtlUs()
-	if ttl == 0 {
-		ttl = uint64(wire.TTLDefault / time.Microsecond)
-	}
 	nonce := f.GetNonce()
 	if who.Nonce != nil {
 		nonce = who.Nonce
@@ -56,8 +53,8 @@ func (w *Worker) handleOpen(link Link, f *wire.OpenReq, who Admission) (att *att
 			return
 		}
 	}
-	res, err := w.proposeOpen(&wire.OpenSession{
-		Session: f.GetSession(), Nonce: nonce, DeadlineUs: who.DeadlineUS, SecretHash: wire.HashSecret(f.GetSecret()), TtlUs: ttl,
+	res, err := w.proposeOpen(w.ctx, &wire.OpenSession{
+		Session: f.GetSession(), Nonce: nonce, DeadlineUs: who.DeadlineUS, SecretHash: wire.HashSecret(f.GetSecret()), TtlUs: ttlOrDefault(f),
 		Shared: f.GetShared(), Owner: w.chooseFirstOwner(f.GetSession()), By: "client",
 		Identity: grant.GetIdentity(), Address: grant.GetAddress(), IssuedUs: grant.GetIssuedUs(),
 	})
@@ -87,6 +84,11 @@ func (w *Worker) handleOpen(link Link, f *wire.OpenReq, who Admission) (att *att
 	}
 	endWithError(link, openError(code))
 	return
+}
+
+// ttlOrDefault returns the TTL of a new session in microseconds.
+func ttlOrDefault(f *wire.OpenReq) uint64 {
+	return cmp.Or(f.GetTtlUs(), uint64(wire.TTLDefault/time.Microsecond))
 }
 
 // openError returns the client's error for an Open that the log refused.
@@ -150,8 +152,8 @@ func (w *Worker) checkOpen(f *wire.OpenReq) error {
 // log time that this node knows may be old: in an idle cluster only the next
 // entry advances it. An Open that the log refuses as too late is therefore
 // proposed once more, with the time that the refusal carries.
-func (w *Worker) proposeOpen(o *wire.OpenSession) (*wire.Result, error) {
-	ctx, cancel := context.WithTimeout(w.ctx, attachTimeout)
+func (w *Worker) proposeOpen(ctx context.Context, o *wire.OpenSession) (*wire.Result, error) {
+	ctx, cancel := context.WithTimeout(ctx, attachTimeout)
 	defer cancel()
 	if o.GetDeadlineUs() != 0 {
 		res, err := w.proposeAndWait(ctx, &wire.Command{Kind: &wire.Command_Open{Open: o}})

@@ -117,30 +117,35 @@ func (rd *read) runAndRespond() {
 	began := clock.Now()
 	payload, err := rd.runHandler()
 	rd.req.caller.markHandlerReturned(0)
-	switch {
-	case err != nil:
-		rd.resp.Code, rd.resp.Message = classifyError(err)
-	case len(payload) > wire.QueryReplyBytesMax:
-		rd.resp.Code = wire.Code_REPLY_TOO_LARGE
-		rd.resp.Message = fmt.Sprintf("the reply has %d bytes, at most %d fit a frame: request less at a time", len(payload), wire.QueryReplyBytesMax)
-	default:
-		rd.resp.Payload = payload
-	}
+	rd.resp.Payload, rd.resp.Code, rd.resp.Message = queryOutcome(payload, err)
 	if !rd.respondUnderLease(clock.Now() - began) {
 		rd.s.w.markers.addQuery(rd)
 	}
 }
 
+// queryOutcome converts the results of a query's handler to the fields of its response.
+func queryOutcome(payload []byte, err error) (_ []byte, code wire.Code, message string) {
+	switch {
+	case err != nil:
+		code, message = classifyError(err)
+		return nil, code, message
+	case len(payload) > wire.QueryReplyBytesMax:
+		return nil, wire.Code_REPLY_TOO_LARGE,
+			fmt.Sprintf("the reply has %d bytes, at most %d fit a frame: request less at a time", len(payload), wire.QueryReplyBytesMax)
+	}
+	return payload, wire.Code_OK, ""
+}
+
 // runHandler runs the handler, unless it is suspected of crashing earlier owners
 // (see rerun.go).
 func (rd *read) runHandler() ([]byte, error) {
-	app, r := rd.s.w.app, rd.req
-	if r.again && rd.act.lostTwice && !app.Method(r.method).Quick {
-		if err := rd.s.w.recordOrRefuseRerun(rd.view.Context(), rd.act, r.method, rd.view.fence); err != nil {
+	w, r := rd.view.w, rd.req
+	if r.again && rd.act.lostTwice && !w.app.Method(r.method).Quick {
+		if err := w.recordOrRefuseRerun(rd.view.Context(), rd.act, r.method, rd.view.fence); err != nil {
 			return nil, err
 		}
 	}
-	return app.runQuery(&rd.view, r)
+	return w.app.runQuery(&rd.view, r)
 }
 
 // respondUnderLease answers the query if enough of the lease is left; ran is the

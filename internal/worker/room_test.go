@@ -98,10 +98,7 @@ func TestSlowClient(t *testing.T) {
 	slow, wk := w.open("w1", "s", false), w.workers["w1"]
 	const messages = 3 * wire.OutboxMax
 	for n := uint64(1); n <= messages; n++ {
-		reply, err := wk.Call(t.Context(), wk.selfAsOwner(), &wire.CallReq{Session: "s", Seq: n, Ack: n, Method: wire.PushMethod})
-		if err != nil || reply.GetCode() != wire.Code_OK {
-			t.Fatal(reply, err)
-		}
+		mustCallFromNode(t, wk, "s", &wire.NodeCall{Seq: n, Method: wire.PushMethod})
 	}
 	for n := uint64(1); n <= wire.OutboxMax; n++ {
 		if f := slow.next(); f.GetPush().GetSeq() != n {

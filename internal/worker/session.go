@@ -36,7 +36,7 @@ type session struct {
 	jointAckQueued bool // a joint acknowledgement is queued in ops
 	turn           int  // the kind of batch that ran last; see takeNextBatch
 	alarmTimer     alarmTimer
-	calls          []*call // calls of nodes, in order of arrival
+	calls          []*callList // calls of nodes, in order of arrival
 }
 
 // held is a response that must not be sent while the activation is stale.

@@ -153,7 +153,16 @@ func (tx *Tx) Fence() Fence { return tx.fence }
 // Context ends when the caller gives up, when its deadline passes, when this
 // node stops or loses the session, and when the handler has returned. If it
 // ends first, the handler's result and writes are dropped.
-func (tx *Tx) Context() context.Context { return tx.caller.context(tx.w) }
+func (tx *Tx) Context() context.Context {
+	return context.WithValue(tx.caller.context(tx.w), holdsSessionKey{}, true)
+}
+
+// holdsSessionKey marks the contexts of transactions.
+type holdsSessionKey struct{}
+
+// HoldsSession reports whether ctx derives from the context of a transaction, whose session
+// runs no other handler meanwhile.
+func HoldsSession(ctx context.Context) bool { return ctx.Value(holdsSessionKey{}) != nil }
 
 // Get returns a copy of the value at key, and whether there is one.
 func (tx *Tx) Get(key string) ([]byte, bool) {
@@ -351,7 +360,12 @@ func (v *View) Fence() Fence { return v.fence }
 
 // Context ends when the caller gives up or is disconnected, when its deadline
 // passes, when this node stops, and when the handler has returned.
-func (v *View) Context() context.Context { return v.caller.context(v.w) }
+func (v *View) Context() context.Context {
+	if v.tx != nil {
+		return v.tx.Context()
+	}
+	return v.caller.context(v.w)
+}
 
 // Get returns a copy of the value at key, and whether there is one.
 func (v *View) Get(key string) ([]byte, bool) {

@@ -1,0 +1,181 @@
+package worker
+
+import (
+	"context"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+// Backend is the worker's interface to the applications on the cluster's nodes, which call
+// sessions through package backend.
+type Backend struct{ w *Worker }
+
+// Backend returns the worker's interface to the applications on nodes.
+func (w *Worker) Backend() Backend { return Backend{w} }
+
+// Incarnation returns the worker's current incarnation, or 0.
+func (b Backend) Incarnation() uint64 { return b.w.Incarnation() }
+
+// Find returns where a session is served. The local state machine may not know a new session
+// yet, so a missing session is looked up in the log.
+func (b Backend) Find(ctx context.Context, session string) (*wire.Location, error) {
+	if loc := b.w.localLocation(session); loc.GetFound() {
+		return b.w.ensureOwner(ctx, session, loc)
+	}
+	return b.FindInLog(ctx, session)
+}
+
+// FindInLog is Find for a caller that must not get an earlier session of the same id.
+func (b Backend) FindInLog(ctx context.Context, session string) (*wire.Location, error) {
+	loc, err := b.w.lookups.locateSession(ctx, session)
+	switch {
+	case err != nil:
+		return nil, wire.Errorf(wire.Code_RETRY, "the log does not answer: %v", err)
+	case !loc.GetFound():
+		return nil, wire.Errorf(loc.GetGone(), "there is no session %q", session)
+	}
+	return b.w.ensureOwner(ctx, session, loc)
+}
+
+// AwaitOwnerLoss returns when the local state machine shows that the owner in loc is fenced or
+// has been replaced, or when ctx ends.
+func (b Backend) AwaitOwnerLoss(ctx context.Context, session string, loc *wire.Location) {
+	for {
+		changed := b.w.changed.nextWake()
+		now := b.w.localLocation(session)
+		if now.GetEpoch() > loc.GetEpoch() || now.GetEpoch() == loc.GetEpoch() && !now.GetValid() {
+			return
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// Open opens a session without attaching a client. After RETRY or UNAVAILABLE it may be called
+// again with the same request.
+func (b Backend) Open(ctx context.Context, f *wire.OpenReq, identity string) error {
+	w := b.w
+	if err := w.checkOpen(f); err != nil {
+		return err
+	}
+	if w.Incarnation() == 0 {
+		return wire.Errorf(wire.Code_UNAVAILABLE, "this node is not registered at present")
+	}
+	res, err := w.proposeOpen(ctx, &wire.OpenSession{
+		Session: f.GetSession(), Nonce: f.GetNonce(), SecretHash: wire.HashSecret(f.GetSecret()), TtlUs: ttlOrDefault(f),
+		Shared: f.GetShared(), Owner: w.chooseFirstOwner(f.GetSession()), By: "node", Identity: identity,
+		IssuedUs: w.cfg.Wall().UnixMicro(),
+	})
+	switch {
+	case err != nil:
+		return err
+	case res.GetCode() != wire.Code_OK:
+		return openError(res.GetCode())
+	}
+	return nil
+}
+
+// Serve serves a request of the node with the id from, for a session that this worker owns.
+// After an error the node may send the request again.
+func (b Backend) Serve(ctx context.Context, from string, f *wire.CallReq) (*wire.CallResp, error) {
+	w := b.w
+	var sum store.Summary
+	w.cfg.View(func(st *store.Store) { sum, _ = st.Session(f.GetSession()) })
+	if !w.isOwner(sum.Owner) || w.Stalled() {
+		return nil, errNotOwner
+	}
+	caller := &wire.Owner{Worker: from, Incarnation: f.GetIncarnation()}
+	switch {
+	case len(f.GetCalls()) > 0:
+		return b.serveCalls(ctx, sum, caller, f.GetCalls())
+	case f.GetQuery() != nil:
+		q := nodeQuery{w: w, sum: sum, client: store.NodeWindowName(caller), req: b.newRequest(f.GetQuery())}
+		return q.serve(ctx)
+	}
+	return &wire.CallResp{}, b.serveClose(ctx, sum.ID, f.GetCloseFirstEpoch())
+}
+
+// isOwner reports whether o is this worker's current incarnation.
+func (w *Worker) isOwner(o *wire.Owner) bool {
+	return o.GetWorker() == w.cfg.ID && o.GetIncarnation() == w.Incarnation()
+}
+
+func (b Backend) newRequest(c *wire.NodeCall) *request {
+	r := &request{origin: FromNode, seq: c.GetSeq(), again: c.GetAgain(), method: c.GetMethod(), payload: c.GetPayload(), internal: true}
+	if us := c.GetTimeoutUs(); us > 0 && us < timeoutUSMax {
+		r.caller.expires = b.w.cfg.Clock.Now() + time.Duration(us)*time.Microsecond
+	}
+	return r
+}
+
+func (b Backend) serveCalls(ctx context.Context, sum store.Summary, caller *wire.Owner, calls []*wire.NodeCall) (*wire.CallResp, error) {
+	l := &callList{caller: caller, window: store.NodeWindowName(caller), done: make(chan struct{})}
+	for _, c := range calls {
+		r := b.newRequest(c)
+		r.ack = calls[0].GetSeq()
+		l.reqs = append(l.reqs, r)
+	}
+	b.w.withSession(sum.ID, func(s *session) {
+		if len(s.calls) >= callsMax {
+			l.end(wire.Errorf(wire.Code_OVERLOADED, "too many calls wait for the session"))
+			return
+		}
+		s.calls = append(s.calls, l)
+		if s.act == nil {
+			s.enqueueOp(activateOp(sum))
+		}
+		s.wakeActor()
+	})
+	if err := b.await(ctx, l.done); err != nil {
+		return nil, err
+	}
+	return &l.resp, nil
+}
+
+// await waits until done is closed. It fails if ctx ends or the worker stops first.
+func (b Backend) await(ctx context.Context, done <-chan struct{}) error {
+	select {
+	case <-done:
+		return nil
+	case <-ctx.Done():
+		return wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the request is still running: retry to get its outcome")
+	case <-b.w.ctx.Done():
+		return wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is shutting down: retry at the next owner")
+	}
+}
+
+// serveClose closes the session whose first epoch is firstEpoch. The owner proposes the
+// command, so that it has stopped answering queries under its lease when the caller returns.
+func (b Backend) serveClose(ctx context.Context, id string, firstEpoch uint64) error {
+	loc := b.w.localLocation(id)
+	if loc.GetFirstEpoch() != firstEpoch || !b.w.isOwner(loc.GetOwner()) {
+		return errNotOwner
+	}
+	done, closed := make(chan struct{}), false
+	b.w.withSession(id, func(s *session) {
+		s.enqueueOp(op{
+			refuse: func() { close(done) },
+			build: func(*session) []*wire.Command {
+				return []*wire.Command{{Kind: &wire.Command_Close{Close: &wire.CloseSession{Session: id, Epoch: loc.GetEpoch(), Owner: loc.GetOwner()}}}}
+			},
+			done: func(s *session, res []*wire.Result, err error) {
+				if closed = err == nil && res[0].GetCode() == wire.Code_OK; closed {
+					s.deactivate(wire.Code_SESSION_CLOSED, "the application has closed the session")
+				}
+				close(done)
+			},
+		})
+	})
+	if err := b.await(ctx, done); err != nil {
+		return err
+	}
+	if !closed {
+		return errNotOwner
+	}
+	return nil
+}

@@ -1,0 +1,141 @@
+package worker
+
+import (
+	"context"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+// nodeQuery is a query from the application on a node. On an active session it runs like a
+// client's query (see read.go). Activating a session costs a log entry, so a query of an
+// inactive session runs on the row in the local state machine.
+type nodeQuery struct {
+	w      *Worker
+	sum    store.Summary
+	client string
+	req    *request
+}
+
+func (q nodeQuery) serve(ctx context.Context) (*wire.CallResp, error) {
+	defer context.AfterFunc(ctx, func() { q.req.caller.abandon(errGaveUp) })()
+	if !q.isActive() && !q.w.app.Hooks().keepsLiveState() && q.w.cfg.WaitApplied != nil {
+		act, err := q.loadInactiveRow(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if act != nil {
+			return q.run(q.bind(act)), nil
+		}
+	}
+	rd, err := q.bindToActivation(ctx)
+	if err != nil {
+		return nil, err
+	}
+	resp := q.run(rd)
+	if !q.confirm(ctx, rd) {
+		return nil, errNotOwner
+	}
+	return resp, nil
+}
+
+func (q nodeQuery) isActive() bool {
+	s := q.w.findSession(q.sum.ID)
+	return s != nil && s.isActive()
+}
+
+// loadInactiveRow returns a private copy of the session's latest row. It returns nil if the
+// session has become active: the row may then be ahead of the activation, on which the next
+// query runs.
+func (q nodeQuery) loadInactiveRow(ctx context.Context) (*activation, error) {
+	position, ok := q.proposeMarker(ctx, q.sum.Owner)
+	if !ok || q.w.cfg.WaitApplied(ctx, position>>store.PositionBits) != nil {
+		return nil, errNotOwner
+	}
+	var row *wire.SessionRow
+	q.w.cfg.View(func(st *store.Store) { row = st.Row(q.sum.ID) })
+	switch {
+	case !q.w.isOwner(row.GetOwner()):
+		return nil, errNotOwner
+	case q.isActive():
+		return nil, nil
+	}
+	return newActivation(row, row.GetChange()), nil
+}
+
+// bind binds the query to the current version of an activation's state.
+func (q nodeQuery) bind(act *activation) *read {
+	return &read{act: act, req: q.req, view: View{
+		state: act.stateSnapshot(), w: q.w, caller: &q.req.caller,
+		fence: Fence{Session: q.sum.ID, Epoch: act.epoch, Client: q.client, Seq: q.req.seq, Identity: act.opener},
+	}}
+}
+
+// bindToActivation binds the query to the session's activation, and activates the session if
+// necessary.
+func (q nodeQuery) bindToActivation(ctx context.Context) (*read, error) {
+	var rd *read
+	done := make(chan struct{})
+	bind := func(s *session) {
+		if s.act != nil && !s.stale && s.freeze == nil {
+			rd = q.bind(s.act)
+		}
+		close(done)
+	}
+	wake := activateOp(q.sum)
+	q.w.withSession(q.sum.ID, func(s *session) {
+		if s.act != nil {
+			bind(s)
+			return
+		}
+		s.enqueueOp(op{
+			refuse: func() { close(done) },
+			build: func(s *session) []*wire.Command {
+				if s.act != nil {
+					bind(s)
+				}
+				return wake.build(s)
+			},
+			before: wake.before,
+			done: func(s *session, res []*wire.Result, err error) {
+				wake.done(s, res, err)
+				bind(s)
+			},
+		})
+	})
+	if err := q.w.Backend().await(ctx, done); err != nil {
+		return nil, err
+	}
+	if rd == nil {
+		return nil, errNotOwner
+	}
+	return rd, nil
+}
+
+func (q nodeQuery) run(rd *read) *wire.CallResp {
+	reply := &wire.Reply{Seq: q.req.seq}
+	reply.Payload, reply.Code, reply.Message = queryOutcome(rd.runHandler())
+	q.req.caller.markHandlerReturned(0)
+	return &wire.CallResp{Replies: []*wire.Reply{reply}}
+}
+
+// confirm reports whether the query's version was the session's latest when it was bound. At
+// that time the activation was served and not frozen, so no other worker can have written
+// unless this incarnation had been fenced. The lease or a marker proves that it had not.
+func (q nodeQuery) confirm(ctx context.Context, rd *read) bool {
+	if _, ok := q.w.leaseLeft(rd.act.owner.GetIncarnation()); ok {
+		return true
+	}
+	_, ok := q.proposeMarker(ctx, rd.act.owner)
+	return ok
+}
+
+// proposeMarker reports whether owner is still valid, and returns a position at or after all
+// commands that were committed before the call.
+func (q nodeQuery) proposeMarker(ctx context.Context, owner *wire.Owner) (position uint64, ok bool) {
+	res, err := q.w.proposeAndWait(ctx, &wire.Command{Kind: &wire.Command_ReadMarker{ReadMarker: &wire.ReadMarker{Owner: owner}}})
+	if err != nil {
+		return 0, false
+	}
+	return res[0].GetPosition(), res[0].GetCode() == wire.Code_OK
+}

@@ -1,0 +1,82 @@
+package server
+
+import (
+	"context"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/backend"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// SessionOptions describes a session that [Node.OpenSession] opens. The zero value is valid.
+type SessionOptions struct {
+	// ID is up to 128 bytes of printable UTF-8. By default it is random.
+	ID string
+	// Secret is 32 bytes. By default it is random.
+	Secret []byte
+	// TTL is how long the session lives without a client: a second to 90 days, by default an hour.
+	TTL time.Duration
+	// Shared lets several clients attach at once.
+	Shared bool
+	// Identity is the name of the user for whom the session is opened, as if that user had
+	// opened it: the session counts towards the user's quota, and other users cannot attach
+	// unless it is shared.
+	Identity string
+}
+
+// OpenSession opens a session without a client, and returns its id and secret, with which a client
+// can resume it. Config.Authorize is not called. OpenSession fails with SESSION_EXISTS if the id is
+// in use, with BAD_REQUEST for invalid options, and with QUOTA_EXCEEDED or BUDGET_EXCEEDED. It
+// retries like [Node.Call].
+func (n *Node) OpenSession(ctx context.Context, o SessionOptions) (id string, secret []byte, err error) {
+	return n.backend.OpenSession(ctx, backend.SessionOptions(o))
+}
+
+// Call runs a method of the application on a session, from any node, and
+// returns the reply. It is meant for HTTP handlers, background jobs, tasks and
+// stream handlers. The session needs no client, and a call does not keep it from
+// expiring. The call takes effect once, despite retries, crashes and moves. The
+// handler's error is returned as it would be to a client. Concurrent calls to
+// one session share commits.
+//
+// Call retries until the context ends (DEADLINE_EXCEEDED) or this node stops
+// (SHUTTING_DOWN); the call may still take effect afterwards. Call returns
+// CLIENT_GONE if the cluster declared this node dead meanwhile; then it is
+// unknown whether the call took effect.
+//
+// A handler that has a [Tx] must not call: two sessions could wait for each other, and the
+// call would repeat when the handler runs again after a crash. Such a handler uses Tx.Send.
+// Call fails with BLOCKING_CALL if ctx derives from [Tx.Context].
+func (n *Node) Call(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
+	if err := backend.CheckMethod(method); err != nil {
+		return nil, err
+	}
+	return n.backend.Call(ctx, session, method, payload)
+}
+
+// Query runs a read-only method on a session, from any node, and returns the reply. It sees all
+// writes that were acknowledged before it began, and does not wait for running handlers. It fails
+// with NOT_READ_ONLY for a method that may write, and retries like [Node.Call].
+//
+// A query writes nothing to the log, unless it has to activate a session for an application
+// with [Mux.OnFreeze] or [Mux.OnResume].
+func (n *Node) Query(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
+	if err := backend.CheckMethod(method); err != nil {
+		return nil, err
+	}
+	return n.backend.Query(ctx, session, method, payload)
+}
+
+// Push sends the clients of a session a durable message, from any node, as a [Node.Call] of a
+// handler with [Tx.Push] does.
+func (n *Node) Push(ctx context.Context, session string, payload []byte) error {
+	_, err := n.backend.Call(ctx, session, wire.PushMethod, payload)
+	return err
+}
+
+// CloseSession deletes a session after its running handler has returned. Its clients get
+// SESSION_CLOSED. If there is no such session, CloseSession fails with UNKNOWN_SESSION,
+// SESSION_CLOSED or SESSION_EXPIRED. It retries, and refuses a handler's context, like [Node.Call].
+func (n *Node) CloseSession(ctx context.Context, session string) error {
+	return n.backend.CloseSession(ctx, session)
+}

@@ -1,0 +1,115 @@
+package server_test
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/server"
+)
+
+func wantErrCode(t *testing.T, what string, err error, want wire.Code) {
+	t.Helper()
+	if got := wire.CodeOf(err); got != want {
+		t.Errorf("%s: %v, want %v", what, err, want)
+	}
+}
+
+func TestBackEnd(t *testing.T) {
+	t.Parallel()
+	var c *testCluster
+	c = startCluster(t, func() *server.Mux {
+		mux := server.KV()
+		mux.Handle("add", func(tx *server.Tx, overflow []byte) ([]byte, error) {
+			for i := range len(overflow) * (wire.AlarmsMax + 1) { // only the log refuses that many alarms
+				_ = tx.SetAlarm(fmt.Sprint(i), time.Now().Add(time.Hour), nil)
+			}
+			n, err := tx.Incr("n", 1)
+			return fmt.Append(nil, n), err
+		})
+		mux.OnAlarm(func(*server.Tx, string, []byte) error { return nil })
+		mux.HandleRead("look", func(v *server.View, _ []byte) ([]byte, error) {
+			n, _ := v.Get("n")
+			return fmt.Appendf(nil, "%s:%s", v.Identity().Name, n), nil
+		})
+		mux.Handle("nested", func(tx *server.Tx, _ []byte) ([]byte, error) {
+			ctx, cancel := context.WithCancel(tx.Context())
+			defer cancel()
+			wantErrCode(t, "Push in a handler", c.nodes[0].Push(ctx, tx.Session(), nil), wire.Code_BLOCKING_CALL)
+			wantErrCode(t, "CloseSession in a handler", c.nodes[0].CloseSession(ctx, tx.Session()), wire.Code_BLOCKING_CALL)
+			return c.nodes[0].Call(ctx, tx.Session(), "add", nil)
+		})
+		return mux
+	})
+	ctx := testContext(t)
+	id, secret, err := c.nodes[0].OpenSession(ctx, server.SessionOptions{Identity: "ada", Shared: true})
+	must(t, err)
+	_, _, err = c.nodes[1].OpenSession(ctx, server.SessionOptions{ID: id})
+	wantErrCode(t, "a second open", err, wire.Code_SESSION_EXISTS)
+	entriesOf := func(f func()) uint64 {
+		must(t, c.nodes[0].Barrier(ctx))
+		before := c.nodes[0].LocalStatus(ctx).AppliedIndex
+		f()
+		must(t, c.nodes[0].Barrier(ctx))
+		return c.nodes[0].LocalStatus(ctx).AppliedIndex - before
+	}
+	const queries = 60
+	look := func(want string) {
+		t.Helper()
+		if n := entriesOf(func() {
+			for i := range queries {
+				if got, err := c.nodes[i%3].Query(ctx, id, "look", nil); err != nil || string(got) != want {
+					t.Fatalf("query: %q, %v; want %q", got, err, want)
+				}
+			}
+		}); n > queries/3 {
+			t.Errorf("%d queries took %d log entries", queries, n)
+		}
+	}
+	look("ada:")
+
+	// Concurrent calls share commits. A call that ran on top of a refused one runs again.
+	const callers, each = 48, 20
+	var wg sync.WaitGroup
+	if n := entriesOf(func() {
+		for i := range callers {
+			wg.Go(func() {
+				for j := range each {
+					if j == i {
+						_, err := c.nodes[i%3].Call(ctx, id, "add", []byte{1})
+						wantErrCode(t, "a call that the log refuses", err, wire.Code_TOO_MANY)
+					}
+					if _, err := c.nodes[i%3].Call(ctx, id, "add", nil); err != nil {
+						t.Error(err)
+					}
+				}
+			})
+		}
+		wg.Wait()
+	}); n > callers*each/3 {
+		t.Errorf("%d calls took %d log entries", callers*each, n)
+	}
+	sum := fmt.Sprint("ada:", callers*each)
+	look(sum)
+
+	_, err = c.nodes[1].Query(ctx, id, "add", nil)
+	wantErrCode(t, "a query of a method that writes", err, wire.Code_NOT_READ_ONLY)
+	_, err = c.nodes[1].Call(ctx, id, "nested", nil)
+	wantErrCode(t, "Call in a handler", err, wire.Code_BLOCKING_CALL)
+
+	s, err := c.client().Resume(ctx, id, secret)
+	must(t, err)
+	look(sum)
+	must(t, c.nodes[2].CloseSession(ctx, id))
+	if _, err := c.nodes[1].Query(ctx, id, "look", nil); err == nil {
+		t.Error("a closed session answered a query")
+	}
+	if _, err := s.Call(ctx, "add", nil); baton.CodeOf(err) != baton.CodeSessionClosed {
+		t.Errorf("a client of the closed session: %v", err)
+	}
+	wantErrCode(t, "closing an unknown session", c.nodes[2].CloseSession(ctx, "none"), wire.Code_UNKNOWN_SESSION)
+}
