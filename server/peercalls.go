@@ -24,6 +24,7 @@ const (
 	callConfirm     = "migrate.confirm"
 	callTransfer    = "migrate.transfer"
 	callOrder       = "migrate.order"
+	callMoveIdle    = "migrate.idle"
 	callAssign      = "assign"
 	callLevel       = "node.level"
 	callSession     = "session.call"
@@ -42,6 +43,7 @@ func (n *Node) servePeers(s *peer.Services) {
 	peer.RegisterFunc(s, callConfirm, n.confirmer.confirmMoves)
 	peer.RegisterFunc(s, callTransfer, n.worker.Target().Transfer)
 	peer.RegisterFunc(s, callOrder, n.serveOrder)
+	peer.RegisterFunc(s, callMoveIdle, n.worker.Source().MoveIdle)
 	peer.RegisterFunc(s, callAssign, func(ctx context.Context, req *wire.AssignReq) (*wire.Location, error) {
 		if !n.cluster.IsLeader() {
 			_, addr := n.cluster.Leader()
@@ -116,6 +118,14 @@ func (c directorCalls) Order(ctx context.Context, w *wire.WorkerRow, req *wire.O
 	}
 	resp := &wire.OrderResp{}
 	return resp, peer.Invoke(ctx, c.peers, mgmtAddr(w), callOrder, req, resp)
+}
+
+func (c directorCalls) MoveIdle(ctx context.Context, w *wire.WorkerRow, req *wire.MoveIdleReq) (*wire.MoveIdleResp, error) {
+	if w.GetId() == c.self {
+		return c.worker.Source().MoveIdle(ctx, req)
+	}
+	resp := &wire.MoveIdleResp{}
+	return resp, peer.Invoke(ctx, c.peers, mgmtAddr(w), callMoveIdle, req, resp)
 }
 
 // workerCalls sends the worker's calls to the leader and to other workers.

@@ -152,6 +152,10 @@ func (h *hasher) hashWorker(w *worker) uint64 {
 	if w.job != 0 {
 		h.addUint64(w.job)
 	}
+	if w.idleBatch != 0 {
+		h.addUint64(200) // the field number in wire.WorkerRow
+		h.addUint64(w.idleBatch)
+	}
 	if w.place != (place{}) {
 		h.addString(w.place.boot)
 		h.addUint64(w.place.device)

@@ -178,7 +178,7 @@ func (g *generator) command() *wire.Command {
 	client := []byte(g.pick("client", "c1", "c1", "c2", "c3"))
 	worker := g.pick("worker", "w1", "w2", "w3")
 	kind := g.pick("kind", "open", "attach", "attach", "detach", "claim", "write", "write", "write", "write", "cancel", "ack",
-		"close", "assign", "assign", "expire", "begin", "begin", "pivot", "pivot", "abort", "end", "register", "fence", "remove", "lease", "state", "marker", "drain", "rebalance", "update job", "end job", "rotate", "join token", "limits", "act", "level", "alarm", "alarm", "deliver", "deliver", "run", "run", "open", "revoke", "lift", "secret")
+		"close", "assign", "assign", "expire", "begin", "begin", "pivot", "pivot", "abort", "end", "register", "fence", "remove", "lease", "state", "marker", "drain", "rebalance", "update job", "end job", "rotate", "join token", "limits", "act", "level", "alarm", "alarm", "deliver", "deliver", "run", "run", "open", "revoke", "lift", "secret", "idle", "idle")
 	switch kind {
 	case "open":
 		return &wire.Command{Kind: &wire.Command_Open{Open: &wire.OpenSession{
@@ -254,6 +254,11 @@ func (g *generator) command() *wire.Command {
 	case "secret":
 		return &wire.Command{Kind: &wire.Command_ReplaceSecret{ReplaceSecret: &wire.ReplaceSecret{
 			Session: id, FirstEpoch: g.s.Location(id).FirstEpoch + g.number("reopened", 3)/3, Version: g.secretVersion(r), SecretHash: []byte(g.pick("hash", "h", "i")),
+		}}}
+	case "idle":
+		return &wire.Command{Kind: &wire.Command_MoveIdle{MoveIdle: &wire.MoveIdle{
+			Source: o, Number: g.s.Worker(o.Worker).GetIdleBatch() + g.number("number", 3), Targets: []*wire.Owner{g.owner(worker)},
+			Moves: []*wire.PlannedMove{{Session: id, Epoch: epoch}, {Session: "missing", Epoch: 1}}, Job: g.jobOrNone(), By: "by",
 		}}}
 	case "claim":
 		return &wire.Command{Kind: &wire.Command_Claim{Claim: &wire.Claim{Session: id, Epoch: epoch, Owner: o}}}

@@ -194,6 +194,8 @@ var appliers = map[reflect.Type]applier{
 	commandType(&wire.Command_LiftRevocation{}): newApplier((*wire.Command).GetLiftRevocation, (*Store).applyLiftRevocation),
 	commandType(&wire.Command_ReplaceSecret{}):  newApplier((*wire.Command).GetReplaceSecret, (*Store).applyReplaceSecret),
 
+	commandType(&wire.Command_MoveIdle{}): newApplier((*wire.Command).GetMoveIdle, (*Store).applyMoveIdle),
+
 	commandType(&wire.Command_RaiseLevel{}): newApplier((*wire.Command).GetRaiseLevel, (*Store).applyRaiseLevel),
 }
 

@@ -224,3 +224,31 @@ func (w *twin) paused(j *wire.Job, us uint64) {
 	j.Pauses = append(j.Pauses, &wire.PauseBucket{Index: wire.PauseIndex(us), Count: 1})
 	slices.SortFunc(j.Pauses, func(a, b *wire.PauseBucket) int { return int(a.Index) - int(b.Index) })
 }
+
+func (w *twin) moveIdle(c *wire.MoveIdle) *wire.Result {
+	if !w.valid(c.Source) {
+		return code(wire.Code_STALE_INCARNATION)
+	}
+	source := w.workers[c.Source.Worker]
+	if c.Number <= source.IdleBatch {
+		return &wire.Result{Duplicate: true}
+	}
+	source.IdleBatch = c.Number
+	if c.Job != 0 && w.mayBegin(&wire.BeginMigration{Job: c.Job, Source: c.Source}) != wire.Code_OK {
+		return code(wire.Code_OK)
+	}
+	for _, m := range c.Moves {
+		r, to := w.sessions[m.Session], c.Targets[m.To]
+		if r.GetEpoch() != m.Epoch || !proto.Equal(r.GetOwner(), c.Source) || len(r.Attachments) > 0 || r.Migration != 0 ||
+			!w.valid(to) || to.Worker == c.Source.Worker || w.workers[to.Worker].State != wire.WorkerState_WORKER_STATE_ACTIVE {
+			continue
+		}
+		w.give(r, to, &wire.OwnerChange{Reason: "planned_maintenance", By: c.By, Migration: w.cluster.Position})
+		w.leave(r, 0)
+		w.changed(r)
+		if j := w.jobs[c.Job]; j != nil {
+			j.Moved++
+		}
+	}
+	return code(wire.Code_OK)
+}

@@ -194,6 +194,8 @@ func (w *twin) command(c *wire.Command) *wire.Result {
 		return w.expire(k.Expire)
 	case *wire.Command_Assign:
 		return w.assign(k.Assign)
+	case *wire.Command_MoveIdle:
+		return w.moveIdle(k.MoveIdle)
 	case *wire.Command_Begin:
 		return w.begin(k.Begin)
 	case *wire.Command_Pivot:

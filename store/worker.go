@@ -42,7 +42,9 @@ type worker struct {
 	job uint64
 	// place identifies the lock file of the incarnation's data directory.
 	place place
-	hash  uint64
+	// idleBatch is the number of the incarnation's last MoveIdle.
+	idleBatch uint64
+	hash      uint64
 }
 
 // place is a wire.Place.

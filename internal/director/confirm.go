@@ -2,6 +2,7 @@ package director
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -49,7 +50,7 @@ func (c Confirmation) Proto() *wire.MoveAnswer {
 // Stricter returns the stricter of two confirmations, or the longer of two deferrals.
 func (c Confirmation) Stricter(d Confirmation) Confirmation {
 	rank := func(v wire.Verdict) int {
-		return map[wire.Verdict]int{wire.Verdict_VERDICT_DEFER: 1, wire.Verdict_VERDICT_REJECT: 2}[v]
+		return slices.Index([]wire.Verdict{wire.Verdict_VERDICT_DEFER, wire.Verdict_VERDICT_REJECT}, v)
 	}
 	if rank(d.Verdict) > rank(c.Verdict) || d.Verdict == c.Verdict && d.After > c.After {
 		return d

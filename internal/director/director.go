@@ -30,6 +30,8 @@ type Caller interface {
 	SendSession(ctx context.Context, worker *wire.WorkerRow, req *wire.SendSessionReq) (*wire.SendSessionResp, error)
 	// Order returns the order in which a worker's sessions are best moved away.
 	Order(ctx context.Context, worker *wire.WorkerRow, req *wire.OrderReq) (*wire.OrderResp, error)
+	// MoveIdle makes the source move the sessions of a batch that are idle.
+	MoveIdle(ctx context.Context, worker *wire.WorkerRow, req *wire.MoveIdleReq) (*wire.MoveIdleResp, error)
 	// Confirm offers moves to their source or target, which returns a verdict for each.
 	Confirm(ctx context.Context, worker *wire.WorkerRow, req *wire.ConfirmReq) (*wire.ConfirmResp, error)
 }

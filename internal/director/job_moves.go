@@ -11,8 +11,8 @@ import (
 )
 
 // planDrain returns up to room moves off a draining worker: first in the order that the
-// worker suggested, then the remaining sessions by id. It reads only as many sessions
-// as it is likely to need, because it runs whenever a few slots are free.
+// worker suggested, then by id the remaining sessions that are not idle. It reads only as many
+// sessions as it is likely to need, because it runs whenever a few slots are free.
 func (r *run) planDrain(j *jobRun, now time.Duration, nowUS uint64, s *store.Store, p *placer, room int) []*move {
 	starts, more := r.planMovesInWorkerOrder(j, now, nowUS, s, p, room)
 	if more {
@@ -29,6 +29,9 @@ func (r *run) planDrain(j *jobRun, now time.Duration, nowUS uint64, s *store.Sto
 				return starts
 			}
 			j.cursor = sum.ID
+			if j.idle.mayBeIdle(sum) {
+				continue
+			}
 			var full bool
 			if starts, full = r.planDrainMove(starts, j, now, nowUS, sum, p); full {
 				return starts
@@ -46,7 +49,7 @@ func (r *run) planDrain(j *jobRun, now time.Duration, nowUS uint64, s *store.Sto
 // move now. full is true if no worker is eligible.
 func (r *run) planDrainMove(starts []*move, j *jobRun, now time.Duration, nowUS uint64, sum *store.Summary, p *placer) (with []*move, full bool) {
 	planned := slices.ContainsFunc(starts, func(m *move) bool { return m.req.Session == sum.ID })
-	if planned || !sum.Valid || sum.Migration != 0 || r.isMoving(sum.ID) || r.jobs.backoff[sum.ID].until > now {
+	if planned || !r.mayDrainNow(sum, now) {
 		return starts, false
 	}
 	to := p.placeElsewhere(sum.ID, j.row.GetWorker())
@@ -54,6 +57,11 @@ func (r *run) planDrainMove(starts []*move, j *jobRun, now time.Duration, nowUS 
 		return starts, true
 	}
 	return append(starts, r.newJobMove(j, nowUS, sum, to, wire.Reason_REASON_PLANNED_MAINTENANCE, -1)), false
+}
+
+// mayDrainNow reports whether a drain may begin a move of the session.
+func (r *run) mayDrainNow(sum *store.Summary, now time.Duration) bool {
+	return sum.Valid && sum.Migration == 0 && !r.isMoving(sum.ID) && r.jobs.backoff[sum.ID].until <= now
 }
 
 // drainPageMin is the minimum page size when a drain lists sessions.

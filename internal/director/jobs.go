@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 	"time"
 
@@ -61,6 +62,7 @@ type jobRun struct {
 	noTargetSince time.Duration
 	noTarget      bool
 	order         drainOrder // drain: the order that the worker suggested
+	idle          idleDrain  // drain: the sessions that move in batches
 	cursor        string     // drain: the last session examined
 	place         int        // rebalance: the next step of the plan
 	tries         map[int]int
@@ -111,27 +113,37 @@ func (r *run) planJobs(now time.Duration, nowUS uint64, s *store.Store) []*move 
 		if !r.endJobOrAllowMoves(j, now, nowUS, s, p) {
 			continue
 		}
-		n := room - len(starts)
-		if c := int(j.row.GetPace().GetConcurrency()); c > 0 {
-			n = min(n, c-j.busy)
-		}
-		if rate := j.row.GetPace().GetRate(); rate > 0 {
-			n = min(n, j.rate.refillAndCount(now, rate))
-		}
-		if n <= 0 {
-			continue
-		}
+		allowed := j.movesAllowedByPace(now)
 		p.policy = cmp.Or(j.row.GetPlacement(), r.cfg.Placement)
+		drain := j.row.GetKind() == wire.JobKind_JOB_KIND_DRAIN
 		var more []*move
-		if j.row.GetKind() == wire.JobKind_JOB_KIND_DRAIN {
+		switch n := min(allowed, room-len(starts)); {
+		case n <= 0:
+		case drain:
 			more = r.planDrain(j, now, nowUS, s, p, n)
-		} else {
+		default:
 			more = r.planRebalanceMoves(j, now, nowUS, s, p, n)
 		}
 		j.rate.take(len(more))
 		starts = append(starts, more...)
+		if drain {
+			// Idle sessions have no pause, so they need none of the pacer's slots.
+			j.idle.startBatch(r, j, now, s, p, allowed-len(more))
+		}
 	}
 	return starts
+}
+
+// movesAllowedByPace returns how many moves the job's own rate and concurrency allow now.
+func (j *jobRun) movesAllowedByPace(now time.Duration) int {
+	n := math.MaxInt
+	if c := int(j.row.GetPace().GetConcurrency()); c > 0 {
+		n = c - j.busy - j.idle.pending
+	}
+	if rate := j.row.GetPace().GetRate(); rate > 0 {
+		n = min(n, j.rate.refillAndCount(now, rate))
+	}
+	return n
 }
 
 // syncOpenJobs brings runs up to date with the tables, and returns them in the order
@@ -353,20 +365,26 @@ func (r *run) handleJobFailure(now time.Duration, m *move) {
 	if m.err != nil {
 		j.lastFailure = fmt.Sprintf("%s: %v", m.req.Session, m.err)
 	}
-	who, after := m.machine.BlamedWorker(), m.machine.RetryAfter()
+	until := d.backOff(now, m.req.Session, m.machine.BlamedWorker(), m.machine.RetryAfter())
+	if m.place >= 0 {
+		j.retryStep(m.place, until)
+	}
+}
+
+// backOff records a failed move of a session, and returns the time of its next attempt. who is the
+// worker to avoid, if any. after is the delay that a deferral asked for, or 0.
+func (d *jobs) backOff(now time.Duration, session, who string, after time.Duration) time.Duration {
 	if who != "" {
 		d.avoided[who] = now + max(avoidFor, after)
 	}
-	b := d.backoff[m.req.Session]
+	b := d.backoff[session]
 	b.failures++
 	b.until = now + min(backoffMin<<min(b.failures-1, 10), backoffMax)
 	if after > 0 && who == "" {
 		b.until = now + after
 	}
-	d.backoff[m.req.Session] = b
-	if m.place >= 0 {
-		j.retryStep(m.place, b.until)
-	}
+	d.backoff[session] = b
+	return b.until
 }
 
 func (d *jobs) isWorkerAvoided(id string, now time.Duration) bool { return d.avoided[id] > now }
@@ -392,7 +410,7 @@ func (r *run) jobStatuses() []JobStatus {
 	list := make([]JobStatus, 0, len(r.jobs.runs))
 	window := r.jobs.pacer.concurrencyLimit(r.cfg.Clock.Now(), r.cfg.DrainConcurrency)
 	for id, j := range r.jobs.runs {
-		list = append(list, JobStatus{Job: id, Active: j.busy, Window: window, Wait: j.wait, Trouble: j.lastFailure})
+		list = append(list, JobStatus{Job: id, Active: j.busy + j.idle.pending, Window: window, Wait: j.wait, Trouble: j.lastFailure})
 	}
 	slices.SortFunc(list, func(a, b JobStatus) int { return cmp.Compare(a.Job, b.Job) })
 	return list

@@ -11,6 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/lease"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -52,6 +54,8 @@ type world struct {
 	// order gives a draining worker's session order; nil means that no sessions share a
 	// connection.
 	order func(worker string, after uint64) (sessions []string, last uint64)
+	// idle reports whether a session is idle at its owner; nil means that none is.
+	idle func(session string) bool
 	// pause gives the length of a transfer's pause; nil means 2.1 ms.
 	pause func(underway int) time.Duration
 	// handing counts the running transfers.
@@ -380,6 +384,25 @@ func (w *world) Order(ctx context.Context, to *wire.WorkerRow, req *wire.OrderRe
 		defer w.mu.Unlock()
 		if w.order != nil {
 			resp.Sessions, resp.Last = w.order(to.GetId(), req.GetAfter())
+		}
+		return nil
+	})
+}
+
+func (w *world) MoveIdle(ctx context.Context, _ *wire.WorkerRow, req *wire.MoveIdleReq) (*wire.MoveIdleResp, error) {
+	resp := &wire.MoveIdleResp{}
+	return resp, w.call(ctx, "idle", func() error {
+		cmd := proto.CloneOf(req.GetBatch())
+		cmd.Number = w.at()
+		cmd.Moves = slices.DeleteFunc(cmd.Moves, func(m *wire.PlannedMove) bool {
+			if w.idle != nil && w.idle(m.GetSession()) {
+				return false
+			}
+			resp.NotIdle = append(resp.NotIdle, m.GetSession())
+			return true
+		})
+		if !req.GetCheckOnly() {
+			w.proposeWait(&wire.Command{Kind: &wire.Command_MoveIdle{MoveIdle: cmd}})
 		}
 		return nil
 	})

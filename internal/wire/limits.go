@@ -214,3 +214,6 @@ const TaskReportMethod = "baton.task.report"
 func IsReservedMethod(name string) bool {
 	return name == StreamCommitMethod || name == PushMethod || name == AckMethod || name == TaskReportMethod
 }
+
+// IdleBatchMax bounds the sessions of one MoveIdle, so that it applies in milliseconds (S6).
+const IdleBatchMax = 1024

@@ -642,6 +642,7 @@ type Command struct {
 	//	*Command_Revoke
 	//	*Command_LiftRevocation
 	//	*Command_ReplaceSecret
+	//	*Command_MoveIdle
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1028,6 +1029,15 @@ func (x *Command) GetReplaceSecret() *ReplaceSecret {
 	return nil
 }
 
+func (x *Command) GetMoveIdle() *MoveIdle {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_MoveIdle); ok {
+			return x.MoveIdle
+		}
+	}
+	return nil
+}
+
 type isCommand_Kind interface {
 	isCommand_Kind()
 }
@@ -1184,6 +1194,10 @@ type Command_ReplaceSecret struct {
 	ReplaceSecret *ReplaceSecret `protobuf:"bytes,162,opt,name=replace_secret,json=replaceSecret,proto3,oneof"`
 }
 
+type Command_MoveIdle struct {
+	MoveIdle *MoveIdle `protobuf:"bytes,200,opt,name=move_idle,json=moveIdle,proto3,oneof"`
+}
+
 func (*Command_InitCluster) isCommand_Kind() {}
 
 func (*Command_RegisterWorker) isCommand_Kind() {}
@@ -1259,6 +1273,8 @@ func (*Command_Revoke) isCommand_Kind() {}
 func (*Command_LiftRevocation) isCommand_Kind() {}
 
 func (*Command_ReplaceSecret) isCommand_Kind() {}
+
+func (*Command_MoveIdle) isCommand_Kind() {}
 
 // Result is the outcome of one command. A refusal is a code, and is the same on every
 // replica.
@@ -4147,6 +4163,92 @@ func (x *EndMigration) GetPauseUs() uint64 {
 	return 0
 }
 
+// MoveIdle moves a batch of sessions in one commit, without migration records. The source
+// proposes it, and activates none of the sessions until it has the result (H9).
+//
+// A session stays where it is if its epoch differs, it has an attachment or an active migration,
+// its target is not active, or the job is not running. The command succeeds nevertheless, and
+// records number. A command whose number is not above the recorded number is a duplicate, so a
+// delayed copy cannot move a session that the source has activated since.
+type MoveIdle struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Source        *Owner                 `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
+	Number        uint64                 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`  // rises with each batch of the source's incarnation
+	Moves         []*PlannedMove         `protobuf:"bytes,3,rep,name=moves,proto3" json:"moves,omitempty"`     // sorted by session; at most IdleBatchMax
+	Targets       []*Owner               `protobuf:"bytes,4,rep,name=targets,proto3" json:"targets,omitempty"` // the targets that moves refers to
+	Job           uint64                 `protobuf:"varint,5,opt,name=job,proto3" json:"job,omitempty"`        // 0: none
+	By            string                 `protobuf:"bytes,6,opt,name=by,proto3" json:"by,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MoveIdle) Reset() {
+	*x = MoveIdle{}
+	mi := &file_wire_log_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MoveIdle) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MoveIdle) ProtoMessage() {}
+
+func (x *MoveIdle) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *MoveIdle) GetSource() *Owner {
+	if x != nil {
+		return x.Source
+	}
+	return nil
+}
+
+func (x *MoveIdle) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *MoveIdle) GetMoves() []*PlannedMove {
+	if x != nil {
+		return x.Moves
+	}
+	return nil
+}
+
+func (x *MoveIdle) GetTargets() []*Owner {
+	if x != nil {
+		return x.Targets
+	}
+	return nil
+}
+
+func (x *MoveIdle) GetJob() uint64 {
+	if x != nil {
+		return x.Job
+	}
+	return 0
+}
+
+func (x *MoveIdle) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
 // ReadMarker is accepted while the incarnation is current and not fenced.
 type ReadMarker struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4157,7 +4259,7 @@ type ReadMarker struct {
 
 func (x *ReadMarker) Reset() {
 	*x = ReadMarker{}
-	mi := &file_wire_log_proto_msgTypes[38]
+	mi := &file_wire_log_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4169,7 +4271,7 @@ func (x *ReadMarker) String() string {
 func (*ReadMarker) ProtoMessage() {}
 
 func (x *ReadMarker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[38]
+	mi := &file_wire_log_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4196,7 +4298,7 @@ type Locate struct {
 
 func (x *Locate) Reset() {
 	*x = Locate{}
-	mi := &file_wire_log_proto_msgTypes[39]
+	mi := &file_wire_log_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4208,7 +4310,7 @@ func (x *Locate) String() string {
 func (*Locate) ProtoMessage() {}
 
 func (x *Locate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[39]
+	mi := &file_wire_log_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4234,7 +4336,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_wire_log_proto_msgTypes[40]
+	mi := &file_wire_log_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4246,7 +4348,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[40]
+	mi := &file_wire_log_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4269,7 +4371,7 @@ type Pace struct {
 
 func (x *Pace) Reset() {
 	*x = Pace{}
-	mi := &file_wire_log_proto_msgTypes[41]
+	mi := &file_wire_log_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4281,7 +4383,7 @@ func (x *Pace) String() string {
 func (*Pace) ProtoMessage() {}
 
 func (x *Pace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[41]
+	mi := &file_wire_log_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4326,7 +4428,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_wire_log_proto_msgTypes[42]
+	mi := &file_wire_log_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4338,7 +4440,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[42]
+	mi := &file_wire_log_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4393,7 +4495,7 @@ type StartJob struct {
 
 func (x *StartJob) Reset() {
 	*x = StartJob{}
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4405,7 +4507,7 @@ func (x *StartJob) String() string {
 func (*StartJob) ProtoMessage() {}
 
 func (x *StartJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4514,7 +4616,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4526,7 +4628,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4588,7 +4690,7 @@ type EndJob struct {
 
 func (x *EndJob) Reset() {
 	*x = EndJob{}
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4600,7 +4702,7 @@ func (x *EndJob) String() string {
 func (*EndJob) ProtoMessage() {}
 
 func (x *EndJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4668,7 +4770,7 @@ type RotateKeys struct {
 
 func (x *RotateKeys) Reset() {
 	*x = RotateKeys{}
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4680,7 +4782,7 @@ func (x *RotateKeys) String() string {
 func (*RotateKeys) ProtoMessage() {}
 
 func (x *RotateKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4742,7 +4844,7 @@ type MakeJoinToken struct {
 
 func (x *MakeJoinToken) Reset() {
 	*x = MakeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4754,7 +4856,7 @@ func (x *MakeJoinToken) String() string {
 func (*MakeJoinToken) ProtoMessage() {}
 
 func (x *MakeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4815,7 +4917,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4827,7 +4929,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4877,7 +4979,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4889,7 +4991,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4928,7 +5030,7 @@ type KeyWrite struct {
 
 func (x *KeyWrite) Reset() {
 	*x = KeyWrite{}
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4940,7 +5042,7 @@ func (x *KeyWrite) String() string {
 func (*KeyWrite) ProtoMessage() {}
 
 func (x *KeyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5023,7 +5125,7 @@ type KeyOp struct {
 
 func (x *KeyOp) Reset() {
 	*x = KeyOp{}
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5035,7 +5137,7 @@ func (x *KeyOp) String() string {
 func (*KeyOp) ProtoMessage() {}
 
 func (x *KeyOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5127,7 +5229,7 @@ type KeyReply struct {
 
 func (x *KeyReply) Reset() {
 	*x = KeyReply{}
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5139,7 +5241,7 @@ func (x *KeyReply) String() string {
 func (*KeyReply) ProtoMessage() {}
 
 func (x *KeyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5195,7 +5297,7 @@ type KeyAnswer struct {
 
 func (x *KeyAnswer) Reset() {
 	*x = KeyAnswer{}
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5207,7 +5309,7 @@ func (x *KeyAnswer) String() string {
 func (*KeyAnswer) ProtoMessage() {}
 
 func (x *KeyAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5253,7 +5355,7 @@ type KeyRow struct {
 
 func (x *KeyRow) Reset() {
 	*x = KeyRow{}
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5265,7 +5367,7 @@ func (x *KeyRow) String() string {
 func (*KeyRow) ProtoMessage() {}
 
 func (x *KeyRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5365,7 +5467,7 @@ type KeyHistory struct {
 
 func (x *KeyHistory) Reset() {
 	*x = KeyHistory{}
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5377,7 +5479,7 @@ func (x *KeyHistory) String() string {
 func (*KeyHistory) ProtoMessage() {}
 
 func (x *KeyHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5419,7 +5521,7 @@ type KeyRemoval struct {
 
 func (x *KeyRemoval) Reset() {
 	*x = KeyRemoval{}
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5431,7 +5533,7 @@ func (x *KeyRemoval) String() string {
 func (*KeyRemoval) ProtoMessage() {}
 
 func (x *KeyRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5470,7 +5572,7 @@ type KeyWriter struct {
 
 func (x *KeyWriter) Reset() {
 	*x = KeyWriter{}
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5482,7 +5584,7 @@ func (x *KeyWriter) String() string {
 func (*KeyWriter) ProtoMessage() {}
 
 func (x *KeyWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5538,7 +5640,7 @@ type KeyAnswered struct {
 
 func (x *KeyAnswered) Reset() {
 	*x = KeyAnswered{}
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5550,7 +5652,7 @@ func (x *KeyAnswered) String() string {
 func (*KeyAnswered) ProtoMessage() {}
 
 func (x *KeyAnswered) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5590,7 +5692,7 @@ type SetLimits struct {
 
 func (x *SetLimits) Reset() {
 	*x = SetLimits{}
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5602,7 +5704,7 @@ func (x *SetLimits) String() string {
 func (*SetLimits) ProtoMessage() {}
 
 func (x *SetLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5660,7 +5762,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5672,7 +5774,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5718,7 +5820,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5730,7 +5832,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5776,7 +5878,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5788,7 +5890,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5844,7 +5946,7 @@ type Revoke struct {
 
 func (x *Revoke) Reset() {
 	*x = Revoke{}
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5856,7 +5958,7 @@ func (x *Revoke) String() string {
 func (*Revoke) ProtoMessage() {}
 
 func (x *Revoke) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5913,7 +6015,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5925,7 +6027,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5965,7 +6067,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5977,7 +6079,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6031,7 +6133,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6043,7 +6145,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6093,7 +6195,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6105,7 +6207,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6148,7 +6250,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6160,7 +6262,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6307,7 +6409,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6319,7 +6421,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6398,7 +6500,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6410,7 +6512,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6500,7 +6602,7 @@ type Voter struct {
 
 func (x *Voter) Reset() {
 	*x = Voter{}
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6512,7 +6614,7 @@ func (x *Voter) String() string {
 func (*Voter) ProtoMessage() {}
 
 func (x *Voter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6548,7 +6650,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6560,7 +6662,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6643,13 +6745,14 @@ type WorkerRow struct {
 	Job           uint64                 `protobuf:"varint,12,opt,name=job,proto3" json:"job,omitempty"`                                       // the latest drain job while draining, 0 while active
 	Place         *Place                 `protobuf:"bytes,17,opt,name=place,proto3" json:"place,omitempty"`                                    // identifies the incarnation's data directory
 	ProcessEnded  bool                   `protobuf:"varint,18,opt,name=process_ended,json=processEnded,proto3" json:"process_ended,omitempty"` // as in FenceWorker
+	IdleBatch     uint64                 `protobuf:"varint,200,opt,name=idle_batch,json=idleBatch,proto3" json:"idle_batch,omitempty"`         // number of the incarnation's last MoveIdle
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6661,7 +6764,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6770,6 +6873,13 @@ func (x *WorkerRow) GetProcessEnded() bool {
 	return false
 }
 
+func (x *WorkerRow) GetIdleBatch() uint64 {
+	if x != nil {
+		return x.IdleBatch
+	}
+	return 0
+}
+
 type Attachment struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
@@ -6780,7 +6890,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6792,7 +6902,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6827,7 +6937,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6839,7 +6949,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6881,7 +6991,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6893,7 +7003,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6963,7 +7073,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6975,7 +7085,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7009,7 +7119,7 @@ type OwnerChange struct {
 	WallUs        int64                  `protobuf:"varint,5,opt,name=wall_us,json=wallUs,proto3" json:"wall_us,omitempty"`
 	Reason        string                 `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
 	By            string                 `protobuf:"bytes,7,opt,name=by,proto3" json:"by,omitempty"`
-	Migration     uint64                 `protobuf:"varint,8,opt,name=migration,proto3" json:"migration,omitempty"`
+	Migration     uint64                 `protobuf:"varint,8,opt,name=migration,proto3" json:"migration,omitempty"` // position of the BeginMigration or MoveIdle; 0: the change was not a move
 	PauseUs       uint64                 `protobuf:"varint,9,opt,name=pause_us,json=pauseUs,proto3" json:"pause_us,omitempty"`
 	ProcessEnded  bool                   `protobuf:"varint,10,opt,name=process_ended,json=processEnded,proto3" json:"process_ended,omitempty"` // as in Assign
 	unknownFields protoimpl.UnknownFields
@@ -7018,7 +7128,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7030,7 +7140,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7145,7 +7255,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7157,7 +7267,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7379,7 +7489,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7391,7 +7501,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7582,7 +7692,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7594,7 +7704,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7777,7 +7887,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7789,7 +7899,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7827,7 +7937,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7839,7 +7949,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7892,7 +8002,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7904,7 +8014,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7974,7 +8084,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7986,7 +8096,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8199,7 +8309,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8211,7 +8321,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8244,7 +8354,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05Entry\x12\x17\n" +
 	"\atime_us\x18\x01 \x01(\x04R\x06timeUs\x12\x17\n" +
 	"\awall_us\x18\x02 \x01(\x03R\x06wallUs\x122\n" +
-	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xa8\x11\n" +
+	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xe1\x11\n" +
 	"\aCommand\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12?\n" +
 	"\finit_cluster\x18\x02 \x01(\v2\x1a.baton.wire.v1.InitClusterH\x00R\vinitCluster\x12H\n" +
@@ -8290,7 +8400,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bnote_run\x18\x96\x01 \x01(\v2\x16.baton.wire.v1.NoteRunH\x00R\anoteRun\x120\n" +
 	"\x06revoke\x18\xa0\x01 \x01(\v2\x15.baton.wire.v1.RevokeH\x00R\x06revoke\x12I\n" +
 	"\x0flift_revocation\x18\xa1\x01 \x01(\v2\x1d.baton.wire.v1.LiftRevocationH\x00R\x0eliftRevocation\x12F\n" +
-	"\x0ereplace_secret\x18\xa2\x01 \x01(\v2\x1c.baton.wire.v1.ReplaceSecretH\x00R\rreplaceSecretB\x06\n" +
+	"\x0ereplace_secret\x18\xa2\x01 \x01(\v2\x1c.baton.wire.v1.ReplaceSecretH\x00R\rreplaceSecret\x127\n" +
+	"\tmove_idle\x18\xc8\x01 \x01(\v2\x17.baton.wire.v1.MoveIdleH\x00R\bmoveIdleB\x06\n" +
 	"\x04kind\"\x95\x04\n" +
 	"\x06Result\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x1a\n" +
@@ -8558,7 +8669,14 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\"G\n" +
 	"\fEndMigration\x12\x1c\n" +
 	"\tmigration\x18\x01 \x01(\x04R\tmigration\x12\x19\n" +
-	"\bpause_us\x18\x02 \x01(\x04R\apauseUs\"8\n" +
+	"\bpause_us\x18\x02 \x01(\x04R\apauseUs\"\xd4\x01\n" +
+	"\bMoveIdle\x12,\n" +
+	"\x06source\x18\x01 \x01(\v2\x14.baton.wire.v1.OwnerR\x06source\x12\x16\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06number\x120\n" +
+	"\x05moves\x18\x03 \x03(\v2\x1a.baton.wire.v1.PlannedMoveR\x05moves\x12.\n" +
+	"\atargets\x18\x04 \x03(\v2\x14.baton.wire.v1.OwnerR\atargets\x12\x10\n" +
+	"\x03job\x18\x05 \x01(\x04R\x03job\x12\x0e\n" +
+	"\x02by\x18\x06 \x01(\tR\x02by\"8\n" +
 	"\n" +
 	"ReadMarker\x12*\n" +
 	"\x05owner\x18\x01 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\"\"\n" +
@@ -8792,7 +8910,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\awall_us\x18\x06 \x01(\x03R\x06wallUs\x12\x0e\n" +
 	"\x02by\x18\a \x01(\tR\x02by\x12\x1f\n" +
 	"\vreplaced_us\x18\b \x01(\x04R\n" +
-	"replacedUs\"\xba\x03\n" +
+	"replacedUs\"\xda\x03\n" +
 	"\tWorkerRow\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -8808,7 +8926,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06reason\x18\v \x01(\tR\x06reason\x12\x10\n" +
 	"\x03job\x18\f \x01(\x04R\x03job\x12*\n" +
 	"\x05place\x18\x11 \x01(\v2\x14.baton.wire.v1.PlaceR\x05place\x12#\n" +
-	"\rprocess_ended\x18\x12 \x01(\bR\fprocessEnded\"<\n" +
+	"\rprocess_ended\x18\x12 \x01(\bR\fprocessEnded\x12\x1e\n" +
+	"\n" +
+	"idle_batch\x18\xc8\x01 \x01(\x04R\tidleBatch\"<\n" +
 	"\n" +
 	"Attachment\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x16\n" +
@@ -9047,7 +9167,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\fPHASE_FAILED\x10\x05B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 87)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 88)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),        // 0: baton.wire.v1.WorkerState
 	(Reason)(0),             // 1: baton.wire.v1.Reason
@@ -9095,56 +9215,57 @@ var file_wire_log_proto_goTypes = []any{
 	(*CommitPivot)(nil),     // 43: baton.wire.v1.CommitPivot
 	(*AbortMigration)(nil),  // 44: baton.wire.v1.AbortMigration
 	(*EndMigration)(nil),    // 45: baton.wire.v1.EndMigration
-	(*ReadMarker)(nil),      // 46: baton.wire.v1.ReadMarker
-	(*Locate)(nil),          // 47: baton.wire.v1.Locate
-	(*Tick)(nil),            // 48: baton.wire.v1.Tick
-	(*Pace)(nil),            // 49: baton.wire.v1.Pace
-	(*PlannedMove)(nil),     // 50: baton.wire.v1.PlannedMove
-	(*StartJob)(nil),        // 51: baton.wire.v1.StartJob
-	(*UpdateJob)(nil),       // 52: baton.wire.v1.UpdateJob
-	(*EndJob)(nil),          // 53: baton.wire.v1.EndJob
-	(*RotateKeys)(nil),      // 54: baton.wire.v1.RotateKeys
-	(*MakeJoinToken)(nil),   // 55: baton.wire.v1.MakeJoinToken
-	(*UseJoinToken)(nil),    // 56: baton.wire.v1.UseJoinToken
-	(*RevokeJoinToken)(nil), // 57: baton.wire.v1.RevokeJoinToken
-	(*KeyWrite)(nil),        // 58: baton.wire.v1.KeyWrite
-	(*KeyOp)(nil),           // 59: baton.wire.v1.KeyOp
-	(*KeyReply)(nil),        // 60: baton.wire.v1.KeyReply
-	(*KeyAnswer)(nil),       // 61: baton.wire.v1.KeyAnswer
-	(*KeyRow)(nil),          // 62: baton.wire.v1.KeyRow
-	(*KeyHistory)(nil),      // 63: baton.wire.v1.KeyHistory
-	(*KeyRemoval)(nil),      // 64: baton.wire.v1.KeyRemoval
-	(*KeyWriter)(nil),       // 65: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),     // 66: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),       // 67: baton.wire.v1.SetLimits
-	(*Quota)(nil),           // 68: baton.wire.v1.Quota
-	(*KeyQuota)(nil),        // 69: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),         // 70: baton.wire.v1.NoteAct
-	(*Revoke)(nil),          // 71: baton.wire.v1.Revoke
-	(*LiftRevocation)(nil),  // 72: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),   // 73: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),         // 74: baton.wire.v1.NoteRun
-	(*RaiseLevel)(nil),      // 75: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),      // 76: baton.wire.v1.ClusterRow
-	(*OperatorAct)(nil),     // 77: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),       // 78: baton.wire.v1.JoinToken
-	(*Voter)(nil),           // 79: baton.wire.v1.Voter
-	(*KeyGeneration)(nil),   // 80: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),       // 81: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),      // 82: baton.wire.v1.Attachment
-	(*CachedReply)(nil),     // 83: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),    // 84: baton.wire.v1.ClientWindow
-	(*Push)(nil),            // 85: baton.wire.v1.Push
-	(*OwnerChange)(nil),     // 86: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),      // 87: baton.wire.v1.SessionRow
-	(*Migration)(nil),       // 88: baton.wire.v1.Migration
-	(*Job)(nil),             // 89: baton.wire.v1.Job
-	(*PauseBucket)(nil),     // 90: baton.wire.v1.PauseBucket
-	(*Closed)(nil),          // 91: baton.wire.v1.Closed
-	(*Revocation)(nil),      // 92: baton.wire.v1.Revocation
-	(*SnapshotRecord)(nil),  // 93: baton.wire.v1.SnapshotRecord
-	(*SnapshotEnd)(nil),     // 94: baton.wire.v1.SnapshotEnd
-	(Code)(0),               // 95: baton.wire.v1.Code
+	(*MoveIdle)(nil),        // 46: baton.wire.v1.MoveIdle
+	(*ReadMarker)(nil),      // 47: baton.wire.v1.ReadMarker
+	(*Locate)(nil),          // 48: baton.wire.v1.Locate
+	(*Tick)(nil),            // 49: baton.wire.v1.Tick
+	(*Pace)(nil),            // 50: baton.wire.v1.Pace
+	(*PlannedMove)(nil),     // 51: baton.wire.v1.PlannedMove
+	(*StartJob)(nil),        // 52: baton.wire.v1.StartJob
+	(*UpdateJob)(nil),       // 53: baton.wire.v1.UpdateJob
+	(*EndJob)(nil),          // 54: baton.wire.v1.EndJob
+	(*RotateKeys)(nil),      // 55: baton.wire.v1.RotateKeys
+	(*MakeJoinToken)(nil),   // 56: baton.wire.v1.MakeJoinToken
+	(*UseJoinToken)(nil),    // 57: baton.wire.v1.UseJoinToken
+	(*RevokeJoinToken)(nil), // 58: baton.wire.v1.RevokeJoinToken
+	(*KeyWrite)(nil),        // 59: baton.wire.v1.KeyWrite
+	(*KeyOp)(nil),           // 60: baton.wire.v1.KeyOp
+	(*KeyReply)(nil),        // 61: baton.wire.v1.KeyReply
+	(*KeyAnswer)(nil),       // 62: baton.wire.v1.KeyAnswer
+	(*KeyRow)(nil),          // 63: baton.wire.v1.KeyRow
+	(*KeyHistory)(nil),      // 64: baton.wire.v1.KeyHistory
+	(*KeyRemoval)(nil),      // 65: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),       // 66: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),     // 67: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),       // 68: baton.wire.v1.SetLimits
+	(*Quota)(nil),           // 69: baton.wire.v1.Quota
+	(*KeyQuota)(nil),        // 70: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),         // 71: baton.wire.v1.NoteAct
+	(*Revoke)(nil),          // 72: baton.wire.v1.Revoke
+	(*LiftRevocation)(nil),  // 73: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),   // 74: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),         // 75: baton.wire.v1.NoteRun
+	(*RaiseLevel)(nil),      // 76: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),      // 77: baton.wire.v1.ClusterRow
+	(*OperatorAct)(nil),     // 78: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),       // 79: baton.wire.v1.JoinToken
+	(*Voter)(nil),           // 80: baton.wire.v1.Voter
+	(*KeyGeneration)(nil),   // 81: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),       // 82: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),      // 83: baton.wire.v1.Attachment
+	(*CachedReply)(nil),     // 84: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),    // 85: baton.wire.v1.ClientWindow
+	(*Push)(nil),            // 86: baton.wire.v1.Push
+	(*OwnerChange)(nil),     // 87: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),      // 88: baton.wire.v1.SessionRow
+	(*Migration)(nil),       // 89: baton.wire.v1.Migration
+	(*Job)(nil),             // 90: baton.wire.v1.Job
+	(*PauseBucket)(nil),     // 91: baton.wire.v1.PauseBucket
+	(*Closed)(nil),          // 92: baton.wire.v1.Closed
+	(*Revocation)(nil),      // 93: baton.wire.v1.Revocation
+	(*SnapshotRecord)(nil),  // 94: baton.wire.v1.SnapshotRecord
+	(*SnapshotEnd)(nil),     // 95: baton.wire.v1.SnapshotEnd
+	(Code)(0),               // 96: baton.wire.v1.Code
 }
 var file_wire_log_proto_depIdxs = []int32{
 	9,   // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -9166,143 +9287,147 @@ var file_wire_log_proto_depIdxs = []int32{
 	43,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
 	44,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
 	45,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
-	46,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
-	47,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
-	48,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
-	51,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
-	52,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
-	53,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
-	54,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
+	47,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
+	48,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
+	49,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
+	52,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
+	53,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
+	54,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
+	55,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
 	15,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
 	20,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
-	55,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
-	56,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
-	57,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	58,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	67,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	70,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	75,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	74,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	71,  // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	72,  // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	73,  // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
-	95,  // 39: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
-	26,  // 40: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	87,  // 41: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	88,  // 42: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
-	11,  // 43: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	89,  // 44: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	61,  // 45: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	12,  // 46: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
-	13,  // 47: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	95,  // 48: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
-	13,  // 49: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
-	17,  // 50: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
-	0,   // 51: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
-	12,  // 52: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
-	12,  // 53: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	12,  // 54: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
-	12,  // 55: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	95,  // 56: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
-	12,  // 57: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	25,  // 58: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	26,  // 59: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	34,  // 60: baton.wire.v1.Write.alarms:type_name -> baton.wire.v1.AlarmChange
-	35,  // 61: baton.wire.v1.Write.ran:type_name -> baton.wire.v1.Alarm
-	12,  // 62: baton.wire.v1.Write.caller:type_name -> baton.wire.v1.Owner
-	28,  // 63: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	29,  // 64: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	31,  // 65: baton.wire.v1.Write.report:type_name -> baton.wire.v1.AttemptRef
-	95,  // 66: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	95,  // 67: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	12,  // 68: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	26,  // 69: baton.wire.v1.AlarmState.failure:type_name -> baton.wire.v1.Reply
-	26,  // 70: baton.wire.v1.AlarmState.result:type_name -> baton.wire.v1.Reply
-	31,  // 71: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	26,  // 72: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	30,  // 73: baton.wire.v1.AlarmChange.attempt:type_name -> baton.wire.v1.Attempt
-	30,  // 74: baton.wire.v1.Alarm.attempt:type_name -> baton.wire.v1.Attempt
-	12,  // 75: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	12,  // 76: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	12,  // 77: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	12,  // 78: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	12,  // 79: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	12,  // 80: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	1,   // 81: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	42,  // 82: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	12,  // 83: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	2,   // 84: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	50,  // 85: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	12,  // 86: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	49,  // 87: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	4,   // 88: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	3,   // 89: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	49,  // 90: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	3,   // 91: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	95,  // 92: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	59,  // 93: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	6,   // 94: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	95,  // 95: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	60,  // 96: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	60,  // 97: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	64,  // 98: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	66,  // 99: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	61,  // 100: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	68,  // 101: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	68,  // 102: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	69,  // 103: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	12,  // 104: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	80,  // 105: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	79,  // 106: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
-	78,  // 107: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
-	77,  // 108: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	68,  // 109: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	68,  // 110: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	69,  // 111: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	13,  // 112: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 113: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	17,  // 114: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	26,  // 115: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	83,  // 116: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	12,  // 117: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	12,  // 118: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	82,  // 119: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	25,  // 120: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	84,  // 121: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	85,  // 122: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	86,  // 123: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	35,  // 124: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
-	12,  // 125: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	12,  // 126: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	7,   // 127: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	1,   // 128: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	42,  // 129: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	2,   // 130: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	3,   // 131: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	49,  // 132: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	4,   // 133: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	95,  // 134: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	90,  // 135: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	50,  // 136: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	12,  // 137: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	95,  // 138: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	76,  // 139: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
-	81,  // 140: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
-	87,  // 141: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
-	88,  // 142: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
-	91,  // 143: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
-	94,  // 144: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	89,  // 145: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
-	92,  // 146: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
-	28,  // 147: baton.wire.v1.SnapshotRecord.message:type_name -> baton.wire.v1.Message
-	65,  // 148: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	62,  // 149: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	63,  // 150: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	151, // [151:151] is the sub-list for method output_type
-	151, // [151:151] is the sub-list for method input_type
-	151, // [151:151] is the sub-list for extension type_name
-	151, // [151:151] is the sub-list for extension extendee
-	0,   // [0:151] is the sub-list for field type_name
+	56,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
+	57,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
+	58,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
+	59,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	68,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	71,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	76,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	75,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	72,  // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	73,  // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	74,  // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	46,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
+	96,  // 40: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	26,  // 41: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
+	88,  // 42: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	89,  // 43: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	11,  // 44: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
+	90,  // 45: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	62,  // 46: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	12,  // 47: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
+	13,  // 48: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
+	96,  // 49: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	13,  // 50: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
+	17,  // 51: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
+	0,   // 52: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
+	12,  // 53: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
+	12,  // 54: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
+	12,  // 55: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
+	12,  // 56: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
+	96,  // 57: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	12,  // 58: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
+	25,  // 59: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	26,  // 60: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	34,  // 61: baton.wire.v1.Write.alarms:type_name -> baton.wire.v1.AlarmChange
+	35,  // 62: baton.wire.v1.Write.ran:type_name -> baton.wire.v1.Alarm
+	12,  // 63: baton.wire.v1.Write.caller:type_name -> baton.wire.v1.Owner
+	28,  // 64: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	29,  // 65: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	31,  // 66: baton.wire.v1.Write.report:type_name -> baton.wire.v1.AttemptRef
+	96,  // 67: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	96,  // 68: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	12,  // 69: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	26,  // 70: baton.wire.v1.AlarmState.failure:type_name -> baton.wire.v1.Reply
+	26,  // 71: baton.wire.v1.AlarmState.result:type_name -> baton.wire.v1.Reply
+	31,  // 72: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	26,  // 73: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	30,  // 74: baton.wire.v1.AlarmChange.attempt:type_name -> baton.wire.v1.Attempt
+	30,  // 75: baton.wire.v1.Alarm.attempt:type_name -> baton.wire.v1.Attempt
+	12,  // 76: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	12,  // 77: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	12,  // 78: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	12,  // 79: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	12,  // 80: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	12,  // 81: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	1,   // 82: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	42,  // 83: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	12,  // 84: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	51,  // 85: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	12,  // 86: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	12,  // 87: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	2,   // 88: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	51,  // 89: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	12,  // 90: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	50,  // 91: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	4,   // 92: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	3,   // 93: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	50,  // 94: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	3,   // 95: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	96,  // 96: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	60,  // 97: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	6,   // 98: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	96,  // 99: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	61,  // 100: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	61,  // 101: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	65,  // 102: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	67,  // 103: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	62,  // 104: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	69,  // 105: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	69,  // 106: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	70,  // 107: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	12,  // 108: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	81,  // 109: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	80,  // 110: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
+	79,  // 111: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
+	78,  // 112: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	69,  // 113: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	69,  // 114: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	70,  // 115: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	13,  // 116: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 117: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	17,  // 118: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	26,  // 119: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	84,  // 120: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	12,  // 121: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	12,  // 122: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	83,  // 123: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	25,  // 124: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	85,  // 125: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	86,  // 126: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	87,  // 127: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	35,  // 128: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
+	12,  // 129: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	12,  // 130: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	7,   // 131: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	1,   // 132: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	42,  // 133: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	2,   // 134: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	3,   // 135: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	50,  // 136: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	4,   // 137: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	96,  // 138: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	91,  // 139: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	51,  // 140: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	12,  // 141: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	96,  // 142: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	77,  // 143: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
+	82,  // 144: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
+	88,  // 145: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
+	89,  // 146: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
+	92,  // 147: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
+	95,  // 148: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	90,  // 149: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
+	93,  // 150: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
+	28,  // 151: baton.wire.v1.SnapshotRecord.message:type_name -> baton.wire.v1.Message
+	66,  // 152: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	63,  // 153: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	64,  // 154: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	155, // [155:155] is the sub-list for method output_type
+	155, // [155:155] is the sub-list for method input_type
+	155, // [155:155] is the sub-list for extension type_name
+	155, // [155:155] is the sub-list for extension extendee
+	0,   // [0:155] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -9350,8 +9475,9 @@ func file_wire_log_proto_init() {
 		(*Command_Revoke)(nil),
 		(*Command_LiftRevocation)(nil),
 		(*Command_ReplaceSecret)(nil),
+		(*Command_MoveIdle)(nil),
 	}
-	file_wire_log_proto_msgTypes[85].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[86].OneofWrappers = []any{
 		(*SnapshotRecord_Cluster)(nil),
 		(*SnapshotRecord_Worker)(nil),
 		(*SnapshotRecord_Session)(nil),
@@ -9371,7 +9497,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      8,
-			NumMessages:   87,
+			NumMessages:   88,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

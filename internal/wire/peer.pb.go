@@ -1667,6 +1667,93 @@ func (x *OrderResp) GetLast() uint64 {
 	return 0
 }
 
+// MoveIdleReq makes the source commit batch, without the sessions that are not idle.
+type MoveIdleReq struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Batch         *MoveIdle              `protobuf:"bytes,1,opt,name=batch,proto3" json:"batch,omitempty"`                           // the source sets number
+	CheckOnly     bool                   `protobuf:"varint,2,opt,name=check_only,json=checkOnly,proto3" json:"check_only,omitempty"` // report the sessions that are not idle, and commit nothing
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MoveIdleReq) Reset() {
+	*x = MoveIdleReq{}
+	mi := &file_wire_peer_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MoveIdleReq) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MoveIdleReq) ProtoMessage() {}
+
+func (x *MoveIdleReq) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_peer_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *MoveIdleReq) GetBatch() *MoveIdle {
+	if x != nil {
+		return x.Batch
+	}
+	return nil
+}
+
+func (x *MoveIdleReq) GetCheckOnly() bool {
+	if x != nil {
+		return x.CheckOnly
+	}
+	return false
+}
+
+type MoveIdleResp struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	NotIdle       []string               `protobuf:"bytes,1,rep,name=not_idle,json=notIdle,proto3" json:"not_idle,omitempty"` // these sessions need a migration
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MoveIdleResp) Reset() {
+	*x = MoveIdleResp{}
+	mi := &file_wire_peer_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MoveIdleResp) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MoveIdleResp) ProtoMessage() {}
+
+func (x *MoveIdleResp) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_peer_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *MoveIdleResp) GetNotIdle() []string {
+	if x != nil {
+		return x.NotIdle
+	}
+	return nil
+}
+
 // AssignReq requests that the leader assign an ownerless session.
 type AssignReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1677,7 +1764,7 @@ type AssignReq struct {
 
 func (x *AssignReq) Reset() {
 	*x = AssignReq{}
-	mi := &file_wire_peer_proto_msgTypes[27]
+	mi := &file_wire_peer_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1689,7 +1776,7 @@ func (x *AssignReq) String() string {
 func (*AssignReq) ProtoMessage() {}
 
 func (x *AssignReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[27]
+	mi := &file_wire_peer_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1733,7 +1820,7 @@ type ConnectionState struct {
 
 func (x *ConnectionState) Reset() {
 	*x = ConnectionState{}
-	mi := &file_wire_peer_proto_msgTypes[28]
+	mi := &file_wire_peer_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1745,7 +1832,7 @@ func (x *ConnectionState) String() string {
 func (*ConnectionState) ProtoMessage() {}
 
 func (x *ConnectionState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[28]
+	mi := &file_wire_peer_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1863,7 +1950,7 @@ type Connection struct {
 
 func (x *Connection) Reset() {
 	*x = Connection{}
-	mi := &file_wire_peer_proto_msgTypes[29]
+	mi := &file_wire_peer_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1875,7 +1962,7 @@ func (x *Connection) String() string {
 func (*Connection) ProtoMessage() {}
 
 func (x *Connection) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[29]
+	mi := &file_wire_peer_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1940,7 +2027,7 @@ type Cursor struct {
 
 func (x *Cursor) Reset() {
 	*x = Cursor{}
-	mi := &file_wire_peer_proto_msgTypes[30]
+	mi := &file_wire_peer_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1952,7 +2039,7 @@ func (x *Cursor) String() string {
 func (*Cursor) ProtoMessage() {}
 
 func (x *Cursor) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[30]
+	mi := &file_wire_peer_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2004,7 +2091,7 @@ type StreamState struct {
 
 func (x *StreamState) Reset() {
 	*x = StreamState{}
-	mi := &file_wire_peer_proto_msgTypes[31]
+	mi := &file_wire_peer_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2016,7 +2103,7 @@ func (x *StreamState) String() string {
 func (*StreamState) ProtoMessage() {}
 
 func (x *StreamState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[31]
+	mi := &file_wire_peer_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2119,7 +2206,7 @@ type Transport struct {
 
 func (x *Transport) Reset() {
 	*x = Transport{}
-	mi := &file_wire_peer_proto_msgTypes[32]
+	mi := &file_wire_peer_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2131,7 +2218,7 @@ func (x *Transport) String() string {
 func (*Transport) ProtoMessage() {}
 
 func (x *Transport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[32]
+	mi := &file_wire_peer_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2194,7 +2281,7 @@ type StateHashReq struct {
 
 func (x *StateHashReq) Reset() {
 	*x = StateHashReq{}
-	mi := &file_wire_peer_proto_msgTypes[33]
+	mi := &file_wire_peer_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2206,7 +2293,7 @@ func (x *StateHashReq) String() string {
 func (*StateHashReq) ProtoMessage() {}
 
 func (x *StateHashReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[33]
+	mi := &file_wire_peer_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2234,7 +2321,7 @@ type StateHashResp struct {
 
 func (x *StateHashResp) Reset() {
 	*x = StateHashResp{}
-	mi := &file_wire_peer_proto_msgTypes[34]
+	mi := &file_wire_peer_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2246,7 +2333,7 @@ func (x *StateHashResp) String() string {
 func (*StateHashResp) ProtoMessage() {}
 
 func (x *StateHashResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[34]
+	mi := &file_wire_peer_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2289,7 +2376,7 @@ type MoveOffer struct {
 
 func (x *MoveOffer) Reset() {
 	*x = MoveOffer{}
-	mi := &file_wire_peer_proto_msgTypes[35]
+	mi := &file_wire_peer_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2301,7 +2388,7 @@ func (x *MoveOffer) String() string {
 func (*MoveOffer) ProtoMessage() {}
 
 func (x *MoveOffer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[35]
+	mi := &file_wire_peer_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2386,7 +2473,7 @@ type MoveAnswer struct {
 
 func (x *MoveAnswer) Reset() {
 	*x = MoveAnswer{}
-	mi := &file_wire_peer_proto_msgTypes[36]
+	mi := &file_wire_peer_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2398,7 +2485,7 @@ func (x *MoveAnswer) String() string {
 func (*MoveAnswer) ProtoMessage() {}
 
 func (x *MoveAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[36]
+	mi := &file_wire_peer_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2440,7 +2527,7 @@ type ConfirmReq struct {
 
 func (x *ConfirmReq) Reset() {
 	*x = ConfirmReq{}
-	mi := &file_wire_peer_proto_msgTypes[37]
+	mi := &file_wire_peer_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2452,7 +2539,7 @@ func (x *ConfirmReq) String() string {
 func (*ConfirmReq) ProtoMessage() {}
 
 func (x *ConfirmReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[37]
+	mi := &file_wire_peer_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2479,7 +2566,7 @@ type ConfirmResp struct {
 
 func (x *ConfirmResp) Reset() {
 	*x = ConfirmResp{}
-	mi := &file_wire_peer_proto_msgTypes[38]
+	mi := &file_wire_peer_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2491,7 +2578,7 @@ func (x *ConfirmResp) String() string {
 func (*ConfirmResp) ProtoMessage() {}
 
 func (x *ConfirmResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[38]
+	mi := &file_wire_peer_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2524,7 +2611,7 @@ type RenewReq struct {
 
 func (x *RenewReq) Reset() {
 	*x = RenewReq{}
-	mi := &file_wire_peer_proto_msgTypes[39]
+	mi := &file_wire_peer_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2536,7 +2623,7 @@ func (x *RenewReq) String() string {
 func (*RenewReq) ProtoMessage() {}
 
 func (x *RenewReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[39]
+	mi := &file_wire_peer_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2594,7 +2681,7 @@ type RenewResp struct {
 
 func (x *RenewResp) Reset() {
 	*x = RenewResp{}
-	mi := &file_wire_peer_proto_msgTypes[40]
+	mi := &file_wire_peer_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2606,7 +2693,7 @@ func (x *RenewResp) String() string {
 func (*RenewResp) ProtoMessage() {}
 
 func (x *RenewResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[40]
+	mi := &file_wire_peer_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2657,7 +2744,7 @@ type PromiseReq struct {
 
 func (x *PromiseReq) Reset() {
 	*x = PromiseReq{}
-	mi := &file_wire_peer_proto_msgTypes[41]
+	mi := &file_wire_peer_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2669,7 +2756,7 @@ func (x *PromiseReq) String() string {
 func (*PromiseReq) ProtoMessage() {}
 
 func (x *PromiseReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[41]
+	mi := &file_wire_peer_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2705,7 +2792,7 @@ type PromiseResp struct {
 
 func (x *PromiseResp) Reset() {
 	*x = PromiseResp{}
-	mi := &file_wire_peer_proto_msgTypes[42]
+	mi := &file_wire_peer_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2717,7 +2804,7 @@ func (x *PromiseResp) String() string {
 func (*PromiseResp) ProtoMessage() {}
 
 func (x *PromiseResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[42]
+	mi := &file_wire_peer_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2761,7 +2848,7 @@ type WhereReq struct {
 
 func (x *WhereReq) Reset() {
 	*x = WhereReq{}
-	mi := &file_wire_peer_proto_msgTypes[43]
+	mi := &file_wire_peer_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2773,7 +2860,7 @@ func (x *WhereReq) String() string {
 func (*WhereReq) ProtoMessage() {}
 
 func (x *WhereReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[43]
+	mi := &file_wire_peer_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2811,7 +2898,7 @@ type WhereResp struct {
 
 func (x *WhereResp) Reset() {
 	*x = WhereResp{}
-	mi := &file_wire_peer_proto_msgTypes[44]
+	mi := &file_wire_peer_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2823,7 +2910,7 @@ func (x *WhereResp) String() string {
 func (*WhereResp) ProtoMessage() {}
 
 func (x *WhereResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[44]
+	mi := &file_wire_peer_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2882,7 +2969,7 @@ type SucceedReq struct {
 
 func (x *SucceedReq) Reset() {
 	*x = SucceedReq{}
-	mi := &file_wire_peer_proto_msgTypes[45]
+	mi := &file_wire_peer_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2894,7 +2981,7 @@ func (x *SucceedReq) String() string {
 func (*SucceedReq) ProtoMessage() {}
 
 func (x *SucceedReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[45]
+	mi := &file_wire_peer_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2934,7 +3021,7 @@ type SucceedResp struct {
 
 func (x *SucceedResp) Reset() {
 	*x = SucceedResp{}
-	mi := &file_wire_peer_proto_msgTypes[46]
+	mi := &file_wire_peer_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2946,7 +3033,7 @@ func (x *SucceedResp) String() string {
 func (*SucceedResp) ProtoMessage() {}
 
 func (x *SucceedResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[46]
+	mi := &file_wire_peer_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2974,7 +3061,7 @@ type EnrolReq struct {
 
 func (x *EnrolReq) Reset() {
 	*x = EnrolReq{}
-	mi := &file_wire_peer_proto_msgTypes[47]
+	mi := &file_wire_peer_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2986,7 +3073,7 @@ func (x *EnrolReq) String() string {
 func (*EnrolReq) ProtoMessage() {}
 
 func (x *EnrolReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[47]
+	mi := &file_wire_peer_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3051,7 +3138,7 @@ type EnrolResp struct {
 
 func (x *EnrolResp) Reset() {
 	*x = EnrolResp{}
-	mi := &file_wire_peer_proto_msgTypes[48]
+	mi := &file_wire_peer_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3063,7 +3150,7 @@ func (x *EnrolResp) String() string {
 func (*EnrolResp) ProtoMessage() {}
 
 func (x *EnrolResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[48]
+	mi := &file_wire_peer_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3113,7 +3200,7 @@ type MarkerReq struct {
 
 func (x *MarkerReq) Reset() {
 	*x = MarkerReq{}
-	mi := &file_wire_peer_proto_msgTypes[49]
+	mi := &file_wire_peer_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3125,7 +3212,7 @@ func (x *MarkerReq) String() string {
 func (*MarkerReq) ProtoMessage() {}
 
 func (x *MarkerReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[49]
+	mi := &file_wire_peer_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3159,7 +3246,7 @@ type MarkerResp struct {
 
 func (x *MarkerResp) Reset() {
 	*x = MarkerResp{}
-	mi := &file_wire_peer_proto_msgTypes[50]
+	mi := &file_wire_peer_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3171,7 +3258,7 @@ func (x *MarkerResp) String() string {
 func (*MarkerResp) ProtoMessage() {}
 
 func (x *MarkerResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[50]
+	mi := &file_wire_peer_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3198,7 +3285,7 @@ type TermReq struct {
 
 func (x *TermReq) Reset() {
 	*x = TermReq{}
-	mi := &file_wire_peer_proto_msgTypes[51]
+	mi := &file_wire_peer_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3210,7 +3297,7 @@ func (x *TermReq) String() string {
 func (*TermReq) ProtoMessage() {}
 
 func (x *TermReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[51]
+	mi := &file_wire_peer_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3231,7 +3318,7 @@ type TermResp struct {
 
 func (x *TermResp) Reset() {
 	*x = TermResp{}
-	mi := &file_wire_peer_proto_msgTypes[52]
+	mi := &file_wire_peer_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3243,7 +3330,7 @@ func (x *TermResp) String() string {
 func (*TermResp) ProtoMessage() {}
 
 func (x *TermResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[52]
+	mi := &file_wire_peer_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3280,7 +3367,7 @@ type KeyQueryReq struct {
 
 func (x *KeyQueryReq) Reset() {
 	*x = KeyQueryReq{}
-	mi := &file_wire_peer_proto_msgTypes[53]
+	mi := &file_wire_peer_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3292,7 +3379,7 @@ func (x *KeyQueryReq) String() string {
 func (*KeyQueryReq) ProtoMessage() {}
 
 func (x *KeyQueryReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[53]
+	mi := &file_wire_peer_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3327,7 +3414,7 @@ type KeyQuery struct {
 
 func (x *KeyQuery) Reset() {
 	*x = KeyQuery{}
-	mi := &file_wire_peer_proto_msgTypes[54]
+	mi := &file_wire_peer_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3339,7 +3426,7 @@ func (x *KeyQuery) String() string {
 func (*KeyQuery) ProtoMessage() {}
 
 func (x *KeyQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[54]
+	mi := &file_wire_peer_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3375,7 +3462,7 @@ type AgentAnswer struct {
 
 func (x *AgentAnswer) Reset() {
 	*x = AgentAnswer{}
-	mi := &file_wire_peer_proto_msgTypes[55]
+	mi := &file_wire_peer_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3387,7 +3474,7 @@ func (x *AgentAnswer) String() string {
 func (*AgentAnswer) ProtoMessage() {}
 
 func (x *AgentAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[55]
+	mi := &file_wire_peer_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3421,7 +3508,7 @@ type KeyQueryResp struct {
 
 func (x *KeyQueryResp) Reset() {
 	*x = KeyQueryResp{}
-	mi := &file_wire_peer_proto_msgTypes[56]
+	mi := &file_wire_peer_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3433,7 +3520,7 @@ func (x *KeyQueryResp) String() string {
 func (*KeyQueryResp) ProtoMessage() {}
 
 func (x *KeyQueryResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[56]
+	mi := &file_wire_peer_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3461,7 +3548,7 @@ type LevelReq struct {
 
 func (x *LevelReq) Reset() {
 	*x = LevelReq{}
-	mi := &file_wire_peer_proto_msgTypes[57]
+	mi := &file_wire_peer_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3473,7 +3560,7 @@ func (x *LevelReq) String() string {
 func (*LevelReq) ProtoMessage() {}
 
 func (x *LevelReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[57]
+	mi := &file_wire_peer_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3493,7 +3580,7 @@ type LevelResp struct {
 
 func (x *LevelResp) Reset() {
 	*x = LevelResp{}
-	mi := &file_wire_peer_proto_msgTypes[58]
+	mi := &file_wire_peer_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3505,7 +3592,7 @@ func (x *LevelResp) String() string {
 func (*LevelResp) ProtoMessage() {}
 
 func (x *LevelResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[58]
+	mi := &file_wire_peer_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3540,7 +3627,7 @@ type CallReq struct {
 
 func (x *CallReq) Reset() {
 	*x = CallReq{}
-	mi := &file_wire_peer_proto_msgTypes[59]
+	mi := &file_wire_peer_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3552,7 +3639,7 @@ func (x *CallReq) String() string {
 func (*CallReq) ProtoMessage() {}
 
 func (x *CallReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[59]
+	mi := &file_wire_peer_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3612,7 +3699,7 @@ type NodeCall struct {
 
 func (x *NodeCall) Reset() {
 	*x = NodeCall{}
-	mi := &file_wire_peer_proto_msgTypes[60]
+	mi := &file_wire_peer_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3624,7 +3711,7 @@ func (x *NodeCall) String() string {
 func (*NodeCall) ProtoMessage() {}
 
 func (x *NodeCall) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[60]
+	mi := &file_wire_peer_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3683,7 +3770,7 @@ type CallResp struct {
 
 func (x *CallResp) Reset() {
 	*x = CallResp{}
-	mi := &file_wire_peer_proto_msgTypes[61]
+	mi := &file_wire_peer_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3695,7 +3782,7 @@ func (x *CallResp) String() string {
 func (*CallResp) ProtoMessage() {}
 
 func (x *CallResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[61]
+	mi := &file_wire_peer_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3854,7 +3941,13 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x05limit\x18\x02 \x01(\rR\x05limit\";\n" +
 	"\tOrderResp\x12\x1a\n" +
 	"\bsessions\x18\x01 \x03(\tR\bsessions\x12\x12\n" +
-	"\x04last\x18\x02 \x01(\x04R\x04last\"%\n" +
+	"\x04last\x18\x02 \x01(\x04R\x04last\"[\n" +
+	"\vMoveIdleReq\x12-\n" +
+	"\x05batch\x18\x01 \x01(\v2\x17.baton.wire.v1.MoveIdleR\x05batch\x12\x1d\n" +
+	"\n" +
+	"check_only\x18\x02 \x01(\bR\tcheckOnly\")\n" +
+	"\fMoveIdleResp\x12\x19\n" +
+	"\bnot_idle\x18\x01 \x03(\tR\anotIdle\"%\n" +
 	"\tAssignReq\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\"\xd3\x03\n" +
 	"\x0fConnectionState\x12\x18\n" +
@@ -4028,7 +4121,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\rVERDICT_DEFER\x10\x02B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_wire_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 62)
+var file_wire_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 64)
 var file_wire_peer_proto_goTypes = []any{
 	(Verdict)(0),            // 0: baton.wire.v1.Verdict
 	(*PeerHello)(nil),       // 1: baton.wire.v1.PeerHello
@@ -4058,97 +4151,101 @@ var file_wire_peer_proto_goTypes = []any{
 	(*TransferResp)(nil),    // 25: baton.wire.v1.TransferResp
 	(*OrderReq)(nil),        // 26: baton.wire.v1.OrderReq
 	(*OrderResp)(nil),       // 27: baton.wire.v1.OrderResp
-	(*AssignReq)(nil),       // 28: baton.wire.v1.AssignReq
-	(*ConnectionState)(nil), // 29: baton.wire.v1.ConnectionState
-	(*Connection)(nil),      // 30: baton.wire.v1.Connection
-	(*Cursor)(nil),          // 31: baton.wire.v1.Cursor
-	(*StreamState)(nil),     // 32: baton.wire.v1.StreamState
-	(*Transport)(nil),       // 33: baton.wire.v1.Transport
-	(*StateHashReq)(nil),    // 34: baton.wire.v1.StateHashReq
-	(*StateHashResp)(nil),   // 35: baton.wire.v1.StateHashResp
-	(*MoveOffer)(nil),       // 36: baton.wire.v1.MoveOffer
-	(*MoveAnswer)(nil),      // 37: baton.wire.v1.MoveAnswer
-	(*ConfirmReq)(nil),      // 38: baton.wire.v1.ConfirmReq
-	(*ConfirmResp)(nil),     // 39: baton.wire.v1.ConfirmResp
-	(*RenewReq)(nil),        // 40: baton.wire.v1.RenewReq
-	(*RenewResp)(nil),       // 41: baton.wire.v1.RenewResp
-	(*PromiseReq)(nil),      // 42: baton.wire.v1.PromiseReq
-	(*PromiseResp)(nil),     // 43: baton.wire.v1.PromiseResp
-	(*WhereReq)(nil),        // 44: baton.wire.v1.WhereReq
-	(*WhereResp)(nil),       // 45: baton.wire.v1.WhereResp
-	(*SucceedReq)(nil),      // 46: baton.wire.v1.SucceedReq
-	(*SucceedResp)(nil),     // 47: baton.wire.v1.SucceedResp
-	(*EnrolReq)(nil),        // 48: baton.wire.v1.EnrolReq
-	(*EnrolResp)(nil),       // 49: baton.wire.v1.EnrolResp
-	(*MarkerReq)(nil),       // 50: baton.wire.v1.MarkerReq
-	(*MarkerResp)(nil),      // 51: baton.wire.v1.MarkerResp
-	(*TermReq)(nil),         // 52: baton.wire.v1.TermReq
-	(*TermResp)(nil),        // 53: baton.wire.v1.TermResp
-	(*KeyQueryReq)(nil),     // 54: baton.wire.v1.KeyQueryReq
-	(*KeyQuery)(nil),        // 55: baton.wire.v1.KeyQuery
-	(*AgentAnswer)(nil),     // 56: baton.wire.v1.AgentAnswer
-	(*KeyQueryResp)(nil),    // 57: baton.wire.v1.KeyQueryResp
-	(*LevelReq)(nil),        // 58: baton.wire.v1.LevelReq
-	(*LevelResp)(nil),       // 59: baton.wire.v1.LevelResp
-	(*CallReq)(nil),         // 60: baton.wire.v1.CallReq
-	(*NodeCall)(nil),        // 61: baton.wire.v1.NodeCall
-	(*CallResp)(nil),        // 62: baton.wire.v1.CallResp
-	(Code)(0),               // 63: baton.wire.v1.Code
-	(*Command)(nil),         // 64: baton.wire.v1.Command
-	(*Result)(nil),          // 65: baton.wire.v1.Result
-	(*Migration)(nil),       // 66: baton.wire.v1.Migration
-	(*Endpoint)(nil),        // 67: baton.wire.v1.Endpoint
-	(*Owner)(nil),           // 68: baton.wire.v1.Owner
-	(Reason)(0),             // 69: baton.wire.v1.Reason
-	(*ReadMarker)(nil),      // 70: baton.wire.v1.ReadMarker
-	(*KeyOp)(nil),           // 71: baton.wire.v1.KeyOp
-	(*KeyAnswer)(nil),       // 72: baton.wire.v1.KeyAnswer
-	(*Reply)(nil),           // 73: baton.wire.v1.Reply
+	(*MoveIdleReq)(nil),     // 28: baton.wire.v1.MoveIdleReq
+	(*MoveIdleResp)(nil),    // 29: baton.wire.v1.MoveIdleResp
+	(*AssignReq)(nil),       // 30: baton.wire.v1.AssignReq
+	(*ConnectionState)(nil), // 31: baton.wire.v1.ConnectionState
+	(*Connection)(nil),      // 32: baton.wire.v1.Connection
+	(*Cursor)(nil),          // 33: baton.wire.v1.Cursor
+	(*StreamState)(nil),     // 34: baton.wire.v1.StreamState
+	(*Transport)(nil),       // 35: baton.wire.v1.Transport
+	(*StateHashReq)(nil),    // 36: baton.wire.v1.StateHashReq
+	(*StateHashResp)(nil),   // 37: baton.wire.v1.StateHashResp
+	(*MoveOffer)(nil),       // 38: baton.wire.v1.MoveOffer
+	(*MoveAnswer)(nil),      // 39: baton.wire.v1.MoveAnswer
+	(*ConfirmReq)(nil),      // 40: baton.wire.v1.ConfirmReq
+	(*ConfirmResp)(nil),     // 41: baton.wire.v1.ConfirmResp
+	(*RenewReq)(nil),        // 42: baton.wire.v1.RenewReq
+	(*RenewResp)(nil),       // 43: baton.wire.v1.RenewResp
+	(*PromiseReq)(nil),      // 44: baton.wire.v1.PromiseReq
+	(*PromiseResp)(nil),     // 45: baton.wire.v1.PromiseResp
+	(*WhereReq)(nil),        // 46: baton.wire.v1.WhereReq
+	(*WhereResp)(nil),       // 47: baton.wire.v1.WhereResp
+	(*SucceedReq)(nil),      // 48: baton.wire.v1.SucceedReq
+	(*SucceedResp)(nil),     // 49: baton.wire.v1.SucceedResp
+	(*EnrolReq)(nil),        // 50: baton.wire.v1.EnrolReq
+	(*EnrolResp)(nil),       // 51: baton.wire.v1.EnrolResp
+	(*MarkerReq)(nil),       // 52: baton.wire.v1.MarkerReq
+	(*MarkerResp)(nil),      // 53: baton.wire.v1.MarkerResp
+	(*TermReq)(nil),         // 54: baton.wire.v1.TermReq
+	(*TermResp)(nil),        // 55: baton.wire.v1.TermResp
+	(*KeyQueryReq)(nil),     // 56: baton.wire.v1.KeyQueryReq
+	(*KeyQuery)(nil),        // 57: baton.wire.v1.KeyQuery
+	(*AgentAnswer)(nil),     // 58: baton.wire.v1.AgentAnswer
+	(*KeyQueryResp)(nil),    // 59: baton.wire.v1.KeyQueryResp
+	(*LevelReq)(nil),        // 60: baton.wire.v1.LevelReq
+	(*LevelResp)(nil),       // 61: baton.wire.v1.LevelResp
+	(*CallReq)(nil),         // 62: baton.wire.v1.CallReq
+	(*NodeCall)(nil),        // 63: baton.wire.v1.NodeCall
+	(*CallResp)(nil),        // 64: baton.wire.v1.CallResp
+	(Code)(0),               // 65: baton.wire.v1.Code
+	(*Command)(nil),         // 66: baton.wire.v1.Command
+	(*Result)(nil),          // 67: baton.wire.v1.Result
+	(*Migration)(nil),       // 68: baton.wire.v1.Migration
+	(*Endpoint)(nil),        // 69: baton.wire.v1.Endpoint
+	(*MoveIdle)(nil),        // 70: baton.wire.v1.MoveIdle
+	(*Owner)(nil),           // 71: baton.wire.v1.Owner
+	(Reason)(0),             // 72: baton.wire.v1.Reason
+	(*ReadMarker)(nil),      // 73: baton.wire.v1.ReadMarker
+	(*KeyOp)(nil),           // 74: baton.wire.v1.KeyOp
+	(*KeyAnswer)(nil),       // 75: baton.wire.v1.KeyAnswer
+	(*Reply)(nil),           // 76: baton.wire.v1.Reply
 }
 var file_wire_peer_proto_depIdxs = []int32{
-	63, // 0: baton.wire.v1.PeerHello.refused:type_name -> baton.wire.v1.Code
+	65, // 0: baton.wire.v1.PeerHello.refused:type_name -> baton.wire.v1.Code
 	3,  // 1: baton.wire.v1.PeerFrame.call:type_name -> baton.wire.v1.PeerCall
 	4,  // 2: baton.wire.v1.PeerFrame.answer:type_name -> baton.wire.v1.PeerAnswer
 	5,  // 3: baton.wire.v1.PeerFrame.cancel:type_name -> baton.wire.v1.PeerCancel
-	63, // 4: baton.wire.v1.PeerAnswer.code:type_name -> baton.wire.v1.Code
-	64, // 5: baton.wire.v1.ProposeReq.commands:type_name -> baton.wire.v1.Command
-	65, // 6: baton.wire.v1.ProposeResp.results:type_name -> baton.wire.v1.Result
-	66, // 7: baton.wire.v1.PrepareReq.migration:type_name -> baton.wire.v1.Migration
-	66, // 8: baton.wire.v1.InviteReq.migration:type_name -> baton.wire.v1.Migration
-	67, // 9: baton.wire.v1.InviteReq.endpoint:type_name -> baton.wire.v1.Endpoint
-	66, // 10: baton.wire.v1.SendSessionReq.migration:type_name -> baton.wire.v1.Migration
-	66, // 11: baton.wire.v1.SendSessionResp.migration:type_name -> baton.wire.v1.Migration
-	30, // 12: baton.wire.v1.SendSessionResp.connections:type_name -> baton.wire.v1.Connection
-	66, // 13: baton.wire.v1.TransferResp.migration:type_name -> baton.wire.v1.Migration
-	63, // 14: baton.wire.v1.TransferResp.code:type_name -> baton.wire.v1.Code
-	31, // 15: baton.wire.v1.ConnectionState.cursors:type_name -> baton.wire.v1.Cursor
-	32, // 16: baton.wire.v1.ConnectionState.streams:type_name -> baton.wire.v1.StreamState
-	30, // 17: baton.wire.v1.ConnectionState.connections:type_name -> baton.wire.v1.Connection
-	33, // 18: baton.wire.v1.Connection.transport:type_name -> baton.wire.v1.Transport
-	63, // 19: baton.wire.v1.StreamState.code:type_name -> baton.wire.v1.Code
-	68, // 20: baton.wire.v1.MoveOffer.source:type_name -> baton.wire.v1.Owner
-	68, // 21: baton.wire.v1.MoveOffer.target:type_name -> baton.wire.v1.Owner
-	69, // 22: baton.wire.v1.MoveOffer.reason:type_name -> baton.wire.v1.Reason
-	0,  // 23: baton.wire.v1.MoveAnswer.verdict:type_name -> baton.wire.v1.Verdict
-	36, // 24: baton.wire.v1.ConfirmReq.offers:type_name -> baton.wire.v1.MoveOffer
-	37, // 25: baton.wire.v1.ConfirmResp.answers:type_name -> baton.wire.v1.MoveAnswer
-	63, // 26: baton.wire.v1.RenewResp.code:type_name -> baton.wire.v1.Code
-	63, // 27: baton.wire.v1.EnrolResp.code:type_name -> baton.wire.v1.Code
-	70, // 28: baton.wire.v1.MarkerReq.marker:type_name -> baton.wire.v1.ReadMarker
-	65, // 29: baton.wire.v1.MarkerResp.result:type_name -> baton.wire.v1.Result
-	55, // 30: baton.wire.v1.KeyQueryReq.queries:type_name -> baton.wire.v1.KeyQuery
-	71, // 31: baton.wire.v1.KeyQuery.ops:type_name -> baton.wire.v1.KeyOp
-	72, // 32: baton.wire.v1.AgentAnswer.answer:type_name -> baton.wire.v1.KeyAnswer
-	72, // 33: baton.wire.v1.KeyQueryResp.answers:type_name -> baton.wire.v1.KeyAnswer
-	61, // 34: baton.wire.v1.CallReq.calls:type_name -> baton.wire.v1.NodeCall
-	61, // 35: baton.wire.v1.CallReq.query:type_name -> baton.wire.v1.NodeCall
-	73, // 36: baton.wire.v1.CallResp.replies:type_name -> baton.wire.v1.Reply
-	73, // 37: baton.wire.v1.CallResp.refusal:type_name -> baton.wire.v1.Reply
-	38, // [38:38] is the sub-list for method output_type
-	38, // [38:38] is the sub-list for method input_type
-	38, // [38:38] is the sub-list for extension type_name
-	38, // [38:38] is the sub-list for extension extendee
-	0,  // [0:38] is the sub-list for field type_name
+	65, // 4: baton.wire.v1.PeerAnswer.code:type_name -> baton.wire.v1.Code
+	66, // 5: baton.wire.v1.ProposeReq.commands:type_name -> baton.wire.v1.Command
+	67, // 6: baton.wire.v1.ProposeResp.results:type_name -> baton.wire.v1.Result
+	68, // 7: baton.wire.v1.PrepareReq.migration:type_name -> baton.wire.v1.Migration
+	68, // 8: baton.wire.v1.InviteReq.migration:type_name -> baton.wire.v1.Migration
+	69, // 9: baton.wire.v1.InviteReq.endpoint:type_name -> baton.wire.v1.Endpoint
+	68, // 10: baton.wire.v1.SendSessionReq.migration:type_name -> baton.wire.v1.Migration
+	68, // 11: baton.wire.v1.SendSessionResp.migration:type_name -> baton.wire.v1.Migration
+	32, // 12: baton.wire.v1.SendSessionResp.connections:type_name -> baton.wire.v1.Connection
+	68, // 13: baton.wire.v1.TransferResp.migration:type_name -> baton.wire.v1.Migration
+	65, // 14: baton.wire.v1.TransferResp.code:type_name -> baton.wire.v1.Code
+	70, // 15: baton.wire.v1.MoveIdleReq.batch:type_name -> baton.wire.v1.MoveIdle
+	33, // 16: baton.wire.v1.ConnectionState.cursors:type_name -> baton.wire.v1.Cursor
+	34, // 17: baton.wire.v1.ConnectionState.streams:type_name -> baton.wire.v1.StreamState
+	32, // 18: baton.wire.v1.ConnectionState.connections:type_name -> baton.wire.v1.Connection
+	35, // 19: baton.wire.v1.Connection.transport:type_name -> baton.wire.v1.Transport
+	65, // 20: baton.wire.v1.StreamState.code:type_name -> baton.wire.v1.Code
+	71, // 21: baton.wire.v1.MoveOffer.source:type_name -> baton.wire.v1.Owner
+	71, // 22: baton.wire.v1.MoveOffer.target:type_name -> baton.wire.v1.Owner
+	72, // 23: baton.wire.v1.MoveOffer.reason:type_name -> baton.wire.v1.Reason
+	0,  // 24: baton.wire.v1.MoveAnswer.verdict:type_name -> baton.wire.v1.Verdict
+	38, // 25: baton.wire.v1.ConfirmReq.offers:type_name -> baton.wire.v1.MoveOffer
+	39, // 26: baton.wire.v1.ConfirmResp.answers:type_name -> baton.wire.v1.MoveAnswer
+	65, // 27: baton.wire.v1.RenewResp.code:type_name -> baton.wire.v1.Code
+	65, // 28: baton.wire.v1.EnrolResp.code:type_name -> baton.wire.v1.Code
+	73, // 29: baton.wire.v1.MarkerReq.marker:type_name -> baton.wire.v1.ReadMarker
+	67, // 30: baton.wire.v1.MarkerResp.result:type_name -> baton.wire.v1.Result
+	57, // 31: baton.wire.v1.KeyQueryReq.queries:type_name -> baton.wire.v1.KeyQuery
+	74, // 32: baton.wire.v1.KeyQuery.ops:type_name -> baton.wire.v1.KeyOp
+	75, // 33: baton.wire.v1.AgentAnswer.answer:type_name -> baton.wire.v1.KeyAnswer
+	75, // 34: baton.wire.v1.KeyQueryResp.answers:type_name -> baton.wire.v1.KeyAnswer
+	63, // 35: baton.wire.v1.CallReq.calls:type_name -> baton.wire.v1.NodeCall
+	63, // 36: baton.wire.v1.CallReq.query:type_name -> baton.wire.v1.NodeCall
+	76, // 37: baton.wire.v1.CallResp.replies:type_name -> baton.wire.v1.Reply
+	76, // 38: baton.wire.v1.CallResp.refusal:type_name -> baton.wire.v1.Reply
+	39, // [39:39] is the sub-list for method output_type
+	39, // [39:39] is the sub-list for method input_type
+	39, // [39:39] is the sub-list for extension type_name
+	39, // [39:39] is the sub-list for extension extendee
+	0,  // [0:39] is the sub-list for field type_name
 }
 
 func init() { file_wire_peer_proto_init() }
@@ -4169,7 +4266,7 @@ func file_wire_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_peer_proto_rawDesc), len(file_wire_peer_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   62,
+			NumMessages:   64,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -352,6 +352,13 @@ func (t *streams) endAllStreams(code wire.Code, message string) {
 	}
 }
 
+// hasSession reports whether the table has streams of a session, or a record of lost streams.
+func (t *streams) hasSession(id string) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.of[id] != nil
+}
+
 func (t *streams) sessionIDs() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -142,7 +142,7 @@ type Worker struct {
 
 	// incarnation is the current one, 0 while not registered.
 	incarnation atomic.Uint64
-	numbers     atomic.Uint64 // the last attachment number that this process has assigned
+	numbers     atomic.Uint64 // the last number that this process has given to an attachment or a MoveIdle
 
 	mu       sync.RWMutex
 	sessions map[string]*session

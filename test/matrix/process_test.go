@@ -391,6 +391,15 @@ func (c calls) Order(ctx context.Context, to *wire.WorkerRow, req *wire.OrderReq
 	})
 }
 
+// MoveIdle reports that no session is idle, so that each session takes the steps of a migration.
+func (c calls) MoveIdle(_ context.Context, _ *wire.WorkerRow, req *wire.MoveIdleReq) (*wire.MoveIdleResp, error) {
+	resp := &wire.MoveIdleResp{}
+	for _, m := range req.GetBatch().GetMoves() {
+		resp.NotIdle = append(resp.NotIdle, m.GetSession())
+	}
+	return resp, nil
+}
+
 // peers are a worker's calls to other nodes.
 type peers struct{ p *process }
 

@@ -1,0 +1,103 @@
+package worker
+
+import (
+	"context"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// A session is idle if this worker has nothing of it in memory: no activation, no queued work, no
+// byte stream and no live state. Its row is then all that the next owner needs, so one command can
+// move many such sessions (H9).
+
+// MoveIdle moves the idle sessions of a batch, and returns the ids of the other sessions. The log
+// decides whether an idle session moves; MoveIdle does not report that. If ctx ends first, the
+// command may still be committed.
+func (src *Source) MoveIdle(ctx context.Context, req *wire.MoveIdleReq) (*wire.MoveIdleResp, error) {
+	w, batch := src.w, req.GetBatch()
+	switch from := batch.GetSource(); {
+	case from.GetWorker() != w.cfg.ID || from.GetIncarnation() != w.Incarnation():
+		return nil, wire.Errorf(wire.Code_SOURCE_STALE, "this is not the incarnation that the batch names")
+	case len(batch.GetMoves()) > wire.IdleBatchMax:
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a batch has at most %d sessions", wire.IdleBatchMax)
+	}
+	resp := &wire.MoveIdleResp{}
+	cmd := &wire.MoveIdle{Source: batch.GetSource(), Targets: batch.GetTargets(), Job: batch.GetJob(), By: batch.GetBy()}
+	var reserved []*session
+	for _, m := range batch.GetMoves() {
+		id := m.GetSession()
+		idle := w.findSession(id) == nil && !src.hasStateToCarry(m)
+		if idle && !req.GetCheckOnly() {
+			s := src.reserveSession(id)
+			if s != nil {
+				reserved = append(reserved, s)
+			}
+			// Check again: the session may have been served since the first check.
+			if idle = s != nil && !src.hasStateToCarry(m); idle {
+				cmd.Moves = append(cmd.Moves, m)
+			}
+		}
+		if !idle {
+			resp.NotIdle = append(resp.NotIdle, id)
+		}
+	}
+	if len(cmd.Moves) == 0 {
+		releaseSessions(reserved)
+		return resp, nil
+	}
+	return resp, src.commitIdleBatch(ctx, cmd, reserved)
+}
+
+// hasStateToCarry reports whether a session has byte streams or live state here. Both outlive
+// activations.
+func (src *Source) hasStateToCarry(m *wire.PlannedMove) bool {
+	w := src.w
+	return w.streams.hasSession(m.GetSession()) || w.app.Hooks().Freeze && w.live.findByEpoch(m.GetSession(), m.GetEpoch()) != nil
+}
+
+// reserveSession adds a busy session to the worker's table, so that all its work is queued until
+// releaseSessions. It returns nil if the table has the session already.
+func (src *Source) reserveSession(id string) *session {
+	w := src.w
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.sessions[id] != nil {
+		return nil
+	}
+	s := newSession(w, id)
+	s.busy = true
+	w.sessions[id] = s
+	return s
+}
+
+// releaseSessions runs the queued work of reserved sessions. None of them has an activation, so
+// their actors can only propose a command, which the log refuses if the session has moved.
+func releaseSessions(reserved []*session) {
+	for _, s := range reserved {
+		s.runActor()
+	}
+}
+
+// commitIdleBatch proposes cmd, and releases the reserved sessions when the log has answered.
+func (src *Source) commitIdleBatch(ctx context.Context, cmd *wire.MoveIdle, reserved []*session) error {
+	w := src.w
+	cmd.Number = w.numbers.Add(1)
+	done := make(chan error, 1)
+	w.propose([]*wire.Command{{Kind: &wire.Command_MoveIdle{MoveIdle: cmd}}}, func(res []*wire.Result, err error) {
+		if err == nil && res[0].GetCode() != wire.Code_OK {
+			err = wire.Errorf(res[0].GetCode(), "the log refused the batch of idle sessions")
+		}
+		w.spawn(func() {
+			releaseSessions(reserved)
+			done <- err
+		})
+	})
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the batch is not committed yet")
+	case <-w.ctx.Done():
+		return wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is shutting down")
+	}
+}

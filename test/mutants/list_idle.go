@@ -1,0 +1,18 @@
+package mutants
+
+func init() { All = append(All, idleMoves...) }
+
+// idleMoves takes out the rules that keep a batch from moving a session that its source serves (H9).
+var idleMoves = []Mutant{
+	{
+		Name: "idle-batch-takes-active", Fault: "a batch moves a session that has a listener", Package: "test/sim", Tests: "TestDrainOfIdleSessions",
+		Edits: []Edit{
+			{"internal/worker/move_idle.go", "idle := w.findSession(id) == nil && !src.hasStateToCarry(m)", "idle := true"},
+			{"internal/worker/move_idle.go", "idle = s != nil && !src.hasStateToCarry(m); idle", "idle"},
+		},
+	},
+	{
+		Name: "idle-batch-twice", Fault: "a delayed copy of a batch moves a session that is served again", Package: "internal/worker", Tests: "TestDelayedMoveIdleIsADuplicate",
+		Edits: []Edit{{"store/move_idle.go", "case c.GetNumber() <= s.worker(source.worker).idleBatch:", "case false:"}},
+	},
+}
