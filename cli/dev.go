@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"log/slog"
 	"net"
 	"os"
@@ -28,13 +29,15 @@ type devJSON struct {
 	PKI   string        `json:"pki"`
 	Nodes []devNodeJSON `json:"nodes"`
 	Page  string        `json:"page,omitempty"`
+	App   string        `json:"app,omitempty"`
 	Redis string        `json:"redis,omitempty"`
 }
 
 // devPort is the first node's user port, if that port is free.
 const devPort = 7400
 
-func newDevCmd(con *console) *cobra.Command {
+// newDevCmd returns the command "dev". app holds the application's page, or is nil.
+func newDevCmd(con *console, app fs.FS) *cobra.Command {
 	var dir, addr, redisAddr string
 	cmd := &cobra.Command{
 		Use:     "dev",
@@ -44,7 +47,7 @@ func newDevCmd(con *console) *cobra.Command {
 		Args:    cobra.NoArgs,
 	}
 	cmd.Flags().StringVar(&dir, "dir", "", "keep data and certificates here (default: a temporary directory)")
-	cmd.Flags().StringVar(&addr, "http", "", "serve a page here that shows the nodes and their sessions, and the first node's /livez, /readyz and /metrics,\nfor example 127.0.0.1:7402 (default: none)")
+	cmd.Flags().StringVar(&addr, "http", "", "serve a page here that shows the nodes and their sessions, and the first node's /livez, /readyz and /metrics,\nfor example 127.0.0.1:7402 (default: none, unless the application has a page)")
 	cmd.Flags().StringVar(&redisAddr, "redis", "", "serve Redis clients here through an agent, for example 127.0.0.1:6379 (default: none)")
 	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
 		for flag, a := range map[string]string{"--http": addr, "--redis": redisAddr} {
@@ -55,12 +58,27 @@ func newDevCmd(con *console) *cobra.Command {
 				return err
 			}
 		}
-		return runDev(ctx, con, dir, addr, redisAddr)
+		if addr == "" && app != nil {
+			addr = defaultPageAddr()
+		}
+		return runDev(ctx, con, dir, addr, redisAddr, app)
 	})
 	return cmd
 }
 
-func runDev(ctx context.Context, con *console, dir, addr, redisAddr string) error {
+// defaultPageAddr returns the address of the pages if --http is not set: the default HTTP port, or
+// any port if that is in use.
+func defaultPageAddr() string {
+	addr := localcluster.HostPort(devPort + 2)
+	l, err := net.Listen("tcp", addr)
+	if err != nil {
+		return localcluster.HostPort(0)
+	}
+	_ = l.Close()
+	return addr
+}
+
+func runDev(ctx context.Context, con *console, dir, addr, redisAddr string, app fs.FS) error {
 	f, err := localcluster.New("", dir, devPort)
 	if err != nil {
 		f, err = localcluster.New("", dir, 0)
@@ -72,6 +90,7 @@ func runDev(ctx context.Context, con *console, dir, addr, redisAddr string) erro
 	if addr == "" {
 		f.EnableWeb()
 	}
+	f.App = app
 	view, err := f.ServePage(addr, true)
 	if err != nil {
 		return localError{err}
@@ -137,6 +156,9 @@ func listenDevAgent(con *console, f *localcluster.Cluster, addr string) (run fun
 
 func printDev(con *console, f *localcluster.Cluster, view *localcluster.Page, redisAddr string) {
 	out := devJSON{Dir: f.Dir, PKI: f.PKI, Page: view.URL(), Redis: redisAddr}
+	if f.App != nil {
+		out.App = view.URL() + localcluster.AppPath
+	}
 	for _, n := range f.Nodes {
 		out.Nodes = append(out.Nodes, devNodeJSON{n.Name, n.User, n.Mgmt, n.Process.PID()})
 	}
@@ -144,7 +166,10 @@ func printDev(con *console, f *localcluster.Cluster, view *localcluster.Page, re
 		for _, n := range out.Nodes {
 			fmt.Fprintf(w, "%s  clients %s  management %s  pid %d\n", n.Name, n.UserAddr, n.MgmtAddr, n.PID)
 		}
-		if out.Page != "" {
+		fmt.Fprintf(w, "Their logs are in %s\n", f.Dir)
+		if out.App != "" {
+			fmt.Fprintf(w, "\nOpen %s in a browser; %s shows the nodes\n", out.App, out.Page)
+		} else if out.Page != "" {
 			fmt.Fprintf(w, "\nOpen %s in a browser\n", out.Page)
 		}
 		if out.Redis != "" {

@@ -7,10 +7,9 @@ import (
 
 // A program with this func main runs its own handler in "start" and in "dev".
 func ExampleMain() {
-	cli.Main(cli.Options{Version: "1.0", Configure: func(c *server.Config) error {
-		c.Mux.Handle("greet", func(tx *server.Tx, name []byte) ([]byte, error) {
-			return append([]byte("hello, "), name...), tx.Put("last", name)
-		})
-		return nil
-	}})
+	mux := server.NewMux()
+	mux.Handle("greet", func(tx *server.Tx, name []byte) ([]byte, error) {
+		return append([]byte("hello, "), name...), tx.Put("last", name)
+	})
+	cli.Main(mux, cli.Version("1.0"))
 }

@@ -27,10 +27,10 @@ const runAsBaton = "TEST_RUN_AS_BATON"
 
 func TestMain(m *testing.M) {
 	if os.Getenv(runAsBaton) != "" {
-		Main(Options{})
+		Main(nil)
 		return
 	}
-	testscript.Main(m, map[string]func(){"baton": func() { Main(Options{}) }})
+	testscript.Main(m, map[string]func(){"baton": func() { Main(nil) }})
 }
 
 // TestScripts runs the command line as a user does: see testdata.

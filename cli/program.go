@@ -17,7 +17,7 @@ import (
 // program is one run of the command line. Its fields hold everything that comes from the operating
 // system, so that tests can run commands in their own process.
 type program struct {
-	Options
+	options
 	console console
 	// Signals delivers SIGINT and SIGTERM. The first signal cancels the command's context, and the
 	// second closes secondSignal.
@@ -146,7 +146,7 @@ type commandGroup struct {
 func (p *program) commandGroups() []commandGroup {
 	con := &p.console
 	return []commandGroup{
-		{"Run", []*cobra.Command{newDevCmd(con), newDemoCmd(con), p.newStartCmd(), newAgentCmd(con), newSuperviseCmd(con)}},
+		{"Run", []*cobra.Command{newDevCmd(con, p.page), newDemoCmd(con), p.newStartCmd(), newAgentCmd(con), newSuperviseCmd(con)}},
 		{"Watch", []*cobra.Command{newStatusCmd(con), newDashboardCmd(con), newMembersCmd(con), newConnectionsCmd(con), newVerifyCmd(con), newDebugCmd(con)}},
 		{"Sessions and users", []*cobra.Command{newSessionCmd(con), newClientsCmd(con), newOpenTokenCmd(con), newLimitsCmd(con), newRedisCmd(con)}},
 		{"Move sessions", []*cobra.Command{newDrainCmd(con), newUndrainCmd(con), newRebalanceCmd(con), newMigrateCmd(con), newMigrationsCmd(con), newJobsCmd(con)}},

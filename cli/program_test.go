@@ -104,7 +104,7 @@ func TestConfigure(t *testing.T) {
 	}
 	var stderr strings.Builder
 	p := &program{console: console{Stdout: io.Discard, Stderr: &stderr, Env: func(string) (string, bool) { return "", false }}}
-	p.Options = Options{Version: "7", Configure: func(c *server.Config) error { return fmt.Errorf("refused %s of version %s", c.Name, c.Version) }}
+	p.options = options{build: "7", configure: func(c *server.Config) error { return fmt.Errorf("refused %s of version %s", c.Name, c.Version) }}
 	code := p.Run(t.Context(), []string{"start", "--name", "n1", "--data", t.TempDir(), "--pki", dir, "--bootstrap-expect", "1"})
 	if code != exitFailed || !strings.Contains(stderr.String(), "refused n1 of version 7") {
 		t.Errorf("exit code %d: %s", code, &stderr)
@@ -120,7 +120,7 @@ func TestStarted(t *testing.T) {
 	defer stop()
 	var called error
 	p := &program{console: console{Stdout: io.Discard, Stderr: io.Discard, Env: func(string) (string, bool) { return "", false }}}
-	p.Started = func(n *server.Node) {
+	p.started = func(n *server.Node) {
 		_, called = n.Call(ctx, "none", "m", nil)
 		stop()
 	}

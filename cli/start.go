@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"log/slog"
 	"os"
 	"slices"
@@ -85,7 +86,11 @@ func (p *program) newStartCmd() *cobra.Command {
 	f.StringVar(&s.pki, "pki", defaultPKI, "directory with the cluster's certificates")
 	f.StringVar(&s.zone, "zone", "", "failure zone")
 	f.StringVar(&s.profile, "profile", "lan", "timing: local, lan or wan")
-	f.StringVar(&s.app, "app", "kv", "application: kv or none")
+	if p.mux != nil {
+		f.StringVar(&s.app, "app", appOwn, "application: own (the handlers of this program), kv or none")
+	} else {
+		f.StringVar(&s.app, "app", "kv", "application: kv or none")
+	}
 	f.StringSliceVar(&s.roles, "role", []string{"server", "worker"}, "server,worker: votes and owns sessions; worker: does not vote")
 	f.BoolVar(&s.confirmedReads, "confirmed-reads", false, "have every read confirmed by a majority of the voters: where a hypervisor stops machines without their noticing, on every node")
 	f.Uint64Var(&s.capacity, "capacity", 0, "relative weight when sessions are placed (0 counts as 1)")
@@ -99,9 +104,12 @@ func (p *program) newStartCmd() *cobra.Command {
 	return cmd
 }
 
+// appOwn is the value of --app that selects the Mux of Main.
+const appOwn = "own"
+
 // validate reports all invalid flags at once. If there are none, it returns the Mux for --app and
-// the log level.
-func (s *startFlags) validate() (*server.Mux, slog.Level, error) {
+// the log level. own is the Mux of Main, or nil.
+func (s *startFlags) validate(own *server.Mux) (*server.Mux, slog.Level, error) {
 	var errs []error
 	if s.name == "" {
 		errs = append(errs, errors.New("--name is required"))
@@ -148,10 +156,12 @@ func (s *startFlags) validate() (*server.Mux, slog.Level, error) {
 		errs = append(errs, fmt.Errorf("--auth-issuer, --auth-audience, --auth-sessions and --auth-expire are for JSON Web Tokens, not for --auth %s", s.auth))
 	}
 	mux := server.NewMux()
-	switch s.app {
-	case "kv":
+	switch {
+	case s.app == appOwn && own != nil:
+		mux = own
+	case s.app == "kv":
 		mux = server.KV()
-	case "none":
+	case s.app == "none":
 	default:
 		errs = append(errs, fmt.Errorf("--app %q: want kv or none", s.app))
 	}
@@ -166,11 +176,11 @@ func (s *startFlags) validate() (*server.Mux, slog.Level, error) {
 }
 
 // webConfig returns the configuration for browser clients, or nil without --web.
-func (s *startFlags) webConfig() *server.Web {
+func (s *startFlags) webConfig(page fs.FS) *server.Web {
 	if !s.web {
 		return nil
 	}
-	return &server.Web{CertFile: s.webCert, KeyFile: s.webKey, Origins: s.webOrigins}
+	return &server.Web{CertFile: s.webCert, KeyFile: s.webKey, Origins: s.webOrigins, Page: page}
 }
 
 // The special values of --auth. Any other value is a key file or a JWKS URL.
@@ -204,7 +214,7 @@ type startedJSON struct {
 
 // start runs a node until it stops by itself or ctx ends.
 func (p *program) start(ctx context.Context, s startFlags) error {
-	mux, level, err := s.validate()
+	mux, level, err := s.validate(p.mux)
 	if err != nil {
 		return err
 	}
@@ -236,7 +246,7 @@ func (p *program) start(ctx context.Context, s startFlags) error {
 	return p.serveNode(ctx, node)
 }
 
-// buildConfig converts the flags to a node's configuration, and applies Options.Configure.
+// buildConfig converts the flags to a node's configuration, and applies the option Configure.
 func (p *program) buildConfig(ctx context.Context, s startFlags, mux *server.Mux, log *slog.Logger) (config server.Config, err error) {
 	config = server.Config{
 		Name: s.name, Data: s.data, UserAddr: s.userAddr, MgmtAddr: s.mgmtAddr,
@@ -244,7 +254,7 @@ func (p *program) buildConfig(ctx context.Context, s startFlags, mux *server.Mux
 		HTTPAddr: s.http, TargetVoters: s.targetVoters, ReplaceDeadAfter: s.replaceAfter,
 		Join: s.join, Expect: s.expect, Mux: mux, ByteBudget: s.byteBudget, ConfirmedReads: s.confirmedReads, UserRate: int64(s.userRate),
 		Lease:    s.lease,
-		Web:      s.webConfig(),
+		Web:      s.webConfig(p.page),
 		OnKill:   func() { os.Exit(killedCode) },
 		NonVoter: !slices.Contains(s.roles, "server"), Capacity: s.capacity, Version: p.version(),
 		Log: log,
@@ -255,8 +265,8 @@ func (p *program) buildConfig(ctx context.Context, s startFlags, mux *server.Mux
 	if config.Authorize, err = s.newAuthorizer(ctx, log); err != nil {
 		return config, classifyStartError(err)
 	}
-	if p.Configure != nil {
-		if err := p.Configure(&config); err != nil {
+	if p.configure != nil {
+		if err := p.configure(&config); err != nil {
 			return config, localError{err}
 		}
 	}
@@ -269,8 +279,8 @@ func (p *program) serveNode(ctx context.Context, node *server.Node) error {
 	p.console.print(startedJSON{node.Name(), node.ID(), node.UserAddr(), node.MgmtAddr()}, func(w io.Writer) {
 		fmt.Fprintf(w, "node %s (%s) serves clients on %s, management on %s\n", node.Name(), node.ID(), node.UserAddr(), node.MgmtAddr())
 	})
-	if p.Started != nil {
-		p.Started(node)
+	if p.started != nil {
+		p.started(node)
 	}
 	if p.AdjustProcessors != nil {
 		go p.AdjustProcessors(ctx, node.DiskWrites)

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-func (p *program) version() string { return cmp.Or(p.Version, "dev") }
+func (p *program) version() string { return cmp.Or(p.build, "dev") }
 
 const (
 	// featureLevel is the highest level of the replicated state that this binary

@@ -1,10 +1,10 @@
 // Package server runs a node of a Baton cluster inside your program. A Mux
-// holds your handlers. [Run] opens a node with it and serves until the process
-// receives a signal to stop; [Open] returns the [Node] itself:
+// holds your handlers. Package cli makes a whole program of it. [Open] returns
+// the [Node] itself, and [Run] serves until the process receives a signal to stop:
 //
 //	mux := server.NewMux()
 //	mux.Handle("add", func(tx *server.Tx, item []byte) ([]byte, error) { … })
-//	err := server.Run(ctx, server.Config{Mux: mux, …})
+//	node, err := server.Open(ctx, server.Config{Mux: mux})
 //
 // Package baton is the client, and package admin operates a cluster.
 package server
@@ -33,9 +33,13 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Config configures a Node. Name, Data, PKI, UserAddr and MgmtAddr are
-// required. So is Join, except for a single-node cluster, which sets Expect to
-// 1.
+// Config configures a Node. A node of a cluster needs Name, Data, PKI, UserAddr,
+// MgmtAddr and Join; a cluster of one node sets Expect to 1 instead of Join.
+//
+// Without PKI and Join the node is embedded: it is a cluster by itself, and all
+// fields are optional. It creates its certificates in the directory pki under
+// Data, and listens on free loopback ports. Without Data it uses a temporary
+// directory, and its sessions end with it. [Node.ClientConfig] connects a client.
 type Config struct {
 	// Name is the node's name, unique in the cluster; its certificate in PKI is for
 	// that name. pki.Issue lists the valid names.

@@ -2,12 +2,29 @@ package server_test
 
 import (
 	"context"
+	"fmt"
 	"log"
 	"log/slog"
 	"strconv"
 
 	"github.com/baton-cluster/baton/server"
 )
+
+// An embedded node needs no configuration.
+func ExampleOpen() {
+	ctx := context.Background()
+	mux := server.NewMux()
+	mux.Handle("greet", func(_ *server.Tx, name []byte) ([]byte, error) { return append([]byte("hello, "), name...), nil })
+	node, err := server.Open(ctx, server.Config{Mux: mux})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer node.Close()
+	id, _, _ := node.OpenSession(ctx, server.SessionOptions{})
+	reply, _ := node.Call(ctx, id, "greet", []byte("Ada"))
+	fmt.Printf("%s\n", reply)
+	// Output: hello, Ada
+}
 
 func ExampleRun() {
 	server.Supervise()

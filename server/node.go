@@ -41,6 +41,8 @@ type Node struct {
 	identity *pki.Identity
 	lock     *cluster.DirLock
 	record   *cluster.Record
+	// embedding is nil unless the node is embedded.
+	embedding *embedding
 
 	// The advertised addresses, as host:port.
 	userAddr, mgmtAddr, httpAddr string
@@ -94,12 +96,20 @@ type Node struct {
 // data directory is a copy, and its original runs), ID_USED (the node has left its
 // cluster, or has lost its data), KEYS_UNREADABLE (PKI and Data are of two clusters),
 // SNAPSHOT_BAD, INTERNAL (the data cannot be read).
-func Open(ctx context.Context, cfg Config) (*Node, error) {
-	cfg, err := cfg.check()
-	if err != nil {
+//
+// With a Config that has only a Mux, the node is embedded: see [Config].
+func Open(ctx context.Context, cfg Config) (_ *Node, err error) {
+	n := &Node{stopped: make(chan struct{})}
+	if cfg.isEmbedded() {
+		if n.embedding, err = embed(&cfg); err != nil {
+			return nil, err
+		}
+	}
+	if n.cfg, err = cfg.check(); err != nil {
+		n.embedding.removeTempDir()
 		return nil, err
 	}
-	n := &Node{cfg: cfg, stopped: make(chan struct{})}
+	n.afterClose.add(n.embedding.removeTempDir)
 	n.services = peer.NewServices()
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	if err := n.start(ctx); err != nil {
@@ -145,8 +155,10 @@ func (n *Node) start(ctx context.Context) error {
 }
 
 func (n *Node) openIdentity(context.Context) (err error) {
-	if n.identity, err = pki.Load(n.cfg.PKI, n.cfg.Name); err != nil {
-		return err
+	if n.embedding == nil { // first, so that a wrong PKI leaves no data directory behind
+		if n.identity, err = pki.Load(n.cfg.PKI, n.cfg.Name); err != nil {
+			return err
+		}
 	}
 	if n.lock, err = cluster.LockDir(n.cfg.Data); err != nil {
 		return err
@@ -155,6 +167,11 @@ func (n *Node) openIdentity(context.Context) (err error) {
 		n.jobs.Wait()
 		_ = n.lock.Close() // last: no other process may open the data until all goroutines have ended
 	})
+	if n.embedding != nil {
+		if n.identity, err = issueOwnCertificate(n.cfg); err != nil {
+			return err
+		}
+	}
 	n.spawn(func() { keyring.WatchCertificate(n.ctx, n.identity, n.cfg.Name, n.cfg.Clock, n.cfg.Log) })
 	who, err := n.lock.LoadOrCreateIdentity(n.cfg.Name)
 	if err != nil {

@@ -3,6 +3,7 @@ package server
 import (
 	"cmp"
 	"crypto/tls"
+	"io/fs"
 	"net"
 
 	"github.com/quic-go/quic-go"
@@ -26,6 +27,9 @@ type Web struct {
 	// own host, for example https://app.example.com, https://*.example.com, or *
 	// for all.
 	Origins []string
+	// Page, if set, holds files that the node serves to everyone at /, such as the
+	// application's page.
+	Page fs.FS
 }
 
 // webPort is the browsers' side of the user port. Its methods, except bind, do nothing on a
@@ -66,7 +70,7 @@ func (n *Node) openWeb() (err error) {
 		return nil
 	}
 	n.web.gateway, err = web.New(web.Config{
-		CertFile: w.CertFile, KeyFile: w.KeyFile, Origins: w.Origins, Host: cmp.Or(n.cfg.AdvertiseUser, n.cfg.AdvertiseHost),
+		CertFile: w.CertFile, KeyFile: w.KeyFile, Origins: w.Origins, Page: w.Page, Host: cmp.Or(n.cfg.AdvertiseUser, n.cfg.AdvertiseHost),
 		Secret: n.webSecret, Now: n.wall, Log: n.cfg.Log,
 	})
 	if err != nil {

@@ -6,4 +6,4 @@ import "github.com/baton-cluster/baton/cli"
 // version is set by the build: -ldflags "-X main.version=…".
 var version string
 
-func main() { cli.Main(cli.Options{Version: version}) }
+func main() { cli.Main(nil, cli.Version(version)) }

@@ -35,7 +35,7 @@ type report struct {
 
 func main() {
 	if len(os.Args) > 1 && os.Args[1] == "start" { // the nodes are processes of this program
-		cli.Main(cli.Options{})
+		cli.Main(nil)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	code := run(ctx, os.Args[1:], os.Stdout, os.Stderr)

@@ -116,6 +116,7 @@ func Bench(ctx context.Context, o BenchOptions) (out BenchResult, err error) {
 			return out, LocalError{err}
 		}
 		defer local.Close()
+		local.UseKV()
 		o.Logf("starting three nodes")
 		if err := local.Run(ctx); err != nil {
 			return out, LocalError{err}

@@ -119,6 +119,7 @@ func Run(ctx context.Context, o Options) (Result, error) {
 		f.KeepDir()
 	}
 	f.SetLogLevel(o.LogLevel)
+	f.UseKV()
 	defer f.Close()
 	view, err := f.ServePage(o.HTTPAddr, false)
 	if err != nil {

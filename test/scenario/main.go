@@ -64,7 +64,7 @@ func main() {
 // runNodeIfRequested runs a node, and does not return, if localcluster started this process.
 func runNodeIfRequested() {
 	if len(os.Args) > 1 && os.Args[1] == "start" {
-		cli.Main(cli.Options{})
+		cli.Main(nil)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"encoding/json"
 	"errors"
+	"io/fs"
 	"log/slog"
 	"net"
 	"net/http"
@@ -59,6 +60,8 @@ type Config struct {
 	// node's own host. For example https://app.example.com,
 	// https://*.example.com, or * for all.
 	Origins []string
+	// Page, if set, holds files to serve at /.
+	Page fs.FS
 	// Now is the wall clock.
 	Now func() time.Time
 	Log *slog.Logger
@@ -178,6 +181,9 @@ func (g *Gateway) handler() http.Handler {
 		mux.Handle("GET /"+name, f)
 	}
 	mux.HandleFunc("GET /baton/hashes", g.serveCertHashes)
+	if g.cfg.Page != nil {
+		mux.Handle("/", http.FileServerFS(g.cfg.Page))
+	}
 	paced := httppace.Handler(mux, requestsPerSecond)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"math/rand/v2"
 	"net"
 	"os"
@@ -37,8 +38,10 @@ const (
 
 // Cluster is three real nodes on loopback, each in its own process.
 type Cluster struct {
-	Dir     string
-	PKI     string
+	Dir string
+	PKI string
+	// App, if set before ServePage, holds the files of an application's page.
+	App     fs.FS
 	bin     string
 	spawn   *spawner
 	Nodes   []*Node
@@ -126,6 +129,14 @@ func (f *Cluster) prepare(basePort int) (err error) {
 func (f *Cluster) SetLogLevel(level string) {
 	for _, n := range f.Nodes {
 		n.Args = append(n.Args, "--log-level", level)
+	}
+}
+
+// UseKV makes the nodes run the key-value application, also in a program that
+// has handlers of its own. Call it before Run.
+func (f *Cluster) UseKV() {
+	for _, n := range f.Nodes {
+		n.Args = append(n.Args, "--app", "kv")
 	}
 }
 

@@ -37,6 +37,9 @@ type Page struct {
 	closed bool
 }
 
+// AppPath is the path at which a Page serves Cluster.App.
+const AppPath = "/app/"
+
 // ServePage serves the cluster's page at addr. It returns nil if addr is empty. Call
 // it before Run.
 func (f *Cluster) ServePage(addr string, controls bool) (*Page, error) {
@@ -87,6 +90,9 @@ func (p *Page) handler(addr string) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("GET /", pages.Handler("demo.html"))
 	mux.HandleFunc("GET /cluster", p.showCluster)
+	if app := p.cluster.App; app != nil {
+		mux.Handle("GET "+AppPath, http.StripPrefix(AppPath, http.FileServerFS(app)))
+	}
 	if p.controls {
 		mux.HandleFunc("POST /nodes/{node}/{act}", p.handleNodeAction)
 		mux.HandleFunc("POST /sessions/{id}/move/{node}", p.moveSession)

@@ -10,6 +10,10 @@ cluster had agreed on each word before you saw it. Press Drain or Restart, as a 
 session moves while the text runs, and you see nothing but another colour. Reload the page, and it
 continues where it was. No word is missing, and no word comes twice.`.split(/\s+/)
 
+// The text for a program whose own handlers replace the key-value methods, so that nothing counts the words.
+const plainAnswer = `Each word here is one call to your session, in the colour of the node that answered it.
+Press Kill, Drain or Restart: another node takes the session over, with the sessions of your application.`.split(/\s+/)
+
 const $ = id => document.getElementById(id)
 const colour = name => `--node: var(--${name}, var(--dim))`
 const pause = ms => new Promise(done => setTimeout(done, ms))
@@ -135,13 +139,18 @@ async function run() {
   note(`your session is on ${mine.state.node}`)
   show()
   for (let last = 0, at = performance.now(); ;) {
-    const n = await incr(mine, 'words')
+    let text = answer
+    const n = await incr(mine, 'words').catch(e => {
+      if (e.code !== 'unknown_method') throw e
+      text = plainAnswer
+      return last + 1
+    })
     if (last && n !== last + 1) $('wrong').textContent = ++wrong
     $('wrong').classList.toggle('bad', wrong > 0)
     last = n
     longest = Math.max(longest, performance.now() - at)
     const word = document.createElement('span')
-    word.textContent = answer[(n - 1) % answer.length]
+    word.textContent = text[(n - 1) % text.length]
     word.style = colour(mine.state.node)
     $('answer').append(word)
     if ($('answer').children.length > 160) $('answer').firstChild.remove()

@@ -1,0 +1,96 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"crypto/subtle"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/pki"
+)
+
+// embedding holds the resources that Open provides for an embedded node: a cluster of one node
+// whose Config has neither PKI nor Join.
+type embedding struct {
+	// token lets the clients of Node.ClientConfig open sessions. It is empty if the
+	// application has its own authorization.
+	token   string
+	tempDir string // removed when the node has stopped; empty if the application set Data
+}
+
+func (c *Config) isEmbedded() bool { return c.PKI == "" && len(c.Join) == 0 && c.Expect <= 1 }
+
+// embed fills in the defaults of an embedded node.
+func embed(c *Config) (e *embedding, err error) {
+	// The node replaces the files NAME.crt and NAME.key, which must be its own.
+	if slices.Contains([]string{"ca", "cluster", "admin"}, strings.ToLower(c.Name)) || strings.ContainsAny(c.Name, `/\`) {
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a node cannot have the name %q", c.Name)
+	}
+	e = &embedding{}
+	if c.Data == "" {
+		if e.tempDir, err = os.MkdirTemp("", "baton-"); err != nil {
+			return nil, wire.Errorf(wire.Code_UNAVAILABLE, "cannot create a temporary directory: %w; set Data", err)
+		}
+		c.Data = e.tempDir
+	}
+	if c.Authorize == nil {
+		e.token = rand.Text()
+		c.Authorize = e.authorize
+	}
+	const loopback = "127.0.0.1:0"
+	c.Name, c.Profile, c.Expect = cmp.Or(c.Name, "n1"), cmp.Or(c.Profile, "local"), cmp.Or(c.Expect, 1)
+	c.UserAddr, c.MgmtAddr = cmp.Or(c.UserAddr, loopback), cmp.Or(c.MgmtAddr, loopback)
+	c.PKI = filepath.Join(c.Data, "pki")
+	return e, nil
+}
+
+// authorize is noAuthorize, except that clients with the token may also open sessions.
+func (e *embedding) authorize(ctx context.Context, r AuthRequest) (Identity, error) {
+	if subtle.ConstantTimeCompare(r.Credentials, []byte(e.token)) == 1 {
+		return Identity{}, nil
+	}
+	return noAuthorize(ctx, r)
+}
+
+// removeTempDir removes the temporary data directory, if there is one. e may be nil.
+func (e *embedding) removeTempDir() {
+	if e != nil && e.tempDir != "" {
+		_ = os.RemoveAll(e.tempDir)
+	}
+}
+
+// issueOwnCertificate creates an embedded node's authority at its first start, and a new
+// certificate at each start, so that nobody has to renew it. The data directory must be locked.
+func issueOwnCertificate(c Config) (*pki.Identity, error) {
+	if _, err := os.Stat(filepath.Join(c.PKI, "ca.crt")); errors.Is(err, fs.ErrNotExist) {
+		if err := pki.Init(c.PKI); err != nil {
+			return nil, err
+		}
+	}
+	for _, suffix := range []string{".crt", ".key"} {
+		_ = os.Remove(filepath.Join(c.PKI, c.Name+suffix)) // Issue reports a file that remains
+	}
+	if err := pki.Issue(c.PKI, c.Name, []string{c.AdvertiseHost}); err != nil {
+		return nil, err
+	}
+	return pki.Load(c.PKI, c.Name)
+}
+
+// ClientConfig returns the configuration for a client of this node in this process; pass it to
+// [baton.Dial]. For an embedded node without Config.Authorize it includes credentials that allow
+// opening sessions.
+func (n *Node) ClientConfig() baton.ClientConfig {
+	c := baton.ClientConfig{Addrs: []string{n.userAddr}, PKI: n.cfg.PKI}
+	if n.embedding != nil && n.embedding.token != "" {
+		c.Credentials = baton.Token(n.embedding.token)
+	}
+	return c
+}
