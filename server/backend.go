@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/backend"
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -79,4 +80,27 @@ func (n *Node) Push(ctx context.Context, session string, payload []byte) error {
 // SESSION_CLOSED or SESSION_EXPIRED. It retries, and refuses a handler's context, like [Node.Call].
 func (n *Node) CloseSession(ctx context.Context, session string) error {
 	return n.backend.CloseSession(ctx, session)
+}
+
+// Session returns a session of the cluster as the target of typed methods, which then use [Node.Call]
+// and [Node.Query]:
+//
+//	n, err := Add.Call(ctx, node.Session("cart-7"), item)
+//
+// Its replies have only a Payload, and it ignores the options of queries.
+func (n *Node) Session(id string) baton.Caller { return backendSession{n.Call, n.Query, id} }
+
+type backendSession struct {
+	call, query func(ctx context.Context, session, method string, payload []byte) ([]byte, error)
+	id          string
+}
+
+func (s backendSession) Call(ctx context.Context, method string, payload []byte) (baton.Reply, error) {
+	reply, err := s.call(ctx, s.id, method, payload)
+	return baton.Reply{Payload: reply}, err
+}
+
+func (s backendSession) Query(ctx context.Context, method string, payload []byte, _ ...baton.QueryOption) (baton.Reply, error) {
+	reply, err := s.query(ctx, s.id, method, payload)
+	return baton.Reply{Payload: reply}, err
 }

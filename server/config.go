@@ -10,6 +10,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
@@ -149,6 +150,13 @@ type Config struct {
 	ByteBudget uint64
 	// Mux holds the application's handlers. The default is KV().
 	Mux *Mux
+	// HandlerTimeout bounds each run of a handler, query or hook with a transaction, but not byte
+	// streams or tasks. At the limit the handler's context ends, and its result is discarded. Its
+	// session waits until it returns. 0: 10 s; negative: no limit.
+	HandlerTimeout time.Duration
+	// TaskGrace is how long after its beginning Shutdown waits for this node's tasks. Their sessions
+	// move at once. 0: 90 s, which fits a stop timeout of 120 s; negative: not at all.
+	TaskGrace time.Duration
 	// Version is the program's version, which `baton status` shows.
 	Version string
 	// Log receives the node's log; nil discards it. If its handler blocks, the
@@ -160,6 +168,12 @@ type Config struct {
 	// Disk replaces the files under Data.
 	Disk Disk
 }
+
+// The defaults of Config.HandlerTimeout and Config.TaskGrace.
+const (
+	HandlerTimeoutDefault = 10 * time.Second
+	TaskGraceDefault      = 90 * time.Second
+)
 
 // Disk opens a node's Raft storage. Tests replace the default with storage that fails or hangs.
 type Disk interface {
@@ -216,6 +230,8 @@ func (c *Config) setDefaults() {
 	if c.Authorize == nil {
 		c.Authorize = noAuthorize
 	}
+	c.HandlerTimeout = max(cmp.Or(c.HandlerTimeout, HandlerTimeoutDefault), 0)
+	c.TaskGrace = cmp.Or(c.TaskGrace, TaskGraceDefault)
 	if c.UserRate == 0 {
 		c.UserRate = UserRateDefault
 	}

@@ -69,7 +69,7 @@ func (n *Node) monitorSources() *monitor.Sources {
 		return nil
 	}
 	src := &monitor.Sources{
-		Group: n.cluster, View: n.cluster.FSM().View, Gossip: n.members, Worker: n.worker, LeaseLeft: n.keeper.LeaseLeft,
+		Group: n.cluster, View: n.cluster.FSM().View, Gossip: n.members, Worker: n.worker, Tasks: n.tasks.Stats, LeaseLeft: n.keeper.LeaseLeft,
 		Detection: n.director.DetectionStatus, UserPort: n.server, UserDelay: n.rates.delayedSeconds,
 	}
 	if server := n.redis.server(); server != nil { // the Redis port opens after the node has begun to serve

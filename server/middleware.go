@@ -12,20 +12,24 @@ type Request struct {
 	// Kind is the source of the request, which also determines the type of its
 	// handler.
 	Kind RequestKind
-	// Method is the name of the method or of the alarm.
+	// Method is the name of the method, alarm or task, or of the hook, such as "OnJoin".
 	Method string
 	// Payload is the handler's argument. Middleware may replace it. It is nil for a byte stream.
 	Payload []byte
 	// Fence names the session, the caller and its identity.
 	Fence Fence
 	// Tx is the handler's transaction: the middleware's changes commit or are
-	// dropped together with the handler's. It is nil for a query and for a byte
-	// stream.
+	// dropped together with the handler's. It is nil for a query, a byte stream
+	// and an attempt of a task.
 	Tx *Tx
 
 	view   *View
 	stream *ServerStream
-	method *method // nil for an alarm
+	task   *TaskCtx
+	method *method // nil unless a method runs
+	member Member
+	peer   string // the receiver of an undeliverable message
+	err    error  // the argument of a failure hook or a result handler
 }
 
 // Context returns the handler's context.
@@ -35,6 +39,8 @@ func (r Request) Context() context.Context {
 		return r.Tx.Context()
 	case r.view != nil:
 		return r.view.Context()
+	case r.task != nil:
+		return r.task
 	}
 	return r.stream.Context()
 }
@@ -49,15 +55,30 @@ const (
 	KindAlarm    RequestKind = "alarm"
 	KindQuery    RequestKind = "query"  // a client's Session.Query
 	KindStream   RequestKind = "stream" // a client's Session.OpenStream
+
+	KindMessage       RequestKind = "message" // another session's Tx.Send
+	KindTask          RequestKind = "task"    // an attempt of a task
+	KindTaskResult    RequestKind = "task_result"
+	KindAlarmFailure  RequestKind = "alarm_failure"
+	KindUndeliverable RequestKind = "undeliverable"
+	KindJoin          RequestKind = "join"
+	KindLeave         RequestKind = "leave"
+	KindExpiry        RequestKind = "expiry"
 )
 
-// Invoker runs a request and returns its reply. Alarms and byte streams have no reply.
+var requestKinds = [...]RequestKind{
+	worker.FromClient: KindCall, worker.FromNode: KindNodeCall, worker.FromMessage: KindMessage, worker.FromAlarm: KindAlarm,
+	worker.FromAlarmFailure: KindAlarmFailure, worker.FromUndeliverable: KindUndeliverable, worker.FromTaskResult: KindTaskResult,
+	worker.FromJoin: KindJoin, worker.FromLeave: KindLeave, worker.FromExpiry: KindExpiry,
+}
+
+// Invoker runs a request and returns its reply. Only calls, queries and attempts of tasks have a reply.
 type Invoker func(r Request) ([]byte, error)
 
 // Middleware wraps all handlers. To refuse a request, it returns an error without calling next.
 type Middleware func(next Invoker) Invoker
 
-// Use adds middleware around the handlers of calls, alarms, queries and byte streams, including
+// Use adds middleware around every kind of [Request], including
 // handlers that are registered later. The middleware that was added first runs first.
 //
 // Like a handler, middleware may run again for a request whose node died, and does not run for a
@@ -73,9 +94,25 @@ func (m *Mux) Use(middleware ...Middleware) {
 
 // dispatch is the innermost Invoker: it runs the handler.
 func (m *Mux) dispatch(r Request) ([]byte, error) {
-	switch {
-	case r.Kind == KindAlarm:
+	switch r.Kind {
+	case KindAlarm:
 		return nil, m.onAlarm(r.Tx, r.Method, r.Payload)
+	case KindAlarmFailure:
+		return nil, m.onAlarmFailure(r.Tx, r.Method, r.Payload, r.err)
+	case KindUndeliverable:
+		return nil, m.onUndeliverable(r.Tx, Message{To: r.peer, Method: r.Method, Payload: r.Payload}, r.err)
+	case KindTask:
+		return m.tasks[r.Method].run(r.task, r.Payload)
+	case KindTaskResult:
+		return nil, m.tasks[r.Method].done(r.Tx, r.Payload, r.err)
+	case KindJoin:
+		return nil, m.onJoin(r.Tx, r.member)
+	case KindLeave:
+		return nil, m.onLeave(r.Tx, r.member)
+	case KindExpiry:
+		return nil, m.onExpiry(r.Tx)
+	}
+	switch {
 	case r.method == nil:
 		return nil, errors.New("middleware must pass on the request that it got")
 	case r.stream != nil:
@@ -103,12 +140,25 @@ func (a application) Method(name string) worker.Method {
 }
 
 func (a application) Hooks() worker.Hooks {
-	return worker.Hooks{Alarm: a.onAlarm != nil, Freeze: a.onFreeze != nil, Resume: a.onResume != nil, End: a.onEnd != nil}
+	return worker.Hooks{
+		Alarm: a.onAlarm != nil, AlarmFailure: a.onAlarmFailure != nil, Undeliverable: a.onUndeliverable != nil,
+		Join: a.onJoin != nil, Leave: a.onLeave != nil, Expiry: a.onExpiry != nil,
+		Freeze: a.onFreeze != nil, Resume: a.onResume != nil, End: a.onEnd != nil,
+	}
 }
 
 func (a application) Invoke(tx *worker.Tx, c worker.Call) ([]byte, error) {
-	kind := [...]RequestKind{worker.FromClient: KindCall, worker.FromNode: KindNodeCall, worker.FromAlarm: KindAlarm}[c.Origin]
-	return a.invoke(Request{Kind: kind, Method: c.Method, Payload: c.Payload, Fence: Fence(tx.Fence()), Tx: &Tx{tx}, method: a.methods[c.Method]})
+	r := Request{
+		Kind: requestKinds[c.Origin], Method: c.Method, Payload: c.Payload, Fence: Fence(tx.Fence()), Tx: &Tx{tx: tx},
+		method: a.methods[c.Method], member: Member(c.Member), peer: c.Peer, err: c.Err,
+	}
+	switch r.Kind {
+	case KindMessage:
+		r.Tx.sender = c.Peer
+	case KindTaskResult:
+		r.Tx.taskKey = c.Peer
+	}
+	return a.invoke(r)
 }
 
 func (a application) Query(v *worker.View, name string, payload []byte) ([]byte, error) {

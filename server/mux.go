@@ -12,13 +12,18 @@ import (
 // method or hook is registered twice.
 type Mux struct {
 	methods    map[string]*method
+	tasks      map[string]*taskDefinition
 	middleware []Middleware
 	invoke     Invoker // dispatch, wrapped in the middleware
 
-	onAlarm  func(*Tx, string, []byte) error
-	onFreeze func(string, Fence) ([]byte, error)
-	onResume func(string, uint64, []byte, bool)
-	onEnd    func(string, EndReason)
+	onAlarm         func(*Tx, string, []byte) error
+	onAlarmFailure  func(*Tx, string, []byte, error) error
+	onUndeliverable func(*Tx, Message, error) error
+	onJoin, onLeave func(*Tx, Member) error
+	onExpiry        func(*Tx) error
+	onFreeze        func(string, Fence) ([]byte, error)
+	onResume        func(string, uint64, []byte, bool)
+	onEnd           func(string, EndReason)
 }
 
 // method is a registered method. One of its handlers is set.
@@ -37,7 +42,8 @@ type method struct {
 // reply.
 //
 // A session's handlers run one at a time. A handler that blocks should
-// therefore return when the Context of tx ends.
+// therefore return when the Context of tx ends, which it does after
+// Config.HandlerTimeout at the latest. Slow work belongs in a [Task].
 type Handler func(tx *Tx, payload []byte) ([]byte, error)
 
 // ReadHandler runs one query. It cannot write, and may run concurrently with
@@ -56,7 +62,7 @@ type StreamHandler func(st *ServerStream) error
 
 // NewMux returns an empty Mux.
 func NewMux() *Mux {
-	m := &Mux{methods: map[string]*method{}}
+	m := &Mux{methods: map[string]*method{}, tasks: map[string]*taskDefinition{}}
 	m.invoke = m.dispatch
 	return m
 }
@@ -78,7 +84,7 @@ func (m *Mux) Handle(name string, h Handler) {
 }
 
 // HandleInternal registers a method for the back end, which calls it with
-// [Node.Call], and for messages from other sessions. Clients get
+// [Node.Call] or [Tx.Send]. Clients get
 // PERMISSION_DENIED, unless Config.Authorize has granted them
 // [baton.PermitInternal].
 func (m *Mux) HandleInternal(name string, h Handler) {
@@ -142,9 +148,9 @@ func (m *Mux) OnResume(hook func(session string, epoch uint64, live []byte, ok b
 // OnAlarm registers the handler of alarms, which [Tx.SetAlarm] sets. It runs at
 // the session's owner, whether or not a client is attached, and takes effect
 // once, even across crashes and moves. Its writes commit together with the
-// removal of the alarm. After an error or a panic nothing is written, the alarm
-// is removed, and the node logs the error. To retry, set the alarm again and
-// return nil.
+// removal of the alarm. After an error, a panic or the time limit nothing is
+// written, and the handler runs again: six times in all, after about 1, 2, 4, 8 and 16
+// seconds. Then, or at once after a [Permanent] error, the hook of [Mux.OnAlarmFailure] runs.
 func (m *Mux) OnAlarm(h func(tx *Tx, name string, payload []byte) error) {
 	mustBeNew("OnAlarm", m.onAlarm != nil)
 	m.onAlarm = h

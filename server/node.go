@@ -21,6 +21,7 @@ import (
 	"github.com/baton-cluster/baton/internal/operator"
 	"github.com/baton-cluster/baton/internal/peer"
 	"github.com/baton-cluster/baton/internal/roster"
+	"github.com/baton-cluster/baton/internal/task"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/membership"
@@ -59,6 +60,7 @@ type Node struct {
 	cluster   *cluster.Cluster
 	roster    *roster.Roster
 	keys      *keyring.Keyring
+	tasks     *task.Runner
 	worker    *worker.Worker
 	backend   *backend.Caller
 	confirmer *moveConfirmer
@@ -313,7 +315,15 @@ func (n *Node) openWorker(context.Context) error {
 	if err != nil {
 		return err
 	}
+	n.tasks = task.NewRunner(task.Config{
+		Tasks: n.cfg.Mux.taskDefinitions(), View: n.cluster.FSM().View, ClusterID: n.record.ClusterID, Clock: n.cfg.Clock, Log: n.cfg.Log,
+		Call: func(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
+			return n.backend.Call(ctx, session, method, payload) // the back end needs the worker, so it is constructed below
+		},
+	})
+	n.onClose.add(n.tasks.Close)
 	n.worker = worker.New(worker.Config{
+		Tasks: n.tasks, HandlerTimeout: n.cfg.HandlerTimeout,
 		ID: n.id, Self: n.nodeInfo, ClusterID: n.record.ClusterID, Log: n.cluster, View: n.cluster.FSM().View, Peers: calls,
 		App: application{n.cfg.Mux}, Clock: n.cfg.Clock, Rand: rand.Reader, Seals: n.keys,
 		Logger: n.cfg.Log, OnFenced: func() { n.keeper.NotifyFenced() }, Spread: n.reconnectSpread, Lease: n.readLease, Alive: n.liveness.alive,
@@ -338,7 +348,7 @@ func (n *Node) openDirector(context.Context) error {
 		Clock: n.cfg.Clock, Rand: rand.Reader, ClusterID: n.record.ClusterID, Self: n.id, Alive: n.liveness.alive, Log: n.cfg.Log,
 		Call:     directorCalls{self: n.id, peers: n.peers, worker: n.worker, confirmer: n.confirmer, order: n.serveOrder},
 		Fencing:  fencing{self: n.id, cluster: n.cluster, deaths: n.deaths, locator: n.locator, network: n.cfg.Network},
-		Tunables: director.Tunables{Placement: placement},
+		Tunables: director.Tunables{Placement: placement}, ExpiryHook: n.cfg.Mux.onExpiry != nil,
 	})
 	n.liveness.onChange(n.director.RequestScan)
 	n.cluster.WhileLeader(n.director.Run)

@@ -28,8 +28,8 @@ const (
 	handlerGrace = 2 * time.Second
 )
 
-// Shutdown moves the node's sessions to other nodes, transfers leadership and
-// stops, as Close does. The node stays a voter: restarted on the same data, it
+// Shutdown moves the node's sessions to other nodes, lets its tasks finish for
+// Config.TaskGrace, transfers leadership and stops, as Close does. The node stays a voter: restarted on the same data, it
 // is the same node. If ctx ends first, Shutdown stops the node anyway and
 // returns ctx's error. It also stops the node with sessions remaining if no
 // other node can take them, if an operator cancels the drain, or if no session
@@ -41,6 +41,7 @@ const (
 func (n *Node) Shutdown(ctx context.Context) error {
 	n.departure.stopping.Store(true) // do not register again after a fence
 	n.cluster.DeclinePromotion(true)
+	graceEnds := n.cfg.Clock.Now() + n.cfg.TaskGrace
 	redirected := n.redis.redirectClients(ctx)
 	err := n.departure.drain(ctx, "shutdown of "+n.cfg.Name, true)
 	<-redirected
@@ -48,6 +49,7 @@ func (n *Node) Shutdown(ctx context.Context) error {
 		n.cfg.Log.Warn("the node stops with sessions", "why", err)
 		err = nil
 	}
+	awaitTasks(ctx, n.tasks, graceEnds-n.cfg.Clock.Now(), n.cfg.Clock, n.cfg.Log)
 	n.awaitVoteChanges(ctx)
 	if n.cluster.IsLeader() {
 		transfer, cancel := context.WithTimeout(context.WithoutCancel(ctx), farewellTimeout)

@@ -81,5 +81,5 @@ func (s *ServerStream) Ack(to uint64, cookie []byte) error { return s.st.Ack(to,
 // the stream's progress in the state, and let the next handler read it with
 // Commit first.
 func (s *ServerStream) Commit(fn func(*Tx) error) error {
-	return s.st.Commit(func(tx *worker.Tx) error { return fn(&Tx{tx}) })
+	return s.st.Commit(func(tx *worker.Tx) error { return fn(&Tx{tx: tx}) })
 }

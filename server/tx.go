@@ -25,7 +25,12 @@ type Fence struct {
 // Tx is a [Handler]'s view of its session: the committed state, with the writes
 // of the same client's earlier calls. The handler's writes commit together with
 // its reply, or not at all.
-type Tx struct{ tx *worker.Tx }
+type Tx struct {
+	tx              *worker.Tx
+	sender, taskKey string
+}
+
+func (tx *Tx) view() *worker.View { return tx.tx.View() }
 
 // Session returns the session's id.
 func (tx *Tx) Session() string { return tx.tx.Session() }
@@ -38,8 +43,8 @@ func (tx *Tx) Identity() Identity { return Identity{Name: tx.tx.Fence().Identity
 func (tx *Tx) Fence() Fence { return Fence(tx.tx.Fence()) }
 
 // Context returns a context that ends when the caller cancels, when the
-// caller's deadline passes, when this node stops or loses the session, and when
-// the handler has returned. In the first two cases the handler's reply and
+// caller's deadline or Config.HandlerTimeout passes, when this node stops or loses the
+// session, and when the handler has returned. In the first two cases the handler's reply and
 // writes are dropped.
 func (tx *Tx) Context() context.Context { return tx.tx.Context() }
 
@@ -83,19 +88,58 @@ func (tx *Tx) Push(payload []byte) error { return tx.tx.Push(payload) }
 //
 // A session with an alarm does not expire. Its TTL starts when its last alarm has run.
 //
-// SetAlarm fails with BAD_KEY unless name has 1 to 1024 bytes of UTF-8, with VALUE_TOO_LARGE,
-// with BAD_REQUEST if at is more than 90 days away, and with WRONG_VERSION while a node of the
-// cluster runs a version without alarms. A session has up to 256 alarms; a call that sets more
-// fails with TOO_MANY.
+// SetAlarm fails with BAD_KEY unless name has 1 to 1024 bytes of UTF-8 and does not begin with
+// "baton.", with VALUE_TOO_LARGE, and with BAD_REQUEST if at is more than ten years away. A session
+// has up to 256 alarms and tasks; a call that sets more fails with TOO_MANY.
 func (tx *Tx) SetAlarm(name string, at time.Time, payload []byte) error {
-	return tx.tx.SetAlarm(name, time.Until(at), payload)
+	return tx.tx.SetAlarm(name, time.Until(at), 0, payload)
 }
+
+// SetRecurringAlarm is SetAlarm for an alarm that runs at first, and then once in each period, until it
+// is cancelled or set again. The period is at least 10 ms. A failure does not end the schedule.
+// Periods that pass during an outage or during retries are skipped.
+func (tx *Tx) SetRecurringAlarm(name string, first time.Time, period time.Duration, payload []byte) error {
+	return tx.tx.SetAlarm(name, time.Until(first), max(period, 1), payload)
+}
+
+// Send sends a message that runs a method on a session, which may be this session. The message is
+// committed with this handler's changes, and Send never waits for the receiver. It takes effect exactly
+// once, after this session's earlier messages to the same receiver, even if this session has ended by
+// then. Otherwise it returns to the hook of [Mux.OnUndeliverable]. A message may call internal methods.
+// The receiver's reply is discarded.
+//
+// Up to 256 messages of 1 MiB together wait for one receiver from one sender, and 8192 of 16 MiB from
+// all senders. Beyond that the commit is refused: the call fails with INBOX_FULL, and changes nothing.
+func (tx *Tx) Send(session, method string, payload []byte) error {
+	return tx.tx.Send(session, method, payload)
+}
+
+// Sender returns the id of the session that sent the message that this handler runs, or "" if the
+// handler runs no message.
+func (tx *Tx) Sender() string { return tx.sender }
+
+// TaskKey returns the key of the task whose result this handler applies; see [TypedTask.WithKey].
+func (tx *Tx) TaskKey() string { return tx.taskKey }
+
+// Members returns the session's members, sorted by ID. If the Mux has a hook for joins or leaves, these
+// are the members that have joined and not left, which a move or a crash does not change. Otherwise
+// they are the members that are attached at this moment.
+func (tx *Tx) Members() []Member { return membersOf(tx.view()) }
+
+// Close ends the session permanently when this handler's changes are committed. The handler's reply,
+// pushes and messages are still sent. No other handler runs afterwards, and tasks are cancelled.
+func (tx *Tx) Close() error { return tx.tx.Close() }
 
 // CancelAlarm removes the session's alarm of that name, if there is one.
 func (tx *Tx) CancelAlarm(name string) { tx.tx.CancelAlarm(name) }
 
 // View is a [ReadHandler]'s view of its session: one version of the state.
 type View struct{ v *worker.View }
+
+func (v *View) view() *worker.View { return v.v }
+
+// Members is like [Tx.Members].
+func (v *View) Members() []Member { return membersOf(v.v) }
 
 // Session returns the session's id.
 func (v *View) Session() string { return v.v.Session() }

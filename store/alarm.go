@@ -168,14 +168,14 @@ func (r *row) loadAlarms(h *hasher, list []*wire.Alarm) error {
 	return nil
 }
 
-// DueAlarms returns the ids of an owner's sessions with an alarm that is due at or before a log
-// time, the most urgent first.
-func (s *Store) DueAlarms(o *wire.Owner, untilUS uint64) (ids []string) {
+// DueAlarms returns the ids of an owner's sessions whose first alarm is due between two log
+// times, inclusive, the most urgent first.
+func (s *Store) DueAlarms(o *wire.Owner, fromUS, untilUS uint64) (ids []string) {
 	g := s.byOwner[ownerOf(o)]
 	if g == nil {
 		return nil
 	}
-	g.alarms.Scan(func(d deadline) bool {
+	g.alarms.Ascend(deadline{us: fromUS}, func(d deadline) bool {
 		if d.us <= untilUS {
 			ids = append(ids, d.id)
 		}

@@ -85,7 +85,9 @@ func TestDueAlarms(t *testing.T) {
 			c.GetWrite().Alarms = []*wire.AlarmChange{{Name: "later", AfterUs: ttl}, {Name: "a", AfterUs: after * second}}
 		}))
 	}
-	due := func(worker string, after uint64) []string { return h.s.DueAlarms(h.owner(worker), h.time+after*second) }
+	due := func(worker string, after uint64) []string {
+		return h.s.DueAlarms(h.owner(worker), 0, h.time+after*second)
+	}
 	if got := due("w1", 25); !slices.Equal(got, []string{"s1", "s2"}) {
 		t.Errorf("due at w1: %v", got)
 	}

@@ -276,6 +276,7 @@ func (h *hasher) hashMessage(m *message) uint64 {
 	h.addBytes(m.payload)
 	h.addUint64(uint64(m.failure))
 	h.addString(m.failureText)
+	h.addUint64(m.expiresUS)
 	return h.sum()
 }
 

@@ -25,6 +25,7 @@ type message struct {
 	payload     []byte
 	failure     wire.Code
 	failureText string
+	expiresUS   uint64 // set in the announcement of an expiry, which has no sender
 }
 
 func lessMessage(a, b *message) bool {
@@ -34,7 +35,7 @@ func lessMessage(a, b *message) bool {
 func messageOf(p *wire.Message) *message {
 	m := &message{
 		inbox: p.GetTo(), id: p.GetId(), from: p.GetFrom(), to: p.GetTo(), fromEpoch: p.GetFromEpoch(),
-		method: p.GetMethod(), payload: p.GetPayload(), failure: p.GetFailure(), failureText: p.GetFailureText(),
+		method: p.GetMethod(), payload: p.GetPayload(), failure: p.GetFailure(), failureText: p.GetFailureText(), expiresUS: p.GetExpiresUs(),
 	}
 	if m.failure != wire.Code_OK {
 		m.inbox = m.from
@@ -45,7 +46,7 @@ func messageOf(p *wire.Message) *message {
 func (m *message) proto() *wire.Message {
 	return &wire.Message{
 		Id: m.id, From: m.from, FromEpoch: m.fromEpoch, To: m.to, Method: m.method, Payload: m.payload,
-		Failure: m.failure, FailureText: m.failureText,
+		Failure: m.failure, FailureText: m.failureText, ExpiresUs: m.expiresUS,
 	}
 }
 
@@ -221,6 +222,30 @@ func (s *Store) applyDeliveryWrite(c *wire.Write, res *wire.Result) {
 	if d.GetFailure() != wire.Code_OK {
 		s.returnMessage(*first[0], d.GetFailure(), d.GetFailureText())
 	}
+	if first[0].expiresUS == 0 {
+		return
+	}
+	if r = s.row(c.GetSession()); r.expiresUS == first[0].expiresUS { // neither a client nor an alarm has stopped the TTL since
+		s.endSession(r, wire.Code_SESSION_EXPIRED, "session expired")
+	}
+}
+
+// expiryHookUS is how long an expired session waits for its owner to run the expiry hook.
+const expiryHookUS = 60_000_000
+
+// announceExpiry sends an expired session a message for its expiry hook, and postpones its end. It
+// reports false if an earlier announcement has not been delivered. The row's change position stays,
+// because the owner's copy of the session does not include the end of the TTL.
+func (s *Store) announceExpiry(r *row) bool {
+	if s.messages.sizes[queueKey{r.id, ""}].count > 0 {
+		return false
+	}
+	id := strings.Clone(r.id)
+	r, keys := s.beginRowEdit(r)
+	r.expiresUS = saturatingAdd(s.timeUS, expiryHookUS)
+	s.endRowEdit(r, keys)
+	s.enqueueMessage(message{inbox: id, to: id, expiresUS: r.expiresUS})
+	return true
 }
 
 func (l *loader) loadMessage(p *wire.Message) error {

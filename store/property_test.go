@@ -272,7 +272,7 @@ func (g *generator) command() *wire.Command {
 	case "run":
 		return &wire.Command{Kind: &wire.Command_NoteRun{NoteRun: &wire.NoteRun{Session: id, Epoch: epoch, Owner: o, Run: g.number("run", 2)}}}
 	case "expire":
-		return &wire.Command{Kind: &wire.Command_Expire{Expire: &wire.Expire{Session: id, Epoch: epoch}}}
+		return &wire.Command{Kind: &wire.Command_Expire{Expire: &wire.Expire{Session: id, Epoch: epoch, Announce: g.number("announce", 1) == 1}}}
 	case "begin":
 		g.nonces++
 		return &wire.Command{Kind: &wire.Command_Begin{Begin: &wire.BeginMigration{
@@ -492,6 +492,9 @@ func (g *generator) alarmCommand(id string, epoch uint64, o *wire.Owner, r *wire
 	w := &wire.Write{Session: id, Epoch: epoch, Owner: o, Ran: &wire.Alarm{Name: ran.Name, Set: ran.Set}, Alarms: g.alarms()}
 	if g.rarely("an earlier one") {
 		w.Ran.Set--
+	}
+	if r.Change > 1 && g.number("a hook instead", 3) == 3 {
+		w.Ran, w.Base = nil, r.Change-g.number("behind", 1)
 	}
 	if rapid.Bool().Draw(g.t, "change") {
 		w.Changes = append(w.Changes, put("a", "by the alarm"))

@@ -184,6 +184,7 @@ func (s *Store) applyExpire(c *wire.Expire, res *wire.Result) {
 		res.Code = wire.Code_STALE_EPOCH
 	case r.hasClientOrAlarm() || r.expiresUS > s.timeUS:
 		res.Code = wire.Code_RETRY
+	case c.GetAnnounce() && s.announceExpiry(r):
 	default:
 		s.endSession(r, wire.Code_SESSION_EXPIRED, "session expired")
 		res.After = s.position

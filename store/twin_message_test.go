@@ -25,14 +25,26 @@ func (w *twin) exchange(r *wire.SessionRow, c *wire.Write) {
 		w.messages = append(w.messages, m)
 	}
 	if d := c.Delivery; d != nil {
-		w.removeMessage(w.inbox(r.Id)[0], d.Failure, d.FailureText)
+		m := w.inbox(r.Id)[0]
+		if w.removeMessage(m, d.Failure, d.FailureText); m.ExpiresUs != 0 && m.ExpiresUs == r.ExpiresUs {
+			w.retire(r, wire.Code_SESSION_EXPIRED, "session expired")
+		}
 	}
+}
+
+func (w *twin) announceExpiry(r *wire.SessionRow) bool {
+	if slices.ContainsFunc(w.inbox(r.Id), func(m *wire.Message) bool { return m.ExpiresUs != 0 }) {
+		return false
+	}
+	r.ExpiresUs = w.cluster.TimeUs + 60_000_000
+	w.messages = append(w.messages, &wire.Message{Id: w.epoch(), To: r.Id, ExpiresUs: r.ExpiresUs})
+	return true
 }
 
 // removeMessage removes m, and returns it to its sender after its first failure.
 func (w *twin) removeMessage(m *wire.Message, failure wire.Code, text string) {
 	w.messages = slices.DeleteFunc(w.messages, func(other *wire.Message) bool { return other == m })
-	if failure != wire.Code_OK && m.Failure == wire.Code_OK && w.sessions[m.From].GetFirstEpoch() == m.FromEpoch {
+	if failure != wire.Code_OK && m.Failure == wire.Code_OK && m.From != "" && w.sessions[m.From].GetFirstEpoch() == m.FromEpoch {
 		w.messages = append(w.messages, &wire.Message{
 			Id: w.epoch(), From: m.From, FromEpoch: m.FromEpoch, To: m.To, Method: m.Method, Payload: m.Payload, Failure: failure, FailureText: text,
 		})

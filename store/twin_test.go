@@ -617,6 +617,10 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 		case inbox[0].Id < c.Delivery.Id:
 			return code(wire.Code_SEQ_MISMATCH)
 		}
+	} else if c.Base != 0 {
+		if c.Base != r.Change {
+			return &wire.Result{Duplicate: true}
+		}
 	} else if c.Caller != nil {
 		if !w.valid(c.Caller) {
 			return code(wire.Code_CLIENT_GONE)
@@ -652,7 +656,7 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 	if c.Follows && r.Change != w.cluster.Position-1 {
 		return code(wire.Code_SEQ_MISMATCH)
 	}
-	replies := c.Ran == nil && c.Delivery == nil
+	replies := c.Ran == nil && c.Delivery == nil && c.Base == 0
 	// Apply it to a copy and check the result.
 	old, oldUsed := proto.Clone(r).(*wire.SessionRow), w.cluster.BytesUsed
 	state := map[string][]byte{}
@@ -847,6 +851,10 @@ func (w *twin) expire(c *wire.Expire) *wire.Result {
 	res.Before, res.After = r.Change, r.Change
 	if r.Epoch == c.Epoch {
 		if res.Code = wire.Code_RETRY; len(r.Attachments)+len(r.Alarms) == 0 && r.ExpiresUs <= w.cluster.TimeUs {
+			if c.Announce && w.announceExpiry(r) {
+				res.Code = wire.Code_OK
+				return res
+			}
 			w.retire(r, wire.Code_SESSION_EXPIRED, "session expired")
 			res.Code, res.After = wire.Code_OK, w.cluster.Position
 		}

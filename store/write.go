@@ -90,6 +90,10 @@ func (s *Store) applyWrite(c *wire.Write, res *wire.Result) {
 		s.applyDeliveryWrite(c, res)
 		return
 	}
+	if c.GetBase() != 0 {
+		s.applyHookWrite(c, res)
+		return
+	}
 	r, w := s.findRowAndWindow(c, res)
 	if r == nil {
 		return
@@ -140,6 +144,17 @@ func (s *Store) applyAlarmWrite(c *wire.Write, res *wire.Result) {
 		return
 	}
 	s.applyUnattendedWrite(r, c, res)
+}
+
+// applyHookWrite applies the outcome of a join or leave hook, at most once.
+func (s *Store) applyHookWrite(c *wire.Write, res *wire.Result) {
+	switch r := s.findRowForOwner(c.GetSession(), c.GetEpoch(), c.GetOwner(), res); {
+	case r == nil:
+	case r.change != c.GetBase():
+		res.Duplicate = true
+	default:
+		s.applyUnattendedWrite(r, c, res)
+	}
 }
 
 // applyUnattendedWrite applies a Write that has no caller and no reply. It reports whether the Write
@@ -336,7 +351,7 @@ func (s *Store) planEffects(r *row, c *wire.Write, floor uint64) (writePlan, wir
 // client's Write to a session that is not shared: it fails instead, because only that
 // client is behind.
 func mayDropPushes(r *row, c *wire.Write) bool {
-	return r.shared || c.GetRan() != nil || c.GetCaller() != nil || c.GetDelivery() != nil
+	return r.shared || c.GetRan() != nil || c.GetCaller() != nil || c.GetDelivery() != nil || c.GetBase() != 0
 }
 
 // deletesOnly reports whether the Write only deletes keys. Such a Write is exempt from

@@ -125,6 +125,8 @@ type DirectorConfig struct {
 	Tunables
 
 	times *timeline
+	// ExpiryHook is set if the application runs a hook before a session expires.
+	ExpiryHook bool
 }
 
 // Director manages sessions while its node leads. It fences dead workers, assigns

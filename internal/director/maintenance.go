@@ -113,7 +113,7 @@ func (r *run) queueExpiries(now time.Duration, s *store.Store) {
 	batch := make([]proposal, 0, len(past))
 	removed := 0
 	for i := range past {
-		cmd := &wire.Command{Kind: &wire.Command_Expire{Expire: &wire.Expire{Session: past[i].ID, Epoch: past[i].Epoch}}}
+		cmd := &wire.Command{Kind: &wire.Command_Expire{Expire: &wire.Expire{Session: past[i].ID, Epoch: past[i].Epoch, Announce: r.cfg.ExpiryHook}}}
 		batch = append(batch, proposal{cmd, func(res *wire.Result, err error) {
 			if err == nil && res.GetCode() == wire.Code_OK {
 				removed++

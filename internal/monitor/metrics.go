@@ -69,6 +69,7 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 		metricBytes, metricFsync, metricCommitTime, metricEntries, metricCommands, metricPending, metricSessions, metricOwned, metricKeys, metricBudget, metricKeyQuota,
 		metricLease, metricHandshake, metricConns, metricRefused, metricDenied, metricUserPaced, metricRevoked, metricAlarms, metricFences, metricClock, metricCert,
 		metricDisk, metricMemory, metricResponses, metricRedisConns, metricRedisMany, metricRedisWork, metricRedisPaced,
+		metricAlarmRuns, metricMessages, metricInboxes, metricAttempts, metricTasks, metricTasksPostponed, metricHookFailures, metricTimeouts,
 	} {
 		ch <- d
 	}
@@ -100,6 +101,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	src.collectRaft(to)
 	src.View(func(s *store.Store) { collectState(to, s, m.cfg.ID) })
 	src.collectClients(to)
+	src.collectApplication(to)
 	found := src.Detection()
 	to.counter(metricAlarms, uint64(found.FalseAlarms))
 	to.counter(metricFences, uint64(found.Fences))

@@ -11,7 +11,9 @@ import (
 	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/internal/director"
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/task"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/store"
 )
@@ -50,7 +52,9 @@ type Sources struct {
 		Incarnation() uint64
 		Stalled() bool
 		Outcomes() map[wire.Code]uint64
+		Count(worker.Outcome) uint64
 	}
+	Tasks     func() task.Stats
 	LeaseLeft func(incarnation uint64) (time.Duration, bool)
 	Detection func() director.Detection
 	UserPort  interface {

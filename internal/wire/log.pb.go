@@ -2675,7 +2675,10 @@ type Write struct {
 	Follows bool `protobuf:"varint,135,opt,name=follows,proto3" json:"follows,omitempty"`
 	// report is set if this Write carries output of a task. It is refused with
 	// TASK_SUPERSEDED unless the task's alarm still has the same attempt.
-	Report        *AttemptRef `protobuf:"bytes,136,opt,name=report,proto3" json:"report,omitempty"`
+	Report *AttemptRef `protobuf:"bytes,136,opt,name=report,proto3" json:"report,omitempty"`
+	// base is set if this Write is the outcome of a join or leave hook. Such a Write has no
+	// client, seq or reply. It takes effect only if base is the row's change position.
+	Base          uint64 `protobuf:"varint,137,opt,name=base,proto3" json:"base,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2838,19 +2841,29 @@ func (x *Write) GetReport() *AttemptRef {
 	return nil
 }
 
+func (x *Write) GetBase() uint64 {
+	if x != nil {
+		return x.Base
+	}
+	return 0
+}
+
 // Message is a call from one session to another. It waits in the receiver's inbox, which is
 // not part of any session's row. A message with a failure is on its way back: it waits in
 // the sender's inbox.
 type Message struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // orders an inbox; from the counter of epochs
-	From          string                 `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
-	FromEpoch     uint64                 `protobuf:"varint,3,opt,name=from_epoch,json=fromEpoch,proto3" json:"from_epoch,omitempty"` // the sender's first epoch: a later session of the same id is not the sender
-	To            string                 `protobuf:"bytes,4,opt,name=to,proto3" json:"to,omitempty"`
-	Method        string                 `protobuf:"bytes,5,opt,name=method,proto3" json:"method,omitempty"`
-	Payload       []byte                 `protobuf:"bytes,6,opt,name=payload,proto3" json:"payload,omitempty"`
-	Failure       Code                   `protobuf:"varint,7,opt,name=failure,proto3,enum=baton.wire.v1.Code" json:"failure,omitempty"`
-	FailureText   string                 `protobuf:"bytes,8,opt,name=failure_text,json=failureText,proto3" json:"failure_text,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Id          uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // orders an inbox; from the counter of epochs
+	From        string                 `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
+	FromEpoch   uint64                 `protobuf:"varint,3,opt,name=from_epoch,json=fromEpoch,proto3" json:"from_epoch,omitempty"` // the sender's first epoch: a later session of the same id is not the sender
+	To          string                 `protobuf:"bytes,4,opt,name=to,proto3" json:"to,omitempty"`
+	Method      string                 `protobuf:"bytes,5,opt,name=method,proto3" json:"method,omitempty"`
+	Payload     []byte                 `protobuf:"bytes,6,opt,name=payload,proto3" json:"payload,omitempty"`
+	Failure     Code                   `protobuf:"varint,7,opt,name=failure,proto3,enum=baton.wire.v1.Code" json:"failure,omitempty"`
+	FailureText string                 `protobuf:"bytes,8,opt,name=failure_text,json=failureText,proto3" json:"failure_text,omitempty"`
+	// expires_us is set in the message that announces an expiry; see Expire. Its delivery ends the
+	// session if the session's TTL still ends at this log time.
+	ExpiresUs     uint64 `protobuf:"varint,9,opt,name=expires_us,json=expiresUs,proto3" json:"expires_us,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2936,6 +2949,54 @@ func (x *Message) GetFailureText() string {
 	return ""
 }
 
+func (x *Message) GetExpiresUs() uint64 {
+	if x != nil {
+		return x.ExpiresUs
+	}
+	return 0
+}
+
+// Presence is the payload of a session's presence alarm: the members whose join hook has run,
+// sorted by id.
+type Presence struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Members       []*Presence_Member     `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Presence) Reset() {
+	*x = Presence{}
+	mi := &file_wire_log_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Presence) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Presence) ProtoMessage() {}
+
+func (x *Presence) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Presence) GetMembers() []*Presence_Member {
+	if x != nil {
+		return x.Members
+	}
+	return nil
+}
+
 // Delivery names the message whose handler ran. With a failure, the message returns to its sender.
 type Delivery struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2948,7 +3009,7 @@ type Delivery struct {
 
 func (x *Delivery) Reset() {
 	*x = Delivery{}
-	mi := &file_wire_log_proto_msgTypes[21]
+	mi := &file_wire_log_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2960,7 +3021,7 @@ func (x *Delivery) String() string {
 func (*Delivery) ProtoMessage() {}
 
 func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[21]
+	mi := &file_wire_log_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3004,7 +3065,7 @@ type Attempt struct {
 
 func (x *Attempt) Reset() {
 	*x = Attempt{}
-	mi := &file_wire_log_proto_msgTypes[22]
+	mi := &file_wire_log_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3016,7 +3077,7 @@ func (x *Attempt) String() string {
 func (*Attempt) ProtoMessage() {}
 
 func (x *Attempt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[22]
+	mi := &file_wire_log_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3052,7 +3113,7 @@ type AttemptRef struct {
 
 func (x *AttemptRef) Reset() {
 	*x = AttemptRef{}
-	mi := &file_wire_log_proto_msgTypes[23]
+	mi := &file_wire_log_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3064,7 +3125,7 @@ func (x *AttemptRef) String() string {
 func (*AttemptRef) ProtoMessage() {}
 
 func (x *AttemptRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[23]
+	mi := &file_wire_log_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3107,7 +3168,7 @@ type AlarmState struct {
 
 func (x *AlarmState) Reset() {
 	*x = AlarmState{}
-	mi := &file_wire_log_proto_msgTypes[24]
+	mi := &file_wire_log_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3119,7 +3180,7 @@ func (x *AlarmState) String() string {
 func (*AlarmState) ProtoMessage() {}
 
 func (x *AlarmState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[24]
+	mi := &file_wire_log_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3201,15 +3262,15 @@ type TaskReport struct {
 	HasCheckpoint     bool                   `protobuf:"varint,3,opt,name=has_checkpoint,json=hasCheckpoint,proto3" json:"has_checkpoint,omitempty"`
 	Checkpoint        []byte                 `protobuf:"bytes,4,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
 	CheckpointOutputs uint64                 `protobuf:"varint,5,opt,name=checkpoint_outputs,json=checkpointOutputs,proto3" json:"checkpoint_outputs,omitempty"`
-	Result            *Reply                 `protobuf:"bytes,6,opt,name=result,proto3" json:"result,omitempty"` // set if the attempt has ended
-	Retry             bool                   `protobuf:"varint,7,opt,name=retry,proto3" json:"retry,omitempty"`  // result is an error after which another attempt may begin
+	Result            *Reply                 `protobuf:"bytes,6,opt,name=result,proto3" json:"result,omitempty"`                   // set if the attempt has ended
+	RetryUs           uint64                 `protobuf:"varint,7,opt,name=retry_us,json=retryUs,proto3" json:"retry_us,omitempty"` // if not 0, result is an error, and the next attempt begins after this delay
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
 
 func (x *TaskReport) Reset() {
 	*x = TaskReport{}
-	mi := &file_wire_log_proto_msgTypes[25]
+	mi := &file_wire_log_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3221,7 +3282,7 @@ func (x *TaskReport) String() string {
 func (*TaskReport) ProtoMessage() {}
 
 func (x *TaskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[25]
+	mi := &file_wire_log_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3274,11 +3335,11 @@ func (x *TaskReport) GetResult() *Reply {
 	return nil
 }
 
-func (x *TaskReport) GetRetry() bool {
+func (x *TaskReport) GetRetryUs() uint64 {
 	if x != nil {
-		return x.Retry
+		return x.RetryUs
 	}
-	return false
+	return 0
 }
 
 // AlarmChange sets or cancels an alarm of the session. A later alarm replaces an earlier
@@ -3299,7 +3360,7 @@ type AlarmChange struct {
 
 func (x *AlarmChange) Reset() {
 	*x = AlarmChange{}
-	mi := &file_wire_log_proto_msgTypes[26]
+	mi := &file_wire_log_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3311,7 +3372,7 @@ func (x *AlarmChange) String() string {
 func (*AlarmChange) ProtoMessage() {}
 
 func (x *AlarmChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[26]
+	mi := &file_wire_log_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3393,7 +3454,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_wire_log_proto_msgTypes[27]
+	mi := &file_wire_log_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3405,7 +3466,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[27]
+	mi := &file_wire_log_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3475,7 +3536,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_wire_log_proto_msgTypes[28]
+	mi := &file_wire_log_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3487,7 +3548,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[28]
+	mi := &file_wire_log_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3562,7 +3623,7 @@ type Ack struct {
 
 func (x *Ack) Reset() {
 	*x = Ack{}
-	mi := &file_wire_log_proto_msgTypes[29]
+	mi := &file_wire_log_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3574,7 +3635,7 @@ func (x *Ack) String() string {
 func (*Ack) ProtoMessage() {}
 
 func (x *Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[29]
+	mi := &file_wire_log_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3638,7 +3699,7 @@ type CloseSession struct {
 
 func (x *CloseSession) Reset() {
 	*x = CloseSession{}
-	mi := &file_wire_log_proto_msgTypes[30]
+	mi := &file_wire_log_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3650,7 +3711,7 @@ func (x *CloseSession) String() string {
 func (*CloseSession) ProtoMessage() {}
 
 func (x *CloseSession) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[30]
+	mi := &file_wire_log_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3700,7 +3761,7 @@ type Assign struct {
 
 func (x *Assign) Reset() {
 	*x = Assign{}
-	mi := &file_wire_log_proto_msgTypes[31]
+	mi := &file_wire_log_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3712,7 +3773,7 @@ func (x *Assign) String() string {
 func (*Assign) ProtoMessage() {}
 
 func (x *Assign) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[31]
+	mi := &file_wire_log_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3774,16 +3835,19 @@ func (x *Assign) GetProcessEnded() bool {
 
 // Expire removes a session that is detached and past its TTL in log time.
 type Expire struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
-	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Session string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
+	Epoch   uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// announce is set if the application has an expiry hook. The first such command sends the
+	// session a message and gives its owner a minute to run the hook. The second ends the session.
+	Announce      bool `protobuf:"varint,3,opt,name=announce,proto3" json:"announce,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_wire_log_proto_msgTypes[32]
+	mi := &file_wire_log_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3795,7 +3859,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[32]
+	mi := &file_wire_log_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3820,6 +3884,13 @@ func (x *Expire) GetEpoch() uint64 {
 	return 0
 }
 
+func (x *Expire) GetAnnounce() bool {
+	if x != nil {
+		return x.Announce
+	}
+	return false
+}
+
 // BeginMigration is the first commit of a move. Idempotent by nonce.
 type BeginMigration struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3841,7 +3912,7 @@ type BeginMigration struct {
 
 func (x *BeginMigration) Reset() {
 	*x = BeginMigration{}
-	mi := &file_wire_log_proto_msgTypes[33]
+	mi := &file_wire_log_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3853,7 +3924,7 @@ func (x *BeginMigration) String() string {
 func (*BeginMigration) ProtoMessage() {}
 
 func (x *BeginMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[33]
+	mi := &file_wire_log_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3959,7 +4030,7 @@ type Label struct {
 
 func (x *Label) Reset() {
 	*x = Label{}
-	mi := &file_wire_log_proto_msgTypes[34]
+	mi := &file_wire_log_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3971,7 +4042,7 @@ func (x *Label) String() string {
 func (*Label) ProtoMessage() {}
 
 func (x *Label) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[34]
+	mi := &file_wire_log_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4010,7 +4081,7 @@ type CommitPivot struct {
 
 func (x *CommitPivot) Reset() {
 	*x = CommitPivot{}
-	mi := &file_wire_log_proto_msgTypes[35]
+	mi := &file_wire_log_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4022,7 +4093,7 @@ func (x *CommitPivot) String() string {
 func (*CommitPivot) ProtoMessage() {}
 
 func (x *CommitPivot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[35]
+	mi := &file_wire_log_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4078,7 +4149,7 @@ type AbortMigration struct {
 
 func (x *AbortMigration) Reset() {
 	*x = AbortMigration{}
-	mi := &file_wire_log_proto_msgTypes[36]
+	mi := &file_wire_log_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4090,7 +4161,7 @@ func (x *AbortMigration) String() string {
 func (*AbortMigration) ProtoMessage() {}
 
 func (x *AbortMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[36]
+	mi := &file_wire_log_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4126,7 +4197,7 @@ type EndMigration struct {
 
 func (x *EndMigration) Reset() {
 	*x = EndMigration{}
-	mi := &file_wire_log_proto_msgTypes[37]
+	mi := &file_wire_log_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4138,7 +4209,7 @@ func (x *EndMigration) String() string {
 func (*EndMigration) ProtoMessage() {}
 
 func (x *EndMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[37]
+	mi := &file_wire_log_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4184,7 +4255,7 @@ type MoveIdle struct {
 
 func (x *MoveIdle) Reset() {
 	*x = MoveIdle{}
-	mi := &file_wire_log_proto_msgTypes[38]
+	mi := &file_wire_log_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4196,7 +4267,7 @@ func (x *MoveIdle) String() string {
 func (*MoveIdle) ProtoMessage() {}
 
 func (x *MoveIdle) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[38]
+	mi := &file_wire_log_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4259,7 +4330,7 @@ type ReadMarker struct {
 
 func (x *ReadMarker) Reset() {
 	*x = ReadMarker{}
-	mi := &file_wire_log_proto_msgTypes[39]
+	mi := &file_wire_log_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4271,7 +4342,7 @@ func (x *ReadMarker) String() string {
 func (*ReadMarker) ProtoMessage() {}
 
 func (x *ReadMarker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[39]
+	mi := &file_wire_log_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4298,7 +4369,7 @@ type Locate struct {
 
 func (x *Locate) Reset() {
 	*x = Locate{}
-	mi := &file_wire_log_proto_msgTypes[40]
+	mi := &file_wire_log_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4310,7 +4381,7 @@ func (x *Locate) String() string {
 func (*Locate) ProtoMessage() {}
 
 func (x *Locate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[40]
+	mi := &file_wire_log_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4336,7 +4407,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_wire_log_proto_msgTypes[41]
+	mi := &file_wire_log_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4348,7 +4419,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[41]
+	mi := &file_wire_log_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4371,7 +4442,7 @@ type Pace struct {
 
 func (x *Pace) Reset() {
 	*x = Pace{}
-	mi := &file_wire_log_proto_msgTypes[42]
+	mi := &file_wire_log_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4383,7 +4454,7 @@ func (x *Pace) String() string {
 func (*Pace) ProtoMessage() {}
 
 func (x *Pace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[42]
+	mi := &file_wire_log_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4428,7 +4499,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4440,7 +4511,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4495,7 +4566,7 @@ type StartJob struct {
 
 func (x *StartJob) Reset() {
 	*x = StartJob{}
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4507,7 +4578,7 @@ func (x *StartJob) String() string {
 func (*StartJob) ProtoMessage() {}
 
 func (x *StartJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4616,7 +4687,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4628,7 +4699,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4690,7 +4761,7 @@ type EndJob struct {
 
 func (x *EndJob) Reset() {
 	*x = EndJob{}
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4702,7 +4773,7 @@ func (x *EndJob) String() string {
 func (*EndJob) ProtoMessage() {}
 
 func (x *EndJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4770,7 +4841,7 @@ type RotateKeys struct {
 
 func (x *RotateKeys) Reset() {
 	*x = RotateKeys{}
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4782,7 +4853,7 @@ func (x *RotateKeys) String() string {
 func (*RotateKeys) ProtoMessage() {}
 
 func (x *RotateKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4844,7 +4915,7 @@ type MakeJoinToken struct {
 
 func (x *MakeJoinToken) Reset() {
 	*x = MakeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4856,7 +4927,7 @@ func (x *MakeJoinToken) String() string {
 func (*MakeJoinToken) ProtoMessage() {}
 
 func (x *MakeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4917,7 +4988,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4929,7 +5000,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4979,7 +5050,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4991,7 +5062,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5030,7 +5101,7 @@ type KeyWrite struct {
 
 func (x *KeyWrite) Reset() {
 	*x = KeyWrite{}
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5042,7 +5113,7 @@ func (x *KeyWrite) String() string {
 func (*KeyWrite) ProtoMessage() {}
 
 func (x *KeyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5125,7 +5196,7 @@ type KeyOp struct {
 
 func (x *KeyOp) Reset() {
 	*x = KeyOp{}
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5137,7 +5208,7 @@ func (x *KeyOp) String() string {
 func (*KeyOp) ProtoMessage() {}
 
 func (x *KeyOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5229,7 +5300,7 @@ type KeyReply struct {
 
 func (x *KeyReply) Reset() {
 	*x = KeyReply{}
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5241,7 +5312,7 @@ func (x *KeyReply) String() string {
 func (*KeyReply) ProtoMessage() {}
 
 func (x *KeyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5297,7 +5368,7 @@ type KeyAnswer struct {
 
 func (x *KeyAnswer) Reset() {
 	*x = KeyAnswer{}
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5309,7 +5380,7 @@ func (x *KeyAnswer) String() string {
 func (*KeyAnswer) ProtoMessage() {}
 
 func (x *KeyAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5355,7 +5426,7 @@ type KeyRow struct {
 
 func (x *KeyRow) Reset() {
 	*x = KeyRow{}
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5367,7 +5438,7 @@ func (x *KeyRow) String() string {
 func (*KeyRow) ProtoMessage() {}
 
 func (x *KeyRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5467,7 +5538,7 @@ type KeyHistory struct {
 
 func (x *KeyHistory) Reset() {
 	*x = KeyHistory{}
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5479,7 +5550,7 @@ func (x *KeyHistory) String() string {
 func (*KeyHistory) ProtoMessage() {}
 
 func (x *KeyHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5521,7 +5592,7 @@ type KeyRemoval struct {
 
 func (x *KeyRemoval) Reset() {
 	*x = KeyRemoval{}
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5533,7 +5604,7 @@ func (x *KeyRemoval) String() string {
 func (*KeyRemoval) ProtoMessage() {}
 
 func (x *KeyRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5572,7 +5643,7 @@ type KeyWriter struct {
 
 func (x *KeyWriter) Reset() {
 	*x = KeyWriter{}
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5584,7 +5655,7 @@ func (x *KeyWriter) String() string {
 func (*KeyWriter) ProtoMessage() {}
 
 func (x *KeyWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5640,7 +5711,7 @@ type KeyAnswered struct {
 
 func (x *KeyAnswered) Reset() {
 	*x = KeyAnswered{}
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5652,7 +5723,7 @@ func (x *KeyAnswered) String() string {
 func (*KeyAnswered) ProtoMessage() {}
 
 func (x *KeyAnswered) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5692,7 +5763,7 @@ type SetLimits struct {
 
 func (x *SetLimits) Reset() {
 	*x = SetLimits{}
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5704,7 +5775,7 @@ func (x *SetLimits) String() string {
 func (*SetLimits) ProtoMessage() {}
 
 func (x *SetLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5762,7 +5833,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5774,7 +5845,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5820,7 +5891,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5832,7 +5903,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5878,7 +5949,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5890,7 +5961,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5946,7 +6017,7 @@ type Revoke struct {
 
 func (x *Revoke) Reset() {
 	*x = Revoke{}
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5958,7 +6029,7 @@ func (x *Revoke) String() string {
 func (*Revoke) ProtoMessage() {}
 
 func (x *Revoke) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6015,7 +6086,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6027,7 +6098,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6067,7 +6138,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6079,7 +6150,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6133,7 +6204,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6145,7 +6216,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6195,7 +6266,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6207,7 +6278,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6250,7 +6321,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6262,7 +6333,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6409,7 +6480,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6421,7 +6492,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6500,7 +6571,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6512,7 +6583,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6602,7 +6673,7 @@ type Voter struct {
 
 func (x *Voter) Reset() {
 	*x = Voter{}
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6614,7 +6685,7 @@ func (x *Voter) String() string {
 func (*Voter) ProtoMessage() {}
 
 func (x *Voter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6650,7 +6721,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6662,7 +6733,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6752,7 +6823,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6764,7 +6835,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6890,7 +6961,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6902,7 +6973,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6937,7 +7008,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6949,7 +7020,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6991,7 +7062,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7003,7 +7074,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7073,7 +7144,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7085,7 +7156,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7128,7 +7199,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7140,7 +7211,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7255,7 +7326,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7267,7 +7338,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7489,7 +7560,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7501,7 +7572,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7692,7 +7763,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7704,7 +7775,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7887,7 +7958,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7899,7 +7970,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7937,7 +8008,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7949,7 +8020,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8002,7 +8073,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8014,7 +8085,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8084,7 +8155,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8096,7 +8167,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8309,7 +8380,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8321,7 +8392,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8344,6 +8415,53 @@ func (x *SnapshotEnd) GetStateHash() uint64 {
 		return x.StateHash
 	}
 	return 0
+}
+
+type Presence_Member struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Identity      string                 `protobuf:"bytes,2,opt,name=identity,proto3" json:"identity,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Presence_Member) Reset() {
+	*x = Presence_Member{}
+	mi := &file_wire_log_proto_msgTypes[89]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Presence_Member) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Presence_Member) ProtoMessage() {}
+
+func (x *Presence_Member) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[89]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Presence_Member) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Presence_Member) GetIdentity() string {
+	if x != nil {
+		return x.Identity
+	}
+	return ""
 }
 
 var File_wire_log_proto protoreflect.FileDescriptor
@@ -8525,7 +8643,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12'\n" +
 	"\x04code\x18\x02 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x18\n" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x18\n" +
-	"\apayload\x18\x04 \x01(\fR\apayload\"\x9c\x05\n" +
+	"\apayload\x18\x04 \x01(\fR\apayload\"\xb1\x05\n" +
 	"\x05Write\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -8546,7 +8664,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05sends\x18\x85\x01 \x03(\v2\x16.baton.wire.v1.MessageR\x05sends\x124\n" +
 	"\bdelivery\x18\x86\x01 \x01(\v2\x17.baton.wire.v1.DeliveryR\bdelivery\x12\x19\n" +
 	"\afollows\x18\x87\x01 \x01(\bR\afollows\x122\n" +
-	"\x06report\x18\x88\x01 \x01(\v2\x19.baton.wire.v1.AttemptRefR\x06report\"\xe0\x01\n" +
+	"\x06report\x18\x88\x01 \x01(\v2\x19.baton.wire.v1.AttemptRefR\x06report\x12\x13\n" +
+	"\x04base\x18\x89\x01 \x01(\x04R\x04base\"\xff\x01\n" +
 	"\aMessage\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x1d\n" +
@@ -8556,7 +8675,14 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06method\x18\x05 \x01(\tR\x06method\x12\x18\n" +
 	"\apayload\x18\x06 \x01(\fR\apayload\x12-\n" +
 	"\afailure\x18\a \x01(\x0e2\x13.baton.wire.v1.CodeR\afailure\x12!\n" +
-	"\ffailure_text\x18\b \x01(\tR\vfailureText\"l\n" +
+	"\ffailure_text\x18\b \x01(\tR\vfailureText\x12\x1d\n" +
+	"\n" +
+	"expires_us\x18\t \x01(\x04R\texpiresUs\"z\n" +
+	"\bPresence\x128\n" +
+	"\amembers\x18\x01 \x03(\v2\x1e.baton.wire.v1.Presence.MemberR\amembers\x1a4\n" +
+	"\x06Member\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
+	"\bidentity\x18\x02 \x01(\tR\bidentity\"l\n" +
 	"\bDelivery\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12-\n" +
 	"\afailure\x18\x02 \x01(\x0e2\x13.baton.wire.v1.CodeR\afailure\x12!\n" +
@@ -8581,7 +8707,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"checkpoint\x18\f \x01(\fR\n" +
 	"checkpoint\x12-\n" +
 	"\x12checkpoint_outputs\x18\r \x01(\x04R\x11checkpointOutputs\x12,\n" +
-	"\x06result\x18\x0e \x01(\v2\x14.baton.wire.v1.ReplyR\x06result\"\x93\x02\n" +
+	"\x06result\x18\x0e \x01(\v2\x14.baton.wire.v1.ReplyR\x06result\"\x98\x02\n" +
 	"\n" +
 	"TaskReport\x123\n" +
 	"\aattempt\x18\x01 \x01(\v2\x19.baton.wire.v1.AttemptRefR\aattempt\x12\x16\n" +
@@ -8591,8 +8717,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"checkpoint\x18\x04 \x01(\fR\n" +
 	"checkpoint\x12-\n" +
 	"\x12checkpoint_outputs\x18\x05 \x01(\x04R\x11checkpointOutputs\x12,\n" +
-	"\x06result\x18\x06 \x01(\v2\x14.baton.wire.v1.ReplyR\x06result\x12\x14\n" +
-	"\x05retry\x18\a \x01(\bR\x05retry\"\xf0\x01\n" +
+	"\x06result\x18\x06 \x01(\v2\x14.baton.wire.v1.ReplyR\x06result\x12\x19\n" +
+	"\bretry_us\x18\a \x01(\x04R\aretryUs\"\xf0\x01\n" +
 	"\vAlarmChange\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\bafter_us\x18\x02 \x01(\x04R\aafterUs\x12\x18\n" +
@@ -8635,10 +8761,11 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x0e\n" +
 	"\x02by\x18\x05 \x01(\tR\x02by\x12\x1b\n" +
 	"\treturn_us\x18\x06 \x01(\x04R\breturnUs\x12#\n" +
-	"\rprocess_ended\x18\a \x01(\bR\fprocessEnded\"8\n" +
+	"\rprocess_ended\x18\a \x01(\bR\fprocessEnded\"T\n" +
 	"\x06Expire\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
-	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"\x9e\x03\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1a\n" +
+	"\bannounce\x18\x03 \x01(\bR\bannounce\"\x9e\x03\n" +
 	"\x0eBeginMigration\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\fR\x05nonce\x12\x18\n" +
 	"\asession\x18\x02 \x01(\tR\asession\x12!\n" +
@@ -9167,7 +9294,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\fPHASE_FAILED\x10\x05B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 88)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 90)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),        // 0: baton.wire.v1.WorkerState
 	(Reason)(0),             // 1: baton.wire.v1.Reason
@@ -9198,74 +9325,76 @@ var file_wire_log_proto_goTypes = []any{
 	(*Reply)(nil),           // 26: baton.wire.v1.Reply
 	(*Write)(nil),           // 27: baton.wire.v1.Write
 	(*Message)(nil),         // 28: baton.wire.v1.Message
-	(*Delivery)(nil),        // 29: baton.wire.v1.Delivery
-	(*Attempt)(nil),         // 30: baton.wire.v1.Attempt
-	(*AttemptRef)(nil),      // 31: baton.wire.v1.AttemptRef
-	(*AlarmState)(nil),      // 32: baton.wire.v1.AlarmState
-	(*TaskReport)(nil),      // 33: baton.wire.v1.TaskReport
-	(*AlarmChange)(nil),     // 34: baton.wire.v1.AlarmChange
-	(*Alarm)(nil),           // 35: baton.wire.v1.Alarm
-	(*Cancel)(nil),          // 36: baton.wire.v1.Cancel
-	(*Ack)(nil),             // 37: baton.wire.v1.Ack
-	(*CloseSession)(nil),    // 38: baton.wire.v1.CloseSession
-	(*Assign)(nil),          // 39: baton.wire.v1.Assign
-	(*Expire)(nil),          // 40: baton.wire.v1.Expire
-	(*BeginMigration)(nil),  // 41: baton.wire.v1.BeginMigration
-	(*Label)(nil),           // 42: baton.wire.v1.Label
-	(*CommitPivot)(nil),     // 43: baton.wire.v1.CommitPivot
-	(*AbortMigration)(nil),  // 44: baton.wire.v1.AbortMigration
-	(*EndMigration)(nil),    // 45: baton.wire.v1.EndMigration
-	(*MoveIdle)(nil),        // 46: baton.wire.v1.MoveIdle
-	(*ReadMarker)(nil),      // 47: baton.wire.v1.ReadMarker
-	(*Locate)(nil),          // 48: baton.wire.v1.Locate
-	(*Tick)(nil),            // 49: baton.wire.v1.Tick
-	(*Pace)(nil),            // 50: baton.wire.v1.Pace
-	(*PlannedMove)(nil),     // 51: baton.wire.v1.PlannedMove
-	(*StartJob)(nil),        // 52: baton.wire.v1.StartJob
-	(*UpdateJob)(nil),       // 53: baton.wire.v1.UpdateJob
-	(*EndJob)(nil),          // 54: baton.wire.v1.EndJob
-	(*RotateKeys)(nil),      // 55: baton.wire.v1.RotateKeys
-	(*MakeJoinToken)(nil),   // 56: baton.wire.v1.MakeJoinToken
-	(*UseJoinToken)(nil),    // 57: baton.wire.v1.UseJoinToken
-	(*RevokeJoinToken)(nil), // 58: baton.wire.v1.RevokeJoinToken
-	(*KeyWrite)(nil),        // 59: baton.wire.v1.KeyWrite
-	(*KeyOp)(nil),           // 60: baton.wire.v1.KeyOp
-	(*KeyReply)(nil),        // 61: baton.wire.v1.KeyReply
-	(*KeyAnswer)(nil),       // 62: baton.wire.v1.KeyAnswer
-	(*KeyRow)(nil),          // 63: baton.wire.v1.KeyRow
-	(*KeyHistory)(nil),      // 64: baton.wire.v1.KeyHistory
-	(*KeyRemoval)(nil),      // 65: baton.wire.v1.KeyRemoval
-	(*KeyWriter)(nil),       // 66: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),     // 67: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),       // 68: baton.wire.v1.SetLimits
-	(*Quota)(nil),           // 69: baton.wire.v1.Quota
-	(*KeyQuota)(nil),        // 70: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),         // 71: baton.wire.v1.NoteAct
-	(*Revoke)(nil),          // 72: baton.wire.v1.Revoke
-	(*LiftRevocation)(nil),  // 73: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),   // 74: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),         // 75: baton.wire.v1.NoteRun
-	(*RaiseLevel)(nil),      // 76: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),      // 77: baton.wire.v1.ClusterRow
-	(*OperatorAct)(nil),     // 78: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),       // 79: baton.wire.v1.JoinToken
-	(*Voter)(nil),           // 80: baton.wire.v1.Voter
-	(*KeyGeneration)(nil),   // 81: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),       // 82: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),      // 83: baton.wire.v1.Attachment
-	(*CachedReply)(nil),     // 84: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),    // 85: baton.wire.v1.ClientWindow
-	(*Push)(nil),            // 86: baton.wire.v1.Push
-	(*OwnerChange)(nil),     // 87: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),      // 88: baton.wire.v1.SessionRow
-	(*Migration)(nil),       // 89: baton.wire.v1.Migration
-	(*Job)(nil),             // 90: baton.wire.v1.Job
-	(*PauseBucket)(nil),     // 91: baton.wire.v1.PauseBucket
-	(*Closed)(nil),          // 92: baton.wire.v1.Closed
-	(*Revocation)(nil),      // 93: baton.wire.v1.Revocation
-	(*SnapshotRecord)(nil),  // 94: baton.wire.v1.SnapshotRecord
-	(*SnapshotEnd)(nil),     // 95: baton.wire.v1.SnapshotEnd
-	(Code)(0),               // 96: baton.wire.v1.Code
+	(*Presence)(nil),        // 29: baton.wire.v1.Presence
+	(*Delivery)(nil),        // 30: baton.wire.v1.Delivery
+	(*Attempt)(nil),         // 31: baton.wire.v1.Attempt
+	(*AttemptRef)(nil),      // 32: baton.wire.v1.AttemptRef
+	(*AlarmState)(nil),      // 33: baton.wire.v1.AlarmState
+	(*TaskReport)(nil),      // 34: baton.wire.v1.TaskReport
+	(*AlarmChange)(nil),     // 35: baton.wire.v1.AlarmChange
+	(*Alarm)(nil),           // 36: baton.wire.v1.Alarm
+	(*Cancel)(nil),          // 37: baton.wire.v1.Cancel
+	(*Ack)(nil),             // 38: baton.wire.v1.Ack
+	(*CloseSession)(nil),    // 39: baton.wire.v1.CloseSession
+	(*Assign)(nil),          // 40: baton.wire.v1.Assign
+	(*Expire)(nil),          // 41: baton.wire.v1.Expire
+	(*BeginMigration)(nil),  // 42: baton.wire.v1.BeginMigration
+	(*Label)(nil),           // 43: baton.wire.v1.Label
+	(*CommitPivot)(nil),     // 44: baton.wire.v1.CommitPivot
+	(*AbortMigration)(nil),  // 45: baton.wire.v1.AbortMigration
+	(*EndMigration)(nil),    // 46: baton.wire.v1.EndMigration
+	(*MoveIdle)(nil),        // 47: baton.wire.v1.MoveIdle
+	(*ReadMarker)(nil),      // 48: baton.wire.v1.ReadMarker
+	(*Locate)(nil),          // 49: baton.wire.v1.Locate
+	(*Tick)(nil),            // 50: baton.wire.v1.Tick
+	(*Pace)(nil),            // 51: baton.wire.v1.Pace
+	(*PlannedMove)(nil),     // 52: baton.wire.v1.PlannedMove
+	(*StartJob)(nil),        // 53: baton.wire.v1.StartJob
+	(*UpdateJob)(nil),       // 54: baton.wire.v1.UpdateJob
+	(*EndJob)(nil),          // 55: baton.wire.v1.EndJob
+	(*RotateKeys)(nil),      // 56: baton.wire.v1.RotateKeys
+	(*MakeJoinToken)(nil),   // 57: baton.wire.v1.MakeJoinToken
+	(*UseJoinToken)(nil),    // 58: baton.wire.v1.UseJoinToken
+	(*RevokeJoinToken)(nil), // 59: baton.wire.v1.RevokeJoinToken
+	(*KeyWrite)(nil),        // 60: baton.wire.v1.KeyWrite
+	(*KeyOp)(nil),           // 61: baton.wire.v1.KeyOp
+	(*KeyReply)(nil),        // 62: baton.wire.v1.KeyReply
+	(*KeyAnswer)(nil),       // 63: baton.wire.v1.KeyAnswer
+	(*KeyRow)(nil),          // 64: baton.wire.v1.KeyRow
+	(*KeyHistory)(nil),      // 65: baton.wire.v1.KeyHistory
+	(*KeyRemoval)(nil),      // 66: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),       // 67: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),     // 68: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),       // 69: baton.wire.v1.SetLimits
+	(*Quota)(nil),           // 70: baton.wire.v1.Quota
+	(*KeyQuota)(nil),        // 71: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),         // 72: baton.wire.v1.NoteAct
+	(*Revoke)(nil),          // 73: baton.wire.v1.Revoke
+	(*LiftRevocation)(nil),  // 74: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),   // 75: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),         // 76: baton.wire.v1.NoteRun
+	(*RaiseLevel)(nil),      // 77: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),      // 78: baton.wire.v1.ClusterRow
+	(*OperatorAct)(nil),     // 79: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),       // 80: baton.wire.v1.JoinToken
+	(*Voter)(nil),           // 81: baton.wire.v1.Voter
+	(*KeyGeneration)(nil),   // 82: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),       // 83: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),      // 84: baton.wire.v1.Attachment
+	(*CachedReply)(nil),     // 85: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),    // 86: baton.wire.v1.ClientWindow
+	(*Push)(nil),            // 87: baton.wire.v1.Push
+	(*OwnerChange)(nil),     // 88: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),      // 89: baton.wire.v1.SessionRow
+	(*Migration)(nil),       // 90: baton.wire.v1.Migration
+	(*Job)(nil),             // 91: baton.wire.v1.Job
+	(*PauseBucket)(nil),     // 92: baton.wire.v1.PauseBucket
+	(*Closed)(nil),          // 93: baton.wire.v1.Closed
+	(*Revocation)(nil),      // 94: baton.wire.v1.Revocation
+	(*SnapshotRecord)(nil),  // 95: baton.wire.v1.SnapshotRecord
+	(*SnapshotEnd)(nil),     // 96: baton.wire.v1.SnapshotEnd
+	(*Presence_Member)(nil), // 97: baton.wire.v1.Presence.Member
+	(Code)(0),               // 98: baton.wire.v1.Code
 }
 var file_wire_log_proto_depIdxs = []int32{
 	9,   // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -9278,46 +9407,46 @@ var file_wire_log_proto_depIdxs = []int32{
 	23,  // 7: baton.wire.v1.Command.detach:type_name -> baton.wire.v1.Detach
 	24,  // 8: baton.wire.v1.Command.claim:type_name -> baton.wire.v1.Claim
 	27,  // 9: baton.wire.v1.Command.write:type_name -> baton.wire.v1.Write
-	36,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
-	37,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
-	38,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
-	39,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
-	40,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
-	41,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
-	43,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
-	44,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
-	45,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
-	47,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
-	48,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
-	49,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
-	52,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
-	53,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
-	54,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
-	55,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
+	37,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
+	38,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
+	39,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
+	40,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
+	41,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
+	42,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
+	44,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
+	45,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
+	46,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
+	48,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
+	49,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
+	50,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
+	53,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
+	54,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
+	55,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
+	56,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
 	15,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
 	20,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
-	56,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
-	57,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
-	58,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	59,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	68,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	71,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	76,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	75,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	72,  // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	73,  // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	74,  // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
-	46,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
-	96,  // 40: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	57,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
+	58,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
+	59,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
+	60,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	69,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	72,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	77,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	76,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	73,  // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	74,  // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	75,  // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	47,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
+	98,  // 40: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
 	26,  // 41: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	88,  // 42: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	89,  // 43: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	89,  // 42: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	90,  // 43: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
 	11,  // 44: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	90,  // 45: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	62,  // 46: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	91,  // 45: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	63,  // 46: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
 	12,  // 47: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
 	13,  // 48: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	96,  // 49: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	98,  // 49: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
 	13,  // 50: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
 	17,  // 51: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
 	0,   // 52: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
@@ -9325,109 +9454,110 @@ var file_wire_log_proto_depIdxs = []int32{
 	12,  // 54: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
 	12,  // 55: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
 	12,  // 56: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	96,  // 57: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	98,  // 57: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
 	12,  // 58: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
 	25,  // 59: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
 	26,  // 60: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	34,  // 61: baton.wire.v1.Write.alarms:type_name -> baton.wire.v1.AlarmChange
-	35,  // 62: baton.wire.v1.Write.ran:type_name -> baton.wire.v1.Alarm
+	35,  // 61: baton.wire.v1.Write.alarms:type_name -> baton.wire.v1.AlarmChange
+	36,  // 62: baton.wire.v1.Write.ran:type_name -> baton.wire.v1.Alarm
 	12,  // 63: baton.wire.v1.Write.caller:type_name -> baton.wire.v1.Owner
 	28,  // 64: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	29,  // 65: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	31,  // 66: baton.wire.v1.Write.report:type_name -> baton.wire.v1.AttemptRef
-	96,  // 67: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	96,  // 68: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	12,  // 69: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	26,  // 70: baton.wire.v1.AlarmState.failure:type_name -> baton.wire.v1.Reply
-	26,  // 71: baton.wire.v1.AlarmState.result:type_name -> baton.wire.v1.Reply
-	31,  // 72: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	26,  // 73: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	30,  // 74: baton.wire.v1.AlarmChange.attempt:type_name -> baton.wire.v1.Attempt
-	30,  // 75: baton.wire.v1.Alarm.attempt:type_name -> baton.wire.v1.Attempt
-	12,  // 76: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	12,  // 77: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	12,  // 78: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	12,  // 79: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	12,  // 80: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	12,  // 81: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	1,   // 82: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	42,  // 83: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	12,  // 84: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	51,  // 85: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	12,  // 86: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	12,  // 87: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	2,   // 88: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	51,  // 89: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	12,  // 90: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	50,  // 91: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	4,   // 92: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	3,   // 93: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	50,  // 94: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	3,   // 95: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	96,  // 96: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	60,  // 97: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	6,   // 98: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	96,  // 99: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	61,  // 100: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	61,  // 101: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	65,  // 102: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	67,  // 103: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	62,  // 104: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	69,  // 105: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	69,  // 106: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	70,  // 107: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	12,  // 108: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	81,  // 109: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	80,  // 110: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
-	79,  // 111: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
-	78,  // 112: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	69,  // 113: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	69,  // 114: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	70,  // 115: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	13,  // 116: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 117: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	17,  // 118: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	26,  // 119: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	84,  // 120: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	12,  // 121: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	12,  // 122: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	83,  // 123: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	25,  // 124: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	85,  // 125: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	86,  // 126: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	87,  // 127: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	35,  // 128: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
-	12,  // 129: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	12,  // 130: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	7,   // 131: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	1,   // 132: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	42,  // 133: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	2,   // 134: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	3,   // 135: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	50,  // 136: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	4,   // 137: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	96,  // 138: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	91,  // 139: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	51,  // 140: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	12,  // 141: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	96,  // 142: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	77,  // 143: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
-	82,  // 144: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
-	88,  // 145: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
-	89,  // 146: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
-	92,  // 147: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
-	95,  // 148: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	90,  // 149: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
-	93,  // 150: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
-	28,  // 151: baton.wire.v1.SnapshotRecord.message:type_name -> baton.wire.v1.Message
-	66,  // 152: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	63,  // 153: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	64,  // 154: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	155, // [155:155] is the sub-list for method output_type
-	155, // [155:155] is the sub-list for method input_type
-	155, // [155:155] is the sub-list for extension type_name
-	155, // [155:155] is the sub-list for extension extendee
-	0,   // [0:155] is the sub-list for field type_name
+	30,  // 65: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	32,  // 66: baton.wire.v1.Write.report:type_name -> baton.wire.v1.AttemptRef
+	98,  // 67: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	97,  // 68: baton.wire.v1.Presence.members:type_name -> baton.wire.v1.Presence.Member
+	98,  // 69: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	12,  // 70: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	26,  // 71: baton.wire.v1.AlarmState.failure:type_name -> baton.wire.v1.Reply
+	26,  // 72: baton.wire.v1.AlarmState.result:type_name -> baton.wire.v1.Reply
+	32,  // 73: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	26,  // 74: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	31,  // 75: baton.wire.v1.AlarmChange.attempt:type_name -> baton.wire.v1.Attempt
+	31,  // 76: baton.wire.v1.Alarm.attempt:type_name -> baton.wire.v1.Attempt
+	12,  // 77: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	12,  // 78: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	12,  // 79: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	12,  // 80: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	12,  // 81: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	12,  // 82: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	1,   // 83: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	43,  // 84: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	12,  // 85: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	52,  // 86: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	12,  // 87: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	12,  // 88: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	2,   // 89: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	52,  // 90: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	12,  // 91: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	51,  // 92: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	4,   // 93: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	3,   // 94: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	51,  // 95: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	3,   // 96: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	98,  // 97: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	61,  // 98: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	6,   // 99: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	98,  // 100: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	62,  // 101: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	62,  // 102: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	66,  // 103: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	68,  // 104: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	63,  // 105: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	70,  // 106: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	70,  // 107: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	71,  // 108: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	12,  // 109: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	82,  // 110: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	81,  // 111: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
+	80,  // 112: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
+	79,  // 113: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	70,  // 114: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	70,  // 115: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	71,  // 116: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	13,  // 117: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 118: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	17,  // 119: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	26,  // 120: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	85,  // 121: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	12,  // 122: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	12,  // 123: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	84,  // 124: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	25,  // 125: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	86,  // 126: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	87,  // 127: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	88,  // 128: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	36,  // 129: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
+	12,  // 130: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	12,  // 131: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	7,   // 132: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	1,   // 133: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	43,  // 134: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	2,   // 135: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	3,   // 136: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	51,  // 137: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	4,   // 138: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	98,  // 139: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	92,  // 140: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	52,  // 141: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	12,  // 142: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	98,  // 143: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	78,  // 144: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
+	83,  // 145: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
+	89,  // 146: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
+	90,  // 147: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
+	93,  // 148: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
+	96,  // 149: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	91,  // 150: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
+	94,  // 151: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
+	28,  // 152: baton.wire.v1.SnapshotRecord.message:type_name -> baton.wire.v1.Message
+	67,  // 153: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	64,  // 154: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	65,  // 155: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	156, // [156:156] is the sub-list for method output_type
+	156, // [156:156] is the sub-list for method input_type
+	156, // [156:156] is the sub-list for extension type_name
+	156, // [156:156] is the sub-list for extension extendee
+	0,   // [0:156] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -9477,7 +9607,7 @@ func file_wire_log_proto_init() {
 		(*Command_ReplaceSecret)(nil),
 		(*Command_MoveIdle)(nil),
 	}
-	file_wire_log_proto_msgTypes[86].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[87].OneofWrappers = []any{
 		(*SnapshotRecord_Cluster)(nil),
 		(*SnapshotRecord_Worker)(nil),
 		(*SnapshotRecord_Session)(nil),
@@ -9497,7 +9627,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      8,
-			NumMessages:   88,
+			NumMessages:   90,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -9,9 +9,9 @@ import "github.com/baton-cluster/baton/internal/wire"
 // hasReplyRoom reports whether the client's share of the reply cache has room
 // for the reply to r. It counts the replies to batch b, which r joins, but not
 // the replies that r acknowledges. s.mu is held.
-func (s *session) hasReplyRoom(q *queue, b *batch, r *request) bool {
+func (s *session) hasReplyRoom(q *queue, batched []*request, r *request) bool {
 	replies := s.act.windows[q.att.name].replies
-	kept := len(b.reqs) + len(replies)
+	kept := len(batched) + len(replies)
 	if kept < wire.RepliesMax || r.cancel {
 		return true
 	}
@@ -20,7 +20,7 @@ func (s *session) hasReplyRoom(q *queue, b *batch, r *request) bool {
 			kept--
 		}
 	}
-	for _, before := range b.reqs {
+	for _, before := range batched {
 		if before.seq < r.ack {
 			kept--
 		}

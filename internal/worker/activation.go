@@ -1,8 +1,6 @@
 package worker
 
 import (
-	"slices"
-
 	"github.com/tidwall/btree"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -27,10 +25,12 @@ type activation struct {
 	next                      uint64            // seq of the next push
 	offered                   uint64            // the value of next when pushes were last sent to all listeners
 	sent                      *wire.ServerFrame // the frame of the last push, shared by all its recipients
-	alarms                    []*wire.Alarm     // in no order
-	ttlUS                     uint64            // the session's TTL in microseconds; 0 for a shared session
-	firstEpoch, secretVersion uint64            // copied from the row when the activation was built
-	opener                    string            // identity of the client that opened the session
+	alarms                    []*wire.Alarm     // in no order; copied on change, because queries share it
+	closing                   bool              // a handler has closed the session; see close.go
+	presence                  presence
+	ttlUS                     uint64 // the session's TTL in microseconds; 0 for a shared session
+	firstEpoch, secretVersion uint64 // copied from the row when the activation was built
+	opener                    string // identity of the client that opened the session
 
 	// numbers holds the attachments in the row: client instance → number.
 	numbers map[string]uint64
@@ -79,7 +79,7 @@ func newActivation(row *wire.SessionRow, position uint64) *activation {
 		state:   new(btree.Map[string, []byte]),
 		windows: make(map[string]*window, len(row.GetClients())),
 		outbox:  row.GetOutbox(),
-		alarms:  slices.Clone(row.GetAlarms()),
+		alarms:  row.GetAlarms(),
 		next:    row.GetPushNext(),
 		numbers: make(map[string]uint64, len(row.GetAttachments())),
 		first:   position,
@@ -98,6 +98,7 @@ func newActivation(row *wire.SessionRow, position uint64) *activation {
 	for _, al := range row.GetAlarms() {
 		a.bytes += alarmBytes(al)
 	}
+	a.closing, a.presence.changed = findAlarm(a.alarms, closeAlarm) != nil, true
 	for _, c := range row.GetClients() {
 		win := &window{
 			last: c.GetLast(), ack: c.GetAck(), pushAck: c.GetPushAck(), replies: make(map[uint64]*wire.Reply, len(c.GetReplies())),
@@ -126,11 +127,8 @@ func (a *activation) applyCommand(cmd *wire.Command, res *wire.Result) {
 	for _, c := range w.GetChanges() {
 		a.applyChange(c)
 	}
-	if w.GetRan() != nil {
-		a.dropAlarm(w.GetRan().GetName())
-	}
-	for _, c := range w.GetAlarms() {
-		a.setAlarm(c, res)
+	if w.GetRan() != nil || len(w.GetAlarms()) > 0 {
+		a.applyAlarmChanges(w, res)
 	}
 	client := w.GetClient()
 	if w.GetCaller() != nil {

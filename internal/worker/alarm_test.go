@@ -32,7 +32,7 @@ func newAlarmWorld(t *testing.T, names ...string) *alarmWorld {
 			if err != nil {
 				return nil, err
 			}
-			return nil, tx.SetAlarm(name, after, []byte("payload of "+name))
+			return nil, tx.SetAlarm(name, after, 0, []byte("payload of "+name))
 		})
 		m.Handle("cancel", func(tx *Tx, p []byte) ([]byte, error) {
 			tx.CancelAlarm(string(p))
@@ -54,12 +54,12 @@ func newAlarmWorld(t *testing.T, names ...string) *alarmWorld {
 			}
 			switch name {
 			case "again":
-				return tx.SetAlarm(name, time.Minute, payload)
+				return tx.SetAlarm(name, time.Minute, 0, payload)
 			case "fails":
 				return errors.New("on purpose")
 			case "many":
 				for i := range wire.AlarmsMax + 1 {
-					if err := tx.SetAlarm(fmt.Sprint(i), time.Hour, nil); err != nil {
+					if err := tx.SetAlarm(fmt.Sprint(i), time.Hour, 0, nil); err != nil {
 						return err
 					}
 				}

@@ -17,7 +17,7 @@ type Application interface {
 	// Hooks reports which of the optional handlers the application has.
 	Hooks() Hooks
 
-	// Invoke runs a call or an alarm. Its changes to tx commit together with the reply; after an
+	// Invoke runs a call, an alarm, a message or a hook that has a transaction. Its changes to tx commit together with the reply; after an
 	// error they are dropped, and the error is the reply. Calls of one session never overlap.
 	Invoke(tx *Tx, call Call) ([]byte, error)
 	// Query runs a read-only method. It may overlap with other handlers of the session.
@@ -58,7 +58,9 @@ const (
 )
 
 // Hooks lists the optional handlers of an Application.
-type Hooks struct{ Alarm, Freeze, Resume, End bool }
+type Hooks struct {
+	Alarm, AlarmFailure, Undeliverable, Join, Leave, Expiry, Freeze, Resume, End bool
+}
 
 // keepsLiveState reports whether the application keeps live state.
 func (h Hooks) keepsLiveState() bool { return h.Freeze || h.Resume }
@@ -66,8 +68,14 @@ func (h Hooks) keepsLiveState() bool { return h.Freeze || h.Resume }
 // Call is the request that Application.Invoke runs.
 type Call struct {
 	Origin  Origin
-	Method  string // the method's name or, for an alarm, the alarm's name
+	Method  string // or the name of the alarm or task
 	Payload []byte // a copy, which the application may change
+	// Peer is the other session of a message, or the key of a task.
+	Peer string
+	// Member has joined or left.
+	Member Member
+	// Err is the failure of an alarm, a message or a task.
+	Err error
 }
 
 // Origin is the source of a call.
@@ -77,7 +85,15 @@ type Origin uint8
 const (
 	FromClient Origin = iota
 	FromNode
+	FromMessage
+	// The origins below do not name a method.
 	FromAlarm
+	FromAlarmFailure
+	FromUndeliverable
+	FromTaskResult
+	FromJoin
+	FromLeave
+	FromExpiry
 )
 
 // guard is the worker's only way into the Application. It checks methods and callers, and turns
@@ -111,11 +127,13 @@ func (g guard) checkMethod(r *request) (Method, error) {
 func (g guard) invokeHandler(tx *Tx, r *request, payload []byte) (_ []byte, err error) {
 	defer g.recoverPanic(r.method, &err)
 	switch {
-	case r.origin == FromAlarm:
+	case r.origin >= FromAlarm:
 	case r.origin == FromClient && r.method == wire.StreamCommitMethod:
 		return tx.w.streams.runCommit(tx, payload)
 	case r.origin == FromNode && r.method == wire.PushMethod:
 		return nil, tx.Push(payload)
+	case r.origin == FromNode && r.method == wire.TaskReportMethod:
+		return nil, tx.applyTaskReport(payload)
 	case r.origin == FromNode && r.method == wire.AckMethod:
 		return nil, nil
 	default:
@@ -123,7 +141,11 @@ func (g guard) invokeHandler(tx *Tx, r *request, payload []byte) (_ []byte, err 
 			return nil, err
 		}
 	}
-	return g.Invoke(tx, Call{Origin: r.origin, Method: r.method, Payload: payload})
+	call := Call{Origin: r.origin, Method: r.method, Payload: payload}
+	if e := r.event; e != nil {
+		call.Peer, call.Member, call.Err = e.peer, e.member, e.err
+	}
+	return g.Invoke(tx, call)
 }
 
 func (g guard) runQuery(v *View, r *request) (_ []byte, err error) {

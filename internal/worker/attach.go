@@ -459,6 +459,7 @@ func detachOp(att *attachment, requested bool) op {
 			}
 			s.act.change, s.act.last = res[0].GetAfter(), res[0].GetPosition()
 			delete(s.act.numbers, att.name)
+			s.act.presence.invalidate()
 			if len(s.act.numbers) == 0 {
 				s.deactivateIfIdle()
 			}

@@ -126,6 +126,7 @@ func (b Backend) serveCalls(ctx context.Context, sum store.Summary, caller *wire
 			return
 		}
 		s.calls = append(s.calls, l)
+		s.keepActive()
 		if s.act == nil {
 			s.enqueueOp(activateOp(sum))
 		}

@@ -11,62 +11,88 @@ import (
 const batchRequestsMax = 32
 
 // batch holds requests that run in order, each on top of the writes of the
-// earlier requests, and are proposed together. They all come from one client
-// instance. So if the log refuses a request, it also refuses all that may have
-// seen its writes: their previous seq is not in the row.
+// earlier requests, and are proposed together. If the log refuses a request, it
+// must also refuse all that may have seen its writes. For the requests of the first
+// client, the log finds that their previous seq is not in the row. All later requests
+// set Write.Follows.
 type batch struct {
 	s    *session
 	act  *activation
-	att  *attachment
 	reqs []*request
 	cmds []*wire.Command
-	// alarm is set if the batch runs an alarm. It then has a single request and no
-	// attachment.
-	alarm *wire.Alarm
-	// calls is set if the batch runs calls of nodes: calls[i] is the list of reqs[i].
-	calls []*callList
-	// outcome, if set, is the alarm's final outcome: the handler does not run.
-	outcome *wire.Reply
+	// At most one of the following is set. Otherwise the requests are from clients.
+	calls  []*callList // calls[i] is the list of reqs[i]
+	source batchSource
 }
 
-// takeClientBatch returns a batch of a client whose next write in sequence has
+// batchSource runs a batch that has no caller: an alarm, messages, or a hook.
+type batchSource interface {
+	// runHandlers builds the batch's commands, without the session's mutex. It builds fewer
+	// commands than there are requests if this node stops serving the session.
+	runHandlers(b *batch)
+	// handleResults handles the log's results, or its error. The session's mutex is held.
+	handleResults(b *batch, res []*wire.Result, err error)
+}
+
+// takeNextBatch returns the next batch to run. Join and leave hooks come first, so that a member's
+// join precedes its calls. All other kinds of work take turns. s.mu is held.
+func (s *session) takeNextBatch() *batch {
+	if b := s.takePresenceBatch(); b != nil {
+		return b
+	}
+	next := [...]func() *batch{s.takeClientBatch, s.takeAlarmOrSetTimer, s.takeMessageBatch, s.takeNodeCallBatch}
+	for range next {
+		s.turn = (s.turn + 1) % len(next)
+		if b := next[s.turn](); b != nil {
+			return b
+		}
+	}
+	return nil
+}
+
+// takeClientBatch returns a batch of the clients whose next write in sequence has
 // arrived, or nil. s.mu is held.
 func (s *session) takeClientBatch() *batch {
 	if s.act == nil {
 		return nil
 	}
+	var reqs []*request
 	// Range over the attached members, because s.queues may also hold thousands of
-	// listeners.
+	// listeners. The map's random order lets all members take turns.
 	for client := range s.act.numbers {
-		q, win := s.queues[client], s.act.windows[client]
-		if q == nil || win == nil {
-			continue
-		}
-		b := &batch{s: s, act: s.act, att: q.att}
-		for prev := win.last; len(b.reqs) < batchRequestsMax; {
-			r := q.waiting[prev]
-			if r == nil {
-				break
-			}
-			room := s.hasReplyRoom(q, b, r)
-			if !room && len(b.reqs) > 0 {
-				break // r stays queued: this batch may free space in the reply cache
-			}
-			delete(q.waiting, prev)
-			if !room {
-				s.refuseCacheFull(q, r)
-				break
-			}
-			r.running = true
-			r.pushAck = max(r.pushAck, q.received)
-			b.reqs = append(b.reqs, r)
-			prev = r.seq
-		}
-		if len(b.reqs) > 0 {
-			return b
+		if q, win := s.queues[client], s.act.windows[client]; q != nil && win != nil {
+			reqs = s.takeRequests(reqs, q, win.last)
 		}
 	}
-	return nil
+	if len(reqs) == 0 {
+		return nil
+	}
+	return &batch{s: s, act: s.act, reqs: reqs}
+}
+
+// takeRequests moves a client's requests that follow seq prev from its queue to reqs, while the batch
+// has room. s.mu is held.
+func (s *session) takeRequests(reqs []*request, q *queue, prev uint64) []*request {
+	for others := len(reqs); len(reqs) < batchRequestsMax; {
+		r := q.waiting[prev]
+		if r == nil || r.cancel && others > 0 { // a Cancel cannot set Follows
+			break
+		}
+		room := s.hasReplyRoom(q, reqs[others:], r)
+		if !room && len(reqs) > others {
+			break // r stays queued: this batch may free space in the reply cache
+		}
+		delete(q.waiting, prev)
+		if !room {
+			s.refuseCacheFull(q, r)
+			break
+		}
+		r.running, r.att = true, q.att
+		r.pushAck = max(r.pushAck, q.received)
+		reqs = append(reqs, r)
+		prev = r.seq
+	}
+	return reqs
 }
 
 // runHandlers runs the handlers in order, each on top of the buffered writes of the
@@ -74,15 +100,14 @@ func (s *session) takeClientBatch() *batch {
 // serving the session: the client resends the rest to the next owner.
 func (b *batch) runHandlers() {
 	switch {
-	case b.alarm != nil:
-		b.runAlarm()
+	case b.source != nil:
+		b.source.runHandlers(b)
 		return
 	case b.calls != nil:
 		b.runNodeCalls()
 		return
 	}
 	over := newOverlay(b.act, len(b.reqs))
-	identity := b.act.clientIdentity(b.att.name)
 	for _, r := range b.reqs {
 		if r.cancel {
 			b.cmds = append(b.cmds, &wire.Command{Kind: &wire.Command_Cancel{Cancel: &wire.Cancel{
@@ -91,11 +116,12 @@ func (b *batch) runHandlers() {
 			}}})
 			continue
 		}
-		w := b.invokeHandler(r, over, string(r.client), identity)
+		w := b.invokeHandler(r, over, string(r.client), b.act.clientIdentity(r.att.name))
 		if w == nil {
 			return
 		}
 		w.Client, w.Seq, w.Prev, w.Ack, w.PushAck = r.client, r.seq, r.prev, r.ack, r.pushAck
+		w.Follows = r.att != b.reqs[0].att
 		b.addWrite(w)
 	}
 }
@@ -130,8 +156,8 @@ func (w *Worker) propose(cmds []*wire.Command, done func([]*wire.Result, error))
 // handleResults handles the log's results for the batch. s.mu is held.
 func (b *batch) handleResults(s *session, res []*wire.Result, err error) {
 	switch {
-	case b.alarm != nil:
-		b.handleAlarmResult(res, err)
+	case b.source != nil:
+		b.source.handleResults(b, res, err)
 		return
 	case b.calls != nil:
 		b.handleNodeCallResults(res, err)
@@ -145,8 +171,8 @@ func (b *batch) handleResults(s *session, res []*wire.Result, err error) {
 		b.failUnproposed(err)
 		return
 	}
-	q := s.queues[b.att.name]
 	for i, r := range b.reqs {
+		q := s.queues[r.att.name]
 		if q != nil {
 			delete(q.bySeq, r.seq)
 		}
@@ -158,9 +184,18 @@ func (b *batch) handleResults(s *session, res []*wire.Result, err error) {
 		return
 	}
 	s.sendAllPushes()
-	if q != nil {
+	for q := range b.queues {
 		s.requestAckOfLargeReplies(q)
 		s.startReadyQueries(q)
+	}
+}
+
+// queues yields the queue of each client of the batch that is still connected. s.mu is held.
+func (b *batch) queues(yield func(*queue) bool) {
+	for i, r := range b.reqs {
+		if q := b.s.queues[r.att.name]; q != nil && (i == 0 || r.att != b.reqs[i-1].att) && !yield(q) {
+			return
+		}
 	}
 }
 
@@ -246,14 +281,14 @@ func (b *batch) failUnproposed(err error) {
 		s.deactivate(code, "the node is shutting down: try another node")
 		return
 	}
-	q := s.queues[b.att.name]
 	for _, r := range b.reqs {
+		q := s.queues[r.att.name]
 		if q != nil {
 			delete(q.bySeq, r.seq)
 		}
 		s.sendResponse(q, r, &wire.Response{Code: code, Message: errorMessage(err)})
 	}
-	if q != nil && !s.stale {
+	for q := range b.queues {
 		s.startReadyQueries(q)
 	}
 }
@@ -274,6 +309,12 @@ func refusalMessage(code wire.Code) string {
 		return "too many replies are not acknowledged: read them, then retry"
 	case wire.Code_OUTBOX_FULL:
 		return "too many pushes are not received: let the client catch up, then retry"
+	case wire.Code_INBOX_FULL:
+		return "too many messages wait for a receiver, or too many have returned: call again later"
+	case wire.Code_TASK_SUPERSEDED:
+		return "the task was cancelled, or a later attempt has begun"
+	case wire.Code_TOO_MANY:
+		return fmt.Sprintf("a session has at most %d alarms and tasks", wire.AlarmsMax)
 	case wire.Code_QUOTA_EXCEEDED:
 		return "this user, or this address, has as many sessions or bytes as it may: close sessions or delete keys first"
 	case wire.Code_BAD_SECRET:

@@ -8,7 +8,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Calls of clients, calls of nodes and alarms share one path: invokeHandler runs the handler and
+// Calls of clients and nodes, alarms, messages and hooks share one path: invokeHandler runs the handler and
 // builds the Write, and applyResult applies the log's result to the activation.
 
 // errorBytesMax bounds the text of a handler's error, which is committed and cached like a reply.
@@ -21,9 +21,13 @@ func (b *batch) invokeHandler(r *request, over *overlay, client, identity string
 	tx := &Tx{w: b.s.w, over: over, caller: &r.caller, fence: Fence{
 		Session: b.s.id, Epoch: b.act.epoch, Client: client, Seq: r.seq, Identity: identity,
 	}}
-	reply := b.outcome
+	reply := r.outcome
+	if reply == nil && over.isClosing() {
+		reply = &wire.Reply{Seq: r.seq, Code: wire.Code_SESSION_CLOSED, Message: "an earlier call has closed the session"}
+	}
 	if reply == nil {
 		reply = b.recordOrRefuseRerun(tx, r)
+		r.permanent = reply != nil
 	}
 	if reply == nil {
 		reply = tx.runHandler(r)
@@ -33,6 +37,7 @@ func (b *batch) invokeHandler(r *request, over *overlay, client, identity string
 	}
 	return &wire.Write{
 		Session: b.s.id, Epoch: b.act.epoch, Owner: b.act.owner, Changes: tx.changes(), Pushes: tx.pushes, Alarms: tx.alarms, Reply: reply,
+		Sends: tx.sends, Report: tx.report,
 	}
 }
 
@@ -57,6 +62,7 @@ func (tx *Tx) runHandler(r *request) *wire.Reply {
 	if err != nil {
 		tx.discardWrites()
 		reply.Code, reply.Message = classifyError(err)
+		r.permanent = errors.As(err, new(PermanentError))
 		return reply
 	}
 	tx.keepWrites()
@@ -74,8 +80,10 @@ func (tx *Tx) runUnlessAbandoned(r *request) ([]byte, error) {
 	if tx.w.ctx.Err() != nil {
 		return nil, errNotServed
 	}
+	limit := tx.w.startTimeLimit(tx.fence.Session, r)
 	// Pass a copy of the payload: the handler may modify it, and may run again.
 	payload, err := tx.w.app.invokeHandler(tx, r, bytes.Clone(r.payload))
+	limit.stop()
 	tx.markEnded()
 	why := r.caller.markHandlerReturned(clock.Now())
 	switch {
@@ -85,6 +93,26 @@ func (tx *Tx) runUnlessAbandoned(r *request) ([]byte, error) {
 		return nil, errNotServed
 	}
 	return payload, err
+}
+
+// PermanentError wraps an error of an alarm or a task that must not be retried.
+type PermanentError struct{ Err error }
+
+func (e PermanentError) Error() string { return e.Err.Error() }
+func (e PermanentError) Unwrap() error { return e.Err }
+
+// ErrorReply returns the reply that records a handler's error.
+func ErrorReply(err error) *wire.Reply {
+	code, text := classifyError(err)
+	return &wire.Reply{Code: code, Message: text}
+}
+
+// replyError is the inverse of ErrorReply. It returns nil for a reply without an error.
+func replyError(r *wire.Reply) error {
+	if r.GetCode() == wire.Code_OK {
+		return nil
+	}
+	return &wire.Error{Code: r.GetCode(), Message: r.GetMessage()}
 }
 
 // classifyError returns the code and text of a handler's error. An untyped error is HANDLER_ERROR.

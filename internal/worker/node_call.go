@@ -27,7 +27,7 @@ type callList struct {
 
 	resp       wire.CallResp // has the replies to the first calls
 	replyBytes int
-	running bool // the batch that is executing or in flight has calls of the list
+	running    bool // the batch that is executing or in flight has calls of the list
 	ended      bool
 	done       chan struct{} // closed when ended is set
 }

@@ -66,7 +66,7 @@ func (q nodeQuery) loadInactiveRow(ctx context.Context) (*activation, error) {
 // bind binds the query to the current version of an activation's state.
 func (q nodeQuery) bind(act *activation) *read {
 	return &read{act: act, req: q.req, view: View{
-		state: act.stateSnapshot(), w: q.w, caller: &q.req.caller,
+		state: act.stateSnapshot(), alarms: act.alarms, members: act.attachedMembers(), w: q.w, caller: &q.req.caller,
 		fence: Fence{Session: q.sum.ID, Epoch: act.epoch, Client: q.client, Seq: q.req.seq, Identity: act.opener},
 	}}
 }

@@ -70,7 +70,7 @@ func (s *session) isBehindWrite(q *queue, r *request) bool {
 func (s *session) newRead(att *attachment, r *request) *read {
 	rd := &read{s: s, act: s.act, att: att, req: r}
 	rd.view = View{
-		state: s.act.stateSnapshot(), w: s.w, caller: &r.caller,
+		state: s.act.stateSnapshot(), alarms: s.act.alarms, members: s.act.attachedMembers(), w: s.w, caller: &r.caller,
 		fence: Fence{Session: s.id, Epoch: s.act.epoch, Client: att.name[:len(att.client)], Seq: r.seq, Identity: att.grant.GetIdentity()},
 	}
 	rd.resp.Seq, rd.resp.Attempt, rd.resp.Epoch = r.seq, r.attempt, s.act.epoch
@@ -145,7 +145,15 @@ func (rd *read) runHandler() ([]byte, error) {
 			return nil, err
 		}
 	}
-	return w.app.runQuery(&rd.view, r)
+	if w.app.Method(r.method).Quick {
+		return w.app.runQuery(&rd.view, r)
+	}
+	limit := w.startTimeLimit(rd.view.fence.Session, r)
+	payload, err := w.app.runQuery(&rd.view, r)
+	if limit.stop(); r.caller.err(0) == errTimeLimit {
+		return nil, errTimeLimit
+	}
+	return payload, err
 }
 
 // respondUnderLease answers the query if enough of the lease is left; ran is the

@@ -37,6 +37,9 @@ type session struct {
 	turn           int  // the kind of batch that ran last; see takeNextBatch
 	alarmTimer     alarmTimer
 	calls          []*callList // calls of nodes, in order of arrival
+	inbox          inbox
+	// activeUntil is when a session without clients may be deactivated, by the worker's clock.
+	activeUntil time.Duration
 }
 
 // held is a response that must not be sent while the activation is stale.
@@ -133,6 +136,19 @@ type request struct {
 	method   string
 	payload  []byte
 	caller   caller
+	event    *event // nil for a call
+	// outcome, if set, is the request's final result: its handler does not run.
+	outcome *wire.Reply
+	// permanent is set if the handler failed in a way that a retry would not change.
+	permanent bool
+	att       *attachment // of a client's request, once it is in a batch
+}
+
+// event holds the fields of a Call that only messages, tasks and hooks have.
+type event struct {
+	peer   string
+	member Member
+	err    error
 }
 
 func newAttachment(link Link, client []byte, sent uint64) *attachment {
@@ -185,6 +201,9 @@ func (s *session) runActor() {
 			s.refreshStaleActivation()
 			s.mu.Unlock()
 			return
+		}
+		if len(s.ops) == 0 && s.act != nil && s.act.closing {
+			s.ops = append(s.ops, closeAfterHandlerOp())
 		}
 		if len(s.ops) > 0 {
 			o := s.ops[0]
@@ -251,6 +270,9 @@ func (s *session) isIdle() bool {
 	}
 	if s.act == nil {
 		return true
+	}
+	if s.inbox.pending || s.act.presence.changed {
+		return false
 	}
 	for client := range s.act.numbers {
 		if q := s.queues[client]; q != nil && len(q.waiting) > 0 {
@@ -351,6 +373,7 @@ func (s *session) rebuildActivation(res *wire.Result) {
 	act := newActivation(res.GetRow(), res.GetPosition())
 	if s.act != nil && s.act.epoch == act.epoch {
 		first, since, act.lostRun = s.act.first, s.act.streamsSince, s.act.lostRun
+		act.presence.missing = s.act.presence.missing
 	} else {
 		s.dismissListeners()
 		s.recordServedInterval()
@@ -406,6 +429,7 @@ func (s *session) deactivate(code wire.Code, message string) {
 	s.recordServedInterval()
 	s.act, s.stale, s.held = nil, false, nil
 	s.alarmTimer.stop()
+	s.inbox.pending = false
 	s.refuseNodeCalls()
 	if s.running != nil {
 		for _, r := range s.running.reqs {

@@ -35,6 +35,9 @@ type overlay struct {
 	own   map[string]buffered // writes of the running request
 	bytes int                 // size of the state, including the writes in kept and own
 	next  int                 // size of the state without the writes in own
+	act   *activation
+	// alarms holds the alarm changes of the batch's finished requests.
+	alarms []*wire.AlarmChange
 }
 
 type buffered struct {
@@ -44,7 +47,7 @@ type buffered struct {
 
 // newOverlay returns an overlay for a batch with the given number of requests.
 func newOverlay(a *activation, requests int) *overlay {
-	o := &overlay{base: a.state, own: map[string]buffered{}, bytes: a.bytes, next: a.bytes}
+	o := &overlay{act: a, base: a.state, own: map[string]buffered{}, bytes: a.bytes, next: a.bytes}
 	if requests > 1 {
 		o.kept = map[string]buffered{}
 	}
@@ -133,6 +136,9 @@ type Tx struct {
 	pushed int            // bytes of pushes
 	delta  []*wire.Change // the request's writes, sorted by key; set by keepWrites
 	alarms []*wire.AlarmChange
+	sends  []*wire.Message
+	sent   int // bytes of sends
+	report *wire.AttemptRef
 }
 
 var errEnded = wire.Errorf(wire.Code_BAD_REQUEST, "the handler has returned: it must not keep its transaction")
@@ -328,22 +334,25 @@ func (tx *Tx) keepWrites() {
 	}
 	clear(tx.over.own)
 	tx.over.next = tx.over.bytes
+	tx.over.alarms = append(tx.over.alarms, tx.alarms...)
 }
 
 // discardWrites drops the writes of a failed handler.
 func (tx *Tx) discardWrites() {
 	clear(tx.over.own)
 	tx.over.bytes = tx.over.next
-	tx.pushes, tx.delta, tx.alarms = nil, nil, nil
+	tx.pushes, tx.delta, tx.alarms, tx.sends = nil, nil, nil, nil
 }
 
 func (tx *Tx) changes() []*wire.Change { return tx.delta }
 
 // View is a query's view of its session: one immutable version of the state.
 type View struct {
-	state *btree.Map[string, []byte]
-	tx    *Tx // set instead of state if the client sent the query as a call
-	fence Fence
+	state   *btree.Map[string, []byte]
+	tx      *Tx // set instead of state if the client sent the query as a call
+	fence   Fence
+	alarms  []*wire.Alarm
+	members []Member
 	// For Context.
 	w      *Worker
 	caller *caller

@@ -90,6 +90,10 @@ type Config struct {
 	// StallAfter is how long proposals may wait without any progress before
 	// clients get UNAVAILABLE and try another node.
 	StallAfter time.Duration
+	// HandlerTimeout bounds each run of a handler, except those of byte streams; 0: no limit.
+	HandlerTimeout time.Duration
+	// Tasks, if set, runs the application's tasks.
+	Tasks TaskRunner
 	// Lease returns how long the worker's lease for incarnation still lasts. While ok,
 	// reads of the incarnation's activations need no confirmation by the log. It reads
 	// the clock when it is called: call it after the request arrived, for each request,
@@ -163,7 +167,8 @@ type Worker struct {
 	served   servedRing
 	live     holdings
 	streams  streams
-	alarms   alarms
+	wakeups  wakeups
+	counters counters
 	changed  *broadcast // wakes goroutines that wait for the local state machine
 	closed   atomic.Bool
 }
@@ -194,13 +199,11 @@ func New(cfg Config) *Worker {
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	w.numbers.Store(attachmentFirst)
 	w.source.w, w.standbys.w, w.relays.w, w.lookups.w = w, w, w, w
-	w.successors.w, w.access.w, w.markers.w, w.live.w = w, w, w, w
+	w.successors.w, w.access.w, w.markers.w, w.live.w, w.wakeups.w = w, w, w, w, w
 	w.target = Target{w: w, incoming: make(map[uint64]*incoming)}
 	w.streams = streams{w: w, of: make(map[string]*sessionStreams)}
 	w.spawn(w.watchProgress)
-	if cfg.App.Hooks().Alarm {
-		w.spawn(w.watchAlarms)
-	}
+	w.spawn(w.wakeups.poll)
 	return w
 }
 
@@ -284,6 +287,9 @@ func (w *Worker) Observe(events []store.Event) {
 		case store.EventSession:
 			w.deactivateIfEpochOver(e.Session)
 			w.standbys.followSessionFailover(e.Session)
+			w.wakeups.wakeForMessages(e.Session)
+		case store.EventMessage:
+			w.wakeups.wakeForMessages(e.Session)
 		case store.EventMigration:
 			w.target.rejectIfMigrationEnded(e.Migration)
 		case store.EventWorker:

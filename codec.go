@@ -1,0 +1,60 @@
+package baton
+
+import (
+	"encoding/json"
+	"fmt"
+	"reflect"
+
+	"google.golang.org/protobuf/proto"
+)
+
+// Codec encodes the values of typed methods, topics, keys and tasks. It must be safe for
+// concurrent use.
+type Codec interface {
+	Marshal(v any) ([]byte, error)
+	// Unmarshal decodes data into the value that v points to.
+	Unmarshal(data []byte, v any) error
+}
+
+var (
+	// JSON is the default Codec. It uses encoding/json, and also accepts no bytes at all for the
+	// type struct{}, so that a method without a request needs no payload.
+	JSON Codec = jsonCodec{}
+	// Protobuf is the Codec for pointers to generated Protocol Buffers messages.
+	Protobuf Codec = protobufCodec{}
+)
+
+type jsonCodec struct{}
+
+func (jsonCodec) Marshal(v any) ([]byte, error) { return json.Marshal(v) }
+
+func (jsonCodec) Unmarshal(data []byte, v any) error {
+	if _, empty := v.(*struct{}); empty && len(data) == 0 {
+		return nil
+	}
+	return json.Unmarshal(data, v)
+}
+
+type protobufCodec struct{}
+
+func (protobufCodec) Marshal(v any) ([]byte, error) {
+	m, ok := v.(proto.Message)
+	if !ok {
+		return nil, fmt.Errorf("%T is not a protobuf message", v)
+	}
+	return proto.Marshal(m)
+}
+
+func (protobufCodec) Unmarshal(data []byte, v any) error {
+	if m, ok := v.(proto.Message); ok {
+		return proto.Unmarshal(data, m)
+	}
+	target := reflect.ValueOf(v).Elem() // a pointer to a message, usually nil
+	m, ok := target.Interface().(proto.Message)
+	if !ok {
+		return fmt.Errorf("%v is not a protobuf message", target.Type())
+	}
+	m = m.ProtoReflect().New().Interface()
+	target.Set(reflect.ValueOf(m))
+	return proto.Unmarshal(data, m)
+}

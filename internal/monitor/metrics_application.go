@@ -1,0 +1,38 @@
+package monitor
+
+import (
+	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/store"
+)
+
+var (
+	metricAlarmRuns      = newMetricDesc("alarm_runs_total", "Runs of alarms and of the result handlers of tasks on this node: ok, retried or failed.", "outcome")
+	metricMessages       = newMetricDesc("messages_total", "Messages between sessions that this node handled: delivered, returned by their handler's failure, or dropped after their return.", "outcome")
+	metricInboxes        = newMetricDesc("messages_waiting", "Messages between sessions that wait for delivery in the cluster, as this node has applied it.")
+	metricAttempts       = newMetricDesc("task_attempts_total", "Attempts of tasks: ok, retried, failed or superseded on this node, or found lost by it.", "outcome")
+	metricTasks          = newMetricDesc("tasks_running", "Attempts of tasks that run on this node now.")
+	metricTasksPostponed = newMetricDesc("tasks_postponed_total", "Starts of attempts that had to wait, because this node ran as many as it may.")
+	metricHookFailures   = newMetricDesc("hook_failures_total", "Failed runs of the hooks for join, leave, expiry and failed alarms.")
+	metricTimeouts       = newMetricDesc("handler_timeouts_total", "Handlers that exceeded the time limit.")
+)
+
+// collectApplication reports the work that has no caller: alarms, messages, tasks and hooks.
+func (src *Sources) collectApplication(to sink) {
+	count, tasks := src.Worker.Count, src.Tasks()
+	to.counter(metricAlarmRuns, count(worker.AlarmOK), "ok")
+	to.counter(metricAlarmRuns, count(worker.AlarmRetried), "retried")
+	to.counter(metricAlarmRuns, count(worker.AlarmFailed), "failed")
+	to.counter(metricMessages, count(worker.MessageDelivered), "delivered")
+	to.counter(metricMessages, count(worker.MessageReturned), "returned")
+	to.counter(metricMessages, count(worker.MessageDropped), "dropped")
+	src.View(func(s *store.Store) { to.gauge(metricInboxes, float64(s.WaitingMessages())) })
+	to.counter(metricAttempts, tasks.OK, "ok")
+	to.counter(metricAttempts, tasks.Retried, "retried")
+	to.counter(metricAttempts, tasks.Failed, "failed")
+	to.counter(metricAttempts, tasks.Superseded, "superseded")
+	to.counter(metricAttempts, count(worker.TaskLost), "lost")
+	to.gauge(metricTasks, float64(tasks.Running))
+	to.counter(metricTasksPostponed, tasks.Postponed)
+	to.counter(metricHookFailures, count(worker.HookFailed))
+	to.counter(metricTimeouts, count(worker.HandlerTimedOut))
+}

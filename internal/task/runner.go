@@ -1,0 +1,199 @@
+// Package task runs the attempts of tasks: slow work of an application, beside its sessions. An
+// attempt reports its output, checkpoints and result to the session's current owner, so it continues
+// when the session moves. Package worker decides when an attempt begins.
+package task
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"runtime/debug"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/store"
+)
+
+const (
+	// RunningMax bounds the attempts on one node. Further tasks wait.
+	RunningMax = 10_000
+	// watchEvery is how often an attempt checks in the local state machine that it is still current.
+	watchEvery = 100 * time.Millisecond
+)
+
+// Definition is a task of the application.
+type Definition struct {
+	worker.TaskPolicy
+	// Run returns the encoded result.
+	Run func(*Attempt) ([]byte, error)
+}
+
+// Config holds the dependencies of a Runner. All fields are required.
+type Config struct {
+	Tasks map[string]*Definition
+	// Call runs a method on a session once, with retries, at its current owner.
+	Call      func(ctx context.Context, session, method string, payload []byte) ([]byte, error)
+	View      func(func(*store.Store))
+	ClusterID func() []byte
+	Clock     env.Clock
+	Log       *slog.Logger
+}
+
+// Stats counts a node's attempts by their outcome.
+type Stats struct {
+	Running                         int
+	OK, Retried, Failed, Superseded uint64
+	// Postponed counts the starts that had to wait because RunningMax attempts were running.
+	Postponed uint64
+}
+
+// Runner implements worker.TaskRunner.
+type Runner struct {
+	cfg    Config
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+
+	ok, retried, failed, superseded, postponed atomic.Uint64
+
+	mu      sync.Mutex
+	running int
+	idle    chan struct{} // closed while running is 0
+}
+
+// NewRunner returns a Runner without attempts.
+func NewRunner(cfg Config) *Runner {
+	r := &Runner{cfg: cfg, idle: make(chan struct{})}
+	r.ctx, r.cancel = context.WithCancelCause(context.Background())
+	close(r.idle)
+	return r
+}
+
+// Policy implements worker.TaskRunner.
+func (r *Runner) Policy(name string) *worker.TaskPolicy {
+	if d := r.cfg.Tasks[name]; d != nil {
+		return &d.TaskPolicy
+	}
+	return nil
+}
+
+// HasTasks implements worker.TaskRunner.
+func (r *Runner) HasTasks() bool { return len(r.cfg.Tasks) > 0 }
+
+// HasRoom implements worker.TaskRunner.
+func (r *Runner) HasRoom() bool {
+	if r.Stats().Running < RunningMax {
+		return true
+	}
+	r.postponed.Add(1)
+	return false
+}
+
+// Start implements worker.TaskRunner.
+func (r *Runner) Start(info worker.TaskAttempt) {
+	r.addRunning(1)
+	go func() {
+		defer r.addRunning(-1)
+		r.runAttempt(info, r.cfg.Tasks[info.Name])
+	}()
+}
+
+func (r *Runner) addRunning(n int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.running == 0 {
+		r.idle = make(chan struct{})
+	}
+	if r.running += n; r.running == 0 {
+		close(r.idle)
+	}
+}
+
+// Idle returns a channel that is closed when no attempt is running.
+func (r *Runner) Idle() <-chan struct{} {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.idle
+}
+
+// Stats returns the counts since the Runner was made.
+func (r *Runner) Stats() Stats {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return Stats{r.running, r.ok.Load(), r.retried.Load(), r.failed.Load(), r.superseded.Load(), r.postponed.Load()}
+}
+
+// Close cancels all attempts, and does not wait for them. They report nothing more: their tasks
+// continue on another node when this node's incarnation has ended.
+func (r *Runner) Close() {
+	r.cancel(wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is stopping; the task continues on another node"))
+}
+
+var (
+	errSuperseded = wire.Errorf(wire.Code_TASK_SUPERSEDED, "the task was cancelled, or a later attempt has begun")
+	errTimedOut   = wire.Errorf(wire.Code_TASK_LOST, "the attempt has timed out")
+)
+
+// runAttempt runs the task's function and reports its result.
+func (r *Runner) runAttempt(info worker.TaskAttempt, def *Definition) {
+	ctx, cancel := context.WithCancelCause(r.ctx)
+	defer cancel(context.Canceled)
+	timed, stop := context.WithTimeoutCause(ctx, def.Timeout, errTimedOut)
+	defer stop()
+	a := &Attempt{Context: timed, TaskAttempt: info, reporter: newReporter(ctx, cancel, &r.cfg, info)}
+	watch, stopWatch := context.WithCancel(ctx)
+	go r.watchAttempt(watch, cancel, info)
+	go a.reporter.sendOutputs()
+
+	result, err := r.callFunction(a, def)
+	if err != nil && context.Cause(timed) == error(errTimedOut) {
+		err = errTimedOut
+	}
+	stop()
+	stopWatch() // the result ends the attempt in the log, which must not cancel its report
+	var retryAfter time.Duration
+	if err != nil && info.Number < def.Attempts && !errors.As(err, new(worker.PermanentError)) {
+		retryAfter = max(worker.Backoff(def.Backoff, info.Number, info.Session), time.Microsecond)
+	}
+	reportErr := a.reporter.sendResult(result, err, retryAfter)
+	log := r.cfg.Log.With("session", info.Session, "task", info.Name, "key", info.Key, "attempt", info.Number)
+	switch {
+	case reportErr != nil:
+		r.superseded.Add(1)
+		log.Info("an attempt of a task has ended without a result", "why", reportErr)
+	case retryAfter != 0:
+		r.retried.Add(1)
+		log.Warn("a task failed and will be retried", "err", err, "after", retryAfter)
+	case err != nil:
+		r.failed.Add(1)
+		log.Warn("a task failed and will not be retried", "err", err)
+	default:
+		r.ok.Add(1)
+	}
+}
+
+// callFunction calls the task's function, and turns a panic into an error.
+func (r *Runner) callFunction(a *Attempt, def *Definition) (_ []byte, err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			r.cfg.Log.Error("a task panicked", "session", a.Session, "task", a.Name, "panic", p, "stack", string(debug.Stack()))
+			err = wire.Errorf(wire.Code_HANDLER_PANIC, "the task %q panicked: %s", a.Name, fmt.Sprint(p))
+		}
+	}()
+	return def.Run(a)
+}
+
+// watchAttempt cancels an attempt that the log has replaced or removed, even if it reports nothing.
+func (r *Runner) watchAttempt(ctx context.Context, cancel context.CancelCauseFunc, info worker.TaskAttempt) {
+	for env.Sleep(ctx, r.cfg.Clock, watchEvery) == nil {
+		r.cfg.View(func(st *store.Store) {
+			if st.Index() >= info.Index && (!st.IsCurrentAttempt(info.Session, info.Ref) || !st.IsValidOwner(info.Runner)) {
+				cancel(errSuperseded)
+			}
+		})
+	}
+}

@@ -1,0 +1,182 @@
+package worker
+
+import (
+	"cmp"
+	"encoding/binary"
+	"slices"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+const (
+	// AlarmAttempts is how often a failing alarm runs before it is reported to the failure hook.
+	AlarmAttempts = 6
+	// alarmBackoff is the delay after an alarm's first failure.
+	alarmBackoff = time.Second
+	// failureBytesMax bounds the stored text of a failure, so that it fits store.AlarmStateFreeBytes.
+	failureBytesMax = 256
+)
+
+// alarmRun is one run of an alarm, or one step of a task. It implements batchSource.
+type alarmRun struct {
+	alarm *wire.Alarm
+	state *wire.AlarmState
+	// committed, if set, is called when the run's Write has taken effect.
+	committed func(res *wire.Result)
+}
+
+func (run *alarmRun) runHandlers(b *batch) {
+	var w *wire.Write
+	if _, _, isTask := parseTaskAlarm(run.alarm.GetName()); isTask && run.state.GetResult() == nil {
+		w = run.advanceTask(b)
+	} else {
+		w = run.runHandler(b)
+	}
+	if w != nil {
+		w.Reply, w.Ran = nil, &wire.Alarm{Name: run.alarm.GetName(), Set: run.alarm.GetSet()}
+		b.addWrite(w)
+	}
+}
+
+// runHandler runs the alarm's handler, the task's result handler, or the failure hook of either.
+func (run *alarmRun) runHandler(b *batch) *wire.Write {
+	r, name := b.reqs[0], run.alarm.GetName()
+	switch task, key, isTask := parseTaskAlarm(name); {
+	case run.state.GetFailure() != nil:
+		r.origin, r.event = FromAlarmFailure, &event{err: replyError(run.state.GetFailure())}
+		if !b.s.w.app.Hooks().AlarmFailure { // another build has recorded the failure
+			r.outcome = &wire.Reply{}
+		}
+	case isTask:
+		result := run.state.GetResult()
+		r.origin, r.method, r.payload, r.event = FromTaskResult, task, result.GetPayload(), &event{peer: key, err: replyError(result)}
+	}
+	over := newOverlay(b.act, 1)
+	over.alarms = []*wire.AlarmChange{{Name: name, Cancel: true}} // a result handler may start its task again
+	w := b.invokeHandler(r, over, "alarm "+name, b.act.opener)
+	if w == nil {
+		return nil
+	}
+	// The next run comes first, so that the handler can cancel or replace it.
+	if next := run.scheduleNext(b.s, r, w.GetReply()); next != nil {
+		w.Alarms = slices.Insert(w.Alarms, 0, next)
+	}
+	return w
+}
+
+// scheduleNext returns the change that sets the alarm again: for a retry, for the failure hook, or
+// for its next period. It returns nil if the alarm is finished.
+func (run *alarmRun) scheduleNext(s *session, r *request, reply *wire.Reply) *wire.AlarmChange {
+	w, state := s.w, run.state
+	next := &wire.AlarmChange{Name: run.alarm.GetName(), KeepPayload: true}
+	log := func(outcome Outcome, text string) {
+		w.cfg.Logger.Log(w.ctx, outcome.logLevel(), text, "session", s.id, "alarm", next.GetName(), "attempt", state.GetFailures(), "code", reply.GetCode().Label(), "err", reply.GetMessage())
+		run.committed = func(*wire.Result) { w.counters.add(outcome) }
+	}
+	state.ScheduledUs = cmp.Or(state.GetScheduledUs(), run.alarm.GetDueUs())
+	switch {
+	case r.origin == FromAlarmFailure && reply.GetCode() != wire.Code_OK:
+		log(HookFailed, "the failure hook of an alarm failed")
+	case r.origin == FromAlarmFailure:
+	case reply.GetCode() == wire.Code_OK:
+		run.committed = func(*wire.Result) { w.counters.add(AlarmOK) }
+	case state.GetFailures()+1 < AlarmAttempts && !r.permanent:
+		state.Failures++
+		log(AlarmRetried, "an alarm failed and will be retried")
+		next.AfterUs, next.State = microseconds(Backoff(alarmBackoff, state.GetFailures(), s.id)), encodeAlarmState(state)
+		if every := state.GetEveryUs(); every != 0 {
+			next.AfterUs = min(next.AfterUs, every)
+		}
+		return next
+	default:
+		state.Failures++
+		log(AlarmFailed, "an alarm failed and will not be retried")
+		if w.app.Hooks().AlarmFailure {
+			state.Result, state.Failure = nil, &wire.Reply{Code: reply.GetCode(), Message: wire.Clip(reply.GetMessage(), failureBytesMax)}
+			if _, _, isTask := parseTaskAlarm(next.GetName()); isTask {
+				state.Result = &wire.Reply{} // the task stays finished
+			}
+			next.State = encodeAlarmState(state)
+			return next
+		}
+	}
+	every := state.GetEveryUs()
+	if every == 0 {
+		return nil
+	}
+	// Keep the phase, and skip the periods that have passed.
+	late := w.cfg.LogTime() - min(w.cfg.LogTime(), state.GetScheduledUs())
+	next.DueUs, next.State = state.GetScheduledUs()+(late/every+1)*every, encodeAlarmState(&wire.AlarmState{EveryUs: every})
+	return next
+}
+
+// backoffMax bounds the delay between the attempts of an alarm or a task.
+const backoffMax = 5 * time.Minute
+
+// Backoff returns the delay after the given number of failures, from 1. It begins at first and
+// doubles up to five minutes. Up to a quarter is subtracted, depending on the session, so that
+// sessions that fail together do not retry together.
+func Backoff(first time.Duration, failures uint32, session string) time.Duration {
+	d := first
+	for i := uint32(1); i < failures && d < backoffMax; i++ {
+		d *= 2
+	}
+	d = min(d, max(first, backoffMax))
+	return d - time.Duration(xxhash.Sum64(binary.BigEndian.AppendUint32([]byte(session), failures))%uint64(d/4+1))
+}
+
+func (run *alarmRun) handleResults(b *batch, res []*wire.Result, err error) {
+	s := b.s
+	if err == nil && res[0].GetCode() == wire.Code_OK && run.committed != nil {
+		run.committed(res[0])
+	}
+	if s.act != b.act {
+		return
+	}
+	if err != nil {
+		if code := wire.CodeOf(err); code == wire.Code_SHUTTING_DOWN {
+			s.deactivate(code, "the node is shutting down: try another node")
+		} else {
+			run.handleRefusal(s, code, errorMessage(err))
+		}
+		return
+	}
+	if !b.applyResult(b.cmds[0], res[0]) {
+		return
+	}
+	switch code := res[0].GetCode(); code {
+	case wire.Code_OK:
+		delete(s.alarmTimer.tried, run.alarm.GetName())
+		if !s.stale {
+			s.sendAllPushes()
+		}
+	case wire.Code_RETRY:
+		// The alarm is not due yet in log time. Run it again when it is due.
+		t := s.alarmTimer.lastAttempt(run.alarm)
+		t.retryAt = s.w.cfg.Clock.Now() + time.Duration(run.alarm.GetDueUs()-res[0].GetTimeUs())*time.Microsecond
+		s.alarmTimer.recordAttempt(run.alarm, t)
+	default:
+		run.handleRefusal(s, code, refusalMessage(code))
+	}
+}
+
+// handleRefusal schedules a retry of the handler if the refusal is temporary.
+// Otherwise the refusal becomes the handler's outcome. s.mu is held.
+func (run *alarmRun) handleRefusal(s *session, code wire.Code, why string) {
+	t := s.alarmTimer.lastAttempt(run.alarm)
+	switch {
+	case code == wire.Code_OVERLOADED:
+		// The log had no room. The retry that was scheduled with this run suffices.
+	case code == wire.Code_BUDGET_EXCEEDED, code == wire.Code_QUOTA_EXCEEDED, t.outcome != nil:
+		if t.pause == 0 {
+			s.w.cfg.Logger.Error("the writes of an alarm handler were refused; it runs again until there is room", "session", s.id, "alarm", run.alarm.GetName(), "why", why)
+		}
+		t.pause = min(max(2*t.pause, alarmRetry), alarmRetryMax)
+		s.alarmTimer.recordAttempt(run.alarm, t)
+	default:
+		s.alarmTimer.recordAttempt(run.alarm, alarmAttempt{outcome: &wire.Reply{Code: code, Message: why}})
+	}
+}

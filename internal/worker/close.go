@@ -1,0 +1,42 @@
+package worker
+
+import (
+	"slices"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// A handler closes its session in two commits, so that its reply and its last pushes reach the
+// clients first. The handler's Write sets closeAlarm. The session's owner, or its next owner, then
+// runs no other handler, and proposes Close.
+
+const closeAlarm = reservedPrefix + "close"
+
+// Close ends the session after this handler's commit.
+func (tx *Tx) Close() error { return tx.changeAlarm(&wire.AlarmChange{Name: closeAlarm}) }
+
+// isClosing reports whether an earlier request of the batch has closed the session.
+func (o *overlay) isClosing() bool {
+	return slices.ContainsFunc(o.alarms, func(c *wire.AlarmChange) bool { return c.GetName() == closeAlarm })
+}
+
+// closeAfterHandlerOp returns the operation that deletes a session that has closeAlarm.
+func closeAfterHandlerOp() op {
+	return op{
+		retry: true,
+		build: func(s *session) []*wire.Command {
+			return []*wire.Command{{Kind: &wire.Command_Close{Close: &wire.CloseSession{Session: s.id, Epoch: s.act.epoch, Owner: s.act.owner}}}}
+		},
+		done: func(s *session, res []*wire.Result, err error) {
+			switch {
+			case s.act == nil:
+			case err != nil:
+				s.deactivate(wire.Code_RETRY, "retry")
+			case res[0].GetCode() == wire.Code_OK:
+				s.deactivate(wire.Code_SESSION_CLOSED, "the application has closed the session")
+			default:
+				s.deactivateAfterRefusal(res[0].GetCode())
+			}
+		},
+	}
+}

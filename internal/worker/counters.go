@@ -1,0 +1,38 @@
+package worker
+
+import (
+	"log/slog"
+	"sync/atomic"
+)
+
+// Outcome is a result of work that has no caller to report it to. The worker counts outcomes for
+// metrics.
+type Outcome uint8
+
+// The outcomes. An alarm includes the result handler of a task.
+const (
+	AlarmOK Outcome = iota
+	AlarmRetried
+	AlarmFailed
+	MessageDelivered
+	MessageReturned // its handler failed
+	MessageDropped  // it had returned, and the sender's hook is missing or failed
+	TaskLost        // an attempt timed out, or its node was lost
+	HookFailed      // a join, leave, expiry or alarm failure hook
+	HandlerTimedOut
+	outcomeCount
+)
+
+func (o Outcome) logLevel() slog.Level {
+	if o == AlarmRetried {
+		return slog.LevelWarn
+	}
+	return slog.LevelError
+}
+
+type counters [outcomeCount]atomic.Uint64
+
+func (c *counters) add(o Outcome) { c[o].Add(1) }
+
+// Count returns how often an outcome has occurred on this worker.
+func (w *Worker) Count(o Outcome) uint64 { return w.counters[o].Load() }

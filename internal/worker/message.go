@@ -1,0 +1,167 @@
+package worker
+
+import (
+	"bytes"
+	"time"
+	"unicode/utf8"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+// The owner reads a session's messages from its local state machine, runs their handlers, and commits
+// each outcome together with the message's removal; see store/message.go. Nobody waits for a
+// message, so sessions cannot deadlock.
+
+// Send sends a message to a session when this handler's Write commits. It fails with BAD_SESSION_ID,
+// BAD_REQUEST, VALUE_TOO_LARGE, or INBOX_FULL if this handler's messages alone exceed the limits.
+func (tx *Tx) Send(to, method string, payload []byte) error {
+	if err := wire.CheckSessionID(to); err != nil {
+		return err
+	}
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	switch {
+	case tx.ended:
+		return errEnded
+	case method == "" || len(method) > wire.MethodBytesMax || !utf8.ValidString(method) || wire.IsReservedMethod(method):
+		return wire.Errorf(wire.Code_BAD_REQUEST, "a method's name has 1 to %d bytes of UTF-8, and is not one of Baton's own", wire.MethodBytesMax)
+	case len(payload) > wire.ValueBytesMax:
+		return wire.Errorf(wire.Code_VALUE_TOO_LARGE, "%s", refusalMessage(wire.Code_VALUE_TOO_LARGE))
+	case len(tx.sends) >= wire.SendsMax || tx.sent+len(payload) > wire.SendBytesMax:
+		return wire.Errorf(wire.Code_INBOX_FULL, "a handler sends at most %d messages of %d bytes together", wire.SendsMax, wire.SendBytesMax)
+	}
+	tx.sent += len(payload)
+	tx.sends = append(tx.sends, &wire.Message{To: to, Method: method, Payload: bytes.Clone(payload)})
+	return nil
+}
+
+// inbox is the owner's progress in a session's messages.
+type inbox struct {
+	pending bool // the local state machine may have messages after delivered
+	// delivered is the id of the last message whose Write has taken effect. The local state
+	// machine may still hold that message.
+	delivered uint64
+	// refusal is the outcome of the message with the id refused, whose handler's writes the log
+	// will not accept.
+	refused uint64
+	refusal *wire.Reply
+	// retryAt is when the next delivery may begin, by the worker's clock. wakeups.poll starts it.
+	retryAt time.Duration
+}
+
+// delivery is a batch of messages. It implements batchSource.
+type delivery struct{ messages []*wire.Message }
+
+// takeMessageBatch returns a batch of the session's first messages, or nil. s.mu is held.
+func (s *session) takeMessageBatch() *batch {
+	if s.act == nil || !s.inbox.pending {
+		return nil
+	}
+	var messages []*wire.Message
+	var sum store.Summary
+	if s.w.cfg.Clock.Now() >= s.inbox.retryAt {
+		s.w.cfg.View(func(st *store.Store) {
+			// A state machine that lags behind the epoch may hold messages that an earlier owner delivered.
+			if sum, _ = st.Session(s.id); sum.Epoch == s.act.epoch {
+				messages = st.Inbox(s.id, s.inbox.delivered, batchRequestsMax)
+			}
+		})
+	}
+	if len(messages) == 0 {
+		s.inbox.pending = false
+		return nil
+	}
+	s.keepActive()
+	b := &batch{s: s, act: s.act, source: &delivery{messages}}
+	for _, m := range messages {
+		r := s.w.newMessageRequest(m, m.GetExpiresUs() == sum.ExpiresUS && len(s.act.numbers) == 0)
+		r.again = m.GetId() < s.act.epoch // ids and epochs come from one counter
+		if m.GetId() == s.inbox.refused {
+			r.outcome = s.inbox.refusal
+		}
+		b.reqs = append(b.reqs, r)
+	}
+	return b
+}
+
+// newMessageRequest returns the request that runs a message's handler or hook. expiring reports
+// whether the announcement of an expiry still holds.
+func (w *Worker) newMessageRequest(m *wire.Message, expiring bool) *request {
+	r := &request{origin: FromMessage, internal: true, seq: m.GetId(), method: m.GetMethod(), payload: m.GetPayload(), event: &event{peer: m.GetFrom()}}
+	switch {
+	case m.GetExpiresUs() != 0:
+		r.origin, r.method = FromExpiry, "OnExpiry"
+		if !expiring || !w.app.Hooks().Expiry {
+			r.outcome = &wire.Reply{}
+		}
+	case m.GetFailure() != wire.Code_OK:
+		r.origin, r.event = FromUndeliverable, &event{peer: m.GetTo(), err: &wire.Error{Code: m.GetFailure(), Message: m.GetFailureText()}}
+		if !w.app.Hooks().Undeliverable {
+			r.outcome = &wire.Reply{Code: wire.Code_UNKNOWN_METHOD, Message: "no hook is registered with Mux.OnUndeliverable"}
+		}
+	}
+	return r
+}
+
+func (d *delivery) runHandlers(b *batch) {
+	over := newOverlay(b.act, len(b.reqs))
+	for i, r := range b.reqs {
+		w := b.invokeHandler(r, over, "message from "+d.messages[i].GetFrom(), b.act.opener)
+		if w == nil {
+			return
+		}
+		w.Delivery = &wire.Delivery{Id: r.seq, Failure: w.GetReply().GetCode(), FailureText: wire.Clip(w.GetReply().GetMessage(), failureBytesMax)}
+		w.Reply, w.Follows = nil, i > 0
+		b.addWrite(w)
+	}
+}
+
+func (d *delivery) handleResults(b *batch, res []*wire.Result, err error) {
+	s := b.s
+	if err != nil {
+		s.inbox.retryAt = s.w.cfg.Clock.Now() + overloadRetry
+		if code := wire.CodeOf(err); code == wire.Code_SHUTTING_DOWN && s.act == b.act {
+			s.deactivate(code, "the node is shutting down: try another node")
+		}
+		return
+	}
+	for i, r := range b.reqs {
+		if !b.applyResult(b.cmds[i], res[i]) {
+			return
+		}
+		switch code := res[i].GetCode(); {
+		case code == wire.Code_OK:
+			s.inbox.delivered = r.seq
+			s.w.recordDelivery(s.id, d.messages[i], b.cmds[i].GetWrite().GetDelivery())
+		case code == wire.Code_SEQ_MISMATCH && i > 0: // an earlier message was refused or a duplicate
+		case code == wire.Code_SEQ_MISMATCH, r.origin != FromMessage && (code == wire.Code_BUDGET_EXCEEDED || code == wire.Code_QUOTA_EXCEEDED):
+			// A returned message has nowhere else to go, so its hook waits for room.
+			s.inbox.retryAt = s.w.cfg.Clock.Now() + alarmRetry
+		default:
+			s.inbox.refused, s.inbox.refusal = r.seq, &wire.Reply{Code: code, Message: refusalMessage(code)}
+		}
+	}
+	if !s.stale {
+		s.sendAllPushes()
+	}
+}
+
+// recordDelivery counts a committed delivery, and logs a failure that no hook will see.
+func (w *Worker) recordDelivery(session string, m *wire.Message, d *wire.Delivery) {
+	failed := d.GetFailure() != wire.Code_OK
+	switch {
+	case m.GetExpiresUs() != 0 && failed:
+		w.counters.add(HookFailed)
+		w.cfg.Logger.Error("the expiry hook failed", "session", session, "code", d.GetFailure().Label(), "err", d.GetFailureText())
+	case m.GetFailure() != wire.Code_OK && failed:
+		w.counters.add(MessageDropped)
+		w.cfg.Logger.Error("an undeliverable message is dropped", "session", session, "to", m.GetTo(), "method", m.GetMethod(),
+			"code", m.GetFailure().Label(), "err", m.GetFailureText(), "hook", d.GetFailureText())
+	case m.GetExpiresUs() != 0 || m.GetFailure() != wire.Code_OK:
+	case failed:
+		w.counters.add(MessageReturned)
+	default:
+		w.counters.add(MessageDelivered)
+	}
+}

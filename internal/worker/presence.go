@@ -1,0 +1,221 @@
+package worker
+
+import (
+	"cmp"
+	"encoding/hex"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// If the application has a join or a leave hook, a session records its members in the payload of
+// presenceAlarm. The owner compares that record with the attached clients, and commits each hook
+// together with the record's change. So joins and leaves alternate for each member, whatever crashes.
+// The alarm never runs, but it is always due: a session with members is activated by every new owner,
+// and does not expire before their leave hooks have run.
+
+const (
+	presenceAlarm = reservedPrefix + "members"
+	presenceDueUS = 1
+	// ReturnGrace is how long a member has to attach to a session's new owner before it counts as
+	// having left.
+	ReturnGrace = 15 * time.Second
+)
+
+// Member is a user that is attached to a session, with one or several clients.
+type Member struct {
+	ID       string // Identity, or for an anonymous client its instance in hexadecimal
+	Identity string
+}
+
+func compareMembers(a, b Member) int { return cmp.Compare(a.ID, b.ID) }
+
+// presence is an activation's progress in running join and leave hooks.
+type presence struct {
+	changed  bool     // the record may differ from the attached clients
+	attached []Member // caches activation.attachedMembers
+	// missing holds the recorded members that have not attached in this epoch. It is nil before the
+	// first comparison.
+	missing *missingMembers
+	// refusal is the outcome of the next hook, whose writes the log will not accept.
+	refusal *wire.Reply
+	retryAt time.Duration // by the worker's clock
+}
+
+type missingMembers struct {
+	members []Member
+	until   time.Duration // by the worker's clock
+}
+
+// invalidate notes that a client has detached.
+func (p *presence) invalidate() { p.changed, p.attached = true, nil }
+
+// attachedMembers returns the members that have an attachment, sorted by ID. The result is immutable.
+// The session's mutex is held, or the caller runs the session's batch.
+func (a *activation) attachedMembers() []Member {
+	if a.presence.attached == nil {
+		a.presence.attached = a.listAttachedMembers()
+	}
+	return a.presence.attached
+}
+
+func (a *activation) listAttachedMembers() []Member {
+	members := make([]Member, 0, len(a.numbers))
+	for client := range a.numbers {
+		m := Member{Identity: a.clientIdentity(client)}
+		if m.ID = m.Identity; m.ID == "" {
+			m.ID = hex.EncodeToString([]byte(client))
+		}
+		members = append(members, m)
+	}
+	slices.SortFunc(members, compareMembers)
+	return slices.Compact(members)
+}
+
+// Members returns the session's members, sorted by ID: the recorded members if the application has
+// a join or leave hook, and otherwise the attached members.
+func (v *View) Members() []Member {
+	switch tx := v.tx; {
+	case v.w.app.Hooks().tracksMembers() && tx != nil:
+		return decodeMembers(tx.findAlarm(presenceAlarm))
+	case v.w.app.Hooks().tracksMembers():
+		return decodeMembers(findAlarm(v.alarms, presenceAlarm))
+	case tx == nil:
+		return slices.Clone(v.members)
+	default:
+		tx.mu.Lock()
+		defer tx.mu.Unlock()
+		if tx.ended {
+			return nil
+		}
+		return tx.over.act.listAttachedMembers() // not cached: a query may fill the cache meanwhile
+	}
+}
+
+func (h Hooks) tracksMembers() bool { return h.Join || h.Leave }
+
+// decodeMembers cannot fail: only recordMembers writes the payload.
+func decodeMembers(a *wire.Alarm) (members []Member) {
+	record := &wire.Presence{}
+	_ = proto.Unmarshal(a.GetPayload(), record)
+	for _, m := range record.GetMembers() {
+		members = append(members, Member{ID: m.GetId(), Identity: m.GetIdentity()})
+	}
+	return members
+}
+
+// recordMembers returns the change that replaces the session's record of its members.
+func recordMembers(members []Member) *wire.AlarmChange {
+	record := &wire.Presence{}
+	for _, m := range members {
+		record.Members = append(record.Members, &wire.Presence_Member{Id: m.ID, Identity: m.Identity})
+	}
+	payload, _ := proto.Marshal(record) // identities are valid UTF-8
+	return &wire.AlarmChange{Name: presenceAlarm, DueUs: presenceDueUS, Payload: payload, Cancel: len(members) == 0}
+}
+
+// takePresenceBatch returns a batch for the next join or leave hook, or nil. s.mu is held.
+func (s *session) takePresenceBatch() *batch {
+	if s.act == nil || !s.act.presence.changed {
+		return nil
+	}
+	p, hooks, now := &s.act.presence, s.w.app.Hooks(), s.w.cfg.Clock.Now()
+	recorded := decodeMembers(findAlarm(s.act.alarms, presenceAlarm))
+	if p.changed = false; !hooks.tracksMembers() && len(recorded) == 0 || now < p.retryAt {
+		return nil
+	}
+	var attached []Member
+	if hooks.tracksMembers() { // otherwise an earlier build has left a record, which is emptied
+		attached = s.act.attachedMembers()
+	}
+	if p.missing == nil {
+		p.missing = &missingMembers{slices.Clone(recorded), now + ReturnGrace}
+		if len(recorded) > 0 {
+			s.comparePresenceAfter(ReturnGrace)
+		}
+	}
+	p.missing.members = slices.DeleteFunc(p.missing.members, func(m Member) bool { return now >= p.missing.until || slices.Contains(attached, m) })
+	for i, m := range recorded {
+		if !slices.Contains(attached, m) && !slices.Contains(p.missing.members, m) {
+			return s.newPresenceBatch(FromLeave, hooks.Leave, m, slices.Delete(recorded, i, i+1))
+		}
+	}
+	for _, m := range attached {
+		if i, found := slices.BinarySearchFunc(recorded, m, compareMembers); !found {
+			return s.newPresenceBatch(FromJoin, hooks.Join, m, slices.Insert(recorded, i, m))
+		}
+	}
+	return nil
+}
+
+// comparePresenceAfter has the session compare its members with the record again after d.
+func (s *session) comparePresenceAfter(d time.Duration) {
+	s.w.cfg.Clock.AfterFunc(d, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if s.act != nil {
+			s.act.presence.changed = true
+			s.wakeActor()
+		}
+	})
+}
+
+// presenceChange is one run of a join or leave hook. It implements batchSource.
+type presenceChange struct {
+	record *wire.AlarmChange // with the member added or removed
+	reply  *wire.Reply
+}
+
+func (s *session) newPresenceBatch(origin Origin, hasHook bool, m Member, members []Member) *batch {
+	r := &request{origin: origin, method: "OnJoin", seq: s.act.change, event: &event{member: m}, outcome: s.act.presence.refusal}
+	if origin == FromLeave {
+		r.method = "OnLeave"
+	}
+	if !hasHook {
+		r.outcome = &wire.Reply{}
+	}
+	s.act.presence.changed = true
+	return &batch{s: s, act: s.act, reqs: []*request{r}, source: &presenceChange{record: recordMembers(members)}}
+}
+
+func (c *presenceChange) runHandlers(b *batch) {
+	r, over := b.reqs[0], newOverlay(b.act, 1)
+	over.alarms = []*wire.AlarmChange{c.record}
+	w := b.invokeHandler(r, over, "member "+r.event.member.ID, r.event.member.Identity)
+	if w == nil {
+		return
+	}
+	c.reply, w.Reply, w.Base, w.Alarms = w.GetReply(), nil, r.seq, append(w.Alarms, c.record)
+	b.addWrite(w)
+}
+
+func (c *presenceChange) handleResults(b *batch, res []*wire.Result, err error) {
+	s, p, r := b.s, &b.act.presence, b.reqs[0]
+	code := wire.CodeOf(err)
+	if err == nil {
+		if code = res[0].GetCode(); !b.applyResult(b.cmds[0], res[0]) {
+			return
+		}
+	}
+	switch {
+	case s.act != b.act:
+	case code == wire.Code_SHUTTING_DOWN:
+		s.deactivate(code, "the node is shutting down: try another node")
+	case code == wire.Code_OK:
+		if p.refusal = nil; c.reply.GetCode() != wire.Code_OK {
+			s.w.counters.add(HookFailed)
+			s.w.cfg.Logger.Error("a hook failed", "hook", r.method, "session", s.id, "member", r.event.member.ID, "code", c.reply.GetCode().Label(), "err", c.reply.GetMessage())
+		}
+		if !s.stale {
+			s.sendAllPushes()
+		}
+	case err == nil && r.outcome == nil:
+		p.refusal = &wire.Reply{Code: code, Message: refusalMessage(code)}
+	default: // there is no room in the log, or none for the record; the session's other work continues
+		p.refusal, p.retryAt = nil, s.w.cfg.Clock.Now()+alarmRetry
+		s.comparePresenceAfter(alarmRetry)
+	}
+}

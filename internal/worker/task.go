@@ -1,0 +1,201 @@
+package worker
+
+import (
+	"bytes"
+	"cmp"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton/internal/topic"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+// A task is an alarm whose payload is the task's input. Each step sets the alarm again:
+//
+//	step                      the alarm is then due         by
+//	a handler starts the task at once                       Tx.StartTask
+//	an attempt begins         when the attempt times out    alarmRun.advanceTask
+//	a checkpoint              unchanged                     Tx.applyTaskReport
+//	the attempt fails         after the backoff             Tx.applyTaskReport
+//	the task ends             at once, for its result       Tx.applyTaskReport, alarmRun.advanceTask
+//
+// The result handler then runs like the handler of any alarm. An attempt runs on the node that owned
+// the session when the attempt began, and reports to the current owner by node calls. See
+// store/task.go for the rules that the log enforces.
+
+const (
+	taskPrefix = reservedPrefix + "task/"
+	// TaskKeyBytesMax bounds the key of a task.
+	TaskKeyBytesMax = 256
+	// reportGrace is how long after its timeout an attempt may still report its end.
+	reportGrace = 5 * time.Second
+)
+
+// TaskRunner runs the attempts of tasks beside their sessions.
+type TaskRunner interface {
+	// Policy returns nil if the application has no task of that name.
+	Policy(name string) *TaskPolicy
+	// HasTasks reports whether the application has any task.
+	HasTasks() bool
+	// HasRoom reports whether another attempt may begin on this node.
+	HasRoom() bool
+	// Start begins an attempt that the log has recorded. It does not block.
+	Start(TaskAttempt)
+}
+
+// TaskPolicy bounds a task's attempts.
+type TaskPolicy struct {
+	Attempts uint32        // at least 1
+	Timeout  time.Duration // of each attempt
+	Backoff  time.Duration // the delay after the first failure; see Backoff
+}
+
+// TaskAttempt is one run of a task.
+type TaskAttempt struct {
+	Session, Name, Key string
+	Identity           string // of the client that opened the session
+	Epoch              uint64 // in which the attempt began
+	ID                 uint64 // the same for all attempts of a task: the position of the Write that started it
+	Number             uint32 // from 1
+	Ref                *wire.AttemptRef
+	Runner             *wire.Owner
+	Index              uint64 // of the log entry that began the attempt
+	Input, Checkpoint  []byte // must not be modified
+	Outputs            uint64 // the number of outputs before Checkpoint
+}
+
+// TaskProgress is the committed state of a task whose result handler has not run yet.
+type TaskProgress struct {
+	Attempts   uint32
+	Checkpoint []byte
+	Outputs    uint64 // the number of outputs before Checkpoint
+}
+
+func taskAlarm(name, key string) string { return taskPrefix + name + "/" + key }
+
+func parseTaskAlarm(alarm string) (name, key string, ok bool) {
+	if alarm, ok = strings.CutPrefix(alarm, taskPrefix); !ok {
+		return "", "", false
+	}
+	return strings.Cut(alarm, "/")
+}
+
+// StartTask starts a task when this handler's Write commits. name contains no slash. It fails with
+// TASK_RUNNING, BAD_KEY or VALUE_TOO_LARGE.
+func (tx *Tx) StartTask(name, key string, input []byte) error {
+	switch {
+	case tx.w.cfg.Tasks == nil || tx.w.cfg.Tasks.Policy(name) == nil:
+		return wire.Errorf(wire.Code_BAD_REQUEST, "the task %q is registered with another Mux than this node's", name)
+	case len(key) > TaskKeyBytesMax || key != strings.ToValidUTF8(key, ""):
+		return wire.Errorf(wire.Code_BAD_KEY, "the key of a task has at most %d bytes of UTF-8", TaskKeyBytesMax)
+	case len(input) > wire.ValueBytesMax:
+		return wire.Errorf(wire.Code_VALUE_TOO_LARGE, "%s", refusalMessage(wire.Code_VALUE_TOO_LARGE))
+	case tx.findAlarm(taskAlarm(name, key)) != nil:
+		return wire.Errorf(wire.Code_TASK_RUNNING, "the session already has the task %q with the key %q: wait for its result, or cancel it", name, key)
+	}
+	return tx.changeAlarm(&wire.AlarmChange{Name: taskAlarm(name, key), Payload: bytes.Clone(input)})
+}
+
+// CancelTask removes a task, and reports whether the session had it. Its result handler does not run.
+func (tx *Tx) CancelTask(name, key string) bool {
+	alarm := taskAlarm(name, key)
+	return tx.findAlarm(alarm) != nil && tx.changeAlarm(&wire.AlarmChange{Name: alarm, Cancel: true}) == nil
+}
+
+// Task returns the progress of a task, and whether the session has it.
+func (v *View) Task(name, key string) (TaskProgress, bool) {
+	a := findAlarm(v.alarms, taskAlarm(name, key))
+	if v.tx != nil {
+		a = v.tx.findAlarm(taskAlarm(name, key))
+	}
+	state := decodeAlarmState(a)
+	return TaskProgress{Attempts: state.GetAttempts(), Checkpoint: state.GetCheckpoint(), Outputs: state.GetCheckpointOutputs()}, a != nil
+}
+
+// hasLostRunner reports whether a is a task whose runner's incarnation has ended, according to the
+// local state machine.
+func (w *Worker) hasLostRunner(a *wire.Alarm) (lost bool) {
+	if runner := a.GetAttempt().GetRunner(); runner != nil {
+		w.cfg.View(func(st *store.Store) { lost = st.Index() >= a.GetSet()>>store.PositionBits && !st.IsValidOwner(runner) })
+	}
+	return lost
+}
+
+// advanceTask returns the Write that begins a task's next attempt, or that ends a task whose last
+// attempt was lost. It returns nil if this node has no room for the attempt: the alarm runs again.
+func (run *alarmRun) advanceTask(b *batch) *wire.Write {
+	w, state := b.s.w, run.state
+	name, key, _ := parseTaskAlarm(run.alarm.GetName())
+	policy, lost := w.cfg.Tasks.Policy(name), run.alarm.GetAttempt() != nil
+	next := &wire.AlarmChange{Name: run.alarm.GetName(), KeepPayload: true}
+	write := &wire.Write{Session: b.s.id, Epoch: b.act.epoch, Owner: b.act.owner, Alarms: []*wire.AlarmChange{next}}
+	countLoss := func(*wire.Result) {
+		if lost {
+			w.counters.add(TaskLost)
+			w.cfg.Logger.Warn("an attempt of a task timed out, or its node was lost", "session", b.s.id, "task", name, "key", key, "node", run.alarm.GetAttempt().GetRunner().GetWorker())
+		}
+	}
+	failure := b.reqs[0].outcome // the log has refused the next attempt
+	if lost && state.GetAttempts() >= policy.Attempts {
+		failure = ErrorReply(wire.Errorf(wire.Code_TASK_LOST, "attempt %d, the last, timed out or its node was lost", state.GetAttempts()))
+	}
+	if failure != nil {
+		next.State, run.committed = encodeAlarmState(&wire.AlarmState{Attempts: state.GetAttempts(), Result: failure}), countLoss
+		return write
+	}
+	if !w.cfg.Tasks.HasRoom() {
+		return nil
+	}
+	state.TaskId = cmp.Or(state.GetTaskId(), run.alarm.GetSet())
+	state.Attempts++
+	next.State, next.AfterUs = encodeAlarmState(state), microseconds(policy.Timeout+reportGrace)
+	next.Attempt = &wire.Attempt{Runner: b.act.owner, Token: run.alarm.GetSet()}
+	if state.GetAttempts() > 1 {
+		write.Pushes = [][]byte{topic.EncodeOutput(name, topic.Output{Key: key, Attempt: int(state.GetAttempts()), Index: state.GetCheckpointOutputs(), Discard: true})}
+	}
+	run.committed = func(res *wire.Result) {
+		countLoss(res)
+		w.cfg.Tasks.Start(TaskAttempt{
+			Session: b.s.id, Name: name, Key: key, Identity: b.act.opener, Epoch: b.act.epoch, ID: state.GetTaskId(), Number: state.GetAttempts(),
+			Ref: &wire.AttemptRef{Alarm: next.GetName(), Token: next.GetAttempt().GetToken()}, Runner: b.act.owner, Index: res.GetPosition() >> store.PositionBits,
+			Input: run.alarm.GetPayload(), Checkpoint: state.GetCheckpoint(), Outputs: state.GetCheckpointOutputs(),
+		})
+	}
+	return write
+}
+
+// applyTaskReport is the handler of wire.TaskReportMethod. It does not check the attempt: the log
+// refuses the Write unless the attempt is current.
+func (tx *Tx) applyTaskReport(payload []byte) error {
+	report := &wire.TaskReport{}
+	if err := proto.Unmarshal(payload, report); err != nil || report.GetAttempt() == nil {
+		return wire.Errorf(wire.Code_BAD_REQUEST, "invalid task report")
+	}
+	tx.report = report.GetAttempt()
+	for _, p := range report.GetPushes() {
+		if err := tx.Push(p); err != nil {
+			return err
+		}
+	}
+	a := tx.findAlarm(report.GetAttempt().GetAlarm())
+	if a == nil {
+		return nil
+	}
+	state, next := decodeAlarmState(a), &wire.AlarmChange{Name: a.GetName(), KeepPayload: true}
+	switch {
+	case report.GetRetryUs() != 0:
+		next.AfterUs = report.GetRetryUs()
+	case report.GetResult() != nil:
+		state.Result, state.Checkpoint, state.CheckpointOutputs = report.GetResult(), nil, 0
+	case report.GetHasCheckpoint():
+		state.Checkpoint, state.CheckpointOutputs = report.GetCheckpoint(), report.GetCheckpointOutputs()
+		next.DueUs, next.Attempt = a.GetDueUs(), a.GetAttempt()
+	default:
+		return nil
+	}
+	next.State = encodeAlarmState(state)
+	return tx.changeAlarm(next)
+}

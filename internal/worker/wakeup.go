@@ -1,0 +1,217 @@
+package worker
+
+import (
+	"sync"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+// A session without clients is active only while it has work: an alarm that is due soon, a task
+// that has lost its runner, a message, or a node's call.
+
+const (
+	// alarmsEvery is how often the local state machine is polled for alarms that are due soon.
+	alarmsEvery = 100 * time.Millisecond
+	// sweepEvery is how often it is polled for work that an event normally announces.
+	sweepEvery = time.Second
+	// alarmAhead is how long before an alarm is due its session is activated.
+	alarmAhead = time.Second
+	// activationsAtOnce bounds the sessions that one poll activates.
+	activationsAtOnce = 4096
+	// activeLinger is how long a session stays active after a message or a node's call, so that the
+	// next call needs no log entry to activate it.
+	activeLinger = 5 * time.Second
+)
+
+// wakeups activates sessions that have work but no client, and deactivates them afterwards.
+type wakeups struct {
+	w  *Worker
+	mu sync.Mutex
+	// alone holds the ids of the sessions that are active without an attached client.
+	alone map[string]bool
+}
+
+func (u *wakeups) trackSession(session string) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.alone == nil {
+		u.alone = make(map[string]bool)
+	}
+	u.alone[session] = true
+}
+
+// poll runs until the worker is closed.
+func (u *wakeups) poll() {
+	w, every := u.w, sweepEvery
+	if w.app.Hooks().Alarm || w.cfg.Tasks != nil && w.cfg.Tasks.HasTasks() {
+		every = alarmsEvery
+	}
+	for elapsed := every; env.Sleep(w.ctx, w.cfg.Clock, every) == nil; elapsed += every {
+		sweep := elapsed%sweepEvery == 0
+		if sweep {
+			u.deactivateIdleSessions()
+		}
+		if w.Incarnation() == 0 || w.Stalled() {
+			continue
+		}
+		var due, lost, mail []string
+		self, from, until := w.selfAsOwner(), uint64(presenceDueUS+1), w.cfg.LogTime()+uint64(alarmAhead.Microseconds())
+		w.cfg.View(func(st *store.Store) {
+			if sweep {
+				from, mail = 0, st.SessionsWithMessages(self)
+			}
+			due, lost = st.DueAlarms(self, from, until), st.LostTasks(self)
+		})
+		u.activateSessions(due)
+		for _, id := range lost {
+			u.wakeSession(id, func(*session) bool { return true })
+		}
+		for _, id := range mail {
+			u.wakeSession(id, func(s *session) bool { s.inbox.pending = true; return true })
+		}
+	}
+}
+
+func (u *wakeups) deactivateIdleSessions() {
+	u.mu.Lock()
+	alone := u.alone
+	u.alone = nil
+	u.mu.Unlock()
+	for id := range alone {
+		if s := u.w.findSession(id); s != nil {
+			s.mu.Lock()
+			if s.busy || s.freeze != nil {
+				u.trackSession(id)
+			} else {
+				s.deactivateIfIdle()
+			}
+			s.mu.Unlock()
+		}
+	}
+}
+
+// activateSessions activates up to activationsAtOnce of the sessions. Active sessions do not count,
+// so that sessions whose alarms stay overdue hide no others.
+func (u *wakeups) activateSessions(ids []string) {
+	activated := 0
+	for _, id := range ids {
+		if s := u.w.findSession(id); s != nil && s.isActive() {
+			continue
+		}
+		u.wakeSession(id, func(*session) bool { return true })
+		if activated++; activated == activationsAtOnce {
+			return
+		}
+	}
+}
+
+// wakeForMessages wakes a session if this worker owns it and a message waits for it.
+func (u *wakeups) wakeForMessages(id string) {
+	var waiting bool
+	u.w.cfg.View(func(st *store.Store) { waiting = st.HasMessages(u.w.selfAsOwner(), id) })
+	if waiting {
+		u.wakeSession(id, func(s *session) bool {
+			known := s.inbox.pending
+			s.inbox.pending = true
+			return !known
+		})
+	}
+}
+
+// wakeSession calls mark under the session's mutex. If mark reports new work, it starts the session's
+// actor, and activates the session if necessary.
+func (u *wakeups) wakeSession(id string, mark func(*session) bool) {
+	var sum store.Summary
+	u.w.cfg.View(func(st *store.Store) { sum, _ = st.Session(id) })
+	if sum.Owner.GetWorker() != u.w.cfg.ID {
+		return
+	}
+	u.w.withSession(sum.ID, func(s *session) {
+		switch {
+		case !mark(s):
+			s.removeIfIdle()
+		case s.act == nil && len(s.ops) == 0:
+			s.enqueueOp(activateOp(sum))
+		default:
+			s.wakeActor()
+		}
+	})
+}
+
+func (s *session) isActive() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.act != nil || s.busy || s.freeze != nil
+}
+
+// keepActive keeps the session active for activeLinger. s.mu is held.
+func (s *session) keepActive() { s.activeUntil = s.w.cfg.Clock.Now() + activeLinger }
+
+// deactivateIfIdle drops the activation if no member is attached, unless the session has a listener,
+// has work, or had work recently. s.mu is held.
+func (s *session) deactivateIfIdle() {
+	if s.act == nil || len(s.act.numbers) > 0 {
+		return
+	}
+	const why = "no client is attached"
+	// Disconnect the remaining clients, except listeners: the activation has no
+	// attachment for them, so it would never serve them.
+	for name, q := range s.members() {
+		q.att.link.Bye(wire.Code_NOT_ATTACHED, why)
+		s.removeClient(name)
+	}
+	working := len(s.calls) > 0 || s.inbox.pending || s.w.cfg.Clock.Now() < s.activeUntil
+	if listeners := len(s.queues); listeners == 0 && !working && !s.hasAlarmDueSoon() {
+		s.deactivate(wire.Code_NOT_ATTACHED, why)
+		return
+	}
+	s.w.wakeups.trackSession(s.id)
+}
+
+// hasAlarmDueSoon reports whether an alarm is due within alarmAhead, in the
+// activation or in a local state machine that lags behind the activation. s.mu
+// is held.
+func (s *session) hasAlarmDueSoon() bool {
+	soon := s.w.cfg.LogTime() + uint64(alarmAhead.Microseconds())
+	for _, a := range s.act.alarms {
+		if a.GetDueUs() <= soon || s.w.hasLostRunner(a) {
+			return true
+		}
+	}
+	behind := false
+	s.w.cfg.View(func(st *store.Store) {
+		sum, ok := st.Session(s.id)
+		behind = ok && sum.Change < s.act.change && sum.Alarm != 0 && sum.Alarm <= soon
+	})
+	return behind
+}
+
+// activateOp returns the operation that activates a session of this worker
+// without attaching a client.
+func activateOp(sum store.Summary) op {
+	return op{
+		build: func(s *session) []*wire.Command {
+			if s.act != nil {
+				return nil
+			}
+			return []*wire.Command{{Kind: &wire.Command_Claim{Claim: &wire.Claim{Session: s.id, Epoch: sum.Epoch, Owner: sum.Owner}}}}
+		},
+		before: func(s *session, res []*wire.Result) {
+			if res[0].GetCode() == wire.Code_OK {
+				s.w.live.beginEpoch(res[0], nil, false)
+			}
+		},
+		done: func(s *session, res []*wire.Result, err error) {
+			// On a refusal the session has another owner or has ended; the local
+			// state machine will soon show that.
+			if err != nil || res[0].GetCode() != wire.Code_OK || s.freeze != nil || sum.Owner.GetIncarnation() != s.w.Incarnation() {
+				return
+			}
+			s.rebuildActivation(res[0])
+			s.detachClientsWithoutStream()
+		},
+	}
+}

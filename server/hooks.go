@@ -1,0 +1,75 @@
+package server
+
+import "github.com/baton-cluster/baton/internal/worker"
+
+// The hooks in this file are handlers: each has a transaction, passes through the middleware, and takes
+// effect once. After an error or a panic nothing is written, and the node logs and counts the failure.
+
+// OnAlarmFailure registers the hook for an alarm that will not be retried. err is the error of its last
+// run. A recurring alarm continues afterwards, unless the hook cancels it. For the result handler of a
+// task, name is "baton.task/", the task's name, "/" and its key, and payload is the task's input.
+func (m *Mux) OnAlarmFailure(hook func(tx *Tx, name string, payload []byte, err error) error) {
+	mustBeNew("OnAlarmFailure", m.onAlarmFailure != nil)
+	m.onAlarmFailure = hook
+}
+
+// Message is a message that [Tx.Send] has sent.
+type Message struct {
+	To      string // the receiver's id
+	Method  string
+	Payload []byte
+}
+
+// OnUndeliverable registers the hook that runs on the sender of a message that had no effect: the
+// receiver does not exist or has ended, it has no such method, or its handler failed. err has the
+// code, and up to 256 bytes of the text. Without this hook, or if the sender has ended too, the message
+// is dropped.
+func (m *Mux) OnUndeliverable(hook func(tx *Tx, msg Message, err error) error) {
+	mustBeNew("OnUndeliverable", m.onUndeliverable != nil)
+	m.onUndeliverable = hook
+}
+
+// Member is a user of a session. All clients of one identity are one member. Listeners are not members.
+type Member struct {
+	// ID is Identity or, for a client without an identity, 32 hexadecimal digits.
+	ID string
+	// Identity is the Name that Config.Authorize returned.
+	Identity string
+}
+
+func membersOf(v *worker.View) []Member {
+	var members []Member
+	for _, m := range v.Members() {
+		members = append(members, Member(m))
+	}
+	return members
+}
+
+// OnJoin registers the hook that runs when a member's first client attaches to a session, before that
+// client's calls. An error does not refuse the member; Config.Authorize does that.
+//
+// For each member, OnJoin and OnLeave alternate. Neither runs because a session moves or its owner
+// crashes, nor for a client that left again before the hook's turn.
+func (m *Mux) OnJoin(hook func(tx *Tx, member Member) error) {
+	mustBeNew("OnJoin", m.onJoin != nil)
+	m.onJoin = hook
+}
+
+// OnLeave registers the hook that runs when a member's last client has detached or lost its
+// connection, or has not attached to a new owner within 15 seconds. It does not run when the session is
+// closed.
+func (m *Mux) OnLeave(hook func(tx *Tx, member Member) error) {
+	mustBeNew("OnLeave", m.onLeave != nil)
+	m.onLeave = hook
+}
+
+// OnExpiry registers the hook that runs when a session's TTL has passed. It can read the state, and
+// send messages. The session ends with the hook's commit, also after an error, unless the hook sets an
+// alarm or starts a task; then the TTL starts again afterwards.
+//
+// The hook does not run if the session has no owner for a minute after its TTL, nor for an idle session
+// that makes room for a new session under its user's quota.
+func (m *Mux) OnExpiry(hook func(tx *Tx) error) {
+	mustBeNew("OnExpiry", m.onExpiry != nil)
+	m.onExpiry = hook
+}

@@ -1,0 +1,246 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/internal/codec"
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/task"
+	"github.com/baton-cluster/baton/internal/topic"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker"
+)
+
+// TypedTask is slow work that runs beside a session, such as a request to another service; see [Task].
+type TypedTask[In any] struct {
+	name, key string
+	codec     baton.Codec
+}
+
+// Task registers a task. A handler starts it with [TypedTask.Start].
+//
+// run does the work, on its own goroutine. It blocks neither the session's calls nor its moves, and
+// cannot read the session's state. It runs at least once: again after an error, a panic, a timeout,
+// or the loss of its node, until an attempt succeeds or the attempts are used up. A node that shuts
+// down lets its attempts finish for Config.TaskGrace.
+//
+// done is a handler that gets run's result, or the last attempt's error, with the code and text but
+// not the type. It takes effect exactly once, unless the task is cancelled. If done fails, it is
+// retried and then reported like an alarm; see [Mux.OnAlarm].
+//
+// name has 1 to 64 letters, digits, and any of "_.-". Task panics if the name or an option is invalid.
+func Task[In, Out any](mux *Mux, name string, run func(t *TaskCtx, in In) (Out, error), done func(tx *Tx, out Out, err error) error, options ...TaskOption) TypedTask[In] {
+	topic.MustBeName("task", name)
+	mustBeNew(fmt.Sprintf("task %q", name), mux.tasks[name] != nil)
+	def := &taskDefinition{policy: worker.TaskPolicy{Attempts: 5, Timeout: 10 * time.Minute, Backoff: time.Second}, codec: baton.JSON}
+	for _, o := range options {
+		o.apply(def)
+	}
+	def.run = func(t *TaskCtx, input []byte) ([]byte, error) {
+		in, err := codec.Decode[In](def.codec, input, "input", name)
+		if err != nil {
+			return nil, Permanent(err)
+		}
+		out, err := run(t, in)
+		if err != nil {
+			return nil, err
+		}
+		result, err := codec.Encode(def.codec, out, "result", name)
+		return result, Permanent(err)
+	}
+	def.done = func(tx *Tx, result []byte, err error) error {
+		var out Out
+		if err == nil {
+			out, err = codec.Decode[Out](def.codec, result, "result", name)
+		}
+		return done(tx, out, err)
+	}
+	mux.tasks[name] = def
+	return TypedTask[In]{name: name, codec: def.codec}
+}
+
+// taskDefinition is a registered task.
+type taskDefinition struct {
+	policy worker.TaskPolicy
+	codec  baton.Codec
+	run    func(t *TaskCtx, input []byte) ([]byte, error)
+	done   func(tx *Tx, result []byte, err error) error
+}
+
+// TaskOption changes how a [Task] runs.
+type TaskOption struct{ apply func(*taskDefinition) }
+
+// TaskAttempts bounds how often a task runs: 1 to 1000, by default 5. An attempt whose node is lost
+// counts too.
+func TaskAttempts(n int) TaskOption {
+	mustBeInRange("TaskAttempts", n, 1, 1000)
+	return TaskOption{func(d *taskDefinition) { d.policy.Attempts = uint32(n) }}
+}
+
+// TaskTimeout bounds each attempt: 1 ms to 24 hours, by default 10 minutes.
+func TaskTimeout(timeout time.Duration) TaskOption {
+	mustBeInRange("TaskTimeout", timeout, time.Millisecond, 24*time.Hour)
+	return TaskOption{func(d *taskDefinition) { d.policy.Timeout = timeout }}
+}
+
+// TaskBackoff sets the delay after the first failed attempt: 1 ms to 24 hours, by default a second.
+// The delay doubles with each failure, up to five minutes.
+func TaskBackoff(first time.Duration) TaskOption {
+	mustBeInRange("TaskBackoff", first, time.Millisecond, 24*time.Hour)
+	return TaskOption{func(d *taskDefinition) { d.policy.Backoff = first }}
+}
+
+// TaskCodec sets the encoding of a task's input and result, by default [baton.JSON]. Outputs and
+// checkpoints are always JSON.
+func TaskCodec(c baton.Codec) TaskOption {
+	return TaskOption{func(d *taskDefinition) { d.codec = c }}
+}
+
+func mustBeInRange[T int | time.Duration](name string, v, lowest, highest T) {
+	if v < lowest || v > highest {
+		panic(fmt.Sprintf("baton: %s must be %v to %v, not %v", name, lowest, highest, v))
+	}
+}
+
+// Permanent marks an error of a task or an alarm, so that it is not retried. It returns nil for nil.
+func Permanent(err error) error {
+	if err == nil {
+		return nil
+	}
+	return worker.PermanentError{Err: err}
+}
+
+// WithKey returns the task with a key of up to 256 bytes; the default key is empty. A session can run
+// one task for each name and key at a time. The result handler gets the key from [Tx.TaskKey].
+func (t TypedTask[In]) WithKey(key string) TypedTask[In] {
+	t.key = key
+	return t
+}
+
+// Start starts the task when the handler's changes are committed. It fails with
+// [baton.CodeTaskRunning] if the session has the task already. The input counts towards the session's
+// state until the task has ended. A session has up to 256 tasks and alarms, and does not expire
+// while it has any.
+func (t TypedTask[In]) Start(tx *Tx, in In) error {
+	input, err := codec.Encode(t.codec, in, "input", t.name)
+	if err != nil {
+		return err
+	}
+	return tx.tx.StartTask(t.name, t.key, input)
+}
+
+// Cancel ends the task when the handler's changes are committed, and reports whether the session had
+// it. From that commit on the task's output, checkpoints and result are refused, and its result
+// handler does not run. Its context ends soon afterwards.
+func (t TypedTask[In]) Cancel(tx *Tx) bool { return tx.tx.CancelTask(t.name, t.key) }
+
+// TaskProgress is the committed state of a task.
+type TaskProgress struct {
+	Running  bool // the task was started, and neither its result nor a cancellation is committed
+	Attempts int  // the number of attempts that have begun
+	// Outputs is the number of values that the task had emitted at its last checkpoint: the
+	// [baton.Output] with this Index is the first that the checkpoint does not cover.
+	Outputs uint64
+}
+
+// Progress returns the task's progress. If checkpoint is not nil and the running task has a
+// checkpoint, Progress decodes it into the value that checkpoint points to.
+func (t TypedTask[In]) Progress(r Reader, checkpoint any) (TaskProgress, error) {
+	p, running := r.view().Task(t.name, t.key)
+	_, err := decodeCheckpoint(p.Checkpoint, checkpoint, t.name)
+	return TaskProgress{Running: running, Attempts: int(p.Attempts), Outputs: p.Outputs}, err
+}
+
+func decodeCheckpoint(data []byte, v any, task string) (ok bool, err error) {
+	if len(data) == 0 || v == nil {
+		return false, nil
+	}
+	if err := baton.JSON.Unmarshal(data, v); err != nil {
+		return false, wire.Errorf(wire.Code_BAD_PAYLOAD, "cannot decode the checkpoint of %q: %w", task, err)
+	}
+	return true, nil
+}
+
+// TaskCtx is the context of one attempt of a task. It ends when the attempt times out, when the task
+// is cancelled or taken over by another node, and when this node stops; [context.Cause] has the
+// reason. Its methods are safe for concurrent use.
+type TaskCtx struct {
+	context.Context
+	attempt *task.Attempt
+}
+
+// Session returns the id of the session that started the task.
+func (t *TaskCtx) Session() string { return t.attempt.Session }
+
+// Key returns the task's key; see [TypedTask.WithKey].
+func (t *TaskCtx) Key() string { return t.attempt.Key }
+
+// Attempt returns the number of this attempt, from 1.
+func (t *TaskCtx) Attempt() int { return int(t.attempt.Number) }
+
+// IdempotencyKey returns 32 hexadecimal digits that are the same for all attempts of this task, and
+// for no other task. Pass it to services that deduplicate requests.
+func (t *TaskCtx) IdempotencyKey() string { return t.attempt.IdempotencyKey() }
+
+// Emit pushes v, up to 64 KiB of JSON, to the session's clients as a [baton.Output]. It returns before
+// the push is committed, and blocks only while 64 values are waiting. Values arrive once and in
+// order, and before the result is applied. After an error other than BAD_PAYLOAD or VALUE_TOO_LARGE
+// the attempt is over, and the task should return.
+func (t *TaskCtx) Emit(v any) error {
+	value, err := codec.Encode(baton.JSON, v, "output", t.attempt.Name)
+	if err != nil {
+		return err
+	}
+	return t.attempt.Emit(value)
+}
+
+// Checkpoint saves v as JSON for later attempts, and returns when it is committed, together with all
+// values that were emitted before. A later attempt tells clients to discard only the values after
+// the checkpoint. A checkpoint counts towards the session's state; if it does not fit, Checkpoint
+// fails with STATE_TOO_LARGE and the attempt may continue.
+func (t *TaskCtx) Checkpoint(v any) error {
+	value, err := codec.Encode(baton.JSON, v, "checkpoint", t.attempt.Name)
+	if err != nil {
+		return err
+	}
+	return t.attempt.SaveCheckpoint(value)
+}
+
+// Resume decodes the last checkpoint of the earlier attempts into the value that v points to, and
+// reports whether there was a checkpoint.
+func (t *TaskCtx) Resume(v any) (bool, error) {
+	return decodeCheckpoint(t.attempt.Checkpoint, v, t.attempt.Name)
+}
+
+// taskDefinitions returns the Mux's tasks for a task.Runner, wrapped in the middleware.
+func (m *Mux) taskDefinitions() map[string]*task.Definition {
+	all := map[string]*task.Definition{}
+	for name, def := range m.tasks {
+		all[name] = &task.Definition{TaskPolicy: def.policy, Run: func(a *task.Attempt) ([]byte, error) {
+			fence := Fence{Session: a.Session, Epoch: a.Epoch, Client: "task " + a.Ref.GetAlarm(), Seq: a.ID, Identity: a.Identity}
+			return m.invoke(Request{Kind: KindTask, Method: name, Payload: append([]byte(nil), a.Input...), Fence: fence, task: &TaskCtx{a, a}})
+		}}
+	}
+	return all
+}
+
+// awaitTasks waits until a node's attempts have ended, for at most grace.
+func awaitTasks(ctx context.Context, tasks *task.Runner, grace time.Duration, clock env.Clock, log *slog.Logger) {
+	running := tasks.Stats().Running
+	if running == 0 {
+		return
+	}
+	log.Info("waiting for tasks to finish", "tasks", running, "for", max(grace, 0))
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer clock.AfterFunc(grace, cancel).Stop()
+	select {
+	case <-tasks.Idle():
+	case <-ctx.Done():
+		log.Warn("tasks are cut off, and continue on other nodes from their checkpoints", "tasks", tasks.Stats().Running)
+	}
+}

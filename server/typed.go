@@ -1,0 +1,94 @@
+package server
+
+import (
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/internal/codec"
+	"github.com/baton-cluster/baton/internal/worker"
+)
+
+// Handle is [Mux.Handle] for a typed method. A request that does not decode fails with
+// [baton.CodeBadPayload], and h does not run.
+func Handle[Req, Res any](mux *Mux, m baton.TypedMethod[Req, Res], h func(tx *Tx, req Req) (Res, error)) {
+	mux.Handle(m.Name(), untypedHandler(m, h))
+}
+
+// HandleInternal is [Mux.HandleInternal] for a typed method; see [Handle].
+func HandleInternal[Req, Res any](mux *Mux, m baton.TypedMethod[Req, Res], h func(tx *Tx, req Req) (Res, error)) {
+	mux.HandleInternal(m.Name(), untypedHandler(m, h))
+}
+
+// HandleRead is [Mux.HandleRead] for a typed method; see [Handle].
+func HandleRead[Req, Res any](mux *Mux, m baton.TypedMethod[Req, Res], h func(v *View, req Req) (Res, error)) {
+	mux.HandleRead(m.Name(), untypedHandler(m, h))
+}
+
+func untypedHandler[State, Req, Res any](m baton.TypedMethod[Req, Res], h func(State, Req) (Res, error)) func(State, []byte) ([]byte, error) {
+	return func(state State, payload []byte) ([]byte, error) {
+		req, err := m.DecodeRequest(payload)
+		if err != nil {
+			return nil, err
+		}
+		res, err := h(state, req)
+		if err != nil {
+			return nil, err
+		}
+		return codec.Encode(m.Codec(), res, "response", m.Name())
+	}
+}
+
+// Reader reads a session: it is a [*Tx] or a [*View].
+type Reader interface {
+	Get(key string) ([]byte, bool)
+	view() *worker.View
+}
+
+// TypedKey is a key of a session's state, with the type of its value. A value that cannot be encoded
+// or decoded is an error with [baton.CodeBadPayload].
+type TypedKey[T any] struct {
+	name  string
+	codec baton.Codec
+}
+
+// Key declares a key whose value is JSON. It is cheap, so a handler may also compute names.
+func Key[T any](name string) TypedKey[T] { return TypedKey[T]{name, baton.JSON} }
+
+// WithCodec returns the key with another encoding, such as [baton.Protobuf].
+func (k TypedKey[T]) WithCodec(c baton.Codec) TypedKey[T] { return TypedKey[T]{k.name, c} }
+
+// Get returns the key's value, or the zero value if the session does not have the key.
+func (k TypedKey[T]) Get(r Reader) (T, error) {
+	v, _, err := k.Lookup(r)
+	return v, err
+}
+
+// Lookup is Get that also reports whether the session has the key.
+func (k TypedKey[T]) Lookup(r Reader) (v T, ok bool, err error) {
+	value, ok := r.Get(k.name)
+	if ok {
+		v, err = codec.Decode[T](k.codec, value, "value", k.name)
+	}
+	return v, ok, err
+}
+
+// Set sets the key's value; see [Tx.Put].
+func (k TypedKey[T]) Set(tx *Tx, v T) error {
+	value, err := codec.Encode(k.codec, v, "value", k.name)
+	if err != nil {
+		return err
+	}
+	return tx.Put(k.name, value)
+}
+
+// Update replaces the key's value with the result of change, and returns that result. change gets the
+// zero value if the session does not have the key.
+func (k TypedKey[T]) Update(tx *Tx, change func(T) T) (T, error) {
+	v, err := k.Get(tx)
+	if err != nil {
+		return v, err
+	}
+	v = change(v)
+	return v, k.Set(tx, v)
+}
+
+// Delete removes the key, and reports whether the session had it.
+func (k TypedKey[T]) Delete(tx *Tx) bool { return tx.Delete(k.name) }
