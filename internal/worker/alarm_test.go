@@ -140,7 +140,7 @@ func TestAlarms(t *testing.T) {
 		w := newAlarmWorld(t, "w1")
 		c := w.open("w1", "s", false)
 		c.ok(c.write("alarm", "again 1m"), "")
-		c.ok(c.write("alarm", "fails 30s"), "")
+		c.ok(c.write("alarm", "fails 25s"), "")
 		c.hangUp()
 		w.run(20 * time.Second)
 		w.want()
@@ -148,7 +148,7 @@ func TestAlarms(t *testing.T) {
 			t.Errorf("%d sessions are active while nothing is due", n)
 		}
 		w.run(3 * time.Minute)
-		w.want("fails", "again", "again", "again")
+		w.want(append(slices.Repeat([]string{"fails"}, AlarmAttempts), "again", "again", "again")...)
 		if w.state("s", "ran again") != "3" || w.state("s", "ran fails") != "none" {
 			t.Errorf("state: %v", w.row("s").GetState())
 		}
@@ -158,8 +158,10 @@ func TestAlarms(t *testing.T) {
 		c := w.open("w1", "s", false)
 		c.ok(c.write("alarm", "many 10s"), "")
 		c.ok(c.write("alarm", "b 11s"), "")
-		w.run(20 * time.Second)
-		w.want("many", "b")
+		w.run(time.Minute)
+		if ran := w.handled(); len(ran) != AlarmAttempts+1 || !slices.Contains(ran[:3], "b") {
+			t.Errorf("handlers ran: %v", ran)
+		}
 		if len(w.row("s").GetAlarms()) != 0 {
 			t.Errorf("alarms are left: %v", w.row("s").GetAlarms())
 		}

@@ -15,7 +15,13 @@ func TestCalledSessionsLeaveMemory(t *testing.T) {
 	left := func() bool { return wk.Sessions() == 0 }
 	eventually(t, "the session leaves memory", left)
 	mustCallFromNode(t, wk, "s", &wire.NodeCall{Seq: 1, Method: "put", Payload: []byte("k=v")})
-	eventually(t, "the session leaves memory after a call", left)
+	if left() {
+		t.Error("the session is not kept for the next call")
+	}
+	eventually(t, "the session leaves memory after a call", func() bool {
+		w.clock.advance(sweepEvery)
+		return left()
+	})
 }
 
 // mustCallFromNode sends calls to a session in one request, from the worker's own node. All

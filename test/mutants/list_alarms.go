@@ -22,7 +22,7 @@ var alarms = []Mutant{
 	},
 	{
 		Name: "alarm-lost-at-move", Fault: "the next owner does not know the alarms", Package: "internal/worker", Tests: "TestAlarms",
-		Edits: []Edit{{"internal/worker/alarm.go", "s.detachClientsWithoutStream()\n\t\t},", "s.detachClientsWithoutStream()\n\t\t\ts.act.alarms = nil\n\t\t},"}},
+		Edits: []Edit{{"internal/worker/wakeup.go", "s.detachClientsWithoutStream()\n\t\t},", "s.detachClientsWithoutStream()\n\t\t\ts.act.alarms = nil\n\t\t},"}},
 	},
 	{
 		Name: "handler-ends-all", Fault: "a handler that ends its process runs again at node after node", Package: "internal/worker", Tests: "TestHandlerThatEndsNodes",
@@ -34,7 +34,7 @@ var alarms = []Mutant{
 	},
 	{
 		Name: "alarm-not-due", Fault: "the log takes the outcome of an alarm that is not due", Package: "store", Tests: "TestAlarmIsNotAppliedEarly",
-		Edits: []Edit{{"store/write.go", "if r.alarms[i].dueUS > s.timeUS {", "if false {"}},
+		Edits: []Edit{{"store/write.go", "if !s.isDue(&r.alarms[i]) {", "if false {"}},
 	},
 	{
 		Name: "log-time-of-former-term", Fault: "a node keeps the higher log time of a former leader", Package: "cluster/group", Tests: "TestLogClock",
