@@ -30,6 +30,7 @@ type Status struct {
 	Sessions   SessionTotal `json:"sessions"`
 	Keys       int          `json:"keys"` // of the Redis protocol
 	ByteBudget ByteBudget   `json:"byte_budget"`
+	TimeJump   TimeJump     `json:"time_jump"`
 	Nodes      []NodeStatus `json:"nodes"`
 	// Detection sums the counts of all nodes since their start. A node counts only while it leads.
 	Detection DetectionCounts `json:"detection"`

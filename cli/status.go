@@ -151,11 +151,14 @@ func printStatus(con *console, st admin.Status) {
 }
 
 // collectAdvice returns warnings that need an operator's action even if the cluster is healthy:
-// drained nodes, expiring certificates and wrong clocks.
+// a pending jump of log time, drained nodes, expiring certificates and wrong clocks.
 func collectAdvice(st admin.Status) (out []string) {
 	takes := "no sessions"
 	if !slices.ContainsFunc(st.Nodes, func(n admin.NodeStatus) bool { return n.State == "active" }) {
 		takes = "sessions only while no other node does"
+	}
+	if us := st.TimeJump.PendingUS; us != 0 {
+		out = append(out, fmt.Sprintf("log time is %s behind the voters' clocks, so alarms are late: if the clocks are right, baton time-jump confirm", formatJump(us)))
 	}
 	for _, n := range st.Nodes {
 		if n.DrainedBy != "" {

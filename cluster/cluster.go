@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"crypto/rand"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/keyspace/service"
+	"github.com/baton-cluster/baton/internal/peer"
 	"github.com/baton-cluster/baton/internal/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
@@ -30,6 +32,9 @@ type Cluster struct {
 	ctx      context.Context // the group's; ends at Close
 	log      *raftlog.Log
 	hadState bool // the log was not empty when this process started
+
+	timeKeeper *timeKeeper
+	jumpedUS   atomic.Uint64 // store.Store.JumpedUS, for readers that must not take the state's lock
 
 	// formerVoters are the earlier sets of voters that may still support a lease.
 	formerVoters formerVoters
@@ -74,6 +79,8 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 	c.keyspace = service.New(service.Config{View: c.fsm.View, Peers: cfg.Peers, Clock: cfg.Clock, CallTimeout: cfg.Timings.Call})
 	c.group = group.New(c.groupConfig(), machine{c.fsm})
 	c.ctx = c.group.Context()
+	c.timeKeeper = &timeKeeper{self: cfg.ID, group: c.group, view: c.fsm.View, clock: cfg.Clock, log: cfg.Log, votersChanged: make(chan struct{}, 1)}
+	c.group.WhileLeader(c.timeKeeper.run)
 	c.fsm.Subscribe(c.onApplied)
 	if err := c.group.Open(); err != nil {
 		return nil, err
@@ -84,6 +91,7 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 		return nil, err
 	}
 	c.registerPeerCalls()
+	peer.RegisterFunc(cfg.Services, methodWallClock, c.timeKeeper.serveWallClock)
 	cfg.Mgmt.Handle(rpcnet.ALPNRaft, c.group.Transport().Handle)
 	c.group.Go(func() {
 		c.findCluster(c.ctx)
@@ -100,8 +108,15 @@ func (c *Cluster) groupConfig() group.Config {
 		Timings: cfg.Timings, LogLimits: cfg.log, ConfirmedReads: cfg.ConfirmedReads,
 		TargetVoters: cfg.TargetVoters, TargetFixed: cfg.targetGiven, ReplaceAfter: cfg.ReplaceAfter,
 		Peers: cfg.Peers, Services: cfg.Services, RaftDial: cfg.RaftDial, Members: c.transportMembers, Find: c.queryPeer, Alive: cfg.Alive,
-		Track: c.keyspace.TrackWrites, OnElected: c.initCluster, OnIsolated: cfg.OnIsolated, OnFatal: cfg.OnFatal,
+		Track: c.keyspace.TrackWrites, OnIsolated: cfg.OnIsolated, OnFatal: cfg.OnFatal,
 		Clock: cfg.Clock, Log: cfg.Log,
+		OnElected: func(r *group.Term, commit commitFunc) error {
+			if err := c.initCluster(commit); err != nil {
+				return err
+			}
+			c.timeKeeper.checkAtElection(r, commit)
+			return nil
+		},
 		OnDiskOpen: func(log *raftlog.Log, stable raft.StableStore, hadState bool) error {
 			c.log, c.hadState = log, hadState
 			return c.openPromises(stable)
@@ -118,7 +133,10 @@ func (c *Cluster) FSM() *fsm.FSM { return c.fsm }
 // onApplied runs on raft's FSM goroutine after each entry.
 func (c *Cluster) onApplied(index uint64, events []store.Event) {
 	if len(events) > 0 && events[0].Kind == store.EventRestored {
-		c.fsm.View(func(s *store.Store) { c.group.NotifyRestored(s.TimeUS()) })
+		c.fsm.View(func(s *store.Store) { c.group.NotifyRestored(s.EntryTimeUS()) })
+	}
+	if slices.ContainsFunc(events, func(e store.Event) bool { return e.Kind == store.EventTimeJumped || e.Kind == store.EventRestored }) {
+		c.fsm.View(func(s *store.Store) { c.jumpedUS.Store(s.JumpedUS()) })
 	}
 	c.group.NotifyApplied(index)
 	c.recordVoters(events)
@@ -147,6 +165,7 @@ func (c *Cluster) recordVoters(events []store.Event) {
 			config, voters = s.Voters()
 			c.formerVoters.applyConfig(now, config, voters, e.Kind == store.EventRestored)
 		})
+		c.timeKeeper.notifyVotersChanged()
 		if err := c.record.recordVoters(len(voters)); err != nil { // syncs only when the cluster reaches a new size
 			c.group.StopOnFatalError(err)
 		}

@@ -41,8 +41,8 @@ func (c *Cluster) Leader() (id, addr string) { return c.group.Leader() }
 // IsLeader calls [group.Group.IsLeader].
 func (c *Cluster) IsLeader() bool { return c.group.IsLeader() }
 
-// LogTimeUS calls [group.Group.LogTimeUS].
-func (c *Cluster) LogTimeUS() uint64 { return c.group.LogTimeUS() }
+// LogTimeUS returns [group.Group.LogTimeUS], which never jumps, plus the jumps that this node has applied.
+func (c *Cluster) LogTimeUS() uint64 { return c.group.LogTimeUS() + c.jumpedUS.Load() }
 
 // WhileLeader calls [group.Group.WhileLeader].
 func (c *Cluster) WhileLeader(fn func(ctx context.Context)) { c.group.WhileLeader(fn) }

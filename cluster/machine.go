@@ -49,7 +49,8 @@ func (m machine) UsesLeaderLease() (used bool) {
 func (machine) FollowersAwait(cmd *wire.Command, forwarded bool) bool {
 	switch cmd := cmd.GetKind().(type) {
 	case *wire.Command_Begin, *wire.Command_Abort, *wire.Command_Assign, *wire.Command_FenceWorker,
-		*wire.Command_RegisterWorker, *wire.Command_SetWorkerState, *wire.Command_RotateKeys, *wire.Command_MoveIdle:
+		*wire.Command_RegisterWorker, *wire.Command_SetWorkerState, *wire.Command_RotateKeys, *wire.Command_MoveIdle,
+		*wire.Command_SyncTime:
 		return true
 	case *wire.Command_Tick:
 		return forwarded // a follower's barrier

@@ -68,6 +68,10 @@ groups:
         expr: baton_clock_ahead_seconds != 0
         for: 1m
         annotations: { summary: "The clock of {{ $labels.instance }} differs from those of most nodes by {{ $value | humanizeDuration }}: is NTP running there?" }
+      - alert: BatonTimeJumpWaits
+        expr: max(baton_time_jump_seconds{state="pending"}) > 0
+        for: 1m
+        annotations: { summary: "After an outage log time is {{ $value | humanizeDuration }} behind, so alarms are late: check the clocks, then run baton time-jump confirm." }
       - alert: BatonCertificateEnds
         expr: baton_certificate_end_timestamp_seconds - time() < 14 * 86400
         annotations: { summary: "The certificate of the {{ $labels.of }} at {{ $labels.instance }} ends within two weeks: run baton pki renew, and copy it to the node." }

@@ -21,7 +21,7 @@ const (
 type closed struct {
 	session string
 	nonce   string
-	untilUS uint64
+	untilUS uint64 // time of entries, so that a jump of log time forgets no record
 	why     wire.Code
 	hash    uint64
 }
@@ -57,7 +57,7 @@ func (s *Store) endSession(r *row, why wire.Code, note string) {
 	s.addClosed(&closed{
 		session: r.id,
 		nonce:   string(r.nonce),
-		untilUS: max(r.openDeadlineUS, saturatingAdd(s.timeUS, closedMemoryUS)),
+		untilUS: max(r.openDeadlineUS, saturatingAdd(s.timeUS, closedMemoryUS)) - s.JumpedUS(),
 		why:     why,
 	})
 	s.emitEvent(Event{Kind: EventSession, Session: r.id, Worker: r.owner.worker})
@@ -86,7 +86,7 @@ func (s *Store) removeClosed(c *closed) {
 func (s *Store) sweepClosed() {
 	for range closedSweepMax {
 		c, ok := s.closedExpiry.Min()
-		if !ok || c.untilUS >= s.timeUS {
+		if !ok || c.untilUS >= s.EntryTimeUS() {
 			return
 		}
 		s.removeClosed(c)

@@ -119,6 +119,10 @@ func (s *Store) clusterHash(h *hasher) uint64 {
 			h.addUint64(q.opens)
 		}
 	}
+	if s.wallClock != nil {
+		h.addUint64(200)
+		h.addWallClock(s.wallClock)
+	}
 	keys, _ := s.KeyQuotas()
 	for _, q := range keys {
 		h.addUint64(143)

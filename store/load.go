@@ -172,6 +172,9 @@ func (l *loader) loadCluster(p *wire.ClusterRow) error {
 	s.timeUS, s.epochs, s.position, s.used = p.GetTimeUs(), p.GetEpochs(), p.GetPosition(), p.GetBytesUsed()
 	s.index = s.position >> PositionBits
 	s.voterConfig, s.leaseUS, s.assignAfterUS = p.GetVoterConfig(), p.GetLeaseUs(), p.GetAssignAfterUs()
+	if s.wallClock = p.GetWallClock(); s.JumpedUS() > s.timeUS || len(s.wallClock.GetJumps()) > jumpsKept {
+		return errContentf("the jumps of log time are inconsistent")
+	}
 	s.quotas = [2]quota{quotaOf(p.GetIdentityQuota()), quotaOf(p.GetAddressQuota())}
 	for _, q := range p.GetKeyQuotas() {
 		if !s.space.SetQuota(q) {

@@ -50,10 +50,11 @@ func newGenerator(t *rapid.T) *generator {
 
 func (g *generator) apply(cmds ...*wire.Command) {
 	g.index++
-	e := &wire.Entry{TimeUs: g.time, WallUs: int64(g.index), Commands: cmds}
+	e := &wire.Entry{TimeUs: g.time - g.s.JumpedUS(), WallUs: int64(g.index), Commands: cmds}
 	results, _ := g.s.Apply(g.index, e)
 	replicated, _ := g.replica.Apply(g.index, e)
 	want := g.twin.apply(g.index, e)
+	g.time = g.s.TimeUS()
 	for i, c := range cmds {
 		if diff := cmp.Diff(want[i], results[i], protocmp.Transform()); diff != "" {
 			g.t.Fatalf("%v\n(- twin, + store):\n%s", c, diff)
@@ -178,7 +179,7 @@ func (g *generator) command() *wire.Command {
 	client := []byte(g.pick("client", "c1", "c1", "c2", "c3"))
 	worker := g.pick("worker", "w1", "w2", "w3")
 	kind := g.pick("kind", "open", "attach", "attach", "detach", "claim", "write", "write", "write", "write", "cancel", "ack",
-		"close", "assign", "assign", "expire", "begin", "begin", "pivot", "pivot", "abort", "end", "register", "fence", "remove", "lease", "state", "marker", "drain", "rebalance", "update job", "end job", "rotate", "join token", "limits", "act", "level", "alarm", "alarm", "deliver", "deliver", "run", "run", "open", "revoke", "lift", "secret", "idle", "idle")
+		"close", "assign", "assign", "expire", "begin", "begin", "pivot", "pivot", "abort", "end", "register", "fence", "remove", "lease", "state", "marker", "drain", "rebalance", "update job", "end job", "rotate", "join token", "limits", "act", "level", "alarm", "alarm", "deliver", "deliver", "run", "run", "open", "revoke", "lift", "secret", "idle", "idle", "sync", "sync")
 	switch kind {
 	case "open":
 		return &wire.Command{Kind: &wire.Command_Open{Open: &wire.OpenSession{
@@ -216,6 +217,13 @@ func (g *generator) command() *wire.Command {
 			cmd.GetSetLimits().AddressQuota = quota
 		}
 		return cmd
+	case "sync":
+		offset := g.s.WallClock().GetOffsetUs()
+		return &wire.Command{Kind: &wire.Command_SyncTime{SyncTime: &wire.SyncTime{
+			ReplacesUs: offset + int64(g.number("stale offset", 5)/5), Several: !g.rarely("one clock"), SinceUs: g.time - min(g.time, g.number("since", 2)*second),
+			OffsetUs: offset + rapid.SampledFrom([]int64{5e6, 40e6, 3600e6, 25 * 3600e6, 3e5, -5e6}).Draw(g.t, "gap"),
+			Decision: wire.JumpDecision(max(g.number("decision", 5), 3) - 3),
+		}}}
 	case "level":
 		return &wire.Command{Kind: &wire.Command_RaiseLevel{RaiseLevel: &wire.RaiseLevel{Level: rapid.SampledFrom([]uint32{0, wire.FeatureLevel}).Draw(g.t, "level")}}}
 	case "act":

@@ -61,13 +61,14 @@ func (s *Store) Cluster() *wire.ClusterRow {
 		Keys: s.Keyring(), VoterConfig: s.voterConfig, Voters: voterRows(s.voters), LeaseUs: s.leaseUS,
 		AssignAfterUs: s.assignAfterUS, JoinTokens: s.JoinTokens(), Acts: s.AuditRecords(""),
 		IdentityQuota: s.quotas[0].proto(), AddressQuota: s.quotas[1].proto(), KeyQuotas: keyQuotas,
+		WallClock: s.wallClock,
 	}
 }
 
 func (s *Store) summary(r *row) Summary {
 	return Summary{
 		ID: r.id, Owner: r.owner.proto(), Epoch: r.epoch, Attached: len(r.attachments),
-		ExpiresUS: r.expiresUS, TTLUS: r.ttlUS, Alarm: r.nextAlarmUS(), Bytes: r.bytes, Change: r.change,
+		ExpiresUS: s.expiryOf(r), TTLUS: r.ttlUS, Alarm: r.nextAlarmUS(), Bytes: r.bytes, Change: r.change,
 		Migration: r.migration, Identity: r.identity, Valid: s.isValidOwner(r.owner),
 	}
 }
@@ -209,11 +210,24 @@ func (s *Store) Migrations(limit int) []*wire.Migration {
 }
 
 // ExpiredSessions returns up to limit sessions that are detached and past their TTL at
-// log time, the longest expired first.
+// log time, the longest expired first. They include the sessions whose TTL a jump has restarted,
+// until an Expire has recorded that.
 func (s *Store) ExpiredSessions(limit int) []Summary {
+	if s.awaitsRecoveredClients() {
+		return s.SessionsExpiredInOutage(limit)
+	}
+	return s.sessionsExpiredBy(s.timeUS, limit)
+}
+
+// SessionsExpiredInOutage is ExpiredSessions at the end of the last jump of log time.
+func (s *Store) SessionsExpiredInOutage(limit int) []Summary {
+	return s.sessionsExpiredBy(s.LastJumpEndUS(), limit)
+}
+
+func (s *Store) sessionsExpiredBy(us uint64, limit int) []Summary {
 	var list []Summary
 	s.expiry.Scan(func(d deadline) bool {
-		if d.us > s.timeUS || len(list) >= limit {
+		if d.us > us || len(list) >= limit {
 			return false
 		}
 		list = append(list, s.summary(s.row(d.id)))
@@ -244,8 +258,10 @@ func (s *Store) NextDeadline() (us uint64, ok bool) {
 	if n, found := s.begun.Min(); found && (!ok || n.us < us) {
 		us, ok = n.us, true
 	}
-	if c, found := s.closedExpiry.Min(); found && (!ok || c.untilUS < us) {
-		us, ok = c.untilUS, true
+	if c, found := s.closedExpiry.Min(); found {
+		if at := saturatingAdd(c.untilUS, s.JumpedUS()); !ok || at < us {
+			us, ok = at, true
+		}
 	}
 	if v, found := s.lapsing.Min(); found && (!ok || v.untilUS < us) {
 		us, ok = v.untilUS, true

@@ -17,7 +17,7 @@ const (
 	// longest possible lease on the slowest possible clock (lease.VoterWait).
 	leaseWaitUS = uint64(6 * time.Second / time.Microsecond)
 	// reconnectGraceUS is how long clients have after that to find the recovered
-	// cluster. No session expires earlier.
+	// cluster. No session expires earlier, unless its TTL passed while the cluster was down.
 	reconnectGraceUS = uint64(time.Minute / time.Microsecond)
 )
 
@@ -115,8 +115,8 @@ func (s *Store) fenceAllWorkers(why string) {
 	}
 }
 
-// detachSessions ends all attachments, and delays expiries so that clients can
-// reconnect.
+// detachSessions ends all attachments. The TTL of their sessions begins when clients have had time
+// to reconnect.
 func (s *Store) detachSessions() {
 	var ids []string
 	s.sessions.Scan(func(e slot) bool {
@@ -125,19 +125,9 @@ func (s *Store) detachSessions() {
 		}
 		return true
 	})
-	soonest := saturatingAdd(s.timeUS, leaseWaitUS+reconnectGraceUS)
-	s.expiry.Scan(func(d deadline) bool {
-		if d.us < soonest {
-			ids = append(ids, d.id)
-		}
-		return d.us < soonest
-	})
 	for _, id := range ids {
 		r, keys := s.beginRowEdit(s.row(id))
 		s.detachAllClients(r, leaseWaitUS+reconnectGraceUS)
-		if r.expiresUS != 0 {
-			r.expiresUS = max(r.expiresUS, soonest)
-		}
 		r.change = s.position
 		s.endRowEdit(r, keys)
 	}
@@ -146,6 +136,11 @@ func (s *Store) detachSessions() {
 // awaitsFormerClusterLeases reports whether a recovered cluster is still waiting for the former
 // cluster's leases to expire.
 func (s *Store) awaitsFormerClusterLeases() bool { return s.timeUS < s.assignAfterUS }
+
+// awaitsRecoveredClients reports whether clients may still be looking for a recovered cluster.
+func (s *Store) awaitsRecoveredClients() bool {
+	return s.assignAfterUS != 0 && s.timeUS < s.assignAfterUS+reconnectGraceUS
+}
 
 // AssignAfterUS returns the log time before which a recovered cluster gives no session
 // an owner, or 0.

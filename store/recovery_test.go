@@ -91,9 +91,13 @@ func TestRecoveredSessionsOutliveTheRest(t *testing.T) {
 	}
 	checkInvariants(t, h.s)
 	rested := h.s.AssignAfterUS() + 60*second
-	if got := h.row("away").ExpiresUs; got != rested {
-		t.Errorf("a session whose client was away expires %d, want %d", got, rested)
+	h.index = h.s.Index()
+	h.tick(rested - second - h.s.TimeUS())
+	if h.refuse(wire.Code_RETRY, h.expireCmd("away")); len(h.s.ExpiredSessions(1)) > 0 {
+		t.Error("a session whose client was away is listed as expired")
 	}
+	h.tick(second)
+	h.ok(h.expireCmd("away"))
 	if got := h.row("s").ExpiresUs; got != rested+ttl {
 		t.Errorf("a session with a client expires %d, want %d", got, rested+ttl)
 	}

@@ -28,6 +28,9 @@ func (s *Store) findRowForOwner(id string, epoch uint64, o *wire.Owner, res *wir
 	case r.owner != ownerOf(o) || !s.isValidOwner(r.owner):
 		res.Code = wire.Code_STALE_INCARNATION
 		return nil
+	case s.expiredInOutage(r):
+		res.Code = wire.Code_SESSION_EXPIRED
+		return nil
 	}
 	return r
 }
@@ -183,6 +186,13 @@ func (s *Store) applyExpire(c *wire.Expire, res *wire.Result) {
 	case r.epoch != c.GetEpoch():
 		res.Code = wire.Code_STALE_EPOCH
 	case r.hasClientOrAlarm() || r.expiresUS > s.timeUS:
+		res.Code = wire.Code_RETRY
+	case s.expiryOf(r) > s.timeUS:
+		r, keys := s.beginRowEdit(r)
+		r.expiresUS = s.expiryOf(r)
+		res.TimeUs = r.expiresUS
+		s.endRowEdit(r, keys)
+	case s.awaitsRecoveredClients() && !s.expiredInOutage(r):
 		res.Code = wire.Code_RETRY
 	case c.GetAnnounce() && s.announceExpiry(r):
 	default:

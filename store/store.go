@@ -38,6 +38,8 @@ type Store struct {
 	voterConfig uint64
 	voters      []string
 	timeUS      uint64
+	// wallClock holds the jumps of log time. It is immutable, and nil before the first SyncTime.
+	wallClock *wire.WallClock
 	// assignAfterUS is the log time before which a recovered cluster gives no session
 	// an owner, or 0; see RecoverAsNewCluster.
 	assignAfterUS uint64
@@ -134,6 +136,8 @@ const (
 	EventAccess
 	// EventMessage: a message was added to the inbox of Session.
 	EventMessage
+	// EventTimeJumped: log time has jumped ahead, so timers that were derived from it are late.
+	EventTimeJumped
 )
 
 // Event notifies subscribers that part of the state changed and should be read again.
@@ -194,6 +198,7 @@ var appliers = map[reflect.Type]applier{
 	commandType(&wire.Command_LiftRevocation{}): newApplier((*wire.Command).GetLiftRevocation, (*Store).applyLiftRevocation),
 	commandType(&wire.Command_ReplaceSecret{}):  newApplier((*wire.Command).GetReplaceSecret, (*Store).applyReplaceSecret),
 
+	commandType(&wire.Command_SyncTime{}): newApplier((*wire.Command).GetSyncTime, (*Store).applySyncTime),
 	commandType(&wire.Command_MoveIdle{}): newApplier((*wire.Command).GetMoveIdle, (*Store).applyMoveIdle),
 
 	commandType(&wire.Command_RaiseLevel{}): newApplier((*wire.Command).GetRaiseLevel, (*Store).applyRaiseLevel),
@@ -226,7 +231,7 @@ func (s *Store) Apply(index uint64, e *wire.Entry) ([]*wire.Result, []Event) {
 	}
 	s.index = index
 	s.position = CommandPosition(index, 0)
-	s.timeUS = max(s.timeUS, e.GetTimeUs())
+	s.timeUS = max(s.timeUS, saturatingAdd(e.GetTimeUs(), s.JumpedUS()))
 	s.wallUS = e.GetWallUs()
 	s.events = nil
 	s.sweepClosed()

@@ -38,9 +38,9 @@ func newTwin() *twin {
 
 func (w *twin) apply(index uint64, e *wire.Entry) []*wire.Result {
 	w.index, w.wall = index, e.WallUs
-	w.cluster.TimeUs = max(w.cluster.TimeUs, e.TimeUs)
+	w.cluster.TimeUs = max(w.cluster.TimeUs, e.TimeUs+w.jumped())
 	w.cluster.Position = index << 12
-	maps.DeleteFunc(w.closed, func(_ string, c *wire.Closed) bool { return c.UntilUs < w.cluster.TimeUs })
+	maps.DeleteFunc(w.closed, func(_ string, c *wire.Closed) bool { return c.UntilUs+w.jumped() < w.cluster.TimeUs })
 	w.dropKeys()
 	w.dropJoinTokens()
 	maps.DeleteFunc(w.revocations, func(_ string, v *wire.Revocation) bool { return v.UntilUs != 0 && v.UntilUs <= w.cluster.TimeUs })
@@ -194,6 +194,8 @@ func (w *twin) command(c *wire.Command) *wire.Result {
 		return w.expire(k.Expire)
 	case *wire.Command_Assign:
 		return w.assign(k.Assign)
+	case *wire.Command_SyncTime:
+		return w.syncTime(k.SyncTime)
 	case *wire.Command_MoveIdle:
 		return w.moveIdle(k.MoveIdle)
 	case *wire.Command_Begin:
@@ -413,6 +415,8 @@ func (w *twin) gated(c interface {
 		res = code(wire.Code_STALE_EPOCH)
 	case !proto.Equal(r.Owner, c.GetOwner()), !w.valid(r.Owner):
 		res = code(wire.Code_STALE_INCARNATION)
+	case w.lapsed(r):
+		res = code(wire.Code_SESSION_EXPIRED)
 	default:
 		res = f(r)
 	}
@@ -827,7 +831,7 @@ func (w *twin) retire(r *wire.SessionRow, why wire.Code, note string) *wire.Resu
 		w.removeMessage(m, why, "the receiver ended before the delivery")
 	}
 	w.closed[r.Id+"\x00"+string(r.OpenNonce)] = &wire.Closed{
-		Session: r.Id, Nonce: r.OpenNonce, Why: why, UntilUs: max(r.OpenDeadlineUs, w.cluster.TimeUs+60_000_000),
+		Session: r.Id, Nonce: r.OpenNonce, Why: why, UntilUs: max(r.OpenDeadlineUs, w.cluster.TimeUs+60_000_000) - w.jumped(),
 	}
 	return code(wire.Code_OK)
 }
@@ -851,6 +855,10 @@ func (w *twin) expire(c *wire.Expire) *wire.Result {
 	res.Before, res.After = r.Change, r.Change
 	if r.Epoch == c.Epoch {
 		if res.Code = wire.Code_RETRY; len(r.Attachments)+len(r.Alarms) == 0 && r.ExpiresUs <= w.cluster.TimeUs {
+			if r.ExpiresUs = w.ttlEnd(r); r.ExpiresUs > w.cluster.TimeUs {
+				res.Code, res.TimeUs = wire.Code_OK, r.ExpiresUs
+				return res
+			}
 			if c.Announce && w.announceExpiry(r) {
 				res.Code = wire.Code_OK
 				return res

@@ -54,7 +54,7 @@ type Config struct {
 	OnDiskOpen func(log *raftlog.Log, stable raft.StableStore, hadState bool) error
 	// OnElected, if set, is called when a new leader has applied all earlier entries, and
 	// before it accepts proposals. It may commit entries. It is retried until it succeeds.
-	OnElected func(commit func([]*wire.Command) ([]*wire.Result, error)) error
+	OnElected func(r *Term, commit func([]*wire.Command) ([]*wire.Result, error)) error
 	// OnIsolated, if set, is called when this server cuts its connections because its disk
 	// hangs. It must not block.
 	OnIsolated func()
@@ -76,7 +76,7 @@ func (cfg Config) withDefaults() Config {
 		cfg.OnDiskOpen = func(*raftlog.Log, raft.StableStore, bool) error { return nil }
 	}
 	if cfg.OnElected == nil {
-		cfg.OnElected = func(func([]*wire.Command) ([]*wire.Result, error)) error { return nil }
+		cfg.OnElected = func(*Term, func([]*wire.Command) ([]*wire.Result, error)) error { return nil }
 	}
 	return cfg
 }

@@ -109,7 +109,7 @@ func (g *Group) becomeLeader(r *Term) {
 		}
 		_, r.baseUS = g.logTime.estimate()
 		r.start = g.cfg.Clock.Now()
-		return g.cfg.OnElected(func(cmds []*wire.Command) ([]*wire.Result, error) { return g.commitEntry(r, cmds) })
+		return g.cfg.OnElected(r, func(cmds []*wire.Command) ([]*wire.Result, error) { return g.commitEntry(r, cmds) })
 	})
 	if err != nil || g.awaitFormerLeaderLease(r) != nil {
 		return

@@ -101,22 +101,28 @@ func (r *run) planAssignments(s *store.Store, lost []store.Summary) []proposal {
 	return batch
 }
 
-// queueExpiries proposes the expiry of the next batch of sessions past their TTL. It does
-// nothing for a while after an election, so that clients that returned in time but
-// found no leader can retry.
+// queueExpiries proposes the expiry of the next batch of sessions past their TTL. For a while
+// after an election only the sessions expire whose TTL passed during an outage, so that clients
+// that returned in time but found no leader can retry.
 func (r *run) queueExpiries(now time.Duration, s *store.Store) {
 	k := &r.maint
-	if k.expiring || now-r.began < reconnectMin {
+	if k.expiring {
 		return
 	}
-	past := s.ExpiredSessions(r.cfg.ExpireBatch)
+	list := s.ExpiredSessions
+	if now-r.began < reconnectMin {
+		list = s.SessionsExpiredInOutage
+	}
+	past := list(r.cfg.ExpireBatch)
 	batch := make([]proposal, 0, len(past))
 	removed := 0
 	for i := range past {
 		cmd := &wire.Command{Kind: &wire.Command_Expire{Expire: &wire.Expire{Session: past[i].ID, Epoch: past[i].Epoch, Announce: r.cfg.ExpiryHook}}}
 		batch = append(batch, proposal{cmd, func(res *wire.Result, err error) {
-			if err == nil && res.GetCode() == wire.Code_OK {
-				removed++
+			if err != nil || res.GetCode() != wire.Code_OK {
+				return
+			}
+			if removed++; res.GetTimeUs() == 0 { // otherwise its TTL has begun again
 				r.cfg.Log.Info("a session has expired: no client was attached for its whole TTL",
 					"session", past[i].ID, "identity", past[i].Identity, "ttl", time.Duration(past[i].TTLUS)*time.Microsecond)
 			}

@@ -59,6 +59,7 @@ var (
 	metricAlarms     = newMetricDesc("false_alarms_total", "Suspicions of this node's director that proved wrong.")
 	metricFences     = newMetricDesc("fences_total", "Fences of this node's director.")
 	metricClock      = newMetricDesc("clock_ahead_seconds", "How far this node's clock is ahead of those of most nodes; negative: behind. 0 for less than two seconds.")
+	metricTimeJump   = newMetricDesc("time_jump_seconds", "Jumps of log time after outages: all that were applied, and the jump that waits for an operator.", "state")
 	metricCert       = newMetricDesc("certificate_end_timestamp_seconds", "Expiry of the node's certificate and of its authority's.", "of")
 )
 
@@ -67,7 +68,7 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		metricReady, metricFault, metricLeader, metricVoters, metricTerm, metricCommit, metricApplied, metricLast, metricContact, metricWrites,
 		metricBytes, metricFsync, metricCommitTime, metricEntries, metricCommands, metricPending, metricSessions, metricOwned, metricKeys, metricBudget, metricKeyQuota,
-		metricLease, metricHandshake, metricConns, metricRefused, metricDenied, metricUserPaced, metricRevoked, metricAlarms, metricFences, metricClock, metricCert,
+		metricLease, metricHandshake, metricConns, metricRefused, metricDenied, metricUserPaced, metricRevoked, metricAlarms, metricFences, metricClock, metricTimeJump, metricCert,
 		metricDisk, metricMemory, metricResponses, metricRedisConns, metricRedisMany, metricRedisWork, metricRedisPaced,
 		metricAlarmRuns, metricMessages, metricInboxes, metricAttempts, metricTasks, metricTasksPostponed, metricHookFailures, metricTimeouts,
 	} {
@@ -157,6 +158,8 @@ func collectState(to sink, s *store.Store, self string) {
 	to.gauge(metricSessions, float64(counts.Sessions-counts.Attached), "detached")
 	to.gauge(metricOwned, float64(counts.Owned[self]))
 	to.gauge(metricKeys, float64(keys))
+	to.gauge(metricTimeJump, float64(s.JumpedUS())/1e6, "applied")
+	to.gauge(metricTimeJump, float64(s.WallClock().GetPendingUs())/1e6, "pending")
 	to.gauge(metricRevoked, float64(s.RevocationCount()))
 	to.gauge(metricBudget, float64(bytesUsed), "used")
 	to.gauge(metricBudget, float64(bytesLimit), "limit")

@@ -68,6 +68,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 		out.FeatureLevel, out.Epoch = c.GetFeatureLevel(), c.GetEpochs()
 		out.Sessions = admin.SessionTotal{Total: counts.Sessions, Attached: counts.Attached, Migrating: counts.Migrating}
 		out.Keys, _ = st.KeyCount()
+		out.TimeJump = timeJumpOf(st)
 		out.ByteBudget.Used, out.ByteBudget.Limit = st.ByteBudget()
 		for _, w := range o.cfg.Roster.WorkersIn(st) {
 			l, asked := reports[w.GetId()]

@@ -155,6 +155,8 @@ const (
 	Code_TASK_SUPERSEDED Code = 353 // the task was cancelled, or a later attempt has begun
 	Code_TASK_LOST       Code = 354 // the last attempt of a task timed out, or its node was lost
 	Code_HANDLER_TIMEOUT Code = 355 // the handler exceeded the server's time limit
+	// Log time and state versions.
+	Code_NO_SUCH_JUMP Code = 360 // no jump of log time of the given length waits for a decision
 	// The back end.
 	Code_BLOCKING_CALL Code = 370 // a handler that writes made a call that waits for another handler
 )
@@ -275,6 +277,7 @@ var (
 		353: "TASK_SUPERSEDED",
 		354: "TASK_LOST",
 		355: "HANDLER_TIMEOUT",
+		360: "NO_SUCH_JUMP",
 		370: "BLOCKING_CALL",
 	}
 	Code_value = map[string]int32{
@@ -391,6 +394,7 @@ var (
 		"TASK_SUPERSEDED":      353,
 		"TASK_LOST":            354,
 		"HANDLER_TIMEOUT":      355,
+		"NO_SUCH_JUMP":         360,
 		"BLOCKING_CALL":        370,
 	}
 )
@@ -421,7 +425,7 @@ var File_wire_code_proto protoreflect.FileDescriptor
 
 const file_wire_code_proto_rawDesc = "" +
 	"\n" +
-	"\x0fwire/code.proto\x12\rbaton.wire.v1*\x9f\x11\n" +
+	"\x0fwire/code.proto\x12\rbaton.wire.v1*\xb2\x11\n" +
 	"\x04Code\x12\x06\n" +
 	"\x02OK\x10\x00\x12\x13\n" +
 	"\x0fUNKNOWN_SESSION\x10\x01\x12\x12\n" +
@@ -546,7 +550,8 @@ const file_wire_code_proto_rawDesc = "" +
 	"\fTASK_RUNNING\x10\xe0\x02\x12\x14\n" +
 	"\x0fTASK_SUPERSEDED\x10\xe1\x02\x12\x0e\n" +
 	"\tTASK_LOST\x10\xe2\x02\x12\x14\n" +
-	"\x0fHANDLER_TIMEOUT\x10\xe3\x02\x12\x12\n" +
+	"\x0fHANDLER_TIMEOUT\x10\xe3\x02\x12\x11\n" +
+	"\fNO_SUCH_JUMP\x10\xe8\x02\x12\x12\n" +
 	"\rBLOCKING_CALL\x10\xf2\x02B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_code_proto_enumTypes = make([]protoimpl.EnumInfo, 1)

@@ -217,3 +217,10 @@ func IsReservedMethod(name string) bool {
 
 // IdleBatchMax bounds the sessions of one MoveIdle, so that it applies in milliseconds (S6).
 const IdleBatchMax = 1024
+
+const (
+	// TimeJumpMin is the shortest gap between wall time and log time that counts as an outage.
+	TimeJumpMin = time.Second
+	// TimeJumpMax is the longest jump of log time that needs no operator's confirmation.
+	TimeJumpMax = 24 * time.Hour
+)

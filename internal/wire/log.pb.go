@@ -126,6 +126,51 @@ func (x Reason) Number() protoreflect.EnumNumber {
 	return protoreflect.EnumNumber(x)
 }
 
+// JumpDecision is an operator's decision on a pending jump of log time.
+type JumpDecision int32
+
+const (
+	JumpDecision_JUMP_DECISION_UNSPECIFIED JumpDecision = 0
+	JumpDecision_JUMP_DECISION_CONFIRM     JumpDecision = 1
+	JumpDecision_JUMP_DECISION_DISMISS     JumpDecision = 2
+)
+
+// Enum value maps for JumpDecision.
+var (
+	JumpDecision_name = map[int32]string{
+		0: "JUMP_DECISION_UNSPECIFIED",
+		1: "JUMP_DECISION_CONFIRM",
+		2: "JUMP_DECISION_DISMISS",
+	}
+	JumpDecision_value = map[string]int32{
+		"JUMP_DECISION_UNSPECIFIED": 0,
+		"JUMP_DECISION_CONFIRM":     1,
+		"JUMP_DECISION_DISMISS":     2,
+	}
+)
+
+func (x JumpDecision) Enum() *JumpDecision {
+	p := new(JumpDecision)
+	*p = x
+	return p
+}
+
+func (x JumpDecision) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (JumpDecision) Descriptor() protoreflect.EnumDescriptor {
+	return file_wire_log_proto_enumTypes[2].Descriptor()
+}
+
+func (JumpDecision) Type() protoreflect.EnumType {
+	return &file_wire_log_proto_enumTypes[2]
+}
+
+func (x JumpDecision) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
 type JobKind int32
 
 const (
@@ -159,11 +204,11 @@ func (x JobKind) String() string {
 }
 
 func (JobKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_wire_log_proto_enumTypes[2].Descriptor()
+	return file_wire_log_proto_enumTypes[3].Descriptor()
 }
 
 func (JobKind) Type() protoreflect.EnumType {
-	return &file_wire_log_proto_enumTypes[2]
+	return &file_wire_log_proto_enumTypes[3]
 }
 
 func (x JobKind) Number() protoreflect.EnumNumber {
@@ -214,11 +259,11 @@ func (x JobState) String() string {
 }
 
 func (JobState) Descriptor() protoreflect.EnumDescriptor {
-	return file_wire_log_proto_enumTypes[3].Descriptor()
+	return file_wire_log_proto_enumTypes[4].Descriptor()
 }
 
 func (JobState) Type() protoreflect.EnumType {
-	return &file_wire_log_proto_enumTypes[3]
+	return &file_wire_log_proto_enumTypes[4]
 }
 
 func (x JobState) Number() protoreflect.EnumNumber {
@@ -262,11 +307,11 @@ func (x Placement) String() string {
 }
 
 func (Placement) Descriptor() protoreflect.EnumDescriptor {
-	return file_wire_log_proto_enumTypes[4].Descriptor()
+	return file_wire_log_proto_enumTypes[5].Descriptor()
 }
 
 func (Placement) Type() protoreflect.EnumType {
-	return &file_wire_log_proto_enumTypes[4]
+	return &file_wire_log_proto_enumTypes[5]
 }
 
 func (x Placement) Number() protoreflect.EnumNumber {
@@ -311,11 +356,11 @@ func (x KeyKind) String() string {
 }
 
 func (KeyKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_wire_log_proto_enumTypes[5].Descriptor()
+	return file_wire_log_proto_enumTypes[6].Descriptor()
 }
 
 func (KeyKind) Type() protoreflect.EnumType {
-	return &file_wire_log_proto_enumTypes[5]
+	return &file_wire_log_proto_enumTypes[6]
 }
 
 func (x KeyKind) Number() protoreflect.EnumNumber {
@@ -475,11 +520,11 @@ func (x KeyOpKind) String() string {
 }
 
 func (KeyOpKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_wire_log_proto_enumTypes[6].Descriptor()
+	return file_wire_log_proto_enumTypes[7].Descriptor()
 }
 
 func (KeyOpKind) Type() protoreflect.EnumType {
-	return &file_wire_log_proto_enumTypes[6]
+	return &file_wire_log_proto_enumTypes[7]
 }
 
 func (x KeyOpKind) Number() protoreflect.EnumNumber {
@@ -528,11 +573,11 @@ func (x Phase) String() string {
 }
 
 func (Phase) Descriptor() protoreflect.EnumDescriptor {
-	return file_wire_log_proto_enumTypes[7].Descriptor()
+	return file_wire_log_proto_enumTypes[8].Descriptor()
 }
 
 func (Phase) Type() protoreflect.EnumType {
-	return &file_wire_log_proto_enumTypes[7]
+	return &file_wire_log_proto_enumTypes[8]
 }
 
 func (x Phase) Number() protoreflect.EnumNumber {
@@ -542,7 +587,7 @@ func (x Phase) Number() protoreflect.EnumNumber {
 // Entry is one Raft log entry: many commands, one log time.
 type Entry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Log time in microseconds: elapsed time of the cluster, not a date (S4).
+	// Elapsed time of the cluster in microseconds, not a date. Log time is this plus all jumps (S4).
 	TimeUs uint64 `protobuf:"varint,1,opt,name=time_us,json=timeUs,proto3" json:"time_us,omitempty"`
 	// The leader's wall clock in Unix microseconds. For display only.
 	WallUs        int64      `protobuf:"varint,2,opt,name=wall_us,json=wallUs,proto3" json:"wall_us,omitempty"`
@@ -643,6 +688,7 @@ type Command struct {
 	//	*Command_LiftRevocation
 	//	*Command_ReplaceSecret
 	//	*Command_MoveIdle
+	//	*Command_SyncTime
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1038,6 +1084,15 @@ func (x *Command) GetMoveIdle() *MoveIdle {
 	return nil
 }
 
+func (x *Command) GetSyncTime() *SyncTime {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_SyncTime); ok {
+			return x.SyncTime
+		}
+	}
+	return nil
+}
+
 type isCommand_Kind interface {
 	isCommand_Kind()
 }
@@ -1198,6 +1253,10 @@ type Command_MoveIdle struct {
 	MoveIdle *MoveIdle `protobuf:"bytes,200,opt,name=move_idle,json=moveIdle,proto3,oneof"`
 }
 
+type Command_SyncTime struct {
+	SyncTime *SyncTime `protobuf:"bytes,201,opt,name=sync_time,json=syncTime,proto3,oneof"`
+}
+
 func (*Command_InitCluster) isCommand_Kind() {}
 
 func (*Command_RegisterWorker) isCommand_Kind() {}
@@ -1275,6 +1334,8 @@ func (*Command_LiftRevocation) isCommand_Kind() {}
 func (*Command_ReplaceSecret) isCommand_Kind() {}
 
 func (*Command_MoveIdle) isCommand_Kind() {}
+
+func (*Command_SyncTime) isCommand_Kind() {}
 
 // Result is the outcome of one command. A refusal is a code, and is the same on every
 // replica.
@@ -3833,7 +3894,8 @@ func (x *Assign) GetProcessEnded() bool {
 	return false
 }
 
-// Expire removes a session that is detached and past its TTL in log time.
+// Expire removes a session that is detached and past its TTL in log time. If a jump of log time has
+// restarted the TTL, it records the new end instead, and returns it in Result.time_us.
 type Expire struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Session string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -4430,6 +4492,83 @@ func (x *Tick) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
+// SyncTime reports the voters' wall clocks. If they have run ahead of log time by TimeJumpMin or
+// more, the cluster was down, and log time jumps by that gap (S12). A smaller or negative gap only
+// changes the recorded offset.
+//
+// A jump above TimeJumpMax, or one that a single clock reports where several did before, is only
+// recorded as pending until a command has a decision.
+type SyncTime struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ReplacesUs    int64                  `protobuf:"varint,1,opt,name=replaces_us,json=replacesUs,proto3" json:"replaces_us,omitempty"` // refused with CHANGE_MISMATCH unless it is WallClock.offset_us
+	OffsetUs      int64                  `protobuf:"varint,2,opt,name=offset_us,json=offsetUs,proto3" json:"offset_us,omitempty"`       // the agreed Unix time minus the time of entries
+	Several       bool                   `protobuf:"varint,3,opt,name=several,proto3" json:"several,omitempty"`                         // more than one clock agreed
+	SinceUs       uint64                 `protobuf:"varint,4,opt,name=since_us,json=sinceUs,proto3" json:"since_us,omitempty"`          // log time after which the outage began
+	Decision      JumpDecision           `protobuf:"varint,5,opt,name=decision,proto3,enum=baton.wire.v1.JumpDecision" json:"decision,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SyncTime) Reset() {
+	*x = SyncTime{}
+	mi := &file_wire_log_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SyncTime) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SyncTime) ProtoMessage() {}
+
+func (x *SyncTime) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *SyncTime) GetReplacesUs() int64 {
+	if x != nil {
+		return x.ReplacesUs
+	}
+	return 0
+}
+
+func (x *SyncTime) GetOffsetUs() int64 {
+	if x != nil {
+		return x.OffsetUs
+	}
+	return 0
+}
+
+func (x *SyncTime) GetSeveral() bool {
+	if x != nil {
+		return x.Several
+	}
+	return false
+}
+
+func (x *SyncTime) GetSinceUs() uint64 {
+	if x != nil {
+		return x.SinceUs
+	}
+	return 0
+}
+
+func (x *SyncTime) GetDecision() JumpDecision {
+	if x != nil {
+		return x.Decision
+	}
+	return JumpDecision_JUMP_DECISION_UNSPECIFIED
+}
+
 // Pace limits a job's impact on clients. A zero field sets no limit.
 type Pace struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4442,7 +4581,7 @@ type Pace struct {
 
 func (x *Pace) Reset() {
 	*x = Pace{}
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4454,7 +4593,7 @@ func (x *Pace) String() string {
 func (*Pace) ProtoMessage() {}
 
 func (x *Pace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4499,7 +4638,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4511,7 +4650,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4566,7 +4705,7 @@ type StartJob struct {
 
 func (x *StartJob) Reset() {
 	*x = StartJob{}
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4578,7 +4717,7 @@ func (x *StartJob) String() string {
 func (*StartJob) ProtoMessage() {}
 
 func (x *StartJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4687,7 +4826,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4699,7 +4838,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4761,7 +4900,7 @@ type EndJob struct {
 
 func (x *EndJob) Reset() {
 	*x = EndJob{}
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4773,7 +4912,7 @@ func (x *EndJob) String() string {
 func (*EndJob) ProtoMessage() {}
 
 func (x *EndJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4841,7 +4980,7 @@ type RotateKeys struct {
 
 func (x *RotateKeys) Reset() {
 	*x = RotateKeys{}
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4853,7 +4992,7 @@ func (x *RotateKeys) String() string {
 func (*RotateKeys) ProtoMessage() {}
 
 func (x *RotateKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4915,7 +5054,7 @@ type MakeJoinToken struct {
 
 func (x *MakeJoinToken) Reset() {
 	*x = MakeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4927,7 +5066,7 @@ func (x *MakeJoinToken) String() string {
 func (*MakeJoinToken) ProtoMessage() {}
 
 func (x *MakeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4988,7 +5127,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5000,7 +5139,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5050,7 +5189,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5062,7 +5201,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5101,7 +5240,7 @@ type KeyWrite struct {
 
 func (x *KeyWrite) Reset() {
 	*x = KeyWrite{}
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5113,7 +5252,7 @@ func (x *KeyWrite) String() string {
 func (*KeyWrite) ProtoMessage() {}
 
 func (x *KeyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5196,7 +5335,7 @@ type KeyOp struct {
 
 func (x *KeyOp) Reset() {
 	*x = KeyOp{}
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5208,7 +5347,7 @@ func (x *KeyOp) String() string {
 func (*KeyOp) ProtoMessage() {}
 
 func (x *KeyOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5300,7 +5439,7 @@ type KeyReply struct {
 
 func (x *KeyReply) Reset() {
 	*x = KeyReply{}
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5312,7 +5451,7 @@ func (x *KeyReply) String() string {
 func (*KeyReply) ProtoMessage() {}
 
 func (x *KeyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5368,7 +5507,7 @@ type KeyAnswer struct {
 
 func (x *KeyAnswer) Reset() {
 	*x = KeyAnswer{}
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5380,7 +5519,7 @@ func (x *KeyAnswer) String() string {
 func (*KeyAnswer) ProtoMessage() {}
 
 func (x *KeyAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5426,7 +5565,7 @@ type KeyRow struct {
 
 func (x *KeyRow) Reset() {
 	*x = KeyRow{}
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5438,7 +5577,7 @@ func (x *KeyRow) String() string {
 func (*KeyRow) ProtoMessage() {}
 
 func (x *KeyRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5538,7 +5677,7 @@ type KeyHistory struct {
 
 func (x *KeyHistory) Reset() {
 	*x = KeyHistory{}
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5550,7 +5689,7 @@ func (x *KeyHistory) String() string {
 func (*KeyHistory) ProtoMessage() {}
 
 func (x *KeyHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5592,7 +5731,7 @@ type KeyRemoval struct {
 
 func (x *KeyRemoval) Reset() {
 	*x = KeyRemoval{}
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5604,7 +5743,7 @@ func (x *KeyRemoval) String() string {
 func (*KeyRemoval) ProtoMessage() {}
 
 func (x *KeyRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5643,7 +5782,7 @@ type KeyWriter struct {
 
 func (x *KeyWriter) Reset() {
 	*x = KeyWriter{}
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5655,7 +5794,7 @@ func (x *KeyWriter) String() string {
 func (*KeyWriter) ProtoMessage() {}
 
 func (x *KeyWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5711,7 +5850,7 @@ type KeyAnswered struct {
 
 func (x *KeyAnswered) Reset() {
 	*x = KeyAnswered{}
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5723,7 +5862,7 @@ func (x *KeyAnswered) String() string {
 func (*KeyAnswered) ProtoMessage() {}
 
 func (x *KeyAnswered) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5763,7 +5902,7 @@ type SetLimits struct {
 
 func (x *SetLimits) Reset() {
 	*x = SetLimits{}
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5775,7 +5914,7 @@ func (x *SetLimits) String() string {
 func (*SetLimits) ProtoMessage() {}
 
 func (x *SetLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5833,7 +5972,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5845,7 +5984,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5891,7 +6030,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5903,7 +6042,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5949,7 +6088,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5961,7 +6100,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6017,7 +6156,7 @@ type Revoke struct {
 
 func (x *Revoke) Reset() {
 	*x = Revoke{}
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6029,7 +6168,7 @@ func (x *Revoke) String() string {
 func (*Revoke) ProtoMessage() {}
 
 func (x *Revoke) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6086,7 +6225,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6098,7 +6237,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6138,7 +6277,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6150,7 +6289,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6204,7 +6343,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6216,7 +6355,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6266,7 +6405,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6278,7 +6417,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6315,13 +6454,14 @@ type ClusterRow struct {
 	IdentityQuota *Quota                 `protobuf:"bytes,141,opt,name=identity_quota,json=identityQuota,proto3" json:"identity_quota,omitempty"`
 	AddressQuota  *Quota                 `protobuf:"bytes,142,opt,name=address_quota,json=addressQuota,proto3" json:"address_quota,omitempty"`
 	KeyQuotas     []*KeyQuota            `protobuf:"bytes,143,rep,name=key_quotas,json=keyQuotas,proto3" json:"key_quotas,omitempty"` // sorted by prefix
+	WallClock     *WallClock             `protobuf:"bytes,200,opt,name=wall_clock,json=wallClock,proto3" json:"wall_clock,omitempty"` // absent before the first SyncTime
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6333,7 +6473,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6463,6 +6603,150 @@ func (x *ClusterRow) GetKeyQuotas() []*KeyQuota {
 	return nil
 }
 
+func (x *ClusterRow) GetWallClock() *WallClock {
+	if x != nil {
+		return x.WallClock
+	}
+	return nil
+}
+
+// WallClock relates log time to the voters' wall clocks.
+type WallClock struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	OffsetUs       int64                  `protobuf:"varint,1,opt,name=offset_us,json=offsetUs,proto3" json:"offset_us,omitempty"`                     // as in the last SyncTime that was not left pending
+	Several        bool                   `protobuf:"varint,2,opt,name=several,proto3" json:"several,omitempty"`                                       // likewise
+	JumpedUs       uint64                 `protobuf:"varint,3,opt,name=jumped_us,json=jumpedUs,proto3" json:"jumped_us,omitempty"`                     // total of all jumps
+	PendingUs      uint64                 `protobuf:"varint,4,opt,name=pending_us,json=pendingUs,proto3" json:"pending_us,omitempty"`                  // the jump that waits for a decision; 0: none
+	PendingSinceUs uint64                 `protobuf:"varint,5,opt,name=pending_since_us,json=pendingSinceUs,proto3" json:"pending_since_us,omitempty"` // SyncTime.since_us of the pending jump
+	Jumps          []*TimeJump            `protobuf:"bytes,6,rep,name=jumps,proto3" json:"jumps,omitempty"`                                            // the last jumps, oldest first
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *WallClock) Reset() {
+	*x = WallClock{}
+	mi := &file_wire_log_proto_msgTypes[72]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WallClock) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WallClock) ProtoMessage() {}
+
+func (x *WallClock) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[72]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *WallClock) GetOffsetUs() int64 {
+	if x != nil {
+		return x.OffsetUs
+	}
+	return 0
+}
+
+func (x *WallClock) GetSeveral() bool {
+	if x != nil {
+		return x.Several
+	}
+	return false
+}
+
+func (x *WallClock) GetJumpedUs() uint64 {
+	if x != nil {
+		return x.JumpedUs
+	}
+	return 0
+}
+
+func (x *WallClock) GetPendingUs() uint64 {
+	if x != nil {
+		return x.PendingUs
+	}
+	return 0
+}
+
+func (x *WallClock) GetPendingSinceUs() uint64 {
+	if x != nil {
+		return x.PendingSinceUs
+	}
+	return 0
+}
+
+func (x *WallClock) GetJumps() []*TimeJump {
+	if x != nil {
+		return x.Jumps
+	}
+	return nil
+}
+
+// TimeJump is a jump of log time. The outage began after since_us, and the cluster ran again
+// between then and from_us.
+type TimeJump struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	SinceUs       uint64                 `protobuf:"varint,1,opt,name=since_us,json=sinceUs,proto3" json:"since_us,omitempty"`
+	FromUs        uint64                 `protobuf:"varint,2,opt,name=from_us,json=fromUs,proto3" json:"from_us,omitempty"`
+	ToUs          uint64                 `protobuf:"varint,3,opt,name=to_us,json=toUs,proto3" json:"to_us,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TimeJump) Reset() {
+	*x = TimeJump{}
+	mi := &file_wire_log_proto_msgTypes[73]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TimeJump) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TimeJump) ProtoMessage() {}
+
+func (x *TimeJump) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[73]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *TimeJump) GetSinceUs() uint64 {
+	if x != nil {
+		return x.SinceUs
+	}
+	return 0
+}
+
+func (x *TimeJump) GetFromUs() uint64 {
+	if x != nil {
+		return x.FromUs
+	}
+	return 0
+}
+
+func (x *TimeJump) GetToUs() uint64 {
+	if x != nil {
+		return x.ToUs
+	}
+	return 0
+}
+
 // OperatorAct is the audit record of an operator's access to a session without its
 // secret. Repeats share one record.
 type OperatorAct struct {
@@ -6480,7 +6764,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6492,7 +6776,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6571,7 +6855,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6583,7 +6867,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6673,7 +6957,7 @@ type Voter struct {
 
 func (x *Voter) Reset() {
 	*x = Voter{}
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6685,7 +6969,7 @@ func (x *Voter) String() string {
 func (*Voter) ProtoMessage() {}
 
 func (x *Voter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6721,7 +7005,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6733,7 +7017,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6823,7 +7107,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6835,7 +7119,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6961,7 +7245,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6973,7 +7257,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7008,7 +7292,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7020,7 +7304,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7062,7 +7346,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7074,7 +7358,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7144,7 +7428,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7156,7 +7440,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7199,7 +7483,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7211,7 +7495,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7326,7 +7610,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7338,7 +7622,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7560,7 +7844,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7572,7 +7856,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7763,7 +8047,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7775,7 +8059,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7958,7 +8242,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7970,7 +8254,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8000,7 +8284,7 @@ type Closed struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
 	Nonce         []byte                 `protobuf:"bytes,2,opt,name=nonce,proto3" json:"nonce,omitempty"`
-	UntilUs       uint64                 `protobuf:"varint,3,opt,name=until_us,json=untilUs,proto3" json:"until_us,omitempty"`
+	UntilUs       uint64                 `protobuf:"varint,3,opt,name=until_us,json=untilUs,proto3" json:"until_us,omitempty"`  // time of entries, which does not jump
 	Why           Code                   `protobuf:"varint,4,opt,name=why,proto3,enum=baton.wire.v1.Code" json:"why,omitempty"` // SESSION_CLOSED or SESSION_EXPIRED
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -8008,7 +8292,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8020,7 +8304,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8073,7 +8357,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8085,7 +8369,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8155,7 +8439,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8167,7 +8451,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8380,7 +8664,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8392,7 +8676,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8427,7 +8711,7 @@ type Presence_Member struct {
 
 func (x *Presence_Member) Reset() {
 	*x = Presence_Member{}
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8439,7 +8723,7 @@ func (x *Presence_Member) String() string {
 func (*Presence_Member) ProtoMessage() {}
 
 func (x *Presence_Member) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8472,7 +8756,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05Entry\x12\x17\n" +
 	"\atime_us\x18\x01 \x01(\x04R\x06timeUs\x12\x17\n" +
 	"\awall_us\x18\x02 \x01(\x03R\x06wallUs\x122\n" +
-	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xe1\x11\n" +
+	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\x9a\x12\n" +
 	"\aCommand\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12?\n" +
 	"\finit_cluster\x18\x02 \x01(\v2\x1a.baton.wire.v1.InitClusterH\x00R\vinitCluster\x12H\n" +
@@ -8519,7 +8803,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06revoke\x18\xa0\x01 \x01(\v2\x15.baton.wire.v1.RevokeH\x00R\x06revoke\x12I\n" +
 	"\x0flift_revocation\x18\xa1\x01 \x01(\v2\x1d.baton.wire.v1.LiftRevocationH\x00R\x0eliftRevocation\x12F\n" +
 	"\x0ereplace_secret\x18\xa2\x01 \x01(\v2\x1c.baton.wire.v1.ReplaceSecretH\x00R\rreplaceSecret\x127\n" +
-	"\tmove_idle\x18\xc8\x01 \x01(\v2\x17.baton.wire.v1.MoveIdleH\x00R\bmoveIdleB\x06\n" +
+	"\tmove_idle\x18\xc8\x01 \x01(\v2\x17.baton.wire.v1.MoveIdleH\x00R\bmoveIdle\x127\n" +
+	"\tsync_time\x18\xc9\x01 \x01(\v2\x17.baton.wire.v1.SyncTimeH\x00R\bsyncTimeB\x06\n" +
 	"\x04kind\"\x95\x04\n" +
 	"\x06Result\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x1a\n" +
@@ -8809,7 +9094,14 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05owner\x18\x01 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\"\"\n" +
 	"\x06Locate\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\"\x06\n" +
-	"\x04Tick\"^\n" +
+	"\x04Tick\"\xb6\x01\n" +
+	"\bSyncTime\x12\x1f\n" +
+	"\vreplaces_us\x18\x01 \x01(\x03R\n" +
+	"replacesUs\x12\x1b\n" +
+	"\toffset_us\x18\x02 \x01(\x03R\boffsetUs\x12\x18\n" +
+	"\aseveral\x18\x03 \x01(\bR\aseveral\x12\x19\n" +
+	"\bsince_us\x18\x04 \x01(\x04R\asinceUs\x127\n" +
+	"\bdecision\x18\x05 \x01(\x0e2\x1b.baton.wire.v1.JumpDecisionR\bdecision\"^\n" +
 	"\x04Pace\x12 \n" +
 	"\fmax_pause_us\x18\x01 \x01(\x04R\n" +
 	"maxPauseUs\x12\x12\n" +
@@ -8976,7 +9268,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x03run\x18\x04 \x01(\x04R\x03run\"\"\n" +
 	"\n" +
 	"RaiseLevel\x12\x14\n" +
-	"\x05level\x18\x01 \x01(\rR\x05level\"\xc1\x05\n" +
+	"\x05level\x18\x01 \x01(\rR\x05level\"\xfb\x05\n" +
 	"\n" +
 	"ClusterRow\x12\x1d\n" +
 	"\n" +
@@ -9001,7 +9293,21 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x0eidentity_quota\x18\x8d\x01 \x01(\v2\x14.baton.wire.v1.QuotaR\ridentityQuota\x12:\n" +
 	"\raddress_quota\x18\x8e\x01 \x01(\v2\x14.baton.wire.v1.QuotaR\faddressQuota\x127\n" +
 	"\n" +
-	"key_quotas\x18\x8f\x01 \x03(\v2\x17.baton.wire.v1.KeyQuotaR\tkeyQuotas\"\xa6\x01\n" +
+	"key_quotas\x18\x8f\x01 \x03(\v2\x17.baton.wire.v1.KeyQuotaR\tkeyQuotas\x128\n" +
+	"\n" +
+	"wall_clock\x18\xc8\x01 \x01(\v2\x18.baton.wire.v1.WallClockR\twallClock\"\xd7\x01\n" +
+	"\tWallClock\x12\x1b\n" +
+	"\toffset_us\x18\x01 \x01(\x03R\boffsetUs\x12\x18\n" +
+	"\aseveral\x18\x02 \x01(\bR\aseveral\x12\x1b\n" +
+	"\tjumped_us\x18\x03 \x01(\x04R\bjumpedUs\x12\x1d\n" +
+	"\n" +
+	"pending_us\x18\x04 \x01(\x04R\tpendingUs\x12(\n" +
+	"\x10pending_since_us\x18\x05 \x01(\x04R\x0ependingSinceUs\x12-\n" +
+	"\x05jumps\x18\x06 \x03(\v2\x17.baton.wire.v1.TimeJumpR\x05jumps\"S\n" +
+	"\bTimeJump\x12\x19\n" +
+	"\bsince_us\x18\x01 \x01(\x04R\asinceUs\x12\x17\n" +
+	"\afrom_us\x18\x02 \x01(\x04R\x06fromUs\x12\x13\n" +
+	"\x05to_us\x18\x03 \x01(\x04R\x04toUs\"\xa6\x01\n" +
 	"\vOperatorAct\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x10\n" +
 	"\x03act\x18\x02 \x01(\tR\x03act\x12\x16\n" +
@@ -9221,7 +9527,11 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x19REASON_HEALTH_DEGRADATION\x10\x03\x12\x18\n" +
 	"\x14REASON_ADMIN_REQUEST\x10\x04\x12\x19\n" +
 	"\x15REASON_USER_REQUESTED\x10\x05\x12\x14\n" +
-	"\x10REASON_EMERGENCY\x10\x06*O\n" +
+	"\x10REASON_EMERGENCY\x10\x06*c\n" +
+	"\fJumpDecision\x12\x1d\n" +
+	"\x19JUMP_DECISION_UNSPECIFIED\x10\x00\x12\x19\n" +
+	"\x15JUMP_DECISION_CONFIRM\x10\x01\x12\x19\n" +
+	"\x15JUMP_DECISION_DISMISS\x10\x02*O\n" +
 	"\aJobKind\x12\x18\n" +
 	"\x14JOB_KIND_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eJOB_KIND_DRAIN\x10\x01\x12\x16\n" +
@@ -9293,271 +9603,279 @@ const file_wire_log_proto_rawDesc = "" +
 	"\rPHASE_ABORTED\x10\x04\x12\x10\n" +
 	"\fPHASE_FAILED\x10\x05B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
-var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 90)
+var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 93)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),        // 0: baton.wire.v1.WorkerState
 	(Reason)(0),             // 1: baton.wire.v1.Reason
-	(JobKind)(0),            // 2: baton.wire.v1.JobKind
-	(JobState)(0),           // 3: baton.wire.v1.JobState
-	(Placement)(0),          // 4: baton.wire.v1.Placement
-	(KeyKind)(0),            // 5: baton.wire.v1.KeyKind
-	(KeyOpKind)(0),          // 6: baton.wire.v1.KeyOpKind
-	(Phase)(0),              // 7: baton.wire.v1.Phase
-	(*Entry)(nil),           // 8: baton.wire.v1.Entry
-	(*Command)(nil),         // 9: baton.wire.v1.Command
-	(*Result)(nil),          // 10: baton.wire.v1.Result
-	(*Location)(nil),        // 11: baton.wire.v1.Location
-	(*Owner)(nil),           // 12: baton.wire.v1.Owner
-	(*Endpoint)(nil),        // 13: baton.wire.v1.Endpoint
-	(*InitCluster)(nil),     // 14: baton.wire.v1.InitCluster
-	(*SetLease)(nil),        // 15: baton.wire.v1.SetLease
-	(*RegisterWorker)(nil),  // 16: baton.wire.v1.RegisterWorker
-	(*Place)(nil),           // 17: baton.wire.v1.Place
-	(*FenceWorker)(nil),     // 18: baton.wire.v1.FenceWorker
-	(*SetWorkerState)(nil),  // 19: baton.wire.v1.SetWorkerState
-	(*RemoveWorker)(nil),    // 20: baton.wire.v1.RemoveWorker
-	(*OpenSession)(nil),     // 21: baton.wire.v1.OpenSession
-	(*Attach)(nil),          // 22: baton.wire.v1.Attach
-	(*Detach)(nil),          // 23: baton.wire.v1.Detach
-	(*Claim)(nil),           // 24: baton.wire.v1.Claim
-	(*Change)(nil),          // 25: baton.wire.v1.Change
-	(*Reply)(nil),           // 26: baton.wire.v1.Reply
-	(*Write)(nil),           // 27: baton.wire.v1.Write
-	(*Message)(nil),         // 28: baton.wire.v1.Message
-	(*Presence)(nil),        // 29: baton.wire.v1.Presence
-	(*Delivery)(nil),        // 30: baton.wire.v1.Delivery
-	(*Attempt)(nil),         // 31: baton.wire.v1.Attempt
-	(*AttemptRef)(nil),      // 32: baton.wire.v1.AttemptRef
-	(*AlarmState)(nil),      // 33: baton.wire.v1.AlarmState
-	(*TaskReport)(nil),      // 34: baton.wire.v1.TaskReport
-	(*AlarmChange)(nil),     // 35: baton.wire.v1.AlarmChange
-	(*Alarm)(nil),           // 36: baton.wire.v1.Alarm
-	(*Cancel)(nil),          // 37: baton.wire.v1.Cancel
-	(*Ack)(nil),             // 38: baton.wire.v1.Ack
-	(*CloseSession)(nil),    // 39: baton.wire.v1.CloseSession
-	(*Assign)(nil),          // 40: baton.wire.v1.Assign
-	(*Expire)(nil),          // 41: baton.wire.v1.Expire
-	(*BeginMigration)(nil),  // 42: baton.wire.v1.BeginMigration
-	(*Label)(nil),           // 43: baton.wire.v1.Label
-	(*CommitPivot)(nil),     // 44: baton.wire.v1.CommitPivot
-	(*AbortMigration)(nil),  // 45: baton.wire.v1.AbortMigration
-	(*EndMigration)(nil),    // 46: baton.wire.v1.EndMigration
-	(*MoveIdle)(nil),        // 47: baton.wire.v1.MoveIdle
-	(*ReadMarker)(nil),      // 48: baton.wire.v1.ReadMarker
-	(*Locate)(nil),          // 49: baton.wire.v1.Locate
-	(*Tick)(nil),            // 50: baton.wire.v1.Tick
-	(*Pace)(nil),            // 51: baton.wire.v1.Pace
-	(*PlannedMove)(nil),     // 52: baton.wire.v1.PlannedMove
-	(*StartJob)(nil),        // 53: baton.wire.v1.StartJob
-	(*UpdateJob)(nil),       // 54: baton.wire.v1.UpdateJob
-	(*EndJob)(nil),          // 55: baton.wire.v1.EndJob
-	(*RotateKeys)(nil),      // 56: baton.wire.v1.RotateKeys
-	(*MakeJoinToken)(nil),   // 57: baton.wire.v1.MakeJoinToken
-	(*UseJoinToken)(nil),    // 58: baton.wire.v1.UseJoinToken
-	(*RevokeJoinToken)(nil), // 59: baton.wire.v1.RevokeJoinToken
-	(*KeyWrite)(nil),        // 60: baton.wire.v1.KeyWrite
-	(*KeyOp)(nil),           // 61: baton.wire.v1.KeyOp
-	(*KeyReply)(nil),        // 62: baton.wire.v1.KeyReply
-	(*KeyAnswer)(nil),       // 63: baton.wire.v1.KeyAnswer
-	(*KeyRow)(nil),          // 64: baton.wire.v1.KeyRow
-	(*KeyHistory)(nil),      // 65: baton.wire.v1.KeyHistory
-	(*KeyRemoval)(nil),      // 66: baton.wire.v1.KeyRemoval
-	(*KeyWriter)(nil),       // 67: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),     // 68: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),       // 69: baton.wire.v1.SetLimits
-	(*Quota)(nil),           // 70: baton.wire.v1.Quota
-	(*KeyQuota)(nil),        // 71: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),         // 72: baton.wire.v1.NoteAct
-	(*Revoke)(nil),          // 73: baton.wire.v1.Revoke
-	(*LiftRevocation)(nil),  // 74: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),   // 75: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),         // 76: baton.wire.v1.NoteRun
-	(*RaiseLevel)(nil),      // 77: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),      // 78: baton.wire.v1.ClusterRow
-	(*OperatorAct)(nil),     // 79: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),       // 80: baton.wire.v1.JoinToken
-	(*Voter)(nil),           // 81: baton.wire.v1.Voter
-	(*KeyGeneration)(nil),   // 82: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),       // 83: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),      // 84: baton.wire.v1.Attachment
-	(*CachedReply)(nil),     // 85: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),    // 86: baton.wire.v1.ClientWindow
-	(*Push)(nil),            // 87: baton.wire.v1.Push
-	(*OwnerChange)(nil),     // 88: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),      // 89: baton.wire.v1.SessionRow
-	(*Migration)(nil),       // 90: baton.wire.v1.Migration
-	(*Job)(nil),             // 91: baton.wire.v1.Job
-	(*PauseBucket)(nil),     // 92: baton.wire.v1.PauseBucket
-	(*Closed)(nil),          // 93: baton.wire.v1.Closed
-	(*Revocation)(nil),      // 94: baton.wire.v1.Revocation
-	(*SnapshotRecord)(nil),  // 95: baton.wire.v1.SnapshotRecord
-	(*SnapshotEnd)(nil),     // 96: baton.wire.v1.SnapshotEnd
-	(*Presence_Member)(nil), // 97: baton.wire.v1.Presence.Member
-	(Code)(0),               // 98: baton.wire.v1.Code
+	(JumpDecision)(0),       // 2: baton.wire.v1.JumpDecision
+	(JobKind)(0),            // 3: baton.wire.v1.JobKind
+	(JobState)(0),           // 4: baton.wire.v1.JobState
+	(Placement)(0),          // 5: baton.wire.v1.Placement
+	(KeyKind)(0),            // 6: baton.wire.v1.KeyKind
+	(KeyOpKind)(0),          // 7: baton.wire.v1.KeyOpKind
+	(Phase)(0),              // 8: baton.wire.v1.Phase
+	(*Entry)(nil),           // 9: baton.wire.v1.Entry
+	(*Command)(nil),         // 10: baton.wire.v1.Command
+	(*Result)(nil),          // 11: baton.wire.v1.Result
+	(*Location)(nil),        // 12: baton.wire.v1.Location
+	(*Owner)(nil),           // 13: baton.wire.v1.Owner
+	(*Endpoint)(nil),        // 14: baton.wire.v1.Endpoint
+	(*InitCluster)(nil),     // 15: baton.wire.v1.InitCluster
+	(*SetLease)(nil),        // 16: baton.wire.v1.SetLease
+	(*RegisterWorker)(nil),  // 17: baton.wire.v1.RegisterWorker
+	(*Place)(nil),           // 18: baton.wire.v1.Place
+	(*FenceWorker)(nil),     // 19: baton.wire.v1.FenceWorker
+	(*SetWorkerState)(nil),  // 20: baton.wire.v1.SetWorkerState
+	(*RemoveWorker)(nil),    // 21: baton.wire.v1.RemoveWorker
+	(*OpenSession)(nil),     // 22: baton.wire.v1.OpenSession
+	(*Attach)(nil),          // 23: baton.wire.v1.Attach
+	(*Detach)(nil),          // 24: baton.wire.v1.Detach
+	(*Claim)(nil),           // 25: baton.wire.v1.Claim
+	(*Change)(nil),          // 26: baton.wire.v1.Change
+	(*Reply)(nil),           // 27: baton.wire.v1.Reply
+	(*Write)(nil),           // 28: baton.wire.v1.Write
+	(*Message)(nil),         // 29: baton.wire.v1.Message
+	(*Presence)(nil),        // 30: baton.wire.v1.Presence
+	(*Delivery)(nil),        // 31: baton.wire.v1.Delivery
+	(*Attempt)(nil),         // 32: baton.wire.v1.Attempt
+	(*AttemptRef)(nil),      // 33: baton.wire.v1.AttemptRef
+	(*AlarmState)(nil),      // 34: baton.wire.v1.AlarmState
+	(*TaskReport)(nil),      // 35: baton.wire.v1.TaskReport
+	(*AlarmChange)(nil),     // 36: baton.wire.v1.AlarmChange
+	(*Alarm)(nil),           // 37: baton.wire.v1.Alarm
+	(*Cancel)(nil),          // 38: baton.wire.v1.Cancel
+	(*Ack)(nil),             // 39: baton.wire.v1.Ack
+	(*CloseSession)(nil),    // 40: baton.wire.v1.CloseSession
+	(*Assign)(nil),          // 41: baton.wire.v1.Assign
+	(*Expire)(nil),          // 42: baton.wire.v1.Expire
+	(*BeginMigration)(nil),  // 43: baton.wire.v1.BeginMigration
+	(*Label)(nil),           // 44: baton.wire.v1.Label
+	(*CommitPivot)(nil),     // 45: baton.wire.v1.CommitPivot
+	(*AbortMigration)(nil),  // 46: baton.wire.v1.AbortMigration
+	(*EndMigration)(nil),    // 47: baton.wire.v1.EndMigration
+	(*MoveIdle)(nil),        // 48: baton.wire.v1.MoveIdle
+	(*ReadMarker)(nil),      // 49: baton.wire.v1.ReadMarker
+	(*Locate)(nil),          // 50: baton.wire.v1.Locate
+	(*Tick)(nil),            // 51: baton.wire.v1.Tick
+	(*SyncTime)(nil),        // 52: baton.wire.v1.SyncTime
+	(*Pace)(nil),            // 53: baton.wire.v1.Pace
+	(*PlannedMove)(nil),     // 54: baton.wire.v1.PlannedMove
+	(*StartJob)(nil),        // 55: baton.wire.v1.StartJob
+	(*UpdateJob)(nil),       // 56: baton.wire.v1.UpdateJob
+	(*EndJob)(nil),          // 57: baton.wire.v1.EndJob
+	(*RotateKeys)(nil),      // 58: baton.wire.v1.RotateKeys
+	(*MakeJoinToken)(nil),   // 59: baton.wire.v1.MakeJoinToken
+	(*UseJoinToken)(nil),    // 60: baton.wire.v1.UseJoinToken
+	(*RevokeJoinToken)(nil), // 61: baton.wire.v1.RevokeJoinToken
+	(*KeyWrite)(nil),        // 62: baton.wire.v1.KeyWrite
+	(*KeyOp)(nil),           // 63: baton.wire.v1.KeyOp
+	(*KeyReply)(nil),        // 64: baton.wire.v1.KeyReply
+	(*KeyAnswer)(nil),       // 65: baton.wire.v1.KeyAnswer
+	(*KeyRow)(nil),          // 66: baton.wire.v1.KeyRow
+	(*KeyHistory)(nil),      // 67: baton.wire.v1.KeyHistory
+	(*KeyRemoval)(nil),      // 68: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),       // 69: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),     // 70: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),       // 71: baton.wire.v1.SetLimits
+	(*Quota)(nil),           // 72: baton.wire.v1.Quota
+	(*KeyQuota)(nil),        // 73: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),         // 74: baton.wire.v1.NoteAct
+	(*Revoke)(nil),          // 75: baton.wire.v1.Revoke
+	(*LiftRevocation)(nil),  // 76: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),   // 77: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),         // 78: baton.wire.v1.NoteRun
+	(*RaiseLevel)(nil),      // 79: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),      // 80: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),       // 81: baton.wire.v1.WallClock
+	(*TimeJump)(nil),        // 82: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),     // 83: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),       // 84: baton.wire.v1.JoinToken
+	(*Voter)(nil),           // 85: baton.wire.v1.Voter
+	(*KeyGeneration)(nil),   // 86: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),       // 87: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),      // 88: baton.wire.v1.Attachment
+	(*CachedReply)(nil),     // 89: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),    // 90: baton.wire.v1.ClientWindow
+	(*Push)(nil),            // 91: baton.wire.v1.Push
+	(*OwnerChange)(nil),     // 92: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),      // 93: baton.wire.v1.SessionRow
+	(*Migration)(nil),       // 94: baton.wire.v1.Migration
+	(*Job)(nil),             // 95: baton.wire.v1.Job
+	(*PauseBucket)(nil),     // 96: baton.wire.v1.PauseBucket
+	(*Closed)(nil),          // 97: baton.wire.v1.Closed
+	(*Revocation)(nil),      // 98: baton.wire.v1.Revocation
+	(*SnapshotRecord)(nil),  // 99: baton.wire.v1.SnapshotRecord
+	(*SnapshotEnd)(nil),     // 100: baton.wire.v1.SnapshotEnd
+	(*Presence_Member)(nil), // 101: baton.wire.v1.Presence.Member
+	(Code)(0),               // 102: baton.wire.v1.Code
 }
 var file_wire_log_proto_depIdxs = []int32{
-	9,   // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
-	14,  // 1: baton.wire.v1.Command.init_cluster:type_name -> baton.wire.v1.InitCluster
-	16,  // 2: baton.wire.v1.Command.register_worker:type_name -> baton.wire.v1.RegisterWorker
-	18,  // 3: baton.wire.v1.Command.fence_worker:type_name -> baton.wire.v1.FenceWorker
-	19,  // 4: baton.wire.v1.Command.set_worker_state:type_name -> baton.wire.v1.SetWorkerState
-	21,  // 5: baton.wire.v1.Command.open:type_name -> baton.wire.v1.OpenSession
-	22,  // 6: baton.wire.v1.Command.attach:type_name -> baton.wire.v1.Attach
-	23,  // 7: baton.wire.v1.Command.detach:type_name -> baton.wire.v1.Detach
-	24,  // 8: baton.wire.v1.Command.claim:type_name -> baton.wire.v1.Claim
-	27,  // 9: baton.wire.v1.Command.write:type_name -> baton.wire.v1.Write
-	37,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
-	38,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
-	39,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
-	40,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
-	41,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
-	42,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
-	44,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
-	45,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
-	46,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
-	48,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
-	49,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
-	50,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
-	53,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
-	54,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
-	55,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
-	56,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
-	15,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
-	20,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
-	57,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
-	58,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
-	59,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	60,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	69,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	72,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	77,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	76,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	73,  // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	74,  // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	75,  // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
-	47,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
-	98,  // 40: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
-	26,  // 41: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	89,  // 42: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	90,  // 43: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
-	11,  // 44: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	91,  // 45: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	63,  // 46: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	12,  // 47: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
-	13,  // 48: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	98,  // 49: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
-	13,  // 50: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
-	17,  // 51: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
-	0,   // 52: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
-	12,  // 53: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
-	12,  // 54: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	12,  // 55: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
-	12,  // 56: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	98,  // 57: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
-	12,  // 58: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	25,  // 59: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	26,  // 60: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	35,  // 61: baton.wire.v1.Write.alarms:type_name -> baton.wire.v1.AlarmChange
-	36,  // 62: baton.wire.v1.Write.ran:type_name -> baton.wire.v1.Alarm
-	12,  // 63: baton.wire.v1.Write.caller:type_name -> baton.wire.v1.Owner
-	28,  // 64: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	30,  // 65: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	32,  // 66: baton.wire.v1.Write.report:type_name -> baton.wire.v1.AttemptRef
-	98,  // 67: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	97,  // 68: baton.wire.v1.Presence.members:type_name -> baton.wire.v1.Presence.Member
-	98,  // 69: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	12,  // 70: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	26,  // 71: baton.wire.v1.AlarmState.failure:type_name -> baton.wire.v1.Reply
-	26,  // 72: baton.wire.v1.AlarmState.result:type_name -> baton.wire.v1.Reply
-	32,  // 73: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	26,  // 74: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	31,  // 75: baton.wire.v1.AlarmChange.attempt:type_name -> baton.wire.v1.Attempt
-	31,  // 76: baton.wire.v1.Alarm.attempt:type_name -> baton.wire.v1.Attempt
-	12,  // 77: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	12,  // 78: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	12,  // 79: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	12,  // 80: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	12,  // 81: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	12,  // 82: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	1,   // 83: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	43,  // 84: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	12,  // 85: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	52,  // 86: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	12,  // 87: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	12,  // 88: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	2,   // 89: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	52,  // 90: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	12,  // 91: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	51,  // 92: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	4,   // 93: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	3,   // 94: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	51,  // 95: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	3,   // 96: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	98,  // 97: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	61,  // 98: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	6,   // 99: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	98,  // 100: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	62,  // 101: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	62,  // 102: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	66,  // 103: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	68,  // 104: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	63,  // 105: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	70,  // 106: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	70,  // 107: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	71,  // 108: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	12,  // 109: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	82,  // 110: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	81,  // 111: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
-	80,  // 112: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
-	79,  // 113: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	70,  // 114: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	70,  // 115: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	71,  // 116: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	13,  // 117: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 118: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	17,  // 119: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	26,  // 120: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	85,  // 121: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	12,  // 122: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	12,  // 123: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	84,  // 124: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	25,  // 125: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	86,  // 126: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	87,  // 127: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	88,  // 128: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	36,  // 129: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
-	12,  // 130: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	12,  // 131: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	7,   // 132: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	1,   // 133: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	43,  // 134: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	2,   // 135: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	3,   // 136: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	51,  // 137: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	4,   // 138: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	98,  // 139: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	92,  // 140: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	52,  // 141: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	12,  // 142: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	98,  // 143: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	78,  // 144: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
-	83,  // 145: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
-	89,  // 146: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
-	90,  // 147: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
-	93,  // 148: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
-	96,  // 149: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	91,  // 150: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
-	94,  // 151: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
-	28,  // 152: baton.wire.v1.SnapshotRecord.message:type_name -> baton.wire.v1.Message
-	67,  // 153: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	64,  // 154: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	65,  // 155: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	156, // [156:156] is the sub-list for method output_type
-	156, // [156:156] is the sub-list for method input_type
-	156, // [156:156] is the sub-list for extension type_name
-	156, // [156:156] is the sub-list for extension extendee
-	0,   // [0:156] is the sub-list for field type_name
+	10,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
+	15,  // 1: baton.wire.v1.Command.init_cluster:type_name -> baton.wire.v1.InitCluster
+	17,  // 2: baton.wire.v1.Command.register_worker:type_name -> baton.wire.v1.RegisterWorker
+	19,  // 3: baton.wire.v1.Command.fence_worker:type_name -> baton.wire.v1.FenceWorker
+	20,  // 4: baton.wire.v1.Command.set_worker_state:type_name -> baton.wire.v1.SetWorkerState
+	22,  // 5: baton.wire.v1.Command.open:type_name -> baton.wire.v1.OpenSession
+	23,  // 6: baton.wire.v1.Command.attach:type_name -> baton.wire.v1.Attach
+	24,  // 7: baton.wire.v1.Command.detach:type_name -> baton.wire.v1.Detach
+	25,  // 8: baton.wire.v1.Command.claim:type_name -> baton.wire.v1.Claim
+	28,  // 9: baton.wire.v1.Command.write:type_name -> baton.wire.v1.Write
+	38,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
+	39,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
+	40,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
+	41,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
+	42,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
+	43,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
+	45,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
+	46,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
+	47,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
+	49,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
+	50,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
+	51,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
+	55,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
+	56,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
+	57,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
+	58,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
+	16,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
+	21,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
+	59,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
+	60,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
+	61,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
+	62,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	71,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	74,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	79,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	78,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	75,  // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	76,  // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	77,  // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	48,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
+	52,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
+	102, // 41: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	27,  // 42: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
+	93,  // 43: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	94,  // 44: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	12,  // 45: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
+	95,  // 46: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	65,  // 47: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	13,  // 48: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
+	14,  // 49: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
+	102, // 50: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	14,  // 51: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
+	18,  // 52: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
+	0,   // 53: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
+	13,  // 54: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
+	13,  // 55: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
+	13,  // 56: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
+	13,  // 57: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
+	102, // 58: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	13,  // 59: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
+	26,  // 60: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	27,  // 61: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	36,  // 62: baton.wire.v1.Write.alarms:type_name -> baton.wire.v1.AlarmChange
+	37,  // 63: baton.wire.v1.Write.ran:type_name -> baton.wire.v1.Alarm
+	13,  // 64: baton.wire.v1.Write.caller:type_name -> baton.wire.v1.Owner
+	29,  // 65: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	31,  // 66: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	33,  // 67: baton.wire.v1.Write.report:type_name -> baton.wire.v1.AttemptRef
+	102, // 68: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	101, // 69: baton.wire.v1.Presence.members:type_name -> baton.wire.v1.Presence.Member
+	102, // 70: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	13,  // 71: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	27,  // 72: baton.wire.v1.AlarmState.failure:type_name -> baton.wire.v1.Reply
+	27,  // 73: baton.wire.v1.AlarmState.result:type_name -> baton.wire.v1.Reply
+	33,  // 74: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	27,  // 75: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	32,  // 76: baton.wire.v1.AlarmChange.attempt:type_name -> baton.wire.v1.Attempt
+	32,  // 77: baton.wire.v1.Alarm.attempt:type_name -> baton.wire.v1.Attempt
+	13,  // 78: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	13,  // 79: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	13,  // 80: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	13,  // 81: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	13,  // 82: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	13,  // 83: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	1,   // 84: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	44,  // 85: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	13,  // 86: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	54,  // 87: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	13,  // 88: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	13,  // 89: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	2,   // 90: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	3,   // 91: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	54,  // 92: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	13,  // 93: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	53,  // 94: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 95: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	4,   // 96: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	53,  // 97: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	4,   // 98: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	102, // 99: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	63,  // 100: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	7,   // 101: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	102, // 102: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	64,  // 103: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	64,  // 104: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	68,  // 105: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	70,  // 106: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	65,  // 107: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	72,  // 108: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	72,  // 109: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	73,  // 110: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	13,  // 111: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	86,  // 112: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	85,  // 113: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
+	84,  // 114: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
+	83,  // 115: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	72,  // 116: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	72,  // 117: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	73,  // 118: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	81,  // 119: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	82,  // 120: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	14,  // 121: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 122: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	18,  // 123: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	27,  // 124: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	89,  // 125: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	13,  // 126: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	13,  // 127: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	88,  // 128: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	26,  // 129: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	90,  // 130: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	91,  // 131: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	92,  // 132: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	37,  // 133: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
+	13,  // 134: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	13,  // 135: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	8,   // 136: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	1,   // 137: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	44,  // 138: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	3,   // 139: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	4,   // 140: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	53,  // 141: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	5,   // 142: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	102, // 143: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	96,  // 144: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	54,  // 145: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	13,  // 146: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	102, // 147: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	80,  // 148: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
+	87,  // 149: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
+	93,  // 150: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
+	94,  // 151: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
+	97,  // 152: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
+	100, // 153: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	95,  // 154: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
+	98,  // 155: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
+	29,  // 156: baton.wire.v1.SnapshotRecord.message:type_name -> baton.wire.v1.Message
+	69,  // 157: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	66,  // 158: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	67,  // 159: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	160, // [160:160] is the sub-list for method output_type
+	160, // [160:160] is the sub-list for method input_type
+	160, // [160:160] is the sub-list for extension type_name
+	160, // [160:160] is the sub-list for extension extendee
+	0,   // [0:160] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -9606,8 +9924,9 @@ func file_wire_log_proto_init() {
 		(*Command_LiftRevocation)(nil),
 		(*Command_ReplaceSecret)(nil),
 		(*Command_MoveIdle)(nil),
+		(*Command_SyncTime)(nil),
 	}
-	file_wire_log_proto_msgTypes[87].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[90].OneofWrappers = []any{
 		(*SnapshotRecord_Cluster)(nil),
 		(*SnapshotRecord_Worker)(nil),
 		(*SnapshotRecord_Session)(nil),
@@ -9626,8 +9945,8 @@ func file_wire_log_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
-			NumEnums:      8,
-			NumMessages:   90,
+			NumEnums:      9,
+			NumMessages:   93,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1754,6 +1754,77 @@ func (x *MoveIdleResp) GetNotIdle() []string {
 	return nil
 }
 
+// WallClockReq reads a voter's wall clock.
+type WallClockReq struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WallClockReq) Reset() {
+	*x = WallClockReq{}
+	mi := &file_wire_peer_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WallClockReq) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WallClockReq) ProtoMessage() {}
+
+func (x *WallClockReq) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_peer_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+type WallClockResp struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	UnixUs        int64                  `protobuf:"varint,1,opt,name=unix_us,json=unixUs,proto3" json:"unix_us,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WallClockResp) Reset() {
+	*x = WallClockResp{}
+	mi := &file_wire_peer_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WallClockResp) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WallClockResp) ProtoMessage() {}
+
+func (x *WallClockResp) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_peer_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *WallClockResp) GetUnixUs() int64 {
+	if x != nil {
+		return x.UnixUs
+	}
+	return 0
+}
+
 // AssignReq requests that the leader assign an ownerless session.
 type AssignReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1764,7 +1835,7 @@ type AssignReq struct {
 
 func (x *AssignReq) Reset() {
 	*x = AssignReq{}
-	mi := &file_wire_peer_proto_msgTypes[29]
+	mi := &file_wire_peer_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1776,7 +1847,7 @@ func (x *AssignReq) String() string {
 func (*AssignReq) ProtoMessage() {}
 
 func (x *AssignReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[29]
+	mi := &file_wire_peer_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1820,7 +1891,7 @@ type ConnectionState struct {
 
 func (x *ConnectionState) Reset() {
 	*x = ConnectionState{}
-	mi := &file_wire_peer_proto_msgTypes[30]
+	mi := &file_wire_peer_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1832,7 +1903,7 @@ func (x *ConnectionState) String() string {
 func (*ConnectionState) ProtoMessage() {}
 
 func (x *ConnectionState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[30]
+	mi := &file_wire_peer_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1950,7 +2021,7 @@ type Connection struct {
 
 func (x *Connection) Reset() {
 	*x = Connection{}
-	mi := &file_wire_peer_proto_msgTypes[31]
+	mi := &file_wire_peer_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1962,7 +2033,7 @@ func (x *Connection) String() string {
 func (*Connection) ProtoMessage() {}
 
 func (x *Connection) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[31]
+	mi := &file_wire_peer_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2027,7 +2098,7 @@ type Cursor struct {
 
 func (x *Cursor) Reset() {
 	*x = Cursor{}
-	mi := &file_wire_peer_proto_msgTypes[32]
+	mi := &file_wire_peer_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2039,7 +2110,7 @@ func (x *Cursor) String() string {
 func (*Cursor) ProtoMessage() {}
 
 func (x *Cursor) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[32]
+	mi := &file_wire_peer_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2091,7 +2162,7 @@ type StreamState struct {
 
 func (x *StreamState) Reset() {
 	*x = StreamState{}
-	mi := &file_wire_peer_proto_msgTypes[33]
+	mi := &file_wire_peer_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2103,7 +2174,7 @@ func (x *StreamState) String() string {
 func (*StreamState) ProtoMessage() {}
 
 func (x *StreamState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[33]
+	mi := &file_wire_peer_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2206,7 +2277,7 @@ type Transport struct {
 
 func (x *Transport) Reset() {
 	*x = Transport{}
-	mi := &file_wire_peer_proto_msgTypes[34]
+	mi := &file_wire_peer_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2218,7 +2289,7 @@ func (x *Transport) String() string {
 func (*Transport) ProtoMessage() {}
 
 func (x *Transport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[34]
+	mi := &file_wire_peer_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2281,7 +2352,7 @@ type StateHashReq struct {
 
 func (x *StateHashReq) Reset() {
 	*x = StateHashReq{}
-	mi := &file_wire_peer_proto_msgTypes[35]
+	mi := &file_wire_peer_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2293,7 +2364,7 @@ func (x *StateHashReq) String() string {
 func (*StateHashReq) ProtoMessage() {}
 
 func (x *StateHashReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[35]
+	mi := &file_wire_peer_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2321,7 +2392,7 @@ type StateHashResp struct {
 
 func (x *StateHashResp) Reset() {
 	*x = StateHashResp{}
-	mi := &file_wire_peer_proto_msgTypes[36]
+	mi := &file_wire_peer_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2333,7 +2404,7 @@ func (x *StateHashResp) String() string {
 func (*StateHashResp) ProtoMessage() {}
 
 func (x *StateHashResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[36]
+	mi := &file_wire_peer_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2376,7 +2447,7 @@ type MoveOffer struct {
 
 func (x *MoveOffer) Reset() {
 	*x = MoveOffer{}
-	mi := &file_wire_peer_proto_msgTypes[37]
+	mi := &file_wire_peer_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2388,7 +2459,7 @@ func (x *MoveOffer) String() string {
 func (*MoveOffer) ProtoMessage() {}
 
 func (x *MoveOffer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[37]
+	mi := &file_wire_peer_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2473,7 +2544,7 @@ type MoveAnswer struct {
 
 func (x *MoveAnswer) Reset() {
 	*x = MoveAnswer{}
-	mi := &file_wire_peer_proto_msgTypes[38]
+	mi := &file_wire_peer_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2485,7 +2556,7 @@ func (x *MoveAnswer) String() string {
 func (*MoveAnswer) ProtoMessage() {}
 
 func (x *MoveAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[38]
+	mi := &file_wire_peer_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2527,7 +2598,7 @@ type ConfirmReq struct {
 
 func (x *ConfirmReq) Reset() {
 	*x = ConfirmReq{}
-	mi := &file_wire_peer_proto_msgTypes[39]
+	mi := &file_wire_peer_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2539,7 +2610,7 @@ func (x *ConfirmReq) String() string {
 func (*ConfirmReq) ProtoMessage() {}
 
 func (x *ConfirmReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[39]
+	mi := &file_wire_peer_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2566,7 +2637,7 @@ type ConfirmResp struct {
 
 func (x *ConfirmResp) Reset() {
 	*x = ConfirmResp{}
-	mi := &file_wire_peer_proto_msgTypes[40]
+	mi := &file_wire_peer_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2578,7 +2649,7 @@ func (x *ConfirmResp) String() string {
 func (*ConfirmResp) ProtoMessage() {}
 
 func (x *ConfirmResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[40]
+	mi := &file_wire_peer_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2611,7 +2682,7 @@ type RenewReq struct {
 
 func (x *RenewReq) Reset() {
 	*x = RenewReq{}
-	mi := &file_wire_peer_proto_msgTypes[41]
+	mi := &file_wire_peer_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2623,7 +2694,7 @@ func (x *RenewReq) String() string {
 func (*RenewReq) ProtoMessage() {}
 
 func (x *RenewReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[41]
+	mi := &file_wire_peer_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2681,7 +2752,7 @@ type RenewResp struct {
 
 func (x *RenewResp) Reset() {
 	*x = RenewResp{}
-	mi := &file_wire_peer_proto_msgTypes[42]
+	mi := &file_wire_peer_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2693,7 +2764,7 @@ func (x *RenewResp) String() string {
 func (*RenewResp) ProtoMessage() {}
 
 func (x *RenewResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[42]
+	mi := &file_wire_peer_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2744,7 +2815,7 @@ type PromiseReq struct {
 
 func (x *PromiseReq) Reset() {
 	*x = PromiseReq{}
-	mi := &file_wire_peer_proto_msgTypes[43]
+	mi := &file_wire_peer_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2756,7 +2827,7 @@ func (x *PromiseReq) String() string {
 func (*PromiseReq) ProtoMessage() {}
 
 func (x *PromiseReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[43]
+	mi := &file_wire_peer_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2792,7 +2863,7 @@ type PromiseResp struct {
 
 func (x *PromiseResp) Reset() {
 	*x = PromiseResp{}
-	mi := &file_wire_peer_proto_msgTypes[44]
+	mi := &file_wire_peer_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2804,7 +2875,7 @@ func (x *PromiseResp) String() string {
 func (*PromiseResp) ProtoMessage() {}
 
 func (x *PromiseResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[44]
+	mi := &file_wire_peer_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2848,7 +2919,7 @@ type WhereReq struct {
 
 func (x *WhereReq) Reset() {
 	*x = WhereReq{}
-	mi := &file_wire_peer_proto_msgTypes[45]
+	mi := &file_wire_peer_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2860,7 +2931,7 @@ func (x *WhereReq) String() string {
 func (*WhereReq) ProtoMessage() {}
 
 func (x *WhereReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[45]
+	mi := &file_wire_peer_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2898,7 +2969,7 @@ type WhereResp struct {
 
 func (x *WhereResp) Reset() {
 	*x = WhereResp{}
-	mi := &file_wire_peer_proto_msgTypes[46]
+	mi := &file_wire_peer_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2910,7 +2981,7 @@ func (x *WhereResp) String() string {
 func (*WhereResp) ProtoMessage() {}
 
 func (x *WhereResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[46]
+	mi := &file_wire_peer_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2969,7 +3040,7 @@ type SucceedReq struct {
 
 func (x *SucceedReq) Reset() {
 	*x = SucceedReq{}
-	mi := &file_wire_peer_proto_msgTypes[47]
+	mi := &file_wire_peer_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2981,7 +3052,7 @@ func (x *SucceedReq) String() string {
 func (*SucceedReq) ProtoMessage() {}
 
 func (x *SucceedReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[47]
+	mi := &file_wire_peer_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3021,7 +3092,7 @@ type SucceedResp struct {
 
 func (x *SucceedResp) Reset() {
 	*x = SucceedResp{}
-	mi := &file_wire_peer_proto_msgTypes[48]
+	mi := &file_wire_peer_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3033,7 +3104,7 @@ func (x *SucceedResp) String() string {
 func (*SucceedResp) ProtoMessage() {}
 
 func (x *SucceedResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[48]
+	mi := &file_wire_peer_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3061,7 +3132,7 @@ type EnrolReq struct {
 
 func (x *EnrolReq) Reset() {
 	*x = EnrolReq{}
-	mi := &file_wire_peer_proto_msgTypes[49]
+	mi := &file_wire_peer_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3073,7 +3144,7 @@ func (x *EnrolReq) String() string {
 func (*EnrolReq) ProtoMessage() {}
 
 func (x *EnrolReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[49]
+	mi := &file_wire_peer_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3138,7 +3209,7 @@ type EnrolResp struct {
 
 func (x *EnrolResp) Reset() {
 	*x = EnrolResp{}
-	mi := &file_wire_peer_proto_msgTypes[50]
+	mi := &file_wire_peer_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3150,7 +3221,7 @@ func (x *EnrolResp) String() string {
 func (*EnrolResp) ProtoMessage() {}
 
 func (x *EnrolResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[50]
+	mi := &file_wire_peer_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3200,7 +3271,7 @@ type MarkerReq struct {
 
 func (x *MarkerReq) Reset() {
 	*x = MarkerReq{}
-	mi := &file_wire_peer_proto_msgTypes[51]
+	mi := &file_wire_peer_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3212,7 +3283,7 @@ func (x *MarkerReq) String() string {
 func (*MarkerReq) ProtoMessage() {}
 
 func (x *MarkerReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[51]
+	mi := &file_wire_peer_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3246,7 +3317,7 @@ type MarkerResp struct {
 
 func (x *MarkerResp) Reset() {
 	*x = MarkerResp{}
-	mi := &file_wire_peer_proto_msgTypes[52]
+	mi := &file_wire_peer_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3258,7 +3329,7 @@ func (x *MarkerResp) String() string {
 func (*MarkerResp) ProtoMessage() {}
 
 func (x *MarkerResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[52]
+	mi := &file_wire_peer_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3285,7 +3356,7 @@ type TermReq struct {
 
 func (x *TermReq) Reset() {
 	*x = TermReq{}
-	mi := &file_wire_peer_proto_msgTypes[53]
+	mi := &file_wire_peer_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3297,7 +3368,7 @@ func (x *TermReq) String() string {
 func (*TermReq) ProtoMessage() {}
 
 func (x *TermReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[53]
+	mi := &file_wire_peer_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3318,7 +3389,7 @@ type TermResp struct {
 
 func (x *TermResp) Reset() {
 	*x = TermResp{}
-	mi := &file_wire_peer_proto_msgTypes[54]
+	mi := &file_wire_peer_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3330,7 +3401,7 @@ func (x *TermResp) String() string {
 func (*TermResp) ProtoMessage() {}
 
 func (x *TermResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[54]
+	mi := &file_wire_peer_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3367,7 +3438,7 @@ type KeyQueryReq struct {
 
 func (x *KeyQueryReq) Reset() {
 	*x = KeyQueryReq{}
-	mi := &file_wire_peer_proto_msgTypes[55]
+	mi := &file_wire_peer_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3379,7 +3450,7 @@ func (x *KeyQueryReq) String() string {
 func (*KeyQueryReq) ProtoMessage() {}
 
 func (x *KeyQueryReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[55]
+	mi := &file_wire_peer_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3414,7 +3485,7 @@ type KeyQuery struct {
 
 func (x *KeyQuery) Reset() {
 	*x = KeyQuery{}
-	mi := &file_wire_peer_proto_msgTypes[56]
+	mi := &file_wire_peer_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3426,7 +3497,7 @@ func (x *KeyQuery) String() string {
 func (*KeyQuery) ProtoMessage() {}
 
 func (x *KeyQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[56]
+	mi := &file_wire_peer_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3462,7 +3533,7 @@ type AgentAnswer struct {
 
 func (x *AgentAnswer) Reset() {
 	*x = AgentAnswer{}
-	mi := &file_wire_peer_proto_msgTypes[57]
+	mi := &file_wire_peer_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3474,7 +3545,7 @@ func (x *AgentAnswer) String() string {
 func (*AgentAnswer) ProtoMessage() {}
 
 func (x *AgentAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[57]
+	mi := &file_wire_peer_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3508,7 +3579,7 @@ type KeyQueryResp struct {
 
 func (x *KeyQueryResp) Reset() {
 	*x = KeyQueryResp{}
-	mi := &file_wire_peer_proto_msgTypes[58]
+	mi := &file_wire_peer_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3520,7 +3591,7 @@ func (x *KeyQueryResp) String() string {
 func (*KeyQueryResp) ProtoMessage() {}
 
 func (x *KeyQueryResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[58]
+	mi := &file_wire_peer_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3548,7 +3619,7 @@ type LevelReq struct {
 
 func (x *LevelReq) Reset() {
 	*x = LevelReq{}
-	mi := &file_wire_peer_proto_msgTypes[59]
+	mi := &file_wire_peer_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3560,7 +3631,7 @@ func (x *LevelReq) String() string {
 func (*LevelReq) ProtoMessage() {}
 
 func (x *LevelReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[59]
+	mi := &file_wire_peer_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3580,7 +3651,7 @@ type LevelResp struct {
 
 func (x *LevelResp) Reset() {
 	*x = LevelResp{}
-	mi := &file_wire_peer_proto_msgTypes[60]
+	mi := &file_wire_peer_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3592,7 +3663,7 @@ func (x *LevelResp) String() string {
 func (*LevelResp) ProtoMessage() {}
 
 func (x *LevelResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[60]
+	mi := &file_wire_peer_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3627,7 +3698,7 @@ type CallReq struct {
 
 func (x *CallReq) Reset() {
 	*x = CallReq{}
-	mi := &file_wire_peer_proto_msgTypes[61]
+	mi := &file_wire_peer_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3639,7 +3710,7 @@ func (x *CallReq) String() string {
 func (*CallReq) ProtoMessage() {}
 
 func (x *CallReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[61]
+	mi := &file_wire_peer_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3699,7 +3770,7 @@ type NodeCall struct {
 
 func (x *NodeCall) Reset() {
 	*x = NodeCall{}
-	mi := &file_wire_peer_proto_msgTypes[62]
+	mi := &file_wire_peer_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3711,7 +3782,7 @@ func (x *NodeCall) String() string {
 func (*NodeCall) ProtoMessage() {}
 
 func (x *NodeCall) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[62]
+	mi := &file_wire_peer_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3770,7 +3841,7 @@ type CallResp struct {
 
 func (x *CallResp) Reset() {
 	*x = CallResp{}
-	mi := &file_wire_peer_proto_msgTypes[63]
+	mi := &file_wire_peer_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3782,7 +3853,7 @@ func (x *CallResp) String() string {
 func (*CallResp) ProtoMessage() {}
 
 func (x *CallResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[63]
+	mi := &file_wire_peer_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3947,7 +4018,10 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\n" +
 	"check_only\x18\x02 \x01(\bR\tcheckOnly\")\n" +
 	"\fMoveIdleResp\x12\x19\n" +
-	"\bnot_idle\x18\x01 \x03(\tR\anotIdle\"%\n" +
+	"\bnot_idle\x18\x01 \x03(\tR\anotIdle\"\x0e\n" +
+	"\fWallClockReq\"(\n" +
+	"\rWallClockResp\x12\x17\n" +
+	"\aunix_us\x18\x01 \x01(\x03R\x06unixUs\"%\n" +
 	"\tAssignReq\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\"\xd3\x03\n" +
 	"\x0fConnectionState\x12\x18\n" +
@@ -4121,7 +4195,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\rVERDICT_DEFER\x10\x02B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_wire_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 64)
+var file_wire_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 66)
 var file_wire_peer_proto_goTypes = []any{
 	(Verdict)(0),            // 0: baton.wire.v1.Verdict
 	(*PeerHello)(nil),       // 1: baton.wire.v1.PeerHello
@@ -4153,94 +4227,96 @@ var file_wire_peer_proto_goTypes = []any{
 	(*OrderResp)(nil),       // 27: baton.wire.v1.OrderResp
 	(*MoveIdleReq)(nil),     // 28: baton.wire.v1.MoveIdleReq
 	(*MoveIdleResp)(nil),    // 29: baton.wire.v1.MoveIdleResp
-	(*AssignReq)(nil),       // 30: baton.wire.v1.AssignReq
-	(*ConnectionState)(nil), // 31: baton.wire.v1.ConnectionState
-	(*Connection)(nil),      // 32: baton.wire.v1.Connection
-	(*Cursor)(nil),          // 33: baton.wire.v1.Cursor
-	(*StreamState)(nil),     // 34: baton.wire.v1.StreamState
-	(*Transport)(nil),       // 35: baton.wire.v1.Transport
-	(*StateHashReq)(nil),    // 36: baton.wire.v1.StateHashReq
-	(*StateHashResp)(nil),   // 37: baton.wire.v1.StateHashResp
-	(*MoveOffer)(nil),       // 38: baton.wire.v1.MoveOffer
-	(*MoveAnswer)(nil),      // 39: baton.wire.v1.MoveAnswer
-	(*ConfirmReq)(nil),      // 40: baton.wire.v1.ConfirmReq
-	(*ConfirmResp)(nil),     // 41: baton.wire.v1.ConfirmResp
-	(*RenewReq)(nil),        // 42: baton.wire.v1.RenewReq
-	(*RenewResp)(nil),       // 43: baton.wire.v1.RenewResp
-	(*PromiseReq)(nil),      // 44: baton.wire.v1.PromiseReq
-	(*PromiseResp)(nil),     // 45: baton.wire.v1.PromiseResp
-	(*WhereReq)(nil),        // 46: baton.wire.v1.WhereReq
-	(*WhereResp)(nil),       // 47: baton.wire.v1.WhereResp
-	(*SucceedReq)(nil),      // 48: baton.wire.v1.SucceedReq
-	(*SucceedResp)(nil),     // 49: baton.wire.v1.SucceedResp
-	(*EnrolReq)(nil),        // 50: baton.wire.v1.EnrolReq
-	(*EnrolResp)(nil),       // 51: baton.wire.v1.EnrolResp
-	(*MarkerReq)(nil),       // 52: baton.wire.v1.MarkerReq
-	(*MarkerResp)(nil),      // 53: baton.wire.v1.MarkerResp
-	(*TermReq)(nil),         // 54: baton.wire.v1.TermReq
-	(*TermResp)(nil),        // 55: baton.wire.v1.TermResp
-	(*KeyQueryReq)(nil),     // 56: baton.wire.v1.KeyQueryReq
-	(*KeyQuery)(nil),        // 57: baton.wire.v1.KeyQuery
-	(*AgentAnswer)(nil),     // 58: baton.wire.v1.AgentAnswer
-	(*KeyQueryResp)(nil),    // 59: baton.wire.v1.KeyQueryResp
-	(*LevelReq)(nil),        // 60: baton.wire.v1.LevelReq
-	(*LevelResp)(nil),       // 61: baton.wire.v1.LevelResp
-	(*CallReq)(nil),         // 62: baton.wire.v1.CallReq
-	(*NodeCall)(nil),        // 63: baton.wire.v1.NodeCall
-	(*CallResp)(nil),        // 64: baton.wire.v1.CallResp
-	(Code)(0),               // 65: baton.wire.v1.Code
-	(*Command)(nil),         // 66: baton.wire.v1.Command
-	(*Result)(nil),          // 67: baton.wire.v1.Result
-	(*Migration)(nil),       // 68: baton.wire.v1.Migration
-	(*Endpoint)(nil),        // 69: baton.wire.v1.Endpoint
-	(*MoveIdle)(nil),        // 70: baton.wire.v1.MoveIdle
-	(*Owner)(nil),           // 71: baton.wire.v1.Owner
-	(Reason)(0),             // 72: baton.wire.v1.Reason
-	(*ReadMarker)(nil),      // 73: baton.wire.v1.ReadMarker
-	(*KeyOp)(nil),           // 74: baton.wire.v1.KeyOp
-	(*KeyAnswer)(nil),       // 75: baton.wire.v1.KeyAnswer
-	(*Reply)(nil),           // 76: baton.wire.v1.Reply
+	(*WallClockReq)(nil),    // 30: baton.wire.v1.WallClockReq
+	(*WallClockResp)(nil),   // 31: baton.wire.v1.WallClockResp
+	(*AssignReq)(nil),       // 32: baton.wire.v1.AssignReq
+	(*ConnectionState)(nil), // 33: baton.wire.v1.ConnectionState
+	(*Connection)(nil),      // 34: baton.wire.v1.Connection
+	(*Cursor)(nil),          // 35: baton.wire.v1.Cursor
+	(*StreamState)(nil),     // 36: baton.wire.v1.StreamState
+	(*Transport)(nil),       // 37: baton.wire.v1.Transport
+	(*StateHashReq)(nil),    // 38: baton.wire.v1.StateHashReq
+	(*StateHashResp)(nil),   // 39: baton.wire.v1.StateHashResp
+	(*MoveOffer)(nil),       // 40: baton.wire.v1.MoveOffer
+	(*MoveAnswer)(nil),      // 41: baton.wire.v1.MoveAnswer
+	(*ConfirmReq)(nil),      // 42: baton.wire.v1.ConfirmReq
+	(*ConfirmResp)(nil),     // 43: baton.wire.v1.ConfirmResp
+	(*RenewReq)(nil),        // 44: baton.wire.v1.RenewReq
+	(*RenewResp)(nil),       // 45: baton.wire.v1.RenewResp
+	(*PromiseReq)(nil),      // 46: baton.wire.v1.PromiseReq
+	(*PromiseResp)(nil),     // 47: baton.wire.v1.PromiseResp
+	(*WhereReq)(nil),        // 48: baton.wire.v1.WhereReq
+	(*WhereResp)(nil),       // 49: baton.wire.v1.WhereResp
+	(*SucceedReq)(nil),      // 50: baton.wire.v1.SucceedReq
+	(*SucceedResp)(nil),     // 51: baton.wire.v1.SucceedResp
+	(*EnrolReq)(nil),        // 52: baton.wire.v1.EnrolReq
+	(*EnrolResp)(nil),       // 53: baton.wire.v1.EnrolResp
+	(*MarkerReq)(nil),       // 54: baton.wire.v1.MarkerReq
+	(*MarkerResp)(nil),      // 55: baton.wire.v1.MarkerResp
+	(*TermReq)(nil),         // 56: baton.wire.v1.TermReq
+	(*TermResp)(nil),        // 57: baton.wire.v1.TermResp
+	(*KeyQueryReq)(nil),     // 58: baton.wire.v1.KeyQueryReq
+	(*KeyQuery)(nil),        // 59: baton.wire.v1.KeyQuery
+	(*AgentAnswer)(nil),     // 60: baton.wire.v1.AgentAnswer
+	(*KeyQueryResp)(nil),    // 61: baton.wire.v1.KeyQueryResp
+	(*LevelReq)(nil),        // 62: baton.wire.v1.LevelReq
+	(*LevelResp)(nil),       // 63: baton.wire.v1.LevelResp
+	(*CallReq)(nil),         // 64: baton.wire.v1.CallReq
+	(*NodeCall)(nil),        // 65: baton.wire.v1.NodeCall
+	(*CallResp)(nil),        // 66: baton.wire.v1.CallResp
+	(Code)(0),               // 67: baton.wire.v1.Code
+	(*Command)(nil),         // 68: baton.wire.v1.Command
+	(*Result)(nil),          // 69: baton.wire.v1.Result
+	(*Migration)(nil),       // 70: baton.wire.v1.Migration
+	(*Endpoint)(nil),        // 71: baton.wire.v1.Endpoint
+	(*MoveIdle)(nil),        // 72: baton.wire.v1.MoveIdle
+	(*Owner)(nil),           // 73: baton.wire.v1.Owner
+	(Reason)(0),             // 74: baton.wire.v1.Reason
+	(*ReadMarker)(nil),      // 75: baton.wire.v1.ReadMarker
+	(*KeyOp)(nil),           // 76: baton.wire.v1.KeyOp
+	(*KeyAnswer)(nil),       // 77: baton.wire.v1.KeyAnswer
+	(*Reply)(nil),           // 78: baton.wire.v1.Reply
 }
 var file_wire_peer_proto_depIdxs = []int32{
-	65, // 0: baton.wire.v1.PeerHello.refused:type_name -> baton.wire.v1.Code
+	67, // 0: baton.wire.v1.PeerHello.refused:type_name -> baton.wire.v1.Code
 	3,  // 1: baton.wire.v1.PeerFrame.call:type_name -> baton.wire.v1.PeerCall
 	4,  // 2: baton.wire.v1.PeerFrame.answer:type_name -> baton.wire.v1.PeerAnswer
 	5,  // 3: baton.wire.v1.PeerFrame.cancel:type_name -> baton.wire.v1.PeerCancel
-	65, // 4: baton.wire.v1.PeerAnswer.code:type_name -> baton.wire.v1.Code
-	66, // 5: baton.wire.v1.ProposeReq.commands:type_name -> baton.wire.v1.Command
-	67, // 6: baton.wire.v1.ProposeResp.results:type_name -> baton.wire.v1.Result
-	68, // 7: baton.wire.v1.PrepareReq.migration:type_name -> baton.wire.v1.Migration
-	68, // 8: baton.wire.v1.InviteReq.migration:type_name -> baton.wire.v1.Migration
-	69, // 9: baton.wire.v1.InviteReq.endpoint:type_name -> baton.wire.v1.Endpoint
-	68, // 10: baton.wire.v1.SendSessionReq.migration:type_name -> baton.wire.v1.Migration
-	68, // 11: baton.wire.v1.SendSessionResp.migration:type_name -> baton.wire.v1.Migration
-	32, // 12: baton.wire.v1.SendSessionResp.connections:type_name -> baton.wire.v1.Connection
-	68, // 13: baton.wire.v1.TransferResp.migration:type_name -> baton.wire.v1.Migration
-	65, // 14: baton.wire.v1.TransferResp.code:type_name -> baton.wire.v1.Code
-	70, // 15: baton.wire.v1.MoveIdleReq.batch:type_name -> baton.wire.v1.MoveIdle
-	33, // 16: baton.wire.v1.ConnectionState.cursors:type_name -> baton.wire.v1.Cursor
-	34, // 17: baton.wire.v1.ConnectionState.streams:type_name -> baton.wire.v1.StreamState
-	32, // 18: baton.wire.v1.ConnectionState.connections:type_name -> baton.wire.v1.Connection
-	35, // 19: baton.wire.v1.Connection.transport:type_name -> baton.wire.v1.Transport
-	65, // 20: baton.wire.v1.StreamState.code:type_name -> baton.wire.v1.Code
-	71, // 21: baton.wire.v1.MoveOffer.source:type_name -> baton.wire.v1.Owner
-	71, // 22: baton.wire.v1.MoveOffer.target:type_name -> baton.wire.v1.Owner
-	72, // 23: baton.wire.v1.MoveOffer.reason:type_name -> baton.wire.v1.Reason
+	67, // 4: baton.wire.v1.PeerAnswer.code:type_name -> baton.wire.v1.Code
+	68, // 5: baton.wire.v1.ProposeReq.commands:type_name -> baton.wire.v1.Command
+	69, // 6: baton.wire.v1.ProposeResp.results:type_name -> baton.wire.v1.Result
+	70, // 7: baton.wire.v1.PrepareReq.migration:type_name -> baton.wire.v1.Migration
+	70, // 8: baton.wire.v1.InviteReq.migration:type_name -> baton.wire.v1.Migration
+	71, // 9: baton.wire.v1.InviteReq.endpoint:type_name -> baton.wire.v1.Endpoint
+	70, // 10: baton.wire.v1.SendSessionReq.migration:type_name -> baton.wire.v1.Migration
+	70, // 11: baton.wire.v1.SendSessionResp.migration:type_name -> baton.wire.v1.Migration
+	34, // 12: baton.wire.v1.SendSessionResp.connections:type_name -> baton.wire.v1.Connection
+	70, // 13: baton.wire.v1.TransferResp.migration:type_name -> baton.wire.v1.Migration
+	67, // 14: baton.wire.v1.TransferResp.code:type_name -> baton.wire.v1.Code
+	72, // 15: baton.wire.v1.MoveIdleReq.batch:type_name -> baton.wire.v1.MoveIdle
+	35, // 16: baton.wire.v1.ConnectionState.cursors:type_name -> baton.wire.v1.Cursor
+	36, // 17: baton.wire.v1.ConnectionState.streams:type_name -> baton.wire.v1.StreamState
+	34, // 18: baton.wire.v1.ConnectionState.connections:type_name -> baton.wire.v1.Connection
+	37, // 19: baton.wire.v1.Connection.transport:type_name -> baton.wire.v1.Transport
+	67, // 20: baton.wire.v1.StreamState.code:type_name -> baton.wire.v1.Code
+	73, // 21: baton.wire.v1.MoveOffer.source:type_name -> baton.wire.v1.Owner
+	73, // 22: baton.wire.v1.MoveOffer.target:type_name -> baton.wire.v1.Owner
+	74, // 23: baton.wire.v1.MoveOffer.reason:type_name -> baton.wire.v1.Reason
 	0,  // 24: baton.wire.v1.MoveAnswer.verdict:type_name -> baton.wire.v1.Verdict
-	38, // 25: baton.wire.v1.ConfirmReq.offers:type_name -> baton.wire.v1.MoveOffer
-	39, // 26: baton.wire.v1.ConfirmResp.answers:type_name -> baton.wire.v1.MoveAnswer
-	65, // 27: baton.wire.v1.RenewResp.code:type_name -> baton.wire.v1.Code
-	65, // 28: baton.wire.v1.EnrolResp.code:type_name -> baton.wire.v1.Code
-	73, // 29: baton.wire.v1.MarkerReq.marker:type_name -> baton.wire.v1.ReadMarker
-	67, // 30: baton.wire.v1.MarkerResp.result:type_name -> baton.wire.v1.Result
-	57, // 31: baton.wire.v1.KeyQueryReq.queries:type_name -> baton.wire.v1.KeyQuery
-	74, // 32: baton.wire.v1.KeyQuery.ops:type_name -> baton.wire.v1.KeyOp
-	75, // 33: baton.wire.v1.AgentAnswer.answer:type_name -> baton.wire.v1.KeyAnswer
-	75, // 34: baton.wire.v1.KeyQueryResp.answers:type_name -> baton.wire.v1.KeyAnswer
-	63, // 35: baton.wire.v1.CallReq.calls:type_name -> baton.wire.v1.NodeCall
-	63, // 36: baton.wire.v1.CallReq.query:type_name -> baton.wire.v1.NodeCall
-	76, // 37: baton.wire.v1.CallResp.replies:type_name -> baton.wire.v1.Reply
-	76, // 38: baton.wire.v1.CallResp.refusal:type_name -> baton.wire.v1.Reply
+	40, // 25: baton.wire.v1.ConfirmReq.offers:type_name -> baton.wire.v1.MoveOffer
+	41, // 26: baton.wire.v1.ConfirmResp.answers:type_name -> baton.wire.v1.MoveAnswer
+	67, // 27: baton.wire.v1.RenewResp.code:type_name -> baton.wire.v1.Code
+	67, // 28: baton.wire.v1.EnrolResp.code:type_name -> baton.wire.v1.Code
+	75, // 29: baton.wire.v1.MarkerReq.marker:type_name -> baton.wire.v1.ReadMarker
+	69, // 30: baton.wire.v1.MarkerResp.result:type_name -> baton.wire.v1.Result
+	59, // 31: baton.wire.v1.KeyQueryReq.queries:type_name -> baton.wire.v1.KeyQuery
+	76, // 32: baton.wire.v1.KeyQuery.ops:type_name -> baton.wire.v1.KeyOp
+	77, // 33: baton.wire.v1.AgentAnswer.answer:type_name -> baton.wire.v1.KeyAnswer
+	77, // 34: baton.wire.v1.KeyQueryResp.answers:type_name -> baton.wire.v1.KeyAnswer
+	65, // 35: baton.wire.v1.CallReq.calls:type_name -> baton.wire.v1.NodeCall
+	65, // 36: baton.wire.v1.CallReq.query:type_name -> baton.wire.v1.NodeCall
+	78, // 37: baton.wire.v1.CallResp.replies:type_name -> baton.wire.v1.Reply
+	78, // 38: baton.wire.v1.CallResp.refusal:type_name -> baton.wire.v1.Reply
 	39, // [39:39] is the sub-list for method output_type
 	39, // [39:39] is the sub-list for method input_type
 	39, // [39:39] is the sub-list for extension type_name
@@ -4266,7 +4342,7 @@ func file_wire_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_peer_proto_rawDesc), len(file_wire_peer_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   64,
+			NumMessages:   66,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -301,11 +301,25 @@ func (w *Worker) Observe(events []store.Event) {
 			}
 		case store.EventAccess:
 			w.access.expelDeniedClients(e.Session, e.Identity)
+		case store.EventTimeJumped:
+			w.resetTimers()
 		case store.EventRestored:
 			w.handleRestore()
+			w.resetTimers()
 		}
 	}
 	w.changed.wakeAll()
+}
+
+// resetTimers wakes the actors of all sessions with alarms, which set their timers by the present log time.
+func (w *Worker) resetTimers() {
+	for _, s := range w.allSessions() {
+		s.mu.Lock()
+		if s.act != nil && len(s.act.alarms) > 0 && s.freeze == nil {
+			s.wakeActor()
+		}
+		s.mu.Unlock()
+	}
 }
 
 // handleRestore checks all sessions, clients and migrations against the local

@@ -153,7 +153,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "time-runs-back", Fault: "log time follows whoever leads", Package: "store",
-		Edits: []Edit{{"store/store.go", "s.timeUS = max(s.timeUS, e.GetTimeUs())", "s.timeUS = e.GetTimeUs()"}},
+		Edits: []Edit{{"store/store.go", "s.timeUS = max(s.timeUS, saturatingAdd(e.GetTimeUs(), s.JumpedUS()))", "s.timeUS = e.GetTimeUs() + s.JumpedUS()"}},
 	},
 	{
 		Name: "wall-clock", Fault: "log time comes from the leader's wall clock", Package: "test/sim", Tests: "TestWallClockSteps",

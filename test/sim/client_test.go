@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strconv"
@@ -71,6 +72,9 @@ func (w *world) application() *server.Mux {
 			}
 		}
 		return sum, tx.Push(sum)
+	})
+	m.Handle("tomorrow", func(tx *server.Tx, _ []byte) ([]byte, error) { // for jumps of log time, so ring accepts it at any time
+		return nil, errors.Join(tx.Put(alarmPrefix+"tomorrow", nil), tx.SetAlarm("tomorrow", time.Now().Add(24*time.Hour), []byte("0 0")))
 	})
 	m.OnAlarm(w.ring)
 	m.HandleRead("alarms", func(v *server.View, _ []byte) ([]byte, error) {

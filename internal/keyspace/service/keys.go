@@ -187,7 +187,7 @@ func (s *Service) AnswerQueriesAsLeader(ctx context.Context, queries []*wire.Key
 		var a *wire.KeyAnswer
 		// Lock the state for one query at a time, so that a batch of scans does not
 		// block the log.
-		ask := func(st *store.Store) { a = st.QueryKeys(q, clock) }
+		ask := func(st *store.Store) { a = st.QueryKeys(q, clock+st.JumpedUS()) }
 		if s.cfg.View(ask); a == nil && s.group.Barrier(ctx) == nil { // a key has expired: a new entry deletes it
 			s.cfg.View(ask)
 		}
@@ -213,5 +213,5 @@ func (s *Service) ReadIfLeased(fn func(s *store.Store, clockUS uint64)) {
 	// The leader applies an entry before it responds, so the state has all writes
 	// acknowledged before the lease was checked.
 	clock := r.LogTimeUS(s.cfg.Clock)
-	s.cfg.View(func(st *store.Store) { fn(st, clock) })
+	s.cfg.View(func(st *store.Store) { fn(st, clock+st.JumpedUS()) })
 }

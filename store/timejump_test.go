@@ -1,0 +1,78 @@
+package store
+
+import (
+	"testing"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// syncCmd reports that the clocks of several voters are gapUS ahead of the record, since the last entry.
+func (h *harness) syncCmd(gapUS uint64) *wire.Command {
+	offset := h.s.WallClock().GetOffsetUs()
+	return &wire.Command{Kind: &wire.Command_SyncTime{SyncTime: &wire.SyncTime{
+		ReplacesUs: offset, OffsetUs: offset + int64(gapUS), Several: true, SinceUs: h.s.TimeUS(),
+	}}}
+}
+
+// synced records a first offset.
+func (h *harness) synced() *harness {
+	h.ok(h.syncCmd(1 << 50))
+	return h
+}
+
+func TestJumpExpiresOnlySessionsWithoutClients(t *testing.T) {
+	h := newHarness(t).attached().synced()
+	h.open("away", "w1")
+	jump := h.syncCmd(10 * ttl)
+	h.tick(second)
+	h.ok(h.detachCmd("s", 1)) // the client is lost in the outage, before the jump
+	end := h.ok(jump).TimeUs
+	h.refuse(wire.Code_CHANGE_MISMATCH, jump)
+	h.refuse(wire.Code_SESSION_EXPIRED, h.attachCmd("away", "c", 1))
+	for _, sum := range h.s.SessionsExpiredInOutage(10) {
+		h.ok(h.expireCmd(sum.ID))
+	}
+	if h.s.Row("away") != nil || h.row("s").ExpiresUs != end+ttl {
+		t.Errorf("after a jump to %d: %v and %v", end, h.s.Row("away"), h.row("s"))
+	}
+}
+
+func TestJumpForgetsNoClosedSession(t *testing.T) {
+	h := newHarness(t).synced()
+	open := h.openCmd("s", "w1")
+	h.ok(open)
+	h.ok(h.closeCmd("s"))
+	open.GetOpen().DeadlineUs = h.ok(h.syncCmd(3600*second)).TimeUs + second // the client's retry gets a new deadline
+	h.refuse(wire.Code_SESSION_CLOSED, open)
+}
+
+func TestJumpKeepsTheWaitForFormerLeases(t *testing.T) {
+	h := newHarness(t).attached().synced()
+	if err := h.s.RecoverAsNewCluster(recovery(h.s, 0)); err != nil {
+		t.Fatal(err)
+	}
+	h.index = h.s.Index()
+	h.register("w1", "after", h.s.Worker("w1").Incarnation)
+	h.ok(h.syncCmd(3600 * second))
+	h.refuse(wire.Code_RETRY, h.assignCmd("s", "w1"))
+}
+
+func TestDoubtfulJumpIsPending(t *testing.T) {
+	for name, change := range map[string]func(*wire.SyncTime){
+		"long":      func(c *wire.SyncTime) { c.OffsetUs += wire.TimeJumpMax.Microseconds() },
+		"one clock": func(c *wire.SyncTime) { c.Several = false },
+	} {
+		h := newHarness(t).synced()
+		jump, before := h.syncCmd(10*second), h.s.TimeUS()
+		change(jump.GetSyncTime())
+		h.ok(jump)
+		pending := h.s.WallClock().GetPendingUs()
+		if pending == 0 || h.s.TimeUS() != before {
+			t.Errorf("%s: %v", name, h.s.WallClock())
+		}
+		jump.GetSyncTime().Decision = wire.JumpDecision_JUMP_DECISION_CONFIRM
+		if h.ok(jump); h.s.WallClock().GetPendingUs() != 0 || h.s.TimeUS() != before+pending {
+			t.Errorf("%s, confirmed: %v", name, h.s.WallClock())
+		}
+	}
+}
