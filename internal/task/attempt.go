@@ -76,7 +76,9 @@ type reporter struct {
 	info   worker.TaskAttempt
 	wake   chan struct{} // signals that queue is not empty
 
-	sending sync.Mutex // held during a report
+	// sending is held during a report. It is not a mutex, because virtual time stands still while a
+	// goroutine waits for a mutex.
+	sending chan struct{}
 
 	mu    sync.Mutex
 	queue [][]byte // outputs that are not sent yet
@@ -85,7 +87,7 @@ type reporter struct {
 }
 
 func newReporter(ctx context.Context, cancel context.CancelCauseFunc, cfg *Config, info worker.TaskAttempt) *reporter {
-	return &reporter{ctx: ctx, cancel: cancel, cfg: cfg, info: info, wake: make(chan struct{}, 1), next: info.Outputs}
+	return &reporter{ctx: ctx, cancel: cancel, cfg: cfg, info: info, wake: make(chan struct{}, 1), sending: make(chan struct{}, 1), next: info.Outputs}
 }
 
 // queueOutput reports false if the queue is full.
@@ -121,8 +123,8 @@ func (r *reporter) flushOutputs() error { return r.sendAfterOutputs(nil) }
 
 // sendAfterOutputs sends the queued outputs, and then report, if it is not nil.
 func (r *reporter) sendAfterOutputs(report *wire.TaskReport) error {
-	r.sending.Lock()
-	defer r.sending.Unlock()
+	r.sending <- struct{}{}
+	defer func() { <-r.sending }()
 	r.mu.Lock()
 	pushes, outputs := r.queue, r.next
 	r.queue, r.bytes = nil, 0

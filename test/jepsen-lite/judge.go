@@ -28,9 +28,12 @@ func (t *torture) judge(ctx context.Context) report {
 	}
 	t.say("reading %d sessions", len(t.load.finished))
 	by := history.BySession(t.rec.Ops())
+	var accounts sync.WaitGroup
+	accounts.Go(func() { r.Bank = t.finalBank(ctx) })
 	t.finalReads(ctx, by)
 	t.finalKeys(ctx, by)
 	t.goneForGood(ctx)
+	accounts.Wait()
 	_ = t.cluster.collectOnce(ctx)
 	r.Verify = t.verify(ctx)
 	ops := t.rec.Ops()

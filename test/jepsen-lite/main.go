@@ -125,6 +125,7 @@ func parse(args []string, stderr io.Writer) (options, bool, error) {
 	f.IntVar(&o.nodes, "nodes", 3, "node processes; of an even number all but one vote")
 	f.IntVar(&o.clients, "clients", 3, "client hosts")
 	f.IntVar(&o.slots, "slots", 12, "sessions under load at a time")
+	f.IntVar(&o.accounts, "accounts", 100, "sessions that exchange messages, and run tasks and recurring alarms")
 	f.DurationVar(&o.think, "think", 20*time.Millisecond, "mean pause of a worker between its operations")
 	f.StringVar(&kinds, "faults", "all", "comma-separated kinds of faults, all or none")
 	f.StringVar(&o.dir, "keep", "", "put data and logs here, and leave them")
@@ -144,7 +145,7 @@ func parse(args []string, stderr io.Writer) (options, bool, error) {
 	}
 	f.Visit(func(g *flag.Flag) {
 		switch g.Name {
-		case "namespaces", "nodes", "clients", "slots", "think", "faults":
+		case "namespaces", "nodes", "clients", "slots", "accounts", "think", "faults":
 			o.args = append(o.args, "--"+g.Name+"="+g.Value.String())
 		}
 	})
@@ -158,7 +159,7 @@ func parse(args []string, stderr io.Writer) (options, bool, error) {
 	case err != nil:
 	case f.NArg() > 0:
 		err = fmt.Errorf("%q is no flag", f.Arg(0))
-	case o.duration < time.Second || o.nodes < 1 || o.nodes > mesh.NodesMax || o.clients < 1 || o.clients > mesh.ClientsMax || o.slots < 1 || o.think < 0:
+	case o.duration < time.Second || o.nodes < 1 || o.nodes > mesh.NodesMax || o.clients < 1 || o.clients > mesh.ClientsMax || o.slots < 1 || o.accounts < 1 || o.think < 0:
 		err = errors.New("want a duration of at least 1s, 1 to 50 nodes and clients, and at least one slot")
 	}
 	return o, asJSON, err
@@ -194,6 +195,8 @@ func print(w io.Writer, r report) {
 		r.Keys, r.KeyCounts.Acked, r.KeyCounts.Unknown, r.KeyCounts.Reads, r.KeyCounts.Lost, r.KeyCounts.Duplicated)
 	fmt.Fprintf(w, "%d short lives, %d streams with %.0f MB, %d cut; %d thefts tried\n",
 		r.Tally.Lives, r.Tally.Streams, float64(r.Tally.StreamBytes)/1e6, r.Tally.StreamsCut, sum(r.Tally.Thefts))
+	fmt.Fprintf(w, "%d messages between sessions, %d of them returned; %d results of tasks, %d tasks cancelled; %d alarms retried\n",
+		r.Bank.Sent, r.Bank.Returned, r.Bank.Results, r.Bank.Cancelled, r.Bank.Retried)
 	fmt.Fprintf(w, "latency p50 %.1f ms, p99 %.1f ms, longest %.1f ms\n",
 		float64(r.LatencyUS.P50)/1e3, float64(r.LatencyUS.P99)/1e3, float64(r.LatencyUS.Max)/1e3)
 	fmt.Fprintf(w, "%d alarms, late by p50 %.1f ms, p99 %.1f ms, longest %.1f ms\n",

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/test/bank"
 	"github.com/baton-cluster/baton/test/jepsen-lite/check"
 	"github.com/baton-cluster/baton/test/jepsen-lite/history"
 	"github.com/baton-cluster/baton/test/jepsen-lite/nemesis"
@@ -27,6 +28,7 @@ type options struct {
 	nodes    int
 	clients  int
 	slots    int
+	accounts int
 	think    time.Duration
 	kinds    []nemesis.Kind
 	dir      string // keep everything here; empty: a directory that goes, unless there is a violation
@@ -56,6 +58,7 @@ type report struct {
 	Leased             int               `json:"leased"`   // reads that were answered under a lease
 	Proofs             int               `json:"proofs"`   // that a process had ended, and its node was fenced for it
 	Tally              tally             `json:"tally"`
+	Bank               bank.Counts       `json:"bank"`
 	Size               growth            `json:"size"`
 	LatencyUS          admin.Quantiles   `json:"latency_us"`
 	Alarms             int               `json:"alarms"`
@@ -85,6 +88,7 @@ type torture struct {
 	rec     *history.Recorder
 	load    *load
 	keys    *keyLoad
+	bank    *bank.Bank
 
 	mu         sync.Mutex
 	violations []check.Violation
@@ -151,6 +155,9 @@ func run(ctx context.Context, o options) (report, error) {
 		return report{}, err
 	}
 	defer t.keys.close()
+	if err := t.openBank(boot); err != nil {
+		return report{}, err
+	}
 	plan := nemesis.Plan(o.seed, o.duration, warm, o.nodes, o.kinds)
 	t.say("seed %d: %d nodes, %d clients, %d slots, %d faults in %v", o.seed, o.nodes, o.clients, o.slots, len(plan), o.duration)
 	t.torment(ctx, plan)

@@ -18,6 +18,8 @@ import (
 const (
 	clientsCount  = 3
 	sessionsCount = 6
+	// accountsCount sessions of package bank each do some work once in accountPeriod.
+	accountsCount, accountPeriod = 3, 10 * time.Second
 	// forming is time enough for the first nodes to form a cluster.
 	forming = 10 * time.Second
 )
@@ -40,7 +42,8 @@ func simulate(t *testing.T, g grade, seed uint64, d time.Duration) result {
 	}
 	ledgers, secrets := w.load()
 	keys := w.loadKeys()
-	ids := slices.Sorted(maps.Keys(ledgers))
+	accounts, accountIDs := w.openBank(w.clients[0], accountsCount, accountPeriod)
+	ids := append(slices.Sorted(maps.Keys(ledgers)), accountIDs...)
 
 	ctx, stop := context.WithCancel(context.Background())
 	var movers sync.WaitGroup
@@ -55,6 +58,7 @@ func simulate(t *testing.T, g grade, seed uint64, d time.Duration) result {
 	w.settle(n, a, ledgers, secrets)
 	if !w.violated() {
 		keys.settle()
+		w.settleBank(accounts)
 	}
 
 	for _, v := range w.violate {

@@ -7,6 +7,7 @@ import (
 	"io"
 
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/bank"
 	"github.com/baton-cluster/baton/test/jepsen-lite/control"
 )
 
@@ -21,7 +22,7 @@ import (
 func app() *server.Mux {
 	m := server.KV()
 	m.Handle(control.Remind, remind)
-	m.OnAlarm(remember)
+	bank.Register(m, remember)
 	m.HandleRead(control.Reminded, reminded)
 	m.HandleStream("sum", sum, server.Resumable())
 	m.HandleStream("mirror", mirror, server.Resumable())

@@ -1,0 +1,243 @@
+// Package bank is an application that checks messages, tasks and alarms for the simulation and for
+// jepsen-lite. Each session is an account. A recurring alarm makes it spend coins: in messages to other
+// accounts, on tasks, and on alarms that fail at first. Every coin comes back exactly once, so the sum
+// of all coins never changes. An account records other faults in its state, because a handler may run
+// without being committed.
+package bank
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/server"
+)
+
+// coinsEach is an account's first balance.
+const coinsEach = 1000
+
+// account is a session's state.
+type account struct {
+	Plan
+	Coins int
+	// Held counts the coins of pending tasks and alarms.
+	Held  int
+	Ticks int
+	// Job numbers the account's tasks.
+	Job int
+	// Sent and Received hold the number of the last message to and from each account.
+	Sent, Received map[string]int
+	Counts         Counts
+	Faults         []string
+}
+
+// Counts are the effects that accounts have committed.
+type Counts struct {
+	Sent      int `json:"sent"`
+	Received  int `json:"received"`
+	Returned  int `json:"returned"`
+	Results   int `json:"results"`
+	Cancelled int `json:"cancelled"`
+	Retried   int `json:"retried"` // alarms that succeeded after failures
+}
+
+// coin is a message.
+type coin struct {
+	Number int // within its pair of accounts
+	Hops   int // how often it is still passed on
+}
+
+var (
+	state = server.Key[account]("bank")
+
+	start = baton.Method[Plan, struct{}]("bank.start")
+	stop  = baton.Method[struct{}, struct{}]("bank.stop")
+	audit = baton.Method[struct{}, account]("bank.audit")
+	give  = baton.Method[coin, struct{}]("bank.give")
+
+	// jobs announces each new task, in order with the tasks' output.
+	jobs   = baton.Topic[int]("bank.jobs")
+	output = baton.TaskOutput[step](workTask)
+)
+
+const (
+	workTask   = "bank.work"
+	tickAlarm  = "bank/tick"
+	flakyAlarm = "bank/flaky/"
+)
+
+// Register adds the application to mux. Alarms of other names go to others.
+func Register(mux *server.Mux, others func(tx *server.Tx, name string, payload []byte) error) {
+	work := server.Task(mux, workTask, runJob, func(tx *server.Tx, job int, err error) error {
+		return update(tx, func(a *account) error {
+			if err == nil && job != a.Job {
+				a.fault("the result of task %d was applied to task %d", job, a.Job)
+			}
+			a.Coins, a.Held = a.Coins+1, a.Held-1
+			a.Counts.Results++
+			return nil
+		})
+	}, server.TaskBackoff(100*time.Millisecond), server.TaskTimeout(time.Hour)) // no test waits for the timeout
+	server.Handle(mux, start, func(tx *server.Tx, p Plan) (struct{}, error) {
+		if _, started, _ := state.Lookup(tx); started {
+			return struct{}{}, nil
+		}
+		return struct{}{}, errors.Join(
+			state.Set(tx, account{Plan: p, Coins: coinsEach, Sent: map[string]int{}, Received: map[string]int{}}),
+			tx.SetRecurringAlarm(tickAlarm, time.Now().Add(p.Period*time.Duration(p.index(tx.Session()))/time.Duration(p.Accounts)), p.Period, nil))
+	})
+	server.Handle(mux, stop, func(tx *server.Tx, _ struct{}) (struct{}, error) {
+		tx.CancelAlarm(tickAlarm)
+		return struct{}{}, nil
+	})
+	server.HandleRead(mux, audit, func(v *server.View, _ struct{}) (account, error) { return state.Get(v) })
+	server.HandleInternal(mux, give, func(tx *server.Tx, c coin) (struct{}, error) {
+		return struct{}{}, update(tx, func(a *account) error { return a.receive(tx, c) })
+	})
+	mux.OnUndeliverable(func(tx *server.Tx, _ server.Message, _ error) error {
+		return update(tx, func(a *account) error {
+			a.Coins++
+			a.Counts.Returned++
+			return nil
+		})
+	})
+	mux.OnAlarm(func(tx *server.Tx, name string, payload []byte) error {
+		switch {
+		case name == tickAlarm:
+			return update(tx, func(a *account) error { return a.tick(tx, work) })
+		case strings.HasPrefix(name, flakyAlarm):
+			return update(tx, func(a *account) error { return a.runFlakyAlarm(payload) })
+		}
+		return others(tx, name, payload)
+	})
+	mux.OnAlarmFailure(func(tx *server.Tx, name string, _ []byte, err error) error {
+		if name == tickAlarm || !strings.Contains(name, "bank") {
+			return nil
+		}
+		return update(tx, func(a *account) error {
+			if baton.CodeOf(err) != baton.CodeHandlerPanic { // that code follows the crashes of three owners in a row
+				a.fault("the alarm %s was given up: %v", name, err)
+			}
+			a.Coins, a.Held = a.Coins+1, a.Held-1
+			return nil
+		})
+	})
+}
+
+// update runs change on the session's account. It fails in a session that has no account yet.
+func update(tx *server.Tx, change func(*account) error) error {
+	a, started, err := state.Lookup(tx)
+	if !started {
+		return errors.New("no account")
+	}
+	if err == nil {
+		err = change(&a)
+	}
+	if err != nil {
+		return err
+	}
+	return state.Set(tx, a)
+}
+
+func (a *account) fault(format string, args ...any) {
+	if len(a.Faults) < 10 {
+		a.Faults = append(a.Faults, fmt.Sprintf(format, args...))
+	}
+}
+
+// tick spends coins. Accounts are out of step with each other, so that short runs do everything.
+func (a *account) tick(tx *server.Tx, work server.TypedTask[int]) error {
+	a.Ticks++
+	switch turn := a.Ticks + a.index(tx.Session()); turn % 8 {
+	case 0, 1, 4: // a long task, then a short task that replaces it; later another short task
+		if work.Cancel(tx) {
+			a.Counts.Cancelled++
+		} else {
+			a.Coins, a.Held = a.Coins-1, a.Held+1
+		}
+		a.Job++
+		steps := 4
+		if turn%8 == 0 {
+			steps = int(2 * min(a.Period, 3*time.Second) / stepTime)
+		}
+		return errors.Join(jobs.Push(tx, a.Job), work.Start(tx, a.Job*stepsMax+steps))
+	case 2:
+		a.Coins, a.Held = a.Coins-1, a.Held+1
+		until, err := time.Now().Add(time.Second).MarshalText()
+		return errors.Join(err, tx.SetAlarm(fmt.Sprint(flakyAlarm, a.Ticks), time.Now(), until))
+	case 3:
+		return a.send(tx, a.Prefix+"nobody", 0)
+	default: // a burst to a neighbour, whose order can be checked; the neighbour answers
+		to := a.ID(a.index(tx.Session()) + 1 + turn%3)
+		return errors.Join(a.send(tx, to, 0), a.send(tx, to, 2), a.send(tx, to, 0))
+	}
+}
+
+func (a *account) send(tx *server.Tx, to string, hops int) error {
+	a.Coins--
+	a.Sent[to]++
+	a.Counts.Sent++
+	return give.Send(tx, to, coin{Number: a.Sent[to], Hops: hops})
+}
+
+// receive takes a coin, and passes it back while it has hops left. It refuses some coins, which return.
+func (a *account) receive(tx *server.Tx, c coin) error {
+	if c.Number%7 == 0 {
+		return errors.New("refused on purpose")
+	}
+	if last := a.Received[tx.Sender()]; c.Number <= last {
+		a.fault("message %d from %s arrived after message %d", c.Number, tx.Sender(), last)
+	}
+	a.Received[tx.Sender()] = c.Number
+	a.Coins++
+	a.Counts.Received++
+	if c.Hops > 0 {
+		return a.send(tx, tx.Sender(), c.Hops-1)
+	}
+	return nil
+}
+
+// runFlakyAlarm fails until the time in its payload.
+func (a *account) runFlakyAlarm(payload []byte) error {
+	var until time.Time
+	if err := until.UnmarshalText(payload); err != nil || time.Now().Before(until) {
+		return errors.Join(err, errors.New("too early, on purpose"))
+	}
+	a.Coins, a.Held = a.Coins+1, a.Held-1
+	a.Counts.Retried++
+	return nil
+}
+
+const (
+	stepTime = 80 * time.Millisecond
+	stepsMax = 100
+)
+
+// step is an output of a task.
+type step struct{ Job, Step int }
+
+// runJob emits its steps, with a checkpoint after every second step. The first attempt of every other
+// job fails after its third step. in is the job's number times stepsMax, plus its steps.
+func runJob(t *server.TaskCtx, in int) (job int, err error) {
+	job, next := in/stepsMax, 0
+	if _, err := t.Resume(&next); err != nil {
+		return 0, err
+	}
+	for ; next < in%stepsMax && err == nil; next++ {
+		select {
+		case <-time.After(stepTime):
+		case <-t.Done():
+			return 0, t.Err()
+		}
+		switch err = t.Emit(step{job, next}); {
+		case err != nil:
+		case next%2 == 1:
+			err = t.Checkpoint(next + 1)
+		case next == 2 && job%2 == 0 && t.Attempt() == 1:
+			err = errors.New("failed on purpose")
+		}
+	}
+	return job, err
+}
