@@ -11,10 +11,10 @@ import (
 // created for.
 type Binding struct {
 	ClusterID   []byte
-	Migration   uint64 // snapshots only: a token is minted before its migration has an id
+	Migration   uint64 // set only for a snapshot, because a token is created before its migration has an id
 	Session     string
 	SourceEpoch uint64
-	Source      *wire.Owner // tokens only
+	Source      *wire.Owner // set only for a token
 	Target      *wire.Owner
 }
 

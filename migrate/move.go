@@ -43,19 +43,21 @@ type Params struct {
 	Timeout time.Duration
 }
 
-// InputKind is a kind of Input.
+// InputKind is the kind of event that an Input reports.
 type InputKind uint8
 
+// Each kind but the first and the last reports the result of an Action. The names in the
+// comments are the fields of Input that the kind sets; Err is set on failure.
 const (
 	InStart       InputKind = iota // the first input
-	InChecked                      // Plan, or Err
-	InConfirmed                    // TimeUS, or Err and Defer or Blame
-	InProposed                     // Result of the one command in flight, or Err
-	InPrepared                     // Err
-	InInvited                      // Clients, or Err
-	InWarm                         // Clients, or Err
-	InSessionSent                  // Sent, or Err
-	InObserved                     // Migration from the applied state; nil if it has no record
+	InChecked                      // the request was checked: sets Plan, or Err
+	InConfirmed                    // source and target responded: sets TimeUS, or Err with Defer or Blame
+	InProposed                     // the pending command has ended: sets Result, or Err
+	InPrepared                     // the target has prepared: sets only Err
+	InInvited                      // the source has invited its clients to the target: sets Clients, or Err
+	InWarm                         // clients have connected to the target: sets Clients, or Err
+	InSessionSent                  // the source has frozen and sent the session: sets Sent, or Err
+	InObserved                     // the applied state was read: sets Migration, nil if there is no record
 	InTime                         // time has passed
 )
 
@@ -84,14 +86,14 @@ type Input struct {
 type ActionKind uint8
 
 const (
-	ActCheck       ActionKind = iota // check the request against the store; InChecked
-	ActConfirm                       // request confirmation from source and target; InConfirmed
-	ActPropose                       // propose Command; InProposed
-	ActPrepare                       // call the target; InPrepared
-	ActInvite                        // call the source; InInvited
-	ActAwaitWarm                     // call the target; InWarm
-	ActSendSession                   // call the source to freeze and transfer; InSessionSent
-	ActObserve                       // read the migration from the applied state; InObserved
+	ActCheck       ActionKind = iota // check the request against the store; report InChecked
+	ActConfirm                       // request confirmation from source and target; report InConfirmed
+	ActPropose                       // propose Action.Command; report InProposed
+	ActPrepare                       // make the target prepare for the session; report InPrepared
+	ActInvite                        // make the source invite its clients to the target; report InInvited
+	ActAwaitWarm                     // wait at the target until the clients have connected; report InWarm
+	ActSendSession                   // make the source freeze and transfer the session; report InSessionSent
+	ActObserve                       // read the migration from the applied state; report InObserved
 	ActFinish                        // the move has ended: cancel its pending calls
 )
 

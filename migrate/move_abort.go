@@ -112,7 +112,7 @@ func (h *Move) timeoutBeforeBegin(now time.Duration) {
 func (h *Move) timeoutAfterBegin(now time.Duration) {
 	switch {
 	case h.pivotSeen:
-		h.handlePivot(now) // without the source's timings
+		h.handlePivot(now) // finish without the source's report of the pause
 	case h.cause != nil:
 		h.deadline = now + outcomeRetry
 		if h.m != nil {

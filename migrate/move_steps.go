@@ -177,7 +177,8 @@ func (h *Move) handleResponse(now time.Duration, in Input) {
 		h.warm = in.Clients
 		h.emitCall(now, Action{Kind: ActAwaitWarm, Clients: h.warm})
 	case InWarm:
-		// One member cannot hold up a room (P9): it attaches again after the move.
+		// One client of a shared session must not delay the move (P9). A client that has not
+		// reached the target attaches again after the move.
 		if countMissing(h.warm, in.Clients) == len(h.warm) {
 			h.abort(now, wire.Errorf(wire.Code_CLIENT_CANNOT_REACH, "none of %d attached clients reached the target", len(h.warm)))
 			return

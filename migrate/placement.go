@@ -12,7 +12,7 @@ import (
 // choice and no worker a quarter above its share.
 const PlacementFactor = 1.25
 
-// loadMax keeps a bound inside an int for any factor.
+// loadMax caps the result of LoadBound, so that it fits an int for any factor.
 const loadMax = 1 << 53
 
 // Candidate is a worker that a session could be placed on.

@@ -8,10 +8,10 @@ import (
 
 // Report describes the progress or outcome of one migration.
 type Report struct {
-	Migration uint64 `json:"migration"` // 0: not begun
+	Migration uint64 `json:"migration"` // id of the migration; 0 if it has not begun
 	Session   string `json:"session"`
 	State     State  `json:"state"`
-	From      string `json:"from"` // worker ids
+	From      string `json:"from"` // From and To are worker ids
 	To        string `json:"to"`
 	Epoch     uint64 `json:"epoch"` // the new epoch; 0 before the pivot
 	PauseUS   uint64 `json:"pause_us"`
@@ -29,9 +29,9 @@ type Report struct {
 
 // Parts splits the pause of a move into phases, as measured by the nodes.
 type Parts struct {
-	FreezeUS   uint64 `json:"freeze_us"`   // finishing running handlers and capturing live state
-	TransferUS uint64 `json:"transfer_us"` // sealing, and the round trip to the target
-	CommitUS   uint64 `json:"commit_us"`   // CommitPivot in the log
+	FreezeUS   uint64 `json:"freeze_us"`   // time to finish running handlers and capture live state
+	TransferUS uint64 `json:"transfer_us"` // time to seal the snapshot and send it to the target
+	CommitUS   uint64 `json:"commit_us"`   // time to commit the pivot
 }
 
 // Step is one state that a migration entered.

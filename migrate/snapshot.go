@@ -21,8 +21,8 @@ const (
 	// SealKeyBytes is the size of a seal key: AES-256. With random nonces one
 	// key is good for 2^32 seals.
 	SealKeyBytes = 32
-	// CursorsMax bounds the client cursors in a snapshot. A session has at most one
-	// client per dedup window.
+	// CursorsMax bounds the per-client records (cursors) in a sealed snapshot. A session
+	// cannot have more clients than deduplication windows.
 	CursorsMax = wire.ClientWindowsMax
 	// clientIDBytesMax bounds a client instance's id in a cursor.
 	clientIDBytesMax = 64
@@ -57,10 +57,11 @@ const (
 	connectionsField protowire.Number = 15
 )
 
-// SealKey is a seal key of one generation of the cluster's key ring.
+// SealKey is the key that encrypts the snapshots of moves, for one generation of the cluster's
+// keyring.
 type SealKey struct {
 	Generation uint64
-	Key        []byte // SealKeyBytes
+	Key        []byte // SealKeyBytes long
 }
 
 // Seal encodes and encrypts cs for binding b. The cluster, migration, session, source

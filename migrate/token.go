@@ -59,8 +59,8 @@ func HashToken(tok Token, clusterID []byte, session string, sourceEpoch uint64, 
 type TokenState uint8
 
 const (
-	TokenGenerated TokenState = iota // minted, its migration not begun
-	TokenActive                      // its migration is begun
+	TokenGenerated TokenState = iota // created, but its migration has not begun
+	TokenActive                      // its migration has begun
 	TokenUsed                        // consumed by the pivot
 	TokenExpired                     // past its migration's deadline
 	TokenRevoked                     // its migration was aborted

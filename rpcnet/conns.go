@@ -25,7 +25,7 @@ type serverConn struct {
 	writer  connWriter
 	// heartbeat is the interval between heartbeats to the client; 0: none.
 	heartbeat time.Duration
-	slowed    atomic.Int64 // refusals beyond the rate limit, see delayAfterRefusals.go
+	slowed    atomic.Int64 // refusals beyond the rate limit; see throttle.go
 	trusted   atomic.Bool  // see Stream.MarkAuthenticated
 	level     attachLevel
 

@@ -36,7 +36,7 @@ type Server struct {
 	singles sharedWriter   // flushes the connections that have a single stream
 
 	handshakes atomic.Int64
-	throttled  atomic.Int64 // untrusted connections that are being delayed, see delayAfterRefusals.go
+	throttled  atomic.Int64 // untrusted connections that are being delayed; see throttle.go
 	counts     serverCounts
 
 	mu            sync.Mutex

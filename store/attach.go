@@ -92,8 +92,9 @@ func (s *Store) checkAttach(r *row, c *wire.Attach) wire.Code {
 }
 
 // isClientDisplaced reports whether the session is not shared and another instance attached
-// after client did. This stays true after the other instance has left, as it would for
-// a client that had stayed connected. A client without a window counts as the earliest.
+// after client did. This stays true after the other instance has left, as it would for a
+// client that had stayed connected. A client without a deduplication window counts as having
+// attached first.
 func (r *row) isClientDisplaced(client string) bool {
 	attached := uint64(0)
 	if w := r.window(client); w != nil {
@@ -102,8 +103,8 @@ func (r *row) isClientDisplaced(client string) bool {
 	return !r.shared && slices.ContainsFunc(r.windows, func(o window) bool { return o.attached > attached })
 }
 
-// attachClient attaches a client that has a window, replacing its earlier attachment. In a
-// session that is not shared it displaces any other client.
+// attachClient attaches a client that has a deduplication window, replacing its earlier
+// attachment. In a session that is not shared it displaces any other client.
 func (s *Store) attachClient(r *row, client string, number uint64) {
 	r.attachments = slices.DeleteFunc(r.attachments, func(a attachment) bool {
 		return !r.shared || a.client == client
@@ -117,9 +118,9 @@ func (s *Store) attachClient(r *row, client string, number uint64) {
 	s.dropStaleWindows(r)
 }
 
-// dropStaleWindows drops the windows of displaced clients and of nodes whose
-// incarnation has ended. A session that lives for months would otherwise keep the last
-// replies to dozens of them.
+// dropStaleWindows drops the deduplication windows of displaced clients and of nodes whose
+// incarnation has ended. A session that lives for months would otherwise keep the last replies
+// to dozens of them.
 func (s *Store) dropStaleWindows(r *row) {
 	var past []string
 	for i := range r.windows {
@@ -133,12 +134,13 @@ func (s *Store) dropStaleWindows(r *row) {
 	}
 }
 
-// windowToDrop chooses the window to evict for a new client with the given identity, or "" if
-// there is room. The identity with the most windows loses its least recently attached window, so
-// that one user cannot crowd out others (P9). Detached clients go first, unless another user has
-// more than half of the windows: that user goes first, but anonymous clients are not evicted for a
-// named one. An attached client is evicted only if its identity has at least two more windows than
-// the newcomer's. Otherwise ok is false.
+// windowToDrop chooses the client whose deduplication window is evicted to admit a new client
+// with the given identity. It returns "" if there is room. The identity with the most windows
+// loses its least recently attached window, so that one user cannot crowd out others (P9).
+// Detached clients are evicted first, unless another user has more than half of the windows:
+// then that user loses a window, but anonymous clients are not evicted for a named client. An
+// attached client is evicted only if its identity has at least two more windows than the
+// newcomer's. ok is false if no window may be evicted.
 func (r *row) windowToDrop(identity string) (client string, ok bool) {
 	if len(r.windows) < wire.ClientWindowsMax {
 		return "", true

@@ -17,7 +17,7 @@ type act struct {
 	times  uint64
 }
 
-// equalExceptTime reports whether two acts differ only in when they happened.
+// equalExceptTime reports whether two audit records differ only in their times.
 func (a act) equalExceptTime(b act) bool {
 	return a.session == b.session && a.action == b.action && a.detail == b.detail && a.by == b.by
 }

@@ -17,7 +17,7 @@ const (
 	closedSweepMax = 2 * wire.EntryCommandsMax
 )
 
-// closed is a Closed row. Immutable.
+// closed records that a session was closed or has expired, and why. It is immutable.
 type closed struct {
 	session string
 	nonce   string
@@ -98,7 +98,7 @@ func (s *Store) sweepClosed() {
 // nonce.
 func (s *Store) missingSessionCode(id string) wire.Code {
 	code := wire.Code_UNKNOWN_SESSION
-	pivot := &closed{session: id + "\x00"} // just above every nonce of id
+	pivot := &closed{session: id + "\x00"} // search key that sorts just after all records of this session
 	s.closed.Descend(pivot, func(c *closed) bool {
 		if c.session == id {
 			code = c.why

@@ -36,8 +36,8 @@ const (
 	tagMessage
 )
 
-// hasher collects the fields of one part. Strings and byte slices are hashed separately
-// first, so that its buffer stays small.
+// hasher collects the fields of one record, or of one part of a session's row, to hash them.
+// Strings and byte slices are hashed separately first, so that its buffer stays small.
 type hasher struct{ buf []byte }
 
 func (h *hasher) start(tag byte, seed uint64) {
@@ -83,7 +83,8 @@ func (s *Store) clusterHash(h *hasher) uint64 {
 	h.addUint64(s.timeUS)
 	h.addUint64(s.epochs)
 	h.addUint64(s.position)
-	// Optional fields are hashed only if set; see hasher.hashWorker.
+	// Optional fields are hashed only if set, so that adding a field does not change the hash
+	// of an existing snapshot.
 	if s.leaseUS != 0 {
 		h.addUint64(1)
 		h.addUint64(s.leaseUS)
@@ -173,8 +174,8 @@ func (h *hasher) hashWorker(w *worker) uint64 {
 	return h.sum()
 }
 
-// hashRow hashes the fields of fixed size (and the attachments, which are few) and
-// mixes in the parts.
+// hashRow returns the hash of a session's row: of its fixed-size fields, its attachments, and
+// r.parts, which combines the hashes of everything else.
 func (h *hasher) hashRow(r *row) uint64 {
 	h.start(tagSession, r.parts)
 	h.addString(r.id)
@@ -197,7 +198,7 @@ func (h *hasher) hashRow(r *row) uint64 {
 	h.addUint64(r.change)
 	h.addUint64(r.migration)
 	h.addUint64(r.bytes)
-	if r.identity != "" { // optional: see hasher.hashWorker
+	if r.identity != "" { // hashed only if set, so that older snapshots keep their hash
 		h.addUint64(1)
 		h.addString(r.identity)
 	}
@@ -232,7 +233,7 @@ func (h *hasher) hashWindow(r *row, w *window) uint64 {
 	h.addUint64(w.ack)
 	h.addUint64(w.pushAck)
 	h.addUint64(w.attached)
-	if w.identity != "" { // optional: see hasher.hashWorker
+	if w.identity != "" { // hashed only if set, so that older snapshots keep their hash
 		h.addString(w.identity)
 	}
 	return h.sum()

@@ -15,15 +15,16 @@ import (
 const (
 	// firstAttachUS is how long a new session waits for its first client before it counts as idle.
 	firstAttachUS = 10_000_000
-	// replacedMax bounds the sessions that expire for one Open (S6).
+	// replacedMax bounds the idle sessions that expire early to make room for one new session
+	// (S6).
 	replacedMax = 16
 )
 
 // idleKey orders idle sessions by identity, and then by age. The zero value stands for a
 // session that is not idle, or has no identity.
 type idleKey struct {
-	holder  uint64 // of the identity; see usageKeys
-	sinceUS uint64 // log time; in the future while clients may be returning after a failover
+	holder  uint64 // hash of the identity, from usageKeys
+	sinceUS uint64 // log time since which the session is idle; in the future while clients may reconnect after a failover
 }
 
 type idleSession struct {

@@ -111,7 +111,7 @@ type rowKeys struct {
 	owner    owner
 	expires  uint64
 	attached bool
-	due      uint64 // of the first alarm, 0: there is none
+	due      uint64 // log time at which the first alarm is due; 0 if there is no alarm
 	bytes    uint64
 	hash     uint64
 	idle     idleKey
@@ -122,9 +122,9 @@ func indexKeysOf(r *row) rowKeys {
 	return rowKeys{r.owner, r.expiresUS, r.hasAttachedClient(), r.nextAlarmUS(), r.bytes, r.hash, idleKeyOf(r), r.taskRunners()}
 }
 
-// beginRowEdit returns a modifiable version of r, and the keys to pass to commit. The first
-// edit after a snapshot clones the row. Until commit the table holds the row unpacked,
-// so that lookups within the same command see the changes.
+// beginRowEdit returns a modifiable version of r, and the index keys to pass to endRowEdit.
+// The first edit after a snapshot clones the row. Until endRowEdit the table holds the row
+// unpacked, so that lookups within the same command see the changes.
 func (s *Store) beginRowEdit(r *row) (*row, rowKeys) {
 	switch r.gen {
 	case s.gen:
@@ -295,8 +295,9 @@ func (s *Store) unindexMigration(m *migration) {
 	delete(s.nonces, string(m.nonce))
 }
 
-// pruneMigrations drops the ended migrations beyond the limit, by end time. By begin
-// time, a slow migration would be dropped by the command that ends it.
+// pruneMigrations limits the number of ended migrations by dropping the migrations that ended
+// first. If it dropped them in the order of their beginning, a slow migration would be dropped
+// by the command that ends it.
 func (s *Store) pruneMigrations() {
 	for s.ended.Len() > wire.EndedMigrationsMax {
 		oldest, _ := s.ended.Min()

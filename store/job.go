@@ -6,8 +6,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// job is a Job row. Immutable once in the table; copies share plan, targets and
-// pauses, which are replaced, never modified.
+// job is the stored form of a wire.Job: a drain or a rebalance. It is immutable once in the
+// table. Copies share plan, targets and pauses, which are replaced, never modified.
 type job struct {
 	id         uint64
 	nonce      []byte
@@ -406,7 +406,7 @@ func (s *Store) countMove(id uint64)  { s.updateJob(id, func(j *job) { j.moved++
 func (s *Store) countAbort(id uint64) { s.updateJob(id, func(j *job) { j.aborted++ }) }
 
 func (s *Store) countPause(id, us uint64) {
-	if us == 0 { // not known
+	if us == 0 { // the pause was not measured
 		return
 	}
 	s.updateJob(id, func(j *job) {

@@ -8,7 +8,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// joinToken is a JoinToken. Immutable.
+// joinToken is the stored form of a wire.JoinToken, with which one new node gets its
+// certificate. It is immutable.
 //
 // Invariant: usedUS is 0 exactly while the token is unused; a revoked token was
 // never used. (A stolen token that two nodes could use would go unnoticed.)

@@ -10,8 +10,8 @@ import (
 // keyRetentionUS is wire.KeyRetention in log time.
 const keyRetentionUS = uint64(wire.KeyRetention / time.Microsecond)
 
-// generation is a wire.KeyGeneration. It is immutable, except that a rotation sets
-// replacedUS in a new copy of the keyring.
+// generation is the stored form of a wire.KeyGeneration: the root key that one key rotation
+// added. It is immutable, except that a rotation sets replacedUS in a new copy of the keyring.
 //
 // Invariant: replacedUS is 0 exactly while the generation is the newest for at least
 // one of its kinds. Such a generation is never dropped.
@@ -72,7 +72,8 @@ func (s *Store) applyRotateKeys(c *wire.RotateKeys, res *wire.Result) {
 	s.emitEvent(Event{Kind: EventKeys})
 }
 
-// isNewestGeneration reports whether keys[at] is the newest of one of its kinds.
+// isNewestGeneration reports whether keys[at] is the newest generation for at least one of the
+// kinds of keys that it covers.
 func isNewestGeneration(keys []generation, at int) bool {
 	kinds := keys[at].kinds
 	for _, later := range keys[at+1:] {

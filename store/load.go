@@ -42,7 +42,7 @@ type loader struct {
 	key     string
 	id      uint64
 
-	expiry []deadline // of the sessions, by id
+	expiry []deadline // expiry times of the sessions loaded so far, in the order of their ids
 
 	used uint64
 	sum  uint64

@@ -6,8 +6,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// migration is a Migration row. Immutable once in the table. "Active" means
-// phase BEGUN: begun, and neither pivoted nor ended (H3).
+// migration is the stored form of a wire.Migration. It is immutable once in the table.
+// "Active" means phase BEGUN: begun, and neither pivoted nor ended (H3).
 type migration struct {
 	id          uint64
 	nonce       []byte
@@ -229,9 +229,10 @@ func (s *Store) pivotToTarget(old *migration, r *row, c *wire.CommitPivot, res *
 	s.emitEvent(Event{Kind: EventMigration, Session: r.id, Worker: r.owner.worker, Migration: m.id})
 }
 
-// warmClients returns the clients to attach in the new epoch: the warm clients that
-// have a dedup window, in the given order. A session that is not shared keeps only the
-// most recently attached client, so that a displaced client stays displaced.
+// warmClients returns the clients that a pivot attaches at the target: the clients in warm,
+// which have connected to the target, if they have a deduplication window. A session that is
+// not shared keeps only the most recently attached client, so that a displaced client stays
+// displaced.
 func (r *row) warmClients(warm [][]byte) []string {
 	var clients []string
 	for _, b := range warm {

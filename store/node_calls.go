@@ -12,16 +12,17 @@ import (
 // reply that the node has not acknowledged. The window can be dropped once the node's
 // incarnation has ended, because its calls are then refused.
 
-// callerPrefix begins the names of these windows. It is longer than a client instance's id.
+// callerPrefix begins the name of a node's deduplication window. It is longer than a client
+// instance's id, so the names cannot collide.
 const callerPrefix = "calls of the node "
 
-// NodeWindowName returns the name of the window for the calls of a node.
+// NodeWindowName returns the name of the deduplication window for the calls of a node.
 func NodeWindowName(o *wire.Owner) string {
 	return callerPrefix + o.GetWorker() + " " + strconv.FormatUint(o.GetIncarnation(), 10)
 }
 
-// isWindowOfValidNode reports whether w is the window of a node whose incarnation is still
-// valid.
+// isWindowOfValidNode reports whether w is the deduplication window of a node whose
+// incarnation is still valid.
 func (s *Store) isWindowOfValidNode(w *window) bool {
 	name, ok := strings.CutPrefix(w.client, callerPrefix)
 	if !ok {
@@ -32,8 +33,8 @@ func (s *Store) isWindowOfValidNode(w *window) bool {
 	return s.isValidOwner(owner{name[:max(i, 0)], incarnation})
 }
 
-// findRowAndWindow returns the row of a Write and the window of its client or node. If the
-// Write is refused or a duplicate, it fills in res and returns a nil row.
+// findRowAndWindow returns the row of a Write and the deduplication window of its client or
+// node. If the Write is refused or a duplicate, it fills in res and returns a nil row.
 func (s *Store) findRowAndWindow(c *wire.Write, res *wire.Result) (*row, *window) {
 	if c.GetCaller() == nil {
 		client := string(c.GetClient())

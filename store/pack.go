@@ -15,11 +15,12 @@ import (
 // this file knows the format, and it never leaves the process.
 
 const (
-	// packedMax is the largest charge, beyond the fixed charge, of a session that is
-	// packed. Packing a larger session gains little and would slow down Apply (S6).
+	// packedMax is the size of the largest session that is packed into a string, not counting
+	// wire.SessionBytesFixed. Packing a larger session gains little and would slow down Apply
+	// (S6).
 	packedMax = 4096
-	// genUnpacked is the generation of a freshly unpacked row, which is private to the
-	// caller.
+	// genUnpacked is the value of row.gen for a freshly unpacked row, which no snapshot
+	// shares.
 	genUnpacked = 0
 )
 
@@ -41,7 +42,7 @@ func (e slot) id() string {
 func lessSlot(a, b slot) bool { return a.id() < b.id() }
 
 // rowOf returns the row in a slot, unpacking it if necessary. The row is read-only; use
-// edit to change it.
+// beginRowEdit to change it.
 func (s *Store) rowOf(e slot) *row {
 	if e.live != nil {
 		return e.live
@@ -84,12 +85,12 @@ func (n *names) internWorker(worker string) uint64 {
 // Flags of a packed ownerChange. Fields that equal the row's or the previous change's
 // are omitted, because a session that lives for months has many changes.
 const (
-	historyOwned   = 1 << iota // the owner is the row's
+	historyOwned   = 1 << iota // the new owner is the row's current owner
 	historyOpened              // the reason is reasonOpened
-	historyFollows             // from is the owner of the change before
-	historyReason              // the reason is that of the change before
-	historyBy                  // by is that of the change before
-	historyMoved               // there is a migration
+	historyFollows             // the previous owner is the new owner of the preceding change
+	historyReason              // the reason equals that of the preceding change
+	historyBy                  // the requester (by) equals that of the preceding change
+	historyMoved               // the change has a migration id
 	historyEnded               // the previous owner's process had ended
 )
 
@@ -271,8 +272,8 @@ func (u *unpacker) worker() string { return u.names[u.uint()] }
 
 func (u *unpacker) owner() owner { return owner{u.worker(), u.uint()} }
 
-// unpackRow is the inverse of pack. It omits the hashes, which readers do not need; see
-// rehashAll.
+// unpackRow is the inverse of pack. It leaves the row's hashes zero, because only a change
+// needs them; rehashAll computes them then.
 func unpackRow(packed string, workers []string) *row {
 	r := &row{gen: genUnpacked}
 	r.unpack(unpacker{b: packed, names: workers})

@@ -6,7 +6,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// quota is a wire.Quota.
+// quota is the stored form of a wire.Quota: the limits for one identity or one address.
 type quota struct{ sessions, bytes, opens uint64 }
 
 func quotaOf(q *wire.Quota) quota { return quota{q.GetSessions(), q.GetBytes(), q.GetOpens()} }

@@ -12,7 +12,7 @@ type Summary struct {
 	// ExpiresUS is the log time at which the TTL ends, 0 while it does not run.
 	ExpiresUS uint64
 	TTLUS     uint64
-	// Alarm is the log time at which the first alarm is due, 0: there is none.
+	// Alarm is the log time at which the first alarm is due, or 0 if there is no alarm.
 	Alarm uint64
 	// Bytes is the session's charge against the byte budget.
 	Bytes uint64
@@ -82,7 +82,8 @@ func (s *Store) Session(id string) (Summary, bool) {
 	return s.summary(r), true
 }
 
-// Row returns a session's whole row, nil if there is none. O(its state).
+// Row returns a session's whole row, or nil if there is none. Its cost grows with the size of
+// the session.
 func (s *Store) Row(id string) *wire.SessionRow {
 	r := s.row(id)
 	if r == nil {

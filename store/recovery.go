@@ -24,15 +24,16 @@ const (
 // Recovery holds the parameters for creating a new cluster from the state of a cluster
 // that was backed up or has lost its majority (S1).
 type Recovery struct {
-	ClusterID []byte // of the new cluster
-	// Floor is the highest epoch that is known outside of this state; 0: none.
+	ClusterID []byte // id of the new cluster
+	// Floor is the highest epoch that the former cluster is known to have used, which may be
+	// later than this state. It is 0 if unknown.
 	Floor uint64
 	// Index is the log index of the new state. It must be above Store.Index.
 	Index uint64
 	Voter string // id of the only server
 	// Root is the wrapped root key of the keyring's next generation; see NextKeyringGeneration.
 	Root, Nonce []byte
-	WallUS      int64 // for display, like By
+	WallUS      int64 // wall-clock time of the recovery; only displayed, like By
 	By          string
 	// ByteBudget is the new cluster's byte budget; 0 keeps the former budget.
 	ByteBudget uint64
@@ -82,7 +83,7 @@ func (s *Store) RecoverAsNewCluster(b Recovery) error {
 	return nil
 }
 
-// endMigrationsAndJobs ends migrations and jobs.
+// endMigrationsAndJobs ends all unfinished migrations and jobs, with the reason why.
 func (s *Store) endMigrationsAndJobs(why string) {
 	for _, p := range s.ActiveMigrations() {
 		m := s.migration(p.GetId())

@@ -10,8 +10,9 @@ import (
 // Each client instance has its own share of a session's reply cache. A client that does not
 // acknowledge its replies delays only its own calls (P9).
 
-// roomForReply reports whether w has room for one more reply of size bytes, once its replies
-// below ack are dropped. grown is the change of the row's charge.
+// roomForReply reports whether the deduplication window w has room for one more reply of size
+// bytes, once its replies below ack are dropped. grown is by how many bytes the row would
+// grow.
 func (r *row) roomForReply(w *window, ack uint64, size int) (grown int, ok bool) {
 	trimmed, _ := w.findReply(max(w.ack, ack))
 	dropped, kept := w.replies[:trimmed], w.replies[trimmed:]
@@ -30,9 +31,10 @@ func replyBytes(replies []cachedReply) (n int) {
 	return n
 }
 
-// windowsToEvict chooses windows of detached clients, the largest of the user with the most
-// first, until the replies of the others fit wire.DetachedReplyBytesMax. The next request of an
-// evicted client fails with CLIENT_GONE. freed is the charge of the chosen windows.
+// windowsToEvict chooses detached clients whose deduplication windows must be evicted, so that
+// the remaining replies of detached clients fit wire.DetachedReplyBytesMax. It begins with the
+// largest window of the user who holds the most. The next request of an evicted client fails
+// with CLIENT_GONE. freed is the number of bytes that the eviction releases.
 func (s *Store) windowsToEvict(r *row) (clients []string, freed int) {
 	if r.replyBytes <= wire.DetachedReplyBytesMax {
 		return nil, 0

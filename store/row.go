@@ -22,6 +22,8 @@ func (o owner) proto() *wire.Owner {
 	return &wire.Owner{Worker: o.worker, Incarnation: o.incarnation}
 }
 
+// attachment records that a client instance is attached. The owner numbers the attachments of
+// its epoch in rising order (S7).
 type attachment struct {
 	number uint64
 	client string
@@ -49,18 +51,19 @@ func (p *cachedReply) proto() *wire.Reply {
 
 func (p *cachedReply) size() int { return len(p.message) + len(p.payload) }
 
-// window is the dedup window that makes one client instance's requests take effect
-// exactly once. Invariant: replies are sorted by seq, all in [ack, last]. For a node's
-// calls, last is the highest seq applied.
+// window is the deduplication window of one client instance: it keeps the replies that the
+// client has not acknowledged, so that a retried request is answered without being applied
+// again. Invariant: replies are sorted by seq, all in [ack, last]. For a node's calls, last is
+// the highest seq applied.
 type window struct {
 	client   string
-	last     uint64
-	ack      uint64
+	last     uint64 // seq of the last applied call
+	ack      uint64 // the client has received all replies below this seq
 	pushAck  uint64
-	attached uint64 // position of its last Attach
+	attached uint64 // log position of the client's last Attach
 	identity string
 	replies  []cachedReply
-	sum      uint64 // of the window without its replies
+	sum      uint64 // hash of the window without its replies
 }
 
 type push struct {
@@ -79,22 +82,23 @@ type ownerChange struct {
 	by           string
 	migration    uint64
 	pauseUS      uint64
-	processEnded bool // of the previous owner
+	processEnded bool // the previous owner was lost because its process ended
 	sum          uint64
 }
 
-// row is a session. Its slices are modified in place only in the row's own generation,
-// so a snapshot's rows never change. Strings and byte slices are immutable and shared.
+// row is the replicated record of a session. Its slices are modified in place only while gen
+// equals Store.gen, that is, while no snapshot shares the row. Strings and byte slices are
+// immutable and shared.
 type row struct {
 	gen  uint64
-	seed uint64 // hash of the id, to seed its parts' hashes
+	seed uint64 // hash of the id, mixed into the hash of each entry, window, push and so on
 
 	id             string
 	secretHash     []byte
 	ttlUS          uint64
 	shared         bool
-	identity       string // of the client that opened it
-	address        []byte // of the same client
+	identity       string // identity of the client that opened the session
+	address        []byte // network address of the client that opened the session
 	nonce          []byte
 	openDeadlineUS uint64
 	owner          owner
@@ -109,26 +113,26 @@ type row struct {
 	outbox      []push   // sorted by seq
 	alarms      []alarm  // sorted by name
 	pushNext    uint64
-	change      uint64
+	change      uint64        // change position: log position of the last command that changed the row
 	history     []ownerChange // oldest first
 	// migration is the id of the migration in phase BEGUN, or 0 (H3).
 	migration uint64
 	bytes     uint64
-	// run is the value of the last NoteRun, and runLost counts the owners lost since
-	// that value was first recorded.
+	// run identifies the handler that an owner last reran after crashes (see applyNoteRun).
+	// runLost counts the owners that were lost since run was recorded.
 	run, runLost uint64
 	// firstEpoch is the epoch in which the session was opened, and secretVersion how often its
 	// secret was replaced.
 	firstEpoch, secretVersion uint64
 
 	// Cached totals of the fields above, for cheap limit checks.
-	stateBytes  int // of state and alarms
+	stateBytes  int // size of state and alarms
 	replyCount  int
 	replyBytes  int
 	outboxBytes int
 
 	parts uint64 // xor of the sums of state, windows, replies, outbox, alarms, history
-	hash  uint64 // of the whole row, as it is in Store.sum
+	hash  uint64 // hash of the whole row, as included in Store.sum
 }
 
 // rowWithID returns the search key for a session id.
@@ -205,7 +209,7 @@ func (r *row) findWindow(client string) (int, bool) {
 	})
 }
 
-// window returns the client's window, to be read, or nil.
+// window returns the client's deduplication window, or nil. The caller must not modify it.
 func (r *row) window(client string) *window {
 	if i, ok := r.findWindow(client); ok {
 		return &r.windows[i]
@@ -240,7 +244,7 @@ func (r *row) chargeBytes(n int)                 { r.bytes += uint64(n) }
 func (r *row) releaseBytes(n int)                { r.bytes -= uint64(n) }
 func (r *row) replacePartHash(old, fresh uint64) { r.parts ^= old ^ fresh }
 
-// The methods below modify a row that edit returned, and keep its hashes and sizes up
+// The methods below modify a row that beginRowEdit returned, and keep its hashes and sizes up
 // to date.
 
 // setEntries applies changes, which must be sorted by key and unique.
@@ -299,7 +303,8 @@ func (r *row) dropEntry(e *entry) {
 	r.replacePartHash(e.sum, 0)
 }
 
-// addWindow adds a client's window. The client must not have a window yet.
+// addWindow adds a client's deduplication window to the row, and updates the row's hash and
+// size. The client must not have a window yet.
 func (r *row) addWindow(h *hasher, w window) *window {
 	w.sum = h.hashWindow(r, &w)
 	r.chargeBytes(windowBytes(&w))
@@ -309,8 +314,8 @@ func (r *row) addWindow(h *hasher, w window) *window {
 	return &r.windows[i]
 }
 
-// dropWindow forgets a client instance: its next request fails with
-// CLIENT_GONE.
+// dropWindow removes a client's deduplication window. The client's next request then fails
+// with CLIENT_GONE.
 func (r *row) dropWindow(client string) {
 	i, ok := r.findWindow(client)
 	if !ok {

@@ -35,7 +35,8 @@ func (s *Store) findRowForOwner(id string, epoch uint64, o *wire.Owner, res *wir
 	return r
 }
 
-// markChanged records that the current command changed the row.
+// markChanged sets the row's change position to the log position of the current command, and
+// reports it in res.
 func (s *Store) markChanged(r *row, res *wire.Result) {
 	r.change = s.position
 	res.After = r.change
@@ -126,7 +127,7 @@ func (s *Store) checkOpen(c *wire.OpenSession) wire.Code {
 	return wire.Code_OK
 }
 
-// newSessionBytes returns the charge of a new session.
+// newSessionBytes returns the bytes that a new session counts against the byte budget.
 func newSessionBytes(c *wire.OpenSession) int {
 	return wire.SessionBytesFixed + len(c.GetSession()) + len(c.GetIdentity()) + len(c.GetAddress())
 }
@@ -157,8 +158,8 @@ func checkSessionID(id string) wire.Code {
 	return wire.Code_OK
 }
 
-// applyClaim changes nothing. It returns the row, from which the owner builds its
-// in-memory copy of the session.
+// applyClaim handles an owner's request for its session's row, from which it builds its
+// in-memory copy. It changes nothing.
 func (s *Store) applyClaim(c *wire.Claim, res *wire.Result) {
 	if r := s.findRowForOwner(c.GetSession(), c.GetEpoch(), c.GetOwner(), res); r != nil {
 		res.Epoch = r.epoch
@@ -238,9 +239,11 @@ func (s *Store) applyAssign(c *wire.Assign, res *wire.Result) {
 	res.Epoch = r.epoch
 }
 
-// applyNoteRun records which handler the owner is about to run again. It leaves the
-// row's change position alone, because the owner's copy of the session does not depend
-// on it.
+// applyNoteRun records which handler the owner is about to rerun. A call is rerun when its
+// owner crashed before replying, and the handler may have caused that crash. If this owner
+// crashes too, the next owner finds the record and fails the call. The row's change position
+// (the log position of its last change) stays the same, because the owner's copy of the
+// session does not depend on the record.
 func (s *Store) applyNoteRun(c *wire.NoteRun, res *wire.Result) {
 	r := s.findRowForOwner(c.GetSession(), c.GetEpoch(), c.GetOwner(), res)
 	switch {

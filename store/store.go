@@ -22,10 +22,10 @@ func CommandPosition(index uint64, place int) uint64 { return index<<PositionBit
 // Store holds the replicated tables. It does no locking; the caller (package fsm) does.
 // Reads may run concurrently with each other, but not with Apply or Snapshot.
 type Store struct {
-	// gen is the copy-on-write generation, incremented by each Snapshot. Invariant: a
-	// row with a lower gen may be shared with a snapshot and is never modified. Modify
-	// only rows that edit returned; otherwise a write would corrupt a snapshot that is
-	// being streamed.
+	// gen is the copy-on-write generation, incremented by each Snapshot. Invariant: a row with
+	// a lower gen may be shared with a snapshot and is never modified. Modify only rows that
+	// beginRowEdit returned; otherwise a write would corrupt a snapshot that is being
+	// streamed.
 	gen uint64
 
 	clusterID    []byte
@@ -53,10 +53,10 @@ type Store struct {
 	// keys is the keyring, sorted by generation. It is immutable: each change makes a
 	// new slice.
 	keys []generation
-	// joinTokens is sorted by id, and immutable like keys.
+	// joinTokens is sorted by id. The slice is immutable: each change makes a new slice.
 	joinTokens []joinToken
-	// acts holds the audit records of operators' access to sessions, oldest first, and
-	// actsSum their hash. It is immutable like keys.
+	// acts holds the audit records of operators' access to sessions, oldest first, and actsSum
+	// their hash. The slice is immutable: each change makes a new slice.
 	acts    []act
 	actsSum uint64
 

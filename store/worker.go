@@ -15,7 +15,7 @@ const (
 	noteBytesMax = 256
 )
 
-// worker is a WorkerRow. It is immutable once in the table.
+// worker is the stored form of a wire.WorkerRow. It is immutable once in the table.
 type worker struct {
 	id          string
 	name        string
@@ -24,7 +24,7 @@ type worker struct {
 	host        string
 	userPort    uint32
 	mgmtPort    uint32
-	mgmtHost    string // empty: host
+	mgmtHost    string // host of the management port; empty if it equals host
 	relayAddr   string
 	zone        string
 	capacity    uint64
@@ -47,7 +47,8 @@ type worker struct {
 	hash      uint64
 }
 
-// place is a wire.Place.
+// place identifies the lock file of a data directory, during one boot of one machine. It is
+// the stored form of a wire.Place.
 type place struct {
 	boot          string
 	device, inode uint64
@@ -167,7 +168,8 @@ func (s *Store) applyFenceWorker(c *wire.FenceWorker, res *wire.Result) {
 		res.Duplicate = true
 		return
 	case c.GetVoterConfig() < s.voterConfig:
-		// The withdrawals were counted in an earlier voter configuration.
+		// The voters have changed since they agreed to this fence, so their agreement no
+		// longer counts.
 		res.Code = wire.Code_LEASE_OTHER_CONFIG
 		res.Current = s.voterConfig
 		return

@@ -325,7 +325,10 @@ func (v *Voters) setAddr(ctx context.Context, id, addr string) error {
 	})
 }
 
-// CountVotes requests the status of the other servers. A change that is in progress counts as a pending vote.
+// CountVotes requests the status of the other servers, and returns how far the group is from
+// its target number of voters: the votes that an available server could get now (Pending), the
+// lost votes that no server can take (Missing), the votes below the target (Open), and the
+// voters that do not respond (Silent). During a change of voters it returns only Pending = 1.
 // missingVotes returns how many votes the group has lost if it has the given number of voters.
 func (v *Voters) CountVotes(ctx context.Context, missingVotes func(voters int) int) *wire.VotesResp {
 	if v.changing.Load() {

@@ -97,5 +97,6 @@ func (e *eval) runFlush(op *wire.KeyOp) *wire.KeyReply {
 	return numberReply(0)
 }
 
-// flushWork is the work of replacing the trees and hashing the writers.
+// flushWork is the CPU cost, in units of work, that is charged for removing all keys: the
+// trees are replaced and the writers are hashed again.
 const flushWork = writersMax * 100

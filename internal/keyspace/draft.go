@@ -44,7 +44,8 @@ func NewDraft(keys [][]byte, records []*wire.KeyReply) (d *Draft, ok bool) {
 		return nil, false
 	}
 	t := New()
-	// Half the maximum, because room grows when a value shrinks.
+	// room is only half the maximum, so that it cannot overflow when a shrinking value adds to
+	// it.
 	d = &Draft{eval: eval{t: t, room: math.MaxInt64 / 2, meter: newMeter(WorkMax), draft: true}}
 	for i, r := range records {
 		if len(r.GetItems()) != 2 || !r.GetNone() && !t.loadRecord(string(keys[i]), string(r.GetValue())) {
@@ -101,8 +102,9 @@ func (d *Draft) ExceededWorkLimit() bool { return d.eval.used > WorkMax }
 // Len returns the number of operations so far that changed something.
 func (d *Draft) Len() int { return len(d.writes) }
 
-// Write returns the operations that apply the draft's changes and then run more, on condition that
-// the keys are unchanged; see StripConditionReplies. It returns nil if there is nothing to write.
+// Write returns the operations that apply the draft's changes, followed by the operations in
+// more. They take effect only if the keys are unchanged; StripConditionReplies reports whether
+// they were. It returns nil if there is nothing to write.
 func (d *Draft) Write(more []*wire.KeyOp) []*wire.KeyOp {
 	if len(d.writes)+len(more) == 0 {
 		return nil

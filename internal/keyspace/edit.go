@@ -15,7 +15,7 @@ type edit struct {
 	*finder                   // finds the stored fields
 	former  map[string]string // stored fields that have changed, packed; empty if removed
 	fresh   []field           // added fields
-	places  map[string]int    // index in fresh of each field that is not gone
+	places  map[string]int    // index in fresh of each added field that was not removed again
 	size    int               // packed size of all fields
 	fields  int               // number of fields
 	// charged is the bytes that the byte budget counts for the key.

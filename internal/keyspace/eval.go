@@ -16,9 +16,9 @@ const (
 	SetReturn  = 8 // return the former value
 
 	ExpireNone    = 1  // only if the key has no TTL
-	ExpireSome    = 2  // only if it has one
+	ExpireSome    = 2  // only if the key has a TTL
 	ExpireLater   = 4  // only if the new expiry is later
-	ExpireEarlier = 8  // only if it is earlier
+	ExpireEarlier = 8  // only if the new expiry is earlier
 	ExpireString  = 16 // only if the key holds a string
 )
 
@@ -49,8 +49,8 @@ type eval struct {
 	// removed all keys.
 	removed []uint64
 	flushed bool
-	draft   bool  // the table is a Draft's
-	open    *edit // nil: none
+	draft   bool  // the table is a Draft's private copy
+	open    *edit // buffered changes to one collection; nil if there are none
 	// finders caches the finders of the last few collections that were read, by key.
 	finders map[string]*finder
 }
@@ -98,7 +98,7 @@ func (e *eval) runOps(ops []*wire.KeyOp) *wire.KeyAnswer {
 // countSkipped returns how many operations after op are skipped and share its reply.
 func countSkipped(op *wire.KeyOp, r *wire.KeyReply) int {
 	switch {
-	case r.GetCode() == wire.Code_RETRY: // the log will run all of them
+	case r.GetCode() == wire.Code_RETRY: // the query is retried as a write, which runs all operations
 		return math.MaxInt
 	case op.GetKind() == wire.KeyOpKind_KEY_OP_KIND_EXPECT && r.GetNone():
 		return int(op.GetSkip())
@@ -106,7 +106,7 @@ func countSkipped(op *wire.KeyOp, r *wire.KeyReply) int {
 	return 0
 }
 
-// operations has one function for each kind.
+// operations maps each kind of operation to the function that runs it.
 var operations = map[wire.KeyOpKind]func(*eval, *wire.KeyOp) *wire.KeyReply{
 	wire.KeyOpKind_KEY_OP_KIND_GET:       (*eval).runGet,
 	wire.KeyOpKind_KEY_OP_KIND_EXISTS:    (*eval).runExists,
@@ -167,8 +167,8 @@ func badRequestReply(why int64) *wire.KeyReply {
 // needsWriteReply returns the reply to an operation in a query that would change the table.
 func needsWriteReply() *wire.KeyReply { return refusalReply(wire.Code_RETRY) }
 
-// found is the result of a key lookup. ok is set if the key exists and has not expired. replaces is
-// set if the key has a row, expired or not, that put must replace.
+// found is the result of a key lookup. ok is set if the key exists and has not expired.
+// replaces is set if the key has a row, expired or not, that storeItem must replace.
 type found struct {
 	item
 	row      row
@@ -190,7 +190,8 @@ func (e *eval) findKey(key []byte) found {
 	return f
 }
 
-// storeWithinLimits replaces f with i, or returns the code of the exceeded limit.
+// storeWithinLimits stores the item i in place of the looked-up key f. If that would exceed a
+// limit, it returns the limit's code instead.
 func (e *eval) storeWithinLimits(i item, f found) wire.Code {
 	if code := checkSize([]byte(i.key), len(i.value)); code != wire.Code_OK {
 		return code
@@ -207,7 +208,7 @@ func (e *eval) storeWithinLimits(i item, f found) wire.Code {
 	return wire.Code_OK
 }
 
-// storeItem writes i in place of f, at the revision of this write.
+// storeItem stores the item i in place of the looked-up key f, at the revision of this write.
 func (e *eval) storeItem(i item, f found) {
 	e.spendWork(workOp + len(i.value) + len(f.row.rec)/hashedPerWork)
 	i.revision, i.flags = e.t.history.revision+1, i.flags&^flagWatched

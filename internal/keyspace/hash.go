@@ -84,7 +84,7 @@ func (e *eval) currentRecord(key []byte) *item {
 	return &f.item
 }
 
-// comparedPerWork is how many bytes are compared for a unit of work.
+// comparedPerWork is how many compared bytes count as one unit of work.
 const comparedPerWork = 32
 
 // findersMax bounds the cached finders of one query or write, because an index is several times as
@@ -114,7 +114,7 @@ type finder struct {
 	packedFields int
 	lookups      int // number of lookups, including announced future lookups
 	index        map[string]string
-	begins       []int32 // see starts
+	begins       []int32 // offset of each field; cached by fieldOffsets
 }
 
 func (d *finder) getField(name string) (value string, ok bool) {

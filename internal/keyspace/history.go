@@ -21,11 +21,11 @@ const removalsMax = 1 << 15
 // history determines whether a key has changed since a revision. An existing key has the revision of
 // its last change in its record. For missing keys, history keeps the latest removals.
 type history struct {
-	revision uint64 // rises with each write and each sweep that changes a key
+	revision uint64 // rises whenever a write, or the removal of expired keys, changes a key
 	horizon  uint64 // removals up to this revision may be forgotten
 	// removals are in order. Elements are never overwritten, so copies share them.
 	removals []removal
-	latest   map[uint64]uint64 // revision of the last removal, by hash
+	latest   map[uint64]uint64 // revision of each key's last removal, by the hash of the key
 	sum      uint64
 }
 
@@ -96,9 +96,9 @@ func (e *eval) lastChangeRevision(key []byte, f found) uint64 {
 	return max(e.t.history.latest[hash], e.t.history.horizon)
 }
 
-// runWatch returns the current revision, with None set for a missing key. A merged refresh and a
-// write of an identical value normally change no record. Redis counts them as changes, so watch
-// flags the key, and its next write is not skipped.
+// runWatch implements WATCH. It returns the current revision, with None set for a missing key.
+// A repeated TTL refresh and a write of an identical value are normally skipped, but Redis
+// counts them as changes. So runWatch flags the key, and its next write is not skipped.
 func (e *eval) runWatch(op *wire.KeyOp) *wire.KeyReply {
 	f := e.findKey(op.GetKey())
 	if f.ok && (f.kind == kindString || f.kind == kindHash || f.hasSlack(e.now)) && f.flags&flagWatched == 0 {
@@ -139,8 +139,9 @@ func ConditionsHeld(replies []*wire.KeyReply) bool {
 	return !slices.ContainsFunc(replies, (*wire.KeyReply).GetNone)
 }
 
-// runExpect returns None unless a condition holds. The operations after it may have been computed at
-// another log time, so it goes through the log even if they seem to change nothing.
+// runExpect checks one condition of a transaction, and sets None in the reply if it does not
+// hold. The operations after it may have been computed at another log time, so it goes through
+// the log even if they seem to change nothing.
 func (e *eval) runExpect(op *wire.KeyOp) *wire.KeyReply {
 	if !e.write {
 		return needsWriteReply()

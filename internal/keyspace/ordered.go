@@ -19,8 +19,8 @@ const (
 	RangeKeep    = 2 // remove all but the range
 	rangeReverse = 4
 
-	PushFirst   = 1 // before the other elements
-	RankReverse = 1 // count from the highest score on
+	PushFirst   = 1 // insert before the other elements
+	RankReverse = 1 // count from the highest score
 
 	ScoreAbsent  = 1  // only if the member does not exist
 	ScorePresent = 2  // only if it exists
@@ -69,8 +69,8 @@ func (e *eval) orderedFields(op *wire.KeyOp, kind byte) (d *finder, ok bool) {
 	return open.finder, true
 }
 
-// replaceOrderedFields replaces the fields that ordered returned, or returns the code of the
-// exceeded limit.
+// replaceOrderedFields replaces the fields that orderedFields returned, or returns the code of
+// the exceeded limit.
 func (e *eval) replaceOrderedFields(by *finder) wire.Code {
 	if code := e.chargeGrowth(e.open, len(by.packed)-e.open.size); code != wire.Code_OK {
 		return code
@@ -97,7 +97,7 @@ func (d *edit) sortChangedMembers() {
 	d.former, d.fresh, d.places = map[string]string{}, nil, map[string]int{}
 }
 
-// workSorted is the work of sorting, for each member.
+// workSorted is the work that is charged for each member that is sorted.
 const workSorted = 200
 
 func compareFields(a, b field) int {
@@ -417,7 +417,7 @@ const scoreBytes = 8
 // PackScore encodes a score so that the byte order of encoded scores is their numeric order.
 func PackScore(score float64) []byte {
 	if score == 0 {
-		score = 0 // not -0, which is equal
+		score = 0 // turn -0 into 0, so that both have the same encoding
 	}
 	bits := math.Float64bits(score)
 	if bits>>63 == 0 {
@@ -436,8 +436,8 @@ func unpackScore(packed string) float64 {
 	return math.Float64frombits(bits &^ (1 << 63))
 }
 
-// scoreNumber returns the bits of a packed score as a number for a reply. An element of a list has
-// none.
+// scoreNumber returns the bits of a packed score as a number for a reply. An element of a list
+// has no score.
 func scoreNumber(packed string) int64 {
 	if packed == "" {
 		return 0

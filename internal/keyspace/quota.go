@@ -56,7 +56,8 @@ func (t *Table) Quotas() (list []*wire.KeyQuota, used []uint64) {
 	return list, used
 }
 
-// countNextBatch counts the next batch of keys, starting at hash.
+// countNextBatch adds the sizes of the next batch of existing keys, starting at hash, to the
+// usage of a new quota.
 func (q *quota) countNextBatch(t *Table, hash uint64) {
 	q.next = 0
 	counted, last := 0, hash

@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	// cursorShift leaves 52 bits of a key's hash for a cursor: some clients hold it
-	// in a floating-point number.
+	// cursorShift is how many low bits of a key's hash a SCAN cursor omits. 52 bits remain,
+	// because some clients hold the cursor in a floating-point number.
 	cursorShift = 12
 	// ScanWork is the work after which a SCAN returns its cursor.
 	ScanWork = 400_000

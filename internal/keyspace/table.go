@@ -71,11 +71,11 @@ const (
 	kindString = 's'
 	kindHash   = 'h'
 	kindSet    = 'm' // a hash whose fields, the members, have no values
-	kindList   = 'l' // see ordered
+	kindList   = 'l' // stored as fields without values; see ordered.go
 	kindSorted = 'z'
 
 	flagAbsolute = 1 // the TTL is a deadline in Unix milliseconds
-	flagWatched  = 2 // see eval.runWatch
+	flagWatched  = 2 // a client has run WATCH on the key, so its next write is not skipped
 
 	atExpires  = 2
 	atTTL      = atExpires + 8
@@ -91,9 +91,9 @@ var kindNames = [256]string{kindString: "string", kindHash: "hash", kindSet: "se
 // item is an unpacked record. Its strings share the record's memory.
 type item struct {
 	kind, flags byte
-	count       int    // of fields
-	revision    uint64 // of the last change
-	expires     uint64 // log time, 0: never
+	count       int    // number of fields
+	revision    uint64 // revision of the key's last change
+	expires     uint64 // log time at which the key expires; 0 means never
 	ttl         uint64 // the TTL that was last requested
 	key, value  string
 }
@@ -268,7 +268,7 @@ func checkSize(key []byte, value int) wire.Code {
 // field is a field of a hash, or an element of a set, list or sorted set.
 type field struct {
 	name, value string
-	gone        bool // see edit
+	gone        bool // an edit added the field and removed it again
 }
 
 // size returns the length of the packed field.

@@ -14,20 +14,21 @@ const (
 	// value of the largest size.
 	WorkMax = 48_000_000
 
-	workOp       = 500 // an operation
-	workArgument = 200 // an argument, which may enter several maps
-	workItem     = 150 // an item of a reply
-	workIndex    = 80  // a field that enters an index
-	workKey      = 100 // a key that a scan examines
-	workField    = 8   // a field that is skipped
-	workReturned = 2   // a byte of a reply; a byte that is stored costs 1
+	workOp       = 500 // cost of each operation
+	workArgument = 200 // cost of each argument, which may be inserted into several maps
+	workItem     = 150 // cost of each item of a reply
+	workIndex    = 80  // cost of adding a field to an index
+	workKey      = 100 // cost of each key that a scan examines
+	workField    = 8   // cost of skipping a field
+	workReturned = 2   // cost of each byte of a reply; a stored byte costs 1
 )
 
 // answerBytes bounds the values in one answer, so that it fits a frame.
 const answerBytes = 8 << 20
 
-// meter counts the work of one query or write. Work is counted before it is done, and spendWork
-// panics with overLimit instead of exceeding the limit; eval.try recovers.
+// meter counts the work of one query or write. Work is counted before it is done, and
+// spendWork panics with overLimit instead of exceeding the limit; eval.runWithinWorkLimit
+// recovers.
 type meter struct {
 	used, limit uint64
 	returned    int // bytes of values

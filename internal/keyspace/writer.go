@@ -30,10 +30,10 @@ type writer struct {
 	id      uint64
 	user    string // key prefix of its Redis user; empty for a node or a user without a prefix
 	ack     uint64
-	used    uint64 // position of its last command
+	used    uint64 // log position of the writer's last command
 	answers map[uint64]answered
 	bytes   int
-	sum     uint64 // xor of the answers' sums
+	sum     uint64 // xor of the hashes of the kept answers
 }
 
 type answered struct {
@@ -51,8 +51,9 @@ func (a *answered) unmarshalAnswer() *wire.KeyAnswer {
 	return answer
 }
 
-// isLargerThanRepeat reports whether c is smaller than the write that it claims to repeat. A
-// cheap write must not cause a large answer to be unmarshalled.
+// isLargerThanRepeat reports whether the original write, which a answers, was larger than c,
+// which claims to be its retry. A cheap write must not cause a large answer to be
+// unmarshalled.
 func (a answered) isLargerThanRepeat(c *wire.KeyWrite) bool {
 	return a.ops > len(c.GetOps()) || a.work > newMeter(c.GetWorkMax()).limit
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// renewalsMax bounds a Holder's pending renewals. It exceeds the number sent to the
-// voters of one configuration in 2T.
+// renewalsMax bounds a Holder's pending renewals. It exceeds the number that a worker sends to
+// all voters in two lease lengths.
 const renewalsMax = 256
 
 // Renewal is a request to one server for a promise.
@@ -18,7 +18,7 @@ type Renewal struct {
 	Incarnation uint64
 	Nonce       uint64
 	T           time.Duration
-	Config      uint64 // index of the voter configuration that it counts in
+	Config      uint64 // log index of the voter configuration for which the promise is requested
 }
 
 // Grant is a server's response to a Renewal.
@@ -29,8 +29,8 @@ type Grant struct {
 	// Code is OK if the promise was made. LEASE_BEHIND and LEASE_OTHER_CONFIG mean
 	// retry later. LEASE_WITHDRAWN and WORKER_FENCED end the incarnation.
 	Code wire.Code
-	// Leads is true if the server is the leader and had contact with a majority within
-	// T.
+	// Leads is true if the server is the leader and had contact with a majority within the
+	// last lease length.
 	Leads bool
 }
 
@@ -91,9 +91,9 @@ func (h *Holder) SetVoters(config uint64, voters []string) {
 }
 
 // NextRenewals returns one renewal for each voter, to be sent now, or nil without an
-// incarnation. If no leader has responded for SilenceLeases·t, the renewals have T = 0:
-// they request no promise and only probe for a leader (L6). Otherwise a worker that
-// cannot reach the log would block its sessions forever.
+// incarnation. t is the lease length. If no leader has responded for SilenceLeases·t, the
+// renewals have T = 0: they request no promise and only probe for a leader (L6). Otherwise a
+// worker that cannot reach the log would block its sessions forever.
 func (h *Holder) NextRenewals(now, t time.Duration) []Renewal {
 	if h.incarnation == 0 {
 		return nil

@@ -28,9 +28,9 @@ type Request struct {
 
 // Conditions holds the leader's inputs to Poll.Step.
 type Conditions struct {
-	// Dead is a second signal besides missed renewals: gossip reports the worker dead,
-	// its management port refuses connections, or an operator ordered the fence.
-	// Without it the poll waits one more T after the promises expire.
+	// Dead is true if there is evidence besides missed renewals: gossip reports the worker
+	// dead, its management port refuses connections, or an operator ordered the fence. Without
+	// it the poll waits one more lease length after the promises expire.
 	Dead bool
 	T    time.Duration
 	// MayFence is true if the poll's configuration is current, no change of voters is
@@ -63,8 +63,9 @@ const (
 // response is the latest response of one server.
 type response struct {
 	Promise
-	// The promise expires between earliest and runsOut on the leader's clock, because
-	// the server read it between the request and the response.
+	// The server's promise expires between earliest and runsOut on the leader's clock. The
+	// exact time is unknown, because the server computed the remaining time somewhere between
+	// the request and the response.
 	earliest, runsOut time.Duration
 	round             int
 	requested         bool // a withdrawal was requested in that round
@@ -93,8 +94,8 @@ type Poll struct {
 	wait      time.Duration // the timeout of a round
 	next      time.Duration // when the next round is due
 	responses map[string]response
-	// out is when the poll first saw a majority without promises. It is valid if isOut
-	// is set.
+	// out is when the poll first saw that the promises of a majority had expired. It is valid
+	// if isOut is set.
 	out         time.Duration
 	isOut       bool
 	withdrawing bool
@@ -141,9 +142,9 @@ func (p *Poll) countMatchingVoters(voters []string, match func(response) bool) (
 	return n
 }
 
-// blocksLease reports whether the servers with matching responses suffice to prevent
-// any lease: a majority of the current voters, and a blocking number of each earlier
-// set.
+// blocksLease reports whether the servers with matching responses suffice to prevent any
+// lease: a majority of the current voters, and so many of each former set of voters that the
+// rest of that set is not a majority.
 func (p *Poll) blocksLease(match func(response) bool) bool {
 	for _, voters := range p.earlier {
 		if p.countMatchingVoters(voters, match) < blockingMinority(len(voters)) {
@@ -183,7 +184,7 @@ func (p *Poll) Step(now time.Duration, k Conditions) (reqs []Request, wake time.
 			p.out, p.isOut = now, true
 		}
 		if at := p.out + StretchForDrift(k.T); !k.Dead && now < at {
-			p.next = at // no second signal: wait one more T, then poll again
+			p.next = at // no other evidence of death: wait one more lease length, then poll again
 		} else if k.MayFence && now < p.next {
 			p.withdrawing = true
 			return p.requestWithdrawals(), p.next

@@ -8,8 +8,9 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Facts describes a server's log and applied state at the time of a grant. The caller
-// must read them under the lock that guards the Server, after reading the clock.
+// Facts describes a server's log and applied state at the time when it handles a lease
+// renewal. The caller must read them under the lock that guards the Server, after reading the
+// clock.
 type Facts struct {
 	// Logged and Applied are the indices of the latest voter configurations in
 	// this server's log and in its applied state.
@@ -43,7 +44,7 @@ type Server struct {
 	// the bound on disk. While the bound is being rewritten, this holds for both the
 	// old and the new value.
 	bound     time.Duration
-	promises  map[uint64]time.Duration // expiry times
+	promises  map[uint64]time.Duration // when the promise to each incarnation expires
 	withdrawn map[uint64]bool
 }
 
@@ -58,10 +59,10 @@ func NewServer(now time.Duration, withdrawn []uint64, bound time.Duration) *Serv
 	return s
 }
 
-// NextBound returns the bound that the disk should hold for renewals of length t, and
-// whether it differs from the current bound. The bound must rise before GrantRenewal makes a
-// longer promise. It falls only when no promise, including any from before a restart,
-// has more than t left.
+// NextBound returns the maximum length of a promise that the disk should record for renewals
+// of length t, and whether it differs from the current bound. A restarted server agrees to no
+// fence for that long. The bound must rise before GrantRenewal makes a longer promise. It
+// falls only when no promise, including any from before a restart, has more than t left.
 func (s *Server) NextBound(now, t time.Duration) (bound time.Duration, other bool) {
 	if t < TMin || t > TMax || t == s.bound {
 		return s.bound, false
@@ -79,8 +80,8 @@ func (s *Server) NextBound(now, t time.Duration) (bound time.Duration, other boo
 	return t, true
 }
 
-// SetBound records a new bound. Call it both before and after writing the bound to
-// disk. Before the write only a lower bound takes effect, because a crash may leave
+// SetBound records a new maximum length of promises. Call it both before and after writing the
+// bound to disk. Before the write only a lower bound takes effect, because a crash may leave
 // either value on disk.
 func (s *Server) SetBound(bound time.Duration, written bool) {
 	if written || bound < s.bound {

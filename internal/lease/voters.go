@@ -22,13 +22,13 @@ type Electorate struct {
 type Voters struct {
 	config uint64
 	voters []string
-	// earlier are the sets that this process has seen replaced.
+	// earlier are the sets of voters that were replaced while this process ran.
 	earlier []formerVoters
 	// unknownUntil is the time until which unknown sets may support a lease, because a
 	// snapshot replaced the log entries that listed them.
 	unknownUntil time.Duration
-	// over is a configuration such that no lease depends on any earlier set. The caller
-	// persists it across restarts.
+	// over is the log index of a voter configuration whose predecessors support no lease any
+	// more. The caller persists it across restarts.
 	over uint64
 }
 

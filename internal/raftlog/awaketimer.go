@@ -21,8 +21,8 @@ type awakeTimer struct {
 
 	mu    sync.Mutex
 	timer env.Timer
-	left  int  // steps
-	over  bool // it ran, or was stopped
+	left  int  // steps that remain
+	over  bool // the function has run, or the timer was stopped
 	ran   bool
 }
 

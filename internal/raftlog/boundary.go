@@ -22,7 +22,7 @@ type Boundary struct {
 
 // SetWritten records a snapshot that is complete on the disk.
 func (b *Boundary) SetWritten(p Position) {
-	b.Position() // first promote the previous snapshot, if it has been applied
+	b.Position() // for its side effect: it adopts the previous snapshot if raft has applied it
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if p.Index >= b.current.Index {
@@ -54,9 +54,9 @@ func (b *Boundary) Position() Position {
 func (l *Log) fillPlaceholder(index uint64, out *raft.Log) bool {
 	switch end := l.boundary.Position(); {
 	case index == end.Index && index > 1:
-		// A follower looks for the snapshot's last entry when a request that begins there is
-		// repeated. A leader must never send the placeholder, and does not: it sends an entry
-		// only if it has the one before.
+		// A follower looks up the snapshot's last entry when the leader repeats an append that
+		// follows that entry. A leader never sends the placeholder, because it sends an entry
+		// only if its log has the preceding entry.
 		if !errors.Is(l.store.GetLog(index-1, new(raft.Log)), raft.ErrLogNotFound) {
 			return false
 		}

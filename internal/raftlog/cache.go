@@ -17,7 +17,7 @@ const (
 type logCache struct {
 	mu    sync.RWMutex
 	ring  [logCacheEntries]*raft.Log
-	low   uint64 // every index below was evicted or never cached
+	low   uint64 // no entry below this index is in the cache
 	high  uint64
 	bytes int
 }

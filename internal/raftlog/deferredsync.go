@@ -36,7 +36,7 @@ type UnsyncedStore interface {
 type pendingSync struct {
 	first uint64        // first index of the append
 	done  chan struct{} // closed when the sync has ended
-	err   error         // of the sync, once done
+	err   error         // result of the sync; valid once done is closed
 }
 
 // errUnsynced means that a sync did not finish, or the wait for it was

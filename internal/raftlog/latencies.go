@@ -10,7 +10,7 @@ import (
 // eight buckets, so a quantile is accurate to an eighth.
 type Latencies struct {
 	counts [36 * 8]atomic.Uint64
-	sum    atomic.Int64 // ns
+	sum    atomic.Int64 // total of all durations, in nanoseconds
 }
 
 // Distribution is a snapshot of Latencies.

@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// trimChunk entries are deleted in one transaction, so that a long deletion
-// does not delay appends.
+// trimChunk is how many entries are deleted in one transaction, so that a long deletion does
+// not delay appends.
 const trimChunk = 256
 
 // Log is raft's log store: it guards writes, keeps the newest entries in
@@ -25,7 +25,7 @@ type Log struct {
 	// former is the last index of the entries that survive from before this
 	// process started.
 	former atomic.Uint64
-	bytes  atomic.Uint64 // appended since the start
+	bytes  atomic.Uint64 // bytes appended since the process started
 	// parallel reports whether entries may be sent before they are synced: this
 	// server leads, and a commit needs another voter.
 	parallel func() bool

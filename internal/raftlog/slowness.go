@@ -16,7 +16,7 @@ const (
 // slowness is an exponentially decaying sum of the time spent in slow writes.
 type slowness struct {
 	mu  sync.Mutex
-	sum time.Duration // as of at
+	sum time.Duration // the decayed sum at time at
 	at  time.Duration
 }
 

@@ -49,7 +49,7 @@ type tidySnapshots struct {
 	raft.SnapshotStore
 	dir     string
 	mu      sync.Mutex
-	writing map[string]bool // by id
+	writing map[string]bool // ids of the snapshots that are being written
 	flush   func(file *os.File, from, to int64)
 }
 

@@ -10,7 +10,8 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// Beside provides a WALDisk's stores other than the segment files.
+// Beside opens the stores that a WALDisk keeps beside its segment files: vote, metadata and
+// snapshots.
 type Beside interface {
 	// OpenVoteStore opens the store of term and vote in the log's directory, after PrepareDir.
 	OpenVoteStore(path string) (VoteStore, error)

@@ -164,10 +164,10 @@ func readSegment(files types.VFS, path, name string, size int) ([]byte, error) {
 // segmentTail is the result of scanning a segment.
 type segmentTail struct {
 	last    int    // offset of the last complete append
-	end     int    // offset after it; 0: there is none
+	end     int    // offset after that append; 0 if there is no complete append
 	entries int    // number of entries before end
-	index   uint64 // offset of the index; 0: the segment is not full
-	damage  int    // offset of a complete append after invalid data; 0: none
+	index   uint64 // offset of the segment's index; 0 if the segment is not full
+	damage  int    // offset of a complete append that follows invalid data; 0 if there is none
 }
 
 // scanSegment reads appends from the beginning. Only a single torn append may

@@ -37,7 +37,7 @@ type deferredSync struct {
 	file  types.WritableFile
 	begun bool
 	done  chan struct{}
-	err   error // once done
+	err   error // result of the sync; valid once done is closed
 }
 
 func (d *deferredFiles) Create(dir, name string, size uint64) (types.WritableFile, error) {

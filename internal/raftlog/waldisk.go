@@ -36,7 +36,7 @@ type WALDisk struct {
 	Files types.VFS
 	// Beside holds the other stores. nil means the operating system's files.
 	Beside       Beside
-	SegmentBytes int // of a segment; 0: walSegmentBytes
+	SegmentBytes int // size of a segment file; 0 means walSegmentBytes
 }
 
 const (
@@ -119,15 +119,16 @@ type walLog struct {
 	files *deferredFiles
 	vote  io.Closer
 	mu    sync.Mutex
-	mark  uint64 // as on disk: the log reaches at least this index
+	mark  uint64 // the log is known to reach this index; a copy of the value under walMarkKey
 	once  sync.Once
-	err   error // of Close
+	err   error // result of Close
 }
 
 var _ raft.MonotonicLogStore = (*walLog)(nil)
 
-// checkLogEnds compares the log with the mark, and with end, the last index that
-// checkAndRepairWAL found (0 for none). It also reads the first and last entries.
+// checkLogEnds detects a log that has lost its end. It compares the last index with l.mark,
+// which the log is known to have reached, and with end, the last index that checkAndRepairWAL
+// found (0 for none). It also reads the first and last entries.
 func (l *walLog) checkLogEnds(end uint64) error {
 	first, err := l.FirstIndex()
 	if err != nil {
@@ -182,7 +183,8 @@ func (l *walLog) GetLog(index uint64, out *raft.Log) error {
 	return nil
 }
 
-// DeleteRange clears the mark before it removes entries from the end.
+// DeleteRange removes entries. Before it removes the newest entries it clears l.mark, so that
+// the next start does not mistake the shorter log for damage.
 func (l *walLog) DeleteRange(lo, hi uint64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -202,8 +204,8 @@ func (l *walLog) setMark(index uint64) error {
 	return nil
 }
 
-// Close records the last index as the mark, so that after a clean stop even the
-// last append cannot vanish undetected.
+// Close records the last index on disk, so that after a clean stop even the last append cannot
+// vanish undetected.
 func (l *walLog) Close() error {
 	l.once.Do(func() {
 		l.mu.Lock()

@@ -48,10 +48,9 @@ type transferResult struct {
 }
 
 // sendSnapshot delivers a sealed snapshot to the target, and returns the outcome of
-// CommitPivot. A chunk that was cut off is sent again until the target has
-// received nothing more for transferTime, the migration's deadline has passed,
-// or the log has ended it. A snapshot of one message is not resumed: its
-// outcome is in the log.
+// CommitPivot. A chunk that was cut off is sent again until the target has received nothing
+// more for transferTimeout, the migration's deadline has passed, or the log has ended it. A
+// snapshot of one message is not resumed: its outcome is in the log.
 func (src *Source) sendSnapshot(m *wire.Migration, addr string, out *migrate.Outgoing) (*wire.TransferResp, error) {
 	ctx, cancel := context.WithCancel(src.w.ctx)
 	defer cancel()

@@ -12,11 +12,12 @@ type task struct {
 	// ops run atomically. reply writes the client's reply from their results.
 	ops   []*wire.KeyOp
 	reply func(*writer, []*wire.KeyReply)
-	// forward, where set, is a query or write of an agent.
+	// forward, if set, is a query or write that arrived from `baton agent`, the Redis proxy
+	// that runs beside an application.
 	forward *forwarded
-	// run, where set, is a command that takes several steps.
+	// run, if set, executes a command that takes several steps.
 	run func(*conn, *writer) error
-	// script, where set, is run with the keys of ops.
+	// script, if set, is a Lua script to run on the keys that ops name.
 	script *scriptCall
 	// start, if set, produces the result instead of ops.
 	start func(done func(*wire.KeyAnswer, error))
@@ -26,11 +27,12 @@ type task struct {
 	alone bool
 	// transaction is set if the task is an EXEC.
 	transaction bool
-	// invalidate, if not nil, lists the keys that the client must not cache; see tracking.
+	// invalidate, if not nil, lists the keys that the client must drop from its cache (CLIENT
+	// TRACKING).
 	invalidate [][]byte
 
 	size    int // bytes of the command and of other data that its reply needs
-	held    int // see conn.chargeTaskMemory
+	held    int // bytes that conn.chargeTaskMemory has counted for this task
 	resp3   bool
 	user    *user
 	replies []*wire.KeyReply
