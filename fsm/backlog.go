@@ -12,7 +12,7 @@ const entryCost = 256
 // Backlog is how much log a restart would apply on top of the newest snapshot.
 type Backlog struct {
 	Entries uint64
-	Bytes   uint64 // entryCost for each entry included
+	Bytes   uint64 // size of the entries, plus entryCost for each
 	// Snapshot is the size of that snapshot's file in bytes, 0 without one.
 	Snapshot uint64
 }

@@ -73,7 +73,7 @@ func DecodeEntry(b []byte) (*wire.Entry, error) {
 // EntryTime returns the log time of an encoded entry without decoding its commands. It reports
 // false if the entry has none.
 func EntryTime(b []byte) (us uint64, ok bool) {
-	const timeField = 1 // of wire.Entry; it is encoded first
+	const timeField = 1 // field number of the log time in wire.Entry; it is encoded first
 	if len(b) == 0 || b[0] != entryVersion {
 		return 0, false
 	}

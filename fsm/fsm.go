@@ -160,7 +160,7 @@ func (f *FSM) HashAt(index uint64) (hash uint64, at uint64, ok bool) {
 
 // Snapshot takes a snapshot in O(1). Raft streams it from another goroutine.
 func (f *FSM) Snapshot() (raft.FSMSnapshot, error) {
-	f.mu.Lock() // copying marks the trees as shared
+	f.mu.Lock() // a write lock, because a snapshot marks the store's trees as shared
 	defer f.mu.Unlock()
 	return &snapshot{f: f, snap: f.store.Snapshot(), at: f.backlog.total()}, nil
 }
@@ -168,7 +168,7 @@ func (f *FSM) Snapshot() (raft.FSMSnapshot, error) {
 // WriteBackup writes a snapshot file of the current state to w. Entries continue to be
 // applied meanwhile.
 func (f *FSM) WriteBackup(w io.Writer) error {
-	f.mu.Lock() // copying marks the trees as shared
+	f.mu.Lock() // a write lock, because a snapshot marks the store's trees as shared
 	s := f.store.Snapshot()
 	f.mu.Unlock()
 	return WriteSnapshot(w, s)

@@ -16,7 +16,7 @@ type point struct{ index, hash uint64 }
 
 func (r *hashHistory) reset() { r.next, r.len = 0, 0 }
 
-// add appends a point. Indexes must increase.
+// add records the state hash at one log index. Indexes must increase.
 func (r *hashHistory) add(p point) {
 	r.points[r.next] = p
 	r.next = (r.next + 1) % hashHistorySize

@@ -24,7 +24,7 @@ type schema struct {
 type fieldSchema struct {
 	known bool
 	typ   protowire.Type
-	child *schema // of a message
+	child *schema // schema of the field's type, if that is a message
 }
 
 var (

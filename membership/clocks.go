@@ -20,7 +20,7 @@ func (t *table) clockAhead() time.Duration {
 	now := t.wallMinusBootClock()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	ahead := []time.Duration{0} // this node's offset
+	ahead := []time.Duration{0} // the first element is this node itself, whose offset is 0
 	for _, e := range t.members {
 		if e.sinceBoot != 0 && e.state != Left {
 			ahead = append(ahead, now-e.sinceBoot)

@@ -15,8 +15,8 @@ import (
 const (
 	// KeyBytes is the size of the gossip key (AES-256).
 	KeyBytes = 32
-	// idBytesMax, nameBytesMax, addrBytesMax and clusterBytesMax keep the meta
-	// within memberlist's 512 bytes.
+	// idBytesMax, nameBytesMax, addrBytesMax and clusterBytesMax keep a node's gossiped
+	// metadata within memberlist's 512 bytes.
 	idBytesMax      = 64
 	nameBytesMax    = 63
 	addrBytesMax    = 255
@@ -117,9 +117,9 @@ type Config struct {
 	ClusterID func() []byte
 	// Dial opens a stream to a management port (TLS, with gossip's ALPN).
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
-	// Profile: zero means LAN.
+	// Profile holds the timings. The zero value means LAN.
 	Profile Profile
-	Log     *slog.Logger // nil: silent
+	Log     *slog.Logger // nil discards all messages
 	// OnChange is called, on one goroutine, after members joined, left or
 	// changed. Several changes may be coalesced into one call. Close waits for
 	// it, so it must not call Close.

@@ -33,13 +33,13 @@ type Members struct {
 	ml        *memberlist.Memberlist
 	ctx       context.Context // ends at Close
 	cancel    context.CancelFunc
-	wg        sync.WaitGroup // of this package's goroutines, except the transport's
+	wg        sync.WaitGroup // counts this package's goroutines, except the transport's
 	events    chan struct{}  // signals a change for OnChange; capacity 1
 	rejoinNow chan struct{}  // triggers a rejoin now; capacity 1
 
 	mu      sync.Mutex
 	peers   func() []string
-	cluster string // the cluster id in our meta
+	cluster string // the cluster id in this node's gossiped metadata
 	leaving bool
 	left    chan struct{} // closed when Leave has finished; nil before it began
 	leftErr error
@@ -133,7 +133,8 @@ func (m *Members) memberlistConfig() *memberlist.Config {
 	c.AwarenessMaxMultiplier = 3
 	c.GossipInterval, c.GossipToTheDeadTime = p.GossipEvery, p.KeepDead
 	c.PushPullInterval, c.TCPTimeout = p.PushPullEvery, p.StreamTimeout
-	// Ids are never reused, so a dead node at a new address is that node.
+	// Accept a new address for a dead node at once. Ids are never reused, so it is the same
+	// node.
 	c.DeadNodeReclaimTime = time.Millisecond
 	c.Events, c.Alive, c.Ping, c.Delegate = m.table, m.table, m.table, m.table
 	c.Logger = log.New(&logWriter{log: m.cfg.Log, clock: m.cfg.Clock}, "", 0)
@@ -185,7 +186,7 @@ func (m *Members) AddrIfAlive(id string) string {
 	return m.table.addr(id)
 }
 
-// localMeta is called by memberlist under its lock.
+// localMeta returns the metadata that this node gossips. memberlist calls it under its lock.
 func (m *Members) localMeta() meta {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -226,7 +227,7 @@ func (m *Members) Leave(ctx context.Context) error {
 	if m.left == nil {
 		m.left = make(chan struct{})
 		m.leaving = true
-		m.wg.Add(1) // before closed can be set: Close waits for us
+		m.wg.Add(1) // add before closed can be set, so that Close waits for this goroutine
 		go m.leave()
 	}
 	left := m.left

@@ -16,7 +16,7 @@ type meta struct {
 
 const (
 	metaVersion = 1
-	metaLeaving = 1 << 0 // flag
+	metaLeaving = 1 << 0 // bit in the flags byte: the node leaves permanently
 )
 
 func (m meta) encode() []byte {

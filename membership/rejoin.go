@@ -53,7 +53,8 @@ func (m *Members) rejoinLoop() {
 	}
 }
 
-// announceClusterID updates our meta once the cluster's id is known.
+// announceClusterID adds the cluster's id to this node's gossiped metadata once the id is
+// known.
 func (m *Members) announceClusterID() {
 	id := string(m.cfg.ClusterID())
 	m.mu.Lock()

@@ -38,11 +38,11 @@ type Member struct {
 	LastSeen time.Time
 }
 
-// entry is a row of the table.
+// entry is the table's record of one member.
 type entry struct {
 	meta
 	state State         // Alive, Dead or Left
-	seen  time.Duration // monotonic time
+	seen  time.Duration // monotonic time at which the member was last seen
 	wall  time.Time
 	// ip is the address that memberlist sends packets to. moved, if set, is the
 	// different address that the member's host name now resolves to.
@@ -63,8 +63,8 @@ type table struct {
 	clock      env.Clock
 	probeEvery time.Duration
 	clusterID  func() []byte
-	local      func() meta // this node's
-	changed    func()      // must not block
+	local      func() meta // returns this node's metadata
+	changed    func()      // called after each change; must not block
 
 	mu      sync.Mutex
 	members map[string]*entry
@@ -96,8 +96,9 @@ func (t *table) list() []Member {
 	return out
 }
 
-// suspectAfter is a round of probes, in which each other member has its turn,
-// and the time for one probe to fail. t.mu is held.
+// suspectAfter returns how long a member may be silent before it is shown as Suspect: a round
+// of probes, in which each other member has its turn, plus the time for one probe to fail.
+// t.mu is held.
 func (t *table) suspectAfter() time.Duration {
 	return time.Duration(len(t.members)+1) * t.probeEvery
 }

@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	// packetBytesMax holds any UDP packet.
+	// packetBytesMax is a buffer size that holds any UDP packet.
 	packetBytesMax = 64 << 10
-	// streamsMax bounds streams open at once, both ways.
+	// streamsMax bounds the open streams, inbound and outbound together.
 	streamsMax = 512
 	// readPause is the wait after a failed read of the socket.
 	readPause = 10 * time.Millisecond
@@ -41,7 +41,7 @@ type transport struct {
 
 	packets chan *memberlist.Packet
 	streams chan net.Conn
-	wg      sync.WaitGroup // of the reader
+	wg      sync.WaitGroup // counts the goroutine that reads packets
 
 	mu      sync.Mutex
 	open    map[*trackedConn]struct{}

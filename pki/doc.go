@@ -40,12 +40,14 @@ const (
 )
 
 const (
-	// caLife is long because replacing an authority means restarting every node twice.
+	// caLife is the validity period of an authority. It is long because replacing an authority
+	// means restarting every node twice.
 	caLife = 20 * 365 * 24 * time.Hour
-	// leafLife is shorter: a certificate is reissued without a pause.
+	// leafLife is the validity period of a node's or operator's certificate. It is shorter
+	// than caLife because such a certificate is renewed without a restart.
 	leafLife = 5 * 365 * 24 * time.Hour
-	// backdate lets a host whose clock is up to a day behind use a new
-	// certificate.
+	// backdate is how long before its creation a certificate becomes valid, so that a host
+	// whose clock is behind can use it.
 	backdate = 24 * time.Hour
 	// clusterKeyBytes is the size of a secret in cluster.key.
 	clusterKeyBytes = 32

@@ -18,7 +18,7 @@ const (
 	pemKey  = "PRIVATE KEY"
 )
 
-// newFile is a file to be made.
+// newFile describes a file that is to be written.
 type newFile struct {
 	name string
 	data []byte

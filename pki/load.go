@@ -158,8 +158,8 @@ func loadAuthorities(dir string, now time.Time) (authorities, error) {
 	return valid, nil
 }
 
-// checkLeaf finds the problem that a handshake would only report as a general
-// TLS alert.
+// checkLeaf verifies a node's or operator's certificate when it is loaded, to report a
+// specific problem where a handshake would only fail with a general TLS alert.
 func checkLeaf(path string, trusts authorities, cert *x509.Certificate, role Role, name string, now time.Time) error {
 	if trusts.issuer(cert) == nil {
 		return newError(Foreign, path, "%s was not issued by the authority in %s; copy both again from where `baton pki init` was run", path, caName+certSuffix)
@@ -233,7 +233,8 @@ func (id *Identity) generationZeroKey(purpose string) []byte {
 	return id.ClusterKey(purpose + ", generation 0")
 }
 
-// purposeReset is followed by a node's id.
+// purposeReset, followed by a node's id, is the label from which that node's ResetKey is
+// derived.
 const purposeReset = "stateless reset of "
 
 // ResetKey returns the key of the stateless resets by which a restarted node ends
@@ -245,8 +246,8 @@ func (id *Identity) ResetKey(node string) [32]byte {
 	return [32]byte(id.generationZeroKey(purposeReset + node))
 }
 
-// secretFingerprint is safe to publish: an HKDF output reveals nothing about 256
-// random bits.
+// secretFingerprint returns a value that identifies a cluster secret. It is safe to publish:
+// an HKDF output reveals nothing about 256 random bits.
 func secretFingerprint(secret []byte) string {
 	return hex.EncodeToString(deriveKey(secret, "baton check value")[:16])
 }

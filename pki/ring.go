@@ -26,12 +26,12 @@ const purposeWrap = "key ring root"
 // Ring is the decrypted key ring. It is immutable.
 type Ring struct {
 	id   *Identity
-	gens []ringGeneration // by rising number, never empty
+	gens []ringGeneration // sorted by generation number; never empty
 }
 
 type ringGeneration struct {
 	number uint64
-	root   []byte // nil: generation 0
+	root   []byte // nil for generation 0, whose keys are derived from the cluster's secret
 	former bool   // root was wrapped with a secret that is no longer current
 	kinds  uint32
 	endUS  uint64        // log time when it was replaced; 0: still the newest for some kind
@@ -157,8 +157,7 @@ var purposeOf = map[wire.KeyKind]string{
 }
 
 // newestGenerationWith returns the newest generation that has a key of the kind. The
-// replicated state always keeps such a generation; if there is none, newest
-// returns generation 0.
+// replicated state always keeps such a generation; if there is none, it returns generation 0.
 func (r *Ring) newestGenerationWith(kind wire.KeyKind) *ringGeneration {
 	for i := len(r.gens) - 1; i >= 0; i-- {
 		if r.gens[i].kinds&uint32(kind) != 0 {
@@ -193,8 +192,8 @@ func (r *Ring) Seal() (generation uint64, key []byte) {
 	return g.number, g.seal()
 }
 
-// Web returns the secret that the nodes' web certificates for development are derived
-// from: the same at all nodes, until the seal key is rotated.
+// Web returns the secret from which nodes derive their development certificates for browsers.
+// It is the same on all nodes, and changes when the seal key is rotated.
 func (r *Ring) Web() []byte {
 	_, seal := r.Seal()
 	return deriveKey(seal, "baton web certificates")

@@ -62,7 +62,7 @@ func (t JoinToken) Text() string {
 	return tokenPrefix + base64.RawURLEncoding.EncodeToString(append(b, sum[:tokenSumBytes]...))
 }
 
-// String keeps the secret out of logs.
+// String returns only the token's id, so that the secret stays out of logs.
 func (t JoinToken) String() string { return "join token " + t.IDText() }
 
 func (t JoinToken) bytes() []byte {

@@ -22,8 +22,9 @@ import (
 // hold it. Beyond HandshakesUnverifiedMax pending handshakes, only clients with
 // a validated address get a slot.
 const (
-	// handshakesPerProcessor handshakes keep a processor busy for about 50 ms:
-	// longer than the node's own pauses, shorter than any client's timeout.
+	// handshakesPerProcessor is how many handshakes may wait for each processor. That many
+	// keep it busy for about 50 ms: longer than the node's own pauses, shorter than any
+	// client's timeout.
 	handshakesPerProcessor = 64
 	// acceptors is the number of goroutines that call Accept. quic-go queues only
 	// 32 connections, and refuses more after their handshake work has been done.
@@ -63,7 +64,7 @@ func (b *tokenBucket) takeToken(now time.Duration) bool {
 // context.
 type handshake struct {
 	slot             uint64
-	waiting, pending atomic.Bool // holds a slot; has not finished
+	waiting, pending atomic.Bool // waiting: it holds an admission slot; pending: it has not finished
 }
 
 type handshakeKey struct{}

@@ -34,7 +34,7 @@ type serverConn struct {
 	sessions map[*Stream]connSession
 }
 
-// attachLevel is the highest kind of client that has attached through a
+// attachLevel records whether no client, only listeners, or a member has attached through a
 // connection. It only rises.
 type attachLevel int
 

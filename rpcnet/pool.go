@@ -44,7 +44,7 @@ type ConnPool struct {
 	conns  map[string][]*PooledConn
 	dials  map[string]*dialing
 	names  map[string]*nameLookup
-	turns  map[string]int // by name: which of its addresses is dialled
+	turns  map[string]int // for each host name, the index of the address to dial next
 	stats  PoolStats
 	slow   map[string]int // by address: consecutive dials that timed out
 }
@@ -73,7 +73,7 @@ type PoolConfig struct {
 type DialOptions struct {
 	Early []byte        // a first frame that may travel in 0-RTT
 	Storm time.Duration // the reconnect window of a storm; 0: no storm
-	Hello bool          // the connection is for a Hello
+	Hello bool          // the connection is opened to send a Hello frame
 }
 
 // Stats returns QUIC's counters and round-trip estimates for the connection.
@@ -92,14 +92,14 @@ type PooledConn struct {
 	addr    string
 	streams int
 	retired bool // no further streams: the node stopped responding
-	full    int  // the node's stream limit on it; 0: it has refused no stream
+	full    int  // the node's limit on this connection's streams; 0 until it has refused a stream
 	reaper  env.Timer
 }
 
 // dialing is a dial in progress that several callers may wait for.
 type dialing struct {
 	done chan struct{}
-	err  error // after done
+	err  error // result of the dial; valid once done is closed
 	// For the caller that began the dial: its options, which may hold a frame for
 	// 0-RTT; whether that caller has given up (guarded by the pool's mutex); and,
 	// after done, the stream on which the node received the frame.

@@ -17,9 +17,9 @@ const resolveTime = 20 * time.Second
 // nameLookup is a DNS lookup, shared by all dials of the name.
 type nameLookup struct {
 	done chan struct{}
-	to   []net.Addr // once done
+	to   []net.Addr // the resolved addresses; valid once the lookup has ended
 	err  error
-	at   time.Duration // when it was done
+	at   time.Duration // when the lookup ended
 }
 
 // resolve returns the address to dial for addr. It waits at most limit, but

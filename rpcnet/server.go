@@ -96,7 +96,8 @@ func (s *Server) isClosing() bool {
 // Addr returns the address that the server listens on.
 func (s *Server) Addr() net.Addr { return s.cfg.Packet.LocalAddr() }
 
-// Serve accepts connections until Close, with many goroutines; see acceptors.
+// Serve accepts connections until Close. It calls Accept on many goroutines, because quic-go
+// queues only a few finished handshakes.
 func (s *Server) Serve() error {
 	failed := make(chan error, acceptors)
 	for range acceptors {
@@ -324,8 +325,8 @@ func (s *Server) close(ctx context.Context) error {
 	}
 	s.mu.Unlock()
 
-	// The listener stays open, so that admit can refuse new connections. A closed
-	// listener would not respond to them.
+	// The listener stays open, so that admitBeforeHandshake can refuse new connections. A
+	// closed listener would not respond to them.
 	for _, st := range streams {
 		st.Bye(wire.Code_SHUTTING_DOWN, "the node is shutting down; try another node")
 	}

@@ -19,7 +19,7 @@ import (
 // one read each, small enough for a hundred thousand streams.
 const StreamReadBytes = 1 << 10
 
-// longAgo as a read deadline interrupts a read.
+// longAgo is a time in the past. Setting it as the read deadline interrupts a blocked read.
 var longAgo = time.Unix(1, 0)
 
 // Stream is the server's end of one session stream. Recv must not be called

@@ -21,7 +21,7 @@ var errFinished = wire.Errorf(wire.Code_UNAVAILABLE, "the stream has ended")
 // backlog, which one goroutine drains.
 type SendQueue struct {
 	qs      MuxStream
-	writer  writer          // flushes it
+	writer  writer          // schedules and runs this queue's flushes
 	next    *SendQueue      // next in a sharedWriter's list; guarded by that writer's mutex
 	limit   int             // bytes of backlog beyond which the stream is reset
 	workers *sync.WaitGroup // counts the goroutine that drains the backlog

@@ -17,7 +17,7 @@ type dialTickets struct {
 	tls.ClientSessionCache
 
 	mu      sync.Mutex
-	removed []string // keys
+	removed []string // cache keys of the tickets whose removal is deferred
 }
 
 // withDialTickets returns a copy of conf for one dial, with its ticket cache; the

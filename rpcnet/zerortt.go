@@ -84,8 +84,8 @@ func (c *serverCounts) add(cs quic.ConnectionState) {
 // ServerStats counts connections. Full, Resumed and ZeroRTT count the completed
 // handshakes by kind.
 type ServerStats struct {
-	Full    uint64 // with a certificate
-	Resumed uint64 // with a ticket, and not with 0-RTT
+	Full    uint64 // full handshakes, in which the server sent its certificate
+	Resumed uint64 // handshakes resumed from a TLS ticket, without 0-RTT
 	ZeroRTT uint64
 	// AddrVerified counts the handshakes, complete or not, whose address was
 	// validated.

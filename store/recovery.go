@@ -25,8 +25,8 @@ const (
 // that was backed up or has lost its majority (S1).
 type Recovery struct {
 	ClusterID []byte // id of the new cluster
-	// Floor is the highest epoch that the former cluster is known to have used, which may be
-	// later than this state. It is 0 if unknown.
+	// Floor is the highest epoch that any external system may have seen, or 0. The new
+	// cluster's epochs are higher.
 	Floor uint64
 	// Index is the log index of the new state. It must be above Store.Index.
 	Index uint64

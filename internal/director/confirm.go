@@ -25,8 +25,8 @@ const (
 // The zero value accepts.
 type Confirmation struct {
 	Verdict wire.Verdict
-	Reason  string        // of a rejection or deferral
-	After   time.Duration // of a deferral: the delay before a retry; 0 means one second
+	Reason  string        // why the move is rejected or deferred
+	After   time.Duration // for a deferral, the delay before a retry; 0 means one second
 }
 
 // Accept allows the move.
@@ -84,17 +84,17 @@ func confirmationFromProto(a *wire.MoveAnswer) Confirmation {
 	return c
 }
 
-// confirmBatch holds the moves from one source to one target that a pass must confirm.
-// They share one call to each worker, and one Propose for their BeginMigration
-// commands.
+// confirmBatch holds the moves from one source to one target that must be confirmed in this
+// iteration of the director's loop. They share one call to each worker, and one Propose for
+// their BeginMigration commands.
 type confirmBatch struct {
 	source, target *wire.Owner
 	moves          []*move
 	timeout        time.Duration
 }
 
-// queueConfirm queues a move for confirmation at the end of the pass. An emergency move
-// needs no confirmation.
+// queueConfirm queues a move for confirmation at the end of this iteration of the loop. An
+// emergency move needs no confirmation.
 func (r *run) queueConfirm(m *move, a migrate.Action) {
 	if m.req.Reason == wire.Reason_REASON_EMERGENCY {
 		r.stepMove(m, Confirmation{}.asMoveInput(r.cfg.NowUS()))

@@ -13,9 +13,11 @@ import (
 )
 
 const (
-	// claimTime is how long a claim is valid unless it is repeated.
+	// claimTime is how long a restarted worker's report that its former incarnation has ended
+	// stays valid, unless the worker repeats it.
 	claimTime = 3 * time.Second
-	// probesPerLease is how often per lease length a suspect's port is probed.
+	// probesPerLease is how often per lease length the management port of a worker that may be
+	// dead is probed.
 	probesPerLease = 4
 )
 
@@ -54,9 +56,9 @@ type suspect struct {
 	row   *wire.WorkerRow
 	why   string
 	since time.Duration
-	// gone and refused are second signals (lease.Conditions.Dead). gone comes from
-	// gossip, a claim or an operator. refused means that the worker's port refuses
-	// connections.
+	// gone and refused are evidence of death besides missed renewals (lease.Conditions.Dead).
+	// gone means that gossip, the restarted worker or an operator reported the death. refused
+	// means that the worker's port refuses connections.
 	gone, refused bool
 	// ended is true if the process is proven to have ended, so that promises do not
 	// matter.
@@ -122,7 +124,7 @@ func (r *run) updateSuspicions(now time.Duration, workers []*wire.WorkerRow) {
 		case ended && !sus.ended:
 			sus.why, sus.gone, sus.ended, sus.wake = why, true, true, now
 		case why != "":
-			sus.gone = gone || len(sus.waiters) > 0 // an operator's request remains a second signal
+			sus.gone = gone || len(sus.waiters) > 0 // an operator's pending Fence call still counts as evidence of death
 		}
 	}
 	k.scanned = true
@@ -138,8 +140,8 @@ func (r *run) updateSuspicions(now time.Duration, workers []*wire.WorkerRow) {
 	}
 }
 
-// suspicionReason returns why a worker may be dead, or "" if it seems alive. gone is
-// true if the reason also counts as the second signal.
+// suspicionReason returns why a worker may be dead, or "" if it seems alive. gone is true if
+// the reason is evidence of death beyond missed renewals.
 func (r *run) suspicionReason(now time.Duration, w *wire.WorkerRow) (why string, gone bool) {
 	k := &r.maint
 	id, incarnation := w.GetId(), w.GetIncarnation()
@@ -268,8 +270,8 @@ func (r *run) sendPollRequest(sus *suspect, poll *lease.Poll, req lease.Request)
 	})
 }
 
-// probePort checks in the background whether the suspect's port refuses connections, which
-// is a second signal.
+// probePort checks in the background whether the suspect's port refuses connections, which is
+// evidence of death besides missed renewals.
 func (r *run) probePort(sus *suspect, now time.Duration) {
 	if sus.probing || now < sus.probeAt || sus.gone || sus.refused {
 		return
@@ -321,7 +323,7 @@ func (r *run) proposeFence(sus *suspect, config uint64, now time.Duration) {
 			r.warnOnce("cannot fence a worker yet", err)
 		case res.GetCode() == wire.Code_LEASE_OTHER_CONFIG:
 			sus.poll = nil // the voters changed during the poll
-		default: // it is fenced, or another incarnation is current
+		default: // the incarnation is already fenced or replaced
 			r.maint.fences.Add(1)
 			if res.GetCode() == wire.Code_OK && !res.GetDuplicate() {
 				r.cfg.times.recordFence(id, incarnation)

@@ -136,7 +136,7 @@ type DirectorConfig struct {
 type Director struct {
 	cfg DirectorConfig
 
-	running sync.Mutex // held by Run: one at a time
+	running sync.Mutex // held by Run, so that only one Run is active
 	cur     atomic.Pointer[run]
 	counts  counts
 }
@@ -305,7 +305,7 @@ func (d *Director) PlanRebalance(opt RebalanceOptions) Rebalance {
 }
 
 // locateSession returns the location of session. If the applied state lacks the session,
-// locate confirms that through the log, because this node may lag.
+// locateSession confirms that through the log, because this node may lag.
 func (d *Director) locateSession(ctx context.Context, session string) (*wire.Location, error) {
 	var loc *wire.Location
 	d.cfg.View(func(s *store.Store) { loc = s.Location(session) })

@@ -115,7 +115,8 @@ func (r *run) planRebalanceMove(j *jobRun, place int, now time.Duration, nowUS u
 	return r.newJobMove(j, nowUS, &sum, &wire.Owner{Worker: w.GetId(), Incarnation: w.GetIncarnation()}, wire.Reason_REASON_LOAD_BALANCING, place)
 }
 
-// retryStep schedules a retry of a step, or abandons the step after planTries attempts.
+// retryStep schedules a retry of the move at index place of a rebalance's plan, or abandons
+// the move after planTries attempts.
 func (j *jobRun) retryStep(place int, at time.Duration) {
 	if j.tries[place]++; j.tries[place] >= planTries {
 		j.abandoned++

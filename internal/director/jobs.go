@@ -48,7 +48,7 @@ type backoff struct {
 
 // jobRun is one open job as this director runs it.
 type jobRun struct {
-	row    *wire.Job // as last seen
+	row    *wire.Job // the job's record as last read from the store
 	busy   int       // moves that have not pivoted
 	open   int       // moves that have not ended
 	rate   bucket
@@ -178,7 +178,8 @@ func (r *run) syncOpenJobs(s *store.Store) []*jobRun {
 	return open
 }
 
-// applyPauseBudget gives the pacer the tightest pause budget of the running jobs.
+// applyPauseBudget passes to the pacer the lowest pause budget of the running jobs. A pause
+// budget is a job's limit on how long a move may pause a session.
 func (d *jobs) applyPauseBudget(open []*jobRun) {
 	var budget time.Duration
 	var total, over uint64
@@ -333,8 +334,8 @@ func (r *run) proposeEndJob(j *jobRun, end *wire.EndJob) {
 	})
 }
 
-// handleJobPivot gives a move's slot in its job to another move: its pause is over,
-// and the one commit that is left delays no client.
+// handleJobPivot frees the slot of a move that has pivoted, so that its job can begin another
+// move. The session is served again, and the remaining commit delays no client.
 func (r *run) handleJobPivot(m *move) {
 	delete(r.jobs.backoff, m.req.Session)
 	r.jobs.pacer.recordPause(r.cfg.Clock.Now(), m.machine.PauseDuration(), m.began)

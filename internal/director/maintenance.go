@@ -8,8 +8,9 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// expiryTickMin is the minimum interval between ticks that are committed only because a
-// deadline has passed. It does not apply while expired keys remain.
+// expiryTickMin is the minimum interval between Tick commands, which only advance log time, if
+// they are committed only because a deadline has passed. It does not apply while expired keys
+// remain.
 const expiryTickMin = time.Second
 
 // maintenance is the state of the director's work other than moves: fences,
@@ -27,8 +28,8 @@ type maintenance struct {
 	*counts
 
 	assigning bool
-	// attachedAfter and detachedAfter are where the next batch of either kind
-	// starts.
+	// attachedAfter and detachedAfter are the session ids after which the next batch of
+	// assignments starts, for sessions with and without clients.
 	attachedAfter, detachedAfter string
 	expiring                     bool
 	ticking                      bool

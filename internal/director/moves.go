@@ -20,7 +20,7 @@ type move struct {
 	epoch     uint64      // if not 0, the move fails unless the session is still in this epoch
 	job       *jobRun     // nil if the move belongs to no job
 	place     int         // index in the job's plan; negative for a drain
-	began     stamp       // the pacer's stamp when the move began
+	began     stamp       // the pacer's counts of adjustments when the move began
 	holdsSlot bool        // the move occupies one of its job's slots
 
 	order   uint64
@@ -133,7 +133,7 @@ func (r *run) stepMove(m *move, in migrate.Input) {
 
 func (r *run) runAction(m *move, a migrate.Action) {
 	if r.ctx.Err() != nil && a.Kind != migrate.ActFinish {
-		return // the term is over: nothing new is started
+		return // this node no longer leads: start nothing new
 	}
 	switch a.Kind {
 	case migrate.ActCheck:

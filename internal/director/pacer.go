@@ -5,19 +5,20 @@ import (
 )
 
 const (
-	// paceTarget is the fraction of the pause budget that the pacer aims for. The
-	// margin is needed because clients see longer pauses than the nodes measure, and a
-	// larger window causes longer pauses than the last.
+	// paceTarget is the fraction of the pause budget (the allowed pause of a moved session)
+	// that the pacer aims for. The margin is needed because clients see longer pauses than the
+	// nodes measure, and because each increase of concurrency lengthens the pauses.
 	paceTarget = 0.7
-	// paceDecrease is the factor applied to the window after a pause above the target.
+	// paceDecrease is the factor applied to the number of concurrent moves after a pause above
+	// the target.
 	paceDecrease = 0.5
-	// paceGrowth is the fraction by which the window grows per round until the first
-	// pause above the target. It is small enough that pauses within the target stay
+	// paceGrowth is the fraction by which the number of concurrent moves grows per round until
+	// the first pause above the target. It is small enough that pauses within the target stay
 	// within the budget after one step.
 	paceGrowth = 0.25
-	// gapMin and gapMax bound the delay between two moves when the window is 1 and
-	// pauses are still too long. gapMax guarantees progress: a budget that cannot be
-	// met makes a job slow, but never stops it.
+	// gapMin and gapMax bound the delay between two moves when only one move runs at a time
+	// and pauses are still too long. gapMax guarantees progress: a budget that cannot be met
+	// makes a job slow, but never stops it.
 	gapMin = 50 * time.Millisecond
 	gapMax = time.Second
 	// rateBurst is the size of a job's token bucket, as time at the job's rate. It
@@ -25,13 +26,13 @@ const (
 	rateBurst = 200 * time.Millisecond
 )
 
-// pacer limits the number of concurrent moves so that their pauses stay within a
-// budget. It uses additive increase and multiplicative decrease on the pauses that the
-// sources report, as TCP does on loss (Chiu and Jain, 1989). All jobs share one pacer
-// with the tightest of their budgets, because any job's moves can lengthen a pause. It
-// does no IO. A new director starts again with a window of 1.
+// pacer limits the number of concurrent moves (its window) so that their pauses stay within a
+// budget. It uses additive increase and multiplicative decrease on the pauses that the sources
+// report, as TCP does on loss (Chiu and Jain, 1989). All jobs share one pacer with the
+// tightest of their budgets, because any job's moves can lengthen a pause. It does no IO. A
+// new director starts again with a window of 1.
 type pacer struct {
-	budget time.Duration // 0: none
+	budget time.Duration // the allowed pause; 0 means no limit
 	window float64
 	steady bool // a pause has exceeded the target: grow additively from now on
 	// now is the stamp given to new moves. The pause of a move from before the last
@@ -45,7 +46,9 @@ type pacer struct {
 	total, over uint64
 }
 
-// stamp numbers the decreases (cuts) and increases (rounds) of a window.
+// stamp counts the decreases (cuts) and increases (rounds) of the pacer's limit on concurrent
+// moves. A move records the stamp when it begins, so that the pacer can tell which limit its
+// pause belongs to.
 type stamp struct{ cuts, rounds int }
 
 // setBudget sets the budget; 0 disables pacing.
@@ -67,7 +70,8 @@ func (p *pacer) concurrencyLimit(now time.Duration, most int) int {
 	return min(max(int(p.window), 1), most)
 }
 
-// recordPause adjusts the window to the pause of a move that began at stamp from.
+// recordPause adjusts the limit on concurrent moves to the pause of one move. from is the
+// pacer's stamp when that move began.
 func (p *pacer) recordPause(now, pause time.Duration, from stamp) {
 	if p.budget == 0 || pause <= 0 {
 		return

@@ -21,7 +21,7 @@ type RebalanceOptions struct {
 type PlannedMove struct {
 	Session string
 	Epoch   uint64
-	From    string // worker ids
+	From    string // From and To are worker ids
 	To      *wire.Owner
 }
 
@@ -65,7 +65,7 @@ func PlanRebalance(view func(func(*store.Store)), alive func(string) (bool, bool
 		b.loads[i] = p.workers[i].Load
 	}
 	for i, share := range targetShares(opt.Policy, p.workers) {
-		// A share that is a whole number must not be rounded past it.
+		// Subtract a little, so that a floating-point error cannot round a whole number up.
 		b.quota[i] = int(math.Ceil(share*float64(total) - 1e-6))
 	}
 	b.planMoves(true)
@@ -91,15 +91,15 @@ type balancer struct {
 	p            *placer
 	loads, quota []int
 	moves        []PlannedMove
-	bytes        int // of moves
+	bytes        int // encoded size of the planned moves
 	taken        map[string]bool
 	movesMax     int // maximum number of moves; lowered when the plan reaches its byte limit
 }
 
 func (b *balancer) isPlanFull() bool { return len(b.moves) >= b.movesMax }
 
-// sessionsLeftOverQuota returns how many sessions remain above the quotas if the plan is full, and 0
-// otherwise.
+// sessionsLeftOverQuota returns how many sessions exceed their workers' fair shares but did
+// not fit into the plan. It returns 0 unless the plan is full.
 func (b *balancer) sessionsLeftOverQuota() (n int) {
 	for i := range b.loads {
 		if b.isPlanFull() && b.p.workers[i].Eligible {
@@ -109,8 +109,9 @@ func (b *balancer) sessionsLeftOverQuota() (n int) {
 	return n
 }
 
-// planMoves plans moves off the workers that are above their quota. With preferredOnly
-// it moves only sessions whose first choice is another worker with room.
+// planMoves plans moves off the workers that are above their quota (their fair share of
+// sessions). With preferredOnly it moves only sessions whose first choice is another worker
+// with room.
 func (b *balancer) planMoves(preferredOnly bool) {
 	for from := range b.p.workers {
 		w := &b.p.workers[from]

@@ -28,7 +28,7 @@ const refillsPerPeriod = 25
 type run struct {
 	cfg  *DirectorConfig
 	wake chan struct{}
-	wg   sync.WaitGroup // calls to workers
+	wg   sync.WaitGroup // counts the pending calls to workers
 
 	nudged atomic.Bool
 
@@ -36,7 +36,7 @@ type run struct {
 	inbox   []func()
 	closed  bool
 
-	// mu guards the fields below. The loop holds it during a pass.
+	// mu guards the fields below. The loop holds it during each iteration (runPass).
 	mu    sync.Mutex
 	ctx   context.Context
 	moves map[*move]struct{}
@@ -47,10 +47,10 @@ type run struct {
 	// indexes them by session.
 	queue  []*move
 	queued map[string]*move
-	// confirms holds the moves to be confirmed at the end of this pass.
+	// confirms holds the moves to be confirmed at the end of this iteration of the loop.
 	confirms []*confirmBatch
-	// out holds the commands of moves to be proposed as one batch at the end of this
-	// pass.
+	// out holds the commands of moves to be proposed as one batch at the end of this iteration
+	// of the loop.
 	out []proposal
 
 	gate         gate
@@ -113,12 +113,12 @@ func (r *run) requestScan() {
 func (r *run) wakeUp() {
 	select {
 	case r.wake <- struct{}{}:
-	default: // woken already
+	default: // a wake-up is already pending
 	}
 }
 
-// loop runs passes until ctx ends. It then abandons all moves, which the next director
-// finds in the log, and waits for its pending calls.
+// loop calls runPass whenever work is due, until ctx ends. It then abandons all moves, which
+// the next director finds in the log, and waits for its pending calls.
 func (r *run) loop(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -157,7 +157,8 @@ func (r *run) loop(ctx context.Context) {
 	r.wg.Wait()
 }
 
-// runPass does all work that is due, and returns the time until more is due.
+// runPass is one iteration of the director's loop. It does all work that is due, and returns
+// the time until more is due.
 func (r *run) runPass() time.Duration {
 	r.inboxMu.Lock()
 	inbox := r.inbox
@@ -215,7 +216,7 @@ func (r *run) nextScanTime() time.Duration {
 	return r.lastScan + r.cfg.ScanEvery
 }
 
-// nextRefillTime returns the earliest time of the next refill.
+// nextRefillTime returns the earliest time at which refillJobs may run again.
 func (r *run) nextRefillTime() time.Duration { return r.lastRefill + r.cfg.ScanEvery/refillsPerPeriod }
 
 // refillJobs begins moves in the free slots of jobs.

@@ -28,7 +28,7 @@ type Failover struct {
 	Sessions int
 }
 
-// timeline remembers the latest failovers. It outlives terms.
+// timeline remembers the latest failovers. It is kept when the node loses leadership.
 type timeline struct {
 	clock env.Clock
 	mu    sync.Mutex

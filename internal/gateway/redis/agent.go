@@ -35,7 +35,7 @@ type Agent struct {
 }
 
 const (
-	// lanes is how many connections an agent keeps.
+	// lanes is how many connections to the cluster an agent keeps.
 	lanes = 4
 	// responseTimeout is the initial timeout for a login or a response, after which the request is
 	// retried at another node. The shortest client timeouts are three seconds. The timeout doubles
@@ -48,7 +48,7 @@ const (
 	// dialLead is how long a dial may take before the next node is dialled in
 	// parallel.
 	dialLead = 100 * time.Millisecond
-	// redialPause follows a round in which no node could be reached.
+	// redialPause is the delay before dialling again after no node could be reached.
 	redialPause = 50 * time.Millisecond
 )
 
@@ -186,7 +186,7 @@ func (l *lane) connectToAnyNode(timeout time.Duration) (first *link, err error) 
 	ctx, cancel := context.WithCancel(l.a.ctx)
 	defer cancel()
 	nodes, results, from := l.a.nodes, make(chan result), l.at
-	var lead <-chan time.Time // nil once the head start has elapsed
+	var lead <-chan time.Time // fires when the next node is to be dialled; nil once it has fired
 	refusals := 0
 	for begun, ended := 0, 0; ended < begun || first == nil && begun < len(nodes); {
 		if first == nil && begun < len(nodes) && (lead == nil || ended == begun) {

@@ -28,13 +28,15 @@ type audience struct {
 // against all of them. It allows 8,192 patterns whose only star is at the end.
 const patternWeightMax = 8 << 10
 
-// patternWeight estimates how many passes over a channel's name a match takes.
+// patternWeight estimates the cost of matching a pattern, as the number of passes over a
+// channel's name.
 func patternWeight(pattern string) int {
 	_, repeated, _ := strings.Cut(pattern, "*")
 	return 1 + len(repeated)
 }
 
-// hasRoomForPatterns reports whether the user may subscribe to these patterns, too.
+// hasRoomForPatterns reports whether the user can add these pattern subscriptions without
+// exceeding patternWeightMax.
 func (a *audience) hasRoomForPatterns(patterns [][]byte) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -139,7 +141,8 @@ func (all *audiences) countReceivers(publisher *user, channel string) (n int) {
 	return n
 }
 
-// runPacedMatch runs fn, which matches patterns, and charges its work to p.
+// runPacedMatch runs fn, which matches subscription patterns, and charges its work to the
+// pacer p.
 func (u *user) runPacedMatch(p *pacer, work int, fn func()) {
 	if work > cheapWork {
 		u.matchers <- struct{}{}

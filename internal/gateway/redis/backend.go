@@ -30,16 +30,16 @@ type sequencer struct {
 	backend Backend
 
 	mu     sync.Mutex
-	id     uint64 // 0: the cluster does not know this writer yet
+	id     uint64 // the writer id; 0 until it is registered with the cluster
 	next   uint64
-	ack    uint64          // lowest number without an answer
-	beyond map[uint64]bool // answered numbers above ack
+	ack    uint64          // lowest sequence number whose write has no answer yet
+	beyond map[uint64]bool // sequence numbers above ack whose writes are answered
 	// waiting holds the writes that wait for the writer's registration. It is nil unless a
 	// registration is in progress.
 	waiting []func(error)
 }
 
-// numberAndSend numbers a write and sends it.
+// numberAndSend gives a write the writer id and the next sequence number, and sends it.
 func (n *sequencer) numberAndSend(w *wire.KeyWrite, done func(*wire.KeyAnswer, error)) {
 	n.mu.Lock()
 	if n.id == 0 {

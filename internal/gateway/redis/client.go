@@ -19,7 +19,7 @@ type Remote struct {
 	User, Password string
 	PasswordIn     string // names the setting that holds the password, for error messages
 	DB             int
-	TLS            *tls.Config // nil: none
+	TLS            *tls.Config // nil for a connection without TLS
 	// Dial makes the connection. The default is TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 }

@@ -20,8 +20,8 @@ type conn struct {
 	net.Conn
 
 	in       parser
-	pending  []*task   // parsed and not answered
-	batchMax int       // most tasks in the next batch
+	pending  []*task   // commands that are parsed but not yet answered
+	batchMax int       // maximum number of tasks in the next batch
 	work     int       // work not yet charged to the user
 	lost     bool      // the cluster did not answer in time
 	since    time.Time // when it connected
@@ -56,7 +56,7 @@ type conn struct {
 	closing bool
 	notify  atomic.Bool // the client requested maintenance notifications
 	noAddr  bool        // the notifications must have no address
-	sub     *subscriber // nil: it has never subscribed
+	sub     *subscriber // nil until the client first subscribes
 	moved   int64
 	writeBy time.Time // the deadline of writes
 }
@@ -173,8 +173,8 @@ func (c *conn) handleCommand(args [][]byte) bool {
 }
 
 const (
-	workSyscalls  = 10_000 // reading input and sending its replies
-	workTask      = 2000   // a command that does not take the fast path for GET
+	workSyscalls  = 10_000 // work of reading input and sending its replies
+	workTask      = 2000   // work of a command that does not take the fast path for GET
 	workInputByte = 2
 	workArgument  = 50
 	// unpaidMax is the most work that a connection accumulates before its user is charged.
@@ -192,7 +192,8 @@ func (c *conn) waitForWorkShare() {
 	}
 }
 
-// getBytesMax bounds the values that get returns. Larger values go through the user's gates.
+// getBytesMax bounds the values that tryFastGet returns. A GET of a larger value takes the
+// general path, which paces the user's requests.
 const getBytesMax = 32 << 10
 
 // tryFastGet is the fast path for GET, the most common command of session stores: it replies from

@@ -12,7 +12,7 @@ import (
 // Copied counts the keys that CopyKeys examined, by outcome.
 type Copied struct {
 	Copied  int `json:"copied"`
-	Present int `json:"present"` // keys that the target had already; they stay
+	Present int `json:"present"` // keys that already existed in the target, and were left unchanged
 	Expired int `json:"expired"` // keys that expired during the copy
 	Other   int `json:"other"`   // keys of another type, for example streams
 	Refused int `json:"refused"` // keys that the target refused, for example as too large

@@ -35,7 +35,7 @@ func (l lifetime) setInOp(op *wire.KeyOp, command []byte, positive bool) error {
 	case n > lifetimeMaxMS/unit:
 		return unsupported(invalid)
 	case n < 1:
-		op.DeadlineMs = 1 // it has passed
+		op.DeadlineMs = 1 // any deadline in the past will do; 0 would mean no deadline
 	case strings.HasSuffix(l.option, "at"):
 		op.DeadlineMs = uint64(n * unit)
 	default:

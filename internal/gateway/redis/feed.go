@@ -21,9 +21,9 @@ type feed struct {
 }
 
 type message struct {
-	at            uint64 // log position; see placeBits
+	at            uint64 // log position: the entry's index, with the message's number in the low placeBits
 	channel, text string
-	ofKey         bool // text is a key
+	ofKey         bool // the message is a key event, and text is the key
 }
 
 func (m *message) size() int { return messageBytes + len(m.channel) + len(m.text) }
@@ -135,9 +135,9 @@ func (f *feed) nextNumber() int {
 	return f.first + len(f.messages)
 }
 
-// logPositionBefore returns the log position up to which all messages have numbers below
-// n, or 0 if message n was dropped. The feed must have all messages up to the
-// position applied.
+// logPositionBefore converts the message number n to a log position: all messages up to that
+// position have numbers below n. It returns 0 if message n was dropped. The feed must have all
+// messages up to the position applied.
 func (f *feed) logPositionBefore(n int, applied uint64) uint64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -12,10 +12,11 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// forwarded is an agent's query or write. Writes keep their sequence numbers, so the agent can retry
-// them at another node. The node trusts an agent no more than any other client.
+// forwarded is a query or write that an agent (the Redis proxy beside an application) sent to
+// this node. Writes keep their sequence numbers, so the agent can retry them at another node.
+// The node trusts an agent no more than any other client.
 type forwarded struct {
-	write     *wire.KeyWrite // nil: it is a query
+	write     *wire.KeyWrite // nil for a query
 	allowance uint64
 	work      uint64 // the work that the answer reports
 	paced     bool
@@ -83,10 +84,9 @@ func agentTask(ops []*wire.KeyOp, workMax uint64, w *wire.KeyWrite) (*task, erro
 	}}, nil
 }
 
-// countLeadingAgentTasks returns how many of the leading tasks come from an agent and
-// may run concurrently. Each belongs to a different client of the agent, so
-// their order does not matter. Their work allowances bound the size of their
-// answers.
+// countLeadingAgentTasks returns how many of the leading tasks come from an agent and may run
+// concurrently. Each belongs to a different client of the agent, so their order does not
+// matter. The limits on their work bound the size of their answers.
 func countLeadingAgentTasks(tasks []*task) int {
 	work := uint64(0)
 	for i, t := range tasks {

@@ -23,7 +23,7 @@ type report struct {
 	uptime                      time.Duration
 	clients, clientsMax         int
 	received, refused, commands int64
-	census                      *wire.KeyReply // the reply to COUNT; nil: there is none
+	census                      *wire.KeyReply // key counts from a COUNT operation; nil if they are unavailable
 }
 
 // handleInfo handles INFO [section …].

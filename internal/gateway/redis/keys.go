@@ -309,13 +309,15 @@ func handleGetSet(_ *conn, a [][]byte) (*task, error) {
 	return opTask(&wire.KeyOp{Kind: opSet, Key: a[1], Args: a[2:3], Flags: keyspace.SetReturn}, writeValue)
 }
 
-// twoOpTask returns a task with two operations that replies with the value of the first.
+// twoOpTask returns a task that runs two operations atomically, and replies with the value of
+// the first.
 func twoOpTask(first, second *wire.KeyOp) (*task, error) {
 	return &task{ops: []*wire.KeyOp{first, second}, reply: func(w *writer, r []*wire.KeyReply) { w.writeResultOrError(r[0], writeValue) }}, nil
 }
 
-// handleGetDel sets a string to empty and then deletes the key if it is empty. A key of another
-// type fails the first step and is kept.
+// handleGetDel handles GETDEL as two operations: it replaces the string with an empty string,
+// which returns the former value, and then deletes the key if it is empty. A key of another
+// type fails the first operation and is kept.
 func handleGetDel(_ *conn, a [][]byte) (*task, error) {
 	return twoOpTask(
 		&wire.KeyOp{Kind: opSet, Key: a[1], Args: [][]byte{{}}, Flags: keyspace.SetPresent | keyspace.SetReturn},

@@ -11,11 +11,11 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// scriptLane is a queue for the scripts of one user whose first keys hash to
-// it. Waiting scripts run as a batch, in order, on one draft, and share one
-// write. So a flood of scripts for one key, such as a login throttle's under
-// attack, does not delay the connection's other commands. The small number of
-// lanes also bounds the scripts that run concurrently.
+// scriptLane is a queue for the scripts of one user whose first keys hash to it. Waiting
+// scripts run as a batch, in order, on one private copy of their keys (a keyspace.Draft), and
+// share one write. So a flood of scripts for one key, such as a login throttle's under attack,
+// does not delay the connection's other commands. The small number of lanes also bounds the
+// scripts that run concurrently.
 //
 // A script may also use keys of other lanes: the write takes effect only if no
 // key has changed since it was read. Otherwise the scripts run again.
@@ -36,13 +36,14 @@ const (
 	// leader's lane is the fastest and would otherwise starve scripts for the same keys on other
 	// nodes.
 	winsMax = 8
-	// turnWrites is the length of the pause as a multiple of a write's duration, and turnMax bounds
-	// it.
+	// turnWrites is how long yieldToOtherNodes pauses, as a multiple of a write's duration.
+	// turnMax bounds that pause.
 	turnWrites = 3
 	turnMax    = 100 * time.Millisecond
 )
 
-// yieldToOtherNodes pauses after winsMax successes, so that scripts on other nodes can commit.
+// yieldToOtherNodes pauses after winsMax consecutive writes without a conflict, so that
+// scripts on other nodes can commit.
 func (l *scriptLane) yieldToOtherNodes() {
 	if l.wins >= winsMax {
 		l.wins = 0
@@ -50,7 +51,7 @@ func (l *scriptLane) yieldToOtherNodes() {
 	}
 }
 
-// scriptsAtOnceMax bounds the jobs that share one write.
+// scriptsAtOnceMax bounds the scriptJobs that share one write.
 const scriptsAtOnceMax = 128
 
 func (s *scripts) laneForKeys(keys [][]byte) *scriptLane {
@@ -66,7 +67,7 @@ func (s *scripts) laneForKeys(keys [][]byte) *scriptLane {
 type scriptJob struct {
 	calls  []*scriptCall
 	others request
-	result chan outcome // its answer has the replies to the other commands
+	result chan outcome // receives the result, with the replies to the commands that are not scripts
 }
 
 // startScripts queues scripts and then other operations to run atomically.

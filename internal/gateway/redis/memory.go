@@ -15,8 +15,8 @@ import (
 const (
 	// freeBytes is the memory that a connection may hold without counting towards the limit.
 	freeBytes = 64 << 10
-	// evictedMark is added to the count of an evicted or closed connection, which then stays
-	// negative.
+	// evictedMark is added to conn.held when a connection is evicted or closed. It is so
+	// negative that the count stays below 0, which marks the connection.
 	evictedMark = math.MinInt64 / 4
 	// Approximate sizes of these objects, excluding their text.
 	spanBytes, keyReplyBytes, subscriptionBytes = 16, 128, 128
@@ -63,7 +63,7 @@ func (s *Server) evictLargestConns(caller *conn) {
 			return
 		}
 		c.addHeldBytes(evictedMark)
-		s.wg.Go(func() { // the log, and Close with TLS, may block
+		s.wg.Go(func() { // in the background, because logging and closing a TLS connection may block
 			s.cfg.Log.Warn("clients of the Redis port hold too much memory: the one with the most was disconnected", "client", c.RemoteAddr(), "bytes", held)
 			if c != caller {
 				_ = c.Close()
@@ -117,7 +117,8 @@ func (c *conn) chargeTaskMemory(t *task, n int) bool {
 	return c.chargeMemory(n)
 }
 
-// releaseTaskMemory uncharges the task's memory once its reply is written.
+// releaseTaskMemory subtracts the task's memory from the connection's count, once its reply is
+// written.
 func (c *conn) releaseTaskMemory(t *task) {
 	c.chargeMemory(-t.held)
 	t.held, t.replies = 0, nil

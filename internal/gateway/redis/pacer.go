@@ -12,10 +12,10 @@ import (
 
 // The gateway counts work in the units of package keyspace: about a nanosecond of one processor.
 const (
-	workCommand = 1000 // parsing a command and writing its reply
-	workRead    = 1500 // an operation of a query
-	workWrite   = 4000 // an operation of a write
-	workLogByte = 8    // a byte in the log, which all nodes receive and sync
+	workCommand = 1000 // cost of parsing a command and writing its reply
+	workRead    = 1500 // cost of each operation of a query
+	workWrite   = 4000 // cost of each operation of a write
+	workLogByte = 8    // cost of each byte in the log, which all nodes receive and sync
 
 	// wideWindow bounds the work that one user has in flight. narrowWindow
 	// replaces it while other users write, so that their requests wait behind at
@@ -25,12 +25,12 @@ const (
 	// heavyWork is the work above which a request counts as expensive.
 	heavyWork = 400_000
 
-	// pauseCredit is the burst allowance: a user who was idle may skip this much
-	// pause.
+	// pauseCredit is how much pacing delay a user who was idle may skip, which allows a short
+	// burst of requests.
 	pauseCredit = 50 * time.Millisecond
-	// A request blocks the state machine for all users, and long stalls must be
-	// rare. So the pause factor after a request rises by one for each stallStep
-	// of its work, up to stallFactorMax.
+	// A request blocks the state machine for all users while it runs, so long requests are
+	// penalized. After a request its user pauses for a multiple of its work. That multiple
+	// rises by one for each stallStep of work, up to stallFactorMax.
 	stallStep      = 5_000
 	stallFactorMax = 400
 	pauseMax       = 4 * time.Second
@@ -41,7 +41,8 @@ const (
 func pauseFactor() uint64      { return uint64(max(64/runtime.GOMAXPROCS(0), 4)) }
 func localPauseFactor() uint64 { return uint64(max(24/runtime.GOMAXPROCS(0), 1)) }
 
-// pacer spreads work over time.
+// pacer limits a user's share of CPU time: each piece of work adds a pause, and later work
+// waits until the pauses have passed.
 type pacer struct {
 	mu   sync.Mutex
 	next time.Time // earliest start of further work
@@ -90,7 +91,8 @@ type gate struct {
 
 func newGate() *gate { return &gate{window: semaphore.NewWeighted(wideWindow)} }
 
-// permit is one request's share of a gate's window.
+// permit allows one request to be sent. Until it is released, its work counts towards the
+// gate's limit on work in flight.
 type permit struct {
 	gate      *gate
 	expected  uint64 // the expected work
@@ -98,8 +100,8 @@ type permit struct {
 	contended bool
 }
 
-// acquirePermit waits until a request with the given work may be sent. It fails if the window has
-// no room by the deadline.
+// acquirePermit waits until a request with the given work may be sent. It fails if too much
+// other work is still in flight at the deadline.
 func (g *gate) acquirePermit(ctx context.Context, work uint64, contended bool, deadline time.Time) (permit, error) {
 	weight := max(work, work*g.excess.Load()/16)
 	if contended {

@@ -149,7 +149,7 @@ func (c *conn) runTasks(tasks []*task) ([]*wire.KeyReply, error) {
 	case len(tasks) == 1:
 	case c.s.held.Load() > c.s.cfg.HeldBytesMax/2:
 		r.workMax = 2 * freeBytes
-	case tasks[0].user.isPaced(): // several short pauses total less than one pause after all the work
+	case tasks[0].user.isPaced(): // the user is throttled: several short pauses total less than one pause after all the work
 		r.workMax = heavyWork
 	default:
 		r.workMax = batchWorkMax

@@ -57,15 +57,16 @@ func handlePubSub(c *conn, a [][]byte) (*task, error) {
 	}
 	return &task{
 		start: func(done func(*wire.KeyAnswer, error)) { go func() { done(nil, run()) }() },
-		after: func(*conn) {}, // one at a time: the answer may be large
+		after: func(*conn) {}, // delays later commands until this reply is written, because it may be large
 		reply: func(w *writer, _ []*wire.KeyReply) { w.writeParsedReply(&answer) },
 	}, nil
 }
 
 func integerReply(n int) reply { return reply{kind: ':', text: strconv.AppendInt(nil, int64(n), 10)} }
 
-// listChannels lists the channel names that have the mark and match the pattern. Other nodes
-// filter only by the pattern's literal prefix, so that the user is charged for the matching here.
+// listChannels lists the subscribed channels that match the pattern. mark is the internal
+// prefix of their kind, such as shardMark. Other nodes filter only by the pattern's literal
+// prefix, so that the user is charged for the matching here.
 func (u *user) listChannels(mark, pattern string) reply {
 	list := reply{kind: '*'}
 	start := pattern[:strings.IndexAny(pattern+"*", `*?[\`)]

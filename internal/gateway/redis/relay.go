@@ -22,8 +22,8 @@ type relay struct {
 	stop context.CancelFunc
 
 	mu     sync.Mutex
-	link   *link                 // nil: none
-	wanted map[subscription]bool // true: a node has confirmed it
+	link   *link                 // connection to the current node; nil if there is none
+	wanted map[subscription]bool // the client's subscriptions; the value is true once a node has confirmed it
 	open   int                   // subscriptions not yet confirmed on this connection
 	// done completes the client's pending SUBSCRIBE, if any. replied is closed after the reply is
 	// written.
@@ -31,7 +31,7 @@ type relay struct {
 	replied <-chan struct{}
 
 	at   uint64 // log position up to which the client has all messages
-	gaps int    // consecutive attempts in which a node lacked messages after at
+	gaps int    // consecutive attempts at which a node no longer had the messages after position at
 }
 
 type subscription struct{ kind, name string }
@@ -174,7 +174,7 @@ func (r *relay) resubscribeOn(l *link) {
 			r.sendIfConnected(kind, names)
 		}
 	}
-	r.sendIfConnected("ping", nil) // from here on the node sends messages
+	r.sendIfConnected("ping", nil) // the node starts to send messages when it receives this PING
 }
 
 // sendPings pings the node periodically. The node responds only while it can reach the cluster.

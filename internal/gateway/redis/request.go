@@ -12,7 +12,7 @@ import (
 // request is a list of operations that the cluster runs atomically.
 type request struct {
 	ops []*wire.KeyOp
-	// workMax bounds its work; 0: keyspace.WorkMax.
+	// workMax bounds the request's work. 0 means keyspace.WorkMax.
 	workMax uint64
 	// deadline is when the client gets a timeout error. If patient is set, a request that was sent
 	// waits for its answer beyond the deadline.
@@ -37,8 +37,9 @@ func canRetryInParts(err error) bool {
 }
 
 // runRequest runs a request and returns its replies. Its work is unknown beforehand, so it is
-// sent with a small allowance, and retried with a larger allowance if the cluster refuses it. A
-// retry waits for a larger part of the user's share.
+// sent with a small limit on work (its allowance), and retried with a larger limit if the
+// cluster refuses it as too expensive. The larger the limit, the longer the request waits for
+// the user's share of CPU time.
 func (u *user) runRequest(r request) ([]*wire.KeyReply, error) {
 	if u.prefix != "" && len(r.ops) == 1 && r.ops[0].GetKind() == opScan && len(r.ops[0].GetKey()) == 0 {
 		return u.scanWithinPrefix(r)
@@ -73,7 +74,8 @@ type outcome struct {
 	err    error
 }
 
-// sendRequestOnce runs a request once.
+// sendRequestOnce sends a request to the cluster, with allowance as the limit on its work, and
+// returns the answer.
 func (u *user) sendRequestOnce(r request, allowance uint64) (*wire.KeyAnswer, error) {
 	finish, err := u.waitForPermit(r.ops, allowance, r.deadline)
 	if err != nil {

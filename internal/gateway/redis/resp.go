@@ -246,7 +246,8 @@ func (w *writer) writeNull() {
 	w.b = append(w.b, "$-1\r\n"...)
 }
 
-// writeNullArray stands for a missing list. In RESP2 it differs from a missing value.
+// writeNullArray writes the reply for a missing list. In RESP2 it differs from the reply for a
+// missing value.
 func (w *writer) writeNullArray() {
 	if w.resp3 {
 		w.writeNull()

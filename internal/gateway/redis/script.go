@@ -19,19 +19,19 @@ import (
 type scriptCall struct {
 	user        *user
 	script      *script
-	transaction func(*keyspace.Draft) (work int, err error) // in place of script
+	transaction func(*keyspace.Draft) (work int, err error) // if set, runs instead of script
 	db          database
 	resp3       bool
 	keys, args  [][]byte
 	placed      [][]byte // the keys' names in the cluster
-	reply       []byte   // of the last attempt
+	reply       []byte   // reply of the last attempt
 
 	// The state of the running attempt:
 	draft *keyspace.Draft
-	work  int // of the commands that the script has called, without their operations
+	work  int // gateway's work for the commands that the script has called; the draft counts their operations
 }
 
-// writeReply is the reply of the call's task.
+// writeReply writes the script's reply to the client. It serves as task.reply.
 func (s *scriptCall) writeReply(w *writer, _ []*wire.KeyReply) { w.b = append(w.b, s.reply...) }
 
 // replyBytes returns the size of the reply; s may be nil.
@@ -45,8 +45,8 @@ func (s *scriptCall) replyBytes() int {
 // workScript is the work of preparing a run, and workStep that of a step of the interpreter.
 const workScript, workStep = 20_000, 50
 
-// runAttempt runs the script on a draft, sets the reply and returns the work. As in Redis, a failed script
-// keeps its earlier changes.
+// runAttempt runs the script on a private copy of its keys, sets the reply and returns the
+// work. As in Redis, a failed script keeps its earlier changes.
 func (s *scriptCall) runAttempt(d *keyspace.Draft) (work int) {
 	w := &writer{resp3: s.resp3}
 	defer func() {
@@ -72,7 +72,8 @@ func (s *scriptCall) runAttempt(d *keyspace.Draft) (work int) {
 	return workScript + used.Steps*workStep + used.Bytes + s.work + len(s.args)*workArgument + len(w.b)*workResultByte
 }
 
-// workResultByte is the work of a byte of a script's result, which may be a quarter of a value.
+// workResultByte is the work that is charged for each byte of a script's result. A Lua value
+// may take as few as four bytes there.
 const workResultByte = 8
 
 func (s *scriptCall) globals() map[string]lua.Value {

@@ -26,7 +26,7 @@ const scriptsBytesMax, scriptBytes = 1 << 20, 64
 
 type script struct {
 	*lua.Script
-	deleteIf bool // it is deleteIfScript
+	deleteIf bool // the script is the common lock release, deleteIfScript
 }
 
 func scriptHash(text []byte) string {

@@ -58,7 +58,7 @@ func (c *Config) needsNoPassword() bool { return c.Password == "" && c.Login == 
 type Server struct {
 	cfg    Config
 	writer sequencer
-	held   atomic.Int64 // see memory.go
+	held   atomic.Int64 // bytes of memory that all connections hold; see memory.go
 	ids    atomic.Int64
 	// refused counts the connections refused because of ClientsMax.
 	refused atomic.Uint64
@@ -83,7 +83,7 @@ type Server struct {
 	mu        sync.Mutex
 	listeners map[net.Listener]bool
 	conns     map[*conn]bool
-	users     map[string]*user // by prefix
+	users     map[string]*user // users by their key prefix
 	idle      []*user          // users without a connection, the longest idle first
 	closed    bool
 	wg        sync.WaitGroup
@@ -92,7 +92,7 @@ type Server struct {
 // drain is one redirection of all clients to another node.
 type drain struct {
 	number int64
-	to     string // host:port
+	to     string // host:port of the node that clients are sent to
 	until  time.Time
 }
 

@@ -74,7 +74,7 @@ func writeFlatScores(w *writer, r *wire.KeyReply) {
 // parseScoreRange parses the lowest and the highest score of a range.
 func parseScoreRange(lowest, highest []byte) (keyspace.Range, error) {
 	bound := func(b []byte, next uint64) ([]byte, error) {
-		text, open := strings.CutPrefix(string(b), "(") // the score itself is not in the range
+		text, open := strings.CutPrefix(string(b), "(") // a leading ( excludes the score itself from the range
 		f, err := parseFloat(cmp.Or(text, "0"))
 		if err != nil && !errors.Is(err, strconv.ErrRange) {
 			return nil, refusal("ERR min or max is not a float")
@@ -87,7 +87,7 @@ func parseScoreRange(lowest, highest []byte) (keyspace.Range, error) {
 	}
 	r, err := every, error(nil)
 	if r.Min, err = bound(lowest, 1); err == nil {
-		r.Max, err = bound(highest, math.MaxUint64) // one less
+		r.Max, err = bound(highest, math.MaxUint64) // adding MaxUint64 subtracts 1, for an exclusive bound
 	}
 	return r, err
 }

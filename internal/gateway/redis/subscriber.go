@@ -12,7 +12,7 @@ type subscriber struct {
 	sets  map[string]map[string]*user // by subscribing command, then by name: the user who subscribed
 	resp3 bool
 	user  *user         // the user who subscribed last
-	over  chan struct{} // closed with the connection
+	over  chan struct{} // closed when the connection closes
 
 	// On a node:
 	begun bool
@@ -53,7 +53,8 @@ func (s *subscriber) subscriptionCountOf(kind string) int {
 	return len(s.sets["subscribe"]) + len(s.sets["psubscribe"])
 }
 
-// startSending starts to send messages, on a node.
+// startSending starts the delivery of messages to the client. It is used on a node; an agent
+// uses a relay instead.
 func (s *subscriber) startSending() {
 	if !s.begun && s.relay == nil {
 		s.begun = true

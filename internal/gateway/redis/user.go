@@ -12,7 +12,7 @@ import (
 // Users with the same prefix have the same rights and count as one.
 type user struct {
 	s      *Server
-	prefix string // of its keys and channels; empty allows all
+	prefix string // prefix that the user's keys and channels must have; empty allows all
 
 	// light and heavy admit its requests to the cluster. They are separate, so that ordinary
 	// requests do not wait for the pause behind an expensive request.

@@ -49,7 +49,8 @@ func derivedCert(secret []byte, t time.Time) (*tls.Certificate, error) {
 	return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, nil
 }
 
-// derivedKey tries seeds until one is a valid private key; one in 2^32 is not.
+// derivedKey derives the private key for the week that starts at begin. It tries successive
+// seeds, because about one seed in 2^32 is not a valid key.
 func derivedKey(secret []byte, begin time.Time) (*ecdsa.PrivateKey, error) {
 	for try := 0; ; try++ {
 		info := fmt.Sprintf("%s %d", begin.Format(time.DateOnly), try)

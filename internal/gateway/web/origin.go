@@ -46,7 +46,8 @@ func (o origins) allowsRequest(r *http.Request, isOwn func(host string) bool) bo
 	return err == nil && u.Hostname() != "" && sameHost(u.Hostname(), host) && isOwn(host)
 }
 
-// sameHost ignores ports, because the nodes of one machine differ in them.
+// sameHost reports whether two addresses have the same host. It ignores ports, because nodes
+// on one machine differ only in their ports.
 func sameHost(a, b string) bool {
 	return strings.EqualFold(a, b) || httphost.IsLoopback(a) && httphost.IsLoopback(b)
 }

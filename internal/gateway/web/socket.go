@@ -23,7 +23,7 @@ type socket struct {
 	changed sync.Cond
 	pending []byte
 	trying  bool
-	err     error // of a write
+	err     error // error of a failed write
 }
 
 func (s *socket) Close() error {

@@ -30,7 +30,7 @@ const (
 	bufferBytes = 512
 	// messageBufferBytes is how much of a message is received at a time.
 	messageBufferBytes = 4 << 10
-	frameHeaderBytes   = 4 // of a message that fits a buffer
+	frameHeaderBytes   = 4 // header size of a WebSocket frame whose message fits a buffer
 	controlFrame       = 8 // bit in a frame's first byte that marks a ping, pong or close
 	// restTimeout is how long an interrupted Read waits for the rest of a
 	// message.
@@ -81,8 +81,8 @@ func (g *Gateway) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 type hijacker struct {
 	http.ResponseWriter
 	conn net.Conn
-	in   *bufio.Reader // from conn
-	out  *frameWriter  // to conn
+	in   *bufio.Reader // reads from conn
+	out  *frameWriter  // writes to conn
 }
 
 func (w *hijacker) Hijack() (net.Conn, *bufio.ReadWriter, error) {
@@ -157,7 +157,7 @@ var complete = func() chan struct{} {
 // close.
 type wsStream struct {
 	ws      *websocket.Conn
-	tcp     net.Conn      // or TLS
+	tcp     net.Conn      // the TCP connection, or the TLS connection on top of it
 	socket  *socket       // below tcp, or tcp itself
 	in      *bufio.Reader // the reader below ws
 	out     *frameWriter
@@ -173,7 +173,7 @@ type wsStream struct {
 	changed     sync.Cond
 	state       readState
 	interrupted bool // SetReadDeadline has interrupted Read
-	deadlineSet bool // interrupt has set a read deadline on tcp
+	deadlineSet bool // interruptRead has set a read deadline on tcp
 	closing     bool
 }
 
@@ -186,7 +186,8 @@ const (
 	restOfMessage
 )
 
-// Read has no buffer while it waits for a message.
+// Read reads the bytes of the client's messages. To save memory, it holds no buffer while it
+// waits for a message.
 func (s *wsStream) Read(b []byte) (int, error) {
 	for len(s.unread) == 0 {
 		if err := s.awaitMessageData(); err != nil {
@@ -285,8 +286,7 @@ func (s *wsStream) setReadState(next readState) error {
 	return nil
 }
 
-// connEnded reports whether a read error came from the connection, not from
-// interrupt.
+// connEnded reports whether a read error came from the connection, not from interruptRead.
 func (s *wsStream) connEnded() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

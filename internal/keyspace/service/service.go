@@ -34,7 +34,7 @@ type Config struct {
 	View        func(func(*store.Store)) // reads this node's replicated state
 	Peers       *peer.Peers
 	Clock       env.Clock
-	CallTimeout time.Duration // of one request to the leader
+	CallTimeout time.Duration // timeout of one request to the leader
 }
 
 // Service serves the keyspace reads of one node. After Start it is safe for concurrent use.

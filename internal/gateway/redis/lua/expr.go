@@ -115,9 +115,9 @@ func (r *run) abortIfLocalChanged(e ast.Expr, read Value, s *scope) {
 	}
 }
 
-// checkConstantZero returns the result of e. Lua computes constant expressions beforehand, and
-// then confuses
-// -0 with any other zero of the function.
+// checkConstantZero returns n, the result of e, but aborts the script if e is the constant -0.
+// Lua computes constant expressions at compile time, and then confuses -0 with any other zero
+// constant of the function.
 func checkConstantZero(e ast.Expr, n float64) float64 {
 	if n == 0 && math.Signbit(n) && isConstant(e) {
 		Abort("line %d: the constant -0 is not supported", e.Line())

@@ -265,7 +265,7 @@ func (r *run) execNumericFor(stmt *ast.NumberForStmt, s *scope) (flow, []Value) 
 	if stmt.Step != nil {
 		by = r.evalNumber(stmt.Step, s)
 	}
-	i -= by // as Lua does, with its rounding
+	i -= by // Lua first subtracts the step and adds it again, which may round
 	return r.execLoop(func() (bool, flow, []Value) {
 		if i += by; !(by > 0 && i <= limit || !(by > 0) && limit <= i) {
 			return false, normal, nil
