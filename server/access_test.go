@@ -175,16 +175,18 @@ func TestRefusedUserDoesNotReturn(t *testing.T) {
 // At the expiry of its identity a client continues with new credentials, and ends without them.
 func TestIdentityExpires(t *testing.T) {
 	t.Parallel()
-	var used sync.Map
 	c := startClusterWith(t, func(_ int, cfg *server.Config) {
 		cfg.Authorize = func(_ context.Context, r server.AuthRequest) (server.Identity, error) {
 			if string(r.Credentials) == "for ever" {
 				return server.Identity{Name: "ada"}, nil
 			}
-			if _, again := used.LoadOrStore(string(r.Credentials), true); again && r.Previous != nil {
+			// The time of issue identifies the credentials. New credentials may be checked more than
+			// once: for the standby stream, and after a redirect.
+			issued := time.Unix(int64(r.Credentials[0]), 0)
+			if p := r.Previous; p != nil && p.IssuedAt.Equal(issued) && !r.Now.Before(p.Expires) {
 				return server.Identity{}, baton.ErrTokenExpired
 			}
-			return server.Identity{Name: "ada", Expires: r.Now.Add(200 * time.Millisecond)}, nil
+			return server.Identity{Name: "ada", IssuedAt: issued, Expires: r.Now.Add(200 * time.Millisecond)}, nil
 		}
 	})
 	ctx := testContext(t)
