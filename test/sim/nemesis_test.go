@@ -12,8 +12,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/wire"
 )
 
 // fault is one kind of trouble. start makes it, and returns what ends it.
@@ -372,7 +372,7 @@ func (w *world) move(ctx context.Context, ids []string, rng *rand.Rand, done *sy
 
 // damaged reports that an error blames what the disk holds.
 func damaged(err error) bool {
-	return baton.CodeOf(err).String() == "SNAPSHOT_BAD" || err != nil &&
+	return wire.CodeOf(err) == wire.Code_SNAPSHOT_BAD || err != nil &&
 		(strings.Contains(err.Error(), "cannot be opened") || strings.Contains(err.Error(), "cannot be read"))
 }
 
