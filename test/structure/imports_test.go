@@ -35,6 +35,9 @@ var importTable = map[string]string{
 	"internal/topic":             "",
 	"internal/codec":             "internal/wire",
 	"internal/task":              "internal/env internal/topic internal/wire internal/worker store",
+	"internal/memnet":            "rpcnet",
+	"internal/muxparts":          "internal/task internal/worker",
+	"batontest":                  "internal/backend internal/director internal/env internal/lease internal/memnet internal/muxparts internal/task internal/wire internal/worker migrate rpcnet server store",
 	"internal/keyspace":          "internal/wire",
 	"internal/gateway/redis/lua": "",
 	"internal/livefile":          "",
@@ -65,7 +68,7 @@ var importTable = map[string]string{
 	"internal/incarnation":       "cluster internal/env internal/lease internal/peer internal/roster internal/supervise internal/wire membership store",
 	"internal/monitor":           "admin cluster internal/task internal/worker internal/connlimit internal/director internal/env internal/httphost internal/httppace internal/raftlog internal/wire rpcnet store",
 	"internal/operator":          "admin cluster internal/director internal/env internal/lease internal/peer internal/raftlog internal/roster internal/wire internal/worker membership migrate rpcnet store",
-	"server":                     "admin cluster fsm internal/backend internal/codec internal/task internal/topic internal/gateway/redis internal/gateway/web internal/director internal/env internal/gopool internal/httphost internal/incarnation internal/keyring internal/keyspace/service internal/kv internal/lease internal/monitor internal/operator internal/peer internal/raftlog internal/roster internal/steady internal/supervise internal/wire internal/worker membership pki rpcnet store",
+	"server":                     "admin cluster fsm internal/backend internal/codec internal/task internal/topic internal/gateway/redis internal/gateway/web internal/director internal/env internal/gopool internal/httphost internal/incarnation internal/keyring internal/keyspace/service internal/kv internal/lease internal/monitor internal/muxparts internal/operator internal/peer internal/raftlog internal/roster internal/steady internal/supervise internal/wire internal/worker membership pki rpcnet store",
 	"internal/gateway/redis":     "internal/keyspace internal/gateway/redis/lua internal/wire",
 	"server/auth":                "internal/livefile internal/wire server",
 	"internal/lab/checker":       "admin",
@@ -76,7 +79,7 @@ var importTable = map[string]string{
 	"internal/demo":              "admin internal/lab/checker internal/lab/localcluster internal/lab/workload",
 	"cli":                        "admin internal/demo server/auth internal/lab/checker internal/lab/localcluster internal/lab/pages internal/lab/workload internal/gateway/redis internal/httphost internal/livefile internal/steady internal/supervise pki server",
 	"examples/tour":              "admin cli internal/lab/checker internal/lab/localcluster internal/wire migrate store",
-	"examples":                   "js pki server",
+	"examples":                   "cli js pki server",
 }
 
 // thirdParty lists packages outside of this module that a package must not import.

@@ -1,0 +1,73 @@
+package batontest
+
+import (
+	"context"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/internal/backend"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/server"
+)
+
+// Backend has the methods with which a [server.Node] reaches sessions. Unlike the methods of a Cluster,
+// they may be called from any goroutine, such as a task's. They run on a node that owns no session and
+// never crashes.
+type Backend struct{ caller *backend.Caller }
+
+// Backend returns the cluster's back end.
+func (c *Cluster) Backend() Backend {
+	c.t.Helper()
+	caller, err := c.world.backend()
+	c.must("start the back end", err)
+	return Backend{caller}
+}
+
+// OpenSession is [server.Node.OpenSession].
+func (b Backend) OpenSession(ctx context.Context, o server.SessionOptions) (id string, secret []byte, err error) {
+	return b.caller.OpenSession(ctx, backend.SessionOptions(o))
+}
+
+// Call is [server.Node.Call].
+func (b Backend) Call(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
+	if err := backend.CheckMethod(method); err != nil {
+		return nil, err
+	}
+	return b.caller.Call(ctx, session, method, payload)
+}
+
+// Query is [server.Node.Query].
+func (b Backend) Query(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
+	if err := backend.CheckMethod(method); err != nil {
+		return nil, err
+	}
+	return b.caller.Query(ctx, session, method, payload)
+}
+
+// Push is [server.Node.Push].
+func (b Backend) Push(ctx context.Context, session string, payload []byte) error {
+	_, err := b.caller.Call(ctx, session, wire.PushMethod, payload)
+	return err
+}
+
+// CloseSession is [server.Node.CloseSession].
+func (b Backend) CloseSession(ctx context.Context, session string) error {
+	return b.caller.CloseSession(ctx, session)
+}
+
+// Session is [server.Node.Session].
+func (b Backend) Session(id string) baton.Caller { return backendSession{b, id} }
+
+type backendSession struct {
+	backend Backend
+	id      string
+}
+
+func (s backendSession) Call(ctx context.Context, method string, payload []byte) (baton.Reply, error) {
+	reply, err := s.backend.Call(ctx, s.id, method, payload)
+	return baton.Reply{Payload: reply}, err
+}
+
+func (s backendSession) Query(ctx context.Context, method string, payload []byte, _ ...baton.QueryOption) (baton.Reply, error) {
+	reply, err := s.backend.Query(ctx, s.id, method, payload)
+	return baton.Reply{Payload: reply}, err
+}

@@ -1,0 +1,228 @@
+package batontest_test
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/batontest"
+	"github.com/baton-cluster/baton/server"
+)
+
+type none = struct{}
+
+var (
+	add    = baton.Method[int, int]("add")
+	total  = baton.Method[none, int]("total")
+	run    = baton.Method[string, none]("run")
+	events = baton.Topic[string]("events")
+	sum    = server.Key[int]("sum")
+)
+
+// counter returns an application that adds up numbers, and whose method run calls f.
+func counter(f func(tx *server.Tx, arg string) error, more ...func(*server.Mux)) func() *server.Mux {
+	return func() *server.Mux {
+		mux := server.NewMux()
+		server.Handle(mux, add, func(tx *server.Tx, n int) (int, error) { return sum.Update(tx, func(s int) int { return s + n }) })
+		server.HandleRead(mux, total, func(v *server.View, _ none) (int, error) { return sum.Get(v) })
+		server.Handle(mux, run, func(tx *server.Tx, arg string) (none, error) { return none{}, f(tx, arg) })
+		for _, register := range more {
+			register(mux)
+		}
+		return mux
+	}
+}
+
+func want[T any](t *testing.T, what string, got, want T) {
+	t.Helper()
+	if fmt.Sprint(got) != fmt.Sprint(want) {
+		t.Fatalf("%s: %v, want %v", what, got, want)
+	}
+}
+
+func TestRollbackAndLimits(t *testing.T) {
+	app := counter(func(tx *server.Tx, arg string) error {
+		_, _ = sum.Set(tx, 99), events.Push(tx, "never")
+		switch arg {
+		case "large":
+			return tx.Put("k", make([]byte, 2<<20))
+		case "slow":
+			<-tx.Context().Done()
+			return nil
+		}
+		return baton.AppError("refused", "no")
+	})
+	batontest.Run(t, app, func(t *testing.T, c *batontest.Cluster) {
+		s := c.Open("ada", baton.OpenOptions{})
+		batontest.Call(s, add, 1)
+		for arg, code := range map[string]string{"large": "value_too_large", "slow": "handler_timeout", "": "application_error"} {
+			_, err := run.Call(t.Context(), s, arg)
+			want(t, arg, baton.CodeOf(err).String(), code)
+		}
+		want(t, "total", batontest.Query(s, total, none{}), 1)
+		want(t, "pushes", len(s.Pushes()), 0)
+	})
+}
+
+func TestMoveAndCrash(t *testing.T) {
+	var resumed []bool
+	app := counter(func(tx *server.Tx, _ string) error { return events.Push(tx, tx.Identity().Name) }, func(mux *server.Mux) {
+		mux.OnFreeze(func(string, server.Fence) ([]byte, error) { return []byte("live"), nil })
+		mux.OnResume(func(_ string, _ uint64, live []byte, ok bool) {
+			resumed = append(resumed, ok && string(live) == "live")
+		})
+	})
+	batontest.Run(t, app, func(t *testing.T, c *batontest.Cluster) {
+		s := c.Open("ada", baton.OpenOptions{})
+		for i := range 8 {
+			before := c.Owner(s.ID())
+			[]func(string){c.Move, c.CrashOwner}[i%2](s.ID())
+			if owner := c.Owner(s.ID()); owner == before || owner != s.Owner().Name {
+				t.Fatalf("step %d: the owner was %s and is %s, for the client %s", i, before, owner, s.Owner().Name)
+			}
+			want(t, "sum", batontest.Call(s, add, 1), i+1)
+			batontest.Call(s, run, "")
+		}
+		want(t, "pushes", batontest.Received(s, events), slices.Repeat([]string{"ada"}, 8))
+		want(t, "live state", resumed, slices.Repeat([]bool{true, false}, 4))
+	})
+}
+
+func TestAlarmsAndExpiry(t *testing.T) {
+	const month = 30 * 24 * time.Hour
+	var runs []time.Time
+	var expired int
+	app := counter(func(tx *server.Tx, _ string) error { return tx.SetAlarm("a", time.Now().Add(month), nil) }, func(mux *server.Mux) {
+		mux.OnAlarm(func(tx *server.Tx, _ string, _ []byte) error {
+			if runs = append(runs, time.Now()); len(runs) < 4 {
+				return errors.New("not yet")
+			}
+			return sum.Set(tx, 7)
+		})
+		mux.OnExpiry(func(tx *server.Tx) (err error) {
+			expired, err = sum.Get(tx)
+			return err
+		})
+	})
+	batontest.Run(t, app, func(t *testing.T, c *batontest.Cluster) {
+		s := c.Open("", baton.OpenOptions{TTL: time.Hour})
+		due := time.Now().Add(month)
+		batontest.Call(s, run, "")
+		s.Leave()
+		c.CrashOwner(s.ID())
+		c.Advance(time.Until(due) - time.Millisecond)
+		want(t, "runs before the time", len(runs), 0)
+		c.Advance(time.Millisecond)
+		want(t, "runs", runs, []time.Time{due})
+		c.Advance(time.Minute)
+		want(t, "runs with retries", len(runs), 4)
+		c.Advance(time.Until(runs[3].Add(time.Hour - time.Second)))
+		want(t, "expired early", c.Owner(s.ID()) == "", false)
+		c.Advance(2 * time.Second)
+		want(t, "owner after the TTL", c.Owner(s.ID()), "")
+		want(t, "the hook's view", expired, 7)
+	})
+}
+
+func TestTasks(t *testing.T) {
+	service := batontest.HTTPClient(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		time.Sleep(time.Minute)
+		_, _ = io.WriteString(w, r.FormValue("n"))
+	}))
+	var attempts atomic.Int32
+	fetch := func(t *server.TaskCtx, _ none) (n int, err error) {
+		attempts.Add(1)
+		for _, err = t.Resume(&n); n < 6 && err == nil; n++ {
+			req, _ := http.NewRequestWithContext(t, "GET", fmt.Sprint("https://service.example/?n=", n), nil)
+			resp, failure := service.Do(req)
+			if failure != nil {
+				return 0, failure
+			}
+			body, _ := io.ReadAll(resp.Body)
+			if err = errors.Join(resp.Body.Close(), t.Emit(string(body))); n == 1 {
+				err = t.Checkpoint(n + 1)
+			}
+		}
+		return n, err
+	}
+	start := baton.Method[none, none]("start")
+	app := counter(nil, func(mux *server.Mux) {
+		work := server.Task(mux, "work", fetch, func(tx *server.Tx, n int, err error) error {
+			_, failure := sum.Update(tx, func(s int) int { return s + n })
+			return errors.Join(err, failure)
+		})
+		server.Handle(mux, start, func(tx *server.Tx, _ none) (none, error) { return none{}, work.Start(tx, none{}) })
+	})
+	batontest.Run(t, app, func(t *testing.T, c *batontest.Cluster) {
+		s, output := c.Open("", baton.OpenOptions{}), baton.TaskOutput[string]("work")
+		emitted := func() string { return strings.Join(batontest.Emitted(s, output, ""), "") }
+		batontest.Call(s, start, none{})
+		c.Advance(3 * time.Minute)
+		want(t, "output", emitted(), "012")
+		c.CrashOwner(s.ID())
+		want(t, "output after the crash", emitted(), "01")
+		c.Move(s.ID())
+		c.AwaitTasks(s.ID())
+		want(t, "output at the end", emitted(), "012345")
+		want(t, "result", batontest.Query(s, total, none{}), 6)
+		want(t, "attempts", attempts.Load(), 2)
+	})
+}
+
+func TestMessagesAndRooms(t *testing.T) {
+	app := counter(func(tx *server.Tx, to string) error { return add.Send(tx, to, 5) }, func(mux *server.Mux) {
+		mux.OnJoin(func(tx *server.Tx, m server.Member) error { return events.Push(tx, "+"+m.Identity) })
+		mux.OnLeave(func(tx *server.Tx, m server.Member) error { return events.Push(tx, "-"+m.Identity) })
+		mux.OnUndeliverable(func(tx *server.Tx, m server.Message, _ error) error { return events.Push(tx, "no "+m.To) })
+	})
+	batontest.Run(t, app, func(t *testing.T, c *batontest.Cluster) {
+		ada, other := c.Open("ada", baton.OpenOptions{Shared: true}), c.Open("", baton.OpenOptions{})
+		bob := c.Join("bob", ada)
+		other.Leave()
+		c.Move(other.ID())
+		batontest.Call(bob, run, other.ID())
+		batontest.Call(bob, run, "nobody")
+		want(t, "events", batontest.Received(ada, events), []string{"+ada", "+bob", "no nobody"})
+		c.CrashOwner(ada.ID())
+		c.Advance(time.Minute)
+		bob.Leave()
+		want(t, "later events", batontest.Received(ada, events)[3:], []string{"-bob"})
+		n, err := total.Query(t.Context(), c.Backend().Session(other.ID()), none{})
+		want(t, "the receiver's sum", fmt.Sprint(n, err), "5 <nil>")
+	})
+}
+
+// TestBackEndFollowsFailover: a node's call does not wait for the timeout of its attempt at a dead owner.
+func TestBackEndFollowsFailover(t *testing.T) {
+	var runs atomic.Int32
+	app := counter(func(tx *server.Tx, _ string) error {
+		if runs.Add(1) == 1 {
+			<-tx.Context().Done()
+		}
+		return sum.Set(tx, int(runs.Load()))
+	})
+	batontest.Run(t, app, func(t *testing.T, c *batontest.Cluster) {
+		backend := c.Backend()
+		id, _, err := backend.OpenSession(t.Context(), server.SessionOptions{})
+		want(t, "open", err, nil)
+		done := make(chan error, 1)
+		go func() {
+			_, err := run.Call(t.Context(), backend.Session(id), "")
+			done <- err
+		}()
+		c.CrashOwner(id)
+		want(t, "calls that have returned after the failover", len(done), 1)
+		want(t, "call", <-done, nil)
+		n, err := total.Query(t.Context(), backend.Session(id), none{})
+		want(t, "sum", fmt.Sprint(n, err), "2 <nil>")
+		want(t, "close", backend.CloseSession(t.Context(), id), nil)
+		want(t, "owner", c.Owner(id), "")
+	})
+}

@@ -1,0 +1,103 @@
+package batontest
+
+import (
+	"context"
+	"net/netip"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton/internal/director"
+	"github.com/baton-cluster/baton/internal/lease"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker"
+)
+
+// The types in this file stand in for the calls between nodes: they call the other worker directly.
+
+// workerNamed returns the worker of the latest run of a node.
+func (w *world) workerNamed(name string) *worker.Worker { return w.node(nodeIndex(name)).worker }
+
+// peers implements worker.Peers.
+type peers struct{ w *world }
+
+func (p peers) Assign(ctx context.Context, session string) (*wire.Location, error) {
+	return p.w.director.AssignNow(ctx, session)
+}
+
+func (p peers) Transfer(ctx context.Context, addr string, req *wire.TransferReq) (*wire.TransferResp, error) {
+	return p.w.node(int(netip.MustParseAddrPort(addr).Port())-firstPort).worker.Target().Transfer(ctx, proto.CloneOf(req))
+}
+
+func (peers) Relay(worker.Link, *wire.ClientFrame, *wire.NodeInfo) error {
+	return wire.Errorf(wire.Code_UNAVAILABLE, "the nodes of a test do not relay")
+}
+
+// ownerCalls implements backend.Peers for the node named from.
+type ownerCalls struct {
+	w    *world
+	from string
+}
+
+// SendToOwner gets no response from a crashed node, as from a lost machine.
+func (c ownerCalls) SendToOwner(ctx context.Context, owner *wire.Location, req *wire.CallReq) (*wire.CallResp, error) {
+	n := c.w.node(nodeIndex(owner.GetOwner().GetWorker()))
+	resp, err := n.worker.Backend().Serve(ctx, c.from, req)
+	if n.crashed.Load() {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	return resp, err
+}
+
+// directorCalls implements director.Caller.
+type directorCalls struct{ w *world }
+
+func (c directorCalls) Prepare(_ context.Context, to *wire.WorkerRow, req *wire.PrepareReq) error {
+	return c.w.workerNamed(to.GetId()).Target().Prepare(req)
+}
+
+func (c directorCalls) Invite(_ context.Context, to *wire.WorkerRow, req *wire.InviteReq) (*wire.InviteResp, error) {
+	return c.w.workerNamed(to.GetId()).Source().Invite(req)
+}
+
+func (c directorCalls) AwaitWarm(ctx context.Context, to *wire.WorkerRow, req *wire.WarmReq) (*wire.WarmResp, error) {
+	return c.w.workerNamed(to.GetId()).Target().AwaitWarm(ctx, req)
+}
+
+func (c directorCalls) SendSession(ctx context.Context, to *wire.WorkerRow, req *wire.SendSessionReq) (*wire.SendSessionResp, error) {
+	return c.w.workerNamed(to.GetId()).Source().SendSession(ctx, req)
+}
+
+func (c directorCalls) MoveIdle(ctx context.Context, to *wire.WorkerRow, req *wire.MoveIdleReq) (*wire.MoveIdleResp, error) {
+	return c.w.workerNamed(to.GetId()).Source().MoveIdle(ctx, req)
+}
+
+func (directorCalls) Order(context.Context, *wire.WorkerRow, *wire.OrderReq) (*wire.OrderResp, error) {
+	return &wire.OrderResp{}, nil
+}
+
+func (directorCalls) Confirm(_ context.Context, _ *wire.WorkerRow, req *wire.ConfirmReq) (*wire.ConfirmResp, error) {
+	resp := &wire.ConfirmResp{}
+	for range req.GetOffers() {
+		resp.Answers = append(resp.Answers, director.Accept().Proto())
+	}
+	return resp, nil
+}
+
+// fencing implements director.Fencing. There are no leases: the end of a process is proven at once, as
+// by a supervisor.
+type fencing struct{ w *world }
+
+func (fencing) Electorate() lease.Electorate {
+	return lease.Electorate{Voters: []string{"director"}, MayFence: true}
+}
+
+func (fencing) Ask(context.Context, lease.Request) (lease.Promise, error) {
+	return lease.Promise{}, nil
+}
+func (fencing) Own(uint64) lease.Promise                      { return lease.Promise{Quiet: true} }
+func (fencing) Refused(context.Context, *wire.WorkerRow) bool { return false }
+func (f fencing) Ended(name string, incarnation uint64) bool {
+	n := f.w.node(nodeIndex(name))
+	return n != nil && n.incarnation == incarnation && n.crashed.Load()
+}

@@ -1,0 +1,131 @@
+package batontest
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/env"
+)
+
+// bubbleClock is the clock of the test's bubble.
+type bubbleClock struct{ began time.Time }
+
+func (c bubbleClock) Now() time.Duration { return time.Hour + time.Since(c.began) }
+func (bubbleClock) Wall() time.Time      { return time.Now() }
+
+func (bubbleClock) AfterFunc(d time.Duration, f func()) env.Timer { return time.AfterFunc(d, f) }
+
+const (
+	// pollMax is the longest interval at which a part of a node polls.
+	pollMax = time.Second
+	// quietTime is how long nothing must happen before the polls pause. Each poll runs in it.
+	quietTime = pollMax + 200*time.Millisecond
+	// wakeAhead is how long before a deadline in the state machine the polls run again.
+	wakeAhead = 2 * pollMax
+)
+
+// nodeClock is the nodes' clock. Nodes poll ten times a second, which would make a virtual day cost
+// many real seconds. So while the cluster is idle, the clock holds back all timers of up to pollMax.
+type nodeClock struct {
+	bubbleClock
+	activity chan struct{} // signals an entry of the log, or a longer timer
+
+	mu     sync.Mutex
+	paused bool
+	held   []*timer
+}
+
+type timer struct {
+	clock *nodeClock
+	inner *time.Timer
+	f     func()
+	done  bool // f has started, or the timer is stopped; clock.mu guards it
+}
+
+func (c *nodeClock) AfterFunc(d time.Duration, f func()) env.Timer {
+	t := &timer{clock: c, f: f}
+	t.inner = time.AfterFunc(d, func() {
+		if d > pollMax {
+			c.noteActivity()
+		} else if c.hold(t) {
+			return
+		}
+		t.fire()
+	})
+	return t
+}
+
+// claim reports whether the timer has neither fired nor been stopped before.
+func (t *timer) claim() bool {
+	t.clock.mu.Lock()
+	defer t.clock.mu.Unlock()
+	first := !t.done
+	t.done = true
+	return first
+}
+
+func (t *timer) fire() {
+	if t.claim() {
+		t.f()
+	}
+}
+
+func (t *timer) Stop() bool {
+	t.inner.Stop()
+	return t.claim()
+}
+
+// hold keeps a due timer for later, if the polls are paused.
+func (c *nodeClock) hold(t *timer) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.paused {
+		c.held = append(c.held, t)
+	}
+	return c.paused
+}
+
+func (c *nodeClock) setPaused(paused bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, t := range c.held {
+		go t.fire()
+	}
+	c.paused, c.held = paused, nil
+}
+
+func (c *nodeClock) noteActivity() {
+	select {
+	case c.activity <- struct{}{}:
+	default:
+	}
+}
+
+// pausePollsWhileIdle runs until ctx ends. untilDeadline returns the time until the state machine's next
+// deadline, if it has one.
+func (c *nodeClock) pausePollsWhileIdle(ctx context.Context, untilDeadline func() (time.Duration, bool)) {
+	for ctx.Err() == nil {
+		if !c.awaitQuiet(ctx, time.After(quietTime)) {
+			continue
+		}
+		var due <-chan time.Time
+		if left, ok := untilDeadline(); ok {
+			due = time.After(left - wakeAhead)
+		}
+		c.setPaused(true)
+		c.awaitQuiet(ctx, due)
+		c.setPaused(false)
+	}
+}
+
+// awaitQuiet reports whether end came before any activity.
+func (c *nodeClock) awaitQuiet(ctx context.Context, end <-chan time.Time) bool {
+	select {
+	case <-end:
+		return true
+	case <-c.activity:
+	case <-ctx.Done():
+	}
+	return false
+}

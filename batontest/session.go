@@ -1,0 +1,126 @@
+package batontest
+
+import (
+	"crypto/tls"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/baton-cluster/baton"
+)
+
+// Client returns a client of the cluster with the identity user; "" is anonymous. It may open any
+// session. The end of the test closes it.
+func (c *Cluster) Client(user string) *baton.Client {
+	c.t.Helper()
+	cfg := baton.ClientConfig{
+		TLS: &tls.Config{}, Network: &c.world.network, Clock: c.world.clock.bubbleClock, Credentials: baton.Token(user), NoStandby: true,
+		RequestTimeout: time.Minute, // above the handlers' time limit, so that a test sees the server's error
+	}
+	for i := range c.world.nodes {
+		cfg.Addrs = append(cfg.Addrs, nodeAddr(i))
+	}
+	client, err := baton.Dial(c.t.Context(), cfg)
+	c.must("connect", err)
+	c.t.Cleanup(func() { _ = client.Close() })
+	return client
+}
+
+// Session is a client's session that records its pushes. Typed methods take it as their
+// [baton.Caller].
+type Session struct {
+	*baton.Session
+	c *Cluster
+
+	mu     sync.Mutex
+	pushes []baton.Push
+}
+
+// Open opens a session with a new client of user, and settles.
+func (c *Cluster) Open(user string, o baton.OpenOptions) *Session {
+	c.t.Helper()
+	s, err := c.Client(user).Open(c.t.Context(), o)
+	c.must("open a session", err)
+	return c.record(s)
+}
+
+// Join attaches a new client of user to the session of s, and settles. The session must be shared, or
+// belong to user.
+func (c *Cluster) Join(user string, s *Session) *Session {
+	c.t.Helper()
+	joined, err := c.Client(user).Resume(c.t.Context(), s.ID(), s.Secret())
+	c.must("join "+s.ID(), err)
+	return c.record(joined)
+}
+
+func (c *Cluster) record(session *baton.Session) *Session {
+	s := &Session{Session: session, c: c}
+	session.OnPush(func(p baton.Push) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.pushes = append(s.pushes, p)
+	})
+	c.Settle()
+	return s
+}
+
+// Leave detaches the client, and settles. The session lives on for its TTL.
+func (s *Session) Leave() {
+	s.c.t.Helper()
+	s.c.must("leave "+s.ID(), s.Detach(s.c.t.Context()))
+	s.c.Settle()
+}
+
+// Pushes settles, and returns all pushes that the client has received.
+func (s *Session) Pushes() []baton.Push {
+	s.c.Settle()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.pushes)
+}
+
+// Call calls a method, settles, and returns the response. An error ends the test; to check an error,
+// use m.Call.
+func Call[Req, Res any](s *Session, m baton.TypedMethod[Req, Res], req Req) Res {
+	s.c.t.Helper()
+	res, err := m.Call(s.c.t.Context(), s, req)
+	s.c.must("call "+m.Name(), err)
+	s.c.Settle()
+	return res
+}
+
+// Query is [Call] for a query.
+func Query[Req, Res any](s *Session, m baton.TypedMethod[Req, Res], req Req) Res {
+	s.c.t.Helper()
+	res, err := m.Query(s.c.t.Context(), s, req)
+	s.c.must("query "+m.Name(), err)
+	return res
+}
+
+// Received settles, and returns the values of all pushes of a topic that the client has received.
+func Received[T any](s *Session, topic baton.TypedTopic[T]) (values []T) {
+	s.c.t.Helper()
+	for _, p := range s.Pushes() {
+		v, ok, err := topic.Decode(p)
+		s.c.must("decode a push", err)
+		if ok {
+			values = append(values, v)
+		}
+	}
+	return values
+}
+
+// Emitted settles, and returns the values that the client has received from the latest task with that
+// key, without the values that it was told to discard.
+func Emitted[T any](s *Session, output baton.TypedTopic[baton.Output[T]], key string) (values []T) {
+	s.c.t.Helper()
+	for _, o := range Received(s, output) {
+		if o.Key != key {
+			continue
+		}
+		if values = values[:min(o.Index, uint64(len(values)))]; !o.Discard {
+			values = append(values, o.Value)
+		}
+	}
+	return values
+}

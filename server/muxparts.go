@@ -1,0 +1,10 @@
+package server
+
+import "github.com/baton-cluster/baton/internal/muxparts"
+
+func init() {
+	muxparts.Of = func(mux any) muxparts.Parts {
+		m := mux.(*Mux)
+		return muxparts.Parts{App: application{m}, Tasks: m.taskDefinitions()}
+	}
+}
