@@ -3,8 +3,8 @@ package js
 
 import "embed"
 
-// Files are the client, an ES module, the methods of the stock application, and the
-// TypeScript declarations of both.
+// Files are the client, an ES module, the methods of the stock application, helpers for typed
+// methods, and their TypeScript declarations.
 //
-//go:embed baton.js baton.d.ts kv.js kv.d.ts
+//go:embed baton.js baton.d.ts kv.js kv.d.ts typed.js typed.d.ts
 var Files embed.FS

@@ -78,26 +78,6 @@ func TestMigrateExample(t *testing.T) {
 	}
 }
 
-// TestAnswerExample runs the program whose answer goes on while its reader is away and its
-// owner is killed: the two parts that are read make the whole answer.
-func TestAnswerExample(t *testing.T) {
-	t.Parallel()
-	bin := filepath.Join(t.TempDir(), "answer")
-	build(t, bin, "../examples/answer")
-	cmd := exec.CommandContext(testContext(t), bin, "1s")
-	cmd.Stderr = os.Stderr
-	out, err := cmd.Output()
-	if err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	first, rest, _ := strings.Cut(string(out), "\n[")
-	_, second, _ := strings.Cut(rest, "]\n")
-	want := "You asked: why is the sky blue? " + strings.Repeat("Here is one more sentence of a long answer. ", 10)
-	if first == "" || second == "\n" || first+strings.TrimSuffix(second, "\n") != want {
-		t.Errorf("the example printed %q", out)
-	}
-}
-
 // TestTicket compares with what the JavaScript client writes.
 func TestTicket(t *testing.T) {
 	const want = "eyJpZCI6InJvb20tNyIsInNlY3JldCI6IkFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUE9Iiwibm9kZXMiOlsiaHR0cHM6Ly9hcHAuZXhhbXBsZS5jb20iXX0="

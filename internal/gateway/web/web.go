@@ -173,7 +173,7 @@ func (g *Gateway) Close() {
 func (g *Gateway) handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc(Path, g.refuseNonUpgradeRequest)
-	for _, name := range []string{"baton.js", "baton.d.ts", "kv.js", "kv.d.ts"} {
+	for _, name := range []string{"baton.js", "baton.d.ts", "kv.js", "kv.d.ts", "typed.js", "typed.d.ts"} {
 		f, err := loadJSClient(name)
 		if err != nil {
 			panic("web: " + err.Error()) // the files are part of the program

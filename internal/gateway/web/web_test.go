@@ -597,7 +597,7 @@ func TestPublicCertificate(t *testing.T) {
 // TestClientIsServed: a page of any origin may load the client from a node.
 func TestClientIsServed(t *testing.T) {
 	n := startNode(t, nil)
-	for _, name := range []string{"baton.js", "kv.js", "baton.d.ts", "baton/hashes"} {
+	for _, name := range []string{"baton.js", "kv.js", "typed.js", "baton.d.ts", "baton/hashes"} {
 		r, err := http.Get("http://" + n.addr + "/" + name)
 		must(t, err)
 		body, err := io.ReadAll(r.Body)

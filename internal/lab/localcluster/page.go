@@ -100,6 +100,7 @@ func (p *Page) handler(addr string) http.Handler {
 	client := http.FileServerFS(js.Files)
 	mux.Handle("GET /baton.js", client)
 	mux.Handle("GET /kv.js", client)
+	mux.Handle("GET /typed.js", client)
 	// A phone can reach this address, but not the nodes on loopback, so proxy to
 	// any node, which relays to the session's owner.
 	mux.Handle("GET /baton", p.forward(p.dialNode))
