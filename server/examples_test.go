@@ -2,6 +2,7 @@ package server_test
 
 import (
 	"bytes"
+	"encoding/json"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -9,7 +10,6 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/pki"
 )
 
 // TestExamplesRunAsREADMEShowsThem builds and runs the two programs of README,
@@ -28,22 +28,27 @@ func TestExamplesRunAsREADMEShowsThem(t *testing.T) {
 		}
 	}
 	build(t, dir, "../examples/server", "../examples/client")
-	certs := filepath.Join(dir, "pki")
-	must(t, pki.Init(certs))
-	must(t, pki.Issue(certs, "n1", []string{"127.0.0.1"}))
-	user := freeAddr(t)
-	srv := exec.Command(filepath.Join(dir, "server"), "n1", user, freeAddr(t), certs, filepath.Join(dir, "data"))
+	srv := exec.Command(filepath.Join(dir, "server"), "dev", "--json", "--dir", filepath.Join(dir, "dev"))
 	srv.Stderr = os.Stderr
+	stdout, err := srv.StdoutPipe()
+	must(t, err)
 	must(t, srv.Start())
 	t.Cleanup(func() {
 		_ = srv.Process.Kill()
 		_ = srv.Wait()
 	})
-	out, err := exec.CommandContext(testContext(t), filepath.Join(dir, "client"), user, certs).CombinedOutput()
+	var dev struct {
+		PKI   string
+		Nodes []struct {
+			UserAddr string `json:"user_addr"`
+		}
+	}
+	must(t, json.NewDecoder(stdout).Decode(&dev))
+	out, err := exec.CommandContext(testContext(t), filepath.Join(dir, "client"), dev.Nodes[0].UserAddr, dev.PKI).CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	if !strings.HasPrefix(string(out), "votes: 1; pushed: ada has 1; served by n1") {
+	if !strings.HasPrefix(string(out), "votes: 1; pushed: ada; served by n") {
 		t.Fatalf("the client said %q", out)
 	}
 	must(t, srv.Process.Signal(os.Interrupt))

@@ -12,6 +12,12 @@ import (
 	"github.com/baton-cluster/baton"
 )
 
+// As in the server. A real program has them in a package that both import.
+var (
+	Vote  = baton.Method[string, int]("vote")
+	Voted = baton.Topic[string]("voted")
+)
+
 func main() {
 	ctx := context.Background()
 	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: os.Args[1:2], PKI: os.Args[2]})
@@ -23,11 +29,12 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	pushed := make(chan string, 1)
-	session.OnPush(func(p baton.Push) { pushed <- string(p.Payload) })
-	reply, err := session.Call(ctx, "vote", []byte("ada"))
+	pushes := make(chan baton.Push, 1)
+	session.OnPush(func(p baton.Push) { pushes <- p })
+	votes, err := Vote.Call(ctx, session, "ada")
 	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Printf("votes: %s; pushed: %s; served by %s in epoch %d\n", reply.Payload, <-pushed, reply.Node, reply.Epoch)
+	name, _, _ := Voted.Decode(<-pushes)
+	fmt.Printf("votes: %d; pushed: %s; served by %s\n", votes, name, session.Owner().Name)
 }

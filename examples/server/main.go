@@ -1,35 +1,29 @@
-// Command server is a cluster of one node with an application of its own: it
-// counts votes and pushes each new count to the session's clients.
+// Command server is a whole application: it counts votes, and pushes each vote to the session's
+// clients. It has all commands of baton:
 //
-//	server NAME USER-ADDR MGMT-ADDR PKI-DIR DATA-DIR
+//	server dev     three nodes on this machine
+//	server start   one node of a cluster
 package main
 
 import (
-	"context"
-	"fmt"
-	"log"
-	"log/slog"
-	"os"
-
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/cli"
 	"github.com/baton-cluster/baton/server"
+)
+
+var (
+	Vote  = baton.Method[string, int]("vote")
+	Voted = baton.Topic[string]("voted")
 )
 
 func main() {
 	mux := server.NewMux()
-	mux.Handle("vote", func(tx *server.Tx, name []byte) ([]byte, error) {
-		n, err := tx.Incr("votes/"+string(name), 1)
+	server.Handle(mux, Vote, func(tx *server.Tx, name string) (int, error) {
+		votes, err := server.Key[int]("votes/"+name).Update(tx, func(n int) int { return n + 1 })
 		if err != nil {
-			return nil, err
+			return 0, err
 		}
-		return fmt.Append(nil, n), tx.Push(fmt.Appendf(nil, "%s has %d", name, n))
+		return votes, Voted.Push(tx, name)
 	})
-	err := server.Run(context.Background(), server.Config{
-		Name: os.Args[1], UserAddr: os.Args[2], MgmtAddr: os.Args[3], PKI: os.Args[4], Data: os.Args[5],
-		Expect: 1, Mux: mux,
-		Authorize: server.Anyone, // or a function that checks the client's credentials
-		Log:       slog.Default(),
-	})
-	if err != nil {
-		log.Fatal(err)
-	}
+	cli.Main(mux)
 }
