@@ -144,10 +144,13 @@ func (b *Bank) Settle(ctx context.Context, c *baton.Client) (Counts, error) {
 		return err
 	})
 	var last, sum total
-	for err == nil && (sum != last || !sum.isBalanced(b.Accounts)) { // accounts are not read at one instant, so read twice
-		last = sum
+	// The accounts are not read at one instant, so two audits must agree.
+	for pause := 2 * time.Second; err == nil && (sum != last || !sum.isBalanced(b.Accounts)); pause += pause / 2 {
+		if last = sum; sum.isBalanced(b.Accounts) {
+			pause = 100 * time.Millisecond
+		}
 		select {
-		case <-time.After(500 * time.Millisecond):
+		case <-time.After(pause):
 			sum, err = b.audit(ctx, c)
 		case <-ctx.Done():
 			err = ctx.Err()

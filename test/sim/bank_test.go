@@ -63,6 +63,9 @@ func TestBankThroughFaults(t *testing.T) {
 
 // TestRecurringAlarmsThroughRestartOfAllNodes: every schedule of 300 continues.
 func TestRecurringAlarmsThroughRestartOfAllNodes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes a quarter of a minute")
+	}
 	sceneOf(t, grades["light"], func(s *stage) {
 		const period = 5 * time.Second
 		b, _ := s.openBank(s.c, 300, period)
@@ -88,6 +91,6 @@ func TestRecurringAlarmsThroughRestartOfAllNodes(t *testing.T) {
 				t.Errorf("runs of each alarm since the restart: %v", after)
 			}
 		}
-		s.settleBank(b)
+		t.Logf("%+v", s.settleBank(b))
 	})
 }
