@@ -30,7 +30,7 @@ type startFlags struct {
 	roles                                       []string
 	capacity, byteBudget                        uint64
 	confirmedReads                              bool
-	lease                                       time.Duration
+	lease, handlerTimeout, taskGrace            time.Duration
 	joinTokenFile                               string
 	tuneScheduler, supervise                    bool
 	web                                         bool
@@ -96,6 +96,8 @@ func (p *program) newStartCmd() *cobra.Command {
 	f.Uint64Var(&s.capacity, "capacity", 0, "relative weight when sessions are placed (0 counts as 1)")
 	f.Var((*sizeFlag)(&s.byteBudget), "byte-budget", "total size of all sessions, for example 8GiB, set by the first leader (0: the default)")
 	f.DurationVar(&s.lease, "lease", 0, "how long leases last, 200ms to 5s, set by the first leader; then see baton limits set (0: as the profile has it)")
+	f.DurationVar(&s.handlerTimeout, "handler-timeout", server.HandlerTimeoutDefault, "time limit of one run of a handler (negative: none)")
+	f.DurationVar(&s.taskGrace, "task-grace", server.TaskGraceDefault, "how long a stopping node lets its tasks finish; keep it 30s below the stop timeout")
 	f.BoolVar(&s.tuneScheduler, "tune-scheduler", true, "restart this process once with GODEBUG=schedtrace, which saves a sixth of its processor time")
 	f.BoolVar(&s.supervise, "supervise", true, "keep a small process beside this one that reports its end to the other nodes at once (Linux)")
 	f.StringVar(&s.logLevel, "log-level", "warn", "debug, info, warn or error; with --json the log is in JSON")
@@ -253,7 +255,7 @@ func (p *program) buildConfig(ctx context.Context, s startFlags, mux *server.Mux
 		AdvertiseHost: s.advertiseHost, AdvertiseUser: s.advertiseUser, AdvertiseMgmt: s.advertiseMgmt, PKI: s.pki, Zone: s.zone, Profile: s.profile,
 		HTTPAddr: s.http, TargetVoters: s.targetVoters, ReplaceDeadAfter: s.replaceAfter,
 		Join: s.join, Expect: s.expect, Mux: mux, ByteBudget: s.byteBudget, ConfirmedReads: s.confirmedReads, UserRate: int64(s.userRate),
-		Lease:    s.lease,
+		Lease: s.lease, HandlerTimeout: s.handlerTimeout, TaskGrace: s.taskGrace,
 		Web:      s.webConfig(p.page),
 		OnKill:   func() { os.Exit(killedCode) },
 		NonVoter: !slices.Contains(s.roles, "server"), Capacity: s.capacity, Version: p.version(),

@@ -57,6 +57,11 @@ groups:
       - alert: BatonHandlerPanics
         expr: sum by (job, instance) (increase(baton_responses_total{code="handler_panic"}[15m])) > 0
         annotations: { summary: "A handler of the application panicked at {{ $labels.instance }}: the stack is in its log." }
+      - alert: BatonApplicationLosesWork
+        expr: >-
+          increase(baton_alarm_runs_total{outcome="failed"}[15m]) > 0 or increase(baton_messages_total{outcome="dropped"}[15m]) > 0
+          or increase(baton_hook_failures_total[15m]) > 0 or increase(baton_handler_timeouts_total[15m]) > 0
+        annotations: { summary: "At {{ $labels.instance }} an alarm, a hook or a handler failed for good, or a message was dropped: its log names the session." }
       - alert: BatonRefusesClients
         expr: rate(baton_user_refused_total[5m]) > 0 or rate(baton_redis_refused_total[5m]) > 0
         for: 10m

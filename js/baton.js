@@ -28,6 +28,8 @@ const sleep = (ms, nap) => new Promise(done => {
 export class Data extends Uint8Array {
   missed = 0
   toString() { return fromUTF8.decode(this) }
+  get topic() { return /^([\w.-]+)\n/.exec(this)?.[1] }
+  json() { return JSON.parse(`${this}`.replace(/^[\w.-]+\n(?=.)/, '')) }
 }
 
 const names = {
@@ -38,7 +40,8 @@ const names = {
   111: 'token_unknown token_used token_expired token_revoked token_wrong_session',
   145: 'wrong_cluster wrong_group wrong_version name_in_use not_authorised',
   160: 'unavailable not_leader retry shutting_down overloaded deadline_exceeded internal',
-  340: 'quota_exceeded permission_denied revoked'
+  340: 'quota_exceeded permission_denied revoked',
+  350: 'bad_payload inbox_full task_running task_superseded task_lost handler_timeout'
 }
 function nameOf(code) {
   const first = Object.keys(names).findLast(k => k <= code)
