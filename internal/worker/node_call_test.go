@@ -1,9 +1,12 @@
 package worker
 
 import (
+	"context"
+	"slices"
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
 )
 
 // TestCalledSessionsLeaveMemory calls a session without clients, as a node does that pushes to
@@ -37,4 +40,120 @@ func mustCallFromNode(t *testing.T, wk *Worker, session string, calls ...*wire.N
 			t.Fatal(r)
 		}
 	}
+}
+
+// sendFromNode serves a request of the node from in the background.
+func (w *world) sendFromNode(from, owner string, req *wire.CallReq) <-chan *wire.CallResp {
+	done := make(chan *wire.CallResp, 1)
+	req.Session, req.Incarnation = "s", w.workers[from].Incarnation()
+	go func() {
+		resp, err := w.workers[owner].Backend().Serve(w.t.Context(), from, req)
+		if err != nil {
+			resp = &wire.CallResp{Refusal: &wire.Reply{Code: wire.CodeOf(err)}}
+		}
+		done <- resp
+	}()
+	return done
+}
+
+func wantOutcomes(t *testing.T, resp *wire.CallResp, refusal wire.Code, replies ...string) {
+	t.Helper()
+	var got []string
+	for _, r := range resp.GetReplies() {
+		got = append(got, string(r.GetPayload()))
+	}
+	if !slices.Equal(got, replies) || resp.GetRefusal().GetCode() != refusal {
+		t.Fatalf("%v, want the replies %q and then %v", resp, replies, refusal)
+	}
+}
+
+func increments(n int) *wire.CallReq {
+	req := &wire.CallReq{}
+	for i := range n {
+		req.Calls = append(req.Calls, &wire.NodeCall{Seq: uint64(i + 1), Method: "incr", Payload: []byte("n")})
+	}
+	return req
+}
+
+func isNodeWrite(c *wire.Command) bool { return c.GetWrite().GetCaller() != nil }
+
+// TestNodeCallAfterRefusedCall: a call that saw the changes of another node's refused call runs again.
+func TestNodeCallAfterRefusedCall(t *testing.T) {
+	w := newWorld(t, "a", "b", "c")
+	c := w.open("a", "s", false)
+	c.write("block", "")
+	<-w.running
+	var done []<-chan *wire.CallResp
+	for _, from := range []string{"b", "c"} {
+		done = append(done, w.sendFromNode(from, "a", increments(2)))
+		eventually(t, "the calls are queued", func() bool {
+			s := w.workers["a"].findSession("s")
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			return len(s.calls) == len(done)
+		})
+	}
+	w.must(&wire.Command{Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{Id: "b", Incarnation: w.workers["b"].Incarnation()}}})
+	close(w.block)
+	wantOutcomes(t, <-done[0], wire.Code_CLIENT_GONE)
+	wantOutcomes(t, <-done[1], wire.Code_OK, "1", "2")
+}
+
+// TestNodeCallTooLarge: only the call whose command does not fit the log fails.
+func TestNodeCallTooLarge(t *testing.T) {
+	w := newWorld(t, "a")
+	w.open("a", "s", false)
+	second := w.log.hold(func(c *wire.Command) bool { return isNodeWrite(c) && c.GetWrite().GetSeq() == 2 })
+	done := w.sendFromNode("a", "a", increments(3))
+	second.next(t).fail(wire.Code_FRAME_TOO_LARGE)
+	second.next(t).fail(wire.Code_FRAME_TOO_LARGE)
+	wantOutcomes(t, <-done, wire.Code_FRAME_TOO_LARGE, "1")
+}
+
+func queryOfN() *wire.CallReq {
+	return &wire.CallReq{Query: &wire.NodeCall{Seq: 9, Method: "get", Payload: []byte("n")}}
+}
+
+// TestNodeQueryOfFencedOwner: without a lease, the log must confirm the owner.
+func TestNodeQueryOfFencedOwner(t *testing.T) {
+	w := newWorld(t, "a")
+	w.open("a", "s", false)
+	wantOutcomes(t, <-w.sendFromNode("a", "a", queryOfN()), wire.Code_OK, "none")
+	markers := w.log.hold(func(c *wire.Command) bool { return c.GetReadMarker() != nil })
+	done := w.sendFromNode("a", "a", queryOfN())
+	select {
+	case resp := <-done:
+		t.Fatalf("answered without a marker: %v", resp)
+	case marker := <-markers.ch:
+		w.must(&wire.Command{Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{Id: "a", Incarnation: w.workers["a"].Incarnation()}}})
+		marker.apply().answer()
+	}
+	wantOutcomes(t, <-done, wire.Code_RETRY)
+}
+
+// TestNodeQueryOfInactiveSession: the query waits for the local state machine, and activates nothing.
+func TestNodeQueryOfInactiveSession(t *testing.T) {
+	w := newWorld(t, "a")
+	c, wk := w.open("a", "s", false), w.workers["a"]
+	c.ok(c.write("incr", "n"), "1")
+	c.hangUp()
+	eventually(t, "the session leaves memory", func() bool { return wk.Sessions() == 0 })
+	var awaited uint64
+	wk.cfg.WaitApplied = func(_ context.Context, index uint64) error { awaited = index; return nil }
+	w.log.hold(func(c *wire.Command) bool { return c.GetClaim() != nil })
+	wantOutcomes(t, <-w.sendFromNode("a", "a", queryOfN()), wire.Code_OK, "1")
+	if last := w.row("s").GetChange() >> store.PositionBits; awaited < last {
+		t.Errorf("the query waited for entry %d, but the row changed in entry %d", awaited, last)
+	}
+}
+
+// TestNodeCloseOfEarlierSession: a delayed request does not close a later session of the same id.
+func TestNodeCloseOfEarlierSession(t *testing.T) {
+	w := newWorld(t, "a")
+	c := w.open("a", "s", false)
+	first := w.row("s").GetFirstEpoch()
+	wantOutcomes(t, <-w.sendFromNode("a", "a", &wire.CallReq{CloseFirstEpoch: first}), wire.Code_OK)
+	c.bye(wire.Code_SESSION_CLOSED)
+	w.open("a", "s", false)
+	wantOutcomes(t, <-w.sendFromNode("a", "a", &wire.CallReq{CloseFirstEpoch: first}), wire.Code_RETRY)
 }
