@@ -52,6 +52,10 @@ const (
 	CodeTaskSuperseded = Code(wire.Code_TASK_SUPERSEDED)
 	CodeTaskLost       = Code(wire.Code_TASK_LOST)
 
+	// No node can read the session's state version, or the state could not be upgraded.
+	CodeStateTooNew   = Code(wire.Code_STATE_TOO_NEW)
+	CodeUpgradeFailed = Code(wire.Code_UPGRADE_FAILED)
+
 	// The request is invalid, or exceeds a limit.
 	CodeInboxFull      = Code(wire.Code_INBOX_FULL)
 	CodeBadRequest     = Code(wire.Code_BAD_REQUEST)

@@ -79,6 +79,11 @@ var (
 	ErrUnavailable      = &Error{Code: CodeUnavailable}
 	ErrStateTooLarge    = &Error{Code: CodeStateTooLarge}
 	ErrValueTooLarge    = &Error{Code: CodeValueTooLarge}
+	// ErrStateTooNew ends or refuses a session whose state version no active node can read. Client.Resume
+	// continues once such a node runs.
+	ErrStateTooNew = &Error{Code: CodeStateTooNew}
+	// ErrUpgradeFailed refuses calls and queries while the application's upgrade hook fails.
+	ErrUpgradeFailed = &Error{Code: CodeUpgradeFailed}
 	// ErrStreamLost and ErrStreamMoved end byte streams that could not follow
 	// their session.
 	ErrStreamLost  = &Error{Code: CodeStreamLost}

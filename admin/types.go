@@ -47,6 +47,8 @@ type SessionTotal struct {
 	Total     int `json:"total"`
 	Attached  int `json:"attached"`
 	Migrating int `json:"migrating"`
+	// Unreadable sessions have no owner, because their state version is above that of all active nodes.
+	Unreadable int `json:"unreadable"`
 }
 
 // ByteBudget holds the total size of all sessions and keys, and its limit, in bytes.
@@ -81,6 +83,8 @@ type NodeStatus struct {
 	Voter       bool     `json:"voter"`
 	State       string   `json:"state"`               // active, draining, suspect, fenced, joining
 	Suspicion   string   `json:"suspicion,omitempty"` // why suspect
+	// StateVersion is the newest state version that the node's application reads.
+	StateVersion uint32 `json:"state_version"`
 	// DrainedBy names the requester of a drain, if the node accepts no sessions until Undrain.
 	DrainedBy string `json:"drained_by,omitempty"`
 	// LeaseLeftUS is how long the node may still serve reads under its lease. At 0 it confirms
@@ -158,19 +162,20 @@ type Member struct {
 
 // SessionInfo describes a session, as `session show` and `session list` print it.
 type SessionInfo struct {
-	ID          string `json:"id"`
-	Owner       string `json:"owner"` // node name, empty: none that is valid
-	Incarnation uint64 `json:"incarnation"`
-	Epoch       uint64 `json:"epoch"`
-	Identity    string `json:"identity"` // of the client that opened it, empty: not known
-	Attached    int    `json:"attached"`
-	TTLS        int64  `json:"ttl_s"`
-	ExpiresInS  int64  `json:"expires_in_s"` // -1 while a client is attached or an alarm is set
-	Bytes       uint64 `json:"bytes"`
-	NextSeq     uint64 `json:"next_seq"`  // of the client instance attached last
-	AckedSeq    uint64 `json:"acked_seq"` // the highest acknowledged one
-	Migration   uint64 `json:"migration"` // 0: none
-	StateHash   string `json:"state_hash,omitempty"`
+	ID           string `json:"id"`
+	Owner        string `json:"owner"` // node name, empty: none that is valid
+	Incarnation  uint64 `json:"incarnation"`
+	Epoch        uint64 `json:"epoch"`
+	Identity     string `json:"identity"` // of the client that opened it, empty: not known
+	Attached     int    `json:"attached"`
+	TTLS         int64  `json:"ttl_s"`
+	ExpiresInS   int64  `json:"expires_in_s"` // -1 while a client is attached or an alarm is set
+	Bytes        uint64 `json:"bytes"`
+	NextSeq      uint64 `json:"next_seq"`  // of the client instance attached last
+	AckedSeq     uint64 `json:"acked_seq"` // the highest acknowledged one
+	Migration    uint64 `json:"migration"` // 0: none
+	StateVersion uint32 `json:"state_version"`
+	StateHash    string `json:"state_hash,omitempty"`
 	// Clients lists the attached client instances. Only Client.Session sets it.
 	Clients []string `json:"clients,omitempty"`
 	// ClientIdentities holds the identity of each element of Clients.

@@ -55,7 +55,7 @@ func newNode(w *world, index int, parts muxparts.Parts) (*node, error) {
 	var predecessor uint64
 	w.log.View(func(st *store.Store) { predecessor = st.Worker(name).GetIncarnation() })
 	res, err := w.log.commit(&wire.Command{Kind: &wire.Command_RegisterWorker{RegisterWorker: &wire.RegisterWorker{
-		Id: name, Name: name, Nonce: []byte(rand.Text()), Predecessor: predecessor,
+		Id: name, Name: name, Nonce: []byte(rand.Text()), Predecessor: predecessor, StateVersion: parts.App.Hooks().StateVersion,
 		Endpoint: &wire.Endpoint{Host: memnet.Host, UserPort: n.info().GetUserPort(), MgmtPort: n.info().GetUserPort()},
 	}}})
 	if err != nil {

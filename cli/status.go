@@ -141,7 +141,7 @@ func printStatus(con *console, st admin.Status) {
 				state += "?"
 			}
 			rows = append(rows, []string{n.Name, n.ID, state, strconv.FormatBool(n.Voter), formatInt(n.Incarnation), formatInt(n.Sessions), formatInt(n.Attached),
-				formatInt(n.AppliedIndex), formatMicros(n.LeaseLeftUS), formatMicros(n.FsyncP99US), formatEndpoint(n.Endpoint), n.Version})
+				formatInt(n.AppliedIndex), formatMicros(n.LeaseLeftUS), formatMicros(n.FsyncP99US), formatEndpoint(n.Endpoint), formatVersions(n)})
 		}
 		printTable(w, "NAME ID STATE VOTER INCARNATION SESSIONS ATTACHED APPLIED LEASE_LEFT FSYNC_P99 ENDPOINT VERSION", rows)
 		for _, a := range collectAdvice(st) {
@@ -151,11 +151,14 @@ func printStatus(con *console, st admin.Status) {
 }
 
 // collectAdvice returns warnings that need an operator's action even if the cluster is healthy:
-// a pending jump of log time, drained nodes, expiring certificates and wrong clocks.
+// unreadable sessions, a pending jump of log time, drained nodes, expiring certificates and wrong clocks.
 func collectAdvice(st admin.Status) (out []string) {
 	takes := "no sessions"
 	if !slices.ContainsFunc(st.Nodes, func(n admin.NodeStatus) bool { return n.State == "active" }) {
 		takes = "sessions only while no other node does"
+	}
+	if n := st.Sessions.Unreadable; n > 0 {
+		out = append(out, fmt.Sprintf("%d sessions have no owner, because no active node can read their state version: start a build that can", n))
 	}
 	if us := st.TimeJump.PendingUS; us != 0 {
 		out = append(out, fmt.Sprintf("log time is %s behind the voters' clocks, so alarms are late: if the clocks are right, baton time-jump confirm", formatJump(us)))
@@ -172,6 +175,14 @@ func collectAdvice(st admin.Status) (out []string) {
 		}
 	}
 	return out
+}
+
+// formatVersions returns a node's build version, and its state version if it declares one.
+func formatVersions(n admin.NodeStatus) string {
+	if n.StateVersion == 0 {
+		return n.Version
+	}
+	return fmt.Sprintf("%s (state %d)", n.Version, n.StateVersion)
 }
 
 // formatEndpoint returns a node's user address, a slash, and its management port. The management

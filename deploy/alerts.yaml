@@ -73,6 +73,10 @@ groups:
         expr: baton_clock_ahead_seconds != 0
         for: 1m
         annotations: { summary: "The clock of {{ $labels.instance }} differs from those of most nodes by {{ $value | humanizeDuration }}: is NTP running there?" }
+      - alert: BatonSessionsUnreadable
+        expr: max(baton_sessions_unreadable) > 0
+        for: 2m
+        annotations: { summary: "{{ $value }} sessions have no owner, because no node can read their state version: start a build that can." }
       - alert: BatonTimeJumpWaits
         expr: max(baton_time_jump_seconds{state="pending"}) > 0
         for: 1m

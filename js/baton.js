@@ -41,7 +41,8 @@ const names = {
   145: 'wrong_cluster wrong_group wrong_version name_in_use not_authorised',
   160: 'unavailable not_leader retry shutting_down overloaded deadline_exceeded internal',
   340: 'quota_exceeded permission_denied revoked',
-  350: 'bad_payload inbox_full task_running task_superseded task_lost handler_timeout'
+  350: 'bad_payload inbox_full task_running task_superseded task_lost handler_timeout',
+  361: 'state_too_new upgrade_failed'
 }
 function nameOf(code) {
   const first = Object.keys(names).findLast(k => k <= code)
@@ -267,7 +268,7 @@ const strangerTime = 3000
 const unreadMax = 100
 
 const backoff = (n, least, most) => Math.min(most, least * 2 ** n) * (1 + Math.random()) / 2
-const endsSession = code => code > 0 && code < 8 || code === 342
+const endsSession = code => code > 0 && code < 8 || code === 342 || code === 361
 // Refusals of the credentials.
 const denied = [84, 111, 112, 113, 115, 149, 340, 341]
 // Refusals of a first attachment: final ones, and those that another node may not share.

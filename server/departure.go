@@ -244,12 +244,15 @@ func (d *departure) awaitDrained(ctx context.Context, job uint64) error {
 	return nil
 }
 
-// drainEndReason returns why a drain was ended early, or "" if it was not.
+// drainEndReason returns why a drain was ended early or cannot continue, or "".
 func (d *departure) drainEndReason(job uint64) (why string) {
 	d.cluster.FSM().View(func(st *store.Store) {
 		switch st.Job(job).GetState() {
 		case wire.JobState_JOB_STATE_CANCELLED, wire.JobState_JOB_STATE_FAILED:
 			why = "its drain was ended"
+		}
+		if st.OwnsOnlyUnreadable(d.id) {
+			why = "no other node can read their state version"
 		}
 	})
 	return why

@@ -28,6 +28,7 @@ type Request struct {
 	task   *TaskCtx
 	method *method // nil unless a method runs
 	member Member
+	from   uint32 // the state version before an upgrade
 	peer   string // the receiver of an undeliverable message
 	err    error  // the argument of a failure hook or a result handler
 }
@@ -64,12 +65,13 @@ const (
 	KindJoin          RequestKind = "join"
 	KindLeave         RequestKind = "leave"
 	KindExpiry        RequestKind = "expiry"
+	KindUpgrade       RequestKind = "upgrade"
 )
 
 var requestKinds = [...]RequestKind{
 	worker.FromClient: KindCall, worker.FromNode: KindNodeCall, worker.FromMessage: KindMessage, worker.FromAlarm: KindAlarm,
 	worker.FromAlarmFailure: KindAlarmFailure, worker.FromUndeliverable: KindUndeliverable, worker.FromTaskResult: KindTaskResult,
-	worker.FromJoin: KindJoin, worker.FromLeave: KindLeave, worker.FromExpiry: KindExpiry,
+	worker.FromJoin: KindJoin, worker.FromLeave: KindLeave, worker.FromExpiry: KindExpiry, worker.FromUpgrade: KindUpgrade,
 }
 
 // Invoker runs a request and returns its reply. Only calls, queries and attempts of tasks have a reply.
@@ -111,6 +113,8 @@ func (m *Mux) dispatch(r Request) ([]byte, error) {
 		return nil, m.onLeave(r.Tx, r.member)
 	case KindExpiry:
 		return nil, m.onExpiry(r.Tx)
+	case KindUpgrade:
+		return nil, m.onUpgrade(r.Tx, r.from)
 	}
 	switch {
 	case r.method == nil:
@@ -144,13 +148,14 @@ func (a application) Hooks() worker.Hooks {
 		Alarm: a.onAlarm != nil, AlarmFailure: a.onAlarmFailure != nil, Undeliverable: a.onUndeliverable != nil,
 		Join: a.onJoin != nil, Leave: a.onLeave != nil, Expiry: a.onExpiry != nil,
 		Freeze: a.onFreeze != nil, Resume: a.onResume != nil, End: a.onEnd != nil,
+		Upgrade: a.onUpgrade != nil, StateVersion: a.stateVersion,
 	}
 }
 
 func (a application) Invoke(tx *worker.Tx, c worker.Call) ([]byte, error) {
 	r := Request{
 		Kind: requestKinds[c.Origin], Method: c.Method, Payload: c.Payload, Fence: Fence(tx.Fence()), Tx: &Tx{tx: tx},
-		method: a.methods[c.Method], member: Member(c.Member), peer: c.Peer, err: c.Err,
+		method: a.methods[c.Method], member: Member(c.Member), peer: c.Peer, err: c.Err, from: c.StateVersion,
 	}
 	switch r.Kind {
 	case KindMessage:

@@ -21,6 +21,8 @@ type Mux struct {
 	onUndeliverable func(*Tx, Message, error) error
 	onJoin, onLeave func(*Tx, Member) error
 	onExpiry        func(*Tx) error
+	stateVersion    uint32
+	onUpgrade       func(*Tx, uint32) error
 	onFreeze        func(string, Fence) ([]byte, error)
 	onResume        func(string, uint64, []byte, bool)
 	onEnd           func(string, EndReason)

@@ -502,6 +502,7 @@ func (n *Node) registration() (*wire.RegisterWorker, error) {
 	place, err := n.lock.Place()
 	return &wire.RegisterWorker{
 		Id: n.id, Name: n.cfg.Name, Endpoint: n.endpoint(), Zone: n.cfg.Zone, Capacity: n.cfg.Capacity, Version: n.cfg.Version, Place: place,
+		StateVersion: n.cfg.Mux.stateVersion,
 	}, err
 }
 

@@ -61,7 +61,8 @@ func (r *row) appendSession(b []byte) []byte {
 	b = appendUint(b, runField, r.run)
 	b = appendUint(b, runLostField, r.runLost)
 	b = appendUint(b, firstEpochField, r.firstEpoch)
-	return appendUint(b, secretVersionField, r.secretVersion)
+	b = appendUint(b, secretVersionField, r.secretVersion)
+	return appendUint(b, stateVersionField, uint64(r.stateVersion))
 }
 
 func (a *alarm) appendProto(b []byte, field protowire.Number) []byte {
@@ -90,6 +91,7 @@ const (
 
 	firstEpochField    = 160
 	secretVersionField = 161
+	stateVersionField  = 200
 )
 
 func (o owner) appendProto(b []byte, field protowire.Number) []byte {

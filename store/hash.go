@@ -161,6 +161,10 @@ func (h *hasher) hashWorker(w *worker) uint64 {
 		h.addUint64(200) // the field number in wire.WorkerRow
 		h.addUint64(w.idleBatch)
 	}
+	if w.stateVersion != 0 {
+		h.addUint64(201)
+		h.addUint64(uint64(w.stateVersion))
+	}
 	if w.place != (place{}) {
 		h.addString(w.place.boot)
 		h.addUint64(w.place.device)
@@ -215,6 +219,10 @@ func (h *hasher) hashRow(r *row) uint64 {
 		h.addUint64(4)
 		h.addUint64(r.firstEpoch)
 		h.addUint64(r.secretVersion)
+	}
+	if r.stateVersion != 0 {
+		h.addUint64(5)
+		h.addUint64(uint64(r.stateVersion))
 	}
 	return h.sum()
 }

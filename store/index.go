@@ -49,13 +49,14 @@ type ownerIndex struct {
 	awake    *btree.BTreeG[string]
 	alarms   *btree.BTreeG[deadline]
 	attached int
+	versions map[uint32]int // counts the sessions by state version
 }
 
 func newOwnerIndex() *ownerIndex {
 	opts := btree.Options{NoLocks: true}
 	return &ownerIndex{
 		ids: btree.NewBTreeGOptions(lessString, opts), awake: btree.NewBTreeGOptions(lessString, opts),
-		alarms: btree.NewBTreeGOptions(lessDeadline, opts),
+		alarms: btree.NewBTreeGOptions(lessDeadline, opts), versions: map[uint32]int{},
 	}
 }
 
@@ -116,10 +117,11 @@ type rowKeys struct {
 	hash     uint64
 	idle     idleKey
 	runners  []owner
+	version  uint32
 }
 
 func indexKeysOf(r *row) rowKeys {
-	return rowKeys{r.owner, r.expiresUS, r.hasAttachedClient(), r.nextAlarmUS(), r.bytes, r.hash, idleKeyOf(r), r.taskRunners()}
+	return rowKeys{r.owner, r.expiresUS, r.hasAttachedClient(), r.nextAlarmUS(), r.bytes, r.hash, idleKeyOf(r), r.taskRunners(), r.stateVersion}
 }
 
 // beginRowEdit returns a modifiable version of r, and the index keys to pass to endRowEdit.
@@ -153,7 +155,7 @@ func (s *Store) endRowEdit(r *row, old rowKeys) {
 	if detached {
 		id = s.storeRow(r) // id is part of the new packed string; the indexes must release the old string
 	}
-	if detached || old.owner != now.owner || old.attached != now.attached || old.due != now.due {
+	if detached || old.owner != now.owner || old.attached != now.attached || old.due != now.due || old.version != now.version {
 		s.unindexSession(r.id, old)
 		s.indexSession(id, now)
 	}
@@ -210,6 +212,7 @@ func (s *Store) indexSession(id string, k rowKeys) {
 		s.byOwner[k.owner] = g
 	}
 	g.ids.Set(id)
+	g.versions[k.version]++
 	if k.attached || k.due != 0 {
 		g.awake.Set(id)
 	}
@@ -228,6 +231,9 @@ func (s *Store) indexSession(id string, k rowKeys) {
 func (s *Store) unindexSession(id string, k rowKeys) {
 	g := s.byOwner[k.owner]
 	g.ids.Delete(id)
+	if g.versions[k.version]--; g.versions[k.version] == 0 {
+		delete(g.versions, k.version)
+	}
 	if k.attached || k.due != 0 {
 		g.awake.Delete(id)
 	}

@@ -170,6 +170,8 @@ func checkRow(t fataler, s *Store, r *row) {
 		t.Fatalf("session %s: generation from the future", r.id)
 	case r.change > s.position:
 		t.Fatalf("session %s: change position from the future", r.id)
+	case s.isValidOwner(r.owner) && !s.canRead(r.owner, r):
+		t.Fatalf("session %s: its owner cannot read its state version", r.id)
 	case (r.hasAttachedClient() || len(r.alarms) > 0) == (r.expiresUS != 0):
 		t.Fatalf("session %s: TTL must run exactly while it has neither client nor alarm", r.id)
 	case !r.shared && len(r.attachments) > 1:

@@ -132,6 +132,8 @@ func (s *Store) checkBeginMigration(c *wire.BeginMigration, res *wire.Result) (*
 		return nil, wire.Code_TARGET_DRAINING
 	case source.worker == target.worker:
 		return nil, wire.Code_SAME_NODE
+	case !s.canRead(target, r):
+		return nil, wire.Code_STATE_TOO_NEW
 	case r.migration != 0:
 		return nil, wire.Code_MIGRATION_ACTIVE
 	case c.GetDeadlineUs() <= s.timeUS:
@@ -197,6 +199,8 @@ func (s *Store) checkPivot(m *migration, r *row, c *wire.CommitPivot) wire.Code 
 		return wire.Code_TARGET_STALE
 	case c.GetChange() != r.change:
 		return wire.Code_CHANGE_MISMATCH
+	case !s.canRead(m.target, r): // the source has upgraded the session since the migration began
+		return wire.Code_STATE_TOO_NEW
 	}
 	return wire.Code_OK
 }

@@ -41,5 +41,5 @@ func (s *Store) applyMoveIdle(c *wire.MoveIdle, res *wire.Result) {
 // mayMoveIdle reports whether a MoveIdle of source may give the session to another worker.
 func (s *Store) mayMoveIdle(r *row, source, to owner) bool {
 	return r.owner == source && !r.hasAttachedClient() && r.migration == 0 &&
-		to != source && s.isValidOwner(to) && s.worker(to.worker).state == wire.WorkerState_WORKER_STATE_ACTIVE
+		to != source && s.isValidOwner(to) && s.worker(to.worker).state == wire.WorkerState_WORKER_STATE_ACTIVE && s.canRead(to, r)
 }

@@ -42,7 +42,7 @@ func (s *Store) Sessions(p Page) []Summary {
 
 // SessionsOf returns a page of the sessions of a worker, under any incarnation.
 func (s *Store) SessionsOf(worker string, p Page) []Summary {
-	return s.mergePage(p, allSessionIDs, func(o owner) bool { return o.worker == worker })
+	return s.mergePage(p, allSessionIDs, func(o owner) bool { return o.worker == worker }, anyStateVersion)
 }
 
 // OwnsAnySession reports whether a worker owns any session, under any incarnation.
@@ -52,32 +52,33 @@ func (s *Store) OwnsAnySession(worker string) bool {
 
 // OwnerlessSessions returns a page of the sessions without a valid owner. Its cost grows with
 // the number of owning incarnations and with the page size; it does not visit sessions
-// that have a valid owner.
+// that have a valid owner. It omits the sessions that no worker can read.
 func (s *Store) OwnerlessSessions(p Page) []Summary {
-	return s.mergePage(p, allSessionIDs, func(o owner) bool { return !s.isValidOwner(o) })
+	return s.mergePage(p, allSessionIDs, func(o owner) bool { return !s.isValidOwner(o) }, s.NewestReadableVersion())
 }
 
 // OwnerlessAwakeSessions is like OwnerlessSessions, but returns only sessions that have an alarm, or
 // had a client when they lost their owner.
 func (s *Store) OwnerlessAwakeSessions(p Page) []Summary {
 	awake := func(g *ownerIndex) *btree.BTreeG[string] { return g.awake }
-	return s.mergePage(p, awake, func(o owner) bool { return !s.isValidOwner(o) })
+	return s.mergePage(p, awake, func(o owner) bool { return !s.isValidOwner(o) }, s.NewestReadableVersion())
 }
 
 func allSessionIDs(g *ownerIndex) *btree.BTreeG[string] { return g.ids }
 
 // mergePage returns a page of the sessions of all matching owners. part selects which
-// of an owner's id sets to read.
-func (s *Store) mergePage(p Page, part func(*ownerIndex) *btree.BTreeG[string], match func(owner) bool) []Summary {
+// of an owner's id sets to read. Sessions with a state version above newest are omitted.
+func (s *Store) mergePage(p Page, part func(*ownerIndex) *btree.BTreeG[string], match func(owner) bool, newest uint32) []Summary {
 	var ids []string
 	for o, g := range s.byOwner { // sorted below
-		if !match(o) {
+		omitted := g.countNewerThan(newest)
+		if !match(o) || omitted == g.ids.Len() {
 			continue
 		}
 		n := 0
 		part(g).Ascend(p.startID(), func(id string) bool {
 			include, more := p.matchID(id, n)
-			if include {
+			if include && (omitted == 0 || s.row(id).stateVersion <= newest) {
 				n++
 				ids = append(ids, id)
 			}

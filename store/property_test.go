@@ -191,6 +191,7 @@ func (g *generator) command() *wire.Command {
 	case "register":
 		g.nonces++
 		cmd := registerCmd(worker, fmt.Sprint("r", rapid.IntRange(max(0, g.nonces-1), g.nonces).Draw(g.t, "nonce")), g.owner(worker).Incarnation)
+		cmd.GetRegisterWorker().StateVersion = uint32(g.number("state version", 2))
 		if rapid.IntRange(0, 3).Draw(g.t, "moved") == 0 {
 			cmd.GetRegisterWorker().Place.Inode++
 			cmd.GetRegisterWorker().Place.Local = rapid.Bool().Draw(g.t, "local")
@@ -503,6 +504,7 @@ func (g *generator) alarmCommand(id string, epoch uint64, o *wire.Owner, r *wire
 	}
 	if r.Change > 1 && g.number("a hook instead", 3) == 3 {
 		w.Ran, w.Base = nil, r.Change-g.number("behind", 1)
+		w.Upgrade = w.Base != 0 && rapid.Bool().Draw(g.t, "upgrade")
 	}
 	if rapid.Bool().Draw(g.t, "change") {
 		w.Changes = append(w.Changes, put("a", "by the alarm"))

@@ -27,6 +27,7 @@ func (r *row) proto() *wire.SessionRow {
 		RunLost:        r.runLost,
 		FirstEpoch:     r.firstEpoch,
 		SecretVersion:  r.secretVersion,
+		StateVersion:   r.stateVersion,
 	}
 	for _, a := range r.attachments {
 		p.Attachments = append(p.Attachments, &wire.Attachment{Number: a.number, Client: []byte(a.client)})
@@ -84,7 +85,7 @@ func (w *worker) proto() *wire.WorkerRow {
 		Id: w.id, Name: w.name, Incarnation: w.incarnation, Nonce: w.nonce, Endpoint: w.endpoint(),
 		Zone: w.zone, Capacity: w.capacity, State: w.state, UntilRegister: w.untilRegister,
 		Version: w.version, Reason: w.reason, Job: w.job, Place: w.place.proto(), ProcessEnded: w.processEnded,
-		IdleBatch: w.idleBatch,
+		IdleBatch: w.idleBatch, StateVersion: w.stateVersion,
 	}
 }
 
@@ -102,7 +103,7 @@ func workerOf(p *wire.WorkerRow) *worker {
 		relayAddr: p.GetEndpoint().GetRelayAddr(),
 		zone:      p.GetZone(), capacity: p.GetCapacity(), state: p.GetState(),
 		untilRegister: p.GetUntilRegister(), version: p.GetVersion(), reason: p.GetReason(), job: p.GetJob(),
-		place: placeOf(p.GetPlace()), processEnded: p.GetProcessEnded(), idleBatch: p.GetIdleBatch(),
+		place: placeOf(p.GetPlace()), processEnded: p.GetProcessEnded(), idleBatch: p.GetIdleBatch(), stateVersion: p.GetStateVersion(),
 	}
 }
 

@@ -97,6 +97,7 @@ type row struct {
 	secretHash     []byte
 	ttlUS          uint64
 	shared         bool
+	stateVersion   uint32 // at most the owner's (S13)
 	identity       string // identity of the client that opened the session
 	address        []byte // network address of the client that opened the session
 	nonce          []byte

@@ -89,7 +89,7 @@ func (s *Store) applyOpen(c *wire.OpenSession, res *wire.Result) {
 	r.expiresUS = saturatingAdd(s.timeUS, r.ttlUS) // a new session counts as detached (S8)
 	r.chargeBytes(len(id) + len(r.identity) + len(r.address))
 	s.assignOwner(r, ownerOf(c.GetOwner()), ownerChange{reason: reasonOpened, by: truncateNote(c.GetBy())})
-	r.firstEpoch = r.epoch
+	r.firstEpoch, r.stateVersion = r.epoch, s.worker(r.owner.worker).stateVersion
 	s.markChanged(r, res)
 	s.addRow(r)
 	res.Epoch = r.epoch
@@ -226,6 +226,9 @@ func (s *Store) applyAssign(c *wire.Assign, res *wire.Result) {
 		return
 	case !s.isValidOwner(to):
 		res.Code = wire.Code_TARGET_STALE
+		return
+	case !s.canRead(to, r):
+		res.Code = wire.Code_STATE_TOO_NEW
 		return
 	}
 	r, keys := s.beginRowEdit(s.abortMigrationOf(r, "session reassigned"))

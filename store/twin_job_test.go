@@ -240,7 +240,8 @@ func (w *twin) moveIdle(c *wire.MoveIdle) *wire.Result {
 	for _, m := range c.Moves {
 		r, to := w.sessions[m.Session], c.Targets[m.To]
 		if r.GetEpoch() != m.Epoch || !proto.Equal(r.GetOwner(), c.Source) || len(r.Attachments) > 0 || r.Migration != 0 ||
-			!w.valid(to) || to.Worker == c.Source.Worker || w.workers[to.Worker].State != wire.WorkerState_WORKER_STATE_ACTIVE {
+			!w.valid(to) || to.Worker == c.Source.Worker || w.workers[to.Worker].State != wire.WorkerState_WORKER_STATE_ACTIVE ||
+			w.workers[to.Worker].StateVersion < r.StateVersion {
 			continue
 		}
 		w.give(r, to, &wire.OwnerChange{Reason: "planned_maintenance", By: c.By, Migration: w.cluster.Position})

@@ -183,7 +183,13 @@ func (w *twin) command(c *wire.Command) *wire.Result {
 	case *wire.Command_Claim:
 		return w.gated(k.Claim, func(r *wire.SessionRow) *wire.Result { return &wire.Result{Epoch: r.Epoch, Row: r} })
 	case *wire.Command_Write:
-		return w.gated(k.Write, func(r *wire.SessionRow) *wire.Result { return w.write(r, k.Write) })
+		return w.gated(k.Write, func(r *wire.SessionRow) *wire.Result {
+			res := w.write(r, k.Write)
+			if k.Write.Upgrade && res.Code == wire.Code_OK && !res.Duplicate {
+				r.StateVersion = w.workers[r.Owner.Worker].StateVersion
+			}
+			return res
+		})
 	case *wire.Command_Cancel:
 		return w.gated(k.Cancel, func(r *wire.SessionRow) *wire.Result { return w.cancel(r, k.Cancel) })
 	case *wire.Command_Ack:
@@ -331,7 +337,7 @@ func (w *twin) register(c *wire.RegisterWorker) *wire.Result {
 	}
 	w.workers[c.Id] = &wire.WorkerRow{
 		Id: c.Id, Name: c.Name, Incarnation: w.epoch(), Nonce: c.Nonce, Endpoint: c.Endpoint, Zone: c.Zone,
-		Capacity: c.Capacity, Version: c.Version, State: state, Reason: reason, Job: drain, Place: c.Place,
+		Capacity: c.Capacity, Version: c.Version, State: state, Reason: reason, Job: drain, Place: c.Place, StateVersion: c.StateVersion,
 	}
 	return &wire.Result{Epoch: w.cluster.Epochs}
 }
@@ -457,7 +463,7 @@ func (w *twin) open(c *wire.OpenSession) *wire.Result {
 	}
 	w.sessions[r.Id] = r
 	w.give(r, c.Owner, &wire.OwnerChange{Reason: "opened", By: c.By})
-	r.FirstEpoch = r.Epoch
+	r.FirstEpoch, r.StateVersion = r.Epoch, w.workers[c.Owner.Worker].StateVersion
 	w.account()
 	return &wire.Result{After: r.Change, Epoch: r.Epoch, Row: r}
 }
@@ -892,6 +898,8 @@ func (w *twin) assign(c *wire.Assign) *wire.Result {
 		res.Code = wire.Code_OWNER_VALID
 	case !w.valid(c.Owner):
 		res.Code = wire.Code_TARGET_STALE
+	case w.workers[c.Owner.Worker].StateVersion < r.StateVersion:
+		res.Code = wire.Code_STATE_TOO_NEW
 	default:
 		w.endOf(r, "session reassigned")
 		w.give(r, c.Owner, &wire.OwnerChange{Reason: c.Reason, By: c.By, ProcessEnded: c.ProcessEnded})
@@ -939,6 +947,8 @@ func (w *twin) begin(c *wire.BeginMigration) *wire.Result {
 		res.Code = wire.Code_TARGET_DRAINING
 	case c.Source.Worker == c.Target.Worker:
 		res.Code = wire.Code_SAME_NODE
+	case w.workers[c.Target.Worker].StateVersion < r.StateVersion:
+		res.Code = wire.Code_STATE_TOO_NEW
 	case r.Migration != 0:
 		res.Code = wire.Code_MIGRATION_ACTIVE
 	case c.DeadlineUs <= w.cluster.TimeUs:
@@ -979,6 +989,8 @@ func (w *twin) pivot(c *wire.CommitPivot) *wire.Result {
 		res.Code = wire.Code_TARGET_STALE
 	case c.Change != r.Change:
 		res.Code = wire.Code_CHANGE_MISMATCH
+	case w.workers[m.Target.Worker].StateVersion < r.StateVersion:
+		res.Code = wire.Code_STATE_TOO_NEW
 	default:
 		var warm []*wire.ClientWindow
 		for _, client := range c.Warm {

@@ -42,6 +42,8 @@ type worker struct {
 	job uint64
 	// place identifies the lock file of the incarnation's data directory.
 	place place
+	// stateVersion is the newest state version that the incarnation's application reads.
+	stateVersion uint32
 	// idleBatch is the number of the incarnation's last MoveIdle.
 	idleBatch uint64
 	hash      uint64
@@ -134,22 +136,23 @@ func (s *Store) applyRegisterWorker(c *wire.RegisterWorker, res *wire.Result) {
 	}
 	res.Epoch = s.allocateEpoch()
 	s.setWorker(&worker{
-		id:          c.GetId(),
-		name:        c.GetName(),
-		incarnation: res.Epoch,
-		nonce:       c.GetNonce(),
-		host:        c.GetEndpoint().GetHost(),
-		userPort:    c.GetEndpoint().GetUserPort(),
-		mgmtPort:    c.GetEndpoint().GetMgmtPort(),
-		mgmtHost:    c.GetEndpoint().GetMgmtHost(),
-		relayAddr:   c.GetEndpoint().GetRelayAddr(),
-		zone:        c.GetZone(),
-		capacity:    c.GetCapacity(),
-		state:       state,
-		version:     c.GetVersion(),
-		reason:      reason,
-		job:         drain,
-		place:       at,
+		id:           c.GetId(),
+		name:         c.GetName(),
+		incarnation:  res.Epoch,
+		nonce:        c.GetNonce(),
+		host:         c.GetEndpoint().GetHost(),
+		userPort:     c.GetEndpoint().GetUserPort(),
+		mgmtPort:     c.GetEndpoint().GetMgmtPort(),
+		mgmtHost:     c.GetEndpoint().GetMgmtHost(),
+		relayAddr:    c.GetEndpoint().GetRelayAddr(),
+		zone:         c.GetZone(),
+		capacity:     c.GetCapacity(),
+		state:        state,
+		version:      c.GetVersion(),
+		reason:       reason,
+		job:          drain,
+		stateVersion: c.GetStateVersion(),
+		place:        at,
 	})
 	s.emitEvent(Event{Kind: EventWorker, Worker: c.GetId()})
 }

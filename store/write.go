@@ -146,7 +146,7 @@ func (s *Store) applyAlarmWrite(c *wire.Write, res *wire.Result) {
 	s.applyUnattendedWrite(r, c, res)
 }
 
-// applyHookWrite applies the outcome of a join or leave hook, at most once.
+// applyHookWrite applies the outcome of a join, leave or upgrade hook, at most once.
 func (s *Store) applyHookWrite(c *wire.Write, res *wire.Result) {
 	switch r := s.findRowForOwner(c.GetSession(), c.GetEpoch(), c.GetOwner(), res); {
 	case r == nil:
@@ -173,6 +173,9 @@ func (s *Store) applyUnattendedWrite(r *row, c *wire.Write, res *wire.Result) bo
 	}
 	r, keys := s.beginRowEdit(r)
 	s.applyEffects(r, &p, c)
+	if c.GetUpgrade() {
+		r.stateVersion = s.worker(r.owner.worker).stateVersion
+	}
 	s.markChanged(r, res)
 	res.Digest, res.TimeUs = c.GetDigest(), s.logTimeIfAlarmsChange(c)
 	s.endRowEdit(r, keys)

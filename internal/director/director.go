@@ -234,7 +234,7 @@ func (d *Director) Migrate(ctx context.Context, req migrate.Request) (migrate.Re
 // reached it.
 //
 // Errors are *wire.Error: UNKNOWN_SESSION, SESSION_CLOSED, SESSION_EXPIRED (all
-// confirmed through the log), NO_TARGET (no worker is eligible), NOT_LEADER,
+// confirmed through the log), NO_TARGET (no worker is eligible), STATE_TOO_NEW, NOT_LEADER,
 // OVERLOADED, DEADLINE_EXCEEDED, RETRY.
 func (d *Director) AssignNow(ctx context.Context, session string) (*wire.Location, error) {
 	if d.cur.Load() == nil {
@@ -257,7 +257,9 @@ func (d *Director) AssignNow(ctx context.Context, session string) (*wire.Locatio
 			if to := p.chooseNextOwner(&sum); to != nil {
 				cmd = p.assignCommand(s, &sum, to, d.cfg.Self)
 			}
-			err = p.checkAnyEligible()
+			if err = p.checkAnyEligible(); sum.StateVersion > s.NewestReadableVersion() {
+				err = errStateTooNew(&sum)
+			}
 		})
 		if cmd == nil && err != nil {
 			return nil, err

@@ -55,7 +55,7 @@ func (d *idleDrain) startBatch(r *run, j *jobRun, now time.Duration, s *store.St
 		if d.cursor = sum.ID; !d.mayBeIdle(sum) || !r.mayDrainNow(sum, now) {
 			continue
 		}
-		if to := p.placeElsewhere(sum.ID, source.GetId()); to != nil {
+		if to := p.placeElsewhere(sum, source.GetId()); to != nil {
 			b.add(s, sum, to)
 		}
 	}

@@ -52,9 +52,9 @@ func (r *run) planDrainMove(starts []*move, j *jobRun, now time.Duration, nowUS 
 	if planned || !r.mayDrainNow(sum, now) {
 		return starts, false
 	}
-	to := p.placeElsewhere(sum.ID, j.row.GetWorker())
+	to := p.placeElsewhere(sum, j.row.GetWorker())
 	if to == nil {
-		return starts, true
+		return starts, p.eligible == 0 // otherwise no eligible worker can read this session
 	}
 	return append(starts, r.newJobMove(j, nowUS, sum, to, wire.Reason_REASON_PLANNED_MAINTENANCE, -1)), false
 }
@@ -104,9 +104,9 @@ func (r *run) planRebalanceMove(j *jobRun, place int, now time.Duration, nowUS u
 	}
 	w := s.Worker(step.To.GetWorker())
 	switch {
-	case w.GetState() != wire.WorkerState_WORKER_STATE_ACTIVE:
+	case w.GetState() != wire.WorkerState_WORKER_STATE_ACTIVE, w.GetStateVersion() < sum.StateVersion:
 		j.abandoned++
-		j.lastFailure = fmt.Sprintf("%s: the planned target %s no longer accepts sessions", step.Session, step.To.GetWorker())
+		j.lastFailure = fmt.Sprintf("%s: the planned target %s no longer accepts sessions, or cannot read this one", step.Session, step.To.GetWorker())
 		return nil
 	case sum.Migration != 0 || r.isMoving(sum.ID) || !p.isEligible(w.GetId()):
 		j.retryStep(place, now+backoffMin)

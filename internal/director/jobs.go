@@ -81,7 +81,7 @@ type JobStatus struct {
 	Job    uint64
 	Active int // moves that have not pivoted
 	Window int // concurrent moves that the pause budget currently allows
-	// Wait is the reason why no move can begin (JOB_PAUSED, NO_TARGET, UNAVAILABLE), or
+	// Wait is the reason why no move can begin (JOB_PAUSED, NO_TARGET, STATE_TOO_NEW, UNAVAILABLE), or
 	// nil.
 	Wait    *wire.Error
 	Trouble string // the error of the last failed move
@@ -272,7 +272,11 @@ func (r *run) endJobOrAllowMoves(j *jobRun, now time.Duration, nowUS uint64, s *
 		return false
 	}
 	if p.active == 0 {
-		r.handleJobWithoutTarget(j, now, s)
+		r.handleJobWithoutTarget(j, now, s, wire.Code_NO_TARGET, "no other worker is active", "start a node, or end a drain")
+		return false
+	}
+	if drain && s.OwnsOnlyUnreadable(row.GetWorker()) {
+		r.handleJobWithoutTarget(j, now, s, wire.Code_STATE_TOO_NEW, "no active worker can read the remaining sessions", "start a build with their state version")
 		return false
 	}
 	j.noTarget = false
@@ -290,17 +294,16 @@ func (r *run) endJobOrAllowMoves(j *jobRun, now time.Duration, nowUS uint64, s *
 // handleJobWithoutTarget handles a job without an active target. The job fails after a while,
 // so that its caller learns that no node can take the sessions. The drained
 // node stays draining and keeps them.
-func (r *run) handleJobWithoutTarget(j *jobRun, now time.Duration, s *store.Store) {
+func (r *run) handleJobWithoutTarget(j *jobRun, now time.Duration, s *store.Store, code wire.Code, why, advice string) {
 	if !j.noTarget {
 		j.noTarget, j.noTargetSince = true, now
 	}
 	if now-j.noTargetSince >= r.cfg.NoTargetAfter {
 		left := r.remainingMoves(j, s)
-		r.endJob(j, wire.JobState_JOB_STATE_FAILED, wire.Code_NO_TARGET,
-			fmt.Sprintf("no other worker is active, %d sessions are left: start a node, or end a drain", left), left)
+		r.endJob(j, wire.JobState_JOB_STATE_FAILED, code, fmt.Sprintf("%s, %d sessions are left: %s", why, left, advice), left)
 		return
 	}
-	j.wait = wire.Errorf(wire.Code_NO_TARGET, "no other worker is active; start a node, or end a drain")
+	j.wait = wire.Errorf(code, "%s; %s", why, advice)
 }
 
 // remainingMoves counts the moves that a job has not made yet.

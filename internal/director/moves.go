@@ -360,8 +360,11 @@ func (r *run) resolveTarget(m *move, s *store.Store, sum *store.Summary) (*wire.
 	if m.req.Target == "" {
 		p := newPlacer(s, r.cfg.Alive, nil)
 		p.policy = r.cfg.Placement
-		if to := p.placeElsewhere(sum.ID, sum.Owner.GetWorker()); to != nil {
+		if to := p.placeElsewhere(sum, sum.Owner.GetWorker()); to != nil {
 			return to, nil
+		}
+		if p.eligible > 1 || p.eligible == 1 && !p.isEligible(sum.Owner.GetWorker()) {
+			return nil, errStateTooNew(sum)
 		}
 		return nil, wire.Errorf(wire.Code_NO_TARGET, "no other worker is active and alive; start one, or end a drain")
 	}
@@ -382,6 +385,8 @@ func (r *run) resolveTarget(m *move, s *store.Store, sum *store.Summary) (*wire.
 		return nil, wire.Errorf(wire.Code_WORKER_FENCED, "worker %q is fenced; choose another, or restart it", m.req.Target)
 	case w.GetState() == wire.WorkerState_WORKER_STATE_DRAINING:
 		return nil, wire.Errorf(wire.Code_TARGET_DRAINING, "worker %q is being drained; choose another, or end the drain", m.req.Target)
+	case w.GetStateVersion() < sum.StateVersion:
+		return nil, wire.Errorf(wire.Code_STATE_TOO_NEW, "session %q has state version %d, worker %q only %d; choose another", sum.ID, sum.StateVersion, m.req.Target, w.GetStateVersion())
 	}
 	return &wire.Owner{Worker: w.GetId(), Incarnation: w.GetIncarnation()}, nil
 }

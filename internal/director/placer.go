@@ -15,6 +15,7 @@ import (
 // emptiest at the start.
 type placer struct {
 	workers   []migrate.Candidate
+	versions  []uint32 // the state version of each worker
 	index     map[string]int
 	active    int
 	policy    wire.Placement
@@ -59,6 +60,7 @@ func newPlacer(s *store.Store, alive func(string) (bool, bool), avoid func(id st
 			p.eligible++
 		}
 		p.index[w.GetId()] = len(p.workers)
+		p.versions = append(p.versions, w.GetStateVersion())
 		p.workers = append(p.workers, migrate.Candidate{
 			ID: w.GetId(), Incarnation: w.GetIncarnation(), Load: owned[w.GetId()],
 			Capacity: w.GetCapacity(), Eligible: ok, Zone: w.GetZone(),
@@ -108,13 +110,13 @@ func newAssigner(s *store.Store, alive func(string) (bool, bool), policy wire.Pl
 func (p *placer) chooseNextOwner(sum *store.Summary) *wire.Owner {
 	from := sum.Owner.GetWorker()
 	p.addLoad(from, -1)
-	i, ok := -1, false
+	i, ok, readers := -1, false, p.readersOf(sum)
 	if sum.Attached > 0 {
-		i, ok = migrate.Successor(sum.ID, from, p.workers)
-		ok = ok && p.workers[i].Load < p.loadBound(i)
+		i, ok = migrate.Successor(sum.ID, from, readers)
+		ok = ok && p.workers[i].Load < p.loadBound(i, readers)
 	}
 	if !ok {
-		i, ok = PlaceBy(p.policy, sum.ID, p.workers, migrate.PlacementFactor)
+		i, ok = PlaceBy(p.policy, sum.ID, readers, migrate.PlacementFactor)
 	}
 	if !ok {
 		p.addLoad(from, 1)
@@ -125,12 +127,29 @@ func (p *placer) chooseNextOwner(sum *store.Summary) *wire.Owner {
 	return &wire.Owner{Worker: p.workers[i].ID, Incarnation: p.workers[i].Incarnation}
 }
 
-// loadBound returns the load bound of worker i, counting the ownerless sessions in the
+// readersOf returns the workers, of which only the workers that can read the session are eligible.
+func (p *placer) readersOf(sum *store.Summary) []migrate.Candidate {
+	if !slices.ContainsFunc(p.versions, func(v uint32) bool { return v < sum.StateVersion }) {
+		return p.workers
+	}
+	readers := slices.Clone(p.workers)
+	for i, v := range p.versions {
+		readers[i].Eligible = readers[i].Eligible && v >= sum.StateVersion
+	}
+	return readers
+}
+
+// errStateTooNew returns the error for a session that no active worker can read.
+func errStateTooNew(sum *store.Summary) *wire.Error {
+	return wire.Errorf(wire.Code_STATE_TOO_NEW, "session %q has state version %d, and no node that takes sessions can read that: start a build with this version", sum.ID, sum.StateVersion)
+}
+
+// loadBound returns the load bound of worker i among workers, counting the ownerless sessions in the
 // total.
-func (p *placer) loadBound(i int) int {
+func (p *placer) loadBound(i int, workers []migrate.Candidate) int {
 	total, capacity := p.ownerless, 0.0
-	for j := range p.workers {
-		if w := &p.workers[j]; w.Eligible {
+	for j := range workers {
+		if w := &workers[j]; w.Eligible {
 			total += w.Load
 			capacity += w.Weight()
 		}
@@ -138,14 +157,15 @@ func (p *placer) loadBound(i int) int {
 	return p.workers[i].LoadBound(total, capacity, migrate.PlacementFactor)
 }
 
-// placeElsewhere chooses a worker other than from, or returns nil if none is eligible.
-func (p *placer) placeElsewhere(session, from string) *wire.Owner {
+// placeElsewhere chooses a worker other than from, or returns nil if none is eligible and can read
+// the session.
+func (p *placer) placeElsewhere(sum *store.Summary, from string) *wire.Owner {
 	if i, ok := p.index[from]; ok {
 		was := p.workers[i].Eligible
 		p.workers[i].Eligible = false
 		defer func() { p.workers[i].Eligible = was }()
 	}
-	i, ok := PlaceBy(p.policy, session, p.workers, migrate.PlacementFactor)
+	i, ok := PlaceBy(p.policy, sum.ID, p.readersOf(sum), migrate.PlacementFactor)
 	if !ok {
 		return nil
 	}

@@ -141,7 +141,7 @@ func (b *balancer) considerSession(from int, sum *store.Summary, preferredOnly b
 			return
 		}
 	}
-	to, ok := b.chooseTarget(sum.ID)
+	to, ok := b.chooseTarget(sum)
 	if !ok {
 		return
 	}
@@ -173,9 +173,9 @@ func (b *balancer) preferredWorker(session string) int {
 }
 
 // chooseTarget chooses, by the policy, among the workers that are below their quota.
-func (b *balancer) chooseTarget(session string) (int, bool) {
+func (b *balancer) chooseTarget(sum *store.Summary) (int, bool) {
 	open := make([]migrate.Candidate, len(b.p.workers))
-	copy(open, b.p.workers)
+	copy(open, b.p.readersOf(sum))
 	any := false
 	for i := range open {
 		open[i].Load = b.loads[i]
@@ -186,7 +186,7 @@ func (b *balancer) chooseTarget(session string) (int, bool) {
 		return 0, false
 	}
 	// The quota is the only bound here, so disable the load factor.
-	return PlaceBy(b.p.policy, session, open, math.MaxInt32)
+	return PlaceBy(b.p.policy, sum.ID, open, math.MaxInt32)
 }
 
 // StartJobCommand adds the plan to c and returns the command that starts it as a job.

@@ -38,6 +38,7 @@ var (
 	metricCommands   = newMetricDesc("log_commands_total", "Commands in the entries that this node put into the log as leader.")
 	metricPending    = newMetricDesc("commands_pending", "Commands that are queued for the log or wait for their result.")
 	metricSessions   = newMetricDesc("sessions", "Sessions in the cluster, as this node has applied it.", "state")
+	metricUnreadable = newMetricDesc("sessions_unreadable", "Sessions without an owner because no active node can read their state version, as this node has applied it.")
 	metricOwned      = newMetricDesc("sessions_owned", "Sessions that this node owns.")
 	metricKeys       = newMetricDesc("keys", "Keys of the Redis protocol in the cluster, as this node has applied it.")
 	metricBudget     = newMetricDesc("byte_budget_bytes", "Bytes that all sessions and keys hold together, and their limit.", "what")
@@ -67,7 +68,7 @@ var (
 func (c collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		metricReady, metricFault, metricLeader, metricVoters, metricTerm, metricCommit, metricApplied, metricLast, metricContact, metricWrites,
-		metricBytes, metricFsync, metricCommitTime, metricEntries, metricCommands, metricPending, metricSessions, metricOwned, metricKeys, metricBudget, metricKeyQuota,
+		metricBytes, metricFsync, metricCommitTime, metricEntries, metricCommands, metricPending, metricSessions, metricUnreadable, metricOwned, metricKeys, metricBudget, metricKeyQuota,
 		metricLease, metricHandshake, metricConns, metricRefused, metricDenied, metricUserPaced, metricRevoked, metricAlarms, metricFences, metricClock, metricTimeJump, metricCert,
 		metricDisk, metricMemory, metricResponses, metricRedisConns, metricRedisMany, metricRedisWork, metricRedisPaced,
 		metricAlarmRuns, metricMessages, metricInboxes, metricAttempts, metricTasks, metricTasksPostponed, metricHookFailures, metricTimeouts,
@@ -156,6 +157,7 @@ func collectState(to sink, s *store.Store, self string) {
 	keys, _ := s.KeyCount()
 	to.gauge(metricSessions, float64(counts.Attached), "attached")
 	to.gauge(metricSessions, float64(counts.Sessions-counts.Attached), "detached")
+	to.gauge(metricUnreadable, float64(s.UnreadableSessions()))
 	to.gauge(metricOwned, float64(counts.Owned[self]))
 	to.gauge(metricKeys, float64(keys))
 	to.gauge(metricTimeJump, float64(s.JumpedUS())/1e6, "applied")

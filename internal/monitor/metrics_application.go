@@ -12,7 +12,7 @@ var (
 	metricAttempts       = newMetricDesc("task_attempts_total", "Attempts of tasks: ok, retried, failed or superseded on this node, or found lost by it.", "outcome")
 	metricTasks          = newMetricDesc("tasks_running", "Attempts of tasks that run on this node now.")
 	metricTasksPostponed = newMetricDesc("tasks_postponed_total", "Starts of attempts that had to wait, because this node ran as many as it may.")
-	metricHookFailures   = newMetricDesc("hook_failures_total", "Failed runs of the hooks for join, leave, expiry and failed alarms.")
+	metricHookFailures   = newMetricDesc("hook_failures_total", "Failed runs of the hooks for join, leave, expiry, upgrade and failed alarms.")
 	metricTimeouts       = newMetricDesc("handler_timeouts_total", "Handlers that exceeded the time limit.")
 )
 

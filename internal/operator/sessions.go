@@ -84,7 +84,7 @@ func (o *Operator) sessionInfos(rows []store.Summary, now uint64) []admin.Sessio
 func (o *Operator) sessionInfo(s store.Summary, now uint64) admin.SessionInfo {
 	i := admin.SessionInfo{
 		ID: s.ID, Incarnation: s.Owner.GetIncarnation(), Epoch: s.Epoch, Identity: s.Identity, Attached: s.Attached,
-		TTLS: int64(s.TTLUS / 1e6), ExpiresInS: -1, Bytes: s.Bytes, Migration: s.Migration,
+		TTLS: int64(s.TTLUS / 1e6), ExpiresInS: -1, Bytes: s.Bytes, Migration: s.Migration, StateVersion: s.StateVersion,
 	}
 	if s.Valid {
 		i.Owner = o.cfg.Roster.WorkerName(s.Owner.GetWorker())

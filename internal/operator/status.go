@@ -66,7 +66,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 	o.cfg.State.View(func(st *store.Store) {
 		counts, c := st.Counts(), st.Cluster()
 		out.FeatureLevel, out.Epoch = c.GetFeatureLevel(), c.GetEpochs()
-		out.Sessions = admin.SessionTotal{Total: counts.Sessions, Attached: counts.Attached, Migrating: counts.Migrating}
+		out.Sessions = admin.SessionTotal{Total: counts.Sessions, Attached: counts.Attached, Migrating: counts.Migrating, Unreadable: st.UnreadableSessions()}
 		out.Keys, _ = st.KeyCount()
 		out.TimeJump = timeJumpOf(st)
 		out.ByteBudget.Used, out.ByteBudget.Limit = st.ByteBudget()
@@ -170,7 +170,7 @@ func nodeStatus(w *wire.WorkerRow, voter bool) admin.NodeStatus {
 	}
 	ns := admin.NodeStatus{
 		Name: w.GetName(), ID: w.GetId(), Incarnation: w.GetIncarnation(), Roles: roles, Voter: voter,
-		State: stateName(w.GetState()), Endpoint: endpointOf(w.GetEndpoint()), Version: w.GetVersion(),
+		State: stateName(w.GetState()), Endpoint: endpointOf(w.GetEndpoint()), Version: w.GetVersion(), StateVersion: w.GetStateVersion(),
 	}
 	if w.GetState() == wire.WorkerState_WORKER_STATE_DRAINING && !w.GetUntilRegister() {
 		ns.DrainedBy = cmp.Or(w.GetReason(), "an operator")

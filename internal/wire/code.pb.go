@@ -156,7 +156,9 @@ const (
 	Code_TASK_LOST       Code = 354 // the last attempt of a task timed out, or its node was lost
 	Code_HANDLER_TIMEOUT Code = 355 // the handler exceeded the server's time limit
 	// Log time and state versions.
-	Code_NO_SUCH_JUMP Code = 360 // no jump of log time of the given length waits for a decision
+	Code_NO_SUCH_JUMP   Code = 360 // no jump of log time of the given length waits for a decision
+	Code_STATE_TOO_NEW  Code = 361 // the session's state version is above the target's, or above that of all active workers
+	Code_UPGRADE_FAILED Code = 362 // the application's upgrade hook failed, so no handler of the session runs
 	// The back end.
 	Code_BLOCKING_CALL Code = 370 // a handler that writes made a call that waits for another handler
 )
@@ -278,6 +280,8 @@ var (
 		354: "TASK_LOST",
 		355: "HANDLER_TIMEOUT",
 		360: "NO_SUCH_JUMP",
+		361: "STATE_TOO_NEW",
+		362: "UPGRADE_FAILED",
 		370: "BLOCKING_CALL",
 	}
 	Code_value = map[string]int32{
@@ -395,6 +399,8 @@ var (
 		"TASK_LOST":            354,
 		"HANDLER_TIMEOUT":      355,
 		"NO_SUCH_JUMP":         360,
+		"STATE_TOO_NEW":        361,
+		"UPGRADE_FAILED":       362,
 		"BLOCKING_CALL":        370,
 	}
 )
@@ -425,7 +431,7 @@ var File_wire_code_proto protoreflect.FileDescriptor
 
 const file_wire_code_proto_rawDesc = "" +
 	"\n" +
-	"\x0fwire/code.proto\x12\rbaton.wire.v1*\xb2\x11\n" +
+	"\x0fwire/code.proto\x12\rbaton.wire.v1*\xdb\x11\n" +
 	"\x04Code\x12\x06\n" +
 	"\x02OK\x10\x00\x12\x13\n" +
 	"\x0fUNKNOWN_SESSION\x10\x01\x12\x12\n" +
@@ -552,6 +558,8 @@ const file_wire_code_proto_rawDesc = "" +
 	"\tTASK_LOST\x10\xe2\x02\x12\x14\n" +
 	"\x0fHANDLER_TIMEOUT\x10\xe3\x02\x12\x11\n" +
 	"\fNO_SUCH_JUMP\x10\xe8\x02\x12\x12\n" +
+	"\rSTATE_TOO_NEW\x10\xe9\x02\x12\x13\n" +
+	"\x0eUPGRADE_FAILED\x10\xea\x02\x12\x12\n" +
 	"\rBLOCKING_CALL\x10\xf2\x02B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_code_proto_enumTypes = make([]protoimpl.EnumInfo, 1)

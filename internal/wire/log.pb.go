@@ -1863,7 +1863,8 @@ type RegisterWorker struct {
 	Zone          string                 `protobuf:"bytes,6,opt,name=zone,proto3" json:"zone,omitempty"`
 	Capacity      uint64                 `protobuf:"varint,7,opt,name=capacity,proto3" json:"capacity,omitempty"` // relative weight, 0 counts as 1
 	Version       string                 `protobuf:"bytes,8,opt,name=version,proto3" json:"version,omitempty"`
-	Place         *Place                 `protobuf:"bytes,11,opt,name=place,proto3" json:"place,omitempty"` // of the process that registers
+	Place         *Place                 `protobuf:"bytes,11,opt,name=place,proto3" json:"place,omitempty"`                                     // of the process that registers
+	StateVersion  uint32                 `protobuf:"varint,200,opt,name=state_version,json=stateVersion,proto3" json:"state_version,omitempty"` // of its application, which reads sessions of this version or a lower one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1954,6 +1955,13 @@ func (x *RegisterWorker) GetPlace() *Place {
 		return x.Place
 	}
 	return nil
+}
+
+func (x *RegisterWorker) GetStateVersion() uint32 {
+	if x != nil {
+		return x.StateVersion
+	}
+	return 0
 }
 
 // Place identifies the lock file of a process's data directory. Two processes with
@@ -2739,7 +2747,10 @@ type Write struct {
 	Report *AttemptRef `protobuf:"bytes,136,opt,name=report,proto3" json:"report,omitempty"`
 	// base is set if this Write is the outcome of a join or leave hook. Such a Write has no
 	// client, seq or reply. It takes effect only if base is the row's change position.
-	Base          uint64 `protobuf:"varint,137,opt,name=base,proto3" json:"base,omitempty"`
+	Base uint64 `protobuf:"varint,137,opt,name=base,proto3" json:"base,omitempty"`
+	// upgrade is set, together with base, if this Write is the outcome of the upgrade hook. It raises
+	// the session's state version to its owner's.
+	Upgrade       bool `protobuf:"varint,200,opt,name=upgrade,proto3" json:"upgrade,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2907,6 +2918,13 @@ func (x *Write) GetBase() uint64 {
 		return x.Base
 	}
 	return 0
+}
+
+func (x *Write) GetUpgrade() bool {
+	if x != nil {
+		return x.Upgrade
+	}
+	return false
 }
 
 // Message is a call from one session to another. It waits in the receiver's inbox, which is
@@ -7096,11 +7114,12 @@ type WorkerRow struct {
 	State         WorkerState            `protobuf:"varint,8,opt,name=state,proto3,enum=baton.wire.v1.WorkerState" json:"state,omitempty"`
 	UntilRegister bool                   `protobuf:"varint,9,opt,name=until_register,json=untilRegister,proto3" json:"until_register,omitempty"`
 	Version       string                 `protobuf:"bytes,10,opt,name=version,proto3" json:"version,omitempty"`
-	Reason        string                 `protobuf:"bytes,11,opt,name=reason,proto3" json:"reason,omitempty"`                                  // why fenced or draining
-	Job           uint64                 `protobuf:"varint,12,opt,name=job,proto3" json:"job,omitempty"`                                       // the latest drain job while draining, 0 while active
-	Place         *Place                 `protobuf:"bytes,17,opt,name=place,proto3" json:"place,omitempty"`                                    // identifies the incarnation's data directory
-	ProcessEnded  bool                   `protobuf:"varint,18,opt,name=process_ended,json=processEnded,proto3" json:"process_ended,omitempty"` // as in FenceWorker
-	IdleBatch     uint64                 `protobuf:"varint,200,opt,name=idle_batch,json=idleBatch,proto3" json:"idle_batch,omitempty"`         // number of the incarnation's last MoveIdle
+	Reason        string                 `protobuf:"bytes,11,opt,name=reason,proto3" json:"reason,omitempty"`                                   // why fenced or draining
+	Job           uint64                 `protobuf:"varint,12,opt,name=job,proto3" json:"job,omitempty"`                                        // the latest drain job while draining, 0 while active
+	Place         *Place                 `protobuf:"bytes,17,opt,name=place,proto3" json:"place,omitempty"`                                     // identifies the incarnation's data directory
+	ProcessEnded  bool                   `protobuf:"varint,18,opt,name=process_ended,json=processEnded,proto3" json:"process_ended,omitempty"`  // as in FenceWorker
+	StateVersion  uint32                 `protobuf:"varint,201,opt,name=state_version,json=stateVersion,proto3" json:"state_version,omitempty"` // as in RegisterWorker
+	IdleBatch     uint64                 `protobuf:"varint,200,opt,name=idle_batch,json=idleBatch,proto3" json:"idle_batch,omitempty"`          // number of the incarnation's last MoveIdle
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7226,6 +7245,13 @@ func (x *WorkerRow) GetProcessEnded() bool {
 		return x.ProcessEnded
 	}
 	return false
+}
+
+func (x *WorkerRow) GetStateVersion() uint32 {
+	if x != nil {
+		return x.StateVersion
+	}
+	return 0
 }
 
 func (x *WorkerRow) GetIdleBatch() uint64 {
@@ -7604,6 +7630,7 @@ type SessionRow struct {
 	RunLost        uint64                 `protobuf:"varint,151,opt,name=run_lost,json=runLost,proto3" json:"run_lost,omitempty"`                   // owners that were lost since it was first noted
 	FirstEpoch     uint64                 `protobuf:"varint,160,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"`          // distinguishes the session from earlier sessions with the same id
 	SecretVersion  uint64                 `protobuf:"varint,161,opt,name=secret_version,json=secretVersion,proto3" json:"secret_version,omitempty"` // how often the secret was replaced
+	StateVersion   uint32                 `protobuf:"varint,200,opt,name=state_version,json=stateVersion,proto3" json:"state_version,omitempty"`    // of the first owner, or of the last owner that upgraded the state
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -7811,6 +7838,13 @@ func (x *SessionRow) GetFirstEpoch() uint64 {
 func (x *SessionRow) GetSecretVersion() uint64 {
 	if x != nil {
 		return x.SecretVersion
+	}
+	return 0
+}
+
+func (x *SessionRow) GetStateVersion() uint32 {
+	if x != nil {
+		return x.StateVersion
 	}
 	return 0
 }
@@ -8855,7 +8889,7 @@ const file_wire_log_proto_rawDesc = "" +
 	" \x01(\x04R\aleaseUs\"5\n" +
 	"\bSetLease\x12\x19\n" +
 	"\blease_us\x18\x01 \x01(\x04R\aleaseUs\x12\x0e\n" +
-	"\x02by\x18\x02 \x01(\tR\x02by\"\x97\x02\n" +
+	"\x02by\x18\x02 \x01(\tR\x02by\"\xbd\x02\n" +
 	"\x0eRegisterWorker\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -8865,7 +8899,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04zone\x18\x06 \x01(\tR\x04zone\x12\x1a\n" +
 	"\bcapacity\x18\a \x01(\x04R\bcapacity\x12\x18\n" +
 	"\aversion\x18\b \x01(\tR\aversion\x12*\n" +
-	"\x05place\x18\v \x01(\v2\x14.baton.wire.v1.PlaceR\x05place\"_\n" +
+	"\x05place\x18\v \x01(\v2\x14.baton.wire.v1.PlaceR\x05place\x12$\n" +
+	"\rstate_version\x18\xc8\x01 \x01(\rR\fstateVersion\"_\n" +
 	"\x05Place\x12\x12\n" +
 	"\x04boot\x18\x01 \x01(\tR\x04boot\x12\x16\n" +
 	"\x06device\x18\x02 \x01(\x04R\x06device\x12\x14\n" +
@@ -8928,7 +8963,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12'\n" +
 	"\x04code\x18\x02 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x18\n" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x18\n" +
-	"\apayload\x18\x04 \x01(\fR\apayload\"\xb1\x05\n" +
+	"\apayload\x18\x04 \x01(\fR\apayload\"\xcc\x05\n" +
 	"\x05Write\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -8950,7 +8985,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bdelivery\x18\x86\x01 \x01(\v2\x17.baton.wire.v1.DeliveryR\bdelivery\x12\x19\n" +
 	"\afollows\x18\x87\x01 \x01(\bR\afollows\x122\n" +
 	"\x06report\x18\x88\x01 \x01(\v2\x19.baton.wire.v1.AttemptRefR\x06report\x12\x13\n" +
-	"\x04base\x18\x89\x01 \x01(\x04R\x04base\"\xff\x01\n" +
+	"\x04base\x18\x89\x01 \x01(\x04R\x04base\x12\x19\n" +
+	"\aupgrade\x18\xc8\x01 \x01(\bR\aupgrade\"\xff\x01\n" +
 	"\aMessage\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x1d\n" +
@@ -9343,7 +9379,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\awall_us\x18\x06 \x01(\x03R\x06wallUs\x12\x0e\n" +
 	"\x02by\x18\a \x01(\tR\x02by\x12\x1f\n" +
 	"\vreplaced_us\x18\b \x01(\x04R\n" +
-	"replacedUs\"\xda\x03\n" +
+	"replacedUs\"\x80\x04\n" +
 	"\tWorkerRow\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -9359,7 +9395,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06reason\x18\v \x01(\tR\x06reason\x12\x10\n" +
 	"\x03job\x18\f \x01(\x04R\x03job\x12*\n" +
 	"\x05place\x18\x11 \x01(\v2\x14.baton.wire.v1.PlaceR\x05place\x12#\n" +
-	"\rprocess_ended\x18\x12 \x01(\bR\fprocessEnded\x12\x1e\n" +
+	"\rprocess_ended\x18\x12 \x01(\bR\fprocessEnded\x12$\n" +
+	"\rstate_version\x18\xc9\x01 \x01(\rR\fstateVersion\x12\x1e\n" +
 	"\n" +
 	"idle_batch\x18\xc8\x01 \x01(\x04R\tidleBatch\"<\n" +
 	"\n" +
@@ -9391,7 +9428,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tmigration\x18\b \x01(\x04R\tmigration\x12\x19\n" +
 	"\bpause_us\x18\t \x01(\x04R\apauseUs\x12#\n" +
 	"\rprocess_ended\x18\n" +
-	" \x01(\bR\fprocessEnded\"\x84\a\n" +
+	" \x01(\bR\fprocessEnded\"\xaa\a\n" +
 	"\n" +
 	"SessionRow\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
@@ -9425,7 +9462,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\brun_lost\x18\x97\x01 \x01(\x04R\arunLost\x12 \n" +
 	"\vfirst_epoch\x18\xa0\x01 \x01(\x04R\n" +
 	"firstEpoch\x12&\n" +
-	"\x0esecret_version\x18\xa1\x01 \x01(\x04R\rsecretVersion\"\x8c\x05\n" +
+	"\x0esecret_version\x18\xa1\x01 \x01(\x04R\rsecretVersion\x12$\n" +
+	"\rstate_version\x18\xc8\x01 \x01(\rR\fstateVersion\"\x8c\x05\n" +
 	"\tMigration\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x18\n" +

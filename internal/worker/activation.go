@@ -32,6 +32,8 @@ type activation struct {
 	firstEpoch, secretVersion uint64 // copied from the row when the activation was built
 	opener                    string // identity of the client that opened the session
 
+	stateVersion uint32 // of state
+
 	// numbers holds the attachments in the row: client instance → number.
 	numbers map[string]uint64
 
@@ -72,6 +74,8 @@ func newActivation(row *wire.SessionRow, position uint64) *activation {
 	a := &activation{
 		epoch:  row.GetEpoch(),
 		opener: row.GetIdentity(),
+
+		stateVersion: row.GetStateVersion(),
 
 		firstEpoch: row.GetFirstEpoch(), secretVersion: row.GetSecretVersion(),
 		owner:   row.GetOwner(),

@@ -59,7 +59,9 @@ const (
 
 // Hooks lists the optional handlers of an Application.
 type Hooks struct {
-	Alarm, AlarmFailure, Undeliverable, Join, Leave, Expiry, Freeze, Resume, End bool
+	Alarm, AlarmFailure, Undeliverable, Join, Leave, Expiry, Upgrade, Freeze, Resume, End bool
+	// StateVersion is the version of the state that the handlers read and write.
+	StateVersion uint32
 }
 
 // keepsLiveState reports whether the application keeps live state.
@@ -76,6 +78,8 @@ type Call struct {
 	Member Member
 	// Err is the failure of an alarm, a message or a task.
 	Err error
+	// StateVersion is the session's version before an upgrade.
+	StateVersion uint32
 }
 
 // Origin is the source of a call.
@@ -94,6 +98,7 @@ const (
 	FromJoin
 	FromLeave
 	FromExpiry
+	FromUpgrade
 )
 
 // guard is the worker's only way into the Application. It checks methods and callers, and turns
@@ -144,6 +149,9 @@ func (g guard) invokeHandler(tx *Tx, r *request, payload []byte) (_ []byte, err 
 	call := Call{Origin: r.origin, Method: r.method, Payload: payload}
 	if e := r.event; e != nil {
 		call.Peer, call.Member, call.Err = e.peer, e.member, e.err
+	}
+	if r.origin == FromUpgrade {
+		call.StateVersion = tx.over.act.stateVersion
 	}
 	return g.Invoke(tx, call)
 }

@@ -165,6 +165,9 @@ func (w *Worker) ensureOwner(ctx context.Context, session string, loc *wire.Loca
 		return loc, nil
 	}
 	assigned, err := w.cfg.Peers.Assign(ctx, session)
+	if wire.CodeOf(err) == wire.Code_STATE_TOO_NEW {
+		return nil, err
+	}
 	if err != nil {
 		return nil, wire.Errorf(wire.Code_RETRY, "the session has no owner at the moment: retry (%s)", errorMessage(err))
 	}

@@ -18,7 +18,7 @@ const (
 	MessageReturned // its handler failed
 	MessageDropped  // it had returned, and the sender's hook is missing or failed
 	TaskLost        // an attempt timed out, or its node was lost
-	HookFailed      // a join, leave, expiry or alarm failure hook
+	HookFailed      // a join, leave, expiry, upgrade or alarm failure hook
 	HandlerTimedOut
 	outcomeCount
 )

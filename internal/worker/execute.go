@@ -23,6 +23,8 @@ type batch struct {
 	// At most one of the following is set. Otherwise the requests are from clients.
 	calls  []*callList // calls[i] is the list of reqs[i]
 	source batchSource
+	// refusal, if set, is the reply to all requests for the application, whose handlers do not run.
+	refusal *wire.Error
 }
 
 // batchSource runs a batch that has no caller: an alarm, messages, or a hook.
@@ -34,9 +36,12 @@ type batchSource interface {
 	handleResults(b *batch, res []*wire.Result, err error)
 }
 
-// takeNextBatch returns the next batch to run. Join and leave hooks come first, so that a member's
-// join precedes its calls. All other kinds of work take turns. s.mu is held.
+// takeNextBatch returns the next batch to run. The upgrade hook comes first, then join and leave hooks, so
+// that a member's join precedes its calls. All other kinds of work take turns. s.mu is held.
 func (s *session) takeNextBatch() *batch {
+	if s.upgrade.isNeeded(s) {
+		return s.upgrade.takeBatch(s)
+	}
 	if b := s.takePresenceBatch(); b != nil {
 		return b
 	}

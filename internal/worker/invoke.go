@@ -22,6 +22,9 @@ func (b *batch) invokeHandler(r *request, over *overlay, client, identity string
 		Session: b.s.id, Epoch: b.act.epoch, Client: client, Seq: r.seq, Identity: identity,
 	}}
 	reply := r.outcome
+	if reply == nil && b.refusal != nil && !r.bypassesApplication() {
+		reply = &wire.Reply{Seq: r.seq, Code: b.refusal.Code, Message: b.refusal.Message}
+	}
 	if reply == nil && over.isClosing() {
 		reply = &wire.Reply{Seq: r.seq, Code: wire.Code_SESSION_CLOSED, Message: "an earlier call has closed the session"}
 	}

@@ -46,7 +46,7 @@ func (q nodeQuery) isActive() bool {
 
 // loadInactiveRow returns a private copy of the session's latest row. It returns nil if the
 // session has become active: the row may then be ahead of the activation, on which the next
-// query runs.
+// query runs. It also returns nil if the row needs an upgrade, which only an activation runs.
 func (q nodeQuery) loadInactiveRow(ctx context.Context) (*activation, error) {
 	position, ok := q.proposeMarker(ctx, q.sum.Owner)
 	if !ok || q.w.cfg.WaitApplied(ctx, position>>store.PositionBits) != nil {
@@ -57,7 +57,7 @@ func (q nodeQuery) loadInactiveRow(ctx context.Context) (*activation, error) {
 	switch {
 	case !q.w.isOwner(row.GetOwner()):
 		return nil, errNotOwner
-	case q.isActive():
+	case q.isActive(), row.GetStateVersion() < q.w.stateVersion:
 		return nil, nil
 	}
 	return newActivation(row, row.GetChange()), nil
@@ -77,8 +77,9 @@ func (q nodeQuery) bindToActivation(ctx context.Context) (*read, error) {
 	var rd *read
 	done := make(chan struct{})
 	bind := func(s *session) {
-		if s.act != nil && !s.stale && s.freeze == nil {
+		if s.act != nil && !s.stale && s.freeze == nil && !s.upgrade.isPending(s) {
 			rd = q.bind(s.act)
+			rd.refusal = s.upgrade.refusal(s)
 		}
 		close(done)
 	}

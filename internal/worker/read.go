@@ -30,14 +30,16 @@ type read struct {
 	att  *attachment
 	req  *request
 	view View
-	resp wire.Response
+	// refusal, if set, is the query's outcome, and its handler does not run.
+	refusal *wire.Error
+	resp    wire.Response
 	// The frame around resp, stored here to save allocations.
 	kind  wire.ServerFrame_Response
 	frame wire.ServerFrame
 }
 
 // admitQuery returns the query if it can run now. It queues a query that must
-// wait for its client's earlier writes, or for a stale activation. s.mu is
+// wait for its client's earlier writes, a stale activation or an upgrade. s.mu is
 // held.
 func (s *session) admitQuery(q *queue, r *request) *read {
 	if s.freeze != nil {
@@ -48,7 +50,7 @@ func (s *session) admitQuery(q *queue, r *request) *read {
 		return nil
 	}
 	q.att.pendingQueries++
-	if s.isBehindWrite(q, r) || s.stale {
+	if s.isBehindWrite(q, r) || s.stale || s.upgrade.isPending(s) {
 		q.reads = append(q.reads, r)
 		return nil
 	}
@@ -68,7 +70,7 @@ func (s *session) isBehindWrite(q *queue, r *request) bool {
 
 // newRead binds a query to the current version of the state. s.mu is held.
 func (s *session) newRead(att *attachment, r *request) *read {
-	rd := &read{s: s, act: s.act, att: att, req: r}
+	rd := &read{s: s, act: s.act, att: att, req: r, refusal: s.upgrade.refusal(s)}
 	rd.view = View{
 		state: s.act.stateSnapshot(), alarms: s.act.alarms, members: s.act.attachedMembers(), w: s.w, caller: &r.caller,
 		fence: Fence{Session: s.id, Epoch: s.act.epoch, Client: att.name[:len(att.client)], Seq: r.seq, Identity: att.grant.GetIdentity()},
@@ -95,7 +97,7 @@ func (rd *read) removeFromPending() {
 
 // startReadyQueries starts the queries whose writes are settled. s.mu is held.
 func (s *session) startReadyQueries(q *queue) {
-	if s.act == nil || s.stale || s.freeze != nil {
+	if s.act == nil || s.stale || s.freeze != nil || s.upgrade.isPending(s) {
 		return
 	}
 	kept := q.reads[:0]
@@ -140,6 +142,9 @@ func queryOutcome(payload []byte, err error) (_ []byte, code wire.Code, message 
 // (see rerun.go).
 func (rd *read) runHandler() ([]byte, error) {
 	w, r := rd.view.w, rd.req
+	if rd.refusal != nil {
+		return nil, rd.refusal
+	}
 	if r.again && rd.act.lostTwice && !w.app.Method(r.method).Quick {
 		if err := w.recordOrRefuseRerun(rd.view.Context(), rd.act, r.method, rd.view.fence); err != nil {
 			return nil, err

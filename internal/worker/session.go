@@ -35,6 +35,7 @@ type session struct {
 	running        *batch
 	jointAckQueued bool // a joint acknowledgement is queued in ops
 	turn           int  // the kind of batch that ran last; see takeNextBatch
+	upgrade        upgrade
 	alarmTimer     alarmTimer
 	calls          []*callList // calls of nodes, in order of arrival
 	inbox          inbox
@@ -429,6 +430,7 @@ func (s *session) deactivate(code wire.Code, message string) {
 	s.recordServedInterval()
 	s.act, s.stale, s.held = nil, false, nil
 	s.alarmTimer.stop()
+	s.upgrade.reset()
 	s.inbox.pending = false
 	s.refuseNodeCalls()
 	if s.running != nil {

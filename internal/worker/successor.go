@@ -63,7 +63,9 @@ func (u *successors) findSuccessor(session string) *wire.NodeInfo {
 		u.w.cfg.View(func(st *store.Store) {
 			for _, r := range st.Workers() {
 				u.workers = append(u.workers, migrate.Candidate{
-					ID: r.GetId(), Capacity: r.GetCapacity(), Eligible: r.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE,
+					ID: r.GetId(), Capacity: r.GetCapacity(),
+					// A session that is served here has this worker's state version.
+					Eligible: r.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE && r.GetStateVersion() >= u.w.stateVersion,
 				})
 				u.infos = append(u.infos, NodeInfo(r))
 			}

@@ -144,6 +144,8 @@ type Worker struct {
 	cancel context.CancelFunc
 	jobs   gopool.Pool
 
+	stateVersion uint32 // caches Hooks.StateVersion
+
 	// incarnation is the current one, 0 while not registered.
 	incarnation atomic.Uint64
 	numbers     atomic.Uint64 // the last number that this process has given to an attachment or a MoveIdle
@@ -197,6 +199,7 @@ func New(cfg Config) *Worker {
 		changed:  newBroadcast(),
 	}
 	w.ctx, w.cancel = context.WithCancel(context.Background())
+	w.stateVersion = cfg.App.Hooks().StateVersion
 	w.numbers.Store(attachmentFirst)
 	w.source.w, w.standbys.w, w.relays.w, w.lookups.w = w, w, w, w
 	w.successors.w, w.access.w, w.markers.w, w.live.w, w.wakeups.w = w, w, w, w, w

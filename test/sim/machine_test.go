@@ -60,6 +60,8 @@ type machine struct {
 	ip    string
 	disk  *platter
 	clock clock
+	// build, if set, adds to the application of the machine's next start.
+	build func(*server.Mux)
 
 	mu      sync.Mutex
 	node    *server.Node

@@ -83,6 +83,9 @@ func (w *world) config(m *machine) server.Config {
 		Name: m.name, Data: filepath.Join(w.dir, m.name), PKI: w.pki(), UserAddr: m.user(), MgmtAddr: m.mgmt(), RedisAddr: m.redis(),
 		Join: join, Expect: votersCount, TargetVoters: votersCount, ReplaceDeadAfter: replaceAfter, Mux: w.application(), Authorize: server.Anyone, Network: w.host(m.ip), Clock: m.clock, Disk: m.disk, HoldNotice: m.hold,
 	}
+	if m.build != nil {
+		m.build(cfg.Mux)
+	}
 	if os.Getenv("BATON_SIM_LOG") != "" {
 		cfg.Log = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	}

@@ -1,0 +1,31 @@
+package store
+
+import (
+	"testing"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// S13: an upgraded session goes to no older worker, whether by a migration that began earlier, a new
+// migration, a batch or an assignment.
+func TestUpgradedSessionGoesToNoOlderWorker(t *testing.T) {
+	h := newHarness(t)
+	h.open("s", "w1")
+	h.open("old", "w1")
+	h.ok(with(registerCmd("w1", "newer", h.owner("w1").Incarnation), func(c *wire.Command) { c.GetRegisterWorker().StateVersion = 2 }))
+	h.ok(h.assignCmd("s", "w1"))
+	h.ok(h.assignCmd("old", "w1"))
+	m, r := h.begin("s", "w2"), h.row("s")
+	h.ok(&wire.Command{Kind: &wire.Command_Write{Write: &wire.Write{Session: "s", Epoch: r.Epoch, Owner: r.Owner, Base: r.Change, Upgrade: true}}})
+	h.refuse(wire.Code_STATE_TOO_NEW, h.pivotCmd(m))
+	h.ok(abortCmd(m.Id))
+	h.refuse(wire.Code_STATE_TOO_NEW, h.beginCmd("s", "w2", "again"))
+	h.ok(&wire.Command{Kind: &wire.Command_MoveIdle{MoveIdle: &wire.MoveIdle{
+		Source: r.Owner, Number: 1, Targets: []*wire.Owner{h.owner("w2")}, Moves: []*wire.PlannedMove{{Session: "s", Epoch: r.Epoch}},
+	}}})
+	h.ok(fenceCmd(h.owner("w1")))
+	h.refuse(wire.Code_STATE_TOO_NEW, h.assignCmd("s", "w2"))
+	if list := h.s.OwnerlessSessions(Page{Limit: 9}); len(list) != 1 || list[0].ID != "old" || h.s.UnreadableSessions() != 1 {
+		t.Errorf("to be assigned: %v; %d are unreadable", list, h.s.UnreadableSessions())
+	}
+}

@@ -1,0 +1,15 @@
+package mutants
+
+func init() { All = append(All, stateVersions...) }
+
+// stateVersions takes out the rules that keep handlers from state of another version (S13).
+var stateVersions = []Mutant{
+	{
+		Name: "older-worker-owns", Fault: "a session goes to a worker that cannot read it", Package: "store", Tests: "TestUpgradedSessionGoesToNoOlderWorker",
+		Edits: []Edit{{"store/stateversion.go", "s.worker(o.worker).stateVersion >= r.stateVersion", "true"}},
+	},
+	{
+		Name: "query-before-upgrade", Fault: "a query reads state that is not upgraded yet", Package: "test/sim", Tests: "TestCanaryIsRolledBack",
+		Edits: []Edit{{"internal/worker/read.go", "s.isBehindWrite(q, r) || s.stale || s.upgrade.isPending(s)", "s.isBehindWrite(q, r) || s.stale"}},
+	},
+}
