@@ -1,0 +1,103 @@
+package application
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/server"
+)
+
+var tell = baton.Method[string, none]("tell")
+
+// registerMail notes messages and their returns. Some texts are instructions.
+func registerMail(mux *server.Mux) {
+	server.HandleInternal(mux, tell, func(tx *server.Tx, text string) (none, error) {
+		err := note(tx, "%s from %s", text, tx.Sender())
+		switch text {
+		case "fail":
+			return none{}, baton.AppError("refused", "")
+		case "wait":
+			time.Sleep(time.Second)
+		case "close":
+			return none{}, tx.Close()
+		case "too many alarms": // refused by the log, not by the handler
+			for i := range wire.AlarmsMax + 1 {
+				err = errors.Join(err, tx.SetAlarm(fmt.Sprint(i), time.Now().Add(time.Hour), nil))
+			}
+		}
+		return none{}, err
+	})
+	mux.OnAlarm(func(*server.Tx, string, []byte) error { return nil })
+	mux.OnUndeliverable(func(tx *server.Tx, m server.Message, why error) error {
+		text, err := tell.DecodeRequest(m.Payload)
+		return errors.Join(err, note(tx, "%s to %s: %v", text, m.To, baton.CodeOf(why)))
+	})
+}
+
+func send(to string, texts ...string) func(*server.Tx) error {
+	return func(tx *server.Tx) (err error) {
+		for _, text := range texts {
+			err = errors.Join(err, tell.Send(tx, to, text))
+		}
+		return err
+	}
+}
+
+func TestMessagesArriveOnceAndInOrder(t *testing.T) {
+	run(t, registerMail, func(t *testing.T, a *app) {
+		from := a.open("a")
+		a.open("b").Leave()
+		wantCode(t, a.try(from, func(tx *server.Tx) error { return errors.Join(send("b", "void")(tx), errors.New("no")) }), baton.CodeHandlerError)
+		a.do(from, send("b", "1", "wait", "2"))
+		a.do(from, func(tx *server.Tx) error { return errors.Join(send("b", "3")(tx), tx.Close()) })
+		a.CrashOwner("b") // during the handler that waits
+		a.Advance(2 * time.Second)
+		a.wantJournal("b", "1 from a", "wait from a", "2 from a", "3 from a")
+	})
+}
+
+// A message whose writes the log refuses leaves no trace in the later messages of its batch.
+func TestUndeliverableMessagesReturn(t *testing.T) {
+	run(t, registerMail, func(t *testing.T, a *app) {
+		from := a.open("a")
+		a.open("b")
+		a.open("c")
+		a.do(from, send("nobody", "1"))
+		a.do(from, send("b", "2", "fail", "too many alarms", "3"))
+		a.do(from, send("c", "close", "4"))
+		a.do(from, send("c", "5"))
+		a.wantJournal("b", "2 from a", "3 from a")
+		a.wantJournal("a", "1 to nobody: unknown_session", "fail to b: application_error", "too many alarms to b: too_many",
+			"4 to c: session_closed", "5 to c: session_closed")
+	})
+}
+
+func TestMessageDoesNotReturnToALaterSession(t *testing.T) {
+	run(t, registerMail, func(t *testing.T, a *app) {
+		a.open("b")
+		a.do(a.open("a"), func(tx *server.Tx) error { return errors.Join(send("b", "wait", "fail")(tx), tx.Close()) })
+		a.open("a")
+		a.Advance(2 * time.Second)
+		a.wantJournal("a")
+	})
+}
+
+func TestFullInboxFailsOnlyItsSender(t *testing.T) {
+	run(t, registerMail, func(t *testing.T, a *app) {
+		from, other := a.open("a"), a.open("other")
+		a.open("b")
+		a.do(from, send("b", "wait"))
+		a.do(from, send("b", strings.Fields(strings.Repeat("x ", wire.SendsMax-1))...))
+		wantCode(t, a.try(from, func(tx *server.Tx) error { return errors.Join(note(tx, "sent"), send("b", "y")(tx)) }), baton.CodeInboxFull)
+		a.do(other, send("b", "z"))
+		a.do(from, send("other", "z"))
+		a.wantJournal("a")
+		a.Advance(time.Second)
+		a.do(from, send("b", "y"))
+	})
+}

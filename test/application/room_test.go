@@ -1,0 +1,148 @@
+package application
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/batontest"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/server"
+)
+
+func listMembers(tx *server.Tx) string {
+	var names []string
+	for _, m := range tx.Members() {
+		names = append(names, m.ID)
+	}
+	return strings.Join(names, " ")
+}
+
+func registerPresence(mux *server.Mux) {
+	mux.OnJoin(func(tx *server.Tx, m server.Member) error { return note(tx, "+%s: %s", m.Identity, listMembers(tx)) })
+	mux.OnLeave(func(tx *server.Tx, m server.Member) error { return note(tx, "-%s: %s", m.Identity, listMembers(tx)) })
+}
+
+func TestJoinAndLeave(t *testing.T) {
+	run(t, registerPresence, func(t *testing.T, a *app) {
+		ada := a.open("room")
+		bob, bobsPhone := a.Join("bob", ada), a.Join("bob", ada)
+		a.Move("room")
+		a.CrashOwner("room")
+		a.Advance(time.Minute)
+		bob.Leave()
+		a.wantJournal("room", "+ada: ada", "+bob: ada bob")
+		bobsPhone.Leave()
+		ada.Leave()
+		a.wantJournal("room", "+ada: ada", "+bob: ada bob", "-bob: ada", "-ada: ")
+		if a.Advance(2 * time.Hour); a.Owner("room") != "" {
+			t.Error("the empty room does not expire")
+		}
+	})
+}
+
+// The member's client goes away while the owner is busy, and the owner crashes before it notices.
+func TestMemberThatIsLostWithTheOwnerLeaves(t *testing.T) {
+	run(t, registerPresence, func(t *testing.T, a *app) {
+		client := a.Client("ada")
+		s, err := client.Open(t.Context(), baton.OpenOptions{ID: "room", Shared: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		busy := a.action(func(tx *server.Tx) error { time.Sleep(5 * time.Second); return nil })
+		go func() { _, _ = runAction.Call(t.Context(), s, busy) }()
+		a.Settle()
+		_ = client.Close()
+		a.CrashOwner("room")
+		a.Advance(worker.ReturnGrace + 2*time.Second)
+		a.wantJournal("room", "+ada: ada", "-ada: ")
+	})
+}
+
+func TestMembersWithoutHooks(t *testing.T) {
+	run(t, func(*server.Mux) {}, func(t *testing.T, a *app) {
+		ada := a.open("room")
+		a.Join("bob", ada)
+		a.Join("eve", ada).Leave()
+		a.do(ada, func(tx *server.Tx) error { return note(tx, "%s", listMembers(tx)) })
+		a.wantJournal("room", "ada bob")
+	})
+}
+
+func TestCloseDeliversTheLastReplyAndPush(t *testing.T) {
+	run(t, func(*server.Mux) {}, func(t *testing.T, a *app) {
+		ada := a.open("room")
+		bob := a.Join("bob", ada)
+		a.do(ada, func(tx *server.Tx) error { return errors.Join(tx.Push([]byte("bye")), tx.Close()) })
+		if wantCode(t, bob.Err(), baton.CodeSessionClosed); len(bob.Pushes()) != 1 || a.Owner("room") != "" {
+			t.Errorf("pushes %v, owner %q", bob.Pushes(), a.Owner("room"))
+		}
+	})
+}
+
+func TestExpiryHook(t *testing.T) {
+	run(t, func(mux *server.Mux) {
+		registerMail(mux)
+		mux.OnExpiry(func(tx *server.Tx) error {
+			lines, err := journal.Get(tx)
+			if len(lines) == 1 {
+				return errors.Join(note(tx, "once more"), tx.SetAlarm("later", time.Now().Add(time.Minute), nil))
+			}
+			return errors.Join(err, tell.Send(tx, "archive", strings.Join(lines, ", ")))
+		})
+	}, func(t *testing.T, a *app) {
+		a.open("archive")
+		s := a.Open("ada", baton.OpenOptions{ID: "s", TTL: time.Minute})
+		a.do(s, func(tx *server.Tx) error { return note(tx, "state") })
+		s.Leave()
+		a.Advance(150 * time.Second)
+		a.wantJournal("s", "state", "once more")
+		a.Advance(time.Minute)
+		if a.wantJournal("archive", "state, once more from s"); a.Owner("s") != "" {
+			t.Error("the session has not expired")
+		}
+	})
+}
+
+// Members' calls wait behind a slow call, and then run in one batch. The log refuses some of them, whose
+// changes the others must not keep.
+func TestRefusedCallLeavesNoTraceInASharedCommit(t *testing.T) {
+	run(t, registerMail, func(t *testing.T, a *app) {
+		first := a.open("room")
+		slow := a.action(func(*server.Tx) error { time.Sleep(time.Second); return nil })
+		good := a.action(func(tx *server.Tx) error { return note(tx, "good") })
+		bad := a.action(func(tx *server.Tx) error {
+			err := note(tx, "bad")
+			for i := range wire.AlarmsMax + 1 {
+				err = errors.Join(err, tx.SetAlarm(fmt.Sprint(i), time.Now().Add(time.Hour), nil))
+			}
+			return err
+		})
+		members := []*batontest.Session{first}
+		for i := range 24 {
+			members = append(members, a.Join(fmt.Sprint("user", i), first))
+		}
+		var wg sync.WaitGroup
+		for i, s := range members {
+			action, code := good, baton.CodeOK
+			switch {
+			case i == 0:
+				action = slow
+			case i%2 == 0:
+				action, code = bad, baton.CodeTooMany
+			}
+			wg.Go(func() {
+				_, err := runAction.Call(t.Context(), s, action)
+				wantCode(t, err, code)
+			})
+			a.Settle()
+		}
+		wg.Wait()
+		a.wantJournal("room", strings.Fields(strings.Repeat("good ", 12))...)
+	})
+}

@@ -1,0 +1,247 @@
+package application
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/batontest"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/server"
+)
+
+var counted = baton.TaskOutput[int]("count")
+
+// counter is an application with one task, whose result handler writes the journal.
+type counter struct {
+	task server.TypedTask[int]
+
+	mu   sync.Mutex
+	keys []string // the idempotency key of each attempt
+}
+
+func (c *counter) register(work func(*server.TaskCtx, int) (string, error), options ...server.TaskOption) func(*server.Mux) {
+	return func(mux *server.Mux) {
+		c.task = server.Task(mux, "count", func(t *server.TaskCtx, n int) (string, error) {
+			c.mu.Lock()
+			c.keys = append(c.keys, t.IdempotencyKey())
+			c.mu.Unlock()
+			return work(t, n)
+		}, func(tx *server.Tx, result string, err error) error {
+			return note(tx, "%s%s %v", tx.TaskKey(), result, baton.CodeOf(err))
+		}, options...)
+	}
+}
+
+func (c *counter) start(n int) func(*server.Tx) error {
+	return func(tx *server.Tx) error { return c.task.Start(tx, n) }
+}
+
+// count emits the numbers below n, one in a second, with a checkpoint after every third.
+func count(t *server.TaskCtx, n int) (string, error) {
+	next := 0
+	_, err := t.Resume(&next)
+	for ; next < n && err == nil; next++ {
+		select {
+		case <-time.After(time.Second):
+		case <-t.Done():
+			return "", t.Err()
+		}
+		if err = t.Emit(next); err == nil && next%3 == 2 {
+			err = t.Checkpoint(next + 1)
+		}
+	}
+	return fmt.Sprint("counted ", n), err
+}
+
+func wantNumbers(t *testing.T, s *batontest.Session, n int) {
+	t.Helper()
+	got := batontest.Emitted(s, counted, "")
+	if len(got) != n || !slices.IsSorted(got) || len(slices.Compact(slices.Clone(got))) != n {
+		t.Errorf("the client has %v, want the numbers below %d", got, n)
+	}
+}
+
+func TestTaskContinuesThroughMoves(t *testing.T) {
+	var c counter
+	run(t, c.register(count), func(t *testing.T, a *app) {
+		s := a.open("s")
+		a.do(s, c.start(10))
+		wantCode(t, a.try(s, c.start(1)), baton.CodeTaskRunning)
+		for range 4 {
+			a.Advance(1500 * time.Millisecond)
+			a.Move("s")
+			a.do(s, func(*server.Tx) error { return nil })
+		}
+		a.AwaitTasks("s")
+		a.wantJournal("s", "counted 10 ok")
+		if wantNumbers(t, s, 10); len(c.keys) != 1 {
+			t.Errorf("%d attempts", len(c.keys))
+		}
+	})
+}
+
+func TestTaskResumesFromItsCheckpoint(t *testing.T) {
+	var c counter
+	run(t, c.register(count), func(t *testing.T, a *app) {
+		s := a.open("s")
+		a.do(s, c.start(8))
+		a.Advance(5500 * time.Millisecond)
+		a.do(s, func(tx *server.Tx) error {
+			var next int
+			if p, err := c.task.Progress(tx, &next); err != nil || next != 3 || p != (server.TaskProgress{Running: true, Attempts: 1, Outputs: 3}) {
+				t.Errorf("progress %+v, checkpoint %d, %v", p, next, err)
+			}
+			return nil
+		})
+		a.CrashOwner("s")
+		wantNumbers(t, s, 3)
+		a.Advance(5 * time.Second)
+		a.wantJournal("s", "counted 8 ok")
+		wantNumbers(t, s, 8)
+		a.do(s, c.start(1))
+		if len(c.keys) != 3 || c.keys[0] != c.keys[1] || c.keys[1] == c.keys[2] {
+			t.Errorf("idempotency keys of two attempts and of the next task: %q", c.keys)
+		}
+	})
+}
+
+// The owner notices the loss of a runner that is another node, in a session without clients.
+func TestTaskWhoseRunnerIsLostAfterAMove(t *testing.T) {
+	var c counter
+	run(t, c.register(count), func(t *testing.T, a *app) {
+		s, other := a.open("s"), a.open("other")
+		for a.Owner("other") != a.Owner("s") {
+			a.Move(other.ID())
+		}
+		a.do(s, func(tx *server.Tx) error { return c.task.Start(tx, 3) })
+		s.Leave()
+		a.Move("s")
+		a.CrashOwner("other")
+		a.Advance(4 * time.Second)
+		a.wantJournal("s", "counted 3 ok")
+	})
+}
+
+// The log refuses the reports of a cancelled attempt, also if the task has started again.
+func TestCancelledTaskHasNoEffect(t *testing.T) {
+	var c counter
+	var proceed chan none
+	errs := make([]error, 0, 2)
+	run(t, c.register(func(t *server.TaskCtx, n int) (string, error) {
+		if n == 0 {
+			<-proceed
+			errs = append(errs, errors.Join(t.Emit(7), t.Checkpoint(7)), context.Cause(t))
+			return "cancelled", nil
+		}
+		return count(t, n)
+	}), func(t *testing.T, a *app) {
+		proceed = make(chan none)
+		s := a.open("s")
+		a.do(s, c.start(0))
+		a.do(s, func(tx *server.Tx) error {
+			if !c.task.Cancel(tx) || c.task.Cancel(tx) {
+				t.Error("Cancel does not report whether the task was running")
+			}
+			return c.task.Start(tx, 2)
+		})
+		close(proceed)
+		a.AwaitTasks("s")
+		a.wantJournal("s", "counted 2 ok")
+		wantNumbers(t, s, 2)
+		if pushes := s.Pushes(); len(pushes) != 2 {
+			t.Errorf("pushes: %+v", pushes)
+		}
+		for _, err := range errs {
+			wantCode(t, err, baton.CodeTaskSuperseded)
+		}
+	})
+}
+
+func TestCancellationEndsASilentTask(t *testing.T) {
+	var c counter
+	var cause error
+	run(t, c.register(func(t *server.TaskCtx, _ int) (string, error) {
+		<-t.Done()
+		cause = context.Cause(t)
+		return "", nil
+	}), func(t *testing.T, a *app) {
+		s := a.open("s")
+		a.do(s, c.start(0))
+		a.do(s, func(tx *server.Tx) error { return tx.Close() })
+		a.Advance(time.Second)
+		wantCode(t, cause, baton.CodeTaskSuperseded)
+	})
+}
+
+func TestTaskFailures(t *testing.T) {
+	for name, c := range map[string]struct {
+		work     func(*server.TaskCtx) (string, error)
+		attempts int
+		journal  string
+	}{
+		"error":     {func(*server.TaskCtx) (string, error) { return "", errors.New("no") }, 3, " handler_error"},
+		"permanent": {func(*server.TaskCtx) (string, error) { return "", server.Permanent(baton.AppError("no", "")) }, 1, " application_error"},
+		"panic":     {func(*server.TaskCtx) (string, error) { panic("on purpose") }, 3, " handler_panic"},
+		"timeout":   {func(t *server.TaskCtx) (string, error) { <-t.Done(); return "", t.Err() }, 3, " task_lost"},
+		"ignores its context": {func(*server.TaskCtx) (string, error) {
+			time.Sleep(time.Hour)
+			return "late", nil
+		}, 3, " task_lost"},
+		"result too large": {func(*server.TaskCtx) (string, error) { return strings.Repeat("x", wire.StateBytesMax), nil }, 1, " value_too_large"},
+		"second attempt": {func(t *server.TaskCtx) (string, error) {
+			if t.Attempt() == 1 {
+				return "", errors.New("not yet")
+			}
+			return "done", nil
+		}, 2, "done ok"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var app1 counter
+			work := func(t *server.TaskCtx, _ int) (string, error) { return c.work(t) }
+			run(t, app1.register(work, server.TaskAttempts(3), server.TaskTimeout(time.Minute)), func(t *testing.T, a *app) {
+				a.do(a.open("s"), app1.start(0))
+				a.Advance(2 * time.Hour)
+				if a.wantJournal("s", c.journal); len(app1.keys) != c.attempts {
+					t.Errorf("%d attempts, want %d", len(app1.keys), c.attempts)
+				}
+			})
+		})
+	}
+}
+
+func TestTasksWithKeysRunTogether(t *testing.T) {
+	var c counter
+	run(t, c.register(count), func(t *testing.T, a *app) {
+		s := a.open("s")
+		wantCode(t, a.try(s, func(tx *server.Tx) error {
+			return errors.Join(c.task.Start(tx, 1), errors.New("the handler fails"))
+		}), baton.CodeHandlerError)
+		a.do(s, func(tx *server.Tx) error {
+			return errors.Join(c.task.WithKey("a/ ").Start(tx, 2), c.task.WithKey("b ").Start(tx, 1))
+		})
+		a.Advance(2 * time.Second)
+		a.wantJournal("s", "b counted 1 ok", "a/ counted 2 ok")
+	})
+}
+
+func TestFastTaskLosesNoOutput(t *testing.T) {
+	var c counter
+	run(t, c.register(func(t *server.TaskCtx, n int) (_ string, err error) {
+		for i := 0; i < n && err == nil; i++ {
+			err = t.Emit(i)
+		}
+		return "", err
+	}), func(t *testing.T, a *app) {
+		s := a.open("s")
+		a.do(s, c.start(5000))
+		a.AwaitTasks("s")
+		wantNumbers(t, s, 5000)
+	})
+}
