@@ -2,6 +2,7 @@ package worker
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -119,6 +120,9 @@ func (b Backend) serveCalls(ctx context.Context, sum store.Summary, caller *wire
 		r := b.newRequest(c)
 		r.ack = calls[0].GetSeq()
 		l.reqs = append(l.reqs, r)
+	}
+	if slices.ContainsFunc(calls, func(c *wire.NodeCall) bool { return c.GetMethod() == wire.TaskReportMethod }) {
+		b.w.paceTaskReport(ctx, sum.ID)
 	}
 	b.w.withSession(sum.ID, func(s *session) {
 		if len(s.calls) >= callsMax {

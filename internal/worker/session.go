@@ -79,6 +79,7 @@ type attachment struct {
 	number         uint64 // the attachment's number in the log; 0 if the log has no Attach for it
 	sent           uint64 // seq of the last push that was sent to the client
 	pushAcked      uint64 // highest push that the client is known to have, or will not get
+	lagging        bool   // tasks do not wait for this client; see task_pacing.go
 	pendingQueries int    // number of unanswered queries
 	// queries holds the unanswered queries that are not Quick, by seq.
 	queries map[uint64]*request

@@ -135,7 +135,7 @@ func (run *alarmRun) advanceTask(b *batch) *wire.Write {
 	countLoss := func(*wire.Result) {
 		if lost {
 			w.counters.add(TaskLost)
-			w.cfg.Logger.Warn("an attempt of a task timed out, or its node was lost", "session", b.s.id, "task", name, "key", key, "node", run.alarm.GetAttempt().GetRunner().GetWorker())
+			w.cfg.Logger.Warn("an attempt of a task timed out, or its node was lost", "session", b.s.id, "task", name, "key", key, "runner", run.alarm.GetAttempt().GetRunner().GetWorker())
 		}
 	}
 	failure := b.reqs[0].outcome // the log has refused the next attempt

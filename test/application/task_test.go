@@ -64,7 +64,7 @@ func wantNumbers(t *testing.T, s *batontest.Session, n int) {
 	t.Helper()
 	got := batontest.Emitted(s, counted, "")
 	if len(got) != n || !slices.IsSorted(got) || len(slices.Compact(slices.Clone(got))) != n {
-		t.Errorf("the client has %v, want the numbers below %d", got, n)
+		t.Errorf("the client has %d numbers, ending in %v; want the numbers below %d", len(got), got[max(len(got)-10, 0):], n)
 	}
 }
 
@@ -240,8 +240,11 @@ func TestFastTaskLosesNoOutput(t *testing.T) {
 		return "", err
 	}), func(t *testing.T, a *app) {
 		s := a.open("s")
+		stuck := make(chan none)
+		defer close(stuck)
+		a.Join("eve", s).OnPush(func(baton.Push) { <-stuck }) // delays the task once
 		a.do(s, c.start(5000))
-		a.AwaitTasks("s")
+		a.Advance(10 * time.Second)
 		wantNumbers(t, s, 5000)
 	})
 }

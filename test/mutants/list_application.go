@@ -1,0 +1,63 @@
+package mutants
+
+func init() { All = append(All, application...) }
+
+// application takes out the rules of messages, tasks, alarm retries and shared commits.
+var application = []Mutant{
+	{
+		Name: "message-twice", Fault: "a delivered message stays in the inbox", Package: "test/sim", Tests: "TestBankThroughFaults", Nemesis: "kill",
+		Edits: []Edit{{"store/message.go", "\ts.removeMessage(first[0])\n", ""}, {"store/message.go", "case first[0].id < d.GetId():", "case false:"}},
+	},
+	{
+		Name: "message-out-of-order", Fault: "the log takes the outcome of a message that is not the first", Package: "store",
+		Edits: []Edit{{"store/message.go", "case first[0].id < d.GetId():", "case false:"}},
+	},
+	{
+		Name: "message-not-returned", Fault: "a message whose handler failed is dropped", Package: "test/sim", Tests: "TestBankThroughFaults", Nemesis: "migrate",
+		Edits: []Edit{{"store/message.go", "if d.GetFailure() != wire.Code_OK {", "if false {"}},
+	},
+	{
+		Name: "message-to-ended-session", Fault: "the messages of a session that ends are not returned", Package: "test/application",
+		Edits: []Edit{{"store/message.go", "\t\ts.returnMessage(*m, why, \"the receiver ended before the delivery\")\n", ""}},
+	},
+	{
+		Name: "message-to-later-sender", Fault: "a message returns to a later session with its sender's id", Package: "test/application",
+		Edits: []Edit{{"store/message.go", " && sender.firstEpoch == m.fromEpoch", ""}},
+	},
+	{
+		Name: "inbox-unbounded", Fault: "one sender can fill an inbox", Package: "test/application",
+		Edits: []Edit{{"store/message.go", ".exceeds(wire.SendsMax, wire.SendBytesMax) ||", ".exceeds(wire.InboxMax, wire.InboxBytesMax) ||"}},
+	},
+	{
+		Name: "refused-changes-seen", Fault: "a Write takes effect though its handler saw the changes of a refused Write", Package: "test/application",
+		Edits: []Edit{{"store/write.go", "c.GetFollows() && r.change != s.position-1", "false"}},
+	},
+	{
+		Name: "report-of-former-attempt", Fault: "the log takes the output of a cancelled attempt", Package: "test/sim", Tests: "TestBankThroughFaults", Nemesis: "slow",
+		Edits: []Edit{{"store/task.go", " && r.alarms[i].token == ref.GetToken()", ""}},
+	},
+	{
+		Name: "task-of-lost-runner", Fault: "a task whose node was lost waits for its timeout", Package: "test/sim", Tests: "TestBankThroughFaults", Nemesis: "kill",
+		Edits: []Edit{{"store/task.go", " || a.token != 0 && !s.isValidOwner(a.runner)", ""}},
+	},
+	{
+		Name: "output-not-discarded", Fault: "clients keep the output after the checkpoint of a lost attempt", Package: "test/application",
+		Edits: []Edit{{"internal/worker/task.go", "if state.GetAttempts() > 1 {", "if false {"}},
+	},
+	{
+		Name: "output-overruns-client", Fault: "a task emits faster than its client acknowledges", Package: "test/application",
+		Edits: []Edit{{"internal/worker/task_pacing.go", "behind = true", "behind = false"}},
+	},
+	{
+		Name: "alarm-not-retried", Fault: "an alarm that fails is given up at once", Package: "test/sim", Tests: "TestBankThroughFaults", Nemesis: "migrate",
+		Edits: []Edit{{"internal/worker/alarm_run.go", "state.GetFailures()+1 < AlarmAttempts && !r.permanent", "false"}},
+	},
+	{
+		Name: "stuck-alarms-hide-others", Fault: "sessions whose alarms hang use up each poll", Package: "test/application", Tests: "TestStuckAlarmsDelayNoOthers",
+		Edits: []Edit{{"internal/worker/wakeup.go", "s != nil && s.isActive() {", "s != nil && false {"}},
+	},
+	{
+		Name: "leave-at-failover", Fault: "members leave when the session gets another owner", Package: "test/application",
+		Edits: []Edit{{"internal/worker/presence.go", " && !slices.Contains(p.missing.members, m)", ""}},
+	},
+}
