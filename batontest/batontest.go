@@ -70,6 +70,7 @@ func (c *Cluster) Settle() { synctest.Wait() }
 // their times; a session expires within a second after its TTL. Time in which nothing is due costs
 // nothing.
 func (c *Cluster) Advance(d time.Duration) {
+	c.world.clock.ordered.Store(true)
 	time.Sleep(d)
 	c.Settle()
 }
@@ -91,6 +92,7 @@ func (c *Cluster) AwaitTasks(session string) {
 		if !slices.ContainsFunc(alarms, func(a *wire.Alarm) bool { return strings.HasPrefix(a.GetName(), "baton.task/") }) {
 			return
 		}
+		c.world.clock.ordered.Store(true)
 		select {
 		case <-applied:
 		case <-late.C:

@@ -3,6 +3,7 @@ package batontest
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
@@ -30,6 +31,10 @@ const (
 type nodeClock struct {
 	bubbleClock
 	activity chan struct{} // signals an entry of the log, or a longer timer
+
+	// ordered makes the test's accesses to its variables happen before the handlers that later timers
+	// start, also for the race detector. The test stores it before time passes, and timers load it.
+	ordered atomic.Bool
 
 	mu     sync.Mutex
 	paused bool
@@ -67,6 +72,7 @@ func (t *timer) claim() bool {
 
 func (t *timer) fire() {
 	if t.claim() {
+		t.clock.ordered.Load()
 		t.f()
 	}
 }
