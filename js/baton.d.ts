@@ -12,11 +12,7 @@ export interface CallOptions {
 export class Data extends Uint8Array {
   /** Of a push: how many pushes were lost before this one. Almost always 0. */
   readonly missed: number
-  /** Of a push of a typed topic or a task: its name. */
-  readonly topic: string | undefined
   toString(): string
-  /** Decodes a reply, or the value of a push with a topic. Throws a SyntaxError unless that is JSON. */
-  json<T = unknown>(): T
 }
 
 export interface Options {

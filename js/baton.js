@@ -28,8 +28,6 @@ const sleep = (ms, nap) => new Promise(done => {
 export class Data extends Uint8Array {
   missed = 0
   toString() { return fromUTF8.decode(this) }
-  get topic() { return /^([\w.-]+)\n/.exec(this)?.[1] }
-  json() { return JSON.parse(`${this}`.replace(/^[\w.-]+\n(?=.)/, '')) }
 }
 
 const names = {
