@@ -233,7 +233,7 @@ func (s *Session) OnMove(f func(Move)) {
 }
 
 // Done returns a channel that is closed when the session has ended for this client. Err
-// then returns the reason.
+// then returns the reason. The function of OnPush may still get pushes that arrived before.
 func (s *Session) Done() <-chan struct{} { return s.s.Done() }
 
 // Err returns why the session has ended for this client, nil while it has not.

@@ -48,8 +48,14 @@ func (c *Cluster) Open(user string, o baton.OpenOptions) *Session {
 // belong to user.
 func (c *Cluster) Join(user string, s *Session) *Session {
 	c.t.Helper()
-	joined, err := c.Client(user).Resume(c.t.Context(), s.ID(), s.Secret())
-	c.must("join "+s.ID(), err)
+	return c.Resume(user, s.ID(), s.Secret())
+}
+
+// Resume is Join by id and secret, for example for a session that the [Backend] has opened.
+func (c *Cluster) Resume(user, id string, secret []byte) *Session {
+	c.t.Helper()
+	joined, err := c.Client(user).Resume(c.t.Context(), id, secret)
+	c.must("join "+id, err)
 	return c.record(joined)
 }
 

@@ -177,6 +177,6 @@ func printDev(con *console, f *localcluster.Cluster, view *localcluster.Page, re
 		}
 		fmt.Fprintf(w, "\nIn another terminal:\n  export BATON_ADDR=%s BATON_PKI=%s\n", strings.Join(f.MgmtAddrs(), ","), f.PKI)
 		fmt.Fprintf(w, "  %[1]s status\n  %[1]s session open --id demo\n\n", os.Args[0])
-		fmt.Fprintf(w, "Any client on this machine may open sessions here; `baton start` requires credentials.\nCtrl-C ends all three.\n")
+		fmt.Fprintf(w, "Unless the program checks credentials, any client on this machine may open sessions here; `start` requires them.\nCtrl-C ends all three.\n")
 	})
 }

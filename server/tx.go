@@ -36,7 +36,7 @@ func (tx *Tx) view() *worker.View { return tx.tx.View() }
 func (tx *Tx) Session() string { return tx.tx.Session() }
 
 // Identity returns the name that Config.Authorize returned for the client that calls; the other
-// fields are zero. For alarms and calls from nodes it is the name that opened the session.
+// fields are zero. For alarms, messages, tasks and calls from nodes it is the name that opened the session.
 func (tx *Tx) Identity() Identity { return Identity{Name: tx.tx.Fence().Identity} }
 
 // Fence returns the call's fencing token and idempotency key.

@@ -112,7 +112,7 @@ func (s *Store) setAlarms(r *row, ran *wire.Alarm, changes []*wire.AlarmChange) 
 }
 
 // alarmGrowth returns by how many alarms, and by how many bytes, a Write makes the row
-// larger.
+// larger, apart from the two alarms that are never refused.
 func (r *row) alarmGrowth(ran *wire.Alarm, changes []*wire.AlarmChange) (count, bytes int) {
 	after := map[string]int{}
 	if ran != nil {
@@ -125,6 +125,8 @@ func (r *row) alarmGrowth(ran *wire.Alarm, changes []*wire.AlarmChange) (count, 
 			after[c.GetName()] = a.size()
 		}
 	}
+	delete(after, wire.MembersAlarm)
+	delete(after, wire.CloseAlarm)
 	for name, size := range after { // sums: order does not matter
 		if size > 0 {
 			count++
@@ -157,7 +159,7 @@ func checkAlarms(changes []*wire.AlarmChange) wire.Code {
 
 func (r *row) loadAlarms(h *hasher, list []*wire.Alarm) error {
 	for i, p := range list {
-		if p.GetName() == "" || i > 0 && p.GetName() <= list[i-1].GetName() || len(list) > wire.AlarmsMax {
+		if p.GetName() == "" || i > 0 && p.GetName() <= list[i-1].GetName() || len(list) > wire.AlarmsMax+2 {
 			return errContentf("alarms out of order, or too many")
 		}
 		r.addAlarm(h, alarm{

@@ -25,6 +25,10 @@ func (s *Store) applyAttach(c *wire.Attach, res *wire.Result) {
 	if r == nil {
 		return
 	}
+	if s.isExpiryAnnounced(r) {
+		res.Code = wire.Code_SESSION_EXPIRED
+		return
+	}
 	client := string(c.GetClient())
 	if client == "" || len(client) > wire.IDBytes || c.GetNumber() == 0 || len(c.GetIdentity()) > wire.IdentityBytesMax {
 		res.Code = wire.Code_BAD_REQUEST

@@ -53,7 +53,7 @@ func (s *Store) endSession(r *row, why wire.Code, note string) {
 	r = s.abortMigrationOf(r, note)
 	s.removeRow(r)
 	s.liftRevocation(r.id, "")
-	s.returnInbox(r.id, why)
+	s.returnInbox(r, why)
 	s.addClosed(&closed{
 		session: r.id,
 		nonce:   string(r.nonce),

@@ -177,25 +177,30 @@ func (s *Store) sendMessages(r *row, sends []*wire.Message) {
 		if _, exists := s.sessions.Get(slot{live: rowWithID(m.to)}); exists {
 			s.enqueueMessage(m)
 		} else {
-			s.returnMessage(m, s.missingSessionCode(m.to), "the receiver does not exist")
+			s.returnMessage(r, m, s.missingSessionCode(m.to), "the receiver does not exist")
 		}
 	}
 }
 
 // returnMessage enqueues m for its sender, with the reason of its failure. It drops a message that
-// has failed before, or whose sender has ended.
-func (s *Store) returnMessage(m message, failure wire.Code, text string) {
-	if sender := s.row(m.from); m.failure == wire.Code_OK && sender != nil && sender.firstEpoch == m.fromEpoch {
+// has failed before, or whose sender has ended, and reports that to the owner of the command's session.
+func (s *Store) returnMessage(at *row, m message, failure wire.Code, text string) {
+	switch sender := s.row(m.from); {
+	case m.expiresUS != 0:
+	case m.failure == wire.Code_OK && sender != nil && sender.firstEpoch == m.fromEpoch:
 		m.inbox, m.failure, m.failureText = m.from, failure, truncateNote(text)
 		s.enqueueMessage(m)
+	default:
+		m.failure, m.failureText = cmp.Or(m.failure, failure), cmp.Or(m.failureText, truncateNote(text))
+		s.emitEvent(Event{Kind: EventMessageDropped, Worker: at.owner.worker, Message: m.proto()})
 	}
 }
 
 // returnInbox returns the messages of a session that has ended to their senders.
-func (s *Store) returnInbox(id string, why wire.Code) {
-	for _, m := range s.messages.list(id, 0, -1) {
+func (s *Store) returnInbox(r *row, why wire.Code) {
+	for _, m := range s.messages.list(r.id, 0, -1) {
 		s.removeMessage(m)
-		s.returnMessage(*m, why, "the receiver ended before the delivery")
+		s.returnMessage(r, *m, why, "the receiver ended before the delivery")
 	}
 }
 
@@ -215,17 +220,22 @@ func (s *Store) applyDeliveryWrite(c *wire.Write, res *wire.Result) {
 		res.Code = wire.Code_SEQ_MISMATCH
 		return
 	}
+	if expiresUS := first[0].expiresUS; expiresUS != 0 && expiresUS != r.expiresUS { // an earlier handler has set an alarm
+		s.removeMessage(first[0])
+		res.Duplicate = true
+		return
+	}
 	if !s.applyUnattendedWrite(r, c, res) {
 		return
 	}
 	s.removeMessage(first[0])
 	if d.GetFailure() != wire.Code_OK {
-		s.returnMessage(*first[0], d.GetFailure(), d.GetFailureText())
+		s.returnMessage(r, *first[0], d.GetFailure(), d.GetFailureText())
 	}
 	if first[0].expiresUS == 0 {
 		return
 	}
-	if r = s.row(c.GetSession()); r.expiresUS == first[0].expiresUS { // neither a client nor an alarm has stopped the TTL since
+	if r = s.row(c.GetSession()); r.expiresUS == first[0].expiresUS { // unless the hook has set an alarm
 		s.endSession(r, wire.Code_SESSION_EXPIRED, "session expired")
 	}
 }
@@ -233,11 +243,17 @@ func (s *Store) applyDeliveryWrite(c *wire.Write, res *wire.Result) {
 // expiryHookUS is how long an expired session waits for its owner to run the expiry hook.
 const expiryHookUS = 60_000_000
 
+// isExpiryAnnounced reports whether a session only waits for its expiry hook. It then refuses clients
+// and calls, as it would without the hook.
+func (s *Store) isExpiryAnnounced(r *row) bool {
+	return r.expiresUS != 0 && s.messages.sizes[queueKey{r.id, ""}].count > 0
+}
+
 // announceExpiry sends an expired session a message for its expiry hook, and postpones its end. It
 // reports false if an earlier announcement has not been delivered. The row's change position stays,
 // because the owner's copy of the session does not include the end of the TTL.
 func (s *Store) announceExpiry(r *row) bool {
-	if s.messages.sizes[queueKey{r.id, ""}].count > 0 {
+	if s.isExpiryAnnounced(r) {
 		return false
 	}
 	id := strings.Clone(r.id)

@@ -54,6 +54,9 @@ func (s *Store) findRowAndWindow(c *wire.Write, res *wire.Result) (*row, *window
 	}
 	w := r.window(NodeWindowName(c.GetCaller()))
 	switch {
+	case s.isExpiryAnnounced(r):
+		res.Code = wire.Code_SESSION_EXPIRED
+		return nil, nil
 	case !s.isValidOwner(ownerOf(c.GetCaller())):
 		res.Code = wire.Code_CLIENT_GONE
 		return nil, nil

@@ -439,6 +439,9 @@ func (g *generator) clientCommand(kind, id string, epoch uint64, o *wire.Owner, 
 		w.Pushes = append(w.Pushes, []byte("push"))
 	}
 	w.Alarms, w.Sends, w.Follows = g.alarms(), g.sends(), g.rarely("follows")
+	if g.rarely("seen") {
+		w.Seen = r.Change + g.number("other state", 1)
+	}
 	if rapid.IntRange(0, 3).Draw(g.t, "from a node") == 0 {
 		w.Caller, w.Client, w.PushAck = g.owner(g.pick("caller", "w1", "w2")), nil, 0
 		w.Seq = 1 + g.number("call", 8)

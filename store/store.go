@@ -136,6 +136,9 @@ const (
 	EventAccess
 	// EventMessage: a message was added to the inbox of Session.
 	EventMessage
+	// EventMessageDropped: an undeliverable Message has no sender or hook to return to. Worker should
+	// report it.
+	EventMessageDropped
 	// EventTimeJumped: log time has jumped ahead, so timers that were derived from it are late.
 	EventTimeJumped
 )
@@ -148,6 +151,7 @@ type Event struct {
 	Worker    string // the session's owner, or the worker that changed
 	Migration uint64
 	Identity  string
+	Message   *wire.Message
 }
 
 // applier applies one kind of command and fills in res, which starts with code OK and

@@ -32,8 +32,12 @@ func (w *twin) exchange(r *wire.SessionRow, c *wire.Write) {
 	}
 }
 
+func (w *twin) isExpiring(r *wire.SessionRow) bool {
+	return r.ExpiresUs != 0 && slices.ContainsFunc(w.inbox(r.Id), func(m *wire.Message) bool { return m.ExpiresUs != 0 })
+}
+
 func (w *twin) announceExpiry(r *wire.SessionRow) bool {
-	if slices.ContainsFunc(w.inbox(r.Id), func(m *wire.Message) bool { return m.ExpiresUs != 0 }) {
+	if w.isExpiring(r) {
 		return false
 	}
 	r.ExpiresUs = w.cluster.TimeUs + 60_000_000

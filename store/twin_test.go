@@ -499,6 +499,9 @@ func (r *twinRow) attached(client []byte) *wire.Attachment {
 }
 
 func (w *twin) attach(r *wire.SessionRow, c *wire.Attach) *wire.Result {
+	if w.isExpiring(r) {
+		return code(wire.Code_SESSION_EXPIRED)
+	}
 	if c.Number == 0 {
 		return code(wire.Code_BAD_REQUEST)
 	}
@@ -626,12 +629,18 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 			return &wire.Result{Duplicate: true}
 		case inbox[0].Id < c.Delivery.Id:
 			return code(wire.Code_SEQ_MISMATCH)
+		case inbox[0].ExpiresUs != 0 && inbox[0].ExpiresUs != r.ExpiresUs:
+			w.removeMessage(inbox[0], wire.Code_OK, "")
+			return &wire.Result{Duplicate: true}
 		}
 	} else if c.Base != 0 {
 		if c.Base != r.Change {
 			return &wire.Result{Duplicate: true}
 		}
 	} else if c.Caller != nil {
+		if w.isExpiring(r) {
+			return code(wire.Code_SESSION_EXPIRED)
+		}
 		if !w.valid(c.Caller) {
 			return code(wire.Code_CLIENT_GONE)
 		}
@@ -663,7 +672,7 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 			return code(wire.Code_BAD_REQUEST)
 		}
 	}
-	if c.Follows && r.Change != w.cluster.Position-1 {
+	if c.Follows && r.Change != w.cluster.Position-1 || c.Seen != 0 && c.Seen != r.Change {
 		return code(wire.Code_SEQ_MISMATCH)
 	}
 	replies := c.Ran == nil && c.Delivery == nil && c.Base == 0

@@ -304,7 +304,7 @@ func (s *Store) checkBudgetAndQuota(r *row, c *wire.Write, grown int) wire.Code 
 // have been received.
 func (s *Store) planEffects(r *row, c *wire.Write, floor uint64) (writePlan, wire.Code) {
 	p := writePlan{changes: lastChangePerKey(c.GetChanges()), floor: floor}
-	if c.GetFollows() && r.change != s.position-1 {
+	if c.GetFollows() && r.change != s.position-1 || c.GetSeen() != 0 && c.GetSeen() != r.change {
 		return p, wire.Code_SEQ_MISMATCH
 	}
 	if !s.messages.hasRoom(r.id, c.GetSends()) {
@@ -357,15 +357,16 @@ func mayDropPushes(r *row, c *wire.Write) bool {
 	return r.shared || c.GetRan() != nil || c.GetCaller() != nil || c.GetDelivery() != nil || c.GetBase() != 0
 }
 
-// deletesOnly reports whether the Write only deletes keys. Such a Write is exempt from
+// deletesOnly reports whether the Write only deletes keys, or its session. Such a Write is exempt from
 // the byte budget, so that a full cluster can be emptied (S9).
 func deletesOnly(c *wire.Write) bool {
+	closes := len(c.GetAlarms()) == 1 && c.GetAlarms()[0].GetName() == wire.CloseAlarm
 	for _, ch := range c.GetChanges() {
 		if !ch.GetDelete() {
 			return false
 		}
 	}
-	return len(c.GetChanges()) > 0 && len(c.GetPushes()) == 0 && len(c.GetAlarms()) == 0 && len(c.GetSends()) == 0
+	return (closes || len(c.GetChanges()) > 0 && len(c.GetAlarms()) == 0) && len(c.GetPushes()) == 0 && len(c.GetSends()) == 0
 }
 
 // lastChangePerKey sorts changes by key and keeps the last of each key.

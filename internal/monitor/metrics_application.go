@@ -7,12 +7,12 @@ import (
 
 var (
 	metricAlarmRuns      = newMetricDesc("alarm_runs_total", "Runs of alarms and of the result handlers of tasks on this node: ok, retried or failed.", "outcome")
-	metricMessages       = newMetricDesc("messages_total", "Messages between sessions that this node handled: delivered, returned by their handler's failure, or dropped after their return.", "outcome")
+	metricMessages       = newMetricDesc("messages_total", "Messages between sessions that this node handled: delivered, returned by their handler's failure, or dropped because no hook of the sender took them.", "outcome")
 	metricInboxes        = newMetricDesc("messages_waiting", "Messages between sessions that wait for delivery in the cluster, as this node has applied it.")
 	metricAttempts       = newMetricDesc("task_attempts_total", "Attempts of tasks: ok, retried, failed or superseded on this node, or found lost by it.", "outcome")
 	metricTasks          = newMetricDesc("tasks_running", "Attempts of tasks that run on this node now.")
 	metricTasksPostponed = newMetricDesc("tasks_postponed_total", "Starts of attempts that had to wait, because this node ran as many as it may.")
-	metricHookFailures   = newMetricDesc("hook_failures_total", "Failed runs of the hooks for join, leave, expiry, upgrade and failed alarms.")
+	metricHookFailures   = newMetricDesc("hook_failures_total", "Failed runs of hooks that have a transaction, such as OnJoin or the upgrade hook.")
 	metricTimeouts       = newMetricDesc("handler_timeouts_total", "Handlers that exceeded the time limit.")
 )
 

@@ -206,6 +206,13 @@ const PushMethod = "baton.push"
 // calls.
 const AckMethod = "baton.ack"
 
+// MembersAlarm and CloseAlarm are the alarms in which an owner records a session's members and a
+// pending close. They are never refused for lack of space (S9).
+const (
+	MembersAlarm = "baton.members"
+	CloseAlarm   = "baton.close"
+)
+
 // TaskReportMethod is the method that a node calls with a TaskReport.
 const TaskReportMethod = "baton.task.report"
 

@@ -2748,6 +2748,10 @@ type Write struct {
 	// base is set if this Write is the outcome of a join or leave hook. Such a Write has no
 	// client, seq or reply. It takes effect only if base is the row's change position.
 	Base uint64 `protobuf:"varint,137,opt,name=base,proto3" json:"base,omitempty"`
+	// seen is set in the first Write of a batch that is not from clients: the change position of the
+	// state that its handler saw. The Write is refused with SEQ_MISMATCH if the row has changed since. So a delayed copy of
+	// a refused Write cannot overwrite later changes.
+	Seen uint64 `protobuf:"varint,138,opt,name=seen,proto3" json:"seen,omitempty"`
 	// upgrade is set, together with base, if this Write is the outcome of the upgrade hook. It raises
 	// the session's state version to its owner's.
 	Upgrade       bool `protobuf:"varint,200,opt,name=upgrade,proto3" json:"upgrade,omitempty"`
@@ -2916,6 +2920,13 @@ func (x *Write) GetReport() *AttemptRef {
 func (x *Write) GetBase() uint64 {
 	if x != nil {
 		return x.Base
+	}
+	return 0
+}
+
+func (x *Write) GetSeen() uint64 {
+	if x != nil {
+		return x.Seen
 	}
 	return 0
 }
@@ -8963,7 +8974,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12'\n" +
 	"\x04code\x18\x02 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x18\n" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x18\n" +
-	"\apayload\x18\x04 \x01(\fR\apayload\"\xcc\x05\n" +
+	"\apayload\x18\x04 \x01(\fR\apayload\"\xe1\x05\n" +
 	"\x05Write\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -8985,7 +8996,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bdelivery\x18\x86\x01 \x01(\v2\x17.baton.wire.v1.DeliveryR\bdelivery\x12\x19\n" +
 	"\afollows\x18\x87\x01 \x01(\bR\afollows\x122\n" +
 	"\x06report\x18\x88\x01 \x01(\v2\x19.baton.wire.v1.AttemptRefR\x06report\x12\x13\n" +
-	"\x04base\x18\x89\x01 \x01(\x04R\x04base\x12\x19\n" +
+	"\x04base\x18\x89\x01 \x01(\x04R\x04base\x12\x13\n" +
+	"\x04seen\x18\x8a\x01 \x01(\x04R\x04seen\x12\x19\n" +
 	"\aupgrade\x18\xc8\x01 \x01(\bR\aupgrade\"\xff\x01\n" +
 	"\aMessage\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +

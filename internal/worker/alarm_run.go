@@ -168,8 +168,8 @@ func (run *alarmRun) handleResults(b *batch, res []*wire.Result, err error) {
 func (run *alarmRun) handleRefusal(s *session, code wire.Code, why string) {
 	t := s.alarmTimer.lastAttempt(run.alarm)
 	switch {
-	case code == wire.Code_OVERLOADED:
-		// The log had no room. The retry that was scheduled with this run suffices.
+	case code == wire.Code_OVERLOADED, code == wire.Code_SEQ_MISMATCH:
+		// The log had no room, or the activation was stale. The retry that was scheduled with this run suffices.
 	case code == wire.Code_BUDGET_EXCEEDED, code == wire.Code_QUOTA_EXCEEDED, t.outcome != nil:
 		if t.pause == 0 {
 			s.w.cfg.Logger.Error("the writes of an alarm handler were refused; it runs again until there is room", "session", s.id, "alarm", run.alarm.GetName(), "why", why)

@@ -10,7 +10,7 @@ import (
 // clients first. The handler's Write sets closeAlarm. The session's owner, or its next owner, then
 // runs no other handler, and proposes Close.
 
-const closeAlarm = reservedPrefix + "close"
+const closeAlarm = wire.CloseAlarm
 
 // Close ends the session after this handler's commit.
 func (tx *Tx) Close() error { return tx.changeAlarm(&wire.AlarmChange{Name: closeAlarm}) }

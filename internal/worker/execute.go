@@ -16,10 +16,11 @@ const batchRequestsMax = 32
 // client, the log finds that their previous seq is not in the row. All later requests
 // set Write.Follows.
 type batch struct {
-	s    *session
-	act  *activation
-	reqs []*request
-	cmds []*wire.Command
+	s     *session
+	act   *activation
+	reqs  []*request
+	cmds  []*wire.Command
+	bytes int // of cmds, approximately
 	// At most one of the following is set. Otherwise the requests are from clients.
 	calls  []*callList // calls[i] is the list of reqs[i]
 	source batchSource
@@ -113,7 +114,11 @@ func (b *batch) runHandlers() {
 		return
 	}
 	over := newOverlay(b.act, len(b.reqs))
-	for _, r := range b.reqs {
+	for i, r := range b.reqs {
+		if b.isFull() {
+			b.requeueFrom(i)
+			return
+		}
 		if r.cancel {
 			b.cmds = append(b.cmds, &wire.Command{Kind: &wire.Command_Cancel{Cancel: &wire.Cancel{
 				Session: b.s.id, Epoch: b.act.epoch, Owner: b.act.owner,
@@ -128,6 +133,17 @@ func (b *batch) runHandlers() {
 		w.Client, w.Seq, w.Prev, w.Ack, w.PushAck = r.client, r.seq, r.prev, r.ack, r.pushAck
 		w.Follows = r.att != b.reqs[0].att
 		b.addWrite(w)
+	}
+}
+
+// requeueFrom puts the clients' requests from index i on back in their queues.
+func (b *batch) requeueFrom(i int) {
+	b.s.mu.Lock()
+	defer b.s.mu.Unlock()
+	for _, r := range b.reqs[i:] {
+		if q := b.s.queues[r.att.name]; q != nil && b.s.act == b.act {
+			b.s.requeueRequest(q, r)
+		}
 	}
 }
 

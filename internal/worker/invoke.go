@@ -46,8 +46,40 @@ func (b *batch) invokeHandler(r *request, over *overlay, client, identity string
 
 // addWrite appends a complete Write to the commands.
 func (b *batch) addWrite(w *wire.Write) {
+	if len(b.cmds) == 0 && w.GetClient() == nil {
+		w.Seen = b.act.change
+	}
 	w.Digest = wire.Digest(w)
+	b.bytes += effectBytes(w.GetChanges(), w.GetPushes(), w.GetAlarms(), w.GetSends()) + len(w.GetReply().GetPayload())
 	b.cmds = append(b.cmds, &wire.Command{Kind: &wire.Command_Write{Write: w}})
+}
+
+// The log takes proposals of up to 4 MiB. A batch ends once it has batchBytesMax, so that one more
+// handler's effects always fit.
+const (
+	batchBytesMax  = 512 << 10
+	effectBytesMax = 3 << 20
+)
+
+// isFull reports whether the batch's remaining requests must wait for the next batch.
+func (b *batch) isFull() bool { return b.bytes >= batchBytesMax }
+
+// effectBytes returns an upper bound for the encoded size of a handler's effects.
+func effectBytes(changes []*wire.Change, pushes [][]byte, alarms []*wire.AlarmChange, sends []*wire.Message) int {
+	n := wire.EntryOverheadBytes * (len(changes) + len(pushes) + len(alarms) + len(sends))
+	for _, c := range changes {
+		n += len(c.GetKey()) + len(c.GetValue())
+	}
+	for _, p := range pushes {
+		n += len(p)
+	}
+	for _, a := range alarms {
+		n += len(a.GetName()) + len(a.GetPayload()) + len(a.GetState())
+	}
+	for _, m := range sends {
+		n += len(m.GetTo()) + len(m.GetMethod()) + len(m.GetPayload())
+	}
+	return n
 }
 
 // runHandler runs a request's handler and returns the reply to commit. A handler that
@@ -60,6 +92,9 @@ func (tx *Tx) runHandler(r *request) *wire.Reply {
 	}
 	if err == nil && len(payload) > wire.SharedReplyBytesMax {
 		err = wire.Errorf(wire.Code_REPLY_TOO_LARGE, "the reply has %d bytes, at most %d fit the reply cache: read it with a query instead", len(payload), wire.SharedReplyBytesMax)
+	}
+	if err == nil && tx.over.ownBytes()+effectBytes(nil, tx.pushes, tx.alarms, tx.sends) > effectBytesMax {
+		err = wire.Errorf(wire.Code_VALUE_TOO_LARGE, "a handler's changes, pushes, alarms and messages have at most %d bytes together", effectBytesMax)
 	}
 	reply := &wire.Reply{Seq: r.seq}
 	if err != nil {
@@ -148,6 +183,8 @@ func (b *batch) applyResult(cmd *wire.Command, res *wire.Result) bool {
 	case endsOwnership(code):
 		s.deactivateAfterRefusal(code)
 		return false
+	case code == wire.Code_SEQ_MISMATCH && cmd.GetWrite().GetSeen() != 0 && res.GetBefore() != s.act.change:
+		s.stale = true
 	case code == wire.Code_OK:
 		follows := !s.stale && !res.GetDuplicate() && res.GetBefore() == s.act.change && res.GetDigest() == cmd.GetWrite().GetDigest()
 		if follows {

@@ -2,6 +2,7 @@ package worker
 
 import (
 	"bytes"
+	"cmp"
 	"time"
 	"unicode/utf8"
 
@@ -48,6 +49,23 @@ type inbox struct {
 	refusal *wire.Reply
 	// retryAt is when the next delivery may begin, by the worker's clock. wakeups.poll starts it.
 	retryAt time.Duration
+	room    roomWait
+}
+
+// roomWaitMax is how long a hook is retried while the log has no room for its writes. It is bounded,
+// because the hooks of two sessions could wait for each other's inbox.
+const roomWaitMax = 30 * time.Second
+
+// roomWait limits the retries of one hook. The zero value has not waited yet.
+type roomWait struct{ until time.Duration }
+
+// shouldWait reports whether a hook whose writes were refused with code should run again.
+func (w *roomWait) shouldWait(code wire.Code, now time.Duration) bool {
+	if code != wire.Code_INBOX_FULL && code != wire.Code_BUDGET_EXCEEDED && code != wire.Code_QUOTA_EXCEEDED {
+		return false
+	}
+	w.until = cmp.Or(w.until, now+roomWaitMax)
+	return now < w.until
 }
 
 // delivery is a batch of messages. It implements batchSource.
@@ -113,7 +131,9 @@ func (d *delivery) runHandlers(b *batch) {
 		}
 		w.Delivery = &wire.Delivery{Id: r.seq, Failure: w.GetReply().GetCode(), FailureText: wire.Clip(w.GetReply().GetMessage(), failureBytesMax)}
 		w.Reply, w.Follows = nil, i > 0
-		b.addWrite(w)
+		if b.addWrite(w); b.isFull() {
+			return
+		}
 	}
 }
 
@@ -132,11 +152,11 @@ func (d *delivery) handleResults(b *batch, res []*wire.Result, err error) {
 		}
 		switch code := res[i].GetCode(); {
 		case code == wire.Code_OK:
-			s.inbox.delivered = r.seq
+			s.inbox.delivered, s.inbox.room = r.seq, roomWait{}
 			s.w.recordDelivery(s.id, d.messages[i], b.cmds[i].GetWrite().GetDelivery())
-		case code == wire.Code_SEQ_MISMATCH && i > 0: // an earlier message was refused or a duplicate
-		case code == wire.Code_SEQ_MISMATCH, r.origin != FromMessage && (code == wire.Code_BUDGET_EXCEEDED || code == wire.Code_QUOTA_EXCEEDED):
-			// A returned message has nowhere else to go, so its hook waits for room.
+		case code == wire.Code_SEQ_MISMATCH && (i > 0 || s.stale): // the handler saw other state than the row's
+		case code == wire.Code_SEQ_MISMATCH, r.origin != FromMessage && s.inbox.room.shouldWait(code, s.w.cfg.Clock.Now()):
+			// A hook cannot return its message, so it waits for room.
 			s.inbox.retryAt = s.w.cfg.Clock.Now() + alarmRetry
 		default:
 			s.inbox.refused, s.inbox.refusal = r.seq, &wire.Reply{Code: code, Message: refusalMessage(code)}
@@ -155,13 +175,21 @@ func (w *Worker) recordDelivery(session string, m *wire.Message, d *wire.Deliver
 		w.counters.add(HookFailed)
 		w.cfg.Logger.Error("the expiry hook failed", "session", session, "code", d.GetFailure().Label(), "err", d.GetFailureText())
 	case m.GetFailure() != wire.Code_OK && failed:
-		w.counters.add(MessageDropped)
-		w.cfg.Logger.Error("an undeliverable message is dropped", "session", session, "to", m.GetTo(), "method", m.GetMethod(),
-			"code", m.GetFailure().Label(), "err", m.GetFailureText(), "hook", d.GetFailureText())
+		w.counters.add(HookFailed)
+		w.cfg.Logger.Error("the hook for undeliverable messages failed", "session", session, "code", d.GetFailure().Label(), "err", d.GetFailureText())
 	case m.GetExpiresUs() != 0 || m.GetFailure() != wire.Code_OK:
 	case failed:
 		w.counters.add(MessageReturned)
 	default:
 		w.counters.add(MessageDelivered)
+	}
+}
+
+// reportDroppedMessage logs and counts a dropped message on one node. A node that replays its log has no
+// incarnation yet, and does not report the message again.
+func (w *Worker) reportDroppedMessage(e store.Event) {
+	if m := e.Message; e.Worker == w.cfg.ID && w.Incarnation() != 0 {
+		w.counters.add(MessageDropped)
+		w.cfg.Logger.Error("an undeliverable message is dropped", "from", m.GetFrom(), "to", m.GetTo(), "method", m.GetMethod(), "code", m.GetFailure().Label(), "err", m.GetFailureText())
 	}
 }

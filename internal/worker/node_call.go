@@ -28,7 +28,6 @@ type callList struct {
 	resp       wire.CallResp // has the replies to the first calls
 	replyBytes int
 	running    bool // the batch that is executing or in flight has calls of the list
-	unbatched  bool // its calls run one at a time, to find the call whose command is too large
 	ended      bool
 	done       chan struct{} // closed when ended is set
 }
@@ -112,7 +111,7 @@ func (s *session) takeNodeCallBatch() *batch {
 			continue
 		}
 		for _, r := range l.pending() {
-			if len(b.reqs) == batchRequestsMax || len(b.reqs) > 0 && (l.unbatched || b.calls[0].unbatched) {
+			if len(b.reqs) == batchRequestsMax {
 				return b
 			}
 			r.caller.resetForRerun()
@@ -142,7 +141,7 @@ func (b *batch) runNodeCalls() {
 		}
 		w.Caller, w.Seq, w.Ack, w.Follows = l.caller, r.seq, r.ack, i > 0
 		b.addWrite(w)
-		if replyBytes += replySize(w.GetReply()); replyBytes > listReplyBytes {
+		if replyBytes += replySize(w.GetReply()); replyBytes > listReplyBytes || b.isFull() {
 			return
 		}
 	}
@@ -170,9 +169,7 @@ func (b *batch) handleNodeCallResults(res []*wire.Result, err error) {
 	}
 	if err != nil {
 		for _, l := range b.calls[:len(b.cmds)] {
-			if l.unbatched = wire.CodeOf(err) == wire.Code_FRAME_TOO_LARGE && len(b.cmds) > 1; !l.unbatched {
-				l.end(err)
-			}
+			l.end(err)
 		}
 		if code := wire.CodeOf(err); code == wire.Code_SHUTTING_DOWN && s.act == b.act {
 			s.deactivate(code, "the node is shutting down: try another node")

@@ -99,17 +99,6 @@ func TestNodeCallAfterRefusedCall(t *testing.T) {
 	wantOutcomes(t, <-done[1], wire.Code_OK, "1", "2")
 }
 
-// TestNodeCallTooLarge: only the call whose command does not fit the log fails.
-func TestNodeCallTooLarge(t *testing.T) {
-	w := newWorld(t, "a")
-	w.open("a", "s", false)
-	second := w.log.hold(func(c *wire.Command) bool { return isNodeWrite(c) && c.GetWrite().GetSeq() == 2 })
-	done := w.sendFromNode("a", "a", increments(3))
-	second.next(t).fail(wire.Code_FRAME_TOO_LARGE)
-	second.next(t).fail(wire.Code_FRAME_TOO_LARGE)
-	wantOutcomes(t, <-done, wire.Code_FRAME_TOO_LARGE, "1")
-}
-
 func queryOfN() *wire.CallReq {
 	return &wire.CallReq{Query: &wire.NodeCall{Seq: 9, Method: "get", Payload: []byte("n")}}
 }

@@ -18,7 +18,7 @@ import (
 // and does not expire before their leave hooks have run.
 
 const (
-	presenceAlarm = reservedPrefix + "members"
+	presenceAlarm = wire.MembersAlarm
 	presenceDueUS = 1
 	// ReturnGrace is how long a member has to attach to a session's new owner before it counts as
 	// having left.
@@ -40,9 +40,17 @@ type presence struct {
 	// missing holds the recorded members that have not attached in this epoch. It is nil before the
 	// first comparison.
 	missing *missingMembers
-	// refusal is the outcome of the next hook, whose writes the log will not accept.
+	// refusal is the outcome of the hook that refused names, whose writes the log will not accept.
+	refused hookRun
 	refusal *wire.Reply
+	room    roomWait
 	retryAt time.Duration // by the worker's clock
+}
+
+// hookRun names a join or a leave.
+type hookRun struct {
+	origin Origin
+	member Member
 }
 
 type missingMembers struct {
@@ -124,7 +132,7 @@ func (s *session) takePresenceBatch() *batch {
 	}
 	p, hooks, now := &s.act.presence, s.w.app.Hooks(), s.w.cfg.Clock.Now()
 	recorded := decodeMembers(findAlarm(s.act.alarms, presenceAlarm))
-	if p.changed = false; !hooks.tracksMembers() && len(recorded) == 0 || now < p.retryAt {
+	if p.changed = false; !hooks.tracksMembers() && len(recorded) == 0 {
 		return nil
 	}
 	var attached []Member
@@ -139,7 +147,7 @@ func (s *session) takePresenceBatch() *batch {
 	}
 	p.missing.members = slices.DeleteFunc(p.missing.members, func(m Member) bool { return now >= p.missing.until || slices.Contains(attached, m) })
 	for i, m := range recorded {
-		if !slices.Contains(attached, m) && !slices.Contains(p.missing.members, m) {
+		if !slices.Contains(attached, m) && !slices.Contains(p.missing.members, m) && now >= p.retryAt {
 			return s.newPresenceBatch(FromLeave, hooks.Leave, m, slices.Delete(recorded, i, i+1))
 		}
 	}
@@ -170,7 +178,10 @@ type presenceChange struct {
 }
 
 func (s *session) newPresenceBatch(origin Origin, hasHook bool, m Member, members []Member) *batch {
-	r := &request{origin: origin, method: "OnJoin", seq: s.act.change, event: &event{member: m}, outcome: s.act.presence.refusal}
+	r := &request{origin: origin, method: "OnJoin", seq: s.act.change, event: &event{member: m}, again: true}
+	if p := &s.act.presence; p.refused == (hookRun{origin, m}) {
+		r.outcome = p.refusal
+	}
 	if origin == FromLeave {
 		r.method = "OnLeave"
 	}
@@ -205,17 +216,19 @@ func (c *presenceChange) handleResults(b *batch, res []*wire.Result, err error) 
 	case code == wire.Code_SHUTTING_DOWN:
 		s.deactivate(code, "the node is shutting down: try another node")
 	case code == wire.Code_OK:
-		if p.refusal = nil; c.reply.GetCode() != wire.Code_OK {
+		if p.refusal, p.room = nil, (roomWait{}); c.reply.GetCode() != wire.Code_OK {
 			s.w.counters.add(HookFailed)
 			s.w.cfg.Logger.Error("a hook failed", "hook", r.method, "session", s.id, "member", r.event.member.ID, "code", c.reply.GetCode().Label(), "err", c.reply.GetMessage())
 		}
 		if !s.stale {
 			s.sendAllPushes()
 		}
-	case err == nil && r.outcome == nil:
-		p.refusal = &wire.Reply{Code: code, Message: refusalMessage(code)}
-	default: // there is no room in the log, or none for the record; the session's other work continues
-		p.refusal, p.retryAt = nil, s.w.cfg.Clock.Now()+alarmRetry
+	case code == wire.Code_SEQ_MISMATCH: // the activation is rebuilt, and the hook runs again
+	case err == nil && r.outcome == nil && (r.origin == FromJoin || !p.room.shouldWait(code, s.w.cfg.Clock.Now())):
+		// A join never waits, because the member's calls must follow it.
+		p.refused, p.refusal = hookRun{r.origin, r.event.member}, &wire.Reply{Code: code, Message: refusalMessage(code)}
+	default: // the session's other work continues meanwhile
+		p.retryAt, p.changed = s.w.cfg.Clock.Now()+alarmRetry, r.origin == FromLeave
 		s.comparePresenceAfter(alarmRetry)
 	}
 }

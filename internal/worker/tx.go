@@ -74,6 +74,14 @@ func (o *overlay) set(key string, b buffered) {
 	o.own[key] = b
 }
 
+// ownBytes returns the size of the running request's writes.
+func (o *overlay) ownBytes() (n int) {
+	for key, b := range o.own {
+		n += len(key) + len(b.value) + wire.EntryOverheadBytes
+	}
+	return n
+}
+
 // bufferedKeys returns the buffered keys that begin with prefix and are above after, in order.
 func (o *overlay) bufferedKeys(prefix, after string) []string {
 	var keys []string

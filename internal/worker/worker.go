@@ -291,6 +291,8 @@ func (w *Worker) Observe(events []store.Event) {
 			w.deactivateIfEpochOver(e.Session)
 			w.standbys.followSessionFailover(e.Session)
 			w.wakeups.wakeForMessages(e.Session)
+		case store.EventMessageDropped:
+			w.reportDroppedMessage(e)
 		case store.EventMessage:
 			w.wakeups.wakeForMessages(e.Session)
 		case store.EventMigration:

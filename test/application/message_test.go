@@ -101,3 +101,23 @@ func TestFullInboxFailsOnlyItsSender(t *testing.T) {
 		a.do(from, send("b", "y"))
 	})
 }
+
+// Large messages are split over several proposals, and a handler with too many effects fails alone.
+func TestLargeDeliveries(t *testing.T) {
+	fill := baton.Method[int, none]("fill")
+	run(t, func(mux *server.Mux) {
+		registerMail(mux)
+		server.HandleInternal(mux, fill, func(tx *server.Tx, times int) (_ none, err error) {
+			for range times {
+				err = errors.Join(err, tx.SetAlarm("a", time.Now().Add(time.Hour), make([]byte, 900<<10)))
+			}
+			return none{}, errors.Join(err, note(tx, "%d", times))
+		})
+	}, func(t *testing.T, a *app) {
+		a.open("b")
+		a.do(a.open("a"), func(tx *server.Tx) error {
+			return errors.Join(fill.Send(tx, "b", 3), fill.Send(tx, "b", 5), fill.Send(tx, "b", 2))
+		})
+		a.wantJournal("b", "3", "2")
+	})
+}

@@ -146,3 +146,53 @@ func TestRefusedCallLeavesNoTraceInASharedCommit(t *testing.T) {
 		a.wantJournal("room", strings.Fields(strings.Repeat("good ", 12))...)
 	})
 }
+
+// A full session still records its members, and can be closed.
+func TestFullRoom(t *testing.T) {
+	run(t, func(mux *server.Mux) {
+		registerMail(mux)
+		mux.OnJoin(func(*server.Tx, server.Member) error { return nil })
+	}, func(t *testing.T, a *app) {
+		ada := a.open("room")
+		a.do(ada, func(tx *server.Tx) (err error) {
+			for i := range wire.AlarmsMax - 1 {
+				err = errors.Join(err, tx.SetAlarm(fmt.Sprint(i), time.Now().Add(time.Hour), nil))
+			}
+			return err
+		})
+		a.do(ada, func(tx *server.Tx) error {
+			for size, i := wire.ValueBytesMax, 0; size > 0; i++ {
+				if tx.Put(fmt.Sprint(i), make([]byte, size)) != nil {
+					size /= 2
+				}
+			}
+			return nil
+		})
+		a.do(a.Join(strings.Repeat("b", 200), ada), func(tx *server.Tx) error {
+			if len(tx.Members()) != 2 {
+				t.Errorf("members: %v", tx.Members())
+			}
+			return tx.Close()
+		})
+		wantCode(t, ada.Err(), baton.CodeSessionClosed)
+	})
+}
+
+// The hook's message does not fit the receiver's inbox at first.
+func TestLeaveHookWaitsForRoom(t *testing.T) {
+	run(t, func(mux *server.Mux) {
+		registerMail(mux)
+		mux.OnLeave(func(tx *server.Tx, m server.Member) error {
+			return errors.Join(note(tx, "-%s", m.ID), send("b", "left")(tx))
+		})
+	}, func(t *testing.T, a *app) {
+		room := a.open("room")
+		a.open("b")
+		a.do(room, send("b", "wait"))
+		a.do(room, send("b", strings.Fields(strings.Repeat("x ", wire.SendsMax-1))...))
+		room.Leave()
+		a.wantJournal("room")
+		a.Advance(3 * time.Second)
+		a.wantJournal("room", "-ada")
+	})
+}

@@ -6,10 +6,10 @@ func init() { All = append(All, application...) }
 var application = []Mutant{
 	{
 		Name: "message-twice", Fault: "a delivered message stays in the inbox", Package: "test/sim", Tests: "TestBankThroughFaults", Nemesis: "kill",
-		Edits: []Edit{{"store/message.go", "\ts.removeMessage(first[0])\n", ""}, {"store/message.go", "case first[0].id < d.GetId():", "case false:"}},
+		Edits: []Edit{{"store/message.go", "\ts.removeMessage(first[0])\n\tif d.", "\tif d."}, {"store/message.go", "case first[0].id < d.GetId():", "case false:"}},
 	},
 	{
-		Name: "message-out-of-order", Fault: "the log takes the outcome of a message that is not the first", Package: "store",
+		Name: "message-out-of-order", Fault: "the log takes the outcome of a message that is not the first", Package: "store", Tests: "TestMessagesTakeEffectOnceAndInOrder",
 		Edits: []Edit{{"store/message.go", "case first[0].id < d.GetId():", "case false:"}},
 	},
 	{
@@ -18,7 +18,7 @@ var application = []Mutant{
 	},
 	{
 		Name: "message-to-ended-session", Fault: "the messages of a session that ends are not returned", Package: "test/application",
-		Edits: []Edit{{"store/message.go", "\t\ts.returnMessage(*m, why, \"the receiver ended before the delivery\")\n", ""}},
+		Edits: []Edit{{"store/message.go", "\t\ts.returnMessage(r, *m, why, \"the receiver ended before the delivery\")\n", ""}},
 	},
 	{
 		Name: "message-to-later-sender", Fault: "a message returns to a later session with its sender's id", Package: "test/application",
@@ -31,6 +31,10 @@ var application = []Mutant{
 	{
 		Name: "refused-changes-seen", Fault: "a Write takes effect though its handler saw the changes of a refused Write", Package: "test/application",
 		Edits: []Edit{{"store/write.go", "c.GetFollows() && r.change != s.position-1", "false"}},
+	},
+	{
+		Name: "delayed-refused-write", Fault: "a delayed copy of a refused Write overwrites later changes", Package: "store", Tests: "TestWriteOfEarlierStateIsRefused",
+		Edits: []Edit{{"store/write.go", " || c.GetSeen() != 0 && c.GetSeen() != r.change", ""}},
 	},
 	{
 		Name: "report-of-former-attempt", Fault: "the log takes the output of a cancelled attempt", Package: "test/sim", Tests: "TestBankThroughFaults", Nemesis: "slow",

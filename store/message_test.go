@@ -1,0 +1,63 @@
+package store
+
+import (
+	"testing"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// deliverCmd is the outcome of the first message in a session's inbox.
+func (h *harness) deliverCmd(id string, change func(*wire.Write)) *wire.Command {
+	r := h.row(id)
+	w := &wire.Write{Session: id, Epoch: r.Epoch, Owner: r.Owner, Delivery: &wire.Delivery{Id: h.s.Inbox(id, 0, 1)[0].Id}}
+	change(w)
+	return &wire.Command{Kind: &wire.Command_Write{Write: w}}
+}
+
+// sendTo has a new session send messages to id.
+func (h *harness) sendTo(id string, messages int) {
+	h.open("sender", "w1")
+	h.ok(h.attachCmd("sender", "c", 1))
+	h.ok(with(h.writeCmd("sender", "c", 1, 0), func(c *wire.Command) {
+		for range messages {
+			c.GetWrite().Sends = append(c.GetWrite().Sends, &wire.Message{To: id, Method: "m"})
+		}
+	}))
+}
+
+func TestMessagesTakeEffectOnceAndInOrder(t *testing.T) {
+	h := newHarness(t)
+	h.open("s", "w1")
+	h.sendTo("s", 2)
+	first := h.deliverCmd("s", func(*wire.Write) {})
+	h.refuse(wire.Code_SEQ_MISMATCH, h.deliverCmd("s", func(w *wire.Write) { w.Delivery.Id++ }))
+	h.ok(first)
+	h.duplicate(first)
+}
+
+// The delayed copy of a refused Write arrives after another Write.
+func TestWriteOfEarlierStateIsRefused(t *testing.T) {
+	h := newHarness(t)
+	h.open("s", "w1")
+	h.sendTo("s", 1)
+	delayed := h.deliverCmd("s", func(w *wire.Write) { w.Seen, w.Changes = h.row("s").Change, []*wire.Change{put("k", "old")} })
+	h.ok(h.attachCmd("s", "c", 1))
+	h.ok(h.writeCmd("s", "c", 1, 0, put("k", "new")))
+	h.refuse(wire.Code_SEQ_MISMATCH, delayed)
+}
+
+// No client revives a session that waits for its expiry hook. An earlier message can, and then the
+// hook has no effect.
+func TestAnnouncedExpiry(t *testing.T) {
+	h := newHarness(t)
+	h.open("s", "w1")
+	h.sendTo("s", 1)
+	h.tick(2 * ttl)
+	h.ok(with(h.expireCmd("s"), func(c *wire.Command) { c.GetExpire().Announce = true }))
+	h.refuse(wire.Code_SESSION_EXPIRED, h.attachCmd("s", "c", 1))
+	h.ok(h.deliverCmd("s", func(w *wire.Write) { w.Alarms = []*wire.AlarmChange{{Name: "a", AfterUs: second}} }))
+	h.do(h.deliverCmd("s", func(w *wire.Write) { w.Changes = []*wire.Change{put("k", "paid out")} }))
+	if state, inbox := h.row("s").State, h.s.Inbox("s", 0, 1); len(state)+len(inbox) != 0 {
+		t.Errorf("state %v, inbox %v", state, inbox)
+	}
+}
