@@ -96,7 +96,7 @@ func (s *stage) openAt(id string, m *machine, ttl time.Duration) *baton.Session 
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	session, err := s.c.c.Open(ctx, baton.OpenOptions{ID: id, TTL: ttl, Shared: true})
+	session, err := s.c.c.Open(ctx, baton.OpenOptions{ID: id, TTL: ttl, Shared: true, Node: m.name})
 	must(s.t, err)
 	if session.Owner().Name != m.name {
 		_, err = s.admin.Migrate(ctx, admin.MigrateRequest{Session: id, To: m.name})

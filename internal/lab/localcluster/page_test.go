@@ -65,7 +65,7 @@ func TestPage(t *testing.T) {
 
 func TestPageRefusesForeignHosts(t *testing.T) {
 	w := httptest.NewRecorder()
-	(&Page{}).handler("127.0.0.1:7402").ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://rebound.example:7402/", nil))
+	(&Page{cluster: &Cluster{}}).handler("127.0.0.1:7402").ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://rebound.example:7402/", nil))
 	if w.Code != http.StatusForbidden {
 		t.Errorf("status %d", w.Code)
 	}
