@@ -43,12 +43,18 @@ func (u *wakeups) trackSession(session string) {
 	u.alone[session] = true
 }
 
-// poll runs until the worker is closed.
-func (u *wakeups) poll() {
+// start begins to poll. Only an application with alarms or tasks needs frequent polls.
+func (u *wakeups) start() {
 	w, every := u.w, sweepEvery
 	if w.app.Hooks().Alarm || w.cfg.Tasks != nil && w.cfg.Tasks.HasTasks() {
 		every = alarmsEvery
 	}
+	w.spawn(func() { u.poll(every) })
+}
+
+// poll runs until the worker is closed.
+func (u *wakeups) poll(every time.Duration) {
+	w := u.w
 	for elapsed := every; env.Sleep(w.ctx, w.cfg.Clock, every) == nil; elapsed += every {
 		sweep := elapsed%sweepEvery == 0
 		if sweep {

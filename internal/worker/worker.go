@@ -206,7 +206,7 @@ func New(cfg Config) *Worker {
 	w.target = Target{w: w, incoming: make(map[uint64]*incoming)}
 	w.streams = streams{w: w, of: make(map[string]*sessionStreams)}
 	w.spawn(w.watchProgress)
-	w.spawn(w.wakeups.poll)
+	w.wakeups.start()
 	return w
 }
 
