@@ -121,3 +121,15 @@ func TestLargeDeliveries(t *testing.T) {
 		a.wantJournal("b", "3", "2")
 	})
 }
+
+func TestWaitingMessageReturnsWhenItsReceiverEnds(t *testing.T) {
+	run(t, registerMail, func(t *testing.T, a *app) {
+		from, to := a.open("a"), a.open("b")
+		a.do(from, send("b", "wait"))
+		a.do(from, send("b", "late"))
+		if err := to.Close(t.Context()); err != nil { // takes its turn before the second message
+			t.Fatal(err)
+		}
+		a.wantJournal("a", "late to b: session_closed")
+	})
+}

@@ -17,19 +17,19 @@ var application = []Mutant{
 		Edits: []Edit{{"store/message.go", "if d.GetFailure() != wire.Code_OK {", "if false {"}},
 	},
 	{
-		Name: "message-to-ended-session", Fault: "the messages of a session that ends are not returned", Package: "test/application",
+		Name: "message-to-ended-session", Fault: "the messages of a session that ends are not returned", Package: "test/application", Tests: "TestWaitingMessageReturnsWhenItsReceiverEnds",
 		Edits: []Edit{{"store/message.go", "\t\ts.returnMessage(r, *m, why, \"the receiver ended before the delivery\")\n", ""}},
 	},
 	{
-		Name: "message-to-later-sender", Fault: "a message returns to a later session with its sender's id", Package: "test/application",
+		Name: "message-to-later-sender", Fault: "a message returns to a later session with its sender's id", Package: "test/application", Tests: "TestMessageDoesNotReturnToALaterSession",
 		Edits: []Edit{{"store/message.go", " && sender.firstEpoch == m.fromEpoch", ""}},
 	},
 	{
-		Name: "inbox-unbounded", Fault: "one sender can fill an inbox", Package: "test/application",
+		Name: "inbox-unbounded", Fault: "one sender can fill an inbox", Package: "test/application", Tests: "TestFullInboxFailsOnlyItsSender",
 		Edits: []Edit{{"store/message.go", ".exceeds(wire.SendsMax, wire.SendBytesMax) ||", ".exceeds(wire.InboxMax, wire.InboxBytesMax) ||"}},
 	},
 	{
-		Name: "refused-changes-seen", Fault: "a Write takes effect though its handler saw the changes of a refused Write", Package: "test/application",
+		Name: "refused-changes-seen", Fault: "a Write takes effect though its handler saw the changes of a refused Write", Package: "test/application", Tests: "TestRefusedCallLeavesNoTraceInASharedCommit",
 		Edits: []Edit{{"store/write.go", "c.GetFollows() && r.change != s.position-1", "false"}},
 	},
 	{
@@ -45,11 +45,11 @@ var application = []Mutant{
 		Edits: []Edit{{"store/task.go", " || a.token != 0 && !s.isValidOwner(a.runner)", ""}},
 	},
 	{
-		Name: "output-not-discarded", Fault: "clients keep the output after the checkpoint of a lost attempt", Package: "test/application",
+		Name: "output-not-discarded", Fault: "clients keep the output after the checkpoint of a lost attempt", Package: "test/application", Tests: "TestTaskResumesFromItsCheckpoint",
 		Edits: []Edit{{"internal/worker/task.go", "if state.GetAttempts() > 1 {", "if false {"}},
 	},
 	{
-		Name: "output-overruns-client", Fault: "a task emits faster than its client acknowledges", Package: "test/application",
+		Name: "output-overruns-client", Fault: "a task emits faster than its client acknowledges", Package: "test/application", Tests: "TestFastTaskLosesNoOutput",
 		Edits: []Edit{{"internal/worker/task_pacing.go", "behind = true", "behind = false"}},
 	},
 	{
@@ -61,7 +61,7 @@ var application = []Mutant{
 		Edits: []Edit{{"internal/worker/wakeup.go", "s != nil && s.isActive() {", "s != nil && false {"}},
 	},
 	{
-		Name: "leave-at-failover", Fault: "members leave when the session gets another owner", Package: "test/application",
+		Name: "leave-at-failover", Fault: "members leave when the session gets another owner", Package: "test/application", Tests: "TestJoinAndLeave",
 		Edits: []Edit{{"internal/worker/presence.go", " && !slices.Contains(p.missing.members, m)", ""}},
 	},
 }
