@@ -136,13 +136,18 @@ func (b *Bank) withSessions(ctx context.Context, c *baton.Client, f func(int, *b
 	})
 }
 
-// Settle stops the accounts, and waits until all coins are back or ctx ends. The cluster must be
-// healthy. The error lists all faults.
-func (b *Bank) Settle(ctx context.Context, c *baton.Client) (Counts, error) {
-	err := b.withSessions(ctx, c, func(_ int, s *baton.Session) error {
+// Stop cancels the recurring alarms. Messages, tasks and other alarms continue.
+func (b *Bank) Stop(ctx context.Context, c *baton.Client) error {
+	return b.withSessions(ctx, c, func(_ int, s *baton.Session) error {
 		_, err := stop.Call(ctx, s, struct{}{})
 		return err
 	})
+}
+
+// Settle stops the accounts, and waits until all coins are back or ctx ends. The cluster must be
+// healthy. The error lists all faults.
+func (b *Bank) Settle(ctx context.Context, c *baton.Client) (Counts, error) {
+	err := b.Stop(ctx, c)
 	var last, sum total
 	// The accounts are not read at one instant, so two audits must agree.
 	for pause := 2 * time.Second; err == nil && (sum != last || !sum.isBalanced(b.Accounts)); pause += pause / 2 {

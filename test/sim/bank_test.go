@@ -54,6 +54,15 @@ func TestBankThroughFaults(t *testing.T) {
 		}
 		stop()
 		movers.Wait()
+		// Lose the last tasks, which no later task replaces.
+		must(t, b.Stop(s.other.within(time.Minute), s.other.c))
+		for _, m := range s.machines {
+			m.stop(true)
+		}
+		for _, m := range s.machines {
+			m.boot()
+		}
+		s.healthy()
 		n := s.settleBank(b)
 		if t.Logf("%+v, %d moves", n, s.faults["moved"]); min(n.Received, n.Returned, n.Results, n.Cancelled, n.Retried, s.faults["moved"]) == 0 {
 			t.Error("the run has left out a kind of work")
