@@ -59,7 +59,9 @@ func TestMemberThatIsLostWithTheOwnerLeaves(t *testing.T) {
 		a.Settle()
 		_ = client.Close()
 		a.CrashOwner("room")
-		a.Advance(worker.ReturnGrace + 2*time.Second)
+		a.Advance(worker.ReturnGrace - time.Second)
+		a.wantJournal("room", "+ada: ada") // the member may still return
+		a.Advance(3 * time.Second)
 		a.wantJournal("room", "+ada: ada", "-ada: ")
 	})
 }

@@ -61,7 +61,7 @@ var application = []Mutant{
 		Edits: []Edit{{"internal/worker/wakeup.go", "s != nil && s.isActive() {", "s != nil && false {"}},
 	},
 	{
-		Name: "leave-at-failover", Fault: "members leave when the session gets another owner", Package: "test/application", Tests: "TestJoinAndLeave",
+		Name: "leave-at-failover", Fault: "members leave when the session gets another owner", Package: "test/application", Tests: "TestMemberThatIsLostWithTheOwnerLeaves",
 		Edits: []Edit{{"internal/worker/presence.go", " && !slices.Contains(p.missing.members, m)", ""}},
 	},
 }
