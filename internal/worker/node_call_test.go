@@ -75,8 +75,6 @@ func increments(n int) *wire.CallReq {
 	return req
 }
 
-func isNodeWrite(c *wire.Command) bool { return c.GetWrite().GetCaller() != nil }
-
 // TestNodeCallAfterRefusedCall: a call that saw the changes of another node's refused call runs again.
 func TestNodeCallAfterRefusedCall(t *testing.T) {
 	w := newWorld(t, "a", "b", "c")
