@@ -12,7 +12,8 @@ import (
 // of entries plus all jumps, which make up for outages (S12).
 
 const (
-	// jumpsKept bounds the jumps on record. A TTL that began before an older jump keeps its first end.
+	// jumpsKept bounds the recorded jumps of log time. A jump that is no longer recorded does not extend
+	// any session's TTL.
 	jumpsKept = 16
 	// wallOffsetMaxUS bounds the offset of a SyncTime, so that no sum overflows. It is 9,000 years.
 	wallOffsetMaxUS = 1 << 58

@@ -15,7 +15,7 @@ const (
 	// WritesInFlightMax is half the server's reply cache, so that the replies of
 	// all of them fit it while the acknowledgement of the older half travels.
 	WritesInFlightMax = wire.RepliesMax / 2
-	// ReadsInFlightMax bounds the owner's parked work for one client.
+	// ReadsInFlightMax bounds a session's unanswered queries, which the owner may have to queue.
 	ReadsInFlightMax = 512
 	// callsWaitingMax bounds the calls that are queued behind these two limits.
 	callsWaitingMax = 1 << 16
