@@ -82,6 +82,9 @@ var (
 	MethodRotateKeys      = Method[KeyRotation, KeyRing]{Path: "/v1/keys/rotate", Leader: true}
 	MethodWebHashes       = Method[struct{}, WebHashes]{Path: "/v1/web-hashes"}
 	MethodCreateOpenToken = Method[OpenTokenRequest, OpenToken]{Path: "/v1/open-tokens/create", Leader: true}
+	MethodAPITokens       = Method[struct{}, []APITokenInfo]{Path: "/v1/tokens"}
+	MethodCreateAPIToken  = Method[APITokenReq, APITokenChange]{Path: "/v1/tokens/create"}
+	MethodRevokeAPIToken  = Method[APITokenRef, APITokenChange]{Path: "/v1/tokens/revoke", Once: true}
 	MethodJoinTokens      = Method[struct{}, []JoinTokenInfo]{Path: "/v1/join-tokens", Leader: true}
 	MethodCreateJoinToken = Method[JoinTokenReq, JoinTokenResp]{Path: "/v1/join-tokens/create", Leader: true}
 	MethodRevokeJoinToken = Method[JoinTokenReq, JoinTokenResp]{Path: "/v1/join-tokens/revoke", Leader: true}

@@ -124,6 +124,10 @@ func (s *Store) clusterHash(h *hasher) uint64 {
 		h.addUint64(200)
 		h.addWallClock(s.wallClock)
 	}
+	if len(s.apiTokens.list) > 0 {
+		h.addUint64(230)
+		h.addUint64(s.apiTokens.sum)
+	}
 	keys, _ := s.KeyQuotas()
 	for _, q := range keys {
 		h.addUint64(143)

@@ -191,6 +191,9 @@ func (l *loader) loadCluster(p *wire.ClusterRow) error {
 	if s.joinTokens, ok = loadJoinTokens(p.GetJoinTokens()); !ok {
 		return errContentf("the join tokens are inconsistent")
 	}
+	if s.apiTokens, ok = loadAPITokens(p.GetApiTokens()); !ok {
+		return errContentf("the API tokens are inconsistent")
+	}
 	acts, ok := loadAuditRecords(p.GetActs())
 	if !ok {
 		return errContentf("the audit records are inconsistent")

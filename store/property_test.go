@@ -179,7 +179,7 @@ func (g *generator) command() *wire.Command {
 	client := []byte(g.pick("client", "c1", "c1", "c2", "c3"))
 	worker := g.pick("worker", "w1", "w2", "w3")
 	kind := g.pick("kind", "open", "attach", "attach", "detach", "claim", "write", "write", "write", "write", "cancel", "ack",
-		"close", "assign", "assign", "expire", "begin", "begin", "pivot", "pivot", "abort", "end", "register", "fence", "remove", "lease", "state", "marker", "drain", "rebalance", "update job", "end job", "rotate", "join token", "limits", "act", "level", "alarm", "alarm", "deliver", "deliver", "run", "run", "open", "revoke", "lift", "secret", "idle", "idle", "sync", "sync")
+		"close", "assign", "assign", "expire", "begin", "begin", "pivot", "pivot", "abort", "end", "register", "fence", "remove", "lease", "state", "marker", "drain", "rebalance", "update job", "end job", "rotate", "join token", "limits", "act", "level", "alarm", "alarm", "deliver", "deliver", "run", "run", "open", "revoke", "api token", "lift", "secret", "idle", "idle", "sync", "sync")
 	switch kind {
 	case "open":
 		return &wire.Command{Kind: &wire.Command_Open{Open: &wire.OpenSession{
@@ -258,6 +258,12 @@ func (g *generator) command() *wire.Command {
 		return &wire.Command{Kind: &wire.Command_Revoke{Revoke: &wire.Revoke{
 			Session: g.pick("of", id, ""), Identity: g.pick("identity", "", "ada"), IssuedUs: int64(g.number("issued", 2)), LifeUs: g.number("life", 2) * second, By: "by",
 		}}}
+	case "api token":
+		hash := byte(g.number("hash", 2))
+		if g.number("revoke", 2) == 0 {
+			return revokeAPITokenCmd(hash)
+		}
+		return createAPITokenCmd(g.pick("name", "a", "b", ""), hash, g.pick("prefix", "", "s"), g.number("life", 2)*second)
 	case "lift":
 		return &wire.Command{Kind: &wire.Command_LiftRevocation{LiftRevocation: &wire.LiftRevocation{Session: g.pick("of", id, ""), Identity: g.pick("identity", "", "ada")}}}
 	case "secret":

@@ -63,7 +63,7 @@ func (s *Store) Cluster() *wire.ClusterRow {
 		Keys: s.Keyring(), VoterConfig: s.voterConfig, Voters: voterRows(s.voters), LeaseUs: s.leaseUS,
 		AssignAfterUs: s.assignAfterUS, JoinTokens: s.JoinTokens(), Acts: s.AuditRecords(""),
 		IdentityQuota: s.quotas[0].proto(), AddressQuota: s.quotas[1].proto(), KeyQuotas: keyQuotas,
-		WallClock: s.wallClock,
+		WallClock: s.wallClock, ApiTokens: s.apiTokens.list,
 	}
 }
 
@@ -241,7 +241,7 @@ func (s *Store) sessionsExpiredBy(us uint64, limit int) []Summary {
 
 // NextDeadline returns the earliest log time at which a timer ends: the TTL of a
 // session or key, an alarm, the deadline of a migration or job, or the expiry of a
-// closed record, an unused join token or a revocation. ok is false if there is none.
+// closed record, a token or a revocation. ok is false if there is none.
 func (s *Store) NextDeadline() (us uint64, ok bool) {
 	if d, found := s.expiry.Min(); found {
 		us, ok = d.us, true
@@ -275,6 +275,9 @@ func (s *Store) NextDeadline() (us uint64, ok bool) {
 		}
 		return true
 	})
+	if at := s.apiTokens.nextExpiryUS; at != 0 && (!ok || at < us) {
+		us, ok = at, true
+	}
 	for i := range s.joinTokens {
 		if t := &s.joinTokens[i]; t.usable(s.timeUS) && (!ok || t.expiresUS < us) {
 			us, ok = t.expiresUS, true

@@ -55,6 +55,7 @@ type Store struct {
 	keys []generation
 	// joinTokens is sorted by id. The slice is immutable: each change makes a new slice.
 	joinTokens []joinToken
+	apiTokens  apiTokens
 	// acts holds the audit records of operators' access to sessions, oldest first, and actsSum
 	// their hash. The slice is immutable: each change makes a new slice.
 	acts    []act
@@ -141,6 +142,8 @@ const (
 	EventMessageDropped
 	// EventTimeJumped: log time has jumped ahead, so timers that were derived from it are late.
 	EventTimeJumped
+	// EventAPITokens: an API token was created or revoked, or has expired.
+	EventAPITokens
 )
 
 // Event notifies subscribers that part of the state changed and should be read again.
@@ -193,6 +196,9 @@ var appliers = map[reflect.Type]applier{
 	commandType(&wire.Command_UseJoinToken{}):    newApplier((*wire.Command).GetUseJoinToken, (*Store).applyUseJoinToken),
 	commandType(&wire.Command_RevokeJoinToken{}): newApplier((*wire.Command).GetRevokeJoinToken, (*Store).applyRevokeJoinToken),
 
+	commandType(&wire.Command_CreateApiToken{}): newApplier((*wire.Command).GetCreateApiToken, (*Store).applyCreateAPIToken),
+	commandType(&wire.Command_RevokeApiToken{}): newApplier((*wire.Command).GetRevokeApiToken, (*Store).applyRevokeAPIToken),
+
 	commandType(&wire.Command_KeyWrite{}):  newApplier((*wire.Command).GetKeyWrite, (*Store).applyKeyWrite),
 	commandType(&wire.Command_SetLimits{}): newApplier((*wire.Command).GetSetLimits, (*Store).applySetLimits),
 	commandType(&wire.Command_NoteAct{}):   newApplier((*wire.Command).GetNoteAct, (*Store).applyNoteAct),
@@ -241,6 +247,7 @@ func (s *Store) Apply(index uint64, e *wire.Entry) ([]*wire.Result, []Event) {
 	s.sweepClosed()
 	s.sweepKeyring()
 	s.sweepJoinTokens()
+	s.sweepAPITokens()
 	s.sweepRevocations()
 	s.space.RemoveExpired(s.timeUS)
 

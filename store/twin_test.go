@@ -43,6 +43,7 @@ func (w *twin) apply(index uint64, e *wire.Entry) []*wire.Result {
 	maps.DeleteFunc(w.closed, func(_ string, c *wire.Closed) bool { return c.UntilUs+w.jumped() < w.cluster.TimeUs })
 	w.dropKeys()
 	w.dropJoinTokens()
+	w.dropAPITokens(func(t *wire.APIToken) bool { return t.ExpiresUs != 0 && t.ExpiresUs <= w.cluster.TimeUs })
 	maps.DeleteFunc(w.revocations, func(_ string, v *wire.Revocation) bool { return v.UntilUs != 0 && v.UntilUs <= w.cluster.TimeUs })
 	var results []*wire.Result
 	for i, c := range e.Commands {
@@ -226,6 +227,10 @@ func (w *twin) command(c *wire.Command) *wire.Result {
 		return w.useJoinToken(k.UseJoinToken)
 	case *wire.Command_RevokeJoinToken:
 		return w.revokeJoinToken(k.RevokeJoinToken)
+	case *wire.Command_CreateApiToken:
+		return w.createAPIToken(k.CreateApiToken)
+	case *wire.Command_RevokeApiToken:
+		return &wire.Result{Duplicate: !w.dropAPITokens(func(t *wire.APIToken) bool { return string(t.Hash) == string(k.RevokeApiToken.Hash) })}
 	case *wire.Command_SetLimits:
 		return w.setLimits(k.SetLimits)
 	case *wire.Command_NoteAct:

@@ -63,6 +63,12 @@ func (o *Operator) addRoutes() {
 	addRoute(o, admin.MethodJoinTokens, asHandler(func(context.Context) []admin.JoinTokenInfo { return keys.JoinTokens() }))
 	addRoute(o, admin.MethodCreateJoinToken, keys.CreateJoinToken)
 	addRoute(o, admin.MethodRevokeJoinToken, keys.RevokeJoinToken)
+
+	tokens := apiTokens{cfg: &o.cfg}
+	callCatchUp.Register(o.cfg.Services, tokens.catchUp)
+	addRoute(o, admin.MethodAPITokens, tokens.list)
+	addRoute(o, admin.MethodCreateAPIToken, tokens.create)
+	addRoute(o, admin.MethodRevokeAPIToken, tokens.revoke)
 }
 
 // Calls between the Operators of different nodes. See also ForwardingMethod.
@@ -73,6 +79,7 @@ const (
 	callMoveConn  peer.JSONMethod[admin.ConnMoveReq, []admin.MigrationInfo]       = "node.move-connection"
 	callKill      peer.JSONMethod[killReq, struct{}]                              = "node.kill"
 	callLeave     peer.JSONMethod[admin.NodeRef, admin.ServerChange]              = "node.leave"
+	callCatchUp   peer.JSONMethod[struct{}, struct{}]                             = "node.catch-up"
 
 	callHash = "node.hash"
 )

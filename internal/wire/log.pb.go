@@ -531,6 +531,51 @@ func (x KeyOpKind) Number() protoreflect.EnumNumber {
 	return protoreflect.EnumNumber(x)
 }
 
+// TokenRole is the kind of program that holds an API token.
+type TokenRole int32
+
+const (
+	TokenRole_TOKEN_ROLE_UNSPECIFIED TokenRole = 0
+	TokenRole_TOKEN_ROLE_BACKEND     TokenRole = 1 // uses sessions through the HTTP API
+	TokenRole_TOKEN_ROLE_APP         TokenRole = 2 // runs the handlers of sessions
+)
+
+// Enum value maps for TokenRole.
+var (
+	TokenRole_name = map[int32]string{
+		0: "TOKEN_ROLE_UNSPECIFIED",
+		1: "TOKEN_ROLE_BACKEND",
+		2: "TOKEN_ROLE_APP",
+	}
+	TokenRole_value = map[string]int32{
+		"TOKEN_ROLE_UNSPECIFIED": 0,
+		"TOKEN_ROLE_BACKEND":     1,
+		"TOKEN_ROLE_APP":         2,
+	}
+)
+
+func (x TokenRole) Enum() *TokenRole {
+	p := new(TokenRole)
+	*p = x
+	return p
+}
+
+func (x TokenRole) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (TokenRole) Descriptor() protoreflect.EnumDescriptor {
+	return file_wire_log_proto_enumTypes[8].Descriptor()
+}
+
+func (TokenRole) Type() protoreflect.EnumType {
+	return &file_wire_log_proto_enumTypes[8]
+}
+
+func (x TokenRole) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
 type Phase int32
 
 const (
@@ -573,11 +618,11 @@ func (x Phase) String() string {
 }
 
 func (Phase) Descriptor() protoreflect.EnumDescriptor {
-	return file_wire_log_proto_enumTypes[8].Descriptor()
+	return file_wire_log_proto_enumTypes[9].Descriptor()
 }
 
 func (Phase) Type() protoreflect.EnumType {
-	return &file_wire_log_proto_enumTypes[8]
+	return &file_wire_log_proto_enumTypes[9]
 }
 
 func (x Phase) Number() protoreflect.EnumNumber {
@@ -689,6 +734,8 @@ type Command struct {
 	//	*Command_ReplaceSecret
 	//	*Command_MoveIdle
 	//	*Command_SyncTime
+	//	*Command_CreateApiToken
+	//	*Command_RevokeApiToken
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1093,6 +1140,24 @@ func (x *Command) GetSyncTime() *SyncTime {
 	return nil
 }
 
+func (x *Command) GetCreateApiToken() *CreateAPIToken {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_CreateApiToken); ok {
+			return x.CreateApiToken
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetRevokeApiToken() *RevokeAPIToken {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_RevokeApiToken); ok {
+			return x.RevokeApiToken
+		}
+	}
+	return nil
+}
+
 type isCommand_Kind interface {
 	isCommand_Kind()
 }
@@ -1257,6 +1322,14 @@ type Command_SyncTime struct {
 	SyncTime *SyncTime `protobuf:"bytes,201,opt,name=sync_time,json=syncTime,proto3,oneof"`
 }
 
+type Command_CreateApiToken struct {
+	CreateApiToken *CreateAPIToken `protobuf:"bytes,230,opt,name=create_api_token,json=createApiToken,proto3,oneof"`
+}
+
+type Command_RevokeApiToken struct {
+	RevokeApiToken *RevokeAPIToken `protobuf:"bytes,231,opt,name=revoke_api_token,json=revokeApiToken,proto3,oneof"`
+}
+
 func (*Command_InitCluster) isCommand_Kind() {}
 
 func (*Command_RegisterWorker) isCommand_Kind() {}
@@ -1336,6 +1409,10 @@ func (*Command_ReplaceSecret) isCommand_Kind() {}
 func (*Command_MoveIdle) isCommand_Kind() {}
 
 func (*Command_SyncTime) isCommand_Kind() {}
+
+func (*Command_CreateApiToken) isCommand_Kind() {}
+
+func (*Command_RevokeApiToken) isCommand_Kind() {}
 
 // Result is the outcome of one command. A refusal is a code, and is the same on every
 // replica.
@@ -6243,6 +6320,191 @@ func (x *Revoke) GetBy() string {
 	return ""
 }
 
+// APIToken is a bearer token of a back end or an app. The cluster never stores the token's text.
+type APIToken struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Hash          []byte                 `protobuf:"bytes,2,opt,name=hash,proto3" json:"hash,omitempty"` // SHA-256 of the text
+	Role          TokenRole              `protobuf:"varint,3,opt,name=role,proto3,enum=baton.wire.v1.TokenRole" json:"role,omitempty"`
+	Prefix        string                 `protobuf:"bytes,4,opt,name=prefix,proto3" json:"prefix,omitempty"`                                        // of the ids of the sessions that it covers; empty: all
+	Permission    Permission             `protobuf:"varint,5,opt,name=permission,proto3,enum=baton.wire.v1.Permission" json:"permission,omitempty"` // of a back end; unspecified for an app
+	ExpiresUs     uint64                 `protobuf:"varint,6,opt,name=expires_us,json=expiresUs,proto3" json:"expires_us,omitempty"`                // log time; 0: never
+	WallUs        int64                  `protobuf:"varint,7,opt,name=wall_us,json=wallUs,proto3" json:"wall_us,omitempty"`                         // when it was created; only displayed, like by
+	By            string                 `protobuf:"bytes,8,opt,name=by,proto3" json:"by,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *APIToken) Reset() {
+	*x = APIToken{}
+	mi := &file_wire_log_proto_msgTypes[67]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *APIToken) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*APIToken) ProtoMessage() {}
+
+func (x *APIToken) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[67]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *APIToken) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *APIToken) GetHash() []byte {
+	if x != nil {
+		return x.Hash
+	}
+	return nil
+}
+
+func (x *APIToken) GetRole() TokenRole {
+	if x != nil {
+		return x.Role
+	}
+	return TokenRole_TOKEN_ROLE_UNSPECIFIED
+}
+
+func (x *APIToken) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
+}
+
+func (x *APIToken) GetPermission() Permission {
+	if x != nil {
+		return x.Permission
+	}
+	return Permission_PERMISSION_UNSPECIFIED
+}
+
+func (x *APIToken) GetExpiresUs() uint64 {
+	if x != nil {
+		return x.ExpiresUs
+	}
+	return 0
+}
+
+func (x *APIToken) GetWallUs() int64 {
+	if x != nil {
+		return x.WallUs
+	}
+	return 0
+}
+
+func (x *APIToken) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
+// CreateAPIToken adds a token. It is a duplicate if a token has the same name, hash and access.
+// Refusals: BAD_REQUEST, NAME_IN_USE if another token has the name or the hash, TOO_MANY.
+type CreateAPIToken struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Token         *APIToken              `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`                  // expires_us and wall_us are ignored
+	LifeUs        uint64                 `protobuf:"varint,2,opt,name=life_us,json=lifeUs,proto3" json:"life_us,omitempty"` // 0: it never expires
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CreateAPIToken) Reset() {
+	*x = CreateAPIToken{}
+	mi := &file_wire_log_proto_msgTypes[68]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CreateAPIToken) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CreateAPIToken) ProtoMessage() {}
+
+func (x *CreateAPIToken) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[68]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *CreateAPIToken) GetToken() *APIToken {
+	if x != nil {
+		return x.Token
+	}
+	return nil
+}
+
+func (x *CreateAPIToken) GetLifeUs() uint64 {
+	if x != nil {
+		return x.LifeUs
+	}
+	return 0
+}
+
+// RevokeAPIToken removes a token. It is a duplicate if no token has the hash.
+type RevokeAPIToken struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Hash          []byte                 `protobuf:"bytes,1,opt,name=hash,proto3" json:"hash,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RevokeAPIToken) Reset() {
+	*x = RevokeAPIToken{}
+	mi := &file_wire_log_proto_msgTypes[69]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RevokeAPIToken) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RevokeAPIToken) ProtoMessage() {}
+
+func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[69]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *RevokeAPIToken) GetHash() []byte {
+	if x != nil {
+		return x.Hash
+	}
+	return nil
+}
+
 // LiftRevocation removes the record of a Revoke. It is a duplicate if there is none.
 type LiftRevocation struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6254,7 +6516,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6266,7 +6528,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6306,7 +6568,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6318,7 +6580,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6372,7 +6634,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6384,7 +6646,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6434,7 +6696,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6446,7 +6708,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6484,13 +6746,14 @@ type ClusterRow struct {
 	AddressQuota  *Quota                 `protobuf:"bytes,142,opt,name=address_quota,json=addressQuota,proto3" json:"address_quota,omitempty"`
 	KeyQuotas     []*KeyQuota            `protobuf:"bytes,143,rep,name=key_quotas,json=keyQuotas,proto3" json:"key_quotas,omitempty"` // sorted by prefix
 	WallClock     *WallClock             `protobuf:"bytes,200,opt,name=wall_clock,json=wallClock,proto3" json:"wall_clock,omitempty"` // absent before the first SyncTime
+	ApiTokens     []*APIToken            `protobuf:"bytes,230,rep,name=api_tokens,json=apiTokens,proto3" json:"api_tokens,omitempty"` // by name
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6502,7 +6765,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6639,6 +6902,13 @@ func (x *ClusterRow) GetWallClock() *WallClock {
 	return nil
 }
 
+func (x *ClusterRow) GetApiTokens() []*APIToken {
+	if x != nil {
+		return x.ApiTokens
+	}
+	return nil
+}
+
 // WallClock relates log time to the voters' wall clocks.
 type WallClock struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -6654,7 +6924,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6666,7 +6936,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6732,7 +7002,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6744,7 +7014,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6793,7 +7063,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6805,7 +7075,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6884,7 +7154,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6896,7 +7166,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6986,7 +7256,7 @@ type Voter struct {
 
 func (x *Voter) Reset() {
 	*x = Voter{}
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6998,7 +7268,7 @@ func (x *Voter) String() string {
 func (*Voter) ProtoMessage() {}
 
 func (x *Voter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7034,7 +7304,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7046,7 +7316,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7137,7 +7407,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7149,7 +7419,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7282,7 +7552,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7294,7 +7564,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7329,7 +7599,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7341,7 +7611,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7383,7 +7653,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7395,7 +7665,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7465,7 +7735,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7477,7 +7747,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7520,7 +7790,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7532,7 +7802,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7648,7 +7918,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7660,7 +7930,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7889,7 +8159,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7901,7 +8171,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8092,7 +8362,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8104,7 +8374,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8287,7 +8557,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8299,7 +8569,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8337,7 +8607,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8349,7 +8619,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8402,7 +8672,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8414,7 +8684,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8484,7 +8754,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8496,7 +8766,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8709,7 +8979,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8721,7 +8991,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8756,7 +9026,7 @@ type Presence_Member struct {
 
 func (x *Presence_Member) Reset() {
 	*x = Presence_Member{}
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8768,7 +9038,7 @@ func (x *Presence_Member) String() string {
 func (*Presence_Member) ProtoMessage() {}
 
 func (x *Presence_Member) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8797,11 +9067,11 @@ var File_wire_log_proto protoreflect.FileDescriptor
 
 const file_wire_log_proto_rawDesc = "" +
 	"\n" +
-	"\x0ewire/log.proto\x12\rbaton.wire.v1\x1a\x0fwire/code.proto\"m\n" +
+	"\x0ewire/log.proto\x12\rbaton.wire.v1\x1a\x11wire/client.proto\x1a\x0fwire/code.proto\"m\n" +
 	"\x05Entry\x12\x17\n" +
 	"\atime_us\x18\x01 \x01(\x04R\x06timeUs\x12\x17\n" +
 	"\awall_us\x18\x02 \x01(\x03R\x06wallUs\x122\n" +
-	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\x9a\x12\n" +
+	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xb2\x13\n" +
 	"\aCommand\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12?\n" +
 	"\finit_cluster\x18\x02 \x01(\v2\x1a.baton.wire.v1.InitClusterH\x00R\vinitCluster\x12H\n" +
@@ -8849,7 +9119,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x0flift_revocation\x18\xa1\x01 \x01(\v2\x1d.baton.wire.v1.LiftRevocationH\x00R\x0eliftRevocation\x12F\n" +
 	"\x0ereplace_secret\x18\xa2\x01 \x01(\v2\x1c.baton.wire.v1.ReplaceSecretH\x00R\rreplaceSecret\x127\n" +
 	"\tmove_idle\x18\xc8\x01 \x01(\v2\x17.baton.wire.v1.MoveIdleH\x00R\bmoveIdle\x127\n" +
-	"\tsync_time\x18\xc9\x01 \x01(\v2\x17.baton.wire.v1.SyncTimeH\x00R\bsyncTimeB\x06\n" +
+	"\tsync_time\x18\xc9\x01 \x01(\v2\x17.baton.wire.v1.SyncTimeH\x00R\bsyncTime\x12J\n" +
+	"\x10create_api_token\x18\xe6\x01 \x01(\v2\x1d.baton.wire.v1.CreateAPITokenH\x00R\x0ecreateApiToken\x12J\n" +
+	"\x10revoke_api_token\x18\xe7\x01 \x01(\v2\x1d.baton.wire.v1.RevokeAPITokenH\x00R\x0erevokeApiTokenB\x06\n" +
 	"\x04kind\"\x95\x04\n" +
 	"\x06Result\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x1a\n" +
@@ -9298,7 +9570,24 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bidentity\x18\x02 \x01(\tR\bidentity\x12\x1b\n" +
 	"\tissued_us\x18\x03 \x01(\x03R\bissuedUs\x12\x17\n" +
 	"\alife_us\x18\x04 \x01(\x04R\x06lifeUs\x12\x0e\n" +
-	"\x02by\x18\x05 \x01(\tR\x02by\"F\n" +
+	"\x02by\x18\x05 \x01(\tR\x02by\"\xfb\x01\n" +
+	"\bAPIToken\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04hash\x18\x02 \x01(\fR\x04hash\x12,\n" +
+	"\x04role\x18\x03 \x01(\x0e2\x18.baton.wire.v1.TokenRoleR\x04role\x12\x16\n" +
+	"\x06prefix\x18\x04 \x01(\tR\x06prefix\x129\n" +
+	"\n" +
+	"permission\x18\x05 \x01(\x0e2\x19.baton.wire.v1.PermissionR\n" +
+	"permission\x12\x1d\n" +
+	"\n" +
+	"expires_us\x18\x06 \x01(\x04R\texpiresUs\x12\x17\n" +
+	"\awall_us\x18\a \x01(\x03R\x06wallUs\x12\x0e\n" +
+	"\x02by\x18\b \x01(\tR\x02by\"X\n" +
+	"\x0eCreateAPIToken\x12-\n" +
+	"\x05token\x18\x01 \x01(\v2\x17.baton.wire.v1.APITokenR\x05token\x12\x17\n" +
+	"\alife_us\x18\x02 \x01(\x04R\x06lifeUs\"$\n" +
+	"\x0eRevokeAPIToken\x12\x12\n" +
+	"\x04hash\x18\x01 \x01(\fR\x04hash\"F\n" +
 	"\x0eLiftRevocation\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x1a\n" +
 	"\bidentity\x18\x02 \x01(\tR\bidentity\"\x85\x01\n" +
@@ -9316,7 +9605,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x03run\x18\x04 \x01(\x04R\x03run\"\"\n" +
 	"\n" +
 	"RaiseLevel\x12\x14\n" +
-	"\x05level\x18\x01 \x01(\rR\x05level\"\xfb\x05\n" +
+	"\x05level\x18\x01 \x01(\rR\x05level\"\xb4\x06\n" +
 	"\n" +
 	"ClusterRow\x12\x1d\n" +
 	"\n" +
@@ -9343,7 +9632,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\n" +
 	"key_quotas\x18\x8f\x01 \x03(\v2\x17.baton.wire.v1.KeyQuotaR\tkeyQuotas\x128\n" +
 	"\n" +
-	"wall_clock\x18\xc8\x01 \x01(\v2\x18.baton.wire.v1.WallClockR\twallClock\"\xd7\x01\n" +
+	"wall_clock\x18\xc8\x01 \x01(\v2\x18.baton.wire.v1.WallClockR\twallClock\x127\n" +
+	"\n" +
+	"api_tokens\x18\xe6\x01 \x03(\v2\x17.baton.wire.v1.APITokenR\tapiTokens\"\xd7\x01\n" +
 	"\tWallClock\x12\x1b\n" +
 	"\toffset_us\x18\x01 \x01(\x03R\boffsetUs\x12\x18\n" +
 	"\aseveral\x18\x02 \x01(\bR\aseveral\x12\x1b\n" +
@@ -9644,7 +9935,11 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x10KEY_OP_KIND_ZCUT\x10&\x12\x16\n" +
 	"\x12KEY_OP_KIND_APPEND\x10'\x12\x17\n" +
 	"\x13KEY_OP_KIND_PUBLISH\x10(\x12\x15\n" +
-	"\x11KEY_OP_KIND_WATCH\x10)*|\n" +
+	"\x11KEY_OP_KIND_WATCH\x10)*S\n" +
+	"\tTokenRole\x12\x1a\n" +
+	"\x16TOKEN_ROLE_UNSPECIFIED\x10\x00\x12\x16\n" +
+	"\x12TOKEN_ROLE_BACKEND\x10\x01\x12\x12\n" +
+	"\x0eTOKEN_ROLE_APP\x10\x02*|\n" +
 	"\x05Phase\x12\x15\n" +
 	"\x11PHASE_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vPHASE_BEGUN\x10\x01\x12\x11\n" +
@@ -9653,8 +9948,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\rPHASE_ABORTED\x10\x04\x12\x10\n" +
 	"\fPHASE_FAILED\x10\x05B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
-var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 93)
+var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 96)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),        // 0: baton.wire.v1.WorkerState
 	(Reason)(0),             // 1: baton.wire.v1.Reason
@@ -9664,268 +9959,279 @@ var file_wire_log_proto_goTypes = []any{
 	(Placement)(0),          // 5: baton.wire.v1.Placement
 	(KeyKind)(0),            // 6: baton.wire.v1.KeyKind
 	(KeyOpKind)(0),          // 7: baton.wire.v1.KeyOpKind
-	(Phase)(0),              // 8: baton.wire.v1.Phase
-	(*Entry)(nil),           // 9: baton.wire.v1.Entry
-	(*Command)(nil),         // 10: baton.wire.v1.Command
-	(*Result)(nil),          // 11: baton.wire.v1.Result
-	(*Location)(nil),        // 12: baton.wire.v1.Location
-	(*Owner)(nil),           // 13: baton.wire.v1.Owner
-	(*Endpoint)(nil),        // 14: baton.wire.v1.Endpoint
-	(*InitCluster)(nil),     // 15: baton.wire.v1.InitCluster
-	(*SetLease)(nil),        // 16: baton.wire.v1.SetLease
-	(*RegisterWorker)(nil),  // 17: baton.wire.v1.RegisterWorker
-	(*Place)(nil),           // 18: baton.wire.v1.Place
-	(*FenceWorker)(nil),     // 19: baton.wire.v1.FenceWorker
-	(*SetWorkerState)(nil),  // 20: baton.wire.v1.SetWorkerState
-	(*RemoveWorker)(nil),    // 21: baton.wire.v1.RemoveWorker
-	(*OpenSession)(nil),     // 22: baton.wire.v1.OpenSession
-	(*Attach)(nil),          // 23: baton.wire.v1.Attach
-	(*Detach)(nil),          // 24: baton.wire.v1.Detach
-	(*Claim)(nil),           // 25: baton.wire.v1.Claim
-	(*Change)(nil),          // 26: baton.wire.v1.Change
-	(*Reply)(nil),           // 27: baton.wire.v1.Reply
-	(*Write)(nil),           // 28: baton.wire.v1.Write
-	(*Message)(nil),         // 29: baton.wire.v1.Message
-	(*Presence)(nil),        // 30: baton.wire.v1.Presence
-	(*Delivery)(nil),        // 31: baton.wire.v1.Delivery
-	(*Attempt)(nil),         // 32: baton.wire.v1.Attempt
-	(*AttemptRef)(nil),      // 33: baton.wire.v1.AttemptRef
-	(*AlarmState)(nil),      // 34: baton.wire.v1.AlarmState
-	(*TaskReport)(nil),      // 35: baton.wire.v1.TaskReport
-	(*AlarmChange)(nil),     // 36: baton.wire.v1.AlarmChange
-	(*Alarm)(nil),           // 37: baton.wire.v1.Alarm
-	(*Cancel)(nil),          // 38: baton.wire.v1.Cancel
-	(*Ack)(nil),             // 39: baton.wire.v1.Ack
-	(*CloseSession)(nil),    // 40: baton.wire.v1.CloseSession
-	(*Assign)(nil),          // 41: baton.wire.v1.Assign
-	(*Expire)(nil),          // 42: baton.wire.v1.Expire
-	(*BeginMigration)(nil),  // 43: baton.wire.v1.BeginMigration
-	(*Label)(nil),           // 44: baton.wire.v1.Label
-	(*CommitPivot)(nil),     // 45: baton.wire.v1.CommitPivot
-	(*AbortMigration)(nil),  // 46: baton.wire.v1.AbortMigration
-	(*EndMigration)(nil),    // 47: baton.wire.v1.EndMigration
-	(*MoveIdle)(nil),        // 48: baton.wire.v1.MoveIdle
-	(*ReadMarker)(nil),      // 49: baton.wire.v1.ReadMarker
-	(*Locate)(nil),          // 50: baton.wire.v1.Locate
-	(*Tick)(nil),            // 51: baton.wire.v1.Tick
-	(*SyncTime)(nil),        // 52: baton.wire.v1.SyncTime
-	(*Pace)(nil),            // 53: baton.wire.v1.Pace
-	(*PlannedMove)(nil),     // 54: baton.wire.v1.PlannedMove
-	(*StartJob)(nil),        // 55: baton.wire.v1.StartJob
-	(*UpdateJob)(nil),       // 56: baton.wire.v1.UpdateJob
-	(*EndJob)(nil),          // 57: baton.wire.v1.EndJob
-	(*RotateKeys)(nil),      // 58: baton.wire.v1.RotateKeys
-	(*MakeJoinToken)(nil),   // 59: baton.wire.v1.MakeJoinToken
-	(*UseJoinToken)(nil),    // 60: baton.wire.v1.UseJoinToken
-	(*RevokeJoinToken)(nil), // 61: baton.wire.v1.RevokeJoinToken
-	(*KeyWrite)(nil),        // 62: baton.wire.v1.KeyWrite
-	(*KeyOp)(nil),           // 63: baton.wire.v1.KeyOp
-	(*KeyReply)(nil),        // 64: baton.wire.v1.KeyReply
-	(*KeyAnswer)(nil),       // 65: baton.wire.v1.KeyAnswer
-	(*KeyRow)(nil),          // 66: baton.wire.v1.KeyRow
-	(*KeyHistory)(nil),      // 67: baton.wire.v1.KeyHistory
-	(*KeyRemoval)(nil),      // 68: baton.wire.v1.KeyRemoval
-	(*KeyWriter)(nil),       // 69: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),     // 70: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),       // 71: baton.wire.v1.SetLimits
-	(*Quota)(nil),           // 72: baton.wire.v1.Quota
-	(*KeyQuota)(nil),        // 73: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),         // 74: baton.wire.v1.NoteAct
-	(*Revoke)(nil),          // 75: baton.wire.v1.Revoke
-	(*LiftRevocation)(nil),  // 76: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),   // 77: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),         // 78: baton.wire.v1.NoteRun
-	(*RaiseLevel)(nil),      // 79: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),      // 80: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),       // 81: baton.wire.v1.WallClock
-	(*TimeJump)(nil),        // 82: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),     // 83: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),       // 84: baton.wire.v1.JoinToken
-	(*Voter)(nil),           // 85: baton.wire.v1.Voter
-	(*KeyGeneration)(nil),   // 86: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),       // 87: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),      // 88: baton.wire.v1.Attachment
-	(*CachedReply)(nil),     // 89: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),    // 90: baton.wire.v1.ClientWindow
-	(*Push)(nil),            // 91: baton.wire.v1.Push
-	(*OwnerChange)(nil),     // 92: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),      // 93: baton.wire.v1.SessionRow
-	(*Migration)(nil),       // 94: baton.wire.v1.Migration
-	(*Job)(nil),             // 95: baton.wire.v1.Job
-	(*PauseBucket)(nil),     // 96: baton.wire.v1.PauseBucket
-	(*Closed)(nil),          // 97: baton.wire.v1.Closed
-	(*Revocation)(nil),      // 98: baton.wire.v1.Revocation
-	(*SnapshotRecord)(nil),  // 99: baton.wire.v1.SnapshotRecord
-	(*SnapshotEnd)(nil),     // 100: baton.wire.v1.SnapshotEnd
-	(*Presence_Member)(nil), // 101: baton.wire.v1.Presence.Member
-	(Code)(0),               // 102: baton.wire.v1.Code
+	(TokenRole)(0),          // 8: baton.wire.v1.TokenRole
+	(Phase)(0),              // 9: baton.wire.v1.Phase
+	(*Entry)(nil),           // 10: baton.wire.v1.Entry
+	(*Command)(nil),         // 11: baton.wire.v1.Command
+	(*Result)(nil),          // 12: baton.wire.v1.Result
+	(*Location)(nil),        // 13: baton.wire.v1.Location
+	(*Owner)(nil),           // 14: baton.wire.v1.Owner
+	(*Endpoint)(nil),        // 15: baton.wire.v1.Endpoint
+	(*InitCluster)(nil),     // 16: baton.wire.v1.InitCluster
+	(*SetLease)(nil),        // 17: baton.wire.v1.SetLease
+	(*RegisterWorker)(nil),  // 18: baton.wire.v1.RegisterWorker
+	(*Place)(nil),           // 19: baton.wire.v1.Place
+	(*FenceWorker)(nil),     // 20: baton.wire.v1.FenceWorker
+	(*SetWorkerState)(nil),  // 21: baton.wire.v1.SetWorkerState
+	(*RemoveWorker)(nil),    // 22: baton.wire.v1.RemoveWorker
+	(*OpenSession)(nil),     // 23: baton.wire.v1.OpenSession
+	(*Attach)(nil),          // 24: baton.wire.v1.Attach
+	(*Detach)(nil),          // 25: baton.wire.v1.Detach
+	(*Claim)(nil),           // 26: baton.wire.v1.Claim
+	(*Change)(nil),          // 27: baton.wire.v1.Change
+	(*Reply)(nil),           // 28: baton.wire.v1.Reply
+	(*Write)(nil),           // 29: baton.wire.v1.Write
+	(*Message)(nil),         // 30: baton.wire.v1.Message
+	(*Presence)(nil),        // 31: baton.wire.v1.Presence
+	(*Delivery)(nil),        // 32: baton.wire.v1.Delivery
+	(*Attempt)(nil),         // 33: baton.wire.v1.Attempt
+	(*AttemptRef)(nil),      // 34: baton.wire.v1.AttemptRef
+	(*AlarmState)(nil),      // 35: baton.wire.v1.AlarmState
+	(*TaskReport)(nil),      // 36: baton.wire.v1.TaskReport
+	(*AlarmChange)(nil),     // 37: baton.wire.v1.AlarmChange
+	(*Alarm)(nil),           // 38: baton.wire.v1.Alarm
+	(*Cancel)(nil),          // 39: baton.wire.v1.Cancel
+	(*Ack)(nil),             // 40: baton.wire.v1.Ack
+	(*CloseSession)(nil),    // 41: baton.wire.v1.CloseSession
+	(*Assign)(nil),          // 42: baton.wire.v1.Assign
+	(*Expire)(nil),          // 43: baton.wire.v1.Expire
+	(*BeginMigration)(nil),  // 44: baton.wire.v1.BeginMigration
+	(*Label)(nil),           // 45: baton.wire.v1.Label
+	(*CommitPivot)(nil),     // 46: baton.wire.v1.CommitPivot
+	(*AbortMigration)(nil),  // 47: baton.wire.v1.AbortMigration
+	(*EndMigration)(nil),    // 48: baton.wire.v1.EndMigration
+	(*MoveIdle)(nil),        // 49: baton.wire.v1.MoveIdle
+	(*ReadMarker)(nil),      // 50: baton.wire.v1.ReadMarker
+	(*Locate)(nil),          // 51: baton.wire.v1.Locate
+	(*Tick)(nil),            // 52: baton.wire.v1.Tick
+	(*SyncTime)(nil),        // 53: baton.wire.v1.SyncTime
+	(*Pace)(nil),            // 54: baton.wire.v1.Pace
+	(*PlannedMove)(nil),     // 55: baton.wire.v1.PlannedMove
+	(*StartJob)(nil),        // 56: baton.wire.v1.StartJob
+	(*UpdateJob)(nil),       // 57: baton.wire.v1.UpdateJob
+	(*EndJob)(nil),          // 58: baton.wire.v1.EndJob
+	(*RotateKeys)(nil),      // 59: baton.wire.v1.RotateKeys
+	(*MakeJoinToken)(nil),   // 60: baton.wire.v1.MakeJoinToken
+	(*UseJoinToken)(nil),    // 61: baton.wire.v1.UseJoinToken
+	(*RevokeJoinToken)(nil), // 62: baton.wire.v1.RevokeJoinToken
+	(*KeyWrite)(nil),        // 63: baton.wire.v1.KeyWrite
+	(*KeyOp)(nil),           // 64: baton.wire.v1.KeyOp
+	(*KeyReply)(nil),        // 65: baton.wire.v1.KeyReply
+	(*KeyAnswer)(nil),       // 66: baton.wire.v1.KeyAnswer
+	(*KeyRow)(nil),          // 67: baton.wire.v1.KeyRow
+	(*KeyHistory)(nil),      // 68: baton.wire.v1.KeyHistory
+	(*KeyRemoval)(nil),      // 69: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),       // 70: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),     // 71: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),       // 72: baton.wire.v1.SetLimits
+	(*Quota)(nil),           // 73: baton.wire.v1.Quota
+	(*KeyQuota)(nil),        // 74: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),         // 75: baton.wire.v1.NoteAct
+	(*Revoke)(nil),          // 76: baton.wire.v1.Revoke
+	(*APIToken)(nil),        // 77: baton.wire.v1.APIToken
+	(*CreateAPIToken)(nil),  // 78: baton.wire.v1.CreateAPIToken
+	(*RevokeAPIToken)(nil),  // 79: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),  // 80: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),   // 81: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),         // 82: baton.wire.v1.NoteRun
+	(*RaiseLevel)(nil),      // 83: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),      // 84: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),       // 85: baton.wire.v1.WallClock
+	(*TimeJump)(nil),        // 86: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),     // 87: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),       // 88: baton.wire.v1.JoinToken
+	(*Voter)(nil),           // 89: baton.wire.v1.Voter
+	(*KeyGeneration)(nil),   // 90: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),       // 91: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),      // 92: baton.wire.v1.Attachment
+	(*CachedReply)(nil),     // 93: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),    // 94: baton.wire.v1.ClientWindow
+	(*Push)(nil),            // 95: baton.wire.v1.Push
+	(*OwnerChange)(nil),     // 96: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),      // 97: baton.wire.v1.SessionRow
+	(*Migration)(nil),       // 98: baton.wire.v1.Migration
+	(*Job)(nil),             // 99: baton.wire.v1.Job
+	(*PauseBucket)(nil),     // 100: baton.wire.v1.PauseBucket
+	(*Closed)(nil),          // 101: baton.wire.v1.Closed
+	(*Revocation)(nil),      // 102: baton.wire.v1.Revocation
+	(*SnapshotRecord)(nil),  // 103: baton.wire.v1.SnapshotRecord
+	(*SnapshotEnd)(nil),     // 104: baton.wire.v1.SnapshotEnd
+	(*Presence_Member)(nil), // 105: baton.wire.v1.Presence.Member
+	(Code)(0),               // 106: baton.wire.v1.Code
+	(Permission)(0),         // 107: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
-	10,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
-	15,  // 1: baton.wire.v1.Command.init_cluster:type_name -> baton.wire.v1.InitCluster
-	17,  // 2: baton.wire.v1.Command.register_worker:type_name -> baton.wire.v1.RegisterWorker
-	19,  // 3: baton.wire.v1.Command.fence_worker:type_name -> baton.wire.v1.FenceWorker
-	20,  // 4: baton.wire.v1.Command.set_worker_state:type_name -> baton.wire.v1.SetWorkerState
-	22,  // 5: baton.wire.v1.Command.open:type_name -> baton.wire.v1.OpenSession
-	23,  // 6: baton.wire.v1.Command.attach:type_name -> baton.wire.v1.Attach
-	24,  // 7: baton.wire.v1.Command.detach:type_name -> baton.wire.v1.Detach
-	25,  // 8: baton.wire.v1.Command.claim:type_name -> baton.wire.v1.Claim
-	28,  // 9: baton.wire.v1.Command.write:type_name -> baton.wire.v1.Write
-	38,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
-	39,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
-	40,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
-	41,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
-	42,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
-	43,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
-	45,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
-	46,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
-	47,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
-	49,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
-	50,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
-	51,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
-	55,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
-	56,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
-	57,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
-	58,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
-	16,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
-	21,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
-	59,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
-	60,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
-	61,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	62,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	71,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	74,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	79,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	78,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	75,  // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	76,  // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	77,  // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
-	48,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
-	52,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
-	102, // 41: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
-	27,  // 42: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	93,  // 43: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	94,  // 44: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
-	12,  // 45: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	95,  // 46: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	65,  // 47: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	13,  // 48: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
-	14,  // 49: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	102, // 50: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
-	14,  // 51: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
-	18,  // 52: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
-	0,   // 53: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
-	13,  // 54: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
-	13,  // 55: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	13,  // 56: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
-	13,  // 57: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	102, // 58: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
-	13,  // 59: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	26,  // 60: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	27,  // 61: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	36,  // 62: baton.wire.v1.Write.alarms:type_name -> baton.wire.v1.AlarmChange
-	37,  // 63: baton.wire.v1.Write.ran:type_name -> baton.wire.v1.Alarm
-	13,  // 64: baton.wire.v1.Write.caller:type_name -> baton.wire.v1.Owner
-	29,  // 65: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	31,  // 66: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	33,  // 67: baton.wire.v1.Write.report:type_name -> baton.wire.v1.AttemptRef
-	102, // 68: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	101, // 69: baton.wire.v1.Presence.members:type_name -> baton.wire.v1.Presence.Member
-	102, // 70: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	13,  // 71: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	27,  // 72: baton.wire.v1.AlarmState.failure:type_name -> baton.wire.v1.Reply
-	27,  // 73: baton.wire.v1.AlarmState.result:type_name -> baton.wire.v1.Reply
-	33,  // 74: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	27,  // 75: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	32,  // 76: baton.wire.v1.AlarmChange.attempt:type_name -> baton.wire.v1.Attempt
-	32,  // 77: baton.wire.v1.Alarm.attempt:type_name -> baton.wire.v1.Attempt
-	13,  // 78: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	13,  // 79: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	13,  // 80: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	13,  // 81: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	13,  // 82: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	13,  // 83: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	1,   // 84: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	44,  // 85: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	13,  // 86: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	54,  // 87: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	13,  // 88: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	13,  // 89: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	2,   // 90: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	3,   // 91: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	54,  // 92: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	13,  // 93: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	53,  // 94: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 95: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	4,   // 96: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	53,  // 97: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	4,   // 98: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	102, // 99: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	63,  // 100: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	7,   // 101: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	102, // 102: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	64,  // 103: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	64,  // 104: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	68,  // 105: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	70,  // 106: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	65,  // 107: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	72,  // 108: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	72,  // 109: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	73,  // 110: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	13,  // 111: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	86,  // 112: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	85,  // 113: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
-	84,  // 114: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
-	83,  // 115: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	72,  // 116: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	72,  // 117: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	73,  // 118: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	81,  // 119: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	82,  // 120: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	14,  // 121: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 122: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	18,  // 123: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	27,  // 124: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	89,  // 125: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	13,  // 126: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	13,  // 127: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	88,  // 128: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	26,  // 129: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	90,  // 130: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	91,  // 131: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	92,  // 132: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	37,  // 133: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
-	13,  // 134: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	13,  // 135: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	8,   // 136: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	1,   // 137: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	44,  // 138: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	3,   // 139: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	4,   // 140: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	53,  // 141: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	5,   // 142: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	102, // 143: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	96,  // 144: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	54,  // 145: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	13,  // 146: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	102, // 147: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	80,  // 148: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
-	87,  // 149: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
-	93,  // 150: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
-	94,  // 151: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
-	97,  // 152: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
-	100, // 153: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	95,  // 154: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
-	98,  // 155: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
-	29,  // 156: baton.wire.v1.SnapshotRecord.message:type_name -> baton.wire.v1.Message
-	69,  // 157: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	66,  // 158: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	67,  // 159: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	160, // [160:160] is the sub-list for method output_type
-	160, // [160:160] is the sub-list for method input_type
-	160, // [160:160] is the sub-list for extension type_name
-	160, // [160:160] is the sub-list for extension extendee
-	0,   // [0:160] is the sub-list for field type_name
+	11,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
+	16,  // 1: baton.wire.v1.Command.init_cluster:type_name -> baton.wire.v1.InitCluster
+	18,  // 2: baton.wire.v1.Command.register_worker:type_name -> baton.wire.v1.RegisterWorker
+	20,  // 3: baton.wire.v1.Command.fence_worker:type_name -> baton.wire.v1.FenceWorker
+	21,  // 4: baton.wire.v1.Command.set_worker_state:type_name -> baton.wire.v1.SetWorkerState
+	23,  // 5: baton.wire.v1.Command.open:type_name -> baton.wire.v1.OpenSession
+	24,  // 6: baton.wire.v1.Command.attach:type_name -> baton.wire.v1.Attach
+	25,  // 7: baton.wire.v1.Command.detach:type_name -> baton.wire.v1.Detach
+	26,  // 8: baton.wire.v1.Command.claim:type_name -> baton.wire.v1.Claim
+	29,  // 9: baton.wire.v1.Command.write:type_name -> baton.wire.v1.Write
+	39,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
+	40,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
+	41,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
+	42,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
+	43,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
+	44,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
+	46,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
+	47,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
+	48,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
+	50,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
+	51,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
+	52,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
+	56,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
+	57,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
+	58,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
+	59,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
+	17,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
+	22,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
+	60,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
+	61,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
+	62,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
+	63,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	72,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	75,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	83,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	82,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	76,  // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	80,  // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	81,  // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	49,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
+	53,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
+	78,  // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
+	79,  // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	106, // 43: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	28,  // 44: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
+	97,  // 45: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	98,  // 46: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	13,  // 47: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
+	99,  // 48: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	66,  // 49: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	14,  // 50: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
+	15,  // 51: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
+	106, // 52: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	15,  // 53: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
+	19,  // 54: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
+	0,   // 55: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
+	14,  // 56: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
+	14,  // 57: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
+	14,  // 58: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
+	14,  // 59: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
+	106, // 60: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	14,  // 61: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
+	27,  // 62: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	28,  // 63: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	37,  // 64: baton.wire.v1.Write.alarms:type_name -> baton.wire.v1.AlarmChange
+	38,  // 65: baton.wire.v1.Write.ran:type_name -> baton.wire.v1.Alarm
+	14,  // 66: baton.wire.v1.Write.caller:type_name -> baton.wire.v1.Owner
+	30,  // 67: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	32,  // 68: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	34,  // 69: baton.wire.v1.Write.report:type_name -> baton.wire.v1.AttemptRef
+	106, // 70: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	105, // 71: baton.wire.v1.Presence.members:type_name -> baton.wire.v1.Presence.Member
+	106, // 72: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	14,  // 73: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	28,  // 74: baton.wire.v1.AlarmState.failure:type_name -> baton.wire.v1.Reply
+	28,  // 75: baton.wire.v1.AlarmState.result:type_name -> baton.wire.v1.Reply
+	34,  // 76: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	28,  // 77: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	33,  // 78: baton.wire.v1.AlarmChange.attempt:type_name -> baton.wire.v1.Attempt
+	33,  // 79: baton.wire.v1.Alarm.attempt:type_name -> baton.wire.v1.Attempt
+	14,  // 80: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	14,  // 81: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	14,  // 82: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	14,  // 83: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	14,  // 84: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	14,  // 85: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	1,   // 86: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	45,  // 87: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	14,  // 88: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	55,  // 89: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	14,  // 90: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	14,  // 91: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	2,   // 92: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	3,   // 93: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	55,  // 94: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	14,  // 95: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	54,  // 96: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 97: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	4,   // 98: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	54,  // 99: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	4,   // 100: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	106, // 101: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	64,  // 102: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	7,   // 103: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	106, // 104: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	65,  // 105: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	65,  // 106: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	69,  // 107: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	71,  // 108: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	66,  // 109: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	73,  // 110: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	73,  // 111: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	74,  // 112: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	8,   // 113: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	107, // 114: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	77,  // 115: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	14,  // 116: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	90,  // 117: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	89,  // 118: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
+	88,  // 119: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
+	87,  // 120: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	73,  // 121: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	73,  // 122: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	74,  // 123: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	85,  // 124: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	77,  // 125: baton.wire.v1.ClusterRow.api_tokens:type_name -> baton.wire.v1.APIToken
+	86,  // 126: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	15,  // 127: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 128: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	19,  // 129: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	28,  // 130: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	93,  // 131: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	14,  // 132: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	14,  // 133: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	92,  // 134: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	27,  // 135: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	94,  // 136: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	95,  // 137: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	96,  // 138: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	38,  // 139: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
+	14,  // 140: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	14,  // 141: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	9,   // 142: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	1,   // 143: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	45,  // 144: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	3,   // 145: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	4,   // 146: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	54,  // 147: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	5,   // 148: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	106, // 149: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	100, // 150: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	55,  // 151: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	14,  // 152: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	106, // 153: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	84,  // 154: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
+	91,  // 155: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
+	97,  // 156: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
+	98,  // 157: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
+	101, // 158: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
+	104, // 159: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	99,  // 160: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
+	102, // 161: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
+	30,  // 162: baton.wire.v1.SnapshotRecord.message:type_name -> baton.wire.v1.Message
+	70,  // 163: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	67,  // 164: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	68,  // 165: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	166, // [166:166] is the sub-list for method output_type
+	166, // [166:166] is the sub-list for method input_type
+	166, // [166:166] is the sub-list for extension type_name
+	166, // [166:166] is the sub-list for extension extendee
+	0,   // [0:166] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -9933,6 +10239,7 @@ func file_wire_log_proto_init() {
 	if File_wire_log_proto != nil {
 		return
 	}
+	file_wire_client_proto_init()
 	file_wire_code_proto_init()
 	file_wire_log_proto_msgTypes[1].OneofWrappers = []any{
 		(*Command_InitCluster)(nil),
@@ -9975,8 +10282,10 @@ func file_wire_log_proto_init() {
 		(*Command_ReplaceSecret)(nil),
 		(*Command_MoveIdle)(nil),
 		(*Command_SyncTime)(nil),
+		(*Command_CreateApiToken)(nil),
+		(*Command_RevokeApiToken)(nil),
 	}
-	file_wire_log_proto_msgTypes[90].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[93].OneofWrappers = []any{
 		(*SnapshotRecord_Cluster)(nil),
 		(*SnapshotRecord_Worker)(nil),
 		(*SnapshotRecord_Session)(nil),
@@ -9995,8 +10304,8 @@ func file_wire_log_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
-			NumEnums:      9,
-			NumMessages:   93,
+			NumEnums:      10,
+			NumMessages:   96,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -10,6 +10,10 @@ var access = []Mutant{
 		Edits: []Edit{{"store/session.go", "\tr.epoch = s.allocateEpoch()\n", "\tr.epoch = s.allocateEpoch()\n\tfor _, v := range s.Revocations(r.id, \"\", 1000) {\n\t\ts.liftRevocation(r.id, v.GetIdentity())\n\t}\n"}},
 	},
 	{
+		Name: "api-token-never-expires", Fault: "an API token is accepted after its expiry", Package: "store", Tests: "TestAPITokens",
+		Edits: []Edit{{"store/store.go", "\ts.sweepAPITokens()\n", ""}},
+	},
+	{
 		Name: "log-admits-revoked", Fault: "only nodes, which may lag, refuse revoked credentials", Package: "store", Tests: "TestRevocation",
 		Edits: []Edit{{"store/attach.go", "case s.Revoked(r.id, identity, c.GetIssuedUs()):", "case false:"}},
 	},

@@ -1,0 +1,97 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// The roles of API tokens.
+const (
+	RoleBackend = "backend" // uses sessions through the HTTP API
+	RoleApp     = "app"     // runs the handlers of sessions
+)
+
+// APITokenRequest is the request of CreateAPIToken.
+type APITokenRequest struct {
+	Name   string // unique: 1 to 64 letters, digits and any of "_.-"
+	Role   string // RoleBackend, the default, or RoleApp
+	Prefix string // of the ids of the sessions that the token covers; empty: all
+	// Permission is listen, call, close or internal, the default. It must be empty for an app.
+	Permission string
+	Life       time.Duration // 0: the token never expires
+	// Text is the token itself. Leave it empty for a random token: the cluster stores a fast
+	// hash, which does not protect a text that can be guessed.
+	Text string
+	By   string
+}
+
+// APITokenInfo is an API token without its text.
+type APITokenInfo struct {
+	Name       string `json:"name"`
+	Role       string `json:"role"`
+	Prefix     string `json:"prefix"`
+	Permission string `json:"permission"` // empty for an app
+	By         string `json:"by"`
+	// At is when the token was created.
+	At time.Time `json:"at"`
+	// ExpiresInUS is in log time. It is 0 if the token never expires.
+	ExpiresInUS int64 `json:"expires_in_us"`
+}
+
+// APITokenReq is the request of MethodCreateAPIToken; see APITokenRequest. The token's text is
+// never sent, only its SHA-256.
+type APITokenReq struct {
+	Name       string `json:"name"`
+	Hash       []byte `json:"hash"`
+	Role       string `json:"role"`
+	Prefix     string `json:"prefix"`
+	Permission string `json:"permission"`
+	LifeUS     uint64 `json:"life_us"`
+	By         string `json:"by"`
+}
+
+// APITokenRef is the request of MethodRevokeAPIToken.
+type APITokenRef struct {
+	Name string `json:"name"`
+}
+
+// APITokenChange describes a token that was created or revoked.
+type APITokenChange struct {
+	APITokenInfo
+	// Unreachable lists the nodes that are not fenced and did not confirm the change.
+	Unreachable []string `json:"unreachable,omitempty"`
+}
+
+// CreateAPIToken creates a bearer token for a back end or an app, and returns its text, which is a
+// secret. When it returns, all reachable nodes accept the token. Repeating a request that has a
+// Text succeeds and changes nothing. Errors: BAD_REQUEST, NAME_IN_USE, and TOO_MANY if the cluster
+// has 1,024 tokens.
+func (a *Client) CreateAPIToken(ctx context.Context, req APITokenRequest) (text string, info APITokenInfo, err error) {
+	if req.Life != 0 && req.Life < time.Second {
+		return "", info, wire.Errorf(wire.Code_BAD_REQUEST, "a token lives for at least 1s, not %v", req.Life)
+	}
+	text = cmp.Or(req.Text, "baton_"+rand.Text())
+	resp, err := call(ctx, a, MethodCreateAPIToken, APITokenReq{
+		Name: req.Name, Hash: wire.HashAPIToken(text), Role: req.Role, Prefix: req.Prefix, Permission: req.Permission,
+		LifeUS: uint64(req.Life.Microseconds()), By: req.By,
+	})
+	if err != nil {
+		return "", info, err
+	}
+	return text, resp.APITokenInfo, nil
+}
+
+// APITokens lists the valid API tokens, sorted by name.
+func (a *Client) APITokens(ctx context.Context) ([]APITokenInfo, error) {
+	return call(ctx, a, MethodAPITokens, struct{}{})
+}
+
+// RevokeAPIToken removes a token, and ends the streams and app connections that use it. When it
+// returns without unreachable nodes, no node accepts the token. Error: TOKEN_UNKNOWN.
+func (a *Client) RevokeAPIToken(ctx context.Context, name string) (APITokenChange, error) {
+	return call(ctx, a, MethodRevokeAPIToken, APITokenRef{Name: name})
+}

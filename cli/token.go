@@ -1,0 +1,101 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-cluster/baton/admin"
+)
+
+func newTokenCmd(con *console) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "token",
+		Short:   "API tokens of back ends and apps",
+		Example: "  baton token create shop --prefix cart: > token\n  baton token list",
+		Args:    cobra.ArbitraryArgs,
+		RunE:    requireSubcommand,
+	}
+	cmd.AddCommand(newTokenCreateCmd(con), newTokenListCmd(con), newTokenRevokeCmd(con))
+	return cmd
+}
+
+// createdAPITokenJSON is an API token with its text, which is shown only once.
+type createdAPITokenJSON struct {
+	admin.APITokenInfo
+	Token string `json:"token"`
+}
+
+func newTokenCreateCmd(con *console) *cobra.Command {
+	var req admin.APITokenRequest
+	cmd := bindAdminCall(con, &cobra.Command{
+		Use:   "create NAME",
+		Short: "Create a token for a back end or an app",
+		Long: "Prints a bearer token. A back end uses sessions with it through the HTTP API; an app runs their handlers.\n" +
+			"The cluster stores only its hash. To rotate a token, create another, deploy it, and revoke the first.",
+		Example: "  baton token create shop --prefix cart: > token\n  baton token create carts --role app --prefix cart:",
+		Args:    cobra.ExactArgs(1),
+	}, func(ctx context.Context, a *admin.Client, args []string) (createdAPITokenJSON, error) {
+		req.Name = args[0]
+		text, info, err := a.CreateAPIToken(ctx, req)
+		return createdAPITokenJSON{info, text}, err
+	}, func(con *console, t createdAPITokenJSON) {
+		con.print(t, func(w io.Writer) { fmt.Fprintln(w, t.Token) })
+		con.logf("token %s was created; it is not shown again", t.Name)
+	})
+	cmd.Flags().StringVar(&req.Role, "role", admin.RoleBackend, "backend or app")
+	cmd.Flags().StringVar(&req.Prefix, "prefix", "", "cover only the sessions whose ids begin with this text (default: all)")
+	cmd.Flags().StringVar(&req.Permission, "permission", "", "of a back end: listen, call, close or internal (default: internal)")
+	cmd.Flags().DurationVar(&req.Life, "ttl", 0, "how long it is valid, at least 1s (default: until it is revoked)")
+	return cmd
+}
+
+func newTokenListCmd(con *console) *cobra.Command {
+	return bindAdminCall(con, &cobra.Command{
+		Use:     "list",
+		Short:   "List the valid tokens, without their texts",
+		Example: "  baton token list --json",
+		Args:    cobra.NoArgs,
+	}, func(ctx context.Context, a *admin.Client, _ []string) ([]admin.APITokenInfo, error) {
+		return a.APITokens(ctx)
+	}, printAPITokens)
+}
+
+func newTokenRevokeCmd(con *console) *cobra.Command {
+	return bindAdminCall(con, &cobra.Command{
+		Use:     "revoke NAME",
+		Short:   "Revoke a token, and end the streams and connections that use it",
+		Example: "  baton token revoke shop",
+		Args:    cobra.ExactArgs(1),
+	}, func(ctx context.Context, a *admin.Client, args []string) (admin.APITokenChange, error) {
+		return a.RevokeAPIToken(ctx, args[0])
+	}, func(con *console, c admin.APITokenChange) {
+		con.print(c, func(w io.Writer) { fmt.Fprintf(w, "token %s is revoked\n", c.Name) })
+		if len(c.Unreachable) > 0 {
+			con.logf("not confirmed by %s: a node refuses the token as soon as it reaches the cluster again", strings.Join(c.Unreachable, ", "))
+		}
+	})
+}
+
+// printAPITokens prints a table, or with --json one object per line.
+func printAPITokens(con *console, list []admin.APITokenInfo) {
+	if con.global.json {
+		for _, t := range list {
+			con.printJSON(t)
+		}
+		return
+	}
+	rows := make([][]string, 0, len(list))
+	for _, t := range list {
+		left := ""
+		if t.ExpiresInUS != 0 {
+			left = formatDays(t.ExpiresInUS)
+		}
+		rows = append(rows, []string{t.Name, t.Role, t.Prefix + "*", t.Permission, left, t.At.Local().Format(time.DateTime), t.By})
+	}
+	printTable(con.Stdout, "NAME ROLE SESSIONS PERMISSION GOOD-FOR MADE BY", rows)
+}

@@ -1,0 +1,37 @@
+package store
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+func (w *twin) createAPIToken(c *wire.CreateAPIToken) *wire.Result {
+	t := c.Token
+	if t.Check() != nil {
+		return code(wire.Code_BAD_REQUEST)
+	}
+	for _, old := range w.cluster.ApiTokens {
+		name, hash := old.Name == t.Name, string(old.Hash) == string(t.Hash)
+		if name && hash && old.Role == t.Role && old.Prefix == t.Prefix && old.Permission == t.Permission {
+			return &wire.Result{Duplicate: true}
+		}
+		if name || hash {
+			return code(wire.Code_NAME_IN_USE)
+		}
+	}
+	if t.WallUs, t.ExpiresUs = w.wall, 0; c.LifeUs != 0 {
+		t.ExpiresUs = w.cluster.TimeUs + c.LifeUs
+	}
+	w.cluster.ApiTokens = append(w.cluster.ApiTokens, t)
+	slices.SortFunc(w.cluster.ApiTokens, func(a, b *wire.APIToken) int { return cmp.Compare(a.Name, b.Name) })
+	return code(wire.Code_OK)
+}
+
+// dropAPITokens removes the tokens that match, and reports whether there were any.
+func (w *twin) dropAPITokens(match func(*wire.APIToken) bool) bool {
+	before := len(w.cluster.ApiTokens)
+	w.cluster.ApiTokens = slices.DeleteFunc(w.cluster.ApiTokens, match)
+	return len(w.cluster.ApiTokens) < before
+}
