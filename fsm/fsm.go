@@ -27,6 +27,8 @@ type FSM struct {
 
 	subs subscribers[store.Event]
 	keys subscribers[store.KeyEvent]
+
+	watchers sessionWatchers
 }
 
 var (
@@ -59,6 +61,7 @@ func (f *FSM) Apply(l *raft.Log) any {
 	results, events, keys := f.apply(l.Index, e)
 	f.backlog.addEntry(len(l.Data))
 	f.subs.notify(l.Index, events)
+	f.watchers.wake(f.store.PushedSessions(), events) // no lock: only this goroutine changes the store
 	if len(keys) > 0 {
 		f.keys.notify(l.Index, keys)
 	}
@@ -193,6 +196,7 @@ func (f *FSM) Restore(rc io.ReadCloser) error {
 	f.backlog.recordSnapshot(f.backlog.total(), file.n)
 	f.log.Info("restored a snapshot", "index", s.Index())
 	f.subs.notify(s.Index(), []store.Event{{Kind: store.EventRestored}})
+	f.watchers.wakeAll()
 	f.keys.notify(s.Index(), []store.KeyEvent{{Kind: store.KeysMissed}})
 	return nil
 }

@@ -34,6 +34,8 @@ const (
 	tagAlarm
 	tagRevocation
 	tagMessage
+	tagRecord
+	tagPastPush
 )
 
 // hasher collects the fields of one record, or of one part of a session's row, to hash them.

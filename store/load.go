@@ -58,6 +58,8 @@ const (
 	sectionJobs
 	sectionRevocations
 	sectionMessages
+	sectionRecords
+	sectionPastPushes
 	sectionKeyWriters
 	sectionKeyHistory
 	sectionKeys
@@ -132,6 +134,10 @@ func (l *loader) loadRecord(rec *wire.SnapshotRecord) error {
 		return l.loadRevocation(k.Revocation)
 	case *wire.SnapshotRecord_Message:
 		return l.loadMessage(k.Message)
+	case *wire.SnapshotRecord_IdempotencyRecord:
+		return l.loadIdempotencyRecord(k.IdempotencyRecord)
+	case *wire.SnapshotRecord_PastPush:
+		return l.loadPastPush(k.PastPush)
 	case *wire.SnapshotRecord_KeyWriter:
 		if err := l.checkOrder(sectionKeyWriters, "", k.KeyWriter.GetId()); err != nil {
 			return err

@@ -22,6 +22,8 @@ type Snapshot struct {
 	jobs        *btree.BTreeG[*job]
 	revocations *btree.BTreeG[*revocation]
 	messages    *btree.BTreeG[*message]
+	records     *btree.Map[uint64, *record]
+	pushes      *btree.BTreeG[*pastPush]
 	space       *keyspace.Table
 }
 
@@ -41,6 +43,8 @@ func (s *Store) Snapshot() *Snapshot {
 		jobs:        s.jobs.Copy(),
 		revocations: s.revocations.Copy(),
 		messages:    s.messages.table.Copy(),
+		records:     s.records.byPosition.Copy(),
+		pushes:      s.pushes.byAge.Copy(),
 		space:       s.space.Snapshot(),
 	}
 }
@@ -50,7 +54,8 @@ func (p *Snapshot) Index() uint64 { return p.index }
 
 // WriteRecords streams the snapshot as encoded wire.SnapshotRecords: the cluster; then
 // workers, sessions, migrations, closed records, jobs, revocations and messages, each sorted by
-// key; then the keyspace's writers, history and keys; then SnapshotEnd. It stops at
+// key; then idempotency records and the push history, oldest first;
+// then the keyspace's writers, history and keys; then SnapshotEnd. It stops at
 // write's first error and returns it. A record is valid until write returns.
 func (p *Snapshot) WriteRecords(write func(record []byte) error) error {
 	w := recordWriter{write: write}
@@ -76,6 +81,10 @@ func (p *Snapshot) WriteRecords(write func(record []byte) error) error {
 	})
 	p.messages.Scan(func(m *message) bool {
 		return w.writeRecord(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Message{Message: m.proto()}})
+	})
+	w.writeIdempotencyRecords(p.records)
+	p.pushes.Scan(func(q *pastPush) bool {
+		return w.writeRecord(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_PastPush{PastPush: q.proto()}})
 	})
 	for k := range p.space.Writers() {
 		w.writeRecord(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_KeyWriter{KeyWriter: k}})

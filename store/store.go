@@ -48,7 +48,8 @@ type Store struct {
 	epochs   uint64
 	index    uint64
 	position uint64
-	// used is the total of the bytes charged for session rows, closed records and messages.
+	// used is the total of the bytes charged for session rows, closed records, messages and
+	// idempotency records.
 	used uint64
 	// keys is the keyring, sorted by generation. It is immutable: each change makes a
 	// new slice.
@@ -72,6 +73,8 @@ type Store struct {
 	// revocations are not charged to the byte budget: a full cluster must be able to revoke.
 	revocations *btree.BTreeG[*revocation]
 	messages    messages
+	records     recordTable
+	pushes      pushHistory
 	// space holds the keys of Redis clients. It keeps its own hash and byte count,
 	// which are not part of sum or used.
 	space    *keyspace.Table
@@ -107,6 +110,8 @@ func New() *Store {
 		jobs:        btree.NewBTreeGOptions(lessJob, opts),
 		revocations: btree.NewBTreeGOptions(lessRevocation, opts),
 		messages:    newMessages(),
+		records:     newRecordTable(),
+		pushes:      newPushHistory(),
 		space:       keyspace.New(),
 		indexes:     newIndexes(),
 	}
@@ -249,6 +254,8 @@ func (s *Store) Apply(index uint64, e *wire.Entry) ([]*wire.Result, []Event) {
 	s.sweepJoinTokens()
 	s.sweepAPITokens()
 	s.sweepRevocations()
+	s.sweepRecords()
+	s.sweepPushHistory()
 	s.space.RemoveExpired(s.timeUS)
 
 	results := make([]*wire.Result, len(commands))

@@ -95,7 +95,7 @@ func (s *Store) applyWrite(c *wire.Write, res *wire.Result) {
 		return
 	}
 	r, w := s.findRowAndWindow(c, res)
-	if r == nil {
+	if r == nil || s.records.resolveKey(r.firstEpoch, c.GetRecord(), res) {
 		return
 	}
 	if c.GetReport() != nil && !r.isCurrentAttempt(c.GetReport()) {
@@ -123,6 +123,12 @@ func (s *Store) applyWrite(c *wire.Write, res *wire.Result) {
 	w = r.window(client)
 	w.pushAck = max(w.pushAck, min(c.GetPushAck(), r.pushNext-1-uint64(len(c.GetPushes()))))
 	s.recordResult(r, w, p.ack, p.reply, res)
+	if c.GetRecord() != nil {
+		s.addRecord(newRecord(r.firstEpoch, s.position, s.EntryTimeUS()+recordLifeUS, c.GetRecord(), c.GetReply()))
+	}
+	if c.GetRenew() && r.expiresUS != 0 {
+		r.expiresUS = max(r.expiresUS, saturatingAdd(s.timeUS, r.ttlUS))
+	}
 	res.TimeUs = s.logTimeIfAlarmsChange(c)
 	s.endRowEdit(r, keys)
 }
@@ -200,6 +206,7 @@ func (s *Store) applyEffects(r *row, p *writePlan, c *wire.Write) {
 	}
 	r.trimOutbox(p.floor)
 	for _, payload := range c.GetPushes() {
+		s.rememberPush(r, payload)
 		r.addPush(&s.h, payload)
 	}
 }
@@ -291,6 +298,8 @@ func (s *Store) checkBudgetAndQuota(r *row, c *wire.Write, grown int) wire.Code 
 		sent += messageCharge(m.GetPayload())
 	}
 	switch {
+	case c.GetRecord() != nil && s.wouldExceedBudget(grown+sent+recordCharge(c.GetReply())):
+		return wire.Code_BUDGET_EXCEEDED
 	case deletesOnly(c):
 	case s.wouldExceedBudget(grown + sent):
 		return wire.Code_BUDGET_EXCEEDED

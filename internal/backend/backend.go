@@ -72,28 +72,32 @@ func CheckMethod(method string) error {
 
 // Query runs a read-only method on a session, and returns its reply.
 func (c *Caller) Query(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
+	resp, err := c.query(ctx, Request{Session: session, Method: method, Payload: payload})
+	return resp.Payload, err
+}
+
+func (c *Caller) query(ctx context.Context, req Request) (Response, error) {
+	session := req.Session
 	if err := wire.CheckSessionID(session); err != nil {
-		return nil, err
+		return Response{}, err
 	}
 	seq, again := c.seq.Add(1), false
-	var reply *wire.Reply
+	var resp *wire.CallResp
 	err := c.retry(ctx, session, func(ctx context.Context) error {
 		loc, err := c.find(ctx, session)
 		if err != nil {
 			return err
 		}
-		query := &wire.NodeCall{Seq: seq, Method: method, Payload: payload, TimeoutUs: timeoutUS(ctx), Again: again}
+		query := &wire.NodeCall{Seq: seq, Method: req.Method, Payload: req.Payload, TimeoutUs: timeoutUS(ctx), Again: again, Caller: req.Caller}
 		again = true
-		resp, err := c.send(ctx, loc, &wire.CallReq{Session: session, Incarnation: c.cfg.Worker.Incarnation(), Query: query})
-		if err == nil {
-			reply = resp.GetReplies()[0]
-		}
+		resp, err = c.send(ctx, loc, &wire.CallReq{Session: session, Incarnation: c.cfg.Worker.Incarnation(), Query: query})
 		return err
 	})
 	if err != nil {
-		return nil, err
+		return Response{}, err
 	}
-	return outcome(reply)
+	payload, err := outcome(resp.GetReplies()[0])
+	return Response{Payload: payload, LastPush: resp.GetLastPush()}, err
 }
 
 // SessionOptions describes a new session. It has the fields of server.SessionOptions.

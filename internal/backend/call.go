@@ -31,6 +31,8 @@ type call struct {
 	incarnation, seq uint64
 	method           string
 	payload          []byte
+	key              string
+	caller           *wire.ExternalCaller
 	sent             bool // an attempt has included the call; only the queue's sender uses it
 
 	reply *wire.Reply
@@ -54,31 +56,41 @@ type callQueues struct {
 // Call runs a method on a session, once, and returns its reply. The method may be a reserved one.
 // Calls that wait are bounded by the goroutines that make them.
 func (c *Caller) Call(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
+	resp, err := c.call(ctx, Request{Session: session, Method: method, Payload: payload})
+	return resp.Payload, err
+}
+
+func (c *Caller) call(ctx context.Context, req Request) (Response, error) {
+	session := req.Session
 	if worker.HoldsSession(ctx) {
-		return nil, errBlockingCall
+		return Response{}, errBlockingCall
 	}
 	if err := wire.CheckSessionID(session); err != nil {
-		return nil, err
+		return Response{}, err
 	}
 	if ctx.Err() != nil || c.ctx.Err() != nil {
-		return nil, c.unfinishedError(session, nil)
+		return Response{}, c.unfinishedError(session, nil)
 	}
 	// The payload is copied because the sender may still use it after ctx has ended.
-	cl := &call{ctx: ctx, incarnation: c.cfg.Worker.Incarnation(), method: method, payload: bytes.Clone(payload), done: make(chan struct{})}
+	cl := &call{
+		ctx: ctx, incarnation: c.cfg.Worker.Incarnation(), method: req.Method, payload: bytes.Clone(req.Payload),
+		key: req.Key, caller: req.Caller, done: make(chan struct{}),
+	}
 	if cl.incarnation == 0 {
-		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "this node is not registered at present: call again")
+		return Response{}, wire.Errorf(wire.Code_UNAVAILABLE, "this node is not registered at present: call again")
 	}
 	q := c.enqueue(session, cl)
 	select {
 	case <-cl.done:
-		return outcome(cl.reply)
+		payload, err := outcome(cl.reply)
+		return Response{Payload: payload, Replayed: cl.reply.GetReplayed()}, err
 	case <-ctx.Done():
 	case <-c.ctx.Done():
 	}
 	c.queues.mu.Lock()
 	defer c.queues.mu.Unlock()
 	q.remove(cl)
-	return nil, c.unfinishedError(session, q.lastErr)
+	return Response{}, c.unfinishedError(session, q.lastErr)
 }
 
 // enqueue numbers a call and queues it. It starts the session's sender if necessary.
@@ -168,7 +180,9 @@ func (c *Caller) attemptCalls(session string, calls []*call) ([]*wire.Reply, err
 	if err == nil {
 		req := &wire.CallReq{Session: session, Incarnation: calls[0].incarnation}
 		for _, cl := range calls {
-			req.Calls = append(req.Calls, &wire.NodeCall{Seq: cl.seq, Method: cl.method, Payload: cl.payload, TimeoutUs: timeoutUS(cl.ctx), Again: cl.sent})
+			req.Calls = append(req.Calls, &wire.NodeCall{
+				Seq: cl.seq, Method: cl.method, Payload: cl.payload, TimeoutUs: timeoutUS(cl.ctx), Again: cl.sent, Caller: cl.caller, Key: cl.key,
+			})
 			cl.sent = true
 		}
 		resp, err = c.send(c.ctx, loc, req)

@@ -231,3 +231,16 @@ const (
 	// TimeJumpMax is the longest jump of log time that needs no operator's confirmation.
 	TimeJumpMax = 24 * time.Hour
 )
+
+// Limits of the push history.
+const (
+	// PastPushesMax and PastPushBytesMax bound the pushes of one session, and their payloads.
+	PastPushesMax    = 4096
+	PastPushBytesMax = 1 << 20
+	// PastPushLife is how long a push is kept at most, in log time without jumps.
+	PastPushLife = 5 * time.Minute
+	// PastPushOverheadBytes is counted for each push besides its payload.
+	PastPushOverheadBytes = 128
+	// PushHistoryDivisor divides the byte budget to give the limit of all sessions' histories.
+	PushHistoryDivisor = 16
+)

@@ -2729,6 +2729,7 @@ type Reply struct {
 	Code          Code                   `protobuf:"varint,2,opt,name=code,proto3,enum=baton.wire.v1.Code" json:"code,omitempty"` // OK, HANDLER_ERROR, HANDLER_PANIC, CANCELLED, …
 	Message       string                 `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
 	Payload       []byte                 `protobuf:"bytes,4,opt,name=payload,proto3" json:"payload,omitempty"`
+	Replayed      bool                   `protobuf:"varint,5,opt,name=replayed,proto3" json:"replayed,omitempty"` // the reply comes from an idempotency record; the log ignores this field
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2786,6 +2787,213 @@ func (x *Reply) GetPayload() []byte {
 	return nil
 }
 
+func (x *Reply) GetReplayed() bool {
+	if x != nil {
+		return x.Replayed
+	}
+	return false
+}
+
+// KeyedCall identifies a call that has an idempotency key, by hashes. See NewKeyedCall.
+type KeyedCall struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	KeyHigh       uint64                 `protobuf:"fixed64,1,opt,name=key_high,json=keyHigh,proto3" json:"key_high,omitempty"` // of the credential and the key
+	KeyLow        uint64                 `protobuf:"fixed64,2,opt,name=key_low,json=keyLow,proto3" json:"key_low,omitempty"`
+	Share         uint64                 `protobuf:"fixed64,3,opt,name=share,proto3" json:"share,omitempty"`   // of the credential. The lowest bit is set for a back end
+	Digest        uint64                 `protobuf:"fixed64,4,opt,name=digest,proto3" json:"digest,omitempty"` // of the method and the input
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeyedCall) Reset() {
+	*x = KeyedCall{}
+	mi := &file_wire_log_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeyedCall) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeyedCall) ProtoMessage() {}
+
+func (x *KeyedCall) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *KeyedCall) GetKeyHigh() uint64 {
+	if x != nil {
+		return x.KeyHigh
+	}
+	return 0
+}
+
+func (x *KeyedCall) GetKeyLow() uint64 {
+	if x != nil {
+		return x.KeyLow
+	}
+	return 0
+}
+
+func (x *KeyedCall) GetShare() uint64 {
+	if x != nil {
+		return x.Share
+	}
+	return 0
+}
+
+func (x *KeyedCall) GetDigest() uint64 {
+	if x != nil {
+		return x.Digest
+	}
+	return 0
+}
+
+// IdempotencyRecord is the outcome of a call that had an idempotency key.
+type IdempotencyRecord struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Position      uint64                 `protobuf:"varint,1,opt,name=position,proto3" json:"position,omitempty"`                       // of the call's Write
+	FirstEpoch    uint64                 `protobuf:"varint,2,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"` // of the session
+	UntilUs       uint64                 `protobuf:"varint,3,opt,name=until_us,json=untilUs,proto3" json:"until_us,omitempty"`          // log time without jumps, up to which the record is kept
+	Call          *KeyedCall             `protobuf:"bytes,4,opt,name=call,proto3" json:"call,omitempty"`
+	Reply         *Reply                 `protobuf:"bytes,5,opt,name=reply,proto3" json:"reply,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IdempotencyRecord) Reset() {
+	*x = IdempotencyRecord{}
+	mi := &file_wire_log_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IdempotencyRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IdempotencyRecord) ProtoMessage() {}
+
+func (x *IdempotencyRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *IdempotencyRecord) GetPosition() uint64 {
+	if x != nil {
+		return x.Position
+	}
+	return 0
+}
+
+func (x *IdempotencyRecord) GetFirstEpoch() uint64 {
+	if x != nil {
+		return x.FirstEpoch
+	}
+	return 0
+}
+
+func (x *IdempotencyRecord) GetUntilUs() uint64 {
+	if x != nil {
+		return x.UntilUs
+	}
+	return 0
+}
+
+func (x *IdempotencyRecord) GetCall() *KeyedCall {
+	if x != nil {
+		return x.Call
+	}
+	return nil
+}
+
+func (x *IdempotencyRecord) GetReply() *Reply {
+	if x != nil {
+		return x.Reply
+	}
+	return nil
+}
+
+// PastPush is a push in the push history.
+type PastPush struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Position      uint64                 `protobuf:"varint,1,opt,name=position,proto3" json:"position,omitempty"`                       // of the push's Write
+	FirstEpoch    uint64                 `protobuf:"varint,2,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"` // of the session
+	UntilUs       uint64                 `protobuf:"varint,3,opt,name=until_us,json=untilUs,proto3" json:"until_us,omitempty"`          // log time without jumps, up to which the push is kept
+	Push          *Push                  `protobuf:"bytes,4,opt,name=push,proto3" json:"push,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PastPush) Reset() {
+	*x = PastPush{}
+	mi := &file_wire_log_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PastPush) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PastPush) ProtoMessage() {}
+
+func (x *PastPush) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *PastPush) GetPosition() uint64 {
+	if x != nil {
+		return x.Position
+	}
+	return 0
+}
+
+func (x *PastPush) GetFirstEpoch() uint64 {
+	if x != nil {
+		return x.FirstEpoch
+	}
+	return 0
+}
+
+func (x *PastPush) GetUntilUs() uint64 {
+	if x != nil {
+		return x.UntilUs
+	}
+	return 0
+}
+
+func (x *PastPush) GetPush() *Push {
+	if x != nil {
+		return x.Push
+	}
+	return nil
+}
+
 // Write is the atomic commit of one request: state, durable pushes and reply.
 type Write struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -2801,7 +3009,11 @@ type Write struct {
 	Reply   *Reply                 `protobuf:"bytes,10,opt,name=reply,proto3" json:"reply,omitempty"`
 	PushAck uint64                 `protobuf:"varint,11,opt,name=push_ack,json=pushAck,proto3" json:"push_ack,omitempty"` // highest push seq that the client has received
 	Digest  uint64                 `protobuf:"varint,12,opt,name=digest,proto3" json:"digest,omitempty"`                  // of the Write's effects and reply; see Digest
-	Alarms  []*AlarmChange         `protobuf:"bytes,130,rep,name=alarms,proto3" json:"alarms,omitempty"`
+	// record is set if the Write also records its reply under an idempotency key. If the key has
+	// a record, the Write has no effect: it is a duplicate, or IDEMPOTENCY_KEY_REUSED.
+	Record *KeyedCall     `protobuf:"bytes,13,opt,name=record,proto3" json:"record,omitempty"`
+	Renew  bool           `protobuf:"varint,14,opt,name=renew,proto3" json:"renew,omitempty"` // the Write restarts the session's TTL, if that is running
+	Alarms []*AlarmChange `protobuf:"bytes,130,rep,name=alarms,proto3" json:"alarms,omitempty"`
 	// ran is set if this Write is the outcome of an alarm's handler. It names the alarm
 	// and the position at which it was set. Such a Write has no client, seq or reply. It
 	// takes effect only if the alarm still exists, and removes the alarm.
@@ -2838,7 +3050,7 @@ type Write struct {
 
 func (x *Write) Reset() {
 	*x = Write{}
-	mi := &file_wire_log_proto_msgTypes[19]
+	mi := &file_wire_log_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2850,7 +3062,7 @@ func (x *Write) String() string {
 func (*Write) ProtoMessage() {}
 
 func (x *Write) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[19]
+	mi := &file_wire_log_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2945,6 +3157,20 @@ func (x *Write) GetDigest() uint64 {
 	return 0
 }
 
+func (x *Write) GetRecord() *KeyedCall {
+	if x != nil {
+		return x.Record
+	}
+	return nil
+}
+
+func (x *Write) GetRenew() bool {
+	if x != nil {
+		return x.Renew
+	}
+	return false
+}
+
 func (x *Write) GetAlarms() []*AlarmChange {
 	if x != nil {
 		return x.Alarms
@@ -3037,7 +3263,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_wire_log_proto_msgTypes[20]
+	mi := &file_wire_log_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3049,7 +3275,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[20]
+	mi := &file_wire_log_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3134,7 +3360,7 @@ type Presence struct {
 
 func (x *Presence) Reset() {
 	*x = Presence{}
-	mi := &file_wire_log_proto_msgTypes[21]
+	mi := &file_wire_log_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3146,7 +3372,7 @@ func (x *Presence) String() string {
 func (*Presence) ProtoMessage() {}
 
 func (x *Presence) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[21]
+	mi := &file_wire_log_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3176,7 +3402,7 @@ type Delivery struct {
 
 func (x *Delivery) Reset() {
 	*x = Delivery{}
-	mi := &file_wire_log_proto_msgTypes[22]
+	mi := &file_wire_log_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3188,7 +3414,7 @@ func (x *Delivery) String() string {
 func (*Delivery) ProtoMessage() {}
 
 func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[22]
+	mi := &file_wire_log_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3232,7 +3458,7 @@ type Attempt struct {
 
 func (x *Attempt) Reset() {
 	*x = Attempt{}
-	mi := &file_wire_log_proto_msgTypes[23]
+	mi := &file_wire_log_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3244,7 +3470,7 @@ func (x *Attempt) String() string {
 func (*Attempt) ProtoMessage() {}
 
 func (x *Attempt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[23]
+	mi := &file_wire_log_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3280,7 +3506,7 @@ type AttemptRef struct {
 
 func (x *AttemptRef) Reset() {
 	*x = AttemptRef{}
-	mi := &file_wire_log_proto_msgTypes[24]
+	mi := &file_wire_log_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3292,7 +3518,7 @@ func (x *AttemptRef) String() string {
 func (*AttemptRef) ProtoMessage() {}
 
 func (x *AttemptRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[24]
+	mi := &file_wire_log_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3335,7 +3561,7 @@ type AlarmState struct {
 
 func (x *AlarmState) Reset() {
 	*x = AlarmState{}
-	mi := &file_wire_log_proto_msgTypes[25]
+	mi := &file_wire_log_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3347,7 +3573,7 @@ func (x *AlarmState) String() string {
 func (*AlarmState) ProtoMessage() {}
 
 func (x *AlarmState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[25]
+	mi := &file_wire_log_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3437,7 +3663,7 @@ type TaskReport struct {
 
 func (x *TaskReport) Reset() {
 	*x = TaskReport{}
-	mi := &file_wire_log_proto_msgTypes[26]
+	mi := &file_wire_log_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3449,7 +3675,7 @@ func (x *TaskReport) String() string {
 func (*TaskReport) ProtoMessage() {}
 
 func (x *TaskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[26]
+	mi := &file_wire_log_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3527,7 +3753,7 @@ type AlarmChange struct {
 
 func (x *AlarmChange) Reset() {
 	*x = AlarmChange{}
-	mi := &file_wire_log_proto_msgTypes[27]
+	mi := &file_wire_log_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3539,7 +3765,7 @@ func (x *AlarmChange) String() string {
 func (*AlarmChange) ProtoMessage() {}
 
 func (x *AlarmChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[27]
+	mi := &file_wire_log_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3621,7 +3847,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_wire_log_proto_msgTypes[28]
+	mi := &file_wire_log_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3633,7 +3859,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[28]
+	mi := &file_wire_log_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3703,7 +3929,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_wire_log_proto_msgTypes[29]
+	mi := &file_wire_log_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3715,7 +3941,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[29]
+	mi := &file_wire_log_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3790,7 +4016,7 @@ type Ack struct {
 
 func (x *Ack) Reset() {
 	*x = Ack{}
-	mi := &file_wire_log_proto_msgTypes[30]
+	mi := &file_wire_log_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3802,7 +4028,7 @@ func (x *Ack) String() string {
 func (*Ack) ProtoMessage() {}
 
 func (x *Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[30]
+	mi := &file_wire_log_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3866,7 +4092,7 @@ type CloseSession struct {
 
 func (x *CloseSession) Reset() {
 	*x = CloseSession{}
-	mi := &file_wire_log_proto_msgTypes[31]
+	mi := &file_wire_log_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3878,7 +4104,7 @@ func (x *CloseSession) String() string {
 func (*CloseSession) ProtoMessage() {}
 
 func (x *CloseSession) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[31]
+	mi := &file_wire_log_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3928,7 +4154,7 @@ type Assign struct {
 
 func (x *Assign) Reset() {
 	*x = Assign{}
-	mi := &file_wire_log_proto_msgTypes[32]
+	mi := &file_wire_log_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3940,7 +4166,7 @@ func (x *Assign) String() string {
 func (*Assign) ProtoMessage() {}
 
 func (x *Assign) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[32]
+	mi := &file_wire_log_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4015,7 +4241,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_wire_log_proto_msgTypes[33]
+	mi := &file_wire_log_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4027,7 +4253,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[33]
+	mi := &file_wire_log_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4080,7 +4306,7 @@ type BeginMigration struct {
 
 func (x *BeginMigration) Reset() {
 	*x = BeginMigration{}
-	mi := &file_wire_log_proto_msgTypes[34]
+	mi := &file_wire_log_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4092,7 +4318,7 @@ func (x *BeginMigration) String() string {
 func (*BeginMigration) ProtoMessage() {}
 
 func (x *BeginMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[34]
+	mi := &file_wire_log_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4198,7 +4424,7 @@ type Label struct {
 
 func (x *Label) Reset() {
 	*x = Label{}
-	mi := &file_wire_log_proto_msgTypes[35]
+	mi := &file_wire_log_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4210,7 +4436,7 @@ func (x *Label) String() string {
 func (*Label) ProtoMessage() {}
 
 func (x *Label) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[35]
+	mi := &file_wire_log_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4249,7 +4475,7 @@ type CommitPivot struct {
 
 func (x *CommitPivot) Reset() {
 	*x = CommitPivot{}
-	mi := &file_wire_log_proto_msgTypes[36]
+	mi := &file_wire_log_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4261,7 +4487,7 @@ func (x *CommitPivot) String() string {
 func (*CommitPivot) ProtoMessage() {}
 
 func (x *CommitPivot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[36]
+	mi := &file_wire_log_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4317,7 +4543,7 @@ type AbortMigration struct {
 
 func (x *AbortMigration) Reset() {
 	*x = AbortMigration{}
-	mi := &file_wire_log_proto_msgTypes[37]
+	mi := &file_wire_log_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4329,7 +4555,7 @@ func (x *AbortMigration) String() string {
 func (*AbortMigration) ProtoMessage() {}
 
 func (x *AbortMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[37]
+	mi := &file_wire_log_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4365,7 +4591,7 @@ type EndMigration struct {
 
 func (x *EndMigration) Reset() {
 	*x = EndMigration{}
-	mi := &file_wire_log_proto_msgTypes[38]
+	mi := &file_wire_log_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4377,7 +4603,7 @@ func (x *EndMigration) String() string {
 func (*EndMigration) ProtoMessage() {}
 
 func (x *EndMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[38]
+	mi := &file_wire_log_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4423,7 +4649,7 @@ type MoveIdle struct {
 
 func (x *MoveIdle) Reset() {
 	*x = MoveIdle{}
-	mi := &file_wire_log_proto_msgTypes[39]
+	mi := &file_wire_log_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4435,7 +4661,7 @@ func (x *MoveIdle) String() string {
 func (*MoveIdle) ProtoMessage() {}
 
 func (x *MoveIdle) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[39]
+	mi := &file_wire_log_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4498,7 +4724,7 @@ type ReadMarker struct {
 
 func (x *ReadMarker) Reset() {
 	*x = ReadMarker{}
-	mi := &file_wire_log_proto_msgTypes[40]
+	mi := &file_wire_log_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4510,7 +4736,7 @@ func (x *ReadMarker) String() string {
 func (*ReadMarker) ProtoMessage() {}
 
 func (x *ReadMarker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[40]
+	mi := &file_wire_log_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4537,7 +4763,7 @@ type Locate struct {
 
 func (x *Locate) Reset() {
 	*x = Locate{}
-	mi := &file_wire_log_proto_msgTypes[41]
+	mi := &file_wire_log_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4549,7 +4775,7 @@ func (x *Locate) String() string {
 func (*Locate) ProtoMessage() {}
 
 func (x *Locate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[41]
+	mi := &file_wire_log_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4575,7 +4801,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_wire_log_proto_msgTypes[42]
+	mi := &file_wire_log_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4587,7 +4813,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[42]
+	mi := &file_wire_log_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4617,7 +4843,7 @@ type SyncTime struct {
 
 func (x *SyncTime) Reset() {
 	*x = SyncTime{}
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4629,7 +4855,7 @@ func (x *SyncTime) String() string {
 func (*SyncTime) ProtoMessage() {}
 
 func (x *SyncTime) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4687,7 +4913,7 @@ type Pace struct {
 
 func (x *Pace) Reset() {
 	*x = Pace{}
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4699,7 +4925,7 @@ func (x *Pace) String() string {
 func (*Pace) ProtoMessage() {}
 
 func (x *Pace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4744,7 +4970,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4756,7 +4982,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4811,7 +5037,7 @@ type StartJob struct {
 
 func (x *StartJob) Reset() {
 	*x = StartJob{}
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4823,7 +5049,7 @@ func (x *StartJob) String() string {
 func (*StartJob) ProtoMessage() {}
 
 func (x *StartJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4932,7 +5158,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4944,7 +5170,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5006,7 +5232,7 @@ type EndJob struct {
 
 func (x *EndJob) Reset() {
 	*x = EndJob{}
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5018,7 +5244,7 @@ func (x *EndJob) String() string {
 func (*EndJob) ProtoMessage() {}
 
 func (x *EndJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5086,7 +5312,7 @@ type RotateKeys struct {
 
 func (x *RotateKeys) Reset() {
 	*x = RotateKeys{}
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5098,7 +5324,7 @@ func (x *RotateKeys) String() string {
 func (*RotateKeys) ProtoMessage() {}
 
 func (x *RotateKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5160,7 +5386,7 @@ type MakeJoinToken struct {
 
 func (x *MakeJoinToken) Reset() {
 	*x = MakeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5172,7 +5398,7 @@ func (x *MakeJoinToken) String() string {
 func (*MakeJoinToken) ProtoMessage() {}
 
 func (x *MakeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5233,7 +5459,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5245,7 +5471,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5295,7 +5521,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5307,7 +5533,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5346,7 +5572,7 @@ type KeyWrite struct {
 
 func (x *KeyWrite) Reset() {
 	*x = KeyWrite{}
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5358,7 +5584,7 @@ func (x *KeyWrite) String() string {
 func (*KeyWrite) ProtoMessage() {}
 
 func (x *KeyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5441,7 +5667,7 @@ type KeyOp struct {
 
 func (x *KeyOp) Reset() {
 	*x = KeyOp{}
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5453,7 +5679,7 @@ func (x *KeyOp) String() string {
 func (*KeyOp) ProtoMessage() {}
 
 func (x *KeyOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5545,7 +5771,7 @@ type KeyReply struct {
 
 func (x *KeyReply) Reset() {
 	*x = KeyReply{}
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5557,7 +5783,7 @@ func (x *KeyReply) String() string {
 func (*KeyReply) ProtoMessage() {}
 
 func (x *KeyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5613,7 +5839,7 @@ type KeyAnswer struct {
 
 func (x *KeyAnswer) Reset() {
 	*x = KeyAnswer{}
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5625,7 +5851,7 @@ func (x *KeyAnswer) String() string {
 func (*KeyAnswer) ProtoMessage() {}
 
 func (x *KeyAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5671,7 +5897,7 @@ type KeyRow struct {
 
 func (x *KeyRow) Reset() {
 	*x = KeyRow{}
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5683,7 +5909,7 @@ func (x *KeyRow) String() string {
 func (*KeyRow) ProtoMessage() {}
 
 func (x *KeyRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5783,7 +6009,7 @@ type KeyHistory struct {
 
 func (x *KeyHistory) Reset() {
 	*x = KeyHistory{}
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5795,7 +6021,7 @@ func (x *KeyHistory) String() string {
 func (*KeyHistory) ProtoMessage() {}
 
 func (x *KeyHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5837,7 +6063,7 @@ type KeyRemoval struct {
 
 func (x *KeyRemoval) Reset() {
 	*x = KeyRemoval{}
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5849,7 +6075,7 @@ func (x *KeyRemoval) String() string {
 func (*KeyRemoval) ProtoMessage() {}
 
 func (x *KeyRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5888,7 +6114,7 @@ type KeyWriter struct {
 
 func (x *KeyWriter) Reset() {
 	*x = KeyWriter{}
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5900,7 +6126,7 @@ func (x *KeyWriter) String() string {
 func (*KeyWriter) ProtoMessage() {}
 
 func (x *KeyWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5956,7 +6182,7 @@ type KeyAnswered struct {
 
 func (x *KeyAnswered) Reset() {
 	*x = KeyAnswered{}
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5968,7 +6194,7 @@ func (x *KeyAnswered) String() string {
 func (*KeyAnswered) ProtoMessage() {}
 
 func (x *KeyAnswered) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6008,7 +6234,7 @@ type SetLimits struct {
 
 func (x *SetLimits) Reset() {
 	*x = SetLimits{}
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6020,7 +6246,7 @@ func (x *SetLimits) String() string {
 func (*SetLimits) ProtoMessage() {}
 
 func (x *SetLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6078,7 +6304,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6090,7 +6316,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6136,7 +6362,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6148,7 +6374,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6194,7 +6420,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6206,7 +6432,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6262,7 +6488,7 @@ type Revoke struct {
 
 func (x *Revoke) Reset() {
 	*x = Revoke{}
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6274,7 +6500,7 @@ func (x *Revoke) String() string {
 func (*Revoke) ProtoMessage() {}
 
 func (x *Revoke) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6337,7 +6563,7 @@ type APIToken struct {
 
 func (x *APIToken) Reset() {
 	*x = APIToken{}
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6349,7 +6575,7 @@ func (x *APIToken) String() string {
 func (*APIToken) ProtoMessage() {}
 
 func (x *APIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6428,7 +6654,7 @@ type CreateAPIToken struct {
 
 func (x *CreateAPIToken) Reset() {
 	*x = CreateAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6440,7 +6666,7 @@ func (x *CreateAPIToken) String() string {
 func (*CreateAPIToken) ProtoMessage() {}
 
 func (x *CreateAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6475,7 +6701,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6487,7 +6713,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6516,7 +6742,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6528,7 +6754,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6568,7 +6794,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6580,7 +6806,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6634,7 +6860,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6646,7 +6872,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6696,7 +6922,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6708,7 +6934,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6753,7 +6979,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6765,7 +6991,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6924,7 +7150,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6936,7 +7162,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7002,7 +7228,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7014,7 +7240,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7063,7 +7289,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7075,7 +7301,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7154,7 +7380,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7166,7 +7392,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7256,7 +7482,7 @@ type Voter struct {
 
 func (x *Voter) Reset() {
 	*x = Voter{}
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7268,7 +7494,7 @@ func (x *Voter) String() string {
 func (*Voter) ProtoMessage() {}
 
 func (x *Voter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7304,7 +7530,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7316,7 +7542,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7407,7 +7633,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7419,7 +7645,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7552,7 +7778,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7564,7 +7790,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7599,7 +7825,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7611,7 +7837,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7653,7 +7879,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7665,7 +7891,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7735,7 +7961,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7747,7 +7973,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7790,7 +8016,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7802,7 +8028,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7918,7 +8144,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7930,7 +8156,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8159,7 +8385,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8171,7 +8397,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8362,7 +8588,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8374,7 +8600,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8557,7 +8783,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8569,7 +8795,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8607,7 +8833,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8619,7 +8845,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8672,7 +8898,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8684,7 +8910,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8744,6 +8970,8 @@ type SnapshotRecord struct {
 	//	*SnapshotRecord_Job
 	//	*SnapshotRecord_Revocation
 	//	*SnapshotRecord_Message
+	//	*SnapshotRecord_IdempotencyRecord
+	//	*SnapshotRecord_PastPush
 	//	*SnapshotRecord_KeyWriter
 	//	*SnapshotRecord_Key
 	//	*SnapshotRecord_KeyHistory
@@ -8754,7 +8982,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8766,7 +8994,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8865,6 +9093,24 @@ func (x *SnapshotRecord) GetMessage() *Message {
 	return nil
 }
 
+func (x *SnapshotRecord) GetIdempotencyRecord() *IdempotencyRecord {
+	if x != nil {
+		if x, ok := x.Kind.(*SnapshotRecord_IdempotencyRecord); ok {
+			return x.IdempotencyRecord
+		}
+	}
+	return nil
+}
+
+func (x *SnapshotRecord) GetPastPush() *PastPush {
+	if x != nil {
+		if x, ok := x.Kind.(*SnapshotRecord_PastPush); ok {
+			return x.PastPush
+		}
+	}
+	return nil
+}
+
 func (x *SnapshotRecord) GetKeyWriter() *KeyWriter {
 	if x != nil {
 		if x, ok := x.Kind.(*SnapshotRecord_KeyWriter); ok {
@@ -8932,6 +9178,14 @@ type SnapshotRecord_Message struct {
 	Message *Message `protobuf:"bytes,9,opt,name=message,proto3,oneof"`
 }
 
+type SnapshotRecord_IdempotencyRecord struct {
+	IdempotencyRecord *IdempotencyRecord `protobuf:"bytes,10,opt,name=idempotency_record,json=idempotencyRecord,proto3,oneof"`
+}
+
+type SnapshotRecord_PastPush struct {
+	PastPush *PastPush `protobuf:"bytes,11,opt,name=past_push,json=pastPush,proto3,oneof"`
+}
+
 type SnapshotRecord_KeyWriter struct {
 	KeyWriter *KeyWriter `protobuf:"bytes,400,opt,name=key_writer,json=keyWriter,proto3,oneof"`
 }
@@ -8962,6 +9216,10 @@ func (*SnapshotRecord_Revocation) isSnapshotRecord_Kind() {}
 
 func (*SnapshotRecord_Message) isSnapshotRecord_Kind() {}
 
+func (*SnapshotRecord_IdempotencyRecord) isSnapshotRecord_Kind() {}
+
+func (*SnapshotRecord_PastPush) isSnapshotRecord_Kind() {}
+
 func (*SnapshotRecord_KeyWriter) isSnapshotRecord_Kind() {}
 
 func (*SnapshotRecord_Key) isSnapshotRecord_Kind() {}
@@ -8979,7 +9237,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8991,7 +9249,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9026,7 +9284,7 @@ type Presence_Member struct {
 
 func (x *Presence_Member) Reset() {
 	*x = Presence_Member{}
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9038,7 +9296,7 @@ func (x *Presence_Member) String() string {
 func (*Presence_Member) ProtoMessage() {}
 
 func (x *Presence_Member) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9241,12 +9499,31 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06Change\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\x16\n" +
-	"\x06delete\x18\x03 \x01(\bR\x06delete\"v\n" +
+	"\x06delete\x18\x03 \x01(\bR\x06delete\"\x92\x01\n" +
 	"\x05Reply\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12'\n" +
 	"\x04code\x18\x02 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x18\n" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x18\n" +
-	"\apayload\x18\x04 \x01(\fR\apayload\"\xe1\x05\n" +
+	"\apayload\x18\x04 \x01(\fR\apayload\x12\x1a\n" +
+	"\breplayed\x18\x05 \x01(\bR\breplayed\"m\n" +
+	"\tKeyedCall\x12\x19\n" +
+	"\bkey_high\x18\x01 \x01(\x06R\akeyHigh\x12\x17\n" +
+	"\akey_low\x18\x02 \x01(\x06R\x06keyLow\x12\x14\n" +
+	"\x05share\x18\x03 \x01(\x06R\x05share\x12\x16\n" +
+	"\x06digest\x18\x04 \x01(\x06R\x06digest\"\xc5\x01\n" +
+	"\x11IdempotencyRecord\x12\x1a\n" +
+	"\bposition\x18\x01 \x01(\x04R\bposition\x12\x1f\n" +
+	"\vfirst_epoch\x18\x02 \x01(\x04R\n" +
+	"firstEpoch\x12\x19\n" +
+	"\buntil_us\x18\x03 \x01(\x04R\auntilUs\x12,\n" +
+	"\x04call\x18\x04 \x01(\v2\x18.baton.wire.v1.KeyedCallR\x04call\x12*\n" +
+	"\x05reply\x18\x05 \x01(\v2\x14.baton.wire.v1.ReplyR\x05reply\"\x8b\x01\n" +
+	"\bPastPush\x12\x1a\n" +
+	"\bposition\x18\x01 \x01(\x04R\bposition\x12\x1f\n" +
+	"\vfirst_epoch\x18\x02 \x01(\x04R\n" +
+	"firstEpoch\x12\x19\n" +
+	"\buntil_us\x18\x03 \x01(\x04R\auntilUs\x12'\n" +
+	"\x04push\x18\x04 \x01(\v2\x13.baton.wire.v1.PushR\x04push\"\xa9\x06\n" +
 	"\x05Write\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -9260,7 +9537,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05reply\x18\n" +
 	" \x01(\v2\x14.baton.wire.v1.ReplyR\x05reply\x12\x19\n" +
 	"\bpush_ack\x18\v \x01(\x04R\apushAck\x12\x16\n" +
-	"\x06digest\x18\f \x01(\x04R\x06digest\x123\n" +
+	"\x06digest\x18\f \x01(\x04R\x06digest\x120\n" +
+	"\x06record\x18\r \x01(\v2\x18.baton.wire.v1.KeyedCallR\x06record\x12\x14\n" +
+	"\x05renew\x18\x0e \x01(\bR\x05renew\x123\n" +
 	"\x06alarms\x18\x82\x01 \x03(\v2\x1a.baton.wire.v1.AlarmChangeR\x06alarms\x12'\n" +
 	"\x03ran\x18\x83\x01 \x01(\v2\x14.baton.wire.v1.AlarmR\x03ran\x12-\n" +
 	"\x06caller\x18\x84\x01 \x01(\v2\x14.baton.wire.v1.OwnerR\x06caller\x12-\n" +
@@ -9833,7 +10112,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bidentity\x18\x02 \x01(\tR\bidentity\x12\x1b\n" +
 	"\tissued_us\x18\x03 \x01(\x03R\bissuedUs\x12\x19\n" +
 	"\buntil_us\x18\x04 \x01(\x04R\auntilUs\x12\x0e\n" +
-	"\x02by\x18\x05 \x01(\tR\x02by\"\x95\x05\n" +
+	"\x02by\x18\x05 \x01(\tR\x02by\"\xa0\x06\n" +
 	"\x0eSnapshotRecord\x125\n" +
 	"\acluster\x18\x01 \x01(\v2\x19.baton.wire.v1.ClusterRowH\x00R\acluster\x122\n" +
 	"\x06worker\x18\x02 \x01(\v2\x18.baton.wire.v1.WorkerRowH\x00R\x06worker\x125\n" +
@@ -9845,7 +10124,10 @@ const file_wire_log_proto_rawDesc = "" +
 	"\n" +
 	"revocation\x18\b \x01(\v2\x19.baton.wire.v1.RevocationH\x00R\n" +
 	"revocation\x122\n" +
-	"\amessage\x18\t \x01(\v2\x16.baton.wire.v1.MessageH\x00R\amessage\x12:\n" +
+	"\amessage\x18\t \x01(\v2\x16.baton.wire.v1.MessageH\x00R\amessage\x12Q\n" +
+	"\x12idempotency_record\x18\n" +
+	" \x01(\v2 .baton.wire.v1.IdempotencyRecordH\x00R\x11idempotencyRecord\x126\n" +
+	"\tpast_push\x18\v \x01(\v2\x17.baton.wire.v1.PastPushH\x00R\bpastPush\x12:\n" +
 	"\n" +
 	"key_writer\x18\x90\x03 \x01(\v2\x18.baton.wire.v1.KeyWriterH\x00R\tkeyWriter\x12*\n" +
 	"\x03key\x18\x91\x03 \x01(\v2\x15.baton.wire.v1.KeyRowH\x00R\x03key\x12=\n" +
@@ -9949,116 +10231,119 @@ const file_wire_log_proto_rawDesc = "" +
 	"\fPHASE_FAILED\x10\x05B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 96)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 99)
 var file_wire_log_proto_goTypes = []any{
-	(WorkerState)(0),        // 0: baton.wire.v1.WorkerState
-	(Reason)(0),             // 1: baton.wire.v1.Reason
-	(JumpDecision)(0),       // 2: baton.wire.v1.JumpDecision
-	(JobKind)(0),            // 3: baton.wire.v1.JobKind
-	(JobState)(0),           // 4: baton.wire.v1.JobState
-	(Placement)(0),          // 5: baton.wire.v1.Placement
-	(KeyKind)(0),            // 6: baton.wire.v1.KeyKind
-	(KeyOpKind)(0),          // 7: baton.wire.v1.KeyOpKind
-	(TokenRole)(0),          // 8: baton.wire.v1.TokenRole
-	(Phase)(0),              // 9: baton.wire.v1.Phase
-	(*Entry)(nil),           // 10: baton.wire.v1.Entry
-	(*Command)(nil),         // 11: baton.wire.v1.Command
-	(*Result)(nil),          // 12: baton.wire.v1.Result
-	(*Location)(nil),        // 13: baton.wire.v1.Location
-	(*Owner)(nil),           // 14: baton.wire.v1.Owner
-	(*Endpoint)(nil),        // 15: baton.wire.v1.Endpoint
-	(*InitCluster)(nil),     // 16: baton.wire.v1.InitCluster
-	(*SetLease)(nil),        // 17: baton.wire.v1.SetLease
-	(*RegisterWorker)(nil),  // 18: baton.wire.v1.RegisterWorker
-	(*Place)(nil),           // 19: baton.wire.v1.Place
-	(*FenceWorker)(nil),     // 20: baton.wire.v1.FenceWorker
-	(*SetWorkerState)(nil),  // 21: baton.wire.v1.SetWorkerState
-	(*RemoveWorker)(nil),    // 22: baton.wire.v1.RemoveWorker
-	(*OpenSession)(nil),     // 23: baton.wire.v1.OpenSession
-	(*Attach)(nil),          // 24: baton.wire.v1.Attach
-	(*Detach)(nil),          // 25: baton.wire.v1.Detach
-	(*Claim)(nil),           // 26: baton.wire.v1.Claim
-	(*Change)(nil),          // 27: baton.wire.v1.Change
-	(*Reply)(nil),           // 28: baton.wire.v1.Reply
-	(*Write)(nil),           // 29: baton.wire.v1.Write
-	(*Message)(nil),         // 30: baton.wire.v1.Message
-	(*Presence)(nil),        // 31: baton.wire.v1.Presence
-	(*Delivery)(nil),        // 32: baton.wire.v1.Delivery
-	(*Attempt)(nil),         // 33: baton.wire.v1.Attempt
-	(*AttemptRef)(nil),      // 34: baton.wire.v1.AttemptRef
-	(*AlarmState)(nil),      // 35: baton.wire.v1.AlarmState
-	(*TaskReport)(nil),      // 36: baton.wire.v1.TaskReport
-	(*AlarmChange)(nil),     // 37: baton.wire.v1.AlarmChange
-	(*Alarm)(nil),           // 38: baton.wire.v1.Alarm
-	(*Cancel)(nil),          // 39: baton.wire.v1.Cancel
-	(*Ack)(nil),             // 40: baton.wire.v1.Ack
-	(*CloseSession)(nil),    // 41: baton.wire.v1.CloseSession
-	(*Assign)(nil),          // 42: baton.wire.v1.Assign
-	(*Expire)(nil),          // 43: baton.wire.v1.Expire
-	(*BeginMigration)(nil),  // 44: baton.wire.v1.BeginMigration
-	(*Label)(nil),           // 45: baton.wire.v1.Label
-	(*CommitPivot)(nil),     // 46: baton.wire.v1.CommitPivot
-	(*AbortMigration)(nil),  // 47: baton.wire.v1.AbortMigration
-	(*EndMigration)(nil),    // 48: baton.wire.v1.EndMigration
-	(*MoveIdle)(nil),        // 49: baton.wire.v1.MoveIdle
-	(*ReadMarker)(nil),      // 50: baton.wire.v1.ReadMarker
-	(*Locate)(nil),          // 51: baton.wire.v1.Locate
-	(*Tick)(nil),            // 52: baton.wire.v1.Tick
-	(*SyncTime)(nil),        // 53: baton.wire.v1.SyncTime
-	(*Pace)(nil),            // 54: baton.wire.v1.Pace
-	(*PlannedMove)(nil),     // 55: baton.wire.v1.PlannedMove
-	(*StartJob)(nil),        // 56: baton.wire.v1.StartJob
-	(*UpdateJob)(nil),       // 57: baton.wire.v1.UpdateJob
-	(*EndJob)(nil),          // 58: baton.wire.v1.EndJob
-	(*RotateKeys)(nil),      // 59: baton.wire.v1.RotateKeys
-	(*MakeJoinToken)(nil),   // 60: baton.wire.v1.MakeJoinToken
-	(*UseJoinToken)(nil),    // 61: baton.wire.v1.UseJoinToken
-	(*RevokeJoinToken)(nil), // 62: baton.wire.v1.RevokeJoinToken
-	(*KeyWrite)(nil),        // 63: baton.wire.v1.KeyWrite
-	(*KeyOp)(nil),           // 64: baton.wire.v1.KeyOp
-	(*KeyReply)(nil),        // 65: baton.wire.v1.KeyReply
-	(*KeyAnswer)(nil),       // 66: baton.wire.v1.KeyAnswer
-	(*KeyRow)(nil),          // 67: baton.wire.v1.KeyRow
-	(*KeyHistory)(nil),      // 68: baton.wire.v1.KeyHistory
-	(*KeyRemoval)(nil),      // 69: baton.wire.v1.KeyRemoval
-	(*KeyWriter)(nil),       // 70: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),     // 71: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),       // 72: baton.wire.v1.SetLimits
-	(*Quota)(nil),           // 73: baton.wire.v1.Quota
-	(*KeyQuota)(nil),        // 74: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),         // 75: baton.wire.v1.NoteAct
-	(*Revoke)(nil),          // 76: baton.wire.v1.Revoke
-	(*APIToken)(nil),        // 77: baton.wire.v1.APIToken
-	(*CreateAPIToken)(nil),  // 78: baton.wire.v1.CreateAPIToken
-	(*RevokeAPIToken)(nil),  // 79: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),  // 80: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),   // 81: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),         // 82: baton.wire.v1.NoteRun
-	(*RaiseLevel)(nil),      // 83: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),      // 84: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),       // 85: baton.wire.v1.WallClock
-	(*TimeJump)(nil),        // 86: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),     // 87: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),       // 88: baton.wire.v1.JoinToken
-	(*Voter)(nil),           // 89: baton.wire.v1.Voter
-	(*KeyGeneration)(nil),   // 90: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),       // 91: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),      // 92: baton.wire.v1.Attachment
-	(*CachedReply)(nil),     // 93: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),    // 94: baton.wire.v1.ClientWindow
-	(*Push)(nil),            // 95: baton.wire.v1.Push
-	(*OwnerChange)(nil),     // 96: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),      // 97: baton.wire.v1.SessionRow
-	(*Migration)(nil),       // 98: baton.wire.v1.Migration
-	(*Job)(nil),             // 99: baton.wire.v1.Job
-	(*PauseBucket)(nil),     // 100: baton.wire.v1.PauseBucket
-	(*Closed)(nil),          // 101: baton.wire.v1.Closed
-	(*Revocation)(nil),      // 102: baton.wire.v1.Revocation
-	(*SnapshotRecord)(nil),  // 103: baton.wire.v1.SnapshotRecord
-	(*SnapshotEnd)(nil),     // 104: baton.wire.v1.SnapshotEnd
-	(*Presence_Member)(nil), // 105: baton.wire.v1.Presence.Member
-	(Code)(0),               // 106: baton.wire.v1.Code
-	(Permission)(0),         // 107: baton.wire.v1.Permission
+	(WorkerState)(0),          // 0: baton.wire.v1.WorkerState
+	(Reason)(0),               // 1: baton.wire.v1.Reason
+	(JumpDecision)(0),         // 2: baton.wire.v1.JumpDecision
+	(JobKind)(0),              // 3: baton.wire.v1.JobKind
+	(JobState)(0),             // 4: baton.wire.v1.JobState
+	(Placement)(0),            // 5: baton.wire.v1.Placement
+	(KeyKind)(0),              // 6: baton.wire.v1.KeyKind
+	(KeyOpKind)(0),            // 7: baton.wire.v1.KeyOpKind
+	(TokenRole)(0),            // 8: baton.wire.v1.TokenRole
+	(Phase)(0),                // 9: baton.wire.v1.Phase
+	(*Entry)(nil),             // 10: baton.wire.v1.Entry
+	(*Command)(nil),           // 11: baton.wire.v1.Command
+	(*Result)(nil),            // 12: baton.wire.v1.Result
+	(*Location)(nil),          // 13: baton.wire.v1.Location
+	(*Owner)(nil),             // 14: baton.wire.v1.Owner
+	(*Endpoint)(nil),          // 15: baton.wire.v1.Endpoint
+	(*InitCluster)(nil),       // 16: baton.wire.v1.InitCluster
+	(*SetLease)(nil),          // 17: baton.wire.v1.SetLease
+	(*RegisterWorker)(nil),    // 18: baton.wire.v1.RegisterWorker
+	(*Place)(nil),             // 19: baton.wire.v1.Place
+	(*FenceWorker)(nil),       // 20: baton.wire.v1.FenceWorker
+	(*SetWorkerState)(nil),    // 21: baton.wire.v1.SetWorkerState
+	(*RemoveWorker)(nil),      // 22: baton.wire.v1.RemoveWorker
+	(*OpenSession)(nil),       // 23: baton.wire.v1.OpenSession
+	(*Attach)(nil),            // 24: baton.wire.v1.Attach
+	(*Detach)(nil),            // 25: baton.wire.v1.Detach
+	(*Claim)(nil),             // 26: baton.wire.v1.Claim
+	(*Change)(nil),            // 27: baton.wire.v1.Change
+	(*Reply)(nil),             // 28: baton.wire.v1.Reply
+	(*KeyedCall)(nil),         // 29: baton.wire.v1.KeyedCall
+	(*IdempotencyRecord)(nil), // 30: baton.wire.v1.IdempotencyRecord
+	(*PastPush)(nil),          // 31: baton.wire.v1.PastPush
+	(*Write)(nil),             // 32: baton.wire.v1.Write
+	(*Message)(nil),           // 33: baton.wire.v1.Message
+	(*Presence)(nil),          // 34: baton.wire.v1.Presence
+	(*Delivery)(nil),          // 35: baton.wire.v1.Delivery
+	(*Attempt)(nil),           // 36: baton.wire.v1.Attempt
+	(*AttemptRef)(nil),        // 37: baton.wire.v1.AttemptRef
+	(*AlarmState)(nil),        // 38: baton.wire.v1.AlarmState
+	(*TaskReport)(nil),        // 39: baton.wire.v1.TaskReport
+	(*AlarmChange)(nil),       // 40: baton.wire.v1.AlarmChange
+	(*Alarm)(nil),             // 41: baton.wire.v1.Alarm
+	(*Cancel)(nil),            // 42: baton.wire.v1.Cancel
+	(*Ack)(nil),               // 43: baton.wire.v1.Ack
+	(*CloseSession)(nil),      // 44: baton.wire.v1.CloseSession
+	(*Assign)(nil),            // 45: baton.wire.v1.Assign
+	(*Expire)(nil),            // 46: baton.wire.v1.Expire
+	(*BeginMigration)(nil),    // 47: baton.wire.v1.BeginMigration
+	(*Label)(nil),             // 48: baton.wire.v1.Label
+	(*CommitPivot)(nil),       // 49: baton.wire.v1.CommitPivot
+	(*AbortMigration)(nil),    // 50: baton.wire.v1.AbortMigration
+	(*EndMigration)(nil),      // 51: baton.wire.v1.EndMigration
+	(*MoveIdle)(nil),          // 52: baton.wire.v1.MoveIdle
+	(*ReadMarker)(nil),        // 53: baton.wire.v1.ReadMarker
+	(*Locate)(nil),            // 54: baton.wire.v1.Locate
+	(*Tick)(nil),              // 55: baton.wire.v1.Tick
+	(*SyncTime)(nil),          // 56: baton.wire.v1.SyncTime
+	(*Pace)(nil),              // 57: baton.wire.v1.Pace
+	(*PlannedMove)(nil),       // 58: baton.wire.v1.PlannedMove
+	(*StartJob)(nil),          // 59: baton.wire.v1.StartJob
+	(*UpdateJob)(nil),         // 60: baton.wire.v1.UpdateJob
+	(*EndJob)(nil),            // 61: baton.wire.v1.EndJob
+	(*RotateKeys)(nil),        // 62: baton.wire.v1.RotateKeys
+	(*MakeJoinToken)(nil),     // 63: baton.wire.v1.MakeJoinToken
+	(*UseJoinToken)(nil),      // 64: baton.wire.v1.UseJoinToken
+	(*RevokeJoinToken)(nil),   // 65: baton.wire.v1.RevokeJoinToken
+	(*KeyWrite)(nil),          // 66: baton.wire.v1.KeyWrite
+	(*KeyOp)(nil),             // 67: baton.wire.v1.KeyOp
+	(*KeyReply)(nil),          // 68: baton.wire.v1.KeyReply
+	(*KeyAnswer)(nil),         // 69: baton.wire.v1.KeyAnswer
+	(*KeyRow)(nil),            // 70: baton.wire.v1.KeyRow
+	(*KeyHistory)(nil),        // 71: baton.wire.v1.KeyHistory
+	(*KeyRemoval)(nil),        // 72: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),         // 73: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),       // 74: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),         // 75: baton.wire.v1.SetLimits
+	(*Quota)(nil),             // 76: baton.wire.v1.Quota
+	(*KeyQuota)(nil),          // 77: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),           // 78: baton.wire.v1.NoteAct
+	(*Revoke)(nil),            // 79: baton.wire.v1.Revoke
+	(*APIToken)(nil),          // 80: baton.wire.v1.APIToken
+	(*CreateAPIToken)(nil),    // 81: baton.wire.v1.CreateAPIToken
+	(*RevokeAPIToken)(nil),    // 82: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),    // 83: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),     // 84: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),           // 85: baton.wire.v1.NoteRun
+	(*RaiseLevel)(nil),        // 86: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),        // 87: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),         // 88: baton.wire.v1.WallClock
+	(*TimeJump)(nil),          // 89: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),       // 90: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),         // 91: baton.wire.v1.JoinToken
+	(*Voter)(nil),             // 92: baton.wire.v1.Voter
+	(*KeyGeneration)(nil),     // 93: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),         // 94: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),        // 95: baton.wire.v1.Attachment
+	(*CachedReply)(nil),       // 96: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),      // 97: baton.wire.v1.ClientWindow
+	(*Push)(nil),              // 98: baton.wire.v1.Push
+	(*OwnerChange)(nil),       // 99: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),        // 100: baton.wire.v1.SessionRow
+	(*Migration)(nil),         // 101: baton.wire.v1.Migration
+	(*Job)(nil),               // 102: baton.wire.v1.Job
+	(*PauseBucket)(nil),       // 103: baton.wire.v1.PauseBucket
+	(*Closed)(nil),            // 104: baton.wire.v1.Closed
+	(*Revocation)(nil),        // 105: baton.wire.v1.Revocation
+	(*SnapshotRecord)(nil),    // 106: baton.wire.v1.SnapshotRecord
+	(*SnapshotEnd)(nil),       // 107: baton.wire.v1.SnapshotEnd
+	(*Presence_Member)(nil),   // 108: baton.wire.v1.Presence.Member
+	(Code)(0),                 // 109: baton.wire.v1.Code
+	(Permission)(0),           // 110: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	11,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -10070,50 +10355,50 @@ var file_wire_log_proto_depIdxs = []int32{
 	24,  // 6: baton.wire.v1.Command.attach:type_name -> baton.wire.v1.Attach
 	25,  // 7: baton.wire.v1.Command.detach:type_name -> baton.wire.v1.Detach
 	26,  // 8: baton.wire.v1.Command.claim:type_name -> baton.wire.v1.Claim
-	29,  // 9: baton.wire.v1.Command.write:type_name -> baton.wire.v1.Write
-	39,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
-	40,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
-	41,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
-	42,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
-	43,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
-	44,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
-	46,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
-	47,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
-	48,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
-	50,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
-	51,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
-	52,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
-	56,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
-	57,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
-	58,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
-	59,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
+	32,  // 9: baton.wire.v1.Command.write:type_name -> baton.wire.v1.Write
+	42,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
+	43,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
+	44,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
+	45,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
+	46,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
+	47,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
+	49,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
+	50,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
+	51,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
+	53,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
+	54,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
+	55,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
+	59,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
+	60,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
+	61,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
+	62,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
 	17,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
 	22,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
-	60,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
-	61,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
-	62,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	63,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	72,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	75,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	83,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	82,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	76,  // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	80,  // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	81,  // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
-	49,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
-	53,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
-	78,  // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	79,  // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	106, // 43: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	63,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
+	64,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
+	65,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
+	66,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	75,  // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	78,  // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	86,  // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	85,  // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	79,  // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	83,  // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	84,  // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	52,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
+	56,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
+	81,  // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
+	82,  // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	109, // 43: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
 	28,  // 44: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	97,  // 45: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	98,  // 46: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	100, // 45: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	101, // 46: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
 	13,  // 47: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	99,  // 48: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	66,  // 49: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	102, // 48: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	69,  // 49: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
 	14,  // 50: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
 	15,  // 51: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	106, // 52: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	109, // 52: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
 	15,  // 53: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
 	19,  // 54: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
 	0,   // 55: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
@@ -10121,117 +10406,123 @@ var file_wire_log_proto_depIdxs = []int32{
 	14,  // 57: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
 	14,  // 58: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
 	14,  // 59: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	106, // 60: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
-	14,  // 61: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	27,  // 62: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	28,  // 63: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	37,  // 64: baton.wire.v1.Write.alarms:type_name -> baton.wire.v1.AlarmChange
-	38,  // 65: baton.wire.v1.Write.ran:type_name -> baton.wire.v1.Alarm
-	14,  // 66: baton.wire.v1.Write.caller:type_name -> baton.wire.v1.Owner
-	30,  // 67: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	32,  // 68: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	34,  // 69: baton.wire.v1.Write.report:type_name -> baton.wire.v1.AttemptRef
-	106, // 70: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	105, // 71: baton.wire.v1.Presence.members:type_name -> baton.wire.v1.Presence.Member
-	106, // 72: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	14,  // 73: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	28,  // 74: baton.wire.v1.AlarmState.failure:type_name -> baton.wire.v1.Reply
-	28,  // 75: baton.wire.v1.AlarmState.result:type_name -> baton.wire.v1.Reply
-	34,  // 76: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	28,  // 77: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	33,  // 78: baton.wire.v1.AlarmChange.attempt:type_name -> baton.wire.v1.Attempt
-	33,  // 79: baton.wire.v1.Alarm.attempt:type_name -> baton.wire.v1.Attempt
-	14,  // 80: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	14,  // 81: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	14,  // 82: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	14,  // 83: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	14,  // 84: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	14,  // 85: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	1,   // 86: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	45,  // 87: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	14,  // 88: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	55,  // 89: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	14,  // 90: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	14,  // 91: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	2,   // 92: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	3,   // 93: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	55,  // 94: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	14,  // 95: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	54,  // 96: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 97: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	4,   // 98: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	54,  // 99: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	4,   // 100: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	106, // 101: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	64,  // 102: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	7,   // 103: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	106, // 104: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	65,  // 105: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	65,  // 106: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	69,  // 107: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	71,  // 108: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	66,  // 109: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	73,  // 110: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	73,  // 111: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	74,  // 112: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	8,   // 113: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	107, // 114: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	77,  // 115: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	14,  // 116: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	90,  // 117: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	89,  // 118: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
-	88,  // 119: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
-	87,  // 120: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	73,  // 121: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	73,  // 122: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	74,  // 123: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	85,  // 124: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	77,  // 125: baton.wire.v1.ClusterRow.api_tokens:type_name -> baton.wire.v1.APIToken
-	86,  // 126: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	15,  // 127: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 128: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	19,  // 129: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	28,  // 130: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	93,  // 131: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	14,  // 132: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	14,  // 133: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	92,  // 134: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	27,  // 135: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	94,  // 136: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	95,  // 137: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	96,  // 138: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	38,  // 139: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
-	14,  // 140: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	14,  // 141: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	9,   // 142: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	1,   // 143: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	45,  // 144: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	3,   // 145: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	4,   // 146: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	54,  // 147: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	5,   // 148: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	106, // 149: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	100, // 150: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	55,  // 151: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	14,  // 152: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	106, // 153: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	84,  // 154: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
-	91,  // 155: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
-	97,  // 156: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
-	98,  // 157: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
-	101, // 158: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
-	104, // 159: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	99,  // 160: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
-	102, // 161: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
-	30,  // 162: baton.wire.v1.SnapshotRecord.message:type_name -> baton.wire.v1.Message
-	70,  // 163: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	67,  // 164: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	68,  // 165: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	166, // [166:166] is the sub-list for method output_type
-	166, // [166:166] is the sub-list for method input_type
-	166, // [166:166] is the sub-list for extension type_name
-	166, // [166:166] is the sub-list for extension extendee
-	0,   // [0:166] is the sub-list for field type_name
+	109, // 60: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	29,  // 61: baton.wire.v1.IdempotencyRecord.call:type_name -> baton.wire.v1.KeyedCall
+	28,  // 62: baton.wire.v1.IdempotencyRecord.reply:type_name -> baton.wire.v1.Reply
+	98,  // 63: baton.wire.v1.PastPush.push:type_name -> baton.wire.v1.Push
+	14,  // 64: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
+	27,  // 65: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	28,  // 66: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	29,  // 67: baton.wire.v1.Write.record:type_name -> baton.wire.v1.KeyedCall
+	40,  // 68: baton.wire.v1.Write.alarms:type_name -> baton.wire.v1.AlarmChange
+	41,  // 69: baton.wire.v1.Write.ran:type_name -> baton.wire.v1.Alarm
+	14,  // 70: baton.wire.v1.Write.caller:type_name -> baton.wire.v1.Owner
+	33,  // 71: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	35,  // 72: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	37,  // 73: baton.wire.v1.Write.report:type_name -> baton.wire.v1.AttemptRef
+	109, // 74: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	108, // 75: baton.wire.v1.Presence.members:type_name -> baton.wire.v1.Presence.Member
+	109, // 76: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	14,  // 77: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	28,  // 78: baton.wire.v1.AlarmState.failure:type_name -> baton.wire.v1.Reply
+	28,  // 79: baton.wire.v1.AlarmState.result:type_name -> baton.wire.v1.Reply
+	37,  // 80: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	28,  // 81: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	36,  // 82: baton.wire.v1.AlarmChange.attempt:type_name -> baton.wire.v1.Attempt
+	36,  // 83: baton.wire.v1.Alarm.attempt:type_name -> baton.wire.v1.Attempt
+	14,  // 84: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	14,  // 85: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	14,  // 86: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	14,  // 87: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	14,  // 88: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	14,  // 89: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	1,   // 90: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	48,  // 91: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	14,  // 92: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	58,  // 93: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	14,  // 94: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	14,  // 95: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	2,   // 96: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	3,   // 97: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	58,  // 98: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	14,  // 99: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	57,  // 100: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 101: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	4,   // 102: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	57,  // 103: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	4,   // 104: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	109, // 105: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	67,  // 106: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	7,   // 107: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	109, // 108: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	68,  // 109: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	68,  // 110: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	72,  // 111: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	74,  // 112: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	69,  // 113: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	76,  // 114: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	76,  // 115: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	77,  // 116: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	8,   // 117: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	110, // 118: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	80,  // 119: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	14,  // 120: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	93,  // 121: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	92,  // 122: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
+	91,  // 123: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
+	90,  // 124: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	76,  // 125: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	76,  // 126: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	77,  // 127: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	88,  // 128: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	80,  // 129: baton.wire.v1.ClusterRow.api_tokens:type_name -> baton.wire.v1.APIToken
+	89,  // 130: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	15,  // 131: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 132: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	19,  // 133: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	28,  // 134: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	96,  // 135: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	14,  // 136: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	14,  // 137: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	95,  // 138: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	27,  // 139: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	97,  // 140: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	98,  // 141: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	99,  // 142: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	41,  // 143: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
+	14,  // 144: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	14,  // 145: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	9,   // 146: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	1,   // 147: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	48,  // 148: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	3,   // 149: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	4,   // 150: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	57,  // 151: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	5,   // 152: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	109, // 153: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	103, // 154: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	58,  // 155: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	14,  // 156: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	109, // 157: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	87,  // 158: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
+	94,  // 159: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
+	100, // 160: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
+	101, // 161: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
+	104, // 162: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
+	107, // 163: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	102, // 164: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
+	105, // 165: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
+	33,  // 166: baton.wire.v1.SnapshotRecord.message:type_name -> baton.wire.v1.Message
+	30,  // 167: baton.wire.v1.SnapshotRecord.idempotency_record:type_name -> baton.wire.v1.IdempotencyRecord
+	31,  // 168: baton.wire.v1.SnapshotRecord.past_push:type_name -> baton.wire.v1.PastPush
+	73,  // 169: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	70,  // 170: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	71,  // 171: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	172, // [172:172] is the sub-list for method output_type
+	172, // [172:172] is the sub-list for method input_type
+	172, // [172:172] is the sub-list for extension type_name
+	172, // [172:172] is the sub-list for extension extendee
+	0,   // [0:172] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -10285,7 +10576,7 @@ func file_wire_log_proto_init() {
 		(*Command_CreateApiToken)(nil),
 		(*Command_RevokeApiToken)(nil),
 	}
-	file_wire_log_proto_msgTypes[93].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[96].OneofWrappers = []any{
 		(*SnapshotRecord_Cluster)(nil),
 		(*SnapshotRecord_Worker)(nil),
 		(*SnapshotRecord_Session)(nil),
@@ -10295,6 +10586,8 @@ func file_wire_log_proto_init() {
 		(*SnapshotRecord_Job)(nil),
 		(*SnapshotRecord_Revocation)(nil),
 		(*SnapshotRecord_Message)(nil),
+		(*SnapshotRecord_IdempotencyRecord)(nil),
+		(*SnapshotRecord_PastPush)(nil),
 		(*SnapshotRecord_KeyWriter)(nil),
 		(*SnapshotRecord_Key)(nil),
 		(*SnapshotRecord_KeyHistory)(nil),
@@ -10305,7 +10598,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      10,
-			NumMessages:   96,
+			NumMessages:   99,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -3764,6 +3764,8 @@ type NodeCall struct {
 	Payload       []byte                 `protobuf:"bytes,3,opt,name=payload,proto3" json:"payload,omitempty"`
 	TimeoutUs     uint64                 `protobuf:"varint,4,opt,name=timeout_us,json=timeoutUs,proto3" json:"timeout_us,omitempty"` // the caller's remaining timeout, 0: none
 	Again         bool                   `protobuf:"varint,5,opt,name=again,proto3" json:"again,omitempty"`                          // this is a retry, and an owner may already have run the handler
+	Caller        *ExternalCaller        `protobuf:"bytes,6,opt,name=caller,proto3" json:"caller,omitempty"`                         // unset for a request of the node's own application
+	Key           string                 `protobuf:"bytes,7,opt,name=key,proto3" json:"key,omitempty"`                               // the caller's idempotency key, or empty
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3828,6 +3830,96 @@ func (x *NodeCall) GetAgain() bool {
 	return false
 }
 
+func (x *NodeCall) GetCaller() *ExternalCaller {
+	if x != nil {
+		return x.Caller
+	}
+	return nil
+}
+
+func (x *NodeCall) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+// ExternalCaller is a caller outside the cluster that the calling node has authenticated.
+type ExternalCaller struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// credential is the name of a back end's API token, or the identity of a ticket's holder.
+	// Each credential has its own idempotency keys, and its own share of a session's records.
+	Credential string `protobuf:"bytes,1,opt,name=credential,proto3" json:"credential,omitempty"`
+	Backend    bool   `protobuf:"varint,2,opt,name=backend,proto3" json:"backend,omitempty"`   // the caller has an API token; otherwise grant is required
+	Internal   bool   `protobuf:"varint,3,opt,name=internal,proto3" json:"internal,omitempty"` // a back end may call internal methods
+	// grant is the authorization of a ticket's holder, with requested, first_epoch and
+	// secret_version. The owner checks it again, and derives the permission from it.
+	Grant         *Grant `protobuf:"bytes,4,opt,name=grant,proto3" json:"grant,omitempty"`
+	TokenHash     []byte `protobuf:"bytes,5,opt,name=token_hash,json=tokenHash,proto3" json:"token_hash,omitempty"` // SHA-256 of a back end's API token
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExternalCaller) Reset() {
+	*x = ExternalCaller{}
+	mi := &file_wire_peer_proto_msgTypes[65]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExternalCaller) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExternalCaller) ProtoMessage() {}
+
+func (x *ExternalCaller) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_peer_proto_msgTypes[65]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *ExternalCaller) GetCredential() string {
+	if x != nil {
+		return x.Credential
+	}
+	return ""
+}
+
+func (x *ExternalCaller) GetBackend() bool {
+	if x != nil {
+		return x.Backend
+	}
+	return false
+}
+
+func (x *ExternalCaller) GetInternal() bool {
+	if x != nil {
+		return x.Internal
+	}
+	return false
+}
+
+func (x *ExternalCaller) GetGrant() *Grant {
+	if x != nil {
+		return x.Grant
+	}
+	return nil
+}
+
+func (x *ExternalCaller) GetTokenHash() []byte {
+	if x != nil {
+		return x.TokenHash
+	}
+	return nil
+}
+
 // CallResp has the outcomes of the first calls of a CallReq, or of its query. A handler's
 // error is an outcome. If refusal is set, it is the reason why the next call has no outcome.
 // The node sends the remaining calls again.
@@ -3835,13 +3927,14 @@ type CallResp struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Replies       []*Reply               `protobuf:"bytes,1,rep,name=replies,proto3" json:"replies,omitempty"`
 	Refusal       *Reply                 `protobuf:"bytes,2,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	LastPush      uint64                 `protobuf:"varint,3,opt,name=last_push,json=lastPush,proto3" json:"last_push,omitempty"` // of a query: seq of the last push that the queried state includes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CallResp) Reset() {
 	*x = CallResp{}
-	mi := &file_wire_peer_proto_msgTypes[65]
+	mi := &file_wire_peer_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3853,7 +3946,7 @@ func (x *CallResp) String() string {
 func (*CallResp) ProtoMessage() {}
 
 func (x *CallResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[65]
+	mi := &file_wire_peer_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3878,11 +3971,18 @@ func (x *CallResp) GetRefusal() *Reply {
 	return nil
 }
 
+func (x *CallResp) GetLastPush() uint64 {
+	if x != nil {
+		return x.LastPush
+	}
+	return 0
+}
+
 var File_wire_peer_proto protoreflect.FileDescriptor
 
 const file_wire_peer_proto_rawDesc = "" +
 	"\n" +
-	"\x0fwire/peer.proto\x12\rbaton.wire.v1\x1a\x0fwire/code.proto\x1a\x0ewire/log.proto\"\xa1\x01\n" +
+	"\x0fwire/peer.proto\x12\rbaton.wire.v1\x1a\x11wire/client.proto\x1a\x0fwire/code.proto\x1a\x0ewire/log.proto\"\xa1\x01\n" +
 	"\tPeerHello\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +
@@ -4178,24 +4278,36 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12-\n" +
 	"\x05calls\x18\x03 \x03(\v2\x17.baton.wire.v1.NodeCallR\x05calls\x12-\n" +
 	"\x05query\x18\x04 \x01(\v2\x17.baton.wire.v1.NodeCallR\x05query\x12*\n" +
-	"\x11close_first_epoch\x18\x05 \x01(\x04R\x0fcloseFirstEpoch\"\x83\x01\n" +
+	"\x11close_first_epoch\x18\x05 \x01(\x04R\x0fcloseFirstEpoch\"\xcc\x01\n" +
 	"\bNodeCall\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x16\n" +
 	"\x06method\x18\x02 \x01(\tR\x06method\x12\x18\n" +
 	"\apayload\x18\x03 \x01(\fR\apayload\x12\x1d\n" +
 	"\n" +
 	"timeout_us\x18\x04 \x01(\x04R\ttimeoutUs\x12\x14\n" +
-	"\x05again\x18\x05 \x01(\bR\x05again\"j\n" +
+	"\x05again\x18\x05 \x01(\bR\x05again\x125\n" +
+	"\x06caller\x18\x06 \x01(\v2\x1d.baton.wire.v1.ExternalCallerR\x06caller\x12\x10\n" +
+	"\x03key\x18\a \x01(\tR\x03key\"\xb1\x01\n" +
+	"\x0eExternalCaller\x12\x1e\n" +
+	"\n" +
+	"credential\x18\x01 \x01(\tR\n" +
+	"credential\x12\x18\n" +
+	"\abackend\x18\x02 \x01(\bR\abackend\x12\x1a\n" +
+	"\binternal\x18\x03 \x01(\bR\binternal\x12*\n" +
+	"\x05grant\x18\x04 \x01(\v2\x14.baton.wire.v1.GrantR\x05grant\x12\x1d\n" +
+	"\n" +
+	"token_hash\x18\x05 \x01(\fR\ttokenHash\"\x87\x01\n" +
 	"\bCallResp\x12.\n" +
 	"\areplies\x18\x01 \x03(\v2\x14.baton.wire.v1.ReplyR\areplies\x12.\n" +
-	"\arefusal\x18\x02 \x01(\v2\x14.baton.wire.v1.ReplyR\arefusal*D\n" +
+	"\arefusal\x18\x02 \x01(\v2\x14.baton.wire.v1.ReplyR\arefusal\x12\x1b\n" +
+	"\tlast_push\x18\x03 \x01(\x04R\blastPush*D\n" +
 	"\aVerdict\x12\x12\n" +
 	"\x0eVERDICT_ACCEPT\x10\x00\x12\x12\n" +
 	"\x0eVERDICT_REJECT\x10\x01\x12\x11\n" +
 	"\rVERDICT_DEFER\x10\x02B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_wire_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 66)
+var file_wire_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 67)
 var file_wire_peer_proto_goTypes = []any{
 	(Verdict)(0),            // 0: baton.wire.v1.Verdict
 	(*PeerHello)(nil),       // 1: baton.wire.v1.PeerHello
@@ -4263,65 +4375,69 @@ var file_wire_peer_proto_goTypes = []any{
 	(*LevelResp)(nil),       // 63: baton.wire.v1.LevelResp
 	(*CallReq)(nil),         // 64: baton.wire.v1.CallReq
 	(*NodeCall)(nil),        // 65: baton.wire.v1.NodeCall
-	(*CallResp)(nil),        // 66: baton.wire.v1.CallResp
-	(Code)(0),               // 67: baton.wire.v1.Code
-	(*Command)(nil),         // 68: baton.wire.v1.Command
-	(*Result)(nil),          // 69: baton.wire.v1.Result
-	(*Migration)(nil),       // 70: baton.wire.v1.Migration
-	(*Endpoint)(nil),        // 71: baton.wire.v1.Endpoint
-	(*MoveIdle)(nil),        // 72: baton.wire.v1.MoveIdle
-	(*Owner)(nil),           // 73: baton.wire.v1.Owner
-	(Reason)(0),             // 74: baton.wire.v1.Reason
-	(*ReadMarker)(nil),      // 75: baton.wire.v1.ReadMarker
-	(*KeyOp)(nil),           // 76: baton.wire.v1.KeyOp
-	(*KeyAnswer)(nil),       // 77: baton.wire.v1.KeyAnswer
-	(*Reply)(nil),           // 78: baton.wire.v1.Reply
+	(*ExternalCaller)(nil),  // 66: baton.wire.v1.ExternalCaller
+	(*CallResp)(nil),        // 67: baton.wire.v1.CallResp
+	(Code)(0),               // 68: baton.wire.v1.Code
+	(*Command)(nil),         // 69: baton.wire.v1.Command
+	(*Result)(nil),          // 70: baton.wire.v1.Result
+	(*Migration)(nil),       // 71: baton.wire.v1.Migration
+	(*Endpoint)(nil),        // 72: baton.wire.v1.Endpoint
+	(*MoveIdle)(nil),        // 73: baton.wire.v1.MoveIdle
+	(*Owner)(nil),           // 74: baton.wire.v1.Owner
+	(Reason)(0),             // 75: baton.wire.v1.Reason
+	(*ReadMarker)(nil),      // 76: baton.wire.v1.ReadMarker
+	(*KeyOp)(nil),           // 77: baton.wire.v1.KeyOp
+	(*KeyAnswer)(nil),       // 78: baton.wire.v1.KeyAnswer
+	(*Grant)(nil),           // 79: baton.wire.v1.Grant
+	(*Reply)(nil),           // 80: baton.wire.v1.Reply
 }
 var file_wire_peer_proto_depIdxs = []int32{
-	67, // 0: baton.wire.v1.PeerHello.refused:type_name -> baton.wire.v1.Code
+	68, // 0: baton.wire.v1.PeerHello.refused:type_name -> baton.wire.v1.Code
 	3,  // 1: baton.wire.v1.PeerFrame.call:type_name -> baton.wire.v1.PeerCall
 	4,  // 2: baton.wire.v1.PeerFrame.answer:type_name -> baton.wire.v1.PeerAnswer
 	5,  // 3: baton.wire.v1.PeerFrame.cancel:type_name -> baton.wire.v1.PeerCancel
-	67, // 4: baton.wire.v1.PeerAnswer.code:type_name -> baton.wire.v1.Code
-	68, // 5: baton.wire.v1.ProposeReq.commands:type_name -> baton.wire.v1.Command
-	69, // 6: baton.wire.v1.ProposeResp.results:type_name -> baton.wire.v1.Result
-	70, // 7: baton.wire.v1.PrepareReq.migration:type_name -> baton.wire.v1.Migration
-	70, // 8: baton.wire.v1.InviteReq.migration:type_name -> baton.wire.v1.Migration
-	71, // 9: baton.wire.v1.InviteReq.endpoint:type_name -> baton.wire.v1.Endpoint
-	70, // 10: baton.wire.v1.SendSessionReq.migration:type_name -> baton.wire.v1.Migration
-	70, // 11: baton.wire.v1.SendSessionResp.migration:type_name -> baton.wire.v1.Migration
+	68, // 4: baton.wire.v1.PeerAnswer.code:type_name -> baton.wire.v1.Code
+	69, // 5: baton.wire.v1.ProposeReq.commands:type_name -> baton.wire.v1.Command
+	70, // 6: baton.wire.v1.ProposeResp.results:type_name -> baton.wire.v1.Result
+	71, // 7: baton.wire.v1.PrepareReq.migration:type_name -> baton.wire.v1.Migration
+	71, // 8: baton.wire.v1.InviteReq.migration:type_name -> baton.wire.v1.Migration
+	72, // 9: baton.wire.v1.InviteReq.endpoint:type_name -> baton.wire.v1.Endpoint
+	71, // 10: baton.wire.v1.SendSessionReq.migration:type_name -> baton.wire.v1.Migration
+	71, // 11: baton.wire.v1.SendSessionResp.migration:type_name -> baton.wire.v1.Migration
 	34, // 12: baton.wire.v1.SendSessionResp.connections:type_name -> baton.wire.v1.Connection
-	70, // 13: baton.wire.v1.TransferResp.migration:type_name -> baton.wire.v1.Migration
-	67, // 14: baton.wire.v1.TransferResp.code:type_name -> baton.wire.v1.Code
-	72, // 15: baton.wire.v1.MoveIdleReq.batch:type_name -> baton.wire.v1.MoveIdle
+	71, // 13: baton.wire.v1.TransferResp.migration:type_name -> baton.wire.v1.Migration
+	68, // 14: baton.wire.v1.TransferResp.code:type_name -> baton.wire.v1.Code
+	73, // 15: baton.wire.v1.MoveIdleReq.batch:type_name -> baton.wire.v1.MoveIdle
 	35, // 16: baton.wire.v1.ConnectionState.cursors:type_name -> baton.wire.v1.Cursor
 	36, // 17: baton.wire.v1.ConnectionState.streams:type_name -> baton.wire.v1.StreamState
 	34, // 18: baton.wire.v1.ConnectionState.connections:type_name -> baton.wire.v1.Connection
 	37, // 19: baton.wire.v1.Connection.transport:type_name -> baton.wire.v1.Transport
-	67, // 20: baton.wire.v1.StreamState.code:type_name -> baton.wire.v1.Code
-	73, // 21: baton.wire.v1.MoveOffer.source:type_name -> baton.wire.v1.Owner
-	73, // 22: baton.wire.v1.MoveOffer.target:type_name -> baton.wire.v1.Owner
-	74, // 23: baton.wire.v1.MoveOffer.reason:type_name -> baton.wire.v1.Reason
+	68, // 20: baton.wire.v1.StreamState.code:type_name -> baton.wire.v1.Code
+	74, // 21: baton.wire.v1.MoveOffer.source:type_name -> baton.wire.v1.Owner
+	74, // 22: baton.wire.v1.MoveOffer.target:type_name -> baton.wire.v1.Owner
+	75, // 23: baton.wire.v1.MoveOffer.reason:type_name -> baton.wire.v1.Reason
 	0,  // 24: baton.wire.v1.MoveAnswer.verdict:type_name -> baton.wire.v1.Verdict
 	40, // 25: baton.wire.v1.ConfirmReq.offers:type_name -> baton.wire.v1.MoveOffer
 	41, // 26: baton.wire.v1.ConfirmResp.answers:type_name -> baton.wire.v1.MoveAnswer
-	67, // 27: baton.wire.v1.RenewResp.code:type_name -> baton.wire.v1.Code
-	67, // 28: baton.wire.v1.EnrolResp.code:type_name -> baton.wire.v1.Code
-	75, // 29: baton.wire.v1.MarkerReq.marker:type_name -> baton.wire.v1.ReadMarker
-	69, // 30: baton.wire.v1.MarkerResp.result:type_name -> baton.wire.v1.Result
+	68, // 27: baton.wire.v1.RenewResp.code:type_name -> baton.wire.v1.Code
+	68, // 28: baton.wire.v1.EnrolResp.code:type_name -> baton.wire.v1.Code
+	76, // 29: baton.wire.v1.MarkerReq.marker:type_name -> baton.wire.v1.ReadMarker
+	70, // 30: baton.wire.v1.MarkerResp.result:type_name -> baton.wire.v1.Result
 	59, // 31: baton.wire.v1.KeyQueryReq.queries:type_name -> baton.wire.v1.KeyQuery
-	76, // 32: baton.wire.v1.KeyQuery.ops:type_name -> baton.wire.v1.KeyOp
-	77, // 33: baton.wire.v1.AgentAnswer.answer:type_name -> baton.wire.v1.KeyAnswer
-	77, // 34: baton.wire.v1.KeyQueryResp.answers:type_name -> baton.wire.v1.KeyAnswer
+	77, // 32: baton.wire.v1.KeyQuery.ops:type_name -> baton.wire.v1.KeyOp
+	78, // 33: baton.wire.v1.AgentAnswer.answer:type_name -> baton.wire.v1.KeyAnswer
+	78, // 34: baton.wire.v1.KeyQueryResp.answers:type_name -> baton.wire.v1.KeyAnswer
 	65, // 35: baton.wire.v1.CallReq.calls:type_name -> baton.wire.v1.NodeCall
 	65, // 36: baton.wire.v1.CallReq.query:type_name -> baton.wire.v1.NodeCall
-	78, // 37: baton.wire.v1.CallResp.replies:type_name -> baton.wire.v1.Reply
-	78, // 38: baton.wire.v1.CallResp.refusal:type_name -> baton.wire.v1.Reply
-	39, // [39:39] is the sub-list for method output_type
-	39, // [39:39] is the sub-list for method input_type
-	39, // [39:39] is the sub-list for extension type_name
-	39, // [39:39] is the sub-list for extension extendee
-	0,  // [0:39] is the sub-list for field type_name
+	66, // 37: baton.wire.v1.NodeCall.caller:type_name -> baton.wire.v1.ExternalCaller
+	79, // 38: baton.wire.v1.ExternalCaller.grant:type_name -> baton.wire.v1.Grant
+	80, // 39: baton.wire.v1.CallResp.replies:type_name -> baton.wire.v1.Reply
+	80, // 40: baton.wire.v1.CallResp.refusal:type_name -> baton.wire.v1.Reply
+	41, // [41:41] is the sub-list for method output_type
+	41, // [41:41] is the sub-list for method input_type
+	41, // [41:41] is the sub-list for extension type_name
+	41, // [41:41] is the sub-list for extension extendee
+	0,  // [0:41] is the sub-list for field type_name
 }
 
 func init() { file_wire_peer_proto_init() }
@@ -4329,6 +4445,7 @@ func file_wire_peer_proto_init() {
 	if File_wire_peer_proto != nil {
 		return
 	}
+	file_wire_client_proto_init()
 	file_wire_code_proto_init()
 	file_wire_log_proto_init()
 	file_wire_peer_proto_msgTypes[1].OneofWrappers = []any{
@@ -4342,7 +4459,7 @@ func file_wire_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_peer_proto_rawDesc), len(file_wire_peer_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   66,
+			NumMessages:   67,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -28,6 +28,7 @@ type activation struct {
 	alarms                    []*wire.Alarm     // in no order; copied on change, because queries share it
 	closing                   bool              // a handler has closed the session; see close.go
 	presence                  presence
+	records                   recentRecords
 	ttlUS                     uint64 // the session's TTL in microseconds; 0 for a shared session
 	firstEpoch, secretVersion uint64 // copied from the row when the activation was built
 	opener                    string // identity of the client that opened the session
@@ -134,6 +135,7 @@ func (a *activation) applyCommand(cmd *wire.Command, res *wire.Result) {
 	if w.GetRan() != nil || len(w.GetAlarms()) > 0 {
 		a.applyAlarmChanges(w, res)
 	}
+	a.records.add(w, res.GetPosition())
 	client := w.GetClient()
 	if w.GetCaller() != nil {
 		client = []byte(store.NodeWindowName(w.GetCaller()))

@@ -108,6 +108,9 @@ func (w *Worker) isOwner(o *wire.Owner) bool {
 
 func (b Backend) newRequest(c *wire.NodeCall) *request {
 	r := &request{origin: FromNode, seq: c.GetSeq(), again: c.GetAgain(), method: c.GetMethod(), payload: c.GetPayload(), internal: true}
+	if c.GetCaller() != nil {
+		r.setExternalCaller(c)
+	}
 	if us := c.GetTimeoutUs(); us > 0 && us < timeoutUSMax {
 		r.caller.expires = b.w.cfg.Clock.Now() + time.Duration(us)*time.Microsecond
 	}

@@ -332,6 +332,10 @@ func refusalMessage(code wire.Code) string {
 		return "too many pushes are not received: let the client catch up, then retry"
 	case wire.Code_INBOX_FULL:
 		return "too many messages wait for a receiver, or too many have returned: call again later"
+	case wire.Code_IDEMPOTENCY_KEY_REUSED:
+		return "the idempotency key was used with another method or input: use a new key for each call"
+	case wire.Code_TOO_MANY_KEYS:
+		return "this credential has too many idempotency records in the session: call again when older records have expired"
 	case wire.Code_TASK_SUPERSEDED:
 		return "the task was cancelled, or a later attempt has begun"
 	case wire.Code_TOO_MANY:

@@ -21,6 +21,7 @@ func (b *batch) invokeHandler(r *request, over *overlay, client, identity string
 	tx := &Tx{w: b.s.w, over: over, caller: &r.caller, fence: Fence{
 		Session: b.s.id, Epoch: b.act.epoch, Client: client, Seq: r.seq, Identity: identity,
 	}}
+	r.external.adjustFence(&tx.fence)
 	reply := r.outcome
 	if reply == nil && b.refusal != nil && !r.bypassesApplication() {
 		reply = &wire.Reply{Seq: r.seq, Code: b.refusal.Code, Message: b.refusal.Message}

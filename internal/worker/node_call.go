@@ -134,12 +134,14 @@ func (b *batch) runNodeCalls() {
 	replyBytes := 0
 	for i, r := range b.reqs {
 		l := b.calls[i]
+		b.prepareExternalCall(r)
 		w := b.invokeHandler(r, over, l.window, b.act.opener)
 		if w == nil {
 			b.refuseCallsFrom(i)
 			return
 		}
 		w.Caller, w.Seq, w.Ack, w.Follows = l.caller, r.seq, r.ack, i > 0
+		r.external.completeWrite(w)
 		b.addWrite(w)
 		if replyBytes += replySize(w.GetReply()); replyBytes > listReplyBytes || b.isFull() {
 			return
@@ -192,7 +194,7 @@ func (l *callList) handleResult(r *request, res *wire.Result) {
 	}
 	switch code := res.GetCode(); {
 	case code == wire.Code_OK:
-		l.addReply(res.GetReply())
+		l.addReply(r.external.markReplayed(res.GetReply()))
 	case code == wire.Code_SEQ_MISMATCH:
 		// The handler saw the changes of a command that had no effect. The call stays
 		// pending, and runs again.

@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -65,7 +66,7 @@ func (q nodeQuery) loadInactiveRow(ctx context.Context) (*activation, error) {
 
 // bind binds the query to the current version of an activation's state.
 func (q nodeQuery) bind(act *activation) *read {
-	return &read{act: act, req: q.req, view: View{
+	return &read{act: act, req: q.req, lastPush: act.next - 1, view: View{
 		state: act.stateSnapshot(), alarms: act.alarms, members: act.attachedMembers(), w: q.w, caller: &q.req.caller,
 		fence: Fence{Session: q.sum.ID, Epoch: act.epoch, Client: q.client, Seq: q.req.seq, Identity: act.opener},
 	}}
@@ -115,9 +116,13 @@ func (q nodeQuery) bindToActivation(ctx context.Context) (*read, error) {
 
 func (q nodeQuery) run(rd *read) *wire.CallResp {
 	reply := &wire.Reply{Seq: q.req.seq}
+	if x := q.req.external; x != nil {
+		x.adjustFence(&rd.view.fence)
+		rd.refusal = cmp.Or(q.w.access.checkExternalCaller(q.sum.ID, rd.act, q.req, wire.Permission_PERMISSION_LISTEN), rd.refusal)
+	}
 	reply.Payload, reply.Code, reply.Message = queryOutcome(rd.runHandler())
 	q.req.caller.markHandlerReturned(0)
-	return &wire.CallResp{Replies: []*wire.Reply{reply}}
+	return &wire.CallResp{Replies: []*wire.Reply{reply}, LastPush: rd.lastPush}
 }
 
 // confirm reports whether the query's version was the session's latest when it was bound. At

@@ -138,7 +138,8 @@ type request struct {
 	method   string
 	payload  []byte
 	caller   caller
-	event    *event // nil for a call
+	event    *event        // nil for a call
+	external *externalCall // nil unless a node sent the request for a caller outside the cluster
 	// outcome, if set, is the request's final result: its handler does not run.
 	outcome *wire.Reply
 	// permanent is set if the handler failed in a way that a retry would not change.
@@ -382,6 +383,7 @@ func (s *session) rebuildActivation(res *wire.Result) {
 		s.w.streams.endEarlierEpochs(s.id, act.epoch)
 	}
 	act.since = s.w.cfg.LogTime()
+	act.records.startAfter(res)
 	act.first, act.streamsSince = first, since
 	s.act, s.stale = act, false
 	for client, q := range s.queues {

@@ -1,0 +1,56 @@
+package wire
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+)
+
+// Limits of idempotency records. All but the first are part of the log format.
+const (
+	// IdempotencyKeyBytesMax bounds an idempotency key.
+	IdempotencyKeyBytesMax = 255
+	// RecordLife is how long a record is kept, in log time without jumps.
+	RecordLife = 10 * time.Minute
+	// RecordOverheadBytes is charged for each record besides its reply.
+	RecordOverheadBytes = 128
+	// BackendShareBytes and ClientShareBytes are the bytes of one credential's records in a session
+	// at which its new keys are refused. The last record may exceed the share, so that no call is
+	// refused for the size of its reply.
+	BackendShareBytes = 16 << 20
+	ClientShareBytes  = 1 << 20
+)
+
+// NewKeyedCall returns the hashes of a call that has an idempotency key. The hashes that separate
+// credentials are cryptographic. The digest is not: it only detects a caller's own mistakes.
+func NewKeyedCall(c *NodeCall) *KeyedCall {
+	kind := byte(0)
+	if c.GetCaller().GetBackend() {
+		kind = 1
+	}
+	buf := make([]byte, 0, sha256.Size+IdempotencyKeyBytesMax)
+	share := sha256.Sum256(append(append(buf, kind), c.GetCaller().GetCredential()...))
+	key := sha256.Sum256(append(append(buf, share[:]...), c.GetKey()...))
+	d := xxhash.New()
+	writeString(d, c.GetMethod())
+	writeBytes(d, c.GetPayload())
+	return &KeyedCall{
+		KeyHigh: binary.BigEndian.Uint64(key[:]), KeyLow: binary.BigEndian.Uint64(key[8:]),
+		Share: binary.BigEndian.Uint64(share[:])&^1 | uint64(kind), Digest: d.Sum64(),
+	}
+}
+
+// ShareBytes returns the size of the share that the call's credential has in a session.
+func (k *KeyedCall) ShareBytes() int {
+	if k.GetShare()&1 == 1 {
+		return BackendShareBytes
+	}
+	return ClientShareBytes
+}
+
+// HasSameKey reports whether two calls have the same credential and key. other may be nil.
+func (k *KeyedCall) HasSameKey(other *KeyedCall) bool {
+	return other != nil && k.GetKeyHigh() == other.GetKeyHigh() && k.GetKeyLow() == other.GetKeyLow()
+}

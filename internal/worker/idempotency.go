@@ -1,0 +1,110 @@
+package worker
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+// The log decides whether a call with an idempotency key takes effect (I1). The owner looks the key up
+// first, so that the handler of a repeat does not run. The local state machine may lag, so the owner
+// also searches the running batch, and the records that it has committed recently.
+
+const (
+	// recentRecordsMax bounds an activation's recent records.
+	recentRecordsMax = 256
+	// catchUpTime bounds the wait for the local state machine. After it, the handler of a repeat
+	// may run, and the log drops its changes.
+	catchUpTime = time.Second
+)
+
+// recentRecords holds the records of a session that the local state machine may lack. Only the
+// session's one batch at a time uses it.
+type recentRecords struct {
+	// Invariant: each record of the session is in list, or was committed at or before the log index base.
+	base uint64
+	list []recentRecord // by rising index
+}
+
+type recentRecord struct {
+	index uint64
+	call  *wire.KeyedCall
+	reply *wire.Reply
+}
+
+// startAfter sets base for an activation that was built from res. The command itself added no record,
+// so the local state machine only needs the row's previous change, which it has usually applied.
+func (t *recentRecords) startAfter(res *wire.Result) {
+	t.base = cmp.Or(res.GetBefore(), res.GetRow().GetChange()) >> store.PositionBits
+}
+
+// add notes the record of a Write that was committed at position, if it has one.
+func (t *recentRecords) add(w *wire.Write, position uint64) {
+	if w.GetRecord() == nil {
+		return
+	}
+	if len(t.list) == recentRecordsMax {
+		t.dropUpTo(t.list[0].index)
+	}
+	t.list = append(t.list, recentRecord{position >> store.PositionBits, w.GetRecord(), w.GetReply()})
+}
+
+// dropUpTo drops the records up to a log index, and raises base accordingly.
+func (t *recentRecords) dropUpTo(index uint64) {
+	n := 0
+	for ; n < len(t.list) && t.list[n].index <= index; n++ {
+		t.base = t.list[n].index
+	}
+	t.list = slices.Delete(t.list, 0, n)
+}
+
+// lookUpKey is store.Store.LookUpKey for the state that the batch's next handler would see.
+func (b *batch) lookUpKey(k *wire.KeyedCall) (reply *wire.Reply, code wire.Code) {
+	for _, cmd := range b.cmds {
+		if w := cmd.GetWrite(); k.HasSameKey(w.GetRecord()) {
+			return replyIfSameCall(k, w.GetRecord(), w.GetReply())
+		}
+	}
+	w, recent := b.s.w, &b.act.records
+	var applied uint64
+	lookUp := func(st *store.Store) {
+		applied = st.Index()
+		reply, code = st.LookUpKey(b.act.firstEpoch, k)
+	}
+	if w.cfg.View(lookUp); applied < recent.base {
+		if !w.awaitApplied(recent.base) {
+			recent.base = 0 // do not delay each further call
+		}
+		w.cfg.View(lookUp)
+	}
+	recent.dropUpTo(applied)
+	for _, v := range recent.list {
+		if k.HasSameKey(v.call) {
+			return replyIfSameCall(k, v.call, v.reply)
+		}
+	}
+	return reply, code
+}
+
+// replyIfSameCall returns the reply to the first call with a key, unless the repeat differs from it.
+func replyIfSameCall(repeat, first *wire.KeyedCall, reply *wire.Reply) (*wire.Reply, wire.Code) {
+	if repeat.GetDigest() != first.GetDigest() {
+		return nil, wire.Code_IDEMPOTENCY_KEY_REUSED
+	}
+	return reply, wire.Code_OK
+}
+
+// awaitApplied reports whether the local state machine has applied a log index within catchUpTime.
+func (w *Worker) awaitApplied(index uint64) bool {
+	if w.cfg.WaitApplied == nil {
+		return false
+	}
+	ctx, cancel := context.WithCancel(w.ctx)
+	defer cancel()
+	defer w.cfg.Clock.AfterFunc(catchUpTime, cancel).Stop()
+	return w.cfg.WaitApplied(ctx, index) == nil
+}

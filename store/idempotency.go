@@ -1,0 +1,179 @@
+package store
+
+import (
+	"time"
+
+	"github.com/tidwall/btree"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// Idempotency records are in a table of their own, so that moves and Claims do not carry them. A
+// record names its session by the first epoch, which is never used again (S1). So the end of a
+// session makes its records unreachable without any work (S6), and they are removed when they expire.
+
+const (
+	recordLifeUS = uint64(wire.RecordLife / time.Microsecond)
+	// recordSweepMax bounds how many records one entry removes (S6). No entry can add more.
+	recordSweepMax = wire.EntryCommandsMax
+)
+
+// recordKey names an idempotency key of one credential in one session.
+type recordKey struct{ firstEpoch, high, low uint64 }
+
+// shareKey names one credential's share of a session's records.
+type shareKey struct{ firstEpoch, share uint64 }
+
+// record is a wire.IdempotencyRecord. Immutable.
+type record struct {
+	key               recordKey
+	position, untilUS uint64
+	share, digest     uint64
+	code              wire.Code
+	messageBytes      uint32
+	reply             []byte // the reply's message, then its payload
+}
+
+func newRecord(firstEpoch, position, untilUS uint64, k *wire.KeyedCall, reply *wire.Reply) *record {
+	v := &record{
+		key: recordKey{firstEpoch, k.GetKeyHigh(), k.GetKeyLow()}, position: position, untilUS: untilUS,
+		share: k.GetShare(), digest: k.GetDigest(), code: reply.GetCode(), reply: reply.GetPayload(),
+	}
+	if message := reply.GetMessage(); message != "" {
+		v.messageBytes, v.reply = uint32(len(message)), append([]byte(message), v.reply...)
+	}
+	return v
+}
+
+func (v *record) fillReply(reply *wire.Reply) {
+	reply.Code, reply.Message, reply.Payload = v.code, string(v.reply[:v.messageBytes]), v.reply[v.messageBytes:]
+}
+
+func (v *record) chargedBytes() int { return len(v.reply) + wire.RecordOverheadBytes }
+
+// recordCharge returns the bytes that the record of a reply counts against the byte budget.
+func recordCharge(reply *wire.Reply) int {
+	return len(reply.GetMessage()) + len(reply.GetPayload()) + wire.RecordOverheadBytes
+}
+
+func (h *hasher) hashRecord(v *record) uint64 {
+	h.start(tagRecord, v.key.firstEpoch)
+	for _, n := range [...]uint64{v.key.high, v.key.low, v.position, v.untilUS, v.share, v.digest, uint64(v.code), uint64(v.messageBytes)} {
+		h.addUint64(n)
+	}
+	h.addBytes(v.reply)
+	return h.sum()
+}
+
+// recordTable is the table of idempotency records.
+type recordTable struct {
+	// byPosition is also in the order of expiry, because all records live equally long.
+	byPosition *btree.Map[uint64, *record]
+	// positions holds no pointers, so that the garbage collector skips it.
+	positions  map[recordKey]uint64
+	shareBytes map[shareKey]int
+	bytes      uint64
+}
+
+func newRecordTable() recordTable {
+	return recordTable{byPosition: new(btree.Map[uint64, *record]), positions: map[recordKey]uint64{}, shareBytes: map[shareKey]int{}}
+}
+
+// lookUp implements Store.LookUpKey.
+func (t *recordTable) lookUp(firstEpoch uint64, k *wire.KeyedCall) (*wire.Reply, wire.Code) {
+	position, ok := t.positions[recordKey{firstEpoch, k.GetKeyHigh(), k.GetKeyLow()}]
+	if !ok {
+		if t.shareBytes[shareKey{firstEpoch, k.GetShare()}] >= k.ShareBytes() {
+			return nil, wire.Code_TOO_MANY_KEYS
+		}
+		return nil, wire.Code_OK
+	}
+	v, _ := t.byPosition.Get(position)
+	if v.digest != k.GetDigest() {
+		return nil, wire.Code_IDEMPOTENCY_KEY_REUSED
+	}
+	reply := &wire.Reply{Replayed: true}
+	v.fillReply(reply)
+	return reply, wire.Code_OK
+}
+
+// resolveKey enforces I1. If a Write with the key k must have no effect, it fills in res and returns
+// true. k may be nil.
+func (t *recordTable) resolveKey(firstEpoch uint64, k *wire.KeyedCall, res *wire.Result) bool {
+	if k == nil {
+		return false
+	}
+	res.Reply, res.Code = t.lookUp(firstEpoch, k)
+	res.Duplicate = res.Reply != nil
+	return res.Duplicate || res.Code != wire.Code_OK
+}
+
+func (s *Store) addRecord(v *record) {
+	t, n := &s.records, v.chargedBytes()
+	t.byPosition.Load(v.position, v)
+	t.positions[v.key] = v.position
+	t.shareBytes[shareKey{v.key.firstEpoch, v.share}] += n
+	t.bytes += uint64(n)
+	s.used += uint64(n)
+	s.sum ^= s.h.hashRecord(v)
+}
+
+// sweepRecords removes expired records. They go by the time of entries, so that a jump of log time
+// does not shorten their life (S12).
+func (s *Store) sweepRecords() {
+	t := &s.records
+	for range recordSweepMax {
+		_, v, ok := t.byPosition.Min()
+		if !ok || v.untilUS >= s.EntryTimeUS() {
+			return
+		}
+		t.byPosition.PopMin()
+		delete(t.positions, v.key)
+		share, n := shareKey{v.key.firstEpoch, v.share}, v.chargedBytes()
+		if t.shareBytes[share] -= n; t.shareBytes[share] == 0 {
+			delete(t.shareBytes, share)
+		}
+		t.bytes -= uint64(n)
+		s.used -= uint64(n)
+		s.sum ^= s.h.hashRecord(v)
+	}
+}
+
+// writeIdempotencyRecords reuses one message, because there may be millions of records.
+func (w *recordWriter) writeIdempotencyRecords(table *btree.Map[uint64, *record]) {
+	p := &wire.IdempotencyRecord{Call: &wire.KeyedCall{}, Reply: &wire.Reply{}}
+	rec := &wire.SnapshotRecord{Kind: &wire.SnapshotRecord_IdempotencyRecord{IdempotencyRecord: p}}
+	table.Scan(func(_ uint64, v *record) bool {
+		p.Position, p.FirstEpoch, p.UntilUs = v.position, v.key.firstEpoch, v.untilUS
+		p.Call.KeyHigh, p.Call.KeyLow, p.Call.Share, p.Call.Digest = v.key.high, v.key.low, v.share, v.digest
+		v.fillReply(p.Reply)
+		return w.writeRecord(rec)
+	})
+}
+
+func (l *loader) loadIdempotencyRecord(p *wire.IdempotencyRecord) error {
+	if err := l.checkOrder(sectionRecords, "", p.GetPosition()); err != nil {
+		return err
+	}
+	v := newRecord(p.GetFirstEpoch(), p.GetPosition(), p.GetUntilUs(), p.GetCall(), p.GetReply())
+	if _, twice := l.s.records.positions[v.key]; twice || v.position > l.s.position || v.key.firstEpoch > l.s.epochs {
+		return errContentf("idempotency record %d: its key is repeated, or it is newer than the snapshot", v.position)
+	}
+	l.sum ^= l.s.h.hashRecord(v)
+	l.used += uint64(v.chargedBytes())
+	used := l.s.used // already loaded from the cluster record; do not count it twice
+	l.s.addRecord(v)
+	l.s.used = used
+	return nil
+}
+
+// LookUpKey returns the recorded reply to a call in the session that has the given first epoch. If
+// there is none, the code is OK if the call may run, or else IDEMPOTENCY_KEY_REUSED or TOO_MANY_KEYS.
+func (s *Store) LookUpKey(firstEpoch uint64, k *wire.KeyedCall) (*wire.Reply, wire.Code) {
+	return s.records.lookUp(firstEpoch, k)
+}
+
+// IdempotencyRecords returns the number of idempotency records, and their charge against the byte budget.
+func (s *Store) IdempotencyRecords() (count int, bytes uint64) {
+	return s.records.byPosition.Len(), s.records.bytes
+}
