@@ -22,6 +22,8 @@ type Summary struct {
 	Migration uint64
 	// Identity is the identity of the client that opened the session.
 	Identity string
+	// Shared is true if several clients may attach at once.
+	Shared bool
 	// StateVersion is the lowest state version of a worker that may own the session.
 	StateVersion uint32
 	// Valid is true if the owner's incarnation is current and not fenced.
@@ -71,7 +73,7 @@ func (s *Store) summary(r *row) Summary {
 	return Summary{
 		ID: r.id, Owner: r.owner.proto(), Epoch: r.epoch, Attached: len(r.attachments),
 		ExpiresUS: s.expiryOf(r), TTLUS: r.ttlUS, Alarm: r.nextAlarmUS(), Bytes: r.bytes, Change: r.change,
-		Migration: r.migration, Identity: r.identity, StateVersion: r.stateVersion, Valid: s.isValidOwner(r.owner),
+		Migration: r.migration, Identity: r.identity, Shared: r.shared, StateVersion: r.stateVersion, Valid: s.isValidOwner(r.owner),
 	}
 }
 

@@ -23,7 +23,7 @@ type Worker interface {
 	Find(ctx context.Context, session string) (*wire.Location, error)
 	FindInLog(ctx context.Context, session string) (*wire.Location, error)
 	AwaitOwnerLoss(ctx context.Context, session string, loc *wire.Location)
-	Open(ctx context.Context, req *wire.OpenReq, identity string) error
+	Open(ctx context.Context, req *wire.OpenReq, identity string, client *worker.Admission) error
 	Serve(ctx context.Context, from string, req *wire.CallReq) (*wire.CallResp, error)
 }
 
@@ -111,6 +111,12 @@ type SessionOptions struct {
 
 // OpenSession opens a session, and returns its id and secret.
 func (c *Caller) OpenSession(ctx context.Context, o SessionOptions) (id string, secret []byte, err error) {
+	return c.OpenSessionFor(ctx, o, nil)
+}
+
+// OpenSessionFor is OpenSession for an authorized client, whose quotas, revocations and open token
+// apply. client may be nil.
+func (c *Caller) OpenSessionFor(ctx context.Context, o SessionOptions, client *worker.Admission) (id string, secret []byte, err error) {
 	random := make([]byte, 2*wire.IDBytes+wire.SecretBytes)
 	if _, err := io.ReadFull(c.cfg.Rand, random); err != nil {
 		return "", nil, wire.Errorf(wire.Code_INTERNAL, "cannot generate random bytes: %w", err)
@@ -126,7 +132,7 @@ func (c *Caller) OpenSession(ctx context.Context, o SessionOptions) (id string, 
 		return "", nil, wire.Errorf(wire.Code_BAD_REQUEST, "a ttl is between %v and %v", wire.TTLMin, wire.TTLMax)
 	}
 	req := &wire.OpenReq{Session: o.ID, Secret: o.Secret, Nonce: nonce, Instance: nonce, TtlUs: uint64(o.TTL.Microseconds()), Shared: o.Shared}
-	if err := c.retry(ctx, o.ID, func(ctx context.Context) error { return c.cfg.Worker.Open(ctx, req, o.Identity) }); err != nil {
+	if err := c.retry(ctx, o.ID, func(ctx context.Context) error { return c.cfg.Worker.Open(ctx, req, o.Identity, client) }); err != nil {
 		return "", nil, err
 	}
 	return o.ID, o.Secret, nil
@@ -134,13 +140,18 @@ func (c *Caller) OpenSession(ctx context.Context, o SessionOptions) (id string, 
 
 // CloseSession closes a session. A retry never closes a later session of the same id.
 func (c *Caller) CloseSession(ctx context.Context, session string) error {
+	return c.CloseSessionOfEpoch(ctx, session, 0)
+}
+
+// CloseSessionOfEpoch closes the session that began with firstEpoch, and succeeds if that session has
+// ended already. If firstEpoch is 0, it closes the session that its first attempt finds.
+func (c *Caller) CloseSessionOfEpoch(ctx context.Context, session string, firstEpoch uint64) error {
 	if worker.HoldsSession(ctx) {
 		return errBlockingCall
 	}
 	if err := wire.CheckSessionID(session); err != nil {
 		return err
 	}
-	var firstEpoch uint64 // of the session that the first attempt found
 	return c.retry(ctx, session, func(ctx context.Context) error {
 		loc, err := c.cfg.Worker.FindInLog(ctx, session)
 		switch {

@@ -144,7 +144,12 @@ const (
 	// Joining with a token; see also TOKEN_… above.
 	Code_TOKEN_WRONG_NAME Code = 330 // the token is for a node with another name
 	Code_NO_AUTHORITY     Code = 331 // no node can issue certificates
-	Code_QUOTA_EXCEEDED   Code = 340 // of the client's identity, or of its address
+	// The HTTP API.
+	Code_KEY_NOT_FOUND     Code = 390 // the session's state has no such key
+	Code_UNKNOWN_ROUTE     Code = 391 // the API has no such path, or the path has no such HTTP method
+	Code_REQUEST_TOO_LARGE Code = 392
+	Code_REQUEST_TIMEOUT   Code = 393 // the request's body did not arrive in time
+	Code_QUOTA_EXCEEDED    Code = 340 // of the client's identity, or of its address
 	// Access.
 	Code_PERMISSION_DENIED Code = 341 // the client's permission does not include the request
 	Code_REVOKED           Code = 342 // the client's credentials, or its secret, were revoked
@@ -273,6 +278,10 @@ var (
 		255: "SESSIONS_LEFT",
 		330: "TOKEN_WRONG_NAME",
 		331: "NO_AUTHORITY",
+		390: "KEY_NOT_FOUND",
+		391: "UNKNOWN_ROUTE",
+		392: "REQUEST_TOO_LARGE",
+		393: "REQUEST_TIMEOUT",
 		340: "QUOTA_EXCEEDED",
 		341: "PERMISSION_DENIED",
 		342: "REVOKED",
@@ -394,6 +403,10 @@ var (
 		"SESSIONS_LEFT":          255,
 		"TOKEN_WRONG_NAME":       330,
 		"NO_AUTHORITY":           331,
+		"KEY_NOT_FOUND":          390,
+		"UNKNOWN_ROUTE":          391,
+		"REQUEST_TOO_LARGE":      392,
+		"REQUEST_TIMEOUT":        393,
 		"QUOTA_EXCEEDED":         340,
 		"PERMISSION_DENIED":      341,
 		"REVOKED":                342,
@@ -438,7 +451,7 @@ var File_wire_code_proto protoreflect.FileDescriptor
 
 const file_wire_code_proto_rawDesc = "" +
 	"\n" +
-	"\x0fwire/code.proto\x12\rbaton.wire.v1*\x8c\x12\n" +
+	"\x0fwire/code.proto\x12\rbaton.wire.v1*\xe2\x12\n" +
 	"\x04Code\x12\x06\n" +
 	"\x02OK\x10\x00\x12\x13\n" +
 	"\x0fUNKNOWN_SESSION\x10\x01\x12\x12\n" +
@@ -553,7 +566,11 @@ const file_wire_code_proto_rawDesc = "" +
 	"\aID_USED\x10\xfe\x01\x12\x12\n" +
 	"\rSESSIONS_LEFT\x10\xff\x01\x12\x15\n" +
 	"\x10TOKEN_WRONG_NAME\x10\xca\x02\x12\x11\n" +
-	"\fNO_AUTHORITY\x10\xcb\x02\x12\x13\n" +
+	"\fNO_AUTHORITY\x10\xcb\x02\x12\x12\n" +
+	"\rKEY_NOT_FOUND\x10\x86\x03\x12\x12\n" +
+	"\rUNKNOWN_ROUTE\x10\x87\x03\x12\x16\n" +
+	"\x11REQUEST_TOO_LARGE\x10\x88\x03\x12\x14\n" +
+	"\x0fREQUEST_TIMEOUT\x10\x89\x03\x12\x13\n" +
 	"\x0eQUOTA_EXCEEDED\x10\xd4\x02\x12\x16\n" +
 	"\x11PERMISSION_DENIED\x10\xd5\x02\x12\f\n" +
 	"\aREVOKED\x10\xd6\x02\x12\x10\n" +

@@ -360,7 +360,7 @@ func (s *session) sendAttached(att *attachment, pivoted, gap bool) {
 		win = &window{}
 	}
 	successor, spreadUS := s.recordSuccessorHint(att)
-	att.permission = permissionOf(att.grant, s.act.opener)
+	att.permission = PermissionOf(att.grant, s.act.opener)
 	var pass []byte
 	if sign := s.w.cfg.SignPass; sign != nil {
 		pass = sign(s.id, att.client, att.grant)

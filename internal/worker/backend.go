@@ -58,8 +58,9 @@ func (b Backend) AwaitOwnerLoss(ctx context.Context, session string, loc *wire.L
 }
 
 // Open opens a session without attaching a client. After RETRY or UNAVAILABLE it may be called
-// again with the same request.
-func (b Backend) Open(ctx context.Context, f *wire.OpenReq, identity string) error {
+// again with the same request. client is the admission of the HTTP client that requests the session,
+// or nil for the application and for back ends.
+func (b Backend) Open(ctx context.Context, f *wire.OpenReq, identity string, client *Admission) error {
 	w := b.w
 	if err := w.checkOpen(f); err != nil {
 		return err
@@ -67,19 +68,38 @@ func (b Backend) Open(ctx context.Context, f *wire.OpenReq, identity string) err
 	if w.Incarnation() == 0 {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "this node is not registered at present")
 	}
-	res, err := w.proposeOpen(ctx, &wire.OpenSession{
+	open := &wire.OpenSession{
 		Session: f.GetSession(), Nonce: f.GetNonce(), SecretHash: wire.HashSecret(f.GetSecret()), TtlUs: ttlOrDefault(f),
 		Shared: f.GetShared(), Owner: w.chooseFirstOwner(f.GetSession()), By: "node", Identity: identity,
 		IssuedUs: w.cfg.Wall().UnixMicro(),
-	})
-	switch {
-	case err != nil:
+	}
+	byToken := client != nil && client.Nonce != nil
+	if client != nil {
+		open.By, open.Address, open.IssuedUs = "client", client.Grant.GetAddress(), client.Grant.GetIssuedUs()
+	}
+	if byToken {
+		open.Nonce, open.DeadlineUs = client.Nonce, client.DeadlineUS
+	}
+	res, err := w.proposeOpen(ctx, open)
+	if err != nil {
 		return err
-	case res.GetCode() != wire.Code_OK:
-		return openError(res.GetCode())
+	}
+	code := res.GetCode()
+	if byToken {
+		if code == wire.Code_OK && !secretMatches(f.GetSecret(), &wire.Location{SecretHash: res.GetRow().GetSecretHash()}) {
+			code = wire.Code_BAD_SECRET
+		}
+		code = openTokenCode(code)
+	}
+	if code != wire.Code_OK {
+		return openError(code)
 	}
 	return nil
 }
+
+// CatchUp returns when the local state machine has all entries that were committed before the
+// call. Concurrent calls share one request to the leader.
+func (b Backend) CatchUp(ctx context.Context) error { return b.w.lookups.awaitCatchUp(ctx) }
 
 // Serve serves a request of the node with the id from, for a session that this worker owns.
 // After an error the node may send the request again.

@@ -42,7 +42,7 @@ func (a *access) checkExternalCaller(session string, act *activation, r *request
 		return nil
 	}
 	g := c.GetGrant()
-	permission := permissionOf(g, act.opener)
+	permission := PermissionOf(g, act.opener)
 	switch {
 	case g.GetFirstEpoch() != act.firstEpoch:
 		return wire.Errorf(wire.Code_BAD_SECRET, "the ticket is for another session of the same id: get a new ticket")

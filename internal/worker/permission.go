@@ -2,12 +2,12 @@ package worker
 
 import "github.com/baton-cluster/baton/internal/wire"
 
-// permissionOf returns a client's permission in a session that opener has
+// PermissionOf returns a client's permission in a session that opener has
 // opened: the lower of the permissions from its secret and from the
 // authorization. By default only the opener may close a session that has an
 // identity. PERMISSION_INTERNAL requires the whole secret and an explicit
 // grant.
-func permissionOf(g *wire.Grant, opener string) wire.Permission {
+func PermissionOf(g *wire.Grant, opener string) wire.Permission {
 	requested, allowed := g.GetRequested(), g.GetAllowed()
 	switch {
 	case allowed == wire.Permission_PERMISSION_INTERNAL && requested == wire.Permission_PERMISSION_CLOSE:

@@ -54,6 +54,16 @@ func sameHost(a, b string) bool {
 
 func (g *Gateway) allowOrigin(r *http.Request) bool { return g.origins.allowsRequest(r, g.isOwnHost) }
 
+// AllowOrigin reports whether the page that sends r may use the node, and logs a refusal. It is true
+// for requests without an origin.
+func (g *Gateway) AllowOrigin(r *http.Request) bool {
+	ok := g.allowOrigin(r)
+	if !ok {
+		g.logRefusedPage(r, "a page may not use this node: allow its origin with --web-origin or Web.Origins")
+	}
+	return ok
+}
+
 // isOwnHost reports whether host is an address, the advertised name, or a name in the public
 // certificate.
 func (g *Gateway) isOwnHost(host string) bool {

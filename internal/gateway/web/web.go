@@ -1,6 +1,7 @@
 package web
 
 import (
+	"context"
 	"crypto/tls"
 	"encoding/json"
 	"errors"
@@ -62,6 +63,11 @@ type Config struct {
 	Origins []string
 	// Page, if set, holds files to serve at /.
 	Page fs.FS
+	// Handlers serves further paths on the TCP port. A key is a path, or a first segment such as
+	// "/v1/", which matches all paths below it that have no key of their own. The gateway
+	// neither paces these requests nor checks their origin: see AllowOrigin. A handler that
+	// needs more than 10 s sets its own deadlines with http.ResponseController.
+	Handlers map[string]http.Handler
 	// Now is the wall clock.
 	Now func() time.Time
 	Log *slog.Logger
@@ -102,7 +108,7 @@ func New(cfg Config) (*Gateway, error) {
 	h := g.handler()
 	g.wt = g.newWebTransport(h)
 	g.http = &http.Server{
-		Handler: h, MaxHeaderBytes: headerBytesMax, ReadHeaderTimeout: headerTimeout, ReadTimeout: requestTimeout, WriteTimeout: requestTimeout, IdleTimeout: idleTimeout,
+		Handler: g.withHandlers(h), MaxHeaderBytes: headerBytesMax, ReadHeaderTimeout: headerTimeout, ReadTimeout: requestTimeout, WriteTimeout: requestTimeout, IdleTimeout: idleTimeout,
 		ErrorLog: slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug),
 	}
 	return g, nil
@@ -158,6 +164,10 @@ func (g *Gateway) Serve(server *rpcnet.Server, l net.Listener) {
 	})
 }
 
+// Drain closes the TCP port, and waits until the running HTTP requests have finished or ctx ends.
+// Open WebSockets are not affected.
+func (g *Gateway) Drain(ctx context.Context) { _ = g.http.Shutdown(ctx) }
+
 // StopAccepting refuses new WebSockets. Open WebSockets are not affected.
 func (g *Gateway) StopAccepting() { _ = g.http.Close() }
 
@@ -196,6 +206,21 @@ func (g *Gateway) handler() http.Handler {
 		default:
 			paced.ServeHTTP(w, r)
 		}
+	})
+}
+
+// withHandlers returns a handler that passes a request to its entry in Config.Handlers, or else to next.
+func (g *Gateway) withHandlers(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		path := r.URL.Path
+		h := g.cfg.Handlers[path]
+		if h == nil && path != "" {
+			h = g.cfg.Handlers[path[:strings.IndexByte(path[1:], '/')+2]]
+		}
+		if h == nil {
+			h = next
+		}
+		h.ServeHTTP(w, r)
 	})
 }
 
