@@ -1,0 +1,69 @@
+/** The state of a session: the JSON text of each key. It never changes, so runs can share it. */
+export type State = ReadonlyMap<string, string>
+
+/** The keys that a run has changed, with their JSON texts. Undefined deletes a key. */
+export type Changes = ReadonlyMap<string, string | undefined>
+
+/** Converts the `state` member of a run. */
+export function toState(values: Record<string, unknown>): State {
+  return new Map(Object.entries(values).map(([key, value]) => [key, JSON.stringify(value)]))
+}
+
+/** Returns a copy of `base` with the changes. It keeps all other keys, also if no handler knows them. */
+export function applyChanges(base: State, changes: Changes): State {
+  const next = new Map(base)
+  for (const [key, text] of changes) {
+    if (text === undefined) next.delete(key)
+    else next.set(key, text)
+  }
+  return next
+}
+
+interface Entry { version: string; state: State; bytes: number }
+
+// The node may drop a result, and then continues from an earlier version.
+const versionsPerSession = 3
+
+// Estimates of the memory beside the texts.
+const entryOverhead = 400
+const keyOverhead = 64
+
+/** Holds the latest versions of the states of recently used sessions, within a number of bytes. */
+export class StateCache {
+  readonly #sessions = new Map<string, Entry[]>() // least recently added first; entries oldest first
+  #bytes = 0
+
+  constructor(readonly maxBytes: number) {}
+
+  /** An upper estimate of the memory in use: two bytes for each character, and no sharing between versions. */
+  get bytes(): number { return this.#bytes }
+
+  get(session: string, version: string): State | undefined {
+    return this.#sessions.get(session)?.findLast(entry => entry.version === version)?.state
+  }
+
+  set(session: string, version: string, state: State): void {
+    let bytes = entryOverhead
+    for (const [key, text] of state) bytes += keyOverhead + 2 * (key.length + text.length)
+    if (bytes > this.maxBytes || this.get(session, version)) return
+
+    const entries = this.#sessions.get(session) ?? []
+    this.#sessions.delete(session)
+    this.#sessions.set(session, entries)
+    entries.push({ version, state, bytes })
+    this.#bytes += bytes
+    if (entries.length > versionsPerSession) this.#bytes -= entries.shift()!.bytes
+    if (this.#bytes > this.maxBytes) this.#evict()
+  }
+
+  // Frees a tenth of the cache at once, because each new iteration of a Map skips its deleted entries again.
+  #evict(): void {
+    for (const [session, entries] of this.#sessions) {
+      while (entries.length > 0) {
+        if (this.#bytes <= 0.9 * this.maxBytes) return
+        this.#bytes -= entries.shift()!.bytes
+      }
+      this.#sessions.delete(session)
+    }
+  }
+}

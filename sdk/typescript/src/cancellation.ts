@@ -1,0 +1,18 @@
+/** Tells a run or a task to stop. It creates an AbortController, which is costly, only if the signal is used. */
+export class Cancellation {
+  #controller: AbortController | undefined
+  #reason: Error | undefined
+
+  get cancelled(): boolean { return this.#reason !== undefined }
+
+  get signal(): AbortSignal {
+    this.#controller ??= new AbortController()
+    if (this.#reason) this.#controller.abort(this.#reason)
+    return this.#controller.signal
+  }
+
+  cancel(why: string): void {
+    this.#reason ??= new DOMException(why, 'AbortError')
+    this.#controller?.abort(this.#reason)
+  }
+}

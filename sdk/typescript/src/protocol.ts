@@ -1,0 +1,43 @@
+// The messages that a node sends; see docs/app-protocol.md.
+
+export const subprotocol = 'baton-app.1'
+export const maxMessageBytes = 8 << 20
+
+export interface Failure { code: string; message: string; permanent?: boolean }
+
+export interface TaskEntry { name: string; key?: string; attempts?: number; outputs?: number; checkpoint?: unknown }
+
+interface Work { id: number; session: string; name: string; input?: unknown; key?: string; identity?: string; epoch?: string; request?: string }
+
+export interface RunMessage extends Work {
+  type: 'run'
+  kind: 'call' | 'query' | 'alarm' | 'task_result'
+  error?: Failure
+  version: string
+  next?: string
+  state?: Record<string, unknown>
+  tasks?: TaskEntry[]
+  isolate?: boolean
+}
+
+export interface TaskMessage extends Work { type: 'task'; attempt: number; checkpoint?: unknown }
+
+export interface NodesMessage { type: 'nodes'; self: string; nodes?: { name: string; url: string }[] }
+
+export type NodeMessage =
+  | RunMessage
+  | TaskMessage
+  | NodesMessage
+  | { type: 'cancel'; id: number }
+  | { type: 'ack'; id: number; error?: Failure }
+  | { type: 'drained' }
+  | { type: 'error'; code: string; message: string }
+
+const namePattern = /^[A-Za-z0-9_.-]{1,64}$/
+
+/** Throws a TypeError unless `name` is valid for a session type, a handler, a topic or an error code. */
+export function checkName(noun: string, name: string): void {
+  if (typeof name !== 'string' || !namePattern.test(name)) {
+    throw new TypeError(`invalid ${noun} ${JSON.stringify(name)}: use 1 to 64 letters, digits and any of _.-`)
+  }
+}

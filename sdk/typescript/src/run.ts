@@ -1,0 +1,113 @@
+import type { Changes, State } from './cache.js'
+import type { Cancellation } from './cancellation.js'
+import type { Handler, Issue, SessionType, Tx, Validation } from './define.js'
+import { AppError } from './errors.js'
+import { encode } from './json.js'
+import type { RunMessage } from './protocol.js'
+import { Draft } from './state.js'
+import { type Effects, Transaction } from './transaction.js'
+
+/** The outcome of a handler that has returned. `reply` is a JSON text. */
+export interface Success { ok: true; reply: string | undefined; changes: Changes; effects: Effects }
+
+export type Outcome = Success | { ok: false; thrown: unknown }
+
+const noChanges: Changes = new Map()
+
+/**
+ * Runs a handler on its own copy of `base`, and passes the outcome to `finish`, once. If schema and handler
+ * are synchronous, that happens before runHandler returns, and no promise is created.
+ */
+export function runHandler(type: SessionType, run: RunMessage, base: State, cancellation: Cancellation, finish: (outcome: Outcome) => void): void {
+  const draft = new Draft(base)
+  const effects: Effects = {}
+  const fail = (thrown: unknown) => {
+    draft.end()
+    finish({ ok: false, thrown })
+  }
+  const succeed = (value: unknown) => {
+    let outcome: Success
+    try {
+      outcome = { ok: true, reply: encode(value, 'the reply'), changes: run.kind === 'query' ? noChanges : draft.collectChanges(), effects }
+    } catch (thrown) {
+      return fail(thrown)
+    }
+    draft.end()
+    finish(outcome)
+  }
+
+  let value: unknown
+  try {
+    value = invoke(type, run, new Transaction(type, run, draft, effects, cancellation))
+  } catch (thrown) {
+    return fail(thrown)
+  }
+  if (isThenable(value)) Promise.resolve(value).then(succeed, fail)
+  else succeed(value)
+}
+
+function invoke(type: SessionType, run: RunMessage, tx: Tx<object>): unknown {
+  if (run.kind === 'task_result') {
+    const task = type.tasks.get(run.name)
+    if (!task) throw unknownHandler(run)
+    const key = run.key ?? ''
+    return dropReply(task.options?.done?.(tx, run.error ? { key, error: run.error } : { key, result: run.input }))
+  }
+  const handlers = run.kind === 'call' ? type.calls : run.kind === 'query' ? type.queries : run.kind === 'alarm' ? type.alarms : undefined
+  const handler = handlers?.get(run.name)
+  if (!handler) throw unknownHandler(run)
+  const value = validateAndCall(handler, tx, run.input)
+  return run.kind === 'alarm' ? dropReply(value) : value
+}
+
+// An empty request arrives as null. Handlers get undefined, so that default parameters apply.
+function validateAndCall(handler: Handler<Tx<object>, unknown, unknown>, tx: Tx<object>, input: unknown): unknown {
+  const schema = handler.schema?.['~standard']
+  if (!schema) return handler(tx, input ?? undefined)
+  return andThen(schema.validate(input ?? null), (first: Validation<unknown>) => {
+    if (!first.issues) return handler(tx, first.value)
+    if (input != null) throw badPayload(first.issues)
+    return andThen(schema.validate(undefined), (second: Validation<unknown>) => {
+      if (second.issues) throw badPayload(first.issues)
+      return handler(tx, second.value)
+    })
+  })
+}
+
+function badPayload(issues: readonly Issue[]): AppError {
+  const lines = issues.slice(0, 5).map(({ path = [], message }) =>
+    `${['input', ...path.map(step => String(typeof step === 'object' ? step.key : step))].join('.')}: ${message}`)
+  return new AppError('bad_payload', lines.join('; '), { permanent: true })
+}
+
+export function unknownHandler(work: { session: string; name: string }): Error {
+  return new Error(`this app has no handler "${work.name}" for the session ${work.session}`)
+}
+
+function dropReply(value: unknown): unknown { return andThen(value, () => undefined) }
+
+function andThen<T>(value: T | PromiseLike<T>, next: (value: T) => unknown): unknown {
+  return isThenable(value) ? Promise.resolve(value).then(next) : next(value)
+}
+
+function isThenable<T>(value: T | PromiseLike<T>): value is PromiseLike<T> {
+  return typeof (value as PromiseLike<T> | undefined)?.then === 'function'
+}
+
+/** Returns the `result` message of a run as JSON text. */
+export function encodeResult(id: number, { reply, changes, effects }: Success): string {
+  let text = `{"type":"result","id":${id}`
+  if (reply !== undefined) text += `,"reply":${reply}`
+  let put = '', deleted = ''
+  for (const [key, value] of changes) {
+    if (value === undefined) deleted += `${deleted && ','}${JSON.stringify(key)}`
+    else put += `${put && ','}${JSON.stringify(key)}:${value}`
+  }
+  if (put) text += `,"put":{${put}}`
+  if (deleted) text += `,"delete":[${deleted}]`
+  if (effects.pushes) text += `,"pushes":[${effects.pushes}]`
+  if (effects.alarms) text += `,"alarms":[${effects.alarms}]`
+  if (effects.tasks) text += `,"tasks":[${effects.tasks}]`
+  if (effects.close) text += ',"close":true'
+  return text + '}'
+}

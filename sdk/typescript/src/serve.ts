@@ -1,0 +1,189 @@
+import { basename } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { StateCache } from './cache.js'
+import { Connection } from './connection.js'
+import { SessionType } from './define.js'
+import type { Runtime } from './dispatcher.js'
+import { checkName, type NodesMessage } from './protocol.js'
+
+export interface Logger {
+  info(message: string): void
+  error(message: string, thrown?: unknown): void
+}
+
+export interface ServeOptions {
+  /** The http or https URLs of some nodes, as a list or separated by commas. The default is BATON_NODES. */
+  nodes?: string | readonly string[]
+  /** An API token with the role `app`. The default is BATON_APP_TOKEN. */
+  token?: string
+  /** Shown to operators. The default is the name of the working directory. */
+  name?: string
+  /** Shown to operators. */
+  version?: string
+  /** Bounds the cache of states. The default is 128 MiB. */
+  cacheBytes?: number
+  /** How long a leaving app lets its runs and tasks finish. The default is 90 seconds. */
+  graceMs?: number
+  /** By default, SIGTERM and SIGINT close the app and then end the process. If false, call `close` yourself. */
+  handleSignals?: boolean
+  /** The default is `console`. */
+  log?: Logger
+}
+
+export interface App {
+  /** Accepts no more runs, lets the current runs and tasks finish within `graceMs`, and disconnects. */
+  close(): Promise<void>
+}
+
+/**
+ * Runs handlers for a cluster: `serve({ cart })` serves the sessions `cart:…`. It connects to every node, and
+ * reconnects until it is closed. It resolves when the first node has accepted the app, and rejects only with
+ * a TypeError for invalid arguments. Failed connections are logged.
+ */
+export async function serve(types: Record<string, SessionType>, options: ServeOptions = {}): Promise<App> {
+  const nodes = options.nodes ?? process.env.BATON_NODES ?? ''
+  const seeds = (typeof nodes === 'string' ? nodes.split(',') : nodes).map(normalizeURL).filter(Boolean)
+  const token = (options.token ?? process.env.BATON_APP_TOKEN)?.trim()
+  if (seeds.length === 0) throw new TypeError('no nodes: set BATON_NODES, or run the app with `baton dev -- node app.js`')
+  if (!token) throw new TypeError('no token: set BATON_APP_TOKEN to a token from `baton token create NAME --role app`')
+  for (const url of seeds) {
+    if (!isNodeURL(url)) throw new TypeError(`invalid node URL "${url}": expected http://HOST:PORT or https://HOST:PORT`)
+  }
+
+  const runtime: Runtime = {
+    types: new Map(Object.entries(types)),
+    cache: new StateCache(options.cacheBytes ?? 128 << 20),
+    log: options.log ?? console,
+    isolated: Promise.resolve(),
+  }
+  const pool = new Pool(runtime, token, encodeHello(runtime.types, options))
+  const onSignal = () => {
+    removeListeners() // A second signal ends the process at once.
+    runtime.log.info('baton: leaving')
+    void close().then(() => process.exit())
+  }
+  const removeListeners = () => { process.off('SIGTERM', onSignal).off('SIGINT', onSignal) }
+  const close = () => pool.close(options.graceMs ?? 90_000).then(removeListeners)
+  if (options.handleSignals ?? true) process.on('SIGTERM', onSignal).on('SIGINT', onSignal)
+
+  await pool.start(seeds)
+  return { close }
+}
+
+function normalizeURL(url: string): string { return url.trim().replace(/\/+$/, '') }
+
+function isNodeURL(url: string): boolean { return /^https?:\/\/[^#?]+$/.test(url) && URL.canParse(url) }
+
+function encodeHello(types: ReadonlyMap<string, SessionType>, options: ServeOptions): string {
+  const describe = <T>(map: ReadonlyMap<string, T>, describeValue: (value: T, name: string) => object) =>
+    Object.fromEntries([...map].map(([name, value]) => [name, describeValue(value, name)]))
+  const access = (handler: { internal?: boolean }) => handler.internal ? { internal: true } : {}
+  return JSON.stringify({
+    type: 'hello',
+    name: options.name ?? basename(process.cwd()),
+    version: options.version ?? '',
+    types: describe(types, (type, name) => {
+      checkName('session type', name)
+      if (!(type instanceof SessionType)) throw new TypeError(`"${name}" is not a result of defineSession: write serve({ cart })`)
+      return {
+        calls: describe(type.calls, access),
+        queries: describe(type.queries, access),
+        alarms: describe(type.alarms, () => ({})),
+        tasks: describe(type.tasks, ({ options }) => ({ attempts: options?.attempts, timeout_ms: options?.timeoutMs, backoff_ms: options?.backoffMs })),
+      }
+    }),
+  })
+}
+
+// The longest delays before a reconnect: while a node is down, and while it rejects the app.
+const maxDelayMs = 250
+const maxRefusedDelayMs = 2000
+
+/** An address that the app keeps a connection to. */
+interface Link {
+  readonly url: string
+  /** The node that was last known at the address. */
+  node?: string
+  connection?: Connection
+  /** The node has accepted the connection, and no other link serves that node. */
+  serving: boolean
+}
+
+/** Keeps one connection to each node. Several addresses may lead to one node; only one of them is used. */
+class Pool {
+  readonly #links = new Map<string, Link>()
+  #seeds: readonly string[] = []
+  #announced: readonly string[] = [] // the URLs in the latest `nodes` message
+  #onAccepted = () => {}
+  #closed: Promise<void> | undefined
+
+  constructor(private readonly runtime: Runtime, private readonly token: string, private readonly hello: string) {}
+
+  start(seeds: readonly string[]): Promise<void> {
+    this.#seeds = seeds
+    return new Promise((resolve, reject) => {
+      this.#onAccepted = resolve
+      // A connection can only throw for a token that is not a valid header, and then the first one does.
+      for (const url of seeds) this.#maintain(url).catch(reject)
+    })
+  }
+
+  close(graceMs: number): Promise<void> { return this.#closed ??= this.#leaveAll(graceMs) }
+
+  async #leaveAll(graceMs: number): Promise<void> {
+    const connections = [...this.#links.values()].flatMap(link => link.connection ?? [])
+    const timer = setTimeout(() => {
+      this.runtime.log.error(`baton: abandoning the runs and tasks that did not finish within ${graceMs} ms`)
+      for (const connection of connections) connection.terminate('the grace period has passed')
+    }, graceMs)
+    for (const connection of connections) connection.leave()
+    await Promise.all(connections.map(connection => connection.ended))
+    clearTimeout(timer)
+  }
+
+  // Reconnects to an address for as long as it is a seed or is announced.
+  async #maintain(url: string, node?: string): Promise<void> {
+    if (this.#links.has(url)) return
+    const link: Link = { url, node, serving: false }
+    this.#links.set(url, link)
+    let delayMs = 10
+    let logged = '' // Each reason is logged once, not at each retry.
+    while (!this.#closed && (this.#seeds.includes(url) || this.#announced.includes(url))) {
+      let limitMs = maxDelayMs
+      if (!this.#isServed(link.node)) {
+        link.connection = new Connection(url, this.token, this.hello, this.runtime, message => this.#handleNodes(link, message))
+        const { why, refused } = await link.connection.ended
+        const lost = link.serving
+        link.connection = undefined
+        link.serving = false
+        if (this.#closed) break
+        if (lost) delayMs = 10
+        if (refused) limitMs = maxRefusedDelayMs
+        if (lost || (why !== logged && !this.#isServed(link.node))) {
+          this.runtime.log.error(`baton: ${refused ? 'refused by' : lost ? 'disconnected from' : 'cannot connect to'} ${url}: ${why}; retrying`)
+          logged = why
+        }
+      }
+      delayMs = Math.min(2 * delayMs, limitMs)
+      await sleep(delayMs * (0.5 + Math.random() / 2))
+    }
+    this.#links.delete(url)
+  }
+
+  #handleNodes(link: Link, message: NodesMessage): void {
+    link.node = message.self
+    if (!link.serving && this.#isServed(link.node)) link.connection?.leave()
+    else if (!link.serving) {
+      link.serving = true
+      this.runtime.log.info(`baton: connected to ${link.node} at ${link.url}, serving ${[...this.runtime.types.keys()].join(', ')}`)
+      this.#onAccepted()
+    }
+    const nodes = (message.nodes ?? []).map(({ name, url }) => ({ name, url: normalizeURL(url ?? '') })).filter(({ url }) => isNodeURL(url))
+    this.#announced = nodes.map(({ url }) => url)
+    for (const { url, name } of nodes) void this.#maintain(url, name)
+  }
+
+  #isServed(node: string | undefined): boolean {
+    return [...this.#links.values()].some(link => link.serving && link.node === node)
+  }
+}

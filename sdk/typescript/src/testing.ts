@@ -1,0 +1,184 @@
+// Runs handlers on a session in memory, with the code that runs them in an app.
+import { runAttempt } from './attempt.js'
+import { applyChanges, type State } from './cache.js'
+import { Cancellation } from './cancellation.js'
+import { type Arguments, BatonError, type Calls, type Queries, type Reply } from './client.js'
+import type { SessionType } from './define.js'
+import { AppError, toFailure } from './errors.js'
+import { decode, encode } from './json.js'
+import type { Failure, RunMessage } from './protocol.js'
+import { type Outcome, runHandler, type Success } from './run.js'
+import { Draft } from './state.js'
+
+export interface TestOptions<S> {
+  /** The default is `test:1`. */
+  id?: string
+  /** Fields that differ from their defaults. */
+  state?: Partial<S>
+  /** The identity that handlers see, unless a request has its own. */
+  identity?: string
+}
+
+export interface TestAlarm { name: string; dueMs: number; everyMs?: number; input?: unknown }
+
+export interface TestTask { name: string; key: string; input?: unknown; attempts: number; outputs: number; checkpoint?: unknown }
+
+interface TaskRecord extends TestTask { request: string; emitted: number; cancellation?: Cancellation }
+
+type Request = Pick<RunMessage, 'kind' | 'name' | 'input' | 'identity' | 'key' | 'error'>
+
+/** Returns a new session in memory. Its time stands still, and its tasks wait, until the test runs them. */
+export function testSession<T extends SessionType>(type: T, options: TestOptions<T['types']['state']> = {}): TestSession<T> {
+  return new TestSession(type, options)
+}
+
+/** Requests fail with the BatonError that a client would get; its `cause` is the handler's exception. */
+export class TestSession<T extends SessionType> {
+  /** All pushes and outputs of tasks so far. A test may empty the list. */
+  readonly pushes: { topic: string; value: any }[] = []
+  readonly #type: T
+  readonly #id: string
+  readonly #identity: string | undefined
+  #state: State = new Map()
+  #alarms: TestAlarm[] = []
+  #tasks: TaskRecord[] = []
+  #closed = false
+  #nowMs = 0
+  #requests = 0
+  #lastRun: Promise<unknown> = Promise.resolve()
+
+  constructor(type: T, options: TestOptions<T['types']['state']>) {
+    this.#type = type
+    this.#id = options.id ?? 'test:1'
+    this.#identity = options.identity
+    this.#state = applyChanges(this.#state, new Map(Object.entries(options.state ?? {}).map(([key, value]) => [key, encode(value, `state.${key}`)])))
+  }
+
+  /** A copy of the committed state. */
+  get state(): T['types']['state'] { return { ...this.#type.shape.createObject(new Draft(this.#state)) } }
+  /** The alarms that are set, earliest first. `dueMs` counts from the creation of the session. */
+  get alarms(): TestAlarm[] { return structuredClone(this.#alarms) }
+  /** The tasks that have been started, and have not ended. */
+  get tasks(): TestTask[] { return this.#tasks.map(({ name, key, input, attempts, outputs, checkpoint }) => structuredClone({ name, key, input, attempts, outputs, checkpoint })) }
+  get closed(): boolean { return this.#closed }
+
+  /** Runs a call or a query, also an internal one. */
+  async call<Name extends keyof Calls<T> & string>(name: Name, ...[input, options]: Arguments<Calls<T>[Name], { identity?: string }>): Promise<Reply<Calls<T>[Name]>> {
+    const kind = this.#type.calls.has(name) ? 'call' : 'query'
+    if (kind === 'query' && !this.#type.queries.has(name)) throw new BatonError('unknown_method', `no handler "${name}"`)
+    return this.#run({ kind, name, input, identity: options?.identity })
+  }
+
+  async query<Name extends keyof Queries<T> & string>(name: Name, ...[input, options]: Arguments<Queries<T>[Name], { identity?: string }>): Promise<Reply<Queries<T>[Name]>> {
+    if (!this.#type.queries.has(name)) throw new BatonError(this.#type.calls.has(name) ? 'not_read_only' : 'unknown_method', `no query "${name}"`)
+    return this.#run({ kind: 'query', name, input, identity: options?.identity })
+  }
+
+  /** Lets time pass for alarms, and runs each alarm that is due. If a handler throws, it rejects, and the alarm stays set. */
+  async advance(ms: number): Promise<void> {
+    const endMs = this.#nowMs + ms
+    for (let alarm; (alarm = this.#alarms[0]) && alarm.dueMs <= endMs;) {
+      const due = alarm
+      this.#nowMs = Math.max(this.#nowMs, due.dueMs)
+      await this.#run({ kind: 'alarm', name: due.name, input: due.input }, () =>
+        this.#setAlarm(due.name, due.everyMs ? { ...due, dueMs: due.dueMs + due.everyMs } : undefined))
+    }
+    this.#nowMs = endMs
+  }
+
+  /**
+   * Runs tasks and their `done` handlers, one after the other, until no task is left. Failed attempts are
+   * retried without delay. Calls may run meanwhile. It rejects if a `done` handler throws.
+   */
+  async runTasks(): Promise<void> {
+    for (let task; (task = this.#tasks.find(task => !task.cancellation));) await this.#runTask(task)
+  }
+
+  async #runTask(task: TaskRecord): Promise<void> {
+    const { name, key } = task
+    const cancellation = task.cancellation = new Cancellation()
+    const maxAttempts = this.#type.tasks.get(name)?.options?.attempts ?? 5
+    let result: unknown, error: Failure | undefined
+    do {
+      const attempt = ++task.attempts
+      const output = (fields: object) => this.pushes.push({ topic: name, value: { ...key && { key }, attempt, index: task.emitted, ...fields } })
+      if (attempt > 1) {
+        task.emitted = task.outputs
+        output({ discard: true })
+      }
+      const { input, checkpoint } = structuredClone({ input: task.input, checkpoint: task.checkpoint })
+      const message = { type: 'task', id: 0, session: this.#id, name, key, input, checkpoint, attempt, request: task.request, identity: this.#identity } as const
+      try {
+        result = decode(await runAttempt(this.#type, message, cancellation, async (kind, text) => {
+          if (kind === 'checkpoint') return void Object.assign(task, { checkpoint: decode(text), outputs: task.emitted })
+          output({ value: decode(text) })
+          task.emitted++
+        }))
+        error = undefined
+      } catch (thrown) {
+        error = toFailure(thrown)
+      }
+      await this.#lastRun // A call that is running may still cancel the task.
+      if (cancellation.cancelled) return
+    } while (error && !error.permanent && task.attempts < maxAttempts)
+    this.#tasks = this.#tasks.filter(other => other !== task)
+    await this.#run({ kind: 'task_result', name, key, input: result, error: error && { code: error.code, message: error.message } })
+  }
+
+  // Handlers of a session run one after the other. `beforeCommit` runs if the handler has succeeded.
+  #run(request: Request, beforeCommit?: () => void): Promise<any> {
+    const input = decode(encode(request.input, 'the input')) ?? null
+    const reply = this.#lastRun.then(async () => {
+      if (this.#closed) throw new BatonError('unknown_session', 'the session was closed')
+      const tasks = this.tasks.map(task => request.kind === 'query' ? task : { ...task, checkpoint: undefined })
+      const run: RunMessage = {
+        ...request, type: 'run', id: 0, session: this.#id, input, version: '', tasks,
+        identity: request.identity ?? this.#identity, epoch: '1', request: `request-${++this.#requests}`,
+      }
+      const outcome = await new Promise<Outcome>(resolve => runHandler(this.#type, run, this.#state, new Cancellation(), resolve))
+      if (!outcome.ok) throw toClientError(outcome.thrown)
+      const tasksAfter = this.#changeTasks(outcome.effects.tasks ?? [])
+      beforeCommit?.()
+      this.#commit(outcome, tasksAfter)
+      return decode(outcome.reply) ?? null
+    })
+    this.#lastRun = reply.catch(() => {})
+    return reply
+  }
+
+  // Returns the list of tasks after the changes, without committing it.
+  #changeTasks(changes: string[]): TaskRecord[] {
+    let tasks = this.#tasks
+    for (const { name, key, input, cancel } of changes.map(text => JSON.parse(text))) {
+      const running = tasks.find(task => task.name === name && task.key === key)
+      if (cancel) tasks = tasks.filter(task => task !== running)
+      else if (running) throw new BatonError('task_running', `the task "${name}" with the key "${key}" is running`)
+      else tasks = [...tasks, { name, key, input, attempts: 0, outputs: 0, emitted: 0, request: `task-${++this.#requests}` }]
+    }
+    return tasks
+  }
+
+  #commit({ changes, effects }: Success, tasks: TaskRecord[]): void {
+    this.#state = applyChanges(this.#state, changes)
+    for (const text of effects.pushes ?? []) this.pushes.push(JSON.parse(text))
+    for (const { name, after_ms, every_ms, input, cancel } of (effects.alarms ?? []).map(text => JSON.parse(text))) {
+      this.#setAlarm(name, cancel ? undefined : { name, dueMs: this.#nowMs + after_ms, ...every_ms && { everyMs: every_ms }, ...input !== undefined && { input } })
+    }
+    if (effects.close) [this.#closed, this.#alarms, tasks] = [true, [], []]
+    for (const task of this.#tasks) {
+      if (!tasks.includes(task)) task.cancellation?.cancel('the task was cancelled')
+    }
+    this.#tasks = tasks
+  }
+
+  #setAlarm(name: string, alarm: TestAlarm | undefined): void {
+    this.#alarms = this.#alarms.filter(other => other.name !== name).concat(alarm ?? []).sort((a, b) => a.dueMs - b.dueMs)
+  }
+}
+
+function toClientError(cause: unknown): BatonError {
+  const { code, message } = toFailure(cause)
+  return cause instanceof AppError && code !== 'bad_payload'
+    ? new BatonError('application_error', message, { appCode: code, cause })
+    : new BatonError(code, message, { cause })
+}

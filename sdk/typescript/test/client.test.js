@@ -1,0 +1,87 @@
+// Scripted servers produce the failures. e2e.js tests the client against real nodes.
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { readFileSync } from 'node:fs'
+import { createServer } from 'node:http'
+import { text } from 'node:stream/consumers'
+import { test } from 'node:test'
+import { connect } from 'baton-sdk/client'
+
+/** Starts three servers. The nth request, at whichever server, gets the nth response; the last is repeated. */
+async function script(t, responses, options) {
+  const requests = [], nodes = []
+  for (const node of [0, 1, 2]) {
+    const server = createServer(async (request, response) => {
+      requests.push({ node, url: request.url, headers: request.headers, body: await text(request), response })
+      responses[Math.min(requests.length, responses.length) - 1](response, requests)
+    })
+    await once(server.listen(0, '127.0.0.1'), 'listening')
+    t.after(() => server.close().closeAllConnections())
+    nodes.push(`http://127.0.0.1:${server.address().port}`)
+  }
+  return { requests, session: connect({ nodes, token: 'token', attemptTimeoutMs: 60_000, ...options }).session('cart:a/b') }
+}
+
+const json = (status, body) => response => response.writeHead(status).end(JSON.stringify(body))
+const events = body => response => response.writeHead(200, { 'content-type': 'text/event-stream' }).end(body)
+const reset = response => response.destroy()
+const silence = () => {}
+
+test('a call is retried at other nodes with the same key', async t => {
+  const { session, requests } = await script(t, [reset, json(503, { code: 'unavailable', retryable: true }), json(502, 'proxy'), json(200, 5)])
+  assert.equal(await session.call('add', { n: 1 }, { open: true }), 5)
+  assert.equal(new Set(requests.slice(0, 3).map(r => r.node)).size, 3)
+  assert.equal(new Set(requests.map(r => r.headers['idempotency-key'])).size, 1)
+  assert.deepEqual([requests[3].url, requests[3].body, requests[3].headers.authorization], ['/v1/sessions/cart%3Aa%2Fb/calls/add?open', '{"n":1}', 'Bearer token'])
+  await session.call('add')
+  assert.notEqual(requests[4].headers['idempotency-key'], requests[0].headers['idempotency-key'])
+})
+
+test('a silent node is left, and a slow node may still respond', async t => {
+  const silent = await script(t, [silence, json(200, 'second')], { attemptTimeoutMs: 20 })
+  assert.equal(await silent.session.call('add'), 'second')
+  const slow = await script(t, [silence, (_, requests) => json(200, 'first')(requests[0].response), silence], { attemptTimeoutMs: 20 })
+  assert.equal(await slow.session.call('add'), 'first')
+})
+
+test('a refusal is typed, and is not retried', async t => {
+  const { session, requests } = await script(t, [json(409, { code: 'application_error', message: 'none left', app_code: 'sold_out' })])
+  await assert.rejects(session.call('add', 1, { idempotencyKey: 'k' }), { name: 'BatonError', code: 'application_error', appCode: 'sold_out', status: 409, retryable: false, idempotencyKey: 'k' })
+  await assert.rejects(session.delete('..'), TypeError)
+  await assert.rejects(session.call('add', NaN), TypeError)
+  assert.equal(requests.length, 1)
+})
+
+test('a deadline or a signal ends a request', async t => {
+  const { session } = await script(t, [silence])
+  await assert.rejects(session.call('add', 1, { timeoutMs: 20 }), { code: 'deadline_exceeded', retryable: true })
+  await assert.rejects(session.call('add', 1, { signal: AbortSignal.timeout(20) }), { name: 'TimeoutError' })
+})
+
+test('open repeats its secret, and a page then uses the ticket', async t => {
+  const { session, requests } = await script(t, [reset, json(200, { ticket: 'T' }), json(200, null)], { token: undefined, credentials: async () => 'jwt' })
+  assert.equal(await session.open(), 'T')
+  assert.equal(atob(JSON.parse(requests[0].body).secret).length, 32)
+  assert.equal(requests[1].body, requests[0].body)
+  await session.query('get')
+  assert.deepEqual([requests[2].headers.authorization, requests[2].headers['baton-credentials']], ['Bearer T', 'jwt'])
+})
+
+test('pushes resume after the last whole event, and report gaps', async t => {
+  const { session, requests } = await script(t, [
+    events('retry: 100\nid: 4\n\n: heartbeat\n\n'),
+    reset,
+    events('id: 5\ndata: {"topic":"a","value":" é "}\n\nid: 6\ndata: {"top'),
+    events('event: gap\nid: 8\ndata: {"missed":3}\n\nevent: end\ndata: {"code":"session_closed"}\n\n'),
+    events('event: end\ndata: {"code":"revoked"}\n\n'),
+  ])
+  const received = []
+  for await (const event of session.pushes()) received.push(event)
+  assert.deepEqual(received, [{ type: 'push', id: 5, topic: 'a', value: ' é ' }, { type: 'gap', id: 8, missed: 3 }])
+  assert.deepEqual(requests.map(r => r.url.split('?')[1]), [undefined, 'after=4', 'after=4', 'after=5'])
+  await assert.rejects(session.pushes().next(), { code: 'revoked' })
+})
+
+test('the client is one file without imports', () => {
+  assert.doesNotMatch(readFileSync(new URL('../dist/client.js', import.meta.url), 'utf8'), /^import |\bimport\(|\brequire\(/m)
+})

@@ -1,0 +1,58 @@
+// The session type of the test vectors in docs/app-protocol.json.
+import { AppError, call, defineSession, PermanentError, query, task } from 'baton-sdk'
+
+const integer = {
+  '~standard': { version: 1, validate: value => Number.isInteger(value) ? { value } : { issues: [{ message: 'expected an integer' }] } },
+}
+
+function add(tx, n) {
+  tx.state.count += n
+  if (tx.state.count < 0) throw new AppError('negative', 'the count cannot be negative')
+  tx.push('count', tx.state.count)
+  return tx.state.count
+}
+
+export const counter = defineSession({
+  state: { count: 0 },
+  calls: {
+    add: call(integer, add),
+    reset: call(tx => { tx.state.count = undefined }, { internal: true }),
+    crash(tx) {
+      tx.state.count++
+      throw new Error('broken')
+    },
+    who: tx => ({ session: tx.session, identity: tx.identity, epoch: String(tx.fence.epoch), request: tx.fence.idempotencyKey }),
+    start(tx, n) {
+      tx.setAlarm('tick', { afterMs: 1000, everyMs: 5000, input: n })
+      tx.startTask('sum', n, { key: 'a' })
+    },
+    stop(tx) {
+      tx.cancelAlarm('tick')
+      return tx.cancelTask('sum', { key: 'a' })
+    },
+    close: tx => tx.close(),
+  },
+  queries: {
+    get: query(view => view.state.count),
+    progress: query(view => view.task('sum', { key: 'a' })),
+  },
+  alarms: {
+    tick(tx, n) {
+      if (n === 0) throw new PermanentError('nothing to add')
+      add(tx, n)
+    },
+  },
+  tasks: {
+    sum: task(async (t, n) => {
+      if (n < 0) throw new AppError('negative', 'cannot count down', { permanent: true })
+      for (let i = (t.resume ?? 0) + 1; i <= n; i++) {
+        await t.emit(i)
+        await t.checkpoint(i)
+      }
+      return n * (n + 1) / 2
+    }, {
+      attempts: 3, timeoutMs: 60_000, backoffMs: 100,
+      done: (tx, { result, error }) => error ? tx.push('failed', error.code) : add(tx, result),
+    }),
+  },
+})

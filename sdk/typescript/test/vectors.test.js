@@ -1,0 +1,23 @@
+import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
+import { test } from 'node:test'
+import { counter } from './counter.js'
+import { listen, startApp } from './peer.js'
+
+const vectors = JSON.parse(readFileSync(new URL('../../../docs/app-protocol.json', import.meta.url), 'utf8'))
+
+for (const { name, messages } of vectors) {
+  test(`vector: ${name}`, async t => {
+    const node = await listen(t)
+    const greets = messages[0].message.type === 'hello'
+    const { started } = startApp(t, { counter }, node.url, { name: 'vectors', version: '1.0.0', ...greets && { graceMs: 60_000 } })
+    const peer = await node.accept()
+    if (!greets) await peer.greet()
+    for (const { from, message } of messages) {
+      if (message.type === 'leaving') (await started).close()
+      if (from === 'app') assert.deepEqual(await peer.receive(), message)
+      else peer.send(message.type === 'nodes' ? { ...message, nodes: [{ name: message.self, url: node.url }] } : message)
+      if (message.type === 'drained' || message.type === 'error') await peer.closed
+    }
+  })
+}
