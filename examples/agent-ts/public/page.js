@@ -1,0 +1,69 @@
+import { connect } from './client.js' // a copy of baton-sdk/client
+
+const $ = id => document.getElementById(id)
+const report = e => { $('state').textContent = e.message }
+
+// The ticket takes the chat up again after a reload.
+async function openChat() {
+  const client = connect()
+  if (sessionStorage.chat) {
+    const session = client.resume(sessionStorage.chat)
+    if (await session.query('look').catch(e => e.retryable)) return session
+  }
+  const session = client.session(`chat:${crypto.randomUUID()}`)
+  sessionStorage.chat = await session.open({ ttlSeconds: 24 * 3600 })
+  return session
+}
+
+let session
+let chat // the last response of look
+let answer = { key: '', tokens: [] } // the tokens that were pushed for the latest answer, by index
+
+// Shows the chat, and returns the number of the last push that it includes.
+async function look() {
+  const { value, lastPush } = await session.snapshot('look')
+  chat = value
+  $('state').textContent = chat.status
+  $('messages').replaceChildren(...chat.messages.map(m => Object.assign(document.createElement('p'), {
+    className: m.role,
+    textContent: [m.content, m.tool_calls?.[0].function.arguments].filter(Boolean).join('\n'),
+  })))
+  $('ask').disabled = chat.status !== 'idle'
+  $('stop').disabled = chat.status !== 'answering'
+  $('approval').hidden = chat.status !== 'approval'
+  showDraft()
+  return lastPush
+}
+
+// Shows the running answer: its last checkpoint, and the tokens after it. Returns false if tokens are
+// missing in between, as they are after a reload until the next checkpoint.
+function showDraft() {
+  const tokens = answer.key === String(chat.messages.length) ? answer.tokens : []
+  let text = chat.draft, i = chat.tokens
+  while (i in tokens) text += tokens[i++]
+  $('draft').textContent = text
+  return i >= tokens.length
+}
+
+$('form').onsubmit = e => {
+  e.preventDefault()
+  session.call('ask', $('question').value).then(() => { $('question').value = '' }, report)
+}
+$('stop').onclick = () => session.call('stop').catch(report)
+$('approve').onclick = () => session.call('decide', true).catch(report)
+$('decline').onclick = () => session.call('decide', false).catch(report)
+
+try {
+  session = await openChat()
+  for await (const { type, topic, value: output } of session.pushes({ after: await look() })) {
+    if (type === 'gap') answer = { key: '', tokens: [] }
+    if (topic === 'answer') {
+      if (output.key !== answer.key) answer = { key: output.key, tokens: [] }
+      answer.tokens.length = output.index // discards the tokens that a crashed attempt wrote after its checkpoint
+      if (!output.discard) answer.tokens.push(output.value)
+    }
+    if (topic === 'changed' || type === 'gap' || !showDraft()) await look().catch(report)
+  }
+} catch (e) {
+  report(e)
+}

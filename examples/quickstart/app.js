@@ -1,0 +1,14 @@
+import { defineSession, serve } from 'baton-sdk'
+
+const counter = defineSession({
+  state: { count: 0 },
+  calls: {
+    add(tx, n) {
+      tx.state.count += Number(n)
+      tx.push('count', tx.state.count)
+      return tx.state.count
+    },
+  },
+})
+
+await serve({ counter })
