@@ -30,7 +30,7 @@ func newSessionCmd(con *console) *cobra.Command {
 	}
 	cmd.AddCommand(
 		newSessionOpenCmd(con), newSessionPutCmd(con), newSessionGetCmd(con), newSessionDeleteCmd(con),
-		newSessionCasCmd(con), newSessionIncrCmd(con), newSessionCloseCmd(con), newSessionAttachCmd(con),
+		newSessionCasCmd(con), newSessionIncrCmd(con), newSessionCallCmd(con), newSessionCloseCmd(con), newSessionAttachCmd(con),
 		newSessionKeysCmd(con), newSessionDisconnectCmd(con), newReplaceSecretCmd(con), newNarrowSecretCmd(con),
 		newSessionListCmd(con), newSessionShowCmd(con), newSessionExplainCmd(con),
 	)

@@ -71,7 +71,7 @@ func (p *program) newStartCmd() *cobra.Command {
 	f.StringSliceVar(&s.authSessions, "auth-sessions", nil, "ids that a user with a JSON Web Token may open, such as 'user-{sub}' or 'doc:{sub}:*', beside generated ids\nand those in the token's claim baton_sessions")
 	f.Var(&s.userRate, "user-rate", "the work that one user may cause at this node in a second, as bytes of calls, or none (0: 2MiB)")
 	f.BoolVar(&s.authExpire, "auth-expire", false, "make clients present a new JSON Web Token when theirs expires")
-	f.BoolVar(&s.web, "web", false, "let browsers hold sessions: WebTransport on --user-addr, WebSocket on the TCP port of that number")
+	f.BoolVar(&s.web, "web", false, "serve browsers and the HTTP API: WebTransport on --user-addr, WebSocket and HTTP on the TCP port of that number")
 	f.StringVar(&s.webCert, "web-cert", "", "public certificate for browsers, loaded again when it changes (default: one for development, see baton web hashes)")
 	f.StringVar(&s.webKey, "web-key", "", "private key of --web-cert")
 	f.StringSliceVar(&s.webOrigins, "web-origin", nil, "pages that may connect beside those from this node's host, for example https://app.example.com,\nhttps://*.example.com or *")

@@ -72,6 +72,9 @@ func (n *Node) monitorSources() *monitor.Sources {
 		Group: n.cluster, View: n.cluster.FSM().View, Gossip: n.members, Worker: n.worker, Tasks: n.tasks.Stats, LeaseLeft: n.keeper.LeaseLeft,
 		Detection: n.director.DetectionStatus, UserPort: n.server, UserDelay: n.rates.delayedSeconds,
 	}
+	if n.web.api != nil {
+		src.HTTP = n.web.api.Stats
+	}
 	if server := n.redis.server(); server != nil { // the Redis port opens after the node has begun to serve
 		src.Redis = server
 	}

@@ -432,13 +432,13 @@ func (n *Node) serveUserPort(ctx context.Context) (err error) {
 	user := n.identity.UserServer(ring, rpcnet.ALPNUser, rpcnet.ALPNRelay)
 	token, reset := ring.AddressToken(), n.identity.ResetKey(n.id)
 	n.keys.SetTicketKeys(user)
-	if err := n.openWeb(); err != nil {
-		return err
-	}
 	auth := &authorizer{
 		authorize: n.cfg.Authorize, identity: n.identity, keys: n.keys, view: n.cluster.FSM().View, clock: n.cfg.Clock, wall: n.wall, log: n.cfg.Log,
 	}
 	n.rates = &userRates{perSecond: n.cfg.UserRate, clock: n.cfg.Clock, view: auth.view, log: n.cfg.Log, users: map[string]*userRate{}}
+	if err := n.openWeb(auth); err != nil {
+		return err
+	}
 	n.server, err = rpcnet.NewServer(rpcnet.ServerConfig{
 		Packet: n.userPort, Network: n.cfg.Network, TLS: n.web.tls(user.Config()), Other: n.web.other(), Clock: n.cfg.Clock, Log: n.cfg.Log,
 		TokenKey: &token, ResetKey: &reset,

@@ -50,6 +50,7 @@ func (n *Node) Shutdown(ctx context.Context) error {
 		err = nil
 	}
 	awaitTasks(ctx, n.tasks, graceEnds-n.cfg.Clock.Now(), n.cfg.Clock, n.cfg.Log)
+	n.web.drain(ctx)
 	n.awaitVoteChanges(ctx)
 	if n.cluster.IsLeader() {
 		transfer, cancel := context.WithTimeout(context.WithoutCancel(ctx), farewellTimeout)

@@ -57,10 +57,15 @@ type userRate struct {
 	warning rate.Sometimes
 }
 
-// serve passes a client's stream to next when its user's rate allows. Anonymous clients cannot
-// be told apart, and back ends work for many users, so neither is limited.
+// limits reports whether the rate applies to a grant. Anonymous clients cannot be told apart, and
+// back ends work for many users, so neither is limited.
+func (r *userRates) limits(g *wire.Grant) bool {
+	return r.perSecond > 0 && g.GetIdentity() != "" && g.GetAllowed() != wire.Permission_PERMISSION_INTERNAL
+}
+
+// serve passes a client's stream to next when its user's rate allows.
 func (r *userRates) serve(st *rpcnet.Stream, first *wire.ClientFrame, g *wire.Grant, next func(worker.Link)) {
-	if r.perSecond <= 0 || g.GetIdentity() == "" || g.GetAllowed() == wire.Permission_PERMISSION_INTERNAL {
+	if !r.limits(g) {
 		next(st)
 		return
 	}

@@ -2,20 +2,24 @@ package server
 
 import (
 	"cmp"
+	"context"
 	"crypto/tls"
 	"io/fs"
 	"net"
+	"net/http"
+	"time"
 
 	"github.com/quic-go/quic-go"
 
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/gateway/httpapi"
 	"github.com/baton-cluster/baton/internal/gateway/web"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
 )
 
 // Web configures how a node serves browsers: WebTransport on the user port, and
-// WebSockets on the TCP port of the same number.
+// WebSockets and the HTTP API on the TCP port of the same number.
 type Web struct {
 	// CertFile and KeyFile hold a publicly trusted certificate for the node's
 	// advertised host name. They are reloaded when they change. Without them the
@@ -37,6 +41,7 @@ type Web struct {
 type webPort struct {
 	tcp     net.Listener // refuses connections until gateway serves it
 	gateway *web.Gateway
+	api     *httpapi.API
 }
 
 // bindTries is how many random ports bind tries, to find a port that is free
@@ -64,14 +69,15 @@ func (w *webPort) bind(network env.Network, addr string, browsers bool) (packet 
 }
 
 // openWeb creates the gateway for browsers, if Config.Web is set.
-func (n *Node) openWeb() (err error) {
+func (n *Node) openWeb(auth *authorizer) (err error) {
 	w := n.cfg.Web
 	if w == nil {
 		return nil
 	}
+	n.web.api = n.openHTTPAPI(auth)
 	n.web.gateway, err = web.New(web.Config{
 		CertFile: w.CertFile, KeyFile: w.KeyFile, Origins: w.Origins, Page: w.Page, Host: cmp.Or(n.cfg.AdvertiseUser, n.cfg.AdvertiseHost),
-		Secret: n.webSecret, Now: n.wall, Log: n.cfg.Log,
+		Handlers: map[string]http.Handler{httpapi.Prefix: n.web.api}, Secret: n.webSecret, Now: n.wall, Log: n.cfg.Log,
 	})
 	if err != nil {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "%w", err)
@@ -108,6 +114,20 @@ func (w *webPort) serve(s *rpcnet.Server) error {
 	}
 	w.gateway.Serve(s, w.tcp)
 	return nil
+}
+
+// httpGrace is how long a shutdown waits for running requests of the HTTP API.
+const httpGrace = 10 * time.Second
+
+// drain ends the event streams, closes the TCP port, and lets running HTTP requests finish.
+func (w *webPort) drain(ctx context.Context) {
+	if w.gateway == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, httpGrace)
+	defer cancel()
+	w.api.EndStreams()
+	w.gateway.Drain(ctx)
 }
 
 func (w *webPort) stopAccepting() {

@@ -44,6 +44,11 @@ func newAPITokens(list []*wire.APIToken) apiTokens {
 	return table
 }
 
+// search returns the index in list at which a token of that name is, or would be.
+func (table apiTokens) search(name string) (i int, found bool) {
+	return slices.BinarySearchFunc(table.list, name, func(t *wire.APIToken, name string) int { return strings.Compare(t.Name, name) })
+}
+
 // loadAPITokens builds the table from a snapshot. ok is false if list is not a valid table.
 func loadAPITokens(list []*wire.APIToken) (table apiTokens, ok bool) {
 	for i, t := range list {
@@ -62,6 +67,14 @@ func (s *Store) APITokens() []*wire.APIToken { return s.apiTokens.list }
 // revoked or expired. The caller must not modify it.
 func (s *Store) APITokenByHash(hash []byte) *wire.APIToken { return s.apiTokens.byHash[string(hash)] }
 
+// APITokenByName is like APITokenByHash for a token's name.
+func (s *Store) APITokenByName(name string) *wire.APIToken {
+	if i, ok := s.apiTokens.search(name); ok {
+		return s.apiTokens.list[i]
+	}
+	return nil
+}
+
 // HasAppToken reports whether the prefix of an app's token covers a session id.
 func (s *Store) HasAppToken(session string) bool {
 	return slices.ContainsFunc(s.apiTokens.appPrefixes, func(prefix string) bool { return strings.HasPrefix(session, prefix) })
@@ -69,7 +82,7 @@ func (s *Store) HasAppToken(session string) bool {
 
 func (s *Store) applyCreateAPIToken(c *wire.CreateAPIToken, res *wire.Result) {
 	t, list := c.GetToken(), s.apiTokens.list
-	i, nameUsed := slices.BinarySearchFunc(list, t.GetName(), func(t *wire.APIToken, name string) int { return strings.Compare(t.Name, name) })
+	i, nameUsed := s.apiTokens.search(t.GetName())
 	switch old := s.APITokenByHash(t.GetHash()); {
 	case t.Check() != nil:
 		res.Code = wire.Code_BAD_REQUEST

@@ -71,6 +71,7 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 		metricBytes, metricFsync, metricCommitTime, metricEntries, metricCommands, metricPending, metricSessions, metricUnreadable, metricOwned, metricKeys, metricBudget, metricKeyQuota,
 		metricLease, metricHandshake, metricConns, metricRefused, metricDenied, metricUserPaced, metricRevoked, metricAlarms, metricFences, metricClock, metricTimeJump, metricCert,
 		metricDisk, metricMemory, metricResponses, metricRedisConns, metricRedisMany, metricRedisWork, metricRedisPaced,
+		metricHTTPRequests, metricHTTPPending, metricHTTPStreams, metricHTTPGaps,
 		metricAlarmRuns, metricMessages, metricInboxes, metricAttempts, metricTasks, metricTasksPostponed, metricHookFailures, metricTimeouts,
 	} {
 		ch <- d
@@ -104,6 +105,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	src.View(func(s *store.Store) { collectState(to, s, m.cfg.ID) })
 	src.collectClients(to)
 	src.collectApplication(to)
+	src.collectHTTP(to)
 	found := src.Detection()
 	to.counter(metricAlarms, uint64(found.FalseAlarms))
 	to.counter(metricFences, uint64(found.Fences))

@@ -11,6 +11,7 @@ import (
 	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/internal/director"
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/gateway/httpapi"
 	"github.com/baton-cluster/baton/internal/task"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
@@ -63,6 +64,8 @@ type Sources struct {
 	}
 	// UserDelay returns for how many seconds the rate limit of users has delayed requests.
 	UserDelay func() uint64
+	// HTTP is nil if the node has no web port.
+	HTTP func() httpapi.Stats
 	// Redis is nil if the node has no Redis port.
 	Redis interface {
 		ClientCount() int

@@ -58,11 +58,8 @@ func (a apiTokens) revoke(ctx context.Context, req admin.APITokenRef) (out admin
 	}
 	var hash []byte
 	a.cfg.State.View(func(st *store.Store) {
-		for _, t := range st.APITokens() {
-			if t.GetName() == req.Name {
-				hash, out.APITokenInfo = t.GetHash(), describeAPIToken(t, st.TimeUS())
-			}
-		}
+		t := st.APITokenByName(req.Name)
+		hash, out.APITokenInfo = t.GetHash(), describeAPIToken(t, st.TimeUS())
 	})
 	if hash == nil {
 		return out, wire.Errorf(wire.Code_TOKEN_UNKNOWN, "no token has the name %q: `baton token list` lists them", req.Name)

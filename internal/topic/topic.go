@@ -12,10 +12,15 @@ import (
 // NameBytesMax bounds the name of a topic or a task.
 const NameBytesMax = 64
 
-// MustBeName panics unless name has 1 to NameBytesMax letters, digits, or any of "_.-".
-func MustBeName(kind, name string) {
+// IsName reports whether name has 1 to NameBytesMax letters, digits, or any of "_.-".
+func IsName(name string) bool {
 	const valid = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_.-"
-	if name == "" || len(name) > NameBytesMax || strings.Trim(name, valid) != "" {
+	return name != "" && len(name) <= NameBytesMax && strings.Trim(name, valid) == ""
+}
+
+// MustBeName panics unless IsName accepts name.
+func MustBeName(kind, name string) {
+	if !IsName(name) {
 		panic(fmt.Sprintf("baton: invalid %s name %q: use 1 to %d letters, digits, or any of _.-", kind, name, NameBytesMax))
 	}
 }
@@ -39,8 +44,8 @@ type Output struct {
 	Value   json.RawMessage `json:"value,omitempty"` // valid JSON
 }
 
-// EncodeOutput returns the payload of a task's push.
+// EncodeOutput returns the payload of a task's push. The topic of an app's task, TYPE:NAME, is NAME.
 func EncodeOutput(task string, o Output) []byte {
 	value, _ := json.Marshal(o) // fails only for an invalid Value
-	return Encode(task, value)
+	return Encode(task[strings.IndexByte(task, ':')+1:], value)
 }

@@ -1,0 +1,117 @@
+// Package httpapi serves sessions over HTTP and JSON on a node's web port: open, call, query, close,
+// the built-in key-value methods, and pushes as server-sent events. openapi.json is its contract, and
+// docs/http.md its guide.
+//
+// Requests reach a session's owner through package backend. Pushes come from the history in the
+// node's own state machine, so a stream does not depend on the owner.
+package httpapi
+
+import (
+	"context"
+	_ "embed"
+	"net/http"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/baton-cluster/baton/internal/backend"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/store"
+)
+
+// Prefix begins all paths of the API.
+const Prefix = "/v1/"
+
+//go:embed openapi.json
+var openAPI []byte
+
+// Client describes a request of a page, for Users.
+type Client struct {
+	Credentials []byte // from the header Baton-Credentials
+	Remote      string // host:port
+	Session     string
+	Permission  wire.Permission // that the client requests
+	// Open holds the options of the session that the client opens. It is nil if the client has a ticket.
+	Open *backend.SessionOptions
+	// Counted is set if the request counts towards the quota of opens and resumes per second.
+	Counted bool
+}
+
+// Users applies the node's rules for clients that have no API token.
+type Users interface {
+	// Authorize checks the credentials of a client.
+	Authorize(context.Context, Client) (worker.Admission, error)
+	// AwaitRate charges a request with a payload of the given bytes to its user, and blocks until
+	// the user's rate allows it.
+	AwaitRate(ctx context.Context, g *wire.Grant, writes bool, bytes int) error
+	// ChargeReply charges a reply of the given bytes to its user.
+	ChargeReply(g *wire.Grant, bytes int)
+	// QuotaAddress returns the key under which the address host:port counts for quotas.
+	QuotaAddress(remote string) []byte
+}
+
+// Signer signs and verifies grants with the cluster's key. *pki.Identity implements it.
+type Signer interface {
+	SignPass(session string, instance []byte, grant *wire.Grant) []byte
+	ReadPass(pass []byte, session string, instance []byte) *wire.Grant
+}
+
+// Config holds the dependencies of an API. All fields are required.
+type Config struct {
+	Sessions *backend.Caller
+	View     func(func(*store.Store))
+	// WatchSession is fsm.FSM.WatchSession.
+	WatchSession func(id string) (changed <-chan struct{}, stop func())
+	// CatchUp returns when View shows all entries that were committed before the call.
+	CatchUp func(context.Context) error
+	// HasLeader reports whether the node is in contact with a leader.
+	HasLeader func() bool
+	Users     Users
+	Signer    Signer
+	// AllowOrigin reports whether the page that sends a request may use the node.
+	AllowOrigin func(*http.Request) bool
+	Wall        func() time.Time
+}
+
+// API is the http.Handler for the paths below Prefix. It is safe for concurrent use.
+type API struct {
+	cfg     Config
+	limits  limits
+	auth    authenticator
+	pending budget // of requests other than streams
+	streams *streams
+	counts  counters
+	// strangers paces the requests that show no valid credentials.
+	strangers *rate.Limiter
+}
+
+// New returns an API. The caller must pass the state machine's events to Observe, and call Run.
+func New(cfg Config) *API {
+	a := &API{cfg: cfg, limits: defaultLimits}
+	a.auth.cfg = &a.cfg
+	a.pending.limits = a.limits.pending
+	a.streams = newStreams(a.limits.streams)
+	a.strangers = rate.NewLimiter(rate.Limit(a.limits.strangersPerSecond), a.limits.strangersPerSecond)
+	return a
+}
+
+// Observe wakes the streams whose access events may have ended. It does not block.
+func (a *API) Observe(events []store.Event) { a.streams.observe(events) }
+
+// Run ends the streams whenever the node has lost contact with its cluster. It returns when ctx ends.
+func (a *API) Run(ctx context.Context) { a.streams.watchLeader(ctx, a.cfg.HasLeader) }
+
+// EndStreams ends all streams and refuses new streams, so that their clients connect to other nodes.
+func (a *API) EndStreams() { a.streams.stop() }
+
+// ServeHTTP implements http.Handler.
+func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	x := exchange{api: a, w: w, r: r}
+	defer x.releaseBudget()
+	err := x.serve()
+	if err != nil {
+		x.writeError(err)
+	}
+	a.counts.addRequest(x.route.label, wire.CodeOf(err))
+}

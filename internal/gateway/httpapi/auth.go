@@ -1,0 +1,202 @@
+package httpapi
+
+import (
+	"context"
+	"crypto/subtle"
+	"encoding/base64"
+	"encoding/json"
+	"net/http"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/store"
+)
+
+// caller is the authenticated sender of a request.
+type caller struct {
+	// token is the API token of a back end, or nil for a page.
+	token *wire.APIToken
+	// grant is the authorization of a page, or nil for a back end. Its FirstEpoch is 0 if the page
+	// has no ticket, and opens a session.
+	grant *wire.Grant
+	// issuer is the API token with which the page's listen token was created, or nil.
+	issuer     *wire.APIToken
+	permission wire.Permission
+	account    account
+}
+
+var (
+	errNoBearer     = wire.Errorf(wire.Code_NOT_AUTHORISED, "send an API token or the session's ticket in the header `Authorization: Bearer …`")
+	errUnknownToken = wire.Errorf(wire.Code_TOKEN_UNKNOWN, "the bearer token is unknown, revoked or expired: `baton token create` creates an API token")
+	errTokenRevoked = wire.Errorf(wire.Code_TOKEN_REVOKED, "the API token was revoked or has expired")
+	errBadSecret    = wire.Errorf(wire.Code_BAD_SECRET, "the secret is not the session's, or was replaced: get a new ticket")
+)
+
+// external returns the caller as the owner of a session sees it.
+func (c *caller) external() *wire.ExternalCaller {
+	if t := c.token; t != nil {
+		return &wire.ExternalCaller{Credential: t.GetName(), Backend: true, Internal: c.permission == wire.Permission_PERMISSION_INTERNAL, TokenHash: t.GetHash()}
+	}
+	return &wire.ExternalCaller{Credential: c.grant.GetIdentity(), Grant: c.grant}
+}
+
+// checkAccess returns an error if the caller has lost its access to a session, or if there is no
+// such session.
+func (c *caller) checkAccess(st *store.Store, session string) error {
+	for _, t := range [...]*wire.APIToken{c.token, c.issuer} {
+		if t != nil && st.APITokenByHash(t.GetHash()) == nil {
+			return errTokenRevoked
+		}
+	}
+	switch loc, g := st.Location(session), c.grant; {
+	case !loc.GetFound():
+		return wire.Errorf(loc.GetGone(), "there is no session %q", session)
+	case g == nil:
+	case loc.GetFirstEpoch() != g.GetFirstEpoch():
+		return errSessionReplaced
+	case loc.GetSecretVersion() != g.GetSecretVersion():
+		return errBadSecret
+	case st.Revoked(session, g.GetIdentity(), g.GetIssuedUs()):
+		return wire.Errorf(wire.Code_REVOKED, "the credentials were revoked: log in again")
+	}
+	return nil
+}
+
+var errSessionReplaced = wire.Errorf(wire.Code_SESSION_CLOSED, "the session has ended, and another session has its id")
+
+// authenticator checks credentials against the local state machine (P7). That state may lag, so the
+// owner checks each call and query again.
+type authenticator struct{ cfg *Config }
+
+// authenticate returns the caller of a request, if it may use the request's route and session.
+func (a authenticator) authenticate(ctx context.Context, q *request, r *http.Request) (c caller, err error) {
+	switch {
+	case q.bearer != "":
+		c, err = a.checkBearer(ctx, q, r)
+	case q.route.label == labelPushes && q.params.Has("token"):
+		c, err = a.checkListenToken(ctx, q.session, q.params.Get("token"), r.RemoteAddr)
+	case q.route.label == labelOpen: // serveOpen authorizes the page, because that needs the body
+		c = caller{grant: &wire.Grant{Address: a.cfg.Users.QuotaAddress(r.RemoteAddr)}, permission: mayClose}
+		return c.withAccount(""), nil
+	default:
+		err = errNoBearer
+	}
+	switch {
+	case err != nil:
+		return c, err
+	case c.permission < q.route.needs:
+		return c, wire.Errorf(wire.Code_PERMISSION_DENIED, "this request needs the permission %s, but the caller has %s", q.route.needs.Label(), c.permission.Label())
+	case q.open && (c.token == nil || c.permission < mayCall):
+		return c, wire.Errorf(wire.Code_PERMISSION_DENIED, "the parameter open needs an API token with the permission call")
+	}
+	return c.withAccount(q.session), nil
+}
+
+// withAccount returns c with the account under which its requests count.
+func (c caller) withAccount(session string) caller {
+	c.account = account{token: c.token.GetName(), identity: c.grant.GetIdentity()}
+	if c.account == (account{}) {
+		c.account = account{session: session, address: string(c.grant.GetAddress())}
+	}
+	return c
+}
+
+// confirm runs check on the local state. If check fails, it catches up with the log and runs check
+// again, so that a node that lags refuses no valid credentials.
+func (a authenticator) confirm(ctx context.Context, check func(*store.Store) error) (err error) {
+	if a.cfg.View(func(st *store.Store) { err = check(st) }); err == nil {
+		return nil
+	}
+	return a.checkCurrent(ctx, check)
+}
+
+// checkCurrent runs check on a state that has all entries that were committed before the call.
+func (a authenticator) checkCurrent(ctx context.Context, check func(*store.Store) error) error {
+	err := a.cfg.CatchUp(ctx)
+	if err == nil {
+		a.cfg.View(func(st *store.Store) { err = check(st) })
+	}
+	return err
+}
+
+func (a authenticator) checkBearer(ctx context.Context, q *request, r *http.Request) (c caller, err error) {
+	hash := wire.HashAPIToken(q.bearer)
+	find := func(st *store.Store) error {
+		if c.token = st.APITokenByHash(hash); c.token == nil {
+			return errUnknownToken
+		}
+		return nil
+	}
+	if a.cfg.View(func(st *store.Store) { err = find(st) }); err != nil {
+		if t, ok := parseTicket(q.bearer); ok {
+			return a.checkTicket(ctx, q, r, t)
+		}
+		err = a.checkCurrent(ctx, find)
+	}
+	switch {
+	case err != nil:
+		return c, err
+	case c.token.GetRole() != wire.TokenRole_TOKEN_ROLE_BACKEND:
+		return c, wire.Errorf(wire.Code_PERMISSION_DENIED, "this is the token of an app: use a token with the role backend")
+	case !c.token.Covers(q.session):
+		return c, wire.Errorf(wire.Code_PERMISSION_DENIED, "this token covers only sessions whose ids begin with %q", c.token.GetPrefix())
+	}
+	c.permission = c.token.GetPermission()
+	return c, nil
+}
+
+// ticket is the content of a session's ticket; see baton.Ticket.
+type ticket struct {
+	ID     string `json:"id"`
+	Secret []byte `json:"secret"`
+}
+
+func parseTicket(text string) (t ticket, ok bool) {
+	b, err := base64.StdEncoding.DecodeString(text)
+	return t, err == nil && json.Unmarshal(b, &t) == nil && wire.CheckSecret(t.Secret) == nil
+}
+
+func (t ticket) String() string {
+	b, _ := json.Marshal(t) // strings and bytes always encode
+	return base64.StdEncoding.EncodeToString(b)
+}
+
+func secretMatches(secret []byte, loc *wire.Location) bool {
+	return subtle.ConstantTimeCompare(wire.HashSecret(secret), loc.GetSecretHash()) == 1
+}
+
+func (a authenticator) checkTicket(ctx context.Context, q *request, r *http.Request, t ticket) (c caller, err error) {
+	if t.ID != q.session {
+		return c, wire.Errorf(wire.Code_TOKEN_WRONG_SESSION, "the ticket is for another session")
+	}
+	requested := wire.SecretPermission(t.Secret)
+	admission, err := a.authorizePage(ctx, r, Client{Session: q.session, Permission: requested, Counted: q.route.label == labelPushes})
+	if err != nil {
+		return c, err
+	}
+	g := admission.Grant
+	g.Requested, c.grant = requested, g
+	err = a.confirm(ctx, func(st *store.Store) error {
+		loc := st.Location(q.session)
+		if loc.GetFound() && !secretMatches(t.Secret, loc) {
+			return errBadSecret
+		}
+		g.FirstEpoch, g.SecretVersion = loc.GetFirstEpoch(), loc.GetSecretVersion()
+		s, _ := st.Session(q.session)
+		if !s.Shared && s.Identity != "" && s.Identity != g.GetIdentity() {
+			return wire.Errorf(wire.Code_NOT_AUTHORISED, "the session belongs to another user: send that user's credentials in the header Baton-Credentials")
+		}
+		c.permission = worker.PermissionOf(g, s.Identity)
+		return c.checkAccess(st, q.session)
+	})
+	return c, err
+}
+
+// authorizePage runs the node's authorization on the credentials in r.
+func (a authenticator) authorizePage(ctx context.Context, r *http.Request, c Client) (worker.Admission, error) {
+	c.Credentials, c.Remote = []byte(r.Header.Get("Baton-Credentials")), r.RemoteAddr
+	if len(c.Credentials) > wire.CredentialsBytesMax {
+		return worker.Admission{}, wire.Errorf(wire.Code_BAD_REQUEST, "Baton-Credentials has at most %d bytes", wire.CredentialsBytesMax)
+	}
+	return a.cfg.Users.Authorize(ctx, c)
+}

@@ -1,0 +1,214 @@
+package httpapi
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"os"
+	"strconv"
+	"time"
+	"unicode/utf8"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// firstReadBytes is the initial buffer for a body of unknown length.
+const firstReadBytes = 4 << 10
+
+// exchange is one request and its response.
+type exchange struct {
+	api *API
+	w   http.ResponseWriter
+	r   *http.Request
+	request
+
+	ctx  context.Context // has the request's deadline
+	who  caller
+	body []byte
+	// reserved is the request's part of API.pending.
+	reserved usage
+	// streaming is set once the header of an event stream has been sent.
+	streaming bool
+}
+
+// serve runs the request. If it returns an error, writeError must follow.
+func (x *exchange) serve() (err error) {
+	if done, err := x.serveWithoutCredentials(); done {
+		x.paceStranger()
+		return err
+	}
+	var cancel context.CancelFunc
+	x.ctx, cancel = context.WithTimeout(x.r.Context(), x.timeout)
+	defer cancel()
+	if x.who, err = x.api.auth.authenticate(x.ctx, &x.request, x.r); err != nil {
+		x.paceStranger()
+		return err
+	}
+	if x.route.label != labelPushes {
+		if err := x.reserve(usage{count: 1}); err != nil {
+			return err
+		}
+		if err := x.readBody(); err != nil {
+			return err
+		}
+	}
+	if x.who.token == nil {
+		if err := x.api.cfg.Users.AwaitRate(x.ctx, x.who.grant, x.route.needs > mayListen, len(x.body)+len(x.r.URL.RawQuery)); err != nil {
+			return err
+		}
+	}
+	return x.route.serve(x)
+}
+
+// serveWithoutCredentials handles CORS and the OpenAPI file, and parses all other requests. done is
+// false if the request is valid and needs credentials.
+func (x *exchange) serveWithoutCredentials() (done bool, err error) {
+	h, origin := x.w.Header(), x.r.Header.Get("Origin")
+	h["Cache-Control"], h["X-Content-Type-Options"] = valueNoStore, valueNoSniff
+	if origin != "" {
+		if !x.api.cfg.AllowOrigin(x.r) {
+			return true, wire.Errorf(wire.Code_PERMISSION_DENIED, "pages of this origin may not use the API: start the node with --web-origin")
+		}
+		h.Set("Access-Control-Allow-Origin", origin)
+		h.Set("Access-Control-Expose-Headers", "Idempotent-Replayed, Baton-Last-Push, Retry-After")
+		h.Set("Vary", "Origin")
+	}
+	switch {
+	case x.r.Method == http.MethodOptions:
+		x.route.label = "preflight"
+		h.Set("Access-Control-Allow-Methods", "GET, PUT, POST, DELETE")
+		h.Set("Access-Control-Allow-Headers", "Authorization, Content-Type, Cache-Control, Idempotency-Key, Last-Event-ID, Baton-Credentials, Baton-Timeout-Ms")
+		h.Set("Access-Control-Max-Age", "7200")
+		x.write(http.StatusNoContent, nil, nil)
+		return true, nil
+	case x.r.Method == http.MethodGet && x.r.URL.Path == Prefix+"openapi.json":
+		x.route.label = "openapi"
+		x.write(http.StatusOK, typeJSON, openAPI)
+		return true, nil
+	}
+	err = x.parse(x.r)
+	return err != nil, err
+}
+
+// paceStranger delays a request that showed no valid credentials, and with it the connection's
+// next request. A refusal would cost as much, and be repeated at once.
+func (x *exchange) paceStranger() { _ = x.api.strangers.Wait(x.r.Context()) }
+
+func (x *exchange) reserve(u usage) error {
+	err := x.api.pending.reserve(x.who.account, u)
+	if err == nil {
+		x.reserved = x.reserved.plus(u)
+	}
+	return err
+}
+
+func (x *exchange) releaseBudget() {
+	if u := x.reserved; u != (usage{}) {
+		x.api.pending.add(x.who.account, usage{-u.count, -u.bytes})
+	}
+}
+
+var errBodyTooLarge = wire.Errorf(wire.Code_REQUEST_TOO_LARGE, "a request's body has at most %d bytes", bodyBytesMax)
+
+// readBody reads the body into x.body, and checks that it is JSON. It reserves memory before it
+// allocates it.
+func (x *exchange) readBody() error {
+	length := x.r.ContentLength
+	switch {
+	case length == 0:
+		return nil
+	case length > bodyBytesMax:
+		return errBodyTooLarge
+	}
+	_ = http.NewResponseController(x.w).SetReadDeadline(time.Now().Add(x.api.limits.bodyTime)) // HTTP/1 supports deadlines
+	size := int(length) + 1                                                                    // the spare byte lets Read report the end
+	if length < 0 {
+		size = firstReadBytes
+	}
+	for {
+		if len(x.body) == cap(x.body) {
+			if err := x.reserve(usage{bytes: size - cap(x.body)}); err != nil {
+				return err
+			}
+			x.body = append(make([]byte, 0, size), x.body...)
+			size = min(2*size, bodyBytesMax+1)
+		}
+		n, err := x.r.Body.Read(x.body[len(x.body):cap(x.body)])
+		switch x.body = x.body[:len(x.body)+n]; {
+		case len(x.body) > bodyBytesMax:
+			return errBodyTooLarge
+		case errors.Is(err, io.EOF):
+			return checkJSON(x.body)
+		case errors.Is(err, os.ErrDeadlineExceeded):
+			return wire.Errorf(wire.Code_REQUEST_TIMEOUT, "the body did not arrive within %v", x.api.limits.bodyTime)
+		case err != nil:
+			return wire.Errorf(wire.Code_BAD_REQUEST, "cannot read the body: %v", err)
+		}
+	}
+}
+
+// checkJSON returns BAD_PAYLOAD unless input is empty or JSON.
+func checkJSON(input []byte) error {
+	if len(input) > 0 && !isJSON(input) {
+		return wire.Errorf(wire.Code_BAD_PAYLOAD, "the input is not JSON in UTF-8: a text needs double quotes")
+	}
+	return nil
+}
+
+func isJSON(b []byte) bool { return json.Valid(b) && utf8.Valid(b) }
+
+// decodeOptions decodes a body that is empty or a JSON object into the struct that v points to.
+func decodeOptions(body []byte, v any) error {
+	if len(body) == 0 {
+		return nil
+	}
+	d := json.NewDecoder(bytes.NewReader(body))
+	d.DisallowUnknownFields()
+	if err := d.Decode(v); err != nil {
+		return wire.Errorf(wire.Code_BAD_REQUEST, "invalid body: %.200v", err)
+	}
+	return nil
+}
+
+// Header values that responses share.
+var (
+	typeJSON     = []string{"application/json"}
+	typeBytes    = []string{"application/octet-stream"}
+	valueNoStore = []string{"no-store"}
+	valueNoSniff = []string{"nosniff"}
+	valueTrue    = []string{"true"}
+)
+
+// write sends the response.
+func (x *exchange) write(status int, contentType []string, body []byte) {
+	x.extendWriteDeadline()
+	if h := x.w.Header(); contentType != nil {
+		h["Content-Type"], h["Content-Length"] = contentType, []string{strconv.Itoa(len(body))}
+	}
+	x.w.WriteHeader(status)
+	_, _ = x.w.Write(body) // it fails only if the client is gone
+}
+
+func (x *exchange) extendWriteDeadline() {
+	_ = http.NewResponseController(x.w).SetWriteDeadline(time.Now().Add(x.api.limits.writeTime)) // HTTP/1 supports deadlines
+}
+
+func (x *exchange) writeJSON(status int, v any) {
+	body, _ := json.Marshal(v) // the API's own types always encode
+	x.write(status, typeJSON, body)
+}
+
+// writeReply sends the reply of a handler unchanged, or null if it is empty.
+func (x *exchange) writeReply(reply []byte) {
+	switch {
+	case len(reply) == 0:
+		x.write(http.StatusOK, typeJSON, []byte("null"))
+	case isJSON(reply):
+		x.write(http.StatusOK, typeJSON, reply)
+	default:
+		x.write(http.StatusOK, typeBytes, reply)
+	}
+}

@@ -1,0 +1,178 @@
+package httpapi
+
+import (
+	"context"
+	"math"
+	"net/http"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+const (
+	// batchBytes is how many bytes of pushes a stream reads from the history at a time. A stream has
+	// no queue: a slow client falls behind in the history, and then gets a gap.
+	batchBytes = 64 << 10
+	// connectTime bounds the wait for the cluster before a stream begins.
+	connectTime = 3 * time.Second
+)
+
+// pushStream sends the pushes of a session to one client.
+type pushStream struct {
+	stream
+	x          *exchange
+	events     eventWriter
+	firstEpoch uint64 // of the session
+	last       uint64 // number of the last push that was sent, or reported as missed
+}
+
+// servePushes serves the session's pushes as server-sent events. It returns nil if the client left.
+func (x *exchange) servePushes() error {
+	streams := x.api.streams
+	p := &pushStream{stream: stream{session: x.session, who: &x.who, wake: make(chan struct{}, 1)}, x: x, events: eventWriter{w: x.w}}
+	// The stream is added before it reads the state, so that it misses no change.
+	ofIdentity, ofAddress, err := streams.add(&p.stream)
+	if err != nil {
+		return err
+	}
+	defer streams.remove(&p.stream)
+	changed, stop := x.api.cfg.WatchSession(x.session)
+	defer stop()
+	if err := streams.checkServing(); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(x.ctx, connectTime)
+	defer cancel()
+	// The state must be current, because the client may come from a node that was ahead of this node.
+	err = x.api.auth.checkCurrent(ctx, func(st *store.Store) error {
+		if g := x.who.grant; g != nil && !st.QuotaAllowsListener(g.GetIdentity(), g.GetAddress(), ofIdentity, ofAddress) {
+			return wire.Errorf(wire.Code_QUOTA_EXCEEDED, "this user, or this address, has as many sessions and listeners as it may: leave some first")
+		}
+		_, next := st.PushesAfter(x.session, math.MaxInt64, 0)
+		p.firstEpoch, p.last = st.Location(x.session).GetFirstEpoch(), max(next, 1)-1
+		return x.who.checkAccess(st, x.session)
+	})
+	if err != nil {
+		return err
+	}
+	x.beginStream()
+	p.events.writeRetry(false)
+	switch {
+	case x.resumes && x.after > p.last: // the number is of an earlier session with this id
+		p.last = 0
+		p.sendGap(0, 0)
+	case x.resumes:
+		p.last = x.after
+		fallthrough
+	default:
+		p.events.writePosition(p.last)
+	}
+	return p.run(changed)
+}
+
+func (p *pushStream) run(changed <-chan struct{}) error {
+	api := p.x.api
+	heartbeat := time.NewTicker(api.limits.heartbeat)
+	defer heartbeat.Stop()
+	var expired <-chan time.Time
+	if us := p.who.grant.GetExpiresUs(); us != 0 {
+		expired = time.After(time.UnixMicro(us).Sub(api.cfg.Wall()))
+	}
+	for {
+		more, err := p.sendBatch()
+		if err != nil || p.events.err != nil {
+			return err
+		}
+		if more {
+			wakeStream(&p.stream)
+		} else if http.NewResponseController(p.x.w).Flush() != nil {
+			return nil
+		}
+		select {
+		case <-changed:
+			p.x.extendWriteDeadline()
+		case <-p.wake:
+			p.x.extendWriteDeadline()
+		case <-heartbeat.C:
+			p.x.extendWriteDeadline()
+			p.events.writeComment("")
+		case <-expired:
+			return errListenExpired
+		case <-p.x.r.Context().Done():
+			return nil
+		}
+	}
+}
+
+// sendBatch checks the client's access, and writes the next pushes. more reports whether the history
+// has further pushes.
+func (p *pushStream) sendBatch() (more bool, err error) {
+	if err := p.x.api.streams.checkServing(); err != nil {
+		return false, err
+	}
+	var pushes []*wire.Push
+	var next uint64
+	accessChanged := p.accessChanged.Swap(false)
+	p.x.api.cfg.View(func(st *store.Store) {
+		if err = p.who.checkAccess(st, p.session); err == nil && st.Location(p.session).GetFirstEpoch() != p.firstEpoch {
+			err = errSessionReplaced
+		}
+		switch {
+		case err == nil:
+			pushes, next = st.PushesAfter(p.session, p.last, batchBytes)
+		case isGone(err) && !accessChanged && !p.accessChanged.Load():
+			// The session's last pushes precede the end event. Its secret and revocations have
+			// ended with it, so the previous check of the access must still be valid.
+			pushes = st.PastPushes(p.firstEpoch, p.last, math.MaxInt)
+		}
+	})
+	if len(pushes) == 0 {
+		p.skipTo(next)
+	}
+	for _, push := range pushes {
+		p.skipTo(push.GetSeq())
+		p.events.writePush(push.GetSeq(), push.GetPayload())
+		p.last = push.GetSeq()
+	}
+	return p.last+1 < next, err
+}
+
+// skipTo sends a gap if the history has dropped pushes between the last push and the push seq (P5).
+func (p *pushStream) skipTo(seq uint64) {
+	if seq > p.last+1 {
+		p.sendGap(seq-1, seq-1-p.last)
+		p.last = seq - 1
+	}
+}
+
+func (p *pushStream) sendGap(id, missed uint64) {
+	p.x.api.counts.gaps.Add(1)
+	p.events.writeGap(id, missed)
+}
+
+// beginStream sends the header of an event stream.
+func (x *exchange) beginStream() {
+	x.streaming = true
+	x.extendWriteDeadline()
+	x.w.Header().Set("Content-Type", "text/event-stream")
+	x.w.Header().Set("X-Accel-Buffering", "no")
+	x.w.WriteHeader(http.StatusOK)
+}
+
+// endStream ends an event stream because of e. After a temporary error it sends only a comment, so
+// that the client reconnects.
+func (x *exchange) endStream(e *wire.Error) {
+	events := eventWriter{w: x.w}
+	x.w.Header().Set("Connection", "close") // so that a balancer can choose another node
+	if !x.streaming {
+		x.beginStream()
+		events.writeRetry(statusOf(e.Code) == http.StatusTooManyRequests)
+	}
+	x.extendWriteDeadline()
+	if statusOf(e.Code) >= http.StatusTooManyRequests {
+		events.writeComment(e.Code.Label())
+	} else {
+		events.writeEnd(newErrorBody(e))
+	}
+}

@@ -1,0 +1,195 @@
+package httpapi
+
+import (
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/baton-cluster/baton/internal/backend"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// route is an HTTP method and a path of the API.
+type route struct {
+	method string
+	// path follows /v1/sessions/ID. A * stands for the name of a method or a key.
+	path  string
+	label string // for metrics
+	// needs is the lowest permission of a caller.
+	needs wire.Permission
+	// opens is set if the route accepts the parameter open.
+	opens bool
+	serve func(*exchange) error
+}
+
+const (
+	mayListen = wire.Permission_PERMISSION_LISTEN
+	mayCall   = wire.Permission_PERMISSION_CALL
+	mayClose  = wire.Permission_PERMISSION_CLOSE
+)
+
+// The labels of the routes that have rules of their own for credentials.
+const (
+	labelOpen   = "open"
+	labelPushes = "pushes"
+)
+
+// sessionRoutes lists the routes below /v1/sessions/ID.
+var sessionRoutes = []route{
+	{http.MethodPost, "/calls/*", "call", mayCall, true, (*exchange).serveCall},
+	{http.MethodGet, "/queries/*", "query", mayListen, false, (*exchange).serveQuery},
+	{http.MethodPost, "/queries/*", "query", mayListen, false, (*exchange).serveQuery},
+	{http.MethodPut, "", labelOpen, mayClose, false, (*exchange).serveOpen},
+	{http.MethodDelete, "", "close", mayClose, false, (*exchange).serveClose},
+	{http.MethodGet, "/keys/*", "key_get", mayListen, false, (*exchange).serveGetKey},
+	{http.MethodPut, "/keys/*", "key_put", mayCall, true, (*exchange).servePutKey},
+	{http.MethodDelete, "/keys/*", "key_delete", mayCall, true, (*exchange).serveDeleteKey},
+	{http.MethodPost, "/keys/*/incr", "key_incr", mayCall, true, (*exchange).serveIncr},
+	{http.MethodPost, "/keys/*/cas", "key_cas", mayCall, true, (*exchange).serveCAS},
+	{http.MethodPost, "/listen-tokens", "listen_token", mayListen, true, (*exchange).serveListenToken},
+	{http.MethodGet, "/pushes", labelPushes, mayListen, false, (*exchange).servePushes},
+}
+
+// request holds the validated path, parameters and headers of a request.
+type request struct {
+	route   route
+	session string
+	name    string // of the method or the key
+	params  url.Values
+	open    bool
+	key     string // the idempotency key
+	timeout time.Duration
+	bearer  string
+	// after is the number of the last push that the client has, if resumes is set.
+	after   uint64
+	resumes bool
+	// allow lists the HTTP methods of the path, if the request has another method.
+	allow []string
+}
+
+var errUnknownRoute = wire.Errorf(wire.Code_UNKNOWN_ROUTE, "the API has no such route: see /v1/openapi.json, and write a / in an id or a key as %%2F")
+
+// parse fills in q from r. It does not read the body.
+func (q *request) parse(r *http.Request) (err error) {
+	if err := q.parsePath(r.Method, r.URL.EscapedPath()); err != nil {
+		return err
+	}
+	if r.URL.RawQuery != "" {
+		if q.params, err = url.ParseQuery(r.URL.RawQuery); err != nil {
+			return wire.Errorf(wire.Code_BAD_REQUEST, "invalid query string: percent-encode its values")
+		}
+	}
+	if q.params.Has("open") {
+		switch q.params.Get("open") {
+		case "", "true", "1":
+			q.open = true
+		case "false", "0":
+		default:
+			return wire.Errorf(wire.Code_BAD_REQUEST, "the parameter open is empty, true or false")
+		}
+		if q.open && !q.route.opens {
+			return wire.Errorf(wire.Code_BAD_REQUEST, "only calls, writes of keys and listen-tokens accept the parameter open")
+		}
+	}
+	if q.route.label == labelPushes {
+		if err := q.parseCursor(r.Header.Get("Last-Event-Id")); err != nil {
+			return err
+		}
+	}
+	return q.parseHeaders(r.Header)
+}
+
+// parsePath finds the route. It splits the path before it unescapes the segments, so that ids and
+// keys may contain slashes.
+func (q *request) parsePath(method, path string) error {
+	path, ok := strings.CutPrefix(path, Prefix+"sessions/")
+	if !ok {
+		return errUnknownRoute
+	}
+	id, _, _ := strings.Cut(path, "/")
+	for _, rt := range sessionRoutes {
+		name, ok := matchPath(rt.path, path[len(id):])
+		switch {
+		case !ok:
+		case rt.method != method:
+			q.allow = append(q.allow, rt.method)
+		default:
+			q.route, q.allow = rt, nil
+			q.session, _ = url.PathUnescape(id) // URL.EscapedPath returns only valid escapes
+			q.name, _ = url.PathUnescape(name)
+			return q.checkNames()
+		}
+	}
+	return errUnknownRoute
+}
+
+// matchPath reports whether path matches pattern, and returns the segment that matches its *.
+func matchPath(pattern, path string) (name string, ok bool) {
+	before, after, hasName := strings.Cut(pattern, "*")
+	if !hasName {
+		return "", path == pattern
+	}
+	if path, ok = strings.CutPrefix(path, before); !ok {
+		return "", false
+	}
+	name, _, _ = strings.Cut(path, "/")
+	return name, name != "" && path[len(name):] == after
+}
+
+func (q *request) checkNames() error {
+	switch err := wire.CheckSessionID(q.session); {
+	case err != nil || q.name == "":
+		return err
+	case !strings.HasPrefix(q.route.path, "/keys/"):
+		if !isPrintable(q.name) {
+			return wire.Errorf(wire.Code_BAD_REQUEST, "a method's name is UTF-8 without control characters")
+		}
+		return backend.CheckMethod(q.name)
+	case len(q.name) > wire.KeyBytesMax || !isPrintable(q.name):
+		return wire.Errorf(wire.Code_BAD_KEY, "a key has 1 to %d bytes of UTF-8, without control characters", wire.KeyBytesMax)
+	}
+	return nil
+}
+
+func (q *request) parseCursor(lastEventID string) (err error) {
+	if lastEventID == "" {
+		lastEventID = q.params.Get("after")
+	}
+	if q.resumes = lastEventID != ""; q.resumes {
+		if q.after, err = strconv.ParseUint(lastEventID, 10, 63); err != nil {
+			return wire.Errorf(wire.Code_BAD_REQUEST, "Last-Event-ID and the parameter after hold the number of a push")
+		}
+	}
+	return nil
+}
+
+func (q *request) parseHeaders(h http.Header) error {
+	if keys := h["Idempotency-Key"]; keys != nil {
+		if q.key = keys[0]; len(keys) > 1 || q.key == "" || len(q.key) > wire.IdempotencyKeyBytesMax || !isPrintable(q.key) {
+			return wire.Errorf(wire.Code_BAD_REQUEST, "send one Idempotency-Key of 1 to %d printable bytes", wire.IdempotencyKeyBytesMax)
+		}
+	}
+	q.timeout = timeoutDefault
+	if text := h.Get("Baton-Timeout-Ms"); text != "" {
+		ms, err := strconv.ParseInt(text, 10, 64)
+		if err != nil || ms < 1 {
+			return wire.Errorf(wire.Code_BAD_REQUEST, "Baton-Timeout-Ms is a positive whole number of milliseconds")
+		}
+		q.timeout = time.Duration(min(ms, timeoutMax.Milliseconds())) * time.Millisecond
+	}
+	if text := h.Get("Authorization"); text != "" {
+		scheme, bearer, _ := strings.Cut(text, " ")
+		if q.bearer = strings.TrimSpace(bearer); !strings.EqualFold(scheme, "Bearer") || q.bearer == "" {
+			return errNoBearer
+		}
+	}
+	return nil
+}
+
+// isPrintable reports whether s is valid UTF-8 without ASCII control characters.
+func isPrintable(s string) bool {
+	return utf8.ValidString(s) && !strings.ContainsFunc(s, func(c rune) bool { return c < ' ' || c == 0x7f })
+}

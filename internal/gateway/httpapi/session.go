@@ -1,0 +1,192 @@
+package httpapi
+
+import (
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/backend"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/store"
+)
+
+// openedBody is the response to PUT /v1/sessions/ID.
+type openedBody struct {
+	ID     string `json:"id"`
+	Ticket string `json:"ticket,omitempty"`
+}
+
+// parseOpenOptions decodes the body of PUT /v1/sessions/ID.
+func parseOpenOptions(session string, body []byte) (backend.SessionOptions, error) {
+	var o struct {
+		TTL      int64  `json:"ttl_s"`
+		Shared   bool   `json:"shared"`
+		Identity string `json:"identity"`
+		Secret   []byte `json:"secret"`
+	}
+	err := decodeOptions(body, &o)
+	switch {
+	case err != nil:
+	case o.TTL < 0 || o.TTL > int64(wire.TTLMax.Seconds()):
+		err = wire.Errorf(wire.Code_BAD_REQUEST, "ttl_s is 1 to %.0f", wire.TTLMax.Seconds())
+	case len(o.Identity) > wire.IdentityBytesMax:
+		err = wire.Errorf(wire.Code_BAD_REQUEST, "an identity has at most %d bytes", wire.IdentityBytesMax)
+	case o.Secret != nil && len(o.Secret) != wire.SecretBytes:
+		err = wire.Errorf(wire.Code_BAD_REQUEST, "a secret is %d bytes in base64", wire.SecretBytes)
+	}
+	return backend.SessionOptions{ID: session, Secret: o.Secret, TTL: time.Duration(o.TTL) * time.Second, Shared: o.Shared, Identity: o.Identity}, err
+}
+
+func (x *exchange) serveOpen() error {
+	o, err := parseOpenOptions(x.session, x.body)
+	var page *worker.Admission
+	switch {
+	case x.bearer == "":
+		if err == nil {
+			page, err = x.authorizeOpen(&o)
+		}
+		if err != nil {
+			x.paceStranger()
+			return err
+		}
+	case err != nil:
+		return err
+	case x.who.token == nil: // the ticket was valid, so the session exists
+		x.writeJSON(http.StatusOK, openedBody{x.session, x.bearer})
+		return nil
+	}
+	_, secret, err := x.api.cfg.Sessions.OpenSessionFor(x.ctx, o, page)
+	if err == nil {
+		x.writeJSON(http.StatusCreated, openedBody{x.session, ticket{x.session, secret}.String()})
+	}
+	if wire.CodeOf(err) != wire.Code_SESSION_EXISTS {
+		return err
+	}
+	body := openedBody{ID: x.session}
+	if o.Secret != nil {
+		if err := x.api.auth.checkCurrent(x.ctx, func(st *store.Store) error {
+			if secretMatches(o.Secret, st.Location(x.session)) {
+				body.Ticket = ticket{x.session, o.Secret}.String()
+			}
+			return nil
+		}); err != nil {
+			return err
+		}
+	}
+	x.writeJSON(http.StatusOK, body)
+	return nil
+}
+
+// authorizeOpen authorizes a page that opens a session, and sets the session's identity in o.
+func (x *exchange) authorizeOpen(o *backend.SessionOptions) (*worker.Admission, error) {
+	page, err := x.api.auth.authorizePage(x.ctx, x.r, Client{Session: x.session, Permission: mayClose, Open: o, Counted: true})
+	switch {
+	case err != nil:
+		return nil, err
+	case page.Grant.GetAllowed() == mayListen:
+		return nil, wire.Errorf(wire.Code_PERMISSION_DENIED, "this user may only listen")
+	case o.Identity != "" && o.Identity != page.Grant.GetIdentity():
+		return nil, wire.Errorf(wire.Code_PERMISSION_DENIED, "only a back end opens a session for another identity")
+	}
+	o.Identity = page.Grant.GetIdentity()
+	return &page, x.api.cfg.Users.AwaitRate(x.ctx, page.Grant, true, 0)
+}
+
+// serveClose checks the caller's access on a current state, because the owner does not.
+func (x *exchange) serveClose() error {
+	var firstEpoch uint64
+	err := x.api.auth.checkCurrent(x.ctx, func(st *store.Store) error {
+		firstEpoch = st.Location(x.session).GetFirstEpoch()
+		return x.who.checkAccess(st, x.session)
+	})
+	if err == nil {
+		err = x.api.cfg.Sessions.CloseSessionOfEpoch(x.ctx, x.session, firstEpoch)
+	}
+	if err == nil {
+		x.write(http.StatusNoContent, nil, nil)
+	}
+	return err
+}
+
+// withSession runs use. If there is no session and the request has the parameter open, it opens the
+// session and runs use again.
+func (x *exchange) withSession(use func() error) error {
+	err := use()
+	if !x.open || !isGone(err) {
+		return err
+	}
+	if _, _, err := x.api.cfg.Sessions.OpenSession(x.ctx, backend.SessionOptions{ID: x.session}); err != nil && wire.CodeOf(err) != wire.Code_SESSION_EXISTS {
+		return err
+	}
+	return use()
+}
+
+func (x *exchange) serveCall() error {
+	reply, err := x.call(x.name, x.body)
+	if err == nil {
+		x.writeReply(reply)
+	}
+	return err
+}
+
+func (x *exchange) serveQuery() error {
+	input := x.body
+	if x.r.Method == http.MethodGet {
+		input = []byte(x.params.Get("input"))
+		if err := checkJSON(input); err != nil {
+			return err
+		}
+	}
+	reply, err := x.query(x.name, input)
+	if err == nil {
+		x.writeReply(reply)
+	}
+	return err
+}
+
+// call runs a method that may write, and sets the header Idempotent-Replayed.
+func (x *exchange) call(method string, payload []byte) ([]byte, error) {
+	req := backend.Request{Session: x.session, Method: method, Payload: payload, Key: x.key, Caller: x.who.external()}
+	var resp backend.Response
+	err := x.withSession(func() (err error) {
+		resp, err = x.api.cfg.Sessions.CallAs(x.ctx, req)
+		return err
+	})
+	if resp.Replayed {
+		x.w.Header()["Idempotent-Replayed"] = valueTrue
+	}
+	if u := x.chargeReply(resp.Payload); u.bytes > 0 { // the call has taken effect, so no limit refuses its reply
+		x.api.pending.add(x.who.account, u)
+		x.reserved = x.reserved.plus(u)
+	}
+	return resp.Payload, err
+}
+
+// query runs a read-only method, and sets the header Baton-Last-Push.
+func (x *exchange) query(method string, payload []byte) ([]byte, error) {
+	resp, err := x.api.cfg.Sessions.QueryAs(x.ctx, backend.Request{Session: x.session, Method: method, Payload: payload, Caller: x.who.external()})
+	if err != nil {
+		return nil, err
+	}
+	x.w.Header()["Baton-Last-Push"] = []string{strconv.FormatUint(resp.LastPush, 10)}
+	if u := x.chargeReply(resp.Payload); u.bytes > 0 {
+		err = x.reserve(u)
+	}
+	return resp.Payload, err
+}
+
+// smallReplyBytes is the size up to which a reply fits the connection's buffers, and so holds no
+// memory while a slow client reads it.
+const smallReplyBytes = 4 << 10
+
+// chargeReply charges a reply to a page's user, and returns the memory that the reply holds.
+func (x *exchange) chargeReply(reply []byte) usage {
+	if x.who.token == nil {
+		x.api.cfg.Users.ChargeReply(x.who.grant, len(reply))
+	}
+	if len(reply) <= smallReplyBytes {
+		return usage{}
+	}
+	return usage{bytes: len(reply)}
+}

@@ -1,0 +1,49 @@
+package httpapi
+
+import (
+	"cmp"
+	"maps"
+	"sync"
+	"sync/atomic"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// Outcome is a route, and the code with which a request to it ended.
+type Outcome struct {
+	Route string
+	Code  wire.Code
+}
+
+// Stats holds the counters of an API.
+type Stats struct {
+	Requests map[Outcome]uint64 // that have ended
+	Pending  int                // requests that run now, without streams
+	Streams  int                // that are open now
+	Gaps     uint64             // gap events that were sent
+}
+
+// Stats returns the current counters.
+func (a *API) Stats() Stats {
+	s := Stats{Pending: a.pending.count(), Streams: a.streams.budget.count(), Gaps: a.counts.gaps.Load()}
+	a.counts.mu.Lock()
+	defer a.counts.mu.Unlock()
+	s.Requests = maps.Clone(a.counts.requests)
+	return s
+}
+
+type counters struct {
+	gaps atomic.Uint64
+
+	mu       sync.Mutex
+	requests map[Outcome]uint64
+}
+
+func (c *counters) addRequest(route string, code wire.Code) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.requests == nil {
+		c.requests = map[Outcome]uint64{}
+	}
+	c.requests[Outcome{cmp.Or(route, "other"), code}]++
+}

@@ -1,0 +1,163 @@
+package httpapi
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+const (
+	// leaderPoll is the interval at which the node checks that it has a leader.
+	leaderPoll = 500 * time.Millisecond
+	// leaderMissesMax is the number of failed checks in a row after which streams end. It lets
+	// streams outlast an election.
+	leaderMissesMax = 4
+)
+
+// stream is the registration of an open event stream.
+type stream struct {
+	session string
+	who     *caller
+	wake    chan struct{} // signals a change that Config.WatchSession may not report
+	// accessChanged is set if a revocation may concern the stream, and has not been checked.
+	accessChanged atomic.Bool
+}
+
+// streams holds the open event streams of a node, and wakes them.
+type streams struct {
+	budget          budget
+	stopped, cutOff atomic.Bool
+
+	mu        sync.Mutex
+	bySession map[string]map[*stream]struct{}
+	// byIdentity and byAddress count the streams of pages, for the quotas.
+	byIdentity, byAddress map[string]int
+}
+
+func newStreams(limits budgetLimits) *streams {
+	return &streams{budget: budget{limits: limits}, bySession: map[string]map[*stream]struct{}{}, byIdentity: map[string]int{}, byAddress: map[string]int{}}
+}
+
+// add registers a stream. It returns the numbers of other streams of the caller's identity and address.
+func (ss *streams) add(s *stream) (ofIdentity, ofAddress int, err error) {
+	if err := ss.budget.reserve(s.who.account, usage{count: 1}); err != nil {
+		return 0, 0, err
+	}
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	if ss.bySession[s.session] == nil {
+		ss.bySession[s.session] = map[*stream]struct{}{}
+	}
+	ss.bySession[s.session][s] = struct{}{}
+	g := s.who.grant
+	return adjustCount(ss.byIdentity, g.GetIdentity(), 1) - 1, adjustCount(ss.byAddress, string(g.GetAddress()), 1) - 1, nil
+}
+
+func (ss *streams) remove(s *stream) {
+	ss.budget.add(s.who.account, usage{count: -1})
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	if delete(ss.bySession[s.session], s); len(ss.bySession[s.session]) == 0 {
+		delete(ss.bySession, s.session)
+	}
+	adjustCount(ss.byIdentity, s.who.grant.GetIdentity(), -1)
+	adjustCount(ss.byAddress, string(s.who.grant.GetAddress()), -1)
+}
+
+// adjustCount adds n to the count of key, and returns the sum.
+func adjustCount(counts map[string]int, key string, n int) int {
+	if counts[key] += n; counts[key] == 0 {
+		delete(counts, key)
+	}
+	return counts[key]
+}
+
+func (ss *streams) observe(events []store.Event) {
+	if len(events) == 0 {
+		return
+	}
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	for _, e := range events {
+		switch e.Kind {
+		case store.EventAccess:
+			if e.Session != "" {
+				wakeStreams(ss.bySession[e.Session], "")
+			} else if ss.byIdentity[e.Identity] > 0 {
+				ss.wakeAllLocked(e.Identity)
+			}
+		case store.EventAPITokens, store.EventRestored:
+			ss.wakeAllLocked("")
+		}
+	}
+}
+
+// wakeStreams makes the streams of an identity in set check their access. An empty identity stands for all.
+func wakeStreams(set map[*stream]struct{}, identity string) {
+	for s := range set {
+		if identity == "" || s.who.grant.GetIdentity() == identity {
+			s.accessChanged.Store(true)
+			wakeStream(s)
+		}
+	}
+}
+
+func wakeStream(s *stream) {
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+}
+
+func (ss *streams) wakeAllLocked(identity string) {
+	for _, set := range ss.bySession {
+		wakeStreams(set, identity)
+	}
+}
+
+func (ss *streams) wakeAll() {
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	ss.wakeAllLocked("")
+}
+
+func (ss *streams) stop() {
+	ss.stopped.Store(true)
+	ss.wakeAll()
+}
+
+// watchLeader ends the streams of a node that has no leader, because its history no longer grows
+// and it learns of no revocation.
+func (ss *streams) watchLeader(ctx context.Context, hasLeader func() bool) {
+	tick := time.NewTicker(leaderPoll)
+	defer tick.Stop()
+	for misses := 0; ; {
+		select {
+		case <-ctx.Done():
+			ss.stop()
+			return
+		case <-tick.C:
+		}
+		if misses++; hasLeader() {
+			misses = 0
+		}
+		if ss.cutOff.Store(misses >= leaderMissesMax); misses == leaderMissesMax {
+			ss.wakeAll()
+		}
+	}
+}
+
+// checkServing returns an error if the node cannot serve streams at present.
+func (ss *streams) checkServing() error {
+	switch {
+	case ss.stopped.Load():
+		return wire.Errorf(wire.Code_SHUTTING_DOWN, "this node stops: connect to another node")
+	case ss.cutOff.Load():
+		return wire.Errorf(wire.Code_UNAVAILABLE, "this node has lost contact with its cluster: connect to another node")
+	}
+	return nil
+}
