@@ -59,7 +59,10 @@ export interface OpenOptions extends RequestOptions {
   secret?: string
 }
 
-/** A push, or the notice that `missed` pushes are no longer in the history. `id` is a position for `after`. */
+/**
+ * A push, or the notice that `missed` pushes are no longer in the history. `missed` is 0 if the position was of
+ * an earlier session with this id. `id` is a position for `after`.
+ */
 export type PushEvent =
   | { type: 'push'; id: number; topic?: string; value?: any; text?: string; base64?: string }
   | { type: 'gap'; id: number; missed: number }
@@ -194,7 +197,7 @@ export class Session<T extends AnyType = AnyType> {
     try {
       return (await this.#send('GET', `/keys/${pathSegment(key)}`, undefined, options)).value
     } catch (error) {
-      if (hasCode(error, 'unknown_key')) return undefined
+      if (hasCode(error, 'key_not_found')) return undefined
       throw error
     }
   }
@@ -203,8 +206,9 @@ export class Session<T extends AnyType = AnyType> {
     await this.#write('PUT', `/keys/${pathSegment(key)}`, value ?? null, options)
   }
 
-  async delete(key: string, options: WriteOptions = {}): Promise<void> {
-    await this.#write('DELETE', `/keys/${pathSegment(key)}`, undefined, options)
+  /** Deletes a key, and returns whether it existed. */
+  async delete(key: string, options: WriteOptions = {}): Promise<boolean> {
+    return this.#write('DELETE', `/keys/${pathSegment(key)}`, undefined, options)
   }
 
   /** Adds an integer to a key, which starts at 0, and returns the sum. */
@@ -212,9 +216,9 @@ export class Session<T extends AnyType = AnyType> {
     return this.#write('POST', `/keys/${pathSegment(key)}/incr`, { by }, options)
   }
 
-  /** Sets a key if its value is `old`, and returns whether it did. Undefined stands for a missing key. */
+  /** Sets a key if its value is `old`, and returns whether it did. If `old` is undefined, the key must not exist. */
   async cas(key: string, old: unknown, value: unknown, options: WriteOptions = {}): Promise<boolean> {
-    return (await this.#write('POST', `/keys/${pathSegment(key)}/cas`, { old, value }, options)).swapped
+    return this.#write('POST', `/keys/${pathSegment(key)}/cas`, { old, value: value ?? null }, options)
   }
 
   async #write(method: string, path: string, body: unknown, options: WriteOptions): Promise<any> {
@@ -361,9 +365,9 @@ function toBatonError(error: unknown, url: string): BatonError {
   return new BatonError('unavailable', `cannot reach ${url}: ${message}`, { retryable: true, cause: error })
 }
 
-// A node responds at once, and then sends heartbeats. A stream that is silent for longer is dead.
+// A node responds within three seconds, and then sends a heartbeat every ten seconds. A stream that is silent for longer is dead.
 const streamOpenTimeoutMs = 5000
-const streamSilenceMs = 15_000
+const streamSilenceMs = 25_000
 
 // Reads one stream of server-sent events (WHATWG HTML, section 9.2), and advances `position`.
 async function* readPushes(sessionURL: string, headers: Headers, position: { after: number | undefined }, signal: AbortSignal | undefined): AsyncGenerator<PushEvent, void> {
