@@ -55,6 +55,11 @@ func (machine) FollowersAwait(cmd *wire.Command, forwarded bool) bool {
 	case *wire.Command_Tick:
 		return forwarded // a follower's barrier
 	case *wire.Command_Write:
+		// Every node may serve server-sent events. A connected client's pushes are left out, because they are the
+		// hot path of rooms: followers apply them with the next entry, or after the commit timeout.
+		if len(cmd.Write.GetPushes()) > 0 && cmd.Write.GetClient() == nil {
+			return true
+		}
 		return len(cmd.Write.GetSends()) > 0 || cmd.Write.GetDelivery().GetFailure() != wire.Code_OK // for the receiver's owner
 	case *wire.Command_KeyWrite:
 		return slices.ContainsFunc(cmd.KeyWrite.GetOps(), isPublish) // every node may have subscribers

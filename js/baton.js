@@ -634,7 +634,7 @@ class Session {
   }
 
   #attach(more) {
-    return { [ATTACH]: { 1: 1, 2: this.#cluster, 3: this.#id, 4: this.#instance, 5: this.#secret, 8: !this.#attached, 9: this.#epoch, 10: this.#delivered, 60: this.#credentials, 62: this.#pass, 130: this.#opt.listens, ...more } }
+    return { [ATTACH]: { 1: 1, 2: this.#cluster, 3: this.#id, 4: this.#instance, 5: this.#secret, 8: !this.#attached, 9: this.#epoch, 10: this.#delivered || this.#opt.listens && this.#pushNext && Math.min(this.#expected(), this.#pushNext) - 1, 60: this.#credentials, 62: this.#pass, 130: this.#opt.listens, ...more } }
   }
 
   // Opens a stream to the target of a move: directly, once more, then through the owner.

@@ -159,6 +159,9 @@ func (l *loader) loadIdempotencyRecord(p *wire.IdempotencyRecord) error {
 	if _, twice := l.s.records.positions[v.key]; twice || v.position > l.s.position || v.key.firstEpoch > l.s.epochs {
 		return errContentf("idempotency record %d: its key is repeated, or it is newer than the snapshot", v.position)
 	}
+	if p.GetReply().GetSeq() != 0 || p.GetReply().GetReplayed() {
+		return errContentf("idempotency record %d: its reply has fields that are never stored", v.position)
+	}
 	l.sum ^= l.s.h.hashRecord(v)
 	l.used += uint64(v.chargedBytes())
 	used := l.s.used // already loaded from the cluster record; do not count it twice

@@ -102,6 +102,7 @@ func checkInvariants(t fataler, s *Store) {
 		fresh.addMessage(messageOf(m.proto()))
 		return true
 	})
+	checkRecordsAndHistory(t, s, fresh)
 	if keys, ok := loadKeyring(s.Keyring()); !ok || len(keys) != len(s.keys) {
 		t.Fatalf("the key ring could not be loaded: %v", s.Keyring())
 	}

@@ -380,7 +380,7 @@ func (r *row) loadWindow(h *hasher, p *wire.ClientWindow) error {
 	var before uint64
 	for _, c := range p.GetReplies() {
 		q := c.GetReply()
-		if q.GetSeq() <= before || q.GetSeq() > w.last || q.GetSeq() < w.ack {
+		if q.GetSeq() <= before || q.GetSeq() > w.last || q.GetSeq() < w.ack || q.GetReplayed() {
 			return errContentf("cached replies out of order")
 		}
 		before = q.GetSeq()

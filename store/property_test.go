@@ -76,6 +76,9 @@ func (g *generator) step() {
 	if len(g.s.keys) > 1 && g.rarely("much later") {
 		g.time += keyRetentionUS
 	}
+	if g.s.records.bytes+g.s.pushes.bytes > 0 && g.rarely("five minutes later") {
+		g.time += pastPushLifeUS
+	}
 	var cmds []*wire.Command
 	for range rapid.IntRange(1, 4).Draw(g.t, "commands") {
 		cmds = append(cmds, g.command())
@@ -448,12 +451,15 @@ func (g *generator) clientCommand(kind, id string, epoch uint64, o *wire.Owner, 
 	if g.rarely("seen") {
 		w.Seen = r.Change + g.number("other state", 1)
 	}
-	if rapid.IntRange(0, 3).Draw(g.t, "from a node") == 0 {
+	if rapid.IntRange(0, 2).Draw(g.t, "from a node") == 0 {
 		w.Caller, w.Client, w.PushAck = g.owner(g.pick("caller", "w1", "w2")), nil, 0
 		w.Seq = 1 + g.number("call", 8)
 		w.Ack = min(w.Seq, g.number("acknowledged", 8))
 		w.Reply.Seq = w.Seq
-		if rapid.Bool().Draw(g.t, "report") {
+		if w.Renew = rapid.Bool().Draw(g.t, "external"); w.Renew {
+			w.Record = keyedCall(g.pick("credential", "ada", "bob"), g.pick("idempotency key", "k", "l"), g.pick("input", "x", "x", "y"))
+			w.Reply.Message = g.pick("message", "", "failed")
+		} else if rapid.Bool().Draw(g.t, "report") {
 			w.Report = &wire.AttemptRef{Alarm: g.pick("task", "a", "b"), Token: g.number("token", 2)}
 		}
 	}

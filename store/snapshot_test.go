@@ -19,6 +19,7 @@ func populated(t *testing.T) *harness {
 		c.GetWrite().Pushes = [][]byte{[]byte("p1"), []byte("p2")}
 	}))
 	h.ok(h.cancelCmd("s", "c", 2, 1))
+	h.ok(h.keyedCmd("s", "ada", "key", "input"))
 	h.openShared("t", "w2")
 	h.ok(h.attachCmd("t", "c", 1))
 	h.ok(h.attachCmd("t", "d", 2))

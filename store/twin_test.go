@@ -26,6 +26,8 @@ type twin struct {
 	jobs        map[uint64]*wire.Job
 	revocations map[string]*wire.Revocation // by session NUL identity
 	messages    []*wire.Message             // by id
+	records     []*wire.IdempotencyRecord   // oldest first
+	pushes      []*wire.PastPush            // oldest first
 }
 
 func newTwin() *twin {
@@ -42,6 +44,7 @@ func (w *twin) apply(index uint64, e *wire.Entry) []*wire.Result {
 	w.cluster.Position = index << 12
 	maps.DeleteFunc(w.closed, func(_ string, c *wire.Closed) bool { return c.UntilUs+w.jumped() < w.cluster.TimeUs })
 	w.dropKeys()
+	w.dropRecordsAndPushes()
 	w.dropJoinTokens()
 	w.dropAPITokens(func(t *wire.APIToken) bool { return t.ExpiresUs != 0 && t.ExpiresUs <= w.cluster.TimeUs })
 	maps.DeleteFunc(w.revocations, func(_ string, v *wire.Revocation) bool { return v.UntilUs != 0 && v.UntilUs <= w.cluster.TimeUs })
@@ -92,6 +95,9 @@ func (w *twin) account() {
 	for _, m := range w.messages {
 		w.cluster.BytesUsed += uint64(len(m.Payload) + 1024)
 	}
+	for _, v := range w.records {
+		w.cluster.BytesUsed += twinRecordBytes(v.Reply)
+	}
 	for _, c := range w.closed {
 		w.cluster.BytesUsed += uint64(len(c.Session) + len(c.Nonce) + 64)
 	}
@@ -122,7 +128,7 @@ func (w *twin) dump() []*wire.SnapshotRecord {
 			list = append(list, &wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Message{Message: m}})
 		}
 	}
-	return list
+	return append(list, w.dumpRecordsAndPushes()...)
 }
 
 func code(c wire.Code) *wire.Result { return &wire.Result{Code: c} }
@@ -656,9 +662,11 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 				return &wire.Result{Duplicate: true, Reply: p.Reply, Digest: p.Digest}
 			}
 		}
-		switch {
+		switch repeat := w.repeatOf(r, c.Record); {
 		case c.Seq < win.GetAck():
 			return code(wire.Code_REPLY_GONE)
+		case repeat != nil:
+			return repeat
 		case c.Report != nil && !slices.ContainsFunc(r.Alarms, func(a *wire.Alarm) bool {
 			return a.Name == c.Report.Alarm && a.Attempt != nil && a.Attempt.Token == c.Report.Token
 		}):
@@ -739,7 +747,10 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 	for _, m := range c.Sends {
 		used += uint64(len(m.Payload) + 1024)
 	}
-	if used > oldUsed && used > w.cluster.ByteBudget && !deletes {
+	if c.Record != nil {
+		used += twinRecordBytes(c.Reply)
+	}
+	if used > oldUsed && used > w.cluster.ByteBudget && (!deletes || c.Record != nil) {
 		return undo(wire.Code_BUDGET_EXCEEDED)
 	}
 	if w.cluster.BytesUsed > oldUsed && !deletes && w.overQuota(r.Identity, r.Address, 0, 0, r.Shared) {
@@ -749,6 +760,7 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 		w.dropPast(r)
 	}
 	w.exchange(r, c)
+	w.remember(r, c)
 	res := &wire.Result{Reply: c.Reply, Digest: c.Digest}
 	if len(c.Alarms) > 0 {
 		res.TimeUs = w.cluster.TimeUs

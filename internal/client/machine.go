@@ -203,7 +203,7 @@ func (m *sessionMachine) newRoute(addr string, relay bool) *route {
 func (m *sessionMachine) attachReq(relay bool, relayTo string) *wire.AttachReq {
 	return &wire.AttachReq{
 		Version: wire.Version, ClusterId: m.clusterID(), Session: m.cfg.session, Instance: m.cfg.instance,
-		Secret: m.cfg.secret, Fresh: !m.state.wasAttached(), Epoch: m.epoch, PushAck: m.pushes.delivered, Relay: relay, RelayTo: relayTo, Listen: m.cfg.listen,
+		Secret: m.cfg.secret, Fresh: !m.state.wasAttached(), Epoch: m.epoch, PushAck: m.pushes.resumeAfter(), Relay: relay, RelayTo: relayTo, Listen: m.cfg.listen,
 		Credentials: m.cfg.credentials, Pass: m.pass,
 	}
 }

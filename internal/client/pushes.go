@@ -50,6 +50,15 @@ func (t *pushTracker) expected() uint64 {
 	return t.received + 1
 }
 
+// resumeAfter returns the seq after which the next attachment's pushes begin. A
+// listener that has not delivered a push yet must not get the session's whole history.
+func (t *pushTracker) resumeAfter() uint64 {
+	if t.listener && t.delivered == 0 && t.first > 0 {
+		return min(t.expected(), t.first) - 1
+	}
+	return t.delivered
+}
+
 // reportGapOnAttach reports a gap as soon as the client has attached again,
 // because the next push may be a long time away.
 func (t *pushTracker) reportGapOnAttach(a *wire.Attached) {

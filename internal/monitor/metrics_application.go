@@ -14,6 +14,12 @@ var (
 	metricTasksPostponed = newMetricDesc("tasks_postponed_total", "Starts of attempts that had to wait, because this node ran as many as it may.")
 	metricHookFailures   = newMetricDesc("hook_failures_total", "Failed runs of hooks that have a transaction, such as OnJoin or the upgrade hook.")
 	metricTimeouts       = newMetricDesc("handler_timeouts_total", "Handlers that exceeded the time limit.")
+
+	metricRecords      = newMetricDesc("idempotency_records", "Idempotency records in the cluster, as this node has applied it.")
+	metricRecordBytes  = newMetricDesc("idempotency_record_bytes", "Bytes that idempotency records count against the byte budget.")
+	metricReplays      = newMetricDesc("idempotency_replays_total", "Repeated calls that this node, as the owner, answered from a record.")
+	metricKeyRefusals  = newMetricDesc("idempotency_refusals_total", "Calls that this node, as the owner, refused for their key: reused with another input, or share_full.", "reason")
+	metricHistoryBytes = newMetricDesc("push_history_bytes", "Size of the push history of all sessions.")
 )
 
 // collectApplication reports the work that has no caller: alarms, messages, tasks and hooks.
@@ -35,4 +41,18 @@ func (src *Sources) collectApplication(to sink) {
 	to.counter(metricTasksPostponed, tasks.Postponed)
 	to.counter(metricHookFailures, count(worker.HookFailed))
 	to.counter(metricTimeouts, count(worker.HandlerTimedOut))
+	src.collectRecords(to)
+}
+
+// collectRecords reports idempotency records and the push history.
+func (src *Sources) collectRecords(to sink) {
+	src.View(func(s *store.Store) {
+		records, bytes := s.IdempotencyRecords()
+		to.gauge(metricRecords, float64(records))
+		to.gauge(metricRecordBytes, float64(bytes))
+		to.gauge(metricHistoryBytes, float64(s.PushHistoryBytes()))
+	})
+	to.counter(metricReplays, src.Worker.Count(worker.KeyReplayed))
+	to.counter(metricKeyRefusals, src.Worker.Count(worker.KeyReused), "reused")
+	to.counter(metricKeyRefusals, src.Worker.Count(worker.KeyShareFull), "share_full")
 }

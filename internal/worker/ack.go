@@ -121,6 +121,9 @@ func (s *session) handleAck(q *queue, f *wire.PushAck) {
 // sends the pushes that flow control held back. s.mu is held.
 func (s *session) handlePushAck(q *queue, seq uint64) {
 	q.received = max(q.received, seq)
+	if q.att.listens { // duplicates from the history would fill the window, and never be acknowledged
+		q.att.sent, q.att.awaitsAck = max(q.att.sent, min(seq, s.act.next-1)), false
+	}
 	if q.att.pushAcked = max(q.att.pushAcked, seq); q.att.sent+1 < s.act.next && !s.stale && s.freeze == nil {
 		s.sendPushes(q.att)
 	}

@@ -29,6 +29,7 @@ type activation struct {
 	closing                   bool              // a handler has closed the session; see close.go
 	presence                  presence
 	records                   recentRecords
+	history                   historyWait
 	ttlUS                     uint64 // the session's TTL in microseconds; 0 for a shared session
 	firstEpoch, secretVersion uint64 // copied from the row when the activation was built
 	opener                    string // identity of the client that opened the session

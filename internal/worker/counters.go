@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 )
 
-// Outcome is a result of work that has no caller to report it to. The worker counts outcomes for
+// Outcome is a result that operators watch, mostly of work that has no caller. The worker counts outcomes for
 // metrics.
 type Outcome uint8
 
@@ -20,6 +20,9 @@ const (
 	TaskLost        // an attempt timed out, or its node was lost
 	HookFailed      // a join, leave, expiry, upgrade or alarm failure hook
 	HandlerTimedOut
+	KeyReplayed // a call was answered from an idempotency record
+	KeyReused
+	KeyShareFull
 	outcomeCount
 )
 

@@ -39,7 +39,7 @@ func (a *access) checkExternalCaller(session string, act *activation, r *request
 	c := r.external.caller
 	if c.GetBackend() {
 		r.internal = c.GetInternal()
-		return nil
+		return a.checkAPIToken(c.GetTokenHash())
 	}
 	g := c.GetGrant()
 	permission := PermissionOf(g, act.opener)
@@ -54,6 +54,27 @@ func (a *access) checkExternalCaller(session string, act *activation, r *request
 	r.internal = permission == wire.Permission_PERMISSION_INTERNAL
 	a.w.cfg.View(func(st *store.Store) { denial = denialError(st, session, st.Location(session), g) })
 	return denial
+}
+
+// checkAPIToken returns REVOKED if the token with a hash is still unknown after the local state machine
+// has caught up with the log: a new token may not have arrived yet. An empty hash is accepted.
+func (a *access) checkAPIToken(hash []byte) *wire.Error {
+	isKnown := func() (known bool) {
+		a.w.cfg.View(func(st *store.Store) { known = st.APITokenByHash(hash) != nil })
+		return known
+	}
+	if len(hash) == 0 || isKnown() {
+		return nil
+	}
+	if a.w.cfg.CatchUp != nil {
+		if !a.w.awaitBriefly(a.w.lookups.awaitCatchUp) {
+			return wire.Errorf(wire.Code_UNAVAILABLE, "the session's owner cannot check the API token at present: call again")
+		}
+		if isKnown() {
+			return nil
+		}
+	}
+	return wire.Errorf(wire.Code_REVOKED, "the API token was revoked, or has expired")
 }
 
 // prepareExternalCall sets the outcome of an external call whose handler must not run: the caller

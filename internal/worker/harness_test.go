@@ -116,6 +116,7 @@ func (l *fakeLink) AwaitHandshake() error {
 
 // world is a log and the workers on it.
 type world struct {
+	lag     laggingView
 	t       testing.TB
 	log     *memLog
 	clock   *fakeClock
@@ -211,7 +212,7 @@ func newWorldWith(t testing.TB, register func(*testApp), names ...string) *world
 		p := &process{}
 		w.procs[name] = p
 		wk := New(Config{
-			ID: name, Self: func() *wire.NodeInfo { return &wire.NodeInfo{Id: name, Name: name} }, ClusterID: func() []byte { return []byte("cluster-of-tests") }, Log: processLog{w.log, p}, View: w.log.View,
+			ID: name, Self: func() *wire.NodeInfo { return &wire.NodeInfo{Id: name, Name: name} }, ClusterID: func() []byte { return []byte("cluster-of-tests") }, Log: processLog{w.log, p}, View: w.view,
 			Peers: peers{w}, App: w.mux, Clock: w.clock, Rand: rand.Reader, Seals: w.sealsOf(name), Lease: w.leases.of(name),
 		})
 		wk.SetIncarnation(res.GetEpoch())

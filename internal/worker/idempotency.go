@@ -100,11 +100,28 @@ func replyIfSameCall(repeat, first *wire.KeyedCall, reply *wire.Reply) (*wire.Re
 
 // awaitApplied reports whether the local state machine has applied a log index within catchUpTime.
 func (w *Worker) awaitApplied(index uint64) bool {
-	if w.cfg.WaitApplied == nil {
-		return false
-	}
+	return w.cfg.WaitApplied != nil && w.awaitBriefly(func(ctx context.Context) error { return w.cfg.WaitApplied(ctx, index) })
+}
+
+// awaitBriefly reports whether wait succeeds within catchUpTime.
+func (w *Worker) awaitBriefly(wait func(context.Context) error) bool {
 	ctx, cancel := context.WithCancel(w.ctx)
 	defer cancel()
 	defer w.cfg.Clock.AfterFunc(catchUpTime, cancel).Stop()
-	return w.cfg.WaitApplied(ctx, index) == nil
+	return wait(ctx) == nil
+}
+
+// countKeyOutcome counts a call that was answered from a record, or was refused because of its key.
+func (c *counters) countKeyOutcome(r *request, res *wire.Result) {
+	if r.external == nil || r.external.keyed == nil {
+		return
+	}
+	switch code := cmp.Or(res.GetCode(), res.GetReply().GetCode()); {
+	case res.GetCode() == wire.Code_OK && (r.external.replayed || res.GetReply().GetReplayed()):
+		c.add(KeyReplayed)
+	case code == wire.Code_IDEMPOTENCY_KEY_REUSED:
+		c.add(KeyReused)
+	case code == wire.Code_TOO_MANY_KEYS:
+		c.add(KeyShareFull)
+	}
 }

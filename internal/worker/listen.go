@@ -11,7 +11,7 @@ import (
 // Listeners are clients that only read: they get pushes and may query. The log
 // has no record of them, so a session can have thousands. When the session
 // moves, or its owner is lost, they attach to the next owner, and get the
-// missed pushes that are still in the outbox.
+// missed pushes that are still in the push history or the outbox.
 
 // listenOp returns the operation that adds a listener, and activates the
 // session if necessary. joined receives whether it succeeded.
@@ -38,7 +38,15 @@ func listenOp(att *attachment, f *wire.AttachReq, loc *wire.Location, joined cha
 			return
 		}
 		lost := f.GetEpoch() != 0 && f.GetEpoch() < s.act.epoch && s.w.live.isLostInEpoch(s.id, s.act.epoch)
+		if att.sent == 0 && f.GetFresh() { // a new listener gets the outbox, but not the history
+			att.sent = s.act.nextPushAfter(0) - 1
+			att.pushAcked = att.sent
+		}
 		s.sendAttached(att, false, lost)
+		// A standby's request is old, so the listener may have received most of the history since.
+		if att.awaitsAck = f.GetStandby() && (pastPushes{s}).isBehindOutbox(att); att.awaitsAck {
+			s.requestAck(s.queues[att.name])
+		}
 		s.sendPushes(att)
 		joined <- true
 	}

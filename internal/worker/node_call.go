@@ -180,6 +180,7 @@ func (b *batch) handleNodeCallResults(res []*wire.Result, err error) {
 	}
 	for i, cmd := range b.cmds {
 		b.applyResult(cmd, res[i])
+		s.w.counters.countKeyOutcome(b.reqs[i], res[i])
 		b.calls[i].handleResult(b.reqs[i], res[i])
 	}
 	if s.act == b.act && !s.stale {

@@ -97,6 +97,8 @@ type attachment struct {
 	// The successor and the reconnect window that were last sent to the client.
 	successor endpoint
 	spread    time.Duration
+	// awaitsAck is set while a listener gets no pushes, because it has yet to report its last push.
+	awaitsAck bool
 }
 
 // queue holds the unanswered requests of one client instance.
@@ -484,20 +486,29 @@ func (s *session) sendAllPushes() {
 // until it has acknowledged the pushes in flight. By then the outbox may have
 // dropped pushes, and the client notices the gap. s.mu is held.
 func (s *session) sendPushes(att *attachment) {
+	if att.listens && !(pastPushes{s}).send(att) {
+		return
+	}
 	out := s.act.outbox
 	if n := s.act.next - 1 - min(att.sent, s.act.next-1); n < uint64(len(out)) {
 		out = out[uint64(len(out))-n:] // only the last n pushes can be new to the client
 	}
 	for _, p := range out {
-		if p.GetSeq() > att.sent {
-			if att.pushAcked >= att.sent { // no push is in flight
-				att.pushAcked = p.GetSeq() - 1
-			}
-			if p.GetSeq() > att.pushAcked+wire.OutboxMax {
-				return
-			}
-			att.sent = p.GetSeq()
-			_ = att.link.Send(s.act.pushFrame(p))
+		if p.GetSeq() > att.sent && !s.sendPush(att, p) {
+			return
 		}
 	}
+}
+
+// sendPush sends a client its next push. It reports false if too many pushes are in flight. s.mu is held.
+func (s *session) sendPush(att *attachment, p *wire.Push) bool {
+	if att.pushAcked >= att.sent { // no push is in flight
+		att.pushAcked = p.GetSeq() - 1
+	}
+	if p.GetSeq() > att.pushAcked+wire.OutboxMax {
+		return false
+	}
+	att.sent = p.GetSeq()
+	_ = att.link.Send(s.act.pushFrame(p))
+	return true
 }

@@ -1,0 +1,143 @@
+package store
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"testing"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// checkRecordsAndHistory adds the records and past pushes of s to fresh, compares their indexes, and checks I3.
+func checkRecordsAndHistory(t fataler, s, fresh *Store) {
+	t.Helper()
+	s.records.byPosition.Scan(func(_ uint64, v *record) bool {
+		fresh.addRecord(v)
+		return true
+	})
+	if a, b := s.records, fresh.records; !maps.Equal(a.positions, b.positions) || !maps.Equal(a.shareBytes, b.shareBytes) || a.bytes != b.bytes {
+		t.Fatalf("indexes of the records %v, recomputed %v", a, b)
+	}
+	s.pushes.byAge.Scan(func(p *pastPush) bool {
+		fresh.sum ^= fresh.h.hashPastPush(p)
+		if own := fresh.pushes.add(p); own.list[0].seq+uint64(len(own.list)-1) != p.seq {
+			t.Fatalf("the history has a hole before push %d", p.seq)
+		}
+		return true
+	})
+	same := func(a, b *sessionPushes) bool { return len(a.list) == len(b.list) && a.payloadBytes == b.payloadBytes }
+	if !maps.EqualFunc(s.pushes.byFirstEpoch, fresh.pushes.byFirstEpoch, same) || s.pushes.bytes != fresh.pushes.bytes {
+		t.Fatalf("the sizes of the push history are not those of its content")
+	}
+	s.sessions.Scan(func(e slot) bool {
+		r := s.rowOf(e)
+		if own := s.pushes.byFirstEpoch[r.firstEpoch]; own != nil && own.list[len(own.list)-1].seq != r.pushNext-1 {
+			t.Fatalf("session %s: its history lacks the last push", r.id)
+		}
+		return true
+	})
+}
+
+func keyedCall(credential, key, input string) *wire.KeyedCall {
+	return wire.NewKeyedCall(&wire.NodeCall{Method: "m", Payload: []byte(input), Key: key, Caller: &wire.ExternalCaller{Credential: credential}})
+}
+
+// nodeCallCmd is a new call of the node w1, which acknowledges the node's earlier calls.
+func (h *harness) nodeCallCmd(id string) *wire.Command {
+	r, seq := h.row(id), h.s.index+1
+	return &wire.Command{Kind: &wire.Command_Write{Write: &wire.Write{
+		Session: id, Epoch: r.Epoch, Owner: r.Owner, Caller: h.owner("w1"), Seq: seq, Ack: seq,
+		Reply: &wire.Reply{Seq: seq, Payload: fmt.Append(nil, "reply ", seq)},
+	}}}
+}
+
+// keyedCmd is a nodeCallCmd with an idempotency key.
+func (h *harness) keyedCmd(id, credential, key, input string) *wire.Command {
+	return with(h.nodeCallCmd(id), func(c *wire.Command) {
+		w := c.GetWrite()
+		w.Record, w.Renew = keyedCall(credential, key, input), true
+	})
+}
+
+func TestKeyTakesEffectOnce(t *testing.T) {
+	h := newHarness(t)
+	h.open("s", "w1")
+	h.open("other", "w1")
+	first := h.ok(h.keyedCmd("s", "ada", "k", "x")).Reply
+	h.ok(h.pivotCmd(h.begin("s", "w2")))
+	if again := h.duplicate(h.keyedCmd("s", "ada", "k", "x")).Reply; !again.Replayed || !bytes.Equal(again.Payload, first.Payload) {
+		t.Errorf("the repeat got %v, the first call %v", again, first)
+	}
+	h.refuse(wire.Code_IDEMPOTENCY_KEY_REUSED, h.keyedCmd("s", "ada", "k", "y"))
+	h.ok(h.keyedCmd("s", "bob", "k", "y"))
+	h.ok(h.keyedCmd("other", "ada", "k", "y"))
+
+	h.ok(h.closeCmd("s"))
+	h.ok(with(h.openCmd("s", "w1"), func(c *wire.Command) { c.GetOpen().Nonce = []byte("again") }))
+	h.ok(h.keyedCmd("s", "ada", "k", "y"))
+}
+
+func TestRecordIsKeptForItsLife(t *testing.T) {
+	h := newHarness(t)
+	h.attached()
+	h.ok(h.keyedCmd("s", "ada", "k", "x"))
+	syncTime := func(from, to int64) {
+		h.ok(&wire.Command{Kind: &wire.Command_SyncTime{SyncTime: &wire.SyncTime{ReplacesUs: from, OffsetUs: to, Several: true}}})
+	}
+	syncTime(0, 1)
+	syncTime(1, 3600e6)
+	advance := func(us uint64) {
+		h.index++
+		h.s.Apply(h.index, &wire.Entry{TimeUs: h.s.EntryTimeUS() + us})
+	}
+	advance(600*second - 1000)
+	h.duplicate(h.keyedCmd("s", "ada", "k", "x"))
+	advance(2000)
+	if count, size := h.s.IdempotencyRecords(); count != 0 || size != 0 {
+		t.Errorf("%d records of %d bytes have outlived their time", count, size)
+	}
+	h.ok(h.keyedCmd("s", "ada", "k", "y"))
+}
+
+func TestFullShareRefusesOnlyItsCredential(t *testing.T) {
+	h := newHarness(t)
+	h.attached()
+	for i := range wire.ClientShareBytes / wire.SharedReplyBytesMax {
+		h.ok(with(h.keyedCmd("s", "ada", fmt.Sprint(i), "x"), func(c *wire.Command) {
+			c.GetWrite().Reply.Payload = make([]byte, wire.SharedReplyBytesMax)
+		}))
+	}
+	h.refuse(wire.Code_TOO_MANY_KEYS, h.keyedCmd("s", "ada", "new", "x"))
+	h.duplicate(h.keyedCmd("s", "ada", "0", "x"))
+	h.ok(h.keyedCmd("s", "bob", "new", "x"))
+	h.ok(with(h.keyedCmd("s", "", "", ""), func(c *wire.Command) {
+		c.GetWrite().Record = wire.NewKeyedCall(&wire.NodeCall{Key: "0", Caller: &wire.ExternalCaller{Credential: "ada", Backend: true}})
+	}))
+	h.tick(recordLifeUS + 1)
+	h.ok(h.keyedCmd("s", "ada", "new", "x"))
+}
+
+func TestRecordsSurviveRecovery(t *testing.T) {
+	h := newHarness(t)
+	first := h.open("s", "w1").FirstEpoch
+	h.ok(h.keyedCmd("s", "ada", "k", "x"))
+	err := h.s.RecoverAsNewCluster(Recovery{
+		ClusterID: []byte("new"), Index: h.s.index + 1, Voter: "v", Root: make([]byte, wire.WrappedRootBytes), Nonce: []byte("n"),
+	})
+	if reply, _ := h.s.LookUpKey(first, keyedCall("ada", "k", "x")); err != nil || reply == nil || h.row("s").FirstEpoch != first {
+		t.Errorf("reply %v, error %v", reply, err)
+	}
+}
+
+func TestExternalCallRestartsTTL(t *testing.T) {
+	h := newHarness(t)
+	opened := h.open("s", "w1").ExpiresUs
+	h.tick(ttl / 2)
+	h.ok(h.nodeCallCmd("s"))
+	unchanged := h.row("s").ExpiresUs
+	h.ok(h.keyedCmd("s", "ada", "k", "x"))
+	if renewed := h.row("s").ExpiresUs; unchanged != opened || renewed != h.s.TimeUS()+ttl {
+		t.Errorf("the TTL ends at %d, then at %d, then at %d", opened, unchanged, renewed)
+	}
+}

@@ -1,0 +1,43 @@
+package mutants
+
+func init() { All = append(All, records...) }
+
+// records takes out the rules of idempotency records and of the push history.
+var records = []Mutant{
+	{
+		Name: "key-not-recorded", Fault: "a call's idempotency key gets no record", Package: "internal/worker", Tests: "TestRepeatedKeyDoesNotRunAgain",
+		Edits: []Edit{{"internal/worker/external.go", "\t\tw.Record = x.keyed\n", ""}},
+	},
+	{
+		Name: "key-not-checked-by-log", Fault: "the log applies a Write whose key has a record", Package: "store", Tests: "TestKeyTakesEffectOnce",
+		Edits: []Edit{{"store/write.go", " || s.records.resolveKey(r.firstEpoch, c.GetRecord(), res)", ""}},
+	},
+	{
+		Name: "digest-not-compared", Fault: "a key that is used with another input gets the first reply", Package: "store", Tests: "TestKeyTakesEffectOnce",
+		Edits: []Edit{{"store/idempotency.go", "if v.digest != k.GetDigest() {", "if false {"}},
+	},
+	{
+		Name: "record-forgotten-early", Fault: "a jump of log time shortens the life of idempotency records", Package: "store", Tests: "TestRecordIsKeptForItsLife",
+		Edits: []Edit{{"store/idempotency.go", "v.untilUS >= s.EntryTimeUS()", "v.untilUS >= s.timeUS"}},
+	},
+	{
+		Name: "one-share-for-all", Fault: "all credentials use one share of a session's records", Package: "store", Tests: "TestFullShareRefusesOnlyItsCredential",
+		Edits: []Edit{{"internal/wire/idempotency.go", "binary.BigEndian.Uint64(share[:])&^1 | uint64(kind)", "uint64(kind)"}},
+	},
+	{
+		Name: "repeat-runs-during-lag", Fault: "an owner whose state machine lags runs the handler of a repeated call", Package: "internal/worker", Tests: "TestRepeatedKeyWhileStateMachineLags",
+		Edits: []Edit{{"internal/worker/session.go", "\tact.records.startAfter(res)\n", ""}},
+	},
+	{
+		Name: "external-caller-unchecked", Fault: "the owner runs the waiting call of a revoked user", Package: "internal/worker", Tests: "TestExternalCallersAccess",
+		Edits: []Edit{{"internal/worker/external.go", "denial = denialError(st, session, st.Location(session), g)", "denial = nil"}},
+	},
+	{
+		Name: "history-hole", Fault: "the push history keeps only one push of each Write", Package: "store", Tests: "TestPushHistoryIsBoundedAndHasNoHoles",
+		Edits: []Edit{{"store/push_history.go", "\t\tt.pushed = append(t.pushed, r.id)\n\t}", "\t\tt.pushed = append(t.pushed, r.id)\n\t} else {\n\t\treturn\n\t}"}},
+	},
+	{
+		Name: "listener-skips-lagging-history", Fault: "a listener loses the pushes that the owner's state machine has not applied yet", Package: "internal/worker", Tests: "TestListenerResumesFromHistory",
+		Edits: []Edit{{"internal/worker/push_history.go", "\t\tif lags {", "\t\tif lags && false {"}},
+	},
+}
