@@ -2797,10 +2797,10 @@ func (x *Reply) GetReplayed() bool {
 // KeyedCall identifies a call that has an idempotency key, by hashes. See NewKeyedCall.
 type KeyedCall struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	KeyHigh       uint64                 `protobuf:"fixed64,1,opt,name=key_high,json=keyHigh,proto3" json:"key_high,omitempty"` // of the credential and the key
-	KeyLow        uint64                 `protobuf:"fixed64,2,opt,name=key_low,json=keyLow,proto3" json:"key_low,omitempty"`
-	Share         uint64                 `protobuf:"fixed64,3,opt,name=share,proto3" json:"share,omitempty"`   // of the credential. The lowest bit is set for a back end
-	Digest        uint64                 `protobuf:"fixed64,4,opt,name=digest,proto3" json:"digest,omitempty"` // of the method and the input
+	KeyHigh       uint64                 `protobuf:"varint,1,opt,name=key_high,json=keyHigh,proto3" json:"key_high,omitempty"` // of the credential and the key
+	KeyLow        uint64                 `protobuf:"varint,2,opt,name=key_low,json=keyLow,proto3" json:"key_low,omitempty"`
+	Share         uint64                 `protobuf:"varint,3,opt,name=share,proto3" json:"share,omitempty"`   // of the credential. The lowest bit is set for a back end
+	Digest        uint64                 `protobuf:"varint,4,opt,name=digest,proto3" json:"digest,omitempty"` // of the method and the input
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9507,10 +9507,10 @@ const file_wire_log_proto_rawDesc = "" +
 	"\apayload\x18\x04 \x01(\fR\apayload\x12\x1a\n" +
 	"\breplayed\x18\x05 \x01(\bR\breplayed\"m\n" +
 	"\tKeyedCall\x12\x19\n" +
-	"\bkey_high\x18\x01 \x01(\x06R\akeyHigh\x12\x17\n" +
-	"\akey_low\x18\x02 \x01(\x06R\x06keyLow\x12\x14\n" +
-	"\x05share\x18\x03 \x01(\x06R\x05share\x12\x16\n" +
-	"\x06digest\x18\x04 \x01(\x06R\x06digest\"\xc5\x01\n" +
+	"\bkey_high\x18\x01 \x01(\x04R\akeyHigh\x12\x17\n" +
+	"\akey_low\x18\x02 \x01(\x04R\x06keyLow\x12\x14\n" +
+	"\x05share\x18\x03 \x01(\x04R\x05share\x12\x16\n" +
+	"\x06digest\x18\x04 \x01(\x04R\x06digest\"\xc5\x01\n" +
 	"\x11IdempotencyRecord\x12\x1a\n" +
 	"\bposition\x18\x01 \x01(\x04R\bposition\x12\x1f\n" +
 	"\vfirst_epoch\x18\x02 \x01(\x04R\n" +
