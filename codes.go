@@ -46,6 +46,8 @@ const (
 	CodeBadPayload       = Code(wire.Code_BAD_PAYLOAD)
 	CodeBlockingCall     = Code(wire.Code_BLOCKING_CALL)
 	CodeHandlerTimeout   = Code(wire.Code_HANDLER_TIMEOUT)
+	CodeNoApp            = Code(wire.Code_NO_APP)
+	CodeAppCrashed       = Code(wire.Code_APP_CRASHED)
 
 	// A task cannot start or continue.
 	CodeTaskRunning    = Code(wire.Code_TASK_RUNNING)

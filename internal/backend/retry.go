@@ -83,7 +83,7 @@ func (c *Caller) send(ctx context.Context, loc *wire.Location, req *wire.CallReq
 func isRetryable(err error) bool {
 	switch wire.CodeOf(err) {
 	case wire.Code_RETRY, wire.Code_UNAVAILABLE, wire.Code_OVERLOADED, wire.Code_SHUTTING_DOWN, wire.Code_DEADLINE_EXCEEDED,
-		wire.Code_NOT_LEADER, wire.Code_NO_OWNER, wire.Code_INTERNAL,
+		wire.Code_NOT_LEADER, wire.Code_NO_OWNER, wire.Code_NO_APP, wire.Code_INTERNAL,
 		wire.Code_UNKNOWN_METHOD: // from a node that is starting; an application's unknown method arrives in the reply
 		return true
 	}

@@ -33,9 +33,18 @@ type Definition struct {
 	Run func(*Attempt) ([]byte, error)
 }
 
-// Config holds the dependencies of a Runner. All fields are required.
+// Apps runs the tasks of apps; see package app.
+type Apps interface {
+	// TaskPolicy returns nil if no connected app has the task.
+	TaskPolicy(session, name string) *worker.TaskPolicy
+	// RunTask is the Run of a Definition.
+	RunTask(*Attempt) ([]byte, error)
+}
+
+// Config holds the dependencies of a Runner. All fields but Apps are required.
 type Config struct {
 	Tasks map[string]*Definition
+	Apps  Apps
 	// Call runs a method on a session once, with retries, at its current owner.
 	Call      func(ctx context.Context, session, method string, payload []byte) ([]byte, error)
 	View      func(func(*store.Store))
@@ -74,9 +83,12 @@ func NewRunner(cfg Config) *Runner {
 }
 
 // Policy implements worker.TaskRunner.
-func (r *Runner) Policy(name string) *worker.TaskPolicy {
+func (r *Runner) Policy(session, name string) *worker.TaskPolicy {
 	if d := r.cfg.Tasks[name]; d != nil {
 		return &d.TaskPolicy
+	}
+	if r.cfg.Apps != nil && wire.IsAppTask(name) {
+		return r.cfg.Apps.TaskPolicy(session, name)
 	}
 	return nil
 }
@@ -98,7 +110,11 @@ func (r *Runner) Start(info worker.TaskAttempt) {
 	r.addRunning(1)
 	go func() {
 		defer r.addRunning(-1)
-		r.runAttempt(info, r.cfg.Tasks[info.Name])
+		def := r.cfg.Tasks[info.Name]
+		if def == nil {
+			def = &Definition{TaskPolicy: info.Policy, Run: r.cfg.Apps.RunTask}
+		}
+		r.runAttempt(info, def)
 	}()
 }
 

@@ -169,6 +169,9 @@ const (
 	// Idempotency keys.
 	Code_IDEMPOTENCY_KEY_REUSED Code = 380 // the key was used with another method or input
 	Code_TOO_MANY_KEYS          Code = 381 // the credential's share of the session's idempotency records is full
+	// Apps.
+	Code_NO_APP      Code = 400 // no connected app serves the session's type
+	Code_APP_CRASHED Code = 401 // app after app was lost while it ran the request
 )
 
 // Enum value maps for Code.
@@ -297,6 +300,8 @@ var (
 		370: "BLOCKING_CALL",
 		380: "IDEMPOTENCY_KEY_REUSED",
 		381: "TOO_MANY_KEYS",
+		400: "NO_APP",
+		401: "APP_CRASHED",
 	}
 	Code_value = map[string]int32{
 		"OK":                     0,
@@ -422,6 +427,8 @@ var (
 		"BLOCKING_CALL":          370,
 		"IDEMPOTENCY_KEY_REUSED": 380,
 		"TOO_MANY_KEYS":          381,
+		"NO_APP":                 400,
+		"APP_CRASHED":            401,
 	}
 )
 
@@ -451,7 +458,7 @@ var File_wire_code_proto protoreflect.FileDescriptor
 
 const file_wire_code_proto_rawDesc = "" +
 	"\n" +
-	"\x0fwire/code.proto\x12\rbaton.wire.v1*\xe2\x12\n" +
+	"\x0fwire/code.proto\x12\rbaton.wire.v1*\x81\x13\n" +
 	"\x04Code\x12\x06\n" +
 	"\x02OK\x10\x00\x12\x13\n" +
 	"\x0fUNKNOWN_SESSION\x10\x01\x12\x12\n" +
@@ -586,7 +593,9 @@ const file_wire_code_proto_rawDesc = "" +
 	"\x0eUPGRADE_FAILED\x10\xea\x02\x12\x12\n" +
 	"\rBLOCKING_CALL\x10\xf2\x02\x12\x1b\n" +
 	"\x16IDEMPOTENCY_KEY_REUSED\x10\xfc\x02\x12\x12\n" +
-	"\rTOO_MANY_KEYS\x10\xfd\x02B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
+	"\rTOO_MANY_KEYS\x10\xfd\x02\x12\v\n" +
+	"\x06NO_APP\x10\x90\x03\x12\x10\n" +
+	"\vAPP_CRASHED\x10\x91\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_code_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_wire_code_proto_goTypes = []any{

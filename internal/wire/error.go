@@ -149,7 +149,7 @@ func (c Code) Retryable() bool {
 		Code_NOT_OWNER, Code_NO_OWNER, Code_FROZEN, Code_MOVED, Code_STALE_EPOCH,
 		Code_STALE_INCARNATION, Code_NOT_ATTACHED, Code_REPLY_CACHE_FULL, Code_OUTBOX_FULL,
 		Code_BUDGET_EXCEEDED, Code_TOO_MANY, Code_CONNECTION_FULL, Code_DEADLINE_EXCEEDED,
-		Code_CHANGE_UNDER_WAY, Code_TOO_MANY_KEYS:
+		Code_CHANGE_UNDER_WAY, Code_TOO_MANY_KEYS, Code_NO_APP:
 		return true
 	}
 	return false

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"strings"
 	"time"
 	"unicode"
 	"unicode/utf8"
@@ -212,6 +213,12 @@ const (
 	MembersAlarm = "baton.members"
 	CloseAlarm   = "baton.close"
 )
+
+// AppPrefix begins the keys and the names of the alarms that apps keep in a session.
+const AppPrefix = "baton.app/"
+
+// IsAppTask reports whether a task belongs to an app. Such a task is named TYPE:NAME, after its session type.
+func IsAppTask(name string) bool { return strings.Contains(name, ":") }
 
 // TaskReportMethod is the method that a node calls with a TaskReport.
 const TaskReportMethod = "baton.task.report"

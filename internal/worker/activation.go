@@ -35,6 +35,7 @@ type activation struct {
 	opener                    string // identity of the client that opened the session
 
 	stateVersion uint32 // of state
+	label        uint64 // of state; see label.go
 
 	// numbers holds the attachments in the row: client instance → number.
 	numbers map[string]uint64
@@ -77,7 +78,7 @@ func newActivation(row *wire.SessionRow, position uint64) *activation {
 		epoch:  row.GetEpoch(),
 		opener: row.GetIdentity(),
 
-		stateVersion: row.GetStateVersion(),
+		stateVersion: row.GetStateVersion(), label: newLabel(),
 
 		firstEpoch: row.GetFirstEpoch(), secretVersion: row.GetSecretVersion(),
 		owner:   row.GetOwner(),

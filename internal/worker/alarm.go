@@ -42,14 +42,30 @@ func (tx *Tx) SetAlarm(name string, after, every time.Duration, payload []byte) 
 	switch {
 	case !isAlarmName(name):
 		return wire.Errorf(wire.Code_BAD_KEY, "the name of an alarm has 1 to %d bytes of UTF-8, and does not begin with %q", wire.KeyBytesMax, reservedPrefix)
+	case !tx.w.app.Hooks().Alarm:
+		return wire.Errorf(wire.Code_BAD_REQUEST, "no handler runs alarms: register one with Mux.OnAlarm")
+	}
+	return tx.setAlarm(name, after, every, payload)
+}
+
+// SetAppAlarm is SetAlarm for an app. The alarm's handler gets the name with wire.AppPrefix.
+func (tx *Tx) SetAppAlarm(name string, after, every time.Duration, payload []byte) error {
+	return tx.setAlarm(wire.AppPrefix+name, after, every, payload)
+}
+
+// CancelAppAlarm removes an alarm of SetAppAlarm, if the session has it.
+func (tx *Tx) CancelAppAlarm(name string) {
+	_ = tx.changeAlarm(&wire.AlarmChange{Name: wire.AppPrefix + name, Cancel: true})
+}
+
+func (tx *Tx) setAlarm(name string, after, every time.Duration, payload []byte) error {
+	switch {
 	case len(payload) > wire.ValueBytesMax:
 		return wire.Errorf(wire.Code_VALUE_TOO_LARGE, "%s", refusalMessage(wire.Code_VALUE_TOO_LARGE))
 	case max(after, every) > wire.AlarmDelayMax:
 		return wire.Errorf(wire.Code_BAD_REQUEST, "an alarm is at most ten years away, not %v", max(after, every))
 	case every != 0 && every < AlarmPeriodMin:
 		return wire.Errorf(wire.Code_BAD_REQUEST, "the period of an alarm is at least %v, not %v", AlarmPeriodMin, every)
-	case !tx.w.app.Hooks().Alarm:
-		return wire.Errorf(wire.Code_BAD_REQUEST, "no handler runs alarms: register one with Mux.OnAlarm")
 	}
 	return tx.changeAlarm(&wire.AlarmChange{
 		Name: name, AfterUs: microseconds(after), Payload: bytes.Clone(payload), State: encodeAlarmState(&wire.AlarmState{EveryUs: microseconds(every)}),
@@ -201,8 +217,11 @@ func (s *session) soonestAlarm() (first *wire.Alarm, left time.Duration) {
 // canRunAlarm reports whether this node's application has the handler of an alarm or task. Otherwise
 // the alarm waits for a node that has it.
 func (w *Worker) canRunAlarm(a *wire.Alarm) bool {
+	if belongsToApp(a.GetName()) {
+		return w.app.Hooks().Apps
+	}
 	if name, _, ok := parseTaskAlarm(a.GetName()); ok {
-		return w.cfg.Tasks != nil && w.cfg.Tasks.Policy(name) != nil
+		return w.cfg.Tasks != nil && w.cfg.Tasks.Policy("", name) != nil
 	}
 	return w.app.Hooks().Alarm && !strings.HasPrefix(a.GetName(), reservedPrefix)
 }
@@ -256,4 +275,10 @@ func (a *activation) dropAlarm(name string) {
 		a.bytes -= alarmBytes(a.alarms[i])
 		a.alarms = slices.Delete(a.alarms, i, i+1)
 	}
+}
+
+// belongsToApp reports whether an app has set the alarm, or has started its task.
+func belongsToApp(alarm string) bool {
+	name, _, _ := parseTaskAlarm(alarm)
+	return wire.IsAppTask(name) || strings.HasPrefix(alarm, wire.AppPrefix)
 }

@@ -94,7 +94,7 @@ func (run *alarmRun) scheduleNext(s *session, r *request, reply *wire.Reply) *wi
 	default:
 		state.Failures++
 		log(AlarmFailed, "an alarm failed and will not be retried")
-		if w.app.Hooks().AlarmFailure {
+		if w.app.Hooks().AlarmFailure && !belongsToApp(next.GetName()) {
 			state.Result, state.Failure = nil, &wire.Reply{Code: reply.GetCode(), Message: wire.Clip(reply.GetMessage(), failureBytesMax)}
 			if _, _, isTask := parseTaskAlarm(next.GetName()); isTask {
 				state.Result = &wire.Reply{} // the task stays finished

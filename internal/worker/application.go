@@ -18,7 +18,7 @@ type Application interface {
 	Hooks() Hooks
 
 	// Invoke runs a call, an alarm, a message or a hook that has a transaction. Its changes to tx commit together with the reply; after an
-	// error they are dropped, and the error is the reply. Calls of one session never overlap.
+	// error they are dropped, and the error is the reply, unless it is a NotRunError. Calls of one session never overlap.
 	Invoke(tx *Tx, call Call) ([]byte, error)
 	// Query runs a read-only method. It may overlap with other handlers of the session.
 	Query(v *View, method string, payload []byte) ([]byte, error)
@@ -60,6 +60,8 @@ const (
 // Hooks lists the optional handlers of an Application.
 type Hooks struct {
 	Alarm, AlarmFailure, Undeliverable, Join, Leave, Expiry, Upgrade, Freeze, Resume, End bool
+	// Apps is set if apps may serve sessions; see package app.
+	Apps bool
 	// StateVersion is the version of the state that the handlers read and write.
 	StateVersion uint32
 }
@@ -165,6 +167,7 @@ func (g guard) runQuery(v *View, r *request) (_ []byte, err error) {
 	case m.Kind != MethodRead:
 		return nil, wire.Errorf(wire.Code_NOT_READ_ONLY, "method %q may write: call it instead of querying it", r.method)
 	}
+	v.internal = r.internal
 	return g.Query(v, r.method, r.payload)
 }
 

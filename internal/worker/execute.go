@@ -26,6 +26,10 @@ type batch struct {
 	source batchSource
 	// refusal, if set, is the reply to all requests for the application, whose handlers do not run.
 	refusal *wire.Error
+
+	labels      map[*wire.Write]uint64 // see label.go
+	interrupt   chan struct{}          // see Tx.Interrupted
+	interrupted bool
 }
 
 // batchSource runs a batch that has no caller: an alarm, messages, or a hook.
@@ -66,7 +70,7 @@ func (s *session) takeClientBatch() *batch {
 	// Range over the attached members, because s.queues may also hold thousands of
 	// listeners. The map's random order lets all members take turns.
 	for client := range s.act.numbers {
-		if q, win := s.queues[client], s.act.windows[client]; q != nil && win != nil {
+		if q, win := s.queues[client], s.act.windows[client]; q != nil && win != nil && !q.backoff.isPaused(s) {
 			reqs = s.takeRequests(reqs, q, win.last)
 		}
 	}
@@ -128,6 +132,9 @@ func (b *batch) runHandlers() {
 		}
 		w := b.invokeHandler(r, over, string(r.client), b.act.clientIdentity(r.att.name))
 		if w == nil {
+			if r.notRun != nil {
+				b.postponeFrom(i)
+			}
 			return
 		}
 		w.Client, w.Seq, w.Prev, w.Ack, w.PushAck = r.client, r.seq, r.prev, r.ack, r.pushAck

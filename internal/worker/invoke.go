@@ -15,10 +15,11 @@ import (
 const errorBytesMax = 4 << 10
 
 // invokeHandler runs a request's handler on top of the changes in over. It returns the
-// Write, to which the caller adds the request's origin. It returns nil if this node has
-// stopped serving the session: the next owner runs the request.
+// Write, to which the caller adds the request's origin. It returns nil if the request has no outcome:
+// either r.notRun is set, or this node has stopped serving the session and the next owner runs it.
 func (b *batch) invokeHandler(r *request, over *overlay, client, identity string) *wire.Write {
-	tx := &Tx{w: b.s.w, over: over, caller: &r.caller, fence: Fence{
+	r.notRun = nil
+	tx := &Tx{w: b.s.w, batch: b, internal: r.internal, over: over, caller: &r.caller, fence: Fence{
 		Session: b.s.id, Epoch: b.act.epoch, Client: client, Seq: r.seq, Identity: identity,
 	}}
 	r.external.adjustFence(&tx.fence)
@@ -39,10 +40,12 @@ func (b *batch) invokeHandler(r *request, over *overlay, client, identity string
 	if reply == nil {
 		return nil
 	}
-	return &wire.Write{
+	w := &wire.Write{
 		Session: b.s.id, Epoch: b.act.epoch, Owner: b.act.owner, Changes: tx.changes(), Pushes: tx.pushes, Alarms: tx.alarms, Reply: reply,
 		Sends: tx.sends, Report: tx.report,
 	}
+	b.recordLabel(tx, w)
+	return w
 }
 
 // addWrite appends a complete Write to the commands.
@@ -131,6 +134,10 @@ func (tx *Tx) runUnlessAbandoned(r *request) ([]byte, error) {
 	case err != nil && (why != nil || tx.w.ctx.Err() != nil):
 		return nil, errNotServed
 	}
+	if notRun, ok := err.(NotRunError); ok {
+		r.notRun = notRun.Err
+		return nil, errNotServed
+	}
 	return payload, err
 }
 
@@ -190,6 +197,7 @@ func (b *batch) applyResult(cmd *wire.Command, res *wire.Result) bool {
 		follows := !s.stale && !res.GetDuplicate() && res.GetBefore() == s.act.change && res.GetDigest() == cmd.GetWrite().GetDigest()
 		if follows {
 			s.act.applyCommand(cmd, res)
+			b.applyLabel(cmd.GetWrite())
 		} else {
 			s.stale = true
 		}

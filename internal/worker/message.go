@@ -127,6 +127,11 @@ func (d *delivery) runHandlers(b *batch) {
 	for i, r := range b.reqs {
 		w := b.invokeHandler(r, over, "message from "+d.messages[i].GetFrom(), b.act.opener)
 		if w == nil {
+			if r.notRun != nil {
+				b.s.mu.Lock()
+				b.s.inbox.retryAt = b.s.w.cfg.Clock.Now() + alarmRetry
+				b.s.mu.Unlock()
+			}
 			return
 		}
 		w.Delivery = &wire.Delivery{Id: r.seq, Failure: w.GetReply().GetCode(), FailureText: wire.Clip(w.GetReply().GetMessage(), failureBytesMax)}

@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -149,14 +150,14 @@ func (b *batch) runNodeCalls() {
 	}
 }
 
-// refuseCallsFrom ends the lists that have none of the batch's first i calls, after this node has
-// stopped serving the session.
+// refuseCallsFrom ends the lists that have none of the batch's first i calls, after call i has got no
+// outcome. Their nodes send them again.
 func (b *batch) refuseCallsFrom(i int) {
 	b.s.mu.Lock()
 	defer b.s.mu.Unlock()
-	for _, l := range b.calls[i:] {
+	for j, l := range b.calls[i:] {
 		if !slices.Contains(b.calls[:i], l) {
-			l.end(errNotOwner)
+			l.end(cmp.Or(b.reqs[i+j].notRun, error(errNotOwner)))
 		}
 	}
 	b.s.dropEndedCallLists()

@@ -115,6 +115,7 @@ type queue struct {
 	// ackWanted is set while an acknowledgement was requested and is outstanding.
 	ackWanted bool
 	leaving   bool // the client's Close or Detach is queued in ops
+	backoff   backoff
 }
 
 // request is a Request or CancelReq of a client.
@@ -146,6 +147,7 @@ type request struct {
 	outcome *wire.Reply
 	// permanent is set if the handler failed in a way that a retry would not change.
 	permanent bool
+	notRun    error       // why the last attempt could not run the handler; see postpone.go
 	att       *attachment // of a client's request, once it is in a batch
 }
 

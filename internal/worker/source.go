@@ -218,6 +218,7 @@ func (src *Source) awaitQuiescence(s *session, f *freeze) error {
 	late := make(chan struct{})
 	t := src.w.cfg.Clock.AfterFunc(freezeGrace, func() { close(late) })
 	defer t.Stop()
+	defer src.w.cfg.Clock.AfterFunc(interruptAfter, func() { f.interruptHandlers(s) }).Stop()
 	select {
 	case <-f.settled:
 		return nil

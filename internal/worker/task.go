@@ -3,6 +3,7 @@ package worker
 import (
 	"bytes"
 	"cmp"
+	"slices"
 	"strings"
 	"time"
 
@@ -36,8 +37,9 @@ const (
 
 // TaskRunner runs the attempts of tasks beside their sessions.
 type TaskRunner interface {
-	// Policy returns nil if the application has no task of that name.
-	Policy(name string) *TaskPolicy
+	// Policy returns nil if the application has no task of that name. The session matters only for
+	// the task of an app.
+	Policy(session, name string) *TaskPolicy
 	// HasTasks reports whether the application has any task.
 	HasTasks() bool
 	// HasRoom reports whether another attempt may begin on this node.
@@ -56,6 +58,7 @@ type TaskPolicy struct {
 // TaskAttempt is one run of a task.
 type TaskAttempt struct {
 	Session, Name, Key string
+	Policy             TaskPolicy
 	Identity           string // of the client that opened the session
 	Epoch              uint64 // in which the attempt began
 	ID                 uint64 // the same for all attempts of a task: the position of the Write that started it
@@ -87,7 +90,7 @@ func parseTaskAlarm(alarm string) (name, key string, ok bool) {
 // TASK_RUNNING, BAD_KEY or VALUE_TOO_LARGE.
 func (tx *Tx) StartTask(name, key string, input []byte) error {
 	switch {
-	case tx.w.cfg.Tasks == nil || tx.w.cfg.Tasks.Policy(name) == nil:
+	case tx.w.cfg.Tasks == nil || !wire.IsAppTask(name) && tx.w.cfg.Tasks.Policy(tx.Session(), name) == nil:
 		return wire.Errorf(wire.Code_BAD_REQUEST, "the task %q is registered with another Mux than this node's", name)
 	case len(key) > TaskKeyBytesMax || key != strings.ToValidUTF8(key, ""):
 		return wire.Errorf(wire.Code_BAD_KEY, "the key of a task has at most %d bytes of UTF-8", TaskKeyBytesMax)
@@ -115,6 +118,31 @@ func (v *View) Task(name, key string) (TaskProgress, bool) {
 	return TaskProgress{Attempts: state.GetAttempts(), Checkpoint: state.GetCheckpoint(), Outputs: state.GetCheckpointOutputs()}, a != nil
 }
 
+// TaskID identifies a task within its session.
+type TaskID struct{ Name, Key string }
+
+// Tasks returns the session's tasks, in no order.
+func (v *View) Tasks() (ids []TaskID) {
+	add := func(alarm string) {
+		if name, key, ok := parseTaskAlarm(alarm); ok && !slices.Contains(ids, TaskID{name, key}) {
+			if _, exists := v.Task(name, key); exists {
+				ids = append(ids, TaskID{name, key})
+			}
+		}
+	}
+	alarms := v.alarms
+	if v.tx != nil {
+		alarms = v.tx.over.act.alarms
+		for _, c := range slices.Concat(v.tx.over.alarms, v.tx.alarms) {
+			add(c.GetName())
+		}
+	}
+	for _, a := range alarms {
+		add(a.GetName())
+	}
+	return ids
+}
+
 // hasLostRunner reports whether a is a task whose runner's incarnation has ended, according to the
 // local state machine.
 func (w *Worker) hasLostRunner(a *wire.Alarm) (lost bool) {
@@ -125,11 +153,14 @@ func (w *Worker) hasLostRunner(a *wire.Alarm) (lost bool) {
 }
 
 // advanceTask returns the Write that begins a task's next attempt, or that ends a task whose last
-// attempt was lost. It returns nil if this node has no room for the attempt: the alarm runs again.
+// attempt was lost. It returns nil if this node has no room or no app for the attempt: the alarm runs again.
 func (run *alarmRun) advanceTask(b *batch) *wire.Write {
 	w, state := b.s.w, run.state
 	name, key, _ := parseTaskAlarm(run.alarm.GetName())
-	policy, lost := w.cfg.Tasks.Policy(name), run.alarm.GetAttempt() != nil
+	policy, lost := w.cfg.Tasks.Policy(b.s.id, name), run.alarm.GetAttempt() != nil
+	if policy == nil {
+		return nil
+	}
 	next := &wire.AlarmChange{Name: run.alarm.GetName(), KeepPayload: true}
 	write := &wire.Write{Session: b.s.id, Epoch: b.act.epoch, Owner: b.act.owner, Alarms: []*wire.AlarmChange{next}}
 	countLoss := func(*wire.Result) {
@@ -159,7 +190,7 @@ func (run *alarmRun) advanceTask(b *batch) *wire.Write {
 	run.committed = func(res *wire.Result) {
 		countLoss(res)
 		w.cfg.Tasks.Start(TaskAttempt{
-			Session: b.s.id, Name: name, Key: key, Identity: b.act.opener, Epoch: b.act.epoch, ID: state.GetTaskId(), Number: state.GetAttempts(),
+			Session: b.s.id, Name: name, Key: key, Policy: *policy, Identity: b.act.opener, Epoch: b.act.epoch, ID: state.GetTaskId(), Number: state.GetAttempts(),
 			Ref: &wire.AttemptRef{Alarm: next.GetName(), Token: next.GetAttempt().GetToken()}, Runner: b.act.owner, Index: res.GetPosition() >> store.PositionBits,
 			Input: run.alarm.GetPayload(), Checkpoint: state.GetCheckpoint(), Outputs: state.GetCheckpointOutputs(),
 		})

@@ -36,6 +36,7 @@ type overlay struct {
 	bytes int                 // size of the state, including the writes in kept and own
 	next  int                 // size of the state without the writes in own
 	act   *activation
+	label uint64 // of the state without the writes in own; see label.go
 	// alarms holds the alarm changes of the batch's finished requests.
 	alarms []*wire.AlarmChange
 }
@@ -47,7 +48,7 @@ type buffered struct {
 
 // newOverlay returns an overlay for a batch with the given number of requests.
 func newOverlay(a *activation, requests int) *overlay {
-	o := &overlay{act: a, base: a.state, own: map[string]buffered{}, bytes: a.bytes, next: a.bytes}
+	o := &overlay{act: a, base: a.state, own: map[string]buffered{}, bytes: a.bytes, next: a.bytes, label: a.label}
 	if requests > 1 {
 		o.kept = map[string]buffered{}
 	}
@@ -147,6 +148,10 @@ type Tx struct {
 	sends  []*wire.Message
 	sent   int // bytes of sends
 	report *wire.AttemptRef
+
+	batch    *batch
+	internal bool   // the caller may call internal methods
+	label    uint64 // the last result of NextLabel, or 0
 }
 
 var errEnded = wire.Errorf(wire.Code_BAD_REQUEST, "the handler has returned: it must not keep its transaction")
@@ -356,18 +361,25 @@ func (tx *Tx) changes() []*wire.Change { return tx.delta }
 
 // View is a query's view of its session: one immutable version of the state.
 type View struct {
-	state   *btree.Map[string, []byte]
-	tx      *Tx // set instead of state if the client sent the query as a call
-	fence   Fence
-	alarms  []*wire.Alarm
-	members []Member
+	state    *btree.Map[string, []byte]
+	tx       *Tx // set instead of state if the client sent the query as a call
+	fence    Fence
+	alarms   []*wire.Alarm
+	members  []Member
+	label    uint64
+	internal bool
 	// For Context.
 	w      *Worker
 	caller *caller
 }
 
 // View returns a read-only view of the transaction, for a query that a client sends as a call.
-func (tx *Tx) View() *View { return &View{tx: tx, fence: tx.fence, w: tx.w, caller: tx.caller} }
+func (tx *Tx) View() *View {
+	return &View{tx: tx, fence: tx.fence, internal: tx.internal, w: tx.w, caller: tx.caller}
+}
+
+// MayCallInternal reports whether the caller may call internal methods.
+func (v *View) MayCallInternal() bool { return v.internal }
 
 // Session is the session's id.
 func (v *View) Session() string { return v.fence.Session }

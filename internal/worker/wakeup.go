@@ -46,7 +46,7 @@ func (u *wakeups) trackSession(session string) {
 // start begins to poll. Only an application with alarms or tasks needs frequent polls.
 func (u *wakeups) start() {
 	w, every := u.w, sweepEvery
-	if w.app.Hooks().Alarm || w.cfg.Tasks != nil && w.cfg.Tasks.HasTasks() {
+	if w.app.Hooks().Alarm || w.app.Hooks().Apps || w.cfg.Tasks != nil && w.cfg.Tasks.HasTasks() {
 		every = alarmsEvery
 	}
 	w.spawn(func() { u.poll(every) })

@@ -1,0 +1,287 @@
+package app
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/coder/websocket"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+const (
+	// helloTimeout bounds the wait for an app's first message.
+	helloTimeout = 5 * time.Second
+	// pingEvery is the interval of pings, and of the checks of the token and the list of nodes.
+	pingEvery = 2 * time.Second
+	// pongTimeout is how long an app may be unresponsive.
+	pongTimeout = 10 * time.Second
+	// farewellTimeout bounds the attempt to tell an app why its connection ends.
+	farewellTimeout = time.Second
+	// queuedMax bounds the messages that wait to be written; further senders block.
+	queuedMax = 64
+	// batchBytes is the size after which no further message is added to a WebSocket message.
+	batchBytes = 256 << 10
+)
+
+var errAppLost = wire.Errorf(wire.Code_NO_APP, "the connection to the app has ended")
+
+// conn is the connection of one app.
+type conn struct {
+	ws        *websocket.Conn
+	tokenHash []byte
+	prefix    string // of the sessions that the token covers
+	types     manifest
+	seed      uint64 // of the rendezvous hash
+	log       *slog.Logger
+
+	ctx     context.Context // ends with the connection; its cause is the reason
+	end     context.CancelCauseFunc
+	out     chan []byte // encoded messages
+	leaving atomic.Bool // set under mu
+
+	mu      sync.Mutex
+	lastID  uint64
+	pending map[uint64]*exchange
+}
+
+// exchange is a run or a task that waits for its result.
+type exchange struct {
+	conn *conn
+	id   uint64
+	// in has room for an unacknowledged output and the result.
+	in      chan *message
+	started atomic.Bool // the app has sent "started"
+}
+
+// begin sends a request. It returns nil if the app has left or is lost, and otherwise an exchange that the
+// caller must close.
+func (c *conn) begin(ctx context.Context, r *request) (*exchange, error) {
+	c.mu.Lock()
+	if c.leaving.Load() || c.ctx.Err() != nil {
+		c.mu.Unlock()
+		return nil, nil
+	}
+	c.lastID++
+	x := &exchange{conn: c, id: c.lastID, in: make(chan *message, 2)}
+	c.pending[x.id] = x
+	c.mu.Unlock()
+	r.ID = x.id
+	data, err := encode(r)
+	if err != nil {
+		x.close()
+		return nil, wire.Errorf(wire.Code_BAD_PAYLOAD, "a key or alarm with the prefix %s does not hold JSON: %w", wire.AppPrefix, err)
+	}
+	select {
+	case c.out <- data:
+	case <-c.ctx.Done():
+	case <-ctx.Done():
+	}
+	return x, nil
+}
+
+// errInterrupted is the error of a run for which a move does not wait.
+var errInterrupted = wire.Errorf(wire.Code_RETRY, "the session moves: retry at its next owner")
+
+// receive returns the app's next message. It fails with errAppLost, errInterrupted, or the cause of ctx.
+func (x *exchange) receive(ctx context.Context, interrupted <-chan struct{}) (*message, error) {
+	select {
+	case m := <-x.in:
+		return m, nil
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	case <-interrupted:
+		return nil, errInterrupted
+	case <-x.conn.ctx.Done():
+	}
+	select {
+	case m := <-x.in: // the app has responded before it closed the connection
+		return m, nil
+	default:
+		return nil, errAppLost
+	}
+}
+
+// close cancels the exchange, unless it has its result.
+func (x *exchange) close() {
+	if c := x.conn; c.remove(x.id) != nil {
+		select {
+		case c.out <- encodeNotice(notice{Type: "cancel", ID: x.id}):
+		default: // the app is behind, and must not block the session; its result will be ignored
+		}
+	}
+}
+
+// remove removes and returns a pending exchange, or returns nil.
+func (c *conn) remove(id uint64) *exchange {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	x := c.pending[id]
+	if delete(c.pending, id); x != nil {
+		c.reportIfDrained()
+	}
+	return x
+}
+
+// reportIfDrained tells an app that is leaving when it has no work left. c.mu is held.
+func (c *conn) reportIfDrained() {
+	if c.leaving.Load() && len(c.pending) == 0 {
+		go c.notify(notice{Type: "drained"})
+	}
+}
+
+// notify queues a message. It blocks while the queue is full.
+func (c *conn) notify(n notice) {
+	select {
+	case c.out <- encodeNotice(n):
+	case <-c.ctx.Done():
+	}
+}
+
+func encodeNotice(n notice) []byte {
+	data, _ := encode(n) // a notice has no raw JSON
+	return data
+}
+
+// writeMessages writes queued messages until the connection ends. Messages that wait share one write.
+func (c *conn) writeMessages() {
+	var frame []byte
+	for {
+		select {
+		case data := <-c.out:
+			frame = append(append(frame[:0], '['), data...)
+		case <-c.ctx.Done():
+			return
+		}
+		for len(c.out) > 0 && len(frame) < batchBytes {
+			frame = append(append(frame, ','), <-c.out...)
+		}
+		// The write needs no timeout: an app that does not read sends no pong.
+		if err := c.ws.Write(context.Background(), websocket.MessageText, append(frame, ']')); err != nil {
+			c.end(err)
+		}
+		if cap(frame) > 2*batchBytes {
+			frame = nil
+		}
+	}
+}
+
+// readFrame returns the messages of the next WebSocket message.
+func (c *conn) readFrame(ctx context.Context) ([]message, error) {
+	kind, r, err := c.ws.Reader(ctx)
+	if err != nil {
+		return nil, err
+	}
+	frame, err := io.ReadAll(io.LimitReader(r, frameBytesMax+1))
+	switch {
+	case err != nil:
+		return nil, err
+	case len(frame) > frameBytesMax:
+		return nil, wire.Errorf(wire.Code_FRAME_TOO_LARGE, "a WebSocket message has at most %d bytes", frameBytesMax)
+	case kind != websocket.MessageText:
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a WebSocket message must be text")
+	}
+	return parseFrame(frame)
+}
+
+// readHello reads the app's first message into c.
+func (c *conn) readHello() error {
+	late := time.AfterFunc(helloTimeout, func() {
+		c.end(wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "no hello arrived within %v", helloTimeout))
+	})
+	defer late.Stop()
+	messages, err := c.readFrame(context.Background())
+	if err != nil {
+		return err
+	}
+	if len(messages) == 0 || messages[0].Type != "hello" {
+		return wire.Errorf(wire.Code_BAD_REQUEST, "the first message must be a hello")
+	}
+	hello := &messages[0]
+	if c.types, err = parseManifest(hello.Types); err != nil {
+		return err
+	}
+	c.log = c.log.With("app", wire.Clip(hello.Name, labelBytesMax), "version", wire.Clip(hello.Version, labelBytesMax))
+	return c.handleMessages(messages[1:])
+}
+
+// readMessages handles the app's messages until the connection fails or the app violates the protocol.
+func (c *conn) readMessages() error {
+	for {
+		messages, err := c.readFrame(context.Background())
+		if err == nil {
+			err = c.handleMessages(messages)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+func (c *conn) handleMessages(messages []message) error {
+	for _, m := range messages { // a copy, so that a waiting message does not keep the whole list
+		if err := c.handleMessage(&m); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *conn) handleMessage(m *message) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	x := c.pending[m.ID]
+	switch m.Type {
+	case "leaving":
+		if !c.leaving.Swap(true) {
+			c.reportIfDrained()
+		}
+		return nil
+	case "started", "result", "miss", "emit", "checkpoint":
+	default:
+		return wire.Errorf(wire.Code_BAD_REQUEST, "unexpected message of type %q", wire.Clip(m.Type, labelBytesMax))
+	}
+	switch {
+	case m.ID == 0 || m.ID > c.lastID:
+		return wire.Errorf(wire.Code_BAD_REQUEST, "the message %q has the id %d, which the node has not sent", m.Type, m.ID)
+	case x == nil: // cancelled
+	case m.Type == "started":
+		x.started.Store(true)
+	case len(x.in) == cap(x.in):
+		return wire.Errorf(wire.Code_BAD_REQUEST, "a task must wait for the ack before it sends its next message")
+	default:
+		x.in <- m
+		if m.Type == "result" || m.Type == "miss" {
+			delete(c.pending, m.ID)
+			c.reportIfDrained()
+		}
+	}
+	return nil
+}
+
+// ping ends the connection unless a pong arrives in time.
+func (c *conn) ping() {
+	ctx, cancel := context.WithTimeout(c.ctx, pongTimeout)
+	defer cancel()
+	if err := c.ws.Ping(ctx); err != nil {
+		c.end(fmt.Errorf("no response to a ping: %w", err))
+	}
+}
+
+// closeWithCause closes the WebSocket after c.ctx has ended. If the cause is a typed error, it first sends
+// the error to the app.
+func (c *conn) closeWithCause() {
+	if e, ok := errors.AsType[*wire.Error](context.Cause(c.ctx)); ok {
+		ctx, cancel := context.WithTimeout(context.Background(), farewellTimeout)
+		defer cancel()
+		data := encodeNotice(notice{Type: "error", Code: e.Code.Label(), Message: e.Message})
+		_ = c.ws.Write(ctx, websocket.MessageText, fmt.Appendf(nil, "[%s]", data))
+	}
+	_ = c.ws.CloseNow()
+}

@@ -1,0 +1,200 @@
+package app
+
+import (
+	"bytes"
+	"encoding/json"
+	"unicode/utf8"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+const (
+	// Path is the URL path of the WebSocket.
+	Path = "/v1/apps"
+	// Subprotocol is the WebSocket subprotocol that an app must offer.
+	Subprotocol = "baton-app.1"
+
+	// frameBytesMax and frameMessagesMax bound one WebSocket message.
+	frameBytesMax    = 8 << 20
+	frameMessagesMax = 1 << 16
+	// inputDepthMax bounds the nesting of a request, so that an app can store or return the request
+	// without exceeding the depth that package json decodes.
+	inputDepthMax = 100
+)
+
+// The kinds of runs.
+const (
+	kindCall       = "call"
+	kindQuery      = "query"
+	kindAlarm      = "alarm"
+	kindTaskResult = "task_result"
+	kindTask       = "task"
+)
+
+// request is a message "run" or "task" to an app.
+type request struct {
+	Type     string          `json:"type"`
+	ID       uint64          `json:"id"`
+	Kind     string          `json:"kind,omitempty"`
+	Session  string          `json:"session"`
+	Name     string          `json:"name"`
+	Key      string          `json:"key,omitempty"`
+	Input    json.RawMessage `json:"input"`
+	Error    *failure        `json:"error,omitempty"`
+	Identity string          `json:"identity,omitempty"`
+	Epoch    uint64          `json:"epoch,string"`
+	Request  string          `json:"request"`
+
+	Version uint64                     `json:"version,string,omitempty"`
+	Next    uint64                     `json:"next,string,omitempty"`
+	State   map[string]json.RawMessage `json:"state,omitzero"`
+	Tasks   []taskProgress             `json:"tasks,omitempty"`
+	Isolate bool                       `json:"isolate,omitempty"`
+
+	Attempt    uint32          `json:"attempt,omitempty"`
+	Checkpoint json.RawMessage `json:"checkpoint,omitempty"`
+}
+
+type taskProgress struct {
+	Name       string          `json:"name"`
+	Key        string          `json:"key"`
+	Attempts   uint32          `json:"attempts"`
+	Outputs    uint64          `json:"outputs"`
+	Checkpoint json.RawMessage `json:"checkpoint,omitempty"`
+}
+
+// notice is any other message to an app.
+type notice struct {
+	Type    string   `json:"type"`
+	ID      uint64   `json:"id,omitempty"`
+	Error   *failure `json:"error,omitempty"`
+	Code    string   `json:"code,omitempty"`
+	Message string   `json:"message,omitempty"`
+	Self    string   `json:"self,omitempty"`
+	Nodes   []Node   `json:"nodes,omitempty"`
+}
+
+// Node is a node to which apps connect.
+type Node struct {
+	Name string `json:"name"`
+	URL  string `json:"url"` // of its web port
+}
+
+// failure is an error in either direction.
+type failure struct {
+	Code      string `json:"code"`
+	Message   string `json:"message"`
+	Permanent bool   `json:"permanent,omitempty"`
+}
+
+// failureOf returns nil for nil.
+func failureOf(err error) *failure {
+	if err == nil {
+		return nil
+	}
+	e := wire.AsError(err)
+	if code := e.App(); code != "" {
+		return &failure{Code: code, Message: e.Message[min(len(code)+len(": "), len(e.Message)):]}
+	}
+	return &failure{Code: e.Code.Label(), Message: e.Message}
+}
+
+// message is a message from an app. Lists are decoded later and within bounds, so that an invalid list
+// fails only its own run.
+type message struct {
+	Type string `json:"type"`
+	ID   uint64 `json:"id"`
+
+	Name    string          `json:"name"`
+	Version string          `json:"version"`
+	Types   json.RawMessage `json:"types"`
+
+	Value json.RawMessage `json:"value"`
+
+	Reply  json.RawMessage `json:"reply"`
+	Error  *failure        `json:"error"`
+	Put    json.RawMessage `json:"put"`
+	Delete json.RawMessage `json:"delete"`
+	Pushes json.RawMessage `json:"pushes"`
+	Alarms json.RawMessage `json:"alarms"`
+	Tasks  json.RawMessage `json:"tasks"`
+	Close  bool            `json:"close"`
+}
+
+// parseFrame decodes a WebSocket message from an app. It fails with BAD_REQUEST.
+func parseFrame(frame []byte) ([]message, error) {
+	if !utf8.Valid(frame) {
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a message must be UTF-8")
+	}
+	var messages []message
+	if err := decodeBounded(frame, frameMessagesMax, &messages); err != nil {
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a WebSocket message must be a JSON array of protocol messages: %s", wire.Clip(wire.AsError(err).Message, 200))
+	}
+	return messages, nil
+}
+
+// decodeBounded decodes an array or object of at most limit members into v. Empty data leaves v
+// unchanged. The limit bounds the memory: a member of three bytes can decode to a large struct.
+func decodeBounded(data []byte, limit int, v any) error {
+	if len(data) == 0 {
+		return nil
+	}
+	if _, members := measureJSON(data); members > limit {
+		return wire.Errorf(wire.Code_BAD_REQUEST, "%d members exceed the limit of %d", members, limit)
+	}
+	if err := json.Unmarshal(data, v); err != nil {
+		return wire.Errorf(wire.Code_BAD_REQUEST, "%v", err)
+	}
+	return nil
+}
+
+// measureJSON returns the greatest nesting of a JSON text, and the number of its outermost members,
+// which is 1 for an empty array or object.
+func measureJSON(data []byte) (depthMax, members int) {
+	depth, inString := 0, false
+	for i := 0; i < len(data); i++ {
+		switch c := data[i]; {
+		case inString && c == '\\':
+			i++
+		case c == '"':
+			inString = !inString
+		case inString:
+		case c == '[' || c == '{':
+			depth++
+			depthMax = max(depthMax, depth)
+		case c == ']' || c == '}':
+			depth--
+		case c == ',' && depth == 1:
+			members++
+		}
+	}
+	return depthMax, members + 1
+}
+
+// checkInput returns BAD_PAYLOAD unless a request is empty or can be passed to an app.
+func checkInput(input []byte) error {
+	if len(input) > 0 && !(json.Valid(input) && utf8.Valid(input)) {
+		return wire.Errorf(wire.Code_BAD_PAYLOAD, "the request must be JSON in UTF-8")
+	}
+	if depth, _ := measureJSON(input); depth > inputDepthMax {
+		return wire.Errorf(wire.Code_BAD_PAYLOAD, "the request is nested %d levels deep; the limit is %d", depth, inputDepthMax)
+	}
+	return nil
+}
+
+// orNull returns null for an empty JSON value.
+func orNull(value []byte) json.RawMessage {
+	if len(value) == 0 {
+		return json.RawMessage("null")
+	}
+	return value
+}
+
+// encode returns the JSON of a message to an app. It fails if a json.RawMessage in it is invalid.
+func encode(v any) ([]byte, error) {
+	var b bytes.Buffer
+	e := json.NewEncoder(&b)
+	e.SetEscapeHTML(false) // escaping could make a message six times as large
+	err := e.Encode(v)
+	return b.Bytes(), err
+}

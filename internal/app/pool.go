@@ -1,0 +1,297 @@
+package app
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"maps"
+	"math/bits"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+	"github.com/coder/websocket"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+const (
+	// ConnsMax bounds the apps that are connected to one node.
+	ConnsMax = 256
+	// warnEvery is the least interval between warnings that no app is connected.
+	warnEvery = 10 * time.Second
+)
+
+// Config holds the dependencies of a Pool. All fields are required.
+type Config struct {
+	// Self is this node's name.
+	Self string
+	// Nodes returns the nodes that may own sessions, in a stable order.
+	Nodes func() []Node
+	View  func(func(*store.Store))
+	Log   *slog.Logger
+}
+
+// Stats counts a node's apps and their runs.
+type Stats struct {
+	Connected int
+	// OK and Failed count results. Missed counts the runs that were sent again with the state, Lost the
+	// runs whose app disconnected, Crashed the requests that failed with APP_CRASHED, and Postponed the
+	// attempts that found no app.
+	OK, Failed, Missed, Lost, Crashed, Postponed uint64
+}
+
+// Pool holds the connections of the apps to one node, and chooses the app for each run.
+type Pool struct {
+	cfg      Config
+	ctx      context.Context
+	cancel   context.CancelCauseFunc
+	serving  sync.WaitGroup
+	suspects suspects
+	warned   atomic.Int64 // Unix nanoseconds
+
+	ok, failed, missed, lost, crashed, postponed atomic.Uint64
+
+	mu       sync.Mutex
+	admitted int           // connections, including those without a hello
+	conns    []*conn       // replaced, never modified
+	added    chan struct{} // closed and replaced when an app connects
+}
+
+// NewPool returns a Pool without apps.
+func NewPool(cfg Config) *Pool {
+	p := &Pool{cfg: cfg, added: make(chan struct{})}
+	p.ctx, p.cancel = context.WithCancelCause(context.Background())
+	return p
+}
+
+// Close ends all connections, and waits for their goroutines.
+func (p *Pool) Close() {
+	p.mu.Lock()
+	p.cancel(wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is shutting down"))
+	p.mu.Unlock()
+	p.serving.Wait()
+}
+
+// Stats returns the counts since the Pool was made.
+func (p *Pool) Stats() Stats {
+	conns, _ := p.connections()
+	return Stats{len(conns), p.ok.Load(), p.failed.Load(), p.missed.Load(), p.lost.Load(), p.crashed.Load(), p.postponed.Load()}
+}
+
+// connections returns the connected apps, and a channel that is closed when another connects.
+func (p *Pool) connections() ([]*conn, <-chan struct{}) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.conns, p.added
+}
+
+// findToken returns the valid token of an app that has a hash, or nil.
+func (p *Pool) findToken(hash []byte) (t *wire.APIToken) {
+	p.cfg.View(func(st *store.Store) { t = st.APITokenByHash(hash) })
+	if t.GetRole() != wire.TokenRole_TOKEN_ROLE_APP {
+		return nil
+	}
+	return t
+}
+
+// ServeHTTP authenticates an app and serves its WebSocket until the connection ends.
+func (p *Pool) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	text, _ := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
+	hash := sha256.Sum256([]byte(text))
+	token := p.findToken(hash[:])
+	switch {
+	case token == nil:
+		refuse(w, http.StatusUnauthorized, wire.Code_TOKEN_UNKNOWN, "an app needs a valid token in the header Authorization: create one with `baton token create NAME --role app`")
+		return
+	case !strings.Contains(r.Header.Get("Sec-WebSocket-Protocol"), Subprotocol):
+		refuse(w, http.StatusBadRequest, wire.Code_BAD_REQUEST, "this is for WebSockets with the subprotocol "+Subprotocol)
+		return
+	case !p.admit():
+		refuse(w, http.StatusServiceUnavailable, wire.Code_TOO_MANY, "the node is stopping, or has as many apps as it may")
+		return
+	}
+	defer p.release()
+	ws, err := websocket.Accept(w, r, &websocket.AcceptOptions{Subprotocols: []string{Subprotocol}})
+	if err != nil {
+		return // Accept has sent the response
+	}
+	ws.SetReadLimit(-1) // readFrame has the limit, and reports it as a typed error
+	c := &conn{
+		ws: ws, tokenHash: hash[:], prefix: token.GetPrefix(), seed: rand.Uint64(), out: make(chan []byte, queuedMax), pending: map[uint64]*exchange{},
+		log: p.cfg.Log.With("token", token.GetName(), "remote", r.RemoteAddr),
+	}
+	c.ctx, c.end = context.WithCancelCause(p.ctx)
+	p.serve(c)
+}
+
+func refuse(w http.ResponseWriter, status int, code wire.Code, message string) {
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Connection", "close") // the client must reconnect, which is rate-limited
+	w.WriteHeader(status)
+	_ = json.NewEncoder(w).Encode(failure{Code: code.Label(), Message: message})
+}
+
+func (p *Pool) admit() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.admitted == ConnsMax || p.ctx.Err() != nil {
+		return false
+	}
+	p.admitted++
+	p.serving.Add(1)
+	return true
+}
+
+func (p *Pool) release() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.admitted--
+	p.serving.Done()
+}
+
+// serve runs a connection, and returns when its goroutines have ended.
+func (p *Pool) serve(c *conn) {
+	var running sync.WaitGroup
+	defer running.Wait()
+	running.Go(func() {
+		<-c.ctx.Done()
+		c.closeWithCause()
+	})
+	if err := c.readHello(); err != nil {
+		c.end(err)
+		c.log.Warn("an app was refused", "err", context.Cause(c.ctx))
+		return
+	}
+	p.add(c)
+	defer p.remove(c)
+	c.log.Info("an app has connected", "types", slices.Sorted(maps.Keys(c.types)))
+	running.Go(c.writeMessages)
+	running.Go(func() { p.watch(c) })
+	c.end(c.readMessages())
+	if c.leaving.Load() || p.ctx.Err() != nil {
+		c.log.Info("an app has left")
+	} else {
+		c.log.Warn("an app was lost", "err", context.Cause(c.ctx))
+	}
+}
+
+func (p *Pool) add(c *conn) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.conns = append(slices.Clip(p.conns), c)
+	close(p.added)
+	p.added = make(chan struct{})
+}
+
+func (p *Pool) remove(c *conn) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.conns = slices.DeleteFunc(slices.Clone(p.conns), func(other *conn) bool { return other == c })
+}
+
+// watch sends an app the list of nodes after each change, and ends the connection when the app is
+// unresponsive or its token is no longer valid.
+func (p *Pool) watch(c *conn) {
+	tick := time.NewTicker(pingEvery)
+	defer tick.Stop()
+	var sent []Node
+	for first := true; p.checkToken(c); first = false {
+		if nodes := p.cfg.Nodes(); first || !slices.Equal(nodes, sent) {
+			select {
+			case c.out <- encodeNotice(notice{Type: "nodes", Self: p.cfg.Self, Nodes: nodes}):
+				sent = nodes
+			default: // the app is behind; blocking would also stop the pings
+			}
+		}
+		select {
+		case <-tick.C:
+			c.ping()
+		case <-c.ctx.Done():
+			return
+		}
+	}
+}
+
+// checkToken reports whether an app's token is still valid. If not, it ends the connection.
+func (p *Pool) checkToken(c *conn) bool {
+	if p.findToken(c.tokenHash) != nil {
+		return true
+	}
+	c.end(wire.Errorf(wire.Code_REVOKED, "the app's token was revoked or has expired"))
+	return false
+}
+
+// choice is an app, and its handler for a run.
+type choice struct {
+	conn    *conn
+	handler handler
+	kind    string
+}
+
+var errNoHandler = errors.New("no app has the handler")
+
+// choose returns the app for a run. A session stays with one app while the set of apps is unchanged, so
+// that the app's cache has its state (rendezvous hashing: Thaler and Ravishankar, 1996). choose fails with
+// errNoHandler if apps serve the session but none has the handler, and with NO_APP if none serves it.
+func (p *Pool) choose(session, kind, name string) (best choice, err error) {
+	typ, _ := typeOf(session)
+	conns, _ := p.connections()
+	hash, highest := xxhash.Sum64String(session), uint64(0)
+	for _, c := range conns {
+		t := c.types[typ]
+		if t == nil || !strings.HasPrefix(session, c.prefix) || c.leaving.Load() || c.ctx.Err() != nil {
+			continue
+		}
+		h, found, ok := t.find(kind, name)
+		hi, lo := bits.Mul64(hash^c.seed, 0x9e3779b97f4a7c15) // mixes the bits, so that each pair has its own weight
+		if weight := hi ^ lo; !ok {
+			err = errNoHandler
+		} else if weight >= highest {
+			best, highest = choice{c, h, found}, weight
+		}
+	}
+	switch {
+	case best.conn != nil && p.checkToken(best.conn):
+		return best, nil
+	case best.conn != nil:
+		return p.choose(session, kind, name)
+	case err == nil:
+		err = wire.Errorf(wire.Code_NO_APP, "no app that serves the session type %q is connected to node %s", typ, p.cfg.Self)
+	}
+	return choice{}, err
+}
+
+// recordPostponed counts an attempt that found no app, and logs it at intervals.
+func (p *Pool) recordPostponed(session, name string, why error) {
+	p.postponed.Add(1)
+	last, now := p.warned.Load(), time.Now().UnixNano()
+	if now-last >= int64(warnEvery) && p.warned.CompareAndSwap(last, now) {
+		p.cfg.Log.Warn("requests wait for an app", "session", session, "handler", name, "why", why)
+	}
+}
+
+// await is choose for a run that blocks no other request: it waits for an app until ctx ends.
+func (p *Pool) await(ctx context.Context, session, kind, name string) (choice, error) {
+	for {
+		_, added := p.connections()
+		ch, err := p.choose(session, kind, name)
+		if wire.CodeOf(err) != wire.Code_NO_APP {
+			return ch, err
+		}
+		p.recordPostponed(session, name, err)
+		select {
+		case <-added:
+		case <-ctx.Done():
+			return choice{}, err
+		}
+	}
+}
