@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/baton-cluster/baton/internal/gateway/redis"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
@@ -31,6 +32,9 @@ type devJSON struct {
 	Page  string        `json:"page,omitempty"`
 	App   string        `json:"app,omitempty"`
 	Redis string        `json:"redis,omitempty"`
+	// URLs are the web ports, and Token is the bearer token for their HTTP API.
+	URLs  []string `json:"urls"`
+	Token string   `json:"token"`
 }
 
 // devPort is the first node's user port, if that port is free.
@@ -38,18 +42,24 @@ const devPort = 7400
 
 // newDevCmd returns the command "dev". app holds the application's page, or is nil.
 func newDevCmd(con *console, app fs.FS) *cobra.Command {
-	var dir, addr, redisAddr string
+	var dir, addr, redisAddr, page string
 	cmd := &cobra.Command{
-		Use:     "dev",
+		Use:     "dev [-- COMMAND [ARG…]]",
 		Short:   "Run three nodes on this machine until Ctrl-C",
-		Long:    "Runs three real nodes on loopback, on ports 7400 to 7421 if they are free, and prints how to reach\nthem. Without --dir all data is removed afterwards.",
-		Example: "  baton dev\n  baton dev --http 127.0.0.1:7402\n  baton dev --redis 127.0.0.1:6379\n  baton dev --dir ./dev --json",
-		Args:    cobra.NoArgs,
+		Long:    "Runs three real nodes on loopback, on ports 7400 to 7421 if they are free, and prints how to reach\nthem. Without --dir all data is removed afterwards.\n\nA command after -- is an app. It gets BATON_NODES, BATON_APP_TOKEN and BATON_TOKEN, and is restarted\nwhen it exits or a source file below the current directory changes.",
+		Example: "  baton dev\n  baton dev -- node app.js\n  baton dev --http 127.0.0.1:7402\n  baton dev --redis 127.0.0.1:6379\n  baton dev --dir ./dev --json",
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) > 0 && cmd.ArgsLenAtDash() != 0 {
+				return fmt.Errorf("unexpected argument %q: an app's command follows --", args[0])
+			}
+			return nil
+		},
 	}
 	cmd.Flags().StringVar(&dir, "dir", "", "keep data and certificates here (default: a temporary directory)")
 	cmd.Flags().StringVar(&addr, "http", "", "serve a page here that shows the nodes and their sessions, and the first node's /livez, /readyz and /metrics,\nfor example 127.0.0.1:7402 (default: none, unless the application has a page)")
 	cmd.Flags().StringVar(&redisAddr, "redis", "", "serve Redis clients here through an agent, for example 127.0.0.1:6379 (default: none)")
-	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
+	cmd.Flags().StringVar(&page, "page", "", "serve this directory on the nodes' web ports (default with an app: ./"+devPageDir+", if it exists)")
+	cmd.RunE = con.wrapRun(func(ctx context.Context, command []string) error {
 		for flag, a := range map[string]string{"--http": addr, "--redis": redisAddr} {
 			if a == "" {
 				continue
@@ -61,7 +71,11 @@ func newDevCmd(con *console, app fs.FS) *cobra.Command {
 		if addr == "" && app != nil {
 			addr = defaultPageAddr()
 		}
-		return runDev(ctx, con, dir, addr, redisAddr, app)
+		user, err := newDevApp(command, page)
+		if err != nil {
+			return err
+		}
+		return runDev(ctx, con, dir, addr, redisAddr, app, user)
 	})
 	return cmd
 }
@@ -78,7 +92,7 @@ func defaultPageAddr() string {
 	return addr
 }
 
-func runDev(ctx context.Context, con *console, dir, addr, redisAddr string, app fs.FS) error {
+func runDev(ctx context.Context, con *console, dir, addr, redisAddr string, app fs.FS, user devApp) error {
 	f, err := localcluster.New("", dir, devPort)
 	if err != nil {
 		f, err = localcluster.New("", dir, 0)
@@ -91,6 +105,7 @@ func runDev(ctx context.Context, con *console, dir, addr, redisAddr string, app 
 		f.EnableWeb()
 	}
 	f.App = app
+	f.SetWebPage(user.page)
 	view, err := f.ServePage(addr, true)
 	if err != nil {
 		return localError{err}
@@ -100,32 +115,43 @@ func runDev(ctx context.Context, con *console, dir, addr, redisAddr string, app 
 	if err != nil {
 		return localError{err}
 	}
-	if err := f.Run(ctx); err != nil {
+	if err = f.Run(ctx); err == nil {
+		err = user.createTokens(ctx, f)
+	}
+	if err != nil {
 		if ctx.Err() != nil {
 			return nil
 		}
 		return localError{err}
 	}
-	failed := make(chan error, 1)
-	go func() { failed <- agent(ctx) }()
-	printDev(con, f, view, redisAddr)
-	ended := f.FirstExit(ctx)
-	if view != nil {
-		ended = nil // the page has buttons that stop nodes, so an exit is not an error
-	}
-	select {
-	case err := <-failed:
-		if ctx.Err() == nil {
+	printDev(con, f, view, redisAddr, user)
+	parts, ctx := errgroup.WithContext(ctx)
+	parts.Go(func() error {
+		if err := agent(ctx); ctx.Err() == nil {
 			return err
 		}
-	case <-ctx.Done():
-		<-failed
-	case n := <-ended:
-		return localError{fmt.Errorf("node %s ended: %s", n.Name, n.ExitReason())}
+		return nil
+	})
+	parts.Go(func() error { return user.run(ctx, con, f) })
+	if view == nil { // the page has buttons that stop nodes, so with it an exit is not an error
+		parts.Go(func() error { return awaitNodeExit(ctx, f) })
+	}
+	if err := parts.Wait(); err != nil {
+		return err
 	}
 	view.Close()
 	f.Stop(true)
 	return nil
+}
+
+// awaitNodeExit fails when a node ends before ctx does.
+func awaitNodeExit(ctx context.Context, f *localcluster.Cluster) error {
+	select {
+	case n := <-f.FirstExit(ctx):
+		return localError{fmt.Errorf("node %s ended: %s", n.Name, n.ExitReason())}
+	case <-ctx.Done():
+		return nil
+	}
 }
 
 // listenDevAgent enables the nodes' Redis ports and listens on addr. The returned function runs a
@@ -154,8 +180,8 @@ func listenDevAgent(con *console, f *localcluster.Cluster, addr string) (run fun
 	}, nil
 }
 
-func printDev(con *console, f *localcluster.Cluster, view *localcluster.Page, redisAddr string) {
-	out := devJSON{Dir: f.Dir, PKI: f.PKI, Page: view.URL(), Redis: redisAddr}
+func printDev(con *console, f *localcluster.Cluster, view *localcluster.Page, redisAddr string, user devApp) {
+	out := devJSON{Dir: f.Dir, PKI: f.PKI, Page: view.URL(), Redis: redisAddr, URLs: f.WebURLs(), Token: devToken}
 	if f.App != nil {
 		out.App = view.URL() + localcluster.AppPath
 	}
@@ -172,11 +198,15 @@ func printDev(con *console, f *localcluster.Cluster, view *localcluster.Page, re
 		} else if out.Page != "" {
 			fmt.Fprintf(w, "\nOpen %s in a browser\n", out.Page)
 		}
+		if user.page != "" {
+			fmt.Fprintf(w, "\nYour page is at %s\n", out.URLs[0])
+		}
+		fmt.Fprintf(w, "\nThe HTTP API is at %s/v1, with the header 'Authorization: Bearer %s'\n", out.URLs[0], out.Token)
 		if out.Redis != "" {
 			fmt.Fprintf(w, "\nRedis clients connect to %s\n", out.Redis)
 		}
 		fmt.Fprintf(w, "\nIn another terminal:\n  export BATON_ADDR=%s BATON_PKI=%s\n", strings.Join(f.MgmtAddrs(), ","), f.PKI)
 		fmt.Fprintf(w, "  %[1]s status\n  %[1]s session open --id demo\n\n", os.Args[0])
-		fmt.Fprintf(w, "Unless the program checks credentials, any client on this machine may open sessions here; `start` requires them.\nCtrl-C ends all three.\n")
+		fmt.Fprintf(w, "Every user of this machine can use this cluster; `start` requires credentials.\nCtrl-C ends all three.\n")
 	})
 }

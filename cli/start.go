@@ -34,7 +34,7 @@ type startFlags struct {
 	joinTokenFile                               string
 	tuneScheduler, supervise                    bool
 	web                                         bool
-	webCert, webKey                             string
+	webCert, webKey, webPage                    string
 	webOrigins                                  []string
 	redis                                       redisFlags
 	auth, authIssuer, authAudience              string
@@ -71,9 +71,10 @@ func (p *program) newStartCmd() *cobra.Command {
 	f.StringSliceVar(&s.authSessions, "auth-sessions", nil, "ids that a user with a JSON Web Token may open, such as 'user-{sub}' or 'doc:{sub}:*', beside generated ids\nand those in the token's claim baton_sessions")
 	f.Var(&s.userRate, "user-rate", "the work that one user may cause at this node in a second, as bytes of calls, or none (0: 2MiB)")
 	f.BoolVar(&s.authExpire, "auth-expire", false, "make clients present a new JSON Web Token when theirs expires")
-	f.BoolVar(&s.web, "web", false, "serve browsers and the HTTP API: WebTransport on --user-addr, WebSocket and HTTP on the TCP port of that number")
+	f.BoolVar(&s.web, "web", false, "serve browsers, the HTTP API and apps on the TCP port with the number of --user-addr, and WebTransport\non --user-addr")
 	f.StringVar(&s.webCert, "web-cert", "", "public certificate for browsers, loaded again when it changes (default: one for development, see baton web hashes)")
 	f.StringVar(&s.webKey, "web-key", "", "private key of --web-cert")
+	f.StringVar(&s.webPage, "web-page", "", "directory whose files the web port serves to everyone")
 	f.StringSliceVar(&s.webOrigins, "web-origin", nil, "pages that may connect beside those from this node's host, for example https://app.example.com,\nhttps://*.example.com or *")
 	f.StringVar(&s.advertiseHost, "advertise-host", "", "host that others reach this node at (default: that of --mgmt-addr, or this machine's as the nodes in --join see it)")
 	f.StringVar(&s.advertiseUser, "advertise-user-addr", "", "whole user address, for a node behind a forwarder")
@@ -130,8 +131,11 @@ func (s *startFlags) validate(own *server.Mux) (*server.Mux, slog.Level, error) 
 	if (s.webCert == "") != (s.webKey == "") {
 		errs = append(errs, errors.New("--web-cert and --web-key must be given together"))
 	}
-	if !s.web && (s.webCert != "" || len(s.webOrigins) > 0) {
-		errs = append(errs, errors.New("--web-cert, --web-key and --web-origin need --web"))
+	if !s.web && (s.webCert != "" || s.webPage != "" || len(s.webOrigins) > 0) {
+		errs = append(errs, errors.New("--web-cert, --web-key, --web-page and --web-origin need --web"))
+	}
+	if s.webPage != "" && !isDir(s.webPage) {
+		errs = append(errs, fmt.Errorf("--web-page: %s is not a directory", s.webPage))
 	}
 	if s.redis.addr == "" && s.redis.users+s.redis.tlsCert+s.redis.tlsKey != "" {
 		errs = append(errs, errors.New("--redis-users, --redis-tls-cert and --redis-tls-key need --redis"))
@@ -181,6 +185,9 @@ func (s *startFlags) validate(own *server.Mux) (*server.Mux, slog.Level, error) 
 func (s *startFlags) webConfig(page fs.FS) *server.Web {
 	if !s.web {
 		return nil
+	}
+	if s.webPage != "" {
+		page = os.DirFS(s.webPage)
 	}
 	return &server.Web{CertFile: s.webCert, KeyFile: s.webKey, Origins: s.webOrigins, Page: page}
 }

@@ -40,7 +40,8 @@ const names = {
   160: 'unavailable not_leader retry shutting_down overloaded deadline_exceeded internal',
   340: 'quota_exceeded permission_denied revoked',
   350: 'bad_payload inbox_full task_running task_superseded task_lost handler_timeout',
-  361: 'state_too_new upgrade_failed'
+  361: 'state_too_new upgrade_failed',
+  400: 'no_app app_crashed'
 }
 function nameOf(code) {
   const first = Object.keys(names).findLast(k => k <= code)

@@ -75,6 +75,9 @@ func (n *Node) monitorSources() *monitor.Sources {
 	if n.web.api != nil {
 		src.HTTP = n.web.api.Stats
 	}
+	if n.apps != nil {
+		src.Apps = n.apps.Stats
+	}
 	if server := n.redis.server(); server != nil { // the Redis port opens after the node has begun to serve
 		src.Redis = server
 	}

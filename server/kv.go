@@ -1,6 +1,7 @@
 package server
 
 import (
+	"bytes"
 	"strconv"
 
 	"github.com/baton-cluster/baton/internal/kv"
@@ -9,20 +10,20 @@ import (
 
 // KV returns a Mux with the built-in key-value methods. More methods may be
 // added to it. Every client can read and write all keys of its session,
-// including the keys that your handlers use.
+// including the keys that your handlers use, but not the state of an app.
 func KV() *Mux {
 	m := NewMux()
 	m.handleQuickRead(kv.MethodGet, kvGet)
 	m.handleQuickRead(kv.MethodEcho, func(_ *View, p []byte) ([]byte, error) { return p, nil })
 	m.Handle(kv.MethodPut, func(tx *Tx, p []byte) ([]byte, error) {
-		f, err := kv.DecodeFields(p, 2)
+		f, err := decodeKeyRequest(p, 2)
 		if err != nil {
 			return nil, err
 		}
 		return nil, tx.Put(string(f[0]), f[1])
 	})
 	m.Handle(kv.MethodDelete, func(tx *Tx, p []byte) ([]byte, error) {
-		f, err := kv.DecodeFields(p, 1)
+		f, err := decodeKeyRequest(p, 1)
 		if err != nil {
 			return nil, err
 		}
@@ -35,7 +36,7 @@ func KV() *Mux {
 }
 
 func kvGet(v *View, p []byte) ([]byte, error) {
-	f, err := kv.DecodeFields(p, 1)
+	f, err := decodeKeyRequest(p, 1)
 	if err != nil {
 		return nil, err
 	}
@@ -44,7 +45,7 @@ func kvGet(v *View, p []byte) ([]byte, error) {
 }
 
 func kvCAS(tx *Tx, p []byte) ([]byte, error) {
-	f, err := kv.DecodeFields(p, 4)
+	f, err := decodeKeyRequest(p, 4)
 	if err != nil {
 		return nil, err
 	}
@@ -60,7 +61,7 @@ func kvCAS(tx *Tx, p []byte) ([]byte, error) {
 }
 
 func kvIncr(tx *Tx, p []byte) ([]byte, error) {
-	f, err := kv.DecodeFields(p, 2)
+	f, err := decodeKeyRequest(p, 2)
 	if err != nil {
 		return nil, err
 	}
@@ -70,4 +71,13 @@ func kvIncr(tx *Tx, p []byte) ([]byte, error) {
 	}
 	sum, err := tx.Incr(string(f[0]), n)
 	return strconv.AppendInt(nil, sum, 10), err
+}
+
+// decodeKeyRequest decodes a request of n fields, of which the first is a key.
+func decodeKeyRequest(p []byte, n int) ([][]byte, error) {
+	f, err := kv.DecodeFields(p, n)
+	if err == nil && bytes.HasPrefix(f[0], []byte(wire.AppPrefix)) {
+		return nil, wire.Errorf(wire.Code_BAD_KEY, "keys with the prefix %s belong to apps", wire.AppPrefix)
+	}
+	return f, err
 }

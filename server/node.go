@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/internal/app"
 	"github.com/baton-cluster/baton/internal/backend"
 	"github.com/baton-cluster/baton/internal/director"
 	"github.com/baton-cluster/baton/internal/env"
@@ -60,6 +61,7 @@ type Node struct {
 	cluster   *cluster.Cluster
 	roster    *roster.Roster
 	keys      *keyring.Keyring
+	apps      *app.Pool // nil without Config.Web
 	tasks     *task.Runner
 	worker    *worker.Worker
 	backend   *backend.Caller
@@ -315,8 +317,9 @@ func (n *Node) openWorker(context.Context) error {
 	if err != nil {
 		return err
 	}
+	handlers, appTasks := n.openApps()
 	n.tasks = task.NewRunner(task.Config{
-		Tasks: n.cfg.Mux.taskDefinitions(), View: n.cluster.FSM().View, ClusterID: n.record.ClusterID, Clock: n.cfg.Clock, Log: n.cfg.Log,
+		Tasks: n.cfg.Mux.taskDefinitions(), Apps: appTasks, View: n.cluster.FSM().View, ClusterID: n.record.ClusterID, Clock: n.cfg.Clock, Log: n.cfg.Log,
 		Call: func(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
 			return n.backend.Call(ctx, session, method, payload) // the back end needs the worker, so it is constructed below
 		},
@@ -325,7 +328,7 @@ func (n *Node) openWorker(context.Context) error {
 	n.worker = worker.New(worker.Config{
 		Tasks: n.tasks, HandlerTimeout: n.cfg.HandlerTimeout,
 		ID: n.id, Self: n.nodeInfo, ClusterID: n.record.ClusterID, Log: n.cluster, View: n.cluster.FSM().View, Peers: calls,
-		App: application{n.cfg.Mux}, Clock: n.cfg.Clock, Rand: rand.Reader, Seals: n.keys,
+		App: handlers, Clock: n.cfg.Clock, Rand: rand.Reader, Seals: n.keys,
 		Logger: n.cfg.Log, OnFenced: func() { n.keeper.NotifyFenced() }, Spread: n.reconnectSpread, Lease: n.readLease, Alive: n.liveness.alive,
 		CatchUp: n.catchUpBriefly, WaitApplied: n.cluster.WaitApplied, LogTime: n.cluster.LogTimeUS,
 		SignPass: n.identity.SignPass, Wall: n.wall, StallAfter: worker.StallElections * timings.Election,

@@ -2,7 +2,6 @@ package app
 
 import (
 	"context"
-	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"log/slog"
@@ -106,8 +105,8 @@ func (p *Pool) findToken(hash []byte) (t *wire.APIToken) {
 // ServeHTTP authenticates an app and serves its WebSocket until the connection ends.
 func (p *Pool) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	text, _ := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
-	hash := sha256.Sum256([]byte(text))
-	token := p.findToken(hash[:])
+	hash := wire.HashAPIToken(text)
+	token := p.findToken(hash)
 	switch {
 	case token == nil:
 		refuse(w, http.StatusUnauthorized, wire.Code_TOKEN_UNKNOWN, "an app needs a valid token in the header Authorization: create one with `baton token create NAME --role app`")
@@ -126,7 +125,7 @@ func (p *Pool) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	ws.SetReadLimit(-1) // readFrame has the limit, and reports it as a typed error
 	c := &conn{
-		ws: ws, tokenHash: hash[:], prefix: token.GetPrefix(), seed: rand.Uint64(), out: make(chan []byte, queuedMax), pending: map[uint64]*exchange{},
+		ws: ws, tokenHash: hash, prefix: token.GetPrefix(), seed: rand.Uint64(), out: make(chan []byte, queuedMax), pending: map[uint64]*exchange{},
 		log: p.cfg.Log.With("token", token.GetName(), "remote", r.RemoteAddr),
 	}
 	c.ctx, c.end = context.WithCancelCause(p.ctx)

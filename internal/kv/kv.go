@@ -22,6 +22,9 @@ const (
 	MethodEcho   = "echo"      // payload → payload, writes nothing
 )
 
+// MethodPrefix begins the names of the methods that read or change a session.
+const MethodPrefix = "kv."
+
 // EncodeBool encodes a boolean as "1" or "0".
 func EncodeBool(b bool) []byte {
 	if b {

@@ -73,6 +73,7 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 		metricDisk, metricMemory, metricResponses, metricRedisConns, metricRedisMany, metricRedisWork, metricRedisPaced,
 		metricHTTPRequests, metricHTTPPending, metricHTTPStreams, metricHTTPGaps,
 		metricAlarmRuns, metricMessages, metricInboxes, metricAttempts, metricTasks, metricTasksPostponed, metricHookFailures, metricTimeouts,
+		metricApps, metricAppRuns,
 	} {
 		ch <- d
 	}
@@ -106,6 +107,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	src.collectClients(to)
 	src.collectApplication(to)
 	src.collectHTTP(to)
+	src.collectApps(to)
 	found := src.Detection()
 	to.counter(metricAlarms, uint64(found.FalseAlarms))
 	to.counter(metricFences, uint64(found.Fences))

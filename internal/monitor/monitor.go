@@ -9,6 +9,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/internal/app"
 	"github.com/baton-cluster/baton/internal/director"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/gateway/httpapi"
@@ -66,6 +67,8 @@ type Sources struct {
 	UserDelay func() uint64
 	// HTTP is nil if the node has no web port.
 	HTTP func() httpapi.Stats
+	// Apps is nil if the node has no web port.
+	Apps func() app.Stats
 	// Redis is nil if the node has no Redis port.
 	Redis interface {
 		ClientCount() int

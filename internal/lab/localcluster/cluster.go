@@ -155,6 +155,23 @@ func (f *Cluster) EnableWeb() {
 	}
 }
 
+// SetWebPage makes the nodes serve a directory on their web ports, unless dir is empty. Call it before Run.
+func (f *Cluster) SetWebPage(dir string) {
+	for _, n := range f.Nodes {
+		if dir != "" {
+			n.Args = append(n.Args, "--web-page", dir)
+		}
+	}
+}
+
+// WebURLs returns the URLs of the nodes' web ports.
+func (f *Cluster) WebURLs() (urls []string) {
+	for _, n := range f.Nodes {
+		urls = append(urls, "http://"+n.User)
+	}
+	return urls
+}
+
 // EnableRedis gives each node a Redis port that is free now, and returns the
 // addresses. Call it before Run.
 func (f *Cluster) EnableRedis() (addrs []string, err error) {

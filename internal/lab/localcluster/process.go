@@ -60,13 +60,22 @@ func (s *spawner) start(bin string, args []string, log string) (*Process, error)
 	cmd := exec.Command(bin, args...)
 	cmd.Stdout, cmd.Stderr = f, f
 	cmd.Env = childEnv(os.Environ())
+	p, err := s.startCommand(cmd)
+	if err == nil {
+		p.log = log
+	}
+	return p, err
+}
+
+// startCommand starts cmd in a process group of its own.
+func (s *spawner) startCommand(cmd *exec.Cmd) (*Process, error) {
 	cmd.SysProcAttr = childAttr()
 	started := make(chan error, 1)
 	s.jobs <- func() { started <- cmd.Start() }
 	if err := <-started; err != nil {
-		return nil, fmt.Errorf("starting %s: %w", bin, err)
+		return nil, fmt.Errorf("starting %s: %w", cmd.Path, err)
 	}
-	p := &Process{cmd: cmd, Done: make(chan struct{}), log: log}
+	p := &Process{cmd: cmd, Done: make(chan struct{})}
 	go func() {
 		defer close(p.Done)
 		p.err = cmd.Wait()

@@ -1,0 +1,82 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/lab/localcluster"
+)
+
+const (
+	// devToken is the token of back ends in a development cluster, and devAppToken the token of its app.
+	devToken    = "dev"
+	devAppToken = "dev-app"
+	// devPageDir holds the page of an app, unless --page names another directory.
+	devPageDir = "public"
+)
+
+// devApp is the app and the page that "dev" runs beside its nodes. Both are optional.
+type devApp struct {
+	command []string
+	page    string // an absolute path
+}
+
+// newDevApp checks the command after "--" and the flag --page.
+func newDevApp(command []string, page string) (a devApp, err error) {
+	if len(command) > 0 {
+		if _, err := exec.LookPath(command[0]); err != nil {
+			return a, localError{fmt.Errorf("cannot run the app: %w", err)}
+		}
+		if page == "" && isDir(devPageDir) {
+			page = devPageDir
+		}
+	}
+	if page != "" {
+		if !isDir(page) {
+			return a, localError{fmt.Errorf("--page: %s is not a directory", page)}
+		}
+		page, err = filepath.Abs(page)
+	}
+	return devApp{command, page}, err
+}
+
+func isDir(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.IsDir()
+}
+
+// createTokens registers the token of back ends and, if there is an app, the app's token.
+func (a devApp) createTokens(ctx context.Context, f *localcluster.Cluster) error {
+	return f.WithAdmin(ctx, func(ctx context.Context, c *admin.Client) error {
+		_, _, err := c.CreateAPIToken(ctx, admin.APITokenRequest{Name: devToken, Text: devToken, By: "dev"})
+		if err == nil && len(a.command) > 0 {
+			_, _, err = c.CreateAPIToken(ctx, admin.APITokenRequest{Name: devAppToken, Text: devAppToken, Role: admin.RoleApp, By: "dev"})
+		}
+		return err
+	})
+}
+
+// run runs the app until ctx ends.
+func (a devApp) run(ctx context.Context, con *console, f *localcluster.Cluster) error {
+	if len(a.command) == 0 {
+		return nil
+	}
+	data, _ := filepath.Abs(f.Dir)
+	changes, err := localcluster.WatchSources(ctx, ".", data, a.page)
+	if err == nil {
+		runner := localcluster.AppRunner{
+			Command: a.command, Changes: changes, Output: con.Stderr,
+			Env: []string{"BATON_NODES=" + strings.Join(f.WebURLs(), ","), "BATON_APP_TOKEN=" + devAppToken, "BATON_TOKEN=" + devToken},
+		}
+		err = runner.Run(ctx)
+	}
+	if err != nil {
+		return localError{err}
+	}
+	return nil
+}

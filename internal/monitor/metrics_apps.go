@@ -1,0 +1,21 @@
+package monitor
+
+var (
+	metricApps    = newMetricDesc("apps_connected", "Apps that are connected to this node.")
+	metricAppRuns = newMetricDesc("app_runs_total", "Runs of handlers and tasks in apps: ok, failed, missed by the app's cache, lost with the app, crashed for good, or postponed because no app was connected.", "outcome")
+)
+
+// collectApps reports the apps of a node that has a web port.
+func (src *Sources) collectApps(to sink) {
+	if src.Apps == nil {
+		return
+	}
+	s := src.Apps()
+	to.gauge(metricApps, float64(s.Connected))
+	to.counter(metricAppRuns, s.OK, "ok")
+	to.counter(metricAppRuns, s.Failed, "failed")
+	to.counter(metricAppRuns, s.Missed, "missed")
+	to.counter(metricAppRuns, s.Lost, "lost")
+	to.counter(metricAppRuns, s.Crashed, "crashed")
+	to.counter(metricAppRuns, s.Postponed, "postponed")
+}

@@ -1,0 +1,39 @@
+package server
+
+import (
+	"net"
+	"strconv"
+
+	"github.com/baton-cluster/baton/internal/app"
+	"github.com/baton-cluster/baton/internal/task"
+	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/store"
+)
+
+// openApps constructs the pool of apps, if the node has a web port. It returns the worker's
+// application, and the runner of the apps' tasks or nil.
+func (n *Node) openApps() (worker.Application, task.Apps) {
+	if n.cfg.Web == nil {
+		return application{n.cfg.Mux}, nil
+	}
+	view, scheme := n.cluster.FSM().View, "http://"
+	if n.cfg.Web.CertFile != "" {
+		scheme = "https://"
+	}
+	n.apps = app.NewPool(app.Config{Self: n.cfg.Name, View: view, Log: n.cfg.Log, Nodes: func() (nodes []app.Node) {
+		view(func(st *store.Store) { nodes = listWebPorts(st, scheme) })
+		return nodes
+	}})
+	n.onClose.add(n.apps.Close)
+	return app.Router{Application: application{n.cfg.Mux}, Pool: n.apps}, n.apps
+}
+
+// listWebPorts returns the web ports of the workers. It includes fenced workers, so that an app
+// reconnects to a restarted node before that node gets sessions.
+func listWebPorts(st *store.Store, scheme string) (nodes []app.Node) {
+	for _, w := range st.Workers() {
+		e := w.GetEndpoint()
+		nodes = append(nodes, app.Node{Name: w.GetName(), URL: scheme + net.JoinHostPort(e.GetHost(), strconv.Itoa(int(e.GetUserPort())))})
+	}
+	return nodes
+}
