@@ -22,7 +22,7 @@ func (r Router) Method(name string) worker.Method {
 	if m := r.Application.Method(name); m.Kind != 0 {
 		return m
 	}
-	return worker.Method{Kind: worker.MethodRead}
+	return worker.Method{Kind: worker.MethodRead, Remote: true}
 }
 
 // Hooks implements worker.Application.

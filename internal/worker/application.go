@@ -43,6 +43,8 @@ type Method struct {
 	Internal bool
 	// Quick queries never block, so they run on the goroutine that reads the client's stream.
 	Quick bool
+	// Remote methods run in an app, so they cannot crash the node.
+	Remote bool
 	// Resumable byte streams continue after a planned move.
 	Resumable bool
 }
@@ -128,6 +130,17 @@ func (g guard) checkMethod(r *request) (Method, error) {
 		return m, wire.Errorf(wire.Code_PERMISSION_DENIED, "method %q is internal: it needs the permission internal and the whole secret, or Node.Call", r.method)
 	}
 	return m, nil
+}
+
+// runsRemotely reports whether an app runs a request's handler.
+func (g guard) runsRemotely(r *request) bool {
+	switch r.origin {
+	case FromClient, FromNode, FromMessage:
+		return g.Method(r.method).Remote
+	case FromTaskResult:
+		return wire.IsAppTask(r.method)
+	}
+	return r.origin == FromAlarm && belongsToApp(r.method)
 }
 
 // invokeHandler runs a call. The worker's own methods do not reach the application.

@@ -147,7 +147,7 @@ func (rd *read) runHandler() ([]byte, error) {
 	if rd.refusal != nil {
 		return nil, rd.refusal
 	}
-	if r.again && rd.act.lostTwice && !w.app.Method(r.method).Quick {
+	if r.again && rd.act.lostTwice && !w.app.Method(r.method).Quick && !w.app.runsRemotely(r) {
 		if err := w.recordOrRefuseRerun(rd.view.Context(), rd.act, r.method, rd.view.fence); err != nil {
 			return nil, err
 		}

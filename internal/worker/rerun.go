@@ -47,7 +47,7 @@ func handlerRunningAtCrash(row *wire.SessionRow) uint64 {
 // last two owners crashed. It returns an error reply if the request's handler
 // must not run again, and otherwise nil.
 func (b *batch) recordOrRefuseRerun(tx *Tx, r *request) *wire.Reply {
-	if r.again && b.act.lostTwice {
+	if r.again && b.act.lostTwice && !b.s.w.app.runsRemotely(r) {
 		run := tx.fence
 		if r.origin == FromJoin || r.origin == FromLeave {
 			run.Seq = uint64(r.origin) // a hook's seq differs at each owner

@@ -1,0 +1,444 @@
+package server_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/coder/websocket"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/app"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/server"
+)
+
+// scriptedApp is an app whose test writes each message. It is connected to all nodes.
+type scriptedApp struct {
+	t     *testing.T
+	ctx   context.Context
+	conns []*websocket.Conn
+	inbox chan appMessage
+}
+
+// appMessage is a message from a node.
+type appMessage struct {
+	Type, Kind, Name, Key, Version, Next, Request, Code string
+	ID                                                  uint64
+	Attempt                                             int
+	Isolate                                             bool
+	Input, State, Checkpoint, Tasks, Error              json.RawMessage
+
+	from *websocket.Conn
+}
+
+func dialApp(ctx context.Context, addr, token string) (*websocket.Conn, *http.Response, error) {
+	return websocket.Dial(ctx, "ws://"+addr+app.Path, &websocket.DialOptions{
+		Subprotocols: []string{app.Subprotocol}, HTTPHeader: http.Header{"Authorization": {"Bearer " + token}},
+	})
+}
+
+// connectApp connects an app that serves one session type.
+func connectApp(t *testing.T, c *testCluster, token, typ string) *scriptedApp {
+	t.Helper()
+	a := &scriptedApp{t: t, ctx: testContext(t), inbox: make(chan appMessage, 100)}
+	t.Cleanup(a.disconnect)
+	for _, addr := range c.user {
+		ws, _, err := dialApp(a.ctx, addr, token)
+		must(t, err)
+		ws.SetReadLimit(-1)
+		a.conns = append(a.conns, ws)
+		a.write(ws, `{"type":"hello","types":{%q:{"calls":{"add":{},"reset":{"internal":true}},"queries":{"get":{}},"alarms":{"ring":{}},"tasks":{"work":{"backoff_ms":1}}}}}`, typ)
+		greeted := make(chan struct{})
+		go a.read(ws, sync.OnceFunc(func() { close(greeted) }))
+		<-greeted
+	}
+	return a
+}
+
+// read passes on the messages of a connection. It calls greeted when the node has accepted the app.
+func (a *scriptedApp) read(ws *websocket.Conn, greeted func()) {
+	defer greeted()
+	for {
+		_, frame, err := ws.Read(a.ctx)
+		var messages []appMessage
+		if err != nil || json.Unmarshal(frame, &messages) != nil {
+			return
+		}
+		for _, m := range messages {
+			if m.from = ws; m.Type == "nodes" {
+				greeted()
+			} else {
+				a.inbox <- m
+			}
+		}
+	}
+}
+
+func (a *scriptedApp) disconnect() {
+	for _, ws := range a.conns {
+		_ = ws.CloseNow()
+	}
+}
+
+func (a *scriptedApp) write(ws *websocket.Conn, format string, args ...any) {
+	a.t.Helper()
+	must(a.t, ws.Write(a.ctx, websocket.MessageText, fmt.Appendf(nil, "["+format+"]", args...)))
+}
+
+// expect returns the next message, which must have a type.
+func (a *scriptedApp) expect(typ string) appMessage {
+	a.t.Helper()
+	select {
+	case m := <-a.inbox:
+		if m.Type != typ {
+			a.t.Fatalf("the app got %+v, want %q", m, typ)
+		}
+		return m
+	case <-a.ctx.Done():
+		a.t.Fatalf("the app got no %q", typ)
+		return appMessage{}
+	}
+}
+
+// respond sends a message of a type, with more members, for the run or task m.
+func (a *scriptedApp) respond(m appMessage, typ, members string) {
+	a.t.Helper()
+	a.write(m.from, `{"type":%q,"id":%d%s}`, typ, m.ID, strings.TrimSuffix(","+members, ","))
+}
+
+// appSession is a session of an app, and its back end.
+type appSession struct {
+	t    *testing.T
+	ctx  context.Context
+	node *server.Node
+	id   string
+	// client is attached without the permission internal.
+	client *baton.Session
+}
+
+func openAppSession(t *testing.T, c *testCluster, typ string) *appSession {
+	t.Helper()
+	s := &appSession{t: t, ctx: testContext(t), node: c.nodes[0], id: typ + ":1"}
+	var err error
+	s.client, err = c.client().Open(s.ctx, baton.OpenOptions{ID: s.id})
+	must(t, err)
+	return s
+}
+
+// start runs a request in the background. The returned function waits for its reply or its error's code.
+func (s *appSession) start(request func() ([]byte, error)) (expect func(want string)) {
+	done := make(chan string, 1)
+	go func() {
+		reply, err := request()
+		if err != nil {
+			reply = []byte(wire.CodeOf(err).Label())
+		}
+		done <- string(reply)
+	}()
+	return func(want string) {
+		s.t.Helper()
+		if got := <-done; got != want {
+			s.t.Fatalf("the outcome is %s, want %s", got, want)
+		}
+	}
+}
+
+func (s *appSession) call(method, input string) func(want string) {
+	return s.start(func() ([]byte, error) { return s.node.Call(s.ctx, s.id, method, []byte(input)) })
+}
+
+func (s *appSession) query(method string) func(want string) {
+	return s.start(func() ([]byte, error) { return s.node.Query(s.ctx, s.id, method, nil) })
+}
+
+func (s *appSession) clientCall(method, input string) func(want string) {
+	return s.start(func() ([]byte, error) {
+		reply, err := s.client.Call(s.ctx, method, []byte(input))
+		return reply.Payload, err
+	})
+}
+
+// expectState fetches the state as an app without a cache does, and returns its label.
+func (s *appSession) expectState(a *scriptedApp, want string) string {
+	s.t.Helper()
+	done := s.query("get")
+	a.respond(a.expect("run"), "miss", "")
+	m := a.expect("run")
+	a.respond(m, "result", "")
+	if done("null"); string(m.State) != want {
+		s.t.Fatalf("the state is %s, want %s", m.State, want)
+	}
+	return m.Version
+}
+
+func createAppToken(t *testing.T, c *testCluster, name, prefix string) string {
+	t.Helper()
+	token, _, err := c.admin().CreateAPIToken(testContext(t), admin.APITokenRequest{Name: name, Role: admin.RoleApp, Prefix: prefix})
+	must(t, err)
+	return token
+}
+
+// TestApps gives each subtest its own session type and token on one cluster.
+func TestApps(t *testing.T) {
+	t.Parallel()
+	c := startClusterWith(t, func(_ int, cfg *server.Config) { cfg.Web = &server.Web{} })
+	for typ, test := range map[string]func(*testing.T, *testCluster, *appSession, func() *scriptedApp){
+		"labels": testAppLabels, "refusals": testAppRefusals, "absent": testAppAbsent, "deploy": testAppDeploy, "killer": testAppKiller,
+		"move": testAppMove, "task": testAppTask, "nonsense": testAppNonsense, "revoked": testAppRevoked,
+	} {
+		t.Run(typ, func(t *testing.T) {
+			t.Parallel()
+			token := createAppToken(t, c, typ, typ+":")
+			test(t, c, openAppSession(t, c, typ), func() *scriptedApp { return connectApp(t, c, token, typ) })
+		})
+	}
+}
+
+// testAppLabels: a label follows committed changes only, and a failed handler changes nothing.
+func testAppLabels(t *testing.T, _ *testCluster, s *appSession, connect func() *scriptedApp) {
+	a := connect()
+	done := s.clientCall("add", `{"n":1}`)
+	first := a.expect("run")
+	a.respond(first, "result", `"reply":1,"put":{"a":1,"b":null}`)
+	done("1")
+	if label := s.expectState(a, `{"a":1,"b":null}`); label != first.Next {
+		t.Errorf("the label is %s after a change to %s", label, first.Next)
+	}
+	for members, want := range map[string]string{
+		`"error":{"code":"sold_out","message":"no"}`:                "application_error",
+		`"error":{"code":"retry"}`:                                  "application_error",
+		`"pushes":[{"topic":"no spaces"}]`:                          "handler_error",
+		`"alarms":[{"name":"unknown"}]`:                             "handler_error",
+		`"delete":7`:                                                "handler_error",
+		`"pushes":[` + strings.Repeat("{},", 100_000) + `{}]`:       "handler_error",
+		`"reply":"` + strings.Repeat("x", wire.ReplyBytesMax) + `"`: "reply_too_large",
+	} {
+		done = s.call("add", "")
+		m := a.expect("run")
+		if m.Version != first.Next {
+			t.Errorf("the label changed to %s after a failed call", m.Version)
+		}
+		a.respond(m, "result", `"put":{"a":2},`+members)
+		done(want)
+	}
+	if label := s.expectState(a, `{"a":1,"b":null}`); label != first.Next {
+		t.Errorf("failed calls changed the label")
+	}
+
+	// The log refuses the changes of a run that the app has cached.
+	done = s.call("add", "")
+	dropped, alarms := a.expect("run"), ""
+	for i := range wire.AlarmsMax + 1 {
+		alarms += fmt.Sprintf(`,{"name":"work","key":"%d"}`, i)
+	}
+	a.respond(dropped, "result", `"put":{"a":3},"tasks":[`+alarms[1:]+`]`)
+	done("too_many")
+	done = s.call("add", "")
+	a.respond(a.expect("run"), "result", `"put":{"a":4},"delete":["b"]`)
+	done("null")
+	if label := s.expectState(a, `{"a":4}`); label == dropped.Next {
+		t.Errorf("the label of a dropped run names another state")
+	}
+}
+
+func testAppRefusals(t *testing.T, c *testCluster, s *appSession, connect func() *scriptedApp) {
+	connect()
+	s.call("missing", "")("unknown_method")
+	s.query("add")("not_read_only")
+	s.clientCall("reset", "")("permission_denied")
+	s.clientCall("kv.push", "forged")("permission_denied")
+	s.call("kv.put", "\x0bbaton.app/a\x011")("bad_key")
+	for _, input := range []string{"{", "\"\xff\"", strings.Repeat("[", 101) + strings.Repeat("]", 101)} {
+		s.call("add", input)("bad_payload")
+	}
+	openAppSession(t, c, "uncovered").call("add", "")("unknown_method")
+
+	backend, _, err := c.admin().CreateAPIToken(s.ctx, admin.APITokenRequest{Name: "backend"})
+	must(t, err)
+	for _, token := range []string{"", "guess", backend} {
+		if _, resp, err := dialApp(s.ctx, c.user[0], token); err == nil || resp.StatusCode != http.StatusUnauthorized {
+			t.Errorf("the token %q: %v", token, err)
+		}
+	}
+}
+
+// testAppAbsent: without an app, calls wait and alarms are kept, and neither blocks the session.
+func testAppAbsent(t *testing.T, c *testCluster, s *appSession, connect func() *scriptedApp) {
+	a := connect()
+	done := s.call("add", "")
+	m := a.expect("run")
+	for _, ws := range a.conns {
+		a.write(ws, `{"type":"leaving"}`)
+	}
+	a.expect("drained")
+	a.expect("drained")
+	a.respond(m, "result", `"alarms":[{"name":"ring","input":7}]`)
+	a.expect("drained")
+	done("null")
+
+	waiting := []func(string){s.call("add", ""), s.clientCall("add", ""), s.query("get")}
+	moveAway(t, c, s)
+	a = connect()
+	kinds := ""
+	for range 4 {
+		m := a.expect("run")
+		kinds += m.Kind + " " + string(m.Input) + ";"
+		a.respond(m, "result", `"reply":1`)
+	}
+	for _, done := range waiting {
+		done("1")
+	}
+	if strings.Count(kinds, "alarm 7;") != 1 || strings.Count(kinds, "call null;") != 2 {
+		t.Errorf("the runs were %s", kinds)
+	}
+}
+
+// moveAway moves a session to another node.
+func moveAway(t *testing.T, c *testCluster, s *appSession) {
+	t.Helper()
+	target := "n1"
+	if s.client.Owner().Name == target {
+		target = "n2"
+	}
+	_, err := c.admin().Migrate(s.ctx, admin.MigrateRequest{Session: s.id, To: target})
+	must(t, err)
+}
+
+// testAppDeploy: an app that leaves finishes its run, and the next run goes to the other app.
+func testAppDeploy(t *testing.T, _ *testCluster, s *appSession, connect func() *scriptedApp) {
+	old := connect()
+	done := s.clientCall("add", "")
+	m := old.expect("run")
+	next := connect()
+	old.write(m.from, `{"type":"leaving"}`)
+	old.respond(m, "result", `"reply":1,"put":{"a":1}`)
+	old.expect("drained")
+	done("1")
+	s.expectState(next, `{"a":1}`)
+}
+
+// testAppKiller: a call fails after four lost apps. An isolated call that has not started is not blamed.
+func testAppKiller(t *testing.T, _ *testCluster, s *appSession, connect func() *scriptedApp) {
+	a := connect()
+	done := s.call("add", "")
+	for i, started := range []bool{false, false, false, true, false, true} {
+		m := a.expect("run")
+		if m.Isolate != (i >= 2) {
+			t.Fatalf("attempt %d: isolate is %t", i+1, m.Isolate)
+		}
+		if started {
+			a.respond(m, "started", "")
+		}
+		next := connect()
+		a.disconnect()
+		a = next
+	}
+	done("app_crashed")
+	s.expectState(a, `{}`)
+}
+
+// testAppMove: a move does not wait for an app, and ignores its late result.
+func testAppMove(t *testing.T, c *testCluster, s *appSession, connect func() *scriptedApp) {
+	a := connect()
+	done := s.clientCall("add", "")
+	before := a.expect("run")
+	moveAway(t, c, s)
+	after := <-a.inbox
+	if other := <-a.inbox; after.Type == "cancel" { // they come from different nodes
+		after = other
+	}
+	if after.Request != before.Request || after.from == before.from {
+		t.Fatalf("after the move: %+v", after)
+	}
+	a.respond(before, "result", `"reply":1,"put":{"old":1}`)
+	a.respond(after, "result", `"reply":2,"put":{"new":1}`)
+	done("2")
+	s.expectState(a, `{"new":1}`)
+}
+
+// testAppTask: a task resumes from its checkpoint after its app was lost.
+func testAppTask(t *testing.T, _ *testCluster, s *appSession, connect func() *scriptedApp) {
+	a, pushes := connect(), make(chan string, 10)
+	s.client.OnPush(func(p baton.Push) { pushes <- string(p.Payload) })
+	done := s.call("add", "")
+	a.respond(a.expect("run"), "result", `"tasks":[{"name":"work","key":"k","input":5}]`)
+	done("null")
+	first := a.expect("task")
+	a.respond(first, "emit", `"value":"a"`)
+	a.expect("ack")
+	a.respond(first, "checkpoint", `"value":1`)
+	a.expect("ack")
+	if got, want := <-pushes, "work\n"+`{"key":"k","attempt":1,"index":0,"value":"a"}`; got != want {
+		t.Errorf("the push is %q, want %q", got, want)
+	}
+	done = s.query("get")
+	m := a.expect("run")
+	if want := `[{"name":"work","key":"k","attempts":1,"outputs":1,"checkpoint":1}]`; string(m.Tasks) != want {
+		t.Errorf("the tasks are %s, want %s", m.Tasks, want)
+	}
+	a.respond(m, "result", "")
+	done("null")
+
+	next := connect()
+	a.disconnect()
+	second := next.expect("task")
+	if second.Attempt != 2 || string(second.Checkpoint) != "1" || string(second.Input) != "5" || second.Request != first.Request {
+		t.Errorf("the second attempt is %+v", second)
+	}
+	next.respond(second, "result", `"reply":6`)
+	if m = next.expect("run"); m.Kind != "task_result" || m.Name != "work" || m.Key != "k" || string(m.Input) != "6" {
+		t.Errorf("the result arrives as %+v", m)
+	}
+	next.respond(m, "result", `"close":true`)
+	<-s.client.Done()
+}
+
+// testAppNonsense: an app that violates the protocol gets a typed error, and another app runs its call.
+func testAppNonsense(t *testing.T, _ *testCluster, s *appSession, connect func() *scriptedApp) {
+	for frame, want := range map[string]string{
+		`{"type":"result"}`:                        "bad_request",
+		`[{"type":"result","id":"one"}]`:           "bad_request",
+		`[{"type":"result","id":9999}]`:            "bad_request",
+		`[{"type":"hello"}]`:                       "bad_request",
+		"[" + strings.Repeat("{},", 1<<16) + "{}]": "bad_request",
+		`["` + strings.Repeat("x", 8<<20-3) + `"]`: "frame_too_large",
+	} {
+		a := connect()
+		done := s.call("add", "")
+		m := a.expect("run")
+		must(t, m.from.Write(s.ctx, websocket.MessageText, []byte(frame)))
+		if got := a.expect("error").Code; got != want {
+			t.Errorf("%.40s: %s, want %s", frame, got, want)
+		}
+		a.disconnect()
+		a = connect()
+		a.respond(a.expect("run"), "result", `"reply":1`)
+		done("1")
+		for _, ws := range a.conns {
+			a.write(ws, `{"type":"leaving"}`)
+			a.expect("drained")
+		}
+	}
+}
+
+// testAppRevoked: an app whose token was revoked gets no further run.
+func testAppRevoked(t *testing.T, c *testCluster, s *appSession, connect func() *scriptedApp) {
+	a, token := connect(), createAppToken(t, c, "successor", "revoked:")
+	_, err := c.admin().RevokeAPIToken(s.ctx, "revoked")
+	must(t, err)
+	done := s.call("add", "")
+	for range a.conns {
+		if got := a.expect("error").Code; got != "revoked" {
+			t.Errorf("the app got %s", got)
+		}
+	}
+	a = connectApp(t, c, token, "revoked")
+	a.respond(a.expect("run"), "result", `"reply":1`)
+	done("1")
+}
