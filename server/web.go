@@ -11,6 +11,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 
+	"github.com/baton-cluster/baton/internal/app"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/gateway/httpapi"
 	"github.com/baton-cluster/baton/internal/gateway/web"
@@ -77,7 +78,7 @@ func (n *Node) openWeb(auth *authorizer) (err error) {
 	n.web.api = n.openHTTPAPI(auth)
 	n.web.gateway, err = web.New(web.Config{
 		CertFile: w.CertFile, KeyFile: w.KeyFile, Origins: w.Origins, Page: w.Page, Host: cmp.Or(n.cfg.AdvertiseUser, n.cfg.AdvertiseHost),
-		Handlers: map[string]http.Handler{httpapi.Prefix: n.web.api}, Secret: n.webSecret, Now: n.wall, Log: n.cfg.Log,
+		Handlers: map[string]http.Handler{httpapi.Prefix: n.web.api, app.Path: n.apps}, Secret: n.webSecret, Now: n.wall, Log: n.cfg.Log,
 	})
 	if err != nil {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "%w", err)
