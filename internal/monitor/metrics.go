@@ -73,6 +73,7 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 		metricDisk, metricMemory, metricResponses, metricRedisConns, metricRedisMany, metricRedisWork, metricRedisPaced,
 		metricHTTPRequests, metricHTTPPending, metricHTTPStreams, metricHTTPGaps,
 		metricAlarmRuns, metricMessages, metricInboxes, metricAttempts, metricTasks, metricTasksPostponed, metricHookFailures, metricTimeouts,
+		metricRecords, metricRecordBytes, metricReplays, metricKeyRefusals, metricHistoryBytes,
 		metricApps, metricAppRuns,
 	} {
 		ch <- d
