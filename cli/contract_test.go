@@ -137,6 +137,11 @@ func TestContract(t *testing.T) {
 	check("id:s epoch:i owner:s index:i keys(key:s bytes:i)", "session", "keys", "s")
 	check("found:b "+wroteTo, "session", "delete", "s", "k")
 	check("value:i "+wroteTo, "session", "incr", "s", "n")
+	check("reply:i "+wroteTo, "session", "call", "s", "echo", "7", "--query")
+	check(wroteTo, "session", "call", "s", "kv.push", `{"a":1}`)
+	check("name:s role:s prefix:s permission:s token:s at:t expires_in_us:i", "token", "create", "shop", "--prefix", "cart:", "--ttl", "1h")
+	check("name:s role:s prefix:s permission:s at:t expires_in_us:i", "token", "list")
+	check("name:s role:s", "token", "revoke", "shop")
 	shown := check("id:s owner:s incarnation:i epoch:i attached:i ttl_s:i expires_in_s:i bytes:i next_seq:i acked_seq:i migration:i state_hash:s", "session", "show", "s")
 	if left := shown["expires_in_s"].(float64); shown["ttl_s"] != 3600.0 || left <= 0 || left > 3600 {
 		t.Errorf("an hour is %v s, of which %v are left", shown["ttl_s"], left)

@@ -1,0 +1,96 @@
+package httpapi_test
+
+import (
+	"bufio"
+	"fmt"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/gateway/httpapi"
+)
+
+// dial sends a request's first line, the back end's token and then rest on a new connection.
+func (cl client) dial(line, rest string) net.Conn {
+	cl.t.Helper()
+	conn, err := net.Dial("tcp", cl.c.nodes[cl.node].UserAddr())
+	must(cl.t, err)
+	cl.t.Cleanup(func() { _ = conn.Close() })
+	deadline, _ := testContext(cl.t).Deadline()
+	must(cl.t, conn.SetDeadline(deadline))
+	_, err = fmt.Fprintf(conn, "%s HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer %s\r\n%s", line, cl.c.token, rest)
+	must(cl.t, err)
+	return conn
+}
+
+// sendRaw is like dial, and reads the response.
+func (cl client) sendRaw(line, rest string) *http.Response {
+	cl.t.Helper()
+	method, path, _ := strings.Cut(line, " ")
+	req, err := http.NewRequest(method, path, nil)
+	must(cl.t, err)
+	resp, err := http.ReadResponse(bufio.NewReader(cl.dial(line, rest)), req)
+	must(cl.t, err)
+	return resp
+}
+
+// P9: a credential that is slow, or at its limits, costs bounded resources and stops no other.
+func TestLimits(t *testing.T) {
+	var c *cluster
+	httpapi.WithTightLimits(func() { c = startCluster(t, 1) })
+	otherToken := c.createToken(t, admin.APITokenRequest{Name: "other"})
+	c.backend(t).expect("201", "PUT s", "")
+	awaitMetric := func(t *testing.T, line string) {
+		t.Helper()
+		until(t, line, func() bool { return c.hasMetric(0, line) })
+	}
+
+	t.Run("slow body", func(t *testing.T) {
+		b := c.backend(t)
+		b.check("408 request_timeout", b.sendRaw("POST /v1/sessions/s/calls/add", "Content-Length: 2\r\n\r\n1"))
+	})
+	t.Run("bytes", func(t *testing.T) {
+		b := c.backend(t)
+		text := func(bytes int) string { return `"` + strings.Repeat("x", bytes) + `"` }
+		b.expect("429 too_many", "POST s/calls/add", text(64<<10))
+		b.expect("429 too_many", "POST s/queries/echo", text(40<<10)) // with its reply
+		b.expect("200", "POST s/queries/echo", text(20<<10))
+	})
+	t.Run("pending", func(t *testing.T) {
+		b := c.backend(t)
+		for range 2 {
+			b.dial("POST /v1/sessions/s/calls/block", "\r\n")
+		}
+		awaitMetric(t, "baton_http_requests_pending 2")
+		b.expect("429 too_many", "GET s/queries/echo", "")
+		b.as(otherToken).expect("200", "GET s/queries/echo", "")
+		for range 2 {
+			<-c.blocked
+			c.release <- struct{}{}
+		}
+		awaitMetric(t, "baton_http_requests_pending 0")
+	})
+	t.Run("streams", func(t *testing.T) {
+		b := c.backend(t)
+		b.listen("s/pushes").expect("0")
+		idle := b.listen("s/pushes").expect("0")
+		b.listen("s/pushes").expect("EOF")
+		b.as(otherToken).listen("s/pushes").expect("0")
+		for range 15 { // longer than the write timeout
+			if line, err := idle.lines.ReadString('\n'); line != ": \n" {
+				t.Fatalf("no heartbeat: %q, %v", line, err)
+			}
+		}
+	})
+	t.Run("slow reader", func(t *testing.T) {
+		awaitMetric(t, "baton_http_streams 0")
+		c.backend(t).dial("GET /v1/sessions/s/pushes", "\r\n")
+		awaitMetric(t, "baton_http_streams 1")
+		until(t, "the stream ends", func() bool {
+			must(t, c.nodes[0].Push(testContext(t), "s", make([]byte, 128<<10)))
+			return c.hasMetric(0, "baton_http_streams 0")
+		})
+	})
+}
