@@ -229,6 +229,7 @@ func testTickets(t *testing.T, b client) {
 func testPagesOpen(t *testing.T, b client) {
 	page := b.with("Authorization", "")
 	page.expect("401 not_authorised", "PUT mine", "")
+	page.expect("413 request_too_large", "PUT mine", strings.Repeat(" ", 5000))
 	ada := page.with("Baton-Credentials", "ada")
 	ada.expect("403 permission_denied", "PUT mine", `{"identity":"eve"}`)
 	ada.as(ada.expect("201", "PUT mine", "").field("ticket")).expect(`200 "ada"`, "POST mine/calls/whoami", "")

@@ -16,8 +16,7 @@ import (
 type caller struct {
 	// token is the API token of a back end, or nil for a page.
 	token *wire.APIToken
-	// grant is the authorization of a page, or nil for a back end. Its FirstEpoch is 0 if the page
-	// has no ticket, and opens a session.
+	// grant is the authorization of a page, or nil for a back end.
 	grant *wire.Grant
 	// issuer is the API token with which the page's listen token was created, or nil.
 	issuer     *wire.APIToken
@@ -75,9 +74,6 @@ func (a authenticator) authenticate(ctx context.Context, q *request, r *http.Req
 		c, err = a.checkBearer(ctx, q, r)
 	case q.route.label == labelPushes && q.params.Has("token"):
 		c, err = a.checkListenToken(ctx, q.session, q.params.Get("token"), r.RemoteAddr)
-	case q.route.label == labelOpen: // serveOpen authorizes the page, because that needs the body
-		c = caller{grant: &wire.Grant{Address: a.cfg.Users.QuotaAddress(r.RemoteAddr)}, permission: mayClose}
-		return c.withAccount(""), nil
 	default:
 		err = errNoBearer
 	}

@@ -43,6 +43,9 @@ func (x *exchange) serve() (err error) {
 	var cancel context.CancelFunc
 	x.ctx, cancel = context.WithTimeout(x.r.Context(), x.timeout)
 	defer cancel()
+	if x.route.label == labelOpen && x.bearer == "" {
+		return x.serveOpenByPage()
+	}
 	if x.who, err = x.api.auth.authenticate(x.ctx, &x.request, x.r); err != nil {
 		x.paceStranger()
 		return err
@@ -51,7 +54,7 @@ func (x *exchange) serve() (err error) {
 		if err := x.reserve(usage{count: 1}); err != nil {
 			return err
 		}
-		if err := x.readBody(); err != nil {
+		if err := x.readBody(bodyBytesMax, x.reserve); err != nil {
 			return err
 		}
 	}
@@ -111,17 +114,19 @@ func (x *exchange) releaseBudget() {
 	}
 }
 
-var errBodyTooLarge = wire.Errorf(wire.Code_REQUEST_TOO_LARGE, "a request's body has at most %d bytes", bodyBytesMax)
+func bodyTooLargeError(bytesMax int) error {
+	return wire.Errorf(wire.Code_REQUEST_TOO_LARGE, "the body of this request has at most %d bytes", bytesMax)
+}
 
-// readBody reads the body into x.body, and checks that it is JSON. It reserves memory before it
-// allocates it.
-func (x *exchange) readBody() error {
+// readBody reads the body into x.body, and checks that it is JSON. It calls reserve before it
+// allocates memory.
+func (x *exchange) readBody(bytesMax int, reserve func(usage) error) error {
 	length := x.r.ContentLength
 	switch {
 	case length == 0:
 		return nil
-	case length > bodyBytesMax:
-		return errBodyTooLarge
+	case length > int64(bytesMax):
+		return bodyTooLargeError(bytesMax)
 	}
 	_ = http.NewResponseController(x.w).SetReadDeadline(time.Now().Add(x.api.limits.bodyTime)) // HTTP/1 supports deadlines
 	size := int(length) + 1                                                                    // the spare byte lets Read report the end
@@ -130,16 +135,16 @@ func (x *exchange) readBody() error {
 	}
 	for {
 		if len(x.body) == cap(x.body) {
-			if err := x.reserve(usage{bytes: size - cap(x.body)}); err != nil {
+			if err := reserve(usage{bytes: size - cap(x.body)}); err != nil {
 				return err
 			}
 			x.body = append(make([]byte, 0, size), x.body...)
-			size = min(2*size, bodyBytesMax+1)
+			size = min(2*size, bytesMax+1)
 		}
 		n, err := x.r.Body.Read(x.body[len(x.body):cap(x.body)])
 		switch x.body = x.body[:len(x.body)+n]; {
-		case len(x.body) > bodyBytesMax:
-			return errBodyTooLarge
+		case len(x.body) > bytesMax:
+			return bodyTooLargeError(bytesMax)
 		case errors.Is(err, io.EOF):
 			return checkJSON(x.body)
 		case errors.Is(err, os.ErrDeadlineExceeded):

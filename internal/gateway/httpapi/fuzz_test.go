@@ -27,7 +27,7 @@ func FuzzRequest(f *testing.F) {
 		api := New(Config{})
 		x := exchange{api: api, w: httptest.NewRecorder(), r: r}
 		if err = x.parse(r); err == nil {
-			err = x.readBody()
+			err = x.readBody(bodyBytesMax, x.reserve)
 			if x.route.serve == nil || wire.CheckSessionID(x.session) != nil || x.timeout <= 0 || x.timeout > timeoutMax || cap(x.body) != x.reserved.bytes {
 				t.Fatalf("accepted: %+v", x)
 			}

@@ -10,6 +10,8 @@ import (
 const (
 	// bodyBytesMax bounds the body of a request.
 	bodyBytesMax = wire.ValueBytesMax
+	// strangerBodyBytesMax bounds a body that is read before its sender is authorized.
+	strangerBodyBytesMax = 4 << 10
 	// timeoutDefault and timeoutMax apply to the header Baton-Timeout-Ms.
 	timeoutDefault = 15 * time.Second
 	timeoutMax     = time.Minute

@@ -40,22 +40,36 @@ func parseOpenOptions(session string, body []byte) (backend.SessionOptions, erro
 
 func (x *exchange) serveOpen() error {
 	o, err := parseOpenOptions(x.session, x.body)
-	var page *worker.Admission
 	switch {
-	case x.bearer == "":
-		if err == nil {
-			page, err = x.authorizeOpen(&o)
-		}
-		if err != nil {
-			x.paceStranger()
-			return err
-		}
 	case err != nil:
 		return err
 	case x.who.token == nil: // the ticket was valid, so the session exists
 		x.writeJSON(http.StatusOK, openedBody{x.session, x.bearer})
 		return nil
 	}
+	return x.openSession(o, nil)
+}
+
+// serveOpenByPage serves an open without a bearer token. The request counts against a budget only
+// once it is authorized, so that strangers cannot use up the budget of pages.
+func (x *exchange) serveOpenByPage() error {
+	o, page, err := x.authorizeOpen()
+	if err != nil {
+		x.paceStranger()
+		return err
+	}
+	x.who = caller{grant: page.Grant}.withAccount("")
+	if err := x.reserve(usage{count: 1}); err != nil {
+		return err
+	}
+	if err := x.api.cfg.Users.AwaitRate(x.ctx, page.Grant, true, len(x.body)); err != nil {
+		return err
+	}
+	return x.openSession(o, &page)
+}
+
+// openSession opens the session unless it exists, and responds. page is nil for a back end.
+func (x *exchange) openSession(o backend.SessionOptions, page *worker.Admission) error {
 	_, secret, err := x.api.cfg.Sessions.OpenSessionFor(x.ctx, o, page)
 	if err == nil {
 		x.writeJSON(http.StatusCreated, openedBody{x.session, ticket{x.session, secret}.String()})
@@ -78,19 +92,24 @@ func (x *exchange) serveOpen() error {
 	return nil
 }
 
-// authorizeOpen authorizes a page that opens a session, and sets the session's identity in o.
-func (x *exchange) authorizeOpen(o *backend.SessionOptions) (*worker.Admission, error) {
-	page, err := x.api.auth.authorizePage(x.ctx, x.r, Client{Session: x.session, Permission: mayClose, Open: o, Counted: true})
+// authorizeOpen reads the options of the session that a page opens, and authorizes the page.
+func (x *exchange) authorizeOpen() (o backend.SessionOptions, page worker.Admission, err error) {
+	if err = x.readBody(strangerBodyBytesMax, func(usage) error { return nil }); err != nil {
+		return o, page, err
+	}
+	if o, err = parseOpenOptions(x.session, x.body); err != nil {
+		return o, page, err
+	}
+	page, err = x.api.auth.authorizePage(x.ctx, x.r, Client{Session: x.session, Permission: mayClose, Open: &o, Counted: true})
 	switch {
 	case err != nil:
-		return nil, err
 	case page.Grant.GetAllowed() == mayListen:
-		return nil, wire.Errorf(wire.Code_PERMISSION_DENIED, "this user may only listen")
+		err = wire.Errorf(wire.Code_PERMISSION_DENIED, "this user may only listen")
 	case o.Identity != "" && o.Identity != page.Grant.GetIdentity():
-		return nil, wire.Errorf(wire.Code_PERMISSION_DENIED, "only a back end opens a session for another identity")
+		err = wire.Errorf(wire.Code_PERMISSION_DENIED, "only a back end opens a session for another identity")
 	}
 	o.Identity = page.Grant.GetIdentity()
-	return &page, x.api.cfg.Users.AwaitRate(x.ctx, page.Grant, true, 0)
+	return o, page, err
 }
 
 // serveClose checks the caller's access on a current state, because the owner does not.
