@@ -14,6 +14,14 @@ var access = []Mutant{
 		Edits: []Edit{{"store/store.go", "\ts.sweepAPITokens()\n", ""}},
 	},
 	{
+		Name: "api-token-ignores-prefix", Fault: "an API token reaches sessions outside its prefix", Package: "internal/gateway/httpapi", Tests: "TestAPI/tokens",
+		Edits: []Edit{{"internal/gateway/httpapi/auth.go", "case !c.token.Covers(q.session):", "case false:"}},
+	},
+	{
+		Name: "event-stream-hides-gap", Fault: "an event stream skips lost pushes without a gap", Package: "internal/gateway/httpapi", Tests: "TestAPI/gaps",
+		Edits: []Edit{{"internal/gateway/httpapi/pushes.go", "\t\tp.skipTo(push.GetSeq())\n", ""}},
+	},
+	{
 		Name: "log-admits-revoked", Fault: "only nodes, which may lag, refuse revoked credentials", Package: "store", Tests: "TestRevocation",
 		Edits: []Edit{{"store/attach.go", "case s.Revoked(r.id, identity, c.GetIssuedUs()):", "case false:"}},
 	},

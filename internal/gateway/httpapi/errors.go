@@ -48,7 +48,7 @@ func statusOf(code wire.Code) int {
 		return http.StatusTooManyRequests
 	case wire.Code_DEADLINE_EXCEEDED:
 		return http.StatusGatewayTimeout
-	case wire.Code_CLIENT_GONE, wire.Code_CANCELLED, wire.Code_STATE_TOO_NEW:
+	case wire.Code_CLIENT_GONE, wire.Code_CANCELLED, wire.Code_STATE_TOO_NEW, wire.Code_NO_APP:
 		return http.StatusServiceUnavailable
 	}
 	if code.Retryable() {

@@ -55,8 +55,11 @@ func (e *eventWriter) writeRetry(overLimit bool) {
 	e.writeString("retry: " + strconv.Itoa(ms) + "\n")
 }
 
-// writePosition sets the client's last event id without an event.
-func (e *eventWriter) writePosition(id uint64) { fmt.Fprintf(e, "id: %d\n\n", id) }
+// writePosition sets the client's last event id. It sends an event, because Firefox ignores an id
+// that has no data.
+func (e *eventWriter) writePosition(id uint64) {
+	fmt.Fprintf(e, "id: %d\nevent: position\ndata: {}\n\n", id)
+}
 
 // writeComment writes a line that clients ignore. No blank line follows it: in a stream without an
 // id, that would make some clients forget their last event id.

@@ -296,7 +296,7 @@ func (cl client) listen(path string) events {
 }
 
 // next returns the id, the name and the data of the next event, separated by spaces, or "EOF". Of an
-// end event's data it returns only the code.
+// end event's data it returns only the code, and of a position only the id.
 func (e events) next() string {
 	e.t.Helper()
 	fields := map[string]string{}
@@ -310,9 +310,10 @@ func (e events) next() string {
 			fields[name] = value
 			continue
 		}
-		if data := fields["data"]; data != "" {
-			e.c.validateJSON(e.t, map[string]string{"": "Push", "gap": "Gap", "end": "Error"}[fields["event"]], data)
+		if fields["event"] == "position" && fields["data"] != "" {
+			return fields["id"]
 		}
+		e.c.validateJSON(e.t, map[string]string{"": "Push", "gap": "Gap", "end": "Error"}[fields["event"]], fields["data"])
 		if fields["event"] == "end" {
 			return "end " + response{body: fields["data"]}.field("code")
 		}
