@@ -14,11 +14,11 @@ var access = []Mutant{
 		Edits: []Edit{{"store/store.go", "\ts.sweepAPITokens()\n", ""}},
 	},
 	{
-		Name: "api-token-ignores-prefix", Fault: "an API token reaches sessions outside its prefix", Package: "internal/gateway/httpapi", Tests: "TestAPI/tokens",
+		Name: "api-token-ignores-prefix", Fault: "an API token reaches sessions outside its prefix", Package: "internal/gateway/httpapi", Tests: "TestAPI",
 		Edits: []Edit{{"internal/gateway/httpapi/auth.go", "case !c.token.Covers(q.session):", "case false:"}},
 	},
 	{
-		Name: "event-stream-hides-gap", Fault: "an event stream skips lost pushes without a gap", Package: "internal/gateway/httpapi", Tests: "TestAPI/gaps",
+		Name: "event-stream-hides-gap", Fault: "an event stream skips lost pushes without a gap", Package: "internal/gateway/httpapi", Tests: "TestAPI",
 		Edits: []Edit{{"internal/gateway/httpapi/pushes.go", "\t\tp.skipTo(push.GetSeq())\n", ""}},
 	},
 	{

@@ -328,6 +328,9 @@ func testStop(t *testing.T, b client) {
 
 	b.at(2).expect("200 1", "POST stop/calls/add", "")
 	staying.expect(`1 {"topic":"count","value":1}`)
+	if testing.Short() {
+		return // the rest waits for seconds
+	}
 	must(t, c.nodes[1].Close()) // the last node has no quorum
 	staying.expect("EOF")
 	b.at(2).listen("stop/pushes").expect("EOF")
