@@ -55,7 +55,7 @@ race: ## the tests of concurrent packages under the race detector
 	$(GOTEST) -short -race $(CONCURRENT)
 
 .PHONY: check
-check: build fmt-check vet $(LINT) generate-check test check-web race ## what CI runs: also short searches, simulations and fault tests with fixed seeds
+check: build fmt-check vet $(LINT) generate-check test check-web test-sdk race ## what CI runs: also short searches, simulations and fault tests with fixed seeds
 	$(MAKE) explore
 	$(MAKE) sim GRADE=light SEEDS=1,2 HOURS=0.5
 	$(MAKE) sim GRADE=whole SEEDS=1,2 HOURS=0.05
@@ -162,6 +162,12 @@ check-web: build ## half a minute of test-web, with the browsers that are instal
 	@if node -e 'process.exit(process.versions.node.split(".")[0] < 20 ? 1 : 0)' 2>/dev/null; \
 	then node --test --test-reporter=dot js/test/*.test.mjs && node test/web/run.mjs short; \
 	else echo 'SKIPPED: the tests of the JavaScript client, which need Node.js 20 or later'; fi
+
+.PHONY: test-sdk
+test-sdk: build ## the TypeScript SDK and its examples, also from its package against three nodes; installs what it needs
+	@if node -e 'process.exit(process.versions.node.split(".")[0] < 20 ? 1 : 0)' 2>/dev/null; \
+	then sdk/typescript/test/run.sh; \
+	else echo 'SKIPPED: the tests of the TypeScript SDK, which need Node.js 20 or later'; fi
 
 .PHONY: test-redis
 test-redis: build ## Express, Django, PHP, scs, ioredis and go-redis against three nodes that are killed and restarted, and the same random commands to a Redis; installs what it needs

@@ -1,0 +1,210 @@
+// Installs the package into a clean folder, and tests it against `baton dev`. BATON_BIN replaces bin/baton.
+import assert from 'node:assert/strict'
+import { execFileSync, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { fileURLToPath, pathToFileURL } from 'node:url'
+
+const repo = path => fileURLToPath(new URL(`../../../${path}`, import.meta.url))
+const bin = process.env.BATON_BIN ?? repo('bin/baton')
+const run = (cwd, command, ...args) => execFileSync(command, args, { cwd, encoding: 'utf8', stdio: 'pipe' }).trim()
+
+/** Starts a process. Its method `until` resolves to the match of a pattern in its output. */
+function start(command, args, options) {
+  const child = spawn(command, args, options)
+  child.output = ''
+  child.exited = once(child, 'exit')
+  for (const stream of [child.stdout, child.stderr]) stream.on('data', data => child.emit('output', child.output += data))
+  child.until = async pattern => {
+    while (!pattern.test(child.output)) {
+      await Promise.race([once(child, 'output'), child.exited.then(() => assert.fail(`${command} has exited:\n${child.output}`))])
+    }
+    return pattern.exec(child.output)
+  }
+  return child
+}
+
+async function nextValue(pushes, topic) {
+  for (;;) {
+    const { value: event } = await pushes.next()
+    assert.equal(event?.type, 'push')
+    if (event.topic === topic) return event.value
+  }
+}
+
+test('the guide shows the quick start, which has fewer than 30 lines', () => {
+  const files = ['app.js', 'public/index.html'].map(name => readFileSync(repo(`examples/quickstart/${name}`), 'utf8'))
+  for (const file of files) assert.ok(readFileSync(repo('docs/apps.md'), 'utf8').includes(file))
+  assert.ok(files.join('').split('\n').length < 30)
+})
+
+test('the package against three nodes', { timeout: 180_000 }, async t => {
+  const dir = mkdtempSync(join(tmpdir(), 'baton-sdk-')), folder = join(dir, 'app')
+  const children = []
+  t.after(async () => {
+    for (const child of children.reverse()) {
+      child.kill(child.spawnfile === bin ? 'SIGTERM' : 'SIGKILL')
+      await child.exited
+    }
+    rmSync(dir, { recursive: true })
+  })
+
+  const archive = run(repo('sdk/typescript'), 'npm', 'pack', '--silent', '--pack-destination', dir)
+  cpSync(repo('examples/quickstart'), folder, { recursive: true })
+  for (const name of ['counter.js', 'e2e-app.js']) cpSync(repo(`sdk/typescript/test/${name}`), join(folder, name))
+  run(folder, 'npm', 'install', '--prefer-offline', '--no-audit', '--no-fund', join(dir, archive))
+  const { connect } = await import(pathToFileURL(join(folder, 'node_modules/baton-sdk/dist/client.js')))
+
+  const dev = start(bin, ['dev', '--json', '--dir', join(dir, 'data'), '--', 'node', 'app.js'], { cwd: folder })
+  children.push(dev)
+  const cluster = JSON.parse((await dev.until(/^\{.*\}$|^\{$[^]*?^\}$/m))[0])
+  const nodes = cluster.nodes.map(node => `http://${node.user_addr}`)
+  const client = connect({ nodes, token: 'dev' })
+  const baton = (...args) => run(dir, bin, ...args, '--addr', cluster.nodes[0].mgmt_addr, '--pki', cluster.pki)
+  const curl = (path, ...args) => run(dir, 'curl', '-sS', '--noproxy', '*', '-H', 'Authorization: Bearer dev', ...args, nodes[0] + path)
+
+  const appToken = baton('token', 'create', 'e2e', '--role', 'app')
+  function startApp() {
+    const app = start('node', ['e2e-app.js'], { cwd: folder, env: { ...process.env, BATON_NODES: nodes[0], BATON_APP_TOKEN: appToken } })
+    children.push(app)
+    return app
+  }
+  const allConnected = /(baton: connected to [^]*){3}/
+
+  /** Opens a session, and follows its pushes until the subtest ends. */
+  async function follow(t, id) {
+    const session = client.session(id)
+    const ticket = await session.open()
+    const stop = new AbortController()
+    t.after(() => stop.abort())
+    return { session, ticket, pushes: session.pushes({ after: 0, signal: stop.signal }) }
+  }
+
+  /** Calls `add` from several callers until `disturb` has ended, and checks that each call took effect once. */
+  async function addDuring(id, disturb) {
+    const session = client.session(id), replies = [await session.call('add', 1, { open: true })]
+    let disturbed = false
+    await Promise.all([disturb().finally(() => { disturbed = true }), ...Array.from({ length: 4 }, async () => {
+      while (!disturbed) replies.push(await session.call('add', 1))
+    })])
+    assert.deepEqual(replies.sort((a, b) => a - b), replies.map((_, i) => i + 1))
+    assert.equal(await session.query('get'), replies.length)
+  }
+
+  await t.test('the quick start', async () => {
+    assert.match(curl('/'), /EventSource/)
+    const { url } = JSON.parse(curl('/v1/sessions/counter:1/listen-tokens?open', '-X', 'POST'))
+    const page = start('curl', ['-sSN', '--noproxy', '*', nodes[0] + url])
+    children.push(page)
+    await page.until(/^id:/m)
+    assert.equal(curl('/v1/sessions/counter:1/calls/add?open', '-d', '5'), '5')
+    await page.until(/^data: {"topic":"count","value":5}$/m)
+
+    await dev.until(allConnected)
+    dev.output = ''
+    writeFileSync(join(folder, 'app.js'), readFileSync(join(folder, 'app.js'), 'utf8').replace('add(', 'plus('))
+    await dev.until(allConnected)
+    assert.equal(curl('/v1/sessions/counter:1/calls/plus', '-d', '1'), '6')
+  })
+
+  await t.test('a call waits for an app until its deadline', async () => {
+    await assert.rejects(client.session('tally:0').call('add', 1, { open: true, timeoutMs: 1000 }), { retryable: true, code: /^(no_app|deadline_exceeded)$/ })
+  })
+
+  let app = startApp()
+  await app.until(allConnected)
+
+  await t.test('calls, queries and errors', async t => {
+    const { session, ticket, pushes } = await follow(t, 'tally:a/é')
+    for (let i = 0; i < 2; i++) assert.equal(await session.call('add', 2, { idempotencyKey: 'k' }), 2)
+    await assert.rejects(session.call('add', 3, { idempotencyKey: 'k' }), { code: 'idempotency_key_reused' })
+    await assert.rejects(session.call('crash'), { code: 'handler_error', message: 'broken' })
+    await assert.rejects(session.call('add', -3), { code: 'application_error', appCode: 'negative', message: 'the count cannot be negative' })
+    await assert.rejects(session.call('add', 'two'), { code: 'bad_payload' })
+    await assert.rejects(session.call('nothing'), { code: 'unknown_method' })
+    await assert.rejects(session.query('add', 1), { code: 'not_read_only' })
+    await assert.rejects(session.open(), { code: 'session_exists' })
+    assert.deepEqual(await session.snapshot('get'), { value: 2, lastPush: 1 })
+
+    const page = connect({ nodes }).resume(ticket)
+    assert.equal(await page.call('add', 1), 3)
+    await assert.rejects(page.call('reset'), { code: 'permission_denied' })
+    await assert.rejects(page.put('count', 9), { code: 'permission_denied' })
+    await session.put('count', 9)
+    assert.equal(await page.call('get'), 3)
+    await session.call('reset')
+    assert.equal(await page.query('get'), 0)
+
+    assert.deepEqual([await nextValue(pushes, 'count'), await nextValue(pushes, 'count')], [2, 3])
+    await session.call('close')
+    assert.equal((await pushes.next()).done, true)
+    await session.close()
+  })
+
+  await t.test('keys and listen tokens', async t => {
+    const { session } = await follow(t, 'plain')
+    assert.deepEqual([await session.get('a/b'), await session.cas('a/b', undefined, [1]), await session.cas('a/b', [2], 3)], [undefined, true, false])
+    assert.deepEqual([await session.get('a/b'), await session.incr('n', 2), await session.delete('n'), await session.delete('n')], [[1], 2, true, false])
+    const response = await fetch((await session.listenToken({ ttlSeconds: 60 })).url)
+    assert.equal(response.headers.get('content-type'), 'text/event-stream')
+    await response.body.cancel()
+  })
+
+  await t.test('an alarm and a task', async t => {
+    const { session, pushes } = await follow(t, 'tally:1')
+    await session.call('start', 2)
+    const values = { sum: [], count: [] }
+    while (values.count.at(-1) !== 5 && values.count.length < 3) {
+      const { topic, value } = (await pushes.next()).value
+      values[topic].push(value)
+    }
+    assert.deepEqual(values.sum, [0, 1].map(index => ({ key: 'a', attempt: 1, index, value: index + 1 })))
+    assert.equal(values.count.at(-1), 5)
+    assert.equal(await session.call('stop'), false)
+  })
+
+  await t.test('a deploy loses no call, and lets a task finish', async t => {
+    const { session, pushes } = await follow(t, 'job:1'), old = app
+    await session.call('start')
+    assert.equal((await nextValue(pushes, 'wait')).value, old.pid)
+    await addDuring('tally:2', async () => {
+      await (app = startApp()).until(allConnected)
+      old.kill('SIGTERM')
+      await old.until(/baton: leaving/)
+      old.kill('SIGUSR2')
+      assert.deepEqual(await old.exited, [0, null])
+    })
+    assert.equal(await nextValue(pushes, 'done'), 'finished')
+  })
+
+  await t.test('a kill of the app loses no call, and a task resumes', async t => {
+    const { session, pushes } = await follow(t, 'job:2')
+    await session.call('start')
+    await nextValue(pushes, 'wait')
+    await addDuring('tally:3', async () => {
+      app.kill('SIGKILL')
+      await (app = startApp()).until(allConnected)
+    })
+    assert.equal(await nextValue(pushes, 'done'), 'resumed')
+  })
+
+  await t.test('a call that kills its app fails after four attempts', async () => {
+    await addDuring('tally:4', async () => {
+      const refused = assert.rejects(client.session('job:2').call('die', null, { timeoutMs: 60_000 }), { code: 'app_crashed' })
+      for (let deaths = 0; deaths < 4; deaths++) {
+        await Promise.race([app.exited, refused])
+        app = startApp()
+      }
+      await refused
+    })
+    assert.equal(await client.session('job:2').call('pid'), app.pid)
+  })
+
+  await t.test('a revoked app is refused', async () => {
+    baton('token', 'revoke', 'e2e')
+    await app.until(/baton: refused by .*revoked/)
+  })
+})

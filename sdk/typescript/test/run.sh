@@ -1,0 +1,11 @@
+#!/bin/sh
+# Runs the tests of the SDK and of the agent example, after installing their dependencies.
+set -e
+cd "$(dirname "$0")/.."
+install() { npm install --prefer-offline --no-fund --no-audit --loglevel=error; }
+install
+npm test
+node --test --test-reporter=spec test/e2e.js
+cd ../../examples/agent-ts
+install
+npm test
