@@ -58,7 +58,8 @@ export async function serve(types: Record<string, SessionType>, options: ServeOp
   }
   const pool = new Pool(runtime, token, encodeHello(runtime.types, options))
   const onSignal = () => {
-    removeListeners() // A second signal ends the process at once.
+    // A second Ctrl-C ends the process at once. A second SIGTERM does not: it may come from a parent such as npm.
+    process.off('SIGINT', onSignal)
     runtime.log.info('baton: leaving')
     void close().then(() => process.exit())
   }

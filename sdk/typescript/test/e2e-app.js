@@ -6,6 +6,8 @@ const job = defineSession({
   calls: {
     pid: () => process.pid,
     die: () => process.kill(process.pid, 'SIGKILL'),
+    large: (_, length) => '"['.repeat(length / 2),
+    deep: (_, depth) => JSON.parse('['.repeat(depth) + ']'.repeat(depth)),
     start: tx => tx.startTask('wait'),
   },
   tasks: {

@@ -16,7 +16,7 @@ const run = (cwd, command, ...args) => execFileSync(command, args, { cwd, encodi
 function start(command, args, options) {
   const child = spawn(command, args, options)
   child.output = ''
-  child.exited = once(child, 'exit')
+  child.exited = once(child, 'close')
   for (const stream of [child.stdout, child.stderr]) stream.on('data', data => child.emit('output', child.output += data))
   child.until = async pattern => {
     while (!pattern.test(child.output)) {
@@ -61,7 +61,7 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
   const dev = start(bin, ['dev', '--json', '--dir', join(dir, 'data'), '--', 'node', 'app.js'], { cwd: folder })
   children.push(dev)
   const cluster = JSON.parse((await dev.until(/^\{.*\}$|^\{$[^]*?^\}$/m))[0])
-  const nodes = cluster.nodes.map(node => `http://${node.user_addr}`)
+  const nodes = cluster.urls
   const client = connect({ nodes, token: 'dev' })
   const baton = (...args) => run(dir, bin, ...args, '--addr', cluster.nodes[0].mgmt_addr, '--pki', cluster.pki)
   const curl = (path, ...args) => run(dir, 'curl', '-sS', '--noproxy', '*', '-H', 'Authorization: Bearer dev', ...args, nodes[0] + path)
@@ -108,6 +108,14 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
     writeFileSync(join(folder, 'app.js'), readFileSync(join(folder, 'app.js'), 'utf8').replace('add(', 'plus('))
     await dev.until(allConnected)
     assert.equal(curl('/v1/sessions/counter:1/calls/plus', '-d', '1'), '6')
+  })
+
+  await t.test('baton dev restarts an app that exits, and again when its syntax error is fixed', async () => {
+    const file = join(folder, 'app.js'), source = readFileSync(file, 'utf8')
+    writeFileSync(file, source + '(')
+    await dev.until(/SyntaxError[^]*restarting it[^]*it starts again when a file changes/)
+    writeFileSync(file, source)
+    assert.equal(curl('/v1/sessions/counter:1/calls/plus', '-d', '1'), '7')
   })
 
   await t.test('a call waits for an app until its deadline', async () => {
@@ -166,6 +174,15 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
     assert.equal(await session.call('stop'), false)
   })
 
+  await t.test('an oversized result fails only its own call', async t => {
+    const { session } = await follow(t, 'job:0')
+    assert.equal((await session.call('large', 10_000)).length, 10_000)
+    await assert.rejects(session.call('large', 5e6), { code: 'reply_too_large' })
+    await assert.rejects(session.call('large', 9e6), { code: 'handler_error' })
+    for (const depth of [1001, 20_000]) await assert.rejects(session.call('deep', depth), { code: 'handler_error' })
+    assert.doesNotMatch(app.output, /retrying/)
+  })
+
   await t.test('a deploy loses no call, and lets a task finish', async t => {
     const { session, pushes } = await follow(t, 'job:1'), old = app
     await session.call('start')
@@ -206,5 +223,12 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
   await t.test('a revoked app is refused', async () => {
     baton('token', 'revoke', 'e2e')
     await app.until(/baton: refused by .*revoked/)
+  })
+
+  await t.test('Ctrl-C lets the app leave', async () => {
+    dev.output = ''
+    dev.kill('SIGINT')
+    assert.deepEqual(await dev.exited, [0, null])
+    assert.match(dev.output, /baton: leaving/)
   })
 })
