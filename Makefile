@@ -174,6 +174,10 @@ test-redis: build ## Express, Django, PHP, scs, ioredis and go-redis against thr
 	test/redis/setup.sh
 	cd test/redis && PATH=$$PWD/.redis/bin:$$PATH $(GO) test -count=1 -v -timeout 15m .
 
+.PHONY: test-upgrade
+test-upgrade: ## a live cluster from the commit in RELEASE to a higher feature level, back, forward, and finalized
+	BATON_UPGRADE=1 $(GO) test -count=1 -v -timeout 20m ./test/upgrade
+
 .PHONY: mutants
 mutants: ## the tests on the product with one rule taken out at a time: some layer must notice
 	BATON_MUTANTS=1 $(GO) test -count=1 -timeout 3h -run TestCaught -v ./test/mutants

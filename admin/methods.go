@@ -26,6 +26,7 @@ var (
 	MethodOwnershipIntervals = Method[struct{}, []OwnershipInterval]{Path: "/v1/ownership-intervals"}
 	MethodFailovers          = Method[struct{}, []Failover]{Path: "/v1/failovers", Leader: true}
 	MethodLimits             = Method[struct{}, Limits]{Path: "/v1/limits"}
+	MethodFinalizeUpgrade    = Method[struct{}, Upgrade]{Path: "/v1/upgrade/finalize", Leader: true}
 	MethodDecideTimeJump     = Method[TimeJumpDecision, TimeJump]{Path: "/v1/time-jump/decide", Leader: true}
 	MethodSetLimits          = Method[LimitsChange, Limits]{Path: "/v1/limits/set", Leader: true}
 	MethodDebug              = Method[struct{}, Debug]{Path: "/v1/debug"}

@@ -12,16 +12,19 @@ import (
 
 // Status is one node's view of the cluster, combined with a report from each node.
 type Status struct {
-	ClusterID        string `json:"cluster_id"`
-	Leader           string `json:"leader"` // name, empty while there is none
-	LeaderAddr       string `json:"leader_addr"`
-	Term             uint64 `json:"term"`
-	AppliedIndex     uint64 `json:"applied_index"`
-	FeatureLevel     uint32 `json:"feature_level"`
-	Epoch            uint64 `json:"epoch"` // the highest so far
-	Healthy          bool   `json:"healthy"`
-	Quorum           int    `json:"quorum"`
-	FailureTolerance int    `json:"failure_tolerance"`
+	ClusterID    string `json:"cluster_id"`
+	Leader       string `json:"leader"` // name, empty while there is none
+	LeaderAddr   string `json:"leader_addr"`
+	Term         uint64 `json:"term"`
+	AppliedIndex uint64 `json:"applied_index"`
+	FeatureLevel uint32 `json:"feature_level"`
+	// BuildFeatureLevel is that of the responding node's build. If it is above FeatureLevel, an
+	// upgrade is not final.
+	BuildFeatureLevel uint32 `json:"build_feature_level"`
+	Epoch             uint64 `json:"epoch"` // the highest so far
+	Healthy           bool   `json:"healthy"`
+	Quorum            int    `json:"quorum"`
+	FailureTolerance  int    `json:"failure_tolerance"`
 	// VotesPending counts votes that are about to be given to a server, and VotesMissing votes for
 	// which no server is available. The cluster is healthy only if both are zero.
 	VotesPending int `json:"votes_pending"`

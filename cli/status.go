@@ -160,6 +160,9 @@ func collectAdvice(st admin.Status) (out []string) {
 	if n := st.Sessions.Unreadable; n > 0 {
 		out = append(out, fmt.Sprintf("%d sessions have no owner, because no active node can read their state version: start a build that can", n))
 	}
+	if st.FeatureLevel != 0 && st.BuildFeatureLevel > st.FeatureLevel {
+		out = append(out, "the upgrade is not final, so the previous build can return and new features are off: baton upgrade finalize")
+	}
 	if us := st.TimeJump.PendingUS; us != 0 {
 		out = append(out, fmt.Sprintf("log time is %s behind the voters' clocks, so alarms are late: if the clocks are right, baton time-jump confirm", formatJump(us)))
 	}

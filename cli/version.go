@@ -8,17 +8,11 @@ import (
 	"runtime/debug"
 
 	"github.com/spf13/cobra"
+
+	"github.com/baton-cluster/baton/server"
 )
 
 func (p *program) version() string { return cmp.Or(p.build, "dev") }
-
-const (
-	// featureLevel is the highest level of the replicated state that this binary
-	// reads and writes.
-	featureLevel = 1
-	// wireVersion is the version of the frame formats on the user and management ports.
-	wireVersion = 1
-)
 
 type versionJSON struct {
 	Version      string `json:"version"`
@@ -55,7 +49,7 @@ func newVersionCmd(con *console, version string) *cobra.Command {
 		Example: "  baton version --json",
 		Args:    cobra.NoArgs,
 		RunE: con.wrapRun(func(context.Context, []string) error {
-			v := versionJSON{Version: version, Commit: readCommit(), FeatureLevel: featureLevel, Wire: wireVersion}
+			v := versionJSON{Version: version, Commit: readCommit(), FeatureLevel: server.FeatureLevel, Wire: server.WireVersion}
 			con.print(v, func(w io.Writer) {
 				fmt.Fprintf(w, "baton %s %s (feature level %d, wire %d)\n", v.Version, v.Commit, v.FeatureLevel, v.Wire)
 			})

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"slices"
@@ -24,6 +25,9 @@ import (
 // Cluster is this node's membership in its cluster. All methods are safe for concurrent use.
 // After Close they fail.
 type Cluster struct {
+	// Levels raises the feature level.
+	Levels *Levels
+
 	cfg      Config
 	fsm      *fsm.FSM
 	record   *Record
@@ -79,6 +83,7 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 	c.keyspace = service.New(service.Config{View: c.fsm.View, Peers: cfg.Peers, Clock: cfg.Clock, CallTimeout: cfg.Timings.Call})
 	c.group = group.New(c.groupConfig(), machine{c.fsm})
 	c.ctx = c.group.Context()
+	c.Levels = &Levels{cfg: &c.cfg, record: c.record, group: c.group, view: c.fsm.View}
 	c.timeKeeper = &timeKeeper{self: cfg.ID, group: c.group, view: c.fsm.View, clock: cfg.Clock, log: cfg.Log, votersChanged: make(chan struct{}, 1)}
 	c.group.WhileLeader(c.timeKeeper.run)
 	c.fsm.Subscribe(c.onApplied)
@@ -92,6 +97,10 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 	}
 	c.registerPeerCalls()
 	peer.RegisterFunc(cfg.Services, methodWallClock, c.timeKeeper.serveWallClock)
+	peer.RegisterFunc(cfg.Services, methodLevel, c.Levels.serveLevel)
+	if probeLevel != nil {
+		c.group.Go(func() { probeLevel(c) })
+	}
 	cfg.Mgmt.Handle(rpcnet.ALPNRaft, c.group.Transport().Handle)
 	c.group.Go(func() {
 		c.findCluster(c.ctx)
@@ -172,14 +181,14 @@ func (c *Cluster) recordVoters(events []store.Event) {
 	}
 }
 
-// recordClusterID copies the cluster id from the replicated state into the record.
+// recordClusterID copies the cluster id and the feature level from the replicated state into the record.
 func (c *Cluster) recordClusterID() error {
 	var row *wire.ClusterRow
 	c.fsm.View(func(s *store.Store) { row = s.Cluster() })
 	if len(row.GetClusterId()) == 0 {
 		return nil
 	}
-	return c.record.setCluster(row.GetClusterId())
+	return cmp.Or(c.record.setCluster(row.GetClusterId()), c.Levels.recordApplied())
 }
 
 // initCluster commits InitCluster if the log has none.

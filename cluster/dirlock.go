@@ -82,6 +82,11 @@ func checkFormat(dir string) error {
 	case id.Format > dirFormat:
 		return wire.Errorf(wire.Code_WRONG_VERSION, "the data directory %s has format %d, this build reads %d: use the version that wrote it, or a later one", dir, id.Format, dirFormat)
 	}
+	var record recordData
+	if _, err := readJSON(dir, recordFile, &record); err == nil && record.Level > wire.FeatureLevel { // OpenRecord reports damage
+		return wire.Errorf(wire.Code_WRONG_VERSION, "the data directory %s has feature level %d, this build reads up to %d, and nothing was changed: "+
+			"start the newer build, because a finalized upgrade cannot be undone", dir, record.Level, wire.FeatureLevel)
+	}
 	return nil
 }
 

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -377,13 +378,13 @@ func (c *Cluster) releaseBootstrapVotes(ctx context.Context, asked []raft.Server
 
 // join requests that the leader of the found cluster add this node.
 func (c *Cluster) join(ctx context.Context, found *wire.FindResp) error {
-	addr := found.GetLeaderAddr()
-	if addr == "" {
-		addr = found.GetAddr()
+	if err := c.Levels.prepare(found.GetLevel()); err != nil {
+		return err
 	}
+	addr := cmp.Or(found.GetLeaderAddr(), found.GetAddr())
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timings.Call)
 	defer cancel()
-	req := &wire.JoinReq{Node: c.cfg.ID, Name: c.cfg.Name, Addr: c.cfg.Advertise, Voter: c.cfg.Voter, Fresh: !c.hadState && !c.record.isMember()}
+	req := &wire.JoinReq{Node: c.cfg.ID, Name: c.cfg.Name, Addr: c.cfg.Advertise, Voter: c.cfg.Voter, Fresh: !c.hadState && !c.record.isMember(), Level: wire.FeatureLevel}
 	resp := &wire.JoinResp{}
 	err := peer.Invoke(ctx, c.cfg.Peers, addr, methodJoin, req, resp)
 	var refusal *wire.Error

@@ -13,8 +13,13 @@ import (
 const methodMarker = "marker"
 
 // Propose is group.Group.Propose, except that a read marker by itself is answered without
-// a log entry where possible.
+// a log entry where possible, and that commands above the cluster's feature level fail with
+// UPGRADE_NOT_FINAL.
 func (c *Cluster) Propose(cmds []*wire.Command, done func([]*wire.Result, error)) {
+	if err := c.Levels.checkCommands(cmds); err != nil {
+		go done(nil, err) // the caller may hold a lock that done needs
+		return
+	}
 	if len(cmds) == 1 && cmds[0].GetReadMarker() != nil && cmds[0].GetGroup() == 0 {
 		c.proposeMarker(cmds, done)
 		return

@@ -25,6 +25,8 @@ type recordData struct {
 	// cluster had while this node was in it. If the cluster has fewer, voters
 	// count as missing.
 	Voters int `json:"voters,omitempty"`
+	// Level is the highest feature level that the log and the snapshots may hold; see Levels.
+	Level uint32 `json:"feature_level,omitempty"`
 	// Left: this node has left its cluster permanently.
 	Left bool `json:"left,omitempty"`
 	// VoteFor is the node that holds this node's bootstrap vote, and VoteServers
@@ -135,6 +137,21 @@ func (r *Record) recordVoters(n int) error {
 		return nil
 	}
 	return r.updateAndSync(func(d *recordData) { d.Voters = n })
+}
+
+func (r *Record) level() uint32 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.d.Level
+}
+
+func (r *Record) raiseLevel(level uint32) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if level <= r.d.Level {
+		return nil
+	}
+	return r.updateAndSync(func(d *recordData) { d.Level = level })
 }
 
 func (r *Record) hasLeft() bool {

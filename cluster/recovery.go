@@ -230,7 +230,7 @@ func (o *Offline) writeRecovered(st *store.Store, index, term uint64, id Identit
 		return wire.Errorf(wire.Code_INTERNAL, "the new cluster's state cannot be written: %w", err)
 	}
 	return o.record.updateAndSync(func(d *recordData) {
-		*d = recordData{ClusterID: hex.EncodeToString(st.Cluster().GetClusterId()), Member: true}
+		*d = recordData{ClusterID: hex.EncodeToString(st.Cluster().GetClusterId()), Member: true, Level: st.FeatureLevel()}
 	})
 }
 

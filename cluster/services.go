@@ -45,7 +45,7 @@ func (c *Cluster) serveFind(_ context.Context, from peer.Caller, req *wire.FindR
 		Node: c.cfg.ID, Name: c.cfg.Name, Addr: c.cfg.Advertise, ClusterId: c.record.ClusterID(),
 		Empty: c.knowsNoCluster(), Expect: uint32(c.cfg.Expect), LeaderAddr: leader, Pledged: to,
 		Votes: c.cfg.Voter && !c.declines.Load(), Last: c.group.LastIndex(), Fresh: !c.hadState && !c.complete.Load(),
-		Removed: c.group.LeaderTerm() != nil && c.isRemoved(req.GetNode()), DiskSlowness: float32(c.group.DiskSlowness()),
+		Removed: c.group.LeaderTerm() != nil && c.isRemoved(req.GetNode()), DiskSlowness: float32(c.group.DiskSlowness()), Level: c.record.level(),
 	}, nil
 }
 
@@ -141,6 +141,9 @@ func (c *Cluster) serveJoin(ctx context.Context, _ peer.Caller, req *wire.JoinRe
 		return nil, err
 	}
 	err := c.group.Voters().WithChangeLock(func() error {
+		if err := c.Levels.checkJoiner(req); err != nil {
+			return err
+		}
 		if _, err := c.group.Server(req.GetNode()); err != nil {
 			if err := c.removeReplacedServer(ctx, req); err != nil {
 				return err

@@ -27,7 +27,7 @@ func (n *Node) openOperator(context.Context) error {
 	callClients.Register(n.services, n.access.serve)
 	n.operator = operator.New(operator.Config{
 		ID: n.id, Name: n.cfg.Name, Data: n.cfg.Data, ClusterID: n.record.ClusterID,
-		Group: n.cluster, State: n.cluster.FSM(), CatchUp: n.catchUpBriefly, Director: n.director, Keys: n.keys, Access: n.access,
+		Group: n.cluster, State: n.cluster.FSM(), CatchUp: n.catchUpBriefly, Director: n.director, Keys: n.keys, Levels: n.cluster.Levels, Access: n.access,
 		Roster: n.roster, Members: n.members.List, Alive: n.liveness.alive, Services: n.services, Clock: n.cfg.Clock, Log: n.cfg.Log,
 		Local: operator.Local{
 			Ready: n.checkReady, Status: n.localStatus, Debug: n.monitor.DebugBundlePart, Served: n.worker.OwnershipIntervals,

@@ -377,16 +377,13 @@ func (n *Node) openKeeper(context.Context) error {
 }
 
 // followLog passes the events of the replicated state to the node's parts, and
-// starts the leader's tasks that drop the former cluster key and raise the
-// feature level.
+// starts the leader's task that drops the former cluster key.
 func (n *Node) followLog(context.Context) error {
 	queue := newEventQueue(n.handleEvents)
 	n.afterClose.add(queue.close)
 	n.cluster.FSM().Subscribe(func(_ uint64, events []store.Event) { queue.put(events) })
 	queue.put([]store.Event{{Kind: store.EventKeys}}) // the keys may have changed since openKeyring
 	n.cluster.WhileLeader(n.keys.RotateAwayFromFormerSecret)
-	levels := levelRaiser{cluster: n.cluster, roster: n.roster, clock: n.cfg.Clock, log: n.cfg.Log}
-	n.cluster.WhileLeader(func(ctx context.Context) { levels.raiseLevel(ctx, wire.FeatureLevel, levelPatience) })
 	return nil
 }
 

@@ -26,7 +26,6 @@ const (
 	callOrder       = "migrate.order"
 	callMoveIdle    = "migrate.idle"
 	callAssign      = "assign"
-	callLevel       = "node.level"
 	callSession     = "session.call"
 )
 
@@ -53,9 +52,6 @@ func (n *Node) servePeers(s *peer.Services) {
 	})
 	peer.Register(s, callSession, func() *wire.CallReq { return &wire.CallReq{} }, func(ctx context.Context, from peer.Caller, req *wire.CallReq) (*wire.CallResp, error) {
 		return n.worker.Backend().Serve(ctx, from.Node, req)
-	})
-	peer.RegisterFunc(s, callLevel, func(context.Context, *wire.LevelReq) (*wire.LevelResp, error) {
-		return &wire.LevelResp{Level: wire.FeatureLevel}, nil
 	})
 	n.redis.registerPeerCalls(s)
 }

@@ -111,6 +111,7 @@ type Config struct {
 	CatchUp  func(context.Context) error
 	Director Director
 	Keys     Keys
+	Levels   Levels
 	Access   Access
 	Local    Local
 	Roster   *roster.Roster

@@ -20,6 +20,7 @@ func (o *Operator) addRoutes() {
 	addRoute(o, admin.MethodFailovers, o.listFailovers)
 	addRoute(o, admin.MethodLimits, o.getLimits)
 	addRoute(o, admin.MethodSetLimits, o.setLimits)
+	addRoute(o, admin.MethodFinalizeUpgrade, o.finalizeUpgrade)
 	addRoute(o, admin.MethodDecideTimeJump, o.decideTimeJump)
 	o.routes[admin.MethodDebug.Path] = jsonRoute(o.cfg.Local.Debug) // also while the node is starting
 	o.routes[admin.MethodBackup.Path] = o.serveBackup

@@ -65,7 +65,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 	}
 	o.cfg.State.View(func(st *store.Store) {
 		counts, c := st.Counts(), st.Cluster()
-		out.FeatureLevel, out.Epoch = c.GetFeatureLevel(), c.GetEpochs()
+		out.FeatureLevel, out.BuildFeatureLevel, out.Epoch = c.GetFeatureLevel(), wire.FeatureLevel, c.GetEpochs()
 		out.Sessions = admin.SessionTotal{Total: counts.Sessions, Attached: counts.Attached, Migrating: counts.Migrating, Unreadable: st.UnreadableSessions()}
 		out.Keys, _ = st.KeyCount()
 		out.TimeJump = timeJumpOf(st)

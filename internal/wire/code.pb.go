@@ -172,6 +172,8 @@ const (
 	// Apps.
 	Code_NO_APP      Code = 400 // no connected app serves the session's type
 	Code_APP_CRASHED Code = 401 // app after app was lost while it ran the request
+	// Upgrades.
+	Code_UPGRADE_NOT_FINAL Code = 460 // the request needs a feature level that the cluster does not have yet
 )
 
 // Enum value maps for Code.
@@ -302,6 +304,7 @@ var (
 		381: "TOO_MANY_KEYS",
 		400: "NO_APP",
 		401: "APP_CRASHED",
+		460: "UPGRADE_NOT_FINAL",
 	}
 	Code_value = map[string]int32{
 		"OK":                     0,
@@ -429,6 +432,7 @@ var (
 		"TOO_MANY_KEYS":          381,
 		"NO_APP":                 400,
 		"APP_CRASHED":            401,
+		"UPGRADE_NOT_FINAL":      460,
 	}
 )
 
@@ -458,7 +462,7 @@ var File_wire_code_proto protoreflect.FileDescriptor
 
 const file_wire_code_proto_rawDesc = "" +
 	"\n" +
-	"\x0fwire/code.proto\x12\rbaton.wire.v1*\x81\x13\n" +
+	"\x0fwire/code.proto\x12\rbaton.wire.v1*\x99\x13\n" +
 	"\x04Code\x12\x06\n" +
 	"\x02OK\x10\x00\x12\x13\n" +
 	"\x0fUNKNOWN_SESSION\x10\x01\x12\x12\n" +
@@ -595,7 +599,8 @@ const file_wire_code_proto_rawDesc = "" +
 	"\x16IDEMPOTENCY_KEY_REUSED\x10\xfc\x02\x12\x12\n" +
 	"\rTOO_MANY_KEYS\x10\xfd\x02\x12\v\n" +
 	"\x06NO_APP\x10\x90\x03\x12\x10\n" +
-	"\vAPP_CRASHED\x10\x91\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
+	"\vAPP_CRASHED\x10\x91\x03\x12\x16\n" +
+	"\x11UPGRADE_NOT_FINAL\x10\xcc\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_code_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_wire_code_proto_goTypes = []any{

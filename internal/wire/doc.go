@@ -7,7 +7,3 @@ package wire
 // Version is the version of the client and peer protocols. A node refuses other
 // versions with WRONG_VERSION.
 const Version = 1
-
-// FeatureLevel is the newest set of log commands that this build can apply. A cluster uses
-// the commands of a level when all its nodes can.
-const FeatureLevel = 1

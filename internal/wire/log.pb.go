@@ -736,6 +736,7 @@ type Command struct {
 	//	*Command_SyncTime
 	//	*Command_CreateApiToken
 	//	*Command_RevokeApiToken
+	//	*Command_LevelProbe
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1158,6 +1159,15 @@ func (x *Command) GetRevokeApiToken() *RevokeAPIToken {
 	return nil
 }
 
+func (x *Command) GetLevelProbe() *LevelProbe {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_LevelProbe); ok {
+			return x.LevelProbe
+		}
+	}
+	return nil
+}
+
 type isCommand_Kind interface {
 	isCommand_Kind()
 }
@@ -1330,6 +1340,10 @@ type Command_RevokeApiToken struct {
 	RevokeApiToken *RevokeAPIToken `protobuf:"bytes,231,opt,name=revoke_api_token,json=revokeApiToken,proto3,oneof"`
 }
 
+type Command_LevelProbe struct {
+	LevelProbe *LevelProbe `protobuf:"bytes,300,opt,name=level_probe,json=levelProbe,proto3,oneof"`
+}
+
 func (*Command_InitCluster) isCommand_Kind() {}
 
 func (*Command_RegisterWorker) isCommand_Kind() {}
@@ -1413,6 +1427,8 @@ func (*Command_SyncTime) isCommand_Kind() {}
 func (*Command_CreateApiToken) isCommand_Kind() {}
 
 func (*Command_RevokeApiToken) isCommand_Kind() {}
+
+func (*Command_LevelProbe) isCommand_Kind() {}
 
 // Result is the outcome of one command. A refusal is a code, and is the same on every
 // replica.
@@ -9274,6 +9290,39 @@ func (x *SnapshotEnd) GetStateHash() uint64 {
 	return 0
 }
 
+// LevelProbe stands for the commands of a future release in tests of upgrades. Only builds with the tag
+// baton_nextlevel apply it.
+type LevelProbe struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LevelProbe) Reset() {
+	*x = LevelProbe{}
+	mi := &file_wire_log_proto_msgTypes[98]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LevelProbe) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LevelProbe) ProtoMessage() {}
+
+func (x *LevelProbe) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[98]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
 type Presence_Member struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -9284,7 +9333,7 @@ type Presence_Member struct {
 
 func (x *Presence_Member) Reset() {
 	*x = Presence_Member{}
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9296,7 +9345,7 @@ func (x *Presence_Member) String() string {
 func (*Presence_Member) ProtoMessage() {}
 
 func (x *Presence_Member) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9329,7 +9378,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05Entry\x12\x17\n" +
 	"\atime_us\x18\x01 \x01(\x04R\x06timeUs\x12\x17\n" +
 	"\awall_us\x18\x02 \x01(\x03R\x06wallUs\x122\n" +
-	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xb2\x13\n" +
+	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xf1\x13\n" +
 	"\aCommand\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12?\n" +
 	"\finit_cluster\x18\x02 \x01(\v2\x1a.baton.wire.v1.InitClusterH\x00R\vinitCluster\x12H\n" +
@@ -9379,7 +9428,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tmove_idle\x18\xc8\x01 \x01(\v2\x17.baton.wire.v1.MoveIdleH\x00R\bmoveIdle\x127\n" +
 	"\tsync_time\x18\xc9\x01 \x01(\v2\x17.baton.wire.v1.SyncTimeH\x00R\bsyncTime\x12J\n" +
 	"\x10create_api_token\x18\xe6\x01 \x01(\v2\x1d.baton.wire.v1.CreateAPITokenH\x00R\x0ecreateApiToken\x12J\n" +
-	"\x10revoke_api_token\x18\xe7\x01 \x01(\v2\x1d.baton.wire.v1.RevokeAPITokenH\x00R\x0erevokeApiTokenB\x06\n" +
+	"\x10revoke_api_token\x18\xe7\x01 \x01(\v2\x1d.baton.wire.v1.RevokeAPITokenH\x00R\x0erevokeApiToken\x12=\n" +
+	"\vlevel_probe\x18\xac\x02 \x01(\v2\x19.baton.wire.v1.LevelProbeH\x00R\n" +
+	"levelProbeB\x06\n" +
 	"\x04kind\"\x95\x04\n" +
 	"\x06Result\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x1a\n" +
@@ -10137,7 +10188,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\vSnapshotEnd\x12\x18\n" +
 	"\arecords\x18\x01 \x01(\x04R\arecords\x12\x1d\n" +
 	"\n" +
-	"state_hash\x18\x02 \x01(\x04R\tstateHash*x\n" +
+	"state_hash\x18\x02 \x01(\x04R\tstateHash\"\f\n" +
+	"\n" +
+	"LevelProbe*x\n" +
 	"\vWorkerState\x12\x1c\n" +
 	"\x18WORKER_STATE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13WORKER_STATE_ACTIVE\x10\x01\x12\x19\n" +
@@ -10231,7 +10284,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\fPHASE_FAILED\x10\x05B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 99)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 100)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),          // 0: baton.wire.v1.WorkerState
 	(Reason)(0),               // 1: baton.wire.v1.Reason
@@ -10341,9 +10394,10 @@ var file_wire_log_proto_goTypes = []any{
 	(*Revocation)(nil),        // 105: baton.wire.v1.Revocation
 	(*SnapshotRecord)(nil),    // 106: baton.wire.v1.SnapshotRecord
 	(*SnapshotEnd)(nil),       // 107: baton.wire.v1.SnapshotEnd
-	(*Presence_Member)(nil),   // 108: baton.wire.v1.Presence.Member
-	(Code)(0),                 // 109: baton.wire.v1.Code
-	(Permission)(0),           // 110: baton.wire.v1.Permission
+	(*LevelProbe)(nil),        // 108: baton.wire.v1.LevelProbe
+	(*Presence_Member)(nil),   // 109: baton.wire.v1.Presence.Member
+	(Code)(0),                 // 110: baton.wire.v1.Code
+	(Permission)(0),           // 111: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	11,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -10389,140 +10443,141 @@ var file_wire_log_proto_depIdxs = []int32{
 	56,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
 	81,  // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
 	82,  // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	109, // 43: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
-	28,  // 44: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	100, // 45: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	101, // 46: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
-	13,  // 47: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	102, // 48: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	69,  // 49: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	14,  // 50: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
-	15,  // 51: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	109, // 52: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
-	15,  // 53: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
-	19,  // 54: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
-	0,   // 55: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
-	14,  // 56: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
-	14,  // 57: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	14,  // 58: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
-	14,  // 59: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	109, // 60: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
-	29,  // 61: baton.wire.v1.IdempotencyRecord.call:type_name -> baton.wire.v1.KeyedCall
-	28,  // 62: baton.wire.v1.IdempotencyRecord.reply:type_name -> baton.wire.v1.Reply
-	98,  // 63: baton.wire.v1.PastPush.push:type_name -> baton.wire.v1.Push
-	14,  // 64: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	27,  // 65: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	28,  // 66: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	29,  // 67: baton.wire.v1.Write.record:type_name -> baton.wire.v1.KeyedCall
-	40,  // 68: baton.wire.v1.Write.alarms:type_name -> baton.wire.v1.AlarmChange
-	41,  // 69: baton.wire.v1.Write.ran:type_name -> baton.wire.v1.Alarm
-	14,  // 70: baton.wire.v1.Write.caller:type_name -> baton.wire.v1.Owner
-	33,  // 71: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	35,  // 72: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	37,  // 73: baton.wire.v1.Write.report:type_name -> baton.wire.v1.AttemptRef
-	109, // 74: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	108, // 75: baton.wire.v1.Presence.members:type_name -> baton.wire.v1.Presence.Member
-	109, // 76: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	14,  // 77: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	28,  // 78: baton.wire.v1.AlarmState.failure:type_name -> baton.wire.v1.Reply
-	28,  // 79: baton.wire.v1.AlarmState.result:type_name -> baton.wire.v1.Reply
-	37,  // 80: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	28,  // 81: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	36,  // 82: baton.wire.v1.AlarmChange.attempt:type_name -> baton.wire.v1.Attempt
-	36,  // 83: baton.wire.v1.Alarm.attempt:type_name -> baton.wire.v1.Attempt
-	14,  // 84: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	14,  // 85: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	14,  // 86: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	14,  // 87: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	14,  // 88: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	14,  // 89: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	1,   // 90: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	48,  // 91: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	14,  // 92: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	58,  // 93: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	14,  // 94: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	14,  // 95: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	2,   // 96: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	3,   // 97: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	58,  // 98: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	14,  // 99: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	57,  // 100: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 101: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	4,   // 102: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	57,  // 103: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	4,   // 104: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	109, // 105: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	67,  // 106: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	7,   // 107: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	109, // 108: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	68,  // 109: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	68,  // 110: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	72,  // 111: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	74,  // 112: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	69,  // 113: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	76,  // 114: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	76,  // 115: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	77,  // 116: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	8,   // 117: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	110, // 118: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	80,  // 119: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	14,  // 120: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	93,  // 121: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	92,  // 122: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
-	91,  // 123: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
-	90,  // 124: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	76,  // 125: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	76,  // 126: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	77,  // 127: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	88,  // 128: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	80,  // 129: baton.wire.v1.ClusterRow.api_tokens:type_name -> baton.wire.v1.APIToken
-	89,  // 130: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	15,  // 131: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 132: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	19,  // 133: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	28,  // 134: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	96,  // 135: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	14,  // 136: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	14,  // 137: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	95,  // 138: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	27,  // 139: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	97,  // 140: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	98,  // 141: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	99,  // 142: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	41,  // 143: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
-	14,  // 144: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	14,  // 145: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	9,   // 146: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	1,   // 147: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	48,  // 148: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	3,   // 149: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	4,   // 150: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	57,  // 151: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	5,   // 152: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	109, // 153: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	103, // 154: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	58,  // 155: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	14,  // 156: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	109, // 157: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	87,  // 158: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
-	94,  // 159: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
-	100, // 160: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
-	101, // 161: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
-	104, // 162: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
-	107, // 163: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	102, // 164: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
-	105, // 165: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
-	33,  // 166: baton.wire.v1.SnapshotRecord.message:type_name -> baton.wire.v1.Message
-	30,  // 167: baton.wire.v1.SnapshotRecord.idempotency_record:type_name -> baton.wire.v1.IdempotencyRecord
-	31,  // 168: baton.wire.v1.SnapshotRecord.past_push:type_name -> baton.wire.v1.PastPush
-	73,  // 169: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	70,  // 170: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	71,  // 171: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	172, // [172:172] is the sub-list for method output_type
-	172, // [172:172] is the sub-list for method input_type
-	172, // [172:172] is the sub-list for extension type_name
-	172, // [172:172] is the sub-list for extension extendee
-	0,   // [0:172] is the sub-list for field type_name
+	108, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
+	110, // 44: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	28,  // 45: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
+	100, // 46: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	101, // 47: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	13,  // 48: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
+	102, // 49: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	69,  // 50: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	14,  // 51: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
+	15,  // 52: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
+	110, // 53: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	15,  // 54: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
+	19,  // 55: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
+	0,   // 56: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
+	14,  // 57: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
+	14,  // 58: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
+	14,  // 59: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
+	14,  // 60: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
+	110, // 61: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	29,  // 62: baton.wire.v1.IdempotencyRecord.call:type_name -> baton.wire.v1.KeyedCall
+	28,  // 63: baton.wire.v1.IdempotencyRecord.reply:type_name -> baton.wire.v1.Reply
+	98,  // 64: baton.wire.v1.PastPush.push:type_name -> baton.wire.v1.Push
+	14,  // 65: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
+	27,  // 66: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	28,  // 67: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	29,  // 68: baton.wire.v1.Write.record:type_name -> baton.wire.v1.KeyedCall
+	40,  // 69: baton.wire.v1.Write.alarms:type_name -> baton.wire.v1.AlarmChange
+	41,  // 70: baton.wire.v1.Write.ran:type_name -> baton.wire.v1.Alarm
+	14,  // 71: baton.wire.v1.Write.caller:type_name -> baton.wire.v1.Owner
+	33,  // 72: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	35,  // 73: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	37,  // 74: baton.wire.v1.Write.report:type_name -> baton.wire.v1.AttemptRef
+	110, // 75: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	109, // 76: baton.wire.v1.Presence.members:type_name -> baton.wire.v1.Presence.Member
+	110, // 77: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	14,  // 78: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	28,  // 79: baton.wire.v1.AlarmState.failure:type_name -> baton.wire.v1.Reply
+	28,  // 80: baton.wire.v1.AlarmState.result:type_name -> baton.wire.v1.Reply
+	37,  // 81: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	28,  // 82: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	36,  // 83: baton.wire.v1.AlarmChange.attempt:type_name -> baton.wire.v1.Attempt
+	36,  // 84: baton.wire.v1.Alarm.attempt:type_name -> baton.wire.v1.Attempt
+	14,  // 85: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	14,  // 86: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	14,  // 87: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	14,  // 88: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	14,  // 89: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	14,  // 90: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	1,   // 91: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	48,  // 92: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	14,  // 93: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	58,  // 94: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	14,  // 95: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	14,  // 96: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	2,   // 97: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	3,   // 98: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	58,  // 99: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	14,  // 100: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	57,  // 101: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 102: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	4,   // 103: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	57,  // 104: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	4,   // 105: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	110, // 106: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	67,  // 107: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	7,   // 108: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	110, // 109: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	68,  // 110: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	68,  // 111: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	72,  // 112: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	74,  // 113: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	69,  // 114: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	76,  // 115: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	76,  // 116: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	77,  // 117: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	8,   // 118: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	111, // 119: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	80,  // 120: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	14,  // 121: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	93,  // 122: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	92,  // 123: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
+	91,  // 124: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
+	90,  // 125: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	76,  // 126: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	76,  // 127: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	77,  // 128: baton.wire.v1.ClusterRow.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	88,  // 129: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	80,  // 130: baton.wire.v1.ClusterRow.api_tokens:type_name -> baton.wire.v1.APIToken
+	89,  // 131: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	15,  // 132: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 133: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	19,  // 134: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	28,  // 135: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	96,  // 136: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	14,  // 137: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	14,  // 138: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	95,  // 139: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	27,  // 140: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	97,  // 141: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	98,  // 142: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	99,  // 143: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	41,  // 144: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
+	14,  // 145: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	14,  // 146: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	9,   // 147: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	1,   // 148: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	48,  // 149: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	3,   // 150: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	4,   // 151: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	57,  // 152: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	5,   // 153: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	110, // 154: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	103, // 155: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	58,  // 156: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	14,  // 157: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	110, // 158: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	87,  // 159: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
+	94,  // 160: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
+	100, // 161: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
+	101, // 162: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
+	104, // 163: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
+	107, // 164: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	102, // 165: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
+	105, // 166: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
+	33,  // 167: baton.wire.v1.SnapshotRecord.message:type_name -> baton.wire.v1.Message
+	30,  // 168: baton.wire.v1.SnapshotRecord.idempotency_record:type_name -> baton.wire.v1.IdempotencyRecord
+	31,  // 169: baton.wire.v1.SnapshotRecord.past_push:type_name -> baton.wire.v1.PastPush
+	73,  // 170: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	70,  // 171: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	71,  // 172: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	173, // [173:173] is the sub-list for method output_type
+	173, // [173:173] is the sub-list for method input_type
+	173, // [173:173] is the sub-list for extension type_name
+	173, // [173:173] is the sub-list for extension extendee
+	0,   // [0:173] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -10575,6 +10630,7 @@ func file_wire_log_proto_init() {
 		(*Command_SyncTime)(nil),
 		(*Command_CreateApiToken)(nil),
 		(*Command_RevokeApiToken)(nil),
+		(*Command_LevelProbe)(nil),
 	}
 	file_wire_log_proto_msgTypes[96].OneofWrappers = []any{
 		(*SnapshotRecord_Cluster)(nil),
@@ -10598,7 +10654,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      10,
-			NumMessages:   99,
+			NumMessages:   100,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -572,6 +572,7 @@ type FindResp struct {
 	Fresh         bool                   `protobuf:"varint,47,opt,name=fresh,proto3" json:"fresh,omitempty"`                                    // the node started without data and has not yet been part of a complete cluster
 	Removed       bool                   `protobuf:"varint,48,opt,name=removed,proto3" json:"removed,omitempty"`                                // the node is the leader, and the requester is not a server of its cluster
 	DiskSlowness  float32                `protobuf:"fixed32,49,opt,name=disk_slowness,json=diskSlowness,proto3" json:"disk_slowness,omitempty"` // fraction of recent time spent in slow writes, 0 to 1
+	Level         uint32                 `protobuf:"varint,300,opt,name=level,proto3" json:"level,omitempty"`                                   // the feature level that the node's log may hold
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -688,6 +689,13 @@ func (x *FindResp) GetRemoved() bool {
 func (x *FindResp) GetDiskSlowness() float32 {
 	if x != nil {
 		return x.DiskSlowness
+	}
+	return 0
+}
+
+func (x *FindResp) GetLevel() uint32 {
+	if x != nil {
+		return x.Level
 	}
 	return 0
 }
@@ -896,7 +904,8 @@ type JoinReq struct {
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Addr          string                 `protobuf:"bytes,3,opt,name=addr,proto3" json:"addr,omitempty"`
 	Voter         bool                   `protobuf:"varint,4,opt,name=voter,proto3" json:"voter,omitempty"`
-	Fresh         bool                   `protobuf:"varint,45,opt,name=fresh,proto3" json:"fresh,omitempty"` // the node has no data and has never been in a cluster
+	Fresh         bool                   `protobuf:"varint,45,opt,name=fresh,proto3" json:"fresh,omitempty"`  // the node has no data and has never been in a cluster
+	Level         uint32                 `protobuf:"varint,300,opt,name=level,proto3" json:"level,omitempty"` // the feature level of the node's build
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -959,6 +968,13 @@ func (x *JoinReq) GetFresh() bool {
 		return x.Fresh
 	}
 	return false
+}
+
+func (x *JoinReq) GetLevel() uint32 {
+	if x != nil {
+		return x.Level
+	}
+	return 0
 }
 
 type JoinResp struct {
@@ -3613,6 +3629,7 @@ func (x *KeyQueryResp) GetAnswers() []*KeyAnswer {
 // method has level 1.
 type LevelReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	Prepare       uint32                 `protobuf:"varint,1,opt,name=prepare,proto3" json:"prepare,omitempty"` // if not 0, the server records that its log may get entries of this level
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3642,9 +3659,17 @@ func (x *LevelReq) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
+func (x *LevelReq) GetPrepare() uint32 {
+	if x != nil {
+		return x.Prepare
+	}
+	return 0
+}
+
 type LevelResp struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Level         uint32                 `protobuf:"varint,1,opt,name=level,proto3" json:"level,omitempty"`
+	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3679,6 +3704,13 @@ func (x *LevelResp) GetLevel() uint32 {
 		return x.Level
 	}
 	return 0
+}
+
+func (x *LevelResp) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
 }
 
 // CallReq is a request to a session's owner from the application on a node. One of calls,
@@ -4021,7 +4053,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
 	"\x04addr\x18\x03 \x01(\tR\x04addr\x12\x16\n" +
 	"\x06expect\x18\x04 \x01(\rR\x06expect\x12\x14\n" +
-	"\x05empty\x18\x05 \x01(\bR\x05empty\"\xcd\x02\n" +
+	"\x05empty\x18\x05 \x01(\bR\x05empty\"\xe4\x02\n" +
 	"\bFindResp\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -4037,7 +4069,8 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x04last\x18. \x01(\x04R\x04last\x12\x14\n" +
 	"\x05fresh\x18/ \x01(\bR\x05fresh\x12\x18\n" +
 	"\aremoved\x180 \x01(\bR\aremoved\x12#\n" +
-	"\rdisk_slowness\x181 \x01(\x02R\fdiskSlowness\"\n" +
+	"\rdisk_slowness\x181 \x01(\x02R\fdiskSlowness\x12\x15\n" +
+	"\x05level\x18\xac\x02 \x01(\rR\x05level\"\n" +
 	"\n" +
 	"\bVotesReq\"k\n" +
 	"\tVotesResp\x12\x18\n" +
@@ -4051,13 +4084,14 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\n" +
 	"PledgeResp\x12\x18\n" +
 	"\agranted\x18\x01 \x01(\bR\agranted\x12\x18\n" +
-	"\apledged\x18\x02 \x01(\tR\apledged\"q\n" +
+	"\apledged\x18\x02 \x01(\tR\apledged\"\x88\x01\n" +
 	"\aJoinReq\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
 	"\x04addr\x18\x03 \x01(\tR\x04addr\x12\x14\n" +
 	"\x05voter\x18\x04 \x01(\bR\x05voter\x12\x14\n" +
-	"\x05fresh\x18- \x01(\bR\x05fresh\")\n" +
+	"\x05fresh\x18- \x01(\bR\x05fresh\x12\x15\n" +
+	"\x05level\x18\xac\x02 \x01(\rR\x05level\")\n" +
 	"\bJoinResp\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\fR\tclusterId\"`\n" +
@@ -4268,11 +4302,12 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x06answer\x18\x01 \x01(\v2\x18.baton.wire.v1.KeyAnswerR\x06answer\x12\x14\n" +
 	"\x05paced\x18\x02 \x01(\bR\x05paced\"B\n" +
 	"\fKeyQueryResp\x122\n" +
-	"\aanswers\x18\x01 \x03(\v2\x18.baton.wire.v1.KeyAnswerR\aanswers\"\n" +
-	"\n" +
-	"\bLevelReq\"!\n" +
+	"\aanswers\x18\x01 \x03(\v2\x18.baton.wire.v1.KeyAnswerR\aanswers\"$\n" +
+	"\bLevelReq\x12\x18\n" +
+	"\aprepare\x18\x01 \x01(\rR\aprepare\"5\n" +
 	"\tLevelResp\x12\x14\n" +
-	"\x05level\x18\x01 \x01(\rR\x05level\"\xcf\x01\n" +
+	"\x05level\x18\x01 \x01(\rR\x05level\x12\x12\n" +
+	"\x04node\x18\x02 \x01(\tR\x04node\"\xcf\x01\n" +
 	"\aCallReq\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12-\n" +

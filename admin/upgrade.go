@@ -1,0 +1,16 @@
+package admin
+
+import "context"
+
+// Upgrade is the result of FinalizeUpgrade. From equals To if there was nothing to finalize.
+type Upgrade struct {
+	From uint32 `json:"from_feature_level"`
+	To   uint32 `json:"feature_level"`
+}
+
+// FinalizeUpgrade raises the cluster's feature level to that of its nodes' build. New features then take
+// effect, and older builds cannot return. Errors: WRONG_VERSION while a node runs an older build than
+// another, UNAVAILABLE while a node does not respond, CHANGE_UNDER_WAY while nodes join or leave.
+func (a *Client) FinalizeUpgrade(ctx context.Context) (Upgrade, error) {
+	return call(ctx, a, MethodFinalizeUpgrade, struct{}{})
+}

@@ -1,0 +1,131 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/baton-cluster/baton/cluster/group"
+	"github.com/baton-cluster/baton/internal/peer"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+const (
+	methodLevel = "node.level"
+	// levelTimeout bounds the request to one server.
+	levelTimeout = 5 * time.Second
+)
+
+// probeLevel runs on each node of a build with the tag baton_nextlevel. It is nil in other builds.
+var probeLevel func(*Cluster)
+
+// Levels keeps a node within its cluster's feature level, and raises that level.
+//
+// Invariant: a server records a level in its data directory before its log can hold an entry of that
+// level. So an older build refuses the directory before it opens the log.
+type Levels struct {
+	cfg     *Config
+	record  *Record
+	group   *group.Group
+	view    func(func(*store.Store))
+	applied atomic.Uint32 // the cluster's level in the local state machine
+}
+
+// recordApplied reads the cluster's level after it may have changed.
+func (l *Levels) recordApplied() error {
+	l.view(func(st *store.Store) { l.applied.Store(st.FeatureLevel()) })
+	return l.record.raiseLevel(l.applied.Load())
+}
+
+// checkCommands returns UPGRADE_NOT_FINAL if a command is above the cluster's level.
+func (l *Levels) checkCommands(cmds []*wire.Command) error {
+	level := l.applied.Load()
+	if level == wire.FeatureLevel {
+		return nil
+	}
+	for _, c := range cmds {
+		if err := wire.CheckLevel(c, level); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkJoiner refuses a node whose build cannot read the log. The lock on changes of the servers is held.
+func (l *Levels) checkJoiner(req *wire.JoinReq) error {
+	return checkBuild("node "+req.GetName(), req.GetLevel(), l.record.level())
+}
+
+// checkBuild returns WRONG_VERSION if a build of the level has cannot read the level needed.
+func checkBuild(who string, has, needed uint32) error {
+	if has >= needed {
+		return nil
+	}
+	return wire.Errorf(wire.Code_WRONG_VERSION, "%s runs a build of feature level %d, and needs %d: upgrade it", who, has, needed)
+}
+
+// prepare records that this node's log may get entries of a level.
+func (l *Levels) prepare(level uint32) error {
+	if err := checkBuild("node "+l.cfg.Name, wire.FeatureLevel, level); err != nil {
+		return err
+	}
+	return l.record.raiseLevel(level)
+}
+
+func (l *Levels) serveLevel(_ context.Context, req *wire.LevelReq) (*wire.LevelResp, error) {
+	return &wire.LevelResp{Level: wire.FeatureLevel, Node: l.cfg.ID}, l.prepare(req.GetPrepare())
+}
+
+// Finalize raises the cluster's feature level to that of this build, and returns the levels before
+// and after. It runs on the leader. It fails with WRONG_VERSION if the servers' builds have different
+// levels, and with UNAVAILABLE if a server does not respond, because that server might return with an
+// older build.
+func (l *Levels) Finalize(ctx context.Context) (from, to uint32, err error) {
+	from = l.applied.Load()
+	return from, wire.FeatureLevel, l.group.Voters().WithChangeLock(func() error {
+		// The first round changes nothing, so that a refusal keeps the way back.
+		if err := l.callServers(ctx, 0); err != nil || from == wire.FeatureLevel {
+			return err
+		}
+		if err := errors.Join(l.prepare(wire.FeatureLevel), l.callServers(ctx, wire.FeatureLevel)); err != nil {
+			return fmt.Errorf("the upgrade is partly final, so run the command again: %w", err)
+		}
+		_, err := group.AwaitResults(ctx, func(done func([]*wire.Result, error)) {
+			l.group.Propose([]*wire.Command{{Kind: &wire.Command_RaiseLevel{RaiseLevel: &wire.RaiseLevel{Level: wire.FeatureLevel}}}}, done)
+		})
+		if err == nil {
+			l.cfg.Log.Info("the upgrade is final: older builds cannot return", "feature_level", wire.FeatureLevel)
+		}
+		return err
+	})
+}
+
+// callServers checks that all other servers have this build's level, and makes them record the level prepare.
+func (l *Levels) callServers(ctx context.Context, prepare uint32) error {
+	servers := l.group.Servers()
+	if len(servers) == 0 {
+		return wire.Errorf(wire.Code_UNAVAILABLE, "the servers are not known at the moment")
+	}
+	for _, s := range servers {
+		if s.ID == l.cfg.ID {
+			continue
+		}
+		name := s.ID
+		l.view(func(st *store.Store) { name = cmp.Or(st.Worker(s.ID).GetName(), name) })
+		ctx, cancel := context.WithTimeout(ctx, levelTimeout)
+		resp := &wire.LevelResp{}
+		err := peer.Invoke(ctx, l.cfg.Peers, s.Addr, methodLevel, &wire.LevelReq{Prepare: prepare}, resp)
+		cancel()
+		if err != nil || resp.GetNode() != s.ID {
+			return wire.Errorf(wire.Code_UNAVAILABLE, "node %s does not respond, and might return with an older build: start it, or take it out with `baton raft remove %[1]s`", name)
+		}
+		if err := cmp.Or(checkBuild("node "+name, resp.GetLevel(), wire.FeatureLevel), checkBuild("node "+l.cfg.Name, wire.FeatureLevel, resp.GetLevel())); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,38 @@
+package wire
+
+import "google.golang.org/protobuf/reflect/protoreflect"
+
+// A feature level is a version of the formats of log and snapshots. A build reads all levels up to
+// FeatureLevel, and writes only the cluster's level, which an operator raises after an upgrade. Until
+// then the previous build can return.
+
+// newestLevel is the newest feature level of the product.
+const newestLevel = 1
+
+// fieldLevels holds the level of each field that was added to log.proto after release 0.1. A node
+// refuses to propose a command that has a field above the cluster's level.
+var fieldLevels = map[protoreflect.FullName]uint32{
+	"baton.wire.v1.Command.level_probe": newestLevel + 1,
+}
+
+// CheckLevel returns UPGRADE_NOT_FINAL if a command has a field that a cluster of the given level must
+// not write.
+func CheckLevel(c *Command, level uint32) error { return checkFieldLevels(c.ProtoReflect(), level) }
+
+func checkFieldLevels(m protoreflect.Message, level uint32) (err error) {
+	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
+		switch needed := fieldLevels[f.FullName()]; {
+		case needed > level:
+			err = Errorf(Code_UPGRADE_NOT_FINAL, "%s needs feature level %d, and the cluster has %d: run `baton upgrade finalize`", f.Name(), needed, level)
+		case f.Message() == nil:
+		case f.IsList():
+			for i := 0; i < v.List().Len() && err == nil; i++ {
+				err = checkFieldLevels(v.List().Get(i).Message(), level)
+			}
+		default:
+			err = checkFieldLevels(v.Message(), level)
+		}
+		return err == nil
+	})
+	return err
+}
