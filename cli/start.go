@@ -35,6 +35,7 @@ type startFlags struct {
 	tuneScheduler, supervise                    bool
 	web                                         bool
 	webCert, webKey, webPage                    string
+	trace                                       traceFlags
 	webOrigins                                  []string
 	redis                                       redisFlags
 	auth, authIssuer, authAudience              string
@@ -76,6 +77,7 @@ func (p *program) newStartCmd() *cobra.Command {
 	f.StringVar(&s.webKey, "web-key", "", "private key of --web-cert")
 	f.StringVar(&s.webPage, "web-page", "", "directory whose files the web port serves to everyone")
 	f.StringSliceVar(&s.webOrigins, "web-origin", nil, "pages that may connect beside those from this node's host, for example https://app.example.com,\nhttps://*.example.com or *")
+	s.trace.register(f)
 	f.StringVar(&s.advertiseHost, "advertise-host", "", "host that others reach this node at (default: that of --mgmt-addr, or this machine's as the nodes in --join see it)")
 	f.StringVar(&s.advertiseUser, "advertise-user-addr", "", "whole user address, for a node behind a forwarder")
 	f.StringVar(&s.advertiseMgmt, "advertise-mgmt-addr", "", "whole management address, for a node behind a forwarder")
@@ -133,6 +135,9 @@ func (s *startFlags) validate(own *server.Mux) (*server.Mux, slog.Level, error) 
 	}
 	if !s.web && (s.webCert != "" || s.webPage != "" || len(s.webOrigins) > 0) {
 		errs = append(errs, errors.New("--web-cert, --web-key, --web-page and --web-origin need --web"))
+	}
+	if err := s.trace.validate(); err != nil {
+		errs = append(errs, err)
 	}
 	if s.webPage != "" && !isDir(s.webPage) {
 		errs = append(errs, fmt.Errorf("--web-page: %s is not a directory", s.webPage))
@@ -245,6 +250,11 @@ func (p *program) start(ctx context.Context, s startFlags) error {
 	if err != nil {
 		return err
 	}
+	flushTraces, err := s.trace.configure(ctx, &config, log)
+	if err != nil {
+		return err
+	}
+	defer flushTraces()
 	node, err := server.Open(ctx, config)
 	if err != nil {
 		if ctx.Err() != nil {

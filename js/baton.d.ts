@@ -6,6 +6,8 @@ export interface CallOptions {
   signal?: AbortSignal
   /** Gives up after so many ms, with deadline_exceeded. Default: the session's timeout. */
   timeout?: number
+  /** The caller's span, as the header of W3C Trace Context. The spans of the request become its children. */
+  traceparent?: string
 }
 
 /** What a reply or a push carries: bytes that read as text where text is expected. */

@@ -405,7 +405,8 @@ class Session {
     let cancel
     const outcome = new Promise((resolve, reject) => {
       expect('method', method, 'string')
-      const c = { method, payload: bytesOf(payload), write, attempt: 0, refusals: 0, resolve, reject }
+      expect('traceparent', o?.traceparent, 'string')
+      const c = { method, payload: bytesOf(payload), traceparent: o?.traceparent?.slice(0, 55), write, attempt: 0, refusals: 0, resolve, reject }
       if (this.#error ?? this.#left) throw this.#error ?? this.#left
       if (write && this.#opt.listens) throw new BatonError(81, 'listeners only query')
       o?.signal?.throwIfAborted()
@@ -447,7 +448,7 @@ class Session {
     r.send(c.cancel
       ? { [CANCEL]: { 1: c.seq, 2: c.prev, 3: this.#unanswered() } }
       // Queries are confirmed by the log: a page's clock may stop, and with it a lease.
-      : { [REQUEST]: { 1: c.seq, 2: c.attempt, 3: c.prev, 4: this.#unanswered(), 5: !c.write, 7: c.method, 8: c.payload, 9: this.#delivered, 10: !c.write } })
+      : { [REQUEST]: { 1: c.seq, 2: c.attempt, 3: c.prev, 4: this.#unanswered(), 5: !c.write, 7: c.method, 8: c.payload, 9: this.#delivered, 10: !c.write, 11: c.traceparent } })
   }
 
   #resend() { for (const c of this.#calls.values()) this.#send(c) }

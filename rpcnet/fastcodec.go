@@ -115,6 +115,9 @@ func decodeRequestFast(b []byte) *wire.ClientFrame {
 		case 8:
 			r.Payload = slices.Clone(v)
 			return true
+		case 11:
+			r.Traceparent = string(v)
+			return utf8.Valid(v)
 		}
 		return false
 	})
@@ -252,7 +255,8 @@ func appendRequest(b []byte, r *wire.Request) []byte {
 	b = appendText(b, 7, r.Method)
 	b = appendText(b, 8, r.Payload)
 	b = appendNumber(b, 9, r.PushAck)
-	return appendNumber(b, 10, protowire.EncodeBool(r.Confirmed))
+	b = appendNumber(b, 10, protowire.EncodeBool(r.Confirmed))
+	return appendText(b, 11, r.Traceparent)
 }
 
 func appendResponse(b []byte, r *wire.Response) []byte {

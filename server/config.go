@@ -21,6 +21,8 @@ import (
 	"strings"
 	"time"
 
+	"go.opentelemetry.io/otel/trace"
+
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton"
@@ -31,6 +33,7 @@ import (
 	"github.com/baton-cluster/baton/internal/monitor"
 	"github.com/baton-cluster/baton/internal/raftlog"
 	"github.com/baton-cluster/baton/internal/steady"
+	"github.com/baton-cluster/baton/internal/tracing"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -157,6 +160,9 @@ type Config struct {
 	// TaskGrace is how long after its beginning Shutdown waits for this node's tasks. Their sessions
 	// move at once. 0: 90 s, which fits a stop timeout of 120 s; negative: not at all.
 	TaskGrace time.Duration
+	// TracerProvider, if set, gets an OpenTelemetry span for each run of a handler, its commit, and
+	// each attempt of a task. The contexts of handlers and tasks have their span.
+	TracerProvider trace.TracerProvider
 	// Version is the program's version, which `baton status` shows.
 	Version string
 	// Log receives the node's log; nil discards it. If its handler blocks, the
@@ -276,4 +282,12 @@ func listensOnAll(addr string) bool {
 	host, _, _ := net.SplitHostPort(addr)
 	ip := net.ParseIP(host)
 	return ip != nil && ip.IsUnspecified()
+}
+
+// tracer returns nil if requests are not traced.
+func (c *Config) tracer() trace.Tracer {
+	if c.TracerProvider == nil {
+		return nil
+	}
+	return c.TracerProvider.Tracer(tracing.Scope)
 }

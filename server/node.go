@@ -319,14 +319,14 @@ func (n *Node) openWorker(context.Context) error {
 	}
 	handlers, appTasks := n.openApps()
 	n.tasks = task.NewRunner(task.Config{
-		Tasks: n.cfg.Mux.taskDefinitions(), Apps: appTasks, View: n.cluster.FSM().View, ClusterID: n.record.ClusterID, Clock: n.cfg.Clock, Log: n.cfg.Log,
+		Tasks: n.cfg.Mux.taskDefinitions(), Apps: appTasks, Tracer: n.cfg.tracer(), View: n.cluster.FSM().View, ClusterID: n.record.ClusterID, Clock: n.cfg.Clock, Log: n.cfg.Log,
 		Call: func(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
 			return n.backend.Call(ctx, session, method, payload) // the back end needs the worker, so it is constructed below
 		},
 	})
 	n.onClose.add(n.tasks.Close)
 	n.worker = worker.New(worker.Config{
-		Tasks: n.tasks, HandlerTimeout: n.cfg.HandlerTimeout,
+		Tasks: n.tasks, HandlerTimeout: n.cfg.HandlerTimeout, Tracer: n.cfg.tracer(),
 		ID: n.id, Self: n.nodeInfo, ClusterID: n.record.ClusterID, Log: n.cluster, View: n.cluster.FSM().View, Peers: calls,
 		App: handlers, Clock: n.cfg.Clock, Rand: rand.Reader, Seals: n.keys,
 		Logger: n.cfg.Log, OnFenced: func() { n.keeper.NotifyFenced() }, Spread: n.reconnectSpread, Lease: n.readLease, Alive: n.liveness.alive,

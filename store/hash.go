@@ -296,6 +296,9 @@ func (h *hasher) hashMessage(m *message) uint64 {
 	h.addUint64(uint64(m.failure))
 	h.addString(m.failureText)
 	h.addUint64(m.expiresUS)
+	if m.traceparent != "" {
+		h.addString(m.traceparent)
+	}
 	return h.sum()
 }
 

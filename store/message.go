@@ -26,6 +26,7 @@ type message struct {
 	failure     wire.Code
 	failureText string
 	expiresUS   uint64 // set in the announcement of an expiry, which has no sender
+	traceparent string
 }
 
 func lessMessage(a, b *message) bool {
@@ -36,6 +37,7 @@ func messageOf(p *wire.Message) *message {
 	m := &message{
 		inbox: p.GetTo(), id: p.GetId(), from: p.GetFrom(), to: p.GetTo(), fromEpoch: p.GetFromEpoch(),
 		method: p.GetMethod(), payload: p.GetPayload(), failure: p.GetFailure(), failureText: p.GetFailureText(), expiresUS: p.GetExpiresUs(),
+		traceparent: p.GetTraceparent(),
 	}
 	if m.failure != wire.Code_OK {
 		m.inbox = m.from
@@ -46,11 +48,11 @@ func messageOf(p *wire.Message) *message {
 func (m *message) proto() *wire.Message {
 	return &wire.Message{
 		Id: m.id, From: m.from, FromEpoch: m.fromEpoch, To: m.to, Method: m.method, Payload: m.payload,
-		Failure: m.failure, FailureText: m.failureText, ExpiresUs: m.expiresUS,
+		Failure: m.failure, FailureText: m.failureText, ExpiresUs: m.expiresUS, Traceparent: m.traceparent,
 	}
 }
 
-// messageOverheadBytes prepays a message's ids, method and failure text, so that a failure is never
+// messageOverheadBytes prepays a message's ids, method, traceparent and failure text, so that a failure is never
 // refused for lack of space (S9).
 const messageOverheadBytes = 1024
 
@@ -139,7 +141,7 @@ func checkSends(sends []*wire.Message) wire.Code {
 		switch {
 		case checkSessionID(m.GetTo()) != wire.Code_OK:
 			return wire.Code_BAD_SESSION_ID
-		case m.GetMethod() == "" || len(m.GetMethod()) > wire.MethodBytesMax:
+		case m.GetMethod() == "" || len(m.GetMethod()) > wire.MethodBytesMax || len(m.GetTraceparent()) > wire.TraceparentBytes:
 			return wire.Code_BAD_REQUEST
 		case total.exceeds(wire.SendsMax, wire.SendBytesMax):
 			return wire.Code_INBOX_FULL
@@ -173,7 +175,7 @@ func (s *Store) enqueueMessage(m message) {
 // exist returns at once.
 func (s *Store) sendMessages(r *row, sends []*wire.Message) {
 	for _, p := range sends {
-		m := message{inbox: p.GetTo(), from: strings.Clone(r.id), fromEpoch: r.firstEpoch, to: p.GetTo(), method: p.GetMethod(), payload: p.GetPayload()}
+		m := message{inbox: p.GetTo(), from: strings.Clone(r.id), fromEpoch: r.firstEpoch, to: p.GetTo(), method: p.GetMethod(), payload: p.GetPayload(), traceparent: p.GetTraceparent()}
 		if _, exists := s.sessions.Get(slot{live: rowWithID(m.to)}); exists {
 			s.enqueueMessage(m)
 		} else {

@@ -51,6 +51,7 @@ func (w *twin) removeMessage(m *wire.Message, failure wire.Code, text string) {
 	if failure != wire.Code_OK && m.Failure == wire.Code_OK && m.From != "" && w.sessions[m.From].GetFirstEpoch() == m.FromEpoch {
 		w.messages = append(w.messages, &wire.Message{
 			Id: w.epoch(), From: m.From, FromEpoch: m.FromEpoch, To: m.To, Method: m.Method, Payload: m.Payload, Failure: failure, FailureText: text,
+			Traceparent: m.Traceparent,
 		})
 	}
 }

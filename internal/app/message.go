@@ -33,17 +33,18 @@ const (
 
 // request is a message "run" or "task" to an app.
 type request struct {
-	Type     string          `json:"type"`
-	ID       uint64          `json:"id"`
-	Kind     string          `json:"kind,omitempty"`
-	Session  string          `json:"session"`
-	Name     string          `json:"name"`
-	Key      string          `json:"key,omitempty"`
-	Input    json.RawMessage `json:"input"`
-	Error    *failure        `json:"error,omitempty"`
-	Identity string          `json:"identity,omitempty"`
-	Epoch    uint64          `json:"epoch,string"`
-	Request  string          `json:"request"`
+	Type        string          `json:"type"`
+	ID          uint64          `json:"id"`
+	Kind        string          `json:"kind,omitempty"`
+	Session     string          `json:"session"`
+	Name        string          `json:"name"`
+	Key         string          `json:"key,omitempty"`
+	Input       json.RawMessage `json:"input"`
+	Error       *failure        `json:"error,omitempty"`
+	Identity    string          `json:"identity,omitempty"`
+	Epoch       uint64          `json:"epoch,string"`
+	Request     string          `json:"request"`
+	Traceparent string          `json:"traceparent,omitempty"`
 
 	Version uint64                     `json:"version,string,omitempty"`
 	Next    uint64                     `json:"next,string,omitempty"`

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"strings"
 
+	"github.com/baton-cluster/baton/internal/tracing"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 )
@@ -106,6 +107,7 @@ func (r *run) send(c *conn) (*message, error) {
 	}
 	r.req.Tasks = listTasks(r.view, r.req.Kind == kindQuery)
 	ctx := r.view.Context()
+	r.req.Traceparent = tracing.FromContext(ctx)
 	x, err := c.begin(ctx, r.req)
 	if x == nil {
 		return nil, err

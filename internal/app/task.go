@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/baton-cluster/baton/internal/task"
+	"github.com/baton-cluster/baton/internal/tracing"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 )
@@ -24,7 +25,7 @@ func (p *Pool) RunTask(a *task.Attempt) ([]byte, error) {
 	_, name, _ := strings.Cut(a.Name, ":")
 	req := &request{
 		Type: "task", Session: a.Session, Name: name, Key: a.Key, Input: orNull(a.Input), Identity: a.Identity, Epoch: a.Epoch,
-		Request: a.IdempotencyKey(), Attempt: a.Number, Checkpoint: a.Checkpoint,
+		Request: a.IdempotencyKey(), Attempt: a.Number, Checkpoint: a.Checkpoint, Traceparent: tracing.FromContext(a),
 	}
 	for {
 		app, err := p.await(a, a.Session, kindTask, name)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/tracing"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 )
@@ -182,6 +183,7 @@ func (c *Caller) attemptCalls(session string, calls []*call) ([]*wire.Reply, err
 		for _, cl := range calls {
 			req.Calls = append(req.Calls, &wire.NodeCall{
 				Seq: cl.seq, Method: cl.method, Payload: cl.payload, TimeoutUs: timeoutUS(cl.ctx), Again: cl.sent, Caller: cl.caller, Key: cl.key,
+				Traceparent: tracing.FromContext(cl.ctx),
 			})
 			cl.sent = true
 		}

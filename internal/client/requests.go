@@ -42,12 +42,13 @@ const (
 // it as their predecessor. Its caller may be long gone (released), as after a
 // deadline.
 type call struct {
-	seq, prev uint64
-	readOnly  bool
-	confirmed bool // a query that must not be answered under a lease
-	method    string
-	payload   []byte
-	deadline  time.Duration // on the session's clock, 0: none
+	seq, prev   uint64
+	readOnly    bool
+	confirmed   bool // a query that must not be answered under a lease
+	method      string
+	payload     []byte
+	traceparent string
+	deadline    time.Duration // on the session's clock, 0: none
 
 	attempt    uint32
 	route      int           // route of the latest attempt; 0: to be sent
@@ -208,6 +209,7 @@ func (m *sessionMachine) send(now time.Duration, r *route, p *call) {
 		req := &f.req
 		req.Seq, req.Attempt, req.Prev, req.Ack, req.ReadOnly = p.seq, p.attempt, p.prev, m.calls.ack(), p.readOnly
 		req.Method, req.Payload, req.PushAck, req.Confirmed = p.method, p.payload, m.pushes.delivered, p.confirmed
+		req.Traceparent = p.traceparent
 		if p.deadline > 0 {
 			req.TimeoutUs = uint64(max(1, (p.deadline - now).Microseconds()))
 		}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/tracing"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -142,7 +143,7 @@ type QueryOption uint8
 const Confirmed QueryOption = 1
 
 func (s *Session) roundTrip(ctx context.Context, p *call) (Reply, error) {
-	p.done = make(chan struct{})
+	p.done, p.traceparent = make(chan struct{}), tracing.FromContext(ctx)
 	if err := ctx.Err(); err != nil {
 		return Reply{}, expiredErr(p, err)
 	}

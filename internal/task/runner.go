@@ -13,6 +13,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.opentelemetry.io/otel/trace"
+
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
@@ -41,10 +43,11 @@ type Apps interface {
 	RunTask(*Attempt) ([]byte, error)
 }
 
-// Config holds the dependencies of a Runner. All fields but Apps are required.
+// Config holds the dependencies of a Runner. All fields but Apps and Tracer are required.
 type Config struct {
-	Tasks map[string]*Definition
-	Apps  Apps
+	Tasks  map[string]*Definition
+	Apps   Apps
+	Tracer trace.Tracer
 	// Call runs a method on a session once, with retries, at its current owner.
 	Call      func(ctx context.Context, session, method string, payload []byte) ([]byte, error)
 	View      func(func(*store.Store))
@@ -160,7 +163,8 @@ func (r *Runner) runAttempt(info worker.TaskAttempt, def *Definition) {
 	defer cancel(context.Canceled)
 	timed, stop := context.WithTimeoutCause(ctx, def.Timeout, errTimedOut)
 	defer stop()
-	a := &Attempt{Context: timed, TaskAttempt: info, reporter: newReporter(ctx, cancel, &r.cfg, info)}
+	traced, endSpan := startSpan(timed, r.cfg.Tracer, &info)
+	a := &Attempt{Context: traced, TaskAttempt: info, reporter: newReporter(ctx, cancel, &r.cfg, info)}
 	watch, stopWatch := context.WithCancel(ctx)
 	go r.watchAttempt(watch, cancel, info)
 	go a.reporter.sendOutputs()
@@ -169,6 +173,7 @@ func (r *Runner) runAttempt(info worker.TaskAttempt, def *Definition) {
 	if err != nil && context.Cause(timed) == error(errTimedOut) {
 		err = errTimedOut
 	}
+	endSpan(err)
 	stop()
 	stopWatch() // the result ends the attempt in the log, which must not cancel its report
 	var retryAfter time.Duration

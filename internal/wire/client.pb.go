@@ -1243,7 +1243,8 @@ type Request struct {
 	Method        string                 `protobuf:"bytes,7,opt,name=method,proto3" json:"method,omitempty"`
 	Payload       []byte                 `protobuf:"bytes,8,opt,name=payload,proto3" json:"payload,omitempty"`
 	PushAck       uint64                 `protobuf:"varint,9,opt,name=push_ack,json=pushAck,proto3" json:"push_ack,omitempty"`
-	Confirmed     bool                   `protobuf:"varint,10,opt,name=confirmed,proto3" json:"confirmed,omitempty"` // for a query: confirm with a majority of the voters instead of using the lease
+	Confirmed     bool                   `protobuf:"varint,10,opt,name=confirmed,proto3" json:"confirmed,omitempty"`    // for a query: confirm with a majority of the voters instead of using the lease
+	Traceparent   string                 `protobuf:"bytes,11,opt,name=traceparent,proto3" json:"traceparent,omitempty"` // the caller's span (W3C Trace Context), or empty
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1341,6 +1342,13 @@ func (x *Request) GetConfirmed() bool {
 		return x.Confirmed
 	}
 	return false
+}
+
+func (x *Request) GetTraceparent() string {
+	if x != nil {
+		return x.Traceparent
+	}
+	return ""
 }
 
 // CancelReq resolves an abandoned write: its outcome is CANCELLED unless it already
@@ -2893,7 +2901,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\aaddress\x18\a \x01(\fR\aaddress\x12\x1f\n" +
 	"\vfirst_epoch\x18\b \x01(\x04R\n" +
 	"firstEpoch\x12%\n" +
-	"\x0esecret_version\x18\t \x01(\x04R\rsecretVersion\"\x82\x02\n" +
+	"\x0esecret_version\x18\t \x01(\x04R\rsecretVersion\"\xa4\x02\n" +
 	"\aRequest\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x12\n" +
@@ -2906,7 +2914,8 @@ const file_wire_client_proto_rawDesc = "" +
 	"\apayload\x18\b \x01(\fR\apayload\x12\x19\n" +
 	"\bpush_ack\x18\t \x01(\x04R\apushAck\x12\x1c\n" +
 	"\tconfirmed\x18\n" +
-	" \x01(\bR\tconfirmed\"C\n" +
+	" \x01(\bR\tconfirmed\x12 \n" +
+	"\vtraceparent\x18\v \x01(\tR\vtraceparent\"C\n" +
 	"\tCancelReq\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x12\n" +
 	"\x04prev\x18\x02 \x01(\x04R\x04prev\x12\x10\n" +

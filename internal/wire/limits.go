@@ -191,6 +191,8 @@ const (
 	// session's state.
 	StreamArgumentBytesMax = 4 << 10
 	StreamCookieBytesMax   = 4 << 10
+	// TraceparentBytes is the length of a traceparent in the log.
+	TraceparentBytes = 55
 	// MethodBytesMax bounds a method's name.
 	MethodBytesMax = 256
 )

@@ -3273,6 +3273,7 @@ type Message struct {
 	// expires_us is set in the message that announces an expiry; see Expire. Its delivery ends the
 	// session if the session's TTL still ends at this log time.
 	ExpiresUs     uint64 `protobuf:"varint,9,opt,name=expires_us,json=expiresUs,proto3" json:"expires_us,omitempty"`
+	Traceparent   string `protobuf:"bytes,10,opt,name=traceparent,proto3" json:"traceparent,omitempty"` // the span of the sender's handler (W3C Trace Context), if it is sampled
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3363,6 +3364,13 @@ func (x *Message) GetExpiresUs() uint64 {
 		return x.ExpiresUs
 	}
 	return 0
+}
+
+func (x *Message) GetTraceparent() string {
+	if x != nil {
+		return x.Traceparent
+	}
+	return ""
 }
 
 // Presence is the payload of a session's presence alarm: the members whose join hook has run,
@@ -3571,6 +3579,7 @@ type AlarmState struct {
 	Checkpoint        []byte                 `protobuf:"bytes,12,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
 	CheckpointOutputs uint64                 `protobuf:"varint,13,opt,name=checkpoint_outputs,json=checkpointOutputs,proto3" json:"checkpoint_outputs,omitempty"` // outputs that were sent before the checkpoint
 	Result            *Reply                 `protobuf:"bytes,14,opt,name=result,proto3" json:"result,omitempty"`                                                 // set when the task has ended: its result handler runs next
+	Traceparent       string                 `protobuf:"bytes,15,opt,name=traceparent,proto3" json:"traceparent,omitempty"`                                       // the span of the handler that started the task, as in Message
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -3661,6 +3670,13 @@ func (x *AlarmState) GetResult() *Reply {
 		return x.Result
 	}
 	return nil
+}
+
+func (x *AlarmState) GetTraceparent() string {
+	if x != nil {
+		return x.Traceparent
+	}
+	return ""
 }
 
 // TaskReport is the payload of TaskReportMethod: the progress of an attempt since its last report.
@@ -9600,7 +9616,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06report\x18\x88\x01 \x01(\v2\x19.baton.wire.v1.AttemptRefR\x06report\x12\x13\n" +
 	"\x04base\x18\x89\x01 \x01(\x04R\x04base\x12\x13\n" +
 	"\x04seen\x18\x8a\x01 \x01(\x04R\x04seen\x12\x19\n" +
-	"\aupgrade\x18\xc8\x01 \x01(\bR\aupgrade\"\xff\x01\n" +
+	"\aupgrade\x18\xc8\x01 \x01(\bR\aupgrade\"\xa1\x02\n" +
 	"\aMessage\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x1d\n" +
@@ -9612,7 +9628,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\afailure\x18\a \x01(\x0e2\x13.baton.wire.v1.CodeR\afailure\x12!\n" +
 	"\ffailure_text\x18\b \x01(\tR\vfailureText\x12\x1d\n" +
 	"\n" +
-	"expires_us\x18\t \x01(\x04R\texpiresUs\"z\n" +
+	"expires_us\x18\t \x01(\x04R\texpiresUs\x12 \n" +
+	"\vtraceparent\x18\n" +
+	" \x01(\tR\vtraceparent\"z\n" +
 	"\bPresence\x128\n" +
 	"\amembers\x18\x01 \x03(\v2\x1e.baton.wire.v1.Presence.MemberR\amembers\x1a4\n" +
 	"\x06Member\x12\x0e\n" +
@@ -9628,7 +9646,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\n" +
 	"AttemptRef\x12\x14\n" +
 	"\x05alarm\x18\x01 \x01(\tR\x05alarm\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\x04R\x05token\"\xc8\x02\n" +
+	"\x05token\x18\x02 \x01(\x04R\x05token\"\xea\x02\n" +
 	"\n" +
 	"AlarmState\x12\x1a\n" +
 	"\bfailures\x18\x01 \x01(\rR\bfailures\x12.\n" +
@@ -9642,7 +9660,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"checkpoint\x18\f \x01(\fR\n" +
 	"checkpoint\x12-\n" +
 	"\x12checkpoint_outputs\x18\r \x01(\x04R\x11checkpointOutputs\x12,\n" +
-	"\x06result\x18\x0e \x01(\v2\x14.baton.wire.v1.ReplyR\x06result\"\x98\x02\n" +
+	"\x06result\x18\x0e \x01(\v2\x14.baton.wire.v1.ReplyR\x06result\x12 \n" +
+	"\vtraceparent\x18\x0f \x01(\tR\vtraceparent\"\x98\x02\n" +
 	"\n" +
 	"TaskReport\x123\n" +
 	"\aattempt\x18\x01 \x01(\v2\x19.baton.wire.v1.AttemptRefR\aattempt\x12\x16\n" +

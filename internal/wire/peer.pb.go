@@ -3798,6 +3798,7 @@ type NodeCall struct {
 	Again         bool                   `protobuf:"varint,5,opt,name=again,proto3" json:"again,omitempty"`                          // this is a retry, and an owner may already have run the handler
 	Caller        *ExternalCaller        `protobuf:"bytes,6,opt,name=caller,proto3" json:"caller,omitempty"`                         // unset for a request of the node's own application
 	Key           string                 `protobuf:"bytes,7,opt,name=key,proto3" json:"key,omitempty"`                               // the caller's idempotency key, or empty
+	Traceparent   string                 `protobuf:"bytes,8,opt,name=traceparent,proto3" json:"traceparent,omitempty"`               // as in Request
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3872,6 +3873,13 @@ func (x *NodeCall) GetCaller() *ExternalCaller {
 func (x *NodeCall) GetKey() string {
 	if x != nil {
 		return x.Key
+	}
+	return ""
+}
+
+func (x *NodeCall) GetTraceparent() string {
+	if x != nil {
+		return x.Traceparent
 	}
 	return ""
 }
@@ -4313,7 +4321,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12-\n" +
 	"\x05calls\x18\x03 \x03(\v2\x17.baton.wire.v1.NodeCallR\x05calls\x12-\n" +
 	"\x05query\x18\x04 \x01(\v2\x17.baton.wire.v1.NodeCallR\x05query\x12*\n" +
-	"\x11close_first_epoch\x18\x05 \x01(\x04R\x0fcloseFirstEpoch\"\xcc\x01\n" +
+	"\x11close_first_epoch\x18\x05 \x01(\x04R\x0fcloseFirstEpoch\"\xee\x01\n" +
 	"\bNodeCall\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x16\n" +
 	"\x06method\x18\x02 \x01(\tR\x06method\x12\x18\n" +
@@ -4322,7 +4330,8 @@ const file_wire_peer_proto_rawDesc = "" +
 	"timeout_us\x18\x04 \x01(\x04R\ttimeoutUs\x12\x14\n" +
 	"\x05again\x18\x05 \x01(\bR\x05again\x125\n" +
 	"\x06caller\x18\x06 \x01(\v2\x1d.baton.wire.v1.ExternalCallerR\x06caller\x12\x10\n" +
-	"\x03key\x18\a \x01(\tR\x03key\"\xb1\x01\n" +
+	"\x03key\x18\a \x01(\tR\x03key\x12 \n" +
+	"\vtraceparent\x18\b \x01(\tR\vtraceparent\"\xb1\x01\n" +
 	"\x0eExternalCaller\x12\x1e\n" +
 	"\n" +
 	"credential\x18\x01 \x01(\tR\n" +

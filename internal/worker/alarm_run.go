@@ -44,6 +44,7 @@ func (run *alarmRun) runHandlers(b *batch) {
 // runHandler runs the alarm's handler, the task's result handler, or the failure hook of either.
 func (run *alarmRun) runHandler(b *batch) *wire.Write {
 	r, name := b.reqs[0], run.alarm.GetName()
+	r.traceparent = run.state.GetTraceparent()
 	switch task, key, isTask := parseTaskAlarm(name); {
 	case run.state.GetFailure() != nil:
 		r.origin, r.event = FromAlarmFailure, &event{err: replyError(run.state.GetFailure())}

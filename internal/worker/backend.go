@@ -127,7 +127,7 @@ func (w *Worker) isOwner(o *wire.Owner) bool {
 }
 
 func (b Backend) newRequest(c *wire.NodeCall) *request {
-	r := &request{origin: FromNode, seq: c.GetSeq(), again: c.GetAgain(), method: c.GetMethod(), payload: c.GetPayload(), internal: true}
+	r := &request{origin: FromNode, seq: c.GetSeq(), again: c.GetAgain(), method: c.GetMethod(), payload: c.GetPayload(), internal: true, traceparent: c.GetTraceparent()}
 	if c.GetCaller() != nil {
 		r.setExternalCaller(c)
 	}

@@ -5,6 +5,8 @@ import (
 	"sync"
 	"time"
 
+	"go.opentelemetry.io/otel/trace"
+
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -15,6 +17,7 @@ import (
 // is dropped: a cancelled call changes nothing later.
 type caller struct {
 	expires time.Duration // the request's deadline on the worker's clock; 0 if it has none
+	span    trace.Span    // the handler's span, or nil; set before the handler runs
 
 	mu       sync.Mutex
 	ctx      context.Context // nil until the handler requests it
@@ -41,6 +44,9 @@ func (c *caller) context(w *Worker) context.Context {
 		return c.ctx
 	}
 	ctx, end := context.WithCancelCause(w.ctx)
+	if c.span != nil {
+		ctx = trace.ContextWithSpan(ctx, c.span)
+	}
 	c.ctx, c.end = ctx, end
 	if c.expires > 0 {
 		timed, stop := context.WithTimeoutCause(ctx, c.expires-w.cfg.Clock.Now(), errTooLate)

@@ -30,6 +30,7 @@ type batch struct {
 	labels      map[*wire.Write]uint64 // see label.go
 	interrupt   chan struct{}          // see Tx.Interrupted
 	interrupted bool
+	spans       requestSpans
 }
 
 // batchSource runs a batch that has no caller: an alarm, messages, or a hook.
@@ -157,7 +158,9 @@ func (b *batch) requeueFrom(i int) {
 // commitBatch proposes a batch's commands, and handles the results on the
 // worker's reply executor.
 func (s *session) commitBatch(b *batch) {
+	b.spans.startCommit(len(b.cmds))
 	s.w.propose(b.cmds, func(res []*wire.Result, err error) {
+		b.spans.endCommit(res, err)
 		s.w.replies.add(s.w.spawn, func() {
 			s.mu.Lock()
 			defer s.mu.Unlock()

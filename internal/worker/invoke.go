@@ -23,6 +23,8 @@ func (b *batch) invokeHandler(r *request, over *overlay, client, identity string
 		Session: b.s.id, Epoch: b.act.epoch, Client: client, Seq: r.seq, Identity: identity,
 	}}
 	r.external.adjustFence(&tx.fence)
+	span := b.s.w.startSpan(spanKinds[r.origin], r, &tx.fence)
+	span.startHandler(r)
 	reply := r.outcome
 	if reply == nil && b.refusal != nil && !r.bypassesApplication() {
 		reply = &wire.Reply{Seq: r.seq, Code: b.refusal.Code, Message: b.refusal.Message}
@@ -37,7 +39,7 @@ func (b *batch) invokeHandler(r *request, over *overlay, client, identity string
 	if reply == nil {
 		reply = tx.runHandler(r)
 	}
-	if reply == nil {
+	if span.endHandler(b, reply); reply == nil {
 		return nil
 	}
 	w := &wire.Write{

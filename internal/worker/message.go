@@ -33,7 +33,7 @@ func (tx *Tx) Send(to, method string, payload []byte) error {
 		return wire.Errorf(wire.Code_INBOX_FULL, "a handler sends at most %d messages of %d bytes together", wire.SendsMax, wire.SendBytesMax)
 	}
 	tx.sent += len(payload)
-	tx.sends = append(tx.sends, &wire.Message{To: to, Method: method, Payload: bytes.Clone(payload)})
+	tx.sends = append(tx.sends, &wire.Message{To: to, Method: method, Payload: bytes.Clone(payload), Traceparent: tx.traceparent()})
 	return nil
 }
 
@@ -106,7 +106,7 @@ func (s *session) takeMessageBatch() *batch {
 // newMessageRequest returns the request that runs a message's handler or hook. expiring reports
 // whether the announcement of an expiry still holds.
 func (w *Worker) newMessageRequest(m *wire.Message, expiring bool) *request {
-	r := &request{origin: FromMessage, internal: true, seq: m.GetId(), method: m.GetMethod(), payload: m.GetPayload(), event: &event{peer: m.GetFrom()}}
+	r := &request{origin: FromMessage, internal: true, seq: m.GetId(), method: m.GetMethod(), payload: m.GetPayload(), event: &event{peer: m.GetFrom()}, traceparent: m.GetTraceparent()}
 	switch {
 	case m.GetExpiresUs() != 0:
 		r.origin, r.method = FromExpiry, "OnExpiry"

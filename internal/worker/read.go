@@ -142,8 +142,11 @@ func queryOutcome(payload []byte, err error) (_ []byte, code wire.Code, message 
 
 // runHandler runs the handler, unless it is suspected of crashing earlier owners
 // (see rerun.go).
-func (rd *read) runHandler() ([]byte, error) {
+func (rd *read) runHandler() (_ []byte, err error) {
 	w, r := rd.view.w, rd.req
+	if span := w.startSpan("query", r, &rd.view.fence); span != nil {
+		defer func() { span.endQuery(err) }()
+	}
 	if rd.refusal != nil {
 		return nil, rd.refusal
 	}

@@ -146,9 +146,10 @@ type request struct {
 	// outcome, if set, is the request's final result: its handler does not run.
 	outcome *wire.Reply
 	// permanent is set if the handler failed in a way that a retry would not change.
-	permanent bool
-	notRun    error       // why the last attempt could not run the handler; see postpone.go
-	att       *attachment // of a client's request, once it is in a batch
+	permanent   bool
+	traceparent string      // of the caller's span; see trace.go
+	notRun      error       // why the last attempt could not run the handler; see postpone.go
+	att         *attachment // of a client's request, once it is in a batch
 }
 
 // event holds the fields of a Call that only messages, tasks and hooks have.
@@ -240,6 +241,7 @@ func (s *session) runActor() {
 		s.mu.Lock()
 		s.running = nil
 		if b.reqs = b.reqs[:len(b.cmds)]; len(b.reqs) == 0 {
+			b.spans.endCommit(nil, nil)
 			continue
 		}
 		s.commitBatch(b)

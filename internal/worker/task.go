@@ -59,6 +59,7 @@ type TaskPolicy struct {
 type TaskAttempt struct {
 	Session, Name, Key string
 	Policy             TaskPolicy
+	Traceparent        string // of the handler that started the task, or empty
 	Identity           string // of the client that opened the session
 	Epoch              uint64 // in which the attempt began
 	ID                 uint64 // the same for all attempts of a task: the position of the Write that started it
@@ -99,7 +100,7 @@ func (tx *Tx) StartTask(name, key string, input []byte) error {
 	case tx.findAlarm(taskAlarm(name, key)) != nil:
 		return wire.Errorf(wire.Code_TASK_RUNNING, "the session already has the task %q with the key %q: wait for its result, or cancel it", name, key)
 	}
-	return tx.changeAlarm(&wire.AlarmChange{Name: taskAlarm(name, key), Payload: bytes.Clone(input)})
+	return tx.changeAlarm(&wire.AlarmChange{Name: taskAlarm(name, key), Payload: bytes.Clone(input), State: encodeAlarmState(&wire.AlarmState{Traceparent: tx.traceparent()})})
 }
 
 // CancelTask removes a task, and reports whether the session had it. Its result handler does not run.
@@ -174,7 +175,7 @@ func (run *alarmRun) advanceTask(b *batch) *wire.Write {
 		failure = ErrorReply(wire.Errorf(wire.Code_TASK_LOST, "attempt %d, the last, timed out or its node was lost", state.GetAttempts()))
 	}
 	if failure != nil {
-		next.State, run.committed = encodeAlarmState(&wire.AlarmState{Attempts: state.GetAttempts(), Result: failure}), countLoss
+		next.State, run.committed = encodeAlarmState(&wire.AlarmState{Attempts: state.GetAttempts(), Result: failure, Traceparent: state.GetTraceparent()}), countLoss
 		return write
 	}
 	if !w.cfg.Tasks.HasRoom() {
@@ -190,7 +191,7 @@ func (run *alarmRun) advanceTask(b *batch) *wire.Write {
 	run.committed = func(res *wire.Result) {
 		countLoss(res)
 		w.cfg.Tasks.Start(TaskAttempt{
-			Session: b.s.id, Name: name, Key: key, Policy: *policy, Identity: b.act.opener, Epoch: b.act.epoch, ID: state.GetTaskId(), Number: state.GetAttempts(),
+			Session: b.s.id, Name: name, Key: key, Policy: *policy, Traceparent: state.GetTraceparent(), Identity: b.act.opener, Epoch: b.act.epoch, ID: state.GetTaskId(), Number: state.GetAttempts(),
 			Ref: &wire.AttemptRef{Alarm: next.GetName(), Token: next.GetAttempt().GetToken()}, Runner: b.act.owner, Index: res.GetPosition() >> store.PositionBits,
 			Input: run.alarm.GetPayload(), Checkpoint: state.GetCheckpoint(), Outputs: state.GetCheckpointOutputs(),
 		})

@@ -22,6 +22,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.opentelemetry.io/otel/trace"
+
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/gopool"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -92,6 +94,8 @@ type Config struct {
 	StallAfter time.Duration
 	// HandlerTimeout bounds each run of a handler, except those of byte streams; 0: no limit.
 	HandlerTimeout time.Duration
+	// Tracer is nil if requests are not traced.
+	Tracer trace.Tracer
 	// Tasks, if set, runs the application's tasks.
 	Tasks TaskRunner
 	// Lease returns how long the worker's lease for incarnation still lasts. While ok,

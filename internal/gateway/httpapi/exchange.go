@@ -12,6 +12,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/baton-cluster/baton/internal/tracing"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -41,7 +42,7 @@ func (x *exchange) serve() (err error) {
 		return err
 	}
 	var cancel context.CancelFunc
-	x.ctx, cancel = context.WithTimeout(x.r.Context(), x.timeout)
+	x.ctx, cancel = context.WithTimeout(tracing.WithParent(x.r.Context(), x.r.Header.Get("Traceparent")), x.timeout)
 	defer cancel()
 	if x.route.label == labelOpen && x.bearer == "" {
 		return x.serveOpenByPage()
@@ -83,7 +84,7 @@ func (x *exchange) serveWithoutCredentials() (done bool, err error) {
 	case x.r.Method == http.MethodOptions:
 		x.route.label = "preflight"
 		h.Set("Access-Control-Allow-Methods", "GET, PUT, POST, DELETE")
-		h.Set("Access-Control-Allow-Headers", "Authorization, Content-Type, Cache-Control, Idempotency-Key, Last-Event-ID, Baton-Credentials, Baton-Timeout-Ms")
+		h.Set("Access-Control-Allow-Headers", "Authorization, Content-Type, Cache-Control, Idempotency-Key, Last-Event-ID, Baton-Credentials, Baton-Timeout-Ms, Traceparent, Tracestate")
 		h.Set("Access-Control-Max-Age", "7200")
 		x.write(http.StatusNoContent, nil, nil)
 		return true, nil

@@ -38,6 +38,7 @@ export async function runAttempt(type: SessionType | undefined, message: TaskMes
     identity: message.identity ?? '',
     attempt: message.attempt,
     idempotencyKey: message.request ?? '',
+    traceparent: message.traceparent,
     signal: cancellation.signal,
     resume: message.checkpoint,
     emit: value => report('emit', value, maxOutputBytes),

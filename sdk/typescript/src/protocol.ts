@@ -7,7 +7,7 @@ export interface Failure { code: string; message: string; permanent?: boolean }
 
 export interface TaskEntry { name: string; key?: string; attempts?: number; outputs?: number; checkpoint?: unknown }
 
-interface Work { id: number; session: string; name: string; input?: unknown; key?: string; identity?: string; epoch?: string; request?: string }
+interface Work { id: number; session: string; name: string; input?: unknown; key?: string; identity?: string; epoch?: string; request?: string; traceparent?: string }
 
 export interface RunMessage extends Work {
   type: 'run'

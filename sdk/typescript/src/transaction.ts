@@ -30,6 +30,7 @@ export class Transaction implements Tx<object> {
   get session(): string { return this.#run.session }
   get identity(): string { return this.#run.identity ?? '' }
   get signal(): AbortSignal { return this.#cancellation.signal }
+  get traceparent(): string | undefined { return this.#run.traceparent }
   get fence(): Fence { return { epoch: BigInt(this.#run.epoch ?? 0), idempotencyKey: this.#run.request ?? '' } }
 
   push(topic: string, value?: unknown): void {

@@ -1,0 +1,120 @@
+package worker
+
+import (
+	"context"
+
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/codes"
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/baton-cluster/baton/internal/tracing"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// spanKinds names the spans of requests by their origin.
+var spanKinds = [...]string{
+	FromClient: "call", FromNode: "call", FromMessage: "message", FromAlarm: "alarm", FromAlarmFailure: "alarm_failure",
+	FromUndeliverable: "undeliverable", FromTaskResult: "task_result", FromJoin: "join", FromLeave: "leave", FromExpiry: "expiry", FromUpgrade: "upgrade",
+}
+
+// requestSpan traces one run of a request. A write has the children "handler" and "commit". The methods
+// for the handler do nothing on a nil requestSpan, which is the only cost without a tracer.
+type requestSpan struct {
+	tracer trace.Tracer
+	ctx    context.Context // has span
+	span   trace.Span
+	child  trace.Span // the running child, or nil
+	cmd    int        // index of the request's command in its batch
+}
+
+// startSpan starts the span of a request's run. It returns nil if the run is not traced.
+func (w *Worker) startSpan(kind string, r *request, f *Fence) *requestSpan {
+	if w.cfg.Tracer == nil || r.bypassesApplication() {
+		return nil
+	}
+	method := wire.Clip(r.method, wire.MethodBytesMax)
+	ctx, span := w.cfg.Tracer.Start(tracing.WithParent(context.Background(), r.traceparent), kind+" "+method, trace.WithSpanKind(trace.SpanKindServer))
+	r.caller.span = span // also if it is not sampled, so that the handler's own spans follow that decision
+	if !span.IsRecording() {
+		return nil
+	}
+	span.SetAttributes(
+		attribute.String("baton.session", f.Session), attribute.String("baton.method", method),
+		attribute.Int64("baton.epoch", int64(f.Epoch)), attribute.String("baton.identity", f.Identity),
+	)
+	return &requestSpan{tracer: w.cfg.Tracer, ctx: ctx, span: span}
+}
+
+// startHandler starts the child for the handler, whose context then has that child.
+func (t *requestSpan) startHandler(r *request) {
+	if t != nil {
+		_, t.child = t.tracer.Start(t.ctx, "handler")
+		r.caller.span = t.child
+	}
+}
+
+// endHandler ends the handler's span. reply is nil if the request has no outcome; otherwise the batch ends
+// the request's span after its next command.
+func (t *requestSpan) endHandler(b *batch, reply *wire.Reply) {
+	if t == nil {
+		return
+	}
+	endSpan(t.child, reply.GetCode(), reply.GetMessage())
+	if t.child = nil; reply == nil {
+		t.span.AddEvent("not run here: the request runs again")
+		t.span.End()
+		return
+	}
+	markError(t.span, reply.GetCode(), reply.GetMessage())
+	t.cmd, b.spans = len(b.cmds), append(b.spans, t)
+}
+
+// endQuery ends the span of a query.
+func (t *requestSpan) endQuery(err error) {
+	_, code, text := queryOutcome(nil, err)
+	endSpan(t.span, code, text)
+}
+
+// requestSpans are the spans of a batch's requests.
+type requestSpans []*requestSpan
+
+func (spans requestSpans) startCommit(commands int) {
+	for _, t := range spans {
+		_, t.child = t.tracer.Start(t.ctx, "commit", trace.WithAttributes(attribute.Int("baton.commands", commands)))
+	}
+}
+
+// endCommit ends the spans with the log's results or its error. Both are nil if nothing was proposed.
+func (spans requestSpans) endCommit(res []*wire.Result, err error) {
+	for _, t := range spans {
+		code := wire.CodeOf(err)
+		if t.cmd < len(res) {
+			code = res[t.cmd].GetCode()
+		}
+		if t.child != nil {
+			endSpan(t.child, code, "")
+		}
+		endSpan(t.span, code, "")
+	}
+}
+
+func endSpan(span trace.Span, code wire.Code, text string) {
+	markError(span, code, text)
+	span.End()
+}
+
+func markError(span trace.Span, code wire.Code, text string) {
+	if code != wire.Code_OK {
+		span.SetAttributes(attribute.String("error.type", code.Label()))
+		span.SetStatus(codes.Error, text)
+	}
+}
+
+// traceparent returns the parent for the messages and tasks of a handler. It is empty unless the handler
+// is sampled, so that other requests do not enlarge the log.
+func (tx *Tx) traceparent() string {
+	if span := tx.caller.span; span != nil && span.SpanContext().IsSampled() {
+		return tracing.FromContext(trace.ContextWithSpan(context.Background(), span))
+	}
+	return ""
+}
