@@ -42,6 +42,8 @@ export interface View<S> {
   readonly session: string
   /** The caller's identity, or the empty string. */
   readonly identity: string
+  /** The handler's span as a W3C traceparent, if the node traces. Make it the parent of your own spans. */
+  readonly traceparent?: string | undefined
   /** Aborts when the node no longer waits for the result. */
   readonly signal: AbortSignal
   /** Returns the progress of a task, or undefined if it is not running. */
@@ -75,6 +77,8 @@ export interface TaskContext<Checkpoint = any> {
   readonly attempt: number
   /** The same for all attempts. Pass it to services that deduplicate. */
   readonly idempotencyKey: string
+  /** The attempt's span as a W3C traceparent, if the node traces. */
+  readonly traceparent?: string | undefined
   /** Aborts when the task is cancelled or times out, or the connection to its node ends. */
   readonly signal: AbortSignal
   /** The last checkpoint of the earlier attempts, if any. */
