@@ -178,6 +178,11 @@ test-redis: build ## Express, Django, PHP, scs, ioredis and go-redis against thr
 test-upgrade: ## a live cluster from the commit in RELEASE to a higher feature level, back, forward, and finalized
 	BATON_UPGRADE=1 $(GO) test -count=1 -v -timeout 20m ./test/upgrade
 
+.PHONY: test-traces
+test-traces: ## a real OpenTelemetry Collector, which this builds, receives a whole trace from three nodes
+	cd test/traces/collector && $(GO) build -o ../../../bin/otelcol .
+	BATON_COLLECTOR="$(CURDIR)/bin/otelcol" $(GO) test -count=1 -v -timeout 5m ./test/traces
+
 .PHONY: mutants
 mutants: ## the tests on the product with one rule taken out at a time: some layer must notice
 	BATON_MUTANTS=1 $(GO) test -count=1 -timeout 3h -run TestCaught -v ./test/mutants

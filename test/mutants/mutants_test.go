@@ -68,7 +68,7 @@ func declared(t *testing.T, dir, test string) bool {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if strings.Contains(string(src), "\nfunc "+test+"(") {
+		if strings.Contains(string(src), "\nfunc "+strings.Split(test, "/")[0]+"(") {
 			return true
 		}
 	}

@@ -209,7 +209,9 @@ func TestForwardBackAndFinalize(t *testing.T) {
 	n, data := c.Nodes[0], filepath.Join(c.Dir, "n1")
 	must(t, n.Process.Terminate(time.Minute))
 	before := digestFiles(t, data)
-	out, err := exec.CommandContext(ctx, release, n.Args...).CombinedOutput()
+	old := exec.CommandContext(ctx, release, n.Args...)
+	old.Env = []string{}
+	out, err := old.CombinedOutput()
 	if err == nil || bytes.Count(out, []byte("\n")) != 1 || !bytes.Contains(out, []byte("feature level")) {
 		t.Errorf("the release on newer data: %v\n%s", err, out)
 	}

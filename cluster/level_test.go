@@ -1,0 +1,45 @@
+package cluster
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/baton-cluster/baton/internal/peer"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// TestLevels covers the cases that need only one build. test/upgrade runs two.
+func TestLevels(t *testing.T) {
+	t.Parallel()
+	ctx, nodes := testCtx(t), newCluster(t, 3, nil)
+	leader, others := leaderOf(t, nodes)
+
+	joiner := newTestNode(t, "old")
+	joiner.mustOpen(0, "127.0.0.1:1") // it finds no cluster by itself
+	req := &wire.JoinReq{Node: joiner.id.ID, Name: joiner.name, Addr: joiner.addr, Level: wire.FeatureLevel - 1}
+	var err error
+	eventually(t, "no other change of the servers", func() bool {
+		_, err = leader.c.serveJoin(ctx, peer.Caller{}, req)
+		return !wire.CodeOf(err).Retryable()
+	})
+	if wire.CodeOf(err) != wire.Code_WRONG_VERSION {
+		t.Errorf("an older build joins: %v", err)
+	}
+
+	dead := others[0]
+	dead.close()
+	eventually(t, "no other change of the servers", func() bool {
+		_, _, err = leader.c.Levels.Finalize(ctx)
+		return wire.CodeOf(err) != wire.Code_CHANGE_UNDER_WAY
+	})
+	if wire.CodeOf(err) != wire.Code_UNAVAILABLE || !strings.Contains(err.Error(), dead.id.ID) {
+		t.Errorf("finalizing without a server: %v", err)
+	}
+
+	record, err := OpenRecord(dead.dir)
+	must(t, err)
+	must(t, record.raiseLevel(wire.FeatureLevel+1))
+	if _, err := LockDir(dead.dir); wire.CodeOf(err) != wire.Code_WRONG_VERSION {
+		t.Errorf("a directory of a higher level: %v", err)
+	}
+}
