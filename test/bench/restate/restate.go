@@ -1,0 +1,124 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/test/jepsen-lite/proc"
+)
+
+// restateSystem is three restate-server nodes and restate.ts. Logs and partitions have two replicas,
+// so that a write is on two disks before it is acknowledged, as in Baton. Timing, partitions and
+// retention have their defaults.
+type restateSystem struct {
+	children
+	nodes []restateNode
+	app   *proc.Process
+}
+
+type restateNode struct {
+	peerPort, adminPort, ingressPort int
+	process                          *proc.Process
+}
+
+func (r *restateSystem) start(ctx context.Context, dir string) error {
+	programs, _ := filepath.Glob("node_modules/@restatedev/restate-server-*/bin/restate-server")
+	if len(programs) == 0 {
+		return errors.New("restate-server is not installed: run make bench-restate")
+	}
+	appPort, err := r.choosePorts()
+	if err != nil {
+		return err
+	}
+	for i := range r.nodes {
+		log := filepath.Join(dir, fmt.Sprintf("n%d.log", i+1))
+		if r.nodes[i].process, err = r.spawn(log, r.nodeSettings(i, dir), programs[0]); err != nil {
+			return err
+		}
+	}
+	// By default the SDK logs each call.
+	if r.app, err = r.spawnApp(ctx, filepath.Join(dir, "app.log"), "restate.ts", "PORT="+strconv.Itoa(appPort), "RESTATE_LOGGING=WARN"); err != nil {
+		return err
+	}
+	return retryUntil(ctx, 250*time.Millisecond, func(ctx context.Context) error {
+		deployment := fmt.Sprintf(`{"uri":%q}`, loopbackURL(appPort))
+		_, err := postJSON(ctx, http.DefaultClient, loopbackURL(r.nodes[0].adminPort)+"/deployments", http.Header{}, deployment)
+		return err
+	})
+}
+
+// choosePorts fills in r.nodes with free ports, and returns a free port for the app.
+func (r *restateSystem) choosePorts() (appPort int, err error) {
+	first, err := localcluster.FindPorts(0) // two ports for each node
+	if err != nil {
+		return 0, err
+	}
+	second, err := localcluster.FindPorts(0)
+	if err != nil {
+		return 0, err
+	}
+	for i := range first {
+		r.nodes = append(r.nodes, restateNode{ingressPort: first[i].User, adminPort: first[i].Mgmt, peerPort: second[i].Mgmt})
+	}
+	return second[0].User, nil
+}
+
+// nodeSettings returns the environment variables of node i.
+func (r *restateSystem) nodeSettings(i int, dir string) []string {
+	var peers []string
+	for _, n := range r.nodes {
+		peers = append(peers, strconv.Quote(loopbackURL(n.peerPort)))
+	}
+	env := []string{"DO_NOT_TRACK=1"}
+	for name, value := range map[string]any{
+		"DISABLE_TELEMETRY":          true,
+		"LOG_FILTER":                 "warn",
+		"BASE_DIR":                   dir,
+		"CLUSTER_NAME":               "comparison",
+		"NODE_NAME":                  fmt.Sprintf("n%d", i+1),
+		"FORCE_NODE_ID":              i + 1,
+		"AUTO_PROVISION":             i == 0,
+		"DEFAULT_REPLICATION":        2,
+		"METADATA_CLIENT__ADDRESSES": "[" + strings.Join(peers, ",") + "]",
+		"LISTEN_MODE":                "tcp",
+		"BIND_IP":                    localcluster.Host,
+		"ADVERTISED_HOST":            localcluster.Host,
+		"BIND_PORT":                  r.nodes[i].peerPort,
+		"ADMIN__BIND_PORT":           r.nodes[i].adminPort,
+		"INGRESS__BIND_PORT":         r.nodes[i].ingressPort,
+	} {
+		env = append(env, fmt.Sprintf("RESTATE_%s=%v", name, value))
+	}
+	return env
+}
+
+func (r *restateSystem) endpoints() (endpoints []endpoint) {
+	for _, n := range r.nodes {
+		endpoints = append(endpoints, endpoint{urlPrefix: loopbackURL(n.ingressPort) + "/counter/", urlSuffix: "/add"})
+	}
+	return endpoints
+}
+
+func (r *restateSystem) pids() (nodes, apps []int) {
+	for _, n := range r.nodes {
+		nodes = append(nodes, n.process.Pid())
+	}
+	return nodes, []int{r.app.Pid()}
+}
+
+// findLeader chooses the first node. Restate has a leader for each partition, and spreads them over
+// its nodes.
+func (r *restateSystem) findLeader(context.Context) (kill func(), err error) {
+	return r.nodes[0].process.Kill, nil
+}
+
+func (r *restateSystem) close() { r.killAll() }
+
+func loopbackURL(port int) string { return "http://" + localcluster.HostPort(port) }

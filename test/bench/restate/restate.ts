@@ -1,0 +1,12 @@
+import { createServer } from 'node:http2'
+import { createEndpointHandler, object, type ObjectContext } from '@restatedev/restate-sdk'
+
+async function add(context: ObjectContext, amount: number): Promise<number> {
+  const total = amount + ((await context.get<number>('total')) ?? 0)
+  context.set('total', total)
+  return total
+}
+
+// The SDK's own server would listen on all interfaces.
+const server = createServer(createEndpointHandler({ services: [object({ name: 'counter', handlers: { add } })] }))
+server.listen({ host: '127.0.0.1', port: Number(process.env.PORT) }, () => console.log('app is ready'))
