@@ -169,6 +169,12 @@ test-sdk: build ## the TypeScript SDK and its examples, also from its package ag
 	then sdk/typescript/test/run.sh; \
 	else echo 'SKIPPED: the tests of the TypeScript SDK, which need Node.js 20 or later'; fi
 
+.PHONY: test-python
+test-python: build ## the Python client, installed with pip, and examples/fastapi against three nodes; installs what it needs
+	sdk/python/tests/setup.sh
+	bin/python-env/bin/mypy --strict --cache-dir bin/mypy-cache sdk/python/src/baton sdk/python/tests/typing_checks.py examples/fastapi/main.py
+	bin/python-env/bin/pytest -q sdk/python
+
 .PHONY: test-redis
 test-redis: build ## Express, Django, PHP, scs, ioredis and go-redis against three nodes that are killed and restarted, and the same random commands to a Redis; installs what it needs
 	test/redis/setup.sh
@@ -216,6 +222,11 @@ bench-scale: ## SESSIONS=1000000 and a tenth of them in one state: heap a sessio
 bench-web: build ## Baton beside Socket.IO and centrifuge: a client while servers restart, 10,000 WebSockets, and 10,000 listeners; installs what it needs
 	cd test/bench && $(GO) build -o ../../bin/bench-web ./web
 	cd test/bench/web && npm install --no-fund --no-audit --loglevel=error && node restart.mjs && node clients.mjs && node listeners.mjs
+
+.PHONY: bench-restate
+bench-restate: build ## HTTP calls of a TypeScript handler beside Restate's, with flags in PEER="-systems baton -parts speed -duration 5s"; installs what it needs
+	test/bench/restate/setup.sh
+	cd test/bench/restate && PATH="$(CURDIR)/bin/node-env/bin:$$PATH" $(GO) run . $(PEER)
 
 # Not among MODULES, because its peer is large to compile.
 .PHONY: bench-etcd

@@ -1,0 +1,215 @@
+"""The blocking client and the asyncio client. They do the I/O for the operations of the other modules."""
+
+import asyncio
+import functools
+import ssl
+import time
+from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Sequence
+from contextlib import aclosing, closing
+from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
+
+import httpx
+
+from ._cluster import Cluster, Operation, Outcome
+from ._errors import BatonError, error_from_response
+from ._operations import SessionOperations
+from ._pushes import Gap, Push, PushReader, is_event_stream
+
+HTTP = TypeVar("HTTP", httpx.Client, httpx.AsyncClient)
+P = ParamSpec("P")
+T = TypeVar("T")
+
+# The number of connections is not limited, so that streams cannot block calls. Nodes close an idle
+# connection after 30 seconds.
+_POOL_LIMITS = httpx.Limits(max_connections=None, max_keepalive_connections=64, keepalive_expiry=20)
+
+
+class _ClientBase(Generic[HTTP]):
+    _http_class: type[HTTP]
+
+    def __init__(self, nodes: str | Sequence[str] | None = None, token: str | None = None, *, timeout: float = 15,
+                 attempt_timeout: float = 2, verify: ssl.SSLContext | bool = True) -> None:
+        """Checks the settings, and raises ValueError if one is invalid. It opens no connection.
+
+        nodes: the URLs of the nodes, as a list or separated by commas. The default is BATON_NODES.
+        token: a back end's API token. The default is BATON_TOKEN.
+        timeout: the seconds that a request may take with all its retries, at most 300. Each method
+            has an argument that overrides it.
+        attempt_timeout: the seconds without a response after which a request is retried at the next
+            node. Each such retry waits four times as long. Set it above the time of your slowest handler.
+        verify: the TLS settings, as in httpx.
+        """
+        self._cluster = Cluster(nodes, token, timeout, attempt_timeout)
+        self._http: HTTP = self._http_class(verify=verify, limits=_POOL_LIMITS)
+
+
+class _SessionBase(Generic[HTTP]):
+    def __init__(self, http: HTTP, cluster: Cluster, id: str) -> None:
+        self.id = id
+        self._http: HTTP = http
+        self._operations = SessionOperations(cluster, id)
+
+    def _new_reader(self, after: int | None) -> PushReader:
+        return PushReader(self._operations.cluster, self._operations.path, after)
+
+
+def _blocking(begin: Callable[Concatenate[SessionOperations, P], Operation[T]]) -> Callable[Concatenate["Session", P], T]:
+    """Turns a method of SessionOperations into a method of Session."""
+
+    @functools.wraps(begin)
+    def run(session: "Session", /, *args: P.args, **kwargs: P.kwargs) -> T:
+        operation = begin(session._operations, *args, **kwargs)
+        try:
+            delay, request = next(operation)
+            while True:
+                if delay:
+                    time.sleep(delay)
+                try:
+                    outcome: Outcome = session._http.send(request)
+                except httpx.RequestError as error:
+                    outcome = error
+                delay, request = operation.send(outcome)
+        except StopIteration as done:
+            result: T = done.value
+            return result
+
+    return run
+
+
+def _awaitable(
+    begin: Callable[Concatenate[SessionOperations, P], Operation[T]],
+) -> Callable[Concatenate["AsyncSession", P], Coroutine[Any, Any, T]]:
+    """Turns a method of SessionOperations into a method of AsyncSession."""
+
+    @functools.wraps(begin)
+    async def run(session: "AsyncSession", /, *args: P.args, **kwargs: P.kwargs) -> T:
+        operation = begin(session._operations, *args, **kwargs)
+        try:
+            delay, request = next(operation)
+            while True:
+                if delay:
+                    await asyncio.sleep(delay)
+                try:
+                    outcome: Outcome = await session._http.send(request)
+                except httpx.RequestError as error:
+                    outcome = error
+                delay, request = operation.send(outcome)
+        except StopIteration as done:
+            result: T = done.value
+            return result
+
+    return run
+
+
+class Session(_SessionBase[httpx.Client]):
+    """A handle of one session. Its methods raise BatonError, and ValueError or TypeError for an invalid argument."""
+
+    open = _blocking(SessionOperations.open)
+    close = _blocking(SessionOperations.close)
+    call = _blocking(SessionOperations.call)
+    query = _blocking(SessionOperations.query)
+    snapshot = _blocking(SessionOperations.snapshot)
+    listen_token = _blocking(SessionOperations.listen_token)
+    get = _blocking(SessionOperations.get)
+    put = _blocking(SessionOperations.put)
+    delete = _blocking(SessionOperations.delete)
+    incr = _blocking(SessionOperations.incr)
+    cas = _blocking(SessionOperations.cas)
+
+    def pushes(self, after: int | None = None) -> Generator[Push | Gap, None, None]:
+        """Yields the pushes after the push with the id `after`, each once and in order, and a Gap for lost pushes.
+
+        Without `after`, it begins with the first push after the iteration has connected. It reconnects
+        at any node, without a time limit. It ends when the session is closed, and raises BatonError if
+        the session is unknown or expires, or if the access ends.
+        """
+        reader = self._new_reader(after)
+        delay: float | None = 0
+        while delay is not None:
+            time.sleep(delay)
+            try:
+                with closing(self._http.send(reader.begin_connection(), stream=True)) as response:
+                    if not is_event_stream(response):
+                        response.read()
+                        raise error_from_response(response)
+                    for chunk in response.iter_bytes():
+                        yield from reader.feed(chunk)
+            except (BatonError, httpx.RequestError) as error:
+                delay = reader.end_connection(error)
+            else:
+                delay = reader.end_connection(None)
+
+
+class AsyncSession(_SessionBase[httpx.AsyncClient]):
+    """Is Session for asyncio. A cancelled write may still take effect; pass your own idempotency key to repeat it."""
+
+    open = _awaitable(SessionOperations.open)
+    close = _awaitable(SessionOperations.close)
+    call = _awaitable(SessionOperations.call)
+    query = _awaitable(SessionOperations.query)
+    snapshot = _awaitable(SessionOperations.snapshot)
+    listen_token = _awaitable(SessionOperations.listen_token)
+    get = _awaitable(SessionOperations.get)
+    put = _awaitable(SessionOperations.put)
+    delete = _awaitable(SessionOperations.delete)
+    incr = _awaitable(SessionOperations.incr)
+    cas = _awaitable(SessionOperations.cas)
+
+    async def pushes(self, after: int | None = None) -> AsyncGenerator[Push | Gap, None]:
+        """Is Session.pushes for `async for`. With contextlib.aclosing, a `break` closes the connection at once."""
+        reader = self._new_reader(after)
+        delay: float | None = 0
+        while delay is not None:
+            await asyncio.sleep(delay)
+            try:
+                async with aclosing(await self._http.send(reader.begin_connection(), stream=True)) as response:
+                    if not is_event_stream(response):
+                        await response.aread()
+                        raise error_from_response(response)
+                    async for chunk in response.aiter_bytes():
+                        for event in reader.feed(chunk):
+                            yield event
+            except (BatonError, httpx.RequestError) as error:
+                delay = reader.end_connection(error)
+            else:
+                delay = reader.end_connection(None)
+
+
+class Client(_ClientBase[httpx.Client]):
+    """A pool of connections to a cluster. Create one for each process; threads may share it."""
+
+    _http_class = httpx.Client
+
+    def session(self, id: str) -> Session:
+        """Returns a handle of a session, without a request. An id has up to 128 bytes of printable UTF-8."""
+        return Session(self._http, self._cluster, id)
+
+    def close(self) -> None:
+        """Closes the connections. Sessions are not affected."""
+        self._http.close()
+
+    def __enter__(self) -> "Client":
+        return self
+
+    def __exit__(self, *exc_info: object) -> None:
+        self.close()
+
+
+class AsyncClient(_ClientBase[httpx.AsyncClient]):
+    """Is Client for asyncio. The tasks of one event loop may share it."""
+
+    _http_class = httpx.AsyncClient
+
+    def session(self, id: str) -> AsyncSession:
+        """Returns a handle of a session, without a request. An id has up to 128 bytes of printable UTF-8."""
+        return AsyncSession(self._http, self._cluster, id)
+
+    async def aclose(self) -> None:
+        """Closes the connections. Sessions are not affected."""
+        await self._http.aclose()
+
+    async def __aenter__(self) -> "AsyncClient":
+        return self
+
+    async def __aexit__(self, *exc_info: object) -> None:
+        await self.aclose()

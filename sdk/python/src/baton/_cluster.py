@@ -1,0 +1,115 @@
+"""The choice of a node, and the retries of a request.
+
+This module does no I/O. An operation is a generator that yields each attempt and receives its
+outcome, so the blocking client and the asyncio client share all logic.
+"""
+
+import logging
+import os
+import random
+import re
+import time
+from collections.abc import Generator, Sequence
+from typing import NamedTuple, TypeVar
+
+import httpx
+
+from ._errors import BatonError, RetryableError, error_from_network, error_from_response
+
+log = logging.getLogger("baton")
+
+# Nodes keep an idempotency key for 600 s. A later retry could take effect a second time.
+_TIMEOUT_MAX = 300.0
+# The longest deadline that a node accepts, in seconds.
+_ATTEMPT_TIMEOUT_MAX = 60.0
+
+
+class Attempt(NamedTuple):
+    """A request to send after `delay` seconds."""
+
+    delay: float
+    request: httpx.Request
+
+
+T = TypeVar("T")
+Outcome = httpx.Response | httpx.RequestError
+Operation = Generator[Attempt, Outcome, T]
+
+
+class Cluster:
+    """Holds a client's settings and its current node. Threads may share it: a race only changes the choice of node."""
+
+    def __init__(self, nodes: str | Sequence[str] | None, token: str | None, timeout: float, attempt_timeout: float) -> None:
+        self._nodes = _parse_nodes(os.environ.get("BATON_NODES", "") if nodes is None else nodes)
+        token = (os.environ.get("BATON_TOKEN", "") if token is None else token).strip()
+        if not re.fullmatch("[!-~]+", token):
+            raise ValueError("set token or BATON_TOKEN to a token from `baton token create NAME`")
+        self._authorization = f"Bearer {token}"
+        self._timeout = _check_timeout("timeout", timeout)
+        self.attempt_timeout = _check_timeout("attempt_timeout", attempt_timeout)
+        #: The URL of the node that gets the next request.
+        self.node = random.choice(self._nodes)
+
+    def avoid(self, node: str, error: BatonError) -> None:
+        """Moves on to the next node, unless a concurrent request has already left `node`."""
+        log.info("retrying after a failure at %s: %s", node, error)
+        if node == self.node:
+            self.node = self._nodes[(self._nodes.index(node) + 1) % len(self._nodes)]
+
+    def retry_delay(self, failures: int) -> float:
+        """Returns 0 until each node has failed, and then up to 0.5 seconds, with jitter."""
+        excess = failures - len(self._nodes)
+        return 0.0 if excess < 0 else min(0.02 * 1.5 ** min(excess, 10), 0.5) * random.uniform(0.5, 1)
+
+    def build_request(self, method: str, url: str, headers: dict[str, str], body: bytes, timeout: float) -> httpx.Request:
+        timeouts = httpx.Timeout(timeout, connect=min(timeout, self.attempt_timeout))
+        headers = {"Authorization": self._authorization, **headers}
+        return httpx.Request(method, url, headers=headers, content=body, extensions={"timeout": timeouts.as_dict()})
+
+    def send(self, method: str, path: str, headers: dict[str, str], body: bytes, timeout: float | None) -> Operation[tuple[str, httpx.Response]]:
+        """Repeats a request until it succeeds, fails permanently or times out. Returns the node and its response."""
+        deadline = time.monotonic() + (self._timeout if timeout is None else _check_timeout("timeout", timeout))
+        attempt_timeout, delay, failures = self.attempt_timeout, 0.0, 0
+        reported = RetryableError("deadline_exceeded", "the deadline has passed")
+        while (remaining := deadline - time.monotonic() - delay) > 0:
+            node, limit = self.node, min(attempt_timeout, remaining, _ATTEMPT_TIMEOUT_MAX)
+            # The node's deadline is a little earlier, so that its reason, such as no_app, arrives in time.
+            node_limit_ms = max(int(1000 * (limit - min(limit / 10, 0.25))), 1)
+            request = self.build_request(method, node + path, {**headers, "Baton-Timeout-Ms": str(node_limit_ms)}, body, limit)
+
+            outcome = yield Attempt(delay, request)
+            if isinstance(outcome, httpx.Response) and outcome.is_success:
+                return node, outcome
+            error = error_from_response(outcome) if isinstance(outcome, httpx.Response) else error_from_network(outcome, node)
+            if not isinstance(error, RetryableError):
+                raise error
+
+            if error.code == "deadline_exceeded":
+                attempt_timeout *= 4  # the handler may merely be slow
+            if not reported.status or (error.status and error.code != "deadline_exceeded"):
+                reported = error  # a node's reason is more useful than a later timeout or network error
+            self.avoid(node, error)
+            failures += 1
+            delay = self.retry_delay(failures)
+        raise reported
+
+
+def _parse_nodes(nodes: str | Sequence[str]) -> list[str]:
+    urls = [url.strip().rstrip("/") for url in (nodes.split(",") if isinstance(nodes, str) else nodes) if url.strip()]
+    if not urls or not all(map(_is_node_url, urls)):
+        raise ValueError("set nodes or BATON_NODES to URLs such as http://127.0.0.1:7400")
+    return list(dict.fromkeys(urls))
+
+
+def _is_node_url(text: str) -> bool:
+    try:
+        url = httpx.URL(text)
+    except httpx.InvalidURL:
+        return False
+    return url.scheme in ("http", "https") and bool(url.host) and not url.query and not url.fragment
+
+
+def _check_timeout(name: str, seconds: float) -> float:
+    if not 0 < seconds <= _TIMEOUT_MAX:
+        raise ValueError(f"{name} must be above 0 and at most {_TIMEOUT_MAX:.0f} seconds, not {seconds}")
+    return seconds

@@ -1,0 +1,183 @@
+"""The requests of a session, as operations without I/O (see _cluster)."""
+
+import base64
+import json
+import re
+import secrets
+from dataclasses import dataclass, field
+from typing import Any, Final, NamedTuple
+from urllib.parse import quote
+
+import httpx
+
+from ._cluster import Cluster, Operation
+from ._errors import BatonError, SessionExistsError, UnknownSessionError
+
+#: As the old value of `cas`: the key must not exist. None is JSON's null.
+MISSING: Final = object()
+
+
+class Snapshot(NamedTuple):
+    """A query's reply, and the id of the last push that the queried state includes."""
+
+    value: Any
+    last_push: int
+
+
+@dataclass(frozen=True)
+class ListenToken:
+    """Lets a page's EventSource read the pushes of one session."""
+
+    token: str = field(repr=False)
+    #: The stream's path and query, to be appended to the origin at which pages reach the nodes.
+    path: str = field(repr=False)
+    #: The URL of the node that has issued the token. All nodes accept it.
+    node: str
+    #: The token's lifetime in seconds.
+    expires_in: int
+
+    @property
+    def url(self) -> str:
+        """The stream's URL at `node`."""
+        return self.node + self.path
+
+
+class SessionOperations:
+    """The methods that Session and AsyncSession share."""
+
+    def __init__(self, cluster: Cluster, id: str) -> None:
+        self.cluster = cluster
+        self.path = f"/v1/sessions/{_escape(id)}"
+
+    def open(self, *, ttl: int | None = None, shared: bool = False, identity: str | None = None,
+             secret: bytes | None = None, timeout: float | None = None) -> Operation[str]:
+        """Creates the session and returns its ticket, which gives a page access to it.
+
+        The session expires after `ttl` seconds without a call: 3,600 by default, 90 days at most.
+        `shared` lets several clients attach at once. `identity` is the user to whom it belongs.
+        `secret` has 32 bytes and is random by default. If the session exists, open returns the
+        ticket again for the same secret, and otherwise raises SessionExistsError.
+        """
+        secret_text = base64.b64encode(secrets.token_bytes(32) if secret is None else secret).decode()
+        body = _encode_options(ttl_s=ttl, shared=shared, identity=identity, secret=secret_text)
+        _, response = yield from self._send("PUT", "", body, timeout)
+        ticket: str | None = _decode(response).get("ticket")
+        if not ticket:
+            raise SessionExistsError("session_exists", "the id is in use: call the session, or choose another id")
+        return ticket
+
+    def close(self, *, timeout: float | None = None) -> Operation[None]:
+        """Deletes the session. It also succeeds if the session does not exist, as after a retry."""
+        try:
+            yield from self._send("DELETE", "", b"", timeout)
+        except UnknownSessionError:
+            pass
+
+    def call(self, method: str, input: Any = None, *, idempotency_key: str | None = None, open: bool = False,
+             timeout: float | None = None) -> Operation[Any]:
+        """Runs a handler and returns its reply. The call takes effect once, however often it is retried.
+
+        `input` is any value that json.dumps accepts; None sends no input. A reply that is not JSON
+        is returned as bytes. `idempotency_key` has 1 to 255 printable ASCII characters and is random
+        by default; calls with the same key take effect once within ten minutes. `open` first opens
+        the session if it does not exist.
+        """
+        return self._write("POST", f"/calls/{_escape(method)}", _encode_input(input), idempotency_key, open, timeout)
+
+    def query(self, method: str, input: Any = None, *, timeout: float | None = None) -> Operation[Any]:
+        """Runs a read-only handler, which sees all acknowledged calls, and returns its reply."""
+        snapshot = yield from self.snapshot(method, input, timeout=timeout)
+        return snapshot.value
+
+    def snapshot(self, method: str, input: Any = None, *, timeout: float | None = None) -> Operation[Snapshot]:
+        """Is like query, and also returns `last_push`. Pass that to `pushes` to follow the state without a loss."""
+        _, response = yield from self._send("POST", f"/queries/{_escape(method)}", _encode_input(input), timeout)
+        return Snapshot(_decode(response), int(response.headers["Baton-Last-Push"]))
+
+    def listen_token(self, *, ttl: int | None = None, open: bool = False, timeout: float | None = None) -> Operation[ListenToken]:
+        """Returns a token that only reads pushes, for `ttl` seconds: 900 by default, 3,600 at most."""
+        path = "/listen-tokens?open" if open else "/listen-tokens"
+        node, response = yield from self._send("POST", path, _encode_options(ttl_s=ttl), timeout)
+        issued = _decode(response)
+        return ListenToken(issued["token"], issued["url"], node, issued["expires_in_s"])
+
+    def get(self, key: str, default: Any = None, *, timeout: float | None = None) -> Operation[Any]:
+        """Returns the value of a key, or `default`. The key-value methods never reach an app's state."""
+        try:
+            _, response = yield from self._send("GET", f"/keys/{_escape(key)}", b"", timeout)
+        except BatonError as error:
+            if error.code == "key_not_found":
+                return default
+            raise
+        return _decode(response)
+
+    def put(self, key: str, value: Any, *, idempotency_key: str | None = None, open: bool = False,
+            timeout: float | None = None) -> Operation[None]:
+        """Sets a key to a JSON value. The options are those of call."""
+        return self._write("PUT", f"/keys/{_escape(key)}", _encode(value), idempotency_key, open, timeout)
+
+    def delete(self, key: str, *, idempotency_key: str | None = None, open: bool = False,
+               timeout: float | None = None) -> Operation[bool]:
+        """Deletes a key, and returns whether it existed. The options are those of call."""
+        return self._write("DELETE", f"/keys/{_escape(key)}", b"", idempotency_key, open, timeout)
+
+    def incr(self, key: str, by: int = 1, *, idempotency_key: str | None = None, open: bool = False,
+             timeout: float | None = None) -> Operation[int]:
+        """Adds a 64-bit integer to a key, which starts at 0, and returns the sum. The options are those of call."""
+        return self._write("POST", f"/keys/{_escape(key)}/incr", _encode({"by": by}), idempotency_key, open, timeout)
+
+    def cas(self, key: str, old: Any, value: Any, *, idempotency_key: str | None = None, open: bool = False,
+            timeout: float | None = None) -> Operation[bool]:
+        """Sets a key if its value is `old`, and returns whether it did. If `old` is MISSING, the key must not exist.
+
+        Values are compared as JSON texts, so the order of a dict matters, and 1.0 is not 1. The
+        options are those of call.
+        """
+        body = _encode({"value": value} if old is MISSING else {"old": old, "value": value})
+        return self._write("POST", f"/keys/{_escape(key)}/cas", body, idempotency_key, open, timeout)
+
+    def _write(self, method: str, path: str, body: bytes, key: str | None, open: bool, timeout: float | None) -> Operation[Any]:
+        if key is None:
+            key = secrets.token_hex(16)
+        elif not re.fullmatch("[ -~]{1,255}", key) or key != key.strip():
+            raise ValueError("idempotency_key must have 1 to 255 printable ASCII characters, and no space at either end")
+        try:
+            _, response = yield from self._send(method, f"{path}?open" if open else path, body, timeout, key)
+            return _decode(response)
+        except BatonError as error:
+            error.idempotency_key = key
+            raise
+
+    def _send(self, method: str, path: str, body: bytes, timeout: float | None, key: str | None = None) -> Operation[tuple[str, httpx.Response]]:
+        headers = {"Content-Type": "application/json"} if body else {}
+        if key is not None:
+            headers["Idempotency-Key"] = key
+        return self.cluster.send(method, self.path + path, headers, body, timeout)
+
+
+def _escape(name: str) -> str:
+    if name in ("", ".", ".."):  # httpx and proxies resolve dot segments, and would request another resource
+        raise ValueError(f"invalid id, method or key {name!r}")
+    return quote(name, safe="")
+
+
+def _encode(value: Any) -> bytes:
+    # Characters are not escaped, as in JavaScript, because cas compares texts.
+    return json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode()
+
+
+def _encode_input(value: Any) -> bytes:
+    return b"" if value is None else _encode(value)
+
+
+def _encode_options(**options: Any) -> bytes:
+    return _encode({name: value for name, value in options.items() if value is not None})
+
+
+def _decode(response: httpx.Response) -> Any:
+    if response.headers.get("Content-Type") == "application/octet-stream":
+        return response.content
+    try:
+        return response.json()
+    except ValueError as cause:
+        raise BatonError("bad_response", f"the response from {response.url} is not JSON: check the URLs of the nodes") from cause

@@ -1,0 +1,113 @@
+"""The parser of server-sent events (HTML Living Standard, section 9.2), and their resumption. It does no I/O."""
+
+import base64
+import json
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any
+
+import httpx
+
+from ._cluster import Cluster
+from ._errors import BatonError, RetryableError, error_from_body, error_from_network
+
+# A node sends a heartbeat every 10 seconds, so a stream that is silent for this long is dead.
+_SILENCE_TIMEOUT = 15.0
+
+
+@dataclass(frozen=True)
+class Push:
+    """A message from the session's handlers."""
+
+    #: The push's number, and a position for `after`.
+    id: int
+    #: None unless the push is typed.
+    topic: str | None
+    #: The decoded JSON, or bytes if the push is not JSON.
+    value: Any
+
+
+@dataclass(frozen=True)
+class Gap:
+    """Reports pushes that the history no longer has. Query the state again."""
+
+    #: A position for `after`.
+    id: int
+    #: The number of lost pushes. It is 0 if the position was of an earlier session with the same id.
+    missed: int
+
+
+class PushReader:
+    """Follows the pushes of one session over successive connections."""
+
+    def __init__(self, cluster: Cluster, session_path: str, after: int | None) -> None:
+        self._cluster = cluster
+        self._path = session_path
+        self._after = after
+        self._failures = 0
+        self._node = cluster.node
+        self._partial_line = b""
+        self._fields: dict[bytes, bytes] = {}
+
+    def begin_connection(self) -> httpx.Request:
+        """Discards the incomplete event of the previous connection, and returns the request that resumes."""
+        self._node, self._partial_line, self._fields = self._cluster.node, b"", {}
+        headers = {} if self._after is None else {"Last-Event-ID": str(self._after)}
+        return self._cluster.build_request("GET", f"{self._node}{self._path}/pushes", headers, b"", _SILENCE_TIMEOUT)
+
+    def end_connection(self, cause: BatonError | httpx.RequestError | None) -> float | None:
+        """Returns the seconds to wait before the next connection, or None if the session was closed.
+
+        `cause` is None if the node has ended the stream. A permanent error is raised again.
+        """
+        if isinstance(cause, httpx.RequestError):
+            cause = error_from_network(cause, self._node)
+        elif cause is None:
+            cause = RetryableError("unavailable", "the node has ended the stream")
+        if cause.code == "session_closed":
+            return None
+        if not isinstance(cause, RetryableError):
+            raise cause
+        self._cluster.avoid(self._node, cause)
+        self._failures += 1
+        return self._cluster.retry_delay(self._failures)
+
+    def feed(self, chunk: bytes) -> Iterator[Push | Gap]:
+        """Yields the events that `chunk` completes, and raises the error of an end event."""
+        # Lines are split as bytes. str.splitlines, and so httpx's iter_lines, also splits at U+0085,
+        # U+2028 and U+2029, which JSON strings may contain.
+        *lines, self._partial_line = (self._partial_line + chunk).split(b"\n")
+        for line in lines:
+            if line := line.removesuffix(b"\r"):
+                name, _, value = line.partition(b":")
+                self._fields[name] = value.removeprefix(b" ")  # a node sends each field on one line
+            elif event := self._dispatch_event():
+                self._failures = 0
+                yield event
+
+    def _dispatch_event(self) -> Push | Gap | None:
+        fields, self._fields = self._fields, {}
+        if b"data" not in fields:
+            return None
+        name, data = fields.get(b"event"), json.loads(fields[b"data"])
+        if name == b"end":
+            raise error_from_body(data)
+        if b"id" not in fields:
+            return None
+        self._after = int(fields[b"id"])
+        if name == b"gap":
+            return Gap(self._after, data["missed"])
+        return Push(self._after, data.get("topic"), _decode_value(data)) if name is None else None
+
+
+def is_event_stream(response: httpx.Response) -> bool:
+    content_type: str = response.headers.get("Content-Type", "")
+    return response.is_success and content_type.startswith("text/event-stream")
+
+
+def _decode_value(push: dict[str, Any]) -> Any:
+    if "text" in push:
+        return push["text"].encode()
+    if "base64" in push:
+        return base64.b64decode(push["base64"])
+    return push["value"]

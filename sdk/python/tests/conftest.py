@@ -1,0 +1,131 @@
+"""One real cluster for all tests, and fixtures that run each test with both clients."""
+
+import asyncio
+import inspect
+import json
+import os
+import subprocess
+import threading
+import uuid
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import httpx
+import pytest
+
+import baton
+
+ROOT = Path(__file__).parents[3]
+BATON = ROOT / "bin" / "baton"
+
+
+@contextmanager
+def running(command, **options):
+    with subprocess.Popen(command, **options) as process:
+        try:
+            yield process
+        finally:
+            process.terminate()
+
+
+class DevCluster:
+    def __init__(self, info):
+        self.urls, self.token, self._page = info["urls"], info["token"], info["page"]
+        self._names = {url: node["name"] for url, node in zip(self.urls, info["nodes"])}
+        self.env = {
+            **os.environ,
+            "BATON_NODES": ",".join(self.urls),
+            "BATON_TOKEN": self.token,
+            "BATON_ADDR": ",".join(node["mgmt_addr"] for node in info["nodes"]),
+            "BATON_PKI": info["pki"],
+        }
+
+    def run(self, *args):
+        """Runs a command of baton, and returns its output."""
+        return subprocess.run([BATON, *args], env=self.env, check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
+
+    @contextmanager
+    def killed(self, url):
+        """Ends a node with SIGKILL, and starts it again after the block."""
+        httpx.post(f"{self._page}/nodes/{self._names[url]}/kill").raise_for_status()
+        try:
+            yield
+        finally:
+            httpx.post(f"{self._page}/nodes/{self._names[url]}/restart").raise_for_status()
+            self.run("status", "--wait-healthy", "60s")
+
+    @contextmanager
+    def running(self, command, **options):
+        """Runs a program that uses the cluster."""
+        with running(command, env={**self.env, "BATON_APP_TOKEN": "dev-app"}, **options) as process:
+            yield process
+
+
+@pytest.fixture(scope="session")
+def cluster(tmp_path_factory):
+    # With --http, dev serves the controls that kill and restart nodes.
+    command = [BATON, "dev", "--json", "--http", "127.0.0.1:0", "--", "node", Path(__file__).with_name("app.mjs")]
+    with running(command, cwd=tmp_path_factory.mktemp("dev"), stdout=subprocess.PIPE, text=True) as dev:
+        yield DevCluster(json.loads(dev.stdout.readline()))
+
+
+class Blocking:
+    """Gives an AsyncClient or AsyncSession the blocking interface. Its coroutines run on the loop of another thread."""
+
+    def __init__(self, target, loop):
+        self._target, self._loop = target, loop
+
+    def __getattr__(self, name):
+        return lambda *args, **kwargs: self._adapt(getattr(self._target, name)(*args, **kwargs))
+
+    def _adapt(self, result):
+        if isinstance(result, baton.AsyncSession):
+            return Blocking(result, self._loop)
+        if inspect.isasyncgen(result):
+            return self._iterate(result)
+        return self._wait(result)
+
+    def _wait(self, coroutine):
+        return asyncio.run_coroutine_threadsafe(coroutine, self._loop).result()
+
+    def _iterate(self, events):
+        async def next_event():
+            return await anext(events, None)
+
+        while event := self._wait(next_event()):
+            yield event
+
+
+@pytest.fixture(scope="session")
+def loop():
+    loop = asyncio.new_event_loop()
+    threading.Thread(target=loop.run_forever, daemon=True).start()
+    return loop
+
+
+@pytest.fixture(params=["sync", "async"])
+def connect(request, cluster, loop):
+    """Creates clients, by default for all nodes."""
+    with ExitStack() as stack:
+
+        def connect(nodes=cluster.urls, token=cluster.token, **options):
+            if request.param == "sync":
+                return stack.enter_context(baton.Client(nodes, token, **options))
+            client = Blocking(baton.AsyncClient(nodes, token, **options), loop)
+            stack.callback(client.aclose)
+            return client
+
+        yield connect
+
+
+@pytest.fixture
+def session_id():
+    return f"counter:{uuid.uuid4()}"
+
+
+@pytest.fixture
+def session(connect, session_id):
+    """An open session of the type in app.mjs."""
+    session = connect().session(session_id)
+    session.open()
+    return session

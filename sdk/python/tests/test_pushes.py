@@ -1,0 +1,60 @@
+from itertools import islice
+
+import pytest
+
+import baton
+from baton._cluster import Cluster
+from baton._pushes import PushReader
+
+
+def test_pushes_continue_a_snapshot_until_the_close(session):
+    session.call("add", 1)
+    events = session.pushes(after=session.snapshot("count").last_push)
+    text = " a\u2028b\u2029c\x85d\n\ne\r"
+    session.call("announce", text)
+    assert next(events) == baton.Push(2, "announced", text)
+    session.call("add", 1)
+    session.close()
+    assert list(events) == [baton.Push(3, "count", 2)]
+
+
+def test_gap(session):
+    for _ in range(15):  # the history holds 1 MiB
+        session.call("announce", "x" * 100_000)
+    events = session.pushes(after=0)
+    gap = next(events)
+    assert gap == baton.Gap(id=gap.id, missed=gap.id)
+    assert [push.id for push in islice(events, 15 - gap.missed)] == list(range(gap.id + 1, 16))
+
+
+def test_unknown_session(connect, session_id):
+    with pytest.raises(baton.UnknownSessionError):
+        next(connect().session(session_id).pushes())
+
+
+def test_revocation_ends_the_stream(cluster, connect, session_id):
+    name = session_id.removeprefix("counter:")
+    session = connect(token=cluster.run("token", "create", name)).session(session_id)
+    session.call("add", 1, open=True)
+    events = session.pushes(after=0)
+    next(events)
+    cluster.run("token", "revoke", name)
+    with pytest.raises(baton.AccessError):
+        next(events)
+
+
+def test_connection_ends_at_any_byte():
+    blocks = [
+        b"retry: 300\nid: 4\nevent: position\ndata: {}\n\n",
+        ': \nid: 5\ndata: {"value":"é\u2028"}\n\n'.encode(),
+        b'id: 6\r\ndata: {"text":"plain"}\r\n\r\n',
+        b'id: 7\ndata: {"base64":"/w=="}\n\n',
+    ]
+    stream = b"".join(blocks)
+    for cut in range(len(blocks[0]), len(stream)):
+        reader = PushReader(Cluster("http://node", "token", 1, 1), "/v1/sessions/s", after=None)
+        assert "Last-Event-ID" not in reader.begin_connection().headers
+        events = [event for i in range(cut) for event in reader.feed(stream[i : i + 1])]
+        after = int(reader.begin_connection().headers["Last-Event-ID"])
+        events += reader.feed(b"".join(blocks[after - 3 :]))
+        assert events == [baton.Push(5, None, "é\u2028"), baton.Push(6, None, b"plain"), baton.Push(7, None, b"\xff")]

@@ -1,0 +1,94 @@
+import pickle
+import re
+import secrets
+from pathlib import Path
+
+import pytest
+
+import baton
+from baton._errors import _CLASS_BY_CODE
+
+
+def test_open_and_close(connect, session_id):
+    session, secret = connect().session(session_id), secrets.token_bytes(32)
+    ticket = session.open(secret=secret, ttl=60)
+    assert session.open(secret=secret) == ticket
+    with pytest.raises(baton.SessionExistsError):
+        session.open()
+    assert connect(token=ticket).session(session_id).call("add", 1) == 1
+
+    session.close()
+    session.close()
+    with pytest.raises(baton.UnknownSessionError):
+        session.call("add", 1)
+    assert session.call("add", 5, open=True) == 5
+
+
+def test_identity(connect, session_id):
+    ticket = connect().session(session_id).open(identity="ada")
+    with pytest.raises(baton.AccessError, match="another user"):
+        connect(token=ticket).session(session_id).query("count")
+
+
+def test_calls_and_queries(session):
+    assert [session.call("add", 2), session.call("add", 2)] == [2, 4]
+    assert session.snapshot("count") == (4, 2)
+    for value in [None, 0, False, "", "grüße", {"a": [1.5, None]}]:
+        assert session.query("echo", value) == value
+
+
+def test_callers_key(session):
+    assert [session.call("add", 1, idempotency_key="order 7") for _ in range(2)] == [1, 1]
+    with pytest.raises(baton.KeyReusedError):
+        session.call("add", 2, idempotency_key="order 7")
+
+
+def test_keys(connect, session_id):
+    session, key = connect().session(f"{session_id}/ü ?#%41"), "a/../b ?#%41"
+    session.put(key, None, open=True)
+    assert session.get(key, "default") is None
+    assert session.get("a/../b ?#A", "default") == "default"
+    assert not session.cas(key, baton.MISSING, 1)
+    assert session.cas(key, None, {"é": 1})
+    assert session.get(key) == {"é": 1}
+    assert [session.delete(key), session.delete(key)] == [True, False]
+    assert session.cas(key, baton.MISSING, 2**60)
+    assert session.incr(key) == 2**60 + 1
+
+
+def test_typed_errors(connect, session, session_id):
+    with pytest.raises(baton.ApplicationError) as raised:
+        session.call("refuse")
+    error = pickle.loads(pickle.dumps(raised.value))
+    assert (error.code, error.app_code, error.message, error.status) == ("application_error", "sold_out", "no tea is left", 409)
+
+    with pytest.raises(baton.HandlerError, match="a bug"):
+        session.call("fail")
+    with pytest.raises(baton.InvalidRequestError, match="request_too_large"):
+        session.call("announce", "x" * 2**20)
+    with pytest.raises(baton.AccessError):
+        connect(token="wrong").session(session_id).query("count")
+
+
+def test_error_codes_exist():
+    documented = re.findall(r"`(\w+)`", (Path(__file__).parents[3] / "docs" / "errors.md").read_text(encoding="utf-8"))
+    assert set(_CLASS_BY_CODE) <= set(documented)
+
+
+def test_invalid_arguments(session):
+    for arguments in [{"idempotency_key": ""}, {"idempotency_key": "a\nb"}, {"timeout": 0}, {"timeout": 601}, {"input": float("nan")}]:
+        with pytest.raises(ValueError):
+            session.call("add", **arguments)
+    with pytest.raises(ValueError):
+        session.delete("..")  # would close the session
+    assert session.query("count") == 0
+
+
+def test_settings(cluster, monkeypatch, session_id):
+    monkeypatch.setenv("BATON_NODES", " , ".join(cluster.urls) + "/,")
+    monkeypatch.setenv("BATON_TOKEN", cluster.token + "\n")
+    with baton.Client() as client:
+        assert client.session(session_id).incr("n", open=True) == 1
+    for settings in [{"nodes": []}, {"nodes": "127.0.0.1:7400"}, {"nodes": "http://host:port"}, {"token": ""}, {"token": "a\nb"}]:
+        with pytest.raises(ValueError):
+            baton.Client(**settings)
