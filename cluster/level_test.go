@@ -16,6 +16,7 @@ func TestLevels(t *testing.T) {
 
 	joiner := newTestNode(t, "old")
 	joiner.mustOpen(0, "127.0.0.1:1") // it finds no cluster by itself
+	defer joiner.close()
 	req := &wire.JoinReq{Node: joiner.id.ID, Name: joiner.name, Addr: joiner.addr, Level: wire.FeatureLevel - 1}
 	var err error
 	eventually(t, "no other change of the servers", func() bool {
