@@ -147,15 +147,21 @@ sim: ## clusters in virtual time under faults drawn from SEEDS="1,5-9", HOURS=â€
 	    awk '/^FAIL/ || /^ *--- FAIL/ { bad = 1 } !/^ *=== / && !/--- PASS/ { print; fflush() } END { exit bad }'; \
 	done
 
+.PHONY: sdk
+sdk: ## build the TypeScript SDK, if Node.js 20 or later is installed
+	@if node -e 'process.exit(process.versions.node.split(".")[0] < 20 ? 1 : 0)' 2>/dev/null; \
+	then cd sdk/typescript && npm install --prefer-offline --no-fund --no-audit --loglevel=error && npm run --silent build; fi
+
 .PHONY: jepsen
-jepsen: ## processes, faults, recorded histories, checkers, for DURATION=60s; flags in JEPSEN="--seed 7 --report r.html --namespaces"
+jepsen: sdk ## processes, faults, recorded histories, checkers, for DURATION=60s; flags in JEPSEN="--seed 7 --report r.html --namespaces"
 	cd test/jepsen-lite && $(GO) run . -duration $(DURATION) $(JEPSEN)
 
 .PHONY: test-web
-test-web: build ## Chromium, Firefox and Node.js against three nodes, through moves, drains and kills; installs what it needs
+test-web: build ## Chromium, Firefox and Node.js against three nodes, through moves, drains and kills, also behind nginx; installs what it needs
 	test/web/setup.sh
 	node --test --test-reporter=dot js/test/*.test.mjs
 	node test/web/run.mjs
+	node test/web/events.mjs
 
 .PHONY: check-web
 check-web: build ## half a minute of test-web, with the browsers that are installed
@@ -190,7 +196,7 @@ test-traces: ## a real OpenTelemetry Collector, which this builds, receives a wh
 	BATON_COLLECTOR="$(CURDIR)/bin/otelcol" $(GO) test -count=1 -v -timeout 5m ./test/traces
 
 .PHONY: mutants
-mutants: ## the tests on the product with one rule taken out at a time: some layer must notice
+mutants: sdk ## the tests on the product with one rule taken out at a time: some layer must notice
 	BATON_MUTANTS=1 $(GO) test -count=1 -timeout 3h -run TestCaught -v ./test/mutants
 	BATON_MUTANTS=1 $(GO) test -count=1 -timeout 1h -run TestLedgerMutants -v ./test/explore
 	BATON_MUTANTS=1 $(GO) test -count=1 -timeout 1h -run TestDemoFindsMutants -v ./internal/demo

@@ -30,6 +30,9 @@ func (t *torture) judge(ctx context.Context) report {
 	by := history.BySession(t.rec.Ops())
 	var accounts sync.WaitGroup
 	accounts.Go(func() { r.Bank = t.finalBank(ctx) })
+	if t.http != nil {
+		accounts.Go(func() { r.HTTP = new(t.http.judge(ctx, by)) })
+	}
 	t.finalReads(ctx, by)
 	t.finalKeys(ctx, by)
 	t.goneForGood(ctx)

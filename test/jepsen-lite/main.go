@@ -120,6 +120,7 @@ func parse(args []string, stderr io.Writer) (options, bool, error) {
 	f := flag.NewFlagSet("jepsen-lite", flag.ContinueOnError)
 	f.SetOutput(stderr)
 	f.StringVar(&o.node, "node", "", "node program, as ./node builds it (default: built from this repository)")
+	f.StringVar(&o.sdk, "sdk", "", "directory of the built TypeScript SDK, for the apps (default: that of this repository)")
 	f.DurationVar(&o.duration, "duration", time.Minute, "how long load and faults last; healing and checking come on top")
 	f.Uint64Var(&o.seed, "seed", 0, "what draws faults and load (0: a new one, which is printed)")
 	f.IntVar(&o.nodes, "nodes", 3, "node processes; of an even number all but one vote")
@@ -173,9 +174,10 @@ func parseKinds(s string) ([]nemesis.Kind, error) {
 		return nil, nil
 	}
 	var out []nemesis.Kind
+	known := slices.Concat(nemesis.Kinds, nemesis.OptionalKinds)
 	for _, k := range strings.Split(s, ",") {
-		if !slices.Contains(nemesis.Kinds, nemesis.Kind(k)) {
-			return nil, fmt.Errorf("no fault is called %q; there are %v", k, nemesis.Kinds)
+		if !slices.Contains(known, nemesis.Kind(k)) {
+			return nil, fmt.Errorf("no fault is called %q; there are %v", k, known)
 		}
 		out = append(out, nemesis.Kind(k))
 	}
@@ -193,6 +195,11 @@ func print(w io.Writer, r report) {
 		r.Sessions, r.Epochs, r.Ops, c.Acked, c.Unknown, c.Failed, c.Reads, r.Leased)
 	fmt.Fprintf(w, "%d Redis keys: %d writes acknowledged, %d unknown; %d reads; lost %d, duplicated %d\n",
 		r.Keys, r.KeyCounts.Acked, r.KeyCounts.Unknown, r.KeyCounts.Reads, r.KeyCounts.Lost, r.KeyCounts.Duplicated)
+	if h := r.HTTP; h != nil {
+		fmt.Fprintf(w, "%d journals over HTTP, %d app processes: %d calls acknowledged, %d unknown, %d rolled back; %d reads; lost %d, duplicated %d\n",
+			h.Journals, h.Apps, h.Acked, h.Unknown, h.Failed, h.Reads, h.Lost, h.Duplicated)
+		fmt.Fprintf(w, "%d HTTP retries, %d repeated keys; %d tasks and alarms of apps; %d server-sent events, %d of them gaps\n", h.Retries, h.Repeats, h.Settled, h.Events, h.Gaps)
+	}
 	fmt.Fprintf(w, "%d short lives, %d streams with %.0f MB, %d cut; %d thefts tried\n",
 		r.Tally.Lives, r.Tally.Streams, float64(r.Tally.StreamBytes)/1e6, r.Tally.StreamsCut, sum(r.Tally.Thefts))
 	fmt.Fprintf(w, "%d messages between sessions, %d of them returned; %d results of tasks, %d tasks cancelled; %d alarms retried\n",

@@ -21,10 +21,10 @@ import (
 
 // tryMutant runs jepsen-lite on a binary and returns its exit code and report.
 // self, where set, is another build of jepsen-lite to do it with.
-func tryMutant(t *testing.T, self, bin, faults, seed, duration string) (int, report) {
+func tryMutant(t *testing.T, self, bin, faults, seed, duration string, more ...string) (int, report) {
 	t.Helper()
 	var out, errs bytes.Buffer
-	args := []string{"--node", bin, "--faults", faults, "--seed", seed, "--duration", duration, "--json"}
+	args := append([]string{"--node", bin, "--faults", faults, "--seed", seed, "--duration", duration, "--json"}, more...)
 	var code int
 	if self == "" {
 		code = program(t.Context(), args, &out, &errs)
@@ -77,9 +77,12 @@ func TestMutants(t *testing.T) {
 	if code != exitOK {
 		t.Fatalf("the product itself: %v", r.Violations)
 	}
-	t.Logf("the product: %d operations, %d sessions, %d epochs, no violation", r.Ops, r.Sessions, r.Epochs)
+	t.Logf("the product: %d operations, %d sessions, %d epochs, no violation; HTTP: %+v", r.Ops, r.Sessions, r.Epochs, r.HTTP)
 	for _, m := range visible {
 		t.Run(m.Name, func(t *testing.T) {
+			if strings.Contains(m.Nemesis, "app-") {
+				requireSDK(t)
+			}
 			overlay, err := m.Overlay(root, dir)
 			if err != nil {
 				t.Fatal(err)
@@ -94,16 +97,66 @@ func TestMutants(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			for seed := 1; seed <= seedsMax; seed++ {
-				code, r := tryMutant(t, self, bin, m.Nemesis, strconv.Itoa(seed), "15s")
-				if code == exitViolation {
-					t.Logf("%s: caught with seed %d: %v", m.Fault, seed, r.Violations[0])
-					return
-				}
-			}
-			t.Errorf("survives: %s", m.Fault)
+			catchMutant(t, m, self, bin)
 		})
 	}
+	t.Run(staleCache.Name, func(t *testing.T) { catchMutant(t, staleCache, "", good, "--sdk", mutateSDK(t, staleCache.Edits)) })
+}
+
+// catchMutant fails unless a run with one of seedsMax seeds finds a violation.
+func catchMutant(t *testing.T, m mutants.Mutant, self, bin string, more ...string) {
+	t.Helper()
+	for seed := 1; seed <= seedsMax; seed++ {
+		code, r := tryMutant(t, self, bin, m.Nemesis, strconv.Itoa(seed), "15s", more...)
+		if code == exitViolation {
+			t.Logf("%s: caught with seed %d, %d violations: %v", m.Fault, seed, len(r.Violations), r.Violations[0])
+			return
+		}
+	}
+	t.Errorf("survives: %s", m.Fault)
+}
+
+// staleCache is a mutant of the built SDK. Its files are relative to the SDK's directory.
+var staleCache = mutants.Mutant{
+	Name: "app-ignores-version", Fault: "an app runs a handler on its latest cached state, whatever the version", Nemesis: "app-deploy,app-kill,migrate",
+	Edits: []mutants.Edit{
+		{File: "dist/cache.js", Old: "entry.version === version", New: "true"},
+		{File: "dist/cache.js", Old: " || this.get(session, version)", New: ""},
+	},
+}
+
+// requireSDK returns the directory of the built SDK, or skips the test.
+func requireSDK(t *testing.T) string {
+	t.Helper()
+	sdk, err := findSDK("")
+	if err != nil {
+		t.Skip(err)
+	}
+	return sdk
+}
+
+// mutateSDK returns a temporary copy of the built SDK with the edits.
+func mutateSDK(t *testing.T, edits []mutants.Edit) string {
+	t.Helper()
+	sdk, dir := requireSDK(t), t.TempDir()
+	err := errors.Join(
+		os.CopyFS(filepath.Join(dir, "dist"), os.DirFS(filepath.Join(sdk, "dist"))),
+		os.Symlink(filepath.Join(sdk, "node_modules"), filepath.Join(dir, "node_modules")),
+		writeFile(filepath.Join(dir, "package.json"), []byte(`{"type":"module"}`)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, e := range edits {
+		file := filepath.Join(dir, e.File)
+		text, err := os.ReadFile(file)
+		if err != nil || strings.Count(string(text), e.Old) != 1 {
+			t.Fatalf("%s does not have %q once: %v", e.File, e.Old, err)
+		}
+		if err := writeFile(file, []byte(strings.Replace(string(text), e.Old, e.New, 1))); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return dir
 }
 
 func TestUsage(t *testing.T) {

@@ -23,6 +23,7 @@ import (
 // options of a run.
 type options struct {
 	node     string // the node program; empty: built from this repository
+	sdk      string // the built TypeScript SDK; empty: that of this repository
 	duration time.Duration
 	seed     uint64
 	nodes    int
@@ -53,10 +54,11 @@ type report struct {
 	Counts             check.Counts      `json:"counts"`
 	Keys               int               `json:"keys"` // of Redis clients
 	KeyCounts          check.Counts      `json:"key_counts"`
-	Epochs             int               `json:"epochs"`   // distinct (session, epoch) that served
-	OwnershipIntervals int               `json:"servings"` // records of nodes that were compared
-	Leased             int               `json:"leased"`   // reads that were answered under a lease
-	Proofs             int               `json:"proofs"`   // that a process had ended, and its node was fenced for it
+	HTTP               *httpCounts       `json:"http,omitempty"` // nil if no apps could run
+	Epochs             int               `json:"epochs"`         // distinct (session, epoch) that served
+	OwnershipIntervals int               `json:"servings"`       // records of nodes that were compared
+	Leased             int               `json:"leased"`         // reads that were answered under a lease
+	Proofs             int               `json:"proofs"`         // that a process had ended, and its node was fenced for it
 	Tally              tally             `json:"tally"`
 	Bank               bank.Counts       `json:"bank"`
 	Size               growth            `json:"size"`
@@ -88,6 +90,7 @@ type torture struct {
 	rec     *history.Recorder
 	load    *load
 	keys    *keyLoad
+	http    *httpLoad // nil if no apps can run
 	bank    *bank.Bank
 
 	mu         sync.Mutex
@@ -158,7 +161,15 @@ func run(ctx context.Context, o options) (report, error) {
 	if err := t.openBank(boot); err != nil {
 		return report{}, err
 	}
-	plan := nemesis.Plan(o.seed, o.duration, warm, o.nodes, o.kinds)
+	if sdk, err := findSDK(o.sdk); err != nil {
+		t.skipped = append(t.skipped, fmt.Sprintf("HTTP callers and apps: %v", err))
+		t.kinds = slices.DeleteFunc(slices.Clone(t.kinds), nemesis.Kind.HitsApps)
+	} else if t.http, err = newHTTPLoad(boot, t.load, sdk); err != nil {
+		return report{}, err
+	} else {
+		defer t.http.close()
+	}
+	plan := nemesis.Plan(o.seed, o.duration, warm, o.nodes, t.kinds)
 	t.say("seed %d: %d nodes, %d clients, %d slots, %d faults in %v", o.seed, o.nodes, o.clients, o.slots, len(plan), o.duration)
 	t.torment(ctx, plan)
 	r := t.judge(ctx)
@@ -271,6 +282,11 @@ func (t *torture) torment(ctx context.Context, plan []nemesis.Fault) {
 		t.cluster.collect(collecting, collectEvery)
 	}()
 	wg.Go(func() { t.keys.run(span) })
+	var apps nemesis.Apps
+	if t.http != nil {
+		apps = t.http.apps
+		wg.Go(func() { t.http.run(span) })
+	}
 	wg.Add(2)
 	go func() {
 		defer wg.Done()
@@ -278,7 +294,7 @@ func (t *torture) torment(ctx context.Context, plan []nemesis.Fault) {
 	}()
 	go func() {
 		defer wg.Done()
-		r := &nemesis.Runner{World: t.cluster, Now: t.rec.Now, Log: func(e nemesis.Event) {
+		r := &nemesis.Runner{World: t.cluster, Apps: apps, Now: t.rec.Now, Log: func(e nemesis.Event) {
 			t.mu.Lock()
 			t.faults = append(t.faults, e)
 			t.mu.Unlock()

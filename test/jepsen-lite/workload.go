@@ -117,6 +117,15 @@ func (l *load) ids() []string {
 	return out
 }
 
+// setLive adds a session to the sessions under load, or removes it.
+func (l *load) setLive(id string, live bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.live[id] = live; !live {
+		delete(l.live, id)
+	}
+}
+
 // number gives each client instance its own number in the history.
 func (l *load) number() int {
 	l.mu.Lock()
@@ -132,9 +141,7 @@ func (l *load) slot(ctx context.Context, k, g int, rng *rand.Rand) {
 	if !n.open(ctx) {
 		return
 	}
-	l.mu.Lock()
-	l.live[n.id] = true
-	l.mu.Unlock()
+	l.setLive(n.id, true)
 	span, cancel := context.WithTimeout(ctx, generation/2+time.Duration(rng.Int64N(int64(generation))))
 	defer cancel()
 	var wg sync.WaitGroup

@@ -26,7 +26,10 @@ import (
 
 const (
 	// keySlots is how many keys are under load at a time.
-	keySlots = 2
+	keySlots = 3
+	// soloSlot is the slot whose keys are written through one node only. A node delays the reads of a
+	// key while it has a pending write of that key, which would hide the stale reads of a former leader.
+	soloSlot = keySlots - 1
 	// keyUnknownMax ends the writes of a key: the search is exponential in unknown outcomes.
 	keyUnknownMax = 2
 	// keyLife bounds the history of a key.
@@ -62,6 +65,7 @@ var keyForms = []keyForm{
 type redisKey struct {
 	keyForm
 	id      string
+	writer  string // the name of the only route that writes; empty: all routes
 	unknown atomic.Int32
 }
 
@@ -77,8 +81,9 @@ type keyLoad struct {
 	nodes, agents []keyRoute
 	stopAgents    []func()
 
-	keysMu sync.Mutex
-	keys   []*redisKey
+	keysMu   sync.Mutex
+	keys     []*redisKey
+	soloKeys int
 }
 
 // newKeyLoad starts an agent on each client host.
@@ -137,8 +142,8 @@ func (k *keyLoad) run(ctx context.Context) {
 	var wg sync.WaitGroup
 	for slot := range keySlots {
 		var current atomic.Pointer[redisKey]
-		current.Store(k.newKey())
-		wg.Go(func() { k.rotate(ctx, &current) })
+		current.Store(k.newKey(slot))
+		wg.Go(func() { k.rotate(ctx, slot, &current) })
 		routes := append(k.nodes[:len(k.nodes):len(k.nodes)], k.agents[slot%len(k.agents)])
 		for i, route := range routes {
 			for j, use := range []keyWorker{k.write, k.read} {
@@ -150,20 +155,24 @@ func (k *keyLoad) run(ctx context.Context) {
 	wg.Wait()
 }
 
-func (k *keyLoad) newKey() *redisKey {
+func (k *keyLoad) newKey(slot int) *redisKey {
 	k.keysMu.Lock()
 	defer k.keysMu.Unlock()
 	form := keyForms[len(k.keys)%len(keyForms)]
 	key := &redisKey{keyForm: form, id: fmt.Sprintf("key-%s-%d", form.name, len(k.keys))}
+	if slot == soloSlot {
+		key.writer = k.nodes[k.soloKeys%len(k.nodes)].name
+		k.soloKeys++
+	}
 	k.keys = append(k.keys, key)
 	return key
 }
 
 // rotate replaces the current key when it is old, or has too many unknown outcomes.
-func (k *keyLoad) rotate(ctx context.Context, current *atomic.Pointer[redisKey]) {
+func (k *keyLoad) rotate(ctx context.Context, slot int, current *atomic.Pointer[redisKey]) {
 	for since := time.Now(); ctx.Err() == nil; pause(ctx, 50*time.Millisecond) {
 		if time.Since(since) > keyLife || current.Load().unknown.Load() >= keyUnknownMax {
-			current.Store(k.newKey())
+			current.Store(k.newKey(slot))
 			since = time.Now()
 		}
 	}
@@ -207,6 +216,9 @@ func (k *keyLoad) rest(ctx context.Context, rng *rand.Rand) bool {
 func (k *keyLoad) write(ctx context.Context, c *resp.Conn, op history.Op, current *atomic.Pointer[redisKey], rng *rand.Rand) {
 	for k.rest(ctx, rng) {
 		key := current.Load()
+		if key.writer != "" && key.writer != op.Node {
+			continue
+		}
 		if op.Session, op.Kind, op.Arg = key.id, key.kind, "1"; key.kind == history.Put {
 			op.Arg = strconv.FormatUint(rng.Uint64(), 36)
 		}

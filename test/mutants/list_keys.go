@@ -5,7 +5,7 @@ func init() { All = append(All, keys...) }
 // keys takes out the rules that make Redis keys linearizable, and their writes take effect once.
 var keys = []Mutant{
 	{
-		Name: "key-lease-for-ever", Fault: "a leader reads keys from memory after its lease has ended", Package: "cluster/group", Tests: "TestReadLeaseEnds", Nemesis: "pause,oversleep",
+		Name: "key-lease-for-ever", Fault: "a leader reads keys from memory after its lease has ended", Package: "cluster/group", Tests: "TestReadLeaseEnds", Nemesis: "stuck-leader",
 		Edits: []Edit{{"cluster/group/read.go", "if left <= 0 {", "if r.lease.until.Load() == 0 {"}},
 	},
 	{

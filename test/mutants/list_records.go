@@ -5,7 +5,7 @@ func init() { All = append(All, records...) }
 // records takes out the rules of idempotency records and of the push history.
 var records = []Mutant{
 	{
-		Name: "key-not-recorded", Fault: "a call's idempotency key gets no record", Package: "internal/worker", Tests: "TestRepeatedKeyDoesNotRunAgain",
+		Name: "key-not-recorded", Fault: "a call's idempotency key gets no record", Package: "internal/worker", Tests: "TestRepeatedKeyDoesNotRunAgain", Nemesis: "app-kill,kill,drain",
 		Edits: []Edit{{"internal/worker/external.go", "\t\tw.Record = x.keyed\n", ""}},
 	},
 	{

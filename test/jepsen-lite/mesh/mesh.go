@@ -93,6 +93,7 @@ type Mesh struct {
 	net    [3]byte // 127.a.b, or Config.Net
 	user   int     // port of every node's user plane
 	mgmt   int
+	redis  int
 	ctx    context.Context
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
@@ -126,8 +127,8 @@ func New(cfg Config) (*Mesh, error) {
 		if cfg.Net != nil {
 			m.net = *cfg.Net
 		}
-		m.user = 10000 + 2*rand.IntN(9000) // below the ephemeral range
-		m.mgmt = m.user + 1
+		m.user = 10000 + 3*rand.IntN(6000) // below the ephemeral range
+		m.mgmt, m.redis = m.user+1, m.user+2
 		m.ctx, m.cancel = context.WithCancel(context.Background())
 		if last = m.bind(); last == nil {
 			return m, nil
@@ -175,8 +176,8 @@ func (m *Mesh) probe(i int) error {
 	return nil
 }
 
-// streamPorts are the TCP ports of a node. The Redis port has the number of the user port.
-func (m *Mesh) streamPorts() []int { return []int{m.mgmt, m.user} }
+// streamPorts are the TCP ports of a node. The web port has the number of the user port.
+func (m *Mesh) streamPorts() []int { return []int{m.mgmt, m.user, m.redis} }
 
 // Close ends all proxies and waits for them. It may be called repeatedly.
 func (m *Mesh) Close() {
@@ -218,8 +219,8 @@ func (m *Mesh) PublicUser(i int) string { return m.publicAddr(i, m.user).String(
 func (m *Mesh) PublicMgmt(i int) string { return m.publicAddr(i, m.mgmt).String() }
 
 // RealRedis and PublicRedis are the same for clients of the Redis protocol.
-func (m *Mesh) RealRedis(i int) string   { return m.RealUser(i) }
-func (m *Mesh) PublicRedis(i int) string { return m.PublicUser(i) }
+func (m *Mesh) RealRedis(i int) string   { return m.realAddr(i, m.redis).String() }
+func (m *Mesh) PublicRedis(i int) string { return m.publicAddr(i, m.redis).String() }
 
 // ClientIP is the address that client host i must send from.
 func (m *Mesh) ClientIP(i int) string { return m.ip(realClient + i).String() }

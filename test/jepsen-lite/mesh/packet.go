@@ -14,7 +14,7 @@ type nodeProxy struct {
 	name string
 	user *packetProxy
 	mgmt *packetProxy
-	// streams are the listeners for the management port and the Redis port.
+	// streams are the listeners for the management port, the web port and the Redis port.
 	streams []net.Listener
 }
 

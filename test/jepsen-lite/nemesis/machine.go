@@ -3,6 +3,7 @@ package nemesis
 import (
 	"context"
 	"math/rand/v2"
+	"sync"
 	"time"
 
 	"github.com/baton-cluster/baton/test/jepsen-lite/control"
@@ -51,6 +52,25 @@ func (r *Runner) disk(ctx context.Context, f Fault, node int) {
 	settle, cancel := context.WithTimeout(context.WithoutCancel(ctx), settleLimit)
 	defer cancel()
 	r.try(r.World.Settle(settle, node), "%s %s is over", f.Kind, name)
+}
+
+// stallLeader isolates the leader and stalls its disk, for longer than an election takes. Raft's
+// main loop waits for the disk, so the node remains a leader beside its successor, and clients
+// still reach it. (A paused leader steps down as soon as it resumes.)
+func (r *Runner) stallLeader(ctx context.Context, f Fault) {
+	select {
+	case r.sleeper <- struct{}{}:
+		defer func() { <-r.sleeper }()
+	default:
+		r.logf("no %s: the successor needs a majority", f.Kind)
+		return
+	}
+	node := r.resolve(ctx, Fault{Target: Leader, Pick: f.Pick})
+	f.For = max(f.For, lateMin)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { r.network(ctx, f, node, r.around(node, true, true, false)) })
+	r.disk(ctx, Fault{Kind: DiskStall, For: f.For}, node)
 }
 
 // forget has a node lose its data: at once, or because they are damaged, which it

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"reflect"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -40,6 +41,10 @@ func TestPlan(t *testing.T) {
 			t.Errorf("%s never comes", k)
 		}
 	}
+	withoutApps := Plan(7, length, warm, 3, slices.DeleteFunc(slices.Clone(Kinds), Kind.HitsApps))
+	if !slices.Equal(withoutApps, slices.DeleteFunc(plan, func(f Fault) bool { return f.Kind.HitsApps() })) {
+		t.Error("the faults of apps change the faults of nodes")
+	}
 	if len(Plan(7, time.Minute, warm, 3, nil)) != 0 {
 		t.Error("faults of no kind")
 	}
@@ -52,11 +57,20 @@ type world struct {
 	paused [3]bool
 	drains [3]bool
 	faults [3]control.Faults
+	apps   appsDown
 	links  map[[2]string]mesh.Policy
 	bad    []string
 	cut    int // SetLink calls that blocked
 	refuse int // Undrain calls to refuse
 }
+
+// appsDown records which apps are down.
+type appsDown [2]bool
+
+func (a *appsDown) Count() int                        { return len(a) }
+func (a *appsDown) Kill(i int)                        { a[i] = true }
+func (a *appsDown) Start(i int) error                 { a[i] = false; return nil }
+func (a *appsDown) Deploy(context.Context, int) error { return nil }
 
 func newWorld() *world {
 	return &world{up: [3]bool{true, true, true}, links: map[[2]string]mesh.Policy{}}
@@ -149,6 +163,9 @@ func (w *world) whole(t *testing.T) {
 	if w.up != [3]bool{true, true, true} || w.paused != [3]bool{} || w.drains != [3]bool{} || w.faults != [3]control.Faults{} {
 		t.Errorf("left behind: up %v, paused %v, draining %v, faults %v", w.up, w.paused, w.drains, w.faults)
 	}
+	if w.apps != (appsDown{}) {
+		t.Errorf("left behind: apps down %v", w.apps)
+	}
 	for l, p := range w.links {
 		if p != (mesh.Policy{}) {
 			t.Errorf("left behind: %v %+v", l, p)
@@ -161,7 +178,7 @@ func (w *world) whole(t *testing.T) {
 
 func runner(w *world) *Runner {
 	start := time.Now()
-	return &Runner{World: w, Now: func() int64 { return int64(time.Since(start)) }, Log: func(Event) {}}
+	return &Runner{World: w, Apps: &w.apps, Now: func() int64 { return int64(time.Since(start)) }, Log: func(Event) {}}
 }
 
 // TestRunUndoesAll: whatever the seed draws, and wherever it is stopped, all is
@@ -177,6 +194,7 @@ func TestRunUndoesAll(t *testing.T) {
 			}
 			defer cancel()
 			runner(w).Run(ctx, Plan(seed, 2*time.Minute, time.Second, 3, Kinds))
+			runner(w).Run(ctx, Plan(seed, 20*time.Second, time.Second, 3, OptionalKinds))
 			w.whole(t)
 			if w.cut == 0 && seed%2 == 0 {
 				t.Error("nothing was ever blocked")

@@ -58,15 +58,24 @@ const (
 	Alone     Kind = "unsupervised" // a node's supervisor is killed; later the node is, and that is not reported
 	Service   Kind = "service"      // a service manager ends all processes of a node, and starts it at once
 	OldProofs Kind = "old-proofs"   // the proofs that former incarnations have ended are sent again and again
+	AppDeploy Kind = "app-deploy"   // each app replaced by a new process, repeatedly
+	AppKill   Kind = "app-kill"     // SIGKILL of one app or all apps, repeatedly
+	Stuck     Kind = "stuck-leader" // the leader isolated while its disk stalls, so that it cannot step down
 )
 
-// Kinds lists all faults that a plan draws from, in a fixed order.
+// Kinds lists the faults that a plan draws from by default, in a fixed order.
 var Kinds = []Kind{
 	Kill, Pause, Isolate, CutOff, OneWayIn, OneWayOut, Halves, Ring, Bridge, ClientCut, Slow, Lossy,
 	Sever, MoveLead, MoveVote, Drain, Migrate, Roll, KillAll, PauseKill, Flap, KillTwice, FenceLate, Late, Oversleep,
 	Reorder, Rate, DiskFull, SyncFail, DiskStall, FlipLog, FlipSnap, CutFile, Wipe, Skew, Step, Sleep, Jobs,
-	NoMemory, Alone, Service, OldProofs,
+	NoMemory, Alone, Service, OldProofs, AppDeploy, AppKill,
 }
+
+// OptionalKinds lists the faults that a plan has only on request.
+var OptionalKinds = []Kind{Stuck}
+
+// HitsApps reports whether the fault acts on apps and not on nodes.
+func (k Kind) HitsApps() bool { return k == AppDeploy || k == AppKill }
 
 // Target selectors besides node names.
 const (
@@ -97,11 +106,24 @@ const (
 // Plan draws the faults of a run of the given length over nodes n1…nN: for each
 // quarter a few kinds. Every kind comes once before any comes again; Jobs go on
 // from the beginning to the end. warm is how long the start stays calm.
+//
+// Faults of apps are drawn separately, one for each quarter, so a seed gives the same
+// faults of nodes on a machine that cannot run apps.
 func Plan(seed uint64, length, warm time.Duration, nodes int, kinds []Kind) []Fault {
+	ofNodes := slices.DeleteFunc(slices.Clone(kinds), Kind.HitsApps)
+	ofApps := slices.DeleteFunc(slices.Clone(kinds), func(k Kind) bool { return !k.HitsApps() })
+	out := append(
+		drawFaults(rand.New(rand.NewPCG(seed, 0x9e3779b97f4a7c15)), length, warm, nodes, ofNodes, 3),
+		drawFaults(rand.New(rand.NewPCG(seed, 1)), length, warm, nodes, ofApps, 1)...)
+	sort.SliceStable(out, func(i, j int) bool { return out[i].At < out[j].At })
+	return out
+}
+
+// drawFaults draws 1 to perQuarter faults for each quarter that is not calm.
+func drawFaults(rng *rand.Rand, length, warm time.Duration, nodes int, kinds []Kind, perQuarter int) []Fault {
 	if len(kinds) == 0 {
 		return nil
 	}
-	rng := rand.New(rand.NewPCG(seed, 0x9e3779b97f4a7c15))
 	var out []Fault
 	if i := slices.Index(kinds, Jobs); i >= 0 {
 		kinds = slices.Delete(slices.Clone(kinds), i, i+1)
@@ -129,7 +151,7 @@ func Plan(seed uint64, length, warm time.Duration, nodes int, kinds []Kind) []Fa
 		if q%4 == 3 {
 			continue // calm
 		}
-		for range 1 + rng.IntN(3) {
+		for range 1 + rng.IntN(perQuarter) {
 			f := Fault{Kind: draw(), Target: target(rng, nodes), Pick: rng.Uint64()}
 			f.At = begin + time.Duration(rng.Int64N(int64(quarter)/4))
 			// Long enough for a failover now and then, and too short for one.
@@ -138,7 +160,6 @@ func Plan(seed uint64, length, warm time.Duration, nodes int, kinds []Kind) []Fa
 			out = append(out, f)
 		}
 	}
-	sort.SliceStable(out, func(i, j int) bool { return out[i].At < out[j].At })
 	return out
 }
 

@@ -87,6 +87,7 @@ type Span struct {
 // Runner carries a plan out.
 type Runner struct {
 	World World
+	Apps  Apps         // may be nil
 	Now   func() int64 // nanoseconds since the run began
 	Log   func(Event)
 	Did   func(Span) // may be nil
@@ -100,6 +101,7 @@ type Runner struct {
 	// One owner at a time oversleeps: without a majority it would get no
 	// successor.
 	sleeper chan struct{}
+	appTurn chan struct{} // one fault of apps at a time
 }
 
 // hop is one direction of one link under a fault.
@@ -113,6 +115,7 @@ type hop struct {
 func (r *Runner) Run(ctx context.Context, plan []Fault) {
 	r.active = map[int][]hop{}
 	r.memory, r.sleeper = make(chan struct{}, 1), make(chan struct{}, 1)
+	r.appTurn = make(chan struct{}, 1)
 	r.faults = make([]control.Faults, r.World.Nodes())
 	r.turns = make([]chan struct{}, r.World.Nodes())
 	for i := range r.turns {
@@ -212,6 +215,10 @@ func (r *Runner) inflict(ctx context.Context, f Fault) {
 		r.forget(ctx, f, node)
 	case Skew, Step:
 		r.clocks(ctx, f, rng)
+	case AppDeploy, AppKill:
+		r.disturbApps(ctx, f, rng)
+	case Stuck:
+		r.stallLeader(ctx, f)
 	case Sleep:
 		r.asleep(ctx, f, node)
 	default:

@@ -97,6 +97,7 @@ func parse(args []string, s *switches, out io.Writer) (cfg server.Config, socket
 	}
 	cfg.Join = strings.Split(join, ",")
 	cfg.Profile, cfg.Version = "local", "jepsen"
+	cfg.Web = &server.Web{}
 	cfg.Mux, cfg.Clock, cfg.Disk = app(), newClock(s), disk{s}
 	cfg.Authorize = func(_ context.Context, r server.AuthRequest) (server.Identity, error) {
 		return server.Identity{Name: string(r.Credentials)}, nil

@@ -1,0 +1,171 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/baton-cluster/baton/test/jepsen-lite/check"
+)
+
+// httpClient uses the HTTP API from one client host, with nothing but net/http.
+type httpClient struct {
+	http  *http.Client
+	nodes []string // host:port
+	token string
+}
+
+func newHTTPClient(c *cluster, host int, token string) *httpClient {
+	dial := func(ctx context.Context, _, addr string) (net.Conn, error) { return c.network(host).dialTCP(ctx, addr) }
+	h := &httpClient{http: &http.Client{Transport: &http.Transport{DialContext: dial, MaxIdleConnsPerHost: 8}}, token: token}
+	for i := range c.n {
+		h.nodes = append(h.nodes, c.mesh.PublicUser(i))
+	}
+	return h
+}
+
+// httpRequest is a request that can be repeated. path follows /v1/sessions/, and key is the
+// idempotency key or empty.
+type httpRequest struct{ method, path, body, key string }
+
+type httpResponse struct {
+	status   int
+	body     string
+	lastPush uint64
+	attempts int
+}
+
+func (r httpResponse) String() string { return fmt.Sprint(r.status, " ", r.body) }
+
+// errorBody is the body of a response to a request that has failed.
+type errorBody struct {
+	Code      string `json:"code"`
+	Retryable bool   `json:"retryable"`
+}
+
+// failure returns the response's error, which is empty after a success.
+func (r httpResponse) failure() (e errorBody) {
+	_ = json.Unmarshal([]byte(r.body), &e) // other bodies have no code
+	return e
+}
+
+// retry sends a request to the node first, and then to random nodes, until a response is not
+// retryable. It fails only when ctx ends.
+func (h *httpClient) retry(ctx context.Context, req httpRequest, first int, rng *rand.Rand) (httpResponse, error) {
+	for attempts, node := 1, first; ; attempts, node = attempts+1, rng.IntN(len(h.nodes)) {
+		timeoutMS := 500 + rng.IntN(1500)
+		if rng.IntN(8) == 0 { // abandons a call that is running or being committed
+			timeoutMS = 1 + rng.IntN(15)
+		}
+		resp, err := h.send(ctx, req, node%len(h.nodes), timeoutMS)
+		if err == nil && resp.failure().Retryable {
+			err = errors.New(resp.String())
+		}
+		if err == nil {
+			resp.attempts = attempts
+			return resp, nil
+		}
+		if pause(ctx, time.Duration(rng.IntN(10*attempts))*time.Millisecond); ctx.Err() != nil {
+			return httpResponse{attempts: attempts}, err
+		}
+	}
+}
+
+// responseDelayMax is how long a caller waits beyond the timeout that it has sent to the node.
+const responseDelayMax = 500 * time.Millisecond
+
+func (h *httpClient) send(ctx context.Context, req httpRequest, node, timeoutMS int) (httpResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Duration(timeoutMS)*time.Millisecond+responseDelayMax)
+	defer cancel()
+	header := http.Header{"Baton-Timeout-Ms": {strconv.Itoa(timeoutMS)}}
+	if req.key != "" {
+		header.Set("Idempotency-Key", req.key)
+	}
+	resp, err := h.do(ctx, req, node, header)
+	if err != nil {
+		return httpResponse{}, err
+	}
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
+	lastPush, _ := strconv.ParseUint(resp.Header.Get("Baton-Last-Push"), 10, 64) // only queries have it
+	return httpResponse{status: resp.StatusCode, body: string(body), lastPush: lastPush}, err
+}
+
+func (h *httpClient) do(ctx context.Context, req httpRequest, node int, header http.Header) (*http.Response, error) {
+	r, err := http.NewRequestWithContext(ctx, req.method, "http://"+h.nodes[node]+"/v1/sessions/"+req.path, strings.NewReader(req.body))
+	if err != nil {
+		return nil, err
+	}
+	r.Header = header
+	r.Header.Set("Authorization", "Bearer "+h.token)
+	return h.http.Do(r)
+}
+
+// eventReader collects the server-sent events of a journal, over many connections.
+type eventReader struct {
+	client  *httpClient
+	session string
+	lastID  uint64
+	events  []check.Event
+}
+
+// follow reads until it has the push with the number last, or ctx ends. It changes the node every
+// few seconds. It fails after a response that would end an EventSource.
+func (r *eventReader) follow(ctx context.Context, last uint64, rng *rand.Rand) error {
+	for ; r.lastID < last && ctx.Err() == nil; pause(ctx, 50*time.Millisecond) {
+		stream, cancel := context.WithTimeout(ctx, time.Duration(500+rng.IntN(3000))*time.Millisecond)
+		err := r.readStream(stream, rng.IntN(len(r.client.nodes)), last)
+		if cancel(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// readStream reads the events of one connection. A connection that fails is not an error.
+func (r *eventReader) readStream(ctx context.Context, node int, last uint64) error {
+	resp, err := r.client.do(ctx, httpRequest{method: http.MethodGet, path: r.session + "/pushes"}, node, http.Header{"Last-Event-Id": {strconv.FormatUint(r.lastID, 10)}})
+	if err != nil {
+		return nil
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		body, _ := io.ReadAll(resp.Body)
+		return fmt.Errorf("the event stream has the status %d: %s", resp.StatusCode, body)
+	}
+	fields := map[string]string{}
+	for lines := bufio.NewScanner(resp.Body); r.lastID < last && lines.Scan(); {
+		if name, value, _ := strings.Cut(lines.Text(), ": "); lines.Text() != "" {
+			fields[name] = value
+			continue
+		}
+		if err := r.addEvent(fields["event"], fields["id"], fields["data"]); err != nil {
+			return fmt.Errorf("the event %v: %w", fields, err)
+		}
+		clear(fields)
+	}
+	return nil
+}
+
+func (r *eventReader) addEvent(name, id, data string) (err error) {
+	var body struct {
+		Missed uint64      `json:"missed"`
+		Value  check.Added `json:"value"`
+	}
+	if r.lastID, err = strconv.ParseUint(id, 10, 64); err == nil {
+		err = json.Unmarshal([]byte(data), &body)
+	}
+	if err == nil && name != "position" {
+		r.events = append(r.events, check.Event{ID: r.lastID, Gap: name == "gap", Missed: body.Missed, Added: body.Value})
+	}
+	return err
+}
