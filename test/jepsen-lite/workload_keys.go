@@ -26,10 +26,13 @@ import (
 
 const (
 	// keySlots is how many keys are under load at a time.
-	keySlots = 3
-	// soloSlot is the slot whose keys are written through one node only. A node delays the reads of a
-	// key while it has a pending write of that key, which would hide the stale reads of a former leader.
-	soloSlot = keySlots - 1
+	keySlots = 4
+	// soloSlots is how many of the slots have keys that are written rarely, and through one node only. A
+	// node delays the reads of a key while it has a pending write of that key, which would hide the stale
+	// reads of a former leader. With two slots, one key is written through another node than the leader.
+	soloSlots = 2
+	// soloPause is the additional pause after a write of such a key.
+	soloPause = 300 * time.Millisecond
 	// keyUnknownMax ends the writes of a key: the search is exponential in unknown outcomes.
 	keyUnknownMax = 2
 	// keyLife bounds the history of a key.
@@ -160,7 +163,7 @@ func (k *keyLoad) newKey(slot int) *redisKey {
 	defer k.keysMu.Unlock()
 	form := keyForms[len(k.keys)%len(keyForms)]
 	key := &redisKey{keyForm: form, id: fmt.Sprintf("key-%s-%d", form.name, len(k.keys))}
-	if slot == soloSlot {
+	if slot < soloSlots {
 		key.writer = k.nodes[k.soloKeys%len(k.nodes)].name
 		k.soloKeys++
 	}
@@ -227,6 +230,9 @@ func (k *keyLoad) write(ctx context.Context, c *resp.Conn, op history.Op, curren
 		if _, err := k.receive(c, op); err != nil {
 			key.unknown.Add(1)
 			return
+		}
+		if key.writer != "" {
+			pause(ctx, soloPause)
 		}
 	}
 }

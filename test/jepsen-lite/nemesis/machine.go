@@ -69,9 +69,17 @@ func (r *Runner) stallLeader(ctx context.Context, f Fault) {
 	f.For = max(f.For, lateMin)
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	wg.Go(func() { r.network(ctx, f, node, r.around(node, true, true, false)) })
-	r.disk(ctx, Fault{Kind: DiskStall, For: f.For}, node)
+	wg.Go(func() {
+		if r.sleep(ctx, stallHead) {
+			r.network(ctx, f, node, r.around(node, true, true, false))
+		}
+	})
+	r.disk(ctx, Fault{Kind: DiskStall, For: stallHead + f.For}, node)
 }
+
+// stallHead is how long the stall precedes the isolation. A leader appends only after its previous
+// entry is committed, so a leader that is isolated first never waits for its disk.
+const stallHead = 200 * time.Millisecond
 
 // forget has a node lose its data: at once, or because they are damaged, which it
 // must notice, and say, before it serves anything. It comes back with none.
