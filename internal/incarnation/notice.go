@@ -59,9 +59,25 @@ func (k *Keeper) noticeRecipients() (to []string) {
 	return to
 }
 
-// updateRecipients keeps the recipients equal to the other voters until ctx ends.
+// logSupervisorChange logs a warning if the supervisor's state differs from last, and returns the state.
+func (k *Keeper) logSupervisorChange(last supervise.State) supervise.State {
+	state := supervise.Status()
+	switch {
+	case state == last:
+	case state.Failure != "":
+		k.cfg.Log.Warn("the supervisor has ended and has no replacement: a failover of this node will wait for its lease", "err", state.Failure)
+	default:
+		k.cfg.Log.Warn("the supervisor had ended, and was replaced", "replacements", state.Replaced)
+	}
+	return state
+}
+
+// updateRecipients keeps the recipients equal to the other voters until ctx ends. It also logs the
+// loss of the supervisor.
 func (k *Keeper) updateRecipients(ctx context.Context) {
+	var supervisor supervise.State
 	for env.Sleep(ctx, k.cfg.Clock, noticeInterval) == nil {
+		supervisor = k.logSupervisorChange(supervisor)
 		to := k.noticeRecipients()
 		k.own.mu.Lock()
 		if !slices.Equal(to, k.own.notice.To) {

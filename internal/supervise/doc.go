@@ -11,3 +11,11 @@ type Notice struct {
 	// To lists UDP addresses, as host:port.
 	To []string
 }
+
+// State describes the supervisors that this process has lost.
+type State struct {
+	// Replaced counts the supervisors that have ended and were replaced.
+	Replaced int
+	// Failure is the reason why the last supervisor has no replacement, or empty.
+	Failure string
+}

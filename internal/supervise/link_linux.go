@@ -21,6 +21,9 @@ const linkVar = "BATON_SUPERVISOR"
 var link struct {
 	mu sync.Mutex
 	fd int // 0: there is none
+	// notice is the last notice, for the next supervisor. state is the result of Status.
+	notice []byte
+	state  State
 }
 
 // ErrNone is returned if this process has no supervisor.
@@ -35,10 +38,16 @@ func Hold(n Notice) error {
 	}
 	link.mu.Lock()
 	defer link.mu.Unlock()
+	link.notice = data
 	if link.fd == 0 && !adoptSupervisorSocket() {
 		return ErrNone
 	}
-	return unix.Sendto(link.fd, data, unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL, nil)
+	return sendNotice()
+}
+
+// sendNotice sends the last notice to the supervisor. link.mu is held.
+func sendNotice() error {
+	return unix.Sendto(link.fd, link.notice, unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL, nil)
 }
 
 // adoptSupervisorSocket takes over the socket that linkVar names. Child processes inherit
@@ -57,6 +66,7 @@ func adoptSupervisorSocket() bool {
 	}
 	unix.CloseOnExec(fd)
 	link.fd = fd
+	go replaceSupervisors(fd)
 	return true
 }
 

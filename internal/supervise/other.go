@@ -15,3 +15,6 @@ func Exec([]string) error { return errors.ErrUnsupported }
 
 // Hold returns ErrNone.
 func Hold(Notice) error { return ErrNone }
+
+// Status returns the zero State.
+func Status() State { return State{} }

@@ -28,13 +28,24 @@ func Start() error {
 		}
 		return execSupervisorAsParent(path, os.Args)
 	}
-	f, err := startSupervisorChild()
+	fd, err := connectNewSupervisor()
 	if err != nil {
 		return err
 	}
-	link.fd, err = unix.FcntlInt(f.Fd(), unix.F_DUPFD_CLOEXEC, 0)
-	_ = f.Close()
-	return err
+	link.fd = fd
+	go replaceSupervisors(fd)
+	return nil
+}
+
+// connectNewSupervisor starts a supervisor as a child of this process, and returns the descriptor of
+// the socket to it.
+func connectNewSupervisor() (int, error) {
+	f, err := startSupervisorChild()
+	if err != nil {
+		return 0, err
+	}
+	defer f.Close()
+	return unix.FcntlInt(f.Fd(), unix.F_DUPFD_CLOEXEC, 3)
 }
 
 // Exec replaces this process with a supervised program. It returns only on

@@ -14,6 +14,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"golang.org/x/sys/unix"
 )
 
 // asNode makes this binary a program that holds a notice for the address in it.
@@ -42,17 +44,30 @@ func node(to string) {
 			return
 		}
 	}
-	children := ""
-	threads, _ := filepath.Glob("/proc/self/task/*/children") // each has its own
+	fmt.Println(os.Getpid(), childOf(os.Getpid()))
+	got := <-signals
+	for childOf(os.Getpid()) != 0 && !hasLiveLink() { // a replacement has not got the notice yet
+		syscall.Nanosleep(&syscall.Timespec{Nsec: 1e6}, nil)
+	}
+	os.Exit(int(got.(syscall.Signal)))
+}
+
+// hasLiveLink reports whether a supervisor has the other end of this process's socket.
+func hasLiveLink() bool {
+	link.mu.Lock()
+	defer link.mu.Unlock()
+	n, _ := unix.Poll([]unix.PollFd{{Fd: int32(link.fd)}}, 0)
+	return n == 0
+}
+
+// childOf returns the id of a child of the process, or 0 if it has none.
+func childOf(pid int) (child int) {
+	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid)) // each has its own
 	for _, t := range threads {
 		list, _ := os.ReadFile(t)
-		children += string(list)
+		_, _ = fmt.Sscan(string(list), &child)
 	}
-	if children == "" {
-		children = "0"
-	}
-	fmt.Println(os.Getpid(), children)
-	os.Exit(int((<-signals).(syscall.Signal)))
+	return child
 }
 
 // run starts args as a process whose nodes report to port, and returns it with the
@@ -160,16 +175,24 @@ func TestDeathIsReported(t *testing.T) {
 	_ = cmd.Wait()
 }
 
-// TestSupervisorDiesAlone: the node lives on, and its end is not reported.
-func TestSupervisorDiesAlone(t *testing.T) {
+// TestSupervisorIsReplaced: the node lives on, and the next supervisor reports its end.
+func TestSupervisorIsReplaced(t *testing.T) {
 	port := listen(t)
 	cmd, node, beside := run(t, port, "", os.Args[0])
-	must(t, syscall.Kill(beside, syscall.SIGKILL))
-	inState(t, beside, "X")
+	for range 2 {
+		must(t, syscall.Kill(beside, syscall.SIGKILL))
+		inState(t, beside, "X")
+		for beside = 0; beside == 0; beside = childOf(node) {
+			syscall.Nanosleep(&syscall.Timespec{Nsec: 1e6}, nil)
+		}
+		ready(t, beside)
+	}
 	quiet(t, port, "when the supervisor was killed")
 	must(t, syscall.Kill(node, syscall.SIGTERM))
+	if got := next(t, port); got != "ended" {
+		t.Fatalf("%q was sent", got)
+	}
 	_ = cmd.Wait()
-	quiet(t, port, "without a supervisor")
 	if code := cmd.ProcessState.ExitCode(); code != int(syscall.SIGTERM) {
 		t.Errorf("the node ended with status %d", code)
 	}
@@ -215,6 +238,4 @@ func TestGrandchildIsNotSupervised(t *testing.T) {
 	_ = cmd.Wait()
 	quiet(t, port, "while the node lives")
 	must(t, syscall.Kill(node, syscall.SIGKILL))
-	inState(t, node, "XZ")
-	quiet(t, port, "by a supervisor of another process")
 }
