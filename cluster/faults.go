@@ -3,8 +3,9 @@ package cluster
 import "github.com/baton-cluster/baton/internal/wire"
 
 const (
-	faultJoined = "not_joined"
-	faultVotes  = "votes_pending"
+	faultJoined  = "not_joined"
+	faultVotes   = "votes_pending"
+	faultLoading = "loading_snapshot"
 )
 
 // Faults returns the reasons why this node cannot do its work at present. It sends no
@@ -13,6 +14,9 @@ func (c *Cluster) Faults() []Fault {
 	out := c.group.LocalFaults()
 	if !c.inConfiguration() {
 		out = append(out, Fault{Code: faultJoined, Message: "this node is not in its cluster's configuration"})
+	}
+	if c.fsm.Restoring() {
+		out = append(out, Fault{Code: faultLoading, Message: "this node was far behind, and loads a snapshot: wait before you stop another node"})
 	}
 	if !c.complete.Load() {
 		out = append(out, Fault{Code: faultVotes, Message: "this node is new here, and votes are still pending: wait before you stop another node"})

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/hashicorp/raft"
 
@@ -23,7 +24,8 @@ type FSM struct {
 	store  *store.Store
 	hashes hashHistory
 
-	backlog backlog
+	backlog   backlog
+	restoring atomic.Bool
 
 	subs subscribers[store.Event]
 	keys subscribers[store.KeyEvent]
@@ -165,40 +167,16 @@ func (f *FSM) HashAt(index uint64) (hash uint64, at uint64, ok bool) {
 func (f *FSM) Snapshot() (raft.FSMSnapshot, error) {
 	f.mu.Lock() // a write lock, because a snapshot marks the store's trees as shared
 	defer f.mu.Unlock()
-	return &snapshot{f: f, snap: f.store.Snapshot(), at: f.backlog.total()}, nil
+	return &snapshot{f: f, snap: f.store.Snapshot().SingleUse(), at: f.backlog.total()}, nil
 }
 
 // WriteBackup writes a snapshot file of the current state to w. Entries continue to be
 // applied meanwhile.
 func (f *FSM) WriteBackup(w io.Writer) error {
 	f.mu.Lock() // a write lock, because a snapshot marks the store's trees as shared
-	s := f.store.Snapshot()
+	s := f.store.Snapshot().SingleUse()
 	f.mu.Unlock()
 	return WriteSnapshot(w, s)
-}
-
-// Restore replaces the state with a snapshot, after verifying all of it. On error the
-// state is unchanged.
-func (f *FSM) Restore(rc io.ReadCloser) error {
-	file := byteCounter{r: rc}
-	s, err := ReadSnapshot(&file)
-	if closeErr := rc.Close(); err == nil && closeErr != nil {
-		err = closeErr
-	}
-	if err != nil {
-		return fmt.Errorf("restore: %w", err)
-	}
-	f.mu.Lock()
-	f.store = s
-	f.hashes.reset()
-	f.hashes.add(point{s.Index(), s.Hash()})
-	f.mu.Unlock()
-	f.backlog.recordSnapshot(f.backlog.total(), file.n)
-	f.log.Info("restored a snapshot", "index", s.Index())
-	f.subs.notify(s.Index(), []store.Event{{Kind: store.EventRestored}})
-	f.watchers.wakeAll()
-	f.keys.notify(s.Index(), []store.KeyEvent{{Kind: store.KeysMissed}})
-	return nil
 }
 
 // snapshot implements raft.FSMSnapshot.

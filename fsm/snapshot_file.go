@@ -149,6 +149,36 @@ func ReadSnapshot(r io.Reader) (*store.Store, error) {
 	return nil, errBadFile("%v: restore another snapshot, or let this node join again", err)
 }
 
+// verifySnapshot reads a snapshot file in constant memory. It checks the checksums, that this build
+// can read every record, and that no record is missing. Only ReadSnapshot checks the state hash.
+func verifySnapshot(r io.Reader) error {
+	b := blockReader{r: r}
+	if err := b.readHeader(); err != nil {
+		return err
+	}
+	var count uint64
+	var end *wire.SnapshotEnd // of the last record so far
+	for {
+		records, err := b.readRecords()
+		switch {
+		case errors.Is(err, io.EOF) && (end == nil || end.GetRecords() != count-1):
+			return errBadFile("%d records are not followed by a matching end record", count)
+		case errors.Is(err, io.EOF):
+			return nil
+		case wire.CodeOf(err) == wire.Code_WRONG_VERSION:
+			return errNewerFile(err)
+		case err != nil:
+			return err
+		}
+		for _, rec := range records {
+			if level := rec.GetCluster().GetFeatureLevel(); level > wire.FeatureLevel {
+				return errNewerFile(fmt.Errorf("feature level %d, this build knows %d", level, wire.FeatureLevel))
+			}
+			count, end = count+1, rec.GetEnd()
+		}
+	}
+}
+
 // readAhead decodes the blocks of a file on a background goroutine.
 type readAhead struct {
 	blocks  chan decodedBlock

@@ -1,6 +1,8 @@
 package store
 
 import (
+	"errors"
+
 	"github.com/tidwall/btree"
 	"google.golang.org/protobuf/proto"
 
@@ -25,6 +27,16 @@ type Snapshot struct {
 	records     *btree.Map[uint64, *record]
 	pushes      *btree.BTreeG[*pastPush]
 	space       *keyspace.Table
+
+	singleUse, written bool
+}
+
+// SingleUse makes WriteRecords drop each session and key from p once it is written, and returns p.
+// The garbage collector can then free the values that the store has replaced since, instead of
+// keeping them until the whole snapshot is written. A second call of WriteRecords fails.
+func (p *Snapshot) SingleUse() *Snapshot {
+	p.singleUse = true
+	return p
 }
 
 // Snapshot takes a snapshot in O(1). The trees are copied on write, and incrementing
@@ -58,13 +70,21 @@ func (p *Snapshot) Index() uint64 { return p.index }
 // then the keyspace's writers, history and keys; then SnapshotEnd. It stops at
 // write's first error and returns it. A record is valid until write returns.
 func (p *Snapshot) WriteRecords(write func(record []byte) error) error {
+	scanSessions, scanKeys := p.sessions.Scan, p.space.ForEachRow
+	if p.singleUse {
+		if p.written {
+			return errors.New("the snapshot was written before")
+		}
+		p.written = true
+		scanSessions, scanKeys = p.drainSessions, p.space.DrainRows
+	}
 	w := recordWriter{write: write}
 	w.writeRecord(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Cluster{Cluster: p.cluster}})
 	p.workers.Scan(func(k *worker) bool {
 		return w.writeRecord(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Worker{Worker: k.proto()}})
 	})
 	scan := scanner{names: p.names}
-	p.sessions.Scan(func(e slot) bool {
+	scanSessions(func(e slot) bool {
 		return w.writeSession(scan.unpackSlot(e))
 	})
 	p.migrations.Scan(func(m *migration) bool {
@@ -94,12 +114,21 @@ func (p *Snapshot) WriteRecords(write func(record []byte) error) error {
 	}
 	key := &wire.SnapshotRecord_Key{}
 	record := &wire.SnapshotRecord{Kind: key}
-	p.space.ForEachRow(func(k *wire.KeyRow) bool {
+	scanKeys(func(k *wire.KeyRow) bool {
 		key.Key = k
 		return w.writeRecord(record)
 	})
 	w.writeRecord(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_End{End: &wire.SnapshotEnd{Records: w.records, StateHash: p.hash}}})
 	return w.err
+}
+
+// drainSessions removes the sessions in order, and passes each to fn, until fn returns false.
+func (p *Snapshot) drainSessions(fn func(slot) bool) {
+	for {
+		if e, ok := p.sessions.PopMin(); !ok || !fn(e) {
+			return
+		}
+	}
 }
 
 // recordWriter writes records until the first error.

@@ -209,16 +209,29 @@ func (t *Table) Snapshot() *Table {
 
 // ForEachRow calls fn with each key in the table's order until fn returns false. The row is
 // reused, to avoid an allocation per key, and is valid only until fn returns.
-func (t *Table) ForEachRow(fn func(*wire.KeyRow) bool) {
+func (t *Table) ForEachRow(fn func(*wire.KeyRow) bool) { t.rows.Scan(asRowVisitor(fn)) }
+
+// DrainRows is ForEachRow for a table that Snapshot returned. It removes each key before it calls fn.
+func (t *Table) DrainRows(fn func(*wire.KeyRow) bool) {
+	visit := asRowVisitor(fn)
+	for {
+		if r, ok := t.rows.PopMin(); !ok || !visit(r) {
+			return
+		}
+	}
+}
+
+// asRowVisitor returns a function that converts a row to its format in snapshots, and calls fn.
+func asRowVisitor(fn func(*wire.KeyRow) bool) func(row) bool {
 	k := &wire.KeyRow{}
-	t.rows.Scan(func(r row) bool {
+	return func(r row) bool {
 		i := unpackItem(r.rec)
 		k.Key, k.Value = append(k.Key[:0], i.key...), append(k.Value[:0], i.value...)
 		k.Hash, k.Set, k.List, k.SortedSet = i.kind == kindHash, i.kind == kindSet, i.kind == kindList, i.kind == kindSorted
 		k.ExpiresUs, k.TtlUs, k.Revision = i.expires, i.ttl, i.revision
 		k.Absolute, k.Watched = i.flags&flagAbsolute != 0, i.flags&flagWatched != 0
 		return fn(k)
-	})
+	}
 }
 
 // LoadRow adds a key from a snapshot. It reports false if the key exists already, exceeds the size

@@ -9,7 +9,7 @@ import (
 // logCacheEntries and logCacheBytes bound logCache.
 const (
 	logCacheEntries = 1024
-	logCacheBytes   = 32 << 20
+	logCacheBytes   = 8 << 20
 )
 
 // logCache holds the newest entries, so that replication to followers need not
