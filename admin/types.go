@@ -104,6 +104,8 @@ type NodeStatus struct {
 	Version      string     `json:"version"`
 	Batch        Batch      `json:"batch"`
 	Conns        ConnCounts `json:"conns"`
+	// Apps counts the apps that are connected to the node's web port.
+	Apps int `json:"apps,omitempty"`
 	// CertificateEnd is when the node's certificate expires, zero if the node is unreachable.
 	CertificateEnd time.Time `json:"certificate_end,omitzero"`
 	// ClockAheadUS is how far the node's wall clock is ahead of the clocks of most nodes, negative

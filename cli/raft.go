@@ -118,7 +118,7 @@ func newRaftRemoveCmd(con *console) *cobra.Command {
 	return bindServerChange(con, &clusterFlags{}, &cobra.Command{
 		Use:     "remove NODE",
 		Short:   "Take a dead node out of the cluster",
-		Long:    "Refused if too few voters would be left, and if the node is running: a running node must leave\n(baton leave). A node that was removed must be wiped before it is started again.",
+		Long:    "Refused if too few voters would be left, and if the node is running: a running node must leave\n(baton leave). A removed node that is started again joins without a vote.",
 		Example: "  baton raft remove n3",
 		Args:    cobra.ExactArgs(1),
 	}, func(c admin.ServerChange) string { return c.Node + " was removed from the cluster" },

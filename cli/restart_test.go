@@ -158,3 +158,15 @@ func TestCopyAfterItsOriginal(t *testing.T) {
 		t.Errorf("the copy is incarnation %d, it was %d", s.Incarnation, after.Incarnation)
 	}
 }
+
+// TestHangupReloads: SIGHUP does not end a node.
+func TestHangupReloads(t *testing.T) {
+	n := testCluster(t).Nodes[0]
+	if err := n.Process.Signal(syscall.SIGHUP); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "a log line or an exit", func() bool { return n.Process.Ended() || strings.Contains(n.Process.Tail(20), "were reloaded") })
+	if n.Process.Ended() {
+		t.Errorf("the node has ended: %s", n.ExitReason())
+	}
+}

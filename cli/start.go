@@ -8,8 +8,10 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"os/signal"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -29,7 +31,7 @@ type startFlags struct {
 	replaceAfter                                time.Duration
 	roles                                       []string
 	capacity, byteBudget                        uint64
-	confirmedReads                              bool
+	confirmedReads, spread                      bool
 	lease, handlerTimeout, taskGrace            time.Duration
 	joinTokenFile                               string
 	tuneScheduler, supervise                    bool
@@ -55,7 +57,7 @@ func (p *program) newStartCmd() *cobra.Command {
 		Use:   "start",
 		Short: "Run a node in the foreground",
 		Long: "Runs a node until SIGTERM, which drains its sessions, hands leadership on and stops;\n" +
-			"the node stays a voter. A second SIGTERM stops at once.",
+			"the node stays a voter. A second SIGTERM stops at once. SIGHUP reloads certificates and keys.",
 		Example: "  baton start --name n1 --data ./n1 --user-addr 127.0.0.1:7400 --mgmt-addr 127.0.0.1:7401 \\\n" +
 			"    --join 127.0.0.1:7401,127.0.0.1:7411,127.0.0.1:7421 --bootstrap-expect 3 --pki ./pki --profile local",
 		Args: cobra.NoArgs,
@@ -85,7 +87,8 @@ func (p *program) newStartCmd() *cobra.Command {
 	f.StringVar(&s.joinTokenFile, "join-token-file", "", "file with the token of baton join-token create, for a node whose certificate is not in --pki yet;\n- is standard input (default: BATON_JOIN_TOKEN)")
 	f.IntVar(&s.expect, "bootstrap-expect", 0, "how many empty nodes form a new cluster together (0: only join one)")
 	f.IntVar(&s.targetVoters, "target-voters", 0, "how many servers vote; further ones follow, as spares (0: three, or --bootstrap-expect if that is more)")
-	f.DurationVar(&s.replaceAfter, "replace-dead-after", 0, "how long a voter must be dead before a spare gets its vote (0: 5m; negative: never)")
+	f.DurationVar(&s.replaceAfter, "replace-dead-after", 0, "how long a node must be dead before a spare gets its vote and the cluster forgets it (0: 5m; negative: never)")
+	f.BoolVar(&s.spread, "spread", true, "while this node leads, move sessions gradually to nodes that have less than their share; set it alike on all nodes")
 	f.StringVar(&s.pki, "pki", defaultPKI, "directory with the cluster's certificates")
 	f.StringVar(&s.zone, "zone", "", "failure zone")
 	f.StringVar(&s.profile, "profile", "lan", "timing: local, lan or wan")
@@ -235,7 +238,9 @@ func (p *program) start(ctx context.Context, s startFlags) error {
 	if p.Prepare != nil {
 		p.Prepare(s.tuneScheduler, s.supervise)
 	}
-	limitHeapGrowth()
+	hangups := make(chan os.Signal, 1)
+	signal.Notify(hangups, syscall.SIGHUP) // early: the default action would end the process
+	defer signal.Stop(hangups)
 	log := p.console.newServerLog(level)
 	for _, name := range p.unknown {
 		log.Warn("an environment variable matches no flag: see baton start --help", "name", name)
@@ -262,7 +267,22 @@ func (p *program) start(ctx context.Context, s startFlags) error {
 		}
 		return classifyStartError(toUsageError(err, "baton start"))
 	}
+	go p.reloadOnHangup(node, hangups)
 	return p.serveNode(ctx, node)
+}
+
+// reloadOnHangup reloads the node's certificates and keys after each SIGHUP, until the node stops.
+func (p *program) reloadOnHangup(node *server.Node, hangups <-chan os.Signal) {
+	for {
+		select {
+		case <-hangups:
+			if node.Reload() == nil { // the node logs errors as warnings
+				p.console.logf("SIGHUP: certificates and keys were reloaded")
+			}
+		case <-node.Done():
+			return
+		}
+	}
 }
 
 // buildConfig converts the flags to a node's configuration, and applies the option Configure.
@@ -270,7 +290,7 @@ func (p *program) buildConfig(ctx context.Context, s startFlags, mux *server.Mux
 	config = server.Config{
 		Name: s.name, Data: s.data, UserAddr: s.userAddr, MgmtAddr: s.mgmtAddr,
 		AdvertiseHost: s.advertiseHost, AdvertiseUser: s.advertiseUser, AdvertiseMgmt: s.advertiseMgmt, PKI: s.pki, Zone: s.zone, Profile: s.profile,
-		HTTPAddr: s.http, TargetVoters: s.targetVoters, ReplaceDeadAfter: s.replaceAfter,
+		HTTPAddr: s.http, TargetVoters: s.targetVoters, ReplaceDeadAfter: s.replaceAfter, NoSpreading: !s.spread,
 		Join: s.join, Expect: s.expect, Mux: mux, ByteBudget: s.byteBudget, ConfirmedReads: s.confirmedReads, UserRate: int64(s.userRate),
 		Lease: s.lease, HandlerTimeout: s.handlerTimeout, TaskGrace: s.taskGrace,
 		Web:      s.webConfig(p.page),

@@ -117,7 +117,7 @@ func (c *Cluster) groupConfig() group.Config {
 		Timings: cfg.Timings, LogLimits: cfg.log, ConfirmedReads: cfg.ConfirmedReads,
 		TargetVoters: cfg.TargetVoters, TargetFixed: cfg.targetGiven, ReplaceAfter: cfg.ReplaceAfter,
 		Peers: cfg.Peers, Services: cfg.Services, RaftDial: cfg.RaftDial, Members: c.transportMembers, Find: c.queryPeer, Alive: cfg.Alive,
-		Track: c.keyspace.TrackWrites, OnIsolated: cfg.OnIsolated, OnFatal: cfg.OnFatal,
+		Stopping: c.declines.Load, Track: c.keyspace.TrackWrites, OnIsolated: cfg.OnIsolated, OnFatal: cfg.OnFatal,
 		Clock: cfg.Clock, Log: cfg.Log,
 		OnElected: func(r *group.Term, commit commitFunc) error {
 			if err := c.initCluster(commit); err != nil {

@@ -81,8 +81,8 @@ func (c *Cluster) findCluster(ctx context.Context) {
 	}
 }
 
-// watchMembership queries the other nodes whenever this node has no leader: an operator may have
-// removed it while it was cut off. It also closes connections to removed servers.
+// watchMembership queries the other nodes whenever this node has no leader: it may have been
+// removed while it was cut off, and then joins again. It also closes connections to removed servers.
 func (c *Cluster) watchMembership(ctx context.Context) {
 	for env.Sleep(ctx, c.cfg.Clock, c.cfg.Timings.RPC) == nil {
 		c.group.Transport().CloseConnsToRemovedServers()
@@ -138,11 +138,23 @@ func (c *Cluster) findClusterOnce(ctx context.Context) error {
 			live = a
 		}
 	}
+	// Only the leader reports a removal, and it may have joined while this node was away.
+	if at := live.GetLeaderAddr(); at != "" && c.inConfiguration() && !slices.ContainsFunc(answers, func(a *wire.FindResp) bool { return a.GetAddr() == at }) {
+		call, cancel := context.WithTimeout(ctx, c.cfg.Timings.Call)
+		leader, _ := c.queryPeer(call, at) // the next round retries
+		cancel()
+		removed = removed || leader.GetRemoved()
+	}
 	switch {
 	case c.group.LeaderTerm() != nil && !c.inConfiguration():
 		return c.commitOwnAddress(ctx)
-	case c.inConfiguration() && removed:
-		return wire.Errorf(wire.Code_UNAVAILABLE, "this node was taken out of the cluster that %s leads: remove its data directory; it then joins as a new node", live.GetLeaderAddr())
+	case (removed || !c.inConfiguration()) && c.record.isMember() && (c.declines.Load() || c.record.hasLeft()):
+		return wire.Errorf(wire.Code_UNAVAILABLE, "this node is not in its cluster any more, and is stopping")
+	case c.inConfiguration() && removed && live != nil:
+		// The node still has its log and its term, so for Raft it is a follower that lags. It joins
+		// without a vote.
+		c.cfg.Log.Info("this node was removed from its cluster while it was away, and joins again")
+		return c.join(ctx, live)
 	case c.inConfiguration() && live.GetLeaderAddr() != "":
 		return wire.Errorf(wire.Code_UNAVAILABLE, "the leader at %s has not reached this node yet", live.GetLeaderAddr())
 	case c.inConfiguration():

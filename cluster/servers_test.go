@@ -155,12 +155,13 @@ func TestReplaceVoter(t *testing.T) {
 	load.reach(load.settled.Load() + 50)
 	load.stopAndCheck()
 	sameState(t, []*testNode{leader, others[0], spare})
-	// Only the removed server hears that it was removed, and advises to start on an empty directory.
-	dead.mustOpen(3, leader.addr)
-	for _, n := range all {
-		if resp, err := n.c.queryPeer(ctx, leader.addr); err != nil || resp.GetRemoved() != (n == dead) {
-			t.Errorf("%s was removed: %v, %v", n.name, resp.GetRemoved(), err)
-		}
+	// The removed server returns with its data, and joins without a vote. It knows only the address of a follower.
+	r.set(dead.id.ID, false)
+	dead.mustOpen(3, spare.addr)
+	waitReady(t, dead)
+	sameState(t, all)
+	if v := votes(t, all); len(v) != 4 || v[dead.name] {
+		t.Errorf("after its return: %v", v)
 	}
 }
 
@@ -388,18 +389,42 @@ func TestIDsAreNotUsedAgain(t *testing.T) {
 	}
 }
 
-// TestRemovedWhileCutOff: an operator removes a node that seems dead, and is only cut off.
-// When it is back it says what has happened, without a restart.
+// TestRemovedWhileCutOff: a node that seems dead is removed, but it is only cut off. When it is back
+// it joins again without a restart, unless it is leaving.
 func TestRemovedWhileCutOff(t *testing.T) {
 	t.Parallel()
 	nodes := newCluster(t, 3, nil)
 	leader, others := leaderOf(t, nodes)
 	lost := others[0].c
+	lost.DeclinePromotion(true)
 	lost.group.Transport().SetIsolated(true)
 	err := leader.c.RemoveServer(testCtx(t), others[0].id.ID, true)
 	lost.group.Transport().SetIsolated(false)
 	must(t, err)
-	eventually(t, "it says that it was removed", func() bool {
-		return slices.ContainsFunc(lost.Faults(), func(f Fault) bool { return strings.Contains(f.Message, "was taken out") })
+	eventually(t, "it reports its removal", func() bool {
+		return slices.ContainsFunc(lost.Faults(), func(f Fault) bool { return strings.Contains(f.Message, "is not in its cluster any more") })
 	})
+	lost.DeclinePromotion(false)
+	eventually(t, "it votes again", func() bool { return len(voting(t, nodes)) == 3 })
+	sameState(t, nodes)
+}
+
+// TestStoppingVotersKeepTheQuorum: a voter that stops alone keeps its vote. If a second voter stops at
+// the same time, a spare gets a vote first.
+func TestStoppingVotersKeepTheQuorum(t *testing.T) {
+	t.Parallel()
+	var r rumour
+	nodes, spare := withSpare(t, &r, func(c *Config) { steady(c); c.ReplaceAfter = time.Hour })
+	leader, others := leaderOf(t, nodes)
+	all, ctx := append(slices.Clone(nodes), spare), testCtx(t)
+	sameState(t, all)
+	for i, n := range others {
+		n.c.DeclinePromotion(true)
+		must(t, n.c.AwaitVoterChange(ctx))
+		if v := voting(t, all); len(v) != 3 || slices.Contains(v, "spare") != (i == 1) {
+			t.Fatalf("%d voters are stopping, and the voters are %v", i+1, v)
+		}
+	}
+	closeAll(others)
+	must(t, leader.c.Barrier(ctx))
 }

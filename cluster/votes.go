@@ -97,8 +97,14 @@ func (c *Cluster) DeclinePromotion(decline bool) { c.declines.Store(decline) }
 
 // AwaitVoterChange blocks while a promotion is pending, so that this node does
 // not stop during a change of the voters, when it might be needed for a quorum.
-// It also returns if there is no leader.
+// It also returns if there is no leader. After DeclinePromotion it first calls
+// [group.Voters.SecureQuorum].
 func (c *Cluster) AwaitVoterChange(ctx context.Context) error {
+	if c.declines.Load() {
+		if err := c.group.Voters().SecureQuorum(ctx); err != nil {
+			return err
+		}
+	}
 	for c.hasSpares() {
 		if v, err := c.RequestVoteCount(ctx); err != nil || v.Pending == 0 {
 			return err

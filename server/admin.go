@@ -29,6 +29,7 @@ func (n *Node) openOperator(context.Context) error {
 		ID: n.id, Name: n.cfg.Name, Data: n.cfg.Data, ClusterID: n.record.ClusterID,
 		Group: n.cluster, State: n.cluster.FSM(), CatchUp: n.catchUpBriefly, Director: n.director, Keys: n.keys, Levels: n.cluster.Levels, Access: n.access,
 		Roster: n.roster, Members: n.members.List, Alive: n.liveness.alive, Services: n.services, Clock: n.cfg.Clock, Log: n.cfg.Log,
+		ForgetAfter: n.cfg.ReplaceDeadAfter,
 		Local: operator.Local{
 			Ready: n.checkReady, Status: n.localStatus, Debug: n.monitor.DebugBundlePart, Served: n.worker.OwnershipIntervals,
 			Connections: func() []rpcnet.Conn { return n.server.ConnList() }, // the user port opens later
@@ -39,6 +40,7 @@ func (n *Node) openOperator(context.Context) error {
 	n.afterClose.add(api.Close)
 	n.mgmt.Handle(rpcnet.ALPNAdmin, api.Serve)
 	n.cluster.WhileLeader(n.operator.RemoveStaleWorkers)
+	n.cluster.WhileLeader(n.operator.ForgetDeadNodes)
 	return nil
 }
 
@@ -55,6 +57,9 @@ func (n *Node) localStatus() operator.LocalStatus {
 	left, _ := n.keeper.LeaseLeft(n.worker.Incarnation())
 	l := operator.LocalStatus{Faults: n.Faults(), LeaseUS: left.Microseconds(), ClockUS: n.members.ClockAhead().Microseconds()}
 	l.CertEnd, _ = n.identity.NotAfter()
+	if n.apps != nil {
+		l.Apps = n.apps.Stats().Connected
+	}
 	if n.serves.Load() {
 		c := n.server.Stats()
 		l.Conns = admin.ConnCounts{

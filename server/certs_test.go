@@ -101,3 +101,17 @@ func TestCertificateIsRenewedWithoutARestart(t *testing.T) {
 		return strings.Contains(d.Log, "was renewed") && strings.Contains(d.Metrics, `baton_certificate_end_timestamp_seconds{of="node"}`)
 	})
 }
+
+func TestReloadUsesARenewedCertificate(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	n, err := server.Open(testContext(t), server.Config{Data: dir})
+	must(t, err)
+	defer n.Close()
+	former := shownCert(t, n.MgmtAddr())
+	must(t, pki.Renew(filepath.Join(dir, "pki"), n.Name()))
+	_ = n.Reload() // it also reports the deleted files of other tests
+	if bytes.Equal(shownCert(t, n.MgmtAddr()), former) {
+		t.Error("the node shows its former certificate")
+	}
+}

@@ -103,7 +103,7 @@ func (c *testCluster) open(i int) error {
 	cfg := server.Config{
 		Name: c.name(i), Data: filepath.Join(c.dir, c.name(i)), PKI: c.pki,
 		UserAddr: c.user[i], MgmtAddr: c.mgmt[i], Join: c.mgmt, Expect: 3, Profile: "local", Mux: c.mux(), Log: log, Authorize: server.Anyone,
-		Network: c.network(i),
+		Network: c.network(i), NoSpreading: true, // tests and benchmarks place their sessions
 	}
 	if c.edit != nil {
 		c.edit(i, &cfg)

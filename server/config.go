@@ -7,6 +7,8 @@
 //	node, err := server.Open(ctx, server.Config{Mux: mux})
 //
 // Package baton is the client, and package admin operates a cluster.
+//
+// An open node makes the garbage collector of its process run more often: see Config.NoGCTuning.
 package server
 
 import (
@@ -26,6 +28,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/internal/director"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/httphost"
@@ -110,9 +113,19 @@ type Config struct {
 	// leads; further servers replicate the log as spares. The default is three,
 	// or Expect if that is larger.
 	TargetVoters int
-	// ReplaceDeadAfter is how long a voter must be dead before a spare gets its
-	// vote, while this node leads. 0: five minutes; negative: never.
+	// ReplaceDeadAfter is how long a node must be dead before a spare gets its vote, and before
+	// the cluster forgets it once it has no vote. A forgotten node joins again when it returns. The
+	// leader's value applies. 0: five minutes; negative: never.
 	ReplaceDeadAfter time.Duration
+	// NoSpreading keeps this node, while it leads, from moving sessions to nodes that have less than
+	// their share, such as new and restarted nodes. Set it alike on all nodes.
+	NoSpreading bool
+	// NoGCTuning leaves the garbage collector alone. Otherwise, while the node is open, the whole
+	// process collects whenever its heap has grown by 15 % or 40 MiB, whichever is more, instead of
+	// by 100 %. That takes processor time, and keeps the memory near ByteBudget. There is no tuning
+	// either if the environment sets GOGC or GOMEMLIMIT, or the program has called
+	// debug.SetGCPercent or debug.SetMemoryLimit.
+	NoGCTuning bool
 	// ConfirmedReads makes this node confirm every query with a majority of the
 	// voters, instead of answering under its lease. Leases assume that clock
 	// drift is bounded and that the boot-time clock never stops. Set it on every
@@ -238,6 +251,7 @@ func (c *Config) setDefaults() {
 	}
 	c.HandlerTimeout = max(cmp.Or(c.HandlerTimeout, HandlerTimeoutDefault), 0)
 	c.TaskGrace = cmp.Or(c.TaskGrace, TaskGraceDefault)
+	c.ReplaceDeadAfter = cmp.Or(c.ReplaceDeadAfter, cluster.ReplaceAfterDefault)
 	if c.UserRate == 0 {
 		c.UserRate = UserRateDefault
 	}

@@ -72,6 +72,7 @@ func (n *Node) monitorSources() *monitor.Sources {
 		Group: n.cluster, View: n.cluster.FSM().View, Gossip: n.members, Worker: n.worker, Tasks: n.tasks.Stats, LeaseLeft: n.keeper.LeaseLeft,
 		Detection: n.director.DetectionStatus, UserPort: n.server, UserDelay: n.rates.delayedSeconds,
 	}
+	src.Shortfall = n.spreader.Shortfall
 	if n.web.api != nil {
 		src.HTTP = n.web.api.Stats
 	}

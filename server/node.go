@@ -16,6 +16,7 @@ import (
 	"github.com/baton-cluster/baton/internal/backend"
 	"github.com/baton-cluster/baton/internal/director"
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/gctune"
 	"github.com/baton-cluster/baton/internal/incarnation"
 	"github.com/baton-cluster/baton/internal/keyring"
 	"github.com/baton-cluster/baton/internal/monitor"
@@ -67,6 +68,7 @@ type Node struct {
 	backend   *backend.Caller
 	confirmer *moveConfirmer
 	director  *director.Director
+	spreader  *director.Spreader
 	keeper    *incarnation.Keeper
 	departure *departure
 	access    *Access
@@ -114,6 +116,9 @@ func Open(ctx context.Context, cfg Config) (_ *Node, err error) {
 		return nil, err
 	}
 	n.afterClose.add(n.embedding.removeTempDir)
+	if !n.cfg.NoGCTuning {
+		n.afterClose.add(gctune.Start())
+	}
 	n.services = peer.NewServices()
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	if err := n.start(ctx); err != nil {
@@ -142,6 +147,7 @@ func (n *Node) start(ctx context.Context) error {
 		n.openKeeper,      // it registers the worker, and reports to the director
 		n.followLog,       // after all parts that receive events
 		n.openOperator,    // the admin API uses all of the above
+		n.openSpreader,    // it uses the admin API's status
 		n.serveManagement, // after all handlers are registered
 		n.openUserPort,    // bind early, so that a port in use fails at once
 		n.joinCluster,     // find or form the cluster

@@ -23,7 +23,7 @@ const (
 	// leave message.
 	farewellTimeout = 5 * time.Second
 	// votesTimeout bounds how long a shutdown waits for changes of the voters.
-	votesTimeout = 10 * time.Second
+	votesTimeout = 15 * time.Second
 	// handlerGrace is how long handlers may run after their contexts have ended.
 	handlerGrace = 2 * time.Second
 )
@@ -73,8 +73,9 @@ func (n *Node) Shutdown(ctx context.Context) error {
 	return err
 }
 
-// awaitVoteChanges waits until a change of the set of voters has finished. If
-// this node stopped during such a change, the cluster might lose its quorum.
+// awaitVoteChanges waits until spares have the votes that the quorum needs without this node, and
+// until a change of the voters has finished. If this node stopped during such a change, the cluster
+// might lose its quorum.
 func (n *Node) awaitVoteChanges(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, votesTimeout)
 	defer cancel()

@@ -129,6 +129,22 @@ func (s *Store) OwnedThroughMigration(id string) bool {
 	return r != nil && len(r.history) > 0 && r.history[len(r.history)-1].migration != 0
 }
 
+// RequestedMoveTime returns the leader's wall clock, in Unix microseconds, at which a session came to
+// its owner, if an operator or the application requested that move. Moves of jobs do not count. Once
+// the migration's record is dropped, neither do requested moves with the reason of a job.
+func (s *Store) RequestedMoveTime(id string) (wallUS int64, ok bool) {
+	r := s.row(id)
+	if r == nil || len(r.history) == 0 {
+		return 0, false
+	}
+	last := &r.history[len(r.history)-1]
+	if m := s.migration(last.migration); m != nil {
+		return last.wallUS, m.job == 0
+	}
+	byJob := last.reason == reasonLabel(wire.Reason_REASON_PLANNED_MAINTENANCE) || last.reason == reasonLabel(wire.Reason_REASON_LOAD_BALANCING)
+	return last.wallUS, last.migration != 0 && !byJob
+}
+
 // Worker returns a worker's row, nil if there is none.
 func (s *Store) Worker(id string) *wire.WorkerRow {
 	if w := s.worker(id); w != nil {

@@ -47,6 +47,9 @@ type Config struct {
 	// Alive returns gossip's view of a server. nil: there is no gossip.
 	Alive func(id string) (alive, known bool)
 
+	// Stopping, if set, reports whether this server is shutting down or leaving.
+	Stopping func() bool
+
 	// Track, if set, is called for each local or forwarded proposal before it is queued.
 	// It returns the callback to use in place of done.
 	Track func(cmds []*wire.Command, done func([]*wire.Result, error)) func([]*wire.Result, error)
@@ -68,6 +71,9 @@ type Config struct {
 func (cfg Config) withDefaults() Config {
 	if cfg.LogLimits == (LogLimits{}) {
 		cfg.LogLimits = defaultLogLimits
+	}
+	if cfg.Stopping == nil {
+		cfg.Stopping = func() bool { return false }
 	}
 	if cfg.Track == nil {
 		cfg.Track = func(_ []*wire.Command, done func([]*wire.Result, error)) func([]*wire.Result, error) { return done }

@@ -78,6 +78,7 @@ func (g *Group) Open() error {
 	}
 	peer.Register(g.cfg.Services, methodPropose, func() *wire.ProposeReq { return &wire.ProposeReq{} }, g.servePropose)
 	peer.Register(g.cfg.Services, methodTerm, func() *wire.TermReq { return &wire.TermReq{} }, g.serveTerm)
+	peer.RegisterFunc(g.cfg.Services, methodSecureQuorum, g.voters.serveSecureQuorum)
 	g.compacts.Go(func() { g.compactLoop(g.ctx) })
 	return nil
 }

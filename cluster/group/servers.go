@@ -167,7 +167,7 @@ func (v *Voters) Remove(ctx context.Context, id string, leaving bool) error {
 			return nil
 		}
 		if !leaving {
-			// A running server would rejoin at its next start.
+			// A running server would join again.
 			if _, err := v.g.requestStatus(ctx, s); err == nil {
 				return wire.Errorf(wire.Code_BAD_REQUEST, "server %s runs at %s: have it leave (baton leave), or stop it first", id, s.Addr)
 			}

@@ -13,11 +13,12 @@ import (
 
 // serverStatus is the status of a server that is a candidate for a vote or for leadership.
 type serverStatus struct {
-	willing bool
-	fresh   bool    // it started without data, and the cluster has not had all its voters since
-	behind  uint64  // entries that its log lacks
-	last    uint64  // the last index of its log
-	slow    float64 // see raftlog.Guard.SlowWriteFraction
+	willing  bool
+	stopping bool    // it is shutting down or leaving
+	fresh    bool    // it started without data, and the cluster has not had all its voters since
+	behind   uint64  // entries that its log lacks
+	last     uint64  // the last index of its log
+	slow     float64 // see raftlog.Guard.SlowWriteFraction
 }
 
 // caughtUp reports whether the server's log is recent enough: a lagging voter delays every
@@ -37,7 +38,7 @@ func (g *Group) requestStatus(ctx context.Context, s Server) (serverStatus, erro
 	if resp.GetNode() != s.ID {
 		return serverStatus{}, wire.Errorf(wire.Code_UNAVAILABLE, "node %s answers where server %s was", resp.GetNode(), s.ID)
 	}
-	return serverStatus{willing: resp.GetVotes(), fresh: resp.GetFresh(), behind: commit - min(commit, resp.GetLast()), last: resp.GetLast(), slow: float64(resp.GetDiskSlowness())}, nil
+	return serverStatus{willing: resp.GetVotes(), stopping: resp.GetStopping(), fresh: resp.GetFresh(), behind: commit - min(commit, resp.GetLast()), last: resp.GetLast(), slow: float64(resp.GetDiskSlowness())}, nil
 }
 
 // Server returns the server with the given id, or UNKNOWN_SERVER.

@@ -117,6 +117,7 @@ func Bench(ctx context.Context, o BenchOptions) (out BenchResult, err error) {
 		}
 		defer local.Close()
 		local.UseKV()
+		local.KeepPlacement()
 		o.Logf("starting three nodes")
 		if err := local.Run(ctx); err != nil {
 			return out, LocalError{err}

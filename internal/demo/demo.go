@@ -120,6 +120,7 @@ func Run(ctx context.Context, o Options) (Result, error) {
 	}
 	f.SetLogLevel(o.LogLevel)
 	f.UseKV()
+	f.KeepPlacement()
 	defer f.Close()
 	view, err := f.ServePage(o.HTTPAddr, false)
 	if err != nil {

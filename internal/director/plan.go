@@ -50,34 +50,39 @@ const planPage = 256
 func PlanRebalance(view func(func(*store.Store)), alive func(string) (bool, bool), opt RebalanceOptions) Rebalance {
 	var p *placer
 	view(func(s *store.Store) { p = newPlacer(s, alive, nil) })
+	b := newBalancer(view, p, opt)
+	b.planMoves(true)
+	b.planMoves(false)
+	return b.result()
+}
+
+// newBalancer returns a balancer with an empty plan for the eligible workers of p.
+func newBalancer(view func(func(*store.Store)), p *placer, opt RebalanceOptions) *balancer {
 	p.policy = opt.Policy
-	b := balancer{view: view, p: p, loads: make([]int, len(p.workers)), quota: make([]int, len(p.workers)), taken: map[string]bool{}, movesMax: wire.JobMovesMax}
+	b := &balancer{view: view, p: p, loads: make([]int, len(p.workers)), quota: make([]int, len(p.workers)), taken: map[string]bool{}, movesMax: wire.JobMovesMax}
 	if opt.MovesMax > 0 {
 		b.movesMax = min(b.movesMax, opt.MovesMax)
 	}
-	plan := Rebalance{Before: map[string]int{}, After: map[string]int{}}
 	total := 0
 	for i := range p.workers {
-		if w := &p.workers[i]; w.Eligible {
-			total += w.Load
-			plan.Before[w.ID] = w.Load
+		if b.loads[i] = p.workers[i].Load; p.workers[i].Eligible {
+			total += b.loads[i]
 		}
-		b.loads[i] = p.workers[i].Load
 	}
 	for i, share := range targetShares(opt.Policy, p.workers) {
 		// Subtract a little, so that a floating-point error cannot round a whole number up.
 		b.quota[i] = int(math.Ceil(share*float64(total) - 1e-6))
 	}
-	b.planMoves(true)
-	b.planMoves(false)
+	return b
+}
 
-	plan.Moves, plan.Left = b.moves, b.sessionsLeftOverQuota()
-	for id, n := range plan.Before {
-		plan.After[id] = n
-	}
-	for i := range plan.Moves {
-		plan.After[plan.Moves[i].From]--
-		plan.After[plan.Moves[i].To.GetWorker()]++
+// result returns the plan.
+func (b *balancer) result() Rebalance {
+	plan := Rebalance{Moves: b.moves, Left: b.sessionsLeftOverQuota(), Before: map[string]int{}, After: map[string]int{}}
+	for i := range b.p.workers {
+		if w := &b.p.workers[i]; w.Eligible {
+			plan.Before[w.ID], plan.After[w.ID] = w.Load, b.loads[i]
+		}
 	}
 	slices.SortFunc(plan.Moves, func(a, b PlannedMove) int { return cmp.Compare(a.Session, b.Session) })
 	return plan

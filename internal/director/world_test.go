@@ -231,7 +231,7 @@ func (w *world) view(fn func(*store.Store)) {
 func (w *world) apply(cmds []*wire.Command) []*wire.Result {
 	w.mu.Lock()
 	w.index++
-	res, events := w.st.Apply(w.index, &wire.Entry{TimeUs: w.nowUS(), Commands: cmds})
+	res, events := w.st.Apply(w.index, &wire.Entry{TimeUs: w.nowUS(), WallUs: w.Wall().UnixMicro(), Commands: cmds})
 	for i, c := range cmds {
 		w.note(c, res[i])
 	}

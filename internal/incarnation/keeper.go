@@ -171,7 +171,7 @@ func (k *Keeper) registerAsSuccessor(ctx context.Context, predecessor uint64, an
 		switch code := res.GetCode(); {
 		case code == wire.Code_OK:
 			return res.GetEpoch(), nil
-		case code == wire.Code_PREDECESSOR_MISMATCH && anyPredecessor:
+		case code == wire.Code_PREDECESSOR_MISMATCH && (anyPredecessor || res.GetCurrent() == 0): // 0: the cluster has forgotten this worker
 			predecessor = res.GetCurrent()
 		case code == wire.Code_PREDECESSOR_ALIVE:
 			if !waiting {

@@ -35,6 +35,9 @@ func Open[T any](load func() (T, error), log *slog.Logger, files ...string) (*Va
 	v.seen = v.statFiles()
 	value, err := load()
 	v.value.Store(&value)
+	if err == nil {
+		Register(v, files[0], (*Value[T]).reload)
+	}
 	return v, err
 }
 

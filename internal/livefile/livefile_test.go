@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -91,5 +92,27 @@ func TestLoadsAgainAfterAnError(t *testing.T) {
 	}
 	if got := v.Get(); got != "two" {
 		t.Errorf("the file can be read again: %q", got)
+	}
+}
+
+// TestReloadAll: a file is loaded even if its size and time are the same, and an error keeps its
+// former content.
+func TestReloadAll(t *testing.T) {
+	registry.sources = nil // of other tests
+	file, stamp := filepath.Join(t.TempDir(), "key"), time.Now()
+	put := func(text string) {
+		must(t, os.WriteFile(file, []byte(text), 0o600))
+		must(t, os.Chtimes(file, stamp, stamp))
+	}
+	put("old")
+	v, err := Open(func() ([]byte, error) { return os.ReadFile(file) }, nil, file)
+	must(t, err)
+	put("new")
+	if loaded, _ := ReloadAll(); !slices.Contains(loaded, file) || string(v.Get()) != "new" {
+		t.Errorf("loaded %v, the value is %q", loaded, v.Get())
+	}
+	must(t, os.Remove(file))
+	if loaded, errs := ReloadAll(); slices.Contains(loaded, file) || len(errs) == 0 || string(v.Get()) != "new" {
+		t.Errorf("without the file: loaded %v, errors %v, the value is %q", loaded, errs, v.Get())
 	}
 }

@@ -40,6 +40,7 @@ var (
 	metricSessions   = newMetricDesc("sessions", "Sessions in the cluster, as this node has applied it.", "state")
 	metricUnreadable = newMetricDesc("sessions_unreadable", "Sessions without an owner because no active node can read their state version, as this node has applied it.")
 	metricOwned      = newMetricDesc("sessions_owned", "Sessions that this node owns.")
+	metricToSpread   = newMetricDesc("sessions_to_spread", "Sessions that the nodes with much less than their share lack. Only a leader that spreads sessions reports more than 0.")
 	metricKeys       = newMetricDesc("keys", "Keys of the Redis protocol in the cluster, as this node has applied it.")
 	metricBudget     = newMetricDesc("byte_budget_bytes", "Bytes that all sessions and keys hold together, and their limit.", "what")
 	metricDisk       = newMetricDesc("disk_free_bytes", "Free space on the file system of the data directory.")
@@ -74,7 +75,7 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 		metricHTTPRequests, metricHTTPPending, metricHTTPStreams, metricHTTPGaps,
 		metricAlarmRuns, metricMessages, metricInboxes, metricAttempts, metricTasks, metricTasksPostponed, metricHookFailures, metricTimeouts,
 		metricRecords, metricRecordBytes, metricReplays, metricKeyRefusals, metricHistoryBytes,
-		metricApps, metricAppRuns,
+		metricApps, metricAppRuns, metricToSpread,
 	} {
 		ch <- d
 	}
@@ -109,6 +110,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	src.collectApplication(to)
 	src.collectHTTP(to)
 	src.collectApps(to)
+	to.gauge(metricToSpread, float64(src.Shortfall()))
 	found := src.Detection()
 	to.counter(metricAlarms, uint64(found.FalseAlarms))
 	to.counter(metricFences, uint64(found.Fences))

@@ -65,6 +65,8 @@ type Sources struct {
 	}
 	// UserDelay returns for how many seconds the rate limit of users has delayed requests.
 	UserDelay func() uint64
+	// Shortfall returns how many sessions spreading has still to move.
+	Shortfall func() int
 	// HTTP is nil if the node has no web port.
 	HTTP func() httpapi.Stats
 	// Apps is nil if the node has no web port.

@@ -97,10 +97,19 @@ func (o *Operator) rebalance(ctx context.Context, req admin.JobReq) (admin.Rebal
 	if req.DryRun {
 		return out, nil
 	}
-	res, err := o.cfg.Group.ProposeWait(ctx, plan.StartJobCommand(c))
+	// Only one rebalance may be open, and the operator's has precedence over spreading.
+	var cmds []*wire.Command
+	o.cfg.State.View(func(st *store.Store) {
+		if j := director.SpreadingJob(st); j != nil {
+			end := &wire.EndJob{Job: j.GetId(), State: wire.JobState_JOB_STATE_CANCELLED, Reason: "replaced by a rebalance of " + c.By}
+			cmds = append(cmds, &wire.Command{Kind: &wire.Command_EndJob{EndJob: end}})
+		}
+	})
+	res, err := o.cfg.Group.ProposeWait(ctx, append(cmds, plan.StartJobCommand(c))...)
 	if err != nil {
 		return admin.RebalancePlan{}, err
 	}
+	res = res[len(cmds):]
 	switch code := res[0].GetCode(); {
 	case code == wire.Code_OK && res[0].GetDuplicate():
 		// The response to an earlier attempt was lost. Its job is running or done.

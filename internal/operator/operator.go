@@ -10,6 +10,7 @@ import (
 	"context"
 	"io"
 	"log/slog"
+	"time"
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/cluster"
@@ -118,6 +119,8 @@ type Config struct {
 	// Members and Alive return the opinion of gossip.
 	Members func() []membership.Member
 	Alive   func(id string) (alive, known bool)
+	// ForgetAfter is how long a node without a vote may be dead before it is removed. Negative: for ever.
+	ForgetAfter time.Duration
 	// Services receives the handlers for the Operators of other nodes.
 	Services *peer.Services
 	Clock    env.Clock

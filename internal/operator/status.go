@@ -22,6 +22,7 @@ type LocalStatus struct {
 	Conns   admin.ConnCounts `json:"conns"`
 	CertEnd time.Time        `json:"certificate_end,omitzero"`
 	ClockUS int64            `json:"clock_ahead_us,omitempty"`
+	Apps    int              `json:"apps,omitempty"`
 }
 
 // nodeReport is one node's contribution to a Status.
@@ -75,7 +76,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 			ns := nodeStatus(w, voters[w.GetId()])
 			ns.Sessions, ns.Attached = counts.Owned[w.GetId()], counts.OwnedAttached[w.GetId()]
 			ns.Reachable, ns.AppliedIndex, ns.FsyncP99US, ns.LogWrites, ns.Batch = asked, l.Applied, l.FsyncP99, l.Writes, l.Batch
-			ns.LeaseLeftUS = l.LeaseUS
+			ns.LeaseLeftUS, ns.Apps = l.LeaseUS, l.Apps
 			ns.Conns, ns.CertificateEnd, ns.ClockAheadUS = l.Conns, l.CertEnd, l.ClockUS
 			out.Nodes = append(out.Nodes, ns)
 		}

@@ -572,6 +572,7 @@ type FindResp struct {
 	Fresh         bool                   `protobuf:"varint,47,opt,name=fresh,proto3" json:"fresh,omitempty"`                                    // the node started without data and has not yet been part of a complete cluster
 	Removed       bool                   `protobuf:"varint,48,opt,name=removed,proto3" json:"removed,omitempty"`                                // the node is the leader, and the requester is not a server of its cluster
 	DiskSlowness  float32                `protobuf:"fixed32,49,opt,name=disk_slowness,json=diskSlowness,proto3" json:"disk_slowness,omitempty"` // fraction of recent time spent in slow writes, 0 to 1
+	Stopping      bool                   `protobuf:"varint,270,opt,name=stopping,proto3" json:"stopping,omitempty"`                             // the node is shutting down or leaving
 	Level         uint32                 `protobuf:"varint,300,opt,name=level,proto3" json:"level,omitempty"`                                   // the feature level that the node's log may hold
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -691,6 +692,13 @@ func (x *FindResp) GetDiskSlowness() float32 {
 		return x.DiskSlowness
 	}
 	return 0
+}
+
+func (x *FindResp) GetStopping() bool {
+	if x != nil {
+		return x.Stopping
+	}
+	return false
 }
 
 func (x *FindResp) GetLevel() uint32 {
@@ -4061,7 +4069,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
 	"\x04addr\x18\x03 \x01(\tR\x04addr\x12\x16\n" +
 	"\x06expect\x18\x04 \x01(\rR\x06expect\x12\x14\n" +
-	"\x05empty\x18\x05 \x01(\bR\x05empty\"\xe4\x02\n" +
+	"\x05empty\x18\x05 \x01(\bR\x05empty\"\x81\x03\n" +
 	"\bFindResp\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -4077,7 +4085,8 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x04last\x18. \x01(\x04R\x04last\x12\x14\n" +
 	"\x05fresh\x18/ \x01(\bR\x05fresh\x12\x18\n" +
 	"\aremoved\x180 \x01(\bR\aremoved\x12#\n" +
-	"\rdisk_slowness\x181 \x01(\x02R\fdiskSlowness\x12\x15\n" +
+	"\rdisk_slowness\x181 \x01(\x02R\fdiskSlowness\x12\x1b\n" +
+	"\bstopping\x18\x8e\x02 \x01(\bR\bstopping\x12\x15\n" +
 	"\x05level\x18\xac\x02 \x01(\rR\x05level\"\n" +
 	"\n" +
 	"\bVotesReq\"k\n" +

@@ -376,6 +376,9 @@ func (w *Worker) fenceIfIncarnationEnded(n uint64) {
 	w.cfg.View(func(st *store.Store) {
 		row := st.Worker(w.cfg.ID)
 		valid = row.GetIncarnation() < n || st.IsValidOwner(&wire.Owner{Worker: w.cfg.ID, Incarnation: n})
+		if row == nil && st.Cluster().GetEpochs() >= n { // the registration was applied, and the worker was removed since
+			valid = false
+		}
 	})
 	if !valid && w.Fenced(n) && w.cfg.OnFenced != nil {
 		w.cfg.OnFenced()

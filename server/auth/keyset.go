@@ -2,6 +2,7 @@ package auth
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"log/slog"
 	"sync"
@@ -13,6 +14,7 @@ import (
 	"github.com/golang-jwt/jwt/v5"
 	"golang.org/x/time/rate"
 
+	"github.com/baton-cluster/baton/internal/livefile"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 )
@@ -58,7 +60,20 @@ func openKeySet(ctx context.Context, url string, log *slog.Logger) (*keySet, err
 	if err != nil {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the key set at %s cannot be used: %w", url, err)
 	}
+	livefile.Register(s, url, (*keySet).reload)
 	return s, nil
+}
+
+// reload fetches the set now.
+func (s *keySet) reload() error {
+	s.fetching <- struct{}{}
+	defer func() { <-s.fetching }()
+	s.failed.Store(false)
+	_, _ = s.remote.Storage().KeyRead(context.Background(), rand.Text()) // reading a missing key makes the storage fetch the set
+	if s.failed.Load() {
+		return errors.New("the key set cannot be fetched")
+	}
+	return nil
 }
 
 // keyfunc returns the function that finds the key for the token of a request.

@@ -99,6 +99,7 @@ func (o *options) startCluster(ctx context.Context, profile string) (*localclust
 		return nil, err
 	}
 	c.SetProfile(profile)
+	c.KeepPlacement()
 	o.logf("starting three nodes")
 	if err := c.Run(ctx); err != nil {
 		c.Close()

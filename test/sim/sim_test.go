@@ -41,6 +41,7 @@ func simulate(t *testing.T, g grade, seed uint64, d time.Duration) result {
 		t.Fatal(err)
 	}
 	ledgers, secrets := w.load()
+	w.openBallast(w.clients[0])
 	keys := w.loadKeys()
 	accounts, accountIDs := w.openBank(w.clients[0], accountsCount, accountPeriod)
 	ids := append(slices.Sorted(maps.Keys(ledgers)), accountIDs...)

@@ -132,6 +132,14 @@ func (f *Cluster) SetLogLevel(level string) {
 	}
 }
 
+// KeepPlacement switches the spreading of sessions off, for measurements that place their sessions.
+// Call it before Run.
+func (f *Cluster) KeepPlacement() {
+	for _, n := range f.Nodes {
+		n.Args = append(n.Args, "--spread=false")
+	}
+}
+
 // UseKV makes the nodes run the key-value application, also in a program that
 // has handlers of its own. Call it before Run.
 func (f *Cluster) UseKV() {

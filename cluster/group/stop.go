@@ -1,0 +1,94 @@
+package group
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/peer"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// A voter that stops keeps its vote, because it usually returns. But in a scale-in several voters may
+// stop for good before the autopilot replaces the first. So a server that stops has the leader check
+// that a majority of the voters stays, and give votes to spares if it does not.
+
+// methodSecureQuorum requests that check from the leader.
+const methodSecureQuorum = "secure_quorum"
+
+// SecureQuorum returns when a majority of the voters is running and not stopping, or when no spare can
+// make up for the missing voters. Call it once Config.Stopping reports true. Of two servers that stop
+// at once, at least one then counts the other.
+func (v *Voters) SecureQuorum(ctx context.Context) error {
+	g := v.g
+	for slices.ContainsFunc(g.Servers(), func(s Server) bool { return !s.Voter && g.SeemsAlive(s.ID) }) {
+		err := v.requestSecureQuorum(ctx)
+		if self, _ := g.Server(g.cfg.ID); err == nil || !self.Voter && wire.CodeOf(err) != wire.Code_CHANGE_UNDER_WAY {
+			return err // a spare waits only for a change, which may be its own promotion
+		}
+		if err := env.Sleep(ctx, g.cfg.Clock, g.cfg.Timings.Find); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (v *Voters) requestSecureQuorum(ctx context.Context) error {
+	if id, addr := v.g.Leader(); id != "" && id != v.g.cfg.ID {
+		return peer.Invoke(ctx, v.g.cfg.Peers, addr, methodSecureQuorum, &wire.VotesReq{}, &wire.VotesResp{})
+	}
+	_, err := v.serveSecureQuorum(ctx, nil)
+	return err
+}
+
+// serveSecureQuorum runs on the leader. It replaces voters until a majority of them stays.
+func (v *Voters) serveSecureQuorum(ctx context.Context, _ *wire.VotesReq) (*wire.VotesResp, error) {
+	for v.g.cfg.ReplaceAfter >= 0 {
+		switch {
+		case v.g.LeaderTerm() == nil:
+			_, leader := v.g.Leader()
+			return nil, ErrNotLeader(leader)
+		case v.changing.Load():
+			return nil, wire.Errorf(wire.Code_CHANGE_UNDER_WAY, "the voters are changing: try again in a moment")
+		}
+		lost := v.chooseVoterToReplace(ctx)
+		if lost == "" {
+			break
+		}
+		heir, err := v.Replace(ctx, lost, "")
+		if wire.CodeOf(err) == wire.Code_NO_TARGET && v.findSpares(ctx).late == "" {
+			break
+		}
+		if err != nil {
+			return nil, err
+		}
+		v.g.cfg.Log.Warn("a spare got the vote of a node that is down or stopping, because another voter stops too", "from", lost, "heir", heir)
+	}
+	return &wire.VotesResp{}, nil
+}
+
+// chooseVoterToReplace returns a voter that does not respond, or else a follower that is stopping. It
+// returns "" if a majority of the voters stays.
+func (v *Voters) chooseVoterToReplace(ctx context.Context) string {
+	var voters, staying int
+	var silent, stopping string
+	for _, a := range v.g.requestStatuses(ctx) {
+		switch {
+		case !a.Voter:
+			continue
+		case a.ID == v.g.cfg.ID && v.g.cfg.Stopping():
+		case a.err != nil:
+			silent = a.ID
+		case a.stopping:
+			stopping = a.ID
+		default:
+			staying++
+		}
+		voters++
+	}
+	if staying > voters/2 {
+		return ""
+	}
+	return cmp.Or(silent, stopping)
+}

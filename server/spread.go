@@ -1,0 +1,41 @@
+package server
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/director"
+)
+
+// openSpreader constructs the spreader. It runs while this node leads, unless Config.NoSpreading is set.
+func (n *Node) openSpreader(context.Context) error {
+	placement, _ := director.ParsePolicy(n.cfg.Placement) // Config.check has validated it
+	n.spreader = director.NewSpreader(director.SpreaderConfig{
+		View: n.cluster.FSM().View, Propose: n.cluster.ProposeWait, Alive: n.liveness.alive,
+		Survey:    func(ctx context.Context) ([]string, error) { return excludedFromSpreading(n.operator.Status(ctx)) },
+		Placement: placement, Clock: n.cfg.Clock, Rand: rand.Reader, Log: n.cfg.Log,
+	})
+	if !n.cfg.NoSpreading {
+		n.cluster.WhileLeader(n.spreader.Run)
+	}
+	return nil
+}
+
+// excludedFromSpreading returns the ids of the nodes that have no app while other nodes have one: the
+// handlers of their sessions would wait. It returns an error if the cluster is not healthy.
+func excludedFromSpreading(st admin.Status) (ids []string, err error) {
+	if !st.Healthy {
+		return nil, errors.New("the cluster is not healthy")
+	}
+	for _, n := range st.Nodes {
+		if n.Apps == 0 {
+			ids = append(ids, n.ID)
+		}
+	}
+	if len(ids) == len(st.Nodes) {
+		return nil, nil
+	}
+	return ids, nil
+}
