@@ -30,6 +30,8 @@ var (
 	MethodDecideTimeJump     = Method[TimeJumpDecision, TimeJump]{Path: "/v1/time-jump/decide", Leader: true}
 	MethodSetLimits          = Method[LimitsChange, Limits]{Path: "/v1/limits/set", Leader: true}
 	MethodDebug              = Method[struct{}, Debug]{Path: "/v1/debug"}
+	MethodTop                = Method[TopRequest, Top]{Path: "/v1/top"}
+	MethodReport             = Method[ReportRequest, Report]{Path: "/v1/report"}
 	MethodBackup             = Method[struct{}, io.Reader]{Path: "/v1/backup"}
 )
 

@@ -1,0 +1,109 @@
+package admin
+
+import (
+	"context"
+	"time"
+)
+
+// ReportRequest is the request of Report.
+type ReportRequest struct {
+	SinceUS int64 `json:"since_us,omitempty"` // how far back the report reaches; 0: 10 minutes
+}
+
+// ReportListMax bounds the list of cut-off calls in a Report.
+const ReportListMax = 1000
+
+// Report describes what deploys and crashes have cost in a period. It is merged from a journal on
+// each node's disk, so it survives restarts. Times are by the clock of the recording node, and lists
+// are ordered by time.
+type Report struct {
+	From      time.Time        `json:"from"`
+	To        time.Time        `json:"to"`
+	Restarts  []Restart        `json:"restarts"`
+	Moves     MoveSummary      `json:"moves"`
+	Failovers []FailoverReport `json:"failovers"`
+	// CutOff lists the latest calls that were cut off, and CutOffTotal counts all.
+	CutOff      []CutOffCall `json:"cut_off"`
+	CutOffTotal int          `json:"cut_off_total"`
+	// WorstPause is the longest pause that a client reported, or nil.
+	WorstPause *ClientPause `json:"worst_pause"`
+	// Calls counts the runs of all handlers. Errors lists the methods that failed, most errors first.
+	Calls  uint64        `json:"calls"`
+	Errors []MethodStats `json:"errors"`
+	// Unreachable names the nodes whose journals are missing. Truncated names the nodes that have
+	// dropped records of the period, because a journal is bounded.
+	Unreachable []string `json:"unreachable,omitempty"`
+	Truncated   []string `json:"truncated,omitempty"`
+}
+
+// The values of Restart.Stop.
+const (
+	StopClean  = "clean"  // a shutdown that moved all sessions and cut off no call
+	StopForced = "forced" // a stop that left sessions or cut off calls
+	StopCrash  = "crash"  // the process ended without a record
+	StopNone   = "none"   // the node's first start
+)
+
+// Restart describes a start of a node, and the stop before it.
+type Restart struct {
+	Node string `json:"node"`
+	Stop string `json:"stop"` // StopClean, StopForced, StopCrash or StopNone
+	// StoppedAt is zero for StopNone. After a crash it is the time of the node's last record.
+	StoppedAt    time.Time `json:"stopped_at,omitzero"`
+	StartedAt    time.Time `json:"started_at"`
+	FromVersion  string    `json:"from_version,omitempty"`
+	Version      string    `json:"version"`
+	SessionsLeft int       `json:"sessions_left"` // that the node still owned at a forced stop
+	CutOff       int       `json:"cut_off"`       // calls that a forced stop cut off
+	Reason       string    `json:"reason,omitempty"`
+}
+
+// MoveSummary counts planned moves of sessions.
+type MoveSummary struct {
+	Moved  uint64 `json:"moved"`
+	Failed uint64 `json:"failed"` // aborted attempts: the session stayed with its owner
+	// PauseUS is how long sessions were frozen, as nodes measured it. Idle sessions have no pause.
+	PauseUS Quantiles `json:"pause_us"`
+}
+
+// FailoverReport describes the reassignment of a lost node's sessions.
+type FailoverReport struct {
+	Node     string    `json:"node"`
+	At       time.Time `json:"at"` // when the node was lost, as far as the leader knows
+	Why      string    `json:"why"`
+	Sessions int       `json:"sessions"` // with clients
+	// TookUS is the time from At until these sessions had new owners. It includes ElectionUS, the
+	// time for which the cluster had no leader.
+	TookUS     int64 `json:"took_us"`
+	ElectionUS int64 `json:"election_us"`
+}
+
+// CutOffCall describes a handler that was still running when its node stopped serving the session
+// or its time limit passed. The run changed nothing in the session, but may have had outside effects.
+type CutOffCall struct {
+	At       time.Time `json:"at"`
+	Node     string    `json:"node"`
+	Session  string    `json:"session"`
+	Identity string    `json:"identity"` // empty: anonymous, or no caller
+	Method   string    `json:"method"`
+	Kind     string    `json:"kind"` // as in MethodStats
+	RanUS    int64     `json:"ran_us"`
+	// Why is shutdown or ownership_lost, after which the next owner runs the call again, or
+	// time_limit, after which the caller gets HANDLER_TIMEOUT.
+	Why string `json:"why"`
+}
+
+// ClientPause is a time for which a client was without its session, by the client's own measure.
+// Nodes cannot verify it.
+type ClientPause struct {
+	At       time.Time `json:"at"`   // when it ended
+	Node     string    `json:"node"` // at which the client continued
+	Session  string    `json:"session"`
+	Identity string    `json:"identity"`
+	PauseUS  int64     `json:"pause_us"`
+}
+
+// Report returns what deploys and crashes have cost recently. It returns BAD_REQUEST for a negative period.
+func (a *Client) Report(ctx context.Context, req ReportRequest) (Report, error) {
+	return call(ctx, a, MethodReport, req)
+}
