@@ -1,0 +1,168 @@
+// Package meter counts, in bounded memory, the runs of a node's handlers by method and by session,
+// and the disruptions that clients may notice. Package monitor exports the totals to Prometheus, and
+// package journal stores the figures of each interval. It reads no clock and does no IO.
+package meter
+
+import (
+	"hash/maphash"
+	"sync"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// shardCount is the number of locks among which sessions are divided.
+const shardCount = 16
+
+// Meter is safe for concurrent use. The Record methods of a nil Meter do nothing.
+type Meter struct {
+	seed    maphash.Seed
+	methods [kindCount]methodTable
+	shards  [shardCount]shard
+
+	mu sync.Mutex // taken before the lock of a shard
+	// runs and disruptions belong to the current interval. runs lacks the counts that are still in
+	// the shards.
+	runs        Load
+	disruptions Disruptions
+	// The earlier intervals, without sessions and lists.
+	pastRuns        Load
+	pastDisruptions Disruptions
+}
+
+// shard holds the latest counts of some sessions.
+type shard struct {
+	mu       sync.Mutex
+	methods  [kindCount][]*methodCounts // by the method's number; nil until the method runs here
+	sessions [measureCount]hitters
+}
+
+type methodCounts struct {
+	times  Distribution
+	errors map[wire.Code]uint64
+}
+
+// New returns an empty Meter.
+func New() *Meter {
+	m := &Meter{seed: maphash.MakeSeed()}
+	for kind := range kindCount {
+		m.methods[kind].init(methodsMax)
+	}
+	m.methods[Alarm].init(alarmsMax)
+	return m
+}
+
+// Run is one run of a handler.
+type Run struct {
+	Session string
+	Kind    Kind
+	Method  string
+	// Known is set if the application has the method. Otherwise the run counts as Unknown, unless an
+	// earlier run had the same kind and method, and Known.
+	Known bool
+	Took  time.Duration
+	Bytes int // of input and reply
+	Code  wire.Code
+}
+
+// RecordRun records a run. It allocates only for the first runs of a method, and for the first errors
+// with each code. A task does not count towards its session's load, because it runs beside the session.
+func (m *Meter) RecordRun(r Run) {
+	if m == nil {
+		return
+	}
+	number, hash := m.methods[r.Kind].number(r.Method, r.Known), maphash.String(m.seed, r.Session)
+	s := &m.shards[hash%shardCount]
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	counts := s.countsOf(r.Kind, number)
+	counts.times.Record(r.Took)
+	if r.Code != wire.Code_OK {
+		counts.errors[r.Code]++
+	}
+	if r.Kind == Task {
+		return
+	}
+	load := SessionLoad{Calls: 1, Time: max(r.Took, 0), Bytes: uint64(r.Bytes)}
+	for by := range measureCount {
+		s.sessions[by].add(hash/shardCount, r.Session, load.weight(by), load)
+	}
+}
+
+// countsOf returns the counts of a method, and creates them if necessary. s.mu is held.
+func (s *shard) countsOf(kind Kind, number int) *methodCounts {
+	for number >= len(s.methods[kind]) {
+		s.methods[kind] = append(s.methods[kind], nil)
+	}
+	if s.methods[kind][number] == nil {
+		s.methods[kind][number] = &methodCounts{errors: map[wire.Code]uint64{}}
+	}
+	return s.methods[kind][number]
+}
+
+// drainMethods moves the counts of a shard's methods to m.runs. m.mu and s.mu are held.
+func (m *Meter) drainMethods(s *shard) {
+	for kind := range kindCount {
+		for number, counts := range s.methods[kind] {
+			if counts == nil || counts.times == (Distribution{}) {
+				continue
+			}
+			load := MethodLoad{Times: counts.times, Errors: map[string]uint64{}}
+			for code, n := range counts.errors {
+				load.Errors[code.Label()] += n
+			}
+			m.runs.addMethod(Method{kind.String(), m.methods[kind].name(number)}, load)
+			counts.times = Distribution{}
+			clear(counts.errors)
+		}
+	}
+}
+
+// Totals returns the figures since New, without sessions and lists.
+func (m *Meter) Totals() (runs Load, disruptions Disruptions) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for i := range m.shards {
+		s := &m.shards[i]
+		s.mu.Lock()
+		m.drainMethods(s)
+		s.mu.Unlock()
+	}
+	runs.Add(m.pastRuns)
+	runs.Add(m.runs)
+	disruptions.addCounts(m.pastDisruptions)
+	disruptions.addCounts(m.disruptions)
+	return runs, disruptions
+}
+
+// Interval returns the figures of the current interval.
+func (m *Meter) Interval() (Load, Disruptions) { return m.readInterval(false) }
+
+// EndInterval returns the figures of the current interval, and begins the next interval.
+func (m *Meter) EndInterval() (Load, Disruptions) { return m.readInterval(true) }
+
+func (m *Meter) readInterval(end bool) (runs Load, disruptions Disruptions) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	runs.Sessions = map[string]SessionLoad{}
+	for i := range m.shards {
+		s := &m.shards[i]
+		s.mu.Lock()
+		m.drainMethods(s)
+		for by := range s.sessions {
+			s.sessions[by].copyTo(runs.Sessions)
+		}
+		if end {
+			clear(s.sessions[:])
+		}
+		s.mu.Unlock()
+	}
+	runs.Add(m.runs)
+	disruptions.Add(m.disruptions)
+	if end {
+		m.pastRuns.Add(m.runs)
+		m.pastDisruptions.addCounts(m.disruptions)
+		m.runs, m.disruptions = Load{}, Disruptions{}
+	}
+	return runs, disruptions
+}
