@@ -195,6 +195,11 @@ test-traces: ## a real OpenTelemetry Collector, which this builds, receives a wh
 	cd test/traces/collector && $(GO) build -o ../../../bin/otelcol .
 	BATON_COLLECTOR="$(CURDIR)/bin/otelcol" $(GO) test -count=1 -v -timeout 5m ./test/traces
 
+.PHONY: test-prometheus
+test-prometheus: ## a Prometheus scrapes three nodes, and evaluates the alerts and the Grafana dashboard; installs what it needs
+	test/deploy/setup.sh
+	PATH=$$PWD/test/deploy/.prometheus/bin:$$PATH BATON_PROMETHEUS=1 $(GOTEST) -count=1 -v -run 'TestDeploy$$|TestAlerts$$' ./test/deploy
+
 .PHONY: mutants
 mutants: sdk ## the tests on the product with one rule taken out at a time: some layer must notice
 	BATON_MUTANTS=1 $(GO) test -count=1 -timeout 3h -run TestCaught -v ./test/mutants

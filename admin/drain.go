@@ -61,8 +61,8 @@ func retryWithoutLeader[T any](ctx context.Context, a *Client, fn func() (T, err
 
 // Drain starts a drain and waits for its end, calling progress after each poll. If ctx ends
 // first, the drain continues, and Drain returns the latest report with DEADLINE_EXCEEDED. If
-// the drain fails or is canceled, Drain returns the report with DEADLINE_PASSED, NO_TARGET or
-// CANCELLED.
+// the drain fails or is canceled, Drain returns the report with DEADLINE_PASSED, NO_TARGET,
+// JOB_NOT_DONE (the node stopped first) or CANCELLED.
 func (a *Client) Drain(ctx context.Context, node string, opt DrainOptions, progress func(DrainReport)) (DrainReport, error) {
 	j, err := a.StartDrain(ctx, node, opt)
 	if err != nil {
@@ -109,6 +109,7 @@ func jobError(j JobInfo) error {
 	}
 	for value, code := range map[string]wire.Code{
 		wire.Code_DEADLINE_PASSED.Label(): wire.Code_DEADLINE_PASSED, wire.Code_NO_TARGET.Label(): wire.Code_NO_TARGET,
+		wire.Code_JOB_NOT_DONE.Label(): wire.Code_JOB_NOT_DONE,
 	} {
 		if value == j.Code {
 			return wire.Errorf(code, "%s", j.Reason)

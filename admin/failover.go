@@ -11,6 +11,10 @@ type Failover struct {
 	Node        string `json:"node"`
 	Incarnation uint64 `json:"incarnation"`
 	Why         string `json:"why"`
+	// LostAt is when the failover began: at the last contact with the node if it was the leader, and
+	// otherwise at the suspicion. ElectionUS is the time after LostAt for which there was no leader.
+	LostAt     time.Time `json:"lost_at,omitzero"`
+	ElectionUS int64     `json:"election_us"`
 	// SuspectedAt is when the node was first suspected, PromisesOutAt when the promises behind its
 	// lease had expired, and FencedAt when the fence was committed.
 	SuspectedAt   time.Time `json:"suspected_at,omitzero"`

@@ -7,15 +7,15 @@ import (
 
 // ReportRequest is the request of Report.
 type ReportRequest struct {
-	SinceUS int64 `json:"since_us,omitempty"` // how far back the report reaches; 0: 10 minutes
+	SinceUS int64 `json:"since_us,omitempty"` // how far back the report reaches; 0: 10 minutes; at most a year
 }
 
 // ReportListMax bounds the list of cut-off calls in a Report.
 const ReportListMax = 1000
 
 // Report describes what deploys and crashes have cost in a period. It is merged from a journal on
-// each node's disk, so it survives restarts. Times are by the clock of the recording node, and lists
-// are ordered by time.
+// each node's disk, so it survives restarts. Times are by the clock of the recording node, and
+// restarts, failovers and cut-off calls are ordered by time.
 type Report struct {
 	From      time.Time        `json:"from"`
 	To        time.Time        `json:"to"`
@@ -25,8 +25,12 @@ type Report struct {
 	// CutOff lists the latest calls that were cut off, and CutOffTotal counts all.
 	CutOff      []CutOffCall `json:"cut_off"`
 	CutOffTotal int          `json:"cut_off_total"`
-	// WorstPause is the longest pause that a client reported, or nil.
-	WorstPause *ClientPause `json:"worst_pause"`
+	// Paused counts the pauses that clients reported, and PauseUS summarizes them. Pauses lists the five
+	// longest of different users, longest first. WorstPause is its first entry, or nil.
+	Paused     uint64        `json:"paused"`
+	PauseUS    Quantiles     `json:"pause_us"`
+	Pauses     []ClientPause `json:"pauses"`
+	WorstPause *ClientPause  `json:"worst_pause"`
 	// Calls counts the runs of all handlers. Errors lists the methods that failed, most errors first.
 	Calls  uint64        `json:"calls"`
 	Errors []MethodStats `json:"errors"`
@@ -39,7 +43,7 @@ type Report struct {
 // The values of Restart.Stop.
 const (
 	StopClean  = "clean"  // a shutdown that moved all sessions and cut off no call
-	StopForced = "forced" // a stop that left sessions or cut off calls
+	StopForced = "forced" // a stop that left sessions, cut off calls or was due to a fault
 	StopCrash  = "crash"  // the process ended without a record
 	StopNone   = "none"   // the node's first start
 )
@@ -93,8 +97,8 @@ type CutOffCall struct {
 	Why string `json:"why"`
 }
 
-// ClientPause is a time for which a client was without its session, by the client's own measure.
-// Nodes cannot verify it.
+// ClientPause is the time from a client's call until the client could send it to the session's new
+// owner, or over a new connection. The client measures it, and nodes cannot verify it.
 type ClientPause struct {
 	At       time.Time `json:"at"`   // when it ended
 	Node     string    `json:"node"` // at which the client continued
@@ -103,7 +107,7 @@ type ClientPause struct {
 	PauseUS  int64     `json:"pause_us"`
 }
 
-// Report returns what deploys and crashes have cost recently. It returns BAD_REQUEST for a negative period.
+// Report returns what deploys and crashes have cost recently. It returns BAD_REQUEST if the period is out of range.
 func (a *Client) Report(ctx context.Context, req ReportRequest) (Report, error) {
 	return call(ctx, a, MethodReport, req)
 }

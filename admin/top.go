@@ -40,8 +40,8 @@ type Top struct {
 // only the hottest sessions of each interval.
 type SessionLoad struct {
 	Session   string `json:"session"`
-	Node      string `json:"node"`       // the node that ran its latest recorded handler
-	Calls     uint64 `json:"calls"`      // runs of handlers of all kinds, including queries
+	Node      string `json:"node"`       // its owner now; empty if it has ended
+	Calls     uint64 `json:"calls"`      // runs of handlers of all kinds, including queries, but not tasks
 	HandlerUS int64  `json:"handler_us"` // their total duration
 	Bytes     uint64 `json:"bytes"`      // of their inputs and replies
 }
@@ -52,7 +52,7 @@ type MethodStats struct {
 	// "(other)" for the methods beyond a node's limit.
 	Method string `json:"method"`
 	// Kind is call (from a client), query, node_call (from a node or over HTTP), alarm, message,
-	// task or hook.
+	// task, task_result or hook.
 	Kind   string `json:"kind"`
 	Calls  uint64 `json:"calls"`
 	Errors uint64 `json:"errors"`

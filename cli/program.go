@@ -147,7 +147,7 @@ func (p *program) commandGroups() []commandGroup {
 	con := &p.console
 	return []commandGroup{
 		{"Run", []*cobra.Command{newDevCmd(con, p.page), newDemoCmd(con), p.newStartCmd(), newAgentCmd(con), newSuperviseCmd(con)}},
-		{"Watch", []*cobra.Command{newStatusCmd(con), newDashboardCmd(con), newMembersCmd(con), newConnectionsCmd(con), newVerifyCmd(con), newDebugCmd(con)}},
+		{"Watch", []*cobra.Command{newStatusCmd(con), newTopCmd(con), newReportCmd(con), newDashboardCmd(con), newMembersCmd(con), newConnectionsCmd(con), newVerifyCmd(con), newDebugCmd(con)}},
 		{"Sessions and users", []*cobra.Command{newSessionCmd(con), newClientsCmd(con), newTokenCmd(con), newOpenTokenCmd(con), newLimitsCmd(con), newRedisCmd(con)}},
 		{"Move sessions", []*cobra.Command{newDrainCmd(con), newUndrainCmd(con), newRebalanceCmd(con), newMigrateCmd(con), newMigrationsCmd(con), newJobsCmd(con)}},
 		{"Nodes and certificates", []*cobra.Command{newPkiCmd(con), newJoinTokenCmd(con), newRaftCmd(con), newLeaveCmd(con), newUpgradeCmd(con), newKeysCmd(con), newWebCmd(con)}},

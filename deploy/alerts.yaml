@@ -55,8 +55,29 @@ groups:
         for: 5m
         annotations: { summary: "The disk of {{ $labels.instance }} is slow to sync: look for what else writes to it, or give the node a disk of its own." }
       - alert: BatonHandlerPanics
-        expr: sum by (job, instance) (increase(baton_responses_total{code="handler_panic"}[15m])) > 0
+        expr: sum by (job, instance) (increase(baton_handler_panics_total[15m])) > 0
         annotations: { summary: "A handler of the application panicked at {{ $labels.instance }}: the stack is in its log." }
+      - alert: BatonMethodFails
+        expr: >-
+          sum by (job, method) (rate(baton_method_errors_total{code!~"application_error|unknown_method|cancelled|permission_denied"}[5m]))
+          / sum by (job, method) (rate(baton_method_seconds_count[5m])) > 0.05
+        for: 10m
+        annotations: { summary: "{{ $value | humanizePercentage }} of the runs of {{ $labels.method }} fail: baton report lists the error codes." }
+      - alert: BatonMethodIsSlow
+        expr: histogram_quantile(0.99, sum by (le, job, method) (rate(baton_method_seconds_bucket{kind!~"task|query"}[5m]))) > 1
+        for: 10m
+        annotations: { summary: "The handler of {{ $labels.method }} blocks its session for over a second: see baton top, and move slow work to a task." }
+      - alert: BatonFailover
+        expr: sum by (job) (increase(baton_failover_seconds_count[15m])) > 0
+        annotations: { summary: "A node was lost while it had clients: baton report --since 20m shows what that cost." }
+      - alert: BatonFollowerLags
+        expr: baton_replication_lag_entries > 5000
+        for: 5m
+        annotations: { summary: "{{ $labels.follower }} lacks {{ $value }} entries of the log: look at its disk and its network." }
+      - alert: BatonVersionsDiffer
+        expr: count by (job) (count by (job, version) (baton_build_info)) > 1
+        for: 1h
+        annotations: { summary: "The nodes have run different versions for an hour: finish the deploy, or roll it back." }
       - alert: BatonApplicationLosesWork
         expr: >-
           increase(baton_alarm_runs_total{outcome="failed"}[15m]) > 0 or increase(baton_messages_total{outcome="dropped"}[15m]) > 0

@@ -36,7 +36,7 @@ tests:
   - name: the first panic of a handler, and a disk that two nodes share with others
     interval: 15s
     input_series:
-      - { series: 'baton_responses_total{job="baton", instance="n1", code="handler_panic"}', values: '0x20 1x20' }
+      - { series: 'baton_handler_panics_total{job="baton", instance="n1"}', values: '0x20 1x20' }
       - { series: 'baton_disk_free_bytes{job="baton", instance="n1"}', values: '3e9x40' }
       - { series: 'baton_disk_free_bytes{job="baton", instance="n2"}', values: '5e9x40' }
       - { series: 'baton_byte_budget_bytes{job="baton", instance="n1", what="used"}', values: '2.5e9x40' }

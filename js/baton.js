@@ -415,7 +415,9 @@ class Session {
       if (c.payload.length + n > frameMax) throw new BatonError(64, 'a call has up to 1 MiB')
       cancel = this.#limit(o, why => this.#giveUp(c, why))
       this.#queue.push(c)
+      const at = now()
       this.#seat()
+      c.since = at // only now, so that a request that is sent at once reports no pause
     })
     this.#pending.add(outcome)
     return outcome.finally(() => {
@@ -445,10 +447,12 @@ class Session {
     if (!r?.conn) return
     c.attempt++
     c.sent = now()
+    const waited = !r.hadRequest && c.since !== undefined && Math.max(0, Math.round((c.sent - c.since) * 1000))
+    r.hadRequest = true
     r.send(c.cancel
       ? { [CANCEL]: { 1: c.seq, 2: c.prev, 3: this.#unanswered() } }
       // Queries are confirmed by the log: a page's clock may stop, and with it a lease.
-      : { [REQUEST]: { 1: c.seq, 2: c.attempt, 3: c.prev, 4: this.#unanswered(), 5: !c.write, 7: c.method, 8: c.payload, 9: this.#delivered, 10: !c.write, 11: c.traceparent } })
+      : { [REQUEST]: { 1: c.seq, 2: c.attempt, 3: c.prev, 4: this.#unanswered(), 5: !c.write, 7: c.method, 8: c.payload, 9: this.#delivered, 10: !c.write, 11: c.traceparent, 250: waited } })
   }
 
   #resend() { for (const c of this.#calls.values()) this.#send(c) }

@@ -233,6 +233,17 @@ func (s *Server) addSession(st *Stream, session string) bool {
 	return !full
 }
 
+// ConnCountsByProtocol returns the number of connections for each value of Conn.ALPN.
+func (s *Server) ConnCountsByProtocol() map[string]int {
+	counts := map[string]int{}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, c := range s.conns {
+		counts[c.alpn]++
+	}
+	return counts
+}
+
 func transportOf(qc MuxConn) *wire.Transport {
 	s := qc.ConnectionStats()
 	return &wire.Transport{

@@ -103,6 +103,8 @@ func decodeRequestFast(b []byte) *wire.ClientFrame {
 			r.PushAck = v
 		case 10:
 			r.Confirmed = v != 0
+		case 250:
+			r.WaitedUs = v
 		default:
 			return false
 		}
@@ -256,7 +258,8 @@ func appendRequest(b []byte, r *wire.Request) []byte {
 	b = appendText(b, 8, r.Payload)
 	b = appendNumber(b, 9, r.PushAck)
 	b = appendNumber(b, 10, protowire.EncodeBool(r.Confirmed))
-	return appendText(b, 11, r.Traceparent)
+	b = appendText(b, 11, r.Traceparent)
+	return appendNumber(b, 250, r.WaitedUs)
 }
 
 func appendResponse(b []byte, r *wire.Response) []byte {

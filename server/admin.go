@@ -5,6 +5,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/journal"
 	"github.com/baton-cluster/baton/internal/operator"
 	"github.com/baton-cluster/baton/internal/peer"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -30,6 +31,7 @@ func (n *Node) openOperator(context.Context) error {
 		Group: n.cluster, State: n.cluster.FSM(), CatchUp: n.catchUpBriefly, Director: n.director, Keys: n.keys, Levels: n.cluster.Levels, Access: n.access,
 		Roster: n.roster, Members: n.members.List, Alive: n.liveness.alive, Services: n.services, Clock: n.cfg.Clock, Log: n.cfg.Log,
 		ForgetAfter: n.cfg.ReplaceDeadAfter,
+		Journals:    journal.NewReader(n.journal, n.roster, n.services),
 		Local: operator.Local{
 			Ready: n.checkReady, Status: n.localStatus, Debug: n.monitor.DebugBundlePart, Served: n.worker.OwnershipIntervals,
 			Connections: func() []rpcnet.Conn { return n.server.ConnList() }, // the user port opens later

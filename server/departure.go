@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"sync/atomic"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/incarnation"
+	"github.com/baton-cluster/baton/internal/journal"
 	"github.com/baton-cluster/baton/internal/operator"
 	"github.com/baton-cluster/baton/internal/peer"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -32,6 +34,9 @@ type departure struct {
 	propose  func(context.Context, *wire.Command) ([]*wire.Result, error)
 	clock    env.Clock
 	log      *slog.Logger
+
+	// unfinished is the reason why Shutdown has left sessions on this node, or nil.
+	unfinished atomic.Pointer[string]
 
 	stopping atomic.Bool // Shutdown was called
 	leaving  atomic.Bool // the node has requested its removal from the cluster
@@ -212,6 +217,46 @@ func (d *departure) drain(ctx context.Context, by string, untilRegister bool) er
 		}
 	}
 	return d.awaitDrained(ctx, j.GetId())
+}
+
+// endDrainTimeout bounds the commit that ends an unfinished drain.
+const endDrainTimeout = time.Second
+
+// recordUnfinishedDrain ends the node's drain as failed if the drain returned an error and sessions
+// remain. Otherwise the drain would count as done once a failover has taken these sessions.
+func (d *departure) recordUnfinishedDrain(ctx context.Context, drainErr error) {
+	left := d.countOwned()
+	if drainErr == nil || left == 0 {
+		return
+	}
+	why := wire.AsError(drainErr).Message
+	if wire.CodeOf(drainErr) != wire.Code_JOB_NOT_DONE {
+		why = fmt.Sprintf("the shutdown of %s was interrupted with %d sessions left", d.name, left)
+	}
+	d.unfinished.Store(&why)
+	end := &wire.EndJob{State: wire.JobState_JOB_STATE_FAILED, Code: wire.Code_JOB_NOT_DONE, Failed: uint64(left), Reason: why + "; see `baton report`"}
+	d.cluster.FSM().View(func(st *store.Store) { end.Job = st.Worker(d.id).GetJob() })
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), endDrainTimeout)
+	defer cancel()
+	if err := d.apply(ctx, &wire.Command{Kind: &wire.Command_EndJob{EndJob: end}}); err != nil {
+		d.log.Debug("cannot end the drain", "job", end.Job, "err", err)
+	}
+}
+
+// describeStop returns the journal's record of a node that is closing. fault is the reason why it
+// stops by itself, or nil.
+func (d *departure) describeStop(fault error) journal.Stop {
+	stop := journal.Stop{SessionsLeft: d.countOwned()}
+	switch why := d.unfinished.Load(); {
+	case fault != nil:
+		stop.Reason = fault.Error()
+	case stop.SessionsLeft == 0:
+	case why != nil:
+		stop.Reason = *why
+	default:
+		stop.Reason = "it stopped without a drain"
+	}
+	return stop
 }
 
 // notDrainedError returns a JOB_NOT_DONE error for a drain that has given up

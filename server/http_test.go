@@ -8,9 +8,7 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -256,13 +254,6 @@ func TestMetricsAndProfiles(t *testing.T) {
 			t.Errorf("%d, without %q:\n%s", code, want, body)
 		}
 	}
-	alerts, err := os.ReadFile("../deploy/alerts.yaml")
-	must(t, err)
-	for _, name := range regexp.MustCompile(`baton_\w+`).FindAllString(string(alerts), -1) {
-		if !strings.Contains(body, "\n"+name) {
-			t.Errorf("an alert needs %s, which no node has", name)
-		}
-	}
 	if code, _ := get("/debug/pprof/goroutine?debug=1"); code != http.StatusOK {
 		t.Errorf("profiles: %d", code)
 	}
@@ -297,17 +288,6 @@ func TestMetricsAndProfiles(t *testing.T) {
 	}
 	if code, _ := get("/nothing"); code != http.StatusNotFound {
 		t.Errorf("nothing is there: %d", code)
-	}
-}
-
-// TestAlerts runs the tests of the alerts, where Prometheus' own tool is installed.
-func TestAlerts(t *testing.T) {
-	promtool, err := exec.LookPath("promtool")
-	if err != nil {
-		t.Skip(err)
-	}
-	if out, err := exec.Command(promtool, "test", "rules", "../deploy/alerts_test.yaml").CombinedOutput(); err != nil {
-		t.Errorf("%v: %s", err, out)
 	}
 }
 

@@ -18,7 +18,9 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/gctune"
 	"github.com/baton-cluster/baton/internal/incarnation"
+	"github.com/baton-cluster/baton/internal/journal"
 	"github.com/baton-cluster/baton/internal/keyring"
+	"github.com/baton-cluster/baton/internal/meter"
 	"github.com/baton-cluster/baton/internal/monitor"
 	"github.com/baton-cluster/baton/internal/operator"
 	"github.com/baton-cluster/baton/internal/peer"
@@ -62,6 +64,8 @@ type Node struct {
 	cluster   *cluster.Cluster
 	roster    *roster.Roster
 	keys      *keyring.Keyring
+	meter     *meter.Meter
+	journal   *journal.Journal
 	apps      *app.Pool // nil without Config.Web
 	tasks     *task.Runner
 	worker    *worker.Worker
@@ -142,6 +146,7 @@ func (n *Node) start(ctx context.Context) error {
 		n.openMembership,  // gossip, which Raft uses to find the other servers
 		n.openCluster,     // Raft, and with it the replicated state
 		n.openKeyring,     // the keys in that state
+		n.openJournal,     // before the parts that report to it
 		n.openWorker,      // it serves no session before it has registered
 		n.openDirector,    // it calls the worker
 		n.openKeeper,      // it registers the worker, and reports to the director
@@ -325,14 +330,14 @@ func (n *Node) openWorker(context.Context) error {
 	}
 	handlers, appTasks := n.openApps()
 	n.tasks = task.NewRunner(task.Config{
-		Tasks: n.cfg.Mux.taskDefinitions(), Apps: appTasks, Tracer: n.cfg.tracer(), View: n.cluster.FSM().View, ClusterID: n.record.ClusterID, Clock: n.cfg.Clock, Log: n.cfg.Log,
+		Tasks: n.cfg.Mux.taskDefinitions(), Apps: appTasks, Meter: n.meter, Tracer: n.cfg.tracer(), View: n.cluster.FSM().View, ClusterID: n.record.ClusterID, Clock: n.cfg.Clock, Log: n.cfg.Log,
 		Call: func(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
 			return n.backend.Call(ctx, session, method, payload) // the back end needs the worker, so it is constructed below
 		},
 	})
 	n.onClose.add(n.tasks.Close)
 	n.worker = worker.New(worker.Config{
-		Tasks: n.tasks, HandlerTimeout: n.cfg.HandlerTimeout, Tracer: n.cfg.tracer(),
+		Tasks: n.tasks, HandlerTimeout: n.cfg.HandlerTimeout, Meter: n.meter, Tracer: n.cfg.tracer(),
 		ID: n.id, Self: n.nodeInfo, ClusterID: n.record.ClusterID, Log: n.cluster, View: n.cluster.FSM().View, Peers: calls,
 		App: handlers, Clock: n.cfg.Clock, Rand: rand.Reader, Seals: n.keys,
 		Logger: n.cfg.Log, OnFenced: func() { n.keeper.NotifyFenced() }, Spread: n.reconnectSpread, Lease: n.readLease, Alive: n.liveness.alive,
@@ -357,7 +362,11 @@ func (n *Node) openDirector(context.Context) error {
 		Clock: n.cfg.Clock, Rand: rand.Reader, ClusterID: n.record.ClusterID, Self: n.id, Alive: n.liveness.alive, Log: n.cfg.Log,
 		Call:     directorCalls{self: n.id, peers: n.peers, worker: n.worker, confirmer: n.confirmer, order: n.serveOrder},
 		Fencing:  fencing{self: n.id, cluster: n.cluster, deaths: n.deaths, locator: n.locator, network: n.cfg.Network},
-		Tunables: director.Tunables{Placement: placement}, ExpiryHook: n.cfg.Mux.onExpiry != nil,
+		Tunables: director.Tunables{Placement: placement}, ExpiryHook: n.cfg.Mux.onExpiry != nil, Meter: n.meter,
+		FormerLeader: func() (string, time.Duration) {
+			st := n.cluster.Stats()
+			return st.FormerLeader, st.FormerLeaderSilence
+		},
 	})
 	n.liveness.onChange(n.director.RequestScan)
 	n.cluster.WhileLeader(n.director.Run)
@@ -495,6 +504,8 @@ func (n *Node) register(ctx context.Context) error {
 		return err
 	}
 	n.spawn(func() { n.fail(n.keeper.Run(n.ctx)) })
+	n.journal.Start()
+	n.spawn(func() { n.journal.Run(n.ctx) })
 	n.serves.Store(true)
 	if n.ctx.Err() != nil { // fail was called before serves was set, so Open must close the node
 		return cmp.Or(n.Err(), error(wire.Errorf(wire.Code_SHUTTING_DOWN, "the node stops")))

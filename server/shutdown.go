@@ -45,12 +45,14 @@ func (n *Node) Shutdown(ctx context.Context) error {
 	redirected := n.redis.redirectClients(ctx)
 	err := n.departure.drain(ctx, "shutdown of "+n.cfg.Name, true)
 	<-redirected
+	drainErr := err
 	if wire.CodeOf(err) == wire.Code_JOB_NOT_DONE {
 		n.cfg.Log.Warn("the node stops with sessions", "why", err)
 		err = nil
 	}
 	awaitTasks(ctx, n.tasks, graceEnds-n.cfg.Clock.Now(), n.cfg.Clock, n.cfg.Log)
 	n.web.drain(ctx)
+	n.departure.recordUnfinishedDrain(ctx, drainErr)
 	n.awaitVoteChanges(ctx)
 	if n.cluster.IsLeader() {
 		transfer, cancel := context.WithTimeout(context.WithoutCancel(ctx), farewellTimeout)

@@ -39,6 +39,8 @@ type Group struct {
 	logTime logClock
 	voters  *Voters
 	health  health
+	// otherLeader is the id of the latest leader other than this server.
+	otherLeader atomic.Pointer[raft.ServerID]
 
 	ctx      context.Context // ends at Close
 	cancel   context.CancelFunc
@@ -215,7 +217,10 @@ func (g *Group) startRaft(stable raft.StableStore, snaps raft.SnapshotStore) err
 		defer r.DeregisterObserver(observer)
 		for {
 			select {
-			case <-events:
+			case e := <-events:
+				if id := e.Data.(raft.LeaderObservation).LeaderID; id != "" && string(id) != g.cfg.ID {
+					g.otherLeader.Store(&id)
+				}
 				g.updateProposalRoute()
 			case <-g.ctx.Done():
 				return

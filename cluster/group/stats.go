@@ -61,6 +61,15 @@ type Stats struct {
 	LogBytes uint64 `json:"log_bytes"`
 	// Pending counts the commands that are queued or in flight.
 	Pending int `json:"pending"`
+
+	// The fields below are set only on the leader.
+
+	// FollowerLags maps the id of each other server to the number of entries that its log lacks.
+	FollowerLags map[string]uint64 `json:"follower_lags,omitempty"`
+	// FormerLeader is the id of the latest other leader that this server knew, if any.
+	// FormerLeaderSilence is the time since this server's last contact with a leader.
+	FormerLeader        string        `json:"former_leader,omitempty"`
+	FormerLeaderSilence time.Duration `json:"former_leader_silence,omitempty"`
 }
 
 // DiskTime returns the total time spent writing the log and snapshots since the
@@ -91,12 +100,26 @@ func (g *Group) Stats() Stats {
 	g.prop.mu.Unlock()
 	switch at := g.raft.LastContact(); {
 	case s.State == "leader":
+		s.FollowerLags = g.followerLags()
+		if id := g.otherLeader.Load(); id != nil && !at.IsZero() {
+			s.FormerLeader, s.FormerLeaderSilence = string(*id), time.Since(at)
+		}
 	case at.IsZero():
 		s.LastContact = -1
 	default:
 		s.LastContact = time.Since(at)
 	}
 	return s
+}
+
+func (g *Group) followerLags() map[string]uint64 {
+	lags, last := map[string]uint64{}, g.raft.LastIndex()
+	for _, s := range g.Servers() {
+		if s.ID != g.cfg.ID {
+			lags[s.ID] = last - min(last, g.trans.FollowerIndex(raft.ServerID(s.ID)))
+		}
+	}
+	return lags
 }
 
 func stateName(s raft.RaftState) string {

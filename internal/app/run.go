@@ -81,6 +81,9 @@ func (r *run) chooseApp() (app choice, err error) {
 	} else {
 		app, err = r.pool.choose(req.Session, req.Kind, req.Name)
 	}
+	if err == nil {
+		r.view.ConfirmMethod()
+	}
 	switch isMethod := req.Kind == kindCall || req.Kind == kindQuery; {
 	case err == errNoHandler && isMethod:
 		return app, wire.Errorf(wire.Code_UNKNOWN_METHOD, "no app that serves this session has the method %q", req.Name)

@@ -124,6 +124,8 @@ type route struct {
 	relay    bool   // that node forwards the stream
 	opened   bool   // the first frame was sent
 	accepted bool   // a move's target sent Warm, or the successor sent Standing
+	// hadRequest is set once a request was sent on the route.
+	hadRequest bool
 	// deadline is when to give up the dial or, once the route is opened, the wait
 	// for the first response; 0 means never.
 	deadline time.Duration

@@ -49,6 +49,7 @@ type call struct {
 	payload     []byte
 	traceparent string
 	deadline    time.Duration // on the session's clock, 0: none
+	submitted   time.Duration // on the same clock
 
 	attempt    uint32
 	route      int           // route of the latest attempt; 0: to be sent
@@ -119,6 +120,7 @@ func (m *sessionMachine) submit(now time.Duration, p *call) {
 		m.out.release(p, Reply{}, wire.Errorf(wire.Code_FRAME_TOO_LARGE, "a payload of %d bytes does not fit a frame of at most %d; send less at a time", len(p.payload), m.frameLimit))
 		return
 	}
+	p.submitted = now
 	m.out.wakeAt(p.deadline)
 	if p.readOnly {
 		m.calls.waitRead = append(m.calls.waitRead, p)
@@ -210,6 +212,9 @@ func (m *sessionMachine) send(now time.Duration, r *route, p *call) {
 		req.Seq, req.Attempt, req.Prev, req.Ack, req.ReadOnly = p.seq, p.attempt, p.prev, m.calls.ack(), p.readOnly
 		req.Method, req.Payload, req.PushAck, req.Confirmed = p.method, p.payload, m.pushes.delivered, p.confirmed
 		req.Traceparent = p.traceparent
+		if !r.hadRequest {
+			r.hadRequest, req.WaitedUs = true, uint64(max(now-p.submitted, 0).Microseconds())
+		}
 		if p.deadline > 0 {
 			req.TimeoutUs = uint64(max(1, (p.deadline - now).Microseconds()))
 		}

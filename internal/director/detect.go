@@ -115,6 +115,7 @@ func (r *run) updateSuspicions(now time.Duration, workers []*wire.WorkerRow) {
 		switch {
 		case why == "" && sus != nil && sus.isCancelable():
 			k.falseAlarms.Add(1)
+			r.cfg.times.recordFalseAlarm(id, w.GetIncarnation())
 			r.cfg.Log.Info("a suspicion was unfounded", "worker", id, "name", w.GetName(), "why", sus.why)
 			delete(k.suspects, id)
 		case why != "" && sus == nil:

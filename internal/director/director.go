@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/meter"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/store"
@@ -120,6 +121,11 @@ type DirectorConfig struct {
 	Call  Caller
 	// Fencing gives access to the voters, whose promises must expire before a fence.
 	Fencing Fencing
+	// FormerLeader, if set, returns the id of the node that led before this node, and the time since
+	// the last contact with it.
+	FormerLeader func() (id string, silence time.Duration)
+	// Meter, if set, counts moves.
+	Meter *meter.Meter
 	// Log may be nil, which discards all messages.
 	Log *slog.Logger
 	Tunables
@@ -169,6 +175,9 @@ func NewDirector(cfg DirectorConfig) *Director {
 func (d *Director) Run(ctx context.Context) {
 	d.running.Lock()
 	defer d.running.Unlock()
+	if d.cfg.FormerLeader != nil {
+		d.cfg.times.recordElection(d.cfg.FormerLeader())
+	}
 	r := newRun(ctx, &d.cfg, &d.counts)
 	d.cur.Store(r)
 	r.loop(ctx)

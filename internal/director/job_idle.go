@@ -138,8 +138,8 @@ func (b *idleBatch) send(ctx context.Context, r *run) {
 		return
 	}
 	b.confirm(ctx, r)
-	if len(b.cmd.Moves) > 0 {
-		b.callSource(ctx, r, false)
+	if len(b.cmd.Moves) > 0 && b.callSource(ctx, r, false) {
+		r.cfg.Meter.RecordMoves(len(b.cmd.Moves), 0)
 	}
 }
 

@@ -252,7 +252,8 @@ func (r *run) endJobOrAllowMoves(j *jobRun, now time.Duration, nowUS uint64, s *
 	switch {
 	case drain && !s.OwnsAnySession(row.GetWorker()):
 		if j.open == 0 { // wait for the last moves, so that their pauses are recorded
-			r.endJob(j, wire.JobState_JOB_STATE_DONE, wire.Code_OK, "", 0)
+			reason, failed := j.describeEmptyDrain(s)
+			r.endJob(j, wire.JobState_JOB_STATE_DONE, wire.Code_OK, reason, failed)
 		}
 		return false
 	case !drain && j.place >= int(row.GetPlanned()) && len(j.retries) == 0:
@@ -289,6 +290,20 @@ func (r *run) endJobOrAllowMoves(j *jobRun, now time.Duration, nowUS uint64, s *
 		return false
 	}
 	return true
+}
+
+// describeEmptyDrain returns the reason and the failed moves of a drain whose worker has no sessions
+// left. If the worker was lost, a failover has taken the sessions that had not moved or ended.
+func (j *jobRun) describeEmptyDrain(s *store.Store) (reason string, failed uint64) {
+	row := j.row
+	switch lost := s.Worker(row.GetWorker()).GetState() == wire.WorkerState_WORKER_STATE_FENCED; {
+	case lost && row.GetPlanned() > row.GetMoved():
+		failed = row.GetPlanned() - row.GetMoved()
+		return fmt.Sprintf("the node was lost before %d sessions had moved; see `baton report`", failed), failed
+	case row.GetAborted() > 0:
+		return fmt.Sprintf("%d moves were aborted and repeated; see `baton report`", row.GetAborted()), 0
+	}
+	return "", 0
 }
 
 // handleJobWithoutTarget handles a job without an active target. The job fails after a while,

@@ -187,6 +187,11 @@ func (r *run) finishMove(m *move) {
 	if m.err != nil {
 		r.cfg.Log.Info("migration did not complete", "migration", m.report.Migration, "session", m.req.Session, "err", m.err)
 	}
+	if m.machine.State() == migrate.Completed {
+		r.cfg.Meter.RecordMoves(1, m.machine.PauseDuration())
+	} else if m.report.Migration != 0 {
+		r.cfg.Meter.RecordFailedMove()
+	}
 	switch {
 	case m.holdsSlot && m.machine.State() == migrate.Completed:
 		r.handleJobPivot(m)

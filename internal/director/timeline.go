@@ -12,6 +12,10 @@ import (
 // failoversMax bounds the failovers that a director remembers.
 const failoversMax = 64
 
+// electionRelevance is how soon after an election the failover of the former leader must begin to
+// count as the same event.
+const electionRelevance = 3 * time.Second
+
 // Failover is the timeline of one worker's failover, as recorded by the director that
 // handled it. Times are on the director's wall clock; a zero time means that the step
 // has not happened.
@@ -19,6 +23,10 @@ type Failover struct {
 	Worker      string
 	Incarnation uint64
 	Why         string // the reason for the suspicion
+	// Lost is the last contact with the worker if it was the leader, and Election the time from then
+	// until this director started. For other workers Lost is when the director noticed the loss.
+	Lost     time.Time
+	Election time.Duration
 	// Suspected is when the suspicion began, PromisesOut when the fence became
 	// possible, and Fenced when the fence committed.
 	Suspected, PromisesOut, Fenced time.Time
@@ -33,6 +41,24 @@ type timeline struct {
 	clock env.Clock
 	mu    sync.Mutex
 	list  []Failover
+	// The latest election that this node won.
+	formerLeader        string
+	leaderLost, elected time.Time
+}
+
+func (t *timeline) recordElection(formerLeader string, silence time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.formerLeader, t.elected = formerLeader, t.clock.Wall()
+	t.leaderLost = t.elected.Add(-silence)
+}
+
+// setLost records that a worker's loss is noticed now. t.mu is held.
+func (t *timeline) setLost(f *Failover, now time.Time) {
+	f.Lost, f.Election = now, 0
+	if f.Worker == t.formerLeader && now.Sub(t.elected) < electionRelevance {
+		f.Lost, f.Election = t.leaderLost, t.elected.Sub(t.leaderLost)
+	}
 }
 
 // update applies fn to the record of an incarnation's failover, creating the record if
@@ -55,7 +81,15 @@ func (t *timeline) update(worker string, incarnation uint64, fn func(f *Failover
 
 // recordSuspicion records the start of a suspicion, replacing any earlier suspicion.
 func (t *timeline) recordSuspicion(worker string, incarnation uint64, why string) {
-	t.update(worker, incarnation, func(f *Failover, now time.Time) { f.Suspected, f.Why = now, why })
+	t.update(worker, incarnation, func(f *Failover, now time.Time) {
+		f.Suspected, f.Why = now, why
+		t.setLost(f, now)
+	})
+}
+
+// recordFalseAlarm records that a suspected worker was not lost.
+func (t *timeline) recordFalseAlarm(worker string, incarnation uint64) {
+	t.update(worker, incarnation, func(f *Failover, _ time.Time) { f.Lost, f.Election = time.Time{}, 0 })
 }
 
 func (t *timeline) recordPromisesOut(worker string, incarnation uint64) {
@@ -72,6 +106,9 @@ func (t *timeline) recordAssignment(was store.Summary, res *wire.Result) {
 		return
 	}
 	t.update(was.Owner.GetWorker(), was.Owner.GetIncarnation(), func(f *Failover, now time.Time) {
+		if f.Lost.IsZero() { // the worker restarted, or another director fenced it
+			t.setLost(f, now)
+		}
 		f.Assigned = now
 		f.Sessions++
 	})

@@ -48,7 +48,7 @@ func TestFileIsBoundedAndSkipsDamage(t *testing.T) {
 
 func startJournal(dir, version string, failovers *[]admin.Failover) *Journal {
 	j := New(Config{
-		Dir: dir, Name: "n1", Version: version, Meter: meter.New(), Clock: env.NewClock(), Log: slog.New(slog.DiscardHandler),
+		Dir: dir, Name: "n1", Version: version, Meter: meter.New(), Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler),
 		Failovers: func() []admin.Failover { return *failovers },
 	})
 	j.Start()

@@ -76,6 +76,8 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 		metricAlarmRuns, metricMessages, metricInboxes, metricAttempts, metricTasks, metricTasksPostponed, metricHookFailures, metricTimeouts,
 		metricRecords, metricRecordBytes, metricReplays, metricKeyRefusals, metricHistoryBytes,
 		metricApps, metricAppRuns, metricToSpread,
+		metricMethodTime, metricMethodErrors, metricPanics, metricCutOff, metricMoves, metricMovePause, metricClientPause, metricFailovers, metricJournal,
+		metricBuild, metricFeatureLevel, metricLag, metricGatewayConns, metricRedisCommands, metricRedisFailed,
 	} {
 		ch <- d
 	}
@@ -84,6 +86,7 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector.
 func (c collector) Collect(ch chan<- prometheus.Metric) {
 	m, to := c.m, sink(ch)
+	m.collectBuild(to)
 	faults := m.Faults()
 	to.gauge(metricReady, asFloat(len(faults) == 0))
 	for _, f := range faults {
@@ -111,6 +114,9 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	src.collectHTTP(to)
 	src.collectApps(to)
 	to.gauge(metricToSpread, float64(src.Shortfall()))
+	src.collectMethods(to)
+	src.collectReplication(to)
+	src.collectGateways(to)
 	found := src.Detection()
 	to.counter(metricAlarms, uint64(found.FalseAlarms))
 	to.counter(metricFences, uint64(found.Fences))

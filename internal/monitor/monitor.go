@@ -13,6 +13,8 @@ import (
 	"github.com/baton-cluster/baton/internal/director"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/gateway/httpapi"
+	"github.com/baton-cluster/baton/internal/journal"
+	"github.com/baton-cluster/baton/internal/meter"
 	"github.com/baton-cluster/baton/internal/task"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
@@ -56,11 +58,14 @@ type Sources struct {
 		Outcomes() map[wire.Code]uint64
 		Count(worker.Outcome) uint64
 	}
+	Meter     *meter.Meter
+	Journal   func() journal.Stats
 	Tasks     func() task.Stats
 	LeaseLeft func(incarnation uint64) (time.Duration, bool)
 	Detection func() director.Detection
 	UserPort  interface {
 		Stats() rpcnet.ServerStats
+		ConnCountsByProtocol() map[string]int
 		AccessDenialCounts() map[wire.Code]uint64
 	}
 	// UserDelay returns for how many seconds the rate limit of users has delayed requests.
@@ -75,6 +80,7 @@ type Sources struct {
 	Redis interface {
 		ClientCount() int
 		ClientsRefused() uint64
+		CommandCounts() (all, failed uint64)
 		CommandsRefusedForCost() uint64
 		TotalPacingDelay() time.Duration
 	}

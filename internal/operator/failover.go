@@ -8,15 +8,16 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-func (o *Operator) listFailovers(context.Context, struct{}) ([]admin.Failover, error) {
+// Failovers returns the latest failovers that this node has handled as the leader.
+func (o *Operator) Failovers() []admin.Failover {
 	out := []admin.Failover{}
 	for _, f := range o.cfg.Director.Failovers() {
 		out = append(out, admin.Failover{
-			Node: o.cfg.Roster.WorkerName(f.Worker), Incarnation: f.Incarnation, Why: f.Why,
+			Node: o.cfg.Roster.WorkerName(f.Worker), Incarnation: f.Incarnation, Why: f.Why, LostAt: f.Lost, ElectionUS: f.Election.Microseconds(),
 			SuspectedAt: f.Suspected, PromisesOutAt: f.PromisesOut, FencedAt: f.Fenced, AssignedAt: f.Assigned, Sessions: f.Sessions,
 		})
 	}
-	return out, nil
+	return out
 }
 
 // killReq makes a node end its process. Without Now it only checks that the node allows that.

@@ -16,6 +16,7 @@ import (
 	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/internal/director"
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/journal"
 	"github.com/baton-cluster/baton/internal/peer"
 	"github.com/baton-cluster/baton/internal/roster"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -114,6 +115,7 @@ type Config struct {
 	Keys     Keys
 	Levels   Levels
 	Access   Access
+	Journals *journal.Reader
 	Local    Local
 	Roster   *roster.Roster
 	// Members and Alive return the opinion of gossip.

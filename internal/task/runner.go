@@ -16,6 +16,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/meter"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/store"
@@ -43,11 +44,12 @@ type Apps interface {
 	RunTask(*Attempt) ([]byte, error)
 }
 
-// Config holds the dependencies of a Runner. All fields but Apps and Tracer are required.
+// Config holds the dependencies of a Runner. All fields but Apps, Tracer and Meter are required.
 type Config struct {
 	Tasks  map[string]*Definition
 	Apps   Apps
 	Tracer trace.Tracer
+	Meter  *meter.Meter
 	// Call runs a method on a session once, with retries, at its current owner.
 	Call      func(ctx context.Context, session, method string, payload []byte) ([]byte, error)
 	View      func(func(*store.Store))
@@ -74,12 +76,13 @@ type Runner struct {
 
 	mu      sync.Mutex
 	running int
-	idle    chan struct{} // closed while running is 0
+	began   map[*Attempt]time.Duration // of the functions that are running
+	idle    chan struct{}              // closed while running is 0
 }
 
 // NewRunner returns a Runner without attempts.
 func NewRunner(cfg Config) *Runner {
-	r := &Runner{cfg: cfg, idle: make(chan struct{})}
+	r := &Runner{cfg: cfg, idle: make(chan struct{}), began: map[*Attempt]time.Duration{}}
 	r.ctx, r.cancel = context.WithCancelCause(context.Background())
 	close(r.idle)
 	return r
@@ -149,6 +152,15 @@ func (r *Runner) Stats() Stats {
 // Close cancels all attempts, and does not wait for them. They report nothing more: their tasks
 // continue on another node when this node's incarnation has ended.
 func (r *Runner) Close() {
+	r.mu.Lock()
+	for a, began := range r.began {
+		r.cfg.Meter.RecordCutOff(meter.CutOff{
+			At: r.cfg.Clock.Wall(), Session: a.Session, Identity: a.Identity, Method: meter.Method{Kind: meter.Task.String(), Name: a.Name},
+			Ran: r.cfg.Clock.Now() - began, Why: meter.Shutdown,
+		})
+	}
+	clear(r.began)
+	r.mu.Unlock()
 	r.cancel(wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is stopping; the task continues on another node"))
 }
 
@@ -169,11 +181,13 @@ func (r *Runner) runAttempt(info worker.TaskAttempt, def *Definition) {
 	go r.watchAttempt(watch, cancel, info)
 	go a.reporter.sendOutputs()
 
+	endRun := r.beginRun(a)
 	result, err := r.callFunction(a, def)
 	if err != nil && context.Cause(timed) == error(errTimedOut) {
 		err = errTimedOut
 	}
 	endSpan(err)
+	endRun(err)
 	stop()
 	stopWatch() // the result ends the attempt in the log, which must not cancel its report
 	var retryAfter time.Duration
@@ -194,6 +208,24 @@ func (r *Runner) runAttempt(info worker.TaskAttempt, def *Definition) {
 		log.Warn("a task failed and will not be retried", "err", err)
 	default:
 		r.ok.Add(1)
+	}
+}
+
+// beginRun records that an attempt's function starts. Call end with the function's error.
+func (r *Runner) beginRun(a *Attempt) (end func(error)) {
+	began := r.cfg.Clock.Now()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.began[a] = began
+	return func(err error) {
+		r.mu.Lock()
+		delete(r.began, a)
+		r.mu.Unlock()
+		run := meter.Run{Session: a.Session, Kind: meter.Task, Method: a.Name, Known: true, Took: r.cfg.Clock.Now() - began}
+		if err != nil {
+			run.Code = worker.ErrorReply(err).GetCode()
+		}
+		r.cfg.Meter.RecordRun(run)
 	}
 }
 

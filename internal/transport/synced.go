@@ -14,14 +14,16 @@ type syncedFunc func(index uint64, ended <-chan struct{}) error
 // the same entries to its own disk.
 type syncedTransport struct {
 	raftNetwork
-	ctx    context.Context // cancels delayed responses
-	synced syncedFunc
+	ctx      context.Context // cancels delayed responses
+	synced   syncedFunc
+	progress *progress
 }
 
 func (t syncedTransport) AppendEntries(to raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	if err := t.raftNetwork.AppendEntries(to, addr, req, resp); err != nil {
 		return err
 	}
+	t.progress.record(to, req, resp)
 	return t.synced(lastIndex(req), t.ctx.Done())
 }
 
@@ -31,6 +33,7 @@ func (t syncedTransport) AppendEntriesPipeline(to raft.ServerID, addr raft.Serve
 		return nil, err
 	}
 	p := &syncedPipeline{AppendPipeline: pipeline, synced: t.synced, ready: make(chan raft.AppendFuture), ended: make(chan struct{})}
+	p.to, p.progress = to, t.progress
 	p.relays.Go(p.forwardSyncedResults)
 	return p, nil
 }
@@ -49,6 +52,9 @@ type syncedPipeline struct {
 	ready  chan raft.AppendFuture
 	ended  chan struct{}
 	relays sync.WaitGroup
+
+	to       raft.ServerID
+	progress *progress
 }
 
 func (p *syncedPipeline) Consumer() <-chan raft.AppendFuture { return p.ready }
@@ -64,6 +70,9 @@ func (p *syncedPipeline) forwardSyncedResults() {
 	for {
 		select {
 		case f := <-p.AppendPipeline.Consumer():
+			if p.progress != nil && f.Error() == nil {
+				p.progress.record(p.to, f.Request(), f.Response())
+			}
 			if p.synced(lastIndex(f.Request()), p.ended) != nil {
 				continue // this server is stopping; keep draining until raft has stopped
 			}

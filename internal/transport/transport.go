@@ -68,8 +68,9 @@ type Config struct {
 // Transport is a raft.Transport between the servers of one cluster.
 type Transport struct {
 	*holdingTransport
-	streams *streamLayer
-	gone    map[raft.ServerID][]*raftConn // as of the last CloseConnsToRemovedServers
+	streams  *streamLayer
+	progress *progress
+	gone     map[raft.ServerID][]*raftConn // as of the last CloseConnsToRemovedServers
 }
 
 // New returns a transport, which the caller must close. After ctx has ended, it
@@ -82,8 +83,9 @@ func New(ctx context.Context, c Config) *Transport {
 	t = newInboundGuard(t, c)
 	t = sizeLimiter{t}
 	t = voteRetrier{t, c.Clock, c.Heartbeat}
-	t = syncedTransport{t, ctx, c.Synced}
-	return &Transport{streams: streams, holdingTransport: &holdingTransport{
+	followers := &progress{last: map[raft.ServerID]uint64{}}
+	t = syncedTransport{t, ctx, c.Synced, followers}
+	return &Transport{streams: streams, progress: followers, holdingTransport: &holdingTransport{
 		raftNetwork: t, ctx: ctx, clock: c.Clock, pollEvery: c.Heartbeat, wanted: c.Leads, away: map[raft.ServerID]absence{},
 	}}
 }

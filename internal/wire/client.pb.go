@@ -1233,18 +1233,21 @@ func (x *Grant) GetSecretVersion() uint64 {
 // Request is one call. seq numbers all requests of the client instance, from 1.
 // A retry keeps the seq and raises attempt.
 type Request struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Seq           uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
-	Attempt       uint32                 `protobuf:"varint,2,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	Prev          uint64                 `protobuf:"varint,3,opt,name=prev,proto3" json:"prev,omitempty"` // previous write-class seq, 0: none
-	Ack           uint64                 `protobuf:"varint,4,opt,name=ack,proto3" json:"ack,omitempty"`   // lowest seq without a response
-	ReadOnly      bool                   `protobuf:"varint,5,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
-	TimeoutUs     uint64                 `protobuf:"varint,6,opt,name=timeout_us,json=timeoutUs,proto3" json:"timeout_us,omitempty"` // the caller's remaining timeout, 0: none
-	Method        string                 `protobuf:"bytes,7,opt,name=method,proto3" json:"method,omitempty"`
-	Payload       []byte                 `protobuf:"bytes,8,opt,name=payload,proto3" json:"payload,omitempty"`
-	PushAck       uint64                 `protobuf:"varint,9,opt,name=push_ack,json=pushAck,proto3" json:"push_ack,omitempty"`
-	Confirmed     bool                   `protobuf:"varint,10,opt,name=confirmed,proto3" json:"confirmed,omitempty"`    // for a query: confirm with a majority of the voters instead of using the lease
-	Traceparent   string                 `protobuf:"bytes,11,opt,name=traceparent,proto3" json:"traceparent,omitempty"` // the caller's span (W3C Trace Context), or empty
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Seq         uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
+	Attempt     uint32                 `protobuf:"varint,2,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	Prev        uint64                 `protobuf:"varint,3,opt,name=prev,proto3" json:"prev,omitempty"` // previous write-class seq, 0: none
+	Ack         uint64                 `protobuf:"varint,4,opt,name=ack,proto3" json:"ack,omitempty"`   // lowest seq without a response
+	ReadOnly    bool                   `protobuf:"varint,5,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	TimeoutUs   uint64                 `protobuf:"varint,6,opt,name=timeout_us,json=timeoutUs,proto3" json:"timeout_us,omitempty"` // the caller's remaining timeout, 0: none
+	Method      string                 `protobuf:"bytes,7,opt,name=method,proto3" json:"method,omitempty"`
+	Payload     []byte                 `protobuf:"bytes,8,opt,name=payload,proto3" json:"payload,omitempty"`
+	PushAck     uint64                 `protobuf:"varint,9,opt,name=push_ack,json=pushAck,proto3" json:"push_ack,omitempty"`
+	Confirmed   bool                   `protobuf:"varint,10,opt,name=confirmed,proto3" json:"confirmed,omitempty"`    // for a query: confirm with a majority of the voters instead of using the lease
+	Traceparent string                 `protobuf:"bytes,11,opt,name=traceparent,proto3" json:"traceparent,omitempty"` // the caller's span (W3C Trace Context), or empty
+	// waited_us is the time since the application made the call. A client sets it in the first request
+	// of a stream. It serves only statistics.
+	WaitedUs      uint64 `protobuf:"varint,250,opt,name=waited_us,json=waitedUs,proto3" json:"waited_us,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1349,6 +1352,13 @@ func (x *Request) GetTraceparent() string {
 		return x.Traceparent
 	}
 	return ""
+}
+
+func (x *Request) GetWaitedUs() uint64 {
+	if x != nil {
+		return x.WaitedUs
+	}
+	return 0
 }
 
 // CancelReq resolves an abandoned write: its outcome is CANCELLED unless it already
@@ -2901,7 +2911,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\aaddress\x18\a \x01(\fR\aaddress\x12\x1f\n" +
 	"\vfirst_epoch\x18\b \x01(\x04R\n" +
 	"firstEpoch\x12%\n" +
-	"\x0esecret_version\x18\t \x01(\x04R\rsecretVersion\"\xa4\x02\n" +
+	"\x0esecret_version\x18\t \x01(\x04R\rsecretVersion\"\xc2\x02\n" +
 	"\aRequest\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x12\n" +
@@ -2915,7 +2925,8 @@ const file_wire_client_proto_rawDesc = "" +
 	"\bpush_ack\x18\t \x01(\x04R\apushAck\x12\x1c\n" +
 	"\tconfirmed\x18\n" +
 	" \x01(\bR\tconfirmed\x12 \n" +
-	"\vtraceparent\x18\v \x01(\tR\vtraceparent\"C\n" +
+	"\vtraceparent\x18\v \x01(\tR\vtraceparent\x12\x1c\n" +
+	"\twaited_us\x18\xfa\x01 \x01(\x04R\bwaitedUs\"C\n" +
 	"\tCancelReq\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x12\n" +
 	"\x04prev\x18\x02 \x01(\x04R\x04prev\x12\x10\n" +

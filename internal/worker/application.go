@@ -123,6 +123,7 @@ func (g guard) recoverPanic(name string, err *error) {
 // checkMethod returns a request's method, or an error if the caller cannot call it.
 func (g guard) checkMethod(r *request) (Method, error) {
 	m := g.Method(r.method)
+	r.caller.methodExists = m.Kind != 0 && !m.Remote
 	switch {
 	case m.Kind != MethodWrite && m.Kind != MethodRead:
 		return m, wire.Errorf(wire.Code_UNKNOWN_METHOD, "this server has no method %q", r.method)

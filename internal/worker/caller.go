@@ -18,6 +18,8 @@ import (
 type caller struct {
 	expires time.Duration // the request's deadline on the worker's clock; 0 if it has none
 	span    trace.Span    // the handler's span, or nil; set before the handler runs
+	// methodExists is set once the request's method has been found; see View.ConfirmMethod.
+	methodExists bool
 
 	mu       sync.Mutex
 	ctx      context.Context // nil until the handler requests it

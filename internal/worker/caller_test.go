@@ -82,7 +82,7 @@ func TestHandlerEndsAtItsDeadline(t *testing.T) {
 		wk := New(Config{App: w.mux, Clock: w.clock})
 		defer wk.Wait()
 		defer wk.Close()
-		tx := &Tx{w: wk, over: newOverlay(&activation{}, 1), caller: &r.caller}
+		tx := &Tx{w: wk, batch: &batch{}, over: newOverlay(&activation{}, 1), caller: &r.caller}
 		if reply := tx.runHandler(r); reply.GetCode() != wire.Code_DEADLINE_EXCEEDED {
 			t.Errorf("%v", reply)
 		}

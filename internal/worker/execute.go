@@ -2,6 +2,7 @@ package worker
 
 import (
 	"fmt"
+	"sync/atomic"
 
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -30,6 +31,7 @@ type batch struct {
 	labels      map[*wire.Write]uint64 // see label.go
 	interrupt   chan struct{}          // see Tx.Interrupted
 	interrupted bool
+	current     atomic.Pointer[handlerRun] // nil unless a handler is running
 	spans       requestSpans
 }
 

@@ -118,18 +118,22 @@ func (tx *Tx) runHandler(r *request) *wire.Reply {
 // errNotServed for an attempt that has no outcome.
 func (tx *Tx) runUnlessAbandoned(r *request) ([]byte, error) {
 	clock := tx.w.cfg.Clock
-	if why := r.caller.err(clock.Now()); why != nil {
+	now := clock.Now()
+	if why := r.caller.err(now); why != nil {
 		return nil, why
 	}
 	if tx.w.ctx.Err() != nil {
 		return nil, errNotServed
 	}
-	limit := tx.w.startTimeLimit(tx.fence.Session, r)
+	tx.beginRun(r, now)
+	limit := tx.w.startTimeLimit(&tx.fence, r, false)
 	// Pass a copy of the payload: the handler may modify it, and may run again.
 	payload, err := tx.w.app.invokeHandler(tx, r, bytes.Clone(r.payload))
 	limit.stop()
 	tx.markEnded()
-	why := r.caller.markHandlerReturned(clock.Now())
+	now = clock.Now()
+	why := r.caller.markHandlerReturned(now)
+	tx.run.end(now, payload, err, why)
 	switch {
 	case why != nil && why != errNotServed:
 		return nil, why

@@ -120,7 +120,9 @@ func (q nodeQuery) run(rd *read) *wire.CallResp {
 		x.adjustFence(&rd.view.fence)
 		rd.refusal = cmp.Or(q.w.access.checkExternalCaller(q.sum.ID, rd.act, q.req, wire.Permission_PERMISSION_LISTEN), rd.refusal)
 	}
+	began := q.w.cfg.Clock.Now()
 	reply.Payload, reply.Code, reply.Message = queryOutcome(rd.runHandler())
+	rd.recordRun(q.w.cfg.Clock.Now()-began, reply.Payload, reply.Code)
 	q.req.caller.markHandlerReturned(0)
 	return &wire.CallResp{Replies: []*wire.Reply{reply}, LastPush: rd.lastPush}
 }

@@ -122,7 +122,9 @@ func (rd *read) runAndRespond() {
 	payload, err := rd.runHandler()
 	rd.req.caller.markHandlerReturned(0)
 	rd.resp.Payload, rd.resp.Code, rd.resp.Message = queryOutcome(payload, err)
-	if !rd.respondUnderLease(clock.Now() - began) {
+	took := clock.Now() - began
+	rd.recordRun(took, rd.resp.Payload, rd.resp.Code)
+	if !rd.respondUnderLease(took) {
 		rd.s.w.markers.addQuery(rd)
 	}
 }
@@ -158,7 +160,7 @@ func (rd *read) runHandler() (_ []byte, err error) {
 	if w.app.Method(r.method).Quick {
 		return w.app.runQuery(&rd.view, r)
 	}
-	limit := w.startTimeLimit(rd.view.fence.Session, r)
+	limit := w.startTimeLimit(&rd.view.fence, r, true)
 	payload, err := w.app.runQuery(&rd.view, r)
 	if limit.stop(); r.caller.err(0) == errTimeLimit {
 		return nil, errTimeLimit

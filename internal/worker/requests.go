@@ -125,6 +125,7 @@ func (s *session) handleRequest(q *queue, f *wire.Request) *read {
 		s.sendResponse(q, r, &wire.Response{Code: wire.Code_BAD_REQUEST, Message: "seq must be above prev and not below ack"})
 		return nil
 	}
+	q.att.recordPause(s, f.GetWaitedUs())
 	if f.GetPushAck() > q.received {
 		s.handlePushAck(q, f.GetPushAck())
 	}

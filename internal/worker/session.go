@@ -98,7 +98,8 @@ type attachment struct {
 	successor endpoint
 	spread    time.Duration
 	// awaitsAck is set while a listener gets no pushes, because it has yet to report its last push.
-	awaitsAck bool
+	awaitsAck  bool
+	hadRequest bool // a request has arrived on this stream
 }
 
 // queue holds the unanswered requests of one client instance.
@@ -443,6 +444,7 @@ func (s *session) deactivate(code wire.Code, message string) {
 	s.inbox.pending = false
 	s.refuseNodeCalls()
 	if s.running != nil {
+		s.running.recordCutOff(code)
 		for _, r := range s.running.reqs {
 			r.caller.abandon(errNotServed)
 		}

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/meter"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -24,14 +25,20 @@ type timeLimit struct {
 
 // startTimeLimit begins the time limit of a request's handler. At the limit it cancels the handler's
 // context, which also discards the handler's result.
-func (w *Worker) startTimeLimit(session string, r *request) timeLimit {
+func (w *Worker) startTimeLimit(f *Fence, r *request, isQuery bool) timeLimit {
 	if w.cfg.HandlerTimeout == 0 {
 		return timeLimit{}
 	}
-	return timeLimit{w, session, r, w.cfg.Clock.Now(), w.cfg.Clock.AfterFunc(w.cfg.HandlerTimeout, func() {
+	began := w.cfg.Clock.Now()
+	return timeLimit{w, f.Session, r, began, w.cfg.Clock.AfterFunc(w.cfg.HandlerTimeout, func() {
 		if r.caller.abandon(errTimeLimit) {
 			w.counters.add(HandlerTimedOut)
-			w.cfg.Logger.Error("a handler exceeded its time limit; the session waits until it returns", "session", session, "method", r.method, "limit", w.cfg.HandlerTimeout)
+			kind, name := r.meterName()
+			if isQuery {
+				kind = meter.Query
+			}
+			recordCutOff(&w.cfg, *f, meter.Method{Kind: kind.String(), Name: name}, began, meter.TimeLimit)
+			w.cfg.Logger.Error("a handler exceeded its time limit; the session waits until it returns", "session", f.Session, "method", r.method, "limit", w.cfg.HandlerTimeout)
 		}
 	})}
 }

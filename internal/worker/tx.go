@@ -140,6 +140,7 @@ type Tx struct {
 	w      *Worker
 	over   *overlay
 	caller *caller
+	run    handlerRun
 	fence  Fence
 	pushes [][]byte
 	pushed int            // bytes of pushes

@@ -116,7 +116,7 @@ func TestKeptTx(t *testing.T) {
 	var reply *wire.Reply
 	for _, method := range []string{"keep", "look", "next"} {
 		r := &request{method: method}
-		tx := &Tx{w: wk, over: over, caller: &r.caller}
+		tx := &Tx{w: wk, batch: &batch{}, over: over, caller: &r.caller}
 		reply = tx.runHandler(r)
 		if method == "next" && len(tx.changes()) > 0 {
 			t.Errorf("committed with the next call: %v", tx.changes())
@@ -157,7 +157,7 @@ func TestHandlersReuseMemory(t *testing.T) {
 	var replies []*wire.Reply
 	for _, r := range []*request{one, one, two} {
 		r.caller.resetForRerun()
-		replies = append(replies, (&Tx{w: w.workers["a"], over: over, caller: &r.caller}).runHandler(r))
+		replies = append(replies, (&Tx{w: w.workers["a"], batch: &batch{}, over: over, caller: &r.caller}).runHandler(r))
 	}
 	for i, want := range []string{"1", "1", "2"} {
 		if got := string(replies[i].GetPayload()); got != want {

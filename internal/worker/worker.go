@@ -26,6 +26,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/gopool"
+	"github.com/baton-cluster/baton/internal/meter"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/store"
@@ -96,6 +97,8 @@ type Config struct {
 	HandlerTimeout time.Duration
 	// Tracer is nil if requests are not traced.
 	Tracer trace.Tracer
+	// Meter, if set, counts the runs of handlers and the pauses of clients.
+	Meter *meter.Meter
 	// Tasks, if set, runs the application's tasks.
 	Tasks TaskRunner
 	// Lease returns how long the worker's lease for incarnation still lasts. While ok,

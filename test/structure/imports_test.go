@@ -32,11 +32,11 @@ var importTable = map[string]string{
 	"internal/supervise":         "",
 	"internal/bytestream":        "internal/wire",
 	"internal/kv":                "internal/wire",
-	"internal/worker":            "internal/bytestream internal/env internal/gopool internal/topic internal/tracing internal/wire migrate store",
+	"internal/worker":            "internal/bytestream internal/env internal/meter internal/gopool internal/topic internal/tracing internal/wire migrate store",
 	"internal/backend":           "internal/env internal/gopool internal/tracing internal/wire internal/worker",
 	"internal/topic":             "",
 	"internal/codec":             "internal/wire",
-	"internal/task":              "internal/env internal/topic internal/tracing internal/wire internal/worker store",
+	"internal/task":              "internal/env internal/meter internal/topic internal/tracing internal/wire internal/worker store",
 	"internal/app":               "internal/kv internal/task internal/topic internal/tracing internal/wire internal/worker store",
 	"internal/memnet":            "rpcnet",
 	"internal/muxparts":          "internal/task internal/worker",
@@ -56,7 +56,7 @@ var importTable = map[string]string{
 	"internal/peer":              "internal/connlimit internal/env internal/gopool internal/wire rpcnet",
 	"internal/pkitest":           "pki",
 	"migrate":                    "internal/bytestream internal/wire",
-	"internal/director":          "internal/env internal/lease internal/wire migrate store",
+	"internal/director":          "internal/env internal/meter internal/lease internal/wire migrate store",
 	"internal/raftlog":           "internal/env internal/wire",
 	"internal/transport":         "internal/env internal/wire",
 	"cluster/group":              "internal/env internal/gopool internal/lease internal/peer internal/raftlog internal/transport internal/wire",
@@ -68,11 +68,13 @@ var importTable = map[string]string{
 	"js":                         "",
 	"admin":                      "internal/env internal/peer internal/wire pki rpcnet",
 	"internal/roster":            "cluster internal/peer internal/wire store",
+	"internal/meter":             "internal/wire",
+	"internal/journal":           "admin internal/env internal/meter internal/peer internal/roster internal/wire store",
 	"internal/keyring":           "admin internal/env internal/peer internal/roster internal/wire internal/worker migrate pki store",
 	"internal/incarnation":       "cluster internal/env internal/lease internal/peer internal/roster internal/supervise internal/wire membership store",
-	"internal/monitor":           "admin cluster internal/app internal/gateway/httpapi internal/task internal/worker internal/connlimit internal/director internal/env internal/httphost internal/httppace internal/raftlog internal/wire rpcnet store",
-	"internal/operator":          "admin cluster internal/director internal/env internal/lease internal/peer internal/raftlog internal/roster internal/wire internal/worker membership migrate rpcnet store",
-	"server":                     "admin cluster fsm internal/gctune internal/livefile internal/app internal/backend internal/codec internal/task internal/topic internal/gateway/httpapi internal/gateway/redis internal/gateway/web internal/director internal/env internal/gopool internal/httphost internal/incarnation internal/keyring internal/keyspace/service internal/kv internal/lease internal/monitor internal/muxparts internal/operator internal/peer internal/raftlog internal/roster internal/steady internal/supervise internal/tracing internal/wire internal/worker membership pki rpcnet store",
+	"internal/monitor":           "admin cluster internal/app internal/gateway/httpapi internal/task internal/worker internal/connlimit internal/director internal/env internal/journal internal/meter internal/httphost internal/httppace internal/raftlog internal/wire rpcnet store",
+	"internal/operator":          "admin cluster internal/director internal/env internal/journal internal/lease internal/peer internal/raftlog internal/roster internal/wire internal/worker membership migrate rpcnet store",
+	"server":                     "admin cluster fsm internal/gctune internal/livefile internal/app internal/backend internal/codec internal/task internal/topic internal/gateway/httpapi internal/gateway/redis internal/gateway/web internal/director internal/env internal/journal internal/meter internal/gopool internal/httphost internal/incarnation internal/keyring internal/keyspace/service internal/kv internal/lease internal/monitor internal/muxparts internal/operator internal/peer internal/raftlog internal/roster internal/steady internal/supervise internal/tracing internal/wire internal/worker membership pki rpcnet store",
 	"internal/gateway/redis":     "internal/keyspace internal/gateway/redis/lua internal/wire",
 	"server/auth":                "internal/livefile internal/wire server",
 	"internal/lab/checker":       "admin",
@@ -166,7 +168,7 @@ func checkImports(t *testing.T, pkg, path string) {
 // from their caller.
 func TestNoClockOfItsOwn(t *testing.T) {
 	t.Chdir(root)
-	for _, pkg := range []string{"internal/bytestream", "store", "internal/keyspace", "internal/lease", "migrate", "internal/director", "internal/worker"} {
+	for _, pkg := range []string{"internal/bytestream", "store", "internal/keyspace", "internal/lease", "migrate", "internal/director", "internal/worker", "internal/meter", "internal/journal"} {
 		files, err := filepath.Glob(filepath.Join(pkg, "*.go"))
 		must(t, err)
 		for _, path := range files {

@@ -185,6 +185,9 @@ func (c *conn) writeTaskReply(t *task) bool {
 		}
 	}
 	c.lost = c.lost || t.err == errLate && t.forward == nil
+	if c.lost || t.err != nil {
+		c.s.failed.Add(1)
+	}
 	switch {
 	case c.lost:
 		c.out.writeError(string(errNoMajority))

@@ -62,6 +62,8 @@ type Server struct {
 	ids    atomic.Int64
 	// refused counts the connections refused because of ClientsMax.
 	refused atomic.Uint64
+	// failed counts the commands that the node or the cluster refused, or whose outcome is unknown.
+	failed atomic.Uint64
 	// commandCount counts all commands, overworked the commands that needed too much work, and paced
 	// the nanoseconds that requests were delayed.
 	commandCount, overworked, paced atomic.Int64
@@ -204,6 +206,12 @@ func (s *Server) ClientCount() int {
 
 // ClientsRefused returns how many clients were turned away because there were too many.
 func (s *Server) ClientsRefused() uint64 { return s.refused.Load() }
+
+// CommandCounts returns how many commands have arrived, and how many of them the node or the cluster
+// refused or did not answer in time.
+func (s *Server) CommandCounts() (all, failed uint64) {
+	return uint64(s.commandCount.Load()), s.failed.Load()
+}
 
 // CommandsRefusedForCost returns how many commands were refused because they needed too much work.
 func (s *Server) CommandsRefusedForCost() uint64 { return uint64(s.overworked.Load()) }

@@ -1,0 +1,35 @@
+package transport
+
+import (
+	"sync"
+
+	"github.com/hashicorp/raft"
+)
+
+// progress remembers the last index of each follower's log, which raft does not expose.
+type progress struct {
+	mu   sync.Mutex
+	last map[raft.ServerID]uint64
+}
+
+// record handles a follower's response. It does nothing if p is nil.
+func (p *progress) record(from raft.ServerID, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) {
+	if p == nil {
+		return
+	}
+	last := resp.LastLog // from before the request's entries were appended
+	if resp.Success {
+		last = max(last, lastIndex(req))
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.last[from] = last
+}
+
+// FollowerIndex returns the last index of a server's log, according to its latest response to this
+// server as the leader. It returns 0 if there was no response.
+func (t *Transport) FollowerIndex(id raft.ServerID) uint64 {
+	t.progress.mu.Lock()
+	defer t.progress.mu.Unlock()
+	return t.progress.last[id]
+}

@@ -1,0 +1,122 @@
+package worker
+
+import (
+	"strings"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/meter"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// meterName returns the kind and the name under which a request's runs are counted.
+func (r *request) meterName() (meter.Kind, string) {
+	switch r.origin {
+	case FromClient:
+		return meter.Call, r.method
+	case FromNode:
+		return meter.NodeCall, r.method
+	case FromMessage:
+		return meter.Message, r.method
+	case FromAlarm:
+		return meter.Alarm, strings.TrimPrefix(r.method, wire.AppPrefix)
+	case FromTaskResult:
+		return meter.TaskResult, r.method
+	case FromAlarmFailure:
+		return meter.Hook, "OnAlarmFailure"
+	case FromUndeliverable:
+		return meter.Hook, "OnUndeliverable"
+	}
+	return meter.Hook, r.method
+}
+
+// ConfirmMethod records that a Remote method exists, so that metrics may use its name. Call it only
+// on the goroutine of Application.Invoke or Application.Query.
+func (v *View) ConfirmMethod() { v.caller.methodExists = true }
+
+// isKnownMethod reports whether the name of a request that has run is the application's or the
+// worker's own, and not an invention of the caller.
+func isKnownMethod(r *request) bool {
+	switch r.method {
+	case wire.StreamCommitMethod, wire.PushMethod, wire.TaskReportMethod:
+		return true
+	}
+	return r.origin >= FromAlarm || r.caller.methodExists
+}
+
+// handlerRun is the run of a handler that has a transaction.
+type handlerRun struct {
+	tx    *Tx
+	req   *request
+	began time.Duration
+}
+
+// beginRun marks the handler of r as the running handler of its batch.
+func (tx *Tx) beginRun(r *request, now time.Duration) {
+	tx.run = handlerRun{tx, r, now}
+	tx.batch.current.Store(&tx.run)
+}
+
+// end counts a run whose handler has returned reply and err. abandoned is the reason why its caller
+// had stopped waiting, or nil.
+func (run *handlerRun) end(now time.Duration, reply []byte, err, abandoned error) {
+	w, r := run.tx.w, run.req
+	stopped := w.ctx.Err() != nil
+	if stopped && abandoned == nil {
+		run.tx.batch.recordCutOff(wire.Code_SHUTTING_DOWN) // the handler returned before its session was deactivated
+	}
+	run.tx.batch.current.Store(nil)
+	if _, notRun := err.(NotRunError); notRun || r.method == wire.AckMethod {
+		return
+	}
+	code := wire.Code_OK
+	switch {
+	case stopped:
+		code = wire.Code_SHUTTING_DOWN
+	case abandoned != nil:
+		code = wire.CodeOf(abandoned)
+	case err != nil:
+		code, _ = classifyError(err)
+	}
+	kind, name := r.meterName()
+	w.cfg.Meter.RecordRun(meter.Run{
+		Session: run.tx.fence.Session, Kind: kind, Method: name, Known: isKnownMethod(r), Took: now - run.began, Bytes: len(r.payload) + len(reply), Code: code,
+	})
+}
+
+// recordCutOff records the batch's running handler, if any, as cut off. code is the reason why the
+// node stops serving the session. It does not wait for the handler, which may ignore its context.
+func (b *batch) recordCutOff(code wire.Code) {
+	run, why := b.current.Swap(nil), meter.OwnershipLost
+	switch code {
+	case wire.Code_UNKNOWN_SESSION, wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED:
+		return
+	case wire.Code_SHUTTING_DOWN:
+		why = meter.Shutdown
+	}
+	if run != nil && run.req.method != wire.AckMethod {
+		kind, name := run.req.meterName()
+		recordCutOff(&run.tx.w.cfg, run.tx.fence, meter.Method{Kind: kind.String(), Name: name}, run.began, why)
+	}
+}
+
+func recordCutOff(cfg *Config, f Fence, method meter.Method, began time.Duration, why string) {
+	cfg.Meter.RecordCutOff(meter.CutOff{At: cfg.Clock.Wall(), Session: f.Session, Identity: f.Identity, Method: method, Ran: cfg.Clock.Now() - began, Why: why})
+}
+
+// recordRun counts a query whose handler has returned.
+func (rd *read) recordRun(took time.Duration, reply []byte, code wire.Code) {
+	r := rd.req
+	rd.view.w.cfg.Meter.RecordRun(meter.Run{
+		Session: rd.view.fence.Session, Kind: meter.Query, Method: r.method, Known: r.caller.methodExists, Took: took, Bytes: len(r.payload) + len(reply), Code: code,
+	})
+}
+
+// recordPause records the pause that a client reports in the first request of a stream. The
+// session's mutex is held.
+func (a *attachment) recordPause(s *session, waitedUS uint64) {
+	first := !a.hadRequest
+	if a.hadRequest = true; first && waitedUS > 0 {
+		took := time.Duration(min(waitedUS, uint64(meter.PauseMax.Microseconds()))) * time.Microsecond
+		s.w.cfg.Meter.RecordPause(meter.Pause{At: s.w.cfg.Clock.Wall(), Session: s.id, Identity: a.grant.GetIdentity(), Took: took})
+	}
+}

@@ -1,0 +1,27 @@
+package server
+
+import (
+	"context"
+
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/journal"
+	"github.com/baton-cluster/baton/internal/meter"
+)
+
+// openJournal constructs the meter, and the journal that stores its figures. The journal closes
+// after the worker has stopped, so that it has the calls that the stop cut off.
+func (n *Node) openJournal(context.Context) error {
+	n.meter = meter.New()
+	n.journal = journal.New(journal.Config{
+		Dir: n.cfg.Data, Name: n.cfg.Name, Version: n.cfg.Version, Meter: n.meter, Clock: n.cfg.Clock, Log: n.cfg.Log,
+		Failovers: func() []admin.Failover { return n.operator.Failovers() },
+	})
+	var stop journal.Stop
+	n.onClose.add(func() {
+		if n.serves.Load() {
+			stop = n.departure.describeStop(n.Err())
+		}
+	})
+	n.afterClose.add(func() { n.journal.Close(stop) })
+	return nil
+}
