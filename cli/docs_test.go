@@ -26,7 +26,7 @@ var (
 )
 
 // foreignFlags are flags of other programs that the texts mention.
-var foreignFlags = strings.Fields("build-arg cacert cert connect-to fail-with-body for from from-file import init key port python replicas rounds stat system user wait")
+var foreignFlags = strings.Fields("answers build-arg cacert cert connect-to fail-with-body for from from-file import init key port python replicas rounds stat system user wait")
 
 // notCommands matches texts that follow the program's name and are no command: a log message, and
 // a condition of HAProxy.

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -188,6 +189,16 @@ func createAppToken(t *testing.T, c *testCluster, name, prefix string) string {
 func TestApps(t *testing.T) {
 	t.Parallel()
 	c := startClusterWith(t, func(_ int, cfg *server.Config) { cfg.Web = &server.Web{} })
+	a := c.admin()
+	t.Cleanup(func() { // after the subtests
+		top, err := a.Top(context.Background(), admin.TopRequest{})
+		must(t, err)
+		for _, want := range []string{"call add", "query get", "task"} {
+			if !slices.ContainsFunc(top.Methods, func(m admin.MethodStats) bool { return m.Kind+" "+m.Method == want || m.Kind == want }) {
+				t.Errorf("top lacks the apps' %s: %+v", want, top.Methods)
+			}
+		}
+	})
 	for typ, test := range map[string]func(*testing.T, *testCluster, *appSession, func() *scriptedApp){
 		"labels": testAppLabels, "refusals": testAppRefusals, "absent": testAppAbsent, "deploy": testAppDeploy, "killer": testAppKiller,
 		"move": testAppMove, "task": testAppTask, "nonsense": testAppNonsense, "revoked": testAppRevoked,
