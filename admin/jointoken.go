@@ -14,20 +14,25 @@ const (
 	JoinTokenLifeMax = wire.JoinTokenLifeUSMax * time.Microsecond
 )
 
+// JoinTokenNodesMax is how many nodes may use one join token at most.
+const JoinTokenNodesMax = wire.JoinTokenNodesMax
+
 // JoinTokenRequest is the request of CreateJoinToken.
 type JoinTokenRequest struct {
-	Life time.Duration // 0: JoinTokenLife
-	Name string        // of the only node that may use it; empty: any
-	By   string
+	Life  time.Duration // 0: JoinTokenLife
+	Name  string        // of the only node that may use it; empty: any
+	Nodes int           // how many nodes may use it, up to JoinTokenNodesMax; 0: one
+	By    string
 }
 
 // JoinTokenInfo is a join token without its secret.
 type JoinTokenInfo struct {
 	ID string `json:"id"`
-	// State is pending, used, expired or revoked.
+	// State is pending, used (by as many nodes as it admits), expired or revoked.
 	State string `json:"state"`
 	Name  string `json:"name"`    // of the only node that may use it; empty: any
-	Node  string `json:"used_by"` // name of the node that used it
+	Node  string `json:"used_by"` // names of the nodes that used it, separated by commas
+	Nodes int    `json:"nodes"`   // how many nodes may use it
 	By    string `json:"by"`
 	// At is when the token was created.
 	At time.Time `json:"at"`
@@ -42,6 +47,7 @@ type JoinTokenReq struct {
 	SecretHash []byte `json:"secret_hash"`
 	LifeUS     uint64 `json:"life_us"`
 	Name       string `json:"name"`
+	Nodes      uint32 `json:"nodes"` // 0: one
 	By         string `json:"by"`
 }
 
@@ -51,7 +57,7 @@ type JoinTokenResp struct {
 	Token   JoinTokenInfo `json:"token"`
 }
 
-// CreateJoinToken creates a token with which one new node obtains its certificate (see
+// CreateJoinToken creates a token with which new nodes obtain their certificates (see
 // server.Enrol), and returns its text, which is a secret. Errors: BAD_REQUEST, NAME_IN_USE,
 // TOO_MANY, NO_AUTHORITY if no node can issue certificates, and UNAVAILABLE if no reachable
 // node can.
@@ -62,12 +68,15 @@ func (a *Client) CreateJoinToken(ctx context.Context, req JoinTokenRequest) (tex
 	if req.Life < time.Second || req.Life > JoinTokenLifeMax {
 		return "", info, wire.Errorf(wire.Code_BAD_REQUEST, "a join token lives from 1s to %v, not %v", JoinTokenLifeMax, req.Life)
 	}
+	if req.Nodes < 0 || req.Nodes > JoinTokenNodesMax || req.Nodes > 1 && req.Name != "" {
+		return "", info, wire.Errorf(wire.Code_BAD_REQUEST, "a join token admits 1 to %d nodes, and only one if it has a name", JoinTokenNodesMax)
+	}
 	if req.By == "" {
 		req.By = "operator"
 	}
 	token := a.id.NewJoinToken()
 	resp, err := call(ctx, a, MethodCreateJoinToken, JoinTokenReq{
-		ID: token.ID[:], SecretHash: token.SecretHash(), LifeUS: uint64(req.Life.Microseconds()), Name: req.Name, By: req.By,
+		ID: token.ID[:], SecretHash: token.SecretHash(), LifeUS: uint64(req.Life.Microseconds()), Name: req.Name, Nodes: uint32(req.Nodes), By: req.By,
 	})
 	if err != nil {
 		return "", info, err

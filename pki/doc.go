@@ -4,6 +4,7 @@
 //
 //	ca.crt, ca.key        the authority; ca.key is needed only to issue. While a new authority
 //	                      replaces the former, ca.crt has both
+//	ca.shared             if it exists, nodes that join get ca.key; see InitShared
 //	cluster.key           32 random bytes in hex, from which keys are derived; a line for each
 //	                      authority that the cluster has had, the newest first
 //	NAME.crt, NAME.key    a node
@@ -64,6 +65,7 @@ const (
 	caName         = "ca"
 	adminName      = "admin"
 	clusterKeyFile = "cluster.key"
+	sharedFile     = "ca.shared"
 	certSuffix     = ".crt"
 	keySuffix      = ".key"
 )

@@ -19,10 +19,7 @@ import (
 )
 
 // Enrolled reports whether dir holds a certificate for name already.
-func Enrolled(dir, name string) bool {
-	_, err := os.Stat(filepath.Join(dir, name+certSuffix))
-	return err == nil
-}
+func Enrolled(dir, name string) bool { return exists(dir, name+certSuffix) }
 
 // Request returns a certificate request (PKCS #10, DER) for node name, signed
 // with the key NAME.key in dir. It creates the key if the file is missing, and
@@ -149,8 +146,9 @@ func (id *Identity) Secret() []byte { return bytes.Join(id.secrets, nil) }
 
 // Enrol verifies the cluster's response to a certificate request and writes the
 // node's files: ca.crt from the handshake cs, cluster.key, and last NAME.crt.
+// If the response has the authority's key, it writes the files of InitShared too.
 // Files that exist already must have the same content.
-func (t JoinToken) Enrol(dir, name string, cs tls.ConnectionState, certificate, secret []byte) error {
+func (t JoinToken) Enrol(dir, name string, cs tls.ConnectionState, certificate, secret, authorityKey []byte) error {
 	ca, err := t.verifyServerCert(cs)
 	if err != nil {
 		return err
@@ -170,16 +168,17 @@ func (t JoinToken) Enrol(dir, name string, cs tls.ConnectionState, certificate, 
 	if !key.PublicKey.Equal(cert.PublicKey) || len(secret)%clusterKeyBytes != 0 || all.forAuthority(ca) == nil {
 		return newError(Mismatched, "", "the certificate and secret from the cluster do not match this node's key or the authority: create another token")
 	}
-	for _, f := range []newFile{
-		{caName + certSuffix, encodeCert(ca.Raw), 0o644},
-		all.encodeAsFile(),
-		{name + certSuffix, encodeCert(cert.Raw), 0o644},
-	} {
+	for _, f := range []newFile{{caName + certSuffix, encodeCert(ca.Raw), 0o644}, all.encodeAsFile()} {
 		if err := createIfMissing(dir, f); err != nil {
 			return err
 		}
 	}
-	return nil
+	if len(authorityKey) > 0 {
+		if err := saveSharedKey(dir, authorityKey); err != nil {
+			return err
+		}
+	}
+	return createIfMissing(dir, newFile{name + certSuffix, encodeCert(cert.Raw), 0o644})
 }
 
 // createIfMissing creates a file. It fails if the file exists with different

@@ -55,6 +55,22 @@ func createAllOrNone(dir string, files []newFile) (err error) {
 	return syncDir(dir)
 }
 
+// replaceFiles calls replaceFile for each file, in order.
+func replaceFiles(dir string, files []newFile) error {
+	for _, f := range files {
+		if err := replaceFile(dir, f); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// exists reports whether dir has a file of that name.
+func exists(dir, name string) bool {
+	_, err := os.Stat(filepath.Join(dir, name))
+	return err == nil
+}
+
 // syncDir makes the directory's entries durable, so that a power failure cannot
 // lose the cluster's keys.
 func syncDir(dir string) error {

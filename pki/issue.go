@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 )
@@ -69,6 +70,44 @@ func issueAt(dir, name string, hosts []string, now time.Time) error {
 		return err
 	}
 	return createAllOrNone(dir, files)
+}
+
+// IssueInto writes all files that a node's machine needs to the directory out, which it
+// creates if necessary: ca.crt, cluster.key, and new keys and certificates for the node and
+// for an operator. It replaces earlier files. dir must hold ca.crt, ca.key and cluster.key,
+// and is only read; ca.key is not copied. name and hosts are as for Issue.
+func IssueInto(dir, out, name string, hosts []string) error {
+	if err := checkName(name); err != nil {
+		return err
+	}
+	now := time.Now()
+	signer, err := loadAuthority(dir, now)
+	if err != nil {
+		return err
+	}
+	if exists(out, caName+keySuffix) {
+		return newError(Exists, out, "%s holds an authority, whose files are never overwritten; choose another directory", out)
+	}
+	all, err := readSecrets(dir)
+	if err != nil {
+		return err
+	}
+	trusted := newFile{name: caName + certSuffix, mode: 0o644}
+	for _, ca := range signer.trusts {
+		trusted.data = append(trusted.data, encodeCert(ca.Raw)...)
+	}
+	operator, err := signer.issue(RoleAdmin, adminName, nil, now)
+	if err != nil {
+		return err
+	}
+	node, err := signer.issue(RoleNode, name, hosts, now)
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(out, 0o700); err != nil {
+		return newError(Unreadable, out, "cannot create %s: %w", out, err)
+	}
+	return replaceFiles(out, slices.Concat([]newFile{trusted, all.encodeAsFile()}, operator, node))
 }
 
 // authority is a certificate authority with its signing key.

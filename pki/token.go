@@ -13,8 +13,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// JoinToken lets one node without a certificate join. It names the cluster and
-// its authority, so that the node can verify the server before it sends the
+// JoinToken lets nodes without a certificate join. It names the cluster and
+// its authority, so that a node can verify the server before it sends the
 // secret.
 type JoinToken struct {
 	Cluster   [wire.IDBytes]byte

@@ -136,7 +136,7 @@ func enrolled(t *testing.T, cluster, dir, name string) error {
 	must(t, err)
 	cert, err := Sign(cluster, name, "127.0.0.1", request)
 	must(t, err)
-	return token.Enrol(dir, name, cs, cert, n1.Secret())
+	return token.Enrol(dir, name, cs, cert, n1.Secret(), nil)
 }
 
 func TestEnrolMakesANode(t *testing.T) {

@@ -32,9 +32,10 @@ func Enrolled(dir, name string) bool { return pki.Enrolled(dir, name) }
 const enrolPause = time.Second
 
 // Enrol obtains the files that Open needs: ca.crt, cluster.key, and a
-// certificate for a private key that is generated locally and never sent. It
-// does nothing if Name's certificate exists already. It retries until a node
-// responds or ctx ends.
+// certificate for a private key that is generated locally and never sent. If the
+// cluster shares its authority (see pki.InitShared), it also obtains ca.key and an
+// operator's certificate. It does nothing if Name's certificate exists already.
+// It retries until a node responds or ctx ends.
 //
 // Errors: BAD_REQUEST, WRONG_CLUSTER (before the secret is sent), TOKEN_UNKNOWN,
 // TOKEN_USED, TOKEN_EXPIRED, TOKEN_REVOKED, TOKEN_WRONG_NAME, TOKEN_WRONG_CLUSTER,
@@ -71,7 +72,7 @@ func Enrol(ctx context.Context, cfg EnrolConfig) error {
 		for _, addr := range cfg.Addrs {
 			resp, cs, callErr := peer.Enrol(ctx, cfg.Network, token.EnrolClient(), addr, req)
 			if callErr == nil {
-				return token.Enrol(cfg.PKI, cfg.Name, cs, resp.GetCertificate(), resp.GetClusterKey())
+				return token.Enrol(cfg.PKI, cfg.Name, cs, resp.GetCertificate(), resp.GetClusterKey(), resp.GetAuthorityKey())
 			}
 			if err = callErr; !wire.CodeOf(err).Retryable() {
 				return err

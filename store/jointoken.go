@@ -8,11 +8,11 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// joinToken is the stored form of a wire.JoinToken, with which one new node gets its
-// certificate. It is immutable.
+// joinToken is the stored form of a wire.JoinToken, with which a fixed number of new nodes
+// get their certificates. It is immutable.
 //
-// Invariant: usedUS is 0 exactly while the token is unused; a revoked token was
-// never used. (A stolen token that two nodes could use would go unnoticed.)
+// Invariant: it has at most nodes uses, and fewer if it is revoked. (The theft of a token
+// that any number of nodes could use would go unnoticed.)
 type joinToken struct {
 	id         string
 	secretHash []byte
@@ -21,19 +21,30 @@ type joinToken struct {
 	by         string
 	wallUS     int64
 	revoked    bool
-	usedUS     uint64
-	usedBy     string
-	usedKey    []byte
+	nodes      int
+	uses       []joinTokenUse
 }
+
+// joinTokenUse is a node that has used a token: its name, and the hash of its public key.
+type joinTokenUse struct{ name, keyHash string }
+
+// usedUp reports whether the token has no use left.
+func (t *joinToken) usedUp() bool { return len(t.uses) >= t.nodes }
 
 // usable reports whether the token may be used at log time nowUS.
 func (t *joinToken) usable(nowUS uint64) bool {
-	return t.usedUS == 0 && !t.revoked && nowUS < t.expiresUS
+	return !t.usedUp() && !t.revoked && nowUS < t.expiresUS
+}
+
+// validJoinNodes reports whether a token for the given node name, which may be empty, can admit
+// that many nodes.
+func validJoinNodes(nodes uint32, name string) bool {
+	return nodes == 1 || nodes > 1 && nodes <= wire.JoinTokenNodesMax && name == ""
 }
 
 func (s *Store) applyMakeJoinToken(c *wire.MakeJoinToken, res *wire.Result) {
 	if len(c.GetId()) != wire.IDBytes || len(c.GetSecretHash()) != wire.HashBytes || len(c.GetName()) > labelBytesMax ||
-		c.GetLifeUs() == 0 || c.GetLifeUs() > wire.JoinTokenLifeUSMax {
+		c.GetLifeUs() == 0 || c.GetLifeUs() > wire.JoinTokenLifeUSMax || !validJoinNodes(c.GetNodes(), c.GetName()) {
 		res.Code = wire.Code_BAD_REQUEST
 		return
 	}
@@ -51,7 +62,7 @@ func (s *Store) applyMakeJoinToken(c *wire.MakeJoinToken, res *wire.Result) {
 	}
 	s.joinTokens = slices.Insert(slices.Clone(s.joinTokens), at, joinToken{
 		id: string(c.GetId()), secretHash: c.GetSecretHash(), expiresUS: saturatingAdd(s.timeUS, c.GetLifeUs()),
-		name: c.GetName(), by: truncateNote(c.GetBy()), wallUS: s.wallUS,
+		name: c.GetName(), by: truncateNote(c.GetBy()), wallUS: s.wallUS, nodes: int(c.GetNodes()),
 	})
 }
 
@@ -66,13 +77,13 @@ func (s *Store) applyUseJoinToken(c *wire.UseJoinToken, res *wire.Result) {
 		res.Code = wire.Code_TOKEN_UNKNOWN
 		return
 	}
-	t := s.joinTokens[at]
+	t, use := s.joinTokens[at], joinTokenUse{c.GetName(), string(c.GetKeyHash())}
 	switch {
 	case t.revoked:
 		res.Code = wire.Code_TOKEN_REVOKED
-	case t.usedUS != 0 && s.timeUS < t.expiresUS && t.usedBy == c.GetName() && string(t.usedKey) == string(c.GetKeyHash()):
+	case s.timeUS < t.expiresUS && slices.Contains(t.uses, use):
 		res.Duplicate = true // the node did not get its certificate the first time
-	case t.usedUS != 0:
+	case t.usedUp():
 		res.Code = wire.Code_TOKEN_USED
 	case s.timeUS >= t.expiresUS:
 		res.Code = wire.Code_TOKEN_EXPIRED
@@ -81,7 +92,7 @@ func (s *Store) applyUseJoinToken(c *wire.UseJoinToken, res *wire.Result) {
 	case s.nameTaken(c.GetName()):
 		res.Code = wire.Code_NAME_IN_USE
 	default:
-		t.usedUS, t.usedBy, t.usedKey = max(s.timeUS, 1), c.GetName(), c.GetKeyHash()
+		t.uses = append(slices.Clip(t.uses), use) // a copy, because snapshots share the slice
 		s.setJoinToken(at, t)
 	}
 }
@@ -94,7 +105,7 @@ func (s *Store) applyRevokeJoinToken(c *wire.RevokeJoinToken, res *wire.Result) 
 	}
 	t := s.joinTokens[at]
 	switch {
-	case t.usedUS != 0:
+	case t.usedUp():
 		res.Code = wire.Code_TOKEN_USED
 	case t.revoked:
 		res.Duplicate = true
@@ -109,7 +120,7 @@ func (s *Store) applyRevokeJoinToken(c *wire.RevokeJoinToken, res *wire.Result) 
 // of a fenced worker is free, so that a lost node can be replaced.
 func (s *Store) nameTaken(name string) bool {
 	taken := slices.ContainsFunc(s.joinTokens, func(t joinToken) bool {
-		return t.usedBy == name && s.timeUS < t.expiresUS
+		return s.timeUS < t.expiresUS && slices.ContainsFunc(t.uses, func(u joinTokenUse) bool { return u.name == name })
 	})
 	s.workers.Scan(func(w *worker) bool {
 		taken = taken || w.name == name && w.state != wire.WorkerState_WORKER_STATE_FENCED
@@ -141,10 +152,14 @@ func (s *Store) JoinTokens() []*wire.JoinToken {
 	var list []*wire.JoinToken
 	for i := range s.joinTokens {
 		t := &s.joinTokens[i]
-		list = append(list, &wire.JoinToken{
+		row := &wire.JoinToken{
 			Id: []byte(t.id), SecretHash: t.secretHash, ExpiresUs: t.expiresUS, Name: t.name, By: t.by, WallUs: t.wallUS,
-			Revoked: t.revoked, UsedUs: t.usedUS, UsedBy: t.usedBy, UsedKey: t.usedKey,
-		})
+			Revoked: t.revoked, Nodes: uint32(t.nodes),
+		}
+		for _, u := range t.uses {
+			row.Uses = append(row.Uses, &wire.JoinTokenUse{Name: u.name, KeyHash: []byte(u.keyHash)})
+		}
+		list = append(list, row)
 	}
 	return list
 }
@@ -159,9 +174,12 @@ func (h *hasher) addJoinTokens(list []joinToken) {
 		h.addString(t.by)
 		h.addUint64(uint64(t.wallUS))
 		h.addBool(t.revoked)
-		h.addUint64(t.usedUS)
-		h.addString(t.usedBy)
-		h.addBytes(t.usedKey)
+		h.addUint64(uint64(t.nodes))
+		h.addUint64(uint64(len(t.uses)))
+		for _, u := range t.uses {
+			h.addString(u.name)
+			h.addString(u.keyHash)
+		}
 	}
 }
 
@@ -174,11 +192,16 @@ func loadJoinTokens(list []*wire.JoinToken) (tokens []joinToken, ok bool) {
 	for i, p := range list {
 		t := joinToken{
 			id: string(p.GetId()), secretHash: p.GetSecretHash(), expiresUS: p.GetExpiresUs(), name: p.GetName(), by: p.GetBy(),
-			wallUS: p.GetWallUs(), revoked: p.GetRevoked(), usedUS: p.GetUsedUs(), usedBy: p.GetUsedBy(), usedKey: p.GetUsedKey(),
+			wallUS: p.GetWallUs(), revoked: p.GetRevoked(), nodes: int(p.GetNodes()),
 		}
-		used := t.usedUS != 0
+		for _, u := range p.GetUses() {
+			if !validLabel(u.GetName()) || len(u.GetKeyHash()) != wire.HashBytes {
+				return nil, false
+			}
+			t.uses = append(t.uses, joinTokenUse{u.GetName(), string(u.GetKeyHash())})
+		}
 		if len(t.id) != wire.IDBytes || len(t.secretHash) != wire.HashBytes || i > 0 && t.id <= tokens[i-1].id ||
-			used != (t.usedBy != "") || used != (len(t.usedKey) == wire.HashBytes) || !used && len(t.usedKey) > 0 || used && t.revoked {
+			!validJoinNodes(p.GetNodes(), t.name) || len(t.uses) > t.nodes || t.usedUp() && t.revoked {
 			return nil, false
 		}
 		tokens = append(tokens, t)

@@ -15,7 +15,7 @@ func id16(b byte) []byte   { return bytes.Repeat([]byte{b}, wire.IDBytes) }
 
 func makeTokenCmd(id byte, name string, life uint64) *wire.Command {
 	return &wire.Command{Kind: &wire.Command_MakeJoinToken{MakeJoinToken: &wire.MakeJoinToken{
-		Id: id16(id), SecretHash: hash32(id), LifeUs: life, Name: name, By: "by",
+		Id: id16(id), SecretHash: hash32(id), LifeUs: life, Name: name, By: "by", Nodes: 1,
 	}}}
 }
 
@@ -42,6 +42,32 @@ func TestJoinTokenIsUsedOnce(t *testing.T) {
 	h.refuse(wire.Code_TOKEN_USED, revokeTokenCmd(1))
 	h.time += second
 	h.refuse(wire.Code_TOKEN_USED, useTokenCmd(1, "n4", 'k'))
+}
+
+// A token for several nodes admits that many, each under a name of its own. Its remaining uses
+// expire, and can be revoked.
+func TestJoinTokenForSeveralNodes(t *testing.T) {
+	h := newHarness(t)
+	for _, id := range []byte{1, 2, 3} {
+		h.ok(with(makeTokenCmd(id, "", second), func(c *wire.Command) { c.GetMakeJoinToken().Nodes = 2 }))
+	}
+	h.ok(useTokenCmd(1, "n4", 'k'))
+	h.refuse(wire.Code_NAME_IN_USE, useTokenCmd(1, "n4", 'x'))
+	h.ok(useTokenCmd(1, "n5", 'x'))
+	h.duplicate(useTokenCmd(1, "n4", 'k'))
+	h.duplicate(useTokenCmd(1, "n5", 'x'))
+	h.refuse(wire.Code_TOKEN_USED, useTokenCmd(1, "n6", 'y'))
+
+	h.ok(useTokenCmd(2, "n6", 'y'))
+	h.ok(revokeTokenCmd(2))
+	h.refuse(wire.Code_TOKEN_REVOKED, useTokenCmd(2, "n7", 'z'))
+
+	h.ok(useTokenCmd(3, "n7", 'z'))
+	if s, err := Load(source(records(t, h.s.Snapshot()))); err != nil || s.Hash() != h.s.Hash() {
+		t.Fatalf("a snapshot has other tokens: %v", err)
+	}
+	h.time += second
+	h.refuse(wire.Code_TOKEN_EXPIRED, useTokenCmd(3, "n8", 'z'))
 }
 
 func TestJoinTokenRefusals(t *testing.T) {
@@ -71,11 +97,14 @@ func TestJoinTokenRefusals(t *testing.T) {
 	h.ok(useTokenCmd(4, name, 'k'))
 
 	for what, bad := range map[string]func(*wire.MakeJoinToken){
-		"short id":     func(c *wire.MakeJoinToken) { c.Id = []byte("short") },
-		"no hash":      func(c *wire.MakeJoinToken) { c.SecretHash = nil },
-		"no life":      func(c *wire.MakeJoinToken) { c.LifeUs = 0 },
-		"too long":     func(c *wire.MakeJoinToken) { c.LifeUs = wire.JoinTokenLifeUSMax + 1 },
-		"endless name": func(c *wire.MakeJoinToken) { c.Name = string(make([]byte, labelBytesMax+1)) },
+		"short id":      func(c *wire.MakeJoinToken) { c.Id = []byte("short") },
+		"no hash":       func(c *wire.MakeJoinToken) { c.SecretHash = nil },
+		"no nodes":      func(c *wire.MakeJoinToken) { c.Nodes = 0 },
+		"many nodes":    func(c *wire.MakeJoinToken) { c.Nodes = wire.JoinTokenNodesMax + 1 },
+		"two, one name": func(c *wire.MakeJoinToken) { c.Nodes, c.Name = 2, "n9" },
+		"no life":       func(c *wire.MakeJoinToken) { c.LifeUs = 0 },
+		"too long":      func(c *wire.MakeJoinToken) { c.LifeUs = wire.JoinTokenLifeUSMax + 1 },
+		"endless name":  func(c *wire.MakeJoinToken) { c.Name = string(make([]byte, labelBytesMax+1)) },
 	} {
 		before := h.s.Hash()
 		h.refuse(wire.Code_BAD_REQUEST, with(makeTokenCmd(5, "", second), func(c *wire.Command) { bad(c.GetMakeJoinToken()) }))
@@ -130,10 +159,10 @@ func TestJoinTokensInASnapshot(t *testing.T) {
 		"out of order":        func(l []*wire.JoinToken) { l[0], l[1] = l[1], l[0] },
 		"short id":            func(l []*wire.JoinToken) { l[1].Id = l[1].Id[:3] },
 		"no hash":             func(l []*wire.JoinToken) { l[1].SecretHash = nil },
-		"used without a node": func(l []*wire.JoinToken) { l[0].UsedBy = "" },
-		"used for no key":     func(l []*wire.JoinToken) { l[0].UsedKey = nil },
-		"not used":            func(l []*wire.JoinToken) { l[0].UsedUs = 0 },
-		"a key, not used":     func(l []*wire.JoinToken) { l[1].UsedKey = hash32(1) },
+		"used without a node": func(l []*wire.JoinToken) { l[0].Uses[0].Name = "" },
+		"used for no key":     func(l []*wire.JoinToken) { l[0].Uses[0].KeyHash = nil },
+		"for no nodes":        func(l []*wire.JoinToken) { l[1].Nodes = 0 },
+		"used too often":      func(l []*wire.JoinToken) { l[0].Uses = append(l[0].Uses, l[0].Uses[0]) },
 		"used, revoked":       func(l []*wire.JoinToken) { l[0].Revoked = true },
 	} {
 		row := proto.Clone(h.s.Cluster()).(*wire.ClusterRow)

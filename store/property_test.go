@@ -318,7 +318,9 @@ func (g *generator) joinTokenCommand(named, name string) *wire.Command {
 	id := byte(g.number("token", 3))
 	switch g.pick("with the token", "make", "use", "use", "revoke") {
 	case "make":
-		return makeTokenCmd(id, named, rapid.SampledFrom([]uint64{0, second, ttl, wire.JoinTokenLifeUSMax + 1}).Draw(g.t, "life"))
+		c := makeTokenCmd(id, named, rapid.SampledFrom([]uint64{0, second, ttl, wire.JoinTokenLifeUSMax + 1}).Draw(g.t, "life"))
+		c.GetMakeJoinToken().Nodes = rapid.SampledFrom([]uint32{1, 1, 1, 2, 2, 0}).Draw(g.t, "nodes")
+		return c
 	case "revoke":
 		return revokeTokenCmd(id)
 	}

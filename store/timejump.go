@@ -103,7 +103,7 @@ func (s *Store) postponeDeadlines(jumpUS uint64) {
 	}
 	s.joinTokens = slices.Clone(s.joinTokens)
 	for i := range s.joinTokens {
-		if t := &s.joinTokens[i]; t.usedUS != 0 {
+		if t := &s.joinTokens[i]; t.usedUp() {
 			t.expiresUS += jumpUS
 		}
 	}

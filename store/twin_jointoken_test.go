@@ -20,14 +20,14 @@ func (w *twin) joinToken(id []byte) *wire.JoinToken {
 }
 
 func (w *twin) makeJoinToken(c *wire.MakeJoinToken) *wire.Result {
-	if c.LifeUs == 0 || c.LifeUs > 31*24*3600*1_000_000 {
+	if c.LifeUs == 0 || c.LifeUs > 31*24*3600*1_000_000 || c.Nodes == 0 || c.Nodes > 16 || c.Nodes > 1 && c.Name != "" {
 		return code(wire.Code_BAD_REQUEST)
 	}
 	if w.joinToken(c.Id) != nil {
 		return &wire.Result{Duplicate: true}
 	}
 	w.cluster.JoinTokens = append(w.cluster.JoinTokens, &wire.JoinToken{
-		Id: c.Id, SecretHash: c.SecretHash, ExpiresUs: w.cluster.TimeUs + c.LifeUs, Name: c.Name, By: c.By, WallUs: w.wall,
+		Id: c.Id, SecretHash: c.SecretHash, ExpiresUs: w.cluster.TimeUs + c.LifeUs, Name: c.Name, By: c.By, WallUs: w.wall, Nodes: c.Nodes,
 	})
 	slices.SortFunc(w.cluster.JoinTokens, func(a, b *wire.JoinToken) int { return cmp.Compare(string(a.Id), string(b.Id)) })
 	return code(wire.Code_OK)
@@ -42,10 +42,12 @@ func (w *twin) useJoinToken(c *wire.UseJoinToken) *wire.Result {
 	if t.Revoked {
 		return code(wire.Code_TOKEN_REVOKED)
 	}
-	if t.UsedUs != 0 {
-		if !over && t.UsedBy == c.Name && bytes.Equal(t.UsedKey, c.KeyHash) {
+	for _, u := range t.Uses {
+		if !over && u.Name == c.Name && bytes.Equal(u.KeyHash, c.KeyHash) {
 			return &wire.Result{Duplicate: true}
 		}
+	}
+	if len(t.Uses) == int(t.Nodes) {
 		return code(wire.Code_TOKEN_USED)
 	}
 	if over {
@@ -55,8 +57,10 @@ func (w *twin) useJoinToken(c *wire.UseJoinToken) *wire.Result {
 		return code(wire.Code_TOKEN_WRONG_NAME)
 	}
 	for _, other := range w.cluster.JoinTokens {
-		if other.UsedBy == c.Name && other.ExpiresUs > w.cluster.TimeUs {
-			return code(wire.Code_NAME_IN_USE)
+		for _, u := range other.Uses {
+			if u.Name == c.Name && other.ExpiresUs > w.cluster.TimeUs {
+				return code(wire.Code_NAME_IN_USE)
+			}
 		}
 	}
 	for _, r := range w.workers {
@@ -64,7 +68,7 @@ func (w *twin) useJoinToken(c *wire.UseJoinToken) *wire.Result {
 			return code(wire.Code_NAME_IN_USE)
 		}
 	}
-	t.UsedUs, t.UsedBy, t.UsedKey = max(1, w.cluster.TimeUs), c.Name, c.KeyHash
+	t.Uses = append(t.Uses, &wire.JoinTokenUse{Name: c.Name, KeyHash: c.KeyHash})
 	return code(wire.Code_OK)
 }
 
@@ -73,7 +77,7 @@ func (w *twin) revokeJoinToken(c *wire.RevokeJoinToken) *wire.Result {
 	switch {
 	case t == nil:
 		return code(wire.Code_TOKEN_UNKNOWN)
-	case t.UsedUs != 0:
+	case len(t.Uses) == int(t.Nodes):
 		return code(wire.Code_TOKEN_USED)
 	case t.Revoked:
 		return &wire.Result{Duplicate: true}

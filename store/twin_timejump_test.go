@@ -64,7 +64,7 @@ func (w *twin) syncTime(c *wire.SyncTime) *wire.Result {
 		}
 	}
 	for _, t := range w.cluster.JoinTokens {
-		if t.UsedUs != 0 {
+		if len(t.Uses) == int(t.Nodes) {
 			t.ExpiresUs += gap
 		}
 	}

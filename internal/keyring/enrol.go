@@ -66,6 +66,10 @@ func (k *Keyring) enrol(ctx context.Context, req *wire.EnrolReq) (*wire.EnrolRes
 	if err != nil {
 		return nil, err
 	}
+	authorityKey, err := pki.SharedKey(k.cfg.PKI)
+	if err != nil {
+		return nil, err
+	}
 	k.cfg.Logger.Info("a node got its certificate by a join token", "name", req.GetName(), "host", req.GetHost(), "again", res[0].GetDuplicate())
-	return &wire.EnrolResp{Certificate: cert, ClusterKey: k.cfg.Identity.Secret()}, nil
+	return &wire.EnrolResp{Certificate: cert, ClusterKey: k.cfg.Identity.Secret(), AuthorityKey: authorityKey}, nil
 }

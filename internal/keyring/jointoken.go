@@ -27,7 +27,7 @@ func (k *Keyring) CreateJoinToken(ctx context.Context, req admin.JoinTokenReq) (
 		return admin.JoinTokenResp{}, errNoAuthority(unreachable)
 	}
 	return k.commitToken(ctx, req.ID, &wire.Command{Kind: &wire.Command_MakeJoinToken{MakeJoinToken: &wire.MakeJoinToken{
-		Id: req.ID, SecretHash: req.SecretHash, LifeUs: req.LifeUS, Name: req.Name, By: req.By,
+		Id: req.ID, SecretHash: req.SecretHash, LifeUs: req.LifeUS, Name: req.Name, Nodes: max(req.Nodes, 1), By: req.By,
 	}}})
 }
 
@@ -82,14 +82,18 @@ func (k *Keyring) JoinTokens() []admin.JoinTokenInfo {
 	var rows []*wire.JoinToken
 	k.cfg.View(func(st *store.Store) { rows = st.JoinTokens() })
 	for _, t := range rows {
+		var usedBy []string
+		for _, u := range t.GetUses() {
+			usedBy = append(usedBy, u.GetName())
+		}
 		info := admin.JoinTokenInfo{
-			ID: hex.EncodeToString(t.GetId()), State: "pending", Name: t.GetName(), Node: t.GetUsedBy(), By: t.GetBy(),
+			ID: hex.EncodeToString(t.GetId()), State: "pending", Name: t.GetName(), Node: strings.Join(usedBy, ","), Nodes: int(t.GetNodes()), By: t.GetBy(),
 			At: time.UnixMicro(t.GetWallUs()).UTC(), ExpiresInUS: int64(t.GetExpiresUs() - min(now, t.GetExpiresUs())),
 		}
 		switch {
 		case t.GetRevoked():
 			info.State = "revoked"
-		case t.GetUsedUs() != 0:
+		case len(usedBy) == info.Nodes:
 			info.State = "used"
 		case info.ExpiresInUS == 0:
 			info.State = "expired"
@@ -103,7 +107,7 @@ func (k *Keyring) JoinTokens() []admin.JoinTokenInfo {
 func tokenError(code wire.Code) error {
 	advice := map[wire.Code]string{
 		wire.Code_TOKEN_UNKNOWN:    "the cluster knows no such join token: it was forged, or ended more than a day ago; make another with `baton join-token create`",
-		wire.Code_TOKEN_USED:       "the join token was used already, and is good for one node: make another with `baton join-token create`",
+		wire.Code_TOKEN_USED:       "the join token was used already by as many nodes as it admits: make another with `baton join-token create`",
 		wire.Code_TOKEN_EXPIRED:    "the join token has expired: make another with `baton join-token create`",
 		wire.Code_TOKEN_REVOKED:    "the join token was revoked: make another with `baton join-token create`",
 		wire.Code_TOKEN_WRONG_NAME: "the join token is for a node of another name: give the node that name, or make another token",

@@ -134,11 +134,12 @@ const KeyRetention = 7 * 24 * time.Hour
 // KeyKindsAll is the set of all kinds of keys.
 const KeyKindsAll = uint32(KeyKind_KEY_KIND_TICKET | KeyKind_KEY_KIND_ADDRESS | KeyKind_KEY_KIND_SEAL)
 
-// Limits of join tokens. JoinTokensMax bounds the recorded tokens; each new node needs
-// one. JoinTokenLifeUSMax is a month of log time. JoinTokenMemoryUS is how long a token
+// Limits of join tokens. JoinTokensMax bounds the recorded tokens, and JoinTokenNodesMax
+// the nodes that may use one token. JoinTokenLifeUSMax is a month of log time. JoinTokenMemoryUS is how long a token
 // is remembered after its expiry, so that its status can be reported.
 const (
 	JoinTokensMax      = 256
+	JoinTokenNodesMax  = 16
 	JoinTokenLifeUSMax = 31 * 24 * 3600 * 1_000_000
 	JoinTokenMemoryUS  = 24 * 3600 * 1_000_000
 	// HashBytes is the size of a SHA-256.

@@ -5402,7 +5402,7 @@ func (x *RotateKeys) GetBy() string {
 	return ""
 }
 
-// MakeJoinToken creates a token with which one node without a certificate can join. The
+// MakeJoinToken creates a token with which nodes without a certificate can join. The
 // log has only a hash of the token's secret. Idempotent by id; TOO_MANY if too many
 // tokens are recorded.
 type MakeJoinToken struct {
@@ -5412,6 +5412,7 @@ type MakeJoinToken struct {
 	LifeUs        uint64                 `protobuf:"varint,3,opt,name=life_us,json=lifeUs,proto3" json:"life_us,omitempty"`            // log time from now on; see JoinTokenLifeUSMax
 	Name          string                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`                               // of the only node that may use it; empty: any
 	By            string                 `protobuf:"bytes,5,opt,name=by,proto3" json:"by,omitempty"`
+	Nodes         uint32                 `protobuf:"varint,6,opt,name=nodes,proto3" json:"nodes,omitempty"` // how many nodes may use it, 1 to JoinTokenNodesMax; 1 if it has a name
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5476,7 +5477,14 @@ func (x *MakeJoinToken) GetBy() string {
 	return ""
 }
 
-// UseJoinToken consumes a token for a node's name and public key. A repeat with the
+func (x *MakeJoinToken) GetNodes() uint32 {
+	if x != nil {
+		return x.Nodes
+	}
+	return 0
+}
+
+// UseJoinToken records a token's use for a node's name and public key. A repeat with the
 // same name and key before the token expires is a duplicate. Refusals: TOKEN_UNKNOWN,
 // TOKEN_REVOKED, TOKEN_USED, TOKEN_EXPIRED, TOKEN_WRONG_NAME, NAME_IN_USE.
 type UseJoinToken struct {
@@ -5543,7 +5551,7 @@ func (x *UseJoinToken) GetKeyHash() []byte {
 }
 
 // RevokeJoinToken invalidates a token. It is a duplicate if the token is already
-// revoked. Refusals: TOKEN_USED, TOKEN_UNKNOWN.
+// revoked. Refusals: TOKEN_USED (it has no use left), TOKEN_UNKNOWN.
 type RevokeJoinToken struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            []byte                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -7393,7 +7401,7 @@ func (x *OperatorAct) GetTimes() uint64 {
 	return 0
 }
 
-// JoinToken is the record of a join token and its use.
+// JoinToken is the record of a join token and its uses.
 type JoinToken struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            []byte                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -7403,9 +7411,8 @@ type JoinToken struct {
 	By            string                 `protobuf:"bytes,5,opt,name=by,proto3" json:"by,omitempty"`
 	WallUs        int64                  `protobuf:"varint,6,opt,name=wall_us,json=wallUs,proto3" json:"wall_us,omitempty"` // when it was made, for display
 	Revoked       bool                   `protobuf:"varint,7,opt,name=revoked,proto3" json:"revoked,omitempty"`
-	UsedUs        uint64                 `protobuf:"varint,8,opt,name=used_us,json=usedUs,proto3" json:"used_us,omitempty"`    // log time; 0: unused
-	UsedBy        string                 `protobuf:"bytes,9,opt,name=used_by,json=usedBy,proto3" json:"used_by,omitempty"`     // the node's name
-	UsedKey       []byte                 `protobuf:"bytes,10,opt,name=used_key,json=usedKey,proto3" json:"used_key,omitempty"` // hash of its public key
+	Nodes         uint32                 `protobuf:"varint,11,opt,name=nodes,proto3" json:"nodes,omitempty"` // how many nodes may use it
+	Uses          []*JoinTokenUse        `protobuf:"bytes,12,rep,name=uses,proto3" json:"uses,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7484,23 +7491,64 @@ func (x *JoinToken) GetRevoked() bool {
 	return false
 }
 
-func (x *JoinToken) GetUsedUs() uint64 {
+func (x *JoinToken) GetNodes() uint32 {
 	if x != nil {
-		return x.UsedUs
+		return x.Nodes
 	}
 	return 0
 }
 
-func (x *JoinToken) GetUsedBy() string {
+func (x *JoinToken) GetUses() []*JoinTokenUse {
 	if x != nil {
-		return x.UsedBy
+		return x.Uses
+	}
+	return nil
+}
+
+// JoinTokenUse is the record of a node that has used a join token.
+type JoinTokenUse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	KeyHash       []byte                 `protobuf:"bytes,2,opt,name=key_hash,json=keyHash,proto3" json:"key_hash,omitempty"` // SHA-256 of the node's public key
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JoinTokenUse) Reset() {
+	*x = JoinTokenUse{}
+	mi := &file_wire_log_proto_msgTypes[82]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JoinTokenUse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JoinTokenUse) ProtoMessage() {}
+
+func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[82]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *JoinTokenUse) GetName() string {
+	if x != nil {
+		return x.Name
 	}
 	return ""
 }
 
-func (x *JoinToken) GetUsedKey() []byte {
+func (x *JoinTokenUse) GetKeyHash() []byte {
 	if x != nil {
-		return x.UsedKey
+		return x.KeyHash
 	}
 	return nil
 }
@@ -7514,7 +7562,7 @@ type Voter struct {
 
 func (x *Voter) Reset() {
 	*x = Voter{}
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7526,7 +7574,7 @@ func (x *Voter) String() string {
 func (*Voter) ProtoMessage() {}
 
 func (x *Voter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7562,7 +7610,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7574,7 +7622,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7665,7 +7713,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7677,7 +7725,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7810,7 +7858,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7822,7 +7870,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7857,7 +7905,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7869,7 +7917,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7911,7 +7959,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7923,7 +7971,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7993,7 +8041,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8005,7 +8053,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8048,7 +8096,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8060,7 +8108,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8176,7 +8224,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8188,7 +8236,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8417,7 +8465,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8429,7 +8477,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8620,7 +8668,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8632,7 +8680,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8815,7 +8863,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8827,7 +8875,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8865,7 +8913,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8877,7 +8925,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8930,7 +8978,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8942,7 +8990,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9014,7 +9062,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9026,7 +9074,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9269,7 +9317,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9281,7 +9329,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9316,7 +9364,7 @@ type LevelProbe struct {
 
 func (x *LevelProbe) Reset() {
 	*x = LevelProbe{}
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9328,7 +9376,7 @@ func (x *LevelProbe) String() string {
 func (*LevelProbe) ProtoMessage() {}
 
 func (x *LevelProbe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9349,7 +9397,7 @@ type Presence_Member struct {
 
 func (x *Presence_Member) Reset() {
 	*x = Presence_Member{}
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9361,7 +9409,7 @@ func (x *Presence_Member) String() string {
 func (*Presence_Member) ProtoMessage() {}
 
 func (x *Presence_Member) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9817,14 +9865,15 @@ const file_wire_log_proto_rawDesc = "" +
 	"generation\x12\x12\n" +
 	"\x04root\x18\x03 \x01(\fR\x04root\x12\x14\n" +
 	"\x05kinds\x18\x04 \x01(\rR\x05kinds\x12\x0e\n" +
-	"\x02by\x18\x05 \x01(\tR\x02by\"}\n" +
+	"\x02by\x18\x05 \x01(\tR\x02by\"\x93\x01\n" +
 	"\rMakeJoinToken\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1f\n" +
 	"\vsecret_hash\x18\x02 \x01(\fR\n" +
 	"secretHash\x12\x17\n" +
 	"\alife_us\x18\x03 \x01(\x04R\x06lifeUs\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x0e\n" +
-	"\x02by\x18\x05 \x01(\tR\x02by\"n\n" +
+	"\x02by\x18\x05 \x01(\tR\x02by\x12\x14\n" +
+	"\x05nodes\x18\x06 \x01(\rR\x05nodes\"n\n" +
 	"\fUseJoinToken\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1f\n" +
 	"\vsecret_hash\x18\x02 \x01(\fR\n" +
@@ -10013,11 +10062,12 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02by\x18\x05 \x01(\tR\x02by\x12\x17\n" +
 	"\awall_us\x18\x06 \x01(\x03R\x06wallUs\x12\x18\n" +
-	"\arevoked\x18\a \x01(\bR\arevoked\x12\x17\n" +
-	"\aused_us\x18\b \x01(\x04R\x06usedUs\x12\x17\n" +
-	"\aused_by\x18\t \x01(\tR\x06usedBy\x12\x19\n" +
-	"\bused_key\x18\n" +
-	" \x01(\fR\ausedKey\"\x17\n" +
+	"\arevoked\x18\a \x01(\bR\arevoked\x12\x14\n" +
+	"\x05nodes\x18\v \x01(\rR\x05nodes\x12/\n" +
+	"\x04uses\x18\f \x03(\v2\x1b.baton.wire.v1.JoinTokenUseR\x04usesJ\x04\b\b\x10\v\"=\n" +
+	"\fJoinTokenUse\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
+	"\bkey_hash\x18\x02 \x01(\fR\akeyHash\"\x17\n" +
 	"\x05Voter\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"\xd2\x01\n" +
 	"\rKeyGeneration\x12\x1e\n" +
@@ -10303,7 +10353,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\fPHASE_FAILED\x10\x05B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 100)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 101)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),          // 0: baton.wire.v1.WorkerState
 	(Reason)(0),               // 1: baton.wire.v1.Reason
@@ -10397,26 +10447,27 @@ var file_wire_log_proto_goTypes = []any{
 	(*TimeJump)(nil),          // 89: baton.wire.v1.TimeJump
 	(*OperatorAct)(nil),       // 90: baton.wire.v1.OperatorAct
 	(*JoinToken)(nil),         // 91: baton.wire.v1.JoinToken
-	(*Voter)(nil),             // 92: baton.wire.v1.Voter
-	(*KeyGeneration)(nil),     // 93: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),         // 94: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),        // 95: baton.wire.v1.Attachment
-	(*CachedReply)(nil),       // 96: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),      // 97: baton.wire.v1.ClientWindow
-	(*Push)(nil),              // 98: baton.wire.v1.Push
-	(*OwnerChange)(nil),       // 99: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),        // 100: baton.wire.v1.SessionRow
-	(*Migration)(nil),         // 101: baton.wire.v1.Migration
-	(*Job)(nil),               // 102: baton.wire.v1.Job
-	(*PauseBucket)(nil),       // 103: baton.wire.v1.PauseBucket
-	(*Closed)(nil),            // 104: baton.wire.v1.Closed
-	(*Revocation)(nil),        // 105: baton.wire.v1.Revocation
-	(*SnapshotRecord)(nil),    // 106: baton.wire.v1.SnapshotRecord
-	(*SnapshotEnd)(nil),       // 107: baton.wire.v1.SnapshotEnd
-	(*LevelProbe)(nil),        // 108: baton.wire.v1.LevelProbe
-	(*Presence_Member)(nil),   // 109: baton.wire.v1.Presence.Member
-	(Code)(0),                 // 110: baton.wire.v1.Code
-	(Permission)(0),           // 111: baton.wire.v1.Permission
+	(*JoinTokenUse)(nil),      // 92: baton.wire.v1.JoinTokenUse
+	(*Voter)(nil),             // 93: baton.wire.v1.Voter
+	(*KeyGeneration)(nil),     // 94: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),         // 95: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),        // 96: baton.wire.v1.Attachment
+	(*CachedReply)(nil),       // 97: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),      // 98: baton.wire.v1.ClientWindow
+	(*Push)(nil),              // 99: baton.wire.v1.Push
+	(*OwnerChange)(nil),       // 100: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),        // 101: baton.wire.v1.SessionRow
+	(*Migration)(nil),         // 102: baton.wire.v1.Migration
+	(*Job)(nil),               // 103: baton.wire.v1.Job
+	(*PauseBucket)(nil),       // 104: baton.wire.v1.PauseBucket
+	(*Closed)(nil),            // 105: baton.wire.v1.Closed
+	(*Revocation)(nil),        // 106: baton.wire.v1.Revocation
+	(*SnapshotRecord)(nil),    // 107: baton.wire.v1.SnapshotRecord
+	(*SnapshotEnd)(nil),       // 108: baton.wire.v1.SnapshotEnd
+	(*LevelProbe)(nil),        // 109: baton.wire.v1.LevelProbe
+	(*Presence_Member)(nil),   // 110: baton.wire.v1.Presence.Member
+	(Code)(0),                 // 111: baton.wire.v1.Code
+	(Permission)(0),           // 112: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	11,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -10462,17 +10513,17 @@ var file_wire_log_proto_depIdxs = []int32{
 	56,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
 	81,  // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
 	82,  // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	108, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
-	110, // 44: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	109, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
+	111, // 44: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
 	28,  // 45: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	100, // 46: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	101, // 47: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	101, // 46: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	102, // 47: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
 	13,  // 48: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	102, // 49: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	103, // 49: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
 	69,  // 50: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
 	14,  // 51: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
 	15,  // 52: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	110, // 53: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	111, // 53: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
 	15,  // 54: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
 	19,  // 55: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
 	0,   // 56: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
@@ -10480,10 +10531,10 @@ var file_wire_log_proto_depIdxs = []int32{
 	14,  // 58: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
 	14,  // 59: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
 	14,  // 60: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	110, // 61: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	111, // 61: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
 	29,  // 62: baton.wire.v1.IdempotencyRecord.call:type_name -> baton.wire.v1.KeyedCall
 	28,  // 63: baton.wire.v1.IdempotencyRecord.reply:type_name -> baton.wire.v1.Reply
-	98,  // 64: baton.wire.v1.PastPush.push:type_name -> baton.wire.v1.Push
+	99,  // 64: baton.wire.v1.PastPush.push:type_name -> baton.wire.v1.Push
 	14,  // 65: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
 	27,  // 66: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
 	28,  // 67: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
@@ -10494,9 +10545,9 @@ var file_wire_log_proto_depIdxs = []int32{
 	33,  // 72: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
 	35,  // 73: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
 	37,  // 74: baton.wire.v1.Write.report:type_name -> baton.wire.v1.AttemptRef
-	110, // 75: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	109, // 76: baton.wire.v1.Presence.members:type_name -> baton.wire.v1.Presence.Member
-	110, // 77: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	111, // 75: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	110, // 76: baton.wire.v1.Presence.members:type_name -> baton.wire.v1.Presence.Member
+	111, // 77: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
 	14,  // 78: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
 	28,  // 79: baton.wire.v1.AlarmState.failure:type_name -> baton.wire.v1.Reply
 	28,  // 80: baton.wire.v1.AlarmState.result:type_name -> baton.wire.v1.Reply
@@ -10525,10 +10576,10 @@ var file_wire_log_proto_depIdxs = []int32{
 	4,   // 103: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
 	57,  // 104: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
 	4,   // 105: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	110, // 106: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	111, // 106: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
 	67,  // 107: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
 	7,   // 108: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	110, // 109: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	111, // 109: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
 	68,  // 110: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
 	68,  // 111: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
 	72,  // 112: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
@@ -10538,11 +10589,11 @@ var file_wire_log_proto_depIdxs = []int32{
 	76,  // 116: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
 	77,  // 117: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
 	8,   // 118: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	111, // 119: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	112, // 119: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
 	80,  // 120: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
 	14,  // 121: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	93,  // 122: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	92,  // 123: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
+	94,  // 122: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	93,  // 123: baton.wire.v1.ClusterRow.voters:type_name -> baton.wire.v1.Voter
 	91,  // 124: baton.wire.v1.ClusterRow.join_tokens:type_name -> baton.wire.v1.JoinToken
 	90,  // 125: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
 	76,  // 126: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
@@ -10551,52 +10602,53 @@ var file_wire_log_proto_depIdxs = []int32{
 	88,  // 129: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
 	80,  // 130: baton.wire.v1.ClusterRow.api_tokens:type_name -> baton.wire.v1.APIToken
 	89,  // 131: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	15,  // 132: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 133: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	19,  // 134: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	28,  // 135: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	96,  // 136: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	14,  // 137: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	14,  // 138: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	95,  // 139: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	27,  // 140: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	97,  // 141: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	98,  // 142: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	99,  // 143: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	41,  // 144: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
-	14,  // 145: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	14,  // 146: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	9,   // 147: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	1,   // 148: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	48,  // 149: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	3,   // 150: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	4,   // 151: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	57,  // 152: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	5,   // 153: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	110, // 154: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	103, // 155: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	58,  // 156: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	14,  // 157: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	110, // 158: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	87,  // 159: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
-	94,  // 160: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
-	100, // 161: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
-	101, // 162: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
-	104, // 163: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
-	107, // 164: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	102, // 165: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
-	105, // 166: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
-	33,  // 167: baton.wire.v1.SnapshotRecord.message:type_name -> baton.wire.v1.Message
-	30,  // 168: baton.wire.v1.SnapshotRecord.idempotency_record:type_name -> baton.wire.v1.IdempotencyRecord
-	31,  // 169: baton.wire.v1.SnapshotRecord.past_push:type_name -> baton.wire.v1.PastPush
-	73,  // 170: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	70,  // 171: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	71,  // 172: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	173, // [173:173] is the sub-list for method output_type
-	173, // [173:173] is the sub-list for method input_type
-	173, // [173:173] is the sub-list for extension type_name
-	173, // [173:173] is the sub-list for extension extendee
-	0,   // [0:173] is the sub-list for field type_name
+	92,  // 132: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	15,  // 133: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 134: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	19,  // 135: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	28,  // 136: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	97,  // 137: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	14,  // 138: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	14,  // 139: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	96,  // 140: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	27,  // 141: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	98,  // 142: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	99,  // 143: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	100, // 144: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	41,  // 145: baton.wire.v1.SessionRow.alarms:type_name -> baton.wire.v1.Alarm
+	14,  // 146: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	14,  // 147: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	9,   // 148: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	1,   // 149: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	48,  // 150: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	3,   // 151: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	4,   // 152: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	57,  // 153: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	5,   // 154: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	111, // 155: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	104, // 156: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	58,  // 157: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	14,  // 158: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	111, // 159: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	87,  // 160: baton.wire.v1.SnapshotRecord.cluster:type_name -> baton.wire.v1.ClusterRow
+	95,  // 161: baton.wire.v1.SnapshotRecord.worker:type_name -> baton.wire.v1.WorkerRow
+	101, // 162: baton.wire.v1.SnapshotRecord.session:type_name -> baton.wire.v1.SessionRow
+	102, // 163: baton.wire.v1.SnapshotRecord.migration:type_name -> baton.wire.v1.Migration
+	105, // 164: baton.wire.v1.SnapshotRecord.closed:type_name -> baton.wire.v1.Closed
+	108, // 165: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	103, // 166: baton.wire.v1.SnapshotRecord.job:type_name -> baton.wire.v1.Job
+	106, // 167: baton.wire.v1.SnapshotRecord.revocation:type_name -> baton.wire.v1.Revocation
+	33,  // 168: baton.wire.v1.SnapshotRecord.message:type_name -> baton.wire.v1.Message
+	30,  // 169: baton.wire.v1.SnapshotRecord.idempotency_record:type_name -> baton.wire.v1.IdempotencyRecord
+	31,  // 170: baton.wire.v1.SnapshotRecord.past_push:type_name -> baton.wire.v1.PastPush
+	73,  // 171: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	70,  // 172: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	71,  // 173: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	174, // [174:174] is the sub-list for method output_type
+	174, // [174:174] is the sub-list for method input_type
+	174, // [174:174] is the sub-list for extension type_name
+	174, // [174:174] is the sub-list for extension extendee
+	0,   // [0:174] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -10651,7 +10703,7 @@ func file_wire_log_proto_init() {
 		(*Command_RevokeApiToken)(nil),
 		(*Command_LevelProbe)(nil),
 	}
-	file_wire_log_proto_msgTypes[96].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[97].OneofWrappers = []any{
 		(*SnapshotRecord_Cluster)(nil),
 		(*SnapshotRecord_Worker)(nil),
 		(*SnapshotRecord_Session)(nil),
@@ -10673,7 +10725,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      10,
-			NumMessages:   100,
+			NumMessages:   101,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -3227,6 +3227,7 @@ type EnrolResp struct {
 	Message       string                 `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
 	Certificate   []byte                 `protobuf:"bytes,3,opt,name=certificate,proto3" json:"certificate,omitempty"` // DER
 	ClusterKey    []byte                 `protobuf:"bytes,4,opt,name=cluster_key,json=clusterKey,proto3" json:"cluster_key,omitempty"`
+	AuthorityKey  []byte                 `protobuf:"bytes,5,opt,name=authority_key,json=authorityKey,proto3" json:"authority_key,omitempty"` // PKCS #8, PEM; empty unless the signing node shares it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3280,6 +3281,13 @@ func (x *EnrolResp) GetCertificate() []byte {
 func (x *EnrolResp) GetClusterKey() []byte {
 	if x != nil {
 		return x.ClusterKey
+	}
+	return nil
+}
+
+func (x *EnrolResp) GetAuthorityKey() []byte {
+	if x != nil {
+		return x.AuthorityKey
 	}
 	return nil
 }
@@ -4292,13 +4300,14 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x06secret\x18\x03 \x01(\fR\x06secret\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x12\n" +
 	"\x04host\x18\x05 \x01(\tR\x04host\x12\x18\n" +
-	"\arequest\x18\x06 \x01(\fR\arequest\"\x91\x01\n" +
+	"\arequest\x18\x06 \x01(\fR\arequest\"\xb6\x01\n" +
 	"\tEnrolResp\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12 \n" +
 	"\vcertificate\x18\x03 \x01(\fR\vcertificate\x12\x1f\n" +
 	"\vcluster_key\x18\x04 \x01(\fR\n" +
-	"clusterKey\"R\n" +
+	"clusterKey\x12#\n" +
+	"\rauthority_key\x18\x05 \x01(\fR\fauthorityKey\"R\n" +
 	"\tMarkerReq\x121\n" +
 	"\x06marker\x18\x01 \x01(\v2\x19.baton.wire.v1.ReadMarkerR\x06marker\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\";\n" +

@@ -440,7 +440,11 @@ var All = []Mutant{
 	},
 	{
 		Name: "join-token-twice", Fault: "a join token is good for any number of nodes", Package: "store",
-		Edits: []Edit{{"store/jointoken.go", "	case t.usedUS != 0:\n		res.Code = wire.Code_TOKEN_USED\n	case s.timeUS >=", "	case s.timeUS >="}},
+		Edits: []Edit{{"store/jointoken.go", "	case t.usedUp():\n		res.Code = wire.Code_TOKEN_USED\n	case s.timeUS >=", "	case s.timeUS >="}},
+	},
+	{
+		Name: "join-token-forgets-uses", Fault: "a join token for two nodes records only its last use", Package: "store",
+		Edits: []Edit{{"store/jointoken.go", "append(slices.Clip(t.uses), use)", "[]joinTokenUse{use}"}},
 	},
 	{
 		Name: "join-token-forged", Fault: "a join token's id will do, without its secret", Package: "store",
