@@ -19,7 +19,20 @@ help: ## show this list
 
 .PHONY: build
 build: ## build bin/baton
-	$(GO) build -ldflags '-X main.version=$(VERSION)' -o bin/baton ./cmd/node
+	$(GO) build -ldflags '-X main.version=$(VERSION)' -o bin/baton ./cmd/baton
+
+# A release has the version of the Helm chart, unless VERSION is given.
+RELEASE = $(if $(filter dev,$(VERSION)),$(shell sed -n 's/^appVersion: //p' deploy/helm/baton/Chart.yaml),$(VERSION))
+# Where targets install the programs that they need.
+TOOLS ?= $(CURDIR)/bin/tools
+
+.PHONY: release
+release: ## archives, deb, rpm, the npm and Python packages and the Helm chart in dist/, with checksums; installs what it needs
+	TOOLS=$(TOOLS) deploy/package/release.sh $(RELEASE)
+
+.PHONY: release-native
+release-native: ## only the archive, deb and rpm for this machine
+	TOOLS=$(TOOLS) deploy/package/release.sh $(RELEASE) $$($(GO) env GOOS)_$$($(GO) env GOARCH)
 
 .PHONY: demo
 demo: build ## three real nodes, live sessions, kills, restarts, and a verdict
@@ -199,6 +212,21 @@ test-traces: ## a real OpenTelemetry Collector, which this builds, receives a wh
 test-prometheus: ## a Prometheus scrapes three nodes, and evaluates the alerts and the Grafana dashboard; installs what it needs
 	test/deploy/setup.sh
 	PATH=$$PWD/test/deploy/.prometheus/bin:$$PATH BATON_PROMETHEUS=1 $(GOTEST) -count=1 -v -run 'TestDeploy$$|TestAlerts$$' ./test/deploy
+
+# These tests run in namespaces of their own, so no process, mount or address outlives them.
+ISOLATED = PATH="$(TOOLS)/kubernetes/bin:$$PATH" BATON_DIST=$(CURDIR)/dist $(GO) test -count=1 -v -timeout 20m \
+  -exec 'unshare --net --uts --mount --pid --fork --kill-child --mount-proc' ./test/install
+
+.PHONY: test-install
+test-install: release-native ## a first cluster from the release's archive, on three machines that are network namespaces; needs root and iproute2
+	$(ISOLATED) -run 'TestFirstCluster|TestDebianPackage'
+
+.PHONY: test-helm
+test-helm: release-native ## the chart in a real Kubernetes under load: install, scale, upgrade, roll back; needs root on Debian, installs what it needs
+	TOOLS=$(TOOLS) test/install/setup.sh
+	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-s -w -X main.version=next' -o dist/next ./cmd/baton
+	$(TOOLS)/kubernetes/bin/docker-compose -f deploy/compose.yaml config -q
+	$(ISOLATED) -run TestHelm
 
 .PHONY: mutants
 mutants: sdk ## the tests on the product with one rule taken out at a time: some layer must notice

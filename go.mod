@@ -2,13 +2,7 @@ module github.com/baton-cluster/baton
 
 go 1.26.0
 
-// raft-boltdb 2.3.1 imports a package that go-metrics 0.7.0 dropped, and raft
-// 1.8.0 needs go-metrics 0.7.0. Drop this at the next raft-boltdb tag.
-exclude github.com/hashicorp/raft-boltdb/v2 v2.3.1
-
-// The same holds for raft-wal 0.4.2, which differs from 0.4.1 in nothing else.
-exclude github.com/hashicorp/raft-wal v0.4.2
-
+// Keep raft-boltdb at 2.3.0 and raft-wal at 0.4.1: see "The Go module" in docs/upgrading.md.
 require (
 	github.com/HdrHistogram/hdrhistogram-go v1.4.0
 	github.com/MicahParks/keyfunc/v3 v3.9.2

@@ -37,7 +37,7 @@ type clusterFlags struct {
 func (r *clusterFlags) addFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringSliceVar(&r.addrs, "addr", []string{defaultMgmtAddr}, "management addresses HOST:PORT[,…] of any nodes")
-	f.StringVar(&r.pki, "pki", defaultPKI, "directory with the cluster's certificates")
+	f.StringVar(&r.pki, "pki", defaultPKI, "directory with the cluster's certificates; if the default does not exist, --pki and --addr are taken\nfrom this machine's node")
 	f.DurationVar(&r.timeout, "timeout", defaultTimeout, "timeout of a request")
 }
 

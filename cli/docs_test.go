@@ -26,11 +26,11 @@ var (
 )
 
 // foreignFlags are flags of other programs that the texts mention.
-var foreignFlags = strings.Fields("answers build-arg cacert cert connect-to fail-with-body for from from-file import init key port python replicas rounds stat system user wait")
+var foreignFlags = strings.Fields("answers build-arg cacert cert connect-to fail-with-body for from from-file import key now port python replicas reuse-values rounds set stat system user wait")
 
-// notCommands matches texts that follow the program's name and are no command: a log message, and
-// a condition of HAProxy.
-var notCommands = regexp.MustCompile(`^(failed$|if \{)`)
+// notCommands matches texts that follow the program's name and are no command: a log message, a
+// condition of HAProxy, and the chart after the name of a Helm release.
+var notCommands = regexp.MustCompile(`^(failed$|if \{|deploy/helm/)`)
 
 // TestDocumentedCommandsExist checks each command and flag that documents, deployment files, help
 // texts and error messages name.
@@ -125,14 +125,14 @@ func userTexts(t *testing.T) map[string]string {
 			return err
 		}
 		if d.IsDir() {
-			if slices.Contains([]string{".git", "bin", "run", "test", "tools", "findings", "testdata", "node_modules"}, d.Name()) {
+			if slices.Contains([]string{".git", "bin", "dist", "run", "test", "tools", "findings", "testdata", "node_modules"}, d.Name()) {
 				return fs.SkipDir
 			}
 			return nil
 		}
 		ext := filepath.Ext(path)
 		isSource := ext == ".go" && !strings.HasSuffix(path, "_test.go") && !strings.HasSuffix(path, ".pb.go")
-		if !isSource && ext != ".md" && ext != ".ts" && !strings.HasPrefix(path, "deploy/") {
+		if !isSource && ext != ".md" && ext != ".ts" && (ext == ".sh" || !strings.HasPrefix(path, "deploy/")) {
 			return nil
 		}
 		data, err := fs.ReadFile(repo, path)

@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"strconv"
 	"strings"
 	"time"
 
@@ -36,18 +37,34 @@ type createdTokenJSON struct {
 	ExpiresAt time.Time `json:"expires_at"`
 }
 
+func createJoinToken(ctx context.Context, a *admin.Client, req admin.JoinTokenRequest) (createdTokenJSON, error) {
+	text, info, err := a.CreateJoinToken(ctx, req)
+	ends := time.Now().Add(time.Duration(info.ExpiresInUS) * time.Microsecond).UTC().Truncate(time.Second)
+	return createdTokenJSON{info, text, ends}, err
+}
+
+// describeValidity returns a text such as "2 nodes until 2027-01-31 12:00:00".
+func (t createdTokenJSON) describeValidity() string {
+	nodes := "one node"
+	if t.Nodes > 1 {
+		nodes = fmt.Sprintf("%d nodes", t.Nodes)
+	}
+	return nodes + " until " + t.ExpiresAt.Local().Format(time.DateTime)
+}
+
 func newJoinTokenCreateCmd(con *console) *cobra.Command {
 	var (
-		r    clusterFlags
-		life time.Duration
-		name string
+		r     clusterFlags
+		life  time.Duration
+		name  string
+		nodes int
 	)
 	cmd := &cobra.Command{
 		Use:   "create",
-		Short: "Make a token for one node",
-		Long: "Prints a token with which one node gets its certificate and the cluster's secret when it is started with\n" +
-			"--join-token-file. It is valid for one node and expires. Handle it like a password: it lets its\n" +
-			"holder become a node. A node that runs must have ca.key in its --pki directory, to issue with.",
+		Short: "Make a token for new nodes",
+		Long: "Prints a token with which a node gets its certificate and the cluster's secret when it is started with\n" +
+			"BATON_JOIN_TOKEN or --join-token-file. It is valid for --nodes nodes, and expires. Handle it like a\n" +
+			"password: it lets its holder become a node. A running node must have ca.key in its --pki directory.",
 		Example: "  baton join-token create --name n4 > token\n" +
 			"  baton start --name n4 --data ./n4 --join 10.0.0.1:7401 --join-token-file token --pki ./pki",
 		Args: cobra.NoArgs,
@@ -55,18 +72,21 @@ func newJoinTokenCreateCmd(con *console) *cobra.Command {
 	r.addFlags(cmd)
 	cmd.Flags().DurationVar(&life, "ttl", admin.JoinTokenLife, "how long it can be used, 1s to 744h")
 	cmd.Flags().StringVar(&name, "name", "", "name of the only node that may use it (default: any that is not taken)")
+	cmd.Flags().IntVar(&nodes, "nodes", 1, fmt.Sprintf("how many nodes may use it, 1 to %d", admin.JoinTokenNodesMax))
 	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
+		if nodes < 1 || nodes > admin.JoinTokenNodesMax || nodes > 1 && name != "" {
+			return usageError{fmt.Errorf("--nodes must be 1 to %d, and 1 with --name", admin.JoinTokenNodesMax), "baton join-token create"}
+		}
 		if life < time.Second || life > admin.JoinTokenLifeMax {
 			return usageError{fmt.Errorf("--ttl must be 1s to %v", admin.JoinTokenLifeMax), "baton join-token create"}
 		}
 		return r.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
-			text, info, err := a.CreateJoinToken(ctx, admin.JoinTokenRequest{Life: life, Name: name})
+			t, err := createJoinToken(ctx, a, admin.JoinTokenRequest{Life: life, Name: name, Nodes: nodes})
 			if err != nil {
 				return err
 			}
-			ends := time.Now().Add(time.Duration(info.ExpiresInUS) * time.Microsecond).UTC().Truncate(time.Second)
-			con.print(createdTokenJSON{info, text, ends}, func(w io.Writer) { fmt.Fprintln(w, text) })
-			con.logf("token %s is good for one node until %s; it is not shown again", info.ID, ends.Local().Format(time.DateTime))
+			con.print(t, func(w io.Writer) { fmt.Fprintln(w, t.Token) })
+			con.logf("token %s is good for %s; it is not shown again", t.ID, t.describeValidity())
 			return nil
 		})
 	})
@@ -110,9 +130,9 @@ func printJoinTokens(con *console, list []admin.JoinTokenInfo) {
 		if t.State == "pending" {
 			left = formatDays(t.ExpiresInUS)
 		}
-		rows = append(rows, []string{t.ID, t.State, t.Name, t.Node, left, t.At.Local().Format(time.DateTime), t.By})
+		rows = append(rows, []string{t.ID, t.State, t.Name, strconv.Itoa(t.Nodes), t.Node, left, t.At.Local().Format(time.DateTime), t.By})
 	}
-	printTable(con.Stdout, "ID STATE FOR USED-BY GOOD-FOR MADE BY", rows)
+	printTable(con.Stdout, "ID STATE FOR NODES USED-BY GOOD-FOR MADE BY", rows)
 }
 
 // enrolNode obtains the node's certificate with a join token. It does nothing if the node already
@@ -125,14 +145,19 @@ func enrolNode(ctx context.Context, con *console, s startFlags, log *slog.Logger
 	if err != nil || token == "" {
 		return err
 	}
-	host := s.advertiseHost
-	if host == "" {
-		host, _, _ = net.SplitHostPort(s.mgmtAddr)
-		if ip := net.ParseIP(host); ip != nil && ip.IsUnspecified() {
-			host = ""
-		}
+	return server.Enrol(ctx, server.EnrolConfig{Token: token, Addrs: s.join, Name: s.name, Host: s.certificateHost(), PKI: s.pki, Log: log})
+}
+
+// certificateHost returns the host for the node's certificate, or "" if the flags name no host.
+func (s *startFlags) certificateHost() string {
+	if s.advertiseHost != "" {
+		return s.advertiseHost
 	}
-	return server.Enrol(ctx, server.EnrolConfig{Token: token, Addrs: s.join, Name: s.name, Host: host, PKI: s.pki, Log: log})
+	host, _, _ := net.SplitHostPort(s.mgmtAddr)
+	if ip := net.ParseIP(host); ip != nil && ip.IsUnspecified() {
+		return ""
+	}
+	return host
 }
 
 // readJoinToken reads the join token from file or, if file is empty, from BATON_JOIN_TOKEN. The

@@ -40,16 +40,22 @@ func newPkiInitCmd(con *console) *cobra.Command {
 }
 
 func newPkiIssueCmd(con *console) *cobra.Command {
-	var name string
+	var name, out string
 	var hosts []string
 	cmd := &cobra.Command{
 		Use:     "issue DIR --name NODE --host H[,…]",
 		Short:   "Issue a node's certificate",
-		Example: "  baton pki issue ./pki --name n1 --host 10.0.0.1,n1.example.com",
+		Example: "  baton pki issue ./pki --name n1 --host 10.0.0.1,n1.example.com\n  baton pki issue ./pki --name n2 --out ./pki-n2",
 		Args:    cobra.ExactArgs(1),
 		RunE: con.wrapRun(func(_ context.Context, args []string) error {
 			if name == "" {
 				return usageError{fmt.Errorf("--name is required"), "baton pki issue"}
+			}
+			if out != "" {
+				if err := pki.IssueInto(args[0], out, name, hosts); err != nil {
+					return localError{err}
+				}
+				return printCerts(con, out)
 			}
 			if err := pki.Issue(args[0], name, hosts); err != nil {
 				return localError{err}
@@ -58,6 +64,7 @@ func newPkiIssueCmd(con *console) *cobra.Command {
 		}),
 	}
 	cmd.Flags().StringVar(&name, "name", "", "the node's name; admin, without --host, for the operator's certificate")
+	cmd.Flags().StringVar(&out, "out", "", "leave DIR unchanged, and write all files for the node's machine to this directory, replacing earlier\nfiles: ca.crt, cluster.key, and new certificates for the node and for an operator")
 	cmd.Flags().StringSliceVar(&hosts, "host", nil, "host names and IP addresses that the node is reached at")
 	return cmd
 }

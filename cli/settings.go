@@ -22,7 +22,8 @@ var commandLineOnly = map[string]bool{
 }
 
 // applySettings fills each flag that the command line did not set from BATON_<FLAG>, or else from
-// the configuration file. It reports all invalid values at once.
+// the configuration file, or else from this machine's node. It reports all invalid values at
+// once.
 func (p *program) applySettings(cmd *cobra.Command) error {
 	if !cmd.Flags().Changed("config") {
 		if v, ok := p.console.Env("BATON_CONFIG"); ok {
@@ -51,6 +52,7 @@ func (p *program) applySettings(cmd *cobra.Command) error {
 			}
 		}
 	})
+	errs = append(errs, useLocalNode(&p.console, cmd.Flags(), file["data"]))
 	known := knownFlags(cmd.Root())
 	errs = append(errs, checkSettingNames(known, file, p.console.global.config)...)
 	p.unknown = findUnknownVariables(known, os.Environ())

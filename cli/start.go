@@ -26,7 +26,8 @@ type startFlags struct {
 	name, data, userAddr, mgmtAddr              string
 	advertiseHost, advertiseUser, advertiseMgmt string
 	http, pki, zone, profile, app, logLevel     string
-	join                                        []string
+	join, voterNames                            []string
+	init                                        bool
 	expect, targetVoters                        int
 	replaceAfter                                time.Duration
 	roles                                       []string
@@ -49,6 +50,7 @@ type startFlags struct {
 const (
 	defaultUserListen = "0.0.0.0:7400"
 	defaultMgmtListen = "0.0.0.0:7401"
+	defaultProfile    = "lan"
 )
 
 func (p *program) newStartCmd() *cobra.Command {
@@ -58,13 +60,16 @@ func (p *program) newStartCmd() *cobra.Command {
 		Short: "Run a node in the foreground",
 		Long: "Runs a node until SIGTERM, which drains its sessions, hands leadership on and stops;\n" +
 			"the node stays a voter. A second SIGTERM stops at once. SIGHUP reloads certificates and keys.",
-		Example: "  baton start --name n1 --data ./n1 --user-addr 127.0.0.1:7400 --mgmt-addr 127.0.0.1:7401 \\\n" +
+		Example: "  baton start --init                                     # the first machine; prints the next command\n" +
+			"  BATON_JOIN_TOKEN=… baton start --join 10.0.0.1:7401    # the other machines\n" +
+			"  baton start --name n1 --data ./n1 --user-addr 127.0.0.1:7400 --mgmt-addr 127.0.0.1:7401 \\\n" +
 			"    --join 127.0.0.1:7401,127.0.0.1:7411,127.0.0.1:7421 --bootstrap-expect 3 --pki ./pki --profile local",
 		Args: cobra.NoArgs,
 	}
 	f := cmd.Flags()
-	f.StringVar(&s.name, "name", "", "the node's name; PKI holds NAME.crt and NAME.key")
-	f.StringVar(&s.data, "data", "", "data directory, for this node alone")
+	f.BoolVar(&s.init, "init", false, "be the first node of a new cluster: create its CA, and print the command with which other machines\njoin; later starts continue that cluster")
+	f.StringVar(&s.name, "name", "", "the node's name; PKI holds NAME.crt and NAME.key (default: its name so far, or the host name)")
+	f.StringVar(&s.data, "data", "", "data directory, for this node alone (default: ~/.local/state/baton; for root "+systemDataDir+")")
 	f.StringVar(&s.userAddr, "user-addr", defaultUserListen, "where clients connect (QUIC, UDP)")
 	f.StringVar(&s.mgmtAddr, "mgmt-addr", defaultMgmtListen, "where nodes and operators connect (TCP and UDP)")
 	f.StringVar(&s.http, "http", "", "HTTP port with /livez, /readyz, /metrics and, on loopback, profiles, for example 127.0.0.1:7402 (default: none)")
@@ -89,15 +94,16 @@ func (p *program) newStartCmd() *cobra.Command {
 	f.IntVar(&s.targetVoters, "target-voters", 0, "how many servers vote; further ones follow, as spares (0: three, or --bootstrap-expect if that is more)")
 	f.DurationVar(&s.replaceAfter, "replace-dead-after", 0, "how long a node must be dead before a spare gets its vote and the cluster forgets it (0: 5m; negative: never)")
 	f.BoolVar(&s.spread, "spread", true, "while this node leads, move sessions gradually to nodes that have less than their share; set it alike on all nodes")
-	f.StringVar(&s.pki, "pki", defaultPKI, "directory with the cluster's certificates")
+	f.StringVar(&s.pki, "pki", "", "directory with the cluster's certificates (default: pki in --data, or ./pki if it has the node's)")
 	f.StringVar(&s.zone, "zone", "", "failure zone")
-	f.StringVar(&s.profile, "profile", "lan", "timing: local, lan or wan")
+	f.StringVar(&s.profile, "profile", defaultProfile, "timing: local, lan or wan")
 	if p.mux != nil {
 		f.StringVar(&s.app, "app", appOwn, "application: own (the handlers of this program), kv or none")
 	} else {
 		f.StringVar(&s.app, "app", "kv", "application: kv or none")
 	}
 	f.StringSliceVar(&s.roles, "role", []string{"server", "worker"}, "server,worker: votes and owns sessions; worker: does not vote")
+	f.StringSliceVar(&s.voterNames, "voter-names", nil, "names of the only nodes that may vote, for nodes that share their flags: any other node runs as with\n--role worker and without --bootstrap-expect")
 	f.BoolVar(&s.confirmedReads, "confirmed-reads", false, "have every read confirmed by a majority of the voters: where a hypervisor stops machines without their noticing, on every node")
 	f.Uint64Var(&s.capacity, "capacity", 0, "relative weight when sessions are placed (0 counts as 1)")
 	f.Var((*sizeFlag)(&s.byteBudget), "byte-budget", "total size of all sessions, for example 8GiB, set by the first leader (0: the default)")
@@ -120,10 +126,10 @@ const appOwn = "own"
 func (s *startFlags) validate(own *server.Mux) (*server.Mux, slog.Level, error) {
 	var errs []error
 	if s.name == "" {
-		errs = append(errs, errors.New("--name is required"))
+		errs = append(errs, errors.New("--name is required, because this machine has no host name"))
 	}
 	if s.data == "" {
-		errs = append(errs, errors.New("--data is required"))
+		errs = append(errs, errors.New("--data is required, because HOME is not set"))
 	}
 	for _, a := range []struct {
 		flag  string
@@ -153,8 +159,10 @@ func (s *startFlags) validate(own *server.Mux) (*server.Mux, slog.Level, error) 
 		errs = append(errs, errors.New("--bootstrap-expect must not be negative"))
 	case s.targetVoters < 0:
 		errs = append(errs, errors.New("--target-voters must not be negative"))
-	case s.expect == 0 && len(s.join) == 0:
-		errs = append(errs, errors.New("--join is required, or --bootstrap-expect 1 for a cluster of one"))
+	case s.init && (len(s.join) > 0 || s.expect > 0 || !slices.Contains(s.roles, "server")):
+		errs = append(errs, errors.New("--init creates a cluster, so it excludes --join, --bootstrap-expect and --role worker"))
+	case !s.init && s.expect == 0 && len(s.join) == 0:
+		errs = append(errs, errors.New("--join is required, or --init for the first node of a new cluster"))
 	case s.expect > 1 && len(s.join) == 0:
 		errs = append(errs, errors.New("--bootstrap-expect above 1 needs --join"))
 	}
@@ -231,6 +239,7 @@ type startedJSON struct {
 
 // start runs a node until it stops by itself or ctx ends.
 func (p *program) start(ctx context.Context, s startFlags) error {
+	s.applyDefaults(&p.console)
 	mux, level, err := s.validate(p.mux)
 	if err != nil {
 		return err
@@ -245,7 +254,7 @@ func (p *program) start(ctx context.Context, s startFlags) error {
 	for _, name := range p.unknown {
 		log.Warn("an environment variable matches no flag: see baton start --help", "name", name)
 	}
-	if err := enrolNode(ctx, &p.console, s, log); err != nil {
+	if err := obtainCertificate(ctx, &p.console, s, log); err != nil {
 		if ctx.Err() != nil {
 			return nil // interrupted before any node responded
 		}
@@ -268,7 +277,8 @@ func (p *program) start(ctx context.Context, s startFlags) error {
 		return classifyStartError(toUsageError(err, "baton start"))
 	}
 	go p.reloadOnHangup(node, hangups)
-	return p.serveNode(ctx, node)
+	recordLocalNode(&p.console, s, node, log)
+	return p.serveNode(ctx, s, node)
 }
 
 // reloadOnHangup reloads the node's certificates and keys after each SIGHUP, until the node stops.
@@ -298,6 +308,9 @@ func (p *program) buildConfig(ctx context.Context, s startFlags, mux *server.Mux
 		NonVoter: !slices.Contains(s.roles, "server"), Capacity: s.capacity, Version: p.version(),
 		Log: log,
 	}
+	if s.init {
+		config.Expect = 1
+	}
 	if err := s.redis.configure(&p.console, &config); err != nil {
 		return config, err
 	}
@@ -314,7 +327,7 @@ func (p *program) buildConfig(ctx context.Context, s startFlags, mux *server.Mux
 
 // serveNode announces an open node and waits until it stops by itself. If ctx ends first, it shuts
 // the node down.
-func (p *program) serveNode(ctx context.Context, node *server.Node) error {
+func (p *program) serveNode(ctx context.Context, s startFlags, node *server.Node) error {
 	p.console.print(startedJSON{node.Name(), node.ID(), node.UserAddr(), node.MgmtAddr()}, func(w io.Writer) {
 		fmt.Fprintf(w, "node %s (%s) serves clients on %s, management on %s\n", node.Name(), node.ID(), node.UserAddr(), node.MgmtAddr())
 	})
@@ -323,6 +336,9 @@ func (p *program) serveNode(ctx context.Context, node *server.Node) error {
 	}
 	if p.AdjustProcessors != nil {
 		go p.AdjustProcessors(ctx, node.DiskWrites)
+	}
+	if s.init {
+		printJoinCommand(ctx, &p.console, s, node)
 	}
 	select {
 	case <-node.Done():

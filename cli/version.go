@@ -6,13 +6,27 @@ import (
 	"fmt"
 	"io"
 	"runtime/debug"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/baton-cluster/baton/server"
 )
 
-func (p *program) version() string { return cmp.Or(p.build, "dev") }
+func (p *program) version() string { return cmp.Or(p.build, readModuleVersion(), "dev") }
+
+// readModuleVersion returns the main module's version without its "v", as "go install" records
+// it, or "" if it is unknown.
+func readModuleVersion() string {
+	info, ok := debug.ReadBuildInfo()
+	if !ok || info.Main.Version == "(devel)" {
+		return ""
+	}
+	return strings.TrimPrefix(info.Main.Version, "v")
+}
+
+// stampedCommit is set by the linker in a release; see .goreleaser.yaml.
+var stampedCommit string
 
 type versionJSON struct {
 	Version      string `json:"version"`
@@ -49,7 +63,7 @@ func newVersionCmd(con *console, version string) *cobra.Command {
 		Example: "  baton version --json",
 		Args:    cobra.NoArgs,
 		RunE: con.wrapRun(func(context.Context, []string) error {
-			v := versionJSON{Version: version, Commit: readCommit(), FeatureLevel: server.FeatureLevel, Wire: server.WireVersion}
+			v := versionJSON{Version: version, Commit: cmp.Or(stampedCommit, readCommit()), FeatureLevel: server.FeatureLevel, Wire: server.WireVersion}
 			con.print(v, func(w io.Writer) {
 				fmt.Fprintf(w, "baton %s %s (feature level %d, wire %d)\n", v.Version, v.Commit, v.FeatureLevel, v.Wire)
 			})

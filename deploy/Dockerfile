@@ -1,17 +1,19 @@
-# docker build -t baton:0.1 --build-arg VERSION=0.1 -f deploy/Dockerfile .
-# The data directory is /data and the certificates are in /pki; every flag of `baton start` is
-# also a variable: BATON_NAME, BATON_JOIN, …
+# docker build -t baton:0.1.0 --build-arg VERSION=0.1.0 -f deploy/Dockerfile .
+# The data directory is /data. Every flag of `baton start` is also a variable: BATON_NAME, BATON_JOIN, …
+# For a program of your own, build its package in place of ./cmd/baton.
 FROM golang:1.26 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download
 COPY . .
 ARG VERSION=dev
-RUN CGO_ENABLED=0 make build VERSION=$VERSION
+RUN CGO_ENABLED=0 go build -trimpath -ldflags "-X main.version=$VERSION" -o /baton ./cmd/baton
 
 FROM alpine:3
-COPY --from=build /src/bin/baton /usr/local/bin/baton
-ENV BATON_DATA=/data BATON_PKI=/pki
+COPY --from=build /baton /usr/local/bin/baton
+RUN install -d -o 10001 -g 10001 -m 700 /data
+USER 10001:10001
+ENV BATON_DATA=/data
 EXPOSE 7400/udp 7400/tcp 7401/tcp 7401/udp
 ENTRYPOINT ["baton"]
 CMD ["start"]

@@ -1,4 +1,4 @@
-# Makes a new cluster of the backup sessions.snap, in place of the one of kubernetes.yaml:
+# Makes a new cluster of the backup sessions.snap, in place of the Helm release named baton:
 #
 #   kubectl scale statefulset/baton --replicas 0
 #   kubectl delete pvc data-baton-0 data-baton-1 data-baton-2 # and those of further pods
@@ -25,16 +25,25 @@ metadata:
 spec:
   restartPolicy: Never
   securityContext: { runAsNonRoot: true, runAsUser: 10001, fsGroup: 10001, seccompProfile: { type: RuntimeDefault } }
+  initContainers:
+    - name: certificate
+      image: &image baton:0.1.0 # as in the release
+      args: [pki, issue, /authority, --name=baton-0, --out=/pki]
+      securityContext: &confined { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
+      volumeMounts:
+        - { name: authority, mountPath: /authority, readOnly: true }
+        - { name: pki, mountPath: /pki }
   containers:
     - name: baton
-      image: registry.example.com/baton:0.1 # as in kubernetes.yaml
+      image: *image
       args: [snapshot, restore, /dev/stdin, --name=baton-0, --mgmt-addr=baton-0.baton:7401, --data=/data, --pki=/pki]
       stdin: true
       stdinOnce: true
-      securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
+      securityContext: *confined
       volumeMounts:
         - { name: data, mountPath: /data }
         - { name: pki, mountPath: /pki, readOnly: true }
   volumes:
     - { name: data, persistentVolumeClaim: { claimName: data-baton-0 } }
-    - { name: pki, secret: { secretName: baton-pki, defaultMode: 0440 } }
+    - { name: pki, emptyDir: { medium: Memory } }
+    - { name: authority, secret: { secretName: baton-pki, defaultMode: 0440 } }

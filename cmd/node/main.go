@@ -1,4 +1,4 @@
-// Command node is Baton's binary, built as bin/baton. Package cli has its commands.
+// Command node is the same program as cmd/baton.
 package main
 
 import "github.com/baton-cluster/baton/cli"

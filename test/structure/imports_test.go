@@ -81,6 +81,7 @@ var importTable = map[string]string{
 	"internal/lab/localcluster":  "admin internal/lab/pages internal/httphost js pki",
 	"internal/lab/pages":         "",
 	"internal/lab/workload":      "internal/lab/checker internal/lab/localcluster",
+	"cmd/baton":                  "cli",
 	"cmd/node":                   "cli",
 	"internal/demo":              "admin internal/lab/checker internal/lab/localcluster internal/lab/workload",
 	"cli":                        "admin internal/demo server/auth internal/lab/checker internal/lab/localcluster internal/lab/pages internal/lab/workload internal/gateway/redis internal/httphost internal/livefile internal/steady internal/supervise pki server",

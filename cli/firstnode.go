@@ -1,0 +1,61 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/pki"
+	"github.com/baton-cluster/baton/server"
+)
+
+// defaultVoters is the number of voters without --target-voters.
+const defaultVoters = 3
+
+// obtainCertificate gives a node its certificate at its first start: from a new authority with
+// --init, and otherwise with a join token, if there is one.
+func obtainCertificate(ctx context.Context, con *console, s startFlags, log *slog.Logger) error {
+	if s.init {
+		return pki.InitShared(s.pki, s.name, s.certificateHost())
+	}
+	return enrolNode(ctx, con, s, log)
+}
+
+// joinCommandJSON is the output of "start --init" while the cluster lacks nodes.
+type joinCommandJSON struct {
+	createdTokenJSON
+	JoinCommand string `json:"join_command"`
+}
+
+// printJoinCommand prints the command with which further machines join, if the cluster has fewer
+// nodes than it should have voters. The command's token admits exactly the missing nodes.
+func printJoinCommand(ctx context.Context, con *console, s startFlags, node *server.Node) {
+	cluster := clusterFlags{addrs: []string{node.MgmtAddr()}, pki: s.pki, timeout: defaultTimeout}
+	err := cluster.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
+		st, err := a.Status(ctx)
+		missing := min(cmp.Or(s.targetVoters, defaultVoters)-len(st.Nodes), admin.JoinTokenNodesMax)
+		if err != nil || missing <= 0 {
+			return err
+		}
+		t, err := createJoinToken(ctx, a, admin.JoinTokenRequest{Nodes: missing, By: "start of " + s.name})
+		if err != nil {
+			return err
+		}
+		command := fmt.Sprintf("BATON_JOIN_TOKEN=%s %s start --join %s", t.Token, filepath.Base(os.Args[0]), node.MgmtAddr())
+		if s.profile != defaultProfile {
+			command += " --profile " + s.profile
+		}
+		con.print(joinCommandJSON{t, command}, func(w io.Writer) {
+			fmt.Fprintf(w, "\nRun this on each other machine. It is good for %s; handle it like a password.\n\n  %s\n\n", t.describeValidity(), command)
+		})
+		return nil
+	})
+	if err != nil && ctx.Err() == nil {
+		con.logf("cannot create a token for further nodes (%v): run `baton join-token create`", err)
+	}
+}

@@ -1,0 +1,102 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+)
+
+// machine is the environment of a machine that has a state directory of its own.
+type machine map[string]string
+
+func newMachine(t *testing.T) machine {
+	return machine{"XDG_STATE_HOME": t.TempDir(), "BATON_USER_ADDR": "127.0.0.1:0", "BATON_MGMT_ADDR": "127.0.0.1:0"}
+}
+
+func (m machine) lookupEnv(name string) (string, bool) {
+	v, ok := m[name]
+	return v, ok
+}
+
+// start runs "start --json" in this process, and returns its output and a function that stops the
+// node.
+func (m machine) start(t *testing.T, args ...string) (out *json.Decoder, stop func()) {
+	r, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() {
+		defer w.Close()
+		p := &program{console: console{Stdout: w, Stderr: io.Discard, Env: m.lookupEnv}}
+		p.Run(ctx, slices.Concat([]string{"start", "--json"}, args))
+	})
+	stop = func() { cancel(); running.Wait() }
+	t.Cleanup(func() { stop(); _ = r.Close() })
+	return json.NewDecoder(r), stop
+}
+
+// nextField returns a string field of the next object in out.
+func nextField(t *testing.T, out *json.Decoder, field string) string {
+	t.Helper()
+	var object map[string]any
+	err := out.Decode(&object)
+	text, ok := object[field].(string)
+	if !ok {
+		t.Fatalf("no %s in %v: %v", field, object, err)
+	}
+	return text
+}
+
+// TestFirstCluster: the command that the first node prints admits two nodes, and no third. Commands
+// on each machine need no flags, and a machine that has joined can issue certificates.
+func TestFirstCluster(t *testing.T) {
+	first := newMachine(t)
+	out, stopFirst := first.start(t, "--init", "--name", "n1", "--profile", "local")
+	nextField(t, out, "mgmt_addr")
+	words := strings.Fields(nextField(t, out, "join_command"))
+	variable, token, _ := strings.Cut(words[0], "=")
+	join := func(args ...string) (machine, *json.Decoder) {
+		m := newMachine(t)
+		m[variable] = token
+		out, _ := m.start(t, slices.Concat(words[3:], args)...)
+		return m, out
+	}
+	second, out2 := join("--name", "n2")
+	third, out3 := join("--name", "n3", "--data", filepath.Join(t.TempDir(), "elsewhere"))
+	nextField(t, out2, "mgmt_addr")
+	nextField(t, out3, "mgmt_addr")
+	for _, m := range []machine{first, second, third} {
+		r := runBaton(m, "", "status", "--wait-healthy", "60s", "--json")
+		if r.code != exitOK || r.fields(t)["failure_tolerance"] != 1.0 {
+			t.Fatalf("status: %+v", r)
+		}
+	}
+	_, out = join("--name", "n4")
+	var refusal struct{ Error struct{ Code string } }
+	if err := out.Decode(&refusal); err != nil || refusal.Error.Code != "token_used" {
+		t.Errorf("a third use of the token: %+v, %v", refusal, err)
+	}
+
+	stopFirst()
+	if r := runBaton(second, "", "pki", "renew", filepath.Join(second["XDG_STATE_HOME"], "baton", "pki")); r.code != exitOK {
+		t.Errorf("pki renew: %+v", r)
+	}
+}
+
+func TestVoterNames(t *testing.T) {
+	for name, votes := range map[string]bool{"n2": true, "n4": false} {
+		s := startFlags{name: name, roles: []string{"server", "worker"}, expect: 3, voterNames: []string{"n1", "n2", "n3"}}
+		s.applyDefaults(&console{Env: machine{}.lookupEnv})
+		if slices.Contains(s.roles, "server") != votes || (s.expect == 3) != votes {
+			t.Errorf("%s has the roles %v, and expects %d nodes", name, s.roles, s.expect)
+		}
+	}
+}

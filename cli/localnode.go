@@ -1,0 +1,149 @@
+package cli
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/baton-cluster/baton/server"
+)
+
+const (
+	// systemDataDir is the data directory of the systemd unit, and the default for root.
+	systemDataDir = "/var/lib/baton"
+	// localNodeFile is the file in a data directory that holds a localNode.
+	localNodeFile = "local.json"
+)
+
+// localNode tells the commands on a node's machine how to reach that node's cluster. "start"
+// writes it.
+type localNode struct {
+	Name  string   `json:"name"`
+	Data  string   `json:"data"`  // absolute path
+	PKI   string   `json:"pki"`   // absolute path
+	Addrs []string `json:"addrs"` // management addresses, the node's first
+}
+
+func readLocalNode(dir string) (n localNode, err error) {
+	data, err := os.ReadFile(filepath.Join(dir, localNodeFile))
+	if err == nil {
+		err = json.Unmarshal(data, &n)
+	}
+	return n, err
+}
+
+// write replaces the file in dir atomically.
+func (n localNode) write(dir string) error {
+	data, err := json.Marshal(n)
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	path := filepath.Join(dir, localNodeFile)
+	if err := os.WriteFile(path+".new", append(data, '\n'), 0o600); err != nil {
+		return err
+	}
+	return os.Rename(path+".new", path)
+}
+
+// defaultDataDir returns the data directory of a node without --data, or "" if the user has no
+// home directory. It follows the XDG Base Directory Specification.
+func defaultDataDir(con *console) string {
+	if state, _ := con.Env("XDG_STATE_HOME"); filepath.IsAbs(state) {
+		return filepath.Join(state, "baton")
+	}
+	if os.Geteuid() == 0 {
+		return systemDataDir
+	}
+	if home, _ := con.Env("HOME"); home != "" {
+		return filepath.Join(home, ".local", "state", "baton")
+	}
+	return ""
+}
+
+// applyDefaults fills in the flags whose defaults depend on the machine or on other flags.
+func (s *startFlags) applyDefaults(con *console) {
+	s.data = cmp.Or(s.data, defaultDataDir(con))
+	if s.name == "" {
+		s.name = defaultName(s.data)
+	}
+	if s.pki == "" {
+		s.pki = s.ownPKI()
+		if !s.init && !server.Enrolled(s.pki, s.name) && server.Enrolled(defaultPKI, s.name) {
+			s.pki = defaultPKI
+		}
+	}
+	if len(s.voterNames) > 0 && !slices.Contains(s.voterNames, s.name) {
+		s.roles, s.expect = []string{"worker"}, 0
+	}
+}
+
+// ownPKI returns the directory for certificates that the node obtains by itself.
+func (s *startFlags) ownPKI() string { return filepath.Join(s.data, "pki") }
+
+// defaultName returns the name under which a node last ran in the data directory, because a
+// machine's host name may change. For a new node it returns the first label of the host name.
+func defaultName(data string) string {
+	if n, err := readLocalNode(data); err == nil && server.Enrolled(filepath.Join(data, "pki"), n.Name) {
+		return n.Name
+	}
+	host, _ := os.Hostname()
+	name, _, _ := strings.Cut(host, ".")
+	return name
+}
+
+// recordLocalNode writes the localNode of a node that has started to its data directory. If the
+// node keeps its certificates there, it also leaves a copy in the default data directory, where
+// commands look, unless another node lives there.
+func recordLocalNode(con *console, s startFlags, node *server.Node, log *slog.Logger) {
+	data, dataErr := filepath.Abs(s.data)
+	pki, pkiErr := filepath.Abs(s.pki)
+	n := localNode{Name: s.name, Data: data, PKI: pki, Addrs: append([]string{node.MgmtAddr()}, s.join...)}
+	if err := cmp.Or(dataErr, pkiErr, n.write(s.data)); err != nil {
+		log.Warn("commands on this machine need --addr and --pki", "err", err)
+		return
+	}
+	if dir := defaultDataDir(con); dir != "" && s.pki == s.ownPKI() {
+		if other, _ := readLocalNode(dir); other.Data != dir {
+			_ = n.write(dir) // it may be read-only, as in a container, where BATON_DATA is set
+		}
+	}
+}
+
+// useLocalNode sets --pki and --addr of a command that connects to a cluster from this machine's
+// node. It does nothing if --pki is set or its default exists. configuredData is the data
+// directory in the configuration file, or "".
+func useLocalNode(con *console, flags *pflag.FlagSet, configuredData string) error {
+	if flags.Lookup("addr") == nil || flags.Lookup("pki") == nil || flags.Changed("pki") || isDir(defaultPKI) {
+		return nil
+	}
+	data, _ := con.Env(envName("data"))
+	for _, dir := range []string{data, configuredData, defaultDataDir(con), systemDataDir} {
+		if dir == "" {
+			continue
+		}
+		n, err := readLocalNode(dir)
+		if errors.Is(err, fs.ErrPermission) {
+			// The node belongs to another user. A command that needs certificates then reports that.
+			return flags.Set("pki", filepath.Join(dir, "pki"))
+		}
+		if err != nil {
+			continue
+		}
+		if !flags.Changed("addr") {
+			err = flags.Set("addr", strings.Join(n.Addrs, ","))
+		}
+		return errors.Join(err, flags.Set("pki", n.PKI))
+	}
+	return nil
+}

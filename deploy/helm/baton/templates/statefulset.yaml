@@ -1,0 +1,140 @@
+{{- if lt (int .Values.replicas) (int .Values.voters) }}
+{{- fail "replicas must be at least voters" }}
+{{- end }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{- include "baton.selector" . | nindent 4 }}
+spec:
+  serviceName: {{ .Release.Name }}
+  replicas: {{ .Values.replicas }}
+  podManagementPolicy: Parallel # no pod is ready before a majority of the voters runs
+  selector:
+    matchLabels: {{- include "baton.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "baton.selector" . | nindent 8 }}
+      annotations:
+        kubectl.kubernetes.io/default-container: baton
+        {{- if .Values.metrics.annotations }}
+        prometheus.io/scrape: "true"
+        prometheus.io/port: "7402"
+        {{- end }}
+        {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
+    spec:
+      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      enableServiceLinks: false # their variables could be mistaken for flags
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ . }}
+      {{- else }}
+      automountServiceAccountToken: false
+      {{- end }}
+      securityContext: {{ toJson .Values.podSecurityContext }}
+      {{- with .Values.image.pullSecrets }}
+      imagePullSecrets:
+        {{- range . }}
+        - name: {{ . }}
+        {{- end }}
+      {{- end }}
+      nodeSelector: {{ toJson .Values.nodeSelector }}
+      tolerations: {{ toJson .Values.tolerations }}
+      {{- with .Values.affinity }}
+      affinity: {{ toJson . }}
+      {{- else }}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {{- include "baton.selector" . | nindent 20 }}
+      {{- end }}
+      initContainers:
+        # Each start of a pod issues a new certificate. Only this container sees the CA's key.
+        - name: certificate
+          {{- include "baton.container" . | nindent 10 }}
+          args: [pki, issue, /authority, --name=$(POD), "--host=$(POD).{{ .Release.Name }}.{{ .Release.Namespace }}.svc", --out=/pki]
+          volumeMounts:
+            - { name: authority, mountPath: /authority, readOnly: true }
+            - { name: pki, mountPath: /pki }
+      containers:
+        - name: baton
+          {{- include "baton.container" . | nindent 10 }}
+          args:
+            - start
+            - --name=$(POD)
+            - --advertise-host=$(POD_IP)
+            - --join={{ .Release.Name }}:7401
+            - --bootstrap-expect={{ .Values.voters }}
+            - --voter-names={{ include "baton.voterNames" . }}
+            - --replace-dead-after={{ .Values.forgetAfter }}
+            - --byte-budget={{ .Values.byteBudget }}
+            - --http=0.0.0.0:7402
+            {{- if .Values.web.enabled }}
+            - --web
+            {{- range .Values.web.origins }}
+            - {{ printf "--web-origin=%s" . | quote }}
+            {{- end }}
+            {{- if .Values.web.tlsSecret }}
+            - --web-cert=/web/tls.crt
+            - --web-key=/web/tls.key
+            {{- end }}
+            {{- end }}
+            {{- with .Values.backup }}
+            {{- if .to }}
+            - {{ printf "--backup-to=%s" .to | quote }}
+            - {{ printf "--backup-every=%v" .every | quote }}
+            - {{ printf "--backup-keep=%v" .keep | quote }}
+            - {{ printf "--backup-endpoint=%s" .endpoint | quote }}
+            {{- end }}
+            {{- end }}
+            {{- range .Values.extraArgs }}
+            - {{ quote . }}
+            {{- end }}
+          ports:
+            - { name: sessions, containerPort: 7400, protocol: UDP }
+            - { name: web, containerPort: 7400, protocol: TCP }
+            - { name: management, containerPort: 7401, protocol: TCP }
+            - { name: gossip, containerPort: 7401, protocol: UDP }
+            - { name: http, containerPort: 7402, protocol: TCP }
+          readinessProbe:
+            httpGet: { path: /readyz, port: http }
+            initialDelaySeconds: {{ .Values.readinessDelaySeconds }}
+            periodSeconds: 2
+          livenessProbe:
+            httpGet: { path: /livez, port: http }
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          volumeMounts:
+            - { name: data, mountPath: /data }
+            - { name: pki, mountPath: /pki, readOnly: true }
+            - { name: tmp, mountPath: /tmp }
+            {{- if .Values.web.tlsSecret }}
+            - { name: web, mountPath: /web, readOnly: true }
+            {{- end }}
+            {{- range .Values.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
+      volumes:
+        - { name: authority, secret: { secretName: {{ include "baton.pkiSecret" . }}, defaultMode: 0440 } }
+        - { name: pki, emptyDir: { medium: Memory } }
+        - { name: tmp, emptyDir: {} }
+        {{- with .Values.web.tlsSecret }}
+        - { name: web, secret: { secretName: {{ . }}, defaultMode: 0440 } }
+        {{- end }}
+        {{- range .Values.extraVolumes }}
+        - {{ toJson . }}
+        {{- end }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata: { name: data }
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ . }}
+        {{- end }}
+        resources: { requests: { storage: {{ .Values.storage.size }} } }

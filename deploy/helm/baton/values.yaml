@@ -1,0 +1,85 @@
+# See docs/kubernetes.md.
+
+image:
+  # An image built from deploy/Dockerfile, or your own, whose entry point calls cli.Main.
+  repository: baton
+  tag: "" # default: the chart's appVersion
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+  # The program in the image, such as [/app/server], if it is not the entry point.
+  command: []
+
+# The number of pods, at least voters.
+replicas: 3
+# The first pods vote, and no other pod ever does, so scaling in cannot cost the quorum.
+# Do not change it after the installation.
+voters: 3
+# How long after its end a pod that was scaled away is forgotten.
+forgetAfter: 1m
+
+# The Secret with ca.crt, ca.key and cluster.key. Default: RELEASE-pki.
+pkiSecret: ""
+
+# The total size of all sessions. Each pod holds all of them, so keep it at half of the memory
+# limit at most. Change it here: a pod that starts overrides `baton limits set`.
+byteBudget: 512MiB
+resources:
+  requests: { cpu: "1", memory: 1Gi }
+  limits: { memory: 1Gi }
+storage:
+  size: 20Gi
+  className: "" # default: the cluster's
+
+# Browsers, the HTTP API and apps, through the Service RELEASE-web.
+web:
+  enabled: true
+  origins: [] # pages that may connect, such as https://app.example.com
+  tlsSecret: "" # a Secret of type kubernetes.io/tls; without it, end TLS in your Ingress
+  service:
+    type: ClusterIP
+    port: 7400
+    annotations: {}
+
+# /metrics is on the port named http, without authentication.
+metrics:
+  annotations: true # prometheus.io/scrape on the pods
+  podMonitor:
+    enabled: false # needs the Prometheus Operator
+    labels: {}
+
+# Scheduled backups; see docs/operating.md.
+backup:
+  to: "" # s3://BUCKET/PREFIX, or a directory in extraVolumeMounts that all pods share
+  every: 1h
+  keep: 24
+  endpoint: "" # the URL of a store other than Amazon S3
+  credentialsSecret: "" # a Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; or use serviceAccountName
+
+# Name servers remember a pod's former address, in most clusters for half a minute. A pod becomes
+# ready no earlier, so that new clients find a pod throughout a rolling update.
+readinessDelaySeconds: 30
+# A node that stops moves its sessions away, and lets its tasks finish.
+terminationGracePeriodSeconds: 120
+
+extraArgs: [] # further flags of `baton start`, such as --log-level=info
+env: []
+envFrom: []
+extraVolumes: []
+extraVolumeMounts: []
+
+serviceAccountName: ""
+podAnnotations: {}
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: { type: RuntimeDefault }
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: { drop: [ALL] }
+nodeSelector: {}
+tolerations: []
+affinity: {} # default: prefer a machine for each pod
