@@ -72,18 +72,26 @@ type recordTable struct {
 	// positions holds no pointers, so that the garbage collector skips it.
 	positions  map[recordKey]uint64
 	shareBytes map[shareKey]int
-	bytes      uint64
+	// userBytes holds the bytes of each named user's records in all sessions, including ended sessions.
+	userBytes map[uint64]uint64
+	bytes     uint64
 }
 
 func newRecordTable() recordTable {
-	return recordTable{byPosition: new(btree.Map[uint64, *record]), positions: map[recordKey]uint64{}, shareBytes: map[shareKey]int{}}
+	return recordTable{byPosition: new(btree.Map[uint64, *record]), positions: map[recordKey]uint64{}, shareBytes: map[shareKey]int{}, userBytes: map[uint64]uint64{}}
+}
+
+// isShareFull reports whether new keys of k's credential are refused. q is the quota of each user.
+func (t *recordTable) isShareFull(firstEpoch uint64, k *wire.KeyedCall, q quota) bool {
+	return t.shareBytes[shareKey{firstEpoch, k.GetShare()}] >= k.ShareBytes() ||
+		q.bytes > 0 && t.userBytes[k.GetShare()] >= max(q.bytes, wire.ClientShareBytes)
 }
 
 // lookUp implements Store.LookUpKey.
-func (t *recordTable) lookUp(firstEpoch uint64, k *wire.KeyedCall) (*wire.Reply, wire.Code) {
+func (t *recordTable) lookUp(firstEpoch uint64, k *wire.KeyedCall, q quota) (*wire.Reply, wire.Code) {
 	position, ok := t.positions[recordKey{firstEpoch, k.GetKeyHigh(), k.GetKeyLow()}]
 	if !ok {
-		if t.shareBytes[shareKey{firstEpoch, k.GetShare()}] >= k.ShareBytes() {
+		if t.isShareFull(firstEpoch, k, q) {
 			return nil, wire.Code_TOO_MANY_KEYS
 		}
 		return nil, wire.Code_OK
@@ -99,11 +107,11 @@ func (t *recordTable) lookUp(firstEpoch uint64, k *wire.KeyedCall) (*wire.Reply,
 
 // resolveKey enforces I1. If a Write with the key k must have no effect, it fills in res and returns
 // true. k may be nil.
-func (t *recordTable) resolveKey(firstEpoch uint64, k *wire.KeyedCall, res *wire.Result) bool {
+func (t *recordTable) resolveKey(firstEpoch uint64, k *wire.KeyedCall, q quota, res *wire.Result) bool {
 	if k == nil {
 		return false
 	}
-	res.Reply, res.Code = t.lookUp(firstEpoch, k)
+	res.Reply, res.Code = t.lookUp(firstEpoch, k, q)
 	res.Duplicate = res.Reply != nil
 	return res.Duplicate || res.Code != wire.Code_OK
 }
@@ -113,6 +121,9 @@ func (s *Store) addRecord(v *record) {
 	t.byPosition.Load(v.position, v)
 	t.positions[v.key] = v.position
 	t.shareBytes[shareKey{v.key.firstEpoch, v.share}] += n
+	if wire.IsShareOfUser(v.share) {
+		t.userBytes[v.share] += uint64(n)
+	}
 	t.bytes += uint64(n)
 	s.used += uint64(n)
 	s.sum ^= s.h.hashRecord(v)
@@ -132,6 +143,11 @@ func (s *Store) sweepRecords() {
 		share, n := shareKey{v.key.firstEpoch, v.share}, v.chargedBytes()
 		if t.shareBytes[share] -= n; t.shareBytes[share] == 0 {
 			delete(t.shareBytes, share)
+		}
+		if wire.IsShareOfUser(v.share) {
+			if t.userBytes[v.share] -= uint64(n); t.userBytes[v.share] == 0 {
+				delete(t.userBytes, v.share)
+			}
 		}
 		t.bytes -= uint64(n)
 		s.used -= uint64(n)
@@ -173,7 +189,7 @@ func (l *loader) loadIdempotencyRecord(p *wire.IdempotencyRecord) error {
 // LookUpKey returns the recorded reply to a call in the session that has the given first epoch. If
 // there is none, the code is OK if the call may run, or else IDEMPOTENCY_KEY_REUSED or TOO_MANY_KEYS.
 func (s *Store) LookUpKey(firstEpoch uint64, k *wire.KeyedCall) (*wire.Reply, wire.Code) {
-	return s.records.lookUp(firstEpoch, k)
+	return s.records.lookUp(firstEpoch, k, s.quotas[0])
 }
 
 // IdempotencyRecords returns the number of idempotency records, and their charge against the byte budget.

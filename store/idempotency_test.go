@@ -16,7 +16,7 @@ func checkRecordsAndHistory(t fataler, s, fresh *Store) {
 		fresh.addRecord(v)
 		return true
 	})
-	if a, b := s.records, fresh.records; !maps.Equal(a.positions, b.positions) || !maps.Equal(a.shareBytes, b.shareBytes) || a.bytes != b.bytes {
+	if a, b := s.records, fresh.records; !maps.Equal(a.positions, b.positions) || !maps.Equal(a.shareBytes, b.shareBytes) || !maps.Equal(a.userBytes, b.userBytes) || a.bytes != b.bytes {
 		t.Fatalf("indexes of the records %v, recomputed %v", a, b)
 	}
 	s.pushes.byAge.Scan(func(p *pastPush) bool {
@@ -116,6 +116,28 @@ func TestFullShareRefusesOnlyItsCredential(t *testing.T) {
 	}))
 	h.tick(recordLifeUS + 1)
 	h.ok(h.keyedCmd("s", "ada", "new", "x"))
+}
+
+// Records outlast their session, so a user could otherwise fill the byte budget with one session at a time.
+func TestQuotaBoundsRecordsOfClosedSessions(t *testing.T) {
+	h := newHarness(t)
+	h.ok(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{IdentityQuota: &wire.Quota{Bytes: 2 * wire.ClientShareBytes}}}})
+	for i := range 2 * wire.ClientShareBytes / wire.SharedReplyBytesMax {
+		id := fmt.Sprint("s", i)
+		h.open(id, "w1")
+		for _, user := range []string{"ada", ""} {
+			h.ok(with(h.keyedCmd(id, user, "k", "x"), func(c *wire.Command) {
+				c.GetWrite().Reply.Payload = make([]byte, wire.SharedReplyBytesMax)
+			}))
+		}
+		h.ok(h.closeCmd(id))
+	}
+	h.attached()
+	h.refuse(wire.Code_TOO_MANY_KEYS, h.keyedCmd("s", "ada", "k", "x"))
+	h.ok(h.keyedCmd("s", "bob", "k", "x"))
+	h.ok(h.keyedCmd("s", "", "k", "x"))
+	h.tick(recordLifeUS + 1)
+	h.ok(h.keyedCmd("s", "ada", "k", "x"))
 }
 
 func TestRecordsSurviveRecovery(t *testing.T) {

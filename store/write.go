@@ -95,7 +95,7 @@ func (s *Store) applyWrite(c *wire.Write, res *wire.Result) {
 		return
 	}
 	r, w := s.findRowAndWindow(c, res)
-	if r == nil || s.records.resolveKey(r.firstEpoch, c.GetRecord(), res) {
+	if r == nil || s.records.resolveKey(r.firstEpoch, c.GetRecord(), s.quotas[0], res) {
 		return
 	}
 	if c.GetReport() != nil && !r.isCurrentAttempt(c.GetReport()) {

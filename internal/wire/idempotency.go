@@ -50,6 +50,11 @@ func (k *KeyedCall) ShareBytes() int {
 	return ClientShareBytes
 }
 
+var anonymousShare = NewKeyedCall(&NodeCall{}).GetShare()
+
+// IsShareOfUser reports whether a KeyedCall's share belongs to a user with an identity.
+func IsShareOfUser(share uint64) bool { return share&1 == 0 && share != anonymousShare }
+
 // HasSameKey reports whether two calls have the same credential and key. other may be nil.
 func (k *KeyedCall) HasSameKey(other *KeyedCall) bool {
 	return other != nil && k.GetKeyHigh() == other.GetKeyHigh() && k.GetKeyLow() == other.GetKeyLow()

@@ -10,7 +10,7 @@ var records = []Mutant{
 	},
 	{
 		Name: "key-not-checked-by-log", Fault: "the log applies a Write whose key has a record", Package: "store", Tests: "TestKeyTakesEffectOnce",
-		Edits: []Edit{{"store/write.go", " || s.records.resolveKey(r.firstEpoch, c.GetRecord(), res)", ""}},
+		Edits: []Edit{{"store/write.go", " || s.records.resolveKey(r.firstEpoch, c.GetRecord(), s.quotas[0], res)", ""}},
 	},
 	{
 		Name: "digest-not-compared", Fault: "a key that is used with another input gets the first reply", Package: "store", Tests: "TestKeyTakesEffectOnce",
