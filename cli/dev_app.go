@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"os"
 	"os/exec"
@@ -13,9 +14,10 @@ import (
 )
 
 const (
-	// devToken is the token of back ends in a development cluster, and devAppToken the token of its app.
-	devToken    = "dev"
-	devAppToken = "dev-app"
+	// devToken is the token of back ends in a development cluster.
+	devToken = "dev"
+	// devAppTokenName is the name of the app's token.
+	devAppTokenName = "dev-app"
 	// devPageDir holds the page of an app, unless --page names another directory.
 	devPageDir = "public"
 )
@@ -24,6 +26,8 @@ const (
 type devApp struct {
 	command []string
 	page    string // an absolute path
+	// token is random, so that an app that has outlived an earlier "dev" cannot connect.
+	token string
 }
 
 // newDevApp checks the command after "--" and the flag --page.
@@ -42,7 +46,7 @@ func newDevApp(command []string, page string) (a devApp, err error) {
 		}
 		page, err = filepath.Abs(page)
 	}
-	return devApp{command, page}, err
+	return devApp{command, page, rand.Text()}, err
 }
 
 func isDir(path string) bool {
@@ -53,9 +57,10 @@ func isDir(path string) bool {
 // createTokens registers the token of back ends and, if there is an app, the app's token.
 func (a devApp) createTokens(ctx context.Context, f *localcluster.Cluster) error {
 	return f.WithAdmin(ctx, func(ctx context.Context, c *admin.Client) error {
+		_, _ = c.RevokeAPIToken(ctx, devAppTokenName) // it fails unless --dir has the token of an earlier run
 		_, _, err := c.CreateAPIToken(ctx, admin.APITokenRequest{Name: devToken, Text: devToken, By: "dev"})
 		if err == nil && len(a.command) > 0 {
-			_, _, err = c.CreateAPIToken(ctx, admin.APITokenRequest{Name: devAppToken, Text: devAppToken, Role: admin.RoleApp, By: "dev"})
+			_, _, err = c.CreateAPIToken(ctx, admin.APITokenRequest{Name: devAppTokenName, Text: a.token, Role: admin.RoleApp, By: "dev"})
 		}
 		return err
 	})
@@ -71,7 +76,7 @@ func (a devApp) run(ctx context.Context, con *console, f *localcluster.Cluster) 
 	if err == nil {
 		runner := localcluster.AppRunner{
 			Command: a.command, Changes: changes, Output: con.Stderr,
-			Env: []string{"BATON_NODES=" + strings.Join(f.WebURLs(), ","), "BATON_APP_TOKEN=" + devAppToken, "BATON_TOKEN=" + devToken},
+			Env: []string{"BATON_NODES=" + strings.Join(f.WebURLs(), ","), "BATON_APP_TOKEN=" + a.token, "BATON_TOKEN=" + devToken},
 		}
 		err = runner.Run(ctx)
 	}
