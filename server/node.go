@@ -57,6 +57,7 @@ type Node struct {
 	mgmt      *peer.Mgmt
 	services  *peer.Services // the calls that other nodes can make
 	peers     *peer.Peers
+	callPeers *peer.Peers // only for callSession; see sessionCallLimit
 	locator   *incarnation.Locator
 	liveness  *liveness
 	deaths    *incarnation.Deaths
@@ -207,12 +208,14 @@ func (n *Node) openManagement(context.Context) (err error) {
 	}
 	n.onClose.add(func() { _ = n.mgmt.Close() })
 	n.mgmtAddr = advertisedAddr(n.cfg.AdvertiseMgmt, n.cfg.AdvertiseHost, n.mgmt.Addr())
-	n.peers = peer.New(peer.Config{
+	peers := peer.Config{
 		Self: n.id, ClusterID: n.record.ClusterID, Services: n.services, Network: n.cfg.Network, Clock: n.cfg.Clock,
 		TLS: n.identity.PeerClient(rpcnet.ALPNPeer), ALPN: rpcnet.ALPNPeer, Identify: pki.Identify, Log: n.cfg.Log,
-	})
+	}
+	n.peers, n.callPeers = peer.New(peers), peer.New(peers)
 	n.mgmt.Handle(rpcnet.ALPNPeer, n.peers.Serve)
 	n.onClose.add(n.peers.Close)
+	n.onClose.add(n.callPeers.Close)
 	return nil
 }
 
@@ -321,7 +324,7 @@ func (n *Node) openKeyring(context.Context) (err error) {
 
 func (n *Node) openWorker(context.Context) error {
 	calls := workerCalls{
-		cluster: n.cluster, peers: n.peers, identity: n.identity,
+		cluster: n.cluster, peers: n.peers, callPeers: n.callPeers, identity: n.identity,
 		director: func() *director.Director { return n.director }, server: func() *rpcnet.Server { return n.server },
 	}
 	timings, err := cluster.Profile(n.cfg.profile()).Timings()

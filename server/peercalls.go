@@ -29,6 +29,11 @@ const (
 	callSession     = "session.call"
 )
 
+// sessionCallLimit exceeds the HTTP API's limits for all callers of a node, so that one caller's slow
+// requests cannot use it up (P9). Calls and queries of sessions also have their own connection: they
+// must not displace proposals and lease renewals.
+var sessionCallLimit = peer.Limit{Calls: 1 << 15, Bytes: 512 << 20}
+
 // servePeers registers the calls between nodes that no part registers itself.
 func (n *Node) servePeers(s *peer.Services) {
 	peer.RegisterFunc(s, callPrepare, func(_ context.Context, req *wire.PrepareReq) (*wire.PrepareResp, error) {
@@ -50,6 +55,7 @@ func (n *Node) servePeers(s *peer.Services) {
 		}
 		return n.director.AssignNow(ctx, req.GetSession())
 	})
+	s.SetLimit(callSession, sessionCallLimit)
 	peer.Register(s, callSession, func() *wire.CallReq { return &wire.CallReq{} }, func(ctx context.Context, from peer.Caller, req *wire.CallReq) (*wire.CallResp, error) {
 		return n.worker.Backend().Serve(ctx, from.Node, req)
 	})
@@ -126,9 +132,9 @@ func (c directorCalls) MoveIdle(ctx context.Context, w *wire.WorkerRow, req *wir
 
 // workerCalls sends the worker's calls to the leader and to other workers.
 type workerCalls struct {
-	cluster  *cluster.Cluster
-	peers    *peer.Peers
-	identity *pki.Identity
+	cluster          *cluster.Cluster
+	peers, callPeers *peer.Peers
+	identity         *pki.Identity
 	// The director and the user port are constructed after the worker, and before its first call.
 	director func() *director.Director
 	server   func() *rpcnet.Server
@@ -153,7 +159,7 @@ func (c workerCalls) Transfer(ctx context.Context, addr string, req *wire.Transf
 
 func (c workerCalls) SendToOwner(ctx context.Context, owner *wire.Location, req *wire.CallReq) (*wire.CallResp, error) {
 	resp := &wire.CallResp{}
-	return resp, peer.Invoke(ctx, c.peers, owner.GetEndpoint().MgmtAddr(), callSession, req, resp)
+	return resp, peer.Invoke(ctx, c.callPeers, owner.GetEndpoint().MgmtAddr(), callSession, req, resp)
 }
 
 func (c workerCalls) Relay(link worker.Link, first *wire.ClientFrame, to *wire.NodeInfo) error {

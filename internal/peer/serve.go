@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -162,12 +163,13 @@ func (s *serverConn) startCall(id uint64, call *wire.PeerCall) error {
 	if us := call.TimeoutUs; us > 0 && us < uint64(callTimeoutMax.Microseconds()) {
 		limit = time.Duration(us) * time.Microsecond
 	}
+	inFlight := cmp.Or(s.peers.cfg.Services.findLimit(call.Method), Limit{s.peers.cfg.CallsMax, inFlightBytesMax})
 	s.mu.Lock()
 	if s.calls[id] != nil {
 		s.mu.Unlock()
 		return wire.Errorf(wire.Code_BAD_REQUEST, "duplicate call id %d", id)
 	}
-	if len(s.calls) >= s.peers.cfg.CallsMax || s.bytes+len(call.Body) > inFlightBytesMax {
+	if len(s.calls) >= inFlight.Calls || s.bytes+len(call.Body) > inFlight.Bytes {
 		n := len(s.calls)
 		s.mu.Unlock()
 		return s.respondError(id, wire.Errorf(wire.Code_OVERLOADED, "%d calls of this connection are in flight already; retry later", n))

@@ -28,11 +28,15 @@ type handlerFunc func(ctx context.Context, from Caller, body []byte) ([]byte, er
 type Services struct {
 	mu      sync.RWMutex
 	methods map[string]handlerFunc
+	limits  map[string]Limit
 }
+
+// Limit bounds the calls in flight on an inbound connection, and the total size of their bodies.
+type Limit struct{ Calls, Bytes int }
 
 // NewServices returns an empty set.
 func NewServices() *Services {
-	return &Services{methods: map[string]handlerFunc{}}
+	return &Services{methods: map[string]handlerFunc{}, limits: map[string]Limit{}}
 }
 
 // Register adds a method whose bodies are protobuf messages. newReq returns an
@@ -69,6 +73,21 @@ func RegisterRaw(s *Services, method string, fn func(ctx context.Context, from C
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.methods[method] = fn
+}
+
+// SetLimit replaces the default limit at which calls of a method are refused. Callers must use a
+// separate Peers for that method, because its calls also count towards the limits of other methods.
+func (s *Services) SetLimit(method string, limit Limit) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.limits[method] = limit
+}
+
+// findLimit returns the limit of a method, or zero if it has the default.
+func (s *Services) findLimit(method string) Limit {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.limits[method]
 }
 
 func (s *Services) find(method string) (handlerFunc, bool) {
