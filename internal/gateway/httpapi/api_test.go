@@ -2,6 +2,7 @@ package httpapi_test
 
 import (
 	"bytes"
+	"context"
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/baton-cluster/baton"
@@ -25,7 +27,8 @@ func TestAPI(t *testing.T) {
 	}{
 		{"sessions", testSessions}, {"calls", testCalls}, {"keys", testKeys}, {"malformed", testMalformed}, {"origins", testOrigins},
 		{"tokens", testAPITokens}, {"tickets", testTickets}, {"pages open", testPagesOpen}, {"listen tokens", testListenTokens},
-		{"pushes", testPushes}, {"gaps", testGaps}, {"quota", testListenerQuota}, {"stop", testStop},
+		{"pushes", testPushes}, {"gaps", testGaps}, {"quota", testListenerQuota}, {"user rate", testUserRate},
+		{"slow queries", testSlowQueries}, {"stop", testStop},
 	}
 	passed := 0
 	for _, test := range tests {
@@ -306,6 +309,32 @@ func testListenerQuota(t *testing.T, b client) {
 	zoe.listen("quota/pushes").expect("EOF")
 	zoe.with("Authorization", "").expect("201", "PUT zoe-1", "")
 	zoe.with("Authorization", "").expect("429 quota_exceeded", "PUT zoe-2", "")
+}
+
+func testUserRate(_ *testing.T, b client) {
+	page := b.as(b.expect("201", "PUT rate", "").field("ticket"))
+	greedy, large := page.with("Baton-Credentials", "greedy"), `"`+strings.Repeat("x", 900<<10)+`"`
+	greedy.expect("200", "POST rate/queries/echo", large) // with its reply, this exceeds the burst
+	greedy.with("Baton-Timeout-Ms", "20").expect("429 too_many", "POST rate/calls/add", "")
+	page.with("Baton-Credentials", "modest").expect("200 1", "POST rate/calls/add", "")
+}
+
+// P9: slow queries for an owner on another node do not use up the calls between the two nodes.
+func testSlowQueries(t *testing.T, b client) {
+	const queries = 1100 // more than peer.Config.CallsMax
+	ctx, cancel := context.WithCancel(testContext(t))
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer cancel()
+	b.expect("201", "PUT slow", "")
+	if _, err := b.c.nodes[0].Migrate(ctx, "slow", "n1"); wire.CodeOf(err) != wire.Code_SAME_NODE {
+		must(t, err)
+	}
+	for range queries {
+		running.Go(func() { _, _ = b.c.nodes[0].Query(ctx, "slow", "wait", nil) })
+	}
+	until(t, "all queries run", func() bool { return b.c.waiting.Load() == queries })
+	b.expect("200 1", "POST slow/calls/add", "")
 }
 
 // testStop stops nodes, so it must be the last test of its cluster.

@@ -38,7 +38,9 @@ type exchange struct {
 // serve runs the request. If it returns an error, writeError must follow.
 func (x *exchange) serve() (err error) {
 	if done, err := x.serveWithoutCredentials(); done {
-		x.paceStranger()
+		if err != nil {
+			x.paceStranger()
+		}
 		return err
 	}
 	var cancel context.CancelFunc
@@ -86,10 +88,12 @@ func (x *exchange) serveWithoutCredentials() (done bool, err error) {
 		h.Set("Access-Control-Allow-Methods", "GET, PUT, POST, DELETE")
 		h.Set("Access-Control-Allow-Headers", "Authorization, Content-Type, Cache-Control, Idempotency-Key, Last-Event-ID, Baton-Credentials, Baton-Timeout-Ms, Traceparent, Tracestate")
 		h.Set("Access-Control-Max-Age", "7200")
+		x.paceStranger()
 		x.write(http.StatusNoContent, nil, nil)
 		return true, nil
 	case x.r.Method == http.MethodGet && x.r.URL.Path == Prefix+"openapi.json":
 		x.route.label = "openapi"
+		x.paceStranger()
 		x.write(http.StatusOK, typeJSON, openAPI)
 		return true, nil
 	}
@@ -98,8 +102,16 @@ func (x *exchange) serveWithoutCredentials() (done bool, err error) {
 }
 
 // paceStranger delays a request that showed no valid credentials, and with it the connection's
-// next request. A refusal would cost as much, and be repeated at once.
-func (x *exchange) paceStranger() { _ = x.api.strangers.Wait(x.r.Context()) }
+// next request. A refusal would cost as much, and be repeated at once. If the delay would exceed
+// strangerDelayMax, the response closes the connection instead, because the preflights of all pages
+// share the queue. New connections have their own rate limit.
+func (x *exchange) paceStranger() {
+	ctx, cancel := context.WithTimeout(x.r.Context(), strangerDelayMax)
+	defer cancel()
+	if x.api.strangers.Wait(ctx) != nil {
+		x.w.Header().Set("Connection", "close")
+	}
+}
 
 func (x *exchange) reserve(u usage) error {
 	err := x.api.pending.reserve(x.who.account, u)

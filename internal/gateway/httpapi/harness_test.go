@@ -15,6 +15,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -39,6 +40,8 @@ type cluster struct {
 	spec  *openapi3.T
 	// The method "block" sends to blocked, and then waits for release.
 	blocked, release chan struct{}
+	// waiting counts the runs of the query "wait", which returns when its caller gives up.
+	waiting atomic.Int64
 
 	mu        sync.Mutex
 	succeeded map[string]bool // by operation id
@@ -95,6 +98,12 @@ func (c *cluster) newMux() *server.Mux {
 		}
 		return nil, nil
 	})
+	mux.HandleRead("wait", func(v *server.View, _ []byte) ([]byte, error) {
+		c.waiting.Add(1)
+		defer c.waiting.Add(-1)
+		<-v.Context().Done()
+		return nil, nil
+	})
 	return mux
 }
 
@@ -126,7 +135,7 @@ func startCluster(t *testing.T, size int) *cluster {
 			name := fmt.Sprint("n", i)
 			c.nodes[i], errs[i] = server.Open(ctx, server.Config{
 				Name: name, Data: filepath.Join(dir, name), PKI: certs, UserAddr: "127.0.0.1:0", MgmtAddr: mgmt[i], Join: mgmt, Expect: size,
-				Profile: "local", Mux: c.newMux(), Authorize: authorize, Web: &server.Web{Origins: []string{allowedOrigin}},
+				Profile: "local", Mux: c.newMux(), Authorize: authorize, UserRate: 1024, Web: &server.Web{Origins: []string{allowedOrigin}},
 			})
 			if errs[i] == nil {
 				t.Cleanup(func() { _ = c.nodes[i].Close() })

@@ -12,6 +12,8 @@ const (
 	bodyBytesMax = wire.ValueBytesMax
 	// strangerBodyBytesMax bounds a body that is read before its sender is authorized.
 	strangerBodyBytesMax = 4 << 10
+	// strangerDelayMax bounds the delay of a request without valid credentials.
+	strangerDelayMax = 250 * time.Millisecond
 	// timeoutDefault and timeoutMax apply to the header Baton-Timeout-Ms.
 	timeoutDefault = 15 * time.Second
 	timeoutMax     = time.Minute

@@ -12,7 +12,7 @@ import (
 	"github.com/baton-cluster/baton/internal/gateway/httpapi"
 )
 
-// dial sends a request's first line, the back end's token and then rest on a new connection.
+// dial sends a request's first line, the client's headers and then rest on a new connection.
 func (cl client) dial(line, rest string) net.Conn {
 	cl.t.Helper()
 	conn, err := net.Dial("tcp", cl.c.nodes[cl.node].UserAddr())
@@ -20,7 +20,12 @@ func (cl client) dial(line, rest string) net.Conn {
 	cl.t.Cleanup(func() { _ = conn.Close() })
 	deadline, _ := testContext(cl.t).Deadline()
 	must(cl.t, conn.SetDeadline(deadline))
-	_, err = fmt.Fprintf(conn, "%s HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer %s\r\n%s", line, cl.c.token, rest)
+	header, text := http.Header{}, &strings.Builder{}
+	for i := 0; i < len(cl.headers); i += 2 {
+		header.Set(cl.headers[i], cl.headers[i+1])
+	}
+	must(cl.t, header.Write(text))
+	_, err = fmt.Fprintf(conn, "%s HTTP/1.1\r\nHost: localhost\r\n%s%s", line, text, rest)
 	must(cl.t, err)
 	return conn
 }
@@ -71,6 +76,44 @@ func TestLimits(t *testing.T) {
 			c.release <- struct{}{}
 		}
 		awaitMetric(t, "baton_http_requests_pending 0")
+	})
+	t.Run("pages and node", func(t *testing.T) {
+		b := c.backend(t)
+		page := b.as(b.expect("201", "PUT room", `{"shared":true}`).field("ticket"))
+		user := func(name string) client { return page.with("Baton-Credentials", name) }
+		pending := 0
+		hold := func(cl client) {
+			cl.dial("GET /v1/sessions/room/queries/wait", "\r\n")
+			pending++
+			until(t, "the query runs", func() bool { return c.waiting.Load() == int64(pending) })
+			awaitMetric(t, fmt.Sprint("baton_http_requests_pending ", pending))
+		}
+		hold(user("ada"))
+		user("ada").expect("429 too_many", "GET room/queries/echo", "")
+		hold(user("bob"))
+		user("eve").expect("503 overloaded", "GET room/queries/echo", "")
+		hold(b)
+		b.as(otherToken).expect("503 overloaded", "GET room/queries/echo", "")
+	})
+	t.Run("strangers", func(t *testing.T) {
+		b := c.backend(t)
+		awaitMetric(t, "baton_http_requests_pending 0")
+		for _, line := range []string{"GET /v1/sessions/s/queries/echo", "OPTIONS /v1/sessions/s"} {
+			var conns []net.Conn
+			for range 100 {
+				conns = append(conns, b.as("guess").dial(line, "\r\n"))
+			}
+			closed := false
+			for _, conn := range conns { // at the tight rate, a queue of them would outlast the test
+				resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+				must(t, err)
+				closed = closed || resp.Close
+			}
+			if !closed {
+				t.Errorf("%s: all connections stay open", line)
+			}
+		}
+		b.expect("200", "GET s/queries/echo", "")
 	})
 	t.Run("streams", func(t *testing.T) {
 		b := c.backend(t)
