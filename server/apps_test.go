@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/coder/websocket"
 
@@ -202,6 +203,7 @@ func TestApps(t *testing.T) {
 	for typ, test := range map[string]func(*testing.T, *testCluster, *appSession, func() *scriptedApp){
 		"labels": testAppLabels, "refusals": testAppRefusals, "absent": testAppAbsent, "deploy": testAppDeploy, "killer": testAppKiller,
 		"move": testAppMove, "task": testAppTask, "nonsense": testAppNonsense, "revoked": testAppRevoked,
+		"waiting": testAppWaiting, "inactive": testAppInactive,
 	} {
 		t.Run(typ, func(t *testing.T) {
 			t.Parallel()
@@ -438,12 +440,15 @@ func testAppNonsense(t *testing.T, _ *testCluster, s *appSession, connect func()
 	}
 }
 
-// testAppRevoked: an app whose token was revoked gets no further run.
+// testAppRevoked: an app whose token was revoked gets no further run, and its results are ignored.
 func testAppRevoked(t *testing.T, c *testCluster, s *appSession, connect func() *scriptedApp) {
 	a, token := connect(), createAppToken(t, c, "successor", "revoked:")
+	done := s.call("add", "")
+	m := a.expect("run")
 	_, err := c.admin().RevokeAPIToken(s.ctx, "revoked")
 	must(t, err)
-	done := s.call("add", "")
+	// The write fails if the node has already closed the connection.
+	_ = m.from.Write(s.ctx, websocket.MessageText, fmt.Appendf(nil, `[{"type":"result","id":%d,"reply":0}]`, m.ID))
 	for range a.conns {
 		if got := a.expect("error").Code; got != "revoked" {
 			t.Errorf("the app got %s", got)
@@ -452,4 +457,45 @@ func testAppRevoked(t *testing.T, c *testCluster, s *appSession, connect func() 
 	a = connectApp(t, c, token, "revoked")
 	a.respond(a.expect("run"), "result", `"reply":1`)
 	done("1")
+}
+
+// testAppWaiting: a call that waits for an app does not block later calls through the same node, and
+// keeps its idempotency key.
+func testAppWaiting(t *testing.T, _ *testCluster, s *appSession, connect func() *scriptedApp) {
+	a := connect()
+	done := s.call("add", "")
+	first := a.expect("run")
+	a.disconnect()
+	s.call("kv.push", "1")("")
+	a = connect()
+	second := a.expect("run")
+	a.respond(second, "result", `"reply":1`)
+	if done("1"); second.Request != first.Request {
+		t.Errorf("the idempotency key has changed from %s to %s", first.Request, second.Request)
+	}
+}
+
+// testAppInactive: queries of an inactive session have the same label until its state changes.
+func testAppInactive(t *testing.T, _ *testCluster, s *appSession, connect func() *scriptedApp) {
+	a := connect()
+	s.id = "inactive:2"
+	_, _, err := s.node.OpenSession(s.ctx, server.SessionOptions{ID: s.id})
+	must(t, err)
+	first := s.expectState(a, `{}`)
+	if second := s.expectState(a, `{}`); second != first {
+		t.Errorf("the label has changed from %s to %s", first, second)
+	}
+}
+
+// TestQueryWaitsForApp: a node's query waits for an app beyond the time limit of handlers.
+func TestQueryWaitsForApp(t *testing.T) {
+	t.Parallel()
+	c := startClusterWith(t, func(_ int, cfg *server.Config) { cfg.Web, cfg.HandlerTimeout = &server.Web{}, 20*time.Millisecond })
+	createAppToken(t, c, "app", "cart:")
+	s := openAppSession(t, c, "cart")
+	ctx, cancel := context.WithTimeout(s.ctx, 300*time.Millisecond)
+	defer cancel()
+	if _, err := s.node.Query(ctx, s.id, "get", nil); wire.CodeOf(err) != wire.Code_DEADLINE_EXCEEDED {
+		t.Errorf("the query failed with %v", err)
+	}
 }

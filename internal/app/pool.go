@@ -229,6 +229,15 @@ func (p *Pool) checkToken(c *conn) bool {
 	return false
 }
 
+// receive is exchange.receive, except that an app whose token is no longer valid counts as lost (P7).
+func (p *Pool) receive(ctx context.Context, x *exchange, interrupted <-chan struct{}) (*message, error) {
+	m, err := x.receive(ctx, interrupted)
+	if err == nil && !p.checkToken(x.conn) {
+		return nil, errAppLost
+	}
+	return m, err
+}
+
 // choice is an app, and its handler for a run.
 type choice struct {
 	conn    *conn

@@ -116,7 +116,7 @@ func (r *run) send(c *conn) (*message, error) {
 		return nil, err
 	}
 	defer x.close()
-	m, err := x.receive(ctx, interrupted)
+	m, err := r.pool.receive(ctx, x, interrupted)
 	if err != errAppLost {
 		return m, err
 	}

@@ -46,7 +46,7 @@ func (p *Pool) RunTask(a *task.Attempt) ([]byte, error) {
 func (p *Pool) relayTask(a *task.Attempt, req *request, x *exchange) ([]byte, error) {
 	defer x.close()
 	for {
-		m, err := x.receive(a, nil)
+		m, err := p.receive(a, x, nil)
 		switch {
 		case err == errAppLost:
 			p.lost.Add(1)

@@ -92,6 +92,9 @@ func (c *Caller) query(ctx context.Context, req Request) (Response, error) {
 		query := &wire.NodeCall{Seq: seq, Method: req.Method, Payload: req.Payload, TimeoutUs: timeoutUS(ctx), Again: again, Caller: req.Caller, Traceparent: tracing.FromContext(ctx)}
 		again = true
 		resp, err = c.send(ctx, loc, &wire.CallReq{Session: session, Incarnation: c.cfg.Worker.Incarnation(), Query: query})
+		if err == nil && resp.GetReplies()[0].GetCode() == wire.Code_NO_APP {
+			_, err = outcome(resp.GetReplies()[0])
+		}
 		return err
 	})
 	if err != nil {

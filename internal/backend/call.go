@@ -2,6 +2,7 @@ package backend
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -30,11 +31,12 @@ const (
 type call struct {
 	ctx              context.Context
 	incarnation, seq uint64
+	firstSeq         uint64 // see wire.NodeCall
 	method           string
 	payload          []byte
 	key              string
 	caller           *wire.ExternalCaller
-	sent             bool // an attempt has included the call; only the queue's sender uses it
+	sent             bool // an owner may have the call; only the queue's sender uses it
 
 	reply *wire.Reply
 	done  chan struct{} // closed when reply is set
@@ -69,29 +71,48 @@ func (c *Caller) call(ctx context.Context, req Request) (Response, error) {
 	if err := wire.CheckSessionID(session); err != nil {
 		return Response{}, err
 	}
-	if ctx.Err() != nil || c.ctx.Err() != nil {
-		return Response{}, c.unfinishedError(session, nil)
-	}
 	// The payload is copied because the sender may still use it after ctx has ended.
-	cl := &call{
-		ctx: ctx, incarnation: c.cfg.Worker.Incarnation(), method: req.Method, payload: bytes.Clone(req.Payload),
-		key: req.Key, caller: req.Caller, done: make(chan struct{}),
+	payload := bytes.Clone(req.Payload)
+	var firstSeq uint64
+	var lastErr error
+	// A call waits for an app outside the queue, so that it does not block calls that need no app (P9).
+	// After NO_APP its seq can no longer take effect, so it may be queued again with a new seq.
+	for pause := pauseMin; ctx.Err() == nil && c.ctx.Err() == nil; pause = min(2*pause, pauseMax) {
+		cl := &call{
+			ctx: ctx, incarnation: c.cfg.Worker.Incarnation(), firstSeq: firstSeq, method: req.Method, payload: payload,
+			key: req.Key, caller: req.Caller, done: make(chan struct{}),
+		}
+		if cl.incarnation == 0 {
+			return Response{}, wire.Errorf(wire.Code_UNAVAILABLE, "this node is not registered at present: call again")
+		}
+		reply, err := c.awaitReply(session, cl)
+		if reply == nil {
+			return Response{}, c.unfinishedError(session, cmp.Or(err, lastErr))
+		}
+		result, err := outcome(reply)
+		if reply.GetCode() != wire.Code_NO_APP {
+			return Response{Payload: result, Replayed: reply.GetReplayed()}, err
+		}
+		firstSeq, lastErr = cmp.Or(firstSeq, cl.seq), err
+		_ = env.Sleep(ctx, c.cfg.Clock, pause)
 	}
-	if cl.incarnation == 0 {
-		return Response{}, wire.Errorf(wire.Code_UNAVAILABLE, "this node is not registered at present: call again")
-	}
+	return Response{}, c.unfinishedError(session, lastErr)
+}
+
+// awaitReply queues a call and returns its reply. If the call's context ends or the node stops first, it
+// returns no reply, and the error of the last attempt, which may be nil.
+func (c *Caller) awaitReply(session string, cl *call) (*wire.Reply, error) {
 	q := c.enqueue(session, cl)
 	select {
 	case <-cl.done:
-		payload, err := outcome(cl.reply)
-		return Response{Payload: payload, Replayed: cl.reply.GetReplayed()}, err
-	case <-ctx.Done():
+		return cl.reply, nil
+	case <-cl.ctx.Done():
 	case <-c.ctx.Done():
 	}
 	c.queues.mu.Lock()
 	defer c.queues.mu.Unlock()
 	q.remove(cl)
-	return Response{}, c.unfinishedError(session, q.lastErr)
+	return nil, q.lastErr
 }
 
 // enqueue numbers a call and queues it. It starts the session's sender if necessary.
@@ -178,12 +199,12 @@ func (qs *callQueues) finishCalls(q *callQueue, calls []*call, replies []*wire.R
 func (c *Caller) attemptCalls(session string, calls []*call) ([]*wire.Reply, error) {
 	var resp *wire.CallResp
 	loc, err := c.find(c.ctx, session)
+	req := &wire.CallReq{Session: session, Incarnation: calls[0].incarnation}
 	if err == nil {
-		req := &wire.CallReq{Session: session, Incarnation: calls[0].incarnation}
 		for _, cl := range calls {
 			req.Calls = append(req.Calls, &wire.NodeCall{
 				Seq: cl.seq, Method: cl.method, Payload: cl.payload, TimeoutUs: timeoutUS(cl.ctx), Again: cl.sent, Caller: cl.caller, Key: cl.key,
-				Traceparent: tracing.FromContext(cl.ctx),
+				Traceparent: tracing.FromContext(cl.ctx), FirstSeq: cl.firstSeq,
 			})
 			cl.sent = true
 		}
@@ -195,7 +216,14 @@ func (c *Caller) attemptCalls(session string, calls []*call) ([]*wire.Reply, err
 		}
 		return slices.Repeat([]*wire.Reply{errorReply(err)}, len(calls)), nil
 	}
-	if _, err = outcome(resp.GetRefusal()); err != nil && !isRetryable(err) {
+	_, err = outcome(resp.GetRefusal())
+	noApp := wire.CodeOf(err) == wire.Code_NO_APP
+	if noApp { // the owner has dropped the remaining calls
+		for i, cl := range calls {
+			cl.sent = req.Calls[i].GetAgain()
+		}
+	}
+	if noApp || err != nil && !isRetryable(err) {
 		return append(slices.Clip(resp.GetReplies()), resp.GetRefusal()), nil
 	}
 	return resp.GetReplies(), err

@@ -3806,15 +3806,17 @@ func (x *CallReq) GetCloseFirstEpoch() uint64 {
 
 // NodeCall is a call or a query of a node.
 type NodeCall struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Seq           uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
-	Method        string                 `protobuf:"bytes,2,opt,name=method,proto3" json:"method,omitempty"`
-	Payload       []byte                 `protobuf:"bytes,3,opt,name=payload,proto3" json:"payload,omitempty"`
-	TimeoutUs     uint64                 `protobuf:"varint,4,opt,name=timeout_us,json=timeoutUs,proto3" json:"timeout_us,omitempty"` // the caller's remaining timeout, 0: none
-	Again         bool                   `protobuf:"varint,5,opt,name=again,proto3" json:"again,omitempty"`                          // this is a retry, and an owner may already have run the handler
-	Caller        *ExternalCaller        `protobuf:"bytes,6,opt,name=caller,proto3" json:"caller,omitempty"`                         // unset for a request of the node's own application
-	Key           string                 `protobuf:"bytes,7,opt,name=key,proto3" json:"key,omitempty"`                               // the caller's idempotency key, or empty
-	Traceparent   string                 `protobuf:"bytes,8,opt,name=traceparent,proto3" json:"traceparent,omitempty"`               // as in Request
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Seq         uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
+	Method      string                 `protobuf:"bytes,2,opt,name=method,proto3" json:"method,omitempty"`
+	Payload     []byte                 `protobuf:"bytes,3,opt,name=payload,proto3" json:"payload,omitempty"`
+	TimeoutUs   uint64                 `protobuf:"varint,4,opt,name=timeout_us,json=timeoutUs,proto3" json:"timeout_us,omitempty"` // the caller's remaining timeout, 0: none
+	Again       bool                   `protobuf:"varint,5,opt,name=again,proto3" json:"again,omitempty"`                          // this is a retry, and an owner may already have run the handler
+	Caller      *ExternalCaller        `protobuf:"bytes,6,opt,name=caller,proto3" json:"caller,omitempty"`                         // unset for a request of the node's own application
+	Key         string                 `protobuf:"bytes,7,opt,name=key,proto3" json:"key,omitempty"`                               // the caller's idempotency key, or empty
+	Traceparent string                 `protobuf:"bytes,8,opt,name=traceparent,proto3" json:"traceparent,omitempty"`               // as in Request
+	// first_seq is set if the call has got a new seq after NO_APP. The handler's idempotency key keeps the first.
+	FirstSeq      uint64 `protobuf:"varint,9,opt,name=first_seq,json=firstSeq,proto3" json:"first_seq,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3898,6 +3900,13 @@ func (x *NodeCall) GetTraceparent() string {
 		return x.Traceparent
 	}
 	return ""
+}
+
+func (x *NodeCall) GetFirstSeq() uint64 {
+	if x != nil {
+		return x.FirstSeq
+	}
+	return 0
 }
 
 // ExternalCaller is a caller outside the cluster that the calling node has authenticated.
@@ -4339,7 +4348,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12-\n" +
 	"\x05calls\x18\x03 \x03(\v2\x17.baton.wire.v1.NodeCallR\x05calls\x12-\n" +
 	"\x05query\x18\x04 \x01(\v2\x17.baton.wire.v1.NodeCallR\x05query\x12*\n" +
-	"\x11close_first_epoch\x18\x05 \x01(\x04R\x0fcloseFirstEpoch\"\xee\x01\n" +
+	"\x11close_first_epoch\x18\x05 \x01(\x04R\x0fcloseFirstEpoch\"\x8b\x02\n" +
 	"\bNodeCall\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x16\n" +
 	"\x06method\x18\x02 \x01(\tR\x06method\x12\x18\n" +
@@ -4349,7 +4358,8 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x05again\x18\x05 \x01(\bR\x05again\x125\n" +
 	"\x06caller\x18\x06 \x01(\v2\x1d.baton.wire.v1.ExternalCallerR\x06caller\x12\x10\n" +
 	"\x03key\x18\a \x01(\tR\x03key\x12 \n" +
-	"\vtraceparent\x18\b \x01(\tR\vtraceparent\"\xb1\x01\n" +
+	"\vtraceparent\x18\b \x01(\tR\vtraceparent\x12\x1b\n" +
+	"\tfirst_seq\x18\t \x01(\x04R\bfirstSeq\"\xb1\x01\n" +
 	"\x0eExternalCaller\x12\x1e\n" +
 	"\n" +
 	"credential\x18\x01 \x01(\tR\n" +

@@ -128,6 +128,7 @@ func (w *Worker) isOwner(o *wire.Owner) bool {
 
 func (b Backend) newRequest(c *wire.NodeCall) *request {
 	r := &request{origin: FromNode, seq: c.GetSeq(), again: c.GetAgain(), method: c.GetMethod(), payload: c.GetPayload(), internal: true, traceparent: c.GetTraceparent()}
+	r.resent, r.firstSeq = c.GetAgain(), c.GetFirstSeq()
 	if c.GetCaller() != nil {
 		r.setExternalCaller(c)
 	}

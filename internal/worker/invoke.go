@@ -2,6 +2,7 @@ package worker
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"strings"
 
@@ -20,7 +21,7 @@ const errorBytesMax = 4 << 10
 func (b *batch) invokeHandler(r *request, over *overlay, client, identity string) *wire.Write {
 	r.notRun = nil
 	tx := &Tx{w: b.s.w, batch: b, internal: r.internal, over: over, caller: &r.caller, fence: Fence{
-		Session: b.s.id, Epoch: b.act.epoch, Client: client, Seq: r.seq, Identity: identity,
+		Session: b.s.id, Epoch: b.act.epoch, Client: client, Seq: cmp.Or(r.firstSeq, r.seq), Identity: identity,
 	}}
 	r.external.adjustFence(&tx.fence)
 	span := b.s.w.startSpan(spanKinds[r.origin], r, &tx.fence)

@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"hash/maphash"
 	"math/rand/v2"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -12,6 +13,18 @@ import (
 
 // newLabel returns a label that is not 0.
 func newLabel() uint64 { return rand.Uint64() | 1 }
+
+var labelSeed = maphash.MakeSeed()
+
+// labelOfRow returns a label that is the same for each copy of one version of a row. Otherwise each query
+// of an inactive session would miss the cache.
+func labelOfRow(row *wire.SessionRow) uint64 {
+	type version struct {
+		worker string
+		change uint64
+	}
+	return maphash.Comparable(labelSeed, version{row.GetOwner().GetWorker(), row.GetChange()}) | 1
+}
 
 // Label returns the label of the state that the view had before any change by its own handler.
 func (v *View) Label() uint64 {

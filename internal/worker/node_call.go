@@ -137,6 +137,12 @@ func (b *batch) runNodeCalls() {
 		l := b.calls[i]
 		b.prepareExternalCall(r)
 		w := b.invokeHandler(r, over, l.window, b.act.opener)
+		if w == nil && r.resent && wire.CodeOf(r.notRun) == wire.Code_NO_APP {
+			// After NO_APP the node gives the call a new seq, so no other copy of this seq may take effect.
+			r.outcome = ErrorReply(r.notRun)
+			r.outcome.Seq = r.seq
+			w = b.invokeHandler(r, over, l.window, b.act.opener)
+		}
 		if w == nil {
 			b.refuseCallsFrom(i)
 			return

@@ -61,7 +61,9 @@ func (q nodeQuery) loadInactiveRow(ctx context.Context) (*activation, error) {
 	case q.isActive(), row.GetStateVersion() < q.w.stateVersion:
 		return nil, nil
 	}
-	return newActivation(row, row.GetChange()), nil
+	act := newActivation(row, row.GetChange())
+	act.label = labelOfRow(row)
+	return act, nil
 }
 
 // bind binds the query to the current version of an activation's state.

@@ -6,7 +6,7 @@ import "time"
 // does not block the session:
 //
 //   - A client's request returns to its queue, which pauses.
-//   - A node's call is refused, and the node sends it again.
+//   - A node's call is refused, and the node sends it again; after NO_APP with a new seq.
 //   - An alarm or a message stays in the log, and runs again after alarmRetry.
 
 const (

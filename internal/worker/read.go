@@ -162,7 +162,7 @@ func (rd *read) runHandler() (_ []byte, err error) {
 	}
 	limit := w.startTimeLimit(&rd.view.fence, r, true)
 	payload, err := w.app.runQuery(&rd.view, r)
-	if limit.stop(); r.caller.err(0) == errTimeLimit {
+	if limit.stop(); r.caller.err(0) == errTimeLimit && wire.CodeOf(err) != wire.Code_NO_APP {
 		return nil, errTimeLimit
 	}
 	return payload, err
