@@ -20,6 +20,7 @@ func startKubernetes(t *testing.T) {
 		echo test,test,1,system:masters >/run/tokens
 		openssl ecparam -name prime256v1 -genkey -noout -out /run/accounts.key
 		ln -s "$(dirname "$(command -v host-local)")" /run/cni-bin
+		install -D -t /run/cni test/install/testdata/pods.conflist
 
 		# cover FILE TEXT replaces a file for the processes of this test.
 		cover() { new=$(mktemp -p /run); printf "$2\n" >$new; mount --bind $new $1; }
