@@ -28,14 +28,14 @@ if [ -n "$target" ]; then
 fi
 need helm kubernetes-helm
 need npm nodejs
-need pyproject-build python-build
+need hatchling hatchling
 
 build .goreleaser.yaml
 dist=$PWD/dist
 helm package deploy/helm/baton --version "$RELEASE" --app-version "$RELEASE" --destination "$dist"
 (cd js && npm pack --silent --pack-destination "$dist")
 (cd sdk/typescript && npm install --no-fund --no-audit --no-package-lock --silent && npm pack --silent --pack-destination "$dist")
-pyproject-build --outdir "$dist" sdk/python
+(cd sdk/python && hatchling build -d "$dist")
 cd "$dist"
 shasum -a 256 -- *.tar.gz *.deb *.rpm *.tgz *.whl >checksums.txt
 cat checksums.txt
