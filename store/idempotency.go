@@ -11,6 +11,7 @@ import (
 // Idempotency records are in a table of their own, so that moves and Claims do not carry them. A
 // record names its session by the first epoch, which is never used again (S1). So the end of a
 // session makes its records unreachable without any work (S6), and they are removed when they expire.
+// The records of a back end are the exception: they also hold in a later session of the same id.
 
 const (
 	recordLifeUS = uint64(wire.RecordLife / time.Microsecond)
@@ -20,6 +21,17 @@ const (
 
 // recordKey names an idempotency key of one credential in one session.
 type recordKey struct{ firstEpoch, high, low uint64 }
+
+// indexKey returns the key in recordTable.positions for a credential's share. A back end may open a
+// session implicitly, so the repeat of a call that has closed the session must still find its record.
+// The hash of its key includes the session's id. Holders of a ticket must not see the replies of
+// another session.
+func (k recordKey) indexKey(share uint64) recordKey {
+	if wire.IsShareOfBackend(share) {
+		k.firstEpoch = 0
+	}
+	return k
+}
 
 // shareKey names one credential's share of a session's records.
 type shareKey struct{ firstEpoch, share uint64 }
@@ -89,7 +101,7 @@ func (t *recordTable) isShareFull(firstEpoch uint64, k *wire.KeyedCall, q quota)
 
 // lookUp implements Store.LookUpKey.
 func (t *recordTable) lookUp(firstEpoch uint64, k *wire.KeyedCall, q quota) (*wire.Reply, wire.Code) {
-	position, ok := t.positions[recordKey{firstEpoch, k.GetKeyHigh(), k.GetKeyLow()}]
+	position, ok := t.positions[recordKey{firstEpoch, k.GetKeyHigh(), k.GetKeyLow()}.indexKey(k.GetShare())]
 	if !ok {
 		if t.isShareFull(firstEpoch, k, q) {
 			return nil, wire.Code_TOO_MANY_KEYS
@@ -119,7 +131,7 @@ func (t *recordTable) resolveKey(firstEpoch uint64, k *wire.KeyedCall, q quota, 
 func (s *Store) addRecord(v *record) {
 	t, n := &s.records, v.chargedBytes()
 	t.byPosition.Load(v.position, v)
-	t.positions[v.key] = v.position
+	t.positions[v.key.indexKey(v.share)] = v.position
 	t.shareBytes[shareKey{v.key.firstEpoch, v.share}] += n
 	if wire.IsShareOfUser(v.share) {
 		t.userBytes[v.share] += uint64(n)
@@ -139,7 +151,7 @@ func (s *Store) sweepRecords() {
 			return
 		}
 		t.byPosition.PopMin()
-		delete(t.positions, v.key)
+		delete(t.positions, v.key.indexKey(v.share))
 		share, n := shareKey{v.key.firstEpoch, v.share}, v.chargedBytes()
 		if t.shareBytes[share] -= n; t.shareBytes[share] == 0 {
 			delete(t.shareBytes, share)
@@ -172,7 +184,7 @@ func (l *loader) loadIdempotencyRecord(p *wire.IdempotencyRecord) error {
 		return err
 	}
 	v := newRecord(p.GetFirstEpoch(), p.GetPosition(), p.GetUntilUs(), p.GetCall(), p.GetReply())
-	if _, twice := l.s.records.positions[v.key]; twice || v.position > l.s.position || v.key.firstEpoch > l.s.epochs {
+	if _, twice := l.s.records.positions[v.key.indexKey(v.share)]; twice || v.position > l.s.position || v.key.firstEpoch > l.s.epochs {
 		return errContentf("idempotency record %d: its key is repeated, or it is newer than the snapshot", v.position)
 	}
 	if p.GetReply().GetSeq() != 0 || p.GetReply().GetReplayed() {

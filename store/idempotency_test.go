@@ -40,7 +40,7 @@ func checkRecordsAndHistory(t fataler, s, fresh *Store) {
 }
 
 func keyedCall(credential, key, input string) *wire.KeyedCall {
-	return wire.NewKeyedCall(&wire.NodeCall{Method: "m", Payload: []byte(input), Key: key, Caller: &wire.ExternalCaller{Credential: credential}})
+	return wire.NewKeyedCall("s", &wire.NodeCall{Method: "m", Payload: []byte(input), Key: key, Caller: &wire.ExternalCaller{Credential: credential}})
 }
 
 // nodeCallCmd is a new call of the node w1, which acknowledges the node's earlier calls.
@@ -73,9 +73,18 @@ func TestKeyTakesEffectOnce(t *testing.T) {
 	h.ok(h.keyedCmd("s", "bob", "k", "y"))
 	h.ok(h.keyedCmd("other", "ada", "k", "y"))
 
+	ofBackend := func(session string) *wire.Command {
+		return with(h.keyedCmd(session, "", "", ""), func(c *wire.Command) {
+			c.GetWrite().Record = wire.NewKeyedCall(session, &wire.NodeCall{Key: "k", Caller: &wire.ExternalCaller{Credential: "ada", Backend: true}})
+		})
+	}
+	h.ok(ofBackend("s"))
+	h.ok(ofBackend("other"))
+
 	h.ok(h.closeCmd("s"))
 	h.ok(with(h.openCmd("s", "w1"), func(c *wire.Command) { c.GetOpen().Nonce = []byte("again") }))
 	h.ok(h.keyedCmd("s", "ada", "k", "y"))
+	h.duplicate(ofBackend("s"))
 }
 
 func TestRecordIsKeptForItsLife(t *testing.T) {
@@ -112,7 +121,7 @@ func TestFullShareRefusesOnlyItsCredential(t *testing.T) {
 	h.duplicate(h.keyedCmd("s", "ada", "0", "x"))
 	h.ok(h.keyedCmd("s", "bob", "new", "x"))
 	h.ok(with(h.keyedCmd("s", "", "", ""), func(c *wire.Command) {
-		c.GetWrite().Record = wire.NewKeyedCall(&wire.NodeCall{Key: "0", Caller: &wire.ExternalCaller{Credential: "ada", Backend: true}})
+		c.GetWrite().Record = wire.NewKeyedCall("s", &wire.NodeCall{Key: "0", Caller: &wire.ExternalCaller{Credential: "ada", Backend: true}})
 	}))
 	h.tick(recordLifeUS + 1)
 	h.ok(h.keyedCmd("s", "ada", "new", "x"))

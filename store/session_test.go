@@ -19,7 +19,7 @@ func TestAppliersComplete(t *testing.T) {
 		c := &wire.Command{}
 		m := c.ProtoReflect()
 		m.Set(kinds.Get(i), protoreflect.ValueOfMessage(m.NewField(kinds.Get(i)).Message()))
-		if !CanApply(c) {
+		if CanApply(c) != (wire.CheckLevel(c, wire.FeatureLevel) == nil) {
 			t.Errorf("no applier for %s", kinds.Get(i).Name())
 		}
 	}
@@ -39,6 +39,9 @@ func TestEmptyCommands(t *testing.T) {
 		c := &wire.Command{}
 		m := c.ProtoReflect()
 		m.Set(kinds.Get(i), protoreflect.ValueOfMessage(m.NewField(kinds.Get(i)).Message()))
+		if !CanApply(c) {
+			continue
+		}
 		fresh := &harness{t: t, s: New()}
 		res := fresh.do(c)
 		if needsInitCluster(c) && res.Code != wire.Code_NOT_INITIALISED {

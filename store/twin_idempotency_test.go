@@ -12,7 +12,8 @@ func twinRecordBytes(r *wire.Reply) uint64 { return uint64(len(r.Message) + len(
 func (w *twin) repeatOf(r *wire.SessionRow, k *wire.KeyedCall) *wire.Result {
 	for _, v := range w.records {
 		switch {
-		case k == nil || v.FirstEpoch != r.FirstEpoch || v.Call.KeyHigh != k.KeyHigh || v.Call.KeyLow != k.KeyLow:
+		case k == nil || v.Call.KeyHigh != k.KeyHigh || v.Call.KeyLow != k.KeyLow || v.Call.Share%2 != k.Share%2:
+		case v.FirstEpoch != r.FirstEpoch && k.Share%2 == 0: // only the records of back ends outlast their session
 		case v.Call.Digest != k.Digest:
 			return code(wire.Code_IDEMPOTENCY_KEY_REUSED)
 		default:

@@ -25,14 +25,15 @@ const (
 
 // NewKeyedCall returns the hashes of a call that has an idempotency key. The hashes that separate
 // credentials are cryptographic. The digest is not: it only detects a caller's own mistakes.
-func NewKeyedCall(c *NodeCall) *KeyedCall {
+func NewKeyedCall(session string, c *NodeCall) *KeyedCall {
 	kind := byte(0)
 	if c.GetCaller().GetBackend() {
 		kind = 1
 	}
-	buf := make([]byte, 0, sha256.Size+IdempotencyKeyBytesMax)
+	buf := make([]byte, 0, sha256.Size+SessionIDBytesMax+1+IdempotencyKeyBytesMax)
 	share := sha256.Sum256(append(append(buf, kind), c.GetCaller().GetCredential()...))
-	key := sha256.Sum256(append(append(buf, share[:]...), c.GetKey()...))
+	scope := append(append(append(buf, share[:]...), session...), 0) // no session id contains a zero byte
+	key := sha256.Sum256(append(scope, c.GetKey()...))
 	d := xxhash.New()
 	writeString(d, c.GetMethod())
 	writeBytes(d, c.GetPayload())
@@ -44,13 +45,16 @@ func NewKeyedCall(c *NodeCall) *KeyedCall {
 
 // ShareBytes returns the size of the share that the call's credential has in a session.
 func (k *KeyedCall) ShareBytes() int {
-	if k.GetShare()&1 == 1 {
+	if IsShareOfBackend(k.GetShare()) {
 		return BackendShareBytes
 	}
 	return ClientShareBytes
 }
 
-var anonymousShare = NewKeyedCall(&NodeCall{}).GetShare()
+var anonymousShare = NewKeyedCall("", &NodeCall{}).GetShare()
+
+// IsShareOfBackend reports whether a KeyedCall's share belongs to an API token.
+func IsShareOfBackend(share uint64) bool { return share&1 == 1 }
 
 // IsShareOfUser reports whether a KeyedCall's share belongs to a user with an identity.
 func IsShareOfUser(share uint64) bool { return share&1 == 0 && share != anonymousShare }

@@ -115,7 +115,7 @@ func (b Backend) Serve(ctx context.Context, from string, f *wire.CallReq) (*wire
 	case len(f.GetCalls()) > 0:
 		return b.serveCalls(ctx, sum, caller, f.GetCalls())
 	case f.GetQuery() != nil:
-		q := nodeQuery{w: w, sum: sum, client: store.NodeWindowName(caller), req: b.newRequest(f.GetQuery())}
+		q := nodeQuery{w: w, sum: sum, client: store.NodeWindowName(caller), req: b.newRequest(sum.ID, f.GetQuery())}
 		return q.serve(ctx)
 	}
 	return &wire.CallResp{}, b.serveClose(ctx, sum.ID, f.GetCloseFirstEpoch())
@@ -126,11 +126,11 @@ func (w *Worker) isOwner(o *wire.Owner) bool {
 	return o.GetWorker() == w.cfg.ID && o.GetIncarnation() == w.Incarnation()
 }
 
-func (b Backend) newRequest(c *wire.NodeCall) *request {
+func (b Backend) newRequest(session string, c *wire.NodeCall) *request {
 	r := &request{origin: FromNode, seq: c.GetSeq(), again: c.GetAgain(), method: c.GetMethod(), payload: c.GetPayload(), internal: true, traceparent: c.GetTraceparent()}
 	r.resent, r.firstSeq = c.GetAgain(), c.GetFirstSeq()
 	if c.GetCaller() != nil {
-		r.setExternalCaller(c)
+		r.setExternalCaller(session, c)
 	}
 	if us := c.GetTimeoutUs(); us > 0 && us < timeoutUSMax {
 		r.caller.expires = b.w.cfg.Clock.Now() + time.Duration(us)*time.Microsecond
@@ -141,7 +141,7 @@ func (b Backend) newRequest(c *wire.NodeCall) *request {
 func (b Backend) serveCalls(ctx context.Context, sum store.Summary, caller *wire.Owner, calls []*wire.NodeCall) (*wire.CallResp, error) {
 	l := &callList{caller: caller, window: store.NodeWindowName(caller), done: make(chan struct{})}
 	for _, c := range calls {
-		r := b.newRequest(c)
+		r := b.newRequest(sum.ID, c)
 		r.ack = calls[0].GetSeq()
 		l.reqs = append(l.reqs, r)
 	}

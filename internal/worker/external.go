@@ -21,14 +21,14 @@ type externalCall struct {
 
 // setExternalCaller turns a node's request into the request of c's caller. To middleware, a back end's
 // call is a node's call, and the call of a ticket's holder is a client's call.
-func (r *request) setExternalCaller(c *wire.NodeCall) {
+func (r *request) setExternalCaller(session string, c *wire.NodeCall) {
 	r.external, r.internal = &externalCall{caller: c.GetCaller()}, false
 	if !c.GetCaller().GetBackend() {
 		r.origin = FromClient
 	}
 	if c.GetKey() != "" {
 		// Any call with a key may be a retry of a call through another node.
-		r.external.keyed, r.again = wire.NewKeyedCall(c), true
+		r.external.keyed, r.again = wire.NewKeyedCall(session, c), true
 	}
 }
 

@@ -5,6 +5,10 @@ func init() { All = append(All, records...) }
 // records takes out the rules of idempotency records and of the push history.
 var records = []Mutant{
 	{
+		Name: "key-ends-with-session", Fault: "a back end's repeat runs again after its session was opened anew", Package: "store", Tests: "TestKeyTakesEffectOnce",
+		Edits: []Edit{{"store/idempotency.go", "k.firstEpoch = 0", "_ = k"}},
+	},
+	{
 		Name: "key-not-recorded", Fault: "a call's idempotency key gets no record", Package: "internal/worker", Tests: "TestRepeatedKeyDoesNotRunAgain", Nemesis: "app-kill,kill,drain",
 		Edits: []Edit{{"internal/worker/external.go", "\t\tw.Record = x.keyed\n", ""}},
 	},
